@@ -1042,6 +1042,11 @@ paths:
                 Present if the deployment pays for the time that a claim waits. While the subscription is quiet, a consumer
                 should claim without `wait`, and pause for up to this many seconds between claims.
               schema: { type: number, minimum: 0, maximum: 60 }
+            Spillway-Poll-Pause-After:
+              description: >-
+                A consumer should ignore `Spillway-Poll-Pause`, and use long polls, for this many seconds after its start and
+                after each message. Absent if the pause applies at once.
+              schema: { type: number, minimum: 0, maximum: 3600 }
             Spillway-Delivery-Interval:
               description: >-
                 Present if the subscription has a rate limit whose burst takes more than a second to refill: the average seconds

@@ -175,6 +175,7 @@ func TestBadSettings(t *testing.T) {
 		"issuer without auth":   {map[string]any{"jwtIssuer": "https://issuer.example"}, "require auth=jwt"},
 		"issuer with iam":       {map[string]any{"auth": "iam", "jwtIssuer": "https://issuer.example"}, "require auth=jwt"},
 		"name of a secret":      {map[string]any{"sqsKeys": "keys"}, "SQSKeys must be the complete ARN"},
+		"poll pause after":      {map[string]any{"pollPauseAfter": "61m"}, "PollPauseAfter must be at most 1h"},
 		"poll pause":            {map[string]any{"pollPause": "61s"}, "PollPause must be at most 1m"},
 		"linger":                {map[string]any{"producerLinger": "2s"}, "ProducerLinger must be at most 1s"},
 		"retention":             {map[string]any{"defaultRetention": "7"}, `DefaultRetention: retention: "7" is a number without a unit`},

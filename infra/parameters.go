@@ -127,6 +127,12 @@ func costParameters() []parameter {
 			given: "1.7130011s", leaf: "1.7130011s",
 			value: when("HasPollPause", ref("pollPause"), when("Lean", lean.PollPause.String(), standard.PollPause.String())),
 		}),
+		withDefaults(parameter{
+			name: "pollPauseAfter", about: "How long a worker keeps using long polls after a message, before pollPause applies",
+			pattern: `(0|[0-9]{1,3}s|[1-5]?[0-9]m([1-5]?[0-9]s)?|60m|1h(0m0s)?)?`, constraint: "must be a duration from 0s to 1h, such as 30s or 5m",
+			given: "1.7130013s", leaf: "1.7130013s",
+			value: when("HasPollPauseAfter", ref("pollPauseAfter"), when("Lean", lean.PollPauseAfter.String(), standard.PollPauseAfter.String())),
+		}),
 		{
 			name: "fanOutMemory", about: fmt.Sprint("MiB of memory of the function that serves the forwards and SNS subscribers of busy topics. Default: ", preset.FanOutMemoryMiB),
 			pattern: memoryPattern, constraint: functionMemoryRule,
@@ -158,6 +164,7 @@ func conditions() object {
 		"HasFunctionMemory":   isSet("functionMemory"),
 		"HasFanOutMemory":     isSet("fanOutMemory"),
 		"HasPollPause":        isSet("pollPause"),
+		"HasPollPauseAfter":   isSet("pollPauseAfter"),
 		"ReservesConcurrency": and(isSet("apiConcurrency"), not(equals("apiConcurrency", "0"))),
 		"ProvisionsTable":     and(isSet("tableCapacity"), not(equals("tableCapacity", "on-demand"))),
 		"HasAlarmTopic":       isSet("alarmTopic"),

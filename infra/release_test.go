@@ -63,10 +63,11 @@ func TestReleaseTemplateMatchesConstruct(t *testing.T) {
 		{"preset": "lean"},
 		{"preset": "lean", "dashboard": "true", "accessLog": "true", "recoveryDays": "1", "functionMemory": "1024", "fanOutMemory": "4096", "tableCapacity": "5/10"},
 		{"preset": "standard", "functionUrls": "true", "accessLog": "false", "recoveryDays": "0", "tableCapacity": "25/20", "apiConcurrency": "7"},
-		{"alarms": "essential", "metrics": "bulk", "accessLog": "false", "tableCapacity": "5/10", "pollPause": "20s"},
+		{"alarms": "essential", "metrics": "bulk", "accessLog": "false", "tableCapacity": "5/10", "pollPause": "20s", "pollPauseAfter": "5m0s"},
 		{"preset": "lean", "dashboard": "true", "alarms": "all", "apiConcurrency": "0", "tableCapacity": "on-demand"},
 		{"preset": "lean", "alarms": "all", "metrics": "all", "functionUrls": "false"},
 		{"preset": "lean", "dashboard": "true", "metrics": "all", "pollPause": "0s"},
+		{"recoveryDays": "3", "dashboard": "false", "metrics": "bulk", "pollPause": "5s"}, // a new stack
 	}
 	for choice := range 1 << len(parts) {
 		settings := maps.Clone(costs[choice])

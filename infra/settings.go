@@ -102,6 +102,7 @@ func settings() []setting {
 		{"defaultMaxBacklogBytes", text(func(c *config) *string { return &c.props.DefaultMaxBacklogBytes })},
 		{"producerLinger", durationOrOff(func(c *config) *time.Duration { return &c.props.ProducerLinger })},
 		{"pollPause", durationOrOff(func(c *config) *time.Duration { return &c.props.PollPause })},
+		{"pollPauseAfter", durationOrOff(func(c *config) *time.Duration { return &c.props.PollPauseAfter })},
 		{"triggers", readTriggers},
 		{"forwards", readForwards},
 		{"forwardAdmins", func(c *config, v string) error { c.props.ForwardAdmins = list(v); return nil }},

@@ -38,11 +38,13 @@ const (
 	defaultTableUnits = 40_000
 )
 
-// Config describes an account. The zero value is the standard stack with AWS's default quotas and harsh conflicts.
+// Config describes an account. The zero value is the standard preset with AWS's default quotas and harsh conflicts.
 type Config struct {
 	Seed uint64
 	// Lean selects the lean preset, and Mild selects storetimes.Mild.
 	Lean, Mild bool
+	// NewStack selects the settings with which the deploy commands create a stack of the preset.
+	NewStack bool
 	// Quota limits the concurrent invocations of all functions, and TableUnits the table's write units per second.
 	Quota      int
 	TableUnits float64
@@ -84,9 +86,13 @@ type Account struct {
 // New deploys the stack, and starts the schedules of the leader and the compactor.
 func New(t *testing.T, c Config) *Account {
 	c.Quota = cmp.Or(c.Quota, defaultQuota)
-	a := &Account{t: t, config: c, settings: preset.Defaults(preset.Standard), ctx: t.Context()}
+	name := preset.Standard
 	if c.Lean {
-		a.settings = preset.Defaults(preset.Lean)
+		name = preset.Lean
+	}
+	a := &Account{t: t, config: c, settings: preset.Defaults(name), ctx: t.Context()}
+	if c.NewStack {
+		a.settings = preset.NewStack(name)
 	}
 	a.random = rand.New(a.newStream()) // #nosec G404 -- repeatable
 	ids := queue.NewIDs(a.newStream())

@@ -161,7 +161,8 @@ func (a *Account) hostConfig(f *function, background func(func()), log io.Writer
 	env := map[string]string{
 		"SPILLWAY_TABLE": "Spillway-Table0000000-000000000000", "SPILLWAY_BUCKET": "bucket", "SPILLWAY_ACCOUNT": AccountID,
 		"SPILLWAY_METRICS": a.settings.Metrics, "SPILLWAY_POLL_PAUSE": a.settings.PollPause.String(), "SPILLWAY_OLDEST_MESSAGE_AGE": "900s",
-		"AWS_REGION": Region, "AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
+		"SPILLWAY_POLL_PAUSE_AFTER": a.settings.PollPauseAfter.String(),
+		"AWS_REGION":                Region, "AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 		"AWS_LAMBDA_FUNCTION_NAME": f.name, "AWS_LAMBDA_FUNCTION_MEMORY_SIZE": strconv.Itoa(f.memoryMiB),
 	}
 	if f.name == Leader || f.name == Compactor {

@@ -53,6 +53,7 @@ func (l *Load) AddFlags(f *flag.FlagSet) {
 	f.Uint64Var(&l.Seed, "seed", 1, "seed of the load and the latencies")
 	f.BoolVar(&l.Mild, "mild", false, "assume mild conflicts between DynamoDB's transactions, instead of harsh ones")
 	f.BoolVar(&l.Lean, "lean", false, "use the lean preset")
+	f.BoolVar(&l.NewStack, "new-stack", false, "use the settings with which the deploy commands create a stack, not the preset's defaults")
 	f.IntVar(&l.Quota, "quota", defaultQuota, "the account's concurrent functions")
 	f.Float64Var(&l.TableUnits, "table-units", defaultTableUnits, "write units a second of the whole table; a new table has 4000")
 

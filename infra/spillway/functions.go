@@ -152,6 +152,7 @@ func (s *Spillway) environment(f Function) *map[string]*string {
 	if f == Consume {
 		env["SPILLWAY_FORWARD_ADMINS"] = joinAdmins(s.props.ForwardAdmins)
 		env["SPILLWAY_POLL_PAUSE"] = jsii.String(s.props.PollPause.String())
+		env["SPILLWAY_POLL_PAUSE_AFTER"] = jsii.String(s.props.PollPauseAfter.String())
 	}
 	if (f == Consume || f == SQS || f == Provider) && len(s.props.WebhookAllow) > 0 { // the last two validate the HTTP subscribers of SNS topics
 		env["SPILLWAY_WEBHOOK_ALLOW"] = jsii.String(strings.Join(s.props.WebhookAllow, ","))

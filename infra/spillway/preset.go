@@ -67,6 +67,7 @@ func (p *Props) applyPreset() {
 	p.Alarms = cmp.Or(p.Alarms, AlarmSet(defaults.Alarms))
 	p.Metrics = cmp.Or(p.Metrics, MetricsMode(defaults.Metrics))
 	p.PollPause = max(cmp.Or(p.PollPause, defaults.PollPause), 0)
+	p.PollPauseAfter = max(cmp.Or(p.PollPauseAfter, defaults.PollPauseAfter), 0)
 	for _, f := range []*FunctionProps{&p.Produce, &p.Consume, &p.SQS} {
 		f.MemoryMiB = cmp.Or(f.MemoryMiB, defaults.FunctionMemoryMiB)
 	}

@@ -56,8 +56,9 @@ type Props struct {
 	CodeDir string
 	// Architecture is the architecture that the functions were built for. The default is ARM64.
 	Architecture Architecture
-	// Preset selects the defaults of RecoveryDays, FunctionURLs, AccessLog, Alarms, Metrics, Dashboard, PollPause and the
-	// functions' memory. The default is PresetStandard. PresetLean costs less and gives up point-in-time restore.
+	// Preset selects the defaults of RecoveryDays, FunctionURLs, AccessLog, Alarms, Metrics, Dashboard, PollPause,
+	// PollPauseAfter and the functions' memory. The default is PresetStandard. PresetLean costs less and gives up
+	// point-in-time restore.
 	Preset Preset
 
 	// Existing, if set, names the bucket and table of an earlier deployment to use instead of
@@ -139,6 +140,10 @@ type Props struct {
 	// because Lambda bills the time that a long poll waits. The first message after a quiet period can wait this long. It
 	// is at most 1 minute. The default is NoPollPause, or 5 seconds with PresetLean.
 	PollPause time.Duration
+	// PollPauseAfter is how long a consumer keeps using long polls after its start and after each message, before PollPause
+	// applies. It is at most 1 hour. The default is 1 minute. With a negative value, the default of PresetLean, the pause
+	// applies at once.
+	PollPauseAfter time.Duration
 	// WebhookAllow lists networks, such as "10.0.0.0/8", that webhooks may reach even if they are private or without
 	// TLS.
 	WebhookAllow []string
@@ -326,6 +331,7 @@ func (p *Props) validateCostSettings(want func(ok bool, format string, args ...a
 	want(p.RecoveryDays == NoRecovery || p.RecoveryDays >= 1 && p.RecoveryDays <= preset.MaxRecoveryDays,
 		"RecoveryDays must be 1 to %d, not %d", preset.MaxRecoveryDays, p.RecoveryDays)
 	want(p.PollPause <= wire.MaxPollPause, "PollPause must be at most %v, not %v", wire.MaxPollPause, p.PollPause)
+	want(p.PollPauseAfter <= wire.MaxPollPauseAfter, "PollPauseAfter must be at most %v, not %v", wire.MaxPollPauseAfter, p.PollPauseAfter)
 	if c := p.TableCapacity; c != nil {
 		want(c.Read >= 1 && c.Write >= 1, "TableCapacity must have at least 1 read and 1 write unit, not %d and %d", c.Read, c.Write)
 	}

@@ -42,6 +42,9 @@ type ClaimOptions struct {
 	// PollPause, if not nil, is set to the pause between short polls that the deployment recommends for a quiet
 	// subscription because it pays for long polls. It is set to 0 if the deployment announces none.
 	PollPause *time.Duration
+	// PollPauseAfter, if not nil, is set to how long a consumer should keep using long polls after its start and after each
+	// message, before PollPause applies.
+	PollPauseAfter *time.Duration
 	// DeliveryInterval, if not nil, is set to the average time between two deliveries under a rate limit that takes more than a
 	// second to refill, and otherwise to 0. A released message has used up its delivery.
 	DeliveryInterval *time.Duration
@@ -117,6 +120,9 @@ func (c *Client) claim(ctx context.Context, topic, subscription string, o ClaimO
 			}
 			if o.PollPause != nil {
 				*o.PollPause = parseSeconds(resp.Header.Get(wire.HeaderPollPause), wire.MaxPollPause)
+			}
+			if o.PollPauseAfter != nil {
+				*o.PollPauseAfter = parseSeconds(resp.Header.Get(wire.HeaderPollPauseAfter), wire.MaxPollPauseAfter)
 			}
 			if o.DeliveryInterval != nil {
 				*o.DeliveryInterval = parseSeconds(resp.Header.Get(wire.HeaderDeliveryInterval), queue.MaxRatePeriod)

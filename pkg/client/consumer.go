@@ -54,7 +54,8 @@ type ConsumerOptions struct {
 	// disables long polling, and empty claims are then repeated with exponential backoff.
 	//
 	// A deployment that pays for waiting can announce a poll pause. Unless Wait or StopWhenEmpty is set, the Consumer then
-	// waits at most 2 s after a message, and otherwise sends short polls with pauses that grow to the announced one.
+	// sends short polls while it is idle, with pauses that grow to the announced one. The deployment also says when a Consumer
+	// counts as idle: on the standard stack, a minute after its start or its last message.
 	Wait time.Duration
 	// VisibilityTimeout is how long a claim lasts unless it is extended, queue.MinVisibilityTimeout to
 	// queue.MaxVisibilityTimeout. Default: the subscription's.

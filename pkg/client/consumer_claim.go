@@ -37,7 +37,7 @@ type claimResult struct {
 	// rejected, the messages were parked, a pool has ended the poll, or the server has more messages to skip.
 	inconclusive bool
 	paused       bool
-	pollPause    time.Duration
+	pollPause    announcedPause
 	// deliveryInterval and keyInterval are as in ClaimOptions.
 	deliveryInterval, keyInterval time.Duration
 }
@@ -105,7 +105,7 @@ func (r *consumerRun) limitReached() bool {
 	return r.remaining == 0 && r.requested+r.held == 0
 }
 
-// claimDelay returns how long to postpone the next claim if the deployment has announced a poll pause. Besides pausing,
+// claimDelay returns how long to postpone the next claim while an announced poll pause applies. Besides pausing,
 // the run then gives its handlers time to finish a batch, so that one claim carries all of the batch's acks.
 func (r *consumerRun) claimDelay(p *claimPacing) time.Duration {
 	if !r.metered.Load() || p.backlog && (r.options.Claims > 1 || !r.adaptivePrefetch) {
@@ -221,7 +221,8 @@ func (r *consumerRun) claim(plan claimPlan) claimResult {
 	}
 	o := ClaimOptions{
 		MaxMessages: plan.messages, MaxBytes: r.options.MaxBytes, VisibilityTimeout: r.leases.visibility,
-		ByReference: r.options.ByReference, Paused: &c.paused, More: &c.inconclusive, PollPause: &c.pollPause,
+		ByReference: r.options.ByReference, Paused: &c.paused, More: &c.inconclusive,
+		PollPause: &c.pollPause.longest, PollPauseAfter: &c.pollPause.after,
 		DeliveryInterval: &c.deliveryInterval, KeyInterval: &c.keyInterval, FreeSlots: &plan.freeSlots,
 	}
 	acks := r.takePiggybacked()
@@ -295,7 +296,7 @@ func (r *consumerRun) handleClaimResult(p *claimPacing, c claimResult) {
 	}
 	p.outage = outage{}
 	r.notePause(c.paused)
-	p.schedule.recordResponse(c.messages, c.inconclusive || c.plan.ahead, c.pollPause)
+	p.schedule.recordResponse(c.messages, c.inconclusive || c.plan.ahead, c.pollPause, time.Now())
 	r.metered.Store(r.adaptiveWait && p.schedule.isMetered())
 	if c.plan.wait > 0 && c.messages == 0 && !c.inconclusive && !p.schedule.isMetered() {
 		// The jobs after a quiet period may be slow, so measure again unless requests must be saved.

@@ -10,19 +10,27 @@ const (
 	firstPollPause = 250 * time.Millisecond
 )
 
+// announcedPause is the poll pause that a claim response announces.
+type announcedPause struct {
+	longest time.Duration // 0 if there is none
+	// after is how long the consumer ignores the pause after its first response, and after each response with messages.
+	after time.Duration
+}
+
 // pollSchedule chooses the pause before the next claim, and how long that claim waits for a message.
 type pollSchedule struct {
 	explicitWait *time.Duration // nil if the application leaves the wait to the consumer
 	// pause is the time between the latest response and the next claim.
 	pause time.Duration
 
-	connected      bool          // the latest claim succeeded
-	announcedPause time.Duration // of the latest response, or 0
-	quietPause     time.Duration // the latest pause since a response had messages, or 0
+	connected  bool          // the latest claim succeeded
+	activeAt   time.Time     // of the first response, or the latest one with messages
+	maxPause   time.Duration // the announced pause if it applied at the latest response, or 0
+	quietPause time.Duration // the latest pause since a response had messages, or 0
 }
 
-// isMetered reports whether the deployment has announced that waiting costs money.
-func (s *pollSchedule) isMetered() bool { return s.announcedPause > 0 }
+// isMetered reports whether the deployment has announced a pause that applies now.
+func (s *pollSchedule) isMetered() bool { return s.maxPause > 0 }
 
 // wait returns how long the next claim waits for a message.
 func (s *pollSchedule) wait() time.Duration {
@@ -36,19 +44,25 @@ func (s *pollSchedule) wait() time.Duration {
 	case s.quietPause > 0:
 		return 0
 	default:
-		return min(meteredWait, s.announcedPause)
+		return min(meteredWait, s.maxPause)
 	}
 }
 
 // recordResponse records a successful claim. more means that an empty response does not prove the subscription empty.
-func (s *pollSchedule) recordResponse(messages int, more bool, announcedPause time.Duration) {
+func (s *pollSchedule) recordResponse(messages int, more bool, announced announcedPause, now time.Time) {
 	s.connected = true
-	s.announcedPause = announcedPause
+	if messages > 0 || s.activeAt.IsZero() {
+		s.activeAt = now
+	}
+	s.maxPause = announced.longest
+	if now.Sub(s.activeAt) < announced.after {
+		s.maxPause = 0
+	}
 	s.pause = 0
 	if messages > 0 || !s.isMetered() || s.explicitWait != nil {
 		s.quietPause = 0
 	} else if !more {
-		s.quietPause = min(max(firstPollPause, 2*s.quietPause), announcedPause)
+		s.quietPause = min(max(firstPollPause, 2*s.quietPause), s.maxPause)
 		s.pause = s.quietPause
 	}
 }

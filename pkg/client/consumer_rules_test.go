@@ -76,7 +76,8 @@ func TestClaimSizeRules(t *testing.T) {
 func TestPollScheduleRules(t *testing.T) {
 	type row struct {
 		Response, Header string
-		Pause            millis
+		AfterHeader      string `json:"after_header"`
+		Elapsed, Pause   millis
 		Wait             *millis
 	}
 	explicitWait := 7 * time.Second
@@ -84,16 +85,18 @@ func TestPollScheduleRules(t *testing.T) {
 	if schedule.wait() != 0 || explicit.wait() != explicitWait {
 		t.Errorf("the first claims wait %v and %v, want 0s and %v", schedule.wait(), explicit.wait(), explicitWait)
 	}
+	now := time.Now()
 	for i, step := range sharedCases[row](t, "polls") {
+		now = now.Add(step.Elapsed.duration())
 		for _, s := range []*pollSchedule{schedule, explicit} {
-			announced := parseSeconds(step.Header, wire.MaxPollPause)
+			announced := announcedPause{parseSeconds(step.Header, wire.MaxPollPause), parseSeconds(step.AfterHeader, wire.MaxPollPauseAfter)}
 			switch step.Response {
 			case "failure":
 				s.recordFailure()
 			case "messages":
-				s.recordResponse(1, false, announced)
+				s.recordResponse(1, false, announced, now)
 			default:
-				s.recordResponse(0, step.Response == "more", announced)
+				s.recordResponse(0, step.Response == "more", announced, now)
 			}
 		}
 		want := []time.Duration{defaultWait, step.Pause.duration(), explicitWait, 0}

@@ -41,8 +41,8 @@ func (h *Host) API() *API { return &API{Host: h, handler: rest.New(h.System, h.r
 func (h *Host) restDeps(sqs rest.SQS) rest.Deps {
 	return rest.Deps{
 		SQS: sqs, Observe: h.metrics.observe, MaxResponseBytes: maxResponseBytes / 4 * 3, // allows for base64 encoding
-		ProducerLinger: h.linger, PollPause: h.pollPause, IAM: true, Identify: identify, AuthorizeForward: h.authorizeForward,
-		Caller:   loggedCaller,
+		ProducerLinger: h.linger, PollPause: h.pollPause, PollPauseAfter: h.pollPauseAfter,
+		IAM: true, Identify: identify, AuthorizeForward: h.authorizeForward, Caller: loggedCaller,
 		Problems: func(ctx context.Context, _ record.Scope) []wire.Problem { return h.System.Maintenance.Problems(ctx) },
 	}
 }

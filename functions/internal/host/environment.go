@@ -27,8 +27,9 @@ import (
 // info), SPILLWAY_AGES (TOPIC/SUBSCRIPTION,…), SPILLWAY_DEFAULT_RETENTION (see topics.ParseRetention), SPILLWAY_LEADER,
 // SPILLWAY_DISPATCHER, SPILLWAY_FAN_OUT, SPILLWAY_ACCOUNT, SPILLWAY_WEBHOOK_ALLOW, SPILLWAY_SQS_KEYS, SPILLWAY_GRANTS,
 // SPILLWAY_DEFAULT_MAX_BACKLOG_BYTES (see topics.ParseMaxBacklog), SPILLWAY_OTHER_ACCOUNTS (warn or refuse),
-// SPILLWAY_PRODUCER_LINGER (0s to 1s; default 5ms) and SPILLWAY_POLL_PAUSE (0s to 1m; default 0s) are optional. The
-// standard AWS variables supply the credentials, CA bundle, endpoints, memory size and Lambda runtime API.
+// SPILLWAY_PRODUCER_LINGER (0s to 1s; default 5ms), SPILLWAY_POLL_PAUSE (0s to 1m; default 0s) and
+// SPILLWAY_POLL_PAUSE_AFTER (0s to 1h; default 0s) are optional. The standard AWS variables supply the credentials, CA
+// bundle, endpoints, memory size and Lambda runtime API.
 //
 // SPILLWAY_FUNCTION_URL=true lets the consume and sqs functions serve their URLs, and SPILLWAY_URL_ADMINS lists who
 // needs no grant there. SPILLWAY_FORWARD_ADMINS lists who needs none for the destination of a forward.
@@ -50,6 +51,9 @@ func FromEnvironment(function string, getenv func(string) string) (Config, error
 		return c, err
 	}
 	if c.PollPause, err = readDuration(getenv, "SPILLWAY_POLL_PAUSE", "0s", wire.MaxPollPause); err != nil {
+		return c, err
+	}
+	if c.PollPauseAfter, err = readDuration(getenv, "SPILLWAY_POLL_PAUSE_AFTER", "0s", wire.MaxPollPauseAfter); err != nil {
 		return c, err
 	}
 	if c.Metrics, err = readMetricsConfig(getenv); err != nil {

@@ -46,8 +46,8 @@ type Config struct {
 	retentionErr error
 	// MaxBacklogBytes is the backlog limit of topics that are created without one. 0 means no limit.
 	MaxBacklogBytes int64
-	// ProducerLinger is announced to producers, and PollPause to consumers. See rest.Deps.
-	ProducerLinger, PollPause time.Duration
+	// ProducerLinger is announced to producers, and PollPause and PollPauseAfter to consumers. See rest.Deps.
+	ProducerLinger, PollPause, PollPauseAfter time.Duration
 	// Leader names the leader function, if this function wakes it. LambdaURL optionally overrides Lambda's endpoint.
 	Leader, LambdaURL string
 	// Dispatcher is the name of the function that dispatches for triggers, or empty.
@@ -105,11 +105,12 @@ type Host struct {
 	// forwardAdmins is Config.ForwardAdmins.
 	forwardAdmins string
 	// url is nil unless the function has a URL.
-	url       *functionURL
-	watched   []string      // Config.Ages
-	linger    time.Duration // Config.ProducerLinger
-	pollPause time.Duration // Config.PollPause
-	compactor compactorWatch
+	url            *functionURL
+	watched        []string      // Config.Ages
+	linger         time.Duration // Config.ProducerLinger
+	pollPause      time.Duration // Config.PollPause
+	pollPauseAfter time.Duration // Config.PollPauseAfter
+	compactor      compactorWatch
 	// undeclaredDeleted is set once trigger.Service.DeleteUndeclared is done.
 	undeclaredDeleted atomic.Bool
 	// claim verifies that the bucket belongs to the table. It is nil when a test supplies the stores.
@@ -136,7 +137,10 @@ func Open(c Config, out io.Writer) (*Host, error) {
 
 // New returns a host on the given stores. It writes logs and metrics to out as JSON lines.
 func New(c Config, d system.Deps, out io.Writer) *Host {
-	h := &Host{Logger: c.Logger(out), watched: c.Ages, linger: c.ProducerLinger, pollPause: c.PollPause, forwardAdmins: c.ForwardAdmins}
+	h := &Host{
+		Logger: c.Logger(out), watched: c.Ages, forwardAdmins: c.ForwardAdmins,
+		linger: c.ProducerLinger, pollPause: c.PollPause, pollPauseAfter: c.PollPauseAfter,
+	}
 	d.Logger = h.Logger
 	if c.retentionErr != nil {
 		h.Logger.Error("defaultRetention is invalid, so new topics keep everything", "error", c.retentionErr)

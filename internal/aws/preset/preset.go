@@ -1,10 +1,11 @@
-// Package preset defines the defaults of the standard and the lean deployment on AWS.
+// Package preset defines the defaults of the standard and the lean deployment on AWS, and the settings of a new stack.
 //
 // The CDK construct, the release template, the deploy commands and the cost model all read them from here. The package
 // imports nothing from the CDK or the AWS SDK, so that any program can use it.
 package preset
 
 import (
+	"maps"
 	"strconv"
 	"time"
 )
@@ -39,6 +40,8 @@ type Settings struct {
 	FunctionMemoryMiB int
 	// PollPause is the longest pause between the short polls of an idle consumer. With 0, consumers always use long polls.
 	PollPause time.Duration
+	// PollPauseAfter is how long a consumer keeps using long polls after its start and after each message.
+	PollPauseAfter time.Duration
 }
 
 // Defaults returns the settings of the named preset. Any name but Lean, including the empty one, selects Standard.
@@ -48,7 +51,25 @@ func Defaults(name string) Settings {
 	}
 	return Settings{
 		RecoveryDays: MaxRecoveryDays, Dashboard: true, AccessLog: true, Alarms: AlarmsAll, Metrics: MetricsAll, FunctionMemoryMiB: 512,
+		PollPauseAfter: time.Minute,
 	}
+}
+
+// NewStack returns the settings with which the deploy commands create a stack of the named preset. For Standard they cost
+// less than Defaults, which cannot change: an update would then shorten the restore window of an existing stack.
+func NewStack(name string) Settings {
+	s := Defaults(name)
+	if name != Lean {
+		s.RecoveryDays, s.Dashboard, s.Metrics, s.PollPause = 3, false, MetricsBulk, 5*time.Second
+	}
+	return s
+}
+
+// NewStackValues returns the settings that a new standard stack records, because they differ from the defaults.
+func NewStackValues() map[string]string {
+	values, defaults := NewStack(Standard).Values(), Defaults(Standard).Values()
+	maps.DeleteFunc(values, func(name, value string) bool { return value == defaults[name] })
+	return values
 }
 
 // Values returns the settings as the deploy commands take them, keyed by name.
@@ -62,5 +83,6 @@ func (s Settings) Values() map[string]string {
 		"metrics":        s.Metrics,
 		"functionMemory": strconv.Itoa(s.FunctionMemoryMiB),
 		"pollPause":      s.PollPause.String(),
+		"pollPauseAfter": s.PollPauseAfter.String(),
 	}
 }

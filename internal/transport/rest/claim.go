@@ -53,6 +53,9 @@ func (s *server) claim(c *requestContext, in *wire.ClaimRequest) error {
 	s.announceOwner(c) // the owner may have changed during the wait
 	if s.PollPause > 0 {
 		c.w.Header().Set(wire.HeaderPollPause, queue.Plain(s.PollPause.Seconds()))
+		if s.PollPauseAfter > 0 {
+			c.w.Header().Set(wire.HeaderPollPauseAfter, queue.Plain(s.PollPauseAfter.Seconds()))
+		}
 	}
 	if claimed.DeliveryInterval > 0 {
 		c.w.Header().Set(wire.HeaderDeliveryInterval, queue.Plain(claimed.DeliveryInterval.Seconds()))

@@ -84,8 +84,8 @@ type Deps struct {
 	MaxResponseBytes int64
 	// ProducerLinger, if positive, is announced in produce responses as wire.HeaderLinger.
 	ProducerLinger time.Duration
-	// PollPause, if positive, is announced in claim responses as wire.HeaderPollPause.
-	PollPause time.Duration
+	// PollPause, if positive, is announced in claim responses as wire.HeaderPollPause, and PollPauseAfter with it.
+	PollPause, PollPauseAfter time.Duration
 	// BaseURL, such as "https://queue.example.com", completes presigned URLs that are paths; empty
 	// means the scheme and host of the request.
 	BaseURL string

@@ -88,6 +88,16 @@ func TestClaimAnnouncesThePollPause(t *testing.T) {
 	}
 }
 
+func TestClaimAnnouncesWhenThePollPauseApplies(t *testing.T) {
+	for _, c := range []struct {
+		pause, after time.Duration
+		want         string
+	}{{5 * time.Second, time.Minute, "60"}, {5 * time.Second, 0, ""}, {0, time.Minute, ""}} {
+		a := newAPI(t, func(d *rest.Deps) { d.PollPause, d.PollPauseAfter = c.pause, c.after })
+		wantEqual(t, wire.HeaderPollPauseAfter, a.do(t, "POST", billing+"/claims", `{}`).Header.Get(wire.HeaderPollPauseAfter), c.want)
+	}
+}
+
 func TestClaimAnnouncesTheIntervalOfARateLimitThatRefillsSlowly(t *testing.T) {
 	for config, want := range map[string]string{
 		`{}`:                                "",

@@ -5,6 +5,9 @@ import "time"
 // MaxPollPause is the largest value of HeaderPollPause.
 const MaxPollPause = time.Minute
 
+// MaxPollPauseAfter is the largest value of HeaderPollPauseAfter.
+const MaxPollPauseAfter = time.Hour
+
 // MaxPollIDBytes is the largest length of HeaderPollID.
 const MaxPollIDBytes = 64
 
@@ -42,6 +45,9 @@ const (
 	// HeaderPollPause, in a claim response, says that the deployment pays for the time that a long poll waits. Consumers
 	// should use short polls while the subscription is quiet, up to this many seconds apart. It is absent otherwise.
 	HeaderPollPause = "Spillway-Poll-Pause"
+	// HeaderPollPauseAfter accompanies HeaderPollPause. Consumers should ignore that pause for this many seconds after their
+	// start and after each message. It is absent if the pause applies at once.
+	HeaderPollPauseAfter = "Spillway-Poll-Pause-After"
 	// HeaderDeliveryInterval, in a claim response, has the average seconds between two deliveries under a rate limit that takes
 	// more than a second to refill. A released message has used up its delivery, so consumers should claim ahead of their
 	// handlers only what that rate soon replaces.
@@ -106,6 +112,6 @@ func ResponseHeaders() []string {
 		"Retry-After", HeaderRequestID, HeaderReplayed, HeaderETag, HeaderNextOffset, HeaderEndOfSegment, HeaderSuccessors,
 		HeaderAcked, HeaderEndOfTopic, HeaderPaused, HeaderMore, HeaderDropped, HeaderWarning, HeaderLinger, HeaderDeployment,
 		HeaderHistory, HeaderPrimaryChanged,
-		HeaderPollPause, HeaderDeliveryInterval, HeaderKeyInterval, HeaderServer, HeaderOwner,
+		HeaderPollPause, HeaderPollPauseAfter, HeaderDeliveryInterval, HeaderKeyInterval, HeaderServer, HeaderOwner,
 	}
 }

@@ -6,7 +6,14 @@ from pathlib import Path
 
 from spillway.claim_size import ClaimSizer
 from spillway.give_back import needs_free_slot, stale_after, starves_other_keys
-from spillway.poll_schedule import DEFAULT_WAIT, MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, PollSchedule, parse_seconds
+from spillway.poll_schedule import (
+    DEFAULT_WAIT,
+    MAX_DELIVERY_INTERVAL,
+    MAX_POLL_PAUSE,
+    MAX_POLL_PAUSE_AFTER,
+    PollSchedule,
+    parse_seconds,
+)
 
 CASES = json.loads((Path(__file__).resolve().parents[2] / "testdata/consumer-rules.json").read_text())
 
@@ -30,14 +37,18 @@ class SharedRulesTest(unittest.TestCase):
     def test_poll_schedule(self) -> None:
         schedule, explicit = PollSchedule(None), PollSchedule(7)
         self.assertEqual((schedule.wait, explicit.wait), (0, 7))
+        now = 0.0
         for step in CASES["polls"]:
+            now += step.get("elapsed", 0) / 1000
             if step["response"] == "failure":
                 schedule.record_failure(0)
                 explicit.record_failure(0)
             else:
                 announced = parse_seconds(step["header"], MAX_POLL_PAUSE)
+                after = parse_seconds(step.get("after_header", ""), MAX_POLL_PAUSE_AFTER)
+                messages, more = int(step["response"] == "messages"), step["response"] == "more"
                 for each in (schedule, explicit):
-                    each.record_response(int(step["response"] == "messages"), step["response"] == "more", announced)
+                    each.record_response(messages, more, announced, after, now)
                 self.assertEqual((1000 * schedule.pause, explicit.pause), (step["pause"], 0), step)
             self.assertEqual((1000 * schedule.wait, explicit.wait), (step.get("wait", 1000 * DEFAULT_WAIT), 7), step)
 
@@ -59,7 +70,7 @@ class PythonRulesTest(unittest.TestCase):
                 self.assertTrue(limit / 2 <= schedule.pause <= limit, (schedule.pause, limit))
             schedule.record_failure(30)
             self.assertEqual(schedule.pause, 30)
-            schedule.record_response(0, False, 0)
+            schedule.record_response(0, False, 0, 0, 0)
 
     def test_one_stall_costs_few_claims(self) -> None:
         sizer = ClaimSizer(1, 30)

@@ -7,6 +7,7 @@ const FIRST_POLL_PAUSE = 0.25;
 const FIRST_RETRY_PAUSE = 0.25;
 const MAX_RETRY_PAUSE = 5;
 export const MAX_POLL_PAUSE = 60;
+export const MAX_POLL_PAUSE_AFTER = 3600;
 export const MAX_DELIVERY_INTERVAL = 31 * 86_400;
 
 /** Chooses the `pause` before the next claim, and the `wait` of that claim. */
@@ -14,7 +15,10 @@ export class PollSchedule {
   pause = 0;
   /** Whether the latest claim succeeded. */
   #connected = false;
-  #announcedPause = 0;
+  /** The time of the first response, or of the latest one with messages. */
+  #activeAt?: number;
+  /** The announced pause, if it applied at the latest response. */
+  #maxPause = 0;
   /** The latest pause since a response had messages. */
   #quietPause = 0;
   /** The latest pause since a claim succeeded, without its jitter. */
@@ -22,28 +26,32 @@ export class PollSchedule {
 
   constructor(readonly explicitWait?: number) {}
 
-  /** Whether the deployment has announced that waiting costs money. */
+  /** Whether the deployment has announced a pause that applies now. */
   get isMetered(): boolean {
-    return this.#announcedPause > 0;
+    return this.#maxPause > 0;
   }
 
   get wait(): number {
     if (this.explicitWait !== undefined) return this.explicitWait;
     if (!this.#connected) return 0; // find out at once whether the server responds, and whether waiting costs money
     if (!this.isMetered) return DEFAULT_WAIT;
-    return this.#quietPause > 0 ? 0 : Math.min(METERED_WAIT, this.#announcedPause);
+    return this.#quietPause > 0 ? 0 : Math.min(METERED_WAIT, this.#maxPause);
   }
 
-  /** `more` means that an empty response does not prove the subscription empty. */
-  recordResponse(messages: number, more: boolean, announcedPause: number): void {
+  /**
+   * `more` means that an empty response does not prove the subscription empty. The announced pause is ignored for
+   * `pauseAfter` seconds after the first response, and after each one with messages.
+   */
+  recordResponse(messages: number, more: boolean, announcedPause: number, pauseAfter: number, now: number): void {
     this.#connected = true;
-    this.#announcedPause = announcedPause;
+    if (messages > 0 || this.#activeAt === undefined) this.#activeAt = now;
+    this.#maxPause = now - this.#activeAt < pauseAfter ? 0 : announcedPause;
     this.#retryPause = 0;
     this.pause = 0;
     if (messages > 0 || !this.isMetered || this.explicitWait !== undefined) {
       this.#quietPause = 0;
     } else if (!more) {
-      this.#quietPause = Math.min(Math.max(FIRST_POLL_PAUSE, 2 * this.#quietPause), announcedPause);
+      this.#quietPause = Math.min(Math.max(FIRST_POLL_PAUSE, 2 * this.#quietPause), this.#maxPause);
       this.pause = this.#quietPause;
     }
   }

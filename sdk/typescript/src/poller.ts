@@ -3,7 +3,7 @@ import type { Claim, Claims } from "./claims.js";
 import { POLL_ID } from "./connection.js";
 import { isRetryable } from "./errors.js";
 import { platform, sleep } from "./platform.js";
-import { MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, parseSeconds, type PollSchedule } from "./poll-schedule.js";
+import { MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, MAX_POLL_PAUSE_AFTER, parseSeconds, type PollSchedule } from "./poll-schedule.js";
 import type { Subscription } from "./subscription.js";
 
 /** The bounds of the seconds by which a claim request may exceed its wait. After a stop, the lower bound applies. */
@@ -43,7 +43,8 @@ export class Poller {
       const { json, headers } = await this.subscription.claim(body, { signal, timeout, headers: sent });
       acks?.finish(json.acked);
       const announcedPause = parseSeconds(headers.get("Spillway-Poll-Pause"), MAX_POLL_PAUSE);
-      this.schedule.recordResponse(json.messages.length, json.more ?? false, announcedPause);
+      const pauseAfter = parseSeconds(headers.get("Spillway-Poll-Pause-After"), MAX_POLL_PAUSE_AFTER);
+      this.schedule.recordResponse(json.messages.length, json.more ?? false, announcedPause, pauseAfter, performance.now() / 1000);
       const interval = (header: string): number => 1000 * parseSeconds(headers.get(header), MAX_DELIVERY_INTERVAL);
       const intervals = { deliveryInterval: interval("Spillway-Delivery-Interval"), keyInterval: interval("Spillway-Key-Interval") };
       return { claims: this.claims.add(json.messages, poll.waitEndsAt), more: json.more, end: json.end, intervals };

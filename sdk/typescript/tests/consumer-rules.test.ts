@@ -8,7 +8,7 @@ import { test } from "node:test";
 const requireInternal = createRequire(createRequire(import.meta.url).resolve("spillway-mq"));
 const { ClaimSizer } = requireInternal("./claim-size.js");
 const { needsFreeSlot, staleAfter, starvesOtherKeys } = requireInternal("./give-back.js");
-const { MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, parseSeconds, PollSchedule } = requireInternal("./poll-schedule.js");
+const { MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, MAX_POLL_PAUSE_AFTER, parseSeconds, PollSchedule } = requireInternal("./poll-schedule.js");
 
 // The tests run in a copy of their folder.
 const casesPath = process.env.CONSUMER_RULES;
@@ -39,12 +39,15 @@ test("claim size: unlimited concurrency", () => {
 test("poll schedule", () => {
   const [schedule, explicit] = [new PollSchedule(), new PollSchedule(7)];
   assert.deepEqual([schedule.wait, explicit.wait], [0, 7]);
-  for (const [step, { response, header, pause, wait = 5000 }] of cases.polls.entries()) {
+  let now = 0;
+  for (const [step, { response, header, after_header = "", elapsed = 0, pause, wait = 5000 }] of cases.polls.entries()) {
+    now += elapsed / 1000;
     if (response === "failure") {
       for (const each of [schedule, explicit]) each.recordFailure(0);
     } else {
       const announced = parseSeconds(header, MAX_POLL_PAUSE);
-      for (const each of [schedule, explicit]) each.recordResponse(response === "messages" ? 1 : 0, response === "more", announced);
+      const after = parseSeconds(after_header, MAX_POLL_PAUSE_AFTER);
+      for (const each of [schedule, explicit]) each.recordResponse(response === "messages" ? 1 : 0, response === "more", announced, after, now);
       assert.deepEqual([step, 1000 * schedule.pause, explicit.pause], [step, pause, 0]);
     }
     assert.deepEqual([step, 1000 * schedule.wait, explicit.wait], [step, wait, 7]);
@@ -60,7 +63,7 @@ test("failed claims back off until one succeeds", () => {
     }
     schedule.recordFailure(30);
     assert.equal(schedule.pause, 30);
-    schedule.recordResponse(0, false, 0);
+    schedule.recordResponse(0, false, 0, 0, 0);
   }
 });
 

@@ -13,6 +13,7 @@ import (
 func pollingScenarios() []scenario {
 	return []scenario{
 		{name: "poll pause", run: pollPause, cli: true},
+		{name: "long polls before the poll pause", run: longPollsBeforePollPause, cli: true},
 		{name: "poll pause with explicit wait", run: pollPauseWithExplicitWait},
 	}
 }
@@ -53,6 +54,29 @@ func pollPause(t *testing.T, f *fixture) {
 	g.setRule(nil)
 	withdrawn := time.Now()
 	g.await(consumer, 1, func(r *request) bool { return r.at.After(withdrawn) && r.claim.Wait > announcedPause.Seconds() })
+	consumer.stop()
+}
+
+// longPollsBeforePollPause checks that a consumer ignores the pause until it has been idle for the announced time.
+func longPollsBeforePollPause(t *testing.T, f *fixture) {
+	f.create(workerTopic, longClaims())
+	g := f.startGateway()
+	announce := func(after string) {
+		g.intercept(isClaim, withHeader(wire.HeaderPollPauseAfter, after, withHeader(wire.HeaderPollPause, fmt.Sprint(announcedPause.Seconds()), g.forward)))
+	}
+	announce("3600")
+	consumer := f.workerWith(settings{}).start(t, "consume", g.url, f.handlerURL)
+	g.await(consumer, 1, isLongPoll)
+	f.expectWorking(consumer)
+	for _, poll := range g.await(consumer, 2, isLongPoll) {
+		if poll.claim.Wait <= announcedPause.Seconds() {
+			t.Fatalf("a poll has wait=%v, want the consumer's default", poll.claim.Wait)
+		}
+	}
+
+	announce("0.001")
+	idle := time.Now()
+	g.await(consumer, 3, func(r *request) bool { return r.at.After(idle) && isClaim(r) && !isLongPoll(r) })
 	consumer.stop()
 }
 

@@ -16,7 +16,7 @@ from .encoding import bytes_of
 from .errors import SpillwayError, api_error, as_spillway_error, is_permanent
 from .health import RequestStatus
 from .outcomes import UNHANDLED, Release
-from .poll_schedule import MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, parse_seconds
+from .poll_schedule import MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, MAX_POLL_PAUSE_AFTER, parse_seconds
 from .received import unix_time
 from .runtime import Wakeup, run_blocking, start_thread
 from .tracing import Telemetry
@@ -70,7 +70,8 @@ class Claims:
         self._on_settled = on_settled
         self._is_ordered = config["ordering"] == "key"
         self.visibility_timeout: float = config["visibility_timeout"]
-        self.announced_pause = 0.0
+        self.announced_pause = self.pause_after = 0.0
+        self.is_metered = False  # as the consumer's PollSchedule
         self.delivery_interval = 0.0  # between two deliveries under a rate limit, as the last response announced it
         self.key_interval = 0.0  # the same for the limit of each key
         self.open_poll: Poll | None = None
@@ -117,6 +118,7 @@ class Claims:
             self.open_poll = None
         self._telemetry.claimed(len(deliveries), time.monotonic() - self._claimed_at, None)
         self.announced_pause = parse_seconds(headers.get("Spillway-Poll-Pause", ""), MAX_POLL_PAUSE)
+        self.pause_after = parse_seconds(headers.get("Spillway-Poll-Pause-After", ""), MAX_POLL_PAUSE_AFTER)
         self.delivery_interval = parse_seconds(headers.get("Spillway-Delivery-Interval", ""), MAX_DELIVERY_INTERVAL)
         self.key_interval = parse_seconds(headers.get("Spillway-Key-Interval", ""), MAX_DELIVERY_INTERVAL)
         self.held.update(deliveries)
@@ -220,7 +222,7 @@ class Claims:
             self._ack_loop_is_idle = False
             now = time.monotonic()
             since = max(since or now, self._claimed_at)  # that claim has carried the earlier acks
-            remaining = since + (ACK_WAIT_METERED if self.announced_pause else ACK_WAIT_BUSY) - now
+            remaining = since + (ACK_WAIT_METERED if self.is_metered else ACK_WAIT_BUSY) - now
             if remaining > 0 and not self._urgent_acks:
                 self._ack_wakeup.wait(remaining)
                 continue

@@ -124,10 +124,12 @@ class Dispatcher:
                 continue
             self._linger()
             claimed = self._claim(schedule)
+            pause, pause_after = self.claims.announced_pause, self.claims.pause_after
+            schedule.record_response(len(claimed.deliveries), claimed.more, pause, pause_after, time.monotonic())
+            self.claims.is_metered = schedule.is_metered
             self._enqueue(claimed.deliveries)
             if claimed.end:
                 self.stop()
-            schedule.record_response(len(claimed.deliveries), claimed.more, self.claims.announced_pause)
             if claimed.was_long_poll and not claimed.deliveries and not claimed.more and not schedule.is_metered:
                 # The jobs after a quiet period may be slow, so measure again unless requests must be saved.
                 with self._lock:
@@ -144,7 +146,7 @@ class Dispatcher:
 
     def _linger(self) -> None:
         """Waits briefly for the handlers that are about to finish."""
-        linger = CLAIM_LINGER_METERED if self.claims.announced_pause else CLAIM_LINGER
+        linger = CLAIM_LINGER_METERED if self.claims.is_metered else CLAIM_LINGER
 
         def all_are_slow() -> bool:
             with self._lock:

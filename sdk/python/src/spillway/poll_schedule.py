@@ -11,6 +11,7 @@ FIRST_POLL_PAUSE = 0.25
 FIRST_RETRY_PAUSE = 0.25
 MAX_RETRY_PAUSE = 5
 MAX_POLL_PAUSE = 60
+MAX_POLL_PAUSE_AFTER = 3600
 MAX_DELIVERY_INTERVAL = 31 * 86400
 
 
@@ -21,14 +22,15 @@ class PollSchedule:
         self.pause = 0.0
         self._explicit_wait = explicit_wait
         self._connected = False  # the latest claim succeeded
-        self._announced_pause = 0.0
+        self._active_at: float | None = None  # of the first response, or the latest one with messages
+        self._max_pause = 0.0  # the announced pause, if it applied at the latest response
         self._quiet_pause = 0.0  # the latest pause since a response had messages
         self._retry_pause = 0.0  # the latest pause since a claim succeeded, without its jitter
 
     @property
     def is_metered(self) -> bool:
-        """Whether the deployment has announced that waiting costs money."""
-        return self._announced_pause > 0
+        """Whether the deployment has announced a pause that applies now."""
+        return self._max_pause > 0
 
     @property
     def wait(self) -> float:
@@ -38,17 +40,22 @@ class PollSchedule:
             return 0  # find out at once whether the server responds, and whether waiting costs money
         if not self.is_metered:
             return DEFAULT_WAIT
-        return 0 if self._quiet_pause else min(METERED_WAIT, self._announced_pause)
+        return 0 if self._quiet_pause else min(METERED_WAIT, self._max_pause)
 
-    def record_response(self, messages: int, more: bool, announced_pause: float) -> None:
-        """`more` means that an empty response does not prove the subscription empty."""
+    def record_response(self, messages: int, more: bool, max_pause: float, pause_after: float, now: float) -> None:
+        """`more` means that an empty response does not prove the subscription empty.
+
+        `max_pause` is ignored for `pause_after` seconds after the first response and each one with messages.
+        """
         self._connected = True
-        self._announced_pause = announced_pause
+        if messages or self._active_at is None:
+            self._active_at = now
+        self._max_pause = 0 if now - self._active_at < pause_after else max_pause
         self.pause = self._retry_pause = 0
         if messages or not self.is_metered or self._explicit_wait is not None:
             self._quiet_pause = 0
         elif not more:
-            self.pause = self._quiet_pause = min(max(FIRST_POLL_PAUSE, 2 * self._quiet_pause), announced_pause)
+            self.pause = self._quiet_pause = min(max(FIRST_POLL_PAUSE, 2 * self._quiet_pause), self._max_pause)
 
     def record_failure(self, retry_after: float) -> None:
         self._connected = False
