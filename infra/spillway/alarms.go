@@ -166,13 +166,18 @@ func (s *Spillway) addAlarm(a *alarm) {
 	s.Alarms[a.id] = created
 }
 
-// runsMetric counts the scheduled runs of f. With bulk metrics an idle run writes nothing, so Lambda's count of
-// invocations takes its place. That count also includes the requests that f serves.
+// runsMetric counts the scheduled runs of f. With bulk metrics an idle run writes nothing, so one of Lambda's
+// free metrics takes its place.
 func (s *Spillway) runsMetric(f Function, period time.Duration) awscloudwatch.Metric {
-	if s.props.Metrics == MetricsBulk {
-		return s.functionMetric(f, "Invocations", "Sum", period)
+	switch {
+	case s.props.Metrics != MetricsBulk:
+		return s.customMetric(f, emf.Runs, "Sum", period)
+	case f == Leader:
+		// Invocations would include the API requests that the leader serves, which would hide a schedule that has stopped.
+		// Wake-ups count here too, so a woken leader checks for overdue work itself.
+		return s.functionMetric(f, "AsyncEventsReceived", "Sum", period)
 	}
-	return s.customMetric(f, emf.Runs, "Sum", period)
+	return s.functionMetric(f, "Invocations", "Sum", period)
 }
 
 func (s *Spillway) problemsMetric() awscloudwatch.Metric {

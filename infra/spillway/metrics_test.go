@@ -67,7 +67,7 @@ func written(t *testing.T) []series {
 func fromAWS() []series {
 	var out []series
 	for _, s := range []struct{ namespace, dimensions, names string }{
-		{"AWS/Lambda", "FunctionName", "Invocations Errors Throttles Duration ConcurrentExecutions"},
+		{"AWS/Lambda", "FunctionName", "Invocations Errors Throttles Duration ConcurrentExecutions AsyncEventsReceived"},
 		{"AWS/Lambda", "FunctionName", "UrlRequestCount Url4xxCount Url5xxCount UrlRequestLatency"},
 		{"AWS/ApiGateway", "ApiId", "4xx 5xx Count Latency IntegrationLatency DataProcessed"},
 		{"AWS/DynamoDB", "TableName", "ReadThrottleEvents WriteThrottleEvents ConsumedReadCapacityUnits ConsumedWriteCapacityUnits"},

@@ -76,7 +76,7 @@ func synthPresets(t *testing.T) *presetStacks {
 	props.Dashboard, props.AccessLog, props.FunctionURLs = new(true), new(true), new(false)
 	props.Alarms, props.Metrics, props.RecoveryDays = spillway.AlarmsAll, spillway.MetricsAll, 35
 	props.Produce.MemoryMiB, props.Consume.MemoryMiB, props.SQS.MemoryMiB = 512, 512, 512
-	props.PollPause = spillway.NoPollPause
+	props.PollPause, props.PollPauseAfter = spillway.NoPollPause, time.Minute
 	stacks.restored = parse(t, deployment("restored", props, nil), "Queue")
 
 	app = deployment("mixed", spillway.Props{
@@ -112,6 +112,9 @@ func TestPresets(t *testing.T) {
 func testPollPause(t *testing.T, s *presetStacks) {
 	for tpl, pause := range map[*template]string{s.lean: "5s", s.restored: "0s", s.mixed: "0s"} {
 		want(t, function(t, tpl, spillway.Consume), map[string]any{"Environment.Variables.SPILLWAY_POLL_PAUSE": pause})
+	}
+	for tpl, after := range map[*template]string{s.lean: "0s", s.restored: "1m0s", s.mixed: "1m0s"} {
+		want(t, function(t, tpl, spillway.Consume), map[string]any{"Environment.Variables.SPILLWAY_POLL_PAUSE_AFTER": after})
 	}
 }
 
@@ -257,7 +260,7 @@ func testAllAlarmsWithBulkMetrics(t *testing.T, s *presetStacks) {
 		}
 	}
 	for id, name := range map[string]string{
-		"LeaderNotRun": "Invocations", "CompactorNotRun": "Invocations", "ApiErrors": "5xx",
+		"LeaderNotRun": "AsyncEventsReceived", "CompactorNotRun": "Invocations", "ApiErrors": "5xx",
 		"SpillwayFunctionUrlErrors": "Url5xxCount", "SqsFunctionUrlErrors": "Url5xxCount",
 	} {
 		want(t, tpl.one(t, "AWS::CloudWatch::Alarm", id), map[string]any{"MetricName": name})

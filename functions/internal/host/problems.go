@@ -55,10 +55,24 @@ func (h *Host) checkOverdue(ctx context.Context, kinds []string) error {
 	if overdue {
 		kinds = append(kinds, maintenance.OverdueCompactor)
 	}
-	if len(kinds) > 0 {
-		err = errors.Join(err, errors.New("background work is overdue: "+maintenance.DescribeOverdue(kinds)))
+	return errors.Join(err, overdueError(kinds))
+}
+
+// checkTicks fails a wake-up if the work of the ticks is overdue. With bulk metrics, the alarm LeaderNotRun counts wake-ups as
+// runs, so a busy stack whose schedule has stopped would otherwise raise no alarm.
+func (h *Host) checkTicks(ctx context.Context) error {
+	if !h.metrics.Bulk {
+		return nil
 	}
-	return err
+	kinds, _ := h.System.Maintenance.Overdue(ctx) // the next wake-up checks again
+	return overdueError(kinds)
+}
+
+func overdueError(kinds []string) error {
+	if len(kinds) == 0 {
+		return nil
+	}
+	return errors.New("background work is overdue: " + maintenance.DescribeOverdue(kinds))
 }
 
 func (h *Host) isCompactorOverdue(ctx context.Context) (bool, error) {

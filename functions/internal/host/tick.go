@@ -28,6 +28,7 @@ func (h *Host) Run(ctx context.Context, e event.Leader) (err error) {
 		if report.Redrives > 0 && !e.ScaleOnly {
 			err = errors.Join(err, h.redrive(ctx))
 		}
+		err = errors.Join(err, h.checkTicks(ctx))
 	} else {
 		err = errors.Join(h.deleteUndeclared(ctx, e), h.maintain(ctx))
 	}
