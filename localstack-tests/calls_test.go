@@ -122,10 +122,16 @@ func schedules(t *testing.T, d *deployment) {
 func (d *deployment) awaitReportedPromotion(t *testing.T) {
 	t.Helper()
 	eventually(t, "the leader's metrics report a promotion", func() bool {
-		return slices.ContainsFunc(d.logs(t, d.stack, "Leader"), func(line string) bool {
-			var r run
-			return json.Unmarshal([]byte(line), &r) == nil && r.Promoted > 0
-		})
+		return d.reported(t, "Leader", func(r run) bool { return r.Promoted > 0 })
+	})
+}
+
+// reported reports whether a line of the function's metrics matches. Unlike runs, it also works with bulk metrics.
+func (d *deployment) reported(t *testing.T, function string, matches func(run) bool) bool {
+	t.Helper()
+	return slices.ContainsFunc(d.logs(t, d.stack, function), func(line string) bool {
+		var r run
+		return json.Unmarshal([]byte(line), &r) == nil && matches(r)
 	})
 }
 

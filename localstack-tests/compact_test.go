@@ -41,7 +41,7 @@ func compacted(t *testing.T, d *deployment) {
 	}
 	s.compactUntilDeleted(t, doomed)
 	eventually(t, "the compactor's metrics report a deletion", func() bool {
-		return slices.ContainsFunc(d.runs(t, d.stack, "Compactor"), func(r run) bool { return r.Deleted > 0 })
+		return d.reported(t, "Compactor", func(r run) bool { return r.Deleted > 0 })
 	})
 }
 

@@ -75,7 +75,7 @@ func TestSQSSource(t *testing.T) {
 	}
 	t.Run("a trigger and a split", func(t *testing.T) { sourceUnderLoad(t, d, queue.QueueURL) })
 
-	within(t, 150*time.Second, "a run of the leader, which the doctor expects", func() bool { return len(d.runs(t, d.stack, "Leader")) > 0 })
+	s.tick(t) // the doctor expects a recent run of the leader
 	// Emulators ignore these parts of the template.
 	s.ttl(t, true)
 	s.recovery(t, true)

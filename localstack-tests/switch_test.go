@@ -34,13 +34,14 @@ func switchedToLean(t *testing.T, w *deployer, old *deployment) {
 	})
 }
 
-// switchedToStandard switches a lean deployment to the default settings.
+// switchedToStandard switches a lean deployment to the settings of a new standard stack.
 func switchedToStandard(t *testing.T, w *deployer, old *deployment) *deployment {
 	d := redeployed(t, w, old, "preset=standard")
 	s := newResourceEditor(t, d)
 	if alarms, versioned := len(s.listAlarms(t)), s.versioned(t); d.FunctionUrl != "" || alarms <= 3 || !versioned {
 		t.Errorf("got the function URL %q, %d alarms and versioning %v", d.FunctionUrl, alarms, versioned)
 	}
+	newStack(t, d)
 	if a := old.call(t, "GET", "/v1/topics", nil); a.status < 400 {
 		t.Errorf("the function URL is still there: %v", a)
 	}

@@ -51,6 +51,7 @@ func (d *deployment) deploy(ctx context.Context) error {
 	if err := d.account.CheckStore(ctx, settings); err != nil {
 		return err
 	}
+	d.printLines(deployed.InitialNotice(d.stack.Initial(d.given)))
 	d.printLines(deployed.Tradeoffs(settings))
 	if loss := d.stack.RestoreLoss(settings); loss != "" && !d.endRestoreWindow {
 		if err := d.confirm(ctx, loss); err != nil {

@@ -106,6 +106,20 @@ func TestPlainDeployKeepsSettings(t *testing.T) {
 	}
 }
 
+func TestCreationRecordsCheaperSettings(t *testing.T) {
+	w := new(fakeAccount)
+	if err := w.run(t, false, nil, "dashboard=true"); err != nil {
+		t.Fatal(err)
+	}
+	if want := "tools/cdk deploy -c dashboard=true -c metrics=bulk -c pollPause=5s -c recoveryDays=3 --force"; !slices.Contains(w.ran, want) {
+		t.Errorf("ran %q, want %q", w.ran, want)
+	}
+	if text := w.output.String(); !strings.Contains(text, "recoveryDays=3: lost data can be restored for 3 days (recoveryDays=35)") ||
+		strings.Contains(text, "dashboard=false") {
+		t.Errorf("the output does not explain exactly the recorded settings: %s", text)
+	}
+}
+
 // Switching to the lean preset runs nothing until the user confirms that the restore window ends.
 func TestEndingRestoreWindowNeedsConfirmation(t *testing.T) {
 	for name, tc := range map[string]struct {

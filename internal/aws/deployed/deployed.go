@@ -16,10 +16,15 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go"
+
+	"github.com/spillway-mq/spillway/internal/aws/preset"
 )
 
 // Output is the name of the stack output that holds the settings as a JSON object.
 const Output = "Settings"
+
+// CodeBucketParameter is a parameter that only the template of a release has.
+const CodeBucketParameter = "codeBucket"
 
 // Stack describes a deployed stack.
 type Stack struct {
@@ -93,6 +98,11 @@ func (a *Account) Read(ctx context.Context, name string) (*Stack, error) {
 	return s, nil
 }
 
+// FromRelease reports whether a stack was deployed from a release, rather than by the CDK.
+func FromRelease(s *types.Stack) bool {
+	return slices.ContainsFunc(s.Parameters, func(p types.Parameter) bool { return aws.ToString(p.ParameterKey) == CodeBucketParameter })
+}
+
 // completed reports whether a stack has been created, whatever happened to it later.
 func completed(status types.StackStatus) bool {
 	return !slices.Contains([]types.StackStatus{
@@ -102,12 +112,19 @@ func completed(status types.StackStatus) bool {
 }
 
 // Next returns the settings for the next deployment: the stack's, overridden by given, where an empty value restores
-// the default. The store may change only if replace names the table in use.
+// the default. A stack that becomes a standard one also gets the settings of Initial. The store may change only if
+// replace names the table in use.
 func (s *Stack) Next(given map[string]string, replace string) (map[string]string, error) {
 	next := maps.Clone(s.Settings)
 	if auth, ok := given["auth"]; ok && auth != "jwt" {
 		maps.DeleteFunc(next, func(key, _ string) bool { return strings.HasPrefix(key, "jwt") })
 	}
+	if s.switchesToLean(given) {
+		// These values would override the preset. Losing the restore window needs a confirmation, which says how to keep it.
+		recorded := preset.NewStackValues()
+		maps.DeleteFunc(next, func(key, value string) bool { return recorded[key] == value })
+	}
+	maps.Copy(next, s.Initial(given))
 	maps.Copy(next, given)
 	if s.Settings["table"] == "" && next["bucket"] == s.Bucket && next["table"] == s.Table {
 		next["bucket"], next["table"] = "", "" // the stack keeps its own store instead of adopting it

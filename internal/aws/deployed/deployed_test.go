@@ -167,10 +167,6 @@ func TestNext(t *testing.T) {
 			}
 		})
 	}
-	nothing := &deployed.Stack{Name: "S", Settings: given{}}
-	if next, err := nothing.Next(adopted, ""); err != nil || !maps.Equal(next, adopted) {
-		t.Errorf("Next for a new stack = %v, %v; want the given settings", next, err)
-	}
 }
 
 func TestStore(t *testing.T) {

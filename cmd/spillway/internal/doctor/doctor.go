@@ -41,7 +41,7 @@ func Examine(f *Facts) []Finding {
 	return slices.Concat(
 		checkCaller(f), checkClock(f), checkStack(f), checkAPI(f), checkURLs(f), checkVersion(f),
 		checkTable(f), checkBucket(f), checkFunctions(f), checkSchedules(f), checkLeaderRan(f), checkAlarms(f),
-		checkSources(f), checkRights(f),
+		checkSources(f), checkRights(f), checkSavings(f),
 	)
 }
 

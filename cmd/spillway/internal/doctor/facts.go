@@ -145,6 +145,8 @@ type Stack struct {
 	// NeedsRestore and NeedsOnDemand report that the stack's settings ask for a restore window and for on-demand capacity.
 	// Both are false for a stack that does not publish its settings, such as one that embeds the construct.
 	NeedsRestore, NeedsOnDemand bool
+	// FromRelease reports that the stack has the template of a release, and not one that the CDK has synthesized for it.
+	FromRelease bool
 	// EssentialAlarms reports that the stack has only the three essential alarms.
 	EssentialAlarms bool
 	// OtherEndpoint reports that the given endpoint is an AWS address which is not among the stack's URLs.

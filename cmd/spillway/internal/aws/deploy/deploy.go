@@ -113,6 +113,7 @@ func (d *Deployer) Deploy(ctx context.Context, r *Release, o Options) (*Outcome,
 			return nil, err
 		}
 	}
+	o.Set = r.clearUnsupported(o.Set, current.Initial(o.Set))
 	settings, err := current.Next(o.Set, o.ReplaceStore)
 	if err != nil {
 		return nil, conflict(o.Stack, "%v", err)
@@ -159,7 +160,7 @@ func (d *Deployer) Deploy(ctx context.Context, r *Release, o Options) (*Outcome,
 
 // confirmTradeoffs reports what the settings give up, and asks for confirmation if they end the stack's restore window.
 func (d *Deployer) confirmTradeoffs(ctx context.Context, current *deployed.Stack, settings map[string]string, o Options) error {
-	for _, line := range deployed.Tradeoffs(settings) {
+	for _, line := range slices.Concat(deployed.InitialNotice(current.Initial(o.Set)), deployed.Tradeoffs(settings)) {
 		d.progress(line)
 	}
 	switch loss := current.RestoreLoss(settings); {
@@ -246,9 +247,7 @@ func (d *Deployer) Remove(ctx context.Context, name string) (*Outcome, error) {
 	if err := d.dropDefaults(ctx, s, current.Settings); err != nil {
 		return nil, err
 	}
-	done := &Outcome{Stack: name, Outputs: s.outputs(), Settings: current.Settings, ByMake: !slices.ContainsFunc(s.Parameters, func(p types.Parameter) bool {
-		return aws.ToString(p.ParameterKey) == codeBucket
-	})}
+	done := &Outcome{Stack: name, Outputs: s.outputs(), Settings: current.Settings, ByMake: !deployed.FromRelease((*types.Stack)(s))}
 	if current.Table != "" {
 		done.Settings["table"], done.Settings["bucket"] = current.Table, current.Bucket
 	}

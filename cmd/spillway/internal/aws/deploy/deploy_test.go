@@ -3,6 +3,7 @@ package deploy_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
+	"github.com/spillway-mq/spillway/internal/aws/preset"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 )
 
@@ -24,7 +26,11 @@ func release(t *testing.T, content string, more ...string) *deploy.Release {
 	parameters += `,"preset":{"Type":"String","Default":"","AllowedValues":["","standard","lean"],"ConstraintDescription":"must be standard or lean"},` +
 		`"recoveryDays":{"Type":"String","Default":"","AllowedPattern":"[0-9]?","ConstraintDescription":"must be 0 to 9"}`
 	for _, name := range more {
-		parameters += fmt.Sprintf(`,%q:{"Type":"Number","Default":"1"}`, name)
+		if preset.NewStackValues()[name] != "" {
+			parameters += fmt.Sprintf(`,%q:{"Type":"String","Default":""}`, name)
+		} else {
+			parameters += fmt.Sprintf(`,%q:{"Type":"Number","Default":"1"}`, name)
+		}
 	}
 	for name, text := range map[string]string{
 		"template.json":               `{"Parameters":{` + parameters + `},"Mappings":{"Archives":{"arm64":{"processor":"arm64","produce":"produce-` + content + `.zip"}}}}`,
@@ -102,7 +108,7 @@ func TestRedeployKeepsSettingsAndStore(t *testing.T) {
 	if err != nil || w.stack != nil || done.ByMake {
 		t.Errorf("Remove = %+v, %v; want the stack removed and ByMake false", done, err)
 	}
-	if want := "age=900 bucket=bucket-of-" + table + " logLevel=info table=" + table; deployed.Text(done.Settings) != want {
+	if want := "age=900 bucket=bucket-of-" + table + " logLevel=info recoveryDays=3 table=" + table; deployed.Text(done.Settings) != want {
 		t.Errorf("settings for redeploying = %v, want %s", done.Settings, want)
 	}
 	if got := w.mustDeploy(t, first, deploy.Options{Stack: "Spillway", Set: done.Settings}); got != table {
@@ -111,6 +117,34 @@ func TestRedeployKeepsSettingsAndStore(t *testing.T) {
 	if got := w.mustDeploy(t, second, options()); got != table {
 		t.Errorf("updated: table = %s, want %s", got, table)
 	}
+}
+
+// Only the deployment that creates a stack records the cheaper settings, and it says so.
+func TestCreationRecordsCheaperSettings(t *testing.T) {
+	t.Parallel()
+	const cheaper = "dashboard=false metrics=bulk pollPause=5s recoveryDays=3"
+	r := release(t, "one", "dashboard", "metrics", "pollPause")
+	expect := func(w *fakeAWS, o deploy.Options, want string, wantNotice bool) {
+		t.Helper()
+		var reported []string
+		if _, err := w.deployer(t, func(line string) { reported = append(reported, line) }).Deploy(t.Context(), r, o); err != nil {
+			t.Fatal(err)
+		}
+		got := maps.Clone(w.stack.parameters)
+		maps.DeleteFunc(got, func(name, value string) bool { return value == "" || preset.NewStackValues()[name] == "" })
+		if notice := strings.Contains(strings.Join(reported, "\n"), "recoveryDays=3"); deployed.Text(got) != want || notice != wantNotice {
+			t.Errorf("%v: got the parameters %v and the output %q, want %q", o.Set, got, reported, want)
+		}
+	}
+	w := newFakeAWS()
+	w.fail = "table limit exceeded"
+	w.mustFail(t, r, options(), exit.Conflict, "ROLLBACK_COMPLETE")
+	expect(w, options(), cheaper, true)
+	expect(w, options("logLevel=warn"), cheaper, false)
+
+	older := newFakeAWS()
+	expect(older, options("dashboard=", "metrics=", "pollPause=", "recoveryDays="), "", false)
+	expect(older, options("logLevel=warn"), "", false)
 }
 
 // A deployment that ends the restore window calls nothing that changes the account until the user confirms it.

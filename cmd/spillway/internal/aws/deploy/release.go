@@ -22,6 +22,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/cloudformation/types"
 
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -92,7 +93,7 @@ func Open(path string) (*Release, error) {
 func (r *Release) Close() error { return r.close() }
 
 // codeBucket is the parameter that names the bucket with the archives.
-const codeBucket = "codeBucket"
+const codeBucket = deployed.CodeBucketParameter
 
 // parameterValues returns the value of each parameter: its setting, or else its default.
 func (r *Release) parameterValues(settings map[string]string) (list []types.Parameter, err error) {
@@ -127,6 +128,19 @@ func (r *Release) parameterValues(settings map[string]string) (list []types.Para
 		list = append(list, types.Parameter{ParameterKey: &name, ParameterValue: &value})
 	}
 	return list, nil
+}
+
+// clearUnsupported returns a copy of set with an empty value for each initial setting that the release lacks, so that an
+// earlier release can still create a stack.
+func (r *Release) clearUnsupported(set, initial map[string]string) map[string]string {
+	cleared := make(map[string]string)
+	for name := range initial {
+		if _, ok := r.Parameters[name]; !ok {
+			cleared[name] = ""
+		}
+	}
+	maps.Copy(cleared, set)
+	return cleared
 }
 
 // settings returns the names of the release's settings in alphabetical order.

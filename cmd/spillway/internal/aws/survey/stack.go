@@ -93,6 +93,7 @@ func (s *surveyor) readStack(stack *types.Stack) {
 	f.Outputs = outputs
 	out.Name, out.Status, out.Version = aws.ToString(stack.StackName), string(stack.StackStatus), outputs["Version"]
 	out.Changed = aws.ToTime(cmp.Or(stack.LastUpdatedTime, stack.CreationTime))
+	out.FromRelease = deployed.FromRelease(stack)
 	var settings map[string]string
 	if json.Unmarshal([]byte(outputs[deployed.Output]), &settings) == nil {
 		out.NeedsRestore = !deployed.NoRecovery(settings)

@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
+	"github.com/spillway-mq/spillway/internal/aws/preset"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/setting"
 )
@@ -39,7 +40,7 @@ func DeployCommand(env *app.Env) *cobra.Command {
 	var at stackFlags
 	var o deploy.Options
 	var set []string
-	var preset string
+	var presetName string
 	var endRestoreWindow bool
 	c := &cobra.Command{
 		Use:   "deploy [RELEASE]",
@@ -54,8 +55,11 @@ spillway-releases-ACCOUNT-REGION, which is created if necessary.
 Omitted settings keep their values, and an empty value restores the default. docs/reference/aws.md describes them:
 arch, logLevel, defaultRetention, rateLimit, burstLimit, sqsRateLimit, sqsBurstLimit, oldestMessageAge, alarmTopic,
 auth, jwtIssuer, jwtAudience, sqsKeys, forwardAdmins, producerLinger, bucket, table, preset, recoveryDays,
-dashboard, accessLog, alarms, metrics, functionUrls, functionMemory, pollPause, apiConcurrency, tableCapacity,
-defaultMaxBacklogBytes, strictAccount, fanOutMemory, permissionsBoundary.
+dashboard, accessLog, alarms, metrics, functionUrls, functionMemory, pollPause, pollPauseAfter, apiConcurrency,
+tableCapacity, defaultMaxBacklogBytes, strictAccount, fanOutMemory, permissionsBoundary.
+
+A new standard stack gets these cheaper settings, unless you give others. An update keeps the settings it finds.
+  ` + deployed.Text(preset.NewStackValues()) + `
 
 --preset lean deploys at the lowest cost, and gives up point-in-time restore and most monitoring
 (docs/guides/lean.md). Its clients should use the output FunctionUrl, because API Gateway bills every request to
@@ -73,7 +77,7 @@ To protect your messages, a change that would switch the API to another bucket o
   spillway deploy ../v1.2.0/spillway-aws.zip`,
 		RunE: func(c *cobra.Command, args []string) (err error) {
 			if c.Flags().Changed("preset") {
-				set = append(set, "preset="+preset)
+				set = append(set, "preset="+presetName)
 			}
 			if o.Set, err = setting.Pairs("--set", set); err != nil {
 				return err
@@ -91,7 +95,7 @@ To protect your messages, a change that would switch the API to another bucket o
 	at.register(c)
 	fs := c.Flags()
 	fs.StringArrayVar(&set, "set", nil, "a setting, as `name=value`; may be repeated")
-	fs.StringVar(&preset, "preset", "", "`name` of the defaults to use: standard or lean (default: as deployed, or standard)")
+	fs.StringVar(&presetName, "preset", "", "`name` of the defaults to use: standard or lean (default: as deployed, or standard)")
 	fs.BoolVar(&endRestoreWindow, "end-restore-window", false, "confirm that --preset lean or recoveryDays=0 may end the stack's restore window")
 	fs.BoolVar(&o.DryRun, "dry-run", false, "upload the release and print what would change, without changing the stack")
 	fs.StringVar(&o.ReplaceStore, "replace-store", "", "confirm that the deployment may stop using this `table` and its bucket")

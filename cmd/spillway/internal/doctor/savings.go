@@ -1,0 +1,48 @@
+package doctor
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
+	"github.com/spillway-mq/spillway/internal/aws/preset"
+)
+
+// savings describes each setting of preset.NewStackValues. A test compares the figures with the cost model.
+var savings = map[string]string{
+	"dashboard": "$3.00 a month without the dashboard",
+	"metrics":   "$2.42 a month or more with bulk metrics",
+	"pollPause": "$19 a month for each idle worker, which then takes up to 5 seconds to notice a message",
+	"recoveryDays": "91% of the cost of deleted objects with a restore window of 3 days instead of 35 " +
+		"(this permanently expires the older restore history)",
+}
+
+// checkSavings says what a stack would save with the settings of a new one. It skips the settings that the stack has
+// chosen. Its status is always OK, because nothing is wrong with such a stack.
+func checkSavings(f *Facts) []Finding {
+	var settings map[string]string
+	if f.Stack.Failure != nil || json.Unmarshal([]byte(f.Outputs[deployed.Output]), &settings) != nil || settings["preset"] == preset.Lean {
+		return nil
+	}
+	cheaper := preset.NewStackValues()
+	maps.DeleteFunc(cheaper, func(name, _ string) bool {
+		return settings[name] != "" || name == "recoveryDays" && settings["table"] != "" // an adopted table keeps its window
+	})
+	if len(cheaper) == 0 {
+		return nil
+	}
+	stack := f.Stack.Value
+	command := "spillway deploy --stack " + stack.Name
+	var parts []string
+	for _, name := range slices.Sorted(maps.Keys(cheaper)) {
+		parts = append(parts, savings[name])
+		command += " --set " + name + "=" + cheaper[name]
+	}
+	if !stack.FromRelease { // a release may lack some of its settings
+		cheaper["stack"] = stack.Name
+		command = deployed.MakeDeploy(cheaper)
+	}
+	return []Finding{check{"stack.cost", stack.Name}.ok("could save %s. To do so, run: %s", strings.Join(parts, "; "), command)}
+}

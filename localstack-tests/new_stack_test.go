@@ -1,0 +1,37 @@
+//go:build localstack
+
+package localstack
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+// newStack checks what a standard stack with the cheaper settings announces, and what it keeps.
+func newStack(t *testing.T, d *deployment) {
+	s := newResourceEditor(t, d)
+	if alarms, versioned := len(s.listAlarms(t)), s.versioned(t); alarms != 17 || !versioned {
+		t.Errorf("got %d alarms and versioning %v, want 17 and versioning", alarms, versioned)
+	}
+	d.topic(t, "new-stack", object{}, object{})
+	header := d.call(t, "POST", "/v1/topics/new-stack/subscriptions/s/claims", object{}).header
+	if pause, after := header.Get(wire.HeaderPollPause), header.Get(wire.HeaderPollPauseAfter); pause != "5" || after != "60" {
+		t.Errorf("the stack announces a pause of %q after %q, want 5 after 60", pause, after)
+	}
+	eventually(t, "the log records the creation of the topic", func() bool {
+		return slices.ContainsFunc(d.logs(t, d.stack, "Leader"), func(line string) bool {
+			return strings.Contains(line, `"operation":"createTopic"`) && strings.Contains(line, `"new-stack"`)
+		})
+	})
+}
+
+// savings checks the doctor's advice for a stack without the cheaper settings.
+func savings(t *testing.T, p *program, d *deployment) {
+	want := "make deploy CONTEXT='-c dashboard=false -c metrics=bulk -c pollPause=5s -c recoveryDays=3 -c stack=" + d.stack + "'"
+	if out, _ := p.run(t, 0, "", "doctor", "--stack", d.stack); !strings.Contains(out, want) {
+		t.Errorf("want %s in:\n%s", want, out)
+	}
+}
