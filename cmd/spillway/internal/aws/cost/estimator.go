@@ -42,7 +42,7 @@ func (w *Workload) withoutPrices() Workload {
 
 // idleOf returns the result of IdleOf.
 func (e *Estimator) idleOf(ctx context.Context, s Stack) (Idle, error) {
-	s.PollPause = 0 // it affects only workers
+	s.PollPause, s.PollPauseAfter = 0, 0 // they affect only workers
 	return e.idle.get(s, func() (Idle, error) { return IdleOf(ctx, s) })
 }
 

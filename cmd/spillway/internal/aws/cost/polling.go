@@ -15,7 +15,7 @@ const (
 	defaultMaxMessages = 1000
 	// defaultWait is the long poll of the Python and TypeScript SDKs if no pause is announced. Go's is longer, and costs slightly less.
 	defaultWait = 5 * time.Second
-	// If a pause is announced, a claim with messages is followed by a long poll of meteredWait. After an empty claim, the
+	// If a pause applies at once, a claim with messages is followed by a long poll of meteredWait. After an empty claim, the
 	// pauses between short polls double from firstPollPause.
 	meteredWait    = 2 * time.Second
 	firstPollPause = 250 * time.Millisecond
@@ -62,7 +62,7 @@ func simulatePolling(w Workload, gap time.Duration) polling {
 func simulateIdleWorker(w Workload) polling {
 	var waits Waits
 	worker := newWorker(w, &waits)
-	worker.pollUntil(maxGap) // long enough to reach the longest pause
+	worker.pollUntil(w.settlingTime()) // long enough to reach the longest pause
 	start := worker.nextCheck
 	waits = Waits{}
 	worker.pollUntil(start + time.Minute)
@@ -73,9 +73,11 @@ func simulateIdleWorker(w Workload) polling {
 type worker struct {
 	// longPoll is the wait of its long polls, and announcedPause the pause that the stack announces, or 0.
 	longPoll, announcedPause time.Duration
-	maxInterval, cycle       time.Duration
-	piggybackAcks            bool
-	waits                    *Waits
+	// The pause applies from pauseAfter after activeAt, which is when the worker started or last received messages.
+	pauseAfter, activeAt time.Duration
+	maxInterval, cycle   time.Duration
+	piggybackAcks        bool
+	waits                *Waits
 
 	// nextCheck is when the function next checks the table for messages.
 	nextCheck time.Duration
@@ -95,11 +97,17 @@ func newWorker(w Workload, waits *Waits) *worker {
 		k.longPoll = queue.MaxWait
 	} else if w.Stack.PollPause > 0 {
 		k.announcedPause = max(w.Stack.PollPause, k.cycle) // a worker cannot poll faster than its requests complete
-		k.longPoll = min(meteredWait, w.Stack.PollPause)
+		k.pauseAfter = w.Stack.PollPauseAfter
+		if k.pauseAfter == 0 {
+			k.longPoll = min(meteredWait, w.Stack.PollPause)
+		}
 	}
 	k.startClaim(k.longPoll)
 	return k
 }
+
+// settlingTime returns a time after its last message at which a worker has surely reached the longest pause.
+func (w *Workload) settlingTime() time.Duration { return w.Stack.PollPauseAfter + maxGap }
 
 // claimCycle returns the time from when a claim finds messages until the worker's next claim checks for more.
 func (w *Workload) claimCycle() time.Duration {
@@ -117,6 +125,7 @@ func (k *worker) startClaim(wait time.Duration) {
 
 // receive ends the current claim with messages, and starts the next one.
 func (k *worker) receive() {
+	k.activeAt = k.nextCheck
 	k.nextCheck += k.cycle
 	k.pause = firstPollPause
 	k.carriesAcks = k.piggybackAcks
@@ -151,7 +160,7 @@ func (k *worker) sleep() {
 
 func (k *worker) endEmptyClaim() {
 	k.waits.EmptyClaims++
-	if k.announcedPause == 0 {
+	if k.announcedPause == 0 || k.nextCheck-k.activeAt < k.pauseAfter {
 		k.startClaim(k.longPoll)
 		return
 	}

@@ -125,6 +125,13 @@ func sqsConsumeRequests(w Workload) float64 {
 	return (ceil(messages*float64(w.Size), sqsChunk) + 1) / messages
 }
 
+// sqsEmptyPolls returns the long polls per message that end empty, for the workers of all groups. Each batch that arrives
+// ends one poll early.
+func sqsEmptyPolls(w Workload) float64 {
+	perSecond := max(0, float64(w.Workers)/longPoll-w.Rate/float64(w.Batch))
+	return float64(w.Groups) * perSecond / w.Rate
+}
+
 // sqs prices one queue per group, with a send, a receive and a delete for each batch. A queue cannot replay, so a replay
 // sends the messages again. An oversized body goes through S3, as with AWS's extended client, and is deleted once received.
 func sqs(w Workload, usd float64) float64 {
@@ -133,7 +140,7 @@ func sqs(w Workload, usd float64) float64 {
 		return sqs(w, usd) + requests().Puts + w.readers()*requests().Gets
 	}
 	queues := max(w.readers(), 1) // messages that nobody reads are still sent
-	return (queues*batchRequests(w, w.Batch, sqsCallBytes) + w.readers()*sqsConsumeRequests(w)) * usd
+	return (queues*batchRequests(w, w.Batch, sqsCallBytes) + w.readers()*sqsConsumeRequests(w) + sqsEmptyPolls(w)) * usd
 }
 
 // sns prices a topic that delivers to one standard queue per group, at no charge for the delivery. Replays and oversized
@@ -144,7 +151,7 @@ func sns(w Workload) float64 {
 		return sns(w) + requests().Puts + w.readers()*requests().Gets
 	}
 	sends := batchRequests(w, w.Batch, snsCallBytes)*snsRequest + float64(w.Replays)*batchRequests(w, w.Batch, sqsCallBytes)*sqsRequest
-	return (sends + w.readers()*sqsConsumeRequests(w)*sqsRequest) * million
+	return (sends + (w.readers()*sqsConsumeRequests(w)+sqsEmptyPolls(w))*sqsRequest) * million
 }
 
 // kinesisRecord returns the number of messages aggregated into one Kinesis record, and the record's size.

@@ -7,7 +7,7 @@ import (
 )
 
 // Stack holds the settings of a deployment that change its price but not the store requests of a call. The zero value is
-// the standard stack.
+// the standard preset with its defaults.
 type Stack struct {
 	// FunctionURLs means that clients call function URLs, which are free, instead of API Gateway.
 	FunctionURLs    bool `json:"function_urls"`
@@ -21,6 +21,8 @@ type Stack struct {
 	FanOutMemoryMiB int `json:"fan_out_memory_mib,omitempty"`
 	// PollPause is the pause between short polls that the stack announces to consumers, or 0.
 	PollPause time.Duration `json:"-"`
+	// PollPauseAfter is how long consumers keep using long polls after a message, before that pause applies.
+	PollPauseAfter time.Duration `json:"-"`
 	// ReadCapacity and WriteCapacity are the table's provisioned units. Both are 0 for an on-demand table.
 	ReadCapacity  int `json:"read_capacity,omitempty"`
 	WriteCapacity int `json:"write_capacity,omitempty"`
@@ -30,7 +32,8 @@ type Stack struct {
 func StackOf(s preset.Settings) Stack {
 	return Stack{
 		FunctionURLs: s.FunctionURLs, NoAccessLog: !s.AccessLog, NoDashboard: !s.Dashboard, MemoryMiB: s.FunctionMemoryMiB,
-		EssentialAlarms: s.Alarms == preset.AlarmsEssential, BulkMetrics: s.Metrics == preset.MetricsBulk, PollPause: s.PollPause,
+		EssentialAlarms: s.Alarms == preset.AlarmsEssential, BulkMetrics: s.Metrics == preset.MetricsBulk,
+		PollPause: s.PollPause, PollPauseAfter: s.PollPauseAfter,
 	}
 }
 

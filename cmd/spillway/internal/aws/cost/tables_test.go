@@ -54,16 +54,23 @@ type comparison struct {
 // comparisons prices the workloads of the guide and the README, so that the two cannot disagree.
 func comparisons(t *testing.T) (out []comparison) {
 	t.Helper()
+	add := func(name string, w cost.Workload, peer string) {
+		onLean := bill(t, w)
+		rival := onLean.Rivals[slices.IndexFunc(onLean.Rivals, func(r cost.Rival) bool { return r.Name == peer })]
+		out = append(out, comparison{name, bill(t, withPreset(w, preset.Standard)).TotalPerMillion(), onLean.TotalPerMillion(), rival.PerMillion})
+	}
 	fanOut := lean(100, 1000)
 	fanOut.Groups = 10
 	for _, w := range []cost.Workload{lean(1, 1000), lean(10, 1000), lean(100, 1000), lean(1000, 1000), lean(10, 100_000), fanOut} {
-		onLean := bill(t, w)
-		name, peer := describe(w), onLean.Rivals[0]
+		name, peer := describe(w), "SQS standard"
 		if w.Groups > 1 {
-			name, peer = fmt.Sprintf("%s, to %d subscriptions (against SNS with SQS)", name, w.Groups), onLean.Rivals[len(onLean.Rivals)-1]
+			name, peer = fmt.Sprintf("%s, to %d subscriptions (against SNS with SQS)", name, w.Groups), "SNS with SQS"
 		}
-		out = append(out, comparison{name, bill(t, withPreset(w, preset.Standard)).TotalPerMillion(), onLean.TotalPerMillion(), peer.PerMillion})
+		add(name, w, peer)
 	}
+	add("1 KB, 1000 per request, at 10,000 a second", stream(), "SQS standard")
+	add("The same, against Kinesis on demand", stream(), "Kinesis on demand")
+	add("10 MB by reference, one a second (against SQS's extended client)", upload(), "SQS standard")
 	return out
 }
 
@@ -95,16 +102,20 @@ func TestTableIdle(t *testing.T) {
 			return b.Idle.Parts[slices.IndexFunc(b.Idle.Parts, func(p cost.IdlePart) bool { return p.Name == name })].USD
 		}
 	}
-	dashboard, metrics, alarms := part("dashboard"), part("metrics of runs"), part("alarms")
-	add("CloudWatch dashboard", dashboard, 0)
-	add("CloudWatch metrics", metrics, 0)
+	alarms := part("alarms")
 	add("CloudWatch alarms", alarms, 0)
 	add("Scheduled runs of the background functions, with their store requests and logs", func(b *cost.Bill) float64 {
-		return b.Idle.Total - dashboard(b) - metrics(b) - alarms(b)
+		return b.Idle.Total - alarms(b)
 	}, 0)
 	add("**Total of an idle deployment**", func(b *cost.Bill) float64 { return b.Idle.Total }, 0)
 	add("The same total after AWS's always-free tier", func(b *cost.Bill) float64 { return b.Idle.Total - b.Idle.FreeTier }, 0)
 	add("Extra for each idle worker", func(b *cost.Bill) float64 { return b.Waiting.IdleWorker }, onLean.Idle.SQSWaiter)
+	busyWorker := func(b *cost.Bill) float64 {
+		w := b.Workload
+		w.Batch, w.Rate = 1, 1.0/60
+		return estimator.Waiting(t, w).Monthly
+	}
+	add("Or for a worker that waits for one message a minute", busyWorker, onLean.Idle.SQSWaiter)
 	add("Extra while old dead letters are kept", func(b *cost.Bill) float64 { return b.Idle.DeadLetters }, 0)
 	add("Extra with any traffic, mostly for more metrics", func(b *cost.Bill) float64 { return b.InUse }, 0)
 	doctable.Check(t, guide, "idle", doctable.Render(rows), *update)
@@ -121,7 +132,7 @@ func ratio(price, peer float64) string {
 
 // TestTableReadme checks the README's prices, which are those of the guide as ratios to SQS.
 func TestTableReadme(t *testing.T) {
-	rows := [][]string{{"Modelled bill on Lambda at 100 messages a second, relative to SQS (below 1× is cheaper)", "Standard stack", "[Lean preset](docs/guides/lean.md)"}}
+	rows := [][]string{{"Modelled bill on Lambda, at 100 messages a second unless stated, relative to SQS (below 1× is cheaper)", "Standard stack", "[Lean preset](docs/guides/lean.md)"}}
 	for _, c := range comparisons(t) {
 		rows = append(rows, []string{c.name, ratio(c.standard, c.peer), ratio(c.lean, c.peer)})
 	}

@@ -22,9 +22,9 @@ func lean(batch, size int) cost.Workload {
 	return withPreset(w, preset.Lean)
 }
 
-// withPreset returns the same load on the stack of the named preset.
+// withPreset returns the same load on a new stack of the named preset.
 func withPreset(w cost.Workload, name string) cost.Workload {
-	settings := preset.Defaults(name)
+	settings := preset.NewStack(name)
 	w.Stack, w.RecoveryDays = cost.StackOf(settings), settings.RecoveryDays
 	return w
 }
@@ -52,6 +52,41 @@ func TestLeanStackMeetsTargets(t *testing.T) {
 				t.Errorf("want at most $%g", target.most)
 			}
 		})
+	}
+}
+
+// upload returns the load of one message of 10 MB a second, which is sent by reference.
+func upload() cost.Workload {
+	w := lean(1, 10_000_000)
+	w.Rate = 1
+	return w
+}
+
+// stream returns the load of 10,000 messages of 1 KB a second, in batches of 1,000.
+func stream() cost.Workload {
+	w := lean(1000, 1000)
+	w.Rate = 10_000
+	return w
+}
+
+// The prices of messages are whole bills, with waiting and fixed costs.
+func TestNewStandardStackMeetsTargets(t *testing.T) {
+	standard := func(w cost.Workload) *cost.Bill { return bill(t, withPreset(w, preset.Standard)) }
+	large, streamed := standard(lean(10, 100_000)), standard(stream())
+	for _, target := range []struct {
+		name      string
+		got, most float64
+	}{
+		{"an idle month", large.Idle.Total, 2},
+		{"a month of an idle worker", large.Waiting.IdleWorker, 1.50},
+		{"a million messages of 100 KB", large.TotalPerMillion(), 1.90},
+		{"a million messages of 10 MB", standard(upload()).TotalPerMillion(), 55},
+		{"a million messages of 1 KB at 10,000 a second", streamed.TotalPerMillion(), 0.022},
+	} {
+		t.Logf("%s: $%.4f", target.name, target.got)
+		if !(target.got > 0 && target.got <= target.most) {
+			t.Errorf("%s: $%.4f, want at most $%g", target.name, target.got, target.most)
+		}
 	}
 }
 

@@ -48,10 +48,10 @@ func waitingOf(ctx context.Context, w Workload, prices Waits) (_ Waiting, batche
 	if w.Workers == 0 || w.Groups == 0 {
 		return out, 0, nil
 	}
-	// Workers are idle for the part of a gap that exceeds maxGap, so that part needs no simulation.
+	// Workers are idle for the part of a gap that exceeds the settling time, so that part needs no simulation.
 	together := max(1, w.batchesPerStep)
 	gap := max(together*float64(w.callMessages()), float64(w.claimMessages())) / w.Rate
-	simulated := min(gap, maxGap.Seconds())
+	simulated := min(gap, w.settlingTime().Seconds())
 	active, activeShare := simulatePolling(w, time.Duration(simulated*float64(time.Second))), simulated/gap
 	out.Monthly = float64(w.Groups*w.consumedTopics()) * (activeShare*active.monthly(prices) + float64(w.Workers)*((1-activeShare)*idle+list))
 	out.Monthly *= float64(w.topics())

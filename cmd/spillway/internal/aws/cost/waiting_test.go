@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/cost"
+	"github.com/spillway-mq/spillway/internal/aws/preset"
 )
 
 func withinOnePercent(t *testing.T, what string, got, want float64) {
@@ -56,6 +57,32 @@ func TestWaitingBetweenBatchesMatchesHandCalculation(t *testing.T) {
 	near(t, "a worker that always finds messages", estimator.Waiting(t, w).Monthly, listUpdates)
 	w.Workers, w.Rate = 0, 100
 	near(t, "no workers", estimator.Waiting(t, w).Monthly, 0)
+}
+
+func TestWorkerUsesLongPollsUntilThePauseApplies(t *testing.T) {
+	w := withPreset(lean(1, 1000), preset.Standard)
+	always := w
+	always.Stack.PollPause = 0
+	monthly := func(w cost.Workload, gap float64) float64 {
+		w.Rate = 1 / gap
+		return estimator.Waiting(t, w).Monthly
+	}
+	near(t, "a message every 50 s", monthly(w, 50), monthly(always, 50))
+	// Each message adds a minute of long polls, and five short polls while the pause grows.
+	idle, waiting := estimator.Waiting(t, w), estimator.Waiting(t, always).IdleWorker
+	for _, gap := range []float64{150, 600, 3600} {
+		want := idle.IdleWorker + (waiting-idle.IdleWorker)*60/gap + secondsPerMonth/gap*5*idle.Prices.EmptyClaims
+		if got := monthly(w, gap); math.Abs(got-want) > 0.03*want {
+			t.Errorf("a message every %g s: %.3f, want %.3f", gap, got, want)
+		}
+	}
+}
+
+func TestSQSWorkersPayForEmptyPolls(t *testing.T) {
+	w := lean(1, 1000)
+	w.Rate, w.Workers, w.Groups = 0.01, 3, 2
+	// In the 100 s of a message, the workers of each queue make 15 polls, of which one returns it.
+	near(t, "SQS", cost.Rivals(w)[0].PerMillion, 2*(3+14)*0.40)
 }
 
 func TestClaimsTakeWhatHasArrived(t *testing.T) {

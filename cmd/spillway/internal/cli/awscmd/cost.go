@@ -36,9 +36,12 @@ func CostCommand(env *app.Env) *cobra.Command {
 The command runs a sample of the workload through the same code that runs on AWS, against in-memory stores
 that count requests, and prices those requests. It needs no server, AWS account or network.
 
-By default it prices the Lambda functions of the standard stack; --preset lean prices the lean one. With
---server it prices one "serve --aws" process, in which concurrent requests share commits, so the cost per
-message falls as --rate rises. That estimate is for plain requests: without producer IDs, delays or
+By default it prices the Lambda functions of a standard stack as "spillway deploy" creates it; --preset lean
+prices the lean one. For a stack with the defaults of the CDK construct or the release template, as earlier
+versions created it, pass --recovery-days 35 --dashboard --metrics all --poll-pause 0.
+
+With --server it prices one "serve --aws" process, in which concurrent requests share commits, so the cost
+per message falls as --rate rises. That estimate is for plain requests: without producer IDs, delays or
 piggybacked acks. With --processes, several processes share the requests evenly, and each topic has
 an owner that commits for all of them.
 

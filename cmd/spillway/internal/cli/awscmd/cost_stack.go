@@ -23,16 +23,17 @@ const onDemand = "on-demand"
 type costStackFlags struct {
 	fs               *pflag.FlagSet
 	preset, capacity string
-	// values and pollPause hold the other flags. Only those that were given override the preset.
-	values    preset.Settings
-	pollPause units.Duration
+	// values and the two durations hold the other flags. Only those that were given override the preset.
+	values                    preset.Settings
+	pollPause, pollPauseAfter units.Duration
 	// fanOutMemory has the same default in both presets.
 	fanOutMemory int
 }
 
 func (f *costStackFlags) register(fs *pflag.FlagSet) {
 	f.fs = fs
-	standard, lean := preset.Defaults(preset.Standard), preset.Defaults(preset.Lean)
+	standard, lean := preset.NewStack(preset.Standard), preset.NewStack(preset.Lean)
+	f.pollPause, f.pollPauseAfter = units.NewDuration(standard.PollPause), units.NewDuration(standard.PollPauseAfter)
 	usage := func(text string, leanValue any) string {
 		return fmt.Sprintf("%s; %v in the lean preset", text, leanValue)
 	}
@@ -49,6 +50,7 @@ func (f *costStackFlags) register(fs *pflag.FlagSet) {
 		usage("`MiB` of memory of the functions that serve requests", lean.FunctionMemoryMiB))
 	fs.IntVar(&f.fanOutMemory, "fan-out-memory", preset.FanOutMemoryMiB, "`MiB` of memory of the function that forwards for busy topics")
 	fs.Var(&f.pollPause, "poll-pause", usage("longest pause between the polls of an idle worker; 0 = long polls", lean.PollPause))
+	fs.Var(&f.pollPauseAfter, "poll-pause-after", usage("how long a worker keeps using long polls after a message", lean.PollPauseAfter))
 	fs.StringVar(&f.capacity, "table-capacity", onDemand, "on-demand, or the table's provisioned units as READ/WRITE, as in 200/100")
 }
 
@@ -74,6 +76,9 @@ func (f *costStackFlags) validate() error {
 	if pause := f.pollPause.D; pause < 0 || pause > wire.MaxPollPause {
 		return exit.Usagef("--poll-pause: must be 0 to %s, not %s", wire.MaxPollPause, pause)
 	}
+	if after := f.pollPauseAfter.D; after < 0 || after > wire.MaxPollPauseAfter {
+		return exit.Usagef("--poll-pause-after: must be 0 to %s, not %s", wire.MaxPollPauseAfter, after)
+	}
 	if read, write := f.capacityUnits(); f.capacity != onDemand && (read < 1 || write < 1) {
 		return exit.Usagef("--table-capacity: must be on-demand, or READ/WRITE with at least one unit each, not %q", f.capacity)
 	}
@@ -91,9 +96,9 @@ func (f *costStackFlags) capacityUnits() (read, write int) {
 	return read, write
 }
 
-// settings returns the defaults of the named preset, overridden by the flags that were given.
+// settings returns the settings of a new stack with the named preset, overridden by the flags that were given.
 func (f *costStackFlags) settings(name string) preset.Settings {
-	s := preset.Defaults(name)
+	s := preset.NewStack(name)
 	f.fs.Visit(func(flag *pflag.Flag) {
 		switch flag.Name {
 		case "recovery-days":
@@ -110,6 +115,8 @@ func (f *costStackFlags) settings(name string) preset.Settings {
 			s.Metrics = f.values.Metrics
 		case "poll-pause":
 			s.PollPause = f.pollPause.D
+		case "poll-pause-after":
+			s.PollPauseAfter = f.pollPauseAfter.D
 		case "function-memory":
 			s.FunctionMemoryMiB = f.values.FunctionMemoryMiB
 		}
