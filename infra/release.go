@@ -55,7 +55,7 @@ func combinations() [][]string {
 }
 
 // codeBucket is the parameter that names the bucket of the archives.
-const codeBucket = deployed.CodeBucketParameter
+const codeBucket = "codeBucket"
 
 // writeRelease writes template.json for the archives in dir, which are named FUNCTION-ARCH-HASH.zip.
 func writeRelease(given map[string]any, dir string, w io.Writer) error {
