@@ -138,8 +138,13 @@ func TestOutputs(t *testing.T) {
 			t.Errorf("no output %s", id)
 		}
 	}
-	if len(outputs) != 5 {
-		t.Errorf("%d outputs, want 5: %v", len(outputs), slices.Sorted(maps.Keys(outputs)))
+	for _, id := range []string{"ApiUrl", "ApiId", "ProviderArn", "DispatcherRoleArn"} {
+		if got, want := fmt.Sprint(section(outputs, id, "Export")), "map[Name:map[Fn::Join:[ [map[Ref:AWS::StackName] -"+id+"]]]]"; got != want {
+			t.Errorf("%s is exported as %s, want %s", id, got, want)
+		}
+	}
+	if len(outputs) != 8 {
+		t.Errorf("%d outputs, want 8: %v", len(outputs), slices.Sorted(maps.Keys(outputs)))
 	}
 	if v := outputs["Version"].(map[string]any)["Value"]; v != "v1.2.3" {
 		t.Errorf("Version is %v", v)

@@ -65,7 +65,7 @@ func TestOtherModule(t *testing.T) {
 			functions++
 		}
 	}
-	if functions != 6 {
-		t.Errorf("%d functions, want 6", functions)
+	if functions != 7 {
+		t.Errorf("%d functions, want 7", functions)
 	}
 }

@@ -4,7 +4,7 @@ package localstack
 
 // unusedRights returns the rights that TestDeployed need not use, each with the reason why it is granted.
 func unusedRights() map[string]string {
-	reasons := implicitRights("Produce", "Consume", "Sqs", "Leader", "Compactor")
+	reasons := implicitRights("Produce", "Consume", "Sqs", "Leader", "Compactor", "Provider")
 	delete(reasons, "Compactor s3:ListBucket bucket") // the compactor does list objects
 	reasons["Consume lambda:InvokeFunction function:FanOut"] = "only a dispatcher that saturates its CPU uses it, which depends on the machine"
 	return reasons

@@ -174,7 +174,10 @@ func TestNobodyMayInvokeTheProvider(t *testing.T) {
 	tpl := parse(t, app, "A")
 	provider := function(t, tpl, spillway.Provider).ID
 	for id, r := range tpl.Resources {
-		if text := jsonText(r.Properties); r.Type != declarationsType && strings.Contains(text, fmt.Sprintf("%q", provider)) {
+		if r.Type == declarationsType || r.Type == "AWS::Lambda::EventInvokeConfig" {
+			continue
+		}
+		if text := jsonText(r.Properties); strings.Contains(text, fmt.Sprintf("%q", provider)) {
 			t.Errorf("%s refers to the provider", id)
 		}
 	}

@@ -48,9 +48,9 @@ func (d *Deployment) exports() []export {
 // PREFIX-ApiUrl, PREFIX-ApiId, PREFIX-ProviderArn and PREFIX-DispatcherRoleArn, and returns the outputs by these suffixes.
 // CloudFormation does not delete a stack while another imports from it.
 func (s *Spillway) Export(prefix string) map[string]awscdk.CfnOutput {
-	if s.props.JWT == nil {
-		s.allowReadingGrants() // an importing stack stores grant records, but cannot change this stack
-	}
+	// An importing stack stores grant records, but cannot change this stack. With JWT there are none, but in the release's
+	// template a function cannot depend on a conditional policy.
+	s.allowReadingGrants()
 	outputs := make(map[string]awscdk.CfnOutput)
 	for _, e := range s.exports() {
 		outputs[e.name] = awscdk.NewCfnOutput(s.Construct, jsii.String(e.name), &awscdk.CfnOutputProps{

@@ -97,7 +97,7 @@ func documented(t *testing.T) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	row := regexp.MustCompile("(?m)^\\| `(produce|consume|sqs|leader|compactor)` \\| ([^|]+) \\| ([^|]+) \\|")
+	row := regexp.MustCompile("(?m)^\\| `(produce|consume|sqs|leader|compactor|provider)` \\| ([^|]+) \\| ([^|]+) \\|")
 	code := regexp.MustCompile("`([^`]+)`")
 	var out []string
 	for _, m := range row.FindAllStringSubmatch(string(doc), -1) {

@@ -21,7 +21,7 @@ func TestNames(t *testing.T) {
 		{"variable of the functions", regexp.MustCompile(`^functions/`), regexp.MustCompile(`"(SPILLWAY_\w+)"`)},
 		{"CDK setting", regexp.MustCompile(`^infra/settings\.go$`), regexp.MustCompile(`(?m)^\t\t\{(?:key: )?"([a-z]\w*)",`)},
 		{"template parameter", regexp.MustCompile(`^infra/\w+\.go$`), regexp.MustCompile(`(?:name: |codeBucket = )"([a-z]\w*)"`)},
-		{"stack output", regexp.MustCompile(`^infra/app\.go$`), regexp.MustCompile(`(?m)^\t\t\{(?:id: )?"([A-Z]\w*)",`)},
+		{"stack output", regexp.MustCompile(`^infra/(app|spillway/deployment)\.go$`), regexp.MustCompile(`(?m)^\t\t\{(?:id: )?"([A-Z]\w*)",`)},
 	}
 	var names []string
 	for _, dir := range []string{"cmd", "functions", "infra", "internal", "pkg"} {
