@@ -26,6 +26,8 @@ type claim struct {
 	Creator owner `json:"creator,omitempty"`
 	// TopicID tells the item from a later one with the same name. It is empty for a link, and until the item exists.
 	TopicID queue.TopicID `json:"topic_id,omitempty"`
+	// RetentionBefore is the retention that an existing topic or queue had before a resource declared one.
+	RetentionBefore *record.Retention `json:"retention_before,omitempty"`
 }
 
 // isExclusive reports whether a declaration replaces the whole item. It then takes the item over, and only one stack can have it.
@@ -38,6 +40,18 @@ func (c claim) checkExclusive(who owner) error {
 		}
 	}
 	return nil
+}
+
+// othersWith returns the resources other than who whose entries have the key.
+func (c claim) othersWith(key string, who owner) []owner {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.Declarers)), func(other owner) bool {
+		return other == who || !slices.Contains(c.Declarers[other], key)
+	})
+}
+
+// ownSettings returns the keys that who declares and nobody else does.
+func (c claim) ownSettings(who owner) []string {
+	return slices.DeleteFunc(slices.Clone(c.Declarers[who]), func(key string) bool { return len(c.othersWith(key, who)) > 0 })
 }
 
 // claims are the claims of all resources, as seen while one event is handled. It implements reconcile.Tracker.
@@ -82,7 +96,7 @@ func decodeClaim(stored *record.Progress) (c claim) {
 func (c *claims) settings() reconcile.Settings {
 	settings := make(reconcile.Settings)
 	for item, claim := range c.all {
-		settings[item] = claim.Declarers[c.who]
+		settings[item] = claim.ownSettings(c.who)
 	}
 	return settings
 }
@@ -138,34 +152,57 @@ func (c *claims) validateExclusive(ctx context.Context, items []reconcile.Item) 
 	return nil
 }
 
+// validateChange returns an error if another stack declares the setting, whose value the two would otherwise decide in turns.
+func (c *claims) validateChange(item reconcile.Item, key string) error {
+	for _, other := range c.all[item].othersWith(key, c.who) {
+		if other.stack() != c.who.stack() {
+			return exit.Usagef("another stack declares a different %s for the %s, as %s; remove the setting here or there", key, item, other)
+		}
+	}
+	return nil
+}
+
 // Before implements reconcile.Tracker.
-func (c *claims) Before(ctx context.Context, item reconcile.Item, settings []string, creates bool) error {
-	return c.update(ctx, item, func(claim *claim) error {
-		if creates {
-			claim.Creator, claim.TopicID = c.who, ""
+func (c *claims) Before(ctx context.Context, e reconcile.Entry, creates bool) error {
+	var retention *record.Retention
+	if !creates && slices.ContainsFunc(e.Settings, isRetention) {
+		m, err := c.topics.Reload(ctx, e.Topic())
+		if err != nil {
+			return err
+		}
+		retention = new(m.Topic.Config.Retention)
+	}
+	return c.update(ctx, e.Item, func(claim *claim) error {
+		switch {
+		case creates:
+			claim.Creator, claim.TopicID, claim.RetentionBefore = c.who, "", nil
 			maps.DeleteFunc(claim.Declarers, func(other owner, _ []string) bool { return claim.isExclusive() && other.stack() != c.who.stack() })
+		case e.Existing && claim.Creator == c.who:
+			claim.Creator = ""
+		case claim.Creator.stack() != c.who.stack():
+			claim.RetentionBefore = cmp.Or(claim.RetentionBefore, retention)
 		}
 		// Until After, the item may have the old or the new settings.
-		claim.Declarers[c.who] = sortedSet(slices.Concat(claim.Declarers[c.who], settings))
+		claim.Declarers[c.who] = sortedSet(slices.Concat(claim.Declarers[c.who], e.Settings))
 		return claim.checkExclusive(c.who)
 	})
 }
 
 // After implements reconcile.Tracker.
-func (c *claims) After(ctx context.Context, item reconcile.Item, settings []string) error {
+func (c *claims) After(ctx context.Context, e reconcile.Entry) error {
 	var id queue.TopicID
-	if item.Kind != reconcile.Link {
-		m, err := c.topics.Reload(ctx, item.Topic())
+	if e.Kind != reconcile.Link {
+		m, err := c.topics.Reload(ctx, e.Topic())
 		if err != nil {
 			return err
 		}
 		id = m.ID()
 	}
-	return c.update(ctx, item, func(claim *claim) error {
+	return c.update(ctx, e.Item, func(claim *claim) error {
 		if claim.TopicID != "" && claim.TopicID != id {
 			claim.Creator = "" // someone else has replaced the topic
 		}
-		claim.Declarers[c.who], claim.TopicID = sortedSet(settings), id
+		claim.Declarers[c.who], claim.TopicID = sortedSet(e.Settings), id
 		return nil
 	})
 }
@@ -197,6 +234,9 @@ func (c *claims) update(ctx context.Context, item reconcile.Item, change func(*c
 		next.Item = item
 		if err := change(&next); err != nil || len(next.Declarers) == 0 {
 			return nil, nil, err
+		}
+		if !next.othersDeclareRetention() {
+			next.RetentionBefore = nil
 		}
 		text, err := json.Marshal(next)
 		if old != nil && old.After == string(text) {

@@ -1,6 +1,6 @@
 // Package provider implements the CloudFormation resource Custom::SpillwayDeclarations, which takes the declarations of a
 // server's configuration file. Package reconcile parses and applies them. This package adds what a stack needs beyond that:
-// a record of who declared and who created each item (claims.go), removal (remove.go), and the response (respond.go).
+// a record of who declared and who created each item (claims.go), removal (remove.go, retention.go), and the response (respond.go).
 //
 // Invariants:
 //   - A dry run precedes every change, so an invalid declaration changes nothing.
@@ -128,7 +128,9 @@ func (p *Provider) converge(ctx context.Context, who owner, wanted properties) (
 			return nil, err
 		}
 		declared = declared.WithoutTriggers(triggers)
-		if err := declared.DryRun(ctx, claims.store, p.options, nil); err != nil {
+		options := p.options
+		options.CheckChange = claims.validateChange
+		if err := declared.DryRun(ctx, claims.store, options, nil); err != nil {
 			return nil, err
 		}
 		if err := declared.ApplyTracked(ctx, p.api, p.host.Logger.With("resource", who), claims); err != nil {

@@ -75,7 +75,7 @@ func TestRemovalKeepsMessages(t *testing.T) {
 		r = d.resource("Shop", "Topics", "DeleteData")
 		r.apply(shop)
 		d.has(wholeShop)
-		r.remove()
+		contains(t, r.remove(), "kept the subscription orders/billing: it existed before this resource declared it")
 		d.has(shopData)
 	})
 }
@@ -145,10 +145,22 @@ queues: {inbox: {}}`
 		d.has("events.sns orders orders/shared")
 
 		service.apply(billing)
-		contains(t, owner.remove(), "kept the topic orders: it is used by", "subscription billing", "kept the sns-topic events")
+		contains(t, owner.remove(), "kept the topic orders: it is used by the resource 111122223333/Billing/Topics", "kept the sns-topic events")
 		d.has("events.sns events.sns/SNS events.sns/SNS! failed inbox inbox/sqs orders orders/billing orders/billing! orders/shared")
 		service.remove()
 		d.has("events.sns orders orders/shared")
+	})
+}
+
+func TestExistingTopicIsNeverDeleted(t *testing.T) {
+	inDeployment(t, func(t *testing.T, d *deployment) {
+		owner, producer := d.resource("Orders", "Topics", "DeleteData"), d.resource("Shop", "Topics", "DeleteData")
+		owner.apply("topics: {orders: {}, handed-over: {}}")
+		producer.apply("topics: {orders: {existing: true}}")
+		owner.apply("topics: {orders: {}, handed-over: {existing: true}}")
+		owner.remove()
+		producer.remove()
+		d.has("handed-over orders")
 	})
 }
 
@@ -372,7 +384,10 @@ func (r *resource) interrupt(n int64, declarations any) (finished bool) {
 	}}
 	store.left.Store(n)
 	_, err := r.start(store).Handle(ctx, r.event(declarations))
-	return err == nil && ctx.Err() == nil
+	if ctx.Err() == nil {
+		r.must(err)
+	}
+	return ctx.Err() == nil
 }
 
 func TestProcessStopsAtEveryWrite(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"sync"
@@ -28,7 +29,7 @@ func removalOrder() []reconcile.Kind {
 }
 
 // release removes the dropped items as far as they belong to the resource, and then forgets them. It returns a notice for
-// each item that the resource has created and that stays.
+// each item that stays although the user may expect it to go.
 func (p *Provider) release(ctx context.Context, claims *claims, dropped []claim, deleteData bool) (notices []string, _ error) {
 	var mu sync.Mutex
 	kept := make(map[reconcile.Item]string)
@@ -57,6 +58,9 @@ func (p *Provider) release(ctx context.Context, claims *claims, dropped []claim,
 		if reason := kept[c.Item]; reason != "" {
 			notices = append(notices, fmt.Sprintf("kept the %s: %s", c.Item, reason))
 		}
+		if err := p.restoreRetention(ctx, claims.who, c); err != nil {
+			return nil, fmt.Errorf("restore the retention of the %s: %w", c.Item, err)
+		}
 		if err := claims.forget(ctx, c.Item); err != nil {
 			return nil, err
 		}
@@ -64,7 +68,7 @@ func (p *Provider) release(ctx context.Context, claims *claims, dropped []claim,
 	return notices, nil
 }
 
-// remove deletes an item if it belongs to the resource. keptBecause is set if it does, but must stay.
+// remove deletes an item if it belongs to the resource. keptBecause is the reason for a notice.
 func (p *Provider) remove(ctx context.Context, claims *claims, c claim, deleteData bool) (keptBecause string, _ error) {
 	if deleteData && c.Creator == claims.who && c.Part == "" && c.Kind != reconcile.Link {
 		if err := p.removeRemains(ctx, c); err != nil && !queue.Is(err, queue.KindNotFound) {
@@ -72,7 +76,7 @@ func (p *Provider) remove(ctx context.Context, claims *claims, c claim, deleteDa
 		}
 	}
 	if own, err := p.owns(ctx, claims.who, c); !own {
-		return "", err
+		return c.whyNotOwned(claims.who, deleteData), err
 	}
 	switch c.Kind {
 	case reconcile.Trigger, reconcile.Schedule, reconcile.Link: // they hold no messages
@@ -135,6 +139,23 @@ func (p *Provider) owns(ctx context.Context, who owner, c claim) (bool, error) {
 	// After a rollback to a version whose leader applies the triggers, that leader may have taken this one back already.
 	sub := m.Subscriptions[c.Part]
 	return c.Kind != reconcile.Trigger || sub != nil && sub.Trigger != nil && !sub.Trigger.Declared, nil
+}
+
+// whyNotOwned explains why an item stays if the resource has created it, or has asked for deletion and is its last declarer.
+func (c claim) whyNotOwned(who owner, deleteData bool) string {
+	var users []string
+	for _, other := range slices.Sorted(maps.Keys(c.Declarers)) {
+		if other.stack() != who.stack() {
+			users = append(users, "the resource "+string(other))
+		}
+	}
+	switch {
+	case c.Creator == who:
+		return usedBy(users)
+	case deleteData && len(c.Declarers) == 1 && !c.isExclusive() && c.Part != record.SQSSubscription: // a queue brings its own
+		return "it existed before this resource declared it"
+	}
+	return ""
 }
 
 // removableTriggers returns the dropped triggers that belong to the resource.

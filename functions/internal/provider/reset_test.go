@@ -125,6 +125,58 @@ func TestResetsTouchOnlyWhatWasApplied(t *testing.T) {
 	})
 }
 
+// retention returns a topic's age, bytes and consumed.
+func (d *deployment) retention(name string) string {
+	d.t.Helper()
+	topic, err := d.GetTopic(d.t.Context(), name)
+	d.must(err)
+	text, err := json.Marshal(topic.Config.Retention)
+	d.must(err)
+	return string(text)
+}
+
+func TestRollbackRestoresRetention(t *testing.T) {
+	const shorter = `
+topics: {orders: {retention-age: 1h, retention-bytes: 1MB, retention-consumed: 30m}, longer: {retention-age: 9d}}
+queues: {jobs: {MessageRetentionPeriod: 3600}}`
+	for n, finished := int64(0), false; !finished; n++ {
+		inDeployment(t, func(t *testing.T, d *deployment) {
+			earlier := d.resource("Earlier", "Topics")
+			earlier.apply("topics: {orders: {retention-age: 30d}, longer: {retention-age: 1d}}\nqueues: {jobs: {}}")
+			earlier.remove()
+			orders, jobs := d.retention("orders"), d.retention("jobs")
+			r := d.resource("Shop", "Topics")
+			if finished = r.interrupt(n, shorter); finished {
+				r.apply(shorter)
+				contains(t, d.retention("orders"), `"age":3600`)
+			}
+			longer := d.retention("longer")
+			r.remove()
+			for name, want := range map[string]string{"orders": orders, "jobs": jobs, "longer": longer} {
+				if got := d.retention(name); got != want {
+					t.Errorf("after %d writes, the retention of %s is %s, want %s", n, name, got, want)
+				}
+			}
+		})
+	}
+}
+
+func TestSettingOfTwoStacks(t *testing.T) {
+	inDeployment(t, func(t *testing.T, d *deployment) {
+		first, second := d.resource("First", "T"), d.resource("Second", "T")
+		first.apply("topics: {orders: {retention-age: 30d}}")
+		_, err := second.try(t.Context(), "topics: {new: {}, orders: {retention-age: 1h}}")
+		contains(t, err, "another stack declares a different retention-age for the topic orders, as 111122223333/First/T")
+		d.has("orders")
+
+		second.apply("topics: {orders: {retention-age: 30d, dedup-window: 1m}}")
+		first.apply("topics: {orders: {}}")
+		contains(t, d.retention("orders"), `"age":2592000`)
+		second.apply("topics: {orders: {retention-age: 20d}}")
+		contains(t, d.retention("orders"), `"age":1728000`)
+	})
+}
+
 // These records are in deployed tables, so every later version must read them.
 func TestStoredClaims(t *testing.T) {
 	inDeployment(t, func(t *testing.T, d *deployment) {

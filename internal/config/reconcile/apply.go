@@ -173,9 +173,9 @@ func (r *resource) apply(ctx context.Context, c apiClient, o applyOptions) (appl
 	} else if notFound {
 		change.consequences = r.createConsequences
 	}
-	tracked := o.tracker != nil && r.isItem() && (err == nil || notFound)
+	tracked := o.tracker != nil && !r.deleted && (err == nil || notFound && !r.existing)
 	if tracked {
-		if err := o.tracker.Before(ctx, r.item(), r.declaredSettings(), notFound); err != nil {
+		if err := o.tracker.Before(ctx, r.entry(), notFound); err != nil {
 			return change, err
 		}
 	}
@@ -197,7 +197,7 @@ func (r *resource) apply(ctx context.Context, c apiClient, o applyOptions) (appl
 		change.action, err = "changed", r.update(ctx, c)
 	}
 	if tracked && err == nil {
-		err = o.tracker.After(ctx, r.item(), r.declaredSettings())
+		err = o.tracker.After(ctx, r.entry())
 	}
 	return change, err
 }

@@ -49,25 +49,34 @@ func (i Item) Topic() string {
 	return i.Name
 }
 
-// Tracker records what declarations have done, and must be safe for concurrent use. settings are the keys of the item's entry.
-type Tracker interface {
-	// Before is called before the item is created or changed, so that the record survives a crash in between.
-	Before(ctx context.Context, item Item, settings []string, creates bool) error
-	// After is called once the item is as declared.
-	After(ctx context.Context, item Item, settings []string) error
+// Entry is what an entry of the declarations says about its item.
+type Entry struct {
+	Item
+	// Settings are the keys of the entry.
+	Settings []string
+	// Existing is set if the entry only refers to the item.
+	Existing bool
 }
 
-// Items returns what the declarations create or keep.
+// Tracker records what declarations have done, and must be safe for concurrent use.
+type Tracker interface {
+	// Before is called before the item is created or changed, so that the record survives a crash in between.
+	Before(ctx context.Context, e Entry, creates bool) error
+	// After is called once the item is as declared.
+	After(ctx context.Context, e Entry) error
+}
+
+// Items returns what the declarations create, keep or refer to.
 func (d Declarations) Items() (items []Item) {
 	for _, r := range d {
-		if r.isItem() {
+		if !r.deleted {
 			items = append(items, r.item())
 		}
 	}
 	return items
 }
 
-func (r *resource) isItem() bool { return !r.deleted && !r.existing }
+func (r *resource) entry() Entry { return Entry{r.item(), r.declaredSettings(), r.existing} }
 
 func (r *resource) item() Item {
 	item := Item{Kind: Kind(r.kind), Name: r.name}

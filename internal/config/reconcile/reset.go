@@ -49,7 +49,7 @@ func resetValue(kind Kind, key string) (value string, ok bool) {
 // resets returns the values of the settings that the entry no longer has.
 func (r *resource) resets(earlier Settings) map[string]string {
 	values := make(map[string]string)
-	if !r.isItem() || len(earlier[r.item()]) == 0 {
+	if r.deleted || r.existing || len(earlier[r.item()]) == 0 {
 		return values
 	}
 	declared := r.declaredSettings()

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strings"
 
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -22,6 +23,8 @@ type Options struct {
 	Triggers        target.Options
 	// CheckTrigger, if set, replaces the validation of targets that Triggers implies.
 	CheckTrigger func(context.Context, trigger.Config) error
+	// CheckChange, if not nil, validates each change that DryRun makes to a setting of an existing item.
+	CheckChange func(item Item, key string) error
 }
 
 // ErrAppliesOnce marks a file whose entries contradict each other.
@@ -36,15 +39,21 @@ func (d Declarations) DryRun(ctx context.Context, records dryrun.Records, o Opti
 		o.CheckTrigger = targets.Check
 	}
 	api := dryrun.New(records, dryrun.Options{Retention: o.Retention, CheckTrigger: o.CheckTrigger})
-	changed := false
+	var changed bool
+	var refused error
 	err := applyAll(ctx, api, d, applyOptions{consequences: report != nil, report: func(change appliedChange) {
 		changed = true
+		for _, difference := range change.changes {
+			if key, _, _ := strings.Cut(difference, ":"); o.CheckChange != nil && refused == nil {
+				refused = change.locate(o.CheckChange(change.item(), key))
+			}
+		}
 		if report != nil {
 			report(change.describe(), change.consequences)
 		}
 	}})
-	if err != nil || !changed {
-		return err
+	if err != nil || refused != nil || !changed {
+		return cmp.Or(err, refused)
 	}
 	// Apply the file again. Deletions come last, so a file that deletes what another entry needs succeeds the first
 	// time.
