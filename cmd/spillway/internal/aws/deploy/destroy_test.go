@@ -25,8 +25,10 @@ type fakeStore struct {
 	mu      sync.Mutex
 	account *fakeAWS
 	// left lists what has not been deleted or turned off.
-	left                                        []string
-	construct, otherStacks, functions, importer string
+	left                              []string
+	construct, otherStacks, functions string
+	// importers lists the importing stacks by the name of the export.
+	importers map[string][]string
 	// broken is the number of the call, from 1, that returns an error; done means that the call still takes effect.
 	calls, broken int
 	done          bool
@@ -71,10 +73,8 @@ func (f *fakeStore) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 		f.bucket(rw, r, string(body))
 	case action == "DescribeStacks" && !form.Has("StackName"):
 		respond(rw, r, action, "<Stacks>"+f.otherStacks+"</Stacks>", nil)
-	case action == "ListImports" && f.importer == "":
-		respond(rw, r, action, "", &apiError{"ValidationError", "Export 'Spillway-ProviderArn' is not imported by any stack."})
 	case action == "ListImports":
-		respond(rw, r, action, "<Imports><member>"+f.importer+"</member></Imports>", nil)
+		f.listImports(rw, r, form)
 	case action == "ListStackResources":
 		const member = "<member><ResourceType>%s</ResourceType><LogicalResourceId>%s</LogicalResourceId><PhysicalResourceId>%s</PhysicalResourceId></member>"
 		respond(rw, r, action, fmt.Sprintf("<StackResourceSummaries>"+member+member+member+"</StackResourceSummaries>",
@@ -84,6 +84,22 @@ func (f *fakeStore) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 		r.Body = io.NopCloser(strings.NewReader(string(body)))
 		f.account.ServeHTTP(rw, r)
 	}
+}
+
+// listImports returns one stack on each page.
+func (f *fakeStore) listImports(rw http.ResponseWriter, r *http.Request, form url.Values) {
+	export := form.Get("ExportName")
+	stacks := f.importers[export]
+	if len(stacks) == 0 {
+		respond(rw, r, "ListImports", "", &apiError{"ValidationError", "Export '" + export + "' is not imported by any stack."})
+		return
+	}
+	i := max(0, slices.Index(stacks, form.Get("NextToken")))
+	page := "<Imports><member>" + stacks[i] + "</member></Imports>"
+	if i+1 < len(stacks) {
+		page += "<NextToken>" + stacks[i+1] + "</NextToken>"
+	}
+	respond(rw, r, "ListImports", page, nil)
 }
 
 func (f *fakeStore) table(rw http.ResponseWriter, call string) {
@@ -177,13 +193,19 @@ func TestDestroyRefusals(t *testing.T) {
 		want    string
 		prepare func(*fakeStore)
 	}{
-		"a service's stack": {"these stacks import from it: Billing", func(f *fakeStore) { f.importer = "Billing" }},
-		"not confirmed":     {"declined", func(f *fakeStore) { f.confirm = func() error { return errors.New("declined") } }},
-		"adopted":           {"did not create", func(f *fakeStore) { f.account.stack.outputs["Settings"] = `{"table":"t","bucket":"b"}` }},
-		"another program":   {"did not create", func(f *fakeStore) { f.construct = "Shop" }},
-		"in an output":      {"stack Other", other("<Outputs><member><OutputValue>t</OutputValue></member></Outputs>")},
-		"in a parameter":    {"stack Other", other("<Parameters><member><ParameterValue>b</ParameterValue></member></Parameters>")},
-		"rolled back":       {"without --delete-data", func(f *fakeStore) { f.account.stack.status, f.account.stack.outputs = "ROLLBACK_COMPLETE", nil }},
+		"a service's stack": {"these stacks import from it: Billing", func(f *fakeStore) {
+			f.importers = map[string][]string{"Spillway-ProviderArn": {"Billing"}}
+		}},
+		"importers of several exports": {"import from it: Audit, Billing, Orders; remove", func(f *fakeStore) {
+			f.account.stack.outputs["ApiId"] = "a"
+			f.importers = map[string][]string{"Spillway-ProviderArn": {"Orders", "Billing"}, "Spillway-ApiId": {"Orders", "Audit"}}
+		}},
+		"not confirmed":   {"declined", func(f *fakeStore) { f.confirm = func() error { return errors.New("declined") } }},
+		"adopted":         {"did not create", func(f *fakeStore) { f.account.stack.outputs["Settings"] = `{"table":"t","bucket":"b"}` }},
+		"another program": {"did not create", func(f *fakeStore) { f.construct = "Shop" }},
+		"in an output":    {"stack Other", other("<Outputs><member><OutputValue>t</OutputValue></member></Outputs>")},
+		"in a parameter":  {"stack Other", other("<Parameters><member><ParameterValue>b</ParameterValue></member></Parameters>")},
+		"rolled back":     {"without --delete-data", func(f *fakeStore) { f.account.stack.status, f.account.stack.outputs = "ROLLBACK_COMPLETE", nil }},
 		"protected": {"--no-enable-termination-protection --stack-name Spillway", func(f *fakeStore) {
 			f.account.stack.protected, f.confirm = true, func() error { return errors.New("asked for confirmation") }
 		}},

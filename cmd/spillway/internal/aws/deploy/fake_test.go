@@ -248,7 +248,10 @@ func (w *fakeAWS) find(name string) *fakeStack {
 func (s *fakeStack) describe(name string) string {
 	outputs, parameters := "", ""
 	for k, v := range s.outputs {
-		export := map[string]string{"ProviderArn": "<ExportName>" + name + "-ProviderArn</ExportName>"}[k]
+		export := ""
+		if k == "ProviderArn" || k == "ApiId" {
+			export = "<ExportName>" + name + "-" + k + "</ExportName>"
+		}
 		outputs += "<member><OutputKey>" + k + "</OutputKey><OutputValue>" + v + "</OutputValue>" + export + "</member>"
 	}
 	for k, v := range s.parameters {

@@ -150,20 +150,36 @@ func (d *Deployer) checkRemovable(ctx context.Context, s *stack) error {
 		return conflict(*s.StackName, "nothing was changed, because it has termination protection; first run: "+
 			"aws cloudformation update-termination-protection --no-enable-termination-protection --stack-name %s --region %s", *s.StackName, d.region)
 	}
+	importers, err := d.importers(ctx, s)
+	if err != nil {
+		return awsError("check whether other stacks use "+*s.StackName, err)
+	}
+	if len(importers) > 0 {
+		return conflict(*s.StackName, "nothing was changed, because these stacks import from it: %s; remove them first", strings.Join(importers, ", "))
+	}
+	return nil
+}
+
+// importers returns the names of the stacks that import any export of s, sorted and without duplicates.
+func (d *Deployer) importers(ctx context.Context, s *stack) (names []string, _ error) {
 	for _, output := range s.Outputs {
 		if aws.ToString(output.ExportName) == "" {
 			continue
 		}
-		out, err := d.cloudformation.ListImports(ctx, &cloudformation.ListImportsInput{ExportName: output.ExportName})
-		switch {
-		case hasCode(err, "ValidationError"): // no stack imports it
-		case err != nil:
-			return awsError("check whether other stacks use "+*s.StackName, err)
-		case len(out.Imports) > 0:
-			return conflict(*s.StackName, "nothing was changed, because these stacks import from it: %s; remove them first", strings.Join(out.Imports, ", "))
+		pages := cloudformation.NewListImportsPaginator(d.cloudformation, &cloudformation.ListImportsInput{ExportName: output.ExportName})
+		for pages.HasMorePages() {
+			page, err := pages.NextPage(ctx)
+			if hasCode(err, "ValidationError") { // no stack imports it
+				break
+			}
+			if err != nil {
+				return nil, err
+			}
+			names = append(names, page.Imports...)
 		}
 	}
-	return nil
+	slices.Sort(names)
+	return slices.Compact(names), nil
 }
 
 // delete deletes a stack. If the stack's creation failed, delete also removes the protected table that was left behind.
