@@ -14,7 +14,7 @@ const apiVariable = "${Api}"
 func cloudFormationFormat() format {
 	return format{
 		role:     regexp.MustCompile(`^[A-Za-z0-9]+$`),
-		roleHelp: "the logical ID of a role; the role of the SAM function Worker is WorkerRole",
+		roleHelp: "the logical ID of a role, such as WorkerRole for the SAM function Worker",
 		references: func(r Request) (grant.API, string, string) {
 			return grant.API{Partition: "${AWS::Partition}", Region: "${AWS::Region}", Account: "${AWS::AccountId}", ID: apiVariable},
 				"${" + r.Role + ".Arn}", "${AWS::StackName}-" + r.Role

@@ -93,6 +93,9 @@ func (r Request) Validate() error {
 	switch {
 	case f.role == nil && r.Role != "":
 		return errors.New("--role: the TypeScript function takes the role as an argument")
+	case f.role != nil && r.Role == "":
+		return fmt.Errorf("--role is required: give %s (--format json), %s (terraform), or %s (cloudformation, sam)",
+			jsonFormat().roleHelp, terraformFormat().roleHelp, cloudFormationFormat().roleHelp)
 	case f.role != nil && !f.role.MatchString(r.Role):
 		return fmt.Errorf("--role: must be %s", f.roleHelp)
 	case !regexp.MustCompile(`^[A-Za-z][A-Za-z0-9-]*$`).MatchString(r.Stack):
