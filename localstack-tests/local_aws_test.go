@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -57,6 +58,8 @@ print(output.decode(), "closed the terminal", flush=True)
 os.waitpid(pid, 0)
 `
 
+var leaderRanOK = regexp.MustCompile(`"check":\s*"leader\.ran",\s*"status":\s*"ok"`)
+
 // TestLocalAWS runs `make local-aws`, which starts its own emulator, in a shell that is configured for another account.
 func TestLocalAWS(t *testing.T) {
 	// Download everything first, because the decoy is also the proxy. tools/clients installs boto3.
@@ -69,6 +72,7 @@ func TestLocalAWS(t *testing.T) {
 	t.Run("use and Ctrl-C", func(t *testing.T) {
 		l := startLocalAWS(t, "-c functionUrls=true")
 		l.waitFor(t, "Press Ctrl-C")
+		l.checkDoctor(t)
 		_, instructions, _ := strings.Cut(l.output(), "Ready after")
 		var commands string
 		for line := range strings.Lines(instructions) {
@@ -250,6 +254,26 @@ func (l *localAWS) waitFor(t *testing.T, text string) {
 			over = true
 		case <-time.After(100 * time.Millisecond):
 		}
+	}
+}
+
+// checkDoctor checks that `spillway doctor` passes and sees a scheduled run of the leader. Its exit code is not enough,
+// because leader.ran is only a warning in the first minutes of a stack.
+func (l *localAWS) checkDoctor(t *testing.T) {
+	t.Helper()
+	script := fmt.Sprintf(`. ../out/local-aws/%d.env; spillway doctor --endpoint "$SPILLWAY_ENDPOINT" --output json`, l.port)
+	var output []byte
+	within(t, 2*time.Minute, "the doctor sees a run of the leader, which is scheduled every minute", func() bool {
+		shell := exec.CommandContext(t.Context(), "bash", "-ec", script)
+		shell.Env = l.env
+		var err error
+		if output, err = shell.CombinedOutput(); err != nil {
+			t.Fatalf("spillway doctor: %v\n%s", err, output)
+		}
+		return leaderRanOK.Match(output)
+	})
+	if t.Failed() {
+		t.Logf("the doctor's last output:\n%s", output)
 	}
 }
 
