@@ -146,7 +146,8 @@ queues: {jobs: {MessageRetentionPeriod: 3600}}`
 			earlier.remove()
 			orders, jobs := d.retention("orders"), d.retention("jobs")
 			r := d.resource("Shop", "Topics")
-			if finished = r.interrupt(n, shorter); finished {
+			finished = r.interrupt(n, shorter)
+			if finished {
 				r.apply(shorter)
 				contains(t, d.retention("orders"), `"age":3600`)
 			}
