@@ -1826,6 +1826,13 @@ paths:
       description: |
         The list is the view of the responding server. Embedded servers and Lambda functions do not register, and
         respond with an empty list. A token with prefixes sees only the segments of its own topics.
+
+        `setup` and `topic_check` have the facts from which `spillway doctor` checks the production checklist.
+      parameters:
+        - name: check_topics
+          in: query
+          description: Also return `topic_check`. The server reads every topic that the caller may see, for up to 15 seconds.
+          schema: { type: boolean, default: false }
       responses:
         "200":
           description: Success.
@@ -3883,6 +3890,45 @@ components:
         ownership: { $ref: "#/components/schemas/Ownership" }
         servers: { type: array, items: { $ref: "#/components/schemas/Server" } }
         format_level: { $ref: "#/components/schemas/FormatLevel" }
+        setup: { $ref: "#/components/schemas/Setup" }
+        topic_check: { $ref: "#/components/schemas/TopicCheck" }
+    Setup:
+      type: object
+      description: |
+        The settings of the responding server that the production checklist asks about. Older servers omit it. For Lambda
+        functions, only the two defaults apply.
+      required: [test_mode, loopback, tls, limited_credentials, continuous_backup, default_retention, default_backlog_limit]
+      properties:
+        test_mode: { type: boolean, description: Whether the server keeps all data in memory. }
+        loopback: { type: boolean, description: Whether only the server's own machine can connect. }
+        tls: { type: boolean, description: Whether the server itself terminates TLS. }
+        public_url: { type: string, description: "The setting `public-url`, if there is one." }
+        base_url: { type: string, description: The beginning of the URLs that the server gives to this caller. }
+        limited_credentials: { type: boolean, description: Whether a token or key has less than the right `admin` for all topics. }
+        continuous_backup: { type: boolean, description: Whether the server is configured to back up its data folder to a bucket. }
+        default_retention: { type: boolean, description: Whether new topics get a retention. }
+        default_backlog_limit: { type: boolean, description: Whether new topics get a backlog limit. }
+    TopicCheck:
+      type: object
+      description: |
+        The topics without a retention or a backlog limit, and the subscriptions without a dead-letter topic. Sealed topics need
+        neither setting, and a retention by size replaces a backlog limit. A dead-letter topic needs only a retention. Its
+        subscriptions, and SNS subscribers, need no dead-letter topic.
+      required: [checked, no_retention, no_backlog_limit, no_dead_letter_topic]
+      properties:
+        checked: { type: integer, format: int64, description: The number of topics that were read. }
+        unreadable: { type: integer, format: int64, description: How many of them have a damaged record. }
+        timed_out: { type: boolean, description: Whether the server stopped before the last topic. }
+        scoped: { type: boolean, description: Whether the caller may see only some topics. }
+        no_retention: { $ref: "#/components/schemas/MissingSetting" }
+        no_backlog_limit: { $ref: "#/components/schemas/MissingSetting" }
+        no_dead_letter_topic: { $ref: "#/components/schemas/MissingSetting" }
+    MissingSetting:
+      type: object
+      required: [count]
+      properties:
+        count: { type: integer, format: int64, description: The number of topics or subscriptions that lack the setting. }
+        examples: { type: array, items: { type: string }, description: "The first ten, as `TOPIC` or `TOPIC/SUBSCRIPTION`." }
     FormatLevel:
       type: object
       description: The format level of shared storage. An embedded server omits it, because it raises its level by itself.

@@ -176,7 +176,7 @@ func (s *resourceEditor) policy(t *testing.T, function, text string) (before str
 }
 
 // diagnose runs `spillway doctor` and returns the findings that are not ok. It ignores the version check, because the
-// build comes from a checkout, and the warning about retention, because the tests create topics without one.
+// build comes from a checkout, and the warnings of the production checklist, which the tests' stacks and topics skip.
 func (p *program) diagnose(t *testing.T, code int, args ...string) map[string]string {
 	t.Helper()
 	out, _ := p.run(t, code, "", append([]string{"doctor", "--output", "json"}, args...)...)
@@ -192,7 +192,9 @@ func (p *program) diagnose(t *testing.T, code int, args ...string) map[string]st
 		if f.Status != "ok" && f.Fix == "" {
 			t.Errorf("the finding suggests no fix: %+v", f)
 		}
-		ignored := f.Check == "version" || f.Check == "topics.retention" && f.Status == "warn"
+		area, _, _ := strings.Cut(f.Check, ".")
+		inChecklist := area == "topics" || area == "subscriptions" || area == "defaults" || f.Check == "alarms.topic"
+		ignored := f.Check == "version" || inChecklist && f.Status == "warn"
 		if f.Status != "ok" && !ignored {
 			found[f.Check] = f.Status + ": " + f.Message
 		}

@@ -148,6 +148,8 @@ type Options struct {
 	StoreMetrics prometheus.Collector
 	// StoreProblems, if not nil, returns the stores' own problems, as far as a caller with the given scope may see them.
 	StoreProblems func(record.Scope) []wire.Problem
+	// ContinuousBackup reports that the stores are configured to ship their changes to a bucket.
+	ContinuousBackup bool
 	// Maintenance, if not nil, enables POST /fsck and POST /backup.
 	Maintenance *Maintenance
 	// Intercept, if not nil, wraps the API, outside its authentication.

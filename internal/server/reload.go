@@ -27,6 +27,7 @@ func (g *generation) installAPI(o *Options, cert *certificate) {
 	})
 	sns.AwaitQueues, sns.DispatchersStopped = o.TestMode, g.triggers.lifetime.Done()
 	d.SQS = sns
+	d.Setup = o.setup()
 	d.Pprof = o.pprofHandler(g.lifetime)
 	if review := o.Review; review != nil {
 		d.Review = func(ctx context.Context, change rest.Change) string { return review(ctx, g.records, change) }

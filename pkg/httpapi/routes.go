@@ -189,7 +189,7 @@ func Routes() []Route {
 		{"POST", group + "/checkpoint", consume, nil, consumers, "checkpoint"},
 		{"POST", group + "/leave", consume, nil, consumers, "leaveReaderGroup"},
 
-		{"GET", "/v1/servers", leader, nil, monitors, "listServers"},
+		{"GET", "/v1/servers", leader, []string{"check_topics"}, monitors, "listServers"},
 		{"GET", "/v1/identity", leader, nil, Rights(), "getIdentity"},
 		{"GET", "/healthz", leader, anyQuery, admins, "health"},
 		{"GET", "/readyz", leader, anyQuery, admins, "ready"},

@@ -209,7 +209,7 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 		Maintenance: &server.Maintenance{Records: opened.meta, Folder: absolute(o.Dir), File: objectPaths(o.Dir), Backup: opened.backup},
 	}
 	if shipping != nil {
-		options.StoreProblems = shipping.problems
+		options.StoreProblems, options.ContinuousBackup = shipping.problems, true
 	}
 	options.Incarnation, options.IntactPrimaries = opened.incarnation, opened.readStops()
 	var sharing *recordSharing

@@ -745,6 +745,35 @@ export type ServerList = {
     ownership: Ownership;
     servers: Server[];
     format_level?: FormatLevel;
+    setup?: Setup;
+    topic_check?: TopicCheck;
+};
+
+export type Setup = {
+    test_mode: boolean;
+    loopback: boolean;
+    tls: boolean;
+    public_url?: string;
+    base_url?: string;
+    limited_credentials: boolean;
+    continuous_backup: boolean;
+    default_retention: boolean;
+    default_backlog_limit: boolean;
+};
+
+export type TopicCheck = {
+    checked: number;
+    unreadable?: number;
+    timed_out?: boolean;
+    scoped?: boolean;
+    no_retention: MissingSetting;
+    no_backlog_limit: MissingSetting;
+    no_dead_letter_topic: MissingSetting;
+};
+
+export type MissingSetting = {
+    count: number;
+    examples?: string[];
 };
 
 export type FormatLevel = {

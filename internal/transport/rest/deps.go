@@ -34,6 +34,8 @@ type Deps struct {
 	Deployment string
 	// Cluster is nil for an embedded server and for Lambda functions, which have no topic ownership.
 	Cluster Cluster
+	// Setup has those fields of wire.ServerList.Setup that only the host knows.
+	Setup wire.Setup
 	// Origins are the origins that CORS allows, such as "https://example.com", or "*" for all. The default is none.
 	Origins []string
 	// CrossOrigin, if set, rejects requests from other origins. A server without tokens needs it, because browsers let

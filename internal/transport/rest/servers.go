@@ -3,6 +3,7 @@ package rest
 import (
 	"context"
 	"net/http"
+	"strings"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -20,7 +21,11 @@ type Cluster interface {
 	List(ctx context.Context) (wire.ServerList, error)
 }
 
-func (s *server) listServers(c *requestContext) (err error) {
+func (s *server) listServers(c *requestContext) error {
+	checkTopics, err := c.query.flag("check_topics")
+	if err != nil {
+		return err
+	}
 	var list wire.ServerList
 	switch {
 	case s.Cluster != nil:
@@ -49,6 +54,16 @@ func (s *server) listServers(c *requestContext) (err error) {
 		member.Segments = visible
 		member.Ownership = explainOwnership(member.Ownership.State)
 		out.Servers = append(out.Servers, member)
+	}
+	out.Setup = new(s.Setup)
+	out.Setup.BaseURL = strings.TrimSuffix(s.absoluteURL(c.Request, "/"), "/")
+	out.Setup.DefaultRetention, out.Setup.DefaultBacklogLimit = s.sys.Topics.HasDefaults()
+	if checkTopics {
+		check, err := s.sys.Topics.CheckSettings(c.Context(), c.scope())
+		if err != nil {
+			return err
+		}
+		out.TopicCheck = &check
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }

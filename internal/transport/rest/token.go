@@ -172,6 +172,9 @@ func (t *Token) grants(yield func(Grant) bool) {
 // allTopics is the name in a request that concerns all topics. Only an unlimited grant covers it.
 const allTopics = ""
 
+// IsLimited reports whether the token has less than RightAdmin for all topics.
+func (t *Token) IsLimited() bool { return !t.has(allTopics) }
+
 // has reports whether the token has RightAdmin or one of the given rights for a name. A nil token has all rights.
 func (t *Token) has(name string, oneOf ...Right) bool {
 	if t == nil {

@@ -8,6 +8,10 @@ type ServerList struct {
 	Servers   []Server  `json:"servers"`
 	// FormatLevel is zero for an embedded server, which raises its level by itself, and for older servers.
 	FormatLevel FormatLevel `json:"format_level,omitzero"`
+	// Setup is nil for older servers.
+	Setup *Setup `json:"setup,omitempty"`
+	// TopicCheck is nil unless the request has check_topics=true.
+	TopicCheck *TopicCheck `json:"topic_check,omitempty"`
 }
 
 // FormatLevel says which formats may be written to shared storage.

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"time"
-
-	"github.com/spillway-mq/spillway/internal/config/units"
 )
 
 // fixRedeploy is the fix for most drift from the deployed configuration.
@@ -98,23 +96,7 @@ func checkAPI(f *Facts) []Finding {
 	if !f.API.atFunctionURL() {
 		out = append(out, checkInvoke(f))
 	}
-	return append(out, checkGrowth(f))
-}
-
-// checkGrowth warns about topics that grow without bound. That may be intended, so it is not a failure.
-func checkGrowth(f *Facts) Finding {
-	c, g := check{"topics.retention", ""}, f.API.Growth.Value
-	scope := ""
-	if g.Partial {
-		scope = "among the topics that were checked, "
-	}
-	growing := fmt.Sprintf("%d topics grow without bound and store %s; the largest is %s", g.Topics, units.FormatBytes(float64(g.Bytes)), g.Largest)
-	if g.Topics == 1 {
-		growing = fmt.Sprintf("topic %s grows without bound and stores %s", g.Largest, units.FormatBytes(float64(g.Bytes)))
-	}
-	const fix = "unless the messages must be kept forever: spillway topic update TOPIC --retention-age 30d"
-	return c.expect(f.API.Growth.Failure, f.API.permission(), g.Topics == 0, c.bad(Warn, fix, "%s%s", scope, growing),
-		scope+"no topic grows without bound")
+	return out
 }
 
 func checkInvoke(f *Facts) Finding {

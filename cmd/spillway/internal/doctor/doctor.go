@@ -1,7 +1,7 @@
-// Package doctor diagnoses a deployment on AWS or on PostgreSQL, and says how to fix its problems.
+// Package doctor diagnoses a server, or a deployment on AWS or on PostgreSQL, and says how to fix its problems.
 //
-// Checks are pure functions of the facts that the packages survey and pgsurvey collect. A check that lacks its facts
-// reports Unknown, never OK. Every finding other than OK has a one-line fix.
+// Checks are pure functions of the facts that the packages survey and pgsurvey, and ReadChecklist, collect. A check that
+// lacks its facts reports Unknown, never OK. Every finding other than OK has a one-line fix.
 package doctor
 
 import (
@@ -41,7 +41,7 @@ func Examine(f *Facts) []Finding {
 	return slices.Concat(
 		checkCaller(f), checkClock(f), checkStack(f), checkAPI(f), checkURLs(f), checkVersion(f),
 		checkTable(f), checkBucket(f), checkFunctions(f), checkSchedules(f), checkLeaderRan(f), checkAlarms(f),
-		checkSources(f), checkRights(f), checkSavings(f),
+		checkStackChecklist(f), checkSources(f), checkRights(f), checkSavings(f),
 	)
 }
 

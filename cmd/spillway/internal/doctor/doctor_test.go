@@ -8,6 +8,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 var now = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
@@ -56,6 +57,7 @@ func healthy() *doctor.Facts {
 		}
 	}
 	f.API.Probes[doctor.Leader] = fact("")
+	f.API.Setup = fact(wire.Setup{DefaultRetention: true, DefaultBacklogLimit: true})
 	alarms := map[string]doctor.Alarm{}
 	for _, id := range doctor.Alarms() {
 		alarms[id] = doctor.Alarm{Name: id, State: "OK", ActionsOn: true}
@@ -170,13 +172,17 @@ func TestMisconfigurationsAreReported(t *testing.T) {
 		"another stack's URL": {func(f *doctor.Facts) { f.Stack.Value.OtherEndpoint = true }, "warn stack", "https://x.example is not one of its URLs"},
 		"other version":       {func(f *doctor.Facts) { f.Stack.Value.Version = "v1.1" }, "warn version", "v1.1"},
 		"unknown version":     {func(f *doctor.Facts) { f.Stack.Value.Version = "devel" }, "unknown version", "devel"},
-		"growing topics": {func(f *doctor.Facts) {
-			f.API.Growth = fact(doctor.Growth{Topics: 2, Bytes: 3e9, Largest: "orders", Partial: true})
-		}, "warn topics.retention", "that were checked, 2 topics grow without bound and store 3.00 GB; the largest is orders"},
-		"one growing topic": {func(f *doctor.Facts) {
-			f.API.Growth = fact(doctor.Growth{Topics: 1, Bytes: 21, Largest: "orders"})
-		}, "warn topics.retention", "topic orders grows without bound and stores 21 B"},
-		"topics not read":    {func(f *doctor.Facts) { f.API.Growth.Failure = &doctor.LookupError{Kind: doctor.Denied} }, "unknown topics.retention", "execute-api:Invoke"},
+		"topics without retention": {func(f *doctor.Facts) {
+			f.API.Topics.Value.NoRetention = wire.MissingSetting{Count: 3, Examples: []string{"a", "b"}}
+		}, "warn topics.retention", "3 topics have no retention, so messages are kept forever: a, b and 1 more"},
+		"no defaults": {func(f *doctor.Facts) { f.API.Setup = fact(wire.Setup{}) }, "warn defaults.retention, warn defaults.backlog", "defaultMaxBacklogBytes"},
+		"topics not read": {
+			func(f *doctor.Facts) { f.API.Topics.Failure = &doctor.LookupError{Kind: doctor.Denied} },
+			"unknown topics.retention, unknown topics.backlog, unknown subscriptions.failures", "execute-api:Invoke",
+		},
+		"no alarm topic": {func(f *doctor.Facts) {
+			f.Alarms.Value["ApiErrors"] = doctor.Alarm{State: "OK", ActionsOn: true, NoActions: true}
+		}, "warn alarms.topic", "alarmTopic"},
 		"other API":          {func(f *doctor.Facts) { f.API.Same = fact(false) }, "warn api.document", ""},
 		"function unhealthy": {func(f *doctor.Facts) { f.API.Probes[doctor.Consume] = fact("corrupt") }, "fail api.consume", "corrupt"},
 		"API rejects requests": {func(f *doctor.Facts) {
@@ -324,7 +330,8 @@ func TestNoCheckPassesWhenAllLookupsFail(t *testing.T) {
 	t.Parallel()
 	f := &doctor.Facts{Now: now}
 	none := &doctor.LookupError{Kind: doctor.Failed, Text: "unplugged"}
-	f.Caller.Failure, f.Skew.Failure, f.Stack.Failure, f.API.Same.Failure, f.API.Growth.Failure, f.Table.Failure, f.Bucket.Failure = none, none, none, none, none, none, none
+	f.Caller.Failure, f.Skew.Failure, f.Stack.Failure, f.API.Same.Failure, f.Table.Failure, f.Bucket.Failure = none, none, none, none, none, none
+	f.API.Setup.Failure, f.API.Topics.Failure = none, none
 	f.LeaderRan.Failure, f.Alarms.Failure, f.Invoke.Failure, f.Reserved.Failure = none, none, none, none
 	f.API.Probes, f.Functions = map[doctor.Function]doctor.Fact[string]{}, map[doctor.Function]doctor.Fact[doctor.Lambda]{}
 	f.Schedules, f.Refused = map[doctor.Function]doctor.Fact[doctor.Schedule]{}, map[doctor.Function]doctor.Fact[[]doctor.Permission]{}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // ProbeTopic is a topic that does not exist. A server or function that reports it missing has read its records.
@@ -168,18 +169,9 @@ type API struct {
 	Same Fact[bool]
 	// Probes holds the error that each function returned to its probe; empty if it responded as expected.
 	Probes map[Function]Fact[string]
-	// Growth describes the topics without a retention limit.
-	Growth Fact[Growth]
-}
-
-// Growth sums up the topics that grow without bound.
-type Growth struct {
-	Topics int
-	Bytes  uint64
-	// Largest names the topic that stores the most bytes.
-	Largest string
-	// Partial reports that not all topics were inspected.
-	Partial bool
+	// Setup and Topics are the facts of the production checklist.
+	Setup  Fact[wire.Setup]
+	Topics Fact[wire.TopicCheck]
 }
 
 // Table describes the DynamoDB table.
@@ -233,6 +225,8 @@ type Alarm struct {
 	Name, State string
 	// ActionsOn reports whether the alarm's actions are enabled.
 	ActionsOn bool
+	// NoActions reports that the alarm notifies nobody when it fires.
+	NoActions bool
 }
 
 // Permission is an IAM action on a resource.

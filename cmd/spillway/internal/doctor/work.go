@@ -167,7 +167,7 @@ func checkAlarms(f *Facts) []Finding {
 	if t := f.Alarms.Failure; t != nil {
 		return []Finding{c.unchecked(t, "cloudwatch:DescribeAlarms", "")}
 	}
-	var missing, silent, on []string
+	var missing, silent, unrouted, on []string
 	expected := f.ExpectedAlarms()
 	for _, id := range expected {
 		a, ok := f.Alarms.Value[id]
@@ -179,6 +179,9 @@ func checkAlarms(f *Facts) []Finding {
 		}
 		if ok && !a.ActionsOn {
 			silent = append(silent, id)
+		}
+		if a.NoActions {
+			unrouted = append(unrouted, id)
 		}
 	}
 	var out []Finding
@@ -192,6 +195,13 @@ func checkAlarms(f *Facts) []Finding {
 		out = append(out, c.bad(Warn, "see docs/reference/aws.md, Alarms, for what each means", "in alarm: %s", strings.Join(on, ", ")))
 	} else {
 		out = append(out, c.ok("none in alarm"))
+	}
+	c.name = "alarms.topic"
+	if len(unrouted) > 0 {
+		out = append(out, c.bad(Warn, "deploy with the setting alarmTopic=ARN, and subscribe a person to that SNS topic",
+			"these alarms notify nobody: %s", strings.Join(unrouted, ", ")))
+	} else if len(missing) < len(expected) {
+		out = append(out, c.ok("each alarm has an action"))
 	}
 	if len(silent) > 0 {
 		c.name = "alarms.actions"

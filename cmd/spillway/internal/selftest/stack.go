@@ -50,12 +50,13 @@ func (r *Report) AddStack(f *doctor.Facts) {
 	r.Hide(f.Caller.Value.Account, f.TableName, f.BucketName)
 	statuses := map[doctor.Status]Status{doctor.OK: Pass, doctor.Warn: Warn, doctor.Fail: Fail, doctor.Unknown: NotChecked}
 	for _, finding := range doctor.Examine(f) {
+		if doctor.IsChecklistItem(finding.Check) {
+			continue // a test stack skips these items, and they name the user's topics
+		}
 		status := statuses[finding.Status]
 		switch finding.Check {
 		case "api.produce", "api.consume", "api.leader":
 			continue // the self-test calls these functions itself
-		case "topics.retention":
-			continue // it names one of the user's topics
 		case "rights.caller", "url.caller":
 			if status == Fail {
 				status = NotChecked // the caller's missing right is not a fault of the deployment

@@ -31,7 +31,7 @@ func (s *surveyor) api(ctx context.Context) {
 	}
 	if t != nil {
 		f.API.Probes = each(doctor.Probed(), doctor.Fact[string]{Failure: t})
-		f.API.Same.Failure, f.API.Growth.Failure = t, t
+		f.API.Same.Failure, f.API.Setup.Failure, f.API.Topics.Failure = t, t, t
 		return
 	}
 	defer c.Close()
@@ -42,7 +42,6 @@ func (s *surveyor) api(ctx context.Context) {
 	f.API.Probes = map[doctor.Function]doctor.Fact[string]{
 		doctor.Leader: probeResult(leader), doctor.Consume: probeResult(consume), doctor.Produce: probeResult(produce),
 	}
-	f.API.Growth = growthOf(ctx, c)
 	document, err := c.Document(ctx)
 	f.API.Same.Failure = probeResult(err).Failure
 	if err == nil {
@@ -50,44 +49,8 @@ func (s *surveyor) api(ctx context.Context) {
 	} else if f.API.Same.Failure == nil {
 		f.API.Same.Failure = &doctor.LookupError{Text: doctor.OneLine(err)}
 	}
-}
-
-// maxTopics bounds the number of topics that growthOf inspects.
-const maxTopics = 100
-
-// growthOf sums up the unbounded topics among the first maxTopics.
-func growthOf(ctx context.Context, c *client.Client) (fact doctor.Fact[doctor.Growth]) {
-	g, inspected, largest := &fact.Value, 0, uint64(0)
-	for entry, err := range c.ListTopics(ctx, "") {
-		if err == nil && entry.Link != nil {
-			continue // a link's target is counted under its own name
-		}
-		if err == nil && inspected == maxTopics {
-			g.Partial = true
-			return fact
-		}
-		var topic *client.Topic
-		if err == nil {
-			inspected++
-			topic, err = c.GetTopic(ctx, entry.Name)
-		}
-		switch {
-		case errors.Is(err, client.ErrTopicNotFound): // deleted since it was listed
-		case err != nil:
-			fact.Failure = probeResult(err).Failure
-			if fact.Failure == nil {
-				fact.Failure = &doctor.LookupError{Text: doctor.OneLine(err)}
-			}
-			return fact
-		case topic.Unbounded && topic.Messages.Bytes > 0:
-			g.Topics++
-			g.Bytes += topic.Messages.Bytes
-			if topic.Messages.Bytes > largest {
-				g.Largest, largest = topic.Name, topic.Messages.Bytes
-			}
-		}
-	}
-	return fact
+	checklist := doctor.ReadChecklist(ctx, c, f.API.URL)
+	f.API.Setup, f.API.Topics = checklist.Setup, checklist.ReadTopics(ctx, c)
 }
 
 // probeResult converts the error of a probe into a fact. "Not found" is the expected response.

@@ -104,7 +104,11 @@ func fakeOutput(input any) any {
 	case *cloudwatch.DescribeAlarmsInput:
 		out := new(cloudwatch.DescribeAlarmsOutput)
 		for _, name := range in.AlarmNames {
-			out.MetricAlarms = append(out.MetricAlarms, cloudwatchtypes.MetricAlarm{AlarmName: &name})
+			alarm := cloudwatchtypes.MetricAlarm{AlarmName: &name}
+			if name != "SourceFailures" {
+				alarm.AlarmActions = []string{"arn:topic"}
+			}
+			out.MetricAlarms = append(out.MetricAlarms, alarm)
 		}
 		return out
 	}
@@ -216,7 +220,7 @@ func TestFactsOfSources(t *testing.T) {
 	if !slices.Equal(f.Sources, want) {
 		t.Errorf("got %+v, want %+v", f.Sources, want)
 	}
-	alarms := []doctor.Alarm{{Name: "SourceFailures"}, {Name: "SourceordersCrashes"}, {Name: "Sourceorders" + queueAddress + "Stalled"}}
+	alarms := []doctor.Alarm{{Name: "SourceFailures", NoActions: true}, {Name: "SourceordersCrashes"}, {Name: "Sourceorders" + queueAddress + "Stalled"}}
 	if !slices.Equal(f.SourceAlarms, alarms) {
 		t.Errorf("got %+v, want %+v", f.SourceAlarms, alarms)
 	}

@@ -112,7 +112,8 @@ func Survey(ctx context.Context, cfg aws.Config, p Place, o Options) *doctor.Fac
 func (s *surveyor) skipRemaining() {
 	t := notLookedUp("see caller")
 	f := s.facts
-	f.Skew.Failure, f.Stack.Failure, f.API.Same.Failure, f.API.Growth.Failure, f.Table.Failure, f.Bucket.Failure = t, t, t, t, t, t
+	f.Skew.Failure, f.Stack.Failure, f.API.Same.Failure, f.Table.Failure, f.Bucket.Failure = t, t, t, t, t
+	f.API.Setup.Failure, f.API.Topics.Failure = t, t
 	f.LeaderRan.Failure, f.Alarms.Failure, f.Invoke.Failure, f.Concurrency.Failure, f.Reserved.Failure = t, t, t, t, t
 	f.API.Probes = each(doctor.Probed(), doctor.Fact[string]{Failure: t})
 	f.Functions = each(doctor.All(), doctor.Fact[doctor.Lambda]{Failure: t})

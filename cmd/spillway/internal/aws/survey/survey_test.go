@@ -153,8 +153,8 @@ func TestStackURLIsIgnoredWithEmulator(t *testing.T) {
 	}
 }
 
-// Topics without a retention limit are counted, together with their stored bytes.
-func TestGrowth(t *testing.T) {
+// Topics without a retention limit are found, even if they are empty.
+func TestTopicsWithoutRetention(t *testing.T) {
 	t.Parallel()
 	server, err := local.Start(t.Context(), local.Options{Dir: t.TempDir(), Listen: "127.0.0.1:0"})
 	if err != nil {
@@ -189,7 +189,7 @@ func TestGrowth(t *testing.T) {
 	o := options()
 	o.Dial = dial
 	f := survey.Survey(t.Context(), rejecting(t, http.StatusForbidden, "AccessDenied", 0), place, o)
-	if want := (doctor.Growth{Topics: 2, Bytes: 30, Largest: "b"}); f.API.Growth.Value != want || f.API.Growth.Failure != nil {
-		t.Errorf("%+v, want %+v", f.API.Growth, want)
+	if want := []string{"a", "b", "empty"}; !slices.Equal(f.API.Topics.Value.NoRetention.Examples, want) || f.API.Topics.Failure != nil {
+		t.Errorf("%+v, want %q without retention", f.API.Topics, want)
 	}
 }

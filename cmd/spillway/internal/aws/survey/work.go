@@ -233,7 +233,9 @@ func (s *surveyor) describeAlarms(ctx context.Context, names []string) (alarms [
 				return nil, err
 			}
 			for _, a := range page.MetricAlarms {
-				alarms = append(alarms, doctor.Alarm{Name: aws.ToString(a.AlarmName), State: string(a.StateValue), ActionsOn: aws.ToBool(a.ActionsEnabled)})
+				alarms = append(alarms, doctor.Alarm{
+					Name: aws.ToString(a.AlarmName), State: string(a.StateValue), ActionsOn: aws.ToBool(a.ActionsEnabled), NoActions: len(a.AlarmActions) == 0,
+				})
 			}
 		}
 	}

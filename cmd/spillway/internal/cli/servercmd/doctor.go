@@ -41,7 +41,11 @@ bodies are, and the leader. Give it the storage flags of "serve". With --endpoin
 that server's clock and outboxes. The state of standbys is visible only to a user with the role pg_read_all_stats.
 
 With only the --endpoint of a server, it checks that the server responds, and reports its problems, such as a full
-disk or an expiring certificate.`,
+disk or an expiring certificate.
+
+Wherever it reaches the API, it also checks the production checklist: retention, backlog limits and dead-letter topics,
+and for a server test mode, tokens, TLS, the public URL, the backup and the number of servers. These checks only warn,
+and need the right monitor.`,
 		Example: `  spillway doctor
   spillway doctor --stack Spillway --output json
   spillway doctor --endpoint https://ID.lambda-url.REGION.on.aws
@@ -140,11 +144,13 @@ func doctorPostgres(ctx context.Context, env *app.Env, storage fleet.Storage) er
 		endpoint, facts.Servers = c.Endpoint, probeServers(ctx, env, c)
 	}
 	findings := doctor.ExaminePostgres(facts)
+	list := checklist{env: env, config: c}
 	for _, server := range facts.Servers {
-		if server.Error == nil {
-			findings = append(findings, problemFindings(ctx, env, c, server.Endpoint)...)
+		if acceptsCaller(server.Error) {
+			findings = append(findings, list.serverFindings(ctx, server.Endpoint)...)
 		}
 	}
+	findings = append(findings, list.sharedFindings(false)...)
 	return printDiagnosis(env, c, diagnosis{
 		Region: storage.Bucket.Region, Database: facts.Database, Bucket: storage.Bucket.Name, Endpoint: endpoint,
 		Findings: findings,

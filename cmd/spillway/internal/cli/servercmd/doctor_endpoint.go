@@ -35,21 +35,23 @@ func namesServer(ctx context.Context, c app.Config) bool {
 // doctorServers checks what servers can tell about themselves, without access to their storage.
 func doctorServers(ctx context.Context, env *app.Env, c app.Config) error {
 	d := diagnosis{Endpoint: c.Endpoint}
-	probe := c
+	probe, list := c, checklist{env: env, config: c}
 	probe.Timeout = min(c.Timeout, serverProbeTimeout)
 	for endpoint := range strings.SplitSeq(c.Endpoint, ",") {
 		probe.Endpoint = endpoint
 		f := doctor.Finding{Check: "server", Subject: endpoint, Status: doctor.OK, Message: endpoint + " responds, and reads its storage"}
 		err := probeDatabase(ctx, env, probe)
-		if err == nil {
-			d.Findings = append(append(d.Findings, f), problemFindings(ctx, env, c, endpoint)...)
-			continue
+		if err != nil {
+			// A rejected token fails the check too, because a pipeline would otherwise pass without having checked anything.
+			f.Status, f.Message, f.Fix = doctor.Fail, doctor.OneLine(err), doctor.ServerFix(err)
 		}
-		// A rejected token fails the check too, because a pipeline would otherwise pass without having checked anything.
-		f.Status, f.Message, f.Fix = doctor.Fail, doctor.OneLine(err), doctor.ServerFix(err)
 		d.Findings = append(d.Findings, f)
+		if acceptsCaller(err) {
+			d.Findings = append(d.Findings, list.serverFindings(ctx, endpoint)...)
+		}
 	}
-	env.Notify("checking only the server; for its storage, add --postgres URL or --stack NAME, or run spillway fsck; " +
-		"for its subscriptions, run spillway status")
+	d.Findings = append(d.Findings, list.sharedFindings(true)...)
+	env.Notify("the storage is not checked: add --postgres URL or --stack NAME, or run spillway fsck; " +
+		"for late or failing messages, run spillway status")
 	return printDiagnosis(env, c, d)
 }

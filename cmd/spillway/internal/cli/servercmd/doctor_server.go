@@ -51,6 +51,10 @@ func probeDatabase(ctx context.Context, env *app.Env, c app.Config) error {
 	return nil
 }
 
+// acceptsCaller reports whether a server whose probe returned err is worth further requests. A token that may not read the
+// probe's topic can still have other rights.
+func acceptsCaller(err error) bool { return err == nil || errors.Is(err, client.ErrForbidden) }
+
 // clockOffset reads the server's own comparison with the database. The Date header would not do, because proxies replace it.
 func clockOffset(ctx context.Context, c *app.Config) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
@@ -89,7 +93,7 @@ func problemFindings(ctx context.Context, env *app.Env, c app.Config, endpoint s
 	}
 	if err != nil {
 		return []doctor.Finding{{
-			Check: "server.outbox", Subject: endpoint, Status: doctor.Unknown,
+			Check: "server.problems", Subject: endpoint, Status: doctor.Unknown,
 			Message: "not checked: " + doctor.OneLine(err), Fix: "use a token with the right monitor",
 		}}
 	}

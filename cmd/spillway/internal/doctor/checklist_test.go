@@ -1,0 +1,87 @@
+package doctor_test
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+// The scripts of cmd/spillway cover the servers that a test can start. These need other addresses, or a proxy.
+func TestTransportOfServer(t *testing.T) {
+	t.Parallel()
+	const local, backend, public = "http://127.0.0.1:8080", "http://10.0.0.5:8080", "https://queue.example.com"
+	old := trouble[wire.Setup](doctor.Absent, "")
+	for name, c := range map[string]struct {
+		endpoint string
+		setup    doctor.Fact[wire.Setup]
+		tls, url doctor.Status
+	}{
+		"all addresses, called locally": {local, fact(wire.Setup{BaseURL: local}), doctor.Warn, doctor.OK},
+		"plain HTTP":                    {backend, fact(wire.Setup{BaseURL: backend}), doctor.Warn, doctor.OK},
+		"own certificate":               {public + ":443/", fact(wire.Setup{TLS: true, BaseURL: public}), doctor.OK, doctor.OK},
+		"past the proxy":                {backend, fact(wire.Setup{PublicURL: public, BaseURL: public}), doctor.OK, doctor.OK},
+		"unknown proxy":                 {public, fact(wire.Setup{BaseURL: "http://queue.example.com"}), doctor.OK, doctor.Warn},
+		"unknown path prefix":           {public + "/mq", fact(wire.Setup{BaseURL: public}), doctor.OK, doctor.Warn},
+		"older server, called locally":  {local, old, doctor.Unknown, doctor.Unknown},
+		"older server with plain HTTP":  {backend, old, doctor.Warn, doctor.Unknown},
+		"older server with TLS":         {public, old, doctor.OK, doctor.Unknown},
+	} {
+		got := map[string]doctor.Status{}
+		for _, f := range doctor.ExamineServer(&doctor.Checklist{Endpoint: c.endpoint, Setup: c.setup}) {
+			got[f.Check] = f.Status
+		}
+		if got["server.tls"] != c.tls || got["server.url"] != c.url {
+			t.Errorf("%s: got %v, want server.tls %s and server.url %s", name, got, c.tls, c.url)
+		}
+	}
+}
+
+func TestIncompleteCheckOfTopicsIsNeverOK(t *testing.T) {
+	t.Parallel()
+	for text, check := range map[string]wire.TopicCheck{
+		"first 400 topics":  {Checked: 400, TimedOut: true},
+		"caller may see":    {Checked: 1, Scoped: true},
+		"2 of the 7 topics": {Checked: 7, Unreadable: 2},
+	} {
+		list := doctor.ExamineTopics(fact(check))
+		wrong := func(f doctor.Finding) bool {
+			return f.Status != doctor.Unknown || !strings.Contains(f.Message, text) || f.Fix == ""
+		}
+		if len(list) == 0 || slices.ContainsFunc(list, wrong) {
+			t.Errorf("findings = %+v, want only unknown ones with %q and a fix", list, text)
+		}
+	}
+}
+
+// An older server omits the setup, and would reject the request for a check of the topics.
+func TestOlderServerIsUnknown(t *testing.T) {
+	t.Parallel()
+	responses := map[string]string{"/v1/identity": `{"authentication":"token"}`, "/v1/servers": `{"ownership":{"state":"embedded"},"servers":[]}`}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if responses[r.RequestURI] == "" {
+			t.Errorf("unexpected request %s", r.RequestURI)
+		}
+		w.Header().Set("Content-Type", wire.MediaTypeJSON)
+		_, _ = io.WriteString(w, responses[r.RequestURI])
+	}))
+	defer server.Close()
+	api, err := client.New(server.URL, client.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer api.Close()
+	l := doctor.ReadChecklist(t.Context(), api, server.URL)
+	for _, f := range slices.Concat(doctor.ExamineServer(l), doctor.ExamineFleet(l, true), doctor.ExamineTopics(l.ReadTopics(t.Context(), api))) {
+		needsUpgrade := f.Status == doctor.Unknown && strings.Contains(f.Fix, "upgrade")
+		if needsUpgrade == (f.Check == "server.auth") {
+			t.Errorf("finding = %+v, want all but server.auth to be unknown until an upgrade", f)
+		}
+	}
+}
