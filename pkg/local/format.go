@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 
+	"github.com/spillway-mq/spillway/internal/lib/auditlog"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -64,7 +65,7 @@ func upgradeFormatLevel(ctx context.Context, records meta.Store, logger *slog.Lo
 		logger.Warn("cannot raise the format level of the data folder, so some features are off; the next start tries again", "error", err)
 		return nil
 	}
-	logger.Info("raised the format level of the data folder; to return to an older version, restore a backup",
+	logger.InfoContext(auditlog.Mark(ctx), "raised the format level of the data folder; to return to an older version, restore a backup",
 		"from", int(level), "to", int(record.FormatLatest))
 	return nil
 }

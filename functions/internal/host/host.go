@@ -24,6 +24,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/lib/auditlog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -89,7 +90,7 @@ type Config struct {
 
 // Logger returns a logger that writes JSON lines to out.
 func (c Config) Logger(out io.Writer) *slog.Logger {
-	return slog.New(slog.NewJSONHandler(out, &slog.HandlerOptions{Level: c.LogLevel}))
+	return auditlog.NewLogger(slog.NewJSONHandler(out, &slog.HandlerOptions{Level: c.LogLevel}))
 }
 
 // Host handles one function's invocations. It is safe for concurrent use, although Lambda runs one at a time.

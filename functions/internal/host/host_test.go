@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/functions/internal/host"
 	"github.com/spillway-mq/spillway/internal/aws/emf"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/auditlog"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
@@ -376,4 +377,14 @@ func TestPollPauseIsAnnounced(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestAuditTrailIgnoresTheLogLevel(t *testing.T) {
+	var out bytes.Buffer
+	logger := host.Config{LogLevel: slog.LevelError}.Logger(&out).With("function", "admin")
+	logger.InfoContext(t.Context(), "ordinary")
+	logger.InfoContext(auditlog.Mark(t.Context()), "deleted")
+	if got := out.String(); strings.Contains(got, "ordinary") || !strings.Contains(got, "deleted") {
+		t.Errorf("got %q, want only the line of the audit trail", got)
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/auditlog"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -24,7 +25,7 @@ const inProcessEndpoint = "http://127.0.0.1:8080"
 // Apply creates, updates and deletes resources through api, and logs each change and then the warnings. It stops at the
 // first error.
 func (d Declarations) Apply(ctx context.Context, api http.Handler, logger *slog.Logger) error {
-	if err := applyAll(ctx, api, d, logChanges(logger)); err != nil {
+	if err := applyAll(ctx, api, d, logChanges(ctx, logger)); err != nil {
 		return err
 	}
 	return d.logWarningsOf(ctx, api, logger)
@@ -36,7 +37,7 @@ const Concurrency = 16
 // ApplyTracked is like Apply, and reports each item to the tracker. It applies independent entries concurrently, because on
 // Lambda a change of a trigger or subscription takes as long as the functions cache a topic.
 func (d Declarations) ApplyTracked(ctx context.Context, api http.Handler, logger *slog.Logger, tracker Tracker) error {
-	options := logChanges(logger)
+	options := logChanges(ctx, logger)
 	options.tracker = tracker
 	for rest := d; len(rest) > 0; {
 		var chains [][]*resource
@@ -125,7 +126,7 @@ type applyOptions struct {
 }
 
 // logChanges returns the options for a start or reload.
-func logChanges(logger *slog.Logger) applyOptions {
+func logChanges(ctx context.Context, logger *slog.Logger) applyOptions {
 	return applyOptions{consequences: true, report: func(a appliedChange) {
 		var details []any
 		switch {
@@ -135,7 +136,7 @@ func logChanges(logger *slog.Logger) applyOptions {
 			details = []any{"settings", strings.Join(a.changes, ", ")}
 		}
 		logger := logger.With(a.kind, a.name)
-		logger.Info("configuration: "+a.action, details...)
+		logger.InfoContext(auditlog.Mark(ctx), "configuration: "+a.action, details...)
 		for _, line := range a.consequences {
 			logger.Warn(line)
 		}

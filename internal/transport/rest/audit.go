@@ -11,6 +11,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/audit"
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/lib/auditlog"
 	"github.com/spillway-mq/spillway/internal/transport/forwarded"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -53,7 +54,7 @@ type auditEntry struct {
 
 // beginAudit returns the request with a context that records its changes, which logChange logs after the response.
 func (s *server) beginAudit(rw *responseWriter, r *http.Request, policy Audit, operation string, subject Subject) *http.Request {
-	if !policy.IsLogged() || !s.Logger.Enabled(r.Context(), slog.LevelWarn) {
+	if !policy.IsLogged() || !s.Logger.Enabled(auditlog.Mark(r.Context()), slog.LevelWarn) {
 		return r
 	}
 	ctx, recorder := s.sys.Audit.Start(r.Context())
@@ -182,7 +183,8 @@ func (s *server) logChange(rw *responseWriter, r *http.Request) {
 		}
 		args = append(args, "change", e.message, "code", string(rw.code))
 	}
-	s.Logger.Log(context.WithoutCancel(r.Context()), level, message, append(args, changeAttrs(append(report.Changes, e.changes...), names)...)...)
+	ctx := auditlog.Mark(context.WithoutCancel(r.Context()))
+	s.Logger.Log(ctx, level, message, append(args, changeAttrs(append(report.Changes, e.changes...), names)...)...)
 }
 
 // changeAttrs returns the groups "old" and "new". A key includes the resource's name unless that is one of the request's names.

@@ -9,8 +9,10 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -209,13 +211,16 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 	f.outboxes.register(fs)
 	f.backup.register(fs)
 	fs.StringVar(&f.logFormat, "log-format", "text", "`format` of the log on standard error: text or json")
-	fs.StringVar(&f.logLevel, "log-level", "info", "minimum log `level`: debug, info, warn or error")
+	fs.StringVar(&f.logLevel, "log-level", "info", "minimum log `level`: debug, info, warn or error; the audit trail is written at every level")
 }
 
 // serve runs the server until ctx is canceled, and reloads its configuration on each signal from reloads.
 func serve(
 	ctx context.Context, env *app.Env, startServer StartFunc, readRecords ReadRecordsFunc, cfg *serverConfig, reloads <-chan os.Signal,
 ) (err error) {
+	// Without a handler, the first write after the reader of the log has exited would end the process. Unlike an ignored
+	// signal, a handler is not inherited by trigger commands.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	f, o, logger := cfg.flags, cfg.options, cfg.options.Logger
 	dataWarning := cfg.dataFolderWarning() // before the start creates the folder
 	if dataWarning != "" {
@@ -224,7 +229,7 @@ func serve(
 	if err := validateBeforeRaise(context.WithoutCancel(ctx), env, readRecords, cfg); err != nil {
 		return err
 	}
-	server := &runningServer{started: cfg}
+	server := &runningServer{started: cfg, access: o.Config().Access}
 	server.declared.Store(&cfg.declared)
 	o.Prepare = func(api http.Handler) error {
 		if server.api != nil { // a reset, which would log the same lines after every test
@@ -245,6 +250,7 @@ func serve(
 		return err
 	}
 	logger.Debug("started", "seconds", time.Since(started).Seconds())
+	logAccess(ctx, logger, server.access)
 	err = announce(env, *f, o, server, dataWarning)
 	for running := err == nil; running; {
 		select {

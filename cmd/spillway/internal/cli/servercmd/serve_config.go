@@ -24,6 +24,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
 	"github.com/spillway-mq/spillway/internal/config/setting"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/auditlog"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
 	"github.com/spillway-mq/spillway/internal/transport/target"
@@ -232,9 +233,9 @@ func newLogger(env *app.Env, f *serveFlags, level *slog.LevelVar) (*slog.Logger,
 	o := &slog.HandlerOptions{Level: level}
 	switch f.logFormat {
 	case "json":
-		return slog.New(slog.NewJSONHandler(env.Stderr, o)), nil
+		return auditlog.NewLogger(slog.NewJSONHandler(env.Stderr, o)), nil
 	case "text":
-		return slog.New(slog.NewTextHandler(env.Stderr, o)), nil
+		return auditlog.NewLogger(slog.NewTextHandler(env.Stderr, o)), nil
 	}
 	return nil, exit.Usagef("--log-format: %q is neither text nor json", f.logFormat)
 }

@@ -36,6 +36,8 @@ func reloadSignals(env *app.Env) (_ <-chan os.Signal, stop func()) {
 type runningServer struct {
 	Server
 	started *serverConfig
+	// access has the tokens and keys in force.
+	access server.Access
 	// api is the server's API without authentication.
 	api http.Handler
 	// declared has the declarations of the last valid file, which a reset applies.
@@ -126,11 +128,15 @@ func (s *runningServer) replaceSettings(ctx context.Context, next *serverConfig)
 	// Reload waits for a reset in progress. With this order, no reset that has read the previous declarations can finish
 	// after the new ones have been applied.
 	previous := s.declared.Swap(&next.declared)
-	err = s.Reload(next.options.Config().Access, next.declared.Reviewer(running.Retention), next.declared.Guard(running.Retention))
+	access := next.options.Config().Access
+	err = s.Reload(access, next.declared.Reviewer(running.Retention), next.declared.Guard(running.Retention))
 	if err != nil {
 		s.declared.Store(previous)
+		return conflict, err
 	}
-	return conflict, err
+	logAccessChanges(ctx, running.Logger, s.access, access)
+	s.access = access
+	return conflict, nil
 }
 
 // needRestart returns the names of the changed settings that a reload does not apply. It omits their values, which may
