@@ -46,7 +46,7 @@ func readRecords(ctx context.Context, o servercmd.ServerOptions, read func(dryru
 }
 
 // start starts a server with its outboxes.
-func start(ctx context.Context, o servercmd.ServerOptions) (servercmd.Server, error) {
+func start(ctx context.Context, o servercmd.ServerOptions) (*server.Server, error) {
 	tuneRuntime(&o)
 	set, err := outboxes.Open(ctx, o.Outboxes.URLs, o.Outboxes.Prefixes, o.Outboxes.AllowRepeats)
 	if err != nil {

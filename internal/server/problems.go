@@ -7,12 +7,23 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
+// ProblemSource returns current problems, as far as a caller with the given scope may see them.
+type ProblemSource func(context.Context, record.Scope) []wire.Problem
+
+// ReportProblems adds the problems of the configuration, which only the program that has read it can know, to those of the
+// server. It is not a method, which pkg/local would export.
+func ReportProblems(s *Server, source ProblemSource) { s.configProblems.Store(&source) }
+
 // problems returns the problems that belong to no subscription, as far as a caller with the given scope may see them.
 func (s *Server) problems(ctx context.Context, scope record.Scope) []wire.Problem {
 	g := s.current()
 	all := append(s.cert.problems(), diskProblems(s.options.Disk, g.sys.Overview, scope)...)
 	if s.options.StoreProblems != nil {
 		all = append(all, s.options.StoreProblems(scope)...)
+	}
+	all = append(all, s.cert.reloadProblems(scope)...)
+	if source := s.configProblems.Load(); source != nil {
+		all = append(all, (*source)(ctx, scope)...)
 	}
 	if g.journal != nil {
 		all = append(all, s.losses.Problems(ctx, g.records, scope)...)

@@ -75,5 +75,18 @@ func (s *Server) Reload(access Access, review Reviewer, guard Guard) error {
 	return nil
 }
 
+// ReplaceSecrets gives the server the tokens and keys of access, which must be those of the last Start or Reload with other
+// secrets or other valid keys. Unlike Reload it reads no certificate, so it cannot fail. It is not a method, which pkg/local
+// would export.
+func ReplaceSecrets(s *Server, access Access) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o := s.reloaded
+	o.Token, o.Tokens, o.Keys = access.Token, access.Tokens, access.Keys
+	o.lockHTTPAPI()
+	s.reloaded = o
+	s.generation.Load().installAPI(&o, s.cert)
+}
+
 // Records returns the server's metadata store, for dry runs. Callers must neither write to it nor keep it.
 func (s *Server) Records() meta.Store { return s.current().records }

@@ -48,6 +48,8 @@ type Server struct {
 	// connections is the listener below TLS.
 	connections *limitListener
 	outboxes    atomic.Pointer[Outboxes]
+	// configProblems is set by ReportProblems.
+	configProblems atomic.Pointer[ProblemSource]
 
 	// generation is read through current.
 	generation atomic.Pointer[generation]

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -30,10 +32,18 @@ type certificate struct {
 	sum      [sha256.Size]byte // hash of the files that current was loaded from
 	warned   string            // the last error logged
 	reported string            // the cause of the last problem logged
+	// failingSince is when the files became unusable. It is zero if they are in use, or only wait for their validity to begin.
+	failingSince time.Time
 }
+
+// renewalTime is how long the files may be unusable before that is a problem. A renewal replaces one after the other.
+const renewalTime = 5 * time.Second
 
 // errOutsideValidity means that the files hold a certificate that clients would reject, unlike the current one.
 var errOutsideValidity = errors.New("the new certificate cannot be used now")
+
+// errNotYetValid is the errOutsideValidity that ends by itself.
+var errNotYetValid = fmt.Errorf("%w", errOutsideValidity)
 
 // open loads the certificate. It returns nil if no files are configured.
 func (t TLS) open(logger *slog.Logger) (*certificate, error) {
@@ -73,7 +83,11 @@ func (c *certificate) load() error {
 		return queue.Invalid("tls-cert", nil, "%s: %v", c.files.Cert, err)
 	}
 	if now := time.Now(); c.current != nil && c.chain.validAt(now) && !loaded.validAt(now) {
-		return fmt.Errorf("%w: %s", errOutsideValidity, loaded.problem(now).Cause)
+		reason := errNotYetValid
+		if now.After(loaded.expires()) {
+			reason = errOutsideValidity
+		}
+		return fmt.Errorf("%w: %s", reason, loaded.problem(now).Cause)
 	}
 	c.current, c.chain, c.sum = &pair, loaded, sum
 	c.logger.Info("loaded the TLS certificate", "file", c.files.Cert, "expires", loaded.expires())
@@ -92,12 +106,39 @@ func (c *certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 // refresh loads the files. It keeps the previous certificate while they do not match, as in the middle of a renewal, and
 // while only the previous one is within its validity period. The caller holds mu.
 func (c *certificate) refresh() {
-	if err := c.load(); err == nil {
+	err := c.load()
+	if err == nil || errors.Is(err, errNotYetValid) {
+		c.failingSince = time.Time{}
+	} else if c.failingSince.IsZero() {
+		c.failingSince = time.Now()
+	}
+	if err == nil {
 		c.warned = ""
 	} else if c.warned != err.Error() {
 		c.warned = err.Error()
 		c.logger.Warn("keeping the previous TLS certificate", "error", err)
 	}
+}
+
+// reloadProblems returns a problem if the last refresh found the files still unusable. c is nil without TLS.
+func (c *certificate) reloadProblems(scope record.Scope) []wire.Problem {
+	if c == nil {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.failingSince.IsZero() || time.Since(c.failingSince) < renewalTime {
+		return nil
+	}
+	p := wire.Problem{
+		Code: wire.ProblemReloadFailed, Severity: wire.SeverityError, Since: wire.Time(queue.MillisOf(c.failingSince)),
+		Cause:  "The files of the TLS certificate cannot be used, so the server still has the previous certificate.",
+		Action: "Correct or restore the files that tls-cert and tls-key name. The server needs no restart.",
+	}
+	if scope == "" {
+		p.Detail = c.warned
+	}
+	return []wire.Problem{p}
 }
 
 // secure wraps l in TLS. It offers only HTTP/1.1, because the limits on connections and on stalled requests assume one

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/certs"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
@@ -128,8 +129,42 @@ func TestCertificateExpiresAndIsRenewed(t *testing.T) {
 		}
 		wantLoggedOnceAfter(5*time.Minute, "keeping the previous TLS certificate")
 		want(second, 0, 0)
+		if got := c.reloadProblems(""); got != nil {
+			t.Errorf("a certificate that was installed early is a problem: %v", got)
+		}
 		time.Sleep(6 * time.Minute)
 		want(third, 0, 0)
+	})
+}
+
+func TestUnusableCertificateFilesAreAProblem(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		good := certificateFiles(t, certs.Issue(t, nil, "localhost"))
+		c, err := good.open(slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		problemsWith := func(files TLS, scope record.Scope) []wire.Problem {
+			c.files = files
+			c.check()
+			return c.reloadProblems(scope)
+		}
+		expired := certificateFiles(t, certs.IssueValid(t, nil, -2*time.Hour, -time.Hour, "localhost"))
+		for detail, bad := range map[string]TLS{"expired at": expired, "does not match": {good.Cert, expired.Key}} {
+			if got := problemsWith(bad, ""); got != nil {
+				t.Errorf("%s: got %v during a renewal", detail, got)
+			}
+			time.Sleep(renewalTime)
+			if got := problemsWith(bad, ""); len(got) != 1 || got[0].Code != wire.ProblemReloadFailed || !strings.Contains(got[0].Detail, detail) {
+				t.Errorf("%s: got %v", detail, got)
+			}
+			if got := problemsWith(bad, "shop."); len(got) != 1 || got[0].Detail != "" {
+				t.Errorf("%s: a token with prefixes got %v", detail, got)
+			}
+			if got := problemsWith(good, ""); got != nil {
+				t.Errorf("%s: got %v after the repair", detail, got)
+			}
+		}
 	})
 }
 

@@ -9,8 +9,11 @@ import (
 )
 
 // ReadTokens reads the file's tokens. single is the unrestricted token, if any, and singleSource names its
-// origin in errors.
-func ReadTokens(env resourceflag.Environment, entries []setting.Entry, single, singleSource string) (tokens []rest.Token, _ error) {
+// origin in errors. files has the token-file of each token that has one, by the token's name.
+func ReadTokens(
+	env resourceflag.Environment, entries []setting.Entry, single, singleSource string,
+) (tokens []rest.Token, files map[string]string, _ error) {
+	files = make(map[string]string)
 	owners := map[string]string{single: singleSource}
 	for _, e := range entries {
 		d, t := declare(e), rest.Token{Name: e.Key}
@@ -22,11 +25,11 @@ func ReadTokens(env resourceflag.Environment, entries []setting.Entry, single, s
 		d.flags.StringSliceVar(&t.Webhooks, "webhooks", nil, "")
 		d.flags.IntVar(&t.MaxTopics, "max-topics", 0, "")
 		if _, err := d.sources.FromFile(d.flags, e, "grants"); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		grants, err := readGrants(e)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		t.Grants = grants
 		for _, right := range *rights {
@@ -44,6 +47,7 @@ func ReadTokens(env resourceflag.Environment, entries []setting.Entry, single, s
 		case (*file == "") == (*variable == ""):
 			err = exit.Usagef("needs either token-file or token-env")
 		case *file != "":
+			files[t.Name] = *file
 			t.Secret, err = setting.ReadToken(*file)
 		default:
 			// Errors omit the variable's name, because the user may have written the secret in its place.
@@ -57,12 +61,12 @@ func ReadTokens(env resourceflag.Environment, entries []setting.Entry, single, s
 			err = exit.Usagef("has the same secret as %s", owner)
 		}
 		if err != nil {
-			return nil, d.locate(err)
+			return nil, nil, d.locate(err)
 		}
 		owners[t.Secret] = t.Name
 		tokens = append(tokens, t)
 	}
-	return tokens, nil
+	return tokens, files, nil
 }
 
 // readGrants reads the section of a token that maps rights to names and prefixes.

@@ -22,6 +22,8 @@ const (
 	ProblemDiskNearlyFull = "disk_nearly_full"
 	// ProblemFailoverLoss means that a failover of the database has lost acknowledged messages within the last day.
 	ProblemFailoverLoss = "failover_loss"
+	// ProblemReloadFailed means that the server could not apply its configuration file, or a token, key or certificate file.
+	ProblemReloadFailed = "reload_failed"
 	// ProblemWorkOverdue means that background work, such as delayed messages, schedules or compaction, is long past its time.
 	ProblemWorkOverdue = "work_overdue"
 	// ProblemOutboxUnavailable means that the server cannot use an outbox, for example because its database is unreachable.

@@ -62,5 +62,5 @@ when it starts. Their settings are the flags of "topic create", "subscription cr
         jobs: {RawMessageDelivery: true}
 
 SIGHUP reloads tokens, keys and declarations. If the new configuration is invalid, the server logs the error
-and changes nothing. "spillway serve --check" shows what a start or reload would change, even while the server
-is running.`
+and changes nothing, and "spillway status" shows a problem. Replaced token and key files need no signal.
+"spillway serve --check" shows what a start or reload would change, even while the server is running.`

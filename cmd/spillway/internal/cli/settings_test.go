@@ -21,6 +21,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/servercmd"
 	"github.com/spillway-mq/spillway/docs"
+	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
@@ -312,7 +313,7 @@ func (s *settingsServer) setByFile(_, name string, c settingCase) string {
 		ReadRecords: func(context.Context, servercmd.ServerOptions, func(dryrun.Records) error) error {
 			return errors.New("no data")
 		},
-		Start: func(_ context.Context, o servercmd.ServerOptions) (servercmd.Server, error) {
+		Start: func(_ context.Context, o servercmd.ServerOptions) (*server.Server, error) {
 			if err := o.Prepare(s.api); err != nil {
 				return nil, err
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/servercmd"
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 )
 
@@ -42,7 +43,7 @@ func selectStorage(t *testing.T, words ...string) (selected *servercmd.ServerOpt
 	code = Main(Program{
 		Args: args, Stdout: &out, Stderr: &out,
 		LookupEnv: func(name string) (string, bool) { value, ok := env[name]; return value, ok },
-		Start: func(_ context.Context, o servercmd.ServerOptions) (servercmd.Server, error) {
+		Start: func(_ context.Context, o servercmd.ServerOptions) (*server.Server, error) {
 			selected = &o
 			return nil, stop
 		},

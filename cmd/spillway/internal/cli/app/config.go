@@ -217,6 +217,9 @@ func (c *Config) findToken(file string, lookup func(string) (string, bool)) (err
 	return nil
 }
 
+// TokenFile returns the file that Token was read from, or "" if there is none.
+func (c *Config) TokenFile() string { return c.tokenFile }
+
 // NewClient returns an SDK client for the configured server.
 func (c *Config) NewClient(ctx context.Context, version string) (*client.Client, error) {
 	o, err := c.ClientOptions(ctx, "spillway-cli/"+version+" (severity-info)") // see rest.problemsForAgent

@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/show/demo"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/units"
+	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/local"
 )
@@ -26,7 +27,7 @@ const anyPort = "127.0.0.1:0"
 
 // tempServer is an in-process server on a temporary folder.
 type tempServer struct {
-	Server
+	*server.Server
 	dir string
 	// stop stops the server and removes the folder.
 	stop func() error

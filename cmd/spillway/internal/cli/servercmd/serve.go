@@ -26,8 +26,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/console"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
-	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/local"
 )
@@ -52,21 +50,8 @@ func (o *ServerOptions) Config() server.Config {
 
 func (o *ServerOptions) usesPostgres() bool { return o.Shared != nil && o.Shared.Postgres != "" }
 
-// Server is a running server.
-type Server interface {
-	URL() string
-	Close(context.Context) error
-	Meter() meter.Snapshot
-	// Done is closed when the server has stopped by itself. Err then returns the reason.
-	Done() <-chan struct{}
-	Err() error
-	// See server.Server for Reload and Records.
-	Reload(server.Access, server.Reviewer, server.Guard) error
-	Records() meta.Store
-}
-
 // StartFunc starts a server.
-type StartFunc func(context.Context, ServerOptions) (Server, error)
+type StartFunc func(context.Context, ServerOptions) (*server.Server, error)
 
 const (
 	// ServeName is the name of the serve command.
@@ -214,7 +199,8 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.logLevel, "log-level", "info", "minimum log `level`: debug, info, warn or error; the audit trail is written at every level")
 }
 
-// serve runs the server until ctx is canceled, and reloads its configuration on each signal from reloads.
+// serve runs the server until ctx is canceled, and reloads its configuration on each signal from reloads. It
+// applies replaced token and key files without a signal.
 func serve(
 	ctx context.Context, env *app.Env, startServer StartFunc, readRecords ReadRecordsFunc, cfg *serverConfig, reloads <-chan os.Signal,
 ) (err error) {
@@ -229,13 +215,12 @@ func serve(
 	if err := validateBeforeRaise(context.WithoutCancel(ctx), env, readRecords, cfg); err != nil {
 		return err
 	}
-	server := &runningServer{started: cfg, access: o.Config().Access}
-	server.declared.Store(&cfg.declared)
+	s := newRunningServer(cfg)
 	o.Prepare = func(api http.Handler) error {
-		if server.api != nil { // a reset, which would log the same lines after every test
-			return server.declared.Load().Apply(ctx, api, slog.New(slog.DiscardHandler))
+		if s.api != nil { // a reset, which would log the same lines after every test
+			return s.declared.Load().Apply(ctx, api, slog.New(slog.DiscardHandler))
 		}
-		server.api = api
+		s.api = api
 		cfg.declared.LogMissedDefaults(ctx, api, o.reconcileOptions(), logger)
 		return cfg.declared.Apply(ctx, api, logger)
 	}
@@ -246,25 +231,31 @@ func serve(
 	if o.Shared != nil || o.Backup.Bucket != nil && !hasRecords(o.Dir) {
 		startCtx = ctx
 	}
-	if server.Server, err = startServer(startCtx, o); err != nil {
+	if s.Server, err = startServer(startCtx, o); err != nil {
 		return err
 	}
 	logger.Debug("started", "seconds", time.Since(started).Seconds())
-	logAccess(ctx, logger, server.access)
-	err = announce(env, *f, o, server, dataWarning)
+	server.ReportProblems(s.Server, s.problems)
+	logAccess(ctx, logger, s.access)
+	err = announce(env, *f, o, s.Server, dataWarning)
+	poll := time.NewTicker(secretPollInterval)
+	defer poll.Stop()
 	for running := err == nil; running; {
 		select {
 		case <-reloads:
-			reload(ctx, env, server)
+			reload(ctx, env, s)
+		case <-poll.C:
+			s.pollSecrets(ctx)
+			poll.Reset(secretPollInterval) // a late tick must not bring two reads closer together
 		case <-ctx.Done():
 			logger.Info("shutting down: reporting not ready, waiting for in-flight requests; a second signal exits immediately",
 				"drain_delay", o.DrainDelay.String())
 			running = false
-		case <-server.Done():
-			err, running = server.Err(), false
+		case <-s.Done():
+			err, running = s.Err(), false
 		}
 	}
-	closeErr := closeServer(ctx, server, o.DrainDelay)
+	closeErr := closeServer(ctx, s.Server, o.DrainDelay)
 	if closeErr != nil && o.Backup.Bucket != nil { // "interrupted" would hide that the backup lacks changes
 		closeErr = &exit.ShutdownError{Err: closeErr}
 	}
@@ -277,14 +268,14 @@ func serve(
 	return err
 }
 
-func closeServer(ctx context.Context, s Server, drainDelay time.Duration) error {
+func closeServer(ctx context.Context, s *server.Server, drainDelay time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainDelay+drainTimeout)
 	defer cancel()
 	return s.Close(ctx)
 }
 
 // announce prints the server's address and some commands to try, and writes the address file.
-func announce(env *app.Env, f serveFlags, o ServerOptions, s Server, dataWarning string) error {
+func announce(env *app.Env, f serveFlags, o ServerOptions, s *server.Server, dataWarning string) error {
 	self := selfCommand(env)
 	flags := ""
 	if s.URL() != app.DefaultEndpoint {

@@ -39,6 +39,8 @@ type serverConfig struct {
 	flags    *serveFlags
 	options  ServerOptions
 	declared reconcile.Declarations
+	// tokenFiles has the file of each token that has one, by the token's name or unnamedToken.
+	tokenFiles map[string]string
 	// level is the minimum level of options.Logger.
 	level   *slog.LevelVar
 	sources setting.Sources
@@ -170,8 +172,15 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 	if o.TestMode { // checks and reloads validate targets without the server
 		o.Triggers.Allow = server.WithLoopback(o.Triggers.Allow)
 	}
-	if o.Tokens, err = reconcile.ReadTokens(env.FlagEnvironment(), f.sections["tokens"], global.Token, "--token-file or "+app.EnvToken); err != nil {
+	o.Tokens, cfg.tokenFiles, err = reconcile.ReadTokens(env.FlagEnvironment(), f.sections["tokens"], global.Token, "--token-file or "+app.EnvToken)
+	if err != nil {
 		return err
+	}
+	if i := slices.IndexFunc(f.sections["tokens"], func(e setting.Entry) bool { return e.Key == unnamedToken }); i >= 0 {
+		return f.sections["tokens"][i].Errorf("this name is reserved for the top-level token")
+	}
+	if file := global.TokenFile(); file != "" {
+		cfg.tokenFiles[unnamedToken] = file
 	}
 	if o.Keys, err = readKeys(f.awsKeys); err != nil {
 		return err

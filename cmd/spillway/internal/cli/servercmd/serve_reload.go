@@ -34,14 +34,25 @@ func reloadSignals(env *app.Env) (_ <-chan os.Signal, stop func()) {
 
 // runningServer is a server with the configuration that it was started with.
 type runningServer struct {
-	Server
+	*server.Server
 	started *serverConfig
 	// access has the tokens and keys in force.
 	access server.Access
+	// secrets are the token and key files of the last configuration that was applied.
+	secrets []*secretFile
+	// The two kinds of reload fail separately, so that a new token does not hide an invalid configuration file.
+	configFailure, secretFailure reloadFailure
 	// api is the server's API without authentication.
 	api http.Handler
 	// declared has the declarations of the last valid file, which a reset applies.
 	declared atomic.Pointer[reconcile.Declarations]
+}
+
+// newRunningServer returns the state of a server that is about to start.
+func newRunningServer(cfg *serverConfig) *runningServer {
+	s := &runningServer{started: cfg, access: cfg.options.Config().Access, secrets: secretFilesOf(cfg)}
+	s.declared.Store(&cfg.declared)
+	return s
 }
 
 // reload reads and applies the configuration, and logs the result. An invalid file changes nothing. If a valid file's
@@ -56,21 +67,25 @@ func reload(ctx context.Context, env *app.Env, s *runningServer) {
 		err = next.sources.Locate(err)
 	}
 	if err != nil {
+		s.configFailure.set("The configuration could not be reloaded, so the previous settings, tokens and keys are still in force.", err)
 		logger.Error("reload failed; nothing was changed", "error", exit.Line(err, ""))
 		return
 	}
 	s.started.level.Set(next.level.Level())
 	next.warnAboutOverride(logger)
 	if conflict != nil {
+		s.configFailure.set("The last reload applied no declarations, because they conflict with the data. That would also stop the next start.", conflict)
 		logger.Error("reload is incomplete: tokens, keys and other settings were replaced, but the declarations were not applied; "+
 			"resolve this error and reload again, because it would also stop the next start", "error", exit.Line(conflict, ""))
 		return
 	}
 	if err := next.declared.Apply(ctx, s.api, logger); err != nil {
+		s.configFailure.set("The last reload applied only some of the declarations.", err)
 		logger.Error("reload is incomplete: tokens and keys were replaced, but not all declarations were applied; reload again", "error",
 			exit.Line(err, ""))
 		return
 	}
+	s.configFailure.clear()
 	tokens := len(next.options.Tokens)
 	if next.options.Token != "" {
 		tokens++
@@ -135,7 +150,8 @@ func (s *runningServer) replaceSettings(ctx context.Context, next *serverConfig)
 		return conflict, err
 	}
 	logAccessChanges(ctx, running.Logger, s.access, access)
-	s.access = access
+	s.access, s.secrets = access, secretFilesOf(next)
+	s.secretFailure.clear()
 	return conflict, nil
 }
 
