@@ -3827,7 +3827,7 @@ components:
           type: array
           items: { $ref: "#/components/schemas/Problem" }
           description: |
-            The problems that belong to no subscription: `certificate_invalid`, `certificate_expiring`, `disk_full`, `disk_nearly_full`, `work_overdue`, `reload_failed`, `failover_loss` for each topic, those of
+            The problems that belong to no subscription: `certificate_invalid`, `certificate_expiring`, `disk_full`, `disk_nearly_full`, `work_overdue`, `reload_failed`, `leftover_settings`, `failover_loss` for each topic, those of
             the continuous backup: `backup_behind`, `backup_foreign`, `backup_conflict`, `backup_incomplete` and `backup_cleanup_failing`, and those of
             the outboxes: `outbox_unavailable`, `outbox_stopped`, `outbox_stalled`, `outbox_rejected`, `outbox_repeats` and `outbox_outdated`.
             Only the first page of a request without `topic` or `search` has them. A token with prefixes sees only the sizes and losses of

@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/jobs/lossreport"
 	"github.com/spillway-mq/spillway/internal/lib/tasks"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -147,10 +148,19 @@ func (s *Server) prepare(g *generation) error {
 	var preparing atomic.Pointer[generation]
 	preparing.Store(g)
 	defer preparing.Store(nil)
-	return s.options.Prepare(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		cmp.Or(preparing.Load(), s.current()).configAPI.ServeHTTP(w, r)
-	}))
+	return s.options.Prepare(ConfigAPI{func() *generation { return cmp.Or(preparing.Load(), s.current()) }})
 }
+
+// ConfigAPI is the handler that Config.Prepare receives.
+type ConfigAPI struct{ generation func() *generation }
+
+// ServeHTTP implements http.Handler.
+func (a ConfigAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	a.generation().configAPI.ServeHTTP(w, r)
+}
+
+// Records returns the store behind the API, in which the caller may note what it has configured. It must not be kept.
+func (a ConfigAPI) Records() meta.Store { return a.generation().records }
 
 // serve starts the background jobs and begins to serve requests.
 func (s *Server) serve(first *generation, listener net.Listener) {

@@ -5,8 +5,8 @@
 // serve --check and of a reload (validate.go), and the detection of requests that conflict with the file (conflicts.go),
 // apply the same entries to a throwaway copy of the data.
 //
-// The CloudFormation provider applies the same entries on Lambda. Unlike a server, it remembers what it has applied, so it
-// can undo the settings (reset.go) and remove the items (items.go) that are no longer declared.
+// A server only reports the settings that its file no longer declares (leftovers.go). The CloudFormation provider, which
+// applies the same entries on Lambda, undoes them (reset.go) and removes the items (items.go) that are no longer declared.
 package reconcile
 
 import (

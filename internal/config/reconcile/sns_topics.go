@@ -201,13 +201,16 @@ func snsForm(attributes, tags map[string]string) url.Values {
 	return form
 }
 
+type snsAttribute struct {
+	Key   string `xml:"key"`
+	Value string `xml:"value"`
+}
+
 type snsResponse struct {
-	Attributes []struct {
-		Key   string `xml:"key"`
-		Value string `xml:"value"`
-	} `xml:"GetTopicAttributesResult>Attributes>entry"`
-	Tags  []struct{ Key, Value string } `xml:"ListTagsForResourceResult>Tags>member"`
-	Error struct{ Code, Message string }
+	Attributes             []snsAttribute                `xml:"GetTopicAttributesResult>Attributes>entry"`
+	SubscriptionAttributes []snsAttribute                `xml:"GetSubscriptionAttributesResult>Attributes>entry"`
+	Tags                   []struct{ Key, Value string } `xml:"ListTagsForResourceResult>Tags>member"`
+	Error                  struct{ Code, Message string }
 }
 
 // call sends an SNS request for the topic, and returns the attributes or tags in the response. It maps SNS errors to the
@@ -224,7 +227,7 @@ func (t *snsTopic) call(ctx context.Context, c apiClient, action string, form ur
 	}
 	if w.Code == http.StatusOK {
 		values := make(map[string]string)
-		for _, a := range out.Attributes {
+		for _, a := range slices.Concat(out.Attributes, out.SubscriptionAttributes) {
 			values[a.Key] = a.Value
 		}
 		for _, tag := range out.Tags {

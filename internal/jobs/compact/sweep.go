@@ -26,7 +26,9 @@ const (
 // should keep using the same Service, because it holds the progress of a long search for orphans.
 func (s *Service) Sweep(ctx context.Context) (deleted int, err error) {
 	saved := map[string]record.Progress{sweepUploads: {Name: sweepUploads}, sweepOrphans: {Name: sweepOrphans}}
-	for p, err := range meta.Records[*record.Progress](ctx, s.Meta, meta.Range{PK: record.ProgressPK, Limit: listLimit, IncludeDamaged: true}) {
+	// The partition begins with a record for each declared item, and there may be thousands.
+	sweeps := meta.Range{PK: record.ProgressPK, From: sweepOrphans, Limit: listLimit, IncludeDamaged: true}
+	for p, err := range meta.Records[*record.Progress](ctx, s.Meta, sweeps) {
 		if err != nil {
 			return 0, err
 		}

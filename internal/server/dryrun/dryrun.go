@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -53,15 +54,20 @@ func AfterStart(ctx context.Context, records Records, shared bool) (Records, err
 type Options struct {
 	// Retention applies to topics that are created without one.
 	Retention topics.Retention
+	// MaxBacklogBytes is the backlog limit of topics that are created without one.
+	MaxBacklogBytes int64
 	// CheckTrigger validates the target of a trigger. Nil accepts every target.
 	CheckTrigger func(context.Context, trigger.Config) error
 }
 
 // New returns the HTTP and SQS API, without authentication. Later requests see the changes of earlier ones.
-func New(records Records, o Options) http.Handler {
+func New(records Records, o Options) http.Handler { return On(overlaymeta.New(records), o) }
+
+// On is like New, but writes to a throwaway store of the caller.
+func On(throwaway meta.Store, o Options) http.Handler {
 	sys := system.New(system.Deps{
-		Meta: overlaymeta.New(records), Blob: memblob.New(nil, time.Now, memblob.Options{}),
-		Retention: o.Retention, Triggers: trigger.Hooks{Check: o.CheckTrigger},
+		Meta: throwaway, Blob: memblob.New(nil, time.Now, memblob.Options{}),
+		Retention: o.Retention, MaxBacklogBytes: o.MaxBacklogBytes, Triggers: trigger.Hooks{Check: o.CheckTrigger},
 	})
 	return rest.New(sys, rest.Deps{SQS: snsapi.ForConfiguration(sys, "")})
 }

@@ -22,6 +22,8 @@ const (
 	ProblemDiskNearlyFull = "disk_nearly_full"
 	// ProblemFailoverLoss means that a failover of the database has lost acknowledged messages within the last day.
 	ProblemFailoverLoss = "failover_loss"
+	// ProblemLeftoverSettings means that the configuration file no longer declares settings that are still in force.
+	ProblemLeftoverSettings = "leftover_settings"
 	// ProblemReloadFailed means that the server could not apply its configuration file, or a token, key or certificate file.
 	ProblemReloadFailed = "reload_failed"
 	// ProblemWorkOverdue means that background work, such as delayed messages, schedules or compaction, is long past its time.

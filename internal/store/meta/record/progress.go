@@ -8,7 +8,8 @@ import (
 // Progress is the position of a sweep that takes several runs.
 //
 // Three unrelated singleton records are stored in the same form, under reserved names: the rename marker, the creation
-// marker and the bucket ownership. So are the CloudFormation provider's records. Use their accessors below instead of the fields. The name "appended" must not be reused,
+// marker and the bucket ownership. So are the CloudFormation provider's records, and a server's records of its configuration file.
+// Use their accessors below instead of the fields. The name "appended" must not be reused,
 // because earlier versions store a marker under it.
 type Progress struct {
 	Name string `json:"name"`
@@ -79,4 +80,24 @@ func DeclarationKey(kind, name, part string) meta.Key {
 // DeclarationsRange selects all records of the provider.
 func DeclarationsRange() meta.Range {
 	return meta.Range{PK: ProgressPK, From: declarationPrefix, To: declarationPrefix + "~"}
+}
+
+// SettingsPrefix begins the names of the records in which servers note the settings of their configuration file.
+type SettingsPrefix string
+
+const (
+	// ConfiguredSettings are those that the file declared when it was last applied.
+	ConfiguredSettings SettingsPrefix = "configured/"
+	// LeftoverSettings are those that it no longer declares, but that are still in force.
+	LeftoverSettings SettingsPrefix = "leftover/"
+)
+
+// Key returns the key of the record for one item, such as a subscription.
+func (p SettingsPrefix) Key(kind, name, part string) meta.Key {
+	return ProgressKey(string(p) + kind + "/" + name + "/" + part)
+}
+
+// Range selects the records of all items.
+func (p SettingsPrefix) Range() meta.Range {
+	return meta.Range{PK: ProgressPK, From: string(p), To: string(p) + "~"}
 }

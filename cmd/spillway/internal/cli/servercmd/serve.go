@@ -218,11 +218,11 @@ func serve(
 	s := newRunningServer(cfg)
 	o.Prepare = func(api http.Handler) error {
 		if s.api != nil { // a reset, which would log the same lines after every test
-			return s.declared.Load().Apply(ctx, api, slog.New(slog.DiscardHandler))
+			return s.apply(ctx, *s.declared.Load(), api, slog.New(slog.DiscardHandler))
 		}
 		s.api = api
 		cfg.declared.LogMissedDefaults(ctx, api, o.reconcileOptions(), logger)
-		return cfg.declared.Apply(ctx, api, logger)
+		return s.apply(ctx, cfg.declared, api, logger)
 	}
 	started := time.Now()
 	// A signal lets a start complete and then shuts the server down gracefully, unless the start may be waiting for

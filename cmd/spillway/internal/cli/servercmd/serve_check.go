@@ -75,6 +75,9 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 		if err == nil {
 			err = reportResult(ctx, env, records, o, cfg.declared)
 		}
+		if err == nil && cfg.flags.config != "" {
+			err = reportLeftovers(ctx, env, records, o, cfg.declared)
+		}
 		return env.NotifyOnSuccess(err, "the configuration is valid for the data in %s", o.where())
 	}
 	if o.TestMode {
@@ -202,6 +205,15 @@ func reportResult(
 		if _, known := o.Triggers.Commands[t.Command]; t.Command != "" && !known {
 			env.Notify("after a start the trigger of %s/%s fails, because there is no trigger-command %q", t.Topic, t.Subscription, t.Command)
 		}
+	}
+	return err
+}
+
+// reportLeftovers warns about the settings that would stay in force although the file no longer declares them.
+func reportLeftovers(ctx context.Context, env *app.Env, records dryrun.Records, o *ServerOptions, declared reconcile.Declarations) error {
+	leftovers, err := declared.PreviewLeftovers(ctx, records, o.reconcileOptions())
+	for _, l := range leftovers {
+		env.Warn("no longer in the file, but still in force after a start or reload: " + l.String())
 	}
 	return err
 }

@@ -2,6 +2,7 @@ package servercmd
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -12,10 +13,12 @@ import (
 )
 
 // problems returns the ways in which the server differs from its configuration.
-func (s *runningServer) problems(_ context.Context, scope record.Scope) []wire.Problem {
-	return append(
+func (s *runningServer) problems(ctx context.Context, scope record.Scope) []wire.Problem {
+	return slices.Concat(
 		s.configFailure.problems(scope, `Correct the error, check the file with "spillway serve --check", and send SIGHUP again.`),
-		s.secretFailure.problems(scope, "Correct or restore the file. The server reads it again within seconds.")...)
+		s.secretFailure.problems(scope, "Correct or restore the file. The server reads it again within seconds."),
+		leftoverProblems(s.leftovers.get(ctx, s.Records()), scope),
+	)
 }
 
 // reloadFailure is the result of the last reload, if that failed. It is safe for concurrent use.

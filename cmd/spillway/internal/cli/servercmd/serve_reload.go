@@ -3,6 +3,7 @@ package servercmd
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"maps"
 	"net/http"
 	"os"
@@ -42,6 +43,7 @@ type runningServer struct {
 	secrets []*secretFile
 	// The two kinds of reload fail separately, so that a new token does not hide an invalid configuration file.
 	configFailure, secretFailure reloadFailure
+	leftovers                    leftoverCache
 	// api is the server's API without authentication.
 	api http.Handler
 	// declared has the declarations of the last valid file, which a reset applies.
@@ -79,7 +81,7 @@ func reload(ctx context.Context, env *app.Env, s *runningServer) {
 			"resolve this error and reload again, because it would also stop the next start", "error", exit.Line(conflict, ""))
 		return
 	}
-	if err := next.declared.Apply(ctx, s.api, logger); err != nil {
+	if err := s.apply(ctx, next.declared, s.api, logger); err != nil {
 		s.configFailure.set("The last reload applied only some of the declarations.", err)
 		logger.Error("reload is incomplete: tokens and keys were replaced, but not all declarations were applied; reload again", "error",
 			exit.Line(err, ""))
@@ -91,6 +93,17 @@ func reload(ctx context.Context, env *app.Env, s *runningServer) {
 		tokens++
 	}
 	logger.Info("reloaded", "tokens", tokens, "keys", len(next.options.Keys), "declarations", len(next.declared))
+}
+
+// apply applies declarations through the handler of Prepare. A server without a configuration file leaves the record of the
+// declared settings to the servers that have one.
+func (s *runningServer) apply(ctx context.Context, declared reconcile.Declarations, api http.Handler, logger *slog.Logger) error {
+	defer s.leftovers.expire()
+	stored, hasRecords := api.(server.ConfigAPI)
+	if !hasRecords || s.started.flags.config == "" {
+		return declared.Apply(ctx, api, logger)
+	}
+	return declared.ApplyAndRecord(ctx, api, stored.Records(), s.started.options.reconcileOptions(), logger)
 }
 
 // reloadServerConfig parses the command line again into new flags, because the original flags also hold the values of
