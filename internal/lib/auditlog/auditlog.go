@@ -1,5 +1,7 @@
 // Package auditlog exempts the lines of the audit trail from the log level. A line belongs to the trail if it is logged
 // with a context from Mark.
+//
+// Only a logger from NewLogger honors the mark, so a program that embeds a server keeps control of its own logger.
 package auditlog
 
 import (
