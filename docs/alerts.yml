@@ -1,42 +1,36 @@
 # Prometheus alert rules for Spillway. docs/guides/monitoring.md shows the setup, and alerts_test.yml tests them.
 groups:
-  - name: spillway-subscriptions
+  - name: spillway-problems
     rules:
-      # The server judges the harm, so these two rules need no thresholds: set a subscription's max_latency instead.
-      # They leave out the instance and the code, so that an incident stays one alert when its explanation changes.
-      # The range bridges short gaps. A repaired cursor_ahead is a warning, but may have skipped messages.
-      - alert: SpillwaySubscriptionError
+      # The server judges the harm, so these rules need no thresholds: set a subscription's max_latency instead.
+      # They leave out the code, so that an incident stays one alert when its explanation changes, and for a topic also the
+      # instance. spillway_subscription_problem covers the servers that have not been upgraded yet.
+      - record: subject:spillway_problem:max
         expr: |
-          max by (job, topic, subscription) (
-            max_over_time(spillway_subscription_problem{severity="error"}[2m]) or spillway_subscription_problem{code="cursor_ahead"}
-          )
+          max by (job, severity, topic, subscription, reader_group, schedule) (spillway_problem{topic!=""} or spillway_subscription_problem)
+            or max by (job, severity, instance, component) (spillway_problem{topic=""})
+
+      # The range bridges short gaps.
+      - alert: SpillwayError
+        expr: max without (severity) (max_over_time(subject:spillway_problem:max{severity="error"}[2m]))
         for: 4m
         labels: {severity: critical}
-        annotations:
-          summary: "Messages of subscription {{ $labels.subscription }} of {{ $labels.topic }} are lost, about to be lost, or late."
-          description: &status "For the cause, run: spillway status {{ $labels.topic }} {{ $labels.subscription }}"
-          runbook: &problems docs/guides/troubleshooting.md#problems
+        annotations: &problem
+          summary: >-
+            {{ with $labels.subscription }}Subscription {{ . }} of {{ end }}
+            {{- with $labels.reader_group }}Reader group {{ . }} of {{ end }}
+            {{- with $labels.schedule }}Schedule {{ . }} of {{ end }}
+            {{- or $labels.topic $labels.instance }} has a problem{{ with $labels.component }} ({{ . }}){{ end }}.
+          description: "For the cause, run: spillway status{{ with $labels.topic }} {{ . }}{{ end }}{{ with $labels.subscription }} {{ . }}{{ end }}"
+          runbook: docs/guides/troubleshooting.md#problems
 
-      - alert: SpillwaySubscriptionWarning
-        expr: |
-          max by (job, topic, subscription) (max_over_time(spillway_subscription_problem{severity="warning", code!="cursor_ahead"}[2m]))
-            unless on (job, topic, subscription) (
-              max_over_time(spillway_subscription_problem{severity="error"}[2m]) or spillway_subscription_problem{code="cursor_ahead"}
-            )
+      # This rule matches errors too, so that an incident which gets worse does not restart its timer.
+      # Let Alertmanager inhibit it while SpillwayError fires: see docs/guides/monitoring.md#alerts.
+      - alert: SpillwayWarning
+        expr: max without (severity) (max_over_time(subject:spillway_problem:max{severity=~"warning|error"}[2m]))
         for: 5m
         labels: {severity: warning}
-        annotations:
-          summary: "Messages of subscription {{ $labels.subscription }} of {{ $labels.topic }} are dead-lettered, at risk, or late."
-          description: *status
-          runbook: *problems
-
-      - alert: SpillwayFailoverLostMessages
-        expr: max by (job) (spillway_failover_lost_messages) > 0
-        labels: {severity: critical}
-        annotations:
-          summary: "A database failover has lost at least {{ $value }} acknowledged messages."
-          description: "For their topics, IDs and times, run: spillway status"
-          runbook: docs/guides/troubleshooting.md#failover_loss
+        annotations: *problem
 
       # The rules above cannot see a subscription that cannot be read.
       - alert: SpillwayChecksFailing
@@ -93,75 +87,13 @@ groups:
           summary: "{{ $labels.instance }} has read a damaged record. Its log names the record."
           runbook: docs/guides/backup-and-recovery.md#damaged-records
 
-      # After a long downtime, work is overdue until the leader has caught up.
-      - alert: SpillwayWorkOverdue
-        expr: max by (job, work) (spillway_work_overdue) == 1
-        for: 10m
-        labels: {severity: critical}
-        annotations:
-          summary: "Background work is overdue: {{ $labels.work }}."
-          runbook: docs/guides/troubleshooting.md#work_overdue
-
-      - alert: SpillwayDiskNearlyFull
-        expr: spillway_disk_free_bytes and spillway_disk_nearly_full == 1
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: "The disk of {{ $labels.instance }} has only {{ $value | humanize }}B free."
-          description: "For the largest topics, run: spillway status"
-          runbook: docs/guides/troubleshooting.md#disk_nearly_full
-
-      # A full disk does not fail /readyz, so that consumers can drain the topics.
+      # Large writes can fail while the disk hovers above its reserve, so that no scrape sees the problem disk_full.
       - alert: SpillwayDiskFull
         expr: increase(spillway_disk_full_failures_total[5m]) > 0
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, and writes are failing."
           runbook: docs/guides/troubleshooting.md#disk_full
-
-      # A start uploads the whole data folder, and the lag grows meanwhile. Raise `for` if that takes longer.
-      - alert: SpillwayBackupBehind
-        expr: spillway_backup_lag_seconds >= 30 unless on (job, instance) spillway_backup_problem{code="backup_foreign"} == 1
-        for: 5m
-        labels: {severity: critical}
-        annotations:
-          summary: "The backup of {{ $labels.instance }} lacks the changes of the last {{ $value | humanizeDuration }}."
-          description: "For the cause, run: spillway status"
-          runbook: docs/guides/troubleshooting.md#backup_behind
-
-      - alert: SpillwayBackupBroken
-        expr: spillway_backup_problem{code=~"backup_foreign|backup_conflict|backup_incomplete"} == 1
-        for: 2m
-        labels: {severity: critical}
-        annotations:
-          summary: "The backup of {{ $labels.instance }} has the problem {{ $labels.code }}."
-          runbook: "docs/guides/troubleshooting.md#{{ $labels.code }}"
-
-      # The server tries once an hour, so a single failure raises no alert.
-      - alert: SpillwayBackupCleanupFailing
-        expr: spillway_backup_problem{code="backup_cleanup_failing"} == 1
-        for: 90m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} cannot delete the old files of its backup."
-          runbook: docs/guides/troubleshooting.md#backup_cleanup_failing
-
-      # If Prometheus verifies the certificate, its scrapes fail too, and SpillwayDown fires instead.
-      - alert: SpillwayCertificateInvalid
-        expr: spillway_tls_certificate_invalid == 1
-        for: 2m
-        labels: {severity: critical}
-        annotations:
-          summary: "The TLS certificate of {{ $labels.instance }} has expired or is not valid yet."
-          runbook: docs/guides/troubleshooting.md#certificate_invalid
-
-      - alert: SpillwayCertificateExpiring
-        expr: (spillway_tls_certificate_expiry_timestamp_seconds - time()) and spillway_tls_certificate_expiring == 1
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: "The TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
-          runbook: docs/guides/troubleshooting.md#certificate_expiring
 
       - alert: SpillwayServerErrors
         expr: |
@@ -250,52 +182,13 @@ groups:
 
   - name: spillway-outboxes
     rules:
-      # The rules below cannot see an outbox that no server can read.
-      - alert: SpillwayOutboxUnavailable
-        expr: spillway_outbox_up == 0
-        for: 2m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} cannot use the outbox in {{ $labels.outbox }}. For the cause, run: spillway status"
-          runbook: &outbox docs/guides/outbox.md#problems
-
-      - alert: SpillwayOutboxStopped
-        expr: max by (job, outbox) (spillway_outbox_stopped) == 1
-        labels: {severity: critical}
-        annotations:
-          summary: "The outbox in {{ $labels.outbox }} has detected a failover or a restore, and sends nothing until it is resumed."
-          runbook: docs/guides/outbox.md#restores
-
-      - alert: SpillwayOutboxPossibleRepeats
-        expr: max by (job, outbox) (spillway_outbox_possible_repeats) == 1
-        labels: {severity: warning}
-        annotations:
-          summary: "The outbox in {{ $labels.outbox }} has continued after a failover or a restore, and may have repeated messages."
-          runbook: docs/guides/outbox.md#failovers
-
-      - alert: SpillwayOutboxStalled
-        expr: max by (job, outbox) (spillway_outbox_oldest_message_age_seconds unless spillway_outbox_stopped == 1) > 60
-        for: 5m
-        labels: {severity: critical}
-        annotations:
-          summary: "A row of the outbox in {{ $labels.outbox }} has waited for {{ $value | humanizeDuration }}."
-          runbook: *outbox
-
       - alert: SpillwayOutboxBacklog
         expr: max by (job, outbox) (spillway_outbox_backlog_messages) > 50000
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize }} rows wait in the outbox in {{ $labels.outbox }}."
-          runbook: *outbox
-
-      - alert: SpillwayOutboxRejectedRows
-        expr: max by (job, outbox) (spillway_outbox_rejected_messages) > 0
-        for: 5m
-        labels: {severity: critical}
-        annotations:
-          summary: "The outbox in {{ $labels.outbox }} has rows that could not be sent. To list them, run: spillway outbox rejected"
-          runbook: docs/guides/outbox.md#rejected-rows
+          runbook: docs/guides/outbox.md#problems
 
   - name: spillway-ownership
     rules:

@@ -9,9 +9,9 @@ tests:
       - {series: 'up{job="other", instance="b"}', values: 0x32}
       - {series: 'spillway_ready{job="spillway", instance="a"}', values: 1 0 1x30}
       - {series: 'spillway_metrics_failed_topics{job="spillway", instance="a"}', values: 0 1 1 0x29}
-      - {series: 'spillway_subscription_problem{topic="t", subscription="s", code="no_consumer", severity="error"}', values: 1x1 stale}
-      - {series: 'spillway_subscription_problem{topic="t", subscription="s", code="backoff", severity="info"}', values: 1x32}
-      - {series: 'spillway_subscription_problem{topic="t", subscription="s", code="paused", severity="info"}', values: 1x32}
+      - {series: 'spillway_problem{topic="t", subscription="s", code="no_consumer", severity="error"}', values: 1x1 stale}
+      - {series: 'spillway_problem{topic="t", subscription="s", code="backoff", severity="info"}', values: 1x32}
+      - {series: 'spillway_problem{topic="t", subscription="s", code="paused", severity="info"}', values: 1x32}
       - {series: 'spillway_http_requests_total{instance="a", route="/v1/topics", status="200"}', values: 0+1000x32}
       - {series: 'spillway_http_requests_total{instance="a", route="/v1/topics", status="404"}', values: 0+1000x32}
       - {series: 'spillway_http_requests_total{instance="a", route="/v1/topics", status="503"}', values: 0+5x32}
@@ -32,17 +32,18 @@ tests:
   - name: an incident raises one alert for all processes, also when its explanation changes
     interval: 1m
     input_series:
-      - {series: 'spillway_subscription_problem{instance="a", topic="t", subscription="s", code="key_blocked", severity="error"}', values: 1x2 stale}
+      - {series: 'spillway_problem{instance="a", topic="t", subscription="s", code="key_blocked", severity="error"}', values: 1x2 stale}
+      - {series: 'spillway_problem{instance="a", topic="t", subscription="s", code="backoff", severity="error"}', values: _x3 1x6}
       - {series: 'spillway_subscription_problem{instance="a", topic="t", subscription="s", code="backoff", severity="error"}', values: _x3 1x6}
-      - {series: 'spillway_subscription_problem{instance="b", topic="t", subscription="s", code="backoff", severity="error"}', values: _x3 1x6}
+      - {series: 'spillway_subscription_problem{instance="old", topic="t", subscription="s", code="backoff", severity="error"}', values: _x3 1x6}
     alert_rule_test:
-      - {alertname: SpillwaySubscriptionError, eval_time: 3m, exp_alerts: []}
-      - alertname: SpillwaySubscriptionError
+      - {alertname: SpillwayError, eval_time: 3m, exp_alerts: []}
+      - alertname: SpillwayError
         eval_time: 4m
         exp_alerts:
           - exp_labels: {topic: t, subscription: s, severity: critical}
             exp_annotations:
-              summary: Messages of subscription s of t are lost, about to be lost, or late.
+              summary: Subscription s of t has a problem.
               description: "For the cause, run: spillway status t s"
               runbook: docs/guides/troubleshooting.md#problems
 
@@ -60,26 +61,58 @@ tests:
               summary: Vacuum has been held back for more than 10 minutes by the slot, which slows busy topics down.
               runbook: docs/guides/postgresql.md#vacuum
 
-  - name: a subscription has one alert for its worst problem, and none for explanations
+  - name: every kind of subject raises alerts, and explanations raise none
     interval: 1m
     input_series:
-      - {series: 'up{job="spillway"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="lost", code="dropped", severity="error"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="lost", code="no_consumer", severity="error"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="lost", code="dead_letters", severity="warning"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="limited", code="rate_limited", severity="error"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="repaired", code="cursor_ahead", severity="warning"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="failed", code="dead_letters", severity="warning"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="failed", code="backoff", severity="info"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="failed.dead", code="no_consumer", severity="info"}', values: 1x120}
+      - {series: 'spillway_problem{topic="lost", subscription="s", code="dropped", severity="error"}', values: 1x10}
+      - {series: 'spillway_problem{topic="lost", subscription="s", code="no_consumer", severity="error"}', values: 1x10}
+      - {series: 'spillway_problem{topic="lost", subscription="s", code="dead_letters", severity="warning"}', values: 1x10}
+      - {series: 'spillway_problem{topic="failed", subscription="s", code="dead_letters", severity="warning"}', values: 1x10}
+      - {series: 'spillway_problem{topic="failed.dead", subscription="s", code="no_consumer", severity="info"}', values: 1x10}
+      - {series: 'spillway_problem{topic="full", code="backlog_full", severity="error"}', values: 1x10}
+      - {series: 'spillway_problem{topic="log", reader_group="g", code="group_behind", severity="error"}', values: 1x10}
+      - {series: 'spillway_problem{topic="log", schedule="daily", code="schedule_failing", severity="error"}', values: 1x10}
+      - {series: 'spillway_problem{instance="a", component="backup", code="backup_behind", severity="error"}', values: 1x10}
+    alert_rule_test:
+      - alertname: SpillwayError
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {topic: lost, subscription: s, severity: critical}
+            exp_annotations:
+              summary: Subscription s of lost has a problem.
+              description: "For the cause, run: spillway status lost s"
+              runbook: &problems docs/guides/troubleshooting.md#problems
+          - exp_labels: {topic: full, severity: critical}
+            exp_annotations: {summary: full has a problem., description: "For the cause, run: spillway status full", runbook: *problems}
+          - exp_labels: {topic: log, reader_group: g, severity: critical}
+            exp_annotations: {summary: Reader group g of log has a problem., description: "For the cause, run: spillway status log", runbook: *problems}
+          - exp_labels: {topic: log, schedule: daily, severity: critical}
+            exp_annotations: {summary: Schedule daily of log has a problem., description: "For the cause, run: spillway status log", runbook: *problems}
+          - exp_labels: {instance: a, component: backup, severity: critical}
+            exp_annotations: {summary: a has a problem (backup)., description: "For the cause, run: spillway status", runbook: *problems}
     promql_expr_test:
-      - expr: count by (alertname, topic) (ALERTS{alertstate="firing"})
-        eval_time: 2h
+      - expr: count by (topic) (ALERTS{alertstate="firing", alertname="SpillwayWarning"})
+        eval_time: 10m
         exp_samples:
-          - {labels: '{alertname="SpillwaySubscriptionError", topic="lost"}', value: 1}
-          - {labels: '{alertname="SpillwaySubscriptionError", topic="limited"}', value: 1}
-          - {labels: '{alertname="SpillwaySubscriptionError", topic="repaired"}', value: 1}
-          - {labels: '{alertname="SpillwaySubscriptionWarning", topic="failed"}', value: 1}
+          - {labels: '{topic="lost"}', value: 1}
+          - {labels: '{topic="failed"}', value: 1}
+          - {labels: '{topic="full"}', value: 1}
+          - {labels: '{topic="log"}', value: 2}
+          - {labels: '{}', value: 1}
+
+  - name: an incident that gets worse keeps its warning without a gap
+    interval: 1m
+    input_series:
+      - {series: 'spillway_problem{topic="t", subscription="s", code="dead_letters", severity="warning"}', values: 1x7 stale 1x4 stale 1x6}
+      - {series: 'spillway_problem{topic="t", subscription="s", code="dead_letters", severity="error"}', values: _x8 1 stale _x4 1 stale}
+      - {series: 'spillway_problem{instance="a", component="disk", code="disk_nearly_full", severity="warning"}', values: 1x9 stale}
+      - {series: 'spillway_problem{instance="a", component="disk", code="disk_full", severity="error"}', values: _x10 1x10}
+    promql_expr_test:
+      - expr: sum by (topic, component) (count_over_time(ALERTS{alertstate="firing", alertname="SpillwayWarning"}[1h]))
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{topic="t"}', value: 16}
+          - {labels: '{component="disk"}', value: 16}
 
   - name: topics that no server watches raise an alert
     interval: 1m
@@ -94,7 +127,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="SpillwayTopicsNotWatched", job="spillway"}', value: 1}
 
-  - name: lost messages, failing servers and a failing database raise alerts
+  - name: failing servers and a failing database raise alerts
     interval: 1m
     input_series:
       - {series: 'up{job="spillway", instance="a"}', values: 1x20}
@@ -102,7 +135,6 @@ tests:
       - {series: 'spillway_ready{instance="a"}', values: 0x20}
       - {series: 'spillway_metrics_failed_topics{instance="a"}', values: 1x20}
       - {series: 'spillway_damaged_record_reads_total{instance="a"}', values: 1x20}
-      - {series: 'spillway_failover_lost_messages{instance="a"}', values: 0x15 50x4}
       - {series: 'spillway_http_requests_total{instance="a", route="/v1/topics", status="200"}', values: 0+98x20}
       - {series: 'spillway_http_requests_total{instance="a", route="/v1/topics", status="500"}', values: 0+2x20}
       - {series: 'spillway_postgres_up{instance="a"}', values: 0x20}
@@ -118,7 +150,6 @@ tests:
           - {labels: '{alertname="SpillwayNotReady", instance="a"}', value: 1}
           - {labels: '{alertname="SpillwayChecksFailing"}', value: 1}
           - {labels: '{alertname="SpillwayDamagedRecords", instance="a"}', value: 1}
-          - {labels: '{alertname="SpillwayFailoverLostMessages"}', value: 1}
           - {labels: '{alertname="SpillwayServerErrors", instance="a"}', value: 1}
           - {labels: '{alertname="SpillwayPostgresDown", instance="a"}', value: 1}
           - {labels: '{alertname="SpillwayPostgresNotSynchronous"}', value: 1}
@@ -151,88 +182,19 @@ tests:
           - {labels: '{alertname="SpillwayBucketDown", instance="b"}', value: 1}
           - {labels: '{alertname="SpillwayPostgresDown", instance="c"}', value: 1}
 
-  - name: overdue work raises one alert for all servers, unless it soon catches up
-    interval: 1m
-    input_series:
-      - {series: 'up{job="spillway", instance="a"}', values: 1x30}
-      - {series: 'spillway_work_overdue{job="spillway", instance="a", work="topics"}', values: 1x30}
-      - {series: 'spillway_work_overdue{job="spillway", instance="b", work="topics"}', values: 1x30}
-      - {series: 'spillway_work_overdue{job="spillway", instance="a", work="compactor"}', values: 1x5 0x24}
-    promql_expr_test:
-      - expr: count by (alertname, work) (ALERTS{alertstate="firing"})
-        eval_time: 12m
-        exp_samples:
-          - {labels: '{alertname="SpillwayWorkOverdue", work="topics"}', value: 1}
-
   - name: a full disk raises an alert until writes succeed again
     interval: 1m
     input_series:
       - {series: 'up{job="spillway", instance="a"}', values: 1x30}
       - {series: 'spillway_disk_full_failures_total{instance="a"}', values: 0x5 3x24}
-      - {series: 'spillway_disk_free_bytes{instance="a"}', values: 1000x30}
-      - {series: 'spillway_disk_nearly_full{instance="a"}', values: 1x10 0x19}
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 7m
         exp_samples:
           - {labels: '{alertname="SpillwayDiskFull", instance="a"}', value: 1}
-          - {labels: '{alertname="SpillwayDiskNearlyFull", instance="a"}', value: 1}
       - expr: ALERTS
         eval_time: 20m
         exp_samples: []
-
-  - name: a certificate raises one alert before it expires and one after, until it is renewed
-    interval: 1m
-    input_series:
-      - {series: 'up{job="spillway", instance="a"}', values: 1x40}
-      - {series: 'spillway_tls_certificate_expiry_timestamp_seconds{instance="a"}', values: 1200x29 90000x10}
-      - {series: 'spillway_tls_certificate_expiring{instance="a"}', values: 0x9 1x9 0x20}
-      - {series: 'spillway_tls_certificate_invalid{instance="a"}', values: 0x19 1x9 0x10}
-    promql_expr_test:
-      - expr: ALERTS
-        eval_time: 9m
-        exp_samples: []
-      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
-        eval_time: 15m
-        exp_samples:
-          - {labels: '{alertname="SpillwayCertificateExpiring", severity="warning"}', value: 1}
-      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
-        eval_time: 25m
-        exp_samples:
-          - {labels: '{alertname="SpillwayCertificateInvalid", severity="critical"}', value: 1}
-      - expr: ALERTS
-        eval_time: 35m
-        exp_samples: []
-
-  - name: each lasting problem of a backup raises one alert, and short incidents raise none
-    interval: 1m
-    input_series:
-      - {series: 'up{job="spillway", instance="a"}', values: 1x100}
-      - {series: 'spillway_backup_lag_seconds{instance="busy"}', values: 1x100}
-      - {series: 'spillway_backup_lag_seconds{instance="starting"}', values: 0+60x4 0x95}
-      - {series: 'spillway_backup_lag_seconds{instance="down"}', values: 0+60x20 0x79}
-      - {series: 'spillway_backup_problem{instance="down", code="backup_behind"}', values: 0 1x19 0x79}
-      - {series: 'spillway_backup_problem{instance="down", code="backup_foreign"}', values: 0x100}
-      - {series: 'spillway_backup_lag_seconds{instance="foreign"}', values: 0+60x20 0x79}
-      - {series: 'spillway_backup_problem{instance="foreign", code="backup_foreign"}', values: 1x20 0x79}
-      - {series: 'spillway_backup_problem{instance="rival", code="backup_conflict"}', values: 1x20 0x79}
-      - {series: 'spillway_backup_problem{instance="damaged", code="backup_incomplete"}', values: 1x20 0x79}
-      - {series: 'spillway_backup_problem{instance="once", code="backup_cleanup_failing"}', values: 1x60 0x39}
-      - {series: 'spillway_backup_problem{instance="denied", code="backup_cleanup_failing"}', values: 1x100}
-    promql_expr_test:
-      - expr: ALERTS{alertstate="firing", instance="starting"}
-        eval_time: 4m
-        exp_samples: []
-      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
-        eval_time: 15m
-        exp_samples:
-          - {labels: '{alertname="SpillwayBackupBehind", instance="down"}', value: 1}
-          - {labels: '{alertname="SpillwayBackupBroken", instance="foreign"}', value: 1}
-          - {labels: '{alertname="SpillwayBackupBroken", instance="rival"}', value: 1}
-          - {labels: '{alertname="SpillwayBackupBroken", instance="damaged"}', value: 1}
-      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
-        eval_time: 95m
-        exp_samples: [{labels: '{alertname="SpillwayBackupCleanupFailing", instance="denied"}', value: 1}]
 
   - name: a job without targets raises an alert
     interval: 1m
@@ -243,34 +205,17 @@ tests:
         eval_time: 5m
         exp_samples: [{labels: '{alertname="SpillwayMissing"}', value: 1}]
 
-  - name: each lasting problem of an outbox raises one alert, and short incidents raise none
+  - name: a lasting backlog of an outbox raises an alert
     interval: 1m
     input_series:
       - {series: 'up{job="spillway", instance="a"}', values: 1x20}
-      - {series: 'spillway_outbox_up{outbox="down", instance="a"}', values: 0x20}
-      - {series: 'spillway_outbox_up{outbox="down", instance="b"}', values: 1x20}
-      - {series: 'spillway_outbox_stopped{outbox="restored", instance="a"}', values: 1x20}
-      - {series: 'spillway_outbox_oldest_message_age_seconds{outbox="restored", instance="a"}', values: 0+60x20}
-      - {series: 'spillway_outbox_possible_repeats{outbox="continued", instance="a"}', values: 1x20}
-      - {series: 'spillway_outbox_stopped{outbox="stalled", instance="a"}', values: 0x20}
-      - {series: 'spillway_outbox_oldest_message_age_seconds{outbox="stalled", instance="a"}', values: 0+60x20}
       - {series: 'spillway_outbox_backlog_messages{outbox="busy", instance="a"}', values: 60000x20}
-      - {series: 'spillway_outbox_rejected_messages{outbox="rejecting", instance="a"}', values: 1x20}
-      - {series: 'spillway_outbox_rejected_messages{outbox="rejecting", instance="b"}', values: 1x20}
-      - {series: 'spillway_outbox_up{outbox="brief", instance="a"}', values: 1x18 0 0}
-      - {series: 'spillway_outbox_oldest_message_age_seconds{outbox="brief", instance="b"}', values: 1x18 90 150}
       - {series: 'spillway_outbox_backlog_messages{outbox="brief", instance="b"}', values: 10x18 90000 60000}
-      - {series: 'spillway_outbox_rejected_messages{outbox="brief", instance="b"}', values: 0x18 1 1}
     promql_expr_test:
       - expr: count by (alertname, outbox) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
-          - {labels: '{alertname="SpillwayOutboxUnavailable", outbox="down"}', value: 1}
-          - {labels: '{alertname="SpillwayOutboxStopped", outbox="restored"}', value: 1}
-          - {labels: '{alertname="SpillwayOutboxPossibleRepeats", outbox="continued"}', value: 1}
-          - {labels: '{alertname="SpillwayOutboxStalled", outbox="stalled"}', value: 1}
           - {labels: '{alertname="SpillwayOutboxBacklog", outbox="busy"}', value: 1}
-          - {labels: '{alertname="SpillwayOutboxRejectedRows", outbox="rejecting"}', value: 1}
 
   - name: slow forwarding and a slow server raise alerts if they last
     interval: 1m

@@ -131,7 +131,7 @@ func (s *Server) apiDeps(g *generation) rest.Deps {
 	o := &s.options
 	deps := rest.Deps{
 		BodyBytes: bodyBytes(), BaseURL: o.baseURL(), Observe: s.metrics.observe, Ready: s.ready,
-		Metrics:        s.metrics.handler(&topicGatherer{cache: g.sys.Overview, traffic: s.metrics.traffic, logger: o.Logger}),
+		Metrics:        s.metrics.handler(&topicGatherer{cache: g.sys.Overview, traffic: s.metrics.traffic, logger: o.Logger, serverProblems: s.problems}),
 		ProducerLinger: o.ProducerLinger, Deployment: o.Deployment, Problems: s.problems,
 	}
 	if g.peers != nil {

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -131,12 +132,13 @@ func (m *metrics) observeScaling(r scale.Report) {
 // handler serves the metrics of the registry together with those of the topics.
 func (m *metrics) handler(topics *topicGatherer) http.Handler {
 	return promhttp.HandlerFor(prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
-		var ofTopics []*dto.MetricFamily
+		w := seriesWriter{families: make(map[string]*dto.MetricFamily)}
 		var gathering sync.WaitGroup
-		gathering.Go(func() { ofTopics = topics.gather() }) // concurrently, so that the timeouts do not add up
+		gathering.Go(func() { topics.write(w) }) // concurrently, so that the timeouts do not add up
 		all, err := m.registry.Gather()
 		gathering.Wait()
-		all = append(all, ofTopics...)
+		topics.writeServerProblems(w)
+		all = slices.AppendSeq(all, maps.Values(w.families))
 		slices.SortFunc(all, func(a, b *dto.MetricFamily) int { return strings.Compare(a.GetName(), b.GetName()) })
 		return all, err
 	}), promhttp.HandlerOpts{})

@@ -14,7 +14,7 @@ type ProblemSource func(context.Context, record.Scope) []wire.Problem
 // server. It is not a method, which pkg/local would export.
 func ReportProblems(s *Server, source ProblemSource) { s.configProblems.Store(&source) }
 
-// problems returns the problems that belong to no subscription, as far as a caller with the given scope may see them.
+// problems returns the problems that belong to no row of the overview, as far as a caller with the given scope may see them.
 func (s *Server) problems(ctx context.Context, scope record.Scope) []wire.Problem {
 	g := s.current()
 	all := append(s.cert.problems(), diskProblems(s.options.Disk, g.sys.Overview, scope)...)

@@ -179,10 +179,8 @@ func TestCertificateMetricsAreDocumented(t *testing.T) {
 	names := func(text string) []string {
 		return slices.Compact(slices.Sorted(slices.Values(regexp.MustCompile(`spillway_tls_\w+`).FindAllString(text, -1))))
 	}
-	for _, file := range []string{"alerts.yml", "reference/metrics.md"} {
-		data, err := os.ReadFile("../../docs/" + file)
-		if named, served := names(string(data)), names(scrape.Body.String()); err != nil || !slices.Equal(named, served) {
-			t.Errorf("%s names %v (%v), but the server has %v", file, named, err, served)
-		}
+	data, err := os.ReadFile("../../docs/reference/metrics.md")
+	if named, served := names(string(data)), names(scrape.Body.String()); err != nil || !slices.Equal(named, served) {
+		t.Errorf("the reference names %v (%v), but the server has %v", named, err, served)
 	}
 }

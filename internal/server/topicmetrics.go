@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/overview"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -22,12 +23,8 @@ type topicGatherer struct {
 	cache   *overview.Cache
 	traffic *traffic
 	logger  *slog.Logger
-}
-
-func (c *topicGatherer) gather() []*dto.MetricFamily {
-	w := seriesWriter{families: make(map[string]*dto.MetricFamily)}
-	c.write(w)
-	return slices.Collect(maps.Values(w.families))
+	// serverProblems is Server.problems.
+	serverProblems func(context.Context, record.Scope) []wire.Problem
 }
 
 func (c *topicGatherer) write(w seriesWriter) {
@@ -50,6 +47,7 @@ func (c *topicGatherer) write(w seriesWriter) {
 	for _, t := range scrape.Topics {
 		topic := w.with("topic", t.Name)
 		topic.topic(t, flows[flowID{topic: t.ID}])
+		topic.topicProblems(t)
 		for _, sub := range t.Subscriptions {
 			topic.with("subscription", sub.Name).subscription(sub, flows[flowID{t.ID, sub.Name, sub.Created}])
 		}
@@ -72,9 +70,10 @@ type seriesWriter struct {
 	labels []*dto.LabelPair
 }
 
-// with returns a writer with a further label, whose name must sort before those of the others.
+// with returns a writer with a further label. The labels stay sorted by name.
 func (w seriesWriter) with(name, value string) seriesWriter {
-	return seriesWriter{w.families, append([]*dto.LabelPair{{Name: &name, Value: &value}}, w.labels...)}
+	i, _ := slices.BinarySearchFunc(w.labels, name, func(l *dto.LabelPair, name string) int { return strings.Compare(l.GetName(), name) })
+	return seriesWriter{w.families, slices.Concat(w.labels[:i], []*dto.LabelPair{{Name: &name, Value: &value}}, w.labels[i:])}
 }
 
 func (w seriesWriter) put(name, help string, value float64) {

@@ -139,8 +139,8 @@ func TestTopicMetricsFollowRenamesAndDeletions(t *testing.T) {
 				`subscription_problem{code="backoff",severity="info",subscription="s",topic="`+name+`"} 1`,
 				`subscription_problem{code="falling_behind",severity="error",subscription="s",topic="`+name+`"} 1`, // a message has expired unread
 			)
-			if n := strings.Count(text, `topic="`); n != 2*4+8+3 {
-				t.Errorf("got %d series for two topics, a subscription and three problems, want 19", n)
+			if n := strings.Count(text, `topic="`); n != 2*4+8+2*3 {
+				t.Errorf("got %d series for two topics, a subscription and three problems in two metrics, want 22", n)
 			}
 		}
 		w.ok(w.topics.DeleteSubscription(t.Context(), "renamed", "s"))

@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// recordSubscriptions reports the subscriptions that have an error, as their status would show it, and the ages of those that
+// recordSubscriptions reports the errors that the overview would show, and the ages of the subscriptions that
 // have their own metric. It returns the age of the oldest message.
 func (h *Host) recordSubscriptions(ctx context.Context) (oldest time.Duration) {
 	m, summary := h.metrics, h.System.Overview.Summary()
@@ -22,8 +22,8 @@ func (h *Host) recordSubscriptions(ctx context.Context) (oldest time.Duration) {
 		}
 	}
 	var example string
-	for name, code := range summary.Errors {
-		example = max(example, fmt.Sprintf("subscription %s has the error %s", name, code))
+	for subject, code := range summary.Errors {
+		example = max(example, fmt.Sprintf("%s has the error %s", subject, code))
 	}
 	if count := len(summary.Errors); count > 0 {
 		h.Logger.WarnContext(ctx, "subscriptions have errors; run spillway status", "count", count, "example", example)

@@ -102,7 +102,11 @@ func (r *checker) checkTopic(
 			t.activeAt = max(t.activeAt, min(h.LastAppend, now))
 		}
 	}
-	t.problems = diagnose.WithoutSubscriptions(st.Topic, usage)
+	problems := withSubject(Subject{}, diagnose.WithoutSubscriptions(st.Topic, usage))
+	if !slices.EqualFunc(problems, t.problems, func(a, b topicProblem) bool { return sameProblem(a.Problem, b.Problem) }) {
+		t.changedAt = now
+	}
+	t.problems = problems
 	t.notices = diagnose.Notices(st.Topic, st.Subscriptions[record.SQSSubscription])
 	t.SNS = st.Topic.Config.SNS != nil
 	t.Produced = t.Produced.advance(c.clock(), st.Map, producedCounts(&st))
@@ -141,8 +145,9 @@ func (c *Cache) store(e *entry, t *Topic) {
 	}
 }
 
+func sameProblem(a, b wire.Problem) bool { return a.Code == b.Code && a.Severity == b.Severity }
+
 func (s *Subscription) looksLike(o *Subscription) bool {
-	sameProblem := func(a, b wire.Problem) bool { return a.Code == b.Code && a.Severity == b.Severity }
 	return s.Ready == o.Ready && s.InFlight == o.InFlight && s.Delayed == o.Delayed && s.oldestClaimable == o.oldestClaimable &&
 		slices.EqualFunc(s.Problems, o.Problems, sameProblem)
 }

@@ -53,8 +53,10 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 	if t.checkOf(s).Err != nil {
 		return rankFailed
 	}
-	problems := t.problems
-	if s != nil {
+	var problems []wire.Problem
+	if s == nil {
+		problems = t.ownProblems()
+	} else {
 		problems = s.Problems
 	}
 	worst := rankHealthy
@@ -133,7 +135,7 @@ func (r row) render(now time.Time, scope record.Scope, index topicIndex) wire.Ov
 		out.Error.Message = scope.RedactText(out.Error.Message)
 	}
 	if s == nil {
-		out.Problems = t.problems
+		out.Problems = t.ownProblems()
 		return out
 	}
 	out.Subscription, out.Queue, out.Paused, out.Problems = s.Name, s.Name == record.SQSSubscription, s.Paused, s.problemsFor(scope)

@@ -36,8 +36,8 @@ type Topic struct {
 	keepsConsumed time.Duration
 	// retained is Stored without the messages past the retention age. It is set only if there is no subscription.
 	retained uint64
-	// problems is set only if there is no subscription to report them.
-	problems []wire.Problem
+	// problems are those that no subscription reports.
+	problems []topicProblem
 	notices  []wire.Notice
 	// Produced is the rate at which messages enter the topic.
 	Produced Rate

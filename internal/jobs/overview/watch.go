@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -64,14 +65,15 @@ func (c *Cache) Watch(ctx context.Context, m *topics.Map, since queue.Millis, fo
 			w.OldestUnfinished = oldest
 		}
 	}
+	busy := len(t.problems) > 0 || slices.ContainsFunc(t.Subscriptions, isBusy)
 	switch {
 	case slices.ContainsFunc(t.Subscriptions, isOutdated):
 		w.Next = now
-	case slices.ContainsFunc(t.Subscriptions, isBusy) && !forAlarms:
+	case busy && !forAlarms:
 		w.Next = now.Add(min(now.Sub(t.changedAt).Abs(), maxDormantInterval))
-	case slices.ContainsFunc(t.Subscriptions, isBusy):
+	case busy:
 		limit := maxDormantInterval
-		if slices.ContainsFunc(t.Subscriptions, func(s *Subscription) bool { return isBusy(s) && !s.dormant }) {
+		if len(t.problems) > 0 || slices.ContainsFunc(t.Subscriptions, func(s *Subscription) bool { return isBusy(s) && !s.dormant }) {
 			limit = maxWatchInterval
 		}
 		w.Next = now.Add(min(now.Sub(t.changedAt).Abs()/10, limit))
@@ -107,12 +109,13 @@ func (c *Cache) Unwatch(id queue.TopicID) {
 	}
 }
 
-// Summary describes the subscriptions of the watched topics. The key of each map is TOPIC/SUBSCRIPTION.
+// Summary describes the watched topics.
 type Summary struct {
-	// Ages says how long the oldest message that a claim could take has been visible, and Oldest is the greatest of them.
+	// Ages says how long the oldest message that a claim could take has been visible, by TOPIC/SUBSCRIPTION.
+	// Oldest is the greatest of them.
 	Ages   map[string]time.Duration
 	Oldest time.Duration
-	// Errors has the code of the first error of each subscription that has one.
+	// Errors has the code of the first error of each subject that has one, by a phrase such as "subscription TOPIC/NAME".
 	Errors map[string]string
 }
 
@@ -131,8 +134,11 @@ func (c *Cache) Summary() Summary {
 				out.Ages[name] = now.Sub(s.oldestClaimable)
 				out.Oldest = max(out.Oldest, out.Ages[name])
 			}
-			if code := firstError(s.Problems); code != "" {
-				out.Errors[name] = code
+		}
+		for subject, p := range e.Problems() {
+			if p.Severity == wire.SeverityError {
+				key := subject.describe(e.Name)
+				out.Errors[key] = cmp.Or(out.Errors[key], p.Code)
 			}
 		}
 	}

@@ -40,9 +40,11 @@ func firing(matchers string) string { return `ALERTS{alertstate="firing",` + mat
 // everFired selects the alerts that fired at any time.
 func everFired(matchers string) string { return "count_over_time(" + firing(matchers) + "[1d])" }
 
-// expectOneAlert expects one alert of the incident's severity at the end, and never two at a time.
+// expectOneAlert expects one notification of the incident's severity at the end, and never two at a time.
 func expectOneAlert(w workload) []expectation {
-	alerts := firing(`topic=~"` + w.name + `([._].*)?"`)
+	topic := `topic=~"` + w.name + `([._].*)?"`
+	// The inhibition that docs/guides/monitoring.md configures in Alertmanager.
+	alerts := fmt.Sprintf("(%s or ignoring (alertname, severity) %s)", firing(topic+`,severity="critical"`), firing(topic))
 	severity := map[string]string{wire.SeverityError: "critical", wire.SeverityWarning: "warning"}[w.severity]
 	end := duration.String()
 	return []expectation{

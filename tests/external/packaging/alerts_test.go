@@ -32,19 +32,15 @@ func TestAlertRunbooksExist(t *testing.T) {
 		}
 		return found
 	}
-	codes := find("pkg/httpapi/wire/problems.go", `\tProblem\w+ += "(\w+)"`)
-	codes = append(codes, find("pkg/httpapi/wire/server_problems.go", `\tProblemBackup\w+ += "(\w+)"`)...)
+	heading := func(file, anchor string) { find(file, "(?im)^#+ `?("+strings.ReplaceAll(anchor, "-", " ")+")`?$") }
 	for _, runbook := range find("docs/alerts.yml", `runbook: .*(docs/[^"\n]+)`) {
 		file, anchor, _ := strings.Cut(runbook, "#")
-		anchors := []string{anchor}
-		switch anchor {
-		case "{{ $labels.code }}":
-			anchors = codes
-		case "":
-			anchors = []string{".+"}
-		}
-		for _, anchor := range anchors {
-			find(file, "(?im)^#+ `?("+strings.ReplaceAll(anchor, "-", " ")+")`?$")
+		heading(file, anchor)
+	}
+	codes := find("pkg/httpapi/wire/problems.go", `\tProblem\w+ += "(\w+)"`)
+	for _, code := range append(codes, find("pkg/httpapi/wire/server_problems.go", `\tProblem\w+ += "(\w+)"`)...) {
+		if !strings.HasPrefix(code, "outbox_") { // the guide to the outbox has a table of these
+			heading("docs/guides/troubleshooting.md", code)
 		}
 	}
 }
