@@ -30,6 +30,7 @@ type metrics struct {
 	requests *prometheus.CounterVec
 	seconds  *prometheus.HistogramVec
 	bytes    *prometheus.CounterVec
+	rejected *prometheus.CounterVec
 	changes  *prometheus.CounterVec
 	hot      prometheus.Gauge
 
@@ -72,6 +73,9 @@ func newMetrics(counts *meter.Meter, storeMetrics prometheus.Collector, version 
 		bytes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "spillway_http_body_bytes_total", Help: "Bytes of request and response bodies.",
 		}, []string{"direction"}),
+		rejected: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "spillway_rejected_sends_total", Help: "Messages rejected in a send, by error code. A send that fails as a whole counts as one.",
+		}, []string{"code"}),
 		changes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "spillway_segment_changes_total", Help: "Segment splits and merges that this process made as the leader, by action.",
 		}, []string{"action"}),
@@ -88,7 +92,7 @@ func newMetrics(counts *meter.Meter, storeMetrics prometheus.Collector, version 
 	})
 	info.Set(1)
 	m.registry.MustRegister(
-		m.requests, m.seconds, m.bytes, m.changes, m.hot, info, &storeCollector{counts},
+		m.requests, m.seconds, m.bytes, m.rejected, m.changes, m.hot, info, &storeCollector{counts},
 		m.failovers, m.peerCalls, m.forwarding, m.triggerCalls, m.drops.messages, m.drops.bytes, m.drops.unread,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
@@ -104,6 +108,9 @@ func (m *metrics) observe(o rest.Observation) {
 	s.seconds.Observe(o.Duration.Seconds())
 	s.received.Add(float64(o.Received))
 	s.sent.Add(float64(o.Sent))
+	for code, n := range o.RejectedSends {
+		m.rejected.WithLabelValues(string(code)).Add(float64(n))
+	}
 }
 
 func (m *metrics) seriesOf(l requestLabels) *requestSeries {

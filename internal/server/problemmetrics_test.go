@@ -25,12 +25,22 @@ func (w *fixture) wantProblems(want ...string) {
 	}
 }
 
+// sendBodies sends one batch with bodies of these sizes.
+func (w *fixture) sendBodies(topic string, sizes ...int) {
+	w.t.Helper()
+	var messages []string
+	for _, size := range sizes {
+		messages = append(messages, `{"body":"`+strings.Repeat("x", size)+`"}`)
+	}
+	w.do("POST", "/v1/topics/"+topic+"/messages", `{"messages":[`+strings.Join(messages, ",")+`]}`)
+}
+
 func TestOneMetricHasEveryProblem(t *testing.T) {
 	withServer(t, false, func(t *testing.T, w *fixture) {
 		w.ok(record.RaiseFormatLevel(t.Context(), w.options.Meta, seed.IDs(t), 8))
 		w.wantProblems()
 		w.do("PUT", "/v1/topics/full", `{"max_backlog_bytes":1048576}`)
-		w.do("POST", "/v1/topics/full/messages", `{"messages":[`+strings.Repeat(`{"body":"`+strings.Repeat("x", 1<<17)+`"},`, 8)+`{"body":"x"}]}`)
+		w.sendBodies("full", slices.Repeat([]int{1 << 17}, 8)...)
 		w.do("PUT", "/v1/topics/t", `{}`)
 		w.do("PUT", "/v1/topics/t/subscriptions/s", `{}`)
 		w.do("POST", "/v1/topics/t/messages", `{"messages":[{"body":"x"}]}`)
@@ -44,5 +54,25 @@ func TestOneMetricHasEveryProblem(t *testing.T) {
 			"code=no_consumer,severity=error,subscription=s,topic=t",
 			"code=backup_behind,component=backup,severity=error",
 		)
+	})
+}
+
+func TestBacklogLimitWarnsBeforeItRefuses(t *testing.T) {
+	withServer(t, false, func(t *testing.T, w *fixture) {
+		w.ok(record.RaiseFormatLevel(t.Context(), w.options.Meta, seed.IDs(t), 8))
+		w.do("PUT", "/v1/topics/a", `{"max_backlog_bytes":2000000}`)
+		w.do("PUT", "/v1/topics/b", `{"max_backlog_bytes":2000000}`)
+		w.do("PUT", "/v1/topics/b/subscriptions/s", `{}`)
+		send := func(sizes ...int) {
+			w.sendBodies("a", sizes...)
+			w.sendBodies("b", sizes...)
+			time.Sleep(5 * time.Second)
+		}
+		send(append(slices.Repeat([]int{200_000}, 7), 199_999)...)
+		w.wantProblems()
+		send(1)
+		w.wantProblems("code=backlog_nearly_full,severity=warning,topic=a", "code=backlog_nearly_full,severity=warning,subscription=s,topic=b")
+		send(200_000, 200_000)
+		w.wantProblems("code=backlog_full,severity=error,topic=a", "code=backlog_full,severity=error,subscription=s,topic=b")
 	})
 }

@@ -250,6 +250,8 @@ func TestTrafficIsBounded(t *testing.T) {
 func TestNamedMetricsAreServed(t *testing.T) {
 	withServer(t, false, func(t *testing.T, w *fixture) {
 		w.populate()
+		w.do("PUT", "/v1/topics/small", `{"max_message_bytes":1024}`)
+		w.sendBodies("small", 2000)
 		text, _ := w.scrape()
 		if problems, err := promlint.New(strings.NewReader(text)).Lint(); err != nil || len(problems) > 0 {
 			t.Error(problems, err)

@@ -9,7 +9,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// backlogFull reports a subscription whose unfinished messages keep the topic at its limit.
+// nearlyFullShare is the share of a backlog limit from which there is a warning.
+const nearlyFullShare = 0.8
+
+// backlogFull reports a subscription whose unfinished messages keep the topic at or near its limit.
 func (d diagnosis) backlogFull() *wire.Problem {
 	p := backlogProblem(d.Topic, d.Usage.Subscriptions[d.Subscription.Name], d.Usage.Delayed)
 	if p != nil {
@@ -32,12 +35,16 @@ func WithoutSubscriptions(t *record.Topic, usage quota.Usage) []wire.Problem {
 
 func backlogProblem(t *record.Topic, bytes, delayed uint64) *wire.Problem {
 	limit := uint64(t.Config.MaxBacklogBytes)
-	if limit == 0 || bytes < limit || t.State != record.TopicOpen {
+	if limit == 0 || float64(bytes) < nearlyFullShare*float64(limit) || t.State != record.TopicOpen {
 		return nil
 	}
 	p := &wire.Problem{
 		Code: wire.ProblemBacklogFull, Severity: wire.SeverityError, Command: "spillway help topic update",
 		Cause: fmt.Sprintf("The backlog of %s has reached the topic's limit of %s, so sends are refused.", siunit.Bytes(bytes), siunit.Bytes(limit)),
+	}
+	if bytes < limit {
+		p.Code, p.Severity = wire.ProblemBacklogNearlyFull, wire.SeverityWarning
+		p.Cause = fmt.Sprintf("The backlog of %s is close to the topic's limit of %s, at which sends are refused.", siunit.Bytes(bytes), siunit.Bytes(limit))
 	}
 	if delayed > 0 {
 		p.Cause += fmt.Sprintf(" Delayed messages account for %s.", siunit.Bytes(delayed))

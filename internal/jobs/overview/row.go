@@ -74,7 +74,7 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 			p.Code = wire.ProblemDropped
 		case wire.ProblemMessageHeld:
 			p.Code = wire.ProblemKeyHeld
-		case wire.ProblemRateLimited:
+		case wire.ProblemRateLimited, wire.ProblemBacklogNearlyFull:
 			p.Code = wire.ProblemFallingBehind
 		}
 		first := lastErrorRank + 1

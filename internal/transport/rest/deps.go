@@ -103,7 +103,9 @@ type Observation struct {
 	Code queue.Code
 	// EntryFailed reports that the request succeeded as a whole, but one of its entries failed with a server error.
 	EntryFailed bool
-	Duration    time.Duration
+	// RejectedSends counts the rejected messages of a send by error code. A send that fails as a whole counts as one.
+	RejectedSends map[queue.Code]int
+	Duration      time.Duration
 	// Received and Sent are the sizes of the request and response bodies, in bytes.
 	Received, Sent int64
 }

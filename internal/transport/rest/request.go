@@ -103,6 +103,7 @@ func (rw *responseWriter) reserveBody(ctx context.Context, n int64) error {
 
 // readSend reads the body of a request that adds messages to the topic, and waits for the topic's share of memory.
 func (s *server) readSend(c *requestContext) (*bytes.Buffer, error) {
+	c.w.send.topic = c.topic
 	buf, err := s.readBody(c.w, c.Request)
 	if err != nil {
 		return nil, err

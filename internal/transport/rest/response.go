@@ -48,6 +48,7 @@ type responseWriter struct {
 	err    error
 	// entryErr is the first server error of an entry in a request that succeeded as a whole.
 	entryErr error
+	send     sendOutcome
 	started  bool
 	// gzipWriters is nil unless the client accepts gzip. gz is non-nil while the response is being compressed.
 	gzipWriters *sync.Pool
@@ -176,7 +177,7 @@ func recordEntryError(w http.ResponseWriter, err error) {
 }
 
 // recordProduceResult records the entry errors of a produce request, and sets the headers of its response.
-func (s *server) recordProduceResult(w http.ResponseWriter, result produce.Result) {
+func (s *server) recordProduceResult(w *responseWriter, result produce.Result) {
 	if s.ProducerLinger > 0 {
 		w.Header().Set(wire.HeaderLinger, strconv.FormatFloat(s.ProducerLinger.Seconds(), 'f', -1, 64))
 	}
@@ -184,7 +185,10 @@ func (s *server) recordProduceResult(w http.ResponseWriter, result produce.Resul
 		w.Header().Set(wire.HeaderReplayed, "true")
 	}
 	for i := range result.Runs {
-		recordEntryError(w, result.Runs[i].Err)
+		if run := &result.Runs[i]; run.Err != nil {
+			recordEntryError(w, run.Err)
+			w.send.reject(queue.CodeOf(run.Err), run.Count)
+		}
 	}
 }
 

@@ -131,6 +131,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, original *http.Request) {
 		s.record(rw, r, Observation{
 			Route: routeName(r.Pattern), Method: r.Method, Status: rw.status, Code: rw.code,
 			Duration: s.clock().Sub(start), Received: body.n, Sent: rw.sent, EntryFailed: rw.entryErr != nil,
+			RejectedSends: rw.send.counts(rw.code),
 		})
 		if abort {
 			panic(http.ErrAbortHandler)
@@ -229,7 +230,7 @@ func (s *server) record(rw *responseWriter, r *http.Request, o Observation) {
 		level = slog.LevelInfo // expected while the server starts or stops
 	case o.Status >= http.StatusInternalServerError, o.EntryFailed:
 		level = slog.LevelError
-	case o.Status >= http.StatusBadRequest && o.Code != queue.CodeCanceled:
+	case o.Status >= http.StatusBadRequest && o.Code != queue.CodeCanceled, s.logLimits.hasNewRejection(&rw.send):
 		level = slog.LevelInfo
 	}
 	if s.Observe != nil {
@@ -259,6 +260,7 @@ func (s *server) record(rw *responseWriter, r *http.Request, o Observation) {
 	if rw.entryErr != nil {
 		attrs = append(attrs, slog.String("entry_code", string(queue.CodeOf(rw.entryErr))), slog.String("entry_error", rw.entryErr.Error()))
 	}
+	attrs = append(attrs, rw.send.logAttrs()...)
 	attrs = append(attrs, slog.String("address", forwarded.ClientAddress(r)))
 	s.Logger.LogAttrs(context.WithoutCancel(r.Context()), level, "request", attrs...)
 }

@@ -53,7 +53,9 @@ type Outcome struct {
 // The wait counts from the request's arrival, because a send to another queue may be behind the whole flood in the same
 // flow. By the time that it has waited for shareGrace, every request before it gives up its memory without waiting.
 func (x *Exchange) AdmitSend(topic string) error {
-	return x.Writer.(*responseWriter).memory.admitSend(x.Request.Context(), topic, x.arrived)
+	rw := x.Writer.(*responseWriter)
+	rw.send.topic = topic
+	return rw.memory.admitSend(x.Request.Context(), topic, x.arrived)
 }
 
 // BeginPoll stops counting a small body against Deps.BodyBytes, so that long polls cannot use it up.

@@ -81,6 +81,7 @@ func (c *request) renderFailed(failed *entry) {
 	if !e.SenderFault() {
 		c.entryErr = cmp.Or(c.entryErr, failed.err)
 	}
+	c.x.NoteFailedEntry(e.Code)
 	c.out.Text("Code", e.Code)
 	c.out.Text("Message", awsapi.Printable(e.Message))
 	c.out.Text("SenderFault", strconv.FormatBool(e.SenderFault() && e.Code != errThrottled.code))

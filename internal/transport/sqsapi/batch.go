@@ -88,6 +88,7 @@ func (c *request) renderFailedEntry(failed *entry) {
 	if !e.SenderFault() && c.entryErr == nil {
 		c.entryErr = failed.err
 	}
+	c.x.NoteFailedEntry(e.Code)
 	c.out.text("Id", failed.ID)
 	c.out.literal("SenderFault", strconv.FormatBool(isPermanent(e)))
 	c.out.text("Code", e.Code)

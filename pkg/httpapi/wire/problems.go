@@ -75,6 +75,8 @@ const (
 	ProblemRateLimited = "rate_limited"
 	// ProblemBacklogFull means that the topic refuses sends, because the backlog has reached its max_backlog_bytes.
 	ProblemBacklogFull = "backlog_full"
+	// ProblemBacklogNearlyFull means that the backlog has reached 80% of the topic's max_backlog_bytes.
+	ProblemBacklogNearlyFull = "backlog_nearly_full"
 	// ProblemKeyHeld means that a message has been in flight for long, and holds back the later messages of its key or group.
 	ProblemKeyHeld = "key_held"
 	// ProblemMessageHeld means that a message has been in flight for longer than the subscription's max_latency.
