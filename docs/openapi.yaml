@@ -3634,7 +3634,8 @@ components:
           description: |
             One of `paused`, `no_consumer`, `in_flight_limit`, `key_blocked`, `backoff`, `dead_letter_unusable`,
             `trigger_failing`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind`, `unconfirmed`, `consumer_silent`,
-            `backlog_full`, `backlog_nearly_full`, `rate_limited`, `cursor_ahead`, `retention_held`, `key_held` and `message_held`. Later versions may add others.
+            `backlog_full`, `backlog_nearly_full`, `rate_limited`, `cursor_ahead`, `retention_held`, `key_held` and `message_held`.
+            In the overview, the row of a topic can also have `group_behind`, `group_dropped` and `schedule_failing`. Later versions may add others.
         severity: { type: string, x-extensible-enum: [error, warning, info], description: "`error` if messages are lost, or late until somebody acts; `warning` if they are dead-lettered, at risk, or late for now; `info` for an explanation that does no harm by itself." }
         cause: { type: string, description: "What is wrong, as text for people. It never quotes a message." }
         action: { type: string, description: "What to do about it, as text for people." }

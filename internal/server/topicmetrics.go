@@ -99,6 +99,10 @@ func (w seriesWriter) topic(t *overview.Topic, f flow) {
 	w.put("spillway_topic_stored_bytes", "Size of the bodies that the topic keeps.", float64(t.Bytes))
 	w.put("spillway_topic_delayed_messages", "Messages that are not visible yet, counted up to 10,000.", float64(t.Delayed))
 	w.put("spillway_topic_produced_messages_total", "Messages that producers stored through this process.", float64(f.produced))
+	for i := range t.Groups {
+		w.with(overview.KindReaderGroup, t.Groups[i].Group).put("spillway_reader_group_lag_messages",
+			"Stored messages after the checkpoints of the reader group.", float64(t.Groups[i].Messages))
+	}
 }
 
 func (w seriesWriter) subscription(st *overview.Subscription, f flow) {

@@ -252,6 +252,8 @@ func TestNamedMetricsAreServed(t *testing.T) {
 		w.populate()
 		w.do("PUT", "/v1/topics/small", `{"max_message_bytes":1024}`)
 		w.sendBodies("small", 2000)
+		w.ok(record.RaiseFormatLevel(t.Context(), w.options.Meta, seed.IDs(t), 8))
+		w.join("small", "g", time.Minute)
 		text, _ := w.scrape()
 		if problems, err := promlint.New(strings.NewReader(text)).Lint(); err != nil || len(problems) > 0 {
 			t.Error(problems, err)

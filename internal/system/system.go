@@ -267,8 +267,12 @@ func New(d Deps) *System {
 		Meta: d.Meta, Log: log, Views: views, Cursors: cursors, Mover: mover, Hub: s.Hub, Clock: d.Clock,
 		Finished: s.Consume.Finished,
 	})
+	s.Readers = readers.New(readers.Deps{
+		Meta: d.Meta, Topics: s.Topics, History: histories, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock, LeaseMembership: d.Profile.ProcessPerRequest,
+	})
 	s.Quota = quota.New(quota.Deps{
-		Meta: d.Meta, Topics: s.Topics, Views: views, Cursors: cursors, IDs: d.IDs, Clock: d.Clock, Share: d.Profile.ProcessPerRequest,
+		Meta: d.Meta, Topics: s.Topics, Views: views, Cursors: cursors, Readers: s.Readers, IDs: d.IDs, Clock: d.Clock,
+		Share: d.Profile.ProcessPerRequest,
 	})
 	s.Produce = produce.New(produce.Deps{
 		Meta: d.Meta, Blob: d.Blob, Presigner: d.Presigner, Log: log, Topics: s.Topics, Hub: s.Hub,
@@ -290,9 +294,6 @@ func New(d Deps) *System {
 	s.Redrive = redrive.New(redrive.Deps{
 		Meta: d.Meta, Topics: s.Topics, LogRead: s.LogRead, Backlog: s.Backlog, Transfer: transfers,
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Wake: d.WakeRedrive,
-	})
-	s.Readers = readers.New(readers.Deps{
-		Meta: d.Meta, Topics: s.Topics, History: histories, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock, LeaseMembership: d.Profile.ProcessPerRequest,
 	})
 	s.Compact = compact.New(compact.Deps{
 		Meta: d.Meta, Blob: d.Blob, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,

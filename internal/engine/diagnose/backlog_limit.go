@@ -23,10 +23,15 @@ func (d diagnosis) backlogFull() *wire.Problem {
 }
 
 // WithoutSubscriptions returns the problems of a topic that has no subscription.
-func WithoutSubscriptions(t *record.Topic, usage quota.Usage) []wire.Problem {
+func WithoutSubscriptions(t *record.Topic, usage quota.Usage, hasGroups bool) []wire.Problem {
 	p := backlogProblem(t, usage.Bytes, usage.Delayed)
 	if p == nil {
 		return nil
+	}
+	if hasGroups {
+		p.Cause += " The topic has no subscription, so the slowest reader group decides."
+		p.Action = "Start that group's readers, delete the group if it is unused, or raise the topic's --max-backlog-bytes."
+		return []wire.Problem{*p}
 	}
 	p.Cause += " The topic has no subscription, so all stored messages count."
 	p.Action = "Subscribe and consume, purge the topic, shorten its retention, or raise its --max-backlog-bytes."

@@ -68,7 +68,7 @@ func (m *measurement) run(ctx context.Context) (u Usage, err error) {
 		return Usage{}, err
 	}
 	if len(m.topic.Subscriptions) == 0 {
-		u.Bytes, err = m.storedBytes(ctx)
+		u.Bytes, err = m.unreadBytes(ctx)
 	} else {
 		u.Subscriptions, err = m.unfinishedBytes(ctx)
 	}

@@ -1,8 +1,8 @@
 // Package quota enforces a topic's max_backlog_bytes (docs/internals/decisions/0077).
 //
-// The backlog is the size of the bodies that the slowest subscription has not finished, or of all stored bodies if there is
-// no subscription, plus those of delayed messages. Each process measures it for itself (measure.go), and caches the result.
-// Lambda functions share the measurements that are expensive (shared.go).
+// The backlog is the size of the bodies that the slowest subscription has not finished, plus those of delayed messages. Without a
+// subscription, the slowest reader group takes its place, and without either, all stored bodies count. Each process measures it
+// for itself (measure.go), and caches the result. Lambda functions share the measurements that are expensive (shared.go).
 //
 // Invariants:
 //   - The package makes no store call for a topic without a limit.
@@ -20,6 +20,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
+	"github.com/spillway-mq/spillway/internal/engine/readers"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/lru"
@@ -44,6 +45,7 @@ type Deps struct {
 	Topics  *topics.Service
 	Views   *logview.Reader
 	Cursors *cursors.Store
+	Readers *readers.Service
 	IDs     *queue.IDs
 	Clock   queue.Clock
 	// Share lets processes use each other's measurements, at the price of one more read for each.

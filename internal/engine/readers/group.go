@@ -35,8 +35,13 @@ func (s *Service) load(ctx context.Context, topic string, m *topics.Map, name st
 	if err != nil {
 		return nil, err
 	}
+	return s.loadMembers(ctx, topic, m, stored, version)
+}
+
+// loadMembers completes a group whose record has been read.
+func (s *Service) loadMembers(ctx context.Context, topic string, m *topics.Map, stored *record.ReaderGroup, version meta.Version) (*group, error) {
 	g := &group{progress: s.newProgress(topic, m, stored), version: version}
-	for item, err := range meta.Items(ctx, s.Meta, record.ReaderMembers(m.ID(), name)) {
+	for item, err := range meta.Items(ctx, s.Meta, record.ReaderMembers(m.ID(), stored.Name)) {
 		if err != nil {
 			return nil, err
 		}
@@ -45,7 +50,7 @@ func (s *Service) load(ctx context.Context, topic string, m *topics.Map, name st
 		}
 	}
 	g.Epoch++ // the epoch that save will store
-	err = g.catchUp(ctx)
+	err := g.catchUp(ctx)
 	return g, err
 }
 

@@ -89,11 +89,13 @@ func (s *Service) Join(ctx context.Context, req JoinRequest) (out Assignment, _ 
 		return out, err
 	}
 	defer turn.Release(ctx)
+	created := false
 	err = s.retry(ctx, record.ReaderGroupKey(m.ID(), req.Group), func(int) error {
 		g, err := s.loadOrCreate(ctx, m, &req)
 		if err != nil {
 			return err
 		}
+		created = g.version == 0
 		self := g.member(req.Member)
 		if self == nil {
 			if err := g.evictIfFull(); err != nil {
@@ -110,6 +112,9 @@ func (s *Service) Join(ctx context.Context, req JoinRequest) (out Assignment, _ 
 		out, err = g.assign(ctx, self)
 		return err
 	})
+	if err == nil {
+		s.announce(ctx, m, created)
+	}
 	return out, err
 }
 
@@ -215,6 +220,9 @@ func (s *Service) Heartbeat(ctx context.Context, r Report) (out Assignment, _ er
 			self.Leases, g.changed = leases, false
 		}
 		out, err = g.assign(ctx, self)
+		if err == nil {
+			s.announce(ctx, g.m, false)
+		}
 		return err
 	})
 	return out, err

@@ -46,15 +46,47 @@ func (s *Service) Status(ctx context.Context, topic, name string) (Status, error
 	if err != nil {
 		return Status{}, err
 	}
+	out, _, err := g.status(ctx)
+	return out, err
+}
+
+// status also returns the heads that it has read.
+func (g *group) status(ctx context.Context) (Status, map[queue.SegmentID]*record.Head, error) {
 	if err := g.extend(ctx, statusWindow); err != nil {
-		return Status{}, err
+		return Status{}, nil, err
 	}
-	out := Status{Created: g.Created, Members: g.members, Segments: make([]SegmentStatus, len(g.Pending)), Partial: !g.coversMap()}
-	ids := make([]queue.SegmentID, len(g.Pending))
-	byID := make(map[queue.SegmentID]*SegmentStatus, len(ids))
+	out := Status{Created: g.Created, Members: g.members, Segments: g.checkpoints(), Partial: !g.coversMap()}
+	ids := make([]queue.SegmentID, len(out.Segments))
+	for i, seg := range out.Segments {
+		ids[i] = seg.Segment
+	}
+	heads, err := g.heads(ctx, ids)
+	if err != nil {
+		return Status{}, nil, err
+	}
+	out.DroppedUnread, out.RemovedSegments = g.DroppedUnread, g.RemovedSegments
+	for i, id := range ids {
+		seg, h := &out.Segments[i], heads[id]
+		if h == nil {
+			out.RemovedSegments++
+			continue
+		}
+		first, dropped, err := g.droppedAhead(ctx, h, seg.Offset)
+		if err != nil {
+			return Status{}, nil, err
+		}
+		seg.Offset, seg.End, out.DroppedUnread = first, h.Next, out.DroppedUnread+dropped
+	}
+	return out, heads, nil
+}
+
+// checkpoints returns the pending segments. Their End is the checkpoint too, because it reads no head.
+func (g *group) checkpoints() []SegmentStatus {
+	segments := make([]SegmentStatus, len(g.Pending))
+	byID := make(map[queue.SegmentID]*SegmentStatus, len(segments))
 	for i, seg := range g.Pending {
-		out.Segments[i] = SegmentStatus{Segment: seg.ID, Offset: seg.Offset, End: seg.Offset, Waiting: true}
-		ids[i], byID[seg.ID] = seg.ID, &out.Segments[i]
+		segments[i] = SegmentStatus{Segment: seg.ID, Offset: seg.Offset, End: seg.Offset, Waiting: true}
+		byID[seg.ID] = &segments[i]
 	}
 	for _, seg := range g.ready() {
 		byID[seg.ID].Waiting = false
@@ -66,24 +98,7 @@ func (s *Service) Status(ctx context.Context, topic, name string) (Status, error
 			}
 		}
 	}
-	heads, err := g.heads(ctx, ids)
-	if err != nil {
-		return Status{}, err
-	}
-	out.DroppedUnread, out.RemovedSegments = g.DroppedUnread, g.RemovedSegments
-	for _, id := range ids {
-		seg, h := byID[id], heads[id]
-		if h == nil {
-			out.RemovedSegments++
-			continue
-		}
-		first, dropped, err := g.droppedAhead(ctx, h, seg.Offset)
-		if err != nil {
-			return Status{}, err
-		}
-		seg.Offset, seg.End, out.DroppedUnread = first, h.Next, out.DroppedUnread+dropped
-	}
-	return out, nil
+	return segments
 }
 
 // List returns up to limit groups of a topic whose names sort after cursor, ordered by name. next is empty after the

@@ -198,16 +198,16 @@ func (t *topicRun) advance(ctx context.Context, old *record.Schedule, version me
 		_, err := t.Meta.Transact(ctx, t.replace(old, version, &next))
 		return &next, err
 	}
-	prepared, rejection := t.prepare(t.topic, old, at)
-	if rejection == nil && outOfScope(t.topic, old) {
-		rejection = errSuspended
-	}
+	prepared, rejection := t.prepareInScope(t.topic, old, at)
 	if rejection != nil {
 		next.Error = rejection.Error()
 		if queue.Is(rejection, queue.KindSealed) {
 			next.Next = 0 // a seal is permanent
 		}
 		_, err := t.Meta.Transact(ctx, t.replace(old, version, &next))
+		if err == nil && next.Next != 0 && (next.Error != old.Error || !t.topic.Topic.IsMonitored(record.MonitoredSchedules)) {
+			_ = t.Topics.NoteMonitored(ctx, t.topic, record.MonitoredSchedules) // if the mark is missing, the next rejection tries again
+		}
 		return &next, err
 	}
 	next.Last = at
@@ -228,6 +228,15 @@ func (t *topicRun) advance(ctx context.Context, old *record.Schedule, version me
 	}
 	t.Appended++
 	return &next, nil
+}
+
+// prepareInScope is prepare for a stored schedule, which a rename of the topic may have suspended.
+func (s *Service) prepareInScope(topic *topics.Map, schedule *record.Schedule, at queue.Millis) (*produce.Prepared, error) {
+	prepared, err := s.prepare(topic, schedule, at)
+	if err == nil && outOfScope(topic, schedule) {
+		return nil, errSuspended
+	}
+	return prepared, err
 }
 
 // prepare encodes the message of an occurrence. It must fit into a payload record, so that an occurrence is one write.

@@ -94,6 +94,8 @@ type Service struct {
 	names            lru.Cache[queue.TopicID, string]
 	// advisoryAllowed caches the result of allowsAdvisory.
 	advisoryAllowed atomic.Bool
+
+	monitoredLevel record.FormatLevelCache
 }
 
 // New creates a Service.

@@ -23,6 +23,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
+	"github.com/spillway-mq/spillway/internal/engine/readers"
+	"github.com/spillway-mq/spillway/internal/engine/schedule"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -32,10 +34,12 @@ import (
 // Services are what the cache reads through. Nothing else may use them, so that Calls counts only the cost of
 // refreshes, and refreshes evict nothing from the consumers' caches.
 type Services struct {
-	Activity *activity.Index
-	Topics   *topics.Service
-	Delay    *delay.Service
-	Diagnose *diagnose.Service
+	Activity  *activity.Index
+	Topics    *topics.Service
+	Delay     *delay.Service
+	Diagnose  *diagnose.Service
+	Readers   *readers.Service
+	Schedules *schedule.Service
 	// Calls returns the number of store calls that the services have made.
 	Calls func() int64
 }

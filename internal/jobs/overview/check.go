@@ -10,7 +10,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
-	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -69,15 +68,19 @@ func (r *checker) checkTopic(
 	if err == nil && len(st.Subscriptions) == 0 {
 		retained, err = r.Diagnose.Backlog.CountRetained(ctx, &st)
 	}
-	var usage quota.Usage
-	if err == nil && len(st.Subscriptions) == 0 {
-		usage, err = r.Diagnose.Quota.Usage(ctx, st.Map)
+	var groups []diagnose.GroupFacts
+	if err == nil {
+		groups, err = r.checkGroups(ctx, st.Map, t.Groups)
+	}
+	var problems []topicProblem
+	if err == nil {
+		problems, err = r.checkOwnProblems(ctx, st.Map, groups)
 	}
 	if queue.CodeOf(err) == queue.CodeTopicNotFound || err == nil && (st.ID() != t.ID || st.Via != "") {
 		return nil, true
 	}
 	if t.Name != shown.listedName {
-		t.Subscriptions = withoutProblems(t.Subscriptions)
+		t.Subscriptions, t.problems = withoutProblems(t.Subscriptions), nil
 	}
 	t.Name, t.Check = shown.listedName, r.conclude(ctx, attempt, t.Check, err)
 	if err != nil {
@@ -102,11 +105,10 @@ func (r *checker) checkTopic(
 			t.activeAt = max(t.activeAt, min(h.LastAppend, now))
 		}
 	}
-	problems := withSubject(Subject{}, diagnose.WithoutSubscriptions(st.Topic, usage))
 	if !slices.EqualFunc(problems, t.problems, func(a, b topicProblem) bool { return sameProblem(a.Problem, b.Problem) }) {
 		t.changedAt = now
 	}
-	t.problems = problems
+	t.problems, t.Groups = problems, groups
 	t.notices = diagnose.Notices(st.Topic, st.Subscriptions[record.SQSSubscription])
 	t.SNS = st.Topic.Config.SNS != nil
 	t.Produced = t.Produced.advance(c.clock(), st.Map, producedCounts(&st))

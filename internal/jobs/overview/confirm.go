@@ -13,6 +13,9 @@ import (
 
 // isConfirmable reports whether a quiet topic that has just been checked can change only through a recorded write.
 func (r *checker) isConfirmable(ctx context.Context, t *Topic, st *topics.Status) bool {
+	if len(t.Groups) > 0 { // the index does not record their checkpoints or their deletion
+		return false
+	}
 	config := &st.Topic.Config
 	// Where calls are paid, the compactor does not record what retention drops.
 	mayDrop := config.Compaction != "" || st.Archived > 0 || r.limits.paid && config.Retention != record.Retention{}

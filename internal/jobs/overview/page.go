@@ -170,6 +170,14 @@ func (f *filter) finds(t *shownTopic, s *Subscription) bool {
 	return in(t.listedName) || in(nameOf(s)) || subscriber != nil && in(subscriber.Protocol+":"+subscriber.Endpoint)
 }
 
+// pageRows is rows with a row for the topic itself if its reader groups or schedules have problems.
+func (t *shownTopic) pageRows() []*Subscription {
+	if len(t.problems) > 0 {
+		return append([]*Subscription{nil}, t.Subscriptions...)
+	}
+	return t.rows()
+}
+
 // apply returns the matching rows in order, and their totals.
 func (f *filter) apply(shown []shownTopic, now time.Time) ([]row, wire.OverviewTotals) {
 	byRank := [...][]row{rankHealthy: make([]row, 0, len(shown))}
@@ -180,8 +188,8 @@ func (f *filter) apply(shown []shownTopic, now time.Time) ([]row, wire.OverviewT
 			continue
 		}
 		matched, complete := false, len(t.Subscriptions) == t.SubscriptionCount
-		for _, s := range t.rows() {
-			if t.Name != t.listedName || uncheckedRows(t, s) || s == nil && !complete && t.Err == nil {
+		for _, s := range t.pageRows() {
+			if t.Name != t.listedName || uncheckedRows(t, s) || s == nil && !complete && t.Err == nil && len(t.problems) == 0 {
 				complete = false
 			} else if f.matches(t, s) {
 				r := row{topic: t, subscription: s, key: sortKey{rankOf(t, s), t.Name, nameOf(s)}}

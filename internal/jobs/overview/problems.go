@@ -10,6 +10,8 @@ import (
 // The kinds of subjects within a topic. They are the names of a metric's labels.
 const (
 	KindSubscription = "subscription"
+	KindReaderGroup  = "reader_group"
+	KindSchedule     = "schedule"
 )
 
 // Subject is the part of a topic that has a problem. The zero value is the topic itself.

@@ -9,7 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// row is a subscription, or a topic that has none.
+// row is a subscription, or a topic that has none or has problems of its own.
 type row struct {
 	topic        *shownTopic
 	subscription *Subscription
@@ -68,13 +68,13 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 			continue
 		}
 		switch p.Code { // a rank of their own would change the cursors that other versions have issued
-		case wire.ProblemUnconfirmed, wire.ProblemBacklogFull:
+		case wire.ProblemUnconfirmed, wire.ProblemBacklogFull, wire.ProblemScheduleFailing:
 			p.Code = wire.ProblemTriggerFailing
-		case wire.ProblemCursorAhead:
+		case wire.ProblemCursorAhead, wire.ProblemGroupDropped:
 			p.Code = wire.ProblemDropped
 		case wire.ProblemMessageHeld:
 			p.Code = wire.ProblemKeyHeld
-		case wire.ProblemRateLimited, wire.ProblemBacklogNearlyFull:
+		case wire.ProblemRateLimited, wire.ProblemBacklogNearlyFull, wire.ProblemGroupBehind:
 			p.Code = wire.ProblemFallingBehind
 		}
 		first := lastErrorRank + 1

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -39,6 +40,8 @@ type Topic struct {
 	// problems are those that no subscription reports.
 	problems []topicProblem
 	notices  []wire.Notice
+	// Groups has the reader groups, ordered by name.
+	Groups []diagnose.GroupFacts
 	// Produced is the rate at which messages enter the topic.
 	Produced Rate
 	// Subscriptions has the first of the topic's SubscriptionCount subscriptions, ordered by name. Some may not have
@@ -123,7 +126,7 @@ func (s *Subscription) problemsFor(scope record.Scope) []wire.Problem {
 
 // needsAttention reports whether the topic had unfinished messages or problems when it was read.
 func (t *Topic) needsAttention() bool {
-	return t.Delayed > 0 || len(t.problems) > 0 || slices.ContainsFunc(t.Subscriptions, func(s *Subscription) bool {
+	return t.Delayed > 0 || t.hasOwnWork() || slices.ContainsFunc(t.Subscriptions, func(s *Subscription) bool {
 		return s.Ready+s.InFlight+s.Delayed > 0 || len(s.Problems) > 0
 	})
 }

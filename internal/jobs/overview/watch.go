@@ -65,7 +65,7 @@ func (c *Cache) Watch(ctx context.Context, m *topics.Map, since queue.Millis, fo
 			w.OldestUnfinished = oldest
 		}
 	}
-	busy := len(t.problems) > 0 || slices.ContainsFunc(t.Subscriptions, isBusy)
+	busy := t.hasOwnWork() || slices.ContainsFunc(t.Subscriptions, isBusy)
 	switch {
 	case slices.ContainsFunc(t.Subscriptions, isOutdated):
 		w.Next = now
@@ -73,7 +73,7 @@ func (c *Cache) Watch(ctx context.Context, m *topics.Map, since queue.Millis, fo
 		w.Next = now.Add(min(now.Sub(t.changedAt).Abs(), maxDormantInterval))
 	case busy:
 		limit := maxDormantInterval
-		if len(t.problems) > 0 || slices.ContainsFunc(t.Subscriptions, func(s *Subscription) bool { return isBusy(s) && !s.dormant }) {
+		if t.hasOwnWork() || slices.ContainsFunc(t.Subscriptions, func(s *Subscription) bool { return isBusy(s) && !s.dormant }) {
 			limit = maxWatchInterval
 		}
 		w.Next = now.Add(min(now.Sub(t.changedAt).Abs()/10, limit))

@@ -39,8 +39,8 @@ type OverviewRow struct {
 	// Queue is set if the subscription is the SQS queue with the topic's name.
 	Queue  bool `json:"queue,omitempty"`
 	Paused bool `json:"paused,omitempty"`
-	// Problems are those of the subscription's status, without their Message and Detail. A topic without a subscription
-	// can only have ProblemBacklogFull.
+	// Problems are those of the subscription's status, without their Message and Detail. A row without a subscription
+	// has those of the topic, its reader groups and its schedules. A topic with subscriptions has that row only while there are any.
 	Problems []Problem `json:"problems,omitempty"`
 
 	// Ready to OldestAge are as in SubscriptionStatus.

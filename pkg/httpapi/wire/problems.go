@@ -87,6 +87,12 @@ const (
 	ProblemConsumerSilent = "consumer_silent"
 	// ProblemUnconfirmed means that the HTTP endpoint of an SNS subscription has not confirmed it.
 	ProblemUnconfirmed = "unconfirmed"
+	// ProblemGroupBehind means that a reader group has left messages unread for longer than the default max_latency.
+	ProblemGroupBehind = "group_behind"
+	// ProblemGroupDropped means that messages were dropped before a reader group had read them.
+	ProblemGroupDropped = "group_dropped"
+	// ProblemScheduleFailing means that a schedule skips its occurrences, because the topic rejects them.
+	ProblemScheduleFailing = "schedule_failing"
 )
 
 // DismissRequest is the body of a request to dismiss a problem.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
@@ -22,6 +23,8 @@ type topicDetails struct {
 	*client.Topic
 	// Subscriptions is absent if they could not be listed.
 	Subscriptions []*client.Subscription `json:"subscriptions,omitzero"`
+	// Problems are those that belong to no subscription.
+	Problems []wire.Problem `json:"problems,omitempty"`
 }
 
 // showTopicStatus prints the problems and counts of a topic's subscriptions, and then a summary of the topic. A token
@@ -46,8 +49,10 @@ func showTopicStatus(ctx context.Context, env *app.Env, s *app.Connection, topic
 	for _, sub := range all {
 		check.addSubscription(sub)
 	}
-	return s.PrintResult(s.Out, topicDetails{t, all}, func() string {
-		text := problemsText(t, all) + render.NoticesText(t.Notices)
+	own := ownProblems(ctx, s, t)
+	check.AddProblems(own)
+	return s.PrintResult(s.Out, topicDetails{t, all, own}, func() string {
+		text := problemsText(t, all, own) + render.NoticesText(t.Notices)
 		if err == nil {
 			text += render.RowsText(append(delayedRows(t), subscriptionRows(all)...)) + "\n"
 		}
@@ -55,9 +60,26 @@ func showTopicStatus(ctx context.Context, env *app.Env, s *app.Connection, topic
 	})
 }
 
-// problemsText formats the problems of a topic's subscriptions, errors first, each followed by an empty line.
-func problemsText(t *client.Topic, all []*client.Subscription) string {
+// ownProblems returns the problems in the topic's own row of the overview, such as those of reader groups and schedules. It
+// omits backlog_full, for which t is more recent.
+func ownProblems(ctx context.Context, s *app.Connection, t *client.Topic) []wire.Problem {
+	overview, err := s.Client.Overview(ctx, client.OverviewOptions{Topic: t.Name, Sort: "name", Limit: 1})
+	if err != nil || len(overview.Rows) == 0 || overview.Rows[0].Subscription != "" {
+		return nil // the command must keep working with a token that may read only the topic
+	}
+	return slices.DeleteFunc(overview.Rows[0].Problems, func(p wire.Problem) bool { return p.Code == wire.ProblemBacklogFull })
+}
+
+// problemsText formats the problems of a topic and its subscriptions, errors first, each followed by an empty line.
+func problemsText(t *client.Topic, all []*client.Subscription, own []wire.Problem) string {
 	var errorsText, warnings, explanations strings.Builder
+	for i := range own {
+		out := &warnings
+		if own[i].Severity == wire.SeverityError {
+			out = &errorsText
+		}
+		out.WriteString(render.ProblemSection(&own[i], "") + "\n")
+	}
 	backlogReported := false
 	for _, sub := range all {
 		if sub.Status == nil {

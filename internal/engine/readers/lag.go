@@ -1,0 +1,144 @@
+package readers
+
+import (
+	"context"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// maxMonitoredGroups bounds the groups of a topic that Lags and Positions read. docs/reference/metrics.md states it.
+	maxMonitoredGroups = 100
+	// maxLagPages bounds the pages that Lags reads to find a group's oldest unread message.
+	maxLagPages = 16
+)
+
+// Lag says how far a group is behind.
+type Lag struct {
+	Group   string
+	Created queue.Millis
+	// Messages counts the unread messages. Oldest is when the first of them became visible, or 0.
+	Messages uint64
+	Oldest   queue.Millis
+	// LeasesEnd is when the last member's leases end or have ended, or 0 if all members have left.
+	LeasesEnd queue.Millis
+	// Dropped counts all messages that were dropped before the group read them. DroppedAhead counts those of them that no
+	// checkpoint has passed, so that no reader knows of the gap yet.
+	Dropped, DroppedAhead uint64
+}
+
+// Lags returns the lags of a topic's first groups by name. It makes no store call for a topic that never had a group.
+func (s *Service) Lags(ctx context.Context, m *topics.Map) ([]Lag, error) {
+	groups, _, err := s.monitoredGroups(ctx, m)
+	if err != nil {
+		return nil, err
+	}
+	var lags []Lag
+	for _, g := range groups {
+		lag, err := g.lag(ctx)
+		switch {
+		case err == nil:
+			lags = append(lags, lag)
+		case !queue.Is(err, queue.KindCorrupt): // damage has its own alert, and must not hide the topic's other problems
+			return nil, err
+		}
+	}
+	return lags, nil
+}
+
+func (g *group) lag(ctx context.Context) (Lag, error) {
+	st, heads, err := g.status(ctx)
+	if err != nil {
+		return Lag{}, err
+	}
+	lag := Lag{Group: g.Name, Created: g.Created, Dropped: st.DroppedUnread, DroppedAhead: st.DroppedUnread - g.DroppedUnread}
+	for _, member := range g.members {
+		lag.LeasesEnd = max(lag.LeasesEnd, member.Seen.Add(member.TTL))
+	}
+	pages := 0
+	for _, seg := range st.Segments {
+		if seg.Offset >= seg.End {
+			continue
+		}
+		lag.Messages += uint64(seg.End - seg.Offset)
+		h := heads[seg.Segment]
+		if seg.Offset < h.TailFirst {
+			pages++
+			if pages > maxLagPages {
+				continue
+			}
+		}
+		at, err := g.s.Topics.VisibleAt(ctx, h, seg.Offset)
+		if err != nil {
+			return Lag{}, err
+		}
+		if at != 0 && (lag.Oldest == 0 || at < lag.Oldest) {
+			lag.Oldest = at
+		}
+	}
+	return lag, nil
+}
+
+// Checkpoints has a group's checkpoint in each segment that it has not finished.
+type Checkpoints map[queue.SegmentID]queue.Offset
+
+// Positions returns the position of each group of a topic. It returns none if there are too many groups or unfinished segments to
+// read them all. Like Lags, it makes no store call for a topic that never had a group.
+func (s *Service) Positions(ctx context.Context, m *topics.Map) ([]Checkpoints, error) {
+	groups, complete, err := s.monitoredGroups(ctx, m)
+	if err != nil || !complete {
+		return nil, err
+	}
+	positions := make([]Checkpoints, len(groups))
+	for i, g := range groups {
+		if err := g.extend(ctx, 2*pendingWindow); err != nil || !g.coversMap() {
+			return nil, err
+		}
+		positions[i] = make(Checkpoints, len(g.Pending))
+		for _, seg := range g.checkpoints() {
+			positions[i][seg.Segment] = seg.Offset
+		}
+	}
+	return positions, nil
+}
+
+// monitoredGroups loads up to maxMonitoredGroups groups. complete is false if there are more, or if some are damaged.
+func (s *Service) monitoredGroups(ctx context.Context, m *topics.Map) (groups []*group, complete bool, _ error) {
+	if !m.Topic.IsMonitored(record.MonitoredGroups) {
+		return nil, true, nil
+	}
+	q := record.ReaderGroupsAfter(m.ID(), "")
+	q.Limit, q.IncludeDamaged = maxMonitoredGroups+1, true
+	complete = true
+	for item, err := range meta.Items(ctx, s.Meta, q) {
+		if err != nil || len(groups) == maxMonitoredGroups {
+			return groups, false, err
+		}
+		stored, ok := item.Record.(*record.ReaderGroup)
+		if !ok {
+			complete = false
+			continue
+		}
+		g, err := s.loadMembers(ctx, m.Name, m, stored, item.Version)
+		switch {
+		case queue.Is(err, queue.KindCorrupt):
+			complete = false
+		case err != nil:
+			return nil, false, err
+		case g.Deleted == 0:
+			groups = append(groups, g)
+		}
+	}
+	return groups, complete, nil
+}
+
+// announce makes the monitor and the backlog limit look at the topic's groups. A failure does not fail the member's request,
+// because its next heartbeat tries again.
+func (s *Service) announce(ctx context.Context, m *topics.Map, created bool) {
+	if created || !m.Topic.IsMonitored(record.MonitoredGroups) {
+		_ = s.Topics.NoteMonitored(ctx, m, record.MonitoredGroups)
+	}
+}

@@ -1,0 +1,51 @@
+package topics
+
+import (
+	"context"
+	"errors"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// NoteMonitored records that a topic has reader groups or failing schedules. It writes the topic's record even if that says so
+// already, because the write makes the monitor check a quiet topic again.
+func (s *Service) NoteMonitored(ctx context.Context, m *Map, kind record.Monitored) error {
+	level, err := s.monitoredLevel.Get(ctx, s.meta, s.clock())
+	if err != nil || level < record.FormatAdvisory {
+		return err
+	}
+	return s.commit(ctx, m.Name, func() ([]meta.Op, error) {
+		stored, version, err := meta.Fetch[*record.Topic](ctx, s.meta, record.TopicKey(m.ID()))
+		if err != nil || stored.State == record.TopicDeleting {
+			return nil, err
+		}
+		topic := *stored // Modified stays, because no setting changes
+		err = topic.NoteMonitored(level, kind)
+		return []meta.Op{s.putAt(&topic, version)}, err
+	})
+}
+
+// VisibleAt returns when a message became visible. off must be at least h.Start, and below h.Next. It reads a page if off is
+// below h.TailFirst, and returns 0 if the message has just been dropped.
+func (s *Service) VisibleAt(ctx context.Context, h *record.Head, off queue.Offset) (queue.Millis, error) {
+	end, refs := h.TailFirst, h.Tail
+	if off < h.TailFirst {
+		page, err := s.readPage(ctx, h, off)
+		if errors.Is(err, errTornRead) {
+			return 0, nil
+		}
+		if err != nil {
+			return 0, err
+		}
+		end, refs = page.First, page.Refs
+	}
+	for i := range refs {
+		end += queue.Offset(refs[i].Count)
+		if off < end {
+			return refs[i].VisibleAt(), nil
+		}
+	}
+	return 0, nil
+}

@@ -1,0 +1,138 @@
+package server
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/readers"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
+)
+
+// join adds a member to a group. It returns a report with which the member can store checkpoints.
+func (w *fixture) join(topic, group string, lease time.Duration) readers.Report {
+	w.t.Helper()
+	a, err := w.current().sys.Readers.Join(w.t.Context(), readers.JoinRequest{
+		Topic: topic, Group: group, Member: "m", Lease: lease, Start: topics.Start{Kind: topics.StartEarliest},
+	})
+	w.ok(err)
+	return readers.Report{
+		Topic: readers.Topic{Name: topic, ID: a.Topic}, Group: group, Member: "m", Epoch: a.Epoch,
+		Positions: []record.SegmentLease{a.Segments[0].SegmentLease},
+	}
+}
+
+// readUpTo has a member store a checkpoint and leave.
+func (w *fixture) readUpTo(topic, group string, offset queue.Offset) {
+	w.t.Helper()
+	report := w.join(topic, group, time.Minute)
+	report.Positions[0].Offset = offset
+	w.ok(w.current().sys.Readers.Leave(w.t.Context(), report))
+}
+
+func withCurrentFormat(t *testing.T, test func(*testing.T, *fixture)) {
+	withServer(t, false, func(t *testing.T, w *fixture) {
+		w.ok(record.RaiseFormatLevel(t.Context(), w.options.Meta, seed.IDs(t), record.FormatLatest))
+		time.Sleep(2 * time.Minute) // the server has cached the old level
+		test(t, w)
+	})
+}
+
+// wantAlarms expects these errors in the summary from which AWS raises its alarm.
+func (w *fixture) wantAlarms(topic string, want map[string]string) {
+	w.t.Helper()
+	sys := w.current().sys
+	m, err := sys.Topics.Reload(w.t.Context(), topic)
+	w.ok(err)
+	w.ok(sys.Overview.Watch(w.t.Context(), m, 0, true))
+	if got := sys.Overview.Summary().Errors; !maps.Equal(got, want) {
+		w.t.Errorf("got the errors %v, want %v", got, want)
+	}
+}
+
+func TestLateReaderGroups(t *testing.T) {
+	withCurrentFormat(t, func(t *testing.T, w *fixture) {
+		w.do("PUT", "/v1/topics/t", `{}`)
+		w.do("PUT", "/v1/topics/t/subscriptions/s", `{"max_latency":86400,"start":"latest"}`)
+		w.sendBodies("t", 1)
+		w.join("t", "crashed", time.Minute)
+		w.readUpTo("t", "left", 0)
+		w.readUpTo("t", "recent", 1)
+		time.Sleep(14 * time.Minute)
+		w.sendBodies("t", 1, 1)
+		const idle = "code=no_consumer,severity=info,subscription=s,topic=t"
+		w.wantProblems(idle)
+		time.Sleep(2 * time.Minute)
+		w.readUpTo("t", "new", 0) // its messages are old, but were not due before it existed
+		w.wantProblems(
+			"code=group_behind,reader_group=crashed,severity=error,topic=t", "code=group_behind,reader_group=left,severity=warning,topic=t", idle)
+		w.scrape(`reader_group_lag_messages{reader_group="left",topic="t"} 3`, `reader_group_lag_messages{reader_group="recent",topic="t"} 2`)
+		w.wantAlarms("t", map[string]string{"reader group t/crashed": "group_behind"})
+		if page := w.do("GET", "/v1/overview", ""); strings.Count(page, `"topic":"t"`) != 2 || !strings.Contains(page, "group crashed is 3 messages behind") {
+			t.Errorf("got %s, want rows for the topic and the subscription", page)
+		}
+
+		w.readUpTo("t", "crashed", 3)
+		w.ok(w.current().sys.Readers.Delete(t.Context(), "t", "left"))
+		time.Sleep(time.Minute)
+		w.wantProblems(idle)
+	})
+}
+
+func TestReaderGroupLosesMessages(t *testing.T) {
+	withCurrentFormat(t, func(t *testing.T, w *fixture) {
+		w.do("PUT", "/v1/topics/t", `{"retention":{"age":60}}`)
+		w.readUpTo("t", "g", 0)
+		w.sendBodies("t", 1, 1)
+		w.wantProblems()
+		time.Sleep(2 * time.Minute)
+		w.wantProblems("code=group_dropped,reader_group=g,severity=error,topic=t")
+		time.Sleep(16 * time.Minute)
+		w.wantProblems("code=group_dropped,reader_group=g,severity=warning,topic=t")
+		w.readUpTo("t", "g", 2)
+		time.Sleep(time.Minute)
+		w.wantProblems()
+	})
+}
+
+func TestReaderGroupsCountForTheBacklogLimitOnlyWithoutSubscriptions(t *testing.T) {
+	withCurrentFormat(t, func(t *testing.T, w *fixture) {
+		w.do("PUT", "/v1/topics/t", `{"max_backlog_bytes":1000000}`)
+		w.sendBodies("t", slices.Repeat([]int{200_000}, 5)...)
+		w.readUpTo("t", "fast", 5)
+		w.readUpTo("t", "slow", 0)
+		time.Sleep(5 * time.Second)
+		w.wantProblems("code=backlog_full,severity=error,topic=t")
+		w.wantAlarms("t", map[string]string{"topic t": "backlog_full"})
+
+		w.do("PUT", "/v1/topics/t/subscriptions/s", `{"start":"latest"}`)
+		time.Sleep(5 * time.Second)
+		w.wantProblems()
+		w.do("DELETE", "/v1/topics/t/subscriptions/s", "")
+
+		w.readUpTo("t", "slow", 3)
+		time.Sleep(5 * time.Second)
+		w.wantProblems()
+		w.sendBodies("t", 1)
+	})
+}
+
+func TestScheduleThatSkipsOccurrences(t *testing.T) {
+	withCurrentFormat(t, func(t *testing.T, w *fixture) {
+		w.do("PUT", "/v1/topics/t", `{}`)
+		w.do("PUT", "/v1/topics/t/schedules/hourly", `{"interval":3600,"message":{"body":"`+strings.Repeat("x", 2000)+`"}}`)
+		w.do("PATCH", "/v1/topics/t", `{"max_message_bytes":1024}`)
+		time.Sleep(10 * time.Minute)
+		w.wantProblems()
+		time.Sleep(time.Hour)
+		w.wantProblems("code=schedule_failing,schedule=hourly,severity=error,topic=t")
+		w.wantAlarms("t", map[string]string{"schedule t/hourly": "schedule_failing"})
+		w.do("PATCH", "/v1/topics/t", `{"max_message_bytes":4096}`)
+		w.wantProblems()
+	})
+}

@@ -1,0 +1,20 @@
+package record
+
+// Monitored is a kind of record in a topic's ReadersPK. The topic's advisory section says which kinds it has had, so that
+// the monitor and the backlog limit need no query for other topics. The value is the tag of the entry.
+type Monitored AdvisoryTag
+
+// The kinds of monitored records.
+const (
+	MonitoredGroups    Monitored = 3
+	MonitoredSchedules Monitored = 4
+)
+
+// NoteMonitored records that the topic has records of a kind. It does nothing below FormatAdvisory.
+func (t *Topic) NoteMonitored(level FormatLevel, kind Monitored) (err error) {
+	t.Advisory, err = t.Advisory.With(level, AdvisoryTag(kind), "1")
+	return err
+}
+
+// IsMonitored reports whether NoteMonitored was ever called for a kind.
+func (t *Topic) IsMonitored(kind Monitored) bool { return t.Advisory.Get(AdvisoryTag(kind)) != "" }
