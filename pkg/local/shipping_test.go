@@ -465,10 +465,10 @@ func TestBackupMetricsAreDocumented(t *testing.T) {
 		_, served := raw(t, startInMemory(t, newFakeBucket().options("")), "GET", "/metrics", nil)
 		reference, err := os.ReadFile("../../docs/reference/metrics.md")
 		succeeds(t, err)
-		alerts, err := os.ReadFile("../../docs/alerts.yml")
+		dashboard, err := os.ReadFile("../../docs/grafana.json")
 		succeeds(t, err)
-		if !slices.Equal(names(reference), names(served)) || !slices.Equal(names(append(alerts, served...)), names(served)) {
-			t.Errorf("the reference names %v and the alerts %v, but the server has %v", names(reference), names(alerts), names(served))
+		if !slices.Equal(names(reference), names(served)) || !slices.Equal(names(append(dashboard, served...)), names(served)) {
+			t.Errorf("the reference names %v and the dashboard %v, but the server has %v", names(reference), names(dashboard), names(served))
 		}
 	})
 }

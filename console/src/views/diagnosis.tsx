@@ -30,6 +30,10 @@ const titles: Record<string, string> = {
   message_held: "Message held",
   rate_limited: "Rate limited",
   backlog_full: "Backlog full",
+  backlog_nearly_full: "Backlog nearly full",
+  group_behind: "Reader group behind",
+  group_dropped: "Reader group lost messages",
+  schedule_failing: "Schedule failing",
   consumer_silent: "Silent consumer",
   unconfirmed: "Unconfirmed",
   outbox_unavailable: "Outbox unavailable",
@@ -133,7 +137,7 @@ export function Notices({ notices = [] }: { notices?: Notice[] }) {
   );
 }
 
-/** The problem of an outbox has no subscription. */
+/** The problems of the server and of a topic have no subscription. */
 export function ProblemCallout({ subscription, problem }: { subscription?: Subscription; problem: Problem }) {
   return (
     <Callout tone={toneOf(problem)} icon={isHarm(problem) ? undefined : "clock"}>

@@ -48,11 +48,11 @@ function Name({ row, withinTopic }: { row: OverviewRow; withinTopic?: boolean })
 
 function Status({ row }: { row: OverviewRow }) {
   if (row.error) return <Badge tone="error">Check failed</Badge>;
-  if (!row.subscription && row.problems?.[0]) return <ProblemBadge problem={row.problems[0]} />;
-  if (!row.subscription) return <Badge>{row.paused ? "Paused" : "No subscription"}</Badge>;
+  if (!row.subscription && !row.problems?.length) return <Badge>{row.paused ? "Paused" : "No subscription"}</Badge>;
   if (!row.problems?.length) return row.paused ? <Badge>Paused</Badge> : <Badge tone="ok">Healthy</Badge>;
+  const href = row.subscription ? subscriptionHref(row.topic, row.subscription) : topicHref(row.topic);
   return (
-    <a class="badges" href={subscriptionHref(row.topic, row.subscription)} title={row.problems.map((problem) => problem.cause).join("\n")}>
+    <a class="badges" href={href} title={row.problems.map((problem) => problem.cause).join("\n")}>
       {row.problems.map((problem) => (
         <ProblemBadge problem={problem} inFlight={row.in_flight} />
       ))}

@@ -14,7 +14,7 @@ import { Async, Card, Empty, PageHeader } from "../ui/layout";
 import { PerSecond, Stat } from "../ui/stats";
 import { Count } from "../ui/text";
 import { canUseDeadLetters, DeadLetters } from "./dead-letters";
-import { Notices } from "./diagnosis";
+import { Notices, ProblemCallout } from "./diagnosis";
 import { DelayedMessages, Messages } from "./messages";
 import { OverviewTable } from "./overview-table";
 import { Segments } from "./segments";
@@ -73,6 +73,7 @@ function Status({ topic }: { topic: Topic }) {
   const { cursor } = useRoute().query;
   const overview = usePolling([name, cursor], () => api.getOverview({ topic: name, cursor, limit: 25 }));
   const firstRow = overview.data?.rows[0];
+  const ownRow = overview.data?.rows.find((row) => !row.subscription);
   const create = (
     <ActionButton needs="createSubscription" topic={name} small icon="plus" dialog={<CreateSubscription topic={name} />}>
       Create subscription
@@ -98,6 +99,9 @@ function Status({ topic }: { topic: Topic }) {
           <Count value={segments.open} />
         </Stat>
       </dl>
+      {ownRow?.problems?.map((problem) => (
+        <ProblemCallout problem={problem} />
+      ))}
       <Notices notices={topic.notices} />
       <Card title="Subscriptions" tools={create}>
         <Async of={overview}>

@@ -141,7 +141,7 @@ func TestNamedMetricsAreExported(t *testing.T) {
 	for _, f := range families {
 		exported[f.GetName()] = true
 	}
-	for _, file := range []string{"reference/metrics.md", "alerts.yml"} {
+	for _, file := range []string{"reference/metrics.md", "alerts.yml", "grafana.json"} {
 		text, err := os.ReadFile("../../../docs/" + file)
 		names := regexp.MustCompile(`spillway_(postgres|bucket)_\w*[a-z]\b`).FindAllString(string(text), -1)
 		if len(names) == 0 {
