@@ -83,15 +83,22 @@ func (s *Service) Join(ctx context.Context, req JoinRequest) (out Assignment, _ 
 	if err != nil {
 		return out, err
 	}
+	out, created, err := s.join(ctx, m, &req)
+	if err == nil {
+		s.announce(ctx, m, created)
+	}
+	return out, err
+}
+
+func (s *Service) join(ctx context.Context, m *topics.Map, req *JoinRequest) (out Assignment, created bool, _ error) {
 	// The client counts its lease from before the request.
 	turn, err := s.awaitMembershipLease(ctx, m.ID(), min(req.Lease/4, maxMembershipWait))
 	if err != nil {
-		return out, err
+		return out, false, err
 	}
 	defer turn.Release(ctx)
-	created := false
 	err = s.retry(ctx, record.ReaderGroupKey(m.ID(), req.Group), func(int) error {
-		g, err := s.loadOrCreate(ctx, m, &req)
+		g, err := s.loadOrCreate(ctx, m, req)
 		if err != nil {
 			return err
 		}
@@ -112,10 +119,7 @@ func (s *Service) Join(ctx context.Context, req JoinRequest) (out Assignment, _ 
 		out, err = g.assign(ctx, self)
 		return err
 	})
-	if err == nil {
-		s.announce(ctx, m, created)
-	}
-	return out, err
+	return out, created, err
 }
 
 func validateNames(group, member string) error {

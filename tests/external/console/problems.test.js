@@ -133,3 +133,22 @@ async function slowProblems(t, open) {
   await dismiss(page);
 }
 test("problems: lost messages, a held key and a slow consumer", slowProblems, { slow: true });
+
+test("problems: a topic's own problems have a row, and are explained on its page", async (t, open) => {
+  const server = await Server.start(t);
+  await server.topic("log", { workers: {}, messages: jobs(1) });
+  await server.shell("spillway read log --group index");
+  await server.produce("log", jobs(3));
+  await server.shell("spillway purge log --yes");
+  await server.api("PUT", "topics/log/schedules/report", { interval: 1, message: { body: "x".repeat(2000) } });
+  await server.api("PATCH", "topics/log", { max_message_bytes: 1024 });
+  const large = Array.from({ length: 9 }, () => ({ body: "x".repeat(100_000) }));
+  await server.topic("filling", { config: { max_backlog_bytes: 1_000_000 }, messages: large });
+  const page = await open(view(server), {});
+  for (const title of ["Schedule failing", "Reader group lost messages", "Backlog nearly full"]) await shows(page, title);
+  await screenshots(page, "topic problems overview");
+  await visit(page, "topics/log", "The reader group index has lost 3 messages");
+  await shows(page, "spillway schedule show log report");
+  await screenshots(page, "topic problems");
+  await assert.rejects(server.shell("spillway status log --fail-on error"), ({ stdout }) => /ERROR: schedule_failing/.test(stdout));
+});

@@ -8,6 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/readers"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -61,6 +62,9 @@ const (
 	readHeads = "get all s; "
 	putMember = "put reader member rg; "
 	transact  = "transact rg; "
+	// A process reads the format level, and caches it, while the topic's record does not say that it has groups. The fixture's
+	// level is too low to say so.
+	readLevel = "get format; "
 )
 
 // underLease marks the calls that hold the membership lease, in the profiles that use it.
@@ -72,24 +76,24 @@ var groupOperations = []struct {
 	name, cost, after string
 	prepare           func(*groupFixture) groupOperation
 }{
-	{"first join", readMap + underLease("get rg; "+transact), "1: a@0", func(fx *groupFixture) groupOperation { return fx.joinOp("a") }},
-	{"first join at latest", readMap + underLease("get rg; query t; "+readHeads+transact), "1: a@5", func(fx *groupFixture) groupOperation {
+	{"first join", readMap + underLease("get rg; "+transact) + readLevel, "1: a@0", func(fx *groupFixture) groupOperation { return fx.joinOp("a") }},
+	{"first join at latest", readMap + underLease("get rg; query t; "+readHeads+transact) + readLevel, "1: a@5", func(fx *groupFixture) groupOperation {
 		req := joinRequest("a")
 		req.Start.Kind = topics.StartLatest
 		return func(s *readers.Service) error { return errOf(s.Join(fx.ctx, req)) }
 	}},
-	{"join", readMap + underLease(readGroup+transact), "2: a@0", func(fx *groupFixture) groupOperation { fx.join("a"); return fx.joinOp("b") }},
-	{"idle heartbeat", readGroup + putMember, "1: a@0", func(fx *groupFixture) groupOperation { return fx.heartbeatOp(fx.join("a").report()) }},
-	{"heartbeat with a position", readGroup + readHeads + putMember, "1: a@3", func(fx *groupFixture) groupOperation {
+	{"join", readMap + underLease(readGroup+transact) + readLevel, "2: a@0", func(fx *groupFixture) groupOperation { fx.join("a"); return fx.joinOp("b") }},
+	{"idle heartbeat", readGroup + putMember + readLevel, "1: a@0", func(fx *groupFixture) groupOperation { return fx.heartbeatOp(fx.join("a").report()) }},
+	{"heartbeat with a position", readGroup + readHeads + putMember + readLevel, "1: a@3", func(fx *groupFixture) groupOperation {
 		a := fx.join("a")
 		return fx.heartbeatOp(a.report(a.at(0, 3)))
 	}},
-	{"heartbeat that finishes", readGroup + readHeads + transact, "1: a@0 a@0", func(fx *groupFixture) groupOperation {
+	{"heartbeat that finishes", readGroup + readHeads + transact + readLevel, "1: a@0 a@0", func(fx *groupFixture) groupOperation {
 		a := fx.join("a")
 		fx.split(0)
 		return fx.heartbeatOp(a.releasing(a.at(0, 5)))
 	}},
-	{"heartbeat that takes over", readGroup + transact, "1: b@3", func(fx *groupFixture) groupOperation {
+	{"heartbeat that takes over", readGroup + transact + readLevel, "1: b@3", func(fx *groupFixture) groupOperation {
 		a := fx.join("a")
 		a.heartbeat(a.report(a.at(0, 3)))
 		return fx.heartbeatOp(fx.join("b").accusing())
@@ -118,7 +122,7 @@ var groupOperations = []struct {
 		fx.joinMembers(100)
 		return func(s *readers.Service) error { return s.Delete(fx.ctx, ordersTopic, groupName) }
 	}},
-	{"join after half a delete", readMap + underLease(readGroup+transact+transact), "1: a@0", func(fx *groupFixture) groupOperation {
+	{"join after half a delete", readMap + underLease(readGroup+transact+transact) + readLevel, "1: a@0", func(fx *groupFixture) groupOperation {
 		fx.joinMembers(100)
 		plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "transact", Nth: 2, Fault: fault.FailBefore})
 		teststore.WantCode(fx.T, fx.NewProcess(testsys.WithMeta(fault.Meta(fx.Records, plan))).Readers.Delete(fx.ctx, ordersTopic, groupName),
@@ -153,6 +157,23 @@ func (fx *groupFixture) storeCalls(do groupOperation) string {
 		fmt.Fprintf(&out, "%s %s; ", c.Op, c.Key[:strings.IndexAny(c.Key, "/ ")])
 	}
 	return out.String()
+}
+
+// Only the creation of a group, or the first heartbeat after an upgrade, writes the topic's record.
+func TestGroupsAreNotedInTheTopic(t *testing.T) {
+	withGroupFixture(t, 1, func(t *testing.T, fx *groupFixture) {
+		heartbeat := fx.heartbeatOp(fx.join("a").report())
+		fx.Must(record.RaiseFormatLevel(fx.ctx, fx.Records, fx.IDs, record.FormatAdvisory))
+		if got := fx.storeCalls(heartbeat); !strings.HasSuffix(got, "transact t; ") {
+			t.Errorf("got store calls %q for the first heartbeat, want a write of the topic", got)
+		}
+		if got, want := fx.storeCalls(heartbeat), readGroup+putMember; got != want {
+			t.Errorf("got store calls %q for the next heartbeat, want %q", got, want)
+		}
+		if got := fx.storeCalls(fx.joinOp("b")); strings.Contains(got, "transact t; ") {
+			t.Errorf("got store calls %q for a further member, want no write of the topic", got)
+		}
+	})
 }
 
 func TestGroupStoreCalls(t *testing.T) {
