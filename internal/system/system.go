@@ -271,8 +271,8 @@ func New(d Deps) *System {
 		Meta: d.Meta, Topics: s.Topics, History: histories, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock, LeaseMembership: d.Profile.ProcessPerRequest,
 	})
 	s.Quota = quota.New(quota.Deps{
-		Meta: d.Meta, Topics: s.Topics, Views: views, Cursors: cursors, Readers: s.Readers, IDs: d.IDs, Clock: d.Clock,
-		Share: d.Profile.ProcessPerRequest,
+		Meta: d.Meta, Topics: s.Topics, Views: views, Cursors: cursors, IDs: d.IDs, Clock: d.Clock,
+		GroupPositions: s.Readers.Positions, Share: d.Profile.ProcessPerRequest,
 	})
 	s.Produce = produce.New(produce.Deps{
 		Meta: d.Meta, Blob: d.Blob, Presigner: d.Presigner, Log: log, Topics: s.Topics, Hub: s.Hub,

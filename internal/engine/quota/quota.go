@@ -20,7 +20,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
-	"github.com/spillway-mq/spillway/internal/engine/readers"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/lru"
@@ -45,9 +44,10 @@ type Deps struct {
 	Topics  *topics.Service
 	Views   *logview.Reader
 	Cursors *cursors.Store
-	Readers *readers.Service
 	IDs     *queue.IDs
 	Clock   queue.Clock
+	// GroupPositions is readers.Service.Positions.
+	GroupPositions func(context.Context, *topics.Map) ([]map[queue.SegmentID]queue.Offset, error)
 	// Share lets processes use each other's measurements, at the price of one more read for each.
 	Share bool
 }

@@ -83,7 +83,7 @@ func (g *group) lag(ctx context.Context) (Lag, error) {
 }
 
 // Checkpoints has a group's checkpoint in each segment that it has not finished.
-type Checkpoints map[queue.SegmentID]queue.Offset
+type Checkpoints = map[queue.SegmentID]queue.Offset
 
 // Positions returns the position of each group of a topic. It returns none if there are too many groups or unfinished segments to
 // read them all. Like Lags, it makes no store call for a topic that never had a group.
