@@ -2,7 +2,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { CreateQueue, CreateTopic } from "../actions/create";
 import * as api from "../api/routes";
-import type { Overview as OverviewPage, OverviewTotals } from "../api/types";
+import type { Overview as OverviewPage, OverviewRow, OverviewTotals } from "../api/types";
 import { count, duration, plural } from "../lib/format";
 import { track } from "../lib/history";
 import { usePolling } from "../lib/polling";
@@ -72,7 +72,7 @@ export function Overview() {
       {shown?.page.problems?.map((problem) => (
         <ProblemCallout problem={problem} />
       ))}
-      {shown && <Totals totals={shown.page.totals} search={shown.search} />}
+      {shown && <Totals totals={shown.page.totals} rows={shown.page.rows} search={shown.search} />}
       <Card title="Topics and queues" tools={tools}>
         <Async of={rows}>{() => shown && <Rows {...shown} />}</Async>
       </Card>
@@ -80,13 +80,15 @@ export function Overview() {
   );
 }
 
-function Totals({ totals, search }: { totals: OverviewTotals; search: string }) {
+function Totals({ totals, rows, search }: { totals: OverviewTotals; rows: OverviewRow[]; search: string }) {
   const history = (field: "produce_rate" | "finish_rate" | "ready" | "in_flight" | "delayed") =>
     track(`totals?${search}/${field}`, totals, totals[field]);
-  const note = `of ${plural(totals.subscriptions, "subscription")}`;
+  // The server's total counts only subscriptions.
+  const topics = rows.filter((row) => !row.subscription && row.problems?.length).length;
+  const note = `of ${plural(totals.subscriptions, "subscription")}${topics ? `, plus ${plural(topics, "topic")}` : ""}`;
   return (
     <dl class="stats">
-      <Stat label="With problems" tone={totals.with_problems ? "error" : undefined} note={note}>
+      <Stat label="With problems" tone={totals.with_problems || topics ? "error" : undefined} note={note}>
         <Count value={totals.with_problems} />
       </Stat>
       <Stat label="Produced" history={history("produce_rate")} fromZero>

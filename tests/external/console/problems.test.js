@@ -146,6 +146,7 @@ test("problems: a topic's own problems have a row, and are explained on its page
   await server.topic("filling", { config: { max_backlog_bytes: 1_000_000 }, messages: large });
   const page = await open(view(server), {});
   for (const title of ["Schedule failing", "Reader group lost messages", "Backlog nearly full"]) await shows(page, title);
+  await shows(page, "plus 2 topics");
   await screenshots(page, "topic problems overview");
   await visit(page, "topics/log", "The reader group index has lost 3 messages");
   await shows(page, "spillway schedule show log report");
