@@ -29,6 +29,7 @@ groups:
       - alert: SpillwayWarning
         expr: max without (severity) (max_over_time(subject:spillway_problem:max{severity=~"warning|error"}[2m]))
         for: 5m
+        keep_firing_for: 15m # lateness that recurs is one incident; this needs Prometheus 2.42
         labels: {severity: warning}
         annotations: *problem
 

@@ -162,7 +162,7 @@ func Routes() []Route {
 		{"POST", subscription + "/pause", consume, nil, operators, "pauseSubscription"},
 		{"POST", subscription + "/resume", consume, nil, operators, "resumeSubscription"},
 		{"POST", subscription + "/purge", consume, nil, admins, "purgeSubscription"},
-		{"POST", subscription + "/dismiss", consume, nil, admins, "dismissProblem"},
+		{"POST", subscription + "/dismiss", consume, nil, operators, "dismissProblem"},
 
 		// Dry runs have their own routes, so that neither an older server nor an IAM policy can mistake one for the change.
 		{"POST", topic + "/dry-run", consume, nil, clients, "dryRunTopic"},

@@ -60,7 +60,7 @@ func pinnedGrants(t *testing.T) map[string]pinned {
 		"consume": {right(httpapi.RightConsume), "openapi " + monitor + content + settling + member, lists + "getOverview"},
 		"read":    {right(httpapi.RightRead), "openapi " + readOnly, allLists},
 		"monitor": {right(httpapi.RightMonitor), "openapi dryRunSubscription " + monitor, allLists},
-		"operate": {right(httpapi.RightOperate), "openapi dryRunSubscription " + monitor + pausing, allLists},
+		"operate": {right(httpapi.RightOperate), "openapi dryRunSubscription dismissProblem " + monitor + pausing, allLists},
 		"admin": {
 			right(httpapi.RightAdmin),
 			"openapi " + readOnly + sending + delayed + settling + member + pausing + `createTopic updateTopic deleteTopic splitSegment

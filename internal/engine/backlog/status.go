@@ -91,8 +91,8 @@ func (s *Service) count(ctx context.Context, m *topics.Map, sub *record.Subscrip
 		}
 		e.retained = retained
 		total.Dropped = retained.Unread[sub.Name]
-		for _, dropped := range retained.Dropped {
-			e.Progress.LastDrop = max(e.Progress.LastDrop, dropped.Last)
+		for reason, dropped := range retained.Dropped {
+			e.Progress.noteDrop(dropped.Last, reason, m.Topic.Config.Retention.Age)
 		}
 	}
 	return e, nil

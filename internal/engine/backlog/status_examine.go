@@ -96,8 +96,10 @@ type Progress struct {
 	// time at which Status.Dropped can have grown.
 	Aged     uint64
 	LastDrop queue.Millis
+	// NewestDropped is the latest time at which one of these messages can have become visible.
+	NewestDropped queue.Millis
 	// ExpiredUnread is a lower bound of the messages that passed their time to live unfinished, within the last day and since
-	// the subscription's last change. It omits those that a claim has skipped since. ExpiredFailing counts those among them that
+	// the subscription started. It omits those that a claim has skipped since. ExpiredFailing counts those among them that
 	// waited for a retry. LastExpiry is about when the last one did.
 	ExpiredUnread, ExpiredFailing uint64
 	LastExpiry                    queue.Millis

@@ -40,12 +40,12 @@ type expiredRun struct {
 	failed bool
 }
 
-// newExpiryCount ignores what expired before the subscription's last change, which may have been its creation or a seek.
+// newExpiryCount ignores what expired before the subscription's creation or last seek.
 func newExpiryCount(sub *record.Subscription, now queue.Millis) expiryCount {
 	if sub.Trigger != nil && sub.Trigger.SNS.FilterPolicy != "" {
 		return expiryCount{} // only the trigger can apply the policy
 	}
-	return expiryCount{since: max(sub.Modified, now.Add(-recentExpiry))}
+	return expiryCount{since: max(sub.Started(), now.Add(-recentExpiry))}
 }
 
 func (x *expiryCount) counts(expiry queue.Millis) bool { return x.since != 0 && expiry > x.since }
@@ -117,7 +117,7 @@ func countOvertaken(sub *record.Subscription, c *segmentCount, cur *record.Curso
 	switch {
 	case cur != nil:
 		from = cur.Next
-	case sub.StartsAfter(c.seg), !hasStart && sub.Modified > c.seg.Created.Add(queue.ClockSlack):
+	case sub.StartsAfter(c.seg), !hasStart && sub.Started() > c.seg.Created.Add(queue.ClockSlack):
 		return 0 // the messages may have been gone before the subscription started
 	}
 	start := c.view.Head.Start

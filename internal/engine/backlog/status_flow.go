@@ -29,8 +29,6 @@ type Sample struct {
 	Dropped     uint64 `json:"dropped,omitempty"`
 	// NextExpiry is about when the first time to live of the deliverable messages ends, or 0.
 	NextExpiry queue.Millis `json:"next_expiry,omitempty"`
-	// OldestFailing is when the oldest of them became visible, if some have failed repeatedly.
-	OldestFailing queue.Millis `json:"oldest_failing,omitempty"`
 }
 
 // PositionOnly returns the sample with only the fields that the rates need.
@@ -42,9 +40,6 @@ func (s Sample) PositionOnly() Sample {
 func (e *Examination) Sample() Sample {
 	st := &e.Status
 	s := Sample{At: e.Now, Segments: len(e.segments), Deliverable: st.Ready + st.InFlight + st.Delayed, Dropped: st.Dropped}
-	if e.Progress.MostFailures >= RepeatedFailures {
-		s.OldestFailing = e.Now.Add(-st.OldestAge)
-	}
 	var oldest queue.Millis
 	for _, c := range e.segments {
 		s.Appended += uint64(c.status.End)

@@ -2,6 +2,7 @@ package backlog
 
 import (
 	"context"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -38,13 +39,26 @@ func (e *Examination) examineLoss(ctx context.Context, m *topics.Map) error {
 		if err != nil {
 			return err
 		}
-		p.LastDrop = max(p.LastDrop, at)
+		p.noteDrop(at, record.DropAge, m.Topic.Config.Retention.Age)
 	}
 	if p.LastDrop == 0 { // only a claim can have counted the messages
-		p.LastDrop = p.LastClaim
+		p.LastDrop, p.NewestDropped = p.LastClaim, p.LastClaim
 	}
-	p.LastDrop = max(p.LastDrop, m.Topic.Modified) // lowering the retention age drops messages at once
+	// Lowering the retention age drops messages at once, and earlier drops may have followed another age.
+	p.LastDrop, p.NewestDropped = max(p.LastDrop, m.Topic.Modified), max(p.NewestDropped, m.Topic.Modified)
 	return nil
+}
+
+// noteDrop records that the topic has dropped messages at the given time.
+func (p *Progress) noteDrop(at queue.Millis, reason record.DropReason, retentionAge time.Duration) {
+	p.LastDrop = max(p.LastDrop, at)
+	switch reason {
+	case record.DropConsumed, record.DropExpired: // Status.Dropped does not count these
+	case record.DropAge:
+		p.NewestDropped = max(p.NewestDropped, at.Add(-retentionAge))
+	case record.DropBytes, record.DropTruncated:
+		p.NewestDropped = max(p.NewestDropped, at)
+	}
 }
 
 // CountRetained counts a topic's stored messages, without those that have reached the retention age and only wait for the

@@ -69,6 +69,7 @@ func (s *Service) storeExpired(ctx context.Context, sub *record.Subscription, ca
 		}
 		sum.Messages += stored.Messages
 		sum.Last = max(sum.Last, stored.Last)
+		sum.Since = record.EpisodeStart(stored.Since, stored.Last, sum.Last)
 		return sum.StoreIn(a, level)
 	})
 }

@@ -37,8 +37,7 @@ func (f Flow) drains() bool { return float64(f.Finished) > float64(f.Arrived)*(1
 
 // trendWindow returns the time over which the trend of the backlog is measured.
 func (d diagnosis) trendWindow() time.Duration {
-	limit, _ := d.maxLatency()
-	return max(minRateWindow, min(limit, maxTrendWindow))
+	return max(minRateWindow, min(d.maxLatency(), maxTrendWindow))
 }
 
 // usableSamples omits the samples of an earlier backlog, and those from before a seek, a pause or a truncation.
@@ -90,7 +89,7 @@ func (d diagnosis) lag() time.Duration {
 		d.noConsumer() != nil || d.stalledConsumer() != nil || d.triggerFailing() != nil {
 		return 0
 	}
-	lag := d.Now.Sub(max(d.ClaimableSince, d.unlessFuture(d.Subscription.Modified)))
+	lag := d.Now.Sub(max(d.ClaimableSince, d.started()))
 	if d.Trigger != nil {
 		lag -= d.Trigger.BatchWindow
 	}
@@ -99,7 +98,7 @@ func (d diagnosis) lag() time.Duration {
 
 // needsSamples reports whether a rule or the judgement may soon need an earlier sample.
 func (d diagnosis) needsSamples() bool {
-	limit, _ := d.maxLatency()
+	limit := d.maxLatency()
 	behind := (d.Ready >= minBacklog || d.Subscription.TracksKeys() && d.InFlight > 0) && d.lag() >= behindAfter-minRateWindow
 	nearlyLate := d.longestWait() >= limit/3 && d.Now.Sub(d.LastClaim) <= limit
 	return !d.isPaused() && (behind || d.mayAllFail() || nearlyLate)
@@ -229,7 +228,7 @@ const heldAdvice = "If the handler hangs, restart its consumer and give the hand
 
 // messageHeld reports a message that has been in flight for too long, even if no ready message waits for it.
 func (d diagnosis) messageHeld() *wire.Problem {
-	if d.heldTooLong() == nil || d.silentConsumer() != nil {
+	if d.LongestInFlight <= d.maxLatency() || d.silentConsumer() != nil {
 		return nil
 	}
 	p := &wire.Problem{

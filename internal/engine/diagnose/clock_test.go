@@ -43,7 +43,7 @@ func TestMessagesStoredWithClockBehindCountAsDropped(t *testing.T) {
 					f.send("after")
 				}
 				f.claim(100)
-				if st := f.want(fmt.Sprint("error dropped ", commits)); st.InFlight != 1+commits || st.Dropped != commits {
+				if st := f.want(fmt.Sprint("warning dropped ", commits)); st.InFlight != 1+commits || st.Dropped != commits {
 					f.T.Errorf("got %d in flight and %d dropped, want %d and %d", st.InFlight, st.Dropped, 1+commits, commits)
 				}
 			})

@@ -20,8 +20,11 @@ type DeadLettered struct {
 	// Messages counts them. Partial is set if there may be more.
 	Messages uint64
 	Partial  bool
-	// DuringFlow counts those that were moved during the window of Facts.Flow, and SinceSuccess those since Success.NoneSince.
-	DuringFlow, SinceSuccess uint64
+	// DuringFlow and DuringTrend count those that were moved during the windows of Facts.Flow and Facts.Trend, and SinceSuccess
+	// those since Success.NoneSince.
+	DuringFlow, DuringTrend, SinceSuccess uint64
+	// FirstOfTrend is when the first of DuringTrend was moved.
+	FirstOfTrend queue.Millis
 	// Unfinished is set if some of them can still be redriven.
 	Unfinished bool
 	// First and Last are when they were moved.
@@ -44,7 +47,7 @@ func (s *Service) findDeadLetters(ctx context.Context, m *topics.Map, f *Facts, 
 	if err != nil {
 		return err
 	}
-	sum := DeadLettered{Partial: partial, First: f.Now}
+	sum := DeadLettered{Partial: partial, First: f.Now, FirstOfTrend: f.Now}
 	byReason, most := make(map[string]int), 0
 	for _, letter := range letters {
 		if letter.Finished && f.Now.Sub(letter.MovedAt) >= reportFinishedFor {
@@ -53,6 +56,10 @@ func (s *Service) findDeadLetters(ctx context.Context, m *topics.Map, f *Facts, 
 		sum.Messages++
 		if f.Now.Sub(letter.MovedAt) < f.Flow.Window {
 			sum.DuringFlow++
+		}
+		if f.Now.Sub(letter.MovedAt) < f.Trend.Window {
+			sum.DuringTrend++
+			sum.FirstOfTrend = min(sum.FirstOfTrend, letter.MovedAt)
 		}
 		if since := f.Success.NoneSince; since != 0 && letter.MovedAt > since {
 			sum.SinceSuccess++
@@ -76,6 +83,20 @@ func (d diagnosis) deadLetters() *wire.Problem {
 	return combine(d.deadLettersInTopic(), d.deadLettersOfTrigger())
 }
 
+// keepsDeadLettering reports whether more than a few of the finished messages have ended as dead letters, for some time and
+// until recently.
+func (d diagnosis) keepsDeadLettering() bool {
+	dead := &d.DeadLettered
+	if d.Now.Sub(dead.Last) >= reportFinishedFor {
+		return false
+	}
+	span, finished := dead.Last.Sub(dead.FirstOfTrend), float64(d.Trend.Finished)
+	if dead.Partial && dead.DuringTrend == dead.Messages { // only the newest were read, so compare the rates
+		span, finished = d.Trend.Window, finished*d.Now.Sub(dead.First).Seconds()/d.Trend.Window.Seconds()
+	}
+	return span >= min(sustainedFor, d.trendWindow()/2) && (d.onlyDeadLetters() || float64(dead.DuringTrend*minorShare) > finished)
+}
+
 func (d diagnosis) deadLettersInTopic() *wire.Problem {
 	dead := &d.DeadLettered
 	if dead.Messages == 0 {
@@ -85,6 +106,9 @@ func (d diagnosis) deadLettersInTopic() *wire.Problem {
 		Code: wire.ProblemDeadLetters, Severity: wire.SeverityWarning,
 		Cause:  "Messages have failed and were moved to the dead-letter topic.",
 		Action: "Fix the cause of the failures. Then redrive or discard the dead letters, or dismiss this problem.",
+	}
+	if d.keepsDeadLettering() {
+		p.Severity = wire.SeverityError
 	}
 	if !dead.Unfinished {
 		p.Action = "Fix the cause of the failures. These dead letters have been handled or have expired, so the problem ends " +

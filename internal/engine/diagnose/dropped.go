@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -13,6 +14,8 @@ type Loss struct {
 	// Total is the count, and At the latest time at which it can have grown.
 	Total uint64       `json:"total"`
 	At    queue.Millis `json:"at"`
+	// Since is when the episode of losses began that lasted until At. It may be 0.
+	Since queue.Millis `json:"since,omitempty"`
 	// Dismissed is the part of Total that is no longer reported.
 	Dismissed uint64 `json:"dismissed,omitempty"`
 }
@@ -21,17 +24,31 @@ type Loss struct {
 func (l Loss) advance(f *Facts) Loss {
 	if f.Dropped > l.Total {
 		switch {
-		case f.LastDrop < f.Subscription.Created: // the messages were gone before the subscription existed
+		case f.NewestDropped < f.Subscription.Created, f.oldestPredatesSubscription(): // they are not its loss
 			l.Dismissed = f.Dropped
 		case f.Now.Sub(l.At) >= reportFor:
 			l.Dismissed = l.Total
 		}
-		l.At = min(f.LastDrop, f.Now)
+		at := min(f.LastDrop, f.Now)
+		l.Since, l.At = l.episodeUntil(at), at
 	}
 	// The count falls if a longer retention age makes messages readable again.
 	l.Total = f.Dropped
 	l.Dismissed = min(l.Dismissed, l.Total)
 	return l
+}
+
+// episodeUntil returns the value of Since after a loss at the given time.
+func (l Loss) episodeUntil(at queue.Millis) queue.Millis {
+	if at == l.At {
+		return l.Since
+	}
+	return record.EpisodeStart(l.Since, l.At, at)
+}
+
+// oldestPredatesSubscription reports whether the oldest unfinished message was sent before the subscription was created.
+func (f *Facts) oldestPredatesSubscription() bool {
+	return f.OldestAge > 0 && f.Now.Add(-f.OldestAge) < f.Subscription.Created
 }
 
 // recent returns the number of messages to report.
@@ -56,7 +73,9 @@ func combine(p, other *wire.Problem) *wire.Problem {
 	if p == nil || other == nil {
 		return cmp.Or(p, other)
 	}
-	p.Severity = other.Severity
+	if p.Severity != wire.SeverityError {
+		p.Severity = other.Severity
+	}
 	p.Messages += other.Messages
 	p.Cause += " " + other.Cause
 	return p
@@ -68,7 +87,7 @@ func (d diagnosis) droppedByRetention() *wire.Problem {
 		return nil
 	}
 	p := &wire.Problem{
-		Code: wire.ProblemDropped, Severity: wire.SeverityError, Messages: lost,
+		Code: wire.ProblemDropped, Severity: d.lossSeverity(d.Loss.Since, d.Loss.At), Messages: lost,
 		Cause:   fmt.Sprintf("Retention has dropped %s that the subscription had not finished.", count(lost, "message")),
 		Action:  "Send the messages again if you need them. To prevent another loss, consume sooner or keep messages for longer.",
 		Command: commandLine("subscription dismiss", []string{d.topic, d.Subscription.Name, wire.ProblemDropped}),

@@ -19,6 +19,7 @@ func (d diagnosis) expired() record.SkippedExpiry {
 	x := d.Subscription.SkippedExpiry(d.Now)
 	if d.ExpiredUnread > 0 {
 		x.Messages += d.ExpiredUnread
+		x.Since = record.EpisodeStart(x.Since, x.Last, d.LastExpiry)
 		x.Last = max(x.Last, d.LastExpiry)
 		x.Failed = 2*d.ExpiredFailing > d.ExpiredUnread
 	}
@@ -33,11 +34,7 @@ func (d diagnosis) expiring() *harm {
 	}
 	text := fmt.Sprintf("The time to live of at least %s ended unread, most recently %s ago.",
 		count(expired.Messages, "message"), FormatDuration(d.Now.Sub(expired.Last)))
-	if h := d.allFailing(); h != nil {
-		h.text += " " + text
-		return h
-	}
-	h := &harm{severity: wire.SeverityError, text: text, explainedBy: expiryCodes, fallback: d.slowConsumers()}
+	h := &harm{severity: d.lossSeverity(expired.Since, expired.Last), text: text, explainedBy: expiryCodes, fallback: d.slowConsumers()}
 	if d.unfinished() == 0 {
 		h.fallback.Cause = ""
 	}

@@ -7,22 +7,22 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// This file judges whether messages take longer than their owner accepts. The rules that find the reasons for a delay only
-// explain it, with the severity info. The rules for the other harm, lost messages, set their own severities.
+// This file judges harm: messages that are late or lost. Harm that continues is an error. Harm that has ended or is shrinking,
+// or that affects few messages among many successes, is a warning. The rules that find the reasons for a delay only explain
+// it, with the severity info.
 
 const (
-	// All deliveries count as failing once none has succeeded for failingFor, while at least minFailing messages fail and one
-	// has failed hopelessFailures times, which is more than a handler that polls with retries usually needs.
-	failingFor       = time.Minute
-	minFailing       = 3
-	hopelessFailures = 5
-	// persistentFailures is the number of failures from which those of one message, or of a trigger, are not transient.
+	// persistentFailures is the number of failures from which those of one message are not transient.
 	persistentFailures = 3
-	// growingFor is how long a backlog must grow before it counts as more than a burst.
-	growingFor = 5 * time.Minute
+	// One message in minorShare is few: late messages are then stragglers, and dead letters are no error.
+	minorShare = 10
+	// sustainedFor is how long messages must keep being lost before that is more than one interruption.
+	sustainedFor = 2 * time.Minute
 )
 
 // harm is the judgement of a subscription's delays.
@@ -37,19 +37,22 @@ type harm struct {
 }
 
 var (
-	failureCodes = []string{wire.ProblemTriggerFailing, wire.ProblemKeyBlocked, wire.ProblemBackoff, wire.ProblemDeadLetters}
-	holdCodes    = []string{wire.ProblemConsumerSilent, wire.ProblemKeyHeld, wire.ProblemMessageHeld}
-	growthCodes  = []string{wire.ProblemRateLimited, wire.ProblemInFlightLimit, wire.ProblemFallingBehind}
+	failureCodes = []string{wire.ProblemTriggerFailing, wire.ProblemKeyBlocked, wire.ProblemBackoff}
 	delayCodes   = []string{
 		wire.ProblemPaused, wire.ProblemUnreadable, wire.ProblemWrongClock, wire.ProblemTriggerFailing, wire.ProblemInFlightLimit,
 		wire.ProblemNoConsumer, wire.ProblemRateLimited, wire.ProblemFallingBehind, wire.ProblemKeyBlocked, wire.ProblemKeyHeld,
-		wire.ProblemConsumerSilent, wire.ProblemDeadLetterUnusable, wire.ProblemBackoff,
+		wire.ProblemConsumerSilent, wire.ProblemMessageHeld, wire.ProblemDeadLetterUnusable, wire.ProblemBackoff,
 	}
+	holdCodes = []string{wire.ProblemConsumerSilent, wire.ProblemKeyHeld, wire.ProblemMessageHeld}
 )
 
 // judge returns the worst harm that delays do, or nil.
 func (d diagnosis) judge() *harm {
-	return cmp.Or(d.expiring(), d.allFailing(), d.heldTooLong(), d.neverDrains(), d.late())
+	expiring, late := d.expiring(), d.late()
+	if late != nil && late.severity == wire.SeverityError && expiring != nil && expiring.severity != wire.SeverityError {
+		return late
+	}
+	return cmp.Or(expiring, late)
 }
 
 // applyHarm gives the severity of the harm to the symptom that explains it best.
@@ -76,112 +79,96 @@ func (d diagnosis) applyHarm(problems []wire.Problem) []wire.Problem {
 	return problems
 }
 
-// maxLatency returns how long the subscription's messages may take, and whether it has declared that.
-func (d diagnosis) maxLatency() (time.Duration, bool) {
+// maxLatency returns how long the subscription's messages may take.
+func (d diagnosis) maxLatency() time.Duration {
 	limit, declared := d.Subscription.MaxLatency()
 	if !declared {
 		limit = cmp.Or(d.DefaultMaxLatency, limit)
 	}
-	return limit, declared
+	return limit
 }
 
 // accepted names the max_latency in a sentence.
 func (d diagnosis) accepted() string {
-	limit, declared := d.maxLatency()
-	if declared {
-		return "the max_latency of " + FormatDuration(limit)
+	if _, declared := d.Subscription.MaxLatency(); declared {
+		return "the max_latency of " + FormatDuration(d.maxLatency())
 	}
-	return "the default max_latency of " + FormatDuration(limit)
+	return "the default max_latency of " + FormatDuration(d.maxLatency())
 }
 
-func (d diagnosis) allFailing() *harm {
-	if d.isPaused() {
-		return nil
+// longestWait returns the age of the oldest unfinished message, which only the subscription's creation and a seek restart.
+// Dead letters wait for an operator, and their source reports them.
+func (d diagnosis) longestWait() time.Duration {
+	if d.DeadLetters && d.Trigger == nil && d.InFlight == 0 && d.Now.Sub(d.LastClaim) >= IdleAfter {
+		return 0
 	}
-	limit, _ := d.maxLatency()
-	window := min(failingFor, limit)
-	h := &harm{severity: wire.SeverityError, explainedBy: failureCodes}
-	if t := d.Trigger; t != nil && t.Health.Failures > 0 && max(t.Health.Failures, int(d.MostFailures)) >= persistentFailures &&
-		d.OldestAge >= window && d.Now.Sub(t.Health.LastSuccess) >= window {
-		h.text = "Every call fails."
-		return h
+	wait := max(d.OldestAge, d.LongestInFlight)
+	if d.ClaimableSince != 0 {
+		wait = max(wait, d.Now.Sub(d.ClaimableSince))
 	}
-	keepFailing := d.Failing >= minFailing && d.MostFailures >= hopelessFailures && d.OldestAge >= window && !d.retriesAsUsual()
-	if d.Success.NoneSince == 0 || !keepFailing && !d.onlyDeadLetters() {
-		return nil
-	}
-	if d.DeadLettered.SinceSuccess > 0 { // the dead letters remain, while a backoff or a blocked key comes and goes
-		h.explainedBy = []string{wire.ProblemTriggerFailing, wire.ProblemDeadLetters}
-	}
-	none := d.Now.Sub(d.Success.NoneSince)
-	h.text = fmt.Sprintf("Every delivery fails: no message has succeeded for at least %s.", FormatDuration(none))
-	if keepFailing && d.OldestAge > none { // the samples begin only after several failures, or when somebody looks
-		h.text = fmt.Sprintf("Every delivery fails. The oldest message has waited for %s, and none has succeeded in the %s measured so far.",
-			FormatDuration(d.OldestAge), FormatDuration(none))
-	}
-	return h
+	return min(wait, d.Now.Sub(d.started()))
 }
 
-func (d diagnosis) heldTooLong() *harm {
-	if limit, _ := d.maxLatency(); d.LongestInFlight <= limit {
-		return nil
-	}
-	text := fmt.Sprintf("A handler has held a message for longer than %s.", d.accepted())
-	return &harm{severity: wire.SeverityError, text: text, explainedBy: holdCodes}
-}
+func (d diagnosis) started() queue.Millis { return d.unlessFuture(d.Subscription.Started()) }
 
-// neverDrains finds a backlog that keeps growing although its consumers work, and whose newest messages will be late.
-func (d diagnosis) neverDrains() *harm {
-	limit, _ := d.maxLatency()
-	trend := d.Trend
-	if d.lag() == 0 || trend.Window < min(growingFor, limit) || trend.Finished == 0 ||
-		trend.Arrived < trend.Finished+minBacklog || d.Flow.Arrived <= d.Flow.Finished {
-		return nil
-	}
-	if wait := trend.Window.Seconds() * float64(d.Ready) / float64(trend.Finished); wait <= limit.Seconds() {
-		return nil
-	}
-	text := fmt.Sprintf("The backlog has grown for %s and cannot drain at these rates, so new messages will exceed %s.",
-		FormatDuration(trend.Window), d.accepted())
-	return &harm{severity: wire.SeverityError, text: text, explainedBy: growthCodes}
-}
+func (d diagnosis) isLate() bool { return d.longestWait() > d.maxLatency() }
 
-// late judges messages that have already exceeded the max_latency by whether that is improving.
+// late judges the messages that have exceeded the max_latency.
 func (d diagnosis) late() *harm {
-	limit, declared := d.maxLatency()
-	wait := d.longestWait()
-	if wait <= limit {
+	if !d.isLate() {
 		return nil
 	}
-	text := fmt.Sprintf("A message has taken %s, which exceeds %s.", FormatDuration(wait), d.accepted())
-	h := &harm{severity: wire.SeverityError, text: text, explainedBy: delayCodes}
+	limit := d.maxLatency()
+	text := fmt.Sprintf("A message has taken %s, which exceeds %s.", FormatDuration(d.longestWait()), d.accepted())
+	h := &harm{severity: wire.SeverityWarning, text: text, explainedBy: delayCodes}
+	switch {
+	case d.isPaused():
+	case d.LongestInFlight > limit:
+		h.explainedBy = slices.Concat(holdCodes, delayCodes)
+	case d.oldestKeepsFailing():
+		h.explainedBy = slices.Concat(failureCodes, delayCodes)
+	}
 	if d.Postponed > 0 && (d.ClaimableSince == 0 || d.Now.Sub(d.ClaimableSince) <= limit) { // the consumers keep up
 		h.fallback = d.postponed()
 	}
 	switch trend := d.Trend; {
-	case d.isPaused():
-		if !declared {
-			h.severity = wire.SeverityWarning // somebody has chosen this delay
-		}
-	case d.oldestKeepsFailing():
-		h.explainedBy = slices.Concat(failureCodes[:3], delayCodes)
-	case d.Now.Sub(d.unlessFuture(d.LastClaim)) > limit && d.Now.Sub(d.topicResumed()) >= IdleAfter: // nothing moves
+	case d.isStalled():
+		h.severity = wire.SeverityError
+	case d.hasOnlyStragglers():
+		h.text += " Most messages succeed."
 	case trend.drains():
-		if !declared {
-			return nil
-		}
-		h.severity = wire.SeverityWarning
 		h.text += " The backlog is shrinking."
-	case trend.Window < d.trendWindow() && trend.Arrived < minBacklog: // too early to tell
-		if !declared && !d.NoHistory {
-			return nil
-		}
-		h.severity = wire.SeverityWarning
+	case trend.Window == 0, trend.Window < d.trendWindow()/2 && trend.Arrived < minBacklog && !d.oldestKeepsFailing(): // too early to tell
+	default:
+		h.severity = wire.SeverityError
 	}
 	return h
 }
 
-// postponed explains a declared max_latency that is exceeded because handlers have postponed messages.
+// isStalled reports whether no message can have been finished for the max_latency. That is known without samples.
+func (d diagnosis) isStalled() bool {
+	if t := d.Trigger; t != nil && t.Health.Failures > 0 && d.Now.Sub(t.Health.LastSuccess) > d.maxLatency() {
+		return true
+	}
+	return d.isPaused() || d.Now.Sub(d.unlessFuture(d.LastClaim)) > d.maxLatency() && d.Now.Sub(d.topicResumed()) >= IdleAfter
+}
+
+// hasOnlyStragglers reports whether many more messages have recently succeeded than are unfinished.
+func (d diagnosis) hasOnlyStragglers() bool {
+	noSuccess := d.Success.NoneSince != 0 && d.Now.Sub(d.Success.NoneSince) >= d.trendWindow()/2 // a filter finishes messages too
+	return !noSuccess && d.unfinished()*minorShare+d.DeadLettered.DuringTrend <= d.Trend.Finished
+}
+
+// lossSeverity judges an episode of lost messages, which lasted from since to last. It continues if the last loss is recent,
+// and either the losses are sustained or no consumer has claimed since.
+func (d diagnosis) lossSeverity(since, last queue.Millis) string {
+	if d.Now.Sub(last) < record.EpisodeGap && (last.Sub(cmp.Or(since, last)) >= sustainedFor || d.LastClaim < last) {
+		return wire.SeverityError
+	}
+	return wire.SeverityWarning
+}
+
+// postponed explains a max_latency that is exceeded because handlers have postponed messages.
 func (d diagnosis) postponed() *wire.Problem {
 	return &wire.Problem{
 		Code: wire.ProblemBackoff, Messages: d.Postponed,
@@ -189,23 +176,6 @@ func (d diagnosis) postponed() *wire.Problem {
 		Action:  "If that is expected, set --max-latency to allow for it.",
 		Command: d.command("pending list"),
 	}
-}
-
-// longestWait returns the time that counts against the max_latency. Dead letters wait for an operator, and their source
-// reports them. Unless a time is declared, a message that was postponed once or twice is due only when its delay ends.
-func (d diagnosis) longestWait() time.Duration {
-	if d.DeadLetters && d.noConsumer() != nil {
-		return 0
-	}
-	var wait time.Duration
-	if d.ClaimableSince != 0 {
-		wait = d.Now.Sub(d.ClaimableSince)
-	}
-	if _, declared := d.maxLatency(); declared || d.oldestKeepsFailing() {
-		wait = max(wait, d.OldestAge)
-	}
-	// Creating, resuming and seeking set Modified, and make old messages due.
-	return min(wait, d.Now.Sub(d.unlessFuture(d.Subscription.Modified)))
 }
 
 func (d diagnosis) oldestKeepsFailing() bool {

@@ -1,57 +1,50 @@
 package diagnose
 
 import (
+	"cmp"
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/backlog"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestEachConditionOfAHarmIsNeeded starts from facts that are harmful, and changes one of them.
-func TestEachConditionOfAHarmIsNeeded(t *testing.T) {
+// TestEachConditionOfASeverityIsNeeded starts from facts with one severity, and changes one of them.
+func TestEachConditionOfASeverityIsNeeded(t *testing.T) {
 	const now = queue.Millis(1 << 40)
-	failing := func(f *Facts) {
-		f.Failing, f.MostFailures = minFailing, hopelessFailures
-		f.OldestAge, f.Success.NoneSince = 5*time.Minute, now.Add(-time.Minute)
+	const warning, failure = wire.SeverityWarning, wire.SeverityError
+	straggler := func(f *Facts) {
+		f.Delayed, f.OldestAge = 10, time.Hour
+		f.Trend = Flow{Window: 15 * time.Minute, Arrived: 100, Finished: 100}
 	}
-	failingTrigger := func(f *Facts) {
-		f.Trigger, f.OldestAge = &trigger.Trigger{}, 5*time.Minute
-		f.Trigger.Health.Failures = persistentFailures
+	abandoned := func(f *Facts) { f.Ready, f.OldestAge, f.LastClaim = 1, time.Hour, 0 }
+	expired := func(f *Facts) {
+		f.ExpiredUnread, f.LastExpiry, f.LastClaim = 1, now.Add(-time.Minute), now.Add(-2*time.Minute)
 	}
-	growing := func(f *Facts) {
-		f.Ready, f.ClaimableSince = 400, now.Add(-5*time.Minute)
-		f.Flow = Flow{Window: time.Minute, Arrived: 50, Finished: 10}
-		f.Trend = Flow{Window: 10 * time.Minute, Arrived: 500, Finished: 100}
-	}
-	abandoned := func(f *Facts) { f.Ready, f.ClaimableSince, f.LastClaim = 1, now.Add(-time.Hour), 0 }
-	poison := func(f *Facts) {
-		m := &backlog.PendingMessage{Attempts: persistentFailures}
-		f.Inspection.Oldest, f.Inspection.Failing, f.OldestAge = m, m, time.Hour
-	}
-	for name, tc := range map[string]struct{ harmful, change func(*Facts) }{
-		"few failures":          {failing, func(f *Facts) { f.MostFailures-- }},
-		"few failing messages":  {failing, func(f *Facts) { f.Failing-- }},
-		"young failures":        {failing, func(f *Facts) { f.OldestAge = failingFor - time.Second }},
-		"paused after failures": {failing, func(f *Facts) { f.TopicPaused = true }},
-		"a call has succeeded":  {failingTrigger, func(f *Facts) { f.Trigger.Health.LastSuccess = now.Add(-time.Second) }},
-		"the growth has ended":  {growing, func(f *Facts) { f.Flow.Arrived = f.Flow.Finished }},
-		"the backlog is short":  {growing, func(f *Facts) { f.Ready = 150 }},
-		"dead letters wait":     {abandoned, func(f *Facts) { f.DeadLetters = true }},
-		"postponed only twice":  {poison, func(f *Facts) { f.Inspection.Oldest.Attempts-- }},
+	for name, tc := range map[string]struct {
+		facts, change func(*Facts)
+		before, after string
+	}{
+		"more stragglers":            {straggler, func(f *Facts) { f.Delayed++ }, warning, failure},
+		"dead letters are finished":  {straggler, func(f *Facts) { f.DeadLettered.DuringTrend = 1 }, warning, failure},
+		"a filter finishes the rest": {straggler, func(f *Facts) { f.Success.NoneSince = now.Add(-10 * time.Minute) }, warning, failure},
+		"paused":                     {straggler, func(f *Facts) { f.TopicPaused = true }, warning, failure},
+		"claims have stopped":        {straggler, func(f *Facts) { f.LastClaim = now.Add(-16 * time.Minute) }, warning, failure},
+		"just in time":               {straggler, func(f *Facts) { f.OldestAge = 15 * time.Minute }, warning, ""},
+		"dead letters wait":          {abandoned, func(f *Facts) { f.DeadLetters = true }, failure, ""},
+		"the consumer is back":       {expired, func(f *Facts) { f.LastClaim = now }, failure, warning},
+		"the expiry has ended":       {expired, func(f *Facts) { f.Now = now.Add(record.EpisodeGap) }, failure, warning},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := diagnosis{Facts: &Facts{Now: now, Topic: &record.Topic{}, Subscription: &record.Subscription{}}}
 			d.LastClaim = now
-			tc.harmful(d.Facts)
-			if d.judge() == nil {
-				t.Fatal("got no harm before the change")
-			}
+			severity := func() string { return cmp.Or(d.judge(), &harm{}).severity }
+			tc.facts(d.Facts)
+			before := severity()
 			tc.change(d.Facts)
-			if h := d.judge(); h != nil {
-				t.Errorf("got the harm %q after the change, want none", h.text)
+			if after := severity(); before != tc.before || after != tc.after {
+				t.Errorf("got the severities %q and %q, want %q and %q", before, after, tc.before, tc.after)
 			}
 		})
 	}

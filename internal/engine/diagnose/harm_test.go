@@ -2,7 +2,6 @@ package diagnose_test
 
 import (
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -44,51 +43,85 @@ func (f *fixture) sendMany(n int) { f.send(slices.Repeat([]string{""}, n)...) }
 
 func (f *fixture) finish(n int) { f.Ack(f.topic, "worker", f.claim(n)...) }
 
+func (f *fixture) failFirstAndFinishRest() {
+	claimed := f.claim(100)
+	f.Must(f.Consume.Release(f.T.Context(), f.topic, "worker", claimed[:1], consume.ReleaseOptions{}))
+	f.Ack(f.topic, "worker", claimed[1:]...)
+}
+
 func (f *fixture) failAll() {
 	f.Must(f.Consume.Release(f.T.Context(), f.topic, "worker", f.claim(100), consume.ReleaseOptions{}))
 }
 
-func TestTotalFailureIsAnErrorUntilAMessageSucceeds(t *testing.T) {
-	setup{sub: topics.SubscriptionConfig{Backoff: []time.Duration{time.Second}}}.runWithHistory(t, func(f *fixture) {
+// withDefaultAndDeclaredLatency runs a test with the default max_latency, and with a declared one of the same length.
+func withDefaultAndDeclaredLatency(t *testing.T, s setup, test func(*fixture)) {
+	s.runWithHistory(t, test)
+	s.runWithHistory(t, func(f *fixture) {
+		f.acceptLatency(queue.DefaultMaxLatency)
+		test(f)
+	})
+}
+
+func TestTotalFailureIsAnErrorOnceMessagesAreLate(t *testing.T) {
+	withDefaultAndDeclaredLatency(t, setup{sub: quickRetries()}, func(f *fixture) {
 		f.sendMany(10)
-		f.wantHarm(f.watch(2*time.Minute, f.failAll))
-		f.wantHarm(f.watch(2*time.Minute, f.failAll), "error backoff")
-		f.wantHarm(f.watch(2*time.Minute, func() { f.finish(1); f.failAll() }))
+		f.wantHarm(f.watch(15*time.Minute, f.failAll))
+		f.wantHarm(f.watch(5*time.Minute, f.failAll), "error backoff")
+		f.wantHarm(f.watch(30*time.Second, func() { f.finish(10) }))
 	})
 }
 
-func TestDeadLetteringEveryMessageIsAnError(t *testing.T) {
+func TestStragglerIsAWarning(t *testing.T) {
+	withDefaultAndDeclaredLatency(t, setup{sub: quickRetries()}, func(f *fixture) {
+		f.send("poison")
+		step := func() { f.sendMany(1); f.failFirstAndFinishRest() }
+		f.wantHarm(f.watch(15*time.Minute, step))
+		f.wantHarm(f.watch(20*time.Minute, step), "warning backoff")
+		f.wantHarm(f.watch(15*time.Minute, f.failAll), "warning backoff", "error backoff")
+	})
+}
+
+func TestDeadLettersAreAnErrorWhileTheirShareIsLarge(t *testing.T) {
 	setup{sub: topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}}.runWithHistory(t, func(f *fixture) {
-		f.wantHarm(f.watch(3*time.Minute, func() { f.sendMany(6); f.finish(1); f.failAll() }), "warning dead_letters")
-		f.wantHarm(f.watch(3*time.Minute, func() { f.sendMany(6); f.failAll() }), "error dead_letters")
+		failing := func(n int) func() { return func() { f.sendMany(40); f.finish(40 - n); f.failAll() } }
+		f.wantHarm(f.watch(20*time.Minute, failing(2)), "warning dead_letters")
+		f.watch(2*time.Minute, failing(38))
+		f.wantHarm(f.watch(20*time.Minute, failing(38)), "error dead_letters") // beyond the dead letters that a diagnosis reads
+		f.wantHarm(f.watch(6*time.Minute, func() { f.sendMany(40); f.finish(40) }), "error dead_letters", "warning dead_letters")
 	})
 }
 
-func TestDrainingBacklogIsLateOnlyAgainstADeclaredTime(t *testing.T) {
-	for declared, want := range map[time.Duration][]string{0: nil, 15 * time.Minute: {"warning falling_behind"}} {
-		setup{}.runWithHistory(t, func(f *fixture) {
-			if declared != 0 {
-				f.acceptLatency(declared)
-			}
-			f.sendMany(60)
-			f.wantHarm(f.watch(25*time.Minute, func() { f.finish(1) }), want...)
-			if got := f.watch(17*time.Minute, func() {}); got[len(got)-1] != "error no_consumer" {
-				t.Errorf("got %q after the consumer stopped, want the error no_consumer last", got)
-			}
-		})
-	}
+func TestDrainingBacklogIsAWarning(t *testing.T) {
+	withDefaultAndDeclaredLatency(t, setup{}, func(f *fixture) {
+		f.sendMany(60)
+		f.wantHarm(f.watch(25*time.Minute, func() { f.finish(1) }), "warning falling_behind")
+		if got := f.watch(17*time.Minute, func() {}); got[len(got)-1] != "error no_consumer" {
+			t.Errorf("got %q after the consumer stopped, want the error no_consumer last", got)
+		}
+	})
 }
 
-func TestGrowingBacklogIsAnErrorBeforeItIsLate(t *testing.T) {
-	setup{}.runWithHistory(t, func(f *fixture) {
+func TestGrowingBacklogIsAnErrorOnceItIsLate(t *testing.T) {
+	withDefaultAndDeclaredLatency(t, setup{}, func(f *fixture) {
 		f.limitRate(&wire.RateLimit{Deliveries: 2, Period: 60}, nil)
 		step := func() { f.sendMany(10); f.finish(10) }
-		f.wantHarm(f.watch(5*time.Minute, step))
+		f.wantHarm(f.watch(15*time.Minute, step))
 		f.wantHarm(f.watch(5*time.Minute, step), "error rate_limited")
 		f.wantCommand(wire.ProblemRateLimited, "spillway subscription update orders worker --rate-limit 30/min")
-		if cause := f.report(f.NewProcess()).Problems[0].Cause; strings.Count(cause, "grow") != 1 {
-			t.Errorf("got the cause %q, want it to mention the growth once", cause)
+	})
+}
+
+func TestOnlyASeekRestartsTheAge(t *testing.T) {
+	withDefaultAndDeclaredLatency(t, setup{}, func(f *fixture) {
+		f.send("a")
+		update := func() {
+			f.Must(f.Topics.UpdateSubscription(f.T.Context(), f.topic, "worker", wire.SubscriptionConfig{VisibilityTimeout: new(45.0)}))
 		}
+		f.wantHarm(f.watch(15*time.Minute, update))
+		f.wantHarm(f.watch(time.Minute, update), "error no_consumer")
+		f.Must(f.Topics.Seek(f.T.Context(), f.topic, "worker", topics.Start{Kind: topics.StartEarliest}))
+		f.wantHarm(f.watch(15*time.Minute, update))
+		f.wantHarm(f.watch(time.Minute, update), "error no_consumer")
 	})
 }
 
@@ -103,7 +136,7 @@ func TestScheduledConsumerIsLateOnlyAfterItsDeclaredTime(t *testing.T) {
 	})
 }
 
-func TestHungHandlerIsAnErrorWithOrWithoutAKey(t *testing.T) {
+func TestHungHandlerIsReportedWithOrWithoutAKey(t *testing.T) {
 	for want, sub := range map[string]topics.SubscriptionConfig{"error message_held 1": {}, "error message_held 3": ordered()} {
 		setup{sub: sub}.runWithHistory(t, func(f *fixture) {
 			f.send("a", "a", "a")
@@ -140,19 +173,20 @@ func TestSkippedExpiredMessagesAreRemembered(t *testing.T) {
 		}
 		f.wantCause("error falling_behind 0", "at least 6 messages ended unread, most recently 100 seconds ago.")
 		f.Advance(13 * time.Minute)
-		f.want("error falling_behind 0")
+		f.want("warning falling_behind 0")
 		f.Advance(20 * time.Second)
 		f.want()
 	})
 }
 
-func TestExpiredMessagesAreCountedOnceAndUntilTheSubscriptionChanges(t *testing.T) {
+func TestExpiredMessagesAreCountedOnceAndUntilASeek(t *testing.T) {
 	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
 		f.wantHarm(f.watch(5*time.Minute, func() { f.send("a") }), "error no_consumer")
 		f.wantCause("error no_consumer 1", "at least 9 messages ended unread")
 		f.finish(10)
-		f.wantCause("error falling_behind 0", "at least 9 messages ended unread")
 		f.acceptLatency(time.Hour)
+		f.wantCause("warning falling_behind 0", "at least 9 messages ended unread")
+		f.Must(f.Topics.Seek(f.T.Context(), f.topic, "worker", topics.Start{Kind: topics.StartLatest}))
 		f.want()
 	})
 }
@@ -175,7 +209,7 @@ func TestBackoffExplainsOnlyTheExpiryOfFailedMessages(t *testing.T) {
 		f.want("error backoff 1")
 		f.Advance(10 * time.Minute)
 		f.failAll() // skips the expired message
-		f.want("error backoff 1")
+		f.want("warning backoff 1")
 	})
 }
 
@@ -203,6 +237,6 @@ func TestSkippedMessagesCountOnlyIfTheyMatchTheFilter(t *testing.T) {
 		f.send("a", "b")
 		f.Advance(time.Minute)
 		f.claim(1)
-		f.wantCause("error falling_behind 0", "at least 1 message ended unread")
+		f.wantCause("warning falling_behind 0", "at least 1 message ended unread")
 	})
 }

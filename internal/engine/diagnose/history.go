@@ -67,9 +67,8 @@ func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h 
 		return loss != stored && (loss.Total < stored.Total || f.Now.Sub(stored.At).Abs() >= historyInterval)
 	}
 	lossDue := due(f.Loss, h.Loss) || due(f.TriggerLoss, h.TriggerLoss) || due(f.TriggerDeadLetters, h.TriggerDeadLetters)
-	retriesDue := f.Success.RetriedAt > h.Success.RetriedAt
 	redeliveryDue := f.redelivery.Claim != "" && f.redelivery != h.Redelivery && f.Now.Sub(h.Redelivery.Since).Abs() >= historyInterval
-	if f.DamagedSegments > 0 || !sampleDue && !lossDue && !retriesDue && !redeliveryDue {
+	if f.DamagedSegments > 0 || !sampleDue && !lossDue && !redeliveryDue {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
@@ -86,7 +85,6 @@ func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h 
 	h.TriggerLoss = f.TriggerLoss
 	h.TriggerDeadLetters = f.TriggerDeadLetters
 	h.Redelivery = f.redelivery
-	h.Success.RetriedFor, h.Success.RetriedAt = f.Success.RetriedFor, f.Success.RetriedAt
 	if sampleDue {
 		h.Success.NoneSince = f.Success.NoneSince
 		h.Samples = withSample(h.Samples, current, diagnosis{Facts: f}.trendWindow())

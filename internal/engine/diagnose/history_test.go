@@ -125,8 +125,8 @@ func TestDropped(t *testing.T) {
 		f.traffic(10*time.Second, 5, 5)
 		lose(100)
 		f.want("error dropped 100")
-		f.claim(1) // counts the same messages
-		f.want("error dropped 100")
+		f.claim(1) // counts the same messages, and shows that the consumer is back
+		f.want("warning dropped 100")
 		f.Must(f.dismiss(wire.ProblemDropped))
 		f.want()
 
@@ -134,7 +134,7 @@ func TestDropped(t *testing.T) {
 		f.want("error dropped 2")
 		f.Advance(24*time.Hour - time.Second)
 		f.Must(f.Compact.Run(f.T.Context()))
-		if aged := f.want("error dropped 2").Aged; aged != 0 {
+		if aged := f.want("warning dropped 2").Aged; aged != 0 {
 			t.Errorf("got %d recoverable messages after the compactor ran, want 0", aged)
 		}
 		f.Advance(time.Second)
@@ -148,6 +148,23 @@ func TestDropped(t *testing.T) {
 		f.Must(f.Topics.DeleteSubscription(f.T.Context(), "orders", "worker"))
 		f.Subscribe("orders", "worker", topics.SubscriptionConfig{})
 		f.want() // the messages were gone before it existed
+	})
+}
+
+func TestMessagesFromBeforeASubscriptionAreNotItsLoss(t *testing.T) {
+	setup{topic: topics.Config{Retention: record.Retention{Age: 10 * time.Minute}}}.runWithHistory(t, func(f *fixture) {
+		f.send("a", "b")
+		f.Advance(9*time.Minute + 50*time.Second)
+		f.Must(f.Topics.DeleteSubscription(f.T.Context(), "orders", "worker"))
+		f.Subscribe("orders", "worker", topics.SubscriptionConfig{})
+		f.want("info retention 0")
+		f.Advance(20 * time.Second)
+		if dropped := f.want().Dropped; dropped != 2 {
+			t.Errorf("got %d dropped messages, want 2", dropped)
+		}
+		f.send("c")
+		f.Advance(10 * time.Minute)
+		f.want("error dropped 1")
 	})
 }
 

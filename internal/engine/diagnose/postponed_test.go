@@ -6,7 +6,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -17,6 +16,7 @@ func (f *fixture) postpone(delay time.Duration) {
 
 func TestPostponedMessageAndItsFollowersAreNoProblem(t *testing.T) {
 	setup{sub: ordered()}.runWithHistory(t, func(f *fixture) {
+		f.acceptLatency(70 * time.Minute)
 		f.send("a", "a", "a")
 		f.fail("once")
 		f.fail("twice")
@@ -25,8 +25,8 @@ func TestPostponedMessageAndItsFollowersAreNoProblem(t *testing.T) {
 		f.Advance(time.Hour)
 		f.want()
 		f.send("b")
-		f.Advance(20 * time.Minute)
-		f.want("error no_consumer 3") // the other key does wait for a consumer
+		f.Advance(5 * time.Minute)
+		f.want("info no_consumer 3") // the other key does wait for a consumer
 	})
 }
 
@@ -37,17 +37,18 @@ func TestPostponedMessageIsNotHeld(t *testing.T) {
 			f.postpone(time.Hour)
 			f.Advance(time.Hour)
 			f.claim(1)
-			f.want()
+			if held := f.want("warning backoff 1").LongestInFlight; held != 0 { // it is late, but not because of its handler
+				t.Errorf("got a message in flight for %v, want 0", held)
+			}
 		})
 	}
 }
 
-func TestPostponementCountsAgainstADeclaredMaxLatency(t *testing.T) {
-	setup{}.runWithHistory(t, func(f *fixture) {
-		f.Must(f.Topics.UpdateSubscription(f.T.Context(), f.topic, "worker", wire.SubscriptionConfig{MaxLatency: new(60.0)}))
+func TestPostponementCountsAgainstTheMaxLatency(t *testing.T) {
+	withDefaultAndDeclaredLatency(t, setup{}, func(f *fixture) {
 		f.send("a")
 		f.postpone(time.Hour)
-		f.Advance(10 * time.Minute)
+		f.Advance(16 * time.Minute)
 		f.wantCause("error backoff 1", "Handlers have postponed 1 message.")
 	})
 }

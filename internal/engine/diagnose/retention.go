@@ -38,6 +38,9 @@ func (d diagnosis) retention() *wire.Problem {
 		p.Severity, p.Action = wire.SeverityInfo, fmt.Sprintf("Follow the advice for the problem %q.", wire.ProblemDropped)
 		return p
 	}
+	if d.oldestPredatesSubscription() { // losing it would not be the subscription's loss
+		p.Severity = wire.SeverityInfo
+	}
 	p.Action, p.Command = d.retentionAdvice()
 	return p
 }

@@ -41,7 +41,7 @@ func TestUnconsumedShortRetentionHasOneAdvice(t *testing.T) {
 		f.send("c")
 		f.Advance(12 * time.Hour)
 		f.finish(1)
-		if p := f.want("error dropped 2").Problems[0]; p.Command != "spillway subscription dismiss orders worker dropped" {
+		if p := f.want("warning dropped 2").Problems[0]; p.Command != "spillway subscription dismiss orders worker dropped" {
 			t.Errorf("got the command %q after the loss ended, want a dismissal", p.Command)
 		}
 	})
@@ -52,7 +52,7 @@ func TestRetentionAdvice(t *testing.T) {
 		return func(f *facts) { f.Topic.Config.Retention.Age, f.AgeDeadline = d, now+second }
 	}
 	full := func(f *facts) { f.Topic.Config.Retention.Bytes, f.BacklogBytes = 1000, 1000 }
-	lost := func(f *facts) { f.Loss = diagnose.Loss{Total: 3, At: now} }
+	lost := func(f *facts) { f.Loss = diagnose.Loss{Total: 3, At: now, Since: now.Add(-time.Hour)} }
 	for name, c := range map[string]struct {
 		steps         []func(*facts)
 		action, flags string

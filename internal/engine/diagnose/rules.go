@@ -197,8 +197,10 @@ func (d diagnosis) idleSince(threshold time.Duration) queue.Millis {
 	if claimable == 0 || d.isPaused() || d.RetryDueSince != 0 && d.Now.Sub(d.RetryDueSince) < retryGrace {
 		return 0
 	}
-	// Creating, resuming and seeking all set Modified.
-	since := max(claimable, d.Rate.AllowedAt, d.unlessFuture(d.LastClaim), d.unlessFuture(d.Subscription.Modified), d.topicResumed())
+	since := max(claimable, d.Rate.AllowedAt, d.unlessFuture(d.LastClaim), d.started(), d.topicResumed())
+	if !d.isLate() { // the last change may have been a resume, after which the consumers need time to claim
+		since = max(since, d.unlessFuture(d.Subscription.Modified))
+	}
 	if d.Now.Sub(since) < threshold || d.isPolling(since) {
 		return 0
 	}
@@ -208,13 +210,13 @@ func (d diagnosis) idleSince(threshold time.Duration) queue.Millis {
 func (d diagnosis) noConsumer() *wire.Problem {
 	since := d.idleSince(IdleAfter)
 	if since == 0 && d.ExpiredUnread > 0 && !d.isPaused() && d.Now.Sub(d.LastClaim) >= IdleAfter {
-		since = max(d.LastClaim, d.Subscription.Modified) // with a short time to live, no message waits for long
+		since = max(d.LastClaim, d.started()) // with a short time to live, no message waits for long
 	}
 	if since == 0 || d.InFlight > 0 || d.Trigger != nil || d.DamagedSegments > 0 { // claims fail on damaged records
 		return nil
 	}
 	if d.LastClaim == 0 && d.ExpiredUnread == 0 { // resuming the topic delays the problem, but does not shorten the time without a claim
-		since = max(d.ClaimableSince, d.unlessFuture(d.Subscription.Modified))
+		since = max(d.ClaimableSince, d.started())
 	}
 	waiting, idle := d.Ready+d.Exhausted, d.Now.Sub(cmp.Or(d.unlessFuture(d.LastClaim), since))
 	p := &wire.Problem{

@@ -146,7 +146,7 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 	h.Samples = usableSamples(&f, e, h.Samples)
 	var earlier backlog.Sample
 	f.Flow, earlier = flowSince(h.Samples, current, minRateWindow)
-	f.Success = h.Success.assumingNone(earlier, f.Now)
+	f.Success = h.Success.assumingNone(earlier)
 	f.Trend, _ = flowSince(h.Samples, current, diagnosis{Facts: &f}.trendWindow())
 	f.Loss = h.Loss.advance(&f)
 	if f.Trigger != nil {

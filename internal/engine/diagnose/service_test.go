@@ -124,7 +124,7 @@ func TestHealthySubscriptionCostsOnlyItsStatus(t *testing.T) {
 }
 
 func TestPaused(t *testing.T) {
-	setup{}.run(t, func(f *fixture) {
+	setup{}.runWithHistory(t, func(f *fixture) {
 		f.send("a", "b")
 		for _, pause := range []func(bool){
 			func(paused bool) { f.Must(f.Topics.PauseSubscription(f.T.Context(), "orders", "worker", paused)) },
@@ -132,9 +132,11 @@ func TestPaused(t *testing.T) {
 		} {
 			pause(true)
 			f.Advance(time.Hour)
-			f.wantMessage(f.want("warning paused 2").Inspection.Oldest, "0 a ready 0")
+			f.wantMessage(f.want("error paused 2").Inspection.Oldest, "0 a ready 0")
 			pause(false)
-			f.want() // the consumers have not had time to claim
+			if p := f.report(f.NewProcess()).Problems; len(p) == 0 || !strings.Contains(p[0].Cause, "exceeds the default max_latency") {
+				t.Errorf("got %+v after the resume, want the messages to stay late", p)
+			}
 		}
 	})
 }
@@ -221,7 +223,7 @@ func TestLastClaimFromALeaf(t *testing.T) {
 		f.claim(10) // moves the retry to a leaf
 		f.Advance(time.Hour)
 		f.claim(10)
-		if got := f.want().LastClaim; got != f.Millis() {
+		if got := f.report(f.NewProcess()).LastClaim; got != f.Millis() {
 			t.Errorf("got a last claim at %s, want %s", got, f.Millis())
 		}
 	})
@@ -375,7 +377,7 @@ func TestTriggerFailing(t *testing.T) {
 		f.Advance(time.Minute)
 		f.want("info trigger_failing 1") // no dispatcher runs
 
-		ctx, cancel := context.WithTimeout(f.T.Context(), time.Minute)
+		ctx, cancel := context.WithTimeout(f.T.Context(), 14*time.Minute)
 		defer cancel()
 		f.Triggers.Run(ctx)
 		report := f.want("error trigger_failing 1", "info backoff 1")

@@ -19,7 +19,7 @@ func (l Loss) advanceTrigger(drops record.TriggerDrops, now queue.Millis) Loss {
 	case drops.Messages > l.Total && now.Sub(l.At) >= reportFor:
 		l.Dismissed = l.Total
 	}
-	return Loss{Total: drops.Messages, At: drops.Last, Dismissed: l.Dismissed}
+	return Loss{Total: drops.Messages, At: drops.Last, Since: l.episodeUntil(drops.Last), Dismissed: l.Dismissed}
 }
 
 func (d diagnosis) droppedByTrigger() *wire.Problem {
@@ -30,7 +30,7 @@ func (d diagnosis) droppedByTrigger() *wire.Problem {
 	// The overview shares this text among callers, so it must name no topic.
 	reason := record.NoTopics.RedactText(d.Trigger.Health.Drops.Reason)
 	p := d.withDismissal(&wire.Problem{
-		Code: wire.ProblemDropped, Severity: wire.SeverityError, Messages: lost,
+		Code: wire.ProblemDropped, Severity: d.lossSeverity(d.TriggerLoss.Since, d.TriggerLoss.At), Messages: lost,
 		Cause:  fmt.Sprintf("The subscription has dropped %s that it could not deliver. The last reason: %s.", count(lost, "message"), reason),
 		Action: d.replayAdvice() + " A RedrivePolicy keeps such messages in a dead-letter queue.",
 	})

@@ -1,7 +1,6 @@
 package diagnose_test
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -13,33 +12,6 @@ import (
 
 func quickRetries() topics.SubscriptionConfig {
 	return topics.SubscriptionConfig{Backoff: []time.Duration{time.Second}}
-}
-
-func TestTotalFailureStatesItsWholeDuration(t *testing.T) {
-	setup{sub: quickRetries()}.runWithHistory(t, func(f *fixture) {
-		f.acceptLatency(24 * time.Hour)
-		f.sendMany(3)
-		f.wantHarm(f.watch(time.Hour, f.failAll), "error backoff")
-		f.wantCause("error backoff 3", "The oldest message has waited for 60 minutes, and none has succeeded in the 59 minutes measured so far.")
-	})
-}
-
-func TestTwoFailingMessagesAreNotATotalFailure(t *testing.T) {
-	setup{sub: quickRetries()}.runWithHistory(t, func(f *fixture) {
-		f.sendMany(2)
-		f.wantHarm(f.watch(14*time.Minute, f.failAll))
-	})
-}
-
-func TestRetriesAreToleratedForTwiceTheTimeOfTheLastSuccess(t *testing.T) {
-	setup{sub: quickRetries()}.runWithHistory(t, func(f *fixture) {
-		f.sendMany(3)
-		f.wantHarm(f.watch(2*time.Minute, f.failAll))
-		f.wantHarm(f.watch(30*time.Second, func() { f.finish(3) }))
-		f.sendMany(3)
-		f.wantHarm(f.watch(4*time.Minute, f.failAll))
-		f.wantHarm(f.watch(2*time.Minute, f.failAll), "error backoff")
-	})
 }
 
 func TestSkippedMessagesAreNotSuccesses(t *testing.T) {
@@ -56,21 +28,13 @@ func TestSkippedMessagesAreNotSuccesses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			tc.runWithHistory(t, func(f *fixture) {
-				allFail := func() bool {
-					for _, p := range f.report(f.NewProcess()).Problems {
-						if strings.HasPrefix(p.Cause, "Every delivery fails") {
-							return true
-						}
-					}
-					return false
-				}
 				f.watch(8*time.Minute, func() { tc.send(f); f.failAll() })
-				if !allFail() {
-					t.Error("got no total failure while messages are only skipped")
+				if f.report(f.NewProcess()).Success.NoneSince == 0 {
+					t.Error("got a success while messages are only skipped")
 				}
 				f.watch(30*time.Second, func() { tc.send(f); f.finish(100) })
-				if allFail() {
-					t.Error("got a total failure after messages have succeeded")
+				if f.report(f.NewProcess()).Success.NoneSince != 0 {
+					t.Error("got no success after messages have succeeded")
 				}
 			})
 		})

@@ -455,6 +455,9 @@ func (s *Service) changeSubscriptionOf(
 		if err := change(&next); err != nil {
 			return nil, nil, err
 		}
+		if err := s.recordStarted(ctx, old, &next); err != nil {
+			return nil, nil, err
+		}
 		if growth := filterBytes(next.Trigger) - filterBytes(old.Trigger); growth > 0 {
 			putTopic, err := s.reserveFilterBytes(ctx, m, call.name, growth)
 			return &next, append(slices.Clip(extra), putTopic), err

@@ -30,6 +30,21 @@ func (s *Service) storableMaxLatency(ctx context.Context, seconds *float64) (tim
 	return d, s.requireAdvisoryLevel(ctx, "max_latency")
 }
 
+// recordStarted keeps a change of settings from restarting the age of the subscription's messages. A seek restarts it.
+func (s *Service) recordStarted(ctx context.Context, old, next *record.Subscription) error {
+	switch moved := next.ID != old.ID; {
+	case moved && old.RecordsStarted():
+		next.SetStarted(record.FormatAdvisory, next.Modified)
+	case !moved && !old.RecordsStarted():
+		level, err := record.ReadFormatLevel(ctx, s.meta)
+		if err != nil {
+			return err
+		}
+		next.SetStarted(level, old.Started())
+	}
+	return nil
+}
+
 // requireAdvisoryLevel rejects a setting that is stored as advisory data if the format level does not allow that.
 func (s *Service) requireAdvisoryLevel(ctx context.Context, field string) error {
 	level, err := record.ReadFormatLevel(ctx, s.meta)

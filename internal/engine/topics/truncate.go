@@ -198,6 +198,9 @@ func (s *Service) planRestart(ctx context.Context, m *Map, restart Restart) (*re
 	sub := *old
 	sub.Modified = s.clock.Millis()
 	s.reposition(&sub, cut, behind)
+	if err := s.recordStarted(ctx, old, &sub); err != nil {
+		return nil, nil, err
+	}
 	if err := runHook(restart.Edit, &sub.SubscriptionConfig); err != nil {
 		return nil, nil, err
 	}

@@ -117,6 +117,9 @@ func (w workload) owns(topic string) bool {
 	return topic == w.name || strings.HasPrefix(topic, w.name+".") || strings.HasPrefix(topic, w.name+"_")
 }
 
+// topics returns the label matcher for the topics that the workload owns.
+func (w workload) topics() string { return `topic=~"` + w.name + `([._].*)?"` }
+
 func isHarm(p wire.Problem) bool {
 	return p.Severity == wire.SeverityError || p.Severity == wire.SeverityWarning
 }

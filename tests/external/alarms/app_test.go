@@ -154,6 +154,29 @@ func (a *app) consume(parallelism int, handler client.Handler) {
 	a.running.Go(func() { a.runConsumer(client.ConsumerOptions{Parallelism: parallelism, Wait: queue.MaxWait}, handler) })
 }
 
+// consumeIntermittently starts a worker that takes messages for uptime, finishes them, and returns after downtime.
+func (a *app) consumeIntermittently(uptime, downtime time.Duration, handler client.Handler) {
+	start := time.Now()
+	for range parallelism {
+		a.running.Go(func() {
+			for a.ctx.Err() == nil && !a.t.Failed() {
+				if into := time.Since(start) % (uptime + downtime); into >= uptime {
+					a.sleep(uptime + downtime - into)
+				}
+				messages, err := a.client.Claim(a.ctx, a.name, worker, client.ClaimOptions{MaxMessages: 1, Wait: queue.MaxWait, VisibilityTimeout: duration})
+				a.check(err)
+				for _, m := range messages {
+					if receipts := []client.Receipt{m.Receipt}; handler(a.ctx, m) == nil {
+						a.check(a.client.Ack(a.ctx, a.name, worker, receipts))
+					} else {
+						a.check(a.client.Release(a.ctx, a.name, worker, receipts, client.ReleaseOptions{}))
+					}
+				}
+			}
+		})
+	}
+}
+
 // drain runs a worker until the subscription is empty.
 func (a *app) drain() {
 	a.runConsumer(client.ConsumerOptions{StopWhenEmpty: true, Wait: time.Second}, succeed)

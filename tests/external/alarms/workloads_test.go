@@ -222,7 +222,7 @@ var incidents = []workload{
 		a.every(3*time.Minute, a.sendToQueue)
 		a.receiveFromQueue(func() bool { return false })
 	}},
-	{name: "all-fail-filtered", severity: wire.SeverityError, cause: wire.ProblemBackoff, errorBy: fiveMinute, start: func(a *app) {
+	{name: "all-fail-filtered", severity: wire.SeverityError, cause: wire.ProblemBackoff, errorBy: 16 * time.Minute, start: func(a *app) {
 		a.create(`{}`, `{"filter": {"headers": {"kind": ["refund"]}}}`)
 		a.produceEvery(20*time.Second, 2)
 		a.every(time.Minute, func() { a.send(refund("job")) })
@@ -233,7 +233,7 @@ var incidents = []workload{
 		a.produceEvery(50*time.Second, 4)
 		a.consume(8, fail)
 	}},
-	{name: "bad-deployment", severity: wire.SeverityError, cause: wire.ProblemBackoff, errorBy: 15 * time.Minute, start: func(a *app) {
+	{name: "bad-deployment", severity: wire.SeverityError, cause: wire.ProblemBackoff, errorBy: 27 * time.Minute, start: func(a *app) {
 		a.create(`{}`, `{}`)
 		a.produceEvery(time.Minute, 1)
 		deployed := time.Now().Add(10 * time.Minute)
@@ -259,7 +259,7 @@ var incidents = []workload{
 		a.produceEvery(30*time.Second, 1)
 		a.after(time.Minute, a.drain)
 	}},
-	{name: "retention", severity: wire.SeverityError, start: func(a *app) {
+	{name: "retention", severity: wire.SeverityWarning, start: func(a *app) {
 		a.create(`{"retention": {"age": 300}}`, `{}`)
 		a.produce(100)
 	}},
@@ -271,7 +271,7 @@ var incidents = []workload{
 		a.create(`{}`, `{}`)
 		a.every(7*time.Second, func() { a.send(client.Message{Body: []byte("code"), TTL: 20 * time.Second}) })
 	}},
-	{name: "slow-consumer-ttl", severity: wire.SeverityError, cause: wire.ProblemFallingBehind, errorBy: time.Minute, start: func(a *app) {
+	{name: "slow-consumer-ttl", severity: wire.SeverityError, cause: wire.ProblemFallingBehind, errorBy: 4 * time.Minute, start: func(a *app) {
 		a.create(`{"default_ttl": 20}`, `{}`)
 		a.produceEvery(4*time.Second, 1)
 		a.consume(1, a.work(12*time.Second))
@@ -281,7 +281,7 @@ var incidents = []workload{
 		a.produceEvery(time.Minute, 1)
 		a.consume(2, a.work(2*duration))
 	}},
-	{name: "hung-without-key", severity: wire.SeverityError, start: func(a *app) {
+	{name: "hung-without-key", severity: wire.SeverityWarning, start: func(a *app) {
 		a.create(`{}`, `{}`)
 		a.send(client.Message{Body: []byte(poison)})
 		a.every(20*time.Second, func() { a.send(client.Message{Body: []byte("job")}) })
@@ -311,7 +311,7 @@ var incidents = []workload{
 			})
 		}
 	}},
-	{name: "hung-redelivery-sqs", severity: wire.SeverityError, cause: wire.ProblemMessageHeld, errorBy: 19 * time.Minute, start: func(a *app) {
+	{name: "hung-redelivery-sqs", severity: wire.SeverityWarning, explanation: wire.ProblemMessageHeld, start: func(a *app) {
 		a.createQueue(a.name, map[string]string{"VisibilityTimeout": "3600"})
 		a.sendToQueue()
 		a.receiveOnce(1)

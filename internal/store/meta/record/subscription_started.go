@@ -1,0 +1,29 @@
+package record
+
+import (
+	"strconv"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// startedTag is the entry of a subscription's advisory section that holds its Started time, in decimal milliseconds.
+const startedTag AdvisoryTag = 6
+
+// Started returns when the subscription was created or last moved, which may have made old messages due. If that is not
+// recorded, it is the time of the last change.
+func (s *Subscription) Started() queue.Millis {
+	at, err := strconv.ParseInt(s.Advisory.Get(startedTag), 10, 64)
+	if err != nil {
+		return s.Modified
+	}
+	return queue.Millis(at)
+}
+
+// RecordsStarted reports whether Started survives a change.
+func (s *Subscription) RecordsStarted() bool { return s.Advisory.Get(startedTag) != "" }
+
+// SetStarted does nothing below FormatAdvisory.
+func (s *Subscription) SetStarted(level FormatLevel, at queue.Millis) {
+	// A full section stays unchanged, which only delays the report of late messages.
+	s.Advisory, _ = s.Advisory.With(level, startedTag, strconv.FormatInt(int64(at), 10))
+}
