@@ -139,7 +139,7 @@ func TestDeadLetteringEveryMessageIsAnError(t *testing.T) {
 			}
 			got += a.breachAfter(58 * time.Second)
 		}
-		if want := "..xxxxxxxxxx"; got != want {
+		if want := "....xxxxxxxx"; got != want {
 			t.Errorf("ticks with errors = %s, want %s", got, want)
 		}
 	})

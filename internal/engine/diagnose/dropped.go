@@ -59,6 +59,11 @@ func (l Loss) recent(now queue.Millis) uint64 {
 	return l.Total - l.Dismissed
 }
 
+// HasRecentLoss reports whether a problem reports dropped or expired messages, whether or not that loss has ended.
+func (f *Facts) HasRecentLoss() bool {
+	return f.Loss.recent(f.Now)+f.TriggerLoss.recent(f.Now)+diagnosis{Facts: f}.expired().Messages > 0
+}
+
 func (d diagnosis) dropped() *wire.Problem {
 	byRetention := d.droppedByRetention()
 	byTrigger := d.droppedByTrigger()

@@ -200,6 +200,7 @@ func (r *checker) checkSubscription(ctx context.Context, m *topics.Map, s Subscr
 	s.deadLetterID, s.deadLetterName = sub.DeadLetterID, sub.DeadLetterTopic
 	s.dependsOn = dependenciesOf(&report.Facts)
 	s.oldestClaimable = report.OldestClaimable
+	s.lost = report.HasRecentLoss()
 	s.dormant = (!s.drained || len(report.Problems) > 0) && isDormant(&report)
 	s.Trigger = nil
 	if report.Trigger != nil {

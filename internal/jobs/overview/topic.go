@@ -89,6 +89,8 @@ type Subscription struct {
 	unconfirmed bool
 	// drained means that the subscription has certainly finished every message.
 	drained bool
+	// lost is the result of diagnose.Facts.HasRecentLoss.
+	lost bool
 	// dormant is the result of isDormant.
 	dormant bool
 	// Finished is the rate at which messages leave the subscription.

@@ -89,7 +89,8 @@ func isDormant(report *diagnose.Report) bool {
 	later := report.Facts
 	later.Now = later.Now.Add(maxDormantInterval + time.Minute)
 	expires := later.TTLDeadline != 0 && later.TTLDeadline <= later.Now
-	return report.InFlight+report.Delayed == 0 && !expires && firstError(report.Problems) == "" && firstError(diagnose.Problems(&later, "", "")) == ""
+	return report.InFlight+report.Delayed == 0 && !expires && !report.HasRecentLoss() &&
+		firstError(report.Problems) == "" && firstError(diagnose.Problems(&later, "", "")) == ""
 }
 
 // firstError returns the code of the first error among problems that are sorted by severity, or "" if there is none.
@@ -116,6 +117,7 @@ type Summary struct {
 	Ages   map[string]time.Duration
 	Oldest time.Duration
 	// Errors has the code of the first error of each subject that has one, by a phrase such as "subscription TOPIC/NAME".
+	// A loss counts even after it has ended, because AWS has no alarm for warnings.
 	Errors map[string]string
 }
 
@@ -130,13 +132,16 @@ func (c *Cache) Summary() Summary {
 		}
 		for _, s := range e.Subscriptions {
 			name := e.Name + "/" + s.Name
+			if s.lost && len(s.Problems) > 0 {
+				out.Errors[Subject{KindSubscription, s.Name}.describe(e.Name)] = s.Problems[0].Code
+			}
 			if s.oldestClaimable != 0 {
 				out.Ages[name] = now.Sub(s.oldestClaimable)
 				out.Oldest = max(out.Oldest, out.Ages[name])
 			}
 		}
 		for subject, p := range e.Problems() {
-			if p.Severity == wire.SeverityError {
+			if p.Severity == wire.SeverityError || p.Code == wire.ProblemGroupDropped {
 				key := subject.describe(e.Name)
 				out.Errors[key] = cmp.Or(out.Errors[key], p.Code)
 			}
