@@ -92,7 +92,7 @@ func (d diagnosis) droppedByRetention() *wire.Problem {
 		return nil
 	}
 	p := &wire.Problem{
-		Code: wire.ProblemDropped, Severity: d.lossSeverity(d.Loss.Since, d.Loss.At), Messages: lost,
+		Code: wire.ProblemDropped, Severity: d.lossSeverity(d.Loss.Since, d.Loss.At, d.LastClaim), Messages: lost,
 		Cause:   fmt.Sprintf("Retention has dropped %s that the subscription had not finished.", count(lost, "message")),
 		Action:  "Send the messages again if you need them. To prevent another loss, consume sooner or keep messages for longer.",
 		Command: commandLine("subscription dismiss", []string{d.topic, d.Subscription.Name, wire.ProblemDropped}),

@@ -34,7 +34,7 @@ func (d diagnosis) expiring() *harm {
 	}
 	text := fmt.Sprintf("The time to live of at least %s ended unread, most recently %s ago.",
 		count(expired.Messages, "message"), FormatDuration(d.Now.Sub(expired.Last)))
-	h := &harm{severity: d.lossSeverity(expired.Since, expired.Last), text: text, explainedBy: expiryCodes, fallback: d.slowConsumers()}
+	h := &harm{severity: d.lossSeverity(expired.Since, expired.Last, d.LastClaim), text: text, explainedBy: expiryCodes, fallback: d.slowConsumers()}
 	if d.unfinished() == 0 {
 		h.fallback.Cause = ""
 	}

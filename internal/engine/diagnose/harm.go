@@ -160,9 +160,9 @@ func (d diagnosis) hasOnlyStragglers() bool {
 }
 
 // lossSeverity judges an episode of lost messages, which lasted from since to last. It continues if the last loss is recent,
-// and either the losses are sustained or no consumer has claimed since.
-func (d diagnosis) lossSeverity(since, last queue.Millis) string {
-	if d.Now.Sub(last) < record.EpisodeGap && (last.Sub(cmp.Or(since, last)) >= sustainedFor || d.LastClaim < last) {
+// and either the losses are sustained or the consumers were not seen working since.
+func (d diagnosis) lossSeverity(since, last, working queue.Millis) string {
+	if d.Now.Sub(last) < record.EpisodeGap && (last.Sub(cmp.Or(since, last)) >= sustainedFor || working < last) {
 		return wire.SeverityError
 	}
 	return wire.SeverityWarning

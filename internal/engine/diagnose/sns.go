@@ -30,7 +30,7 @@ func (d diagnosis) droppedByTrigger() *wire.Problem {
 	// The overview shares this text among callers, so it must name no topic.
 	reason := record.NoTopics.RedactText(d.Trigger.Health.Drops.Reason)
 	p := d.withDismissal(&wire.Problem{
-		Code: wire.ProblemDropped, Severity: d.lossSeverity(d.TriggerLoss.Since, d.TriggerLoss.At), Messages: lost,
+		Code: wire.ProblemDropped, Messages: lost, Severity: d.lossSeverity(d.TriggerLoss.Since, d.TriggerLoss.At, d.Trigger.Health.LastSuccess),
 		Cause:  fmt.Sprintf("The subscription has dropped %s that it could not deliver. The last reason: %s.", count(lost, "message"), reason),
 		Action: d.replayAdvice() + " A RedrivePolicy keeps such messages in a dead-letter queue.",
 	})

@@ -8,6 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/overview"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
@@ -63,14 +64,14 @@ func TestSortingCoversAllPages(t *testing.T) {
 func TestFilterKeepsTheTotals(t *testing.T) {
 	simulate(t, system.Deps{}, func(f *fixture) {
 		f.create("a", "b", "c")
-		f.Must(f.Topics.Pause(f.t.Context(), "b", true))
+		f.Must(f.Topics.Update(f.t.Context(), "b", wire.TopicPatch{Retention: &wire.Retention{Age: new(300.0)}}))
 		f.send("b", 1)
 		f.send("c", 1)
 		f.Advance(time.Minute)
 		f.wantRows(overview.Query{Filter: "problems"}, "") // both only have explanations so far
 		f.Advance(queue.DefaultMaxLatency)
-		f.wantPages(overview.Query{Filter: "problems"}, "c/s:no_consumer b/s:paused")
-		f.wantPages(overview.Query{Filter: "problems", Sort: "name"}, "b/s:paused c/s:no_consumer")
+		f.wantPages(overview.Query{Filter: "problems"}, "c/s:no_consumer b/s:dropped")
+		f.wantPages(overview.Query{Filter: "problems", Sort: "name"}, "b/s:dropped c/s:no_consumer")
 		wantEqual(f.t, "totals", f.wantRows(overview.Query{Filter: "errors"}, "c/s:no_consumer").Totals, f.page(all).Totals)
 	})
 }

@@ -14,7 +14,7 @@ import (
 func TestRowsAreSortedByHarm(t *testing.T) {
 	simulate(t, system.Deps{}, func(f *fixture) {
 		f.create("healthy", "idle", "paused")
-		f.CreateTopic("lost", topics.Config{Retention: topics.Retention{Age: time.Minute}})
+		f.CreateTopic("lost", topics.Config{Retention: topics.Retention{Age: time.Hour - time.Minute}})
 		f.Subscribe("lost", "s", topics.SubscriptionConfig{})
 		f.Must(f.Topics.Pause(f.t.Context(), "paused", true))
 		f.send("idle", 1)

@@ -127,7 +127,7 @@ func TestSNSDropsAreLoggedWithACommandThatRecoversThem(t *testing.T) {
 		f.Must(f.Topics.Seek(f.ctx, snsTopic, "q", topics.Start{Kind: topics.StartTime, Time: from}))
 		f.dispatch("q")
 		f.want("recovered", len(f.receive("q")), 6)
-		f.want("command", f.wantProblems("q", "error dropped 6")[0].Command, "spillway subscription dismiss t.sns q dropped")
+		f.want("command", f.wantProblems("q", "warning dropped 6")[0].Command, "spillway subscription dismiss t.sns q dropped")
 	})
 }
 
@@ -158,6 +158,9 @@ func TestSNSDropsOfAnOlderVersionAreRecoveredOnce(t *testing.T) {
 			f.wantAdvice(f.wantProblems("q", dropped)[0], "or redriven since. The recovered messages arrive after", "subscription seek")
 			f.Must(f.Topics.Seek(f.ctx, snsTopic, "q", topics.Start{}))
 			f.dispatch("q")
+			if newDrops > 0 { // its recovery has ended the loss
+				dropped = "warning dropped 2"
+			}
 			f.wantAdvice(f.wantProblems("q", dropped)[0], want, "subscription dismiss")
 		})
 	}
