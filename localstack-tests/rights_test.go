@@ -121,6 +121,7 @@ func (g grantedRights) add(t *testing.T, d *deployment) {
 func (d *deployment) stableName(name string) string {
 	name = regexp.MustCompile(`^arn:aws:\w+:(`+region+`)?:(`+account+`)?:`).ReplaceAllString(name, "")
 	name = strings.NewReplacer("table/"+d.TableName, "table", d.BucketName, "bucket").Replace(name)
+	name = regexp.MustCompile(`^parameter/spillway/\w+/`).ReplaceAllString(name, "") // the ID of the API
 	// A generated name consists of the stack, the construct's ID, a hash and usually a random suffix.
 	name = regexp.MustCompile(`(?:/aws/cloudformation/)?`+d.stack+`[-/]Spillway(\w+)[0-9A-F]{8}(?:-\w+)?`).ReplaceAllString(name, "$1")
 	return strings.ReplaceAll(name, d.stack, "STACK")

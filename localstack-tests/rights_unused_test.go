@@ -7,6 +7,13 @@ func unusedRights() map[string]string {
 	reasons := implicitRights("Produce", "Consume", "Sqs", "Leader", "Compactor", "Provider")
 	delete(reasons, "Compactor s3:ListBucket bucket") // the compactor does list objects
 	reasons["Consume lambda:InvokeFunction function:FanOut"] = "only a dispatcher that saturates its CPU uses it, which depends on the machine"
+	reasons["Leader ssm:GetParametersByPath grants"] = "only a caller with a managed grant makes the leader read them"
+	for _, right := range []string{
+		"dynamodb:ConditionCheckItem table", "dynamodb:UpdateItem table", "lambda:InvokeFunction function:Leader",
+		"s3:GetObject bucket/batches/*", "s3:GetObject bucket/segments/*", "s3:GetObject bucket/uploads/*",
+	} {
+		reasons["Provider "+right] = "the provider runs the API's handlers for any declaration, and this stack declares only triggers and forwards"
+	}
 	return reasons
 }
 
