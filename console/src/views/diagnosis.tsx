@@ -46,6 +46,8 @@ const titles: Record<string, string> = {
   disk_full: "Disk full",
   disk_nearly_full: "Disk nearly full",
   failover_loss: "Lost in a failover",
+  reload_failed: "Reload failed",
+  leftover_settings: "Leftover settings",
   work_overdue: "Overdue background work",
   outbox_stalled: "Outbox stalled",
   outbox_rejected: "Rejected outbox rows",
