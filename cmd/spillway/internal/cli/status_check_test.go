@@ -17,8 +17,9 @@ func TestStatusOfTopicShowsProblems(t *testing.T) {
 	run("status q --fail-on error -o json", 7, `"code": "no_consumer"`, `"stored": 2`)
 	run("status q sqs --fail-on warning", 7)
 	run("topic create dead", 0)
-	run("subscription update q sqs --max-latency 2d --max-deliveries 1 --dead-letter-topic dead", 0)
-	run("topic seal dead --yes", 0)
+	run("purge q sqs --yes", 0)
+	run("subscription update q sqs --max-deliveries 1 --dead-letter-topic dead", 0)
+	run("topic delete dead --yes", 0)
 	for _, command := range []string{"status", "status q", "status q sqs"} {
 		run(command+" --fail-on error", 0, "dead_letter_unusable")
 		run(command+" --fail-on warning", 7, "dead_letter_unusable")

@@ -18,7 +18,7 @@ func TestNoConsumerNamesASimilarSubscriptionWithAConsumer(t *testing.T) {
 	}{{"sendr", 0, true}, {"sedner", 0, true}, {"SENDER", 0, true}, {"sendr", time.Hour, false}, {"render-pdf", 0, false}} {
 		seen := wire.Time(time.Now().Add(-c.idle).UnixMilli())
 		other := &client.Subscription{Name: c.name, Status: &wire.SubscriptionStatus{Consumers: []wire.ConsumerStatus{{LastSeenAt: seen}}}}
-		text := problemsText(&client.Topic{}, []*client.Subscription{stuck, other})
+		text := problemsText(&client.Topic{}, []*client.Subscription{stuck, other}, nil)
 		if got := strings.Contains(text, "Subscription "+c.name+" has a similar name"); got != c.want {
 			t.Errorf("%s, idle for %s: got a hint: %t, want %t:\n%s", c.name, c.idle, got, c.want, text)
 		}

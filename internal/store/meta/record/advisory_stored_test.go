@@ -1,0 +1,27 @@
+package record_test
+
+import (
+	"testing"
+
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+)
+
+func TestStoredAdvisoryEntries(t *testing.T) {
+	decode := func(stored string) record.Advisory {
+		a, err := record.DecodeAdvisory([]byte(stored))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return a
+	}
+	sub := record.Subscription{Modified: 1767398500000, Advisory: decode("\x06\x0d1767398400000")}
+	if got := sub.Started(); got != 1767398400000 {
+		t.Errorf("the subscription started at %d, want 1767398400000", got)
+	}
+	for stored, want := range map[string][2]bool{"\x03\x011": {true, false}, "\x04\x011": {false, true}} {
+		topic := record.Topic{Advisory: decode(stored)}
+		if got := [2]bool{topic.IsMonitored(record.MonitoredGroups), topic.IsMonitored(record.MonitoredSchedules)}; got != want {
+			t.Errorf("%q: groups and schedules are monitored: %v, want %v", stored, got, want)
+		}
+	}
+}
