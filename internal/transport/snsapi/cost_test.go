@@ -96,7 +96,7 @@ func TestCostDoesNotDependOnOtherSubscribers(t *testing.T) {
 			sub := "SubscriptionArn=" + want(16, a, "Subscribe", topic, toQueue("plain")).text("SubscriptionArn")
 			want(16, b, "Subscribe", topic, toQueue("filtered"), attributes("FilterPolicy", policyOf(20)))
 			want(12, a, "Subscribe", topic, toQueue("plain"))
-			want(22, a, "SetSubscriptionAttributes", sub, setting("FilterPolicy", policyOf(20)))
+			want(23, a, "SetSubscriptionAttributes", sub, setting("FilterPolicy", policyOf(20))) // the first change reads the format level
 			want(21, b, "SetSubscriptionAttributes", sub, setting("RawMessageDelivery", "true"))
 			want(4, a, "GetSubscriptionAttributes", sub)
 			want(16, a, "Unsubscribe", sub)
