@@ -23,6 +23,9 @@ func (d diagnosis) expired() record.SkippedExpiry {
 		x.Last = max(x.Last, d.LastExpiry)
 		x.Failed = 2*d.ExpiredFailing > d.ExpiredUnread
 	}
+	if x.Last <= d.unlessFuture(d.expiryDismissed) {
+		return record.SkippedExpiry{}
+	}
 	return x
 }
 

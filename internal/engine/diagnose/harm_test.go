@@ -191,6 +191,18 @@ func TestExpiredMessagesAreCountedOnceAndUntilASeek(t *testing.T) {
 	})
 }
 
+func TestExpiryIsDismissedUntilTheNextOne(t *testing.T) {
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
+		for range 2 {
+			f.send("a")
+			f.Advance(time.Minute)
+			f.want("error no_consumer 0")
+			f.Must(f.dismiss(wire.ProblemDropped))
+			f.wantHarm(f.watch(2*time.Minute, func() { f.claim(1) }))
+		}
+	})
+}
+
 func TestBackoffExplainsOnlyTheExpiryOfFailedMessages(t *testing.T) {
 	backoff := setup{sub: topics.SubscriptionConfig{Backoff: []time.Duration{10 * time.Minute}}}
 	shortLived := produce.Message{Body: []byte("code"), TTL: 5 * time.Second}

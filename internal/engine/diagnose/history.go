@@ -30,7 +30,8 @@ type history struct {
 	Loss               Loss `json:"loss,omitzero"`
 	TriggerLoss        Loss `json:"trigger_loss,omitzero"`
 	TriggerDeadLetters Loss `json:"trigger_dead_letters,omitzero"`
-	// DeadLettersDismissed is the time up to which dead letters are not reported.
+	// ExpiryDismissed and DeadLettersDismissed are the times up to which expired messages and dead letters are not reported.
+	ExpiryDismissed      queue.Millis       `json:"expiry_dismissed,omitempty"`
 	DeadLettersDismissed queue.Millis       `json:"dead_letters_dismissed,omitempty"`
 	Success              Success            `json:"success,omitzero"`
 	Redelivery           backlog.Redelivery `json:"redelivery,omitzero"`
@@ -98,6 +99,7 @@ func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h 
 }
 
 // Dismiss ends the problem wire.ProblemDropped or wire.ProblemDeadLetters for the messages that it has affected so far.
+// The first also covers messages whose time to live has ended.
 // For wire.ProblemCursorAhead, it removes the report of the last repair.
 //
 // Errors: Invalid for another code; Conflict below record.FormatDiagnostics; those of backlog.Service.Status.
@@ -139,6 +141,7 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 		h := historyOf(stored)
 		if code == wire.ProblemDropped {
 			h.Loss = Loss{Total: e.Status.Dropped, Dismissed: e.Status.Dropped, At: e.Now}
+			h.ExpiryDismissed = e.Now
 			h.TriggerLoss = Loss{Total: drops.Messages, Dismissed: drops.Messages, At: drops.Last}
 		} else {
 			h.DeadLettersDismissed = e.Now

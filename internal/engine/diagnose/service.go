@@ -84,6 +84,8 @@ type Facts struct {
 	DefaultMaxLatency time.Duration
 	// Success says whether deliveries succeed. It comes from the history.
 	Success Success
+	// expiryDismissed comes from the history.
+	expiryDismissed queue.Millis
 	// redelivery is the claim whose duration the history measures.
 	redelivery backlog.Redelivery
 	// Loss, Flow and Trend compare the subscription with its history: Flow covers about a minute, and Trend up to
@@ -148,7 +150,7 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 	f.Flow, earlier = flowSince(h.Samples, current, minRateWindow)
 	f.Success = h.Success.assumingNone(earlier)
 	f.Trend, _ = flowSince(h.Samples, current, diagnosis{Facts: &f}.trendWindow())
-	f.Loss = h.Loss.advance(&f)
+	f.Loss, f.expiryDismissed = h.Loss.advance(&f), h.ExpiryDismissed
 	if f.Trigger != nil {
 		f.TriggerLoss = h.TriggerLoss.advanceTrigger(f.Trigger.Health.Drops, f.Now)
 		f.TriggerDeadLetters = h.TriggerDeadLetters.advanceTrigger(f.Trigger.Health.DeadLetters, f.Now)
