@@ -199,7 +199,7 @@ func decoyEnvironment(t *testing.T) []string {
 
 	root, _ := filepath.Abs("..")
 	env := append(os.Environ(), "HOME="+home, "AWS_EC2_METADATA_DISABLED=true", "no_proxy=", "NO_PROXY=",
-		"PATH="+filepath.Join(root, ".tools/clients/python/bin")+":"+os.Getenv("PATH"), "PYTHONPATH="+filepath.Join(root, "sdk/python/src"),
+		"PATH="+filepath.Join(root, ".tools", "clients", "python", "bin")+":"+os.Getenv("PATH"), "PYTHONPATH="+filepath.Join(root, "sdk", "python", "src"),
 		"AWS_PROFILE=decoy", "AWS_DEFAULT_PROFILE=decoy", "CDK_PROFILE=decoy", "AWS_SESSION_TOKEN=decoy", "SPILLWAY_TOKEN=decoy",
 		"AWS_WEB_IDENTITY_TOKEN_FILE="+filepath.Join(home, "token"), "AWS_ROLE_ARN=arn:aws:iam::111122223333:role/decoy",
 		"AWS_USE_FIPS_ENDPOINT=true", "AWS_USE_DUALSTACK_ENDPOINT=true")

@@ -1,8 +1,7 @@
 package main
 
 import (
-	"io"
-	"log"
+	"log/slog"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
@@ -21,7 +20,7 @@ func gatewayProxy(emulatorHost, apiID string) http.Handler {
 			r.Out.Host, r.Out.URL.RawQuery = r.In.Host, r.In.URL.RawQuery
 		},
 		Transport: &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 64, IdleConnTimeout: idleTimeout},
-		ErrorLog:  log.New(io.Discard, "", 0), // a client that cancels a long poll is not an error
+		ErrorLog:  slog.NewLogLogger(slog.DiscardHandler, slog.LevelError), // a client that cancels a long poll is not an error
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			http.Error(w, "the emulator did not respond: "+err.Error(), http.StatusBadGateway)
 		},

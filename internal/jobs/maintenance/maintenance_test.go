@@ -57,7 +57,9 @@ func TestWorkIsDoneOnTime(t *testing.T) {
 		},
 		"stuck queue": {
 			func(f *fixture) { f.Send("q000000", produce.Message{}) },
-			func(f *fixture) bool { return f.leader.Overview.Summary().Errors["subscription q000000/s"] == "no_consumer" }, 16,
+			func(f *fixture) bool {
+				return f.leader.Overview.Summary().Errors["subscription q000000/s"] == "no_consumer"
+			}, 16,
 		},
 	} {
 		for _, restarts := range []bool{false, true} {

@@ -5,7 +5,7 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"log"
+	"fmt"
 	"os"
 	"time"
 
@@ -22,7 +22,8 @@ const withdrawalPeriod = 5 * time.Second
 func main() {
 	queue, err := connect()
 	if err != nil {
-		log.Fatal(err)
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
 	}
 	lambda.Start(func(ctx context.Context, order json.RawMessage) (delayedID string, _ error) {
 		object, err := queue.UploadBytes(ctx, "orders", order)
