@@ -219,6 +219,7 @@ func (d diagnosis) noConsumer() *wire.Problem {
 		since = max(d.ClaimableSince, d.started())
 	}
 	waiting, idle := d.Ready+d.Exhausted, d.Now.Sub(cmp.Or(d.unlessFuture(d.LastClaim), since))
+	since = max(since, d.unlessFuture(d.Subscription.Modified)) // before a resume, no consumer could claim
 	p := &wire.Problem{
 		Code: wire.ProblemNoConsumer, Severity: wire.SeverityInfo, Messages: waiting, Since: wire.Time(since),
 		Cause: fmt.Sprintf("No consumer has claimed for %s, with %s to process.", FormatDuration(idle), count(waiting, "message")),
