@@ -152,7 +152,7 @@ func (c *claims) validateExclusive(ctx context.Context, items []reconcile.Item) 
 	return nil
 }
 
-// validateChange returns an error if another stack declares the setting, whose value the two would otherwise decide in turns.
+// validateChange returns an error if another stack declares the setting. Otherwise each deployment would overwrite the other.
 func (c *claims) validateChange(item reconcile.Item, key string) error {
 	for _, other := range c.all[item].othersWith(key, c.who) {
 		if other.stack() != c.who.stack() {

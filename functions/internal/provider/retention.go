@@ -52,7 +52,7 @@ func (p *Provider) restoreRetention(ctx context.Context, who owner, c claim) err
 			patch.Consumed = new(before.Consumed.Seconds())
 		}
 	}
-	// It must stay below the age, which someone else may have lowered. Then the age alone keeps more.
+	// retention-consumed must be below retention-age. If someone has lowered the age since, remove the limit instead.
 	if patch.Consumed != nil && patch.Age == nil && !keepsMore(now.Age, before.Consumed) {
 		patch.Consumed = new(0.0)
 	}

@@ -24,7 +24,7 @@ type Loss struct {
 func (l Loss) advance(f *Facts) Loss {
 	if f.Dropped > l.Total {
 		switch {
-		case f.NewestDropped < f.Subscription.Created, f.oldestPredatesSubscription(): // they are not its loss
+		case f.NewestDropped < f.Subscription.Created, f.oldestPredatesSubscription(): // they were sent before the subscription existed
 			l.Dismissed = f.Dropped
 		case f.Now.Sub(l.At) >= reportFor:
 			l.Dismissed = l.Total

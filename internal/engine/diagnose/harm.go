@@ -19,7 +19,7 @@ import (
 const (
 	// persistentFailures is the number of failures from which those of one message are not transient.
 	persistentFailures = 3
-	// One message in minorShare is few: late messages are then stragglers, and dead letters are no error.
+	// Late messages and dead letters are only a warning while they are at most 1/minorShare of the finished messages.
 	minorShare = 10
 	// sustainedFor is how long messages must keep being lost before that is more than one interruption.
 	sustainedFor = 2 * time.Minute
@@ -145,7 +145,7 @@ func (d diagnosis) late() *harm {
 	return h
 }
 
-// isStalled reports whether no message can have been finished for the max_latency. That is known without samples.
+// isStalled reports whether the subscription is paused, or has made no progress for the max_latency. It needs no samples.
 func (d diagnosis) isStalled() bool {
 	if t := d.Trigger; t != nil && t.Health.Failures > 0 && d.Now.Sub(t.Health.LastSuccess) > d.maxLatency() {
 		return true

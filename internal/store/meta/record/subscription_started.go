@@ -19,10 +19,10 @@ func (s *Subscription) Started() queue.Millis {
 	return queue.Millis(at)
 }
 
-// RecordsStarted reports whether Started survives a change.
+// RecordsStarted reports whether the Started time is stored, rather than derived from Modified.
 func (s *Subscription) RecordsStarted() bool { return s.Advisory.Get(startedTag) != "" }
 
-// SetStarted does nothing below FormatAdvisory.
+// SetStarted stores the Started time. It does nothing below FormatAdvisory.
 func (s *Subscription) SetStarted(level FormatLevel, at queue.Millis) {
 	// A full section stays unchanged, which only delays the report of late messages.
 	s.Advisory, _ = s.Advisory.With(level, startedTag, strconv.FormatInt(int64(at), 10))
