@@ -249,8 +249,8 @@ smoke-aws: need-node ## run one short scenario on a deployment in the emulator
 	@$(with_emulator) go test -tags localstack -count=1 -run '$(SMOKE)' $(TESTFLAGS) ./localstack-tests
 
 .PHONY: smoke-postgres
-smoke-postgres: ## run the conformance suites and one failover on PostgreSQL
-	@tools/servers postgresql
+smoke-postgres: ## run the conformance suites and one failover on PostgreSQL, and the alert rules on generated workloads
+	@tools/servers postgresql promtool
 	@go test -tags postgres -count=1 -p 1 -run '$(SMOKE)' $(TESTFLAGS) $(postgres_smoke_packages)
 
 .PHONY: smoke-sdks

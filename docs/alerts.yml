@@ -14,6 +14,7 @@ groups:
       - alert: SpillwayError
         expr: max without (severity) (max_over_time(subject:spillway_problem:max{severity="error"}[2m]))
         for: 4m
+        keep_firing_for: 10m # harm that pauses and returns is one incident; this needs Prometheus 2.42
         labels: {severity: critical}
         annotations: &problem
           summary: >-
@@ -29,7 +30,7 @@ groups:
       - alert: SpillwayWarning
         expr: max without (severity) (max_over_time(subject:spillway_problem:max{severity=~"warning|error"}[2m]))
         for: 5m
-        keep_firing_for: 15m # lateness that recurs is one incident; this needs Prometheus 2.42
+        keep_firing_for: 15m
         labels: {severity: warning}
         annotations: *problem
 

@@ -215,7 +215,7 @@ func (c *backlogCounter) countByIndex(ctx context.Context, r unfinishedRange) (n
 		case entry.Expires == 0 || entry.Expires > c.view.Now:
 			n++
 		default:
-			c.expiry.add(1, entry.Expires, r.failures() > 0)
+			c.expiry.addEntry(loc.Ref, entry.Expires, r.failures() > 0)
 		}
 	}
 	return n, nil

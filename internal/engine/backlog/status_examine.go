@@ -56,6 +56,8 @@ type Progress struct {
 	DeadLetters    bool
 	// OldestClaimable is when the oldest message that a claim could take became visible, even if it has been delivered since.
 	OldestClaimable queue.Millis
+	// FinishedAfterOldest counts the messages that are finished or skipped, after the first unfinished one of their segment.
+	FinishedAfterOldest uint64
 	// RetryDueSince is since when a failed message has been due.
 	RetryDueSince queue.Millis
 	// Expired counts the messages that are due because their claim expired.
@@ -148,13 +150,13 @@ func (e *Examination) examineSegment(c *segmentCount) {
 	if atLimit {
 		p.HeldByLimit += c.status.Ready
 	}
-	first := c.status.End
+	first, unfinished := c.status.End, uint64(0)
 	for i := range c.ranges {
 		r := &c.ranges[i]
 		if r.existing == 0 {
 			continue
 		}
-		first = min(first, r.firstOffset)
+		first, unfinished = min(first, r.firstOffset), unfinished+uint64(r.Len())
 		e.examineFailures(r)
 		e.examineClaim(r)
 		e.examineInFlight(c, r)
@@ -165,6 +167,7 @@ func (e *Examination) examineSegment(c *segmentCount) {
 			p.FirstClaimEnd, p.LastClaimEnd = earliest(p.FirstClaimEnd, r.entry.until), max(p.LastClaimEnd, r.entry.until)
 		}
 	}
+	p.FinishedAfterOldest += excess(uint64(c.status.End-first), unfinished)
 	if n := c.counter.refMessages; n > 0 {
 		p.BacklogBytes += uint64(float64(c.counter.refBytes) / float64(n) * float64(c.status.End-first))
 	}

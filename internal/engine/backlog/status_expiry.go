@@ -23,9 +23,9 @@ const (
 
 // expiryCount counts the expired messages that a backlogCounter passes. The zero value counts nothing.
 type expiryCount struct {
-	// since is the time after which an expiry counts.
-	since    queue.Millis
-	messages uint64
+	// An expiry counts if it is after since, and the message became visible when the subscription existed.
+	since, created queue.Millis
+	messages       uint64
 	// failed counts those among them that waited for a retry.
 	failed uint64
 	last   queue.Millis
@@ -40,12 +40,12 @@ type expiredRun struct {
 	failed bool
 }
 
-// newExpiryCount ignores what expired before the subscription's creation or last seek.
+// newExpiryCount ignores the messages from before the subscription's creation, and those that expired before its last seek.
 func newExpiryCount(sub *record.Subscription, now queue.Millis) expiryCount {
 	if sub.Trigger != nil && sub.Trigger.SNS.FilterPolicy != "" {
 		return expiryCount{} // only the trigger can apply the policy
 	}
-	return expiryCount{since: max(sub.Started(), now.Add(-recentExpiry))}
+	return expiryCount{since: max(sub.Started(), now.Add(-recentExpiry)), created: sub.Created}
 }
 
 func (x *expiryCount) counts(expiry queue.Millis) bool { return x.since != 0 && expiry > x.since }
@@ -61,10 +61,18 @@ func (x *expiryCount) add(messages uint64, expiry queue.Millis, failed bool) {
 	}
 }
 
+// addEntry adds one message of a ref.
+func (x *expiryCount) addEntry(ref *record.Ref, expiry queue.Millis, failed bool) {
+	if ref.VisibleAt() >= x.created {
+		x.add(1, expiry, failed)
+	}
+}
+
 // addRun adds messages of a ref that has expired as a whole.
 func (x *expiryCount) addRun(loc segment.Located, r unfinishedRange, filtered bool) {
 	failed := r.failures() > 0
 	switch {
+	case loc.Ref.VisibleAt() < x.created:
 	case !filtered:
 		x.add(uint64(r.Len()), loc.Ref.MaxExpires, failed)
 	case x.counts(loc.Ref.MaxExpires):

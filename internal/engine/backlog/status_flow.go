@@ -19,6 +19,8 @@ type Sample struct {
 	// skip, so it includes messages outside its filter.
 	Appended   uint64 `json:"appended"`
 	Unfinished uint64 `json:"unfinished"`
+	// Failing is Progress.Failing.
+	Failing uint64 `json:"failing,omitempty"`
 	// Segments is the number of segments in these sums, and Epoch the greatest of their epochs.
 	Segments int         `json:"segments"`
 	Epoch    queue.Epoch `json:"epoch"`
@@ -31,15 +33,15 @@ type Sample struct {
 	NextExpiry queue.Millis `json:"next_expiry,omitempty"`
 }
 
-// PositionOnly returns the sample with only the fields that the rates need.
+// PositionOnly returns the sample with only the fields that the trend needs.
 func (s Sample) PositionOnly() Sample {
-	return Sample{At: s.At, Appended: s.Appended, Unfinished: s.Unfinished, Segments: s.Segments, Epoch: s.Epoch}
+	return Sample{At: s.At, Appended: s.Appended, Unfinished: s.Unfinished, Failing: s.Failing, Segments: s.Segments, Epoch: s.Epoch}
 }
 
 // Sample returns the subscription's current position.
 func (e *Examination) Sample() Sample {
 	st := &e.Status
-	s := Sample{At: e.Now, Segments: len(e.segments), Deliverable: st.Ready + st.InFlight + st.Delayed, Dropped: st.Dropped}
+	s := Sample{At: e.Now, Failing: e.Progress.Failing, Segments: len(e.segments), Deliverable: st.Ready + st.InFlight + st.Delayed, Dropped: st.Dropped}
 	var oldest queue.Millis
 	for _, c := range e.segments {
 		s.Appended += uint64(c.status.End)

@@ -30,7 +30,7 @@ func (cand *candidate) noteExpired(sub *record.Subscription, done []record.Offse
 	}
 	done, after := rangeset.Union(slices.Clone(done)), sub.ExpiryCountsAfter(cand.view.Now)
 	for _, r := range cand.view.Expired {
-		if r.At <= after {
+		if r.At <= after || r.Visible < sub.Created {
 			continue
 		}
 		for _, skipped := range rangeset.Intersect([]record.OffsetRange{r.OffsetRange}, done) {

@@ -185,7 +185,7 @@ func (sc *Scanner) scanRefs(ctx context.Context, sel *Selection, r record.Offset
 			expired := record.OffsetRange{Lo: r.Lo, Hi: min(r.Hi, loc.End())}
 			sc.View.NoteAged(loc.Ref, expired)
 			if sc.View.ExpiredForReader(loc.Ref) {
-				sc.noteExpired(sel, expired, loc.Ref.MaxExpires)
+				sc.noteExpired(sel, loc.Ref, expired, loc.Ref.MaxExpires)
 			}
 			r.Lo = sc.discard(sel, expired)
 		default:
@@ -228,7 +228,7 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 		picked := logview.Run{Segment: sc.View.ID, Loc: loc, OffsetRange: record.OffsetRange{Lo: off, Hi: off + 1}}
 		if entries != nil {
 			if e := entries[i].Expires; e != 0 && e <= sc.Now {
-				sc.noteExpired(sel, picked.OffsetRange, e)
+				sc.noteExpired(sel, loc.Ref, picked.OffsetRange, e)
 				off = sc.discard(sel, picked.OffsetRange)
 				continue
 			}
@@ -379,9 +379,9 @@ func (sc *Scanner) discard(sel *Selection, r record.OffsetRange) queue.Offset {
 }
 
 // noteExpired records in the view that sel discards messages whose time to live ended at the given time.
-func (sc *Scanner) noteExpired(sel *Selection, r record.OffsetRange, at queue.Millis) {
+func (sc *Scanner) noteExpired(sel *Selection, ref *record.Ref, r record.OffsetRange, at queue.Millis) {
 	if sel != nil {
-		sc.View.NoteExpired(logview.ExpiredRange{OffsetRange: r, At: at, Failed: sel.Due != nil && sel.Due.Attempts > 0})
+		sc.View.NoteExpired(logview.ExpiredRange{OffsetRange: r, Visible: ref.VisibleAt(), At: at, Failed: sel.Due != nil && sel.Due.Attempts > 0})
 	}
 }
 

@@ -30,10 +30,14 @@ const (
 type Flow struct {
 	Window            time.Duration
 	Arrived, Finished uint64
+	// MoreFailing is by how much the number of failing messages has grown.
+	MoreFailing uint64
 }
 
-// drains reports whether the backlog has shrunk.
-func (f Flow) drains() bool { return float64(f.Finished) > float64(f.Arrived)*(1+minDrainShare) }
+// drains reports whether the backlog has shrunk, and will not leave many failing messages behind.
+func (f Flow) drains() bool {
+	return float64(f.Finished) > float64(f.Arrived)*(1+minDrainShare) && f.MoreFailing*minorShare <= f.Finished
+}
 
 // trendWindow returns the time over which the trend of the backlog is measured.
 func (d diagnosis) trendWindow() time.Duration {
@@ -60,8 +64,7 @@ func flowSince(samples []backlog.Sample, current backlog.Sample, span time.Durat
 	for _, s := range samples {
 		if window := current.At.Sub(s.At); flow.Window < span && window >= minRateWindow && current.Appended >= s.Appended {
 			arrived := current.Appended - s.Appended
-			total := s.Unfinished + arrived
-			flow = Flow{Window: window, Arrived: arrived, Finished: total - min(total, current.Unfinished)}
+			flow = Flow{window, arrived, excess(s.Unfinished+arrived, current.Unfinished), excess(current.Failing, s.Failing)}
 			earlier = s
 		}
 	}

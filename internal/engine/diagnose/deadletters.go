@@ -7,6 +7,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/pattern"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -23,8 +24,9 @@ type DeadLettered struct {
 	// DuringFlow and DuringTrend count those that were moved during the windows of Facts.Flow and Facts.Trend, and SinceSuccess
 	// those since Success.NoneSince.
 	DuringFlow, DuringTrend, SinceSuccess uint64
-	// FirstOfTrend is when the first of DuringTrend was moved.
-	FirstOfTrend queue.Millis
+	// Recent counts those within the longest window of a trend, and FirstRecent is when the first of them was moved.
+	Recent      uint64
+	FirstRecent queue.Millis
 	// Unfinished is set if some of them can still be redriven.
 	Unfinished bool
 	// First and Last are when they were moved.
@@ -47,7 +49,8 @@ func (s *Service) findDeadLetters(ctx context.Context, m *topics.Map, f *Facts, 
 	if err != nil {
 		return err
 	}
-	sum := DeadLettered{Partial: partial, First: f.Now, FirstOfTrend: f.Now}
+	sum := DeadLettered{Partial: partial, First: f.Now, FirstRecent: f.Now}
+	window := diagnosis{Facts: f}.trendWindow()
 	byReason, most := make(map[string]int), 0
 	for _, letter := range letters {
 		if letter.Finished && f.Now.Sub(letter.MovedAt) >= reportFinishedFor {
@@ -59,7 +62,10 @@ func (s *Service) findDeadLetters(ctx context.Context, m *topics.Map, f *Facts, 
 		}
 		if f.Now.Sub(letter.MovedAt) < f.Trend.Window {
 			sum.DuringTrend++
-			sum.FirstOfTrend = min(sum.FirstOfTrend, letter.MovedAt)
+		}
+		if f.Now.Sub(letter.MovedAt) < window {
+			sum.Recent++
+			sum.FirstRecent = min(sum.FirstRecent, letter.MovedAt)
 		}
 		if since := f.Success.NoneSince; since != 0 && letter.MovedAt > since {
 			sum.SinceSuccess++
@@ -87,14 +93,16 @@ func (d diagnosis) deadLetters() *wire.Problem {
 // until recently.
 func (d diagnosis) keepsDeadLettering() bool {
 	dead := &d.DeadLettered
-	if d.Now.Sub(dead.Last) >= reportFinishedFor {
+	span, finished := dead.Last.Sub(dead.FirstRecent), float64(d.Trend.Finished)
+	// The failures have ended once consumers have worked without one for much longer than the usual interval.
+	interval := span / time.Duration(max(excess(dead.Recent, 1), 1))
+	if d.LastClaim.Sub(dead.Last) >= max(record.EpisodeGap, 3*interval) {
 		return false
 	}
-	span, finished := dead.Last.Sub(dead.FirstOfTrend), float64(d.Trend.Finished)
 	if dead.Partial && dead.DuringTrend == dead.Messages { // only the newest were read, so compare the rates
 		span, finished = d.Trend.Window, finished*d.Now.Sub(dead.First).Seconds()/d.Trend.Window.Seconds()
 	}
-	return span >= min(sustainedFor, d.trendWindow()/2) && (d.onlyDeadLetters() || float64(dead.DuringTrend*minorShare) > finished)
+	return span >= min(sustainedFor, d.trendWindow()/2) && (dead.SinceSuccess >= minFailing || float64(dead.DuringTrend*minorShare) > finished)
 }
 
 func (d diagnosis) deadLettersInTopic() *wire.Problem {

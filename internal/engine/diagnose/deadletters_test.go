@@ -35,7 +35,8 @@ func TestDeadLetterCountAndItsCost(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withDeadLetters(t, tc.failed, tc.trace, func(f *fixture) {
-				f.Advance(time.Minute) // while messages keep failing, a diagnosis also stores samples
+				f.Advance(time.Minute)
+				f.report(f.NewProcess()) // stores a sample, which is due once a minute
 				reads := fmt.Sprintf("get 1, get cursor 1, get format 1, get head 2, get name 2, query page %d, query topic 2", tc.queries)
 				f.WantOps("diagnosis", reads, func() { f.wantCause(fmt.Sprint("warning dead_letters ", tc.counted), tc.cause) })
 			})

@@ -132,10 +132,10 @@ func (d diagnosis) late() *harm {
 		h.fallback = d.postponed()
 	}
 	switch trend := d.Trend; {
-	case d.isStalled():
-		h.severity = wire.SeverityError
 	case d.hasOnlyStragglers():
 		h.text += " Most messages succeed."
+	case d.isStalled():
+		h.severity = wire.SeverityError
 	case trend.drains():
 		h.text += " The backlog is shrinking."
 	case trend.Window == 0, trend.Window < d.trendWindow()/2 && trend.Arrived < minBacklog && !d.oldestKeepsFailing(): // too early to tell
@@ -153,11 +153,20 @@ func (d diagnosis) isStalled() bool {
 	return d.isPaused() || d.Now.Sub(d.unlessFuture(d.LastClaim)) > d.maxLatency() && d.Now.Sub(d.topicResumed()) >= IdleAfter
 }
 
-// hasOnlyStragglers reports whether many more messages have recently succeeded than are unfinished.
+// hasOnlyStragglers reports whether many more messages have succeeded than are unfinished, and new ones would succeed too.
 func (d diagnosis) hasOnlyStragglers() bool {
-	noSuccess := d.Success.NoneSince != 0 && d.Now.Sub(d.Success.NoneSince) >= d.trendWindow()/2 // a filter finishes messages too
-	return !noSuccess && d.unfinished()*minorShare+d.DeadLettered.DuringTrend <= d.Trend.Finished
+	succeeded, attended := excess(d.Trend.Finished, d.DeadLettered.DuringTrend), !d.isStalled()
+	if d.unfinished() < minBacklog && d.LongestInFlight <= d.maxLatency() && d.Subscription.Filter.IsZero() {
+		// Once traffic stops, the trend forgets the successes, and no claim is expected until a backoff ends.
+		succeeded = max(succeeded, excess(d.FinishedAfterOldest, d.DeadLettered.Messages))
+		attended = attended || !d.isPaused() && d.idleSince(IdleAfter) == 0
+	}
+	noSuccess := d.LastAppend.Sub(cmp.Or(d.Success.NoneSince, d.LastAppend)) >= d.trendWindow()/2 // a filter finishes messages too
+	return attended && !noSuccess && d.unfinished()*minorShare <= succeeded
 }
+
+// excess returns by how much a exceeds b, or 0.
+func excess(a, b uint64) uint64 { return a - min(a, b) }
 
 // lossSeverity judges an episode of lost messages, which lasted from since to last. It continues if the last loss is recent,
 // and either the losses are sustained or the consumers were not seen working since.

@@ -77,7 +77,48 @@ func TestStragglerIsAWarning(t *testing.T) {
 		step := func() { f.sendMany(1); f.failFirstAndFinishRest() }
 		f.wantHarm(f.watch(15*time.Minute, step))
 		f.wantHarm(f.watch(20*time.Minute, step), "warning backoff")
-		f.wantHarm(f.watch(15*time.Minute, f.failAll), "warning backoff", "error backoff")
+		f.wantHarm(f.watch(30*time.Minute, f.failAll), "warning backoff") // the traffic has stopped
+		f.wantHarm(f.watch(10*time.Minute, func() { f.sendMany(1); f.failAll() }), "error backoff")
+	})
+}
+
+func TestStragglerOfABatchIsAWarningDuringALongBackoff(t *testing.T) {
+	setup{sub: topics.SubscriptionConfig{Backoff: []time.Duration{time.Hour}}}.runWithHistory(t, func(f *fixture) {
+		f.sendMany(11)
+		f.failFirstAndFinishRest()
+		f.wantHarm(f.watch(59*time.Minute, func() {}), "warning backoff")
+		f.Advance(time.Minute) // the retry is due, and nobody claims it
+		f.wantHarm(f.watch(time.Minute, func() {}), "error no_consumer")
+	})
+}
+
+func TestSparseDeadLettersStayAnError(t *testing.T) {
+	setup{sub: topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}}.runWithHistory(t, func(f *fixture) {
+		step := 0
+		halfFailEverySixMinutes := func() {
+			step++
+			if step%12 == 0 {
+				f.sendMany(2)
+				f.failFirstAndFinishRest()
+			}
+		}
+		f.watch(30*time.Minute, halfFailEverySixMinutes)
+		f.wantHarm(f.watch(time.Hour, halfFailEverySixMinutes), "error dead_letters")
+		f.wantHarm(f.watch(15*time.Minute, func() {}), "error dead_letters", "warning dead_letters")
+	})
+}
+
+func TestExpiryOfMessagesFromBeforeTheSubscriptionIsNotItsLoss(t *testing.T) {
+	setup{topic: topics.Config{DefaultTTL: time.Minute}}.runWithHistory(t, func(f *fixture) {
+		f.send("a")
+		f.Send(f.topic, produce.Message{Body: []byte("short")}, produce.Message{Body: []byte("long"), TTL: 2 * time.Minute})
+		f.Advance(time.Second)
+		f.Must(f.Topics.DeleteSubscription(f.T.Context(), f.topic, "worker"))
+		f.Must(f.Topics.CreateSubscription(f.T.Context(), f.topic, "worker", topics.SubscriptionConfig{}, topics.Start{Kind: topics.StartEarliest}))
+		f.wantHarm(f.watch(3*time.Minute, func() {}))
+		f.wantHarm(f.watch(time.Minute, func() { f.claim(10) }))
+		f.send("a")
+		f.wantHarm(f.watch(time.Minute, func() {}), "error no_consumer")
 	})
 }
 

@@ -31,8 +31,7 @@ func (s *Service) findSuccess(ctx context.Context, e *backlog.Examination, f *Fa
 	if f.Flow.Window == 0 {
 		return
 	}
-	dropped := f.Dropped - min(f.Dropped, earlier.Dropped)
-	finished := f.Flow.Finished - min(f.Flow.Finished, dropped)
+	finished := excess(f.Flow.Finished, excess(f.Dropped, earlier.Dropped))
 	maySkip := len(f.Subscription.Filter.Headers) > 0 || earlier.NextExpiry != 0 && earlier.NextExpiry <= f.Now
 	if maySkip && finished > f.DeadLettered.DuringFlow && (diagnosis{Facts: f}).mayAllFail() {
 		ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
@@ -50,11 +49,5 @@ func (s *Service) findSuccess(ctx context.Context, e *backlog.Examination, f *Fa
 
 // mayAllFail reports whether enough deliveries fail for it to matter whether any succeeds.
 func (d diagnosis) mayAllFail() bool {
-	return d.Failing >= minFailing && d.MostFailures >= persistentFailures || d.onlyDeadLetters() ||
-		d.DeadLettered.Messages >= minBacklog && d.Now.Sub(d.DeadLettered.Last) < historyInterval
-}
-
-// onlyDeadLetters reports whether the last few messages have all ended as dead letters, and recently.
-func (d diagnosis) onlyDeadLetters() bool {
-	return d.DeadLettered.SinceSuccess >= minFailing && d.Now.Sub(d.DeadLettered.Last) < reportFinishedFor
+	return d.Failing >= minFailing && d.MostFailures >= persistentFailures || d.DeadLettered.Messages >= minFailing && d.DeadLettered.Recent > 0
 }

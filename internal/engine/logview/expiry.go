@@ -8,8 +8,8 @@ import (
 // ExpiredRange is a range of messages that a scan has discarded because their time to live had ended.
 type ExpiredRange struct {
 	record.OffsetRange
-	// At is when the last of them expired.
-	At queue.Millis
+	// Visible is when they became visible, and At when the last of them expired.
+	Visible, At queue.Millis
 	// Failed is set if they had been delivered before.
 	Failed bool
 }
@@ -17,7 +17,7 @@ type ExpiredRange struct {
 // NoteExpired records that a scan discards r.
 func (v *View) NoteExpired(r ExpiredRange) {
 	if n := len(v.Expired); n > 0 {
-		if last := &v.Expired[n-1]; last.Hi == r.Lo && last.At == r.At && last.Failed == r.Failed {
+		if last := &v.Expired[n-1]; last.Hi == r.Lo && last.Visible == r.Visible && last.At == r.At && last.Failed == r.Failed {
 			last.Hi = r.Hi
 			return
 		}

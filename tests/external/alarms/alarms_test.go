@@ -73,16 +73,13 @@ func simulate(t *testing.T, workloads []workload) (observations []observation) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// The client closes idle connections first. On the fake clock, the server could close one at the moment of a request.
-		transport := &http.Transport{
-			DialContext: listener.DialContext, MaxIdleConnsPerHost: 100, DisableCompression: true, IdleConnTimeout: 47 * time.Second,
-		}
+		// On the fake clock, the server could close an idle connection at the very moment of a request.
+		transport := &http.Transport{DialContext: listener.DialContext, DisableKeepAlives: true, DisableCompression: true}
 		ctx, stop := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		defer func() {
 			stop()
 			running.Wait()
-			transport.CloseIdleConnections()
 			_ = s.Close(context.Background())
 		}()
 		newApp := func(name string) *app {

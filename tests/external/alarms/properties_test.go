@@ -34,6 +34,8 @@ type scenario struct {
 	// failing is the percentage of messages whose first failures attempts fail.
 	failing, failures int
 	deadLetters       bool
+	// ttl is the topic's time to live, or 0.
+	ttl time.Duration
 	// The worker runs for uptime, stops for downtime, and so on.
 	uptime, downtime time.Duration
 }
@@ -48,6 +50,7 @@ func generate(r *rand.Rand) scenario {
 		failing:     pick(r, 0, 5, 50),
 		failures:    pick(r, 1, 3, 1000),
 		deadLetters: pick(r, false, true),
+		ttl:         pick(r, 0, 0, 3*time.Minute),
 		uptime:      pick(r, 2*time.Minute, 10*time.Minute),
 		downtime:    pick(r, 0, 0, 45*time.Second, 4*time.Minute, 14*time.Minute),
 	}
@@ -81,6 +84,15 @@ func (o *outcomes) note(times map[int]time.Duration, n int) {
 	times[n] = time.Since(o.start)
 }
 
+// expire counts the messages that no handler has finished as lost at the end of their time to live.
+func (o *outcomes) expire(ttl time.Duration) {
+	for n, sent := range o.sent {
+		if _, finished := o.finished[n]; !finished && ttl > 0 && sent+ttl <= duration {
+			o.finished[n], o.lost = sent+ttl, append(o.lost, sent+ttl)
+		}
+	}
+}
+
 // harmedAt reports whether a message was older than limit at the time, or had just been lost.
 func (o *outcomes) harmedAt(at, limit time.Duration) bool {
 	for n, sent := range o.sent {
@@ -101,6 +113,31 @@ func (o *outcomes) firstHarm(limit time.Duration) (at time.Duration) {
 		at += scrapeInterval
 	}
 	return at
+}
+
+// harmedUntil counts the messages that have been late or lost up to the time.
+func (o *outcomes) harmedUntil(at, limit time.Duration) (n int) {
+	for i, sent := range o.sent {
+		if at > sent+limit && cmp.Or(o.finished[i], at) > sent+limit {
+			n++
+		}
+	}
+	for _, lost := range o.lost {
+		if lost <= at {
+			n++
+		}
+	}
+	return n
+}
+
+// timeWithLessHarm returns for how long fewer messages had been harmed than in the other workload.
+func (o *outcomes) timeWithLessHarm(other *outcomes, limit time.Duration) (total time.Duration) {
+	for at := time.Duration(0); at <= duration; at += scrapeInterval {
+		if o.harmedUntil(at, limit) < other.harmedUntil(at, limit) {
+			total += scrapeInterval
+		}
+	}
+	return total
 }
 
 // incident returns the time from which an alert must fire until the harm has ended, if it lasts or recurs for long enough.
@@ -133,13 +170,14 @@ func (s scenario) workload(name string, o *outcomes) workload {
 			a.put(a.name+".failed/subscriptions/redrive", `{}`)
 			settings += fmt.Sprintf(`, "max_deliveries": %d, "dead_letter_topic": %q`, maxDeliveries, a.name+".failed")
 		}
-		a.create(`{}`, "{"+settings+"}")
+		a.create(fmt.Sprintf(`{"default_ttl": %v}`, s.ttl.Seconds()), "{"+settings+"}")
 		a.every(s.period, func() {
 			o.note(o.sent, int(a.produced.Load())+1)
 			a.produce(1)
 		})
 		handle := func(_ context.Context, m *client.Received) error {
 			if !a.sleep(s.handlerTime) {
+				o.note(o.finished, number(m)) // it is in flight at the end of the run
 				return a.ctx.Err()
 			}
 			// A greater share of failing messages includes those of a smaller one.
@@ -160,7 +198,7 @@ func (s scenario) workload(name string, o *outcomes) workload {
 	}}
 }
 
-func TestAlertProperties(t *testing.T) {
+func TestAlertProperties_Smoke(t *testing.T) {
 	r := seed.Rand(t)
 	var workloads []workload
 	// Few seeds would generate lateness that ends and recurs.
@@ -180,6 +218,7 @@ func TestAlertProperties(t *testing.T) {
 	var healthy, incidents int
 	for i, s := range scenarios {
 		w, limit := workloads[i], cmp.Or(s.maxLatency, queue.DefaultMaxLatency)
+		truth[i].expire(s.ttl)
 		from, to := truth[i].incident(limit)
 		switch {
 		case to > from: // if messages keep being late or lost, some alert fires without a gap
@@ -191,11 +230,18 @@ func TestAlertProperties(t *testing.T) {
 			expectations = append(expectations, expectNone(everFired(w.topics())))
 		}
 		if i%2 == 1 { // a worse incident never alerts less
-			// Its harm may begin later, as when slower handlers take longer to exhaust the attempts of a message.
-			allowed := timingNoise + max(0, truth[i].firstHarm(limit)-truth[i-1].firstHarm(limit))
-			for _, severity := range []string{"", `severity="critical",`} {
+			// Its harm may come later, as when slower handlers take longer to exhaust the attempts of a message. Any alert needs
+			// one harmed message, and a critical one may need several.
+			critical := truth[i].timeWithLessHarm(&truth[i-1], limit)
+			if s.deadLetters { // they must last for two minutes, and none arises while the worker is down
+				critical += scenarios[i-1].downtime
+			}
+			for severity, later := range map[string]time.Duration{
+				"":                     max(0, truth[i].firstHarm(limit)-truth[i-1].firstHarm(limit)),
+				`severity="critical",`: critical,
+			} {
 				expectations = append(expectations, expectNone(fmt.Sprintf("%s - %s > %d",
-					scrapesFiring(workloads[i-1], severity), scrapesFiring(w, severity), allowed/scrapeInterval)))
+					scrapesFiring(workloads[i-1], severity), scrapesFiring(w, severity), (timingNoise+later)/scrapeInterval)))
 			}
 		}
 		t.Logf("%s: %+v, incident from %v to %v: %s", w.name, s, from, to, problemHistory(w, observations))
