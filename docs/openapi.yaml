@@ -1691,6 +1691,30 @@ paths:
           description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
         default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/readers/{group}/dismiss:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/GroupPath"
+    post:
+      operationId: dismissGroupProblem
+      tags: [read]
+      summary: Dismiss the problem `group_dropped`.
+      description: |
+        The problem returns when the group loses further messages. No checkpoint changes, and neither does `dropped_unread`.
+        Below format level 2, the request fails with `conflict`.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/GroupDismissRequest" }
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/ReaderGroup" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/readers/{group}/join:
     parameters:
       - $ref: "#/components/parameters/TopicPath"
@@ -3644,6 +3668,7 @@ components:
         since: { $ref: "#/components/schemas/Time" }
         message: { $ref: "#/components/schemas/PendingMessage" }
         detail: { type: string, description: "The last error of a failing trigger, or the most common reason of dead letters. Absent for the `monitor` right." }
+        group: { type: string, description: "The reader group that has the problem `group_behind` or `group_dropped`." }
         holds_dead_letters: { type: boolean, description: "Set on `no_consumer` if the messages are dead letters, which wait for an operator rather than a consumer." }
     DismissRequest:
       type: object
@@ -3653,6 +3678,14 @@ components:
       required: [code]
       properties:
         code: { type: string, enum: [dropped, dead_letters, cursor_ahead], description: The problem to dismiss. }
+    GroupDismissRequest:
+      type: object
+      additionalProperties: false
+      examples:
+        - {code: group_dropped}
+      required: [code]
+      properties:
+        code: { type: string, enum: [group_dropped], description: The problem to dismiss. }
     ConsumerStatus:
       type: object
       description: |

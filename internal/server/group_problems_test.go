@@ -1,6 +1,7 @@
 package server
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/readers"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
@@ -84,19 +86,114 @@ func TestLateReaderGroups(t *testing.T) {
 	})
 }
 
-func TestReaderGroupLosesMessages(t *testing.T) {
-	withCurrentFormat(t, func(t *testing.T, w *fixture) {
+// wantGroupProblems expects the problems of the group g of the topic t, each as "SEVERITY CODE MESSAGES". They come from a new
+// process, which has only the stored data.
+func (w *fixture) wantGroupProblems(want ...string) {
+	w.t.Helper()
+	store, ids, clock, logger := w.current().sys.Shared()
+	sys := system.New(system.Deps{Meta: store, Blob: w.options.Blob, IDs: ids, Clock: clock, Logger: logger})
+	m, err := sys.Topics.Reload(w.t.Context(), "t")
+	w.ok(err)
+	groups, err := sys.Diagnose.Groups(w.t.Context(), m)
+	w.ok(err)
+	var got []string
+	for i := range groups {
+		for _, p := range sys.Diagnose.GroupProblems(&groups[i], "t") {
+			got = append(got, fmt.Sprint(p.Severity, " ", p.Code, " ", p.Messages))
+		}
+	}
+	if !slices.Equal(got, want) {
+		w.t.Errorf("got the problems %q, want %q", got, want)
+	}
+}
+
+// withShortRetention runs a test on a topic t that keeps messages for a minute, and has a group g.
+func withShortRetention(t *testing.T, test func(*fixture)) {
+	withCurrentFormat(t, func(_ *testing.T, w *fixture) {
 		w.do("PUT", "/v1/topics/t", `{"retention":{"age":60}}`)
 		w.readUpTo("t", "g", 0)
+		test(w)
+	})
+}
+
+func TestReaderGroupLosesMessages(t *testing.T) {
+	withShortRetention(t, func(w *fixture) {
+		time.Sleep(time.Hour)
 		w.sendBodies("t", 1, 1)
 		w.wantProblems()
+		time.Sleep(61 * time.Second)
+		w.wantGroupProblems("error group_dropped 2")
+		time.Sleep(time.Minute)
+		w.wantProblems("code=group_dropped,reader_group=g,severity=error,topic=t")
+		time.Sleep(5 * time.Minute)
+		w.wantProblems("code=group_dropped,reader_group=g,severity=warning,topic=t")
+		w.wantAlarms("t", map[string]string{"reader group t/g": "group_dropped"})
+		w.readUpTo("t", "g", 2)
+		w.wantGroupProblems("warning group_dropped 2")
+		time.Sleep(24 * time.Hour)
+		w.wantGroupProblems()
+	})
+}
+
+func TestLossOfAReaderGroupThatKeepsReading(t *testing.T) {
+	withShortRetention(t, func(w *fixture) {
+		for i, want := range []string{"warning group_dropped 1", "warning group_dropped 2", "error group_dropped 3", "error group_dropped 4"} {
+			w.sendBodies("t", 1)
+			time.Sleep(70 * time.Second)
+			report := w.join("t", "g", time.Minute)
+			at := &report.Positions[0]
+			at.Offset = queue.Offset(i + 1)
+			report.DroppedBefore = map[queue.SegmentID]queue.Offset{at.Segment: at.Offset}
+			w.ok(w.current().sys.Readers.Checkpoint(w.t.Context(), report))
+			w.wantGroupProblems(want)
+		}
+	})
+}
+
+func TestDismissingTheLossOfAReaderGroup(t *testing.T) {
+	withShortRetention(t, func(w *fixture) {
+		w.sendBodies("t", 1, 1)
 		time.Sleep(2 * time.Minute)
 		w.wantProblems("code=group_dropped,reader_group=g,severity=error,topic=t")
-		time.Sleep(16 * time.Minute)
-		w.wantProblems("code=group_dropped,reader_group=g,severity=warning,topic=t")
-		w.readUpTo("t", "g", 2)
-		time.Sleep(time.Minute)
+		if group := w.do("POST", "/v1/topics/t/readers/g/dismiss", `{"code":"group_dropped"}`); !strings.Contains(group, `"dropped_unread":2`) {
+			w.t.Errorf("got %s, want the count to remain", group)
+		}
+		w.wantGroupProblems()
 		w.wantProblems()
+		w.sendBodies("t", 1)
+		time.Sleep(2 * time.Minute)
+		w.wantGroupProblems("error group_dropped 1")
+	})
+}
+
+func TestMessagesFromBeforeAReaderGroupAreNotItsLoss(t *testing.T) {
+	withCurrentFormat(t, func(_ *testing.T, w *fixture) {
+		w.do("PUT", "/v1/topics/t", `{"retention":{"age":600}}`)
+		w.sendBodies("t", 1)
+		time.Sleep(9 * time.Minute)
+		w.readUpTo("t", "g", 0)
+		time.Sleep(61 * time.Second)
+		w.wantGroupProblems()
+	})
+}
+
+func TestStoredLossOfAReaderGroup(t *testing.T) {
+	withShortRetention(t, func(w *fixture) {
+		sys := w.current().sys
+		m, err := sys.Topics.Reload(w.t.Context(), "t")
+		w.ok(err)
+		store := func(history string) {
+			w.ok(sys.Readers.UpdateAdvisory(w.t.Context(), m, "g", func(g *record.ReaderGroup) (err error) {
+				g.DroppedUnread = 7
+				g.Advisory, err = g.Advisory.With(record.FormatAdvisory, 1, history)
+				return err
+			}))
+		}
+		store("malformed")
+		w.wantGroupProblems() // an earlier version has counted the loss, at an unknown time
+		now := time.Now().UnixMilli()
+		store(fmt.Sprintf(`{"loss":{"total":7,"at":%d,"since":%d,"dismissed":4}}`, now, now-180_000))
+		w.wantGroupProblems("error group_dropped 3")
 	})
 }
 

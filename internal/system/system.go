@@ -311,7 +311,7 @@ func New(d Deps) *System {
 	})
 	s.Diagnose = diagnose.New(diagnose.Deps{
 		Meta: d.Meta, Damage: s.Damage, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,
-		Rates: s.Consume.Rates, Quota: s.Quota,
+		Rates: s.Consume.Rates, Quota: s.Quota, Readers: s.Readers,
 	})
 	s.Diagnose.DefaultMaxLatency = d.DefaultMaxLatency
 	s.Maintenance = maintenance.New(maintenance.Deps{

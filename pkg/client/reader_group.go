@@ -32,6 +32,13 @@ func (c *Client) DeleteReaderGroup(ctx context.Context, topic, group string) err
 	return c.onGroup(ctx, topic, group, &request{op: "delete reader group", method: http.MethodDelete})
 }
 
+// DismissGroupProblem ends the problem wire.ProblemGroupDropped of a reader group, until it loses further messages.
+func (c *Client) DismissGroupProblem(ctx context.Context, topic, group, code string) (*ReaderGroup, error) {
+	out := new(ReaderGroup)
+	req := &request{op: "dismiss problem", method: http.MethodPost, in: wire.GroupDismissRequest{Code: code}, out: out}
+	return out, c.onGroup(ctx, topic, group, req, "dismiss")
+}
+
 // ListReaderGroups iterates over a topic's reader groups, sorted by name.
 func (c *Client) ListReaderGroups(ctx context.Context, topic string) iter.Seq2[*ReaderGroupEntry, error] {
 	if err := queue.ValidateTopicName("topic", topic); err != nil {
@@ -41,11 +48,11 @@ func (c *Client) ListReaderGroups(ctx context.Context, topic string) iter.Seq2[*
 		func(page *wire.ReaderGroupList) ([]ReaderGroupEntry, string) { return page.Groups, page.NextCursor })
 }
 
-func (c *Client) onGroup(ctx context.Context, topic, group string, r *request) error {
+func (c *Client) onGroup(ctx context.Context, topic, group string, r *request, suffix ...string) error {
 	if err := queue.ValidateSubscriptionName("group", group); err != nil {
 		return err
 	}
-	r.path = topicPath(topic, "readers", group)
+	r.path = topicPath(topic, append([]string{"readers", group}, suffix...)...)
 	return c.onTopic(ctx, topic, r)
 }
 

@@ -184,6 +184,7 @@ func Routes() []Route {
 		{"GET", topic + "/readers", consume, paged(), observers, "listReaderGroups"},
 		{"GET", group, consume, nil, observers, "getReaderGroup"},
 		{"DELETE", group, consume, nil, admins, "deleteReaderGroup"},
+		{"POST", group + "/dismiss", consume, nil, operators, "dismissGroupProblem"},
 		{"POST", group + "/join", consume, nil, consumers, "joinReaderGroup"},
 		{"POST", group + "/heartbeat", consume, nil, consumers, "heartbeat"},
 		{"POST", group + "/checkpoint", consume, nil, consumers, "checkpoint"},

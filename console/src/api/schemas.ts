@@ -615,6 +615,7 @@ export type Problem = {
     since?: string;
     message?: PendingMessage;
     detail?: string;
+    group?: string;
     holds_dead_letters?: boolean;
 };
 

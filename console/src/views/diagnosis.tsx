@@ -1,6 +1,6 @@
 // Explains why a subscription does not deliver its messages.
 import { PauseButton } from "../actions/delivery";
-import { DismissButton } from "../actions/dismiss";
+import { DismissButton, DismissGroupLossButton } from "../actions/dismiss";
 import { PendingButtons } from "../actions/pending";
 import type { Notice, PendingMessage, Problem, Subscription } from "../api/types";
 import { duration, now } from "../lib/format";
@@ -140,7 +140,7 @@ export function Notices({ notices = [] }: { notices?: Notice[] }) {
 }
 
 /** The problems of the server and of a topic have no subscription. */
-export function ProblemCallout({ subscription, problem }: { subscription?: Subscription; problem: Problem }) {
+export function ProblemCallout({ subscription, topic, problem }: { subscription?: Subscription; topic?: string; problem: Problem }) {
   return (
     <Callout tone={toneOf(problem)} icon={isHarm(problem) ? undefined : "clock"}>
       <div class="row">
@@ -173,6 +173,7 @@ export function ProblemCallout({ subscription, problem }: { subscription?: Subsc
       <div class="row">
         {problem.command && <Command text={problem.command} />}
         {subscription && <ProblemActions subscription={subscription} problem={problem} />}
+        {topic && problem.group && problem.code === "group_dropped" && <DismissGroupLossButton topic={topic} group={problem.group} />}
       </div>
     </Callout>
   );

@@ -100,7 +100,7 @@ function Status({ topic }: { topic: Topic }) {
         </Stat>
       </dl>
       {ownRow?.problems?.map((problem) => (
-        <ProblemCallout problem={problem} />
+        <ProblemCallout topic={name} problem={problem} />
       ))}
       <Notices notices={topic.notices} />
       <Card title="Subscriptions" tools={create}>

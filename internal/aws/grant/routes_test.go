@@ -60,12 +60,13 @@ func pinnedGrants(t *testing.T) map[string]pinned {
 		"consume": {right(httpapi.RightConsume), "openapi " + monitor + content + settling + member, lists + "getOverview"},
 		"read":    {right(httpapi.RightRead), "openapi " + readOnly, allLists},
 		"monitor": {right(httpapi.RightMonitor), "openapi dryRunSubscription " + monitor, allLists},
-		"operate": {right(httpapi.RightOperate), "openapi dryRunSubscription dismissProblem " + monitor + pausing, allLists},
+		"operate": {right(httpapi.RightOperate), "openapi dryRunSubscription dismissProblem dismissGroupProblem " + monitor + pausing, allLists},
 		"admin": {
 			right(httpapi.RightAdmin),
 			"openapi " + readOnly + sending + delayed + settling + member + pausing + `createTopic updateTopic deleteTopic splitSegment
 				mergeSegments sealTopic truncateTopic fenceTopic deleteLink setSchedule deleteSchedule deleteSubscription seek changePending
-				purgeTopic purgeSubscription dismissProblem getTrigger deleteTrigger listTriggers cancelRedrive deleteReaderGroup`,
+				purgeTopic purgeSubscription dismissProblem getTrigger deleteTrigger listTriggers cancelRedrive deleteReaderGroup
+				dismissGroupProblem`,
 			allLists + "renameTopic forkTopic setLink createSubscription updateSubscription startRedrive setTrigger health ready",
 		},
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/presence"
 	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
+	"github.com/spillway-mq/spillway/internal/engine/readers"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/store/damage"
@@ -42,6 +43,7 @@ type Deps struct {
 	Presence *presence.Tracker
 	Rates    *ratelimit.Limiter
 	Quota    *quota.Service
+	Readers  *readers.Service
 }
 
 // Service diagnoses subscriptions. It is safe for concurrent use.

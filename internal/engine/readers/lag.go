@@ -28,6 +28,11 @@ type Lag struct {
 	// Dropped counts all messages that were dropped before the group read them. DroppedAhead counts those of them that no
 	// checkpoint has passed, so that no reader knows of the gap yet.
 	Dropped, DroppedAhead uint64
+	// LastDrop is the latest time at which Dropped can have grown, and NewestDropped the latest time at which one of those
+	// messages can have become visible. LastDrop is 0 if an earlier version has counted them all.
+	LastDrop, NewestDropped queue.Millis
+	// Advisory is the advisory section of the group's record.
+	Advisory record.Advisory
 }
 
 // Lags returns the lags of a topic's first groups by name. It makes no store call for a topic that never had a group.
@@ -49,12 +54,27 @@ func (s *Service) Lags(ctx context.Context, m *topics.Map) ([]Lag, error) {
 	return lags, nil
 }
 
+// Lag returns the lag of one group. Errors are as for Status.
+func (s *Service) Lag(ctx context.Context, m *topics.Map, name string) (Lag, error) {
+	g, err := s.loadExisting(ctx, m.Name, m, name)
+	if err != nil {
+		return Lag{}, err
+	}
+	return g.lag(ctx)
+}
+
 func (g *group) lag(ctx context.Context) (Lag, error) {
 	st, heads, err := g.status(ctx)
 	if err != nil {
 		return Lag{}, err
 	}
-	lag := Lag{Group: g.Name, Created: g.Created, Dropped: st.DroppedUnread, DroppedAhead: st.DroppedUnread - g.DroppedUnread}
+	lag := Lag{
+		Group: g.Name, Created: g.Created, Advisory: g.Advisory,
+		Dropped: st.DroppedUnread, DroppedAhead: st.DroppedUnread - g.DroppedUnread,
+	}
+	if lag.LastDrop, lag.NewestDropped, err = g.dropTimes(ctx, &st, heads); err != nil {
+		return Lag{}, err
+	}
 	for _, member := range g.members {
 		lag.LeasesEnd = max(lag.LeasesEnd, member.Seen.Add(member.TTL))
 	}
@@ -80,6 +100,50 @@ func (g *group) lag(ctx context.Context) (Lag, error) {
 		}
 	}
 	return lag, nil
+}
+
+// dropTimes returns Lag.LastDrop and Lag.NewestDropped. It reads nothing unless the group has lost messages.
+func (g *group) dropTimes(ctx context.Context, st *Status, heads map[queue.SegmentID]*record.Head) (last, newest queue.Millis, _ error) {
+	if st.DroppedUnread == g.DroppedUnread {
+		// The topic's later drops are of messages that the group has read.
+		return g.GapPassed(), g.GapPassed(), nil
+	}
+	retained, err := g.s.Topics.Retained(ctx, g.m)
+	if err != nil {
+		return 0, 0, err
+	}
+	age := g.m.Topic.Config.Retention.Age
+	last, newest = g.m.Topic.Modified, g.m.Topic.Modified // lowering the retention age drops messages at once
+	for reason, dropped := range retained.Dropped {
+		switch reason {
+		case record.DropExpired: // not a loss
+		case record.DropAge:
+			last, newest = max(last, dropped.Last), max(newest, dropped.Last.Add(-age))
+		case record.DropBytes, record.DropConsumed, record.DropTruncated:
+			last, newest = max(last, dropped.Last), max(newest, dropped.Last)
+		}
+	}
+	// Messages past the retention age are lost before the compactor drops them.
+	pages := 0
+	for i, checkpoint := range g.checkpoints() {
+		h, first := heads[checkpoint.Segment], st.Segments[i].Offset
+		if h == nil || first <= max(checkpoint.Offset, h.Start) {
+			continue
+		}
+		if first <= h.TailFirst {
+			pages++
+			if pages > maxLagPages {
+				now := g.s.Clock.Millis()
+				return now, max(newest, now.Add(-age)), nil
+			}
+		}
+		visible, err := g.s.Topics.VisibleAt(ctx, h, first-1)
+		if err != nil {
+			return 0, 0, err
+		}
+		last, newest = max(last, visible.Add(age)), max(newest, visible)
+	}
+	return last, newest, nil
 }
 
 // Checkpoints has a group's checkpoint in each segment that it has not finished.

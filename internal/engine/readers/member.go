@@ -330,7 +330,7 @@ func (s *Service) Checkpoint(ctx context.Context, r Report) error {
 			if g, err = s.loadExisting(ctx, r.Topic.Name, m, r.Group); err != nil {
 				return err
 			}
-			g.DroppedUnread, g.changed = g.DroppedUnread+dropped, true
+			g.addDropped(dropped)
 		}
 		return g.save(ctx, s.renew(self))
 	})

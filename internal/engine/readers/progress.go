@@ -193,9 +193,16 @@ func (p *progress) countDropped(ctx context.Context, h *record.Head, moved recor
 	}
 	below, err := p.m.DroppedBelow(ctx, h, moved.Lo, p.s.Topics.Retained)
 	if end := min(max(below, reported), moved.Hi); err == nil && end > moved.Lo {
-		p.DroppedUnread, p.changed = p.DroppedUnread+uint64(end-moved.Lo), true
+		p.addDropped(uint64(end - moved.Lo))
 	}
 	return err
+}
+
+func (p *progress) addDropped(messages uint64) {
+	p.DroppedUnread, p.changed = p.DroppedUnread+messages, true
+	if p.m.Topic.IsMonitored(record.MonitoredGroups) { // implies that the format level allows advisory data
+		p.SetGapPassed(p.s.Clock.Millis())
+	}
 }
 
 // droppedAhead returns the first readable offset after a checkpoint, and how many dropped messages lie before it.

@@ -23,7 +23,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
-	"github.com/spillway-mq/spillway/internal/engine/readers"
 	"github.com/spillway-mq/spillway/internal/engine/schedule"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -38,7 +37,6 @@ type Services struct {
 	Topics    *topics.Service
 	Delay     *delay.Service
 	Diagnose  *diagnose.Service
-	Readers   *readers.Service
 	Schedules *schedule.Service
 	// Calls returns the number of store calls that the services have made.
 	Calls func() int64

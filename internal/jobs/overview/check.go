@@ -70,7 +70,7 @@ func (r *checker) checkTopic(
 	}
 	var groups []diagnose.GroupFacts
 	if err == nil {
-		groups, err = r.checkGroups(ctx, st.Map, t.Groups)
+		groups, err = r.Diagnose.Groups(ctx, st.Map)
 	}
 	var problems []topicProblem
 	if err == nil {

@@ -10,26 +10,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// checkGroups reads a topic's reader groups. It compares their losses with the previous check, because the store has no time for them.
-func (r *checker) checkGroups(ctx context.Context, m *topics.Map, previous []diagnose.GroupFacts) ([]diagnose.GroupFacts, error) {
-	lags, err := r.Readers.Lags(ctx, m)
-	if err != nil || len(lags) == 0 {
-		return nil, err
-	}
-	groups := make([]diagnose.GroupFacts, len(lags))
-	for i, lag := range lags {
-		g := diagnose.GroupFacts{Lag: lag, Now: r.cache.clock.Millis()}
-		if k := slices.IndexFunc(previous, func(p diagnose.GroupFacts) bool { return p.Group == lag.Group && p.Created == lag.Created }); k >= 0 {
-			g.LostAt = previous[k].LostAt
-			if lag.Dropped > previous[k].Dropped {
-				g.LostAt = g.Now
-			}
-		}
-		groups[i] = g
-	}
-	return groups, nil
-}
-
 // checkOwnProblems returns the problems of a topic, its reader groups and its schedules, errors first.
 func (r *checker) checkOwnProblems(ctx context.Context, m *topics.Map, groups []diagnose.GroupFacts) ([]topicProblem, error) {
 	var usage quota.Usage

@@ -160,6 +160,22 @@ func (s *server) deleteGroup(c *requestContext) error {
 	return c.noContent(s.sys.Readers.Delete(c.Context(), c.topic, c.group))
 }
 
+func (s *server) dismissGroupProblem(c *requestContext, in *wire.GroupDismissRequest) error {
+	AddAuditDetails(c.w, "problem", in.Code)
+	if err := s.sys.Diagnose.DismissGroupProblem(c.Context(), c.topic, c.group, in.Code); err != nil {
+		return err
+	}
+	return s.writeChangedGroup(c)
+}
+
+// writeChangedGroup responds to a request that has changed a group.
+func (s *server) writeChangedGroup(c *requestContext) error {
+	if m, err := s.sys.Topics.Open(c.Context(), c.topic); err == nil {
+		s.sys.Overview.TopicChanged(m.ID()) // the monitor does not listen to the writes of groups, which are frequent
+	}
+	return queue.Unsure(s.getGroup(c), true)
+}
+
 func (s *server) follow(c *requestContext, in *wire.FollowRequest) error {
 	switch {
 	case in.Cursor != "" && in.Start != nil:

@@ -12,6 +12,8 @@ type Problem struct {
 	Action string `json:"action"`
 	// Command is a command line that performs or begins the action, if there is one.
 	Command string `json:"command,omitempty"`
+	// Group is the reader group that has the problem, if one does.
+	Group string `json:"group,omitempty"`
 	// Messages is the number of affected messages, if it is known.
 	Messages uint64 `json:"messages,omitempty"`
 	// Since is when the problem began, if that is known.
@@ -98,5 +100,11 @@ const (
 // DismissRequest is the body of a request to dismiss a problem.
 type DismissRequest struct {
 	// Code is ProblemDropped, ProblemDeadLetters or ProblemCursorAhead.
+	Code string `json:"code"`
+}
+
+// GroupDismissRequest is the body of a request to dismiss a problem of a reader group.
+type GroupDismissRequest struct {
+	// Code is ProblemGroupDropped.
 	Code string `json:"code"`
 }

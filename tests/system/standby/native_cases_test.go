@@ -178,6 +178,7 @@ func readerCases() []testCase {
 		{request: call("heartbeat", report), prepare: joined, frequent: true},
 		{request: call("checkpoint", report), prepare: joined, frequent: true},
 		{request: call("leaveReaderGroup", report), prepare: joined},
+		{request: call("dismissGroupProblem", `{"code":"group_dropped"}`), prepare: joined},
 		{request: call("deleteReaderGroup", ""), prepare: joined},
 	}
 }

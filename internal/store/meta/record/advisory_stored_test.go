@@ -18,6 +18,10 @@ func TestStoredAdvisoryEntries(t *testing.T) {
 	if got := sub.Started(); got != 1767398400000 {
 		t.Errorf("the subscription started at %d, want 1767398400000", got)
 	}
+	group := record.ReaderGroup{Advisory: decode("\x02\x0d1767398400000")}
+	if got := group.GapPassed(); got != 1767398400000 {
+		t.Errorf("the group passed a gap at %d, want 1767398400000", got)
+	}
 	for stored, want := range map[string][2]bool{"\x03\x011": {true, false}, "\x04\x011": {false, true}} {
 		topic := record.Topic{Advisory: decode(stored)}
 		if got := [2]bool{topic.IsMonitored(record.MonitoredGroups), topic.IsMonitored(record.MonitoredSchedules)}; got != want {

@@ -495,6 +495,7 @@ class Problem(TypedDict):
     since: NotRequired[str]
     message: NotRequired[PendingMessage]
     detail: NotRequired[str]
+    group: NotRequired[str]
     holds_dead_letters: NotRequired[bool]
 
 

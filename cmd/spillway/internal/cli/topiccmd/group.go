@@ -14,7 +14,7 @@ import (
 
 // GroupCommand returns `spillway group`.
 func GroupCommand(env *app.Env) *cobra.Command {
-	c := app.AsGroup(&cobra.Command{Use: "group", Short: "List, show and delete reader groups (read --group creates them)"})
+	c := app.AsGroup(&cobra.Command{Use: "group", Short: "Inspect and manage reader groups (read --group creates them)"})
 	list := env.APICommand("list TOPIC", "List the reader groups of a topic", func(ctx context.Context, s *app.Connection, args []string) error {
 		return app.PrintAll(s, s.Client.ListReaderGroups(ctx, args[0]), []string{"GROUP", "CREATED"}, func(g *client.ReaderGroupEntry) []any {
 			return []any{g.Name, g.CreatedAt}
@@ -32,7 +32,24 @@ func GroupCommand(env *app.Env) *cobra.Command {
 		func(ctx context.Context, s *app.Connection, args []string) error {
 			return env.NotifyOnSuccess(s.Client.DeleteReaderGroup(ctx, args[0], args[1]), "deleted reader group %s of topic %s", args[1], args[0])
 		})
-	c.AddCommand(list, show, remove)
+	c.AddCommand(list, show, remove, groupDismiss(env))
+	return c
+}
+
+func groupDismiss(env *app.Env) *cobra.Command {
+	c := env.APICommand("dismiss TOPIC GROUP PROBLEM", "Dismiss the problem group_dropped",
+		func(ctx context.Context, s *app.Connection, args []string) error {
+			g, err := s.Client.DismissGroupProblem(ctx, args[0], args[1], args[2])
+			if err != nil {
+				return err
+			}
+			return s.PrintLine(g, "dismissed the problem %s of reader group %s of topic %s", args[2], args[1], args[0])
+		})
+	c.Long = c.Short + `.
+
+The problem describes a past loss, and is otherwise shown for a day. Dismissing it changes no checkpoint, and applies
+to all users and alerts. The problem returns when the group loses further messages.`
+	c.Example = "  spillway group dismiss articles index group_dropped"
 	return c
 }
 

@@ -1,0 +1,83 @@
+package diagnose
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// groupHistory is what the diagnosis of a reader group stores for later ones, which may run in other processes.
+type groupHistory struct {
+	Loss Loss `json:"loss,omitzero"`
+}
+
+// groupHistoryOf returns the stored history, or an empty one if it is missing or malformed.
+func groupHistoryOf(a record.Advisory) (h groupHistory) {
+	if json.Unmarshal([]byte(a.Get(record.GroupHistoryTag)), &h) != nil {
+		return groupHistory{}
+	}
+	return h
+}
+
+func (h groupHistory) storeIn(g *record.ReaderGroup) error {
+	encoded, err := json.Marshal(h)
+	if err == nil {
+		g.Advisory, err = g.Advisory.With(record.FormatAdvisory, record.GroupHistoryTag, string(encoded))
+	}
+	return err
+}
+
+// updateGroupHistory is like updateHistory. Groups are monitored only from record.FormatAdvisory, so it need not read the level.
+func (s *Service) updateGroupHistory(ctx context.Context, m *topics.Map, f *GroupFacts, h groupHistory) {
+	lossDue := f.Loss != h.Loss && (f.Loss.Total < h.Loss.Total || f.Now.Sub(h.Loss.At).Abs() >= historyInterval)
+	if !lossDue {
+		return
+	}
+	h.Loss = f.Loss
+	_ = s.Readers.UpdateAdvisory(ctx, m, f.Group, func(g *record.ReaderGroup) error {
+		if g.Created != f.Created || g.Advisory.Get(record.GroupHistoryTag) != f.Advisory.Get(record.GroupHistoryTag) {
+			return nil // another diagnosis or a dismissal came first
+		}
+		return h.storeIn(g)
+	})
+}
+
+// DismissGroupProblem ends the problem wire.ProblemGroupDropped for the messages that the group has lost so far.
+//
+// Errors: Invalid for another code; Conflict below record.FormatAdvisory; those of readers.Service.Status.
+func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code string) error {
+	if code != wire.ProblemGroupDropped {
+		return queue.Invalid("code", nil, "must be %s; other problems end with their cause", wire.ProblemGroupDropped)
+	}
+	m, err := s.Topics.Reload(ctx, topic)
+	if err != nil {
+		return err
+	}
+	lag, err := s.Readers.Lag(ctx, m, group)
+	if err != nil {
+		return err
+	}
+	level, err := record.ReadFormatLevel(ctx, s.Meta)
+	if err != nil {
+		return err
+	}
+	if level < record.FormatAdvisory {
+		return &queue.Error{
+			Op: "dismiss problem", Subject: group, Kind: queue.KindConflict,
+			Message: "dismissing a reader group's problem needs format level 2; see: spillway help format-level",
+		}
+	}
+	now := s.Readers.Clock.Millis()
+	return s.Readers.UpdateAdvisory(ctx, m, group, func(g *record.ReaderGroup) error {
+		if g.Created != lag.Created {
+			return nil // the loss was deleted with its group
+		}
+		h := groupHistoryOf(g.Advisory)
+		h.Loss = Loss{Total: lag.Dropped, Dismissed: lag.Dropped, At: now}
+		return h.storeIn(g)
+	})
+}
