@@ -1682,6 +1682,22 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/ReaderGroup" }
         default: { $ref: "#/components/responses/ErrorResponse" }
+    patch:
+      operationId: updateReaderGroup
+      tags: [read]
+      summary: Change the settings of a reader group.
+      requestBody:
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/ReaderGroupPatch" }
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/ReaderGroup" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
     delete:
       operationId: deleteReaderGroup
       tags: [read]
@@ -3554,12 +3570,21 @@ components:
         topic: { $ref: "#/components/schemas/Name" }
         created_at: { $ref: "#/components/schemas/Time" }
         members: { type: array, items: { $ref: "#/components/schemas/GroupMember" } }
+        max_latency: { type: number, format: double, description: "Absent unless set; the default is 900." }
         segments: { type: array, items: { $ref: "#/components/schemas/GroupSegment" }, description: "The unfinished segments, oldest first." }
         lag: { type: integer, format: int64, description: The number of messages after the checkpoints of these segments. }
         partial: { type: boolean, description: "More segments follow." }
         dropped_unread: { type: integer, format: int64, description: "Messages that truncation, a purge or retention dropped before the checkpoints had passed them." }
         removed_segments: { type: integer, format: int64, description: "Segments that retention removed before the group had finished them. Their messages are not counted." }
         sealed: { type: boolean, description: "The topic is sealed, and all of it was read." }
+    ReaderGroupPatch:
+      type: object
+      description: Omitted fields are left unchanged.
+      additionalProperties: false
+      examples:
+        - {max_latency: 93600}
+      properties:
+        max_latency: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds that a message may take from becoming due until a checkpoint has passed it, at least 5; 0 means the default of 900. Only the diagnosis uses it. Needs format level 2." }
     ReaderGroupEntry:
       type: object
       required: [name, created_at]

@@ -72,9 +72,9 @@ func TestLateReaderGroups(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		w.readUpTo("t", "new", 0) // its messages are old, but were not due before it existed
 		w.wantProblems(
-			"code=group_behind,reader_group=crashed,severity=error,topic=t", "code=group_behind,reader_group=left,severity=warning,topic=t", idle)
+			"code=group_behind,reader_group=crashed,severity=error,topic=t", "code=group_behind,reader_group=left,severity=error,topic=t", idle)
 		w.scrape(`reader_group_lag_messages{reader_group="left",topic="t"} 3`, `reader_group_lag_messages{reader_group="recent",topic="t"} 2`)
-		w.wantAlarms("t", map[string]string{"reader group t/crashed": "group_behind"})
+		w.wantAlarms("t", map[string]string{"reader group t/crashed": "group_behind", "reader group t/left": "group_behind"})
 		if page := w.do("GET", "/v1/overview", ""); strings.Count(page, `"topic":"t"`) != 2 || !strings.Contains(page, "group crashed is 3 messages behind") {
 			t.Errorf("got %s, want rows for the topic and the subscription", page)
 		}
@@ -98,13 +98,110 @@ func (w *fixture) wantGroupProblems(want ...string) {
 	w.ok(err)
 	var got []string
 	for i := range groups {
-		for _, p := range sys.Diagnose.GroupProblems(&groups[i], "t") {
+		for _, p := range groups[i].Problems("t") {
 			got = append(got, fmt.Sprint(p.Severity, " ", p.Code, " ", p.Messages))
 		}
 	}
 	if !slices.Equal(got, want) {
 		w.t.Errorf("got the problems %q, want %q", got, want)
 	}
+}
+
+func TestDeclaredMaxLatencyOfAReaderGroup(t *testing.T) {
+	for patch, limit := range map[string]time.Duration{
+		`{"max_latency":0}`: 15 * time.Minute, `{"max_latency":900}`: 15 * time.Minute,
+		`{"max_latency":60}`: time.Minute, `{"max_latency":93600}`: 26 * time.Hour,
+	} {
+		t.Run(patch, func(t *testing.T) {
+			withCurrentFormat(t, func(t *testing.T, w *fixture) {
+				w.do("PUT", "/v1/topics/t", `{}`)
+				w.readUpTo("t", "g", 0)
+				w.do("PATCH", "/v1/topics/t/readers/g", `{"max_latency":7200}`)
+				w.sendBodies("t", 1)
+				time.Sleep(limit - time.Second)
+				w.do("PATCH", "/v1/topics/t/readers/g", patch) // must not restart the message's age
+				w.readUpTo("t", "g", 0)
+				w.wantGroupProblems()
+				time.Sleep(2 * time.Second)
+				w.wantGroupProblems("error group_behind 1")
+				if page := w.do("GET", "/v1/overview", ""); !strings.Contains(page, "spillway group update t g --max-latency") {
+					t.Errorf("got %s, want an action that names the setting", page)
+				}
+			})
+		})
+	}
+}
+
+func TestTrendOfALateReaderGroup(t *testing.T) {
+	const backlog, minutes = 200, 30
+	for name, c := range map[string]struct {
+		arrive, read int // in each minute
+		leaves       bool
+		want         string
+	}{
+		"stuck":                   {want: "error"},
+		"too slow":                {arrive: 3, read: 2, want: "error"},
+		"only keeping pace":       {arrive: 3, read: 3, want: "error"},
+		"catching up":             {arrive: 2, read: 4, want: "warning"},
+		"catching up in sessions": {arrive: 2, read: 4, leaves: true, want: "warning"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCurrentFormat(t, func(_ *testing.T, w *fixture) {
+				w.do("PUT", "/v1/topics/t", `{}`)
+				w.readUpTo("t", "g", 0)
+				w.sendBodies("t", slices.Repeat([]int{1}, backlog)...)
+				for minute := 1; minute <= minutes; minute++ {
+					time.Sleep(time.Minute + time.Second)
+					for range c.arrive {
+						w.sendBodies("t", 1)
+					}
+					report := w.join("t", "g", time.Minute)
+					report.Positions[0].Offset = queue.Offset(minute * c.read)
+					w.ok(w.current().sys.Readers.Checkpoint(w.t.Context(), report))
+					if c.leaves {
+						w.ok(w.current().sys.Readers.Leave(w.t.Context(), report))
+					}
+					if minute < 15 {
+						w.wantGroupProblems()
+					} else {
+						w.wantGroupProblems(fmt.Sprint(c.want, " group_behind ", backlog+minute*(c.arrive-c.read)))
+					}
+				}
+				// Earlier progress does not excuse readers that have stopped.
+				for range 21 {
+					time.Sleep(time.Minute)
+					w.do("GET", "/v1/overview", "")
+				}
+				w.wantGroupProblems(fmt.Sprint("error group_behind ", backlog+minutes*(c.arrive-c.read)))
+			})
+		})
+	}
+}
+
+func TestStoredSamplesOfAReaderGroup(t *testing.T) {
+	withCurrentFormat(t, func(t *testing.T, w *fixture) {
+		w.do("PUT", "/v1/topics/t", `{}`)
+		w.readUpTo("t", "g", 0)
+		w.sendBodies("t", 1, 1)
+		time.Sleep(20 * time.Minute)
+		w.wantGroupProblems("error group_behind 2")
+		sys := w.current().sys
+		m, err := sys.Topics.Reload(t.Context(), "t")
+		w.ok(err)
+		before, err := sys.Readers.Lag(t.Context(), m, "g")
+		w.ok(err)
+		time.Sleep(time.Hour)
+		w.wantGroupProblems("error group_behind 2")
+		w.ok(sys.Readers.UpdateAdvisory(t.Context(), m, "g", func(g *record.ReaderGroup) (err error) {
+			if g.Advisory != before.Advisory {
+				t.Error("the history of an unchanged group was rewritten")
+			}
+			history := fmt.Sprintf(`{"samples":[{"at":%d,"unread":3,"appended":2,"epoch":%d}]}`, time.Now().UnixMilli()-60_000, m.Topic.Epoch)
+			g.Advisory, err = g.Advisory.With(record.FormatAdvisory, 1, history)
+			return err
+		}))
+		w.wantGroupProblems("warning group_behind 2")
+	})
 }
 
 // withShortRetention runs a test on a topic t that keeps messages for a minute, and has a group g.

@@ -19,12 +19,20 @@ type (
 	ReaderGroup = wire.ReaderGroup
 	// ReaderGroupEntry is a reader group in a listing.
 	ReaderGroupEntry = wire.ReaderGroupEntry
+	// ReaderGroupPatch changes the settings of a reader group.
+	ReaderGroupPatch = wire.ReaderGroupPatch
 )
 
 // GetReaderGroup returns a group's members, checkpoints and lag.
 func (c *Client) GetReaderGroup(ctx context.Context, topic, group string) (*ReaderGroup, error) {
 	out := new(ReaderGroup)
 	return out, c.onGroup(ctx, topic, group, &request{op: "get reader group", method: http.MethodGet, out: out})
+}
+
+// UpdateReaderGroup changes the settings of an existing group.
+func (c *Client) UpdateReaderGroup(ctx context.Context, topic, group string, patch ReaderGroupPatch) (*ReaderGroup, error) {
+	out := new(ReaderGroup)
+	return out, c.onGroup(ctx, topic, group, &request{op: "update reader group", method: http.MethodPatch, in: patch, out: out})
 }
 
 // DeleteReaderGroup deletes a group with its checkpoints. Its members stop with ErrGroupNotFound.

@@ -183,6 +183,7 @@ func Routes() []Route {
 		{"POST", topic + "/poll", consume, nil, readers, "pollSegments"},
 		{"GET", topic + "/readers", consume, paged(), observers, "listReaderGroups"},
 		{"GET", group, consume, nil, observers, "getReaderGroup"},
+		{"PATCH", group, consume, nil, admins, "updateReaderGroup"},
 		{"DELETE", group, consume, nil, admins, "deleteReaderGroup"},
 		{"POST", group + "/dismiss", consume, nil, operators, "dismissGroupProblem"},
 		{"POST", group + "/join", consume, nil, consumers, "joinReaderGroup"},

@@ -569,6 +569,7 @@ export type ReaderGroup = {
     topic: string;
     created_at: string;
     members: GroupMember[];
+    max_latency?: number;
     segments: GroupSegment[];
     lag: number;
     partial?: boolean;

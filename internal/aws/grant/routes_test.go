@@ -66,7 +66,7 @@ func pinnedGrants(t *testing.T) map[string]pinned {
 			"openapi " + readOnly + sending + delayed + settling + member + pausing + `createTopic updateTopic deleteTopic splitSegment
 				mergeSegments sealTopic truncateTopic fenceTopic deleteLink setSchedule deleteSchedule deleteSubscription seek changePending
 				purgeTopic purgeSubscription dismissProblem getTrigger deleteTrigger listTriggers cancelRedrive deleteReaderGroup
-				dismissGroupProblem`,
+				dismissGroupProblem updateReaderGroup`,
 			allLists + "renameTopic forkTopic setLink createSubscription updateSubscription startRedrive setTrigger health ready",
 		},
 	}

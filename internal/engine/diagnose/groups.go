@@ -18,6 +18,10 @@ type GroupFacts struct {
 	readers.Lag
 	Now  queue.Millis
 	Loss Loss
+	// DefaultMaxLatency is as in Service.
+	DefaultMaxLatency time.Duration
+	// Trend is the flow since an earlier sample.
+	Trend Flow
 }
 
 // Groups returns the facts about the monitored reader groups of a topic, and updates their histories.
@@ -31,9 +35,11 @@ func (s *Service) Groups(ctx context.Context, m *topics.Map) ([]GroupFacts, erro
 	groups := make([]GroupFacts, len(lags))
 	for i := range lags {
 		f := &groups[i]
-		f.Lag, f.Now = lags[i], s.Readers.Clock.Millis()
+		f.Lag, f.Now, f.DefaultMaxLatency = lags[i], s.Readers.Clock.Millis(), s.DefaultMaxLatency
 		h := groupHistoryOf(f.Advisory)
 		f.Loss = h.Loss.advance(f.asSubscription().Facts)
+		h.Samples = f.usableSamples(h.Samples)
+		f.Trend = f.flowSince(h.Samples)
 		s.updateGroupHistory(writeCtx, m, f, h)
 	}
 	return groups, nil
@@ -41,7 +47,8 @@ func (s *Service) Groups(ctx context.Context, m *topics.Map) ([]GroupFacts, erro
 
 // asSubscription returns the facts that a group has in common with a subscription, so that the same rules judge both.
 func (f *GroupFacts) asSubscription() diagnosis {
-	facts := &Facts{Now: f.Now, Subscription: &record.Subscription{Created: f.Created}}
+	facts := &Facts{Now: f.Now, Subscription: &record.Subscription{Created: f.Created}, DefaultMaxLatency: f.DefaultMaxLatency}
+	_ = facts.Subscription.SetMaxLatency(f.MaxLatency) // an empty advisory section has room
 	facts.Dropped, facts.LastDrop, facts.NewestDropped = f.Dropped, f.LastDrop, f.NewestDropped
 	if f.Oldest != 0 {
 		facts.OldestAge = f.Now.Sub(f.Oldest)
@@ -49,9 +56,9 @@ func (f *GroupFacts) asSubscription() diagnosis {
 	return diagnosis{Facts: facts}
 }
 
-// GroupProblems returns the problems of a reader group.
-func (s *Service) GroupProblems(f *GroupFacts, topicName string) (problems []wire.Problem) {
-	for _, p := range []*wire.Problem{f.dropped(topicName), f.behind(cmp.Or(s.DefaultMaxLatency, queue.DefaultMaxLatency))} {
+// Problems returns the problems of the reader group.
+func (f *GroupFacts) Problems(topicName string) (problems []wire.Problem) {
+	for _, p := range []*wire.Problem{f.dropped(topicName), f.behind(topicName)} {
 		if p != nil {
 			p.Group = f.Group
 			p.Command = cmp.Or(p.Command, commandLine("group show", []string{topicName, f.Group}))
@@ -82,29 +89,46 @@ func (f *GroupFacts) dropped(topicName string) *wire.Problem {
 	return p
 }
 
-// behind is an error only if the readers have crashed. A group cannot declare a max_latency, and one whose readers leave
-// between runs may be late by design.
-func (f *GroupFacts) behind(limit time.Duration) *wire.Problem {
+// longestWait returns the age of the oldest unread message, which was not due before the group existed.
+func (f *GroupFacts) longestWait() time.Duration {
 	if f.Oldest == 0 {
-		return nil
+		return 0
 	}
-	wait := f.Now.Sub(max(f.Oldest, f.Created))
-	if wait <= limit {
+	return f.Now.Sub(max(f.Oldest, f.Created))
+}
+
+// behind judges the messages that have exceeded the max_latency, as diagnosis.late does for a subscription.
+func (f *GroupFacts) behind(topicName string) *wire.Problem {
+	d := f.asSubscription()
+	if f.longestWait() <= d.maxLatency() {
 		return nil
 	}
 	p := &wire.Problem{
 		Code: wire.ProblemGroupBehind, Severity: wire.SeverityWarning, Messages: f.Messages,
-		Cause:  fmt.Sprintf("The reader group %s is %s behind, and the oldest has waited for %s.", f.Group, count(f.Messages, "message"), FormatDuration(wait)),
+		Cause: fmt.Sprintf("The reader group %s is %s behind, and the oldest has waited for %s, which exceeds %s.",
+			f.Group, count(f.Messages, "message"), FormatDuration(f.longestWait()), d.accepted()),
 		Action: "Start the group's readers. If the group is unused, delete it.",
 	}
+	hasReaders := false
 	switch silent := f.Now.Sub(f.LeasesEnd); {
 	case f.LeasesEnd == 0:
 		p.Cause += " The group has no members."
 	case silent > queue.ClockSlack:
-		p.Severity = wire.SeverityError
 		p.Cause += fmt.Sprintf(" Its members have not responded for at least %s.", FormatDuration(silent))
 	default:
+		hasReaders = true
 		p.Action = "Check that the readers make progress and store their checkpoints, or add more readers."
+	}
+	p.Action += " If the wait is expected, as for a nightly job, declare how long it may be: " +
+		commandLine("group update", []string{topicName, f.Group}, "--max-latency", "DURATION")
+	switch trend := f.Trend; {
+	case f.Messages*minorShare <= trend.Finished:
+		p.Cause += " Most messages have been read."
+	case trend.drains():
+		p.Cause += " The backlog is shrinking."
+	case hasReaders && (trend.Window == 0 || trend.Window < d.trendWindow()/2 && trend.Arrived < minBacklog): // too early to tell
+	default:
+		p.Severity = wire.SeverityError
 	}
 	return p
 }

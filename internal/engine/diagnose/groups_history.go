@@ -13,6 +13,8 @@ import (
 // groupHistory is what the diagnosis of a reader group stores for later ones, which may run in other processes.
 type groupHistory struct {
 	Loss Loss `json:"loss,omitzero"`
+	// Samples has a few samples of a group that is late or nearly so, newest first.
+	Samples []groupSample `json:"samples,omitempty"`
 }
 
 // groupHistoryOf returns the stored history, or an empty one if it is missing or malformed.
@@ -34,10 +36,14 @@ func (h groupHistory) storeIn(g *record.ReaderGroup) error {
 // updateGroupHistory is like updateHistory. Groups are monitored only from record.FormatAdvisory, so it need not read the level.
 func (s *Service) updateGroupHistory(ctx context.Context, m *topics.Map, f *GroupFacts, h groupHistory) {
 	lossDue := f.Loss != h.Loss && (f.Loss.Total < h.Loss.Total || f.Now.Sub(h.Loss.At).Abs() >= historyInterval)
-	if !lossDue {
+	sampleDue := f.isSampleDue(h.Samples)
+	if !lossDue && !sampleDue {
 		return
 	}
 	h.Loss = f.Loss
+	if sampleDue {
+		h.Samples = f.withSample(h.Samples)
+	}
 	_ = s.Readers.UpdateAdvisory(ctx, m, f.Group, func(g *record.ReaderGroup) error {
 		if g.Created != f.Created || g.Advisory.Get(record.GroupHistoryTag) != f.Advisory.Get(record.GroupHistoryTag) {
 			return nil // another diagnosis or a dismissal came first

@@ -9,6 +9,25 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
+// SetMaxLatency declares a group's max_latency in seconds. 0 restores the default.
+//
+// Errors: Invalid, also if the format level is too low; those of Status.
+func (s *Service) SetMaxLatency(ctx context.Context, topic, name string, seconds float64) error {
+	d, err := s.Topics.StorableMaxLatency(ctx, &seconds)
+	if err != nil {
+		return err
+	}
+	m, err := s.Topics.Reload(ctx, topic)
+	if err != nil {
+		return err
+	}
+	err = s.UpdateAdvisory(ctx, m, name, func(g *record.ReaderGroup) error { return g.SetMaxLatency(d) })
+	if err == nil {
+		s.announce(ctx, m, false)
+	}
+	return err
+}
+
 // UpdateAdvisory changes the advisory section of a group by compare-and-swap. change gets a copy of the record, and may be called
 // more than once. The caller must have checked that the format level is at least record.FormatAdvisory.
 //

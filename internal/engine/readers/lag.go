@@ -2,6 +2,7 @@ package readers
 
 import (
 	"context"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -20,9 +21,14 @@ const (
 type Lag struct {
 	Group   string
 	Created queue.Millis
+	// MaxLatency is as in Status.
+	MaxLatency time.Duration
 	// Messages counts the unread messages. Oldest is when the first of them became visible, or 0.
 	Messages uint64
 	Oldest   queue.Millis
+	// Appended counts the messages ever appended to the open segments, which stay the same during the topic's Epoch.
+	Appended uint64
+	Epoch    queue.Epoch
 	// LeasesEnd is when the last member's leases end or have ended, or 0 if all members have left.
 	LeasesEnd queue.Millis
 	// Dropped counts all messages that were dropped before the group read them. DroppedAhead counts those of them that no
@@ -69,7 +75,7 @@ func (g *group) lag(ctx context.Context) (Lag, error) {
 		return Lag{}, err
 	}
 	lag := Lag{
-		Group: g.Name, Created: g.Created, Advisory: g.Advisory,
+		Group: g.Name, Created: g.Created, MaxLatency: st.MaxLatency, Epoch: g.m.Topic.Epoch, Advisory: g.Advisory,
 		Dropped: st.DroppedUnread, DroppedAhead: st.DroppedUnread - g.DroppedUnread,
 	}
 	if lag.LastDrop, lag.NewestDropped, err = g.dropTimes(ctx, &st, heads); err != nil {
@@ -80,6 +86,9 @@ func (g *group) lag(ctx context.Context) (Lag, error) {
 	}
 	pages := 0
 	for _, seg := range st.Segments {
+		if !closed(g.m, seg.Segment) {
+			lag.Appended += uint64(seg.End)
+		}
 		if seg.Offset >= seg.End {
 			continue
 		}

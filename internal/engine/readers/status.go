@@ -2,6 +2,7 @@ package readers
 
 import (
 	"context"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -14,7 +15,9 @@ const statusWindow = 2_000
 // Status describes the progress of a group.
 type Status struct {
 	Created queue.Millis
-	Members []*Member
+	// MaxLatency is 0 unless the group declares one.
+	MaxLatency time.Duration
+	Members    []*Member
 	// Segments are the unfinished segments, oldest first. Partial is true if there are more.
 	Segments []SegmentStatus
 	Partial  bool
@@ -56,6 +59,9 @@ func (g *group) status(ctx context.Context) (Status, map[queue.SegmentID]*record
 		return Status{}, nil, err
 	}
 	out := Status{Created: g.Created, Members: g.members, Segments: g.checkpoints(), Partial: !g.coversMap()}
+	if d, declared := g.MaxLatency(); declared {
+		out.MaxLatency = d
+	}
 	ids := make([]queue.SegmentID, len(out.Segments))
 	for i, seg := range out.Segments {
 		ids[i] = seg.Segment

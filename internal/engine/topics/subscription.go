@@ -147,7 +147,7 @@ func (s *Service) CreateSubscriptionWith(
 	if err != nil {
 		return nil, false, err
 	}
-	maxLatency, err := s.storableMaxLatency(ctx, n.MaxLatency)
+	maxLatency, err := s.StorableMaxLatency(ctx, n.MaxLatency)
 	if err != nil {
 		return nil, false, err
 	}
@@ -291,7 +291,7 @@ func (s *Service) UpdateSubscriptionWith(
 	if err != nil {
 		return nil, err
 	}
-	maxLatency, err := s.storableMaxLatency(ctx, patch.MaxLatency)
+	maxLatency, err := s.StorableMaxLatency(ctx, patch.MaxLatency)
 	if err != nil {
 		return nil, err
 	}

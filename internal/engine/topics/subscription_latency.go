@@ -21,8 +21,9 @@ func parseMaxLatency(seconds *float64) (time.Duration, error) {
 	return d, queue.Within("max_latency", d, queue.MinMaxLatency, queue.MaxMaxLatency)
 }
 
-// storableMaxLatency is like parseMaxLatency, and also checks that the format level allows the setting.
-func (s *Service) storableMaxLatency(ctx context.Context, seconds *float64) (time.Duration, error) {
+// StorableMaxLatency validates a max_latency in seconds, and checks that the format level allows the setting. The result is 0,
+// for the default, if seconds is nil or 0.
+func (s *Service) StorableMaxLatency(ctx context.Context, seconds *float64) (time.Duration, error) {
 	d, err := parseMaxLatency(seconds)
 	if err != nil || d == 0 {
 		return 0, err

@@ -22,7 +22,7 @@ func (r *checker) checkOwnProblems(ctx context.Context, m *topics.Map, groups []
 	}
 	problems := withSubject(Subject{}, diagnose.WithoutSubscriptions(m.Topic, usage, len(groups) > 0))
 	for i := range groups {
-		problems = append(problems, withSubject(Subject{KindReaderGroup, groups[i].Group}, r.Diagnose.GroupProblems(&groups[i], m.Name))...)
+		problems = append(problems, withSubject(Subject{KindReaderGroup, groups[i].Group}, groups[i].Problems(m.Name))...)
 	}
 	for _, f := range failures {
 		problems = append(problems, topicProblem{Subject{KindSchedule, f.Name}, diagnose.ScheduleProblem(f, m.Name)})

@@ -126,6 +126,7 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 		},
 		"cancelRedrive":       {path: running, want: []string{"old.redrive.state=running", "new.redrive.state=canceled"}},
 		"deleteReaderGroup":   {want: []string{"msg=deleted topic=orders group=index"}},
+		"updateReaderGroup":   {body: `{"max_latency":3600}`, want: []string{"msg=updated topic=orders group=index", "max_latency=3600"}},
 		"dismissGroupProblem": {body: `{"code":"group_dropped"}`, want: []string{"msg=dismissed topic=orders group=index", "problem=group_dropped"}},
 	}
 	exempt := strings.Fields(`produce produceRaw createUploads submitReferences claim ack release extend endPoll follow pollSegments

@@ -137,6 +137,9 @@ func groupOf(c *requestContext, st *readers.Status) wire.ReaderGroup {
 		Segments: make([]wire.GroupSegment, len(st.Segments)), Partial: st.Partial, Sealed: len(st.Segments) == 0,
 		DroppedUnread: st.DroppedUnread, RemovedSegments: st.RemovedSegments,
 	}
+	if st.MaxLatency != 0 {
+		out.MaxLatency = new(st.MaxLatency.Seconds())
+	}
 	for i, seg := range st.Segments {
 		out.Segments[i] = wire.GroupSegment(seg)
 		out.Lag += uint64(seg.End - seg.Offset)
@@ -154,6 +157,17 @@ func (s *server) listGroups(c *requestContext) error {
 		out.Groups[i] = wire.ReaderGroupEntry{Name: g.Name, CreatedAt: wire.Time(g.Created)}
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
+}
+
+func (s *server) updateGroup(c *requestContext, in *wire.ReaderGroupPatch) error {
+	if in.MaxLatency == nil {
+		return s.getGroup(c)
+	}
+	AddAuditDetails(c.w, "max_latency", *in.MaxLatency)
+	if err := s.sys.Readers.SetMaxLatency(c.Context(), c.topic, c.group, *in.MaxLatency); err != nil {
+		return err
+	}
+	return s.writeChangedGroup(c)
 }
 
 func (s *server) deleteGroup(c *requestContext) error {

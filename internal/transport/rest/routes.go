@@ -138,6 +138,7 @@ func endpoints() map[string]endpoint {
 		"pollSegments":        {handle: withBody((*server).pollSegments), noBarrier: true, audit: MessageTraffic},
 		"listReaderGroups":    {handle: (*server).listGroups},
 		"getReaderGroup":      {handle: (*server).getGroup},
+		"updateReaderGroup":   {handle: withBody((*server).updateGroup), audit: "updated"},
 		"deleteReaderGroup":   {handle: (*server).deleteGroup, audit: "deleted"},
 		"dismissGroupProblem": {handle: withBody((*server).dismissGroupProblem), audit: "dismissed"},
 		"joinReaderGroup":     {handle: withBody((*server).joinGroup), audit: MessageTraffic},

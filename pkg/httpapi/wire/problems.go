@@ -89,7 +89,7 @@ const (
 	ProblemConsumerSilent = "consumer_silent"
 	// ProblemUnconfirmed means that the HTTP endpoint of an SNS subscription has not confirmed it.
 	ProblemUnconfirmed = "unconfirmed"
-	// ProblemGroupBehind means that a reader group has left messages unread for longer than the default max_latency.
+	// ProblemGroupBehind means that a reader group has left messages unread for longer than its max_latency.
 	ProblemGroupBehind = "group_behind"
 	// ProblemGroupDropped means that messages were dropped before a reader group had read them.
 	ProblemGroupDropped = "group_dropped"

@@ -91,6 +91,8 @@ type ReaderGroup struct {
 	Topic     string        `json:"topic"`
 	CreatedAt Time          `json:"created_at"`
 	Members   []GroupMember `json:"members"`
+	// MaxLatency is as in ReaderGroupPatch. It is absent unless the group declares one.
+	MaxLatency *float64 `json:"max_latency,omitempty"`
 	// Segments lists the unfinished segments, and Lag counts their messages after the checkpoints. Partial is set if
 	// there are more segments than are listed.
 	Segments []GroupSegment `json:"segments"`
@@ -104,6 +106,13 @@ type ReaderGroup struct {
 	RemovedSegments uint64 `json:"removed_segments,omitempty"`
 	// Sealed is as in an Assignment.
 	Sealed bool `json:"sealed"`
+}
+
+// ReaderGroupPatch changes the settings of a reader group. Omitted fields are left unchanged.
+type ReaderGroupPatch struct {
+	// MaxLatency is how long a message may take from becoming due until a checkpoint has passed it, in seconds:
+	// queue.MinMaxLatency to queue.MaxMaxLatency, or 0 for queue.DefaultMaxLatency. Only the diagnosis uses it.
+	MaxLatency *float64 `json:"max_latency,omitempty"`
 }
 
 // GroupSegment is a reader group's progress in one segment.

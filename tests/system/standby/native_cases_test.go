@@ -179,6 +179,7 @@ func readerCases() []testCase {
 		{request: call("checkpoint", report), prepare: joined, frequent: true},
 		{request: call("leaveReaderGroup", report), prepare: joined},
 		{request: call("dismissGroupProblem", `{"code":"group_dropped"}`), prepare: joined},
+		{request: call("updateReaderGroup", `{"max_latency":3600}`), prepare: joined},
 		{request: call("deleteReaderGroup", ""), prepare: joined},
 	}
 }

@@ -2,6 +2,7 @@ package record_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
@@ -18,7 +19,10 @@ func TestStoredAdvisoryEntries(t *testing.T) {
 	if got := sub.Started(); got != 1767398400000 {
 		t.Errorf("the subscription started at %d, want 1767398400000", got)
 	}
-	group := record.ReaderGroup{Advisory: decode("\x02\x0d1767398400000")}
+	group := record.ReaderGroup{Advisory: decode("\x02\x0d1767398400000\x03\x0560000")}
+	if got, declared := group.MaxLatency(); got != time.Minute || !declared {
+		t.Errorf("the group's max_latency is %v (declared: %t), want a minute", got, declared)
+	}
 	if got := group.GapPassed(); got != 1767398400000 {
 		t.Errorf("the group passed a gap at %d, want 1767398400000", got)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
@@ -32,8 +33,24 @@ func GroupCommand(env *app.Env) *cobra.Command {
 		func(ctx context.Context, s *app.Connection, args []string) error {
 			return env.NotifyOnSuccess(s.Client.DeleteReaderGroup(ctx, args[0], args[1]), "deleted reader group %s of topic %s", args[1], args[0])
 		})
-	c.AddCommand(list, show, remove, groupDismiss(env))
+	c.AddCommand(list, show, groupUpdate(env), remove, groupDismiss(env))
 	return c
+}
+
+func groupUpdate(env *app.Env) *cobra.Command {
+	var maxLatency units.Duration
+	c := env.APICommand("update TOPIC GROUP", "Change how long a reader group may leave messages unread",
+		func(ctx context.Context, s *app.Connection, args []string) error {
+			g, err := s.Client.UpdateReaderGroup(ctx, args[0], args[1], client.ReaderGroupPatch{MaxLatency: maxLatency.Seconds()})
+			if err != nil {
+				return err
+			}
+			return s.PrintResult(s.Out, g, func() string { return groupText(g) })
+		})
+	c.Flags().Var(&maxLatency, "max-latency",
+		"how long a message may stay unread after becoming due, before the status reports an error; 0 = the default (15m)")
+	c.Example = "  spillway group update articles nightly-export --max-latency 26h"
+	return app.AsUpdate(c)
 }
 
 func groupDismiss(env *app.Env) *cobra.Command {
@@ -67,6 +84,9 @@ func groupText(g *client.ReaderGroup) string {
 	top.Add("created", g.CreatedAt)
 	top.Add("members", len(g.Members))
 	top.Add("lag", lag)
+	if g.MaxLatency != nil {
+		top.Add("max latency", maxLatencyText(g.MaxLatency))
+	}
 	if g.DroppedUnread > 0 {
 		top.Add("dropped unread", render.MessageCount(g.DroppedUnread)+" by truncation, a purge or retention")
 	}
