@@ -3535,6 +3535,7 @@ components:
         lease: { type: number, format: double }
         seen_at: { $ref: "#/components/schemas/Time" }
         segments: { type: integer, format: int64 }
+        expired: { type: boolean, description: "Set in a group's status if the member has sent no request for longer than its lease. It stays listed until another member removes it." }
     Assignment:
       type: object
       examples:

@@ -204,6 +204,38 @@ func TestStoredSamplesOfAReaderGroup(t *testing.T) {
 	})
 }
 
+func TestExpiredMembersAreMarked(t *testing.T) {
+	withCurrentFormat(t, func(t *testing.T, w *fixture) {
+		w.do("PUT", "/v1/topics/t", `{}`)
+		w.join("t", "g", time.Minute)
+		for _, want := range []bool{false, true} {
+			time.Sleep(40 * time.Second)
+			if group := w.do("GET", "/v1/topics/t/readers/g", ""); strings.Contains(group, `"expired":true`) != want {
+				t.Errorf("got %s, want expired: %t", group, want)
+			}
+		}
+	})
+}
+
+func TestReaderGroupThatWasDeadAtAnUpgrade(t *testing.T) {
+	withServer(t, false, func(t *testing.T, w *fixture) {
+		w.do("PUT", "/v1/topics/t", `{}`)
+		w.readUpTo("t", "g", 0) // the format level is too low to mark the topic
+		w.sendBodies("t", 1)
+		time.Sleep(time.Hour)
+		w.ok(record.RaiseFormatLevel(t.Context(), w.options.Meta, seed.IDs(t), record.FormatLatest))
+		w.wantGroupProblems()
+
+		store, ids, clock, logger := w.current().sys.Shared()
+		upgraded := system.New(system.Deps{Meta: store, Blob: w.options.Blob, IDs: ids, Clock: clock, Logger: logger})
+		m, err := upgraded.Topics.Reload(t.Context(), "t")
+		w.ok(err)
+		_, err = upgraded.Overview.Watch(t.Context(), m, 0, false)
+		w.ok(err)
+		w.wantGroupProblems("error group_behind 1")
+	})
+}
+
 // withShortRetention runs a test on a topic t that keeps messages for a minute, and has a group g.
 func withShortRetention(t *testing.T, test func(*fixture)) {
 	withCurrentFormat(t, func(_ *testing.T, w *fixture) {

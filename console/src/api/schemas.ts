@@ -554,6 +554,7 @@ export type GroupMember = {
     lease: number;
     seen_at: string;
     segments: number;
+    expired?: boolean;
 };
 
 export type GroupSegment = {

@@ -154,6 +154,7 @@ export function ReaderGroups({ topic }: { topic: string }) {
                       members.map((member) => (
                         <p>
                           <Code value={member.member} /> holds {plural(member.segments, "segment")}, seen <Time value={member.seen_at} />
+                          {member.expired && " (lease expired)"}
                         </p>
                       ))
                     ),

@@ -215,3 +215,17 @@ func (s *Service) announce(ctx context.Context, m *topics.Map, created bool) {
 		_ = s.Topics.NoteMonitored(ctx, m, record.MonitoredGroups)
 	}
 }
+
+// Discover finds the groups that have had no member since a version that did not announce them. It costs one query, and returns
+// true if the topic has no group. Otherwise it announces them, so that Lags includes them once the topic is read again.
+func (s *Service) Discover(ctx context.Context, m *topics.Map) (none bool, _ error) {
+	q := record.ReaderGroupsAfter(m.ID(), "")
+	q.Limit, q.IncludeDamaged = 1, true
+	for _, err := range meta.Items(ctx, s.Meta, q) {
+		if err == nil {
+			s.announce(ctx, m, false)
+		}
+		return false, err
+	}
+	return true, nil
+}

@@ -14,7 +14,8 @@ const statusWindow = 2_000
 
 // Status describes the progress of a group.
 type Status struct {
-	Created queue.Millis
+	// Now is when the status was read.
+	Now, Created queue.Millis
 	// MaxLatency is 0 unless the group declares one.
 	MaxLatency time.Duration
 	Members    []*Member
@@ -58,7 +59,7 @@ func (g *group) status(ctx context.Context) (Status, map[queue.SegmentID]*record
 	if err := g.extend(ctx, statusWindow); err != nil {
 		return Status{}, nil, err
 	}
-	out := Status{Created: g.Created, Members: g.members, Segments: g.checkpoints(), Partial: !g.coversMap()}
+	out := Status{Now: g.s.Clock.Millis(), Created: g.Created, Members: g.members, Segments: g.checkpoints(), Partial: !g.coversMap()}
 	if d, declared := g.MaxLatency(); declared {
 		out.MaxLatency = d
 	}

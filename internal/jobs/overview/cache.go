@@ -56,6 +56,7 @@ type Cache struct {
 	open         func() Services
 	clock        queue.Clock
 	smallBudgets bool
+	started      queue.Millis
 
 	// refreshing is a semaphore: one refresh runs at a time.
 	refreshing chan struct{}
@@ -87,7 +88,7 @@ type entry struct {
 // New returns an empty cache.
 func New(d Deps) *Cache {
 	return &Cache{
-		open: d.Open, clock: d.Clock,
+		open: d.Open, clock: d.Clock, started: d.Clock.Millis(),
 		smallBudgets: d.SmallBudgets, unfinished: make(chan *view, maxUnfinished),
 		refreshing: make(chan struct{}, 1), topics: make(map[queue.TopicID]*entry), views: make(map[viewKey]*view),
 	}

@@ -68,6 +68,9 @@ func (r *checker) checkTopic(
 	if err == nil && len(st.Subscriptions) == 0 {
 		retained, err = r.Diagnose.Backlog.CountRetained(ctx, &st)
 	}
+	if err == nil {
+		err = r.discoverGroups(ctx, &st, &t)
+	}
 	var groups []diagnose.GroupFacts
 	if err == nil {
 		groups, err = r.Diagnose.Groups(ctx, st.Map)

@@ -7,8 +7,23 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
+
+// discoverGroups looks for reader groups that were already dead at an upgrade, until it has found that a topic has none. Only a
+// topic that is older than this process and has had messages can have one that matters. Where calls are paid, processes are
+// short-lived and would keep repeating the query, so it is not made.
+func (r *checker) discoverGroups(ctx context.Context, st *topics.Status, t *Topic) (err error) {
+	if r.limits.paid || t.groupsRuledOut || st.Topic.IsMonitored(record.MonitoredGroups) || st.Topic.Created >= r.cache.started {
+		return nil
+	}
+	if st.Archived == 0 && !slices.ContainsFunc(st.Heads(), func(h *record.Head) bool { return h.Next > 0 }) {
+		return nil
+	}
+	t.groupsRuledOut, err = r.Diagnose.Readers.Discover(ctx, st.Map)
+	return err
+}
 
 // checkOwnProblems returns the problems of a topic, its reader groups and its schedules, errors first.
 func (r *checker) checkOwnProblems(ctx context.Context, m *topics.Map, groups []diagnose.GroupFacts) ([]topicProblem, error) {

@@ -55,6 +55,8 @@ type Topic struct {
 	moreDelayed bool
 	// hasDamagedSubscriptions means that there are further subscriptions, whose records cannot be read.
 	hasDamagedSubscriptions bool
+	// groupsRuledOut means that discoverGroups has found no reader group.
+	groupsRuledOut bool
 	// unbounded is topics.Map.Unbounded.
 	unbounded bool
 	// quiet means that the last check found no backlog and no problem, and that no write is known to have followed.

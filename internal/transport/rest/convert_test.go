@@ -120,7 +120,7 @@ func TestFullyPopulatedStatusesMatchTheSpec(t *testing.T) {
 	}), `"last_error":"down"`)
 
 	wantJSON(t, "ReaderGroup", rest.GroupOf(&readers.Status{
-		Created: now, Partial: true,
+		Now: now, Created: now, Partial: true,
 		Members:  []*readers.Member{{ReaderMember: record.ReaderMember{ID: "a", TTL: time.Second, Seen: now}, Beat: 7}},
 		Segments: []readers.SegmentStatus{{Segment: segmentA, Member: "a", Offset: 3, End: 5}, {Segment: segmentB, End: 4, Waiting: true}},
 	}), `"lag":6`)

@@ -137,6 +137,9 @@ func groupOf(c *requestContext, st *readers.Status) wire.ReaderGroup {
 		Segments: make([]wire.GroupSegment, len(st.Segments)), Partial: st.Partial, Sealed: len(st.Segments) == 0,
 		DroppedUnread: st.DroppedUnread, RemovedSegments: st.RemovedSegments,
 	}
+	for i, m := range st.Members {
+		out.Members[i].Expired = m.Seen.Add(m.TTL) < st.Now
+	}
 	if st.MaxLatency != 0 {
 		out.MaxLatency = new(st.MaxLatency.Seconds())
 	}

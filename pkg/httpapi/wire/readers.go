@@ -68,6 +68,8 @@ type GroupMember struct {
 	Lease    float64 `json:"lease"`
 	SeenAt   Time    `json:"seen_at"`
 	Segments int     `json:"segments"`
+	// Expired is set in a ReaderGroup if the member has sent no request for longer than its lease.
+	Expired bool `json:"expired,omitempty"`
 }
 
 // Assignment is the response to a join or a heartbeat.

@@ -97,7 +97,11 @@ func groupText(g *client.ReaderGroup) string {
 	if len(g.Members) > 0 {
 		members := render.NewTable("MEMBER", "SEGMENTS", "LEASE", "SEEN")
 		for _, m := range g.Members {
-			members.Add(m.Member, m.Segments, render.Seconds(&m.Lease), m.SeenAt)
+			lease := render.Seconds(&m.Lease)
+			if m.Expired {
+				lease += " (expired)"
+			}
+			members.Add(m.Member, m.Segments, lease, m.SeenAt)
 		}
 		text += "\n" + members.String()
 	}
