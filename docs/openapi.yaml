@@ -1707,11 +1707,11 @@ paths:
           description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
         default: { $ref: "#/components/responses/ErrorResponse" }
-  /v1/topics/{topic}/readers/{group}/dismiss:
+  /v1/topics/{topic}/readers/{group}/dismissal:
     parameters:
       - $ref: "#/components/parameters/TopicPath"
       - $ref: "#/components/parameters/GroupPath"
-    post:
+    put:
       operationId: dismissGroupProblem
       tags: [read]
       summary: Dismiss the problem `group_dropped`.

@@ -284,7 +284,7 @@ func TestDismissingTheLossOfAReaderGroup(t *testing.T) {
 		w.sendBodies("t", 1, 1)
 		time.Sleep(2 * time.Minute)
 		w.wantProblems("code=group_dropped,reader_group=g,severity=error,topic=t")
-		if group := w.do("POST", "/v1/topics/t/readers/g/dismiss", `{"code":"group_dropped"}`); !strings.Contains(group, `"dropped_unread":2`) {
+		if group := w.do("PUT", "/v1/topics/t/readers/g/dismissal", `{"code":"group_dropped"}`); !strings.Contains(group, `"dropped_unread":2`) {
 			w.t.Errorf("got %s, want the count to remain", group)
 		}
 		w.wantGroupProblems()

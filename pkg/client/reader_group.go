@@ -43,8 +43,8 @@ func (c *Client) DeleteReaderGroup(ctx context.Context, topic, group string) err
 // DismissGroupProblem ends the problem wire.ProblemGroupDropped of a reader group, until it loses further messages.
 func (c *Client) DismissGroupProblem(ctx context.Context, topic, group, code string) (*ReaderGroup, error) {
 	out := new(ReaderGroup)
-	req := &request{op: "dismiss problem", method: http.MethodPost, in: wire.GroupDismissRequest{Code: code}, out: out}
-	return out, c.onGroup(ctx, topic, group, req, "dismiss")
+	req := &request{op: "dismiss problem", method: http.MethodPut, in: wire.GroupDismissRequest{Code: code}, out: out}
+	return out, c.onGroup(ctx, topic, group, req, "dismissal")
 }
 
 // ListReaderGroups iterates over a topic's reader groups, sorted by name.

@@ -185,7 +185,8 @@ func Routes() []Route {
 		{"GET", group, consume, nil, observers, "getReaderGroup"},
 		{"PATCH", group, consume, nil, admins, "updateReaderGroup"},
 		{"DELETE", group, consume, nil, admins, "deleteReaderGroup"},
-		{"POST", group + "/dismiss", consume, nil, operators, "dismissGroupProblem"},
+		// This is no POST, because deployed IAM policies may allow readers every POST below a group.
+		{"PUT", group + "/dismissal", consume, nil, operators, "dismissGroupProblem"},
 		{"POST", group + "/join", consume, nil, consumers, "joinReaderGroup"},
 		{"POST", group + "/heartbeat", consume, nil, consumers, "heartbeat"},
 		{"POST", group + "/checkpoint", consume, nil, consumers, "checkpoint"},

@@ -55,7 +55,7 @@ export const resume = (topic: string, subscription?: string) => request("POST", 
 export const dismissProblem = (topic: string, subscription: string, code: string) =>
   request("POST", [...target(topic, subscription), "dismiss"], { body: { code } });
 export const dismissGroupProblem = (topic: string, group: string, code: string) =>
-  request("POST", [...at(topic, "readers", group), "dismiss"], { body: { code } });
+  request("PUT", [...at(topic, "readers", group), "dismissal"], { body: { code } });
 export const purge = (topic: string, subscription?: string) =>
   request<{ purged: number; purged_more?: boolean }>("POST", [...target(topic, subscription), "purge"]);
 export const dryRunTopic = (topic: string, body: T.TopicChange) => request<T.TopicEffect>("POST", at(topic, "dry-run"), { body });

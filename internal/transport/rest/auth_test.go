@@ -70,7 +70,7 @@ func TestEveryRouteRequiresItsRights(t *testing.T) {
 		rest.RightRead:    common + progress + messages + settings,
 		rest.RightMonitor: common + progress + settings,
 		rest.RightOperate: common + progress + settings + ", POST T/pause, POST T/resume, POST S/pause, POST S/resume, POST S/dismiss, POST S/pending, " +
-			"POST G/dismiss, POST T/redrive, DELETE T/redrive/{id}, POST T/dead-letters/dry-run",
+			"PUT G/dismissal, POST T/redrive, DELETE T/redrive/{id}, POST T/dead-letters/dry-run",
 		rest.RightMetrics: "GET /v1/identity, GET /metrics",
 		rest.RightAdmin:   "",
 	} {
