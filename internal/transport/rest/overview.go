@@ -4,6 +4,8 @@ import (
 	"net/http"
 
 	"github.com/spillway-mq/spillway/internal/jobs/overview"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -21,18 +23,32 @@ func (s *server) getOverview(c *requestContext) error {
 	if err != nil {
 		return err
 	}
-	if s.Problems != nil && q.Cursor == "" && q.Topic == "" && q.Search == "" {
-		readsAll := c.token().scopeOf(readerRights()...) == q.Scope
-		for _, p := range s.Problems(c.Context(), q.Scope) {
-			if !readsAll { // the reason of a rejected row can quote its headers
-				p.Detail = ""
-			}
-			page.Problems = append(page.Problems, p)
-		}
+	if s.Problems != nil && q.Cursor == "" {
+		page.Problems = append(page.Problems, s.serverProblems(c, q.Scope, q.Topic)...)
 	}
 	for i := range page.Rows {
 		page.Rows[i].Problems = problemsForAgent(c.UserAgent(), page.Rows[i].Problems)
 	}
 	page.NextCursor = encodeCursor(page.NextCursor)
 	return s.writeJSON(c.w, http.StatusOK, page)
+}
+
+// serverProblems returns the problems that belong to no row. If topic is set, that is only the topic's leftover settings.
+func (s *server) serverProblems(c *requestContext, scope record.Scope, topic string) (problems []wire.Problem) {
+	readsAll := c.token().scopeOf(readerRights()...) == scope
+	if topic != "" {
+		if !scope.Covers(topic) {
+			return nil
+		}
+		scope = record.NewScope([]string{record.ExactPattern(topic)})
+	}
+	for _, p := range s.Problems(c.Context(), scope) {
+		if !readsAll { // the reason of a rejected row can quote its headers
+			p.Detail = ""
+		}
+		if topic == "" || p.Code == wire.ProblemLeftoverSettings {
+			problems = append(problems, p)
+		}
+	}
+	return problems
 }

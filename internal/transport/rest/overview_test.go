@@ -1,9 +1,14 @@
 package rest_test
 
 import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -34,5 +39,36 @@ func TestOverview(t *testing.T) {
 	want("topic=bank.orders")
 	for field, query := range map[string]string{"topic": "topic=a/b", "cursor": "cursor=MXg", "sort": "sort=size", "filter": "filter=red"} {
 		wantError(t, query, new(a.do(t, "GET", "/v1/overview?"+query, "", token...).apiError()), queue.CodeInvalidArgument, field)
+	}
+}
+
+func TestOverviewSelectsTheServersProblems(t *testing.T) {
+	handler := rest.New(newSystem(t).Process.System, rest.Deps{
+		Tokens: []rest.Token{{Name: "shop", Secret: "s3cret", Rights: []rest.Right{rest.RightMonitor}, Prefixes: []string{"shop."}}},
+		Problems: func(_ context.Context, scope record.Scope) []wire.Problem {
+			problems := []wire.Problem{{Code: wire.ProblemReloadFailed, Cause: "reload"}}
+			for _, topic := range []string{"bank.orders", "shop.order", "shop.orders"} {
+				if scope.Covers(topic) {
+					problems = append(problems, wire.Problem{Code: wire.ProblemLeftoverSettings, Cause: topic})
+				}
+			}
+			return problems
+		},
+	})
+	for query, want := range map[string][]string{
+		"search=nothing": {"reload", "shop.order", "shop.orders"}, "topic=shop.order": {"shop.order"}, "topic=bank.orders": nil,
+	} {
+		r, w := httptest.NewRequestWithContext(t.Context(), "GET", "/v1/overview?"+query, nil), httptest.NewRecorder()
+		r.Header.Set("Authorization", "Bearer s3cret")
+		handler.ServeHTTP(w, r)
+		var page wire.Overview
+		if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil || w.Code != http.StatusOK {
+			t.Fatalf("%s: got status %d, %v", query, w.Code, err)
+		}
+		var got []string
+		for _, p := range page.Problems {
+			got = append(got, p.Cause)
+		}
+		wantEqual(t, query, got, want)
 	}
 }

@@ -15,3 +15,11 @@ func TestHeldDeadLettersAreNotLabeledNoConsumer(t *testing.T) {
 		t.Errorf("got the cell %q and the diagnosis %q, want holds_dead_letters in both", cell, text)
 	}
 }
+
+func TestRepeatedProblemIsListedOnce(t *testing.T) {
+	schedule := wire.Problem{Code: wire.ProblemScheduleFailing, Severity: wire.SeverityError}
+	problems := []wire.Problem{schedule, {Code: wire.ProblemGroupBehind, Severity: wire.SeverityError}, schedule}
+	if cell := overviewCells(wire.OverviewRow{Problems: problems})[2]; cell != "schedule_failing,group_behind" {
+		t.Errorf("got the cell %q", cell)
+	}
+}

@@ -66,9 +66,10 @@ message, counts, main settings and consumers. "topic show" and "subscription sho
 
 The exit code is 0 even if there are problems. With --fail-on, it is 7 if there is a problem of at least that severity,
 and otherwise 5 if some subscriptions could not be checked. Rows that --filter or --search omit do not count.
-Problems of the server count too; with a topic, only those of its disk. Notices, which name the attributes of SQS queues
-and SNS topics that have no effect, never count. Nor do explanations, such as a backoff or a pause: they have the
-severity info until messages take longer than the subscription's --max-latency.`
+Problems of the server count whatever those flags select. With a topic, only those of the disk and the topic's leftover
+settings do; with a subscription, only those of the disk. Notices, which name the attributes of SQS queues and SNS topics
+that have no effect, never count. Nor do explanations, such as a backoff or a pause: they have the severity info
+until messages take longer than the subscription's --max-latency.`
 	c.Example = `  spillway status
   spillway status --filter problems --sort oldest_age
   spillway status orders billing`
@@ -189,10 +190,13 @@ func worstSeverity(row wire.OverviewRow) string {
 }
 
 func overviewCells(row wire.OverviewRow) []any {
-	problems := render.ProblemLabels(row.Problems)
-	for i, p := range row.Problems {
-		if !p.Harmful() {
-			problems[i] = "(" + problems[i] + ")"
+	var problems []string
+	for i, label := range render.ProblemLabels(row.Problems) {
+		if !row.Problems[i].Harmful() {
+			label = "(" + label + ")"
+		}
+		if !slices.Contains(problems, label) { // a topic has a problem for each of its schedules and reader groups
+			problems = append(problems, label)
 		}
 	}
 	if row.Error != nil {

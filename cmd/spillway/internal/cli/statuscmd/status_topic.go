@@ -60,14 +60,18 @@ func showTopicStatus(ctx context.Context, env *app.Env, s *app.Connection, topic
 	})
 }
 
-// ownProblems returns the problems in the topic's own row of the overview, such as those of reader groups and schedules. It
-// omits backlog_full, for which t is more recent.
+// ownProblems returns the problems in the topic's own row of the overview, such as those of reader groups and schedules, and
+// its leftover settings. It omits backlog_full, for which t is more recent.
 func ownProblems(ctx context.Context, s *app.Connection, t *client.Topic) []wire.Problem {
 	overview, err := s.Client.Overview(ctx, client.OverviewOptions{Topic: t.Name, Sort: "name", Limit: 1})
-	if err != nil || len(overview.Rows) == 0 || overview.Rows[0].Subscription != "" {
+	if err != nil {
 		return nil // the command must keep working with a token that may read only the topic
 	}
-	return slices.DeleteFunc(overview.Rows[0].Problems, func(p wire.Problem) bool { return p.Code == wire.ProblemBacklogFull })
+	problems := overview.Problems
+	if len(overview.Rows) > 0 && overview.Rows[0].Subscription == "" {
+		problems = slices.Concat(overview.Rows[0].Problems, problems)
+	}
+	return slices.DeleteFunc(problems, func(p wire.Problem) bool { return p.Code == wire.ProblemBacklogFull })
 }
 
 // problemsText formats the problems of a topic and its subscriptions, errors first, each followed by an empty line.
