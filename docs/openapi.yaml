@@ -1333,7 +1333,7 @@ paths:
       summary: Dismiss the problem `dropped` or `dead_letters`, or `cursor_ahead` after its repair.
       description: |
         The problem returns when further messages are dropped or become dead letters. No message changes, and neither does
-        `dropped_unread`. Below format level 4, the request fails with `conflict`.
+        `dropped_unread`. If there is nothing to dismiss, the request succeeds with `dismissed: false`. Below format level 4, the request fails with `conflict`.
       requestBody:
         required: true
         content:
@@ -2973,6 +2973,7 @@ components:
         sns: { $ref: "#/components/schemas/SnsSubscriber" }
         paused: { type: boolean, description: Delivery to the subscription is paused. }
         status: { $ref: "#/components/schemas/SubscriptionCounts" }
+        dismissed: { type: boolean, description: "Only in the response to a dismissal. It is false if there was nothing to dismiss." }
     PurgeAnswer:
       type: object
       examples:

@@ -221,7 +221,8 @@ func (c *Client) ResumeSubscription(ctx context.Context, topic, name string) (*S
 // DismissProblem ends the problem wire.ProblemDropped or wire.ProblemDeadLetters of a subscription, until further messages
 // are dropped or become dead letters.
 //
-// It also ends wire.ProblemCursorAhead once the cursor has been repaired.
+// It also ends wire.ProblemCursorAhead once the cursor has been repaired. The result's Dismissed is false if there was
+// nothing to dismiss, and nil if the server is too old to say.
 func (c *Client) DismissProblem(ctx context.Context, topic, name, code string) (*Subscription, error) {
 	out := new(Subscription)
 	req := &request{op: "dismiss problem", method: http.MethodPost, in: wire.DismissRequest{Code: code}, out: out}

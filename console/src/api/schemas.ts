@@ -415,6 +415,7 @@ export type SubscriptionStatus = {
     sns?: SnsSubscriber;
     paused?: boolean;
     status: SubscriptionCounts;
+    dismissed?: boolean;
 };
 
 export type Webhook = {

@@ -105,7 +105,7 @@ func TestDismissingALossEndsTheAlarm(t *testing.T) {
 		a.wantBreaches(".")
 		a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`)
 		a.wantBreaches("xxxxxxxxxxxx")
-		if err := a.consume.System.Diagnose.Dismiss(a.t.Context(), "orders", "s", "dropped"); err != nil {
+		if _, err := a.consume.System.Diagnose.Dismiss(a.t.Context(), "orders", "s", "dropped"); err != nil {
 			a.t.Fatal(err)
 		}
 		a.wantBreaches("..........")

@@ -38,8 +38,13 @@ func (s *Store) Start(ctx context.Context) (context.Context, *Recorder) {
 	return context.WithValue(ctx, recorderKey{s}, r), r
 }
 
+type exemptKey struct{}
+
+// Exempt returns a context whose writes are not recorded. It is for bookkeeping that any request may happen to do.
+func Exempt(ctx context.Context) context.Context { return context.WithValue(ctx, exemptKey{}, true) }
+
 func (s *Store) recorderOf(ctx context.Context) *Recorder {
-	if s.active.Load() == 0 {
+	if s.active.Load() == 0 || ctx.Value(exemptKey{}) != nil {
 		return nil
 	}
 	r, _ := ctx.Value(recorderKey{s}).(*Recorder)

@@ -23,7 +23,9 @@ func TestCursorAheadIsReportedBeforeAndAfterItsRepair(t *testing.T) {
 				cur := &record.Cursor{Subscription: sub, Segment: seg, Committed: 10, Next: 10, LastClaim: claimed}
 				f.Must(f.Records.Apply(f.T.Context(), record.ClaimUpdate{Subscription: sub, Segment: seg, Create: cur}))
 				f.send("a", "b")
-				dismiss(f)
+				if dismissed, err := f.Diagnose.Dismiss(f.T.Context(), f.topic, "worker", wire.ProblemCursorAhead); dismissed || err != nil {
+					t.Errorf("a dismissal before the repair returned %v, %v", dismissed, err)
+				}
 				f.wantCause("error cursor_ahead 7", fmt.Sprintf("would skip %s-3 to %[1]s-9", seg))
 
 				f.Ack(f.topic, "worker", f.claim(10)...)

@@ -3,8 +3,10 @@ package diagnose
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/audit"
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -72,7 +74,7 @@ func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h 
 	if f.DamagedSegments > 0 || !sampleDue && !lossDue && !redeliveryDue {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
+	ctx, cancel := context.WithTimeout(audit.Exempt(ctx), historyTimeout)
 	defer cancel()
 	level, err := s.level.Get(ctx, s.Meta, f.Now.Time())
 	if err != nil {
@@ -100,53 +102,62 @@ func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h 
 
 // Dismiss ends the problem wire.ProblemDropped or wire.ProblemDeadLetters for the messages that it has affected so far.
 // The first also covers messages whose time to live has ended.
-// For wire.ProblemCursorAhead, it removes the report of the last repair.
+// For wire.ProblemCursorAhead, it removes the report of the last repair. If there is nothing to dismiss, it changes nothing.
 //
 // Errors: Invalid for another code; Conflict below record.FormatDiagnostics; those of backlog.Service.Status.
-func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string) error {
+func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string) (dismissed bool, _ error) {
 	if code != wire.ProblemDropped && code != wire.ProblemDeadLetters && code != wire.ProblemCursorAhead {
-		return queue.Invalid("code", nil, "must be %s, %s or %s; other problems end with their cause",
+		return false, queue.Invalid("code", nil, "must be %s, %s or %s; other problems end with their cause",
 			wire.ProblemDropped, wire.ProblemDeadLetters, wire.ProblemCursorAhead)
 	}
 	m, sub, err := s.Backlog.Views.ReloadSubscription(ctx, topic, subscription)
 	if err != nil {
-		return err
+		return false, err
 	}
 	level, err := record.ReadFormatLevel(ctx, s.Meta)
 	if err != nil {
-		return err
+		return false, err
 	}
 	if level < record.FormatDiagnostics {
-		return &queue.Error{
+		return false, &queue.Error{
 			Op: "dismiss problem", Subject: subscription, Kind: queue.KindConflict,
 			Message: "dismissing a problem needs format level 4; see: spillway help format-level",
 		}
 	}
-	e, err := s.Backlog.Examine(ctx, m, sub, backlog.StatusReads)
-	if err != nil {
-		return err
+	r, err := s.Subscription(ctx, m, sub, topic)
+	if err != nil || !r.canDismiss(code) {
+		return false, err
 	}
 	var drops, dead record.TriggerDrops
-	if sub.Trigger != nil {
-		t, err := s.Triggers.Describe(ctx, m, sub)
-		if err != nil {
-			return err
-		}
-		drops, dead = t.Health.Drops, t.Health.DeadLetters
+	if r.Trigger != nil {
+		drops, dead = r.Trigger.Health.Drops, r.Trigger.Health.DeadLetters
 	}
-	return s.Topics.UpdateAdvisory(ctx, m, sub, func(stored record.Advisory) (record.Advisory, error) {
+	err = s.Topics.UpdateAdvisory(ctx, m, sub, func(stored record.Advisory) (record.Advisory, error) {
 		if code == wire.ProblemCursorAhead {
 			return stored.With(level, record.CursorRepairTag, "")
 		}
 		h := historyOf(stored)
 		if code == wire.ProblemDropped {
-			h.Loss = Loss{Total: e.Status.Dropped, Dismissed: e.Status.Dropped, At: e.Now}
-			h.ExpiryDismissed = e.Now
+			h.Loss = Loss{Total: r.Status.Dropped, Dismissed: r.Status.Dropped, At: r.Now}
+			h.ExpiryDismissed = r.Now
 			h.TriggerLoss = Loss{Total: drops.Messages, Dismissed: drops.Messages, At: drops.Last}
 		} else {
-			h.DeadLettersDismissed = e.Now
+			h.DeadLettersDismissed = r.Now
 			h.TriggerDeadLetters = Loss{Total: dead.Messages, Dismissed: dead.Messages, At: dead.Last}
 		}
 		return h.storeIn(stored)
 	})
+	return err == nil, err
+}
+
+// canDismiss reports whether a dismissal of the code would end something that the report shows.
+func (r *Report) canDismiss(code string) bool {
+	d := diagnosis{Facts: &r.Facts}
+	switch {
+	case code == wire.ProblemCursorAhead && d.cursorStillAhead() != nil:
+		return false
+	case code == wire.ProblemDropped && d.expired().Messages > 0: // reported under the code of its cause
+		return true
+	}
+	return slices.ContainsFunc(r.Problems, func(p wire.Problem) bool { return p.Code == code })
 }

@@ -46,7 +46,8 @@ func (f *fixture) wantCause(problem, text string) {
 }
 
 func (f *fixture) dismiss(code string) error {
-	return f.Diagnose.Dismiss(f.T.Context(), f.topic, "worker", code)
+	_, err := f.Diagnose.Dismiss(f.T.Context(), f.topic, "worker", code)
+	return err
 }
 
 func TestFallingBehind(t *testing.T) {

@@ -70,7 +70,9 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 		path, body string
 		// before is a request that prepares the change: "METHOD PATH BODY".
 		before string
-		want   []string
+		// prepare is for a change that needs more than one request.
+		prepare func(*api, *loggedAPI)
+		want    []string
 		// repeats is set if a repetition changes something again.
 		repeats bool
 	}{
@@ -111,7 +113,15 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 		"pauseSubscription":  {want: []string{"msg=paused", "new.subscription.paused=true"}},
 		"resumeSubscription": {before: "POST " + billing + "/pause ", want: []string{"msg=resumed"}},
 		"purgeSubscription":  {want: []string{"msg=purged", "messages=30"}, repeats: true},
-		"dismissProblem":     {body: `{"code":"dead_letters"}`, want: []string{"msg=dismissed", "problem=dead_letters"}},
+		"dismissProblem": {
+			prepare: func(system *api, a *loggedAPI) {
+				a.do("PATCH", billing, `{"max_deliveries":1,"dead_letter_topic":"orders.dead"}`)
+				a.do("POST", claims, `{"max_messages":1}`)
+				system.Advance(5 * time.Minute)
+				a.do("POST", claims, `{"max_messages":1}`)
+			},
+			body: `{"code":"dead_letters"}`, want: []string{"msg=dismissed", "problem=dead_letters"},
+		},
 		"changePending": {
 			before: "POST " + claims + ` {"max_messages":2}`, body: `{"action":"skip","all":true,"reason":"hush"}`, want: []string{"action=skip messages=2"},
 		},
@@ -151,6 +161,9 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 				a := newLoggedAPI(system.NewProcess())
 				if parts := strings.SplitN(c.before, " ", 3); len(parts) == 3 {
 					a.do(parts[0], parts[1], parts[2])
+				}
+				if c.prepare != nil {
+					c.prepare(system, a)
 				}
 				path := c.path
 				switch path {

@@ -183,15 +183,24 @@ func positionOf(text string) *wire.Position {
 
 // writeSubscription sends a subscription with its status.
 func (s *server) writeSubscription(c *requestContext, status int, sub *record.Subscription) error {
+	out, err := s.describeSubscription(c, sub)
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, status, out)
+}
+
+// describeSubscription returns a subscription with its diagnosis, and sets the response's ETag.
+func (s *server) describeSubscription(c *requestContext, sub *record.Subscription) (wire.Subscription, error) {
 	report, err := s.diagnose(c, sub.Name)
 	if err := afterChange(c, err); err != nil {
-		return err
+		return wire.Subscription{}, err
 	}
 	c.w.Header().Set(wire.HeaderETag, c.subscriptionTag(sub))
 	out := subscriptionOf(c, sub)
 	out.Status = subscriptionStatusOf(&report.Status)
 	addDiagnosis(c, out.Status, &report)
-	return s.writeJSON(c.w, status, out)
+	return out, nil
 }
 
 func (s *server) diagnose(c *requestContext, subscription string) (diagnose.Report, error) {
@@ -267,14 +276,20 @@ func pauseSubscription(paused bool) func(*server, *requestContext, *noFields) er
 
 func (s *server) dismissProblem(c *requestContext, req *wire.DismissRequest) error {
 	AddAuditDetails(c.w, "problem", req.Code)
-	if err := s.sys.Diagnose.Dismiss(c.Context(), c.topic, c.subscription, req.Code); err != nil {
+	dismissed, err := s.sys.Diagnose.Dismiss(c.Context(), c.topic, c.subscription, req.Code)
+	if err != nil {
 		return err
 	}
 	sub, err := s.sys.Topics.Subscription(c.Context(), c.topic, c.subscription)
 	if err != nil {
-		return queue.Unsure(err, true)
+		return queue.Unsure(err, dismissed)
 	}
-	return s.writeSubscription(c, http.StatusOK, sub)
+	out, err := s.describeSubscription(c, sub)
+	if err != nil {
+		return err
+	}
+	out.Dismissed = &dismissed
+	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
 func (s *server) purgeSubscription(c *requestContext, _ *noFields) error {

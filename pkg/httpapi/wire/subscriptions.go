@@ -161,6 +161,8 @@ type Subscription struct {
 	Paused bool `json:"paused,omitempty"`
 	// SNS is set if the subscription belongs to an SNS subscriber.
 	SNS *SNSSubscriber `json:"sns,omitempty"`
+	// Dismissed is set only in the response to a dismissal. It is false if there was nothing to dismiss.
+	Dismissed *bool `json:"dismissed,omitempty"`
 }
 
 // SubscriptionStatus counts a subscription's messages.

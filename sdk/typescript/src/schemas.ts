@@ -362,6 +362,7 @@ export type SubscriptionStatus = {
     sns?: SnsSubscriber;
     paused?: boolean;
     status: SubscriptionCounts;
+    dismissed?: boolean;
 };
 
 export type TriggerConfig = {

@@ -597,6 +597,7 @@ class SubscriptionStatus(TypedDict):
     sns: NotRequired[SnsSubscriber]
     paused: NotRequired[bool]
     status: SubscriptionCounts
+    dismissed: NotRequired[bool]
 
 
 class Overview(TypedDict):
