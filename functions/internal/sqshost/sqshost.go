@@ -9,6 +9,7 @@ import (
 
 	"github.com/spillway-mq/spillway/functions/internal/host"
 	"github.com/spillway-mq/spillway/internal/aws/secret"
+	"github.com/spillway-mq/spillway/internal/transport/accessaudit"
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
@@ -21,6 +22,7 @@ func API(h *host.Host, c host.Config) *host.API {
 		keys := &sqsauth.Rotating{Clock: sqs.Clock, Logger: h.Logger, Load: func(ctx context.Context) (string, error) {
 			return secret.Read(ctx, c.AWS, c.SecretsURL, c.SQSKeys)
 		}}
+		keys.OnLoad = accessaudit.KeyLogger(h.Logger)
 		sqs.Authenticate = keys.Authenticate
 	}
 	return h.OnlySQS(sqs)

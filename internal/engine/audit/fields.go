@@ -147,9 +147,17 @@ func compare(old, next meta.Record) (changes []Change, differs bool) {
 		}
 	}
 	oldFields, newFields = fields{}, fields{}
-	oldFields.add("", reflect.ValueOf(old))
-	newFields.add("", reflect.ValueOf(next))
+	oldFields.add("", reflect.ValueOf(withoutBookkeeping(old)))
+	newFields.add("", reflect.ValueOf(withoutBookkeeping(next)))
 	return changes, len(changes) > 0 || !maps.EqualFunc(oldFields, newFields, field.equals)
+}
+
+// withoutBookkeeping removes the start time that a subscription's first update stores, even one that changes no setting.
+func withoutBookkeeping(r meta.Record) meta.Record {
+	if sub, ok := r.(*record.Subscription); ok {
+		return sub.WithoutStarted()
+	}
+	return r
 }
 
 // unreadable stands for the old values of a record that could not be read.

@@ -253,3 +253,26 @@ func TestRejectedCredentialsAreLoggedAtBoundedRate(t *testing.T) {
 		wantEqual(t, "lines in the next minute", strings.Count(logged, "\n"), 1)
 	})
 }
+
+// The first update of a subscription also stores when it started, and its response may store a sample of the backlog.
+func TestUpdateThatChangesNothingIsNotLogged(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		system := newPopulatedAPI(t)
+		system.Must(record.RaiseFormatLevel(t.Context(), system.Records, system.IDs, record.FormatLatest))
+		a := newLoggedAPI(system.NewProcess())
+		for range 2 {
+			system.Advance(5 * time.Minute)
+			for _, r := range [][3]string{
+				{"PATCH", billing, `{"visibility_timeout":30}`},
+				{"PATCH", orders, `{"delays":"allowed"}`},
+				{"POST", billing + "/resume", ""},
+				{"POST", orders + "/resume", ""},
+				{"PUT", billing + "/trigger", `{"lambda":"fn"}`},
+			} {
+				if status, logged := a.do(r[0], r[1], r[2]); status != http.StatusOK || logged != "" {
+					t.Errorf("%v: got status %d, and the log:\n%s", r, status, logged)
+				}
+			}
+		}
+	})
+}

@@ -26,6 +26,8 @@ type Rotating struct {
 	Load   func(context.Context) (string, error)
 	Clock  queue.Clock
 	Logger *slog.Logger
+	// OnLoad, if not nil, receives the accepted keys whenever they have been replaced. Calls do not overlap.
+	OnLoad func(context.Context, Keys)
 
 	mu                sync.Mutex // guards the fields below, and lets one request load the keys for all
 	keys              Keys
@@ -65,6 +67,9 @@ func (k *Rotating) current(ctx context.Context, age time.Duration) (_ Keys, usab
 			k.loaded = now
 		case !queue.Retryable(err):
 			k.keys, k.loaded = nil, now
+		}
+		if k.OnLoad != nil && k.loaded.Equal(now) {
+			k.OnLoad(ctx, k.keys)
 		}
 		if err != nil {
 			k.Logger.ErrorContext(ctx, "the keys of the SQS API cannot be read", "error", err.Error())

@@ -27,3 +27,10 @@ func (s *Subscription) SetStarted(level FormatLevel, at queue.Millis) {
 	// A full section stays unchanged, which only delays the report of late messages.
 	s.Advisory, _ = s.Advisory.With(level, startedTag, strconv.FormatInt(int64(at), 10))
 }
+
+// WithoutStarted returns a copy without the stored Started time, for comparisons.
+func (s *Subscription) WithoutStarted() *Subscription {
+	c := *s
+	c.Advisory, _ = s.Advisory.With(FormatAdvisory, startedTag, "") // a removal cannot exceed the size limit
+	return &c
+}

@@ -26,6 +26,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/console"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
+	"github.com/spillway-mq/spillway/internal/transport/accessaudit"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/local"
 )
@@ -236,7 +237,7 @@ func serve(
 	}
 	logger.Debug("started", "seconds", time.Since(started).Seconds())
 	server.ReportProblems(s.Server, s.problems)
-	logAccess(ctx, logger, s.access)
+	accessaudit.LogLoaded(ctx, logger, audited(s.access))
 	err = announce(env, *f, o, s.Server, dataWarning)
 	poll := time.NewTicker(secretPollInterval)
 	defer poll.Stop()

@@ -26,6 +26,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/auditlog"
 	"github.com/spillway-mq/spillway/internal/server"
+	"github.com/spillway-mq/spillway/internal/transport/accessaudit"
 	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
 	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -39,7 +40,7 @@ type serverConfig struct {
 	flags    *serveFlags
 	options  ServerOptions
 	declared reconcile.Declarations
-	// tokenFiles has the file of each token that has one, by the token's name or unnamedToken.
+	// tokenFiles has the file of each token that has one, by the token's name or accessaudit.UnnamedToken.
 	tokenFiles map[string]string
 	// level is the minimum level of options.Logger.
 	level   *slog.LevelVar
@@ -176,11 +177,11 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 	if err != nil {
 		return err
 	}
-	if i := slices.IndexFunc(f.sections["tokens"], func(e setting.Entry) bool { return e.Key == unnamedToken }); i >= 0 {
+	if i := slices.IndexFunc(f.sections["tokens"], func(e setting.Entry) bool { return e.Key == accessaudit.UnnamedToken }); i >= 0 {
 		return f.sections["tokens"][i].Errorf("this name is reserved for the top-level token")
 	}
 	if file := global.TokenFile(); file != "" {
-		cfg.tokenFiles[unnamedToken] = file
+		cfg.tokenFiles[accessaudit.UnnamedToken] = file
 	}
 	if o.Keys, err = readKeys(f.awsKeys); err != nil {
 		return err

@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
 	"github.com/spillway-mq/spillway/internal/server"
+	"github.com/spillway-mq/spillway/internal/transport/accessaudit"
 )
 
 // reloadable are the flags that a reload applies. It also applies token-file and all sections of the file.
@@ -162,7 +163,7 @@ func (s *runningServer) replaceSettings(ctx context.Context, next *serverConfig)
 		s.declared.Store(previous)
 		return conflict, err
 	}
-	logAccessChanges(ctx, running.Logger, s.access, access)
+	accessaudit.LogChanges(ctx, running.Logger, audited(s.access), audited(access))
 	s.access, s.secrets = access, secretFilesOf(next)
 	s.secretFailure.clear()
 	return conflict, nil

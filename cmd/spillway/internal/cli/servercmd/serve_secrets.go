@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/setting"
 	"github.com/spillway-mq/spillway/internal/server"
+	"github.com/spillway-mq/spillway/internal/transport/accessaudit"
 	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
 )
 
@@ -46,9 +47,9 @@ func secretFilesOf(cfg *serverConfig) (files []*secretFile) {
 			files = append(files, &secretFile{path: path, token: token, isKeyFile: content.keys != nil, last: content, settled: content})
 		}
 	}
-	tokens := tokenCredentials(cfg.options.Config().Access)
+	tokens := tokenSecrets(cfg.options.Config().Access)
 	for _, name := range slices.Sorted(maps.Keys(cfg.tokenFiles)) {
-		add(cfg.tokenFiles[name], name, secretContent{token: tokens[name].secret})
+		add(cfg.tokenFiles[name], name, secretContent{token: tokens[name]})
 	}
 	if cfg.flags.awsKeys != "" {
 		add(cfg.flags.awsKeys, "", secretContent{keys: cfg.options.Keys})
@@ -89,20 +90,20 @@ func (s *runningServer) pollSecrets(ctx context.Context) {
 			replaced[f.token] = f.settled.token
 		}
 	}
-	failures = append(failures, dropSharedSecrets(replaced, tokenCredentials(s.access))...)
+	failures = append(failures, dropSharedSecrets(replaced, tokenSecrets(s.access))...)
 	next.Tokens = slices.Clone(next.Tokens)
 	for i, t := range next.Tokens {
 		if secret, ok := replaced[t.Name]; ok {
 			next.Tokens[i].Secret = secret
 		}
 	}
-	if secret, ok := replaced[unnamedToken]; ok {
+	if secret, ok := replaced[accessaudit.UnnamedToken]; ok {
 		next.Token = secret
 	}
 	logger := s.started.options.Logger
 	if !reflect.DeepEqual(next, s.access) {
 		server.ReplaceSecrets(s.Server, next)
-		logAccessChanges(ctx, logger, s.access, next)
+		accessaudit.LogChanges(ctx, logger, audited(s.access), audited(next))
 		s.access = next
 	}
 	if len(failures) == 0 {
@@ -117,19 +118,19 @@ func (s *runningServer) pollSecrets(ctx context.Context) {
 
 // dropSharedSecrets removes the replacements that would give two tokens the same secret, and returns the reasons. Both maps
 // have the tokens' names as keys.
-func dropSharedSecrets(replaced map[string]string, current map[string]credential) (failures []string) {
+func dropSharedSecrets(replaced, current map[string]string) (failures []string) {
 	for again := true; again; { // a token that keeps its secret can conflict with another replacement
 		again = false
 		owners := make(map[string][]string)
 		for _, name := range slices.Sorted(maps.Keys(current)) {
 			secret, ok := replaced[name]
 			if !ok {
-				secret = current[name].secret
+				secret = current[name]
 			}
 			owners[secret] = append(owners[secret], name)
 		}
 		for _, name := range slices.Sorted(maps.Keys(replaced)) {
-			if secret := replaced[name]; secret != current[name].secret && len(owners[secret]) > 1 {
+			if secret := replaced[name]; secret != current[name] && len(owners[secret]) > 1 {
 				failures = append(failures, fmt.Sprintf("the new file of %s would give the same secret to %s", name, strings.Join(owners[secret], " and ")))
 				delete(replaced, name)
 				again = true
@@ -137,4 +138,20 @@ func dropSharedSecrets(replaced map[string]string, current map[string]credential
 		}
 	}
 	return failures
+}
+
+// tokenSecrets returns the secret of each token by its name.
+func tokenSecrets(access server.Access) map[string]string {
+	secrets := make(map[string]string)
+	if access.Token != "" {
+		secrets[accessaudit.UnnamedToken] = access.Token
+	}
+	for i := range access.Tokens {
+		secrets[access.Tokens[i].Name] = access.Tokens[i].Secret
+	}
+	return secrets
+}
+
+func audited(access server.Access) accessaudit.Access {
+	return accessaudit.Access{Token: access.Token, Tokens: access.Tokens, Keys: access.Keys}
 }

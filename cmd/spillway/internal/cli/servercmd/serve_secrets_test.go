@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/internal/transport/accessaudit"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
 )
@@ -165,7 +166,7 @@ func TestReplacedTokenLeavesTheConfigurationFileAlone(t *testing.T) {
 }
 
 func TestTokenFromAPipeIsNotReadAgain(t *testing.T) {
-	cfg := &serverConfig{flags: new(serveFlags), tokenFiles: map[string]string{unnamedToken: os.DevNull}}
+	cfg := &serverConfig{flags: new(serveFlags), tokenFiles: map[string]string{accessaudit.UnnamedToken: os.DevNull}}
 	if files := secretFilesOf(cfg); len(files) != 0 {
 		t.Errorf("%s is polled, although it is not a regular file", files[0].path)
 	}

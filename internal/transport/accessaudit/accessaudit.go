@@ -1,4 +1,8 @@
-package servercmd
+// Package accessaudit writes tokens and SQS keys, and their changes, to the audit trail. Servers and the function sqs share it,
+// so that their lines are the same.
+//
+// Secrets are only compared, and never logged. Nothing is stored, so a process cannot see what changed before it started.
+package accessaudit
 
 import (
 	"context"
@@ -9,13 +13,20 @@ import (
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/lib/auditlog"
-	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
 )
 
-// unnamedToken stands for the top-level token-file or SPILLWAY_TOKEN in the log.
-const unnamedToken = "(unnamed)"
+// UnnamedToken stands for the top-level token-file or SPILLWAY_TOKEN in the log.
+const UnnamedToken = "(unnamed)"
+
+// Access is the tokens and keys that a process accepts.
+type Access struct {
+	// Token is the secret of UnnamedToken, if there is one.
+	Token  string
+	Tokens []rest.Token
+	Keys   sqsauth.Keys
+}
 
 // credential is a token or an SQS key, as the audit trail sees it.
 type credential struct {
@@ -24,17 +35,17 @@ type credential struct {
 	permissions map[string]string
 }
 
-// logAccess logs the tokens and keys of a start. They may have changed while the server was stopped.
-func logAccess(ctx context.Context, logger *slog.Logger, access server.Access) {
-	logAccessDifferences(ctx, logger, "loaded", server.Access{}, access)
+// LogLoaded logs the tokens and keys of a start. They may have changed while no process was running.
+func LogLoaded(ctx context.Context, logger *slog.Logger, access Access) {
+	logDifferences(ctx, logger, "loaded", Access{}, access)
 }
 
-// logAccessChanges logs one line for each token and key that was added, removed or changed.
-func logAccessChanges(ctx context.Context, logger *slog.Logger, before, after server.Access) {
-	logAccessDifferences(ctx, logger, "added", before, after)
+// LogChanges logs one line for each token and key that was added, removed or changed.
+func LogChanges(ctx context.Context, logger *slog.Logger, before, after Access) {
+	logDifferences(ctx, logger, "added", before, after)
 }
 
-func logAccessDifferences(ctx context.Context, logger *slog.Logger, newAction string, before, after server.Access) {
+func logDifferences(ctx context.Context, logger *slog.Logger, newAction string, before, after Access) {
 	ctx = auditlog.Mark(ctx)
 	compare := func(kind string, previous, current map[string]credential) {
 		all := maps.Clone(previous)
@@ -72,10 +83,10 @@ func (c credential) differences(group string, other credential) slog.Attr {
 	return slog.Group(group, args...)
 }
 
-func tokenCredentials(access server.Access) map[string]credential {
+func tokenCredentials(access Access) map[string]credential {
 	all := make(map[string]credential)
 	if access.Token != "" {
-		all[unnamedToken] = credential{access.Token, map[string]string{"rights": "all"}}
+		all[UnnamedToken] = credential{access.Token, map[string]string{"rights": "all"}}
 	}
 	for i := range access.Tokens {
 		t := &access.Tokens[i]
@@ -140,4 +151,14 @@ func permissionsOf(t *rest.Token) map[string]string {
 		permissions["max-topics"] = strconv.Itoa(t.MaxTopics)
 	}
 	return permissions
+}
+
+// KeyLogger returns a function for sqsauth.Rotating.OnLoad.
+func KeyLogger(logger *slog.Logger) func(context.Context, sqsauth.Keys) {
+	var previous Access
+	action := "loaded"
+	return func(ctx context.Context, keys sqsauth.Keys) {
+		logDifferences(ctx, logger, action, previous, Access{Keys: keys})
+		previous, action = Access{Keys: keys}, "added"
+	}
 }
