@@ -15,7 +15,7 @@ postgres:
   # Accept fsync = off. Only for a database service that makes commits durable in another way; Neon does not need it.
   allowFsyncOff: false
 token:
-  # The bearer token that allows everything.
+  # The bearer token that allows everything. The servers follow a change of the Secret without a restart.
   secret: spillway
   key: token
 

@@ -83,9 +83,9 @@ spec:
             - name: SPILLWAY_POSTGRES
               valueFrom:
                 secretKeyRef: {name: {{ .Values.postgres.secret | quote }}, key: {{ .Values.postgres.key | quote }}}
-            - name: SPILLWAY_TOKEN
-              valueFrom:
-                secretKeyRef: {name: {{ .Values.token.secret | quote }}, key: {{ .Values.token.key | quote }}}
+            # Kubernetes updates a mounted Secret, but neither a variable nor a subPath.
+            - name: SPILLWAY_TOKEN_FILE
+              value: /etc/spillway/token/token
             # The server adds its scheme and port, and the brackets of an IPv6 address.
             - name: SPILLWAY_ADVERTISE_URL
               valueFrom:
@@ -121,6 +121,7 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: config, mountPath: /etc/spillway/spillway.yaml, subPath: spillway.yaml, readOnly: true}
+            - {name: token, mountPath: /etc/spillway/token, readOnly: true}
             {{- if .Values.filesSecret }}
             - {name: secrets, mountPath: /etc/spillway/secrets, readOnly: true}
             {{- end }}
@@ -128,6 +129,11 @@ spec:
       volumes:
         - name: config
           configMap: {name: {{ include "spillway.name" . }}}
+        - name: token
+          secret:
+            secretName: {{ .Values.token.secret | quote }}
+            items: [{key: {{ .Values.token.key | quote }}, path: token}]
+            defaultMode: 288 # 0440
         {{- with .Values.filesSecret }}
         - name: secrets
           secret: {secretName: {{ . | quote }}, defaultMode: 288} # 0440

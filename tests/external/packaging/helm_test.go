@@ -52,8 +52,8 @@ type pod struct {
 	Containers []struct {
 		Args []string
 		Env  []struct {
-			Name      string
-			ValueFrom struct {
+			Name, Value string
+			ValueFrom   struct {
 				Secret struct{ Name, Key string } `yaml:"secretKeyRef"`
 				Field  struct {
 					Path string `yaml:"fieldPath"`
@@ -69,7 +69,8 @@ type pod struct {
 		Name      string
 		ConfigMap struct{ Name string } `yaml:"configMap"`
 		Secret    struct {
-			Name string `yaml:"secretName"`
+			Name  string `yaml:"secretName"`
+			Items []struct{ Key, Path string }
 		}
 	}
 }
@@ -118,6 +119,10 @@ func (r release) container(t *testing.T, program string, secrets map[string]map[
 	spec := pod.Containers[0]
 	c := &container{program: program, dir: t.TempDir(), args: spec.Args}
 	for _, v := range spec.Env {
+		if v.Value != "" {
+			c.env = append(c.env, v.Name+"="+v.Value)
+			continue
+		}
 		if v.ValueFrom.Field.Path == "status.podIP" {
 			c.env = append(c.env, v.Name+"=127.0.0.1")
 			continue
@@ -131,6 +136,12 @@ func (r release) container(t *testing.T, program string, secrets map[string]map[
 	volumes := map[string]map[string]string{}
 	for _, v := range pod.Volumes {
 		volumes[v.Name] = secrets[v.Secret.Name]
+		if len(v.Secret.Items) > 0 {
+			volumes[v.Name] = map[string]string{}
+			for _, item := range v.Secret.Items {
+				volumes[v.Name][item.Path] = secrets[v.Secret.Name][item.Key]
+			}
+		}
 		if v.ConfigMap.Name == r["ConfigMap"].Metadata.Name {
 			volumes[v.Name] = r["ConfigMap"].Data
 		}
@@ -185,6 +196,11 @@ func testHelm(t *testing.T, program string) {
 	c := r.container(t, program, map[string]map[string]string{"spillway": {"postgres-url": servers.Database(t), "token": token}})
 	if !slices.Contains(c.env, "SPILLWAY_ADVERTISE_URL=127.0.0.1") {
 		t.Error("the server does not advertise the pod's address")
+	}
+	// Kubernetes updates only the files of a volume that is mounted as a whole.
+	if !slices.Contains(c.env, "SPILLWAY_TOKEN_FILE=/etc/spillway/token/token") || slices.Contains(c.env, "SPILLWAY_TOKEN="+token) ||
+		!slices.Contains(spec.Mounts, mount{Name: "token", Path: "/etc/spillway/token"}) {
+		t.Errorf("the token would not follow its Secret; the mounts are %+v", spec.Mounts)
 	}
 	serving(t, c.server(t), func(url, _ string) {
 		for _, p := range []probe{spec.Startup, spec.Readiness, spec.Liveness} {
