@@ -183,6 +183,8 @@ type resource struct {
 	// attributes are those of an SQS or SNS resource, and endpoint is that of an SNS subscription.
 	attributes map[string]string
 	endpoint   string
+	// webhookSecret is set for a trigger with a secret-file.
+	webhookSecret *WebhookSecret
 	// warnings are logged whenever the file is applied or checked. So is the warning about a queue's retention, if
 	// checksRetention is set.
 	warnings        []string

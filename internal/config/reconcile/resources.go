@@ -154,16 +154,19 @@ func declaredTrigger(env resourceflag.Environment, topic string, sub setting.Ent
 	if config.Forward != nil {
 		r.topics = append(r.topics, config.Forward.Topic)
 	}
+	if f.SecretFile() != "" {
+		r.webhookSecret = newWebhookSecret(r, &f, config.Webhook)
+	}
 	r.replace = func(ctx context.Context, c apiClient) (bool, error) {
 		previous, err := c.GetTrigger(ctx, topic, sub.Key)
 		if err != nil {
 			return false, err
 		}
-		updated, err := c.SetTrigger(ctx, topic, sub.Key, config)
+		updated, err := c.SetTrigger(ctx, topic, sub.Key, r.webhookSecret.applyTo(config))
 		return err == nil && updated.ModifiedAt != previous.ModifiedAt, f.FlagError(err)
 	}
 	r.create = func(ctx context.Context, c apiClient) error {
-		return f.FlagError(errorOf(c.SetTrigger(ctx, topic, sub.Key, config)))
+		return f.FlagError(errorOf(c.SetTrigger(ctx, topic, sub.Key, r.webhookSecret.applyTo(config))))
 	}
 	r.allowed = func(o target.Options) error {
 		normal, err := trigger.Normalize(rest.TriggerConfig(&config))

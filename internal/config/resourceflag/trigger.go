@@ -72,6 +72,12 @@ func (f *Trigger) ValidateConcurrency() error {
 	return f.FlagError(queue.Whole("concurrency", f.Concurrency, 1, trigger.MaxConcurrency))
 }
 
+// SecretFile returns the file that has the webhook's secret, or "" if there is none.
+func (f *Trigger) SecretFile() string { return f.secretFile }
+
+// ReadSecretFile reads the SecretFile again.
+func (f *Trigger) ReadSecretFile() (string, error) { return f.secret(Environment{}) }
+
 // secret reads the webhook's secret. Errors omit the file or variable name, because the user may have passed the secret
 // in its place.
 func (f *Trigger) secret(env Environment) (string, error) {

@@ -24,7 +24,7 @@ const (
 	ProblemFailoverLoss = "failover_loss"
 	// ProblemLeftoverSettings means that the configuration file no longer declares settings that are still in force.
 	ProblemLeftoverSettings = "leftover_settings"
-	// ProblemReloadFailed means that the server could not apply its configuration file, or a token, key or certificate file.
+	// ProblemReloadFailed means that the server could not apply its configuration file, or a secret or certificate file.
 	ProblemReloadFailed = "reload_failed"
 	// ProblemWorkOverdue means that background work, such as delayed messages, schedules or compaction, is long past its time.
 	ProblemWorkOverdue = "work_overdue"

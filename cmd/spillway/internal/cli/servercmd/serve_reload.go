@@ -40,7 +40,7 @@ type runningServer struct {
 	started *serverConfig
 	// access has the tokens and keys in force.
 	access server.Access
-	// secrets are the token and key files of the last configuration that was applied.
+	// secrets are the secret files of the last configuration that was applied.
 	secrets []*secretFile
 	// The two kinds of reload fail separately, so that a new token does not hide an invalid configuration file.
 	configFailure, secretFailure reloadFailure

@@ -12,21 +12,27 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/config/exit"
+	"github.com/spillway-mq/spillway/internal/config/reconcile"
 	"github.com/spillway-mq/spillway/internal/config/setting"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/transport/accessaudit"
 	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
 )
 
-// secretPollInterval is the time between two reads of the token and key files.
-const secretPollInterval = 5 * time.Second
+const (
+	// secretPollInterval is the time between two reads of the secret files.
+	secretPollInterval = 5 * time.Second
+	// webhookSecretTimeout limits how long a slow store delays the next poll, and so the revocation of a token.
+	webhookSecretTimeout = 5 * time.Second
+)
 
-// secretFile is a token file or the key file, which the server reads again without a signal.
+// secretFile is a token file, the key file or a webhook's secret-file, which the server reads again without a signal.
 type secretFile struct {
 	path string
-	// token is the name of the file's token, unless it is the key file.
+	// Exactly one of these is set. token is the name of the file's token.
 	token     string
 	isKeyFile bool
+	webhook   *reconcile.WebhookSecret
 	// last is the result of the previous read. settled is the latest result on which two reads in a row agreed, so a file
 	// that is being written or replaced has no effect.
 	last, settled secretContent
@@ -34,25 +40,29 @@ type secretFile struct {
 
 // secretContent is the result of reading a secretFile.
 type secretContent struct {
-	token   string
+	secret  string
 	keys    sqsauth.Keys
 	failure string
 }
 
 // secretFilesOf returns the files of a configuration that has just been read.
 func secretFilesOf(cfg *serverConfig) (files []*secretFile) {
-	add := func(path, token string, content secretContent) {
+	add := func(f *secretFile, content secretContent) {
 		// A pipe, as from <(command), has its content only once, and opening it again may block.
-		if info, err := os.Stat(path); err != nil || info.Mode().IsRegular() {
-			files = append(files, &secretFile{path: path, token: token, isKeyFile: content.keys != nil, last: content, settled: content})
+		if info, err := os.Stat(f.path); err != nil || info.Mode().IsRegular() {
+			f.last, f.settled = content, content
+			files = append(files, f)
 		}
 	}
 	tokens := tokenSecrets(cfg.options.Config().Access)
 	for _, name := range slices.Sorted(maps.Keys(cfg.tokenFiles)) {
-		add(cfg.tokenFiles[name], name, secretContent{token: tokens[name]})
+		add(&secretFile{path: cfg.tokenFiles[name], token: name}, secretContent{secret: tokens[name]})
 	}
 	if cfg.flags.awsKeys != "" {
-		add(cfg.flags.awsKeys, "", secretContent{keys: cfg.options.Keys})
+		add(&secretFile{path: cfg.flags.awsKeys, isKeyFile: true}, secretContent{keys: cfg.options.Keys})
+	}
+	for _, w := range cfg.declared.WebhookSecrets() {
+		add(&secretFile{path: w.Path(), webhook: w}, secretContent{secret: w.Current()})
 	}
 	return files
 }
@@ -60,10 +70,13 @@ func secretFilesOf(cfg *serverConfig) (files []*secretFile) {
 func (f *secretFile) poll() {
 	var content secretContent
 	var err error
-	if f.isKeyFile {
+	switch {
+	case f.isKeyFile:
 		content.keys, err = readKeys(f.path)
-	} else {
-		content.token, err = setting.ReadToken(f.path)
+	case f.webhook != nil:
+		content.secret, err = f.webhook.Read()
+	default:
+		content.secret, err = setting.ReadToken(f.path)
 	}
 	if err != nil {
 		content = secretContent{failure: strings.TrimPrefix(exit.Line(err, ""), "--")}
@@ -74,7 +87,7 @@ func (f *secretFile) poll() {
 	f.last = content
 }
 
-// pollSecrets applies the token and key files that have changed. It does not read the configuration file. An invalid file
+// pollSecrets applies the secret files that have changed. It does not read the configuration file. An invalid file
 // keeps its previous secrets, and does not hold up the other files, because nothing may block revoking a token.
 func (s *runningServer) pollSecrets(ctx context.Context) {
 	next, replaced := s.access, make(map[string]string)
@@ -86,8 +99,8 @@ func (s *runningServer) pollSecrets(ctx context.Context) {
 			failures = append(failures, f.settled.failure)
 		case f.isKeyFile:
 			next.Keys = f.settled.keys
-		default:
-			replaced[f.token] = f.settled.token
+		case f.token != "":
+			replaced[f.token] = f.settled.secret
 		}
 	}
 	failures = append(failures, dropSharedSecrets(replaced, tokenSecrets(s.access))...)
@@ -106,14 +119,30 @@ func (s *runningServer) pollSecrets(ctx context.Context) {
 		accessaudit.LogChanges(ctx, logger, audited(s.access), audited(next))
 		s.access = next
 	}
+	failures = append(failures, s.replaceWebhookSecrets(ctx)...)
 	if len(failures) == 0 {
 		s.secretFailure.clear()
 		return
 	}
 	err := errors.New(strings.Join(failures, "; "))
-	if s.secretFailure.set("A token or key file cannot be used, so its previous secrets are still accepted.", err) {
-		logger.Error("a token or key file cannot be used; keeping its previous secrets", "error", err)
+	if s.secretFailure.set("A token, key or webhook secret file cannot be used, so its previous secrets are still in force.", err) {
+		logger.Error("a token, key or webhook secret file cannot be used; keeping its previous secrets", "error", err)
 	}
+}
+
+// replaceWebhookSecrets stores the secrets that have changed. Each poll attempts those that failed again.
+func (s *runningServer) replaceWebhookSecrets(ctx context.Context) (failures []string) {
+	ctx, cancel := context.WithTimeout(ctx, webhookSecretTimeout)
+	defer cancel()
+	for _, f := range s.secrets {
+		if f.webhook == nil || f.settled.failure != "" || f.settled.secret == f.webhook.Current() {
+			continue
+		}
+		if err := f.webhook.Replace(ctx, s.api, f.settled.secret, s.started.options.Logger); err != nil {
+			failures = append(failures, exit.Line(err, ""))
+		}
+	}
+	return failures
 }
 
 // dropSharedSecrets removes the replacements that would give two tokens the same secret, and returns the reasons. Both maps

@@ -2,6 +2,7 @@ package servercmd
 
 import (
 	"io"
+	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -9,9 +10,14 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/internal/config/reconcile"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/accessaudit"
+	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const secretsConfig = `
@@ -43,10 +49,14 @@ func newSecretsFixture(t *testing.T) *secretsFixture {
 	}
 	cfg, err := reloadServerConfig(t.Context(), f.env)
 	f.must(err)
+	f.runningServer = newRunningServer(cfg)
+	cfg.options.Prepare = func(api http.Handler) error {
+		f.api = api
+		return nil
+	}
 	started, err := local.Start(t.Context(), cfg.options.Options)
 	f.must(err)
 	t.Cleanup(func() { f.must(closeServer(t.Context(), started.Server, 0)) })
-	f.runningServer = newRunningServer(cfg)
 	f.Server = started.Server
 	return f
 }
@@ -163,6 +173,55 @@ func TestReplacedTokenLeavesTheConfigurationFileAlone(t *testing.T) {
 	f.write("new", "new-2")
 	f.poll(2)
 	f.wantTokens("new-2", "new-1 shop-3")
+}
+
+func TestWebhookSecretFollowsItsFile(t *testing.T) {
+	const url = "http://127.0.0.1:1/hook"
+	ctx, f := t.Context(), newSecretsFixture(t)
+	secret := func(n string) string { return "whsec_" + strings.Repeat("hus"+n, 8) }
+	f.write("hook", secret("1"), "config", secretsConfig+
+		"topics: {orders: {subscriptions: {mail: {trigger: {webhook: '"+url+"', secret-file: hook}}}}}\n")
+	reload(ctx, f.env, f.runningServer)
+	f.wantProblem("")
+	c, err := reconcile.NewClient(f.api)
+	f.must(err)
+	topic, err := c.GetTopic(ctx, "orders")
+	f.must(err)
+	want := func(n string, batch int) {
+		t.Helper()
+		sub, _, err := meta.Fetch[*record.Subscription](ctx, f.Records(), record.SubscriptionKey(queue.TopicID(topic.ID), "mail"))
+		f.must(err)
+		if got := sub.Trigger; got.Secret != secret(n) || got.BatchSize != batch {
+			t.Errorf("got the secret %s and the batch size %d, want %s and %d", got.Secret, got.BatchSize, secret(n), batch)
+		}
+	}
+	setByHand := func(webhook client.Webhook) {
+		_, err := c.SetTrigger(ctx, "orders", "mail", client.TriggerConfig{Webhook: &webhook, BatchSize: 7})
+		f.must(err)
+	}
+
+	setByHand(client.Webhook{URL: url})
+	f.write("hook", secret("2"))
+	f.poll(1)
+	want("1", 7)
+	f.poll(1)
+	want("2", 7)
+
+	for content, detail := range map[string]string{"": "contains no secret", "short": "secret-file"} {
+		f.write("hook", content)
+		f.poll(2)
+		f.wantProblem(detail)
+		want("2", 7)
+	}
+
+	// Another target never gets the secret, but the declarations have it, as a reset needs.
+	setByHand(client.Webhook{URL: url + "/other", Secret: secret("9")})
+	f.write("hook", secret("3"))
+	f.poll(2)
+	f.wantProblem("")
+	want("9", 7)
+	f.must(f.declared.Load().Apply(ctx, f.api, slog.New(slog.DiscardHandler)))
+	want("3", 1)
 }
 
 func TestTokenFromAPipeIsNotReadAgain(t *testing.T) {
