@@ -12,7 +12,7 @@ import (
 // NoteMonitored records that a topic has reader groups or failing schedules. It writes the topic's record even if that says so
 // already, because the write makes the monitor check a quiet topic again.
 func (s *Service) NoteMonitored(ctx context.Context, m *Map, kind record.Monitored) error {
-	level, err := s.monitoredLevel.Get(ctx, s.meta, s.clock())
+	level, err := s.formatLevel.Get(ctx, s.meta, s.clock())
 	if err != nil || level < record.FormatAdvisory {
 		return err
 	}

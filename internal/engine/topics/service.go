@@ -95,7 +95,7 @@ type Service struct {
 	// advisoryAllowed caches the result of allowsAdvisory.
 	advisoryAllowed atomic.Bool
 
-	monitoredLevel record.FormatLevelCache
+	formatLevel record.FormatLevelCache
 }
 
 // New creates a Service.

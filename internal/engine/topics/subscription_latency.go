@@ -35,8 +35,12 @@ func (s *Service) recordStarted(ctx context.Context, old, next *record.Subscript
 	switch moved := next.ID != old.ID; {
 	case moved && old.RecordsStarted():
 		next.SetStarted(record.FormatAdvisory, next.Modified)
-	case !moved && !old.RecordsStarted():
-		level, err := record.ReadFormatLevel(ctx, s.meta)
+	case moved, old.RecordsStarted():
+	case next.Advisory != record.Advisory{}: // which proves the level, even if the cache has not seen it yet
+		next.SetStarted(record.FormatAdvisory, old.Started())
+	default:
+		// A level that is out of date is too low, and only restarts the age as that level always did.
+		level, err := s.formatLevel.Get(ctx, s.meta, s.clock())
 		if err != nil {
 			return err
 		}

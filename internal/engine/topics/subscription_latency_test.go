@@ -58,3 +58,20 @@ func TestMaxLatency(t *testing.T) {
 		want("a reset", queue.DefaultMaxLatency, false)
 	})
 }
+
+func TestMaxLatencyKeepsTheStartRightAfterTheLevelWasRaised(t *testing.T) {
+	testsys.Simulate(t, system.Deps{}, func(s *testsys.System) {
+		ctx := s.T.Context()
+		s.CreateTopic("t", topics.Config{})
+		s.Must(s.Topics.CreateSubscriptionWith(ctx, "t", topics.NewSubscription{Name: "s"}, nil))
+		before, err := s.Topics.UpdateSubscription(ctx, "t", "s", wire.SubscriptionConfig{}) // caches the level 1
+		s.Must(err)
+		s.Must(record.RaiseFormatLevel(ctx, s.Records, s.IDs, record.FormatAdvisory))
+		s.Advance(time.Second)
+		after, err := s.Topics.UpdateSubscription(ctx, "t", "s", wire.SubscriptionConfig{MaxLatency: new(60.0)})
+		s.Must(err)
+		if after.Started() != before.Started() {
+			t.Errorf("the start moved from %v to %v", before.Started(), after.Started())
+		}
+	})
+}

@@ -64,12 +64,12 @@ func TestStoreCalls(t *testing.T) {
 		wantCalls(call("ListQueues"), "1 get all subscription, 1 get all topic, 1 query name")
 		wantCalls(call("ListDeadLetterSourceQueues"), "1 get all subscription, 1 get all topic, 1 get name, 1 query name, 1 query topic")
 		wantCalls(call("ListQueueTags"), "1 get name, 1 query topic")
-		// Each change reads the format level until it can record when the subscription started, which level 1 never allows.
+		// The first change reads the format level, to see whether it can record when the subscription started.
 		wantCalls(call("TagQueue"), "1 get, 1 get name, 1 get subscription, 1 put subscription, 1 query topic")
-		wantCalls(call("UntagQueue"), "1 get, 2 get name, 1 get subscription, 1 put subscription, 2 query topic")
-		wantCalls(call("AddPermission"), "1 get, 2 get name, 1 get subscription, 1 put subscription, 2 query topic")
-		wantCalls(call("RemovePermission"), "1 get, 2 get name, 1 get subscription, 1 put subscription, 2 query topic")
-		wantCalls(func() { f.setAttribute(q, "VisibilityTimeout", "5") }, "1 get, 2 get name, 1 get subscription, 1 put subscription, 2 query topic")
+		wantCalls(call("UntagQueue"), "2 get name, 1 get subscription, 1 put subscription, 2 query topic")
+		wantCalls(call("AddPermission"), "2 get name, 1 get subscription, 1 put subscription, 2 query topic")
+		wantCalls(call("RemovePermission"), "2 get name, 1 get subscription, 1 put subscription, 2 query topic")
+		wantCalls(func() { f.setAttribute(q, "VisibilityTimeout", "5") }, "2 get name, 1 get subscription, 1 put subscription, 2 query topic")
 		wantCalls(call("PurgeQueue"), "3 get, 2 get all head, 3 get name, 1 get subscription, 1 put attempt, 3 query topic, 1 transact")
 		wantCalls(call("DeleteQueue"), "1 delete name, 2 get name, 1 get topic, 1 put attempt, 2 query topic, 1 seal, 1 transact")
 
