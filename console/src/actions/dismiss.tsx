@@ -9,8 +9,8 @@ const recurrences = { dropped: "are dropped", dead_letters: "become dead letters
 
 export function DismissButton({ subscription: { topic, name }, code }: { subscription: Subscription; code: keyof typeof recurrences }) {
   async function perform() {
-    await api.dismissProblem(topic, name, code);
-    notify("Dismissed the problem.");
+    const { dismissed } = await api.dismissProblem(topic, name, code);
+    notify(dismissed === false ? "The problem had already ended." : "Dismissed the problem.");
   }
 
   const line = command("subscription dismiss", [topic, name, code]);

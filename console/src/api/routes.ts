@@ -53,7 +53,7 @@ export const changePending = (topic: string, name: string, body: T.PendingReques
 export const pause = (topic: string, subscription?: string) => request("POST", [...target(topic, subscription), "pause"]);
 export const resume = (topic: string, subscription?: string) => request("POST", [...target(topic, subscription), "resume"]);
 export const dismissProblem = (topic: string, subscription: string, code: string) =>
-  request("POST", [...target(topic, subscription), "dismiss"], { body: { code } });
+  request<T.Subscription>("POST", [...target(topic, subscription), "dismiss"], { body: { code } });
 export const purge = (topic: string, subscription?: string) =>
   request<{ purged: number; purged_more?: boolean }>("POST", [...target(topic, subscription), "purge"]);
 export const dryRunTopic = (topic: string, body: T.TopicChange) => request<T.TopicEffect>("POST", at(topic, "dry-run"), { body });

@@ -51,9 +51,11 @@ function Status({ row }: { row: OverviewRow }) {
   if (!row.subscription && !row.problems?.length) return <Badge>{row.paused ? "Paused" : "No subscription"}</Badge>;
   if (!row.problems?.length) return row.paused ? <Badge>Paused</Badge> : <Badge tone="ok">Healthy</Badge>;
   const href = row.subscription ? subscriptionHref(row.topic, row.subscription) : topicHref(row.topic);
+  // A topic has a problem for each of its schedules and reader groups. The first of a code is the worst.
+  const distinct = row.problems.filter((problem, i, all) => all.findIndex(({ code }) => code === problem.code) === i);
   return (
     <a class="badges" href={href} title={row.problems.map((problem) => problem.cause).join("\n")}>
-      {row.problems.map((problem) => (
+      {distinct.map((problem) => (
         <ProblemBadge problem={problem} inFlight={row.in_flight} />
       ))}
     </a>

@@ -85,11 +85,12 @@ function Totals({ totals, rows, search }: { totals: OverviewTotals; rows: Overvi
     track(`totals?${search}/${field}`, totals, totals[field]);
   // The server's total counts only subscriptions.
   const topics = rows.filter((row) => !row.subscription && row.problems?.length).length;
-  const note = `of ${plural(totals.subscriptions, "subscription")}${topics ? `, plus ${plural(topics, "topic")}` : ""}`;
+  const ofAll = `of ${plural(totals.subscriptions, "subscription")}`;
+  const note = topics ? `${plural(topics, "topic")}${totals.with_problems ? `, ${count(totals.with_problems)} ${ofAll}` : ""}` : ofAll;
   return (
     <dl class="stats">
       <Stat label="With problems" tone={totals.with_problems || topics ? "error" : undefined} note={note}>
-        <Count value={totals.with_problems} />
+        <Count value={totals.with_problems + topics} />
       </Stat>
       <Stat label="Produced" history={history("produce_rate")} fromZero>
         <PerSecond value={totals.produce_rate} />

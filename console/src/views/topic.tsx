@@ -102,6 +102,9 @@ function Status({ topic }: { topic: Topic }) {
       {ownRow?.problems?.map((problem) => (
         <ProblemCallout problem={problem} />
       ))}
+      {overview.data?.problems?.map((problem) => (
+        <ProblemCallout problem={problem} />
+      ))}
       <Notices notices={topic.notices} />
       <Card title="Subscriptions" tools={create}>
         <Async of={overview}>

@@ -1,5 +1,7 @@
 // A subscription that loses messages, fails them or falls behind is not shown as healthy.
 import assert from "node:assert/strict";
+import { readFile, writeFile } from "node:fs/promises";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { screenshot, test } from "./support/browser.js";
 import { button, confirm, link, region, rows, shows, table, view, visit } from "./support/page.js";
@@ -140,16 +142,40 @@ test("problems: a topic's own problems have a row, and are explained on its page
   await server.shell("spillway read log --group index");
   await server.produce("log", jobs(3));
   await server.shell("spillway purge log --yes");
-  await server.api("PUT", "topics/log/schedules/report", { interval: 1, message: { body: "x".repeat(2000) } });
+  for (const name of ["report", "summary"])
+    await server.api("PUT", `topics/log/schedules/${name}`, { interval: 1, message: { body: "x".repeat(2000) } });
   await server.api("PATCH", "topics/log", { max_message_bytes: 1024 });
   const large = Array.from({ length: 9 }, () => ({ body: "x".repeat(100_000) }));
   await server.topic("filling", { config: { max_backlog_bytes: 1_000_000 }, messages: large });
   const page = await open(view(server), {});
   for (const title of ["Schedule failing", "Reader group lost messages", "Backlog nearly full"]) await shows(page, title);
-  await shows(page, "plus 2 topics");
+  await eventually(async () => assert.match(await page.locator(".stats").innerText(), /With problems\s+2\s+2 topics/));
+  await page.locator('.badges[title*="report"][title*="summary"]').waitFor();
+  assert.equal(await page.getByText("Schedule failing").count(), 1);
   await screenshots(page, "topic problems overview");
   await visit(page, "topics/log", "The reader group index has lost 3 messages");
   await shows(page, "spillway schedule show log report");
   await screenshots(page, "topic problems");
   await assert.rejects(server.shell("spillway status log --fail-on error"), ({ stdout }) => /ERROR: schedule_failing/.test(stdout));
+});
+
+test("problems: those of the configuration stay during a search, and a topic shows its leftovers", async (t, open) => {
+  const topics = { orders: { "retention-age": "7d" }, mail: { "retention-age": "1d" } };
+  const server = await Server.start(t, { settings: { topics } });
+  const file = join(server.folder, "spillway.yaml");
+  const config = { ...JSON.parse(await readFile(file, "utf8")), topics: { orders: {}, mail: {} } };
+  const page = await open(view(server), {});
+  for (const [extra, title] of [
+    [{}, "Leftover settings"],
+    [{ "log-levle": "info" }, "Reload failed"],
+  ]) {
+    await writeFile(file, JSON.stringify({ ...config, ...extra }));
+    server.program.reload();
+    await shows(page, title);
+  }
+  await screenshots(page, "configuration overview");
+  await visit(page, "?search=nothing", "Nothing matches");
+  await shows(page, "Reload failed");
+  await visit(page, "topics/orders", "still in force: topic orders (retention-age).");
+  await screenshots(page, "configuration topic");
 });
