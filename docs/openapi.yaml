@@ -1333,7 +1333,7 @@ paths:
       summary: Dismiss the problem `dropped` or `dead_letters`, or `cursor_ahead` after its repair.
       description: |
         The problem returns when further messages are dropped or become dead letters. No message changes, and neither does
-        `dropped_unread`. Below format level 4, the request fails with `conflict`.
+        `dropped_unread`. If there is nothing to dismiss, the request succeeds with `dismissed: false`. Below format level 4, the request fails with `conflict`.
       requestBody:
         required: true
         content:
@@ -3013,6 +3013,7 @@ components:
         sns: { $ref: "#/components/schemas/SnsSubscriber" }
         paused: { type: boolean, description: Delivery to the subscription is paused. }
         status: { $ref: "#/components/schemas/SubscriptionCounts" }
+        dismissed: { type: boolean, description: "Only in the response to a dismissal. It is false if there was nothing to dismiss." }
     PurgeAnswer:
       type: object
       examples:
@@ -3572,6 +3573,7 @@ components:
         created_at: { $ref: "#/components/schemas/Time" }
         members: { type: array, items: { $ref: "#/components/schemas/GroupMember" } }
         max_latency: { type: number, format: double, description: "Absent unless set; the default is 900." }
+        dismissed: { type: boolean, description: "Only in the response to a dismissal. It is false if there was nothing to dismiss." }
         segments: { type: array, items: { $ref: "#/components/schemas/GroupSegment" }, description: "The unfinished segments, oldest first." }
         lag: { type: integer, format: int64, description: The number of messages after the checkpoints of these segments. }
         partial: { type: boolean, description: "More segments follow." }
@@ -3890,7 +3892,8 @@ components:
             The problems that belong to no subscription: `certificate_invalid`, `certificate_expiring`, `disk_full`, `disk_nearly_full`, `work_overdue`, `reload_failed`, `leftover_settings`, `failover_loss` for each topic, those of
             the continuous backup: `backup_behind`, `backup_foreign`, `backup_conflict`, `backup_incomplete` and `backup_cleanup_failing`, and those of
             the outboxes: `outbox_unavailable`, `outbox_stopped`, `outbox_stalled`, `outbox_rejected`, `outbox_repeats` and `outbox_outdated`.
-            Only the first page of a request without `topic` or `search` has them. A token with prefixes sees only the sizes and losses of
+            Only the first page has them, whatever `search` and `filter` select. With `topic`, it has only that topic's `leftover_settings`.
+            A token with prefixes sees only the sizes and losses of
             its topics. It sees the problems of the outboxes only if those may send to its topics, and then without the database's name, `messages` and `detail`.
         next_cursor: { type: string }
     OverviewRow:

@@ -35,10 +35,10 @@ export function DismissGroupLossButton({ topic, group }: { topic: string; group:
   );
 }
 
-function dialog(line: string, recurrence: string, dismiss: () => Promise<unknown>) {
+function dialog(line: string, recurrence: string, dismiss: () => Promise<{ dismissed?: boolean }>) {
   async function perform() {
-    await dismiss();
-    notify("Dismissed the problem.");
+    const { dismissed } = await dismiss();
+    notify(dismissed === false ? "The problem had already ended." : "Dismissed the problem.");
   }
 
   return (

@@ -415,6 +415,7 @@ export type SubscriptionStatus = {
     sns?: SnsSubscriber;
     paused?: boolean;
     status: SubscriptionCounts;
+    dismissed?: boolean;
 };
 
 export type Webhook = {
@@ -571,6 +572,7 @@ export type ReaderGroup = {
     created_at: string;
     members: GroupMember[];
     max_latency?: number;
+    dismissed?: boolean;
     segments: GroupSegment[];
     lag: number;
     partial?: boolean;

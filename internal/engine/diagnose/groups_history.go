@@ -55,30 +55,34 @@ func (s *Service) updateGroupHistory(ctx context.Context, m *topics.Map, f *Grou
 // DismissGroupProblem ends the problem wire.ProblemGroupDropped for the messages that the group has lost so far.
 //
 // Errors: Invalid for another code; Conflict below record.FormatAdvisory; those of readers.Service.Status.
-func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code string) error {
+func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code string) (dismissed bool, _ error) {
 	if code != wire.ProblemGroupDropped {
-		return queue.Invalid("code", nil, "must be %s; other problems end with their cause", wire.ProblemGroupDropped)
+		return false, queue.Invalid("code", nil, "must be %s; other problems end with their cause", wire.ProblemGroupDropped)
 	}
 	m, err := s.Topics.Reload(ctx, topic)
 	if err != nil {
-		return err
+		return false, err
 	}
 	lag, err := s.Readers.Lag(ctx, m, group)
 	if err != nil {
-		return err
+		return false, err
 	}
 	level, err := record.ReadFormatLevel(ctx, s.Meta)
 	if err != nil {
-		return err
+		return false, err
 	}
 	if level < record.FormatAdvisory {
-		return &queue.Error{
+		return false, &queue.Error{
 			Op: "dismiss problem", Subject: group, Kind: queue.KindConflict,
 			Message: "dismissing a reader group's problem needs format level 2; see: spillway help format-level",
 		}
 	}
 	now := s.Readers.Clock.Millis()
-	return s.Readers.UpdateAdvisory(ctx, m, group, func(g *record.ReaderGroup) error {
+	f := GroupFacts{Lag: lag, Now: now}
+	if groupHistoryOf(lag.Advisory).Loss.advance(f.asSubscription().Facts).recent(now) == 0 {
+		return false, nil
+	}
+	err = s.Readers.UpdateAdvisory(ctx, m, group, func(g *record.ReaderGroup) error {
 		if g.Created != lag.Created {
 			return nil // the loss was deleted with its group
 		}
@@ -86,4 +90,5 @@ func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code st
 		h.Loss = Loss{Total: lag.Dropped, Dismissed: lag.Dropped, At: now}
 		return h.storeIn(g)
 	})
+	return err == nil, err
 }

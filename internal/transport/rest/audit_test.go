@@ -70,7 +70,9 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 		path, body string
 		// before is a request that prepares the change: "METHOD PATH BODY".
 		before string
-		want   []string
+		// prepare is for a change that needs more than one request.
+		prepare func(*api, *loggedAPI)
+		want    []string
 		// repeats is set if a repetition changes something again.
 		repeats bool
 	}{
@@ -111,7 +113,15 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 		"pauseSubscription":  {want: []string{"msg=paused", "new.subscription.paused=true"}},
 		"resumeSubscription": {before: "POST " + billing + "/pause ", want: []string{"msg=resumed"}},
 		"purgeSubscription":  {want: []string{"msg=purged", "messages=30"}, repeats: true},
-		"dismissProblem":     {body: `{"code":"dead_letters"}`, want: []string{"msg=dismissed", "problem=dead_letters"}},
+		"dismissProblem": {
+			prepare: func(system *api, a *loggedAPI) {
+				a.do("PATCH", billing, `{"max_deliveries":1,"dead_letter_topic":"orders.dead"}`)
+				a.do("POST", claims, `{"max_messages":1}`)
+				system.Advance(5 * time.Minute)
+				a.do("POST", claims, `{"max_messages":1}`)
+			},
+			body: `{"code":"dead_letters"}`, want: []string{"msg=dismissed", "problem=dead_letters"},
+		},
 		"changePending": {
 			before: "POST " + claims + ` {"max_messages":2}`, body: `{"action":"skip","all":true,"reason":"hush"}`, want: []string{"action=skip messages=2"},
 		},
@@ -153,6 +163,9 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 				a := newLoggedAPI(system.NewProcess())
 				if parts := strings.SplitN(c.before, " ", 3); len(parts) == 3 {
 					a.do(parts[0], parts[1], parts[2])
+				}
+				if c.prepare != nil {
+					c.prepare(system, a)
 				}
 				path := c.path
 				switch path {
@@ -240,5 +253,28 @@ func TestRejectedCredentialsAreLoggedAtBoundedRate(t *testing.T) {
 		wantLogged(t, logged, `msg="more credentials were rejected than logged" omitted=80`)
 		logged = reject(0)
 		wantEqual(t, "lines in the next minute", strings.Count(logged, "\n"), 1)
+	})
+}
+
+// The first update of a subscription also stores when it started, and its response may store a sample of the backlog.
+func TestUpdateThatChangesNothingIsNotLogged(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		system := newPopulatedAPI(t)
+		system.Must(record.RaiseFormatLevel(t.Context(), system.Records, system.IDs, record.FormatLatest))
+		a := newLoggedAPI(system.NewProcess())
+		for range 2 {
+			system.Advance(5 * time.Minute)
+			for _, r := range [][3]string{
+				{"PATCH", billing, `{"visibility_timeout":30}`},
+				{"PATCH", orders, `{"delays":"allowed"}`},
+				{"POST", billing + "/resume", ""},
+				{"POST", orders + "/resume", ""},
+				{"PUT", billing + "/trigger", `{"lambda":"fn"}`},
+			} {
+				if status, logged := a.do(r[0], r[1], r[2]); status != http.StatusOK || logged != "" {
+					t.Errorf("%v: got status %d, and the log:\n%s", r, status, logged)
+				}
+			}
+		}
 	})
 }

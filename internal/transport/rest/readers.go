@@ -170,7 +170,7 @@ func (s *server) updateGroup(c *requestContext, in *wire.ReaderGroupPatch) error
 	if err := s.sys.Readers.SetMaxLatency(c.Context(), c.topic, c.group, *in.MaxLatency); err != nil {
 		return err
 	}
-	return s.writeChangedGroup(c)
+	return s.writeChangedGroup(c, nil)
 }
 
 func (s *server) deleteGroup(c *requestContext) error {
@@ -179,18 +179,25 @@ func (s *server) deleteGroup(c *requestContext) error {
 
 func (s *server) dismissGroupProblem(c *requestContext, in *wire.GroupDismissRequest) error {
 	AddAuditDetails(c.w, "problem", in.Code)
-	if err := s.sys.Diagnose.DismissGroupProblem(c.Context(), c.topic, c.group, in.Code); err != nil {
+	dismissed, err := s.sys.Diagnose.DismissGroupProblem(c.Context(), c.topic, c.group, in.Code)
+	if err != nil {
 		return err
 	}
-	return s.writeChangedGroup(c)
+	return s.writeChangedGroup(c, &dismissed)
 }
 
-// writeChangedGroup responds to a request that has changed a group.
-func (s *server) writeChangedGroup(c *requestContext) error {
+// writeChangedGroup responds to a request that has changed a group. dismissed is nil unless that is a dismissal.
+func (s *server) writeChangedGroup(c *requestContext, dismissed *bool) error {
 	if m, err := s.sys.Topics.Open(c.Context(), c.topic); err == nil {
 		s.sys.Overview.TopicChanged(m.ID()) // the monitor does not listen to the writes of groups, which are frequent
 	}
-	return queue.Unsure(s.getGroup(c), true)
+	st, err := s.sys.Readers.Status(c.Context(), c.topic, c.group)
+	if err != nil {
+		return queue.Unsure(err, true)
+	}
+	out := groupOf(c, &st)
+	out.Dismissed = dismissed
+	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
 func (s *server) follow(c *requestContext, in *wire.FollowRequest) error {

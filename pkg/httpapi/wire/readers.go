@@ -108,6 +108,8 @@ type ReaderGroup struct {
 	RemovedSegments uint64 `json:"removed_segments,omitempty"`
 	// Sealed is as in an Assignment.
 	Sealed bool `json:"sealed"`
+	// Dismissed is as in a Subscription.
+	Dismissed *bool `json:"dismissed,omitempty"`
 }
 
 // ReaderGroupPatch changes the settings of a reader group. Omitted fields are left unchanged.

@@ -598,6 +598,7 @@ class SubscriptionStatus(TypedDict):
     sns: NotRequired[SnsSubscriber]
     paused: NotRequired[bool]
     status: SubscriptionCounts
+    dismissed: NotRequired[bool]
 
 
 class Overview(TypedDict):

@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
 	"github.com/spillway-mq/spillway/internal/server"
+	"github.com/spillway-mq/spillway/internal/transport/accessaudit"
 )
 
 // reloadable are the flags that a reload applies. It also applies token-file and all sections of the file.
@@ -39,7 +40,7 @@ type runningServer struct {
 	started *serverConfig
 	// access has the tokens and keys in force.
 	access server.Access
-	// secrets are the token and key files of the last configuration that was applied.
+	// secrets are the secret files of the last configuration that was applied.
 	secrets []*secretFile
 	// The two kinds of reload fail separately, so that a new token does not hide an invalid configuration file.
 	configFailure, secretFailure reloadFailure
@@ -162,7 +163,7 @@ func (s *runningServer) replaceSettings(ctx context.Context, next *serverConfig)
 		s.declared.Store(previous)
 		return conflict, err
 	}
-	logAccessChanges(ctx, running.Logger, s.access, access)
+	accessaudit.LogChanges(ctx, running.Logger, audited(s.access), audited(access))
 	s.access, s.secrets = access, secretFilesOf(next)
 	s.secretFailure.clear()
 	return conflict, nil

@@ -60,6 +60,9 @@ func groupDismiss(env *app.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if g.Dismissed != nil && !*g.Dismissed {
+				return s.PrintLine(g, "nothing to dismiss: reader group %s of topic %s does not have the problem %s", args[1], args[0], args[2])
+			}
 			return s.PrintLine(g, "dismissed the problem %s of reader group %s of topic %s", args[2], args[1], args[0])
 		})
 	c.Long = c.Short + `.
