@@ -773,8 +773,10 @@ paths:
       summary: Cancel a delayed message.
       description: |
         Fails with `already_promoted` once the message is visible. A cancelled message leaves no record, so cancelling it
-        again fails with `delayed_not_found` until its original visible time, and with `already_promoted` afterwards. After
-        a lost response, `already_promoted` therefore does not prove that the message will be delivered.
+        again fails with `delayed_not_found` until its original visible time, and with `already_promoted` afterwards. Send an
+        `Idempotency-Key`, so that a retry gets the result of the first attempt.
+      parameters:
+        - $ref: "#/components/parameters/IdempotencyKey"
       responses:
         "204":
           description: Success.
@@ -836,7 +838,10 @@ paths:
       summary: Cancel the delayed message that has a name.
       description: |
         Success means that the message is never delivered, and that the name is free. Fails with `delayed_not_found` or
-        `already_promoted` if no message of that name is waiting.
+        `already_promoted` if no message of that name is waiting. Send an `Idempotency-Key`, so that a retry gets the result of the
+        first attempt, and does not remove a newer message.
+      parameters:
+        - $ref: "#/components/parameters/IdempotencyKey"
       responses:
         "204":
           description: Success.

@@ -328,13 +328,9 @@ func (c *Client) EditDelayed(ctx context.Context, topic, id string, edit Delayed
 }
 
 // CancelDelayed removes a message that is not visible yet. The error is ErrAlreadyPromoted if the message is already
-// visible. If a retry after a lost response finds no message, CancelDelayed assumes that the earlier attempt removed it
-// and returns nil. After the message's original visible time, the server cannot tell a cancelled message from a visible
-// one, so such a retry returns ErrAlreadyPromoted even if the earlier attempt removed it.
+// visible, and ErrDelayedNotFound if another call has removed it. The client's retries get the result of the attempt that took effect.
 func (c *Client) CancelDelayed(ctx context.Context, topic, id string) error {
-	return c.onTopic(ctx, topic, &request{
-		op: "cancel delayed", method: http.MethodDelete, path: topicPath(topic, "delayed", id),
-	})
+	return c.cancel(ctx, topic, &request{op: "cancel delayed", method: http.MethodDelete, path: topicPath(topic, "delayed", id)})
 }
 
 // GetDelayed returns one delayed message. The error is ErrAlreadyPromoted if the message is already visible.

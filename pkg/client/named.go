@@ -42,9 +42,7 @@ func (c *Client) replaceNamed(ctx context.Context, topic, name string, m *Messag
 	var response wire.ReplaceResult
 	r := namedRequest("replace named", http.MethodPut, topic, name)
 	r.in, r.out = &in, &response
-	// Without the key, a retry would schedule the message again if the first attempt's has become due.
-	nonce := c.ids.Nonce()
-	r.guard.IdempotencyKey = hex.EncodeToString(nonce[:])
+	r.guard = c.newIdempotencyKey() // without it, a retry would schedule the message again if the first attempt's has become due
 	if err := c.onTopic(ctx, topic, r); err != nil {
 		return ReplaceResult{}, explainMissingNamedRoute(err)
 	}
@@ -79,21 +77,31 @@ type CancelResult struct {
 
 // CancelNamed removes the waiting message of that name, so that it is never delivered, and frees the name. It is not an
 // error if no such message is waiting, so every error, such as ErrTopicNotFound, means that one may still be delivered.
-// If a retry after a lost response finds no message, CancelNamed assumes that the earlier attempt cancelled it.
+// The client's retries get the result of the attempt that took effect, and never remove a newer message.
 func (c *Client) CancelNamed(ctx context.Context, topic, name string) (CancelResult, error) {
-	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return CancelResult{}, err
-	}
-	r := namedRequest("cancel named", http.MethodDelete, topic, name)
-	r.idempotent = true
-	maybeApplied, err := c.do(ctx, r) // onTopic would take a missing topic for the success of an earlier attempt
-	switch {
-	case err == nil, maybeApplied && errors.Is(err, ErrDelayedNotFound):
+	switch err := c.cancel(ctx, topic, namedRequest("cancel named", http.MethodDelete, topic, name)); {
+	case err == nil:
 		return CancelResult{Cancelled: true}, nil
 	case errors.Is(err, ErrDelayedNotFound), errors.Is(err, ErrAlreadyPromoted):
 		return CancelResult{Reason: err}, nil
+	default:
+		return CancelResult{}, explainMissingNamedRoute(err)
 	}
-	return CancelResult{}, explainMissingNamedRoute(err)
+}
+
+// cancel sends the cancellation of a delayed message. Unlike onTopic, it does not take "not found" for an earlier attempt's success.
+func (c *Client) cancel(ctx context.Context, topic string, r *request) error {
+	if err := queue.ValidateTopicName("topic", topic); err != nil {
+		return err
+	}
+	r.idempotent, r.guard = true, c.newIdempotencyKey()
+	_, err := c.do(ctx, r)
+	return err
+}
+
+func (c *Client) newIdempotencyKey() Guard {
+	nonce := c.ids.Nonce()
+	return Guard{IdempotencyKey: hex.EncodeToString(nonce[:])}
 }
 
 func namedRequest(op, method, topic, name string) *request {

@@ -97,6 +97,51 @@ func TestCancelNamedWithoutAWaitingMessage(t *testing.T) {
 	}
 }
 
+func TestRetriedCancellationTellsTheTruth(t *testing.T) {
+	t.Parallel()
+	api := rest.New(testsys.New(teststore.New(t, teststore.Options{}), system.Deps{}).Process.System, rest.Deps{})
+	direct, ctx := clientOfHandler(t, api.ServeHTTP), t.Context()
+	topic(t, direct, "later", client.TopicConfig{Delays: new(client.DelaysAllowed)})
+	schedule := func(name string) string {
+		result, err := direct.ReplaceNamed(ctx, "later", name, client.Message{Delay: new(time.Minute)})
+		if err != nil {
+			t.Error(err)
+		}
+		return result.Delayed.String()
+	}
+	failingOnce := func(firstAttempt func(*http.Request)) *client.Client {
+		var first sync.Once
+		return clientOfHandler(t, func(w http.ResponseWriter, r *http.Request) {
+			serve := api.ServeHTTP
+			first.Do(func() {
+				firstAttempt(r)
+				serve = func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) }
+			})
+			serve(w, r)
+		})
+	}
+	reachesServer := func(r *http.Request) { api.ServeHTTP(httptest.NewRecorder(), r) }
+	for name, waiting := range map[string]bool{"waiting": true, "unused": false} {
+		if waiting {
+			schedule(name)
+		}
+		result, err := failingOnce(func(r *http.Request) { reachesServer(r); schedule(name) }).CancelNamed(ctx, "later", name)
+		if _, getErr := direct.GetNamed(ctx, "later", name); err != nil || result.Cancelled != waiting || getErr != nil {
+			t.Errorf("%s: got %+v, %v; the newer message: %v", name, result, err, getErr)
+		}
+	}
+	if result, err := failingOnce(func(*http.Request) {}).CancelNamed(ctx, "later", "absent"); err != nil || result.Cancelled {
+		t.Errorf("an absent name: got %+v, %v", result, err)
+	}
+	id := schedule("by ID")
+	if err := failingOnce(reachesServer).CancelDelayed(ctx, "later", id); err != nil {
+		t.Errorf("by ID: %v", err)
+	}
+	if err := failingOnce(func(*http.Request) {}).CancelDelayed(ctx, "later", id); !errors.Is(err, client.ErrDelayedNotFound) {
+		t.Errorf("by ID, again: got %v, want ErrDelayedNotFound", err)
+	}
+}
+
 func TestNamedMessagesNeedANewServer(t *testing.T) {
 	t.Parallel()
 	var failed sync.Once

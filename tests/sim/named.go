@@ -181,7 +181,7 @@ func (n *namedJobs) cancelByName() bool {
 	r := new(n.newRequest(pick(n.workload, n.names)))
 	r.removes = true
 	return n.start(r, "cancel-named "+r.name.text, func(ctx context.Context, s *system.System) error {
-		return s.Named.Cancel(ctx, jobsTopic, r.name.text)
+		return s.Named.Cancel(ctx, jobsTopic, r.name.text, "")
 	}, func(o *op) { n.checkCancellation(r, o) })
 }
 
@@ -208,7 +208,7 @@ func (n *namedJobs) cancelByID() bool {
 	}
 	r, id := new(n.newRequest(j.name)), j.id
 	r.target = j
-	return n.start(r, "cancel "+j.uid, func(ctx context.Context, s *system.System) error { return s.Delay.Cancel(ctx, jobsTopic, id) }, func(o *op) {
+	return n.start(r, "cancel "+j.uid, func(ctx context.Context, s *system.System) error { return s.Delay.Cancel(ctx, jobsTopic, id, "") }, func(o *op) {
 		if o.ok() && j.removedAt == 0 {
 			n.w.violation(ruleNamedRemoved, "%s has cancelled %s, which was not removed", o.label, j.uid)
 		}

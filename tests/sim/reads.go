@@ -80,7 +80,7 @@ func (l *workload) cancelDelayed() bool {
 	l.cancels[m.uid]++
 	m.busy = true
 	return l.call(fmt.Sprintf("cancel %s %s of %s", m.uid, m.id, m.topic), func(ctx context.Context, s *system.System) error {
-		return s.Delay.Cancel(ctx, m.topic, m.id)
+		return s.Delay.Cancel(ctx, m.topic, m.id, "")
 	}, func(o *op) {
 		m.busy = false
 		if !o.ok() {

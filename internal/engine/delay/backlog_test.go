@@ -101,8 +101,8 @@ func TestChangesBetweenPromotions(t *testing.T) {
 		if _, next, err := f.Promote(t.Context(), m, f.stores.Millis(), 1); err != nil || !isDue(next, f.stores.Millis()) {
 			t.Fatal(next, err)
 		}
-		teststore.WantCode(t, f.Cancel(t.Context(), topicName, ids[0]), queue.CodeAlreadyPromoted)
-		if err := f.Cancel(t.Context(), topicName, ids[last]); err != nil {
+		teststore.WantCode(t, f.Cancel(t.Context(), topicName, ids[0], ""), queue.CodeAlreadyPromoted)
+		if err := f.Cancel(t.Context(), topicName, ids[last], ""); err != nil {
 			t.Error(err)
 		}
 		if _, err := f.Edit(t.Context(), topicName, ids[last-1], Edit{Delay: new(time.Hour - time.Second)}); err != nil {

@@ -3,7 +3,6 @@ package delay
 import (
 	"context"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/segment"
@@ -44,7 +43,7 @@ func (s *Service) Edit(ctx context.Context, topic string, id queue.DelayedID, e 
 		return Message{}, err
 	}
 	var edited *record.Delayed
-	_, err = s.changeMessage(ctx, m, id, func(loc Location) (err error) {
+	err = s.changeMessage(ctx, m, id, func(loc Location) (err error) {
 		edited, err = s.applyEdit(ctx, m, id, loc, e)
 		return err
 	})
@@ -59,32 +58,22 @@ func (s *Service) Edit(ctx context.Context, topic string, id queue.DelayedID, e 
 //
 // write is also repeated after an unknown outcome, so it must be idempotent. A late copy of an earlier write cannot
 // undo a later one, because it expects a version that is gone.
-//
-// retriedErr is the error of the last attempt with an unknown outcome, or else of the first attempt that was retried.
-func (s *Service) changeMessage(
-	ctx context.Context, m *topics.Map, id queue.DelayedID, write func(Location) error,
-) (retriedErr, err error) {
-	unknown := false
-	err = meta.Retry(ctx, s.IDs, id.String(), maxAttempts, func() error {
+func (s *Service) changeMessage(ctx context.Context, m *topics.Map, id queue.DelayedID, write func(Location) error) error {
+	var unknown error
+	err := meta.Retry(ctx, s.IDs, id.String(), maxAttempts, func() error {
 		loc, err := s.Locate(ctx, m, id)
 		if err != nil {
 			return err
 		}
 		switch err := write(loc); {
 		case queue.Is(err, queue.KindOutcomeUnknown):
-			retriedErr, unknown = err, true
+			unknown = err
 		case !isTransient(err):
 			return err
-		case retriedErr == nil:
-			retriedErr = err
 		}
 		return meta.ErrStale
 	})
-	if unknown && queue.Is(err, queue.KindConflict) {
-		// The message has been promoted or the attempts are exhausted. Either would imply that nothing was changed.
-		return retriedErr, retriedErr
-	}
-	return retriedErr, queue.Unsure(err, unknown)
+	return FinalError(err, unknown)
 }
 
 func (e Edit) validate(c record.TopicConfig) error {
@@ -163,43 +152,6 @@ func (s *Service) applyEdit(ctx context.Context, m *topics.Map, id queue.Delayed
 	return next, nil
 }
 
-// RemovalOps returns the ops that remove messages from the index and leave their bytes to the compactor. The ops fail if one of
-// the messages has been promoted or changed since it was located. The caller must call OnRemoved after its transaction.
-func (s *Service) RemovalOps(messages ...Location) (ops []meta.Op) {
-	var garbage []record.Run
-	// Messages may share an entry, which a transaction can write only once.
-	var entries []Location
-	for _, loc := range messages {
-		ref := loc.ref()
-		garbage = append(garbage, ref.Owned())
-		i := slices.IndexFunc(entries, func(other Location) bool { return other.entry.Key() == loc.entry.Key() })
-		if i < 0 {
-			i, entries = len(entries), append(entries, Location{entry: new(*loc.entry), version: loc.version})
-		}
-		entries[i].entry.Removed = withRemoved(entries[i].entry.Removed, loc.index)
-	}
-	for _, rest := range entries {
-		e := rest.entry
-		if len(e.Removed) < len(e.Slots) {
-			ops = append(ops, meta.Put{Record: e, If: meta.At(rest.version), Version: meta.NewVersion(s.IDs)})
-			continue
-		}
-		ops = append(ops, meta.Delete{Key: e.Key(), If: meta.At(rest.version), Kind: e.Kind()})
-		if e.Home != nil {
-			ops = append(ops, meta.Delete{Key: record.ForwardKey(e.Topic, *e.Home), Kind: meta.KindForward})
-		}
-	}
-	if len(garbage) > 0 {
-		ops = append(ops, record.PutGarbage(s.Clock.Millis(), s.IDs, garbage...))
-	}
-	return ops
-}
-
-// OnRemoved completes the seal of a topic whose last waiting message may have been removed.
-func (s *Service) OnRemoved(ctx context.Context, m *topics.Map) {
-	_ = s.closeIfDone(ctx, m) // if this fails, the next claim or the leader does it
-}
-
 // markRemoved returns the op that marks a message as removed from its entry. An emptied entry stays until it is due and
 // a promotion deletes it, so an edit needs no permission to delete. An emptied entry loses its Home, so that its
 // promotion leaves the forward alone.
@@ -210,45 +162,6 @@ func (s *Service) markRemoved(loc Location) meta.Op {
 		rest.Home = nil
 	}
 	return meta.Put{Record: &rest, If: meta.At(loc.version), Version: meta.NewVersion(s.IDs)}
-}
-
-// Cancel removes a message that has not been promoted, so that it never becomes claimable, and frees its dedup ID unless a
-// later message has taken that over. The compactor deletes its bytes later.
-//
-// Errors: as for Edit. A message that is already cancelled is not found.
-func (s *Service) Cancel(ctx context.Context, topic string, id queue.DelayedID) error {
-	m, err := s.Topics.Open(ctx, topic)
-	if err != nil {
-		return err
-	}
-	barrier := s.Meta.Barrier()
-	retriedErr, err := s.changeMessage(ctx, m, id, func(loc Location) error {
-		free, err := s.freeName(ctx, id, loc)
-		if err == nil {
-			_, err = s.Meta.Transact(ctx, append(s.RemovalOps(loc), free...))
-		}
-		return err
-	})
-	if err != nil && queue.CodeOf(err) == queue.CodeDelayedNotFound { // to a client that retries, this means cancelled
-		if err := barrier.Wait(ctx); err != nil {
-			return err
-		}
-	}
-	switch {
-	case err == nil:
-		s.OnRemoved(ctx, m)
-		return nil
-	case retriedErr == nil || queue.CodeOf(err) != queue.CodeDelayedNotFound:
-		return err
-	case id.Visible > s.Clock.Millis().Add(ClockSlack):
-		// The message disappeared between two attempts, before its original visible time by any process's clock. It
-		// cannot have been promoted from its first entry, and a promotion from another entry would have left a
-		// tombstone. So it was cancelled, by this request or by another.
-		return nil
-	case queue.Is(retriedErr, queue.KindOutcomeUnknown):
-		return retriedErr // the message was either cancelled or promoted
-	}
-	return err
 }
 
 // ClockSlack is an upper bound of the difference between the clocks of two processes.

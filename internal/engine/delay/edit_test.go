@@ -148,7 +148,7 @@ func TestEditDeletesNothing(t *testing.T) {
 	if n, next := f.promote(t); n != 1 || next != 0 {
 		t.Errorf("promoted %d, next %v; want 1, 0", n, next)
 	}
-	teststore.WantCode(t, f.Cancel(t.Context(), topicName, id), queue.CodeAlreadyPromoted)
+	teststore.WantCode(t, f.Cancel(t.Context(), topicName, id, ""), queue.CodeAlreadyPromoted)
 	f.stores.Advance(2 * time.Minute)
 	if _, _, err := f.PromoteAll(t.Context()); err != nil {
 		t.Error(err)
@@ -209,7 +209,7 @@ func TestUnknownIDsAreRejected(t *testing.T) {
 		if queue.CodeOf(err) != c.code {
 			t.Errorf("%s: %v, want %s", name, err, c.code)
 		}
-		teststore.WantCode(t, f.Cancel(t.Context(), topicName, c.id), c.code)
+		teststore.WantCode(t, f.Cancel(t.Context(), topicName, c.id, ""), c.code)
 	}
 	_, err := f.Get(t.Context(), "none", id)
 	teststore.WantCode(t, err, queue.CodeTopicNotFound)
@@ -222,10 +222,10 @@ func TestCancelledMessagesAreNotPromoted(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, id := range ids[:3] {
-		if err := f.Cancel(t.Context(), topicName, id); err != nil {
+		if err := f.Cancel(t.Context(), topicName, id, ""); err != nil {
 			t.Fatal(err)
 		}
-		teststore.WantCode(t, f.Cancel(t.Context(), topicName, id), queue.CodeDelayedNotFound)
+		teststore.WantCode(t, f.Cancel(t.Context(), topicName, id, ""), queue.CodeDelayedNotFound)
 	}
 	if got := bodiesOf(f.waiting(t)); !slices.Equal(got, []string{"a-3"}) || f.forwards(t) != 0 {
 		t.Errorf("got waiting %v and %d forwards, want a-3 and none", got, f.forwards(t))
@@ -236,14 +236,14 @@ func TestCancelledMessagesAreNotPromoted(t *testing.T) {
 		t.Errorf("promoted %v, want a-3", got)
 	}
 	for _, id := range ids {
-		teststore.WantCode(t, f.Cancel(t.Context(), topicName, id), queue.CodeAlreadyPromoted)
+		teststore.WantCode(t, f.Cancel(t.Context(), topicName, id, ""), queue.CodeAlreadyPromoted)
 	}
 }
 
 func TestCancellingLastMessageDeletesEntry(t *testing.T) {
 	f := newFixture(t, delayedTopic(1))
 	for _, id := range f.put(t, entrySpec{visible: f.in(60), slots: spread(3), name: "a"}) {
-		if err := f.Cancel(t.Context(), topicName, id); err != nil {
+		if err := f.Cancel(t.Context(), topicName, id, ""); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -263,7 +263,7 @@ func TestEarlyPromotionLeavesTombstone(t *testing.T) {
 	f.stores.Advance(time.Second)
 	f.promote(t)
 	for range 2 {
-		teststore.WantCode(t, f.Cancel(t.Context(), topicName, ids[0]), queue.CodeAlreadyPromoted)
+		teststore.WantCode(t, f.Cancel(t.Context(), topicName, ids[0], ""), queue.CodeAlreadyPromoted)
 		if _, _, err := f.PromoteAll(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -278,7 +278,7 @@ func TestEarlyPromotionLeavesTombstone(t *testing.T) {
 	if n := f.forwards(t); n != 0 {
 		t.Errorf("%d tombstones left", n)
 	}
-	teststore.WantCode(t, f.Cancel(t.Context(), topicName, ids[0]), queue.CodeAlreadyPromoted)
+	teststore.WantCode(t, f.Cancel(t.Context(), topicName, ids[0], ""), queue.CodeAlreadyPromoted)
 }
 
 // putReference puts an entry whose message is an uploaded object.

@@ -76,7 +76,7 @@ func checkPromoteUnderFaults(t *testing.T, faults ...fault.Fault) {
 		if f.entries(t) != 1 || f.forwards(t) != 1 {
 			t.Errorf("got %d entries and %d forwards, want 1 of each", f.entries(t), f.forwards(t))
 		}
-		teststore.WantCode(t, f.Cancel(t.Context(), topicName, moved[0]), queue.CodeAlreadyPromoted)
+		teststore.WantCode(t, f.Cancel(t.Context(), topicName, moved[0], ""), queue.CodeAlreadyPromoted)
 	}, faults...)
 }
 
@@ -165,7 +165,7 @@ func TestCancelAtEachFault(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				err := f.faultyService(plan).Cancel(t.Context(), topicName, ids[0])
+				err := f.faultyService(plan).Cancel(t.Context(), topicName, ids[0], "")
 				plan.Release()
 				_, readErr := f.Get(t.Context(), topicName, ids[0])
 				if err == nil {
@@ -185,8 +185,8 @@ func TestCancelAtEachFault(t *testing.T) {
 	}
 }
 
-// If the response to a cancellation is lost while the message becomes due, its outcome cannot be determined.
-func TestCancelOvertakenByPromotion(t *testing.T) {
+// A cancelled message that has become due looks like a promoted one. Only the receipt tells them apart.
+func TestCancelOfADueMessageWithALostResponse(t *testing.T) {
 	f := newFixture(t, delayedTopic(1))
 	ids := f.put(t, entrySpec{visible: f.in(1), name: "a"})
 	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "transact", Fault: fault.FailAfter})
@@ -195,14 +195,21 @@ func TestCancelOvertakenByPromotion(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.stores.Advance(time.Second)
-	err := s.Cancel(t.Context(), topicName, ids[0])
-	teststore.WantCode(t, err, queue.CodeOutcomeUnknown)
+	if err := s.Cancel(t.Context(), topicName, ids[0], ""); err != nil {
+		t.Fatal(err)
+	}
+	f.promote(t)
+	if got := bodies(f.contents(t)); slices.Contains(got, "a-0") {
+		t.Errorf("promoted %v, want the cancelled message to be gone", got)
+	}
 }
 
 // Once a write may have taken effect, a later failure must not be reported as one that changed nothing.
 func TestFailureAfterLostResponseIsOutcomeUnknown(t *testing.T) {
 	changes := map[string]func(context.Context, *Service, queue.DelayedID) error{
-		"cancel": func(ctx context.Context, s *Service, id queue.DelayedID) error { return s.Cancel(ctx, topicName, id) },
+		"cancel": func(ctx context.Context, s *Service, id queue.DelayedID) error {
+			return s.Cancel(ctx, topicName, id, "")
+		},
 		"edit": func(ctx context.Context, s *Service, id queue.DelayedID) error {
 			_, err := s.Edit(ctx, topicName, id, Edit{Delay: new(30 * time.Second)})
 			return err
@@ -215,6 +222,7 @@ func TestFailureAfterLostResponseIsOutcomeUnknown(t *testing.T) {
 			index := record.DelayedKey(f.open(t).ID(), 0, id.Visible, id.Entry).PK
 			plan := fault.NewPlan(fault.Options{},
 				fault.Rule{Op: "transact", Nth: 1, Fault: fault.FailAfter},
+				fault.Rule{Op: "get", Key: record.AttemptKey(f.open(t).ID(), "").PK, Fault: fault.FailBefore},
 				fault.Rule{Op: "get", Key: index, Nth: 2, Times: 2, Fault: fault.FailBefore})
 			teststore.WantCode(t, change(t.Context(), f.faultyService(plan), id), queue.CodeOutcomeUnknown)
 		})
@@ -269,7 +277,7 @@ func TestCancelOvertakenByClockAhead(t *testing.T) {
 		}
 	}
 	plan := fault.NewPlan(fault.Options{Before: overtake}, fault.Rule{Op: "transact", Nth: 1, Fault: fault.Delay})
-	if err := f.faultyService(plan).Cancel(t.Context(), topicName, ids[0]); err == nil {
+	if err := f.faultyService(plan).Cancel(t.Context(), topicName, ids[0], ""); err == nil {
 		t.Error("a promoted message was reported as cancelled")
 	}
 }

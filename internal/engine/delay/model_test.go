@@ -92,7 +92,7 @@ func (m *model) edit(t *rapid.T) {
 
 func (m *model) cancel(t *rapid.T) {
 	msg := m.pick(t)
-	err := m.Cancel(t.Context(), topicName, msg.id)
+	err := m.Cancel(t.Context(), topicName, msg.id, "")
 	if msg.state != "waiting" {
 		m.wantGone(t, msg, err)
 		return

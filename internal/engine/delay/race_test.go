@@ -73,7 +73,7 @@ func TestPromoteEditCancelAndSplitRace(t *testing.T) {
 		if i%3 != 0 {
 			return nil
 		}
-		err := s.Cancel(t.Context(), topicName, ids[i])
+		err := s.Cancel(t.Context(), topicName, ids[i], "")
 		if err == nil {
 			mu.Lock()
 			defer mu.Unlock()

@@ -33,18 +33,20 @@ func TestStoreCalls(t *testing.T) {
 		wantCalls("a replacement", "check topic 1, delete delayed 1, get all dedup 1, get delayed 1, put attempt 1, put dedup 1, "+
 			"put dedup outcome 1, put delayed 1, put drop 1, put payload 1, transact 1",
 			3, func() { f.replace(job("b", time.Hour), true) })
-		wantCalls("a cancellation by name", "delete delayed 1, get dedup 1, get delayed 1, put dedup 1, put drop 1, transact 1",
+		wantCalls("a cancellation by name", "delete delayed 1, get dedup 1, get delayed 1, put attempt 1, put dedup 1, put drop 1, transact 1",
 			3, func() { f.Must(f.cancel()) })
 		wantCalls("a cancellation of nothing", "get dedup 1",
 			1, func() { _ = f.cancel() })
+		wantCalls("a cancellation of nothing, with a key", "get dedup 1, put attempt 1",
+			2, func() { _ = f.Named.Cancel(ctx, topic, name, "key") })
 		var id queue.DelayedID
 		wantCalls("a first replacement", "check topic 1, get all dedup 1, put attempt 1, put dedup 1, put dedup outcome 1, put delayed 1, "+
 			"put payload 1, transact 1",
 			2, func() { id = *f.replace(job("c", time.Hour), false).Delayed })
 		wantCalls("an edit that postpones", "get all dedup 1, get delayed 1, get format 1, get payload 1, put dedup 1, put delayed 2, put forward 1, transact 1",
 			5, func() { f.Must(f.Delay.Edit(ctx, topic, id, delay.Edit{Delay: new(90 * time.Minute)})) })
-		wantCalls("a cancellation by ID", "delete delayed 1, delete forward 1, get all dedup 1, get delayed 2, get forward 1, put dedup 1, put drop 1, transact 1",
-			5, func() { f.Must(f.Delay.Cancel(ctx, topic, id)) })
+		wantCalls("a cancellation by ID", "delete delayed 1, delete forward 1, get all dedup 1, get delayed 2, get forward 1, put attempt 1, put dedup 1, put drop 1, transact 1",
+			5, func() { f.Must(f.Delay.Cancel(ctx, topic, id, "")) })
 	})
 }
 

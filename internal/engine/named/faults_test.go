@@ -39,19 +39,62 @@ func testReplaceUnderFaults(t *testing.T) {
 }
 
 func TestCancelUnderFaults(t *testing.T) {
-	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		run(t, withWindow(time.Hour), func(f *fixture) {
-			f.send(job("old", time.Hour))
-			if err := f.NewProcess(testsys.WithFaults(plan)).Named.Cancel(f.t.Context(), topic, name); err != nil {
-				if err := f.cancel(); err != nil {
-					teststore.WantCode(f.t, err, queue.CodeDelayedNotFound)
-				}
-			}
-			f.send(job("new", time.Hour))
-			plan.Release()
-			f.wantDelivered("new")
+	for what, cancel := range cancellations {
+		t.Run(what, func(t *testing.T) {
+			fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+				run(t, withWindow(time.Hour), func(f *fixture) {
+					id := *f.send(job("old", time.Hour)).Delayed
+					if err := cancel(f, f.NewProcess(testsys.WithFaults(plan)), id, "key"); err != nil && !plan.Crashed() && !queue.Is(err, queue.KindOutcomeUnknown) {
+						f.wantWaiting("old")
+					}
+					f.Must(cancel(f, f.Process, id, "key"))
+					f.send(job("new", time.Hour))
+					plan.Release()
+					f.wantDelivered("new")
+				})
+			}, allFaults()...)
 		})
-	}, allFaults()...)
+	}
+}
+
+var cancellations = map[string]func(f *fixture, p *testsys.Process, id queue.DelayedID, key string) error{
+	"by name": func(f *fixture, p *testsys.Process, _ queue.DelayedID, key string) error {
+		return p.Named.Cancel(f.t.Context(), topic, name, key)
+	},
+	"by ID": func(f *fixture, p *testsys.Process, id queue.DelayedID, key string) error {
+		return p.Delay.Cancel(f.t.Context(), topic, id, key)
+	},
+}
+
+func TestRetriedCancellationGetsTheFirstResult(t *testing.T) {
+	for what, cancel := range cancellations {
+		t.Run(what, func(t *testing.T) {
+			run(t, withWindow(0), func(f *fixture) {
+				id := *f.replace(job("old", time.Minute), false).Delayed
+				f.Must(cancel(f, f.Process, id, "first"))
+				teststore.WantCode(f.t, cancel(f, f.Process, id, "second"), queue.CodeDelayedNotFound)
+				f.replace(job("new", day), false)
+				f.Advance(2 * time.Minute) // without its receipt, the old message would now count as promoted
+				f.Must(cancel(f, f.NewProcess(), id, "first"))
+				teststore.WantCode(f.t, cancel(f, f.NewProcess(), id, "second"), queue.CodeDelayedNotFound)
+				f.wantWaiting("new")
+
+				f.Advance(queue.IdempotencyWindow) // the store has not removed the receipts yet
+				f.Must(cancel(f, f.Process, *f.replace(job("last", day), true).Delayed, "second"))
+				f.wantDelivered()
+			})
+		})
+	}
+}
+
+func TestKeyOfAReplacementDoesNotCancel(t *testing.T) {
+	run(t, withWindow(0), func(f *fixture) {
+		ctx := f.t.Context()
+		f.Must(f.Named.Replace(ctx, topic, job("body", day), "replace"))
+		teststore.WantCode(f.t, f.Named.Cancel(ctx, topic, name, "replace"), queue.CodeIdempotencyMismatch)
+		f.Must(f.Named.Cancel(ctx, topic, name, "cancel"))
+		teststore.WantCode(f.t, teststore.LastError(f.Named.Replace(ctx, topic, job("body", day), "cancel")), queue.CodeIdempotencyMismatch)
+	})
 }
 
 // TestReplacementIsAcknowledged checks the call by which a failover's loss report learns of a message.
@@ -89,7 +132,7 @@ func TestRetriedReplacement(t *testing.T) {
 
 func TestRetriedSendDoesNotUndoACancellation(t *testing.T) {
 	for what, remove := range map[string]func(*fixture, queue.DelayedID) error{
-		"by ID":   func(f *fixture, id queue.DelayedID) error { return f.Delay.Cancel(f.t.Context(), topic, id) },
+		"by ID":   func(f *fixture, id queue.DelayedID) error { return f.Delay.Cancel(f.t.Context(), topic, id, "") },
 		"by name": func(f *fixture, _ queue.DelayedID) error { return f.cancel() },
 		"after a replacement": func(f *fixture, _ queue.DelayedID) error {
 			f.replace(job("replacement", time.Hour), true)
@@ -125,7 +168,7 @@ func TestRaces(t *testing.T) {
 			return teststore.LastError(p.Named.Replace(f.t.Context(), topic, job(body, time.Hour), ""))
 		}
 	}
-	cancel := func(f *fixture, p *testsys.Process) error { return p.Named.Cancel(f.t.Context(), topic, name) }
+	cancel := func(f *fixture, p *testsys.Process) error { return p.Named.Cancel(f.t.Context(), topic, name, "") }
 	get := func(f *fixture, p *testsys.Process) error {
 		return teststore.LastError(p.Named.Get(f.t.Context(), topic, name, nil))
 	}

@@ -67,7 +67,7 @@ func (f *fixture) replace(m produce.Message, wantReplaced bool) named.Result {
 	return result
 }
 
-func (f *fixture) cancel() error { return f.Named.Cancel(f.t.Context(), topic, name) }
+func (f *fixture) cancel() error { return f.Named.Cancel(f.t.Context(), topic, name, "") }
 
 func (f *fixture) wantWaiting(body string) {
 	f.t.Helper()

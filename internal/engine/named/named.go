@@ -70,7 +70,7 @@ func (s *Service) Get(ctx context.Context, topic, name string, bodyBytes *int) (
 			return err
 		}
 		for _, named := range slices.Backward(st.named()) {
-			if msg, err = s.Delay.GetPrefix(ctx, topic, named.ID, bodyBytes); !isGone(err) {
+			if msg, err = s.Delay.GetPrefix(ctx, topic, named.ID, bodyBytes); !delay.IsGone(err) {
 				msg.DedupID = name // an uploaded body does not contain it
 				return err
 			}
@@ -84,10 +84,11 @@ func (s *Service) Get(ctx context.Context, topic, name string, bodyBytes *int) (
 	return msg, err
 }
 
-// Cancel removes the waiting messages with a name, so that they are never delivered, and frees the dedup ID.
+// Cancel removes the waiting messages with a name, so that they are never delivered, and frees the dedup ID. idempotencyKey is as for
+// delay.Service.CancelOnce, so a retry leaves a newer message alone.
 //
-// Errors: as for Get, so a name that is already cancelled is not found; OutcomeUnknown.
-func (s *Service) Cancel(ctx context.Context, topic, name string) error {
+// Errors: as for Get, so a name that another request has cancelled is not found; OutcomeUnknown.
+func (s *Service) Cancel(ctx context.Context, topic, name, idempotencyKey string) error {
 	m, err := s.open(ctx, topic, name)
 	if err != nil {
 		return err
@@ -97,27 +98,15 @@ func (s *Service) Cancel(ctx context.Context, topic, name string) error {
 		return err
 	}
 	defer unlock()
-	barrier := s.Meta.Barrier()
-	return meta.Retry(ctx, s.IDs, m.Name, maxAttempts, func() error {
+	return s.Delay.CancelOnce(ctx, m, hashOf(name), idempotencyKey, func() ([]meta.Op, error) {
 		p, err := s.prepareCancel(ctx, m, name)
-		if err != nil {
-			return err
+		switch {
+		case err != nil:
+			return nil, err
+		case p.Removed() == 0:
+			return nil, p.state.errNotWaiting()
 		}
-		if p.Removed() == 0 {
-			if err := barrier.Wait(ctx); err != nil { // to a client that retries, not found means cancelled
-				return err
-			}
-			return p.state.errNotWaiting()
-		}
-		ops, err := p.ops()
-		if err != nil {
-			return err
-		}
-		if err := meta.Commit(ctx, s.Meta, ops...); err != nil {
-			return retryIfContended(err)
-		}
-		s.Delay.OnRemoved(ctx, m)
-		return nil
+		return p.ops()
 	})
 }
 

@@ -56,7 +56,7 @@ func TestReplace(t *testing.T) {
 func TestCancellationFreesTheID(t *testing.T) {
 	withKey, perKey := job("old", time.Hour), job("old", time.Hour)
 	withKey.Key, perKey.Key, perKey.DedupPerKey = []byte("k"), []byte("k"), true
-	byID := func(f *fixture, id queue.DelayedID) error { return f.Delay.Cancel(f.t.Context(), topic, id) }
+	byID := func(f *fixture, id queue.DelayedID) error { return f.Delay.Cancel(f.t.Context(), topic, id, "") }
 	for what, c := range map[string]struct {
 		message produce.Message
 		cancel  func(*fixture, queue.DelayedID) error
@@ -93,7 +93,7 @@ func TestCancellationOnAClockThatIsAhead(t *testing.T) {
 	run(t, withWindow(time.Hour), func(f *fixture) {
 		f.send(job("old", time.Hour))
 		ahead := f.NewProcess(withClock(func() time.Time { return f.Now().Add(5 * time.Second) }))
-		f.Must(ahead.Named.Cancel(f.t.Context(), topic, name))
+		f.Must(ahead.Named.Cancel(f.t.Context(), topic, name, ""))
 		f.send(job("new", 2*time.Second))
 		f.Must(delaytest.PromoteAll(f.t.Context(), ahead.Delay))
 		f.wantCode(queue.CodeAlreadyPromoted)
@@ -138,7 +138,7 @@ func TestSendsAfterTheWindowShareTheName(t *testing.T) {
 	})
 	run(t, withWindow(time.Minute), func(f *fixture) {
 		first, _ := setUp(f)
-		f.Must(f.Delay.Cancel(f.t.Context(), topic, *first.Delayed))
+		f.Must(f.Delay.Cancel(f.t.Context(), topic, *first.Delayed, ""))
 		if !f.send(job("third", day)).Duplicate {
 			f.t.Error("cancelling the first message has freed the ID of the second")
 		}
@@ -146,7 +146,7 @@ func TestSendsAfterTheWindowShareTheName(t *testing.T) {
 	})
 	run(t, withWindow(time.Minute), func(f *fixture) {
 		_, second := setUp(f)
-		f.Must(f.Delay.Cancel(f.t.Context(), topic, *second.Delayed))
+		f.Must(f.Delay.Cancel(f.t.Context(), topic, *second.Delayed, ""))
 		f.wait(7 * day)
 		f.wantWaiting("first")
 		f.Must(f.cancel())
@@ -242,7 +242,7 @@ func TestUploadedBody(t *testing.T) {
 			f.Must(err)
 			return result.Runs[0]
 		}
-		f.Must(f.Delay.Cancel(ctx, topic, *send("first").Delayed))
+		f.Must(f.Delay.Cancel(ctx, topic, *send("first").Delayed, ""))
 		f.Must(f.Delay.Edit(ctx, topic, *send("second").Delayed, delay.Edit{Delay: new(9 * day)}))
 		f.wait(8 * day)
 		f.wantWaiting("second")
@@ -316,7 +316,7 @@ func TestSealAndFence(t *testing.T) {
 	})
 	run(t, withWindow(0), func(f *fixture) {
 		f.replace(job("old", time.Hour), false)
-		f.Must(f.Delay.Cancel(f.t.Context(), topic, *f.replace(job("new", time.Hour), true).Delayed))
+		f.Must(f.Delay.Cancel(f.t.Context(), topic, *f.replace(job("new", time.Hour), true).Delayed, ""))
 		f.Must(f.Topics.Fence(f.t.Context(), topic, "writer", nil))
 		if _, err := f.Named.Replace(f.t.Context(), topic, job("late", time.Hour), ""); !queue.Is(err, queue.KindFenced) {
 			f.t.Errorf("Replace: %v", err)
@@ -333,7 +333,7 @@ func TestRenameForkAndLink(t *testing.T) {
 		f.replace(job("through the link", time.Hour), true)
 
 		f.Must(f.Topics.Fork(ctx, "renamed", "fork", topics.Start{Kind: topics.StartLatest}))
-		teststore.WantCode(f.t, f.Named.Cancel(ctx, "fork", name), queue.CodeDelayedNotFound)
+		teststore.WantCode(f.t, f.Named.Cancel(ctx, "fork", name, ""), queue.CodeDelayedNotFound)
 		f.wantWaiting("through the link")
 
 		other := f.NewProcess()

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/lease"
@@ -15,9 +16,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
-
-// maxRequestTime ends a request that has stalled, because the receipt of its earlier attempt may have expired.
-const maxRequestTime = queue.IdempotencyWindow - queue.ClockSlack
 
 const (
 	// A name is busy for busyTime after a change. On DynamoDB, concurrent replacements of one name cancel each other, and are
@@ -66,11 +64,11 @@ func (s *Service) Replace(ctx context.Context, topic string, msg produce.Message
 	defer func() { r.lease.Release(ctx) }()
 	var result Result
 	err = meta.Retry(ctx, s.IDs, m.Name, maxAttempts, func() (err error) {
-		if s.Clock.Millis().Sub(r.began) > maxRequestTime {
+		if s.Clock.Millis().Sub(r.began) > delay.MaxRequestTime {
 			return &queue.Error{Op: "replace", Subject: m.Name, Kind: queue.KindUnavailable, Message: "the request took too long and was abandoned"}
 		}
 		result, err = r.attempt(ctx)
-		if !r.inDoubt && (queue.Is(err, queue.KindSealed) || queue.Is(err, queue.KindNotFound)) {
+		if r.doubt == nil && (queue.Is(err, queue.KindSealed) || queue.Is(err, queue.KindNotFound)) {
 			if next, reloadErr := s.Topics.Reload(ctx, topic); reloadErr == nil && next.ID() != r.topic.ID() {
 				r.topic = next // the name is a link that points to another topic by now
 				return meta.ErrStale
@@ -81,7 +79,7 @@ func (s *Service) Replace(ctx context.Context, topic string, msg produce.Message
 	if err == nil && s.Acknowledged != nil {
 		s.Acknowledged(r.topic.Name, []produce.Run{result.Run})
 	}
-	return result, queue.Unsure(err, r.inDoubt)
+	return result, delay.FinalError(err, r.doubt)
 }
 
 // replacement is one call of Replace. Its transaction writes a receipt, which blocks the transactions of all other attempts.
@@ -91,9 +89,9 @@ type replacement struct {
 	message     produce.Message
 	key, digest string
 	began       queue.Millis
-	// inDoubt says that a transaction has had an unknown outcome.
-	inDoubt bool
-	lease   *lease.HeldAdvisory
+	// doubt is the error of a transaction that has had an unknown outcome, or nil.
+	doubt error
+	lease *lease.HeldAdvisory
 }
 
 func (r *replacement) attempt(ctx context.Context) (Result, error) {
@@ -142,7 +140,7 @@ func (r *replacement) attempt(ctx context.Context) (Result, error) {
 	r.topic = p.Topic()
 	switch {
 	case queue.Is(err, queue.KindOutcomeUnknown):
-		r.inDoubt = true
+		r.doubt = err
 		return Result{}, meta.ErrStale
 	case err != nil:
 		return Result{}, retryIfContended(err)
@@ -155,7 +153,7 @@ func (r *replacement) replay(ctx context.Context, earlier *record.Attempt) (Resu
 	if earlier.Hash != r.digest {
 		return Result{}, &queue.Error{
 			Op: "replace", Subject: r.topic.Name, Kind: queue.KindInvalid, Code: queue.CodeIdempotencyMismatch,
-			Field: "Idempotency-Key", Message: "the key was used with another message",
+			Field: "Idempotency-Key", Message: "the key was used with another message, or for a cancellation",
 		}
 	}
 	receipt, rec, err := earlier.Receipt(hashOf(r.message.DedupID))
@@ -173,7 +171,7 @@ func (r *replacement) replay(ctx context.Context, earlier *record.Attempt) (Resu
 		}
 	}
 	run.Warnings = convert[produce.Warning](receipt.Warnings)
-	return Result{Run: *run, Replaced: receipt.Replaced, Replayed: !r.inDoubt}, nil
+	return Result{Run: *run, Replaced: receipt.Replaced, Replayed: r.doubt == nil}, nil
 }
 
 // digestOf hashes what distinguishes two requests with the same name and idempotency key.

@@ -48,7 +48,7 @@ func (st *state) named() []record.Named {
 func (s *Service) locate(ctx context.Context, st *state) error {
 	for _, named := range st.named() {
 		loc, err := s.Delay.Locate(ctx, st.topic, named.ID)
-		if isGone(err) && named.ID == st.rec.Delayed() && st.rec.Commit.KeepsOutcomeAt(s.Clock.Millis()) {
+		if delay.IsGone(err) && named.ID == st.rec.Delayed() && st.rec.Commit.KeepsOutcomeAt(s.Clock.Millis()) {
 			// The send may not have written its entry yet.
 			stored, resultErr := s.Produce.ResultOf(ctx, st.topic, st.rec)
 			if resultErr != nil {
@@ -60,7 +60,7 @@ func (s *Service) locate(ctx context.Context, st *state) error {
 			loc, err = s.Delay.Locate(ctx, st.topic, named.ID)
 		}
 		switch {
-		case isGone(err):
+		case delay.IsGone(err):
 			st.noteGone(named.ID, err, s.Clock.Millis())
 		case err != nil:
 			return err
@@ -77,10 +77,6 @@ func notStored(err error) error {
 		return err
 	}
 	return &queue.Error{Op: "find named message", Kind: queue.KindUnavailable, Message: "the store did not respond; nothing was changed", Err: err}
-}
-
-func isGone(err error) bool {
-	return err != nil && (queue.CodeOf(err) == queue.CodeAlreadyPromoted || queue.CodeOf(err) == queue.CodeDelayedNotFound)
 }
 
 // noteGone records why a named message is not in the index. Clients take "not found" to mean that it is never delivered, so

@@ -227,7 +227,7 @@ func TestDelayedMessagesCountOnceAndArePromoted(t *testing.T) {
 	simulate(t, topics.Config{MaxBacklogBytes: 1000, Delays: record.DelaysAllowed}, func(ctx context.Context, f fixture) {
 		sent := f.Send("t", delayed(100, time.Minute), delayed(1000, time.Minute), delayed(30, 10*time.Minute))
 		f.wantRefused(delayed(1, time.Minute))
-		f.Must(f.Delay.Cancel(ctx, "t", *sent.Runs[0].Delayed))
+		f.Must(f.Delay.Cancel(ctx, "t", *sent.Runs[0].Delayed, ""))
 		f.wantBacklog(1030)
 		time.Sleep(time.Minute)
 		if n, _, err := delaytest.PromoteAll(ctx, f.Delay); n != 1 || err != nil {

@@ -60,7 +60,7 @@ func (f *fixture) createFullTopic(name, deadLetters string) {
 	listed, _, err := f.Delay.List(f.T.Context(), name, delay.ListOptions{Limit: 4})
 	f.Must(err)
 	wait, body := 60*time.Hour, []byte("other")
-	f.Must(f.Delay.Cancel(f.T.Context(), name, listed[0].ID))
+	f.Must(f.Delay.Cancel(f.T.Context(), name, listed[0].ID, ""))
 	for i, e := range []delay.Edit{{Delay: &wait}, {Body: &body}} {
 		f.Must(f.Delay.Edit(f.T.Context(), name, listed[i+1].ID, e))
 	}

@@ -320,7 +320,7 @@ func (f *fixture) sendDelayed(rng *rand.Rand, step int) {
 			case 0:
 				f.editDelayed(rng, id)
 			case 1:
-				f.Must(f.Delay.Cancel(f.T.Context(), "late", id))
+				f.Must(f.Delay.Cancel(f.T.Context(), "late", id, ""))
 			}
 		}
 	}

@@ -163,7 +163,7 @@ func TestLostDelayedMessagesAreToldFromFinishedOnes(t *testing.T) {
 		d.send(0, "jobs", delayed(1, 10*time.Minute))
 		d.send(0, "jobs", delayed(1, time.Second))
 		d.send(0, "large", delayed(20_000, time.Second))
-		d.must(d.servers[0].Delay.Cancel(t.Context(), "jobs", *d.send(0, "jobs", delayed(1, 10*time.Minute)).Delayed))
+		d.must(d.servers[0].Delay.Cancel(t.Context(), "jobs", *d.send(0, "jobs", delayed(1, 10*time.Minute)).Delayed, ""))
 		time.Sleep(time.Minute)
 		if promoted, _, err := delaytest.PromoteAll(t.Context(), d.servers[0].Delay); promoted != 2 {
 			t.Fatalf("promoted %d messages, want 2: %v", promoted, err)

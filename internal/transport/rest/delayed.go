@@ -73,7 +73,11 @@ func (s *server) editDelayed(c *requestContext, in *wire.DelayedPatch) (err erro
 }
 
 func (s *server) cancelDelayed(c *requestContext) error {
-	return c.noContent(s.sys.Delay.Cancel(c.Context(), c.topic, c.delayed))
+	idempotency, err := idempotencyOf(c.Request, nil, nil)
+	if err != nil {
+		return err
+	}
+	return c.noContent(s.sys.Delay.Cancel(c.Context(), c.topic, c.delayed, idempotency.IdempotencyKey))
 }
 
 func delayedMessage(m *delay.Message, body bool) wire.Message {

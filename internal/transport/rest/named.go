@@ -64,7 +64,11 @@ func (s *server) replaceNamed(c *requestContext) error {
 }
 
 func (s *server) cancelNamed(c *requestContext) error {
-	return c.noContent(s.sys.Named.Cancel(c.Context(), c.topic, c.query.text("name")))
+	idempotency, err := idempotencyOf(c.Request, nil, nil)
+	if err != nil {
+		return err
+	}
+	return c.noContent(s.sys.Named.Cancel(c.Context(), c.topic, c.query.text("name"), idempotency.IdempotencyKey))
 }
 
 // validateDelayAllowed rejects a message whose delay the topic would ignore.

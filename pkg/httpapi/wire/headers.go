@@ -35,7 +35,7 @@ const (
 	// HeaderWarning, in a successful response, holds a warning for the user, for example that the server's
 	// configuration file will undo the change.
 	HeaderWarning = "Spillway-Warning"
-	// HeaderIdempotencyKey makes a produce request safe to retry within queue.IdempotencyWindow.
+	// HeaderIdempotencyKey makes a send, a replacement or a cancellation safe to retry within queue.IdempotencyWindow.
 	HeaderIdempotencyKey = "Idempotency-Key"
 	// HeaderReplayed is "true" if the response repeats that of an earlier request with the same Idempotency-Key.
 	HeaderReplayed = "Idempotent-Replayed"

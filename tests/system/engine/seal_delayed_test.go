@@ -36,7 +36,7 @@ func TestHeadsCloseAfterTheLastDelayedMessage(t *testing.T) {
 				fx.wantEqual("end of topic while a message is delayed", fx.claim(p, 0).End || must(p.Backlog.Status(ctx, "t", "s")).End, false)
 				switch how {
 				case "cancelled":
-					fx.wantCode(p.Delay.Cancel(ctx, "t", id), "")
+					fx.wantCode(p.Delay.Cancel(ctx, "t", id, ""), "")
 					fx.wantSealed(0)
 				case "edited":
 					must(p.Delay.Edit(ctx, "t", id, delay.Edit{Delay: new(time.Second)}))

@@ -94,7 +94,7 @@ func UnitsOfDelayed(t testing.TB, cancel bool) map[string]float64 {
 				return 0, err
 			}
 			if id := *response.Runs[0].Delayed; cancel {
-				err = v.consume.Delay.Cancel(t.Context(), topicName, id)
+				err = v.consume.Delay.Cancel(t.Context(), topicName, id, "")
 			} else {
 				_, err = v.consume.Delay.Edit(t.Context(), topicName, id, delay.Edit{Body: &body})
 			}
