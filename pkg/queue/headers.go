@@ -21,6 +21,10 @@ const (
 	HeaderRedriveSubscription = "spillway-redrive-subscription"
 )
 
+// HeaderName has the name under which a message has replaced others. If it equals the message's dedup ID, that ID is only a
+// name, and no topic drops the message as a duplicate.
+const HeaderName = "spillway-name"
+
 // HeaderOutboxID is the number that spillway.enqueue or spillway.replace has returned for a message from an outbox.
 const HeaderOutboxID = "spillway-outbox-id"
 

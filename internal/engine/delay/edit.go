@@ -213,8 +213,12 @@ func (s *Service) rewrite(ctx context.Context, ref *record.Ref, slot queue.Slot,
 		rec.Body = *e.Body
 	}
 	if e.Headers != nil {
+		name, named := rec.Headers.Get(queue.HeaderName)
 		if rec.Headers, err = batch.MakeHeaders(*e.Headers); err != nil {
 			return nil, err
+		}
+		if withName := rec.Headers.Merge(map[string]string{queue.HeaderName: name}); named && withName.Validate() == nil {
+			rec.Headers = withName
 		}
 	}
 	if e.Delay != nil {

@@ -38,6 +38,7 @@ func (s *Service) prepareReplace(ctx context.Context, st *state, r *produce.Repl
 	if err := s.Produce.Validate(st.topic, &r.Message); err != nil {
 		return nil, err
 	}
+	r.Message.Headers = produce.WithNameHeader(r.Message.Headers, r.Message.DedupID)
 	if err := s.locate(ctx, st); err != nil {
 		return nil, err
 	}

@@ -31,7 +31,7 @@ func (d *deduplicator) inWindow(rec *record.Dedup, pos int) bool {
 	switch at := d.published(pos); {
 	case d.isOwn(rec, pos):
 		return true
-	case d.isPurged(rec), !rec.HasWindow():
+	case d.isPurged(rec), !rec.HasWindow(), d.plan.results[pos].neverDuplicate:
 		return false
 	case at == 0: // Until limits the effect of a publisher whose clock is ahead
 		return d.source(pos).at < min(rec.WindowEnd(), rec.Commit.Until)
@@ -75,7 +75,7 @@ func (d *deduplicator) findArchivedDuplicates(ctx context.Context) error {
 func (d *deduplicator) omitRepeats() {
 	accepted := make(map[string][]queue.Millis)
 	for pos, hash := range d.hashes {
-		if !d.pending[pos] || hash == "" {
+		if !d.pending[pos] || hash == "" || d.plan.results[pos].neverDuplicate {
 			continue
 		}
 		at := cmp.Or(d.published(pos), d.plan.created)

@@ -75,7 +75,7 @@ func (p planner) addMessages(messages []Message) error {
 		if m.DedupPerKey {
 			scope, otherScope = otherScope, scope
 		}
-		p.setDedupID(i, rec.DedupID, scope)
+		p.setDedupID(i, rec, scope)
 		if p.req.dedupBothScopes && p.results[i].dedupHash != "" && len(rec.Key) > 0 {
 			p.results[i].otherScopeHash = record.DedupHash(rec.DedupID, otherScope)
 		}
@@ -240,15 +240,21 @@ func (p planner) accept(pos int, t timing, warnings []Warning) {
 
 // setDedupID records the dedup id of an accepted message. scope is the message's key if the id only applies to that
 // key.
-func (p planner) setDedupID(pos int, id, scope []byte) {
-	switch r := &p.results[pos]; {
-	case len(id) == 0:
+func (p planner) setDedupID(pos int, rec *batch.Record, scope []byte) {
+	if len(rec.DedupID) == 0 {
+		return
+	}
+	r, isCopy := &p.results[pos], p.req.replacement == nil && IsNamed(rec.Headers, rec.DedupID)
+	switch {
+	case isCopy && (p.times.DedupWindow == 0 || p.req.published == nil || r.visible == p.created):
+		// The copy of a replacement needs a record only to be found by its name, if a forward delays it again. A direct send
+		// cannot have one, because its retries would not recognize a record that never makes them duplicates.
 	case p.times.DedupWindow == 0 && p.req.replacement == nil:
 		r.warnings = append(r.warnings, WarnDedupIgnored)
 	case p.req.conditional():
 		r.err = queue.Invalid("dedup_id", nil, "cannot be combined with %s on a topic with a dedup_window", fieldExpectedOffset)
 	default:
-		r.dedupHash, p.hasDedupIDs = record.DedupHash(id, scope), true
+		r.dedupHash, r.neverDuplicate, p.hasDedupIDs = record.DedupHash(rec.DedupID, scope), isCopy, true
 	}
 }
 
@@ -360,7 +366,7 @@ func (p planner) validateIndex(index *batch.Index, firstPos int, maxBodyBytes in
 		}
 		messages[i].timing = t
 		p.accept(pos, t, warnings)
-		p.setDedupID(pos, e.DedupID, nil)
+		p.setDedupID(pos, &e.Record, nil)
 	}
 	return messages
 }

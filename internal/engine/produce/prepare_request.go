@@ -60,14 +60,19 @@ func withPublishedHeaders(messages []Message) []Message {
 		if m.DedupID == "" || m.Published == 0 {
 			continue
 		}
-		headers := make(map[string]string, len(m.Headers)+1)
-		maps.Copy(headers, m.Headers)
-		headers[record.HeaderPublished] = strconv.FormatInt(int64(m.Published), 10)
-		if queue.ValidateHeaders("headers", headers) == nil {
-			m.Headers = headers
-		}
+		m.Headers = withHeaderIfRoom(m.Headers, record.HeaderPublished, strconv.FormatInt(int64(m.Published), 10))
 	}
 	return messages
+}
+
+func withHeaderIfRoom(headers map[string]string, name, value string) map[string]string {
+	more := make(map[string]string, len(headers)+1)
+	maps.Copy(more, headers)
+	more[name] = value
+	if queue.ValidateHeaders("headers", more) != nil {
+		return headers
+	}
+	return more
 }
 
 // PrepareUpload is PrepareRequest for one message whose body is an uploaded object instead of m.Body.

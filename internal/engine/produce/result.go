@@ -66,7 +66,9 @@ type messageResult struct {
 
 	// dedupHash is the hash of the dedup id. It is empty if the message is not deduplicated.
 	dedupHash string
-	duplicate bool
+	// neverDuplicate says that the dedup record only gives the message its name.
+	neverDuplicate bool
+	duplicate      bool
 	// otherScopeHash is the hash of the dedup id in the other scope, if the request checks both. otherScope says that
 	// the original was found under it.
 	otherScopeHash string

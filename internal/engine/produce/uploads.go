@@ -143,7 +143,7 @@ func (p planner) addUploadedBody(ref *Reference, info blob.Info) error {
 	if ref.dedupPerKey {
 		scope = rec.Key
 	}
-	p.setDedupID(pos, rec.DedupID, scope)
+	p.setDedupID(pos, &rec, scope)
 	p.batches = append(p.batches, &encodedBatch{
 		uploaded: true,
 		ref: record.Ref{

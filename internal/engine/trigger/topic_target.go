@@ -82,6 +82,9 @@ func forwardedHeaders(m *Message) map[string]string {
 			headers[name] = value
 		}
 	}
+	if _, named := headers[queue.HeaderName]; named && queue.ValidateHeaders("headers", headers) != nil {
+		delete(headers, queue.HeaderName) // it must not take the room of the hop count
+	}
 	return headers
 }
 

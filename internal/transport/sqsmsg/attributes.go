@@ -68,7 +68,8 @@ func Sort(attributes []Attribute) {
 
 // isInternal reports whether a header belongs to the server, and so is not an attribute.
 func isInternal(name string) bool {
-	return strings.HasPrefix(name, "sqs:") || strings.HasPrefix(name, "spillway-dead-letter-") || strings.HasPrefix(name, "spillway-redrive-")
+	return name == queue.HeaderName || strings.HasPrefix(name, "sqs:") ||
+		strings.HasPrefix(name, "spillway-dead-letter-") || strings.HasPrefix(name, "spillway-redrive-")
 }
 
 // Encode returns the headers and the body to store. If the headers cannot hold the attributes, their values are

@@ -73,6 +73,7 @@ func (s *subscriber) setOrigin(deadLetter *produce.Message, n *notification, fif
 		delete(deadLetter.Headers, snsmsg.HeaderOrigin)
 		delete(deadLetter.Headers, record.HeaderPublished)
 	}
+	keepName(deadLetter, m)
 }
 
 // originOf returns the origin of a returned dead letter. It ignores the header on other messages, whose producers may have

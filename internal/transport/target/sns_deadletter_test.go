@@ -116,6 +116,30 @@ func TestSNSRedriveDeliversWhatAWorkingSubscriberGot(t *testing.T) {
 	}
 }
 
+func TestSNSDeliversAndRedrivesEveryReplacement(t *testing.T) {
+	simulateSNS(t, func(f *snsFixture) {
+		f.ordering = record.OrderingKey
+		for _, name := range []string{"dead", "working"} {
+			f.createQueue(name, topics.Config{DedupWindow: 5 * time.Minute})
+		}
+		f.subscribe("working", record.SNSSubscription{RawMessageDelivery: true})
+		f.subscribe("q", record.SNSSubscription{RawMessageDelivery: true, RedrivePolicy: toDeadJSON})
+		for _, body := range []string{"v1", "v2"} {
+			f.Must(f.Named.Replace(f.ctx, snsTopic, produce.Message{Key: []byte("group"), Body: []byte(body), DedupID: "doc"}, ""))
+		}
+		f.dispatch("q")
+		f.wantRedriven(2)
+		f.createQueue("q", topics.Config{DedupWindow: 5 * time.Minute})
+		for _, name := range []string{"working", "q"} {
+			f.dispatch(name)
+			received := f.receive(name)
+			f.want("messages in "+name, len(received), 2)
+			attributes, _ := sqsmsg.Decode(received[0].Headers, received[0].Body)
+			f.want("attributes", len(attributes), 0)
+		}
+	})
+}
+
 func TestSNSRedriveRepeatsTheRequestAfterTheTopicHasDroppedTheMessage(t *testing.T) {
 	for _, raw := range []bool{false, true} {
 		simulateSNS(t, func(f *snsFixture) {

@@ -143,6 +143,7 @@ func (q *queueWriter) message(n *notification) produce.Message {
 	}
 	if q.FIFO() {
 		m.DedupID, m.DedupPerKey = string(n.source.DedupID), q.DedupPerKey()
+		keepName(&m, n.source)
 	}
 	if n.Trace != "" {
 		sqsqueue.SetHeader(&m, sqsmsg.HeaderTrace, n.Trace)
@@ -163,4 +164,11 @@ func (q *queueWriter) markDelayed(m *produce.Message) {
 		q.to = new(*q.to)
 	}
 	sqsqueue.SetHeader(m, sqsmsg.HeaderDelayed, q.DelayedMark(position, m, trigger.ForwarderOf(q.batch).Deps().IDs))
+}
+
+// keepName marks m as a copy of a replacement if its source is one, so that no queue drops it as a duplicate.
+func keepName(m *produce.Message, source *trigger.Message) {
+	if produce.IsNamed(source.Headers, source.DedupID) {
+		m.Headers = produce.WithNameHeader(m.Headers, string(source.DedupID))
+	}
 }

@@ -49,7 +49,8 @@ func ImportCommand(env *app.Env) *cobra.Command {
 s3://BUCKET/KEY or standard input, and may be compressed.
 
 Each message keeps its key, body, headers, dedup_id, remaining time to live, and order within its key. It gets
-a new ID, and its original creation time is stored in the header spillway-created-at.
+a new ID, and its original creation time is stored in the header spillway-created-at. A delayed message that
+was scheduled under a name replaces the waiting message of that name, which needs the right produce.
 
 Files from other programs need only a "body" column or field, or body_base64 for binary bodies. Optional fields
 are key, headers (in a table, a JSON object or a map), created_at, ttl or expires_at, delay or visible_at, and

@@ -191,11 +191,12 @@ func (j *produceJob) prepare() (total int64, send func(context.Context) (digest.
 		j.before, j.load.Began = j.journal.Progress, j.journal.Began
 		j.counts.Resent.Store(j.journal.Continued)
 	}
-	sender, err := client.NewProducer(j.s.Client, j.topic, j.sender)
+	producer, err := client.NewProducer(j.s.Client, j.topic, j.sender)
 	if err != nil {
 		return 0, nil, err
 	}
-	sender.OnRetry(func(err error) {
+	sender := load.NewProducer(producer, j.s.Client, j.topic)
+	producer.OnRetry(func(err error) {
 		j.counts.Resent.Store(true)
 		j.report.Unavailable(err)
 	})

@@ -27,7 +27,7 @@ type dedupUse struct {
 
 // track records the dedup ID of rec, and replaces it if another exported message has already used it.
 func (ids dedupIDs) track(rec *input.Record) (use dedupUse) {
-	if ids == nil || rec.DedupID == "" {
+	if ids == nil || rec.DedupID == "" || isNamed(rec.Headers, rec.DedupID) { // a name makes no duplicates
 		return use
 	}
 	var source uint64 // 0 for a record that is not from an export

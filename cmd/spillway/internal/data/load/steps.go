@@ -31,7 +31,7 @@ const (
 // from the last checkpoint stores each message once, provided that the server still remembers the step that was in
 // flight (see queue.ProducerWindow).
 type Steps struct {
-	producer *client.Producer
+	producer *Producer
 	counts   *Counts
 	save     func(Progress) error
 
@@ -55,7 +55,7 @@ type stepMessage struct {
 
 // NewSteps resumes from the checkpoint at. The producer must continue from at.Sent, and the input after at.Read
 // records. counts must be the Counts passed to Run.
-func NewSteps(p *client.Producer, counts *Counts, at Progress, save func(Progress) error) *Steps {
+func NewSteps(p *Producer, counts *Counts, at Progress, save func(Progress) error) *Steps {
 	s := &Steps{producer: p, counts: counts, save: save, cut: at.Cut, steps: make(chan []stepMessage), done: make(chan struct{}), at: at}
 	go s.run()
 	return s
@@ -148,7 +148,9 @@ func (s *Steps) deliver(step []stepMessage) error {
 			m.done(client.Result{Err: err})
 			continue
 		}
-		s.at.Sent++
+		if !replaces(&m.Message) { // a replacement is not part of the producer's sequence
+			s.at.Sent++
+		}
 	}
 	_ = s.producer.Flush(ctx) // only repeats the errors of the per-message results
 	if err := fatalErr.Load(); err != nil {

@@ -66,7 +66,7 @@ func TestKilledImportResumes_Slow(t *testing.T) {
 			t.Fatal(err)
 		}
 		var counts load.Counts
-		steps := load.NewSteps(p, &counts, j.Progress, j.Save)
+		steps := load.NewSteps(load.NewProducer(p, c, to), &counts, j.Progress, j.Save)
 		_, err = load.Run(t.Context(), bytes.NewReader(file.Bytes()[:read]), steps, load.Options{Input: input.Options{Format: input.Messages}, Skip: j.Read}, &counts)
 		return errors.Join(err, steps.Err())
 	}
