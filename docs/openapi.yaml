@@ -3315,6 +3315,7 @@ components:
         truncated: { type: boolean, description: "The body is longer than the request's `body_bytes`, so only its beginning is included." }
         headers: { $ref: "#/components/schemas/HeaderValues" }
         dedup_id: { $ref: "#/components/schemas/DedupId" }
+        named: { type: boolean, description: "The `dedup_id` is the name of a replacement, so no forward drops the message as a duplicate." }
         attempt: { type: integer, format: int64, minimum: 1, description: Only in claims. }
         receipt: { type: string, description: Only in claims. }
         created_at: { $ref: "#/components/schemas/Time" }
@@ -3335,6 +3336,7 @@ components:
         reference: { $ref: "#/components/schemas/Reference" }
         headers: { $ref: "#/components/schemas/HeaderValues" }
         dedup_id: { $ref: "#/components/schemas/DedupId" }
+        named: { type: boolean, description: "The `dedup_id` is the name of a replacement, so no forward drops the message as a duplicate." }
         attempt: { type: integer, format: int64, minimum: 1, description: "Number of this delivery, from 1." }
         receipt: { type: string, description: "Acknowledges, releases or extends the message." }
         created_at: { $ref: "#/components/schemas/Time" }

@@ -83,6 +83,15 @@ func (h Headers) Get(name string) (string, bool) {
 	}
 }
 
+// IsName reports whether a message's dedup ID is a name, because the message is a replacement or a copy of one.
+func (h Headers) IsName(dedupID []byte) bool {
+	if len(dedupID) == 0 {
+		return false
+	}
+	name, _ := h.Get(queue.HeaderName)
+	return name == string(dedupID)
+}
+
 // Map decodes the pairs into a new map. It returns nil if there are no headers.
 func (h Headers) Map() map[string]string {
 	if len(h) == 0 {

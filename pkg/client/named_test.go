@@ -65,7 +65,7 @@ func TestNamedMessagesSurviveLostResponses(t *testing.T) {
 		t.Fatalf("the second message: got %+v, %v", second, err)
 	}
 	m, err := c.GetNamed(ctx, "later", name)
-	if err != nil || m.DelayedID != second.Delayed.String() || m.DedupID != name || string(m.Key)+string(m.Body)+m.Headers()["a"] != "k\xffsecondb" {
+	if err != nil || m.DelayedID != second.Delayed.String() || m.DedupID != name || string(m.Key)+string(m.Body)+m.Headers()["a"] != "k\xffsecondb" || !m.Named {
 		t.Fatalf("GetNamed: got %+v, %v", m, err)
 	}
 	if _, err := c.CancelNamed(ctx, "mistyped", name); !errors.Is(err, client.ErrTopicNotFound) {
@@ -94,6 +94,26 @@ func TestCancelNamedWithoutAWaitingMessage(t *testing.T) {
 		if result, err := c.CancelNamed(t.Context(), "later", name); err != nil || result.Cancelled || !errors.Is(result.Reason, want) {
 			t.Errorf("%s: got %+v, %v; want the reason %v", name, result, err, want)
 		}
+	}
+}
+
+func TestReplacementArrivesWithOnlyItsOwnHeaders(t *testing.T) {
+	t.Parallel()
+	api := rest.New(testsys.New(teststore.New(t, teststore.Options{}), system.Deps{}).Process.System, rest.Deps{})
+	c, ctx := clientOfHandler(t, api.ServeHTTP), t.Context()
+	topic(t, c, "later", client.TopicConfig{})
+	if _, err := c.CreateSubscription(ctx, "later", "s", client.SubscriptionConfig{}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.ReplaceNamed(ctx, "later", "doc", client.Message{}); err != nil {
+		t.Fatal(err)
+	}
+	claimed, err := c.Claim(ctx, "later", "s", client.ClaimOptions{})
+	if err != nil || len(claimed) != 1 {
+		t.Fatalf("got %v, %v", claimed, err)
+	}
+	if _, has := claimed[0].Header("spillway-name"); has || claimed[0].Headers() != nil || !claimed[0].Named {
+		t.Errorf("got %+v, want a named message without headers", claimed[0])
 	}
 }
 

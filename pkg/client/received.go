@@ -41,6 +41,8 @@ type Received struct {
 	// Size is the length of the body in bytes, or -1 if it is unknown until the body is fetched.
 	Size    int64
 	DedupID string
+	// Named reports that DedupID is the name under which ReplaceNamed has scheduled the message.
+	Named bool
 	// Truncated reports that Body is only the beginning of the body, because the request limited the length of bodies.
 	Truncated bool
 	// Attempt counts deliveries, from 1. Attempt and Receipt are zero if the message is not claimed.
@@ -62,10 +64,24 @@ type Received struct {
 }
 
 // Header returns the value of one header, and whether the message has it.
-func (m *Received) Header(name string) (value string, ok bool) { return m.headers.Get(name) }
+func (m *Received) Header(name string) (value string, ok bool) {
+	if m.Named && name == queue.HeaderName {
+		return "", false
+	}
+	return m.headers.Get(name)
+}
 
 // Headers returns all headers, in a new map.
-func (m *Received) Headers() map[string]string { return m.headers.Map() }
+func (m *Received) Headers() map[string]string {
+	headers := m.headers.Map()
+	if m.Named {
+		delete(headers, queue.HeaderName)
+	}
+	if len(headers) == 0 {
+		return nil
+	}
+	return headers
+}
 
 // ByReference reports whether the body has not been fetched yet.
 func (m *Received) ByReference() bool { return m.source != nil && m.Body == nil }
@@ -75,7 +91,7 @@ func (m *Received) ByReference() bool { return m.source != nil && m.Body == nil 
 func (m *Received) setDelivered(d *wire.Delivered, src *bodySource) {
 	m.ID, m.Key, m.Body, m.Size = d.ID, d.Key, d.Body, d.BodyLen
 	if len(d.DedupID) > 0 {
-		m.DedupID = string(d.DedupID)
+		m.DedupID, m.Named = string(d.DedupID), d.Headers.IsName(d.DedupID)
 	}
 	m.Attempt, m.Receipt = d.Attempt, d.Receipt
 	m.Created, m.Visible, m.Expires, m.ClaimExpires = d.Created.Time(), d.Visible.Time(), d.Expires.Time(), d.ClaimExpires.Time()
@@ -85,7 +101,7 @@ func (m *Received) setDelivered(d *wire.Delivered, src *bodySource) {
 // receivedOfJSON converts a message of a JSON response.
 func receivedOfJSON(c *Client, op string, in *wire.Message) (*Received, error) {
 	m := &Received{
-		DelayedID: in.DelayedID, DedupID: in.DedupID, Attempt: in.Attempt, Truncated: in.Truncated,
+		DelayedID: in.DelayedID, DedupID: in.DedupID, Named: in.Named, Attempt: in.Attempt, Truncated: in.Truncated,
 		Created: in.CreatedAt.Millis().Time(), Visible: in.VisibleAt.Millis().Time(),
 		Expires: in.ExpiresAt.Millis().Time(), ClaimExpires: in.ClaimExpiresAt.Millis().Time(),
 	}

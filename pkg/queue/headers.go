@@ -22,7 +22,7 @@ const (
 )
 
 // HeaderName has the name under which a message has replaced others. If it equals the message's dedup ID, that ID is only a
-// name, and no topic drops the message as a duplicate.
+// name, and no topic drops the message as a duplicate. Responses then have the field "named" instead of this header.
 const HeaderName = "spillway-name"
 
 // HeaderOutboxID is the number that spillway.enqueue or spillway.replace has returned for a message from an outbox.

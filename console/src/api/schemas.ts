@@ -529,6 +529,7 @@ export type Message = {
     truncated?: boolean;
     headers?: Record<string, string>;
     dedup_id?: string;
+    named?: boolean;
     attempt?: number;
     receipt?: string;
     created_at?: string;

@@ -7,7 +7,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -29,12 +28,6 @@ type Replacement struct {
 // not rejected.
 func WithNameHeader(headers map[string]string, name string) map[string]string {
 	return withHeaderIfRoom(headers, queue.HeaderName, name)
-}
-
-// IsNamed reports whether a message is a replacement or a copy of one.
-func IsNamed(headers batch.Headers, dedupID []byte) bool {
-	name, _ := headers.Get(queue.HeaderName)
-	return name != "" && name == string(dedupID)
 }
 
 // PrepareReplacement is PrepareRequest for a message that is never a duplicate. It writes a dedup record even if the topic has no

@@ -244,7 +244,7 @@ func (p planner) setDedupID(pos int, rec *batch.Record, scope []byte) {
 	if len(rec.DedupID) == 0 {
 		return
 	}
-	r, isCopy := &p.results[pos], p.req.replacement == nil && IsNamed(rec.Headers, rec.DedupID)
+	r, isCopy := &p.results[pos], p.req.replacement == nil && rec.Headers.IsName(rec.DedupID)
 	switch {
 	case isCopy && (p.times.DedupWindow == 0 || p.req.published == nil || r.visible == p.created):
 		// The copy of a replacement needs a record only to be found by its name, if a forward delays it again. A direct send

@@ -134,10 +134,18 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 			body: `{"filter":{"search":"hush","reason":"hush","key":"hush","headers":{"h":"hush"}},"discard":true}`,
 			want: []string{`msg="redrive started" topic=orders id=`, "discard=true", "new.redrive.filter.search=(hidden)"},
 		},
-		"cancelRedrive":       {path: running, want: []string{"old.redrive.state=running", "new.redrive.state=canceled"}},
-		"deleteReaderGroup":   {want: []string{"msg=deleted topic=orders group=index"}},
-		"updateReaderGroup":   {body: `{"max_latency":3600}`, want: []string{"msg=updated topic=orders group=index", "max_latency=3600"}},
-		"dismissGroupProblem": {body: `{"code":"group_dropped"}`, want: []string{"msg=dismissed topic=orders group=index", "problem=group_dropped"}},
+		"cancelRedrive":     {path: running, want: []string{"old.redrive.state=running", "new.redrive.state=canceled"}},
+		"deleteReaderGroup": {want: []string{"msg=deleted topic=orders group=index"}},
+		"updateReaderGroup": {body: `{"max_latency":3600}`, want: []string{"msg=updated topic=orders group=index", "max_latency=3600"}},
+		"dismissGroupProblem": {
+			prepare: func(system *api, a *loggedAPI) {
+				system.Advance(time.Second)
+				a.do("POST", orders+"/messages", `{"messages":[{"body":"unread"}]}`)
+				system.Advance(time.Second)
+				a.do("POST", orders+"/purge", "")
+			},
+			body: `{"code":"group_dropped"}`, want: []string{"msg=dismissed topic=orders group=index", "problem=group_dropped"},
+		},
 	}
 	exempt := strings.Fields(`produce produceRaw createUploads submitReferences claim ack release extend endPoll follow pollSegments
 		joinReaderGroup heartbeat checkpoint leaveReaderGroup dryRunTopic dryRunSubscription dryRunRedrive replaceNamed cancelNamed`)

@@ -85,6 +85,7 @@ func delayedMessage(m *delay.Message, body bool) wire.Message {
 		DelayedID: m.ID.String(), Headers: m.Headers, DedupID: m.DedupID, CreatedAt: wire.Time(m.Created),
 		VisibleAt: wire.Time(m.Visible), ExpiresAt: wire.Time(m.Expires), Size: wire.Of(m.Size),
 	}
+	markNamed(&out)
 	out.Key, out.KeyBase64 = textOrBase64(m.Key)
 	switch {
 	case m.Err != nil:

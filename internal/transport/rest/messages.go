@@ -54,6 +54,7 @@ func messageOf(f *wire.Frame, d *wire.Delivered, err error) wire.Message {
 		CreatedAt: wire.Time(d.Created), VisibleAt: wire.Time(d.Visible), ExpiresAt: wire.Time(d.Expires),
 		ClaimExpiresAt: wire.Time(d.ClaimExpires),
 	}
+	markNamed(&out)
 	if f.Claimed {
 		out.Receipt = d.Receipt.String()
 	}
@@ -67,6 +68,14 @@ func messageOf(f *wire.Frame, d *wire.Delivered, err error) wire.Message {
 		out.Body, out.BodyBase64 = bodyText(d.Body)
 	}
 	return out
+}
+
+// markNamed turns the header of a replacement into the field Named, so that a message has only the headers that it was sent with.
+func markNamed(m *wire.Message) {
+	m.Named = m.DedupID != "" && m.Headers[queue.HeaderName] == m.DedupID
+	if m.Named {
+		delete(m.Headers, queue.HeaderName)
+	}
 }
 
 func textOrBase64(b []byte) (text, b64 string) {

@@ -47,18 +47,26 @@ func appendMessage(dst []byte, claimed bool, d *wire.Delivered, inBase64 bool, f
 	} else {
 		dst = appendValue(append(dst, `,"body_base64":"`...), d.Body, false, flush)
 	}
-	if len(d.Headers) > 0 {
-		dst = append(dst, `,"headers":`...)
-		sep := byte('{')
-		for name, value := range d.Headers.All() {
-			dst = appendText(append(dst, sep), name)
-			dst = appendText(append(dst, ':'), value)
-			sep = ','
+	named, hasHeaders := d.Headers.IsName(d.DedupID), false
+	for name, value := range d.Headers.All() {
+		switch {
+		case named && name == queue.HeaderName:
+			continue
+		case hasHeaders:
+			dst = append(dst, ',')
+		default:
+			dst, hasHeaders = append(dst, `,"headers":{`...), true
 		}
+		dst = appendText(append(appendText(dst, name), ':'), value)
+	}
+	if hasHeaders {
 		dst = append(dst, '}')
 	}
 	if len(d.DedupID) > 0 {
 		dst = appendText(append(dst, `,"dedup_id":`...), d.DedupID)
+	}
+	if named {
+		dst = append(dst, `,"named":true`...)
 	}
 	if d.Attempt > 0 {
 		dst = strconv.AppendUint(append(dst, `,"attempt":`...), uint64(d.Attempt), 10)

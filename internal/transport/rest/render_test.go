@@ -75,6 +75,9 @@ func TestRenderedMessagesMatchEncodingJSON(t *testing.T) {
 			Attempt: rapid.Uint32Range(0, 3).Draw(t, "attempt"), Created: millis(t, "created"), Visible: millis(t, "visible"),
 			Expires: millis(t, "expires"), ClaimExpires: millis(t, "claim"),
 		}
+		if rapid.Bool().Draw(t, "has a name header") {
+			d.Headers = headers.Merge(map[string]string{queue.HeaderName: rapid.SampledFrom([]string{string(d.DedupID), "other"}).Draw(t, "name")})
+		}
 		d.Receipt = queue.Receipt{Segment: d.ID.Segment, Claim: ids.Claim(), Lo: d.ID.Offset, Hi: d.ID.Offset + 1}
 		want := asJSON(t, messageOf(f, &d, nil))
 		if got := string(appendMessage(nil, f.Claimed, &d, false, nil)); got != want {

@@ -149,7 +149,7 @@ func (r *eventRecord) setAttributes(all []sqsmsg.Attribute, m *trigger.Message) 
 		all = append(all, sqsmsg.Attribute{Name: name, Type: sqsmsg.TypeString, Value: []byte(value)})
 	}
 	for name, value := range m.Headers.All() {
-		if strings.HasPrefix(name, sqsmsg.OwnPrefix) && value != "" {
+		if strings.HasPrefix(name, sqsmsg.OwnPrefix) && value != "" && (name != queue.HeaderName || value != string(m.DedupID)) {
 			set(name, value)
 		}
 	}

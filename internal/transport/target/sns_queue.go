@@ -168,7 +168,7 @@ func (q *queueWriter) markDelayed(m *produce.Message) {
 
 // keepName marks m as a copy of a replacement if its source is one, so that no queue drops it as a duplicate.
 func keepName(m *produce.Message, source *trigger.Message) {
-	if produce.IsNamed(source.Headers, source.DedupID) {
+	if source.Headers.IsName(source.DedupID) {
 		m.Headers = produce.WithNameHeader(m.Headers, string(source.DedupID))
 	}
 }

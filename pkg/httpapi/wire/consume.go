@@ -61,13 +61,15 @@ type Message struct {
 	Reference  *Reference `json:"reference,omitempty"`
 	// Size is the size of a delayed message's body in bytes. A body larger than queue.MaxInlineMessageBytes is
 	// left out. Size is also set if Truncated is.
-	Size      *int64            `json:"size,omitempty"`
-	Headers   map[string]string `json:"headers,omitempty"`
-	DedupID   string            `json:"dedup_id,omitempty"`
-	Attempt   uint32            `json:"attempt,omitempty"`
-	Receipt   string            `json:"receipt,omitempty"`
-	CreatedAt Time              `json:"created_at,omitzero"`
-	VisibleAt Time              `json:"visible_at,omitzero"`
+	Size    *int64            `json:"size,omitempty"`
+	Headers map[string]string `json:"headers,omitempty"`
+	DedupID string            `json:"dedup_id,omitempty"`
+	// Named says that DedupID is the name of a replacement.
+	Named     bool   `json:"named,omitempty"`
+	Attempt   uint32 `json:"attempt,omitempty"`
+	Receipt   string `json:"receipt,omitempty"`
+	CreatedAt Time   `json:"created_at,omitzero"`
+	VisibleAt Time   `json:"visible_at,omitzero"`
 	// ExpiresAt is absent if the message does not expire.
 	ExpiresAt      Time `json:"expires_at,omitzero"`
 	ClaimExpiresAt Time `json:"claim_expires_at,omitzero"`

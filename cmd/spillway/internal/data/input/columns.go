@@ -40,6 +40,8 @@ const (
 	columnReference
 	columnError
 	columnTruncated
+	// columnIsNamed appears in the responses of the API.
+	columnIsNamed
 	columnCount
 )
 
@@ -70,7 +72,7 @@ func columnNamed(name string) (_ column, known bool) {
 		"created": columnCreatedAt, "visible": columnVisibleAt, "expires": columnExpires,
 		"size": columnSize, "offset": columnOffset, "segment": columnSegment, "error": columnError,
 		"delayedid": columnIgnored, "attempt": columnIgnored, "receipt": columnIgnored, "claimexpiresat": columnIgnored,
-		"reference": columnReference, "truncated": columnTruncated,
+		"reference": columnReference, "truncated": columnTruncated, "named": columnIsNamed,
 	}[name]
 	return c, known
 }

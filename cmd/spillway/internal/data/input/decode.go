@@ -55,7 +55,7 @@ func (d *decoder) bind(sources []parquet.Column, hint string) ([]column, error) 
 		switch {
 		case source.Name == "":
 			continue
-		case !known, c == columnReference, c == columnError, c == columnTruncated:
+		case !known, c == columnReference, c == columnError, c == columnTruncated, c == columnIsNamed:
 			return nil, fmt.Errorf("column %q %w", source.Name, unknownColumn(hint))
 		case c != columnIgnored && slices.Contains(bound, c):
 			return nil, fmt.Errorf("the columns %q and %q name the same field: remove one", d.sources[c].Name, source.Name)
@@ -113,6 +113,15 @@ func (d *decoder) decode(rec *Record, line int) error {
 			rec.Headers, err = headersOf(c)
 			return err
 		}))
+	if err == nil {
+		err = d.convert(columnIsNamed, func(c cell) error {
+			if c.Text != "true" || rec.DedupID == "" { // user data that would be lost
+				return unknownColumn("")
+			}
+			rec.Headers = withName(rec.Headers, rec.DedupID)
+			return nil
+		})
+	}
 	if err == nil {
 		err = d.decodeTimes(rec)
 	}

@@ -38,6 +38,13 @@ type Message struct {
 	TTL   *float64 `json:"ttl,omitempty"`
 }
 
+func withName(headers map[string]string, name string) map[string]string {
+	named := map[string]string{}
+	maps.Copy(named, headers)
+	named[queue.HeaderName] = name
+	return named
+}
+
 // NewMessage converts a received message and its body to a Message. The remaining delay and TTL are measured from now.
 func NewMessage(m *client.Received, body []byte, now time.Time) *Message {
 	timeOf := func(t time.Time) wire.Time { return wire.Time(queue.MillisOf(t)) }
@@ -50,6 +57,9 @@ func NewMessage(m *client.Received, body []byte, now time.Time) *Message {
 		DelayedID: m.DelayedID, Headers: m.Headers(), DedupID: m.DedupID, Attempt: m.Attempt,
 		CreatedAt: timeOf(m.Created), VisibleAt: timeOf(m.Visible), ExpiresAt: timeOf(m.Expires), ClaimExpiresAt: timeOf(m.ClaimExpires),
 	}, Delay: left(m.Visible, 0)}
+	if m.Named { // as a header, it fits every format, and older versions accept it
+		out.Headers = withName(out.Headers, m.DedupID)
+	}
 	if !m.Expires.IsZero() {
 		out.TTL = left(m.Expires, time.Millisecond)
 	}
