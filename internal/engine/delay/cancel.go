@@ -166,6 +166,7 @@ func IsGone(err error) bool {
 
 // RemovalOps returns the ops that remove messages from the index and leave their bytes to the compactor. The ops fail if one of
 // the messages has been promoted or changed since it was located. The caller must call OnRemoved after its transaction.
+// Messages that share an entry must be in the order in which they were located, so that its oldest version is the condition.
 func (s *Service) RemovalOps(messages ...Location) (ops []meta.Op) {
 	var garbage []record.Run
 	// Messages may share an entry, which a transaction can write only once.

@@ -99,12 +99,16 @@ func (s *Service) Cancel(ctx context.Context, topic, name, idempotencyKey string
 	}
 	defer unlock()
 	return s.Delay.CancelOnce(ctx, m, hashOf(name), idempotencyKey, func() ([]meta.Op, error) {
-		p, err := s.prepareCancel(ctx, m, name)
+		st, err := s.read(ctx, m, name)
+		if err != nil {
+			return nil, err
+		}
+		p, err := s.prepare(ctx, m, change{state: st})
 		switch {
 		case err != nil:
 			return nil, err
 		case p.Removed() == 0:
-			return nil, p.state.errNotWaiting()
+			return nil, st.errNotWaiting()
 		}
 		return p.ops()
 	})

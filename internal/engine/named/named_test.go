@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/engine/named"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -387,7 +388,7 @@ func TestPrepared(t *testing.T) {
 			f.Must(p.Commit(ctx, guard(token)))
 		}
 		cancel := func(token string, wantRemoved int) error {
-			p, err := f.Named.PrepareCancel(ctx, f.Topic(topic), name)
+			p, err := f.Named.Prepare(ctx, f.Topic(topic), named.Change{Message: produce.Message{DedupID: name}, Cancel: true})
 			f.Must(err)
 			if p.Removed() != wantRemoved {
 				f.t.Errorf("the cancellation removes %d messages, want %d", p.Removed(), wantRemoved)
@@ -404,7 +405,7 @@ func TestPrepared(t *testing.T) {
 		enqueue("4", row("c", 2*time.Hour))
 		f.wantWaiting("c")
 
-		p, err := f.Named.PrepareReplace(ctx, f.Topic(topic), row("d", 2*time.Hour))
+		p, err := f.Named.Prepare(ctx, f.Topic(topic), named.Change{Message: row("d", 2*time.Hour)})
 		f.Must(err)
 		f.Must(p.Commit(ctx, guard("5")))
 		enqueue("6", row("duplicate", 2*time.Hour))

@@ -121,7 +121,7 @@ func (r *replacement) attempt(ctx context.Context) (Result, error) {
 		r.lease, err = l.Await(ctx, "the message with that name", leaseTTL)
 		return Result{}, cmp.Or(err, meta.ErrStale)
 	}
-	p, err := r.prepareReplace(ctx, st, &produce.Replacement{
+	p, err := r.prepare(ctx, r.topic, change{st, &produce.Replacement{
 		Message: r.message,
 		Receipt: func(rec *record.Dedup, warnings []produce.Warning) (meta.Op, error) {
 			receipt := record.Receipt{Replaced: len(st.waiting) > 0, Warnings: convert[string](warnings)}
@@ -132,7 +132,7 @@ func (r *replacement) attempt(ctx context.Context) (Result, error) {
 			attempt.Hash = r.digest
 			return meta.Put{Record: attempt, If: unused, Version: meta.NewVersion(r.IDs)}, nil
 		},
-	})
+	}})
 	if err != nil {
 		return Result{}, err
 	}
@@ -145,7 +145,7 @@ func (r *replacement) attempt(ctx context.Context) (Result, error) {
 	case err != nil:
 		return Result{}, retryIfContended(err)
 	}
-	return Result{Run: p.message.ReplacementResult(), Replaced: p.Removed() > 0}, nil
+	return Result{Run: p.messages.ReplacementResult(), Replaced: p.Removed() > 0}, nil
 }
 
 // replay returns the result of the attempt that has written the receipt.

@@ -7,13 +7,15 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// maxStepOps leaves room in a transaction for the appends, since each dedup ID and each delivery time takes an op.
+// maxStepOps leaves room in a transaction for the appends, since each dedup ID, each delivery time and each removal
+// takes an op.
 const maxStepOps = meta.MaxTransactOps - 20
 
 // sender sends one batch.
@@ -101,7 +103,7 @@ func (s *sender) sendGroup(ctx context.Context, g *group) error {
 		if err := s.keepLease(ctx); err != nil {
 			return err
 		}
-		began, step := s.deps.Clock(), nextStep(rows[:min(limit, len(rows))])
+		began, step := s.deps.Clock(), s.nextStep(rows[:min(limit, len(rows))])
 		first := step[0]
 		_, cancelOnly := s.afterCancel[first.ID]
 		var err error
@@ -118,6 +120,8 @@ func (s *sender) sendGroup(ctx context.Context, g *group) error {
 			return err
 		case invalid && len(step) > 1:
 			limit = len(step) / 2
+		case first.Action != outboxdb.Enqueue && len(step) > 1 && (quota.IsFull(err) || queue.Is(err, queue.KindConflict)):
+			limit = 1 // the cause may be a later row
 		case invalid && first.Action == outboxdb.Replace && !cancelOnly:
 			s.afterCancel[first.ID] = s.rejection(g.topic, first, err)
 			// Only its cancel remains, whatever the deadline. The next batch decides which of the later rows are held.
@@ -140,12 +144,17 @@ func (s *sender) sendGroup(ctx context.Context, g *group) error {
 	return nil
 }
 
-// nextStep returns as many of the first rows as usually fit into one transaction.
-func nextStep(rows []*outboxdb.Row) []*outboxdb.Row {
-	ops := 0
+// nextStep returns as many of the first rows as usually fit into one transaction. They are either enqueued rows, or replaces
+// and cancels with distinct names, or one rejected replace.
+func (s *sender) nextStep(rows []*outboxdb.Row) []*outboxdb.Row {
+	ops, changesNames, names := 0, rows[0].Action != outboxdb.Enqueue, make(map[string]bool)
 	for i, row := range rows {
-		if row.Action != outboxdb.Enqueue {
+		if _, rejected := s.afterCancel[row.ID]; rejected || names[row.DedupID] || changesNames != (row.Action != outboxdb.Enqueue) {
 			return rows[:max(i, 1)]
+		}
+		if changesNames {
+			names[row.DedupID] = true
+			ops++
 		}
 		if row.DedupID != "" {
 			ops++

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/named"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -13,8 +14,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// This file handles the rows of spillway.replace and spillway.cancel. Each is a transaction of its own, in the order of its
-// topic's rows. Three rules keep the order of a name when a row is not sent in its turn:
+// This file handles the rows of spillway.replace and spillway.cancel. They apply in the order of their topic's rows, and
+// consecutive ones with distinct names share a transaction. Three rules keep the order of a name when a row is not sent in its turn:
 //   - A replace or cancel that was applied supersedes the earlier unsent rows of its name.
 //   - A replace that is rejected still cancels the waiting message of its name, and supersedes the earlier delayed rows.
 //   - An enqueue is held behind a rejected replace or cancel of its name.
@@ -35,19 +36,19 @@ type change interface {
 	Topic() *topics.Map
 }
 
-// prepare prepares a step, which is either one replace or cancel, or any number of enqueued rows.
+// prepare prepares a step of nextStep.
 func (s *sender) prepare(ctx context.Context, topic *topics.Map, rows []*outboxdb.Row) (c change, duplicates int, err error) {
-	if rows[0].Action == outboxdb.Cancel {
-		c, err = s.deps.Named.PrepareCancel(ctx, topic, rows[0].DedupID)
-		return c, 0, err
-	}
 	messages := make([]produce.Message, len(rows))
 	for i, row := range rows {
 		messages[i] = messageOf(topic, row)
 		messages[i].Headers = headersWithID(row)
 	}
-	if rows[0].Action == outboxdb.Replace {
-		c, err = s.deps.Named.PrepareReplace(ctx, topic, messages[0])
+	if rows[0].Action != outboxdb.Enqueue {
+		changes := make([]named.Change, len(rows))
+		for i, row := range rows {
+			changes[i] = named.Change{Message: messages[i], Cancel: row.Action == outboxdb.Cancel}
+		}
+		c, err = s.deps.Named.Prepare(ctx, topic, changes...)
 		return c, 0, err
 	}
 	prepared, err := s.deps.Produce.PrepareRequest(ctx, topic, produce.Request{Messages: messages})
@@ -66,7 +67,7 @@ func (s *sender) cancelAndReject(ctx context.Context, g *group, row *outboxdb.Ro
 	defer cancel()
 	put := meta.Put{Record: new(s.checkpoint), If: s.unchanged, Version: meta.NewVersion(s.deps.IDs)}
 	err := meta.Retry(ctx, s.deps.IDs, g.names[0], maxAttempts, func() error {
-		prepared, err := s.deps.Named.PrepareCancel(ctx, g.topic, row.DedupID)
+		prepared, err := s.deps.Named.Prepare(ctx, g.topic, named.Change{Message: produce.Message{DedupID: row.DedupID}, Cancel: true})
 		if err != nil || prepared.Removed() == 0 {
 			return err
 		}

@@ -20,7 +20,8 @@ type Replacement struct {
 	Previous meta.Item
 	// WithinBacklog says that the transaction removes at least as many bytes, so the backlog limit does not apply.
 	WithinBacklog bool
-	// Receipt, unless nil, returns an op for the transaction that depends on the new dedup record.
+	// Receipt, unless nil, returns an op for the transaction that depends on the new dedup record. Only a replacement that is
+	// prepared alone may have one.
 	Receipt func(rec *record.Dedup, warnings []Warning) (meta.Op, error)
 }
 
@@ -30,18 +31,25 @@ func WithNameHeader(headers map[string]string, name string) map[string]string {
 	return withHeaderIfRoom(headers, queue.HeaderName, name)
 }
 
-// PrepareReplacement is PrepareRequest for a message that is never a duplicate. It writes a dedup record even if the topic has no
-// dedup window. The caller must remove the messages that the previous record names, in the same transaction.
-func (s *Service) PrepareReplacement(ctx context.Context, topic *topics.Map, r *Replacement) (*Prepared, error) {
-	req := newPreparedRequest(topic, Request{Messages: []Message{r.Message}})
-	req.replacement = r
+// PrepareReplacement is PrepareRequest for messages that are never duplicates. Their dedup IDs must differ. It writes dedup records even
+// if the topic has no dedup window. The caller must remove the messages that the previous records name, in the same transaction.
+func (s *Service) PrepareReplacement(ctx context.Context, topic *topics.Map, replacements ...*Replacement) (*Prepared, error) {
+	messages := make([]Message, len(replacements))
+	for i, r := range replacements {
+		messages[i] = r.Message
+	}
+	req := newPreparedRequest(topic, Request{Messages: messages})
+	req.replacements = replacements
 	return s.prepare(ctx, topic, req)
 }
 
-// takeOverDedupID is omitDuplicates for a replacement.
-func (b *Prepared) takeOverDedupID(ctx context.Context) error {
+// takeOverDedupIDs is omitDuplicates for replacements.
+func (b *Prepared) takeOverDedupIDs(ctx context.Context) error {
 	d := newDeduplicator(b.attempt, b.plan, dedupHashes(b.plan))
-	d.existing = map[string]meta.Item{d.hashes[0]: b.attempt.req.replacement.Previous}
+	d.existing = make(map[string]meta.Item)
+	for pos, r := range b.attempt.req.replacements {
+		d.existing[d.hashes[pos]] = r.Previous
+	}
 	return b.useRound(ctx, d)
 }
 
@@ -50,13 +58,19 @@ func (b *Prepared) receiptOps() ([]meta.Op, error) {
 	if !b.hasReceipt() {
 		return nil, nil
 	}
-	op, err := b.attempt.req.replacement.Receipt(b.round.records[0], b.plan.results[0].warnings)
+	op, err := b.attempt.req.replacements[0].Receipt(b.round.records[0], b.plan.results[0].warnings)
 	return []meta.Op{op}, err
 }
 
 func (b *Prepared) hasReceipt() bool {
-	r := b.attempt.req.replacement
-	return r != nil && r.Receipt != nil
+	all := b.attempt.req.replacements
+	return len(all) == 1 && all[0].Receipt != nil
+}
+
+// isWithinBacklog reports whether the batch consists of replacements to which the backlog limit does not apply.
+func (b *Prepared) isWithinBacklog() bool {
+	all := b.attempt.req.replacements
+	return len(all) > 0 && !slices.ContainsFunc(all, func(r *Replacement) bool { return !r.WithinBacklog })
 }
 
 // reliesOnMapLease reports whether the batch's delayed entry is protected as that of a direct send is, by the lease of its map,
@@ -75,7 +89,7 @@ func (s *Service) ConfirmReplay(ctx context.Context, topic *topics.Map, rec *rec
 	return (&attempt{Service: s, topic: topic}).checkPromotable(ctx, rec)
 }
 
-// ReplacementResult returns the result of a replacement that has been committed.
+// ReplacementResult returns the result of a single replacement that has been committed.
 func (b *Prepared) ReplacementResult() Run {
 	rec, d := b.round.records[0], b.round.dedup
 	d.setStored(0, rec, b.appendedAt[rec.Commit.Segment])
@@ -129,7 +143,7 @@ func (d *deduplicator) findCancelled(ctx context.Context) error {
 // overwrites the record.
 func (d *deduplicator) stillNamed(pos int) []record.Named {
 	stored, ok := d.existing[d.hashes[pos]].Record.(*record.Dedup)
-	if !ok || d.req.replacement != nil {
+	if !ok || d.req.replacements != nil {
 		return nil
 	}
 	aborted := d.inWindow(stored, pos)

@@ -121,7 +121,7 @@ func (r *dedupRound) reservationsOf(hash string, positions []int) (reservation m
 // keepsWindow reports whether a stored window is still needed once the messages at the given positions are stored. A topic
 // with only direct sends does not pay for an archive.
 func (d *deduplicator) keepsWindow(stored *record.Dedup, positions []int) bool {
-	if d.req.replacement != nil || !stored.HasWindow() {
+	if d.req.replacements != nil || !stored.HasWindow() {
 		return false
 	}
 	aborted := slices.ContainsFunc(positions, func(pos int) bool { return d.inWindow(stored, pos) })

@@ -244,12 +244,12 @@ func (p planner) setDedupID(pos int, rec *batch.Record, scope []byte) {
 	if len(rec.DedupID) == 0 {
 		return
 	}
-	r, isCopy := &p.results[pos], p.req.replacement == nil && rec.Headers.IsName(rec.DedupID)
+	r, isCopy := &p.results[pos], p.req.replacements == nil && rec.Headers.IsName(rec.DedupID)
 	switch {
 	case isCopy && (p.times.DedupWindow == 0 || p.req.published == nil || r.visible == p.created):
 		// The copy of a replacement needs a record only to be found by its name, if a forward delays it again. A direct send
 		// cannot have one, because its retries would not recognize a record that never makes them duplicates.
-	case p.times.DedupWindow == 0 && p.req.replacement == nil:
+	case p.times.DedupWindow == 0 && p.req.replacements == nil:
 		r.warnings = append(r.warnings, WarnDedupIgnored)
 	case p.req.conditional():
 		r.err = queue.Invalid("dedup_id", nil, "cannot be combined with %s on a topic with a dedup_window", fieldExpectedOffset)

@@ -103,7 +103,7 @@ func (b *Prepared) Commit(ctx context.Context, ops ...meta.Op) ([]meta.Result, e
 }
 
 func (b *Prepared) checkQuota(ctx context.Context) error {
-	if r := b.attempt.req.replacement; b.DeadLetters || r != nil && r.WithinBacklog {
+	if b.DeadLetters || b.isWithinBacklog() {
 		return nil
 	}
 	return b.attempt.Quota.Check(ctx, b.attempt.topic)

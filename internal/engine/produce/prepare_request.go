@@ -114,8 +114,8 @@ func (s *Service) prepare(ctx context.Context, topic *topics.Map, req request) (
 		}
 	}
 	b := &Prepared{attempt: a, plan: p}
-	if req.replacement != nil {
-		err = b.takeOverDedupID(ctx)
+	if req.replacements != nil {
+		err = b.takeOverDedupIDs(ctx)
 	} else if p.hasDedupIDs {
 		err = b.omitDuplicates(ctx)
 	}

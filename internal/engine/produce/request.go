@@ -134,8 +134,8 @@ type request struct {
 	batchNonce     [16]byte
 	// published has the Message.Published of each message of a Prepared batch. Otherwise it is nil.
 	published []queue.Millis
-	// replacement is set by PrepareReplacement.
-	replacement *Replacement
+	// replacements is set by PrepareReplacement, and has an element for each message.
+	replacements []*Replacement
 	// deadLetterHeaders is set by PrepareDeadLetters.
 	deadLetterHeaders []byte
 	// maxPayloadBytes raises queue.InlinePayloadBytes for a request that was merged from small ones.
