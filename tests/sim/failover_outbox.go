@@ -146,6 +146,16 @@ func (n *outboxNet) RetryDeliveries(context.Context, string, time.Time, time.Tim
 	return time.Time{}, nil
 }
 
+// Cancels implements outboxdb.Source. All rows are enqueued messages.
+func (n *outboxNet) Cancels(context.Context, []string, string) (_ []outboxdb.Row, more bool, _ error) {
+	return nil, false, nil
+}
+
+// Number implements outboxdb.Source.
+func (n *outboxNet) Number(ctx context.Context, token string, _ []int64) (string, error) {
+	return token, n.update(ctx, "number batch", token, func() { n.w.violation(ruleOutbox, "rows pass others, although none is a cancel") })
+}
+
 // Continue implements outboxdb.Source.
 func (n *outboxNet) Continue(ctx context.Context, token string, _ int64) error {
 	return n.update(ctx, "continue", token, func() { n.w.violation(ruleOutbox, "the outbox continues, although repeats are not allowed") })

@@ -30,6 +30,8 @@ type sender struct {
 	afterCancel map[int64]outboxdb.Rejection
 	// cancelled has the IDs of the rejected replace rows for which that has happened.
 	cancelled map[int64]bool
+	// cancelsOnly means that the batch appends nothing, so that it need not wait for a postponed topic.
+	cancelsOnly bool
 	// deadline ends the appends of each topic, except for its first.
 	deadline time.Time
 }
@@ -72,6 +74,11 @@ func (d *Drain) sendBatch(ctx context.Context, p *position, batch *outboxdb.Batc
 func (s *sender) sendRows(ctx context.Context, rows []outboxdb.Row) error {
 	_, rows = splitDone(rows, &s.checkpoint, nil)
 	s.unsent = len(rows)
+	unsent := make([]*outboxdb.Row, len(rows))
+	for i := range rows {
+		unsent[i] = &rows[i]
+	}
+	s.cancelsOnly = onlyCancels(unsent)
 	groups, err := s.groupByTopic(ctx, rows)
 	if err != nil {
 		return err
@@ -134,7 +141,7 @@ func (s *sender) sendGroup(ctx context.Context, g *group) error {
 			if err := s.writeCheckpoint(ctx); err != nil {
 				return err
 			}
-			s.postponed.add(g.names, began, s.deps.Clock(), err)
+			s.postponed.add(g.topic, g.names, began, s.deps.Clock(), err)
 			return nil
 		}
 	}

@@ -78,11 +78,12 @@ type Drain struct {
 	// token is the newest batch that this process has seen while it drained.
 	token string
 	// idle means that the last attempt to take a batch has found no rows.
-	idle     bool
-	pacer    pacer
-	rotation rotation
-	retries  retries
-	rival    rival
+	idle         bool
+	pacer        pacer
+	rotation     rotation
+	cancelSearch cancelSearch
+	retries      retries
+	rival        rival
 }
 
 // New returns a Drain that may send to the names in scope.
@@ -155,6 +156,9 @@ func (d *Drain) drain(ctx context.Context) error {
 // nextBatch returns nil if no rows wait, other than those of postponed and yielding topics.
 func (d *Drain) nextBatch(ctx context.Context) (*outboxdb.Batch, error) {
 	if err := d.retryRejected(ctx); err != nil {
+		return nil, err
+	}
+	if err := d.numberCancels(ctx); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)

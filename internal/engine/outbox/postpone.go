@@ -5,6 +5,10 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/quota"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
@@ -22,17 +26,19 @@ type postponement struct {
 	until time.Time
 	pause time.Duration
 	cause error
+	// topic is nil if it could not be opened.
+	topic *topics.Map
 }
 
 // add postpones all names of a topic until the same time, which keeps the order between them.
-func (p postponements) add(names []string, began, now time.Time, cause error) {
+func (p postponements) add(topic *topics.Map, names []string, began, now time.Time, cause error) {
 	took := min(now.Sub(began), callTimeout)
 	pause := max(minPostponement, 2*took)
 	if last, ok := p[names[0]]; ok {
 		pause = max(min(2*last.pause, maxPostponement), slowFailureFactor*took)
 	}
 	for _, name := range names {
-		p[name] = postponement{until: now.Add(pause), pause: pause, cause: cause}
+		p[name] = postponement{until: now.Add(pause), pause: pause, cause: cause, topic: topic}
 	}
 }
 
@@ -46,6 +52,20 @@ func (p postponements) names(now time.Time) (skip []string) {
 		}
 	}
 	return skip
+}
+
+// fullTopics returns, under each of their names, the topics that have refused rows for lack of space.
+func (p postponements) fullTopics() map[string]queue.TopicID {
+	full := make(map[string]queue.TopicID)
+	for postponed, entry := range p {
+		if entry.topic == nil || !quota.IsFull(entry.cause) {
+			continue
+		}
+		for _, name := range append([]string{postponed, entry.topic.Name}, entry.topic.Topic.Links...) {
+			full[name] = entry.topic.ID()
+		}
+	}
+	return full
 }
 
 // err describes one of the postponed topics, or returns nil.

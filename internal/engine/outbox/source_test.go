@@ -1,6 +1,7 @@
 package outbox_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -32,6 +33,8 @@ type memorySource struct {
 	mu        sync.Mutex
 	// reads counts the calls of State and Poll, takes those of Take, and rowsRead the rows that Take has returned.
 	reads, takes, heartbeats, rowsRead atomic.Int64
+	// searches counts the calls of Cancels.
+	searches atomic.Int64
 	tables
 }
 
@@ -122,6 +125,42 @@ func (m *memorySource) Take(_ context.Context, token string, skip []string, maxR
 	}
 	m.rowsRead.Add(int64(len(m.pending)))
 	return &outboxdb.Batch{Number: s.Batch, Token: s.Token, Rows: m.pending, Full: len(m.pending) >= maxRows}, nil
+}
+
+// Cancels returns pages of as many rows as a batch has.
+func (m *memorySource) Cancels(_ context.Context, topics []string, afterName string) (found []outboxdb.Row, more bool, _ error) {
+	m.searches.Add(1)
+	cancelled := make(map[string]bool)
+	for _, row := range slices.Backward(m.backup().rows) {
+		if row.DedupID <= afterName || !slices.Contains(topics, row.Topic) {
+			continue
+		}
+		cancelled[row.DedupID] = cancelled[row.DedupID] || row.Action == outboxdb.Cancel
+		if cancelled[row.DedupID] {
+			row.Body, row.Key, row.Headers = nil, "", nil
+			found = append(found, row)
+		}
+	}
+	slices.SortFunc(found, func(a, b outboxdb.Row) int { return cmp.Or(cmp.Compare(a.DedupID, b.DedupID), cmp.Compare(a.ID, b.ID)) })
+	return found[:min(len(found), m.batchRows)], len(found) >= m.batchRows, nil
+}
+
+func (m *memorySource) Number(_ context.Context, token string, ids []int64) (string, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := &m.state
+	if token != s.Token || s.Pending {
+		return token, nil
+	}
+	m.pending = nil
+	for _, row := range m.rows {
+		if slices.Contains(ids, row.ID) {
+			row.Position = len(m.pending)
+			m.pending = append(m.pending, row)
+		}
+	}
+	s.Batch, s.PreviousToken, s.Token, s.Pending = s.Batch+1, s.Token, m.ids.ID(), true
+	return s.Token, nil
 }
 
 func (m *memorySource) moveRetriedRows() {
@@ -267,6 +306,10 @@ func (s faultySource) Take(ctx context.Context, token string, skip []string, max
 
 func (s faultySource) Poll(ctx context.Context, token string, skip []string) (outboxdb.Activity, error) {
 	return withFaults(s, func() (outboxdb.Activity, error) { return s.Source.Poll(ctx, token, skip) })
+}
+
+func (s faultySource) Number(ctx context.Context, token string, ids []int64) (string, error) {
+	return withFaults(s, func() (string, error) { return s.Source.Number(ctx, token, ids) })
 }
 
 func (s faultySource) Finish(ctx context.Context, token string, sent []int64, rejected []outboxdb.Rejection) error {

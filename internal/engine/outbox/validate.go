@@ -100,7 +100,7 @@ func (s *sender) resolve(ctx context.Context, name string, rows []*outboxdb.Row)
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	began := s.deps.Clock()
-	if began.Before(s.postponed[name].until) { // the batch was numbered before the topic failed
+	if !s.cancelsOnly && began.Before(s.postponed[name].until) { // the batch was numbered before the topic failed
 		return destination{}
 	}
 	topic, err := s.deps.Topics.Open(ctx, name)
@@ -120,7 +120,7 @@ func (s *sender) resolve(ctx context.Context, name string, rows []*outboxdb.Row)
 	case queue.Is(err, queue.KindInvalid):
 		return destination{reason: err}
 	}
-	s.postponed.add([]string{name}, began, s.deps.Clock(), err)
+	s.postponed.add(nil, []string{name}, began, s.deps.Clock(), err)
 	return destination{}
 }
 

@@ -33,6 +33,12 @@ type Source interface {
 	Take(ctx context.Context, token string, skip []string, maxRows int) (*Batch, error)
 	// Poll is a cheaper way to learn whether Take would return nil. It writes nothing.
 	Poll(ctx context.Context, token string, skip []string) (Activity, error)
+	// Cancels returns a page of the cancels in some topics, with the earlier rows that have the same names in any of those topics.
+	// The rows are ordered by name and then by ID, begin after a name, fit into a batch, and have no body, key or headers.
+	Cancels(ctx context.Context, topics []string, afterName string) (_ []Row, more bool, _ error)
+	// Number numbers a new batch of the rows with the given sorted IDs, and returns the token for Take. If a batch is pending or
+	// token is not that of the newest batch, it changes nothing and returns token.
+	Number(ctx context.Context, token string, ids []int64) (string, error)
 	// Finish deletes the sent rows of a pending batch and sets the rejected ones aside. The others wait for a later batch.
 	// It does nothing if the batch is no longer pending.
 	Finish(ctx context.Context, token string, sent []int64, rejected []Rejection) error
