@@ -52,6 +52,7 @@ func start(ctx context.Context, o servercmd.ServerOptions) (*server.Server, erro
 	if err != nil {
 		return nil, err
 	}
+	o.Prepare = server.ExpectOutboxes(set, o.Prepare)
 	running, err := startOnStorage(ctx, o)
 	if err != nil {
 		set.Close()

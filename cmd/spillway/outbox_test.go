@@ -15,7 +15,7 @@ import (
 func TestOutbox_Smoke(t *testing.T) { runOutboxScripts(t, "send") }
 
 func TestOutbox(t *testing.T) {
-	runOutboxScripts(t, "rejected", "restore", "restore_storage", "servers")
+	runOutboxScripts(t, "outage", "rejected", "restore", "restore_storage", "servers")
 }
 
 // runOutboxScripts runs scripts of testdata/outbox, with psql on their PATH. Each has a database with its own name. $OWNER,

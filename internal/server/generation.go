@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/jobs/lossreport"
@@ -98,7 +99,8 @@ func (s *Server) newGeneration(previous *generation) *generation {
 		Deduplicated: s.metrics.traffic.deduplicated, Dropped: s.metrics.drops.dropped,
 		Triggers: g.triggers.hooks(), Timers: timers, Background: rollInBackground,
 		OnlyProcess: !o.Profile.Shared, OnRollCall: onRollCall, Handovers: handovers,
-		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
+		PromotionHeld: func(m *topics.Map) bool { return s.outboxesHold(g.sys, m) },
+		Files:         func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 		Wake: func() {
 			select {
 			case scaleRequests <- struct{}{}:

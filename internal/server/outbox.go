@@ -1,8 +1,11 @@
 package server
 
 import (
+	"net/http"
+
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -15,10 +18,27 @@ type Outboxes interface {
 	// Start begins to drain into sys. stop returns when the stores are no longer in use. After that, Start may be
 	// called with another system.
 	Start(sys *system.System) (stop func())
+	// Holds reports whether sys must not promote a topic's delayed messages yet, because the outboxes may cancel them. It is
+	// also called before Start.
+	Holds(sys *system.System, m *topics.Map) bool
 	// Close closes the connections to the databases, after the last drain has stopped.
 	Close()
 	// Problems returns the problems that a caller with the given scope may see.
 	Problems(record.Scope) []wire.Problem
+}
+
+// ExpectOutboxes wraps a Config.Prepare, which may be nil, so that the server holds promotions for the outboxes from its start.
+// DrainOutboxes must follow.
+func ExpectOutboxes(outboxes Outboxes, prepare func(http.Handler) error) func(http.Handler) error {
+	return func(api http.Handler) error {
+		if config, ok := api.(ConfigAPI); ok {
+			config.server.outboxes.Store(&outboxes)
+		}
+		if prepare == nil {
+			return nil
+		}
+		return prepare(api)
+	}
 }
 
 // DrainOutboxes makes s drain the outboxes until it is closed, and report their problems and metrics. It may be called
@@ -40,6 +60,11 @@ func DrainOutboxes(s *Server, outboxes Outboxes) {
 	})
 	s.metrics.registry.MustRegister(outboxes)
 	s.outboxes.Store(&outboxes)
+}
+
+func (s *Server) outboxesHold(sys *system.System, m *topics.Map) bool {
+	outboxes := s.outboxes.Load()
+	return outboxes != nil && (*outboxes).Holds(sys, m)
 }
 
 func (s *Server) outboxProblems(scope record.Scope) []wire.Problem {

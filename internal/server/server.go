@@ -148,11 +148,14 @@ func (s *Server) prepare(g *generation) error {
 	var preparing atomic.Pointer[generation]
 	preparing.Store(g)
 	defer preparing.Store(nil)
-	return s.options.Prepare(ConfigAPI{func() *generation { return cmp.Or(preparing.Load(), s.current()) }})
+	return s.options.Prepare(ConfigAPI{s, func() *generation { return cmp.Or(preparing.Load(), s.current()) }})
 }
 
 // ConfigAPI is the handler that Config.Prepare receives.
-type ConfigAPI struct{ generation func() *generation }
+type ConfigAPI struct {
+	server     *Server
+	generation func() *generation
+}
 
 // ServeHTTP implements http.Handler.
 func (a ConfigAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -58,6 +58,8 @@ type Deps struct {
 	Meta      meta.Store
 	Blob      blob.Store
 	Presigner blob.Presigner
+	// PromotionHeld is delay.Deps.Held.
+	PromotionHeld func(*topics.Map) bool
 	// Primary identifies the database server that the stores are bound to and the incarnation of their data, or is zero. A
 	// system lasts no longer than its primary: see package primary.
 	Primary primary.ID
@@ -236,7 +238,7 @@ func New(d Deps) *System {
 		Log: log,
 	})
 	delayDeps := delay.Deps{
-		Meta: d.Meta, Blob: d.Blob, Log: log, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Hub: s.Hub,
+		Meta: d.Meta, Blob: d.Blob, Log: log, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Hub: s.Hub, Held: d.PromotionHeld,
 	}
 	if d.Profile.ProcessPerRequest {
 		delayDeps.LeaseBacklog, delayDeps.Background = true, d.Background

@@ -151,6 +151,11 @@ func (n *outboxNet) Cancels(context.Context, []string, string) (_ []outboxdb.Row
 	return nil, false, nil
 }
 
+// PendingChanges implements outboxdb.Source.
+func (n *outboxNet) PendingChanges(context.Context, int64) (map[string]int64, error) {
+	return map[string]int64{}, nil
+}
+
 // Number implements outboxdb.Source.
 func (n *outboxNet) Number(ctx context.Context, token string, _ []int64) (string, error) {
 	return token, n.update(ctx, "number batch", token, func() { n.w.violation(ruleOutbox, "rows pass others, although none is a cancel") })

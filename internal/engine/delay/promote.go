@@ -15,7 +15,7 @@ import (
 // Promote moves the messages of a topic that are due at now into its segments, in order of visible time, and wakes the
 // topic's long polls. Expired messages are removed instead. It stops after want messages or a few more, and leaves the
 // rest to the background or, if the process has none, to later calls. It promotes nothing while another process holds
-// the lease of a backlog (lease.go).
+// the lease of a backlog (lease.go), or while Deps.Held applies to the topic.
 //
 // next is when to promote again: the visible time of the first waiting message, or 0 if there is none. It is not after
 // now if more may be due. promoted counts messages. After lost responses or with concurrent promotions it may be too
@@ -85,6 +85,10 @@ func (p *promotion) run(ctx context.Context) error {
 		found, err := p.scan(ctx, from, from == "" && !p.quota.skipProbe)
 		if err != nil {
 			return err
+		}
+		if held := p.service.Held; len(found.due) > 0 && held != nil && held(p.topic) {
+			p.next = p.service.Clock.Millis().Add(heldRetryDelay)
+			return nil
 		}
 		before := p.promoted
 		switch err := p.promoteEntries(ctx, found.due); {

@@ -35,6 +35,8 @@ const (
 	maxAttempts = 16
 	// promoteTimeout bounds a promotion. Several callers share it, so no caller's context can end it.
 	promoteTimeout = queue.CommitTimeout
+	// heldRetryDelay is when a promotion is repeated that Deps.Held has prevented.
+	heldRetryDelay = 250 * time.Millisecond
 	// maxTopicTime is how long the leader works on one topic while others may be waiting.
 	maxTopicTime = 5 * time.Second
 )
@@ -52,6 +54,8 @@ type Deps struct {
 	LeaseBacklog bool
 	// Background runs work after the response, in a process that cannot run PromoteRemaining.
 	Background func(work func())
+	// Held, unless nil, reports whether a topic's due messages must wait, because cancellations may be on their way.
+	Held func(*topics.Map) bool
 }
 
 // Service manages the delayed indexes of all topics. It is safe for concurrent use. All durable state is in the store.

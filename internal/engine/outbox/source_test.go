@@ -145,6 +145,16 @@ func (m *memorySource) Cancels(_ context.Context, topics []string, afterName str
 	return found[:min(len(found), m.batchRows)], len(found) >= m.batchRows, nil
 }
 
+func (m *memorySource) PendingChanges(_ context.Context, lastID int64) (map[string]int64, error) {
+	pending := make(map[string]int64)
+	for _, row := range m.backup().rows {
+		if row.Action != outboxdb.Enqueue && row.ID <= lastID {
+			pending[row.Topic] = row.ID
+		}
+	}
+	return pending, nil
+}
+
 func (m *memorySource) Number(_ context.Context, token string, ids []int64) (string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -8,11 +8,14 @@ package outboxes
 import (
 	"context"
 	"crypto/rand"
+	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/outbox"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/pgoutbox"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -32,11 +35,19 @@ type Set struct {
 	allowRepeats bool
 	// id lets each drain take over the lease of its predecessor after a failover.
 	id string
+	// started is nil before the first Start.
+	started atomic.Pointer[started]
 
 	mu        sync.Mutex // guards the fields below
 	checkers  []checker
 	reports   []report
 	checkedAt time.Time
+}
+
+// started has the holds of the system that the outboxes drain into.
+type started struct {
+	sys   *system.System
+	holds []*outbox.Hold
 }
 
 // checker reads the status of the outbox in the named database.
@@ -83,18 +94,32 @@ func (s *Set) Start(sys *system.System) (stop func()) {
 	defer s.mu.Unlock()
 	s.checkers = nil
 	s.checkedAt = time.Time{}
+	current, scope := &started{sys: sys}, record.NewScope(s.prefixes)
 	for i, db := range s.databases {
+		logger := logger.With("outbox", db.Name())
 		drain := outbox.New(outbox.Deps{
 			Meta: records, Topics: sys.Topics, Produce: sys.Produce, Named: sys.Named, IDs: ids, Clock: clock,
-			Logger: logger.With("outbox", db.Name()), AllowRepeats: s.allowRepeats, LeaseOwner: s.id + "-" + strconv.Itoa(i),
-		}, db, record.NewScope(s.prefixes))
+			Logger: logger, AllowRepeats: s.allowRepeats, LeaseOwner: s.id + "-" + strconv.Itoa(i),
+		}, db, scope)
 		s.checkers = append(s.checkers, checker{db.Name(), drain.Status})
 		running.Go(func() { drain.Run(ctx) })
+		hold := outbox.NewHold(db, scope, clock, logger)
+		current.holds = append(current.holds, hold)
+		running.Go(func() { hold.Run(ctx) })
 	}
+	s.started.Store(current)
 	return func() {
 		cancel()
 		running.Wait()
 	}
+}
+
+// Holds reports whether sys must not promote a topic's delayed messages yet. A system that Start has not seen is about to start.
+func (s *Set) Holds(sys *system.System, m *topics.Map) bool {
+	if current := s.started.Load(); current != nil && current.sys == sys {
+		return slices.ContainsFunc(current.holds, func(h *outbox.Hold) bool { return h.Holds(m) })
+	}
+	return len(s.databases) > 0 && outbox.Reaches(record.NewScope(s.prefixes), m)
 }
 
 // check returns a current report of each outbox. Concurrent callers share one check, so none of them may cancel it.

@@ -16,9 +16,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
 	"github.com/spillway-mq/spillway/internal/engine/outbox"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 	"github.com/spillway-mq/spillway/internal/store/pgoutbox"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
@@ -44,6 +46,18 @@ func TestProblems(t *testing.T) {
 		if got := strings.Join(problems, ", "); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestASystemIsHeldUntilTheOutboxesHaveStartedWithIt(t *testing.T) {
+	old, next := new(system.System), new(system.System)
+	inScope, other := &topics.Map{Name: "shop.mail", Topic: &record.Topic{}}, &topics.Map{Name: "other", Topic: &record.Topic{}}
+	set := &Set{databases: []*pgoutbox.DB{nil}, prefixes: []string{"shop."}}
+	got := []bool{new(Set).Holds(old, inScope), set.Holds(old, inScope), set.Holds(old, other)}
+	set.started.Store(&started{sys: old})
+	got = append(got, set.Holds(old, inScope), set.Holds(next, inScope))
+	if want := []bool{false, true, false, false, true}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 

@@ -23,7 +23,7 @@ const HeartbeatTTL = 12 * time.Second
 // MaxBatchRows keeps the checkpoint's bitmap within one write unit of DynamoDB.
 const MaxBatchRows = 4000
 
-// Source is an outbox. State and Inspect may be called concurrently with the other methods.
+// Source is an outbox. State, Inspect and PendingChanges may be called concurrently with the other methods.
 type Source interface {
 	// State returns the current state. It creates the state of a new outbox.
 	State(ctx context.Context) (State, error)
@@ -56,6 +56,8 @@ type Source interface {
 	// RetryDeliveries marks the rejected rows of a topic whose DeliverAt is between two times, inclusive, and the rows that they
 	// hold. It returns the earliest DeliverAt after that range, or the zero time.
 	RetryDeliveries(ctx context.Context, topic string, from, until time.Time) (next time.Time, _ error)
+	// PendingChanges returns the topic names that have waiting Replace or Cancel rows up to an ID, with the highest such ID of each.
+	PendingChanges(ctx context.Context, lastID int64) (map[string]int64, error)
 	// Inspect returns the state, and counts the rows.
 	Inspect(ctx context.Context) (State, Stats, error)
 }

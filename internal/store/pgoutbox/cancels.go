@@ -49,6 +49,22 @@ func (db *DB) Cancels(ctx context.Context, topics []string, afterName string) (f
 	return found, more, err
 }
 
+// PendingChanges implements outboxdb.Source.
+func (db *DB) PendingChanges(ctx context.Context, lastID int64) (map[string]int64, error) {
+	pending := make(map[string]int64)
+	err := db.transact(ctx, callTimeout, func(b *pgx.Batch) {
+		b.Queue(scanSettingsSQL)
+		b.Queue(`SELECT topic, max(id) FROM spillway.outbox WHERE id <= $1 AND jsonb_typeof(headers) = 'array' GROUP BY topic`, lastID).
+			Query(func(rows pgx.Rows) error {
+				var topic string
+				var id int64
+				_, err := pgx.ForEachRow(rows, []any{&topic, &id}, func() error { pending[topic] = id; return nil })
+				return err
+			})
+	})
+	return pending, err
+}
+
 // Number implements outboxdb.Source.
 func (db *DB) Number(ctx context.Context, token string, ids []int64) (string, error) {
 	db.mu.Lock()

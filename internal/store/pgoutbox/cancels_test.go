@@ -4,6 +4,7 @@ package pgoutbox
 
 import (
 	"fmt"
+	"math"
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/engine/outbox"
@@ -63,4 +64,11 @@ func TestCancelsPassMoreRefusedRowsThanABatchHas(t *testing.T) {
 	f.runUntil(s, func(s outbox.Status) bool { return s.Backlog == refused })
 	waiting, _, err := s.Delay.Count(f.ctx, "full", 100)
 	f.want("waiting", []any{waiting, err}, "[2 <nil>]")
+}
+
+func TestPendingChanges(t *testing.T) {
+	f := installed(t)
+	f.exec(`SELECT spillway.cancel('a', 1), spillway.replace('b', 1, ''), spillway.cancel('a', 2), spillway.enqueue('c', '', headers => '{}')`)
+	f.want("all", must(f.PendingChanges(f.ctx, math.MaxInt64)), "map[a:3 b:2]")
+	f.want("up to an ID", must(f.PendingChanges(f.ctx, 1)), "map[a:1]")
 }
