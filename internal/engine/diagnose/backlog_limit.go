@@ -12,15 +12,30 @@ import (
 // nearlyFullShare is the share of a backlog limit from which there is a warning.
 const nearlyFullShare = 0.8
 
+const mostlyDelayedAction = "Raise the topic's --max-backlog-bytes, or cancel the delayed messages that are no longer needed. " +
+	"They cannot be consumed before they are due, so give them a separate topic."
+
 // backlogFull reports a subscription whose unfinished messages keep the topic at or near its limit.
 func (d diagnosis) backlogFull() *wire.Problem {
 	p := backlogProblem(d.Topic, d.Usage.Subscriptions[d.Subscription.Name], d.Usage.Delayed)
 	if p != nil {
 		p.Messages = d.unfinished()
-		p.Action = "Consume or purge the messages, delete the subscription if it is unused, or raise the topic's --max-backlog-bytes."
+		p.Action = backlogAction(d.Usage.Subscriptions[d.Subscription.Name], d.Usage.Delayed)
 	}
 	return p
 }
+
+// backlogAction advises a subscription whose backlog includes some delayed bytes. Raising the limit comes first, because it
+// always works and loses nothing.
+func backlogAction(bytes, delayed uint64) string {
+	if isMostlyDelayed(bytes, delayed) {
+		return mostlyDelayedAction
+	}
+	return "Raise the topic's --max-backlog-bytes, or let the consumers catch up. Handlers that send follow-up jobs to this topic cannot " +
+		"finish while it is full, so send those to a separate topic. Purging, or deleting an unused subscription, makes room but drops messages."
+}
+
+func isMostlyDelayed(bytes, delayed uint64) bool { return delayed > bytes/2 }
 
 // WithoutSubscriptions returns the problems of a topic that has no subscription.
 func WithoutSubscriptions(t *record.Topic, usage quota.Usage, hasGroups bool) []wire.Problem {
@@ -30,11 +45,14 @@ func WithoutSubscriptions(t *record.Topic, usage quota.Usage, hasGroups bool) []
 	}
 	if hasGroups {
 		p.Cause += " The topic has no subscription, so the slowest reader group decides."
-		p.Action = "Start that group's readers, delete the group if it is unused, or raise the topic's --max-backlog-bytes."
-		return []wire.Problem{*p}
+		p.Action = "Raise the topic's --max-backlog-bytes, start that group's readers, or delete the group if it is unused."
+	} else {
+		p.Cause += " The topic has no subscription, so all stored messages count."
+		p.Action = "Raise the topic's --max-backlog-bytes, or subscribe and consume. Purging, or a shorter retention, makes room but drops messages."
 	}
-	p.Cause += " The topic has no subscription, so all stored messages count."
-	p.Action = "Subscribe and consume, purge the topic, shorten its retention, or raise its --max-backlog-bytes."
+	if isMostlyDelayed(usage.Bytes, usage.Delayed) {
+		p.Action = mostlyDelayedAction
+	}
 	return []wire.Problem{*p}
 }
 

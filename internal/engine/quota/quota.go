@@ -110,7 +110,7 @@ func (s *Service) Check(ctx context.Context, m *topics.Map) error {
 	return &queue.Error{
 		Op: "produce", Subject: m.Name, Kind: queue.KindThrottled,
 		Field: topics.FieldMaxBacklog, Limit: limit, RetryAfter: maxAge,
-		Message: fmt.Sprintf("the topic's backlog has reached its %s of %s; consume or purge messages, or raise the limit",
+		Message: fmt.Sprintf("the topic's backlog has reached its %s of %s; raise the limit, or wait until messages are consumed",
 			topics.FieldMaxBacklog, siunit.Bytes(limit)),
 	}
 }

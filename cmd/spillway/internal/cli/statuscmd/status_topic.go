@@ -109,8 +109,9 @@ func problemsText(t *client.Topic, all []*client.Subscription, own []wire.Proble
 	if topiccmd.AtBacklogLimit(t) && !backlogReported {
 		errorsText.WriteString(render.ProblemSection(&wire.Problem{
 			Code: wire.ProblemBacklogFull, Severity: wire.SeverityError, Command: "spillway help topic update",
-			Cause:  "The backlog has reached the topic's limit, so sends are refused.",
-			Action: "Consume or purge messages, or raise --max-backlog-bytes.",
+			Cause: "The backlog has reached the topic's limit, so sends are refused.",
+			Action: "Raise --max-backlog-bytes, or let the consumers catch up. If they send follow-up jobs to this topic, " +
+				"send those to a separate topic.",
 		}, "") + "\n")
 	}
 	return errorsText.String() + warnings.String() + explanations.String()
