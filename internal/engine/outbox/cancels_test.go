@@ -101,6 +101,51 @@ func TestBlockedCancelsHoldUpNoOther(t *testing.T) {
 	})
 }
 
+func TestACancelAtTheEndOfAPageIsFound(t *testing.T) {
+	simulateFull(t, func(f *fixture) {
+		for range 8 {
+			f.db.enqueue(replaceRow("-", "due", 0))
+		}
+		f.start(f.db)
+		f.send(cancelRow("-"), replaceRow("0", "the last row of the first page", time.Minute), cancelRow("0"))
+		f.want("backlog", f.backlog(), "[-]")
+	})
+}
+
+// numberCounter counts the batches of cancels, and those that follow another without an attempt to take other rows.
+type numberCounter struct {
+	*memorySource
+	// takesBefore is the number of calls of Take before the last batch of cancels, which needs one of its own.
+	takesBefore      int64
+	all, consecutive int
+}
+
+func (c *numberCounter) Number(ctx context.Context, token string, ids []int64) (string, error) {
+	if c.all > 0 && c.takes.Load() == c.takesBefore+1 {
+		c.consecutive++
+	}
+	c.all, c.takesBefore = c.all+1, c.takes.Load()
+	return c.memorySource.Number(ctx, token, ids)
+}
+
+// Cancels through a link leave the topic's own name postponed, so the search keeps finding more.
+func TestBatchesOfCancelsTakeTurnsWithOthers(t *testing.T) {
+	simulateFull(t, func(f *fixture) {
+		f.Must(f.Topics.Link(f.t.Context(), "link", "jobs"))
+		f.db.enqueue(numbered(0, 10, "jobs")...)
+		f.db.enqueue(eachName(100, func(name string) outboxdb.Row {
+			return outboxdb.Row{Topic: "link", Action: outboxdb.Cancel, DedupID: name}
+		})...)
+		counter := &numberCounter{memorySource: f.db}
+		_, stop := f.start(counter)
+		f.send(numbered(0, 100, "a")...)
+		stop()
+		f.want("several batches of cancels", counter.all > 1, true)
+		f.want("consecutive ones", counter.consecutive, 0)
+		f.wantReceived("a", 100)
+	})
+}
+
 func TestCancelsPassOnceWithAFaultAtEachStoreCall_Slow(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		simulateFull(t, func(f *fixture) {

@@ -53,6 +53,7 @@ func TestDistinctNamesShareACommit(t *testing.T) {
 			{"cancels in shared entries", eachName(500, cancelRow), 13, 0},
 			{"first replacements", timed(outboxdb.Replace), 20, 500},
 			{"cancels", eachName(500, cancelRow), 13, 0},
+			{"one name twice", append(eachName(1, cancelRow), eachName(8, cancelRow)...), 2, 0},
 		} {
 			f.want("commits of "+c.name, f.Count(func() { f.send(c.rows...) }).Ops("transact"), c.commits)
 			f.want("waiting after "+c.name, f.waiting(), c.waiting)
