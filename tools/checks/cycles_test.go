@@ -27,3 +27,31 @@ func TestImportCycles(t *testing.T) {
 		}
 	}
 }
+
+func TestImportCyclesInPython(t *testing.T) {
+	for source, want := range map[string]int{
+		"from a import A\nimport b":                    0,
+		"from .d import a, b":                          0,
+		"from . import d":                              0,
+		"from .a import A, B":                          1,
+		"from . import (\n    d,\n    b,\n)":           1,
+		"from . import A":                              1,
+		"if TYPE_CHECKING:\n    from .a import A":      1,
+		"if TYPE_CHECKING: from .a import A":           1,
+		"def f() -> None:\n    import spillway.b as b": 1,
+		"from spillway.a import A":                     1,
+		"import spillway":                              1,
+	} {
+		fsys := fstest.MapFS{
+			pythonSDK + "__init__.py": {Data: []byte("from .a import A")},
+			pythonSDK + "a.py":        {Data: []byte("from .b import B")},
+			pythonSDK + "b.py":        {Data: []byte("from . import c")},
+			pythonSDK + "c.py":        {Data: []byte(source)},
+			pythonSDK + "d.py":        {},
+		}
+		problems, err := ImportCycles(fsys, slices.Sorted(maps.Keys(fsys)))
+		if err != nil || len(problems) != want {
+			t.Errorf("with %q, got %v and the error %v, want %d cycles", source, problems, err, want)
+		}
+	}
+}

@@ -9,7 +9,6 @@ from typing import Any, BinaryIO
 
 from .base import BaseClient
 from .bodies import Spool, download
-from .client import Client
 from .encoding import bytes_of
 from .errors import api_error
 from .runtime import run_blocking
@@ -24,7 +23,7 @@ class Message:
     """Where a consumer has claimed the message. Both are empty for a message from `read`."""
     _timeout_error: TimeoutError | None = None  # set when the handler has exceeded its timeout
 
-    def __init__(self, client: Client, entry: Json) -> None:
+    def __init__(self, client: BaseClient, entry: Json) -> None:
         self._fill(entry, run_blocking(content_of(client, entry)))
 
     def _fill(self, entry: Json, content: bytes | Spool) -> None:

@@ -10,19 +10,17 @@ from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from .base import BaseClient
+from .deliveries import Delivery
 from .errors import SpillwayError
 from .metrics import instruments
 from .outcomes import is_failure
+from .received import Message
 from .runtime import parse_url
 
 if TYPE_CHECKING:
     from opentelemetry.context import Context
     from opentelemetry.propagators.textmap import TextMapPropagator
     from opentelemetry.trace import Link, Span, Tracer, TracerProvider
-
-    # These modules import the clients, which import this one.
-    from .deliveries import Delivery
-    from .received import Message
 
 OPERATION_TYPES = {"send": "send", "claim": "receive", "process": "process", "ack": "settle", "release": "settle"}
 MAX_LINKS = 128  # OpenTelemetry's default limit for a span
@@ -89,7 +87,7 @@ class Telemetry:
             if count:
                 meters.consumed.add(count, attributes)
 
-    def processing(self, message: "Message") -> AbstractContextManager[None] | None:
+    def processing(self, message: Message) -> AbstractContextManager[None] | None:
         """Returns a scope in which the message's context is the current one, or None if there is nothing to report."""
         active = tracer()
         if not active and not self._instruments and "traceparent" not in message.headers:
@@ -97,7 +95,7 @@ class Telemetry:
         return self._process_scope(active, message)
 
     @contextmanager
-    def _process_scope(self, active: "Tracer | None", message: "Message") -> Iterator[None]:
+    def _process_scope(self, active: "Tracer | None", message: Message) -> Iterator[None]:
         token = handled.set(message.headers)
         started, failure = time.monotonic(), None
         try:
@@ -112,7 +110,7 @@ class Telemetry:
                 meters.process_duration.record(time.monotonic() - started, self._attributes("process", failure))
 
     @contextmanager
-    def _process_span(self, active: "Tracer", message: "Message") -> Iterator[None]:
+    def _process_span(self, active: "Tracer", message: Message) -> Iterator[None]:
         from opentelemetry.context import Context, attach, detach
         from opentelemetry.trace import SpanKind, set_span_in_context
 
@@ -130,9 +128,7 @@ class Telemetry:
             detach(token)
             span.end()
 
-    def settled(
-        self, action: str, deliveries: list["Delivery"], duration: float | None, error: Exception | None
-    ) -> None:
+    def settled(self, action: str, deliveries: list[Delivery], duration: float | None, error: Exception | None) -> None:
         """Records an ack or a release that has just ended. Acks that a claim has carried have no duration."""
         if self._instruments and duration is not None:
             self._instruments.operation_duration.record(duration, self._attributes(action, error))
