@@ -174,6 +174,22 @@ func TestDeleteSucceedsAfterLostResponse(t *testing.T) {
 	}
 }
 
+func TestOutageAfterLostResponseHasUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	for lost, want := range map[bool]queue.Kind{true: queue.KindOutcomeUnknown, false: queue.KindUnavailable} {
+		s := newFake(t)
+		s.faults = func(_ string, n int) fault {
+			if n == 0 && lost {
+				return fault{lostBefore: true}
+			}
+			return fault{status: 503, code: queue.CodeUnavailable}
+		}
+		if err := s.client(Options{}).DeleteTopic(t.Context(), "orders"); !queue.Is(err, want) {
+			t.Errorf("with lost = %v, got %v, want the kind %v", lost, err, want)
+		}
+	}
+}
+
 func TestTransportErrorKinds(t *testing.T) {
 	t.Parallel()
 	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")

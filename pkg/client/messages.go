@@ -324,7 +324,12 @@ func (c *Client) EditDelayed(ctx context.Context, topic, id string, edit Delayed
 	if edit.Delay != nil {
 		patch.Delay = Seconds(*edit.Delay)
 	}
-	return c.oneMessage(ctx, topic, &request{op: "edit delayed", method: http.MethodPatch, path: topicPath(topic, "delayed", id), in: &patch})
+	var response wire.Message
+	r := &request{op: "edit delayed", method: http.MethodPatch, path: topicPath(topic, "delayed", id), in: &patch, out: &response, idempotent: true}
+	if err := c.change(ctx, topic, r); err != nil {
+		return nil, err
+	}
+	return receivedOfJSON(c, r.op, &response)
 }
 
 // CancelDelayed removes a message that is not visible yet. The error is ErrAlreadyPromoted if the message is already

@@ -41,10 +41,16 @@ func (c *Client) DeleteReaderGroup(ctx context.Context, topic, group string) err
 }
 
 // DismissGroupProblem ends the problem wire.ProblemGroupDropped of a reader group, until it loses further messages.
+// A lost response is handled as in DismissProblem.
 func (c *Client) DismissGroupProblem(ctx context.Context, topic, group, code string) (*ReaderGroup, error) {
 	out := new(ReaderGroup)
-	req := &request{op: "dismiss problem", method: http.MethodPut, in: wire.GroupDismissRequest{Code: code}, out: out}
-	return out, c.onGroup(ctx, topic, group, req, "dismissal")
+	if err := queue.ValidateSubscriptionName("group", group); err != nil {
+		return out, err
+	}
+	return out, c.change(ctx, topic, &request{
+		op: "dismiss problem", method: http.MethodPut, path: topicPath(topic, "readers", group, "dismissal"),
+		in: wire.GroupDismissRequest{Code: code}, out: out,
+	})
 }
 
 // ListReaderGroups iterates over a topic's reader groups, sorted by name.
@@ -56,11 +62,11 @@ func (c *Client) ListReaderGroups(ctx context.Context, topic string) iter.Seq2[*
 		func(page *wire.ReaderGroupList) ([]ReaderGroupEntry, string) { return page.Groups, page.NextCursor })
 }
 
-func (c *Client) onGroup(ctx context.Context, topic, group string, r *request, suffix ...string) error {
+func (c *Client) onGroup(ctx context.Context, topic, group string, r *request) error {
 	if err := queue.ValidateSubscriptionName("group", group); err != nil {
 		return err
 	}
-	r.path = topicPath(topic, append([]string{"readers", group}, suffix...)...)
+	r.path = topicPath(topic, "readers", group)
 	return c.onTopic(ctx, topic, r)
 }
 

@@ -24,9 +24,12 @@ type (
 // req.To. If an identical redrive is running, it returns that one. If a different one is running, the error is
 // ErrRedriveRunning. With req.Discard, it discards the messages instead. Empty fields of req.Filter are not sent,
 // so an empty filter discards every dead letter: use DiscardDeadLetters for a filter that comes from user input.
+//
+// If the response is lost, the error is ErrOutcomeUnknown, and ListRedrives shows whether the redrive has started. If it
+// has finished, a retry would start another one, which also takes newer dead letters.
 func (c *Client) StartRedrive(ctx context.Context, topic string, req RedriveRequest) (*Redrive, error) {
 	out := new(Redrive)
-	return out, c.onTopic(ctx, topic, &request{op: "start redrive", method: http.MethodPost, path: topicPath(topic, "redrive"), in: req, out: out})
+	return out, c.change(ctx, topic, &request{op: "start redrive", method: http.MethodPost, path: topicPath(topic, "redrive"), in: req, out: out})
 }
 
 // DiscardOptions are the optional arguments of DiscardDeadLetters.

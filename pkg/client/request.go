@@ -47,8 +47,8 @@ type request struct {
 	consumes  bool // the request carries the consumer's name
 	// endsPoll is the ID of the poll that the request ends.
 	endsPoll string
-	// idempotent means that sending the request twice has the same effect as sending it once. It is false for a produce
-	// without a guard, a split, a merge, a purge and some truncations.
+	// idempotent means that sending the request twice has the same effect as sending it once. It is false, for example,
+	// for a produce without a guard, a split, a merge and a purge.
 	idempotent bool
 	// attempts overrides RetryPolicy.Attempts unless it is 0.
 	attempts int
@@ -129,7 +129,12 @@ func (c *Client) do(ctx context.Context, r *request) (maybeApplied bool, err err
 		}
 		r.mediaType = wire.MediaTypeJSON
 	}
-	return c.withRetries(ctx, orDefault(r.attempts, c.retry.Attempts), r.idempotent, func() error { return c.attempt(ctx, r) })
+	maybeApplied, err = c.withRetries(ctx, orDefault(r.attempts, c.retry.Attempts), r.idempotent, func() error { return c.attempt(ctx, r) })
+	if maybeApplied && r.method != http.MethodGet && (queue.Is(err, queue.KindUnavailable) || queue.Is(err, queue.KindThrottled)) {
+		// By itself, the last attempt's error would say that nothing has changed.
+		err = &clientError{&queue.Error{Op: r.op, Kind: queue.KindOutcomeUnknown, Message: "an earlier attempt may have taken effect", Err: err}}
+	}
+	return maybeApplied, err
 }
 
 // attempt sends the request once. It sends it a second time if a gateway rejected the signature and the signer asks to

@@ -46,19 +46,20 @@ func (c *Client) SealTopic(ctx context.Context, name string, o SealOptions) (*To
 // clockSlack is the largest assumed difference between the local clock and the server's.
 const clockSlack = time.Minute
 
+// isFixed reports whether a position stays in its place when more messages are produced, unlike Latest and future times.
+func (c *Client) isFixed(p Position) bool {
+	return p.Word != Latest && p.Time.Millis() < queue.MillisOf(c.clock().Add(-clockSlack))
+}
+
 // TruncateTopic drops the messages before a position. If the position is Latest, or a time that may not have passed
 // yet, the request is not retried after a lost response, because a retry could also drop messages produced in the
 // meantime. The error is then ErrOutcomeUnknown, and Topic.Start shows whether the truncation took effect.
 func (c *Client) TruncateTopic(ctx context.Context, name string, before Position) (*Topic, error) {
-	if err := queue.ValidateTopicName("topic", name); err != nil {
-		return nil, err
-	}
 	out := new(Topic)
-	_, err := c.do(ctx, &request{
+	return out, c.change(ctx, name, &request{
 		op: "truncate topic", method: http.MethodPost, path: topicPath(name, "truncate"), in: &wire.TruncateRequest{Before: &before}, out: out,
-		idempotent: before.Word != Latest && before.Time.Millis() < queue.MillisOf(c.clock().Add(-clockSlack)),
+		idempotent: c.isFixed(before),
 	})
-	return out, err
 }
 
 // RenameOptions are the optional arguments of RenameTopic.
@@ -87,7 +88,9 @@ func (c *Client) ForkTopic(ctx context.Context, name, to string, o ForkOptions) 
 
 func (c *Client) changeTopic(ctx context.Context, name, verb string, in any) (*Topic, error) {
 	out := new(Topic)
-	return out, c.onTopic(ctx, name, &request{op: verb + " topic", method: http.MethodPost, path: topicPath(name, verb), in: in, out: out})
+	return out, c.change(ctx, name, &request{
+		op: verb + " topic", method: http.MethodPost, path: topicPath(name, verb), in: in, out: out, idempotent: true,
+	})
 }
 
 // FenceOptions are the optional arguments of FenceTopic.
@@ -101,8 +104,9 @@ type FenceOptions struct {
 // writers get ErrFenced. An empty token removes the fence.
 func (c *Client) FenceTopic(ctx context.Context, name, token string, o FenceOptions) (*Fence, error) {
 	out := new(Fence)
-	return out, c.onTopic(ctx, name, &request{
+	return out, c.change(ctx, name, &request{
 		op: "fence topic", method: http.MethodPut, path: topicPath(name, "fence"), in: &wire.FenceRequest{Token: &token, If: o.If}, out: out,
+		idempotent: true,
 	})
 }
 
@@ -128,6 +132,9 @@ func (c *Client) onLink(ctx context.Context, name string, r *request) error {
 	if err := queue.ValidateTopicName("link", name); err != nil {
 		return err
 	}
-	r.path = "/v1/links/" + url.PathEscape(name)
+	r.path, r.idempotent = "/v1/links/"+url.PathEscape(name), true
+	if r.method == http.MethodPut {
+		return c.change(ctx, name, r)
+	}
 	return c.onTopic(ctx, name, r)
 }

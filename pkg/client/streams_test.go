@@ -31,6 +31,8 @@ type process struct {
 	calls   atomic.Int64
 	// lose drops the next response.
 	lose atomic.Bool
+	// afterLoss, if set, runs before the client notices a lost response.
+	afterLoss func()
 }
 
 func (p *process) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -38,6 +40,9 @@ func (p *process) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	p.handler.ServeHTTP(w, r.Clone(r.Context()))
 	if p.lose.Swap(false) {
+		if p.afterLoss != nil {
+			p.afterLoss()
+		}
 		return nil, io.ErrUnexpectedEOF
 	}
 	return w.Result(), nil
@@ -183,6 +188,11 @@ func TestStreamLostResponses(t *testing.T) {
 		want(2, nil)(a.PauseTopic(ctx, "blue"))
 		want(1, client.ErrOutcomeUnknown)(a.PurgeSubscription(ctx, "blue", "s"))
 		want(1, client.ErrOutcomeUnknown)(a.PurgeTopic(ctx, "blue"))
+		want(2, nil)(nil, a.Seek(ctx, "blue", "s", client.Position{Word: client.Earliest}))
+		want(1, client.ErrOutcomeUnknown)(nil, a.Seek(ctx, "blue", "s", client.Position{Word: client.Latest}))
+		want(1, client.ErrOutcomeUnknown)(a.StartRedrive(ctx, "blue", client.RedriveRequest{Discard: true}))
+		want(1, client.ErrOutcomeUnknown)(a.DismissProblem(ctx, "blue", "s", wire.ProblemDropped))
+		want(1, client.ErrOutcomeUnknown)(a.DismissGroupProblem(ctx, "blue", "g", wire.ProblemGroupDropped))
 		want(2, nil)(a.FenceTopic(ctx, "blue", "one", client.FenceOptions{If: client.Of("")}))
 		want(2, nil)(a.ForkTopic(ctx, "blue", "try", client.ForkOptions{}))
 		want(2, nil)(a.SealTopic(ctx, "blue", client.SealOptions{}))
@@ -190,6 +200,49 @@ func TestStreamLostResponses(t *testing.T) {
 		want(2, nil)(a.SetLink(ctx, "live", "old"))
 		want(2, nil)(nil, a.DeleteLink(ctx, "live"))
 	})
+}
+
+func TestRejectedRetryHasUnknownOutcome(t *testing.T) {
+	for name, change := range map[string]func(ctx context.Context, c *client.Client, delayedID string) (any, error){
+		"rename": func(ctx context.Context, c *client.Client, _ string) (any, error) {
+			return c.RenameTopic(ctx, "green", "old", client.RenameOptions{})
+		},
+		"fork": func(ctx context.Context, c *client.Client, _ string) (any, error) {
+			return c.ForkTopic(ctx, "green", "try", client.ForkOptions{})
+		},
+		"seal": func(ctx context.Context, c *client.Client, _ string) (any, error) {
+			return c.SealTopic(ctx, "green", client.SealOptions{})
+		},
+		"link": func(ctx context.Context, c *client.Client, _ string) (any, error) {
+			return c.SetLink(ctx, "live", "green")
+		},
+		"edit": func(ctx context.Context, c *client.Client, id string) (any, error) {
+			return c.EditDelayed(ctx, "green", id, client.DelayedEdit{Body: []byte("new")})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			twoProcesses(t, func(t *testing.T, a, _ *process) {
+				ctx := t.Context()
+				topic(t, a.Client, "green", client.TopicConfig{Delays: client.Of(client.DelaysAllowed)})
+				id := must(a.ReplaceNamed(ctx, "green", "n", client.Message{Delay: client.Of(time.Minute)}))(t).Delayed.String()
+				a.afterLoss = func() {
+					if name == "rename" {
+						topic(t, a.Client, "green", client.TopicConfig{})
+					} else {
+						must(a.RenameTopic(ctx, "green", "moved", client.RenameOptions{}))(t)
+					}
+				}
+				a.lose.Store(true)
+				_, err := change(ctx, a.Client, id)
+				if !errors.Is(err, client.ErrOutcomeUnknown) || errors.Is(err, client.ErrTopicNotFound) || errors.Is(err, client.ErrTopicExists) {
+					t.Errorf("got %v, want only an unknown outcome", err)
+				}
+				if _, err := change(ctx, a.Client, id); err == nil || errors.Is(err, client.ErrOutcomeUnknown) {
+					t.Errorf("without a lost response, got %v, want the server's rejection", err)
+				}
+			})
+		})
+	}
 }
 
 func TestConsumerReportsPauses(t *testing.T) {

@@ -79,11 +79,21 @@ func (c *Client) ListSubscriptions(ctx context.Context, topic string) iter.Seq2[
 		func(page *wire.SubscriptionList) ([]Subscription, string) { return page.Subscriptions, page.NextCursor })
 }
 
-// Seek moves a subscription back, to read messages again, or ahead, to skip some.
+// Seek moves a subscription back, to read messages again, or ahead, to skip some. With Latest, or a time that may not
+// have passed yet, a lost response is ErrOutcomeUnknown: a retry would also skip messages produced in the meantime.
 func (c *Client) Seek(ctx context.Context, topic, name string, to Position) error {
-	return c.onSubscription(ctx, topic, name, &request{
-		op: "seek", method: http.MethodPost, in: &wire.SeekRequest{To: &to},
+	return c.changeSubscription(ctx, topic, name, &request{
+		op: "seek", method: http.MethodPost, in: &wire.SeekRequest{To: &to}, idempotent: c.isFixed(to),
 	}, "seek")
+}
+
+// changeSubscription is change for an action of a subscription.
+func (c *Client) changeSubscription(ctx context.Context, topic, name string, r *request, action string) error {
+	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
+		return err
+	}
+	r.path = topicPath(topic, "subscriptions", name, action)
+	return c.change(ctx, topic, r)
 }
 
 // onSubscription sends an idempotent request to a subscription, or to a resource below it.

@@ -72,9 +72,11 @@ func (c *Client) CreateTopic(ctx context.Context, name string, config TopicConfi
 // since then, and ErrOutcomeUnknown if an earlier attempt of this request may have made that change.
 func (c *Client) UpdateTopic(ctx context.Context, name string, patch TopicPatch) (*Topic, error) {
 	out := new(Topic)
-	return out, c.onTopic(ctx, name, &request{
-		op: "update topic", method: http.MethodPatch, path: topicPath(name), in: &patch, out: out,
-	})
+	r := &request{op: "update topic", method: http.MethodPatch, path: topicPath(name), in: &patch, out: out, idempotent: true}
+	if patch.IfModifiedAt != 0 {
+		return out, c.change(ctx, name, r)
+	}
+	return out, c.onTopic(ctx, name, r)
 }
 
 // GetTopic returns a topic's status, including its segments and message counts.
@@ -104,8 +106,8 @@ func (c *Client) ListTopics(ctx context.Context, prefix string) iter.Seq2[*Topic
 		func(page *wire.TopicList) ([]TopicEntry, string) { return page.Topics, page.NextCursor })
 }
 
-// onTopic validates the topic name and sends an idempotent request. It handles the errors that a retry gets because an
-// earlier attempt succeeded.
+// onTopic validates the topic name and sends an idempotent request. A delete succeeds if the resource is missing after
+// an attempt that may have deleted it.
 func (c *Client) onTopic(ctx context.Context, topic string, r *request) error {
 	if err := queue.ValidateTopicName("topic", topic); err != nil {
 		return err
@@ -115,13 +117,24 @@ func (c *Client) onTopic(ctx context.Context, topic string, r *request) error {
 	if maybeApplied && r.method == http.MethodDelete && queue.Is(err, queue.KindNotFound) && queue.CodeOf(err) != queue.CodeRouteNotFound {
 		return nil
 	}
-	if e, ok := errors.AsType[*APIError](err); ok && maybeApplied && e.Code == queue.CodeConflict && e.Field == wire.FieldIfModifiedAt {
-		return &clientError{&queue.Error{
-			Op: r.op, Subject: topic, Kind: queue.KindOutcomeUnknown,
-			Message: "the topic was changed, possibly by an attempt of this request whose response was lost; read it again",
-		}}
-	}
 	return err
+}
+
+// change validates the topic name and sends a change. Unless r.idempotent is set, it is retried only while no attempt can
+// have taken effect. A rejection after such an attempt becomes ErrOutcomeUnknown, because that attempt may have caused it.
+func (c *Client) change(ctx context.Context, topic string, r *request) error {
+	if err := queue.ValidateTopicName("topic", topic); err != nil {
+		return err
+	}
+	maybeApplied, err := c.do(ctx, r)
+	if err == nil || !maybeApplied || ambiguous(err) {
+		return err
+	}
+	// The rejection is not wrapped, because a caller that tests for it would conclude that nothing has changed.
+	return &clientError{&queue.Error{
+		Op: r.op, Subject: topic, Kind: queue.KindOutcomeUnknown,
+		Message: fmt.Sprintf("an attempt whose response was lost may have taken effect, and the retry failed: %v", err),
+	}}
 }
 
 // maxPages limits a listing, so that an endless sequence of cursors cannot block the caller forever.
@@ -222,11 +235,12 @@ func (c *Client) ResumeSubscription(ctx context.Context, topic, name string) (*S
 // are dropped or become dead letters.
 //
 // It also ends wire.ProblemCursorAhead once the cursor has been repaired. The result's Dismissed is false if there was
-// nothing to dismiss, and nil if the server is too old to say.
+// nothing to dismiss, and nil if the server is too old to say. If the response is lost, the error is ErrOutcomeUnknown: a
+// retry would find nothing to dismiss, or dismiss a newer problem.
 func (c *Client) DismissProblem(ctx context.Context, topic, name, code string) (*Subscription, error) {
 	out := new(Subscription)
 	req := &request{op: "dismiss problem", method: http.MethodPost, in: wire.DismissRequest{Code: code}, out: out}
-	return out, c.onSubscription(ctx, topic, name, req, "dismiss")
+	return out, c.changeSubscription(ctx, topic, name, req, "dismiss")
 }
 
 // Purge reports how many messages a purge dropped.
@@ -248,11 +262,8 @@ func (c *Client) PurgeSubscription(ctx context.Context, topic, name string) (Pur
 }
 
 func (c *Client) purge(ctx context.Context, op, topic string, below ...string) (Purge, error) {
-	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return Purge{}, err
-	}
 	var out Purge
-	_, err := c.do(ctx, &request{op: op, method: http.MethodPost, path: topicPath(topic, below...), out: &out})
+	err := c.change(ctx, topic, &request{op: op, method: http.MethodPost, path: topicPath(topic, below...), out: &out})
 	return out, err
 }
 
