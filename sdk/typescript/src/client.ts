@@ -1,4 +1,5 @@
 // The calls of the HTTP API, with retries.
+import { change, isFixed, remove } from "./changes.js";
 import { type ClientOptions, Connection, withoutUserInfo } from "./connection.js";
 import { callNamed, cancel, type DelayedMessage, replaceNamed, type ReplaceOptions, toDelayedMessage } from "./delayed.js";
 import { TIMEOUT } from "./http.js";
@@ -87,12 +88,13 @@ export class Client {
 
   /** Changes the given settings of a topic. */
   async updateTopic(topic: string, changes: api.TopicPatch): Promise<api.TopicStatus> {
-    return this.call("PATCH", route(topic), changes);
+    // With `if_modified_at`, a retry would conflict with its own first attempt.
+    return changes.if_modified_at ? change(this.#connection, "PATCH", route(topic), changes) : this.call("PATCH", route(topic), changes);
   }
 
   /** Deletes a topic and its messages. */
   async deleteTopic(topic: string): Promise<void> {
-    await this.call("DELETE", route(topic));
+    await remove(this.#connection, route(topic));
   }
 
   listTopics(query: { prefix?: string } = {}): AsyncGenerator<api.TopicEntry, void> {
@@ -123,16 +125,20 @@ export class Client {
   }
 
   async deleteSubscription(topic: string, subscription: string): Promise<void> {
-    await this.call("DELETE", subscriptionRoute(topic, subscription));
+    await remove(this.#connection, subscriptionRoute(topic, subscription));
   }
 
   listSubscriptions(topic: string): AsyncGenerator<api.SubscriptionEntry, void> {
     return this.#list(`${route(topic)}/subscriptions`, "subscriptions");
   }
 
-  /** Moves a subscription to a position, to replay or skip messages. */
+  /**
+   * Moves a subscription to a position, to replay or skip messages.
+   * With "latest" or a future time, a lost response throws `outcome_unknown`: a retry could skip newer messages.
+   */
   async seek(topic: string, subscription: string, to: api.Position): Promise<Json> {
-    return this.call("POST", `${subscriptionRoute(topic, subscription)}/seek`, { to });
+    const path = `${subscriptionRoute(topic, subscription)}/seek`;
+    return change(this.#connection, "POST", path, { to }, { idempotent: isFixed(this.#connection, to) });
   }
 
   /**
@@ -177,7 +183,7 @@ export class Client {
   }
 
   async deleteTrigger(topic: string, subscription: string): Promise<void> {
-    await this.call("DELETE", `${subscriptionRoute(topic, subscription)}/trigger`);
+    await remove(this.#connection, `${subscriptionRoute(topic, subscription)}/trigger`);
   }
 
   listTriggers(topic: string): AsyncGenerator<api.Trigger, void> {
@@ -194,16 +200,19 @@ export class Client {
   }
 
   async deleteSchedule(topic: string, schedule: string): Promise<void> {
-    await this.call("DELETE", scheduleRoute(topic, schedule));
+    await remove(this.#connection, scheduleRoute(topic, schedule));
   }
 
   listSchedules(topic: string): AsyncGenerator<api.Schedule, void> {
     return this.#list(`${route(topic)}/schedules`, "schedules");
   }
 
-  /** Starts to send the messages of a dead-letter topic back to where they failed, or to the topic `to`. */
+  /**
+   * Starts to send the messages of a dead-letter topic back to where they failed, or to the topic `to`. A lost response throws
+   * `outcome_unknown`: if the redrive has finished, a retry would start another one, which also takes newer dead letters.
+   */
   async startRedrive(topic: string, request: api.RedriveRequest = {}): Promise<api.Redrive> {
-    return this.call("POST", `${route(topic)}/redrive`, request);
+    return change(this.#connection, "POST", `${route(topic)}/redrive`, request, { idempotent: false });
   }
 
   async getRedrive(topic: string, id: string): Promise<api.Redrive> {

@@ -1,6 +1,6 @@
 // Single attempts of API requests: the choice of an address, credentials, and what responses say about the server.
 import { Affinity } from "./affinity.js";
-import { CertificateError, isRetryable, toError, UnavailableError, unexpectedResponse } from "./errors.js";
+import { CertificateError, isRetryable, markUnsent, toError, UnavailableError, unexpectedResponse } from "./errors.js";
 import type { Results, SpillwayError } from "./errors.js";
 import { type Exchange, exchange, origin, parseObject, parseUrl, redirectTarget, responseError, TIMEOUT, validateRequest } from "./http.js";
 import { abortable, type Authorities, type Fetch, type HttpRequest, type Json, platform, type Strings } from "./platform.js";
@@ -264,7 +264,7 @@ export class Connection {
       // The attempt fails, because nothing could be compared. The next one asks again, and allows for slow servers.
       this.#probe = undefined;
       this.#probeTimeout = Math.min(2 * this.#probeTimeout, MAX_PROBE_TIMEOUT);
-      throw errors.find(isRetryable) ?? errors[0];
+      throw markUnsent(errors.find(isRetryable) ?? errors[0]);
     }
     // Clients spread over servers with topic ownership. Other servers work best if all clients use the first.
     const { identified } = this.#affinity;

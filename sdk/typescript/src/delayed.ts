@@ -1,6 +1,6 @@
 // Reading, replacing and cancelling messages that are not due yet.
 import type { Connection } from "./connection.js";
-import { type Failure, SpillwayError, toError, UnavailableError } from "./errors.js";
+import { type Failure, SpillwayError, toError } from "./errors.js";
 import { mergeHeaders, MESSAGE_OPTIONS, randomId, reportWarnings, validateOptions } from "./outgoing.js";
 import { type Bytes, platform, type Strings } from "./platform.js";
 import { retry } from "./retry.js";
@@ -91,19 +91,15 @@ export async function replaceNamed(
 
 /** Cancels a delayed message, and returns whether it was waiting. */
 export async function cancel(connection: Connection, path: string): Promise<boolean> {
-  let maybeApplied = false;
-  return retry(connection.retryFor, async (timeout) => {
-    try {
-      await connection.send("DELETE", path, undefined, { timeout });
-      return true;
-    } catch (error) {
-      if (!(error instanceof SpillwayError)) throw error;
-      if (error.code === "delayed_not_found") return maybeApplied; // an earlier attempt, whose response was lost, has cancelled it
-      if (error.code === "already_promoted") return false;
-      maybeApplied ||= error instanceof UnavailableError || (error.retryable && error.code === "http_error");
-      throw error;
-    }
-  });
+  // With the key, a retry gets the first attempt's result, and does not cancel a newer message of the same name.
+  const headers = { "idempotency-key": randomId() };
+  try {
+    await retry(connection.retryFor, (timeout) => connection.send("DELETE", path, undefined, { headers, timeout }));
+    return true;
+  } catch (error) {
+    if (error instanceof SpillwayError && ["delayed_not_found", "already_promoted"].includes(error.code)) return false;
+    throw error;
+  }
 }
 
 /** Waits for a request for a named message, and explains the error of a server or gateway that lacks the route. */

@@ -4,7 +4,10 @@ import type { Json } from "./platform.js";
 export type Failure = { code: string; message: string; retryable?: boolean; details?: Json };
 export type Results<T = object> = { results: (T & { error?: Failure })[] };
 
-/** The server rejected a request, or no response arrived. If `retryable`, the request may have taken effect. */
+/**
+ * The server rejected a request, or no response arrived.
+ * If the error is `retryable`, or its code is `outcome_unknown`, the request may have taken effect.
+ */
 export class SpillwayError extends Error {
   override readonly name = "SpillwayError";
   readonly code: string;
@@ -72,6 +75,22 @@ export function toError(failure: Failure, status?: number, retryAfter?: number):
 }
 
 export const isRetryable = (error: unknown): error is SpillwayError => error instanceof SpillwayError && error.retryable;
+
+/** The errors of requests that never left this process. */
+const unsent = new WeakSet<object>();
+
+/** Records that the request of an error cannot have reached a server. */
+export function markUnsent<T>(error: T): T {
+  if (error instanceof SpillwayError) unsent.add(error);
+  return error;
+}
+
+/** Returns whether the failure of an attempt leaves its outcome open. */
+export function mayHaveTakenEffect(error: unknown): boolean {
+  if (!(error instanceof SpillwayError) || unsent.has(error)) return false;
+  if (error.code === "http_error") return error.retryable && !(error instanceof ThrottledError);
+  return ["no_answer", "outcome_unknown", "canceled", "internal"].includes(error.code);
+}
 
 /** Returns the error for a successful status whose body is not a response of the API. */
 export function unexpectedResponse(request: string): SpillwayError {

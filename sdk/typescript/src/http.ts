@@ -1,5 +1,5 @@
 // One attempt of an HTTP request, with its failures as SpillwayErrors.
-import { type Failure, type SpillwayError, toError } from "./errors.js";
+import { type Failure, markUnsent, type SpillwayError, toError } from "./errors.js";
 import { type HttpRequest, type Json, platform, type Strings } from "./platform.js";
 
 /** Seconds to wait for a response. It covers the longest long poll. */
@@ -12,6 +12,8 @@ const HTTP_TOKEN = /^[\w!#$%&'*+.^`|~-]+$/;
 const HEADER_VALUE = /^[\t\x20-\x7e\x80-\xff]*$/;
 /** With these codes, Node.js rejects a request before sending it, for example for the header Transfer-Encoding. */
 const MALFORMED_CODES = /^UND_ERR_(INVALID_ARG|NOT_SUPPORTED)$/;
+/** With these codes, Node.js has not connected. A browser does not say why a request has failed. */
+const CONNECT_CODES = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$/;
 const CERTIFICATE_CODES = /CERT|^UNABLE_TO_VERIFY_LEAF_SIGNATURE$|^INVALID_(CA|PURPOSE)$|^HOSTNAME_MISMATCH$/;
 const TOO_LARGE_ADVICE =
   ": a proxy or gateway refused the request as too large; raise its limit on request bodies (client_max_body_size in nginx)";
@@ -29,7 +31,8 @@ export function throwNoResponse(error: unknown, server?: string): never {
   if (CERTIFICATE_CODES.test(code)) {
     throw toError({ code: "bad_certificate", message: `${cause}; the option ca_file sets a private certificate authority` });
   }
-  throw toError({ code: "no_answer", message: server ? `${cause} (${server})` : String(cause), retryable: true });
+  const failure = toError({ code: "no_answer", message: server ? `${cause} (${server})` : String(cause), retryable: true });
+  throw CONNECT_CODES.test(code) || (cause as { syscall?: unknown }).syscall === "connect" ? markUnsent(failure) : failure;
 }
 
 /** Sends a request once, and reads its response. The time for transferring the bodies is added to `timeout`. */

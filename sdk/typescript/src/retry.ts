@@ -1,5 +1,5 @@
 // Retrying requests with backoff.
-import { isRetryable, type Results, toError } from "./errors.js";
+import { isRetryable, type Results, type SpillwayError, toError } from "./errors.js";
 import { TIMEOUT } from "./http.js";
 import { sleep } from "./platform.js";
 
@@ -8,6 +8,9 @@ const MIN_TIMEOUT = 1;
 
 /** Makes one attempt, which should take at most `timeout` seconds. */
 type Attempt<T> = (timeout: number) => Promise<T>;
+
+/** After a conflict with `if_modified_at`, only the caller can retry, because it has to read the topic again. */
+export const canRetry = (error: unknown): error is SpillwayError => isRetryable(error) && error.details.field !== "if_modified_at";
 
 /** Calls `attempt`, and retries its retryable errors for `period` seconds, or until `signal` aborts. */
 export async function retry<T>(period: number, attempt: Attempt<T>, signal?: AbortSignal): Promise<T> {
@@ -18,7 +21,7 @@ export async function retry<T>(period: number, attempt: Attempt<T>, signal?: Abo
       // A period of zero turns off retries, and says nothing about the duration of the only attempt.
       return await attempt(period > 0 ? Math.min(Math.max(remaining(), MIN_TIMEOUT), TIMEOUT) : TIMEOUT);
     } catch (error) {
-      if (!isRetryable(error)) throw error;
+      if (!canRetry(error)) throw error;
       const delay = error.retry_after + (backoff * (1 + Math.random())) / 2;
       if (delay > remaining()) throw error;
       await sleep(delay, signal);

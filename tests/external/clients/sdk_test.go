@@ -296,6 +296,8 @@ func faulty(next http.Handler) http.HandlerFunc {
 			http.Error(w, `{"error": {"code": "throttled", "message": "wait", "retryable": true}}`, http.StatusTooManyRequests)
 		case "gateway":
 			http.Error(w, "<h1>Bad Gateway</h1>", http.StatusBadGateway)
+		case "unavailable":
+			http.Error(w, `{"error": {"code": "unavailable", "message": "later", "retryable": true}}`, http.StatusServiceUnavailable)
 		case "entry":
 			_, _ = io.WriteString(w, `{"results": [{"error": {"code": "unavailable", "message": "later", "retryable": true}}]}`)
 		case "segment-removed":

@@ -125,6 +125,18 @@ def was_not_sent(error: SpillwayError) -> bool:
     return error.retryable and isinstance(error.__cause__, httpx.ConnectError | httpx.ConnectTimeout)
 
 
+def may_have_taken_effect(response: Response) -> bool:
+    """Returns whether a response is an error that leaves the outcome of its request open."""
+    if response.status < 500 and response.status != 408:
+        return False
+    return response_error(response.status, response.body, "").code not in ("unavailable", "storage_full")
+
+
+def can_retry(error: SpillwayError) -> bool:
+    outdated = error.details.get("field") == "if_modified_at"  # the caller has to read the topic again
+    return error.retryable and not outdated
+
+
 def raise_for_status(response: Response, path: str = "", *, has_credentials: bool = True) -> Response:
     if not 200 <= response.status < 300:
         error = response_error(response.status, response.body, response.headers.get("Retry-After", ""))
@@ -254,10 +266,6 @@ class BaseClient:
             try:
                 decoded, _ = await self._attempt(call)
                 response.update(decoded)
-            except NotFoundError as error:
-                deletes = method == "DELETE" and "/redrive/" not in path and error.code != "route_not_found"
-                if not (deletes and uncertain):  # otherwise an earlier attempt deleted it
-                    raise
             except TooLargeError as error:
                 uncertain.discard(call.address)  # this address has refused the earlier attempts too
                 if uncertain:  # sending the content again in smaller parts could duplicate it
@@ -282,8 +290,7 @@ class BaseClient:
                 return await attempt()
             except SpillwayError as error:
                 delay = error.retry_after + next(delays)
-                outdated = error.details.get("field") == "if_modified_at"  # the caller has to read the topic again
-                if not error.retryable or outdated or time.monotonic() + delay > deadline:
+                if not can_retry(error) or time.monotonic() + delay > deadline:
                     raise
                 if before_retry:
                     before_retry(error)
@@ -343,7 +350,7 @@ class BaseClient:
                 if not untried:
                     raise
                 address = endpoints.current
-        if response.status >= 500:
+        if may_have_taken_effect(response):
             call.uncertain.add(address)
         if response.status in FAILOVER_STATUSES:
             endpoints.fail_over(address)

@@ -6,6 +6,7 @@ from functools import wraps
 from typing import Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
 
 from .base import BaseClient, escape, route, subscription_route, with_query
+from .changes import change, delete, is_fixed
 from .delayed import (
     DelayedMessage,
     cancel,
@@ -70,11 +71,13 @@ class AsyncClient(BaseClient):
 
     async def update_topic(self, topic: str, **changes: Unpack[TopicPatch]) -> TopicStatus:
         """Changes the given settings of a topic."""
+        if changes.get("if_modified_at"):  # a retry would conflict with its own first attempt
+            return cast(TopicStatus, await change(self, "PATCH", route(topic), dict(changes)))
         return cast(TopicStatus, await self._call("PATCH", route(topic), dict(changes)))
 
     async def delete_topic(self, topic: str, *, if_empty: bool = False) -> None:
         """Deletes a topic with its messages and subscriptions."""
-        await self._call("DELETE", with_query(route(topic), if_empty="true" if if_empty else None))
+        await delete(self, with_query(route(topic), if_empty="true" if if_empty else None))
 
     async def list_topics(self, *, prefix: str = "") -> list[TopicEntry]:
         """Returns all topics and links whose names begin with `prefix`."""
@@ -105,7 +108,7 @@ class AsyncClient(BaseClient):
 
     async def delete_subscription(self, topic: str, subscription: str) -> None:
         """Deletes a subscription."""
-        await self._call("DELETE", subscription_route(topic, subscription))
+        await delete(self, subscription_route(topic, subscription))
 
     async def list_subscriptions(self, topic: str) -> list[SubscriptionEntry]:
         """Returns all subscriptions of a topic."""
@@ -115,10 +118,12 @@ class AsyncClient(BaseClient):
         )
 
     async def seek(self, topic: str, subscription: str, to: Position) -> SubscriptionStatus:
-        """Moves a subscription to a position, to replay or skip messages."""
-        return cast(
-            SubscriptionStatus, await self._call("POST", subscription_route(topic, subscription) + "/seek", {"to": to})
-        )
+        """Moves a subscription to a position, to replay or skip messages.
+
+        With "latest" or a future time, a lost response raises `outcome_unknown`: a retry could skip newer messages.
+        """
+        path = f"{subscription_route(topic, subscription)}/seek"
+        return cast(SubscriptionStatus, await change(self, "POST", path, {"to": to}, idempotent=is_fixed(self, to)))
 
     async def replace_named(
         self,
@@ -174,7 +179,7 @@ class AsyncClient(BaseClient):
 
     async def delete_trigger(self, topic: str, subscription: str) -> None:
         """Deletes a trigger. The subscription keeps its messages."""
-        await self._call("DELETE", f"{subscription_route(topic, subscription)}/trigger")
+        await delete(self, f"{subscription_route(topic, subscription)}/trigger")
 
     async def list_triggers(self, topic: str) -> list[Trigger]:
         """Returns all triggers of a topic."""
@@ -192,7 +197,7 @@ class AsyncClient(BaseClient):
 
     async def delete_schedule(self, topic: str, schedule: str) -> None:
         """Deletes a schedule, but not the messages that it has produced."""
-        await self._call("DELETE", f"{route(topic)}/schedules/{escape('schedule', schedule)}")
+        await delete(self, f"{route(topic)}/schedules/{escape('schedule', schedule)}")
 
     async def list_schedules(self, topic: str) -> list[Schedule]:
         """Returns all schedules of a topic."""
@@ -201,9 +206,10 @@ class AsyncClient(BaseClient):
     async def start_redrive(self, topic: str, **request: Unpack[RedriveRequest]) -> Redrive:
         """Starts to move the messages of a dead-letter topic back to their sources, or to the topic `to`.
 
-        With `discard=True`, the messages are only acknowledged.
+        With `discard=True`, the messages are only acknowledged. A lost response raises `outcome_unknown`: if the
+        redrive has finished, a retry would start another one, which also takes newer dead letters.
         """
-        return cast(Redrive, await self._call("POST", f"{route(topic)}/redrive", dict(request)))
+        return cast(Redrive, await change(self, "POST", f"{route(topic)}/redrive", dict(request), idempotent=False))
 
     async def get_redrive(self, topic: str, redrive: str) -> Redrive:
         """Returns the progress of the redrive with the given ID."""

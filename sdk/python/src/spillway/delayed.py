@@ -10,7 +10,7 @@ from typing import Any, cast
 from urllib.parse import quote
 from uuid import uuid4
 
-from .base import BaseClient, Call, escape, route
+from .base import BaseClient, escape, route
 from .batches import encode_fields, inline_entry, report_warnings
 from .encoding import bytes_of, validate_key, validate_options, validate_text, wrong_type
 from .errors import SpillwayError, api_error
@@ -98,21 +98,14 @@ async def replace_named(
 
 async def cancel(client: BaseClient, path: str) -> bool:
     """Cancels a delayed message, and returns whether it was waiting."""
-    uncertain: set[str] = set()
-    started = time.monotonic()
-
-    async def attempt() -> bool:
-        try:
-            await client._attempt(Call("DELETE", path, None, client._attempt_timeout(started), {}, uncertain))
-        except SpillwayError as error:
-            if error.code == "delayed_not_found":
-                return bool(uncertain)  # an earlier attempt, whose response was lost, has cancelled it
-            if error.code == "already_promoted":
-                return False
-            raise
-        return True
-
-    return await client._retry(attempt)
+    try:
+        # With the key, a retry gets the first attempt's result, and does not cancel a newer message of the same name.
+        await client._call("DELETE", path, headers={"Idempotency-Key": uuid4().hex})
+    except SpillwayError as error:
+        if error.code in ("delayed_not_found", "already_promoted"):
+            return False
+        raise
+    return True
 
 
 @contextmanager

@@ -7,7 +7,10 @@ from .types import Json
 
 
 class SpillwayError(Exception):
-    """The server rejected a request, or no response arrived. If `retryable`, the request may have taken effect."""
+    """The server rejected a request, or no response arrived.
+
+    If the error is `retryable`, or its code is `outcome_unknown`, the request may have taken effect.
+    """
 
     def __init__(self, error: Json, retry_after: float = 0) -> None:
         super().__init__(error)
