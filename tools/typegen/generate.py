@@ -17,9 +17,11 @@ import yaml
 Schema = dict[str, Any]
 
 SDK_SCHEMAS = [
+    "Link",
     "MessageStatus",
     "OverviewRow",
     "Position",
+    "PurgeAnswer",
     "Redrive",
     "RedriveRequest",
     "ReplaceResult",

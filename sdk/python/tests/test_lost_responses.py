@@ -100,5 +100,52 @@ class LostResponses:
             await self.failing("unavailable").update_topic(self.topic, **changes)
         self.assertEqual(self.attempts, 2)
 
+    async def test_newer_messages_survive_a_purge_or_truncation(self) -> None:
+        self.other.create_subscription(self.topic, "s")
+        tomorrow = datetime.now(UTC) + timedelta(days=1)
+        for method, *arguments in [
+            ("purge_subscription", "s"),
+            ("purge_topic",),
+            ("truncate_topic", "latest"),
+            ("truncate_topic", tomorrow),
+        ]:
+            await self.assert_unknown(getattr(self.failing("lose"), method)(self.topic, *arguments), attempts=1)
+            await getattr(self.failing("unavailable"), method)(self.topic, *arguments)
+        self.send("a")
+        await self.failing("lose", lambda: self.send("c")).truncate_topic(self.topic, self.send("b")["id"])
+        self.assertEqual(self.bodies(), [b"b", b"c"])
+
+    async def test_idempotent_changes_are_repeated(self) -> None:
+        topic, fork, renamed, link = (self.topic + suffix for suffix in ["", ".fork", ".renamed", ".link"])
+        self.send("a")
+        await self.failing("lose", lambda: self.send("b")).fork_topic(topic, fork)
+        self.assertEqual([message.body for message in read(self.other, fork)], [b"a"])
+        self.assertEqual((await self.failing("lose").seal_topic(topic))["state"], "sealed")
+        self.assertEqual((await self.failing("lose").rename_topic(topic, renamed))["name"], renamed)
+        self.assertEqual((await self.failing("lose").set_link(link, renamed))["target"], renamed)
+        await self.failing("lose").delete_link(link)
+
+    async def test_a_rejected_retry_has_an_unknown_outcome(self) -> None:
+        topic, other = self.topic, self.other
+        delayed_id = self.send("a", delay=600)["delayed_id"]
+        for call in [
+            lambda client: client.edit_delayed(topic, delayed_id, body="b"),
+            lambda client: client.fork_topic(topic, f"{topic}.fork"),
+            lambda client: client.set_link(f"{topic}.link", topic),
+            lambda client: client.seal_topic(topic),
+        ]:
+            client = self.failing("lose", lambda: other.rename_topic(topic, f"{topic}.moved"))
+            await self.assert_unknown(call(client), attempts=2)
+            with self.assertRaises(NotFoundError):
+                await call(self.failing("unavailable"))
+            other.rename_topic(f"{topic}.moved", topic)
+        client = self.failing("lose", lambda: other.create_topic(topic))
+        await self.assert_unknown(client.rename_topic(topic, f"{topic}.old"), attempts=2)
+
+    async def test_a_reference_is_stored_once(self) -> None:
+        for fault in ["lose", "entry"]:
+            await self.failing(fault).reference(self.topic, self.other.upload(self.topic, fault))
+        self.assertEqual(self.bodies(), [b"lose", b"entry"])
+
 
 ThreadedLostResponses, AsyncLostResponses = both_flavors(LostResponses)

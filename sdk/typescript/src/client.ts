@@ -1,12 +1,18 @@
 // The calls of the HTTP API, with retries.
 import { change, isFixed, remove } from "./changes.js";
 import { type ClientOptions, Connection, withoutUserInfo } from "./connection.js";
-import { callNamed, cancel, type DelayedMessage, replaceNamed, type ReplaceOptions, toDelayedMessage } from "./delayed.js";
+import { callNamed, cancel, edit, replaceNamed, toDelayedMessage } from "./delayed.js";
+import type { DelayedEdit, DelayedEntry, DelayedMessage, EditResult, ReplaceOptions } from "./delayed.js";
 import { TIMEOUT } from "./http.js";
+import { type Entry, type Message, toMessage } from "./messages.js";
+import { type Body, toSource, upload } from "./objects.js";
+import { type Sent, validateOptions } from "./outgoing.js";
+import { type PeekOptions, peekQuery } from "./peek.js";
 import type { Json, Strings } from "./platform.js";
 import { retry, retryBatch } from "./retry.js";
 import type * as api from "./schemas.js";
-import { NAME, type Rule, STRING, validate } from "./validate.js";
+import { type ReferenceOptions, submitReference, type UploadedObject } from "./sending.js";
+import { BOOLEAN, NAME, optional, type Rule, STRING, validate } from "./validate.js";
 
 function pathPart(field: string, value: string): string {
   validate({ [field]: value }, { [field]: NAME });
@@ -15,6 +21,7 @@ function pathPart(field: string, value: string): string {
 
 export const route = (topic: string): string => `/v1/topics/${pathPart("topic", topic)}`;
 export const subscriptionRoute = (topic: string, name: string): string => `${route(topic)}/subscriptions/${pathPart("subscription", name)}`;
+const linkRoute = (link: string): string => `/v1/links/${pathPart("link", link)}`;
 const scheduleRoute = (topic: string, name: string): string => `${route(topic)}/schedules/${pathPart("schedule", name)}`;
 const delayedRoute = (topic: string, id: string): string => `${route(topic)}/delayed/${pathPart("id", id)}`;
 const redriveRoute = (topic: string, id: string): string => `${route(topic)}/redrive/${pathPart("id", id)}`;
@@ -101,6 +108,65 @@ export class Client {
     return this.#list("/v1/topics", "topics", query);
   }
 
+  /** Stops deliveries to all subscriptions. Sending, acknowledging and reading as a log still work. */
+  async pauseTopic(topic: string): Promise<api.TopicStatus> {
+    return change(this.#connection, "POST", `${route(topic)}/pause`);
+  }
+
+  /** Undoes `pauseTopic`, but not `pauseSubscription`. */
+  async resumeTopic(topic: string): Promise<api.TopicStatus> {
+    return change(this.#connection, "POST", `${route(topic)}/resume`);
+  }
+
+  /**
+   * Drops all stored and delayed messages, and returns their number.
+   * A lost response throws `outcome_unknown`: a retry would also drop newer messages.
+   */
+  async purgeTopic(topic: string): Promise<api.PurgeAnswer> {
+    return change(this.#connection, "POST", `${route(topic)}/purge`, undefined, { idempotent: false });
+  }
+
+  /**
+   * Closes a topic permanently. Sending then fails, and consumers and readers end after the last message.
+   * Delayed messages are delivered when they are due. With `dead_letter`, they move to the dead-letter topic of each subscription instead.
+   */
+  async sealTopic(topic: string, options: { dead_letter?: boolean } = {}): Promise<api.TopicStatus> {
+    validateOptions("sealTopic", options, { dead_letter: optional(BOOLEAN) });
+    return change(this.#connection, "POST", `${route(topic)}/seal`, { delayed: options.dead_letter ? "dead_letter" : "keep" });
+  }
+
+  /**
+   * Drops the messages before a position.
+   * With "latest" or a future time, a lost response throws `outcome_unknown`: a retry could drop newer messages.
+   */
+  async truncateTopic(topic: string, before: api.Position): Promise<api.TopicStatus> {
+    return change(this.#connection, "POST", `${route(topic)}/truncate`, { before }, { idempotent: isFixed(this.#connection, before) });
+  }
+
+  /** Creates and returns the topic `to`, which shares the messages before `at` ("latest" by default) without copying them. */
+  async forkTopic(topic: string, to: string, options: { at?: api.Position } = {}): Promise<api.TopicStatus> {
+    return change(this.#connection, "POST", `${route(topic)}/fork`, { ...options, to });
+  }
+
+  /** Renames a topic. With `leave_link`, the old name becomes a link, so that its users keep working. */
+  async renameTopic(topic: string, to: string, options: { leave_link?: boolean } = {}): Promise<api.TopicStatus> {
+    return change(this.#connection, "POST", `${route(topic)}/rename`, { ...options, to });
+  }
+
+  /** Creates another name for the topic `target`, or points an existing link to it. */
+  async setLink(link: string, target: string): Promise<api.Link> {
+    return change(this.#connection, "PUT", linkRoute(link), { target });
+  }
+
+  async getLink(link: string): Promise<api.Link> {
+    return this.call("GET", linkRoute(link));
+  }
+
+  /** Deletes a link, but not its topic. */
+  async deleteLink(link: string): Promise<void> {
+    await remove(this.#connection, linkRoute(link));
+  }
+
   /** Creates a subscription. It succeeds if the subscription exists with the same settings. */
   createSubscription(topic: string, subscription: string, config?: api.SubscriptionConfig): Promise<api.SubscriptionStatus & Json>;
   /** Creates a subscription from settings whose values only the server validates. */
@@ -141,6 +207,50 @@ export class Client {
     return change(this.#connection, "POST", path, { to }, { idempotent: isFixed(this.#connection, to) });
   }
 
+  /** Stops deliveries to a subscription. Claimed messages can still be acknowledged, released and extended. */
+  async pauseSubscription(topic: string, subscription: string): Promise<api.SubscriptionStatus> {
+    return change(this.#connection, "POST", `${subscriptionRoute(topic, subscription)}/pause`);
+  }
+
+  /** Undoes `pauseSubscription`, but not `pauseTopic`. */
+  async resumeSubscription(topic: string, subscription: string): Promise<api.SubscriptionStatus> {
+    return change(this.#connection, "POST", `${subscriptionRoute(topic, subscription)}/resume`);
+  }
+
+  /**
+   * Skips all unfinished messages of a subscription, and returns their number. The topic keeps them, and delayed messages are still
+   * delivered when they are due. A lost response is handled as in `purgeTopic`.
+   */
+  async purgeSubscription(topic: string, subscription: string): Promise<api.PurgeAnswer> {
+    return change(this.#connection, "POST", `${subscriptionRoute(topic, subscription)}/purge`, undefined, { idempotent: false });
+  }
+
+  /** Yields visible messages without claiming them, by default the oldest of each segment first. It requests pages as they are needed. */
+  async *peek<T = unknown>(topic: string, options: PeekOptions = {}): AsyncGenerator<Message<T>, void> {
+    for await (const entry of this.#list<Entry>(`${route(topic)}/messages`, "messages", peekQuery(options))) {
+      yield await this.#receive<T>(entry, options);
+    }
+  }
+
+  /** Returns one message without claiming it. Throws a NotFoundError if it was dropped or has expired. */
+  async getMessage<T = unknown>(topic: string, id: string, options: Pick<PeekOptions, "download"> = {}): Promise<Message<T>> {
+    return this.#receive(await this.call<Entry>("GET", `${route(topic)}/messages/${pathPart("id", id)}`), options);
+  }
+
+  /**
+   * Writes a body to the object store without sending a message. A stream needs its `size`.
+   * Pass the result to `reference` within a day. After that, the server deletes the object by default.
+   */
+  async upload(topic: string, body: Body, options: { size?: number } = {}): Promise<UploadedObject> {
+    const source = toSource(body, options.size);
+    return { name: await upload(this.#connection, route(topic), source), size: source.size };
+  }
+
+  /** Sends a message whose body is an uploaded object. The options are those of a producer's `send`. */
+  async reference(topic: string, uploaded: UploadedObject, options: ReferenceOptions = {}): Promise<Sent> {
+    return submitReference({ connection: this.#connection, topic }, `${route(topic)}/references`, uploaded, options);
+  }
+
   /**
    * Schedules a message under a name, in place of the waiting message of that name if there is one.
    * The name becomes the message's `dedup_id`, but the message is never dropped as a duplicate.
@@ -166,6 +276,16 @@ export class Client {
   /** Works like `getNamed`, with the `delayed_id` that sending the message returned. */
   async getDelayed<T = unknown>(topic: string, id: string): Promise<DelayedMessage<T>> {
     return toDelayedMessage(await this.call("GET", delayedRoute(topic, id)));
+  }
+
+  /** Yields the messages that are not due yet, earliest first. */
+  async *listDelayed<T = unknown>(topic: string): AsyncGenerator<DelayedMessage<T>, void> {
+    for await (const entry of this.#list<DelayedEntry>(`${route(topic)}/delayed`, "messages")) yield toDelayedMessage(entry);
+  }
+
+  /** Changes the given fields of a waiting message. Throws a ConflictError if it has become due. */
+  async editDelayed(topic: string, id: string, changes: DelayedEdit): Promise<EditResult> {
+    return edit(this.#connection, delayedRoute(topic, id), changes);
   }
 
   /** Works like `cancelNamed`, with the `delayed_id` that sending the message returned. */
@@ -258,6 +378,12 @@ export class Client {
   /** Calls `attempt`, and retries its retryable errors with backoff for up to `retry_for` seconds, or until `signal` aborts. */
   async retry<T>(attempt: () => Promise<T>, signal?: AbortSignal): Promise<T> {
     return retry(this.#connection.retryFor, () => attempt(), signal);
+  }
+
+  async #receive<T>(entry: Entry, { download = true }: PeekOptions): Promise<Message<T>> {
+    const message = toMessage<T>(this.#connection, entry);
+    if (download) await message.bytes();
+    return message;
   }
 
   /** Yields the entries of all pages of a listing. */

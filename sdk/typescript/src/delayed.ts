@@ -1,13 +1,14 @@
-// Reading, replacing and cancelling messages that are not due yet.
+// Reading, replacing, editing and cancelling messages that are not due yet.
+import { change } from "./changes.js";
 import type { Connection } from "./connection.js";
 import { type Failure, SpillwayError, toError } from "./errors.js";
-import { mergeHeaders, MESSAGE_OPTIONS, randomId, reportWarnings, validateOptions } from "./outgoing.js";
+import { MESSAGE_OPTIONS, randomId, toBase64, validateOptions } from "./outgoing.js";
 import { type Bytes, platform, type Strings } from "./platform.js";
 import { retry } from "./retry.js";
 import type { ReplaceResult } from "./schemas.js";
+import { sendOne } from "./sending.js";
 import type { Destination } from "./telemetry.js";
-import { traceSend } from "./tracing.js";
-import { typeTag } from "./validate.js";
+import { ANY, DATE, NUMBER, optional, typeTag } from "./validate.js";
 
 /** A message that is not due yet. `T` is the type of its JSON body. */
 export interface DelayedMessage<T = unknown> {
@@ -35,16 +36,39 @@ export type ReplaceOptions = {
   ttl?: number;
 };
 
+/** The changes to a delayed message. Omitted fields stay as they are. */
+export type DelayedEdit = {
+  body?: string | Uint8Array;
+  /** They replace all headers. */
+  headers?: Strings;
+  /** Seconds from the message's creation. Use `deliverAt` to choose a time from now. */
+  delay?: number;
+  deliverAt?: Date;
+};
+
+/** The times of a delayed message after an edit. Its ID stays the same. */
+export type EditResult = Pick<DelayedMessage, "created_at" | "visible_at" | "expires_at">;
+
+const EDIT_OPTIONS = { body: ANY, headers: MESSAGE_OPTIONS.headers!, delay: optional(NUMBER), deliverAt: optional(DATE) };
+
 type Texts = Partial<Record<"key" | "key_base64" | "body" | "body_base64" | "dedup_id" | "expires_at", string>>;
-type Entry = Texts & { delayed_id: string; created_at: string; visible_at: string; size: number; headers?: Strings; error?: Failure };
+type Optional = Texts & { headers?: Strings; error?: Failure };
+export type DelayedEntry = Optional & { delayed_id: string; created_at: string; visible_at: string; size: number };
 
 const decode = (text = "", base64?: string): Bytes => (base64 ? platform.fromBase64(base64) : platform.fromText(text));
 
-function encode(data: string | Uint8Array): string {
-  return platform.toBase64(typeof data === "string" ? platform.fromText(data) : Uint8Array.from(data));
+function encodeBody(call: string, body: string | Uint8Array): string {
+  if (typeof body !== "string" && typeTag(body) !== "Uint8Array") {
+    throw new TypeError(`${call} takes a string or a Uint8Array; use JSON.stringify for other values`);
+  }
+  return toBase64(body);
 }
 
-export function toDelayedMessage<T>(entry: Entry): DelayedMessage<T> {
+function timesOf({ created_at, visible_at, expires_at }: DelayedEntry): EditResult {
+  return { created_at: new Date(created_at), visible_at: new Date(visible_at), expires_at: expires_at ? new Date(expires_at) : undefined };
+}
+
+export function toDelayedMessage<T>(entry: DelayedEntry): DelayedMessage<T> {
   if (entry.error) throw toError(entry.error);
   const body = decode(entry.body, entry.body_base64);
   return {
@@ -54,9 +78,7 @@ export function toDelayedMessage<T>(entry: Entry): DelayedMessage<T> {
     body,
     size: entry.size,
     headers: entry.headers ?? {},
-    created_at: new Date(entry.created_at),
-    visible_at: new Date(entry.visible_at),
-    expires_at: entry.expires_at ? new Date(entry.expires_at) : undefined,
+    ...timesOf(entry),
     json: () => JSON.parse(new TextDecoder().decode(body)) as T,
   };
 }
@@ -67,26 +89,21 @@ export async function replaceNamed(
   body: string | Uint8Array,
   options: ReplaceOptions,
 ): Promise<ReplaceResult> {
-  if (typeof body !== "string" && typeTag(body) !== "Uint8Array") {
-    throw new TypeError("replaceNamed takes a string or a Uint8Array; use JSON.stringify for other values");
-  }
+  const content = encodeBody("replaceNamed", body);
   validateOptions("replaceNamed", options, MESSAGE_OPTIONS);
-  const { connection, topic } = to;
-  const { key, ...fields } = options;
-  const span = traceSend(to, fields.headers ?? {});
-  if (span) fields.headers = mergeHeaders(span.headers, fields.headers);
-  const text = JSON.stringify({ ...fields, ...(key && { key_base64: encode(key) }), body_base64: encode(body) });
-  // Without the key, a retry would schedule the message again if the first attempt's has become due.
-  const headers = { "idempotency-key": randomId() };
-  try {
-    const { json } = await retry(connection.retryFor, (timeout) => connection.send<ReplaceResult>("PUT", path, text, { headers, timeout }));
-    span?.end?.(json.id ?? json.delayed_id);
-    reportWarnings(connection, topic, json.warnings ?? []);
-    return json;
-  } catch (error) {
-    span?.end?.(undefined, error);
-    throw error;
-  }
+  const { connection } = to;
+  return sendOne(to, options, async (fields, headers) => {
+    const text = JSON.stringify({ ...fields, body_base64: content });
+    const attempt = (timeout: number) => connection.send<ReplaceResult>("PUT", path, text, { headers, timeout });
+    return (await retry(connection.retryFor, attempt)).json;
+  });
+}
+
+export async function edit(connection: Connection, path: string, changes: DelayedEdit): Promise<EditResult> {
+  validateOptions("editDelayed", changes, EDIT_OPTIONS);
+  const { body, deliverAt, ...fields } = changes;
+  const patch = { ...fields, deliver_at: deliverAt, body_base64: body === undefined ? undefined : encodeBody("editDelayed", body) };
+  return timesOf(await change(connection, "PATCH", path, patch));
 }
 
 /** Cancels a delayed message, and returns whether it was waiting. */

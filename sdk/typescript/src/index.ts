@@ -3,7 +3,7 @@ export { Client } from "./client.js";
 export type { ClientOptions } from "./connection.js";
 export { Consumer, type ConsumerHealth } from "./consumer.js";
 export type { ConsumerOptions } from "./consumer-options.js";
-export type { DelayedMessage, ReplaceOptions } from "./delayed.js";
+export type { DelayedEdit, DelayedMessage, EditResult, ReplaceOptions } from "./delayed.js";
 export {
   AuthError,
   CertificateError,
@@ -20,11 +20,15 @@ export {
 } from "./errors.js";
 export type { Message } from "./messages.js";
 export { type Middleware, SKIP } from "./middleware.js";
+export type { Body } from "./objects.js";
 export { DeadLetter, Postpone, Retry } from "./outcomes.js";
+export type { Sent } from "./outgoing.js";
+export type { PeekOptions } from "./peek.js";
 export { PriorityConsumer, type Source, SourceError } from "./priority.js";
-export { type Body, Producer, type SendOptions, type Sent } from "./producer.js";
+export { Producer, type SendOptions } from "./producer.js";
 export { DroppedError, read, type ReadOptions, RewoundError } from "./reader.js";
 export type { FailedAttempt } from "./report.js";
 export type * from "./schemas.js";
+export type { ReferenceOptions, UploadedObject } from "./sending.js";
 export { type Credentials, type Signer, sigV4, type SigV4Options } from "./sigv4.js";
 export { useOpenTelemetry } from "./telemetry.js";

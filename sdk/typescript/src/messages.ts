@@ -1,5 +1,5 @@
 // Received messages.
-import type { Client } from "./client.js";
+import type { Connection } from "./connection.js";
 import { type Failure, toError } from "./errors.js";
 import { download, type Reference } from "./objects.js";
 import { type Bytes, platform, type Strings } from "./platform.js";
@@ -60,7 +60,7 @@ const toBytes = (text = "", base64?: string): Bytes => (base64 ? platform.fromBa
 
 // A message is a plain object whose enumerable properties are all data, so that it can be logged or posted to a thread.
 const CONTEXT = Symbol("context");
-type Internal = Message & { [CONTEXT]: { client: Client; cancellation: Cancellation; reference?: Reference } };
+type Internal = Message & { [CONTEXT]: { connection: Connection; cancellation: Cancellation; reference?: Reference } };
 
 const MEMBERS = Object.entries<PropertyDescriptor & ThisType<Internal>>({
   size: {
@@ -95,11 +95,11 @@ function json(this: Internal): unknown {
 }
 
 async function bytes(this: Internal): Promise<Bytes> {
-  const { client, reference } = this[CONTEXT];
+  const { connection, reference } = this[CONTEXT];
   if (!reference) return this.body;
   const body = platform.allocate(reference.length);
   let length = 0;
-  for await (const chunk of download(client, reference, this.signal)) {
+  for await (const chunk of download(connection, reference, this.signal)) {
     body.set(chunk, length);
     length += chunk.length;
   }
@@ -107,8 +107,8 @@ async function bytes(this: Internal): Promise<Bytes> {
 }
 
 function stream(this: Internal): ReadableStream<Uint8Array> {
-  const { client, reference } = this[CONTEXT];
-  const chunks = reference ? download(client, reference, this.signal) : [this.body].values();
+  const { connection, reference } = this[CONTEXT];
+  const chunks = reference ? download(connection, reference, this.signal) : [this.body].values();
   const pull = async (controller: ReadableStreamDefaultController<Uint8Array>): Promise<void> => {
     const next = await chunks.next();
     if (next.done) controller.close();
@@ -118,7 +118,7 @@ function stream(this: Internal): ReadableStream<Uint8Array> {
 }
 
 /** Returns the message of an entry, without downloading a body that comes by reference. */
-export function toMessage<T>(client: Client, entry: Entry, cancellation = new Cancellation()): Message<T> {
+export function toMessage<T>(connection: Connection, entry: Entry, cancellation = new Cancellation()): Message<T> {
   const { id, headers = {}, dedup_id, attempt = 0, error } = entry;
   if (error) throw toError(error);
   const reference = entry.reference?.length ? entry.reference : undefined;
@@ -127,7 +127,7 @@ export function toMessage<T>(client: Client, entry: Entry, cancellation = new Ca
   }
   const [key, body] = [toBytes(entry.key, entry.key_base64), toBytes(entry.body, entry.body_base64)];
   const message = { id, key, body, headers, dedup_id, attempt, created_at: new Date(entry.created_at) } as Message<T>;
-  Object.defineProperty(message, CONTEXT, { value: { client, cancellation, reference } });
+  Object.defineProperty(message, CONTEXT, { value: { connection, cancellation, reference } });
   for (const [name, member] of MEMBERS) Object.defineProperty(message, name, member); // faster than defineProperties
   if (reference) Object.defineProperty(message, "body", NOT_DOWNLOADED);
   return message;

@@ -1,15 +1,30 @@
 // Uploading and downloading the bodies that travel by reference.
-import { type Client, connection, route } from "./client.js";
-import type { ObjectTarget } from "./connection.js";
+import type { Connection, ObjectTarget } from "./connection.js";
 import { type Failure, toError } from "./errors.js";
 import { exchange, responseError, throwNoResponse, TIMEOUT } from "./http.js";
 import { type Chunks, platform, type Strings } from "./platform.js";
 import { retry } from "./retry.js";
 
+export type Body = string | Uint8Array | Blob | Chunks;
 /** A body of known size. Unlike bytes and Blobs, a stream can be read only once. */
 export type Source = { data: Uint8Array | Blob | Chunks; size: number };
 export type Reference = { url: string; headers?: Strings; offset: number; length: number; format: string };
 type Uploads = { uploads: [{ object: string; url: string; method: string; headers?: Strings; error?: Failure }] };
+
+export function toSource(body: Body, size?: number): Source {
+  if (typeof body === "string") body = platform.fromText(body);
+  else if (ArrayBuffer.isView(body)) body = new Uint8Array(body.buffer, body.byteOffset, body.byteLength);
+  else if (body instanceof ArrayBuffer) body = new Uint8Array(body);
+  if (body instanceof Uint8Array) return { data: body, size: body.length };
+  if (body instanceof Blob) return { data: body, size: body.size };
+  if (!(Symbol.asyncIterator in Object(body) || "getReader" in Object(body))) {
+    throw new TypeError("a body is a string, a Uint8Array, a Blob or a stream; use sendJson for objects, arrays and other values");
+  }
+  // A Node.js stream may fail while it is queued, and an error event without a listener ends the process. Reading it throws the error.
+  (body as { on?: (event: string, listener: () => void) => void }).on?.("error", () => {});
+  if (size === undefined || !Number.isSafeInteger(size) || size < 0) throw new TypeError("a stream needs the option size, in bytes");
+  return { data: body, size };
+}
 
 /** Iterates over a web stream, which not every browser can do by itself. */
 export async function* iterate(chunks: Chunks): AsyncGenerator<Uint8Array, void> {
@@ -38,7 +53,7 @@ export async function* readSource({ data, size }: Source): AsyncGenerator<Uint8A
 }
 
 /** Uploads a body, and returns the name of its object. */
-export function upload(client: Client, topic: string, source: Source): Promise<string> {
+export function upload(connection: Connection, topicPath: string, source: Source): Promise<string> {
   const { data, size } = source;
   const blob = data instanceof Blob ? data : undefined;
   let finalError: unknown; // set once another attempt cannot succeed
@@ -56,13 +71,13 @@ export function upload(client: Client, topic: string, source: Source): Promise<s
   }
   const attempt = async (timeout: number): Promise<string> => {
     const request = JSON.stringify({ objects: [{ size }] });
-    const { json } = await client[connection].send<Uploads>("POST", `${route(topic)}/uploads`, request, { timeout });
+    const { json } = await connection.send<Uploads>("POST", `${topicPath}/uploads`, request, { timeout });
     const [{ object, url, method, headers, error }] = json.uploads;
     if (error) throw toError(error);
     const body = data instanceof Uint8Array ? { body: data } : { stream: { chunks: chunks(), size, blob } };
-    const target = client[connection].objectTarget(url);
+    const target = connection.objectTarget(url);
     try {
-      const { response, text } = await exchange(target.url, { method, headers, ...client[connection].transport, ...body }, timeout);
+      const { response, text } = await exchange(target.url, { method, headers, ...connection.transport, ...body }, timeout);
       if (!response.ok) throw responseError(response, text);
       return object;
     } catch (failure) {
@@ -75,11 +90,11 @@ export function upload(client: Client, topic: string, source: Source): Promise<s
       if (started && !blob) finalError ??= error;
       return finalError ? undefined : Promise.reject(error);
     });
-  return retry(client[connection].retryFor, attemptOrGiveUp).then((object) => object ?? Promise.reject(finalError));
+  return retry(connection.retryFor, attemptOrGiveUp).then((object) => object ?? Promise.reject(finalError));
 }
 
 /** Yields the bytes of a reference. After a failure, the download resumes where it has stopped. */
-export async function* download(client: Client, reference: Reference, signal?: AbortSignal): AsyncGenerator<Uint8Array, void> {
+export async function* download(connection: Connection, reference: Reference, signal?: AbortSignal): AsyncGenerator<Uint8Array, void> {
   const end = reference.offset + reference.length;
   let position = reference.offset;
   let controller = new AbortController();
@@ -89,9 +104,9 @@ export async function* download(client: Client, reference: Reference, signal?: A
 
   async function open(): Promise<ReadableStreamDefaultReader<Uint8Array>> {
     controller = new AbortController();
-    target = client[connection].objectTarget(reference.url);
+    target = connection.objectTarget(reference.url);
     const headers = { ...reference.headers, range: `bytes=${position}-${end - 1}` };
-    const request = { headers, signal: controller.signal, ...client[connection].transport };
+    const request = { headers, signal: controller.signal, ...connection.transport };
     const response = await platform.fetch(target.url, request).catch(throwNoResponse);
     if (!response.ok) throw responseError(response, await response.text().catch(() => ""));
     if (response.status !== 206 && position > 0) throw toError({ code: "unsupported", message: "the object store ignores ranges" });
@@ -118,7 +133,7 @@ export async function* download(client: Client, reference: Reference, signal?: A
   signal?.addEventListener("abort", abort);
   try {
     while (position < end) {
-      const chunk = await client.retry(nextChunk, signal);
+      const chunk = await retry(connection.retryFor, nextChunk, signal);
       position += chunk.length;
       yield chunk;
     }

@@ -6,6 +6,8 @@ import { NUMBER, optional, type Rule, STRING, typeTag, validate } from "./valida
 const MAX_HEADERS = 64;
 const MAX_HEADER_BYTES = 16_384;
 
+export type Sent = { id?: string; delayed_id?: string; duplicate?: boolean; warnings?: string[] };
+
 const WARNINGS: Strings = {
   delay_ignored: 'the message was delivered at once, because the topic lacks the setting delays: "allowed"',
   dedup_ignored: "the dedup_id has no effect, because the topic has no dedup_window",
@@ -32,7 +34,7 @@ export function validateOptions(call: string, options: object, rules: Record<str
   for (const [name, value] of Object.entries(options)) {
     if (value === undefined || Object.hasOwn(rules, name)) continue;
     const known = Object.keys(rules).filter((option) => option !== "key_base64");
-    throw new TypeError(`${call} has no option ${name}; it takes ${known.slice(0, -1).join(", ")} and ${known.at(-1)}`);
+    throw new TypeError(`${call} has no option ${name}; it takes ${known.join(", ").replace(/, (\w+)$/, " and $1")}`);
   }
 }
 
@@ -43,6 +45,9 @@ export function mergeHeaders(trace: Strings, own?: Strings): Strings {
   const pairs = Object.entries(merged);
   return pairs.length <= MAX_HEADERS && platform.fromText(pairs.flat().join("")).length <= MAX_HEADER_BYTES ? merged : own;
 }
+
+export const toBase64 = (data: string | Uint8Array): string =>
+  platform.toBase64(typeof data === "string" ? platform.fromText(data) : Uint8Array.from(data));
 
 /** Unlike crypto.randomUUID, getRandomValues also exists in pages that are served without TLS. */
 export const randomId = (): string => platform.toBase64(crypto.getRandomValues(new Uint8Array(18)));

@@ -2,10 +2,10 @@
 import { type Client, CLIENT, connection, Encoded, route } from "./client.js";
 import { describeError, type Results, toError, TooLargeError, unexpectedResponse } from "./errors.js";
 import { FlushTracker } from "./flush.js";
-import { readSource, type Source, upload } from "./objects.js";
+import { type Body, readSource, type Source, toSource, upload } from "./objects.js";
 import { ObservedPromise } from "./observed-promise.js";
-import { mergeHeaders, MESSAGE_OPTIONS, randomId, reportWarnings, validateOptions } from "./outgoing.js";
-import { type Chunks, platform, sleep, type Strings, toBlob } from "./platform.js";
+import { mergeHeaders, MESSAGE_OPTIONS, randomId, reportWarnings, type Sent, toBase64, validateOptions } from "./outgoing.js";
+import { platform, sleep, type Strings, toBlob } from "./platform.js";
 import { type SendSpan, traceSend } from "./tracing.js";
 import { NAME, NUMBER, optional, STRING, validate } from "./validate.js";
 
@@ -13,7 +13,6 @@ const BATCH_MESSAGES = 10_000;
 const BATCH_BYTES = 4 << 20; // a batch must fit into one Lambda request
 const INLINE_BYTES = 1 << 20;
 
-export type Body = string | Uint8Array | Blob | Chunks;
 export type SendOptions = {
   key?: string | Uint8Array;
   headers?: Strings;
@@ -23,7 +22,6 @@ export type SendOptions = {
   /** The number of bytes in a stream. Other bodies do not need it. */
   size?: number;
 };
-export type Sent = { id?: string; delayed_id?: string; duplicate?: boolean; warnings?: string[] };
 
 type Pending = {
   /** The members of the message's JSON object, apart from its body. Unless it is empty, it ends with a comma. */
@@ -41,21 +39,6 @@ type Pending = {
 };
 
 const SEND_OPTIONS = { ...MESSAGE_OPTIONS, dedup_id: optional(STRING), size: optional(NUMBER) };
-
-function toSource(body: Body, size?: number): Source {
-  if (typeof body === "string") body = platform.fromText(body);
-  else if (ArrayBuffer.isView(body)) body = new Uint8Array(body.buffer, body.byteOffset, body.byteLength);
-  else if (body instanceof ArrayBuffer) body = new Uint8Array(body);
-  if (body instanceof Uint8Array) return { data: body, size: body.length };
-  if (body instanceof Blob) return { data: body, size: body.size };
-  if (!(Symbol.asyncIterator in Object(body) || "getReader" in Object(body))) {
-    throw new TypeError("send takes a string, a Uint8Array, a Blob or a stream; use sendJson for objects, arrays and other values");
-  }
-  // A Node.js stream may fail while it is queued, and an error event without a listener ends the process. Reading it throws the error.
-  (body as { on?: (event: string, listener: () => void) => void }).on?.("error", () => {});
-  if (size === undefined || !Number.isSafeInteger(size) || size < 0) throw new TypeError("a stream needs the option size, in bytes");
-  return { data: body, size };
-}
 
 const base64Length = (size: number): number => 4 * Math.ceil(size / 3);
 
@@ -87,7 +70,7 @@ export class Producer<T = unknown> {
     let source: Source | undefined = toSource(body, size);
     validateOptions("send", sendOptions, SEND_OPTIONS);
     const entry: SendOptions & { key_base64?: string } = options;
-    if (key) entry.key_base64 = platform.toBase64(typeof key === "string" ? platform.fromText(key) : Uint8Array.from(key));
+    if (key) entry.key_base64 = toBase64(key);
     const span = traceSend({ connection: this.client[connection], topic: this.topic }, options.headers ?? {});
     if (span) entry.headers = mergeHeaders(span.headers, options.headers);
     const members = JSON.stringify(entry).slice(1, -1);
@@ -178,7 +161,7 @@ export class Producer<T = unknown> {
 
   async #sendByReference(message: Pending): Promise<void> {
     const { fields, base64 = "", source = toSource(platform.fromBase64(base64)) } = message;
-    const object = await upload(this.client, this.topic, source);
+    const object = await upload(this.client[connection], route(this.topic), source);
     await this.#produce("references", [message], [`{${fields}"object":${JSON.stringify(object)},"format":"payload"}`]);
   }
 

@@ -72,7 +72,7 @@ async function* untilExpired<T>(
 ): AsyncGenerator<Message<T>, number | undefined> {
   for (const [i, entry] of records.entries()) {
     const expired = (): boolean => !(trustFirst && i === 0) && hasExpired(client, entry);
-    const message = expired() ? undefined : toMessage<T>(client, entry);
+    const message = expired() ? undefined : toMessage<T>(client[connection], entry);
     if (entry.reference && download) await message?.bytes();
     if (!message || expired()) return Number(entry.id.split("-").at(-1)); // it may expire during a download
     yield message;

@@ -166,6 +166,15 @@ export type LinkMark = {
     target: string;
 };
 
+export type Link = {
+    name: string;
+    target: string;
+    topic_id?: string;
+    dangling?: boolean;
+    suspended?: boolean;
+    created_at: string;
+};
+
 export type RedriveRequest = {
     subscription?: string;
     to?: string;
@@ -363,6 +372,11 @@ export type SubscriptionStatus = {
     paused?: boolean;
     status: SubscriptionCounts;
     dismissed?: boolean;
+};
+
+export type PurgeAnswer = {
+    purged: number;
+    purged_more?: boolean;
 };
 
 export type TriggerConfig = {

@@ -9,7 +9,9 @@ export const typeTag = (value: unknown): string => Object.prototype.toString.cal
 /** The server rejects JSON with an unpaired surrogate, which remains when a string is cut in the middle of an emoji. */
 export const STRING: Rule = ["a well-formed string", (value) => typeof value === "string" && !/\p{Surrogate}/u.test(value)];
 export const ANY: Rule = ["any value", () => true];
+export const BOOLEAN: Rule = ["true or false", (value) => typeof value === "boolean"];
 export const NUMBER: Rule = ["a finite number", Number.isFinite];
+export const DATE: Rule = ["a valid Date", (value) => typeTag(value) === "Date" && !Number.isNaN(Number(value))];
 export const FUNCTION: Rule = ["a function", (value) => typeof value === "function"];
 /** A URL with one of the excluded parts would address the parent resource. */
 export const NAME: Rule = ['a non-empty string other than "." and ".."', (value) => typeof value === "string" && !/^\.{0,2}$/.test(value)];

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import { beforeEach, test } from "node:test";
-import { Client, ConflictError, NotFoundError, Producer, type SendOptions } from "spillway-mq";
+import { Client, ConflictError, NotFoundError, Producer, read, type SendOptions } from "spillway-mq";
 import { collect, endpoint, token } from "./support.js";
 
 const other = new Client(endpoint, { token });
@@ -26,6 +26,8 @@ function failing(fault: string, beforeRetry?: () => Promise<unknown>): Client {
 }
 
 const send = (body: string, options?: SendOptions) => new Producer(other, topic).send(body, options);
+
+const bodies = async (name = topic) => (await collect(read(other, name))).map(({ body }) => `${body}`);
 
 async function assertUnknown(call: Promise<unknown>, wantedAttempts: number): Promise<void> {
   await assert.rejects(call, { code: "outcome_unknown", retryable: false });
@@ -93,4 +95,54 @@ test("a conditional update does not conflict with itself", async () => {
   await assertUnknown(failing("lose").updateTopic(topic, changes), 2);
   await assert.rejects(failing("unavailable").updateTopic(topic, changes), ConflictError);
   assert.equal(attempts, 2);
+});
+
+test("newer messages survive a purge or truncation", async () => {
+  await other.createSubscription(topic, "s");
+  const calls: ((client: Client) => Promise<unknown>)[] = [
+    (client) => client.purgeSubscription(topic, "s"),
+    (client) => client.purgeTopic(topic),
+    (client) => client.truncateTopic(topic, "latest"),
+    (client) => client.truncateTopic(topic, new Date(Date.now() + 86_400_000)),
+  ];
+  for (const call of calls) {
+    await assertUnknown(call(failing("lose")), 1);
+    await call(failing("unavailable"));
+  }
+  await send("a");
+  await failing("lose", () => send("c")).truncateTopic(topic, (await send("b")).id!);
+  assert.deepEqual(await bodies(), ["b", "c"]);
+});
+
+test("idempotent changes are repeated", async () => {
+  const [fork, renamed, link] = [`${topic}.fork`, `${topic}.renamed`, `${topic}.link`];
+  await send("a");
+  await failing("lose", () => send("b")).forkTopic(topic, fork);
+  assert.deepEqual(await bodies(fork), ["a"]);
+  assert.equal((await failing("lose").sealTopic(topic)).state, "sealed");
+  assert.equal((await failing("lose").renameTopic(topic, renamed)).name, renamed);
+  assert.equal((await failing("lose").setLink(link, renamed)).target, renamed);
+  await failing("lose").deleteLink(link);
+});
+
+test("a rejected retry has an unknown outcome", async () => {
+  const id = (await send("a", { delay: 600 })).delayed_id!;
+  const calls: ((client: Client) => Promise<unknown>)[] = [
+    (client) => client.editDelayed(topic, id, { body: "b" }),
+    (client) => client.forkTopic(topic, `${topic}.fork`),
+    (client) => client.setLink(`${topic}.link`, topic),
+    (client) => client.sealTopic(topic),
+  ];
+  const move = () => other.renameTopic(topic, `${topic}.moved`);
+  for (const call of calls) {
+    await assertUnknown(call(failing("lose", move)), 2);
+    await assert.rejects(call(failing("unavailable")), NotFoundError);
+    await other.renameTopic(`${topic}.moved`, topic);
+  }
+  await assertUnknown(failing("lose", () => other.createTopic(topic)).renameTopic(topic, `${topic}.old`), 2);
+});
+
+test("a reference is stored once", async () => {
+  for (const fault of ["lose", "entry"]) await failing(fault).reference(topic, await other.upload(topic, fault));
+  assert.deepEqual(await bodies(), ["lose", "entry"]);
 });

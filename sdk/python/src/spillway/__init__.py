@@ -3,7 +3,7 @@
 from .batches import Sent
 from .client import AsyncClient, Client
 from .consumer import AsyncConsumer, AsyncHandler, AsyncMiddleware, Consumer, Handler, Middleware
-from .delayed import DelayedMessage
+from .delayed import DelayedMessage, EditResult
 from .errors import (
     AuthError,
     CertificateError,
@@ -22,6 +22,7 @@ from .outcomes import DeadLetter, Postpone, Retry
 from .priority import AsyncPriorityConsumer, PriorityConsumer, Source, SourceError
 from .producer import AsyncProducer, Producer
 from .received import Message
+from .sending import UploadedObject
 from .sigv4 import Credentials, SigV4
 
 __all__ = [
@@ -40,6 +41,7 @@ __all__ = [
     "DeadLetter",
     "DelayedMessage",
     "DroppedError",
+    "EditResult",
     "Handler",
     "Health",
     "InvalidArgumentError",
@@ -59,6 +61,7 @@ __all__ = [
     "ThrottledError",
     "TooLargeError",
     "UnavailableError",
+    "UploadedObject",
     "WrongDeploymentError",
     "aread",
     "read",

@@ -32,6 +32,7 @@ SLOWEST_UPLOAD = 100_000  # bytes per second
 MAX_WAIT = 20  # the longest long poll
 MAX_CLOCK_SKEW = 60  # AWS accepts five minutes
 MAX_CONSUMER_NAME = 128
+MAX_PAGE_SIZE = 1000
 CONSUMER_ACTIONS = ("/claims", "/ack", "/release", "/extend")
 RetryHook = Callable[[SpillwayError], None]
 
@@ -77,6 +78,10 @@ def subscription_route(topic: str, subscription: str) -> str:
     return f"{route(topic)}/subscriptions/{escape('subscription', subscription)}"
 
 
+def link_route(link: str) -> str:
+    return f"/v1/links/{escape('link', link)}"
+
+
 def escape(kind: str, name: object) -> str:
     """Returns a name as a part of a path, and rejects one with which the path would address another resource."""
     if not isinstance(name, str | bytes) or (part := quote(name, safe="")) in ("", ".", ".."):
@@ -86,7 +91,7 @@ def escape(kind: str, name: object) -> str:
 
 def names_in(path: str) -> str:
     """Describes the resource of a path, for example as "topic 'jobs', subscription 'worker'"."""
-    parts = re.findall(r"/(topic|subscription|schedule|redrive)s?/([^/]+)", path.partition("?")[0])
+    parts = re.findall(r"/(topic|link|subscription|schedule|redrive)s?/([^/]+)", path.partition("?")[0])
     return ", ".join(f"{kind} {unquote(name)!r}" for kind, name in parts)
 
 
@@ -470,11 +475,15 @@ class BaseClient:
                 endpoints.fail_over(address)
             raise
 
-    async def _list(self, path: str, name: str, **parameters: str | None) -> Json:
-        """Requests all pages of a listing, and returns the last one with the entries of all of them under `name`."""
+    async def _list(self, path: str, name: str, limit: int | None = None, /, **parameters: str | None) -> Json:
+        """Requests a listing's pages, and returns the last one with all entries, up to `limit`, under `name`."""
+        if limit is not None and limit < 1:
+            raise ValueError("limit must be at least 1, or None for no limit")
         entries: list[Any] = []
         page: Json = {}
-        while not page or page.get("next_cursor"):
+        while not page or (page.get("next_cursor") and len(entries) != limit):
+            if limit:
+                parameters["limit"] = str(min(limit - len(entries), MAX_PAGE_SIZE))
             page = await self._call("GET", with_query(path, cursor=page.get("next_cursor"), **parameters))
             entries += page[name]
         return page | {name: entries}

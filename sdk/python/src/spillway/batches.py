@@ -119,7 +119,7 @@ def validate_file(body: File) -> File:
         raise TypeError('a file must be opened in binary mode: open(path, "rb")')
     if not isinstance(body, os.PathLike) and not hasattr(body, "read"):
         kind = type(body).__name__
-        raise TypeError(f"send takes a str, bytes, a Path or a binary file, not {kind}: use send_json to send JSON")
+        raise TypeError(f"a body is a str, bytes, a Path or a binary file, not {kind}: use send_json to send JSON")
     return body
 
 

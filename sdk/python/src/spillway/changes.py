@@ -5,6 +5,7 @@ import time
 from datetime import datetime
 
 from .base import BaseClient, Call, can_retry
+from .encoding import validate_time
 from .errors import NotFoundError, SpillwayError, new_error
 from .types import Json, Position
 
@@ -49,6 +50,10 @@ async def delete(client: BaseClient, path: str) -> None:
                 raise
 
     await client._retry(attempt)
+
+
+def encode_position(name: str, position: Position | datetime) -> Position:
+    return validate_time(name, position) if isinstance(position, datetime) else position
 
 
 def is_fixed(client: BaseClient, position: Position) -> bool:

@@ -1,28 +1,36 @@
-"""The clients, with typed calls for topics, subscriptions, delayed messages, triggers, schedules and redrives."""
+"""The clients, with typed calls for topics, links, subscriptions, messages, triggers, schedules and redrives."""
 
 from collections.abc import Awaitable, Callable
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import wraps
 from typing import Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
 
-from .base import BaseClient, escape, route, subscription_route, with_query
-from .changes import change, delete, is_fixed
+from .base import BaseClient, escape, link_route, route, subscription_route, with_query
+from .batches import Body, Sent
+from .changes import change, delete, encode_position, is_fixed
 from .delayed import (
     DelayedMessage,
+    EditResult,
     cancel,
     delayed_message,
     delayed_route,
+    edit,
     explain_missing_route,
     named_route,
     replace_named,
 )
 from .errors import SpillwayError
+from .peek import PeekOptions, peek_query
+from .received import Message, receive
 from .runtime import Asyncio, Threads, Work, run_blocking
+from .sending import UploadedObject, submit_reference, upload_object
 from .types import (
     Json,
+    Link,
     MessageStatus,
     Overview,
     Position,
+    PurgeAnswer,
     Redrive,
     RedriveRequest,
     ReplaceResult,
@@ -83,6 +91,61 @@ class AsyncClient(BaseClient):
         """Returns all topics and links whose names begin with `prefix`."""
         return cast(list[TopicEntry], (await self._list("/v1/topics", "topics", prefix=prefix))["topics"])
 
+    async def pause_topic(self, topic: str) -> TopicStatus:
+        """Stops deliveries to all subscriptions. Sending, acknowledging and reading as a log still work."""
+        return cast(TopicStatus, await change(self, "POST", f"{route(topic)}/pause"))
+
+    async def resume_topic(self, topic: str) -> TopicStatus:
+        """Undoes `pause_topic`, but not `pause_subscription`."""
+        return cast(TopicStatus, await change(self, "POST", f"{route(topic)}/resume"))
+
+    async def purge_topic(self, topic: str) -> PurgeAnswer:
+        """Drops all stored and delayed messages, and returns their number.
+
+        A lost response raises `outcome_unknown`: a retry would also drop newer messages.
+        """
+        return cast(PurgeAnswer, await change(self, "POST", f"{route(topic)}/purge", idempotent=False))
+
+    async def seal_topic(self, topic: str, *, dead_letter: bool = False) -> TopicStatus:
+        """Closes a topic permanently. Sending then fails, and consumers and readers end after the last message.
+
+        Delayed messages are delivered when they are due. With `dead_letter`, they move to the dead-letter topic of
+        each subscription instead.
+        """
+        request = {"delayed": "dead_letter" if dead_letter else "keep"}
+        return cast(TopicStatus, await change(self, "POST", f"{route(topic)}/seal", request))
+
+    async def truncate_topic(self, topic: str, before: Position | datetime) -> TopicStatus:
+        """Drops the messages before a position.
+
+        With "latest" or a future time, a lost response raises `outcome_unknown`: a retry could drop newer messages.
+        """
+        path, position = f"{route(topic)}/truncate", encode_position("before", before)
+        status = await change(self, "POST", path, {"before": position}, idempotent=is_fixed(self, position))
+        return cast(TopicStatus, status)
+
+    async def fork_topic(self, topic: str, to: str, *, at: Position | datetime = "latest") -> TopicStatus:
+        """Creates the topic `to`, which shares the messages before a position without copying them, and returns it."""
+        request = {"to": to, "at": encode_position("at", at)}
+        return cast(TopicStatus, await change(self, "POST", f"{route(topic)}/fork", request))
+
+    async def rename_topic(self, topic: str, to: str, *, leave_link: bool = False) -> TopicStatus:
+        """Renames a topic. With `leave_link`, the old name becomes a link, so that its users keep working."""
+        request = {"to": to, "leave_link": leave_link}
+        return cast(TopicStatus, await change(self, "POST", f"{route(topic)}/rename", request))
+
+    async def set_link(self, link: str, target: str) -> Link:
+        """Creates another name for the topic `target`, or points an existing link to it."""
+        return cast(Link, await change(self, "PUT", link_route(link), {"target": target}))
+
+    async def get_link(self, link: str) -> Link:
+        """Returns a link with its target."""
+        return cast(Link, await self._call("GET", link_route(link)))
+
+    async def delete_link(self, link: str) -> None:
+        """Deletes a link, but not its topic."""
+        await delete(self, link_route(link))
+
     async def create_subscription(
         self, topic: str, subscription: str, **config: Unpack[SubscriptionConfig]
     ) -> SubscriptionStatus:
@@ -125,6 +188,54 @@ class AsyncClient(BaseClient):
         path = f"{subscription_route(topic, subscription)}/seek"
         return cast(SubscriptionStatus, await change(self, "POST", path, {"to": to}, idempotent=is_fixed(self, to)))
 
+    async def pause_subscription(self, topic: str, subscription: str) -> SubscriptionStatus:
+        """Stops deliveries to a subscription. Claimed messages can still be acknowledged, released and extended."""
+        return cast(SubscriptionStatus, await change(self, "POST", f"{subscription_route(topic, subscription)}/pause"))
+
+    async def resume_subscription(self, topic: str, subscription: str) -> SubscriptionStatus:
+        """Undoes `pause_subscription`, but not `pause_topic`."""
+        return cast(SubscriptionStatus, await change(self, "POST", f"{subscription_route(topic, subscription)}/resume"))
+
+    async def purge_subscription(self, topic: str, subscription: str) -> PurgeAnswer:
+        """Skips all unfinished messages of a subscription, and returns their number. The topic keeps them.
+
+        Delayed messages are still delivered when they are due. A lost response is handled as in `purge_topic`.
+        """
+        path = f"{subscription_route(topic, subscription)}/purge"
+        return cast(PurgeAnswer, await change(self, "POST", path, idempotent=False))
+
+    async def peek(self, topic: str, *, limit: int | None = 100, **options: Unpack[PeekOptions]) -> list[Message]:
+        """Returns up to `limit` visible messages without claiming them, by default the oldest of each segment first."""
+        page = await self._list(f"{route(topic)}/messages", "messages", limit, **peek_query(options))
+        return [await receive(self, entry) for entry in page["messages"]]
+
+    async def get_message(self, topic: str, message_id: str) -> Message:
+        """Returns one message without claiming it. Raises NotFoundError if it was dropped or has expired."""
+        return await receive(self, await self._call("GET", f"{route(topic)}/messages/{escape('message', message_id)}"))
+
+    async def upload(self, topic: str, body: Body) -> UploadedObject:
+        """Writes a body to the object store without sending a message. A file is streamed.
+
+        Pass the result to `reference` within a day. After that, the server deletes the object by default.
+        """
+        return await upload_object(self, topic, body)
+
+    async def reference(
+        self,
+        topic: str,
+        uploaded: UploadedObject,
+        *,
+        key: str | bytes = b"",
+        headers: dict[str, str] | None = None,
+        delay: float | timedelta | None = None,
+        deliver_at: datetime | None = None,
+        ttl: float | timedelta | None = None,
+        dedup_id: str | None = None,
+    ) -> Sent:
+        """Sends a message whose body is an uploaded object. The options are those of a producer's `send`."""
+        options = {"headers": headers, "delay": delay, "deliver_at": deliver_at, "ttl": ttl, "dedup_id": dedup_id}
+        return await submit_reference(self, topic, uploaded, key, options)
+
     async def replace_named(
         self,
         topic: str,
@@ -160,6 +271,29 @@ class AsyncClient(BaseClient):
     async def get_delayed(self, topic: str, delayed_id: str) -> DelayedMessage:
         """Works like `get_named`, with the `delayed_id` that sending the message returned."""
         return delayed_message(await self._call("GET", delayed_route(topic, delayed_id)))
+
+    async def list_delayed(self, topic: str, *, limit: int | None = None) -> list[DelayedMessage]:
+        """Returns the messages that are not due yet, earliest first: all of them, or up to `limit`."""
+        page = await self._list(f"{route(topic)}/delayed", "messages", limit)
+        return [delayed_message(entry) for entry in page["messages"]]
+
+    async def edit_delayed(
+        self,
+        topic: str,
+        delayed_id: str,
+        *,
+        body: str | bytes | None = None,
+        headers: dict[str, str] | None = None,
+        delay: float | timedelta | None = None,
+        deliver_at: datetime | None = None,
+    ) -> EditResult:
+        """Changes the given fields of a waiting message. Raises ConflictError if it has become due.
+
+        `headers` replace all headers. `delay` counts from the message's creation, so use `deliver_at` to choose a
+        time from now.
+        """
+        options = {"headers": headers, "delay": delay, "deliver_at": deliver_at}
+        return await edit(self, delayed_route(topic, delayed_id), body, options)
 
     async def cancel_delayed(self, topic: str, delayed_id: str) -> bool:
         """Works like `cancel_named`, with the `delayed_id` that sending the message returned."""
@@ -280,6 +414,16 @@ class Client(BaseClient):
     update_topic = blocking(AsyncClient.update_topic)
     delete_topic = blocking(AsyncClient.delete_topic)
     list_topics = blocking(AsyncClient.list_topics)
+    pause_topic = blocking(AsyncClient.pause_topic)
+    resume_topic = blocking(AsyncClient.resume_topic)
+    purge_topic = blocking(AsyncClient.purge_topic)
+    seal_topic = blocking(AsyncClient.seal_topic)
+    truncate_topic = blocking(AsyncClient.truncate_topic)
+    fork_topic = blocking(AsyncClient.fork_topic)
+    rename_topic = blocking(AsyncClient.rename_topic)
+    set_link = blocking(AsyncClient.set_link)
+    get_link = blocking(AsyncClient.get_link)
+    delete_link = blocking(AsyncClient.delete_link)
     create_subscription = blocking(AsyncClient.create_subscription)
     get_message_status = blocking(AsyncClient.get_message_status)
     get_subscription = blocking(AsyncClient.get_subscription)
@@ -287,10 +431,19 @@ class Client(BaseClient):
     delete_subscription = blocking(AsyncClient.delete_subscription)
     list_subscriptions = blocking(AsyncClient.list_subscriptions)
     seek = blocking(AsyncClient.seek)
+    pause_subscription = blocking(AsyncClient.pause_subscription)
+    resume_subscription = blocking(AsyncClient.resume_subscription)
+    purge_subscription = blocking(AsyncClient.purge_subscription)
+    peek = blocking(AsyncClient.peek)
+    get_message = blocking(AsyncClient.get_message)
+    upload = blocking(AsyncClient.upload)
+    reference = blocking(AsyncClient.reference)
     replace_named = blocking(AsyncClient.replace_named)
     get_named = blocking(AsyncClient.get_named)
     cancel_named = blocking(AsyncClient.cancel_named)
     get_delayed = blocking(AsyncClient.get_delayed)
+    list_delayed = blocking(AsyncClient.list_delayed)
+    edit_delayed = blocking(AsyncClient.edit_delayed)
     cancel_delayed = blocking(AsyncClient.cancel_delayed)
     set_trigger = blocking(AsyncClient.set_trigger)
     get_trigger = blocking(AsyncClient.get_trigger)

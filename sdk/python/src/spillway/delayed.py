@@ -1,7 +1,7 @@
-"""Reading, replacing and cancelling messages that are not due yet."""
+"""Reading, replacing, editing and cancelling messages that are not due yet."""
 
 import json
-import time
+from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -11,10 +11,11 @@ from urllib.parse import quote
 from uuid import uuid4
 
 from .base import BaseClient, escape, route
-from .batches import encode_fields, inline_entry, report_warnings
-from .encoding import bytes_of, validate_key, validate_options, validate_text, wrong_type
+from .batches import inline_entry
+from .changes import change
+from .encoding import bytes_of, encode_options, validate_body, validate_text
 from .errors import SpillwayError, api_error
-from .tracing import Telemetry, end_send
+from .sending import send_one
 from .types import Json, ReplaceResult
 
 
@@ -40,6 +41,22 @@ class DelayedMessage:
         return json.loads(self.body)
 
 
+@dataclass(frozen=True)
+class EditResult:
+    """The times of a delayed message after an edit. Its ID stays the same."""
+
+    created_at: datetime
+    visible_at: datetime
+    expires_at: datetime | None
+
+
+def times_of(entry: Json) -> Json:
+    return {
+        name: datetime.fromisoformat(entry[name]) if name in entry else None
+        for name in ("created_at", "visible_at", "expires_at")
+    }
+
+
 def delayed_message(entry: Json) -> DelayedMessage:
     if "error" in entry:
         raise api_error(entry["error"])
@@ -50,9 +67,7 @@ def delayed_message(entry: Json) -> DelayedMessage:
         body=bytes_of(entry, "body"),
         size=entry["size"],
         headers=entry.get("headers", {}),
-        created_at=datetime.fromisoformat(entry["created_at"]),
-        visible_at=datetime.fromisoformat(entry["visible_at"]),
-        expires_at=datetime.fromisoformat(entry["expires_at"]) if "expires_at" in entry else None,
+        **times_of(entry),
     )
 
 
@@ -68,32 +83,22 @@ def named_route(topic: str, name: str) -> str:
 async def replace_named(
     client: BaseClient, topic: str, name: str, body: str | bytes, key: str | bytes, options: Json
 ) -> ReplaceResult:
-    if not isinstance(body, str | bytes | bytearray | memoryview):
-        raise wrong_type("body", "a str or bytes, such as the result of json.dumps", body)
-    content = body.encode() if isinstance(body, str) else bytes(body)
-    key_bytes = validate_key(key)
-    options = {option: value for option, value in options.items() if value is not None}
-    validate_options(options)
-    telemetry, started = Telemetry(client, topic), time.monotonic()
-    span, context = telemetry.start_send()
+    content = validate_body(body)
 
-    def record(outcome: Json | Exception) -> None:
-        if span:
-            end_send(span, outcome)
-        telemetry.sent([outcome], time.monotonic() - started)
-
-    try:
-        message = inline_entry(encode_fields(key_bytes, options, context), content)
+    async def request(fields: bytes) -> Json:
         # Without the key, a retry would schedule the message again if the first attempt's has become due.
         headers = {"Idempotency-Key": uuid4().hex}
         with explain_missing_route():
-            result = await client._call("PUT", named_route(topic, name), message, headers=headers)
-    except Exception as error:
-        record(error)
-        raise
-    record(result)
-    report_warnings(client, topic, result.get("warnings", []))
-    return cast(ReplaceResult, result)
+            return await client._call("PUT", named_route(topic, name), inline_entry(fields, content), headers=headers)
+
+    return cast(ReplaceResult, await send_one(client, topic, key, options, request))
+
+
+async def edit(client: BaseClient, path: str, body: str | bytes | None, options: Json) -> EditResult:
+    patch = encode_options(options)
+    if body is not None:
+        patch["body_base64"] = b64encode(validate_body(body)).decode()
+    return EditResult(**times_of(await change(client, "PATCH", path, patch)))
 
 
 async def cancel(client: BaseClient, path: str) -> bool:

@@ -5,7 +5,7 @@ import json
 import math
 from base64 import b64decode
 from collections.abc import Callable
-from datetime import date, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from typing import Any
@@ -26,6 +26,12 @@ def validate_key(key: object) -> bytes:
     raise wrong_type("key", "a str or bytes", key)
 
 
+def validate_body(body: object) -> bytes:
+    if not isinstance(body, str | bytes | bytearray | memoryview):
+        raise wrong_type("body", "a str or bytes, such as the result of json.dumps", body)
+    return body.encode() if isinstance(body, str) else bytes(body)
+
+
 def validate_options(options: Json) -> None:
     """Rejects what would make the server reject the whole batch, and converts durations to seconds in place.
 
@@ -42,6 +48,15 @@ def validate_options(options: Json) -> None:
             options[name] = validate_seconds(name, value)
         else:
             validate_text(name, value)
+
+
+def encode_options(options: Json) -> Json:
+    """Validates the keyword arguments of a call, and returns those that are set as fields of the API."""
+    fields = {name: value for name, value in options.items() if value is not None and name != "deliver_at"}
+    validate_options(fields)
+    if options.get("deliver_at") is not None:
+        fields["deliver_at"] = validate_time("deliver_at", options["deliver_at"])
+    return fields
 
 
 def validate_headers(headers: object) -> None:
@@ -71,6 +86,15 @@ def validate_seconds(name: str, value: object) -> float:
     if not math.isfinite(value):
         raise ValueError(f"{name} must be finite")
     return value
+
+
+def validate_time(name: str, value: object) -> str:
+    """Returns a time in the format of RFC 3339."""
+    if not isinstance(value, datetime):
+        raise wrong_type(name, "a datetime", value)
+    if value.utcoffset() is None:
+        raise ValueError(f"{name} must have a time zone, as datetime.now(UTC) does")
+    return value.astimezone(UTC).isoformat()
 
 
 def wrong_type(name: str, expected: str, value: object) -> TypeError:

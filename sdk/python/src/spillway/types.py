@@ -133,6 +133,15 @@ class LinkMark(TypedDict):
     target: str
 
 
+class Link(TypedDict):
+    name: str
+    target: str
+    topic_id: NotRequired[str]
+    dangling: NotRequired[bool]
+    suspended: NotRequired[bool]
+    created_at: str
+
+
 RedriveSelection = TypedDict(
     "RedriveSelection",
     {
@@ -244,6 +253,11 @@ class SegmentCursor(TypedDict):
     ready: int
     in_flight: int
     delayed: int
+
+
+class PurgeAnswer(TypedDict):
+    purged: int
+    purged_more: NotRequired[bool]
 
 
 class WebhookConfig(TypedDict):

@@ -1,0 +1,59 @@
+// Sending a single message without a producer: under a name, or as a reference to an uploaded body.
+import { type Results, toError, unexpectedResponse } from "./errors.js";
+import { mergeHeaders, MESSAGE_OPTIONS, randomId, reportWarnings, type Sent, toBase64, validateOptions } from "./outgoing.js";
+import type { Json, Strings } from "./platform.js";
+import { retryBatch } from "./retry.js";
+import type { Destination } from "./telemetry.js";
+import { traceSend } from "./tracing.js";
+import { DATE, optional, type Rule, STRING, validate } from "./validate.js";
+
+/** A body in the object store that is not a message yet. It can be passed to another process as JSON. */
+export type UploadedObject = { name: string; size: number };
+
+export type ReferenceOptions = {
+  key?: string | Uint8Array;
+  headers?: Strings;
+  delay?: number;
+  deliverAt?: Date;
+  ttl?: number;
+  dedup_id?: string;
+};
+
+const REFERENCE_OPTIONS = { ...MESSAGE_OPTIONS, deliverAt: optional(DATE), dedup_id: optional(STRING) };
+const UPLOADED: Rule = ["the result of upload, with its name and size", (value) => "name" in Object(value) && "size" in Object(value)];
+
+/** Traces a message. `request` gets the members of its JSON object and the headers for all attempts, and returns its result. */
+export async function sendOne<T extends Sent>(
+  to: Destination,
+  options: ReferenceOptions,
+  request: (fields: Json, headers: Strings) => Promise<T>,
+): Promise<T> {
+  const { key, deliverAt, ...fields } = options;
+  const span = traceSend(to, fields.headers ?? {});
+  if (span) fields.headers = mergeHeaders(span.headers, fields.headers);
+  // Without the key, a retry could store the message again.
+  const headers = { "idempotency-key": randomId() };
+  try {
+    const result = await request({ ...fields, deliver_at: deliverAt, ...(key && { key_base64: toBase64(key) }) }, headers);
+    span?.end?.(result.id ?? result.delayed_id);
+    reportWarnings(to.connection, to.topic, result.warnings ?? []);
+    return result;
+  } catch (error) {
+    span?.end?.(undefined, error);
+    throw error;
+  }
+}
+
+export async function submitReference(to: Destination, path: string, uploaded: UploadedObject, options: ReferenceOptions): Promise<Sent> {
+  validate({ uploaded }, { uploaded: UPLOADED });
+  validateOptions("reference", options, REFERENCE_OPTIONS);
+  const { connection } = to;
+  return sendOne(to, options, async (fields, headers) => {
+    const text = JSON.stringify({ references: [{ ...fields, object: uploaded.name, size: uploaded.size, format: "payload" }] });
+    const attempt = async (timeout: number) => (await connection.send<Results<Sent>>("POST", path, text, { headers, timeout })).json;
+    const result = (await retryBatch(connection.retryFor, attempt)).results?.[0];
+    if (!result) throw unexpectedResponse(`POST ${path}`);
+    if (result.error) throw toError(result.error);
+    return result;
+  });
+}
