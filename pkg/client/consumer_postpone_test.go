@@ -52,3 +52,57 @@ func TestPostpone(t *testing.T) {
 		})
 	}
 }
+
+func TestPostponingUntilOneTimeSharesRequests(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		const jobs = 300
+		s := newFake(t)
+		s.fill(jobs)
+		due := time.Now().Add(time.Hour)
+		r := consume(t, s, ConsumerOptions{Limit: jobs, Parallelism: 1}, func(context.Context, *Received) error {
+			time.Sleep(50 * time.Microsecond)
+			return Postpone(time.Until(due))
+		})
+		if err := <-r.done; err != nil {
+			t.Fatal(err)
+		}
+		released := 0
+		for _, release := range s.releases {
+			for _, text := range release.Receipts {
+				receipt, err := queue.ParseReceipt(text)
+				if err != nil {
+					t.Fatal(err)
+				}
+				released += int(receipt.Hi - receipt.Lo)
+			}
+		}
+		if released != jobs || len(s.releases) > 10 {
+			t.Errorf("released %d messages in %d requests, want %d in a few", released, len(s.releases), jobs)
+		}
+	})
+}
+
+func TestCoalescePostponements(t *testing.T) {
+	const ms = time.Millisecond
+	want := map[time.Duration]time.Duration{
+		0: 0, ms: ms,
+		1900 * ms: 1900 * ms, 1960 * ms: 2000 * ms, 2000 * ms: 2000 * ms, // by at most 5%, even through a delay in between
+		12*time.Hour - 1001*ms: 12*time.Hour - 1001*ms, 12*time.Hour - 999*ms: 12 * time.Hour, 12 * time.Hour: 12 * time.Hour,
+	}
+	failure := ReleaseOptions{Delay: 1990 * ms, HasDelay: true}
+	released := map[ReleaseOptions][]*delivery{failure: {{}}}
+	deliveries := make(map[time.Duration]*delivery)
+	for delay := range want {
+		deliveries[delay] = new(delivery)
+		released[postponeOptions(delay)] = []*delivery{deliveries[delay]}
+	}
+	coalescePostponements(released)
+	for delay, shared := range want {
+		if !slices.Contains(released[postponeOptions(shared)], deliveries[delay]) {
+			t.Errorf("a postponement by %v is not released with %v", delay, shared)
+		}
+	}
+	if len(released) != 7 || len(released[failure]) != 1 {
+		t.Errorf("got the requests %v, want six for postponements and one for the failure", released)
+	}
+}

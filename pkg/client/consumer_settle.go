@@ -97,6 +97,7 @@ func (r *consumerRun) gather(next settleItem) (acked []*delivery, released map[R
 
 // releaseAll sends one request per distinct ReleaseOptions. There may be many, because reasons differ between messages.
 func (r *consumerRun) releaseAll(ctx context.Context, released map[ReleaseOptions][]*delivery) {
+	coalescePostponements(released)
 	var requests errgroup.Group
 	requests.SetLimit(maxReleases)
 	for o, ds := range released {

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import pickle
+import time
 from collections.abc import Callable
 from datetime import timedelta
 from threading import Event
@@ -16,7 +17,9 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 from spillway import AsyncConsumer, AsyncProducer, Client, DeadLetter, Message, Postpone, Producer, Retry, SpillwayError
+from spillway.claims import group_releases
 from spillway.errors import new_error
+from spillway.outcomes import Release
 from support import ENDPOINT, TOKEN, Awaited, Reply, both_flavors
 
 TRACEPARENT = f"00-{'1' * 32}-{'2' * 16}-01"
@@ -367,6 +370,49 @@ class Consuming:
         self.assertEqual({span.status.is_ok for span in exporter.get_finished_spans()}, {True})
         metrics = reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics
         self.assertEqual({p.attributes.get("error.type") for m in metrics for p in m.data.data_points}, {None})
+
+    async def test_postponing_until_one_time_shares_requests(self) -> None:
+        jobs = 200
+        await self.fill(*(f"{i}" for i in range(jobs)))
+        self.assume_fast_handlers()
+        asked: list[float] = []
+
+        async def handle(_: Message) -> None:
+            asked.append(3600 - len(asked) / 1000)  # the remaining time shrinks
+            raise Postpone(asked[-1])
+
+        def hold_until_all_are_handled(action: str, _: bytes) -> None:
+            deadline = time.monotonic() + 60
+            while action == "release" and len(asked) < jobs and time.monotonic() < deadline:
+                time.sleep(0.002)
+
+        self.proxy.intercept = hold_until_all_are_handled  # the count must not depend on the machine's speed
+        consumer = self.consumer(handle, max_messages=jobs, concurrency=1)
+        running = asyncio.ensure_future(Awaited(consumer).run())
+        await self.until(lambda: len(asked) == jobs)
+        consumer.stop()
+        await running
+        requests = self.proxy.bodies("release")
+        self.assertLessEqual(len(requests), 4)
+        granted = [request["delay"] for request in requests for _ in request["receipts"]]
+        for delay, shared in zip(asked, granted, strict=True):
+            self.assertTrue(delay <= shared <= delay + 1, f"{delay} became {shared}")
+
+    def test_only_similar_postponements_share_a_request(self) -> None:
+        delays = [0, 0.001, 1.9, 1.96, 2, 43198.9, 43199.1, 43200]
+        entries = [(delay, Release(delay, postponed=True)) for delay in delays] + [("failed", Release(1.99, "error"))]
+        self.assertEqual(
+            {release.delay: members for release, members in group_releases(entries).items()},
+            {
+                0: [0],
+                0.001: [0.001],
+                1.9: [1.9],
+                1.99: ["failed"],
+                2: [1.96, 2],
+                43198.9: [43198.9],
+                43200: [43199.1, 43200],
+            },
+        )
 
     async def test_postpone_is_limited_to_twelve_hours(self) -> None:
         await self.fill("a")

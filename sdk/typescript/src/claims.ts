@@ -1,6 +1,7 @@
 // The claims that a consumer holds, and the requests that extend and settle them.
 import { isRetryable, type Results, type SpillwayError, toError } from "./errors.js";
 import { Cancellation } from "./messages.js";
+import { REASON_POSTPONED } from "./outcomes.js";
 import type { Json } from "./platform.js";
 import { retryBatch } from "./retry.js";
 import type { ClaimedEntry, Subscription } from "./subscription.js";
@@ -10,6 +11,11 @@ const MAX_RECEIPTS = 10_000;
 const MAX_PIGGYBACKED_ACKS = 100;
 /** How many milliseconds `flushAcksSoon` waits for more acks. */
 const ACK_LINGER = 20;
+/** How many milliseconds a postponement waits for others to share its request. */
+const POSTPONE_LINGER = 20;
+// A postponement may be lengthened by this fraction of its delay, up to these seconds, so that it can share a request.
+const POSTPONE_SLACK = 0.05;
+const MAX_POSTPONE_SLACK = 1;
 // The bounds of the timeout of an attempt, in seconds.
 const MIN_EXTEND_TIMEOUT = 0.25;
 const MIN_SETTLE_TIMEOUT = 1;
@@ -28,6 +34,8 @@ export type Claim = {
 
 type ReleaseFields = { reason: string; stack_trace?: string; delay?: number; dead_letter?: boolean; count_delivery?: boolean };
 
+type Postponement = { receipt: string; delay: number };
+
 /** Acks that a claim request carries. `finish` takes the outcome of that request. */
 type PiggybackedAcks = { receipts: string[]; finish(results?: Results["results"], error?: unknown): void };
 
@@ -45,12 +53,33 @@ function* batches<T>(items: T[]): Generator<T[]> {
   for (let i = 0; i < items.length; i += MAX_RECEIPTS) yield items.slice(i, i + MAX_RECEIPTS);
 }
 
+/**
+ * Returns the receipts for each release request, by its delay. Delays differ slightly if handlers compute them from one due time.
+ * Such messages get the longest of their delays, so that none returns early.
+ */
+function groupPostponements(postponements: Postponement[]): Map<number, string[]> {
+  const groups = new Map<number, string[]>();
+  let longest = Infinity;
+  postponements.sort((a, b) => b.delay - a.delay);
+  for (const { receipt, delay } of postponements) {
+    if (longest - delay > Math.min(delay * POSTPONE_SLACK, MAX_POSTPONE_SLACK)) {
+      longest = delay;
+      groups.set(longest, []);
+    }
+    groups.get(longest)!.push(receipt);
+  }
+  return groups;
+}
+
 /** Extends claims until they are settled. A request that fails is only reported: the claim expires and the message returns. */
 export class Claims {
   readonly #held = new Set<Claim>();
   readonly #acks: string[] = [];
   #acksDueAt = Infinity;
   #ackTimer?: ReturnType<typeof setTimeout>;
+  readonly #postponements: Postponement[] = [];
+  #postponementsDueAt = Infinity;
+  #postponeTimer?: ReturnType<typeof setTimeout>;
   /** Each ack or release has its own controller, because Node.js warns about a signal with more than ten listeners. */
   readonly #settling = new Map<AbortController, Promise<unknown>>();
   #extending?: Promise<void>;
@@ -108,7 +137,19 @@ export class Claims {
     this.#ackTimer ??= setTimeout(() => this.#flushAcks(), ACK_LINGER);
   }
 
-  /** Releases a message that has failed or is postponed, and returns the error if that has not succeeded. */
+  /**
+   * Releases a postponed message. It usually only queues the release, so that the next handlers can start and share the request.
+   * It waits for the request if the message is due at once, or if later messages of its key must be released after it.
+   */
+  async postpone(claim: Claim, delay: number, hasFollowers: boolean): Promise<void> {
+    this.#held.delete(claim);
+    if (delay === 0 || hasFollowers) return void (await this.#sendPostponements([claim.entry.receipt], delay));
+    this.#postponements.push({ receipt: claim.entry.receipt, delay });
+    this.#postponementsDueAt = Math.min(this.#postponementsDueAt, performance.now() + POSTPONE_LINGER);
+    this.#postponeTimer ??= setTimeout(() => this.#flushPostponements(), POSTPONE_LINGER);
+  }
+
+  /** Releases a message that has failed, and returns the error if that has not succeeded. */
   tryRelease(claim: Claim, fields: ReleaseFields): Promise<unknown> {
     this.#held.delete(claim);
     return this.#settle("release", [claim.entry.receipt], fields);
@@ -121,9 +162,10 @@ export class Claims {
     await this.#settle("release", held.map(receiptOf), { delay, count_delivery: false });
   }
 
-  /** Sends the acks and extensions that are due, and cancels the handlers of expired claims. */
+  /** Sends the acks, postponements and extensions that are due, and cancels the handlers of expired claims. */
   maintain(now: number): void {
     if (now >= this.#acksDueAt) this.#flushAcks();
+    if (now >= this.#postponementsDueAt) this.#flushPostponements(); // handlers that block the event loop hold up the timer
     const expired = [...this.#held].filter((claim) => now >= claim.expiresAt);
     if (expired.length > 0) {
       const message = `the claims of ${expired.length} message(s) expired before they could be extended`;
@@ -153,6 +195,7 @@ export class Claims {
   /** Waits for the remaining acks and releases, and reports the messages that could not be settled. */
   async close(): Promise<void> {
     this.#flushAcks();
+    this.#flushPostponements();
     while (this.#settling.size > 0) await Promise.all(this.#settling.values());
     this.abort();
     const count = this.#unsettled.size + this.#held.size;
@@ -171,6 +214,17 @@ export class Claims {
 
   #flushAcks(): void {
     void this.#settle("ack", this.#takeAcks());
+  }
+
+  #flushPostponements(): void {
+    clearTimeout(this.#postponeTimer);
+    this.#postponeTimer = undefined;
+    this.#postponementsDueAt = Infinity;
+    for (const [delay, receipts] of groupPostponements(this.#postponements.splice(0))) void this.#sendPostponements(receipts, delay);
+  }
+
+  #sendPostponements(receipts: string[], delay: number): Promise<unknown> {
+    return this.#settle("release", receipts, { reason: REASON_POSTPONED, delay, count_delivery: false });
   }
 
   /** Acknowledges or releases messages, and returns the first error if there is one. */

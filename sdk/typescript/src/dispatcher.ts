@@ -255,7 +255,7 @@ export class Dispatcher<T> implements PoolMember {
       job.failedAt = performance.now();
       this.#changed.notify(); // the deadline of a stop starts now, and covers the release
       if (outcome === "skipped") await this.#claims.releaseUnhandled([claim]);
-      if (typeof outcome === "object" && !job.isAbandoned) await this.#processor.fail(claim, outcome.error);
+      if (typeof outcome === "object" && !job.isAbandoned) await this.#processor.fail(claim, outcome.error, group.claims.length > 0);
       // The later messages of the key must not overtake a message that will be redelivered.
       if (outcome !== "skipped") await this.#claims.releaseUnhandled(group.claims.splice(0));
     }

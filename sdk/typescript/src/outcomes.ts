@@ -9,7 +9,7 @@ const MAX_BACKOFF = 600;
 const JITTER_STEPS = 16;
 const MAX_REASON_BYTES = 256;
 /** Tells the server's diagnosis that the message has not failed. */
-const REASON_POSTPONED = "postponed by the handler";
+export const REASON_POSTPONED = "postponed by the handler";
 
 /** A handler throws this to have the message redelivered in `after` seconds, overriding the backoff. The limit is 12 hours. */
 export class Retry extends Error {

@@ -55,7 +55,7 @@ export class Processor<T> {
   }
 
   /** Releases a message whose handler has thrown, and reports the attempt unless the handler has postponed the message. */
-  async fail(claim: Claim, error: unknown): Promise<void> {
+  async fail(claim: Claim, error: unknown, hasFollowers = false): Promise<void> {
     if (error instanceof DownloadUnavailableError) {
       this.subscription.warn(error.cause);
       return this.claims.releaseUnhandled([claim], DOWNLOAD_RETRY_DELAY); // an outage must not dead-letter a good message
@@ -67,7 +67,7 @@ export class Processor<T> {
       this.#warnAbout(claim, "retry_delay_clamped", `will be retried after the limit of ${MAX_DELAY} s, not ${decision.requestedDelay} s`);
     }
     const { action, reason, delay, backoff } = decision;
-    if (action === "postpone") return void (await this.claims.tryRelease(claim, { reason, delay, count_delivery: false }));
+    if (action === "postpone") return this.claims.postpone(claim, delay ?? 0, hasFollowers);
     const stack_trace = (this.options.stack_traces ?? true) ? stackTraceOf(error) : undefined;
     if (action === "dead_letter") {
       const failure = await this.claims.tryRelease(claim, { reason, stack_trace, dead_letter: true });

@@ -1,6 +1,7 @@
 """A consumer's requests: claiming messages, and extending, acknowledging and releasing their claims."""
 
 import json
+import math
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
@@ -28,6 +29,8 @@ LOST_CODES = ("claim_lost", "message_not_found", "segment_not_found", "subscript
 # How long an ack waits for a claim to carry it: normally, and where the deployment announces that requests cost money.
 ACK_WAIT_BUSY, ACK_WAIT_METERED = 0.05, 0.5
 PARALLEL_RELEASES = 8
+# A postponement may be lengthened by this fraction of its delay, up to these seconds, so that it can share a request.
+POSTPONE_SLACK, MAX_POSTPONE_SLACK = 0.05, 1
 MAX_EXTEND_TICK = 5
 END_POLL_DELAYS, END_POLL_TIMEOUT = (0, 0.05, 0.1, 0.2, 0.4), 5
 Errors = dict[Delivery, SpillwayError]
@@ -237,9 +240,7 @@ class Claims:
         while not self._closed.is_set():
             self._release_wakeup.wait()
             self._is_sending_releases = True
-            groups: dict[Release, list[Delivery]] = {}
-            for delivery, release in take(self.releases, len(self.releases)):
-                groups.setdefault(release, []).append(delivery)
+            groups = group_releases(take(self.releases, len(self.releases)))
             unhandled = groups.pop(UNHANDLED, [])
             for chunk in chunks(list(groups.items()), PARALLEL_RELEASES):
                 requests = [start_thread(partial(self._send_release, *group)) for group in chunk]
@@ -327,6 +328,25 @@ class Claims:
                 else:
                     errors |= dict.fromkeys(chunk, failure)
         return errors
+
+
+def group_releases(entries: list[tuple[Delivery, Release]]) -> dict[Release, list[Delivery]]:
+    """Groups the releases that can share a request.
+
+    The delays of postponements differ slightly if handlers compute them from one due time. Such messages get the
+    longest of their delays, so that none returns early.
+    """
+    shared: dict[float | None, float] = {}
+    longest = math.inf
+    for delay in sorted({release.delay or 0 for _, release in entries if release.postponed}, reverse=True):
+        if longest - delay > min(delay * POSTPONE_SLACK, MAX_POSTPONE_SLACK):
+            longest = delay
+        shared[delay] = longest
+    groups: dict[Release, list[Delivery]] = {}
+    for delivery, release in entries:
+        key = release._replace(delay=shared[release.delay]) if release.postponed else release
+        groups.setdefault(key, []).append(delivery)
+    return groups
 
 
 def remaining_ttl(entry: Json, visibility_timeout: float) -> float:
