@@ -2,6 +2,7 @@ package cursors
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
@@ -76,7 +77,7 @@ func DueEntries(sub *record.Subscription, cur *record.Cursor, now queue.Millis) 
 	}
 	slices.SortFunc(due, func(a, b DueEntry) int {
 		return cmp.Or(
-			cmp.Compare(a.since/dueGranularity, b.since/dueGranularity),
+			cmp.Compare(b.windowsWaited(now), a.windowsWaited(now)),
 			cmp.Compare(a.Attempts, b.Attempts),
 			cmp.Compare(a.Ranges[0].Lo, b.Ranges[0].Lo),
 		)
@@ -87,6 +88,15 @@ func DueEntries(sub *record.Subscription, cur *record.Cursor, now queue.Millis) 
 		due = slices.Concat(others, slices.DeleteFunc(due, func(d DueEntry) bool { return !deferred(d) }))
 	}
 	return due, nextDue
+}
+
+// windowsWaited returns for how many windows of dueGranularity d has been due. They count back from now, because fixed ones
+// would make the order of two entries depend on the time of day.
+func (d *DueEntry) windowsWaited(now queue.Millis) queue.Millis {
+	if d.since <= unreachedMark { // a mark, not a time
+		return math.MaxInt64
+	}
+	return (now - d.since) / dueGranularity
 }
 
 // isolated reports whether d's messages must be kept apart from the others of the run that they were in. That does not

@@ -155,8 +155,9 @@ func (s *Service) createOnce(ctx context.Context, name string, config record.Top
 // initialSegments adds n segments to the Map of a new topic, and returns the ops that write them. For a fork, before
 // holds the parent's open segments, which become their predecessors.
 func (s *Service) initialSegments(m *Map, n int, before []*record.Segment) (ops []meta.Op) {
-	for _, r := range queue.Tile(n) {
-		seg := &record.Segment{Topic: m.ID(), ID: s.ids.Segment(), Range: r, Epoch: m.Topic.Epoch, Created: m.Topic.Created}
+	ids := record.NewSegmentIDs(s.ids, n)
+	for i, r := range queue.Tile(n) {
+		seg := &record.Segment{Topic: m.ID(), ID: ids[i], Range: r, Epoch: m.Topic.Epoch, Created: m.Topic.Created}
 		for _, p := range before {
 			if p.Range.Overlaps(r) {
 				seg.Predecessors = append(seg.Predecessors, p.ID)

@@ -30,8 +30,9 @@ func (s *Service) newChange(m *topics.Map, event *record.Event, parents []*recor
 	topic := m.Topic.Revised(now)
 	topic.Epoch++
 	c.put(meta.Put{Record: topic, If: meta.At(m.Version), Version: meta.NewVersion(s.IDs)})
-	for _, r := range ranges {
-		child := &record.Segment{Topic: m.ID(), ID: s.IDs.Segment(), Range: r, Epoch: topic.Epoch, Created: now}
+	ids := record.NewSegmentIDs(s.IDs, len(ranges))
+	for i, r := range ranges {
+		child := &record.Segment{Topic: m.ID(), ID: ids[i], Range: r, Epoch: topic.Epoch, Created: now}
 		for _, p := range parents {
 			if p.Range.Overlaps(r) {
 				child.Predecessors = append(child.Predecessors, p.ID)
