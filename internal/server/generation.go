@@ -98,7 +98,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished, Acknowledged: acknowledged,
 		Deduplicated: s.metrics.traffic.deduplicated, Dropped: s.metrics.drops.dropped,
 		Triggers: g.triggers.hooks(), Timers: timers, Background: rollInBackground,
-		OnlyProcess: !o.Profile.Shared, OnRollCall: onRollCall, Handovers: handovers,
+		OnlyProcess: !o.Profile.Shared, Repeatable: o.TestMode, OnRollCall: onRollCall, Handovers: handovers,
 		PromotionHeld: func(m *topics.Map) bool { return s.outboxesHold(g.sys, m) },
 		Files:         func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 		Wake: func() {

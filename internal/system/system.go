@@ -108,6 +108,8 @@ type Deps struct {
 	Relay notify.Relay
 	// OnlyProcess means that nothing else writes to the stores, so long polls and the topic cache can rely on this system's signals.
 	OnlyProcess bool
+	// Repeatable makes the same sequential requests give the same order of messages, for test mode. It needs OnlyProcess.
+	Repeatable bool
 	// Router, if not nil, passes the work of a segment to the server that owns it. System.ServeCall is the other end.
 	Router ownership.Router
 	// OnRollCall, if not nil, is called when the Relay delivers notify.KindRollCall. It must not block.
@@ -238,7 +240,7 @@ func New(d Deps) *System {
 		Log: log,
 	})
 	delayDeps := delay.Deps{
-		Meta: d.Meta, Blob: d.Blob, Log: log, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Hub: s.Hub, Held: d.PromotionHeld,
+		Meta: d.Meta, Blob: d.Blob, Log: log, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Hub: s.Hub, Held: d.PromotionHeld, Repeatable: d.Repeatable,
 	}
 	if d.Profile.ProcessPerRequest {
 		delayDeps.LeaseBacklog, delayDeps.Background = true, d.Background
@@ -250,7 +252,7 @@ func New(d Deps) *System {
 		MaxInlineBytes: d.MaxInlineBytes, MaxCursorBytes: d.MaxCursorBytes, CommitInterval: d.Profile.commitInterval,
 		Dropped: d.Dropped, Locker: d.Locker, RecordCache: d.RecordCache, SaveRoundTrips: d.Profile.SaveRoundTrips,
 		SaveWriteUnits: d.Profile.SaveWriteUnits, SeparateTokenWrites: d.Profile.ProcessPerRequest,
-		Handoff: d.Profile.Handoff, Router: d.Router, Presence: s.Presence, Reverts: d.Reverts,
+		Handoff: d.Profile.Handoff, Router: d.Router, Presence: s.Presence, Reverts: d.Reverts, Repeatable: d.Repeatable,
 	})
 	views, cursors, mover := s.Consume.Views, s.Consume.Cursors, s.Consume.Mover
 	s.LogRead = logread.New(logread.Deps{
@@ -281,6 +283,7 @@ func New(d Deps) *System {
 		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced, Acknowledged: d.Acknowledged, Disk: d.Disk, Payloads: payloads, Logger: d.Logger,
 		CommitInterval: d.Profile.commitInterval, NoGroupCommit: d.Profile.noGroupCommit, GroupPayload: d.Profile.GroupPayload,
 		SaveWriteUnits: d.Profile.SaveWriteUnits, CacheWrites: d.Profile.CacheWrites, Router: d.Router, Quota: s.Quota,
+		Repeatable: d.Repeatable,
 	})
 	if s.Consume.Handoff {
 		s.Produce.Handoff, s.Produce.HandoffInTransaction = s.Consume.Handoffs.ApplyAppend, s.Consume.Handoffs.TransactAppends

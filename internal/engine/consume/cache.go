@@ -23,6 +23,8 @@ type cursorCache struct {
 	emptyAt lru.Cache[cursorID, queue.Millis]
 	// remoteWrites holds the time at which another process last reported a write to each topic.
 	remoteWrites lru.Cache[queue.TopicID, time.Time]
+	// turns counts the turns of each choice, with Deps.Repeatable.
+	turns lru.Cache[turnKey, int]
 }
 
 func newCursorCache() *cursorCache {
@@ -32,7 +34,8 @@ func newCursorCache() *cursorCache {
 	behind := lru.New[cursorID, struct{}](logview.MaxCacheEntries)
 	emptyAt := lru.New[cursorID, queue.Millis](logview.MaxCacheEntries)
 	remoteWrites := lru.New[queue.TopicID, time.Time](logview.MaxCacheEntries)
-	return &cursorCache{leafEnds, leafCounts, leavesFirst, behind, emptyAt, remoteWrites}
+	turns := lru.New[turnKey, int](logview.MaxCacheEntries)
+	return &cursorCache{leafEnds, leafCounts, leavesFirst, behind, emptyAt, remoteWrites, turns}
 }
 
 // raiseLeafEnd records a cursor's Leaves.End, and returns the highest value known.

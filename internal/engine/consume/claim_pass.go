@@ -174,6 +174,8 @@ type claimPass struct {
 	takenOver map[queue.ClaimID]bool
 	// isolationBySegment keeps the state of each segment, because a pass can claim from the same segment twice.
 	isolationBySegment map[queue.SegmentID]cursors.IsolationState
+	// turns are those that the pass has used; see choose.
+	turns map[turnKey]int
 	// signaled is set if a signal of the topic started the pass, and waited once the pass has waited in the queue of a
 	// paced cursor.
 	signaled, waited bool
@@ -207,6 +209,9 @@ func (c *claimPass) accept(p *plan) {
 	c.charge(p)
 	c.chargeLookahead(p)
 	c.claims = append(c.claims, p.claims...)
+	if len(p.claims) > 0 {
+		c.advanceTurns()
+	}
 	for _, expired := range p.update.Drop {
 		if c.takenOver == nil {
 			c.takenOver = make(map[queue.ClaimID]bool)

@@ -89,12 +89,11 @@ func (p *plan) selectOldest(ctx context.Context) error {
 }
 
 // scanWithReserve selects messages so that redeliveries leave half of the response to new messages. Each kind can use
-// what the other leaves, so neither a flood of failures nor a flood of new messages starves the other. For an odd
-// number of messages, such as one, a random choice decides which kind gets the last one.
+// what the other leaves, so neither a flood of failures nor a flood of new messages starves the other.
 func (p *plan) scanWithReserve(ctx context.Context) (*cursors.Scanner, error) {
 	var o scanOptions
 	if p.hasNew {
-		o.reservedMessages = min((p.MessagesLeft+p.s.random(2))/2, p.view.CountFrom(p.cur.Next))
+		o.reservedMessages = min(p.pass.share(choiceRetryOrNew, p.seg.ID, p.MessagesLeft, len(p.due) > 0), p.view.CountFrom(p.cur.Next))
 		o.reservedBytes = p.BytesLeft / 2
 	}
 	sc, err := p.scan(ctx, o)

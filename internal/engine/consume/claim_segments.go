@@ -131,7 +131,7 @@ func (c *claimPass) startSegment(segs []*record.Segment) int {
 		randomOneIn = 2
 	}
 	preferred := c.s.preferredSegments(segs)
-	if (c.acks != nil || len(preferred) > 0) && c.s.random(randomOneIn) > 0 {
+	if (c.acks != nil || len(preferred) > 0) && c.choose(choiceAckedSegment, "", randomOneIn) > 0 {
 		acked := slices.IndexFunc(segs, func(seg *record.Segment) bool { return c.acks != nil && seg.ID == c.acks.receipts[0].Segment })
 		switch {
 		case len(preferred) > 0 && !slices.Contains(preferred, acked):
@@ -140,7 +140,7 @@ func (c *claimPass) startSegment(segs []*record.Segment) int {
 			return acked
 		}
 	}
-	return c.s.random(len(segs))
+	return c.choose(choiceSegment, "", len(segs))
 }
 
 // preferredSegments returns the indexes of this server's share of a spread topic.

@@ -82,7 +82,7 @@ type Deps struct {
 	// body is delivered by reference. 0 means queue.MaxClaimBytes.
 	MaxInlineBytes int64
 	// MaxCursorBytes is the approximate size above which a cursor record is split. 0 means one DynamoDB write unit,
-	// or four with a CommitInterval.
+	// or four with a CommitInterval, or repeatableCursorBytes.
 	MaxCursorBytes int
 	// CommitInterval is the shortest time between two updates of a cursor while three or more claims and acks overlap
 	// and its consumers keep up. 0 means that no request waits for others.
@@ -96,6 +96,9 @@ type Deps struct {
 	SaveWriteUnits bool
 	// SeparateTokenWrites takes the tokens of rate limits after a claim's update, instead of in one transaction with it.
 	SeparateTokenWrites bool
+	// Repeatable makes competing messages take turns instead of choosing at random (claim_turns.go). It is fair only if one
+	// process serves all claims.
+	Repeatable bool
 	// Router, unless nil, passes claims and acks to the server that owns their topic.
 	Router ownership.Router
 	// Reverts, unless nil, receives the reverts that a request could not finish. Its owner must run it. Without a queue,
@@ -168,6 +171,9 @@ type process struct {
 // New returns a Service.
 func New(d Deps) *Service {
 	d.MaxInlineBytes = cmp.Or(d.MaxInlineBytes, queue.MaxClaimBytes)
+	if d.Repeatable {
+		d.MaxCursorBytes = cmp.Or(d.MaxCursorBytes, repeatableCursorBytes)
+	}
 	if d.CommitInterval > 0 {
 		d.MaxCursorBytes = cmp.Or(d.MaxCursorBytes, pacedCursorBytes)
 	}

@@ -167,6 +167,15 @@ func (s *Service) markRemoved(loc Location) meta.Op {
 // ClockSlack is an upper bound of the difference between the clocks of two processes.
 const ClockSlack = 10 * time.Second
 
+func (s *Service) editedEntryID() queue.EntryID {
+	if !s.Repeatable {
+		return s.IDs.Entry()
+	}
+	id := record.SequentialEntryID(s.Clock.Millis(), 0, s.IDs.Nonce())
+	time.Sleep(time.Millisecond) // the next request's entries must have a later time
+	return id
+}
+
 // editedEntry returns the entry that an edit moves a message to. It stores large new bytes in the blob store. Small
 // ones are returned as a payload, to be written with the entry.
 func (s *Service) editedEntry(
@@ -174,7 +183,7 @@ func (s *Service) editedEntry(
 ) (*record.Delayed, *record.Payload, error) {
 	i := int(loc.index)
 	next := &record.Delayed{
-		Topic: loc.entry.Topic, Visible: loc.entry.Visible, ID: s.IDs.Entry(),
+		Topic: loc.entry.Topic, Visible: loc.entry.Visible, ID: s.editedEntryID(),
 		Ref: refOf(loc.entry, i, 1), Slots: []queue.Slot{loc.entry.Slots[i]}, Home: &id, Purges: loc.entry.Purges,
 		Advisory: loc.entry.Advisory,
 	}

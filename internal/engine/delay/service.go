@@ -52,6 +52,8 @@ type Deps struct {
 	Hub    *notify.Hub
 	// LeaseBacklog lets only one process at a time promote a topic's backlog (lease.go).
 	LeaseBacklog bool
+	// Repeatable promotes edited messages with equal times in the order of the edits, as produce.Deps.Repeatable does for sends.
+	Repeatable bool
 	// Background runs work after the response, in a process that cannot run PromoteRemaining.
 	Background func(work func())
 	// Held, unless nil, reports whether a topic's due messages must wait, because cancellations may be on their way.

@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"math"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -36,6 +37,9 @@ func (w delayedWriter) announce(ctx context.Context) error {
 	if w.Clock.Millis() > w.deadline {
 		// The process has stalled since the object was stored, so the orphan sweep may have deleted it.
 		return errTookTooLong(w.topic.Name)
+	}
+	if w.Repeatable {
+		time.Sleep(time.Millisecond) // the IDs of the next request's entries must have a later time
 	}
 	if err := w.readLevelForUploads(ctx); err != nil {
 		return err
@@ -180,6 +184,9 @@ func (w delayedWriter) newEntries(from, to int) []meta.Op {
 // entryID returns the id of the n-th entry. It is derived from the nonce if other attempts or dedup records refer to
 // it, and is random otherwise.
 func (w delayedWriter) entryID(n int) queue.EntryID {
+	if w.Repeatable {
+		return record.SequentialEntryID(w.plan.created, n, w.plan.refID(n))
+	}
 	if w.plan.hasFixedTimes {
 		return w.orderedEntryID(n)
 	}

@@ -140,7 +140,7 @@ func isSmallAppend(a *attempt, p *plan) bool {
 	if a.CommitInterval > 0 || a.req.forwarded != nil {
 		limit = maxPacedMemberBytes
 	}
-	return !a.NoGroupCommit && len(p.object) <= limit && len(p.batches) == 1 && !p.batches[0].uploaded && p.isWhole(p.immediate) &&
+	return !a.NoGroupCommit && !a.Repeatable && len(p.object) <= limit && len(p.batches) == 1 && !p.batches[0].uploaded && p.isWhole(p.immediate) &&
 		!a.req.conditional()
 }
 

@@ -53,6 +53,9 @@ func (p planner) addMessages(messages []Message) error {
 	if !p.idempotent && !p.req.conditional() && p.req.batchNonce == [16]byte{} {
 		keylessSlot = p.preferredSlot(keylessSlot)
 	}
+	if p.Repeatable && !p.req.conditional() {
+		keylessSlot = slotOfContent(messages)
+	}
 	for i := range messages {
 		if len(p.only) > 0 && !p.only[i] {
 			continue
@@ -94,8 +97,10 @@ func (p planner) addMessages(messages []Message) error {
 	})
 	enc := batch.NewEncoder(batch.Options{})
 	for _, t := range timings {
-		if err := p.encodeBatch(enc, records, byTiming[t], t.visible); err != nil {
-			return err
+		for _, positions := range p.splitInRequestOrder(records, byTiming[t]) {
+			if err := p.encodeBatch(enc, records, positions, t.visible); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
@@ -317,10 +322,13 @@ func (p planner) addBatch(data []byte) error {
 	if f := p.req.forwarded; f != nil && f.Dedup == nil { // the sender has applied both when it encoded the batch
 		applyRule, maxBodyBytes = false, batch.MaxBodyBytes
 	}
-	if applyRule && anyKeyless(index) || slices.Contains(p.only, false) {
+	if applyRule && anyKeyless(index) || p.Repeatable && mixesKeyless(index) || slices.Contains(p.only, false) {
 		messages, err := decodeMessages(data)
 		if err != nil {
 			return err
+		}
+		if p.Repeatable {
+			p.moveKeylessToFront(messages)
 		}
 		return p.addMessages(messages)
 	}

@@ -104,8 +104,11 @@ func (s *Service) prepare(ctx context.Context, topic *topics.Map, req request) (
 	if err := p.firstError(); err != nil {
 		return nil, err
 	}
-	if hasUnorderedEntries(p) {
+	if !s.Repeatable && hasUnorderedEntries(p) {
 		return nil, queue.TooLarge("delayed entries", 1, int64(len(p.delayed)))
+	}
+	if a.exceedsOneCommit(p) {
+		return nil, queue.TooLarge("refs", queue.MaxCommitRefs, int64(len(p.immediate)))
 	}
 	if req.deadLetterHeaders != nil {
 		p.hasDedupIDs = false

@@ -95,6 +95,9 @@ type Deps struct {
 	// NoGroupCommit makes each request commit alone. It is for models in which one process stands for many Lambda
 	// functions, which each serve one request at a time.
 	NoGroupCommit bool
+	// Repeatable stores sequential requests, and the messages of each, in their order, without any random choice. It costs
+	// refs and time (repeatable.go), and implies NoGroupCommit.
+	Repeatable bool
 	// Handoff, unless nil, makes the first attempt of a commit that goes to a single segment. It may add the claim of a
 	// waiting consumer to the write.
 	Handoff segment.ApplyFunc
