@@ -65,7 +65,8 @@ type Config struct {
 	Pprof http.Handler
 	// TestMode keeps all data in memory, and enables Server.Reset, which calls Prepare again. It implies SQSNoCooldown,
 	// lets triggers reach loopback addresses, makes Publish wait for the subscribed queues, and serves the health and
-	// reset paths of emulators. The Options must have no stores.
+	// reset paths of emulators. It makes the order of messages repeatable, accepts mail and SMS subscribers, and never
+	// calls AWS (see TestModeTriggers). The Options must have no stores.
 	TestMode bool
 	// SQSNoCooldown is passed on as sqsapi.Deps.NoCooldown.
 	SQSNoCooldown bool

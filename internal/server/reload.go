@@ -26,6 +26,7 @@ func (g *generation) installAPI(o *Options, cert *certificate) {
 		OtherAccounts: sqsapi.StrictAccount(o.AWSStrictAccount),
 	})
 	sns.AwaitQueues, sns.DispatchersStopped = o.TestMode, g.triggers.lifetime.Done()
+	sns.AcceptUndeliverable = o.TestMode
 	d.SQS = sns
 	d.Setup = o.setup()
 	d.Pprof = o.pprofHandler(g.lifetime)

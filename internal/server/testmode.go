@@ -11,10 +11,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/aws/invoke"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -97,15 +99,28 @@ func (o *Options) enterTestMode() error {
 	}
 	o.Bind = bindMemory
 	o.SQSNoCooldown = true
-	o.Triggers.Allow = WithLoopback(o.Triggers.Allow)
+	o.Triggers = TestModeTriggers(o.Triggers)
 	o.Triggers.StopGrace = cmp.Or(o.Triggers.StopGrace, testStopGrace)
 	o.Logger.Warn("test mode: nothing is durable; all data is in memory, and is lost at a reset and when the server stops")
 	return nil
 }
 
-// WithLoopback returns the networks that webhooks may reach in test mode, given those of the settings.
-func WithLoopback(allowed []netip.Prefix) []netip.Prefix {
-	return slices.Concat(allowed, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128")})
+// TestModeTriggers returns what triggers may call in test mode, given the settings: also loopback addresses, but functions
+// only at an explicit endpoint, and with dummy credentials.
+func TestModeTriggers(o target.Options) target.Options {
+	o.Allow = slices.Concat(o.Allow, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128")})
+	configured := o.Lambda
+	o.Lambda = func() (*invoke.Client, error) {
+		if configured == nil {
+			return nil, invoke.ErrNoEndpoint
+		}
+		client, err := configured()
+		if err != nil {
+			return nil, err
+		}
+		return invoke.ForEmulator(client)
+	}
+	return o
 }
 
 // bindMemory returns new, empty stores.

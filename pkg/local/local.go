@@ -83,7 +83,9 @@ type Options struct {
 	// TestMode runs a server for tests, on which nothing is durable. It keeps all data in memory, and Server.Reset discards
 	// the data and calls Prepare again. It implies SQSNoCooldown, lets triggers and SNS subscribers have loopback
 	// addresses, makes SNS's Publish return after its messages are in the subscribed queues, and serves the health and
-	// reset paths of emulators. Dir is not used, but must be missing or empty.
+	// reset paths of emulators. The same sequential requests give the same order of messages. Mail and SMS subscribers are
+	// accepted, and get nothing. Functions are invoked only if the client of Triggers.Lambda has an endpoint, and with dummy
+	// credentials instead of the client's. Dir is not used, but must be missing or empty.
 	TestMode bool
 	// SQSNoCooldown lifts the 60 seconds that SQS requires between two purges, and between deleting and creating a
 	// queue.

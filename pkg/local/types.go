@@ -84,7 +84,7 @@ type (
 	LambdaClient = invoke.Client
 )
 
-// NewLambdaClient returns a client for TriggerOptions.Lambda. An empty endpoint means the region's.
+// NewLambdaClient returns a client for TriggerOptions.Lambda. An empty endpoint means the region's, which test mode refuses.
 func NewLambdaClient(config aws.Config, endpoint string) *LambdaClient {
 	return invoke.New(config, endpoint)
 }

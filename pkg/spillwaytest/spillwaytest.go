@@ -39,7 +39,8 @@ func Start(t testing.TB, create ...string) *Server {
 }
 
 // StartInTestMode is like Start, with local.Options.TestMode. The data is in memory, subscribers may have loopback addresses,
-// and SNS's Publish returns after its messages are in the subscribed queues.
+// and SNS's Publish returns after its messages are in the subscribed queues. The same sequential requests give the same order
+// of messages. Lambda functions are refused; to invoke them at an emulator, use package local.
 func StartInTestMode(t testing.TB, create ...string) *Server {
 	t.Helper()
 	return start(t, local.Options{TestMode: true}, create)

@@ -47,6 +47,23 @@ func New(config aws.Config, endpoint string) *Client {
 	return &Client{config: config, endpoint: strings.TrimSuffix(endpoint, "/"), signer: v4.NewSigner()}
 }
 
+// ErrNoEndpoint means that a client would call AWS, and not an emulator.
+var ErrNoEndpoint = errors.New("no endpoint is configured for Lambda")
+
+// ForEmulator returns a copy of c that signs with dummy credentials, and never asks for those of c, whose lookup can call
+// AWS. It returns ErrNoEndpoint if c is nil or has no endpoint.
+func ForEmulator(c *Client) (*Client, error) {
+	if c == nil || c.endpoint == "" {
+		return nil, ErrNoEndpoint
+	}
+	isolated := *c
+	isolated.config.Region = cmp.Or(c.config.Region, "us-east-1")
+	isolated.config.Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+		return aws.Credentials{AccessKeyID: "test", SecretAccessKey: "test"}, nil
+	})
+	return &isolated, nil
+}
+
 // Endpoint returns the emulator URL set in the environment, or "".
 func Endpoint(getenv func(string) string) string {
 	return cmp.Or(getenv("AWS_ENDPOINT_URL_LAMBDA"), getenv("AWS_ENDPOINT_URL"))

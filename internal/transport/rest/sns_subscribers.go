@@ -16,10 +16,10 @@ func (c *requestContext) snsSubscriber(topic string, s *record.SNSSubscription, 
 	out := &wire.SNSSubscriber{
 		Protocol: s.Protocol, Endpoint: redactedValue, PendingConfirmation: pending, RawMessageDelivery: s.RawMessageDelivery,
 	}
-	switch s.Protocol {
-	case "sqs":
+	switch {
+	case s.Protocol == "sqs":
 		out.Endpoint = c.queueInARN(s.Endpoint)
-	case "lambda":
+	case s.Protocol == "lambda", s.IsUndeliverable():
 		out.Endpoint = s.Endpoint
 	default:
 		if u, err := url.Parse(s.Endpoint); err == nil {

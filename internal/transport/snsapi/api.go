@@ -28,6 +28,8 @@ type API struct {
 	// AwaitQueues makes a publish wait until its messages are in the subscribed queues, or DispatchersStopped is closed.
 	AwaitQueues        bool
 	DispatchersStopped <-chan struct{}
+	// AcceptUndeliverable accepts subscribers such as mail addresses, whose messages are discarded.
+	AcceptUndeliverable bool
 
 	actions map[string]*action
 	schema  awsapi.Schema

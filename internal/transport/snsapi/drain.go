@@ -80,7 +80,7 @@ func (c *request) drain(m *topics.Map, subs []*record.Subscription) ([]remainder
 }
 
 func (c *request) drainOne(m *topics.Map, sub *record.Subscription, deadline time.Time, wake func()) (uint64, error) {
-	if sub.Trigger.PendingConfirmation() { // it would discard its messages
+	if sub.Trigger.PendingConfirmation() || sub.Trigger.SNS.IsUndeliverable() { // it would discard its messages
 		return 0, nil
 	}
 	ends := make(map[queue.SegmentID]queue.Offset) // later messages do not prolong the wait

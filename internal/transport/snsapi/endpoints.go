@@ -2,6 +2,7 @@ package snsapi
 
 import (
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -11,6 +12,38 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
+
+var (
+	mailAddress = regexp.MustCompile(`^[^@\s]+@[^@\s]+$`)
+	phoneNumber = regexp.MustCompile(`^\+?\d+([-./]\d+)*$`)
+)
+
+// validateEndpoint validates the protocol and the endpoint of Subscribe.
+func (c *request) validateEndpoint(m *topics.Map, s *record.SNSSubscription) error {
+	switch {
+	case !c.AcceptUndeliverable || !s.IsUndeliverable():
+		return checkEndpoint(isFIFO(m), s.Protocol, s.Endpoint)
+	case isFIFO(m):
+		return invalid("Invalid protocol type: %s", s.Protocol)
+	case !sqsmsg.IsText([]byte(s.Endpoint)):
+		return invalid("Endpoint")
+	}
+	switch s.Protocol {
+	case "email", "email-json":
+		if !mailAddress.MatchString(s.Endpoint) {
+			return invalid("Email address")
+		}
+	case "sms":
+		if !phoneNumber.MatchString(s.Endpoint) {
+			return invalid("Invalid SMS endpoint: %s", s.Endpoint)
+		}
+	default:
+		if !strings.HasPrefix(s.Endpoint, "arn:") {
+			return invalid("Endpoint Reason: must be an ARN")
+		}
+	}
+	return nil
+}
 
 func checkEndpoint(fifoTopic bool, protocol, endpoint string) error {
 	switch protocol {
@@ -40,7 +73,8 @@ func checkEndpoint(fifoTopic bool, protocol, endpoint string) error {
 			return invalid("Endpoint")
 		}
 		return nil
-	case "email", "email-json", "sms", "application", "firehose":
+	}
+	if s := (record.SNSSubscription{Protocol: protocol}); s.IsUndeliverable() {
 		return invalid("Protocol Reason: Spillway does not support the protocol %s; use sqs, lambda, http or https", protocol)
 	}
 	return invalid("Amazon SNS does not support this protocol string: %s", protocol)
@@ -64,10 +98,10 @@ func (c *request) authorizeDestinations(s *record.SNSSubscription) error {
 			return err
 		}
 	}
-	switch s.Protocol {
-	case protocolSQS:
+	switch {
+	case s.Protocol == protocolSQS, s.IsUndeliverable():
 		return nil
-	case protocolLambda:
+	case s.Protocol == protocolLambda:
 		return c.token.AuthorizeFunction(s.Endpoint)
 	}
 	return c.token.AuthorizeWebhook(s.Endpoint)
@@ -79,13 +113,13 @@ func queuesOf(s *record.SNSSubscription) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
 }
 
-// visibleEndpoint returns an ARN or a URL as the caller may see it. The path and query of a URL often contain a
+// visibleEndpoint returns an endpoint as the caller may see it. The path and query of a URL often contain a
 // secret, so only the admins of the topic see them.
 func (c *request) visibleEndpoint(m *topics.Map, endpoint string) string {
 	if name := nameInARN("sqs", endpoint); name != "" {
 		return strings.TrimSuffix(endpoint, name) + topics.CallerOf(c.ctx).Visible.Redact(name)
 	}
-	if awsarn.IsFunction(endpoint) {
+	if !strings.HasPrefix(endpoint, "http://") && !strings.HasPrefix(endpoint, "https://") {
 		return endpoint
 	}
 	if u, err := url.Parse(endpoint); err == nil && c.token.Authorize(m.Name) != nil {

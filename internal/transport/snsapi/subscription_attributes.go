@@ -130,8 +130,8 @@ func setSubscriptionAttributes(s *record.SNSSubscription, given map[string]strin
 			return err
 		}
 	}
-	if s.RawMessageDelivery && s.Protocol == protocolLambda {
-		return invalid("Delivery protocol [lambda] does not support raw message delivery.")
+	if s.RawMessageDelivery && (s.Protocol == protocolLambda || s.IsUndeliverable() && s.Protocol != "firehose") {
+		return invalid("Delivery protocol [%s] does not support raw message delivery.", s.Protocol)
 	}
 	if _, err := snspolicy.Parse(s.DeliveryPolicy, s.RawMessageDelivery); err != nil {
 		return invalid("DeliveryPolicy: %s", err.Error())

@@ -3,6 +3,7 @@ package snsapi
 import (
 	"cmp"
 	"errors"
+	"log/slog"
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -10,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -28,7 +30,7 @@ func (c *request) subscribe() error {
 	if m, err = c.applyDeclaration(m, &want); err != nil {
 		return err
 	}
-	if err := checkEndpoint(isFIFO(m), want.Protocol, want.Endpoint); err != nil {
+	if err := c.validateEndpoint(m, &want); err != nil {
 		return err
 	}
 	if err := setSubscriptionAttributes(&want, c.in.Attributes); err != nil {
@@ -57,6 +59,11 @@ func (c *request) subscribe() error {
 	if err := c.announce(m, sub); err != nil {
 		return err
 	}
+	if want.IsUndeliverable() {
+		message := "test mode accepts subscribers with the protocol " + want.Protocol + ", but delivers nothing to them"
+		c.log(slog.LevelWarn, message, m, sub.Name)
+		c.x.Writer.Header().Set(wire.HeaderWarning, message)
+	}
 	return c.finishSubscribe(m, sub)
 }
 
@@ -64,7 +71,7 @@ func (c *request) subscribe() error {
 // and account of a queue, which would otherwise receive each message twice, and a URL's password, which it would expose to
 // guessing.
 func SubscriptionName(protocol, endpoint string) string {
-	subscriber := cmp.Or(nameInARN("sqs", endpoint), hidePassword(endpoint))
+	subscriber := cmp.Or(nameInARN("sqs", endpoint), hidePassword(endpoint), endpoint)
 	return string(sqsmsg.Identity{Source: protocol + " " + subscriber}.AppendMessageID(nil))
 }
 

@@ -48,6 +48,10 @@ func (t *Targets) openFunction(name string) (*function, error) {
 		return nil, queue.Invalid("function", nil, "this server has no access to AWS")
 	}
 	lambda, err := t.o.Lambda()
+	if errors.Is(err, invoke.ErrNoEndpoint) {
+		return nil, queue.Invalid("function", nil, "cannot be invoked, because test mode never calls AWS. Start the server with the URL of "+
+			"a Lambda emulator in AWS_ENDPOINT_URL_LAMBDA, or in Go with a client for that URL in local.Options.Triggers.Lambda")
+	}
 	if err != nil {
 		return nil, queue.Invalid("function", nil, "this server has no access to AWS: %v", err)
 	}

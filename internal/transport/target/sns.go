@@ -63,11 +63,22 @@ func (t *Targets) subscriber(c record.SNSSubscription) (_ trigger.Target, err er
 	if c.Protocol == "lambda" {
 		return t.functionSubscriber(s)
 	}
+	if c.IsUndeliverable() {
+		return discardingSubscriber{}, nil
+	}
 	name := awsarn.QueueName(c.Endpoint)
 	if name == "" {
 		return nil, queue.Invalid("Endpoint", nil, "must be a queue's ARN")
 	}
 	return &queueSubscriber{s, name}, nil
+}
+
+// discardingSubscriber stands for a mail address or a phone in test mode.
+type discardingSubscriber struct{}
+
+// Deliver implements trigger.Target.
+func (discardingSubscriber) Deliver(context.Context, trigger.Batch) trigger.Result {
+	return trigger.Result{NoneDelivered: true}
 }
 
 // Accepts implements trigger.Filter.

@@ -31,7 +31,8 @@ func (t *Topic) ServesSNS() bool {
 // SNSSubscription is the target of a trigger that the SNS API has created. It has no maps or slices, because configs are
 // compared with ==.
 type SNSSubscription struct {
-	// Protocol is "sqs", "lambda", "http" or "https". Endpoint is an ARN, or a URL that may contain a password.
+	// Protocol is "sqs", "lambda", "http" or "https"; see also IsUndeliverable. Endpoint is an ARN, or a URL that may
+	// contain a password.
 	Protocol string `json:"protocol"`
 	Endpoint string `json:"endpoint"`
 	// TopicARN and BaseURL are the topic and the server's public address as notifications name them. They are stored
@@ -53,3 +54,12 @@ type SNSSubscription struct {
 
 // IsHTTP reports whether the endpoint is a URL.
 func (s *SNSSubscription) IsHTTP() bool { return s.Protocol == "http" || s.Protocol == "https" }
+
+// IsUndeliverable reports whether Spillway cannot deliver with the protocol. Only test mode accepts such a subscription.
+func (s *SNSSubscription) IsUndeliverable() bool {
+	switch s.Protocol {
+	case "email", "email-json", "sms", "application", "firehose":
+		return true
+	}
+	return false
+}

@@ -171,7 +171,7 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 		return err
 	}
 	if o.TestMode { // checks and reloads validate targets without the server
-		o.Triggers.Allow = server.WithLoopback(o.Triggers.Allow)
+		o.Triggers = server.TestModeTriggers(o.Triggers)
 	}
 	o.Tokens, cfg.tokenFiles, err = reconcile.ReadTokens(env.FlagEnvironment(), f.sections["tokens"], global.Token, "--token-file or "+app.EnvToken)
 	if err != nil {
@@ -324,8 +324,12 @@ func (f *targetFlags) options(ctx context.Context, env *app.Env, serving *Server
 		region = serving.Shared.Bucket.Region
 	}
 	o.Lambda = sync.OnceValues(func() (*invoke.Client, error) {
+		getenv := func(name string) string { return app.Getenv(env.LookupEnv, name) }
+		if serving.TestMode {
+			return emulatorClient(getenv), nil
+		}
 		config, err := cloud.Load(ctx, region)
-		return invoke.New(config, invoke.Endpoint(func(name string) string { return app.Getenv(env.LookupEnv, name) })), err
+		return invoke.New(config, invoke.Endpoint(getenv)), err
 	})
 	return o, nil
 }
