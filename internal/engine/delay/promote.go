@@ -90,6 +90,7 @@ func (p *promotion) run(ctx context.Context) error {
 			p.next = p.service.Clock.Millis().Add(heldRetryDelay)
 			return nil
 		}
+		p.recordExpired(ctx, found.due)
 		before := p.promoted
 		switch err := p.promoteEntries(ctx, found.due); {
 		case errors.Is(err, errReread):
@@ -213,6 +214,20 @@ func (p *promotion) selectDue(items []meta.Item) (due []*dueEntry, next queue.Mi
 
 func corrupt(key meta.Key, message string) error {
 	return &queue.Error{Op: "promote", Subject: key.String(), Kind: queue.KindCorrupt, Message: message}
+}
+
+// recordExpired notes in the topic how many of the due messages have expired, so that the diagnosis reports their loss. It
+// runs before they are dropped, so that a crash cannot hide it. An error must not hold back the other messages.
+func (p *promotion) recordExpired(ctx context.Context, due []*dueEntry) {
+	expired := 0
+	for _, d := range due {
+		if d.entry.Ref.Expired(p.now) && !p.topic.Topic.Purged(d.entry) {
+			expired += len(d.entry.Slots) - len(d.entry.Removed)
+		}
+	}
+	if expired > 0 {
+		_ = p.service.Topics.NoteExpiredDelayed(ctx, p.topic, uint64(expired))
+	}
 }
 
 // promoteEntries promotes due entries, one chunk at a time.

@@ -61,7 +61,8 @@ func (l Loss) recent(now queue.Millis) uint64 {
 
 // HasRecentLoss reports whether a problem reports dropped or expired messages, whether or not that loss has ended.
 func (f *Facts) HasRecentLoss() bool {
-	return f.Loss.recent(f.Now)+f.TriggerLoss.recent(f.Now)+diagnosis{Facts: f}.expired().Messages > 0
+	d := diagnosis{Facts: f}
+	return f.Loss.recent(f.Now)+f.TriggerLoss.recent(f.Now)+d.expired().Messages+d.expiredDelayed().Messages > 0
 }
 
 func (d diagnosis) dropped() *wire.Problem {
@@ -70,7 +71,7 @@ func (d diagnosis) dropped() *wire.Problem {
 	if byRetention != nil && byTrigger != nil && d.canReplay() {
 		byRetention.Action += " If you have not recovered the undeliverable messages yet, fix the endpoint and run: " + d.replayCommand()
 	}
-	return combine(byRetention, byTrigger)
+	return combine(combine(byRetention, byTrigger), d.droppedWhileDelayed())
 }
 
 // combine merges two problems of one code, which may be nil, because metrics and dismissals identify a problem by its code.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // expiryCodes are the symptoms that keep messages from being delivered at all, best first.
@@ -49,4 +50,49 @@ func (d diagnosis) expiring() *harm {
 	h.fallback.Action += fmt.Sprintf(" A longer time to live gives new messages more time. This problem is shown for %s after the last expiry.",
 		FormatDuration(record.RememberExpiryFor))
 	return h
+}
+
+// expiredDelayed returns the topic's loss of delayed messages, if it concerns the subscription.
+func (d diagnosis) expiredDelayed() record.ExpiredDelayed {
+	x := d.Topic.ExpiredDelayed(d.Now)
+	if x.Last <= max(d.unlessFuture(d.expiryDismissed), d.unlessFuture(d.Subscription.Created)) {
+		return record.ExpiredDelayed{}
+	}
+	return x
+}
+
+// droppedWhileDelayed finds messages whose time to live ended before they became visible.
+func (d diagnosis) droppedWhileDelayed() *wire.Problem {
+	x := d.expiredDelayed()
+	if x.Messages == 0 {
+		return nil
+	}
+	p := ExpiredDelayedProblem(d.Topic, d.topic, d.Now)
+	p.Severity = d.lossSeverity(x.Since, x.Last, d.LastClaim)
+	p.Action += " You can dismiss it earlier."
+	if p.Command == "" {
+		p.Command = commandLine("subscription dismiss", []string{d.topic, d.Subscription.Name, wire.ProblemDropped})
+	}
+	return p
+}
+
+// ExpiredDelayedProblem returns the problem of a topic whose delayed messages have recently expired, or nil. Subscriptions
+// report it too.
+func ExpiredDelayedProblem(t *record.Topic, topicName string, now queue.Millis) *wire.Problem {
+	x := t.ExpiredDelayed(now)
+	if x.Messages == 0 {
+		return nil
+	}
+	p := &wire.Problem{
+		Code: wire.ProblemDropped, Severity: wire.SeverityWarning, Messages: x.Messages,
+		Cause: fmt.Sprintf("The topic has dropped at least %s that expired before becoming visible, most recently %s ago.",
+			count(x.Messages, "delayed message"), FormatDuration(max(0, now.Sub(x.Last)))),
+		Action: "A time to live counts from the send, so make the ttl, or the topic's default_ttl, longer than the delay. " +
+			"Send the messages again if you need them. This problem is shown for a day.",
+	}
+	if c := t.Config; c.DefaultTTL > 0 && c.DefaultTTL <= c.DefaultDelay {
+		p.Cause += fmt.Sprintf(" Its default_ttl of %s ends before its default_delay of %s.", FormatDuration(c.DefaultTTL), FormatDuration(c.DefaultDelay))
+		p.Command = commandLine("topic show", []string{topicName})
+	}
+	return p
 }

@@ -2,6 +2,8 @@ package topics
 
 import (
 	"context"
+	"errors"
+	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -99,3 +101,40 @@ func (s *Service) KeepDraining(ctx context.Context, m *Map) (held bool, _ error)
 
 // RaiseMaxDelay is the advice in the error for a delay that exceeds the topic's max_delay.
 const RaiseMaxDelay = "to allow more, raise that setting (spillway topic update TOPIC --max-delay DURATION)"
+
+// ErrBeyondMaxDelay returns the error for a delivery time that is further ahead than limit, the topic's max_delay.
+func ErrBeyondMaxDelay(limit time.Duration) error {
+	return queue.Invalid("deliver_at", limit.Seconds(), "is further ahead than the topic's max_delay of %s seconds; %s",
+		queue.Plain(limit.Seconds()), RaiseMaxDelay)
+}
+
+// IsBeyondMaxDelay reports whether err comes from ErrBeyondMaxDelay. Its field may begin with the message's position.
+func IsBeyondMaxDelay(err error) bool {
+	e, ok := errors.AsType[*queue.Error](err)
+	return ok && strings.HasSuffix(e.Field, "deliver_at") && e.Limit != nil
+}
+
+// expiredDelayedInterval is the minimum time between two updates of a topic's record.ExpiredDelayed, across all processes.
+const expiredDelayedInterval = 10 * time.Second
+
+// NoteExpiredDelayed adds to the topic's record.ExpiredDelayed, unless that has just been updated.
+func (s *Service) NoteExpiredDelayed(ctx context.Context, m *Map, messages uint64) error {
+	now := s.clock.Millis()
+	isRecent := func(t *record.Topic) bool { return now < t.ExpiredDelayed(now).Last.Add(expiredDelayedInterval) }
+	if isRecent(m.Topic) {
+		return nil
+	}
+	level, err := s.formatLevel.Get(ctx, s.meta, s.clock())
+	if err != nil || level < record.FormatAdvisory {
+		return err
+	}
+	defer s.cache.invalidate(m.Name)
+	_, err = meta.Update(ctx, s.meta, s.ids, record.TopicKey(m.ID()), func(old *record.Topic) (*record.Topic, error) {
+		if old.State == record.TopicDeleting || isRecent(old) {
+			return old, nil
+		}
+		topic := *old // Modified stays, because no setting changes
+		return &topic, topic.AddExpiredDelayed(level, messages, now)
+	})
+	return err
+}

@@ -64,7 +64,8 @@ const (
 	// ProblemWrongClock means that a wrong clock has stored times so far ahead that messages stay hidden, or that storage is
 	// not freed.
 	ProblemWrongClock = "wrong_clock"
-	// ProblemDropped means that retention or an SNS subscriber's trigger has recently dropped messages that the subscription had not finished.
+	// ProblemDropped means that retention or an SNS subscriber's trigger has recently dropped messages that the subscription had not finished,
+	// or that delayed messages have expired before they became visible.
 	ProblemDropped = "dropped"
 	// ProblemCursorAhead means that the subscription is beyond the end of a segment and skips new messages (an error), or that
 	// this was recently repaired (a warning).

@@ -26,6 +26,10 @@ func TestStoredAdvisoryEntries(t *testing.T) {
 	if got := group.GapPassed(); got != 1767398400000 {
 		t.Errorf("the group passed a gap at %d, want 1767398400000", got)
 	}
+	lossy := record.Topic{Advisory: decode("\x05\x39" + `{"messages":3,"last":1767398500000,"since":1767398400000}`)}
+	if got := lossy.ExpiredDelayed(1767398600000); got != (record.ExpiredDelayed{Messages: 3, Last: 1767398500000, Since: 1767398400000}) {
+		t.Errorf("the topic's expired delayed messages are %+v", got)
+	}
 	for stored, want := range map[string][2]bool{"\x03\x011": {true, false}, "\x04\x011": {false, true}} {
 		topic := record.Topic{Advisory: decode(stored)}
 		if got := [2]bool{topic.IsMonitored(record.MonitoredGroups), topic.IsMonitored(record.MonitoredSchedules)}; got != want {

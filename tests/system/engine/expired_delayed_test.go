@@ -1,0 +1,67 @@
+package engine
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
+)
+
+func TestDelayedMessagesThatExpireAreReportedAsDropped(t *testing.T) {
+	f, ctx := testsys.New(teststore.New(t, teststore.Options{}), system.Deps{}), t.Context()
+	f.Must(record.RaiseFormatLevel(ctx, f.Records, f.IDs, record.FormatLatest))
+	f.CreateTopic("mail", topics.Config{DefaultDelay: time.Minute})
+	f.Subscribe("mail", "w", topics.SubscriptionConfig{})
+	sendAndPromote := func(messages int) {
+		f.Send("mail", make([]produce.Message, messages)...)
+		f.Advance(time.Minute)
+		f.Claim("mail", "w", 10)
+	}
+	wantDropped := func(when string, want uint64) (got wire.Problem) {
+		t.Helper()
+		p := f.NewProcess()
+		m := p.Topic("mail")
+		report, err := p.Diagnose.Subscription(ctx, m, m.Subscriptions["w"], "mail")
+		f.Must(err)
+		for _, problem := range report.Problems {
+			if problem.Code == wire.ProblemDropped && problem.Harmful() {
+				got = problem
+			}
+		}
+		if got.Messages != want {
+			t.Errorf("%s: got %+v, want %d dropped messages", when, report.Problems, want)
+		}
+		return got
+	}
+
+	f.Send("mail", produce.Message{})
+	f.Must(f.Topics.Update(ctx, "mail", wire.TopicPatch{DefaultTTL: new(30.0)}))
+	f.Advance(time.Minute)
+	earlier := testsys.Receipts(f.Claim("mail", "w", 10))
+	if len(earlier) != 1 {
+		t.Fatalf("claimed %d messages, want the one that was sent before the topic had a default_ttl", len(earlier))
+	}
+	f.Ack("mail", "w", earlier...)
+	wantDropped("before a loss", 0)
+
+	sendAndPromote(2)
+	sendAndPromote(1)
+	if p := wantDropped("after the loss", 3); !strings.Contains(p.Cause, "default_delay") {
+		t.Errorf("the cause %q does not name the topic's settings", p.Cause)
+	}
+	f.Must(f.Diagnose.Dismiss(ctx, "mail", "w", wire.ProblemDropped))
+	wantDropped("after a dismissal", 0)
+
+	f.Advance(25 * time.Hour)
+	sendAndPromote(1)
+	wantDropped("after another loss", 1)
+	f.Advance(24 * time.Hour)
+	wantDropped("a day later", 0)
+}
