@@ -636,6 +636,7 @@ paths:
         - { name: dedup_id, in: query, description: The message's dedup ID., schema: { type: string, maxLength: 128 } }
         - { name: dedup_id_header, in: query, description: The request header that holds the dedup ID. The request must have it., schema: { type: string } }
         - { name: delay, in: query, description: Seconds until the message becomes visible., schema: { type: number, format: double, minimum: 0 } }
+        - { name: deliver_at, in: query, description: "When the message becomes visible, instead of `delay`. A time in the past means now.", schema: { type: string, format: date-time } }
         - { name: ttl, in: query, description: Seconds until the message expires., schema: { type: number, format: double, minimum: 0.001 } }
         - name: headers
           in: query
@@ -753,7 +754,8 @@ paths:
       summary: Edit a delayed message.
       description: |
         Fails with `already_promoted` once the message is visible. The response omits the key, headers and body unless
-        the token has the `consume` or `read` right.
+        the token has the `consume` or `read` right. An edit does not extend the time to live, so a time at which the message
+        has expired is `invalid_argument`.
       requestBody:
         required: true
         content:
@@ -814,7 +816,8 @@ paths:
       description: |
         Removes the waiting message of that name, if there is one, and stores the new one, in one transaction. The new message
         is never dropped as a duplicate, and keeps nothing of the old one. Its delay counts from now. A delay that the topic
-        would ignore is `invalid_argument`. Send an `Idempotency-Key`, so that a retry does not schedule the message again.
+        would ignore is `invalid_argument`, and so is one that outlasts the time to live if a message is waiting. Send an
+        `Idempotency-Key`, so that a retry does not schedule the message again.
       parameters:
         - $ref: "#/components/parameters/IdempotencyKey"
       requestBody:
@@ -2080,6 +2083,12 @@ components:
     KeyBase64: { type: string, contentEncoding: base64, description: "Used instead of key if the bytes are not UTF-8." }
     BodyBase64: { type: string, contentEncoding: base64, description: "Used instead of body if the bytes are not UTF-8." }
     Delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds from commit to visibility, up to the topic's max_delay. Ignored, with the warning `delay_ignored`, on a topic whose default_delay is 0 unless its `delays` are `allowed`." }
+    DeliverAt:
+      type: [string, "null"]
+      format: date-time
+      description: |
+        When the message becomes visible, with a time zone, at most the topic's max_delay ahead. It excludes `delay`, and a time in the past
+        means now. A future time is rejected if the topic ignores delays, or if the message would expire first.
     Ttl: { type: [number, "null"], format: double, minimum: 0.001, maximum: 316224000, description: "Seconds from commit to expiry; defaults to the topic's default_ttl." }
     DedupId: { type: string, maxLength: 128 }
     Batch: { type: string, format: binary, description: An encoded batch; see docs/internals/formats.md. }
@@ -2699,6 +2708,7 @@ components:
         body_base64: { $ref: "#/components/schemas/BodyBase64" }
         headers: { $ref: "#/components/schemas/Headers" }
         delay: { $ref: "#/components/schemas/Delay" }
+        deliver_at: { $ref: "#/components/schemas/DeliverAt" }
         ttl: { $ref: "#/components/schemas/Ttl" }
         dedup_id: { $ref: "#/components/schemas/DedupId" }
     Warnings:
@@ -2819,6 +2829,7 @@ components:
         key_base64: { $ref: "#/components/schemas/KeyBase64" }
         headers: { $ref: "#/components/schemas/Headers" }
         delay: { $ref: "#/components/schemas/Delay" }
+        deliver_at: { $ref: "#/components/schemas/DeliverAt" }
         ttl: { $ref: "#/components/schemas/Ttl" }
         dedup_id: { $ref: "#/components/schemas/DedupId" }
         size: { type: [integer, "null"], format: int64, minimum: 0, maximum: 5368709120, description: Must match the size of the object. }
@@ -3422,7 +3433,8 @@ components:
         body: { type: [string, "null"] }
         body_base64: { $ref: "#/components/schemas/BodyBase64" }
         headers: { $ref: "#/components/schemas/Headers" }
-        delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds from the message's creation, up to the topic's max_delay." }
+        delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds from the message's creation, up to the topic's max_delay. It must end before the message expires." }
+        deliver_at: { $ref: "#/components/schemas/DeliverAt" }
     FollowRequest:
       type: object
       examples:

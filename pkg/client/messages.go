@@ -312,12 +312,15 @@ type DelayedEdit struct {
 	Headers map[string]string
 	// Delay counts from the message's creation, 0 to the topic's max_delay.
 	Delay *time.Duration
+	// DeliverAt, unless zero, is the new visible time instead, at most the topic's max_delay from now. A time in the past
+	// means now. With either field, the edit is rejected if the message would expire first.
+	DeliverAt time.Time
 }
 
 // EditDelayed changes a message that is not visible yet, and returns it without its body. The error is
 // ErrAlreadyPromoted if the message is already visible.
 func (c *Client) EditDelayed(ctx context.Context, topic, id string, edit DelayedEdit) (*Received, error) {
-	patch := wire.DelayedPatch{Headers: edit.Headers}
+	patch := wire.DelayedPatch{Headers: edit.Headers, DeliverAt: formatDeliverAt(edit.DeliverAt)}
 	if edit.Body != nil {
 		patch.BodyBase64 = wire.Text(base64.StdEncoding.EncodeToString(edit.Body))
 	}

@@ -3,9 +3,7 @@ package client
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/base64"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -32,6 +30,10 @@ type Message struct {
 	// without a default delay ignores Delay unless its config allows delays, and the result then has the warning
 	// "delay_ignored".
 	Delay *time.Duration
+	// DeliverAt, unless zero, is when the message becomes visible by the server's clock, at most the topic's max_delay
+	// ahead. It excludes Delay, and a time in the past means now. A future time is rejected if the topic ignores delays,
+	// or if the message would expire first. Such messages travel as JSON, in which a body takes a third more space.
+	DeliverAt time.Time
 	// TTL is the message's time to live from its creation, with millisecond precision, up to queue.MaxTTL. Zero takes
 	// the topic's default.
 	TTL time.Duration
@@ -107,8 +109,11 @@ func (c *Client) produce(ctx context.Context, topic string, messages []Message, 
 	return results, err
 }
 
-// produceOnce sends the messages as one batch.
+// produceOnce sends the messages in one request. That is a batch, unless a message has a DeliverAt, which a batch cannot hold.
 func (c *Client) produceOnce(ctx context.Context, topic string, messages []Message, guard Guard) ([]Result, error) {
+	if slices.ContainsFunc(messages, func(m Message) bool { return !m.DeliverAt.IsZero() }) {
+		return c.produceTimed(ctx, topic, messages, guard)
+	}
 	b := c.batchBuffer()
 	defer c.recycle(b)
 	var results []Result // nil while no message has been rejected
@@ -336,49 +341,4 @@ func (g Guard) expected() Offsets {
 		return Offsets{}
 	}
 	return *g.ExpectedOffset
-}
-
-// produceIf is Produce with expected offsets. It sends JSON rather than a batch: in a batch, a message without a key
-// would need a slot of one of the named segments, and only the server knows their slot ranges.
-func (c *Client) produceIf(ctx context.Context, topic string, messages []Message, guard Guard) ([]Result, error) {
-	req := wire.ProduceRequest{
-		Messages: make([]wire.MessageIn, len(messages)), Producer: guard.producer(), Fence: guard.Fence, ExpectedOffset: guard.expected(),
-	}
-	for i := range messages {
-		var err error
-		if req.Messages[i], err = jsonMessage(fmt.Sprintf("messages[%d].headers", i), &messages[i]); err != nil {
-			return nil, err
-		}
-	}
-	body, err := json.Marshal(&req)
-	if err != nil {
-		return nil, &queue.Error{Op: opProduce, Kind: queue.KindInvalid, Message: "cannot be encoded as JSON", Err: err}
-	}
-	if int64(len(body)) > c.maxBody {
-		return nil, queue.TooLarge("messages", c.maxBody, int64(len(body)))
-	}
-	results, err := c.produceJSON(ctx, topic, &request{
-		op: opProduce, method: http.MethodPost, path: topicPath(topic, "messages"), body: body, mediaType: wire.MediaTypeJSON,
-		guard: guard, idempotent: guard.idempotent(),
-	})
-	if err == nil && len(results) != len(messages) {
-		return nil, malformed(opProduce, errCount(len(results), len(messages)))
-	}
-	return results, err
-}
-
-// jsonMessage converts a message for a JSON request. headersField names its headers in errors.
-func jsonMessage(headersField string, m *Message) (wire.MessageIn, error) {
-	in := wire.MessageIn{
-		KeyBase64: base64.StdEncoding.EncodeToString(m.Key), BodyBase64: base64.StdEncoding.AppendEncode(nil, m.Body),
-		Headers: m.Headers, DedupID: m.DedupID,
-	}
-	if m.Delay != nil {
-		in.Delay = Seconds(*m.Delay)
-	}
-	if m.TTL != 0 {
-		in.TTL = Seconds(m.TTL)
-	}
-	// Validate here, because encoding/json would silently replace invalid UTF-8.
-	return in, queue.ValidateHeaders(headersField, m.Headers)
 }

@@ -72,7 +72,8 @@ type ProducerOptions struct {
 	// Lanes is the number of parallel requests, 1 to 64. Default: 4. The server sees each lane as a separate producer.
 	Lanes int
 	// Ordered stores messages in the order of Send, using a single lane. Messages without a key all go to one segment,
-	// and messages with a key are ordered per key. It changes the defaults for a batch to 5000 messages and 4 MiB.
+	// and messages with a key are ordered per key. Those with a DeliverAt and without a key have a segment of their own.
+	// Ordered changes the defaults for a batch to 5000 messages and 4 MiB.
 	Ordered bool
 	// ID lets another process safely resend this Producer's messages. The server does not store a message again if it
 	// comes from a Producer with the same ID, in the same batch, within queue.ProducerWindow. ID requires Ordered. To
@@ -214,6 +215,7 @@ func (p *Producer) enqueue(ctx context.Context, m *Message, f *Future) (err erro
 	if f.record, err = recordOf(m, 0); err != nil {
 		return err
 	}
+	f.deliverAt = m.DeliverAt
 	size := int64(len(m.Body) + len(m.Key) + len(f.record.Headers) + messageOverhead)
 	f.cost = min(size, p.options.MaxInFlightBytes)
 	if err := p.reserve(ctx, f.cost); err != nil {

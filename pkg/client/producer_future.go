@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/spillway-mq/spillway/pkg/batch"
 )
@@ -10,6 +11,8 @@ import (
 // Future is the pending result of a message that a Producer has accepted. It is safe for concurrent use.
 type Future struct {
 	record batch.Record
+	// deliverAt is Message.DeliverAt, which a record cannot hold.
+	deliverAt time.Time
 	// cost is the number of bytes that the message counts against MaxInFlightBytes.
 	cost int64
 	done func(Result) // may be nil
@@ -28,6 +31,19 @@ type Future struct {
 func (f *Future) size() int64 {
 	const entry = 16 // size of an index entry without key and headers
 	return int64(len(f.record.Body) + len(f.record.Key) + len(f.record.Headers) + entry)
+}
+
+// timed reports whether the message has a DeliverAt, and so travels as JSON.
+func (f *Future) timed() bool { return !f.deliverAt.IsZero() }
+
+// jsonSize returns an upper bound of the bytes that the message needs in a JSON request.
+func (f *Future) jsonSize() int64 {
+	const (
+		fields  = 256 // the message's field names and times
+		escaped = 6   // the longest JSON escape of one byte
+	)
+	r := &f.record
+	return int64((len(r.Body)+len(r.Key))*4/3 + escaped*(len(r.Headers)+len(r.DedupID)) + fields)
 }
 
 // Done returns a channel that is closed when the result is available.

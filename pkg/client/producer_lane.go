@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -214,20 +215,33 @@ func (l *lane) next() bool {
 	}
 }
 
+// jsonGuardBytes is an upper bound of the size of a JSON request without its messages.
+const jsonGuardBytes = 2048
+
 // takeGroup moves the oldest pending messages to l.group. A group has either small messages, which form a batch, or
 // large ones, which are sent by reference (as a batch, if the producer is ordered). Not mixing them preserves the
-// order. The caller holds l.mu.
+// order. Messages with a DeliverAt form groups of their own too. The caller holds l.mu.
 func (l *lane) takeGroup() {
 	o := &l.p.options
 	l.group, l.cost = l.group[:0], 0
-	bytes, large := int64(0), l.large(l.pending[l.head])
+	bytes, large, timed := int64(0), l.large(l.pending[l.head]), l.pending[l.head].timed()
+	jsonBytes := int64(jsonGuardBytes)
 	for _, f := range l.pending[l.head:] {
 		limit := o.MaxBatchMessages
 		if large {
 			limit = queue.MaxReferences
 		}
-		if len(l.group) == limit || l.large(f) != large || (!large || o.Ordered) && len(l.group) > 0 && bytes+f.size() > o.MaxBatchBytes {
+		if len(l.group) == limit || l.large(f) != large || f.timed() != timed {
 			break
+		}
+		if (!large || o.Ordered) && len(l.group) > 0 && bytes+f.size() > o.MaxBatchBytes {
+			break
+		}
+		if timed && !large {
+			jsonBytes += f.jsonSize()
+			if jsonBytes > l.p.client.maxBody {
+				break // never at the first message, which would count as large
+			}
 		}
 		bytes += f.size()
 		l.cost += f.cost
@@ -247,7 +261,11 @@ func (l *lane) takeGroup() {
 	}
 }
 
-func (l *lane) large(f *Future) bool { return int64(len(f.record.Body)) > l.p.options.ReferenceAbove }
+// large reports whether a message's body is uploaded on its own. A batch cannot hold a DeliverAt, so that is the only way to
+// upload such a message.
+func (l *lane) large(f *Future) bool {
+	return int64(len(f.record.Body)) > l.p.options.ReferenceAbove || f.timed() && (l.p.options.ByReference || jsonGuardBytes+f.jsonSize() > l.p.client.maxBody)
+}
 
 // finish counts the messages of l.group as done and releases their capacity.
 func (l *lane) finish() {
@@ -275,8 +293,10 @@ func (l *lane) deliver(ctx context.Context) {
 	switch {
 	case ctx.Err() != nil: // Close timed out before these messages were sent
 		whole.fail(l.results, canceled(ctx, opProduce))
-	case l.large(l.group[0]) && !l.p.options.Ordered:
-		l.sendLarge(ctx)
+	case l.large(l.group[0]) && (!l.p.options.Ordered || l.group[0].timed()):
+		l.sendLarge(ctx, whole)
+	case l.group[0].timed():
+		_ = sendInParts(whole, l.results, func(p part) error { return l.sendTimed(ctx, p) }) // the error is in the results
 	default:
 		_ = sendInParts(whole, l.results, func(p part) error { return l.sendPart(ctx, p) }) // the error is in the results
 	}
@@ -392,15 +412,42 @@ func (l *lane) sendByReference(ctx context.Context, p part, data []byte) ([]Resu
 	return results, nil
 }
 
-// sendLarge uploads the bodies of l.group concurrently, submits them together, and sets their results.
-func (l *lane) sendLarge(ctx context.Context) {
+// sendTimed is sendPart for messages with a DeliverAt.
+func (l *lane) sendTimed(ctx context.Context, p part) error {
+	ctx, cancel := context.WithTimeout(ctx, l.p.options.DeliveryTimeout)
+	defer cancel()
+	messages := make([]wire.MessageIn, p.len())
+	for i, f := range l.group[p.from:p.to] {
+		m := messageOf(f)
+		m.Body = f.record.Body
+		messages[i], _ = jsonMessage("headers", &m) // Send has validated the headers
+	}
+	results, err := l.sendGuarded(ctx, p, func(guard Guard) ([]Result, error) {
+		return l.p.client.sendJSON(ctx, l.p.topic, messages, guard, 1)
+	})
+	switch {
+	case isRefusedAsTooLarge(err) && p.len() == 1:
+		l.sendLarge(ctx, p) // uploads bypass the proxy if they go to a bucket
+	case isRefusedAsTooLarge(err):
+		return err
+	case err != nil:
+		p.fail(l.results, err)
+	default:
+		copy(l.results[p.from:], results)
+	}
+	return nil
+}
+
+// sendLarge uploads the bodies of a part of l.group concurrently, submits them together, and sets their results.
+func (l *lane) sendLarge(ctx context.Context, whole part) {
 	ctx, cancel := context.WithTimeout(ctx, l.p.options.DeliveryTimeout)
 	defer cancel()
 	references := make([]Reference, len(l.group))
 	var uploads errgroup.Group
 	uploads.SetLimit(maxUploads)
-	for i, f := range l.group {
+	for i := whole.from; i < whole.to; i++ {
 		uploads.Go(func() error {
+			f := l.group[i]
 			references[i].Message = messageOf(f)
 			references[i].Object, l.results[i].Err = l.uploadBody(ctx, f.record.Body)
 			return nil
@@ -409,7 +456,7 @@ func (l *lane) sendLarge(ctx context.Context) {
 	_ = uploads.Wait() // the errors are in the results
 	uploaded := references[:0]
 	l.added = l.added[:0]
-	for i := range l.group {
+	for i := whole.from; i < whole.to; i++ {
 		if l.results[i].Err == nil {
 			l.added, uploaded = append(l.added, i), append(uploaded, references[i])
 		}
@@ -418,7 +465,7 @@ func (l *lane) sendLarge(ctx context.Context) {
 		return
 	}
 	results := make([]Result, len(uploaded))
-	_ = sendInParts(wholeBatch(len(uploaded)), results, func(p part) error { // the error is in the results
+	_ = sendInParts(part{to: len(uploaded), node: whole.node}, results, func(p part) error { // the error is in the results
 		got, err := l.reference(ctx, p, uploaded[p.from:p.to])
 		if err == nil && len(got) != p.len() {
 			return malformed(opProduce, errCount(len(got), p.len()))
@@ -434,7 +481,7 @@ func (l *lane) sendLarge(ctx context.Context) {
 // messageOf reconstructs the message of a future, without its body.
 func messageOf(f *Future) Message {
 	r := &f.record
-	m := Message{Key: r.Key, Headers: r.Headers.Map(), TTL: r.TTL, DedupID: string(r.DedupID)}
+	m := Message{Key: r.Key, Headers: r.Headers.Map(), DeliverAt: f.deliverAt, TTL: r.TTL, DedupID: string(r.DedupID)}
 	if r.HasDelay {
 		delay := r.Delay
 		m.Delay = &delay

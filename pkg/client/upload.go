@@ -266,6 +266,7 @@ func referenceIn(r *Reference) wire.ReferenceIn {
 	if m.Delay != nil {
 		in.Delay = Seconds(*m.Delay)
 	}
+	in.DeliverAt = formatDeliverAt(m.DeliverAt)
 	if m.TTL > 0 {
 		in.TTL = Seconds(m.TTL)
 	}

@@ -86,7 +86,7 @@ func Routes() []Route {
 			"key", "key_base64", "header", "text", "newest_first", "budget", "body_bytes")
 		recordsQuery = []string{"offset", "limit", "wait", "topic_id", "include_redriven", "body_bytes", "history"}
 		messageQuery = []string{"body_bytes"}
-		rawQuery     = []string{"key", "key_header", "dedup_id", "dedup_id_header", "delay", "ttl", "headers"}
+		rawQuery     = []string{"key", "key_header", "dedup_id", "dedup_id_header", "delay", "deliver_at", "ttl", "headers"}
 
 		deadLetterQuery = paged("subscription", "source_topic", "source_subscription", "reason", "pattern", "search", "budget", "body_bytes")
 		reasonsQuery    = []string{"subscription", "source_topic", "source_subscription", "reason", "pattern", "search", "by_pattern", "budget", "cursor"}

@@ -294,6 +294,7 @@ export type MessageIn = {
     body_base64?: string;
     headers?: Record<string, string>;
     delay?: number;
+    deliver_at?: string;
     ttl?: number;
     dedup_id?: string;
 };

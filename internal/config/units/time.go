@@ -2,6 +2,7 @@ package units
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -32,6 +33,28 @@ func ParseTime(s string, now time.Time) (time.Time, error) {
 	}
 	return time.Time{}, unknown
 }
+
+// ParseDueTime is ParseTime for times that are usually in the future. It also accepts "tomorrow", but rejects a duration,
+// because "that long ago" would be the opposite of what the user means.
+func ParseDueTime(s string, now time.Time) (time.Time, error) {
+	whole, _, _ := strings.Cut(s, ".")
+	isLongNumber := len(whole) >= len("20060102") && strings.Trim(s, "0123456789.") == ""
+	if _, err := ParseDuration(s); err == nil && !isLongNumber {
+		return time.Time{}, fmt.Errorf("%q %w", s, ErrDuration)
+	}
+	text := s
+	if rest, ok := strings.CutPrefix(s, "tomorrow"); ok {
+		text = now.AddDate(0, 0, 1).Format(time.DateOnly) + rest
+	}
+	t, err := ParseTime(text, now)
+	if err != nil {
+		return t, fmt.Errorf("%q is not a time such as 2026-01-31T12:00:00Z, 'tomorrow 09:00' or 1769860800 (Unix)", s)
+	}
+	return t, nil
+}
+
+// ErrDuration is the error of ParseDueTime for a duration.
+var ErrDuration = errors.New("is a duration, not a time")
 
 // parseNumber parses a bare number. whole is the part of s before the decimal point.
 func parseNumber(s, whole string, now time.Time, unknown error) (time.Time, error) {

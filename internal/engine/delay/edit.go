@@ -23,6 +23,8 @@ type Edit struct {
 	// Delay counts from the message's creation, and may be from 0 to the topic's max_delay. If the resulting time is in
 	// the past, the message becomes visible now.
 	Delay *time.Duration
+	// DeliverAt, unless 0, is the new visible time instead, at most max_delay from now. A time in the past means now.
+	DeliverAt queue.Millis
 }
 
 // Edit changes a message that has not been promoted, and returns the changed message. Its id, key, slot and expiry stay
@@ -31,7 +33,8 @@ type Edit struct {
 //
 // Errors:
 //   - Conflict with CodeAlreadyPromoted; NotFound with CodeDelayedNotFound or CodeTopicNotFound.
-//   - Invalid, TooLarge: the edit is not acceptable (fields "body", "headers", "delay").
+//   - Invalid, TooLarge: the edit is not acceptable (fields "body", "headers", "delay", "deliver_at"), or the message would
+//     expire before its new visible time.
 //   - Conflict: other requests keep changing the entry.
 //   - OutcomeUnknown: the edit may have taken effect, but the message has been promoted since or the store has failed.
 func (s *Service) Edit(ctx context.Context, topic string, id queue.DelayedID, e Edit) (Message, error) {
@@ -39,7 +42,7 @@ func (s *Service) Edit(ctx context.Context, topic string, id queue.DelayedID, e 
 	if err != nil {
 		return Message{}, err
 	}
-	if err := e.validate(m.Topic.Config); err != nil {
+	if err := e.validate(m.Topic.Config, s.Clock.Millis()); err != nil {
 		return Message{}, err
 	}
 	var edited *record.Delayed
@@ -76,9 +79,9 @@ func (s *Service) changeMessage(ctx context.Context, m *topics.Map, id queue.Del
 	return FinalError(err, unknown)
 }
 
-func (e Edit) validate(c record.TopicConfig) error {
-	if e.Body == nil && e.Headers == nil && e.Delay == nil {
-		return queue.Invalid("body", nil, "nothing to change: set body, headers or delay")
+func (e Edit) validate(c record.TopicConfig, now queue.Millis) error {
+	if e.Body == nil && e.Headers == nil && e.Delay == nil && e.DeliverAt == 0 {
+		return queue.Invalid("body", nil, "nothing to change: set body, headers, delay or deliver_at")
 	}
 	if e.Body != nil && int64(len(*e.Body)) > c.MaxMessageBytes {
 		return queue.TooLarge("body", c.MaxMessageBytes, int64(len(*e.Body)))
@@ -92,7 +95,27 @@ func (e Edit) validate(c record.TopicConfig) error {
 		return queue.Invalid("delay", c.MaxDelay.Seconds(), "must be 0 to the topic's max_delay of %s seconds; %s",
 			queue.Plain(c.MaxDelay.Seconds()), topics.RaiseMaxDelay)
 	}
+	if e.DeliverAt > now.Add(c.MaxDelay) {
+		return topics.ErrBeyondMaxDelay(c.MaxDelay)
+	}
 	return nil
+}
+
+// visibleTime returns when the message of ref becomes visible after the edit.
+func (e Edit) visibleTime(ref *record.Ref, now queue.Millis) (queue.Millis, error) {
+	field, due := "deliver_at", e.DeliverAt
+	switch {
+	case e.Delay != nil:
+		field, due = "delay", ref.Created.Add(*e.Delay)
+	case due == 0:
+		return ref.Visible, nil
+	}
+	due = max(due, now)
+	if ref.Expired(due) {
+		return 0, queue.Invalid(field, nil, "the message would expire at %s, before it is due at %s; an edit does not extend its "+
+			"time to live, so send or replace it with a longer ttl", ref.MaxExpires, due)
+	}
+	return due, nil
 }
 
 // isTransient reports whether a write that changed nothing may succeed after the message has been located again.
@@ -188,12 +211,12 @@ func (s *Service) editedEntry(
 		Advisory: loc.entry.Advisory,
 	}
 	next.Shard = record.DelayShard(next.ID, m.Topic.DelayShards)
-	if e.Delay != nil {
-		next.Visible = max(next.Ref.Created.Add(*e.Delay), s.Clock.Millis())
+	var err error
+	if next.Visible, err = e.visibleTime(&next.Ref, s.Clock.Millis()); err != nil {
+		return nil, nil, err
 	}
 	next.Ref.Visible = next.Visible
 	var payload *record.Payload
-	var err error
 	switch {
 	case e.Body == nil && e.Headers == nil:
 	case e.Body == nil && next.Ref.Kind == record.RefPayload:

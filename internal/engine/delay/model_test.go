@@ -81,10 +81,17 @@ func (m *model) edit(t *rapid.T) {
 		m.wantGone(t, msg, err)
 		return
 	}
-	msg.body = body
 	if e.Delay != nil {
-		msg.visible = max(msg.created.Add(delay), m.stores.Millis())
+		visible := max(msg.created.Add(delay), m.stores.Millis())
+		if msg.expires != 0 && msg.expires <= visible {
+			if !queue.Is(err, queue.KindInvalid) {
+				t.Errorf("an edit of %+v beyond its expiry: got %v, want Invalid", msg, err)
+			}
+			return
+		}
+		msg.visible = visible
 	}
+	msg.body = body
 	if err != nil || got.ID != msg.id || got.Visible != msg.visible || got.Size != int64(len(body)) || got.Expires != msg.expires {
 		t.Errorf("%+v, want %+v: %v", got, msg, err)
 	}

@@ -97,6 +97,11 @@ func (s *Service) prepareReplace(ctx context.Context, st *state, r *produce.Repl
 	if err := s.locate(ctx, st); err != nil {
 		return err
 	}
+	if len(st.waiting) > 0 { // a warning would come too late for the message that is removed
+		if err := s.Produce.ValidateStrictly(st.topic, &r.Message, produce.WarnDedupIgnored, produce.WarnDelayIgnored); err != nil {
+			return err
+		}
+	}
 	var removedBytes int64
 	for _, loc := range st.waiting {
 		removedBytes += loc.Bytes()

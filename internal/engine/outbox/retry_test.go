@@ -148,6 +148,26 @@ func TestARowIsRetriedWhenItsDeliveryTimeComesIntoRange(t *testing.T) {
 	})
 }
 
+func TestRowsThatWouldExpireBeforeTheyAreDueAreRejectedUntilTheTTLIsRaised(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.create("jobs", topics.Config{Delays: "allowed", DefaultTTL: time.Minute})
+		f.create("slow", topics.Config{DefaultDelay: time.Minute, DefaultTTL: time.Minute})
+		f.start(f.db)
+		f.send(
+			outboxdb.Row{Topic: "jobs", Body: []byte("delay"), Delay: new(time.Minute)},
+			outboxdb.Row{Topic: "jobs", Body: []byte("time"), Action: outboxdb.Replace, DedupID: "n", DeliverAt: new(time.Now().Add(2 * time.Minute))},
+			outboxdb.Row{Topic: "slow"},
+		)
+		f.want("rejected", f.rejectedCodes(), "[1:invalid_argument 2:invalid_argument 3:invalid_argument]")
+		for i := range 3 {
+			f.wantReason(i, "--default-ttl")
+		}
+		f.Must(f.Topics.Update(f.t.Context(), "jobs", wire.TopicPatch{DefaultTTL: new(3600.0)}))
+		time.Sleep(3 * time.Minute)
+		f.want("messages", f.receive("jobs"), "[delay#1 time#2]")
+	})
+}
+
 func TestReasonsNameTheCommandThatFixesThem(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		f.start(f.db)

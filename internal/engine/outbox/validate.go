@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -124,8 +123,8 @@ func (s *sender) resolve(ctx context.Context, name string, rows []*outboxdb.Row)
 	return destination{}
 }
 
-// validate returns the reason why a topic does not accept a row. It also rejects the options that Produce would ignore with a
-// warning, because the application could not see that warning.
+// validate returns the reason why a topic does not accept a row. It also rejects what Produce would accept with a warning,
+// because the application could not see that warning.
 func (s *sender) validate(topic *topics.Map, row *outboxdb.Row) error {
 	if row.Action == outboxdb.Cancel {
 		return nil
@@ -133,18 +132,15 @@ func (s *sender) validate(topic *topics.Map, row *outboxdb.Row) error {
 	if err := topic.CheckWriter("produce", ""); err != nil {
 		return err
 	}
-	const needsDelays = "needs a topic that allows delays (spillway topic update TOPIC --delays allowed)"
-	m, times := messageOf(topic, row), topic.Topic.Config.Times()
-	switch {
-	case m.Delay > 0 && !times.AllowsDelay():
-		return queue.Invalid("delay", nil, needsDelays)
-	case m.DeliverAt > s.deps.Clock.Millis() && !times.AllowsDelay():
-		return queue.Invalid("deliver_at", nil, needsDelays)
-	case row.Action == outboxdb.Enqueue && m.DedupID != "" && times.DedupWindow == 0:
-		return queue.Invalid("dedup_id", nil, "needs a topic with a dedup_window (spillway topic update TOPIC --dedup-window DURATION); "+
-			"to name a message without deduplication, call spillway.replace instead")
+	m := messageOf(topic, row)
+	if row.Action == outboxdb.Replace {
+		return s.deps.Produce.ValidateStrictly(topic, &m, produce.WarnDedupIgnored) // a name needs no dedup window
 	}
-	return s.deps.Produce.Validate(topic, &m)
+	err := s.deps.Produce.ValidateStrictly(topic, &m)
+	if invalid, ok := errors.AsType[*queue.Error](err); ok && invalid.Field == "dedup_id" && topic.Topic.Config.DedupWindow == 0 {
+		invalid.Message += "; to name a message without deduplication, call spillway.replace instead"
+	}
+	return err
 }
 
 // reject sets a row aside.
@@ -157,7 +153,7 @@ func (s *sender) reject(topic *topics.Map, row *outboxdb.Row, cause error) {
 // hides the topic behind a link. topic is nil if the name leads to none.
 func (s *sender) rejection(topic *topics.Map, row *outboxdb.Row, cause error) outboxdb.Rejection {
 	s.retries.noteRejection(row.Topic, topic, false)
-	if invalid, ok := errors.AsType[*queue.Error](cause); ok && row.DeliverAt != nil && strings.HasSuffix(invalid.Field, "delay") {
+	if row.DeliverAt != nil && topics.IsBeyondMaxDelay(cause) {
 		limit := topic.Topic.Config.Times().MaxDelay
 		s.retries.noteTooEarly(row.Topic, *row.DeliverAt, limit)
 		cause = queue.Invalid("deliver_at", nil, "is further ahead than the topic's max_delay of %s seconds, so the row is retried at %s; %s",
@@ -178,6 +174,7 @@ func messageOf(topic *topics.Map, row *outboxdb.Row) produce.Message {
 		m.Delay, m.HasDelay = *row.Delay, true
 	case row.DeliverAt != nil:
 		m.DeliverAt = queue.Millis(max(row.DeliverAt.UnixMilli(), 1)) // 0 would mean that there is no such time
+		m.OrderOverdue = true                                         // an outage must not reorder the rows
 	}
 	return m
 }

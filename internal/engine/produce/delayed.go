@@ -196,12 +196,17 @@ func (w delayedWriter) entryID(n int) queue.EntryID {
 	return w.IDs.Entry()
 }
 
-// orderedEntryID returns an id that begins with the time of the request and with n. Entries that are due at the same time
+// orderedEntryID returns an id that grows with the time of the request and with n. Entries that are due at the same time
 // are promoted in the order of their ids.
+//
+// An entry id consists of the last 80 bits: 35 for the complement of the delay, 8 for n, and 37 from the nonce. The delay
+// is shorter than a timestamp, which leaves enough bits to distinguish the requests of one millisecond.
 func (w delayedWriter) orderedEntryID(n int) queue.EntryID {
+	const delayBits, nonceBits = 35, 21 // the other 16 bits of the nonce are in the last two bytes
 	id := w.plan.refID(n)
-	// An entry id consists of the last 10 bytes: 6 for the time, 1 for n, and 3 from the nonce.
-	binary.BigEndian.PutUint64(id[5:], uint64(w.plan.created)<<8|uint64(n&0xff))
+	delay := uint64(w.plan.delayed[n].messages()[0].visible - w.plan.created)
+	order := (1<<delayBits-1-delay)<<8 | uint64(n&0xff)
+	binary.BigEndian.PutUint64(id[6:], order<<nonceBits|binary.BigEndian.Uint64(id[6:])&(1<<nonceBits-1))
 	return queue.EntryIDOf(id)
 }
 

@@ -135,6 +135,9 @@ func (s *producerSequence) finish(context.Context, Result, error) {}
 //
 // A request with dedup ids is treated like one with delayed messages, because no head sees its sequence either. Outside
 // configChangeWindow neither rule costs a store call.
+//
+// With a DeliverAt, the passing of time changes which messages are delayed or rejected. Every attempt of such a request
+// follows the first rule, so that all use the time of the first one, and none needs a barrier.
 
 // configChangeWindow is how long after a config change an attempt that does not know of it can take effect. The change
 // itself may have been in flight for one producer window, and a client retries for another.
@@ -156,7 +159,7 @@ func (s *producerSequence) pinConfig(ctx context.Context, p *plan) (*planParams,
 	}
 	changed := s.sawBarrier.Load() || s.a.timesChangedRecently()
 	bypassesHeads := len(p.delayed) > 0 || p.hasDedupIDs
-	if !bypassesHeads && !changed {
+	if !bypassesHeads && !changed && !p.hasFixedTimes {
 		return nil, nil
 	}
 
@@ -167,13 +170,14 @@ func (s *producerSequence) pinConfig(ctx context.Context, p *plan) (*planParams,
 		if s.sawBarrier.Load() {
 			return nil, errSequenceReused(s.a.topic.Name) // the barrier is so old that its attempt record is gone
 		}
-		if changed || p.hasDedupIDs {
+		// Delayed entries pin the time as they are written, which is before anything is appended.
+		if changed || p.hasDedupIDs || p.hasFixedTimes && len(p.delayed) == 0 {
 			if lostRace, err := s.recordConfig(ctx, p, p.times, nil); err != nil || lostRace {
 				return new(p.planParams), err
 			}
 		}
 	}
-	if bypassesHeads && changed && len(s.current.Delayed) == 0 {
+	if bypassesHeads && changed && !p.hasFixedTimes && len(s.current.Delayed) == 0 {
 		if params, err := s.setBarriers(ctx, p); err != nil || params != nil {
 			return params, err
 		}
@@ -289,7 +293,7 @@ func (s *producerSequence) onBarrier(p *plan) error {
 // planAsRecorded plans a request that is not admitted (see replayStored). It uses the config that an earlier attempt
 // has pinned, if any, and writes nothing.
 func (s *producerSequence) planAsRecorded(ctx context.Context, params planParams) (*plan, error) {
-	if s.current == nil && (s.a.topic.Topic.EverDelayed() || params.times.DedupWindow > 0) {
+	if s.current == nil && (s.a.topic.Topic.EverDelayed() || params.times.DedupWindow > 0 || s.a.req.hasFixedTimes()) {
 		recorded, err := s.readRecord(ctx, params)
 		if err != nil {
 			return nil, s.a.preferAdmissionErr(err)

@@ -42,7 +42,7 @@ type plan struct {
 
 	// level is the format level, if the delayed entries depend on it.
 	level record.FormatLevel
-	// hasFixedTimes says that some message has a DeliverAt.
+	// hasFixedTimes is the result of request.hasFixedTimes.
 	hasFixedTimes bool
 	// hasDelays says that some message has a delay. Rejected messages count, because attempts may differ in what they
 	// reject.

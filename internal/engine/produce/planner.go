@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -19,7 +18,7 @@ import (
 //
 // If only is not nil, it selects the messages to encode. Uploads are always planned whole.
 func buildPlan(ctx context.Context, a *attempt, params planParams, only []bool) (*plan, error) {
-	p := planner{attempt: a, plan: &plan{planParams: params}, only: only}
+	p := planner{attempt: a, plan: &plan{planParams: params, hasFixedTimes: a.req.hasFixedTimes()}, only: only}
 	var err error
 	switch {
 	case len(a.req.messages) > 0:
@@ -135,9 +134,10 @@ func (p planner) validateMessage(m *Message, rec *batch.Record) (timing, []Warni
 	}
 	delay, hasDelay := m.Delay, m.HasDelay
 	if m.DeliverAt != 0 {
-		// An overdue message goes through the index too, or it would overtake those that are due but not yet promoted.
-		delay, hasDelay = max(m.DeliverAt.Sub(p.created), time.Millisecond), true
-		p.hasFixedTimes = true
+		if delay, err = p.delayUntil(m); err != nil {
+			return timing{}, nil, err
+		}
+		hasDelay = true
 	}
 	if delay < 0 || delay > queue.MaxMaxDelay {
 		return timing{}, nil, errOutOfRange("delay", queue.MaxMaxDelay)
@@ -159,42 +159,6 @@ func (p planner) validateMessage(m *Message, rec *batch.Record) (timing, []Warni
 	return t, warnings, nil
 }
 
-// resolveTiming applies the topic's defaults and limits to a message's delay and TTL. A TTL of 0 means the default.
-func (p planner) resolveTiming(delay time.Duration, hasDelay bool, ttl time.Duration) (t timing, warnings []Warning, _ error) {
-	if ttl == 0 {
-		ttl = p.times.DefaultTTL
-	} else if p.topic.Topic.Config.Compaction != "" {
-		p.warnAboutTTL()
-	}
-	if ttl > 0 {
-		t.expires = p.created.Add(ttl)
-	}
-	switch {
-	case !p.times.AllowsDelay():
-		if hasDelay && delay > 0 {
-			warnings = append(warnings, WarnDelayIgnored)
-		}
-		return t, warnings, nil
-	case !hasDelay:
-		delay = p.times.DefaultDelay
-	case delay > p.times.MaxDelay:
-		limit := p.times.MaxDelay.Seconds()
-		return t, nil, queue.Invalid("delay", limit, "must be at most the topic's max_delay of %s seconds; %s", queue.Plain(limit), topics.RaiseMaxDelay)
-	}
-	if delay <= 0 {
-		return t, nil, nil
-	}
-	if p.req.fencingToken != "" || p.req.conditional() {
-		return t, nil, queue.Invalid("delay", 0, "must be 0 in a request with fence or %s", fieldExpectedOffset)
-	}
-	p.hasDelays = true
-	t.visible = p.created.Add(delay)
-	if t.expires != 0 && t.expires <= t.visible {
-		warnings = append(warnings, WarnExpiresBeforeVisible)
-	}
-	return t, warnings, nil
-}
-
 // warnAboutTTL logs, once per topic, that a message of a compacted topic has a TTL of its own. The warnings of a result
 // cannot say so, because clients may rely on their closed list.
 func (p planner) warnAboutTTL() {
@@ -209,6 +173,11 @@ func (p planner) warnAboutTTL() {
 func (p planner) keylessSlot() queue.Slot {
 	nonce := cmp.Or(p.req.batchNonce, p.nonce)
 	slot := queue.SlotOf(nonce[:])
+	if sender := cmp.Or(p.req.idempotency.ProducerID, p.req.idempotency.IdempotencyKey); p.hasFixedTimes && sender != "" {
+		// An ordered producer keeps such messages in one slot. It cannot name that in JSON, which a DeliverAt needs. The key of
+		// its first request is its producer id.
+		slot = queue.SlotOf([]byte(sender))
+	}
 	if len(p.expectedSegments) == 0 {
 		return slot
 	}

@@ -49,7 +49,7 @@ func (s *Service) Prepare(topic *topics.Map, messages ...Message) (*Prepared, er
 	if err := validateCount("messages", len(messages), queue.MaxBatchRecords); err != nil {
 		return nil, err
 	}
-	if slices.ContainsFunc(messages, func(m Message) bool { return m.Delay != 0 || m.DedupID != "" }) {
+	if slices.ContainsFunc(messages, func(m Message) bool { return m.Delay != 0 || m.DeliverAt != 0 || m.DedupID != "" }) {
 		return nil, queue.Invalid("messages", nil, "cannot be delayed or deduplicated in a transaction")
 	}
 	params := planParams{nonce: s.IDs.Nonce(), created: s.Clock.Millis(), times: topic.Topic.Config.Times().Plain()}

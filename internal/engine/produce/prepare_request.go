@@ -78,17 +78,9 @@ func withHeaderIfRoom(headers map[string]string, name, value string) map[string]
 // PrepareUpload is PrepareRequest for one message whose body is an uploaded object instead of m.Body.
 func (s *Service) PrepareUpload(ctx context.Context, topic *topics.Map, m *Message, object string) (*Prepared, error) {
 	return s.prepare(ctx, topic, request{published: []queue.Millis{m.Published}, references: []Reference{{
-		Object: object, Key: m.Key, Headers: m.Headers, Delay: m.Delay, HasDelay: m.HasDelay, TTL: m.TTL,
+		Object: object, Key: m.Key, Headers: m.Headers, Delay: m.Delay, HasDelay: m.HasDelay, DeliverAt: m.DeliverAt, TTL: m.TTL,
 		DedupID: m.DedupID, dedupPerKey: m.DedupPerKey,
 	}}})
-}
-
-// Validate returns the error with which a topic would reject a message for its content. It makes no store call.
-func (s *Service) Validate(topic *topics.Map, m *Message) error {
-	params := planParams{created: s.Clock.Millis(), times: topic.Topic.Config.Times()}
-	p := planner{attempt: &attempt{Service: s, topic: topic}, plan: &plan{planParams: params}}
-	_, _, err := p.validateMessage(m, new(batch.Record))
-	return err
 }
 
 func (s *Service) prepare(ctx context.Context, topic *topics.Map, req request) (*Prepared, error) {

@@ -265,6 +265,9 @@ func (s *Service) produceTo(ctx context.Context, topic *topics.Map, req *request
 		}
 	}
 	idem.finish(commitCtx, result, err)
+	if err == nil && p.hasFixedTimes && len(p.delayed) > 0 {
+		time.Sleep(time.Millisecond) // entries that are due together are ordered by time, so the sender's next one must be later
+	}
 	return result, timeoutAsUnavailable(ctx, err)
 }
 

@@ -1,6 +1,7 @@
 package produce
 
 import (
+	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -43,9 +44,12 @@ type Message struct {
 	// Delay is the message's own delay if HasDelay is set. It only applies on topics that allow delays.
 	Delay    time.Duration
 	HasDelay bool
-	// DeliverAt, unless 0, replaces Delay by a fixed time. Messages with the same time keep the order of their requests,
-	// also after that time has passed. It must not be used in an idempotent request.
+	// DeliverAt, unless 0, replaces Delay by a fixed time. Waiting messages with the same time keep the order of their
+	// requests. A time that has passed is a delay of 0.
 	DeliverAt queue.Millis
+	// OrderOverdue sends a message whose DeliverAt has passed through the delayed index too, if the topic allows delays.
+	// Otherwise it may overtake those that are due but not yet promoted.
+	OrderOverdue bool
 	// TTL is the message's lifetime from its creation. 0 means the topic's default_ttl.
 	TTL time.Duration
 	// DedupID makes later messages with the same id duplicates for the topic's dedup_window. With DedupPerKey, this
@@ -104,13 +108,14 @@ type Reference struct {
 	Object string
 	// Batch says that the object is an encoded batch. Otherwise it is the body of one message, which the following
 	// fields describe.
-	Batch    bool
-	Key      []byte
-	Headers  map[string]string
-	Delay    time.Duration
-	HasDelay bool
-	TTL      time.Duration
-	DedupID  string
+	Batch     bool
+	Key       []byte
+	Headers   map[string]string
+	Delay     time.Duration
+	HasDelay  bool
+	DeliverAt queue.Millis
+	TTL       time.Duration
+	DedupID   string
 	// Expected has the size and checksum that the client expects. They are compared with the object's if Checked is
 	// set.
 	Expected blob.Expected
@@ -153,6 +158,12 @@ type request struct {
 
 // conditional reports whether the request expects offsets.
 func (r *request) conditional() bool { return len(r.expectedOffsets) > 0 }
+
+// hasFixedTimes reports whether some message has a DeliverAt, so that the plan depends on the time of the attempt.
+func (r *request) hasFixedTimes() bool {
+	return slices.ContainsFunc(r.messages, func(m Message) bool { return m.DeliverAt != 0 }) ||
+		slices.ContainsFunc(r.references, func(ref Reference) bool { return ref.DeliverAt != 0 })
+}
 
 // size returns about how many bytes the request stores. The bodies of references are stored already.
 func (r *request) size() int64 {

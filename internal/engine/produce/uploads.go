@@ -130,7 +130,9 @@ func (p planner) checkObject(ctx context.Context, ref *Reference) (blob.Info, er
 // addUploadedBody adds an object as the body of one message. The body is not read, so a partition_key rule that takes
 // the key from the body finds none.
 func (p planner) addUploadedBody(ref *Reference, info blob.Info) error {
-	m := &Message{Key: ref.Key, Headers: ref.Headers, Delay: ref.Delay, HasDelay: ref.HasDelay, TTL: ref.TTL, DedupID: ref.DedupID}
+	m := &Message{
+		Key: ref.Key, Headers: ref.Headers, Delay: ref.Delay, HasDelay: ref.HasDelay, DeliverAt: ref.DeliverAt, TTL: ref.TTL, DedupID: ref.DedupID,
+	}
 	var rec batch.Record
 	t, warnings, err := p.validateMessage(m, &rec)
 	if err != nil {

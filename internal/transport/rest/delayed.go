@@ -54,12 +54,18 @@ func (s *server) editDelayed(c *requestContext, in *wire.DelayedPatch) (err erro
 	if edit.Delay, err = seconds("delay", in.Delay, 0, queue.MaxMaxDelay); err != nil {
 		return err
 	}
+	if edit.DeliverAt, err = deliverAtOf(in.DeliverAt, edit.Delay != nil); err != nil {
+		return err
+	}
 	if edit == (delay.Edit{}) {
-		return queue.Invalid("request", nil, "nothing to change: set body, headers or delay")
+		return queue.Invalid("request", nil, "nothing to change: set body, headers, delay or deliver_at")
 	}
 	AddAuditDetails(c.w, "body_replaced", edit.Body != nil, "headers_replaced", edit.Headers != nil)
 	if edit.Delay != nil {
 		AddAuditDetails(c.w, "delay", amount.Text(*edit.Delay))
+	}
+	if edit.DeliverAt != 0 {
+		AddAuditDetails(c.w, "deliver_at", edit.DeliverAt.String())
 	}
 	msg, err := s.sys.Delay.Edit(c.Context(), c.topic, c.delayed, edit)
 	if err != nil {

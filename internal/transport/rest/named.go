@@ -50,7 +50,12 @@ func (s *server) replaceNamed(c *requestContext) error {
 		return err
 	}
 	// A message that was delivered at once could be neither replaced nor cancelled, so a warning would not be enough.
-	if _, err := s.openValidTopic(c, &m, validateDelayAllowed); err != nil {
+	validate := func(topic *topics.Map, m *produce.Message) error {
+		unnamed := *m
+		unnamed.DedupID = "" // the service validates the name, which needs no dedup window
+		return s.sys.Produce.ValidateStrictly(topic, &unnamed, produce.WarnExpiresBeforeVisible)
+	}
+	if _, err := s.openValidTopic(c, &m, validate); err != nil {
 		return err
 	}
 	result, err := s.sys.Named.Replace(c.Context(), c.topic, m, idempotency.IdempotencyKey)
@@ -69,12 +74,4 @@ func (s *server) cancelNamed(c *requestContext) error {
 		return err
 	}
 	return c.noContent(s.sys.Named.Cancel(c.Context(), c.topic, c.query.text("name"), idempotency.IdempotencyKey))
-}
-
-// validateDelayAllowed rejects a message whose delay the topic would ignore.
-func validateDelayAllowed(topic *topics.Map, m *produce.Message) error {
-	if m.Delay > 0 && !topic.Topic.Config.Times().AllowsDelay() {
-		return queue.Invalid("delay", nil, `the topic ignores delays; set its delays to "allowed" (spillway topic update TOPIC --delays allowed)`)
-	}
-	return nil
 }

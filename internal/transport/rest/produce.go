@@ -196,7 +196,30 @@ func convertMessage(in *wire.MessageIn, out *produce.Message) error {
 	if out.Delay, out.HasDelay, out.TTL, err = timesOf(in.Delay, in.TTL); err != nil {
 		return err
 	}
+	if out.DeliverAt, err = deliverAtOf(in.DeliverAt, out.HasDelay); err != nil {
+		return err
+	}
 	return queue.ValidateHeaders("headers", in.Headers)
+}
+
+// deliverAtOf converts a message's deliver_at. It returns 0 if there is none.
+func deliverAtOf(text *string, hasDelay bool) (queue.Millis, error) {
+	const field = "deliver_at"
+	switch {
+	case text == nil:
+		return 0, nil
+	case hasDelay:
+		return 0, queue.Invalid(field, nil, "cannot be combined with delay")
+	}
+	t, err := time.Parse(time.RFC3339Nano, *text)
+	if err == nil {
+		// Round up, so that the message is never early. 0 would mean that there is no such time.
+		return max(queue.MillisOf(t.Add(time.Millisecond-1)), 1), nil
+	}
+	if _, err := time.Parse(time.RFC3339Nano, *text+"Z"); err == nil {
+		return 0, queue.Invalid(field, nil, "has no time zone; append Z for UTC, or an offset such as +01:00")
+	}
+	return 0, queue.Invalid(field, nil, "must be a time in RFC 3339, as in 2026-01-31T12:00:00Z")
 }
 
 // timesOf converts a message's delay and ttl. A ttl of 0 is rejected as ambiguous.
@@ -466,8 +489,8 @@ func convertReference(in *wire.ReferenceIn, out *produce.Reference) error {
 	switch in.Format {
 	case wire.FormatBatch:
 		out.Batch = true
-		if in.Key != "" || in.KeyBase64 != "" || len(in.Headers) > 0 || in.Delay != nil || in.TTL != nil || in.DedupID != "" {
-			return queue.Invalid("format", nil, "key, headers, delay, ttl and dedup_id cannot be set for a batch: its records have their own")
+		if in.Key != "" || in.KeyBase64 != "" || len(in.Headers) > 0 || in.Delay != nil || in.DeliverAt != nil || in.TTL != nil || in.DedupID != "" {
+			return queue.Invalid("format", nil, "key, headers, delay, deliver_at, ttl and dedup_id cannot be set for a batch: its records have their own")
 		}
 		return nil
 	case wire.FormatPayload:
@@ -479,6 +502,9 @@ func convertReference(in *wire.ReferenceIn, out *produce.Reference) error {
 	}
 	out.Headers, out.DedupID = in.Headers, in.DedupID
 	if out.Delay, out.HasDelay, out.TTL, err = timesOf(in.Delay, in.TTL); err != nil {
+		return err
+	}
+	if out.DeliverAt, err = deliverAtOf(in.DeliverAt, out.HasDelay); err != nil {
 		return err
 	}
 	return queue.ValidateHeaders("headers", in.Headers)

@@ -43,6 +43,7 @@ func TestOneBadEntryDoesNotFailTheOthers(t *testing.T) {
 		"object name":       {"references", "references", `{"object":"../x","format":"batch"}`, `{"object":"x","format":"batch"}`, "object"},
 		"format":            {"references", "references", `{"object":"x","format":"zip"}`, `{"object":"x","format":"payload"}`, "format"},
 		"key of a batch":    {"references", "references", `{"object":"x","format":"batch","key":"k"}`, `{"object":"x","format":"batch"}`, "format"},
+		"time of a batch":   {"references", "references", `{"object":"x","format":"batch","deliver_at":"2001-01-01T00:00:00Z"}`, `{"object":"x","format":"batch"}`, "format"},
 		"checksum, no size": {"references", "references", `{"object":"x","format":"batch","checksum":"crc32c:00000000"}`, `{"object":"x","format":"batch"}`, "size"},
 	} {
 		a := newUploadAPI(t)

@@ -83,12 +83,17 @@ func (q query) time(name string) (queue.Millis, error) {
 	if !q.has(name) {
 		return 0, nil
 	}
+	return wire.ParseTime(name, q.timeText(name))
+}
+
+// timeText returns a parameter that holds a time.
+func (q query) timeText(name string) string {
 	text := q.text(name)
 	// The + of a zone that was not escaped as %2B has become a space.
 	if i := len(text) - len("+01:00"); i > 0 && text[i] == ' ' {
 		text = text[:i] + "+" + text[i+1:]
 	}
-	return wire.ParseTime(name, text)
+	return text
 }
 
 // limit reads the maximum number of entries.

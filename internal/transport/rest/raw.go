@@ -39,7 +39,7 @@ func (s *server) produceRaw(c *requestContext) error {
 	if req.Idempotency, req.Fence, err = rawConditions(c, m.Body); err != nil {
 		return withHeaderNames(err)
 	}
-	topic, err := s.openValidTopic(c, &m, validateRawOptions)
+	topic, err := s.openValidTopic(c, &m, s.validateRawOptions)
 	if err != nil {
 		return err
 	}
@@ -78,6 +78,11 @@ func rawMessage(c *requestContext) (m produce.Message, err error) {
 	m.HasDelay = c.query.has("delay")
 	if m.Delay, err = c.query.seconds("delay", queue.MaxMaxDelay); err != nil {
 		return m, err
+	}
+	if c.query.has("deliver_at") {
+		if m.DeliverAt, err = deliverAtOf(new(c.query.timeText("deliver_at")), m.HasDelay); err != nil {
+			return m, err
+		}
 	}
 	if m.TTL, err = c.query.seconds("ttl", queue.MaxTTL); err != nil {
 		return m, err
@@ -198,15 +203,17 @@ func (s *server) openValidTopic(c *requestContext, m *produce.Message, validate 
 	return topic, validate(topic, m)
 }
 
-// validateRawOptions rejects a message with an option that the topic would ignore.
-func validateRawOptions(topic *topics.Map, m *produce.Message) error {
+// validateRawOptions rejects a message with an option that the topic would ignore. It accepts a delay that outlasts the time to
+// live, as earlier versions did. The diagnosis reports that loss.
+func (s *server) validateRawOptions(topic *topics.Map, m *produce.Message) error {
+	const noDelays = "a FIFO queue has no delays for single messages; set the queue's DelaySeconds"
 	switch {
 	case m.Delay > 0 && isFIFOQueue(topic):
-		return queue.Invalid("delay", nil, "a FIFO queue has no delays for single messages; set the queue's DelaySeconds")
-	case m.DedupID != "" && topic.Topic.Config.DedupWindow == 0:
-		return queue.Invalid("dedup_id", nil, "the topic does not deduplicate; set its dedup_window")
+		return queue.Invalid("delay", nil, noDelays)
+	case m.DeliverAt > s.clock.Millis() && isFIFOQueue(topic):
+		return queue.Invalid("deliver_at", nil, noDelays)
 	}
-	return validateDelayAllowed(topic, m)
+	return s.sys.Produce.ValidateStrictly(topic, m, produce.WarnExpiresBeforeVisible)
 }
 
 func isFIFOQueue(topic *topics.Map) bool {
@@ -236,13 +243,13 @@ func (s *server) applyQueueRules(c *requestContext, q sqsqueue.Queue, req *produ
 		m.DedupPerKey = q.DedupPerKey()
 	}
 	req.DedupSince, req.DedupBothScopes = q.DedupSince(), q.DedupBothScopes(s.clock.Millis())
-	if !m.HasDelay || q.FIFO() {
+	if !m.HasDelay && m.DeliverAt == 0 || q.FIFO() {
 		if m.Delay, err = q.Delay(c.Context(), s.sys.Delay, s.clock); err != nil {
 			return err
 		}
-		m.HasDelay = true
+		m.HasDelay, m.DeliverAt = true, 0
 	}
-	if m.Delay > 0 {
+	if m.Delay > 0 || m.DeliverAt != 0 {
 		sqsqueue.SetHeader(m, sqsmsg.HeaderDelayed, q.DelayedMark(0, m, s.ids))
 	}
 	return nil

@@ -209,4 +209,6 @@ type DelayedPatch struct {
 	Headers map[string]string `json:"headers,omitempty"`
 	// Delay counts from the message's creation, in seconds, 0 to the topic's max_delay.
 	Delay *float64 `json:"delay,omitempty"`
+	// DeliverAt is as in MessageIn.
+	DeliverAt *string `json:"deliver_at,omitempty"`
 }

@@ -44,6 +44,9 @@ type MessageIn struct {
 	Headers    map[string]string `json:"headers,omitempty"`
 	// Delay is 0 to the topic's max_delay, in seconds.
 	Delay *float64 `json:"delay,omitempty"`
+	// DeliverAt is when the message becomes visible, in RFC 3339 with a time zone, at most the topic's max_delay ahead. A
+	// time in the past means now. It excludes Delay.
+	DeliverAt *string `json:"deliver_at,omitempty"`
 	// TTL is 0.001 to queue.MaxTTL, in seconds.
 	TTL     *float64 `json:"ttl,omitempty"`
 	DedupID string   `json:"dedup_id,omitempty"`
@@ -157,6 +160,7 @@ type ReferenceIn struct {
 	KeyBase64 string            `json:"key_base64,omitempty"`
 	Headers   map[string]string `json:"headers,omitempty"`
 	Delay     *float64          `json:"delay,omitempty"`
+	DeliverAt *string           `json:"deliver_at,omitempty"`
 	TTL       *float64          `json:"ttl,omitempty"`
 	DedupID   string            `json:"dedup_id,omitempty"`
 	// Size and Checksum, if set, must match the object.

@@ -36,7 +36,7 @@ func flagGroups() map[string][]flagGroup {
 		"spillway serve": serveFlagGroups(),
 		"spillway produce": {
 			{title: "Common flags", flags: []string{"body", "file", "create", "format"}},
-			{title: "Keys, headers and timing", flags: []string{"key", "key-value", "header", "delay", "ttl"}},
+			{title: "Keys, headers and timing", flags: []string{"key", "key-value", "header", "delay", "deliver-at", "ttl"}},
 			{title: "Reading files", flags: []string{
 				"body-column", "delimiter", "header-line", "encoding", "timezone", "max-record", "no-precheck", "fail-fast",
 			}},

@@ -30,7 +30,8 @@ const valuesHelp = `Values:
   durations  90 (seconds), 30s, 5m, 2h or 7d; a topic's retention requires a unit
   sizes      4096 (bytes), 64KiB or 10MB
   times      2026-01-31T12:00:00Z, 2026-01-31 12:00 (local), 20260131, yesterday, a Unix time of 10 or 13
-             digits, or a duration such as 2h for that long ago; commands print the time they understood`
+             digits, or a duration such as 2h for that long ago; commands print the time they understood;
+             --deliver-at also takes tomorrow, but no duration`
 
 const configFileHelp = `"spillway serve --config FILE" reads settings from a YAML file, in which the flags of serve are keys. A flag or an
 environment variable overrides the file. Paths in the file are relative to the file.

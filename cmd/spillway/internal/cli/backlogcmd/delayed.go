@@ -69,10 +69,14 @@ func delayedEdit(env *app.Env) *cobra.Command {
 	var name string
 	var content contentFlags
 	var delay units.Duration
+	var deliverAt app.DeliverAt
 	var c *cobra.Command
 	var edit client.DelayedEdit
-	c = env.APICommand("edit TOPIC [ID]", "Change the body, headers or delay of a delayed message",
+	c = env.APICommand("edit TOPIC [ID]", "Change the body, headers or due time of a delayed message",
 		func(ctx context.Context, s *app.Connection, args []string) (err error) {
+			if err := deliverAt.Validate(c.Flags()); err != nil {
+				return err
+			}
 			if edit.Body, err = content.readBody(env, c.Flags()); err != nil {
 				return err
 			}
@@ -82,6 +86,7 @@ func delayedEdit(env *app.Env) *cobra.Command {
 			if delay.Given {
 				edit.Delay = &delay.D
 			}
+			edit.DeliverAt = deliverAt.Time
 			id, err := selectedID(ctx, s, args, name)
 			if err != nil {
 				return err
@@ -97,6 +102,7 @@ func delayedEdit(env *app.Env) *cobra.Command {
 	fs := c.Flags()
 	content.register(fs, "header as `name=value`; may be repeated; replaces all existing headers")
 	fs.Var(&delay, "delay", "new delay, counted from when the message was produced")
+	deliverAt.Register(fs, "the message")
 	return app.AsUpdate(addNameFlag(c, &name), "name")
 }
 

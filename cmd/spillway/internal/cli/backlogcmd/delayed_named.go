@@ -63,13 +63,17 @@ func delayedReplace(env *app.Env) *cobra.Command {
 	var name, key string
 	var content contentFlags
 	var delay, ttl units.Duration
+	var deliverAt app.DeliverAt
 	var c *cobra.Command
 	c = env.APICommand("replace TOPIC --name NAME", "Schedule a message under a name, in place of the one that is waiting",
 		func(ctx context.Context, s *app.Connection, args []string) (err error) {
 			if name == "" {
 				return exit.Usagef("--name: is required, and must not be empty")
 			}
-			m := client.Message{Key: []byte(key), TTL: ttl.D}
+			if err := deliverAt.Validate(c.Flags()); err != nil {
+				return err
+			}
+			m := client.Message{Key: []byte(key), DeliverAt: deliverAt.Time, TTL: ttl.D}
 			if m.Body, err = content.readBody(env, c.Flags()); err != nil {
 				return err
 			}
@@ -91,13 +95,16 @@ func delayedReplace(env *app.Env) *cobra.Command {
 	c.Long = c.Short + `.
 
 If no message of that name is waiting, the new one is simply scheduled. It is never dropped as a duplicate, and keeps
-nothing of the old one. Its name is its dedup ID. Without --delay, the topic's default delay applies, which is normally none.`
-	c.Example = `  spillway delayed replace mail --name cart/42 --delay 10m --body '{"cart":42}'`
+nothing of the old one. Its name is its dedup ID. Without --delay or --deliver-at, the topic's default delay applies,
+which is normally none.`
+	c.Example = `  spillway delayed replace mail --name cart/42 --delay 10m --body '{"cart":42}'
+  spillway delayed replace mail --name visit/7 --deliver-at 'tomorrow 09:00' --body '{"visit":7}'`
 	fs := c.Flags()
 	fs.StringVar(&name, "name", "", "`name` of the message, at most 128 bytes")
 	content.register(fs, "header as `name=value`; may be repeated")
 	fs.StringVar(&key, "key-value", "", "`key` of the message")
 	fs.Var(&delay, "delay", "delay, counted from now")
+	deliverAt.Register(fs, "the message")
 	fs.Var(&ttl, "ttl", "time to live, counted from now")
 	return c
 }

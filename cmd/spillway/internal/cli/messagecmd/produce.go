@@ -42,6 +42,7 @@ type produceFlags struct {
 	body, keyValue, dedupID          string
 	headers                          []string
 	delay, ttl                       units.Duration
+	deliverAt                        app.DeliverAt
 	maxRecord                        units.Size
 	batch, lanes                     int
 	byReference                      bool
@@ -120,7 +121,7 @@ is 6. It is also 6 if the topic drops messages as duplicates of a dedup_id in th
 				args = []string{args[0], f.file}
 			}
 			set, err := f.settings(c.Flags(), app.Getenv(env.LookupEnv, command.EnvHops))
-			if err := cmp.Or(err, f.applyLiterals(c.Flags(), args, &set)); err != nil {
+			if err := cmp.Or(err, f.deliverAt.Validate(c.Flags()), f.applyLiterals(c.Flags(), args, &set)); err != nil {
 				return err
 			}
 			return runProduce(c.Context(), env, args, f, set)
@@ -145,6 +146,7 @@ func (f *produceFlags) registerFlags(c *cobra.Command) {
 		"`character` that separates CSV columns, \\t for a tab; if omitted, semicolons, tabs and | are detected")
 	fs.StringArrayVar(&f.headers, "header", nil, "header for every message, as `name=value`; may be repeated")
 	fs.Var(&f.delay, "delay", "delay of every message; the topic must allow delays (spillway topic update --delays allowed)")
+	f.deliverAt.Register(fs, "every message")
 	fs.Var(&f.ttl, "ttl", "time to live of every message")
 	fs.Var(&f.maxRecord, "max-record", "maximum size of one record")
 	fs.IntVar(&f.batch, "batch", 0, "maximum number of messages per request (default 5000, or 500 with several lanes)")
@@ -220,7 +222,7 @@ func (f *produceFlags) settings(fs *pflag.FlagSet, hops string) (produceSettings
 			return s, err
 		}
 	}
-	s.load = load.Options{Input: in, TTL: f.ttl.D, FailFast: f.failFast, KeepIDs: f.ids, Checksum: f.checksum}
+	s.load = load.Options{Input: in, DeliverAt: f.deliverAt.Time, TTL: f.ttl.D, FailFast: f.failFast, KeepIDs: f.ids, Checksum: f.checksum}
 	if f.delay.Given {
 		s.load.Delay = &f.delay.D
 	}

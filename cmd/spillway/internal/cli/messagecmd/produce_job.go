@@ -236,7 +236,9 @@ func (j *produceJob) sendObject(ctx context.Context) (sum digest.Sum, err error)
 		}
 		sum = body.Sum()
 	}
-	ref := client.Reference{Message: client.Message{Key: j.load.Key, Headers: j.load.Headers, Delay: j.load.Delay, TTL: j.load.TTL, DedupID: j.load.DedupID}}
+	ref := client.Reference{Message: client.Message{
+		Key: j.load.Key, Headers: j.load.Headers, Delay: j.load.Delay, DeliverAt: j.load.DeliverAt, TTL: j.load.TTL, DedupID: j.load.DedupID,
+	}}
 	err = j.RetryUnavailable(ctx, j.s, false, func() (err error) {
 		ref.Object, err = j.s.Client.Upload(ctx, j.topic, j.src, j.src.size)
 		return err
@@ -264,10 +266,10 @@ func (j *produceJob) sendObject(ctx context.Context) (sum digest.Sum, err error)
 	}
 	j.counts.Sent.Store(1)
 	if result.Duplicate {
-		j.counts.AddDuplicate(j.load.Delay)
+		j.counts.AddDuplicate(&ref.Message)
 	}
 	j.counts.Bytes.Store(uint64(j.src.size))
-	j.counts.Ignored.Store(uint64(min(len(result.Warnings), 1)))
+	j.counts.AddWarnings(&result)
 	return sum, nil
 }
 
@@ -283,32 +285,39 @@ func inputError(src *source, err error) error {
 	return exit.Usagef("%s: %w", src.name, err)
 }
 
-// topicFor returns the topic, creating it if --create is set, and verifies that it allows --delay. This runs before any
-// input is sent. A new topic allows delays if the messages can have them.
+// topicFor returns the topic, creating it if --create is set, and verifies that it allows --delay or --deliver-at. This
+// runs before any input is sent. A new topic allows delays if the messages can have them.
 func (f *produceFlags) topicFor(ctx context.Context, env *app.Env, s *app.Connection, topic string) (*client.Topic, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
 	t, err := s.Client.GetTopic(ctx, topic)
 	if f.create && errors.Is(err, client.ErrTopicNotFound) {
 		var config client.TopicConfig
-		if f.delay.D > 0 || f.format == string(input.Messages) {
+		if f.delay.D > 0 || !f.deliverAt.Time.IsZero() || f.format == string(input.Messages) {
 			config.Delays, config.MaxDelay = client.Of(client.DelaysAllowed), client.Of(queue.MaxMaxDelay.Seconds())
 		}
 		t, err = s.Client.CreateTopic(ctx, topic, config)
 		err = env.NotifyOnSuccess(err, "created topic %s", topic)
 	}
-	if err != nil || f.delay.D == 0 {
+	flag, delay := "--delay", f.delay
+	if !f.deliverAt.Time.IsZero() { // the server decides by its own clock, so a close call is left to it
+		flag, delay = "--deliver-at", units.NewDuration(time.Until(f.deliverAt.Time)-queue.ClockSlack)
+	}
+	if err != nil || delay.D <= 0 {
 		return t, err
 	}
 	var raiseLimit string
-	if t.Config.MaxDelay != nil && f.delay.D.Seconds() > *t.Config.MaxDelay {
-		raiseLimit = " --max-delay " + f.delay.String()
+	if t.Config.MaxDelay != nil && delay.D.Seconds() > *t.Config.MaxDelay {
+		if !f.delay.Given {
+			delay.D = min(delay.D+queue.ClockSlack, queue.MaxMaxDelay-time.Hour).Truncate(time.Hour) + time.Hour
+		}
+		raiseLimit = " --max-delay " + delay.String()
 	}
 	switch {
 	case !t.Config.DelaysCount():
-		err = exit.Usagef("--delay: topic %s ignores delays; to allow them: spillway topic update %s --delays allowed%s", topic, topic, raiseLimit)
+		err = exit.Usagef("%s: topic %s ignores delays; to allow them: spillway topic update %s --delays allowed%s", flag, topic, topic, raiseLimit)
 	case raiseLimit != "":
-		err = exit.Usagef("--delay: topic %s allows at most %g s; to allow more: spillway topic update %s%s", topic, *t.Config.MaxDelay, topic, raiseLimit)
+		err = exit.Usagef("%s: topic %s allows at most %g s; to allow more: spillway topic update %s%s", flag, topic, *t.Config.MaxDelay, topic, raiseLimit)
 	}
 	return t, err
 }
@@ -381,7 +390,7 @@ func (j *produceJob) sendConditional(ctx context.Context) (digest.Sum, error) {
 		}
 		next[results[i].ID.Segment]++
 		j.counts.IDs.Set(uint64(i), &results[i])
-		j.counts.Ignored.Add(uint64(min(len(results[i].Warnings), 1)))
+		j.counts.AddWarnings(&results[i])
 	}
 	j.Notify("the next offsets are %s", app.FormatCut(next))
 	j.counts.Read.Store(read.Read.Load())

@@ -44,6 +44,8 @@ type Options struct {
 	Delay   *time.Duration
 	TTL     time.Duration
 	DedupID string
+	// DeliverAt, unless zero, overrides the delay of a record.
+	DeliverAt time.Time
 	// NoDelays means that the topic ignores delays, so records with a delay are rejected.
 	NoDelays bool
 	// Copy preserves distinct exported messages that share a dedup ID (see dedupIDs). It uses memory for each ID.
@@ -78,11 +80,18 @@ type Counts struct {
 	IDs          IDs
 }
 
-// AddDuplicate counts a message that the topic already had. delay is that of the message, or nil.
-func (c *Counts) AddDuplicate(delay *time.Duration) {
+// AddDuplicate counts a message that the topic already had.
+func (c *Counts) AddDuplicate(m *client.Message) {
 	c.Duplicates.Add(1)
-	if delay != nil && *delay > 0 {
+	if m.Delay != nil && *m.Delay > 0 || !m.DeliverAt.IsZero() {
 		c.DelayedDuplicate.Store(true)
+	}
+}
+
+// AddWarnings counts a stored message whose delay was ignored. The client reports the other warnings itself.
+func (c *Counts) AddWarnings(r *client.Result) {
+	if slices.Contains(r.Warnings, "delay_ignored") {
+		c.Ignored.Add(1)
 	}
 }
 
@@ -258,6 +267,9 @@ func (l *run) message(rec *input.Record) (client.Message, error) {
 	if m.Delay == nil && rec.Visible.After(l.options.Began) {
 		m.Delay = new(until(rec.Visible))
 	}
+	if !l.options.DeliverAt.IsZero() {
+		m.Delay, m.DeliverAt = nil, l.options.DeliverAt
+	}
 	if l.options.NoDelays && m.Delay != nil && *m.Delay > 0 {
 		return m, errNoDelays
 	}
@@ -284,7 +296,7 @@ func (l *run) send(ctx context.Context, s Sender, rec *input.Record, use dedupUs
 		}
 		l.counts.Sent.Add(1)
 		if result.Duplicate && !l.storedByThisInput(&result, use) {
-			l.counts.AddDuplicate(m.Delay)
+			l.counts.AddDuplicate(&m)
 		} else if use.renamed {
 			l.counts.Renamed.Add(1)
 		}
@@ -292,9 +304,7 @@ func (l *run) send(ctx context.Context, s Sender, rec *input.Record, use dedupUs
 			l.counts.IDs.Set(record, &result)
 		}
 		l.counts.Bytes.Add(uint64(len(m.Body)))
-		if slices.Contains(result.Warnings, "delay_ignored") {
-			l.counts.Ignored.Add(1)
-		}
+		l.counts.AddWarnings(&result)
 		if l.options.Checksum {
 			l.sum.Add(m.Body)
 		}

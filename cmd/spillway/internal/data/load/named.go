@@ -3,6 +3,7 @@ package load
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -35,7 +36,7 @@ func isNamed(headers map[string]string, dedupID string) bool {
 
 // replaces reports whether a message is sent as a replacement. One that is due already must leave a waiting message alone.
 func replaces(m *client.Message) bool {
-	return isNamed(m.Headers, m.DedupID) && m.Delay != nil && *m.Delay > 0
+	return isNamed(m.Headers, m.DedupID) && (m.Delay != nil && *m.Delay > 0 || m.DeliverAt.After(time.Now()))
 }
 
 // SendFunc implements Sender.
