@@ -4,7 +4,7 @@ import asyncio
 import os
 import unittest
 from dataclasses import replace
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta, timezone
 
 from spillway import (
     AsyncClient,
@@ -29,6 +29,21 @@ class NamedTest(unittest.TestCase):
 
     def inject(self, *_: object) -> dict[str, str]:
         return {"X-Fault": self.faults.pop(0)} if self.faults else {}
+
+    def test_deliver_at(self) -> None:
+        client, topic = self.client, self.topic
+        due = datetime.now(timezone(timedelta(hours=-5))).replace(microsecond=0) + timedelta(minutes=10)
+        with Producer(client, topic) as producer:
+            self.assertRaisesRegex(ValueError, "time zone", producer.send, "a", deliver_at=due.replace(tzinfo=None))
+            self.faults.append("lose")
+            sent = producer.send("a", deliver_at=due).result()
+        self.assertEqual(client.get_delayed(topic, sent["delayed_id"]).visible_at, due)
+        client.replace_named(topic, NAME, "b", deliver_at=due)
+        self.assertEqual(client.get_named(topic, NAME).visible_at, due)
+        with self.assertRaisesRegex(InvalidArgumentError, "would expire"):
+            client.replace_named(topic, NAME, "c", deliver_at=due, ttl=60)
+        overdue = client.replace_named(topic, NAME, "d", deliver_at=datetime(2001, 1, 1, tzinfo=UTC))
+        self.assertEqual((overdue["replaced"], "id" in overdue), (True, True))
 
     def test_replace_get_and_cancel(self) -> None:
         client, topic = self.client, self.topic

@@ -1,7 +1,7 @@
 """Compares the options and the result of `send`, which are not generated, with the server's openapi.yaml."""
 
 import unittest
-from datetime import timedelta
+from datetime import datetime, timedelta
 from types import NoneType, UnionType
 from typing import Any, Union, get_args, get_origin, get_type_hints
 
@@ -15,6 +15,7 @@ from support import ENDPOINT, TOKEN
 Schema = dict[str, Any]
 OPEN_ENUMS = {"Warnings": list[str]}  # a newer server may add values
 JSON_TYPES = {str: "string", int: "integer", float: "number", bool: "boolean", NoneType: "null", timedelta: "number"}
+JSON_TYPES[datetime] = "string"
 
 
 def describe_hint(hint: object) -> set[str]:

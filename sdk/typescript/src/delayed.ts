@@ -31,6 +31,8 @@ export interface DelayedMessage<T = unknown> {
 export type ReplaceOptions = {
   /** Seconds from now. Without a delay, the topic's default applies, which is normally to deliver at once. */
   delay?: number;
+  /** When the message is due, instead of `delay`. A past time means now. */
+  deliverAt?: Date;
   key?: string | Uint8Array;
   headers?: Strings;
   ttl?: number;

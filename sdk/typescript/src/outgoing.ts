@@ -1,7 +1,7 @@
 // What all calls that send a message share: its options, its trace headers, and the warnings of its result.
 import type { Connection } from "./connection.js";
 import { platform, type Strings } from "./platform.js";
-import { NUMBER, optional, type Rule, STRING, typeTag, validate } from "./validate.js";
+import { DATE, NUMBER, optional, type Rule, STRING, typeTag, validate } from "./validate.js";
 
 const MAX_HEADERS = 64;
 const MAX_HEADER_BYTES = 16_384;
@@ -24,6 +24,7 @@ export const MESSAGE_OPTIONS: Record<string, Rule> = {
     (headers) => typeTag(headers) === "Object" && Object.entries(headers as object).every((pair) => pair.every(OPTIONAL_STRING[1])),
   ]),
   delay: optional(NUMBER),
+  deliverAt: optional(DATE),
   ttl: optional(NUMBER),
 };
 

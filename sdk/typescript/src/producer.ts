@@ -17,6 +17,8 @@ export type SendOptions = {
   key?: string | Uint8Array;
   headers?: Strings;
   delay?: number;
+  /** When the message is due, instead of `delay`. A past time means now. */
+  deliverAt?: Date;
   ttl?: number;
   dedup_id?: string;
   /** The number of bytes in a stream. Other bodies do not need it. */
@@ -66,10 +68,11 @@ export class Producer<T = unknown> {
 
   /** Queues a message, or throws a TypeError if it is malformed. Awaiting the result is optional, because `flush` also reports failures. */
   send(body: Body, sendOptions: SendOptions = {}): Promise<Sent> {
-    const { key, size, ...options } = sendOptions;
+    const { key, size, deliverAt, ...options } = sendOptions;
     let source: Source | undefined = toSource(body, size);
     validateOptions("send", sendOptions, SEND_OPTIONS);
-    const entry: SendOptions & { key_base64?: string } = options;
+    const entry: SendOptions & { key_base64?: string; deliver_at?: Date } = options;
+    if (deliverAt) entry.deliver_at = deliverAt;
     if (key) entry.key_base64 = toBase64(key);
     const span = traceSend({ connection: this.client[connection], topic: this.topic }, options.headers ?? {});
     if (span) entry.headers = mergeHeaders(span.headers, options.headers);

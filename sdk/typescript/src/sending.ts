@@ -5,7 +5,7 @@ import type { Json, Strings } from "./platform.js";
 import { retryBatch } from "./retry.js";
 import type { Destination } from "./telemetry.js";
 import { traceSend } from "./tracing.js";
-import { DATE, optional, type Rule, STRING, validate } from "./validate.js";
+import { optional, type Rule, STRING, validate } from "./validate.js";
 
 /** A body in the object store that is not a message yet. It can be passed to another process as JSON. */
 export type UploadedObject = { name: string; size: number };
@@ -19,7 +19,7 @@ export type ReferenceOptions = {
   dedup_id?: string;
 };
 
-const REFERENCE_OPTIONS = { ...MESSAGE_OPTIONS, deliverAt: optional(DATE), dedup_id: optional(STRING) };
+const REFERENCE_OPTIONS = { ...MESSAGE_OPTIONS, dedup_id: optional(STRING) };
 const UPLOADED: Rule = ["the result of upload, with its name and size", (value) => "name" in Object(value) && "size" in Object(value)];
 
 /** Traces a message. `request` gets the members of its JSON object and the headers for all attempts, and returns its result. */

@@ -8,7 +8,7 @@ from binascii import a2b_base64, b2a_base64
 from collections import deque
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, TypedDict
 from uuid import uuid4
 
@@ -38,6 +38,7 @@ Body = str | bytes | bytearray | memoryview | File
 class Options(TypedDict, total=False):
     headers: dict[str, str]
     delay: float | timedelta
+    deliver_at: datetime
     ttl: float | timedelta
     dedup_id: str
 

@@ -243,16 +243,19 @@ class AsyncClient(BaseClient):
         body: str | bytes,
         *,
         delay: float | timedelta | None = None,
+        deliver_at: datetime | None = None,
         key: str | bytes = b"",
         headers: dict[str, str] | None = None,
         ttl: float | timedelta | None = None,
     ) -> ReplaceResult:
         """Schedules a message under a name, in place of the waiting message of that name if there is one.
 
-        The name becomes the message's `dedup_id`, but the message is never dropped as a duplicate. The delay counts
-        from now. Without one, the topic's default applies, which is normally to deliver at once.
+        The name becomes the message's `dedup_id`, but the message is never dropped as a duplicate. It is due after
+        `delay`, or at `deliver_at`, where a past time means now. Without either, the topic's default delay applies,
+        which is normally to deliver at once.
         """
-        return await replace_named(self, topic, name, body, key, {"delay": delay, "headers": headers, "ttl": ttl})
+        options = {"delay": delay, "deliver_at": deliver_at, "headers": headers, "ttl": ttl}
+        return await replace_named(self, topic, name, body, key, options)
 
     async def get_named(self, topic: str, name: str) -> DelayedMessage:
         """Returns the waiting message of that name. Raises NotFoundError, or ConflictError if it has become due."""

@@ -33,29 +33,30 @@ def validate_body(body: object) -> bytes:
 
 
 def validate_options(options: Json) -> None:
-    """Rejects what would make the server reject the whole batch, and converts durations to seconds in place.
+    """Rejects what would make the server reject the whole batch, and converts durations and times in place.
 
     The server checks limits itself, because it reports them for each message.
     """
     for name, value in options.items():
-        if name not in ("headers", "delay", "ttl", "dedup_id", "key_base64"):
-            raise TypeError(f"send has no option {name!r}: its options are key, headers, delay, ttl and dedup_id")
+        if name not in ("headers", "delay", "deliver_at", "ttl", "dedup_id", "key_base64"):
+            known = "key, headers, delay, deliver_at, ttl and dedup_id"
+            raise TypeError(f"send has no option {name!r}: its options are {known}")
         if value is None:
             continue
         if name == "headers":
             validate_headers(value)
         elif name in ("delay", "ttl"):
             options[name] = validate_seconds(name, value)
+        elif name == "deliver_at":
+            options[name] = validate_time(name, value)
         else:
             validate_text(name, value)
 
 
 def encode_options(options: Json) -> Json:
     """Validates the keyword arguments of a call, and returns those that are set as fields of the API."""
-    fields = {name: value for name, value in options.items() if value is not None and name != "deliver_at"}
+    fields = {name: value for name, value in options.items() if value is not None}
     validate_options(fields)
-    if options.get("deliver_at") is not None:
-        fields["deliver_at"] = validate_time("deliver_at", options["deliver_at"])
     return fields
 
 
