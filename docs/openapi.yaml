@@ -3120,7 +3120,7 @@ components:
         subscription's trigger is refused. The overview omits the filter policy and the dead-letter queue.
       required: [protocol, endpoint]
       properties:
-        protocol: { type: string, x-extensible-enum: [sqs, lambda, http, https] }
+        protocol: { type: string, x-extensible-enum: [sqs, lambda, http, https], description: "Test mode also accepts protocols such as `email` and `sms`." }
         endpoint: { type: string, description: "A queue's name, hidden outside the caller's prefixes, a function's ARN, or a URL without its credentials. Only admins see a URL's path and query." }
         pending_confirmation: { type: boolean }
         raw_message_delivery: { type: boolean }

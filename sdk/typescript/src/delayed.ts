@@ -32,7 +32,7 @@ export type ReplaceOptions = {
   /** Seconds from now. Without a delay, the topic's default applies, which is normally to deliver at once. */
   delay?: number;
   /** When the message is due, instead of `delay`. A past time means now. */
-  deliverAt?: Date;
+  deliver_at?: Date;
   key?: string | Uint8Array;
   headers?: Strings;
   ttl?: number;
@@ -43,15 +43,15 @@ export type DelayedEdit = {
   body?: string | Uint8Array;
   /** They replace all headers. */
   headers?: Strings;
-  /** Seconds from the message's creation. Use `deliverAt` to choose a time from now. */
+  /** Seconds from the message's creation. Use `deliver_at` to choose a time from now. */
   delay?: number;
-  deliverAt?: Date;
+  deliver_at?: Date;
 };
 
 /** The times of a delayed message after an edit. Its ID stays the same. */
 export type EditResult = Pick<DelayedMessage, "created_at" | "visible_at" | "expires_at">;
 
-const EDIT_OPTIONS = { body: ANY, headers: MESSAGE_OPTIONS.headers!, delay: optional(NUMBER), deliverAt: optional(DATE) };
+const EDIT_OPTIONS = { body: ANY, headers: MESSAGE_OPTIONS.headers!, delay: optional(NUMBER), deliver_at: optional(DATE) };
 
 type Texts = Partial<Record<"key" | "key_base64" | "body" | "body_base64" | "dedup_id" | "expires_at", string>>;
 type Optional = Texts & { headers?: Strings; error?: Failure };
@@ -103,8 +103,8 @@ export async function replaceNamed(
 
 export async function edit(connection: Connection, path: string, changes: DelayedEdit): Promise<EditResult> {
   validateOptions("editDelayed", changes, EDIT_OPTIONS);
-  const { body, deliverAt, ...fields } = changes;
-  const patch = { ...fields, deliver_at: deliverAt, body_base64: body === undefined ? undefined : encodeBody("editDelayed", body) };
+  const { body, ...fields } = changes;
+  const patch = { ...fields, body_base64: body === undefined ? undefined : encodeBody("editDelayed", body) };
   return timesOf(await change(connection, "PATCH", path, patch));
 }
 

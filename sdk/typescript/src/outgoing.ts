@@ -24,7 +24,7 @@ export const MESSAGE_OPTIONS: Record<string, Rule> = {
     (headers) => typeTag(headers) === "Object" && Object.entries(headers as object).every((pair) => pair.every(OPTIONAL_STRING[1])),
   ]),
   delay: optional(NUMBER),
-  deliverAt: optional(DATE),
+  deliver_at: optional(DATE),
   ttl: optional(NUMBER),
 };
 

@@ -18,7 +18,7 @@ export type SendOptions = {
   headers?: Strings;
   delay?: number;
   /** When the message is due, instead of `delay`. A past time means now. */
-  deliverAt?: Date;
+  deliver_at?: Date;
   ttl?: number;
   dedup_id?: string;
   /** The number of bytes in a stream. Other bodies do not need it. */
@@ -68,11 +68,10 @@ export class Producer<T = unknown> {
 
   /** Queues a message, or throws a TypeError if it is malformed. Awaiting the result is optional, because `flush` also reports failures. */
   send(body: Body, sendOptions: SendOptions = {}): Promise<Sent> {
-    const { key, size, deliverAt, ...options } = sendOptions;
+    const { key, size, ...options } = sendOptions;
     let source: Source | undefined = toSource(body, size);
     validateOptions("send", sendOptions, SEND_OPTIONS);
-    const entry: SendOptions & { key_base64?: string; deliver_at?: Date } = options;
-    if (deliverAt) entry.deliver_at = deliverAt;
+    const entry: SendOptions & { key_base64?: string } = options;
     if (key) entry.key_base64 = toBase64(key);
     const span = traceSend({ connection: this.client[connection], topic: this.topic }, options.headers ?? {});
     if (span) entry.headers = mergeHeaders(span.headers, options.headers);

@@ -14,7 +14,7 @@ export type ReferenceOptions = {
   key?: string | Uint8Array;
   headers?: Strings;
   delay?: number;
-  deliverAt?: Date;
+  deliver_at?: Date;
   ttl?: number;
   dedup_id?: string;
 };
@@ -28,13 +28,13 @@ export async function sendOne<T extends Sent>(
   options: ReferenceOptions,
   request: (fields: Json, headers: Strings) => Promise<T>,
 ): Promise<T> {
-  const { key, deliverAt, ...fields } = options;
+  const { key, ...fields } = options;
   const span = traceSend(to, fields.headers ?? {});
   if (span) fields.headers = mergeHeaders(span.headers, fields.headers);
   // Without the key, a retry could store the message again.
   const headers = { "idempotency-key": randomId() };
   try {
-    const result = await request({ ...fields, deliver_at: deliverAt, ...(key && { key_base64: toBase64(key) }) }, headers);
+    const result = await request({ ...fields, ...(key && { key_base64: toBase64(key) }) }, headers);
     span?.end?.(result.id ?? result.delayed_id);
     reportWarnings(to.connection, to.topic, result.warnings ?? []);
     return result;

@@ -29,17 +29,17 @@ test("replace, get and cancel", async () => {
   assert.equal(await client.cancelDelayed(topic, result.delayed_id!), false);
 });
 
-test("deliverAt", async () => {
-  const deliverAt = new Date(Date.now() + 600_000);
+test("deliver_at", async () => {
+  const due = new Date(Date.now() + 600_000);
   const producer = new Producer(client, topic);
-  assert.throws(() => producer.send("a", { deliverAt: new Date(NaN) }), /deliverAt must be a valid Date/);
+  assert.throws(() => producer.send("a", { deliver_at: new Date(NaN) }), /deliver_at must be a valid Date/);
   faults = ["lose"];
-  const sent = await producer.send("a", { deliverAt });
-  assert.deepEqual((await client.getDelayed(topic, sent.delayed_id!)).visible_at, deliverAt);
-  await client.replaceNamed(topic, name, "b", { deliverAt });
-  assert.deepEqual((await client.getNamed(topic, name)).visible_at, deliverAt);
-  await assert.rejects(client.replaceNamed(topic, name, "c", { deliverAt, ttl: 60 }), /would expire/);
-  const overdue = await client.replaceNamed(topic, name, "d", { deliverAt: new Date(0) });
+  const sent = await producer.send("a", { deliver_at: due });
+  assert.deepEqual((await client.getDelayed(topic, sent.delayed_id!)).visible_at, due);
+  await client.replaceNamed(topic, name, "b", { deliver_at: due });
+  assert.deepEqual((await client.getNamed(topic, name)).visible_at, due);
+  await assert.rejects(client.replaceNamed(topic, name, "c", { deliver_at: due, ttl: 60 }), /would expire/);
+  const overdue = await client.replaceNamed(topic, name, "d", { deliver_at: new Date(0) });
   assert.deepEqual([overdue.replaced, "id" in overdue], [true, true]);
 });
 
@@ -83,7 +83,7 @@ test("invalid arguments", async () => {
   for (const invalid of ["", "x".repeat(129)]) await assert.rejects(client.replaceNamed(topic, invalid, "a"), InvalidArgumentError);
   await assert.rejects(client.cancelNamed(topic, 42 as never), /name must be/);
   await assert.rejects(client.replaceNamed(topic, name, {} as never), /JSON.stringify/);
-  await assert.rejects(client.replaceNamed(topic, name, "a", { dealy: 1 } as never), /no option dealy; .* delay, deliverAt and ttl/);
+  await assert.rejects(client.replaceNamed(topic, name, "a", { dealy: 1 } as never), /no option dealy; .* delay, deliver_at and ttl/);
 });
 
 test("an older server", async () => {

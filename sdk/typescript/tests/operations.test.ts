@@ -64,7 +64,7 @@ test("list, edit and cancel delayed messages", async () => {
   await assert.rejects(client.editDelayed(topic, first, { body: {} as never }), /JSON.stringify/);
 });
 
-test("deliverAt is sent as a time", async () => {
+test("deliver_at is sent as a time", async () => {
   let sent = "";
   const fetch = async (_url: unknown, init: { body?: unknown }) => {
     sent = String(init.body);
@@ -72,8 +72,8 @@ test("deliverAt is sent as a time", async () => {
   };
   const mocked = new Client(endpoint, { fetch });
   for (const call of [
-    (deliverAt: Date) => mocked.reference(topic, { name: "o", size: 1 }, { deliverAt }),
-    (deliverAt: Date) => mocked.editDelayed(topic, "id", { deliverAt }),
+    (time: Date) => mocked.reference(topic, { name: "o", size: 1 }, { deliver_at: time }),
+    (time: Date) => mocked.editDelayed(topic, "id", { deliver_at: time }),
   ]) {
     await assert.rejects(call(new Date("2031-02-03T12:00:00+02:00")), InvalidArgumentError);
     assert.match(sent, /\{"deliver_at":"2031-02-03T10:00:00.000Z"/);

@@ -3,7 +3,6 @@ package load
 import (
 	"context"
 	"sync"
-	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -35,8 +34,9 @@ func isNamed(headers map[string]string, dedupID string) bool {
 }
 
 // replaces reports whether a message is sent as a replacement. One that is due already must leave a waiting message alone.
+// The result must not depend on the clock, because a resumed run must send the same messages to the producer.
 func replaces(m *client.Message) bool {
-	return isNamed(m.Headers, m.DedupID) && (m.Delay != nil && *m.Delay > 0 || m.DeliverAt.After(time.Now()))
+	return isNamed(m.Headers, m.DedupID) && (m.Delay != nil && *m.Delay > 0 || !m.DeliverAt.IsZero())
 }
 
 // SendFunc implements Sender.
