@@ -16,8 +16,9 @@ import (
 // MaxRequestTime ends a request that has stalled, because the receipt of its earlier attempt may have expired.
 const MaxRequestTime = queue.IdempotencyWindow - queue.ClockSlack
 
-// cancelDigest is the Attempt.Hash of a cancellation's receipt.
-const cancelDigest = "cancel"
+// cancelReceipts takes the place of the topic ID in the receipts of cancellations. Their tokens have the topic's name instead,
+// because between two attempts that name may come to lead to another topic, as when a link is switched.
+const cancelReceipts queue.TopicID = "cancel"
 
 // Cancel removes a message that has not been promoted, so that it never becomes claimable, and frees its dedup ID unless a
 // later message has taken that over. The compactor deletes its bytes later. idempotencyKey is as for CancelOnce.
@@ -28,7 +29,7 @@ func (s *Service) Cancel(ctx context.Context, topic string, id queue.DelayedID, 
 	if err != nil {
 		return err
 	}
-	return s.CancelOnce(ctx, m, id.String(), idempotencyKey, func() ([]meta.Op, error) {
+	return s.CancelOnce(ctx, m, topic+"/"+id.String(), idempotencyKey, func() ([]meta.Op, error) {
 		loc, err := s.Locate(ctx, m, id)
 		if err != nil {
 			return nil, err
@@ -40,7 +41,8 @@ func (s *Service) Cancel(ctx context.Context, topic string, id queue.DelayedID, 
 
 // CancelOnce commits the ops of a cancellation together with a receipt, which blocks all other attempts. For
 // queue.IdempotencyWindow, a request with the same subject and a nonempty idempotencyKey changes nothing and gets the same result,
-// also if that was an error for which IsGone holds. prepare is called for each attempt, and may return meta.ErrStale.
+// also if that was an error for which IsGone holds. subject includes the name by which the request has reached m.
+// prepare is called for each attempt, and may return meta.ErrStale.
 func (s *Service) CancelOnce(ctx context.Context, m *topics.Map, subject, idempotencyKey string, prepare func() ([]meta.Op, error)) error {
 	if idempotencyKey != "" {
 		if err := queue.ValidateToken("Idempotency-Key", idempotencyKey, queue.MaxIdempotencyKeyBytes); err != nil {
@@ -106,7 +108,7 @@ func (c *cancellation) attempt(ctx context.Context, prepare func() ([]meta.Op, e
 	if len(ops) == 0 && !c.hasKey && c.doubt == nil {
 		return barrier.Wait(ctx) // to a client that retries without a key, not found means cancelled
 	}
-	receipt := &record.Attempt{Topic: c.topic.ID(), Token: c.token, Hash: cancelDigest, Created: now, Expires: now.Add(queue.IdempotencyWindow)}
+	receipt := &record.Attempt{Topic: cancelReceipts, Token: c.token, Created: now, Expires: now.Add(queue.IdempotencyWindow)}
 	if receipt.Response, err = json.Marshal(c.outcome); err != nil {
 		return err
 	}
@@ -136,12 +138,6 @@ func (c *cancellation) replay(item *meta.Item) error {
 	if !ok || earlier.Expires <= c.began {
 		c.unused = meta.At(item.Version)
 		return meta.ErrStale
-	}
-	if earlier.Hash != cancelDigest {
-		return &queue.Error{
-			Op: "cancel", Subject: c.topic.Name, Kind: queue.KindInvalid, Code: queue.CodeIdempotencyMismatch,
-			Field: "Idempotency-Key", Message: "the key was used for a replacement",
-		}
 	}
 	c.outcome = cancelOutcome{}
 	if err := json.Unmarshal(earlier.Response, &c.outcome); err != nil {

@@ -222,7 +222,7 @@ func TestFailureAfterLostResponseIsOutcomeUnknown(t *testing.T) {
 			index := record.DelayedKey(f.open(t).ID(), 0, id.Visible, id.Entry).PK
 			plan := fault.NewPlan(fault.Options{},
 				fault.Rule{Op: "transact", Nth: 1, Fault: fault.FailAfter},
-				fault.Rule{Op: "get", Key: record.AttemptKey(f.open(t).ID(), "").PK, Fault: fault.FailBefore},
+				fault.Rule{Op: "get", Key: record.AttemptKey(cancelReceipts, "").PK, Fault: fault.FailBefore},
 				fault.Rule{Op: "get", Key: index, Nth: 2, Times: 2, Fault: fault.FailBefore})
 			teststore.WantCode(t, change(t.Context(), f.faultyService(plan), id), queue.CodeOutcomeUnknown)
 		})

@@ -87,13 +87,16 @@ func TestRetriedCancellationGetsTheFirstResult(t *testing.T) {
 	}
 }
 
-func TestKeyOfAReplacementDoesNotCancel(t *testing.T) {
+func TestRetriedCancellationSparesTheNextTopicOfItsName(t *testing.T) {
 	run(t, withWindow(0), func(f *fixture) {
 		ctx := f.t.Context()
-		f.Must(f.Named.Replace(ctx, topic, job("body", day), "replace"))
-		teststore.WantCode(f.t, f.Named.Cancel(ctx, topic, name, "replace"), queue.CodeIdempotencyMismatch)
-		f.Must(f.Named.Cancel(ctx, topic, name, "cancel"))
-		teststore.WantCode(f.t, teststore.LastError(f.Named.Replace(ctx, topic, job("body", day), "cancel")), queue.CodeIdempotencyMismatch)
+		f.replace(job("old", day), false)
+		f.Must(f.Named.Cancel(ctx, topic, name, "key"))
+		f.Must(f.Topics.Delete(ctx, topic))
+		f.CreateTopic(topic, withWindow(0))
+		f.replace(job("new", day), false)
+		f.Must(f.Named.Cancel(ctx, topic, name, "key"))
+		f.wantWaiting("new")
 	})
 }
 

@@ -98,7 +98,7 @@ func (s *Service) Cancel(ctx context.Context, topic, name, idempotencyKey string
 		return err
 	}
 	defer unlock()
-	return s.Delay.CancelOnce(ctx, m, hashOf(name), idempotencyKey, func() ([]meta.Op, error) {
+	return s.Delay.CancelOnce(ctx, m, topic+"/"+hashOf(name), idempotencyKey, func() ([]meta.Op, error) {
 		st, err := s.read(ctx, m, name)
 		if err != nil {
 			return nil, err

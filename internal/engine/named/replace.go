@@ -153,7 +153,7 @@ func (r *replacement) replay(ctx context.Context, earlier *record.Attempt) (Resu
 	if earlier.Hash != r.digest {
 		return Result{}, &queue.Error{
 			Op: "replace", Subject: r.topic.Name, Kind: queue.KindInvalid, Code: queue.CodeIdempotencyMismatch,
-			Field: "Idempotency-Key", Message: "the key was used with another message, or for a cancellation",
+			Field: "Idempotency-Key", Message: "the key was used with another message",
 		}
 	}
 	receipt, rec, err := earlier.Receipt(hashOf(r.message.DedupID))

@@ -17,10 +17,10 @@ func TestStoredCancellations(t *testing.T) {
 		ctx := f.t.Context()
 		f.replace(job("newer", day), false)
 		for token, response := range map[string]string{
-			"n-71e5b2169c732bbdc589d3ea23290f9b118addbea09b80856469e4f7b0a9efe2": `{}`,
-			"n-fbe90f188e674a257124a6061532b08f161ec0fda1d6e12ceb36875ad47e10b1": `{"code":"already_promoted","message":"too late"}`,
+			"n-8183c6888cb336a97fb28d08f5a131281744cd24777b121e7795b5cff7ada8c8": `{}`,
+			"n-fd25a7562de16b1552b8bb540cc2f63629beb160e6cf722cf9dfe950799f24fa": `{"code":"already_promoted","message":"too late"}`,
 		} {
-			receipt := &record.Attempt{Topic: f.Topic(topic).ID(), Token: token, Hash: "cancel", Response: []byte(response), Expires: f.Millis().Add(time.Minute)}
+			receipt := &record.Attempt{Topic: "cancel", Token: token, Response: []byte(response), Expires: f.Millis().Add(time.Minute)}
 			f.Must(f.Records.Apply(ctx, meta.Put{Record: receipt, Version: meta.NewVersion(f.Stores.IDs)}))
 		}
 		f.Must(f.Named.Cancel(ctx, topic, name, "cancelled"))
