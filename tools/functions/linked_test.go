@@ -37,7 +37,7 @@ func importedBy() map[string]string {
 	add("consume provider sqs", "functions/internal/", "targethost")
 	add("consume provider sqs", "internal/transport/", "target snsfilter snsmsg")
 	add("sqs", "functions/internal/", "sqshost")
-	add("sqs", "internal/transport/", "sqsauth")
+	add("sqs", "internal/transport/", "accessaudit sqsauth")
 	add("provider sqs", "internal/transport/", "awsapi snsapi sqsapi stsapi")
 	// The code of the configuration file, which calls the API in-process, first on a copy of the records in memory.
 	add("provider", "", "functions/internal/provider internal/config/ internal/server/dryrun pkg/client/")

@@ -139,7 +139,7 @@ func TestDeadLetteringEveryMessageIsAnError(t *testing.T) {
 			}
 			got += a.breachAfter(58 * time.Second)
 		}
-		if want := "....xxxxxxxx"; got != want {
+		if want := "..xxxxxxxxxx"; got != want { // an error once the dead letters span two minutes
 			t.Errorf("ticks with errors = %s, want %s", got, want)
 		}
 	})

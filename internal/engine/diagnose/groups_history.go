@@ -59,6 +59,7 @@ func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code st
 	if code != wire.ProblemGroupDropped {
 		return false, queue.Invalid("code", nil, "must be %s; other problems end with their cause", wire.ProblemGroupDropped)
 	}
+	barrier := s.Meta.Barrier()
 	m, err := s.Topics.Reload(ctx, topic)
 	if err != nil {
 		return false, err
@@ -80,7 +81,7 @@ func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code st
 	now := s.Readers.Clock.Millis()
 	f := GroupFacts{Lag: lag, Now: now}
 	if groupHistoryOf(lag.Advisory).Loss.advance(f.asSubscription().Facts).recent(now) == 0 {
-		return false, nil
+		return false, barrier.Wait(ctx) // an earlier attempt may have dismissed it
 	}
 	err = s.Readers.UpdateAdvisory(ctx, m, group, func(g *record.ReaderGroup) error {
 		if g.Created != lag.Created {

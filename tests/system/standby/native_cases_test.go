@@ -15,6 +15,14 @@ var (
 	split      = call("splitSegment", `{}`)
 )
 
+// loseMessage lets retention drop a message that nobody has read.
+func loseMessage(f *fixture) {
+	f.Advance(time.Second)
+	f.run(call("updateTopic", `{"retention":{"age":60}}`))
+	f.run(produceOne)
+	f.Advance(2 * time.Minute)
+}
+
 // frequent sets testCase.frequent and testCase.success in all cases.
 func frequent(success string, cases []testCase) []testCase {
 	for i := range cases {
@@ -160,7 +168,7 @@ func managementCases() []testCase {
 		{request: call("pauseSubscription", `{}`)},
 		{request: call("resumeSubscription", `{}`), prepare: after(call("pauseSubscription", `{}`))},
 		{request: call("purgeSubscription", `{}`), prepare: after(produceOne)},
-		{request: call("dismissProblem", `{"code":"dropped"}`)},
+		{request: call("dismissProblem", `{"code":"dropped"}`), prepare: loseMessage},
 		{request: call("changePending", `{"action":"retry","all":true}`), prepare: after(produceOne, claimOne, postpone)},
 		{request: setTrigger},
 		{request: call("deleteTrigger", ""), prepare: after(setTrigger)},
@@ -178,7 +186,7 @@ func readerCases() []testCase {
 		{request: call("heartbeat", report), prepare: joined, frequent: true},
 		{request: call("checkpoint", report), prepare: joined, frequent: true},
 		{request: call("leaveReaderGroup", report), prepare: joined},
-		{request: call("dismissGroupProblem", `{"code":"group_dropped"}`), prepare: joined},
+		{request: call("dismissGroupProblem", `{"code":"group_dropped"}`), prepare: func(f *fixture) { joined(f); loseMessage(f) }},
 		{request: call("updateReaderGroup", `{"max_latency":3600}`), prepare: joined},
 		{request: call("deleteReaderGroup", ""), prepare: joined},
 	}
