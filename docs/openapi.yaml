@@ -790,7 +790,7 @@ paths:
       - name: name
         in: query
         required: true
-        description: The name of the delayed message, which is its `dedup_id`. It is 1 to 128 bytes of UTF-8, without control characters.
+        description: The name of the delayed message, which responses show as its `dedup_id`. It is 1 to 128 bytes of UTF-8, without control characters.
         schema: { type: string, minLength: 1, maxLength: 128 }
         example: reminder/42
     get:

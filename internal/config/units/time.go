@@ -43,7 +43,7 @@ func ParseDueTime(s string, now time.Time) (time.Time, error) {
 		return time.Time{}, fmt.Errorf("%q %w", s, ErrDuration)
 	}
 	text := s
-	if rest, ok := strings.CutPrefix(s, "tomorrow"); ok {
+	if rest, ok := strings.CutPrefix(strings.Replace(s, "Tomorrow", "tomorrow", 1), "tomorrow"); ok {
 		text = now.AddDate(0, 0, 1).Format(time.DateOnly) + rest
 	}
 	t, err := ParseTime(text, now)

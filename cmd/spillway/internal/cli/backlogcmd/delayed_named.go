@@ -19,7 +19,7 @@ import (
 
 // addNameFlag lets a command that takes TOPIC and optional IDs select a message by its name instead, and requires one of the two.
 func addNameFlag(c *cobra.Command, name *string) *cobra.Command {
-	c.Flags().StringVar(name, "name", "", "select the message by its `name`, which is its dedup ID, instead of by its ID")
+	c.Flags().StringVar(name, "name", "", "select the message by its `name` instead of by its ID")
 	validateArgs := c.Args
 	c.Args = func(c *cobra.Command, args []string) error {
 		if err := validateArgs(c, args); err != nil {
@@ -95,8 +95,7 @@ func delayedReplace(env *app.Env) *cobra.Command {
 	c.Long = c.Short + `.
 
 If no message of that name is waiting, the new one is simply scheduled. It is never dropped as a duplicate, and keeps
-nothing of the old one. Its name is its dedup ID. Without --delay or --deliver-at, the topic's default delay applies,
-which is normally none.`
+nothing of the old one. Without --delay or --deliver-at, the topic's default delay applies, which is normally none.`
 	c.Example = `  spillway delayed replace mail --name cart/42 --delay 10m --body '{"cart":42}'
   spillway delayed replace mail --name visit/7 --deliver-at 'tomorrow 09:00' --body '{"visit":7}'`
 	fs := c.Flags()

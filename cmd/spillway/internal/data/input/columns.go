@@ -37,6 +37,7 @@ const (
 	columnOffset
 	columnSegment
 	columnExpires
+	columnDelayedID
 	columnReference
 	columnError
 	columnTruncated
@@ -69,9 +70,9 @@ func columnNamed(name string) (_ column, known bool) {
 		return columnID + column(i), true
 	}
 	c, known := map[string]column{
-		"created": columnCreatedAt, "visible": columnVisibleAt, "expires": columnExpires,
+		"created": columnCreatedAt, "visible": columnVisibleAt, "deliverat": columnVisibleAt, "expires": columnExpires,
 		"size": columnSize, "offset": columnOffset, "segment": columnSegment, "error": columnError,
-		"delayedid": columnIgnored, "attempt": columnIgnored, "receipt": columnIgnored, "claimexpiresat": columnIgnored,
+		"delayedid": columnDelayedID, "attempt": columnIgnored, "receipt": columnIgnored, "claimexpiresat": columnIgnored,
 		"reference": columnReference, "truncated": columnTruncated, "named": columnIsNamed,
 	}[name]
 	return c, known

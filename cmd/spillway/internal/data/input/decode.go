@@ -197,6 +197,9 @@ func (d *decoder) decodeTimes(rec *Record) error {
 	var ttl *time.Duration
 	err := cmp.Or(d.convert(columnCreatedAt, d.timeInto(&created)),
 		d.convert(columnDelay, durationInto(&rec.Delay, 0, queue.MaxMaxDelay)), d.convert(columnTTL, durationInto(&ttl, time.Millisecond, queue.MaxTTL)))
+	if d.has(columnDelayedID) && d.has(columnVisibleAt) { // the delay in a listing is as old as the listing
+		rec.Delay, rec.Scheduled = nil, true
+	}
 	if err == nil && rec.Delay == nil {
 		err = d.convert(columnVisibleAt, d.timeInto(&rec.Visible))
 	}

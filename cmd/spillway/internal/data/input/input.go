@@ -91,6 +91,8 @@ type Record struct {
 	// Visible and Expires are set if the input has an absolute time instead of a Delay or TTL.
 	Visible time.Time `json:"-"`
 	Expires time.Time `json:"-"`
+	// Scheduled says that the record is a listed delayed message, whose Visible must be kept exactly.
+	Scheduled bool `json:"-"`
 	// Source is the message's ID in the topic it was exported from, if any.
 	Source queue.MessageID `json:"-"`
 	// File is the File.Name of the record's file.

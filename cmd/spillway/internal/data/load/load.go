@@ -264,11 +264,16 @@ func (l *run) message(rec *input.Record) (client.Message, error) {
 		}
 		m.TTL = until(rec.Expires)
 	}
-	if m.Delay == nil && rec.Visible.After(l.options.Began) {
-		m.Delay = new(until(rec.Visible))
-	}
-	if !l.options.DeliverAt.IsZero() {
+	switch waits := rec.Visible.After(l.options.Began); {
+	case !l.options.DeliverAt.IsZero():
 		m.Delay, m.DeliverAt = nil, l.options.DeliverAt
+	case m.Delay != nil:
+	case waits && rec.Scheduled && !l.options.NoDelays:
+		m.DeliverAt = rec.Visible
+	case waits:
+		m.Delay = new(until(rec.Visible))
+	case rec.Scheduled:
+		m.Delay = new(time.Duration(0)) // it is overdue, so the topic's default delay must not apply
 	}
 	if l.options.NoDelays && m.Delay != nil && *m.Delay > 0 {
 		return m, errNoDelays

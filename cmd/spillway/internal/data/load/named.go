@@ -3,6 +3,7 @@ package load
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -14,7 +15,7 @@ import (
 const replaceLanes = 16
 
 // Producer is a Sender that schedules a delayed message under the name that it had in its source topic, so that it can still be
-// replaced and cancelled. It passes all other messages to the SDK's producer.
+// replaced and cancelled. It passes all other messages to the SDK's producer. It is not safe for concurrent use.
 type Producer struct {
 	producer *client.Producer
 	client   *client.Client
@@ -22,11 +23,15 @@ type Producer struct {
 	// A replacement holds the lane of its name, which keeps the messages of one name in order.
 	lanes    [replaceLanes]sync.Mutex
 	inFlight sync.WaitGroup
+	// due is the DeliverAt of the last message. replacedByKey has the keys of the messages with that time that may be in
+	// flight, and says whether they were replacements.
+	due           time.Time
+	replacedByKey map[string]bool
 }
 
 // NewProducer returns a Producer. p must send to the topic through c.
 func NewProducer(p *client.Producer, c *client.Client, topic string) *Producer {
-	return &Producer{producer: p, client: c, topic: topic}
+	return &Producer{producer: p, client: c, topic: topic, replacedByKey: make(map[string]bool)}
 }
 
 func isNamed(headers map[string]string, dedupID string) bool {
@@ -41,6 +46,7 @@ func replaces(m *client.Message) bool {
 
 // SendFunc implements Sender.
 func (p *Producer) SendFunc(ctx context.Context, m client.Message, done func(client.Result)) error {
+	p.awaitPredecessor(ctx, &m)
 	if !replaces(&m) {
 		return p.producer.SendFunc(ctx, m, done)
 	}
@@ -56,8 +62,26 @@ func (p *Producer) SendFunc(ctx context.Context, m client.Message, done func(cli
 	return nil
 }
 
+// awaitPredecessor keeps the order of a key's messages that are due at the same time, which is the order of their requests.
+// The producer keeps it only among its own messages.
+func (p *Producer) awaitPredecessor(ctx context.Context, m *client.Message) {
+	if m.DeliverAt.IsZero() || len(m.Key) == 0 {
+		return
+	}
+	if !m.DeliverAt.Equal(p.due) { // a listing is sorted by time
+		p.due = m.DeliverAt
+		clear(p.replacedByKey)
+	}
+	if replaced, ok := p.replacedByKey[string(m.Key)]; ok && (replaced || replaces(m)) {
+		_ = p.Flush(ctx)             // only repeats the errors of the per-message results
+		time.Sleep(time.Millisecond) // the server orders requests by their time in milliseconds
+	}
+	p.replacedByKey[string(m.Key)] = replaces(m)
+}
+
 // Flush returns once every message has a result.
 func (p *Producer) Flush(ctx context.Context) error {
+	clear(p.replacedByKey)
 	defer p.inFlight.Wait()
 	return p.producer.Flush(ctx)
 }
