@@ -362,3 +362,17 @@ func TestScheduleThatSkipsOccurrences(t *testing.T) {
 		w.wantProblems()
 	})
 }
+
+func TestExpiredDelayedMessagesOfATopicWithoutSubscriptions(t *testing.T) {
+	withCurrentFormat(t, func(t *testing.T, w *fixture) {
+		w.do("PUT", "/v1/topics/t", `{"default_delay":60,"default_ttl":30}`)
+		w.sendBodies("t", 1)
+		time.Sleep(15 * time.Minute)
+		w.wantProblems("code=dropped,severity=warning,topic=t")
+		if page := w.do("GET", "/v1/overview", ""); !strings.Contains(page, "ends by itself 15 minutes after the last loss") {
+			t.Errorf("got %s, want an action that says when the problem ends", page)
+		}
+		time.Sleep(5 * time.Minute)
+		w.wantProblems()
+	})
+}
