@@ -306,6 +306,39 @@ func TestMessagesFromBeforeAReaderGroupAreNotItsLoss(t *testing.T) {
 	})
 }
 
+func TestPurgeIsNotALossOfAReaderGroup(t *testing.T) {
+	for _, diagnosedBeforeRead := range []bool{false, true} {
+		withShortRetention(t, func(w *fixture) {
+			sys, ctx := w.current().sys, w.t.Context()
+			w.sendBodies("t", 1, 1, 1)
+			_, _, err := sys.Delay.Purge(ctx, "t")
+			w.ok(err)
+			if diagnosedBeforeRead {
+				w.wantGroupProblems()
+			}
+			report := w.join("t", "g", time.Minute)
+			report.Positions[0].Offset = 3
+			w.ok(sys.Readers.Checkpoint(ctx, report))
+			w.wantGroupProblems()
+			if group := w.do("GET", "/v1/topics/t/readers/g", ""); !strings.Contains(group, `"dropped_unread":3`) {
+				w.t.Errorf("got %s, want the purged messages to be counted", group)
+			}
+
+			// A truncation neither adds to a loss nor hides it.
+			w.sendBodies("t", 1)
+			time.Sleep(10 * time.Minute)
+			w.wantGroupProblems("warning group_dropped 1")
+			w.sendBodies("t", 1, 1)
+			_, err = sys.Topics.Truncate(ctx, "t", topics.Start{Kind: topics.StartLatest})
+			w.ok(err)
+			w.wantGroupProblems("warning group_dropped 1")
+			w.sendBodies("t", 1)
+			time.Sleep(61 * time.Second)
+			w.wantGroupProblems("error group_dropped 2")
+		})
+	}
+}
+
 func TestStoredLossOfAReaderGroup(t *testing.T) {
 	withShortRetention(t, func(w *fixture) {
 		sys := w.current().sys
@@ -323,6 +356,9 @@ func TestStoredLossOfAReaderGroup(t *testing.T) {
 		now := time.Now().UnixMilli()
 		store(fmt.Sprintf(`{"loss":{"total":7,"at":%d,"since":%d,"dismissed":4}}`, now, now-180_000))
 		w.wantGroupProblems("error group_dropped 3")
+		w.ok(sys.Readers.UpdateAdvisory(w.t.Context(), m, "g", func(g *record.ReaderGroup) error { g.AddTruncated(2); return nil }))
+		store(fmt.Sprintf(`{"loss":{"total":5,"at":%d,"dismissed":4},"truncated":0}`, now))
+		w.wantGroupProblems("warning group_dropped 1")
 	})
 }
 

@@ -37,7 +37,7 @@ func (s *Service) Groups(ctx context.Context, m *topics.Map) ([]GroupFacts, erro
 		f := &groups[i]
 		f.Lag, f.Now, f.DefaultMaxLatency = lags[i], s.Readers.Clock.Millis(), s.DefaultMaxLatency
 		h := groupHistoryOf(f.Advisory)
-		f.Loss = h.Loss.advance(f.asSubscription().Facts)
+		f.Loss = f.lossSince(h)
 		h.Samples = f.usableSamples(h.Samples)
 		f.Trend = f.flowSince(h.Samples)
 		s.updateGroupHistory(writeCtx, m, f, h)
@@ -54,6 +54,15 @@ func (f *GroupFacts) asSubscription() diagnosis {
 		facts.OldestAge = f.Now.Sub(f.Oldest)
 	}
 	return diagnosis{Facts: facts}
+}
+
+// lossSince advances the stored loss. Truncations and purges are deliberate, so what they have added counts as dismissed.
+func (f *GroupFacts) lossSince(h groupHistory) Loss {
+	loss := h.Loss
+	deliberate := min(f.Truncated-min(f.Truncated, h.Truncated), f.Dropped-min(f.Dropped, loss.Total))
+	loss.Total += deliberate
+	loss.Dismissed += deliberate
+	return loss.advance(f.asSubscription().Facts)
 }
 
 // Problems returns the problems of the reader group.

@@ -13,6 +13,8 @@ import (
 // groupHistory is what the diagnosis of a reader group stores for later ones, which may run in other processes.
 type groupHistory struct {
 	Loss Loss `json:"loss,omitzero"`
+	// Truncated is the value of readers.Lag.Truncated that Loss accounts for.
+	Truncated uint64 `json:"truncated,omitempty"`
 	// Samples has a few samples of a group that is late or nearly so, newest first.
 	Samples []groupSample `json:"samples,omitempty"`
 }
@@ -37,10 +39,10 @@ func (h groupHistory) storeIn(g *record.ReaderGroup) error {
 func (s *Service) updateGroupHistory(ctx context.Context, m *topics.Map, f *GroupFacts, h groupHistory) {
 	lossDue := f.Loss != h.Loss && (f.Loss.Total < h.Loss.Total || f.Now.Sub(h.Loss.At).Abs() >= historyInterval)
 	sampleDue := f.isSampleDue(h.Samples)
-	if !lossDue && !sampleDue {
+	if !lossDue && !sampleDue && f.Truncated == h.Truncated {
 		return
 	}
-	h.Loss = f.Loss
+	h.Loss, h.Truncated = f.Loss, f.Truncated
 	if sampleDue {
 		h.Samples = f.withSample(h.Samples)
 	}
@@ -79,7 +81,7 @@ func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code st
 	}
 	now := s.Readers.Clock.Millis()
 	f := GroupFacts{Lag: lag, Now: now}
-	if groupHistoryOf(lag.Advisory).Loss.advance(f.asSubscription().Facts).recent(now) == 0 {
+	if f.lossSince(groupHistoryOf(lag.Advisory)).recent(now) == 0 {
 		return false, nil
 	}
 	err = s.Readers.UpdateAdvisory(ctx, m, group, func(g *record.ReaderGroup) error {
@@ -88,6 +90,7 @@ func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code st
 		}
 		h := groupHistoryOf(g.Advisory)
 		h.Loss = Loss{Total: lag.Dropped, Dismissed: lag.Dropped, At: now}
+		h.Truncated = lag.Truncated
 		return h.storeIn(g)
 	})
 	return err == nil, err

@@ -31,11 +31,12 @@ type Lag struct {
 	Epoch    queue.Epoch
 	// LeasesEnd is when the last member's leases end or have ended, or 0 if all members have left.
 	LeasesEnd queue.Millis
-	// Dropped counts all messages that were dropped before the group read them. DroppedAhead counts those of them that no
-	// checkpoint has passed, so that no reader knows of the gap yet.
-	Dropped, DroppedAhead uint64
-	// LastDrop is the latest time at which Dropped can have grown, and NewestDropped the latest time at which one of those
-	// messages can have become visible. LastDrop is 0 if an earlier version has counted them all.
+	// Dropped counts all messages that were dropped before the group read them. Truncated counts those of them that a
+	// truncation or a purge has dropped. DroppedAhead counts the others that no checkpoint has passed, so that no reader knows of
+	// the gap yet.
+	Dropped, Truncated, DroppedAhead uint64
+	// LastDrop is the latest time at which retention can have added to Dropped, and NewestDropped the latest time at which one of
+	// those messages can have become visible. LastDrop is 0 if an earlier version has counted them all.
 	LastDrop, NewestDropped queue.Millis
 	// Advisory is the advisory section of the group's record.
 	Advisory record.Advisory
@@ -76,7 +77,7 @@ func (g *group) lag(ctx context.Context) (Lag, error) {
 	}
 	lag := Lag{
 		Group: g.Name, Created: g.Created, MaxLatency: st.MaxLatency, Epoch: g.m.Topic.Epoch, Advisory: g.Advisory,
-		Dropped: st.DroppedUnread, DroppedAhead: st.DroppedUnread - g.DroppedUnread,
+		Dropped: st.DroppedUnread, Truncated: g.Truncated() + st.truncatedAhead, DroppedAhead: st.DroppedUnread - g.DroppedUnread - st.truncatedAhead,
 	}
 	if lag.LastDrop, lag.NewestDropped, err = g.dropTimes(ctx, &st, heads); err != nil {
 		return Lag{}, err
@@ -113,7 +114,7 @@ func (g *group) lag(ctx context.Context) (Lag, error) {
 
 // dropTimes returns Lag.LastDrop and Lag.NewestDropped. It reads nothing unless the group has lost messages.
 func (g *group) dropTimes(ctx context.Context, st *Status, heads map[queue.SegmentID]*record.Head) (last, newest queue.Millis, _ error) {
-	if st.DroppedUnread == g.DroppedUnread {
+	if st.DroppedUnread == g.DroppedUnread+st.truncatedAhead {
 		// The topic's later drops are of messages that the group has read.
 		return g.GapPassed(), g.GapPassed(), nil
 	}
@@ -125,10 +126,10 @@ func (g *group) dropTimes(ctx context.Context, st *Status, heads map[queue.Segme
 	last, newest = g.m.Topic.Modified, g.m.Topic.Modified // lowering the retention age drops messages at once
 	for reason, dropped := range retained.Dropped {
 		switch reason {
-		case record.DropExpired: // not a loss
+		case record.DropExpired, record.DropTruncated: // not due to retention
 		case record.DropAge:
 			last, newest = max(last, dropped.Last), max(newest, dropped.Last.Add(-age))
-		case record.DropBytes, record.DropConsumed, record.DropTruncated:
+		case record.DropBytes, record.DropConsumed:
 			last, newest = max(last, dropped.Last), max(newest, dropped.Last)
 		}
 	}

@@ -326,11 +326,11 @@ func (s *Service) Checkpoint(ctx context.Context, r Report) error {
 		if _, err := g.applyCheckpoints(ctx, self, &r, r.Positions, nil); err != nil {
 			return err
 		}
-		if dropped := g.DroppedUnread; dropped > 0 {
+		if dropped, truncated := g.DroppedUnread, g.Truncated(); dropped > 0 {
 			if g, err = s.loadExisting(ctx, r.Topic.Name, m, r.Group); err != nil {
 				return err
 			}
-			g.addDropped(dropped)
+			g.addDropped(dropped, truncated)
 		}
 		return g.save(ctx, s.renew(self))
 	})

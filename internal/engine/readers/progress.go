@@ -193,14 +193,27 @@ func (p *progress) countDropped(ctx context.Context, h *record.Head, moved recor
 	}
 	below, err := p.m.DroppedBelow(ctx, h, moved.Lo, p.s.Topics.Retained)
 	if end := min(max(below, reported), moved.Hi); err == nil && end > moved.Lo {
-		p.addDropped(uint64(end - moved.Lo))
+		p.addDropped(uint64(end-moved.Lo), p.truncatedIn(h, record.OffsetRange{Lo: moved.Lo, Hi: end}))
 	}
 	return err
 }
 
-func (p *progress) addDropped(messages uint64) {
+// truncatedIn returns how many messages of a range a truncation or a purge has dropped.
+func (p *progress) truncatedIn(h *record.Head, r record.OffsetRange) uint64 {
+	end := min(p.m.Topic.Start.At(h.Segment, h.Epoch).Offset, r.Hi)
+	return uint64(end - min(end, r.Lo))
+}
+
+// addDropped counts messages that a checkpoint has passed. truncated is a part of them.
+func (p *progress) addDropped(messages, truncated uint64) {
 	p.DroppedUnread, p.changed = p.DroppedUnread+messages, true
-	if p.m.Topic.IsMonitored(record.MonitoredGroups) { // implies that the format level allows advisory data
+	if !p.m.Topic.IsMonitored(record.MonitoredGroups) { // otherwise the format level is known to allow advisory data
+		return
+	}
+	if truncated > 0 {
+		p.AddTruncated(truncated)
+	}
+	if messages > truncated {
 		p.SetGapPassed(p.s.Clock.Millis())
 	}
 }

@@ -25,6 +25,8 @@ type Status struct {
 	// DroppedUnread and RemovedSegments are as in record.ReaderGroup, but include the losses that the checkpoints have
 	// not passed yet.
 	DroppedUnread, RemovedSegments uint64
+	// truncatedAhead counts the messages after the checkpoints that a truncation or a purge has dropped.
+	truncatedAhead uint64
 }
 
 // SegmentStatus describes the progress of a group in one segment.
@@ -82,6 +84,7 @@ func (g *group) status(ctx context.Context) (Status, map[queue.SegmentID]*record
 		if err != nil {
 			return Status{}, nil, err
 		}
+		out.truncatedAhead += g.truncatedIn(h, record.OffsetRange{Lo: seg.Offset, Hi: h.Next})
 		seg.Offset, seg.End, out.DroppedUnread = first, h.Next, out.DroppedUnread+dropped
 	}
 	return out, heads, nil

@@ -141,8 +141,8 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 			prepare: func(system *api, a *loggedAPI) {
 				system.Advance(time.Second)
 				a.do("POST", orders+"/messages", `{"messages":[{"body":"unread"}]}`)
-				system.Advance(time.Second)
-				a.do("POST", orders+"/purge", "")
+				a.do("PATCH", orders, `{"retention":{"age":60}}`)
+				system.Advance(2 * time.Minute)
 			},
 			body: `{"code":"group_dropped"}`, want: []string{"msg=dismissed topic=orders group=index", "problem=group_dropped"},
 		},

@@ -19,12 +19,15 @@ func TestStoredAdvisoryEntries(t *testing.T) {
 	if got := sub.Started(); got != 1767398400000 {
 		t.Errorf("the subscription started at %d, want 1767398400000", got)
 	}
-	group := record.ReaderGroup{Advisory: decode("\x02\x0d1767398400000\x03\x0560000")}
+	group := record.ReaderGroup{Advisory: decode("\x02\x0d1767398400000\x03\x0560000\x04\x0250")}
 	if got, declared := group.MaxLatency(); got != time.Minute || !declared {
 		t.Errorf("the group's max_latency is %v (declared: %t), want a minute", got, declared)
 	}
 	if got := group.GapPassed(); got != 1767398400000 {
 		t.Errorf("the group passed a gap at %d, want 1767398400000", got)
+	}
+	if got := group.Truncated(); got != 50 {
+		t.Errorf("the group passed %d truncated messages, want 50", got)
 	}
 	lossy := record.Topic{Advisory: decode("\x05\x39" + `{"messages":3,"last":1767398500000,"since":1767398400000}`)}
 	if got := lossy.ExpiredDelayed(1767398600000); got != (record.ExpiredDelayed{Messages: 3, Last: 1767398500000, Since: 1767398400000}) {

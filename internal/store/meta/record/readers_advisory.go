@@ -14,9 +14,12 @@ const (
 	// groupGapPassedTag holds GapPassed, in decimal milliseconds.
 	groupGapPassedTag AdvisoryTag = 2
 	// maxLatencyTag is 3, as for a subscription.
+
+	// groupTruncatedTag holds Truncated, in decimal.
+	groupTruncatedTag AdvisoryTag = 4
 )
 
-// GapPassed returns when a checkpoint last passed dropped messages, or 0 if that was not recorded.
+// GapPassed returns when a checkpoint last passed messages that retention had dropped, or 0 if that was not recorded.
 func (g *ReaderGroup) GapPassed() queue.Millis {
 	ms, err := strconv.ParseInt(g.Advisory.Get(groupGapPassedTag), 10, 64)
 	if err != nil {
@@ -28,6 +31,20 @@ func (g *ReaderGroup) GapPassed() queue.Millis {
 // SetGapPassed sets GapPassed. The caller must have checked that the format level is at least FormatAdvisory.
 func (g *ReaderGroup) SetGapPassed(at queue.Millis) {
 	g.Advisory, _ = g.Advisory.With(FormatAdvisory, groupGapPassedTag, strconv.FormatInt(int64(at), 10)) // a full section must not fail a checkpoint
+}
+
+// Truncated returns the part of DroppedUnread that is known to be due to a truncation or a purge.
+func (g *ReaderGroup) Truncated() uint64 {
+	messages, err := strconv.ParseUint(g.Advisory.Get(groupTruncatedTag), 10, 64)
+	if err != nil {
+		return 0
+	}
+	return messages
+}
+
+// AddTruncated adds to Truncated. The caller must have checked the format level, as for SetGapPassed.
+func (g *ReaderGroup) AddTruncated(messages uint64) {
+	g.Advisory, _ = g.Advisory.With(FormatAdvisory, groupTruncatedTag, strconv.FormatUint(g.Truncated()+messages, 10))
 }
 
 // MaxLatency is like Subscription.MaxLatency. A message is finished when a checkpoint has passed it.
