@@ -101,7 +101,7 @@ func (w seriesWriter) topic(t *overview.Topic, f flow) {
 	w.put("spillway_topic_produced_messages_total", "Messages that producers stored through this process.", float64(f.produced))
 	for i := range t.Groups {
 		w.with(overview.KindReaderGroup, t.Groups[i].Group).put("spillway_reader_group_lag_messages",
-			"Stored messages after the checkpoints of the reader group.", float64(t.Groups[i].Messages))
+			"Unexpired messages after the checkpoints of the reader group.", float64(t.Groups[i].Messages))
 	}
 }
 

@@ -22,6 +22,8 @@ type GroupFacts struct {
 	DefaultMaxLatency time.Duration
 	// Trend is the flow since an earlier sample.
 	Trend Flow
+
+	expiry groupExpiry
 }
 
 // Groups returns the facts about the monitored reader groups of a topic, and updates their histories.
@@ -37,7 +39,7 @@ func (s *Service) Groups(ctx context.Context, m *topics.Map) ([]GroupFacts, erro
 		f := &groups[i]
 		f.Lag, f.Now, f.DefaultMaxLatency = lags[i], s.Readers.Clock.Millis(), s.DefaultMaxLatency
 		h := groupHistoryOf(f.Advisory)
-		f.Loss = f.lossSince(h)
+		f.Loss, f.expiry = f.lossSince(h), f.expirySince(h.Expiry)
 		h.Samples = f.usableSamples(h.Samples)
 		f.Trend = f.flowSince(h.Samples)
 		s.updateGroupHistory(writeCtx, m, f, h)
@@ -78,6 +80,18 @@ func (f *GroupFacts) Problems(topicName string) (problems []wire.Problem) {
 }
 
 func (f *GroupFacts) dropped(topicName string) *wire.Problem {
+	p := combine(f.droppedByRetention(), f.droppedByExpiry())
+	if p == nil {
+		return nil
+	}
+	p.Action += " If the group is unused, delete it. This problem is shown for a day, or until you dismiss it."
+	if p.Severity != wire.SeverityError {
+		p.Command = commandLine("group dismiss", []string{topicName, f.Group, wire.ProblemGroupDropped})
+	}
+	return p
+}
+
+func (f *GroupFacts) droppedByRetention() *wire.Problem {
 	lost := f.Loss.recent(f.Now)
 	if lost == 0 {
 		return nil
@@ -86,16 +100,11 @@ func (f *GroupFacts) dropped(topicName string) *wire.Problem {
 	if f.DroppedAhead == 0 { // the readers have passed the gap
 		working = f.Now
 	}
-	p := &wire.Problem{
+	return &wire.Problem{
 		Code: wire.ProblemGroupDropped, Severity: f.asSubscription().lossSeverity(f.Loss.Since, f.Loss.At, working), Messages: lost,
-		Cause: fmt.Sprintf("The reader group %s has lost %s that the topic dropped unread.", f.Group, count(lost, "message")),
-		Action: "Start the group's readers or add more, or lengthen the topic's retention. If the group is unused, delete it. " +
-			"This problem is shown for a day, or until you dismiss it.",
+		Cause:  fmt.Sprintf("The reader group %s has lost %s that the topic dropped unread.", f.Group, count(lost, "message")),
+		Action: "Start the group's readers or add more, or lengthen the topic's retention.",
 	}
-	if p.Severity != wire.SeverityError {
-		p.Command = commandLine("group dismiss", []string{topicName, f.Group, wire.ProblemGroupDropped})
-	}
-	return p
 }
 
 // longestWait returns the age of the oldest unread message, which was not due before the group existed.

@@ -15,6 +15,8 @@ type groupHistory struct {
 	Loss Loss `json:"loss,omitzero"`
 	// Truncated is the value of readers.Lag.Truncated that Loss accounts for.
 	Truncated uint64 `json:"truncated,omitempty"`
+	// Expiry is apart from Loss, because dropped_unread does not count expired messages.
+	Expiry groupExpiry `json:"expiry,omitzero"`
 	// Samples has a few samples of a group that is late or nearly so, newest first.
 	Samples []groupSample `json:"samples,omitempty"`
 }
@@ -39,10 +41,10 @@ func (h groupHistory) storeIn(g *record.ReaderGroup) error {
 func (s *Service) updateGroupHistory(ctx context.Context, m *topics.Map, f *GroupFacts, h groupHistory) {
 	lossDue := f.Loss != h.Loss && (f.Loss.Total < h.Loss.Total || f.Now.Sub(h.Loss.At).Abs() >= historyInterval)
 	sampleDue := f.isSampleDue(h.Samples)
-	if !lossDue && !sampleDue && f.Truncated == h.Truncated {
+	if !lossDue && !sampleDue && f.Truncated == h.Truncated && !f.expiry.isDue(h.Expiry, f.Now) {
 		return
 	}
-	h.Loss, h.Truncated = f.Loss, f.Truncated
+	h.Loss, h.Truncated, h.Expiry = f.Loss, f.Truncated, f.expiry
 	if sampleDue {
 		h.Samples = f.withSample(h.Samples)
 	}
@@ -80,17 +82,20 @@ func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code st
 		}
 	}
 	now := s.Readers.Clock.Millis()
-	f := GroupFacts{Lag: lag, Now: now}
-	if f.lossSince(groupHistoryOf(lag.Advisory)).recent(now) == 0 {
+	f := GroupFacts{Lag: lag, Now: now, DefaultMaxLatency: s.DefaultMaxLatency}
+	stored := groupHistoryOf(lag.Advisory)
+	expiry := f.expirySince(stored.Expiry)
+	if f.lossSince(stored).recent(now)+expiry.Loss.recent(now) == 0 {
 		return false, nil
 	}
+	expiry.Loss = Loss{At: now}
 	err = s.Readers.UpdateAdvisory(ctx, m, group, func(g *record.ReaderGroup) error {
 		if g.Created != lag.Created {
 			return nil // the loss was deleted with its group
 		}
 		h := groupHistoryOf(g.Advisory)
 		h.Loss = Loss{Total: lag.Dropped, Dismissed: lag.Dropped, At: now}
-		h.Truncated = lag.Truncated
+		h.Truncated, h.Expiry = lag.Truncated, expiry
 		return h.storeIn(g)
 	})
 	return err == nil, err

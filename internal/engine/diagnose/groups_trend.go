@@ -13,7 +13,7 @@ const samplesPerWindow = 3
 // groupSample is the state of a reader group at one time.
 type groupSample struct {
 	At queue.Millis `json:"at"`
-	// Unread includes the dropped messages, so that a loss does not look like progress.
+	// Unread includes the dropped and expired messages, so that a loss does not look like progress.
 	Unread uint64 `json:"unread"`
 	// Appended and Epoch are as in readers.Lag.
 	Appended uint64      `json:"appended"`
@@ -21,7 +21,7 @@ type groupSample struct {
 }
 
 func (f *GroupFacts) sample(at queue.Millis) groupSample {
-	return groupSample{At: at, Unread: f.Messages + f.Dropped, Appended: f.Appended, Epoch: f.Epoch}
+	return groupSample{At: at, Unread: f.Messages + f.Dropped + f.Expired.Messages + f.ExpiredInDoubt.Messages, Appended: f.Appended, Epoch: f.Epoch}
 }
 
 // usableSamples omits the samples of an earlier backlog, and those of a wrong clock. The newest sample of a slow group can be older

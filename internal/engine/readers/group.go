@@ -101,6 +101,7 @@ func (g *group) release(m *Member, match func(queue.SegmentID) bool) {
 // remove removes a member, on the condition that its record has not changed since it was read.
 func (g *group) remove(m *Member) {
 	g.release(m, func(queue.SegmentID) bool { return true })
+	g.keepExpired(m)
 	g.members = slices.DeleteFunc(g.members, func(other *Member) bool { return other == m })
 	g.removals = append(g.removals, meta.Delete{Key: m.Key(), If: meta.At(m.Beat), Kind: meta.KindReaderMember})
 	g.changed = true
@@ -135,6 +136,9 @@ func (g *group) acquire(self *Member) {
 	self.Leases = slices.Clip(self.Leases) // the backing array belongs to the store's record
 	for _, seg := range ready {
 		if len(self.Leases) < share && !held[seg.ID] {
+			if len(self.Leases) == 0 {
+				g.beginReading(self)
+			}
 			self.Leases = append(self.Leases, record.SegmentLease{Segment: seg.ID, Epoch: g.Epoch, Offset: seg.Offset})
 			g.changed = true
 		}

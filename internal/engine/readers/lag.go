@@ -23,7 +23,7 @@ type Lag struct {
 	Created queue.Millis
 	// MaxLatency is as in Status.
 	MaxLatency time.Duration
-	// Messages counts the unread messages. Oldest is when the first of them became visible, or 0.
+	// Messages counts the unread messages that are not known to have expired. Oldest is when the first of them became visible, or 0.
 	Messages uint64
 	Oldest   queue.Millis
 	// Appended counts the messages ever appended to the open segments, which stay the same during the topic's Epoch.
@@ -38,6 +38,13 @@ type Lag struct {
 	// LastDrop is the latest time at which retention can have added to Dropped, and NewestDropped the latest time at which one of
 	// those messages can have become visible. LastDrop is 0 if an earlier version has counted them all.
 	LastDrop, NewestDropped queue.Millis
+	// Expired has the messages that have expired unread. Their number can fall, because a checkpoint does not count all that it passes.
+	// ExpiredInDoubt has the expired messages after the checkpoints that a member may have read in time.
+	Expired, ExpiredInDoubt Expired
+	// ExpiredAhead is true if no checkpoint has passed some of Expired.
+	ExpiredAhead bool
+	// Position is the sum of the checkpoints. It changes when the group makes progress.
+	Position uint64
 	// Advisory is the advisory section of the group's record.
 	Advisory record.Advisory
 }
@@ -76,7 +83,7 @@ func (g *group) lag(ctx context.Context) (Lag, error) {
 		return Lag{}, err
 	}
 	lag := Lag{
-		Group: g.Name, Created: g.Created, MaxLatency: st.MaxLatency, Epoch: g.m.Topic.Epoch, Advisory: g.Advisory,
+		Group: g.Name, Created: g.Created, MaxLatency: st.MaxLatency, Epoch: g.m.Topic.Epoch, Advisory: g.Advisory, Expired: g.passedExpired(),
 		Dropped: st.DroppedUnread, Truncated: g.Truncated() + st.truncatedAhead, DroppedAhead: st.DroppedUnread - g.DroppedUnread - st.truncatedAhead,
 	}
 	if lag.LastDrop, lag.NewestDropped, err = g.dropTimes(ctx, &st, heads); err != nil {
@@ -86,30 +93,53 @@ func (g *group) lag(ctx context.Context) (Lag, error) {
 		lag.LeasesEnd = max(lag.LeasesEnd, member.Seen.Add(member.TTL))
 	}
 	pages := 0
-	for _, seg := range st.Segments {
+	for i, checkpoint := range g.checkpoints() {
+		seg, h := st.Segments[i], heads[checkpoint.Segment]
+		lag.Position += uint64(checkpoint.Offset)
 		if !closed(g.m, seg.Segment) {
 			lag.Appended += uint64(seg.End)
 		}
-		if seg.Offset >= seg.End {
+		if h == nil {
 			continue
 		}
-		lag.Messages += uint64(seg.End - seg.Offset)
-		h := heads[seg.Segment]
-		if seg.Offset < h.TailFirst {
-			pages++
-			if pages > maxLagPages {
-				continue
-			}
-		}
-		at, err := g.s.Topics.VisibleAt(ctx, h, seg.Offset)
+		removed, err := g.removedByExpiry(ctx, h, record.OffsetRange{Lo: checkpoint.Offset, Hi: seg.End})
 		if err != nil {
 			return Lag{}, err
 		}
-		if at != 0 && (lag.Oldest == 0 || at < lag.Oldest) {
-			lag.Oldest = at
+		expired := expiryCount{created: g.Created, unreadUntil: g.unreadUntil(seg, st.Now)}
+		expired.add(removed)
+		lag.Messages += uint64(seg.End - min(seg.End, seg.Offset))
+		paged := seg.Offset < min(seg.End, h.TailFirst)
+		if paged {
+			pages++
 		}
+		if seg.Offset < seg.End && (!paged || pages <= maxLagPages) {
+			if err := g.scanUnread(ctx, h, seg.Offset, st.Now, &lag, &expired); err != nil {
+				return Lag{}, err
+			}
+		}
+		lag.Expired.add(expired.unread)
+		lag.ExpiredAhead = lag.ExpiredAhead || expired.unread.Messages > 0
+		lag.ExpiredInDoubt.add(expired.inDoubt)
 	}
 	return lag, nil
+}
+
+// scanUnread finds the oldest message of a segment that can still be read, and moves the expired ones from the lag to expired.
+func (g *group) scanUnread(ctx context.Context, h *record.Head, from queue.Offset, now queue.Millis, lag *Lag, expired *expiryCount) error {
+	var oldest queue.Millis
+	err := g.s.Topics.ScanUnread(ctx, h, from, now, func(ref *record.Ref, messages uint64) {
+		if ref.Expired(now) {
+			lag.Messages -= messages
+			expired.addRef(ref, messages)
+		} else if oldest == 0 {
+			oldest = ref.VisibleAt()
+		}
+	})
+	if oldest != 0 && (lag.Oldest == 0 || oldest < lag.Oldest) {
+		lag.Oldest = oldest
+	}
+	return err
 }
 
 // dropTimes returns Lag.LastDrop and Lag.NewestDropped. It reads nothing unless the group has lost messages.
@@ -118,7 +148,7 @@ func (g *group) dropTimes(ctx context.Context, st *Status, heads map[queue.Segme
 		// The topic's later drops are of messages that the group has read.
 		return g.GapPassed(), g.GapPassed(), nil
 	}
-	retained, err := g.s.Topics.Retained(ctx, g.m)
+	retained, err := g.readRetained(ctx, g.m)
 	if err != nil {
 		return 0, 0, err
 	}

@@ -202,7 +202,7 @@ func (g *group) addTokens(ctx context.Context, a *Assignment) error {
 // CodeTopicReplaced; Invalid.
 func (s *Service) Heartbeat(ctx context.Context, r Report) (out Assignment, _ error) {
 	err := s.asMember(ctx, &r, func(g *group, self *Member, attempt int) error {
-		leases := self.Leases
+		stored := self.ReaderMember
 		released, err := g.applyCheckpoints(ctx, self, &r, r.Positions, r.Release)
 		if err != nil {
 			return err
@@ -221,7 +221,7 @@ func (s *Service) Heartbeat(ctx context.Context, r Report) (out Assignment, _ er
 			}
 			g.acquire(self)
 		} else if g.changed { // these checkpoints would have to be stored with the group's counts
-			self.Leases, g.changed = leases, false
+			self.ReaderMember, g.changed = stored, false
 		}
 		out, err = g.assign(ctx, self)
 		if err == nil {
@@ -351,7 +351,7 @@ func (m *Member) editableLeases() map[leaseID]*record.SegmentLease {
 	return out
 }
 
-// applyCheckpoints advances a member's checkpoints and counts the dropped messages that they pass. final holds the
+// applyCheckpoints advances a member's checkpoints and counts the dropped and expired messages that they pass. final holds the
 // checkpoints of leases that are being released. For each of those that the member holds, the result reports whether
 // the segment is finished.
 func (p *progress) applyCheckpoints(
@@ -392,7 +392,11 @@ func (p *progress) applyCheckpoints(
 			}
 		}
 		if h != nil {
-			if err := p.countDropped(ctx, h, record.OffsetRange{Lo: stored[i].Offset, Hi: l.Offset}, r.DroppedBefore[l.Segment]); err != nil {
+			moved := record.OffsetRange{Lo: stored[i].Offset, Hi: l.Offset}
+			if err := p.countDropped(ctx, h, moved, r.DroppedBefore[l.Segment]); err != nil {
+				return nil, err
+			}
+			if err := p.countExpired(ctx, self, h, moved, r.DroppedBefore[l.Segment]); err != nil {
 				return nil, err
 			}
 		}

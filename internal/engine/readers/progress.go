@@ -27,6 +27,8 @@ type progress struct {
 	m    *topics.Map
 	// changed is true if the group's record has to be written.
 	changed bool
+	// retained is nil until readRetained has read it.
+	retained *record.Retained
 }
 
 func (s *Service) newProgress(name string, m *topics.Map, stored *record.ReaderGroup) *progress {
@@ -180,6 +182,18 @@ func (p *progress) heads(ctx context.Context, ids []queue.SegmentID) (map[queue.
 	}
 }
 
+// readRetained reads the topic's counts of dropped messages, once for all segments.
+func (p *progress) readRetained(ctx context.Context, m *topics.Map) (*record.Retained, error) {
+	if p.retained == nil {
+		retained, err := p.s.Topics.Retained(ctx, m)
+		if err != nil {
+			return nil, err
+		}
+		p.retained = retained
+	}
+	return p.retained, nil
+}
+
 // A group does not hold back deletion, so truncation, a purge or retention can overtake its checkpoint. The messages
 // that it has missed are counted in the transaction that moves the checkpoint past them, so a retried request does not
 // count them twice.
@@ -191,7 +205,7 @@ func (p *progress) countDropped(ctx context.Context, h *record.Head, moved recor
 	if moved.Lo == moved.Hi {
 		return nil
 	}
-	below, err := p.m.DroppedBelow(ctx, h, moved.Lo, p.s.Topics.Retained)
+	below, err := p.m.DroppedBelow(ctx, h, moved.Lo, p.readRetained)
 	if end := min(max(below, reported), moved.Hi); err == nil && end > moved.Lo {
 		p.addDropped(uint64(end-moved.Lo), p.truncatedIn(h, record.OffsetRange{Lo: moved.Lo, Hi: end}))
 	}
@@ -220,7 +234,7 @@ func (p *progress) addDropped(messages, truncated uint64) {
 
 // droppedAhead returns the first readable offset after a checkpoint, and how many dropped messages lie before it.
 func (p *progress) droppedAhead(ctx context.Context, h *record.Head, checkpoint queue.Offset) (first queue.Offset, dropped uint64, _ error) {
-	below, err := p.m.DroppedBelow(ctx, h, checkpoint, p.s.Topics.Retained)
+	below, err := p.m.DroppedBelow(ctx, h, checkpoint, p.readRetained)
 	if err != nil {
 		return 0, 0, err
 	}

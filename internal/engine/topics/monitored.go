@@ -49,3 +49,34 @@ func (s *Service) VisibleAt(ctx context.Context, h *record.Head, off queue.Offse
 	}
 	return 0, nil
 }
+
+// maxExpiredRefs bounds the paged refs that ScanUnread examines.
+const maxExpiredRefs = 20_000
+
+// ScanUnread calls visit with refs from offset from on, and with the number of their messages from there on. It visits the paged refs
+// up to the first that has not expired, which costs one read unless a whole page has expired, and then all refs of the tail.
+func (s *Service) ScanUnread(ctx context.Context, h *record.Head, from queue.Offset, now queue.Millis, visit func(*record.Ref, uint64)) error {
+	refs := 0
+	err := s.walkRefs(ctx, h, record.OffsetRange{Lo: from, Hi: min(h.TailFirst, h.Next)}, func(first queue.Offset, ref *record.Ref) bool {
+		visit(ref, uint64(min(first+queue.Offset(ref.Count), h.Next)-max(first, from)))
+		refs++
+		return ref.Expired(now) && refs < maxExpiredRefs
+	})
+	if err != nil && !errors.Is(err, errTornRead) {
+		return err
+	}
+	VisitTail(h, record.OffsetRange{Lo: from, Hi: h.Next}, visit)
+	return nil
+}
+
+// VisitTail calls visit with each ref of a head's tail that has messages in r, and with their number.
+func VisitTail(h *record.Head, r record.OffsetRange, visit func(*record.Ref, uint64)) {
+	first := h.TailFirst
+	for i := range h.Tail {
+		end := first + queue.Offset(h.Tail[i].Count)
+		if lo, hi := max(first, r.Lo), min(end, r.Hi); lo < hi {
+			visit(&h.Tail[i], uint64(hi-lo))
+		}
+		first = end
+	}
+}

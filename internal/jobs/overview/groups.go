@@ -52,5 +52,5 @@ func (r *checker) checkOwnProblems(ctx context.Context, m *topics.Map, groups []
 
 // hasOwnWork reports whether the topic needs checks whatever its subscriptions do.
 func (t *Topic) hasOwnWork() bool {
-	return len(t.problems) > 0 || slices.ContainsFunc(t.Groups, func(g diagnose.GroupFacts) bool { return g.Messages > 0 })
+	return len(t.problems) > 0 || slices.ContainsFunc(t.Groups, func(g diagnose.GroupFacts) bool { return g.Messages+g.ExpiredInDoubt.Messages > 0 })
 }

@@ -29,6 +29,10 @@ func TestStoredAdvisoryEntries(t *testing.T) {
 	if got := group.Truncated(); got != 50 {
 		t.Errorf("the group passed %d truncated messages, want 50", got)
 	}
+	passed := record.PassedExpiryOf(decode("\x05\x3b" + `{"messages":3,"last":7,"group_created":5,"reading_since":9}`))
+	if passed != (record.PassedExpiry{Messages: 3, Last: 7, GroupCreated: 5, ReadingSince: 9}) {
+		t.Errorf("the member's expired messages are %+v", passed)
+	}
 	lossy := record.Topic{Advisory: decode("\x05\x39" + `{"messages":3,"last":1767398500000,"since":1767398400000}`)}
 	if got := lossy.ExpiredDelayed(1767398600000); got != (record.ExpiredDelayed{Messages: 3, Last: 1767398500000, Since: 1767398400000}) {
 		t.Errorf("the topic's expired delayed messages are %+v", got)

@@ -17,6 +17,7 @@ const (
 
 	// groupTruncatedTag holds Truncated, in decimal.
 	groupTruncatedTag AdvisoryTag = 4
+	// passedExpiryTag is 5.
 )
 
 // GapPassed returns when a checkpoint last passed messages that retention had dropped, or 0 if that was not recorded.
