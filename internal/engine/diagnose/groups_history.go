@@ -63,7 +63,6 @@ func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code st
 	if code != wire.ProblemGroupDropped {
 		return false, queue.Invalid("code", nil, "must be %s; other problems end with their cause", wire.ProblemGroupDropped)
 	}
-	barrier := s.Meta.Barrier()
 	m, err := s.Topics.Reload(ctx, topic)
 	if err != nil {
 		return false, err
@@ -87,7 +86,7 @@ func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code st
 	stored := groupHistoryOf(lag.Advisory)
 	expiry := f.expirySince(stored.Expiry)
 	if f.lossSince(stored).recent(now)+expiry.Loss.recent(now) == 0 {
-		return false, barrier.Wait(ctx) // an earlier attempt may have dismissed it
+		return false, nil
 	}
 	expiry.Loss = Loss{At: now}
 	err = s.Readers.UpdateAdvisory(ctx, m, group, func(g *record.ReaderGroup) error {

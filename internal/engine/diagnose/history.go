@@ -110,7 +110,6 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 		return false, queue.Invalid("code", nil, "must be %s, %s or %s; other problems end with their cause",
 			wire.ProblemDropped, wire.ProblemDeadLetters, wire.ProblemCursorAhead)
 	}
-	barrier := s.Meta.Barrier()
 	m, sub, err := s.Backlog.Views.ReloadSubscription(ctx, topic, subscription)
 	if err != nil {
 		return false, err
@@ -126,11 +125,8 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 		}
 	}
 	r, err := s.Subscription(ctx, m, sub, topic)
-	if err != nil {
+	if err != nil || !r.canDismiss(code) {
 		return false, err
-	}
-	if !r.canDismiss(code) {
-		return false, barrier.Wait(ctx) // an earlier attempt may have dismissed it
 	}
 	var drops, dead record.TriggerDrops
 	if r.Trigger != nil {

@@ -118,10 +118,9 @@ func TestSNSRedriveDeliversWhatAWorkingSubscriberGot(t *testing.T) {
 
 func TestSNSDeliversAndRedrivesEveryReplacement(t *testing.T) {
 	simulateSNS(t, func(f *snsFixture) {
+		f.createQueue("dead", topics.Config{}) // a standard queue, which keeps no dedup IDs
 		f.ordering = record.OrderingKey
-		for _, name := range []string{"dead", "working"} {
-			f.createQueue(name, topics.Config{DedupWindow: 5 * time.Minute})
-		}
+		f.createQueue("working", topics.Config{DedupWindow: 5 * time.Minute})
 		f.subscribe("working", record.SNSSubscription{RawMessageDelivery: true})
 		f.subscribe("q", record.SNSSubscription{RawMessageDelivery: true, RedrivePolicy: toDeadJSON})
 		for _, body := range []string{"v1", "v2"} {
