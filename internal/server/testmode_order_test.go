@@ -386,7 +386,7 @@ func TestSameRequestsGiveTheSameOrderInTestMode(t *testing.T) {
 					// The later runs cross a multiple of ten seconds.
 					time.Sleep(time.Until(time.Now().Truncate(10 * time.Second).Add(20*time.Second - time.Duration(run)*100*time.Millisecond)))
 					pause := func() { time.Sleep(time.Duration(timing.IntN(1+run*run*500)) * time.Microsecond) }
-					got := playScript(open(api), rand.New(rand.NewPCG(seed.Value(t), 0)), pause) //nolint:gosec // a seeded script
+					got := playScript(open(api), rand.New(rand.NewPCG(seed.Value(t), 0)), pause)
 					if run == 0 {
 						first = got
 					}

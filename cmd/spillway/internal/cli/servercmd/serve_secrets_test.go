@@ -17,7 +17,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const secretsConfig = `
@@ -189,7 +188,7 @@ func TestWebhookSecretFollowsItsFile(t *testing.T) {
 	f.must(err)
 	want := func(n string, batch int) {
 		t.Helper()
-		sub, _, err := meta.Fetch[*record.Subscription](ctx, f.Records(), record.SubscriptionKey(queue.TopicID(topic.ID), "mail"))
+		sub, _, err := meta.Fetch[*record.Subscription](ctx, f.Records(), record.SubscriptionKey(topic.ID, "mail"))
 		f.must(err)
 		if got := sub.Trigger; got.Secret != secret(n) || got.BatchSize != batch {
 			t.Errorf("got the secret %s and the batch size %d, want %s and %d", got.Secret, got.BatchSize, secret(n), batch)
