@@ -138,10 +138,9 @@ test("problems: lost messages, a held key and a slow consumer", slowProblems, { 
 
 test("problems: a topic's own problems have a row, and are explained on its page", async (t, open) => {
   const server = await Server.start(t);
-  await server.topic("log", { workers: {}, messages: jobs(1) });
+  await server.topic("log", { messages: jobs(1) });
   await server.shell("spillway read log --group index");
-  await server.produce("log", jobs(3));
-  await server.shell("spillway purge log --yes");
+  await server.shell("seq 3 | spillway produce log --ttl 100ms");
   for (const name of ["report", "summary"])
     await server.api("PUT", `topics/log/schedules/${name}`, { interval: 1, message: { body: "x".repeat(2000) } });
   await server.api("PATCH", "topics/log", { max_message_bytes: 1024 });
@@ -153,10 +152,13 @@ test("problems: a topic's own problems have a row, and are explained on its page
   await page.locator('.badges[title*="report"][title*="summary"]').waitFor();
   assert.equal(await page.getByText("Schedule failing").count(), 1);
   await screenshots(page, "topic problems overview");
-  await visit(page, "topics/log", "The reader group index has lost 3 messages");
+  await visit(page, "topics/log", "at least 3 messages ended before the reader group index had read them");
   await shows(page, "spillway schedule show log report");
   await screenshots(page, "topic problems");
   await assert.rejects(server.shell("spillway status log --fail-on error"), ({ stdout }) => /ERROR: schedule_failing/.test(stdout));
+  await button(page, "Dismiss").click();
+  await confirm(page, "Dismiss");
+  await eventually(async () => assert.equal(await page.getByText("Reader group lost messages").count(), 0));
 });
 
 test("problems: those of the configuration stay during a search, and a topic shows its leftovers", async (t, open) => {
