@@ -338,7 +338,10 @@ func (f *fixture) editDelayed(rng *rand.Rand, id queue.DelayedID) {
 		body = make([]byte, 10_000)
 		e.Body = &body
 	}
-	if _, err := f.Delay.Edit(f.T.Context(), "late", id, e); err != nil && queue.CodeOf(err) != queue.CodeAlreadyPromoted {
+	before, _ := f.Delay.Get(f.T.Context(), "late", id) // the edit fails likewise
+	expiresFirst := e.Delay != nil && before.Expires != 0 && before.Expires <= before.Created.Add(wait)
+	_, err := f.Delay.Edit(f.T.Context(), "late", id, e)
+	if expiresFirst != queue.Is(err, queue.KindInvalid) || err != nil && !expiresFirst && queue.CodeOf(err) != queue.CodeAlreadyPromoted {
 		f.T.Fatal(err)
 	}
 }
