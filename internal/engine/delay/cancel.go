@@ -17,7 +17,7 @@ import (
 const MaxRequestTime = queue.IdempotencyWindow - queue.ClockSlack
 
 // cancelReceipts takes the place of the topic ID in the receipts of cancellations. Their tokens have the topic's name instead,
-// because between two attempts that name may come to lead to another topic, as when a link is switched.
+// because the name may refer to another topic by the next attempt, for example after a link is switched.
 const cancelReceipts queue.TopicID = "cancel"
 
 // Cancel removes a message that has not been promoted, so that it never becomes claimable, and frees its dedup ID unless a
@@ -39,9 +39,9 @@ func (s *Service) Cancel(ctx context.Context, topic string, id queue.DelayedID, 
 	})
 }
 
-// CancelOnce commits the ops of a cancellation together with a receipt, which blocks all other attempts. For
-// queue.IdempotencyWindow, a request with the same subject and a nonempty idempotencyKey changes nothing and gets the same result,
-// also if that was an error for which IsGone holds. subject includes the name by which the request has reached m.
+// CancelOnce commits the ops that prepare returns, together with a receipt that makes the cancellation idempotent. Within
+// queue.IdempotencyWindow, a retry with the same subject and idempotencyKey changes nothing and gets the first result, even if
+// that was "not found" or "already promoted". subject identifies the message, and includes the topic name of the request.
 // prepare is called for each attempt, and may return meta.ErrStale.
 func (s *Service) CancelOnce(ctx context.Context, m *topics.Map, subject, idempotencyKey string, prepare func() ([]meta.Op, error)) error {
 	if idempotencyKey != "" {
@@ -51,10 +51,10 @@ func (s *Service) CancelOnce(ctx context.Context, m *topics.Map, subject, idempo
 	}
 	// A request without a key needs a receipt too, to recover from an unknown outcome.
 	c := &cancellation{Service: s, topic: m, token: record.ReceiptToken(subject, cmp.Or(idempotencyKey, s.IDs.ID())), hasKey: idempotencyKey != ""}
-	c.began, c.unused = s.Clock.Millis(), meta.Absent()
+	c.began, c.receiptCondition = s.Clock.Millis(), meta.Absent()
 	err := meta.Retry(ctx, s.IDs, m.Name, maxAttempts, func() error { return c.attempt(ctx, prepare) })
 	if err != nil {
-		return FinalError(err, c.doubt)
+		return FinalError(err, c.unknownErr)
 	}
 	if c.outcome.Code != "" {
 		return c.outcome.err(m.Name)
@@ -70,10 +70,10 @@ type cancellation struct {
 	token  string
 	hasKey bool
 	began  queue.Millis
-	// unused is the condition that no other attempt has written the receipt.
-	unused meta.Condition
-	// doubt is the error of a transaction that has had an unknown outcome, or nil.
-	doubt error
+	// receiptCondition holds if no other attempt has written the receipt.
+	receiptCondition meta.Condition
+	// unknownErr is the error of a transaction that has had an unknown outcome, or nil.
+	unknownErr error
 	// outcome is final once attempt has returned nil.
 	outcome cancelOutcome
 }
@@ -105,14 +105,14 @@ func (c *cancellation) attempt(ctx context.Context, prepare func() ([]meta.Op, e
 	if now.Sub(c.began) > MaxRequestTime {
 		return &queue.Error{Op: "cancel", Subject: c.topic.Name, Kind: queue.KindUnavailable, Message: "the request took too long and was abandoned"}
 	}
-	if len(ops) == 0 && !c.hasKey && c.doubt == nil {
+	if len(ops) == 0 && !c.hasKey && c.unknownErr == nil {
 		return barrier.Wait(ctx) // to a client that retries without a key, not found means cancelled
 	}
 	receipt := &record.Attempt{Topic: cancelReceipts, Token: c.token, Created: now, Expires: now.Add(queue.IdempotencyWindow)}
 	if receipt.Response, err = json.Marshal(c.outcome); err != nil {
 		return err
 	}
-	err = meta.Commit(ctx, c.Meta, append([]meta.Op{meta.Put{Record: receipt, If: c.unused, Version: meta.NewVersion(c.IDs)}}, ops...)...)
+	err = meta.Commit(ctx, c.Meta, append([]meta.Op{meta.Put{Record: receipt, If: c.receiptCondition, Version: meta.NewVersion(c.IDs)}}, ops...)...)
 	if failed, ok := meta.AsConditionFailed(err); ok && failed.Index == 0 {
 		if err := c.replay(failed.Current); err != nil {
 			return err
@@ -121,7 +121,7 @@ func (c *cancellation) attempt(ctx context.Context, prepare func() ([]meta.Op, e
 	}
 	switch {
 	case queue.Is(err, queue.KindOutcomeUnknown):
-		c.doubt = err
+		c.unknownErr = err
 	case !queue.Is(err, queue.KindConflict):
 		return err
 	}
@@ -131,12 +131,12 @@ func (c *cancellation) attempt(ctx context.Context, prepare func() ([]meta.Op, e
 // replay takes the outcome from the receipt that another attempt has written. It returns meta.ErrStale if that has expired.
 func (c *cancellation) replay(item *meta.Item) error {
 	if item == nil {
-		c.unused = meta.Absent()
+		c.receiptCondition = meta.Absent()
 		return meta.ErrStale
 	}
 	earlier, ok := item.Record.(*record.Attempt)
 	if !ok || earlier.Expires <= c.began {
-		c.unused = meta.At(item.Version)
+		c.receiptCondition = meta.At(item.Version)
 		return meta.ErrStale
 	}
 	c.outcome = cancelOutcome{}
@@ -146,13 +146,13 @@ func (c *cancellation) replay(item *meta.Item) error {
 	return nil
 }
 
-// FinalError returns the result of a change whose last attempt has returned err. doubt is the error of an earlier attempt that may
+// FinalError returns the result of a change whose last attempt has returned err. unknownErr is the error of an earlier attempt that may
 // have taken effect, or nil. A conflict, such as a promotion or exhausted attempts, would then imply that nothing was changed.
-func FinalError(err, doubt error) error {
-	if doubt != nil && queue.Is(err, queue.KindConflict) {
-		return doubt
+func FinalError(err, unknownErr error) error {
+	if unknownErr != nil && queue.Is(err, queue.KindConflict) {
+		return unknownErr
 	}
-	return queue.Unsure(err, doubt != nil)
+	return queue.Unsure(err, unknownErr != nil)
 }
 
 // IsGone reports whether err says that a message is not in the delayed index.

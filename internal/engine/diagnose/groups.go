@@ -61,7 +61,7 @@ func (f *GroupFacts) asSubscription() diagnosis {
 // lossSince advances the stored loss. Truncations and purges are deliberate, so what they have added counts as dismissed.
 func (f *GroupFacts) lossSince(h groupHistory) Loss {
 	loss := h.Loss
-	deliberate := min(f.Truncated-min(f.Truncated, h.Truncated), f.Dropped-min(f.Dropped, loss.Total))
+	deliberate := min(excess(f.Truncated, h.Truncated), excess(f.Dropped, loss.Total))
 	loss.Total += deliberate
 	loss.Dismissed += deliberate
 	return loss.advance(f.asSubscription().Facts)

@@ -155,14 +155,14 @@ func (d diagnosis) isStalled() bool {
 
 // hasOnlyStragglers reports whether many more messages have succeeded than are unfinished, and new ones would succeed too.
 func (d diagnosis) hasOnlyStragglers() bool {
-	succeeded, attended := excess(d.Trend.Finished, d.DeadLettered.DuringTrend), !d.isStalled()
+	succeeded, consumersActive := excess(d.Trend.Finished, d.DeadLettered.DuringTrend), !d.isStalled()
 	if d.unfinished() < minBacklog && d.LongestInFlight <= d.maxLatency() && d.Subscription.Filter.IsZero() {
 		// Once traffic stops, the trend forgets the successes, and no claim is expected until a backoff ends.
 		succeeded = max(succeeded, excess(d.FinishedAfterOldest, d.DeadLettered.Messages))
-		attended = attended || !d.isPaused() && d.idleSince(IdleAfter) == 0
+		consumersActive = consumersActive || !d.isPaused() && d.idleSince(IdleAfter) == 0
 	}
 	noSuccess := d.LastAppend.Sub(cmp.Or(d.Success.NoneSince, d.LastAppend)) >= d.trendWindow()/2 // a filter finishes messages too
-	return attended && !noSuccess && d.unfinished()*minorShare <= succeeded
+	return consumersActive && !noSuccess && d.unfinished()*minorShare <= succeeded
 }
 
 // excess returns by how much a exceeds b, or 0.

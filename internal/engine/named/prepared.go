@@ -158,7 +158,7 @@ func (p *Prepared) Commit(ctx context.Context, ops ...meta.Op) ([]meta.Result, e
 	return results[:len(ops)], nil
 }
 
-// ops returns the ops besides those of the new messages. For a cancellation, the first one frees the ID.
+// ops returns the ops besides those of the new messages.
 func (p *Prepared) ops() ([]meta.Op, error) {
 	s, now := p.service, p.service.Clock.Millis()
 	var free, receipts []meta.Op

@@ -68,7 +68,7 @@ func (s *Service) Replace(ctx context.Context, topic string, msg produce.Message
 			return &queue.Error{Op: "replace", Subject: m.Name, Kind: queue.KindUnavailable, Message: "the request took too long and was abandoned"}
 		}
 		result, err = r.attempt(ctx)
-		if r.doubt == nil && (queue.Is(err, queue.KindSealed) || queue.Is(err, queue.KindNotFound)) {
+		if r.unknownErr == nil && (queue.Is(err, queue.KindSealed) || queue.Is(err, queue.KindNotFound)) {
 			if next, reloadErr := s.Topics.Reload(ctx, topic); reloadErr == nil && next.ID() != r.topic.ID() {
 				r.topic = next // the name is a link that points to another topic by now
 				return meta.ErrStale
@@ -79,7 +79,7 @@ func (s *Service) Replace(ctx context.Context, topic string, msg produce.Message
 	if err == nil && s.Acknowledged != nil {
 		s.Acknowledged(r.topic.Name, []produce.Run{result.Run})
 	}
-	return result, delay.FinalError(err, r.doubt)
+	return result, delay.FinalError(err, r.unknownErr)
 }
 
 // replacement is one call of Replace. Its transaction writes a receipt, which blocks the transactions of all other attempts.
@@ -89,9 +89,9 @@ type replacement struct {
 	message     produce.Message
 	key, digest string
 	began       queue.Millis
-	// doubt is the error of a transaction that has had an unknown outcome, or nil.
-	doubt error
-	lease *lease.HeldAdvisory
+	// unknownErr is the error of a transaction that has had an unknown outcome, or nil.
+	unknownErr error
+	lease      *lease.HeldAdvisory
 }
 
 func (r *replacement) attempt(ctx context.Context) (Result, error) {
@@ -140,7 +140,7 @@ func (r *replacement) attempt(ctx context.Context) (Result, error) {
 	r.topic = p.Topic()
 	switch {
 	case queue.Is(err, queue.KindOutcomeUnknown):
-		r.doubt = err
+		r.unknownErr = err
 		return Result{}, meta.ErrStale
 	case err != nil:
 		return Result{}, retryIfContended(err)
@@ -171,7 +171,7 @@ func (r *replacement) replay(ctx context.Context, earlier *record.Attempt) (Resu
 		}
 	}
 	run.Warnings = convert[produce.Warning](receipt.Warnings)
-	return Result{Run: *run, Replaced: receipt.Replaced, Replayed: r.doubt == nil}, nil
+	return Result{Run: *run, Replaced: receipt.Replaced, Replayed: r.unknownErr == nil}, nil
 }
 
 // digestOf hashes what distinguishes two requests with the same name and idempotency key.

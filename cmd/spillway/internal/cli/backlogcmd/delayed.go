@@ -157,7 +157,7 @@ func readBodyFile(env *app.Env, path string) ([]byte, error) {
 func delayedCancel(env *app.Env) *cobra.Command {
 	var name string
 	c := env.APICommand("cancel TOPIC [ID]...", "Cancel delayed messages", func(ctx context.Context, s *app.Connection, args []string) error {
-		noteDoubt := func(err error) error {
+		warnIfUnknown := func(err error) error {
 			if errors.Is(err, client.ErrOutcomeUnknown) || errors.Is(err, context.DeadlineExceeded) {
 				env.Notify("the message may have been cancelled; check before you retry: spillway delayed list %s", args[0])
 			}
@@ -165,13 +165,13 @@ func delayedCancel(env *app.Env) *cobra.Command {
 		}
 		if name != "" {
 			result, err := s.Client.CancelNamed(ctx, args[0], name)
-			return env.NotifyOnSuccess(cmp.Or(noteDoubt(err), result.Reason), "cancelled delayed message %q", name)
+			return env.NotifyOnSuccess(cmp.Or(warnIfUnknown(err), result.Reason), "cancelled delayed message %q", name)
 		}
 		ids := args[1:]
 		var failed uint64
 		var first error
 		for _, id := range ids {
-			if err := env.NotifyOnSuccess(noteDoubt(s.Client.CancelDelayed(ctx, args[0], id)), "cancelled delayed message %s", id); err != nil {
+			if err := env.NotifyOnSuccess(warnIfUnknown(s.Client.CancelDelayed(ctx, args[0], id)), "cancelled delayed message %s", id); err != nil {
 				failed++
 				first = cmp.Or(first, suggestNameFlag(err, id))
 			}

@@ -300,7 +300,7 @@ func (f *produceFlags) topicFor(ctx context.Context, env *app.Env, s *app.Connec
 		err = env.NotifyOnSuccess(err, "created topic %s", topic)
 	}
 	flag, delay := "--delay", f.delay
-	if !f.deliverAt.Time.IsZero() { // the server decides by its own clock, so a close call is left to it
+	if !f.deliverAt.Time.IsZero() { // the server decides by its own clock, so leave borderline cases to it
 		flag, delay = "--deliver-at", units.NewDuration(time.Until(f.deliverAt.Time)-queue.ClockSlack)
 	}
 	if err != nil || delay.D <= 0 {
