@@ -190,6 +190,7 @@ linters:
           files:
             - "!$test"
             - ${config-path}/internal/engine/admission/*.go
+            - ${config-path}/internal/engine/catalog/*.go
             - ${config-path}/internal/engine/consume/*.go
             - ${config-path}/internal/engine/cursors/*.go
             - ${config-path}/internal/engine/inuse/*.go
@@ -221,6 +222,7 @@ linters:
             - ${config-path}/pkg/queue/*.go
           allow:
             - github.com/spillway-mq/spillway/internal/engine/admission$
+            - github.com/spillway-mq/spillway/internal/engine/catalog$
             - github.com/spillway-mq/spillway/internal/engine/consume$
             - github.com/spillway-mq/spillway/internal/engine/cursors$
             - github.com/spillway-mq/spillway/internal/engine/inuse$

@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/audit"
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
@@ -97,7 +98,7 @@ type Deps struct {
 	MaxInlineBytes int64
 	// MaxCursorBytes is passed on to consume.Deps.
 	MaxCursorBytes int
-	// Targets, Retention, KeepSealed and Wake are passed on to topics.Deps.
+	// Targets, Retention, KeepSealed and Wake are passed on to catalog.Deps and topics.Deps.
 	Targets    topics.Targets
 	Retention  topics.Retention
 	KeepSealed int
@@ -142,6 +143,8 @@ type System struct {
 	// Audit records what a request changes.
 	Audit *audit.Store
 
+	// Catalog resolves topic names for all other services, and Topics manages topics and subscriptions.
+	Catalog   *catalog.Service
 	Topics    *topics.Service
 	Produce   *produce.Service
 	Consume   *consume.Service
@@ -222,10 +225,14 @@ func New(d Deps) *System {
 		s.Hub.Relay, delivered = d.Relay, d.Relay.Delivered
 		s.onRollCall, s.handovers = d.OnRollCall, d.Handovers
 	}
+	s.Catalog = catalog.New(catalog.Deps{
+		Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Targets: d.Targets, KeepSealed: d.KeepSealed, Wake: d.Wake,
+		Loaded: waker.OnLoaded, AlwaysInvalidated: d.OnlyProcess,
+	})
 	s.Topics = topics.New(topics.Deps{
-		Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Targets: d.Targets, Retention: d.Retention, KeepSealed: d.KeepSealed, Wake: d.Wake,
-		WaitForCaches: d.Profile.Shared, Signal: s.Hub.Signal, Loaded: waker.OnLoaded, Changed: waker.OnChanged, Payloads: payloads,
-		AlwaysInvalidated: d.OnlyProcess, Delivered: delivered, After: d.After, MaxBacklogBytes: d.MaxBacklogBytes,
+		Catalog: s.Catalog, Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Retention: d.Retention, Wake: d.Wake,
+		WaitForCaches: d.Profile.Shared, Signal: s.Hub.Signal, Changed: waker.OnChanged, Payloads: payloads,
+		Delivered: delivered, After: d.After, MaxBacklogBytes: d.MaxBacklogBytes,
 	})
 	if d.Disk != nil {
 		s.InUse = inuse.New(d.Meta, d.Blob, d.IDs, d.Clock)

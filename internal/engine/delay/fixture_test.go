@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
@@ -52,10 +53,11 @@ func delayedTopic(segments int) topics.Config {
 // serviceOn returns the service of another process, on the given stores.
 func (f *fixture) serviceOn(m meta.Store, b blob.Store) *Service {
 	ids := f.stores.IDs
+	maps := catalog.New(catalog.Deps{Meta: m, IDs: ids, Clock: f.stores.Now})
 	return New(Deps{
 		Meta: m, Blob: b, IDs: ids, Clock: f.stores.Now, Hub: notify.NewHub(),
 		Log:    segment.New(segment.Deps{Meta: m, Blob: b, IDs: ids, Clock: f.stores.Now}),
-		Topics: topics.New(topics.Deps{Meta: m, IDs: ids, Clock: f.stores.Now}),
+		Topics: topics.New(topics.Deps{Catalog: maps, Meta: m, IDs: ids, Clock: f.stores.Now}),
 	})
 }
 

@@ -68,7 +68,7 @@ func (s *Service) readMissingSettings(ctx context.Context, names []*record.Name)
 	g.SetLimit(maxConcurrency)
 	for i, name := range names {
 		g.Go(func() error {
-			m, err := s.readPartition(ctx, name.Name, name.Topic, allSubscriptions, nil)
+			m, err := s.OpenUnchecked(ctx, name.Name, name.Topic)
 			switch {
 			case queue.Is(err, queue.KindCorrupt):
 				page[i] = missingSettings{exists: true, unreadable: true}

@@ -44,7 +44,7 @@ func TestCheckSettingsReadsAllPagesUntilItTimesOut(t *testing.T) {
 		t.Errorf("got %+v, %v; want %d topics without retention, and %d examples", got, err, n, maxExamples)
 	}
 
-	slow := New(Deps{Meta: f.Meta, IDs: f.IDs, Clock: func() time.Time {
+	slow := newService(Deps{Meta: f.Meta, IDs: f.IDs, Clock: func() time.Time {
 		f.Advance(checkTimeout / 10)
 		return f.Now()
 	}})

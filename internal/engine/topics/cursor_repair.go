@@ -26,20 +26,6 @@ const (
 	maxCopiedCursors = meta.MaxTransactOps - 3
 )
 
-// CursorLimit returns the highest valid Next of a cursor that was read before the given head. That must be the stored
-// head, because a fork's visible head can be shorter. A cursor may also follow a truncation, wherever that leads.
-func (m *Map) CursorLimit(stored *record.Head) queue.Offset {
-	return max(stored.Next, m.Topic.Start.At(stored.Segment, stored.Epoch).Offset)
-}
-
-// RepairResult is the result of RepairCursors.
-type RepairResult struct {
-	// Moved is set if the subscription has a new ID, whether from this call or a concurrent one.
-	Moved bool
-	// Rewinds has an entry for each cursor that this call has repaired.
-	Rewinds []record.CursorRewind
-}
-
 // RepairCursors checks whether a subscription is beyond the end of the suspect segment, which takes two reads. If so, it
 // moves all such cursors of the subscription back to before the messages that they may have skipped, and stores a report
 // for the diagnosis.
@@ -47,10 +33,10 @@ type RepairResult struct {
 // Other progress is kept, except in a cursor with leaves, which starts again at its first unfinished message.
 //
 // Errors are as for Seek.
-func (s *Service) RepairCursors(ctx context.Context, m *Map, sub *record.Subscription, suspect *record.Segment) (RepairResult, error) {
+func (s *Service) RepairCursors(ctx context.Context, m *Map, sub *record.Subscription, suspect *record.Segment) (record.RepairResult, error) {
 	confirmed, err := s.readCursorState(ctx, m, sub, suspect)
 	if err != nil || !confirmed.ahead {
-		return RepairResult{}, err
+		return record.RepairResult{}, err
 	}
 	// From here on the repair continues even if the head overtakes the cursor, because messages were skipped all the same.
 	var rewinds []record.CursorRewind
@@ -71,12 +57,12 @@ func (s *Service) RepairCursors(ctx context.Context, m *Map, sub *record.Subscri
 		return s.commitRepair(ctx, latest, current, plan)
 	})
 	if errors.Is(err, errConcurrentSeek) {
-		return RepairResult{Moved: true}, nil
+		return record.RepairResult{Moved: true}, nil
 	}
 	if err != nil {
-		return RepairResult{}, err
+		return record.RepairResult{}, err
 	}
-	return RepairResult{Moved: true, Rewinds: rewinds}, nil
+	return record.RepairResult{Moved: true, Rewinds: rewinds}, nil
 }
 
 // cursorState is a subscription's position in one segment.

@@ -127,8 +127,9 @@ const (
 // sample holds the segments at both ends of a topic's history: those in its Map, and the first and last of the archived
 // and inherited ones.
 type sample struct {
-	m    *Map
-	segs map[queue.SegmentID]sampled
+	store meta.Store
+	m     *Map
+	segs  map[queue.SegmentID]sampled
 	// gap is the epoch from which segments may be missing. It is 0 if only segments before the topic's start are
 	// missing.
 	gap queue.Epoch
@@ -145,7 +146,7 @@ func (s sampled) empty() bool { return s.head.Start >= s.head.Next }
 func capSample[T any](all []T) []T { return all[:min(len(all), sampleSize)] }
 
 func (s *Service) sampleOf(ctx context.Context, st Status) (_ *sample, err error) {
-	p := &sample{m: st.Map, segs: make(map[queue.SegmentID]sampled, len(st.heads))}
+	p := &sample{store: s.meta, m: st.Map, segs: make(map[queue.SegmentID]sampled, len(st.heads))}
 	for i, head := range st.heads {
 		p.segs[head.Segment] = sampled{st.Segments[i], head}
 	}
@@ -184,7 +185,7 @@ func (s *Service) sampleOf(ctx context.Context, st Status) (_ *sample, err error
 // did not fit, or 0 if all did.
 func (p *sample) addFrom(ctx context.Context, epoch queue.Epoch) (next queue.Epoch, _ error) {
 	var segs []*record.ArchivedSegment
-	for seg, err := range p.m.archivedSegments(ctx, record.ArchiveSK(epoch, ""), sampleSize+1) {
+	for seg, err := range p.m.ArchivedSegments(ctx, record.ArchiveSK(epoch, ""), sampleSize+1) {
 		if err != nil {
 			return 0, err
 		}
@@ -203,7 +204,7 @@ func (p *sample) addNamed(ctx context.Context, ids []queue.SegmentID) error {
 		return nil
 	}
 	slices.Sort(ids)
-	segs, err := p.m.readArchived(ctx, capSample(slices.Compact(ids)))
+	segs, err := p.m.ReadArchived(ctx, capSample(slices.Compact(ids)))
 	if err != nil {
 		return err
 	}
@@ -211,7 +212,7 @@ func (p *sample) addNamed(ctx context.Context, ids []queue.SegmentID) error {
 }
 
 func (p *sample) add(ctx context.Context, segs []*record.ArchivedSegment) error {
-	items, err := meta.GetEach(ctx, p.m.store, segs, func(seg *record.ArchivedSegment) meta.Key { return record.HeadKey(seg.ID) })
+	items, err := meta.GetEach(ctx, p.store, segs, func(seg *record.ArchivedSegment) meta.Key { return record.HeadKey(seg.ID) })
 	for i, item := range items {
 		if head, ok := item.Record.(*record.Head); ok { // otherwise retention has just removed the segment
 			p.segs[head.Segment] = sampled{&segs[i].Segment, p.m.VisibleHead(head)}

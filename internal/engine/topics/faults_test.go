@@ -28,7 +28,7 @@ func countOpenSegments(t *testing.T, store *memmeta.Store, s *Service, name stri
 	if err != nil {
 		t.Fatalf("open: %v", err)
 	}
-	if !m.tilesRing() {
+	if !tilesEvenly(m) {
 		t.Error("the segments do not tile the ring")
 	}
 	for _, seg := range m.Segments {

@@ -2,10 +2,13 @@ package topics
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -26,9 +29,15 @@ func newFixture(t *testing.T) *fixture {
 	return f
 }
 
+// newService is New with a catalog of its own.
+func newService(d Deps) *Service {
+	d.Catalog = catalog.New(catalog.Deps{Meta: d.Meta, IDs: d.IDs, Clock: d.Clock})
+	return New(d)
+}
+
 // serviceOn returns the Service of another process that uses the given store.
 func (f *fixture) serviceOn(store meta.Store) *Service {
-	return New(Deps{Meta: store, IDs: f.IDs, Clock: f.Now})
+	return newService(Deps{Meta: store, IDs: f.IDs, Clock: f.Now})
 }
 
 // newProcess returns the Service of another process. Its store calls are not counted and never fail.
@@ -61,4 +70,11 @@ func wantText(t *testing.T, err error, text string) {
 	if err == nil || !strings.Contains(err.Error(), text) {
 		t.Errorf("got error %v, want one that contains %s", err, text)
 	}
+}
+
+// tilesEvenly reports whether the open segments divide the whole ring as those of a new topic do.
+func tilesEvenly(m *Map) bool {
+	return len(m.Open) > 0 && slices.EqualFunc(m.Open, queue.Tile(len(m.Open)), func(seg *record.Segment, r queue.SlotRange) bool {
+		return seg.Range == r
+	})
 }

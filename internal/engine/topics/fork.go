@@ -58,13 +58,13 @@ func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status
 		id = s.ids.Topic()
 		return s.planFork(ctx, m, &record.Name{Name: to, Topic: id, Created: s.clock.Millis(), Forked: true}, at)
 	})
-	s.cache.invalidate(to)
+	s.Invalidate(to)
 	if err != nil {
 		return Status{}, false, explainDefaultMaxBacklog(err)
 	}
 	st, err := s.statusAfter(ctx, to, id)
 	if err == nil && len(st.Open) < st.Policy.Min {
-		s.wakeLeader()
+		s.wake()
 	}
 	return st, created, err
 }
@@ -112,7 +112,7 @@ func (s *Service) planFork(ctx context.Context, m *Map, name *record.Name, at St
 	}
 	f := &record.Fork{
 		Topic: name.Topic, Parent: m.ID(), Depth: m.Topic.Depth + 1, Epoch: m.Topic.Epoch, At: at.text(),
-		Segments: len(m.Segments) + sum.Segments + m.inheritedSegments(), Created: name.Created,
+		Segments: len(m.Segments) + sum.Segments + inheritedSegments(m), Created: name.Created,
 	}
 	inherited := &record.Archive{Topic: f.Topic, Messages: sum.Messages, Bytes: sum.Bytes}
 	if f.End, err = s.forkEnd(ctx, m, at, inherited); err != nil {
@@ -145,7 +145,7 @@ func (s *Service) retentionUnchanged(ctx context.Context, m *Map) ([]meta.Op, er
 	if m.Topic.Config.Retention == (Retention{}) && m.Topic.AgeRaised == 0 {
 		return nil, nil
 	}
-	_, at, err := s.readRetained(ctx, m)
+	_, at, err := record.FetchRetained(ctx, s.meta, m.ID())
 	return []meta.Op{meta.Check{Key: record.RetainedKey(m.ID()), If: at, Kind: meta.KindRetained}}, err
 }
 
@@ -210,4 +210,12 @@ func (s *Service) keepPrefixes(ctx context.Context, m *Map, p *position, strict 
 		}
 	}
 	return s.readHeads(ctx, m, p, partial)
+}
+
+// inheritedSegments returns the number of segments that a fork inherits from its ancestors.
+func inheritedSegments(m *Map) int {
+	if f := m.Origin(); f != nil {
+		return f.Segments
+	}
+	return 0
 }

@@ -16,11 +16,8 @@ import (
 // This file has the limits that an operator sets for tenants: the number of topics of a token, and the default backlog limit.
 // Package quota enforces backlog limits.
 
-// The names of the limits in errors.
-const (
-	FieldMaxBacklog = "max_backlog_bytes"
-	FieldMaxTopics  = "max_topics"
-)
+// FieldMaxTopics is the name of a token's limit on topics in errors.
+const FieldMaxTopics = "max_topics"
 
 // NoBacklogLimit is the Config.MaxBacklogBytes that makes Create ignore the deployment's default.
 const NoBacklogLimit = -1

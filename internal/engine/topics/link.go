@@ -175,7 +175,7 @@ func (s *Service) Rename(ctx context.Context, name, to string, leaveLink bool) (
 		id, ops, err = s.planRename(ctx, name, to, leaveLink)
 		return ops, err
 	})
-	s.cache.invalidate(to)
+	s.Invalidate(to)
 	if err != nil {
 		return Status{}, err
 	}

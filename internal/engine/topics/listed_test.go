@@ -47,7 +47,7 @@ func TestListingSkipsOtherNamesAndMarksDamage(t *testing.T) {
 
 	listed := wantListed(t, "bad-sub", "bad-topic!", "plain", "queue", "renamed")(f.ReadListed(ctx, names))
 	listed = wantListed(t, "bad-sub!", "bad-topic!", "queue", "renamed")(f.WithSubscription(ctx, listed, "s"))
-	wantListed(t, "bad-sub!", "bad-topic!")(f.WithDeadLetterTopic(ctx, listed, mapOf("dead")))
+	wantListed(t, "bad-sub!", "bad-topic!")(f.WithDeadLetterTopic(ctx, listed, &Map{Name: "dead", Topic: &record.Topic{ID: "dead"}}))
 }
 
 func TestListingFollowsDeadLetterTopics(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -163,52 +164,17 @@ func (s *Service) Fence(ctx context.Context, name, token string, ifToken *string
 	return epoch, nil
 }
 
-// CheckWriter returns nil if the topic accepts messages from a writer with the given fencing token ("" for none).
-//
-// Errors: Sealed; Fenced, with the current fence epoch.
-func (m *Map) CheckWriter(op, token string) error {
-	t, reason := m.Topic, "the token is not that of the topic's exclusive writer"
-	switch {
-	case t.State != record.TopicOpen:
-		return &queue.Error{Op: op, Subject: m.Name, Kind: queue.KindSealed, Code: queue.CodeTopicSealed, Message: "the topic is sealed"}
-	case t.FencingTokenHash == t.HashFencingToken(token):
-		return nil
-	case token == "":
-		reason = "the topic has an exclusive writer, but the request has no token"
-	case !t.Fenced():
-		reason = "the request has a token, but the topic has no fence"
-	}
-	return &queue.Error{
-		Op: op, Subject: m.Name, Kind: queue.KindFenced, Code: queue.CodeFenced, Current: &queue.Current{Epoch: t.FenceEpoch},
-		Message: fmt.Sprintf("%s (epoch %d)", reason, t.FenceEpoch),
-	}
-}
-
 // A seal or a fence is first recorded in the topic record, with a pending step. The steps then bring the heads and the
 // delayed index in line with it. Any process can resume them.
 
-const (
-	// MapLease is how long after a Map was read a producer may trust it to write delayed entries. On a topic that has
-	// ever delayed, a seal or fence waits that long before it completes. This is needed because no head can reject an
-	// entry of the delayed index. A producer that has written one using an older Map reads the topic again. MapLease
-	// exceeds the cache TTL, so that this is rare.
-	MapLease = defaultCacheTTL + time.Second
-	// leaseWait adds a margin to MapLease for clocks that run slower.
-	leaseWait = MapLease + MapLease/10
-)
-
-// Leased reports whether the Map is younger than MapLease by both the wall clock and the monotonic clock. The wall
-// clock may be set, and the monotonic clock may stop while a machine is suspended.
-func (m *Map) Leased(now time.Time) bool {
-	age, wall := now.Sub(m.readAt), now.Round(0).Sub(m.readAt)
-	return min(age, wall) >= 0 && max(age, wall) < MapLease
-}
+// leaseWait adds a margin to catalog.MapLease for clocks that run slower.
+const leaseWait = catalog.MapLease + catalog.MapLease/10
 
 // finishSteps runs the pending steps after the caller has recorded a seal or fence on m's topic. Segments created after
 // that write have the new fence epoch from the start.
 func (s *Service) finishSteps(ctx context.Context, m *Map) error {
-	s.cache.invalidate(m.Name)
-	m, err := s.loadID(ctx, m.Name, m.ID())
+	s.Invalidate(m.Name)
+	m, err := s.OpenID(ctx, m.Name, m.ID())
 	if err == nil {
 		_, err = s.RunPendingSteps(ctx, m)
 	}
@@ -232,7 +198,7 @@ func (s *Service) RunPendingSteps(ctx context.Context, m *Map) (*record.Topic, e
 		}
 		if err == nil {
 			t, err = s.recordStepDone(ctx, t, next)
-			s.cache.invalidate(m.Name)
+			s.Invalidate(m.Name)
 		}
 		if queue.Is(err, queue.KindNotFound) || err == nil && t.State == record.TopicDeleting {
 			return nil, notFound("settle topic", m.Name, err)

@@ -110,7 +110,7 @@ func (s *Service) deadLettersToTarget(ctx context.Context, sub *record.Subscript
 		return sub.DeadLetterID == search.target, nil
 	}
 	// The stored ID is not enough: a topic can inherit the role by taking the name of one that was deleted.
-	dead, err := s.openDeadLetterTopic(ctx, sub)
+	dead, err := s.DeadLetterTopicUnscoped(ctx, sub)
 	if queue.Is(err, queue.KindNotFound) {
 		return false, nil
 	}

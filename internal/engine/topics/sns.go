@@ -3,6 +3,7 @@ package topics
 import (
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
@@ -17,7 +18,7 @@ func (s *Service) UpdateSNS(ctx context.Context, m *Map, edit func(*record.SNSTo
 		topic.Config.SNS = old.Config.SNS.Clone()
 		return topic, edit(topic.Config.SNS)
 	})
-	s.cache.invalidate(m.Name)
+	s.Invalidate(m.Name)
 	if err == nil {
 		s.awaitInvalidation(ctx)
 	}
@@ -28,7 +29,7 @@ func (s *Service) UpdateSNS(ctx context.Context, m *Map, edit func(*record.SNSTo
 // waits until those have expired, and the caller then wakes the trigger. A retry must call it too, because the first
 // attempt may have stopped earlier. It does not wait for a trigger that has been unchanged for some time.
 func (s *Service) AwaitTrigger(ctx context.Context, m *Map, sub *record.Subscription) error {
-	if s.clock.Millis().Sub(sub.Trigger.Modified) > 2*s.cache.ttl { // one TTL allows for the write and for clock skew
+	if s.clock.Millis().Sub(sub.Trigger.Modified) > 2*catalog.CacheTTL { // one TTL allows for the write and for clock skew
 		return nil
 	}
 	if s.delivered != nil {

@@ -77,7 +77,7 @@ var errTornRead = fmt.Errorf("the segment map lacks segments that the topic has:
 // resolveStart resolves a start to the Cut and Behind fields of a subscription. It may return errTornRead.
 func (s *Service) resolveStart(ctx context.Context, m *Map, start Start) (map[queue.SegmentID]queue.Offset, queue.Epoch, error) {
 	if start.Kind == StartEarliest {
-		return m.earliest(ctx)
+		return earliest(ctx, m)
 	}
 	p, err := s.locate(ctx, m, "start", start)
 	if err != nil {
@@ -89,7 +89,7 @@ func (s *Service) resolveStart(ctx context.Context, m *Map, start Start) (map[qu
 
 // earliest resolves StartEarliest. In a truncated topic it returns the topic's start, so that a subscription need not
 // read through an archive of empty segments.
-func (m *Map) earliest(ctx context.Context) (map[queue.SegmentID]queue.Offset, queue.Epoch, error) {
+func earliest(ctx context.Context, m *Map) (map[queue.SegmentID]queue.Offset, queue.Epoch, error) {
 	start := m.Topic.Start
 	if m.HasAllSegments() || start.Behind == 0 {
 		return nil, 0, nil
@@ -103,7 +103,7 @@ func (m *Map) earliest(ctx context.Context) (map[queue.SegmentID]queue.Offset, q
 			others = append(others, id)
 		}
 	}
-	found, err := m.readArchived(ctx, others)
+	found, err := m.ReadArchived(ctx, others)
 	for _, seg := range found {
 		cut[seg.ID] = 0
 	}
@@ -253,14 +253,14 @@ func (s *Service) pointsOf(ctx context.Context, m *Map, archived bool) (*positio
 	if err != nil {
 		return nil, err
 	}
-	p := &position{before: m.archivedEpoch}
+	p := &position{before: m.ArchivedEpoch()}
 	for i, seg := range m.Segments {
 		newlySealed := heads[i].Sealed && seg.Sealed == 0 && m.Topic.State == record.TopicOpen
 		p.points = append(p.points, &point{Point: record.Point{Segment: seg, NewlySealed: newlySealed}, head: heads[i]})
 	}
 	if archived && !m.HasAllSegments() {
 		p.before = 0
-		for seg, err := range m.archivedSegments(ctx, "", 0) {
+		for seg, err := range m.ArchivedSegments(ctx, "", 0) {
 			if err != nil {
 				return nil, err
 			}

@@ -14,69 +14,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// replaceSegments seals the parents and creates one child for each range in a single transaction, as a split or merge
-// does. It returns the children.
-func (f *fixture) replaceSegments(t *testing.T, ranges []queue.SlotRange, parents ...*record.Segment) []*record.Segment {
-	t.Helper()
-	topic, _, err := meta.Fetch[*record.Topic](t.Context(), f.Records, record.TopicKey(parents[0].Topic))
-	if err != nil {
-		t.Fatal(err)
-	}
-	next := *topic
-	next.Epoch++
-	now := f.Millis()
-	var ops []meta.Op
-	put := func(rec meta.Record) { ops = append(ops, meta.Put{Record: rec, Version: meta.NewVersion(f.IDs)}) }
-	put(&next)
-	var children []*record.Segment
-	for _, slots := range ranges {
-		child := &record.Segment{Topic: next.ID, ID: f.IDs.Segment(), Range: slots, Epoch: next.Epoch, Created: now}
-		for _, p := range parents {
-			child.Predecessors = append(child.Predecessors, p.ID)
-		}
-		children = append(children, child)
-		put(child)
-		put(&record.Head{Segment: child.ID, Epoch: child.Epoch, Range: slots})
-	}
-	for _, p := range parents {
-		sealed := *p
-		sealed.Sealed = now
-		for _, c := range children {
-			sealed.Successors = append(sealed.Successors, c.ID)
-		}
-		put(&sealed)
-		ops = append(ops, record.Seal{Segment: p.ID, Epoch: p.Epoch})
-	}
-	if _, err := f.Records.Transact(t.Context(), ops); err != nil {
-		t.Fatal(err)
-	}
-	return children
-}
-
-func (f *fixture) split(t *testing.T, p *record.Segment) (low, high *record.Segment) {
-	t.Helper()
-	mid := (p.Range.Lo + p.Range.Hi) / 2
-	out := f.replaceSegments(t, []queue.SlotRange{{Lo: p.Range.Lo, Hi: mid}, {Lo: mid, Hi: p.Range.Hi}}, p)
-	return out[0], out[1]
-}
-
-func (f *fixture) merge(t *testing.T, a, b *record.Segment) *record.Segment {
-	t.Helper()
-	return f.replaceSegments(t, []queue.SlotRange{{Lo: a.Range.Lo, Hi: b.Range.Hi}}, a, b)[0]
-}
-
-// write appends n messages that become visible sec seconds after the fixture's start time.
-func (f *fixture) write(t *testing.T, seg *record.Segment, sec, n int) {
-	t.Helper()
-	at := atSecond(sec)
-	_, err := f.Records.Apply(t.Context(), record.Append{Segment: seg.ID, Epoch: seg.Epoch, At: at, Refs: []record.Ref{{
-		Kind: record.RefBatch, ID: record.RefID(f.IDs.Nonce()), Object: "o", Count: uint32(n), Created: at,
-	}}})
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func atSecond(sec int) queue.Millis {
 	return startTime.Add(time.Duration(sec) * time.Second)
 }
@@ -90,13 +27,13 @@ func TestStartResolvesAcrossSplitsAndMerges(t *testing.T) {
 		t.Fatal(err)
 	}
 	root := m.Open[0]
-	f.write(t, root, 1, 2)
-	a, b := f.split(t, root)
-	f.write(t, a, 5, 2)
-	c := f.merge(t, a, b)
-	f.write(t, c, 9, 3)
-	d, e := f.split(t, c)
-	f.write(t, d, 12, 4)
+	f.AppendRef(root, atSecond(1), 2)
+	a, b := f.SplitSegment(root)
+	f.AppendRef(a, atSecond(5), 2)
+	c := f.MergeSegments(a, b)
+	f.AppendRef(c, atSecond(9), 3)
+	d, e := f.SplitSegment(c)
+	f.AppendRef(d, atSecond(12), 4)
 	names := map[queue.SegmentID]string{root.ID: "root", a.ID: "a", b.ID: "b", c.ID: "c", d.ID: "d", e.ID: "e"}
 	at := func(sec int) Start { return Start{Kind: StartTime, Time: atSecond(sec)} }
 	cut := func(c map[queue.SegmentID]queue.Offset) Start { return Start{Kind: StartCut, Cut: c} }
@@ -208,12 +145,12 @@ func TestStartSurvivesAConcurrentSplit(t *testing.T) {
 				t.Fatal(err)
 			}
 			root := m.Open[0]
-			f.write(t, root, 1, 5)
+			f.AppendRef(root, atSecond(1), 5)
 			var low, high *record.Segment
-			s := New(Deps{IDs: f.IDs, Clock: f.Now, Meta: &beforeHeadRead{Store: f.Records, step: func() {
-				f.write(t, root, 2, 1)
-				low, high = f.split(t, root)
-				f.write(t, high, 3, 1)
+			s := newService(Deps{IDs: f.IDs, Clock: f.Now, Meta: &beforeHeadRead{Store: f.Records, step: func() {
+				f.AppendRef(root, atSecond(2), 1)
+				low, high = f.SplitSegment(root)
+				f.AppendRef(high, atSecond(3), 1)
 			}}})
 			var sub *record.Subscription
 			if verb == "create" {
@@ -228,8 +165,8 @@ func TestStartSurvivesAConcurrentSplit(t *testing.T) {
 			if off, _ := f.startIn(t, sub, root.ID); off < 5 {
 				t.Errorf("root is read from %d, want at least 5", off)
 			}
-			f.write(t, low, 4, 1)
-			f.write(t, high, 4, 1)
+			f.AppendRef(low, atSecond(4), 1)
+			f.AppendRef(high, atSecond(4), 1)
 			inLow, _ := f.startIn(t, sub, low.ID)
 			inHigh, _ := f.startIn(t, sub, high.ID)
 			if inLow > 0 || inHigh > 1 {
@@ -268,9 +205,9 @@ func TestStartDetectsATornMap(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a, b := f.split(t, m.Open[0])
-	f.write(t, a, 1, 3)
-	f.merge(t, a, b)
+	a, b := f.SplitSegment(m.Open[0])
+	f.AppendRef(a, atSecond(1), 3)
+	f.MergeSegments(a, b)
 	for _, verb := range []string{"create", "seek"} {
 		q := &tornQuery{Store: f.Records}
 		s := f.serviceOn(q)
@@ -308,10 +245,10 @@ func TestStartStaysSmallOverALongHistory_Slow(t *testing.T) {
 	whole := m.Open[0]
 	made := make(map[queue.SegmentID]int)
 	for i := range rounds {
-		parts := f.replaceSegments(t, queue.Tile(each), whole)
-		f.write(t, parts[i%each], 2*i+1, 2)
-		whole = f.replaceSegments(t, []queue.SlotRange{{Lo: 0, Hi: queue.Slots}}, parts...)[0]
-		f.write(t, whole, 2*i+2, 3)
+		parts := f.ReplaceSegments(queue.Tile(each), whole)
+		f.AppendRef(parts[i%each], atSecond(2*i+1), 2)
+		whole = f.ReplaceSegments([]queue.SlotRange{{Lo: 0, Hi: queue.Slots}}, parts...)[0]
+		f.AppendRef(whole, atSecond(2*i+2), 3)
 		made[parts[i%each].ID], made[whole.ID] = 2*i+1, 2*i+2
 	}
 	for _, sec := range []int{1, rounds, 2 * rounds, 2*rounds + 1} {

@@ -66,7 +66,7 @@ func (s *Service) statusAfter(ctx context.Context, name string, id queue.TopicID
 // StatusOf is Status for a topic that has already been read.
 func (s *Service) StatusOf(ctx context.Context, m *Map) (_ Status, err error) {
 	var sum record.Archive
-	if m.archivedEpoch > 0 {
+	if !m.HasAllSegments() {
 		if m, sum, _, err = s.reloadWithTotals(ctx, m); err != nil {
 			return Status{}, err
 		}
@@ -75,7 +75,7 @@ func (s *Service) StatusOf(ctx context.Context, m *Map) (_ Status, err error) {
 	if err != nil {
 		return Status{}, err
 	}
-	st := Status{Map: m, Policy: s.Policy(m), Archived: sum.Segments + m.inheritedSegments(), Messages: sum.Messages, Bytes: sum.Bytes, heads: heads}
+	st := Status{Map: m, Policy: s.Policy(m), Archived: sum.Segments + inheritedSegments(m), Messages: sum.Messages, Bytes: sum.Bytes, heads: heads}
 	mayHaveDropped := m.Topic.Config.Retention != (Retention{}) || !m.Topic.Start.IsZero() // otherwise the read of Retained is skipped
 	raised := m.Topic.AgeRaised != 0
 	for _, h := range heads {
@@ -95,7 +95,7 @@ func (s *Service) StatusOf(ctx context.Context, m *Map) (_ Status, err error) {
 // reloadWithTotals returns the Map together with the totals of its archive, such that each segment is in exactly one of
 // the two. It reloads the Map if there is an archive. The returned condition holds while the totals are unchanged.
 func (s *Service) reloadWithTotals(ctx context.Context, m *Map) (*Map, record.Archive, meta.Condition, error) {
-	sum, unchanged, err := s.readArchiveTotals(ctx, m)
+	sum, unchanged, err := record.FetchArchive(ctx, s.meta, m.ID())
 	if err == nil && unchanged == meta.Absent() {
 		return m, sum, unchanged, nil
 	}
@@ -107,7 +107,7 @@ func (s *Service) reloadWithTotals(ctx context.Context, m *Map) (*Map, record.Ar
 		if m, err = s.Refresh(ctx, m); err != nil {
 			return nil, sum, unchanged, err
 		}
-		if sum, unchanged, err = s.readArchiveTotals(ctx, m); err == nil && sum == before {
+		if sum, unchanged, err = record.FetchArchive(ctx, s.meta, m.ID()); err == nil && sum == before {
 			return m, sum, unchanged, nil
 		}
 	}
@@ -180,14 +180,6 @@ func (s *Service) countAfterCompaction(ctx context.Context, m *Map, heads []*rec
 		n += uint64(h.Next - min(h.Next, max(h.Start, checkpoint.Mark(m.Segments[i]).Clean)))
 	}
 	return min(n, total), nil
-}
-
-// Unbounded reports whether nothing limits how much the topic keeps. Retention of consumed messages is no limit while
-// the topic has no subscriptions. A default TTL counts as a limit.
-func (m *Map) Unbounded() bool {
-	c, n := m.Topic.Config, len(m.Subscriptions)
-	dropsConsumed := c.Retention.Consumed > 0 && n > 0
-	return c.Compaction == "" && c.DefaultTTL == 0 && c.Retention.Age == 0 && c.Retention.Bytes == 0 && !dropsConsumed
 }
 
 // Growth summarizes how much data the unbounded topics hold.
@@ -320,7 +312,7 @@ func (s *Service) headsWithLoss(ctx context.Context, st *Status, move *record.Pa
 			unread[id] = true
 		}
 	} else if !st.HasAllSegments() {
-		for seg, err := range st.archivedSegments(ctx, "", 0) {
+		for seg, err := range st.ArchivedSegments(ctx, "", 0) {
 			if err != nil {
 				return nil, err
 			}

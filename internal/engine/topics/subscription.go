@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -157,7 +158,7 @@ func (s *Service) CreateSubscriptionWith(
 		attempts++
 		only := name
 		if patchOf != nil || attempts > maxPartialAttempts {
-			only = allSubscriptions
+			only = "" // all subscriptions
 		}
 		m, err := s.ReloadFor(ctx, topic, only)
 		if err != nil {
@@ -183,7 +184,7 @@ func (s *Service) CreateSubscriptionWith(
 		if err := s.setDeadLetterTopic(ctx, m, sub); err != nil {
 			return nil, err
 		}
-		usage, err := s.usageAfter(ctx, m, subscriptionUsage{count: 1, filterBytes: filterBytes(n.Trigger)})
+		usage, err := s.usageAfter(ctx, m, catalog.Usage{Subscriptions: 1, FilterBytes: n.Trigger.FilterBytes()})
 		if err != nil {
 			return nil, err
 		}
@@ -252,13 +253,6 @@ func (s *Service) matchExisting(ctx context.Context, m *Map, stored, want *recor
 		Op: "create subscription", Subject: want.Name, Kind: queue.KindExists, Code: queue.CodeSubscriptionExists,
 		Message: "the subscription already exists with a different configuration (" + strings.Join(diffs, "; ") +
 			"); use PATCH to change it, or seek to move it",
-	}
-}
-
-func noSubscription(op, name string) error {
-	return &queue.Error{
-		Op: op, Subject: name, Kind: queue.KindNotFound, Code: queue.CodeSubscriptionNotFound,
-		Message: "the topic has no such subscription",
 	}
 }
 
@@ -433,7 +427,7 @@ func (s *Service) changeSubscriptionOf(
 	if err := queue.ValidateSubscriptionName("subscription", call.name); err != nil {
 		return nil, err
 	}
-	defer s.cache.invalidate(m.Name)
+	defer s.Invalidate(m.Name)
 	key := record.SubscriptionKey(m.ID(), call.name)
 	if call.rewinds || call.editsTrigger { // writers of the topic record take turns, as in commit
 		unlock, err := s.commits.Lock(ctx, m.Name)
@@ -458,7 +452,7 @@ func (s *Service) changeSubscriptionOf(
 		if err := s.recordStarted(ctx, old, &next); err != nil {
 			return nil, nil, err
 		}
-		if growth := filterBytes(next.Trigger) - filterBytes(old.Trigger); growth > 0 {
+		if growth := next.Trigger.FilterBytes() - old.Trigger.FilterBytes(); growth > 0 {
 			putTopic, err := s.reserveFilterBytes(ctx, m, call.name, growth)
 			return &next, append(slices.Clip(extra), putTopic), err
 		}
@@ -488,7 +482,7 @@ func (s *Service) DeleteSubscription(ctx context.Context, topic, name string) er
 	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
 		return err
 	}
-	defer s.cache.invalidate(m.Name)
+	defer s.Invalidate(m.Name)
 	// The delete is conditional on the version, so a duplicate that arrives late cannot delete a new subscription with
 	// the same name.
 	var target *record.Subscription // as the previous attempt read it

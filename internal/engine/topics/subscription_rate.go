@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -56,7 +57,7 @@ func (s *Service) trackKeys(c, old *SubscriptionConfig) {
 	case old == nil, old.TracksKeys():
 		c.ChainsFrom = record.ChainsFromCreation
 	case s.waitForCaches: // a process with the old settings would not find the messages in chains
-		c.ChainsFrom = s.clock.Millis().Add(2*s.cache.ttl + time.Second)
+		c.ChainsFrom = s.clock.Millis().Add(2*catalog.CacheTTL + time.Second)
 	default:
 		c.ChainsFrom = s.clock.Millis().Add(time.Second)
 	}

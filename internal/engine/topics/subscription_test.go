@@ -125,7 +125,7 @@ func TestSubscriptionLimitIsExactUnderConcurrency_Slow(t *testing.T) {
 				var created, rejected atomic.Int64
 				var all sync.WaitGroup
 				for p := range c.processes {
-					s := New(Deps{Meta: slowStore{f.Records}, IDs: f.Stores.IDs, Clock: time.Now})
+					s := newService(Deps{Meta: slowStore{f.Records}, IDs: f.Stores.IDs, Clock: time.Now})
 					for i := range c.each {
 						all.Go(func() {
 							_, ok, err := s.CreateSubscription(t.Context(), "a", fmt.Sprintf("s%d-%d", p, i), SubscriptionConfig{}, Start{})

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -141,14 +142,14 @@ func (s *Service) createOnce(ctx context.Context, name string, config record.Top
 		ops = ops[n:]
 	}
 	err = s.transact(ctx, append(last, ops...)...)
-	s.cache.invalidate(name)
+	s.Invalidate(name)
 	if failed, ok := meta.AsConditionFailed(err); ok && (failed.Reason == meta.ReasonExists || reservation != nil) {
 		return Status{}, true, nil
 	}
 	if err != nil {
 		return Status{}, false, err
 	}
-	m, err = m.index()
+	m, err = m.With(nil) // builds the lookup tables
 	return Status{Map: m, Policy: s.Policy(m)}, false, err
 }
 
@@ -209,7 +210,8 @@ func (s *Service) UpdateIf(ctx context.Context, name string, patch wire.TopicPat
 		// Write the rebalance request first; it stays for some minutes. Otherwise a crash between the two writes would
 		// leave new bounds that the leader never acts on. Overwrite any existing request, because a leader that has
 		// read the old config may be about to delete it.
-		if err := s.putRebalanceRequest(ctx, s.newRebalanceRequest(m), meta.Any()); err != nil {
+		request := meta.Put{Record: s.newRebalanceRequest(m), If: meta.Any(), Version: meta.NewVersion(s.ids)}
+		if _, err := s.meta.Apply(ctx, request); err != nil {
 			return Status{}, err
 		}
 	}
@@ -222,7 +224,7 @@ func (s *Service) UpdateIf(ctx context.Context, name string, patch wire.TopicPat
 		}
 		return s.patched(ctx, old, &patch)
 	}, s.compactorWork(m, &patch)...)
-	s.cache.invalidate(m.Name)
+	s.Invalidate(m.Name)
 	if err != nil {
 		if queue.Is(err, queue.KindNotFound) {
 			return Status{}, notFound("update topic", name, err)
@@ -230,10 +232,14 @@ func (s *Service) UpdateIf(ctx context.Context, name string, patch wire.TopicPat
 		return Status{}, err
 	}
 	if changesScaling(&patch) {
-		s.wakeLeader()
+		s.wake()
 	}
 	defer s.awaitInvalidation(ctx)
 	return s.statusAfter(ctx, name, m.ID())
+}
+
+func (s *Service) newRebalanceRequest(m *Map) *record.RebalanceRequest {
+	return &record.RebalanceRequest{Topic: m.ID(), Name: m.Name, Written: s.clock.Millis()}
 }
 
 func checkModifiedAt(t *record.Topic, at wire.Time) error {
@@ -269,7 +275,7 @@ func (s *Service) patched(ctx context.Context, old *record.Topic, patch *wire.To
 	if old.Config.DefaultDelay > 0 {
 		// Do this even if the default delay stays above 0: this patch may shorten max_delay, and a later one may set
 		// the default delay to 0.
-		topic.DelayedUntil = max(old.DelayedUntil, now.Add(old.Config.MaxDelay+delayedSlack))
+		topic.DelayedUntil = max(old.DelayedUntil, now.Add(old.Config.MaxDelay+catalog.DelayedSlack))
 	}
 	return topic, nil
 }
@@ -332,7 +338,7 @@ func (s *Service) deleteIf(ctx context.Context, name string, condition func(*rec
 		topic.State, topic.Modified = record.TopicDeleting, s.clock.Millis()
 		return &topic, nil
 	}, record.PutRemoval(removal, s.ids))
-	s.cache.invalidate(name)
+	s.Invalidate(name)
 	if err != nil {
 		return err
 	}
@@ -346,7 +352,7 @@ const removalDelay = time.Minute
 
 // finishDelete seals the heads of a topic that is marked as deleting, and then removes its name.
 func (s *Service) finishDelete(ctx context.Context, name *record.Name, version meta.Version) error {
-	m, err := s.readPartition(ctx, name.Name, name.Topic, allSubscriptions, nil)
+	m, err := s.OpenUnchecked(ctx, name.Name, name.Topic)
 	if err != nil {
 		return err
 	}
@@ -364,7 +370,7 @@ func (s *Service) finishDelete(ctx context.Context, name *record.Name, version m
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	defer s.cache.invalidate(name.Name)
+	defer s.Invalidate(name.Name)
 	err = s.applyIdempotent(ctx, meta.Delete{Key: name.Key(), If: meta.At(version), Kind: name.Kind()})
 	if r, ok := meta.AsConditionFailed(err); ok && r.Current != nil {
 		if current, ok := r.Current.Record.(*record.Name); ok && current.Topic == name.Topic {
@@ -404,7 +410,7 @@ func (s *Service) describeContent(ctx context.Context, name string, t *record.To
 			return "delayed messages", err
 		}
 	}
-	m, err := s.loadID(ctx, name, t.ID)
+	m, err := s.OpenID(ctx, name, t.ID)
 	if err != nil {
 		return "", err
 	}

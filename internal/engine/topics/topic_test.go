@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -74,7 +75,7 @@ func TestCreateWithManySegments(t *testing.T) {
 		name := fmt.Sprintf("t%d", n)
 		f.create(t, name, Config{MinSegments: n})
 		m, err := f.Open(t.Context(), name)
-		if err != nil || len(m.Open) != n || !m.tilesRing() {
+		if err != nil || len(m.Open) != n || !tilesEvenly(m) {
 			t.Fatalf("%d segments: got error %v or an incomplete ring", n, err)
 		}
 		last := m.Open[n-1]
@@ -138,7 +139,7 @@ func TestPromotionOutlastsAnEarlierMaxDelay(t *testing.T) {
 	}
 	// The last message under the long max_delay may have been produced just before the first update.
 	last := start.Add(time.Minute + 100*time.Hour)
-	if !m.Topic.NeedsPromotion(last) || m.Topic.NeedsPromotion(last.Add(2*delayedSlack)) || !m.Topic.EverDelayed() {
+	if !m.Topic.NeedsPromotion(last) || m.Topic.NeedsPromotion(last.Add(2*catalog.DelayedSlack)) || !m.Topic.EverDelayed() {
 		t.Errorf("delayed until %v, want a little after %v", m.Topic.DelayedUntil, last)
 	}
 	f.create(t, "normal", Config{})
@@ -190,33 +191,6 @@ func TestMessageDelaysFollowTheConfig(t *testing.T) {
 		_, err := f.Update(t.Context(), "a", p)
 		teststore.WantCode(t, err, queue.CodeInvalidArgument)
 		wantField(t, err, "delays")
-	}
-}
-
-// Claims check for delayed messages in time, and the topic record is written at most once an hour.
-func TestExpectDelayedWritesAtMostHourly(t *testing.T) {
-	f := newFixture(t)
-	f.create(t, "a", Config{Delays: record.DelaysAllowed})
-	f.create(t, "default", Config{DefaultDelay: time.Second})
-	puts := 0
-	for minute := range 4 * 60 {
-		for _, topic := range []string{"a", "default"} {
-			m, err := f.Open(t.Context(), topic)
-			if err != nil {
-				t.Fatal(err)
-			}
-			due := f.Millis().Add(15 * time.Minute)
-			before := f.Meter.Snapshot()
-			f.Must(f.ExpectDelayed(t.Context(), m, due))
-			puts += int(f.Meter.Snapshot().Sub(before).Ops("put topic"))
-			if m, err = f.Open(t.Context(), topic); err != nil || !m.Topic.NeedsPromotion(due) || !m.Topic.NeedsPromotion(due.Add(delayedSlack/2)) {
-				t.Fatalf("minute %d: %s does not need promotion when the message is due (%v)", minute, topic, err)
-			}
-		}
-		f.Advance(time.Minute)
-	}
-	if puts != 4 {
-		t.Errorf("got %d puts in four hours, want 4", puts)
 	}
 }
 

@@ -40,7 +40,7 @@ func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, dela
 		before = Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{id.Segment: id.Offset}}
 	}
 	// Retention updates the same counters. So read them before the heads, and write them only if they are unchanged.
-	retained, retainedCond, err := s.readRetained(ctx, m)
+	retained, retainedCond, err := record.FetchRetained(ctx, s.meta, m.ID())
 	if err != nil {
 		return nil, record.Dropped{}, err
 	}

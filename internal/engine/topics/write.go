@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -24,7 +25,7 @@ func (s *Service) commit(ctx context.Context, name string, plan func() ([]meta.O
 	}
 	defer unlock()
 	return meta.Retry(ctx, s.ids, name, maxCommitAttempts, func() error {
-		defer s.cache.invalidate(name)
+		defer s.Invalidate(name)
 		ops, err := plan()
 		if err != nil || len(ops) == 0 {
 			return err
@@ -38,7 +39,7 @@ func (s *Service) commit(ctx context.Context, name string, plan func() ([]meta.O
 func (s *Service) invalidateWritten(ops []meta.Op) {
 	for _, op := range ops {
 		if id, ok := record.TopicOfPK(op.Target().PK); ok {
-			s.cache.invalidateID(id)
+			s.InvalidateID(id)
 		}
 	}
 }
@@ -83,14 +84,14 @@ func (s *Service) applyIdempotent(ctx context.Context, op meta.Op) error {
 // propagate makes a change of a topic visible. It invalidates the local cache and wakes long polls. With several
 // processes it then sleeps for one cache TTL, so that all their cached Maps have expired.
 func (s *Service) propagate(ctx context.Context, m *Map) error {
-	s.cache.invalidate(m.Name)
+	s.Invalidate(m.Name)
 	if s.signal != nil {
 		s.signal(m.ID())
 	}
 	if !s.waitForCaches {
 		return nil
 	}
-	return queue.Unsure(sleep(ctx, m.Name, s.after(s.cache.ttl)), true)
+	return queue.Unsure(sleep(ctx, m.Name, s.after(catalog.CacheTTL)), true)
 }
 
 // awaitInvalidation delays the response to a change until the other processes have dropped the old Map, because the
@@ -102,7 +103,7 @@ func (s *Service) awaitInvalidation(ctx context.Context) {
 	if s.delivered == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.cache.ttl)
+	ctx, cancel := context.WithTimeout(ctx, catalog.CacheTTL)
 	defer cancel()
 	select {
 	case <-s.delivered():

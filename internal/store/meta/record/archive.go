@@ -1,6 +1,7 @@
 package record
 
 import (
+	"context"
 	"fmt"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -64,4 +65,17 @@ func (a *Archive) Add(h *Head) {
 func (a *Archive) Subtract(messages, bytes uint64) {
 	a.Messages -= min(a.Messages, messages)
 	a.Bytes -= min(a.Bytes, bytes)
+}
+
+// FetchArchive reads the totals of a topic's archive, and returns the condition that they are unchanged. The totals of a
+// topic without an archive are zero.
+func FetchArchive(ctx context.Context, store meta.Store, topic queue.TopicID) (Archive, meta.Condition, error) {
+	sum, version, err := meta.Fetch[*Archive](ctx, store, ArchiveKey(topic))
+	if queue.Is(err, queue.KindNotFound) {
+		return Archive{Topic: topic}, meta.Absent(), nil
+	}
+	if err != nil {
+		return Archive{}, meta.Condition{}, err
+	}
+	return *sum, meta.At(version), nil
 }

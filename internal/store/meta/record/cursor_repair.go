@@ -69,3 +69,11 @@ func (c *Cursor) Rewound(next queue.Offset, ids *queue.IDs) *Cursor {
 	}
 	return n
 }
+
+// RepairResult is the result of checking and repairing a subscription's cursors.
+type RepairResult struct {
+	// Moved is set if the subscription has a new ID, whether from this call or a concurrent one.
+	Moved bool
+	// Rewinds has an entry for each cursor that this call has repaired.
+	Rewinds []CursorRewind
+}

@@ -1,6 +1,7 @@
 package record
 
 import (
+	"context"
 	"maps"
 	"time"
 
@@ -108,3 +109,18 @@ func (r *Retained) Key() meta.Key { return RetainedKey(r.Topic) }
 
 // Kind implements meta.Record.
 func (r *Retained) Kind() meta.Kind { return meta.KindRetained }
+
+// FetchRetained reads a topic's Retained record, and returns the condition that it is unchanged. The counts of a missing
+// record are zero.
+func FetchRetained(ctx context.Context, store meta.Store, topic queue.TopicID) (*Retained, meta.Condition, error) {
+	r, version, err := meta.Fetch[*Retained](ctx, store, RetainedKey(topic))
+	if queue.Is(err, queue.KindNotFound) {
+		return &Retained{Topic: topic}, meta.Absent(), nil
+	}
+	return r, meta.At(version), err
+}
+
+// DroppedByRetention reports whether a retention limit has ever dropped a message of the topic.
+func (r *Retained) DroppedByRetention() bool {
+	return r.Dropped[DropAge].Messages+r.Dropped[DropBytes].Messages+r.Dropped[DropConsumed].Messages > 0
+}

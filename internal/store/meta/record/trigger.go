@@ -144,3 +144,11 @@ func (s *TriggerState) Kind() meta.Kind { return meta.KindTriggerState }
 
 // ExpiresAt implements meta.Expiring.
 func (s *TriggerState) ExpiresAt() queue.Millis { return s.Expires }
+
+// FilterBytes returns the size of the trigger's SNS filter policy, or 0 if t is nil.
+func (t *Trigger) FilterBytes() int {
+	if t == nil {
+		return 0
+	}
+	return len(t.SNS.FilterPolicy)
+}

@@ -1,10 +1,9 @@
-package topics
+package catalog
 
 import (
 	"cmp"
 	"context"
 
-	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -14,15 +13,8 @@ import (
 // creating, changing or deleting all of them would take quadratic time. Leaving the others out takes two more queries,
 // so it is done only for topics that this process has found to be large.
 
-const (
-	// allSubscriptions takes the place of a subscription's name in a read of the whole topic.
-	allSubscriptions = ""
-	// largeTopicSubscriptions is the number of subscriptions above which a topic is large.
-	largeTopicSubscriptions = 16
-	// After maxPartialAttempts conflicts, a creation reads the whole topic. One query leaves other writers less time than
-	// three, so a process that creates subscriptions back to back cannot starve the others.
-	maxPartialAttempts = 4
-)
+// allSubscriptions takes the place of a subscription's name in a read of the whole topic.
+const allSubscriptions = ""
 
 // ReloadFor is like Reload, but the Map may lack all subscriptions other than the given one. Such a Map is not cached.
 // With an empty subscription, it is the same as Reload.
@@ -36,6 +28,11 @@ func (s *Service) ReloadFor(ctx context.Context, name, subscription string) (*Ma
 		s.cache.invalidate(name)
 	}
 	return m, hideTarget(ctx, name, err)
+}
+
+// OpenIDFor is like ReloadFor, but reads the topic of m by ID, and always leaves out the other subscriptions.
+func (s *Service) OpenIDFor(ctx context.Context, m *Map, subscription string) (*Map, error) {
+	return s.loadPartition(ctx, m.Name, m.ID(), subscription, m)
 }
 
 // OpenSubscription returns a subscription and a Map of its topic, which may lack the other subscriptions. Both may come
@@ -54,7 +51,7 @@ func (s *Service) OpenSubscription(ctx context.Context, topic, name string) (*Ma
 		return nil, nil, err
 	}
 	if m.Subscriptions[name] == nil {
-		return nil, nil, cmp.Or(m.DamagedSubscriptions[name], noSubscription("open subscription", name))
+		return nil, nil, cmp.Or(m.DamagedSubscriptions[name], NoSubscriptionError("open subscription", name))
 	}
 	return m, m.Subscriptions[name], nil
 }
@@ -73,29 +70,6 @@ func partitionRanges(id queue.TopicID, only string) []meta.Range {
 	}
 }
 
-// largeTopics holds the names that led to a topic with many subscriptions. A missing or outdated entry only makes a
-// request more expensive.
-type largeTopics struct {
-	lru.Cache[string, subscriptionUsage]
-}
-
-func newLargeTopics() largeTopics {
-	return largeTopics{lru.New[string, subscriptionUsage](lru.FleetSize)}
-}
-
-// record notes the size of a Map that has all subscriptions.
-func (l largeTopics) record(name string, m *Map) {
-	l.set(name, usageOf(m))
-}
-
-func (l largeTopics) set(name string, usage subscriptionUsage) {
-	if usage.count > largeTopicSubscriptions {
-		l.Add(name, usage)
-	} else {
-		l.Remove(name)
-	}
-}
-
 // OmitsSubscriptions reports whether ReloadFor has left out the other subscriptions, because the topic has many.
 func (m *Map) OmitsSubscriptions() bool { return m.oneSubscription }
 
@@ -106,4 +80,42 @@ func (s *Service) Complete(ctx context.Context, m *Map) (*Map, error) {
 		return s.OpenID(ctx, m.Name, m.ID())
 	}
 	return m, nil
+}
+
+// largeTopicSubscriptions is the number of subscriptions above which a topic is large.
+const largeTopicSubscriptions = 16
+
+// Usage has upper bounds of the number of a topic's subscriptions and of the size of their filter policies. They hold as
+// long as the topic's record has this Version, because every increase changes the version.
+type Usage struct {
+	Version                    meta.Version
+	Subscriptions, FilterBytes int
+}
+
+// Large reports whether the topic has so many subscriptions that ReloadFor should read only one.
+func (u Usage) Large() bool { return u.Subscriptions > largeTopicSubscriptions }
+
+// Usage returns the exact usage of a Map that has all subscriptions.
+func (m *Map) Usage() Usage {
+	u := Usage{Version: m.Version, Subscriptions: len(m.Subscriptions)}
+	for _, sub := range m.Subscriptions {
+		u.FilterBytes += sub.Trigger.FilterBytes()
+	}
+	return u
+}
+
+// CachedUsage returns the usage at m.Version, if the topic is large and this process has counted it. It makes no store call.
+func (s *Service) CachedUsage(m *Map) (_ Usage, ok bool) {
+	u, found := s.large.Get(m.Name)
+	return u, found && u.Version == m.Version
+}
+
+// CacheUsage remembers the usage of the topic that a name leads to, if it is large. A missing or outdated entry only makes a
+// request more expensive.
+func (s *Service) CacheUsage(name string, u Usage) {
+	if u.Large() {
+		s.large.Add(name, u)
+	} else {
+		s.large.Remove(name)
+	}
 }

@@ -1,10 +1,11 @@
-package topics_test
+package catalog_test
 
 import (
 	"context"
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
@@ -35,11 +36,11 @@ func TestRebalanceRequestsKeepReportsOfThrottling(t *testing.T) {
 		now := time.UnixMilli(1_700_000_000_000)
 		store := &failingRequests{Store: memmeta.New(t)}
 		woken := 0
-		process := func() *topics.Service {
-			return topics.New(topics.Deps{Meta: store, IDs: seed.IDs(t), Clock: func() time.Time { return now }, Wake: func() { woken++ }})
+		start := func() process {
+			return newProcess(catalog.Deps{Meta: store, IDs: seed.IDs(t), Clock: func() time.Time { return now }, Wake: func() { woken++ }})
 		}
-		a := process()
-		if _, _, err := a.Create(t.Context(), "t", topics.Config{}); err != nil {
+		a := start()
+		if _, _, err := a.topics.Create(t.Context(), "t", topics.Config{}); err != nil {
 			t.Fatal(err)
 		}
 		m, err := a.Open(t.Context(), "t")
@@ -58,28 +59,28 @@ func TestRebalanceRequestsKeepReportsOfThrottling(t *testing.T) {
 			t.Errorf("after a request for load: got %+v and %d wake-ups, want no contention and 1", w, woken)
 		}
 		now = now.Add(time.Second)
-		process().RequestRebalance(t.Context(), m, true)
+		start().RequestRebalance(t.Context(), m, true)
 		first := queue.MillisOf(now)
 		if w := request(); w.LastContention != first || woken != 2 {
 			t.Errorf("after a request for throttling: got %+v and %d wake-ups, want contention and 2", w, woken)
 		}
 		now = now.Add(time.Second)
-		process().RequestRebalance(t.Context(), m, false)
+		start().RequestRebalance(t.Context(), m, false)
 		if w := request(); w.LastContention != first {
 			t.Errorf("a request for load cleared the contention: %+v", w)
 		}
-		process().RequestRebalance(t.Context(), m, true)
+		start().RequestRebalance(t.Context(), m, true)
 		if woken != 2 {
 			t.Errorf("%d wake-ups, want no more while the request is recent", woken)
 		}
 		now = now.Add(20 * time.Second)
-		process().RequestRebalance(t.Context(), m, false)
+		start().RequestRebalance(t.Context(), m, false)
 		if w := request(); w.LastContention != first || woken != 3 {
 			t.Errorf("after a renewal: got %+v and %d wake-ups, want the contention and 3", w, woken)
 		}
 		minSegments := 3
 		store.fails = true
-		_, err = a.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &minSegments}})
+		_, err = a.topics.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &minSegments}})
 		if !queue.Is(err, queue.KindUnavailable) {
 			t.Errorf("Update with a failing rebalance request: got %v, want Unavailable", err)
 		}
@@ -88,7 +89,7 @@ func TestRebalanceRequestsKeepReportsOfThrottling(t *testing.T) {
 		}
 		store.fails = false
 		now = now.Add(time.Second)
-		_, err = a.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &minSegments}})
+		_, err = a.topics.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &minSegments}})
 		if err != nil || request().Written != queue.MillisOf(now) || request().LastContention != 0 {
 			t.Errorf("got %v and the request %+v, want a fresh request without contention", err, request())
 		}

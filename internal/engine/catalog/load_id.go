@@ -1,4 +1,4 @@
-package topics
+package catalog
 
 import (
 	"cmp"
@@ -31,7 +31,7 @@ func (s *Service) OpenForJob(ctx context.Context, name string, id queue.TopicID)
 			return nil, err
 		}
 	}
-	m, err := s.loadID(ctx, name, id)
+	m, err := s.OpenID(ctx, name, id)
 	if err == nil {
 		s.requestArchiving(ctx, m)
 	}
@@ -43,7 +43,7 @@ func (s *Service) findName(ctx context.Context, id queue.TopicID) (name string, 
 	topic, _, err := meta.Fetch[*record.Topic](ctx, s.meta, record.TopicKey(id))
 	switch {
 	case queue.Is(err, queue.KindNotFound), err == nil && topic.State == record.TopicDeleting:
-		return "", notFound("open topic", string(id), err)
+		return "", NotFoundError("open topic", string(id), err)
 	case err != nil:
 		return "", err
 	case topic.Name != "":

@@ -1,4 +1,4 @@
-package topics
+package catalog
 
 import (
 	"context"
@@ -30,7 +30,7 @@ func (s *Service) UpdateAdvisory(
 		return &next, nil
 	})
 	if queue.Is(err, queue.KindNotFound) {
-		return noSubscription("update subscription", sub.Name)
+		return NoSubscriptionError("update subscription", sub.Name)
 	}
 	return err
 }

@@ -1,4 +1,4 @@
-package topics
+package catalog
 
 import (
 	"context"
@@ -98,7 +98,7 @@ func (s *Service) extendReport(ctx context.Context, m *Map, seg *record.Segment,
 
 // renewRequest writes a topic's request and wakes the leader, unless the stored request is younger than interval.
 func (s *Service) renewRequest(ctx context.Context, m *Map, contended bool, interval time.Duration) {
-	request := s.newRebalanceRequest(m)
+	request := &record.RebalanceRequest{Topic: m.ID(), Name: m.Name, Written: s.clock.Millis()}
 	if contended {
 		request.LastContention = request.Written
 	}
@@ -119,26 +119,16 @@ func (s *Service) renewRequest(ctx context.Context, m *Map, contended bool, inte
 		err = s.putRebalanceRequest(ctx, request, meta.Any())
 	}
 	if err == nil {
-		s.wakeLeader()
+		s.wake()
 	}
 }
 
 // isWithin reports whether two times are less than d apart. Either may be later, because they come from different clocks.
 func isWithin(a, b queue.Millis, d time.Duration) bool { return a.Sub(b).Abs() < d }
 
-func (s *Service) newRebalanceRequest(m *Map) *record.RebalanceRequest {
-	return &record.RebalanceRequest{Topic: m.ID(), Name: m.Name, Written: s.clock.Millis()}
-}
-
 func (s *Service) putRebalanceRequest(ctx context.Context, request *record.RebalanceRequest, cond meta.Condition) error {
 	_, err := s.meta.Apply(ctx, meta.Put{Record: request, If: cond, Version: meta.NewVersion(s.ids)})
 	return err
-}
-
-func (s *Service) wakeLeader() {
-	if s.wake != nil {
-		s.wake()
-	}
 }
 
 // requestLimiter limits how often this process requests background work for each topic. It is safe for concurrent use.

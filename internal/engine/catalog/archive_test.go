@@ -1,26 +1,29 @@
-package topics
+package catalog_test
 
 import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
-// archiver returns a Service on store with the given Deps.KeepSealed.
-func (f *fixture) archiver(store meta.Store, keepSealed int) *Service {
-	return New(Deps{Meta: store, IDs: f.IDs, Clock: f.Now, KeepSealed: keepSealed})
+// archiver returns a process on store with the given Deps.KeepSealed.
+func (f *fixture) archiver(store meta.Store, keepSealed int) process {
+	return newProcess(catalog.Deps{Meta: store, IDs: f.IDs, Clock: f.Now, KeepSealed: keepSealed})
 }
 
 // createWithHistory creates the topic "t", and splits and merges its segment rounds times. Both halves of each split
 // get one message. It returns the IDs of all segments.
 func (f *fixture) createWithHistory(t *testing.T, rounds int) (all map[queue.SegmentID]bool) {
 	t.Helper()
-	f.create(t, "t", Config{})
+	f.create(t, "t", topics.Config{})
 	m, err := f.Reload(t.Context(), "t")
 	if err != nil {
 		t.Fatal(err)
@@ -28,10 +31,10 @@ func (f *fixture) createWithHistory(t *testing.T, rounds int) (all map[queue.Seg
 	whole := m.Open[0]
 	all = map[queue.SegmentID]bool{whole.ID: true}
 	for i := range rounds {
-		a, b := f.split(t, whole)
-		f.write(t, a, i+1, 1)
-		f.write(t, b, i+1, 1)
-		whole = f.merge(t, a, b)
+		a, b := f.SplitSegment(whole)
+		f.AppendRef(a, atSecond(i+1), 1)
+		f.AppendRef(b, atSecond(i+1), 1)
+		whole = f.MergeSegments(a, b)
 		all[a.ID], all[b.ID], all[whole.ID] = true, true, true
 	}
 	return all
@@ -48,10 +51,10 @@ func TestArchiveAtEachFault_Slow(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = f.archiver(fault.Meta(f.Records, plan), 1).Archive(t.Context(), m)
-		check := func(when string) *Map {
+		check := func(when string) *catalog.Map {
 			t.Helper()
 			s := f.archiver(f.Records, 1)
-			st, err := s.Status(t.Context(), "t")
+			st, err := s.topics.Status(t.Context(), "t")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -74,7 +77,7 @@ func TestArchiveAtEachFault_Slow(t *testing.T) {
 		if len(m.Segments) > 2 {
 			t.Errorf("%d sealed segments are not archived, want at most 1", len(m.Segments)-1)
 		}
-	}, allFaults()...)
+	}, append(fault.DefaultFaults(), fault.Throttle, fault.Late, fault.Repeat)...)
 }
 
 // A segment is not archived until every subscription has passed it. A subscription that is created later finds it in
@@ -83,11 +86,11 @@ func TestArchiveNeedsAllSubscriptions(t *testing.T) {
 	f := newFixture(t)
 	all := f.createWithHistory(t, 20)
 	s := f.archiver(f.Records, 1)
-	sub, _, err := s.CreateSubscription(t.Context(), "t", "s", SubscriptionConfig{}, Start{})
+	sub, _, err := s.topics.CreateSubscription(t.Context(), "t", "s", topics.SubscriptionConfig{}, topics.Start{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	archive := func() *Map {
+	archive := func() *catalog.Map {
 		t.Helper()
 		m, err := s.Reload(t.Context(), "t")
 		if err == nil {
@@ -122,7 +125,7 @@ func TestArchiveNeedsAllSubscriptions(t *testing.T) {
 	if view, _, err := m.ViewFor(t.Context(), m.Subscriptions["s"]); view != m || err != nil {
 		t.Errorf("the subscription reads archived segments: %v", err)
 	}
-	late, _, err := s.CreateSubscription(t.Context(), "t", "late", SubscriptionConfig{}, Start{})
+	late, _, err := s.topics.CreateSubscription(t.Context(), "t", "late", topics.SubscriptionConfig{}, topics.Start{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +149,7 @@ func TestStartTimeFindsArchivedMessages(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, sec := range []int{1, rounds / 2, rounds, rounds + 1} {
-		sub, _, err := s.CreateSubscription(t.Context(), "t", fmt.Sprint("from", sec), SubscriptionConfig{}, Start{Kind: StartTime, Time: atSecond(sec)})
+		sub, _, err := s.topics.CreateSubscription(t.Context(), "t", fmt.Sprint("from", sec), topics.SubscriptionConfig{}, topics.Start{Kind: topics.StartTime, Time: atSecond(sec)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -179,7 +182,7 @@ func TestStoreCallsDoNotGrowWithTheArchive_Slow(t *testing.T) {
 		put := func(rec meta.Record) {
 			f.Must(f.Records.Apply(t.Context(), meta.Put{Record: rec, Version: 1}))
 		}
-		st := f.create(t, "t", Config{})
+		st := f.create(t, "t", topics.Config{})
 		open := *st.Open[0]
 		if archived > 0 {
 			sum := &record.Archive{Topic: st.ID(), Segments: archived}
@@ -203,7 +206,7 @@ func TestStoreCallsDoNotGrowWithTheArchive_Slow(t *testing.T) {
 		}
 		loaded := f.Meter.Snapshot()
 		if err == nil {
-			_, err = f.Status(t.Context(), "t")
+			_, err = f.topics.Status(t.Context(), "t")
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -216,3 +219,5 @@ func TestStoreCallsDoNotGrowWithTheArchive_Slow(t *testing.T) {
 		}
 	}
 }
+
+func atSecond(sec int) queue.Millis { return startTime.Add(time.Duration(sec) * time.Second) }

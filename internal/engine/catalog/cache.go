@@ -1,4 +1,4 @@
-package topics
+package catalog
 
 import (
 	"context"
@@ -83,9 +83,6 @@ func (c *cache) get(name string) *Map {
 	}
 	return nil
 }
-
-// LastKnown returns the cached Map of a topic even if it has expired, or nil. It reads nothing, and is only for hints.
-func (s *Service) LastKnown(name string) *Map { return s.cache.lookup(name).m }
 
 // peek returns the cached Map even if it is invalid, or nil.
 func (c *cache) peek(name string) *Map {
@@ -183,7 +180,7 @@ func (c *cache) isTooOld(name string, r loadResult, generation uint64, calledAt 
 // returns it only from a load that began after the call: its own, or the next one.
 func (c *cache) loadShared(ctx context.Context, name string, load loadFunc) (*Map, error) {
 	if ctx.Err() != nil {
-		return nil, canceledError(ctx, name)
+		return nil, CanceledError(ctx, name)
 	}
 	generation, calledAt := c.currentGeneration(), c.clock()
 	ownLoad := false
@@ -194,7 +191,7 @@ func (c *cache) loadShared(ctx context.Context, name string, load loadFunc) (*Ma
 	got, err := await(ctx, name, c.loads.DoChan(name, fill))
 	if err == nil && c.isTooOld(name, got, generation, calledAt) || queue.Is(err, queue.KindNotFound) && !ownLoad {
 		if ctx.Err() != nil {
-			return nil, canceledError(ctx, name)
+			return nil, CanceledError(ctx, name)
 		}
 		got, err = await(ctx, name, c.loads.DoChan(name, fill))
 	}
@@ -205,7 +202,7 @@ func (c *cache) loadShared(ctx context.Context, name string, load loadFunc) (*Ma
 // load serves all callers that arrived in the meantime.
 func (c *cache) reloadShared(ctx context.Context, name string, load loadFunc) (*Map, error) {
 	if ctx.Err() != nil {
-		return nil, canceledError(ctx, name)
+		return nil, CanceledError(ctx, name)
 	}
 	got, err := await(ctx, name, c.reloads.DoChan(name, func() (any, error) {
 		unlock, err := c.locks.Lock(context.WithoutCancel(ctx), name) // not canceled with ctx: other callers share this load
@@ -249,6 +246,6 @@ func await(ctx context.Context, name string, done <-chan singleflight.Result) (l
 		got, _ := res.Val.(loadResult)
 		return got, res.Err
 	case <-ctx.Done():
-		return loadResult{}, canceledError(ctx, name)
+		return loadResult{}, CanceledError(ctx, name)
 	}
 }

@@ -1,4 +1,4 @@
-package topics
+package catalog
 
 import (
 	"cmp"
@@ -86,7 +86,7 @@ func (m *Map) ViewFor(ctx context.Context, sub *record.Subscription) (*Map, *rec
 }
 
 func (m *Map) buildView(ctx context.Context, sub *record.Subscription, named []queue.SegmentID) (*Map, error) {
-	more, err := m.readArchived(ctx, named)
+	more, err := m.ReadArchived(ctx, named)
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func (m *Map) buildView(ctx context.Context, sub *record.Subscription, named []q
 	more = slices.DeleteFunc(more, func(seg *record.ArchivedSegment) bool { return seg.Epoch > sub.Behind })
 	through, partial := sub.Behind, len(more) >= viewSegments
 	if !partial {
-		for seg, err := range m.archivedSegments(ctx, record.ArchiveSK(sub.Behind+1, ""), viewSegments+1) {
+		for seg, err := range m.ArchivedSegments(ctx, record.ArchiveSK(sub.Behind+1, ""), viewSegments+1) {
 			if err != nil {
 				return nil, err
 			}
@@ -108,9 +108,9 @@ func (m *Map) buildView(ctx context.Context, sub *record.Subscription, named []q
 	return m.withArchived(more, archiveState{store: m.store, keepSealed: m.keepSealed, base: m, partial: partial, through: through})
 }
 
-// archivedSegments iterates over the segments outside the topic's partition, starting at a SortKey: first those that a
+// ArchivedSegments iterates over the segments outside the topic's partition, starting at a SortKey: first those that a
 // fork inherits, then the archived ones. limit is the page size of its queries.
-func (m *Map) archivedSegments(ctx context.Context, from string, limit int) iter.Seq2[*record.ArchivedSegment, error] {
+func (m *Map) ArchivedSegments(ctx context.Context, from string, limit int) iter.Seq2[*record.ArchivedSegment, error] {
 	return m.Lineage.Archived(ctx, m.store, meta.Range{PK: record.ArchivePK(m.ID()), From: from, Limit: limit})
 }
 
@@ -141,6 +141,9 @@ func (m *Map) Partial() bool { return m.partial }
 // HasAllSegments reports whether the topic has no archived or inherited segments.
 func (m *Map) HasAllSegments() bool { return m.archivedEpoch == 0 }
 
+// ArchivedEpoch returns an upper bound of the epochs of the archived and inherited segments, or 0 if there are none.
+func (m *Map) ArchivedEpoch() queue.Epoch { return m.archivedEpoch }
+
 // IsView reports whether ViewFor built this Map for a subscription that reads archived segments.
 func (m *Map) IsView() bool { return m.base != nil }
 
@@ -150,7 +153,7 @@ func (m *Map) MessagesBeyondView(ctx context.Context) (messages uint64, err erro
 	if !m.partial {
 		return 0, nil
 	}
-	for seg, err := range m.archivedSegments(ctx, record.ArchiveSK(m.through+1, ""), 0) {
+	for seg, err := range m.ArchivedSegments(ctx, record.ArchiveSK(m.through+1, ""), 0) {
 		if err != nil {
 			return 0, err
 		}
@@ -171,7 +174,7 @@ func (m *Map) Find(ctx context.Context, id queue.SegmentID) (*record.Segment, er
 		seg, _ := found.(*record.Segment)
 		return seg, nil
 	}
-	found, err := m.readArchived(ctx, []queue.SegmentID{id})
+	found, err := m.ReadArchived(ctx, []queue.SegmentID{id})
 	if err != nil || len(found) == 0 {
 		return nil, err
 	}
@@ -179,9 +182,9 @@ func (m *Map) Find(ctx context.Context, id queue.SegmentID) (*record.Segment, er
 	return &found[0].Segment, nil
 }
 
-// readArchived reads archived and inherited segments by ID, with about two store calls per hundred. It reads their
+// ReadArchived reads archived and inherited segments by ID, with about two store calls per hundred. It reads their
 // heads first, because the archive's keys contain the epoch.
-func (m *Map) readArchived(ctx context.Context, ids []queue.SegmentID) ([]*record.ArchivedSegment, error) {
+func (m *Map) ReadArchived(ctx context.Context, ids []queue.SegmentID) ([]*record.ArchivedSegment, error) {
 	items, err := meta.GetEach(ctx, m.store, ids, record.HeadKey)
 	if err != nil {
 		return nil, err
@@ -226,7 +229,7 @@ func (m *Map) List(ctx context.Context, after string, limit int, sealed bool) ([
 		if after != "" {
 			from = meta.After(after)
 		}
-		for seg, err := range m.archivedSegments(ctx, from, min(limit, meta.MaxQueryLimit)) {
+		for seg, err := range m.ArchivedSegments(ctx, from, min(limit, meta.MaxQueryLimit)) {
 			if err != nil {
 				return nil, err
 			}
@@ -382,7 +385,7 @@ func (s *Service) advanceIdleSubscriptions(ctx context.Context, m *Map) (*Map, e
 	if !moved {
 		return m, nil
 	}
-	return s.loadID(ctx, m.Name, m.ID())
+	return s.OpenID(ctx, m.Name, m.ID())
 }
 
 // Archive archives the oldest segments if more than Deps.KeepSealed have been passed by all subscriptions. It stops
@@ -415,7 +418,7 @@ func (s *Service) archiveBatch(ctx context.Context, m *Map, segs []*record.Segme
 	if err != nil {
 		return err
 	}
-	sum, unchanged, err := s.readArchiveTotals(ctx, m)
+	sum, unchanged, err := record.FetchArchive(ctx, s.meta, m.ID())
 	if err != nil {
 		return err
 	}
@@ -434,26 +437,6 @@ func (s *Service) archiveBatch(ctx context.Context, m *Map, segs []*record.Segme
 	return err
 }
 
-// readArchiveTotals reads the totals of a topic's archive, and returns the condition that they are unchanged.
-func (s *Service) readArchiveTotals(ctx context.Context, m *Map) (record.Archive, meta.Condition, error) {
-	sum, version, err := meta.Fetch[*record.Archive](ctx, s.meta, record.ArchiveKey(m.ID()))
-	if queue.Is(err, queue.KindNotFound) {
-		return record.Archive{Topic: m.ID()}, meta.Absent(), nil
-	}
-	if err != nil {
-		return record.Archive{}, meta.Condition{}, err
-	}
-	return *sum, meta.At(version), nil
-}
-
-// inheritedSegments returns the number of segments that a fork inherits from its ancestors.
-func (m *Map) inheritedSegments() int {
-	if f := m.Origin(); f != nil {
-		return f.Segments
-	}
-	return 0
-}
-
 // FindEach is like Find for several distinct IDs. The result is unordered and omits the IDs that the topic does not
 // have.
 func (m *Map) FindEach(ctx context.Context, ids []queue.SegmentID) ([]*record.Segment, error) {
@@ -466,7 +449,7 @@ func (m *Map) FindEach(ctx context.Context, ids []queue.SegmentID) ([]*record.Se
 			absent = append(absent, id)
 		}
 	}
-	found, err := m.readArchived(ctx, absent)
+	found, err := m.ReadArchived(ctx, absent)
 	for _, seg := range found {
 		out = append(out, &seg.Segment)
 	}
@@ -478,6 +461,6 @@ func (s *Service) ArchiveTotals(ctx context.Context, m *Map) (record.Archive, er
 	if m.HasAllSegments() {
 		return record.Archive{}, nil
 	}
-	sum, _, err := s.readArchiveTotals(ctx, m)
+	sum, _, err := record.FetchArchive(ctx, s.meta, m.ID())
 	return sum, err
 }

@@ -1,4 +1,4 @@
-package topics
+package catalog
 
 import (
 	"context"
@@ -10,11 +10,32 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
+
+// cacheFixture is a Service on memory stores, with a clock that only Advance moves.
+type cacheFixture struct {
+	*Service
+	*teststore.Stores
+}
+
+func newCacheFixture(t *testing.T) *cacheFixture {
+	stores := teststore.New(t, teststore.Options{Start: time.UnixMilli(1_700_000_000_000)})
+	return &cacheFixture{New(Deps{Meta: stores.Meta, IDs: stores.IDs, Clock: stores.Now}), stores}
+}
+
+// putTopic stores a topic with one segment, without invalidating the cache.
+func (f *cacheFixture) putTopic(name string, subscriptions int) {
+	id := f.IDs.Topic()
+	f.PutRecord(&record.Name{Name: name, Topic: id})
+	f.PutRecord(&record.Topic{ID: id, State: record.TopicOpen, Epoch: 1})
+	f.PutRecord(&record.Segment{Topic: id, ID: f.IDs.Segment(), Range: queue.Ring(), Epoch: 1})
+	for i := range subscriptions {
+		f.PutRecord(&record.Subscription{Topic: id, Name: fmt.Sprint("s", i), ID: f.IDs.Subscription()})
+	}
+}
 
 // mapOf returns a Map with the same name and ID.
 func mapOf(name string) *Map { return &Map{Name: name, Topic: &record.Topic{ID: queue.TopicID(name)}} }
@@ -26,20 +47,20 @@ func TestLateCallerDoesNotShareAnOldLoad(t *testing.T) {
 		first     error
 		want      string
 	}{
-		"recent":            {func(*cache) { time.Sleep(defaultCacheTTL - 1) }, nil, "old"},
-		"expired":           {func(*cache) { time.Sleep(defaultCacheTTL) }, nil, "new"},
+		"recent":            {func(*cache) { time.Sleep(CacheTTL - 1) }, nil, "old"},
+		"expired":           {func(*cache) { time.Sleep(CacheTTL) }, nil, "new"},
 		"changed":           {func(c *cache) { c.invalidate("a") }, nil, "new"},
 		"changed by ID":     {func(c *cache) { c.invalidateID("old") }, nil, "new"},
 		"another changed":   {func(c *cache) { c.invalidate("b") }, nil, "old"},
-		"created meanwhile": {func(c *cache) { c.invalidate("a") }, notFound("open topic", "a", nil), "new"},
-		"created elsewhere": {func(*cache) {}, notFound("open topic", "a", nil), "new"},
+		"created meanwhile": {func(c *cache) { c.invalidate("a") }, NotFoundError("open topic", "a", nil), "new"},
+		"created elsewhere": {func(*cache) {}, NotFoundError("open topic", "a", nil), "new"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				c := newCache(time.Now, defaultCacheTTL, 1)
+				c := newCache(time.Now, CacheTTL, 1)
 				go func() {
 					_, _ = c.loadShared(t.Context(), "a", func(context.Context, string) (*Map, error) {
-						time.Sleep(2 * defaultCacheTTL)
+						time.Sleep(2 * CacheTTL)
 						return mapOf("old"), tt.first
 					})
 				}()
@@ -55,8 +76,8 @@ func TestLateCallerDoesNotShareAnOldLoad(t *testing.T) {
 }
 
 func TestOpenIsCached(t *testing.T) {
-	f := newFixture(t)
-	f.create(t, "a", Config{})
+	f := newCacheFixture(t)
+	f.putTopic("a", 0)
 	open := func() *Map {
 		t.Helper()
 		m, err := f.Open(t.Context(), "a")
@@ -67,7 +88,7 @@ func TestOpenIsCached(t *testing.T) {
 	}
 	first := open()
 	before := f.Meter.Snapshot()
-	f.Advance(defaultCacheTTL - time.Millisecond)
+	f.Advance(CacheTTL - time.Millisecond)
 	if open() != first {
 		t.Error("Open returned a new Map, want the cached one")
 	}
@@ -87,15 +108,14 @@ func TestOpenIsCached(t *testing.T) {
 }
 
 func TestOpenDoesNotCacheMissingTopics(t *testing.T) {
-	f := newFixture(t)
+	f := newCacheFixture(t)
 	_, err := f.Open(t.Context(), "a")
 	teststore.WantCode(t, err, queue.CodeTopicNotFound)
 	if n := f.Meter.Snapshot().Calls(); n != 1 {
 		t.Errorf("opening a missing topic makes %d store calls, want 1", n)
 	}
 	// Another process creates it.
-	other := f.newProcess()
-	f.Must(other.Create(t.Context(), "a", Config{}))
+	f.putTopic("a", 0)
 	if _, err := f.Open(t.Context(), "a"); err != nil {
 		t.Error(err)
 	}
@@ -103,32 +123,16 @@ func TestOpenDoesNotCacheMissingTopics(t *testing.T) {
 	teststore.WantCode(t, err, queue.CodeInvalidArgument)
 }
 
-func TestLocalChangesInvalidateTheCache(t *testing.T) {
-	f := newFixture(t)
-	f.create(t, "a", Config{})
-	f.Must(f.Open(t.Context(), "a"))
-	f.Must(f.Update(t.Context(), "a", wire.TopicPatch{DefaultTTL: new(time.Hour.Seconds())}))
-	if m, _ := f.Open(t.Context(), "a"); m.Topic.Config.DefaultTTL != time.Hour {
-		t.Error("Open does not reflect the update")
-	}
-	f.Must(f.CreateSubscription(t.Context(), "a", "s", SubscriptionConfig{}, Start{}))
-	if m, _ := f.Open(t.Context(), "a"); m.Subscriptions["s"] == nil {
-		t.Error("Open does not reflect the new subscription")
-	}
-	f.Must(f.Delete(t.Context(), "a"))
-	_, err := f.Open(t.Context(), "a")
-	teststore.WantCode(t, err, queue.CodeTopicNotFound)
-}
-
 // A load that began before a change must not cache its result after the change.
 func TestSlowLoadDoesNotHideAChange(t *testing.T) {
-	f := newFixture(t)
-	f.create(t, "a", Config{})
+	f := newCacheFixture(t)
+	f.putTopic("a", 0)
 	_, err := f.cache.fill(t.Context(), "a", func(ctx context.Context, name string) (*Map, error) {
 		m, err := f.load(ctx, name)
-		if _, err := f.Update(ctx, "a", wire.TopicPatch{DefaultTTL: new(time.Hour.Seconds())}); err != nil {
-			t.Error(err)
-		}
+		changed := *m.Topic
+		changed.Config.DefaultTTL = time.Hour
+		f.PutRecord(&changed)
+		f.Invalidate("a")
 		return m, err
 	})
 	if err != nil {
@@ -140,24 +144,26 @@ func TestSlowLoadDoesNotHideAChange(t *testing.T) {
 }
 
 func TestCacheIsBoundedByMemory(t *testing.T) {
-	f := newFixture(t)
-	f.cache = newCache(f.Now, defaultCacheTTL, 20<<10)
+	f := newCacheFixture(t)
+	f.cache = newCache(f.Now, CacheTTL, 20<<10)
 	for _, name := range []string{"b", "c"} {
-		f.create(t, name, Config{})
+		f.putTopic(name, 0)
 		f.Must(f.Open(t.Context(), name))
 	}
 	if f.cache.get("b") == nil {
 		t.Error("a small topic evicted another")
 	}
-	f.createLarge(t, 50)
+	f.putTopic("a", 50)
+	f.Must(f.Reload(t.Context(), "a"))
 	if f.cache.get("a") == nil || f.cache.get("b") != nil {
 		t.Error("a large topic did not replace the small ones")
 	}
 }
 
 func TestCacheHoldsAFleet(t *testing.T) {
-	f := newFixture(t)
-	f.createLarge(t, 1)
+	f := newCacheFixture(t)
+	f.putTopic("a", 1)
+	f.Must(f.Reload(t.Context(), "a"))
 	entry := f.cache.lookup("a")
 	for i := range 20_000 {
 		f.cache.put(strconv.Itoa(i), entry)
@@ -166,13 +172,13 @@ func TestCacheHoldsAFleet(t *testing.T) {
 }
 
 func TestCacheDropsEntriesThatAreNoLongerUsed(t *testing.T) {
-	for name, outdate := range map[string]func(*fixture){
-		"old":     func(f *fixture) { f.Advance(maxEntryAge) },
-		"invalid": func(f *fixture) { f.InvalidateID(f.LastKnown("a").ID()) },
+	for name, outdate := range map[string]func(*cacheFixture){
+		"old":     func(f *cacheFixture) { f.Advance(maxEntryAge) },
+		"invalid": func(f *cacheFixture) { f.InvalidateID(f.LastKnown("a").ID()) },
 	} {
-		f := newFixture(t)
-		f.create(t, "a", Config{})
-		f.create(t, "b", Config{})
+		f := newCacheFixture(t)
+		f.putTopic("a", 0)
+		f.putTopic("b", 0)
 		f.Must(f.Open(t.Context(), "a"))
 		outdate(f)
 		f.Must(f.Reload(t.Context(), "b"))
@@ -183,8 +189,8 @@ func TestCacheDropsEntriesThatAreNoLongerUsed(t *testing.T) {
 }
 
 func TestConcurrentReloadsShareReads(t *testing.T) {
-	f := newFixture(t)
-	f.create(t, "a", Config{})
+	f := newCacheFixture(t)
+	f.putTopic("a", 0)
 	before := f.Meter.Snapshot()
 	const callers = 64
 	var wg sync.WaitGroup
@@ -202,8 +208,8 @@ func TestConcurrentReloadsShareReads(t *testing.T) {
 }
 
 func TestCanceledCallerDoesNotEndASharedLoad(t *testing.T) {
-	f := newFixture(t)
-	f.create(t, "a", Config{})
+	f := newCacheFixture(t)
+	f.putTopic("a", 0)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := f.Reload(ctx, "a"); err != nil && !queue.Is(err, queue.KindCanceled) {
@@ -220,7 +226,7 @@ func TestInvalidationAffectsOnlyItsTopic(t *testing.T) {
 			c.invalidate(strconv.Itoa(i))
 		}
 	}
-	missing := func(context.Context, string) (*Map, error) { return nil, notFound("open topic", "b", nil) }
+	missing := func(context.Context, string) (*Map, error) { return nil, NotFoundError("open topic", "b", nil) }
 	for name, tt := range map[string]struct {
 		change func(*cache)
 		cached bool
@@ -236,7 +242,7 @@ func TestInvalidationAffectsOnlyItsTopic(t *testing.T) {
 		"a missing name": {func(c *cache) { _, _ = c.fill(t.Context(), "b", missing) }, true},
 	} {
 		for _, duringLoad := range []bool{false, true} {
-			c := newCache(startTime.Time, time.Second, maxCacheBytes)
+			c := newCache(time.UnixMilli(0).UTC, time.Second, maxCacheBytes)
 			loaded := loadResult{mapOf("a"), c.clock(), c.currentGeneration()}
 			c.put("second", loaded)
 			if duringLoad {
@@ -256,69 +262,5 @@ func TestInvalidationAffectsOnlyItsTopic(t *testing.T) {
 				t.Errorf("%s: a later load was not cached", name)
 			}
 		}
-	}
-}
-
-func TestCommitThroughAnUncachedLinkInvalidatesItsTopic(t *testing.T) {
-	f, ctx := newFixture(t), t.Context()
-	f.create(t, "a", Config{})
-	f.Must(f.Link(ctx, "link", "a"))
-	f.Must(f.Reload(ctx, "a"))
-	f.Must(f.Unlink(ctx, "link"))
-	if m, err := f.Open(ctx, "a"); err != nil || len(m.Topic.Links) > 0 {
-		t.Errorf("got %+v and error %v, want a topic without links", m, err)
-	}
-}
-
-func TestRenewalMatchesALoadByName(t *testing.T) {
-	ctx := t.Context()
-	type step func(f *fixture, other *Service)
-	rename := func(from, to string, link bool) step {
-		return func(f *fixture, other *Service) { f.Must(other.Rename(ctx, from, to, link)) }
-	}
-	create := func(f *fixture, other *Service) { f.Must(other.Create(ctx, "a", Config{})) }
-	remove := func(f *fixture, other *Service) { f.Must(other.Delete(ctx, "a")) }
-	repoint := func(f *fixture, other *Service) { f.Must(other.Link(ctx, "link", "a")) }
-	damage := func(f *fixture, _ *Service) { f.Records.Damage(f.LastKnown("a").Topic.Key()) }
-	update := func(f *fixture, other *Service) {
-		f.Must(other.Update(ctx, "a", wire.TopicPatch{DefaultTTL: new(60.0)}))
-	}
-	describe := func(m *Map, err error) string {
-		if err != nil {
-			return string(queue.CodeOf(err))
-		}
-		return fmt.Sprintln(m.ID(), m.Name, m.Via, m.Version)
-	}
-	for name, tt := range map[string]struct {
-		open  string
-		steps []step
-		calls int
-	}{
-		"updated":              {"a", []step{update}, 1},
-		"renamed":              {"a", []step{rename("a", "b", false)}, 2},
-		"renamed with a link":  {"a", []step{rename("a", "b", true)}, 3},
-		"renamed back":         {"a", []step{rename("a", "b", false), rename("b", "a", false)}, 1},
-		"renamed and replaced": {"a", []step{rename("a", "b", false), create}, 3},
-		"replaced and damaged": {"a", []step{rename("a", "b", false), create, damage}, 3},
-		"deleted":              {"a", []step{remove}, 2},
-		"created again":        {"a", []step{remove, create}, 3},
-		"link":                 {"link", nil, 2},
-		"repointed link":       {"link", []step{rename("a", "b", false), create, repoint}, 2},
-	} {
-		t.Run(name, func(t *testing.T) {
-			f := newFixture(t)
-			create(f, f.Service)
-			repoint(f, f.Service)
-			f.Must(f.Open(ctx, tt.open))
-			for _, change := range tt.steps {
-				change(f, f.newProcess())
-			}
-			f.Advance(defaultCacheTTL)
-			var got string
-			calls := f.Count(func() { got = describe(f.Open(ctx, tt.open)) }).Calls()
-			if want := describe(f.newProcess().Open(ctx, tt.open)); got != want || int(calls) != tt.calls {
-				t.Errorf("got %q in %d store calls, want %q in %d", got, calls, want, tt.calls)
-			}
-		})
 	}
 }
