@@ -1,7 +1,8 @@
-// Package backoff names the policies for waiting between attempts. Choose a policy by the cause of the failure.
+// Package backoff has the retry loop, Retry, and the policies for waiting between attempts. Choose a policy by the cause of
+// the failure.
 //
 // Each caller bounds its own attempts, so a change to a policy also changes how long its callers keep retrying.
-// Pass a source of jitter to Wait where several processes can fail together, so that they do not retry together.
+// Set Retry.Jitter where several processes can fail together, so that they do not retry together.
 package backoff
 
 import (
@@ -25,7 +26,10 @@ var (
 	RateLimit = queue.Backoff{First: time.Second, Last: 4 * time.Second}
 )
 
+// Fixed returns a policy that always waits for d.
+func Fixed(d time.Duration) queue.Backoff { return queue.Backoff{First: d, Last: d} }
+
 // Sleep waits for d. If ctx ends first, it returns context.Cause(ctx).
 func Sleep(ctx context.Context, d time.Duration) error {
-	return queue.Backoff{First: d, Last: d}.Wait(ctx, 0, nil)
+	return Fixed(d).Wait(ctx, 0, nil)
 }
