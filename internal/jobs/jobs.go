@@ -35,6 +35,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -140,7 +141,7 @@ func (w *Worker) maintenanceLoop(ctx context.Context) {
 	}
 	var warned time.Time
 	// The first run comes at once. New storage then has no topics yet, and so needs no scan at full speed.
-	for wait := time.Duration(0); sleep(ctx, wait); {
+	for wait := time.Duration(0); backoff.Sleep(ctx, wait) == nil; {
 		report, err := w.Maintenance.Run(ctx, options)
 		if err != nil && time.Since(warned) >= FleetInterval {
 			warned = time.Now()
@@ -159,7 +160,7 @@ func (w *Worker) maintenanceLoop(ctx context.Context) {
 // promoteLoop promotes the due messages of topics that nobody claims from. It has its own loop so that a long run of the
 // maintenance delays no message that is known to be due.
 func (w *Worker) promoteLoop(ctx context.Context) {
-	for sleep(ctx, promoteInterval) {
+	for backoff.Sleep(ctx, promoteInterval) == nil {
 		w.promoteDue(ctx)
 	}
 }
@@ -182,7 +183,7 @@ func (w *Worker) promoteDue(ctx context.Context) {
 // compactLoop runs the compactor and its sweeps, as the scheduled function does on AWS.
 func (w *Worker) compactLoop(ctx context.Context) {
 	var lastRepack, lastSweep time.Time
-	for sleep(ctx, CompactInterval) {
+	for backoff.Sleep(ctx, CompactInterval) == nil {
 		// A backlog that never ends must not starve repacking and the sweeps. The next run continues it.
 		run, cancel := context.WithTimeout(ctx, compact.RepackInterval)
 		if _, err := w.Compact.Run(run); err != nil && run.Err() == nil {
@@ -209,7 +210,7 @@ func (w *Worker) compactLoop(ctx context.Context) {
 // delays it.
 func (w *Worker) reclaimLoop(ctx context.Context) {
 	var lastWarning time.Time
-	for sleep(ctx, compact.ReclaimInterval) {
+	for backoff.Sleep(ctx, compact.ReclaimInterval) == nil {
 		if err := w.Compact.Reclaim(ctx); err != nil && ctx.Err() == nil && time.Since(lastWarning) >= CompactInterval {
 			w.Logger.Warn("free disk space", "error", err)
 			lastWarning = time.Now()
@@ -236,7 +237,7 @@ func (w *Worker) scaleOnRequest(ctx context.Context) {
 		if _, err := w.runScale(ctx); err != nil && ctx.Err() == nil {
 			w.Logger.Warn("scale topics", "error", err)
 		}
-		if !sleep(ctx, minRequestedScaleInterval) {
+		if backoff.Sleep(ctx, minRequestedScaleInterval) != nil {
 			return
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 )
 
@@ -66,9 +65,4 @@ func (w *Worker) lead(ctx context.Context, _ *lease.Held) error {
 	w.Logger.Info("leading: this process runs the background jobs of the fleet")
 	w.work(ctx)
 	return nil
-}
-
-// sleep waits for d, and reports false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	return backoff.Sleep(ctx, d) == nil
 }

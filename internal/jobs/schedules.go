@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/schedule"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -15,7 +16,7 @@ func (w *Worker) scheduleLoop(ctx context.Context) {
 	var next, lastReading queue.Millis
 	var lastRewind, added time.Time
 	// Read the clock every second, because it may be adjusted and timers stop while a machine sleeps.
-	for wait := time.Second; sleep(ctx, wait); {
+	for wait := time.Second; backoff.Sleep(ctx, wait) == nil; {
 		if at := w.Schedules.TakeAdded(); at != 0 {
 			next, added = schedule.Earlier(next, at), time.Now()
 		}

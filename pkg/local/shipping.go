@@ -128,19 +128,18 @@ func prepareShipping(ctx context.Context, o *Options) (*shipping, error) {
 }
 
 // awaitBucket is the check for an empty folder. That has nothing to serve, and its disk may have replaced one with a backup.
-func (s *shipping) awaitBucket(ctx context.Context, dir string) error {
-	for pause := time.Second; ; pause = min(2*pause, maxBucketWait) {
-		err := s.checkBucket(ctx, dir, maxBucketWait)
+func (s *shipping) awaitBucket(ctx context.Context, dir string) (err error) {
+	retry := backoff.Retry{Delay: queue.Backoff{First: time.Second, Last: maxBucketWait}}
+	for range retry.Attempts(ctx) {
+		err = s.checkBucket(ctx, dir, maxBucketWait)
 		if err == nil || queue.Is(err, queue.KindExists) {
 			return err
 		}
 		if ctx.Err() == nil {
 			s.logger.Warn("the data folder is empty, so the server waits until it can see whether the bucket has a backup", "error", err)
 		}
-		if backoff.Sleep(ctx, pause) != nil {
-			return &queue.Error{Op: "wait for the bucket of the backup", Kind: queue.KindCanceled, Message: err.Error(), Err: context.Cause(ctx)}
-		}
 	}
+	return &queue.Error{Op: "wait for the bucket of the backup", Kind: queue.KindCanceled, Message: err.Error(), Err: context.Cause(ctx)}
 }
 
 func (s *shipping) start(opened *stores) error {

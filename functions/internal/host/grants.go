@@ -181,15 +181,16 @@ func (g *grants) current(ctx context.Context, maxAge, maxStale time.Duration) sn
 
 // loadWithRetries retries with long, random delays. By default, Parameter Store accepts 40 requests a second from an
 // account, so functions that start together must spread out their requests.
-func (g *grants) loadWithRetries(ctx context.Context) ([]grant.Record, error) {
+func (g *grants) loadWithRetries(ctx context.Context) (records []grant.Record, err error) {
 	ctx, cancel := context.WithTimeout(ctx, grantsRetryTimeout)
 	defer cancel()
-	for attempt := 0; ; attempt++ {
-		records, err := g.load(ctx)
-		if !queue.Retryable(err) || backoff.RateLimit.Wait(ctx, attempt, g.jitter) != nil {
-			return records, err
+	retry := backoff.Retry{Delay: backoff.RateLimit, Jitter: g.jitter}
+	for range retry.Attempts(ctx) {
+		if records, err = g.load(ctx); !queue.Retryable(err) {
+			break
 		}
 	}
+	return records, err
 }
 
 func (g *grants) load(ctx context.Context) ([]grant.Record, error) {

@@ -90,16 +90,18 @@ func (p *Provider) Handle(ctx context.Context, e Event) (notices []string, _ err
 	}
 	ctx = context.WithValue(ctx, requestKey{}, request{e.StackID + " " + e.LogicalResourceID, wanted.skipFunctionCheck})
 	_, ids, _, _ := p.host.System.Shared()
-	for attempt := 0; ; attempt++ {
-		notices, err := p.converge(ctx, e.owner(), wanted)
+	retry := backoff.Retry{Limit: maxAttempts, Delay: backoff.RateLimit, Jitter: ids.Jitter}
+	for range retry.Attempts(ctx) {
+		notices, err = p.converge(ctx, e.owner(), wanted)
 		// `spillway undeploy --delete-data` deletes the table before the stack.
 		if _, gone := errors.AsType[*dynamodb.ResourceNotFoundException](err); gone && e.RequestType == "Delete" {
 			return nil, nil
 		}
-		if exit.CodeOf(err) != exit.Unavailable || attempt == maxAttempts-1 || backoff.RateLimit.Wait(ctx, attempt, ids.Jitter) != nil {
-			return notices, err
+		if exit.CodeOf(err) != exit.Unavailable {
+			break
 		}
 	}
+	return notices, err
 }
 
 // converge applies the wanted declarations, and releases the owner's other claims.

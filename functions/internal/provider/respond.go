@@ -107,18 +107,19 @@ func (r response) encode() []byte {
 	}
 }
 
-func (r Responder) send(ctx context.Context, address string, body []byte) error {
-	const attempts = 10
-	for attempt := 1; ; attempt++ {
-		status, err := r.put(ctx, address, body)
+func (r Responder) send(ctx context.Context, address string, body []byte) (err error) {
+	var status int
+	retry := backoff.Retry{Limit: 10, Delay: backoff.Fixed(time.Second)}
+	for range retry.Attempts(ctx) {
+		status, err = r.put(ctx, address, body)
 		if err == nil && status/100 == 2 {
 			return nil
 		}
-		permanent := status/100 == 4 && status != http.StatusTooManyRequests
-		if permanent || attempt == attempts || backoff.Sleep(ctx, time.Second) != nil {
-			return fmt.Errorf("respond to CloudFormation: %w", cmp.Or(err, fmt.Errorf("status %d", status)))
+		if permanent := status/100 == 4 && status != http.StatusTooManyRequests; permanent {
+			break
 		}
 	}
+	return fmt.Errorf("respond to CloudFormation: %w", cmp.Or(err, fmt.Errorf("status %d", status)))
 }
 
 // put returns errors without the address, which is presigned.

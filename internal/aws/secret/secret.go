@@ -75,10 +75,9 @@ type request struct {
 }
 
 func (r request) do(ctx context.Context, config aws.Config, endpoint string, out any) (err error) {
-	const attempts = 3 // the connection of a function that was frozen may be dead
-	for n := range attempts {
-		if err = r.attempt(ctx, config, endpoint, out); !queue.Retryable(err) || n == attempts-1 ||
-			backoff.Outage.Wait(ctx, n, nil) != nil {
+	retry := backoff.Retry{Limit: 3, Delay: backoff.Outage} // the connection of a function that was frozen may be dead
+	for range retry.Attempts(ctx) {
+		if err = r.attempt(ctx, config, endpoint, out); !queue.Retryable(err) {
 			break
 		}
 	}

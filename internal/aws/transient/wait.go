@@ -14,6 +14,7 @@ import (
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -55,7 +56,7 @@ type waiter struct {
 
 func (w *waiter) call(
 	ctx context.Context, in middleware.FinalizeInput, next middleware.FinalizeHandler,
-) (middleware.FinalizeOutput, middleware.Metadata, error) {
+) (out middleware.FinalizeOutput, metadata middleware.Metadata, err error) {
 	request, ok := in.Request.(*smithyhttp.Request)
 	if !ok {
 		return next.HandleFinalize(ctx, in)
@@ -66,9 +67,10 @@ func (w *waiter) call(
 	}
 	deadline := time.Now().Add(w.Limit)
 	var notified time.Time
-	for n := 0; ; n++ {
+	retry := backoff.Retry{Delay: w.Backoff, Jitter: jitter}
+	for range retry.Attempts(waiting) {
 		in.Request = request.Clone()
-		out, metadata, err := next.HandleFinalize(ctx, in)
+		out, metadata, err = next.HandleFinalize(ctx, in)
 		if !w.shouldWait(ctx, err) || !time.Now().Before(deadline) {
 			return out, metadata, err
 		}
@@ -80,13 +82,11 @@ func (w *waiter) call(
 			w.Notify(fmt.Sprintf("waiting up to %s for %s %s: %s", time.Until(deadline).Round(time.Second),
 				awsmiddleware.GetServiceID(ctx), awsmiddleware.GetOperationName(ctx), Describe(err)))
 		}
-		if cause := w.Backoff.Wait(waiting, n, jitter); cause != nil {
-			if errors.Is(waiting.Err(), context.Canceled) {
-				err = cause // after a deadline, AWS's error says more
-			}
-			return out, metadata, err
-		}
 	}
+	if errors.Is(waiting.Err(), context.Canceled) {
+		err = context.Cause(waiting) // after a deadline, AWS's error says more
+	}
+	return out, metadata, err
 }
 
 func (w *waiter) shouldWait(ctx context.Context, err error) bool {

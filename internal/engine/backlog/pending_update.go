@@ -33,7 +33,8 @@ func (c *segmentChange) changeRecord(
 	isLeaf := cur != nil && cur.Leaf != ""
 	limit := move.MaxMessages
 	var now queue.Millis
-	for conflicts, failures, stale := 0, 0, false; cur != nil || !isLeaf; {
+	retry := cursors.NewRetry()
+	for conflicts, stale := 0, false; cur != nil || !isLeaf; {
 		// After an update with an unknown outcome, cur may be stale. The time stands still until a response replaces cur, so
 		// that the update is repeated even if the claim has expired since. Otherwise its messages would count as unchanged.
 		if !stale {
@@ -48,7 +49,8 @@ func (c *segmentChange) changeRecord(
 		switch {
 		case err == nil:
 			stale = stale && after == cur
-			cur, wrote, conflicts, failures = after, wrote || after != cur, 0, 0
+			cur, wrote, conflicts = after, wrote || after != cur, 0
+			retry.Reset()
 		case conflict, errors.Is(err, move.ErrRelocated):
 			conflicts++
 			if conflicts > maxOperatorConflicts {
@@ -63,8 +65,7 @@ func (c *segmentChange) changeRecord(
 			if queue.Is(err, queue.KindOutcomeUnknown) || queue.Is(err, queue.KindCanceled) {
 				c.uncertain, wrote, stale = append(c.uncertain, batch...), true, true
 			}
-			failures++
-			if !queue.Retryable(err) || queue.Is(err, queue.KindCanceled) || failures > cursors.MaxAttempts || !cursors.WaitToRetry(ctx, failures-1) {
+			if !queue.Retryable(err) || queue.Is(err, queue.KindCanceled) || !retry.Next(ctx) {
 				return nil, nil, err
 			}
 		}

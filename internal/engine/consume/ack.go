@@ -149,8 +149,10 @@ func ackGroup(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.Of
 func (g *receiptGroup) writeSettle(
 	ctx context.Context, u record.AckUpdate, dueAt queue.Millis,
 ) (before *record.Cursor, unknown bool, err error) {
-	for attempt := 0; ; attempt++ {
-		res, err := g.applyWithLeafDue(ctx, u, dueAt)
+	retry := cursors.NewRetry()
+	for range retry.Attempts(ctx) {
+		var res meta.Result
+		res, err = g.applyWithLeafDue(ctx, u, dueAt)
 		if err == nil {
 			before, _ = res.Before.(*record.Cursor)
 			after, _ := res.Item.Record.(*record.Cursor)
@@ -161,10 +163,11 @@ func (g *receiptGroup) writeSettle(
 			return cursors.Current(failed), unknown, nil
 		}
 		unknown = unknown || queue.Is(err, queue.KindOutcomeUnknown)
-		if !queue.Retryable(err) || queue.Is(err, queue.KindCanceled) || attempt == cursors.MaxAttempts || !cursors.WaitToRetry(ctx, attempt) {
-			return nil, unknown, queue.Unsure(err, unknown)
+		if !queue.Retryable(err) || queue.Is(err, queue.KindCanceled) {
+			break
 		}
 	}
+	return nil, unknown, queue.Unsure(err, unknown)
 }
 
 // wakeBlockedPolls wakes the topic's long polls after messages are done, if a poll may have been waiting for that: for

@@ -3,6 +3,7 @@ package cursors
 import (
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -58,7 +59,7 @@ func (c *Contender) AwaitTurn(ctx context.Context, keys ...meta.Key) (_ context.
 		return ctx, true, err
 	case c.conflicts <= retriesBeforeBackoff:
 		return ctx, false, nil
-	case !WaitToRetry(ctx, c.conflicts-retriesBeforeBackoff):
+	case backoff.Cursor.Wait(ctx, c.conflicts-retriesBeforeBackoff, nil) != nil:
 		return nil, false, meta.Canceled(ctx, c.op)
 	}
 	return ctx, true, nil

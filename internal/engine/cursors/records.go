@@ -29,13 +29,14 @@ func (s *Store) Read(ctx context.Context, key meta.Key) (*record.Cursor, error) 
 }
 
 // ReadWithRetry is like Read, but retries transient errors.
-func (s *Store) ReadWithRetry(ctx context.Context, key meta.Key) (*record.Cursor, error) {
-	for attempt := 0; ; attempt++ {
-		cur, err := s.Read(ctx, key)
-		if err == nil || !queue.Retryable(err) || attempt == MaxAttempts || !WaitToRetry(ctx, attempt) {
-			return cur, err
+func (s *Store) ReadWithRetry(ctx context.Context, key meta.Key) (cur *record.Cursor, err error) {
+	retry := NewRetry()
+	for range retry.Attempts(ctx) {
+		if cur, err = s.Read(ctx, key); err == nil || !queue.Retryable(err) {
+			break
 		}
 	}
+	return cur, err
 }
 
 // EmptyUpdate returns an update of cur that changes nothing yet.
@@ -172,9 +173,9 @@ func ValidateReason(reason string) error {
 	return nil
 }
 
-// WaitToRetry backs off after a failed attempt, counted from 0. It returns false if ctx ends first.
-func WaitToRetry(ctx context.Context, attempt int) bool {
-	return backoff.Cursor.Wait(ctx, attempt, nil) == nil
+// NewRetry returns the retry loop for a read or a write of a cursor that the store has failed.
+func NewRetry() backoff.Retry {
+	return backoff.Retry{Limit: 1 + MaxAttempts, Delay: backoff.Cursor}
 }
 
 // MaxAttempts limits the attempts at one cursor update.

@@ -7,6 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -58,7 +59,8 @@ func (s *Mover) CommitDeadLetters(
 	}
 	at := s.Clock.Millis()
 	unknown := false // whether an earlier attempt may have moved the messages
-	for attempt := range cursors.MaxAttempts {
+	retry := backoff.Retry{Limit: cursors.MaxAttempts, Delay: backoff.Cursor, WaitAfterLast: true}
+	for range retry.Attempts(ctx) {
 		var appends, keepBytes []meta.Op
 		if appends, keepBytes, err = s.Ops(ctx, from, msgs, dead, at); err != nil {
 			return nil, err
@@ -116,9 +118,12 @@ func (s *Mover) CommitDeadLetters(
 			err = appendRejected(dead, err)
 		case conditionFailed:
 			return nil, appendRejected(dead, err)
-		case !queue.Retryable(err), queue.Is(err, queue.KindCanceled), !cursors.WaitToRetry(ctx, attempt):
+		case !queue.Retryable(err), queue.Is(err, queue.KindCanceled):
 			return nil, queue.Unsure(err, unknown)
+		default:
+			continue // the store is busy or unavailable
 		}
+		retry.SkipWait() // the cause of the rejection has been removed
 	}
 	return nil, queue.Unsure(err, unknown)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -128,7 +129,8 @@ func (d *deduplicator) finish(err error) {
 
 // runRounds runs rounds until all messages have a result. An error applies to the messages that are still pending.
 func (d *deduplicator) runRounds(ctx context.Context) error {
-	for n := range maxDedupRounds {
+	retry := backoff.Retry{Limit: maxDedupRounds, Delay: dedupBackoff, Jitter: d.IDs.Jitter, WaitAfterLast: true}
+	for n := range retry.Attempts(ctx) {
 		if err := d.findDuplicates(ctx, outcomeWaits+n); err != nil || d.done() {
 			return err
 		}
@@ -153,9 +155,9 @@ func (d *deduplicator) runRounds(ctx context.Context) error {
 		if roundErr != nil || d.done() {
 			return roundErr
 		}
-		if dedupBackoff.Wait(ctx, n, d.IDs.Jitter) != nil {
-			return meta.Canceled(ctx, "produce")
-		}
+	}
+	if retry.Canceled() {
+		return meta.Canceled(ctx, "produce")
 	}
 	return &queue.Error{Op: "produce", Subject: d.topic.Name, Kind: queue.KindThrottled, Message: "too much contention on the dedup ids"}
 }
@@ -297,7 +299,8 @@ func (d *deduplicator) awaitOutcomes(
 ) (map[record.DedupCommit]*record.DedupOutcome, error) {
 	outcomes := make(map[record.DedupCommit]*record.DedupOutcome, len(commits))
 	isRecent := func(commit record.DedupCommit) bool { return d.Clock.Millis().Sub(commit.Created) < abandonedAfter }
-	for n := 0; ; n++ {
+	retry := backoff.Retry{Limit: 1 + waits, Delay: dedupBackoff, Jitter: d.IDs.Jitter}
+	for range retry.Attempts(ctx) {
 		keys := make([]meta.Key, len(commits))
 		for i, commit := range commits {
 			keys[i] = commit.Outcome(d.topic.ID()).Key()
@@ -310,7 +313,7 @@ func (d *deduplicator) awaitOutcomes(
 			outcomes[commits[i]], _ = item.Record.(*record.DedupOutcome)
 		}
 		commits = slices.DeleteFunc(commits, func(commit record.DedupCommit) bool { return outcomes[commit] != nil })
-		if n == waits || !slices.ContainsFunc(commits, isRecent) || dedupBackoff.Wait(ctx, n, d.IDs.Jitter) != nil {
+		if !slices.ContainsFunc(commits, isRecent) {
 			break
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -101,10 +102,10 @@ func (r *dedupRound) runInTransaction(ctx context.Context, b *Prepared) error {
 	t := &transaction{Service: r.Service, batches: []*Prepared{b}}
 	t.borrowProducer()
 	var err error
-	for n := range maxReserveAttempts {
+	retry := r.newRetry()
+	for range retry.Attempts(ctx) {
 		_, err = t.commit(ctx)
-		transient := queue.Is(err, queue.KindUnavailable) || queue.Is(err, queue.KindThrottled)
-		if !transient || dedupBackoff.Wait(ctx, n, r.IDs.Jitter) != nil {
+		if !queue.Is(err, queue.KindUnavailable) && !queue.Is(err, queue.KindThrottled) {
 			break
 		}
 	}
@@ -273,9 +274,10 @@ func (r *dedupRound) reservations() (puts, archive []meta.Op) {
 // commitWithRetries commits puts and retries transient failures. Without that, a request with thousands of ids would
 // rarely get through a store that fails now and then.
 func (r *dedupRound) commitWithRetries(ctx context.Context, puts []meta.Op) (err error) {
-	for n := range maxReserveAttempts {
+	retry := r.newRetry()
+	for range retry.Attempts(ctx) {
 		err = meta.Commit(ctx, r.Meta, puts...)
-		if _, failed := meta.AsConditionFailed(err); failed || !queue.Retryable(err) || dedupBackoff.Wait(ctx, n, r.IDs.Jitter) != nil {
+		if _, failed := meta.AsConditionFailed(err); failed || !queue.Retryable(err) {
 			break
 		}
 	}
@@ -380,4 +382,8 @@ func (p *producerPool) put(s record.Sequence) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.idle = append(p.idle, s)
+}
+
+func (r *dedupRound) newRetry() backoff.Retry {
+	return backoff.Retry{Limit: maxReserveAttempts, Delay: dedupBackoff, Jitter: r.IDs.Jitter, WaitAfterLast: true}
 }

@@ -95,7 +95,8 @@ func (t *transaction) borrowProducer() {
 }
 
 func (t *transaction) commit(ctx context.Context) ([]meta.Result, error) {
-	for n := 0; ; n++ {
+	retry := backoff.Retry{Delay: backoff.Contention, Jitter: t.IDs.Jitter}
+	for n := range retry.Attempts(ctx) {
 		if err := t.storeAndRoute(ctx); err != nil {
 			return nil, err
 		}
@@ -109,17 +110,15 @@ func (t *transaction) commit(ctx context.Context) ([]meta.Result, error) {
 		}
 		// Each head of a batch may reject one attempt. Further rejections are due to other writers.
 		i := t.batchOf(cause)
-		contended := n
+		retry.Immediate = 0
 		if i >= 0 {
-			contended -= len(t.opsOf(i))
+			retry.Immediate = len(t.opsOf(i))
 		}
-		if contended >= maxReroutes {
+		if n >= retry.Immediate+maxReroutes {
 			return nil, t.errContention(i)
 		}
-		if contended >= 0 && backoff.Contention.Wait(ctx, contended, t.IDs.Jitter) != nil {
-			return nil, meta.Canceled(ctx, "produce")
-		}
 	}
+	return nil, meta.Canceled(ctx, "produce")
 }
 
 // storeAndRoute stores the bodies unless an earlier attempt has, and builds the ops of an attempt.

@@ -140,7 +140,8 @@ func (t *topicRun) load(ctx context.Context) error {
 // whether the write took effect. If the topic was deleted, catchUp deletes the schedule.
 func (t *topicRun) catchUp(ctx context.Context, o *record.Occurrence) error {
 	key := record.ScheduleKey(o.Topic, o.Name)
-	for retries := 0; t.topic != nil; {
+	retry := backoff.Retry{Limit: 1 + maxRetries, Delay: backoff.Contention, Jitter: t.IDs.Jitter}
+	for t.topic != nil {
 		old, version, err := meta.Fetch[*record.Schedule](ctx, t.Meta, key)
 		if queue.Is(err, queue.KindNotFound) {
 			return nil
@@ -150,7 +151,7 @@ func (t *topicRun) catchUp(ctx context.Context, o *record.Occurrence) error {
 		}
 		switch _, changed := meta.AsConditionFailed(err); {
 		case err == nil && t.isDue(old):
-			retries = 0
+			retry.Reset()
 			continue
 		case err == nil:
 			t.Next = Earlier(t.Next, old.Next)
@@ -158,22 +159,21 @@ func (t *topicRun) catchUp(ctx context.Context, o *record.Occurrence) error {
 		case quota.IsFull(err):
 			t.Next = Earlier(t.Next, t.now.Add(fullRetryInterval))
 			return nil
-		case retries == maxRetries:
+		case retry.IsLast():
 			return contended(key, err)
 		case changed:
-			err = nil
+			retry.SkipWait()
 		case queue.Is(err, queue.KindSealed), queue.Is(err, queue.KindFenced):
-			err = nil // advance has the topic's new map, so the next attempt records the rejection
+			retry.SkipWait() // advance has the topic's new map, so the next attempt records the rejection
 		case queue.CodeOf(err) == queue.CodeTopicNotFound:
 			t.topic = nil
 			continue
-		case queue.Retryable(err) && backoff.Contention.Wait(ctx, retries, t.IDs.Jitter) == nil:
-			err = nil
-		}
-		if err != nil {
+		case !queue.Retryable(err):
 			return err
 		}
-		retries++
+		if !retry.Next(ctx) {
+			return err
+		}
 	}
 	_, err := t.Meta.Transact(ctx, []meta.Op{meta.Delete{Key: key, Kind: meta.KindSchedule}, meta.Delete{Key: o.Key(), Kind: o.Kind()}})
 	return err

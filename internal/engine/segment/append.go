@@ -127,22 +127,21 @@ func (c *appendCall) begin(ctx context.Context) (_ Committed, ended bool, _ erro
 func (c *appendCall) run(ctx context.Context) (Committed, error) {
 	l, commit := c.log, c.commit
 	var err error
-	for n := range maxAttempts {
+	retry := l.newRetry(maxAttempts)
+	retry.WaitAfterLast = true
+	for range retry.Attempts(ctx) {
 		if pauseErr := c.awaitPause(ctx); pauseErr != nil {
 			err = pauseErr
 			break
 		}
 		var done Committed
-		var retry bool
-		done, retry, err = c.attempt(ctx)
-		if !retry {
+		var again bool
+		done, again, err = c.attempt(ctx)
+		if !again {
 			return done, queue.Unsure(err, c.unknown)
 		}
-		if _, rejected := meta.AsConditionFailed(err); !rejected && !c.pauseIfHot(ctx, err) {
-			// The store is busy or unavailable. A failed condition is retried without waiting.
-			if waitErr := l.backoff(ctx, n); waitErr != nil {
-				break
-			}
+		if _, rejected := meta.AsConditionFailed(err); rejected || c.pauseIfHot(ctx, err) {
+			retry.SkipWait() // the backoff is for a store that is busy or unavailable
 		}
 	}
 	if c.unknown {
@@ -238,11 +237,9 @@ func (c *appendCall) shouldRoll(head *record.Head, size int) bool {
 // much as a successful append, and use up the head's throughput that the roll needs.
 func (c *appendCall) rollFullTail(ctx context.Context, head *record.Head) error {
 	var err error
-	for n := range maxAttempts {
+	retry := c.log.newRetry(maxAttempts)
+	for n := range retry.Attempts(ctx) {
 		if n > 0 {
-			if waitErr := c.log.backoff(ctx, n-1); waitErr != nil {
-				return err
-			}
 			// Reading is cheaper than repeating a roll that another writer has made.
 			latest, readErr := c.log.Head(ctx, head.Segment)
 			if readErr == nil && (latest.TailFirst != head.TailFirst || latest.Sealed) {
@@ -435,7 +432,6 @@ func headIn(r *meta.ConditionFailed) *record.Head {
 	return h
 }
 
-// backoff waits before attempt n+1.
-func (l *Log) backoff(ctx context.Context, n int) error {
-	return backoff.Contention.Wait(ctx, n, l.ids.Jitter)
+func (l *Log) newRetry(limit int) backoff.Retry {
+	return backoff.Retry{Limit: limit, Delay: backoff.Contention, Jitter: l.ids.Jitter}
 }

@@ -28,13 +28,17 @@ func (l *Log) AppendIf(ctx context.Context, commits []Commit, next map[queue.Seg
 	for _, id := range slices.Sorted(maps.Keys(others)) {
 		c.checks = append(c.checks, record.CheckNext{Segment: id, Next: next[id]})
 	}
-	for n := 0; ; n++ {
-		done, retry, err := c.attempt(ctx)
+	retry := l.newRetry(1 + maxAttempts + len(commits)) // each head may reject one attempt
+	for {
+		done, again, err := c.attempt(ctx)
 		_, rejected := meta.AsConditionFailed(err)
+		if rejected {
+			retry.SkipWait()
+		}
 		switch {
-		case !retry:
+		case !again:
 			return done, queue.Unsure(err, c.unknown)
-		case n < maxAttempts+len(commits) && (rejected || l.backoff(ctx, n) == nil): // each head may reject one attempt
+		case retry.Next(ctx):
 			continue
 		case rejected:
 			err = l.appendError(commits[0], queue.KindThrottled, "too much contention on the segment", nil)

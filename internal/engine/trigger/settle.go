@@ -238,7 +238,8 @@ func (s *settler) send(ctx context.Context, e Event, consumer *consume.TriggerSe
 		}
 		return consumer.Release(ctx, e.Topic, e.Subscription, what.receipts, *what.opts)
 	}
-	for failures := 0; ; {
+	retry := backoff.Retry{Limit: maxAttempts, Delay: backoff.Outage}
+	for {
 		writes := &s.service.newest().Waker.writes
 		writesBefore := writes.Load()
 		errs, err := s.service.withConsumer(ctx, e, consumer, request)
@@ -252,8 +253,7 @@ func (s *settler) send(ctx context.Context, e Event, consumer *consume.TriggerSe
 				continue
 			}
 		}
-		failures++
-		if failures == maxAttempts || backoff.Outage.Wait(ctx, failures-1, nil) != nil {
+		if !retry.Next(ctx) {
 			return false
 		}
 	}

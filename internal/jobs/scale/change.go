@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -82,7 +83,8 @@ func (s *Service) commit(ctx context.Context, c *change, write func(context.Cont
 	defer s.Topics.Invalidate(c.before.Name)
 	var err error
 	var unknownErr error // of the last attempt with an unknown outcome
-	for attempt := range maxCommitAttempts {
+	retry := backoff.Retry{Limit: maxCommitAttempts, Delay: commitBackoff, Jitter: s.IDs.Jitter, WaitAfterLast: true}
+	for range retry.Attempts(ctx) {
 		if err = write(ctx, c.ops); err == nil {
 			return c.finish(ctx, s)
 		}
@@ -107,7 +109,7 @@ func (s *Service) commit(ctx context.Context, c *change, write func(context.Cont
 			}
 		}
 		transient := queue.Is(err, queue.KindThrottled) || queue.Is(err, queue.KindUnavailable) || queue.Is(err, queue.KindConflict)
-		if !unknown && !transient || commitBackoff.Wait(ctx, attempt, s.IDs.Jitter) != nil {
+		if !unknown && !transient {
 			break
 		}
 	}

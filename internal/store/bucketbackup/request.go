@@ -19,33 +19,35 @@ const (
 	// The pause after a failure doubles from firstPause to maxPause.
 	firstPause = 250 * time.Millisecond
 	maxPause   = 10 * time.Second
+	// maxReadAttempts lets the read of a file outlast an outage of about 15 seconds.
+	maxReadAttempts = 7
 )
 
 // getFile retries for a while, because a restore reads thousands of files, and one failure would discard its progress.
-func getFile(ctx context.Context, bucket Bucket, name string) ([]byte, error) {
-	for pause := firstPause; ; pause *= 2 {
+func getFile(ctx context.Context, bucket Bucket, name string) (file []byte, err error) {
+	retry := backoff.Retry{Limit: maxReadAttempts, Delay: queue.Backoff{First: firstPause, Last: maxPause}}
+	for range retry.Attempts(ctx) {
 		attempt, end := stall.Watch(ctx, readTimeout)
-		file, err := bucket.Get(attempt, name)
+		file, err = bucket.Get(attempt, name)
 		end(&err)
-		transient := queue.Is(err, queue.KindUnavailable) || queue.Is(err, queue.KindThrottled)
-		if !transient || pause > maxPause || backoff.Sleep(ctx, pause) != nil {
-			return file, err
+		if !queue.Is(err, queue.KindUnavailable) && !queue.Is(err, queue.KindThrottled) {
+			break
 		}
 	}
+	return file, err
 }
 
 // retry repeats a request to the bucket until it succeeds or ctx ends.
 func (s *Shipper) retry(ctx context.Context, request func(context.Context) error) error {
-	for pause := firstPause; ; pause = min(2*pause, maxPause) {
+	retry := backoff.Retry{Delay: queue.Backoff{First: firstPause, Last: maxPause}}
+	for range retry.Attempts(ctx) {
 		err := request(ctx)
 		if err == nil || ctx.Err() != nil {
-			return context.Cause(ctx)
+			break
 		}
 		s.fail(err)
-		if backoff.Sleep(ctx, pause) != nil {
-			return context.Cause(ctx)
-		}
 	}
+	return context.Cause(ctx)
 }
 
 func (s *Shipper) put(ctx context.Context, name string, data []byte) error {

@@ -188,7 +188,7 @@ func (g *Group) cursorOf(stored *record.Cursor) *record.Cursor {
 // Read returns a segment's group, which is empty if none is stored. It takes one read, or two if the members have changed.
 // It returns KindCorrupt if the group's records are damaged or disagree.
 func (s *Store) Read(ctx context.Context, segment queue.SegmentID) (*Group, error) {
-	var retry tornReads
+	retry := newTornReads()
 	for {
 		position, version, err := meta.Fetch[*record.GroupPosition](ctx, s.Store, record.GroupPositionKey(segment))
 		if queue.Is(err, queue.KindNotFound) {
@@ -218,22 +218,25 @@ func (s *Store) Read(ctx context.Context, segment queue.SegmentID) (*Group, erro
 // tornReads repeats reads whose records disagree. A reader can see a part of a transaction, so only a disagreement that
 // outlasts all attempts while the members stay the same is damage.
 type tornReads struct {
-	attempts     int
+	retry        backoff.Retry
 	firstMembers meta.Version
+}
+
+func newTornReads() tornReads {
+	// Usually a whole transaction came between two reads, so the first retry has nothing to wait for.
+	return tornReads{retry: backoff.Retry{Limit: maxAttempts, Delay: backoff.Cursor, Immediate: 1}}
 }
 
 // wait backs off after an attempt that has read the given position, or returns an error after the last attempt.
 func (r *tornReads) wait(ctx context.Context, position *record.GroupPosition) error {
-	r.attempts++
-	switch {
-	case r.attempts == 1: // usually a whole transaction came between two reads, so there is nothing to wait for
+	if r.retry.Attempt() == 0 {
 		r.firstMembers = position.Members
+	}
+	switch {
+	case r.retry.Next(ctx):
 		return nil
-	case r.attempts < maxAttempts:
-		if backoff.Cursor.Wait(ctx, r.attempts-2, nil) != nil {
-			return meta.Canceled(ctx, "read cursor group")
-		}
-		return nil
+	case r.retry.Canceled():
+		return meta.Canceled(ctx, "read cursor group")
 	case position.Members != r.firstMembers:
 		return contentionError(position.Segment)
 	}

@@ -98,7 +98,7 @@ func (s *Store) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error
 // If g does not list the member, it has left since, or a join or leave is only partly visible. The offset in the stored
 // cursor is no substitute, because it can be days old: the cursor would seem to move back, with a large backlog.
 func (s *Store) resolve(ctx context.Context, g *Group, item meta.Item) (_ meta.Item, err error) {
-	var retry tornReads
+	retry := newTornReads()
 	stored := memberIn(&item)
 	for !g.Has(stored.Subscription) {
 		if err := retry.wait(ctx, g.position); err != nil {
@@ -128,13 +128,14 @@ func beforeJoining(item meta.Item) meta.Item {
 
 // Apply implements meta.Store.
 func (s *Store) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	for attempt := 0; ; attempt++ {
+	retry := s.newRetry()
+	for {
 		result, err := s.Store.Apply(ctx, op)
 		if err == nil {
 			result.Item = beforeJoining(result.Item)
 			return result, nil
 		}
-		if err := s.leaveForRetry(ctx, err, attempt); err != nil {
+		if err := s.leaveForRetry(ctx, err, &retry); err != nil {
 			return result, err
 		}
 	}
@@ -142,7 +143,8 @@ func (s *Store) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 
 // Transact implements meta.Store.
 func (s *Store) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	for attempt := 0; ; attempt++ {
+	retry := s.newRetry()
+	for {
 		results, err := s.Store.Transact(ctx, ops)
 		if err == nil {
 			for i := range results {
@@ -150,24 +152,28 @@ func (s *Store) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, err
 			}
 			return results, nil
 		}
-		if err := s.leaveForRetry(ctx, err, attempt); err != nil {
+		if err := s.leaveForRetry(ctx, err, &retry); err != nil {
 			return results, err
 		}
 	}
 }
 
+func (s *Store) newRetry() backoff.Retry {
+	return backoff.Retry{Limit: 1 + maxAttempts, Delay: backoff.Cursor, Jitter: s.ids.Jitter, Immediate: 1}
+}
+
 // leaveForRetry takes a cursor out of its group if a write's condition has failed on it, and then returns nil. Otherwise it
 // returns the error with which the write fails.
-func (s *Store) leaveForRetry(ctx context.Context, cause error, attempt int) error {
+func (s *Store) leaveForRetry(ctx context.Context, cause error, retry *backoff.Retry) error {
 	failed, ok := meta.AsConditionFailed(cause)
 	if !ok || memberIn(failed.Current) == nil {
 		return cause
 	}
 	stored := memberIn(failed.Current)
-	if attempt == maxAttempts {
+	if retry.IsLast() {
 		return contentionError(stored.Segment)
 	}
-	if attempt > 0 && backoff.Cursor.Wait(ctx, attempt-1, s.ids.Jitter) != nil {
+	if !retry.Next(ctx) {
 		return meta.Canceled(ctx, "leave cursor group")
 	}
 	g, err := s.Read(ctx, stored.Segment)

@@ -69,7 +69,8 @@ func (a Advisory) Acquire(ctx context.Context) (*HeldAdvisory, error) {
 func (a Advisory) Await(ctx context.Context, subject string, wait time.Duration) (*HeldAdvisory, error) {
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	for n := 0; ; n++ {
+	retry := backoff.Retry{Delay: backoff.Contention, Jitter: a.IDs.Jitter}
+	for {
 		held, err := a.Acquire(ctx)
 		if !errors.Is(err, ErrAdvisoryHeld) {
 			return held, err
@@ -77,7 +78,7 @@ func (a Advisory) Await(ctx context.Context, subject string, wait time.Duration)
 		if waiting.Err() != nil {
 			return nil, &queue.Error{Op: "await lease", Kind: queue.KindThrottled, Message: "too many requests are changing " + subject + "; try again"}
 		}
-		_ = backoff.Contention.Wait(waiting, n, a.IDs.Jitter) // one more attempt follows the end of the wait
+		retry.Next(waiting) // one more attempt follows the end of the wait
 	}
 }
 

@@ -211,14 +211,15 @@ var errExhausted = errors.New("too many attempts")
 // It returns KindConflict, without a *ConditionFailed, when the attempts are exhausted, and KindCanceled if ctx ends
 // during a wait. subject names the contended record or topic in the error.
 func Retry(ctx context.Context, ids *queue.IDs, subject string, attempts int, attempt func() error) error {
-	for n := range attempts {
-		if n > 0 && backoff.Contention.Wait(ctx, n-1, ids.Jitter) != nil {
-			return Canceled(ctx, "update")
-		}
+	retry := backoff.Retry{Limit: attempts, Delay: backoff.Contention, Jitter: ids.Jitter}
+	for range retry.Attempts(ctx) {
 		err := attempt()
 		if _, failed := AsConditionFailed(err); !failed && !errors.Is(err, ErrStale) {
 			return err
 		}
+	}
+	if retry.Canceled() {
+		return Canceled(ctx, "update")
 	}
 	return &queue.Error{
 		Op: "update", Subject: subject, Kind: queue.KindConflict, Err: errExhausted,

@@ -51,7 +51,8 @@ func (db *DB) call(caller context.Context, op string, f func(context.Context, *p
 	ctx, cancel := context.WithCancelCause(caller)
 	defer cancel(nil)
 	defer context.AfterFunc(state.lasts, func() { cancel(context.Cause(state.lasts)) })()
-	for attempt, reconnects := 0, 0; ; attempt++ {
+	retry := backoff.Retry{Immediate: immediateRestarts, Delay: backoff.Restart, Jitter: rand.N[time.Duration]}
+	for reconnects := 0; ; {
 		lost, err := db.attempt(ctx, f)
 		if lost {
 			signal(db.suspect)
@@ -75,9 +76,7 @@ func (db *DB) call(caller context.Context, op string, f func(context.Context, *p
 			return db.failure(caller, op, err)
 		}
 		db.restarts.Add(1)
-		if attempt >= immediateRestarts {
-			_ = backoff.Restart.Wait(ctx, attempt-immediateRestarts, rand.N[time.Duration]) // the next attempt notices the end of ctx
-		}
+		retry.Next(ctx) // the next attempt notices the end of ctx
 	}
 }
 

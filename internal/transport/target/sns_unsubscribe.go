@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/snspolicy"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
@@ -54,15 +55,12 @@ func SendUnsubscribeConfirmation(ctx context.Context, deps *trigger.Deps, m *top
 	}
 	defaults, _ := snspolicy.ParseTopic(topicAttribute(m, "DeliveryPolicy")) // an invalid policy leaves the default content type
 	header := http.Header{"X-Amz-Sns-Message-Type": {e.Type}, "X-Amz-Sns-Subscription-Arn": {arn}}
-	for attempt := 1; ; attempt++ {
-		err := s.send(ctx, e.MessageID, s.policy.Effective(defaults), header.Clone(), e.JSON())
-		if err == nil || attempt == unsubscribeAttempts || isFinalStatus(err) || errors.Is(err, errNotAllowed) {
-			return err
-		}
-		select {
-		case <-time.After(unsubscribeRetryDelay):
-		case <-ctx.Done():
-			return err
+	retry := backoff.Retry{Limit: unsubscribeAttempts, Delay: backoff.Fixed(unsubscribeRetryDelay)}
+	for range retry.Attempts(ctx) {
+		err = s.send(ctx, e.MessageID, s.policy.Effective(defaults), header.Clone(), e.JSON())
+		if err == nil || isFinalStatus(err) || errors.Is(err, errNotAllowed) {
+			break
 		}
 	}
+	return err
 }

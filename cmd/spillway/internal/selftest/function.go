@@ -35,7 +35,8 @@ func (p *probe) checkFunction(ctx context.Context) error {
 		return err
 	}
 	pending := errors.New("the function has not acknowledged the message")
-	for n := 0; ; n++ {
+	retry := backoff.Retry{Delay: backoff.Outage}
+	for range retry.Attempts(ctx) {
 		sub, err := p.Client.GetSubscription(ctx, p.topic, subscription)
 		switch {
 		case ctx.Err() != nil:
@@ -55,8 +56,6 @@ func (p *probe) checkFunction(ctx context.Context) error {
 				return pending
 			}
 		}
-		if backoff.Outage.Wait(ctx, n, nil) != nil {
-			return pending
-		}
 	}
+	return pending
 }

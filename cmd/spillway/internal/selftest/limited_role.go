@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
@@ -81,16 +82,14 @@ func isForbidden(err error) bool {
 }
 
 func retryWhile(ctx context.Context, pause time.Duration, repeat func(error) bool, call func() error) (err error) {
-	const attempts = 30
-	for range attempts {
+	retry := backoff.Retry{Limit: 30, Delay: backoff.Fixed(pause), WaitAfterLast: true}
+	for range retry.Attempts(ctx) {
 		if err = call(); !repeat(err) {
 			break
 		}
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-time.After(pause):
-		}
+	}
+	if retry.Canceled() {
+		return context.Cause(ctx)
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/internal/aws/transient"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
@@ -26,15 +27,13 @@ func isTransient(err error) bool {
 }
 
 // retry calls f with the number of the attempt, from 0, until its error is not transient or Options.Retries are used up.
-func (e *endpointRun) retry(ctx context.Context, what string, f func(attempt int) error) error {
-	for attempt := 0; ; attempt++ {
-		err := f(attempt)
-		if !isTransient(err) || attempt >= e.options.Retries || ctx.Err() != nil {
-			return err
+func (e *endpointRun) retry(ctx context.Context, what string, f func(attempt int) error) (err error) {
+	retry := backoff.Retry{Limit: 1 + e.options.Retries, Delay: e.options.Backoff}
+	for attempt := range retry.Attempts(ctx) {
+		if err = f(attempt); !isTransient(err) || retry.IsLast() || ctx.Err() != nil {
+			break
 		}
 		e.options.Notify("%s: waiting to repeat %s: %s", e.Name, what, doctor.OneLine(err))
-		if e.options.Backoff.Wait(ctx, attempt, nil) != nil {
-			return err
-		}
 	}
+	return err
 }

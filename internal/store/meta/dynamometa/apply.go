@@ -138,7 +138,10 @@ func unchanged(op meta.Op, cur *meta.Item) bool {
 func (s *Store) execute(ctx context.Context, op meta.Op) (outcome, error) {
 	var cur *stored
 	var last error
-	for n := range s.opts.MaxAttempts {
+	var conflicted *call // the latest attempt, if it conflicted with a transaction
+	retry := newRetry(s.opts.MaxAttempts)
+	for n := range retry.Attempts(ctx) {
+		conflicted = nil
 		w, err := planWrite(op, cur)
 		if err == nil && w == nil {
 			var found stored
@@ -159,10 +162,7 @@ func (s *Store) execute(ctx context.Context, op meta.Op) (outcome, error) {
 		out, c, err := s.send(ctx, op.Name(), w)
 		switch {
 		case err != nil && isWriteConflict(err) && !c.ambiguous:
-			last = err
-			if !waitToRetry(ctx, n) {
-				return outcome{}, c.fail(ctx, err)
-			}
+			last, conflicted = err, c
 			continue
 		case err != nil && queue.Is(err, queue.KindCorrupt):
 			return outcome{}, err
@@ -183,9 +183,15 @@ func (s *Store) execute(ctx context.Context, op meta.Op) (outcome, error) {
 			return outcome{}, c.unknown(nil)
 		}
 		// The first failure only means that the blind guess was wrong. Later ones mean contention.
-		if n > 0 && !waitToRetry(ctx, n) {
-			return outcome{}, meta.Canceled(ctx, op.Name())
+		if n == 0 {
+			retry.SkipWait()
 		}
+	}
+	switch {
+	case retry.Canceled() && conflicted != nil:
+		return outcome{}, conflicted.fail(ctx, last)
+	case retry.Canceled():
+		return outcome{}, meta.Canceled(ctx, op.Name())
 	}
 	return outcome{}, contentionError(op.Name(), op.Target().String(), last)
 }
@@ -258,8 +264,10 @@ func (s *Store) putPayload(ctx context.Context, p *record.Payload) error {
 	if err != nil {
 		return err
 	}
-	for n := range s.opts.MaxAttempts {
-		_, c, err := s.send(ctx, "put payload", w)
+	var c *call
+	retry := newRetry(s.opts.MaxAttempts)
+	for range retry.Attempts(ctx) {
+		_, c, err = s.send(ctx, "put payload", w)
 		switch {
 		case err == nil:
 			return nil
@@ -269,9 +277,10 @@ func (s *Store) putPayload(ctx context.Context, p *record.Payload) error {
 				return &queue.Error{Op: "put payload", Subject: w.key.String(), Kind: queue.KindUnavailable, Err: err}
 			}
 			return err
-		case !waitToRetry(ctx, n):
-			return c.fail(ctx, err)
 		}
+	}
+	if retry.Canceled() {
+		return c.fail(ctx, err)
 	}
 	return contentionError("put payload", w.key.String(), nil)
 }

@@ -51,9 +51,6 @@ func (s *Store) get(ctx context.Context, op string, key meta.Key) (stored, error
 // and lists the remaining keys.
 const maxBatches = 10
 
-// throttleSkip is the number of short backoff steps to skip after throttling.
-const throttleSkip = 2
-
 // GetAll implements meta.Store with strongly consistent BatchGetItem requests, which cost one unit per 4 KB of each
 // item. It requests unprocessed keys again after a pause, and returns KindThrottled if some still remain.
 func (s *Store) GetAll(ctx context.Context, keys []meta.Key) (_ []meta.Item, err error) {
@@ -70,7 +67,9 @@ func (s *Store) GetAll(ctx context.Context, keys []meta.Key) (_ []meta.Item, err
 		request.Keys = append(request.Keys, keyAttrs(key))
 	}
 	out := make([]meta.Item, len(keys))
-	for n := range maxBatches {
+	retry := newRetry(maxBatches)
+	retry.Delay = throttledDelay(1)
+	for range retry.Attempts(ctx) {
 		if err := meta.Canceled(ctx, op); err != nil {
 			return nil, err
 		}
@@ -101,9 +100,9 @@ func (s *Store) GetAll(ctx context.Context, keys []meta.Key) (_ []meta.Item, err
 			return out, nil
 		}
 		request.ConsistentRead = aws.Bool(true)
-		if !waitToRetry(ctx, n+throttleSkip) {
-			return nil, meta.Canceled(ctx, op)
-		}
+	}
+	if retry.Canceled() {
+		return nil, meta.Canceled(ctx, op)
 	}
 	return nil, &queue.Error{Op: op, Subject: keys[0].String(), Kind: queue.KindThrottled, Message: "DynamoDB keeps returning unprocessed keys"}
 }

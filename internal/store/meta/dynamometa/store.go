@@ -90,9 +90,15 @@ func (s *Store) countWrite(c ...types.ConsumedCapacity) {
 	}
 }
 
-// waitToRetry waits, with jitter, before attempt n+1. It reports false if ctx ended.
-func waitToRetry(ctx context.Context, n int) bool {
-	return backoff.Contention.Wait(ctx, n, jitter) == nil
+// newRetry returns the retry loop of a request. A limit of 0 means none.
+func newRetry(limit int) backoff.Retry {
+	return backoff.Retry{Limit: limit, Delay: backoff.Contention, Jitter: jitter, WaitAfterLast: true}
+}
+
+// throttledDelay returns the backoff for a request that was throttled the given number of times. Each time skips two of the
+// short waits.
+func throttledDelay(times int) queue.Backoff {
+	return queue.Backoff{First: backoff.Contention.First << (2 * times), Last: backoff.Contention.Last}
 }
 
 func jitter(d time.Duration) time.Duration {

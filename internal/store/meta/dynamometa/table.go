@@ -46,17 +46,17 @@ func CreateTable(ctx context.Context, api TableAPI, name string) error {
 	if err != nil && !errors.As(err, &exists) {
 		return fail(err)
 	}
-	for n := 0; ; n++ {
+	retry := newRetry(0)
+	for range retry.Attempts(ctx) {
 		out, err := api.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: &name})
 		switch {
 		case err != nil:
 			return fail(err)
 		case out.Table != nil && out.Table.TableStatus != types.TableStatusCreating:
 			return nil // some emulators report no status
-		case !waitToRetry(ctx, n):
-			return fail(context.Cause(ctx))
 		}
 	}
+	return fail(context.Cause(ctx))
 }
 
 // describeAPI is optional, like scanAPI.

@@ -45,7 +45,8 @@ func (s *Store) Transact(ctx context.Context, ops []meta.Op) (_ []meta.Result, e
 			}
 		}
 	}
-	for n := range s.opts.MaxAttempts {
+	retry := newRetry(s.opts.MaxAttempts)
+	for range retry.Attempts(ctx) {
 		done, err := t.attempt(ctx)
 		if err != nil {
 			return nil, err
@@ -53,9 +54,10 @@ func (s *Store) Transact(ctx context.Context, ops []meta.Op) (_ []meta.Result, e
 		if done {
 			return t.completeResults(ctx)
 		}
-		if !waitToRetry(ctx, n+throttleSkip*t.throttled) {
-			return nil, meta.Canceled(ctx, "transact") // no request is in flight
-		}
+		retry.Delay = throttledDelay(t.throttled)
+	}
+	if retry.Canceled() {
+		return nil, meta.Canceled(ctx, "transact") // no request is in flight
 	}
 	return nil, contentionError("transact", ops[0].Target().String(), nil)
 }

@@ -55,10 +55,8 @@ const pageAttempts = 3
 // FetchPage reads the page that holds an offset below the head's tail, normally with one query, and also returns its
 // item. It returns KindCorrupt if there is no such page.
 func FetchPage(ctx context.Context, s meta.Store, segment queue.SegmentID, offset queue.Offset) (*RefPage, *meta.Item, error) {
-	for n := range pageAttempts {
-		if n > 0 && backoff.Contention.Wait(ctx, n-1, nil) != nil {
-			return nil, nil, meta.Canceled(ctx, "read page")
-		}
+	retry := backoff.Retry{Limit: pageAttempts, Delay: backoff.Contention}
+	for range retry.Attempts(ctx) {
 		found, err := s.Query(ctx, PageAt(segment, offset))
 		if err != nil {
 			return nil, nil, err
@@ -68,6 +66,9 @@ func FetchPage(ctx context.Context, s meta.Store, segment queue.SegmentID, offse
 				return p, &found.Items[0], nil
 			}
 		}
+	}
+	if retry.Canceled() {
+		return nil, nil, meta.Canceled(ctx, "read page")
 	}
 	return nil, nil, &queue.Error{
 		Op: "read page", Subject: queue.MessageID{Segment: segment, Offset: offset}.String(),

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 )
 
@@ -21,7 +22,7 @@ func (r *Relay) heartbeatLoop(ctx context.Context) {
 		if r.listening.Load() || r.othersListening.Load() {
 			r.Publish(heartbeat)
 		}
-		sleep(ctx, notify.HeartbeatInterval)
+		_ = backoff.Sleep(ctx, notify.HeartbeatInterval)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 )
 
@@ -42,7 +43,7 @@ func (r *Relay) listenLoop(ctx context.Context, deliver func(notify.Hint)) {
 			r.logger.Warn("not listening for notifications; consumers poll until the connection is back", "error", err)
 		}
 		warned = true
-		sleep(ctx, retryInterval)
+		_ = backoff.Sleep(ctx, retryInterval)
 	}
 }
 

@@ -20,7 +20,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
@@ -88,9 +87,4 @@ func (r *Relay) Run(ctx context.Context, deliver func(notify.Hint)) {
 	senders.Go(func() { r.sendLoop(ctx) })
 	senders.Go(func() { r.heartbeatLoop(ctx) })
 	r.listenLoop(ctx, deliver)
-}
-
-// sleep waits for d, and reports false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	return backoff.Sleep(ctx, d) == nil
 }

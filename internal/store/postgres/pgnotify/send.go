@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
 )
@@ -116,7 +117,7 @@ func (r *Relay) sendLoop(ctx context.Context) {
 		}
 		payloads := encode(r.origin, hints)
 		for i, payload := range payloads {
-			if i > 0 && !sleep(ctx, sendInterval) || !r.send(ctx, payload) {
+			if i > 0 && backoff.Sleep(ctx, sendInterval) != nil || !r.send(ctx, payload) {
 				return
 			}
 		}
@@ -126,7 +127,7 @@ func (r *Relay) sendLoop(ctx context.Context) {
 		if done != nil && !r.confirm(ctx, done) {
 			return
 		}
-		if len(payloads) == 0 || !sleep(ctx, sendInterval) || r.othersListening.Load() {
+		if len(payloads) == 0 || backoff.Sleep(ctx, sendInterval) != nil || r.othersListening.Load() {
 			continue // the next count notices when the others have left
 		}
 		r.refreshOthersListening(ctx)
@@ -165,12 +166,13 @@ func notifyStatement(channel, payload string) func(context.Context, *pgx.Conn) e
 // retry repeats a statement until it succeeds, and reports false if ctx ends first. It logs no failures, because package
 // postgres reports an outage.
 func (r *Relay) retry(ctx context.Context, statement func(context.Context, *pgx.Conn) error) bool {
-	for {
-		err := attempt(ctx, r.db, statement)
-		if err == nil || !sleep(ctx, retryInterval) {
-			return err == nil
+	retry := backoff.Retry{Delay: backoff.Fixed(retryInterval)}
+	for range retry.Attempts(ctx) {
+		if attempt(ctx, r.db, statement) == nil {
+			return true
 		}
 	}
+	return false
 }
 
 // attempt runs a statement on a connection of the pool.

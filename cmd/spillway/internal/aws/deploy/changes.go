@@ -13,6 +13,7 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/spillway-mq/spillway/internal/aws/transient"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -65,7 +66,7 @@ func (d *Deployer) plan(ctx context.Context, name string, before *stack, templat
 			}
 			return nil, fmt.Errorf("plan the deployment: %s", reason)
 		default:
-			if err := d.sleep(ctx); err != nil {
+			if err := backoff.Sleep(ctx, d.pollInterval); err != nil {
 				d.discard(ctx, set)
 				return nil, err
 			}

@@ -16,6 +16,7 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/spillway-mq/spillway/internal/aws/transient"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 )
 
 // hasCode reports whether err is an AWS error with one of the codes.
@@ -50,7 +51,7 @@ func (d *Deployer) deleteTable(ctx context.Context, name string) error {
 		if err != nil && !hasCode(err, "ResourceInUseException", "ContinuousBackupsUnavailableException") {
 			return err
 		}
-		if err := d.sleep(ctx); err != nil {
+		if err := backoff.Sleep(ctx, d.pollInterval); err != nil {
 			return err
 		}
 	}
@@ -136,7 +137,7 @@ func (d *Deployer) deleteVersions(ctx context.Context, bucket, owner *string) er
 			return failure
 		}
 		d.progress(fmt.Sprintf("waiting for S3 to delete %d objects: %v", len(out.Errors), failure))
-		if err := d.sleep(ctx); err != nil {
+		if err := backoff.Sleep(ctx, d.pollInterval); err != nil {
 			return err
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/spillway-mq/spillway/internal/aws/transient"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/client/sigv4"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -80,20 +81,11 @@ func (d *Deployer) waitIdle(ctx context.Context, name string) (*stack, error) {
 		if !waiting {
 			d.progress(fmt.Sprintf("waiting for another operation on stack %s (%s)", *s.StackName, s.StackStatus))
 		}
-		if err = d.sleep(ctx); err == nil {
+		if err = backoff.Sleep(ctx, d.pollInterval); err == nil {
 			s, err = d.describe(ctx, *s.StackId)
 		}
 	}
 	return s, err
-}
-
-func (d *Deployer) sleep(ctx context.Context) error {
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-time.After(d.pollInterval):
-		return nil
-	}
 }
 
 // prepareStack repairs what an earlier failure left behind and returns a stack that can be updated, or nil if the stack
@@ -238,7 +230,7 @@ func (d *Deployer) operate(ctx context.Context, s *stack, total int, want types.
 			reported = done
 			d.progress(fmt.Sprintf("%d of %d resources", min(done, total), total))
 		}
-		if err := d.sleep(ctx); err != nil {
+		if err := backoff.Sleep(ctx, d.pollInterval); err != nil {
 			return nil, err
 		}
 	}

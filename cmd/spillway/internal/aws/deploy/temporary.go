@@ -15,6 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sts"
 
 	"github.com/spillway-mq/spillway/internal/aws/regions"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -154,7 +155,7 @@ func (t *Temporary) removeDeployment(ctx context.Context) error {
 	d := t.deployer
 	s, err := d.waitIdle(ctx, t.Name)
 	if err == nil && s != nil && s.StackStatus == types.StackStatusReviewInProgress {
-		if err = d.sleep(ctx); err == nil { // an interrupted request may be about to start the creation
+		if err = backoff.Sleep(ctx, d.pollInterval); err == nil { // an interrupted request may be about to start the creation
 			s, err = d.waitIdle(ctx, t.Name)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sts"
 
 	"github.com/spillway-mq/spillway/internal/aws/transient"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 )
 
 // The secret and the role each have a stack, because the deployment needs the secret's ARN and the role needs the
@@ -82,8 +83,9 @@ func (t *Temporary) LimitedRole(ctx context.Context, routes []string) (aws.Crede
 	if err != nil {
 		return nil, err
 	}
-	const attempts = 20 // STS denies a new role until IAM has propagated it
-	for range attempts {
+	// STS denies a new role until IAM has propagated it.
+	retry := backoff.Retry{Limit: 20, Delay: backoff.Fixed(t.deployer.pollInterval), WaitAfterLast: true}
+	for range retry.Attempts(ctx) {
 		out, err := t.deployer.sts.AssumeRole(ctx, &sts.AssumeRoleInput{RoleArn: &role, RoleSessionName: aws.String("selftest")})
 		if err == nil {
 			c := out.Credentials
@@ -92,9 +94,9 @@ func (t *Temporary) LimitedRole(ctx context.Context, routes []string) (aws.Crede
 		if !hasCode(err, "AccessDenied") {
 			return nil, awsError("assume the temporary role", err)
 		}
-		if err := t.deployer.sleep(ctx); err != nil {
-			return nil, err
-		}
+	}
+	if retry.Canceled() {
+		return nil, context.Cause(ctx)
 	}
 	return nil, ErrCannotAssume
 }
