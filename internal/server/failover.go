@@ -111,7 +111,7 @@ func (s *Server) activate(g *generation) {
 	g.installAPI(&s.reloaded, s.cert)
 	s.generation.Store(g)
 	if g.journal != nil {
-		g.jobs.Go(func() { s.losses.Run(g.lifetime, g.journal, lossreport.Stores{Meta: g.records, Blob: g.objects}) })
+		g.jobs.Go(func() { s.losses.Run(g.lifetime, g.journal, lossreport.Stores{Meta: g.format, Blob: g.objects}) })
 	}
 	g.startJobs()
 	s.dispatchers.Go(func() { g.triggers.run(g.sys.Triggers) })

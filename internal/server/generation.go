@@ -37,6 +37,8 @@ type generation struct {
 	// records and objects are the metered stores.
 	records meta.Store
 	objects blob.Store
+	// format wraps records. Like the caches, it must not outlive a failover.
+	format *record.FormatGate
 
 	sys      *system.System
 	worker   *jobs.Worker
@@ -72,6 +74,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 		g.journal = s.losses.NewJournal(primaryID)
 		g.records, acknowledged = meta.Observe(g.records, g.journal.Listener()), g.journal.Acknowledged
 	}
+	g.format = record.EnforceFormatLevel(g.records, time.Now)
 
 	ids := queue.NewIDs(nil)
 	timers, scaleRequests := new(activity.Timers), make(chan struct{}, 1)
@@ -91,7 +94,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 		logger = slog.New(quietAfter{logger.Handler(), g.lifetime.Done()})
 	}
 	sys := system.New(system.Deps{
-		Meta: g.records, Locker: g.stores.Locker, RecordCache: g.stores.Cache, Reverts: s.reverts,
+		Meta: g.format, Locker: g.stores.Locker, RecordCache: g.stores.Cache, Reverts: s.reverts,
 		Blob: g.objects, Primary: primaryID, IntactPrimaries: o.IntactPrimaries, Presigner: o.Presigner, IDs: ids, Logger: logger,
 		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, MaxBacklogBytes: o.MaxBacklogBytes, Router: router, Disk: o.Disk,
 		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: g.stores.Relay,
@@ -113,7 +116,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 	var handover *jobs.Handover
 	if o.Profile.Shared && !o.Profile.SaveMonitorCalls {
 		handover = &jobs.Handover{
-			Meta: record.EnforceFormatLevel(g.records, nil), IDs: ids, Hub: sys.Hub, Waker: sys.Triggers.Waker, Timers: timers, Announced: handovers,
+			Meta: g.format, IDs: ids, Hub: sys.Hub, Waker: sys.Triggers.Waker, Timers: timers, Announced: handovers,
 		}
 	}
 	g.worker = jobs.New(jobs.Deps{
@@ -138,7 +141,7 @@ func (s *Server) apiDeps(g *generation) rest.Deps {
 	}
 	if g.peers != nil {
 		deps.Cluster = clusterView{
-			member: g.peers.member, records: g.records, topics: g.sys.Topics,
+			member: g.peers.member, records: g.format, topics: g.sys.Topics,
 			address: advertisedURL(o.AdvertiseURL, s.url), postgres: g.stores.Primary != nil,
 		}
 	}

@@ -54,7 +54,7 @@ func (s *Server) newPeers(g, previous *generation, ids *queue.IDs) *peers {
 		rollCall = func() { relay.Publish(notify.Hint{Kind: notify.KindRollCall}) }
 	}
 	p.member = cluster.New(cluster.Deps{
-		Meta: record.EnforceFormatLevel(g.records, nil), IDs: ids, Clock: time.Now, Logger: o.Logger, Transport: p,
+		Meta: g.format, IDs: ids, Clock: time.Now, Logger: o.Logger, Transport: p,
 		Address: address, Version: o.Version, CommitInterval: o.CommitInterval, Disabled: disabled,
 		Replaces: replaces, Leading: func() bool { return g.worker.Leading() }, RollCall: rollCall,
 		CPU: new(cputime.Meter).Share, Bucket: o.Objects == nil, MaxWaiting: min(maxConnections()/4, maxForwardedPolls),

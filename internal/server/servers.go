@@ -18,7 +18,7 @@ import (
 type clusterView struct {
 	postgres bool
 	member   *cluster.Member
-	records  meta.Store
+	records  *record.FormatGate
 	topics   *topics.Service
 	address  string
 }
@@ -34,7 +34,7 @@ func (v clusterView) ID() string {
 func (v clusterView) SoleOwner(m *topics.Map) string { return v.member.SoleOwner(m.ID()) }
 
 func (v clusterView) List(ctx context.Context) (list wire.ServerList, _ error) {
-	level, err := record.ReadFormatLevel(ctx, v.records)
+	level, err := v.records.ReadLevel(ctx)
 	if err != nil {
 		return list, err
 	}

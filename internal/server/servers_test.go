@@ -15,7 +15,8 @@ import (
 
 func TestClusterView(t *testing.T) {
 	stores := teststore.New(t, teststore.Options{})
-	v := clusterView{member: cluster.New(cluster.Deps{Meta: stores.Meta, IDs: stores.IDs, Clock: time.Now, Version: "v1"}), records: stores.Meta}
+	records := record.EnforceFormatLevel(stores.Meta, time.Now)
+	v := clusterView{member: cluster.New(cluster.Deps{Meta: records, IDs: stores.IDs, Clock: time.Now, Version: "v1"}), records: records}
 	expect := func(state string) wire.ServerList {
 		t.Helper()
 		list, err := v.List(t.Context())

@@ -56,6 +56,7 @@ import (
 // Deps are the dependencies and settings of a system. Meta and Blob are required. Presigner is required for uploads and
 // for delivery by reference.
 type Deps struct {
+	// Meta may be a record.FormatGate that no other system uses. New wraps any other store in one.
 	Meta      meta.Store
 	Blob      blob.Store
 	Presigner blob.Presigner
@@ -133,7 +134,8 @@ type Deps struct {
 	Compact compact.Tuning
 	Files   func(io.Writer) compact.FileWriter
 
-	// damage and presence are set for the overview's system, which shares the trackers of its process.
+	// damage, presence and format are set for the overview's system, which shares them with the rest of its process.
+	format   *record.FormatGate
 	damage   *damage.Tracker
 	presence *presence.Tracker
 }
@@ -142,6 +144,8 @@ type Deps struct {
 type System struct {
 	// Audit records what a request changes.
 	Audit *audit.Store
+	// Format is the source of the format level.
+	Format *record.FormatGate
 
 	// Catalog resolves topic names for all other services, and Topics manages topics and subscriptions.
 	Catalog   *catalog.Service
@@ -195,25 +199,28 @@ func New(d Deps) *System {
 	if d.Logger == nil {
 		d.Logger = slog.New(slog.DiscardHandler)
 	}
-	d.Meta = enforceFormatLevel(&d)
 	if d.damage == nil {
 		d.damage = damage.NewTracker(d.Meta, d.Clock, d.Logger)
 	}
+	if d.format == nil {
+		d.format = enforceFormatLevel(&d)
+		d.Meta = d.format
+	}
 	if d.presence == nil {
 		d.presence = presence.New(presence.Deps{
-			Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Background: d.Background, SaveCalls: d.Profile.SaveMonitorCalls,
+			Meta: d.format, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Background: d.Background, SaveCalls: d.Profile.SaveMonitorCalls,
 			Shared: d.Profile.Shared,
 		})
 	}
-	s := &System{Hub: notify.NewHub(), Damage: d.damage, Presence: d.presence, ids: d.IDs, clock: d.Clock, logger: d.Logger}
+	s := &System{Format: d.format, Hub: notify.NewHub(), Damage: d.damage, Presence: d.presence, ids: d.IDs, clock: d.Clock, logger: d.Logger}
 	index := activity.Deps{IDs: d.IDs, Clock: d.Clock, NameOf: func(id queue.TopicID) string { return s.Topics.NameOf(id) }}
 	if d.Profile.ActivityIndex {
-		index.Meta = d.Meta
+		index.Meta = d.format
 	}
 	s.Activity = activity.New(index)
 	s.Overview = newOverview(&d, s.Activity)
 	waker := trigger.NewWaker(d.Triggers.Wake, d.Clock)
-	histories := history.New(d.Meta, d.Primary, d.IntactPrimaries, d.Clock)
+	histories := history.New(d.Meta, d.Primary, d.IntactPrimaries, d.format)
 	d.Meta = histories.RecordPrimary()
 	s.Audit = audit.NewStore(meta.Observe(d.Meta, s.listeners(&d, waker)...))
 	groups := cursorgroup.New(s.Audit, d.IDs)
@@ -247,14 +254,14 @@ func New(d Deps) *System {
 		Log: log,
 	})
 	delayDeps := delay.Deps{
-		Meta: d.Meta, Blob: d.Blob, Log: log, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Hub: s.Hub, Held: d.PromotionHeld, Repeatable: d.Repeatable,
+		Meta: d.Meta, Format: d.format, Blob: d.Blob, Log: log, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Hub: s.Hub, Held: d.PromotionHeld, Repeatable: d.Repeatable,
 	}
 	if d.Profile.ProcessPerRequest {
 		delayDeps.LeaseBacklog, delayDeps.Background = true, d.Background
 	}
 	s.Delay = delay.New(delayDeps)
 	s.Consume = consume.New(consume.Deps{
-		Meta: d.Meta, Presigner: d.Presigner, Log: log, Topics: s.Topics, Delay: s.Delay, Hub: s.Hub, Finished: d.Finished, Payloads: payloads,
+		Meta: d.Meta, Format: d.format, Presigner: d.Presigner, Log: log, Topics: s.Topics, Delay: s.Delay, Hub: s.Hub, Finished: d.Finished, Payloads: payloads,
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered, Deduplicated: d.Deduplicated,
 		MaxInlineBytes: d.MaxInlineBytes, MaxCursorBytes: d.MaxCursorBytes, CommitInterval: d.Profile.commitInterval,
 		Dropped: d.Dropped, Locker: d.Locker, RecordCache: d.RecordCache, SaveRoundTrips: d.Profile.SaveRoundTrips,
@@ -286,7 +293,7 @@ func New(d Deps) *System {
 		GroupPositions: s.Readers.Positions, Share: d.Profile.ProcessPerRequest,
 	})
 	s.Produce = produce.New(produce.Deps{
-		Meta: d.Meta, Blob: d.Blob, Presigner: d.Presigner, Log: log, Topics: s.Topics, Hub: s.Hub,
+		Meta: d.Meta, Format: d.format, Blob: d.Blob, Presigner: d.Presigner, Log: log, Topics: s.Topics, Hub: s.Hub,
 		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced, Acknowledged: d.Acknowledged, Disk: d.Disk, Payloads: payloads, Logger: d.Logger,
 		CommitInterval: d.Profile.commitInterval, NoGroupCommit: d.Profile.noGroupCommit, GroupPayload: d.Profile.GroupPayload,
 		SaveWriteUnits: d.Profile.SaveWriteUnits, CacheWrites: d.Profile.CacheWrites, Router: d.Router, Quota: s.Quota,
@@ -304,11 +311,11 @@ func New(d Deps) *System {
 		d.WakeRedrive = d.Wake
 	}
 	s.Redrive = redrive.New(redrive.Deps{
-		Meta: d.Meta, Topics: s.Topics, LogRead: s.LogRead, Backlog: s.Backlog, Transfer: transfers,
+		Meta: d.Meta, Format: d.format, Topics: s.Topics, LogRead: s.LogRead, Backlog: s.Backlog, Transfer: transfers,
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Wake: d.WakeRedrive,
 	})
 	s.Compact = compact.New(compact.Deps{
-		Meta: d.Meta, Blob: d.Blob, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
+		Meta: d.Meta, Format: d.format, Blob: d.Blob, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
 		Log:    segment.New(segment.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: compactCacheBytes}),
 		OnDrop: d.Dropped, NewFileWriter: d.Files, Tuning: d.Compact, SaveCalls: d.Profile.SaveCompactorCalls, Payloads: payloads,
 		Disk: d.Disk, InUse: s.InUse, RemovePurged: s.Delay.RemovePurged, Activity: s.Activity,
@@ -318,11 +325,11 @@ func New(d Deps) *System {
 		Topics: s.Topics,
 	}
 	s.Triggers = trigger.New(trigger.Deps{
-		Meta: d.Meta, Topics: s.Topics, Consume: s.Consume, Waker: waker, IDs: d.IDs, Clock: d.Clock,
+		Meta: d.Meta, Format: d.format, Topics: s.Topics, Consume: s.Consume, Waker: waker, IDs: d.IDs, Clock: d.Clock,
 		Produce: s.Produce, Delay: s.Delay, Backlog: s.Backlog, Groups: groups, Logger: d.Logger, Hooks: d.Triggers,
 	})
 	s.Diagnose = diagnose.New(diagnose.Deps{
-		Meta: d.Meta, Damage: s.Damage, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,
+		Meta: d.Meta, Format: d.format, Damage: s.Damage, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,
 		Rates: s.Consume.Rates, Quota: s.Quota, Readers: s.Readers,
 	})
 	s.Diagnose.DefaultMaxLatency = d.DefaultMaxLatency

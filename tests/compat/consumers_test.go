@@ -42,7 +42,7 @@ func (s *scenario) rosters() {
 	must(s.t, err)
 	// The system's own tracker may still have the previous format level in its cache.
 	tracker := presence.New(presence.Deps{
-		Meta: s.records, IDs: queue.NewIDs(nil), Clock: s.system.Consume.Clock, Logger: slog.New(slog.DiscardHandler),
+		Meta: s.system.Format, IDs: queue.NewIDs(nil), Clock: s.system.Consume.Clock, Logger: slog.New(slog.DiscardHandler),
 	})
 	tracker.NoteEmptyPoll(stored.ID, "holder:3")
 	tracker.Flush(ctx)

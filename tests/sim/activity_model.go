@@ -203,7 +203,9 @@ func (a *activities) noteTimed(c change, work timedWork, kind string) (subject q
 func (a *activities) excuse(subject queue.TopicID, why string) {
 	w := a.w
 	w.count(why)
-	index := activity.New(activity.Deps{Meta: w.rawMeta, IDs: w.ids.ids(), Clock: time.Now, NameOf: func(queue.TopicID) string { return "" }})
+	index := activity.New(activity.Deps{
+		Meta: record.EnforceFormatLevel(w.rawMeta, time.Now), IDs: w.ids.ids(), Clock: time.Now, NameOf: func(queue.TopicID) string { return "" },
+	})
 	if err := index.Touch(w.background(), subject); err != nil {
 		w.violation("errors", "repair the entry of %s: %v", subject, err)
 	}

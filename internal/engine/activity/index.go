@@ -57,8 +57,8 @@ const (
 
 // Deps are the dependencies of an Index.
 type Deps struct {
-	// Meta must be the store that is observed, not the one that meta.Observe returns. If it is nil, the index is never enabled.
-	Meta  meta.Store
+	// Meta is the store that is observed, not the one that meta.Observe returns. If it is nil, the index is never enabled.
+	Meta  *record.FormatGate
 	IDs   *queue.IDs
 	Clock queue.Clock
 	// NameOf is topics.Service.NameOf.
@@ -68,7 +68,6 @@ type Deps struct {
 // Index reads and writes the activity index. It is safe for concurrent use.
 type Index struct {
 	Deps
-	level record.FormatLevelCache
 	// covered says until when this process may write to a subject without reading its entry again.
 	covered lru.Cache[queue.TopicID, coverage]
 	// recording lets one of the concurrent writers to a subject renew its entry.
@@ -85,11 +84,11 @@ func (x *Index) Enabled(ctx context.Context) (bool, error) {
 	if x.Meta == nil {
 		return false, nil
 	}
-	level, err := x.level.Get(ctx, x.Meta, x.Clock())
+	enabled, err := x.Meta.AllowsCached(ctx, record.FormatActivityIndex)
 	if queue.Is(err, queue.KindCorrupt) {
 		return false, nil // package damage reports the record
 	}
-	return level >= record.FormatActivityIndex, err
+	return enabled, err
 }
 
 // Entry is an entry as it was read. The zero value stands for an absent one.

@@ -210,7 +210,7 @@ func (s *Service) storableStackTrace(ctx context.Context, trace string) string {
 	if trace == "" {
 		return ""
 	}
-	if level, err := s.formatLevel.Get(ctx, s.Meta, s.Clock.Millis().Time()); err != nil || level < record.FormatConsumers {
+	if allowed, err := s.Format.AllowsCached(ctx, record.FormatConsumers); err != nil || !allowed {
 		return ""
 	}
 	return trace

@@ -52,8 +52,7 @@ func (s *Service) storeExpired(ctx context.Context, sub *record.Subscription, ca
 	}
 	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
 	defer cancel()
-	level, err := s.formatLevel.Get(ctx, s.Meta, v.Now.Time())
-	if err != nil || level < record.FormatDiagnostics {
+	if allowed, err := s.Format.AllowsCached(ctx, record.FormatDiagnostics); err != nil || !allowed {
 		return
 	}
 	skipped, err := s.summarizeExpired(ctx, sub, v, expired)
@@ -70,7 +69,7 @@ func (s *Service) storeExpired(ctx context.Context, sub *record.Subscription, ca
 		sum.Messages += stored.Messages
 		sum.Last = max(sum.Last, stored.Last)
 		sum.Since = record.EpisodeStart(stored.Since, stored.Last, sum.Last)
-		return sum.StoreIn(a, level)
+		return sum.StoreIn(a, record.FormatDiagnostics)
 	})
 }
 

@@ -53,6 +53,7 @@ type Promoter interface {
 // Deps are the dependencies and settings of a Service. The fields before Logger are required.
 type Deps struct {
 	Meta      meta.Store
+	Format    *record.FormatGate
 	Presigner blob.Presigner
 	Log       *segment.Log
 	Topics    Topics
@@ -162,8 +163,7 @@ type process struct {
 	opens  atomic.Uint64 // see claimRequest.opened
 	cache  *cursorCache
 	// rateLocks lets one claim of a subscription at a time use its rate limit.
-	rateLocks   *keylock.Mutex[string]
-	formatLevel record.FormatLevelCache
+	rateLocks *keylock.Mutex[string]
 	// forwardedWaits maps the tag of each long poll of another server to the channel that ends its wait.
 	forwardedWaits sync.Map
 }

@@ -55,7 +55,7 @@ func (f *fixture) serviceOn(m meta.Store, b blob.Store) *Service {
 	ids := f.stores.IDs
 	maps := catalog.New(catalog.Deps{Meta: m, IDs: ids, Clock: f.stores.Now})
 	return New(Deps{
-		Meta: m, Blob: b, IDs: ids, Clock: f.stores.Now, Hub: notify.NewHub(),
+		Meta: m, Format: record.EnforceFormatLevel(m, f.stores.Now), Blob: b, IDs: ids, Clock: f.stores.Now, Hub: notify.NewHub(),
 		Log:    segment.New(segment.Deps{Meta: m, Blob: b, IDs: ids, Clock: f.stores.Now}),
 		Topics: topics.New(topics.Deps{Catalog: maps, Meta: m, IDs: ids, Clock: f.stores.Now}),
 	})

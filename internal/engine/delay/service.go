@@ -44,6 +44,7 @@ const (
 // Deps are the dependencies of a Service. Those before LeaseBacklog are required.
 type Deps struct {
 	Meta   meta.Store
+	Format *record.FormatGate
 	Blob   blob.Store
 	Log    *segment.Log
 	Topics *topics.Service
@@ -73,7 +74,6 @@ type Service struct {
 	draining sync.Map
 	// contendedUntil says until when every promotion of a topic needs the lease.
 	contendedUntil lru.Cache[queue.TopicID, queue.Millis]
-	formatLevel    record.FormatLevelCache
 
 	mu sync.Mutex // guards wanted
 	// wanted holds, by topic, the total quota that the callers of the next promotion have requested.

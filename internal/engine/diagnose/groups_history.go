@@ -71,11 +71,11 @@ func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code st
 	if err != nil {
 		return false, err
 	}
-	level, err := record.ReadFormatLevel(ctx, s.Meta)
+	allowed, err := s.Format.Allows(ctx, record.FormatAdvisory)
 	if err != nil {
 		return false, err
 	}
-	if level < record.FormatAdvisory {
+	if !allowed {
 		return false, &queue.Error{
 			Op: "dismiss problem", Subject: group, Kind: queue.KindConflict,
 			Message: "dismissing a reader group's problem needs format level 2; see: spillway help format-level",

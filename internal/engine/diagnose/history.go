@@ -76,11 +76,11 @@ func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h 
 	}
 	ctx, cancel := context.WithTimeout(audit.Exempt(ctx), historyTimeout)
 	defer cancel()
-	level, err := s.level.Get(ctx, s.Meta, f.Now.Time())
+	allowed, err := s.Format.AllowsCached(ctx, record.FormatDiagnostics)
 	if err != nil {
 		return
 	}
-	if level < record.FormatDiagnostics {
+	if !allowed {
 		f.NoHistory = true
 		return
 	}
@@ -114,11 +114,11 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 	if err != nil {
 		return false, err
 	}
-	level, err := record.ReadFormatLevel(ctx, s.Meta)
+	allowed, err := s.Format.Allows(ctx, record.FormatDiagnostics)
 	if err != nil {
 		return false, err
 	}
-	if level < record.FormatDiagnostics {
+	if !allowed {
 		return false, &queue.Error{
 			Op: "dismiss problem", Subject: subscription, Kind: queue.KindConflict,
 			Message: "dismissing a problem needs format level 4; see: spillway help format-level",
@@ -134,7 +134,7 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 	}
 	err = s.Topics.UpdateAdvisory(ctx, m, sub, func(stored record.Advisory) (record.Advisory, error) {
 		if code == wire.ProblemCursorAhead {
-			return stored.With(level, record.CursorRepairTag, "")
+			return stored.With(record.FormatDiagnostics, record.CursorRepairTag, "")
 		}
 		h := historyOf(stored)
 		if code == wire.ProblemDropped {

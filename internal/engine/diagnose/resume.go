@@ -22,6 +22,6 @@ func (s *Service) recordsResumes(ctx context.Context, f *Facts) bool {
 	if f.ClaimableSince == 0 || f.Topic.Modified <= max(f.ClaimableSince, f.LastClaim) || f.Now.Sub(f.ClaimableSince) < IdleAfter {
 		return false
 	}
-	level, err := s.level.Get(ctx, s.Meta, f.Now.Time())
-	return err == nil && level >= record.FormatAdvisory
+	allowed, err := s.Format.AllowsCached(ctx, record.FormatAdvisory)
+	return err == nil && allowed
 }

@@ -36,6 +36,7 @@ const inspectTimeout = 3 * time.Second
 // Deps are the dependencies of a Service. All are required.
 type Deps struct {
 	Meta     meta.Store
+	Format   *record.FormatGate
 	Damage   *damage.Tracker
 	Topics   *topics.Service
 	Backlog  *backlog.Service
@@ -51,8 +52,6 @@ type Service struct {
 	Deps
 	// DefaultMaxLatency replaces queue.DefaultMaxLatency, unless it is 0. Set it before the first diagnosis.
 	DefaultMaxLatency time.Duration
-
-	level record.FormatLevelCache
 }
 
 // New returns a Service.

@@ -33,8 +33,7 @@ type Service struct {
 	meta    meta.Store
 	primary primary.ID
 	intact  primary.Set
-	clock   queue.Clock
-	level   record.FormatLevelCache
+	format  *record.FormatGate
 	// durable has, for each segment, an offset below which all messages are known to be replicated.
 	durable lru.Cache[queue.SegmentID, queue.Offset]
 	// waits lets the readers that one commit has woken share one barrier.
@@ -43,9 +42,9 @@ type Service struct {
 
 // New returns a Service for a store that is bound to the given primary. The ID is zero if the store has none. intact has
 // the earlier primaries of which the store is known to have every write, and may be nil.
-func New(store meta.Store, id primary.ID, intact primary.Set, clock queue.Clock) *Service {
+func New(store meta.Store, id primary.ID, intact primary.Set, format *record.FormatGate) *Service {
 	durable := lru.New[queue.SegmentID, queue.Offset](maxCachedSegments)
-	return &Service{meta: store, primary: id, intact: intact, clock: clock, durable: durable, waits: keylock.New[queue.SegmentID]()}
+	return &Service{meta: store, primary: id, intact: intact, format: format, durable: durable, waits: keylock.New[queue.SegmentID]()}
 }
 
 // CanFailOver reports whether the store has a primary that another one can replace, in a failover or a restore.
@@ -62,9 +61,9 @@ func (s *Service) Enabled(ctx context.Context, presented Token) (bool, error) {
 	if !s.CanFailOver() || presented != "" {
 		return s.CanFailOver(), nil
 	}
-	level, err := s.level.Get(ctx, s.meta, s.clock())
+	enabled, err := s.format.AllowsCached(ctx, record.FormatFailover)
 	if queue.Is(err, queue.KindCorrupt) {
 		return false, nil // one damaged record must not stop all appends and reads
 	}
-	return level >= record.FormatFailover, err
+	return enabled, err
 }

@@ -45,6 +45,7 @@ var errNoLease = errors.New("another process drains the outbox")
 // Deps are the services that a Drain uses.
 type Deps struct {
 	Meta    meta.Store
+	Format  *record.FormatGate
 	Topics  *topics.Service
 	Produce *produce.Service
 	Named   *named.Service

@@ -86,7 +86,7 @@ func (d *Drain) readPosition(ctx context.Context, state outboxdb.State) (*positi
 	case err == nil:
 		p.checkpoint, p.unchanged = *stored, meta.At(version)
 	case queue.Is(err, queue.KindNotFound):
-		err = record.CheckFormatLevel(ctx, d.deps.Meta, &initial) // before a batch is numbered in the application's database
+		err = d.deps.Format.Check(ctx, meta.Put{Record: &initial}) // before a batch is numbered in the application's database
 	}
 	if err != nil || p.mismatch() == nil {
 		return p, err

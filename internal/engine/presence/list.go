@@ -60,16 +60,20 @@ func (t *Tracker) read(ctx context.Context, store meta.Store, sub queue.Subscrip
 	const unreadable = "The list of consumers could not be read."
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	level, err := t.level.Get(ctx, store, t.deps.Clock())
+	allowed, err := t.deps.Meta.AllowsCached(ctx, record.FormatConsumers)
 	if err != nil {
 		return nil, unreadable
 	}
-	if level < record.FormatConsumers {
+	if !allowed {
 		return nil, "Listing consumers needs format level 5; see: spillway help format-level"
+	}
+	hasRosters, err := t.hasRosters(ctx)
+	if err != nil {
+		return nil, unreadable
 	}
 	// A concurrent flush moves entries from memory to the rosters, and on to the record. Reading in that order misses none.
 	recent := t.unsaved(sub)
-	if t.hasRosters(level) {
+	if hasRosters {
 		own := t.own.consumersOf(sub)
 		others, err := t.stored.consumersOf(ctx, store, t.deps.Clock, sub)
 		if err != nil {

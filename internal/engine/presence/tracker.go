@@ -5,7 +5,7 @@
 //
 //   - A server writes the consumers of all subscriptions to rosters of its own, in one transaction.
 //   - Each subscription has a record.Consumers, for the consumers that have left the rosters. On AWS, and below
-//     record.FormatFailover, there are no rosters, and processes merge all activity into that record.
+//     record.FormatRosters, there are no rosters, and processes merge all activity into that record.
 //
 // A reader merges both with its own memory. Merging keeps the latest times, so it is idempotent and its order does not matter.
 //
@@ -19,7 +19,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
@@ -49,7 +48,7 @@ const (
 
 // Deps are the dependencies of a Tracker. The fields before Background are required.
 type Deps struct {
-	Meta   meta.Store
+	Meta   *record.FormatGate
 	IDs    *queue.IDs
 	Clock  queue.Clock
 	Logger *slog.Logger
@@ -67,10 +66,7 @@ type Deps struct {
 type Tracker struct {
 	deps     Deps
 	interval time.Duration
-	level    record.FormatLevelCache
-
-	rostersEnabled atomic.Bool
-	stored         rosterCache
+	stored   rosterCache
 
 	flushMu         sync.Mutex // serializes flushRosters, which alone changes the fields below
 	own             rosterWriter
@@ -176,27 +172,22 @@ func (t *Tracker) flush(ctx context.Context, final bool) {
 	}
 }
 
-// hasRosters reports whether the deployment uses rosters at a format level.
-func (t *Tracker) hasRosters(level record.FormatLevel) bool {
-	return !t.deps.SaveCalls && level >= record.FormatFailover
+// hasRosters reports whether the deployment uses rosters.
+func (t *Tracker) hasRosters(ctx context.Context) (bool, error) {
+	if t.deps.SaveCalls {
+		return false, nil
+	}
+	return t.deps.Meta.AllowsCached(ctx, record.FormatRosters)
 }
 
 // writesRosters reports whether this process stores its activity in rosters. It makes no store call while there is no activity.
 func (t *Tracker) writesRosters(ctx context.Context) (bool, error) {
-	if t.rostersEnabled.Load() {
-		return true, nil
-	}
-	if t.deps.SaveCalls || !t.hasUnsaved() {
-		return false, nil
+	if !t.hasUnsaved() {
+		return !t.deps.SaveCalls && t.deps.Meta.Known() >= record.FormatRosters, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	level, err := t.level.Get(ctx, t.deps.Meta, t.deps.Clock())
-	if err != nil || !t.hasRosters(level) {
-		return false, err
-	}
-	t.rostersEnabled.Store(true)
-	return true, nil
+	return t.hasRosters(ctx)
 }
 
 func (t *Tracker) flushRosters(ctx context.Context, final bool) error {
@@ -319,8 +310,8 @@ func (t *Tracker) save(ctx context.Context, sub queue.SubscriptionID, entries []
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	now := t.deps.Clock.Millis()
-	level, err := t.level.Get(ctx, t.deps.Meta, now.Time())
-	if err != nil || level < record.FormatConsumers {
+	allowed, err := t.deps.Meta.AllowsCached(ctx, record.FormatConsumers)
+	if err != nil || !allowed {
 		return err
 	}
 	attempts := 0

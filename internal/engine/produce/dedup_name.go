@@ -156,8 +156,7 @@ func (d *deduplicator) stillNamed(pos int) []record.Named {
 func (d *deduplicator) mayShareNames(ctx context.Context) (bool, error) {
 	for pos, hash := range d.hashes {
 		if d.pending[pos] && hash != "" && (d.plan.hasDelays && d.firstWith[hash] != pos || len(d.stillNamed(pos)) > 0) {
-			level, err := d.formatLevel.Get(ctx, d.Meta, d.Clock())
-			return level >= record.FormatFailover, err
+			return d.Format.AllowsCached(ctx, record.FormatSharedNames)
 		}
 	}
 	return false, nil
@@ -180,10 +179,10 @@ func (r *dedupRound) withSharedName(latest *record.Dedup, positions []int) *reco
 	return &shared
 }
 
-// readLevelForUploads sets plan.level if a delayed entry needs record.TagDedupHash.
+// readLevelForUploads updates the known format level if a delayed entry needs record.TagDedupHash.
 func (w delayedWriter) readLevelForUploads(ctx context.Context) (err error) {
 	if slices.ContainsFunc(w.plan.delayed, func(p part) bool { return w.uploadedDedupHash(p) != "" }) {
-		w.plan.level, err = w.formatLevel.Get(ctx, w.Meta, w.Clock())
+		_, err = w.Format.AllowsCached(ctx, record.FormatAdvisory)
 	}
 	return err
 }

@@ -170,7 +170,7 @@ func (w delayedWriter) newEntries(from, to int) []meta.Op {
 		entry.Shard = record.DelayShard(entry.ID, w.topic.Topic.DelayShards)
 		entry.Ref.Visible = entry.Visible
 		if hash := w.uploadedDedupHash(p); hash != "" {
-			entry.Advisory, _ = entry.Advisory.With(w.plan.level, record.TagDedupHash, hash) // a hash always fits
+			entry.Advisory, _ = entry.Advisory.With(w.Format.Known(), record.TagDedupHash, hash) // a hash always fits
 		}
 		for i, m := range messages {
 			entry.Slots[i], entry.Sizes[i] = m.slot, uint32(min(m.size, math.MaxUint32))

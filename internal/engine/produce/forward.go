@@ -35,7 +35,6 @@ const (
 // forwarder is the state of a Service that forwards requests. It keeps nothing for a topic without a call in progress.
 type forwarder struct {
 	groups keylock.Group[topicVersion, *member]
-	format record.FormatLevelCache
 
 	mu sync.Mutex // guards the fields below
 	// name begins the IDs of this process's producers, which all take their numbers from sequence.
@@ -69,7 +68,7 @@ func chooseOwner(ctx context.Context, a *attempt, p *plan, idem idempotency) own
 	a.Router.Observe(a.topic.Open[0])
 	owner := a.Router.Owner(a.topic.ID())
 	if owner != "" && p.hasDedupIDs {
-		if level, err := a.forwarder.format.Get(ctx, a.Meta, a.Clock()); err != nil || level < record.FormatFailover {
+		if allowed, err := a.Format.AllowsCached(ctx, record.FormatForwardedDedup); err != nil || !allowed {
 			return "" // record.Dedup.RequestID cannot be stored
 		}
 	}

@@ -40,8 +40,6 @@ type plan struct {
 	// results has one entry for each message, in request order.
 	results []messageResult
 
-	// level is the format level, if the delayed entries depend on it.
-	level record.FormatLevel
 	// hasFixedTimes is the result of request.hasFixedTimes.
 	hasFixedTimes bool
 	// hasDelays says that some message has a delay. Rejected messages count, because attempts may differ in what they

@@ -61,8 +61,9 @@ const (
 
 // Deps are the dependencies of a Service. All but Presigner, Produced and Logger are required.
 type Deps struct {
-	Meta meta.Store
-	Blob blob.Store
+	Meta   meta.Store
+	Format *record.FormatGate
+	Blob   blob.Store
 	// Presigner signs upload URLs. Without it, Uploads fails.
 	Presigner blob.Presigner
 	Log       *segment.Log
@@ -114,7 +115,6 @@ type Service struct {
 	forwarder      *forwarder
 	dedupProducers producerPool
 	dedupGroups    keylock.Group[dedupGroupKey, *dedupMember]
-	formatLevel    record.FormatLevelCache
 	warnedAboutTTL sync.Map // of queue.TopicID
 }
 

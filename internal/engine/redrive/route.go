@@ -28,8 +28,8 @@ type routeCache struct {
 	// fails its condition.
 	topics map[queue.TopicID]*topics.Map
 	readAt queue.Millis
-	// formatLevel is 0 until it is needed.
-	formatLevel record.FormatLevel
+	// levelRefused keeps a job from reading a format level that is too low again for every message.
+	levelRefused bool
 }
 
 // mapTTLMillis is how long the deletion of a subscription may go unnoticed. It is the same as for producers.

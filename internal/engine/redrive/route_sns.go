@@ -55,17 +55,13 @@ func (j *job) isRedriveTopic(ctx context.Context, name string) (bool, error) {
 // checkFormatLevel returns a permanentError while older servers may run. They would take a dead letter for a new message,
 // and filter it out or put its envelope into another.
 func (j *job) checkFormatLevel(ctx context.Context) error {
-	if j.routes.formatLevel == 0 {
-		level, err := record.ReadFormatLevel(ctx, j.Meta)
-		if err != nil {
+	if !j.routes.levelRefused {
+		if allowed, err := j.Format.Allows(ctx, record.FormatSNSRedrive); err != nil || allowed {
 			return err
 		}
-		j.routes.formatLevel = level
+		j.routes.levelRefused = true
 	}
-	if j.routes.formatLevel < record.FormatFailover {
-		return &permanentError{queue.CodeConflict, "returning a dead letter to an SNS subscriber needs format level 7; see: spillway help format-level"}
-	}
-	return nil
+	return &permanentError{queue.CodeConflict, "returning a dead letter to an SNS subscriber needs format level 7; see: spillway help format-level"}
 }
 
 func validTopicName(name string) bool { return queue.ValidateTopicName("", name) == nil }

@@ -42,6 +42,7 @@ const DefaultSubscription = "redrive"
 // Deps are the dependencies of a Service. All except Wake are required.
 type Deps struct {
 	Meta     meta.Store
+	Format   *record.FormatGate
 	Topics   *topics.Service
 	LogRead  *logread.Service
 	Backlog  *backlog.Service

@@ -51,7 +51,9 @@ type hostedState struct {
 }
 
 func (s *Service) newHostedDispatchers(e Event, topic *pinnedTopic, life lifetime, lease *lease, tasks *taskRunner) *hostedDispatchers {
-	mayRejoin := func(sub *record.Subscription) bool { return s.subscribers.groupsAllowed.Load() && canShare(sub) }
+	mayRejoin := func(sub *record.Subscription) bool {
+		return s.Format.Known() >= record.FormatCursorGroups && canShare(sub)
+	}
 	return &hostedDispatchers{
 		service: s, event: e, billed: life.billed(), lease: lease, tasks: tasks, byTrigger: make(map[string]*hostedState),
 		host: s.newHost(topic, life, mayRejoin),

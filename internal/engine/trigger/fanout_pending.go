@@ -27,11 +27,8 @@ func (s *Service) defersAppends(ctx context.Context) bool {
 	if !s.Produce.SaveWriteUnits {
 		return false
 	}
-	if s.subscribers.pendingAllowed.Load() {
-		return true
-	}
-	level, err := s.subscribers.formatLevel.Get(ctx, s.Meta, s.Clock())
-	return err == nil && level >= record.FormatPendingAppends // a transaction works at any level
+	allowed, err := s.Format.AllowsCached(ctx, record.FormatPendingAppends)
+	return err == nil && allowed // a transaction works at any level
 }
 
 // deferAppends takes as many appends as possible out of the copies' transaction.

@@ -106,10 +106,6 @@ func (s *subscriberSet) equal(other *subscriberSet) bool {
 
 // subscriberCache keeps the last subscriberSet of each topic, so that a new dispatcher parses no filter policy again.
 type subscriberCache struct {
-	// pendingAllowed is set along with groupsAllowed if the format level suffices. Otherwise formatLevel notices a later raise.
-	groupsAllowed, pendingAllowed atomic.Bool
-	formatLevel                   record.FormatLevelCache
-
 	mu   sync.Mutex // guards sets
 	sets lru.Sized[queue.TopicID, *subscriberSet]
 }
@@ -136,8 +132,8 @@ func (c *subscriberCache) put(set *subscriberSet) {
 
 // subscribersOf returns the subscribers of a Map.
 func (s *Service) subscribersOf(ctx context.Context, m *topics.Map) (*subscriberSet, error) {
-	allowed, err := s.groupsAllowed(ctx)
-	if err != nil {
+	allowed, err := s.Format.Allows(ctx, record.FormatCursorGroups)
+	if err != nil && !queue.Is(err, queue.KindCorrupt) { // a damaged level must not stop deliveries
 		return nil, err
 	}
 	previous := s.subscribers.get(m.ID())
@@ -185,18 +181,4 @@ func (s *Service) sharedTargetOf(t *record.Trigger, previous *subscriber) *share
 	filter, _ := target.(Filter)
 	planner, _ := target.(Planner)
 	return &sharedTarget{filter: filter, planner: planner}
-}
-
-// groupsAllowed reports whether every program that may use the store understands cursor groups.
-func (s *Service) groupsAllowed(ctx context.Context) (bool, error) {
-	if s.subscribers.groupsAllowed.Load() {
-		return true, nil
-	}
-	level, err := record.ReadFormatLevel(ctx, s.Meta)
-	if err != nil && !queue.Is(err, queue.KindCorrupt) {
-		return false, err
-	}
-	s.subscribers.pendingAllowed.Store(level >= record.FormatPendingAppends)
-	s.subscribers.groupsAllowed.Store(level >= record.FormatFailover)
-	return level >= record.FormatFailover, nil
 }

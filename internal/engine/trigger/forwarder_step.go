@@ -181,7 +181,7 @@ func (f *Forwarder) countUndelivered(ctx context.Context, s *step) ([]meta.Op, e
 		}
 	}
 	if s.undelivered.Duplicates > 0 {
-		level, err := record.ReadFormatLevel(ctx, f.service.Meta)
+		level, err := f.service.Format.Level(ctx, record.FormatAdvisory)
 		if err != nil {
 			return nil, err
 		}

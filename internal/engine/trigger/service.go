@@ -21,6 +21,7 @@ import (
 // Deps are the dependencies of a Service. All but Hooks are required.
 type Deps struct {
 	Meta    meta.Store
+	Format  *record.FormatGate
 	Groups  *cursorgroup.Store
 	Topics  *topics.Service
 	Consume *consume.Service

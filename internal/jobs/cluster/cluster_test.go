@@ -261,7 +261,8 @@ func TestClusterRecoversFromEachFailedStoreCall(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		withCluster(t, 0, 2, func(t *testing.T, f *fixture) {
 			for range 2 {
-				f.add(func(d *cluster.Deps) { d.Meta, _ = f.Faulty(plan) })
+				records, _ := f.Faulty(plan)
+				f.add(func(d *cluster.Deps) { d.Meta = record.EnforceFormatLevel(records, f.Now) })
 			}
 			f.run(2)
 			plan.Heal()

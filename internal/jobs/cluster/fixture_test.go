@@ -102,7 +102,8 @@ func withCluster(t *testing.T, servers, topics int, test func(*testing.T, *fixtu
 func (f *fixture) add(change func(*cluster.Deps)) *server {
 	s := &server{load: 40}
 	d := cluster.Deps{
-		Meta: serverStore{f.Meta, s}, IDs: f.IDs, Clock: f.Now, Transport: f, Address: f.IDs.ID(), Logger: slog.New(slog.NewTextHandler(s, nil)),
+		Meta: record.EnforceFormatLevel(serverStore{f.Meta, s}, f.Now), IDs: f.IDs, Clock: f.Now, Transport: f,
+		Address: f.IDs.ID(), Logger: slog.New(slog.NewTextHandler(s, nil)),
 		CPU: func() float64 { return float64(s.cpuPercent.Load()) / 100 }, MaxWaiting: 100,
 	}
 	if f.rollCalls {

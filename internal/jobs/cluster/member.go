@@ -51,7 +51,7 @@ type Transport interface {
 
 // Deps are the dependencies and settings of a Member.
 type Deps struct {
-	Meta      meta.Store
+	Meta      *record.FormatGate
 	IDs       *queue.IDs
 	Clock     queue.Clock
 	Logger    *slog.Logger
@@ -94,8 +94,8 @@ type Member struct {
 
 	// turn is a lock that is held across store calls. It guards the next three fields, and is taken before mu.
 	turn chan struct{}
-	// level is 0 until it has been read.
-	level record.FormatLevel
+	// loggedLowLevel means that the operator has been told that the format level does not allow ownership.
+	loggedLowLevel bool
 	// lastSync is when the last exchange with the store began.
 	lastSync time.Time
 	// written is the last heartbeat that succeeded.

@@ -79,7 +79,7 @@ func (m *Member) syncDue(now time.Time) bool {
 	interval := HeartbeatInterval
 	switch {
 	case m.deps.Disabled:
-	case m.level >= record.FormatOwnership && !elapsed(m.started.Time(), now, startupPeriod):
+	case m.deps.Meta.Known() >= record.FormatOwnership && !elapsed(m.started.Time(), now, startupPeriod):
 		interval = TickInterval
 	case m.loads.busy || len(m.plan.Topics) > 0:
 		interval = busyInterval
@@ -89,7 +89,7 @@ func (m *Member) syncDue(now time.Time) bool {
 
 // sync reads the registry, writes a heartbeat if one is due, and removes expired registrations.
 func (m *Member) sync(ctx context.Context) error {
-	if err := m.readLevel(ctx); err != nil || m.level < record.FormatOwnership {
+	if allowed, err := m.checkLevel(ctx); err != nil || !allowed {
 		return err
 	}
 	readStart := m.deps.Clock()
@@ -119,7 +119,7 @@ func (m *Member) sync(ctx context.Context) error {
 }
 
 func (m *Member) heartbeatDue() bool {
-	return m.level >= record.FormatOwnership && (m.heartbeatWanted.Load() || m.leading() != m.written.Leader ||
+	return m.deps.Meta.Known() >= record.FormatOwnership && (m.heartbeatWanted.Load() || m.leading() != m.written.Leader ||
 		elapsed(m.written.Heartbeat.Time(), m.deps.Clock(), HeartbeatInterval))
 }
 
@@ -161,7 +161,7 @@ func (m *Member) unregister(ctx context.Context) error {
 		return err
 	}
 	defer m.unlock()
-	if m.level < record.FormatOwnership {
+	if m.deps.Meta.Known() < record.FormatOwnership {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
@@ -226,21 +226,15 @@ func sameProtocol(s *record.Server) bool {
 	return supported > record.FormatRateLimits
 }
 
-// readLevel reads the format level until it allows ownership.
-func (m *Member) readLevel(ctx context.Context) error {
-	if m.level >= record.FormatOwnership {
-		return nil
-	}
-	level, err := record.ReadFormatLevel(ctx, m.deps.Meta)
-	if err != nil {
-		return err
-	}
-	if level < record.FormatOwnership && m.level == 0 && !m.deps.Disabled {
+// checkLevel reports whether the format level allows ownership. It logs once that it does not.
+func (m *Member) checkLevel(ctx context.Context) (bool, error) {
+	level, err := m.deps.Meta.Level(ctx, record.FormatOwnership)
+	if err == nil && level < record.FormatOwnership && !m.loggedLowLevel && !m.deps.Disabled {
 		m.deps.Logger.Info(fmt.Sprintf("topic ownership and the list of servers are off at format level %d; "+
 			"when all servers are upgraded, run spillway format-level --raise %d", level, record.FormatOwnership))
+		m.loggedLowLevel = true
 	}
-	m.level = level
-	return nil
+	return level >= record.FormatOwnership, err
 }
 
 // createSecret stores a new secret, or returns the one that another server has just stored.

@@ -90,8 +90,9 @@ const (
 
 // Deps are the dependencies of a Service. Meta, Blob, Log, Lease, IDs, Clock and Logger are required.
 type Deps struct {
-	Meta meta.Store
-	Blob blob.Store
+	Meta   meta.Store
+	Format *record.FormatGate
+	Blob   blob.Store
 	// Activity defaults to an index that is never enabled.
 	Activity *activity.Index
 	// Log reads the batches to merge. Each is read only once, so Log should have its own cache that keeps nothing.

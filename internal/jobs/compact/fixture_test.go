@@ -99,7 +99,7 @@ func (f *fixture) tunedCompactor(m meta.Store, b blob.Store, tuning compact.Tuni
 		Logger:        slog.New(slog.DiscardHandler),
 		Log:           segment.New(segment.Deps{Meta: m, Blob: b, IDs: f.IDs, Clock: f.Now, CacheBytes: 1 << 20}),
 		NewFileWriter: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
-		Tuning:        tuning, SaveCalls: f.paidRequests, Activity: f.Activity,
+		Tuning:        tuning, SaveCalls: f.paidRequests, Activity: f.Activity, Format: record.EnforceFormatLevel(m, f.Now),
 	})
 }
 

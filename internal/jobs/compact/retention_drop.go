@@ -261,10 +261,10 @@ func (rp *retentionPass) consumedOffset(ctx context.Context, sc *segmentCut) (qu
 }
 
 // canDetectSeeks reports whether a drop fails if a subscription has moved back since the pass read it. Every drop checks the
-// topic's version, which such a move changes. Programs from before record.FormatFailover change only the subscription, so
+// topic's version, which such a move changes. Programs from before record.FormatSeekChangesTopic change only the subscription, so
 // while they may run, all subscriptions must fit into the transaction.
 func (rp *retentionPass) canDetectSeeks() bool {
-	return len(rp.subs) <= queue.MaxRetentionSubscriptions || rp.formatLevel >= record.FormatFailover
+	return len(rp.subs) <= queue.MaxRetentionSubscriptions || rp.seekChangesTopic
 }
 
 // countUnread counts the unfinished messages that each subscription loses, by subscription name.

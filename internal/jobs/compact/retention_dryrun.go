@@ -36,7 +36,7 @@ func (s *Service) DryRunRetention(ctx context.Context, topic *record.Topic, limi
 	rp.topic = new(*topic)
 	rp.topic.Config.Retention = limits
 	if !rp.canDetectSeeks() { // load reads the level only if the current limits need it
-		if rp.formatLevel, err = record.ReadFormatLevel(ctx, rp.Meta); err != nil {
+		if rp.seekChangesTopic, err = rp.Format.Allows(ctx, record.FormatSeekChangesTopic); err != nil {
 			return Loss{}, err
 		}
 	}

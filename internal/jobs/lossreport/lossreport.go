@@ -35,7 +35,7 @@ const (
 
 // Stores are the stores on the current primary.
 type Stores struct {
-	Meta meta.Store
+	Meta *record.FormatGate
 	Blob blob.Store
 }
 
@@ -159,19 +159,19 @@ func (r *Reporter) add(former primary.ID, lost []record.LostRange) {
 }
 
 // save stores the reports that are not in saved, and adds them to it. Below record.FormatFailover they stay in memory.
-func (r *Reporter) save(ctx context.Context, store meta.Store, saved map[string]bool) error {
+func (r *Reporter) save(ctx context.Context, store *record.FormatGate, saved map[string]bool) error {
 	r.mu.Lock()
 	unsaved := slices.DeleteFunc(slices.Clone(r.found), func(report *record.LossReport) bool { return saved[report.ID] })
 	r.mu.Unlock()
 	if len(unsaved) == 0 {
 		return nil
 	}
-	level, err := record.ReadFormatLevel(ctx, store)
+	storable, err := store.Allows(ctx, record.FormatFailover)
 	if err != nil {
 		return err
 	}
 	for _, report := range unsaved {
-		if level >= record.FormatFailover {
+		if storable {
 			if _, err := store.Apply(ctx, meta.Put{Record: report, If: meta.Any(), Version: meta.NewVersion(r.ids)}); err != nil {
 				return err
 			}

@@ -95,7 +95,7 @@ func (d *deployment) send(server int, topic string, messages ...produce.Message)
 func (d *deployment) check(records meta.Store) {
 	for _, s := range d.servers {
 		ctx, cancel := context.WithTimeout(d.t.Context(), 5*time.Second)
-		s.reporter.Run(ctx, s.journal, lossreport.Stores{Meta: records, Blob: d.objects})
+		s.reporter.Run(ctx, s.journal, lossreport.Stores{Meta: record.EnforceFormatLevel(records, time.Now), Blob: d.objects})
 		cancel()
 	}
 }

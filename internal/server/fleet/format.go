@@ -31,9 +31,9 @@ func RaiseFormatLevel(ctx context.Context, storage Storage, level record.FormatL
 }
 
 // lockOutOlderPrograms raises the version of a PostgreSQL schema if the level calls for it. Programs from before
-// record.FormatFailover do not check the level when they start, but they do check that version.
+// record.FormatCheckedAtStart do not check the level when they start, but they do check that version.
 func (s *Stores) lockOutOlderPrograms(ctx context.Context, level record.FormatLevel) error {
-	if s.DB == nil || level < record.FormatFailover {
+	if s.DB == nil || level < record.FormatCheckedAtStart {
 		return nil
 	}
 	return s.DB.RaiseSchemaVersion(ctx)

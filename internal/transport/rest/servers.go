@@ -33,8 +33,7 @@ func (s *server) listServers(c *requestContext) error {
 			return err
 		}
 	case s.IAM:
-		records, _, _, _ := s.sys.Shared()
-		level, err := record.ReadFormatLevel(c.Context(), records)
+		level, err := s.sys.Format.ReadLevel(c.Context())
 		if err != nil {
 			return err
 		}

@@ -114,7 +114,7 @@ func (f *Fixture) newLog(records meta.Store, objects blob.Store) *segment.Log {
 // DepsOn returns the default dependencies of a new process on the given stores.
 func (f *Fixture) DepsOn(records meta.Store, objects blob.Store) consume.Deps {
 	return consume.Deps{
-		Meta: records, Log: f.newLog(records, objects), Presigner: teststore.Presigner{},
+		Meta: records, Format: record.EnforceFormatLevel(records, f.Now), Log: f.newLog(records, objects), Presigner: teststore.Presigner{},
 		Topics: f.Registry, Delay: f.Delay, Hub: f.Hub, IDs: f.IDs, Clock: f.Now,
 	}
 }
@@ -527,7 +527,7 @@ func (f *Fixture) AddRef(seg *record.Segment, ref record.Ref) {
 func (f *Fixture) LogRead() *logread.Service {
 	s := f.Service
 	return logread.New(logread.Deps{
-		History: history.New(s.Meta, primary.ID{}, nil, s.Clock),
+		History: history.New(s.Meta, primary.ID{}, nil, s.Format),
 		Log:     s.Log, Topics: s.Topics, Views: s.Views, Cursors: s.Cursors, Hub: s.Hub, Clock: s.Clock, Logger: s.Logger,
 	})
 }

@@ -80,11 +80,12 @@ func Start(t testing.TB, o Options) *Cluster {
 		if o.CPU != nil {
 			cpu = func() float64 { return o.CPU(i) }
 		}
+		records := record.EnforceFormatLevel(d.Meta, time.Now)
 		member := cluster.New(cluster.Deps{
-			Meta: d.Meta, IDs: queue.NewIDs(nil), Clock: time.Now, Logger: slog.New(slog.DiscardHandler), Transport: link{c, i},
+			Meta: records, IDs: queue.NewIDs(nil), Clock: time.Now, Logger: slog.New(slog.DiscardHandler), Transport: link{c, i},
 			Address: address, CommitInterval: o.CommitInterval, Disabled: o.NoOwnership, CPU: cpu, Bucket: true,
 		})
-		d.Clock = time.Now
+		d.Meta, d.Clock = records, time.Now
 		d.Router = member
 		d.Background = c.running.Go
 		d.Profile = d.Profile.WithCommitInterval(o.CommitInterval)

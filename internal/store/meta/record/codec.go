@@ -268,10 +268,10 @@ var kinds = [...]kindSpec{
 	meta.KindSigningKey:       {newRecord[SigningKey], FormatBase},
 	meta.KindOutboxCheckpoint: {newRecord[OutboxCheckpoint], FormatRateLimits},
 	meta.KindLossReport:       {newRecord[LossReport], FormatFailover},
-	meta.KindRoster:           {newRecord[Roster], FormatFailover},
-	meta.KindRosterTimes:      {newRecord[RosterTimes], FormatFailover},
-	meta.KindGroupPosition:    {newRecord[GroupPosition], FormatFailover},
-	meta.KindGroupMembers:     {newRecord[GroupMembers], FormatFailover},
+	meta.KindRoster:           {newRecord[Roster], FormatRosters},
+	meta.KindRosterTimes:      {newRecord[RosterTimes], FormatRosters},
+	meta.KindGroupPosition:    {newRecord[GroupPosition], FormatCursorGroups},
+	meta.KindGroupMembers:     {newRecord[GroupMembers], FormatCursorGroups},
 	meta.KindActivity:         {newRecord[Activity], FormatActivityIndex},
 }
 

@@ -10,8 +10,8 @@ import (
 )
 
 // FormatLevel says which stored formats every program of a deployment can read, and therefore which ones may be written.
-// Each kind of record declares its level in the table kinds, and each later field in a formatTag. EnforceFormatLevel checks
-// them. A feature reads the level itself only to work without its record (docs/internals/decisions/0067).
+// Each kind of record declares its level in the table kinds, and each later field in a formatTag. A FormatGate checks
+// them. A feature asks the gate for the level only to work without its record (docs/internals/decisions/0067).
 type FormatLevel int
 
 // The format levels. Each one includes those below it. The numbers are stored.
@@ -28,15 +28,36 @@ const (
 	FormatConsumers FormatLevel = 5
 	// FormatRateLimits also allows rate limits, and the checkpoints of outboxes.
 	FormatRateLimits FormatLevel = 6
-	// FormatFailover also allows every record and field that commit 7b4953eb cannot read.
+	// FormatFailover also allows loss reports, and the primaries in heads and in readers' tokens.
 	FormatFailover FormatLevel = 7
 	// FormatPendingAppends also allows the pending appends of cursor groups.
 	FormatPendingAppends FormatLevel = 8
-	// FormatActivityIndex is the same level. It also allows the activity index, which every writer then maintains.
-	FormatActivityIndex = FormatPendingAppends
 
 	// FormatLatest is the highest level that this program can read.
 	FormatLatest = FormatPendingAppends
+)
+
+// The other features of levels 7 and 8.
+const (
+	// FormatRosters allows the rosters of consumers.
+	FormatRosters FormatLevel = 7
+	// FormatCursorGroups allows the subscribers of a fan-out to share a cursor.
+	FormatCursorGroups FormatLevel = 7
+	// FormatSharedNames allows Dedup.Waiting, with which a name stands for several delayed messages.
+	FormatSharedNames FormatLevel = 7
+	// FormatForwardedDedup allows Dedup.RequestID, which a request with dedup IDs needs to be forwarded to an owner.
+	FormatForwardedDedup FormatLevel = 7
+	// FormatBacklogLimits allows the backlog limit of a topic.
+	FormatBacklogLimits FormatLevel = 7
+	// FormatSNSRedrive allows a dead letter to return to its SNS subscriber.
+	FormatSNSRedrive FormatLevel = 7
+	// FormatSeekChangesTopic means that every program changes the topic's version when it moves a subscription back.
+	FormatSeekChangesTopic FormatLevel = 7
+	// FormatCheckedAtStart means that every program refuses to start on data with a level that it does not support.
+	FormatCheckedAtStart FormatLevel = 7
+
+	// FormatActivityIndex allows the activity index, which every writer then maintains.
+	FormatActivityIndex FormatLevel = 8
 )
 
 // RaiseAdvice tells an operator how to reach the level.
@@ -78,8 +99,8 @@ func (f *Format) Key() meta.Key { return FormatKey() }
 // Kind implements meta.Record.
 func (f *Format) Kind() meta.Kind { return meta.KindFormat }
 
-// ReadFormatLevel returns the format level of a store, with one read. Callers may cache the result: an outdated level
-// only delays the use of a format.
+// ReadFormatLevel returns the format level of a store, with one read. It is for tools, and for the start of a server.
+// Services ask their FormatGate.
 func ReadFormatLevel(ctx context.Context, s meta.Store) (FormatLevel, error) {
 	stored, _, err := meta.Fetch[*Format](ctx, s, FormatKey())
 	if queue.Is(err, queue.KindNotFound) {

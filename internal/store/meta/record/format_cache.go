@@ -8,9 +8,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
-// formatLevelMaxAge is how long a process may take to notice that the format level was raised.
-const formatLevelMaxAge = 20 * time.Second
-
 // FormatLevelCache remembers the format level of one store. The zero value is ready for concurrent use.
 type FormatLevelCache struct {
 	mu     sync.Mutex // guards the fields below

@@ -2,74 +2,124 @@ package record
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// EnforceFormatLevel returns a store that refuses, with KindInvalid, every write that needs a higher format level than s has.
+// formatLevelMaxAge is how long AllowsCached may take to notice that the format level was raised.
+const formatLevelMaxAge = 20 * time.Second
+
+// FormatGate is a store that refuses, with KindInvalid, every write that needs a higher format level than the data has. It
+// is also the only source of the level for the services of a process. It is safe for concurrent use.
 //
-// The store reads the level only for a write that needs more than the highest level that it has seen, which includes the
-// results of its callers' ReadFormatLevel. So a raise takes effect at once, and an allowed write costs no more store calls
-// after the first. If s has no level yet, initLevel, unless nil, gets the chance to give it one.
+// The gate remembers the highest level that it has read, and makes no store call for what that level allows. A failover can
+// lose a raise, so a gate must not outlive the primary of its store.
 //
 // While the level's record is damaged, a write that would begin to use a format fails with KindCorrupt.
-func EnforceFormatLevel(s meta.Store, initLevel func(context.Context) error) meta.Store {
-	return &formatGate{Store: s, initLevel: initLevel}
-}
-
-// CheckFormatLevel returns the error with which EnforceFormatLevel would refuse r. It is for work that has other effects
-// before it writes r.
-func CheckFormatLevel(ctx context.Context, s meta.Store, r meta.Record) error {
-	return (&formatGate{Store: s}).check(ctx, meta.Put{Record: r})
-}
-
-type formatGate struct {
+type FormatGate struct {
 	meta.Store
-	initLevel func(context.Context) error
-	rules     formatRules
-	// seen is the level that was last read, or 0.
-	seen atomic.Int64
+	// InitLevel, unless nil, may give a level to a store that has none, before a write is refused. OnDamaged, unless nil, is
+	// called when the level's record cannot be decoded. Both must be set before the gate is used.
+	InitLevel func(context.Context) error
+	OnDamaged func(context.Context, *meta.Damaged)
+
+	clock queue.Clock
+	rules formatRules
+
+	mu sync.Mutex // guards readAt, and the writes of highest
+	// readAt is when the latest successful read began.
+	readAt time.Time
+	// highest is 0 until the level has been read.
+	highest atomic.Int64
+}
+
+// EnforceFormatLevel returns a gate that wraps s.
+func EnforceFormatLevel(s meta.Store, clock queue.Clock) *FormatGate {
+	return &FormatGate{Store: s, clock: clock}
+}
+
+// Allows reports whether the data has at least the level need. It notices a raise at once, so it makes one read for every
+// call while the level is too low.
+func (g *FormatGate) Allows(ctx context.Context, need FormatLevel) (bool, error) {
+	level, err := g.Level(ctx, need)
+	return level >= need, err
+}
+
+// AllowsCached is like Allows, but may return false for formatLevelMaxAge after a raise. It is for frequent requests that
+// also work without the format.
+func (g *FormatGate) AllowsCached(ctx context.Context, need FormatLevel) (bool, error) {
+	if g.Known() >= need {
+		return true, nil
+	}
+	g.mu.Lock()
+	readAt := g.readAt
+	g.mu.Unlock()
+	if !readAt.IsZero() && g.clock().Sub(readAt) < formatLevelMaxAge {
+		return g.Known() >= need, nil // a concurrent read may have set readAt since the first check
+	}
+	return g.Allows(ctx, need)
+}
+
+// Level is like Allows, but returns the level. A result that is at least need may be lower than the stored level.
+func (g *FormatGate) Level(ctx context.Context, need FormatLevel) (FormatLevel, error) {
+	if g.Known() < need {
+		if _, err := g.ReadLevel(ctx); err != nil {
+			return 0, err
+		}
+	}
+	return g.Known(), nil
+}
+
+// Known returns the highest level that the gate has read, or FormatBase. It makes no store call.
+func (g *FormatGate) Known() FormatLevel { return max(FormatLevel(g.highest.Load()), FormatBase) }
+
+// ReadLevel always reads the stored level, for a report to an operator. After a repair has deleted the level's record, the
+// result is lower than Known.
+func (g *FormatGate) ReadLevel(ctx context.Context) (FormatLevel, error) {
+	began := g.clock()
+	level, err := ReadFormatLevel(ctx, g.Store)
+	if err != nil {
+		if damaged, ok := meta.AsDamaged(err); ok && g.OnDamaged != nil {
+			g.OnDamaged(ctx, damaged)
+		}
+		return 0, err
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.readAt = began
+	g.highest.Store(int64(max(g.Known(), level)))
+	return level, nil
 }
 
 // Apply implements meta.Store.
-func (g *formatGate) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	if err := g.check(ctx, op); err != nil {
+func (g *FormatGate) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+	if err := g.Check(ctx, op); err != nil {
 		return meta.Result{}, err
 	}
 	return g.Store.Apply(ctx, op)
 }
 
 // Transact implements meta.Store.
-func (g *formatGate) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+func (g *FormatGate) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
 	for _, op := range ops {
-		if err := g.check(ctx, op); err != nil {
+		if err := g.Check(ctx, op); err != nil {
 			return nil, err
 		}
 	}
 	return g.Store.Transact(ctx, ops)
 }
 
-// Get implements meta.Store.
-func (g *formatGate) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
-	item, err := g.Store.Get(ctx, key)
-	if format, ok := item.Record.(*Format); ok && err == nil {
-		g.seen.Store(int64(format.Level))
-	}
-	return item, err
-}
-
-func (g *formatGate) check(ctx context.Context, op meta.Op) error {
-	seen := max(FormatLevel(g.seen.Load()), FormatBase)
-	if seen >= FormatLatest {
+// Check returns the error with which the gate would refuse op. Work that has other effects before it writes calls it first.
+func (g *FormatGate) Check(ctx context.Context, op meta.Op) error {
+	if g.Known() >= FormatLatest {
 		return nil
 	}
 	need := g.rules.requirementOf(op)
-	if need.level <= seen {
-		return nil
-	}
-	level, err := g.readLevel(ctx)
+	level, err := g.levelForWrite(ctx, need.level)
 	switch {
 	case queue.Is(err, queue.KindCorrupt):
 		return g.checkInUse(ctx, op, need.level, err)
@@ -83,9 +133,21 @@ func (g *formatGate) check(ctx context.Context, op meta.Op) error {
 	return refusal
 }
 
+// levelForWrite is like Level, but lets InitLevel set the level of a new store.
+func (g *FormatGate) levelForWrite(ctx context.Context, need FormatLevel) (FormatLevel, error) {
+	level, err := g.Level(ctx, need)
+	if err != nil || level >= need || level > FormatBase || g.InitLevel == nil {
+		return level, err
+	}
+	if err := g.InitLevel(ctx); err != nil {
+		return 0, err
+	}
+	return g.Level(ctx, need)
+}
+
 // checkInUse returns damage, the error of the level's record, unless other records show that the store has reached the level.
 // So the features in use keep working, and older programs still find nothing that they cannot read.
-func (g *formatGate) checkInUse(ctx context.Context, op meta.Op, level FormatLevel, damage error) error {
+func (g *FormatGate) checkInUse(ctx context.Context, op meta.Op, level FormatLevel, damage error) error {
 	put, ok := op.(meta.Put)
 	if !ok {
 		return damage
@@ -93,7 +155,7 @@ func (g *formatGate) checkInUse(ctx context.Context, op meta.Op, level FormatLev
 	if put.Record.Kind() == meta.KindRateBuckets && level == FormatRateLimits {
 		return nil // claims create these records, and only under a rate limit that is stored already
 	}
-	stored, err := g.Store.Get(ctx, put.Record.Key())
+	stored, err := g.Get(ctx, put.Record.Key())
 	if err != nil && !queue.Is(err, queue.KindNotFound) {
 		return err
 	}
@@ -101,15 +163,4 @@ func (g *formatGate) checkInUse(ctx context.Context, op meta.Op, level FormatLev
 		return damage
 	}
 	return nil
-}
-
-func (g *formatGate) readLevel(ctx context.Context) (FormatLevel, error) {
-	level, err := ReadFormatLevel(ctx, g)
-	if err != nil || level > FormatBase || g.initLevel == nil {
-		return level, err
-	}
-	if err := g.initLevel(ctx); err != nil {
-		return 0, err
-	}
-	return ReadFormatLevel(ctx, g)
 }

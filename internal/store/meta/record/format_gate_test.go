@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -82,7 +83,7 @@ func TestWriteNeedsItsFormatLevel(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			store := &levelStore{level: c.level - 1}
-			gate := record.EnforceFormatLevel(store, nil)
+			gate := record.EnforceFormatLevel(store, time.Now)
 			write := func() []error {
 				_, applied := gate.Apply(t.Context(), c.op)
 				_, transacted := gate.Transact(t.Context(), []meta.Op{meta.Check{}, c.op})
@@ -111,7 +112,7 @@ func TestBaseLevelWritesCostNothing(t *testing.T) {
 		meta.Put{Record: &record.SigningKey{}},
 	} {
 		store := &levelStore{level: record.FormatBase}
-		gate := record.EnforceFormatLevel(store, nil)
+		gate := record.EnforceFormatLevel(store, time.Now)
 		if n := testing.AllocsPerRun(99, func() { _, _ = gate.Apply(t.Context(), op) }); n != 0 {
 			t.Errorf("%s: %v allocations", op.Name(), n)
 		}
@@ -119,18 +120,78 @@ func TestBaseLevelWritesCostNothing(t *testing.T) {
 	}
 }
 
-func TestGateUsesTheLevelThatItsCallerRead(t *testing.T) {
-	store := &levelStore{level: record.FormatConsumers}
-	gate := record.EnforceFormatLevel(store, nil)
-	_, _ = record.ReadFormatLevel(t.Context(), gate)
+func wantAllowed(t *testing.T, allows func(context.Context, record.FormatLevel) (bool, error), need record.FormatLevel, want bool) {
+	t.Helper()
+	if got, err := allows(t.Context(), need); got != want || err != nil {
+		t.Errorf("level %d is allowed: %v, %v; want %v", need, got, err, want)
+	}
+}
+
+func TestOneReadServesWritesAndFeatures(t *testing.T) {
+	store, now := &levelStore{level: record.FormatConsumers}, time.Unix(1, 0)
+	gate := record.EnforceFormatLevel(store, func() time.Time { return now })
+	wantAllowed(t, gate.AllowsCached, record.FormatAdvisory, true)
+	now = now.Add(time.Hour)
+	wantAllowed(t, gate.AllowsCached, record.FormatConsumers, true)
+	wantAllowed(t, gate.Allows, record.FormatConsumers, true)
 	_, _ = gate.Apply(t.Context(), meta.Put{Record: &record.Consumers{}})
 	store.wantCalls(t, 1, 1)
+}
+
+func TestWhenARaiseBecomesVisible(t *testing.T) {
+	store, now := &levelStore{level: record.FormatBase}, time.Unix(1, 0)
+	gate := record.EnforceFormatLevel(store, func() time.Time { return now })
+	wantAllowed(t, gate.AllowsCached, record.FormatAdvisory, false)
+	store.level = record.FormatAdvisory
+	now = now.Add(19 * time.Second)
+	wantAllowed(t, gate.AllowsCached, record.FormatAdvisory, false)
+	store.wantCalls(t, 1, 0)
+	now = now.Add(time.Second)
+	wantAllowed(t, gate.AllowsCached, record.FormatAdvisory, true)
+
+	store.level = record.FormatOwnership
+	wantAllowed(t, gate.AllowsCached, record.FormatOwnership, false)
+	wantAllowed(t, gate.Allows, record.FormatOwnership, true)
+	wantAllowed(t, gate.AllowsCached, record.FormatOwnership, true)
+	store.wantCalls(t, 3, 0)
+}
+
+func TestFailedReadOfTheLevelIsNotCached(t *testing.T) {
+	store := &levelStore{level: record.FormatLatest, readErr: &queue.Error{Kind: queue.KindUnavailable}}
+	gate := record.EnforceFormatLevel(store, time.Now)
+	if allowed, err := gate.AllowsCached(t.Context(), record.FormatAdvisory); allowed || !queue.Is(err, queue.KindUnavailable) {
+		t.Errorf("got %v, %v", allowed, err)
+	}
+	store.readErr = nil
+	wantAllowed(t, gate.AllowsCached, record.FormatAdvisory, true)
+}
+
+func TestDeletedLevelIsReportedButStopsNoFeature(t *testing.T) {
+	store := &levelStore{level: record.FormatConsumers}
+	gate := record.EnforceFormatLevel(store, time.Now)
+	wantAllowed(t, gate.Allows, record.FormatConsumers, true)
+	store.readErr = &queue.Error{Kind: queue.KindNotFound}
+	if level, err := gate.ReadLevel(t.Context()); level != record.FormatBase || err != nil {
+		t.Errorf("the stored level is %d, %v", level, err)
+	}
+	wantAllowed(t, gate.Allows, record.FormatConsumers, true)
+}
+
+func TestOnlyAWriteThatNeedsALevelInitializesIt(t *testing.T) {
+	store := &levelStore{level: record.FormatBase}
+	gate := record.EnforceFormatLevel(store, time.Now)
+	gate.InitLevel = func(context.Context) error { store.level = record.FormatLatest; return nil }
+	_, _ = gate.Apply(t.Context(), record.Append{})
+	wantAllowed(t, gate.AllowsCached, record.FormatConsumers, false)
+	_, _ = gate.Apply(t.Context(), meta.Put{Record: &record.Consumers{}})
+	wantAllowed(t, gate.AllowsCached, record.FormatConsumers, true)
+	store.wantCalls(t, 3, 2)
 }
 
 func TestGateWithAnUnreadableLevel(t *testing.T) {
 	for kind, writes := range map[queue.Kind]int{queue.KindUnavailable: 0, queue.KindCorrupt: 1} {
 		store := &levelStore{readErr: &queue.Error{Kind: kind}}
-		_, err := record.EnforceFormatLevel(store, nil).Apply(t.Context(), meta.Put{Record: &record.RateBuckets{}})
+		_, err := record.EnforceFormatLevel(store, time.Now).Apply(t.Context(), meta.Put{Record: &record.RateBuckets{}})
 		if queue.Is(err, kind) != (writes == 0) {
 			t.Errorf("%v: got %v", kind, err)
 		}
@@ -156,7 +217,7 @@ func TestDamagedLevelAllowsOnlyFormatsInUse(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			store := &levelStore{readErr: &queue.Error{Kind: queue.KindCorrupt}, other: c.stored}
-			_, err := record.EnforceFormatLevel(store, nil).Apply(t.Context(), c.op)
+			_, err := record.EnforceFormatLevel(store, time.Now).Apply(t.Context(), c.op)
 			if queue.Is(err, queue.KindCorrupt) != (c.writes == 0) {
 				t.Errorf("got %v, want %d writes", err, c.writes)
 			}

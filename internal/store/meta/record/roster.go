@@ -17,7 +17,7 @@ const (
 )
 
 // Roster lists consumers that one server has seen, of any subscriptions. Their times change far more often than the list, so
-// they are in a RosterTimes. Both need FormatFailover. Delivery depends on neither.
+// they are in a RosterTimes. Both need FormatRosters. Delivery depends on neither.
 type Roster struct {
 	ID string
 	// Revision increases with each write.

@@ -131,7 +131,7 @@ func undetectedPrograms(storage *fleet.Storage, current, level record.FormatLeve
 	switch {
 	case storage.Postgres == "":
 		return append(lines, "it cannot see Lambda functions either; older servers and functions will fail on the records that they cannot read")
-	case level < record.FormatFailover:
+	case level < record.FormatCheckedAtStart:
 		return append(lines, "servers that do not support the level will fail on the records that they cannot read")
 	}
 	return append(lines, "after the raise, older servers refuse to start, and those that still run stop serving")
