@@ -10,7 +10,6 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"log"
 	"os"
 	"os/exec"
 	"runtime"
@@ -131,10 +130,11 @@ func (s *stackRecorder) record() {
 type reporter struct{}
 
 func (reporter) Helper()                           {}
-func (reporter) Errorf(format string, args ...any) { log.Fatalf(format, args...) }
+func (reporter) Errorf(format string, args ...any) { check(fmt.Errorf(format, args...)) }
 
 func check(err error) {
 	if err != nil {
-		log.Fatal(err)
+		fmt.Fprintln(os.Stderr, "requestpath:", err)
+		os.Exit(1)
 	}
 }

@@ -18,7 +18,8 @@ import (
 //
 //	Ack             settles the receipts with ackGroup
 //	settleReceipts  groups the receipts by claim, and collects a result for each receipt
-//	settleAll       is reached through the service's cursorAccess, and settles the groups in parallel
+//	ackHere         acknowledges the groups that the topic's owner has not
+//	settleAll       settles the groups in parallel
 //	settleGroup     finds the cursor record that holds a group's claim
 //	ackGroup        coalesces concurrent acks of one claim
 //	writeSettle     writes the update, and resends it if the response is lost
@@ -68,10 +69,15 @@ func (s *Service) settleReceipts(
 	if err != nil {
 		return nil, err
 	}
-	if isAck {
-		s.routeAck(ctx, groups, errs)
-	} else {
+	switch {
+	case !isAck:
 		settleAll(ctx, groups, errs, f)
+	case s.router == nil || len(groups) == 0:
+		s.ackHere(ctx, groups, errs)
+	default:
+		// Ownership: if another server owns the topic, only what it does not confirm is left to this one.
+		s.router.Observe(groups[0].seg)
+		s.ackHere(ctx, s.ackAtOwner(ctx, groups), errs)
 	}
 
 	missing := slices.DeleteFunc(groups, func(g *receiptGroup) bool { return !g.claimMissing })
@@ -79,6 +85,25 @@ func (s *Service) settleReceipts(
 		settleAll(ctx, missing, errs, f)
 	}
 	return errs, nil
+}
+
+// ackHere acknowledges the groups of one request in this process, and puts the results into errs.
+func (s *Service) ackHere(ctx context.Context, groups []*receiptGroup, errs []error) {
+	if s.pacer != nil {
+		s.pacer.ack(ctx, groups, errs)
+	} else {
+		ackCoalesced(ctx, groups, errs)
+	}
+}
+
+// ackCoalesced is ackHere without a commit interval.
+func ackCoalesced(ctx context.Context, groups []*receiptGroup, errs []error) {
+	if len(groups) == 0 || !cursors.RoundRobin(groups[0].sub) {
+		settleAll(ctx, groups, errs, ackGroup)
+		return
+	}
+	byCursor := groupByCursor(groups)
+	parallel.For(len(byCursor), func(i int) { settleAll(ctx, ackInChains(ctx, byCursor[i]), errs, ackGroup) })
 }
 
 // settleAll settles groups in parallel, and puts the results into errs.

@@ -43,7 +43,7 @@ func (p *plan) yieldsToActiveConsumers(sc *cursors.Scanner) bool {
 
 // noteActiveKeys makes the record due again when a scan will get further even without an ack.
 func (p *plan) noteActiveKeys(sc *cursors.Scanner) {
-	if at := sc.Now.Add(cursors.MaxActiveTime); sc.AtActiveKeys && (p.nextDue == 0 || at < p.nextDue) {
-		p.nextDue = at
+	if sc.AtActiveKeys {
+		p.noteNextDue(sc.Now.Add(cursors.MaxActiveTime))
 	}
 }

@@ -11,37 +11,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// This file is where a subscription's optional features and a request's options take part in a claim. The path in claim.go and
-// claim_plan.go calls these functions without conditions, and for a plain request they hold nothing back.
-
-// finished reports whether further segments can add nothing to the response.
-func (c *claimPass) finished() bool {
-	return c.Satisfied() || c.atRateLimit || c.yields >= maxYields || c.outOfTime()
-}
-
-// claimsAlone reports whether the request cannot share an update. A claim within a span reads other leaves than a group
-// would, so it competes like another process.
-func (c *claimPass) claimsAlone() bool { return c.req.selector.span() != nil }
-
-// newLookahead returns nil unless the request's lookahead could waste the tokens of keys.
-func (r *claimRequest) newLookahead(sub *record.Subscription) *admission.Lookahead {
-	if r.freeSlots == nil || !sub.RateLimitPerKey.IsSet() {
-		return nil
-	}
-	return &admission.Lookahead{FreeSlots: *r.freeSlots}
-}
-
-// chargeLookahead records the claims of a plan that was written.
-func (c *claimPass) chargeLookahead(p *plan) {
-	if c.lookahead == nil {
-		return
-	}
-	for i := range p.claims {
-		for j := range p.claims[i].runs {
-			c.lookahead.Add(&p.claims[i].runs[j])
-		}
-	}
-}
+// This file adds the rules of a subscription's optional features, and of a request's options, to a plan. For a plain request they
+// hold nothing back.
 
 // admissionState is what the rules of all scans for one plan have in common.
 type admissionState struct {
@@ -155,14 +126,6 @@ func (p *plan) movesPastBlocked(sc *cursors.Scanner, o scanOptions) bool {
 	tooManyBlocked := (sc.SkipsLeft <= 0 || sc.TimedOut) && p.sub.TracksKeys()
 	successorsWait := p.s.Cursors.OpensByKey(p.sub) && p.view.Head != nil && p.view.Head.Sealed
 	return o.quota == nil && (tooManyBlocked || successorsWait)
-}
-
-// chargeAdmission reserves the rate limit tokens for the scan that the plan has adopted, and notes whether it deferred a flood.
-func (p *plan) chargeAdmission(sc *cursors.Scanner) {
-	p.reserveTokens(sc)
-	if len(p.floods) > 0 && p.update.To > p.floods[0].Lo {
-		p.scanTruncated = true // the next scan can fill the response with the messages that were deferred
-	}
 }
 
 // revertTimeOfNew returns the NotBefore of new messages whose delivery is undone.

@@ -24,27 +24,18 @@ const maxAncestors = 2 * queue.MaxSplit
 // maxDrainWait is how long a claim in an ancestor can keep its successors closed.
 const maxDrainWait = 500 * time.Millisecond
 
-// scanOpenAndEarly claims from the open segments and from those that may open early, with equal chances. It marks the
-// open ones in scanned, and reports whether the response has capacity left.
-func (c *claimPass) scanOpenAndEarly(ctx context.Context, scanned map[queue.SegmentID]bool) bool {
-	var segs []*record.Segment
+// openAndEarlySegments returns the segments that are open or may open early, and marks the former in open.
+func (c *claimPass) openAndEarlySegments(ctx context.Context, open map[queue.SegmentID]bool) (segs []*record.Segment) {
 	for _, seg := range c.m.Segments {
 		if c.s.Cursors.IsDrained(c.sub, seg) {
 			continue
 		}
-		scanned[seg.ID] = c.isOpen(ctx, seg)
+		open[seg.ID] = c.isOpen(ctx, seg)
 		if _, ok := c.undrainedAncestors(seg); ok {
 			segs = append(segs, seg)
 		}
 	}
-	if !c.scanSegments(ctx, segs) {
-		return false
-	}
-	if len(c.claims) > 0 || !c.advanced {
-		return true
-	}
-	// A segment may have been scanned before this pass reached the end of its ancestor, and so opened it.
-	return c.scanSegments(ctx, slices.DeleteFunc(segs, func(seg *record.Segment) bool { return scanned[seg.ID] }))
+	return segs
 }
 
 // ancestors describes what a subscription has not finished in the segments that precede a segment.

@@ -113,18 +113,10 @@ func (g *claimGroup) keepsRetrying(c *claimPass) bool {
 	return g.conflicts < conflictsBeforeYield && g.wastedUnits < allowed+c.MessagesLeft/messagesPerWastedUnit
 }
 
-// finishYield records the claims from leaves that a yielded update would have recorded. The in-flight limit depends on their count.
-func (g *claimGroup) finishYield(ctx context.Context, cand *candidate, result error) {
-	if errors.Is(result, errYielded) && cand.cur != nil {
-		g.fail(g.s.flushLeafClaims(ctx, cand))
-	}
-}
-
-// reportSaturation asks for a split if claims compete for a cursor that has fallen behind a growing segment.
+// reportSaturation asks for a split if a cursor for which claims compete has fallen behind a growing segment.
 // Yielding keeps such a cursor from being throttled, so the store would never report it.
-func (g *claimGroup) reportSaturation(ctx context.Context, cand *candidate, result error) {
-	contended := errors.Is(result, errYielded) || g.conflicts >= conflictsBeforeYield
-	if !contended || !g.s.SaveWriteUnits || g.sub.HasRateLimit() || cand.cur == nil || cand.seg.Sealed != 0 {
+func (g *claimGroup) reportSaturation(ctx context.Context, cand *candidate) {
+	if !g.s.SaveWriteUnits || g.sub.HasRateLimit() || cand.cur == nil || cand.seg.Sealed != 0 {
 		return
 	}
 	loc, ok, _ := cand.view.ReadableRefAt(ctx, cand.cur.Next) // after an error, another claim reports

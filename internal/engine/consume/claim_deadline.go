@@ -43,13 +43,6 @@ func (pr *progress) leaveUnfinished() { pr.unfinished, pr.incomplete, pr.worked 
 // noteProgress records work in a segment that the next pass need not repeat.
 func (pr *progress) noteProgress(cand *candidate) { cand.progressed, pr.worked = true, true }
 
-// noteIncompleteScan leaves the pass unfinished if the segment's last scan stopped at a limit that the next one will get past.
-func (pr *progress) noteIncompleteScan(cand *candidate) {
-	if cand.scanIncomplete && cand.progressed {
-		pr.leaveUnfinished()
-	}
-}
-
 // hasMore reports whether another pass may find messages without waiting.
 func (c *claimPass) hasMore() bool { return c.SkipLimitReached() || c.unfinished && !c.atRateLimit }
 
@@ -101,7 +94,7 @@ func (g *claimGroup) hasMessages() bool {
 
 // splitFirstRecord splits the cursor's first record if it is too large.
 func (g *claimGroup) splitFirstRecord(ctx context.Context, cand *candidate) (err error) {
-	if g.keepsClaimsInFirstRecord(cand) {
+	if cand.allowance != nil && g.keepsClaimsInFirstRecord(cand) {
 		return nil
 	}
 	clock := g.s.Clock

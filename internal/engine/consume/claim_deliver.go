@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -28,6 +29,25 @@ type claimFetch struct {
 	claim *plannedClaim
 	// withheld are messages that were read, but must wait for an earlier message of their key that was not.
 	withheld []record.OffsetRange
+}
+
+// deliver reads the messages that the pass has claimed, and releases those that it cannot read. Their delivery counts
+// if the payload is missing or damaged, but not if the store failed. If ctx has ended, all claims are reverted.
+//
+// The bodies are read after the write, so that a claim which loses a conflict has read none.
+func (c *claimPass) deliver(ctx context.Context) ([]logview.Delivery, error) {
+	fetches, reads := c.planFetches(ctx)
+	err := c.s.Views.FetchAll(ctx, reads, c.req.byReference)
+	if ctx.Err() != nil {
+		err = meta.Canceled(ctx, "claim")
+	}
+	if err != nil {
+		c.s.revertClaims(ctx, c.claims)
+		return nil, err
+	}
+	deliveries, err := c.collectDeliveries(fetches)
+	c.releaseUndelivered(ctx, fetches)
+	return deliveries, err
 }
 
 // planFetches returns a claimFetch for each run of the pass's claims, and pointers to their reads.

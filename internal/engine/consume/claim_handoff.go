@@ -140,9 +140,9 @@ func (c *claimPass) acceptsHandoff() bool {
 	return !c.paused() && !sub.HasRateLimit() && len(sub.Filter.Headers) == 0 && c.req.selector == nil && !c.m.IsView()
 }
 
-// noteEnd remembers a segment's head and cursor for a handoff, if the pass may be about to sleep.
+// noteEnd remembers a segment's head and cursor for a handoff, because the pass may be about to sleep.
 func (c *claimPass) noteEnd(cand *candidate) {
-	if !c.s.Handoff || len(c.claims) > 0 || cand.view == nil || c.openedEarly(cand.seg) {
+	if cand.view == nil || c.openedEarly(cand.seg) {
 		return
 	}
 	if end := (segmentEnd{cand.seg, cand.view.Head, cand.cur}); end.reached() {

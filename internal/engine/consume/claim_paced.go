@@ -9,7 +9,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -27,11 +26,10 @@ import (
 // whole intervals, and one larger update is cheaper than updates of several leaves.
 const pacedCursorBytes = 4000
 
-// pacer is the cursorAccess of a process that has a commit interval.
+// pacer has the queues of a process that has a commit interval.
 type pacer struct {
-	*coalescer // for the requests that bypass the queues
-	p          *process
-	queues     keylock.Group[cursorID, *pacedWaiter]
+	p      *process
+	queues keylock.Group[cursorID, *pacedWaiter]
 	// locks keeps the claims that bypass a queue from conflicting with its batches.
 	locks *keylock.Mutex[cursorID]
 }
@@ -48,9 +46,9 @@ type pacedWaiter struct {
 	startsInterval bool
 }
 
-func newPacer(p *process, bypass *coalescer) *pacer {
+func newPacer(p *process) *pacer {
 	return &pacer{
-		coalescer: bypass, p: p,
+		p: p,
 		queues: keylock.NewGroup[cursorID](keylock.GroupOptions[*pacedWaiter]{
 			MaxBatch: maxCoalescedClaims, Interval: p.CommitInterval,
 			StartsInterval: func(batch []*pacedWaiter) bool { return batch[0].startsInterval },
@@ -59,19 +57,8 @@ func newPacer(p *process, bypass *coalescer) *pacer {
 	}
 }
 
-func (a *pacer) claim(ctx context.Context, c *claimPass, cand *candidate) error {
-	if c.claimsAlone() {
-		return a.coalescer.claim(ctx, c, cand)
-	}
-	w := &claimWaiter{pass: c, cand: cand}
-	if err := a.enqueue(ctx, w); err != nil {
-		return meta.Canceled(ctx, "claim")
-	}
-	return w.err
-}
-
-// enqueue claims from one segment through its cursor's queue. It fails only if ctx ends first.
-func (a *pacer) enqueue(ctx context.Context, w *claimWaiter) error {
+// claim claims from one segment through its cursor's queue. It fails only if ctx ends first.
+func (a *pacer) claim(ctx context.Context, w *claimWaiter) error {
 	c := w.pass
 	id := cursorID{c.sub.ID, w.cand.seg.ID}
 	busy, paced := a.queues.State(id)
@@ -81,7 +68,7 @@ func (a *pacer) enqueue(ctx context.Context, w *claimWaiter) error {
 		case len(c.claims) > 0:
 			return nil
 		case c.waited, a.p.tooLateToWait(ctx):
-			return a.claims.Do(ctx, id, w, func(ctx context.Context, waiters []*claimWaiter) { a.serveLocked(ctx, id, waiters, nil) })
+			return a.p.claims.Do(ctx, id, w, func(ctx context.Context, waiters []*claimWaiter) { a.serveLocked(ctx, id, waiters, nil) })
 		case paced, c.signaled:
 			// Sleeping long polls can share the update for free. Woken afterwards, they would wait another interval.
 			a.p.polls.wake(c.sub.ID, maxCoalescedClaims)
@@ -106,7 +93,7 @@ func (a *pacer) ack(ctx context.Context, groups []*receiptGroup, errs []error) {
 		w := &pacedWaiter{acks: newPiggybackedAcks(mergedReceipts(groups)), group: groups[0]}
 		if len(groups) == 1 {
 			w.ackAlone = func() {
-				a.coalescer.ack(ctx, groups, errs)
+				ackCoalesced(ctx, groups, errs)
 				groups = nil
 			}
 		}
@@ -122,7 +109,7 @@ func (a *pacer) ack(ctx context.Context, groups []*receiptGroup, errs []error) {
 			}
 			done = done[len(g.ranges):]
 		}
-		a.coalescer.ack(ctx, rest, errs)
+		ackCoalesced(ctx, rest, errs)
 	})
 }
 

@@ -95,67 +95,6 @@ func (r *claimRequest) visibilityTimeout(sub *record.Subscription) time.Duration
 // isFIFO reports whether the request selects messages by group, as claim_fifo.go describes.
 func (r *claimRequest) isFIFO(sub *record.Subscription) bool { return r.fifo && sub.OrderedByKey() }
 
-// progress is the running total that a claimPass keeps for one request, and a claimGroup for all of its requests: the
-// remaining budget, and the findings of the scans other than messages.
-type progress struct {
-	s   *Service
-	m   *topics.Map
-	sub *record.Subscription
-	// now is the time against which visibility and expiry are evaluated.
-	now queue.Millis
-	cursors.Budget
-	// acceptsCached is set if there is time for another pass, in case cached records hide a message.
-	acceptsCached bool
-
-	// advanced is set if a cursor has moved past messages that no claim had reached.
-	advanced bool
-	// atInFlightLimit is set if the subscription's MaxInFlight held messages back.
-	atInFlightLimit bool
-	// atRateLimit is set if the subscription's RateLimit has no tokens left.
-	atRateLimit bool
-	// incomplete is set if the pass may have left messages that are due, or has changed what the next pass will see.
-	incomplete bool
-	// worked is set once the pass has done work that the next one need not repeat, and unfinished if it has left such work at
-	// one of its limits. splitTime is how long its splits took. See claim_deadline.go.
-	worked, unfinished bool
-	splitTime          time.Duration
-	// staleMap is set if m lacks a seal or a segment that the store has.
-	staleMap bool
-	// nextDue is the earliest future time at which more messages become claimable; 0 if none is known.
-	nextDue queue.Millis
-	// drained holds the segments that were found to have nothing left for the subscription, permanently. Those in
-	// unrecorded have yet to be added to the subscription's record.
-	drained    map[queue.SegmentID]bool
-	unrecorded []queue.SegmentID
-	// err is the first failure. It is reported only if no message is delivered.
-	err error
-}
-
-// fail records err unless an earlier error is recorded. err may be nil.
-func (pr *progress) fail(err error) {
-	if pr.err == nil {
-		pr.err = err
-	}
-}
-
-// noteDue records that messages become claimable at the given time, unless that is 0.
-func (pr *progress) noteDue(at queue.Millis) {
-	switch {
-	case at == 0:
-	case at <= pr.now: // a promotion has left messages
-		pr.incomplete = true
-	case pr.nextDue == 0 || at < pr.nextDue:
-		pr.nextDue = at
-	}
-}
-
-// charge accounts for a plan that was written.
-func (pr *progress) charge(p *plan) {
-	pr.Budget = p.Budget
-	pr.incomplete = true
-	pr.advanced = pr.advanced || p.update.From != p.update.To || p.skipsUnreached
-}
-
 // claimPass is one pass of one request over the topic's segments. It collects the claims of the response. A long poll
 // starts a new pass each time it polls.
 type claimPass struct {
@@ -167,7 +106,7 @@ type claimPass struct {
 
 	// claims are the claims that have been written.
 	claims []plannedClaim
-	// lookahead may be nil; see newLookahead.
+	// lookahead is nil unless the request's lookahead could waste the tokens of keys.
 	lookahead *admission.Lookahead
 	// takenOver holds the expired claims that the response has a piece of. The rest of such a claim, which may be in
 	// another leaf, must go to another response.
@@ -192,22 +131,30 @@ type claimPass struct {
 }
 
 func (s *Service) newClaimPass(req *claimRequest, m *topics.Map, sub *record.Subscription, acks *piggybackedAcks) *claimPass {
-	return &claimPass{
-		req: *req, acks: acks, tag: req.tag, lookahead: req.newLookahead(sub),
+	c := &claimPass{
+		req: *req, acks: acks, tag: req.tag,
 		progress: progress{s: s, m: m, sub: sub, now: s.Clock.Millis(), Budget: req.limits},
 		deadline: cursors.DeadlineAfter(s.Clock, maxPassTime),
 	}
+	if req.freeSlots != nil && sub.RateLimitPerKey.IsSet() {
+		c.lookahead = &admission.Lookahead{FreeSlots: *req.freeSlots}
+	}
+	return c
+}
+
+// finished reports whether further segments can add nothing to the response.
+func (c *claimPass) finished() bool {
+	return c.Satisfied() || c.atRateLimit || c.yields >= maxYields || c.outOfTime()
 }
 
 func (c *claimPass) paused() bool { return c.sub.Paused || c.m.Topic.Paused }
 
-// restoreIsolation loads the IsolationState of the segment that the pass is about to claim from.
-func (c *claimPass) restoreIsolation(id queue.SegmentID) { c.IsolationState = c.isolationBySegment[id] }
-
 // accept adds the claims of a plan that was written to the response.
 func (c *claimPass) accept(p *plan) {
 	c.charge(p)
-	c.chargeLookahead(p)
+	if c.lookahead != nil {
+		c.chargeLookahead(p)
+	}
 	c.claims = append(c.claims, p.claims...)
 	if len(p.claims) > 0 {
 		c.advanceTurns()
@@ -230,9 +177,6 @@ func (c *claimPass) accept(p *plan) {
 // is reported to the caller. Other errors are only logged, because one entry that cannot be promoted must not fail
 // every claim on the topic.
 func (c *claimPass) promoteDelayed(ctx context.Context) {
-	if !c.m.Topic.NeedsPromotion(c.now) {
-		return
-	}
 	_, next, err := c.s.Delay.Promote(ctx, c.m, c.now, c.MessagesLeft)
 	c.noteDue(next)
 	c.promotionPending = next != 0 && next <= c.now

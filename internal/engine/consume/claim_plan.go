@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -40,19 +41,14 @@ type plan struct {
 	acked         []*bool
 	ackedMessages int
 
-	// atInFlightLimit is set if MaxInFlight held messages back.
-	atInFlightLimit bool
+	// buckets are the token buckets of a write that has failed.
+	buckets []meta.Key
+
+	findings
 	// skipsUnreached is set if the update passes unreached messages without claiming them.
 	skipsUnreached bool
 	// scanTruncated is set if the scan stopped at one of its limits, so that another scan may find more.
 	scanTruncated bool
-	// cachedNewKeys is set if the scan has read keys that the next one will find in the cache.
-	cachedNewKeys bool
-	// hasCandidates is set if the record has messages that are due or new. If the plan selects none, a rule holds them back,
-	// and that can end without a write: the earlier message of their key may expire.
-	hasCandidates bool
-	// nextDue is when more of the record's messages become due; 0 if none will.
-	nextDue queue.Millis
 }
 
 func newPlan(s *Service, sub *record.Subscription, cand *candidate, cur *record.Cursor, b cursors.Budget) *plan {
@@ -77,6 +73,34 @@ type plannedClaim struct {
 	shareable bool
 	// consumer is the hash in the ID of a shareable claim, or zero if it has none.
 	consumer record.ConsumerHash
+}
+
+// plan selects the messages that one request claims from the record cur, within a budget. They come from two sources: the
+// record's entries that are due again, and the new messages from its Next on. cur is nil if the cursor does not exist yet.
+func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Cursor, b cursors.Budget) (_ *plan, err error) {
+	p := newPlan(c.s, c.sub, cand, cur, b)
+	p.pass = c
+	if cur == nil {
+		if err := p.view.LoadHead(ctx); err != nil {
+			return nil, err
+		}
+		p.cur = cursors.Initial(c.sub, p.seg, p.view.Head)
+		p.update.Create = p.cur
+	}
+	p.update.Leaf, p.update.From, p.update.To = p.cur.Leaf, p.cur.Next, p.cur.Next
+
+	p.due, p.nextDue = cursors.DueEntries(c.sub, p.cur, c.now)
+	if p.hasNew, err = cand.hasNewMessages(ctx, p.cur); err != nil || !p.hasNew && len(p.due) == 0 {
+		return p, err
+	}
+	// If the plan selects none of these messages, a rule holds them back. That can end without a write, because the earlier
+	// message of their key may expire.
+	p.incomplete = true
+	if err := p.prepareAdmission(ctx); err != nil {
+		return nil, err
+	}
+	err = p.selectMessages(ctx)
+	return p, err
 }
 
 // selectOldest completes the plan of a plain request.
@@ -221,8 +245,12 @@ func (p *plan) adopt(sc *cursors.Scanner) {
 	}
 	p.update.AddRetries = cursors.MergeRetries(p.update.AddRetries)
 	p.Budget, p.atInFlightLimit = sc.Budget, sc.AtInFlightLimit
-	p.scanTruncated, p.cachedNewKeys = sc.Truncated(), sc.CachedNewKeys
-	p.chargeAdmission(sc)
+	p.worked = sc.CachedNewKeys // the next scan need not read them again
+	// The next scan can fill the response with the messages of a flood that this one has deferred.
+	p.scanTruncated = sc.Truncated() || len(p.floods) > 0 && p.update.To > p.floods[0].Lo
+	if p.cand.allowance != nil {
+		p.reserveTokens(sc)
+	}
 }
 
 // mergeFirstDeliveries joins the selections of the messages that are new or were only skipped. Each skipped run is a retry of its

@@ -23,10 +23,10 @@ import (
 // claiming them again, and slows the consumers down to what the record can take.
 const maxBucketWait = 3 * time.Second
 
-// writeThenTakeTokens is claimGroup.write with Deps.SeparateTokenWrites.
+// writeThenTakeTokens is writeWithTokens with Deps.SeparateTokenWrites.
 func (g *claimGroup) writeThenTakeTokens(ctx context.Context, p *plan) (cur *record.Cursor, written bool, err error) {
 	a := p.cand.allowance
-	g.contested = []meta.Key{p.update.Target()}
+	g.contested = p.contested()
 	if !a.CoversTotal() {
 		if p.update.Create == nil {
 			cur = p.cur

@@ -6,12 +6,13 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// This file saves round trips in the first step of a claim, which reads the cursor and the head.
+// This file is the first step of a turn at a cursor, which reads the cursor and the head.
 //
 // The owner of a busy topic has usually just written both, so its long polls plan from the store's cache. That is as safe as a
 // read whose response was slow, because the claim's update is conditional. But cached records cannot show that there is no
@@ -39,6 +40,27 @@ func (pr *progress) load(ctx context.Context, cand *candidate) error {
 	cand.view = pr.s.Views.NewView(pr.m, cand.seg, pr.now).ForReader(pr.sub.Name)
 	cand.view.SetHead(head)
 	return nil
+}
+
+// read reads the first record of the segment's cursor, and the refs at which a claim would start. The cursor comes first,
+// because it says whether those refs are in the head or in a page, and because a head that is read later cannot be behind it.
+func (cand *candidate) read(ctx context.Context, s *Service, m *topics.Map, sub *record.Subscription, now queue.Millis) (err error) {
+	view := s.Views.NewView(m, cand.seg, now).ForReader(sub.Name)
+	if cand.cur, err = s.readCursor(ctx, record.CursorKey(sub.ID, cand.seg.ID), view); err != nil {
+		return err
+	}
+	cand.view = view
+	if cand.cur == nil { // the first claim that takes messages creates it, so that an empty poll writes nothing
+		err = cand.view.LoadHead(ctx)
+		cand.ahead = cand.view.IsBeyondHead(sub.Cut[cand.seg.ID])
+		return err
+	}
+	_, _, err = cand.view.RefAt(ctx, max(cand.cur.Next, cand.view.Start))
+	cand.ahead = cand.view.IsBeyondHead(cand.cur.Next)
+	if queue.Is(err, queue.KindCorrupt) {
+		return nil // a page is missing, which the scan handles
+	}
+	return err
 }
 
 // cachedRecords returns a nil head unless both records can be used.

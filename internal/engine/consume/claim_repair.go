@@ -9,12 +9,9 @@ import (
 // errSubscriptionMoved means that a repair has given the subscription a new ID, so the claim needs a new pass.
 var errSubscriptionMoved = errors.New("a repair has moved the subscription")
 
-// repairIfAhead repairs a cursor that candidate.read found beyond its head, and then returns errSubscriptionMoved. For
-// any other cursor it makes no store call.
-func (g *claimGroup) repairIfAhead(ctx context.Context, cand *candidate) error {
-	if !cand.ahead {
-		return nil
-	}
+// repairCursor repairs a cursor that candidate.read found beyond its head. If that moves the subscription, it returns
+// errSubscriptionMoved.
+func (g *claimGroup) repairCursor(ctx context.Context, cand *candidate) error {
 	// The repair outlasts a caller that cancels, because the evidence is gone once the head has overtaken the cursor.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), coalescedTimeout)
 	defer cancel()

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/logview"
-	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -19,46 +18,16 @@ import (
 // A sealed segment is drained once a subscription has finished all of its messages, and is then never read again. If
 // the subscription tracks keys, a segment is open once all of its predecessors are drained.
 
-// scanTopic passes the segments that the subscription may read to scanSegments. For a plain subscription those are all
-// segments of the topic's map.
-func (c *claimPass) scanTopic(ctx context.Context) {
-	c.scanMap(ctx)
-	if c.staleMap && !c.superseded && len(c.claims) == 0 { // the messages may be in segments that the map lacks
-		if refreshed, err := c.s.Topics.Refresh(ctx, c.m); err == nil {
-			c.m = refreshed
-			c.scanMap(ctx)
-		}
+// refreshStaleMap reads the topic's map again if the pass has found that it is out of date, and reports whether it has.
+func (c *claimPass) refreshStaleMap(ctx context.Context) bool {
+	if !c.staleMap || c.superseded {
+		return false
 	}
-}
-
-func (c *claimPass) scanMap(ctx context.Context) {
-	c.noteRateLimit(c.s.Rates.EmptyUntil(c.sub, ratelimit.Total, c.now))
-	if c.atRateLimit || c.paused() {
-		return // no message may be delivered, so the pass reads nothing
+	refreshed, err := c.s.Topics.Refresh(ctx, c.m)
+	if err == nil {
+		c.m = refreshed
 	}
-	c.promoteDelayed(ctx)
-	c.s.Cursors.LoadDrained(c.sub)
-	for !c.superseded && len(c.claims) == 0 && ctx.Err() == nil {
-		m, sub, err := c.m.ViewFor(ctx, c.sub)
-		if err != nil {
-			c.fail(err)
-			return
-		}
-		c.m, c.sub = m, sub
-		if sub.TracksKeys() {
-			c.scanInKeyOrder(ctx)
-		} else {
-			c.scanSegments(ctx, m.Segments)
-		}
-		// There is more only for a subscription that reads archived segments, which it sees a few at a time.
-		if more := c.recordDrained(ctx); !more {
-			return
-		}
-		if c.deadline.Passed() {
-			c.leaveUnfinished()
-			return
-		}
-	}
+	return err == nil
 }
 
 // candidates yields the segments that may have messages. While they turn out to be empty, it reads more and more of them at
@@ -130,7 +99,10 @@ func (c *claimPass) startSegment(segs []*record.Segment) int {
 	if c.sub.Fair || c.s.Cursors.WaitsForActiveKeys(c.sub) && len(segs) > randomOneIn {
 		randomOneIn = 2
 	}
-	preferred := c.s.preferredSegments(segs)
+	var preferred []int
+	if c.s.router != nil {
+		preferred = c.s.preferredSegments(segs)
+	}
 	if (c.acks != nil || len(preferred) > 0) && c.choose(choiceAckedSegment, "", randomOneIn) > 0 {
 		acked := slices.IndexFunc(segs, func(seg *record.Segment) bool { return c.acks != nil && seg.ID == c.acks.receipts[0].Segment })
 		switch {
@@ -143,51 +115,35 @@ func (c *claimPass) startSegment(segs []*record.Segment) int {
 	return c.choose(choiceSegment, "", len(segs))
 }
 
-// preferredSegments returns the indexes of this server's share of a spread topic.
-func (s *Service) preferredSegments(segs []*record.Segment) (indexes []int) {
-	for i, seg := range segs {
-		if s.router != nil && s.router.Prefers(seg) {
-			indexes = append(indexes, i)
-		}
-	}
-	return indexes
-}
-
-// prepareSegment reports whether a segment whose cursor has been read can be claimed from now. Usually it can, and that takes
-// no store call.
-func (g *claimGroup) prepareSegment(ctx context.Context, cand *candidate) (ready bool, _ error) {
-	g.incomplete = g.incomplete || cand.cached
-	if err := g.repairIfAhead(ctx, cand); err != nil {
-		return false, err
-	}
-	if !g.s.Cursors.OpensByKey(g.sub) {
-		return true, nil
-	}
-	ready, err := g.readAncestors(ctx, cand)
-	g.incomplete = g.incomplete || !ready // another consumer's claim can open the segment
-	return ready, err
-}
-
-// scanInKeyOrder claims from the open segments, for a subscription that tracks keys. If it finds a segment drained, it
-// continues with the successors in the same pass.
+// segmentsInKeyOrder yields the sets of segments to scan, for a subscription that tracks keys. Each set depends on the scan of
+// the one before: if that has found a segment drained, its successors follow in the same pass.
 //
 // A stale map does no harm: a segment's predecessors never change, and its head and cursor alone show whether it is
 // drained.
-func (c *claimPass) scanInKeyOrder(ctx context.Context) {
-	scanned := make(map[queue.SegmentID]bool)
-	if c.s.Cursors.OpensByKey(c.sub) && !c.scanOpenAndEarly(ctx, scanned) {
-		return
-	}
-	for {
-		var open []*record.Segment
-		for _, seg := range c.m.Segments {
-			if !scanned[seg.ID] && !c.s.Cursors.IsDrained(c.sub, seg) && c.isOpen(ctx, seg) {
-				scanned[seg.ID] = true
-				open = append(open, seg)
+func (c *claimPass) segmentsInKeyOrder(ctx context.Context) iter.Seq[[]*record.Segment] {
+	return func(yield func([]*record.Segment) bool) {
+		scanned := make(map[queue.SegmentID]bool)
+		if c.s.Cursors.OpensByKey(c.sub) {
+			segs := c.openAndEarlySegments(ctx, scanned)
+			if !yield(segs) {
+				return
+			}
+			// A segment may have been scanned before this pass reached the end of its ancestor, and so opened it.
+			if len(c.claims) == 0 && c.advanced && !yield(slices.DeleteFunc(segs, func(seg *record.Segment) bool { return scanned[seg.ID] })) {
+				return
 			}
 		}
-		if len(open) == 0 || !c.scanSegments(ctx, open) {
-			return
+		for {
+			var open []*record.Segment
+			for _, seg := range c.m.Segments {
+				if !scanned[seg.ID] && !c.s.Cursors.IsDrained(c.sub, seg) && c.isOpen(ctx, seg) {
+					scanned[seg.ID] = true
+					open = append(open, seg)
+				}
+			}
+			if len(open) == 0 || !yield(open) {
+				return
+			}
 		}
 	}
 }

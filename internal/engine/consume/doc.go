@@ -7,15 +7,15 @@
 // unfinished messages from its first record to further records, its leaves. docs/internals/cursors.md describes the
 // design.
 //
-// Start with claim.go and ack.go, which each hold one path from the exported method down to the store write. The
+// Start with claim.go and ack.go, which each list one path from the exported method down to the store write. The other
 // claim_*.go and ack_*.go files hold the steps and special cases of those paths. Both build on packages cursors
 // (cursor records and scans), logview (refs and bodies) and move (dead letters).
 //
-// Optional features attach to a claim at four seams, so that its path can be read without them:
+// An optional feature of a claim belongs to one of four questions:
 //   - Which messages may be delivered now? claim_admission.go adds rules to the scan, which knows only the interface
 //     cursors.Admission. A rate limit of the whole subscription just lowers the budget (claim_rate.go).
 //   - Which segments may be read? claim_segments.go.
-//   - Who writes the update, and when? The cursorAccess of access.go; see "Ways to the store" below.
+//   - Who writes the update, and when? See "Ways to the store" below.
 //   - Does the request respond, or wait? longpoll.go, and claim_contention.go after conflicts on DynamoDB.
 //
 // Invariants:
@@ -40,7 +40,7 @@
 // A cursor record takes one update at a time, and each update costs a sync or a paid request. Requests therefore share
 // updates in five ways:
 //
-//   - Coalesced (access.go, claim_group.go, and ackGroup in ack.go) is the default. A request writes at once, and those that
+//   - Coalesced (claim_group.go, and ackGroup in ack.go) is the default. A request writes at once, and those that
 //     arrive meanwhile share the next update. Claims queue by cursor, and acks by claim.
 //   - Paced (claim_paced.go) applies with a Deps.CommitInterval. Claims and acks wait in one queue for each cursor, and
 //     a busy queue is served once an interval. That trades latency for fewer writes.

@@ -1,9 +1,7 @@
 package consume
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"sync"
 	"time"
 
@@ -11,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
 // This file forwards claims and acks to the owner of their topic, whose side is in forward_serve.go. After any failure, the
@@ -29,27 +28,16 @@ const (
 	endWaitInterval = 200 * time.Millisecond
 )
 
-// route runs the request at the topic's owner, or else in this process.
-func (p *longPoll) route(ctx context.Context) (Claimed, error) {
-	if p.s.router == nil {
-		return p.run(ctx)
+// findNewOwner looks up the topic's owner, and reports whether the request should go there. A request goes to each owner once. A
+// long poll follows a change of the owner, with which it would otherwise compete until its time is up.
+func (p *longPoll) findNewOwner(ctx context.Context) bool {
+	if p.owner != nil && !p.ownerChanged() {
+		return false
 	}
-	for {
-		result, done, err := p.runAtOwner(ctx)
-		if !done {
-			result, err = p.run(ctx)
-		}
-		if len(result.Deliveries) > 0 {
-			p.s.router.Observe(result.Deliveries[0].ClaimedFrom)
-		}
-		if !errors.Is(err, errOwnerChanged) {
-			return result, err
-		}
-	}
+	p.owner = new(p.s.router.Owner(p.m.ID()))
+	p.leaveGroup(0)
+	return *p.owner != "" && p.in.Selector == nil && !p.s.tooLateToWait(ctx)
 }
-
-// errOwnerChanged ends the run of a long poll that would otherwise compete with the topic's new owner until its time is up.
-var errOwnerChanged = errors.New("the topic has another owner")
 
 func (p *longPoll) ownerChanged() bool {
 	return p.owner != nil && *p.owner != p.s.Router.Owner(p.m.ID()) && !p.Expired()
@@ -58,20 +46,11 @@ func (p *longPoll) ownerChanged() bool {
 // runAtOwner returns the request's result, or done=false if this process has to continue with the request.
 func (p *longPoll) runAtOwner(ctx context.Context) (_ Claimed, done bool, err error) {
 	s := p.s
-	if p.m, p.sub, err = s.openFor(ctx, &p.req); err != nil {
-		return Claimed{}, true, err
-	}
-	owner := s.router.Owner(p.m.ID())
-	p.owner = &owner
-	if owner == "" || p.in.Selector != nil || s.tooLateToWait(ctx) {
-		return Claimed{}, false, nil
-	}
 	if ctx.Err() != nil {
 		return Claimed{}, true, meta.Canceled(ctx, "claim")
 	}
-	p.origin.sub = cmp.Or(p.origin.sub, p.sub)
 	s.consumers.NoteRequest(p.sub.ID, p.in.Consumer)
-	reply := p.claimAtOwner(ctx, owner)
+	reply := p.claimAtOwner(ctx, *p.owner)
 	if reply.Outdated {
 		_, _ = s.Topics.Reload(ctx, p.in.Topic) // after a failure, the owner's next response says so again
 	}
@@ -167,13 +146,14 @@ func (p *longPoll) relayInterrupt(ctx context.Context, owner ownership.ServerID,
 	}
 }
 
-// routeAck acknowledges the groups of a request at the topic's owner, or else in this process.
-func (s *Service) routeAck(ctx context.Context, groups []*receiptGroup, errs []error) {
-	if s.router != nil && len(groups) > 0 {
-		s.router.Observe(groups[0].seg)
-		groups = s.ackAtOwner(ctx, groups)
+// preferredSegments returns the indexes of this server's share of a spread topic.
+func (s *Service) preferredSegments(segs []*record.Segment) (indexes []int) {
+	for i, seg := range segs {
+		if s.router.Prefers(seg) {
+			indexes = append(indexes, i)
+		}
 	}
-	s.access.ack(ctx, groups, errs)
+	return indexes
 }
 
 // ackAtOwner returns the groups that the owner has not confirmed. The caller repeats them, and so learns their errors.

@@ -69,13 +69,16 @@ type forwardedClaim struct {
 }
 
 // forwardedPoll is the additional state of a longPoll that serves another server. The poll ends if its names no longer lead to
-// subscription, or with errSenderDelivers once it has claims.
+// subscription, with errOwnerChanged, or with errSenderDelivers once it has claims.
 type forwardedPoll struct {
 	subscription queue.SubscriptionID
 	claims       []plannedClaim
 }
 
-var errSenderDelivers = errors.New("the sender delivers the claims")
+var (
+	errSenderDelivers = errors.New("the sender delivers the claims")
+	errOwnerChanged   = errors.New("the topic has another owner")
+)
 
 // ServeClaim runs the claim request of another server. It implements ownership.MethodClaim.
 func (s *Service) ServeClaim(ctx context.Context, request []byte) ([]byte, error) {
@@ -191,7 +194,7 @@ func (s *Service) ServeAck(ctx context.Context, request []byte) ([]byte, error) 
 	if err != nil || slices.ContainsFunc(errs, func(err error) bool { return err != nil }) {
 		return ownership.Encode(confirmed)
 	}
-	s.access.ack(ctx, groups, errs)
+	s.ackHere(ctx, groups, errs)
 	for _, g := range groups {
 		confirmed = append(confirmed, !g.claimMissing && !slices.ContainsFunc(g.positions, func(pos int) bool { return errs[pos] != nil }))
 	}

@@ -85,11 +85,9 @@ func (p *longPoll) open(ctx context.Context) (err error) {
 	if p.in.EndIfReplaced && p.origin.replacedBy(p.sub) || p.forwarded != nil && p.sub.ID != p.forwarded.subscription {
 		return errReplaced
 	}
-	if p.ownerChanged() {
+	if p.forwarded != nil && p.ownerChanged() {
 		return errOwnerChanged
 	}
-	p.s.consumers.NoteRequest(p.sub.ID, p.in.Consumer)
-	p.Subscribe(p.m) // before the attempt reads, so that no signal is missed
 	return nil
 }
 
@@ -168,17 +166,18 @@ func (p *longPoll) emptyResponse(pass *claimPass, end bool, err error) Claimed {
 
 func (p *longPoll) response(pass *claimPass, deliveries []logview.Delivery, end bool) Claimed {
 	empty := len(deliveries) == 0
-	interval, keyInterval := ratelimit.Interval(pass.sub.RateLimit), ratelimit.Interval(pass.sub.RateLimitPerKey)
-	if p.in.FreeSlots == nil {
-		interval, keyInterval = max(interval, keyInterval), 0
-	}
-	return Claimed{
+	result := Claimed{
 		Deliveries: deliveries, Subscription: pass.sub.ID, Next: pass.nextDue, Acked: p.acked, End: end,
 		Paused: empty && pass.paused(),
 		More:   empty && !end && (pass.hasMore() || pass.awaitsPromotion() || p.req.selector != nil && pass.advanced),
-
-		DeliveryInterval: interval, KeyInterval: keyInterval,
 	}
+	if sub := pass.sub; sub.HasRateLimit() {
+		result.DeliveryInterval, result.KeyInterval = ratelimit.Interval(sub.RateLimit), ratelimit.Interval(sub.RateLimitPerKey)
+		if p.in.FreeSlots == nil {
+			result.DeliveryInterval, result.KeyInterval = max(result.DeliveryInterval, result.KeyInterval), 0
+		}
+	}
+	return result
 }
 
 // sleep returns when a claim whose pass found nothing should poll again, or its time is up. If a producer has claimed messages
@@ -241,7 +240,9 @@ func (p *longPoll) sleepInGroup(ctx context.Context, pass *claimPass, atInFlight
 		due = max(due, p.s.Clock.Millis()+1) // a token may have arrived during the pass
 	}
 	p.Sleep(sleepCtx, due, len(pass.m.Open))
-	p.backOffFromTokens(sleepCtx, pass)
+	if pass.sub.HasRateLimit() {
+		p.backOffFromTokens(sleepCtx, pass)
+	}
 	return p.s.Handoffs.collect(ctx, idle)
 }
 

@@ -21,17 +21,6 @@ import (
 // changed.
 var errStaleSettings = errors.New("the topic's retention age has changed")
 
-// apply sends the plan's update to the store. That is a single Meta.Apply, unless the update has to count aged messages or
-// take tokens in the same transaction.
-func (p *plan) apply(ctx context.Context) (*record.Cursor, error) {
-	aged := p.view.AgedIn(p.update.Done)
-	if len(aged) == 0 {
-		return p.s.applyWithTokens(ctx, &p.update, p.cand.allowance)
-	}
-	from := move.Source{Subscription: p.sub, Segment: p.seg, View: p.view}
-	return p.s.applyCountingAged(ctx, from, &p.update, aged, p.cand.allowance)
-}
-
 // applyCountingAged writes a cursor update that marks aged messages as done, and returns the record afterwards.
 //
 // The compactor counts a dropped message only for the subscriptions that have not finished it. So this update must

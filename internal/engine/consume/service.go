@@ -156,9 +156,10 @@ type process struct {
 	Rates    *ratelimit.Limiter
 	Handoffs *Handoffs
 
-	// access updates cursors, and acks coalesces concurrent acks of one claim.
-	access cursorAccess
+	// claims coalesces concurrent claims of one cursor, and acks concurrent acks of one claim.
+	claims keylock.Group[cursorID, *claimWaiter]
 	acks   keylock.Group[claimLocation, *ackWaiter]
+	pacer  *pacer // nil without a CommitInterval
 	polls  *longPollGroup
 	opens  atomic.Uint64 // see claimRequest.opened
 	cache  *cursorCache
@@ -197,12 +198,15 @@ func New(d Deps) *Service {
 		Cursors:   store,
 		Rates:     ratelimit.New(d.Meta, d.IDs, d.Clock),
 		Handoffs:  &Handoffs{store: d.Meta, byTopic: make(map[queue.TopicID][]*idlePoll)},
+		claims:    keylock.NewGroup[cursorID](keylock.GroupOptions[*claimWaiter]{MaxBatch: maxCoalescedClaims}),
 		acks:      keylock.NewGroup[claimLocation](keylock.GroupOptions[*ackWaiter]{MaxBatch: maxCoalescedAcks}),
 		polls:     newLongPollGroup(),
 		cache:     newCursorCache(),
 		rateLocks: keylock.New[string](),
 	}
-	p.access = newCursorAccess(p)
+	if d.CommitInterval > 0 {
+		p.pacer = newPacer(p)
+	}
 	return &Service{process: p, Topics: d.Topics, Views: views, Mover: p.newMover(d.Topics), router: d.Router, consumers: d.Presence}
 }
 
