@@ -409,7 +409,7 @@ func (d *deleteBatch) deletePage(ctx context.Context, item *meta.Item) error {
 			return err
 		}
 	}
-	return d.add(ctx, meta.Delete{Key: p.Key(), If: meta.At(item.Version), Kind: meta.KindPage}, runsOf(p.Refs)...)
+	return d.add(ctx, meta.Delete{Key: p.Key(), If: meta.At(item.Version), Kind: meta.KindPage}, record.RunsIn(p)...)
 }
 
 // deletePartition deletes all records of a partition. They must not own any object.
@@ -440,6 +440,7 @@ func (d *deleteBatch) flush(ctx context.Context) error {
 	return d.commit(ctx, ops)
 }
 
+// runsOf is like record.RunsIn for some of the refs of a record.
 func runsOf(refs []record.Ref) []record.Run {
 	runs := make([]record.Run, 0, len(refs))
 	for i := range refs {

@@ -246,7 +246,7 @@ func (r *removalPass) emptySegment(ctx context.Context, id queue.SegmentID) erro
 		return r.seal(ctx, head)
 	case len(head.Tail) > 0:
 		trim := record.Trim{Segment: id, First: head.TailFirst, Count: len(head.Tail), Seen: head}
-		if err := r.add(ctx, trim, runsOf(head.Tail)...); err != nil {
+		if err := r.add(ctx, trim, record.RunsIn(head)...); err != nil {
 			return err
 		}
 		if err := r.flush(ctx); err != nil {

@@ -60,7 +60,6 @@ func sharesObject(d *record.Delayed) bool {
 func (s *Service) repackEntry(ctx context.Context, d *record.Delayed, version meta.Version) error {
 	ctx, cancel := context.WithTimeout(ctx, record.MoveTimeout) // the orphan sweep relies on a timely commit
 	defer cancel()
-	waiting := d.Waiting()
 	data, err := s.readBatch(ctx, &d.Ref, &cachedBatch{})
 	if data != nil && err == nil && len(d.Removed) > 0 {
 		keep := make([]bool, d.Ref.Count)
@@ -74,7 +73,7 @@ func (s *Service) repackEntry(ctx context.Context, d *record.Delayed, version me
 		return err
 	}
 	next := *d
-	next.Ref.Total, next.Ref.Reference = uint32(record.CountOf(waiting)), record.RefID{}
+	next.Ref.Total, next.Ref.Reference = uint32(record.CountOf(d.Waiting())), record.RefID{}
 	if data, err = s.Log.Extract(nil, data, 0, &next.Ref); err != nil {
 		return err
 	}
@@ -83,7 +82,7 @@ func (s *Service) repackEntry(ctx context.Context, d *record.Delayed, version me
 		return ignoreConditionFailed(err)
 	}
 	ops := []meta.Op{meta.Put{Record: &next, If: meta.At(version), Version: meta.NewVersion(s.IDs)}, adopt}
-	for runs := range slices.Chunk(runsOf(waiting), maxRuns) {
+	for runs := range slices.Chunk(record.RunsIn(d), maxRuns) {
 		ops = append(ops, record.PutGarbage(s.Clock.Millis(), s.IDs, runs...))
 	}
 	return ignoreConditionFailed(meta.Commit(ctx, s.Meta, ops...)) // the entry was promoted or edited

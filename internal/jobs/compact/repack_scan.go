@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -90,7 +91,7 @@ func (sc *refScan) scanRefs(ctx context.Context) error {
 			if item.page.First > max(next, sc.Lo) {
 				return errPagesChanged(sc.head.Segment)
 			}
-			if err := sc.addRefs(ctx, item.page.First, item.page.Refs); err != nil {
+			if err := sc.addRefs(ctx, item.page); err != nil {
 				return err
 			}
 			next = item.page.Next()
@@ -105,17 +106,16 @@ func (sc *refScan) scanRefs(ctx context.Context) error {
 	if sc.Hi <= sc.head.TailFirst {
 		return nil
 	}
-	return sc.addRefs(ctx, sc.head.TailFirst, sc.head.Tail)
+	return sc.addRefs(ctx, sc.head)
 }
 
 func (sc *refScan) pastStart() bool { return sc.onlyStart && sc.position > maxRefDistance }
 
-func (sc *refScan) addRefs(ctx context.Context, first queue.Offset, refs []record.Ref) error {
-	for i := range refs {
-		if err := sc.addRef(ctx, first, &refs[i]); err != nil {
+func (sc *refScan) addRefs(ctx context.Context, r meta.Record) error {
+	for ref := range record.RefsIn(r) {
+		if err := sc.addRef(ctx, ref.Offset, ref.Ref); err != nil {
 			return err
 		}
-		first += queue.Offset(refs[i].Count)
 	}
 	return nil
 }
@@ -123,7 +123,6 @@ func (sc *refScan) addRefs(ctx context.Context, first queue.Offset, refs []recor
 func (sc *refScan) addRef(ctx context.Context, first queue.Offset, r *record.Ref) error {
 	readable := sc.readable.count(first, r.Count)
 	switch {
-	case r.Dropped():
 	case readable == 0:
 		sc.marked = append(sc.marked, first)
 	case first >= sc.Hi || first+queue.Offset(r.Count) <= sc.Lo || !sc.canCopy(r):

@@ -67,7 +67,7 @@ func (rp *retentionPass) freePages(ctx context.Context, d *deleteBatch, g *pageG
 	if rp.SaveCalls {
 		var runs []record.Run
 		for _, item := range g.pages {
-			runs = append(runs, runsOf(item.page.Refs)...)
+			runs = append(runs, record.RunsIn(item.page)...)
 		}
 		runs = rp.needRelease(runs)
 		if len(runs) == 0 || len(runs)+len(g.pages) >= rp.MinListed {

@@ -109,7 +109,7 @@ func (rp *retentionPass) freeGap(ctx context.Context, commit commitFunc, id queu
 				return err
 			}
 		}
-		pages, runs = append(pages, item), append(runs, runsOf(p.Refs)...)
+		pages, runs = append(pages, item), append(runs, record.RunsIn(p)...)
 	}
 	return flush()
 }

@@ -108,7 +108,7 @@ func (rw *pageRewrite) swaps() (out []pageSwap) {
 			p.Refs = append(p.Refs, rw.refs[i]...)
 			p.Rolled = max(p.Rolled, rw.pages[i].page.Rolled)
 		}
-		if i-from > 1 || !slices.Equal(runsOf(p.Refs), runsOf(rw.pages[from].page.Refs)) {
+		if i-from > 1 || !slices.Equal(record.RunsIn(&p), record.RunsIn(rw.pages[from].page)) {
 			out = append(out, pageSwap{&p, rw.pages[from:i]})
 		}
 	}
@@ -195,7 +195,7 @@ func (rw *pageRewrite) assignOwnership() *segment.RunLists {
 		}
 	}
 	for _, item := range rw.pages {
-		for _, run := range runsOf(item.page.Refs) {
+		for _, run := range record.RunsIn(item.page) {
 			if !kept[run] {
 				lists.Old = append(lists.Old, run)
 			}

@@ -111,6 +111,12 @@ func (t *trace) add(o object, at queue.Millis) {
 	t.candidates[o] = make(candidate)
 }
 
+func (t *trace) markRefsIn(r meta.Record) {
+	for ref := range record.RefsIn(r) {
+		t.markOwned(ref.Owned())
+	}
+}
+
 func (t *trace) markOwned(runs ...record.Run) {
 	for i := range runs {
 		if c := t.candidates[object{runs[i].Object, runs[i].Inline}]; c != nil {
@@ -286,7 +292,7 @@ func (t *trace) scanDelayed(ctx context.Context, id queue.TopicID) error {
 	}
 	for shard := range shards {
 		err := scanRange(ctx, t, meta.Range{PK: record.DelayedPK(id, shard), To: record.DelayedEnd}, func(d *record.Delayed) error {
-			t.markOwned(runsOf(d.Waiting())...)
+			t.markRefsIn(d)
 			return nil
 		})
 		if err != nil {
@@ -301,7 +307,7 @@ func (t *trace) followForward(ctx context.Context, id queue.TopicID, f *record.F
 	for f.Entry != "" {
 		d, _, err := record.FetchDelayed(ctx, t.Meta, id, f.Visible, f.Entry)
 		if err == nil {
-			t.markOwned(runsOf(d.Waiting())...)
+			t.markRefsIn(d)
 		}
 		if !queue.Is(err, queue.KindNotFound) {
 			return err
@@ -325,7 +331,7 @@ func (t *trace) scanSegment(ctx context.Context, id queue.SegmentID) error {
 	if pos.last == "" {
 		head, _, err := meta.Fetch[*record.Head](ctx, t.Meta, record.HeadKey(id))
 		if err == nil {
-			t.markOwned(runsOf(head.Tail)...)
+			t.markRefsIn(head)
 		} else if !queue.Is(err, queue.KindNotFound) { // a segment that is being removed has no head, but may still have pages
 			return err
 		}
@@ -345,7 +351,7 @@ func (t *trace) scanBackward(ctx context.Context, pages meta.Range, pos *scanPos
 		if err != nil || p.Rolled < t.earliestCommit() {
 			return err
 		}
-		t.markOwned(runsOf(p.Refs)...)
+		t.markRefsIn(p)
 		pos.last = p.Key().SK
 		if !t.hasTime(ctx) {
 			return errOutOfTime

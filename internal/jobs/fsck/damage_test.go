@@ -224,6 +224,12 @@ func damages() []planted {
 			f.put(&d)
 			return 0
 		}},
+		{name: "delayed entry without an object", kind: fsck.Inconsistent, text: "names no object", damage: func(f *fixture) uint64 {
+			d := *all[*record.Delayed](f)[0]
+			d.ID, d.Ref.Object = d.ID+"x", ""
+			f.put(&d)
+			return 0
+		}},
 		{name: "archive totals", kind: fsck.Inconsistent, text: "archived", harmless: true, repaired: true, damage: func(f *fixture) uint64 {
 			f.put(&record.Archive{Topic: f.topicRecord("orders").ID, Segments: 5})
 			return 0

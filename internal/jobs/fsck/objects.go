@@ -76,22 +76,21 @@ func (sc *scan) account(o object) (*account, uint64) {
 	return a, h
 }
 
-// addRefs accounts for consecutive refs whose first message has the offset off.
-func (sc *scan) addRefs(seg queue.SegmentID, off queue.Offset, refs []record.Ref) error {
-	start := sc.segment(seg).start
-	for i := range refs {
-		r := &refs[i]
-		end := off + queue.Offset(r.Count)
-		if r.Dropped() {
-			off = end
-			continue
+// addRefs accounts for the refs of a record. The second scan also reads the messages whose object seems bad.
+func (sc *scan) addRefs(r meta.Record) (err error) {
+	for ref := range record.RefsIn(r) {
+		delayed := ref.Segment == ""
+		readable := delayed || ref.End() > sc.segment(ref.Segment).start
+		switch h := sc.addRef(ref.Ref, readable); {
+		case !sc.second || !sc.bad[h]:
+		case delayed:
+			err = sc.rereadDelayed(ownerOf(r.Key()).topic, ref.Ref)
+		case readable && !sc.Payloads.Unreadable(ref.Ref, sc.start):
+			err = sc.reread(ref.Segment, ref.Offset, ref.Ref)
 		}
-		if h := sc.addRef(r, end > start); sc.second && sc.bad[h] && end > start && !sc.Payloads.Unreadable(r, sc.start) {
-			if err := sc.reread(seg, off, r); err != nil {
-				return err
-			}
+		if err != nil {
+			return err
 		}
-		off = end
 	}
 	return nil
 }
@@ -130,13 +129,8 @@ func (sc *scan) addOwnership(rec meta.Record) error {
 			sc.reportInvalid(r, fmt.Errorf("a delayed entry has slots for %d of %d messages", len(r.Slots), r.Ref.Count),
 				"these messages may never become visible")
 		}
-		waiting := r.Waiting()
-		for i := range waiting {
-			if h := sc.addRef(&waiting[i], true); sc.second && sc.bad[h] {
-				if err := sc.rereadDelayed(r, &waiting[i]); err != nil {
-					return err
-				}
-			}
+		if r.Ref.Dropped() {
+			sc.reportInvalid(r, errors.New("a delayed entry names no object"), effectUnreadable)
 		}
 	case *record.Garbage:
 		return sc.addGarbage(r)
@@ -398,13 +392,13 @@ func (sc *scan) reread(seg queue.SegmentID, off queue.Offset, r *record.Ref) err
 }
 
 // rereadDelayed is reread for delayed messages, which are not in a segment yet.
-func (sc *scan) rereadDelayed(d *record.Delayed, r *record.Ref) error {
+func (sc *scan) rereadDelayed(topic queue.TopicID, r *record.Ref) error {
 	bad, kind, err := sc.findUnreadable(r)
 	if len(bad) == 0 || err != nil {
 		return err
 	}
 	f := sc.newLoss(r, kind)
-	f.Topic = string(d.Topic) // replaced by the name later
+	f.Topic = string(topic) // replaced by the name later
 	for _, at := range bad {
 		f.Messages += uint64(at.Hi - at.Lo)
 	}

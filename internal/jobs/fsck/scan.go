@@ -233,9 +233,9 @@ func (sc *scan) addRecord(r *meta.Scanned) error {
 	case *record.Subscription:
 		sc.subs[rec.ID] = rec
 	case *record.Head:
-		return sc.addHead(rec)
+		sc.addHead(rec)
 	case *record.RefPage:
-		return sc.addPage(rec)
+		sc.addPage(rec)
 	case *record.Cursor:
 		sc.addCursor(rec)
 	case *record.GroupPosition:
@@ -258,9 +258,11 @@ func (sc *scan) addRecord(r *meta.Scanned) error {
 	case *record.Work:
 		sc.work[rec.Segment] = true
 	default:
-		return sc.addOwnership(r.Record)
+		if err := sc.addOwnership(r.Record); err != nil {
+			return err
+		}
 	}
-	return nil
+	return sc.addRefs(r.Record) // after addHead, which sets the segment's start
 }
 
 func (sc *scan) addDescriptor(d *record.Segment, archived bool) {
@@ -271,7 +273,7 @@ func (sc *scan) addDescriptor(d *record.Segment, archived bool) {
 	s.topic, s.desc, s.archived = d.Topic, d, archived
 }
 
-func (sc *scan) addHead(h *record.Head) error {
+func (sc *scan) addHead(h *record.Head) {
 	if err := h.Check(); err != nil {
 		sc.reportInvalid(h, err, "messages of the segment may be lost or delivered twice")
 	}
@@ -279,10 +281,9 @@ func (sc *scan) addHead(h *record.Head) error {
 	s.hasHead, s.sealed, s.slots, s.start, s.tailFirst, s.next = true, h.Sealed, h.Range, h.Start, h.TailFirst, h.Next
 	sc.sum.Segments++
 	sc.sum.Messages += uint64(h.Next - h.Start)
-	return sc.addRefs(h.Segment, h.TailFirst, h.Tail)
 }
 
-func (sc *scan) addPage(p *record.RefPage) error {
+func (sc *scan) addPage(p *record.RefPage) {
 	s := sc.segment(p.Segment)
 	if p.First > s.pagedEnd {
 		s.holes = append(s.holes, record.OffsetRange{Lo: s.pagedEnd, Hi: p.First})
@@ -301,7 +302,6 @@ func (sc *scan) addPage(p *record.RefPage) error {
 			}
 		}
 	}
-	return sc.addRefs(p.Segment, p.First, p.Refs)
 }
 
 func (sc *scan) addCursor(c *record.Cursor) {

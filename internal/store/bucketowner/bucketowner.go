@@ -334,17 +334,10 @@ func (p *Stores) referencedObjects(ctx context.Context) iter.Seq2[string, error]
 	}
 }
 
-// firstObject returns the first object that the refs of a head or page point to, or "" if there is none.
+// firstObject returns the first object that the refs of a record point to, or "" if there is none.
 func firstObject(r meta.Record) string {
-	var refs []record.Ref
-	switch r := r.(type) {
-	case *record.Head:
-		refs = r.Tail
-	case *record.RefPage:
-		refs = r.Refs
-	}
-	for i := range refs {
-		if ref := &refs[i]; !ref.Inline && !ref.Dropped() {
+	for ref := range record.RefsIn(r) {
+		if !ref.Inline {
 			return ref.Object
 		}
 	}

@@ -247,22 +247,17 @@ func (v *simulation) measureStorage(u *Usage) error {
 		if err != nil {
 			return err
 		}
-		var refs []record.Ref
 		switch r := item.Record.(type) {
 		case *record.Payload:
 			payloads[r.ID] = int64(size)
 			continue
-		case *record.Head:
-			refs = r.Tail
-		case *record.RefPage:
-			refs = r.Refs
-		case *record.ObjectReference:
+		case *record.Head, *record.RefPage, *record.ObjectReference:
 		default:
 			continue // other records do not grow with the number of messages
 		}
 		u.TableBytes += int64(size)
-		for i := range refs {
-			referenced[refs[i].Object] = true
+		for ref := range record.RefsIn(item.Record) {
+			referenced[ref.Object] = true
 		}
 	}
 	for id, size := range payloads {
