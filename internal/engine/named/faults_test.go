@@ -5,7 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/named"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
@@ -206,4 +208,29 @@ func TestRaces(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The receipt of a replacement can be read before the standby has it, and a failover would then undo the replacement.
+func TestRepeatedReplacementWaitsForTheStandby(t *testing.T) {
+	run(t, withWindow(time.Hour), func(f *fixture) {
+		store := fault.NewReplicated(f.Stores.Meta, memmeta.New(f.t))
+		f.Restart(testsys.WithMeta(store))
+		f.send(job("old", time.Hour))
+		replace := func() (named.Result, error) {
+			return f.Named.Replace(f.t.Context(), topic, job("new", time.Hour), "key")
+		}
+
+		store.DisconnectAfter(0)
+		for _, request := range []string{"first", "repeated"} {
+			if _, err := replace(); !queue.Is(err, queue.KindOutcomeUnknown) {
+				f.t.Errorf("%s request: got %v, want an unknown outcome", request, err)
+			}
+			f.wantWaiting("new")
+		}
+
+		store.DisconnectAfter(-1)
+		if result, err := replace(); err != nil || !result.Replaced {
+			f.t.Errorf("with the standby: got %+v, %v; want the result of the first request", result, err)
+		}
+	})
 }

@@ -44,6 +44,7 @@ func TestDedupByPublishTime(t *testing.T) {
 		"edges within a batch":             {"9h 0s 299999ms -299999ms 5m -5m", "-5m 0s 5m"},
 		"a duplicate begins no window":     {"9h 0s, 9h 4m 6m 9m 12m", "0s 12m 6m"},
 		"two sources with the same IDs":    {"9h 0s 20m, 9h 40m, 9h -299s 1s 299s 10m 21m 39m, 9h 11m", "0s 10m 20m 40m"},
+		"earlier window spans two buckets": {"9h 4m 20m, 9h 5m 539999ms, 9h 9m", "20m 4m 9m"},
 		"direct send after a late forward": {"9h 0s, 9h direct, 9h 1m", "0s direct"},
 		"late forward after a direct send": {"9h direct, 9h 0s, 9h 1m 8h56m, 9h1m direct", "0s direct"},
 		"direct send within the window":    {"4m 0s, 299s direct", "0s"},

@@ -2,6 +2,7 @@ package compact_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"maps"
 	"regexp"
@@ -16,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -287,6 +289,50 @@ func TestPurgedDelayedBodiesAreDeletedInTime(t *testing.T) {
 	f.Must(f.Topics.CommitPurge(t.Context(), f.Topic("one"), true))
 	f.serve(eraseTime)
 	f.wantOnly(nil, nil)
+}
+
+// A copy that replaced a changed entry would bring back a canceled message, or have a promoted one delivered twice.
+func TestRepackLeavesAnEntryThatChangesDuringTheCopy(t *testing.T) {
+	const delayTime = 300 * time.Hour
+	for name, change := range map[string]func(*repackFixture, queue.DelayedID){
+		"canceled": func(f *repackFixture, id queue.DelayedID) { f.Must(f.Delay.Cancel(f.T.Context(), "one", id, "")) },
+		"promoted": func(f *repackFixture, _ queue.DelayedID) {
+			f.Advance(delayTime)
+			f.Must(delaytest.PromoteAll(f.T.Context(), f.Delay))
+		},
+	} {
+		for _, size := range []int{20, 2000} {
+			t.Run(fmt.Sprintf("%s/%d bytes", name, size), func(t *testing.T) {
+				f := newRepackFixture(t, size)
+				f.CreateTopic("one", topics.Config{DefaultDelay: delayTime, MaxDelay: delayTime})
+				messages := f.messages(10)
+				for i := range messages {
+					messages[i].Key = []byte("key") // so that they share an entry
+				}
+				id := *f.Send("one", messages...).Runs[0].Delayed
+				f.Must(f.Delay.Cancel(t.Context(), "one", id, "")) // only a copy can erase its body
+				id.Index++
+
+				var want map[string]readMessage
+				changeFirst := meta.Listener{BeforeWrite: func(_ context.Context, w meta.Write) error {
+					for op := range w.Ops() {
+						if put, ok := op.(meta.Put); ok && put.Record.Kind() == meta.KindDelayed && want == nil {
+							change(f, id)
+							want = f.readAll([]string{"one"})
+						}
+					}
+					return nil
+				}}
+				f.use(f.compactor(meta.Observe(f.Meta, changeFirst), f.Blob))
+				f.serve(eraseTime)
+				if want == nil {
+					t.Fatal("the entry was not copied")
+				}
+				f.serve(eraseTime)
+				f.wantOnly([]string{"one"}, want)
+			})
+		}
+	}
 }
 
 func TestRepackSurvivesFaults_Slow(t *testing.T) {
