@@ -28,15 +28,17 @@ func abbreviate(templates []string, name string, recorded bool) (used, rest []st
 		return nil, withoutRedundant(templates, name)
 	}
 	rest = slices.Clone(templates)
-	routes := forRight(httpapi.RightAdmin).routes
+	// IAM must keep rejecting the other routes, unless the functions reject them.
+	var forbidden []string
+	for _, r := range forRight(httpapi.RightAdmin).routes {
+		if t := template(r); !slices.Contains(templates, t) && (!recorded || !checkedAgainstCurrentRecords(r)) {
+			forbidden = append(forbidden, t)
+		}
+	}
 	for _, a := range abbreviations() {
 		// A caller can choose names that end like the abbreviation.
 		ending := a[strings.LastIndexAny(a, "*/")+1:]
-		if slices.ContainsFunc(routes, func(r httpapi.Route) bool {
-			t := template(r)
-			return matchWide(a, strings.ReplaceAll(t, "*", ending)) && !slices.Contains(templates, t) &&
-				(!recorded || !checkedAgainstCurrentRecords(r))
-		}) {
+		if slices.ContainsFunc(forbidden, func(t string) bool { return matchWide(a, strings.ReplaceAll(t, "*", ending)) }) {
 			continue
 		}
 		before := len(rest)

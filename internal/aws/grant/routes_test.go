@@ -83,16 +83,24 @@ func iamMatcher(patterns ...string) func(string) bool {
 	}
 }
 
+// matchGlob backtracks only to the latest *, which can absorb whatever an earlier one could.
 func matchGlob(pattern, text string) bool {
-	for ; pattern != "" && pattern[0] != '*'; pattern, text = pattern[1:], text[1:] {
-		if text == "" || pattern[0] != '?' && pattern[0] != text[0] {
+	p, t, afterStar, retry := 0, 0, -1, 0
+	for t < len(text) {
+		switch {
+		case p < len(pattern) && pattern[p] == '*':
+			p++
+			afterStar, retry = p, t
+		case p < len(pattern) && (pattern[p] == '?' || pattern[p] == text[t]):
+			p, t = p+1, t+1
+		case afterStar >= 0:
+			retry++
+			p, t = afterStar, retry
+		default:
 			return false
 		}
 	}
-	if pattern == "" {
-		return text == ""
-	}
-	return matchGlob(pattern[1:], text) || text != "" && matchGlob(pattern, text[1:])
+	return strings.Trim(pattern[p:], "*") == ""
 }
 
 // iamOf returns what the policies of a plan say about a request ("METHOD PATH").
