@@ -26,7 +26,9 @@ const Scheme = "s3://"
 const maxPrefixBytes = blob.MaxKeyBytes - 128
 
 // bucketName also accepts the upper case and underscores of old buckets and of other stores.
-var bucketName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9._-]{0,254}$`)
+var bucketName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9._-]*$`)
+
+const maxBucketName = 255
 
 type bucket struct {
 	store *s3blob.Store
@@ -56,7 +58,7 @@ func formatURL(name, prefix string) string { return strings.TrimSuffix(Scheme+na
 func parseURL(url string) (name, prefix string, _ error) {
 	rest, isS3 := strings.CutPrefix(url, Scheme)
 	name, prefix, _ = strings.Cut(rest, "/")
-	if !isS3 || !bucketName.MatchString(name) {
+	if !isS3 || len(name) > maxBucketName || !bucketName.MatchString(name) {
 		return "", "", queue.Invalid("backup URL", nil, "must be s3://BUCKET or s3://BUCKET/PREFIX, without credentials, an endpoint or a query")
 	}
 	if prefix == "" {

@@ -7,6 +7,7 @@ package tracecontext
 import (
 	"regexp"
 	"strings"
+	"sync"
 )
 
 // The names of the headers, in messages and in HTTP.
@@ -22,11 +23,16 @@ const (
 	maxStateMembers = 32
 )
 
+// These are compiled on first use, because their long repetitions would slow down the start of every process.
 var (
 	// parentFormat captures the version, the trace ID, the parent ID, the flags, and the fields of later versions.
-	parentFormat = regexp.MustCompile(`^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-[[:graph:]]{0,200})?$`)
+	parentFormat = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-[[:graph:]]{0,200})?$`)
+	})
 	// memberFormat matches key=value. A value is printable ASCII without "," and "=".
-	memberFormat = regexp.MustCompile(`^[a-z0-9][a-z0-9_*/@-]{0,255}=[^,=[:^print:]]{1,256}$`)
+	memberFormat = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[a-z0-9][a-z0-9_*/@-]{0,255}=[^,=[:^print:]]{1,256}$`)
+	})
 )
 
 // Context is a valid trace context. Parent is empty if there is none, and State may be empty.
@@ -35,7 +41,7 @@ type Context struct{ Parent, State string }
 // Parse returns the context in the values of the two headers. It returns none if parent is invalid, and omits a state
 // that is invalid or too long.
 func Parse(parent, state string) Context {
-	fields := parentFormat.FindStringSubmatch(parent)
+	fields := parentFormat().FindStringSubmatch(parent)
 	if fields == nil {
 		return Context{}
 	}
@@ -59,7 +65,7 @@ func parseState(state string) string {
 		if member == "" {
 			continue
 		}
-		if !memberFormat.MatchString(member) || len(members) == maxStateMembers {
+		if !memberFormat().MatchString(member) || len(members) == maxStateMembers {
 			return ""
 		}
 		members = append(members, member)
