@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/getkin/kin-openapi/openapi3"
+	"github.com/santhosh-tekuri/jsonschema/v6"
 
 	"github.com/spillway-mq/spillway/docs"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -173,9 +174,62 @@ func matches(t testing.TB, what string, content openapi3.Content, media string, 
 		t.Errorf("%s: %v in %s", what, err, body)
 		return
 	}
-	if err := known.Schema.Value.VisitJSON(v, openapi3.EnableJSONSchema2020(), openapi3.EnableFormatValidation()); err != nil {
+	validator, err := validatorFor(known.Schema)
+	if err != nil {
+		t.Errorf("%s: compile the schema: %v", what, err)
+		return
+	}
+	if err := validator.Validate(v); err != nil {
 		t.Errorf("%s: %s\n%v", what, body, err)
 	}
+}
+
+// validators maps each *openapi3.Schema to its *jsonschema.Schema. Schema.VisitJSON would compile it for every body.
+var validators sync.Map
+
+// closedComponents is the part of closedDocument that schemas refer to.
+var closedComponents = sync.OnceValues(func() (map[string]any, error) {
+	doc, err := closedDocument()
+	if err != nil {
+		return nil, err
+	}
+	return asJSONObject(openapi3.Components{Schemas: doc.Components.Schemas})
+})
+
+// validatorFor compiles a schema of closedDocument.
+func validatorFor(schema *openapi3.SchemaRef) (*jsonschema.Schema, error) {
+	if cached, ok := validators.Load(schema.Value); ok {
+		return cached.(*jsonschema.Schema), nil
+	}
+	root, err := asJSONObject(schema.Value)
+	if err != nil {
+		return nil, err
+	}
+	components, err := closedComponents()
+	if err != nil {
+		return nil, err
+	}
+	root["components"] = components
+	const location = "urn:schema"
+	compiler := jsonschema.NewCompiler()
+	compiler.DefaultDraft(jsonschema.Draft2020)
+	compiler.AssertFormat()
+	if err := compiler.AddResource(location, root); err != nil {
+		return nil, err
+	}
+	validator, err := compiler.Compile(location)
+	if err == nil {
+		validators.Store(schema.Value, validator)
+	}
+	return validator, err
+}
+
+func asJSONObject(v any) (object map[string]any, err error) {
+	text, err := json.Marshal(v)
+	if err == nil {
+		err = json.Unmarshal(text, &object)
+	}
+	return object, err
 }
 
 func checkErrorResponse(t testing.TB, what string, got response) {
