@@ -71,6 +71,15 @@ func (g grantedRights) compare(calls []access, exempt map[string]string) (proble
 	return problems
 }
 
+// isUnused reports whether calls are being recorded, and none has used the named right so far.
+func (g grantedRights) isUnused(t *testing.T, name string) bool {
+	t.Helper()
+	file := os.Getenv(envRoleCalls)
+	return file != "" && slices.ContainsFunc(g.compare(readCalls(t, file), nil), func(problem string) bool {
+		return strings.HasPrefix(problem, name+": ")
+	})
+}
+
 func readCalls(t *testing.T, file string) (calls []access) {
 	t.Helper()
 	data, err := os.ReadFile(file)

@@ -73,7 +73,7 @@ func TestSQSSource(t *testing.T) {
 	if keys := s.objectKeys(t, "batches/"); len(keys) != 1 {
 		t.Errorf("got the objects %q, want one: the function should recognize its write after the lost response", keys)
 	}
-	t.Run("a trigger and a split", func(t *testing.T) { sourceUnderLoad(t, d, queue.QueueURL) })
+	t.Run("a trigger and a split", func(t *testing.T) { sourceUnderLoad(t, d, queue.QueueURL, granted) })
 
 	s.tick(t) // the doctor expects a recent run of the leader
 	// Emulators ignore these parts of the template.
@@ -87,8 +87,9 @@ func TestSQSSource(t *testing.T) {
 	checkRightsAreUsed(t, granted, unusedSourceRights())
 }
 
-// sourceUnderLoad sends messages until the topic splits, and checks that a trigger forwards all of them.
-func sourceUnderLoad(t *testing.T, d *deployment, queueURL string) {
+// sourceUnderLoad sends messages until the source function has woken the leader and the topic has split, and checks that a
+// trigger forwards all of them.
+func sourceUnderLoad(t *testing.T, d *deployment, queueURL string, granted grantedRights) {
 	d.topic(t, "copies", object{}, object{})
 	d.call(t, "PUT", "/v1/topics/orders/subscriptions/s/trigger", object{"forward": object{"topic": "copies"}}).into(t, &object{})
 	d.call(t, "PATCH", "/v1/topics/orders", object{"scaling": object{"target_bytes_per_second": 1}}).into(t, &object{})
@@ -96,7 +97,7 @@ func sourceUnderLoad(t *testing.T, d *deployment, queueURL string) {
 	forwarded := func() bool { return len(d.readAll(t, "copies")) == sent }
 	// After this the dispatcher stops, so the source function has to wake it.
 	eventually(t, "the backlog is forwarded", forwarded)
-	eventually(t, "a split by the leader", func() bool {
+	eventually(t, "a wake-up of the leader and a split", func() bool {
 		var entries []object
 		for range 10 {
 			// Each message of a group is a separate commit, and a producer needs several commits to measure the load.
@@ -107,7 +108,8 @@ func sourceUnderLoad(t *testing.T, d *deployment, queueURL string) {
 		d.service(t, "sqs", "POST", "/", "AmazonSQS.SendMessageBatch", object{"QueueUrl": queueURL, "Entries": entries}, &object{})
 		var open struct{ Segments []object }
 		d.call(t, "GET", "/v1/topics/orders/segments?state=open", nil).into(t, &open)
-		return len(open.Segments) > 1
+		// A scheduled run of the leader can split the topic before the source function has asked for that.
+		return len(open.Segments) > 1 && !granted.isUnused(t, sourceFunction+" lambda:InvokeFunction function:Leader")
 	})
 	eventually(t, "every message is forwarded", forwarded)
 }
