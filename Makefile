@@ -18,7 +18,7 @@ seeded := test test-slow test-profiles test-drivers test-postgres smoke-postgres
 $(seeded): export RAPID_SEED ?= $(SEED)
 $(seeded): export SPILLWAY_SEED ?= $(SEED)
 # Most tests have a small heap, and with Go's default they spend a fifth of their CPU time collecting it.
-test compat test-drivers sim-fixed smoke-floods flood: export GOGC ?= 400
+test compat test-drivers sim-fixed smoke-floods smoke-backup flood: export GOGC ?= 400
 
 # A marker in its name says where a test runs (docs/internals/testing.md).
 SLOW := _Slow$$
@@ -120,8 +120,7 @@ build: ## compile everything; the programs go to bin/
 .PHONY: test
 test: ## run the unit and system tests
 	@echo "testing with SEED=$(SPILLWAY_SEED)"
-	@$(go_test) -p $(TEST_PARALLEL) -parallel $(TEST_PARALLEL) -skip '$(SLOW)' $(TESTFLAGS) $(quick_packages)
-	@$(go_test) -run '^TestProtection$$' $(TESTFLAGS) ./tests/perf/backup
+	@TESTS_ARE_SHORT=1 $(go_test) -p $(TEST_PARALLEL) -parallel $(TEST_PARALLEL) -skip '$(SLOW)' $(TESTFLAGS) $(quick_packages)
 
 .PHONY: test-all
 test-all: test test-slow test-profiles ## also run the simulator, the crash, compatibility and performance suites, the slow tests and all profiles
@@ -175,6 +174,10 @@ sim-fixed: ## run every workload of the simulator on fixed seeds, and find the p
 .PHONY: smoke-floods
 smoke-floods: ## run a few short loads on the model of Lambda
 	@$(go_test) -run '$(SMOKE)' $(TESTFLAGS) ./tests/perf/flood
+
+.PHONY: smoke-backup
+smoke-backup: ## check what a backup loses, uploads and stores, on a small folder in virtual time
+	@$(go_test) -run '$(SMOKE)' $(TESTFLAGS) ./tests/perf/backup
 
 .PHONY: kill-short
 kill-short: ## run the kill loop with five kills

@@ -29,8 +29,8 @@ type dataset struct {
 	messageBytes, batch  int
 }
 
-// TestProtection measures what restarts, crashes, idle days and a slow restore cost, in virtual time.
-func TestProtection(t *testing.T) {
+// TestProtection_Smoke measures what restarts, crashes, idle days and a slow restore cost, in virtual time.
+func TestProtection_Smoke(t *testing.T) {
 	// The link shrinks with the data, so that uploading everything still takes longer than probeDuration.
 	datasets := []dataset{{6e6, 1.6e6, 100_000, 1}, {6e6, 1.6e6, 1000, 7}}
 	if isFull() {
