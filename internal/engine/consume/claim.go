@@ -35,7 +35,7 @@ func (s *Service) Claim(ctx context.Context, in ClaimRequest) (Claimed, error) {
 	}
 	result, err := poll.run(ctx)
 
-	// Ownership: the router learns which segments are in use.
+	// Ownership: the request counts towards the load of its topic.
 	if s.router != nil && len(result.Deliveries) > 0 {
 		s.router.Observe(result.Deliveries[0].ClaimedFrom)
 	}
