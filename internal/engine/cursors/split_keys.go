@@ -78,6 +78,7 @@ func (s *Store) keysToMove(
 		return k.beyondWindow || k.weight < minWeight && (k.weight > 0 || !crowded)
 	})
 	if keepActive {
+		slices.SortFunc(keys, func(a, b *keyShare) int { return cmp.Compare(a.chain, b.chain) }) // so that the reads are reproducible
 		if keys, err = s.keysNeedingChains(ctx, sc.Now, cur, keys); err != nil {
 			return nil, err
 		}
