@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/pkg/spillwaytest"
 	"github.com/spillway-mq/spillway/tests/support/sizelimit"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // sized returns n numbered messages of three keys, with bodies of the given size.
@@ -230,7 +231,7 @@ func TestRefusalBeforeTheBodyIsWritten(t *testing.T) {
 		return htmlPage(http.StatusRequestEntityTooLarge, ""), nil
 	})
 	messages := sized(16, 10_000)
-	o := client.ProducerOptions{Ordered: true, DeliveryTimeout: 20 * time.Second}
+	o := client.ProducerOptions{Ordered: true, DeliveryTimeout: wait.Limit}
 	results := sendAll(t, connectTo(t, server.URL+","+server.URL+"/", transport), o, messages)
 	if failed := expectStored(t, server.Client, messages, results); failed != nil {
 		t.Errorf("messages %v failed: %v", failed, results[failed[0]].Err)

@@ -3,6 +3,7 @@ package rest_test
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"io"
 	"mime"
 	"net/http"
@@ -254,4 +255,28 @@ func send(a *api, target, body string) []byte {
 	w := httptest.NewRecorder()
 	a.handler.ServeHTTP(w, httptest.NewRequest(http.MethodPost, target, strings.NewReader(body)))
 	return w.Body.Bytes()
+}
+
+// Every test of this package relies on the validation of bodies.
+func TestValidatorRejectsWhatTheSpecForbids(t *testing.T) {
+	for _, tc := range []struct {
+		schema, body string
+		valid        bool
+	}{
+		{"Error", `{"code": "exists", "message": "", "retryable": false, "details": {"field": "a"}}`, true},
+		{"Error", `{"code": "exists", "message": "", "retryable": false, "details": {"undocumented": "a"}}`, false},
+		{"Error", `{"code": "undocumented", "message": "", "retryable": false}`, false},
+		{"Error", `{"code": "exists", "message": ""}`, false},
+		{"DeliverAt", `"2026-01-01T00:00:00Z"`, true},
+		{"DeliverAt", `"tomorrow"`, false},
+	} {
+		validator, err := validatorFor(must(t, closedDocument).Components.Schemas[tc.schema])
+		var v any
+		if err := errors.Join(err, json.Unmarshal([]byte(tc.body), &v)); err != nil {
+			t.Fatal(err)
+		}
+		if err := validator.Validate(v); (err == nil) != tc.valid {
+			t.Errorf("%s %s: got %v, want valid = %t", tc.schema, tc.body, err, tc.valid)
+		}
+	}
 }
