@@ -55,7 +55,8 @@ func (s *Service) deadLetter(ctx context.Context, m *topics.Map) (found bool, er
 func (v *deadLetterMover) move(ctx context.Context, w *dueEntry) error {
 	s := v.service
 	v.maxMessages = topics.MaxDeadLetterTargets / len(v.targets)
-	for failures := 0; w != nil; {
+	retry := s.newRetry()
+	for w != nil {
 		c := v.nextChunk(w)
 		_, outcome, err := s.Log.Transact(ctx, c.ops)
 		if err == nil {
@@ -63,21 +64,20 @@ func (v *deadLetterMover) move(ctx context.Context, w *dueEntry) error {
 				s.Hub.Signal(to.Topic.ID())
 			}
 			w = c.rest
-			failures = 0
+			retry.Reset()
 			continue
 		}
 		if outcome == segment.Conflict {
 			return nil // the next pass reads what is left
 		}
-		failures++
-		if failures > maxAttempts {
+		if retry.IsLast() {
 			return errContention("move delayed messages", v.topic.Name, err)
 		}
 		if err := v.recoverFrom(ctx, outcome, err); err != nil {
 			return err
 		}
-		if err := s.backoff(ctx, failures-1); err != nil {
-			return err
+		if !retry.Next(ctx) {
+			return errWaitCanceled(ctx)
 		}
 	}
 	return nil

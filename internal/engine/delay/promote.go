@@ -6,6 +6,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -102,8 +103,8 @@ func (p *promotion) run(ctx context.Context) error {
 			if rereads > maxAttempts {
 				return errContention("promote", p.topic.Name, err)
 			}
-			if err := p.service.backoff(ctx, rereads); err != nil {
-				return err
+			if backoff.Contention.Wait(ctx, rereads, p.service.IDs.Jitter) != nil {
+				return errWaitCanceled(ctx)
 			}
 			continue
 		case err != nil:
@@ -232,32 +233,30 @@ func (p *promotion) recordExpired(ctx context.Context, due []*dueEntry) {
 
 // promoteEntries promotes due entries, one chunk at a time.
 func (p *promotion) promoteEntries(ctx context.Context, due []*dueEntry) error {
-	failures := 0
+	retry := p.service.newRetry()
+	retry.Immediate = 1
 	for len(due) > 0 {
 		if len(p.topic.Open) == 0 {
 			return &queue.Error{Op: "promote", Subject: p.topic.Name, Kind: queue.KindSealed, Message: "the topic has no open segment"}
 		}
 		c := p.newChunk(due)
-		if failures == 0 {
+		if retry.Attempt() == 0 {
 			c.rollLongAppends(ctx, p.service.Log)
 		}
 		results, outcome, err := p.service.Log.Transact(ctx, c.ops)
 		if err == nil {
 			due = p.onCommitted(ctx, c, results, due)
-			failures = 0
+			retry.Reset()
 			continue
 		}
-		failures++
-		if failures > maxAttempts {
+		if retry.IsLast() {
 			return errContention("promote", p.topic.Name, err)
 		}
 		if err := p.recoverFrom(ctx, c, due[0], outcome, err); err != nil {
 			return err
 		}
-		if failures > 1 {
-			if err := p.service.backoff(ctx, failures-2); err != nil {
-				return err
-			}
+		if !retry.Next(ctx) {
+			return errWaitCanceled(ctx)
 		}
 	}
 	return nil

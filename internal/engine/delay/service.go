@@ -224,11 +224,11 @@ func errContention(op, subject string, cause error) error {
 	}
 }
 
-// backoff waits before attempt n+1.
-func (s *Service) backoff(ctx context.Context, n int) error {
-	err := backoff.Contention.Wait(ctx, n, s.IDs.Jitter)
-	if err != nil {
-		return &queue.Error{Op: "wait", Kind: queue.KindCanceled, Err: err}
-	}
-	return nil
+// newRetry returns the retry loop for a transaction that moves delayed messages.
+func (s *Service) newRetry() backoff.Retry {
+	return backoff.Retry{Limit: 1 + maxAttempts, Delay: backoff.Contention, Jitter: s.IDs.Jitter}
+}
+
+func errWaitCanceled(ctx context.Context) error {
+	return &queue.Error{Op: "wait", Kind: queue.KindCanceled, Err: context.Cause(ctx)}
 }

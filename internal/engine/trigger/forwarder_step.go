@@ -101,12 +101,10 @@ func (f *Forwarder) runStep(ctx context.Context, s *step) (err error) {
 			return err
 		}
 	}
-	for attempt := range maxAttempts {
+	retry := backoff.Retry{Limit: maxAttempts, Delay: backoff.Contention, Jitter: f.service.IDs.Jitter, WaitAfterLast: true}
+	for range retry.Attempts(ctx) {
 		err = f.commitStep(ctx, s)
 		if _, conflict := meta.AsConditionFailed(err); !conflict && queue.CodeOf(err) != queue.CodeThrottled || quota.IsBacklogFull(err) {
-			break
-		}
-		if backoff.Contention.Wait(ctx, attempt, f.service.IDs.Jitter) != nil {
 			break
 		}
 	}
