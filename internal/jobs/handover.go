@@ -65,9 +65,7 @@ func (h *Handover) Send(ctx context.Context, triggersStopped bool) (sent bool, _
 	}
 	rest, err := h.store(ctx, entries)
 	h.adopt(rest)
-	if h.Hub.Relay != nil {
-		h.Hub.Relay.Publish(notify.Hint{Kind: notify.KindHandover})
-	}
+	h.Hub.Publish(notify.Hint{Kind: notify.KindHandover})
 	return true, err
 }
 

@@ -1,14 +1,13 @@
 package system
 
 import (
+	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
 // listeners returns the side effects of a write to the metadata store, in the order in which they run. They apply to
 // the writes of every service: producing, promoting, dead-lettering, redriving and management.
-//
-// After a successful write of a head or a cursor, the service signals System.Hub itself, because it knows the topic.
 func (s *System) listeners(d *Deps, waker *trigger.Waker) []meta.Listener {
 	// Log, count and remember the damaged records that any call encounters.
 	all := []meta.Listener{s.Damage.Listener()}
@@ -21,9 +20,11 @@ func (s *System) listeners(d *Deps, waker *trigger.Waker) []meta.Listener {
 		all = append(all, d.Timers.Listener())
 	}
 	if d.Relay != nil || d.OnlyProcess {
-		// After a change of a topic or a name, a delayed message or an unknown outcome, tell the caches and long polls.
+		// After a change of a topic or a name, tell the caches and long polls. After an unknown outcome, tell them repeatedly.
 		all = append(all, s.hintListener())
 	}
+	// After a write that may make a message claimable, wake the topic's long polls.
+	all = append(all, longpoll.Listener(s.Hub, d.Clock))
 	// After a change of a topic, a subscription or a name, make the next overview show it.
 	all = append(all, s.Overview.Listener())
 	// After an append, or a delayed message that is due soon, wake the dispatchers of the topic's triggers.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -79,25 +80,24 @@ func (s *System) wakePolls(h notify.Hint) {
 // announce passes a hint about a write of this process to the long polls of all processes.
 func (s *System) announce(h notify.Hint) {
 	s.wakePolls(h)
-	if s.Hub.Relay != nil {
-		s.Hub.Relay.Publish(h)
-	}
+	s.Hub.Publish(h)
 }
 
-// hintListener announces the writes that a sleeping long poll must learn of, and that no service signals itself.
+// hintListener announces changes of settings and names. It also repeats the signals of writes whose outcome is unknown,
+// because they may arrive late. Both matter only where polls can sleep without polling.
 func (s *System) hintListener() meta.Listener {
 	repeater := notify.NewRepeater(s.announce, s.Hub.Closed())
-	return meta.Listener{AfterWrite: func(w meta.Write) {
+	return meta.Listener{AfterWrite: func(_ context.Context, w meta.Write) {
 		if !w.MayHaveCommitted() {
 			return
 		}
 		unknown := w.Err != nil
 		for op := range w.Ops() {
-			h, ok := s.hintFor(op)
+			h, ok := settingsHint(op)
 			if ok {
 				s.announce(h)
 			} else if unknown {
-				h, ok = segmentHint(op)
+				h, ok = s.messagesHint(op)
 			}
 			if ok && unknown {
 				repeater.Add(h)
@@ -106,15 +106,10 @@ func (s *System) hintListener() meta.Listener {
 	}}
 }
 
-// hintFor returns the hint for a write of a record that the topic cache depends on, or of a delayed entry.
-func (s *System) hintFor(op meta.Op) (_ notify.Hint, ok bool) {
-	switch op := op.(type) {
-	case meta.Put:
-		if entry, delayed := op.Record.(*record.Delayed); delayed {
-			// The polls that are asleep now have ended by the time that a later entry is due.
-			return notify.Hint{Kind: notify.KindMessages, Subject: string(entry.Topic)}, entry.Visible.Sub(s.clock.Millis()) <= queue.MaxWait
-		}
-	case meta.Delete:
+// settingsHint returns the hint for a write of a record that the topic cache depends on.
+func settingsHint(op meta.Op) (_ notify.Hint, ok bool) {
+	switch op.(type) {
+	case meta.Put, meta.Delete:
 	default: // a check changes nothing, and the other ops write heads and cursors
 		return notify.Hint{}, false
 	}
@@ -125,10 +120,15 @@ func (s *System) hintFor(op meta.Op) (_ notify.Hint, ok bool) {
 	return notify.Hint{Kind: notify.KindName, Subject: key.SK}, key.PK == record.NamespacePK
 }
 
-// segmentHint returns the hint for a write of a head or a cursor.
-func segmentHint(op meta.Op) (_ notify.Hint, ok bool) {
+// messagesHint returns the hint to repeat for a write of a delayed entry, a head or a cursor. That includes a plain claim:
+// if it arrives late, no request receives its messages, and the polls must learn when it expires.
+func (s *System) messagesHint(op meta.Op) (_ notify.Hint, ok bool) {
 	var segment queue.SegmentID
 	switch op := op.(type) {
+	case meta.Put:
+		if entry, delayed := op.Record.(*record.Delayed); delayed {
+			return notify.Hint{Kind: notify.KindMessages, Subject: string(entry.Topic)}, longpoll.DueSoon(entry.Visible, s.clock)
+		}
 	case record.Append:
 		segment = op.Segment
 	case record.ClaimUpdate:

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
@@ -143,6 +144,20 @@ func TestEveryChangeWakesASleepingPoll(t *testing.T) {
 		held := hold(p, 1)
 		return func() { p.a.Ack("t", "w", held...) }
 	}
+	// operate changes the first message, which is in flight or, with postponed, waits for an hour.
+	operate := func(action backlog.PendingAction, others int, postponed bool) func(context.Context, *pair) func() {
+		return func(ctx context.Context, p *pair) func() {
+			held := hold(p, others)
+			if postponed {
+				p.Must(p.a.Consume.Release(ctx, "t", "w", held, consume.ReleaseOptions{Delay: time.Hour, HasDelay: true}))
+			}
+			ids := []queue.MessageID{{Segment: held[0].Segment, Offset: held[0].Lo}}
+			return func() {
+				p.Must(p.a.Backlog.ChangePending(ctx, backlog.PendingChange{Topic: "t", Subscription: "w", Action: action, IDs: ids}))
+			}
+		}
+	}
+	byKey := topics.SubscriptionConfig{Ordering: record.OrderingKey}
 	for name, c := range map[string]struct {
 		config topics.SubscriptionConfig
 		// prepare runs before the poll, and returns the change.
@@ -151,6 +166,45 @@ func TestEveryChangeWakesASleepingPoll(t *testing.T) {
 	}{
 		"send": {prepare: func(_ context.Context, p *pair) func() {
 			return func() { p.a.Send("t", produce.Message{}) }
+		}},
+		"send with a dedup ID": {prepare: func(_ context.Context, p *pair) func() {
+			return func() { p.a.Send("t", produce.Message{DedupID: "d"}) }
+		}},
+		"conditional send": {prepare: func(_ context.Context, p *pair) func() {
+			expected := map[queue.SegmentID]queue.Offset{p.a.Topic("t").Open[0].ID: 0}
+			return func() {
+				p.Must(p.a.TrySend(produce.Request{Topic: "t", Messages: []produce.Message{{}}, ExpectedOffset: expected}))
+			}
+		}},
+		"send to several segments": {prepare: func(ctx context.Context, p *pair) func() {
+			p.a.CreateTopic("wide", topics.Config{MinSegments: 4})
+			p.a.Subscribe("wide", "w", topics.SubscriptionConfig{})
+			p.Must(p.a.Topics.Link(ctx, "link", "wide"))
+			return func() { p.a.Send("wide", withManyKeys()...) }
+		}},
+		"named message": {within: later, prepare: func(ctx context.Context, p *pair) func() {
+			p.a.CreateTopic("delays", topics.Config{DefaultDelay: later})
+			p.a.Subscribe("delays", "w", topics.SubscriptionConfig{})
+			p.Must(p.a.Topics.Link(ctx, "link", "delays"))
+			return func() { p.Must(p.a.Named.Replace(ctx, "delays", produce.Message{DedupID: "name"}, "")) }
+		}},
+		"redrive": {prepare: func(ctx context.Context, p *pair) func() {
+			p.a.Subscribe("other", "w", topics.SubscriptionConfig{})
+			p.a.Send("other", produce.Message{})
+			p.Must(p.a.Redrive.Start(ctx, "other", record.RedriveConfig{Subscription: "w", To: "t"}))
+			return func() { p.Must(p.a.Redrive.Run(ctx)) }
+		}},
+		"operator's release":                        {prepare: operate(backlog.ActionRelease, 0, false)},
+		"operator's retry":                          {prepare: operate(backlog.ActionRetry, 0, true)},
+		"operator's skip of the key's held message": {config: byKey, prepare: operate(backlog.ActionSkip, 1, false)},
+		"operator's skip of the key's retry":        {config: byKey, prepare: operate(backlog.ActionSkip, 1, true)},
+		"ack that a claim carries": {config: byKey, prepare: func(ctx context.Context, p *pair) func() {
+			p.a.Send("t", produce.Message{Key: []byte("other")})
+			held := append(testsys.Receipts(p.a.Claim("t", "w", 1)), hold(p, 1)...)
+			p.a.Send("t", produce.Message{Key: []byte("other")})
+			return func() { // unblocks two keys, and takes one of them
+				p.Must(p.a.Consume.Claim(ctx, consume.ClaimRequest{Topic: "t", Subscription: "w", MaxMessages: 1, Ack: held}))
+			}
 		}},
 		"delayed send": {within: later, prepare: func(ctx context.Context, p *pair) func() {
 			p.a.CreateTopic("delays", topics.Config{DefaultDelay: later})
@@ -177,7 +231,7 @@ func TestEveryChangeWakesASleepingPoll(t *testing.T) {
 			held := hold(p, 0)
 			return func() { p.Must(p.a.Consume.Extend(ctx, "t", "w", held, later)) }
 		}},
-		"ack of the key's earlier message": {config: topics.SubscriptionConfig{Ordering: record.OrderingKey}, prepare: ack},
+		"ack of the key's earlier message": {config: byKey, prepare: ack},
 		"ack at the in-flight limit":       {config: topics.SubscriptionConfig{MaxInFlight: 1}, prepare: ack, within: longpoll.PollIntervalPerSegment},
 		"resume": {prepare: func(ctx context.Context, p *pair) func() {
 			p.a.Send("t", produce.Message{})
@@ -202,7 +256,7 @@ func TestEveryChangeWakesASleepingPoll(t *testing.T) {
 			}
 		}},
 		"expiry of the key's earlier message": {
-			config: topics.SubscriptionConfig{Ordering: record.OrderingKey}, within: later,
+			config: byKey, within: later,
 			prepare: func(ctx context.Context, p *pair) func() {
 				p.a.Send("t", produce.Message{Key: []byte("k"), TTL: later})
 				p.Must(p.a.Consume.Release(ctx, "t", "w", hold(p, 0), consume.ReleaseOptions{Delay: time.Hour, HasDelay: true}))
@@ -231,6 +285,71 @@ func TestEveryChangeWakesASleepingPoll(t *testing.T) {
 				poll, changed := p.sleepAtB("w"), time.Now()
 				change()
 				p.wantMessage(poll, changed, c.within)
+			})
+		})
+	}
+}
+
+// withManyKeys returns messages that go to all segments of a small topic.
+func withManyKeys() (messages []produce.Message) {
+	for i := range 40 {
+		messages = append(messages, produce.Message{Key: []byte{byte(i)}})
+	}
+	return messages
+}
+
+// Every signal makes the polls of all processes read the store, so a request sends one at most, and only if it concerns them.
+func TestSignalsPerRequest(t *testing.T) {
+	for name, c := range map[string]struct {
+		byKey bool
+		// request is called with a message in flight, and others ready.
+		request func(ctx context.Context, p *pair, held []queue.Receipt)
+		want    int64
+	}{
+		"claim":        {request: func(_ context.Context, p *pair, _ []queue.Receipt) { p.a.Claim("wide", "w", 100) }},
+		"claim by key": {byKey: true, request: func(_ context.Context, p *pair, _ []queue.Receipt) { p.a.Claim("wide", "w", 100) }},
+		"claim of an expired claim": {byKey: true, request: func(_ context.Context, p *pair, _ []queue.Receipt) {
+			time.Sleep(time.Minute)
+			p.a.Claim("wide", "w", 100)
+		}},
+		"ack":        {request: func(_ context.Context, p *pair, held []queue.Receipt) { p.a.Ack("wide", "w", held...) }},
+		"ack by key": {byKey: true, want: 1, request: func(_ context.Context, p *pair, held []queue.Receipt) { p.a.Ack("wide", "w", held...) }},
+		"claim that carries an ack": {request: func(ctx context.Context, p *pair, held []queue.Receipt) {
+			p.Must(p.a.Consume.Claim(ctx, consume.ClaimRequest{Topic: "wide", Subscription: "w", Ack: held}))
+		}},
+		"longer claim": {request: func(ctx context.Context, p *pair, held []queue.Receipt) {
+			p.Must(p.a.Consume.Extend(ctx, "wide", "w", held, 10*time.Second))
+		}},
+		"release with a long delay": {request: func(ctx context.Context, p *pair, held []queue.Receipt) {
+			p.Must(p.a.Consume.Release(ctx, "wide", "w", held, consume.ReleaseOptions{Delay: time.Hour, HasDelay: true}))
+		}},
+		"send with a long delay": {request: func(_ context.Context, p *pair, _ []queue.Receipt) {
+			p.a.Send("delays", produce.Message{})
+		}},
+		"send to several segments": {want: 1, request: func(_ context.Context, p *pair, _ []queue.Receipt) {
+			p.a.Send("wide", withManyKeys()...)
+		}},
+		"idempotent send to several segments": {want: 1, request: func(_ context.Context, p *pair, _ []queue.Receipt) {
+			p.Must(p.a.TrySend(produce.Request{Topic: "wide", Messages: withManyKeys(), Idempotency: produce.Idempotency{ProducerID: "p", Sequence: 1}}))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulatePair(t, func(p *pair) {
+				config := topics.SubscriptionConfig{VisibilityTimeout: 5 * time.Second}
+				if c.byKey {
+					config.Ordering = record.OrderingKey
+				}
+				p.a.CreateTopic("wide", topics.Config{MinSegments: 4})
+				p.a.CreateTopic("delays", topics.Config{DefaultDelay: time.Minute})
+				p.a.Subscribe("wide", "w", config)
+				p.a.Send("wide", withManyKeys()...)
+				held := testsys.Receipts(p.a.Claim("wide", "w", 1))
+				synctest.Wait()
+				before := p.relayA.sent.Load()
+				c.request(p.T.Context(), p, held)
+				if got := p.relayA.sent.Load() - before; got != c.want {
+					p.T.Errorf("got %d signals, want %d", got, c.want)
+				}
 			})
 		})
 	}

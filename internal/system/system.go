@@ -238,7 +238,7 @@ func New(d Deps) *System {
 	})
 	s.Topics = topics.New(topics.Deps{
 		Catalog: s.Catalog, Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Retention: d.Retention, Wake: d.Wake,
-		WaitForCaches: d.Profile.Shared, Signal: s.Hub.Signal, Changed: waker.OnChanged, Payloads: payloads,
+		WaitForCaches: d.Profile.Shared, Changed: waker.OnChanged, Payloads: payloads,
 		Delivered: delivered, After: d.After, MaxBacklogBytes: d.MaxBacklogBytes,
 	})
 	if d.Disk != nil {
@@ -254,7 +254,7 @@ func New(d Deps) *System {
 		Log: log,
 	})
 	delayDeps := delay.Deps{
-		Meta: d.Meta, Format: d.format, Blob: d.Blob, Log: log, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Hub: s.Hub, Held: d.PromotionHeld, Repeatable: d.Repeatable,
+		Meta: d.Meta, Format: d.format, Blob: d.Blob, Log: log, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Held: d.PromotionHeld, Repeatable: d.Repeatable,
 	}
 	if d.Profile.ProcessPerRequest {
 		delayDeps.LeaseBacklog, delayDeps.Background = true, d.Background
@@ -273,7 +273,7 @@ func New(d Deps) *System {
 		Log: log, Topics: s.Topics, Views: views, Cursors: cursors, History: histories, Hub: s.Hub, Clock: d.Clock, Logger: d.Logger,
 	})
 	s.Backlog = backlog.New(backlog.Deps{
-		Meta: d.Meta, Topics: s.Topics, Views: views, Cursors: cursors, Mover: mover, Hub: s.Hub, Clock: d.Clock,
+		Meta: d.Meta, Topics: s.Topics, Views: views, Cursors: cursors, Mover: mover, Clock: d.Clock,
 		Disk: d.Disk, Finished: s.Consume.Finished,
 		PendingChanged: func(m *topics.Map, sub *record.Subscription) {
 			waker.OnChanged(m, sub)
@@ -282,7 +282,7 @@ func New(d Deps) *System {
 		},
 	})
 	transfers := transfer.New(transfer.Deps{
-		Meta: d.Meta, Log: log, Views: views, Cursors: cursors, Mover: mover, Hub: s.Hub, Clock: d.Clock,
+		Meta: d.Meta, Log: log, Views: views, Cursors: cursors, Mover: mover, Clock: d.Clock,
 		Finished: s.Consume.Finished,
 	})
 	s.Readers = readers.New(readers.Deps{

@@ -1,6 +1,7 @@
 package activity
 
 import (
+	"context"
 	"maps"
 	"sync"
 
@@ -21,7 +22,7 @@ type Timers struct {
 
 // Listener returns a listener that sets timers for the delayed messages that this process writes.
 func (t *Timers) Listener() meta.Listener {
-	return meta.Listener{AfterWrite: func(w meta.Write) {
+	return meta.Listener{AfterWrite: func(_ context.Context, w meta.Write) {
 		if !w.MayHaveCommitted() {
 			return
 		}

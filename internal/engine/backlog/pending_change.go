@@ -8,6 +8,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
+	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -121,6 +122,8 @@ func (s *Service) ChangePending(ctx context.Context, req PendingChange) (Pending
 	if m, sub, err = m.ViewFor(ctx, sub); err != nil {
 		return PendingChanged{}, err
 	}
+	ctx, flush := longpoll.DeferSignals(ctx)
+	defer flush()
 	c := &pendingChanger{s: s, req: &req, m: m, sub: sub, segments: make(map[queue.SegmentID]*segmentChange)}
 	var res PendingChanged
 	if req.All {
@@ -134,7 +137,6 @@ func (s *Service) ChangePending(ctx context.Context, req PendingChange) (Pending
 	if res.Changed == 0 || req.DryRun {
 		return res, err
 	}
-	s.Hub.Signal(m.ID())
 	if s.PendingChanged != nil {
 		s.PendingChanged(m, sub)
 	}

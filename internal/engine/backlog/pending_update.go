@@ -210,7 +210,7 @@ func (c *segmentChange) updateOps(cur *record.Cursor, batch []pendingRange) []me
 func (c *segmentChange) claimedUpdate(cur *record.Cursor, batch []pendingRange, now queue.Millis) record.AckUpdate {
 	claim := batch[0].claim
 	ranges := offsetsOf(batch)
-	u := record.AckUpdate{Subscription: c.sub.ID, Segment: c.seg.ID, Leaf: cur.Leaf, Claim: claim.ID}
+	u := record.AckUpdate{Subscription: c.sub.ID, Segment: c.seg.ID, Leaf: cur.Leaf, Claim: claim.ID, Wake: c.sub.WakeScope(c.m.Topic)}
 	retry := record.Retry{Attempts: claim.Attempt, NotBefore: now, Reason: batch[0].reason, FirstDelivered: claim.FirstDelivered}
 	switch c.req.Action {
 	case ActionRelease:
@@ -230,6 +230,7 @@ func (c *segmentChange) claimedUpdate(cur *record.Cursor, batch []pendingRange, 
 // unclaimedUpdate returns the update for messages that are in retries, or that no claim has reached.
 func (c *segmentChange) unclaimedUpdate(cur *record.Cursor, batch []pendingRange, now queue.Millis) record.ClaimUpdate {
 	u := cursors.EmptyUpdate(cmp.Or(cur, c.initial))
+	u.Wake = c.sub.WakeScope(c.m.Topic)
 	if cur == nil {
 		u.Create = c.initial
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -40,7 +39,6 @@ type Deps struct {
 	Views   *logview.Reader
 	Cursors *cursors.Store
 	Mover   *move.Mover
-	Hub     *notify.Hub
 	Clock   queue.Clock
 	// Disk is the volume of a data folder, or nil on other storage.
 	Disk *diskspace.Volume

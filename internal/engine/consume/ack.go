@@ -162,7 +162,6 @@ func ackGroup(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.Of
 	if waiter.err != nil {
 		return nil, nil, waiter.err
 	}
-	s.wakeBlockedPolls(g.m, g.sub)
 	return waiter.before, append(cursors.HeldBy(waiter.before, g.claim), cursors.DoneIn(waiter.before)...), nil
 }
 
@@ -193,14 +192,6 @@ func (g *receiptGroup) writeSettle(
 		}
 	}
 	return nil, unknown, queue.Unsure(err, unknown)
-}
-
-// wakeBlockedPolls wakes the topic's long polls after messages are done, if a poll may have been waiting for that: for
-// earlier messages of a key, for the end of a sealed topic, or for capacity under the in-flight limit.
-func (s *Service) wakeBlockedPolls(m *topics.Map, sub *record.Subscription) {
-	if sub.TracksKeys() || logview.IsSealed(m) || s.polls.waitsForCapacity(sub.ID) {
-		s.Hub.Signal(m.ID())
-	}
 }
 
 // claimLocation identifies a claim in one cursor record.
@@ -243,8 +234,10 @@ type receiptGroup struct {
 
 // newUpdate returns an empty update of the group's claim.
 func (g *receiptGroup) newUpdate() record.AckUpdate {
-	return record.AckUpdate{Subscription: g.sub.ID, Segment: g.seg.ID, Leaf: g.leaf, Claim: g.claim}
+	return record.AckUpdate{Subscription: g.sub.ID, Segment: g.seg.ID, Leaf: g.leaf, Claim: g.claim, Wake: g.wakeScope()}
 }
+
+func (g *receiptGroup) wakeScope() record.WakeScope { return g.sub.WakeScope(g.m.Topic) }
 
 // key returns the key of the cursor record to update.
 func (g *receiptGroup) key() meta.Key { return g.newUpdate().Target() }

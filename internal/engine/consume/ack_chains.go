@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
+	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -44,6 +45,8 @@ func ackInChains(ctx context.Context, groups []*receiptGroup) []*receiptGroup {
 	if belowEnd == 0 || belowEnd == 1 && (!s.SeparateTokenWrites || !g.sub.RateLimitPerKey.IsSet()) {
 		return groups
 	}
+	ctx, flush := longpoll.DeferSignals(ctx) // until the chains are due
+	defer flush()
 	located := locateAcks(ctx, groups)
 	var plans []*plan
 	var planned []*chainAcks
@@ -52,7 +55,7 @@ func ackInChains(ctx context.Context, groups []*receiptGroup) []*receiptGroup {
 		if a.cur == nil {
 			continue
 		}
-		p := &plan{s: s, sub: g.sub, seg: g.seg, cur: a.cur, update: cursors.EmptyUpdate(a.cur)}
+		p := g.newAckPlan(a.cur)
 		p.planAcks([]*piggybackedAcks{&a.piggybackedAcks})
 		if p.hasChanges() {
 			plans, planned, ops = append(plans, p), append(planned, a), append(ops, p.update)
@@ -70,7 +73,7 @@ func ackInChains(ctx context.Context, groups []*receiptGroup) []*receiptGroup {
 	acked, unconfirmed := make(map[int]bool), make(map[int]bool)
 	for i, a := range planned {
 		if errs[i] == nil {
-			plans[i].acceptAcks(g.m)
+			plans[i].acceptAcks()
 		}
 		for j, pos := range a.positions {
 			acked[pos], unconfirmed[pos] = a.done[j], errs[i] == nil || queue.Is(errs[i], queue.KindOutcomeUnknown)

@@ -39,12 +39,7 @@ func (s *Service) setExpiry(ctx context.Context, topic, subscription string, rec
 		if slices.ContainsFunc(g.inLeaf.Parts, shortened) {
 			dueAt = until // the leaf becomes due earlier than it was
 		}
-		before, resent, err := g.writeSettle(ctx, u, dueAt)
-		// After a resend, before may already show the new expiry.
-		expiresSooner := resent || before != nil && slices.ContainsFunc(before.Claims[g.claim].Parts, shortened)
-		if expiresSooner && until.Sub(s.Clock.Millis()) <= queue.MaxWait {
-			s.Hub.Signal(g.m.ID()) // long polls are sleeping until the former expiry
-		}
+		before, _, err := g.writeSettle(ctx, u, dueAt)
 		// Reporting purged messages as lost tells the consumer to stop working on them.
 		return before, g.notTruncated(cursors.HeldBy(before, g.claim)), err
 	})

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
+	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -18,6 +19,8 @@ import (
 func (g *receiptGroup) settleInLeaves(
 	ctx context.Context, f settleFunc, leafEnd queue.Offset, before *record.Cursor, settledInFirst []record.OffsetRange,
 ) (*record.Cursor, []record.OffsetRange, error) {
+	ctx, flush := longpoll.DeferSignals(ctx) // a key's next messages become claimable only with the LeafDue that follows its ack
+	defer flush()
 	firstApplied := before != nil
 	barrier, needsBarrier := g.s.Meta.Barrier(), false
 	belowEnd, heldInFirst := []record.OffsetRange{{Lo: 0, Hi: leafEnd}}, cursors.HeldBy(before, g.claim)

@@ -95,7 +95,6 @@ func (g *receiptGroup) releaseForRetry(
 	if err != nil {
 		return cur, nil, err
 	}
-	g.announceRetry(firstDue(update.Release))
 	if unknown {
 		// Whatever the claim held and no longer holds has been released: by an earlier attempt, or by the claim's
 		// expiry.
@@ -121,14 +120,6 @@ func (g *receiptGroup) retryFor(claim record.Claim, opts *ReleaseOptions) record
 		retry.FirstDelivered = g.sub.FirstDeliveredOfRelease(&claim, now.Sub(claim.FirstDelivered))
 	}
 	return retry
-}
-
-// announceRetry wakes the long polls that a release concerns.
-func (g *receiptGroup) announceRetry(due queue.Millis) {
-	if due.Sub(g.s.Clock.Millis()) <= queue.MaxWait || g.s.polls.waitsForCapacity(g.sub.ID) {
-		// Long polls must learn when to wake. Those that are asleep now will have ended before a longer delay does.
-		g.s.Hub.Signal(g.m.ID())
-	}
 }
 
 // retriesLike returns the offsets of cur's retries that equal one of the templates in everything but their range. cur may be nil.
@@ -200,7 +191,6 @@ func (g *receiptGroup) releaseToDeadLetter(
 	if cursors.RoundRobin(g.sub) {
 		g.s.Cursors.SplitOrPrune(ctx, g.sub, cur, after) // otherwise the key would wait until the claim's expiry time
 	}
-	g.s.wakeBlockedPolls(g.m, g.sub)
 	return newerIfSplit(cur, after), rangeset.Intersect(cursors.HeldBy(cur, g.claim), cursors.DoneIn(after)), nil
 }
 

@@ -73,7 +73,6 @@ func (g *receiptGroup) onAcked(ctx context.Context, result meta.Result, undelive
 	if undelivered.Duplicates > 0 && g.s.Deduplicated != nil {
 		g.s.Deduplicated(g.sub, undelivered.Duplicates)
 	}
-	g.s.wakeBlockedPolls(g.m, g.sub)
 }
 
 // locateClaim points g to the cursor record that holds its messages, or reports that they are all done.

@@ -236,7 +236,6 @@ func (r *Handoffs) handOff(ctx context.Context, ops []meta.Op, topics []queue.To
 	for _, poll := range taken {
 		poll.outcome <- handoff{poll.plan, unknown}
 		poll.wake()
-		poll.plan.s.Hub.Signal(topics[poll.index]) // the producer signals too, but only later, and not if its request fails
 	}
 	if err != nil {
 		return nil, err

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
@@ -197,12 +196,12 @@ func (a *pacer) writeAcks(ctx context.Context, id cursorID, g *receiptGroup, ack
 	if err != nil || cur == nil {
 		return
 	}
-	p := &plan{s: g.s, sub: g.sub, seg: g.seg, cur: cur, update: cursors.EmptyUpdate(cur)}
+	p := g.newAckPlan(cur)
 	p.planAcks(acks)
 	if !p.hasChanges() {
 		return
 	}
 	if _, err := a.p.Meta.Apply(ctx, p.update); err == nil {
-		p.acceptAcks(g.m)
+		p.acceptAcks()
 	}
 }

@@ -3,7 +3,7 @@ package consume
 import (
 	"context"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -23,6 +23,13 @@ func newPiggybackedAcks(receipts []queue.Receipt) *piggybackedAcks {
 		return nil
 	}
 	return &piggybackedAcks{receipts: receipts, done: make([]bool, len(receipts))}
+}
+
+// newAckPlan returns a plan for a record of the group's cursor that will only acknowledge messages.
+func (g *receiptGroup) newAckPlan(cur *record.Cursor) *plan {
+	p := &plan{s: g.s, sub: g.sub, seg: g.seg, cur: cur, update: cursors.EmptyUpdate(cur)}
+	p.update.Wake = g.wakeScope()
+	return p
 }
 
 // planAcks adds acks to the plan, for those receipts whose messages are in flight in the plan's record.
@@ -71,13 +78,12 @@ func (g *claimGroup) hasAcksFor(cur *record.Cursor) bool {
 }
 
 // acceptAcks marks the receipts that a written plan has acknowledged.
-func (p *plan) acceptAcks(m *topics.Map) {
+func (p *plan) acceptAcks() {
 	for _, done := range p.acked {
 		*done = true
 	}
 	if len(p.acked) > 0 {
 		p.s.Finished(p.sub, p.ackedMessages, 0)
-		p.s.wakeBlockedPolls(m, p.sub)
 	}
 }
 

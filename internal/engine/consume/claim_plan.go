@@ -51,10 +51,10 @@ type plan struct {
 	scanTruncated bool
 }
 
-func newPlan(s *Service, sub *record.Subscription, cand *candidate, cur *record.Cursor, b cursors.Budget) *plan {
+func newPlan(s *Service, m *topics.Map, sub *record.Subscription, cand *candidate, cur *record.Cursor, b cursors.Budget) *plan {
 	return &plan{
 		Budget: b, s: s, sub: sub, seg: cand.seg, view: cand.view, cur: cur, cand: cand,
-		update: record.ClaimUpdate{Subscription: sub.ID, Segment: cand.seg.ID},
+		update: record.ClaimUpdate{Subscription: sub.ID, Segment: cand.seg.ID, Wake: sub.WakeScope(m.Topic)},
 	}
 }
 
@@ -78,7 +78,7 @@ type plannedClaim struct {
 // plan selects the messages that one request claims from the record cur, within a budget. They come from two sources: the
 // record's entries that are due again, and the new messages from its Next on. cur is nil if the cursor does not exist yet.
 func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Cursor, b cursors.Budget) (_ *plan, err error) {
-	p := newPlan(c.s, c.sub, cand, cur, b)
+	p := newPlan(c.s, c.m, c.sub, cand, cur, b)
 	p.pass = c
 	if cur == nil {
 		if err := p.view.LoadHead(ctx); err != nil {

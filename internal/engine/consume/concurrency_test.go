@@ -62,9 +62,8 @@ func TestConcurrentConsumersNeverShareAMessage(t *testing.T) {
 		const total = segments * batches * perBatch
 		f := consumetest.New(t, consumetest.Options{})
 		m := f.CreateTopic("a", segments, nil)
-		otherDeps := f.DepsOn(f.Meta, f.Blob)
-		otherDeps.Hub = notify.NewHub()
-		other := consume.New(otherDeps)
+		f.Hub = notify.NewHub() // the first process keeps its own
+		other := consume.New(f.DepsOn(f.Meta, f.Blob))
 		h := &holdTracker{t: t, held: make(map[queue.MessageID]queue.ClaimID), acked: make(map[queue.MessageID]bool)}
 		var wg sync.WaitGroup
 		wg.Go(func() {

@@ -76,6 +76,7 @@ func planExhausted(ctx context.Context, from move.Source, cur *record.Cursor, no
 		return nil, nil, nil
 	}
 	u := cursors.EmptyUpdate(cur)
+	u.Wake = from.Subscription.WakeScope(from.Map.Topic)
 	var msgs []move.Message
 	for _, sel := range sc.Selections {
 		sel.AddTo(&u)

@@ -103,7 +103,7 @@ func (g *receiptGroup) writeIfUnchanged(ctx context.Context, cur *record.Cursor,
 		return nil, err
 	}
 	swap := cursors.EmptyUpdate(cur)
-	swap.Drop, swap.AddRetries = []record.Claim{cur.Claims[g.claim]}, u.Release
+	swap.Drop, swap.AddRetries, swap.Wake = []record.Claim{cur.Claims[g.claim]}, u.Release, u.Wake
 	if rest, ok := planned.Claims[g.claim]; ok {
 		swap.Add = []record.Claim{rest}
 	}
@@ -114,9 +114,6 @@ func (g *receiptGroup) writeIfUnchanged(ctx context.Context, cur *record.Cursor,
 		}
 	}
 	after, err := cursors.After(g.applyWithLeafDue(ctx, swap, dueAt))
-	if dueAt != 0 {
-		g.announceRetry(dueAt) // a write that reports an error may have taken effect
-	}
 	g.s.Cursors.SplitOrPrune(ctx, g.sub, cur, after)
 	return after, err
 }

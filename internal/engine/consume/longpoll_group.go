@@ -4,25 +4,27 @@ import (
 	"container/list"
 	"sync"
 
+	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // longPollGroup lets only one of each subscription's long polls poll the store. The others sleep until it finds
 // messages, so any number of idle consumers cost as much as one. It is safe for concurrent use.
 type longPollGroup struct {
+	hub *notify.Hub
+
 	mu   sync.Mutex // guards subs and its entries
 	subs map[queue.SubscriptionID]*pollWaiters
 }
 
 // pollWaiters are the long polls of one subscription.
 type pollWaiters struct {
-	hasPoller       bool
-	atInFlightLimit bool      // the poller is waiting for claims to end
-	sleepers        list.List // of chan struct{}, oldest first
+	hasPoller bool
+	sleepers  list.List // of chan struct{}, oldest first
 }
 
-func newLongPollGroup() *longPollGroup {
-	return &longPollGroup{subs: make(map[queue.SubscriptionID]*pollWaiters)}
+func newLongPollGroup(hub *notify.Hub) *longPollGroup {
+	return &longPollGroup{hub: hub, subs: make(map[queue.SubscriptionID]*pollWaiters)}
 }
 
 // join registers a long poll that found nothing. If woken is nil the caller is the subscription's poller; otherwise it
@@ -37,8 +39,13 @@ func (g *longPollGroup) join(sub queue.SubscriptionID, atInFlightLimit bool) (wo
 		g.subs[sub] = w
 	}
 	if !w.hasPoller {
-		w.hasPoller, w.atInFlightLimit = true, atInFlightLimit
+		w.hasPoller = true
+		stopAwaiting := func() {}
+		if atInFlightLimit {
+			stopAwaiting = g.hub.AwaitCapacity(sub)
+		}
 		return nil, func() {
+			stopAwaiting()
 			g.mu.Lock()
 			defer g.mu.Unlock()
 			w.hasPoller = false
@@ -60,14 +67,6 @@ func (g *longPollGroup) hasWaiters(sub queue.SubscriptionID) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.subs[sub] != nil
-}
-
-// waitsForCapacity reports whether a long poll is waiting for claims of the subscription to end.
-func (g *longPollGroup) waitsForCapacity(sub queue.SubscriptionID) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	w := g.subs[sub]
-	return w != nil && w.hasPoller && w.atInFlightLimit
 }
 
 // wake wakes n sleepers, and at least one if the subscription has no poller.

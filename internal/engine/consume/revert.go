@@ -229,7 +229,6 @@ func (r *claimRevert) release(ctx context.Context, s *Service, m *topics.Map, su
 		before, _, err := g.writeSettle(ctx, u, 1) // the retries may be due at once
 		return before, cursors.HeldBy(before, g.claim), err
 	})
-	s.Hub.Signal(m.ID()) // even if nothing was held, because an earlier attempt may have taken effect late
 	return len(held) > 0, err
 }
 
@@ -275,7 +274,7 @@ func (r *receiptRevert) attempt(ctx context.Context, s *Service) (pending bool, 
 	if cmp.Or(errs...) == nil {
 		return false, nil
 	}
-	// An earlier attempt may have taken effect late, and so without a signal.
+	// An earlier attempt may have taken effect late, and so without a signal. This one has only read that, so no listener knows.
 	m, err := s.Topics.Open(ctx, r.topic)
 	if err == nil {
 		s.Hub.Signal(m.ID())

@@ -200,7 +200,7 @@ func New(d Deps) *Service {
 		Handoffs:  &Handoffs{store: d.Meta, byTopic: make(map[queue.TopicID][]*idlePoll)},
 		claims:    keylock.NewGroup[cursorID](keylock.GroupOptions[*claimWaiter]{MaxBatch: maxCoalescedClaims}),
 		acks:      keylock.NewGroup[claimLocation](keylock.GroupOptions[*ackWaiter]{MaxBatch: maxCoalescedAcks}),
-		polls:     newLongPollGroup(),
+		polls:     newLongPollGroup(d.Hub),
 		cache:     newCursorCache(),
 		rateLocks: keylock.New[string](),
 	}
@@ -212,7 +212,7 @@ func New(d Deps) *Service {
 
 func (p *process) newMover(t Topics) *move.Mover {
 	return move.New(move.Deps{
-		Meta: p.Meta, Log: p.Log, Topics: t, Cursors: p.Cursors, Hub: p.Hub, IDs: p.IDs, Clock: p.Clock,
+		Meta: p.Meta, Log: p.Log, Topics: t, Cursors: p.Cursors, IDs: p.IDs, Clock: p.Clock,
 		Finished: p.Finished, DeadLettered: p.DeadLettered, Payloads: p.Payloads,
 	})
 }

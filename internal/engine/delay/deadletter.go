@@ -60,9 +60,6 @@ func (v *deadLetterMover) move(ctx context.Context, w *dueEntry) error {
 		c := v.nextChunk(w)
 		_, outcome, err := s.Log.Transact(ctx, c.ops)
 		if err == nil {
-			for _, to := range v.targets {
-				s.Hub.Signal(to.Topic.ID())
-			}
 			w = c.rest
 			retry.Reset()
 			continue

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/catalog"
+	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
@@ -28,6 +29,8 @@ type fixture struct {
 	stores *teststore.Stores
 	// writer is the store that the fixture puts entries through.
 	writer meta.Store
+	// hub receives the signals of the fixture's own service.
+	hub *notify.Hub
 }
 
 // in returns the time that is the given number of seconds from now.
@@ -38,8 +41,8 @@ func (f *fixture) in(seconds int) queue.Millis {
 func newFixture(t teststore.TB, cfg topics.Config) *fixture {
 	t.Helper()
 	stores := teststore.New(t, teststore.Options{})
-	f := &fixture{stores: stores, writer: stores.Records}
-	f.Service = f.serviceOn(stores.Meta, stores.Blob)
+	f := &fixture{stores: stores, writer: stores.Records, hub: notify.NewHub()}
+	f.Service = f.serviceOn(meta.Observe(stores.Meta, longpoll.Listener(f.hub, stores.Now)), stores.Blob)
 	if _, _, err := f.Topics.Create(t.Context(), topicName, cfg); err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +58,7 @@ func (f *fixture) serviceOn(m meta.Store, b blob.Store) *Service {
 	ids := f.stores.IDs
 	maps := catalog.New(catalog.Deps{Meta: m, IDs: ids, Clock: f.stores.Now})
 	return New(Deps{
-		Meta: m, Format: record.EnforceFormatLevel(m, f.stores.Now), Blob: b, IDs: ids, Clock: f.stores.Now, Hub: notify.NewHub(),
+		Meta: m, Format: record.EnforceFormatLevel(m, f.stores.Now), Blob: b, IDs: ids, Clock: f.stores.Now,
 		Log:    segment.New(segment.Deps{Meta: m, Blob: b, IDs: ids, Clock: f.stores.Now}),
 		Topics: topics.New(topics.Deps{Catalog: maps, Meta: m, IDs: ids, Clock: f.stores.Now}),
 	})

@@ -13,8 +13,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Promote moves the messages of a topic that are due at now into its segments, in order of visible time, and wakes the
-// topic's long polls. Expired messages are removed instead. It stops after want messages or a few more, and leaves the
+// Promote moves the messages of a topic that are due at now into its segments, in order of visible time.
+// Expired messages are removed instead. It stops after want messages or a few more, and leaves the
 // rest to the background or, if the process has none, to later calls. It promotes nothing while another process holds
 // the lease of a backlog (lease.go), or while Deps.Held applies to the topic.
 //
@@ -264,7 +264,7 @@ func (p *promotion) promoteEntries(ctx context.Context, due []*dueEntry) error {
 
 // onCommitted handles a committed chunk and returns the entries that remain.
 func (p *promotion) onCommitted(ctx context.Context, c *chunk, results []meta.Result, due []*dueEntry) []*dueEntry {
-	p.countAndSignal(c)
+	p.promoted += c.messages
 	for i := range results {
 		if head, ok := results[i].Item.Record.(*record.Head); ok {
 			p.service.Topics.ObserveCommit(ctx, p.topic, head)
@@ -275,14 +275,6 @@ func (p *promotion) onCommitted(ctx context.Context, c *chunk, results []meta.Re
 		due = append([]*dueEntry{c.rest}, due...)
 	}
 	return due
-}
-
-// countAndSignal counts the messages of a committed chunk and wakes the topic's long polls.
-func (p *promotion) countAndSignal(c *chunk) {
-	p.promoted += c.messages
-	if c.messages > 0 {
-		p.service.Hub.Signal(p.topic.ID())
-	}
 }
 
 // recoverFrom prepares the next attempt after a chunk that begins with the entry first has failed. It returns nil to
@@ -303,11 +295,9 @@ func (p *promotion) recoverFrom(ctx context.Context, c *chunk, first *dueEntry, 
 		}
 		return nil
 	case outcome == segment.Conflict:
-		// An edit, a cancellation or another promotion was faster. If the entry is gone it may have been promoted, so
-		// wake the long polls.
+		// An edit, a cancellation or another promotion was faster.
 		if failed.Current == nil {
 			p.noteContention()
-			p.service.Hub.Signal(p.topic.ID())
 		}
 		return errReread
 	case conditionFailed:
@@ -320,7 +310,7 @@ func (p *promotion) recoverFrom(ctx context.Context, c *chunk, first *dueEntry, 
 		item, err := p.service.Meta.Get(ctx, first.entry.Key())
 		switch {
 		case queue.Is(err, queue.KindNotFound), err == nil && c.rest != nil && item.Version == c.rest.version:
-			p.countAndSignal(c)
+			p.promoted += c.messages
 		case err != nil:
 			return err
 		}

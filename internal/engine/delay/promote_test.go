@@ -117,7 +117,7 @@ func TestPromoteKeepsTimesAndOrder(t *testing.T) {
 
 func TestPromoteWakesWaiters(t *testing.T) {
 	f := newFixture(t, delayedTopic(1))
-	woken, leave := f.Hub.Wait(f.open(t).ID())
+	woken, leave := f.hub.Wait(f.open(t).ID())
 	defer leave()
 	f.put(t, entrySpec{visible: f.in(1), name: "a"})
 	f.promote(t)

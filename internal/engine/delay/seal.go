@@ -9,7 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Seal seals a topic completely. After topics.Service.MarkSealed it promotes what is due and wakes the long polls. With
+// Seal seals a topic completely. After topics.Service.MarkSealed it promotes what is due. With
 // deadLetter, it moves the messages that are not due to the dead-letter topic of each subscription. If it is
 // interrupted, the next call or the leader continues.
 //
@@ -20,7 +20,6 @@ func (s *Service) Seal(ctx context.Context, name string, deadLetter bool) (topic
 	if err != nil {
 		return topics.Status{}, err
 	}
-	s.Hub.Signal(st.ID())
 	if st.Topic.Pending == "" {
 		return st, nil
 	}
@@ -40,7 +39,7 @@ func (s *Service) Seal(ctx context.Context, name string, deadLetter bool) (topic
 // continueSeal runs the topic's pending steps and, if the seal asks for it, one pass of dead-lettering. more says that
 // further messages may have to be moved.
 func (s *Service) continueSeal(ctx context.Context, m *topics.Map) (more bool, err error) {
-	t, err := s.runPendingSteps(ctx, m)
+	t, err := s.Topics.RunPendingSteps(ctx, m)
 	if err != nil || t.Pending != record.StepDrain || !t.DeadLetterDelayed {
 		return false, err
 	}
@@ -50,19 +49,10 @@ func (s *Service) continueSeal(ctx context.Context, m *topics.Map) (more bool, e
 	return s.deadLetter(ctx, m)
 }
 
-// runPendingSteps calls topics.Service.RunPendingSteps, and wakes the long polls if that has closed the topic.
-func (s *Service) runPendingSteps(ctx context.Context, m *topics.Map) (*record.Topic, error) {
-	t, err := s.Topics.RunPendingSteps(ctx, m)
-	if err == nil && t.Closed() && m.Topic.Pending != "" {
-		s.Hub.Signal(m.ID())
-	}
-	return t, err
-}
-
 // closeIfDone seals the heads of a sealed topic in which no message seems to be waiting any more.
 func (s *Service) closeIfDone(ctx context.Context, m *topics.Map) (err error) {
 	if t := m.Topic; t.Pending == record.StepDrain || t.Pending == record.StepSealHeads && s.Clock.Millis() >= t.TakeOverAt() {
-		_, err = s.runPendingSteps(ctx, m)
+		_, err = s.Topics.RunPendingSteps(ctx, m)
 	}
 	return err
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/lru"
-	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -50,7 +49,6 @@ type Deps struct {
 	Topics *topics.Service
 	IDs    *queue.IDs
 	Clock  queue.Clock
-	Hub    *notify.Hub
 	// LeaseBacklog lets only one process at a time promote a topic's backlog (lease.go).
 	LeaseBacklog bool
 	// Repeatable promotes edited messages with equal times in the order of the edits, as produce.Deps.Repeatable does for sends.

@@ -59,7 +59,7 @@ func (s *Service) isDurable(id queue.SegmentID, end queue.Offset) bool {
 }
 
 // noteWrite learns from the heads that a successful write returns, because the result of a write is always durable.
-func (s *Service) noteWrite(w meta.Write) {
+func (s *Service) noteWrite(_ context.Context, w meta.Write) {
 	for _, result := range w.Ops() {
 		if h, ok := result.Item.Record.(*record.Head); ok && w.Err == nil {
 			s.noteDurable(h)

@@ -1,4 +1,5 @@
-// Package longpoll decides when a request that waits for messages reads the store again, and when it gives up.
+// Package longpoll decides when a request that waits for messages reads the store again, and when it gives up. Its Listener
+// derives the signals that wake such requests from the writes to the store.
 //
 // Invariant: a wait ends before its caller's deadline, and when the server shuts down.
 //

@@ -71,7 +71,6 @@ func (s *Mover) CommitDeadLetters(
 		var outcome segment.Outcome
 		results, outcome, err = s.Log.Transact(ctx, ops)
 		if err == nil {
-			s.Hub.Signal(dead.ID())
 			return cursors.After(results[0], nil)
 		}
 
@@ -91,7 +90,6 @@ func (s *Mover) CommitDeadLetters(
 			if err := barrier.Wait(ctx); err != nil {
 				return nil, err
 			}
-			s.Hub.Signal(dead.ID())
 			return cur, nil
 		}
 

@@ -13,7 +13,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -33,7 +32,6 @@ type Deps struct {
 	Log     *segment.Log
 	Topics  Topics
 	Cursors *cursors.Store
-	Hub     *notify.Hub
 	IDs     *queue.IDs
 	Clock   queue.Clock
 

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -109,6 +110,8 @@ func (a appender) appendToSegment(ctx context.Context, w segmentWrite) (misroute
 // appendInParallel calls appendToSegment for several segments at once.
 // The results need no lock, because each message belongs to one write.
 func (a appender) appendInParallel(ctx context.Context, writes []segmentWrite) (misrouted []part) {
+	ctx, flush := longpoll.DeferSignals(ctx)
+	defer flush()
 	var mu sync.Mutex // guards misrouted
 	var group errgroup.Group
 	group.SetLimit(maxParallel)

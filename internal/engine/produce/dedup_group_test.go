@@ -197,7 +197,7 @@ func TestDedupTransactionIsHandedToALongPoll(t *testing.T) {
 	for overtaken, want := range map[bool]string{false: "append put put take", true: "append put put, append put take, put"} {
 		testsys.Simulate(t, system.Deps{Profile: system.Profile{Handoff: true}}, func(s *testsys.System) {
 			var writes []string
-			s.Restart(testsys.WithMeta(meta.Observe(s.Records, meta.Listener{AfterWrite: func(w meta.Write) {
+			s.Restart(testsys.WithMeta(meta.Observe(s.Records, meta.Listener{AfterWrite: func(_ context.Context, w meta.Write) {
 				var names []string
 				for op := range w.Ops() {
 					names = append(names, strings.Fields(op.Name())[0])

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -148,7 +149,8 @@ func (r *dedupRound) runInSteps(ctx context.Context) error {
 	}
 
 	r.dedup.inDoubt = r.records
-	defer r.Hub.Signal(r.topic.ID())
+	ctx, flush := longpoll.DeferSignals(ctx)
+	defer flush()
 	for from := 0; from < len(r.plan.delayed); from += maxEntriesPerWrite {
 		if err := r.putDelayed(ctx, from); err != nil {
 			return ignoreIfRecoverable(err)

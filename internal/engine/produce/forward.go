@@ -95,8 +95,9 @@ func commitAtOwner(ctx context.Context, a *attempt, p *plan, idem idempotency, o
 	if !m.served {
 		return errGroupUnfinished(a.topic.Name)
 	}
-	a.addToBacklog(p.immediate[0])  // the sender enforces the limit, so it must know when to measure again
-	a.Hub.SignalLocal(a.topic.ID()) // the server that commits signals the others
+	a.addToBacklog(p.immediate[0]) // the sender enforces the limit, so it must know when to measure again
+	// The write is the owner's, so no listener of this process sees it. The owner signals the other servers, but only through a relay.
+	a.Hub.SignalLocal(a.topic.ID())
 	return m.err
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -29,14 +30,16 @@ func (g *group) commit(ctx context.Context) error {
 	cacheBatches(g.attempt, g.plan)
 	awaitRolls(ctx, rolls)
 
+	if len(writes) > 1 {
+		var flush func()
+		ctx, flush = longpoll.DeferSignals(ctx)
+		defer flush()
+	}
 	if len(writes) > 1 && g.GroupPayload.inOneTransaction(len(writes)) {
 		g.appendTogether(ctx, writes, payload)
 	} else {
 		g.appendInParallel(ctx, writes, payload)
 	}
-
-	// The members resume at different times, so signals of their own would take several notifications.
-	g.Hub.SignalRemote(g.topic.ID())
 
 	// A member can have messages in several segments. The appends therefore only mark single messages, and the member's
 	// list is built here, where it needs no lock.

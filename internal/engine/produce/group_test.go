@@ -447,8 +447,8 @@ func TestGroupSignalsOtherProcessesOnce(t *testing.T) {
 		relay := new(countingRelay)
 		f.grouping.Hub.Relay = relay
 		f.together(requestShape{}.requests("m", 10)...)
-		if n := relay.hints.Load(); n != 2 {
-			f.t.Errorf("got %d hints, want one for the held request and one for the group", n)
+		if n := relay.hints.Load(); n != 1 {
+			f.t.Errorf("got %d hints, want one for the group, and none for the held request, which is rejected", n)
 		}
 	})
 }

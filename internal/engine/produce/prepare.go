@@ -198,14 +198,13 @@ func (b *Prepared) recoverFrom(ctx context.Context, outcome segment.Outcome, cau
 	return cause
 }
 
-// onCommitted wakes long polls, counts the messages and reports the load of the heads in results. Its error is that of
+// onCommitted counts the messages and reports the load of the heads in results. Its error is that of
 // recordOutcomes.
 func (b *Prepared) onCommitted(ctx context.Context, results []meta.Result) (err error) {
 	if b.deferred != nil {
 		return nil
 	}
 	a := b.attempt
-	a.Hub.Signal(a.topic.ID())
 	a.countProduced(slices.Concat(b.plan.immediate, b.plan.delayed))
 	if b.round != nil {
 		err = b.recordOutcomes(ctx, results)

@@ -202,10 +202,7 @@ func (t *transaction) onCommitted(ctx context.Context, results []meta.Result) {
 // recoverFrom prepares the next attempt after a failed one. It returns an error if there should be none.
 func (t *transaction) recoverFrom(ctx context.Context, outcome segment.Outcome, cause error) error {
 	switch i := t.batchOf(cause); {
-	case queue.Is(cause, queue.KindOutcomeUnknown):
-		for _, b := range t.batches {
-			t.Hub.Signal(b.Topic().ID()) // the messages may be there
-		}
+	case queue.Is(cause, queue.KindOutcomeUnknown): // the messages may be there, so nothing may be repeated
 	case i >= 0:
 		if err := t.batches[i].recoverFrom(ctx, outcome, cause); err != nil {
 			return cmp.Or(meta.Canceled(ctx, "produce"), blame(i, err))

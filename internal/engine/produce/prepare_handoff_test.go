@@ -1,6 +1,7 @@
 package produce_test
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"testing"
@@ -18,7 +19,7 @@ import (
 func TestPreparedBatchIsHandedToALongPollOnlyIfItsGuardHolds(t *testing.T) {
 	testsys.Simulate(t, system.Deps{Profile: system.Profile{Handoff: true}}, func(s *testsys.System) {
 		var committed []string
-		s.Restart(testsys.WithMeta(meta.Observe(s.Records, meta.Listener{AfterWrite: func(w meta.Write) {
+		s.Restart(testsys.WithMeta(meta.Observe(s.Records, meta.Listener{AfterWrite: func(_ context.Context, w meta.Write) {
 			committed = nil
 			for op := range w.Ops() {
 				committed = append(committed, op.Name())
@@ -56,7 +57,7 @@ func TestPreparedBatchIsHandedToALongPollOnlyIfItsGuardHolds(t *testing.T) {
 func TestCommitAllHandsEachBatchToItsLongPoll(t *testing.T) {
 	testsys.Simulate(t, system.Deps{Profile: system.Profile{Handoff: true}}, func(s *testsys.System) {
 		var writes [][]string
-		s.Restart(testsys.WithMeta(meta.Observe(s.Records, meta.Listener{AfterWrite: func(w meta.Write) {
+		s.Restart(testsys.WithMeta(meta.Observe(s.Records, meta.Listener{AfterWrite: func(_ context.Context, w meta.Write) {
 			var names []string
 			for op := range w.Ops() {
 				names = append(names, op.Name())

@@ -68,10 +68,11 @@ type Deps struct {
 	Presigner blob.Presigner
 	Log       *segment.Log
 	Topics    *topics.Service
-	Hub       *notify.Hub
-	IDs       *queue.IDs
-	Clock     queue.Clock
-	Logger    *slog.Logger
+	// Hub wakes the long polls after a send that another server has committed.
+	Hub    *notify.Hub
+	IDs    *queue.IDs
+	Clock  queue.Clock
+	Logger *slog.Logger
 	// Produced is called with the number of newly stored messages. Messages that a retry finds already stored do not
 	// count.
 	Produced func(topic queue.TopicID, messages int)
@@ -313,7 +314,6 @@ func (a *attempt) write(ctx context.Context, idem idempotency, params planParams
 		} else {
 			err = commit(ctx, a, p, idem)
 		}
-		a.Hub.SignalLocal(a.topic.ID()) // also after an error, because some of the messages may be stored
 		if err != nil {
 			return nil, err
 		}
@@ -342,7 +342,7 @@ func commit(ctx context.Context, a *attempt, p *plan, idem idempotency) error {
 	}
 
 	// Delayed messages go to the delayed index, and all others to their segments. The side effects of these writes, such
-	// as waking triggers and the delay timer, are registered in internal/system/listeners.go.
+	// as waking long polls, triggers and the delay timer, are registered in internal/system/listeners.go.
 	//
 	// The delayed messages go first because their error fails the whole request, so nothing may be appended yet.
 	if len(p.delayed) > 0 {
@@ -352,7 +352,6 @@ func commit(ctx context.Context, a *attempt, p *plan, idem idempotency) error {
 	}
 	awaitRolls(ctx, rolls)
 	appender{attempt: a, plan: p, idem: idem, payload: payload}.append(ctx, p.immediate)
-	a.Hub.SignalRemote(a.topic.ID())
 	return nil
 }
 

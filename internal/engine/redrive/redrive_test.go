@@ -227,7 +227,7 @@ func TestShortRunsAdvanceEveryRedrive(t *testing.T) {
 		for range ids {
 			time.Sleep(time.Minute)
 			ctx, cancel := context.WithCancel(s.T.Context())
-			oneStep := meta.Observe(s.Records, meta.Listener{AfterWrite: func(w meta.Write) {
+			oneStep := meta.Observe(s.Records, meta.Listener{AfterWrite: func(_ context.Context, w meta.Write) {
 				for op := range w.Ops() {
 					if put, ok := op.(meta.Put); ok && put.Record.Kind() == meta.KindRedrive {
 						cancel()

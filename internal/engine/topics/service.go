@@ -40,8 +40,6 @@ type Deps struct {
 	Payloads record.PayloadExpiry
 	// Wake triggers a run of the scaling leader. It is nil if the leader runs only on its schedule.
 	Wake func()
-	// Signal, if set, wakes this process's long polls on a topic.
-	Signal func(queue.TopicID)
 	// Changed, if set, is called when a subscription may have messages to deliver without a new commit, for example
 	// after a resume or a seek.
 	Changed func(m *Map, subs ...*record.Subscription)
@@ -64,7 +62,6 @@ type Service struct {
 	delivered     func() <-chan struct{}
 	payloads      record.PayloadExpiry
 	wake          func()
-	signal        func(queue.TopicID)
 	changed       func(*Map, ...*record.Subscription)
 	// advisoryAllowed caches the result of allowsAdvisory.
 	advisoryAllowed atomic.Bool
@@ -86,6 +83,6 @@ func New(d Deps) *Service {
 	return &Service{
 		Service: d.Catalog, meta: d.Meta, ids: d.IDs, clock: d.Clock, commits: keylock.New[string](), creating: keylock.New[struct{}](),
 		retention: d.Retention, maxBacklog: d.MaxBacklogBytes, payloads: d.Payloads,
-		waitForCaches: d.WaitForCaches, after: d.After, delivered: d.Delivered, wake: d.Wake, signal: d.Signal, changed: d.Changed,
+		waitForCaches: d.WaitForCaches, after: d.After, delivered: d.Delivered, wake: d.Wake, changed: d.Changed,
 	}
 }

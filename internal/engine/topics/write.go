@@ -81,13 +81,10 @@ func (s *Service) applyIdempotent(ctx context.Context, op meta.Op) error {
 	return queue.Unsure(err, resent)
 }
 
-// propagate makes a change of a topic visible. It invalidates the local cache and wakes long polls. With several
+// propagate makes a change of a topic visible. It invalidates the local cache. With several
 // processes it then sleeps for one cache TTL, so that all their cached Maps have expired.
 func (s *Service) propagate(ctx context.Context, m *Map) error {
 	s.Invalidate(m.Name)
-	if s.signal != nil {
-		s.signal(m.ID())
-	}
 	if !s.waitForCaches {
 		return nil
 	}

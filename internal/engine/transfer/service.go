@@ -12,7 +12,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -25,7 +24,6 @@ type Deps struct {
 	Views   *logview.Reader
 	Cursors *cursors.Store
 	Mover   *move.Mover
-	Hub     *notify.Hub
 	Clock   queue.Clock
 
 	// Finished is called with the numbers of messages that a subscription has finished and dead-lettered.

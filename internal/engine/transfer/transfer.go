@@ -211,6 +211,7 @@ func nextDone(cur *record.Cursor, from, end queue.Offset) queue.Offset {
 func (t *Transfer) scanRecord(ctx context.Context, upTo queue.Offset) error {
 	cur, u, from := t.cur, &t.update, t.Next
 	u.Subscription, u.Segment, u.Leaf, u.From, u.To = cur.Subscription, cur.Segment, cur.Leaf, cur.Next, cur.Next
+	u.Wake = t.req.Subscription.WakeScope(t.req.Topic.Topic)
 	newMessages := &cursors.Selection{}
 	ranges := []cursors.SourceRange{{OffsetRange: record.OffsetRange{Lo: cur.Next, Hi: upTo}, Selection: newMessages}}
 	selections := []*cursors.Selection{newMessages}
@@ -363,11 +364,6 @@ func (t *Transfer) Commit(ctx context.Context, guard meta.Op) error {
 		s.Cursors.SplitOrPrune(ctx, from.Subscription, t.cur, after)
 	case outcome == segment.Conflict && failed.Index >= firstAppend:
 		return s.Mover.ForgetLocations(from, msgs, failed)
-	case outcome == segment.Retry:
-		return err // nothing was appended, so no long poll needs waking
-	}
-	for _, group := range t.byTopic {
-		s.Hub.Signal(group.to.ID())
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package trigger_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"testing"
@@ -26,7 +27,7 @@ func TestForwardCostAndLatencyByRate_Slow(t *testing.T) {
 			simulate(t, setup{awsLatency: true, sub: topics.SubscriptionConfig{Ordering: record.OrderingKey}}, func(f *fixture) {
 				var sent []time.Time
 				var latencies []time.Duration
-				arrivals := meta.Listener{AfterWrite: func(write meta.Write) {
+				arrivals := meta.Listener{AfterWrite: func(_ context.Context, write meta.Write) {
 					for op, result := range write.Ops() {
 						head, committed := result.Item.Record.(*record.Head)
 						if _, isAppend := op.(record.Append); isAppend && committed {

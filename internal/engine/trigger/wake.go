@@ -149,7 +149,7 @@ func (w *Waker) forget(t *watchedTopic) {
 
 // Listener returns the listener that wakes dispatchers after commits. It must observe every write of the process.
 func (w *Waker) Listener() meta.Listener {
-	return meta.Listener{AfterWrite: func(write meta.Write) {
+	return meta.Listener{AfterWrite: func(_ context.Context, write meta.Write) {
 		for op := range write.Ops() {
 			w.changes.record(op)
 		}

@@ -1,6 +1,7 @@
 package lossreport
 
 import (
+	"context"
 	"math"
 	"slices"
 	"sync"
@@ -133,7 +134,7 @@ func (s *segmentSends) from(offset queue.Offset) record.LostRange {
 
 // Listener notes where delayed entries are stored, which their IDs do not say.
 func (j *Journal) Listener() meta.Listener {
-	return meta.Listener{AfterWrite: func(w meta.Write) {
+	return meta.Listener{AfterWrite: func(_ context.Context, w meta.Write) {
 		for op := range w.Ops() {
 			put, _ := op.(meta.Put)
 			if entry, ok := put.Record.(*record.Delayed); ok && put.If == meta.Absent() && w.MayHaveCommitted() {

@@ -96,7 +96,7 @@ func New(d Deps) *Cache {
 
 // Listener returns a listener that reports the writes of this process to TopicChanged and NamesChanged.
 func (c *Cache) Listener() meta.Listener {
-	return meta.Listener{AfterWrite: func(w meta.Write) {
+	return meta.Listener{AfterWrite: func(_ context.Context, w meta.Write) {
 		if !w.MayHaveCommitted() {
 			return
 		}

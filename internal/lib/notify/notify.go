@@ -26,6 +26,9 @@ type Hub struct {
 	// changes counts the signals that announce new settings.
 	changes atomic.Uint64
 
+	capacityMu       sync.Mutex // guards awaitingCapacity; separate from mu, because every ack takes it
+	awaitingCapacity map[queue.SubscriptionID]int
+
 	closed chan struct{}
 	once   sync.Once
 }
@@ -45,7 +48,7 @@ type Topic interface {
 
 // NewHub returns a Hub with no waiters.
 func NewHub() *Hub {
-	return &Hub{topics: make(map[queue.TopicID]*waiters), closed: make(chan struct{})}
+	return &Hub{topics: make(map[queue.TopicID]*waiters), awaitingCapacity: make(map[queue.SubscriptionID]int), closed: make(chan struct{})}
 }
 
 // Close ends all current and future waits. A stopping server calls it so that long polls return before the server
@@ -102,14 +105,36 @@ func (h *Hub) leave(topic queue.TopicID, w *waiters) {
 // Signal wakes all waiters of the topic, in other processes too if there is a Relay. It is cheap and never blocks.
 func (h *Hub) Signal(topic queue.TopicID) {
 	h.SignalLocal(topic)
-	h.SignalRemote(topic)
+	h.Publish(Hint{Kind: KindMessages, Subject: string(topic)})
 }
 
-// SignalRemote wakes the waiters of the topic in other processes, if there is a Relay.
-func (h *Hub) SignalRemote(topic queue.TopicID) {
+// Publish passes a hint to the other processes, if there is a Relay.
+func (h *Hub) Publish(hint Hint) {
 	if h.Relay != nil {
-		h.Relay.Publish(Hint{Kind: KindMessages, Subject: string(topic)})
+		h.Relay.Publish(hint)
 	}
+}
+
+// AwaitCapacity records that a poll waits for claims of a subscription to end, until the caller calls stop.
+func (h *Hub) AwaitCapacity(sub queue.SubscriptionID) (stop func()) {
+	h.capacityMu.Lock()
+	defer h.capacityMu.Unlock()
+	h.awaitingCapacity[sub]++
+	return func() {
+		h.capacityMu.Lock()
+		defer h.capacityMu.Unlock()
+		h.awaitingCapacity[sub]--
+		if h.awaitingCapacity[sub] == 0 {
+			delete(h.awaitingCapacity, sub)
+		}
+	}
+}
+
+// CapacityAwaited reports whether a poll of this process waits for claims of the subscription to end.
+func (h *Hub) CapacityAwaited(sub queue.SubscriptionID) bool {
+	h.capacityMu.Lock()
+	defer h.capacityMu.Unlock()
+	return h.awaitingCapacity[sub] > 0
 }
 
 // ReportWaiters tells the other processes if the topic has waiters in this one; see KindAwaited.
@@ -117,8 +142,8 @@ func (h *Hub) ReportWaiters(topic queue.TopicID) {
 	h.mu.Lock()
 	awaited := h.topics[topic] != nil
 	h.mu.Unlock()
-	if awaited && h.Relay != nil {
-		h.Relay.Publish(Hint{Kind: KindAwaited, Subject: string(topic)})
+	if awaited {
+		h.Publish(Hint{Kind: KindAwaited, Subject: string(topic)})
 	}
 }
 

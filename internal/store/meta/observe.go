@@ -14,7 +14,7 @@ type Listener struct {
 	// fails with that error, whose kind must say that nothing changed. AfterWrite is then not called.
 	BeforeWrite func(ctx context.Context, w Write) error
 	// AfterWrite is called when the store has returned, whatever the outcome.
-	AfterWrite func(w Write)
+	AfterWrite func(ctx context.Context, w Write)
 	// OnDamaged is called each time that a call fails because of a damaged record, or a query returns one.
 	OnDamaged func(ctx context.Context, d *Damaged)
 }
@@ -111,7 +111,7 @@ func (o *observed) Apply(ctx context.Context, op Op) (Result, error) {
 	}
 	w.result, w.Err = o.Store.Apply(ctx, op)
 	o.reportDamage(ctx, w.Err)
-	o.after(w)
+	o.after(ctx, w)
 	return w.result, w.Err
 }
 
@@ -123,7 +123,7 @@ func (o *observed) Transact(ctx context.Context, ops []Op) ([]Result, error) {
 	}
 	w.results, w.Err = o.Store.Transact(ctx, ops)
 	o.reportDamage(ctx, w.Err)
-	o.after(w)
+	o.after(ctx, w)
 	return w.results, w.Err
 }
 
@@ -139,10 +139,10 @@ func (o *observed) before(ctx context.Context, w Write) error {
 	return nil
 }
 
-func (o *observed) after(w Write) {
+func (o *observed) after(ctx context.Context, w Write) {
 	for _, l := range o.listeners {
 		if l.AfterWrite != nil {
-			l.AfterWrite(w)
+			l.AfterWrite(ctx, w)
 		}
 	}
 }

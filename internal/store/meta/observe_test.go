@@ -21,7 +21,7 @@ func TestObserveNotifiesListenersInOrder(t *testing.T) {
 			got = append(got, fmt.Sprint("before: ", store.Len()))
 			return nil
 		}},
-		meta.Listener{AfterWrite: func(w meta.Write) {
+		meta.Listener{AfterWrite: func(_ context.Context, w meta.Write) {
 			for op, res := range w.Ops() {
 				got = append(got, fmt.Sprint(op.Target(), ": ", res.Item.Version, " ", w.MayHaveCommitted()))
 			}
@@ -57,12 +57,12 @@ func (discard) Transact(context.Context, []meta.Op) ([]meta.Result, error) { ret
 
 func TestObserveDoesNotAllocate(t *testing.T) {
 	seen := 0
-	count := func(w meta.Write) {
+	count := func(_ context.Context, w meta.Write) {
 		for range w.Ops() {
 			seen++
 		}
 	}
-	before := func(_ context.Context, w meta.Write) error { count(w); return nil }
+	before := func(ctx context.Context, w meta.Write) error { count(ctx, w); return nil }
 	observed := meta.Observe(discard{}, meta.Listener{BeforeWrite: before, AfterWrite: count})
 	ops := []meta.Op{record.Seal{}, record.Touch{}}
 	allocs := testing.AllocsPerRun(10, func() {

@@ -23,6 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/history"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
+	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/transfer"
@@ -113,6 +114,7 @@ func (f *Fixture) newLog(records meta.Store, objects blob.Store) *segment.Log {
 
 // DepsOn returns the default dependencies of a new process on the given stores.
 func (f *Fixture) DepsOn(records meta.Store, objects blob.Store) consume.Deps {
+	records = meta.Observe(records, longpoll.Listener(f.Hub, f.Now))
 	return consume.Deps{
 		Meta: records, Format: record.EnforceFormatLevel(records, f.Now), Log: f.newLog(records, objects), Presigner: teststore.Presigner{},
 		Topics: f.Registry, Delay: f.Delay, Hub: f.Hub, IDs: f.IDs, Clock: f.Now,
@@ -121,7 +123,7 @@ func (f *Fixture) DepsOn(records meta.Store, objects blob.Store) consume.Deps {
 
 // Restart replaces the service by that of a new process, with f.Deps and empty caches.
 func (f *Fixture) Restart() {
-	f.Deps.Log = f.newLog(f.Meta, f.Blob)
+	f.Deps.Log = f.DepsOn(f.Meta, f.Blob).Log
 	f.Service = consume.New(f.Deps)
 }
 
@@ -536,7 +538,7 @@ func (f *Fixture) LogRead() *logread.Service {
 func (f *Fixture) Backlog() *backlog.Service {
 	s := f.Service
 	return backlog.New(backlog.Deps{
-		Meta: s.Meta, Topics: f.Registry, Views: s.Views, Cursors: s.Cursors, Mover: s.Mover, Hub: s.Hub, Clock: s.Clock,
+		Meta: s.Meta, Topics: f.Registry, Views: s.Views, Cursors: s.Cursors, Mover: s.Mover, Clock: s.Clock,
 		Finished: s.Finished,
 	})
 }
@@ -545,7 +547,7 @@ func (f *Fixture) Backlog() *backlog.Service {
 func (f *Fixture) Transfer() *transfer.Service {
 	s := f.Service
 	return transfer.New(transfer.Deps{
-		Meta: s.Meta, Log: s.Log, Views: s.Views, Cursors: s.Cursors, Mover: s.Mover, Hub: s.Hub, Clock: s.Clock,
+		Meta: s.Meta, Log: s.Log, Views: s.Views, Cursors: s.Cursors, Mover: s.Mover, Clock: s.Clock,
 		Finished: s.Finished,
 	})
 }

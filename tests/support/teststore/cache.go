@@ -1,6 +1,7 @@
 package teststore
 
 import (
+	"context"
 	"sync"
 	"time"
 
@@ -21,7 +22,7 @@ type cachedRecord struct {
 // NewRecordCache returns a cache, and the store whose writes fill it.
 func NewRecordCache(store meta.Store) (*RecordCache, meta.Store) {
 	c := &RecordCache{records: make(map[meta.Key]cachedRecord)}
-	return c, meta.Observe(store, meta.Listener{AfterWrite: func(w meta.Write) {
+	return c, meta.Observe(store, meta.Listener{AfterWrite: func(_ context.Context, w meta.Write) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		for op, result := range w.Ops() {

@@ -47,6 +47,11 @@ type OffsetRange struct {
 // Len returns the number of offsets in r.
 func (r OffsetRange) Len() int { return int(r.Hi - r.Lo) }
 
+// Overlaps reports whether r and other have an offset in common.
+func (r OffsetRange) Overlaps(other OffsetRange) bool {
+	return max(r.Lo, other.Lo) < min(r.Hi, other.Hi)
+}
+
 // Claim is a set of messages in flight to one consumer, all with the same delivery count.
 type Claim struct {
 	ID queue.ClaimID

@@ -46,6 +46,7 @@ type ClaimUpdate struct {
 	LeafClaims uint64
 	// ClaimedAt, unless 0, becomes the cursor's LastClaim. It must be 0 in the update of a leaf.
 	ClaimedAt queue.Millis
+	Wake      WakeScope
 }
 
 // Target implements meta.Op.
@@ -184,7 +185,8 @@ type AckUpdate struct {
 	// ExtendedAt, unless 0, becomes the claim's FirstDelivered if it has none. It is ignored without Extend.
 	ExtendedAt queue.Millis
 	// All makes the condition fail with ReasonClaim unless the claim holds every offset in the update.
-	All bool
+	All  bool
+	Wake WakeScope
 }
 
 // Target implements meta.Op.
