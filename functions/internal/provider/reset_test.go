@@ -91,7 +91,7 @@ func TestDroppedSettingsReturnToTheirDefaults(t *testing.T) {
 	})
 }
 
-// A new flag must be added to the test above, which then demands its value in resetValue.
+// A new flag must be added to the test above, which then demands its value in Setting.Reset.
 func TestEveryFlagIsTested(t *testing.T) {
 	topic, subscription := pflag.NewFlagSet("", pflag.ContinueOnError), pflag.NewFlagSet("", pflag.ContinueOnError)
 	new(resourceflag.Topic).Register(topic, true)

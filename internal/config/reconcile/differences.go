@@ -10,8 +10,21 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/config/setting"
 	"github.com/spillway-mq/spillway/internal/config/units"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
+
+// configDifferences is differences for the config of a topic or a subscription. An optional setting that the response
+// omits counts as its zero value.
+func (r *resource) configDifferences(current, declared any) []string {
+	have := asJSON(current).(map[string]any)
+	for _, s := range topics.SettingsOf(r.kind) {
+		if zero, _ := s.Field.Value(); s.Optional && have[s.Name] == nil {
+			have[s.Name] = asJSON(zero)
+		}
+	}
+	return r.differences("", have, asJSON(declared))
+}
 
 // differences returns a line with the current and the wanted value for each setting under field that differs.
 func (r *resource) differences(field string, have, want any) (changes []string) {

@@ -11,7 +11,7 @@ import (
 // changedRateLimit returns the declared limit with its defaults, or nil if it equals the current one. A patch must omit an
 // unchanged limit, because the server waits for all caches after a patch that has one.
 func changedRateLimit(current, declared *client.RateLimit) *client.RateLimit {
-	config, err := topics.PatchSubscriptionConfig(topics.SubscriptionDefaults(), client.SubscriptionConfig{RateLimit: declared})
+	config, err := topics.NewSubscriptionConfig(client.SubscriptionConfig{RateLimit: declared})
 	if declared == nil || err != nil {
 		return declared // the server reports an invalid limit
 	}
@@ -27,7 +27,7 @@ func changedRateLimit(current, declared *client.RateLimit) *client.RateLimit {
 func (r *resource) subscriptionDifferences(current, patch client.SubscriptionConfig) []string {
 	others := patch
 	others.RateLimit, others.RateLimitPerKey = nil, nil
-	changes := r.differences("", asJSON(current), asJSON(others))
+	changes := r.configDifferences(current, others)
 	add := func(key string, have, want *client.RateLimit) {
 		if want != nil {
 			changes = append(changes, key+": "+resourceflag.FormatRateLimit(have)+" -> "+resourceflag.FormatRateLimit(want))

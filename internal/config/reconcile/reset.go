@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 
-	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/internal/config/setting"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 )
 
 // Settings has the keys that each item's entry had when it was last applied. Read resets those that the entry no longer
@@ -17,19 +17,15 @@ type Settings map[Item][]string
 // retention becomes the longest possible one: a reset never drops messages. Triggers and schedules need no such values,
 // because they are replaced as a whole.
 func resetValue(kind Kind, key string) (value string, ok bool) {
+	if kind == Topic && key == "segments" {
+		key = "min-segments"
+	}
+	for _, s := range topics.SettingsOf(string(kind)) {
+		if setting.Key(s.Name) == key {
+			return s.Reset, true
+		}
+	}
 	value, ok = map[Kind]map[string]string{
-		Topic: {
-			"delays": "ignored", "default-delay": "0", "max-delay": "15m", "dedup-window": "0", "default-ttl": "0",
-			"max-message-bytes": "1MiB", "max-backlog-bytes": "0", "partition-key": "",
-			"segments": "1", "min-segments": "1", "max-segments": "0", "target-messages": "0", "target-bytes": "0",
-			"retention-age": "forever", "retention-bytes": "0", "retention-consumed": "forever",
-			"files": "none", "compaction": "none", "tombstone-grace": queue.DefaultTombstoneGrace.String(), "compact-unread": "false",
-		},
-		Subscription: {
-			"visibility-timeout": queue.DefaultVisibilityTimeout.String(), "max-deliveries": "0", "dead-letter-topic": "",
-			"max-in-flight": strconv.Itoa(queue.DefaultMaxInFlight), "backoff": "", "backoff-jitter": "0", "filter": "", "fair": "false",
-			"max-in-flight-per-key": "0", "max-latency": "0", "rate-limit": "off", "rate-limit-per-key": "off",
-		},
 		Queue: {
 			"DelaySeconds": "0", "MaximumMessageSize": "1048576", "MessageRetentionPeriod": "1209600", "ReceiveMessageWaitTimeSeconds": "0",
 			"VisibilityTimeout": "30", "Policy": "", "RedrivePolicy": "", "RedriveAllowPolicy": "", "KmsMasterKeyId": "",

@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/resourceflag"
 	"github.com/spillway-mq/spillway/internal/config/setting"
 	"github.com/spillway-mq/spillway/internal/config/units"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/target"
@@ -31,14 +32,13 @@ func declaredTopic(e setting.Entry, earlier Settings) (*resource, map[string][]s
 	}
 	config, _ := f.Config(r.flags) // patch returns the same error
 	patch, err := f.Patch(r.flags)
-	r.invalid = rest.ValidateTopic(&patch)
+	_, r.invalid = topics.PatchConfig(topics.Defaults(), patch)
 	r.inspect = func(ctx context.Context, c apiClient) (resourceState, error) {
 		t, err := c.GetTopic(ctx, e.Key)
 		if err != nil {
 			return resourceState{}, err
 		}
-		t.Config.MaxBacklogBytes = cmp.Or(t.Config.MaxBacklogBytes, new(int64))
-		state := resourceState{changes: r.differences("", asJSON(t.Config), asJSON(config)), counts: []any{"messages", t.Messages.Stored, "delayed", t.Messages.Delayed}}
+		state := resourceState{changes: r.configDifferences(t.Config, config), counts: []any{"messages", t.Messages.Stored, "delayed", t.Messages.Delayed}}
 		if r.deleted {
 			state.affects = func() []string {
 				lines := dependents.Find(ctx, c.Client, e.Key, dependentsTimeout).AfterDelete()
@@ -68,8 +68,8 @@ func declaredSubscription(env resourceflag.Environment, topic string, e setting.
 	if err := r.resetFlags(earlier); err != nil {
 		return nil, err
 	}
-	config, err := f.Config(env, r.flags)
-	r.invalid = rest.ValidateSubscription(&config)
+	config, err := f.Config(env)
+	_, r.invalid = topics.NewSubscriptionConfig(config)
 	deadLetter := orEmpty(config.DeadLetterTopic)
 	r.topics = append(r.topics, deadLetter)
 	// patchFor omits start, which does not move an existing subscription. It keeps a changed ordering, so that the
@@ -93,11 +93,6 @@ func declaredSubscription(env resourceflag.Environment, topic string, e setting.
 		if resolvesTo(ctx, c, deadLetter, orEmpty(sub.Config.DeadLetterTopic)) {
 			sub.Config.DeadLetterTopic = patch.DeadLetterTopic
 		}
-		sub.Config.Fair = cmp.Or(sub.Config.Fair, new(bool))
-		sub.Config.MaxInFlightPerKey = cmp.Or(sub.Config.MaxInFlightPerKey, new(int))
-		sub.Config.BackoffJitter = cmp.Or(sub.Config.BackoffJitter, new(float64))
-		sub.Config.MaxLatency = cmp.Or(sub.Config.MaxLatency, new(float64))
-		sub.Config.Filter = cmp.Or(sub.Config.Filter, new(client.Filter))
 		state := resourceState{changes: r.subscriptionDifferences(sub.Config, patch)}
 		state.affects = func() []string {
 			lines := resourceflag.RateLimitConsequences(sub.Config, patch)

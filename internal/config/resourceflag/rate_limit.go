@@ -11,8 +11,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/spillway-mq/spillway/internal/config/exit"
+	"github.com/spillway-mq/spillway/internal/config/setting"
 	"github.com/spillway-mq/spillway/internal/config/units"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/amount"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -20,34 +23,30 @@ import (
 // rateOff is the value that removes a rate limit.
 const rateOff = "off"
 
-// rateLimit holds the two flags of one rate limit.
-type rateLimit struct {
-	rateFlag, burstFlag string
-	rate                string
-	burst               int
-}
+type rateLimitField = topics.Field[record.RateLimit, client.RateLimit]
 
-func (f *rateLimit) register(fs *pflag.FlagSet, rateFlag, burstFlag, usage string) {
-	f.rateFlag, f.burstFlag = rateFlag, burstFlag
-	fs.StringVar(&f.rate, rateFlag, "", usage+"; also resets the burst")
-	fs.IntVar(&f.burst, burstFlag, 0, "with --"+rateFlag+", how many unused deliveries can be made at once; default: one second's worth")
-}
+func burstFlag(s topics.Setting) string { return setting.Key(s.Name + ".burst") }
 
-// config returns nil if neither flag is set, and an empty limit for "off".
-func (f *rateLimit) config(fs *pflag.FlagSet) (limit *client.RateLimit, err error) {
-	if fs.Changed(f.rateFlag) {
-		if limit, err = parseRate(f.rate); err != nil {
-			return nil, exit.Usagef("--%s: %w", f.rateFlag, err)
+// registerRateLimit adds the two flags of a rate limit. The value "off" sets an empty limit.
+func registerRateLimit(fs *pflag.FlagSet, s topics.Setting, limit **client.RateLimit) (read func() error) {
+	rateFlag, burstFlag := setting.Key(s.Name), burstFlag(s)
+	rate := fs.String(rateFlag, "", s.Usage+"; also resets the burst")
+	burst := fs.Int(burstFlag, 0, "with --"+rateFlag+", how many unused deliveries can be made at once; default: one second's worth")
+	return func() (err error) {
+		if fs.Changed(rateFlag) {
+			if *limit, err = parseRate(*rate); err != nil {
+				return exit.Usagef("--%s: %w", rateFlag, err)
+			}
+			(*limit).Burst = *burst
 		}
-		limit.Burst = f.burst
+		if fs.Changed(burstFlag) && !limits(*limit) {
+			return exit.Usagef("--%s: also set %s to a rate such as 100/s, because a limit is replaced as a whole", burstFlag, rateFlag)
+		}
+		if fs.Changed(burstFlag) && *burst == 0 {
+			return exit.Usagef("--%s: must be at least 1; omit it for the default", burstFlag)
+		}
+		return nil
 	}
-	if fs.Changed(f.burstFlag) && !limits(limit) {
-		return nil, exit.Usagef("--%s: also set %s to a rate such as 100/s, because a limit is replaced as a whole", f.burstFlag, f.rateFlag)
-	}
-	if fs.Changed(f.burstFlag) && f.burst == 0 {
-		return nil, exit.Usagef("--%s: must be at least 1; omit it for the default", f.burstFlag)
-	}
-	return limit, nil
 }
 
 func limits(l *client.RateLimit) bool { return l != nil && l.Deliveries > 0 }

@@ -2,6 +2,7 @@
 // configs of the API.
 //
 // The commands and the configuration file share these definitions, so a flag that is added here is also a key of the file.
+// The flags of topics and subscriptions are derived from the tables of settings in package topics.
 package resourceflag
 
 import (

@@ -6,7 +6,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -41,23 +40,17 @@ func resourceOf(r meta.Record) resource {
 			FenceEpoch uint64            `json:"fence_epoch"`
 		}{r.Config, r.State, r.Paused, r.Fenced(), r.FenceEpoch}}
 	case *record.Subscription:
-		var maxLatency time.Duration
-		if d, declared := r.MaxLatency(); declared {
-			maxLatency = d
-		}
 		var trigger *record.TriggerConfig
 		if r.Trigger != nil {
 			trigger = &r.Trigger.TriggerConfig
 		}
 		return resource{"subscription", r.Name, struct {
 			record.SubscriptionConfig
-			MaxLatency time.Duration         `json:"max_latency"`
-			Jitter     float64               `json:"backoff_jitter"`
-			Start      string                `json:"start"`
-			Paused     bool                  `json:"paused"`
-			Trigger    *record.TriggerConfig `json:"trigger"`
-			Confirmed  bool                  `json:"trigger.confirmed"`
-		}{r.SubscriptionConfig, maxLatency, r.BackoffJitter(), r.Start, r.Paused, trigger, trigger != nil && r.Trigger.Confirmed}}
+			Start     string                `json:"start"`
+			Paused    bool                  `json:"paused"`
+			Trigger   *record.TriggerConfig `json:"trigger"`
+			Confirmed bool                  `json:"trigger.confirmed"`
+		}{r.SubscriptionConfig, r.Start, r.Paused, trigger, trigger != nil && r.Trigger.Confirmed}}
 	case *record.Name:
 		if r.IsLink() {
 			return resource{"link", r.Name, struct {

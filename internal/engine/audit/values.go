@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -22,28 +23,20 @@ const (
 	maxValueBytes = 512
 )
 
-// zeroWord returns the word for a setting whose zero value has a special meaning, and "" for any other setting.
-func zeroWord(path string) string {
-	switch path {
-	case "topic.retention.age", "topic.retention.consumed":
-		return amount.Forever
-	case "topic.retention.bytes", "topic.max_backlog_bytes", "subscription.max_deliveries", "subscription.max_in_flight_per_key", "redrive.rate":
-		return "unlimited"
-	case "topic.max_segments", "topic.target_messages", "topic.target_bytes", "subscription.max_latency", "schedule.message.ttl":
-		return "default"
-	case "topic.dedup_window", "subscription.rate_limit", "subscription.rate_limit_per_key":
-		return "off"
-	case "topic.default_ttl", "topic.files", "topic.compaction", "subscription.ordering", "subscription.backoff", "schedule.interval":
-		return "none"
-	case "topic.delays":
-		return record.DelaysIgnored
+// zeroWords has, by path, the word for each setting whose zero value has a special meaning.
+var zeroWords = func() map[string]string {
+	words := map[string]string{"subscription.ordering": "none", "redrive.rate": "unlimited", "schedule.message.ttl": "default", "schedule.interval": "none"}
+	for _, kind := range []string{"topic", "subscription"} {
+		for _, s := range topics.SettingsOf(kind) {
+			words[kind+"."+s.Name] = s.ZeroMeans
+		}
 	}
-	return ""
-}
+	return words
+}()
 
 // show returns a value in the form in which it is logged, which is the syntax of the command line.
 func show(path string, v reflect.Value) any {
-	empty, word := field{value: v}.isEmpty(), zeroWord(path)
+	empty, word := field{value: v}.isEmpty(), zeroWords[path]
 	if empty && word != "" {
 		return word
 	}

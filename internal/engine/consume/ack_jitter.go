@@ -17,7 +17,7 @@ const maxJitterGroups = 16
 // withJitter returns the retries that the group's messages become. They are copies of template, except that the subscription's
 // jitter shortens their delay. The messages are divided into at most the given number of groups, each with its own delay.
 func (g *receiptGroup) withJitter(template record.Retry, opts *ReleaseOptions, groups int) []record.Retry {
-	jitter := g.sub.BackoffJitter()
+	jitter := g.sub.BackoffJitter
 	if jitter == 0 || opts.HasDelay && !opts.Jitter {
 		return cursors.RetriesFor(g.ranges, template)
 	}

@@ -50,7 +50,7 @@ func (s *Service) Groups(ctx context.Context, m *topics.Map) ([]GroupFacts, erro
 // asSubscription returns the facts that a group has in common with a subscription, so that the same rules judge both.
 func (f *GroupFacts) asSubscription() diagnosis {
 	facts := &Facts{Now: f.Now, Subscription: &record.Subscription{Created: f.Created}, DefaultMaxLatency: f.DefaultMaxLatency}
-	_ = facts.Subscription.SetMaxLatency(f.MaxLatency) // an empty advisory section has room
+	facts.Subscription.MaxLatency = f.MaxLatency
 	facts.Dropped, facts.LastDrop, facts.NewestDropped = f.Dropped, f.LastDrop, f.NewestDropped
 	if f.Oldest != 0 {
 		facts.OldestAge = f.Now.Sub(f.Oldest)

@@ -81,16 +81,12 @@ func (d diagnosis) applyHarm(problems []wire.Problem) []wire.Problem {
 
 // maxLatency returns how long the subscription's messages may take.
 func (d diagnosis) maxLatency() time.Duration {
-	limit, declared := d.Subscription.MaxLatency()
-	if !declared {
-		limit = cmp.Or(d.DefaultMaxLatency, limit)
-	}
-	return limit
+	return cmp.Or(d.Subscription.MaxLatency, d.DefaultMaxLatency, queue.DefaultMaxLatency)
 }
 
 // accepted names the max_latency in a sentence.
 func (d diagnosis) accepted() string {
-	if _, declared := d.Subscription.MaxLatency(); declared {
+	if d.Subscription.MaxLatency != 0 {
 		return "the max_latency of " + FormatDuration(d.maxLatency())
 	}
 	return "the default max_latency of " + FormatDuration(d.maxLatency())

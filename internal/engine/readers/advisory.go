@@ -13,7 +13,7 @@ import (
 //
 // Errors: Invalid, also if the format level is too low; those of Status.
 func (s *Service) SetMaxLatency(ctx context.Context, topic, name string, seconds float64) error {
-	d, err := s.Topics.StorableMaxLatency(ctx, &seconds)
+	d, err := s.Topics.StorableMaxLatency(ctx, seconds)
 	if err != nil {
 		return err
 	}

@@ -62,9 +62,7 @@ func (g *group) status(ctx context.Context) (Status, map[queue.SegmentID]*record
 		return Status{}, nil, err
 	}
 	out := Status{Now: g.s.Clock.Millis(), Created: g.Created, Members: g.members, Segments: g.checkpoints(), Partial: !g.coversMap()}
-	if d, declared := g.MaxLatency(); declared {
-		out.MaxLatency = d
-	}
+	out.MaxLatency = g.MaxLatency()
 	ids := make([]queue.SegmentID, len(out.Segments))
 	for i, seg := range out.Segments {
 		ids[i] = seg.Segment

@@ -88,36 +88,15 @@ func changesScaling(p *wire.TopicPatch) bool {
 //
 // Errors: Invalid, with the field named as in the API.
 func PatchConfig(c Config, p wire.TopicPatch) (Config, error) {
-	setWord(&c.Delays, p.Delays)
-	setSeconds(&c.DefaultDelay, p.DefaultDelay)
-	setSeconds(&c.MaxDelay, p.MaxDelay)
-	setSeconds(&c.DefaultTTL, p.DefaultTTL)
-	setSeconds(&c.DedupWindow, p.DedupWindow)
-	set(&c.MaxMessageBytes, p.MaxMessageBytes)
-	set(&c.MaxBacklogBytes, p.MaxBacklogBytes)
-	set(&c.PartitionKey, p.PartitionKey)
-	if s := p.Scaling; s != nil {
-		set(&c.MinSegments, s.MinSegments)
-		set(&c.MaxSegments, s.MaxSegments)
-		set(&c.TargetMessages, s.TargetMessagesPerSecond)
-		set(&c.TargetBytes, s.TargetBytesPerSecond)
-	}
-	if r := p.Retention; r != nil {
-		setSeconds(&c.Retention.Age, r.Age)
-		set(&c.Retention.Bytes, r.Bytes)
-		setSeconds(&c.Retention.Consumed, r.Consumed)
-	}
-	setWord(&c.Files, p.Files)
-	if p.Compaction != nil && *p.Compaction != c.Compaction {
-		// Turning compaction on or off resets the settings that depend on it.
-		setWord(&c.Compaction, p.Compaction)
+	switch {
+	case p.Compaction == nil, *p.Compaction == c.Compaction:
+		p.Compaction = nil
+	case *p.Compaction == record.LatestPerKey: // turning compaction on or off resets the settings that depend on it
+		c.TombstoneGrace, c.CompactUnread = queue.DefaultTombstoneGrace, false
+	default:
 		c.TombstoneGrace, c.CompactUnread = 0, false
-		if c.Compaction == record.LatestPerKey {
-			c.TombstoneGrace = queue.DefaultTombstoneGrace
-		}
 	}
-	setSeconds(&c.TombstoneGrace, p.TombstoneGrace)
-	set(&c.CompactUnread, p.CompactUnread)
+	applySettings(TopicSettings(&c, &p))
 	attributes := make(map[string]string, len(c.Attributes)+len(p.Attributes))
 	maps.Copy(attributes, c.Attributes)
 	for name, value := range p.Attributes {
@@ -131,27 +110,8 @@ func PatchConfig(c Config, p wire.TopicPatch) (Config, error) {
 	return normalizeConfig(c)
 }
 
-func set[T any](field *T, value *T) {
-	if value != nil {
-		*field = *value
-	}
-}
-
-func setSeconds(field *time.Duration, seconds *float64) {
-	if seconds != nil {
-		*field = amount.FromSeconds(*seconds)
-	}
-}
-
-// setWord sets an enumerated setting. In a config the empty string means "not set", so an explicit empty value is
-// replaced by one that fails validation.
-func setWord(field, word *string) {
-	if word != nil {
-		*field = cmp.Or(*word, `""`)
-	}
-}
-
 // differences lists the fields in which an existing config differs from the requested one: "min_segments: 4, not 1".
+// It omits the advisory settings.
 func differences[T any](have, want T) []string {
 	return diffFields("", reflect.ValueOf(have), reflect.ValueOf(want))
 }
@@ -160,7 +120,7 @@ func diffFields(within string, h, w reflect.Value) (out []string) {
 	for i := range h.NumField() {
 		name, _, _ := strings.Cut(h.Type().Field(i).Tag.Get("json"), ",")
 		switch {
-		case reflect.DeepEqual(h.Field(i).Interface(), w.Field(i).Interface()):
+		case name == "-", reflect.DeepEqual(h.Field(i).Interface(), w.Field(i).Interface()):
 		case h.Field(i).Kind() == reflect.Struct:
 			out = append(out, diffFields(within+name+".", h.Field(i), w.Field(i))...)
 		default:
@@ -177,6 +137,8 @@ func formatValue(v reflect.Value) string {
 	switch {
 	case text == "", text == "map[]", text == "[]":
 		return "unset"
+	case v.CanFloat():
+		return queue.Plain(v.Float())
 	case v.Kind() == reflect.String:
 		text = strconv.Quote(text)
 	}

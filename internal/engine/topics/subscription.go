@@ -6,103 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/catalog"
-	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
-
-// SubscriptionConfig is the configuration of a subscription. CreateSubscription replaces a VisibilityTimeout and a
-// MaxInFlight of 0 by defaults.
-type SubscriptionConfig = record.SubscriptionConfig
-
-// SubscriptionDefaults returns the default config of a subscription.
-func SubscriptionDefaults() SubscriptionConfig {
-	return SubscriptionConfig{VisibilityTimeout: queue.DefaultVisibilityTimeout, MaxInFlight: queue.DefaultMaxInFlight}
-}
-
-// PatchSubscriptionConfig returns c with the settings of p applied, validated and normalized. Nil fields of p change
-// nothing. Ordering and Start are ignored, as they are fixed when a subscription is created. MaxLatency and BackoffJitter
-// are only validated.
-//
-// Errors: Invalid, with the field named as in the API.
-func PatchSubscriptionConfig(c SubscriptionConfig, p wire.SubscriptionConfig) (SubscriptionConfig, error) {
-	if _, err := parseMaxLatency(p.MaxLatency); err != nil {
-		return c, err
-	}
-	if err := validateBackoffJitter(p.BackoffJitter); err != nil {
-		return c, err
-	}
-	applySubscriptionPatch(&c, &p)
-	return normalizeSubscription(c)
-}
-
-func applySubscriptionPatch(c *SubscriptionConfig, p *wire.SubscriptionConfig) {
-	setSeconds(&c.VisibilityTimeout, p.VisibilityTimeout)
-	set(&c.MaxDeliveries, p.MaxDeliveries)
-	set(&c.DeadLetterTopic, p.DeadLetterTopic)
-	set(&c.MaxInFlight, p.MaxInFlight)
-	set(&c.Filter, p.Filter)
-	set(&c.Fair, p.Fair)
-	set(&c.MaxInFlightPerKey, p.MaxInFlightPerKey)
-	setRateLimit(&c.RateLimit, p.RateLimit)
-	setRateLimit(&c.RateLimitPerKey, p.RateLimitPerKey)
-	if p.Backoff != nil {
-		c.Backoff = make([]time.Duration, len(*p.Backoff))
-		for i, seconds := range *p.Backoff {
-			c.Backoff[i] = amount.FromSeconds(seconds)
-		}
-	}
-}
-
-// normalizeSubscription validates a config and returns its canonical form, with durations rounded to milliseconds. It
-// does not check that the dead-letter topic exists. Errors are Invalid and name the field as the API does.
-func normalizeSubscription(c SubscriptionConfig) (SubscriptionConfig, error) {
-	if len(c.Backoff) > queue.MaxBackoffSteps {
-		return c, queue.Invalid("backoff", queue.MaxBackoffSteps, "has more than %d steps", queue.MaxBackoffSteps)
-	}
-	c.VisibilityTimeout = c.VisibilityTimeout.Round(time.Millisecond)
-	var steps []time.Duration
-	for i, d := range c.Backoff {
-		steps = append(steps, d.Round(time.Millisecond))
-		if err := queue.Within("backoff["+strconv.Itoa(i)+"]", steps[i], 0, queue.MaxVisibilityTimeout); err != nil {
-			return c, err
-		}
-	}
-	c.Backoff = steps
-	if c.Filter.IsZero() {
-		c.Filter = queue.Filter{}
-	}
-	err := cmp.Or(
-		queue.Within("visibility_timeout", c.VisibilityTimeout, queue.MinVisibilityTimeout, queue.MaxVisibilityTimeout),
-		queue.Whole("max_in_flight", c.MaxInFlight, 1, queue.MaxMaxInFlight),
-		queue.Whole("max_deliveries", c.MaxDeliveries, 0, queue.MaxDeliveries),
-		queue.Whole("max_in_flight_per_key", c.MaxInFlightPerKey, 0, queue.MaxMaxInFlightPerKey),
-		c.Filter.Headers.Validate("filter.headers"),
-		normalizeRateLimit("rate_limit", &c.RateLimit),
-		normalizeRateLimit("rate_limit_per_key", &c.RateLimitPerKey),
-	)
-	switch {
-	case err != nil:
-		return c, err
-	case c.Ordering != record.OrderingNone && c.Ordering != record.OrderingKey:
-		return c, queue.Invalid("ordering", nil, "must be none or key")
-	case c.MaxDeliveries > 0 && c.DeadLetterTopic == "":
-		return c, queue.Invalid("dead_letter_topic", nil,
-			"is required with max_deliveries: it receives the messages that have used up their deliveries")
-	case c.MaxDeliveries == 0 && c.DeadLetterTopic != "":
-		return c, queue.Invalid("max_deliveries", nil, "is required with dead_letter_topic")
-	case c.DeadLetterTopic != "":
-		return c, queue.ValidateTopicName("dead_letter_topic", c.DeadLetterTopic)
-	}
-	return c, nil
-}
 
 // CreateSubscription creates a subscription. It is idempotent: created is false if a subscription with the same name,
 // config and start exists, whatever its current position.
@@ -121,8 +32,6 @@ type NewSubscription struct {
 	Name   string
 	Config SubscriptionConfig
 	Start  Start
-	// MaxLatency and BackoffJitter are as in wire.SubscriptionConfig.
-	MaxLatency, BackoffJitter *float64
 	// Trigger, unless nil, is stored with a new subscription; see AwaitTrigger. It is not compared with an existing one.
 	Trigger *record.Trigger
 }
@@ -144,12 +53,7 @@ func (s *Service) CreateSubscriptionWith(
 	if err != nil {
 		return nil, false, err
 	}
-	jitter, err := s.storableBackoffJitter(ctx, n.BackoffJitter)
-	if err != nil {
-		return nil, false, err
-	}
-	maxLatency, err := s.StorableMaxLatency(ctx, n.MaxLatency)
-	if err != nil {
+	if err := s.requireAdvisoryLevel(ctx, cfg); err != nil {
 		return nil, false, err
 	}
 	s.trackKeys(&cfg, nil)
@@ -168,12 +72,6 @@ func (s *Service) CreateSubscriptionWith(
 		sub = &record.Subscription{
 			Topic: m.ID(), Name: name, ID: s.ids.Subscription(), SubscriptionConfig: cfg, Start: start.text(), Created: now, Modified: now,
 			Trigger: n.Trigger,
-		}
-		if err := sub.SetMaxLatency(maxLatency); err != nil {
-			return nil, err
-		}
-		if err := sub.SetBackoffJitter(jitter); err != nil {
-			return nil, err
 		}
 		created = have == nil
 		if !created {
@@ -241,8 +139,7 @@ func (s *Service) matchExisting(ctx context.Context, m *Map, stored, want *recor
 	if have.DeadLetterTopic != want.DeadLetterTopic && scope.Redact(have.DeadLetterTopic) == scope.Redact(want.DeadLetterTopic) {
 		diffs = append(diffs, "dead_letter_topic: another topic") // both names are hidden
 	}
-	diffs = append(diffs, backoffJitterDifferences(have, want)...)
-	diffs = append(diffs, maxLatencyDifferences(have, want)...)
+	diffs = append(diffs, advisoryDifferences(have.SubscriptionConfig, want.SubscriptionConfig)...)
 	if have.Start != want.Start {
 		diffs = append(diffs, fmt.Sprintf("start: %q, not %q", have.Start, want.Start))
 	}
@@ -256,8 +153,8 @@ func (s *Service) matchExisting(ctx context.Context, m *Map, stored, want *recor
 	}
 }
 
-// UpdateSubscription applies a patch to a subscription's config (see PatchSubscriptionConfig). Its position does not
-// change.
+// UpdateSubscription applies a patch to a subscription's config. Nil fields change nothing, and Ordering and Start are
+// ignored. The subscription's position does not change.
 //
 // Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; Invalid; Conflict under persistent contention.
 func (s *Service) UpdateSubscription(ctx context.Context, topic, name string, patch wire.SubscriptionConfig) (*record.Subscription, error) {
@@ -281,21 +178,15 @@ func (s *Service) UpdateSubscriptionWith(
 	if err != nil {
 		return nil, err
 	}
-	jitter, err := s.storableBackoffJitter(ctx, patch.BackoffJitter)
-	if err != nil {
-		return nil, err
-	}
-	maxLatency, err := s.StorableMaxLatency(ctx, patch.MaxLatency)
-	if err != nil {
-		return nil, err
-	}
+	var requested SubscriptionConfig
+	applySettings(SubscriptionSettings(&requested, &patch))
 	call := subscriptionCall{op: "update subscription", topic: topic, name: name}
 	sub, err := s.changeSubscriptionOf(ctx, m, call, func(sub *record.Subscription) error {
 		if err := runHook(hooks.If, sub); err != nil {
 			return err
 		}
 		config := sub.SubscriptionConfig
-		applySubscriptionPatch(&config, &patch)
+		applySettings(SubscriptionSettings(&config, &patch))
 		if err := runHook(hooks.Edit, &config); err != nil {
 			return err
 		}
@@ -303,18 +194,11 @@ func (s *Service) UpdateSubscriptionWith(
 		if err != nil {
 			return err
 		}
+		if err := s.requireAdvisoryLevel(ctx, requested); err != nil {
+			return err
+		}
 		s.trackKeys(&config, &sub.SubscriptionConfig)
 		sub.SubscriptionConfig = config
-		if patch.BackoffJitter != nil {
-			if err := sub.SetBackoffJitter(jitter); err != nil {
-				return err
-			}
-		}
-		if patch.MaxLatency != nil {
-			if err := sub.SetMaxLatency(maxLatency); err != nil {
-				return err
-			}
-		}
 		if patch.DeadLetterTopic == nil {
 			return nil
 		}

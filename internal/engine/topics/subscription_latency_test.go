@@ -17,8 +17,9 @@ func TestMaxLatency(t *testing.T) {
 	testsys.Simulate(t, system.Deps{}, func(s *testsys.System) {
 		ctx := s.T.Context()
 		s.CreateTopic("t", topics.Config{})
-		create := func(seconds *float64) error {
-			_, _, err := s.Topics.CreateSubscriptionWith(ctx, "t", topics.NewSubscription{Name: "s", MaxLatency: seconds}, nil)
+		create := func(maxLatency time.Duration) error {
+			config := topics.SubscriptionConfig{AdvisorySettings: record.AdvisorySettings{MaxLatency: maxLatency}}
+			_, _, err := s.Topics.CreateSubscription(ctx, "t", "s", config, topics.Start{})
 			return err
 		}
 		update := func(patch wire.SubscriptionConfig) error {
@@ -31,31 +32,48 @@ func TestMaxLatency(t *testing.T) {
 				t.Errorf("got the error %v, want %v with %q", err, kind, text)
 			}
 		}
-		want := func(after string, want time.Duration, wantDeclared bool) {
+		want := func(after string, want time.Duration) {
 			t.Helper()
-			if got, declared := s.NewProcess().Topic("t").Subscriptions["s"].MaxLatency(); got != want || declared != wantDeclared {
-				t.Errorf("after %s: got %v, %t; want %v, %t", after, got, declared, want, wantDeclared)
+			if got := s.NewProcess().Topic("t").Subscriptions["s"].MaxLatency; got != want {
+				t.Errorf("after %s: got %v, want %v", after, got, want)
 			}
 		}
 
-		wantError(create(new(3600.0)), queue.KindInvalid, "needs format level 2")
+		wantError(create(time.Hour), queue.KindInvalid, "needs format level 2")
 		s.Must(record.RaiseFormatLevel(ctx, s.Records, s.IDs, record.FormatAdvisory))
-		s.Must(create(new(3600.0)))
-		s.Must(create(new(3600.0)))
-		s.Must(create(nil))
-		wantError(create(new(60.0)), queue.KindExists, "max_latency: 3600, not 60")
+		s.Must(create(time.Hour))
+		s.Must(create(time.Hour))
+		s.Must(create(0))
+		wantError(create(time.Minute), queue.KindExists, "max_latency: 3600, not 60")
 		for _, seconds := range []float64{-1, 0.0001, 4.9, queue.MaxMaxLatency.Seconds() + 1, 1e300} {
 			wantError(update(wire.SubscriptionConfig{MaxLatency: &seconds}), queue.KindInvalid, "must be 5 to 31622400 seconds (366 days)")
 		}
-		want("rejected requests", time.Hour, true)
+		want("rejected requests", time.Hour)
 
 		s.Must(update(wire.SubscriptionConfig{MaxInFlight: new(5)}))
 		s.Must(s.Topics.Seek(ctx, "t", "s", topics.Start{Kind: topics.StartLatest}))
 		s.Must(s.Backlog.Purge(ctx, "t", "s"))
-		want("other changes", time.Hour, true)
+		want("other changes", time.Hour)
 
-		s.Must(update(wire.SubscriptionConfig{MaxLatency: new(0.0)}))
-		want("a reset", queue.DefaultMaxLatency, false)
+		s.Must(update(wire.SubscriptionConfig{MaxLatency: new(0.0), MaxInFlight: new(queue.DefaultMaxInFlight)}))
+		want("a reset", 0)
+		s.Must(create(queue.DefaultMaxLatency))
+		wantError(create(queue.MaxMaxLatency), queue.KindExists, "(max_latency: 900, not 31622400)")
+	})
+}
+
+func TestAdvisorySettingsNeedTheirFormatLevelUnlessZero(t *testing.T) {
+	testsys.Simulate(t, system.Deps{}, func(s *testsys.System) {
+		ctx := s.T.Context()
+		s.CreateTopic("t", topics.Config{})
+		s.Subscribe("t", "s", topics.SubscriptionConfig{})
+		s.Must(s.Topics.UpdateSubscription(ctx, "t", "s", wire.SubscriptionConfig{MaxLatency: new(0.0), BackoffJitter: new(0.0)}))
+		for name, patch := range map[string]wire.SubscriptionConfig{"max_latency": {MaxLatency: new(60.0)}, "backoff_jitter": {BackoffJitter: new(0.5)}} {
+			_, err := s.Topics.UpdateSubscription(ctx, "t", "s", patch)
+			if !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), name) || !strings.Contains(err.Error(), "needs format level 2") {
+				t.Errorf("%s: got the error %v, want one about the format level", name, err)
+			}
+		}
 	})
 }
 

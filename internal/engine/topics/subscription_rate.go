@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/catalog"
-	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -19,13 +18,6 @@ const (
 	defaultBurstSpan = time.Second
 	minBurstSpan     = 10 * time.Millisecond
 )
-
-// setRateLimit replaces a limit as a whole, unless p is nil.
-func setRateLimit(l *record.RateLimit, p *wire.RateLimit) {
-	if p != nil {
-		*l = record.RateLimit{Deliveries: p.Deliveries, Period: amount.FromSeconds(p.Period), Burst: p.Burst}
-	}
-}
 
 // normalizeRateLimit validates a limit and fills in its defaults.
 func normalizeRateLimit(field string, l *record.RateLimit) error {

@@ -22,9 +22,8 @@ const (
 	// three, so a process that creates subscriptions back to back cannot starve the others.
 	maxPartialAttempts = 4
 
-	// usageTag is the entry of a large topic's advisory section that passes its usage on to other processes.
-	usageTag    record.AdvisoryTag = 1
-	usageFormat                    = "%d %d %d"
+	// usageFormat is the format of the advisory entry by which a large topic passes its usage on to other processes.
+	usageFormat = "%d %d %d"
 )
 
 // addUsage returns the increased usage, and an Invalid error if the increase exceeds a limit.
@@ -59,7 +58,7 @@ func (s *Service) knownUsage(m *Map) (u catalog.Usage, ok bool) {
 	if counted, found := s.CachedUsage(m); found {
 		return counted, true
 	}
-	_, err := fmt.Sscanf(m.Topic.Advisory.Get(usageTag), usageFormat, &u.Version, &u.Subscriptions, &u.FilterBytes)
+	_, err := fmt.Sscanf(m.Topic.Advisory.Get(record.SubscriptionUsageTag), usageFormat, &u.Version, &u.Subscriptions, &u.FilterBytes)
 	return u, err == nil && u.Version == m.Version
 }
 
@@ -70,7 +69,7 @@ func (s *Service) putUsage(ctx context.Context, m *Map, u catalog.Usage) meta.Pu
 	u.Version = put.Version
 	s.CacheUsage(m.Name, u)                 // if the put fails, the record never has this version
 	if u.Large() && s.allowsAdvisory(ctx) { // without the entry, other processes count again
-		topic.Advisory, _ = topic.Advisory.With(record.FormatAdvisory, usageTag, fmt.Sprintf(usageFormat, u.Version, u.Subscriptions, u.FilterBytes))
+		topic.Advisory, _ = topic.Advisory.With(record.FormatAdvisory, record.SubscriptionUsageTag, fmt.Sprintf(usageFormat, u.Version, u.Subscriptions, u.FilterBytes))
 	}
 	return put
 }

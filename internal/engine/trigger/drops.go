@@ -16,12 +16,8 @@ import (
 // A dropped message stays in its topic until retention removes it, so a seek can recover it. This file records the
 // position for that seek, and logs the command.
 
-const (
-	// replayPointTag is the entry of a trigger state's advisory section that holds its replayPoint.
-	replayPointTag record.AdvisoryTag = 2
-	// dropLogInterval is the length of the periods in each of which a subscription logs only its first drop.
-	dropLogInterval = 10 * time.Minute
-)
+// dropLogInterval is the length of the periods in each of which a subscription logs only its first drop.
+const dropLogInterval = 10 * time.Minute
 
 // replayPoint is a time that precedes a series of dropped messages, and every message that was unfinished when the series
 // began. A seek to it therefore skips nothing.
@@ -33,7 +29,7 @@ type replayPoint struct {
 
 // replayPointOf returns the stored point. Without one, only the subscription's creation is known to be early enough.
 func replayPointOf(st *record.TriggerState, sub *record.Subscription) replayPoint {
-	id, text, _ := strings.Cut(st.Advisory.Get(replayPointTag), " ")
+	id, text, _ := strings.Cut(st.Advisory.Get(record.ReplayPointTag), " ")
 	from, err := strconv.ParseInt(text, 10, 64)
 	if err != nil {
 		return replayPoint{sub.ID, sub.Created}
@@ -47,7 +43,7 @@ func replayFrom(st *record.TriggerState, sub *record.Subscription) (from queue.M
 	if st.Drops.Messages == 0 || point.subscription != sub.ID {
 		return 0, false
 	}
-	return point.from, st.Advisory.Get(replayPointTag) == "" && sub.Modified > st.Drops.Last
+	return point.from, st.Advisory.Get(record.ReplayPointTag) == "" && sub.Modified > st.Drops.Last
 }
 
 // ReplayCommand returns the command line that delivers a subscription's messages again from a given time.
@@ -78,13 +74,13 @@ func (f *Forwarder) recordDrops(ctx context.Context, s *step, before record.Trig
 	for _, item := range s.items { // a producer's clock may be behind
 		point.from = min(point.from, item.source.Visible)
 	}
-	if encoded := fmt.Sprintf("%s %d", point.subscription, point.from); encoded != next.Advisory.Get(replayPointTag) {
+	if encoded := fmt.Sprintf("%s %d", point.subscription, point.from); encoded != next.Advisory.Get(record.ReplayPointTag) {
 		level, err := f.service.Format.Level(ctx, record.FormatAdvisory)
 		if err != nil {
 			return nil, err
 		}
 		// If the section is full, replayPointOf has a fallback.
-		next.Advisory, _ = next.Advisory.With(level, replayPointTag, encoded)
+		next.Advisory, _ = next.Advisory.With(level, record.ReplayPointTag, encoded)
 	}
 	if !newSeries && !now.Time().Truncate(dropLogInterval).After(before.Last.Time()) {
 		return nil, nil

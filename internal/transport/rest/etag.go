@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -16,7 +17,7 @@ import (
 // The ETag of a topic or subscription covers only its configuration. The counts in the same response change all the
 // time, and are irrelevant to a conditional update.
 
-func topicTag(t *record.Topic) string { return entityTag(string(t.ID), topicConfig(&t.Config)) }
+func topicTag(t *record.Topic) string { return entityTag(string(t.ID), topics.ExportConfig(&t.Config)) }
 
 // subscriptionTag hashes the configuration as the client sees it. Otherwise a hidden name could be found by guessing.
 func (c *requestContext) subscriptionTag(sub *record.Subscription) string {

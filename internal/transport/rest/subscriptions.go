@@ -13,31 +13,15 @@ import (
 )
 
 func (s *server) createSubscription(c *requestContext, in *wire.SubscriptionConfig) error {
-	config, err := topics.PatchSubscriptionConfig(topics.SubscriptionDefaults(), *in)
+	config, err := topics.NewSubscriptionConfig(*in)
 	if err != nil {
 		return err
 	}
-	if config.Ordering, err = orderingOf(in.Ordering); err != nil {
-		return err
-	}
-	n := topics.NewSubscription{
-		Name: c.subscription, Config: config, Start: startOf(deref(in.Start)), MaxLatency: in.MaxLatency, BackoffJitter: in.BackoffJitter,
-	}
-	sub, created, err := s.sys.Topics.CreateSubscriptionWith(c.Context(), c.topic, n, nil)
+	sub, created, err := s.sys.Topics.CreateSubscription(c.Context(), c.topic, c.subscription, config, startOf(deref(in.Start)))
 	if err != nil {
 		return err
 	}
 	return s.writeSubscription(c, statusOf(created), sub)
-}
-
-// ValidateSubscription returns an Invalid error for settings that no new subscription can have, regardless of which
-// topics exist.
-func ValidateSubscription(in *wire.SubscriptionConfig) error {
-	_, err := topics.PatchSubscriptionConfig(topics.SubscriptionDefaults(), *in)
-	if err == nil {
-		_, err = orderingOf(in.Ordering)
-	}
-	return err
 }
 
 func (s *server) updateSubscription(c *requestContext, in *wire.SubscriptionConfig) error {
@@ -53,16 +37,6 @@ func (s *server) updateSubscription(c *requestContext, in *wire.SubscriptionConf
 		return err
 	}
 	return s.writeSubscription(c, http.StatusOK, sub)
-}
-
-func orderingOf(word *string) (record.Ordering, error) {
-	switch {
-	case word == nil, *word == wire.OrderingNone:
-		return record.OrderingNone, nil
-	case *word == wire.OrderingKey:
-		return record.OrderingKey, nil
-	}
-	return "", queue.Invalid("ordering", nil, "must be %s or %s", wire.OrderingNone, wire.OrderingKey)
 }
 
 func startOf(p wire.Position) topics.Start {
@@ -122,49 +96,15 @@ func subscriptionOf(c *requestContext, stored *record.Subscription) wire.Subscri
 	sub := *stored
 	sub.SubscriptionConfig = c.visible().RedactConfig(sub.SubscriptionConfig)
 	sub.Filter.Headers = c.redactHeaderFilter(sub.Filter.Headers)
-	backoff := make([]float64, len(sub.Backoff))
-	for i, d := range sub.Backoff {
-		backoff[i] = d.Seconds()
-	}
-	ordering := wire.OrderingNone
-	if sub.OrderedByKey() {
-		ordering = wire.OrderingKey
-	}
 	out := wire.Subscription{
 		Name: sub.Name, Topic: c.topic, CreatedAt: wire.Time(sub.Created), ModifiedAt: wire.Time(sub.Modified), Paused: sub.Paused,
-		Config: wire.SubscriptionConfig{
-			Ordering: &ordering, VisibilityTimeout: wire.Of(sub.VisibilityTimeout.Seconds()),
-			MaxDeliveries: wire.Of(sub.MaxDeliveries), DeadLetterTopic: wire.Of(sub.DeadLetterTopic),
-			MaxInFlight: wire.Of(sub.MaxInFlight), Backoff: &backoff, Start: positionOf(sub.Start),
-		},
+		Config: topics.ExportSubscriptionConfig(&sub.SubscriptionConfig),
 	}
-	if !sub.Filter.IsZero() {
-		out.Config.Filter = &sub.Filter
-	}
+	out.Config.Start = positionOf(sub.Start)
 	if sub.Trigger != nil {
 		out.SNS = c.snsSubscriber(c.topic, &sub.Trigger.SNS, sub.Trigger.PendingConfirmation())
 	}
-	if sub.Fair {
-		out.Config.Fair = &sub.Fair
-	}
-	if sub.MaxInFlightPerKey > 0 {
-		out.Config.MaxInFlightPerKey = &sub.MaxInFlightPerKey
-	}
-	if jitter := sub.BackoffJitter(); jitter > 0 {
-		out.Config.BackoffJitter = &jitter
-	}
-	if d, declared := sub.MaxLatency(); declared {
-		out.Config.MaxLatency = new(d.Seconds())
-	}
-	out.Config.RateLimit, out.Config.RateLimitPerKey = rateLimitOf(sub.RateLimit), rateLimitOf(sub.RateLimitPerKey)
 	return out
-}
-
-func rateLimitOf(l record.RateLimit) *wire.RateLimit {
-	if !l.IsSet() {
-		return nil
-	}
-	return &wire.RateLimit{Deliveries: l.Deliveries, Period: l.Period.Seconds(), Burst: l.Burst}
 }
 
 // positionOf parses the stored start of a subscription. It returns nil for a cut, of which only a hash is stored, and

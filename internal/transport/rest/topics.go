@@ -41,12 +41,6 @@ func (s *server) createTopic(c *requestContext, in *wire.TopicPatch) error {
 	return s.writeTopic(c, statusOf(created), st)
 }
 
-// ValidateTopic returns an Invalid error for settings that a new topic cannot have.
-func ValidateTopic(in *wire.TopicPatch) error {
-	_, err := topics.PatchConfig(topics.Defaults(), *in)
-	return err
-}
-
 func (s *server) updateTopic(c *requestContext, in *wire.TopicPatch) error {
 	st, err := s.sys.Topics.UpdateIf(c.Context(), c.topic, *in, precondition(c, topicTag))
 	if err != nil {
@@ -116,7 +110,7 @@ func (s *server) writeTopic(c *requestContext, status int, st topics.Status) err
 	t := st.Topic
 	out := wire.Topic{
 		Name: st.Name, ID: t.ID, State: string(t.State), CreatedAt: wire.Time(t.Created),
-		ModifiedAt: wire.Time(t.Modified), Config: topicConfig(&t.Config), SNSTopic: t.Config.SNS != nil,
+		ModifiedAt: wire.Time(t.Modified), Config: topics.ExportConfig(&t.Config), SNSTopic: t.Config.SNS != nil,
 		Scaling: wire.Policy{
 			MinSegments: st.Policy.Min, MaxSegments: st.Policy.Max,
 			TargetMessagesPerSecond: st.Policy.Messages, TargetBytesPerSecond: st.Policy.Bytes,
@@ -178,32 +172,6 @@ func (s *server) delayedCount(c *requestContext, st topics.Status) (n int, more 
 		return 0, false, nil // the topic was deleted in the meantime
 	}
 	return n, more, afterChange(c, err)
-}
-
-func topicConfig(c *topics.Config) wire.TopicConfig {
-	var delays *string
-	if c.Delays != "" || c.DefaultDelay == 0 {
-		delays = wire.Of(cmp.Or(c.Delays, wire.DelaysIgnored))
-	}
-	var maxBacklog *int64
-	if c.MaxBacklogBytes > 0 {
-		maxBacklog = wire.Of(c.MaxBacklogBytes)
-	}
-	return wire.TopicConfig{
-		Delays: delays, DefaultDelay: wire.Of(c.DefaultDelay.Seconds()), MaxDelay: wire.Of(c.MaxDelay.Seconds()),
-		DefaultTTL: wire.Of(c.DefaultTTL.Seconds()), MaxMessageBytes: wire.Of(c.MaxMessageBytes),
-		PartitionKey: wire.Of(c.PartitionKey), MaxBacklogBytes: maxBacklog,
-		Scaling: &wire.Scaling{
-			MinSegments: wire.Of(c.MinSegments), MaxSegments: wire.Of(c.MaxSegments),
-			TargetMessagesPerSecond: wire.Of(c.TargetMessages), TargetBytesPerSecond: wire.Of(c.TargetBytes),
-		},
-		Attributes: c.Attributes, DedupWindow: wire.Of(c.DedupWindow.Seconds()),
-		Retention: &wire.Retention{
-			Age: wire.Of(c.Retention.Age.Seconds()), Bytes: wire.Of(c.Retention.Bytes), Consumed: wire.Of(c.Retention.Consumed.Seconds()),
-		},
-		Files: wire.Of(cmp.Or(c.Files, wire.FilesNone)), Compaction: wire.Of(cmp.Or(c.Compaction, wire.CompactionNone)),
-		TombstoneGrace: wire.Of(c.TombstoneGrace.Seconds()), CompactUnread: wire.Of(c.CompactUnread),
-	}
 }
 
 func deref[T any](p *T) T {

@@ -1,5 +1,12 @@
 package cli
 
+import (
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/config/resourceflag"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+)
+
 // flagGroup is a section of a command's help.
 type flagGroup struct {
 	title string
@@ -18,20 +25,9 @@ func flagGroups() map[string][]flagGroup {
 	selection := flagGroup{title: "Select dead letters", flags: []string{
 		"reason", "pattern", "search", "id", "key", "filter", "from", "until", "source-topic", "source-subscription",
 	}}
-	retention := flagGroup{title: "Retention and limits", flags: []string{
-		"retention-age", "retention-bytes", "retention-consumed", "max-backlog-bytes", "max-message-bytes",
-	}}
-	messages := flagGroup{title: "Keys, delays and duplicates", flags: []string{
-		"partition-key", "delays", "default-delay", "max-delay", "default-ttl", "dedup-window",
-	}}
-	compaction := flagGroup{title: "Compaction and files", flags: []string{"compaction", "tombstone-grace", "compact-unread", "files"}}
-	retries := flagGroup{title: "Retries and dead letters", flags: []string{
-		"visibility-timeout", "max-deliveries", "dead-letter-topic", "backoff", "backoff-jitter",
-	}}
-	limits := flagGroup{title: "Concurrency and rate limits", flags: []string{
-		"max-in-flight", "max-in-flight-per-key", "fair", "rate-limit", "rate-burst", "rate-limit-per-key", "rate-burst-per-key",
-	}}
-	monitoring := flagGroup{title: "Monitoring", flags: []string{"max-latency"}}
+	settings := func(group string) flagGroup { return flagGroup{title: group, flags: resourceflag.GroupFlags(group)} }
+	retention, messages, compaction := settings(topics.GroupRetention), settings(topics.GroupMessages), settings(topics.GroupCompaction)
+	retries, limits, monitoring := settings(topics.GroupRetries), settings(topics.GroupLimits), settings(topics.GroupMonitoring)
 	return map[string][]flagGroup{
 		"spillway serve": serveFlagGroups(),
 		"spillway produce": {
@@ -76,26 +72,26 @@ func flagGroups() map[string][]flagGroup {
 			retention,
 			messages,
 			compaction,
-			{title: "Scaling", flags: []string{"min-segments", "segments", "max-segments", "target-messages", "target-bytes"}},
+			{title: topics.GroupScaling, flags: slices.Insert(resourceflag.GroupFlags(topics.GroupScaling), 1, "segments")},
 			{title: "Labels", flags: []string{"attribute"}},
 		},
 		"spillway topic update": {
 			retention,
 			messages,
 			compaction,
-			{title: "Scaling", flags: []string{"min-segments", "max-segments", "target-messages", "target-bytes"}},
+			settings(topics.GroupScaling),
 			{title: "Labels", flags: []string{"attribute", "remove-attribute"}},
 			{title: "Safeguards", flags: []string{"dry-run", "yes", "if-modified-at"}},
 		},
 		"spillway subscription create": {
 			retries,
-			{title: "Selection and order", flags: []string{"start", "filter", "ordering"}},
+			{title: "Selection and order", flags: slices.Concat([]string{"start"}, resourceflag.GroupFlags(topics.GroupSelection), []string{"ordering"})},
 			limits,
 			monitoring,
 		},
 		"spillway subscription update": {
 			retries,
-			{title: "Selection", flags: []string{"filter"}},
+			settings(topics.GroupSelection),
 			limits,
 			monitoring,
 		},

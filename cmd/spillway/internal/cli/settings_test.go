@@ -99,8 +99,8 @@ func subscriptionSettingCases(t *testing.T) []settingCase {
 			stored: fieldValues{"Filter": filter, "Fair": true},
 		},
 		{flags: "--max-in-flight-per-key 2", api: `{"max_in_flight_per_key": 2}`, stored: fieldValues{"MaxInFlightPerKey": 2}},
-		{flags: "--backoff-jitter 0.25", api: `{"backoff_jitter": 0.25}`, stored: fieldValues{"BackoffJitter": 0.25}},
-		{flags: "--max-latency 1d", api: `{"max_latency": 86400}`, stored: fieldValues{"MaxLatency": 24 * time.Hour}},
+		{flags: "--backoff-jitter 0.25", api: `{"backoff_jitter": 0.25}`, stored: fieldValues{"AdvisorySettings.BackoffJitter": 0.25}},
+		{flags: "--max-latency 1d", api: `{"max_latency": 86400}`, stored: fieldValues{"AdvisorySettings.MaxLatency": 24 * time.Hour}},
 		{
 			flags:  "--rate-limit 100/min --rate-burst 7",
 			api:    `{"rate_limit": {"deliveries": 100, "period": 60, "burst": 7}}`,
@@ -380,8 +380,6 @@ func storedSubscriptionSettings(t *testing.T, sys *system.System, name string) f
 	}
 	stored := flatten(sub.SubscriptionConfig)
 	stored["Start"] = sub.Start
-	stored["BackoffJitter"] = sub.BackoffJitter()
-	stored["MaxLatency"], _ = sub.MaxLatency()
 	delete(stored, "ChainsFrom") // the server derives it from the rate limit per key
 	for _, sqsOnly := range []string{"SQS", "KeepFirstDelivery", "NoIsolation"} {
 		delete(stored, sqsOnly)

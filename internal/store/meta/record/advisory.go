@@ -13,10 +13,6 @@ import (
 // MaxAdvisoryBytes is the maximum size of a record's encoded advisory section.
 const MaxAdvisoryBytes = 1024
 
-// AdvisoryTag identifies an entry of the advisory section within one kind of record. Tags are stored: list each one in
-// docs/internals/formats.md, and never reuse it.
-type AdvisoryTag uint16
-
 // Advisory is the section of a record that a program preserves even if it does not understand the entries
 // (docs/internals/decisions/0067). The zero value is empty and is not stored.
 //

@@ -20,8 +20,8 @@ func TestStoredAdvisoryEntries(t *testing.T) {
 		t.Errorf("the subscription started at %d, want 1767398400000", got)
 	}
 	group := record.ReaderGroup{Advisory: decode("\x02\x0d1767398400000\x03\x0560000\x04\x0250")}
-	if got, declared := group.MaxLatency(); got != time.Minute || !declared {
-		t.Errorf("the group's max_latency is %v (declared: %t), want a minute", got, declared)
+	if got := group.MaxLatency(); got != time.Minute {
+		t.Errorf("the group's max_latency is %v, want a minute", got)
 	}
 	if got := group.GapPassed(); got != 1767398400000 {
 		t.Errorf("the group passed a gap at %d, want 1767398400000", got)

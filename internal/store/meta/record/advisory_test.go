@@ -3,8 +3,10 @@ package record_test
 import (
 	"bytes"
 	"encoding/binary"
+	"encoding/json"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -45,6 +47,50 @@ func TestAdvisoryEncoding(t *testing.T) {
 	}
 	if emptied := withEntry(t, withEntry(t, lease.Advisory, 1, ""), 300, ""); !emptied.IsZero() {
 		t.Errorf("removing all entries left %q", emptied.Bytes())
+	}
+}
+
+func TestAdvisorySettingsAreStoredAsEntries(t *testing.T) {
+	const unknown = "\xac\x02\x01x"
+	both := record.AdvisorySettings{MaxLatency: time.Minute, BackoffJitter: 0.25}
+	body, err := json.Marshal(&record.Subscription{Topic: "t", Name: "s"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	key := record.SubscriptionKey("t", "s")
+	for name, tc := range map[string]struct {
+		before, after string
+		read, written record.AdvisorySettings
+	}{
+		"added":     {before: unknown, written: both, after: "\x03\x0560000\x05\x040.25" + unknown},
+		"unchanged": {before: "\x03\x0560000\x05\x040.25", read: both, written: both, after: "\x03\x0560000\x05\x040.25"},
+		"removed":   {before: "\x03\x0560000\x05\x040.25" + unknown, read: both, after: unknown},
+		"beside a malformed entry": {
+			before: "\x05\x031.5", written: record.AdvisorySettings{MaxLatency: time.Minute}, after: "\x03\x0560000\x05\x031.5",
+		},
+	} {
+		item, err := record.Decode(key, advisoryFrame(meta.KindSubscription, key, tc.before, string(body)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		sub := item.Record.(*record.Subscription)
+		if sub.AdvisorySettings != tc.read {
+			t.Errorf("%s: read %+v, want %+v", name, sub.AdvisorySettings, tc.read)
+		}
+		sub.AdvisorySettings = tc.written
+		want := advisoryFrame(meta.KindSubscription, key, tc.after, string(body))
+		if got, err := record.Encode(nil, &item); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s: encodes to %q, %v; want %q", name, got, err, want)
+		}
+	}
+}
+
+func TestAdvisorySettingsTakePrecedenceOverTheStartedTime(t *testing.T) {
+	sub := &record.Subscription{Advisory: withEntry(t, record.Advisory{}, 1, strings.Repeat("x", record.MaxAdvisoryBytes-20))}
+	sub.MaxLatency = time.Minute
+	sub.SetStarted(record.FormatAdvisory, 1767398400000) // there is room for only one of the two
+	if _, err := record.Encode(nil, &meta.Item{Record: sub}); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -47,12 +47,16 @@ func encode(dst []byte, item *meta.Item, tails Tails) ([]byte, error) {
 	dst = append(dst, byte(item.Record.Kind()), codecVersion)
 	dst = binary.BigEndian.AppendUint64(dst, frameToken(item))
 	dst = append(dst, 0, 0, 0, 0)
-	if advisory := AdvisoryOf(item.Record); advisory != nil && !advisory.IsZero() {
+	advisory, err := storedAdvisory(item.Record)
+	if err != nil {
+		return dst, err
+	}
+	if !advisory.IsZero() {
 		dst[start+1] = codecVersionAdvisory
 		dst = binary.AppendUvarint(dst, uint64(len(advisory.encoded)))
 		dst = append(dst, advisory.encoded...)
 	}
-	dst, err := encodeBody(dst, item.Record, tails)
+	dst, err = encodeBody(dst, item.Record, tails)
 	if err != nil {
 		return dst, err
 	}
@@ -64,6 +68,17 @@ func encode(dst []byte, item *meta.Item, tails Tails) ([]byte, error) {
 	}
 	binary.BigEndian.PutUint32(frame[frameCRC:], frameSum(item.Record.Key(), frame))
 	return dst, nil
+}
+
+// storedAdvisory returns the advisory section of a record's frame.
+func storedAdvisory(r meta.Record) (Advisory, error) {
+	if sub, ok := r.(*Subscription); ok {
+		return sub.Advisory.withSettings(sub.AdvisorySettings)
+	}
+	if advisory := AdvisoryOf(r); advisory != nil {
+		return *advisory, nil
+	}
+	return Advisory{}, nil
 }
 
 func encodeBody(dst []byte, r meta.Record, tails Tails) ([]byte, error) {
@@ -176,6 +191,9 @@ func decodeAdvisoryAndBody(kind meta.Kind, key meta.Key, data []byte) (meta.Reco
 		return nil, fmt.Errorf("a %s record cannot have an advisory section", kind)
 	}
 	*advisory, err = DecodeAdvisory(section)
+	if sub, ok := rec.(*Subscription); ok {
+		sub.AdvisorySettings = advisory.settings()
+	}
 	return rec, err
 }
 

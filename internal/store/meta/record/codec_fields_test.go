@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -30,6 +31,8 @@ func TestNoFieldIsLost(t *testing.T) {
 					if rng.IntN(2) == 0 { // only a root record has the time, in place of a version
 						r.Leaf, r.LastClaim, version = "", queue.Millis(rng.Int64N(1<<48)), 0
 					}
+				case *record.Subscription:
+					r.MaxLatency = r.MaxLatency.Truncate(time.Millisecond) + time.Millisecond
 				case *record.Head:
 					r.Producers = inOrder(r.Producers)
 				case *record.ReaderGroup:
@@ -46,6 +49,9 @@ func TestNoFieldIsLost(t *testing.T) {
 				got, err := record.Decode(rec.Key(), data)
 				if err != nil {
 					t.Fatal(err)
+				}
+				if sub, ok := got.Record.(*record.Subscription); ok { // its section now has the entries of the settings too
+					sub.Advisory = rec.(*record.Subscription).Advisory
 				}
 				if !reflect.DeepEqual(got, item) {
 					t.Fatalf("round trip returned\n%+v\nwant\n%+v", got.Record, rec)
@@ -94,6 +100,8 @@ func fill(t *testing.T, rng *rand.Rand, v reflect.Value) {
 		v.SetUint(1 + rng.Uint64()>>(65-bits))
 	case reflect.Float32:
 		v.SetFloat(float64(rng.Float32() * 1e6))
+	case reflect.Float64:
+		v.SetFloat(1 - rng.Float64()) // a fraction
 	case reflect.String:
 		v.SetString("x" + strconv.FormatUint(rng.Uint64()>>rng.IntN(64), 36))
 	case reflect.Array:

@@ -6,9 +6,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// CursorRepairTag is the entry of a subscription's advisory section that holds its last CursorRepair.
-const CursorRepairTag AdvisoryTag = 2
-
 // CursorAhead describes a cursor that is beyond the end of its segment, and so skips the offsets from End to Next.
 type CursorAhead struct {
 	Segment queue.SegmentID `json:"segment"`

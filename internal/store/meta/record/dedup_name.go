@@ -15,10 +15,6 @@ import (
 // MaxNamed bounds the waiting messages of one name, so that one transaction can remove them all.
 const MaxNamed = 32
 
-// TagDedupHash is the entry of Delayed.Advisory with the Dedup.Hash of an uploaded body. A batch contains the dedup IDs of its
-// messages, but such a body does not.
-const TagDedupHash AdvisoryTag = 1
-
 // Named is a delayed message that can be found by its dedup ID.
 type Named struct {
 	ID queue.DelayedID

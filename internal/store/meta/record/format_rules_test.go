@@ -53,6 +53,9 @@ func collectReleasedFields(t *testing.T, typ reflect.Type, found map[string]bool
 		collectReleasedFields(t, typ.Elem(), found)
 	case reflect.Struct:
 		for field := range typ.Fields() {
+			if field.Type == reflect.TypeFor[record.AdvisorySettings]() { // the previous version preserves advisory entries
+				continue
+			}
 			tag := field.Tag.Get("format")
 			line := strings.TrimSpace(typ.Name() + "." + field.Name + " " + tag)
 			level, err := strconv.Atoi(tag)

@@ -36,7 +36,7 @@ func (s *Subscription) FirstDeliveredOfClaim(from *Retry, visibility time.Durati
 	case s.KeepFirstDelivery:
 		return cmp.Or(from.FirstDelivered, now)
 	}
-	if maxLatency, _ := s.MaxLatency(); visibility > maxLatency {
+	if visibility > cmp.Or(s.MaxLatency, queue.DefaultMaxLatency) {
 		return now
 	}
 	return 0

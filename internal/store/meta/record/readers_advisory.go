@@ -7,19 +7,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The entries of a reader group's advisory section.
-const (
-	// GroupHistoryTag holds the history of the group's diagnosis.
-	GroupHistoryTag AdvisoryTag = 1
-	// groupGapPassedTag holds GapPassed, in decimal milliseconds.
-	groupGapPassedTag AdvisoryTag = 2
-	// maxLatencyTag is 3, as for a subscription.
-
-	// groupTruncatedTag holds Truncated, in decimal.
-	groupTruncatedTag AdvisoryTag = 4
-	// passedExpiryTag is 5.
-)
-
 // GapPassed returns when a checkpoint last passed messages that retention had dropped, or 0 if that was not recorded.
 func (g *ReaderGroup) GapPassed() queue.Millis {
 	ms, err := strconv.ParseInt(g.Advisory.Get(groupGapPassedTag), 10, 64)
@@ -48,11 +35,13 @@ func (g *ReaderGroup) AddTruncated(messages uint64) {
 	g.Advisory, _ = g.Advisory.With(FormatAdvisory, groupTruncatedTag, strconv.FormatUint(g.Truncated()+messages, 10))
 }
 
-// MaxLatency is like Subscription.MaxLatency. A message is finished when a checkpoint has passed it.
-func (g *ReaderGroup) MaxLatency() (d time.Duration, declared bool) { return g.Advisory.maxLatency() }
+// MaxLatency is like AdvisorySettings.MaxLatency. A message is finished when a checkpoint has passed it.
+func (g *ReaderGroup) MaxLatency() time.Duration {
+	return g.Advisory.duration(groupMaxLatencyTag)
+}
 
-// SetMaxLatency is like Subscription.SetMaxLatency.
+// SetMaxLatency sets MaxLatency. The caller must have checked the format level, as for SetGapPassed.
 func (g *ReaderGroup) SetMaxLatency(d time.Duration) (err error) {
-	g.Advisory, err = g.Advisory.withMaxLatency(d)
+	g.Advisory, err = g.Advisory.withDuration(groupMaxLatencyTag, d)
 	return err
 }

@@ -6,9 +6,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// passedExpiryTag is the entry of a reader group's or a member's advisory section that holds its PassedExpiry, in JSON.
-const passedExpiryTag AdvisoryTag = 5
-
 // PassedExpiry counts the messages that had expired unread when checkpoints passed them. A checkpoint writes only its member's
 // record, so each member has its own count, which the group takes over when the member is removed. Only diagnosis reads it.
 type PassedExpiry struct {

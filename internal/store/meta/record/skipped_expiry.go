@@ -8,12 +8,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const (
-	// skippedExpiryTag is the entry of a subscription's advisory section that holds its SkippedExpiry, in JSON.
-	skippedExpiryTag AdvisoryTag = 4
-	// RememberExpiryFor is how long after the last expiry a SkippedExpiry applies.
-	RememberExpiryFor = 15 * time.Minute
-)
+// RememberExpiryFor is how long after the last expiry a SkippedExpiry applies.
+const RememberExpiryFor = 15 * time.Minute
 
 // SkippedExpiry describes the messages that claims have recently skipped because their time to live had ended. A cursor does
 // not distinguish them from acknowledged ones. Only diagnosis reads it.

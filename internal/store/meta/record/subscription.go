@@ -37,6 +37,7 @@ type Subscription struct {
 	// Trigger is nil unless the messages are sent to a target.
 	Trigger *Trigger `json:"trigger,omitempty"`
 
+	// Advisory keeps the entries of AdvisorySettings as they were read, so that they count towards its size limit.
 	Advisory Advisory `json:"-"`
 }
 
@@ -73,6 +74,8 @@ type SubscriptionConfig struct {
 	// ChainsFrom is set when an unordered subscription first gets a RateLimitPerKey, or an update adds or removes its
 	// MaxInFlightPerKey. It stays set. The subscription then tracks keys, and its cursors may create chains from this time on.
 	ChainsFrom queue.Millis `json:"chains_from,omitempty" format:"6"`
+
+	AdvisorySettings `json:"-"`
 }
 
 // ChainsFromCreation is the ChainsFrom of a subscription that has always tracked keys.

@@ -6,9 +6,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// startedTag is the entry of a subscription's advisory section that holds its Started time, in decimal milliseconds.
-const startedTag AdvisoryTag = 6
-
 // Started returns when the subscription was created or last moved, which may have made old messages due. If that is not
 // recorded, it is the time of the last change.
 func (s *Subscription) Started() queue.Millis {
@@ -24,8 +21,10 @@ func (s *Subscription) RecordsStarted() bool { return s.Advisory.Get(startedTag)
 
 // SetStarted stores the Started time. It does nothing below FormatAdvisory.
 func (s *Subscription) SetStarted(level FormatLevel, at queue.Millis) {
-	// A full section stays unchanged, which only delays the report of late messages.
-	s.Advisory, _ = s.Advisory.With(level, startedTag, strconv.FormatInt(int64(at), 10))
+	// A full section stays unchanged, which only delays the report of late messages. New settings take precedence.
+	if stored, err := storedAdvisory(s); err == nil {
+		s.Advisory, _ = stored.With(level, startedTag, strconv.FormatInt(int64(at), 10))
+	}
 }
 
 // WithoutStarted returns a copy without the stored Started time, for comparisons.

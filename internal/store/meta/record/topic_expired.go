@@ -7,12 +7,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const (
-	// expiredDelayedTag is the entry of a topic's advisory section that holds its ExpiredDelayed, in JSON.
-	expiredDelayedTag AdvisoryTag = 5
-	// rememberExpiredDelayedFor is how long after the last loss an ExpiredDelayed applies.
-	rememberExpiredDelayedFor = 24 * time.Hour
-)
+// rememberExpiredDelayedFor is how long after the last loss an ExpiredDelayed applies.
+const rememberExpiredDelayedFor = 24 * time.Hour
 
 // ExpiredDelayed describes the delayed messages that promotions have recently dropped because their time to live had ended.
 // They never reach a segment, so nothing else shows the loss. Only diagnosis reads it.

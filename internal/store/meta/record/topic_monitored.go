@@ -4,12 +4,6 @@ package record
 // the monitor and the backlog limit need no query for other topics. The value is the tag of the entry.
 type Monitored AdvisoryTag
 
-// The kinds of monitored records.
-const (
-	MonitoredGroups    Monitored = 3
-	MonitoredSchedules Monitored = 4
-)
-
 // NoteMonitored records that the topic has records of a kind. It does nothing below FormatAdvisory.
 func (t *Topic) NoteMonitored(level FormatLevel, kind Monitored) (err error) {
 	t.Advisory, err = t.Advisory.With(level, AdvisoryTag(kind), "1")

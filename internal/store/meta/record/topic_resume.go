@@ -6,9 +6,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// resumedTag is the entry of a topic's advisory section that holds the time of its last resume.
-const resumedTag AdvisoryTag = 2
-
 // NoteResumed records that the change at t.Modified has resumed the topic. It does nothing below FormatAdvisory.
 func (t *Topic) NoteResumed(level FormatLevel) {
 	// A full section stays unchanged, which only makes a diagnosis less patient with the consumers.

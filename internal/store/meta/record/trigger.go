@@ -70,9 +70,6 @@ type TriggerState struct {
 	Advisory Advisory `json:"-"`
 }
 
-// duplicatesTag is the entry of a TriggerState's advisory section that holds the count of duplicates.
-const duplicatesTag AdvisoryTag = 1
-
 // Duplicates returns the number of forwarded messages that their destination has suppressed as duplicates.
 func (s *TriggerState) Duplicates() uint64 {
 	n, _ := strconv.ParseUint(s.Advisory.Get(duplicatesTag), 10, 64) // a missing entry means 0

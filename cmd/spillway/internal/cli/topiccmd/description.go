@@ -1,5 +1,7 @@
 package topiccmd
 
+import "slices"
+
 // description collects the rows that describe a topic or subscription. `show` prints all of them, and `status` only
 // the summary.
 type description struct{ all, summary [][2]any }
@@ -8,6 +10,11 @@ type description struct{ all, summary [][2]any }
 func (d *description) add(rows ...[2]any) {
 	d.all = append(d.all, rows...)
 	d.summary = append(d.summary, rows...)
+}
+
+// has reports whether there is a row with the name.
+func (d *description) has(name string) bool {
+	return slices.ContainsFunc(d.all, func(row [2]any) bool { return row[0] == name })
 }
 
 // addDetail appends a row that the summary omits.

@@ -85,9 +85,8 @@ func notifyOfRateLimit(env *app.Env, old, patch client.SubscriptionConfig) {
 type changeSubscription func(ctx context.Context, s *app.Connection, args []string, config client.SubscriptionConfig) error
 
 func subscriptionChange(env *app.Env, use, short string, f *resourceflag.Subscription, do changeSubscription) *cobra.Command {
-	var c *cobra.Command
-	c = env.APICommand(use, short, func(ctx context.Context, s *app.Connection, args []string) error {
-		config, err := f.Config(env.FlagEnvironment(), c.Flags())
+	c := env.APICommand(use, short, func(ctx context.Context, s *app.Connection, args []string) error {
+		config, err := f.Config(env.FlagEnvironment())
 		if err != nil {
 			return err
 		}

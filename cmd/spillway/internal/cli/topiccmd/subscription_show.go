@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/internal/config/resourceflag"
 	"github.com/spillway-mq/spillway/internal/config/units"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -57,17 +59,12 @@ func describeSubscription(sub *client.Subscription) *description {
 	d.add([2]any{"max deliveries", limitCell(config.MaxDeliveries)})
 	d.addSetting("dead letter topic", render.Optional(config.DeadLetterTopic), "")
 	d.addSetting("max in flight", render.Optional(config.MaxInFlight), fmt.Sprint(queue.DefaultMaxInFlight))
-	if config.Backoff != nil && len(*config.Backoff) > 0 {
-		steps := make([]string, len(*config.Backoff))
-		for i := range steps {
-			steps[i] = cmp.Or(render.Seconds(&(*config.Backoff)[i]), "0s")
+	for _, s := range topics.SubscriptionSettings(new(topics.SubscriptionConfig), config) { // the other settings are shown only if they are set
+		name := strings.ReplaceAll(s.Name, "_", " ")
+		if text := settingText(s); text != "" && !d.has(name) {
+			d.add([2]any{name, text})
 		}
-		d.add([2]any{"backoff", strings.Join(steps, ", ")})
 	}
-	if config.BackoffJitter != nil {
-		d.add([2]any{"backoff jitter", queue.Plain(*config.BackoffJitter)})
-	}
-	d.add(selectionRows(config)...)
 	d.add(render.SubscriberRows(sub.SNS)...)
 	d.addDetail("created", sub.CreatedAt)
 	d.addDetail("modified", sub.ModifiedAt)
@@ -162,27 +159,38 @@ func maxLatencyText(seconds *float64) string {
 	return units.FormatPeriod(seconds)
 }
 
-// selectionRows returns rows for the settings that select which messages a claim gets, if they are set.
-func selectionRows(c *client.SubscriptionConfig) (rows [][2]any) {
-	if c.MaxInFlightPerKey != nil {
-		rows = append(rows, [2]any{"max in flight per key", *c.MaxInFlightPerKey})
+// settingText formats the value of a setting, or returns "" if it has none.
+func settingText(s topics.Setting) string {
+	value, isSet := s.Field.Value()
+	if !isSet {
+		return ""
 	}
-	if c.RateLimit != nil {
-		rows = append(rows, [2]any{"rate limit", resourceflag.FormatRateLimit(c.RateLimit)})
+	switch value := value.(type) {
+	case float64:
+		if _, isDuration := s.Field.(topics.Field[time.Duration, float64]); isDuration {
+			return render.Seconds(&value)
+		}
+		return queue.Plain(value)
+	case []float64:
+		steps := make([]string, len(value))
+		for i := range steps {
+			steps[i] = cmp.Or(render.Seconds(&value[i]), "0s")
+		}
+		return strings.Join(steps, ", ")
+	case client.RateLimit:
+		return resourceflag.FormatRateLimit(&value)
+	case queue.Filter:
+		return filterText(&value)
 	}
-	if c.RateLimitPerKey != nil {
-		rows = append(rows, [2]any{"rate limit per key", resourceflag.FormatRateLimit(c.RateLimitPerKey)})
-	}
-	if c.Fair != nil {
-		rows = append(rows, [2]any{"fair", *c.Fair})
-	}
-	return append(rows, FilterRows(c)...)
+	return fmt.Sprint(value)
 }
+
+func filterText(f *queue.Filter) string { return `{"headers":` + f.Headers.String() + "}" }
 
 // FilterRows returns the row of a subscription's filter, if it has one.
 func FilterRows(c *client.SubscriptionConfig) [][2]any {
 	if c.Filter == nil {
 		return nil
 	}
-	return [][2]any{{"filter", `{"headers":` + c.Filter.Headers.String() + "}"}}
+	return [][2]any{{"filter", filterText(c.Filter)}}
 }

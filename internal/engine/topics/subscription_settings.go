@@ -1,0 +1,177 @@
+package topics
+
+import (
+	"cmp"
+	"context"
+	"reflect"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// SubscriptionConfig is the configuration of a subscription. CreateSubscription replaces a VisibilityTimeout and a
+// MaxInFlight of 0 by defaults.
+type SubscriptionConfig = record.SubscriptionConfig
+
+// SubscriptionDefaults returns the default config of a subscription.
+func SubscriptionDefaults() SubscriptionConfig {
+	return SubscriptionConfig{VisibilityTimeout: queue.DefaultVisibilityTimeout, MaxInFlight: queue.DefaultMaxInFlight}
+}
+
+// SubscriptionSettings is the table of a subscription's settings, with the fields of c and api. The ordering and the start
+// are not in it, because they are fixed at creation. Help and `subscription show` list the settings in this order.
+func SubscriptionSettings(c *SubscriptionConfig, api *wire.SubscriptionConfig) []Setting {
+	return []Setting{{
+		Name: "visibility_timeout", Field: seconds(&c.VisibilityTimeout, &api.VisibilityTimeout), Reset: queue.DefaultVisibilityTimeout.String(),
+		Group: GroupRetries, Usage: "how long claimed messages are hidden from other consumers (default 30s)",
+	}, {
+		Name: "max_deliveries", Field: plain(&c.MaxDeliveries, &api.MaxDeliveries), ZeroMeans: "unlimited", Reset: "0",
+		Group: GroupRetries, Usage: "number of deliveries after which a message moves to --dead-letter-topic; 0 = no limit",
+	}, {
+		Name: "dead_letter_topic", Field: plain(&c.DeadLetterTopic, &api.DeadLetterTopic),
+		Group: GroupRetries, Usage: "`topic` that receives messages after --max-deliveries failed deliveries",
+	}, {
+		Name: "backoff", Field: secondsList(&c.Backoff, &api.Backoff), ZeroMeans: none,
+		Group: GroupRetries, Usage: "retry `delays` after the first, second, … failed delivery, as in 1s,10s,5m",
+	}, {
+		Name: "backoff_jitter", Field: plain(&c.BackoffJitter, &api.BackoffJitter), Optional: true, Advisory: true, Reset: "0",
+		Group: GroupRetries, Usage: "shorten each retry delay by a random `fraction` up to this one, from 0 to 1",
+	}, {
+		Name: "max_in_flight", Field: plain(&c.MaxInFlight, &api.MaxInFlight), Reset: strconv.Itoa(queue.DefaultMaxInFlight),
+		Group: GroupLimits, Usage: "maximum number of messages claimed at once, per segment (default 20000)",
+	}, {
+		Name: "max_in_flight_per_key", Field: plain(&c.MaxInFlightPerKey, &api.MaxInFlightPerKey), Optional: true, ZeroMeans: "unlimited", Reset: "0",
+		Group: GroupLimits, Usage: "maximum number of messages of one key claimed at once; 0 = no limit",
+	}, {
+		Name: "rate_limit", Field: rateLimit(&c.RateLimit, &api.RateLimit), Optional: true, ZeroMeans: "off", Reset: "off",
+		Group: GroupLimits, Usage: "maximum `rate` of deliveries to all consumers together: 100/s, 5/10s, 1000/hour, or off",
+	}, {
+		Name: "rate_limit_per_key", Field: rateLimit(&c.RateLimitPerKey, &api.RateLimitPerKey), Optional: true, ZeroMeans: "off", Reset: "off",
+		Group: GroupLimits, Usage: "maximum `rate` of deliveries of each key, or off",
+	}, {
+		Name: "fair", Field: plain(&c.Fair, &api.Fair), Optional: true, Reset: "false",
+		Group: GroupLimits, Usage: "keep a key with a large backlog from delaying other keys",
+	}, {
+		Name: "filter", Field: plain(&c.Filter, &api.Filter), Optional: true,
+		Group: GroupSelection, Usage: "deliver only messages whose headers match this `term`: kind=new, kind!=old, kind^=re, size=1..5, kind, !kind, or JSON; " +
+			`may be repeated; "" matches all`,
+	}, {
+		Name: "max_latency", Field: seconds(&c.MaxLatency, &api.MaxLatency), Optional: true, Advisory: true, ZeroMeans: "default", Reset: "0",
+		Group: GroupMonitoring, Usage: "how long a message may take from becoming due until it is finished, before the status reports an error; 0 = the default (15m)",
+	}}
+}
+
+// ExportSubscriptionConfig returns a subscription's config as responses have it, without the start.
+func ExportSubscriptionConfig(c *SubscriptionConfig) (api wire.SubscriptionConfig) {
+	exportSettings(SubscriptionSettings(c, &api))
+	api.Ordering = new(cmp.Or(string(c.Ordering), wire.OrderingNone))
+	return api
+}
+
+// NewSubscriptionConfig returns the validated and normalized config of a new subscription. It ignores p.Start.
+//
+// Errors: Invalid, with the field named as in the API.
+func NewSubscriptionConfig(p wire.SubscriptionConfig) (SubscriptionConfig, error) {
+	c := SubscriptionDefaults()
+	if p.Ordering != nil && *p.Ordering != wire.OrderingNone {
+		c.Ordering = record.Ordering(cmp.Or(*p.Ordering, `""`)) // as in choice
+	}
+	applySettings(SubscriptionSettings(&c, &p))
+	return normalizeSubscription(c)
+}
+
+// normalizeSubscription validates a config and returns its canonical form, with durations rounded to milliseconds. It
+// does not check that the dead-letter topic exists. Errors are Invalid and name the field as the API does.
+func normalizeSubscription(c SubscriptionConfig) (SubscriptionConfig, error) {
+	if c.MaxLatency != 0 {
+		c.MaxLatency = c.MaxLatency.Round(time.Millisecond)
+		if err := queue.Within("max_latency", c.MaxLatency, queue.MinMaxLatency, queue.MaxMaxLatency); err != nil {
+			return c, err
+		}
+	}
+	if valid := c.BackoffJitter >= 0 && c.BackoffJitter <= 1; !valid {
+		return c, queue.Invalid("backoff_jitter", 1, "must be a fraction from 0 to 1")
+	}
+	if len(c.Backoff) > queue.MaxBackoffSteps {
+		return c, queue.Invalid("backoff", queue.MaxBackoffSteps, "has more than %d steps", queue.MaxBackoffSteps)
+	}
+	c.VisibilityTimeout = c.VisibilityTimeout.Round(time.Millisecond)
+	var steps []time.Duration
+	for i, d := range c.Backoff {
+		steps = append(steps, d.Round(time.Millisecond))
+		if err := queue.Within("backoff["+strconv.Itoa(i)+"]", steps[i], 0, queue.MaxVisibilityTimeout); err != nil {
+			return c, err
+		}
+	}
+	c.Backoff = steps
+	if c.Filter.IsZero() {
+		c.Filter = queue.Filter{}
+	}
+	err := cmp.Or(
+		queue.Within("visibility_timeout", c.VisibilityTimeout, queue.MinVisibilityTimeout, queue.MaxVisibilityTimeout),
+		queue.Whole("max_in_flight", c.MaxInFlight, 1, queue.MaxMaxInFlight),
+		queue.Whole("max_deliveries", c.MaxDeliveries, 0, queue.MaxDeliveries),
+		queue.Whole("max_in_flight_per_key", c.MaxInFlightPerKey, 0, queue.MaxMaxInFlightPerKey),
+		c.Filter.Headers.Validate("filter.headers"),
+		normalizeRateLimit("rate_limit", &c.RateLimit),
+		normalizeRateLimit("rate_limit_per_key", &c.RateLimitPerKey),
+	)
+	switch {
+	case err != nil:
+		return c, err
+	case c.Ordering != record.OrderingNone && c.Ordering != record.OrderingKey:
+		return c, queue.Invalid("ordering", nil, "must be none or key")
+	case c.MaxDeliveries > 0 && c.DeadLetterTopic == "":
+		return c, queue.Invalid("dead_letter_topic", nil,
+			"is required with max_deliveries: it receives the messages that have used up their deliveries")
+	case c.MaxDeliveries == 0 && c.DeadLetterTopic != "":
+		return c, queue.Invalid("max_deliveries", nil, "is required with dead_letter_topic")
+	case c.DeadLetterTopic != "":
+		return c, queue.ValidateTopicName("dead_letter_topic", c.DeadLetterTopic)
+	}
+	return c, nil
+}
+
+// StorableMaxLatency validates a reader group's max_latency in seconds, and checks that the format level allows it.
+func (s *Service) StorableMaxLatency(ctx context.Context, seconds float64) (time.Duration, error) {
+	c, err := NewSubscriptionConfig(wire.SubscriptionConfig{MaxLatency: &seconds})
+	if err != nil {
+		return 0, err
+	}
+	return c.MaxLatency, s.requireAdvisoryLevel(ctx, c)
+}
+
+// requireAdvisoryLevel rejects a config with an advisory setting if the format level does not allow that. The format gate
+// does this for the settings in the body of a record.
+func (s *Service) requireAdvisoryLevel(ctx context.Context, c SubscriptionConfig) error {
+	settings := SubscriptionSettings(&c, new(wire.SubscriptionConfig))
+	i := slices.IndexFunc(settings, func(s Setting) bool { return s.Advisory && !s.Field.isZero() })
+	if i < 0 {
+		return nil
+	}
+	level, err := record.ReadFormatLevel(ctx, s.meta)
+	if err == nil && level < record.FormatAdvisory {
+		err = queue.Invalid(settings[i].Name, nil, "needs format level %d, but the storage is at level %d; see: spillway help format-level",
+			record.FormatAdvisory, level)
+	}
+	return err
+}
+
+// advisoryDifferences is differences for the advisory settings. One that the request omits matches any value, so that an
+// operator can set it for a subscription that an application creates at every start.
+func advisoryDifferences(have, want SubscriptionConfig) (diffs []string) {
+	have.MaxLatency = cmp.Or(have.MaxLatency, queue.DefaultMaxLatency)
+	haveAPI, wantAPI := ExportSubscriptionConfig(&have), ExportSubscriptionConfig(&want)
+	existing := SubscriptionSettings(&have, &haveAPI)
+	for i, s := range SubscriptionSettings(&want, &wantAPI) {
+		stored, _ := existing[i].Field.Value()
+		if requested, isSet := s.Field.Value(); s.Advisory && isSet && !reflect.DeepEqual(requested, stored) {
+			diffs = append(diffs, s.Name+": "+formatValue(reflect.ValueOf(stored))+", not "+formatValue(reflect.ValueOf(requested)))
+		}
+	}
+	return diffs
+}

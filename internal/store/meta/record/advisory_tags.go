@@ -1,0 +1,43 @@
+package record
+
+// AdvisoryTag identifies an entry of the advisory section within one kind of record. Tags are stored: declare each one in
+// this file, describe its value in docs/internals/formats.md, and never reuse it.
+type AdvisoryTag uint16
+
+// The entries of a Topic. Tags 3 and 4 are of type Monitored.
+const (
+	SubscriptionUsageTag AdvisoryTag = 1
+	resumedTag           AdvisoryTag = 2
+	MonitoredGroups      Monitored   = 3
+	MonitoredSchedules   Monitored   = 4
+	expiredDelayedTag    AdvisoryTag = 5
+)
+
+// The entries of a Subscription.
+const (
+	SubscriptionHistoryTag AdvisoryTag = 1
+	CursorRepairTag        AdvisoryTag = 2
+	maxLatencyTag          AdvisoryTag = 3
+	skippedExpiryTag       AdvisoryTag = 4
+	backoffJitterTag       AdvisoryTag = 5
+	startedTag             AdvisoryTag = 6
+)
+
+// The entries of a ReaderGroup. A ReaderMember has only passedExpiryTag.
+const (
+	GroupHistoryTag    AdvisoryTag = 1
+	groupGapPassedTag  AdvisoryTag = 2
+	groupMaxLatencyTag AdvisoryTag = 3
+	groupTruncatedTag  AdvisoryTag = 4
+	passedExpiryTag    AdvisoryTag = 5
+)
+
+// The entries of a TriggerState.
+const (
+	duplicatesTag  AdvisoryTag = 1
+	ReplayPointTag AdvisoryTag = 2
+)
+
+// TagDedupHash is the only entry of a Delayed: the Dedup.Hash of an uploaded body. A batch contains the dedup IDs of its
+// messages, but such a body does not.
+const TagDedupHash AdvisoryTag = 1
