@@ -2,7 +2,6 @@ package pgmeta
 
 import (
 	"bytes"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,8 +16,6 @@ const (
 	cacheBytes = 32 << 20
 	// entryBytes is the memory that a cached row needs besides its key and frame.
 	entryBytes = 200
-	// decodedBytes limits rowCache.decoded by the size of the frames. The decoded records need more memory than that.
-	decodedBytes = 512 << 10
 
 	// A row's contention rises by conflictPenalty when a commit finds that another process has changed the row, and falls
 	// by one with any other commit. Above conflictPenalty, commits lock the row first. So a single conflict is tolerated,
@@ -33,18 +30,13 @@ type rowCache struct {
 	// commits counts the calls of storeCommitted.
 	commits atomic.Uint64
 
-	mu   sync.Mutex // guards the fields below
+	mu   sync.Mutex // guards rows
 	rows lru.Sized[meta.Key, cachedRow]
-	// decoded has the records of the most recently committed heads and cursors, which a busy topic needs several times for
-	// each message. An entry is valid only while rows has its key.
-	decoded lru.Sized[meta.Key, meta.Item]
 }
 
 type cachedRow struct {
 	// frame is immutable.
-	frame []byte
-	// item is the decoded frame, or nil. Only the copy that rowCache.get returns has it.
-	item       *meta.Item
+	frame      []byte
 	contention int
 	// commit is the value of rowCache.commits after the last commit that included the row.
 	commit uint64
@@ -55,7 +47,7 @@ type cachedRow struct {
 func (r cachedRow) contended() bool { return r.contention > conflictPenalty }
 
 func newRowCache() *rowCache {
-	return &rowCache{rows: lru.NewSized[meta.Key, cachedRow](cacheBytes), decoded: lru.NewSized[meta.Key, meta.Item](decodedBytes)}
+	return &rowCache{rows: lru.NewSized[meta.Key, cachedRow](cacheBytes)}
 }
 
 // Cached implements consume.RecordCache. It leaves out the rows that other processes have changed lately.
@@ -63,9 +55,6 @@ func (s *Store) Cached(key meta.Key, maxAge time.Duration) meta.Record {
 	r := s.cache.get(key)
 	if r.frame == nil || r.contention > 0 || time.Since(r.confirmed) >= maxAge {
 		return nil
-	}
-	if r.item != nil {
-		return r.item.Record
 	}
 	item, err := record.Decode(key, r.frame)
 	if err != nil {
@@ -78,10 +67,7 @@ func (s *Store) Cached(key meta.Key, maxAge time.Duration) meta.Record {
 func (c *rowCache) get(key meta.Key) cachedRow {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r, cached := c.rows.Get(key)
-	if item, ok := c.decoded.Get(key); ok && cached {
-		r.item = &item
-	}
+	r, _ := c.rows.Get(key)
 	return r
 }
 
@@ -99,9 +85,6 @@ func (c *rowCache) storeCommitted(slots map[meta.Key]*slot, began time.Time) {
 			r.frame = sl.frame
 		}
 		c.store(key, r)
-		if sl.item != nil && hasKind(r.frame, meta.KindHead, meta.KindCursor) {
-			c.decoded.Add(key, *sl.item, entryBytes+len(r.frame))
-		}
 	}
 }
 
@@ -119,7 +102,6 @@ func (c *rowCache) storeRead(key meta.Key, frame []byte, commits uint64, began t
 
 // store replaces a row with a copy of r. The caller holds mu.
 func (c *rowCache) store(key meta.Key, r cachedRow) {
-	c.decoded.Remove(key)
 	if !worthCaching(r.frame) {
 		c.rows.Remove(key)
 		return
@@ -128,12 +110,7 @@ func (c *rowCache) store(key meta.Key, r cachedRow) {
 	c.rows.Add(key, r, entryBytes+len(key.PK)+len(key.SK)+len(r.frame))
 }
 
-// worthCaching excludes payloads and pages, which are many, large and rarely changed.
+// worthCaching excludes payloads and pages, which are many, large and rarely changed. A frame begins with its kind.
 func worthCaching(frame []byte) bool {
-	return len(frame) > 0 && !hasKind(frame, meta.KindPayload, meta.KindPage)
-}
-
-// hasKind reports whether the first byte of a frame, which is its kind, is one of kinds.
-func hasKind(frame []byte, kinds ...meta.Kind) bool {
-	return len(frame) > 0 && slices.Contains(kinds, meta.Kind(frame[0]))
+	return len(frame) > 0 && meta.Kind(frame[0]) != meta.KindPayload && meta.Kind(frame[0]) != meta.KindPage
 }

@@ -23,9 +23,7 @@ func (b *batch) commitOptimistically(ctx context.Context, tx *postgres.Tx, reque
 		if sl.cached.contended() {
 			return 0, nil
 		}
-		if sl.cached.item != nil {
-			sl.exists, sl.stored, sl.item = true, sl.cached.frame, sl.cached.item
-		} else if sl.cached.frame != nil {
+		if sl.cached.frame != nil {
 			sl.load(key, sl.cached.frame)
 		}
 	}

@@ -218,21 +218,3 @@ func TestCachedRecords(t *testing.T) {
 	apply(t, s, replace(0, 2, 3))
 	want("after a conflict", time.Hour, false)
 }
-
-func TestDecodedHeadFollowsItsRow(t *testing.T) {
-	db := openDB(t, servers.Database(t))
-	s, key := emptyStore(t, db), record.HeadKey("s")
-	apply(t, s, create(&record.Head{Segment: "s", Range: queue.Ring()}))
-	apply(t, s, appendOf("s", 1, 10))
-	if first, second := s.Cached(key, time.Hour), s.Cached(key, time.Hour); first != second {
-		t.Error("a head that was just committed is decoded again")
-	}
-	apply(t, newStore(t, db), appendOf("s", 2, 10))
-	if _, err := s.Get(t.Context(), key); err != nil {
-		t.Fatal(err)
-	}
-	// The row's condition holds now, so an outdated decoded head would overwrite the other process's message.
-	if result, err := s.Apply(t.Context(), appendOf("s", 3, 10)); err != nil || result.Offset != 2 {
-		t.Errorf("the third message got offset %d, %v", result.Offset, err)
-	}
-}
