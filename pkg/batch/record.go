@@ -158,9 +158,6 @@ func parseEntry(b []byte, e *Entry) (n int, bad string) {
 		return 0, "unknown entry flags"
 	}
 	e.Slot = queue.Slot(binary.LittleEndian.Uint16(b[1:]))
-	if n := parsePlainEntry(b, e); n > 0 {
-		return n, ""
-	}
 	s := scanner{b: b, off: 3}
 	e.BodyLen = int64(s.uvarint(0, MaxBodyBytes, "body length"))
 	e.BodyCRC = s.uint32()
@@ -180,28 +177,6 @@ func parseEntry(b []byte, e *Entry) (n int, bad string) {
 		e.DedupID = s.bytes(1, queue.MaxDedupIDBytes, "dedup id length")
 	}
 	return s.off, s.bad
-}
-
-// parsePlainEntry is the fast path of parseEntry, for a body below 16 KiB and a key below 128 bytes, without headers or
-// optional fields. It returns 0 for any other entry, valid or not. b has at least minEntrySize bytes.
-func parsePlainEntry(b []byte, e *Entry) int {
-	bodyLen, crcAt := int64(b[3]), 4
-	if bodyLen >= 0x80 {
-		if b[4] == 0 || b[4] >= 0x80 {
-			return 0
-		}
-		bodyLen, crcAt = bodyLen&0x7f|int64(b[4])<<7, 5
-	}
-	keyAt, keyLen := crcAt+5, int(b[crcAt+4])
-	keyEnd := keyAt + keyLen
-	if b[0] != 0 || keyLen >= 0x80 || keyEnd >= len(b) || b[keyEnd] != 0 {
-		return 0
-	}
-	e.BodyLen, e.BodyCRC = bodyLen, binary.LittleEndian.Uint32(b[crcAt:])
-	if keyLen > 0 {
-		e.Key = b[keyAt:keyEnd:keyEnd]
-	}
-	return keyEnd + 1
 }
 
 // scanner reads consecutive fields. After the first error it returns only zeros, so the caller can check bad once at

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// The lengths lie on both sides of each limit of parsePlainEntry.
-func TestEntriesAroundTheFastPath(t *testing.T) {
+// The lengths lie on both sides of the values at which a varint grows by a byte.
+func TestEntryLengthsAtVarintBoundaries(t *testing.T) {
 	for _, bodyLen := range []int{0, 127, 128, 16383, 16384} {
 		for _, keyLen := range []int{0, 1, 127, 128} {
 			want := Entry{Record: Record{Slot: 7}, BodyLen: int64(bodyLen), BodyCRC: 0x01020304}
