@@ -14,18 +14,21 @@ OUT   := out
 TESTFLAGS ?=
 # The seed of fixtures, property tests and fault schedules. It is fixed, so that a failure comes from a change and not from chance.
 SEED ?= 1
-seeded := test test-slow test-profiles test-drivers test-postgres smoke-postgres race race-all
+seeded := test test-extras test-slow test-profiles test-drivers test-postgres smoke-postgres race race-all
 $(seeded): export RAPID_SEED ?= $(SEED)
 $(seeded): export SPILLWAY_SEED ?= $(SEED)
 # Most tests have a small heap, and with Go's default they spend a fifth of their CPU time collecting it.
-test compat test-drivers sim-fixed smoke-floods smoke-backup flood: export GOGC ?= 400
+test test-extras compat test-drivers sim-fixed smoke-floods smoke-backup flood: export GOGC ?= 400
 
 # A marker in its name says where a test runs (docs/internals/testing.md).
 SLOW := _Slow$$
 SMOKE := _Smoke$$
-# The packages in which every test is slow, and those that need Node.js. `make test` runs all others; tools/checks reads these lines.
+# The packages in which every test is slow, and those that need Node.js. All others are quick; tools/checks reads these lines.
 SLOW_PACKAGES := /tests/(sim|compat|crash|perf)(/|$$)|/cmd/spillway-sim$$|/aws/cost$$|/docs$$|/(dynamometa|s3blob)$$
 NODE_PACKAGES := /infra(/|$$)
+# The quick packages that `make test-extras` runs instead of `make test`: the development tools, the test fixtures, and
+# the OpenTelemetry adapter, whose SDK nothing else compiles.
+EXTRA_PACKAGES := /tools/|/tests/support/|/oteltrace$$
 # The packages of `make test-postgres` that run alone, because they hold a rate of messages and limit the time of a recovery.
 TIMED_PACKAGES := /tests/crash/
 # The packages of `make race`: those whose goroutines share state in a server or a client.
@@ -85,6 +88,7 @@ export JSII_SILENCE_WARNING_END_OF_LIFE_NODE_VERSION ?= 20
 version = $$(git describe --always --dirty --tags 2>/dev/null || echo devel)
 settings = $(if $(ARCH),-c arch=$(ARCH)) -c version=$(version) $(CONTEXT)
 go_test = tools/gotest
+go_test_quick = TESTS_ARE_SHORT=1 $(go_test) -p $(TEST_PARALLEL) -parallel $(TEST_PARALLEL) -skip '$(SLOW)' $(TESTFLAGS)
 # Some tests build the server. -exec turns cgo off for them, so that they reuse the build of .ci/run.
 go_test_race = CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(go_test) -race -exec 'env CGO_ENABLED=0'
 # -find keeps go from downloading the dependencies of packages that a target leaves out.
@@ -120,10 +124,10 @@ build: ## compile everything; the programs go to bin/
 .PHONY: test
 test: ## run the unit and system tests
 	@echo "testing with SEED=$(SPILLWAY_SEED)"
-	@TESTS_ARE_SHORT=1 $(go_test) -p $(TEST_PARALLEL) -parallel $(TEST_PARALLEL) -skip '$(SLOW)' $(TESTFLAGS) $(quick_packages)
+	@$(go_test_quick) $$(echo "$(quick_packages)" | grep -vE '$(EXTRA_PACKAGES)')
 
 .PHONY: test-all
-test-all: test test-slow test-profiles ## also run the simulator, the crash, compatibility and performance suites, the slow tests and all profiles
+test-all: test test-extras test-slow test-profiles ## also run the tools' tests, the simulator, the crash, compatibility and performance suites, the slow tests and all profiles
 
 .PHONY: check
 check: vet fmt-check lint lint-workflows tidy-check generate-check ## run all static checks
@@ -146,6 +150,10 @@ clean: ## remove build output, but keep the installed tools
 	@rm -rf $(BIN) $(OUT) build
 
 ##@ Single checks
+
+.PHONY: test-extras
+test-extras: ## run the project's checks, and the tests of the tools, the test fixtures and the OpenTelemetry adapter
+	@$(go_test_quick) $$(echo "$(quick_packages)" | grep -E '$(EXTRA_PACKAGES)')
 
 .PHONY: test-profiles
 test-profiles: ## run all system tests on each deployment profile (PROFILES)
