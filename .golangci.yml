@@ -204,8 +204,6 @@ linters:
             - ${config-path}/internal/engine/rangeset/*.go
             - ${config-path}/internal/engine/ratelimit/*.go
             - ${config-path}/internal/engine/segment/*.go
-            - ${config-path}/internal/engine/topics/*.go
-            - ${config-path}/internal/lib/amount/*.go
             - ${config-path}/internal/lib/backoff/*.go
             - ${config-path}/internal/lib/keylock/*.go
             - ${config-path}/internal/lib/lru/*.go
@@ -218,7 +216,6 @@ linters:
             - ${config-path}/internal/store/meta/record/*.go
             - ${config-path}/internal/store/primary/*.go
             - ${config-path}/pkg/batch/*.go
-            - ${config-path}/pkg/httpapi/wire/*.go
             - ${config-path}/pkg/queue/*.go
           allow:
             - github.com/spillway-mq/spillway/internal/engine/admission$
@@ -236,8 +233,6 @@ linters:
             - github.com/spillway-mq/spillway/internal/engine/rangeset$
             - github.com/spillway-mq/spillway/internal/engine/ratelimit$
             - github.com/spillway-mq/spillway/internal/engine/segment$
-            - github.com/spillway-mq/spillway/internal/engine/topics$
-            - github.com/spillway-mq/spillway/internal/lib/amount$
             - github.com/spillway-mq/spillway/internal/lib/backoff$
             - github.com/spillway-mq/spillway/internal/lib/keylock$
             - github.com/spillway-mq/spillway/internal/lib/lru$
@@ -250,7 +245,6 @@ linters:
             - github.com/spillway-mq/spillway/internal/store/meta/record$
             - github.com/spillway-mq/spillway/internal/store/primary$
             - github.com/spillway-mq/spillway/pkg/batch$
-            - github.com/spillway-mq/spillway/pkg/httpapi/wire$
             - github.com/spillway-mq/spillway/pkg/queue$
 
         # Libraries.

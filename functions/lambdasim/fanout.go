@@ -77,9 +77,9 @@ func (r *run) unforwarded() (most int) {
 
 func (r *run) countStored(topics ...string) (n int) {
 	for _, topic := range topics {
-		m, err := r.Direct.Topics.Reload(r.ctx, topic)
+		m, err := r.Direct.Catalog.Reload(r.ctx, topic)
 		r.must(m, err)
-		heads, err := r.Direct.Topics.Heads(r.ctx, m, m.Segments)
+		heads, err := r.Direct.Catalog.Heads(r.ctx, m, m.Segments)
 		r.must(heads, err)
 		for _, head := range heads {
 			n += int(head.Next)

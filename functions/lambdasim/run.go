@@ -92,7 +92,7 @@ func (r *run) observe(limit time.Duration, done func() bool) {
 		time.Sleep(time.Second)
 		s := Sample{Table: r.Table.Counts().Sub(before), Unforwarded: r.unforwarded()}
 		for _, topic := range r.topics {
-			m, err := r.Direct.Topics.Reload(r.ctx, topic)
+			m, err := r.Direct.Catalog.Reload(r.ctx, topic)
 			r.must(m, err)
 			s.Segments += len(m.Open)
 		}

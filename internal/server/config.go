@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
@@ -138,7 +139,7 @@ type Options struct {
 	// PayloadsSweptUntil, CacheBytes and Targets are passed on to system.Deps.
 	PayloadsSweptUntil queue.Millis
 	CacheBytes         int64
-	Targets            topics.Targets
+	Targets            catalog.Targets
 	// Objects returns the handler for presigned URLs, for an object store that cannot serve them itself. It receives
 	// the metered store. Nil means that presigned URLs point elsewhere.
 	Objects func(blob.Store) http.Handler

@@ -13,9 +13,9 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/console"
 	"github.com/spillway-mq/spillway/internal/engine/activity"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/jobs/lossreport"
@@ -102,7 +102,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 		Deduplicated: s.metrics.traffic.deduplicated, Dropped: s.metrics.drops.dropped,
 		Triggers: g.triggers.hooks(), Timers: timers, Background: rollInBackground,
 		OnlyProcess: !o.Profile.Shared, Repeatable: o.TestMode, OnRollCall: onRollCall, Handovers: handovers,
-		PromotionHeld: func(m *topics.Map) bool { return s.outboxesHold(g.sys, m) },
+		PromotionHeld: func(m *catalog.Map) bool { return s.outboxesHold(g.sys, m) },
 		Files:         func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 		Wake: func() {
 			select {
@@ -141,7 +141,7 @@ func (s *Server) apiDeps(g *generation) rest.Deps {
 	}
 	if g.peers != nil {
 		deps.Cluster = clusterView{
-			member: g.peers.member, records: g.format, topics: g.sys.Topics,
+			member: g.peers.member, records: g.format, catalog: g.sys.Catalog,
 			address: advertisedURL(o.AdvertiseURL, s.url), postgres: g.stores.Primary != nil,
 		}
 	}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -99,7 +99,7 @@ func (o *recordingOutboxes) Start(sys *system.System) (stop func()) {
 
 func (o *recordingOutboxes) Close() { o.record("close") }
 
-func (*recordingOutboxes) Holds(*system.System, *topics.Map) bool { return false }
+func (*recordingOutboxes) Holds(*system.System, *catalog.Map) bool { return false }
 
 func (*recordingOutboxes) Problems(record.Scope) []wire.Problem { return nil }
 

@@ -160,7 +160,7 @@ func TestStoredExpiryOfAReaderGroup(t *testing.T) {
 		w.sendBodies("t", 1)
 		time.Sleep(4 * time.Second)
 		sys, now := w.current().sys, time.Now().UnixMilli()
-		m, err := sys.Topics.Reload(w.t.Context(), "t")
+		m, err := sys.Catalog.Reload(w.t.Context(), "t")
 		w.ok(err)
 		history := fmt.Sprintf(`{"expiry":{"loss":{"total":7,"at":%d,"dismissed":4},"counted":0,"waiting_since":%d,"position":0}}`, now-600_000, now-1_000_000)
 		w.ok(sys.Readers.UpdateAdvisory(w.t.Context(), m, "g", func(g *record.ReaderGroup) (err error) {

@@ -49,7 +49,7 @@ func withCurrentFormat(t *testing.T, test func(*testing.T, *fixture)) {
 func (w *fixture) wantAlarms(topic string, want map[string]string) {
 	w.t.Helper()
 	sys := w.current().sys
-	m, err := sys.Topics.Reload(w.t.Context(), topic)
+	m, err := sys.Catalog.Reload(w.t.Context(), topic)
 	w.ok(err)
 	w.ok(sys.Overview.Watch(w.t.Context(), m, 0, true))
 	if got := sys.Overview.Summary().Errors; !maps.Equal(got, want) {
@@ -92,7 +92,7 @@ func (w *fixture) wantGroupProblems(want ...string) {
 	w.t.Helper()
 	store, ids, clock, logger := w.current().sys.Shared()
 	sys := system.New(system.Deps{Meta: store, Blob: w.options.Blob, IDs: ids, Clock: clock, Logger: logger})
-	m, err := sys.Topics.Reload(w.t.Context(), "t")
+	m, err := sys.Catalog.Reload(w.t.Context(), "t")
 	w.ok(err)
 	groups, err := sys.Diagnose.Groups(w.t.Context(), m)
 	w.ok(err)
@@ -186,7 +186,7 @@ func TestStoredSamplesOfAReaderGroup(t *testing.T) {
 		time.Sleep(20 * time.Minute)
 		w.wantGroupProblems("error group_behind 2")
 		sys := w.current().sys
-		m, err := sys.Topics.Reload(t.Context(), "t")
+		m, err := sys.Catalog.Reload(t.Context(), "t")
 		w.ok(err)
 		before, err := sys.Readers.Lag(t.Context(), m, "g")
 		w.ok(err)
@@ -228,7 +228,7 @@ func TestReaderGroupThatWasDeadAtAnUpgrade(t *testing.T) {
 
 		store, ids, clock, logger := w.current().sys.Shared()
 		upgraded := system.New(system.Deps{Meta: store, Blob: w.options.Blob, IDs: ids, Clock: clock, Logger: logger})
-		m, err := upgraded.Topics.Reload(t.Context(), "t")
+		m, err := upgraded.Catalog.Reload(t.Context(), "t")
 		w.ok(err)
 		_, err = upgraded.Overview.Watch(t.Context(), m, 0, false)
 		w.ok(err)
@@ -342,7 +342,7 @@ func TestPurgeIsNotALossOfAReaderGroup(t *testing.T) {
 func TestStoredLossOfAReaderGroup(t *testing.T) {
 	withShortRetention(t, func(w *fixture) {
 		sys := w.current().sys
-		m, err := sys.Topics.Reload(w.t.Context(), "t")
+		m, err := sys.Catalog.Reload(w.t.Context(), "t")
 		w.ok(err)
 		store := func(history string) {
 			w.ok(sys.Readers.UpdateAdvisory(w.t.Context(), m, "g", func(g *record.ReaderGroup) (err error) {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -20,7 +20,7 @@ type Outboxes interface {
 	Start(sys *system.System) (stop func())
 	// Holds reports whether sys must not promote a topic's delayed messages yet, because the outboxes may cancel them. It is
 	// also called before Start.
-	Holds(sys *system.System, m *topics.Map) bool
+	Holds(sys *system.System, m *catalog.Map) bool
 	// Close closes the connections to the databases, after the last drain has stopped.
 	Close()
 	// Problems returns the problems that a caller with the given scope may see.
@@ -62,7 +62,7 @@ func DrainOutboxes(s *Server, outboxes Outboxes) {
 	s.outboxes.Store(&outboxes)
 }
 
-func (s *Server) outboxesHold(sys *system.System, m *topics.Map) bool {
+func (s *Server) outboxesHold(sys *system.System, m *catalog.Map) bool {
 	outboxes := s.outboxes.Load()
 	return outboxes != nil && (*outboxes).Holds(sys, m)
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -19,7 +19,7 @@ type holdingOutboxes struct {
 	released atomic.Bool
 }
 
-func (o *holdingOutboxes) Holds(*system.System, *topics.Map) bool { return !o.released.Load() }
+func (o *holdingOutboxes) Holds(*system.System, *catalog.Map) bool { return !o.released.Load() }
 
 func TestExpectedOutboxesHoldPromotionBeforeTheyAreDrained(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {

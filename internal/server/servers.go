@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -19,7 +19,7 @@ type clusterView struct {
 	postgres bool
 	member   *cluster.Member
 	records  *record.FormatGate
-	topics   *topics.Service
+	catalog  *catalog.Service
 	address  string
 }
 
@@ -31,7 +31,7 @@ func (v clusterView) ID() string {
 	return v.member.ID()
 }
 
-func (v clusterView) SoleOwner(m *topics.Map) string { return v.member.SoleOwner(m.ID()) }
+func (v clusterView) SoleOwner(m *catalog.Map) string { return v.member.SoleOwner(m.ID()) }
 
 func (v clusterView) List(ctx context.Context) (list wire.ServerList, _ error) {
 	level, err := v.records.ReadLevel(ctx)
@@ -86,7 +86,7 @@ func (v clusterView) ownedSegments(ctx context.Context, servers []cluster.Server
 	}
 	owned := make(map[string][]wire.OwnedSegment)
 	for _, topic := range slices.Sorted(maps.Keys(names)) {
-		m, err := v.topics.Open(ctx, names[topic])
+		m, err := v.catalog.Open(ctx, names[topic])
 		if queue.Is(err, queue.KindNotFound) || queue.Is(err, queue.KindCorrupt) {
 			continue
 		}

@@ -40,7 +40,7 @@ func TestClusterView(t *testing.T) {
 	}
 
 	sys := system.New(system.Deps{Meta: stores.Meta, Blob: stores.Blob})
-	v.topics = sys.Topics
+	v.catalog = sys.Catalog
 	orders, _, err := sys.Topics.Create(t.Context(), "orders", topics.Config{MinSegments: 2})
 	stores.Must(err)
 	segment := orders.Open[0].ID

@@ -317,7 +317,7 @@ func TestGaugesOfFailedChecksAndReadiness(t *testing.T) {
 	withServer(t, false, func(_ *testing.T, w *fixture) {
 		w.do("PUT", "/v1/topics/t", `{}`)
 		w.scrape("metrics_failed_topics 0", "ready 1")
-		m, err := w.topics.Open(w.t.Context(), "t")
+		m, err := w.topics.Status(w.t.Context(), "t")
 		w.ok(err)
 		w.ok(w.options.Meta.Apply(w.t.Context(), meta.Delete{Key: record.HeadKey(m.Open[0].ID), Kind: meta.KindHead}))
 		w.draining.Store(true)

@@ -24,7 +24,7 @@ func newOverview(d *Deps, index *activity.Index) *overview.Cache {
 		s := New(metered)
 		s.Backlog.Disk = d.Disk // reader.Disk would create a second inuse.Tracker
 		return overview.Services{
-			Activity: index, Topics: s.Topics, Delay: s.Delay, Diagnose: s.Diagnose, Schedules: s.Schedules,
+			Activity: index, Catalog: s.Catalog, Topics: s.Topics, Delay: s.Delay, Diagnose: s.Diagnose, Schedules: s.Schedules,
 			Calls: func() int64 { return calls.Snapshot().Calls() },
 		}
 	}})

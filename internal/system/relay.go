@@ -59,20 +59,20 @@ func (s *System) wakePolls(h notify.Hint) {
 	case notify.KindSegment:
 		s.Hub.SignalSegment(queue.SegmentID(h.Subject))
 	case notify.KindTopic:
-		s.Topics.InvalidateID(topic)
+		s.Catalog.InvalidateID(topic)
 		s.Hub.SignalChange(topic)
 	case notify.KindName:
 		var previous queue.TopicID
-		if m := s.Topics.LastKnown(h.Subject); m != nil {
+		if m := s.Catalog.LastKnown(h.Subject); m != nil {
 			previous = m.ID()
 		}
-		s.Topics.Invalidate(h.Subject)
+		s.Catalog.Invalidate(h.Subject)
 		s.Hub.SignalChange(previous)
 	case notify.KindReliable, notify.KindUnreliable:
 		s.Hub.SetReliable(h.Kind == notify.KindReliable)
 		fallthrough
 	case notify.KindGap:
-		s.Topics.InvalidateAll()
+		s.Catalog.InvalidateAll()
 		s.Hub.SignalAllLocal()
 	}
 }

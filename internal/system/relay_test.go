@@ -131,7 +131,7 @@ func TestHintWakesALongPollOfAnotherProcess(t *testing.T) {
 // view returns what a process believes the names to lead to, using its cache.
 func view(ctx context.Context, p *testsys.Process) (all []any) {
 	for _, name := range []string{"t", "link"} {
-		m, err := p.Topics.Open(ctx, name)
+		m, err := p.Catalog.Open(ctx, name)
 		all = append(all, queue.CodeOf(err))
 		if err == nil {
 			all = append(all, m.Topic, slices.Collect(maps.Values(m.Subscriptions)))

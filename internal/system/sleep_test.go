@@ -251,7 +251,7 @@ func TestEveryChangeWakesASleepingPoll(t *testing.T) {
 			p.a.Subscribe("other", "w", topics.SubscriptionConfig{})
 			p.a.Send("other", produce.Message{})
 			return func() {
-				p.b.Topics.Invalidate("link")
+				p.b.Catalog.Invalidate("link")
 				p.Must(p.a.Topics.Link(ctx, "link", "other"))
 			}
 		}},

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -74,7 +74,7 @@ func (s *System) describeHolders(ctx context.Context, topic string) (reasons []s
 
 // describeDeadLetters names the topics that may share bodies with a topic, because a dead letter points to the bytes of
 // its original.
-func (s *System) describeDeadLetters(ctx context.Context, m *topics.Map) (reasons []string, _ error) {
+func (s *System) describeDeadLetters(ctx context.Context, m *catalog.Map) (reasons []string, _ error) {
 	targets, err := s.deadLetterTargets(ctx, m)
 	if err != nil {
 		return nil, err
@@ -94,12 +94,12 @@ func (s *System) describeDeadLetters(ctx context.Context, m *topics.Map) (reason
 }
 
 // deadLetterTargets returns the dead-letter topics of a topic's subscriptions, except for empty ones.
-func (s *System) deadLetterTargets(ctx context.Context, m *topics.Map) (names []string, _ error) {
+func (s *System) deadLetterTargets(ctx context.Context, m *catalog.Map) (names []string, _ error) {
 	for _, sub := range m.Subscriptions {
 		if !sub.DeadLetters() {
 			continue
 		}
-		switch dead, err := s.Topics.DeadLetterTopic(ctx, m, sub); {
+		switch dead, err := s.Catalog.DeadLetterTopic(ctx, m, sub); {
 		case err == nil:
 			names = append(names, dead.Name)
 		case !queue.Is(err, queue.KindNotFound):
@@ -111,9 +111,9 @@ func (s *System) deadLetterTargets(ctx context.Context, m *topics.Map) (names []
 
 // deadLetterSources returns the topics that send their dead letters to a topic, except for empty ones. It costs one
 // query for each topic of the data folder.
-func (s *System) deadLetterSources(ctx context.Context, m *topics.Map) (names []string, _ error) {
+func (s *System) deadLetterSources(ctx context.Context, m *catalog.Map) (names []string, _ error) {
 	// Topics outside the caller's scope hold space too. listTopics hides their names.
-	sources, _, err := s.Topics.Senders(topics.WithScope(ctx, ""), m.ID(), nil)
+	sources, _, err := s.Topics.Senders(catalog.WithScope(ctx, ""), m.ID(), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -141,7 +141,7 @@ func (s *System) nonEmptyTopics(ctx context.Context, names []string) (nonEmpty [
 func listTopics(ctx context.Context, all []string) string {
 	var names []string
 	for _, name := range all[:min(len(all), maxNamedTopics)] {
-		names = append(names, topics.ScopeOf(ctx).Redact(name))
+		names = append(names, catalog.ScopeOf(ctx).Redact(name))
 	}
 	if more := len(all) - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("and %d more", more))

@@ -61,7 +61,7 @@ type Deps struct {
 	Blob      blob.Store
 	Presigner blob.Presigner
 	// PromotionHeld is delay.Deps.Held.
-	PromotionHeld func(*topics.Map) bool
+	PromotionHeld func(*catalog.Map) bool
 	// Primary identifies the database server that the stores are bound to and the incarnation of their data, or is zero. A
 	// system lasts no longer than its primary: see package primary.
 	Primary primary.ID
@@ -100,7 +100,7 @@ type Deps struct {
 	// MaxCursorBytes is passed on to consume.Deps.
 	MaxCursorBytes int
 	// Targets, Retention, KeepSealed and Wake are passed on to catalog.Deps and topics.Deps.
-	Targets    topics.Targets
+	Targets    catalog.Targets
 	Retention  topics.Retention
 	KeepSealed int
 	Wake       func()
@@ -213,7 +213,7 @@ func New(d Deps) *System {
 		})
 	}
 	s := &System{Format: d.format, Hub: notify.NewHub(), Damage: d.damage, Presence: d.presence, ids: d.IDs, clock: d.Clock, logger: d.Logger}
-	index := activity.Deps{IDs: d.IDs, Clock: d.Clock, NameOf: func(id queue.TopicID) string { return s.Topics.NameOf(id) }}
+	index := activity.Deps{IDs: d.IDs, Clock: d.Clock, NameOf: func(id queue.TopicID) string { return s.Catalog.NameOf(id) }}
 	if d.Profile.ActivityIndex {
 		index.Meta = d.format
 	}
@@ -246,22 +246,22 @@ func New(d Deps) *System {
 	}
 	log := segment.New(segment.Deps{
 		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: d.CacheBytes, Background: d.Background,
-		Producers: d.Profile.HeadProducers, TopicOf: s.Topics.TopicOf, SaveWriteUnits: d.Profile.SaveWriteUnits, InUse: s.InUse,
-		Unmerged: func(id queue.SegmentID) bool { return d.Profile.SaveCompactorCalls && s.Topics.ShortLived(id) },
+		Producers: d.Profile.HeadProducers, TopicOf: s.Catalog.TopicOf, SaveWriteUnits: d.Profile.SaveWriteUnits, InUse: s.InUse,
+		Unmerged: func(id queue.SegmentID) bool { return d.Profile.SaveCompactorCalls && s.Catalog.ShortLived(id) },
 	})
 	s.Scale = scale.New(scale.Deps{
-		Meta: d.Meta, Topics: s.Topics, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
+		Meta: d.Meta, Catalog: s.Catalog, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
 		Log: log,
 	})
 	delayDeps := delay.Deps{
-		Meta: d.Meta, Format: d.format, Blob: d.Blob, Log: log, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Held: d.PromotionHeld, Repeatable: d.Repeatable,
+		Meta: d.Meta, Format: d.format, Blob: d.Blob, Log: log, Catalog: s.Catalog, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Held: d.PromotionHeld, Repeatable: d.Repeatable,
 	}
 	if d.Profile.ProcessPerRequest {
 		delayDeps.LeaseBacklog, delayDeps.Background = true, d.Background
 	}
 	s.Delay = delay.New(delayDeps)
 	s.Consume = consume.New(consume.Deps{
-		Meta: d.Meta, Format: d.format, Presigner: d.Presigner, Log: log, Topics: s.Topics, Delay: s.Delay, Hub: s.Hub, Finished: d.Finished, Payloads: payloads,
+		Meta: d.Meta, Format: d.format, Presigner: d.Presigner, Log: log, Catalog: s.Catalog, Repairer: s.Topics, Delay: s.Delay, Hub: s.Hub, Finished: d.Finished, Payloads: payloads,
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered, Deduplicated: d.Deduplicated,
 		MaxInlineBytes: d.MaxInlineBytes, MaxCursorBytes: d.MaxCursorBytes, CommitInterval: d.Profile.commitInterval,
 		Dropped: d.Dropped, Locker: d.Locker, RecordCache: d.RecordCache, SaveRoundTrips: d.Profile.SaveRoundTrips,
@@ -270,12 +270,12 @@ func New(d Deps) *System {
 	})
 	views, cursors, mover := s.Consume.Views, s.Consume.Cursors, s.Consume.Mover
 	s.LogRead = logread.New(logread.Deps{
-		Log: log, Topics: s.Topics, Views: views, Cursors: cursors, History: histories, Hub: s.Hub, Clock: d.Clock, Logger: d.Logger,
+		Log: log, Catalog: s.Catalog, Views: views, Cursors: cursors, History: histories, Hub: s.Hub, Clock: d.Clock, Logger: d.Logger,
 	})
 	s.Backlog = backlog.New(backlog.Deps{
-		Meta: d.Meta, Topics: s.Topics, Views: views, Cursors: cursors, Mover: mover, Clock: d.Clock,
+		Meta: d.Meta, Catalog: s.Catalog, Topics: s.Topics, Views: views, Cursors: cursors, Mover: mover, Clock: d.Clock,
 		Disk: d.Disk, Finished: s.Consume.Finished,
-		PendingChanged: func(m *topics.Map, sub *record.Subscription) {
+		PendingChanged: func(m *catalog.Map, sub *record.Subscription) {
 			waker.OnChanged(m, sub)
 			s.Overview.TopicChanged(m.ID())
 			s.Overview.TopicChanged(sub.DeadLetterID) // the subscription's row shows that topic's count
@@ -286,14 +286,14 @@ func New(d Deps) *System {
 		Finished: s.Consume.Finished,
 	})
 	s.Readers = readers.New(readers.Deps{
-		Meta: d.Meta, Topics: s.Topics, History: histories, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock, LeaseMembership: d.Profile.ProcessPerRequest,
+		Meta: d.Meta, Catalog: s.Catalog, Topics: s.Topics, History: histories, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock, LeaseMembership: d.Profile.ProcessPerRequest,
 	})
 	s.Quota = quota.New(quota.Deps{
-		Meta: d.Meta, Topics: s.Topics, Views: views, Cursors: cursors, IDs: d.IDs, Clock: d.Clock,
+		Meta: d.Meta, Catalog: s.Catalog, Views: views, Cursors: cursors, IDs: d.IDs, Clock: d.Clock,
 		GroupPositions: s.Readers.Positions, Share: d.Profile.ProcessPerRequest,
 	})
 	s.Produce = produce.New(produce.Deps{
-		Meta: d.Meta, Format: d.format, Blob: d.Blob, Presigner: d.Presigner, Log: log, Topics: s.Topics, Hub: s.Hub,
+		Meta: d.Meta, Format: d.format, Blob: d.Blob, Presigner: d.Presigner, Log: log, Catalog: s.Catalog, Hub: s.Hub,
 		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced, Acknowledged: d.Acknowledged, Disk: d.Disk, Payloads: payloads, Logger: d.Logger,
 		CommitInterval: d.Profile.commitInterval, NoGroupCommit: d.Profile.noGroupCommit, GroupPayload: d.Profile.GroupPayload,
 		SaveWriteUnits: d.Profile.SaveWriteUnits, CacheWrites: d.Profile.CacheWrites, Router: d.Router, Quota: s.Quota,
@@ -303,15 +303,15 @@ func New(d Deps) *System {
 		s.Produce.Handoff, s.Produce.HandoffInTransaction = s.Consume.Handoffs.ApplyAppend, s.Consume.Handoffs.TransactAppends
 	}
 	s.Named = named.New(named.Deps{
-		Meta: d.Meta, Topics: s.Topics, Produce: s.Produce, Delay: s.Delay, IDs: d.IDs, Clock: d.Clock, Acknowledged: d.Acknowledged,
+		Meta: d.Meta, Catalog: s.Catalog, Produce: s.Produce, Delay: s.Delay, IDs: d.IDs, Clock: d.Clock, Acknowledged: d.Acknowledged,
 		LeaseBusyNames: d.Profile.ProcessPerRequest,
 	})
-	s.Schedules = schedule.New(schedule.Deps{Meta: d.Meta, Topics: s.Topics, Produce: s.Produce, IDs: d.IDs, Clock: d.Clock})
+	s.Schedules = schedule.New(schedule.Deps{Meta: d.Meta, Catalog: s.Catalog, Topics: s.Topics, Produce: s.Produce, IDs: d.IDs, Clock: d.Clock})
 	if d.WakeRedrive == nil {
 		d.WakeRedrive = d.Wake
 	}
 	s.Redrive = redrive.New(redrive.Deps{
-		Meta: d.Meta, Format: d.format, Topics: s.Topics, LogRead: s.LogRead, Backlog: s.Backlog, Transfer: transfers,
+		Meta: d.Meta, Format: d.format, Catalog: s.Catalog, Topics: s.Topics, LogRead: s.LogRead, Backlog: s.Backlog, Transfer: transfers,
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Wake: d.WakeRedrive,
 	})
 	s.Compact = compact.New(compact.Deps{
@@ -322,19 +322,19 @@ func New(d Deps) *System {
 	})
 	s.stores = fsck.Deps{
 		Meta: groups.Store, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, Compactor: s.Compact, Payloads: payloads, OrphanDelay: s.Compact.OrphanDelay(),
-		Topics: s.Topics,
+		Catalog: s.Catalog, Topics: s.Topics,
 	}
 	s.Triggers = trigger.New(trigger.Deps{
-		Meta: d.Meta, Format: d.format, Topics: s.Topics, Consume: s.Consume, Waker: waker, IDs: d.IDs, Clock: d.Clock,
+		Meta: d.Meta, Format: d.format, Catalog: s.Catalog, Topics: s.Topics, Consume: s.Consume, Waker: waker, IDs: d.IDs, Clock: d.Clock,
 		Produce: s.Produce, Delay: s.Delay, Backlog: s.Backlog, Groups: groups, Logger: d.Logger, Hooks: d.Triggers,
 	})
 	s.Diagnose = diagnose.New(diagnose.Deps{
-		Meta: d.Meta, Format: d.format, Damage: s.Damage, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,
+		Meta: d.Meta, Format: d.format, Damage: s.Damage, Catalog: s.Catalog, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,
 		Rates: s.Consume.Rates, Quota: s.Quota, Readers: s.Readers,
 	})
 	s.Diagnose.DefaultMaxLatency = d.DefaultMaxLatency
 	s.Maintenance = maintenance.New(maintenance.Deps{
-		Meta: d.Meta, Activity: s.Activity, Topics: s.Topics, Delay: s.Delay, Triggers: s.Triggers, Monitor: s.Overview, Compact: s.Compact,
+		Meta: d.Meta, Activity: s.Activity, Catalog: s.Catalog, Topics: s.Topics, Delay: s.Delay, Triggers: s.Triggers, Monitor: s.Overview, Compact: s.Compact,
 		IDs: d.IDs, Clock: d.Clock, Timers: d.Timers,
 	})
 	if !d.Profile.ProcessPerRequest {

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
@@ -204,7 +204,7 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 	}
 	signer := signedurl.NewSigner(opened.key)
 	options := server.Options{
-		Config: config, Meta: opened.meta, Blob: opened.objects(), Presigner: signer, Targets: topics.LocalTargets(), PayloadsSweptUntil: swept,
+		Config: config, Meta: opened.meta, Blob: opened.objects(), Presigner: signer, Targets: catalog.LocalTargets(), PayloadsSweptUntil: swept,
 		Ready: opened.ready, StoreMetrics: storeCollector{opened}, CloseStores: opened.shutDown, Listener: listener, Disk: opened.disk,
 		Deployment:  server.DeploymentID(opened.key[:]),
 		Objects:     func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
@@ -22,7 +22,7 @@ func startInTestMode(ctx context.Context, o Options, listener net.Listener) (*Se
 	_, _ = rand.Read(key[:]) // never fails
 	signer := signedurl.NewSigner(key)
 	running, err := server.Start(ctx, server.Options{
-		Config: o.Config(), Presigner: signer, Targets: topics.LocalTargets(), Listener: listener, Deployment: server.DeploymentID(key[:]),
+		Config: o.Config(), Presigner: signer, Targets: catalog.LocalTargets(), Listener: listener, Deployment: server.DeploymentID(key[:]),
 		Objects: func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
 	})
 	if err != nil {

@@ -102,7 +102,7 @@ func (s *scenario) runTick() {
 
 func (s *scenario) hasBacklog(topic, subscription string) bool {
 	s.t.Helper()
-	m, err := s.system.Topics.Reload(s.t.Context(), topic)
+	m, err := s.system.Catalog.Reload(s.t.Context(), topic)
 	must(s.t, err)
 	backlog, err := s.system.Backlog.TotalBacklog(s.t.Context(), m, m.Subscriptions[subscription])
 	must(s.t, err)

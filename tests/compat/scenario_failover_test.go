@@ -29,7 +29,7 @@ func (s *scenario) primaries() {
 	}
 	s.record(step{Do: "GET /v1/topics/promoted/messages"})
 
-	m, err := s.system.Topics.Reload(ctx, "promoted")
+	m, err := s.system.Catalog.Reload(ctx, "promoted")
 	must(s.t, err)
 	head, _, err := meta.Fetch[*record.Head](ctx, s.records, record.HeadKey(m.Segments[0].ID))
 	must(s.t, err)

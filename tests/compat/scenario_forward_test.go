@@ -162,7 +162,7 @@ func (n *node) dispatch(t *testing.T, subscription string) {
 	defer n.tick.Store(0)
 	n.tick.Store(int64(5 * time.Millisecond))
 	topic, name, _ := strings.Cut(subscription, "/")
-	m, err := n.system.Topics.Reload(t.Context(), topic)
+	m, err := n.system.Catalog.Reload(t.Context(), topic)
 	must(t, err)
 	must(t, n.system.Triggers.Dispatch(t.Context(), trigger.Event{TopicID: m.ID(), Topic: m.Name, Subscription: name}))
 }

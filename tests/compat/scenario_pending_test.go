@@ -25,14 +25,14 @@ func (s *scenario) pendingAppends() {
 	s.do("POST"+source+"/messages", `{"messages":[{"key":"a","body":"once"}]}`)
 
 	sys := system.New(system.Deps{Meta: s.records, Clock: s.now, Profile: system.Profile{SaveWriteUnits: true}})
-	m, err := sys.Topics.Reload(ctx, "announcing")
+	m, err := sys.Catalog.Reload(ctx, "announcing")
 	must(s.t, err)
 	group, err := sys.Triggers.Groups.Read(ctx, m.Open[0].ID)
 	must(s.t, err)
 	now := queue.MillisOf(s.now())
 	batches, pending := make([]*produce.Prepared, len(names)), make([]record.PendingAppend, len(names))
 	for i, name := range names {
-		to, err := sys.Topics.Reload(ctx, name)
+		to, err := sys.Catalog.Reload(ctx, name)
 		must(s.t, err)
 		batches[i], err = sys.Produce.Prepare(to, produce.Message{Key: []byte("a"), Body: []byte("once")})
 		must(s.t, err)

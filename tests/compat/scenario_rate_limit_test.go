@@ -42,7 +42,7 @@ func (s *scenario) rateLimits() (drains []step) {
 	s.record(drains...)
 	produce("cold", 2)
 
-	m, err := s.system.Topics.Reload(ctx, "limited")
+	m, err := s.system.Catalog.Reload(ctx, "limited")
 	must(s.t, err)
 	for name, sub := range m.Subscriptions {
 		chained := false

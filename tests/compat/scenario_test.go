@@ -284,9 +284,9 @@ func (s *scenario) optionalDelays() {
 	s.do("PUT /v1/topics/allowed", `{"delays":"allowed"}`)
 	s.do("PUT /v1/topics/allowed/subscriptions/read", "")
 	s.do(messages, `{"messages":[{"key":"a","body":"now"},{"key":"a","body":"first shard","delay":500}]}`)
-	topic, err := s.system.Topics.Reload(s.t.Context(), "allowed")
+	topic, err := s.system.Catalog.Reload(s.t.Context(), "allowed")
 	must(s.t, err)
-	_, err = s.system.Topics.AddDelayShards(s.t.Context(), topic)
+	_, err = s.system.Catalog.AddDelayShards(s.t.Context(), topic)
 	must(s.t, err)
 	for i := range 4 {
 		s.doAndRecord(messages, fmt.Sprintf(`{"messages":[{"key":"a","body":"now, %[1]d"},{"key":"a","body":"one of two shards, %[1]d","delay":600}],"producer":{"id":"p","sequence":%[2]d}}`, i, i+1))
@@ -343,7 +343,7 @@ func (s *scenario) archivedSegments() {
 	s.runJobs(s.t)
 	s.do("PUT "+topic+"/subscriptions/read", `{"ordering":"key"}`)
 	s.record(step{Do: "GET " + topic}, step{Do: "GET " + topic + "/segments?state=sealed&limit=20"}, step{Do: "GET " + topic + "/messages"})
-	m, err := s.system.Topics.Reload(s.t.Context(), "archived")
+	m, err := s.system.Catalog.Reload(s.t.Context(), "archived")
 	must(s.t, err)
 	if m.HasAllSegments() {
 		s.t.Error("got no archived segment, want some")
@@ -376,7 +376,7 @@ func (s *scenario) cursorLeaves() {
 		step{Do: single + "/extend", Body: fmt.Sprintf(`{"receipts":[%q,%q],"visibility_timeout":50}`, r[5], r[40])},
 		step{Do: keyed + "/ack", Body: fmt.Sprintf(`{"receipts":[%q]}`, hot)},
 	)
-	m, err := s.system.Topics.Reload(s.t.Context(), "scattered")
+	m, err := s.system.Catalog.Reload(s.t.Context(), "scattered")
 	must(s.t, err)
 	for name, sub := range m.Subscriptions {
 		leaves := 0

@@ -32,7 +32,7 @@ func TestSubscribersSurviveUpgrade(t *testing.T) {
 			sources := map[string]string{"forward": "source", "sns": "source.fifo.sns"}
 			s.do("PUT /v1/topics/forward-failing/fence", `{"token":""}`)
 			for _, source := range sources {
-				m, err := s.system.Topics.Reload(t.Context(), source)
+				m, err := s.system.Catalog.Reload(t.Context(), source)
 				must(t, err)
 				for name := range m.Subscriptions {
 					s.do("POST "+path.Join("/v1/topics", source, "subscriptions", name, "resume"), "")
@@ -99,7 +99,7 @@ func (s *scenario) wantBodies(topic string, want ...string) {
 // countMembers returns the size of the cursor group in a topic's first segment.
 func (s *scenario) countMembers(topic string) int {
 	s.t.Helper()
-	m, err := s.system.Topics.Reload(s.t.Context(), topic)
+	m, err := s.system.Catalog.Reload(s.t.Context(), topic)
 	must(s.t, err)
 	members, _, err := meta.Fetch[*record.GroupMembers](s.t.Context(), s.records, record.GroupMembersKey(m.Open[0].ID))
 	if queue.Is(err, queue.KindNotFound) {

@@ -195,7 +195,7 @@ func (f *forwards) upload(t *topicSpec) bool {
 	// A topic does not store the dedup ID of an uploaded body, so a forward could not pass it on.
 	m := f.drawMessage(t, 0, f.w.rng.IntN(2)*forwardMessageBytes, t != f.source)
 	return f.call("upload "+t.name, func(ctx context.Context, s *system.System) error {
-		topic, err := s.Topics.Open(ctx, t.name)
+		topic, err := s.Catalog.Open(ctx, t.name)
 		if err != nil {
 			return err
 		}

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -71,7 +71,7 @@ func (m *model) enforceRates() {
 		oldest = m.w.ops[0].began
 	}
 	for _, h := range m.rates {
-		if h.enforced.IsZero() && oldest.Sub(h.changed) > topics.MapLease {
+		if h.enforced.IsZero() && oldest.Sub(h.changed) > catalog.MapLease {
 			h.enforced = time.Now().Add(time.Nanosecond)
 		}
 	}

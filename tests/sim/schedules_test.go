@@ -71,7 +71,7 @@ func (s *schedules) run(l *workload) bool {
 func (s *schedules) split(l *workload) bool {
 	topic, slot := pick(l, l.topics).name, queue.Slot(l.w.rng.Uint32())
 	return l.call("split "+topic, func(ctx context.Context, sys *system.System) error {
-		m, err := sys.Topics.Reload(ctx, topic)
+		m, err := sys.Catalog.Reload(ctx, topic)
 		if err == nil {
 			_, err = sys.Scale.Split(ctx, scale.SplitRequest{Topic: topic, Segment: m.Route(slot).ID})
 		}

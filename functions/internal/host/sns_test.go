@@ -97,7 +97,7 @@ func TestHTTPSubscriberNeedsNoCredentials(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m, err := f.System.Topics.Reload(t.Context(), "orders.sns")
+		m, err := f.System.Catalog.Reload(t.Context(), "orders.sns")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -157,7 +157,7 @@ func TestSQSFunctionSendsUnsubscribeConfirmation_Slow(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, err := f.System.Topics.Reload(t.Context(), "orders.sns")
+	m, err := f.System.Catalog.Reload(t.Context(), "orders.sns")
 	if err != nil {
 		t.Fatal(err)
 	}

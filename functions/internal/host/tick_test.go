@@ -13,7 +13,7 @@ import (
 
 	"github.com/spillway-mq/spillway/functions/internal/host"
 	stack "github.com/spillway-mq/spillway/internal/aws/event"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -247,8 +247,8 @@ func TestQuietSegmentsAreMergedBeforeTheLeaderIsIdle(t *testing.T) {
 	inAccount(t, func(t *testing.T, a *account) {
 		a.want(a.leader, "PUT ", "{}", "201 ")
 		a.settle(nil)
-		open := func() *topics.Map {
-			m, err := a.consume.System.Topics.Reload(t.Context(), "orders")
+		open := func() *catalog.Map {
+			m, err := a.consume.System.Catalog.Reload(t.Context(), "orders")
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -56,11 +56,11 @@ func (c claim) ownSettings(who owner) []string {
 
 // claims are the claims of all resources, as seen while one event is handled. It implements reconcile.Tracker.
 type claims struct {
-	who    owner
-	store  meta.Store
-	ids    *queue.IDs
-	topics *topics.Service
-	client *client.Client
+	who     owner
+	store   meta.Store
+	ids     *queue.IDs
+	catalog *catalog.Service
+	client  *client.Client
 	// dropped are the items that the resource no longer declares.
 	dropped []reconcile.Item
 
@@ -70,7 +70,7 @@ type claims struct {
 
 func (p *Provider) loadClaims(ctx context.Context, who owner) (*claims, error) {
 	store, ids, _, _ := p.host.System.Shared()
-	c := &claims{who: who, all: make(map[reconcile.Item]claim), store: store, ids: ids, topics: p.host.System.Topics, client: p.client}
+	c := &claims{who: who, all: make(map[reconcile.Item]claim), store: store, ids: ids, catalog: p.host.System.Catalog, client: p.client}
 	query := record.DeclarationsRange()
 	query.IncludeDamaged = true // an item without a claim is never removed
 	for item, err := range meta.Items(ctx, store, query) {
@@ -166,7 +166,7 @@ func (c *claims) validateChange(item reconcile.Item, key string) error {
 func (c *claims) Before(ctx context.Context, e reconcile.Entry, creates bool) error {
 	var retention *record.Retention
 	if !creates && slices.ContainsFunc(e.Settings, isRetention) {
-		m, err := c.topics.Reload(ctx, e.Topic())
+		m, err := c.catalog.Reload(ctx, e.Topic())
 		if err != nil {
 			return err
 		}
@@ -192,7 +192,7 @@ func (c *claims) Before(ctx context.Context, e reconcile.Entry, creates bool) er
 func (c *claims) After(ctx context.Context, e reconcile.Entry) error {
 	var id queue.TopicID
 	if e.Kind != reconcile.Link {
-		m, err := c.topics.Reload(ctx, e.Topic())
+		m, err := c.catalog.Reload(ctx, e.Topic())
 		if err != nil {
 			return err
 		}

@@ -127,7 +127,7 @@ func (p *Provider) owns(ctx context.Context, who owner, c claim) (bool, error) {
 	if c.Kind == reconcile.Link {
 		return true, nil
 	}
-	m, err := p.host.System.Topics.Reload(ctx, c.Topic())
+	m, err := p.host.System.Catalog.Reload(ctx, c.Topic())
 	switch {
 	case queue.Is(err, queue.KindNotFound):
 		return false, nil

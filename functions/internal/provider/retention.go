@@ -29,7 +29,7 @@ func (p *Provider) restoreRetention(ctx context.Context, who owner, c claim) err
 	if c.RetentionBefore == nil {
 		return nil
 	}
-	m, err := p.host.System.Topics.Reload(ctx, c.Topic())
+	m, err := p.host.System.Catalog.Reload(ctx, c.Topic())
 	switch {
 	case queue.Is(err, queue.KindNotFound):
 		return nil

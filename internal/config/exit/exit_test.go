@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/config/exit"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/client/sigv4"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -27,7 +27,7 @@ func noCredentials(text string) error {
 func TestIrrelevantHintsAreLeftOut(t *testing.T) {
 	for hint, err := range map[string]*client.APIError{
 		"--auth iam":   {Op: "fence topic", Status: 403, Code: queue.CodeForbidden, Message: "no", RequestID: "r1"},
-		"topic create": {Op: "show topic", Status: 404, Code: queue.CodeTopicNotFound, Message: topics.SuspensionMessage("link")},
+		"topic create": {Op: "show topic", Status: 404, Code: queue.CodeTopicNotFound, Message: catalog.SuspensionMessage("link")},
 	} {
 		if line := exit.Line(err, ""); strings.Contains(line, hint) {
 			t.Errorf("the line has the hint %q: %s", hint, line)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/config/dependents"
 	"github.com/spillway-mq/spillway/internal/config/exit"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -107,7 +108,7 @@ func (d Declarations) Guard(retention topics.Retention) func(context.Context, me
 		if response.Code >= http.StatusInternalServerError {
 			return "", fmt.Errorf("the dry run of the request failed with status %d: %s", response.Code, response.Body)
 		}
-		ctx = topics.WithScope(ctx, "") // the file is applied with the operator's rights, not the caller's
+		ctx = catalog.WithScope(ctx, "") // the file is applied with the operator's rights, not the caller's
 		after, err := rejectedEntries(ctx, changed, concerned)
 		if err != nil || len(after) == 0 {
 			return "", err

@@ -108,7 +108,7 @@ func TestWritesAreRecorded(t *testing.T) {
 		"schedule": {write: func(f *fixture) {
 			f.Must(f.Schedules.Put(f.ctx, "t", "daily", record.Timing{Interval: 24 * time.Hour}, record.ScheduledMessage{}))
 		}, want: "~schedules"},
-		"rebalance request": {write: func(f *fixture) { f.Topics.RequestRebalance(f.ctx, f.Topic("t"), false) }, want: "~requests"},
+		"rebalance request": {write: func(f *fixture) { f.Catalog.RequestRebalance(f.ctx, f.Topic("t"), false) }, want: "~requests"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(f *fixture) {

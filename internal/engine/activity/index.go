@@ -61,7 +61,7 @@ type Deps struct {
 	Meta  *record.FormatGate
 	IDs   *queue.IDs
 	Clock queue.Clock
-	// NameOf is topics.Service.NameOf.
+	// NameOf is catalog.Service.NameOf.
 	NameOf func(queue.TopicID) string
 }
 

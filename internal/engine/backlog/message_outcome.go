@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -64,7 +64,7 @@ func (s *Service) MessageOutcome(ctx context.Context, topic, subscription string
 
 // whyMaybePassedOver says why a message may have been finished without an ack, and without a dead letter in the
 // subscription's current dead-letter topic. It returns "" if that is ruled out.
-func whyMaybePassedOver(m *topics.Map, sub *record.Subscription, msg PendingMessage) string {
+func whyMaybePassedOver(m *catalog.Map, sub *record.Subscription, msg PendingMessage) string {
 	seg := m.Segment(msg.ID.Segment)
 	switch {
 	case seg != nil && (sub.StartsAfter(seg) || msg.ID.Offset < sub.Cut[seg.ID]):
@@ -83,9 +83,9 @@ func whyMaybePassedOver(m *topics.Map, sub *record.Subscription, msg PendingMess
 
 // findDeadLetter searches the dead-letter topic for a message. If it is not found, ruledOut says that it has never been there.
 func (s *Service) findDeadLetter(
-	ctx context.Context, source *topics.Map, sub *record.Subscription, msg PendingMessage,
+	ctx context.Context, source *catalog.Map, sub *record.Subscription, msg PendingMessage,
 ) (out Outcome, ruledOut bool, _ error) {
-	dead, err := s.Topics.DeadLetterTopic(ctx, source, sub)
+	dead, err := s.Catalog.DeadLetterTopic(ctx, source, sub)
 	if err != nil {
 		return Outcome{}, false, err
 	}

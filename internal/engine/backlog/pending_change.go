@@ -6,12 +6,12 @@ import (
 	"math"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -165,11 +165,11 @@ func (req *PendingChange) validate() error {
 }
 
 // requireDeadLetterTopic fails unless the subscription's dead-letter topic accepts messages.
-func (s *Service) requireDeadLetterTopic(ctx context.Context, m *topics.Map, sub *record.Subscription) error {
+func (s *Service) requireDeadLetterTopic(ctx context.Context, m *catalog.Map, sub *record.Subscription) error {
 	if sub.DeadLetterTopic == "" {
 		return queue.Invalid("action", nil, "the subscription has no dead-letter topic; set one, or skip the messages")
 	}
-	_, err := move.RequireWritable(s.Topics.DeadLetterTopic(ctx, m, sub))
+	_, err := move.RequireWritable(s.Catalog.DeadLetterTopic(ctx, m, sub))
 	return explainDeadLetterTopic(sub, err)
 }
 
@@ -191,7 +191,7 @@ func explainDeadLetterTopic(sub *record.Subscription, err error) error {
 type pendingChanger struct {
 	s        *Service
 	req      *PendingChange
-	m        *topics.Map
+	m        *catalog.Map
 	sub      *record.Subscription
 	segments map[queue.SegmentID]*segmentChange
 }

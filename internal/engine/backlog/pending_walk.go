@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -27,7 +27,7 @@ const (
 
 // walkPosition is where a walk continues. It only moves forward.
 type walkPosition struct {
-	// segment is the topics.SortKey of the current segment.
+	// segment is the catalog.SortKey of the current segment.
 	segment string
 	// end is the cursor's Next when the walk reached the segment, or 0 before that. The walk ignores later messages, so
 	// that it ends even while consumers keep claiming.
@@ -75,14 +75,14 @@ type pendingWalk struct {
 
 // run visits the page that starts at cursor, and returns the cursor of the next page, or "" after the last one. m is
 // the subscription's view of its topic.
-func (w *pendingWalk) run(ctx context.Context, m *topics.Map, cursor string) (next string, err error) {
+func (w *pendingWalk) run(ctx context.Context, m *catalog.Map, cursor string) (next string, err error) {
 	if w.pos, err = parseWalkPosition(cursor); err != nil {
 		return "", err
 	}
-	segs := slices.DeleteFunc(w.s.Cursors.UndrainedSegments(m, w.sub), func(seg *record.Segment) bool { return topics.SortKey(seg) < w.pos.segment })
-	slices.SortFunc(segs, func(a, b *record.Segment) int { return cmp.Compare(topics.SortKey(a), topics.SortKey(b)) })
+	segs := slices.DeleteFunc(w.s.Cursors.UndrainedSegments(m, w.sub), func(seg *record.Segment) bool { return catalog.SortKey(seg) < w.pos.segment })
+	slices.SortFunc(segs, func(a, b *record.Segment) int { return cmp.Compare(catalog.SortKey(a), catalog.SortKey(b)) })
 	for i, seg := range segs {
-		if key := topics.SortKey(seg); key != w.pos.segment {
+		if key := catalog.SortKey(seg); key != w.pos.segment {
 			w.pos = walkPosition{segment: key}
 		}
 		if i == maxWalkSegments {

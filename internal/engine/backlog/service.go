@@ -12,29 +12,34 @@ package backlog
 import (
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/move"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
+// Catalog is the part of *catalog.Service that a Service uses.
+type Catalog interface {
+	// DeadLetterTopic returns the map of a subscription's dead-letter topic, possibly from a cache.
+	DeadLetterTopic(ctx context.Context, source *catalog.Map, sub *record.Subscription) (*catalog.Map, error)
+	// Retained returns the counts of what the topic's retention has dropped.
+	Retained(ctx context.Context, m *catalog.Map) (*record.Retained, error)
+}
+
 // Topics is the part of *topics.Service that a Service uses.
 type Topics interface {
-	// DeadLetterTopic returns the map of a subscription's dead-letter topic, possibly from a cache.
-	DeadLetterTopic(ctx context.Context, source *topics.Map, sub *record.Subscription) (*topics.Map, error)
-	// Retained returns the counts of what the topic's retention has dropped.
-	Retained(ctx context.Context, m *topics.Map) (*record.Retained, error)
 	// SkipAll moves a subscription to the end of its topic.
-	SkipAll(ctx context.Context, m *topics.Map, subscription string) error
+	SkipAll(ctx context.Context, m *catalog.Map, subscription string) error
 }
 
 // Deps are the dependencies of a Service. All are required, unless their comment allows nil.
 type Deps struct {
 	Meta    meta.Store
+	Catalog Catalog
 	Topics  Topics
 	Views   *logview.Reader
 	Cursors *cursors.Store
@@ -46,7 +51,7 @@ type Deps struct {
 	// Finished is called with the numbers of messages that a subscription has finished and dead-lettered.
 	Finished func(sub *record.Subscription, acknowledged, dead int)
 	// PendingChanged, unless nil, is called after ChangePending has changed messages of a subscription.
-	PendingChanged func(m *topics.Map, sub *record.Subscription)
+	PendingChanged func(m *catalog.Map, sub *record.Subscription)
 }
 
 // Service counts, lists and changes unfinished messages. It is safe for concurrent use.

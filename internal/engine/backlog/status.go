@@ -3,9 +3,9 @@ package backlog
 import (
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -36,7 +36,7 @@ func (s *Service) Status(ctx context.Context, topic, subscription string) (Statu
 }
 
 // StatusOf is like Status for a topic that has already been read. reads replaces StatusReads.
-func (s *Service) StatusOf(ctx context.Context, m *topics.Map, sub *record.Subscription, reads int64) (Status, error) {
+func (s *Service) StatusOf(ctx context.Context, m *catalog.Map, sub *record.Subscription, reads int64) (Status, error) {
 	e, err := s.count(ctx, m, sub, reads)
 	if err != nil {
 		return Status{}, err
@@ -50,7 +50,7 @@ func (s *Service) StatusOf(ctx context.Context, m *topics.Map, sub *record.Subsc
 }
 
 // count counts a subscription's messages. It leaves out the segments whose cursor or head is corrupt.
-func (s *Service) count(ctx context.Context, m *topics.Map, sub *record.Subscription, reads int64) (*Examination, error) {
+func (s *Service) count(ctx context.Context, m *catalog.Map, sub *record.Subscription, reads int64) (*Examination, error) {
 	m, sub, err := m.ViewFor(ctx, sub)
 	if err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ func (s *Service) count(ctx context.Context, m *topics.Map, sub *record.Subscrip
 	total.Unfiltered = total.Ready > 0 && sub.Trigger != nil && sub.Trigger.SNS.FilterPolicy != ""
 	total.TopicPaused = m.Topic.Paused
 	if mayHaveDropped {
-		retained, err := s.Topics.Retained(ctx, m)
+		retained, err := s.Catalog.Retained(ctx, m)
 		if err != nil {
 			return nil, err
 		}

@@ -5,9 +5,9 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -39,7 +39,7 @@ type Backlog struct {
 //
 // Errors: NotFound if the segment is gone; the store's.
 func (s *Service) Backlog(
-	ctx context.Context, m *topics.Map, sub *record.Subscription, seg *record.Segment, settled queue.Offset,
+	ctx context.Context, m *catalog.Map, sub *record.Subscription, seg *record.Segment, settled queue.Offset,
 ) (Backlog, error) {
 	now := s.Clock.Millis()
 	v := s.Views.NewView(m, seg, now).ForReader(sub.Name)
@@ -82,7 +82,7 @@ func (s *Service) Backlog(
 }
 
 // TotalBacklog is Backlog for all segments together. It sets only Oldest and Settled.
-func (s *Service) TotalBacklog(ctx context.Context, m *topics.Map, sub *record.Subscription) (Backlog, error) {
+func (s *Service) TotalBacklog(ctx context.Context, m *catalog.Map, sub *record.Subscription) (Backlog, error) {
 	m, sub, err := m.ViewFor(ctx, sub)
 	if err != nil {
 		return Backlog{}, err

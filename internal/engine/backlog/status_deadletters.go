@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -46,7 +46,7 @@ type DeadLetter struct {
 // It examines the newest refs first, and partial is set if it did not get back to that time. If the topic has no messages
 // that new, the cost is one or two reads per segment.
 func (s *Service) RecentDeadLetters(
-	ctx context.Context, source *topics.Map, sub *record.Subscription, dead *topics.Map, after queue.Millis,
+	ctx context.Context, source *catalog.Map, sub *record.Subscription, dead *catalog.Map, after queue.Millis,
 ) (letters []DeadLetter, partial bool, _ error) {
 	segments := slices.DeleteFunc(slices.Clone(dead.Segments), func(seg *record.Segment) bool { return seg.Sealed != 0 && seg.Sealed <= after })
 	scans, errs := make([]deadLetterScan, len(segments)), make([]error, len(segments))
@@ -67,7 +67,7 @@ func (s *Service) RecentDeadLetters(
 // deadLetterScan reads one segment of a dead-letter topic backwards. Each DeadLetter has its own ref, with its headers.
 type deadLetterScan struct {
 	log          *segment.Log
-	source       *topics.Map
+	source       *catalog.Map
 	subscription string
 	after        queue.Millis
 
@@ -143,7 +143,7 @@ func (sc *deadLetterScan) isFromSource(headers batch.Headers) bool {
 }
 
 // markFinished sets DeadLetter.Finished.
-func (s *Service) markFinished(ctx context.Context, dead *topics.Map, letters []DeadLetter) error {
+func (s *Service) markFinished(ctx context.Context, dead *catalog.Map, letters []DeadLetter) error {
 	names := slices.Sorted(maps.Keys(dead.Subscriptions))
 	unfinished := make(map[queue.SegmentID][]unfinishedRange)
 	for _, name := range names[:min(len(names), deadLetterSubscriptions)] {

@@ -5,8 +5,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -113,7 +113,7 @@ type Progress struct {
 // Examine is like StatusOf, but Status.Dropped includes Progress.Aged. It makes the same store calls unless messages were
 // dropped or have expired. A segment whose cursor or head is corrupt is not an error: it is left out
 // of the Status, and counted in Progress.DamagedSegments.
-func (s *Service) Examine(ctx context.Context, m *topics.Map, sub *record.Subscription, reads int64) (*Examination, error) {
+func (s *Service) Examine(ctx context.Context, m *catalog.Map, sub *record.Subscription, reads int64) (*Examination, error) {
 	e, err := s.count(ctx, m, sub, reads)
 	if err != nil {
 		return nil, err

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -82,7 +82,7 @@ func (x *expiryCount) addRun(loc segment.Located, r unfinishedRange, filtered bo
 }
 
 // examineExpiry sets Progress.ExpiredUnread. It reads nothing unless a subscription with a filter has expired messages.
-func (e *Examination) examineExpiry(ctx context.Context, m *topics.Map) error {
+func (e *Examination) examineExpiry(ctx context.Context, m *catalog.Map) error {
 	total := newExpiryCount(e.sub, e.Now)
 	var overtaken uint64
 	for _, c := range e.segments {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -12,7 +13,7 @@ import (
 
 // examineLoss adds the messages to Status.Dropped that have reached the retention age, but that neither a claim nor the
 // compactor has counted yet. It reads nothing unless unfinished messages have reached that age.
-func (e *Examination) examineLoss(ctx context.Context, m *topics.Map) error {
+func (e *Examination) examineLoss(ctx context.Context, m *catalog.Map) error {
 	p := &e.Progress
 	for _, c := range e.segments {
 		var waiting []record.OffsetRange

@@ -3,14 +3,14 @@ package backlog
 import (
 	"context"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // SkippedBy counts the unfinished messages that a seek would skip. m and moved are the results of
 // topics.Service.DryRunSeek. The result has only the counts by state, and UpperBound. Errors are as for Status.
-func (s *Service) SkippedBy(ctx context.Context, m *topics.Map, moved *record.Subscription) (skipped Status, _ error) {
+func (s *Service) SkippedBy(ctx context.Context, m *catalog.Map, moved *record.Subscription) (skipped Status, _ error) {
 	sub := m.Subscriptions[moved.Name]
 	e, err := s.count(ctx, m, sub, StatusReads)
 	if err != nil {

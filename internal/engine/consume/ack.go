@@ -4,10 +4,10 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -210,7 +210,7 @@ type ackWaiter struct {
 // receiptGroup is the receipts of one request that belong to one claim.
 type receiptGroup struct {
 	s     *Service
-	m     *topics.Map
+	m     *catalog.Map
 	sub   *record.Subscription
 	seg   *record.Segment
 	claim queue.ClaimID
@@ -245,7 +245,7 @@ func (g *receiptGroup) key() meta.Key { return g.newUpdate().Target() }
 // groupReceipts groups receipts by claim. It also returns the request's per-receipt errors, already filled in for
 // receipts that are malformed or name a segment which the topic does not have.
 func (s *Service) groupReceipts(
-	ctx context.Context, m *topics.Map, sub *record.Subscription, receipts []queue.Receipt,
+	ctx context.Context, m *catalog.Map, sub *record.Subscription, receipts []queue.Receipt,
 ) ([]*receiptGroup, []error, error) {
 	type key struct {
 		seg   queue.SegmentID
@@ -271,7 +271,7 @@ func (s *Service) groupReceipts(
 			if err == nil && seg == nil && !refreshed {
 				// Another process may have learned of the segment first. One refresh is enough for all receipts.
 				barrier = s.Meta.Barrier()
-				if m, err = s.Topics.Refresh(ctx, m); err == nil {
+				if m, err = s.Catalog.Refresh(ctx, m); err == nil {
 					seg, err = m.Find(ctx, r.Segment)
 				}
 				refreshed = true
@@ -349,7 +349,7 @@ func (g *receiptGroup) report(errs []error, before *record.Cursor, settled []rec
 // about the claim. In that case retarget points the groups at the new ID and returns true. If it cannot reload the
 // subscription, it puts the error into errs.
 func (s *Service) retarget(ctx context.Context, topic, subscription string, groups []*receiptGroup, errs []error) bool {
-	m, err := s.Topics.Reload(ctx, topic)
+	m, err := s.Catalog.Reload(ctx, topic)
 	if err == nil && m.Subscriptions[subscription] == nil {
 		err = logview.MissingSubscription(m, subscription)
 	}

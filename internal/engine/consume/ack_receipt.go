@@ -4,9 +4,9 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -21,7 +21,7 @@ import (
 //
 // Errors: the store's; Throttled if the cursor keeps changing.
 func (s *Service) CurrentReceipt(
-	ctx context.Context, m *topics.Map, sub *record.Subscription, id queue.MessageID,
+	ctx context.Context, m *catalog.Map, sub *record.Subscription, id queue.MessageID,
 ) (_ queue.Receipt, ok bool, _ error) {
 	receipt := queue.Receipt{Segment: id.Segment, Lo: id.Offset, Hi: id.Offset + 1}
 	barrier := s.Meta.Barrier() // callers report a message that is done as acknowledged

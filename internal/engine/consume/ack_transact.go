@@ -3,9 +3,9 @@ package consume
 import (
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -25,7 +25,7 @@ type Undelivered struct{ Dropped, DeadLettered, Duplicates int }
 //   - TooLarge: the messages are in several cursor records. Pass fewer receipts.
 //   - Those of transact. After OutcomeUnknown it is safe to repeat the call, or to release the messages.
 func (s *TriggerService) AckInTransaction(
-	ctx context.Context, m *topics.Map, sub *record.Subscription, receipts []queue.Receipt, undelivered Undelivered,
+	ctx context.Context, m *catalog.Map, sub *record.Subscription, receipts []queue.Receipt, undelivered Undelivered,
 	transact func(ack meta.Op) ([]meta.Result, error),
 ) error {
 	groups, _, err := s.groupReceipts(ctx, m, sub, receipts)

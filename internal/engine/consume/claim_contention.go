@@ -129,7 +129,7 @@ func (g *claimGroup) reportSaturation(ctx context.Context, cand *candidate) {
 	}
 	tolerated := queue.Offset(saturatedClaims * g.firstRequest.limits.MessagesLeft)
 	if head != nil && head.Next > cand.cur.Next+tolerated && g.now.Sub(head.LastAppend) < saturatedLag {
-		g.s.Topics.ReportThrottling(ctx, g.m, &meta.HotPartition{PK: cand.cur.Key().PK})
+		g.s.Catalog.ReportThrottling(ctx, g.m, &meta.HotPartition{PK: cand.cur.Key().PK})
 	}
 }
 

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -64,7 +64,7 @@ func (c *claimPass) planFetches(ctx context.Context) ([]claimFetch, []*logview.F
 			fetches = append(fetches, &f.Fetch)
 		}
 	}
-	if c.req.byReference && topics.ScopeOf(ctx) != "" {
+	if c.req.byReference && catalog.ScopeOf(ctx) != "" {
 		c.inlineBorrowed(all)
 	}
 	return all, fetches

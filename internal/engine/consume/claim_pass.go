@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/admission"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -40,7 +40,7 @@ type claimRequest struct {
 }
 
 // openFor opens a request's subscription for its next pass.
-func (s *Service) openFor(ctx context.Context, req *claimRequest) (*topics.Map, *record.Subscription, error) {
+func (s *Service) openFor(ctx context.Context, req *claimRequest) (*catalog.Map, *record.Subscription, error) {
 	req.opened = s.opens.Add(1)
 	return s.Views.OpenSubscription(ctx, req.topic, req.subscription)
 }
@@ -130,7 +130,7 @@ type claimPass struct {
 	tag []byte
 }
 
-func (s *Service) newClaimPass(req *claimRequest, m *topics.Map, sub *record.Subscription, acks *piggybackedAcks) *claimPass {
+func (s *Service) newClaimPass(req *claimRequest, m *catalog.Map, sub *record.Subscription, acks *piggybackedAcks) *claimPass {
 	c := &claimPass{
 		req: *req, acks: acks, tag: req.tag,
 		progress: progress{s: s, m: m, sub: sub, now: s.Clock.Millis(), Budget: req.limits},

@@ -5,10 +5,10 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -51,7 +51,7 @@ type plan struct {
 	scanTruncated bool
 }
 
-func newPlan(s *Service, m *topics.Map, sub *record.Subscription, cand *candidate, cur *record.Cursor, b cursors.Budget) *plan {
+func newPlan(s *Service, m *catalog.Map, sub *record.Subscription, cand *candidate, cur *record.Cursor, b cursors.Budget) *plan {
 	return &plan{
 		Budget: b, s: s, sub: sub, seg: cand.seg, view: cand.view, cur: cur, cand: cand,
 		update: record.ClaimUpdate{Subscription: sub.ID, Segment: cand.seg.ID, Wake: sub.WakeScope(m.Topic)},
@@ -60,7 +60,7 @@ func newPlan(s *Service, m *topics.Map, sub *record.Subscription, cand *candidat
 
 // plannedClaim is a claim, written or about to be, with the runs that it delivers.
 type plannedClaim struct {
-	m     *topics.Map
+	m     *catalog.Map
 	sub   *record.Subscription
 	seg   *record.Segment
 	claim record.Claim

@@ -3,8 +3,8 @@ package consume
 import (
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -53,7 +53,7 @@ func (f *findings) noteNextDue(at queue.Millis) {
 // remaining budget, and the findings.
 type progress struct {
 	s   *Service
-	m   *topics.Map
+	m   *catalog.Map
 	sub *record.Subscription
 	// now is the time against which visibility and expiry are evaluated.
 	now queue.Millis

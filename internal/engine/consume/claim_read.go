@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -44,7 +44,7 @@ func (pr *progress) load(ctx context.Context, cand *candidate) error {
 
 // read reads the first record of the segment's cursor, and the refs at which a claim would start. The cursor comes first,
 // because it says whether those refs are in the head or in a page, and because a head that is read later cannot be behind it.
-func (cand *candidate) read(ctx context.Context, s *Service, m *topics.Map, sub *record.Subscription, now queue.Millis) (err error) {
+func (cand *candidate) read(ctx context.Context, s *Service, m *catalog.Map, sub *record.Subscription, now queue.Millis) (err error) {
 	view := s.Views.NewView(m, cand.seg, now).ForReader(sub.Name)
 	if cand.cur, err = s.readCursor(ctx, record.CursorKey(sub.ID, cand.seg.ID), view); err != nil {
 		return err

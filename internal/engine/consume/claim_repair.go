@@ -15,7 +15,7 @@ func (g *claimGroup) repairCursor(ctx context.Context, cand *candidate) error {
 	// The repair outlasts a caller that cancels, because the evidence is gone once the head has overtaken the cursor.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), coalescedTimeout)
 	defer cancel()
-	result, err := g.s.Topics.RepairCursors(ctx, g.m, g.sub, cand.seg)
+	result, err := g.s.Repairer.RepairCursors(ctx, g.m, g.sub, cand.seg)
 	if err != nil || !result.Moved {
 		return err
 	}
@@ -24,7 +24,7 @@ func (g *claimGroup) repairCursor(ctx context.Context, cand *candidate) error {
 			slog.String("topic", g.m.Name), slog.String("subscription", g.sub.Name), slog.String("segment", string(r.Segment)),
 			slog.Uint64("cursor", uint64(r.Next)), slog.Uint64("end", uint64(r.End)), slog.Uint64("redelivered_from", uint64(r.From)))
 	}
-	if _, err := g.s.Topics.Refresh(ctx, g.m); err != nil { // a dispatcher keeps its own map
+	if _, err := g.s.Catalog.Refresh(ctx, g.m); err != nil { // a dispatcher keeps its own map
 		return err
 	}
 	return errSubscriptionMoved

@@ -23,7 +23,7 @@ func (c *claimPass) refreshStaleMap(ctx context.Context) bool {
 	if !c.staleMap || c.superseded {
 		return false
 	}
-	refreshed, err := c.s.Topics.Refresh(ctx, c.m)
+	refreshed, err := c.s.Catalog.Refresh(ctx, c.m)
 	if err == nil {
 		c.m = refreshed
 	}
@@ -246,7 +246,7 @@ func (c *claimPass) atEnd(ctx context.Context) bool {
 	}
 	// Consumers stop at the end, so it must not be the end of a topic that a link has just switched away from. The pass
 	// refreshes its map by ID, so check that the names still refer to it. After an error, the next poll decides.
-	m, err := c.s.Topics.Open(ctx, c.req.topic)
+	m, err := c.s.Catalog.Open(ctx, c.req.topic)
 	if err != nil {
 		return false
 	}

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -20,11 +20,11 @@ import (
 
 // replaceSegments seals parents and creates a successor for each range in one transaction, as a split or merge does.
 // It returns the new map, which the service sees only after publish.
-func replaceSegments(f *consumetest.Fixture, m *topics.Map, ranges []queue.SlotRange, parents ...*record.Segment) *topics.Map {
+func replaceSegments(f *consumetest.Fixture, m *catalog.Map, ranges []queue.SlotRange, parents ...*record.Segment) *catalog.Map {
 	f.T.Helper()
 	topic := *m.Topic
 	topic.Epoch++
-	next := &topics.Map{Name: m.Name, Topic: &topic, Subscriptions: m.Subscriptions}
+	next := &catalog.Map{Name: m.Name, Topic: &topic, Subscriptions: m.Subscriptions}
 	var ops []meta.Op
 	put := func(r meta.Record) { ops = append(ops, meta.Put{Record: r, Version: meta.NewVersion(f.IDs)}) }
 	var children []*record.Segment
@@ -63,19 +63,19 @@ func replaceSegments(f *consumetest.Fixture, m *topics.Map, ranges []queue.SlotR
 	return next
 }
 
-func splitSegment(f *consumetest.Fixture, m *topics.Map, parent *record.Segment) *topics.Map {
+func splitSegment(f *consumetest.Fixture, m *catalog.Map, parent *record.Segment) *catalog.Map {
 	f.T.Helper()
 	mid := (parent.Range.Lo + parent.Range.Hi) / 2
 	return replaceSegments(f, m, []queue.SlotRange{{Lo: parent.Range.Lo, Hi: mid}, {Lo: mid, Hi: parent.Range.Hi}}, parent)
 }
 
-func mergeSegments(f *consumetest.Fixture, m *topics.Map, a, b *record.Segment) *topics.Map {
+func mergeSegments(f *consumetest.Fixture, m *catalog.Map, a, b *record.Segment) *catalog.Map {
 	f.T.Helper()
 	return replaceSegments(f, m, []queue.SlotRange{{Lo: a.Range.Lo, Hi: b.Range.Hi}}, a, b)
 }
 
 // publish makes the registry return m from now on.
-func publish(f *consumetest.Fixture, m *topics.Map) *topics.Map {
+func publish(f *consumetest.Fixture, m *catalog.Map) *catalog.Map {
 	f.Registry.Mu.Lock()
 	defer f.Registry.Mu.Unlock()
 	f.Registry.Maps[m.Name] = m
@@ -151,7 +151,7 @@ func TestMergedSegmentWaitsForBothPredecessors(t *testing.T) {
 // A split is followed at once by a merge. The last segment must not open while the first has messages in flight,
 // whichever of the segments the map contains.
 func TestMergeOfFreshlySplitSegments(t *testing.T) {
-	without := func(m *topics.Map, gone ...*record.Segment) *topics.Map {
+	without := func(m *catalog.Map, gone ...*record.Segment) *catalog.Map {
 		part := *m
 		part.Segments = slices.DeleteFunc(slices.Clone(m.Segments), func(s *record.Segment) bool { return slices.Contains(gone, s) })
 		return &part
@@ -263,7 +263,7 @@ func TestSubscriptionThatStartsAfterASplitDoesNotWait(t *testing.T) {
 }
 
 // splitAndMerge splits and merges the topic n times, with one message before each round.
-func splitAndMerge(f *consumetest.Fixture, m *topics.Map, n int) *topics.Map {
+func splitAndMerge(f *consumetest.Fixture, m *catalog.Map, n int) *catalog.Map {
 	f.T.Helper()
 	for i := range n {
 		f.Send(m, fmt.Sprintf("k%d", i))
@@ -274,7 +274,7 @@ func splitAndMerge(f *consumetest.Fixture, m *topics.Map, n int) *topics.Map {
 }
 
 // storedSubscription reads the record of "sub".
-func storedSubscription(f *consumetest.Fixture, m *topics.Map) *record.Subscription {
+func storedSubscription(f *consumetest.Fixture, m *catalog.Map) *record.Subscription {
 	f.T.Helper()
 	sub, _, err := meta.Fetch[*record.Subscription](f.T.Context(), f.Bare, record.SubscriptionKey(m.ID(), "sub"))
 	if err != nil {
@@ -416,7 +416,7 @@ func TestFaultsWhileASuccessorOpens(t *testing.T) {
 // response.
 type orderChecker struct {
 	f *consumetest.Fixture
-	m *topics.Map
+	m *catalog.Map
 	// places holds the messages that were delivered so far, by body.
 	places map[string]consumetest.Received
 }

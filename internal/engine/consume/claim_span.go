@@ -6,10 +6,10 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -39,7 +39,7 @@ type ProbeCandidate struct {
 
 // ProbeCandidates returns the messages that a trigger may probe, by segment and in offset order. It reads each
 // undrained segment's head and all records of its cursor, and writes nothing. The result is only a hint.
-func (s *TriggerService) ProbeCandidates(ctx context.Context, m *topics.Map, sub *record.Subscription) (all []ProbeCandidate, _ error) {
+func (s *TriggerService) ProbeCandidates(ctx context.Context, m *catalog.Map, sub *record.Subscription) (all []ProbeCandidate, _ error) {
 	m, sub, err := m.ViewFor(ctx, sub)
 	if err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func (s *TriggerService) ProbeCandidates(ctx context.Context, m *topics.Map, sub
 	return all, nil
 }
 
-func (s *TriggerService) probeCandidatesIn(ctx context.Context, m *topics.Map, sub *record.Subscription, seg *record.Segment) ([]ProbeCandidate, error) {
+func (s *TriggerService) probeCandidatesIn(ctx context.Context, m *catalog.Map, sub *record.Subscription, seg *record.Segment) ([]ProbeCandidate, error) {
 	cand := &candidate{seg: seg}
 	if err := cand.read(ctx, &s.Service, m, sub, s.Clock.Millis()); err != nil {
 		return nil, err

@@ -5,22 +5,22 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
 )
 
-func claimWithin(f *consumetest.Fixture, m *topics.Map, lo, hi queue.Offset, n int) []consumetest.Received {
+func claimWithin(f *consumetest.Fixture, m *catalog.Map, lo, hi queue.Offset, n int) []consumetest.Received {
 	within := &consume.Span{Segment: m.Open[0].ID, OffsetRange: record.OffsetRange{Lo: lo, Hi: hi}}
 	return f.ClaimWith(consume.ClaimRequest{Topic: "a", MaxMessages: n, Selector: &consume.Selector{Within: within}})
 }
 
 // wantCandidates checks the probe candidates, each written as lo-hi*weight, with ! if it has failed.
-func wantCandidates(f *consumetest.Fixture, m *topics.Map, want string) {
+func wantCandidates(f *consumetest.Fixture, m *catalog.Map, want string) {
 	f.T.Helper()
-	candidates, err := consume.NewTriggerService(f.Service, f.Service.Topics, false).ProbeCandidates(f.T.Context(), m, m.Subscriptions["sub"])
+	candidates, err := consume.NewTriggerService(f.Service, f.Service.Catalog, false).ProbeCandidates(f.T.Context(), m, m.Subscriptions["sub"])
 	var got []string
 	for _, c := range candidates {
 		got = append(got, fmt.Sprintf("%d-%d*%d%s", c.Lo, c.Hi, c.Weight, map[bool]string{true: "!"}[c.Failed]))

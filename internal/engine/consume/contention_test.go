@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -82,7 +82,7 @@ func TestSlowProcessGetsItsTurnToClaim(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := consumetest.New(t, consumetest.Options{})
-			var m *topics.Map
+			var m *catalog.Map
 			if c.fifo {
 				m, _ = f.CreateOrdered(nil)
 			} else {
@@ -126,7 +126,7 @@ func TestSlowProcessGetsItsTurnToSettle(t *testing.T) {
 		f.Ack("a", held[:1])
 		held = held[1:]
 	})
-	errs, err := consume.NewTriggerService(slow, slow.Topics, false).ExtendUnlessChanged(
+	errs, err := consume.NewTriggerService(slow, slow.Catalog, false).ExtendUnlessChanged(
 		t.Context(), "a", "sub", consumetest.Receipts(held[39:]), f.Millis().Add(time.Hour), []queue.Millis{f.Millis().Add(time.Minute)})
 	f.WantNoErrors("extend", errs, err)
 

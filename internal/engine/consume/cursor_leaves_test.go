@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -21,7 +21,7 @@ import (
 )
 
 // isDone reports whether a message that was claimed is done, which means that no record of the cursor has it any more.
-func isDone(f *consumetest.Fixture, m *topics.Map, seg *record.Segment, off queue.Offset) bool {
+func isDone(f *consumetest.Fixture, m *catalog.Map, seg *record.Segment, off queue.Offset) bool {
 	for c, err := range meta.Records[*record.Cursor](context.Background(), f.Bare, meta.Range{PK: record.CursorPK(m.Subscriptions["sub"].ID, seg.ID)}) {
 		if err != nil {
 			f.T.Fatal(err)

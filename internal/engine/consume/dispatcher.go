@@ -5,9 +5,9 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -19,9 +19,9 @@ type TriggerService struct{ Service }
 // NewTriggerService returns a service that shares the caches and cursor queues of s. It looks up topics with t, and delivers
 // bodies that exceed the default response size by reference. With separateClaims no two responses share a claim, so
 // that counting claims counts responses. The service forwards nothing, because all requests of a dispatcher come from one process.
-func NewTriggerService(s *Service, t Topics, separateClaims bool) *TriggerService {
+func NewTriggerService(s *Service, t Catalog, separateClaims bool) *TriggerService {
 	return &TriggerService{Service{
-		process: s.process, Topics: t, Views: s.Views.ForDispatcher(t), Mover: s.newMover(t), separateClaims: separateClaims,
+		process: s.process, Catalog: t, Views: s.Views.ForDispatcher(t), Mover: s.newMover(t), separateClaims: separateClaims,
 		consumers: noopPresence{},
 	}}
 }
@@ -104,7 +104,7 @@ func onlyLiveClaims(cur *record.Cursor, now queue.Millis) bool {
 }
 
 // LiveClaims returns the number of messages in each live claim of a subscription. It reads all records of its cursors.
-func (s *TriggerService) LiveClaims(ctx context.Context, m *topics.Map, sub *record.Subscription) (map[queue.ClaimID]int, error) {
+func (s *TriggerService) LiveClaims(ctx context.Context, m *catalog.Map, sub *record.Subscription) (map[queue.ClaimID]int, error) {
 	m, sub, err := m.ViewFor(ctx, sub)
 	if err != nil {
 		return nil, err

@@ -59,7 +59,7 @@ func (s *Service) storeExpired(ctx context.Context, sub *record.Subscription, ca
 	if err != nil || skipped.Messages == 0 {
 		return
 	}
-	_ = s.Topics.UpdateAdvisory(ctx, v.Map, sub, func(a record.Advisory) (record.Advisory, error) {
+	_ = s.Catalog.UpdateAdvisory(ctx, v.Map, sub, func(a record.Advisory) (record.Advisory, error) {
 		current := *sub
 		current.Advisory = a
 		stored, sum := current.SkippedExpiry(v.Now), skipped

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -52,7 +52,7 @@ func (p *longPoll) runAtOwner(ctx context.Context) (_ Claimed, done bool, err er
 	s.consumers.NoteRequest(p.sub.ID, p.in.Consumer)
 	reply := p.claimAtOwner(ctx, *p.owner)
 	if reply.Outdated {
-		_, _ = s.Topics.Reload(ctx, p.in.Topic) // after a failure, the owner's next response says so again
+		_, _ = s.Catalog.Reload(ctx, p.in.Topic) // after a failure, the owner's next response says so again
 	}
 
 	result := reply.Result
@@ -86,7 +86,7 @@ func (p *longPoll) runAtOwner(ctx context.Context) (_ Claimed, done bool, err er
 func (p *longPoll) claimAtOwner(ctx context.Context, owner ownership.ServerID) (reply claimReply) {
 	s := p.s
 	random := p.req.consumer.Mark(s.IDs.Claim())
-	call := claimCall{Request: *p.in, State: stateOf(p.m, p.sub), Scope: topics.ScopeOf(ctx), Sent: s.Clock.Millis(), Tag: random[:claimTagBytes]}
+	call := claimCall{Request: *p.in, State: stateOf(p.m, p.sub), Scope: catalog.ScopeOf(ctx), Sent: s.Clock.Millis(), Tag: random[:claimTagBytes]}
 	call.Request.Wait = min(p.in.Wait, p.Remaining())
 	if p.acks == nil {
 		call.Request.Ack = nil // an earlier attempt has finished them
@@ -163,7 +163,7 @@ func (s *Service) ackAtOwner(ctx context.Context, groups []*receiptGroup) (rest 
 	if owner == "" {
 		return groups
 	}
-	call := ackCall{Topic: m.Name, Subscription: sub.Name, ID: sub.ID, Scope: topics.ScopeOf(ctx), Receipts: mergedReceipts(groups)}
+	call := ackCall{Topic: m.Name, Subscription: sub.Name, ID: sub.ID, Scope: catalog.ScopeOf(ctx), Receipts: mergedReceipts(groups)}
 	var confirmed []bool
 	_, err := s.callOwner(ctx, owner, ownership.MethodAck, &call, &confirmed, 0)
 	for i, g := range groups {

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -35,7 +35,7 @@ type subscriptionState struct {
 	Paused       bool                 `json:"paused,omitempty"`
 }
 
-func stateOf(m *topics.Map, sub *record.Subscription) subscriptionState {
+func stateOf(m *catalog.Map, sub *record.Subscription) subscriptionState {
 	return subscriptionState{Topic: m.ID(), TopicVersion: m.Version, ID: sub.ID, Modified: sub.Modified, Paused: sub.Paused}
 }
 
@@ -86,7 +86,7 @@ func (s *Service) ServeClaim(ctx context.Context, request []byte) ([]byte, error
 	if _, err := ownership.Decode(request, &call); err != nil {
 		return nil, err
 	}
-	ctx = topics.WithScope(ctx, call.Scope)
+	ctx = catalog.WithScope(ctx, call.Scope)
 	endWait := make(chan struct{})
 	call.Request.EndWait = endWait
 	s.forwardedWaits.Store(string(call.Tag), endWait)
@@ -139,7 +139,7 @@ func (s *Service) catchUp(ctx context.Context, call *claimCall) bool {
 		return true
 	}
 	// Versions have no order, so only the store can tell which server is behind.
-	latest, err := s.Topics.Reload(ctx, topic)
+	latest, err := s.Catalog.Reload(ctx, topic)
 	if err != nil || latest.Subscriptions[name] == nil {
 		return false
 	}
@@ -184,7 +184,7 @@ func (s *Service) ServeAck(ctx context.Context, request []byte) ([]byte, error) 
 	if _, err := ownership.Decode(request, &call); err != nil {
 		return nil, err
 	}
-	ctx = topics.WithScope(ctx, call.Scope)
+	ctx = catalog.WithScope(ctx, call.Scope)
 	var confirmed []bool
 	m, sub, err := s.Views.OpenSubscription(ctx, call.Topic, call.Subscription)
 	if err != nil || sub.ID != call.ID {

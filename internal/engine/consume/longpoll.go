@@ -5,11 +5,11 @@ import (
 	"errors"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -50,7 +50,7 @@ type longPoll struct {
 	acked []error
 
 	// open sets these for each attempt.
-	m   *topics.Map
+	m   *catalog.Map
 	sub *record.Subscription
 
 	// group is the subscription in whose longPollGroup entry the claim last slept; empty before its first sleep.

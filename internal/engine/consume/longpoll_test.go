@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -51,18 +51,18 @@ func TestWaitOnSealedTopic(t *testing.T) {
 func TestWaitWakesAtOnce(t *testing.T) {
 	for _, tc := range []struct {
 		name string
-		do   func(f *consumetest.Fixture, m *topics.Map)
+		do   func(f *consumetest.Fixture, m *catalog.Map)
 	}{
 		{
 			name: "a message arrives",
-			do: func(f *consumetest.Fixture, m *topics.Map) {
+			do: func(f *consumetest.Fixture, m *catalog.Map) {
 				f.Add(m.Open[0], false, consumetest.Numbered(1)...)
 				f.Hub.Signal(m.ID())
 			},
 		},
 		{
 			name: "a message is released",
-			do: func(f *consumetest.Fixture, m *topics.Map) {
+			do: func(f *consumetest.Fixture, m *catalog.Map) {
 				f.Add(m.Open[0], false, consumetest.Numbered(1)...)
 				f.Release("a", f.Claim("a", 1), consume.ReleaseOptions{})
 			},

@@ -8,9 +8,9 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -21,7 +21,7 @@ import (
 // keyedModel specifies a subscription that is ordered by key, across processes, consumers, splits and merges.
 type keyedModel struct {
 	f *consumetest.Fixture
-	m *topics.Map
+	m *catalog.Map
 	// processes take turns, and each has its own caches.
 	processes []*consume.Service
 	keys      map[string][]*keyedMsg // in the order of commits

@@ -8,9 +8,9 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
@@ -19,7 +19,7 @@ import (
 // model specifies what a subscription must do, message by message.
 type model struct {
 	f    *consumetest.Fixture
-	m    *topics.Map
+	m    *catalog.Map
 	msgs []*modelMsg
 	// sizes is the number of messages in each claim.
 	sizes  map[queue.ClaimID]int

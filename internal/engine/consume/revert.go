@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -87,17 +87,17 @@ type subscriptionRef struct {
 	id              queue.SubscriptionID
 }
 
-func refTo(m *topics.Map, sub *record.Subscription) subscriptionRef {
+func refTo(m *catalog.Map, sub *record.Subscription) subscriptionRef {
 	return subscriptionRef{topicName: m.Name, name: sub.Name, topic: m.ID(), id: sub.ID}
 }
 
 // open returns NotFound if the subscription has been deleted or moved, which ends its claims.
-func (r subscriptionRef) open(ctx context.Context, s *Service) (*topics.Map, *record.Subscription, error) {
+func (r subscriptionRef) open(ctx context.Context, s *Service) (*catalog.Map, *record.Subscription, error) {
 	m, sub, err := s.Views.OpenSubscription(ctx, r.topicName, r.name)
 	if err == nil && sub.ID == r.id || err != nil && !queue.Is(err, queue.KindNotFound) {
 		return m, sub, err
 	}
-	if m, err = s.Topics.OpenID(ctx, r.topicName, r.topic); err != nil {
+	if m, err = s.Catalog.OpenID(ctx, r.topicName, r.topic); err != nil {
 		return nil, nil, err
 	}
 	sub = m.Subscriptions[r.name]
@@ -217,7 +217,7 @@ func mayStillApply(u *record.ClaimUpdate, cur *record.Cursor) bool {
 }
 
 // release writes the retries, and reports whether the claim held any messages.
-func (r *claimRevert) release(ctx context.Context, s *Service, m *topics.Map, sub *record.Subscription, seg *record.Segment) (bool, error) {
+func (r *claimRevert) release(ctx context.Context, s *Service, m *catalog.Map, sub *record.Subscription, seg *record.Segment) (bool, error) {
 	g := &receiptGroup{s: s, m: m, sub: sub, seg: seg, claim: r.claim}
 	for _, retry := range r.retries {
 		g.ranges = append(g.ranges, retry.OffsetRange)
@@ -275,7 +275,7 @@ func (r *receiptRevert) attempt(ctx context.Context, s *Service) (pending bool, 
 		return false, nil
 	}
 	// An earlier attempt may have taken effect late, and so without a signal. This one has only read that, so no listener knows.
-	m, err := s.Topics.Open(ctx, r.topic)
+	m, err := s.Catalog.Open(ctx, r.topic)
 	if err == nil {
 		s.Hub.Signal(m.ID())
 	}
@@ -321,7 +321,7 @@ func (r *callRevert) attempt(ctx context.Context, s *Service) (pending bool, _ e
 }
 
 // search reverts the call's claims in the first record of each cursor, and in up to maxLeaves of its leaves.
-func (r *callRevert) search(ctx context.Context, s *Service, m *topics.Map, sub *record.Subscription, maxLeaves int) error {
+func (r *callRevert) search(ctx context.Context, s *Service, m *catalog.Map, sub *record.Subscription, maxLeaves int) error {
 	m, sub, err := m.ViewFor(ctx, sub)
 	if err != nil {
 		return err

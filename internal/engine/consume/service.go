@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/move"
@@ -16,7 +17,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/presence"
 	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -25,20 +25,24 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Topics is the part of *topics.Service that a Service uses.
-type Topics interface {
-	logview.Topics
-	move.Topics
+// Catalog is the part of *catalog.Service that a Service uses.
+type Catalog interface {
+	logview.Catalog
+	move.Catalog
 	// OpenID reads a topic by ID. name is any name that the topic has had.
-	OpenID(ctx context.Context, name string, id queue.TopicID) (*topics.Map, error)
+	OpenID(ctx context.Context, name string, id queue.TopicID) (*catalog.Map, error)
 	// RequestRebalance asks for more segments if the load justifies it. contended means that updates are conflicting.
-	RequestRebalance(ctx context.Context, m *topics.Map, contended bool)
+	RequestRebalance(ctx context.Context, m *catalog.Map, contended bool)
 	// ReportThrottling asks for a split if cause, which may be nil, says that a segment's own partition key is throttled.
-	ReportThrottling(ctx context.Context, m *topics.Map, cause error)
-	// RepairCursors moves a subscription back if it is beyond the end of the suspect segment.
-	RepairCursors(ctx context.Context, m *topics.Map, sub *record.Subscription, suspect *record.Segment) (topics.RepairResult, error)
+	ReportThrottling(ctx context.Context, m *catalog.Map, cause error)
 	// UpdateAdvisory changes the advisory section of a subscription.
-	UpdateAdvisory(ctx context.Context, m *topics.Map, sub *record.Subscription, change func(record.Advisory) (record.Advisory, error)) error
+	UpdateAdvisory(ctx context.Context, m *catalog.Map, sub *record.Subscription, change func(record.Advisory) (record.Advisory, error)) error
+}
+
+// Repairer repairs cursors. A repair is a seek, so *topics.Service implements it, not the catalog.
+type Repairer interface {
+	// RepairCursors moves a subscription back if it is beyond the end of the suspect segment.
+	RepairCursors(ctx context.Context, m *catalog.Map, sub *record.Subscription, suspect *record.Segment) (record.RepairResult, error)
 }
 
 // Locker is a metadata store that can lock records.
@@ -47,7 +51,7 @@ type Locker = cursors.Locker
 // Promoter moves delayed messages that are due into their segments.
 type Promoter interface {
 	// Promote returns how many messages it moved, and when the next one is due (0 if there is none).
-	Promote(ctx context.Context, m *topics.Map, now queue.Millis, want int) (promoted int, next queue.Millis, err error)
+	Promote(ctx context.Context, m *catalog.Map, now queue.Millis, want int) (promoted int, next queue.Millis, err error)
 }
 
 // Deps are the dependencies and settings of a Service. The fields before Logger are required.
@@ -56,7 +60,8 @@ type Deps struct {
 	Format    *record.FormatGate
 	Presigner blob.Presigner
 	Log       *segment.Log
-	Topics    Topics
+	Catalog   Catalog
+	Repairer  Repairer
 	Delay     Promoter
 	Hub       *notify.Hub
 	IDs       *queue.IDs
@@ -128,10 +133,10 @@ const (
 type Service struct {
 	*process
 
-	// Topics looks up the topics of this service's requests. Views and Mover use it too.
-	Topics Topics
-	Views  *logview.Reader
-	Mover  *move.Mover
+	// Catalog looks up the topics of this service's requests. Views and Mover use it too.
+	Catalog Catalog
+	Views   *logview.Reader
+	Mover   *move.Mover
 
 	// router is nil if the service does all work in this process.
 	router    ownership.Router
@@ -186,7 +191,7 @@ func New(d Deps) *Service {
 		d.Finished = func(*record.Subscription, int, int) {}
 	}
 	views := logview.New(logview.Deps{
-		Presigner: d.Presigner, Log: d.Log, Topics: d.Topics, Clock: d.Clock, Logger: d.Logger,
+		Presigner: d.Presigner, Log: d.Log, Catalog: d.Catalog, Clock: d.Clock, Logger: d.Logger,
 		MaxInlineBytes: d.MaxInlineBytes, Payloads: d.Payloads,
 	})
 	store := cursors.New(cursors.Deps{
@@ -207,24 +212,24 @@ func New(d Deps) *Service {
 	if d.CommitInterval > 0 {
 		p.pacer = newPacer(p)
 	}
-	return &Service{process: p, Topics: d.Topics, Views: views, Mover: p.newMover(d.Topics), router: d.Router, consumers: d.Presence}
+	return &Service{process: p, Catalog: d.Catalog, Views: views, Mover: p.newMover(d.Catalog), router: d.Router, consumers: d.Presence}
 }
 
-func (p *process) newMover(t Topics) *move.Mover {
+func (p *process) newMover(t Catalog) *move.Mover {
 	return move.New(move.Deps{
-		Meta: p.Meta, Log: p.Log, Topics: t, Cursors: p.Cursors, IDs: p.IDs, Clock: p.Clock,
+		Meta: p.Meta, Log: p.Log, Catalog: t, Cursors: p.Cursors, IDs: p.IDs, Clock: p.Clock,
 		Finished: p.Finished, DeadLettered: p.DeadLettered, Payloads: p.Payloads,
 	})
 }
 
 // reportContention asks for more segments if a cursor gets more updates than it can take, as producers do for a head.
 // More segments mean more cursors. A backlog is not contention, however large it is.
-func (s *Service) reportContention(ctx context.Context, m *topics.Map, conflicts int, err error) {
+func (s *Service) reportContention(ctx context.Context, m *catalog.Map, conflicts int, err error) {
 	if queue.CodeOf(err) == queue.CodeThrottled {
-		s.Topics.ReportThrottling(ctx, m, err)
+		s.Catalog.ReportThrottling(ctx, m, err)
 	}
 	if conflicts > maxConflicts {
-		s.Topics.RequestRebalance(ctx, m, true)
+		s.Catalog.RequestRebalance(ctx, m, true)
 	}
 }
 

@@ -3,7 +3,7 @@ package cursors
 import (
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -41,7 +41,7 @@ func (s *Store) IsDrained(sub *record.Subscription, seg *record.Segment) bool {
 }
 
 // UndrainedSegments returns the segments in which a subscription may have messages left.
-func (s *Store) UndrainedSegments(m *topics.Map, sub *record.Subscription) []*record.Segment {
+func (s *Store) UndrainedSegments(m *catalog.Map, sub *record.Subscription) []*record.Segment {
 	s.LoadDrained(sub)
 	return slices.DeleteFunc(slices.Clone(m.Segments), func(seg *record.Segment) bool { return s.IsDrained(sub, seg) })
 }

@@ -4,9 +4,9 @@ import (
 	"context"
 	"iter"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -14,7 +14,7 @@ import (
 
 // LeafSearch names the cursor whose leaves FindLeaf searches.
 type LeafSearch struct {
-	Map          *topics.Map
+	Map          *catalog.Map
 	Subscription *record.Subscription
 	Segment      *record.Segment
 	// Claim is optional. If the leaf is in a chain, the result also covers the messages that this claim holds there.

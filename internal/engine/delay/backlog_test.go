@@ -199,7 +199,7 @@ func TestScanOfAShardedIndex(t *testing.T) {
 				f.backlog(t, n)
 			}
 			for f.open(t).Topic.DelayShards < queue.DelayShards {
-				f.stores.Must(f.Topics.AddDelayShards(t.Context(), f.open(t)))
+				f.stores.Must(f.Catalog.AddDelayShards(t.Context(), f.open(t)))
 			}
 			if !early {
 				f.backlog(t, n)

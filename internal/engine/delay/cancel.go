@@ -7,7 +7,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -25,7 +25,7 @@ const cancelReceipts queue.TopicID = "cancel"
 //
 // Errors: as for Edit. A message that another request has cancelled is not found.
 func (s *Service) Cancel(ctx context.Context, topic string, id queue.DelayedID, idempotencyKey string) error {
-	m, err := s.Topics.Open(ctx, topic)
+	m, err := s.Catalog.Open(ctx, topic)
 	if err != nil {
 		return err
 	}
@@ -43,7 +43,7 @@ func (s *Service) Cancel(ctx context.Context, topic string, id queue.DelayedID, 
 // queue.IdempotencyWindow, a retry with the same subject and idempotencyKey changes nothing and gets the first result, even if
 // that was "not found" or "already promoted". subject identifies the message, and includes the topic name of the request.
 // prepare is called for each attempt, and may return meta.ErrStale.
-func (s *Service) CancelOnce(ctx context.Context, m *topics.Map, subject, idempotencyKey string, prepare func() ([]meta.Op, error)) error {
+func (s *Service) CancelOnce(ctx context.Context, m *catalog.Map, subject, idempotencyKey string, prepare func() ([]meta.Op, error)) error {
 	if idempotencyKey != "" {
 		if err := queue.ValidateToken("Idempotency-Key", idempotencyKey, queue.MaxIdempotencyKeyBytes); err != nil {
 			return err
@@ -66,7 +66,7 @@ func (s *Service) CancelOnce(ctx context.Context, m *topics.Map, subject, idempo
 // cancellation is one call of CancelOnce.
 type cancellation struct {
 	*Service
-	topic  *topics.Map
+	topic  *catalog.Map
 	token  string
 	hasKey bool
 	began  queue.Millis
@@ -194,6 +194,6 @@ func (s *Service) RemovalOps(messages ...Location) (ops []meta.Op) {
 }
 
 // OnRemoved completes the seal of a topic whose last waiting message may have been removed.
-func (s *Service) OnRemoved(ctx context.Context, m *topics.Map) {
+func (s *Service) OnRemoved(ctx context.Context, m *catalog.Map) {
 	_ = s.closeIfDone(ctx, m) // if this fails, the next claim or the leader does it
 }

@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -212,7 +212,7 @@ func retireForward(e *record.Delayed, now queue.Millis, s *Service) meta.Op {
 
 // runsOf cuts an entry into runs, at removed messages and at segment boundaries. The slots are sorted, so a segment's
 // messages are contiguous except for the removed ones.
-func runsOf(e *record.Delayed, m *topics.Map) []run {
+func runsOf(e *record.Delayed, m *catalog.Map) []run {
 	var out []run
 	removed := e.Removed
 	for i := 0; i < len(e.Slots); {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -22,7 +22,7 @@ type promotionResult struct {
 //
 // It differs from keylock.Group in that the work runs on a goroutine of its own, so every caller can leave when its
 // context ends.
-func (s *Service) promoteCoalesced(ctx context.Context, m *topics.Map, now queue.Millis, want quota) (int, queue.Millis, error) {
+func (s *Service) promoteCoalesced(ctx context.Context, m *catalog.Map, now queue.Millis, want quota) (int, queue.Millis, error) {
 	key := string(m.ID())
 	total := 0
 	for ctx.Err() == nil {

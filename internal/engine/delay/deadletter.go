@@ -3,6 +3,7 @@ package delay
 import (
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -24,7 +25,7 @@ type deadLetterMover struct {
 
 // deadLetter makes one pass over a topic's index, for at most maxTopicTime, and moves the messages that are not due. It
 // reports whether it found any.
-func (s *Service) deadLetter(ctx context.Context, m *topics.Map) (found bool, err error) {
+func (s *Service) deadLetter(ctx context.Context, m *catalog.Map) (found bool, err error) {
 	v := &deadLetterMover{promotion: promotion{service: s, topic: m}}
 	if v.targets, err = s.Topics.DeadLetterTargets(ctx, m); err != nil {
 		return false, err
@@ -88,7 +89,7 @@ func (v *deadLetterMover) recoverFrom(ctx context.Context, outcome segment.Outco
 		v.maxMessages = max(1, v.maxMessages/2)
 	case outcome == segment.StaleMap:
 		for _, to := range v.targets {
-			s.Topics.Invalidate(to.Topic.Name)
+			s.Catalog.Invalidate(to.Topic.Name)
 		}
 		v.targets, err = s.Topics.DeadLetterTargets(ctx, v.topic)
 	case meta.IsConditionFailed(cause, meta.ReasonDuplicate): // the next chunk has new refs

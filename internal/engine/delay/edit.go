@@ -5,8 +5,8 @@ import (
 	"math"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -38,7 +38,7 @@ type Edit struct {
 //   - Conflict: other requests keep changing the entry.
 //   - OutcomeUnknown: the edit may have taken effect, but the message has been promoted since or the store has failed.
 func (s *Service) Edit(ctx context.Context, topic string, id queue.DelayedID, e Edit) (Message, error) {
-	m, err := s.Topics.Open(ctx, topic)
+	m, err := s.Catalog.Open(ctx, topic)
 	if err != nil {
 		return Message{}, err
 	}
@@ -61,7 +61,7 @@ func (s *Service) Edit(ctx context.Context, topic string, id queue.DelayedID, e 
 //
 // write is also repeated after an unknown outcome, so it must be idempotent. A late copy of an earlier write cannot
 // undo a later one, because it expects a version that is gone.
-func (s *Service) changeMessage(ctx context.Context, m *topics.Map, id queue.DelayedID, write func(Location) error) error {
+func (s *Service) changeMessage(ctx context.Context, m *catalog.Map, id queue.DelayedID, write func(Location) error) error {
 	var unknown error
 	err := meta.Retry(ctx, s.IDs, id.String(), maxAttempts, func() error {
 		loc, err := s.Locate(ctx, m, id)
@@ -93,10 +93,10 @@ func (e Edit) validate(c record.TopicConfig, now queue.Millis) error {
 	}
 	if e.Delay != nil && (*e.Delay < 0 || *e.Delay > c.MaxDelay) {
 		return queue.Invalid("delay", c.MaxDelay.Seconds(), "must be 0 to the topic's max_delay of %s seconds; %s",
-			queue.Plain(c.MaxDelay.Seconds()), topics.RaiseMaxDelay)
+			queue.Plain(c.MaxDelay.Seconds()), catalog.RaiseMaxDelay)
 	}
 	if e.DeliverAt > now.Add(c.MaxDelay) {
-		return topics.ErrBeyondMaxDelay(c.MaxDelay)
+		return catalog.ErrBeyondMaxDelay(c.MaxDelay)
 	}
 	return nil
 }
@@ -132,10 +132,10 @@ func isTransient(err error) bool {
 }
 
 // applyEdit makes one attempt to edit the message at loc.
-func (s *Service) applyEdit(ctx context.Context, m *topics.Map, id queue.DelayedID, loc Location, e Edit) (*record.Delayed, error) {
+func (s *Service) applyEdit(ctx context.Context, m *catalog.Map, id queue.DelayedID, loc Location, e Edit) (*record.Delayed, error) {
 	next, payload, err := s.editedEntry(ctx, m, id, loc, e)
 	if err == nil {
-		err = s.Topics.ExpectDelayed(ctx, m, next.Visible)
+		err = s.Catalog.ExpectDelayed(ctx, m, next.Visible)
 	}
 	if err != nil {
 		return nil, err
@@ -202,7 +202,7 @@ func (s *Service) editedEntryID() queue.EntryID {
 // editedEntry returns the entry that an edit moves a message to. It stores large new bytes in the blob store. Small
 // ones are returned as a payload, to be written with the entry.
 func (s *Service) editedEntry(
-	ctx context.Context, m *topics.Map, id queue.DelayedID, loc Location, e Edit,
+	ctx context.Context, m *catalog.Map, id queue.DelayedID, loc Location, e Edit,
 ) (*record.Delayed, *record.Payload, error) {
 	i := int(loc.index)
 	next := &record.Delayed{

@@ -191,7 +191,7 @@ func TestCancelOfADueMessageWithALostResponse(t *testing.T) {
 	ids := f.put(t, entrySpec{visible: f.in(1), name: "a"})
 	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "transact", Fault: fault.FailAfter})
 	s := f.faultyService(plan)
-	if _, err := s.Topics.Open(t.Context(), topicName); err != nil {
+	if _, err := s.Catalog.Open(t.Context(), topicName); err != nil {
 		t.Fatal(err)
 	}
 	f.stores.Advance(time.Second)

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -29,7 +29,7 @@ func (l Location) Bytes() int64 { return l.ref().Bytes }
 // just intervened, and the forward is read again.
 //
 // Errors: Conflict with CodeAlreadyPromoted; NotFound with CodeDelayedNotFound; those of the store.
-func (s *Service) Locate(ctx context.Context, m *topics.Map, id queue.DelayedID) (Location, error) {
+func (s *Service) Locate(ctx context.Context, m *catalog.Map, id queue.DelayedID) (Location, error) {
 	first, version, err := s.fetch(ctx, m, id.Visible, id.Entry)
 	switch {
 	case err != nil:
@@ -69,7 +69,7 @@ func (s *Service) Locate(ctx context.Context, m *topics.Map, id queue.DelayedID)
 }
 
 // fetch reads an entry. It returns nil if there is none.
-func (s *Service) fetch(ctx context.Context, m *topics.Map, visible queue.Millis, id queue.EntryID) (*record.Delayed, meta.Version, error) {
+func (s *Service) fetch(ctx context.Context, m *catalog.Map, visible queue.Millis, id queue.EntryID) (*record.Delayed, meta.Version, error) {
 	d, version, err := record.FetchDelayed(ctx, s.Meta, m.ID(), visible, id)
 	if queue.Is(err, queue.KindNotFound) {
 		return nil, 0, nil

@@ -56,20 +56,21 @@ func delayedTopic(segments int) topics.Config {
 // serviceOn returns the service of another process, on the given stores.
 func (f *fixture) serviceOn(m meta.Store, b blob.Store) *Service {
 	ids := f.stores.IDs
-	maps := catalog.New(catalog.Deps{Meta: m, IDs: ids, Clock: f.stores.Now})
+	c := catalog.New(catalog.Deps{Meta: m, IDs: ids, Clock: f.stores.Now})
 	return New(Deps{
 		Meta: m, Format: record.EnforceFormatLevel(m, f.stores.Now), Blob: b, IDs: ids, Clock: f.stores.Now,
-		Log:    segment.New(segment.Deps{Meta: m, Blob: b, IDs: ids, Clock: f.stores.Now}),
-		Topics: topics.New(topics.Deps{Catalog: maps, Meta: m, IDs: ids, Clock: f.stores.Now}),
+		Log:     segment.New(segment.Deps{Meta: m, Blob: b, IDs: ids, Clock: f.stores.Now}),
+		Catalog: c,
+		Topics:  topics.New(topics.Deps{Catalog: c, Meta: m, IDs: ids, Clock: f.stores.Now}),
 	})
 }
 
 // newService returns the service of another process, on the bare stores.
 func (f *fixture) newService() *Service { return f.serviceOn(f.stores.Records, f.stores.Objects) }
 
-func (f *fixture) open(t teststore.TB) *topics.Map {
+func (f *fixture) open(t teststore.TB) *catalog.Map {
 	t.Helper()
-	m, err := f.Topics.Reload(t.Context(), topicName)
+	m, err := f.Catalog.Reload(t.Context(), topicName)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -328,7 +329,7 @@ func (s *Service) PromoteAll(ctx context.Context) (promoted int, next queue.Mill
 	for more := err == nil; more; more = isDue(next, s.Clock.Millis()) {
 		next, err = 0, nil
 		for _, name := range names {
-			m, openErr := s.Topics.Open(ctx, name.Name)
+			m, openErr := s.Catalog.Open(ctx, name.Name)
 			if openErr != nil {
 				err = errors.Join(err, openErr)
 				continue

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -65,7 +65,7 @@ func (s *Service) List(ctx context.Context, topic string, opts ListOptions) ([]M
 			return nil, "", queue.Invalid("cursor", nil, "was not returned by a listing")
 		}
 	}
-	m, err := s.Topics.Open(ctx, topic)
+	m, err := s.Catalog.Open(ctx, topic)
 	if err != nil || !m.Topic.EverDelayed() {
 		return nil, "", err
 	}
@@ -164,7 +164,7 @@ func (s *Service) Get(ctx context.Context, topic string, id queue.DelayedID) (Me
 
 // GetPrefix is like Get. bodyBytes has the same meaning as in ListOptions.
 func (s *Service) GetPrefix(ctx context.Context, topic string, id queue.DelayedID, bodyBytes *int) (Message, error) {
-	m, err := s.Topics.Open(ctx, topic)
+	m, err := s.Catalog.Open(ctx, topic)
 	if err != nil {
 		return Message{}, err
 	}
@@ -226,7 +226,7 @@ func (s *Service) readMessage(ctx context.Context, d *record.Delayed, index uint
 
 // LastVisible returns the latest time in [from, to) at which a waiting message becomes visible, or 0 if there is none.
 // It costs one query for each shard of the index, and more only to skip purged or emptied entries.
-func (s *Service) LastVisible(ctx context.Context, m *topics.Map, from, to queue.Millis) (last queue.Millis, _ error) {
+func (s *Service) LastVisible(ctx context.Context, m *catalog.Map, from, to queue.Millis) (last queue.Millis, _ error) {
 	for shard := range max(1, m.Topic.DelayShards) {
 		q := meta.Range{
 			PK: record.DelayedPK(m.ID(), shard), From: record.DelayedSK(from, ""), To: record.DelayedSK(to, ""), Limit: 1, Reverse: true,
@@ -252,7 +252,7 @@ func (s *Service) LastVisible(ctx context.Context, m *topics.Map, from, to queue
 // Count counts the waiting messages, up to limit, which must be at least 1. more says that it stopped early, so there
 // may be more. A topic that was never delayed costs no store call. Errors are as for List.
 func (s *Service) Count(ctx context.Context, topic string, limit int) (n int, more bool, err error) {
-	m, err := s.Topics.Open(ctx, topic)
+	m, err := s.Catalog.Open(ctx, topic)
 	if err != nil {
 		return 0, false, err
 	}
@@ -268,7 +268,7 @@ type Usage struct {
 
 // Usage is like Count, and makes the same store calls.
 func (s *Service) Usage(ctx context.Context, topic string, limit int) (Usage, error) {
-	m, err := s.Topics.Open(ctx, topic)
+	m, err := s.Catalog.Open(ctx, topic)
 	if err != nil || !m.Topic.EverDelayed() {
 		return Usage{}, err
 	}
@@ -276,7 +276,7 @@ func (s *Service) Usage(ctx context.Context, topic string, limit int) (Usage, er
 	return Usage{Messages: uint64(min(t.messages, limit)), Bytes: uint64(t.bytes), Partial: t.more}, err
 }
 
-func (s *Service) count(ctx context.Context, m *topics.Map, limit int) (n int, more bool, err error) {
+func (s *Service) count(ctx context.Context, m *catalog.Map, limit int) (n int, more bool, err error) {
 	if !m.Topic.EverDelayed() {
 		return 0, false, nil
 	}
@@ -293,7 +293,7 @@ type tally struct {
 	more        bool
 }
 
-func (s *Service) tally(ctx context.Context, m *topics.Map, q meta.Range, limit int) (t tally, _ error) {
+func (s *Service) tally(ctx context.Context, m *catalog.Map, q meta.Range, limit int) (t tally, _ error) {
 	q.Limit = scanSize
 	for purged := 0; ; {
 		page, err := record.QueryDelayed(ctx, s.Meta, m.ID(), m.Topic.DelayShards, q)
@@ -325,7 +325,7 @@ const samples = 100
 
 // Estimate counts the waiting messages exactly up to limit. Beyond that, it samples the index to estimate the messages
 // that become visible no later than until. The samples together hold about limit further messages.
-func (s *Service) Estimate(ctx context.Context, m *topics.Map, limit int, until queue.Millis) (int, error) {
+func (s *Service) Estimate(ctx context.Context, m *catalog.Map, limit int, until queue.Millis) (int, error) {
 	if !m.Topic.EverDelayed() {
 		return 0, nil
 	}

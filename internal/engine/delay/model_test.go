@@ -179,7 +179,7 @@ func TestServiceMatchesModel_Slow(t *testing.T) {
 				}
 			},
 			"add shards": func(t *rapid.T) {
-				if _, err := m.Topics.AddDelayShards(t.Context(), m.open(t)); err != nil {
+				if _, err := m.Catalog.AddDelayShards(t.Context(), m.open(t)); err != nil {
 					t.Error(err)
 				}
 			},

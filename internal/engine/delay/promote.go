@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -29,7 +29,7 @@ import (
 //   - Throttled, Unavailable, Conflict: due messages may still be waiting, and the next call continues with them.
 //   - NotFound: the topic was deleted.
 //   - Corrupt: an entry cannot be promoted and was skipped.
-func (s *Service) Promote(ctx context.Context, m *topics.Map, now queue.Millis, want int) (promoted int, next queue.Millis, err error) {
+func (s *Service) Promote(ctx context.Context, m *catalog.Map, now queue.Millis, want int) (promoted int, next queue.Millis, err error) {
 	if !m.Topic.NeedsPromotion(now) {
 		return 0, 0, nil
 	}
@@ -59,7 +59,7 @@ func isDue(next, now queue.Millis) bool { return next != 0 && next <= now }
 // promotion is one pass over a topic's index.
 type promotion struct {
 	service *Service
-	topic   *topics.Map
+	topic   *catalog.Map
 	quota   quota
 	// usesLease is false on a server, and for the removal of purged entries.
 	usesLease bool
@@ -267,7 +267,7 @@ func (p *promotion) onCommitted(ctx context.Context, c *chunk, results []meta.Re
 	p.promoted += c.messages
 	for i := range results {
 		if head, ok := results[i].Item.Record.(*record.Head); ok {
-			p.service.Topics.ObserveCommit(ctx, p.topic, head)
+			p.service.Catalog.ObserveCommit(ctx, p.topic, head)
 		}
 	}
 	due = due[c.entries:]
@@ -285,7 +285,7 @@ func (p *promotion) recoverFrom(ctx context.Context, c *chunk, first *dueEntry, 
 	case outcome == segment.Retry:
 		return nil
 	case outcome == segment.StaleMap:
-		m, err := p.service.Topics.Refresh(ctx, p.topic)
+		m, err := p.service.Catalog.Refresh(ctx, p.topic)
 		if err != nil {
 			return err
 		}

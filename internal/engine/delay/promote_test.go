@@ -241,7 +241,7 @@ func (f *fixture) split(t teststore.TB, seg *record.Segment) {
 	t.Helper()
 	clock := queue.Clock(f.stores.Now)
 	leader := scale.New(scale.Deps{
-		Meta: f.stores.Records, Topics: f.Topics, Lease: lease.New(f.stores.Records, f.IDs, clock), IDs: f.IDs, Clock: clock,
+		Meta: f.stores.Records, Catalog: f.Catalog, Lease: lease.New(f.stores.Records, f.IDs, clock), IDs: f.IDs, Clock: clock,
 	})
 	_, err := leader.Split(t.Context(), scale.SplitRequest{Topic: topicName, Segment: seg.ID})
 	if err != nil && !queue.Is(err, queue.KindConflict) { // a split may lose a race

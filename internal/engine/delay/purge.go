@@ -51,7 +51,7 @@ func (s *Service) DryRunPurge(ctx context.Context, name string) (stored record.D
 // RemovePurged removes all entries that purges have invalidated. Promotion reaches only those that precede the first
 // waiting entry, whereas this reads the topic's whole index.
 func (s *Service) RemovePurged(ctx context.Context, id queue.TopicID) error {
-	m, err := s.Topics.OpenForJob(ctx, "", id)
+	m, err := s.Catalog.OpenForJob(ctx, "", id)
 	if err != nil || m.Topic.Closed() { // a seal waits until the purged entries are removed
 		return err
 	}

@@ -29,7 +29,7 @@ func TestPromoteEditCancelAndSplitRace(t *testing.T) {
 		s := f.newService()
 		promoters.Go(func() {
 			for {
-				m, err := s.Topics.Open(t.Context(), topicName)
+				m, err := s.Catalog.Open(t.Context(), topicName)
 				if err != nil {
 					t.Error(err)
 					return

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -38,19 +39,19 @@ func (s *Service) Seal(ctx context.Context, name string, deadLetter bool) (topic
 
 // continueSeal runs the topic's pending steps and, if the seal asks for it, one pass of dead-lettering. more says that
 // further messages may have to be moved.
-func (s *Service) continueSeal(ctx context.Context, m *topics.Map) (more bool, err error) {
+func (s *Service) continueSeal(ctx context.Context, m *catalog.Map) (more bool, err error) {
 	t, err := s.Topics.RunPendingSteps(ctx, m)
 	if err != nil || t.Pending != record.StepDrain || !t.DeadLetterDelayed {
 		return false, err
 	}
-	if m, err = s.Topics.Refresh(ctx, m); err != nil || m.Topic.Closed() || !m.Topic.DeadLetterDelayed {
+	if m, err = s.Catalog.Refresh(ctx, m); err != nil || m.Topic.Closed() || !m.Topic.DeadLetterDelayed {
 		return false, err
 	}
 	return s.deadLetter(ctx, m)
 }
 
 // closeIfDone seals the heads of a sealed topic in which no message seems to be waiting any more.
-func (s *Service) closeIfDone(ctx context.Context, m *topics.Map) (err error) {
+func (s *Service) closeIfDone(ctx context.Context, m *catalog.Map) (err error) {
 	if t := m.Topic; t.Pending == record.StepDrain || t.Pending == record.StepSealHeads && s.Clock.Millis() >= t.TakeOverAt() {
 		_, err = s.Topics.RunPendingSteps(ctx, m)
 	}
@@ -58,7 +59,7 @@ func (s *Service) closeIfDone(ctx context.Context, m *topics.Map) (err error) {
 }
 
 // takeOver continues a seal or fence for the leader. next is when to continue again, or 0 if there is no need.
-func (s *Service) takeOver(ctx context.Context, m *topics.Map) (next queue.Millis, _ error) {
+func (s *Service) takeOver(ctx context.Context, m *catalog.Map) (next queue.Millis, _ error) {
 	more, err := s.continueSeal(ctx, m)
 	e, ok := errors.AsType[*queue.Error](err)
 	switch {

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
@@ -42,13 +43,14 @@ const (
 
 // Deps are the dependencies of a Service. Those before LeaseBacklog are required.
 type Deps struct {
-	Meta   meta.Store
-	Format *record.FormatGate
-	Blob   blob.Store
-	Log    *segment.Log
-	Topics *topics.Service
-	IDs    *queue.IDs
-	Clock  queue.Clock
+	Meta    meta.Store
+	Format  *record.FormatGate
+	Blob    blob.Store
+	Log     *segment.Log
+	Catalog *catalog.Service
+	Topics  *topics.Service
+	IDs     *queue.IDs
+	Clock   queue.Clock
 	// LeaseBacklog lets only one process at a time promote a topic's backlog (lease.go).
 	LeaseBacklog bool
 	// Repeatable promotes edited messages with equal times in the order of the edits, as produce.Deps.Repeatable does for sends.
@@ -56,7 +58,7 @@ type Deps struct {
 	// Background runs work after the response, in a process that cannot run PromoteRemaining.
 	Background func(work func())
 	// Held, unless nil, reports whether a topic's due messages must wait, because cancellations may be on their way.
-	Held func(*topics.Map) bool
+	Held func(*catalog.Map) bool
 }
 
 // Service manages the delayed indexes of all topics. It is safe for concurrent use. All durable state is in the store.
@@ -67,7 +69,7 @@ type Service struct {
 	flights    singleflight.Group
 	topicLocks *keylock.Mutex[string]
 	// remaining passes the topics in which Promote has left due messages to PromoteRemaining, if that is running.
-	remaining chan *topics.Map
+	remaining chan *catalog.Map
 	// draining has the IDs of the topics that are being promoted in the background.
 	draining sync.Map
 	// contendedUntil says until when every promotion of a topic needs the lease.
@@ -81,7 +83,7 @@ type Service struct {
 // New returns a Service.
 func New(d Deps) *Service {
 	return &Service{
-		Deps: d, topicLocks: keylock.New[string](), remaining: make(chan *topics.Map), wanted: make(map[string]quota),
+		Deps: d, topicLocks: keylock.New[string](), remaining: make(chan *catalog.Map), wanted: make(map[string]quota),
 		contendedUntil: lru.New[queue.TopicID, queue.Millis](lru.FleetSize),
 	}
 }
@@ -89,7 +91,7 @@ func New(d Deps) *Service {
 // Maintain does the leader's work on a topic. It promotes what is due, removes tombstones that are no longer needed, and
 // continues an unfinished seal or fence. next is when to call it again, or 0 if no message is waiting. It is not in the
 // future if more is due. A topic that was never delayed and has no pending step costs no store call.
-func (s *Service) Maintain(ctx context.Context, m *topics.Map) (promoted int, next queue.Millis, err error) {
+func (s *Service) Maintain(ctx context.Context, m *catalog.Map) (promoted int, next queue.Millis, err error) {
 	if m.Topic.EverDelayed() && !m.Topic.Closed() {
 		now := s.Clock.Millis()
 		promoted, next, err = s.drain(ctx, m, quota{})
@@ -131,7 +133,7 @@ func (s *Service) PromoteRemaining(ctx context.Context) {
 }
 
 // continueInBackground passes on the due messages that Promote has left, so that the next claims need not wait for them.
-func (s *Service) continueInBackground(ctx context.Context, m *topics.Map) {
+func (s *Service) continueInBackground(ctx context.Context, m *catalog.Map) {
 	if s.Background != nil {
 		ctx := context.WithoutCancel(ctx)
 		// A function has little time after its response. The next claim continues, and reports an error that persists.
@@ -145,7 +147,7 @@ func (s *Service) continueInBackground(ctx context.Context, m *topics.Map) {
 }
 
 // startWorker passes work to start, unless the topic already has a background worker.
-func (s *Service) startWorker(m *topics.Map, start func(func()), work func()) {
+func (s *Service) startWorker(m *catalog.Map, start func(func()), work func()) {
 	if _, running := s.draining.LoadOrStore(m.ID(), true); !running {
 		start(func() {
 			defer s.draining.Delete(m.ID())
@@ -156,7 +158,7 @@ func (s *Service) startWorker(m *topics.Map, start func(func()), work func()) {
 
 // drain promotes what is due now in small steps, so that claims can run in between. After maxTopicTime it leaves the
 // rest to its next call, so that other topics are not starved. If another process holds the lease, next is when that has expired.
-func (s *Service) drain(ctx context.Context, m *topics.Map, step quota) (promoted int, next queue.Millis, err error) {
+func (s *Service) drain(ctx context.Context, m *catalog.Map, step quota) (promoted int, next queue.Millis, err error) {
 	for now := s.Clock.Millis(); ; step.skipProbe = true {
 		var n int
 		n, next, err = s.promoteCoalesced(ctx, m, now, step)
@@ -173,8 +175,8 @@ func (s *Service) drain(ctx context.Context, m *topics.Map, step quota) (promote
 
 // latestMap returns the topic's cached map, or m if there is none. Segments may have been split since m was read, or a
 // purge begun.
-func (s *Service) latestMap(ctx context.Context, m *topics.Map) *topics.Map {
-	if fresh, err := s.Topics.Open(ctx, m.Name); err == nil && fresh.ID() == m.ID() {
+func (s *Service) latestMap(ctx context.Context, m *catalog.Map) *catalog.Map {
+	if fresh, err := s.Catalog.Open(ctx, m.Name); err == nil && fresh.ID() == m.ID() {
 		return fresh
 	}
 	return m

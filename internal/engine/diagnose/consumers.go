@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/presence"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -22,7 +22,7 @@ const (
 )
 
 // ReadConsumers sets f.Consumers, unless the diagnosis has already needed them.
-func (s *Service) ReadConsumers(ctx context.Context, m *topics.Map, f *Facts) {
+func (s *Service) ReadConsumers(ctx context.Context, m *catalog.Map, f *Facts) {
 	if f.hasConsumers {
 		return
 	}
@@ -37,7 +37,7 @@ func (s *Service) ConsumersOf(ctx context.Context, topic, subscription string, m
 	if !slices.ContainsFunc(msgs, backlog.PendingMessage.HasConsumer) {
 		return presence.List{}
 	}
-	m, sub, err := s.Topics.OpenSubscription(ctx, topic, subscription)
+	m, sub, err := s.Catalog.OpenSubscription(ctx, topic, subscription)
 	if err != nil {
 		return presence.List{}
 	}

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -17,7 +17,7 @@ const maxDamagedRecords = 5
 
 // damagedRecords returns the known damaged records that keep messages from a subscription. The status must have been read
 // before, because its reads make most of them known. segments are those in which it has found damage.
-func (s *Service) damagedRecords(ctx context.Context, m *topics.Map, f *Facts, segments []queue.SegmentID) ([]meta.Key, error) {
+func (s *Service) damagedRecords(ctx context.Context, m *catalog.Map, f *Facts, segments []queue.SegmentID) ([]meta.Key, error) {
 	if m.Topic.EverDelayed() {
 		// Promotion may run in another process. It leaves damaged entries at the front of the index, and reading them
 		// makes them known here.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/pattern"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -36,11 +36,11 @@ type DeadLettered struct {
 }
 
 // findDeadLetters sets f.DeadLettered. It reads the dead-letter topic, so it finds the moves of all processes.
-func (s *Service) findDeadLetters(ctx context.Context, m *topics.Map, f *Facts, dismissed queue.Millis) error {
+func (s *Service) findDeadLetters(ctx context.Context, m *catalog.Map, f *Facts, dismissed queue.Millis) error {
 	if !f.Subscription.DeadLetters() || f.DeadLetterBlock != "" {
 		return nil
 	}
-	dead, err := s.Topics.DeadLetterTopic(ctx, m, f.Subscription)
+	dead, err := s.Catalog.DeadLetterTopic(ctx, m, f.Subscription)
 	if err != nil {
 		return err
 	}

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/readers"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -27,7 +27,7 @@ type GroupFacts struct {
 }
 
 // Groups returns the facts about the monitored reader groups of a topic, and updates their histories.
-func (s *Service) Groups(ctx context.Context, m *topics.Map) ([]GroupFacts, error) {
+func (s *Service) Groups(ctx context.Context, m *catalog.Map) ([]GroupFacts, error) {
 	lags, err := s.Readers.Lags(ctx, m)
 	if err != nil || len(lags) == 0 {
 		return nil, err

@@ -4,7 +4,7 @@ import (
 	"context"
 	"encoding/json"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -38,7 +38,7 @@ func (h groupHistory) storeIn(g *record.ReaderGroup) error {
 }
 
 // updateGroupHistory is like updateHistory. Groups are monitored only from record.FormatAdvisory, so it need not read the level.
-func (s *Service) updateGroupHistory(ctx context.Context, m *topics.Map, f *GroupFacts, h groupHistory) {
+func (s *Service) updateGroupHistory(ctx context.Context, m *catalog.Map, f *GroupFacts, h groupHistory) {
 	lossDue := f.Loss != h.Loss && (f.Loss.Total < h.Loss.Total || f.Now.Sub(h.Loss.At).Abs() >= historyInterval)
 	sampleDue := f.isSampleDue(h.Samples)
 	if !lossDue && !sampleDue && f.Truncated == h.Truncated && !f.expiry.isDue(h.Expiry, f.Now) {
@@ -63,7 +63,7 @@ func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code st
 	if code != wire.ProblemGroupDropped {
 		return false, queue.Invalid("code", nil, "must be %s; other problems end with their cause", wire.ProblemGroupDropped)
 	}
-	m, err := s.Topics.Reload(ctx, topic)
+	m, err := s.Catalog.Reload(ctx, topic)
 	if err != nil {
 		return false, err
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/audit"
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -64,7 +64,7 @@ func (h history) storeIn(a record.Advisory) (record.Advisory, error) {
 
 // updateHistory stores the loss and the current sample, if they are due. Errors are ignored: the diagnosis must also work
 // while the store rejects writes, and the next one tries again.
-func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h history, current backlog.Sample) {
+func (s *Service) updateHistory(ctx context.Context, m *catalog.Map, f *Facts, h history, current backlog.Sample) {
 	sampleDue := diagnosis{Facts: f}.needsSamples() && (len(h.Samples) == 0 || f.Now.Sub(h.Samples[0].At) >= historyInterval)
 	due := func(loss, stored Loss) bool {
 		return loss != stored && (loss.Total < stored.Total || f.Now.Sub(stored.At).Abs() >= historyInterval)
@@ -92,7 +92,7 @@ func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h 
 		h.Success.NoneSince = f.Success.NoneSince
 		h.Samples = withSample(h.Samples, current, diagnosis{Facts: f}.trendWindow())
 	}
-	_ = s.Topics.UpdateAdvisory(ctx, m, f.Subscription, func(stored record.Advisory) (record.Advisory, error) {
+	_ = s.Catalog.UpdateAdvisory(ctx, m, f.Subscription, func(stored record.Advisory) (record.Advisory, error) {
 		if stored.Get(historyTag) != f.Subscription.Advisory.Get(historyTag) {
 			return stored, nil // another diagnosis or a dismissal came first
 		}
@@ -132,7 +132,7 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 	if r.Trigger != nil {
 		drops, dead = r.Trigger.Health.Drops, r.Trigger.Health.DeadLetters
 	}
-	err = s.Topics.UpdateAdvisory(ctx, m, sub, func(stored record.Advisory) (record.Advisory, error) {
+	err = s.Catalog.UpdateAdvisory(ctx, m, sub, func(stored record.Advisory) (record.Advisory, error) {
 		if code == wire.ProblemCursorAhead {
 			return stored.With(record.FormatDiagnostics, record.CursorRepairTag, "")
 		}

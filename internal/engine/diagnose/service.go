@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/presence"
 	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
@@ -38,6 +39,7 @@ type Deps struct {
 	Meta     meta.Store
 	Format   *record.FormatGate
 	Damage   *damage.Tracker
+	Catalog  *catalog.Service
 	Topics   *topics.Service
 	Backlog  *backlog.Service
 	Triggers *trigger.Service
@@ -118,7 +120,7 @@ type Report struct {
 
 // Subscription diagnoses a subscription of a topic that has already been read. topicName is the name by which the caller
 // reached the topic. Errors are as for backlog.Service.Status, except that a damaged record is a problem.
-func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.Subscription, topicName string) (Report, error) {
+func (s *Service) Subscription(ctx context.Context, m *catalog.Map, sub *record.Subscription, topicName string) (Report, error) {
 	e, err := s.Backlog.Examine(ctx, m, sub, backlog.StatusReads)
 	if err != nil {
 		return Report{}, err
@@ -171,7 +173,7 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 	if f.Usage, err = s.Quota.Usage(ctx, m); err != nil {
 		return Report{}, err
 	}
-	scope := topics.ScopeOf(ctx)
+	scope := catalog.ScopeOf(ctx)
 	if f.mayHaveSilentConsumer() {
 		s.ReadConsumers(ctx, m, &f)
 	}

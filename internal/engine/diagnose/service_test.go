@@ -206,7 +206,7 @@ func TestLastClaimOfAQuietDispatcher(t *testing.T) {
 		f.send("a")
 		f.Advance(time.Minute)
 		always := func(*record.Head, int, int) bool { return true }
-		dispatcher := consume.NewTriggerService(f.Consume, f.Topics, false)
+		dispatcher := consume.NewTriggerService(f.Consume, f.Catalog, false)
 		claimed, err := dispatcher.ClaimIfQuiet(f.T.Context(), consume.ClaimRequest{Topic: "orders", Subscription: "worker"}, always)
 		f.Must(err)
 		if got := f.want().LastClaim; got != f.Millis() || len(claimed.Deliveries) != 1 {

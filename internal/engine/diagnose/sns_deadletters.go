@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/move"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
@@ -26,7 +26,7 @@ const (
 )
 
 // readDeadLetterQueue sets f.queued and f.DeadLetterName if an SNS subscriber has recent dead letters.
-func (s *Service) readDeadLetterQueue(ctx context.Context, m *topics.Map, f *Facts) error {
+func (s *Service) readDeadLetterQueue(ctx context.Context, m *catalog.Map, f *Facts) error {
 	q := f.DeadLetterQueue.Topic
 	if q == nil || f.DeadLetterName != "" || f.TriggerDeadLetters.recent(f.Now) == 0 {
 		return nil

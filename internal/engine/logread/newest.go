@@ -6,9 +6,9 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -56,7 +56,7 @@ type newestPage struct {
 }
 
 // searchNewest returns the newest matches, with one message in each delivery.
-func (q *searcher) searchNewest(ctx context.Context, m *topics.Map, req *PeekRequest) (Peeked, error) {
+func (q *searcher) searchNewest(ctx context.Context, m *catalog.Map, req *PeekRequest) (Peeked, error) {
 	limit, err := logview.PageLimit(req.Limit)
 	if err != nil {
 		return Peeked{}, err

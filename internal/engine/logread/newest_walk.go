@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -77,7 +77,7 @@ type mergedSegment struct {
 // backwardWalk visits the refs of a topic from the newest to the oldest, within the limits of a searcher.
 type backwardWalk struct {
 	q   *searcher
-	m   *topics.Map
+	m   *catalog.Map
 	req *PeekRequest
 
 	// epoch and rank are as in walkPosition.
@@ -88,9 +88,9 @@ type backwardWalk struct {
 }
 
 // newBackwardWalk returns a walk that starts at the request's cursor, or at the end of the topic.
-func (q *searcher) newBackwardWalk(ctx context.Context, m *topics.Map, req *PeekRequest) (*backwardWalk, error) {
+func (q *searcher) newBackwardWalk(ctx context.Context, m *catalog.Map, req *PeekRequest) (*backwardWalk, error) {
 	// A cached map may lack the segments that have the newest messages.
-	m, err := q.s.Topics.Refresh(ctx, m)
+	m, err := q.s.Catalog.Refresh(ctx, m)
 	if err != nil {
 		return nil, err
 	}

@@ -5,12 +5,12 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -31,7 +31,7 @@ func (s *Service) Peek(ctx context.Context, req PeekRequest) (Peeked, error) {
 	if err != nil {
 		return Peeked{}, err
 	}
-	m, err := s.Topics.Open(ctx, req.Topic)
+	m, err := s.Catalog.Open(ctx, req.Topic)
 	if err != nil {
 		return Peeked{}, err
 	}
@@ -89,7 +89,7 @@ func (s *Service) Peek(ctx context.Context, req PeekRequest) (Peeked, error) {
 // segmentsToPeek returns the segments that a peek reads, and the offset at which it starts in the first. If more is
 // set, the last segment is not to be read; it is where the next page starts.
 func (s *Service) segmentsToPeek(
-	ctx context.Context, m *topics.Map, req *PeekRequest,
+	ctx context.Context, m *catalog.Map, req *PeekRequest,
 ) (segs []*record.Segment, from queue.Offset, more bool, _ error) {
 	var first *record.Segment
 	if req.Segment != "" {
@@ -123,7 +123,7 @@ func (s *Service) segmentsToPeek(
 	}
 	after := ""
 	if first != nil {
-		after = topics.SortKey(first)
+		after = catalog.SortKey(first)
 		segs = append(segs, first)
 	}
 	rest, err := m.List(ctx, after, maxPeekSegments, false)
@@ -150,7 +150,7 @@ func (s *Service) Message(ctx context.Context, topic string, id queue.MessageID)
 
 // MessagePrefix is like Message. BodyBytes has the same meaning as in PeekRequest.
 func (s *Service) MessagePrefix(ctx context.Context, topic string, id queue.MessageID, bodyBytes *int) (logview.Delivery, error) {
-	m, err := s.Topics.Open(ctx, topic)
+	m, err := s.Catalog.Open(ctx, topic)
 	if err != nil {
 		return logview.Delivery{}, err
 	}
@@ -203,7 +203,7 @@ func (s *Service) Records(ctx context.Context, req RecordsRequest) (Records, err
 	}
 	wait := longpoll.NewTimer(ctx, s.Clock, s.Hub, req.Wait)
 	for {
-		m, err := s.Topics.Open(ctx, req.Topic)
+		m, err := s.Catalog.Open(ctx, req.Topic)
 		if err != nil {
 			return Records{}, err
 		}
@@ -222,7 +222,7 @@ func (s *Service) Records(ctx context.Context, req RecordsRequest) (Records, err
 }
 
 // readRecords is one poll of Records.
-func (s *Service) readRecords(ctx context.Context, m *topics.Map, req *RecordsRequest, limit int) (Records, error) {
+func (s *Service) readRecords(ctx context.Context, m *catalog.Map, req *RecordsRequest, limit int) (Records, error) {
 	barrier := s.History.Barrier()
 	seg, err := s.Views.FindSegment(ctx, m, req.Segment)
 	if err != nil {
@@ -291,7 +291,7 @@ func rejectPosition(ctx context.Context, barrier meta.Barrier, reason error) err
 
 // resume returns the empty page that translates a position from another primary into one on this primary.
 func (s *Service) resume(ctx context.Context, req *RecordsRequest) (Records, error) {
-	m, err := s.Topics.Open(ctx, req.Topic)
+	m, err := s.Catalog.Open(ctx, req.Topic)
 	if err != nil {
 		return Records{}, err
 	}
@@ -311,11 +311,11 @@ func (s *Service) resume(ctx context.Context, req *RecordsRequest) (Records, err
 
 // successors returns the successors of a segment whose head is sealed. It refreshes a map that does not show the seal
 // yet.
-func (s *Service) successors(ctx context.Context, m *topics.Map, seg *record.Segment) ([]queue.SegmentID, error) {
+func (s *Service) successors(ctx context.Context, m *catalog.Map, seg *record.Segment) ([]queue.SegmentID, error) {
 	if seg.Sealed != 0 || logview.IsSealed(m) {
 		return seg.Successors, nil
 	}
-	m, err := s.Topics.Refresh(ctx, m)
+	m, err := s.Catalog.Refresh(ctx, m)
 	if err != nil {
 		return nil, err
 	}

@@ -7,10 +7,10 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -89,7 +89,7 @@ func (s *Service) newSearcher(search Search) (*searcher, error) {
 func (q *searcher) finished() bool { return q.stopped || q.budgetLeft <= 0 || q.readsLeft <= 0 }
 
 // searchPeek is Peek for a request with a Search.
-func (s *Service) searchPeek(ctx context.Context, m *topics.Map, req *PeekRequest, filter queue.HeaderFilter) (Peeked, error) {
+func (s *Service) searchPeek(ctx context.Context, m *catalog.Map, req *PeekRequest, filter queue.HeaderFilter) (Peeked, error) {
 	q, err := s.newSearcher(*req.Search)
 	if err != nil {
 		return Peeked{}, err
@@ -104,7 +104,7 @@ func (s *Service) searchPeek(ctx context.Context, m *topics.Map, req *PeekReques
 }
 
 // page returns the first matches with their bodies. Those whose bytes are missing or damaged are marked Unreadable.
-func (q *searcher) page(ctx context.Context, m *topics.Map, req *PeekRequest) (page Peeked, err error) {
+func (q *searcher) page(ctx context.Context, m *catalog.Map, req *PeekRequest) (page Peeked, err error) {
 	limit, err := logview.PageLimit(req.Limit)
 	if err != nil {
 		return Peeked{}, err
@@ -139,7 +139,7 @@ func (q *searcher) page(ctx context.Context, m *topics.Map, req *PeekRequest) (p
 
 // searchTopic searches the segments that a peek would read. It returns the cursor at which to continue, or "" at the
 // end of the topic.
-func (q *searcher) searchTopic(ctx context.Context, m *topics.Map, req *PeekRequest) (cursor string, _ error) {
+func (q *searcher) searchTopic(ctx context.Context, m *catalog.Map, req *PeekRequest) (cursor string, _ error) {
 	segs, from, more, err := q.s.segmentsToPeek(ctx, m, req)
 	if err != nil {
 		return "", err
@@ -175,7 +175,7 @@ func (q *searcher) excludes(seg *record.Segment) bool {
 // searchSegment searches a segment from an offset or, if that is 0, from the time since. It returns where it stopped,
 // and the end of the segment.
 func (q *searcher) searchSegment(
-	ctx context.Context, m *topics.Map, seg *record.Segment, from queue.Offset, since queue.Millis,
+	ctx context.Context, m *catalog.Map, seg *record.Segment, from queue.Offset, since queue.Millis,
 ) (next, end queue.Offset, err error) {
 	v, r, err := q.openSegment(ctx, m, seg, from, since)
 	if err != nil {
@@ -194,7 +194,7 @@ func (q *searcher) searchSegment(
 
 // openSegment returns a view of a segment, and its messages from an offset or, if that is 0, from the time since.
 func (q *searcher) openSegment(
-	ctx context.Context, m *topics.Map, seg *record.Segment, from queue.Offset, since queue.Millis,
+	ctx context.Context, m *catalog.Map, seg *record.Segment, from queue.Offset, since queue.Millis,
 ) (_ *logview.View, r record.OffsetRange, err error) {
 	v := q.s.Views.NewView(m, seg, q.s.Clock.Millis())
 	if q.reader != "" {

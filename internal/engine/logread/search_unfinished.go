@@ -4,10 +4,10 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -17,7 +17,7 @@ import (
 
 // UnfinishedRequest asks for the messages that a subscription has not finished, whether or not they are claimed.
 type UnfinishedRequest struct {
-	Topic *topics.Map
+	Topic *catalog.Map
 	// Subscription may be one that is not stored. Without an ID it has no cursor, so it has finished nothing.
 	Subscription *record.Subscription
 	// Labels, unless nil, must accept the headers of a message's ref, which include those of a dead letter.

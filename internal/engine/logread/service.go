@@ -14,27 +14,27 @@ import (
 	"context"
 	"log/slog"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/history"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Topics is the part of *topics.Service that a Service uses.
-type Topics interface {
+// Catalog is the part of *catalog.Service that a Service uses.
+type Catalog interface {
 	// Open returns a topic's map, possibly from a cache.
-	Open(ctx context.Context, name string) (*topics.Map, error)
+	Open(ctx context.Context, name string) (*catalog.Map, error)
 	// Refresh reads the map of the same topic again.
-	Refresh(ctx context.Context, m *topics.Map) (*topics.Map, error)
+	Refresh(ctx context.Context, m *catalog.Map) (*catalog.Map, error)
 }
 
 // Deps are the dependencies of a Service. All are required.
 type Deps struct {
 	Log     *segment.Log
-	Topics  Topics
+	Catalog Catalog
 	Views   *logview.Reader
 	Cursors *cursors.Store
 	History *history.Service

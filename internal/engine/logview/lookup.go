@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -22,9 +22,9 @@ func PageLimit(limit int) (int, error) {
 
 // OpenSubscription looks up a topic and one of its subscriptions. A subscription that the cached map lacks may be new,
 // so the map is reloaded before the subscription is reported as missing.
-func (s *Reader) OpenSubscription(ctx context.Context, topic, name string) (*topics.Map, *record.Subscription, error) {
-	var m *topics.Map
-	for _, open := range []func(context.Context, string) (*topics.Map, error){s.Topics.Open, s.Topics.Reload} {
+func (s *Reader) OpenSubscription(ctx context.Context, topic, name string) (*catalog.Map, *record.Subscription, error) {
+	var m *catalog.Map
+	for _, open := range []func(context.Context, string) (*catalog.Map, error){s.Catalog.Open, s.Catalog.Reload} {
 		var err error
 		if m, err = open(ctx, topic); err != nil {
 			return nil, nil, err
@@ -40,13 +40,13 @@ func (s *Reader) OpenSubscription(ctx context.Context, topic, name string) (*top
 }
 
 // MissingSubscription returns the error for a subscription that is not in m.Subscriptions.
-func MissingSubscription(m *topics.Map, name string) error {
+func MissingSubscription(m *catalog.Map, name string) error {
 	return cmp.Or(m.DamagedSubscriptions[name], subscriptionNotFound(name))
 }
 
 // ReloadSubscription is like OpenSubscription, but bypasses the cache. The map may lack the other subscriptions.
-func (s *Reader) ReloadSubscription(ctx context.Context, topic, name string) (*topics.Map, *record.Subscription, error) {
-	m, err := s.Topics.ReloadFor(ctx, topic, name)
+func (s *Reader) ReloadSubscription(ctx context.Context, topic, name string) (*catalog.Map, *record.Subscription, error) {
+	m, err := s.Catalog.ReloadFor(ctx, topic, name)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -65,11 +65,11 @@ func subscriptionNotFound(name string) error {
 
 // FindSegment looks up a segment of a topic, and refreshes the map if it lacks the segment. It returns nil if the topic
 // has no such segment.
-func (s *Reader) FindSegment(ctx context.Context, m *topics.Map, id queue.SegmentID) (*record.Segment, error) {
+func (s *Reader) FindSegment(ctx context.Context, m *catalog.Map, id queue.SegmentID) (*record.Segment, error) {
 	if seg, err := m.Find(ctx, id); seg != nil || err != nil {
 		return seg, err
 	}
-	m, err := s.Topics.Refresh(ctx, m)
+	m, err := s.Catalog.Refresh(ctx, m)
 	if err != nil {
 		return nil, err
 	}
@@ -78,4 +78,4 @@ func (s *Reader) FindSegment(ctx context.Context, m *topics.Map, id queue.Segmen
 
 // IsSealed reports whether a topic is sealed. Its map then has every segment that will ever exist, and the last
 // segments have sealed heads and no successors.
-func IsSealed(m *topics.Map) bool { return m.Topic.State == record.TopicSealed }
+func IsSealed(m *catalog.Map) bool { return m.Topic.State == record.TopicSealed }

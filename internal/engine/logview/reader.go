@@ -14,8 +14,8 @@ import (
 	"context"
 	"log/slog"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -23,25 +23,25 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Topics is the part of *topics.Service that a Reader uses.
-type Topics interface {
+// Catalog is the part of *catalog.Service that a Reader uses.
+type Catalog interface {
 	// Open returns a topic's map, possibly from a cache.
-	Open(ctx context.Context, name string) (*topics.Map, error)
+	Open(ctx context.Context, name string) (*catalog.Map, error)
 	// Reload reads a topic's map from the store.
-	Reload(ctx context.Context, name string) (*topics.Map, error)
+	Reload(ctx context.Context, name string) (*catalog.Map, error)
 	// ReloadFor is like Reload, but the map may lack all subscriptions other than the given one.
-	ReloadFor(ctx context.Context, name, subscription string) (*topics.Map, error)
+	ReloadFor(ctx context.Context, name, subscription string) (*catalog.Map, error)
 	// Refresh reads the map of the same topic again.
-	Refresh(ctx context.Context, m *topics.Map) (*topics.Map, error)
+	Refresh(ctx context.Context, m *catalog.Map) (*catalog.Map, error)
 	// Retained returns the counts of what the topic's retention has dropped.
-	Retained(ctx context.Context, m *topics.Map) (*record.Retained, error)
+	Retained(ctx context.Context, m *catalog.Map) (*record.Retained, error)
 }
 
 // Deps are the dependencies of a Reader. All are required.
 type Deps struct {
 	Presigner blob.Presigner
 	Log       *segment.Log
-	Topics    Topics
+	Catalog   Catalog
 	Clock     queue.Clock
 	Logger    *slog.Logger
 
@@ -72,9 +72,9 @@ func New(d Deps) *Reader {
 
 // ForDispatcher returns a Reader for a trigger's dispatcher, with the same caches. It looks up topics with t, and
 // delivers bodies that exceed the default response size by reference.
-func (s *Reader) ForDispatcher(t Topics) *Reader {
+func (s *Reader) ForDispatcher(t Catalog) *Reader {
 	d := s.Deps
-	d.Topics = t
+	d.Catalog = t
 	d.MaxInlineBytes = min(d.MaxInlineBytes, queue.DefaultClaimBytes)
 	return &Reader{Deps: d, heads: s.heads, keys: s.keys, batchReads: keylock.New[record.RefID]()}
 }

@@ -85,7 +85,7 @@ func (v *View) SkipAged(ctx context.Context) error {
 // retention. discarded are the ranges that its read skipped. Messages that expired, or were replaced by key, do not
 // count.
 func (v *View) CountDropped(ctx context.Context, from queue.Offset, discarded []record.OffsetRange) (uint64, error) {
-	below, err := v.Map.DroppedBelow(ctx, v.Head, from, v.s.Topics.Retained)
+	below, err := v.Map.DroppedBelow(ctx, v.Head, from, v.s.Catalog.Retained)
 	if err != nil {
 		return 0, err
 	}

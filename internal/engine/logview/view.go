@@ -7,8 +7,8 @@ import (
 	"sort"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -23,7 +23,7 @@ const HeadMaxAge = 2 * time.Second
 // only pages are needed and this process read the head a moment ago. It is not safe for concurrent use.
 type View struct {
 	s   *Reader
-	Map *topics.Map
+	Map *catalog.Map
 	ID  queue.SegmentID
 	Now queue.Millis
 	// Retention is the topic's. Its age limit applies by the clock, however far behind the compactor is.
@@ -51,7 +51,7 @@ type View struct {
 }
 
 // NewView returns a view of a segment of m at the given time. It reads nothing yet.
-func (s *Reader) NewView(m *topics.Map, seg *record.Segment, now queue.Millis) *View {
+func (s *Reader) NewView(m *catalog.Map, seg *record.Segment, now queue.Millis) *View {
 	v := &View{s: s, Map: m, ID: seg.ID, Now: now, Retention: m.Topic.Config.Retention}
 	start := m.Topic.Start.At(seg.ID, seg.Epoch).Offset
 	v.NeedsHead = start == queue.MaxOffset || m.Inherits(seg.Epoch)

@@ -4,9 +4,9 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -53,7 +53,7 @@ func (s *Mover) ReportDeadLetters(sub *record.Subscription, n int) {
 func (s *Mover) CommitDeadLetters(
 	ctx context.Context, from Source, markDone meta.Op, msgs []Message, extra ...meta.Op,
 ) (*record.Cursor, error) {
-	dead, err := RequireWritable(s.Topics.DeadLetterTopic(ctx, from.Map, from.Subscription))
+	dead, err := RequireWritable(s.Catalog.DeadLetterTopic(ctx, from.Map, from.Subscription))
 	if err != nil {
 		return nil, err
 	}
@@ -128,7 +128,7 @@ func (s *Mover) CommitDeadLetters(
 
 // RequireWritable passes on the result of looking up a dead-letter topic, but fails with Sealed if the topic accepts no
 // messages.
-func RequireWritable(m *topics.Map, err error) (*topics.Map, error) {
+func RequireWritable(m *catalog.Map, err error) (*catalog.Map, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -141,16 +141,16 @@ func RequireWritable(m *topics.Map, err error) (*topics.Map, error) {
 }
 
 // reloadDeadLetterTopic returns the current map of the dead-letter topic, whose map dead is stale.
-func (s *Mover) reloadDeadLetterTopic(ctx context.Context, from Source, dead *topics.Map) (*topics.Map, error) {
-	next, err := RequireWritable(s.Topics.Refresh(ctx, dead))
+func (s *Mover) reloadDeadLetterTopic(ctx context.Context, from Source, dead *catalog.Map) (*catalog.Map, error) {
+	next, err := RequireWritable(s.Catalog.Refresh(ctx, dead))
 	if queue.Is(err, queue.KindNotFound) { // another topic may have taken its name
-		next, err = RequireWritable(s.Topics.DeadLetterTopic(ctx, from.Map, from.Subscription))
+		next, err = RequireWritable(s.Catalog.DeadLetterTopic(ctx, from.Map, from.Subscription))
 	}
 	return next, err
 }
 
 // appendRejected is the error for an append to the dead-letter topic that a head rejected. It does not wrap the
 // *meta.ConditionFailed, which callers would mistake for that of their own op.
-func appendRejected(dead *topics.Map, cause error) error {
+func appendRejected(dead *catalog.Map, cause error) error {
 	return &queue.Error{Op: "move dead letter", Subject: dead.Name, Kind: queue.KindThrottled, Message: cause.Error()}
 }

@@ -6,10 +6,10 @@ import (
 	"maps"
 	"strconv"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -25,7 +25,7 @@ const MaxMessages = queue.MaxCommitRefs
 
 // Source is the cursor record that messages are moved or discarded from.
 type Source struct {
-	Map          *topics.Map
+	Map          *catalog.Map
 	Subscription *record.Subscription
 	Segment      *record.Segment
 	Cursor       meta.Key
@@ -66,7 +66,7 @@ func Selected(sel *cursors.Selection, attempts uint32, reason string) (msgs []Me
 // Ops returns the ops that append messages to a topic, one for each of its segments that gets any, and the ops that
 // keep the messages' bytes from being deleted.
 func (s *Mover) Ops(
-	ctx context.Context, from Source, msgs []Message, to *topics.Map, at queue.Millis,
+	ctx context.Context, from Source, msgs []Message, to *catalog.Map, at queue.Millis,
 ) (appends, keepBytes []meta.Op, err error) {
 	refs, slots := make([]record.Ref, len(msgs)), make([]queue.Slot, len(msgs))
 	for i := range msgs {
@@ -97,7 +97,7 @@ func (s *Mover) Ops(
 
 // newRef returns a message's ref in its new topic, which has the same bytes and more headers, and its slot.
 func (s *Mover) newRef(
-	ctx context.Context, from Source, msg *Message, to *topics.Map, at queue.Millis,
+	ctx context.Context, from Source, msg *Message, to *catalog.Map, at queue.Millis,
 ) (record.Ref, queue.Slot, error) {
 	entries, err := from.View.IndexEntries(ctx, msg.Loc, record.OffsetRange{Lo: msg.Offset, Hi: msg.Offset + 1})
 	if err != nil {
@@ -180,7 +180,7 @@ func (msg *Message) RefHeaders(from Source, at queue.Millis) batch.Headers {
 // that puts all of them into one record, which follows the new topic's retention, or no op if nothing is copied.
 // Unreadable messages are not copied.
 func (s *Mover) copyExpiring(
-	ctx context.Context, msgs []Message, refs []record.Ref, to *topics.Map, at queue.Millis,
+	ctx context.Context, msgs []Message, refs []record.Ref, to *catalog.Map, at queue.Millis,
 ) ([]meta.Op, error) {
 	id := record.PayloadID(at, s.IDs.ID())
 	if age := to.Topic.Config.Times().Age; age > 0 && !s.Payloads.Disabled {

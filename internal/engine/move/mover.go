@@ -10,27 +10,27 @@ package move
 import (
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Topics is the part of *topics.Service that a Mover uses.
-type Topics interface {
+// Catalog is the part of *catalog.Service that a Mover uses.
+type Catalog interface {
 	// Refresh reads the map of the same topic again.
-	Refresh(ctx context.Context, m *topics.Map) (*topics.Map, error)
+	Refresh(ctx context.Context, m *catalog.Map) (*catalog.Map, error)
 	// DeadLetterTopic returns the map of a subscription's dead-letter topic, possibly from a cache.
-	DeadLetterTopic(ctx context.Context, source *topics.Map, sub *record.Subscription) (*topics.Map, error)
+	DeadLetterTopic(ctx context.Context, source *catalog.Map, sub *record.Subscription) (*catalog.Map, error)
 }
 
 // Deps are the dependencies of a Mover. All are required, unless their comment allows nil.
 type Deps struct {
 	Meta    meta.Store
 	Log     *segment.Log
-	Topics  Topics
+	Catalog Catalog
 	Cursors *cursors.Store
 	IDs     *queue.IDs
 	Clock   queue.Clock

@@ -20,9 +20,9 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -35,7 +35,7 @@ const maxAttempts = 16
 // Deps are the dependencies of a Service. Those before Acknowledged are required.
 type Deps struct {
 	Meta    meta.Store
-	Topics  *topics.Service
+	Catalog *catalog.Service
 	Produce *produce.Service
 	Delay   *delay.Service
 	IDs     *queue.IDs
@@ -114,14 +114,14 @@ func (s *Service) Cancel(ctx context.Context, topic, name, idempotencyKey string
 	})
 }
 
-func (s *Service) open(ctx context.Context, topic, name string) (*topics.Map, error) {
+func (s *Service) open(ctx context.Context, topic, name string) (*catalog.Map, error) {
 	if err := validateName(name); err != nil {
 		return nil, err
 	}
-	return s.Topics.Open(ctx, topic)
+	return s.Catalog.Open(ctx, topic)
 }
 
-func (s *Service) lock(ctx context.Context, m *topics.Map, name string) (unlock func(), _ error) {
+func (s *Service) lock(ctx context.Context, m *catalog.Map, name string) (unlock func(), _ error) {
 	unlock, err := s.locks.Lock(ctx, record.DedupKey(m.ID(), hashOf(name)))
 	if err != nil {
 		return nil, meta.Canceled(ctx, "change named message")

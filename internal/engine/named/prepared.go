@@ -4,9 +4,9 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
@@ -23,7 +23,7 @@ type Change struct {
 // for concurrent use.
 type Prepared struct {
 	service *Service
-	topic   *topics.Map
+	topic   *catalog.Map
 	changes []change
 	// messages are the new messages, or nil if all changes are cancellations.
 	messages *produce.Prepared
@@ -39,7 +39,7 @@ type change struct {
 // Prepare prepares what Replace and Cancel do, for changes with distinct names.
 //
 // Errors: as for Replace. If it or Commit returns TooLarge or Invalid for several changes, prepare fewer of them.
-func (s *Service) Prepare(ctx context.Context, m *topics.Map, changes ...Change) (p *Prepared, _ error) {
+func (s *Service) Prepare(ctx context.Context, m *catalog.Map, changes ...Change) (p *Prepared, _ error) {
 	for i := range changes {
 		if err := validateName(changes[i].Message.DedupID); err != nil {
 			return nil, err
@@ -64,7 +64,7 @@ func (s *Service) Prepare(ctx context.Context, m *topics.Map, changes ...Change)
 }
 
 // prepare locates the waiting messages one after another, as delay.Service.RemovalOps requires of messages that share an entry.
-func (s *Service) prepare(ctx context.Context, m *topics.Map, changes ...change) (_ *Prepared, err error) {
+func (s *Service) prepare(ctx context.Context, m *catalog.Map, changes ...change) (_ *Prepared, err error) {
 	var replacements []*produce.Replacement
 	for _, c := range changes {
 		if c.replacement == nil {
@@ -127,7 +127,7 @@ func (p *Prepared) Removed() (n int) {
 }
 
 // Topic returns the newest map of the topic that Commit has seen.
-func (p *Prepared) Topic() *topics.Map {
+func (p *Prepared) Topic() *catalog.Map {
 	if p.messages != nil {
 		return p.messages.Topic()
 	}

@@ -8,9 +8,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -69,7 +69,7 @@ func (s *Service) Replace(ctx context.Context, topic string, msg produce.Message
 		}
 		result, err = r.attempt(ctx)
 		if r.unknownErr == nil && (queue.Is(err, queue.KindSealed) || queue.Is(err, queue.KindNotFound)) {
-			if next, reloadErr := s.Topics.Reload(ctx, topic); reloadErr == nil && next.ID() != r.topic.ID() {
+			if next, reloadErr := s.Catalog.Reload(ctx, topic); reloadErr == nil && next.ID() != r.topic.ID() {
 				r.topic = next // the name is a link that points to another topic by now
 				return meta.ErrStale
 			}
@@ -85,7 +85,7 @@ func (s *Service) Replace(ctx context.Context, topic string, msg produce.Message
 // replacement is one call of Replace. Its transaction writes a receipt, which blocks the transactions of all other attempts.
 type replacement struct {
 	*Service
-	topic       *topics.Map
+	topic       *catalog.Map
 	message     produce.Message
 	key, digest string
 	began       queue.Millis

@@ -3,8 +3,8 @@ package named
 import (
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -12,7 +12,7 @@ import (
 
 // state is what one attempt has read about a name.
 type state struct {
-	topic *topics.Map
+	topic *catalog.Map
 	name  string
 	// item has the dedup record, which rec is too. Both are zero if there is none.
 	item meta.Item
@@ -23,13 +23,13 @@ type state struct {
 	visible bool
 }
 
-func newState(m *topics.Map, name string, item meta.Item) *state {
+func newState(m *catalog.Map, name string, item meta.Item) *state {
 	rec, _ := item.Record.(*record.Dedup)
 	return &state{topic: m, name: name, item: item, rec: rec, visible: rec != nil && rec.Commit.Segment != ""}
 }
 
 // read reads the dedup record of a name.
-func (s *Service) read(ctx context.Context, m *topics.Map, name string) (*state, error) {
+func (s *Service) read(ctx context.Context, m *catalog.Map, name string) (*state, error) {
 	item, err := s.Meta.Get(ctx, record.DedupKey(m.ID(), hashOf(name)))
 	if err != nil && !queue.Is(err, queue.KindNotFound) {
 		return nil, err

@@ -17,9 +17,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/named"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -46,7 +46,7 @@ var errNoLease = errors.New("another process drains the outbox")
 type Deps struct {
 	Meta    meta.Store
 	Format  *record.FormatGate
-	Topics  *topics.Service
+	Catalog *catalog.Service
 	Produce *produce.Service
 	Named   *named.Service
 	IDs     *queue.IDs
@@ -102,7 +102,7 @@ func New(deps Deps, source outboxdb.Source, scope record.Scope) *Drain {
 // Run drains the outbox, or stands by while another process does, until ctx ends. It logs errors and tries again.
 func (d *Drain) Run(ctx context.Context) {
 	for ctx.Err() == nil {
-		err := d.drain(topics.WithScope(ctx, d.scope))
+		err := d.drain(catalog.WithScope(ctx, d.scope))
 		if err == nil {
 			continue
 		}

@@ -53,7 +53,7 @@ func (f *fixture) create(topic string, config topics.Config) {
 func (f *fixture) start(source outboxdb.Source, options ...testsys.Option) (_ *outbox.Drain, stop func()) {
 	deps := outbox.Deps{IDs: f.IDs, Clock: time.Now, Logger: f.logger, AllowRepeats: f.allowRepeats}
 	p := f.NewProcess(append(options, func(d *system.Deps) { deps.Meta = d.Meta })...)
-	deps.Format, deps.Topics, deps.Produce, deps.Named = p.Format, p.Topics, p.Produce, p.Named
+	deps.Format, deps.Catalog, deps.Produce, deps.Named = p.Format, p.Catalog, p.Produce, p.Named
 	d, done := outbox.New(deps, source, f.scope), make(chan struct{})
 	ctx, cancel := context.WithCancel(f.t.Context())
 	go func() { d.Run(ctx); close(done) }()

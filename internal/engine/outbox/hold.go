@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
@@ -41,7 +41,7 @@ func NewHold(source outboxdb.Source, scope record.Scope, clock queue.Clock, logg
 }
 
 // Holds reports whether the due messages of a topic must wait.
-func (h *Hold) Holds(m *topics.Map) bool {
+func (h *Hold) Holds(m *catalog.Map) bool {
 	if !h.clock().Before(h.until) {
 		return false
 	}
@@ -53,9 +53,9 @@ func (h *Hold) Holds(m *topics.Map) bool {
 }
 
 // Reaches reports whether an outbox with a scope can send to a topic.
-func Reaches(scope record.Scope, m *topics.Map) bool { return hasName(m, scope.Covers) }
+func Reaches(scope record.Scope, m *catalog.Map) bool { return hasName(m, scope.Covers) }
 
-func hasName(m *topics.Map, matches func(string) bool) bool {
+func hasName(m *catalog.Map, matches func(string) bool) bool {
 	return matches(m.Name) || slices.ContainsFunc(m.Topic.Links, matches)
 }
 

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/named"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
@@ -33,11 +33,11 @@ func nameOf(row *outboxdb.Row) messageName { return messageName{row.Topic, row.D
 // change is the prepared effect of some rows, which is committed with the checkpoint.
 type change interface {
 	Commit(ctx context.Context, ops ...meta.Op) ([]meta.Result, error)
-	Topic() *topics.Map
+	Topic() *catalog.Map
 }
 
 // prepare prepares a step of nextStep.
-func (s *sender) prepare(ctx context.Context, topic *topics.Map, rows []*outboxdb.Row) (c change, duplicates int, err error) {
+func (s *sender) prepare(ctx context.Context, topic *catalog.Map, rows []*outboxdb.Row) (c change, duplicates int, err error) {
 	messages := make([]produce.Message, len(rows))
 	for i, row := range rows {
 		messages[i] = messageOf(topic, row)

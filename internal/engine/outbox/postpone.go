@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/quota"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -27,11 +27,11 @@ type postponement struct {
 	pause time.Duration
 	cause error
 	// topic is nil if it could not be opened.
-	topic *topics.Map
+	topic *catalog.Map
 }
 
 // add postpones all names of a topic until the same time, which keeps the order between them.
-func (p postponements) add(topic *topics.Map, names []string, began, now time.Time, cause error) {
+func (p postponements) add(topic *catalog.Map, names []string, began, now time.Time, cause error) {
 	took := min(now.Sub(began), callTimeout)
 	pause := max(minPostponement, 2*took)
 	if last, ok := p[names[0]]; ok {

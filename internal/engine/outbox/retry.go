@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -35,7 +35,7 @@ type topicSettings struct {
 	config record.TopicConfig
 }
 
-func settingsOf(topic *topics.Map) topicSettings {
+func settingsOf(topic *catalog.Map) topicSettings {
 	if topic == nil {
 		return topicSettings{}
 	}
@@ -65,7 +65,7 @@ type rejectedName struct {
 }
 
 // noteRejection records that a row is rejected. topic is nil if the name leads to none.
-func (r *retries) noteRejection(name string, topic *topics.Map, held bool) {
+func (r *retries) noteRejection(name string, topic *catalog.Map, held bool) {
 	n := r.names[name]
 	switch {
 	case n == nil:
@@ -165,7 +165,7 @@ func (d *Drain) checkTopic(ctx context.Context, name string, n *rejectedName) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, topicCheckTimeout)
 	defer cancel()
-	changed := func(topic *topics.Map) (bool, error) {
+	changed := func(topic *catalog.Map) (bool, error) {
 		if same := reflect.DeepEqual(n.settings, settingsOf(topic)); !same || !n.held {
 			return !same, nil
 		}
@@ -173,7 +173,7 @@ func (d *Drain) checkTopic(ctx context.Context, name string, n *rejectedName) {
 		return !ordered, err
 	}
 	var retry bool
-	topic, err := d.deps.Topics.Open(ctx, name)
+	topic, err := d.deps.Catalog.Open(ctx, name)
 	if err == nil {
 		retry, err = changed(topic)
 	}
@@ -186,7 +186,7 @@ func (d *Drain) checkTopic(ctx context.Context, name string, n *rejectedName) {
 }
 
 // orderMatters reports whether a consumer of a topic could depend on the order of a key's messages.
-func (d *Drain) orderMatters(ctx context.Context, topic *topics.Map) (bool, error) {
+func (d *Drain) orderMatters(ctx context.Context, topic *catalog.Map) (bool, error) {
 	if strings.HasSuffix(topic.Name, ".fifo") || topic.Topic.Config.Compaction == record.LatestPerKey || len(topic.DamagedSubscriptions) > 0 {
 		return true, nil
 	}

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -16,7 +16,7 @@ const heldReason = "an earlier row with the same topic and key is rejected; retr
 
 // group holds the rows of a batch that apply to one topic, which they may reach by several names.
 type group struct {
-	topic *topics.Map
+	topic *catalog.Map
 	names []string
 	rows  []*outboxdb.Row
 	// outOfTime means that the batch has ended before all rows were appended.
@@ -25,7 +25,7 @@ type group struct {
 
 // destination is what a name leads to: a topic, or the reason to reject its rows. With neither, the rows wait.
 type destination struct {
-	topic  *topics.Map
+	topic  *catalog.Map
 	reason error
 	// holdsKeys means that a rejected row holds the later rows of its key. It is determined only if that concerns a row.
 	holdsKeys bool
@@ -102,11 +102,11 @@ func (s *sender) resolve(ctx context.Context, name string, rows []*outboxdb.Row)
 	if !s.cancelsOnly && began.Before(s.postponed[name].until) { // the batch was numbered before the topic failed
 		return destination{}
 	}
-	topic, err := s.deps.Topics.Open(ctx, name)
+	topic, err := s.deps.Catalog.Open(ctx, name)
 	var holdsKeys bool
 	blocked := func(row *outboxdb.Row) bool { return row.Held || row.NameHeld || s.validate(topic, row) != nil }
 	if err != nil || slices.ContainsFunc(rows, blocked) {
-		topic, err = s.deps.Topics.Reload(ctx, name)
+		topic, err = s.deps.Catalog.Reload(ctx, name)
 		if err == nil {
 			holdsKeys, err = s.orderMatters(ctx, topic)
 		}
@@ -125,7 +125,7 @@ func (s *sender) resolve(ctx context.Context, name string, rows []*outboxdb.Row)
 
 // validate returns the reason why a topic does not accept a row. It also rejects what Produce would accept with a warning,
 // because the application could not see that warning.
-func (s *sender) validate(topic *topics.Map, row *outboxdb.Row) error {
+func (s *sender) validate(topic *catalog.Map, row *outboxdb.Row) error {
 	if row.Action == outboxdb.Cancel {
 		return nil
 	}
@@ -144,20 +144,20 @@ func (s *sender) validate(topic *topics.Map, row *outboxdb.Row) error {
 }
 
 // reject sets a row aside.
-func (s *sender) reject(topic *topics.Map, row *outboxdb.Row, cause error) {
+func (s *sender) reject(topic *catalog.Map, row *outboxdb.Row, cause error) {
 	s.rejected = append(s.rejected, s.rejection(topic, row, cause))
 	delete(s.postponed, row.Topic)
 }
 
 // rejection describes why a row is rejected, and arranges its retry. The reason is stored in the application's database, so it
 // hides the topic behind a link. topic is nil if the name leads to none.
-func (s *sender) rejection(topic *topics.Map, row *outboxdb.Row, cause error) outboxdb.Rejection {
+func (s *sender) rejection(topic *catalog.Map, row *outboxdb.Row, cause error) outboxdb.Rejection {
 	s.retries.noteRejection(row.Topic, topic, false)
-	if row.DeliverAt != nil && topics.IsBeyondMaxDelay(cause) {
+	if row.DeliverAt != nil && catalog.IsBeyondMaxDelay(cause) {
 		limit := topic.Topic.Config.Times().MaxDelay
 		s.retries.noteTooEarly(row.Topic, *row.DeliverAt, limit)
 		cause = queue.Invalid("deliver_at", nil, "is further ahead than the topic's max_delay of %s seconds, so the row is retried at %s; %s",
-			queue.Plain(limit.Seconds()), row.DeliverAt.Add(-limit).UTC().Format(time.RFC3339), topics.RaiseMaxDelay)
+			queue.Plain(limit.Seconds()), row.DeliverAt.Add(-limit).UTC().Format(time.RFC3339), catalog.RaiseMaxDelay)
 	}
 	reason := cause.Error()
 	if s.scope.Covers(row.Topic) {
@@ -166,7 +166,7 @@ func (s *sender) rejection(topic *topics.Map, row *outboxdb.Row, cause error) ou
 	return outboxdb.Rejection{ID: row.ID, Code: string(queue.CodeOf(cause)), Reason: reason}
 }
 
-func messageOf(topic *topics.Map, row *outboxdb.Row) produce.Message {
+func messageOf(topic *catalog.Map, row *outboxdb.Row) produce.Message {
 	m := produce.Message{Key: []byte(row.Key), Body: row.Body, Headers: row.Headers, DedupID: row.DedupID, DedupPerKey: topic.DedupPerKey()}
 	m.Published = queue.Millis(max(row.Enqueued.UnixMilli(), 0))
 	switch {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -39,12 +39,12 @@ func (l List) NameOf(hash record.ConsumerHash) string {
 //
 // Names reveal hosts, addresses and the names of keys. They are hidden from a caller that reaches the topic only through a
 // link, unless its prefixes cover the subscription's name.
-func (t *Tracker) List(ctx context.Context, store meta.Store, m *topics.Map, sub *record.Subscription) List {
+func (t *Tracker) List(ctx context.Context, store meta.Store, m *catalog.Map, sub *record.Subscription) List {
 	entries, unavailable := t.read(ctx, store, sub.ID)
 	if sub.Trigger != nil {
 		entries = append(entries, record.Consumer{Name: sub.Trigger.ConsumerName()})
 	}
-	scope := topics.ScopeOf(ctx)
+	scope := catalog.ScopeOf(ctx)
 	list := List{Unavailable: unavailable}
 	for _, e := range entries {
 		c := Consumer{Consumer: e, Hash: record.HashConsumer(e.Name)}

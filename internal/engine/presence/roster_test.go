@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -42,7 +43,7 @@ func (f *fixture) request(p *testsys.Process, names ...string) {
 // wantListed compares the names that a server lists, each with the time since it was seen.
 func (f *fixture) wantListed(p *testsys.Process, sub queue.SubscriptionID, want string) {
 	f.T.Helper()
-	list := p.Presence.List(f.T.Context(), p.Diagnose.Meta, &topics.Map{}, &record.Subscription{ID: sub})
+	list := p.Presence.List(f.T.Context(), p.Diagnose.Meta, &catalog.Map{}, &record.Subscription{ID: sub})
 	var consumers []string
 	for _, c := range list.Consumers {
 		consumers = append(consumers, fmt.Sprint(c.Name, " ", f.Millis().Sub(c.Seen).Truncate(time.Second)))

@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -139,8 +139,8 @@ func (a appender) newCommit(w segmentWrite, producer *record.Sequence) segment.C
 	}
 	_, commit.FailFast = a.idem.(*producerSequence)
 	if a.SaveWriteUnits {
-		commit.FailFast = commit.FailFast || !a.Topics.CanSplit(a.topic, w.segment)
-		commit.Busy = a.Topics.Policy(a.topic).Busy
+		commit.FailFast = commit.FailFast || !a.Catalog.CanSplit(a.topic, w.segment)
+		commit.Busy = a.Catalog.Policy(a.topic).Busy
 		commit.OnHot = a.reportThrottling
 	}
 	for _, p := range w.parts {
@@ -154,13 +154,13 @@ func (a appender) newCommit(w segmentWrite, producer *record.Sequence) segment.C
 	return commit
 }
 
-// observeLoad passes what an append has shown of a segment's load to the topics service, which may request a split.
+// observeLoad passes what an append has shown of a segment's load to the catalog, which may request a split.
 func (a appender) observeLoad(ctx context.Context, done segment.Committed) {
-	a.Topics.ObserveCommit(ctx, a.topic, done.Head)
+	a.Catalog.ObserveCommit(ctx, a.topic, done.Head)
 }
 
 func (a *attempt) reportThrottling(ctx context.Context, cause error) {
-	a.Topics.ReportThrottling(ctx, a.topic, cause)
+	a.Catalog.ReportThrottling(ctx, a.topic, cause)
 }
 
 // recordAppended records the ids of the messages of w in the plan's results.
@@ -214,7 +214,7 @@ func (w *segmentWrite) fits(n int) bool {
 
 // route assigns parts to the segments that own their slots, cutting them where necessary. The writes are sorted by slot
 // range.
-func route(topic *topics.Map, parts []part) []segmentWrite {
+func route(topic *catalog.Map, parts []part) []segmentWrite {
 	var writes []segmentWrite
 	latest := make(map[queue.SegmentID]int) // the index of each segment's last write
 	add := func(seg *record.Segment, p part) {

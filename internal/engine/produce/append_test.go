@@ -55,7 +55,7 @@ func TestRequestWaitsForBackgroundRoll(t *testing.T) {
 				if puts := cost.Ops("put payload"); cost.Ops("append") != 1 || puts != 1 {
 					t.Errorf("got store calls\n%s\nwant one append and one put payload", cost)
 				}
-				m, err := f.Topics.Open(t.Context(), "t")
+				m, err := f.Catalog.Open(t.Context(), "t")
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -32,7 +32,7 @@ func (f *fixture) payloadIDs() (ids []string) {
 // setRetentionAge changes how long a topic retains messages, after p has cached the topic.
 func (f *fixture) setRetentionAge(p *produce.Service, topic string, age time.Duration) {
 	f.t.Helper()
-	m, err := p.Topics.Reload(f.t.Context(), topic)
+	m, err := p.Catalog.Reload(f.t.Context(), topic)
 	if err != nil {
 		f.t.Fatal(err)
 	}

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -42,7 +42,7 @@ func (a *attempt) findExpectedSegments(ctx context.Context) error {
 }
 
 // allOpen reports whether m still routes messages to each of the expected segments.
-func allOpen(m *topics.Map, expected map[queue.SegmentID]queue.Offset) bool {
+func allOpen(m *catalog.Map, expected map[queue.SegmentID]queue.Offset) bool {
 	for id := range expected {
 		if seg := m.Segment(id); seg == nil || m.Route(queue.Slot(seg.Range.Lo)).ID != id {
 			return false
@@ -100,7 +100,7 @@ func (a appender) appendAtomically(ctx context.Context, writes []segmentWrite) e
 		if done.Count != countMessages(writes[i].parts) {
 			return errSequenceReused(a.topic.Name)
 		}
-		a.Topics.ObserveCommit(ctx, a.topic, done.Head)
+		a.Catalog.ObserveCommit(ctx, a.topic, done.Head)
 		a.recordAppended(writes[i], done)
 	}
 	return err

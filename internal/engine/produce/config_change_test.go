@@ -37,7 +37,7 @@ func newChangedTopic(t *testing.T, from, to time.Duration, segments int, stale, 
 			plan = fault.NewPlan(fault.Options{})
 		}
 		p := s.newProducer(testsys.WithFaults(plan))
-		_, _ = p.Topics.Open(t.Context(), "t") // if this fails, the process loads the topic later
+		_, _ = p.Catalog.Open(t.Context(), "t") // if this fails, the process loads the topic later
 		return p
 	}
 	s.stale = load(stale)
@@ -245,7 +245,7 @@ func TestBarriersCoverAllWrites(t *testing.T) {
 	if err != nil || a.Runs[0].Delayed == nil {
 		t.Fatal(a, err)
 	}
-	m, err := s.Topics.Open(t.Context(), "t")
+	m, err := s.Catalog.Open(t.Context(), "t")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -274,7 +274,7 @@ func TestConfigChangeCost(t *testing.T) {
 		s := newChangedTopic(t, from, to, 1, nil, plan)
 		s.Advance(later)
 		p := s.newProducer(testsys.WithFaults(plan))
-		if _, err := p.Topics.Open(t.Context(), "t"); err != nil {
+		if _, err := p.Catalog.Open(t.Context(), "t"); err != nil {
 			t.Fatal(err)
 		}
 		before := len(plan.Calls())

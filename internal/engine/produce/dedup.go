@@ -284,7 +284,7 @@ func (a *attempt) checkPromotable(ctx context.Context, rec *record.Dedup) error 
 	if a.admissionErr() == nil {
 		return err
 	}
-	if draining, err := a.Topics.KeepDraining(ctx, a.topic); draining || err != nil {
+	if draining, err := a.Catalog.KeepDraining(ctx, a.topic); draining || err != nil {
 		return err
 	}
 	if waiting, err := isWaiting(ctx, a, rec.Visible, rec.Entry); waiting || err != nil {

@@ -45,7 +45,7 @@ func withDedupGroups(t *testing.T, test func(l *ledger)) {
 	faketime.Test(t, func(t *testing.T) {
 		l := &ledger{fixture: newDedupFixture(t, window), idOf: make(map[string]string)}
 		l.Restart(withGetAllHooks)
-		l.Must(l.Topics.Open(t.Context(), "t"))
+		l.Must(l.Catalog.Open(t.Context(), "t"))
 		test(l)
 	})
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -33,7 +33,7 @@ func WithNameHeader(headers map[string]string, name string) map[string]string {
 
 // PrepareReplacement is PrepareRequest for messages that are never duplicates. Their dedup IDs must differ. It writes dedup records even
 // if the topic has no dedup window. The caller must remove the messages that the previous records name, in the same transaction.
-func (s *Service) PrepareReplacement(ctx context.Context, topic *topics.Map, replacements ...*Replacement) (*Prepared, error) {
+func (s *Service) PrepareReplacement(ctx context.Context, topic *catalog.Map, replacements ...*Replacement) (*Prepared, error) {
 	messages := make([]Message, len(replacements))
 	for i, r := range replacements {
 		messages[i] = r.Message
@@ -82,7 +82,7 @@ func (b *Prepared) reliesOnMapLease() bool {
 
 // ConfirmReplay returns nil if the message that an earlier attempt of a replacement has stored for rec can be delivered. It
 // returns Sealed if that attempt wrote its entry after the topic was closed.
-func (s *Service) ConfirmReplay(ctx context.Context, topic *topics.Map, rec *record.Dedup) error {
+func (s *Service) ConfirmReplay(ctx context.Context, topic *catalog.Map, rec *record.Dedup) error {
 	if !s.SaveWriteUnits || rec.Entry == "" {
 		return nil
 	}
@@ -98,7 +98,7 @@ func (b *Prepared) ReplacementResult() Run {
 
 // ResultOf returns the result of the message that rec was written for, or nil if that message is not stored and never will be.
 // It waits briefly for a commit that is under way, and then aborts it. The commit's outcome must not have expired.
-func (s *Service) ResultOf(ctx context.Context, topic *topics.Map, rec *record.Dedup) (*Run, error) {
+func (s *Service) ResultOf(ctx context.Context, topic *catalog.Map, rec *record.Dedup) (*Run, error) {
 	a := &attempt{Service: s, topic: topic, deadline: s.Clock.Millis().Add(queue.CommitTimeout)}
 	d := newDeduplicator(a, &plan{results: make([]messageResult, 1)}, []string{rec.Hash})
 	outcomes, err := d.awaitOutcomes(ctx, []record.DedupCommit{rec.Commit}, outcomeWaits)

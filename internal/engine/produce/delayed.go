@@ -48,7 +48,7 @@ func (w delayedWriter) announce(ctx context.Context) error {
 	for _, p := range w.plan.delayed {
 		last = max(last, p.messages()[0].visible)
 	}
-	if err := w.Topics.ExpectDelayed(ctx, w.topic, last); err != nil {
+	if err := w.Catalog.ExpectDelayed(ctx, w.topic, last); err != nil {
 		// A conflict may be due to a seal or fence, which the next check reports.
 		if !queue.Is(err, queue.KindConflict) || w.refreshTopic(ctx) != nil || w.admissionErr() == nil {
 			return err
@@ -222,7 +222,7 @@ func (w delayedWriter) addShardsIfThrottled(ctx context.Context, write func() er
 
 // addShards doubles the shards of the index, and reports whether the request may write its entries again.
 func (w delayedWriter) addShards(ctx context.Context) bool {
-	added, err := w.Topics.AddDelayShards(ctx, w.topic)
+	added, err := w.Catalog.AddDelayShards(ctx, w.topic)
 	return err == nil && added && w.refreshTopic(ctx) == nil && w.admissionErr() == nil
 }
 
@@ -277,7 +277,7 @@ func (w delayedWriter) replay(ctx context.Context, written int) error {
 		return nil
 	}
 	w.newEntries(0, written) // records the ids of the messages
-	if draining, err := w.Topics.KeepDraining(ctx, w.topic); draining || err != nil {
+	if draining, err := w.Catalog.KeepDraining(ctx, w.topic); draining || err != nil {
 		return err
 	}
 	// The topic is closed, so an entry that is still in the index will never be promoted.

@@ -203,7 +203,7 @@ func TestThrottlingAddsIndexShards(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	m, err := f.Topics.Reload(t.Context(), "t")
+	m, err := f.Catalog.Reload(t.Context(), "t")
 	if err != nil || m.Topic.DelayShards != queue.DelayShards {
 		t.Errorf("got %d shards, %v; want %d", m.Topic.DelayShards, err, queue.DelayShards)
 	}

@@ -34,7 +34,7 @@ func (f *fixture) newProducer(options ...testsys.Option) *produce.Service {
 func (f *fixture) createTopic(name string, cfg topics.Config) {
 	f.t.Helper()
 	f.CreateTopic(name, cfg)
-	f.Must(f.Topics.Open(f.t.Context(), name))
+	f.Must(f.Catalog.Open(f.t.Context(), name))
 }
 
 // mustProduce stops the test if the request as a whole fails. Individual messages may fail.
@@ -49,7 +49,7 @@ func (f *fixture) mustProduce(req produce.Request) produce.Result {
 func (f *fixture) bodies(topic string) map[string]string {
 	f.t.Helper()
 	ctx := f.t.Context()
-	m, err := f.Topics.Reload(ctx, topic)
+	m, err := f.Catalog.Reload(ctx, topic)
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func (f *fixture) bodies(topic string) map[string]string {
 // entries returns the entries of a topic's delayed index.
 func (f *fixture) entries(topic string) []*record.Delayed {
 	f.t.Helper()
-	m, _ := f.Topics.Reload(f.t.Context(), topic)
+	m, _ := f.Catalog.Reload(f.t.Context(), topic)
 	all := meta.Range{To: record.DelayedEnd, Limit: meta.MaxQueryLimit}
 	page, err := record.QueryDelayed(f.t.Context(), f.Records, m.ID(), m.Topic.DelayShards, all)
 	if err != nil {

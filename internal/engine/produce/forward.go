@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -226,7 +226,7 @@ func (s *Service) callOwner(ctx context.Context, owner ownership.ServerID, call 
 
 // commitUnconfirmed runs a forwarded request in this process. mayBeStored says that the owner's attempt may have taken effect,
 // or still may.
-func (s *Service) commitUnconfirmed(ctx context.Context, topic *topics.Map, req *request, mayBeStored bool) {
+func (s *Service) commitUnconfirmed(ctx context.Context, topic *catalog.Map, req *request, mayBeStored bool) {
 	qualify := func(err error) error {
 		if err == nil || !mayBeStored {
 			return err

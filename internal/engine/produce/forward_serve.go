@@ -5,8 +5,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -32,7 +32,7 @@ type topicVersion struct {
 	Modified queue.Millis  `json:"modified"`
 }
 
-func versionOf(m *topics.Map) topicVersion { return topicVersion{m.ID(), m.Topic.Modified} }
+func versionOf(m *catalog.Map) topicVersion { return topicVersion{m.ID(), m.Topic.Modified} }
 
 // forwardedRequest has messages that the sender has validated and admitted. Either Producer or Dedup makes it safe to repeat.
 type forwardedRequest struct {
@@ -80,9 +80,9 @@ func (s *Service) ServeAppend(ctx context.Context, request []byte) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	topic, err := s.Topics.Open(ctx, call.Topic)
+	topic, err := s.Catalog.Open(ctx, call.Topic)
 	if err == nil && topic.Topic.Modified < call.Version.Modified {
-		topic, err = s.Topics.Reload(ctx, call.Topic)
+		topic, err = s.Catalog.Reload(ctx, call.Topic)
 	}
 	if err != nil || versionOf(topic) != call.Version {
 		// With another config, this attempt might delay or deduplicate what the sender's attempt appends.

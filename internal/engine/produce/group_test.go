@@ -58,7 +58,7 @@ func withGroups(t *testing.T, deps system.Deps, cfg topics.Config, test func(f *
 // startGrouping replaces the process that forms groups. Faults of plans apply once it has loaded the topic.
 func (f *groupFixture) startGrouping(options ...testsys.Option) {
 	f.grouping = f.NewProcess(append(options, func(d *system.Deps) { d.Meta = holdingStore{d.Meta} })...)
-	_, _ = f.grouping.Topics.Open(f.t.Context(), "t") // if an injected fault hits this read, the first request repeats it
+	_, _ = f.grouping.Catalog.Open(f.t.Context(), "t") // if an injected fault hits this read, the first request repeats it
 }
 
 type outcome struct {

@@ -417,13 +417,13 @@ func TestRetryKeepsConfigOfFirstAttempt(t *testing.T) {
 				if !plan.Crashed() {
 					t.Fatal("the first attempt did not crash")
 				}
-				retrying := f.newProducer()
+				retrying := f.NewProcess()
 				second := time.Minute - first
 				if _, err := retrying.Topics.Update(t.Context(), "t", wire.TopicPatch{DefaultDelay: new(second.Seconds())}); err != nil {
 					t.Fatal(err)
 				}
 				f.Advance(queue.CommitTimeout + time.Second)
-				a, err := retrying.Produce(t.Context(), req)
+				a, err := retrying.Produce.Produce(t.Context(), req)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -455,7 +455,7 @@ func TestRetryReadsLegacyAttemptRecord(t *testing.T) {
 				run.First, run.Count, run.Visible, run.Delayed.Entry, run.Delayed.Index, run.Created)
 		}
 	}
-	m, err := f.Topics.Open(t.Context(), "t")
+	m, err := f.Catalog.Open(t.Context(), "t")
 	if err != nil {
 		t.Fatal(err)
 	}

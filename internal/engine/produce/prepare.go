@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -45,7 +45,7 @@ type Prepared struct {
 //
 // Errors: that of the first message that Produce would reject; Invalid for a message with a delay or a dedup ID; Sealed
 // or Fenced.
-func (s *Service) Prepare(topic *topics.Map, messages ...Message) (*Prepared, error) {
+func (s *Service) Prepare(topic *catalog.Map, messages ...Message) (*Prepared, error) {
 	if err := validateCount("messages", len(messages), queue.MaxBatchRecords); err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func (b *Prepared) Ops() int { return b.route().ops }
 func (b *Prepared) Duplicates() int { return b.duplicates }
 
 // Topic returns the newest map of the topic that Commit has seen.
-func (b *Prepared) Topic() *topics.Map { return b.attempt.topic }
+func (b *Prepared) Topic() *catalog.Map { return b.attempt.topic }
 
 // Commit appends all messages and applies ops in one transaction, and returns the results of ops. It rolls full heads
 // and follows splits and merges. A batch that is too large for a payload record is first put as an object, which the
@@ -211,7 +211,7 @@ func (b *Prepared) onCommitted(ctx context.Context, results []meta.Result) (err 
 	}
 	for _, result := range results {
 		if head, ok := result.Item.Record.(*record.Head); ok {
-			a.Topics.ObserveCommit(ctx, a.topic, head)
+			a.Catalog.ObserveCommit(ctx, a.topic, head)
 		}
 	}
 	return err

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -20,14 +20,14 @@ import (
 // out. It ignores the request's topic, idempotency, fence and expected offsets.
 //
 // It returns TooLarge if one transaction cannot store the messages in their order. Prepare fewer of them.
-func (s *Service) PrepareRequest(ctx context.Context, topic *topics.Map, req Request) (*Prepared, error) {
+func (s *Service) PrepareRequest(ctx context.Context, topic *catalog.Map, req Request) (*Prepared, error) {
 	if err := validateCount("messages", len(req.Messages), queue.MaxBatchRecords); err != nil {
 		return nil, err
 	}
 	return s.prepare(ctx, topic, newPreparedRequest(topic, req))
 }
 
-func newPreparedRequest(topic *topics.Map, req Request) request {
+func newPreparedRequest(topic *catalog.Map, req Request) request {
 	r := request{messages: req.Messages, dedupSince: req.DedupSince, dedupBothScopes: req.DedupBothScopes, batchNonce: req.BatchNonce}
 	r.published = make([]queue.Millis, len(req.Messages))
 	for i := range req.Messages {
@@ -44,7 +44,7 @@ func newPreparedRequest(topic *topics.Map, req Request) request {
 //
 // The messages keep their dedup IDs, but are not deduplicated. A message would otherwise
 // be lost if it failed in two subscriptions, or again after a redrive.
-func (s *Service) PrepareDeadLetters(ctx context.Context, topic *topics.Map, messages []Message, failure batch.Headers) (*Prepared, error) {
+func (s *Service) PrepareDeadLetters(ctx context.Context, topic *catalog.Map, messages []Message, failure batch.Headers) (*Prepared, error) {
 	if err := validateCount("messages", len(messages), queue.MaxBatchRecords); err != nil {
 		return nil, err
 	}
@@ -76,14 +76,14 @@ func withHeaderIfRoom(headers map[string]string, name, value string) map[string]
 }
 
 // PrepareUpload is PrepareRequest for one message whose body is an uploaded object instead of m.Body.
-func (s *Service) PrepareUpload(ctx context.Context, topic *topics.Map, m *Message, object string) (*Prepared, error) {
+func (s *Service) PrepareUpload(ctx context.Context, topic *catalog.Map, m *Message, object string) (*Prepared, error) {
 	return s.prepare(ctx, topic, request{published: []queue.Millis{m.Published}, references: []Reference{{
 		Object: object, Key: m.Key, Headers: m.Headers, Delay: m.Delay, HasDelay: m.HasDelay, DeliverAt: m.DeliverAt, TTL: m.TTL,
 		DedupID: m.DedupID, dedupPerKey: m.DedupPerKey,
 	}}})
 }
 
-func (s *Service) prepare(ctx context.Context, topic *topics.Map, req request) (*Prepared, error) {
+func (s *Service) prepare(ctx context.Context, topic *catalog.Map, req request) (*Prepared, error) {
 	now := s.Clock.Millis()
 	a := &attempt{Service: s, req: req, topic: topic, deadline: now.Add(queue.CommitTimeout)}
 	if err := a.admissionErr(); err != nil {

@@ -37,10 +37,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -67,7 +67,7 @@ type Deps struct {
 	// Presigner signs upload URLs. Without it, Uploads fails.
 	Presigner blob.Presigner
 	Log       *segment.Log
-	Topics    *topics.Service
+	Catalog   *catalog.Service
 	// Hub wakes the long polls after a send that another server has committed.
 	Hub    *notify.Hub
 	IDs    *queue.IDs
@@ -175,7 +175,7 @@ func (s *Service) produce(ctx context.Context, req *request) (Result, error) {
 			return result, err
 		}
 
-		next, reloadErr := s.Topics.Reload(ctx, req.topic)
+		next, reloadErr := s.Catalog.Reload(ctx, req.topic)
 		switch {
 		case topicEnded(reloadErr), reloadErr == nil && !canMoveTo(topic, next):
 			return result, err // there is no other topic to go to
@@ -198,13 +198,13 @@ func (s *Service) produce(ctx context.Context, req *request) (Result, error) {
 // canMoveTo reports whether a request whose topic has ended may start over on next, to which its name resolves now. It
 // follows a link. It goes to a new topic of the same name only if its map of the old one was not open: that map rejected
 // the request without asking a head, and has turned out to be stale.
-func canMoveTo(ended, next *topics.Map) bool {
+func canMoveTo(ended, next *catalog.Map) bool {
 	return next.ID() != ended.ID() && (next.Via != "" || ended.Topic.State != record.TopicOpen)
 }
 
 // produceTo makes one attempt on one topic: it checks the limits and the fencing token, begins the idempotency
 // protocol, writes the messages and finishes the protocol.
-func (s *Service) produceTo(ctx context.Context, topic *topics.Map, req *request) (Result, error) {
+func (s *Service) produceTo(ctx context.Context, topic *catalog.Map, req *request) (Result, error) {
 	began := s.Clock.Millis()
 	params := planParams{nonce: s.IDs.Nonce(), created: began, times: topic.Topic.Config.Times()}
 	a := &attempt{Service: s, req: *req, topic: topic}
@@ -361,7 +361,7 @@ type attempt struct {
 	*Service
 	req request
 	// topic is the newest map of the topic that the attempt has seen. Only refreshTopic replaces it.
-	topic *topics.Map
+	topic *catalog.Map
 	// expectedSegments are the segments of req.expectedOffsets, sorted by id.
 	expectedSegments []*record.Segment
 	// deadline is the time after which the heads reject the attempt's appends.
@@ -375,17 +375,17 @@ type attempt struct {
 
 // openTopic returns the map of the request's topic. It bypasses the cache if the cached map would reject the fencing
 // token or an expected segment, because that map may be stale.
-func (s *Service) openTopic(ctx context.Context, req *request) (*topics.Map, error) {
-	m, err := s.Topics.Open(ctx, req.topic)
+func (s *Service) openTopic(ctx context.Context, req *request) (*catalog.Map, error) {
+	m, err := s.Catalog.Open(ctx, req.topic)
 	if err == nil && (queue.Is(m.CheckWriter("produce", req.fencingToken), queue.KindFenced) || !allOpen(m, req.expectedOffsets)) {
-		return s.Topics.Reload(ctx, req.topic)
+		return s.Catalog.Reload(ctx, req.topic)
 	}
 	return m, err
 }
 
 // refreshTopic reads the topic's map again.
 func (a *attempt) refreshTopic(ctx context.Context) error {
-	m, err := a.Topics.Refresh(ctx, a.topic)
+	m, err := a.Catalog.Refresh(ctx, a.topic)
 	if err != nil {
 		return err
 	}

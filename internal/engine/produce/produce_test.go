@@ -264,7 +264,7 @@ func TestBatchUnderPartitionKeyRule(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, _ := f.Topics.Open(t.Context(), "t")
+	m, _ := f.Catalog.Open(t.Context(), "t")
 	keyed, keyless := m.Route(queue.SlotOf([]byte("c42"))).ID, m.Route(9).ID
 	if len(a.Runs) != 2 || keyed == keyless {
 		t.Fatalf("got %d runs and segments %s and %s, want 2 different ones", len(a.Runs), keyed, keyless)

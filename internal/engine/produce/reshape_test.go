@@ -78,7 +78,7 @@ func (f *groupFixture) onStaleMap(r reshape, send func()) {
 	}
 	f.prepareSegments(r)
 	r.apply(f)
-	cached, err := f.grouping.Topics.Open(f.t.Context(), "t")
+	cached, err := f.grouping.Catalog.Open(f.t.Context(), "t")
 	f.Must(err)
 	if cached.Topic.Epoch == f.Topic("t").Topic.Epoch {
 		f.t.Fatal("the producing process already has the new segment map")

@@ -3,7 +3,7 @@ package produce
 import (
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -35,7 +35,7 @@ func (p planner) resolveTiming(delay time.Duration, hasDelay bool, ttl time.Dura
 		delay = p.times.DefaultDelay
 	case delay > p.times.MaxDelay:
 		limit := p.times.MaxDelay.Seconds()
-		return t, nil, queue.Invalid(fieldDelay, limit, "must be at most the topic's max_delay of %s seconds; %s", queue.Plain(limit), topics.RaiseMaxDelay)
+		return t, nil, queue.Invalid(fieldDelay, limit, "must be at most the topic's max_delay of %s seconds; %s", queue.Plain(limit), catalog.RaiseMaxDelay)
 	}
 	if delay <= 0 {
 		return t, nil, nil
@@ -62,7 +62,7 @@ func (p planner) delayUntil(m *Message) (time.Duration, error) {
 	case !p.times.AllowsDelay():
 		return 0, queue.Invalid(fieldDeliverAt, nil, "is in the future, which "+needsDelays)
 	case m.DeliverAt > p.created.Add(p.times.MaxDelay):
-		return 0, topics.ErrBeyondMaxDelay(p.times.MaxDelay)
+		return 0, catalog.ErrBeyondMaxDelay(p.times.MaxDelay)
 	case p.req.fencingToken != "" || p.req.conditional():
 		return 0, queue.Invalid(fieldDeliverAt, nil, "must not be in the future in a request with fence or %s", fieldExpectedOffset)
 	}

@@ -5,7 +5,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -22,7 +22,7 @@ type Upload struct {
 // Uploads presigns uploads of objects with the given sizes and checksums. It stores nothing: the client uploads the
 // objects and then submits them with References.
 func (s *Service) Uploads(ctx context.Context, topic string, objects []blob.Expected) ([]Upload, error) {
-	m, err := s.Topics.Open(ctx, topic)
+	m, err := s.Catalog.Open(ctx, topic)
 	if err != nil {
 		return nil, err
 	}
@@ -52,7 +52,7 @@ func (s *Service) Uploads(ctx context.Context, topic string, objects []blob.Expe
 }
 
 // PutUpload stores the copy of a body as if a client had uploaded it to the topic, and returns its key.
-func (s *Service) PutUpload(ctx context.Context, topic *topics.Map, body io.Reader, expected blob.Expected) (string, error) {
+func (s *Service) PutUpload(ctx context.Context, topic *catalog.Map, body io.Reader, expected blob.Expected) (string, error) {
 	if err := s.Quota.Check(ctx, topic); err != nil {
 		return "", err
 	}

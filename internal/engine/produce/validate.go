@@ -3,20 +3,20 @@ package produce
 import (
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Validate returns the error with which a topic would reject a message for its content. It makes no store call.
-func (s *Service) Validate(topic *topics.Map, m *Message) error {
+func (s *Service) Validate(topic *catalog.Map, m *Message) error {
 	_, _, err := s.newValidator(topic).validateMessage(m, new(batch.Record))
 	return err
 }
 
 // ValidateStrictly is like Validate, but also rejects a message that would get any warning except the accepted ones. It is for
 // callers whose clients cannot see a warning, or could not undo its cause.
-func (s *Service) ValidateStrictly(topic *topics.Map, m *Message, accepted ...Warning) error {
+func (s *Service) ValidateStrictly(topic *catalog.Map, m *Message, accepted ...Warning) error {
 	p := s.newValidator(topic)
 	var rec batch.Record
 	t, warnings, err := p.validateMessage(m, &rec)
@@ -34,7 +34,7 @@ func (s *Service) ValidateStrictly(topic *topics.Map, m *Message, accepted ...Wa
 	return nil
 }
 
-func (s *Service) newValidator(topic *topics.Map) planner {
+func (s *Service) newValidator(topic *catalog.Map) planner {
 	params := planParams{created: s.Clock.Millis(), times: topic.Topic.Config.Times()}
 	return planner{attempt: &attempt{Service: s, topic: topic}, plan: &plan{planParams: params}}
 }

@@ -7,9 +7,9 @@ import (
 	"math"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -21,7 +21,7 @@ const maxSkippedRefs = 1024
 // measurement is one reading of a topic's backlog.
 type measurement struct {
 	*Service
-	topic *topics.Map
+	topic *catalog.Map
 	state *topicState
 	now   queue.Millis
 	views map[queue.SegmentID]*logview.View
@@ -43,7 +43,7 @@ type subscriptionSegment struct {
 func (s subscriptionSegment) cursorKey() meta.Key { return record.CursorKey(s.sub.ID, s.seg.ID) }
 
 // measure usually takes two batched reads: one of the heads, and one of the cursors.
-func (s *Service) measure(ctx context.Context, topic *topics.Map, state *topicState) (Usage, error) {
+func (s *Service) measure(ctx context.Context, topic *catalog.Map, state *topicState) (Usage, error) {
 	m := &measurement{
 		Service: s, topic: topic, state: state, now: s.Clock.Millis(),
 		pages: pageReader{meta: s.Meta, queries: maxPageQueries, tolerance: uint64(topic.Topic.Config.MaxBacklogBytes) / resolution},
@@ -57,14 +57,14 @@ func (s *Service) measure(ctx context.Context, topic *topics.Map, state *topicSt
 }
 
 func (m *measurement) run(ctx context.Context) (u Usage, err error) {
-	if m.topic, err = m.Topics.Complete(ctx, m.topic); err != nil {
+	if m.topic, err = m.Catalog.Complete(ctx, m.topic); err != nil {
 		return Usage{}, err
 	}
 	// The delayed index is read before the heads, so that a message that is promoted in between is not missed.
 	if u.Delayed, err = m.state.delayed.bytes(ctx, m.Meta, m.topic.Topic, m.now, m.state.storedDelayed.Load()); err != nil {
 		return Usage{}, err
 	}
-	if m.archive, err = m.Topics.ArchiveTotals(ctx, m.topic); err != nil {
+	if m.archive, err = m.Catalog.ArchiveTotals(ctx, m.topic); err != nil {
 		return Usage{}, err
 	}
 	if len(m.topic.Subscriptions) == 0 {
@@ -163,7 +163,7 @@ func (m *measurement) bytesLeftIn(ctx context.Context, cur *record.Cursor) (uint
 
 // readHeads sets the views of the segments and updates their size indexes. It discards the indexes of other segments.
 func (m *measurement) readHeads(ctx context.Context, segments []*record.Segment) error {
-	heads, err := m.Topics.Heads(ctx, m.topic, segments)
+	heads, err := m.Catalog.Heads(ctx, m.topic, segments)
 	if err != nil {
 		return err
 	}

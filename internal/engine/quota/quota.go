@@ -18,9 +18,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/lib/siunit"
@@ -41,13 +41,13 @@ const (
 // Deps are the dependencies of a Service. All but Share are required.
 type Deps struct {
 	Meta    meta.Store
-	Topics  *topics.Service
+	Catalog *catalog.Service
 	Views   *logview.Reader
 	Cursors *cursors.Store
 	IDs     *queue.IDs
 	Clock   queue.Clock
 	// GroupPositions is readers.Service.Positions.
-	GroupPositions func(context.Context, *topics.Map) ([]map[queue.SegmentID]queue.Offset, error)
+	GroupPositions func(context.Context, *catalog.Map) ([]map[queue.SegmentID]queue.Offset, error)
 	// Share lets processes use each other's measurements, at the price of one more read for each.
 	Share bool
 }
@@ -98,7 +98,7 @@ func New(d Deps) *Service {
 // Check returns nil if a topic accepts new messages.
 //
 // Errors: Throttled, which IsBacklogFull recognizes; the store's.
-func (s *Service) Check(ctx context.Context, m *topics.Map) error {
+func (s *Service) Check(ctx context.Context, m *catalog.Map) error {
 	limit := m.Topic.Config.MaxBacklogBytes
 	if limit == 0 {
 		return nil
@@ -109,9 +109,9 @@ func (s *Service) Check(ctx context.Context, m *topics.Map) error {
 	}
 	return &queue.Error{
 		Op: "produce", Subject: m.Name, Kind: queue.KindThrottled,
-		Field: topics.FieldMaxBacklog, Limit: limit, RetryAfter: maxAge,
+		Field: catalog.FieldMaxBacklog, Limit: limit, RetryAfter: maxAge,
 		Message: fmt.Sprintf("the topic's backlog has reached its %s of %s; raise the limit, or wait until messages are consumed",
-			topics.FieldMaxBacklog, siunit.Bytes(limit)),
+			catalog.FieldMaxBacklog, siunit.Bytes(limit)),
 	}
 }
 
@@ -119,7 +119,7 @@ func (s *Service) Check(ctx context.Context, m *topics.Map) error {
 // generated from an earlier openapi.yaml reject unknown codes.
 func IsBacklogFull(err error) bool {
 	e, ok := errors.AsType[*queue.Error](err)
-	return ok && e.Kind == queue.KindThrottled && e.Field == topics.FieldMaxBacklog
+	return ok && e.Kind == queue.KindThrottled && e.Field == catalog.FieldMaxBacklog
 }
 
 // IsFull reports whether err refuses a write because the topic's backlog or the disk is full. Unlike other retryable errors,
@@ -137,7 +137,7 @@ func (s *Service) Add(topic queue.TopicID, bytes uint64, delayed bool) {
 
 // Usage returns a recent measurement. It is zero for a topic without a limit, and if damaged records prevent it: damage has
 // its own diagnosis, and must not stop the producers too.
-func (s *Service) Usage(ctx context.Context, m *topics.Map) (Usage, error) {
+func (s *Service) Usage(ctx context.Context, m *catalog.Map) (Usage, error) {
 	limit := uint64(m.Topic.Config.MaxBacklogBytes)
 	if limit == 0 {
 		return Usage{}, nil
@@ -165,7 +165,7 @@ func (s *Service) Usage(ctx context.Context, m *topics.Map) (Usage, error) {
 }
 
 // refresh obtains a new measurement within measureTimeout.
-func (s *Service) refresh(caller context.Context, m *topics.Map, state *topicState) (Usage, error) {
+func (s *Service) refresh(caller context.Context, m *catalog.Map, state *topicState) (Usage, error) {
 	ctx, cancel := context.WithTimeout(caller, measureTimeout)
 	defer cancel()
 	measure := s.measure

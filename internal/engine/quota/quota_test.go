@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/quota"
@@ -126,7 +127,7 @@ func TestDelayedMessageFromStaleMapSurvivesEarlierPurge(t *testing.T) {
 		m, waiting, err := s.Topics.BeginPurge(ctx, "t")
 		s.Must(err)
 		stale := s.NewProcess()
-		s.Must(stale.Topics.Open(ctx, "t"))
+		s.Must(stale.Catalog.Open(ctx, "t"))
 		s.Must(s.Topics.CommitPurge(ctx, m, waiting))
 		stale.Send("t", delayed(1, time.Minute))
 		time.Sleep(2 * time.Minute)
@@ -335,7 +336,7 @@ func TestStoreCalls(t *testing.T) {
 func TestConcurrentCreationsRespectTheNumberOfTopics(t *testing.T) {
 	simulate(t, topics.Config{}, func(ctx context.Context, f fixture) {
 		for i, name := range []string{"x.first", "x.second"} { // without and with a stored marker
-			tenant := topics.WithCaller(ctx, topics.Caller{Scope: "x.", MaxTopics: i + 1})
+			tenant := catalog.WithCaller(ctx, catalog.Caller{Scope: "x.", MaxTopics: i + 1})
 			overtake := fault.Options{Before: func(context.Context) { f.Must(f.Topics.Create(tenant, name, topics.Config{})) }}
 			p := f.NewProcess(testsys.WithFaults(fault.NewPlan(overtake, fault.Rule{Op: "transact", Fault: fault.Delay})))
 			teststore.WantCode(f.T, teststore.LastError(p.Topics.Create(tenant, "x.late", topics.Config{})), queue.CodeForbidden)

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -37,7 +37,7 @@ type sharedUsage struct {
 }
 
 // measureShared returns the published measurement, or takes the next one.
-func (s *Service) measureShared(ctx context.Context, m *topics.Map, state *topicState) (Usage, error) {
+func (s *Service) measureShared(ctx context.Context, m *catalog.Map, state *topicState) (Usage, error) {
 	var shared sharedUsage
 	version, err := s.load(ctx, m, usageToken, &shared)
 	if err != nil {
@@ -74,7 +74,7 @@ func (s *Service) measureShared(ctx context.Context, m *topics.Map, state *topic
 }
 
 // beginRenewal keeps the other processes from measuring for maxAge. It returns false if one of them has done so first.
-func (s *Service) beginRenewal(ctx context.Context, m *topics.Map, shared sharedUsage, version meta.Version) bool {
+func (s *Service) beginRenewal(ctx context.Context, m *catalog.Map, shared sharedUsage, version meta.Version) bool {
 	now := s.Clock.Millis()
 	if now.Sub(shared.Renewal).Abs() < maxAge {
 		return false
@@ -85,7 +85,7 @@ func (s *Service) beginRenewal(ctx context.Context, m *topics.Map, shared shared
 }
 
 // adoptScan continues the scan of the delayed index where the last measurement has left it.
-func (s *Service) adoptScan(ctx context.Context, m *topics.Map, state *topicState) error {
+func (s *Service) adoptScan(ctx context.Context, m *catalog.Map, state *topicState) error {
 	if !m.Topic.EverDelayed() {
 		return nil
 	}
@@ -98,7 +98,7 @@ func (s *Service) adoptScan(ctx context.Context, m *topics.Map, state *topicStat
 }
 
 // load decodes a published value. The version is 0 if there is none, or if it has expired or is unreadable.
-func (s *Service) load(ctx context.Context, m *topics.Map, token string, value any) (meta.Version, error) {
+func (s *Service) load(ctx context.Context, m *catalog.Map, token string, value any) (meta.Version, error) {
 	rec, version, err := meta.Fetch[*record.Attempt](ctx, s.Meta, record.AttemptKey(m.ID(), token))
 	if err != nil && !queue.Is(err, queue.KindNotFound) && !queue.Is(err, queue.KindCorrupt) {
 		return 0, err
@@ -110,7 +110,7 @@ func (s *Service) load(ctx context.Context, m *topics.Map, token string, value a
 }
 
 // store publishes a value, or withdraws the published one if value is nil.
-func (s *Service) store(ctx context.Context, m *topics.Map, token string, value any, cond meta.Condition) (err error) {
+func (s *Service) store(ctx context.Context, m *catalog.Map, token string, value any, cond meta.Condition) (err error) {
 	now := s.Clock.Millis()
 	rec := &record.Attempt{Topic: m.ID(), Token: token, Created: now, Expires: now.Add(sharedLifetime)}
 	if value != nil {

@@ -3,7 +3,7 @@ package readers
 import (
 	"context"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -17,7 +17,7 @@ func (s *Service) SetMaxLatency(ctx context.Context, topic, name string, seconds
 	if err != nil {
 		return err
 	}
-	m, err := s.Topics.Reload(ctx, topic)
+	m, err := s.Catalog.Reload(ctx, topic)
 	if err != nil {
 		return err
 	}
@@ -32,7 +32,7 @@ func (s *Service) SetMaxLatency(ctx context.Context, topic, name string, seconds
 // more than once. The caller must have checked that the format level is at least record.FormatAdvisory.
 //
 // Errors: NotFound with CodeGroupNotFound; those of change; store errors.
-func (s *Service) UpdateAdvisory(ctx context.Context, m *topics.Map, name string, change func(*record.ReaderGroup) error) error {
+func (s *Service) UpdateAdvisory(ctx context.Context, m *catalog.Map, name string, change func(*record.ReaderGroup) error) error {
 	key := record.ReaderGroupKey(m.ID(), name)
 	_, err := meta.Update(ctx, s.Meta, s.IDs, key, func(old *record.ReaderGroup) (*record.ReaderGroup, error) {
 		if old.Deleted != 0 {

@@ -80,7 +80,7 @@ func (s *Service) Follow(ctx context.Context, req FollowRequest) (FollowResult, 
 
 func (s *Service) resume(ctx context.Context, req *FollowRequest) (*progress, snapshot, error) {
 	if req.Cursor == "" {
-		m, err := s.Topics.Reload(ctx, req.Topic) // not cached, for the same reason as in Join
+		m, err := s.Catalog.Reload(ctx, req.Topic) // not cached, for the same reason as in Join
 		if err != nil {
 			return nil, snapshot{}, err
 		}
@@ -224,7 +224,7 @@ func (s *Service) checkSegments(ctx context.Context, t Topic, positions map[queu
 			open = append(open, m.Segment(id))
 		}
 	}
-	heads, err := s.Topics.Heads(ctx, m, open)
+	heads, err := s.Catalog.Heads(ctx, m, open)
 	if err != nil {
 		return nil, err
 	}

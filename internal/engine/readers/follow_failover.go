@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/history"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -47,7 +47,7 @@ func (p *progress) takeSnapshot(ctx context.Context, previous snapshot) (snapsho
 	}
 	segments := make(map[queue.SegmentID]seenSegment)
 	for _, seg := range p.m.Segments {
-		segments[seg.ID] = seenSegment{Finished: topics.SortKey(seg) <= p.After}
+		segments[seg.ID] = seenSegment{Finished: catalog.SortKey(seg) <= p.After}
 	}
 	for _, seg := range p.Pending {
 		segments[seg.ID] = seenSegment{Offset: seg.Offset, History: previous.Segments[seg.ID].History}
@@ -113,7 +113,7 @@ func (p *progress) rollBack(ctx context.Context, seen snapshot) error {
 	if err != nil {
 		return err
 	}
-	p.add(slices.DeleteFunc(segs, func(seg *record.Segment) bool { return topics.SortKey(seg) > p.After }), ends)
+	p.add(slices.DeleteFunc(segs, func(seg *record.Segment) bool { return catalog.SortKey(seg) > p.After }), ends)
 	return nil
 }
 

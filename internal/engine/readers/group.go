@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -27,7 +27,7 @@ type Member struct {
 
 // load reads a group first and its members second. If a later put finds the group's record unchanged, the members and
 // leases that were read were therefore complete.
-func (s *Service) load(ctx context.Context, topic string, m *topics.Map, name string) (*group, error) {
+func (s *Service) load(ctx context.Context, topic string, m *catalog.Map, name string) (*group, error) {
 	stored, version, err := meta.Fetch[*record.ReaderGroup](ctx, s.Meta, record.ReaderGroupKey(m.ID(), name))
 	if queue.Is(err, queue.KindNotFound) {
 		return s.newGroup(topic, m, name), nil
@@ -39,7 +39,7 @@ func (s *Service) load(ctx context.Context, topic string, m *topics.Map, name st
 }
 
 // loadMembers completes a group whose record has been read.
-func (s *Service) loadMembers(ctx context.Context, topic string, m *topics.Map, stored *record.ReaderGroup, version meta.Version) (*group, error) {
+func (s *Service) loadMembers(ctx context.Context, topic string, m *catalog.Map, stored *record.ReaderGroup, version meta.Version) (*group, error) {
 	g := &group{progress: s.newProgress(topic, m, stored), version: version}
 	for item, err := range meta.Items(ctx, s.Meta, record.ReaderMembers(m.ID(), stored.Name)) {
 		if err != nil {
@@ -54,12 +54,12 @@ func (s *Service) loadMembers(ctx context.Context, topic string, m *topics.Map, 
 	return g, err
 }
 
-func (s *Service) newGroup(topic string, m *topics.Map, name string) *group {
+func (s *Service) newGroup(topic string, m *catalog.Map, name string) *group {
 	return &group{progress: s.newProgress(topic, m, &record.ReaderGroup{Topic: m.ID(), Name: name, Created: s.Clock.Millis(), Epoch: 1})}
 }
 
 // loadExisting is like load, but fails with CodeGroupNotFound if the group does not exist.
-func (s *Service) loadExisting(ctx context.Context, topic string, m *topics.Map, name string) (*group, error) {
+func (s *Service) loadExisting(ctx context.Context, topic string, m *catalog.Map, name string) (*group, error) {
 	g, err := s.load(ctx, topic, m, name)
 	if err == nil && (g.version == 0 || g.Deleted != 0) {
 		return nil, noGroup(name)

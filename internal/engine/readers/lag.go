@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -50,7 +50,7 @@ type Lag struct {
 }
 
 // Lags returns the lags of a topic's first groups by name. It makes no store call for a topic that never had a group.
-func (s *Service) Lags(ctx context.Context, m *topics.Map) ([]Lag, error) {
+func (s *Service) Lags(ctx context.Context, m *catalog.Map) ([]Lag, error) {
 	groups, _, err := s.monitoredGroups(ctx, m)
 	if err != nil {
 		return nil, err
@@ -69,7 +69,7 @@ func (s *Service) Lags(ctx context.Context, m *topics.Map) ([]Lag, error) {
 }
 
 // Lag returns the lag of one group. Errors are as for Status.
-func (s *Service) Lag(ctx context.Context, m *topics.Map, name string) (Lag, error) {
+func (s *Service) Lag(ctx context.Context, m *catalog.Map, name string) (Lag, error) {
 	g, err := s.loadExisting(ctx, m.Name, m, name)
 	if err != nil {
 		return Lag{}, err
@@ -191,7 +191,7 @@ type Checkpoints = map[queue.SegmentID]queue.Offset
 
 // Positions returns the position of each group of a topic. It returns none if there are too many groups or unfinished segments to
 // read them all. Like Lags, it makes no store call for a topic that never had a group.
-func (s *Service) Positions(ctx context.Context, m *topics.Map) ([]Checkpoints, error) {
+func (s *Service) Positions(ctx context.Context, m *catalog.Map) ([]Checkpoints, error) {
 	groups, complete, err := s.monitoredGroups(ctx, m)
 	if err != nil || !complete {
 		return nil, err
@@ -210,7 +210,7 @@ func (s *Service) Positions(ctx context.Context, m *topics.Map) ([]Checkpoints, 
 }
 
 // monitoredGroups loads up to maxMonitoredGroups groups. complete is false if there are more, or if some are damaged.
-func (s *Service) monitoredGroups(ctx context.Context, m *topics.Map) (groups []*group, complete bool, _ error) {
+func (s *Service) monitoredGroups(ctx context.Context, m *catalog.Map) (groups []*group, complete bool, _ error) {
 	if !m.Topic.IsMonitored(record.MonitoredGroups) {
 		return nil, true, nil
 	}
@@ -241,7 +241,7 @@ func (s *Service) monitoredGroups(ctx context.Context, m *topics.Map) (groups []
 
 // announce makes the monitor and the backlog limit look at the topic's groups. A failure does not fail the member's request,
 // because its next heartbeat tries again.
-func (s *Service) announce(ctx context.Context, m *topics.Map, created bool) {
+func (s *Service) announce(ctx context.Context, m *catalog.Map, created bool) {
 	if created || !m.Topic.IsMonitored(record.MonitoredGroups) {
 		_ = s.Topics.NoteMonitored(ctx, m, record.MonitoredGroups)
 	}
@@ -249,7 +249,7 @@ func (s *Service) announce(ctx context.Context, m *topics.Map, created bool) {
 
 // Discover finds the groups that have had no member since a version that did not announce them. It costs one query, and returns
 // true if the topic has no group. Otherwise it announces them, so that Lags includes them once the topic is read again.
-func (s *Service) Discover(ctx context.Context, m *topics.Map) (none bool, _ error) {
+func (s *Service) Discover(ctx context.Context, m *catalog.Map) (none bool, _ error) {
 	q := record.ReaderGroupsAfter(m.ID(), "")
 	q.Limit, q.IncludeDamaged = 1, true
 	for _, err := range meta.Items(ctx, s.Meta, q) {

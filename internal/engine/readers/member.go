@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/history"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -79,7 +80,7 @@ func (s *Service) Join(ctx context.Context, req JoinRequest) (out Assignment, _ 
 	if err := cmp.Or(validateNames(req.Group, req.Member), queue.Within("lease", req.Lease, queue.MinReaderLease, queue.MaxReaderLease)); err != nil {
 		return out, err
 	}
-	m, err := s.Topics.Reload(ctx, req.Topic) // the caller may already know that the topic was replaced
+	m, err := s.Catalog.Reload(ctx, req.Topic) // the caller may already know that the topic was replaced
 	if err != nil {
 		return out, err
 	}
@@ -90,7 +91,7 @@ func (s *Service) Join(ctx context.Context, req JoinRequest) (out Assignment, _ 
 	return out, err
 }
 
-func (s *Service) join(ctx context.Context, m *topics.Map, req *JoinRequest) (out Assignment, created bool, _ error) {
+func (s *Service) join(ctx context.Context, m *catalog.Map, req *JoinRequest) (out Assignment, created bool, _ error) {
 	// The client counts its lease from before the request.
 	turn, err := s.awaitMembershipLease(ctx, m.ID(), min(req.Lease/4, maxMembershipWait))
 	if err != nil {
@@ -126,7 +127,7 @@ func validateNames(group, member string) error {
 	return cmp.Or(queue.ValidateSubscriptionName("group", group), queue.ValidateSubscriptionName("member", member))
 }
 
-func (s *Service) loadOrCreate(ctx context.Context, m *topics.Map, req *JoinRequest) (*group, error) {
+func (s *Service) loadOrCreate(ctx context.Context, m *catalog.Map, req *JoinRequest) (*group, error) {
 	g, err := s.load(ctx, req.Topic, m, req.Group)
 	if err == nil && g.Deleted != 0 {
 		err = g.erase(ctx)

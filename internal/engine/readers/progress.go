@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -24,14 +25,14 @@ type progress struct {
 	s *Service
 	// name is the name by which the caller refers to the topic.
 	name string
-	m    *topics.Map
+	m    *catalog.Map
 	// changed is true if the group's record has to be written.
 	changed bool
 	// retained is nil until readRetained has read it.
 	retained *record.Retained
 }
 
-func (s *Service) newProgress(name string, m *topics.Map, stored *record.ReaderGroup) *progress {
+func (s *Service) newProgress(name string, m *catalog.Map, stored *record.ReaderGroup) *progress {
 	p := &progress{ReaderGroup: *stored, s: s, name: name, m: m}
 	p.Pending = slices.Clone(p.Pending)
 	return p
@@ -107,7 +108,7 @@ func (p *progress) extend(ctx context.Context, size int) error {
 	segs = slices.DeleteFunc(segs, func(seg *record.Segment) bool { return seg.Epoch > p.m.Topic.Epoch })
 	p.After = endOf(p.m.Topic.Epoch)
 	if len(segs) == capacity {
-		p.After = topics.SortKey(segs[capacity-1])
+		p.After = catalog.SortKey(segs[capacity-1])
 	}
 	p.add(segs, nil)
 	return nil
@@ -132,7 +133,7 @@ func (p *progress) advance(ctx context.Context, finished map[queue.SegmentID]boo
 }
 
 // closed reports whether a segment has been split or merged. m must not be older than the segment.
-func closed(m *topics.Map, id queue.SegmentID) bool {
+func closed(m *catalog.Map, id queue.SegmentID) bool {
 	seg := m.Segment(id)
 	return seg == nil || seg.Sealed != 0
 }
@@ -164,7 +165,7 @@ func (p *progress) heads(ctx context.Context, ids []queue.SegmentID) (map[queue.
 		if err != nil {
 			return nil, err
 		}
-		heads, err := p.s.Topics.Heads(ctx, p.m, segs)
+		heads, err := p.s.Catalog.Heads(ctx, p.m, segs)
 		if !reloaded && (len(segs) < len(ids) || queue.Is(err, queue.KindCorrupt)) { // perhaps created or removed since the Map was read
 			if err := p.reload(ctx); err != nil {
 				return nil, err
@@ -183,9 +184,9 @@ func (p *progress) heads(ctx context.Context, ids []queue.SegmentID) (map[queue.
 }
 
 // readRetained reads the topic's counts of dropped messages, once for all segments.
-func (p *progress) readRetained(ctx context.Context, m *topics.Map) (*record.Retained, error) {
+func (p *progress) readRetained(ctx context.Context, m *catalog.Map) (*record.Retained, error) {
 	if p.retained == nil {
-		retained, err := p.s.Topics.Retained(ctx, m)
+		retained, err := p.s.Catalog.Retained(ctx, m)
 		if err != nil {
 			return nil, err
 		}

@@ -199,7 +199,7 @@ func TestRemovedSegmentIsCounted(t *testing.T) {
 			f.split()
 		}
 		for range 4 {
-			f.Must(f.Topics.Archive(f.T.Context(), f.Topic("t")))
+			f.Must(f.Catalog.Archive(f.T.Context(), f.Topic("t")))
 			f.compactAfter(4 * 24 * time.Hour)
 		}
 		before := f.status().RemovedSegments

@@ -28,6 +28,7 @@ package readers
 import (
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/history"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
@@ -42,6 +43,7 @@ const maxAttempts = 8
 // Deps are the dependencies of a Service. All but LeaseMembership are required.
 type Deps struct {
 	Meta    meta.Store
+	Catalog *catalog.Service
 	Topics  *topics.Service
 	History *history.Service
 	Hub     *notify.Hub
@@ -86,19 +88,19 @@ func (s *Service) CheckTopic(ctx context.Context, t Topic) error {
 	return err
 }
 
-func (s *Service) open(ctx context.Context, t Topic) (*topics.Map, error) {
+func (s *Service) open(ctx context.Context, t Topic) (*catalog.Map, error) {
 	if !queue.ValidID(string(t.ID)) {
 		return nil, queue.Invalid("topic_id", nil, "is not a topic id")
 	}
-	m, err := s.Topics.Open(ctx, t.Name)
+	m, err := s.Catalog.Open(ctx, t.Name)
 	if err != nil || m.ID() == t.ID {
 		return m, err
 	}
 	return s.reload(ctx, t) // the caller's ID may be newer than the cached Map
 }
 
-func (s *Service) reload(ctx context.Context, t Topic) (*topics.Map, error) {
-	m, err := s.Topics.Reload(ctx, t.Name)
+func (s *Service) reload(ctx context.Context, t Topic) (*catalog.Map, error) {
+	m, err := s.Catalog.Reload(ctx, t.Name)
 	if err == nil && m.ID() != t.ID {
 		return nil, &queue.Error{
 			Op: "read topic", Subject: t.Name, Kind: queue.KindConflict, Code: queue.CodeTopicReplaced,

@@ -44,7 +44,7 @@ type SegmentStatus struct {
 //
 // Errors: NotFound with CodeTopicNotFound or CodeGroupNotFound.
 func (s *Service) Status(ctx context.Context, topic, name string) (Status, error) {
-	m, err := s.Topics.Reload(ctx, topic)
+	m, err := s.Catalog.Reload(ctx, topic)
 	if err != nil {
 		return Status{}, err
 	}
@@ -120,7 +120,7 @@ func (s *Service) List(ctx context.Context, topic, cursor string, limit int) (pa
 	if cursor != "" && queue.ValidateSubscriptionName("cursor", cursor) != nil {
 		return nil, "", queue.Invalid("cursor", nil, "is not a cursor returned by a list request")
 	}
-	m, err := s.Topics.Open(ctx, topic)
+	m, err := s.Catalog.Open(ctx, topic)
 	if err != nil {
 		return nil, "", err
 	}
@@ -141,7 +141,7 @@ func (s *Service) List(ctx context.Context, topic, cursor string, limit int) (pa
 
 // Delete deletes a group with its checkpoints and members. Errors are as for Status.
 func (s *Service) Delete(ctx context.Context, topic, name string) error {
-	m, err := s.Topics.Reload(ctx, topic)
+	m, err := s.Catalog.Reload(ctx, topic)
 	if err != nil {
 		return err
 	}

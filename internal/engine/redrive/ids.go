@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/transfer"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -18,7 +18,7 @@ import (
 
 // sortIDs validates the IDs of a filter, and returns them without duplicates in the order in which a whole pass would
 // move them. That keeps the order within each key.
-func sortIDs(ctx context.Context, m *topics.Map, texts []string) ([]string, error) {
+func sortIDs(ctx context.Context, m *catalog.Map, texts []string) ([]string, error) {
 	// An empty list is rejected because a client whose selection is empty does not mean to move everything.
 	if len(texts) == 0 || len(texts) > wire.MaxRedriveIDs {
 		return nil, queue.Invalid("filter.ids", wire.MaxRedriveIDs, "must have 1 to %d IDs, or be absent", wire.MaxRedriveIDs)

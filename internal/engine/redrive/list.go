@@ -106,7 +106,7 @@ func (s *Service) openListing(ctx context.Context, l *Listing, page *Page) (logr
 		return logread.UnfinishedRequest{}, err
 	}
 	// A cached map could lack the subscription that a redrive has just created, and would then show what it has moved.
-	m, err := s.Topics.Reload(ctx, l.Topic)
+	m, err := s.Catalog.Reload(ctx, l.Topic)
 	if err != nil {
 		return logread.UnfinishedRequest{}, err
 	}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -71,7 +71,7 @@ func (j *job) originTopic(ctx context.Context, from origin, failedAt queue.Milli
 // candidates returns the topics with the strongest evidence of being the origin, provided that they feed the redrive's
 // topic.
 func (j *job) candidates(ctx context.Context, from origin) (all []candidate, _ error) {
-	named, err := j.Topics.Reload(ctx, from.topic)
+	named, err := j.Catalog.Reload(ctx, from.topic)
 	if err == nil {
 		c, err := j.evaluate(ctx, named, record.Name{Name: named.Name, Topic: named.ID()}, from)
 		if err != nil {
@@ -94,7 +94,7 @@ func (j *job) candidates(ctx context.Context, from origin) (all []candidate, _ e
 		if name.IsLink() || name.First == "" && name.Name != from.topic { // it has never had the name
 			continue
 		}
-		m, err := j.Topics.OpenID(ctx, name.Name, name.Topic)
+		m, err := j.Catalog.OpenID(ctx, name.Name, name.Topic)
 		if queue.Is(err, queue.KindNotFound) {
 			continue
 		} else if err != nil {
@@ -118,7 +118,7 @@ func strongest(all []candidate) []candidate {
 }
 
 // evaluate collects the evidence that a topic is the origin.
-func (j *job) evaluate(ctx context.Context, m *topics.Map, name record.Name, from origin) (candidate, error) {
+func (j *job) evaluate(ctx context.Context, m *catalog.Map, name record.Name, from origin) (candidate, error) {
 	c := candidate{Name: name}
 	if name.Name == from.topic {
 		c.namedSince = name.Created
@@ -127,7 +127,7 @@ func (j *job) evaluate(ctx context.Context, m *topics.Map, name record.Name, fro
 		}
 	}
 	if sub := m.Subscriptions[from.subscription]; sub != nil && sub.DeadLetters() && m.ID() != j.request.Topic {
-		dead, err := j.Topics.DeadLetterTopic(ctx, m, sub)
+		dead, err := j.Catalog.DeadLetterTopic(ctx, m, sub)
 		if err != nil && !queue.Is(err, queue.KindNotFound) {
 			return c, err
 		}

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/move"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/transfer"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -26,7 +26,7 @@ type routeCache struct {
 	origins map[origin][]candidate
 	// topics holds the Maps that were read since readAt, with nil for a deleted topic. An append based on a stale Map
 	// fails its condition.
-	topics map[queue.TopicID]*topics.Map
+	topics map[queue.TopicID]*catalog.Map
 	readAt queue.Millis
 	// levelRefused keeps a job from reading a format level that is too low again for every message.
 	levelRefused bool
@@ -126,7 +126,7 @@ func (j *job) notDeadLetter(advice string) error {
 	return &permanentError{queue.CodeInvalidArgument, "the message is not a dead letter; " + advice}
 }
 
-func hasDeadLetterTopic(m *topics.Map) bool {
+func hasDeadLetterTopic(m *catalog.Map) bool {
 	for _, sub := range m.Subscriptions {
 		if sub.DeadLetters() {
 			return true
@@ -136,13 +136,13 @@ func hasDeadLetterTopic(m *topics.Map) bool {
 }
 
 // openDestination returns a topic to append to, or an error that explains why it accepts no messages.
-func (j *job) openDestination(ctx context.Context, name string, id queue.TopicID) (m *topics.Map, err error) {
+func (j *job) openDestination(ctx context.Context, name string, id queue.TopicID) (m *catalog.Map, err error) {
 	if now := j.Clock.Millis(); j.routes.topics == nil || now > j.routes.readAt+mapTTLMillis {
-		j.routes.topics, j.routes.readAt = make(map[queue.TopicID]*topics.Map), now
+		j.routes.topics, j.routes.readAt = make(map[queue.TopicID]*catalog.Map), now
 	}
 	m, known := j.routes.topics[id]
 	if !known {
-		if m, err = j.Topics.OpenID(ctx, name, id); err != nil && !queue.Is(err, queue.KindNotFound) {
+		if m, err = j.Catalog.OpenID(ctx, name, id); err != nil && !queue.Is(err, queue.KindNotFound) {
 			return nil, err
 		}
 		j.routes.topics[id] = m
@@ -158,7 +158,7 @@ func (j *job) openDestination(ctx context.Context, name string, id queue.TopicID
 	return m, nil
 }
 
-func sealedMessage(m *topics.Map) string {
+func sealedMessage(m *catalog.Map) string {
 	return fmt.Sprintf("the topic %q is sealed or fenced, and accepts no messages", m.Name)
 }
 

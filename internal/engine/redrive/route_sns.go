@@ -45,7 +45,7 @@ func (j *job) isRedriveTopic(ctx context.Context, name string) (bool, error) {
 	if !validTopicName(name) {
 		return false, nil
 	}
-	m, err := j.Topics.Open(ctx, name)
+	m, err := j.Catalog.Open(ctx, name)
 	if queue.Is(err, queue.KindNotFound) {
 		return false, nil
 	}

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/transfer"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -221,7 +221,7 @@ func (j *job) moveFrom(ctx context.Context, next *record.Redrive, req transfer.T
 	}
 	next.Segment, next.Offset = req.Segment.ID, max(t.Next, req.Range.Lo)
 	if t.End {
-		next.After, next.Ends = topics.SortKey(req.Segment), maps.Clone(next.Ends)
+		next.After, next.Ends = catalog.SortKey(req.Segment), maps.Clone(next.Ends)
 		delete(next.Ends, req.Segment.ID)
 	}
 	return true, j.commit(ctx, next, t)
@@ -281,7 +281,7 @@ func (j *job) commit(ctx context.Context, next *record.Redrive, t *transfer.Tran
 // openSource returns a request with the redrive's topic and subscription. The topic is reloaded for each step, so that
 // no step begins after a purge.
 func (j *job) openSource(ctx context.Context, r *record.Redrive) (req transfer.TransferRequest, err error) {
-	if req.Topic, err = j.Topics.OpenID(ctx, r.Name, r.Topic); queue.Is(err, queue.KindNotFound) {
+	if req.Topic, err = j.Catalog.OpenID(ctx, r.Name, r.Topic); queue.Is(err, queue.KindNotFound) {
 		return req, topicDeleted(r.Name)
 	} else if err != nil {
 		return req, err
@@ -313,7 +313,7 @@ func position(ctx context.Context, r *record.Redrive, req transfer.TransferReque
 			case seg.Epoch > r.Epoch:
 				return req, nil
 			case req.Subscription.StartsAfter(seg), bounded && end == 0:
-				r.After = topics.SortKey(seg)
+				r.After = catalog.SortKey(seg)
 				continue
 			case !bounded:
 				end = queue.MaxOffset

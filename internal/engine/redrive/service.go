@@ -27,6 +27,7 @@ import (
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/transfer"
@@ -43,6 +44,7 @@ const DefaultSubscription = "redrive"
 type Deps struct {
 	Meta     meta.Store
 	Format   *record.FormatGate
+	Catalog  *catalog.Service
 	Topics   *topics.Service
 	LogRead  *logread.Service
 	Backlog  *backlog.Service
@@ -146,14 +148,14 @@ func (s *Service) plan(ctx context.Context, topic string, cfg record.RedriveConf
 }
 
 // newRecord validates the config, and returns the topic and a record that has no source subscription yet.
-func (s *Service) newRecord(ctx context.Context, topic string, cfg record.RedriveConfig) (*topics.Map, *record.Redrive, error) {
+func (s *Service) newRecord(ctx context.Context, topic string, cfg record.RedriveConfig) (*catalog.Map, *record.Redrive, error) {
 	if err := cmp.Or(queue.Whole("rate", cfg.Rate, 0, queue.MaxRedriveRate), validateFilter(&cfg.Filter)); err != nil {
 		return nil, nil, err
 	}
 	if cfg.Discard && cfg.To != "" {
 		return nil, nil, queue.Invalid("to", nil, "cannot be combined with discard")
 	}
-	m, err := s.Topics.Reload(ctx, topic)
+	m, err := s.Catalog.Reload(ctx, topic)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -181,7 +183,7 @@ func (s *Service) bindTarget(ctx context.Context, r *record.Redrive) error {
 	if r.To == "" {
 		return nil
 	}
-	to, err := s.Topics.Reload(ctx, r.To)
+	to, err := s.Catalog.Reload(ctx, r.To)
 	if err == nil {
 		err = topics.CheckDestination(ctx, "a redrive", to)
 	}
@@ -200,7 +202,7 @@ func (s *Service) bindTarget(ctx context.Context, r *record.Redrive) error {
 }
 
 // source returns the subscription to take messages from, and creates DefaultSubscription if the topic has none.
-func (s *Service) source(ctx context.Context, m *topics.Map, name string) (*record.Subscription, error) {
+func (s *Service) source(ctx context.Context, m *catalog.Map, name string) (*record.Subscription, error) {
 	sub, err := chooseSource(m, name)
 	if sub == nil && err == nil {
 		start := topics.Start{Kind: topics.StartEarliest}
@@ -211,7 +213,7 @@ func (s *Service) source(ctx context.Context, m *topics.Map, name string) (*reco
 
 // chooseSource returns the subscription with the given name or, without a name, the topic's only subscription. It
 // returns nil if the topic has none.
-func chooseSource(m *topics.Map, name string) (*record.Subscription, error) {
+func chooseSource(m *catalog.Map, name string) (*record.Subscription, error) {
 	names := slices.Sorted(maps.Keys(m.Subscriptions))
 	switch {
 	case m.Subscriptions[name] != nil:
@@ -236,7 +238,7 @@ func chooseSource(m *topics.Map, name string) (*record.Subscription, error) {
 //
 // Errors: NotFound with CodeTopicNotFound or CodeRedriveNotFound; store errors.
 func (s *Service) Get(ctx context.Context, topic, id string) (*record.Redrive, error) {
-	m, err := s.Topics.Open(ctx, topic)
+	m, err := s.Catalog.Open(ctx, topic)
 	if err != nil {
 		return nil, err
 	}
@@ -266,7 +268,7 @@ func (s *Service) List(ctx context.Context, topic, cursor string, limit int) (pa
 	if cursor != "" && !queue.ValidID(cursor) {
 		return nil, "", queue.Invalid("cursor", nil, "is not a cursor returned by a list request")
 	}
-	m, err := s.Topics.Open(ctx, topic)
+	m, err := s.Catalog.Open(ctx, topic)
 	if err != nil {
 		return nil, "", err
 	}
@@ -288,7 +290,7 @@ func (s *Service) List(ctx context.Context, topic, cursor string, limit int) (pa
 // Cancel stops a redrive; messages that it has moved stay moved. A redrive that has already ended is returned
 // unchanged. Errors are as for Get.
 func (s *Service) Cancel(ctx context.Context, topic, id string) (*record.Redrive, error) {
-	m, err := s.Topics.Open(ctx, topic)
+	m, err := s.Catalog.Open(ctx, topic)
 	if err != nil {
 		return nil, err
 	}

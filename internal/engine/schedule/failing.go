@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -18,7 +18,7 @@ type Failure struct {
 }
 
 // Failures returns the failing schedules of a topic. It makes no store call for a topic that has never rejected an occurrence.
-func (s *Service) Failures(ctx context.Context, m *topics.Map) (failures []Failure, _ error) {
+func (s *Service) Failures(ctx context.Context, m *catalog.Map) (failures []Failure, _ error) {
 	if !m.Topic.IsMonitored(record.MonitoredSchedules) {
 		return nil, nil
 	}

@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/quota"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -104,7 +104,7 @@ type topicRun struct {
 	slack time.Duration
 	due   []*record.Occurrence
 	// topic is nil if the topic was deleted.
-	topic *topics.Map
+	topic *catalog.Map
 	err   error
 }
 
@@ -128,7 +128,7 @@ func (t *topicRun) run(ctx context.Context) error {
 
 func (t *topicRun) load(ctx context.Context) error {
 	id := t.due[0].Topic
-	m, err := t.Topics.OpenID(ctx, cmp.Or(t.due[0].TopicName, string(id)), id)
+	m, err := t.Catalog.OpenID(ctx, cmp.Or(t.due[0].TopicName, string(id)), id)
 	if err != nil && queue.CodeOf(err) != queue.CodeTopicNotFound {
 		return err
 	}
@@ -231,7 +231,7 @@ func (t *topicRun) advance(ctx context.Context, old *record.Schedule, version me
 }
 
 // prepareInScope is prepare for a stored schedule, which a rename of the topic may have suspended.
-func (s *Service) prepareInScope(topic *topics.Map, schedule *record.Schedule, at queue.Millis) (*produce.Prepared, error) {
+func (s *Service) prepareInScope(topic *catalog.Map, schedule *record.Schedule, at queue.Millis) (*produce.Prepared, error) {
 	prepared, err := s.prepare(topic, schedule, at)
 	if err == nil && outOfScope(topic, schedule) {
 		return nil, errSuspended
@@ -240,7 +240,7 @@ func (s *Service) prepareInScope(topic *topics.Map, schedule *record.Schedule, a
 }
 
 // prepare encodes the message of an occurrence. It must fit into a payload record, so that an occurrence is one write.
-func (s *Service) prepare(topic *topics.Map, schedule *record.Schedule, at queue.Millis) (*produce.Prepared, error) {
+func (s *Service) prepare(topic *catalog.Map, schedule *record.Schedule, at queue.Millis) (*produce.Prepared, error) {
 	prepared, err := s.Produce.Prepare(topic, messageOf(schedule, at))
 	if err != nil {
 		return nil, err

@@ -298,7 +298,7 @@ func TestRunOvertakenByOtherChange(t *testing.T) {
 		"delete": {func(f *fixture) { f.Must(f.Schedules.Delete(ctx, "t", "s")) }, nil},
 		"seal":   {func(f *fixture) { f.Must(f.Topics.MarkSealed(ctx, "t", false)) }, nil},
 		"split": {func(f *fixture) {
-			m, err := f.Topics.Open(ctx, "t")
+			m, err := f.Catalog.Open(ctx, "t")
 			f.Must(err)
 			f.Must(f.Scale.Split(ctx, scale.SplitRequest{Topic: "t", Segment: m.Open[0].ID}))
 		}, []string{"01:00"}},

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -27,6 +28,7 @@ import (
 // Deps are the dependencies of a Service. All are required.
 type Deps struct {
 	Meta    meta.Store
+	Catalog *catalog.Service
 	Topics  *topics.Service
 	Produce *produce.Service
 	IDs     *queue.IDs
@@ -66,7 +68,7 @@ func (s *Service) Put(
 	if err := topics.CheckScope(ctx, "a schedule", m); err != nil {
 		return nil, false, err
 	}
-	now, scope := s.Clock.Millis(), topics.ScopeOf(ctx)
+	now, scope := s.Clock.Millis(), catalog.ScopeOf(ctx)
 	fresh := record.Schedule{
 		Topic: m.ID(), TopicName: m.Name, Name: name, Timing: when, Message: message, Created: now, Next: times.next(now), Scope: scope,
 	}
@@ -152,7 +154,7 @@ func (s *Service) List(ctx context.Context, topic, cursor string, limit int) (pa
 	if cursor != "" && queue.ValidateSubscriptionName("cursor", cursor) != nil {
 		return nil, "", queue.Invalid("cursor", nil, "was not returned by this listing")
 	}
-	m, err := s.Topics.Reload(ctx, topic)
+	m, err := s.Catalog.Reload(ctx, topic)
 	if err != nil {
 		return nil, "", err
 	}
@@ -188,11 +190,11 @@ func (s *Service) Delete(ctx context.Context, topic, name string) error {
 	return err
 }
 
-func (s *Service) open(ctx context.Context, topic, name string) (*topics.Map, error) {
+func (s *Service) open(ctx context.Context, topic, name string) (*catalog.Map, error) {
 	if err := queue.ValidateSubscriptionName("schedule", name); err != nil {
 		return nil, err
 	}
-	return s.Topics.Reload(ctx, topic)
+	return s.Catalog.Reload(ctx, topic)
 }
 
 func notFound(name string) error {
@@ -247,11 +249,11 @@ func Earlier(a, b queue.Millis) queue.Millis {
 	return a
 }
 
-var errSuspended = errors.New(topics.SuspensionMessage("schedule"))
+var errSuspended = errors.New(catalog.SuspensionMessage("schedule"))
 
 // outOfScope reports whether the topic was renamed out of the prefixes of the token that put the schedule. It uses the
 // name in the topic's record, because a run may have opened the map by id.
-func outOfScope(m *topics.Map, s *record.Schedule) bool {
+func outOfScope(m *catalog.Map, s *record.Schedule) bool {
 	return m.Topic.Name != "" && !s.Scope.Covers(m.Topic.Name)
 }
 
@@ -261,7 +263,7 @@ func IsSuspended(s *record.Schedule) bool { return s.Error == errSuspended.Error
 
 // withSuspension returns a copy of a schedule whose Error shows a rename at once, and not only after the next
 // occurrence.
-func withSuspension(m *topics.Map, s *record.Schedule) *record.Schedule {
+func withSuspension(m *catalog.Map, s *record.Schedule) *record.Schedule {
 	shown := *s
 	if outOfScope(m, s) {
 		shown.Error = errSuspended.Error()

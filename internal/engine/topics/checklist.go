@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -68,7 +69,7 @@ func (s *Service) readMissingSettings(ctx context.Context, names []*record.Name)
 	g.SetLimit(maxConcurrency)
 	for i, name := range names {
 		g.Go(func() error {
-			m, err := s.OpenUnchecked(ctx, name.Name, name.Topic)
+			m, err := s.catalog.OpenUnchecked(ctx, name.Name, name.Topic)
 			switch {
 			case queue.Is(err, queue.KindCorrupt):
 				page[i] = missingSettings{exists: true, unreadable: true}
@@ -84,7 +85,7 @@ func (s *Service) readMissingSettings(ctx context.Context, names []*record.Name)
 	return slices.DeleteFunc(page, func(t missingSettings) bool { return !t.exists }), err
 }
 
-func missingSettingsOf(m *Map) missingSettings {
+func missingSettingsOf(m *catalog.Map) missingSettings {
 	c, grows := m.Topic.Config, m.Topic.State != record.TopicSealed
 	dropsPublished := c.SNS != nil && c.Retention.Consumed > 0 // even without a subscription
 	t := missingSettings{

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -48,7 +49,7 @@ func normalizeConfig(c Config) (Config, error) {
 		c.Attributes = nil
 	}
 	c, storageErr := normalizeStorage(c)
-	_, keyErr := ParseRule("partition_key", c.PartitionKey)
+	_, keyErr := catalog.ParseRule("partition_key", c.PartitionKey)
 	err := cmp.Or(
 		queue.Within("max_delay", c.MaxDelay, time.Millisecond, queue.MaxMaxDelay),
 		queue.Within("default_ttl", c.DefaultTTL, 0, queue.MaxTTL),

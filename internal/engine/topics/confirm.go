@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
@@ -18,7 +19,7 @@ func (s *Service) ConfirmTrigger(ctx context.Context, topic, name string, confir
 	_, err := s.seek(ctx, topic, name, Start{Kind: StartLatest}, func(sub *record.Subscription) error {
 		switch t := sub.Trigger; {
 		case t == nil || t.ID != confirmed.ID || t.SNS.Endpoint != confirmed.SNS.Endpoint:
-			return noSubscription("confirm subscription", name)
+			return catalog.NoSubscriptionError("confirm subscription", name)
 		case t.Confirmed:
 			return errAlreadyConfirmed
 		}

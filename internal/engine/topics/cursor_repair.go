@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -33,7 +34,7 @@ const (
 // Other progress is kept, except in a cursor with leaves, which starts again at its first unfinished message.
 //
 // Errors are as for Seek.
-func (s *Service) RepairCursors(ctx context.Context, m *Map, sub *record.Subscription, suspect *record.Segment) (record.RepairResult, error) {
+func (s *Service) RepairCursors(ctx context.Context, m *catalog.Map, sub *record.Subscription, suspect *record.Segment) (record.RepairResult, error) {
 	confirmed, err := s.readCursorState(ctx, m, sub, suspect)
 	if err != nil || !confirmed.ahead {
 		return record.RepairResult{}, err
@@ -41,7 +42,7 @@ func (s *Service) RepairCursors(ctx context.Context, m *Map, sub *record.Subscri
 	// From here on the repair continues even if the head overtakes the cursor, because messages were skipped all the same.
 	var rewinds []record.CursorRewind
 	err = meta.Retry(ctx, s.ids, sub.Name, maxAttempts, func() error {
-		latest, err := s.Refresh(ctx, m)
+		latest, err := s.catalog.Refresh(ctx, m)
 		if err != nil {
 			return err
 		}
@@ -76,7 +77,7 @@ type cursorState struct {
 
 // readCursorState reads a cursor and then its head, both from the store. Heads only grow, so in this order no concurrent
 // append and claim can make the cursor seem ahead.
-func (s *Service) readCursorState(ctx context.Context, m *Map, sub *record.Subscription, seg *record.Segment) (cursorState, error) {
+func (s *Service) readCursorState(ctx context.Context, m *catalog.Map, sub *record.Subscription, seg *record.Segment) (cursorState, error) {
 	cur, _, err := meta.Fetch[*record.Cursor](ctx, s.meta, record.CursorKey(sub.ID, seg.ID))
 	if err != nil && !queue.Is(err, queue.KindNotFound) {
 		return cursorState{}, err
@@ -103,7 +104,7 @@ type repairPlan struct {
 
 // planRepair plans the position in each segment. Messages that are claimed or acknowledged between its reads and the
 // commit are delivered again.
-func (s *Service) planRepair(ctx context.Context, m *Map, sub *record.Subscription, confirmed cursorState) (*repairPlan, error) {
+func (s *Service) planRepair(ctx context.Context, m *catalog.Map, sub *record.Subscription, confirmed cursorState) (*repairPlan, error) {
 	m, sub, err := m.ViewFor(ctx, sub)
 	if err != nil {
 		return nil, err
@@ -128,7 +129,7 @@ func (s *Service) planRepair(ctx context.Context, m *Map, sub *record.Subscripti
 }
 
 // planCursor adds one segment to the plan.
-func (s *Service) planCursor(ctx context.Context, plan *repairPlan, m *Map, sub *record.Subscription, state cursorState) error {
+func (s *Service) planCursor(ctx context.Context, plan *repairPlan, m *catalog.Map, sub *record.Subscription, state cursorState) error {
 	id, cur := state.seg.ID, state.cur
 	hasLeaves := cur.Leaves.End != 0
 	if state.ahead {
@@ -157,9 +158,9 @@ func (s *Service) planCursor(ctx context.Context, plan *repairPlan, m *Map, sub 
 
 // findRewind finds the first message that a cursor may have skipped. Going back only to the segment's end would lose the
 // messages that were appended since the failover. It may return errTornRead.
-func (s *Service) findRewind(ctx context.Context, m *Map, sub *record.Subscription, state cursorState) (record.CursorRewind, error) {
+func (s *Service) findRewind(ctx context.Context, m *catalog.Map, sub *record.Subscription, state cursorState) (record.CursorRewind, error) {
 	rewind := record.CursorRewind{CursorAhead: record.CursorAhead{Segment: state.seg.ID, End: state.end, Next: state.cur.Next}}
-	heads, err := s.Heads(ctx, m, []*record.Segment{state.seg})
+	heads, err := s.catalog.Heads(ctx, m, []*record.Segment{state.seg})
 	if err != nil {
 		return rewind, err
 	}
@@ -182,7 +183,7 @@ func (s *Service) findRewind(ctx context.Context, m *Map, sub *record.Subscripti
 }
 
 // commitRepair writes a plan and its report. It returns errConcurrentSeek if the subscription's ID has changed.
-func (s *Service) commitRepair(ctx context.Context, m *Map, old *record.Subscription, plan *repairPlan) error {
+func (s *Service) commitRepair(ctx context.Context, m *catalog.Map, old *record.Subscription, plan *repairPlan) error {
 	level, err := record.ReadFormatLevel(ctx, s.meta)
 	if err != nil {
 		return err

@@ -11,11 +11,11 @@ import (
 )
 
 // withDeadLetterName returns the subscription with the current name and ID of its dead-letter topic.
-func (s *Service) withDeadLetterName(ctx context.Context, m *Map, sub *record.Subscription) (*record.Subscription, error) {
+func (s *Service) withDeadLetterName(ctx context.Context, m *catalog.Map, sub *record.Subscription) (*record.Subscription, error) {
 	if sub.DeadLetterTopic == "" {
 		return sub, nil
 	}
-	dead, err := s.DeadLetterTopic(ctx, m, sub)
+	dead, err := s.catalog.DeadLetterTopic(ctx, m, sub)
 	if queue.Is(err, queue.KindNotFound) {
 		return sub, nil
 	}
@@ -30,12 +30,12 @@ func (s *Service) withDeadLetterName(ctx context.Context, m *Map, sub *record.Su
 // bindDeadLetterTopic resolves the subscription's dead-letter topic, following a link, and stores its name and ID in
 // sub. It rejects a topic that does not exist, is sealed or is the subscription's own. It returns nil if the
 // subscription names no topic.
-func (s *Service) bindDeadLetterTopic(ctx context.Context, sub *record.Subscription) (*Map, error) {
+func (s *Service) bindDeadLetterTopic(ctx context.Context, sub *record.Subscription) (*catalog.Map, error) {
 	sub.DeadLetterID = ""
 	if sub.DeadLetterTopic == "" {
 		return nil, nil
 	}
-	dead, err := s.Reload(ctx, sub.DeadLetterTopic)
+	dead, err := s.catalog.Reload(ctx, sub.DeadLetterTopic)
 	switch {
 	case queue.Is(err, queue.KindNotFound):
 		return nil, queue.Invalid("dead_letter_topic", nil, "there is no topic %q; create it first", sub.DeadLetterTopic)
@@ -44,7 +44,7 @@ func (s *Service) bindDeadLetterTopic(ctx context.Context, sub *record.Subscript
 	case dead.ID() == sub.Topic:
 		return nil, queue.Invalid("dead_letter_topic", nil, "must not be the subscription's own topic")
 	case dead.Topic.State == record.TopicSealed:
-		return nil, queue.Invalid("dead_letter_topic", nil, "the topic %q is sealed, and accepts no messages", CallerOf(ctx).Visible.Redact(dead.Name))
+		return nil, queue.Invalid("dead_letter_topic", nil, "the topic %q is sealed, and accepts no messages", catalog.CallerOf(ctx).Visible.Redact(dead.Name))
 	}
 	sub.DeadLetterTopic, sub.DeadLetterID = dead.Name, dead.ID()
 	return dead, nil
@@ -52,7 +52,7 @@ func (s *Service) bindDeadLetterTopic(ctx context.Context, sub *record.Subscript
 
 // setDeadLetterTopic binds the dead-letter topic of a subscription of source that is about to be stored, and records
 // the caller's scope.
-func (s *Service) setDeadLetterTopic(ctx context.Context, source *Map, sub *record.Subscription) error {
+func (s *Service) setDeadLetterTopic(ctx context.Context, source *catalog.Map, sub *record.Subscription) error {
 	scope, before := SendingScopeOf(ctx), sub.DeadLetterID
 	dead, err := s.bindDeadLetterTopic(ctx, sub)
 	switch {
@@ -76,19 +76,19 @@ const (
 	DeadLetterSealed  DeadLetterBlock = "sealed"
 	DeadLetterFenced  DeadLetterBlock = "fenced"
 	DeadLetterDeleted DeadLetterBlock = "deleted"
-	// DeadLetterSuspended means that the setting is suspended (see IsSuspended).
+	// DeadLetterSuspended means that the setting is suspended (see catalog.IsSuspended).
 	DeadLetterSuspended DeadLetterBlock = "suspended"
 )
 
 // DeadLetterBlock returns why a subscription of source cannot move messages to its dead-letter topic and, if it cannot,
 // that topic's last known name. Reading or changing a subscription caches that topic, so afterwards this makes no store
-// call unless the topic was deleted. Errors are as for Open.
-func (s *Service) DeadLetterBlock(ctx context.Context, source *Map, sub *record.Subscription) (_ DeadLetterBlock, name string, _ error) {
+// call unless the topic was deleted. Errors are as for catalog.Service.Open.
+func (s *Service) DeadLetterBlock(ctx context.Context, source *catalog.Map, sub *record.Subscription) (_ DeadLetterBlock, name string, _ error) {
 	if !sub.DeadLetters() {
 		return "", "", nil
 	}
-	switch dead, err := s.DeadLetterTopic(ctx, source, sub); {
-	case IsSuspended(err):
+	switch dead, err := s.catalog.DeadLetterTopic(ctx, source, sub); {
+	case catalog.IsSuspended(err):
 		return DeadLetterSuspended, sub.DeadLetterTopic, nil
 	case queue.Is(err, queue.KindNotFound):
 		return DeadLetterDeleted, sub.DeadLetterTopic, nil
@@ -106,9 +106,9 @@ func (s *Service) DeadLetterBlock(ctx context.Context, source *Map, sub *record.
 type DeadLetterSource struct{ Topic, Subscription string }
 
 // DeadLetterSources returns the subscriptions of the candidate topics that use a topic as their dead-letter topic.
-// There is no index from a topic to its sources, so this costs one query per candidate. Errors are as for Open.
+// There is no index from a topic to its sources, so this costs one query per candidate. Errors are as for catalog.Service.Open.
 func (s *Service) DeadLetterSources(ctx context.Context, topic string, candidates []*record.Name) ([]DeadLetterSource, error) {
-	target, err := s.Reload(ctx, topic)
+	target, err := s.catalog.Reload(ctx, topic)
 	if err != nil {
 		return nil, err
 	}
@@ -150,7 +150,7 @@ func (s *Service) storeNameInSources(ctx context.Context, dead *record.Name) err
 			next.DeadLetterTopic, next.DeadLetterID = dead.Name, dead.Topic
 			return &next, nil
 		})
-		s.Invalidate(source.Topic)
+		s.catalog.Invalidate(source.Topic)
 		if err != nil && !queue.Is(err, queue.KindNotFound) {
 			return err
 		}
@@ -162,9 +162,9 @@ func (s *Service) storeNameInSources(ctx context.Context, dead *record.Name) err
 }
 
 // Aliases returns a topic's own name and the names of its links. It bypasses the cache, which may lack a new link.
-// Errors are as for Open.
+// Errors are as for catalog.Service.Open.
 func (s *Service) Aliases(ctx context.Context, topic string) ([]string, error) {
-	m, err := s.ReloadFor(ctx, topic, record.SQSSubscription) // any name avoids reading all subscriptions
+	m, err := s.catalog.ReloadFor(ctx, topic, record.SQSSubscription) // any name avoids reading all subscriptions
 	if err != nil {
 		return nil, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
@@ -36,7 +37,7 @@ func (s *Service) hasDelayed(ctx context.Context, t *record.Topic) (bool, error)
 const expiredDelayedInterval = 10 * time.Second
 
 // NoteExpiredDelayed adds to the topic's record.ExpiredDelayed, unless that has just been updated.
-func (s *Service) NoteExpiredDelayed(ctx context.Context, m *Map, messages uint64) error {
+func (s *Service) NoteExpiredDelayed(ctx context.Context, m *catalog.Map, messages uint64) error {
 	now := s.clock.Millis()
 	isRecent := func(t *record.Topic) bool { return now < t.ExpiredDelayed(now).Last.Add(expiredDelayedInterval) }
 	if isRecent(m.Topic) {
@@ -46,7 +47,7 @@ func (s *Service) NoteExpiredDelayed(ctx context.Context, m *Map, messages uint6
 	if err != nil || level < record.FormatAdvisory {
 		return err
 	}
-	defer s.Invalidate(m.Name)
+	defer s.catalog.Invalidate(m.Name)
 	_, err = meta.Update(ctx, s.meta, s.ids, record.TopicKey(m.ID()), func(old *record.Topic) (*record.Topic, error) {
 		if old.State == record.TopicDeleting || isRecent(old) {
 			return old, nil

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -128,7 +129,7 @@ const (
 // and inherited ones.
 type sample struct {
 	store meta.Store
-	m     *Map
+	m     *catalog.Map
 	segs  map[queue.SegmentID]sampled
 	// gap is the epoch from which segments may be missing. It is 0 if only segments before the topic's start are
 	// missing.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -25,8 +26,8 @@ func (s *Service) DryRunTruncate(ctx context.Context, name string, before Start)
 }
 
 // DryRunUpdate returns the topic as it is, and its record as Update would store it. Errors are as for Update.
-func (s *Service) DryRunUpdate(ctx context.Context, name string, patch *wire.TopicPatch) (*Map, *record.Topic, error) {
-	m, err := s.Reload(ctx, name)
+func (s *Service) DryRunUpdate(ctx context.Context, name string, patch *wire.TopicPatch) (*catalog.Map, *record.Topic, error) {
+	m, err := s.catalog.Reload(ctx, name)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -38,13 +39,13 @@ func (s *Service) DryRunUpdate(ctx context.Context, name string, patch *wire.Top
 }
 
 // DryRunSeek returns the topic as it is, and the subscription as Seek would store it. Errors are as for Seek.
-func (s *Service) DryRunSeek(ctx context.Context, topic, name string, start Start) (m *Map, moved *record.Subscription, err error) {
+func (s *Service) DryRunSeek(ctx context.Context, topic, name string, start Start) (m *catalog.Map, moved *record.Subscription, err error) {
 	err = meta.Retry(ctx, s.ids, name, maxAttempts, func() (err error) {
-		if m, err = s.ReloadFor(ctx, topic, name); err != nil {
+		if m, err = s.catalog.ReloadFor(ctx, topic, name); err != nil {
 			return err
 		}
 		if m.Subscriptions[name] == nil {
-			return cmp.Or(m.DamagedSubscriptions[name], noSubscription("dry run", name))
+			return cmp.Or(m.DamagedSubscriptions[name], catalog.NoSubscriptionError("dry run", name))
 		}
 		cut, behind, err := s.resolveStart(ctx, m, start)
 		if err != nil {

@@ -24,7 +24,7 @@ func allFaults() []fault.Fault {
 // ring or one lacks its head.
 func countOpenSegments(t *testing.T, store *memmeta.Store, s *Service, name string) int {
 	t.Helper()
-	m, err := s.Reload(t.Context(), name)
+	m, err := s.catalog.Reload(t.Context(), name)
 	if err != nil {
 		t.Fatalf("open: %v", err)
 	}
@@ -104,7 +104,7 @@ func TestUpdateAtEachFault(t *testing.T) {
 		f.create(t, "a", Config{})
 		_, err := f.faultyProcess(plan).Update(t.Context(), "a", wire.TopicPatch{Attributes: map[string]*string{"x": new("1")}})
 		plan.Release()
-		m, rerr := f.newProcess().Open(t.Context(), "a")
+		m, rerr := f.newProcess().catalog.Open(t.Context(), "a")
 		if rerr != nil {
 			t.Fatal(rerr)
 		}

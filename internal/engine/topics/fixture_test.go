@@ -73,7 +73,7 @@ func wantText(t *testing.T, err error, text string) {
 }
 
 // tilesEvenly reports whether the open segments divide the whole ring as those of a new topic do.
-func tilesEvenly(m *Map) bool {
+func tilesEvenly(m *catalog.Map) bool {
 	return len(m.Open) > 0 && slices.EqualFunc(m.Open, queue.Tile(len(m.Open)), func(seg *record.Segment, r queue.SlotRange) bool {
 		return seg.Range == r
 	})

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -39,7 +40,7 @@ func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status
 	defer unlock()
 	var id queue.TopicID
 	err = s.commit(ctx, name, func() ([]meta.Op, error) {
-		m, err := s.Reload(ctx, name)
+		m, err := s.catalog.Reload(ctx, name)
 		if err != nil {
 			return nil, err
 		}
@@ -58,7 +59,7 @@ func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status
 		id = s.ids.Topic()
 		return s.planFork(ctx, m, &record.Name{Name: to, Topic: id, Created: s.clock.Millis(), Forked: true}, at)
 	})
-	s.Invalidate(to)
+	s.catalog.Invalidate(to)
 	if err != nil {
 		return Status{}, false, explainDefaultMaxBacklog(err)
 	}
@@ -70,7 +71,7 @@ func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status
 }
 
 // matchExistingFork returns nil if the taken name belongs to the requested fork, which an earlier request has created.
-func (s *Service) matchExistingFork(ctx context.Context, parent *Map, taken *nameEntry, at Start) error {
+func (s *Service) matchExistingFork(ctx context.Context, parent *catalog.Map, taken *nameEntry, at Start) error {
 	if !taken.IsLink() && taken.topic.Depth > 0 {
 		f, _, err := meta.Fetch[*record.Fork](ctx, s.meta, record.ForkKey(taken.Topic, taken.topic.Depth))
 		if queue.Is(err, queue.KindNotFound) {
@@ -86,7 +87,7 @@ func (s *Service) matchExistingFork(ctx context.Context, parent *Map, taken *nam
 // planFork returns the transaction that creates a fork. It is conditional on the parent's record as it was before the
 // heads were read. This guarantees that no segment was split in between, that the cut holds a prefix of each key's
 // messages, and that the parent's start is unchanged.
-func (s *Service) planFork(ctx context.Context, m *Map, name *record.Name, at Start) (_ []meta.Op, err error) {
+func (s *Service) planFork(ctx context.Context, m *catalog.Map, name *record.Name, at Start) (_ []meta.Op, err error) {
 	reservation, err := s.reserveTopic(ctx)
 	if err != nil {
 		return nil, err
@@ -120,7 +121,7 @@ func (s *Service) planFork(ctx context.Context, m *Map, name *record.Name, at St
 	}
 	parent := *m.Topic
 	parent.Name, parent.Forks = m.Name, append(slices.Clone(parent.Forks), f.Topic)
-	fork := &Map{Name: name.Name, Topic: &record.Topic{
+	fork := &catalog.Map{Name: name.Name, Topic: &record.Topic{
 		ID: f.Topic, State: record.TopicOpen, Name: name.Name, Epoch: f.Epoch + 1, Created: f.Created, Modified: f.Created,
 		Config: s.forkConfig(ctx, parent.Config), Start: parent.Start, Depth: f.Depth, AgeRaised: parent.AgeRaised,
 	}}
@@ -141,7 +142,7 @@ func (s *Service) planFork(ctx context.Context, m *Map, name *record.Name, at St
 
 // retentionUnchanged returns a check that the topic's retention drops nothing between now and the transaction. A drop
 // changes only heads, not the topic record, and the fork would count the dropped messages forever.
-func (s *Service) retentionUnchanged(ctx context.Context, m *Map) ([]meta.Op, error) {
+func (s *Service) retentionUnchanged(ctx context.Context, m *catalog.Map) ([]meta.Op, error) {
 	if m.Topic.Config.Retention == (Retention{}) && m.Topic.AgeRaised == 0 {
 		return nil, nil
 	}
@@ -159,7 +160,7 @@ func idsOf(segs []*record.Segment) []queue.SegmentID {
 
 // forkEnd returns the cut of a fork. On entry, sum holds the totals of the parent's archive. On return, it holds the
 // totals of everything before the cut.
-func (s *Service) forkEnd(ctx context.Context, m *Map, at Start, sum *record.Archive) (record.Cut, error) {
+func (s *Service) forkEnd(ctx context.Context, m *catalog.Map, at Start, sum *record.Archive) (record.Cut, error) {
 	p, err := s.locate(ctx, m, "at", at)
 	if err != nil {
 		return record.Cut{}, err
@@ -190,7 +191,7 @@ func (s *Service) forkEnd(ctx context.Context, m *Map, at Start, sum *record.Arc
 // keepPrefixes excludes the descendants of any segment that the position does not include completely, because a key's
 // messages would have a gap. A time can resolve to such a position through clock skew or late promotion. If strict is
 // true, a gap is an error instead. Placeholder heads remain only for segments that are included completely.
-func (s *Service) keepPrefixes(ctx context.Context, m *Map, p *position, strict bool) error {
+func (s *Service) keepPrefixes(ctx context.Context, m *catalog.Map, p *position, strict bool) error {
 	partial := func(pt *point) bool { return pt.Offset < pt.head.Next }
 	if err := s.readHeads(ctx, m, p, partial); err != nil {
 		return err
@@ -213,7 +214,7 @@ func (s *Service) keepPrefixes(ctx context.Context, m *Map, p *position, strict 
 }
 
 // inheritedSegments returns the number of segments that a fork inherits from its ancestors.
-func inheritedSegments(m *Map) int {
+func inheritedSegments(m *catalog.Map) int {
 	if f := m.Origin(); f != nil {
 		return f.Segments
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/lib/siunit"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -24,14 +25,14 @@ const NoBacklogLimit = -1
 
 // ValidateMaxBacklog returns an Invalid error unless bytes is a backlog limit, or 0 for none.
 func ValidateMaxBacklog(bytes int64) error {
-	return queue.Whole(FieldMaxBacklog, bytes, 0, queue.MaxRetentionBytes)
+	return queue.Whole(catalog.FieldMaxBacklog, bytes, 0, queue.MaxRetentionBytes)
 }
 
 // ParseMaxBacklog parses a backlog limit such as "10GB". "0" and "" mean no limit. Errors are Invalid.
 func ParseMaxBacklog(text string) (int64, error) {
 	bytes, err := amount.Size(cmp.Or(text, "0"))
 	if err != nil {
-		return 0, queue.Invalid(FieldMaxBacklog, nil, "%v", err)
+		return 0, queue.Invalid(catalog.FieldMaxBacklog, nil, "%v", err)
 	}
 	return bytes, ValidateMaxBacklog(bytes)
 }
@@ -57,7 +58,7 @@ func CheckDefaultMaxBacklog(ctx context.Context, store meta.Store, bytes int64) 
 // explainDefaultMaxBacklog adds the origin of the limit to an error that rejects it. It is for requests that named no limit.
 func explainDefaultMaxBacklog(err error) error {
 	e, ok := errors.AsType[*queue.Error](err)
-	if !ok || e.Kind != queue.KindInvalid || e.Field != FieldMaxBacklog {
+	if !ok || e.Kind != queue.KindInvalid || e.Field != catalog.FieldMaxBacklog {
 		return err
 	}
 	explained := *e
@@ -77,13 +78,13 @@ func (s *Service) initialMaxBacklog(requested int64) int64 {
 // authorizeMaxBacklog returns a Denied error if a caller with a limited number of topics raises a backlog limit above the
 // default. That caller may keep or lower a higher limit that the operator has set.
 func (s *Service) authorizeMaxBacklog(ctx context.Context, from, to int64) error {
-	if CallerOf(ctx).MaxTopics == 0 || s.maxBacklog == 0 || from == 0 || to != 0 && to <= max(from, s.maxBacklog) {
+	if catalog.CallerOf(ctx).MaxTopics == 0 || s.maxBacklog == 0 || from == 0 || to != 0 && to <= max(from, s.maxBacklog) {
 		return nil
 	}
 	return &queue.Error{
-		Kind: queue.KindDenied, Code: queue.CodeForbidden, Field: FieldMaxBacklog, Limit: s.maxBacklog,
+		Kind: queue.KindDenied, Code: queue.CodeForbidden, Field: catalog.FieldMaxBacklog, Limit: s.maxBacklog,
 		Message: fmt.Sprintf("a token with a limited number of topics cannot remove %s or raise it above the default of %s; ask the operator",
-			FieldMaxBacklog, siunit.Bytes(s.maxBacklog)),
+			catalog.FieldMaxBacklog, siunit.Bytes(s.maxBacklog)),
 	}
 }
 
@@ -99,7 +100,7 @@ func (s *Service) forkConfig(ctx context.Context, parent Config) Config {
 // reserveTopic returns a Denied error if the caller has as many topics as it may have. Otherwise it returns the ops to add to
 // the transaction that creates one. Their condition fails if a concurrent request has created a topic since the count.
 func (s *Service) reserveTopic(ctx context.Context) ([]meta.Op, error) {
-	c := CallerOf(ctx)
+	c := catalog.CallerOf(ctx)
 	if c.MaxTopics == 0 {
 		return nil, nil
 	}
@@ -147,7 +148,7 @@ func (s *Service) countTopics(ctx context.Context, scope record.Scope, limit int
 // lockCreation makes the creations of callers with a limited number of topics take turns in this process, because they would
 // conflict in the store.
 func (s *Service) lockCreation(ctx context.Context) (unlock func(), err error) {
-	if CallerOf(ctx).MaxTopics == 0 {
+	if catalog.CallerOf(ctx).MaxTopics == 0 {
 		return func() {}, nil
 	}
 	if unlock, err = s.creating.Lock(ctx, struct{}{}); err != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -40,7 +41,7 @@ func (s *Service) Link(ctx context.Context, name, target string) (link Link, cre
 		if old != nil && !old.IsLink() {
 			return nil, nameTaken(ctx, "link topic", old.Name)
 		}
-		m, err := s.Reload(ctx, target)
+		m, err := s.catalog.Reload(ctx, target)
 		if queue.Is(err, queue.KindNotFound) {
 			return nil, &queue.Error{
 				Op: "link topic", Subject: target, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound, Field: "target",
@@ -64,8 +65,8 @@ func (s *Service) Link(ctx context.Context, name, target string) (link Link, cre
 
 // planLink returns the transaction that points a link to m, or no ops if nothing needs to change. old is nil for a new
 // link.
-func (s *Service) planLink(ctx context.Context, link Link, old *nameEntry, m *Map) (_ []meta.Op, err error) {
-	scope, sameTarget := ScopeOf(ctx), old != nil && old.Target == m.ID()
+func (s *Service) planLink(ctx context.Context, link Link, old *nameEntry, m *catalog.Map) (_ []meta.Op, err error) {
+	scope, sameTarget := catalog.ScopeOf(ctx), old != nil && old.Target == m.ID()
 	if sameTarget && !scope.TakesOver(old.Scope, m.Name) {
 		return nil, nil
 	}
@@ -120,8 +121,8 @@ func (s *Service) ReadLink(ctx context.Context, name string) (Link, error) {
 		link.Topic = e.Target
 		return link, nil
 	}
-	m, err := s.Reload(ctx, name)
-	link.Suspended = IsSuspended(err)
+	m, err := s.catalog.Reload(ctx, name)
+	link.Suspended = catalog.IsSuspended(err)
 	if err == nil {
 		link.Target, link.Topic = m.Name, m.ID()
 	} else if !queue.Is(err, queue.KindNotFound) {
@@ -175,7 +176,7 @@ func (s *Service) Rename(ctx context.Context, name, to string, leaveLink bool) (
 		id, ops, err = s.planRename(ctx, name, to, leaveLink)
 		return ops, err
 	})
-	s.Invalidate(to)
+	s.catalog.Invalidate(to)
 	if err != nil {
 		return Status{}, err
 	}
@@ -202,7 +203,7 @@ func (s *Service) planRename(ctx context.Context, name, to string, leaveLink boo
 	case next != nil && next.Former == name && (old == nil && !leaveLink || old != nil && leaveLink && old.Target == next.Topic):
 		return next.Topic, nil, nil
 	case old == nil:
-		return "", nil, notFound(op, name, nil)
+		return "", nil, catalog.NotFoundError(op, name, nil)
 	case old.IsLink():
 		return "", nil, linkError(ctx, op, name, old.Link)
 	case next != nil && next.Topic == old.Topic && name != to:
@@ -219,7 +220,7 @@ func (s *Service) planRename(ctx context.Context, name, to string, leaveLink boo
 		if topic.Links, err = withLink(topic, name); err != nil {
 			return "", nil, err
 		}
-		link := &record.Name{Name: name, Target: topic.ID, Link: to, Created: now, Scope: ScopeOf(ctx), Advisory: old.Advisory}
+		link := &record.Name{Name: name, Target: topic.ID, Link: to, Created: now, Scope: catalog.ScopeOf(ctx), Advisory: old.Advisory}
 		oldNameOp = s.putAt(link, old.version)
 	}
 	links, err := s.relink(ctx, old.topic.Links, to)

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -83,7 +84,7 @@ func (s *Service) WithSubscription(ctx context.Context, listed []Listed, name st
 // WithDeadLetterTopic keeps the results of WithSubscription that have an Err, or for which DeadLetterTopic would return
 // target. It makes one store call per hundred other dead-letter topics, and a few for each subscription whose
 // dead-letter topic was deleted.
-func (s *Service) WithDeadLetterTopic(ctx context.Context, listed []Listed, target *Map) ([]Listed, error) {
+func (s *Service) WithDeadLetterTopic(ctx context.Context, listed []Listed, target *catalog.Map) ([]Listed, error) {
 	var keys []meta.Key
 	for _, l := range listed {
 		if l.Err == nil && l.Subscription.DeadLetterID != "" && l.Subscription.DeadLetterID != target.ID() {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -47,7 +48,7 @@ func TestListingSkipsOtherNamesAndMarksDamage(t *testing.T) {
 
 	listed := wantListed(t, "bad-sub", "bad-topic!", "plain", "queue", "renamed")(f.ReadListed(ctx, names))
 	listed = wantListed(t, "bad-sub!", "bad-topic!", "queue", "renamed")(f.WithSubscription(ctx, listed, "s"))
-	wantListed(t, "bad-sub!", "bad-topic!")(f.WithDeadLetterTopic(ctx, listed, &Map{Name: "dead", Topic: &record.Topic{ID: "dead"}}))
+	wantListed(t, "bad-sub!", "bad-topic!")(f.WithDeadLetterTopic(ctx, listed, &catalog.Map{Name: "dead", Topic: &record.Topic{ID: "dead"}}))
 }
 
 func TestListingFollowsDeadLetterTopics(t *testing.T) {
@@ -58,7 +59,7 @@ func TestListingFollowsDeadLetterTopics(t *testing.T) {
 		f.Must(f.CreateSubscription(ctx, source, "s", SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: dead}, Start{}))
 	}
 	f.create(t, "q-suspended", Config{})
-	f.Must(f.CreateSubscription(WithScope(ctx, "q"), "q-suspended", "s", SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "q.old"}, Start{}))
+	f.Must(f.CreateSubscription(catalog.WithScope(ctx, "q"), "q-suspended", "s", SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "q.old"}, Start{}))
 	f.Must(f.Delete(ctx, "dead"))
 	f.Must(f.Delete(ctx, "gone"))
 	target, err := f.Rename(ctx, "q.old", "dead", false)

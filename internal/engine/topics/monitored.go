@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -11,7 +12,7 @@ import (
 
 // NoteMonitored records that a topic has reader groups or failing schedules. It writes the topic's record even if that says so
 // already, because the write makes the monitor check a quiet topic again.
-func (s *Service) NoteMonitored(ctx context.Context, m *Map, kind record.Monitored) error {
+func (s *Service) NoteMonitored(ctx context.Context, m *catalog.Map, kind record.Monitored) error {
 	level, err := s.formatLevel.Get(ctx, s.meta, s.clock())
 	if err != nil || level < record.FormatAdvisory {
 		return err

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -45,21 +46,21 @@ func (s *Service) lookupName(ctx context.Context, name string) (_ *nameEntry, er
 
 // reloadDirect reloads a topic for an irreversible change. It rejects a link, which might lead to a different topic
 // when the request is retried.
-func (s *Service) reloadDirect(ctx context.Context, op, name string) (*Map, error) {
-	m, err := s.Reload(ctx, name)
+func (s *Service) reloadDirect(ctx context.Context, op, name string) (*catalog.Map, error) {
+	m, err := s.catalog.Reload(ctx, name)
 	switch {
 	case err != nil:
 		return nil, err
 	case m.Via != "":
 		return nil, linkError(ctx, op, name, m.Name)
 	case m.Name != name:
-		return nil, notFound(op, name, nil) // renamed just now
+		return nil, catalog.NotFoundError(op, name, nil) // renamed just now
 	}
 	return m, nil
 }
 
 func linkError(ctx context.Context, op, name, target string) error {
-	e := queue.Invalid("topic", nil, "%q is a link to %q; use the topic's own name, or repoint or delete the link", name, CallerOf(ctx).Visible.Redact(target))
+	e := queue.Invalid("topic", nil, "%q is a link to %q; use the topic's own name, or repoint or delete the link", name, catalog.CallerOf(ctx).Visible.Redact(target))
 	e.Op, e.Subject = op, name
 	return e
 }
@@ -67,7 +68,7 @@ func linkError(ctx context.Context, op, name, target string) error {
 func nameTaken(ctx context.Context, op string, by *record.Name) error {
 	what := "a topic"
 	if by.IsLink() {
-		what = fmt.Sprintf("a link to %q", CallerOf(ctx).Visible.Redact(by.Link))
+		what = fmt.Sprintf("a link to %q", catalog.CallerOf(ctx).Visible.Redact(by.Link))
 	}
 	return &queue.Error{
 		Op: op, Subject: by.Name, Kind: queue.KindExists, Code: queue.CodeTopicExists,

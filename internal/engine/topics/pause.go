@@ -3,6 +3,7 @@ package topics
 import (
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
@@ -12,9 +13,9 @@ import (
 //
 // Errors: NotFound with CodeTopicNotFound; store errors.
 func (s *Service) Pause(ctx context.Context, name string, paused bool) (Status, error) {
-	var m *Map
+	var m *catalog.Map
 	err := s.commit(ctx, name, func() (_ []meta.Op, err error) {
-		if m, err = s.Reload(ctx, name); err != nil || m.Topic.Paused == paused {
+		if m, err = s.catalog.Reload(ctx, name); err != nil || m.Topic.Paused == paused {
 			return nil, err
 		}
 		topic := m.Topic.Revised(s.clock.Millis())
@@ -41,7 +42,7 @@ func (s *Service) Pause(ctx context.Context, name string, paused bool) (Status, 
 // PauseSubscription is like Pause for one subscription. The two flags are independent. Errors are as for
 // UpdateSubscription.
 func (s *Service) PauseSubscription(ctx context.Context, topic, name string, paused bool) (*record.Subscription, error) {
-	m, err := s.ReloadFor(ctx, topic, name)
+	m, err := s.catalog.ReloadFor(ctx, topic, name)
 	if err != nil {
 		return nil, err
 	}
@@ -63,13 +64,13 @@ func (s *Service) PauseSubscription(ctx context.Context, topic, name string, pau
 }
 
 // SkipAll seeks a subscription to the end. Once it has returned, no process starts to claim an earlier message.
-func (s *Service) SkipAll(ctx context.Context, m *Map, subscription string) error {
+func (s *Service) SkipAll(ctx context.Context, m *catalog.Map, subscription string) error {
 	return s.SkipAllAndEdit(ctx, m, subscription, nil)
 }
 
 // SkipAllAndEdit is like SkipAll, and edits the subscription's config in the same write. edit may be nil and may be
 // called more than once. Its result is not validated, so it is meant only for the state that the SQS API keeps there.
-func (s *Service) SkipAllAndEdit(ctx context.Context, m *Map, subscription string, edit func(*SubscriptionConfig) error) error {
+func (s *Service) SkipAllAndEdit(ctx context.Context, m *catalog.Map, subscription string, edit func(*SubscriptionConfig) error) error {
 	editConfig := func(sub *record.Subscription) error { return runHook(edit, &sub.SubscriptionConfig) }
 	if _, err := s.seek(ctx, m.Name, subscription, Start{Kind: StartLatest}, editConfig); err != nil {
 		return err

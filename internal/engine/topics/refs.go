@@ -3,6 +3,7 @@ package topics
 import (
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -70,7 +71,7 @@ func (s *Service) readPage(ctx context.Context, h *record.Head, off queue.Offset
 // bytesBelow returns the total size of the bodies below an offset, assuming that the messages of a ref have equal
 // sizes. It reads the refs between the offset and the nearer end of the segment. After maxRefs refs (0 means no limit),
 // it estimates the rest from the average message size.
-func (s *Service) bytesBelow(ctx context.Context, m *Map, h *record.Head, off queue.Offset, maxRefs int) (uint64, error) {
+func (s *Service) bytesBelow(ctx context.Context, m *catalog.Map, h *record.Head, off queue.Offset, maxRefs int) (uint64, error) {
 	if off >= h.Next {
 		return h.Bytes, nil
 	}

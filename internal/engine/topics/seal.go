@@ -21,7 +21,7 @@ import (
 //
 // Once it has returned nil, no produce request succeeds. The heads are sealed at once, or after the last delayed
 // message. It is idempotent and resumes an interrupted seal. On a topic that has ever delayed, it takes slightly longer
-// than MapLease.
+// than catalog.MapLease.
 //
 // deadLetter records that the delayed messages are to go to dead-letter topics. While any remain, the latest call
 // decides.
@@ -29,7 +29,7 @@ import (
 // Errors: NotFound with CodeTopicNotFound; Invalid for a link, and as for DeadLetterTargets; store errors.
 func (s *Service) MarkSealed(ctx context.Context, name string, deadLetter bool) (Status, error) {
 	const op = "seal topic"
-	var m *Map
+	var m *catalog.Map
 	err := s.commit(ctx, name, func() (_ []meta.Op, err error) {
 		if m, err = s.reloadDirect(ctx, op, name); err != nil {
 			return nil, err
@@ -45,7 +45,7 @@ func (s *Service) MarkSealed(ctx context.Context, name string, deadLetter bool) 
 	return s.statusAfter(ctx, name, m.ID())
 }
 
-func (s *Service) planSeal(ctx context.Context, m *Map, deadLetter bool) ([]meta.Op, error) {
+func (s *Service) planSeal(ctx context.Context, m *catalog.Map, deadLetter bool) ([]meta.Op, error) {
 	if m.Topic.Closed() || m.Topic.State == record.TopicSealed && m.Topic.DeadLetterDelayed == deadLetter {
 		return nil, nil
 	}
@@ -79,7 +79,7 @@ func (s *Service) planSeal(ctx context.Context, m *Map, deadLetter bool) ([]meta
 // DeadLetterTarget is a subscription and its dead-letter topic.
 type DeadLetterTarget struct {
 	Subscription string
-	Topic        *Map
+	Topic        *catalog.Map
 }
 
 // MaxDeadLetterTargets bounds the subscriptions for which a seal can dead-letter delayed messages, because one
@@ -90,7 +90,7 @@ const MaxDeadLetterTargets = queue.MaxCommitRefs
 //
 // Errors: Invalid (field "delayed") if a subscription has no dead-letter topic that accepts messages, or if there are
 // no or too many subscriptions; store errors.
-func (s *Service) DeadLetterTargets(ctx context.Context, m *Map) (out []DeadLetterTarget, _ error) {
+func (s *Service) DeadLetterTargets(ctx context.Context, m *catalog.Map) (out []DeadLetterTarget, _ error) {
 	if len(m.DamagedSubscriptions) > 0 { // it would never get the messages
 		return nil, m.DamagedSubscriptions[slices.Min(slices.Collect(maps.Keys(m.DamagedSubscriptions)))]
 	}
@@ -103,7 +103,7 @@ func (s *Service) DeadLetterTargets(ctx context.Context, m *Map) (out []DeadLett
 		if !sub.DeadLetters() {
 			return nil, queue.Invalid("delayed", nil, "subscription %q has no dead-letter topic", name)
 		}
-		dead, err := s.DeadLetterTopic(ctx, m, sub)
+		dead, err := s.catalog.DeadLetterTopic(ctx, m, sub)
 		if queue.Is(err, queue.KindNotFound) || err == nil && dead.Topic.SealedOrFenced() {
 			return nil, queue.Invalid("delayed", nil, "the dead-letter topic of subscription %q is deleted, sealed or fenced", name)
 		}
@@ -121,7 +121,7 @@ func (s *Service) DeadLetterTargets(ctx context.Context, m *Map) (out []DeadLett
 // that an earlier call left pending. epoch counts the changes of the token.
 //
 // Existing delayed messages are still promoted. Fencing an unfenced topic that has ever delayed takes slightly longer
-// than MapLease.
+// than catalog.MapLease.
 //
 // Errors: Fenced if ifToken does not match; Sealed; NotFound with CodeTopicNotFound; Invalid (field "token"); store
 // errors.
@@ -132,9 +132,9 @@ func (s *Service) Fence(ctx context.Context, name, token string, ifToken *string
 			return 0, err
 		}
 	}
-	var m *Map
+	var m *catalog.Map
 	err = s.commit(ctx, name, func() (_ []meta.Op, err error) {
-		if m, err = s.Reload(ctx, name); err != nil {
+		if m, err = s.catalog.Reload(ctx, name); err != nil {
 			return nil, err
 		}
 		epoch = m.Topic.FenceEpoch
@@ -172,9 +172,9 @@ const leaseWait = catalog.MapLease + catalog.MapLease/10
 
 // finishSteps runs the pending steps after the caller has recorded a seal or fence on m's topic. Segments created after
 // that write have the new fence epoch from the start.
-func (s *Service) finishSteps(ctx context.Context, m *Map) error {
-	s.Invalidate(m.Name)
-	m, err := s.OpenID(ctx, m.Name, m.ID())
+func (s *Service) finishSteps(ctx context.Context, m *catalog.Map) error {
+	s.catalog.Invalidate(m.Name)
+	m, err := s.catalog.OpenID(ctx, m.Name, m.ID())
 	if err == nil {
 		_, err = s.RunPendingSteps(ctx, m)
 	}
@@ -186,7 +186,7 @@ func (s *Service) finishSteps(ctx context.Context, m *Map) error {
 // If nothing is pending, it makes no store call.
 //
 // Errors: NotFound with CodeTopicNotFound; store errors, after which the next call continues.
-func (s *Service) RunPendingSteps(ctx context.Context, m *Map) (*record.Topic, error) {
+func (s *Service) RunPendingSteps(ctx context.Context, m *catalog.Map) (*record.Topic, error) {
 	t := m.Topic
 	for range maxAttempts {
 		if t.Pending == "" || t.HeadFenceEpoch() != m.Topic.HeadFenceEpoch() {
@@ -198,10 +198,10 @@ func (s *Service) RunPendingSteps(ctx context.Context, m *Map) (*record.Topic, e
 		}
 		if err == nil {
 			t, err = s.recordStepDone(ctx, t, next)
-			s.Invalidate(m.Name)
+			s.catalog.Invalidate(m.Name)
 		}
 		if queue.Is(err, queue.KindNotFound) || err == nil && t.State == record.TopicDeleting {
-			return nil, notFound("settle topic", m.Name, err)
+			return nil, catalog.NotFoundError("settle topic", m.Name, err)
 		}
 		if err != nil {
 			return nil, err
@@ -214,7 +214,7 @@ func (s *Service) RunPendingSteps(ctx context.Context, m *Map) (*record.Topic, e
 }
 
 // runStep runs t's pending step, and returns the step that is pending afterwards.
-func (s *Service) runStep(ctx context.Context, m *Map, t *record.Topic) (record.Step, error) {
+func (s *Service) runStep(ctx context.Context, m *catalog.Map, t *record.Topic) (record.Step, error) {
 	switch t.Pending {
 	case record.StepSealHeads:
 		return "", eachOpen(ctx, m, s.sealHead)
@@ -240,7 +240,7 @@ func (s *Service) runStep(ctx context.Context, m *Map, t *record.Topic) (record.
 	select {
 	case <-leaseTimer.C:
 	case <-ctx.Done():
-		return "", canceledError(ctx, m.Name)
+		return "", catalog.CanceledError(ctx, m.Name)
 	}
 	if t.State == record.TopicSealed {
 		return record.StepDrain, nil
@@ -248,7 +248,7 @@ func (s *Service) runStep(ctx context.Context, m *Map, t *record.Topic) (record.
 	return "", nil
 }
 
-func eachOpen(ctx context.Context, m *Map, do func(context.Context, *record.Segment) error) error {
+func eachOpen(ctx context.Context, m *catalog.Map, do func(context.Context, *record.Segment) error) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(maxConcurrency)
 	for _, seg := range m.Open {
@@ -259,7 +259,7 @@ func eachOpen(ctx context.Context, m *Map, do func(context.Context, *record.Segm
 
 // recordStepDone replaces t's pending step by next, unless the topic has moved on. The drain step also requires an
 // unmodified record: the finding that no delayed message remains is valid only for the record as it was before the
-// index was read (see KeepDraining).
+// index was read (see catalog.Service.KeepDraining).
 func (s *Service) recordStepDone(ctx context.Context, t *record.Topic, next record.Step) (*record.Topic, error) {
 	return meta.Update(ctx, s.meta, s.ids, t.Key(), func(old *record.Topic) (*record.Topic, error) {
 		if old.State != t.State || old.HeadFenceEpoch() != t.HeadFenceEpoch() || old.Pending != t.Pending ||

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -32,7 +33,7 @@ type Sender struct {
 func (s *Service) Senders(ctx context.Context, target queue.TopicID, sendsTo func(*record.Trigger) bool) (_ []Sender, complete bool, _ error) {
 	search := &senderSearch{target: target, sendsTo: sendsTo, existing: make(map[queue.TopicID]bool), skipDamaged: true}
 	var names []*record.Name
-	for _, pattern := range ScopeOf(ctx).Patterns() {
+	for _, pattern := range catalog.ScopeOf(ctx).Patterns() {
 		for cursor, more := "", true; more; more = cursor != "" {
 			page, next, err := s.ListMatching(ctx, pattern, cursor, queue.MaxPageSize)
 			if err != nil {
@@ -110,7 +111,7 @@ func (s *Service) deadLettersToTarget(ctx context.Context, sub *record.Subscript
 		return sub.DeadLetterID == search.target, nil
 	}
 	// The stored ID is not enough: a topic can inherit the role by taking the name of one that was deleted.
-	dead, err := s.DeadLetterTopicUnscoped(ctx, sub)
+	dead, err := s.catalog.DeadLetterTopicUnscoped(ctx, sub)
 	if queue.Is(err, queue.KindNotFound) {
 		return false, nil
 	}

@@ -42,15 +42,15 @@ type Deps struct {
 	Wake func()
 	// Changed, if set, is called when a subscription may have messages to deliver without a new commit, for example
 	// after a resume or a seek.
-	Changed func(m *Map, subs ...*record.Subscription)
+	Changed func(m *catalog.Map, subs ...*record.Subscription)
 }
 
 // Service manages topics and subscriptions. It is safe for concurrent use, and its only state is caches.
 type Service struct {
-	*catalog.Service
-	meta  meta.Store
-	ids   *queue.IDs
-	clock queue.Clock
+	catalog *catalog.Service
+	meta    meta.Store
+	ids     *queue.IDs
+	clock   queue.Clock
 	// commits serializes this process's calls of commit by topic name.
 	commits *keylock.Mutex[string]
 
@@ -62,7 +62,7 @@ type Service struct {
 	delivered     func() <-chan struct{}
 	payloads      record.PayloadExpiry
 	wake          func()
-	changed       func(*Map, ...*record.Subscription)
+	changed       func(*catalog.Map, ...*record.Subscription)
 	// advisoryAllowed caches the result of allowsAdvisory.
 	advisoryAllowed atomic.Bool
 
@@ -78,10 +78,10 @@ func New(d Deps) *Service {
 		d.Wake = func() {}
 	}
 	if d.Changed == nil {
-		d.Changed = func(*Map, ...*record.Subscription) {}
+		d.Changed = func(*catalog.Map, ...*record.Subscription) {}
 	}
 	return &Service{
-		Service: d.Catalog, meta: d.Meta, ids: d.IDs, clock: d.Clock, commits: keylock.New[string](), creating: keylock.New[struct{}](),
+		catalog: d.Catalog, meta: d.Meta, ids: d.IDs, clock: d.Clock, commits: keylock.New[string](), creating: keylock.New[struct{}](),
 		retention: d.Retention, maxBacklog: d.MaxBacklogBytes, payloads: d.Payloads,
 		waitForCaches: d.WaitForCaches, after: d.After, delivered: d.Delivered, wake: d.Wake, changed: d.Changed,
 	}

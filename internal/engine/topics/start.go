@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -75,7 +76,7 @@ func (s Start) text() string {
 var errTornRead = fmt.Errorf("the segment map lacks segments that the topic has: %w", meta.ErrStale)
 
 // resolveStart resolves a start to the Cut and Behind fields of a subscription. It may return errTornRead.
-func (s *Service) resolveStart(ctx context.Context, m *Map, start Start) (map[queue.SegmentID]queue.Offset, queue.Epoch, error) {
+func (s *Service) resolveStart(ctx context.Context, m *catalog.Map, start Start) (map[queue.SegmentID]queue.Offset, queue.Epoch, error) {
 	if start.Kind == StartEarliest {
 		return earliest(ctx, m)
 	}
@@ -89,7 +90,7 @@ func (s *Service) resolveStart(ctx context.Context, m *Map, start Start) (map[qu
 
 // earliest resolves StartEarliest. In a truncated topic it returns the topic's start, so that a subscription need not
 // read through an archive of empty segments.
-func earliest(ctx context.Context, m *Map) (map[queue.SegmentID]queue.Offset, queue.Epoch, error) {
+func earliest(ctx context.Context, m *catalog.Map) (map[queue.SegmentID]queue.Offset, queue.Epoch, error) {
 	start := m.Topic.Start
 	if m.HasAllSegments() || start.Behind == 0 {
 		return nil, 0, nil
@@ -112,7 +113,7 @@ func earliest(ctx context.Context, m *Map) (map[queue.SegmentID]queue.Offset, qu
 
 // checkComplete returns errTornRead if the Map lacks a predecessor or successor of its segments that the topic's
 // partition has. A segment that is missing from the partition too has been archived.
-func (s *Service) checkComplete(ctx context.Context, m *Map) error {
+func (s *Service) checkComplete(ctx context.Context, m *catalog.Map) error {
 	var absent []queue.SegmentID
 	for _, seg := range m.Segments {
 		for _, id := range slices.Concat(seg.Predecessors, seg.Successors) {
@@ -144,8 +145,8 @@ func (s *Service) checkComplete(ctx context.Context, m *Map) error {
 //
 // Errors: Invalid; Conflict if the topic's segments keep changing.
 func (s *Service) ReaderStart(
-	ctx context.Context, m *Map, start Start,
-) (_ *Map, cut map[queue.SegmentID]queue.Offset, behind queue.Epoch, err error) {
+	ctx context.Context, m *catalog.Map, start Start,
+) (_ *catalog.Map, cut map[queue.SegmentID]queue.Offset, behind queue.Epoch, err error) {
 	resolve := s.resolveStart
 	if start.Kind == StartEarliest || start.Kind == StartTime && start.Time > 0 {
 		retention, err := s.hasHadRetention(ctx, m)
@@ -159,14 +160,14 @@ func (s *Service) ReaderStart(
 		}
 	}
 	for range maxAttempts {
-		if m, err = s.OpenID(ctx, m.Name, m.ID()); err != nil {
+		if m, err = s.catalog.OpenID(ctx, m.Name, m.ID()); err != nil {
 			return nil, nil, 0, err
 		}
 		if cut, behind, err = resolve(ctx, m, start); !errors.Is(err, errTornRead) {
 			return m, cut, behind, err
 		}
 	}
-	return nil, nil, 0, contentionError("resolve start", m.Name)
+	return nil, nil, 0, catalog.ContentionError("resolve start", m.Name)
 }
 
 // position is a Start that has been resolved to an offset in each segment of a topic.
@@ -212,7 +213,7 @@ func (p *position) each(ctx context.Context, do func(context.Context, *point) er
 }
 
 // locate resolves a start to a position. field names the start in errors. It may return errTornRead.
-func (s *Service) locate(ctx context.Context, m *Map, field string, start Start) (*position, error) {
+func (s *Service) locate(ctx context.Context, m *catalog.Map, field string, start Start) (*position, error) {
 	if err := s.checkComplete(ctx, m); err != nil {
 		return nil, err
 	}
@@ -248,8 +249,8 @@ func (s *Service) locate(ctx context.Context, m *Map, field string, start Start)
 
 // pointsOf returns the position at offset 0 of the segments in a Map. If archived is true, it also includes the
 // archived and inherited segments.
-func (s *Service) pointsOf(ctx context.Context, m *Map, archived bool) (*position, error) {
-	heads, err := s.Heads(ctx, m, m.Segments)
+func (s *Service) pointsOf(ctx context.Context, m *catalog.Map, archived bool) (*position, error) {
+	heads, err := s.catalog.Heads(ctx, m, m.Segments)
 	if err != nil {
 		return nil, err
 	}
@@ -275,7 +276,7 @@ func (s *Service) pointsOf(ctx context.Context, m *Map, archived bool) (*positio
 }
 
 // readHeads replaces the placeholder heads of the points that need the real one.
-func (s *Service) readHeads(ctx context.Context, m *Map, p *position, needed func(*point) bool) error {
+func (s *Service) readHeads(ctx context.Context, m *catalog.Map, p *position, needed func(*point) bool) error {
 	var points []*point
 	var segs []*record.Segment
 	for _, pt := range p.points {
@@ -283,7 +284,7 @@ func (s *Service) readHeads(ctx context.Context, m *Map, p *position, needed fun
 			points, segs = append(points, pt), append(segs, pt.Segment)
 		}
 	}
-	heads, err := s.Heads(ctx, m, segs)
+	heads, err := s.catalog.Heads(ctx, m, segs)
 	if err != nil {
 		return err
 	}
@@ -294,7 +295,7 @@ func (s *Service) readHeads(ctx context.Context, m *Map, p *position, needed fun
 }
 
 // atTime moves a position to the first messages that became visible at t or later.
-func (s *Service) atTime(ctx context.Context, m *Map, p *position, t queue.Millis) error {
+func (s *Service) atTime(ctx context.Context, m *catalog.Map, p *position, t queue.Millis) error {
 	older := func(pt *point) bool { return pt.Sealed.Add(queue.GracePeriod) < t }
 	err := s.readHeads(ctx, m, p, func(pt *point) bool { return !older(pt) && pt.Created.Add(-queue.GracePeriod) <= t })
 	if err != nil {
@@ -339,7 +340,7 @@ func (p *position) atCut(field string, cut map[queue.SegmentID]queue.Offset) err
 }
 
 // atMessage moves a position to a message and, in the other segments, to the time at which it became visible.
-func (s *Service) atMessage(ctx context.Context, m *Map, p *position, field string, id queue.MessageID) error {
+func (s *Service) atMessage(ctx context.Context, m *catalog.Map, p *position, field string, id queue.MessageID) error {
 	has := func(pt *point) bool { return pt.ID == id.Segment }
 	if err := s.readHeads(ctx, m, p, has); err != nil {
 		return err

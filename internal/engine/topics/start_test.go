@@ -22,7 +22,7 @@ func atSecond(sec int) queue.Millis {
 func TestStartResolvesAcrossSplitsAndMerges(t *testing.T) {
 	f := newFixture(t)
 	f.create(t, "t", Config{})
-	m, err := f.Reload(t.Context(), "t")
+	m, err := f.catalog.Reload(t.Context(), "t")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -140,7 +140,7 @@ func TestStartSurvivesAConcurrentSplit(t *testing.T) {
 		t.Run(verb, func(t *testing.T) {
 			f := newFixture(t)
 			f.create(t, "t", Config{})
-			m, err := f.Reload(t.Context(), "t")
+			m, err := f.catalog.Reload(t.Context(), "t")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -201,7 +201,7 @@ func (q *tornQuery) Query(ctx context.Context, r meta.Range) (meta.Page, error) 
 func TestStartDetectsATornMap(t *testing.T) {
 	f := newFixture(t)
 	f.create(t, "t", Config{})
-	m, err := f.Reload(t.Context(), "t")
+	m, err := f.catalog.Reload(t.Context(), "t")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -238,7 +238,7 @@ func TestStartStaysSmallOverALongHistory_Slow(t *testing.T) {
 	const rounds, each = 500, 40 // 450 KB if every segment were named
 	f := newFixture(t)
 	f.create(t, "t", Config{})
-	m, err := f.Reload(t.Context(), "t")
+	m, err := f.catalog.Reload(t.Context(), "t")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -19,9 +20,9 @@ import (
 
 // Status is a topic with its counts.
 type Status struct {
-	*Map
+	*catalog.Map
 	// Policy is the effective scaling policy.
-	Policy Policy
+	Policy catalog.Policy
 	// Archived is the number of sealed segments that are not in the map.
 	Archived int
 	// Messages is the number of messages in segments, including expired ones that have not been removed yet, but not
@@ -44,9 +45,9 @@ type Status struct {
 // Heads returns the visible heads of Segments, in the same order.
 func (st *Status) Heads() []*record.Head { return st.heads }
 
-// Status reads a topic and the heads of the segments in its Map, bypassing the cache. Errors are as for Open.
+// Status reads a topic and the heads of the segments in its Map, bypassing the cache. Errors are as for catalog.Service.Open.
 func (s *Service) Status(ctx context.Context, name string) (Status, error) {
-	m, err := s.Reload(ctx, name)
+	m, err := s.catalog.Reload(ctx, name)
 	if err != nil {
 		return Status{}, err
 	}
@@ -56,7 +57,7 @@ func (s *Service) Status(ctx context.Context, name string) (Status, error) {
 // statusAfter returns the status of a topic that the caller has just changed. Its errors are marked as outcome unknown,
 // so that they do not suggest that nothing was changed.
 func (s *Service) statusAfter(ctx context.Context, name string, id queue.TopicID) (st Status, _ error) {
-	m, err := s.Refresh(ctx, &Map{Name: name, Topic: &record.Topic{ID: id}})
+	m, err := s.catalog.Refresh(ctx, &catalog.Map{Name: name, Topic: &record.Topic{ID: id}})
 	if err == nil {
 		st, err = s.StatusOf(ctx, m)
 	}
@@ -64,18 +65,18 @@ func (s *Service) statusAfter(ctx context.Context, name string, id queue.TopicID
 }
 
 // StatusOf is Status for a topic that has already been read.
-func (s *Service) StatusOf(ctx context.Context, m *Map) (_ Status, err error) {
+func (s *Service) StatusOf(ctx context.Context, m *catalog.Map) (_ Status, err error) {
 	var sum record.Archive
 	if !m.HasAllSegments() {
 		if m, sum, _, err = s.reloadWithTotals(ctx, m); err != nil {
 			return Status{}, err
 		}
 	}
-	heads, err := s.Heads(ctx, m, m.Segments)
+	heads, err := s.catalog.Heads(ctx, m, m.Segments)
 	if err != nil {
 		return Status{}, err
 	}
-	st := Status{Map: m, Policy: s.Policy(m), Archived: sum.Segments + inheritedSegments(m), Messages: sum.Messages, Bytes: sum.Bytes, heads: heads}
+	st := Status{Map: m, Policy: s.catalog.Policy(m), Archived: sum.Segments + inheritedSegments(m), Messages: sum.Messages, Bytes: sum.Bytes, heads: heads}
 	mayHaveDropped := m.Topic.Config.Retention != (Retention{}) || !m.Topic.Start.IsZero() // otherwise the read of Retained is skipped
 	raised := m.Topic.AgeRaised != 0
 	for _, h := range heads {
@@ -84,7 +85,7 @@ func (s *Service) StatusOf(ctx context.Context, m *Map) (_ Status, err error) {
 		mayHaveDropped = mayHaveDropped || h.Start > 0
 	}
 	if st.Messages, err = s.countAfterCompaction(ctx, m, heads, st.Messages, sum.Messages); err == nil && (mayHaveDropped || raised) {
-		st.Retained, err = s.Retained(ctx, m)
+		st.Retained, err = s.catalog.Retained(ctx, m)
 	}
 	if err == nil && raised {
 		err = s.subtractLost(ctx, &st)
@@ -94,7 +95,7 @@ func (s *Service) StatusOf(ctx context.Context, m *Map) (_ Status, err error) {
 
 // reloadWithTotals returns the Map together with the totals of its archive, such that each segment is in exactly one of
 // the two. It reloads the Map if there is an archive. The returned condition holds while the totals are unchanged.
-func (s *Service) reloadWithTotals(ctx context.Context, m *Map) (*Map, record.Archive, meta.Condition, error) {
+func (s *Service) reloadWithTotals(ctx context.Context, m *catalog.Map) (*catalog.Map, record.Archive, meta.Condition, error) {
 	sum, unchanged, err := record.FetchArchive(ctx, s.meta, m.ID())
 	if err == nil && unchanged == meta.Absent() {
 		return m, sum, unchanged, nil
@@ -104,14 +105,14 @@ func (s *Service) reloadWithTotals(ctx context.Context, m *Map) (*Map, record.Ar
 			return nil, sum, unchanged, err
 		}
 		before := sum
-		if m, err = s.Refresh(ctx, m); err != nil {
+		if m, err = s.catalog.Refresh(ctx, m); err != nil {
 			return nil, sum, unchanged, err
 		}
 		if sum, unchanged, err = record.FetchArchive(ctx, s.meta, m.ID()); err == nil && sum == before {
 			return m, sum, unchanged, nil
 		}
 	}
-	return nil, sum, unchanged, contentionError("read topic", m.Name)
+	return nil, sum, unchanged, catalog.ContentionError("read topic", m.Name)
 }
 
 // List returns up to limit (1 to queue.MaxPageSize) topics and links whose names start with prefix, ordered by name. It
@@ -161,7 +162,7 @@ func (s *Service) List(ctx context.Context, prefix, cursor string, limit int) ([
 
 // countAfterCompaction returns the number of messages of a topic with key compaction: those that the compactor's last
 // pass kept, plus those appended since. total includes the messages that compaction has dropped. It costs one read.
-func (s *Service) countAfterCompaction(ctx context.Context, m *Map, heads []*record.Head, total, archived uint64) (uint64, error) {
+func (s *Service) countAfterCompaction(ctx context.Context, m *catalog.Map, heads []*record.Head, total, archived uint64) (uint64, error) {
 	if m.Topic.Config.Compaction != record.LatestPerKey {
 		return total, nil
 	}
@@ -209,7 +210,7 @@ func (s *Service) Growth(ctx context.Context) (Growth, error) {
 			continue
 		}
 		g.Go(func() error {
-			m, err := s.Open(gctx, name.Name)
+			m, err := s.catalog.Open(gctx, name.Name)
 			var st Status
 			if err == nil && m.Unbounded() {
 				st, err = s.StatusOf(gctx, m)

@@ -40,7 +40,7 @@ type NewSubscription struct {
 // exists, the topic is not patched. patchOf, unless nil, returns the patch for the current topic, or nil. It must not
 // change the scaling settings.
 func (s *Service) CreateSubscriptionWith(
-	ctx context.Context, topic string, n NewSubscription, patchOf func(*Map) *wire.TopicPatch,
+	ctx context.Context, topic string, n NewSubscription, patchOf func(*catalog.Map) *wire.TopicPatch,
 ) (sub *record.Subscription, created bool, _ error) {
 	name, cfg, start := n.Name, n.Config, n.Start
 	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
@@ -64,7 +64,7 @@ func (s *Service) CreateSubscriptionWith(
 		if patchOf != nil || attempts > maxPartialAttempts {
 			only = "" // all subscriptions
 		}
-		m, err := s.ReloadFor(ctx, topic, only)
+		m, err := s.catalog.ReloadFor(ctx, topic, only)
 		if err != nil {
 			return nil, err
 		}
@@ -110,7 +110,7 @@ const OriginAttribute = "created-by"
 
 // setQueueDefaults gives the subscription of such a topic the settings of a queue that the HTTP API cannot express, so
 // that the console creates the same queue as CreateQueue does.
-func setQueueDefaults(m *Map, sub *record.Subscription) {
+func setQueueDefaults(m *catalog.Map, sub *record.Subscription) {
 	if sub.Name == record.SQSSubscription && m.Topic.Config.Attributes[OriginAttribute] == sub.Name {
 		sub.KeepFirstDelivery, sub.NoIsolation = true, true
 	}
@@ -118,7 +118,7 @@ func setQueueDefaults(m *Map, sub *record.Subscription) {
 
 // matchExisting returns the stored subscription if it matches the requested one, and an Exists error otherwise. The
 // request may name the dead-letter topic by its original name or by a current one.
-func (s *Service) matchExisting(ctx context.Context, m *Map, stored, want *record.Subscription) (*record.Subscription, error) {
+func (s *Service) matchExisting(ctx context.Context, m *catalog.Map, stored, want *record.Subscription) (*record.Subscription, error) {
 	if stored.DeadLetterTopic != want.DeadLetterTopic {
 		if _, err := s.bindDeadLetterTopic(ctx, want); err != nil {
 			return nil, err
@@ -134,7 +134,7 @@ func (s *Service) matchExisting(ctx context.Context, m *Map, stored, want *recor
 	want.SQS = have.SQS                                                                 // the SQS API compares attributes by its own rules
 	want.KeepFirstDelivery, want.NoIsolation = have.KeepFirstDelivery, have.NoIsolation // the HTTP API cannot set these
 	want.ChainsFrom = have.ChainsFrom
-	scope := CallerOf(ctx).Visible
+	scope := catalog.CallerOf(ctx).Visible
 	diffs := differences(scope.RedactConfig(have.SubscriptionConfig), scope.RedactConfig(want.SubscriptionConfig))
 	if have.DeadLetterTopic != want.DeadLetterTopic && scope.Redact(have.DeadLetterTopic) == scope.Redact(want.DeadLetterTopic) {
 		diffs = append(diffs, "dead_letter_topic: another topic") // both names are hidden
@@ -174,7 +174,7 @@ type SubscriptionHooks struct {
 func (s *Service) UpdateSubscriptionWith(
 	ctx context.Context, topic, name string, patch wire.SubscriptionConfig, hooks SubscriptionHooks,
 ) (*record.Subscription, error) {
-	m, err := s.ReloadFor(ctx, topic, name)
+	m, err := s.catalog.ReloadFor(ctx, topic, name)
 	if err != nil {
 		return nil, err
 	}
@@ -231,13 +231,13 @@ func (s *Service) seek(
 	ctx context.Context, topic, name string, start Start, edit func(*record.Subscription) error,
 ) (*record.Subscription, error) {
 	for range maxAttempts {
-		m, err := s.ReloadFor(ctx, topic, name)
+		m, err := s.catalog.ReloadFor(ctx, topic, name)
 		if err != nil {
 			return nil, err
 		}
 		have := m.Subscriptions[name]
 		if have == nil {
-			return nil, cmp.Or(m.DamagedSubscriptions[name], noSubscription("seek subscription", name))
+			return nil, cmp.Or(m.DamagedSubscriptions[name], catalog.NoSubscriptionError("seek subscription", name))
 		}
 		cut, behind, err := s.resolveStart(ctx, m, start)
 		if errors.Is(err, errTornRead) {
@@ -265,7 +265,7 @@ func (s *Service) seek(
 			return sub, err
 		}
 	}
-	return nil, contentionError("seek subscription", name)
+	return nil, catalog.ContentionError("seek subscription", name)
 }
 
 // reposition gives a subscription a result of resolveStart, and a new ID, which has no cursors yet.
@@ -297,7 +297,7 @@ type subscriptionCall struct {
 func (s *Service) changeSubscription(
 	ctx context.Context, call subscriptionCall, change func(*record.Subscription) error, extra ...meta.Op,
 ) (*record.Subscription, error) {
-	m, err := s.ReloadFor(ctx, call.topic, call.name)
+	m, err := s.catalog.ReloadFor(ctx, call.topic, call.name)
 	if err != nil {
 		return nil, err
 	}
@@ -306,17 +306,17 @@ func (s *Service) changeSubscription(
 
 // changeSubscriptionOf is changeSubscription for a topic that has just been read.
 func (s *Service) changeSubscriptionOf(
-	ctx context.Context, m *Map, call subscriptionCall, change func(*record.Subscription) error, extra ...meta.Op,
+	ctx context.Context, m *catalog.Map, call subscriptionCall, change func(*record.Subscription) error, extra ...meta.Op,
 ) (*record.Subscription, error) {
 	if err := queue.ValidateSubscriptionName("subscription", call.name); err != nil {
 		return nil, err
 	}
-	defer s.Invalidate(m.Name)
+	defer s.catalog.Invalidate(m.Name)
 	key := record.SubscriptionKey(m.ID(), call.name)
 	if call.rewinds || call.editsTrigger { // writers of the topic record take turns, as in commit
 		unlock, err := s.commits.Lock(ctx, m.Name)
 		if err != nil {
-			return nil, canceledError(ctx, m.Name)
+			return nil, catalog.CanceledError(ctx, m.Name)
 		}
 		defer unlock()
 	}
@@ -350,7 +350,7 @@ func (s *Service) changeSubscriptionOf(
 		return &next, append(slices.Clip(extra), s.putAt(topic, version)), nil
 	})
 	if queue.Is(err, queue.KindNotFound) {
-		return nil, noSubscription(call.op, call.name)
+		return nil, catalog.NoSubscriptionError(call.op, call.name)
 	}
 	return sub, err
 }
@@ -359,14 +359,14 @@ func (s *Service) changeSubscriptionOf(
 //
 // Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; store errors.
 func (s *Service) DeleteSubscription(ctx context.Context, topic, name string) error {
-	m, err := s.ReloadFor(ctx, topic, name)
+	m, err := s.catalog.ReloadFor(ctx, topic, name)
 	if err != nil {
 		return err
 	}
 	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
 		return err
 	}
-	defer s.Invalidate(m.Name)
+	defer s.catalog.Invalidate(m.Name)
 	// The delete is conditional on the version, so a duplicate that arrives late cannot delete a new subscription with
 	// the same name.
 	var target *record.Subscription // as the previous attempt read it
@@ -374,7 +374,7 @@ func (s *Service) DeleteSubscription(ctx context.Context, topic, name string) er
 		func(old *record.Subscription) (*record.Subscription, []meta.Op, error) {
 			switch {
 			case old == nil && target == nil:
-				return nil, nil, noSubscription("delete subscription", name)
+				return nil, nil, catalog.NoSubscriptionError("delete subscription", name)
 			case old == nil, target != nil && old.Created != target.Created:
 				return old, nil, nil // already deleted, and perhaps created again
 			}
@@ -391,13 +391,13 @@ func (s *Service) DeleteSubscription(ctx context.Context, topic, name string) er
 //
 // Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; store errors.
 func (s *Service) Subscription(ctx context.Context, topic, name string) (*record.Subscription, error) {
-	m, err := s.ReloadFor(ctx, topic, name)
+	m, err := s.catalog.ReloadFor(ctx, topic, name)
 	if err != nil {
 		return nil, err
 	}
 	sub := m.Subscriptions[name]
 	if sub == nil {
-		return nil, cmp.Or(m.DamagedSubscriptions[name], noSubscription("find subscription", name))
+		return nil, cmp.Or(m.DamagedSubscriptions[name], catalog.NoSubscriptionError("find subscription", name))
 	}
 	return s.withDeadLetterName(ctx, m, sub)
 }
@@ -411,7 +411,7 @@ func (s *Service) ListSubscriptions(ctx context.Context, topic, cursor string, l
 	if cursor != "" && queue.ValidateSubscriptionName("cursor", cursor) != nil {
 		return nil, "", queue.Invalid("cursor", nil, "is not a cursor returned by a list request")
 	}
-	m, err := s.Reload(ctx, topic)
+	m, err := s.catalog.Reload(ctx, topic)
 	if err != nil {
 		return nil, "", err
 	}
@@ -437,7 +437,7 @@ func (s *Service) ListSubscriptions(ctx context.Context, topic, cursor string, l
 // SetTrigger replaces a subscription's trigger by the result of change; nil means no trigger. It is meant for package
 // trigger, which validates the settings. Errors are as for UpdateSubscription.
 func (s *Service) SetTrigger(
-	ctx context.Context, m *Map, name string, change func(*record.Trigger) *record.Trigger,
+	ctx context.Context, m *catalog.Map, name string, change func(*record.Trigger) *record.Trigger,
 ) (*record.Subscription, error) {
 	sub, err := s.EditTrigger(ctx, m, name, func(sub *record.Subscription) error {
 		sub.Trigger = change(sub.Trigger)
@@ -451,7 +451,7 @@ func (s *Service) SetTrigger(
 
 // EditTrigger is like SetTrigger for a change that can fail. edit must replace the trigger instead of modifying it.
 // The caller must wake the trigger afterwards.
-func (s *Service) EditTrigger(ctx context.Context, m *Map, name string, edit func(*record.Subscription) error) (*record.Subscription, error) {
+func (s *Service) EditTrigger(ctx context.Context, m *catalog.Map, name string, edit func(*record.Subscription) error) (*record.Subscription, error) {
 	call := subscriptionCall{op: "set trigger", topic: m.Name, name: name, editsTrigger: true}
 	sub, err := s.changeSubscription(ctx, call, edit)
 	if err != nil {

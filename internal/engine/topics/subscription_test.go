@@ -297,7 +297,7 @@ func TestConcurrentSubscriptionsAreAllCreated(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if m, _ := f.Open(t.Context(), "a"); len(m.Subscriptions) != 8 {
+	if m, _ := f.catalog.Open(t.Context(), "a"); len(m.Subscriptions) != 8 {
 		t.Errorf("got %d subscriptions, want 8", len(m.Subscriptions))
 	}
 }

@@ -40,13 +40,13 @@ func addUsage(u, increase catalog.Usage) (catalog.Usage, error) {
 
 // usageAfter returns a topic's usage after an increase. It reads all subscriptions only if m lacks them and no known bound
 // shows that the increase fits. The result is valid for a write that is conditional on m.Version.
-func (s *Service) usageAfter(ctx context.Context, m *Map, increase catalog.Usage) (catalog.Usage, error) {
+func (s *Service) usageAfter(ctx context.Context, m *catalog.Map, increase catalog.Usage) (catalog.Usage, error) {
 	if known, ok := s.knownUsage(m); ok && m.OmitsSubscriptions() {
 		if sum, err := addUsage(known, increase); err == nil {
 			return sum, nil
 		}
 	}
-	m, err := s.Complete(ctx, m)
+	m, err := s.catalog.Complete(ctx, m)
 	if err != nil {
 		return catalog.Usage{}, err
 	}
@@ -54,8 +54,8 @@ func (s *Service) usageAfter(ctx context.Context, m *Map, increase catalog.Usage
 }
 
 // knownUsage returns the usage at m.Version, if this process has counted it or the writer of that version has stored it.
-func (s *Service) knownUsage(m *Map) (u catalog.Usage, ok bool) {
-	if counted, found := s.CachedUsage(m); found {
+func (s *Service) knownUsage(m *catalog.Map) (u catalog.Usage, ok bool) {
+	if counted, found := s.catalog.CachedUsage(m); found {
 		return counted, true
 	}
 	_, err := fmt.Sscanf(m.Topic.Advisory.Get(record.SubscriptionUsageTag), usageFormat, &u.Version, &u.Subscriptions, &u.FilterBytes)
@@ -63,11 +63,11 @@ func (s *Service) knownUsage(m *Map) (u catalog.Usage, ok bool) {
 }
 
 // putUsage returns the put of the topic's record that must accompany an increase of its usage.
-func (s *Service) putUsage(ctx context.Context, m *Map, u catalog.Usage) meta.Put {
+func (s *Service) putUsage(ctx context.Context, m *catalog.Map, u catalog.Usage) meta.Put {
 	topic := *m.Topic
 	put := s.putAt(&topic, m.Version)
 	u.Version = put.Version
-	s.CacheUsage(m.Name, u)                 // if the put fails, the record never has this version
+	s.catalog.CacheUsage(m.Name, u)         // if the put fails, the record never has this version
 	if u.Large() && s.allowsAdvisory(ctx) { // without the entry, other processes count again
 		topic.Advisory, _ = topic.Advisory.With(record.FormatAdvisory, record.SubscriptionUsageTag, fmt.Sprintf(usageFormat, u.Version, u.Subscriptions, u.FilterBytes))
 	}
@@ -85,8 +85,8 @@ func (s *Service) allowsAdvisory(ctx context.Context) bool {
 }
 
 // reserveFilterBytes returns the put that must accompany the growth of a subscription's filter policy.
-func (s *Service) reserveFilterBytes(ctx context.Context, m *Map, subscription string, growth int) (meta.Put, error) {
-	m, err := s.OpenIDFor(ctx, m, subscription) // a retry needs the current version
+func (s *Service) reserveFilterBytes(ctx context.Context, m *catalog.Map, subscription string, growth int) (meta.Put, error) {
+	m, err := s.catalog.OpenIDFor(ctx, m, subscription) // a retry needs the current version
 	if err != nil {
 		return meta.Put{}, err
 	}

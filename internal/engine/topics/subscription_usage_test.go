@@ -17,7 +17,7 @@ func TestRememberedCountKeepsTheSubscriptionLimitExact(t *testing.T) {
 			Topic: st.ID(), Name: fmt.Sprint("s", i), ID: f.IDs.Subscription(), SubscriptionConfig: SubscriptionDefaults(),
 		})
 	}
-	f.Must(f.Reload(ctx, "a"))
+	f.Must(f.catalog.Reload(ctx, "a"))
 	other := f.newProcess()
 	create := func(s *Service, name string) error {
 		return teststore.LastError(s.CreateSubscription(ctx, "a", name, SubscriptionConfig{}, Start{}))

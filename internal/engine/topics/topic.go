@@ -83,7 +83,7 @@ func (s *Service) Create(ctx context.Context, name string, cfg Config) (Status, 
 			return status, err == nil, err
 		}
 	}
-	return Status{}, false, contentionError("create topic", name)
+	return Status{}, false, catalog.ContentionError("create topic", name)
 }
 
 // findExisting returns the topic that a name leads to, or nil if the name is free.
@@ -95,7 +95,7 @@ func (s *Service) findExisting(ctx context.Context, name string) (*record.Topic,
 	case e.topic != nil && e.Scope.Covers(e.Link):
 		return e.topic, nil
 	}
-	m, err := s.Reload(ctx, name)
+	m, err := s.catalog.Reload(ctx, name)
 	if queue.Is(err, queue.KindNotFound) {
 		return nil, nameTaken(ctx, "create topic", e.Name)
 	}
@@ -116,7 +116,7 @@ func (s *Service) createOnce(ctx context.Context, name string, config record.Top
 		return Status{}, false, err
 	}
 	now := s.clock.Millis()
-	m := &Map{Name: name, Topic: &record.Topic{
+	m := &catalog.Map{Name: name, Topic: &record.Topic{
 		ID: s.ids.Topic(), State: record.TopicOpen, Epoch: 1, Config: config, Created: now, Modified: now,
 	}}
 	ops := s.initialSegments(m, config.MinSegments, nil)
@@ -142,7 +142,7 @@ func (s *Service) createOnce(ctx context.Context, name string, config record.Top
 		ops = ops[n:]
 	}
 	err = s.transact(ctx, append(last, ops...)...)
-	s.Invalidate(name)
+	s.catalog.Invalidate(name)
 	if failed, ok := meta.AsConditionFailed(err); ok && (failed.Reason == meta.ReasonExists || reservation != nil) {
 		return Status{}, true, nil
 	}
@@ -150,12 +150,12 @@ func (s *Service) createOnce(ctx context.Context, name string, config record.Top
 		return Status{}, false, err
 	}
 	m, err = m.With(nil) // builds the lookup tables
-	return Status{Map: m, Policy: s.Policy(m)}, false, err
+	return Status{Map: m, Policy: s.catalog.Policy(m)}, false, err
 }
 
 // initialSegments adds n segments to the Map of a new topic, and returns the ops that write them. For a fork, before
 // holds the parent's open segments, which become their predecessors.
-func (s *Service) initialSegments(m *Map, n int, before []*record.Segment) (ops []meta.Op) {
+func (s *Service) initialSegments(m *catalog.Map, n int, before []*record.Segment) (ops []meta.Op) {
 	ids := record.NewSegmentIDs(s.ids, n)
 	for i, r := range queue.Tile(n) {
 		seg := &record.Segment{Topic: m.ID(), ID: ids[i], Range: r, Epoch: m.Topic.Epoch, Created: m.Topic.Created}
@@ -172,7 +172,7 @@ func (s *Service) initialSegments(m *Map, n int, before []*record.Segment) (ops 
 
 // initialWork returns the compactor's work records for a new topic, if its config needs any. retentionDue is the time
 // of the first retention pass.
-func (s *Service) initialWork(m *Map, retentionDue queue.Millis) (ops []meta.Op) {
+func (s *Service) initialWork(m *catalog.Map, retentionDue queue.Millis) (ops []meta.Op) {
 	config := &m.Topic.Config
 	if config.Retention != (Retention{}) || m.Topic.AgeRaised != 0 {
 		ops = append(ops, s.retentionWork(m.ID(), retentionDue))
@@ -199,7 +199,7 @@ func (s *Service) UpdateIf(ctx context.Context, name string, patch wire.TopicPat
 		}
 		return runHook(precondition, t)
 	}
-	m, err := s.Reload(ctx, name)
+	m, err := s.catalog.Reload(ctx, name)
 	if err != nil {
 		return Status{}, err
 	}
@@ -217,17 +217,17 @@ func (s *Service) UpdateIf(ctx context.Context, name string, patch wire.TopicPat
 	}
 	_, err = meta.Update(ctx, s.meta, s.ids, record.TopicKey(m.ID()), func(old *record.Topic) (*record.Topic, error) {
 		if old.State == record.TopicDeleting {
-			return nil, notFound("update topic", name, nil)
+			return nil, catalog.NotFoundError("update topic", name, nil)
 		}
 		if err := check(old); err != nil {
 			return nil, err
 		}
 		return s.patched(ctx, old, &patch)
 	}, s.compactorWork(m, &patch)...)
-	s.Invalidate(m.Name)
+	s.catalog.Invalidate(m.Name)
 	if err != nil {
 		if queue.Is(err, queue.KindNotFound) {
-			return Status{}, notFound("update topic", name, err)
+			return Status{}, catalog.NotFoundError("update topic", name, err)
 		}
 		return Status{}, err
 	}
@@ -238,7 +238,7 @@ func (s *Service) UpdateIf(ctx context.Context, name string, patch wire.TopicPat
 	return s.statusAfter(ctx, name, m.ID())
 }
 
-func (s *Service) newRebalanceRequest(m *Map) *record.RebalanceRequest {
+func (s *Service) newRebalanceRequest(m *catalog.Map) *record.RebalanceRequest {
 	return &record.RebalanceRequest{Topic: m.ID(), Name: m.Name, Written: s.clock.Millis()}
 }
 
@@ -281,7 +281,7 @@ func (s *Service) patched(ctx context.Context, old *record.Topic, patch *wire.To
 }
 
 // compactorWork returns the ops that notify the compactor of a patch that concerns it.
-func (s *Service) compactorWork(m *Map, patch *wire.TopicPatch) []meta.Op {
+func (s *Service) compactorWork(m *catalog.Map, patch *wire.TopicPatch) []meta.Op {
 	var work []meta.Op
 	if patch.Retention != nil && *patch.Retention != (wire.Retention{}) {
 		work = append(work, s.retentionWork(m.ID(), s.clock.Millis()))
@@ -311,7 +311,7 @@ func (s *Service) deleteIf(ctx context.Context, name string, condition func(*rec
 	rec, version, err := meta.Fetch[*record.Name](ctx, s.meta, record.NameKey(name))
 	if err != nil {
 		if queue.Is(err, queue.KindNotFound) {
-			return notFound("delete topic", name, err)
+			return catalog.NotFoundError("delete topic", name, err)
 		}
 		return err
 	}
@@ -326,7 +326,7 @@ func (s *Service) deleteIf(ctx context.Context, name string, condition func(*rec
 	removal := &record.Removal{Due: s.clock.Millis().Add(removalDelay), Topic: rec.Topic, Name: name}
 	_, err = meta.Update(ctx, s.meta, s.ids, record.TopicKey(rec.Topic), func(old *record.Topic) (*record.Topic, error) {
 		if old.Name != "" && old.Name != name {
-			return nil, notFound("delete topic", name, nil) // renamed since the name was read
+			return nil, catalog.NotFoundError("delete topic", name, nil) // renamed since the name was read
 		}
 		if old.State == record.TopicDeleting {
 			return old, nil // its Removal was written in the same transaction
@@ -338,7 +338,7 @@ func (s *Service) deleteIf(ctx context.Context, name string, condition func(*rec
 		topic.State, topic.Modified = record.TopicDeleting, s.clock.Millis()
 		return &topic, nil
 	}, record.PutRemoval(removal, s.ids))
-	s.Invalidate(name)
+	s.catalog.Invalidate(name)
 	if err != nil {
 		return err
 	}
@@ -352,7 +352,7 @@ const removalDelay = time.Minute
 
 // finishDelete seals the heads of a topic that is marked as deleting, and then removes its name.
 func (s *Service) finishDelete(ctx context.Context, name *record.Name, version meta.Version) error {
-	m, err := s.OpenUnchecked(ctx, name.Name, name.Topic)
+	m, err := s.catalog.OpenUnchecked(ctx, name.Name, name.Topic)
 	if err != nil {
 		return err
 	}
@@ -370,7 +370,7 @@ func (s *Service) finishDelete(ctx context.Context, name *record.Name, version m
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	defer s.Invalidate(name.Name)
+	defer s.catalog.Invalidate(name.Name)
 	err = s.applyIdempotent(ctx, meta.Delete{Key: name.Key(), If: meta.At(version), Kind: name.Kind()})
 	if r, ok := meta.AsConditionFailed(err); ok && r.Current != nil {
 		if current, ok := r.Current.Record.(*record.Name); ok && current.Topic == name.Topic {
@@ -410,7 +410,7 @@ func (s *Service) describeContent(ctx context.Context, name string, t *record.To
 			return "delayed messages", err
 		}
 	}
-	m, err := s.OpenID(ctx, name, t.ID)
+	m, err := s.catalog.OpenID(ctx, name, t.ID)
 	if err != nil {
 		return "", err
 	}
@@ -418,7 +418,7 @@ func (s *Service) describeContent(ctx context.Context, name string, t *record.To
 	if err != nil {
 		return "", err
 	}
-	heads, err := s.Heads(ctx, m, m.Segments)
+	heads, err := s.catalog.Heads(ctx, m, m.Segments)
 	if err != nil || sum.Messages > 0 || slices.ContainsFunc(heads, func(h *record.Head) bool { return h.Next > h.Start }) {
 		return "stored messages, consumed or not", err
 	}

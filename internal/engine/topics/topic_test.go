@@ -74,7 +74,7 @@ func TestCreateWithManySegments(t *testing.T) {
 	for _, n := range []int{1, 48, 49, 50, 51, 100, 101, queue.MaxSegments} {
 		name := fmt.Sprintf("t%d", n)
 		f.create(t, name, Config{MinSegments: n})
-		m, err := f.Open(t.Context(), name)
+		m, err := f.catalog.Open(t.Context(), name)
 		if err != nil || len(m.Open) != n || !tilesEvenly(m) {
 			t.Fatalf("%d segments: got error %v or an incomplete ring", n, err)
 		}
@@ -133,7 +133,7 @@ func TestPromotionOutlastsAnEarlierMaxDelay(t *testing.T) {
 		f.Advance(time.Minute)
 		f.Must(f.Update(t.Context(), "a", p))
 	}
-	m, err := f.Open(t.Context(), "a")
+	m, err := f.catalog.Open(t.Context(), "a")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,7 +143,7 @@ func TestPromotionOutlastsAnEarlierMaxDelay(t *testing.T) {
 		t.Errorf("delayed until %v, want a little after %v", m.Topic.DelayedUntil, last)
 	}
 	f.create(t, "normal", Config{})
-	if m, _ := f.Open(t.Context(), "normal"); m.Topic.NeedsPromotion(start) || m.Topic.EverDelayed() {
+	if m, _ := f.catalog.Open(t.Context(), "normal"); m.Topic.NeedsPromotion(start) || m.Topic.EverDelayed() {
 		t.Error("a topic that never delayed needs promotion")
 	}
 }
@@ -168,7 +168,7 @@ func TestMessageDelaysFollowTheConfig(t *testing.T) {
 		{wire.TopicPatch{Delays: &ignored}, false},
 	} {
 		f.Advance(time.Second)
-		before, err := f.Reload(t.Context(), "a")
+		before, err := f.catalog.Reload(t.Context(), "a")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -176,7 +176,7 @@ func TestMessageDelaysFollowTheConfig(t *testing.T) {
 		if err != nil || st.Topic.Config.Times().AllowsDelay() != step.count {
 			t.Errorf("step %d: got config %+v, %v; want the opposite AllowsDelay and no error", i, st.Topic.Config, err)
 		}
-		after, err := f.Open(t.Context(), "a")
+		after, err := f.catalog.Open(t.Context(), "a")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -207,7 +207,7 @@ func TestConcurrentUpdatesAreAllApplied(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if m, _ := f.Open(t.Context(), "a"); len(m.Topic.Config.Attributes) != 8 {
+	if m, _ := f.catalog.Open(t.Context(), "a"); len(m.Topic.Config.Attributes) != 8 {
 		t.Errorf("got attributes %v, want 8", m.Topic.Config.Attributes)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -16,7 +17,7 @@ import (
 //
 // Errors: NotFound with CodeTopicNotFound; Invalid (field "before"), also for a link; store errors.
 func (s *Service) Truncate(ctx context.Context, name string, before Start) (Status, error) {
-	var m *Map
+	var m *catalog.Map
 	err := s.commit(ctx, name, func() (_ []meta.Op, err error) {
 		if m, err = s.reloadDirect(ctx, "truncate topic", name); err != nil {
 			return nil, err
@@ -35,7 +36,7 @@ func (s *Service) Truncate(ctx context.Context, name string, before Start) (Stat
 
 // planTruncation returns the transaction of a truncation and the stored messages that it drops. If delayed is
 // true, it also drops all delayed messages.
-func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, delayed bool) ([]meta.Op, record.Dropped, error) {
+func (s *Service) planTruncation(ctx context.Context, m *catalog.Map, before Start, delayed bool) ([]meta.Op, record.Dropped, error) {
 	if id := before.Message; before.Kind == StartMessage {
 		before = Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{id.Segment: id.Offset}}
 	}
@@ -97,7 +98,7 @@ func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, dela
 
 // markStart raises a position to at least the topic's start, and counts the bytes before it. It does not read the heads
 // of archived segments in which nothing changes.
-func (s *Service) markStart(ctx context.Context, m *Map, p *position) error {
+func (s *Service) markStart(ctx context.Context, m *catalog.Map, p *position) error {
 	start := func(pt *point) record.Mark { return m.Topic.Start.At(pt.ID, pt.Epoch) }
 	if err := s.readHeads(ctx, m, p, func(pt *point) bool { return pt.Offset > start(pt).Offset }); err != nil {
 		return err
@@ -118,9 +119,9 @@ func (s *Service) markStart(ctx context.Context, m *Map, p *position) error {
 const purgeHold = 30 * time.Second
 
 // BeginPurge is the first half of a purge; use delay.Service.Purge for the whole. It reports whether the topic has
-// delayed messages. If so, it suspends their promotion and waits out MapLease, because a process with an older Map
+// delayed messages. If so, it suspends their promotion and waits out catalog.MapLease, because a process with an older Map
 // would otherwise append them after the purge.
-func (s *Service) BeginPurge(ctx context.Context, name string) (m *Map, waiting bool, err error) {
+func (s *Service) BeginPurge(ctx context.Context, name string) (m *catalog.Map, waiting bool, err error) {
 	const op = "purge topic"
 	err = s.commit(ctx, name, func() (_ []meta.Op, err error) {
 		if m, err = s.reloadDirect(ctx, op, name); err != nil || !m.Topic.EverDelayed() {
@@ -150,7 +151,7 @@ type Restart struct {
 // CommitPurge is the second half of a purge, and takes the results of BeginPurge. In one transaction it truncates the
 // topic at its end, drops the delayed messages and restarts the given subscriptions. It returns the number of stored
 // messages that were dropped.
-func (s *Service) CommitPurge(ctx context.Context, begun *Map, waiting bool, restarts ...Restart) (stored uint64, err error) {
+func (s *Service) CommitPurge(ctx context.Context, begun *catalog.Map, waiting bool, restarts ...Restart) (stored uint64, err error) {
 	const op = "purge topic"
 	restarted := make([]*record.Subscription, len(restarts))
 	err = s.commit(ctx, begun.Name, func() (ops []meta.Op, _ error) {
@@ -159,7 +160,7 @@ func (s *Service) CommitPurge(ctx context.Context, begun *Map, waiting bool, res
 			return nil, err
 		}
 		if m.ID() != begun.ID() {
-			return nil, notFound(op, begun.Name, nil)
+			return nil, catalog.NotFoundError(op, begun.Name, nil)
 		}
 		// The restarts read the heads first, so that they skip no message that the truncation keeps.
 		var seeks []meta.Op
@@ -183,10 +184,10 @@ func (s *Service) CommitPurge(ctx context.Context, begun *Map, waiting bool, res
 }
 
 // planRestart returns a subscription as a restart leaves it, and the ops that store it.
-func (s *Service) planRestart(ctx context.Context, m *Map, restart Restart) (*record.Subscription, []meta.Op, error) {
+func (s *Service) planRestart(ctx context.Context, m *catalog.Map, restart Restart) (*record.Subscription, []meta.Op, error) {
 	old, version, err := meta.Fetch[*record.Subscription](ctx, s.meta, record.SubscriptionKey(m.ID(), restart.Subscription))
 	if queue.Is(err, queue.KindNotFound) {
-		return nil, nil, noSubscription("purge topic", restart.Subscription)
+		return nil, nil, catalog.NoSubscriptionError("purge topic", restart.Subscription)
 	}
 	if err != nil {
 		return nil, nil, err

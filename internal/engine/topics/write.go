@@ -21,11 +21,11 @@ const maxCommitAttempts = 100
 func (s *Service) commit(ctx context.Context, name string, plan func() ([]meta.Op, error)) error {
 	unlock, err := s.commits.Lock(ctx, name)
 	if err != nil {
-		return canceledError(ctx, name)
+		return catalog.CanceledError(ctx, name)
 	}
 	defer unlock()
 	return meta.Retry(ctx, s.ids, name, maxCommitAttempts, func() error {
-		defer s.Invalidate(name)
+		defer s.catalog.Invalidate(name)
 		ops, err := plan()
 		if err != nil || len(ops) == 0 {
 			return err
@@ -39,7 +39,7 @@ func (s *Service) commit(ctx context.Context, name string, plan func() ([]meta.O
 func (s *Service) invalidateWritten(ops []meta.Op) {
 	for _, op := range ops {
 		if id, ok := record.TopicOfPK(op.Target().PK); ok {
-			s.InvalidateID(id)
+			s.catalog.InvalidateID(id)
 		}
 	}
 }
@@ -83,8 +83,8 @@ func (s *Service) applyIdempotent(ctx context.Context, op meta.Op) error {
 
 // propagate makes a change of a topic visible. It invalidates the local cache. With several
 // processes it then sleeps for one cache TTL, so that all their cached Maps have expired.
-func (s *Service) propagate(ctx context.Context, m *Map) error {
-	s.Invalidate(m.Name)
+func (s *Service) propagate(ctx context.Context, m *catalog.Map) error {
+	s.catalog.Invalidate(m.Name)
 	if !s.waitForCaches {
 		return nil
 	}
@@ -113,7 +113,7 @@ func sleep(ctx context.Context, name string, until <-chan time.Time) error {
 	case <-until:
 		return nil
 	case <-ctx.Done():
-		return canceledError(ctx, name)
+		return catalog.CanceledError(ctx, name)
 	}
 }
 

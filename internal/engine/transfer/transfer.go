@@ -5,12 +5,12 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -27,7 +27,7 @@ const (
 
 // TransferRequest asks to move messages that a subscription could claim to other topics. Redrives use it.
 type TransferRequest struct {
-	Topic        *topics.Map
+	Topic        *catalog.Map
 	Subscription *record.Subscription
 	Segment      *record.Segment
 	// Range is the offsets to examine, and Limit the most messages to move, 1 to MaxTransfer.
@@ -45,7 +45,7 @@ type TransferRequest struct {
 // Destination is where a message goes. Topic must not be the message's own. Subscription is the only subscription that
 // receives it there, or empty for all.
 type Destination struct {
-	Topic        *topics.Map
+	Topic        *catalog.Map
 	Subscription string
 	// Discard, instead of a Topic, finishes the message without appending it anywhere.
 	Discard bool
@@ -116,7 +116,7 @@ type Transfer struct {
 
 // topicMessages are the messages that go to one topic.
 type topicMessages struct {
-	to   *topics.Map
+	to   *catalog.Map
 	msgs []move.Message
 }
 

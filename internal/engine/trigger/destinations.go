@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -14,7 +14,7 @@ import (
 // such destination.
 type DestinationState struct {
 	// Topic is set if the destination is usable. Queue says that it must be an SQS queue.
-	Topic *topics.Map
+	Topic *catalog.Map
 	Queue bool
 	// Rejection completes the sentence "the queue ..." or "the destination ..." if it is unusable. It names no topic.
 	Rejection string
@@ -72,7 +72,7 @@ func (s *Service) destinationState(ctx context.Context, sub *record.Subscription
 // them. It returns an error only if the lookup should be retried.
 func topicRejection(to *Destination, err error) (string, error) {
 	switch {
-	case topics.IsSuspended(err):
+	case catalog.IsSuspended(err):
 		return "is a suspended link", nil
 	case queue.Is(err, queue.KindNotFound), queue.Is(err, queue.KindInvalid): // an ARN may have a name that no topic can have
 		return "does not exist", nil

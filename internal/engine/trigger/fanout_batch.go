@@ -5,10 +5,10 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/cursorgroup"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -28,7 +28,7 @@ type sharedBatch struct {
 // readBatch reads the next batch of a segment's group, without a claim. It leaves out expired and truncated messages.
 // Concurrent batches are smaller, so that together they fit into memory and end before the lease does.
 func readBatch(
-	ctx context.Context, views *logview.Reader, m *topics.Map, head *record.Head, g *cursorgroup.Group, concurrent int,
+	ctx context.Context, views *logview.Reader, m *catalog.Map, head *record.Head, g *cursorgroup.Group, concurrent int,
 ) (*sharedBatch, error) {
 	seg, now := m.Segment(head.Segment), views.Clock.Millis()
 	view := views.NewView(m, seg, now)

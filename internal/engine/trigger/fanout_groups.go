@@ -143,7 +143,7 @@ func (s *groupServer) serveSegments(ctx context.Context, visits []*segmentVisit,
 // beginVisit reads the head and the group unless they are known, and updates the members.
 func (s *groupServer) beginVisit(ctx context.Context, v *segmentVisit) (err error) {
 	if v.head == nil {
-		heads, err := s.service.Topics.Heads(ctx, s.set.m, []*record.Segment{v.segment})
+		heads, err := s.service.Catalog.Heads(ctx, s.set.m, []*record.Segment{v.segment})
 		if err != nil {
 			return err
 		}

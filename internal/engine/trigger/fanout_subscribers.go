@@ -8,7 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -73,7 +73,7 @@ func (s *subscriber) hasDrained(seg *record.Segment) bool {
 
 // isReading reports whether the subscriber has drained the predecessors of a segment, but not the segment itself. Only then
 // does it join the segment's group, which keeps each key in order across splits and merges.
-func (s *subscriber) isReading(m *topics.Map, seg *record.Segment) bool {
+func (s *subscriber) isReading(m *catalog.Map, seg *record.Segment) bool {
 	return !s.hasDrained(seg) && !slices.ContainsFunc(seg.Predecessors, func(id queue.SegmentID) bool {
 		predecessor := m.Segment(id)
 		return predecessor != nil && !s.hasDrained(predecessor)
@@ -82,7 +82,7 @@ func (s *subscriber) isReading(m *topics.Map, seg *record.Segment) bool {
 
 // subscriberSet indexes the subscribers of one Map that are not paused. It is immutable.
 type subscriberSet struct {
-	m *topics.Map
+	m *catalog.Map
 	// groupsAllowed is false below the format level of cursor groups.
 	groupsAllowed bool
 	byID          map[queue.SubscriptionID]*subscriber
@@ -131,7 +131,7 @@ func (c *subscriberCache) put(set *subscriberSet) {
 }
 
 // subscribersOf returns the subscribers of a Map.
-func (s *Service) subscribersOf(ctx context.Context, m *topics.Map) (*subscriberSet, error) {
+func (s *Service) subscribersOf(ctx context.Context, m *catalog.Map) (*subscriberSet, error) {
 	allowed, err := s.Format.Allows(ctx, record.FormatCursorGroups)
 	if err != nil && !queue.Is(err, queue.KindCorrupt) { // a damaged level must not stop deliveries
 		return nil, err

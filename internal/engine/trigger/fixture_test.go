@@ -304,9 +304,9 @@ func (f *fixture) wantIdle(after time.Duration, handled int) observed {
 	f.t.Helper()
 	s := f.after(after)
 	f.want("handled, left, awake, errors", []any{s.handled, f.remaining("t"), s.awake, s.errs}, []any{handled, 0, 0, "[]"})
-	m, err := f.Topics.Reload(f.ctx, "t")
+	m, err := f.Catalog.Reload(f.ctx, "t")
 	f.Must(err)
-	heads, err := f.Topics.Heads(f.ctx, m, m.Segments)
+	heads, err := f.Catalog.Heads(f.ctx, m, m.Segments)
 	f.Must(err)
 	for _, h := range heads {
 		f.want("marks", h.AwakeUntil, map[string]queue.Millis{})

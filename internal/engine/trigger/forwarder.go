@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/quota"
@@ -18,7 +19,7 @@ import (
 // some consecutive messages of a batch and acknowledges them (docs/internals/decisions/0084).
 type Forwarder struct {
 	// Source is the trigger's topic.
-	Source *topics.Map
+	Source *catalog.Map
 
 	service  *Service
 	consumer *consume.TriggerService
@@ -34,7 +35,7 @@ func ForwarderOf(b *Batch) *Forwarder { return b.forwarder }
 
 // Destination is a topic to which a Forwarder may append.
 type Destination struct {
-	Topic *topics.Map
+	Topic *catalog.Map
 	// DedupSince and DedupBothScopes are as in a produce.Request.
 	DedupSince      queue.Millis
 	DedupBothScopes bool
@@ -66,22 +67,22 @@ func (e ScopeError) Unwrap() error { return e.error }
 // Open resolves the name of a destination. It returns KindNotFound if there is no such topic, and a ScopeError if the name
 // leads outside the prefixes of the token that set the trigger.
 func (f *Forwarder) Open(ctx context.Context, name string) (*Destination, error) {
-	return f.open(ctx, f.service.Topics.Open, name)
+	return f.open(ctx, f.service.Catalog.Open, name)
 }
 
 // Reload is like Open, but bypasses the cache of topics.
 func (f *Forwarder) Reload(ctx context.Context, name string) (*Destination, error) {
-	return f.open(ctx, f.service.Topics.Reload, name)
+	return f.open(ctx, f.service.Catalog.Reload, name)
 }
 
-func (f *Forwarder) open(ctx context.Context, open func(context.Context, string) (*topics.Map, error), name string) (*Destination, error) {
+func (f *Forwarder) open(ctx context.Context, open func(context.Context, string) (*catalog.Map, error), name string) (*Destination, error) {
 	if f.shared {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, destinationTimeout)
 		defer cancel()
 	}
 	scope := f.sub.Trigger.Scope.Destinations()
-	m, err := openDestination(topics.WithScope(ctx, scope), open, name)
+	m, err := openDestination(catalog.WithScope(ctx, scope), open, name)
 	if !scope.Covers(name) || m != nil && !scope.Covers(m.Name) {
 		return nil, ScopeError{err}
 	}
@@ -91,8 +92,8 @@ func (f *Forwarder) open(ctx context.Context, open func(context.Context, string)
 	return &Destination{Topic: m}, nil
 }
 
-func openDestination(ctx context.Context, open func(context.Context, string) (*topics.Map, error), name string) (*topics.Map, error) {
-	if !topics.CallerOf(ctx).Destinations.Covers(name) {
+func openDestination(ctx context.Context, open func(context.Context, string) (*catalog.Map, error), name string) (*catalog.Map, error) {
+	if !catalog.CallerOf(ctx).Destinations.Covers(name) {
 		return nil, &queue.Error{
 			Op: "open destination", Subject: name, Kind: queue.KindDenied, Code: queue.CodeForbidden,
 			Message: "the destination is outside the token's prefixes",
@@ -152,7 +153,7 @@ func withoutTopicNames(err error) string {
 	switch code := queue.CodeOf(err); {
 	case errors.As(err, new(ScopeError)):
 		return "the destination is outside the prefixes of the token that set the trigger"
-	case topics.IsSuspended(err):
+	case catalog.IsSuspended(err):
 		return "the destination is a suspended link"
 	case code == queue.CodeTopicNotFound:
 		return "the destination does not exist"
@@ -161,7 +162,7 @@ func withoutTopicNames(err error) string {
 	case code == queue.CodeFenced:
 		return "the destination has an exclusive writer"
 	case quota.IsBacklogFull(err):
-		return "the destination's backlog has reached its " + topics.FieldMaxBacklog
+		return "the destination's backlog has reached its " + catalog.FieldMaxBacklog
 	}
 	const noTopics = record.Scope(record.HiddenName)
 	return noTopics.RedactText(err.Error())

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/consume/framing"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -287,7 +288,7 @@ func TestForwardRefusals(t *testing.T) {
 		teststore.WantCode(t, put(f.ctx, "third", "third"), queue.CodeInvalidArgument)
 		teststore.WantCode(t, put(f.ctx, "dead", "t"), queue.CodeInvalidArgument) // not ordered
 		teststore.WantCode(t, put(f.ctx, "third", "missing"), queue.CodeTopicNotFound)
-		teststore.WantCode(t, put(topics.WithScope(f.ctx, "t"), "third", "dead"), queue.CodeForbidden)
+		teststore.WantCode(t, put(catalog.WithScope(f.ctx, "t"), "third", "dead"), queue.CodeForbidden)
 	})
 }
 

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -46,11 +46,11 @@ type headWatcher struct {
 }
 
 // headReader returns the heads of a topic's open segments. The caller must not modify them.
-type headReader func(context.Context, *topics.Map) ([]*record.Head, error)
+type headReader func(context.Context, *catalog.Map) ([]*record.Head, error)
 
 func (s *Service) newHeadWatcher(markID string, linger time.Duration) *headWatcher {
-	read := func(ctx context.Context, m *topics.Map) ([]*record.Head, error) {
-		return s.Topics.Heads(ctx, m, m.Open)
+	read := func(ctx context.Context, m *catalog.Map) ([]*record.Head, error) {
+		return s.Catalog.Heads(ctx, m, m.Open)
 	}
 	return &headWatcher{store: s.Meta, read: read, clock: s.Clock, markID: markID, linger: linger, marked: make(map[queue.SegmentID]bool)}
 }
@@ -67,7 +67,7 @@ type headChanges struct {
 }
 
 // poll reads the heads of m's open segments.
-func (w *headWatcher) poll(ctx context.Context, m *topics.Map) (changes headChanges, _ error) {
+func (w *headWatcher) poll(ctx context.Context, m *catalog.Map) (changes headChanges, _ error) {
 	w.polledAt = w.clock.Millis()
 	heads, err := w.read(ctx, m)
 	if err != nil {
@@ -98,7 +98,7 @@ func (w *headWatcher) poll(ctx context.Context, m *topics.Map) (changes headChan
 }
 
 // nextPoll returns when a loop that waits for commits should poll again.
-func (w *headWatcher) nextPoll(m *topics.Map) queue.Millis {
+func (w *headWatcher) nextPoll(m *catalog.Map) queue.Millis {
 	interval := min(max(w.polledAt.Sub(w.lastCommit)/3, minPollInterval), maxPollInterval)
 	return w.polledAt.Add(min(max(interval, time.Duration(len(m.Open))*pollIntervalPerHead), recheckInterval))
 }

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -83,7 +83,7 @@ func newSharedHeads(topic *pinnedTopic) *sharedHeads {
 }
 
 // read is the host's headReader. It always reads the store.
-func (s *sharedHeads) read(ctx context.Context, m *topics.Map) ([]*record.Head, error) {
+func (s *sharedHeads) read(ctx context.Context, m *catalog.Map) ([]*record.Head, error) {
 	began := s.topic.clock.Millis()
 	s.mu.Lock()
 	s.begun++
@@ -117,7 +117,7 @@ func (s *sharedHeads) publish(heads []*record.Head, number uint64, began queue.M
 
 // recent is the headReader of hosted dispatchers. It reads the store only if the host is too busy to poll. The heads may be
 // those of a newer map than the caller's.
-func (s *sharedHeads) recent(ctx context.Context, m *topics.Map) ([]*record.Head, error) {
+func (s *sharedHeads) recent(ctx context.Context, m *catalog.Map) ([]*record.Head, error) {
 	maxAge := 2 * max(maxPollInterval, time.Duration(len(m.Open))*pollIntervalPerHead)
 	isRecent := func() bool {
 		now := s.topic.clock.Millis()

@@ -3,7 +3,7 @@ package trigger
 import (
 	"context"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -16,7 +16,7 @@ type TestHost struct {
 }
 
 // NewTestHost returns a host of a topic, which lasts until ctx ends.
-func NewTestHost(ctx context.Context, s *Service, m *topics.Map, deadline queue.Millis, canShare bool) *TestHost {
+func NewTestHost(ctx context.Context, s *Service, m *catalog.Map, deadline queue.Millis, canShare bool) *TestHost {
 	e := Event{TopicID: m.ID(), Topic: m.Name}
 	topic, unpin := s.pinTopic(e)
 	context.AfterFunc(ctx, unpin)

@@ -85,7 +85,7 @@ func TestHostedDispatchersShareTheirReads(t *testing.T) {
 				f.send(1)
 				f.Must(h.Poll(f.ctx))
 				f.want("handled at once after the host's poll", f.after(ms).handled, n)
-				heads, err := f.Topics.Heads(f.ctx, f.Topic("t"), f.Topic("t").Open)
+				heads, err := f.Catalog.Heads(f.ctx, f.Topic("t"), f.Topic("t").Open)
 				f.Must(err)
 				f.want("marks", len(heads[0].AwakeUntil), 0)
 				f.Must(f.Scale.Split(f.ctx, scale.SplitRequest{Topic: "t", Segment: f.Topic("t").Open[0].ID, Into: 2}))

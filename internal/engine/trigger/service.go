@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -23,6 +24,7 @@ type Deps struct {
 	Meta    meta.Store
 	Format  *record.FormatGate
 	Groups  *cursorgroup.Store
+	Catalog *catalog.Service
 	Topics  *topics.Service
 	Consume *consume.Service
 	Produce *produce.Service
@@ -64,11 +66,11 @@ func (s *Service) newTarget(c Config) (Target, error) {
 	return s.Target(c)
 }
 
-func (s *Service) find(ctx context.Context, topic, name string) (*topics.Map, *record.Subscription, error) {
+func (s *Service) find(ctx context.Context, topic, name string) (*catalog.Map, *record.Subscription, error) {
 	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
 		return nil, nil, err
 	}
-	m, err := s.Topics.ReloadFor(ctx, topic, name)
+	m, err := s.Catalog.ReloadFor(ctx, topic, name)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -78,7 +80,7 @@ func (s *Service) find(ctx context.Context, topic, name string) (*topics.Map, *r
 	return nil, nil, cmp.Or(m.DamagedSubscriptions[name], notFound(name, queue.CodeSubscriptionNotFound, "the topic has no such subscription"))
 }
 
-func (s *Service) findTrigger(ctx context.Context, topic, name string) (*topics.Map, *record.Subscription, error) {
+func (s *Service) findTrigger(ctx context.Context, topic, name string) (*catalog.Map, *record.Subscription, error) {
 	m, sub, err := s.find(ctx, topic, name)
 	if err == nil && sub.Trigger == nil {
 		err = notFound(name, queue.CodeTriggerNotFound, "the subscription has no trigger")
@@ -162,7 +164,7 @@ func (s *Service) Prepare(ctx context.Context, c Config) (*record.Trigger, error
 	return &record.Trigger{ID: s.IDs.ID(), TriggerConfig: c, Created: now, Modified: now, Scope: topics.SendingScopeOf(ctx)}, nil
 }
 
-func (s *Service) checkTarget(ctx context.Context, m *topics.Map, sub *record.Subscription, c Config) error {
+func (s *Service) checkTarget(ctx context.Context, m *catalog.Map, sub *record.Subscription, c Config) error {
 	switch {
 	case c.Topic != "":
 		return s.checkDestination(ctx, m, sub, c.Topic)
@@ -172,16 +174,16 @@ func (s *Service) checkTarget(ctx context.Context, m *topics.Map, sub *record.Su
 	return nil
 }
 
-func paused(m *topics.Map, sub *record.Subscription) bool {
+func paused(m *catalog.Map, sub *record.Subscription) bool {
 	return m.Topic.Paused || sub.Paused || suspended(m, sub)
 }
 
 // suspended reports whether the topic was renamed out of the prefixes of the token that set the trigger.
-func suspended(m *topics.Map, sub *record.Subscription) bool {
+func suspended(m *catalog.Map, sub *record.Subscription) bool {
 	return !sub.Trigger.Scope.Covers(m.Name)
 }
 
-func toTrigger(m *topics.Map, sub *record.Subscription) Trigger {
+func toTrigger(m *catalog.Map, sub *record.Subscription) Trigger {
 	t := sub.Trigger
 	out := Trigger{
 		Topic: m.Name, Subscription: sub.Name, Config: t.TriggerConfig, HasSecret: t.Secret != "", Paused: paused(m, sub),
@@ -205,7 +207,7 @@ func (s *Service) Get(ctx context.Context, topic, subscription string) (Trigger,
 	return s.describeWithDestinations(ctx, m, sub)
 }
 
-func (s *Service) describeWithDestinations(ctx context.Context, m *topics.Map, sub *record.Subscription) (Trigger, error) {
+func (s *Service) describeWithDestinations(ctx context.Context, m *catalog.Map, sub *record.Subscription) (Trigger, error) {
 	t, err := s.Describe(ctx, m, sub)
 	if err != nil {
 		return t, err
@@ -215,7 +217,7 @@ func (s *Service) describeWithDestinations(ctx context.Context, m *topics.Map, s
 }
 
 // Describe is like Get, for a subscription that has already been read and has a trigger. It does not check the destinations.
-func (s *Service) Describe(ctx context.Context, m *topics.Map, sub *record.Subscription) (Trigger, error) {
+func (s *Service) Describe(ctx context.Context, m *catalog.Map, sub *record.Subscription) (Trigger, error) {
 	st, err := s.readState(ctx, sub.Trigger.ID)
 	if err != nil {
 		return Trigger{}, err
@@ -229,7 +231,7 @@ func (s *Service) Describe(ctx context.Context, m *topics.Map, sub *record.Subsc
 	out.Health = Health{TriggerHealth: h, Drops: st.Drops, DeadLetters: st.DeadLetters, Duplicates: st.Duplicates()}
 	out.Health.ReplayFrom, out.Health.MaybeReplayed = replayFrom(&st.TriggerState, sub)
 	if suspended(m, sub) {
-		out.Health.LastFailure, out.Health.LastError = m.Topic.Modified, topics.SuspensionMessage("trigger")
+		out.Health.LastFailure, out.Health.LastError = m.Topic.Modified, catalog.SuspensionMessage("trigger")
 	}
 	b, err := s.Backlog.TotalBacklog(ctx, m, sub)
 	if b.Oldest != 0 {
@@ -278,10 +280,10 @@ func (s *Service) List(ctx context.Context, topic string) (all []Trigger, _ erro
 }
 
 // triggeredTopics reads one topic, or all topics with triggers if topic is "".
-func (s *Service) triggeredTopics(ctx context.Context, topic string) (found []*topics.Map, _ error) {
+func (s *Service) triggeredTopics(ctx context.Context, topic string) (found []*catalog.Map, _ error) {
 	if topic != "" {
-		m, err := s.Topics.Reload(ctx, topic)
-		return []*topics.Map{m}, err
+		m, err := s.Catalog.Reload(ctx, topic)
+		return []*catalog.Map{m}, err
 	}
 	for name, err := range meta.Records[*record.Name](ctx, s.Meta, meta.Range{PK: record.NamespacePK, IncludeDamaged: true}) {
 		if err != nil {
@@ -290,7 +292,7 @@ func (s *Service) triggeredTopics(ctx context.Context, topic string) (found []*t
 		if name.IsLink() {
 			continue
 		}
-		m, err := s.Topics.OpenID(ctx, name.Name, name.Topic)
+		m, err := s.Catalog.OpenID(ctx, name.Name, name.Topic)
 		switch _, damaged := meta.AsDamaged(err); {
 		case damaged, queue.Is(err, queue.KindNotFound):
 		case err != nil:

@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/snspolicy"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -26,7 +27,7 @@ const (
 )
 
 // concurrency returns how many calls of a trigger may be in flight.
-func concurrency(m *topics.Map, t *record.Trigger) int {
+func concurrency(m *catalog.Map, t *record.Trigger) int {
 	if t.SNS.Protocol == "" || appendsToTopic(&t.TriggerConfig) {
 		return cmp.Or(t.SNS.MaxConcurrency, t.Concurrency)
 	}
@@ -39,7 +40,7 @@ func concurrency(m *topics.Map, t *record.Trigger) int {
 
 // throttleRate returns the requests per second that an HTTP subscriber's DeliveryPolicy allows, or 0 for any number. The
 // target reports invalid policies.
-func throttleRate(m *topics.Map, s *record.SNSSubscription) int {
+func throttleRate(m *catalog.Map, s *record.SNSSubscription) int {
 	if !s.IsHTTP() {
 		return 0
 	}
@@ -81,7 +82,7 @@ func (s *Service) setSNSConcurrency(ctx context.Context, topic, subscription str
 // WakeSubscriber wakes the dispatcher of an SNS subscription after its creation or change has reached all processes. The
 // dispatcher reads all subscriptions, so in a large topic it is woken only if this one may have messages. Later commits
 // wake it themselves.
-func (s *Service) WakeSubscriber(ctx context.Context, m *topics.Map, sub *record.Subscription) {
+func (s *Service) WakeSubscriber(ctx context.Context, m *catalog.Map, sub *record.Subscription) {
 	if !m.OmitsSubscriptions() || s.mayHaveMessages(ctx, m.Name, sub) {
 		s.Waker.OnChanged(m, sub)
 	}

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -31,7 +31,7 @@ type changeCounter struct {
 	atomic.Uint64
 	users int
 	// known is a recent map of the topic, or nil.
-	known atomic.Pointer[topics.Map]
+	known atomic.Pointer[catalog.Map]
 }
 
 // watch counts the changes of a topic until stop is called.

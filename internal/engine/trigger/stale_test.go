@@ -78,7 +78,7 @@ func TestTruncationKeepsTheRestOfAHeldBatch(t *testing.T) {
 		f.serve()
 		f.send(3)
 		cut := f.after(sec)
-		m, err := f.Topics.Open(f.ctx, "t")
+		m, err := f.Catalog.Open(f.ctx, "t")
 		f.Must(err)
 		start := topics.Start{Kind: topics.StartMessage}
 		start.Message.Segment, start.Message.Offset = m.Open[0].ID, 2

@@ -226,7 +226,7 @@ func TestOutageAfterASuccessStaysWithinTheBudget_Slow(t *testing.T) {
 
 // largestCursorRecord returns the size of the largest leaf, which determines what an update costs on DynamoDB.
 func (f *fixture) largestCursorRecord() (bytes int) {
-	m, err := f.Topics.Reload(f.ctx, "t")
+	m, err := f.Catalog.Reload(f.ctx, "t")
 	f.Must(err)
 	for leaf, err := range meta.Records[*record.Cursor](f.ctx, f.records, record.AllLeaves(m.Subscriptions["s"].ID, m.Open[0].ID)) {
 		f.Must(err)

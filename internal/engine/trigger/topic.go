@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -29,7 +29,7 @@ type topicView struct {
 // topicSnapshot is one read of a topic.
 type topicSnapshot struct {
 	// m is nil if the topic does not exist.
-	m *topics.Map
+	m *catalog.Map
 	// loadedAt and changesSeen are the time and the count of the topic's changes just before the read.
 	loadedAt    queue.Millis
 	changesSeen uint64
@@ -64,7 +64,7 @@ func (t *topicView) fresh(now queue.Millis) bool {
 // pinnedTopic resolves every name to one topic, so that a dispatcher follows the topic through a rename and reads no
 // name record. Safe for concurrent use.
 type pinnedTopic struct {
-	*topics.Service
+	*catalog.Service
 	clock   queue.Clock
 	id      queue.TopicID
 	name    string
@@ -74,13 +74,13 @@ type pinnedTopic struct {
 	mu sync.Mutex // guards last and found
 	// last is the newest read, and found the newest map, which outlasts the topic's deletion.
 	last  topicSnapshot
-	found *topics.Map
+	found *catalog.Map
 }
 
 // pinTopic pins the topic of an event, and counts its changes until unpin is called. It reads nothing.
 func (s *Service) pinTopic(e Event) (_ *pinnedTopic, unpin func()) {
 	changes, unpin := s.Waker.changes.watch(e.TopicID)
-	return &pinnedTopic{Service: s.Topics, clock: s.Clock, id: e.TopicID, name: e.Topic, changes: changes, reads: newReadCoalescer()}, unpin
+	return &pinnedTopic{Service: s.Catalog, clock: s.Clock, id: e.TopicID, name: e.Topic, changes: changes, reads: newReadCoalescer()}, unpin
 }
 
 // newView returns a view that has not been loaded yet.
@@ -92,7 +92,7 @@ func (p *pinnedTopic) latest() topicSnapshot {
 	return p.last
 }
 
-func (p *pinnedTopic) lastMap() *topics.Map {
+func (p *pinnedTopic) lastMap() *catalog.Map {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.found
@@ -103,16 +103,16 @@ func (p *pinnedTopic) isCurrent(s topicSnapshot) bool {
 	return !elapsed(s.loadedAt, reloadInterval, p.clock.Millis()) && s.changesSeen == p.changes.Load()
 }
 
-// Open implements consume.Topics. The dispatcher keeps the map fresh.
-func (p *pinnedTopic) Open(context.Context, string) (*topics.Map, error) { return p.lastMap(), nil }
+// Open implements consume.Catalog. The dispatcher keeps the map fresh.
+func (p *pinnedTopic) Open(context.Context, string) (*catalog.Map, error) { return p.lastMap(), nil }
 
-// Reload implements consume.Topics.
-func (p *pinnedTopic) Reload(ctx context.Context, _ string) (*topics.Map, error) {
+// Reload implements consume.Catalog.
+func (p *pinnedTopic) Reload(ctx context.Context, _ string) (*catalog.Map, error) {
 	return p.readUnless(ctx, func() bool { return false })
 }
 
-// Refresh implements consume.Topics. m may also be the map of the dead-letter topic.
-func (p *pinnedTopic) Refresh(ctx context.Context, m *topics.Map) (*topics.Map, error) {
+// Refresh implements consume.Catalog. m may also be the map of the dead-letter topic.
+func (p *pinnedTopic) Refresh(ctx context.Context, m *catalog.Map) (*catalog.Map, error) {
 	if m.ID() != p.id {
 		return p.Service.Refresh(ctx, m)
 	}
@@ -123,7 +123,7 @@ func (p *pinnedTopic) Refresh(ctx context.Context, m *topics.Map) (*topics.Map, 
 	})
 }
 
-func (p *pinnedTopic) readUnless(ctx context.Context, satisfied func() bool) (*topics.Map, error) {
+func (p *pinnedTopic) readUnless(ctx context.Context, satisfied func() bool) (*catalog.Map, error) {
 	if err := p.reads.do(ctx, satisfied, p.read); err != nil {
 		return nil, err
 	}

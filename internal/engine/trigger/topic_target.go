@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -89,8 +89,8 @@ func forwardedHeaders(m *Message) map[string]string {
 }
 
 // checkDestination validates a trigger that forwards a subscription of m to the named topic.
-func (s *Service) checkDestination(ctx context.Context, m *topics.Map, sub *record.Subscription, name string) error {
-	to, err := openDestination(ctx, s.Topics.Reload, name)
+func (s *Service) checkDestination(ctx context.Context, m *catalog.Map, sub *record.Subscription, name string) error {
+	to, err := openDestination(ctx, s.Catalog.Reload, name)
 	switch {
 	case queue.Is(err, queue.KindNotFound): // the request names two topics, so say which one is missing
 		return &queue.Error{
@@ -112,8 +112,8 @@ func (s *Service) checkDestination(ctx context.Context, m *topics.Map, sub *reco
 
 // rejectCycle returns an error if every message of to is forwarded back to source. Forwards with filters may form a
 // cycle that no message follows, so they are left to max_hops.
-func (s *Service) rejectCycle(ctx context.Context, source, to *topics.Map) error {
-	reached, seen := []*topics.Map{to}, make(map[string]bool)
+func (s *Service) rejectCycle(ctx context.Context, source, to *catalog.Map) error {
+	reached, seen := []*catalog.Map{to}, make(map[string]bool)
 	for i := 0; i < len(reached); i++ {
 		for _, sub := range reached[i].Triggered() {
 			name := sub.Trigger.Topic
@@ -121,7 +121,7 @@ func (s *Service) rejectCycle(ctx context.Context, source, to *topics.Map) error
 				continue
 			}
 			seen[name] = true
-			next, err := s.Topics.Reload(ctx, name)
+			next, err := s.Catalog.Reload(ctx, name)
 			switch {
 			case queue.Is(err, queue.KindNotFound):
 			case err != nil:

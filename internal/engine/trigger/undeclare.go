@@ -48,7 +48,7 @@ func (s *Service) DeleteUndeclared(ctx context.Context) (done bool, _ error) {
 }
 
 func (s *Service) deleteUndeclaredOf(ctx context.Context, name *record.Name) error {
-	m, err := s.Topics.OpenID(ctx, name.Name, name.Topic)
+	m, err := s.Catalog.OpenID(ctx, name.Name, name.Topic)
 	if _, damaged := meta.AsDamaged(err); damaged || queue.Is(err, queue.KindNotFound) {
 		return nil
 	} else if err != nil {

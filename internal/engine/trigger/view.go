@@ -5,8 +5,8 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -18,7 +18,7 @@ type triggerView struct {
 	consume *consume.Service
 
 	// These fields keep their last values when the trigger is gone, so that its messages can still be settled.
-	m        *topics.Map
+	m        *catalog.Map
 	sub      *record.Subscription
 	config   Config
 	consumer *consume.TriggerService

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -44,7 +44,7 @@ type Waker struct {
 
 // watchedTopic is a topic that has or had triggers.
 type watchedTopic struct {
-	m      *topics.Map
+	m      *catalog.Map
 	readAt time.Time
 	// dispatchers are those that a commit wakes.
 	dispatchers []wakeTarget
@@ -73,7 +73,7 @@ type wakeTarget struct {
 }
 
 // wakeTargets returns the dispatchers of the subscriptions that are not paused.
-func wakeTargets(m *topics.Map, subs []*record.Subscription) (targets []wakeTarget) {
+func wakeTargets(m *catalog.Map, subs []*record.Subscription) (targets []wakeTarget) {
 	fansOut := false
 	for _, sub := range subs {
 		switch {
@@ -88,7 +88,7 @@ func wakeTargets(m *topics.Map, subs []*record.Subscription) (targets []wakeTarg
 }
 
 // eventOf returns the event for the dispatcher that serves a subscription.
-func eventOf(m *topics.Map, sub *record.Subscription) Event {
+func eventOf(m *catalog.Map, sub *record.Subscription) Event {
 	if isSubscriber(sub) {
 		return Event{TopicID: m.ID(), Topic: m.Name}
 	}
@@ -96,7 +96,7 @@ func eventOf(m *topics.Map, sub *record.Subscription) Event {
 }
 
 // OnChanged wakes the triggers of those subscriptions that have one. It implements topics.Deps.Changed.
-func (w *Waker) OnChanged(m *topics.Map, subs ...*record.Subscription) {
+func (w *Waker) OnChanged(m *catalog.Map, subs ...*record.Subscription) {
 	woken := make(map[Event]bool)
 	for _, sub := range subs {
 		if event := eventOf(m, sub); sub.Trigger != nil && !woken[event] {
@@ -107,7 +107,7 @@ func (w *Waker) OnChanged(m *topics.Map, subs ...*record.Subscription) {
 }
 
 // OnLoaded records a topic's triggers and segments as read at the given time. It implements topics.Deps.Loaded.
-func (w *Waker) OnLoaded(m *topics.Map, at time.Time) {
+func (w *Waker) OnLoaded(m *catalog.Map, at time.Time) {
 	subs := m.Triggered()
 	if len(subs) == 0 && !w.seenTrigger.Load() {
 		return
@@ -248,7 +248,7 @@ func unexpired(until, now queue.Millis) bool { return now < until && beforeNextT
 // tick. The leader calls it to make up for lost events. nextDelayed is when the topic's first delayed message is due, or 0.
 //
 // It reports whether it has woken any. A trigger whose backlog cannot be read is woken.
-func (s *Service) WakeWaiting(ctx context.Context, m *topics.Map, nextDelayed queue.Millis) (anyWoken bool, err error) {
+func (s *Service) WakeWaiting(ctx context.Context, m *catalog.Map, nextDelayed queue.Millis) (anyWoken bool, err error) {
 	now, woken := s.Clock.Millis(), make(map[Event]bool)
 	for _, sub := range m.Triggered() {
 		event := eventOf(m, sub)

@@ -201,7 +201,7 @@ func TestDispatcherFollowsTopicChanges(t *testing.T) {
 	simulate(t, setup{callTime: sec, trigger: trigger.Config{Concurrency: 2}}, func(f *fixture) {
 		f.send(200)
 		time.Sleep(sec)
-		m, err := f.Topics.Open(f.ctx, "t")
+		m, err := f.Catalog.Open(f.ctx, "t")
 		f.Must(err)
 		f.Must(f.Scale.Split(f.ctx, scale.SplitRequest{Topic: "t", Segment: m.Open[0].ID}))
 		f.send(100)

@@ -231,7 +231,7 @@ func TestCleanerWorksWithRetention(t *testing.T) {
 		f.Advance(10 * time.Hour)
 		f.run()
 	}
-	kept, err := f.Topics.Retained(t.Context(), m)
+	kept, err := f.Catalog.Retained(t.Context(), m)
 	if err != nil || kept.Dropped[record.DropAge].Messages != 30 || kept.Dropped[record.DropExpired].Messages != 0 {
 		t.Errorf("got counts %+v, %v; want 30 dropped by age and none by expiry", kept, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
@@ -27,7 +28,7 @@ import (
 
 // readFiles reads the exported files of a topic. It checks that each message is in exactly one file, which is that of
 // the day on which it became visible, and that the rows are in order.
-func (f *fixture) readFiles(m *topics.Map) map[queue.MessageID]readMessage {
+func (f *fixture) readFiles(m *catalog.Map) map[queue.MessageID]readMessage {
 	f.T.Helper()
 	out := make(map[queue.MessageID]readMessage)
 	for _, key := range f.fileKeys(m) {
@@ -71,7 +72,7 @@ func (f *fixture) readFiles(m *topics.Map) map[queue.MessageID]readMessage {
 	return out
 }
 
-func (f *fixture) fileKeys(m *topics.Map) []string {
+func (f *fixture) fileKeys(m *catalog.Map) []string {
 	return slices.DeleteFunc(f.ObjectKeys(), func(key string) bool { return !strings.HasPrefix(key, blob.PrefixFiles+string(m.ID())) })
 }
 

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
@@ -78,7 +79,7 @@ func withClock(clock queue.Clock) testsys.Option {
 }
 
 // newTopic creates a topic and returns its map.
-func (f *fixture) newTopic(name string, cfg topics.Config) *topics.Map {
+func (f *fixture) newTopic(name string, cfg topics.Config) *catalog.Map {
 	f.T.Helper()
 	f.CreateTopic(name, cfg)
 	return f.Topic(name)
@@ -146,7 +147,7 @@ func (f *fixture) scheduleMerge(topic string) {
 	f.T.Helper()
 	m := f.Topic(topic)
 	for _, seg := range m.Open {
-		work := &record.Work{Due: f.Millis(), Segment: seg.ID, Topic: f.Topics.TopicOf(seg.ID)}
+		work := &record.Work{Due: f.Millis(), Segment: seg.ID, Topic: f.Catalog.TopicOf(seg.ID)}
 		f.PutRecord(work)
 	}
 }
@@ -186,7 +187,7 @@ func (f *fixture) read(topic string) map[queue.MessageID]readMessage {
 func (f *fixture) readWith(sys *testsys.Process, topic string) map[queue.MessageID]readMessage {
 	f.T.Helper()
 	out := make(map[queue.MessageID]readMessage)
-	m, err := sys.Topics.Open(f.T.Context(), topic)
+	m, err := sys.Catalog.Open(f.T.Context(), topic)
 	f.Must(err)
 	segments, err := m.List(f.T.Context(), "", 0, false) // includes those that a fork inherits
 	f.Must(err)
@@ -260,7 +261,7 @@ func (f *fixture) countStored() int {
 
 func (f *fixture) firstSegment(topic string) queue.SegmentID {
 	f.T.Helper()
-	m, err := f.Topics.Open(f.T.Context(), topic)
+	m, err := f.Catalog.Open(f.T.Context(), topic)
 	f.Must(err)
 	return m.Open[0].ID
 }
@@ -270,7 +271,7 @@ func (f *fixture) rollAll(names ...string) {
 	f.T.Helper()
 	log := segment.New(segment.Deps{Meta: f.Records, Blob: f.Objects, IDs: f.IDs, Clock: f.Now})
 	for _, name := range names {
-		m, err := f.Topics.Open(f.T.Context(), name)
+		m, err := f.Catalog.Open(f.T.Context(), name)
 		f.Must(err)
 		for _, seg := range m.Open {
 			head, err := log.Head(f.T.Context(), seg.ID)

@@ -91,7 +91,7 @@ func (f *fixture) wantRemoved(id queue.TopicID) {
 func TestDeletedTopicIsRemovedAfterGracePeriod(t *testing.T) {
 	f := newFixture(t)
 	f.createFullTopic("one", "beside")
-	m, err := f.Topics.Open(t.Context(), "one")
+	m, err := f.Catalog.Open(t.Context(), "one")
 	f.Must(err)
 	want := f.read("beside")
 	if len(want) == 0 {
@@ -127,7 +127,7 @@ func TestRemovalSurvivesFaults_Slow(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := newFixture(t)
 		f.createFullTopic("one", "beside")
-		m, err := f.Topics.Open(t.Context(), "one")
+		m, err := f.Catalog.Open(t.Context(), "one")
 		f.Must(err)
 		want := f.read("beside")
 		sys := f.NewProcess(testsys.WithFaults(plan))
@@ -223,7 +223,7 @@ func TestInterruptedCreationLeavesNothing(t *testing.T) {
 			f.collectAll()
 		}
 		if err == nil {
-			if _, err := f.Topics.Reload(t.Context(), "wide"); err != nil {
+			if _, err := f.Catalog.Reload(t.Context(), "wide"); err != nil {
 				t.Errorf("the topic was created but cannot be loaded: %v", err)
 			}
 		}

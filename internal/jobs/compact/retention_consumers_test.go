@@ -320,7 +320,7 @@ func TestAgedMessagesAreCountedOnce(t *testing.T) {
 func TestCachedAgeSkipsNothing(t *testing.T) {
 	f := agedOut(t)
 	other := f.NewProcess()
-	f.Must(other.Topics.Open(t.Context(), "one"))
+	f.Must(other.Catalog.Open(t.Context(), "one"))
 	age := 24 * time.Hour
 	f.Must(f.Topics.Update(t.Context(), "one", wire.TopicPatch{Retention: &wire.Retention{Age: new(age.Seconds())}}))
 	if got, err := claimLate(t.Context(), other); err != nil || len(got.Deliveries) != 3 {

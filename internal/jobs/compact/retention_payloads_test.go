@@ -51,16 +51,16 @@ func (f *fixture) truncateAt(topic string, offset queue.Offset) {
 func (f *fixture) splitAndArchive(topic string) {
 	f.T.Helper()
 	sys := f.NewProcess(func(d *system.Deps) { d.KeepSealed = 1 })
-	m, err := sys.Topics.Reload(f.T.Context(), topic)
+	m, err := sys.Catalog.Reload(f.T.Context(), topic)
 	if err == nil {
 		_, err = sys.Scale.Split(f.T.Context(), scale.SplitRequest{Topic: topic, Segment: m.Open[0].ID})
 	}
 	f.Advance(time.Hour)
 	if err == nil {
-		m, err = sys.Topics.Reload(f.T.Context(), topic)
+		m, err = sys.Catalog.Reload(f.T.Context(), topic)
 	}
 	if err == nil {
-		err = sys.Topics.Archive(f.T.Context(), m)
+		err = sys.Catalog.Archive(f.T.Context(), m)
 	}
 	f.Must(err)
 }
@@ -235,7 +235,7 @@ func TestSecondRaiseRestartsTheMove(t *testing.T) {
 	}
 	f.setAge("one", 2*time.Hour)
 	stale := f.NewProcess()
-	f.Must(stale.Topics.Open(t.Context(), "one"))
+	f.Must(stale.Catalog.Open(t.Context(), "one"))
 	f.setAge("one", 10*day)
 	f.run()
 	f.Process, stale = stale, f.Process

@@ -31,7 +31,7 @@ func (f *fixture) runForHours(n int) {
 func (f *fixture) retained(topic string) *record.Retained {
 	f.T.Helper()
 	m := f.Topic(topic)
-	kept, err := f.Topics.Retained(f.T.Context(), m)
+	kept, err := f.Catalog.Retained(f.T.Context(), m)
 	f.Must(err)
 	return kept
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
@@ -409,9 +410,9 @@ func TestDamageIsFoundInEveryDriver_Slow(t *testing.T) {
 
 // The damaged topic was split into three segments and then forked twice.
 func TestDamageInSplitsAndForksIsFound(t *testing.T) {
-	sealed := func(m *topics.Map) record.Segment { return *m.Segment(m.Open[0].Predecessors[0]) }
-	withoutSuccessor := func(i int) func(*fixture, *topics.Map) {
-		return func(f *fixture, m *topics.Map) {
+	sealed := func(m *catalog.Map) record.Segment { return *m.Segment(m.Open[0].Predecessors[0]) }
+	withoutSuccessor := func(i int) func(*fixture, *catalog.Map) {
+		return func(f *fixture, m *catalog.Map) {
 			seg := sealed(m)
 			seg.Successors = slices.Delete(slices.Clone(seg.Successors), i, i+1)
 			f.put(&seg)
@@ -420,25 +421,25 @@ func TestDamageInSplitsAndForksIsFound(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind   fsck.Kind
 		text   string
-		damage func(*fixture, *topics.Map)
+		damage func(*fixture, *catalog.Map)
 	}{
 		"first successor":   {fsck.Inconsistent, "do not cover all of its slots", withoutSuccessor(0)},
 		"middle successor":  {fsck.Inconsistent, "do not cover all of its slots", withoutSuccessor(1)},
 		"last successor":    {fsck.Inconsistent, "do not cover all of its slots", withoutSuccessor(2)},
-		"middle descriptor": {fsck.Inconsistent, "do not cover all slots", func(f *fixture, m *topics.Map) { f.deleteRecord(m.Open[1]) }},
-		"last descriptor":   {fsck.Inconsistent, "do not cover all slots", func(f *fixture, m *topics.Map) { f.deleteRecord(m.Open[2]) }},
-		"head sealed alone": {fsck.Inconsistent, "whether it is sealed", func(f *fixture, _ *topics.Map) {
+		"middle descriptor": {fsck.Inconsistent, "do not cover all slots", func(f *fixture, m *catalog.Map) { f.deleteRecord(m.Open[1]) }},
+		"last descriptor":   {fsck.Inconsistent, "do not cover all slots", func(f *fixture, m *catalog.Map) { f.deleteRecord(m.Open[2]) }},
+		"head sealed alone": {fsck.Inconsistent, "whether it is sealed", func(f *fixture, _ *catalog.Map) {
 			h := *f.head("orders")
 			h.Sealed = true
 			f.put(&h)
 		}},
-		"second fork forgotten": {fsck.Inconsistent, "does not list the fork", func(f *fixture, m *topics.Map) {
+		"second fork forgotten": {fsck.Inconsistent, "does not list the fork", func(f *fixture, m *catalog.Map) {
 			topic := *m.Topic
 			topic.Forks = topic.Forks[:1]
 			f.put(&topic)
 		}},
 		"second fork gone": {
-			fsck.Missing, "one of its forks is missing", func(f *fixture, _ *topics.Map) { f.deleteRecord(f.topicRecord("second")) },
+			fsck.Missing, "one of its forks is missing", func(f *fixture, _ *catalog.Map) { f.deleteRecord(f.topicRecord("second")) },
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

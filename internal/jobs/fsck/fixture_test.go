@@ -228,7 +228,7 @@ func (f *fixture) check(o fsck.Options) ([]*fsck.Finding, *fsck.Summary) {
 	f.T.Helper()
 	var s sink
 	sum, err := fsck.Check(f.T.Context(), fsck.Deps{
-		Meta: f.meta, Scanner: f.meta, Blob: blobtest.Checked(f.T, f.blob), IDs: f.IDs, Clock: f.Now, Compactor: f.Compact, Topics: f.Topics,
+		Meta: f.meta, Scanner: f.meta, Blob: blobtest.Checked(f.T, f.blob), IDs: f.IDs, Clock: f.Now, Compactor: f.Compact, Catalog: f.Catalog, Topics: f.Topics,
 	}, o, &s)
 	f.Must(err)
 	return s.found, sum

@@ -23,6 +23,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -45,8 +46,9 @@ type Deps struct {
 	Blob    blob.Store
 	IDs     *queue.IDs
 	Clock   queue.Clock
-	// Compactor and Topics are required for Options.Repair.
+	// Compactor, Catalog and Topics are required for Options.Repair.
 	Compactor Compactor
+	Catalog   *catalog.Service
 	Topics    *topics.Service
 	// File, if not nil, returns the path of an object in local storage.
 	File func(key string) string

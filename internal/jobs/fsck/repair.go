@@ -43,7 +43,7 @@ var errCursorNotAhead = errors.New("the cursor is not beyond its head")
 // fixCursorAhead returns the repair of a subscription that is beyond the end of a segment.
 func (sc *scan) fixCursorAhead(sub *record.Subscription, id queue.SegmentID) func(context.Context) error {
 	return func(ctx context.Context) error {
-		m, err := sc.Topics.OpenID(ctx, cmp.Or(sc.topic(sub.Topic).name, lostName(sub.Topic)), sub.Topic)
+		m, err := sc.Catalog.OpenID(ctx, cmp.Or(sc.topic(sub.Topic).name, lostName(sub.Topic)), sub.Topic)
 		if err != nil {
 			return err
 		}

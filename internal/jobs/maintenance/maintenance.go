@@ -26,6 +26,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/activity"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
@@ -53,6 +54,7 @@ const (
 type Deps struct {
 	Meta     meta.Store
 	Activity *activity.Index
+	Catalog  *catalog.Service
 	Topics   *topics.Service
 	Delay    *delay.Service
 	Triggers *trigger.Service

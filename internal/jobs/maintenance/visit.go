@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/activity"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
@@ -27,7 +27,7 @@ type checkState struct {
 
 // visitTopic does all work of a topic, and returns when it has more, or 0.
 func (r *run) visitTopic(ctx context.Context, sub *subject) (next queue.Millis, _ error) {
-	m, err := r.Topics.OpenForJob(ctx, sub.name, sub.id)
+	m, err := r.Catalog.OpenForJob(ctx, sub.name, sub.id)
 	if queue.Is(err, queue.KindNotFound) {
 		r.Monitor.Unwatch(sub.id)
 		sub.checkState = checkState{}
@@ -51,7 +51,7 @@ func (r *run) visitTopic(ctx context.Context, sub *subject) (next queue.Millis, 
 	return next, errors.Join(promoteErr, wakeErr, checkErr)
 }
 
-func (r *run) promoteSubject(ctx context.Context, sub *subject, m *topics.Map) error {
+func (r *run) promoteSubject(ctx context.Context, sub *subject, m *catalog.Map) error {
 	promoted, next, err := r.Delay.Maintain(ctx, m)
 	sub.promoteAt = next
 	if r.Timers != nil {
@@ -64,7 +64,7 @@ func (r *run) promoteSubject(ctx context.Context, sub *subject, m *topics.Map) e
 }
 
 // check has the monitor check a topic if that is due, passes the result to the compactor, and returns when the next check is due.
-func (r *run) check(ctx context.Context, sub *subject, m *topics.Map) (next queue.Millis, _ error) {
+func (r *run) check(ctx context.Context, sub *subject, m *catalog.Map) (next queue.Millis, _ error) {
 	now := r.Clock.Millis()
 	if settled := r.scan.IndexedSince.Add(raiseTime); r.indexed && !r.scan.Complete && settled <= r.began {
 		sub.changedUntil = max(sub.changedUntil, settled) // the pass that completes the index must see every write without an entry
@@ -129,7 +129,7 @@ func (r *run) promoteBacklogs(ctx context.Context) {
 // Promote promotes the due messages of one topic, outside a visit. name may be empty. next is as for delay.Service.Maintain, but
 // 0 after an error.
 func (s *Service) Promote(ctx context.Context, name string, id queue.TopicID) (promoted int, next queue.Millis, _ error) {
-	m, err := s.Topics.OpenForJob(ctx, name, id)
+	m, err := s.Catalog.OpenForJob(ctx, name, id)
 	if queue.Is(err, queue.KindNotFound) {
 		return 0, 0, nil
 	}

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/activity"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/schedule"
@@ -34,6 +35,7 @@ import (
 // refreshes, and refreshes evict nothing from the consumers' caches.
 type Services struct {
 	Activity  *activity.Index
+	Catalog   *catalog.Service
 	Topics    *topics.Service
 	Delay     *delay.Service
 	Diagnose  *diagnose.Service

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/spillway-mq/spillway/internal/engine/activity"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -40,7 +41,7 @@ func (c *Cache) newChecker(l limits) *checker {
 // the topic would starve those after it. m is nil unless the caller has just read the topic. The status is nil after an error,
 // and gone is set if the topic no longer has its listed name.
 func (r *checker) checkTopic(
-	ctx context.Context, shown shownTopic, m *topics.Map, wanted selector, exhausted func() bool,
+	ctx context.Context, shown shownTopic, m *catalog.Map, wanted selector, exhausted func() bool,
 ) (_ *topics.Status, gone bool) {
 	c := r.cache
 	c.checks.Add(1)
@@ -170,7 +171,7 @@ func withoutProblems(subs []*Subscription) []*Subscription {
 
 // currentSubscriptions returns the first subscriptions of m, with the values that t has for them. It keeps those beyond
 // the limit that another view has read.
-func currentSubscriptions(t *Topic, m *topics.Map, limit int) []*Subscription {
+func currentSubscriptions(t *Topic, m *catalog.Map, limit int) []*Subscription {
 	names := slices.Sorted(maps.Keys(m.Subscriptions))
 	out := make([]*Subscription, min(len(names), max(limit, len(t.Subscriptions))))
 	for i := range out {
@@ -184,7 +185,7 @@ func currentSubscriptions(t *Topic, m *topics.Map, limit int) []*Subscription {
 }
 
 // checkSubscription returns s with new values. attempt is that of its topic, from which its settings come.
-func (r *checker) checkSubscription(ctx context.Context, m *topics.Map, s Subscription, attempt Check) *Subscription {
+func (r *checker) checkSubscription(ctx context.Context, m *catalog.Map, s Subscription, attempt Check) *Subscription {
 	sub := m.Subscriptions[s.Name]
 	if sub.Trigger != nil && sub.Trigger.SNS.Protocol != "" {
 		s.unconfirmed = sub.Trigger.PendingConfirmation()
@@ -225,7 +226,7 @@ func dependenciesOf(f *diagnose.Facts) (subjects []queue.TopicID) {
 	if id := f.Subscription.DeadLetterID; id != "" {
 		subjects = append(subjects, id)
 	}
-	for _, m := range [...]*topics.Map{f.Destination.Topic, f.DeadLetterQueue.Topic} {
+	for _, m := range [...]*catalog.Map{f.Destination.Topic, f.DeadLetterQueue.Topic} {
 		if m != nil {
 			subjects = append(subjects, m.ID())
 		}

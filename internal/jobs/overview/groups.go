@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -26,7 +27,7 @@ func (r *checker) discoverGroups(ctx context.Context, st *topics.Status, t *Topi
 }
 
 // checkOwnProblems returns the problems of a topic, its reader groups and its schedules, errors first.
-func (r *checker) checkOwnProblems(ctx context.Context, m *topics.Map, groups []diagnose.GroupFacts) ([]topicProblem, error) {
+func (r *checker) checkOwnProblems(ctx context.Context, m *catalog.Map, groups []diagnose.GroupFacts) ([]topicProblem, error) {
 	var usage quota.Usage
 	failures, err := r.Schedules.Failures(ctx, m)
 	if err == nil && len(m.Subscriptions) == 0 { // otherwise the subscriptions report the backlog

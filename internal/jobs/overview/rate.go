@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -58,7 +59,7 @@ type segmentCount struct {
 }
 
 // advance returns the rate with a new sample. counts has all segments that were read; m is their topic.
-func (r Rate) advance(now time.Time, m *topics.Map, counts []segmentCount) Rate {
+func (r Rate) advance(now time.Time, m *catalog.Map, counts []segmentCount) Rate {
 	if r.rateHistory == nil {
 		r.rateHistory = &rateHistory{}
 	}
@@ -131,7 +132,7 @@ func producedCounts(st *topics.Status) []segmentCount {
 }
 
 // finishedCounts returns how many messages of each segment the subscription has passed and will not deliver again.
-func finishedCounts(m *topics.Map, st *backlog.Status) []segmentCount {
+func finishedCounts(m *catalog.Map, st *backlog.Status) []segmentCount {
 	counts := make([]segmentCount, len(st.Segments))
 	for i, s := range st.Segments {
 		// Ready has the messages from Next on, and those below Next that are waiting for another attempt or for their key.

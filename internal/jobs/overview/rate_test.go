@@ -45,7 +45,7 @@ func TestRates(t *testing.T) {
 		})
 		f.wantRates("a purge", "1 none", func() { f.send("t", 10); f.Must(f.other.Backlog.Purge(ctx, "t", "s")) })
 		f.wantRates("archiving", "1 1", func() {
-			f.Must(f.other.Topics.Archive(ctx, f.other.Topic("t")))
+			f.Must(f.other.Catalog.Archive(ctx, f.other.Topic("t")))
 			f.send("t", 10)
 			f.finish("t", 10)
 		})

@@ -74,13 +74,13 @@ func (t *shownTopic) rows() []*Subscription {
 func (c *Cache) startRefresh(ctx context.Context, v *view) (context.Context, func(), *refresh) {
 	c.prune()
 	r := &refresh{checker: c.newChecker(v.limits), view: v, startedAt: c.clock()}
-	r.Topics.InvalidateAll() // Watch may have cached topics that have changed since
+	r.Catalog.InvalidateAll() // Watch may have cached topics that have changed since
 	r.startCalls = r.Calls()
 	r.round = round{r.startedAt, r.nextSequence()}
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	return ctx, func() {
 		cancel()
-		r.Topics.InvalidateAll() // these services are not told of changes
+		r.Catalog.InvalidateAll() // these services are not told of changes
 	}, r
 }
 
@@ -201,7 +201,7 @@ func (r *refresh) run(ctx context.Context, limit float64, selected selector) {
 			r.unlist(t.ID) // deleted or renamed since the listing
 		}
 		if (i+1)%cachedTopics == 0 {
-			r.Topics.InvalidateAll()
+			r.Catalog.InvalidateAll()
 		}
 	})
 }

@@ -57,7 +57,7 @@ type Topic struct {
 	hasDamagedSubscriptions bool
 	// groupsRuledOut means that discoverGroups has found no reader group.
 	groupsRuledOut bool
-	// unbounded is topics.Map.Unbounded.
+	// unbounded is catalog.Map.Unbounded.
 	unbounded bool
 	// quiet means that the last check found no backlog and no problem, and that no write is known to have followed.
 	quiet bool

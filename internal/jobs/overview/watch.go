@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -35,7 +36,7 @@ type Watched struct {
 // Watch checks a topic that the leader has just read, and includes it in Summary. It skips the subscriptions that were found
 // idle since the given time, so that a topic with more of them than the budget allows is continued by the next call.
 // forAlarms says that the caller reports Summary to alarms.
-func (c *Cache) Watch(ctx context.Context, m *topics.Map, since queue.Millis, forAlarms bool) (Watched, error) {
+func (c *Cache) Watch(ctx context.Context, m *catalog.Map, since queue.Millis, forAlarms bool) (Watched, error) {
 	c.prune()
 	r, began := c.newChecker(watchLimits(c.smallBudgets)), c.clock()
 	c.mu.Lock()

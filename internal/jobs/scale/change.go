@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -14,7 +14,7 @@ import (
 // change is a split or merge: it replaces parents by children that own the same slots. It is planned from a Map and is
 // valid only while the topic still matches that Map.
 type change struct {
-	before   *topics.Map
+	before   *catalog.Map
 	event    *record.Event
 	children []*record.Segment
 	// puts writes the topic record and the segment descriptors. ops is the whole transaction, including puts: one op
@@ -24,7 +24,7 @@ type change struct {
 }
 
 // newChange plans a change. parents must be adjacent and ordered by range, and ranges must tile their slots.
-func (s *Service) newChange(m *topics.Map, event *record.Event, parents []*record.Segment, ranges []queue.SlotRange) *change {
+func (s *Service) newChange(m *catalog.Map, event *record.Event, parents []*record.Segment, ranges []queue.SlotRange) *change {
 	now := s.Clock.Millis()
 	event.At, event.ID, event.Topic, event.Name = now, s.IDs.ID(), m.ID(), m.Name
 	c := &change{before: m, event: event}
@@ -79,8 +79,8 @@ var commitBackoff = queue.Backoff{First: 20 * time.Millisecond, Last: 100 * time
 //
 // Errors: Conflict, wrapping the *meta.ConditionFailed, if the topic was changed concurrently and nothing was written;
 // Fenced if the lease was lost; store errors.
-func (s *Service) commit(ctx context.Context, c *change, write func(context.Context, []meta.Op) error) (*topics.Map, error) {
-	defer s.Topics.Invalidate(c.before.Name)
+func (s *Service) commit(ctx context.Context, c *change, write func(context.Context, []meta.Op) error) (*catalog.Map, error) {
+	defer s.Catalog.Invalidate(c.before.Name)
 	var err error
 	var unknownErr error // of the last attempt with an unknown outcome
 	retry := backoff.Retry{Limit: maxCommitAttempts, Delay: commitBackoff, Jitter: s.IDs.Jitter, WaitAfterLast: true}
@@ -117,7 +117,7 @@ func (s *Service) commit(ctx context.Context, c *change, write func(context.Cont
 }
 
 // finish logs a committed change and returns the resulting Map.
-func (c *change) finish(ctx context.Context, s *Service) (*topics.Map, error) {
+func (c *change) finish(ctx context.Context, s *Service) (*catalog.Map, error) {
 	e := c.event
 	s.Logger.LogAttrs(ctx, levelOf(e.Action), "segments changed", attrsOf(e)...)
 	return c.before.With(c.puts)

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 )
@@ -12,7 +13,7 @@ const year = 365 * 24 * time.Hour
 
 func TestSegmentCreatedWithClockAheadCanSplit(t *testing.T) {
 	for age, want := range map[time.Duration]int{-year: 1, -time.Second: 0} {
-		if got := scale.Decide(stateOf(topics.Policy{}, steady(6).aged(age))); len(got) != want {
+		if got := scale.Decide(stateOf(catalog.Policy{}, steady(6).aged(age))); len(got) != want {
 			t.Errorf("at the age %v: got %+v, want %d splits", age, got, want)
 		}
 	}
@@ -22,7 +23,7 @@ func TestRequestWrittenWithClockAheadEnds(t *testing.T) {
 	f := newFixture(t)
 	f.CreateTopic("t", topics.Config{})
 	f.Advance(year)
-	f.Topics.RequestRebalance(t.Context(), f.Topic("t"), true)
+	f.Catalog.RequestRebalance(t.Context(), f.Topic("t"), true)
 	f.Advance(-year + time.Hour)
 	f.runLeader()
 	if rep := f.runLeader(); rep.Watched != 0 {

@@ -80,7 +80,7 @@ func TestStoreCallsOfALeaderRun(t *testing.T) {
 	f := newFixture(t)
 	counter := &callCounter{m: f.Meter}
 	f.CreateTopic("t", topics.Config{MinSegments: 2, TargetMessages: 1000})
-	watch := func(throttled bool) { f.Topics.RequestRebalance(t.Context(), f.Topic("t"), throttled) }
+	watch := func(throttled bool) { f.Catalog.RequestRebalance(t.Context(), f.Topic("t"), throttled) }
 	watch(false)
 	f.runLeader()
 	f.Advance(time.Minute)
@@ -127,7 +127,7 @@ func TestStoreCallsOfProduceAfterASplit(t *testing.T) {
 	f.send("t", produce.Idempotency{}, "a")
 	sequence := uint64(0)
 	cost := func(idempotent bool) (map[string]int64, int64) {
-		if _, err := f.Topics.Open(t.Context(), "t"); err != nil { // caches the Map
+		if _, err := f.Catalog.Open(t.Context(), "t"); err != nil { // caches the Map
 			t.Fatal(err)
 		}
 		counter.since()
@@ -168,7 +168,7 @@ func testLeaderRunWithManySegments(t *testing.T) {
 	f := newFixture(t)
 	counter := &callCounter{m: f.Meter}
 	f.CreateTopic("t", topics.Config{MinSegments: queue.MaxSegments})
-	f.Topics.RequestRebalance(t.Context(), f.Topic("t"), false)
+	f.Catalog.RequestRebalance(t.Context(), f.Topic("t"), false)
 	f.runLeader()
 	f.Advance(time.Minute)
 	counter.since()

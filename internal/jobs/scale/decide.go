@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -25,7 +25,7 @@ const (
 	// quickly while spare segments are cheap, and then slowly, because every process reads all of their descriptors.
 	floodSlots = queue.Slots / 64
 	// busyCommits is the rate of commits from which a head with many idempotent producers comes close to being throttled.
-	busyCommits = topics.CommitTarget / 2
+	busyCommits = catalog.CommitTarget / 2
 )
 
 // splitThresholds returns, for each rate window, the score that triggers a split: the longer the window, the lower the
@@ -43,7 +43,7 @@ type Decision struct {
 
 // State is the input of Decide.
 type State struct {
-	Policy topics.Policy
+	Policy catalog.Policy
 	// Open are the open segments, ordered by slot range.
 	Open []Measurement
 	// ContendedAt is when claims last conflicted or a segment was throttled, or 0 if that was not recently.

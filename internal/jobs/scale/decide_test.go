@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -48,7 +48,7 @@ func rateOf(x float64) record.Rate {
 }
 
 // stateOf returns a State with one segment per load, laid out consecutively on the ring.
-func stateOf(p topics.Policy, loads ...load) scale.State {
+func stateOf(p catalog.Policy, loads ...load) scale.State {
 	p.Messages, p.Bytes = decideTarget, 1<<40
 	if p.Min == 0 {
 		p.Min = 1
@@ -118,72 +118,72 @@ func TestDecide(t *testing.T) {
 		state scale.State
 		want  string
 	}{
-		"nothing to do":                {stateOf(topics.Policy{}, warm), ""},
-		"2 minutes at 5 times":         {stateOf(topics.Policy{}, window(0, 5)), ""},
-		"2 minutes above 5 times":      {stateOf(topics.Policy{}, window(0, 5.1)), "split s0 into 6"},
-		"5 minutes at twice":           {stateOf(topics.Policy{}, window(1, 2)), ""},
-		"5 minutes above twice":        {stateOf(topics.Policy{}, window(1, 2.1)), "split s0 into 3"},
-		"10 minutes at the target":     {stateOf(topics.Policy{}, window(2, 1)), ""},
-		"10 minutes above the target":  {stateOf(topics.Policy{}, window(2, 1.1)), "split s0 into 2"},
-		"20 minutes never split":       {stateOf(topics.Policy{}, window(3, 9)), ""},
-		"by the last rate, if greater": {stateOf(topics.Policy{}, load{last: 12, rates: [4]float64{5.5, 0, 0, 0}}), "split s0 into 12"},
-		"16 parts at most":             {stateOf(topics.Policy{}, steady(100)), "split s0 into 16"},
+		"nothing to do":                {stateOf(catalog.Policy{}, warm), ""},
+		"2 minutes at 5 times":         {stateOf(catalog.Policy{}, window(0, 5)), ""},
+		"2 minutes above 5 times":      {stateOf(catalog.Policy{}, window(0, 5.1)), "split s0 into 6"},
+		"5 minutes at twice":           {stateOf(catalog.Policy{}, window(1, 2)), ""},
+		"5 minutes above twice":        {stateOf(catalog.Policy{}, window(1, 2.1)), "split s0 into 3"},
+		"10 minutes at the target":     {stateOf(catalog.Policy{}, window(2, 1)), ""},
+		"10 minutes above the target":  {stateOf(catalog.Policy{}, window(2, 1.1)), "split s0 into 2"},
+		"20 minutes never split":       {stateOf(catalog.Policy{}, window(3, 9)), ""},
+		"by the last rate, if greater": {stateOf(catalog.Policy{}, load{last: 12, rates: [4]float64{5.5, 0, 0, 0}}), "split s0 into 12"},
+		"16 parts at most":             {stateOf(catalog.Policy{}, steady(100)), "split s0 into 16"},
 
-		"throttled without any commit":   {stateOf(topics.Policy{}, throttled), "split s0 into 16"},
-		"throttled, and young":           {stateOf(topics.Policy{}, throttled.aged(2*time.Second)), "split s0 into 16"},
-		"throttled, one of 16":           {stateOf(topics.Policy{}, load{throttled: true, slots: 4096}, warm), "split s0 into 4"},
-		"throttled, one of 64":           {stateOf(topics.Policy{}, load{throttled: true, slots: 1024}, warm), "split s0 into 2"},
-		"throttled, with a skewed past":  {stateOf(topics.Policy{}, load{throttled: true, at: map[int]uint64{3: 9}}), "split s0 into 16"},
-		"throttled at the maximum":       {stateOf(topics.Policy{Max: 2}, throttled, cold), ""},
-		"throttled beside a busy one":    {stateOf(topics.Policy{}, throttled, load{commits: 126}), "split s1 into 16, split s0 into 16"},
-		"throttled beside a quieter one": {stateOf(topics.Policy{}, throttled, load{commits: 125}), "split s0 into 16"},
-		"throttled by one key":           {stateOf(topics.Policy{}, hotKey, load{commits: 200}), "split s0 into 3"},
-		"throttled with one slot":        {stateOf(topics.Policy{}, load{throttled: true, slots: 1}, cold), "hot s0"},
+		"throttled without any commit":   {stateOf(catalog.Policy{}, throttled), "split s0 into 16"},
+		"throttled, and young":           {stateOf(catalog.Policy{}, throttled.aged(2*time.Second)), "split s0 into 16"},
+		"throttled, one of 16":           {stateOf(catalog.Policy{}, load{throttled: true, slots: 4096}, warm), "split s0 into 4"},
+		"throttled, one of 64":           {stateOf(catalog.Policy{}, load{throttled: true, slots: 1024}, warm), "split s0 into 2"},
+		"throttled, with a skewed past":  {stateOf(catalog.Policy{}, load{throttled: true, at: map[int]uint64{3: 9}}), "split s0 into 16"},
+		"throttled at the maximum":       {stateOf(catalog.Policy{Max: 2}, throttled, cold), ""},
+		"throttled beside a busy one":    {stateOf(catalog.Policy{}, throttled, load{commits: 126}), "split s1 into 16, split s0 into 16"},
+		"throttled beside a quieter one": {stateOf(catalog.Policy{}, throttled, load{commits: 125}), "split s0 into 16"},
+		"throttled by one key":           {stateOf(catalog.Policy{}, hotKey, load{commits: 200}), "split s0 into 3"},
+		"throttled with one slot":        {stateOf(catalog.Policy{}, load{throttled: true, slots: 1}, cold), "hot s0"},
 
-		"contended above the target":  {contendedAgo(0, stateOf(topics.Policy{}, load{last: 3.2})), "split s0 into 7"},
-		"contended at the target":     {contendedAgo(0, stateOf(topics.Policy{}, load{last: 1})), ""},
-		"contended before it was old": {contendedAgo(time.Second, stateOf(topics.Policy{}, load{last: 4}.aged(scale.SplitCooldown))), ""},
-		"not contended, a short peak": {stateOf(topics.Policy{}, load{last: 4}), ""},
+		"contended above the target":  {contendedAgo(0, stateOf(catalog.Policy{}, load{last: 3.2})), "split s0 into 7"},
+		"contended at the target":     {contendedAgo(0, stateOf(catalog.Policy{}, load{last: 1})), ""},
+		"contended before it was old": {contendedAgo(time.Second, stateOf(catalog.Policy{}, load{last: 4}.aged(scale.SplitCooldown))), ""},
+		"not contended, a short peak": {stateOf(catalog.Policy{}, load{last: 4}), ""},
 
-		"too many commits to merge":       {stateOf(topics.Policy{}, load{commits: 40}, load{commits: 40}), ""},
-		"commits do not matter to a disk": {stateOf(topics.Policy{IgnoreCommits: true}, load{commits: 40}, load{commits: 40}), "merge s0 s1"},
+		"too many commits to merge":       {stateOf(catalog.Policy{}, load{commits: 40}, load{commits: 40}), ""},
+		"commits do not matter to a disk": {stateOf(catalog.Policy{IgnoreCommits: true}, load{commits: 40}, load{commits: 40}), "merge s0 s1"},
 
-		"too young to split":                 {stateOf(topics.Policy{}, steady(9).aged(scale.SplitCooldown-time.Millisecond)), ""},
-		"old enough to split":                {stateOf(topics.Policy{}, steady(2.5).aged(scale.SplitCooldown)), "split s0 into 3"},
-		"too young to merge":                 {stateOf(topics.Policy{}, cold.aged(scale.MergeCooldown-time.Millisecond), cold), ""},
-		"old enough to merge":                {stateOf(topics.Policy{}, cold.aged(scale.MergeCooldown), cold), "merge s0 s1"},
-		"a young segment interrupts a merge": {stateOf(topics.Policy{}, cold, cold.aged(time.Minute), cold, cold), "merge s2 s3"},
+		"too young to split":                 {stateOf(catalog.Policy{}, steady(9).aged(scale.SplitCooldown-time.Millisecond)), ""},
+		"old enough to split":                {stateOf(catalog.Policy{}, steady(2.5).aged(scale.SplitCooldown)), "split s0 into 3"},
+		"too young to merge":                 {stateOf(catalog.Policy{}, cold.aged(scale.MergeCooldown-time.Millisecond), cold), ""},
+		"old enough to merge":                {stateOf(catalog.Policy{}, cold.aged(scale.MergeCooldown), cold), "merge s0 s1"},
+		"a young segment interrupts a merge": {stateOf(catalog.Policy{}, cold, cold.aged(time.Minute), cold, cold), "merge s2 s3"},
 
-		"greatest load first":           {stateOf(topics.Policy{}, steady(2.5), steady(4.5), steady(3.5)), "split s1 into 5, split s2 into 4, split s0 into 3"},
-		"up to the maximum":             {stateOf(topics.Policy{Max: 6}, steady(3.5), steady(6.5)), "split s1 into 5"},
-		"two more, then the maximum":    {stateOf(topics.Policy{Max: 7}, steady(3.5), steady(4.5)), "split s1 into 5, split s0 into 2"},
-		"at the maximum":                {stateOf(topics.Policy{Max: 2}, steady(9), steady(9)), ""},
-		"above the maximum":             {stateOf(topics.Policy{Max: 2}, warm, steady(0.8), steady(0.7)), "merge s1 s2"},
-		"far above the maximum":         {stateOf(topics.Policy{Max: 2}, warm, warm, warm, warm), "merge s0 s1, merge s2 s3"},
-		"above the maximum, all loaded": {stateOf(topics.Policy{Max: 2}, steady(9), steady(9), steady(8)), "merge s1 s2"},
+		"greatest load first":           {stateOf(catalog.Policy{}, steady(2.5), steady(4.5), steady(3.5)), "split s1 into 5, split s2 into 4, split s0 into 3"},
+		"up to the maximum":             {stateOf(catalog.Policy{Max: 6}, steady(3.5), steady(6.5)), "split s1 into 5"},
+		"two more, then the maximum":    {stateOf(catalog.Policy{Max: 7}, steady(3.5), steady(4.5)), "split s1 into 5, split s0 into 2"},
+		"at the maximum":                {stateOf(catalog.Policy{Max: 2}, steady(9), steady(9)), ""},
+		"above the maximum":             {stateOf(catalog.Policy{Max: 2}, warm, steady(0.8), steady(0.7)), "merge s1 s2"},
+		"far above the maximum":         {stateOf(catalog.Policy{Max: 2}, warm, warm, warm, warm), "merge s0 s1, merge s2 s3"},
+		"above the maximum, all loaded": {stateOf(catalog.Policy{Max: 2}, steady(9), steady(9), steady(8)), "merge s1 s2"},
 
-		"below the minimum":                           {stateOf(topics.Policy{Min: 3}, cold), "split s0 into 3"},
-		"below the minimum, two":                      {stateOf(topics.Policy{Min: 3}, cold, steady(0.2)), "split s1 into 2"},
-		"far below the minimum":                       {stateOf(topics.Policy{Min: 40}, cold, cold), "split s0 into 16, split s1 into 16"},
-		"below the minimum, young":                    {stateOf(topics.Policy{Min: 2}, cold.aged(time.Millisecond)), "split s0 into 2"},
-		"a split for load counts towards the minimum": {stateOf(topics.Policy{Min: 4}, steady(1.5), cold), "split s0 into 2, split s1 into 2"},
+		"below the minimum":                           {stateOf(catalog.Policy{Min: 3}, cold), "split s0 into 3"},
+		"below the minimum, two":                      {stateOf(catalog.Policy{Min: 3}, cold, steady(0.2)), "split s1 into 2"},
+		"far below the minimum":                       {stateOf(catalog.Policy{Min: 40}, cold, cold), "split s0 into 16, split s1 into 16"},
+		"below the minimum, young":                    {stateOf(catalog.Policy{Min: 2}, cold.aged(time.Millisecond)), "split s0 into 2"},
+		"a split for load counts towards the minimum": {stateOf(catalog.Policy{Min: 4}, steady(1.5), cold), "split s0 into 2, split s1 into 2"},
 
-		"cold segments merge":                {stateOf(topics.Policy{}, cold, cold, cold), "merge s0 s1 s2"},
-		"not below the minimum":              {stateOf(topics.Policy{Min: 2}, cold, cold, cold), "merge s0 s1"},
-		"two runs, one minimum":              {stateOf(topics.Policy{Min: 4}, cold, cold, warm, cold, cold), "merge s0 s1"},
-		"two runs, capacity for both":        {stateOf(topics.Policy{Min: 3}, cold, cold, warm, cold, cold), "merge s0 s1, merge s3 s4"},
-		"a split allows a merge":             {stateOf(topics.Policy{Min: 4}, steady(1.5), cold, cold, cold), "split s0 into 2, merge s1 s2"},
-		"at the minimum":                     {stateOf(topics.Policy{Min: 2}, cold, cold), ""},
-		"together no more than cold":         {stateOf(topics.Policy{}, steady(0.2), steady(0.2), steady(0.2)), "merge s0 s1"},
-		"together too warm":                  {stateOf(topics.Policy{}, steady(0.3), steady(0.3)), ""},
-		"a warm segment separates cold ones": {stateOf(topics.Policy{}, cold, warm, cold), ""},
-		"recently warm":                      {stateOf(topics.Policy{}, load{rates: [4]float64{0, 0, 0, 0.6}}, cold), ""},
+		"cold segments merge":                {stateOf(catalog.Policy{}, cold, cold, cold), "merge s0 s1 s2"},
+		"not below the minimum":              {stateOf(catalog.Policy{Min: 2}, cold, cold, cold), "merge s0 s1"},
+		"two runs, one minimum":              {stateOf(catalog.Policy{Min: 4}, cold, cold, warm, cold, cold), "merge s0 s1"},
+		"two runs, capacity for both":        {stateOf(catalog.Policy{Min: 3}, cold, cold, warm, cold, cold), "merge s0 s1, merge s3 s4"},
+		"a split allows a merge":             {stateOf(catalog.Policy{Min: 4}, steady(1.5), cold, cold, cold), "split s0 into 2, merge s1 s2"},
+		"at the minimum":                     {stateOf(catalog.Policy{Min: 2}, cold, cold), ""},
+		"together no more than cold":         {stateOf(catalog.Policy{}, steady(0.2), steady(0.2), steady(0.2)), "merge s0 s1"},
+		"together too warm":                  {stateOf(catalog.Policy{}, steady(0.3), steady(0.3)), ""},
+		"a warm segment separates cold ones": {stateOf(catalog.Policy{}, cold, warm, cold), ""},
+		"recently warm":                      {stateOf(catalog.Policy{}, load{rates: [4]float64{0, 0, 0, 0.6}}, cold), ""},
 		"at the maximum, cold segments still merge": {
-			stateOf(topics.Policy{Max: 3}, steady(9), cold, cold, cold), "merge s1 s2 s3",
+			stateOf(catalog.Policy{Max: 3}, steady(9), cold, cold, cold), "merge s1 s2 s3",
 		},
 
-		"one hot slot":        {stateOf(topics.Policy{}, oneSlot, others), "hot s0"},
-		"one hot slot, again": {stateOf(topics.Policy{}, oneHot, others), ""},
+		"one hot slot":        {stateOf(catalog.Policy{}, oneSlot, others), "hot s0"},
+		"one hot slot, again": {stateOf(catalog.Policy{}, oneHot, others), ""},
 	} {
 		got := scale.Decide(tc.state)
 		if describe(got) != tc.want {
@@ -253,21 +253,21 @@ func TestSplitCutsByLoad(t *testing.T) {
 	for name, tc := range map[string]struct {
 		at   map[int]uint64
 		x    float64
-		p    topics.Policy
+		p    catalog.Policy
 		ends []uint32
 	}{
-		"nothing counted":              {nil, 3.5, topics.Policy{}, []uint32{16384, 32768, 49152, 65536}},
-		"even":                         {even(10), 3.5, topics.Policy{}, []uint32{16384, 32768, 49152, 65536}},
-		"all of it in one half":        {map[int]uint64{0: 5, 1: 5, 2: 5, 3: 5, 4: 5, 5: 5, 6: 5, 7: 5}, 3.5, topics.Policy{}, []uint32{8192, 16384, 24576, 65536}},
-		"two buckets":                  {map[int]uint64{2: 10, 9: 10}, 1.5, topics.Policy{}, []uint32{3 * bucket, 65536}},
-		"within a bucket":              {map[int]uint64{0: 1, 4: 2, 15: 1}, 1.5, topics.Policy{}, []uint32{4*bucket + bucket/2, 65536}},
-		"a hot bucket":                 {map[int]uint64{4: 85, 9: 15}, 7.5, topics.Policy{}, []uint32{4 * bucket, 5 * bucket, 65536}},
-		"a hot bucket, the first":      {map[int]uint64{0: 85, 9: 15}, 7.5, topics.Policy{}, []uint32{bucket, 65536}},
-		"a hot bucket, the last":       {map[int]uint64{15: 85, 9: 15}, 7.5, topics.Policy{}, []uint32{15 * bucket, 65536}},
-		"a hot bucket, capacity for 2": {map[int]uint64{4: 85, 9: 15}, 7.5, topics.Policy{Max: 2}, []uint32{4 * bucket, 65536}},
-		"almost hot":                   {map[int]uint64{4: 79, 9: 21}, 1.5, topics.Policy{}, nil},
-		"as many as the maximum":       {even(10), 7.5, topics.Policy{Max: 3}, []uint32{21845, 43691, 65536}},
-		"the load of one slot":         {map[int]uint64{7: 1}, 2.5, topics.Policy{}, []uint32{7 * bucket, 8 * bucket, 65536}},
+		"nothing counted":              {nil, 3.5, catalog.Policy{}, []uint32{16384, 32768, 49152, 65536}},
+		"even":                         {even(10), 3.5, catalog.Policy{}, []uint32{16384, 32768, 49152, 65536}},
+		"all of it in one half":        {map[int]uint64{0: 5, 1: 5, 2: 5, 3: 5, 4: 5, 5: 5, 6: 5, 7: 5}, 3.5, catalog.Policy{}, []uint32{8192, 16384, 24576, 65536}},
+		"two buckets":                  {map[int]uint64{2: 10, 9: 10}, 1.5, catalog.Policy{}, []uint32{3 * bucket, 65536}},
+		"within a bucket":              {map[int]uint64{0: 1, 4: 2, 15: 1}, 1.5, catalog.Policy{}, []uint32{4*bucket + bucket/2, 65536}},
+		"a hot bucket":                 {map[int]uint64{4: 85, 9: 15}, 7.5, catalog.Policy{}, []uint32{4 * bucket, 5 * bucket, 65536}},
+		"a hot bucket, the first":      {map[int]uint64{0: 85, 9: 15}, 7.5, catalog.Policy{}, []uint32{bucket, 65536}},
+		"a hot bucket, the last":       {map[int]uint64{15: 85, 9: 15}, 7.5, catalog.Policy{}, []uint32{15 * bucket, 65536}},
+		"a hot bucket, capacity for 2": {map[int]uint64{4: 85, 9: 15}, 7.5, catalog.Policy{Max: 2}, []uint32{4 * bucket, 65536}},
+		"almost hot":                   {map[int]uint64{4: 79, 9: 21}, 1.5, catalog.Policy{}, nil},
+		"as many as the maximum":       {even(10), 7.5, catalog.Policy{Max: 3}, []uint32{21845, 43691, 65536}},
+		"the load of one slot":         {map[int]uint64{7: 1}, 2.5, catalog.Policy{}, []uint32{7 * bucket, 8 * bucket, 65536}},
 	} {
 		l := hot
 		l.at = tc.at
@@ -308,7 +308,7 @@ func TestSplitsForTheMinimumAreEven(t *testing.T) {
 		"one message": {last: 0.001, at: map[int]uint64{5: 1}},
 	} {
 		for _, minSegments := range []int{2, 3, 16, 17, 40, 100, 256, 1000} {
-			st := stateOf(topics.Policy{Min: minSegments, Max: minSegments}, first)
+			st := stateOf(catalog.Policy{Min: minSegments, Max: minSegments}, first)
 			for run := 0; len(st.Open) < minSegments; run++ {
 				if run > 4 {
 					t.Fatalf("%s: %d of %d segments after %d runs", name, len(st.Open), minSegments, run)
@@ -341,7 +341,7 @@ func TestHotSlotIsIsolated(t *testing.T) {
 	const slot = 43210
 	r := queue.SlotRange{Lo: 0, Hi: queue.Slots}
 	for n := 1; ; n++ {
-		st := stateOf(topics.Policy{}, steady(3))
+		st := stateOf(catalog.Policy{}, steady(3))
 		st.Open[0].Segment.Range = r
 		st.Open[0].Load[r.LoadBucket(slot)] = 1000
 		got := scale.Decide(st)

@@ -2,7 +2,7 @@
 // under the leader lease. Split and Merge do it on request.
 //
 // The leader watches a topic while the topic has a rebalance request, which producers write under load. Each run
-// measures the open segments, scores their load against the target of topics.Policy, decides on changes, and stores the
+// measures the open segments, scores their load against the target of catalog.Policy, decides on changes, and stores the
 // measurements as samples for the next run. A segment with a sustained throttle report is split whatever its load.
 //
 // Invariants:

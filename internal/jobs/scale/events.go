@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -50,7 +50,7 @@ func (s *Service) Events(ctx context.Context, topic, cursor string, limit int) (
 }
 
 // recordHot writes the event that reports a hot slot.
-func (l *leader) recordHot(ctx context.Context, m *topics.Map, e *record.Event, segments []*record.Segment) error {
+func (l *leader) recordHot(ctx context.Context, m *catalog.Map, e *record.Event, segments []*record.Segment) error {
 	e.At, e.ID, e.Topic, e.Name = l.Clock.Millis(), l.IDs.ID(), m.ID(), m.Name
 	for _, seg := range segments {
 		e.Segments, e.Ranges = append(e.Segments, seg.ID), append(e.Ranges, seg.Range)

@@ -73,7 +73,7 @@ func (f *fixture) runLeader() scale.Report {
 func (f *fixture) countMessages(topic string) (n uint64) {
 	f.T.Helper()
 	m := f.Topic(topic)
-	heads, err := f.Topics.Heads(f.T.Context(), m, m.Segments)
+	heads, err := f.Catalog.Heads(f.T.Context(), m, m.Segments)
 	f.Must(err)
 	for i, h := range heads {
 		n += uint64(h.Next)

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -48,10 +48,10 @@ func (s *Service) Split(ctx context.Context, req SplitRequest) (Change, error) {
 	if n := len(req.At); n >= queue.MaxSplit {
 		return Change{}, queue.Invalid("at", queue.MaxSplit-1, "has %d slots, more than %d", n, queue.MaxSplit-1)
 	}
-	return s.applyManual(ctx, req.Topic, req.DryRun, func(m *topics.Map) (*change, error) { return s.planSplit(ctx, m, req) })
+	return s.applyManual(ctx, req.Topic, req.DryRun, func(m *catalog.Map) (*change, error) { return s.planSplit(ctx, m, req) })
 }
 
-func (s *Service) planSplit(ctx context.Context, m *topics.Map, req SplitRequest) (*change, error) {
+func (s *Service) planSplit(ctx context.Context, m *catalog.Map, req SplitRequest) (*change, error) {
 	seg, err := openSegment(m, req.Segment)
 	if err != nil {
 		return nil, err
@@ -60,14 +60,14 @@ func (s *Service) planSplit(ctx context.Context, m *topics.Map, req SplitRequest
 	if err != nil {
 		return nil, err
 	}
-	if n, most := len(m.Open)+len(ranges)-1, s.Topics.Policy(m).Max; n > most {
+	if n, most := len(m.Open)+len(ranges)-1, s.Catalog.Policy(m).Max; n > most {
 		return nil, conflict("split segment", req.Topic, queue.CodeSegmentBounds,
 			"the topic would have %d segments, more than its maximum of %d", n, most)
 	}
 	return s.newChange(m, &record.Event{Action: record.ActionSplit, Reason: manualReason}, []*record.Segment{seg}, ranges), nil
 }
 
-func (s *Service) rangesOf(ctx context.Context, m *topics.Map, seg *record.Segment, req SplitRequest) ([]queue.SlotRange, error) {
+func (s *Service) rangesOf(ctx context.Context, m *catalog.Map, seg *record.Segment, req SplitRequest) ([]queue.SlotRange, error) {
 	if len(req.At) > 0 {
 		points := make([]uint32, len(req.At))
 		last := seg.Range.Lo
@@ -81,7 +81,7 @@ func (s *Service) rangesOf(ctx context.Context, m *topics.Map, seg *record.Segme
 		}
 		return divide(seg.Range, points), nil
 	}
-	heads, err := s.Topics.Heads(ctx, m, []*record.Segment{seg})
+	heads, err := s.Catalog.Heads(ctx, m, []*record.Segment{seg})
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func (s *Service) rangesOf(ctx context.Context, m *topics.Map, seg *record.Segme
 		return nil, err
 	}
 	known := last[seg.ID]
-	measured := measure(seg, heads[0], known.sample, known.at, s.Clock.Millis()).forecast(s.Topics.Policy(m))
+	measured := measure(seg, heads[0], known.sample, known.at, s.Clock.Millis()).forecast(s.Catalog.Policy(m))
 	ranges := measured.cut(max(req.Into, 2))
 	if len(ranges) < 2 {
 		return nil, queue.Invalid("segment", nil, "has the range %v, which cannot be divided", seg.Range)
@@ -114,10 +114,10 @@ func (s *Service) Merge(ctx context.Context, req MergeRequest) (Change, error) {
 	if n := len(req.Segments); n < 2 || n > queue.MaxSplit {
 		return Change{}, queue.Invalid("segments", queue.Bound(n, 2, queue.MaxSplit), "has %d, not 2 to %d", n, queue.MaxSplit)
 	}
-	return s.applyManual(ctx, req.Topic, req.DryRun, func(m *topics.Map) (*change, error) { return s.planMerge(m, req) })
+	return s.applyManual(ctx, req.Topic, req.DryRun, func(m *catalog.Map) (*change, error) { return s.planMerge(m, req) })
 }
 
-func (s *Service) planMerge(m *topics.Map, req MergeRequest) (*change, error) {
+func (s *Service) planMerge(m *catalog.Map, req MergeRequest) (*change, error) {
 	parents := make([]*record.Segment, len(req.Segments))
 	for i, id := range req.Segments {
 		var err error
@@ -131,7 +131,7 @@ func (s *Service) planMerge(m *topics.Map, req MergeRequest) (*change, error) {
 			return nil, queue.Invalid("segments", nil, "%s and %s are not adjacent", parents[i].ID, p.ID)
 		}
 	}
-	if n, least := len(m.Open)-len(parents)+1, s.Topics.Policy(m).Min; n < least {
+	if n, least := len(m.Open)-len(parents)+1, s.Catalog.Policy(m).Min; n < least {
 		return nil, conflict("merge segments", req.Topic, queue.CodeSegmentBounds,
 			"the topic would have %d segments, fewer than its minimum of %d", n, least)
 	}
@@ -148,10 +148,10 @@ const (
 
 // applyManual commits the change that plan returns for the topic's Map. If the topic was changed concurrently, even in
 // other segments, it plans again, because the change may no longer be possible.
-func (s *Service) applyManual(ctx context.Context, topic string, dryRun bool, plan func(*topics.Map) (*change, error)) (Change, error) {
+func (s *Service) applyManual(ctx context.Context, topic string, dryRun bool, plan func(*catalog.Map) (*change, error)) (Change, error) {
 	var result Change
 	err := meta.Retry(ctx, s.IDs, topic, 1+maxReplans, func() error {
-		m, err := s.Topics.Reload(ctx, topic)
+		m, err := s.Catalog.Reload(ctx, topic)
 		if err != nil {
 			return err
 		}
@@ -184,7 +184,7 @@ func (s *Service) applyManual(ctx context.Context, topic string, dryRun bool, pl
 }
 
 // openSegment returns the segment with the given ID, or an error if it cannot be split or merged.
-func openSegment(m *topics.Map, id queue.SegmentID) (*record.Segment, error) {
+func openSegment(m *catalog.Map, id queue.SegmentID) (*record.Segment, error) {
 	seg := m.Segment(id)
 	switch {
 	case seg == nil:

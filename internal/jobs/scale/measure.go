@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -99,7 +99,7 @@ func (m *Measurement) share(r queue.SlotRange) float64 {
 }
 
 // peakScore returns the highest score among a sample's rates.
-func peakScore(p topics.Policy, sample *record.SegmentLoad) float64 {
+func peakScore(p catalog.Policy, sample *record.SegmentLoad) float64 {
 	s := p.Score(sample.Last)
 	for _, r := range sample.Rates {
 		s = max(s, p.Score(r))
@@ -181,7 +181,7 @@ func (m *Measurement) cut(k int) []queue.SlotRange {
 
 // forecast returns the measurement to use for future load. It clears the histogram of a cold segment, because the slots
 // of a few messages predict nothing.
-func (m Measurement) forecast(p topics.Policy) Measurement {
+func (m Measurement) forecast(p catalog.Policy) Measurement {
 	if peakScore(p, &m.Sample) <= coldScore {
 		m.Load = [queue.LoadBuckets]uint64{}
 	}

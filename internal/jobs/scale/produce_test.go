@@ -157,7 +157,7 @@ func newScenario(t *testing.T, merge bool, cfg topics.Config) *scenario {
 		}
 	}
 	// Cache the Map from before the change.
-	if _, err := s.Topics.Open(t.Context(), "t"); err != nil {
+	if _, err := s.Catalog.Open(t.Context(), "t"); err != nil {
 		t.Fatal(err)
 	}
 	s.store.calls = 0
@@ -280,7 +280,7 @@ func TestPromotionSurvivesAChangeAtEachCall(t *testing.T) {
 			t.Errorf("%d messages, want %d", total, n)
 		}
 		m2 := s.other.Topic("t")
-		heads, err := s.other.Topics.Heads(t.Context(), m2, m2.Segments)
+		heads, err := s.other.Catalog.Heads(t.Context(), m2, m2.Segments)
 		if err != nil {
 			t.Fatal(err)
 		}

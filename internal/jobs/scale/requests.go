@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -40,7 +40,7 @@ func (s *Service) requests(ctx context.Context, rep *Report) (watched []request,
 				all = append(all, storedRequest{r, item.Version})
 			case elapsed(r.LastContention, s.Clock.Millis()) >= reportLifetime:
 				expired = append(expired, storedRequest{r, item.Version})
-			case r.LastContention.Sub(r.Written) >= topics.SustainedThrottling:
+			case r.LastContention.Sub(r.Written) >= catalog.SustainedThrottling:
 				throttled[topic] = append(throttled[topic], segment)
 			}
 		case *record.RedriveRequest:

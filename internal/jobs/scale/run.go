@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -181,14 +181,14 @@ func (l *leader) write(ctx context.Context, ops []meta.Op) error {
 
 // rebalance measures a topic's load, makes the changes that it calls for, and saves the samples.
 func (l *leader) rebalance(ctx context.Context, r request) error {
-	m, err := l.Topics.OpenID(ctx, r.Name, r.Topic)
+	m, err := l.Catalog.OpenID(ctx, r.Name, r.Topic)
 	if queue.Is(err, queue.KindNotFound) {
 		return l.unwatch(ctx, r)
 	}
 	if err != nil {
 		return err
 	}
-	if err := l.Topics.Archive(ctx, m); err != nil {
+	if err := l.Catalog.Archive(ctx, m); err != nil {
 		return err
 	}
 	if m.Topic.State == record.TopicSealed {
@@ -198,7 +198,7 @@ func (l *leader) rebalance(ctx context.Context, r request) error {
 	if err != nil {
 		return err
 	}
-	st := State{Policy: l.Topics.Policy(m), Open: load.measurements, Now: load.now}
+	st := State{Policy: l.Catalog.Policy(m), Open: load.measurements, Now: load.now}
 	if elapsed(r.LastContention, load.now) < reportLifetime {
 		st.ContendedAt = r.LastContention
 	}
@@ -238,7 +238,7 @@ func (l *leader) rebalance(ctx context.Context, r request) error {
 }
 
 // apply executes a decision and returns the resulting Map.
-func (l *leader) apply(ctx context.Context, m *topics.Map, load *topicLoad, d Decision) (*topics.Map, error) {
+func (l *leader) apply(ctx context.Context, m *catalog.Map, load *topicLoad, d Decision) (*catalog.Map, error) {
 	event := &record.Event{Action: d.Action, LeaderEpoch: l.held.Epoch(), Reason: d.Reason}
 	parents := make([]*record.Segment, len(d.Segments))
 	for i := range d.Segments {

@@ -72,13 +72,13 @@ func requestAt(t *testing.T, at int) (calls int) {
 	t.Helper()
 	f := newFixture(t)
 	f.CreateTopic("t", topics.Config{})
-	f.Topics.RequestRebalance(t.Context(), f.Topic("t"), true)
+	f.Catalog.RequestRebalance(t.Context(), f.Topic("t"), true)
 	f.runLeader()
 	f.Advance(time.Hour)
 	store := &interruptingStore{Store: f.Records, at: at, fault: noFault}
 	store.change = func() {
 		other := f.NewProcess()
-		other.Topics.RequestRebalance(t.Context(), other.Topic("t"), true)
+		other.Catalog.RequestRebalance(t.Context(), other.Topic("t"), true)
 	}
 	f.Restart(testsys.WithMeta(store))
 	f.runLeader()
@@ -190,7 +190,7 @@ func TestUnfinishedRunsReachEveryTopic(t *testing.T) {
 	store := &endingStore{Store: f.Records, isSamples: make(map[string]bool), read: make(map[string]bool)}
 	for _, name := range keys("t", watched) {
 		f.CreateTopic(name, topics.Config{})
-		f.Topics.RequestRebalance(t.Context(), f.Topic(name), true)
+		f.Catalog.RequestRebalance(t.Context(), f.Topic(name), true)
 		store.isSamples[record.LoadSamplePK(f.Topic(name).ID())] = true
 	}
 	for range (watched + perRun - 1) / perRun {

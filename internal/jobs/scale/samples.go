@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -20,12 +20,12 @@ type topicLoad struct {
 }
 
 // measure reads the samples and heads of a topic. It costs one query, and one store call per hundred open segments.
-func (s *Service) measure(ctx context.Context, m *topics.Map) (*topicLoad, error) {
+func (s *Service) measure(ctx context.Context, m *catalog.Map) (*topicLoad, error) {
 	l, last, err := s.samples(ctx, m.ID())
 	if err != nil {
 		return nil, err
 	}
-	heads, err := s.Topics.Heads(ctx, m, m.Open)
+	heads, err := s.Catalog.Heads(ctx, m, m.Open)
 	if err != nil {
 		return nil, err
 	}

@@ -4,8 +4,8 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -31,12 +31,12 @@ const (
 
 // Deps are the dependencies of a Service. All except Logger are required.
 type Deps struct {
-	Meta   meta.Store
-	Log    *segment.Log
-	Topics *topics.Service
-	Lease  *lease.Keeper
-	IDs    *queue.IDs
-	Clock  queue.Clock
+	Meta    meta.Store
+	Log     *segment.Log
+	Catalog *catalog.Service
+	Lease   *lease.Keeper
+	IDs     *queue.IDs
+	Clock   queue.Clock
 	// Logger receives each change and its reason; nil discards them.
 	Logger *slog.Logger
 }

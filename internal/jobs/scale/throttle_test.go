@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -23,10 +24,10 @@ func hotPartition(pk string) error {
 // throttle lets other processes report sustained throttling of the segment that owns a slot.
 func (f *fixture) throttle(topic string, slot queue.Slot) {
 	for range 2 {
-		f.Advance(topics.SustainedThrottling)
+		f.Advance(catalog.SustainedThrottling)
 		other := newFixtureOn(f.Stores)
 		m := other.Topic(topic)
-		other.Topics.ReportThrottling(f.T.Context(), m, hotPartition(record.HeadPK(m.Route(slot).ID)))
+		other.Catalog.ReportThrottling(f.T.Context(), m, hotPartition(record.HeadPK(m.Route(slot).ID)))
 		f.woken += other.woken
 	}
 }
@@ -81,7 +82,7 @@ func TestWhichThrottlingSplits(t *testing.T) {
 				if want := min(1, tc.segments-1); f.woken != want {
 					t.Errorf("%d wake-ups, want %d", f.woken, want)
 				}
-				f.Topics.RequestRebalance(t.Context(), f.Topic("t"), true)
+				f.Catalog.RequestRebalance(t.Context(), f.Topic("t"), true)
 				for range 2 {
 					f.runLeader()
 					f.wantSegments("t", tc.segments)
@@ -110,7 +111,7 @@ func TestStoreCallsOfThrottleReports(t *testing.T) {
 		for range 50 {
 			f.Restart()
 			for range 3 {
-				f.Topics.ReportThrottling(t.Context(), m, hotPartition(record.HeadPK(m.Open[0].ID)))
+				f.Catalog.ReportThrottling(t.Context(), m, hotPartition(record.HeadPK(m.Open[0].ID)))
 			}
 		}
 		want := map[string]int64{"get watch": 50, "put watch": puts}
@@ -194,7 +195,7 @@ func TestThrottledTopicOvertakesALongRun(t *testing.T) {
 	f.CreateTopic("flooded", topics.Config{})
 	for _, name := range keys("t", 5) {
 		f.CreateTopic(name, topics.Config{})
-		f.Topics.RequestRebalance(t.Context(), f.Topic(name), false)
+		f.Catalog.RequestRebalance(t.Context(), f.Topic(name), false)
 	}
 	examined := 0
 	f.Restart(testsys.WithMeta(beforeHeads{f.Records, func() {
@@ -228,7 +229,7 @@ func TestSendLeavesAThrottledSealedSegment(t *testing.T) {
 		stale.Topic("t")
 	}
 	// An overload that was measured for long enough needs no second report.
-	f.Topics.ReportThrottling(t.Context(), f.Topic("t"), &meta.HotPartition{PK: record.HeadPK(first.Segment), Lasted: topics.SustainedThrottling})
+	f.Catalog.ReportThrottling(t.Context(), f.Topic("t"), &meta.HotPartition{PK: record.HeadPK(first.Segment), Lasted: catalog.SustainedThrottling})
 	f.runLeader()
 	if again := retrier.send("t", sequence, "k")[0]; again != first {
 		t.Errorf("a retry got the ID %v, want %v", again, first)

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -15,7 +15,7 @@ import (
 type View struct {
 	Topic  string
 	Epoch  queue.Epoch
-	Policy topics.Policy
+	Policy catalog.Policy
 	// Measured is when the leader last measured the topic, or 0 if the topic is not watched.
 	Measured queue.Millis
 	// Segments are ordered by creation time and ID, or by epoch and ID if they include archived ones.
@@ -74,7 +74,7 @@ func StateOf(seg *record.Segment) SegmentState {
 // SegmentsPage returns one page of a topic's segments. It queries the topic's partition and its load samples, and makes
 // one store call per hundred segments returned.
 //
-// Errors: as for topics.Service.Reload; Invalid for limit and state.
+// Errors: as for catalog.Service.Reload; Invalid for limit and state.
 func (s *Service) SegmentsPage(ctx context.Context, topic string, p Page) (View, error) {
 	if p.Limit < 0 || p.Limit > queue.MaxPageSize {
 		return View{}, queue.Invalid("limit", queue.MaxPageSize, "must be 1 to %d", queue.MaxPageSize)
@@ -82,16 +82,16 @@ func (s *Service) SegmentsPage(ctx context.Context, topic string, p Page) (View,
 	if p.State != "" && p.State != SegmentOpen && p.State != SegmentSealed {
 		return View{}, queue.Invalid("state", nil, "must be open or sealed")
 	}
-	m, err := s.Topics.Reload(ctx, topic)
+	m, err := s.Catalog.Reload(ctx, topic)
 	if err != nil {
 		return View{}, err
 	}
-	v := View{Topic: m.Name, Epoch: m.Topic.Epoch, Policy: s.Topics.Policy(m)}
+	v := View{Topic: m.Name, Epoch: m.Topic.Epoch, Policy: s.Catalog.Policy(m)}
 	var selected []*record.Segment
 	if selected, v.Next, err = p.selectFrom(ctx, m); err != nil {
 		return View{}, err
 	}
-	heads, err := s.Topics.Heads(ctx, m, selected)
+	heads, err := s.Catalog.Heads(ctx, m, selected)
 	if err != nil {
 		return View{}, err
 	}
@@ -142,10 +142,10 @@ func (v *SegmentView) setMean(now queue.Millis) {
 const epochCursorPrefix = "e"
 
 // selectFrom returns the segments of the page and the cursor of the next page.
-func (p Page) selectFrom(ctx context.Context, m *topics.Map) (selected []*record.Segment, next string, err error) {
+func (p Page) selectFrom(ctx context.Context, m *catalog.Map) (selected []*record.Segment, next string, err error) {
 	all, place := m.Segments, byCreation
 	if !m.HasAllSegments() && p.State != SegmentOpen {
-		place = func(seg *record.Segment) string { return epochCursorPrefix + topics.SortKey(seg) }
+		place = func(seg *record.Segment) string { return epochCursorPrefix + catalog.SortKey(seg) }
 		after, ok := strings.CutPrefix(p.Cursor, epochCursorPrefix)
 		if !ok {
 			p.Cursor, after = "", "" // the cursor predates the first archiving, so the listing restarts

@@ -30,7 +30,7 @@ func CopyFiles(ctx context.Context, storage Storage, topic, dir string) (done Co
 		return done, err
 	}
 	defer stores.Close()
-	m, err := system.New(system.Deps{Meta: stores.Meta, Blob: stores.Blob}).Topics.Open(ctx, topic)
+	m, err := system.New(system.Deps{Meta: stores.Meta, Blob: stores.Blob}).Catalog.Open(ctx, topic)
 	if err != nil {
 		return done, err
 	}

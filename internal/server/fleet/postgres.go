@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/pgblob"
@@ -42,8 +42,8 @@ var ErrNoData = errors.New("the database has no Spillway data")
 // postgresTargets returns the load at which a segment splits, which is about what one head accepts in large batches.
 // Commits do not count: a process coalesces its appends, so it commits as fast as the database responds, and more
 // segments would only divide each commit into more updates.
-func postgresTargets() topics.Targets {
-	return topics.Targets{Messages: 25_000, Bytes: 25 << 20, IgnoreCommits: true}
+func postgresTargets() catalog.Targets {
+	return catalog.Targets{Messages: 25_000, Bytes: 25 << 20, IgnoreCommits: true}
 }
 
 // awaitPostgres opens a database and its bucket, and tries again for up to o.Wait while either is unavailable. Every

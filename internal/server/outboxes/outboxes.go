@@ -14,8 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/outbox"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/pgoutbox"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -98,7 +98,7 @@ func (s *Set) Start(sys *system.System) (stop func()) {
 	for i, db := range s.databases {
 		logger := logger.With("outbox", db.Name())
 		drain := outbox.New(outbox.Deps{
-			Meta: records, Format: sys.Format, Topics: sys.Topics, Produce: sys.Produce, Named: sys.Named, IDs: ids, Clock: clock,
+			Meta: records, Format: sys.Format, Catalog: sys.Catalog, Produce: sys.Produce, Named: sys.Named, IDs: ids, Clock: clock,
 			Logger: logger, AllowRepeats: s.allowRepeats, LeaseOwner: s.id + "-" + strconv.Itoa(i),
 		}, db, scope)
 		s.checkers = append(s.checkers, checker{db.Name(), drain.Status})
@@ -115,7 +115,7 @@ func (s *Set) Start(sys *system.System) (stop func()) {
 }
 
 // Holds reports whether sys must not promote a topic's delayed messages yet. A system that Start has not seen is about to start.
-func (s *Set) Holds(sys *system.System, m *topics.Map) bool {
+func (s *Set) Holds(sys *system.System, m *catalog.Map) bool {
 	if current := s.started.Load(); current != nil && current.sys == sys {
 		return slices.ContainsFunc(current.holds, func(h *outbox.Hold) bool { return h.Holds(m) })
 	}

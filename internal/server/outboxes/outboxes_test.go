@@ -15,8 +15,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/outbox"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 	"github.com/spillway-mq/spillway/internal/store/pgoutbox"
@@ -51,7 +51,7 @@ func TestProblems(t *testing.T) {
 
 func TestASystemIsHeldUntilTheOutboxesHaveStartedWithIt(t *testing.T) {
 	old, next := new(system.System), new(system.System)
-	inScope, other := &topics.Map{Name: "shop.mail", Topic: &record.Topic{}}, &topics.Map{Name: "other", Topic: &record.Topic{}}
+	inScope, other := &catalog.Map{Name: "shop.mail", Topic: &record.Topic{}}, &catalog.Map{Name: "other", Topic: &record.Topic{}}
 	set := &Set{databases: []*pgoutbox.DB{nil}, prefixes: []string{"shop."}}
 	got := []bool{new(Set).Holds(old, inScope), set.Holds(old, inScope), set.Holds(old, other)}
 	set.started.Store(&started{sys: old})

@@ -26,7 +26,7 @@ func newSystem(t *testing.T) *testsys.System {
 }
 
 func (f *fixture) newDrain(s *testsys.System) *outbox.Drain {
-	return outbox.New(outbox.Deps{Meta: s.Records, Format: s.Format, Topics: s.Topics, Produce: s.Produce, Named: s.Named, IDs: s.IDs, Clock: s.Now}, f.DB, "")
+	return outbox.New(outbox.Deps{Meta: s.Records, Format: s.Format, Catalog: s.Catalog, Produce: s.Produce, Named: s.Named, IDs: s.IDs, Clock: s.Now}, f.DB, "")
 }
 
 // runUntil drains the outbox until its status satisfies done.

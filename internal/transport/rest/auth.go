@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -204,10 +204,10 @@ func (s *server) visibleTopics(c *requestContext) (page []*record.Name, next str
 }
 
 // scope returns the names on which the client has the right that the request needs.
-func (c *requestContext) scope() record.Scope { return topics.ScopeOf(c.Context()) }
+func (c *requestContext) scope() record.Scope { return catalog.ScopeOf(c.Context()) }
 
 // visible returns the names that responses may show to the client.
-func (c *requestContext) visible() record.Scope { return topics.CallerOf(c.Context()).Visible }
+func (c *requestContext) visible() record.Scope { return catalog.CallerOf(c.Context()).Visible }
 
 // authorizeThroughLink rejects a management request if the client has its right on the topic only through a link,
 // because the effect would outlive the link. Subscriptions and reader groups do not record their creator, so those

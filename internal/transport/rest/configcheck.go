@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -29,7 +29,7 @@ type Guard func(ctx context.Context, p Proposal) (conflict string, err error)
 
 // isGuarded reports whether a management request must pass Deps.Guard.
 func (s *server) isGuarded(ctx context.Context, t *Token) bool {
-	return s.Guard != nil && t != nil && topics.ScopeOf(ctx) != ""
+	return s.Guard != nil && t != nil && catalog.ScopeOf(ctx) != ""
 }
 
 // handleGuarded decodes the request body into in, unless in is nil, and calls handle if Deps.Guard accepts the request.
@@ -188,7 +188,7 @@ func (s *server) namesOf(ctx context.Context, topic string) []string {
 // review runs Deps.Review and sets the warning header. It also logs the warning, because SQS clients and most HTTP
 // clients do not show the header.
 func (s *server) review(ctx context.Context, rw *responseWriter, token *Token, change Change) {
-	warning := s.Review(topics.WithScope(ctx, ""), change) // the file is applied with the operator's rights, not the client's
+	warning := s.Review(catalog.WithScope(ctx, ""), change) // the file is applied with the operator's rights, not the client's
 	if warning == "" {
 		return
 	}

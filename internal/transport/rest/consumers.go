@@ -23,7 +23,7 @@ func ConsumerName(r *http.Request, t *Token) (string, error) {
 
 // noteConsumer records a sign of life after an ack, a release or an extension, which has left the subscription in the cache.
 func (s *server) noteConsumer(c *requestContext, name string) {
-	if _, sub, err := s.sys.Topics.OpenSubscription(c.Context(), c.topic, c.subscription); err == nil {
+	if _, sub, err := s.sys.Catalog.OpenSubscription(c.Context(), c.topic, c.subscription); err == nil {
 		s.sys.Presence.NoteRequest(sub.ID, name)
 	}
 }

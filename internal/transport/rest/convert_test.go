@@ -10,8 +10,8 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/readers"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -38,7 +38,7 @@ func wantJSON(t *testing.T, schema string, v any, parts ...string) {
 }
 
 func TestSegmentsReportTheirLoad(t *testing.T) {
-	view := &scale.View{Policy: topics.Policy{Min: 1, Max: 256, Messages: 100, Bytes: 5 << 20}, Measured: now + 2}
+	view := &scale.View{Policy: catalog.Policy{Min: 1, Max: 256, Messages: 100, Bytes: 5 << 20}, Measured: now + 2}
 	sealed := rest.SegmentOf(view, &scale.SegmentView{
 		Segment: &record.Segment{ID: segmentB, Range: queue.Ring(), Created: now - 9000, Sealed: now, Epoch: 1, Successors: []queue.SegmentID{segmentA}},
 		Next:    90, Bytes: 900, Commits: 9, Life: 9 * time.Second, Mean: record.Rate{Messages: 10, Bytes: 100, Commits: 1},

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/schedule"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -17,7 +18,7 @@ import (
 func (s *server) listDependents(c *requestContext) error {
 	d := &dependentSearch{s: s, c: c, names: []string{c.topic}}
 	steps := []func() error{d.addSenders}
-	switch m, err := s.sys.Topics.Reload(c.Context(), c.topic); {
+	switch m, err := s.sys.Catalog.Reload(c.Context(), c.topic); {
 	case err == nil:
 		d.topic = m
 		d.names = slices.Concat(d.names, []string{m.Name}, m.Topic.Links)
@@ -38,7 +39,7 @@ type dependentSearch struct {
 	s *server
 	c *requestContext
 	// topic is nil if the request's name leads to none. names are that name, and all others that lead to the topic.
-	topic *topics.Map
+	topic *catalog.Map
 	names []string
 
 	found      []wire.Dependent

@@ -102,7 +102,7 @@ func TestDependents(t *testing.T) {
 func TestDependentsCostOneQueryPerTopic(t *testing.T) {
 	a := newAPI(t)
 	calls := func() int64 {
-		a.Topics.InvalidateAll()
+		a.Catalog.InvalidateAll()
 		return a.Count(func() { dependentsOf(t, a, "orders") }).Total().Calls
 	}
 	alone := calls()

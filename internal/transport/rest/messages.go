@@ -10,10 +10,10 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume/framing"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/transport/forwarded"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -23,7 +23,7 @@ import (
 // frameOf converts a delivery to a frame. JSON is rendered from frames too.
 func (s *server) frameOf(r *http.Request, d *logview.Delivery) *wire.Frame {
 	f := framing.FromDelivery(d)
-	framing.HideSource(f, topics.CallerOf(r.Context()).Visible)
+	framing.HideSource(f, catalog.CallerOf(r.Context()).Visible)
 	if f.Reference != nil {
 		f.Reference.URL = s.absoluteURL(r, f.Reference.URL)
 	}

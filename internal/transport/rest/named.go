@@ -3,8 +3,8 @@ package rest
 import (
 	"net/http"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -50,7 +50,7 @@ func (s *server) replaceNamed(c *requestContext) error {
 		return err
 	}
 	// A message that was delivered at once could be neither replaced nor cancelled, so a warning would not be enough.
-	validate := func(topic *topics.Map, m *produce.Message) error {
+	validate := func(topic *catalog.Map, m *produce.Message) error {
 		unnamed := *m
 		unnamed.DedupID = "" // the service validates the name, which needs no dedup window
 		return s.sys.Produce.ValidateStrictly(topic, &unnamed, produce.WarnExpiresBeforeVisible)

@@ -46,7 +46,7 @@ func summary(messages ...wire.Message) string {
 func getCold[T any](t *testing.T, a *api, topic, target string) (out T, calls meter.Snapshot) {
 	t.Helper()
 	process := a.NewProcess()
-	a.Must(process.Topics.Open(t.Context(), topic))
+	a.Must(process.Catalog.Open(t.Context(), topic))
 	cold := &api{System: a.System, handler: rest.New(process.System, rest.Deps{})}
 	calls = a.Count(func() { out = get[T](t, cold, "/v1/topics/"+topic+target) })
 	return out, calls

@@ -10,8 +10,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
@@ -192,10 +192,10 @@ func rawConditions(c *requestContext, body []byte) (idempotency produce.Idempote
 }
 
 // openValidTopic returns the topic of a request, or the error with which validate rejects the message for that topic.
-func (s *server) openValidTopic(c *requestContext, m *produce.Message, validate func(*topics.Map, *produce.Message) error) (*topics.Map, error) {
-	topic, err := s.sys.Topics.Open(c.Context(), c.topic)
+func (s *server) openValidTopic(c *requestContext, m *produce.Message, validate func(*catalog.Map, *produce.Message) error) (*catalog.Map, error) {
+	topic, err := s.sys.Catalog.Open(c.Context(), c.topic)
 	if err == nil && validate(topic, m) != nil { // a rejection must not rest on a cached map
-		topic, err = s.sys.Topics.Reload(c.Context(), c.topic)
+		topic, err = s.sys.Catalog.Reload(c.Context(), c.topic)
 	}
 	if err != nil {
 		return nil, err
@@ -205,7 +205,7 @@ func (s *server) openValidTopic(c *requestContext, m *produce.Message, validate 
 
 // validateRawOptions rejects a message with an option that the topic would ignore. It accepts a delay that outlasts the time to
 // live, as earlier versions did. The diagnosis reports that loss.
-func (s *server) validateRawOptions(topic *topics.Map, m *produce.Message) error {
+func (s *server) validateRawOptions(topic *catalog.Map, m *produce.Message) error {
 	const noDelays = "a FIFO queue has no delays for single messages; set the queue's DelaySeconds"
 	switch {
 	case m.Delay > 0 && isFIFOQueue(topic):
@@ -216,14 +216,14 @@ func (s *server) validateRawOptions(topic *topics.Map, m *produce.Message) error
 	return s.sys.Produce.ValidateStrictly(topic, m, produce.WarnExpiresBeforeVisible)
 }
 
-func isFIFOQueue(topic *topics.Map) bool {
+func isFIFOQueue(topic *catalog.Map) bool {
 	sub := topic.Subscriptions[record.SQSSubscription]
 	return sub != nil && sub.OrderedByKey()
 }
 
 // applyAWSRules completes a raw message as Publish does if the topic is an SNS topic, and as SendMessage does if it is
 // an SQS queue.
-func (s *server) applyAWSRules(c *requestContext, topic *topics.Map, req *produce.Request) error {
+func (s *server) applyAWSRules(c *requestContext, topic *catalog.Map, req *produce.Request) error {
 	if sns := topic.Topic.Config.SNS; sns != nil {
 		m := &req.Messages[0]
 		m.DedupID = cmp.Or(m.DedupID, contentDedupID(sns.Attributes, m.Body))

@@ -188,7 +188,7 @@ func (s *server) dismissGroupProblem(c *requestContext, in *wire.GroupDismissReq
 
 // writeChangedGroup responds to a request that has changed a group. dismissed is nil unless that is a dismissal.
 func (s *server) writeChangedGroup(c *requestContext, dismissed *bool) error {
-	if m, err := s.sys.Topics.Open(c.Context(), c.topic); err == nil {
+	if m, err := s.sys.Catalog.Open(c.Context(), c.topic); err == nil {
 		s.sys.Overview.TopicChanged(m.ID()) // the monitor does not listen to the writes of groups, which are frequent
 	}
 	st, err := s.sys.Readers.Status(c.Context(), c.topic, c.group)

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/audit"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -50,7 +50,7 @@ func segmentOf(v *scale.View, seg *scale.SegmentView) wire.Segment {
 	return out
 }
 
-func rateOf(p topics.Policy, r record.Rate, window time.Duration) wire.Rate {
+func rateOf(p catalog.Policy, r record.Rate, window time.Duration) wire.Rate {
 	messages, bytes, commits := finite(float64(r.Messages)), finite(float64(r.Bytes)), finite(float64(r.Commits))
 	return wire.Rate{
 		Window: window.Seconds(), Score: finite(p.Score(r)),

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
@@ -16,7 +16,7 @@ type Cluster interface {
 	// because servers without ownership compete for the same records.
 	ID() string
 	// SoleOwner returns the ID of the server that owns a topic, or "".
-	SoleOwner(m *topics.Map) string
+	SoleOwner(m *catalog.Map) string
 	// List returns the servers with the segments of all busy topics. The caller adds the messages of the states.
 	List(ctx context.Context) (wire.ServerList, error)
 }
@@ -117,7 +117,7 @@ func (s *server) announceOwner(c *requestContext) {
 	if s.Cluster == nil || c.topic == "" {
 		return
 	}
-	m := s.sys.Topics.LastKnown(c.topic)
+	m := s.sys.Catalog.LastKnown(c.topic)
 	if m == nil {
 		return
 	}

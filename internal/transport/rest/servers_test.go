@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -14,7 +15,7 @@ type twoServers struct{}
 
 func (twoServers) ID() string { return "a" }
 
-func (twoServers) SoleOwner(m *topics.Map) string {
+func (twoServers) SoleOwner(m *catalog.Map) string {
 	if m.Name == "shop.quiet" {
 		return ""
 	}
@@ -54,7 +55,7 @@ func TestServersAndOwnersRespectPrefixes(t *testing.T) {
 
 	for topic, owner := range map[string]string{"shop.orders": "b", "shop.quiet": "", "bank.orders": ""} {
 		a.CreateTopic(topic, topics.Config{})
-		if _, err := a.Topics.Open(t.Context(), topic); err != nil {
+		if _, err := a.Catalog.Open(t.Context(), topic); err != nil {
 			t.Fatal(err)
 		}
 		response := a.do(t, "GET", "/v1/topics/"+topic, "", token...)

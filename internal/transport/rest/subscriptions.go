@@ -144,7 +144,7 @@ func (s *server) describeSubscription(c *requestContext, sub *record.Subscriptio
 }
 
 func (s *server) diagnose(c *requestContext, subscription string) (diagnose.Report, error) {
-	m, sub, err := s.sys.Topics.OpenSubscription(c.Context(), c.topic, subscription)
+	m, sub, err := s.sys.Catalog.OpenSubscription(c.Context(), c.topic, subscription)
 	if err != nil {
 		return diagnose.Report{}, err
 	}

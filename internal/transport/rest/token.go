@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
@@ -225,11 +226,11 @@ func (t *Token) limit(r *http.Request, oneOf, destinations []Right) *http.Reques
 	if t == nil {
 		return r
 	}
-	c := topics.Caller{Scope: t.scopeOf(oneOf...), Destinations: t.scopeOf(destinations...), Visible: t.Scope(), MaxTopics: t.MaxTopics}
-	if c == topics.CallerOf(r.Context()) {
+	c := catalog.Caller{Scope: t.scopeOf(oneOf...), Destinations: t.scopeOf(destinations...), Visible: t.Scope(), MaxTopics: t.MaxTopics}
+	if c == catalog.CallerOf(r.Context()) {
 		return r
 	}
-	return r.WithContext(topics.WithCaller(r.Context(), c))
+	return r.WithContext(catalog.WithCaller(r.Context(), c))
 }
 
 // limitToOperating is limit for a redrive that returns dead letters to their origin.

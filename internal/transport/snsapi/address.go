@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -97,11 +98,11 @@ func nameInARN(service, text string) string {
 }
 
 // openTopic reads the request's topic from the store, with all of its subscriptions.
-func (c *request) openTopic() (*topics.Map, error) { return c.openTopicFor("") }
+func (c *request) openTopic() (*catalog.Map, error) { return c.openTopicFor("") }
 
 // openTopicFor is like openTopic, but the Map may lack all subscriptions other than the given one.
-func (c *request) openTopicFor(subscription string) (*topics.Map, error) {
-	m, err := requireSNS(c.Topics.ReloadFor(c.ctx, c.at.topic, subscription))
+func (c *request) openTopicFor(subscription string) (*catalog.Map, error) {
+	m, err := requireSNS(c.Catalog.ReloadFor(c.ctx, c.at.topic, subscription))
 	if err == nil && c.action.rights == nil { // admins must not leave their prefixes through a link
 		err = topics.CheckScope(c.ctx, "this change", m)
 	}
@@ -109,7 +110,7 @@ func (c *request) openTopicFor(subscription string) (*topics.Map, error) {
 }
 
 // requireSNS treats a topic that the SNS API has not created as missing.
-func requireSNS(m *topics.Map, err error) (*topics.Map, error) {
+func requireSNS(m *catalog.Map, err error) (*catalog.Map, error) {
 	if err == nil && m.Topic.Config.SNS == nil {
 		return nil, &queue.Error{Op: "open SNS topic", Subject: m.Name, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound}
 	}
@@ -117,7 +118,7 @@ func requireSNS(m *topics.Map, err error) (*topics.Map, error) {
 }
 
 // openSubscription reads the request's topic and subscription from the store.
-func (c *request) openSubscription() (*topics.Map, *record.Subscription, error) {
+func (c *request) openSubscription() (*catalog.Map, *record.Subscription, error) {
 	m, err := c.openTopicFor(c.at.subscription)
 	if err != nil {
 		return nil, nil, err
@@ -138,6 +139,6 @@ func isSubscriber(sub *record.Subscription) bool {
 }
 
 // subscribers returns the SNS subscriptions of a topic, sorted by name.
-func subscribers(m *topics.Map) []*record.Subscription {
+func subscribers(m *catalog.Map) []*record.Subscription {
 	return slices.DeleteFunc(m.Triggered(), func(sub *record.Subscription) bool { return !isSubscriber(sub) })
 }

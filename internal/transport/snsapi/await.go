@@ -3,8 +3,8 @@ package snsapi
 import (
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -28,7 +28,7 @@ func (c *request) awaitQueues(runs []produce.Run) {
 			ends[run.ID.Segment] = max(ends[run.ID.Segment], run.ID.Offset+queue.Offset(run.Count))
 		}
 	}
-	m, err := c.Topics.Open(c.ctx, c.at.topic) // again, because a split may have added the messages' segment
+	m, err := c.Catalog.Open(c.ctx, c.at.topic) // again, because a split may have added the messages' segment
 	if err != nil {
 		return // the topic has been deleted
 	}
@@ -48,7 +48,7 @@ func (c *request) awaitQueues(runs []produce.Run) {
 // awaitQueue waits for one subscription, and returns how many messages it still has when the time is up.
 func (c *request) awaitQueue(sub *record.Subscription, ends map[queue.SegmentID]queue.Offset, start time.Time) uint64 {
 	for pause := firstAwaitPause; ; pause = min(2*pause, maxAwaitPause) {
-		m, err := c.Topics.Open(c.ctx, c.at.topic)
+		m, err := c.Catalog.Open(c.ctx, c.at.topic)
 		if err != nil {
 			return 0
 		}
@@ -80,7 +80,7 @@ func (c *request) awaitQueue(sub *record.Subscription, ends map[queue.SegmentID]
 	}
 }
 
-func (c *request) isFailing(m *topics.Map, sub *record.Subscription) bool {
+func (c *request) isFailing(m *catalog.Map, sub *record.Subscription) bool {
 	t, err := c.Triggers.Describe(c.ctx, m, sub)
 	return err != nil || !makesProgress(&t.Health)
 }

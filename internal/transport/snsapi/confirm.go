@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
@@ -18,7 +18,7 @@ const actionConfirm = "ConfirmSubscription"
 
 // finishSubscribe renders the result of Subscribe. Each call for a pending subscription sends another confirmation, so a
 // client's retry also repairs an attempt that stopped before this point.
-func (c *request) finishSubscribe(m *topics.Map, sub *record.Subscription) error {
+func (c *request) finishSubscribe(m *catalog.Map, sub *record.Subscription) error {
 	if sub.Trigger.PendingConfirmation() {
 		if err := snsmsg.RequestConfirmation(c.ctx, c.Produce, m.Name, sub.Name); err != nil {
 			return err
@@ -76,7 +76,7 @@ func (c *request) findByToken() (*record.Subscription, error) {
 	if err != nil {
 		return nil, err
 	}
-	m, err := c.Topics.Reload(c.ctx, c.at.topic)
+	m, err := c.Catalog.Reload(c.ctx, c.at.topic)
 	if err != nil {
 		return nil, err
 	}

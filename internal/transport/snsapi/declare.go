@@ -5,7 +5,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
@@ -33,7 +33,7 @@ func Removing(ctx context.Context, discard bool) context.Context {
 
 // applyDeclaration completes the ARNs of a declared subscription, and updates the subscription if it exists. It does
 // nothing for other requests.
-func (c *request) applyDeclaration(m *topics.Map, want *record.SNSSubscription) (*topics.Map, error) {
+func (c *request) applyDeclaration(m *catalog.Map, want *record.SNSSubscription) (*catalog.Map, error) {
 	region, declared := c.ctx.Value(declaringKey{}).(string)
 	if !declared {
 		return m, nil

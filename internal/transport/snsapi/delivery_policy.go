@@ -3,8 +3,8 @@ package snsapi
 import (
 	"encoding/json"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/snspolicy"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
@@ -19,7 +19,7 @@ func checkTopicDeliveryPolicy(text string) (string, error) {
 
 // effectivePolicy returns the EffectiveDeliveryPolicy of a subscription, or of the topic if s is nil. The stored policies
 // were validated when they were set.
-func effectivePolicy(m *topics.Map, s *record.SNSSubscription) string {
+func effectivePolicy(m *catalog.Map, s *record.SNSSubscription) string {
 	topic, _ := snspolicy.ParseTopic(attributeOf(m, attrDeliveryPolicy))
 	var effective any = topic.WithDefaults()
 	if s != nil {

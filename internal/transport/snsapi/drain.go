@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -34,7 +34,7 @@ type remainder struct {
 
 // changeAfterDrain calls change once the subscriptions have delivered their messages, or after drainTimeout. It does not
 // insist, because the change may be what repairs a subscription.
-func (c *request) changeAfterDrain(m *topics.Map, subs []*record.Subscription, change func() error) error {
+func (c *request) changeAfterDrain(m *catalog.Map, subs []*record.Subscription, change func() error) error {
 	left, err := c.drain(m, subs)
 	if err != nil {
 		return err
@@ -45,7 +45,7 @@ func (c *request) changeAfterDrain(m *topics.Map, subs []*record.Subscription, c
 
 // removeAfterDrain is like changeAfterDrain for a removal. It fails with a retryable error while a working queue or function
 // is still catching up, and otherwise reports what the removal discards.
-func (c *request) removeAfterDrain(m *topics.Map, subs []*record.Subscription, remove func() error) error {
+func (c *request) removeAfterDrain(m *catalog.Map, subs []*record.Subscription, remove func() error) error {
 	left, err := c.drain(m, subs)
 	if err != nil {
 		return err
@@ -68,7 +68,7 @@ func (c *request) removeAfterDrain(m *topics.Map, subs []*record.Subscription, r
 }
 
 // drain waits for the messages that the subscriptions have now, and returns what remains after drainTimeout.
-func (c *request) drain(m *topics.Map, subs []*record.Subscription) ([]remainder, error) {
+func (c *request) drain(m *catalog.Map, subs []*record.Subscription) ([]remainder, error) {
 	deadline := time.Now().Add(drainTimeout)
 	left, errs := make([]remainder, len(subs)), make([]error, len(subs))
 	wake := sync.OnceFunc(func() { c.Triggers.Waker.OnChanged(m, subs...) })
@@ -79,7 +79,7 @@ func (c *request) drain(m *topics.Map, subs []*record.Subscription) ([]remainder
 	return slices.DeleteFunc(left, func(r remainder) bool { return r.messages == 0 }), cmp.Or(errs...)
 }
 
-func (c *request) drainOne(m *topics.Map, sub *record.Subscription, deadline time.Time, wake func()) (uint64, error) {
+func (c *request) drainOne(m *catalog.Map, sub *record.Subscription, deadline time.Time, wake func()) (uint64, error) {
 	if sub.Trigger.PendingConfirmation() || sub.Trigger.SNS.IsUndeliverable() { // it would discard its messages
 		return 0, nil
 	}
@@ -111,7 +111,7 @@ func (c *request) drainOne(m *topics.Map, sub *record.Subscription, deadline tim
 }
 
 // warn reports remaining messages in the log, and in a header because SNS's responses have no field for it.
-func (c *request) warn(message string, m *topics.Map, left []remainder) {
+func (c *request) warn(message string, m *catalog.Map, left []remainder) {
 	var total uint64
 	for _, r := range left {
 		total += r.messages
@@ -122,7 +122,7 @@ func (c *request) warn(message string, m *topics.Map, left []remainder) {
 	}
 }
 
-func (c *request) log(level slog.Level, message string, m *topics.Map, subscription string, attrs ...slog.Attr) {
+func (c *request) log(level slog.Level, message string, m *catalog.Map, subscription string, attrs ...slog.Attr) {
 	attrs = append(attrs, slog.String("topic", m.Name), slog.String("request_id", c.x.RequestID))
 	if subscription != "" {
 		attrs = append(attrs, slog.String("subscription", subscription))

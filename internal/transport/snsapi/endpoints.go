@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -19,7 +20,7 @@ var (
 )
 
 // validateEndpoint validates the protocol and the endpoint of Subscribe.
-func (c *request) validateEndpoint(m *topics.Map, s *record.SNSSubscription) error {
+func (c *request) validateEndpoint(m *catalog.Map, s *record.SNSSubscription) error {
 	switch {
 	case !c.AcceptUndeliverable || !s.IsUndeliverable():
 		return checkEndpoint(isFIFO(m), s.Protocol, s.Endpoint)
@@ -83,14 +84,14 @@ func checkEndpoint(fifoTopic bool, protocol, endpoint string) error {
 // authorizeDestinations rejects a subscription that would deliver to a place that the caller may not use. A queue need
 // not exist yet, so every delivery checks again what its name leads to.
 func (c *request) authorizeDestinations(s *record.SNSSubscription) error {
-	if topics.ScopeOf(c.ctx) == "" {
+	if catalog.ScopeOf(c.ctx) == "" {
 		return nil
 	}
 	for _, name := range queuesOf(s) {
-		if !topics.CallerOf(c.ctx).Destinations.Covers(name) { // the error omits the name, which the caller may not know
+		if !catalog.CallerOf(c.ctx).Destinations.Covers(name) { // the error omits the name, which the caller may not know
 			return errAuthorization.with("The subscription's queue or dead-letter queue is outside the prefixes to which this key may send.")
 		}
-		m, err := c.Topics.Reload(c.ctx, name)
+		m, err := c.Catalog.Reload(c.ctx, name)
 		if err == nil {
 			err = topics.CheckDestination(c.ctx, "a subscription", m)
 		}
@@ -115,9 +116,9 @@ func queuesOf(s *record.SNSSubscription) []string {
 
 // visibleEndpoint returns an endpoint as the caller may see it. The path and query of a URL often contain a
 // secret, so only the admins of the topic see them.
-func (c *request) visibleEndpoint(m *topics.Map, endpoint string) string {
+func (c *request) visibleEndpoint(m *catalog.Map, endpoint string) string {
 	if name := nameInARN("sqs", endpoint); name != "" {
-		return strings.TrimSuffix(endpoint, name) + topics.CallerOf(c.ctx).Visible.Redact(name)
+		return strings.TrimSuffix(endpoint, name) + catalog.CallerOf(c.ctx).Visible.Redact(name)
 	}
 	if !strings.HasPrefix(endpoint, "http://") && !strings.HasPrefix(endpoint, "https://") {
 		return endpoint

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -81,7 +81,7 @@ const listReaders = 16
 func (c *request) listSubscriptions() error {
 	return c.renderPage("Subscriptions", func(p *page) error {
 		if p.mayList(p.topic) { // the previous page's last topic may have more subscriptions
-			m, err := requireSNS(p.Topics.Reload(p.ctx, p.topic))
+			m, err := requireSNS(p.Catalog.Reload(p.ctx, p.topic))
 			if err == nil && m.Via == "" {
 				p.addSubscriptions(p.addressOf(snsName(p.topic, m.Topic.Config.SNS)), m)
 			}
@@ -95,8 +95,8 @@ func (c *request) listSubscriptions() error {
 
 // addSubscriptionsOfTopics takes one query for each topic, because subscriptions are stored in their topic's partition.
 func (p *page) addSubscriptionsOfTopics(names []*record.Name) error {
-	found, errs := make([]*topics.Map, len(names)), make([]error, len(names))
-	parallel.For(len(names), func(i int) { found[i], errs[i] = requireSNS(p.Topics.OpenID(p.ctx, names[i].Name, names[i].Topic)) })
+	found, errs := make([]*catalog.Map, len(names)), make([]error, len(names))
+	parallel.For(len(names), func(i int) { found[i], errs[i] = requireSNS(p.Catalog.OpenID(p.ctx, names[i].Name, names[i].Topic)) })
 	for i, m := range found {
 		if errs[i] == nil && m.Name == names[i].Name {
 			p.addSubscriptions(p.addressOf(snsName(m.Name, m.Topic.Config.SNS)), m)
@@ -118,7 +118,7 @@ func (c *request) listSubscriptionsByTopic() error {
 	})
 }
 
-func (p *page) addSubscriptions(at address, m *topics.Map) {
+func (p *page) addSubscriptions(at address, m *catalog.Map) {
 	for _, sub := range subscribers(m) {
 		p.add(at.topic, sub.Name, func() {
 			attributes := p.subscriptionAttributes(at, m, sub)
@@ -153,5 +153,5 @@ func (p *page) eachChunk(size int, visit func([]*record.Name) error) error {
 
 // mayList reports whether a name can be that of an SNS topic, and the caller may see it.
 func (p *page) mayList(name string) bool {
-	return strings.HasSuffix(name, record.SNSSuffix) && topics.ScopeOf(p.ctx).Covers(name)
+	return strings.HasSuffix(name, record.SNSSuffix) && catalog.ScopeOf(p.ctx).Covers(name)
 }

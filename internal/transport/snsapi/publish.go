@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
@@ -93,7 +93,7 @@ func (c *request) produce(entries []entry, batch bool) error {
 	if err := c.x.AdmitSend(c.at.topic); err != nil {
 		return err
 	}
-	m, err := requireSNS(c.Topics.Open(c.ctx, c.at.topic))
+	m, err := requireSNS(c.Catalog.Open(c.ctx, c.at.topic))
 	if err != nil {
 		return err
 	}
@@ -141,7 +141,7 @@ func (c *request) produce(entries []entry, batch bool) error {
 }
 
 // message validates an entry, and returns its stored form and its size. position counts from 1, and is 0 without a batch.
-func (c *request) message(m *topics.Map, e *entry, position int) (produce.Message, int, error) {
+func (c *request) message(m *catalog.Map, e *entry, position int) (produce.Message, int, error) {
 	attributes, size, err := messageAttributes(e.Attributes, position)
 	if err := cmp.Or(checkContent(e), err, checkFIFO(m, e)); err != nil {
 		return produce.Message{}, 0, err

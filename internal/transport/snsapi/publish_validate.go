@@ -9,7 +9,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 )
@@ -60,7 +60,7 @@ func isLine(s string) bool {
 	return s != "" && utf8.RuneCountInString(s) <= maxSubjectChars && sqsmsg.IsText([]byte(s)) && !strings.ContainsFunc(s, unicode.IsControl)
 }
 
-func checkFIFO(m *topics.Map, e *entry) error {
+func checkFIFO(m *catalog.Map, e *entry) error {
 	const badCharacters = "%[1]s Reason: %[1]s can only include alphanumeric and punctuation characters. 1 to 128 in length."
 	switch fifo := isFIFO(m); {
 	case !fifo && e.DedupID != nil:

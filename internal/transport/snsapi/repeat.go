@@ -5,7 +5,7 @@ import (
 	"maps"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -89,14 +89,14 @@ func (c *request) repeatSubscriptionAttribute(have *record.SNSSubscription) erro
 // refuseHiddenQueue refuses a request that names a queue which the caller may not see. A comparison would confirm a guess.
 func (c *request) refuseHiddenQueue(s *record.SNSSubscription) error {
 	for _, name := range queuesOf(s) {
-		if !topics.CallerOf(c.ctx).Visible.Covers(name) {
+		if !catalog.CallerOf(c.ctx).Visible.Covers(name) {
 			return c.explainDenial(fmt.Sprintf("To repeat the current settings, the key needs some right on the queue %q", name))
 		}
 	}
 	return nil
 }
 
-func (c *request) repeatTopicAttribute(m *topics.Map, name, value string) error {
+func (c *request) repeatTopicAttribute(m *catalog.Map, name, value string) error {
 	if hasAttribute(c.at, m, name, value) {
 		return nil
 	}
@@ -104,7 +104,7 @@ func (c *request) repeatTopicAttribute(m *topics.Map, name, value string) error 
 }
 
 // repeatEdit applies an edit of the tags to a copy, and compares the result.
-func (c *request) repeatEdit(m *topics.Map, edit func(*record.SNSTopic) error) error {
+func (c *request) repeatEdit(m *catalog.Map, edit func(*record.SNSTopic) error) error {
 	next := m.Topic.Config.SNS.Clone()
 	if err := edit(next); err != nil {
 		return err

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/snspolicy"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -36,7 +36,7 @@ func (c *request) getSubscriptionAttributes() error {
 }
 
 // subscriptionAttributes returns the attributes of a subscription as the caller may see them.
-func (c *request) subscriptionAttributes(at address, m *topics.Map, sub *record.Subscription) map[string]string {
+func (c *request) subscriptionAttributes(at address, m *catalog.Map, sub *record.Subscription) map[string]string {
 	s := &sub.Trigger.SNS
 	all := map[string]string{
 		"SubscriptionArn": at.arn + ":" + sub.Name, "TopicArn": at.arn, "Owner": at.account, "SubscriptionPrincipal": awsapi.RootARN(at.account),

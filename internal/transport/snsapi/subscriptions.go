@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -76,7 +77,7 @@ func SubscriptionName(protocol, endpoint string) string {
 }
 
 // createSubscription returns the new subscription, or the one that a concurrent request has created first.
-func (c *request) createSubscription(m *topics.Map, name string, want record.SNSSubscription) (*record.Subscription, bool, error) {
+func (c *request) createSubscription(m *catalog.Map, name string, want record.SNSSubscription) (*record.Subscription, bool, error) {
 	t, err := c.Triggers.Prepare(c.ctx, trigger.Config{SNS: want})
 	if err != nil {
 		return nil, false, err
@@ -93,13 +94,13 @@ func (c *request) createSubscription(m *topics.Map, name string, want record.SNS
 }
 
 // announce waits until all publishers know a subscription, and then has the messages delivered that woke no dispatcher.
-func (c *request) announce(m *topics.Map, sub *record.Subscription) error {
+func (c *request) announce(m *catalog.Map, sub *record.Subscription) error {
 	defer c.Triggers.WakeSubscriber(c.ctx, m, sub)
 	return c.Topics.AwaitTrigger(c.ctx, m, sub)
 }
 
 // resubscribe handles Subscribe for an existing subscription. Attributes that the request omits are not compared.
-func (c *request) resubscribe(m *topics.Map, sub *record.Subscription, want record.SNSSubscription) (*record.Subscription, error) {
+func (c *request) resubscribe(m *catalog.Map, sub *record.Subscription, want record.SNSSubscription) (*record.Subscription, error) {
 	if !isSubscriber(sub) {
 		return nil, invalid("Endpoint Reason: The native subscription %s has lost its SNS trigger; delete it and subscribe again", sub.Name)
 	}
@@ -120,7 +121,7 @@ func (c *request) resubscribe(m *topics.Map, sub *record.Subscription, want reco
 
 // editSubscription changes a subscription by compare-and-swap, so edit may run more than once. The subscription then
 // delivers with the caller's scope.
-func (c *request) editSubscription(m *topics.Map, name string, edit func(*record.SNSSubscription) error) (*record.Subscription, error) {
+func (c *request) editSubscription(m *catalog.Map, name string, edit func(*record.SNSSubscription) error) (*record.Subscription, error) {
 	sub, err := c.Topics.EditTrigger(c.ctx, m, name, func(sub *record.Subscription) error {
 		if !isSubscriber(sub) {
 			return noSubscription(name)
@@ -139,7 +140,7 @@ func (c *request) editSubscription(m *topics.Map, name string, edit func(*record
 
 // changeSubscription applies edit unless it changes nothing. It first waits for earlier messages, except for a change of
 // the concurrency, which is meant for them.
-func (c *request) changeSubscription(m *topics.Map, sub *record.Subscription, edit func(*record.SNSSubscription) error) (changed bool, _ error) {
+func (c *request) changeSubscription(m *catalog.Map, sub *record.Subscription, edit func(*record.SNSSubscription) error) (changed bool, _ error) {
 	next := sub.Trigger.SNS
 	if err := edit(&next); err != nil || next == sub.Trigger.SNS {
 		return false, err

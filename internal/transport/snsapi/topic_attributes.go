@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 )
@@ -28,15 +28,15 @@ const (
 // hiddenDefaults are the defaults that SNS does not return.
 var hiddenDefaults = map[string]string{attrSignatureVersion: "1", "TracingConfig": "PassThrough", attrThroughputScope: "Topic", attrMaxSize: "262144"}
 
-func attributeOf(m *topics.Map, name string) string { return m.Topic.Config.SNS.Attributes[name] }
+func attributeOf(m *catalog.Map, name string) string { return m.Topic.Config.SNS.Attributes[name] }
 
 // maxMessageBytes returns the limit for a message with its attributes, and also for the total of a batch.
-func maxMessageBytes(m *topics.Map) int {
+func maxMessageBytes(m *catalog.Map) int {
 	limit, _ := strconv.Atoi(cmp.Or(attributeOf(m, attrMaxSize), hiddenDefaults[attrMaxSize])) // validated when it was set
 	return limit
 }
 
-func isFIFO(m *topics.Map) bool { return attributeOf(m, attrFIFO) != "" }
+func isFIFO(m *catalog.Map) bool { return attributeOf(m, attrFIFO) != "" }
 
 func (c *request) getTopicAttributes() error {
 	m, err := c.openTopic()
@@ -48,7 +48,7 @@ func (c *request) getTopicAttributes() error {
 }
 
 // topicAttributes returns the attributes that were set, and the defaults that SNS shows.
-func topicAttributes(at address, m *topics.Map) map[string]string {
+func topicAttributes(at address, m *catalog.Map) map[string]string {
 	subs, pending := subscribers(m), 0
 	for _, sub := range subs {
 		if sub.Trigger.PendingConfirmation() {
@@ -69,7 +69,7 @@ func topicAttributes(at address, m *topics.Map) map[string]string {
 }
 
 // hasAttribute reports whether a validated value is the one that a topic has stored, or the default that applies to it.
-func hasAttribute(at address, m *topics.Map, name, value string) bool {
+func hasAttribute(at address, m *catalog.Map, name, value string) bool {
 	return sameValue(value, attributeOf(m, name)) || sameValue(value, cmp.Or(topicAttributes(at, m)[name], hiddenDefaults[name]))
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -86,7 +87,7 @@ func checkNewName(name string) error {
 }
 
 // create creates the request's topic and returns it, or the topic that a concurrent request has created first.
-func (c *request) create(settings *record.SNSTopic) (*topics.Map, error) {
+func (c *request) create(settings *record.SNSTopic) (*catalog.Map, error) {
 	if err := cmp.Or(c.token.Authorize(c.at.topic), checkNewName(c.in.Name)); err != nil {
 		return nil, err
 	}

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"log/slog"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
@@ -27,13 +27,13 @@ func (c *request) unsubscribe() error {
 
 // needsUnsubscribeConfirmation excludes endpoints that may get no messages from the topic. It also excludes removals by the
 // configuration file, which are rehearsed in dry runs, and applied before the server can serve its certificate.
-func (c *request) needsUnsubscribeConfirmation(m *topics.Map, t *record.Trigger) bool {
+func (c *request) needsUnsubscribeConfirmation(m *catalog.Map, t *record.Trigger) bool {
 	declared := c.ctx.Value(declaringKey{}) != nil
 	return t.SNS.IsHTTP() && t.Confirmed && t.Scope.Covers(m.Name) && !declared && !c.NoDispatchers
 }
 
 // confirmUnsubscribe only warns about a failure, because the subscription is already gone.
-func (c *request) confirmUnsubscribe(m *topics.Map, sub *record.Subscription) {
+func (c *request) confirmUnsubscribe(m *catalog.Map, sub *record.Subscription) {
 	const warning = "the UnsubscribeConfirmation was not delivered"
 	if err := target.SendUnsubscribeConfirmation(c.ctx, &c.Triggers.Deps, m, sub); err != nil {
 		c.log(slog.LevelWarn, warning, m, sub.Name, slog.String("error", err.Error()))
@@ -92,7 +92,7 @@ func (c *request) restoreSubscription() error {
 	return nil
 }
 
-func (c *request) openRestoreToken() (_ *topics.Map, want record.SNSSubscription, _ error) {
+func (c *request) openRestoreToken() (_ *catalog.Map, want record.SNSSubscription, _ error) {
 	signer, err := c.keyring.Load(c.ctx, c.Meta, c.IDs)
 	if err != nil {
 		return nil, want, err

@@ -5,7 +5,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -14,7 +14,7 @@ import (
 // sqsQueue is a snapshot of a queue. name is the name that the request used, which may be a link.
 type sqsQueue struct {
 	name string
-	m    *topics.Map
+	m    *catalog.Map
 	sub  *record.Subscription
 }
 
@@ -38,9 +38,9 @@ func (q sqsQueue) attribute(name string) string {
 func (a *API) open(ctx context.Context, name string, mode lookup) (q sqsQueue, err error) {
 	q.name = name
 	if mode == fresh {
-		q.m, err = a.Topics.Reload(ctx, name)
+		q.m, err = a.Catalog.Reload(ctx, name)
 	} else {
-		q.m, err = a.Topics.Open(ctx, name)
+		q.m, err = a.Catalog.Open(ctx, name)
 	}
 	if err == nil {
 		q.sub, err = q.m.Subscriptions[Subscription], q.m.DamagedSubscriptions[Subscription]

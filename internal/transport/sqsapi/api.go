@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
@@ -36,6 +37,7 @@ func Anyone(*http.Request, []byte) (*rest.Token, error) { return nil, nil }
 
 // Deps are the dependencies of the API. The services, Meta, IDs and Clock are required.
 type Deps struct {
+	Catalog *catalog.Service
 	Topics  *topics.Service
 	Produce *produce.Service
 	Consume *consume.Service
@@ -370,7 +372,7 @@ func (c *request) changedQueue() string {
 // ForSystem returns an API on the services of s. It sets the dependencies in d, and keeps its settings. It is not in
 // internal/system, because all Lambda functions link that package.
 func ForSystem(s *system.System, d Deps) *API {
-	d.Topics, d.Produce, d.Consume, d.Delay, d.Redrive = s.Topics, s.Produce, s.Consume, s.Delay, s.Redrive
+	d.Catalog, d.Topics, d.Produce, d.Consume, d.Delay, d.Redrive = s.Catalog, s.Topics, s.Produce, s.Consume, s.Delay, s.Redrive
 	d.LogRead, d.Backlog = s.LogRead, s.Backlog
 	d.TopicSpaceWarning, d.SubscriptionSpaceWarning = s.TopicSpaceWarning, s.SubscriptionSpaceWarning
 	d.Meta, d.IDs, d.Clock, d.Logger = s.Shared()

@@ -25,7 +25,7 @@ func TestConsoleCreatesTheSameQueue(t *testing.T) {
 				f.native(http.MethodPut, viaConsole+"/subscriptions/sqs", tc.subscription)
 			}
 
-			want, got := must(f.system.Topics.Reload(f.Context(), viaSQS)), must(f.system.Topics.Reload(f.Context(), viaConsole))
+			want, got := must(f.system.Catalog.Reload(f.Context(), viaSQS)), must(f.system.Catalog.Reload(f.Context(), viaConsole))
 			f.wantEqual(got.Topic.Config, want.Topic.Config)
 			config := want.Subscriptions[sqsapi.Subscription].SubscriptionConfig
 			config.SQS = nil // holds no attributes or tags yet

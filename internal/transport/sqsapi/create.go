@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
@@ -144,7 +145,7 @@ func (c *request) firstDifference(q sqsQueue, want attributes) (string, error) {
 // create creates a queue on the topic m, or on a new topic if m is nil. The subscription and the topic's settings are
 // written in one transaction, so the settings of concurrent requests never mix. Losing to a concurrent request is not
 // an error.
-func (a *API) create(ctx context.Context, m *topics.Map, spec *creation) error {
+func (a *API) create(ctx context.Context, m *catalog.Map, spec *creation) error {
 	if err := spec.checkName(m != nil); err != nil {
 		return err
 	}
@@ -173,7 +174,7 @@ func (a *API) create(ctx context.Context, m *topics.Map, spec *creation) error {
 		}
 	}
 	sub := topics.NewSubscription{Name: Subscription, Config: spec.config, Start: start}
-	_, _, err := a.Topics.CreateSubscriptionWith(ctx, spec.name, sub, func(current *topics.Map) *wire.TopicPatch {
+	_, _, err := a.Topics.CreateSubscriptionWith(ctx, spec.name, sub, func(current *catalog.Map) *wire.TopicPatch {
 		config := current.Topic.Config
 		if hasDeclaredTopic(ctx) {
 			config.Attributes = nil // without originAttribute, no default replaces a declared setting

@@ -69,7 +69,7 @@ func (c *request) shownRedrive(q sqsQueue) (string, error) {
 		return "", nil
 	}
 	name := q.sub.DeadLetterTopic
-	if dead, err := c.Topics.DeadLetterTopic(c.ctx, q.m, q.sub); err == nil {
+	if dead, err := c.Catalog.DeadLetterTopic(c.ctx, q.m, q.sub); err == nil {
 		name = dead.Name
 	} else if !isNoQueue(err) {
 		return "", err

@@ -100,7 +100,7 @@ func TestDeduplicationWhenTheRetryFailsToo_Slow(t *testing.T) {
 						f.wantEqual(code == "ServiceUnavailable" || code == "RequestThrottled", true)
 
 						second := f.withFaults(plan)
-						_, _ = second.system.Topics.Open(f.Context(), "q.fifo") // may fail like any other step
+						_, _ = second.system.Catalog.Open(f.Context(), "q.fifo") // may fail like any other step
 						f.split("q.fifo", "g")
 						second.serve(request("POST", "/v1/topics/q.fifo/messages", batch))
 

@@ -60,7 +60,7 @@ func TestOrderWhileTheDelayChanges(t *testing.T) {
 		q, senders := f.create("q.fifo"), []*fixture{f, f.newProcess()}
 		var numbers []string
 		for _, delay := range []string{"0", "20", "5", "0", "0", "0", "0", "900", "0"} {
-			must(senders[1].system.Topics.Reload(f.Context(), "q.fifo"))
+			must(senders[1].system.Catalog.Reload(f.Context(), "q.fifo"))
 			var change sync.WaitGroup
 			change.Go(func() { f.wantEqual(f.setAttribute(q, "DelaySeconds", delay), "") })
 			for i := range 8 {

@@ -89,7 +89,7 @@ func (f *fixture) newProcess() *fixture { return f.process(f.records, rest.Deps{
 
 // split splits the segment that holds a message group.
 func (f *fixture) split(name, group string) {
-	segment := must(f.system.Topics.Reload(f.Context(), name)).Route(queue.SlotOf([]byte(group)))
+	segment := must(f.system.Catalog.Reload(f.Context(), name)).Route(queue.SlotOf([]byte(group)))
 	must(f.system.Scale.Split(f.Context(), scale.SplitRequest{Topic: name, Segment: segment.ID}))
 }
 

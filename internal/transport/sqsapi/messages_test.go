@@ -289,7 +289,7 @@ func TestManyDelayedMessagesAreEstimated_Slow(t *testing.T) {
 				time.Sleep(time.Duration(pause(n)) * time.Millisecond)
 			}
 			f.wantEqual(f.counts(q), "0 0 30000")
-			m, until := must(f.system.Topics.Open(f.Context(), "q")), queue.MillisOf(time.Now().Add(15*time.Minute))
+			m, until := must(f.system.Catalog.Open(f.Context(), "q")), queue.MillisOf(time.Now().Add(15*time.Minute))
 			if got := must(f.system.Delay.Estimate(f.Context(), m, limit, until)); got < 27_000 || got > 33_000 {
 				t.Errorf("%s: got an estimate of %d, want 27000 to 33000", name, got)
 			}

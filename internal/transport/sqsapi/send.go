@@ -7,8 +7,8 @@ import (
 	"encoding/hex"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
@@ -199,17 +199,17 @@ func (c *request) message(position int, e *entry, delay time.Duration, s *sendRe
 }
 
 // SequenceNumber returns the SequenceNumber of a message that was just stored in the topic m.
-func (a *API) SequenceNumber(ctx context.Context, m *topics.Map, i sqsmsg.Identity) (string, error) {
+func (a *API) SequenceNumber(ctx context.Context, m *catalog.Map, i sqsmsg.Identity) (string, error) {
 	if i.Mark != "" {
 		return i.SequenceNumber(nil), nil
 	}
 	seg, err := m.Find(ctx, i.ID.Segment)
 	// A split during the request may have created the segment. After one reload the cache has it for the other messages.
-	for _, open := range [...]func(*topics.Service, context.Context, string) (*topics.Map, error){(*topics.Service).Open, (*topics.Service).Reload} {
+	for _, open := range [...]func(*catalog.Service, context.Context, string) (*catalog.Map, error){(*catalog.Service).Open, (*catalog.Service).Reload} {
 		if seg != nil || err != nil {
 			break
 		}
-		if m, err = open(a.Topics, ctx, m.Name); err == nil {
+		if m, err = open(a.Catalog, ctx, m.Name); err == nil {
 			seg, err = m.Find(ctx, i.ID.Segment)
 		}
 	}

@@ -11,9 +11,9 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -43,7 +43,7 @@ const (
 
 // Queue is a snapshot of a topic and its subscription record.SQSSubscription.
 type Queue struct {
-	Map          *topics.Map
+	Map          *catalog.Map
 	Subscription *record.Subscription
 }
 

@@ -5,7 +5,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
@@ -178,14 +178,14 @@ func (s *subscriber) prepareSigning(ctx context.Context, b *trigger.Batch, e *sn
 	return signer, nil
 }
 
-func (s *subscriber) setCertificate(e *snsmsg.Envelope, m *topics.Map, signer *snsmsg.Signer) {
+func (s *subscriber) setCertificate(e *snsmsg.Envelope, m *catalog.Map, signer *snsmsg.Signer) {
 	e.SignatureVersion = cmp.Or(topicAttribute(m, "SignatureVersion"), "1")
 	e.SigningCertURL = strings.TrimSuffix(cmp.Or(s.targets.o.SNSCertificateURL, s.BaseURL), "/") + signer.CertificatePath
 }
 
 func (s *subscriber) arn(b *trigger.Batch) string { return s.TopicARN + ":" + b.Subscription }
 
-func topicAttribute(m *topics.Map, name string) string {
+func topicAttribute(m *catalog.Map, name string) string {
 	if topic := m.Topic.Config.SNS; topic != nil {
 		return topic.Attributes[name]
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/redrive"
@@ -199,7 +200,7 @@ func TestSNSDeadLettersOfOneBatchKeepTheirReasons(t *testing.T) {
 func TestSNSRedriveSaysWhyADeadLetterStays(t *testing.T) {
 	for want, change := range map[string]func(f *snsFixture){
 		"needs format level 7":                func(*snsFixture) {},
-		"outside the prefixes":                func(f *snsFixture) { f.ctx = topics.WithScope(f.ctx, "dead q") },
+		"outside the prefixes":                func(f *snsFixture) { f.ctx = catalog.WithScope(f.ctx, "dead q") },
 		"no longer exists":                    func(f *snsFixture) { f.Must(f.Topics.DeleteSubscription(f.ctx, snsTopic, "q")) },
 		"does not send its dead letters here": func(f *snsFixture) { f.subscribe("q", record.SNSSubscription{}) },
 		"until its endpoint confirms": func(f *snsFixture) {
@@ -234,7 +235,7 @@ func TestSNSRedriveFollowsARenamedTopic(t *testing.T) {
 		f.Must(f.Topics.Rename(f.ctx, snsTopic, "other.sns", false))
 		f.CreateTopic(snsTopic, topics.Config{})
 		f.subscribe("q", record.SNSSubscription{RedrivePolicy: toDeadJSON})
-		f.want("with a token for the old name", f.redrive(topics.WithScope(f.ctx, "dead t."), "dead").Cause, queue.CodeForbidden)
+		f.want("with a token for the old name", f.redrive(catalog.WithScope(f.ctx, "dead t."), "dead").Cause, queue.CodeForbidden)
 		f.wantRedriven(1)
 		f.want("stored", []uint64{f.Status("other.sns").Messages, f.Status(snsTopic).Messages}, []uint64{2, 0})
 	})

@@ -21,7 +21,7 @@ import (
 
 func (f *snsFixture) wantProblems(name string, want ...string) []wire.Problem {
 	f.t.Helper()
-	m, err := f.Topics.Reload(f.ctx, snsTopic)
+	m, err := f.Catalog.Reload(f.ctx, snsTopic)
 	f.Must(err)
 	report, err := f.Diagnose.Subscription(f.ctx, m, m.Subscriptions[name], snsTopic)
 	f.Must(err)

@@ -84,7 +84,7 @@ func (s *httpSubscriber) Deliver(ctx context.Context, b trigger.Batch) trigger.R
 // deliverPending sends a SubscriptionConfirmation if the message requests one, and discards any other message.
 func (s *httpSubscriber) deliverPending(ctx context.Context, b *trigger.Batch, policy snspolicy.Policy) trigger.Result {
 	// Another process may have confirmed the subscription before the message was published.
-	topic, err := trigger.ForwarderOf(b).Deps().Topics.ReloadFor(ctx, b.Topic, b.Subscription)
+	topic, err := trigger.ForwarderOf(b).Deps().Catalog.ReloadFor(ctx, b.Topic, b.Subscription)
 	if err != nil {
 		return trigger.CannotForward(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -149,7 +150,7 @@ func TestSNSRejectionsAreDeadLetteredOrCounted(t *testing.T) {
 		"is outside the prefixes of the token that subscribed": func(f *snsFixture) {
 			f.createQueue("private", topics.Config{})
 			f.Must(f.Topics.Link(f.ctx, "q", "private"))
-			f.ctx = topics.WithScope(f.ctx, record.NewScope([]string{"t", "q", "dead"}))
+			f.ctx = catalog.WithScope(f.ctx, record.NewScope([]string{"t", "q", "dead"}))
 		},
 	}
 	for reason, prepare := range cases {

@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/snspolicy"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -26,7 +26,7 @@ const (
 
 // SendUnsubscribeConfirmation tells an HTTP subscriber that its subscription to m has been removed. A removed subscription
 // has no dispatcher, so the calling process sends the request itself, with the guards of its own targets.
-func SendUnsubscribeConfirmation(ctx context.Context, deps *trigger.Deps, m *topics.Map, sub *record.Subscription) error {
+func SendUnsubscribeConfirmation(ctx context.Context, deps *trigger.Deps, m *catalog.Map, sub *record.Subscription) error {
 	ctx, cancel := context.WithTimeout(ctx, unsubscribeTimeout)
 	defer cancel()
 	target, err := deps.Target(sub.Trigger.TriggerConfig)

@@ -35,11 +35,11 @@ func TestLeaderOfManySegments(t *testing.T) {
 		if _, _, err := a.Direct.Topics.Create(t.Context(), "wide", topics.Config{MinSegments: queue.MaxSegments}); err != nil {
 			t.Fatal(err)
 		}
-		m, err := a.Direct.Topics.Open(t.Context(), "wide")
+		m, err := a.Direct.Catalog.Open(t.Context(), "wide")
 		if err != nil {
 			t.Fatal(err)
 		}
-		a.Direct.Topics.RequestRebalance(t.Context(), m, false)
+		a.Direct.Catalog.RequestRebalance(t.Context(), m, false)
 		for range 3 {
 			a.ResetUsage()
 			time.Sleep(time.Minute)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -57,7 +58,7 @@ func newFixture(t testing.TB, full bool) *fixture {
 	fx.ctx, cancel = context.WithTimeout(context.Background(), 10*time.Minute)
 	t.Cleanup(cancel)
 	stores := teststore.New(t, teststore.Options{Running: true})
-	deps := system.Deps{Targets: topics.LocalTargets()}
+	deps := system.Deps{Targets: catalog.LocalTargets()}
 	if full {
 		records, objects := teststore.OpenEmbedded(t, stores.Now)
 		deps.Meta, deps.Blob = stores.Meter.Meta(records), stores.Meter.Blob(objects)

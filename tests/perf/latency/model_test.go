@@ -250,7 +250,7 @@ func (d *deployment) call(ctx context.Context, producer *system.System, i int) {
 // nanoseconds, so that the goroutine scheduler does not decide which is first.
 func (d *deployment) openTopic(ctx context.Context, producer *system.System, i int) {
 	began := time.Now()
-	if _, err := producer.Topics.Open(ctx, topicName); err != nil {
+	if _, err := producer.Catalog.Open(ctx, topicName); err != nil {
 		d.t.Errorf("open topic: %v", err)
 	}
 	if time.Since(began) > 0 {

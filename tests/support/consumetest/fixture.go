@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/history"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
@@ -76,7 +77,7 @@ func New(t *testing.T, o Options) *Fixture {
 	stores := teststore.New(t, teststore.Options{RealTime: o.RealTime, Stream: o.Stream})
 	f := &Fixture{
 		Stores: stores, Bare: stores.Records, Hub: notify.NewHub(), Delay: &promoter{},
-		Registry: &registry{Maps: make(map[string]*topics.Map)},
+		Registry: &registry{Maps: make(map[string]*catalog.Map)},
 	}
 	if o.Records != nil {
 		f.Bare, f.Meta = o.Records, f.Meter.Meta(o.Records)
@@ -117,7 +118,7 @@ func (f *Fixture) DepsOn(records meta.Store, objects blob.Store) consume.Deps {
 	records = meta.Observe(records, longpoll.Listener(f.Hub, f.Now))
 	return consume.Deps{
 		Meta: records, Format: record.EnforceFormatLevel(records, f.Now), Log: f.newLog(records, objects), Presigner: teststore.Presigner{},
-		Topics: f.Registry, Delay: f.Delay, Hub: f.Hub, IDs: f.IDs, Clock: f.Now,
+		Catalog: f.Registry, Repairer: f.Registry, Delay: f.Delay, Hub: f.Hub, IDs: f.IDs, Clock: f.Now,
 	}
 }
 
@@ -136,7 +137,7 @@ type promoter struct {
 	OnPromote func(now queue.Millis) (int, queue.Millis, error)
 }
 
-func (p *promoter) Promote(_ context.Context, _ *topics.Map, now queue.Millis, _ int) (int, queue.Millis, error) {
+func (p *promoter) Promote(_ context.Context, _ *catalog.Map, now queue.Millis, _ int) (int, queue.Millis, error) {
 	p.Calls.Add(1)
 	if p.OnPromote == nil {
 		return 0, 0, nil
@@ -144,10 +145,10 @@ func (p *promoter) Promote(_ context.Context, _ *topics.Map, now queue.Millis, _
 	return p.OnPromote(now)
 }
 
-// registry is a fake consume.Topics that makes no store calls.
+// registry is a fake consume.Catalog and consume.Repairer that makes no store calls.
 type registry struct {
 	Mu   sync.Mutex
-	Maps map[string]*topics.Map
+	Maps map[string]*catalog.Map
 	// Reloads counts the reloads. OnReload, unless nil, runs before each and may change Maps.
 	Reloads  int
 	OnReload func()
@@ -157,23 +158,23 @@ type registry struct {
 	Rebalances atomic.Int64
 }
 
-func (*registry) RepairCursors(context.Context, *topics.Map, *record.Subscription, *record.Segment) (topics.RepairResult, error) {
-	return topics.RepairResult{}, errors.ErrUnsupported
+func (*registry) RepairCursors(context.Context, *catalog.Map, *record.Subscription, *record.Segment) (record.RepairResult, error) {
+	return record.RepairResult{}, errors.ErrUnsupported
 }
 
-func (*registry) UpdateAdvisory(context.Context, *topics.Map, *record.Subscription, func(record.Advisory) (record.Advisory, error)) error {
+func (*registry) UpdateAdvisory(context.Context, *catalog.Map, *record.Subscription, func(record.Advisory) (record.Advisory, error)) error {
 	return errors.ErrUnsupported
 }
 
-func (r *registry) RequestRebalance(context.Context, *topics.Map, bool) { r.Rebalances.Add(1) }
+func (r *registry) RequestRebalance(context.Context, *catalog.Map, bool) { r.Rebalances.Add(1) }
 
-func (r *registry) ReportThrottling(context.Context, *topics.Map, error) { r.Rebalances.Add(1) }
+func (r *registry) ReportThrottling(context.Context, *catalog.Map, error) { r.Rebalances.Add(1) }
 
-func (r *registry) Retained(context.Context, *topics.Map) (*record.Retained, error) {
+func (r *registry) Retained(context.Context, *catalog.Map) (*record.Retained, error) {
 	return &record.Retained{Unread: map[string]uint64{"sub": 3}}, nil
 }
 
-func (r *registry) Open(ctx context.Context, name string) (*topics.Map, error) {
+func (r *registry) Open(ctx context.Context, name string) (*catalog.Map, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, &queue.Error{Op: "open topic", Kind: queue.KindCanceled, Err: err}
 	}
@@ -185,19 +186,19 @@ func (r *registry) Open(ctx context.Context, name string) (*topics.Map, error) {
 	return nil, &queue.Error{Op: "open topic", Subject: name, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound}
 }
 
-func (r *registry) OpenID(ctx context.Context, name string, _ queue.TopicID) (*topics.Map, error) {
+func (r *registry) OpenID(ctx context.Context, name string, _ queue.TopicID) (*catalog.Map, error) {
 	return r.Reload(ctx, name)
 }
 
-func (r *registry) Refresh(ctx context.Context, m *topics.Map) (*topics.Map, error) {
+func (r *registry) Refresh(ctx context.Context, m *catalog.Map) (*catalog.Map, error) {
 	return r.Reload(ctx, m.Name)
 }
 
-func (r *registry) DeadLetterTopic(ctx context.Context, _ *topics.Map, sub *record.Subscription) (*topics.Map, error) {
+func (r *registry) DeadLetterTopic(ctx context.Context, _ *catalog.Map, sub *record.Subscription) (*catalog.Map, error) {
 	return r.Open(ctx, sub.DeadLetterTopic)
 }
 
-func (r *registry) Reload(ctx context.Context, name string) (*topics.Map, error) {
+func (r *registry) Reload(ctx context.Context, name string) (*catalog.Map, error) {
 	r.Mu.Lock()
 	r.Reloads++
 	if r.OnReload != nil {
@@ -211,12 +212,12 @@ func (r *registry) Reload(ctx context.Context, name string) (*topics.Map, error)
 	return r.Open(ctx, name)
 }
 
-func (r *registry) ReloadFor(ctx context.Context, name, _ string) (*topics.Map, error) {
+func (r *registry) ReloadFor(ctx context.Context, name, _ string) (*catalog.Map, error) {
 	return r.Reload(ctx, name)
 }
 
 // SkipAll is not supported. tests/system/engine tests purges with the real topics service.
-func (*registry) SkipAll(context.Context, *topics.Map, string) error { return errors.ErrUnsupported }
+func (*registry) SkipAll(context.Context, *catalog.Map, string) error { return errors.ErrUnsupported }
 
 func (r *registry) Drop(name string) {
 	r.Mu.Lock()
@@ -225,9 +226,9 @@ func (r *registry) Drop(name string) {
 }
 
 // CreateTopic creates a topic with n segments and a subscription "sub". change, unless nil, modifies their settings.
-func (f *Fixture) CreateTopic(name string, n int, change func(*record.Topic, *record.Subscription)) *topics.Map {
+func (f *Fixture) CreateTopic(name string, n int, change func(*record.Topic, *record.Subscription)) *catalog.Map {
 	f.T.Helper()
-	m := &topics.Map{Name: name, Topic: &record.Topic{ID: f.IDs.Topic(), State: record.TopicOpen}}
+	m := &catalog.Map{Name: name, Topic: &record.Topic{ID: f.IDs.Topic(), State: record.TopicOpen}}
 	for _, r := range queue.Tile(n) {
 		seg := &record.Segment{Topic: m.ID(), ID: f.IDs.Segment(), Range: r, Epoch: 1}
 		f.Put(&record.Head{Segment: seg.ID, Epoch: 1, Range: r})
@@ -479,7 +480,7 @@ func (f *Fixture) WantNoErrors(what string, errs []error, err error) {
 }
 
 // Cursor reads the first record of the cursor of "sub". It returns nil if there is none.
-func (f *Fixture) Cursor(m *topics.Map, seg *record.Segment) *record.Cursor {
+func (f *Fixture) Cursor(m *catalog.Map, seg *record.Segment) *record.Cursor {
 	f.T.Helper()
 	cur, _, err := meta.Fetch[*record.Cursor](context.Background(), f.Bare, record.CursorKey(m.Subscriptions["sub"].ID, seg.ID))
 	if queue.Is(err, queue.KindNotFound) {
@@ -530,7 +531,7 @@ func (f *Fixture) LogRead() *logread.Service {
 	s := f.Service
 	return logread.New(logread.Deps{
 		History: history.New(s.Meta, primary.ID{}, nil, s.Format),
-		Log:     s.Log, Topics: s.Topics, Views: s.Views, Cursors: s.Cursors, Hub: s.Hub, Clock: s.Clock, Logger: s.Logger,
+		Log:     s.Log, Catalog: s.Catalog, Views: s.Views, Cursors: s.Cursors, Hub: s.Hub, Clock: s.Clock, Logger: s.Logger,
 	})
 }
 
@@ -538,7 +539,7 @@ func (f *Fixture) LogRead() *logread.Service {
 func (f *Fixture) Backlog() *backlog.Service {
 	s := f.Service
 	return backlog.New(backlog.Deps{
-		Meta: s.Meta, Topics: f.Registry, Views: s.Views, Cursors: s.Cursors, Mover: s.Mover, Clock: s.Clock,
+		Meta: s.Meta, Catalog: f.Registry, Topics: f.Registry, Views: s.Views, Cursors: s.Cursors, Mover: s.Mover, Clock: s.Clock,
 		Finished: s.Finished,
 	})
 }

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -82,7 +82,7 @@ func (f *Fixture) DeadLetters() []Received {
 }
 
 // CountLeaves counts the leaves of the cursor of "sub".
-func (f *Fixture) CountLeaves(m *topics.Map, seg *record.Segment) (n int) {
+func (f *Fixture) CountLeaves(m *catalog.Map, seg *record.Segment) (n int) {
 	for _, err := range meta.Items(f.T.Context(), f.Bare, record.AllLeaves(m.Subscriptions["sub"].ID, seg.ID)) {
 		f.Must(err)
 		n++

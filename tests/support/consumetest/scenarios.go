@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -34,7 +34,7 @@ func FairKinds() map[string]record.SubscriptionConfig {
 
 // NewWithConfig returns a fixture, and its topic "a" with one segment and a subscription with the given
 // config.
-func NewWithConfig(t *testing.T, c record.SubscriptionConfig) (*Fixture, *topics.Map) {
+func NewWithConfig(t *testing.T, c record.SubscriptionConfig) (*Fixture, *catalog.Map) {
 	f := New(t, Options{})
 	m := f.CreateTopic("a", 1, func(_ *record.Topic, s *record.Subscription) {
 		c.VisibilityTimeout, c.MaxInFlight = s.VisibilityTimeout, max(c.MaxInFlight, s.MaxInFlight)
@@ -44,7 +44,7 @@ func NewWithConfig(t *testing.T, c record.SubscriptionConfig) (*Fixture, *topics
 }
 
 // Flood appends n messages with the same key.
-func (f *Fixture) Flood(m *topics.Map, key string, n int) {
+func (f *Fixture) Flood(m *catalog.Map, key string, n int) {
 	for ; n > 0; n -= 500 {
 		f.Send(m, strings.Repeat(key+"0 ", min(n, 500)))
 	}
@@ -109,7 +109,7 @@ func (f *Fixture) Status() backlog.Status {
 }
 
 // CreateOrdered creates the topic "a" with one segment and a subscription "sub" that is ordered by key.
-func (f *Fixture) CreateOrdered(change func(*record.Subscription)) (*topics.Map, *record.Segment) {
+func (f *Fixture) CreateOrdered(change func(*record.Subscription)) (*catalog.Map, *record.Segment) {
 	f.T.Helper()
 	m := f.CreateTopic("a", 1, func(_ *record.Topic, s *record.Subscription) {
 		s.Ordering = record.OrderingKey
@@ -165,7 +165,7 @@ func (f *Fixture) WantClaim(what string, n int, want string) []Received {
 }
 
 // Send appends messages, whose bodies are separated by spaces, to the segments that own their keys.
-func (f *Fixture) Send(m *topics.Map, list string) {
+func (f *Fixture) Send(m *catalog.Map, list string) {
 	f.T.Helper()
 	parts := make(map[*record.Segment][]batch.Record)
 	for body := range strings.FieldsSeq(list) {
@@ -196,7 +196,7 @@ func (f *Fixture) Truncate(seg *record.Segment, start queue.Offset) {
 
 // CheckCursor verifies the invariants across all records of a cursor: no message is in two of them, and each leaf with
 // unfinished messages has a LeafDue no later than the time when they are due.
-func (f *Fixture) CheckCursor(m *topics.Map, seg *record.Segment) error {
+func (f *Fixture) CheckCursor(m *catalog.Map, seg *record.Segment) error {
 	sub := m.Subscriptions["sub"]
 	due, marked := make(map[string]queue.Millis), make(map[record.Chain]bool)
 	var all []*record.Cursor
@@ -257,7 +257,7 @@ func (f *Fixture) CheckCursor(m *topics.Map, seg *record.Segment) error {
 }
 
 // CreateWithDeadLetters creates the topics "a" and "dead". Messages of "a" move to "dead" after maxDeliveries.
-func (f *Fixture) CreateWithDeadLetters(maxDeliveries, deadSegments int) (m, dead *topics.Map) {
+func (f *Fixture) CreateWithDeadLetters(maxDeliveries, deadSegments int) (m, dead *catalog.Map) {
 	dead = f.CreateTopic("dead", deadSegments, nil)
 	m = f.CreateTopic("a", 1, func(_ *record.Topic, s *record.Subscription) {
 		s.MaxDeliveries, s.DeadLetterTopic = maxDeliveries, "dead"
@@ -266,7 +266,7 @@ func (f *Fixture) CreateWithDeadLetters(maxDeliveries, deadSegments int) (m, dea
 }
 
 // WantValidCursors checks that each cursor of a topic has every offset in exactly one state.
-func (f *Fixture) WantValidCursors(m *topics.Map) {
+func (f *Fixture) WantValidCursors(m *catalog.Map) {
 	f.T.Helper()
 	for _, seg := range m.Open {
 		if cur := f.Cursor(m, seg); cur != nil {

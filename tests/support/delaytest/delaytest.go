@@ -39,7 +39,7 @@ func maintain(ctx context.Context, s *delay.Service, name *record.Name) (promote
 	if name.IsLink() {
 		return 0, 0, nil
 	}
-	m, err := s.Topics.Open(ctx, name.Name)
+	m, err := s.Catalog.Open(ctx, name.Name)
 	if queue.Is(err, queue.KindNotFound) {
 		return 0, 0, nil
 	}

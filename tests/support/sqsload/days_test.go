@@ -96,7 +96,7 @@ func (f *fleet) maintain(ctx context.Context, topic string) (reshaped bool) {
 	s, n := f.pick()
 	defer s.plan.Release()
 	f.records.Sweep(queue.MillisOf(time.Now()))
-	m, err := s.Topics.Reload(ctx, topic)
+	m, err := s.Catalog.Reload(ctx, topic)
 	if err != nil {
 		return false
 	}

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -101,9 +102,9 @@ func (p *Process) Subscribe(topic, name string, cfg topics.SubscriptionConfig) {
 }
 
 // Topic reloads a topic's map from the store, which also refreshes the process's cache.
-func (p *Process) Topic(name string) *topics.Map {
+func (p *Process) Topic(name string) *catalog.Map {
 	p.stores.T.Helper()
-	m, err := p.Topics.Reload(p.stores.T.Context(), name)
+	m, err := p.Catalog.Reload(p.stores.T.Context(), name)
 	p.stores.Must(err)
 	return m
 }

@@ -17,7 +17,7 @@
 // # Archive
 //
 // The files archive*_test.go test that archived segments are found by everything that needs them: subscriptions, seeks,
-// log reads, listings, statuses and topic deletion. Archiving itself is tested in internal/engine/topics.
+// log reads, listings, statuses and topic deletion. Archiving itself is tested in internal/engine/catalog.
 //
 // # Bad input
 //

@@ -146,7 +146,7 @@ var groupOperations = []struct {
 func (fx *groupFixture) storeCalls(do groupOperation) string {
 	plan := fault.NewPlan(fault.Options{})
 	sys := fx.NewProcess(testsys.WithMeta(fault.Meta(fx.Records, plan)))
-	fx.Must(sys.Topics.Open(fx.ctx, ordersTopic))
+	fx.Must(sys.Catalog.Open(fx.ctx, ordersTopic))
 	before := len(plan.Calls())
 	fx.Must(do(sys.Readers))
 	var out strings.Builder

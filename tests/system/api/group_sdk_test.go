@@ -210,7 +210,7 @@ func (fx *groupFixture) addHistory() {
 		fx.merge(0)
 		fx.send(10)
 	}
-	fx.Must(fx.Topics.Archive(fx.ctx, fx.Topic(ordersTopic)))
+	fx.Must(fx.Catalog.Archive(fx.ctx, fx.Topic(ordersTopic)))
 	advance(time.Second)
 }
 
@@ -252,7 +252,7 @@ func TestStartCutBeyondFirstSegmentWindow(t *testing.T) {
 		for range 150 {
 			fx.split(1)
 			fx.merge(1)
-			fx.Must(fx.Topics.Archive(fx.ctx, fx.Topic(ordersTopic)))
+			fx.Must(fx.Catalog.Archive(fx.ctx, fx.Topic(ordersTopic)))
 		}
 		fx.addHistory()
 		cut := fx.Topic(ordersTopic).Open[0]
@@ -306,7 +306,7 @@ func TestReaderStopsAtOrSkipsDamagedMessages(t *testing.T) {
 		body := make([]byte, 20<<10)
 		fx.Must(fx.random.Read(body))
 		fx.produce(ordersTopic, client.Message{Body: body}, client.Message{})
-		heads, err := fx.Topics.Heads(fx.ctx, fx.Topic(ordersTopic), fx.Topic(ordersTopic).Open)
+		heads, err := fx.Catalog.Heads(fx.ctx, fx.Topic(ordersTopic), fx.Topic(ordersTopic).Open)
 		fx.Must(err)
 		fx.Must(fx.Objects.Delete(fx.ctx, heads[0].Tail[0].Object))
 		fx.send(5)
@@ -541,7 +541,7 @@ func (w *membershipRun) step() {
 	case n < 4 && i > 0 && len(open) > 2:
 		w.merge(i - 1)
 	case n == 4:
-		w.Must(w.Topics.Archive(w.ctx, w.Topic(ordersTopic)))
+		w.Must(w.Catalog.Archive(w.ctx, w.Topic(ordersTopic)))
 	case n == 5:
 		w.restartServers()
 	case n == 6, n == 7:

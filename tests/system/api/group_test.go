@@ -111,7 +111,7 @@ func TestSuccessorsWaitForTheirPredecessors(t *testing.T) {
 			fx.wantState(step.want)
 		}
 		stale := fx.NewProcess()
-		fx.Must(stale.Topics.Open(fx.ctx, ordersTopic))
+		fx.Must(stale.Catalog.Open(fx.ctx, ordersTopic))
 		fx.split(0)
 		if got, err := stale.Readers.Heartbeat(fx.ctx, a.releasing(a.at(0, 0))); err != nil || got.Sealed || len(got.Segments) != 2 {
 			t.Errorf("heartbeat with a stale map: got %+v, %v; want the two successors", got, err)
@@ -126,13 +126,13 @@ func TestStaleMapSkipsNoArchivedSegments(t *testing.T) {
 			for range times {
 				fx.split(0)
 				fx.merge(0)
-				fx.Must(fx.Topics.Archive(fx.ctx, fx.Topic(ordersTopic)))
+				fx.Must(fx.Catalog.Archive(fx.ctx, fx.Topic(ordersTopic)))
 			}
 		}
 		a := fx.join("a")
 		churn(3)
 		stale := fx.NewProcess()
-		fx.Must(stale.Topics.Open(fx.ctx, ordersTopic))
+		fx.Must(stale.Catalog.Open(fx.ctx, ordersTopic))
 		fx.split(1)
 		fx.send(20)
 		churn(100)

@@ -153,7 +153,7 @@ func TestRaiseNamesLostMessages(t *testing.T) {
 			if !ttl {
 				fx.upgrade()
 			}
-			m, err := fx.Topics.Open(t.Context(), eventsTopic)
+			m, err := fx.Catalog.Open(t.Context(), eventsTopic)
 			fx.Must(err)
 			id := func(offset queue.Offset) string {
 				return queue.MessageID{Segment: m.Open[0].ID, Offset: offset}.String()

@@ -103,7 +103,7 @@ func (f *damageFixture) wantDrained(topic, sub string, want int) {
 
 // unreadableProblem returns the cause of the problem "unreadable" of orders/billing, or "" if it has none.
 func (f *damageFixture) unreadableProblem() (string, error) {
-	m, sub, err := f.Topics.OpenSubscription(f.t.Context(), "orders", "billing")
+	m, sub, err := f.Catalog.OpenSubscription(f.t.Context(), "orders", "billing")
 	if err != nil {
 		return "", err
 	}

@@ -324,7 +324,7 @@ func (r *modelRun) redrive() {
 
 func (r *modelRun) splitOrMerge() {
 	ctx, t := r.t.Context(), r.pickTopic()
-	m, err := r.Topics.Reload(ctx, t.name)
+	m, err := r.Catalog.Reload(ctx, t.name)
 	r.must(err)
 	first := pickIndex(r, "segment", m.Open)
 	switch i := slices.Index(m.Open, first); {
@@ -333,9 +333,9 @@ func (r *modelRun) splitOrMerge() {
 	case len(m.Open) < 4:
 		r.must(r.Scale.Split(ctx, scale.SplitRequest{Topic: t.name, Segment: first.ID, Into: 2}))
 	}
-	m, err = r.Topics.Reload(ctx, t.name)
+	m, err = r.Catalog.Reload(ctx, t.name)
 	r.must(err)
-	r.must(r.Topics.Archive(ctx, m))
+	r.must(r.Catalog.Archive(ctx, m))
 }
 
 func (r *modelRun) restart() {

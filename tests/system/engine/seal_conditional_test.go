@@ -20,7 +20,7 @@ type offsets = map[queue.SegmentID]queue.Offset
 // nextOffsets returns the next offset of each open segment.
 func (fx *sealFixture) nextOffsets() offsets {
 	out := make(offsets)
-	for _, h := range must(fx.Topics.Heads(fx.T.Context(), fx.Status("t").Map, fx.Status("t").Open)) {
+	for _, h := range must(fx.Catalog.Heads(fx.T.Context(), fx.Status("t").Map, fx.Status("t").Open)) {
 		out[h.Segment] = h.Next
 	}
 	return out

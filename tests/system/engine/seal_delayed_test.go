@@ -148,7 +148,7 @@ func TestSealRacesWithEdit(t *testing.T) {
 			fx.create("t", 1)
 			fx.create("dead", 1)
 			fx.subscribe("s", "dead")
-			must(fx.Topics.AddDelayShards(ctx, fx.Status("t").Map))
+			must(fx.Catalog.AddDelayShards(ctx, fx.Status("t").Map))
 			id := must(queue.ParseDelayedID(fx.mustSend(keyed(1, time.Minute))[0]))
 			moveTo := func(shard int) {
 				for wait := 2 * time.Minute; ; wait += time.Second {

@@ -71,7 +71,7 @@ func (fx *sealFixture) wantFenceEpoch(epoch int) {
 	fx.T.Helper()
 	st := fx.Status("t")
 	fx.wantEqual("epoch and pending step", []any{st.Topic.FenceEpoch, st.Topic.Pending}, []any{epoch, ""})
-	for _, h := range must(fx.Topics.Heads(fx.T.Context(), st.Map, st.Open)) {
+	for _, h := range must(fx.Catalog.Heads(fx.T.Context(), st.Map, st.Open)) {
 		fx.wantEqual("fence epoch of a head", h.FenceEpoch, epoch)
 	}
 }

@@ -73,7 +73,7 @@ func (fx *sealFixture) processWith(plan *fault.Plan) *testsys.Process {
 func (fx *sealFixture) countedProcess(name string) (*testsys.Process, func(want string)) {
 	plan := fault.NewPlan(fault.Options{})
 	p := fx.NewProcess(testsys.WithMeta(fault.Meta(fx.Records, plan)), func(d *system.Deps) { d.Profile.ActivityIndex = false })
-	must(p.Topics.Open(fx.T.Context(), name))
+	must(p.Catalog.Open(fx.T.Context(), name))
 	seen := len(plan.Calls())
 	return p, func(want string) {
 		fx.T.Helper()
@@ -196,7 +196,7 @@ func (fx *sealFixture) wantSealed(messages int) {
 	fx.T.Helper()
 	st := fx.Status("t")
 	fx.wantEqual("state, pending step and messages", []any{st.Topic.State, st.Topic.Pending, st.Messages}, []any{record.TopicSealed, "", messages})
-	for _, h := range must(fx.Topics.Heads(fx.T.Context(), st.Map, st.Segments)) {
+	for _, h := range must(fx.Catalog.Heads(fx.T.Context(), st.Map, st.Segments)) {
 		fx.wantEqual("head closed", h.Sealed, true)
 	}
 }

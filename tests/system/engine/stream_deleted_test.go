@@ -34,7 +34,7 @@ func TestDelayedProduceRacesWithDeletion(t *testing.T) {
 			fx.CreateTopic("old", topics.Config{Delays: record.DelaysAllowed, DedupWindow: time.Minute})
 			fx.CreateTopic("new", topics.Config{Delays: record.DelaysAllowed})
 			fx.Must(fx.Topics.Link(ctx, "link", "old"))
-			old, err := fx.Topics.Open(ctx, "old")
+			old, err := fx.Catalog.Open(ctx, "old")
 			fx.Must(err)
 			slow := fx.processPausedAt("put delayed", func() {
 				fx.Must(fx.Topics.Link(ctx, "link", "new"))

@@ -123,7 +123,7 @@ func TestDryRunOfRetention(t *testing.T) {
 			return loss
 		}
 		unread := func() uint64 {
-			retained, err := fx.Topics.Retained(ctx, fx.Topic(topic))
+			retained, err := fx.Catalog.Retained(ctx, fx.Topic(topic))
 			fx.Must(err)
 			return retained.Unread["s"]
 		}

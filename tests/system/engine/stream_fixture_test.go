@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
@@ -111,7 +112,7 @@ func (fx *streamFixture) reshape(topic string, n int) {
 		i = max(i, 1)
 		fx.Must(fx.Scale.Merge(ctx, scale.MergeRequest{Topic: topic, Segments: []queue.SegmentID{open[i-1].ID, open[i].ID}}))
 	}
-	fx.Must(fx.Topics.Archive(ctx, fx.Status(topic).Map))
+	fx.Must(fx.Catalog.Archive(ctx, fx.Status(topic).Map))
 }
 
 func (fx *streamFixture) decode(d logview.Delivery) (out []message) {
@@ -137,7 +138,7 @@ func (fx *streamFixture) segments(topic string) (out []*record.Segment) {
 		if len(page) == 0 {
 			return out
 		}
-		out, after = append(out, page...), topics.SortKey(page[len(page)-1])
+		out, after = append(out, page...), catalog.SortKey(page[len(page)-1])
 	}
 }
 

@@ -82,7 +82,7 @@ func TestLinkFollowsRenameAndSurvivesDeletion(t *testing.T) {
 	fx.wantContents("b", sent)
 	fx.wantSame("through the link", fx.drain("l", "s"), sent)
 	fx.Must(fx.Topics.Delete(ctx, "b"))
-	fx.wantError(errOf(fx.Topics.Open(ctx, "l")), queue.CodeTopicNotFound, `link to the topic "b", which was deleted`)
+	fx.wantError(errOf(fx.Catalog.Open(ctx, "l")), queue.CodeTopicNotFound, `link to the topic "b", which was deleted`)
 	fx.wantError(errOf(fx.Topics.Create(ctx, "l", topics.Config{})), queue.CodeTopicExists, "taken by a link")
 	if link, err := fx.Topics.ReadLink(ctx, "l"); err != nil || link.Topic != "" || link.Target != "b" {
 		t.Errorf("got link %+v, %v; want a dangling link to b", link, err)
@@ -103,7 +103,7 @@ func TestDanglingLinkIsRepointedDuringLookup(t *testing.T) {
 		fx.Must(fx.Topics.Link(ctx, "l", "new"))
 		fx.CreateTopic("old", topics.Config{})
 	}}, fault.Rule{Op: "get", Key: "n old", Nth: 1, Fault: fault.Delay})
-	if m, err := fx.processOn(fault.Meta(fx.Records, plan)).Topics.Open(ctx, "l"); err != nil || m.Name != "new" {
+	if m, err := fx.processOn(fault.Meta(fx.Records, plan)).Catalog.Open(ctx, "l"); err != nil || m.Name != "new" {
 		t.Errorf("got topic %+v, %v; want the topic new", m, err)
 	}
 }
@@ -149,7 +149,7 @@ func TestDeadLettersFollowARename(t *testing.T) {
 func (fx *streamFixture) wantDeadLetterBlock(want topics.DeadLetterBlock, wantName string) {
 	fx.T.Helper()
 	p := fx.processOn(fx.Records)
-	m, err := p.Topics.Open(fx.T.Context(), "a")
+	m, err := p.Catalog.Open(fx.T.Context(), "a")
 	fx.Must(err)
 	if got, name, err := p.Topics.DeadLetterBlock(fx.T.Context(), m, m.Subscriptions["s"]); err != nil || got != want || name != wantName {
 		fx.T.Errorf("the dead-letter topic %q is %q (%v); want %q to be %q", name, got, err, wantName, want)
@@ -166,7 +166,7 @@ func TestDeletingARenamedDeadLetterTopicFailsSafely(t *testing.T) {
 		fx.Must(fx.Topics.Rename(ctx, "dead", "moved", false))
 		fx.CreateTopic("dead", topics.Config{})
 		_ = fx.processOn(fault.Meta(fx.Records, plan)).Topics.Delete(ctx, "moved") // may fail at any step
-		if _, err := fx.Topics.Reload(ctx, "moved"); err == nil {
+		if _, err := fx.Catalog.Reload(ctx, "moved"); err == nil {
 			fx.wantDeadLetterBlock("", "")
 			fx.Must(fx.Topics.Delete(ctx, "moved"))
 		}

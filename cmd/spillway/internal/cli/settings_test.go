@@ -363,7 +363,7 @@ func (s *settingsServer) request(method, path, body string) string {
 
 func storedTopicSettings(t *testing.T, sys *system.System, name string) fieldValues {
 	t.Helper()
-	m, err := sys.Topics.Reload(t.Context(), name)
+	m, err := sys.Catalog.Reload(t.Context(), name)
 	if err != nil {
 		t.Fatal(err)
 	}

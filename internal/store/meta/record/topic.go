@@ -104,7 +104,7 @@ type TopicConfig struct {
 	MaxMessageBytes int64 `json:"max_message_bytes"`
 	// MaxBacklogBytes is the backlog at which sends are refused; 0 means no limit.
 	MaxBacklogBytes int64 `json:"max_backlog_bytes,omitempty" format:"7"`
-	// PartitionKey is a rule in the syntax of topics.ParseRule, or empty.
+	// PartitionKey is a rule in the syntax of catalog.ParseRule, or empty.
 	PartitionKey string `json:"partition_key,omitempty"`
 	// MinSegments is the initial number of segments. Merges never go below it.
 	MinSegments int `json:"min_segments"`

@@ -180,11 +180,11 @@ func (v *simulation) prepareForwards(ctx context.Context) error {
 
 func (v *simulation) checkForwarded(ctx context.Context) error {
 	for i := range v.Forwards {
-		m, err := v.unmetered.Topics.Reload(ctx, destinationName(i))
+		m, err := v.unmetered.Catalog.Reload(ctx, destinationName(i))
 		if err != nil {
 			return err
 		}
-		heads, err := v.unmetered.Topics.Heads(ctx, m, m.Open)
+		heads, err := v.unmetered.Catalog.Heads(ctx, m, m.Open)
 		if err != nil {
 			return err
 		}

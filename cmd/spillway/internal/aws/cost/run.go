@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -184,7 +185,7 @@ type simulation struct {
 	produce, consume, compact *function
 	// unmetered runs the calls that are not billed.
 	unmetered *system.System
-	topic     *topics.Map
+	topic     *catalog.Map
 	messages  int64
 	// ready counts the messages that each group has yet to claim; later holds the delayed ones.
 	ready []int
@@ -356,7 +357,7 @@ func (v *simulation) prepare(ctx context.Context) error {
 		}
 	}
 	var err error
-	v.topic, err = v.unmetered.Topics.Reload(ctx, topicName)
+	v.topic, err = v.unmetered.Catalog.Reload(ctx, topicName)
 	return err
 }
 

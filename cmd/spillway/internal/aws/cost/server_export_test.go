@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -87,7 +87,7 @@ func RunWithRealPacing(t *testing.T, w Workload, messages int64) (out RealRun) {
 		var askedToScale atomic.Bool
 		f := v.produce
 		d := v.deps(f.meter.Meta(slowTable{f.table}), f.meter.Blob(slowBucket{f.bucket}))
-		d.Clock, d.Background, d.Targets, d.Wake = time.Now, running.Go, topics.CloudTargets(), func() { askedToScale.Store(true) }
+		d.Clock, d.Background, d.Targets, d.Wake = time.Now, running.Go, catalog.CloudTargets(), func() { askedToScale.Store(true) }
 		sys := system.New(d)
 
 		var acked atomic.Int64

@@ -42,7 +42,7 @@ func (v *simulation) createQueue(ctx context.Context) error {
 		return err
 	}
 	var err error
-	v.topic, err = v.unmetered.Topics.Reload(ctx, v.queueName())
+	v.topic, err = v.unmetered.Catalog.Reload(ctx, v.queueName())
 	return err
 }
 

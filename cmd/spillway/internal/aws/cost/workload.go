@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/preset"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -191,7 +191,7 @@ func (w *Workload) monthlyMillions() float64 { return w.Rate * hoursPerMonth * 3
 
 // ScaledSegments returns the fewest segments that automatic scaling would leave the topic with, at its default targets.
 func (w *Workload) ScaledSegments() int {
-	target := topics.CloudTargets()
+	target := catalog.CloudTargets()
 	load := w.Rate * max(1/float64(target.Messages), float64(w.inlineBytes())/float64(target.Bytes))
 	return max(w.Segments, int(load)+1)
 }

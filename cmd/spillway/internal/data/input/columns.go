@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
 )
 
@@ -89,7 +89,7 @@ type selection struct {
 	// body and key are column indexes, or -1.
 	body, key int
 	// keyPath, if not nil, extracts the key from the body.
-	keyPath *topics.Rule
+	keyPath *catalog.Rule
 }
 
 func selectColumns(names []string, o Options) (s selection, err error) {
@@ -102,7 +102,7 @@ func selectColumns(names []string, o Options) (s selection, err error) {
 	isFlat := o.Format == CSV && s.body < 0 // a path can then only name a column
 	switch {
 	case strings.HasPrefix(o.Key, "$") && !isFlat && !slices.Contains(names, o.Key):
-		s.keyPath = new(topics.Rule)
+		s.keyPath = new(catalog.Rule)
 		*s.keyPath, err = keyOfJSON(o.Key)
 	case o.Key != "":
 		s.key, err = findColumn(names, "--key", o.Key)

@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 )
 
 // keyOfJSON parses Options.Key for the JSON formats.
-func keyOfJSON(key string) (topics.Rule, error) {
-	rule, err := topics.ParseRule("--key", key)
+func keyOfJSON(key string) (catalog.Rule, error) {
+	rule, err := catalog.ParseRule("--key", key)
 	if err == nil && key != "" && !rule.NeedsBody() {
 		err = errors.New(`--key must be a path into the JSON, as in $.customer.id`)
 	}
@@ -78,7 +78,7 @@ func continues(line []byte) bool {
 type jsonReader struct {
 	src   *text
 	limit int
-	rule  topics.Rule
+	rule  catalog.Rule
 	// line is the line of the last byte read. array is the line on which the top-level array started, or 0 outside one.
 	line, array int
 	newline     bool   // the last byte read was a newline

@@ -7,7 +7,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/catalog"
 )
 
 // lineReader reads lines of any length and keeps at most limit bytes of each.
@@ -94,8 +94,8 @@ func (l *lineReader) check(line []byte) ([]byte, error, error) {
 type lines struct {
 	src  *lineReader
 	json bool
-	rule topics.Rule // extracts the key from JSON
-	rest *jsonReader // takes over at the first value that spans several lines
+	rule catalog.Rule // extracts the key from JSON
+	rest *jsonReader  // takes over at the first value that spans several lines
 }
 
 // Next implements Reader.
