@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/tls"
 	"encoding/binary"
@@ -139,9 +140,9 @@ func New(endpoint string, o Options) (*Client, error) {
 		source.r = rand.Reader
 	}
 	c := &Client{
-		endpoints: addresses, token: o.Token, signer: o.Signer, userAgent: o.UserAgent, consumerName: name,
-		maxBody: int64(orDefault(o.MaxRequestBytes, queue.MaxRequestBytes)),
-		retry:   retry, clock: o.Clock, ids: queue.NewIDs(source), logger: o.Logger,
+		endpoints: addresses, token: o.Token, signer: o.Signer, userAgent: cmp.Or(o.UserAgent, DefaultUserAgent), consumerName: name,
+		maxBody: int64(cmp.Or(o.MaxRequestBytes, queue.MaxRequestBytes)),
+		retry:   retry, clock: o.Clock, ids: queue.NewIDs(source), logger: cmp.Or(o.Logger, slog.Default()),
 	}
 	o.OnWarning = guardHook(c, "OnWarning", o.OnWarning)
 	c.tracer, c.warnings.onWarning = o.Tracer, o.OnWarning
@@ -151,15 +152,9 @@ func New(endpoint string, o Options) (*Client, error) {
 	if c.clock == nil {
 		c.clock = time.Now
 	}
-	if c.logger == nil {
-		c.logger = slog.Default()
-	}
 	c.onWarning = o.OnWarning
 	if c.onWarning == nil {
 		c.onWarning = func(text string) { c.logger.Warn("spillway: " + text) }
-	}
-	if c.userAgent == "" {
-		c.userAgent = DefaultUserAgent
 	}
 	if o.HTTPClient == nil {
 		c.ownTransport = newTransport(o.TLS)

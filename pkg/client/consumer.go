@@ -122,22 +122,22 @@ type ConsumerOptions struct {
 }
 
 func (o ConsumerOptions) withDefaults() (ConsumerOptions, error) {
-	o.Parallelism = orDefault(o.Parallelism, defaultParallelism)
-	o.Claims = orDefault(o.Claims, 1)
+	o.Parallelism = cmp.Or(o.Parallelism, defaultParallelism)
+	o.Claims = cmp.Or(o.Claims, 1)
 	if o.Prefetch != 0 {
-		o.MaxMessages = orDefault(o.MaxMessages, fixedClaimSize)
+		o.MaxMessages = cmp.Or(o.MaxMessages, fixedClaimSize)
 	}
-	o.MaxMessages = orDefault(o.MaxMessages, defaultMaxMessages)
+	o.MaxMessages = cmp.Or(o.MaxMessages, defaultMaxMessages)
 	maxLookahead := min(max(o.Parallelism, o.Claims*o.MaxMessages), queue.MaxMaxInFlight)
-	o.Prefetch = max(orDefault(o.Prefetch, maxLookahead), 0)
-	o.Wait = max(orDefault(o.Wait, defaultWait), 0)
-	o.FetchBelow = orDefault(o.FetchBelow, defaultFetchBelow)
-	o.DrainTimeout = orDefault(o.DrainTimeout, defaultDrainTimeout)
-	o.AckLinger = orDefault(o.AckLinger, defaultAckLinger)
+	o.Prefetch = max(cmp.Or(o.Prefetch, maxLookahead), 0)
+	o.Wait = max(cmp.Or(o.Wait, defaultWait), 0)
+	o.FetchBelow = cmp.Or(o.FetchBelow, defaultFetchBelow)
+	o.DrainTimeout = cmp.Or(o.DrainTimeout, defaultDrainTimeout)
+	o.AckLinger = cmp.Or(o.AckLinger, defaultAckLinger)
 	if slices.ContainsFunc(o.Middleware, func(m Middleware) bool { return m == nil }) {
 		return o, queue.Invalid("middleware", nil, "must not contain nil")
 	}
-	visibility := orDefault(o.VisibilityTimeout, queue.DefaultVisibilityTimeout)
+	visibility := cmp.Or(o.VisibilityTimeout, queue.DefaultVisibilityTimeout)
 	return o, cmp.Or(
 		queue.Whole("parallelism", o.Parallelism, 1, maxParallelism),
 		queue.Whole("claims", o.Claims, 1, maxParallelism),

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -210,7 +211,7 @@ func (r *consumerRun) capacity(now time.Time) int {
 }
 
 func (r *consumerRun) maxClaimBytes() int64 {
-	return orDefault(r.options.MaxBytes, queue.DefaultClaimBytes)
+	return cmp.Or(r.options.MaxBytes, queue.DefaultClaimBytes)
 }
 
 // claim sends a claim request with the pending acks, and queues its messages for the handlers.

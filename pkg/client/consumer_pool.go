@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -56,10 +57,10 @@ type poolMember struct {
 
 func newSlotPool(sources []*Consumer, stop context.CancelFunc) *slotPool {
 	o := sources[0].options
-	p := &slotPool{size: o.Parallelism, remaining: orDefault(o.Limit, math.MaxInt64), stop: stop}
+	p := &slotPool{size: o.Parallelism, remaining: cmp.Or(o.Limit, math.MaxInt64), stop: stop}
 	for _, source := range sources {
 		m := &poolMember{pool: p, backlog: true} // otherwise the first response would win, whatever its priority
-		m.maxSlots = min(orDefault(source.maxParallelism, p.size), p.size)
+		m.maxSlots = min(cmp.Or(source.maxParallelism, p.size), p.size)
 		if source.weight > 0 {
 			m.step = 1 / float64(source.weight)
 		}

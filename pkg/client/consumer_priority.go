@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -90,7 +91,7 @@ func validateSources(sources []Source) error {
 		if s.MaxParallelism < 0 {
 			return queue.Invalid("max_parallelism", nil, "must not be negative")
 		}
-		if err := queue.Whole("weight", orDefault(s.Weight, 1), 1, MaxWeight); err != nil {
+		if err := queue.Whole("weight", cmp.Or(s.Weight, 1), 1, MaxWeight); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -154,7 +155,7 @@ func (c *Client) probe(ctx context.Context, op string) error {
 			failures = append(failures, results[i].err)
 			continue
 		}
-		selected = orDefault(selected, e)
+		selected = cmp.Or(selected, e)
 		s.affinity.learn(e, "", results[i].resp.Header)
 		if results[i].resp.Header.Get(wire.HeaderServer) != "" {
 			withOwnership = append(withOwnership, e)
@@ -223,8 +224,7 @@ func (c *Client) probeEndpoint(ctx context.Context, e *endpoint) probeResult {
 	if err != nil {
 		return probeResult{err: err}
 	}
-	drain(resp.Body)
-	_ = resp.Body.Close()
+	drainAndClose(resp.Body)
 	if isUnavailableStatus(resp.StatusCode) {
 		return probeResult{err: fmt.Errorf("%s responded with status %d", e.base, resp.StatusCode)}
 	}

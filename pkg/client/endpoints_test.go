@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -98,7 +99,7 @@ func TestEndpointSelection(t *testing.T) {
 				}
 				hosts.states = row.later
 				for range 2 {
-					ctx, cancel := context.WithTimeout(t.Context(), orDefault(row.deadline, time.Hour))
+					ctx, cancel := context.WithTimeout(t.Context(), cmp.Or(row.deadline, time.Hour))
 					if _, err := c.GetTopic(ctx, "t"); err != nil {
 						failed++
 					}

@@ -5,7 +5,6 @@ import (
 	"net/http"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // MessageStatus says where one message stands in a subscription.
@@ -16,11 +15,6 @@ type MessageStatus = wire.MessageStatus
 // Outcome tells an ack from a dead letter.
 func (c *Client) GetMessageStatus(ctx context.Context, topic, subscription string, id MessageID) (*MessageStatus, error) {
 	out := new(MessageStatus)
-	if err := queue.ValidateSubscriptionName("subscription", subscription); err != nil {
-		return out, err
-	}
-	return out, c.onTopic(ctx, topic, &request{
-		op: "get message status", method: http.MethodGet, out: out,
-		path: topicPath(topic, "subscriptions", subscription, "messages", id.String()),
-	})
+	r := &request{op: "get message status", method: http.MethodGet, out: out}
+	return out, c.onSubscription(ctx, topic, subscription, r, "messages", id.String())
 }

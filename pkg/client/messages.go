@@ -6,7 +6,6 @@ import (
 	"errors"
 	"iter"
 	"net/http"
-	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -58,7 +57,7 @@ type Page struct {
 
 // Peek returns messages without claiming them.
 func (c *Client) Peek(ctx context.Context, topic string, o PeekOptions) (*Page, error) {
-	q := queryOf("subscription", o.Subscription, "budget", formatCount(o.Budget), "body_bytes", formatOptional(o.BodyBytes))
+	q := queryOf("subscription", o.Subscription, "text", o.Text, "budget", formatCount(o.Budget), "body_bytes", formatOptional(o.BodyBytes))
 	if o.Segment != "" {
 		q.Set("segment", string(o.Segment))
 		if o.Offset > 0 { // the server rejects an offset combined with From
@@ -75,9 +74,6 @@ func (c *Client) Peek(ctx context.Context, topic string, o PeekOptions) (*Page, 
 	}
 	if o.HeaderName != "" {
 		q.Set("header", o.HeaderName+":"+o.HeaderValue)
-	}
-	if o.Text != "" {
-		q.Set("text", o.Text)
 	}
 	if o.NewestFirst {
 		q.Set("newest_first", "true")
@@ -210,28 +206,22 @@ func (c *Client) ReadRecords(ctx context.Context, topic string, o RecordsOptions
 }
 
 func (c *Client) records(ctx context.Context, topic string, o RecordsOptions, attempts int) (*Records, error) {
-	q := url.Values{"offset": {strconv.FormatUint(uint64(o.Offset), 10)}}
+	q := queryOf("offset", strconv.FormatUint(uint64(o.Offset), 10), "topic_id", string(o.TopicID), "history", o.History,
+		"body_bytes", formatOptional(o.BodyBytes))
 	if o.Limit > 0 {
 		q.Set("limit", strconv.Itoa(o.Limit))
 	}
 	if o.Wait > 0 {
 		q.Set("wait", formatSeconds(o.Wait))
 	}
-	if o.TopicID != "" {
-		q.Set("topic_id", string(o.TopicID))
-	}
 	if o.IncludeRedriven {
 		q.Set("include_redriven", "true")
-	}
-	if o.History != "" {
-		q.Set("history", o.History)
 	}
 	r := &request{
 		op: "read records", method: http.MethodGet, path: topicPath(topic, "segments", string(o.Segment), "records"),
 		query: q, wait: o.Wait, attempts: attempts,
 	}
 	if o.BodyBytes != nil {
-		q.Set("body_bytes", strconv.Itoa(*o.BodyBytes))
 		return c.recordsAsJSON(ctx, topic, r)
 	}
 	out := new(Records)

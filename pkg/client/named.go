@@ -91,11 +91,8 @@ func (c *Client) CancelNamed(ctx context.Context, topic, name string) (CancelRes
 
 // cancel sends the cancellation of a delayed message. Unlike onTopic, it does not take "not found" for an earlier attempt's success.
 func (c *Client) cancel(ctx context.Context, topic string, r *request) error {
-	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return err
-	}
 	r.idempotent, r.guard = true, c.newIdempotencyKey()
-	_, err := c.do(ctx, r)
+	_, err := c.doOnTopic(ctx, topic, r)
 	return err
 }
 

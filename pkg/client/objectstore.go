@@ -41,7 +41,7 @@ func (c *Client) doPresigned(
 	if resp.StatusCode >= 200 && resp.StatusCode <= 299 {
 		return resp, nil
 	}
-	defer func() { drain(resp.Body); _ = resp.Body.Close() }()
+	defer drainAndClose(resp.Body)
 	return nil, c.storeError(op, resp)
 }
 

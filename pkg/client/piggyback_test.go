@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -182,7 +183,7 @@ func TestBusyConsumerSendsOneRequestPerBatch(t *testing.T) {
 					time.Sleep(row.handling + time.Duration(m.ID.Offset)) // distinct instants fix the order of events
 					if m.ID.Offset == total {
 						// A claim asks for at least half of MaxMessages, and adaptive claims average more than 100 messages.
-						limit := total/(orDefault(row.options.MaxMessages, 200)/2) + 2
+						limit := total/(cmp.Or(row.options.MaxMessages, 200)/2) + 2
 						if claims, acks := s.count("claims"), s.count("ack"); claims > limit || acks != 0 {
 							t.Errorf("got %d claims and %d ack requests, want at most %d and 0", claims, acks, limit)
 						}

@@ -251,10 +251,7 @@ func (c *Client) sendBatch(ctx context.Context, topic string, r *request) ([]Res
 
 // onProduce sends a produce request, and reports the warnings of its results.
 func (c *Client) onProduce(ctx context.Context, topic string, r *request) error {
-	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return err
-	}
-	if _, err := c.do(ctx, r); err != nil {
+	if _, err := c.doOnTopic(ctx, topic, r); err != nil {
 		return err
 	}
 	c.reportWarnings(ctx, topic, r.out)

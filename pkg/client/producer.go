@@ -112,13 +112,13 @@ func (o ProducerOptions) withDefaults() (ProducerOptions, error) {
 		}
 		o.Linger = math.MaxInt64
 	}
-	o.MaxBatchMessages = orDefault(o.MaxBatchMessages, messages)
-	o.MaxBatchBytes = orDefault(o.MaxBatchBytes, size)
-	o.Linger = max(orDefault(o.Linger, linger), 0)
-	o.ReferenceAbove = orDefault(o.ReferenceAbove, defaultReferenceAbove)
-	o.Lanes = orDefault(o.Lanes, lanes)
-	o.MaxInFlightBytes = orDefault(o.MaxInFlightBytes, defaultInFlight)
-	o.DeliveryTimeout = orDefault(o.DeliveryTimeout, defaultDeliveryTimeout)
+	o.MaxBatchMessages = cmp.Or(o.MaxBatchMessages, messages)
+	o.MaxBatchBytes = cmp.Or(o.MaxBatchBytes, size)
+	o.Linger = max(cmp.Or(o.Linger, linger), 0)
+	o.ReferenceAbove = cmp.Or(o.ReferenceAbove, defaultReferenceAbove)
+	o.Lanes = cmp.Or(o.Lanes, lanes)
+	o.MaxInFlightBytes = cmp.Or(o.MaxInFlightBytes, defaultInFlight)
+	o.DeliveryTimeout = cmp.Or(o.DeliveryTimeout, defaultDeliveryTimeout)
 	return o, cmp.Or(
 		queue.Whole("max_batch_messages", o.MaxBatchMessages, 1, queue.MaxBatchRecords),
 		queue.Whole("max_batch_bytes", o.MaxBatchBytes, 1, batch.MaxBodyBytes),

@@ -75,12 +75,12 @@ type Reader struct {
 
 // NewReader returns a reader of a topic. It does not contact the server. The error is of KindInvalid.
 func NewReader(c *Client, topic string, o ReaderOptions) (*Reader, error) {
-	o.Start.Word = orDefault(o.Start.Word, Earliest)
-	o.Member = orDefault(o.Member, "reader")
-	o.Lease = orDefault(o.Lease, queue.DefaultReaderLease)
-	o.CheckpointInterval = orDefault(o.CheckpointInterval, time.Second)
-	o.Parallelism = orDefault(o.Parallelism, 1)
-	o.MaxMessages = orDefault(o.MaxMessages, queue.MaxPageSize)
+	o.Start.Word = cmp.Or(o.Start.Word, Earliest)
+	o.Member = cmp.Or(o.Member, "reader")
+	o.Lease = cmp.Or(o.Lease, queue.DefaultReaderLease)
+	o.CheckpointInterval = cmp.Or(o.CheckpointInterval, time.Second)
+	o.Parallelism = cmp.Or(o.Parallelism, 1)
+	o.MaxMessages = cmp.Or(o.MaxMessages, queue.MaxPageSize)
 	if o.OnError == nil {
 		o.OnError = logLosses(c.logger, topic)
 	}

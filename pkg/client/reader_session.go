@@ -201,7 +201,7 @@ func (s *readSession) gap(minimum time.Duration) time.Duration {
 
 // post sends a request to a path below the topic. It makes one attempt unless the request asks for more.
 func (s *readSession) post(ctx context.Context, r *request, path ...string) error {
-	r.method, r.path, r.attempts = http.MethodPost, topicPath(s.topic, path...), orDefault(r.attempts, 1)
+	r.method, r.path, r.attempts = http.MethodPost, topicPath(s.topic, path...), cmp.Or(r.attempts, 1)
 	return s.c.onTopic(ctx, s.topic, r)
 }
 

@@ -241,7 +241,7 @@ func (s *bodySource) read(ctx context.Context, pos, length int64) (b []byte, err
 		if err != nil {
 			return err
 		}
-		defer func() { drain(body); _ = body.Close() }()
+		defer drainAndClose(body)
 		b = make([]byte, length)
 		if _, err := io.ReadFull(body, b); err != nil {
 			return transportError(ctx, opFetch, err)
@@ -280,8 +280,7 @@ func (s *bodySource) getOnce(ctx, parent context.Context, pos, length int64) (io
 	if resp.StatusCode == http.StatusPartialContent || pos == 0 && resp.ContentLength == length {
 		return resp.Body, nil
 	}
-	drain(resp.Body)
-	_ = resp.Body.Close()
+	drainAndClose(resp.Body)
 	return nil, malformed(opFetch, fmt.Errorf("the object store does not support ranges"))
 }
 

@@ -78,10 +78,7 @@ func (c *Client) WaitForRedrive(ctx context.Context, topic, id string, progress 
 
 // ListRedrives iterates over a topic's redrives, the newest first.
 func (c *Client) ListRedrives(ctx context.Context, topic string) iter.Seq2[*Redrive, error] {
-	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return errorSeq[*Redrive](err)
-	}
-	return pages(ctx, c, &request{op: "list redrives", path: topicPath(topic, "redrive")},
+	return topicPages(ctx, c, topic, &request{op: "list redrives", path: topicPath(topic, "redrive")},
 		func(page *wire.RedriveList) ([]Redrive, string) { return page.Redrives, page.NextCursor })
 }
 

@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -129,12 +130,20 @@ func (c *Client) do(ctx context.Context, r *request) (maybeApplied bool, err err
 		}
 		r.mediaType = wire.MediaTypeJSON
 	}
-	maybeApplied, err = c.withRetries(ctx, orDefault(r.attempts, c.retry.Attempts), r.idempotent, func() error { return c.attempt(ctx, r) })
+	maybeApplied, err = c.withRetries(ctx, cmp.Or(r.attempts, c.retry.Attempts), r.idempotent, func() error { return c.attempt(ctx, r) })
 	if maybeApplied && r.method != http.MethodGet && (queue.Is(err, queue.KindUnavailable) || queue.Is(err, queue.KindThrottled)) {
 		// By itself, the last attempt's error would say that nothing has changed.
 		err = &clientError{&queue.Error{Op: r.op, Kind: queue.KindOutcomeUnknown, Message: "an earlier attempt may have taken effect", Err: err}}
 	}
 	return maybeApplied, err
+}
+
+// doOnTopic is do for a request below a topic, whose name it validates first.
+func (c *Client) doOnTopic(ctx context.Context, topic string, r *request) (maybeApplied bool, err error) {
+	if err := queue.ValidateTopicName("topic", topic); err != nil {
+		return false, err
+	}
+	return c.do(ctx, r)
 }
 
 // attempt sends the request once. It sends it a second time if a gateway rejected the signature and the signer asks to
@@ -151,7 +160,7 @@ func (c *Client) attempt(parent context.Context, r *request) error {
 			defer c.endpoints.polls.Delete(r.pollID)
 		}
 	}
-	ctx, cancel := context.WithTimeout(parent, orDefault(r.timeout, c.retry.AttemptTimeout)+r.wait)
+	ctx, cancel := context.WithTimeout(parent, cmp.Or(r.timeout, c.retry.AttemptTimeout)+r.wait)
 	defer cancel()
 	signAgain, err := c.send(ctx, parent, to, r)
 	if signAgain {
@@ -195,7 +204,7 @@ func (c *Client) send(ctx, parent context.Context, to *endpoint, r *request) (si
 	if err != nil {
 		return false, transportError(parent, r.op, err)
 	}
-	defer func() { drain(resp.Body); _ = resp.Body.Close() }()
+	defer drainAndClose(resp.Body)
 	c.learnDeployment(to, resp)
 	if resp.StatusCode < 200 || resp.StatusCode > 299 {
 		e, _, fromServer := c.parseErrorResponse(r.op, resp)
@@ -247,7 +256,7 @@ func (c *Client) setHeaders(h http.Header, r *request) {
 		h[name] = slices.Clip(values[len(values)-1:])
 	}
 	set("User-Agent", c.userAgent)
-	set("Accept", orDefault(r.accept, wire.MediaTypeJSON))
+	set("Accept", cmp.Or(r.accept, wire.MediaTypeJSON))
 	if len(r.body) > 0 {
 		set("Content-Type", r.mediaType)
 	}
@@ -273,17 +282,26 @@ func (c *Client) setHeaders(h http.Header, r *request) {
 }
 
 func decodeResponse(parent context.Context, r *request, resp *http.Response) error {
-	body, err := readBounded(resp.Body, resp.ContentLength, maxJSONBytes)
+	body, err := readResponse(parent, r.op, resp, maxJSONBytes)
 	if err != nil {
-		return transportError(parent, r.op, err)
-	}
-	if len(body) > maxJSONBytes {
-		return malformed(r.op, fmt.Errorf("longer than %d bytes", maxJSONBytes))
+		return err
 	}
 	if err := json.Unmarshal(body, r.out); err != nil {
 		return malformed(r.op, err)
 	}
 	return nil
+}
+
+// readResponse returns the body of a response, which must have at most limit bytes.
+func readResponse(parent context.Context, op string, resp *http.Response, limit int64) ([]byte, error) {
+	body, err := readBounded(resp.Body, resp.ContentLength, limit)
+	if err != nil {
+		return nil, transportError(parent, op, err)
+	}
+	if int64(len(body)) > limit {
+		return nil, malformed(op, fmt.Errorf("longer than %d bytes", limit))
+	}
+	return body, nil
 }
 
 // readBounded reads at most limit+1 bytes. hint is the expected length, or negative if that is unknown.
@@ -297,9 +315,10 @@ func readBounded(r io.Reader, hint, limit int64) ([]byte, error) {
 	return buf.Bytes(), err
 }
 
-// drain discards the rest of a body, so that its connection can be reused.
-func drain(body io.Reader) {
+// drainAndClose discards the rest of a body before closing it, so that its connection can be reused.
+func drainAndClose(body io.ReadCloser) {
 	_, _ = io.Copy(io.Discard, io.LimitReader(body, maxDrainBytes))
+	_ = body.Close()
 }
 
 // parseErrorResponse converts a non-2xx response to an error. fromServer is false if the response lacks the API's error

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	mathrand "math/rand/v2"
 	"sync"
@@ -34,19 +35,11 @@ func (p RetryPolicy) withDefaults() (RetryPolicy, error) {
 	if p.Attempts < 0 || p.MinDelay < 0 || p.MaxDelay < 0 || p.AttemptTimeout < 0 {
 		return p, queue.Invalid("retry", 0, "must not be negative")
 	}
-	p.Attempts = orDefault(p.Attempts, defaultAttempts)
-	p.MinDelay = orDefault(p.MinDelay, defaultMinDelay)
-	p.MaxDelay = max(orDefault(p.MaxDelay, defaultMaxDelay), p.MinDelay)
-	p.AttemptTimeout = orDefault(p.AttemptTimeout, defaultAttemptTimeout)
+	p.Attempts = cmp.Or(p.Attempts, defaultAttempts)
+	p.MinDelay = cmp.Or(p.MinDelay, defaultMinDelay)
+	p.MaxDelay = max(cmp.Or(p.MaxDelay, defaultMaxDelay), p.MinDelay)
+	p.AttemptTimeout = cmp.Or(p.AttemptTimeout, defaultAttemptTimeout)
 	return p, nil
-}
-
-func orDefault[T comparable](v, fallback T) T {
-	var zero T
-	if v == zero {
-		return fallback
-	}
-	return v
 }
 
 // retryDelay returns how long to wait after the given number of failed attempts, which must be at least 1.

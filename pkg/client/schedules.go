@@ -49,10 +49,7 @@ func (c *Client) DeleteSchedule(ctx context.Context, topic, name string) error {
 
 // ListSchedules iterates over a topic's schedules, sorted by name.
 func (c *Client) ListSchedules(ctx context.Context, topic string) iter.Seq2[*Schedule, error] {
-	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return errorSeq[*Schedule](err)
-	}
-	return pages(ctx, c, &request{op: "list schedules", path: topicPath(topic, "schedules")},
+	return topicPages(ctx, c, topic, &request{op: "list schedules", path: topicPath(topic, "schedules")},
 		func(page *wire.ScheduleList) ([]Schedule, string) { return page.Schedules, page.NextCursor })
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"iter"
 	"net/http"
-	"net/url"
 	"strconv"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -32,14 +31,8 @@ func (c *Client) OpenSegments(ctx context.Context, topic string) iter.Seq2[*Segm
 }
 
 func (c *Client) segments(ctx context.Context, topic, state string) iter.Seq2[*Segment, error] {
-	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return errorSeq[*Segment](err)
-	}
-	first := &request{op: "list segments", path: topicPath(topic, "segments"), query: url.Values{}}
-	if state != "" {
-		first.query.Set("state", state)
-	}
-	return pages(ctx, c, first, func(page *wire.SegmentList) ([]Segment, string) { return page.Segments, page.NextCursor })
+	return topicPages(ctx, c, topic, &request{op: "list segments", path: topicPath(topic, "segments"), query: queryOf("state", state)},
+		func(page *wire.SegmentList) ([]Segment, string) { return page.Segments, page.NextCursor })
 }
 
 // SplitOptions are the optional arguments of Split. The zero value makes two parts of equal load.
@@ -85,12 +78,9 @@ func (c *Client) Merge(ctx context.Context, topic string, segments []queue.Segme
 }
 
 func (c *Client) changeSegments(ctx context.Context, topic string, r *request) (*SegmentChange, error) {
-	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return nil, err
-	}
 	out := new(SegmentChange)
 	r.method, r.out = http.MethodPost, out
-	if _, err := c.do(ctx, r); err != nil {
+	if _, err := c.doOnTopic(ctx, topic, r); err != nil {
 		return nil, err
 	}
 	return out, nil
@@ -120,10 +110,9 @@ func (c *Client) LatestEvents(ctx context.Context, topic string, limit int) ([]E
 }
 
 func listEvents(topic string) (*request, error) {
-	r := &request{op: "list events", path: "/v1/events", query: url.Values{}}
+	r := &request{op: "list events", path: "/v1/events", query: queryOf("topic", topic)}
 	if topic == "" {
 		return r, nil
 	}
-	r.query.Set("topic", topic)
 	return r, queue.ValidateTopicName("topic", topic)
 }

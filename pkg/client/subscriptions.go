@@ -72,10 +72,7 @@ func (c *Client) DeleteSubscription(ctx context.Context, topic, name string) err
 
 // ListSubscriptions iterates over a topic's subscriptions, sorted by name.
 func (c *Client) ListSubscriptions(ctx context.Context, topic string) iter.Seq2[*Subscription, error] {
-	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return errorSeq[*Subscription](err)
-	}
-	return pages(ctx, c, &request{op: "list subscriptions", path: topicPath(topic, "subscriptions")},
+	return topicPages(ctx, c, topic, &request{op: "list subscriptions", path: topicPath(topic, "subscriptions")},
 		func(page *wire.SubscriptionList) ([]Subscription, string) { return page.Subscriptions, page.NextCursor })
 }
 

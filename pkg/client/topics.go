@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -98,22 +99,15 @@ func (c *Client) DeleteTopic(ctx context.Context, name string) error {
 // ListTopics iterates over the topics and links whose names start with prefix, sorted by name. An error ends the
 // iteration.
 func (c *Client) ListTopics(ctx context.Context, prefix string) iter.Seq2[*TopicEntry, error] {
-	query := url.Values{}
-	if prefix != "" {
-		query.Set("prefix", prefix)
-	}
-	return pages(ctx, c, &request{op: "list topics", path: "/v1/topics", query: query},
+	return pages(ctx, c, &request{op: "list topics", path: "/v1/topics", query: queryOf("prefix", prefix)},
 		func(page *wire.TopicList) ([]TopicEntry, string) { return page.Topics, page.NextCursor })
 }
 
 // onTopic validates the topic name and sends an idempotent request. A delete succeeds if the resource is missing after
 // an attempt that may have deleted it.
 func (c *Client) onTopic(ctx context.Context, topic string, r *request) error {
-	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return err
-	}
 	r.idempotent = true
-	maybeApplied, err := c.do(ctx, r)
+	maybeApplied, err := c.doOnTopic(ctx, topic, r)
 	if maybeApplied && r.method == http.MethodDelete && queue.Is(err, queue.KindNotFound) && queue.CodeOf(err) != queue.CodeRouteNotFound {
 		return nil
 	}
@@ -123,10 +117,7 @@ func (c *Client) onTopic(ctx context.Context, topic string, r *request) error {
 // change validates the topic name and sends a change. Unless r.idempotent is set, it is retried only while no attempt can
 // have taken effect. A rejection after such an attempt becomes ErrOutcomeUnknown, because that attempt may have caused it.
 func (c *Client) change(ctx context.Context, topic string, r *request) error {
-	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return err
-	}
-	maybeApplied, err := c.do(ctx, r)
+	maybeApplied, err := c.doOnTopic(ctx, topic, r)
 	if err == nil || !maybeApplied || ambiguous(err) {
 		return err
 	}
@@ -148,9 +139,7 @@ func pages[T, P any](ctx context.Context, c *Client, first *request, split func(
 			next := *first
 			next.method, next.idempotent = http.MethodGet, true
 			next.query = url.Values{"limit": {strconv.Itoa(queue.MaxPageSize)}}
-			for k, v := range first.query {
-				next.query[k] = v
-			}
+			maps.Copy(next.query, first.query)
 			if cursor != "" {
 				next.query.Set("cursor", cursor)
 			}
@@ -178,6 +167,14 @@ func pages[T, P any](ctx context.Context, c *Client, first *request, split func(
 	}
 }
 
+// topicPages is pages for a listing below a topic, whose name it validates first.
+func topicPages[T, P any](ctx context.Context, c *Client, topic string, first *request, split func(*P) ([]T, string)) iter.Seq2[*T, error] {
+	if err := queue.ValidateTopicName("topic", topic); err != nil {
+		return errorSeq[*T](err)
+	}
+	return pages(ctx, c, first, split)
+}
+
 // errorSeq returns an iterator that yields only err.
 func errorSeq[T any](err error) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
@@ -192,14 +189,9 @@ const maxDocumentBytes = 4 << 20
 // Document returns the OpenAPI document that the server serves, up to 4 MiB.
 func (c *Client) Document(ctx context.Context) (document []byte, err error) {
 	r := &request{op: "read API document", method: http.MethodGet, path: "/v1/openapi.yaml", accept: "*/*", idempotent: true}
-	r.read = func(resp *http.Response) error {
-		if document, err = readBounded(resp.Body, resp.ContentLength, maxDocumentBytes); err != nil {
-			return transportError(ctx, r.op, err)
-		}
-		if len(document) > maxDocumentBytes {
-			return malformed(r.op, fmt.Errorf("longer than %d bytes", maxDocumentBytes))
-		}
-		return nil
+	r.read = func(resp *http.Response) (err error) {
+		document, err = readResponse(ctx, r.op, resp, maxDocumentBytes)
+		return err
 	}
 	if _, err := c.do(ctx, r); err != nil {
 		return nil, err
@@ -249,21 +241,16 @@ type Purge = wire.PurgeAnswer
 // PurgeTopic drops all stored and delayed messages of a topic, and returns their number. If the response is lost, the
 // error is ErrOutcomeUnknown: a retry would also drop messages produced in the meantime.
 func (c *Client) PurgeTopic(ctx context.Context, name string) (Purge, error) {
-	return c.purge(ctx, "purge topic", name, "purge")
+	var out Purge
+	err := c.change(ctx, name, &request{op: "purge topic", method: http.MethodPost, path: topicPath(name, "purge"), out: &out})
+	return out, err
 }
 
 // PurgeSubscription makes a subscription skip all its unfinished messages, and returns their number. The topic keeps
 // its messages, and delayed ones are delivered when they are due. A lost response is handled as in PurgeTopic.
 func (c *Client) PurgeSubscription(ctx context.Context, topic, name string) (Purge, error) {
-	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
-		return Purge{}, err
-	}
-	return c.purge(ctx, "purge subscription", topic, "subscriptions", name, "purge")
-}
-
-func (c *Client) purge(ctx context.Context, op, topic string, below ...string) (Purge, error) {
 	var out Purge
-	err := c.change(ctx, topic, &request{op: op, method: http.MethodPost, path: topicPath(topic, below...), out: &out})
+	err := c.changeSubscription(ctx, topic, name, &request{op: "purge subscription", method: http.MethodPost, out: &out}, "purge")
 	return out, err
 }
 
@@ -281,10 +268,7 @@ type DeadLetterSource = wire.DeadLetterSource
 // ListDeadLetterSources iterates over the subscriptions that use a topic as their dead-letter topic, sorted by topic
 // and subscription. The server reads the subscriptions of every topic that the token may see.
 func (c *Client) ListDeadLetterSources(ctx context.Context, topic string) iter.Seq2[*DeadLetterSource, error] {
-	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return errorSeq[*DeadLetterSource](err)
-	}
-	return pages(ctx, c, &request{op: "list dead-letter sources", path: topicPath(topic, "dead-letter-sources")},
+	return topicPages(ctx, c, topic, &request{op: "list dead-letter sources", path: topicPath(topic, "dead-letter-sources")},
 		func(page *wire.DeadLetterSourceList) ([]DeadLetterSource, string) {
 			return page.Sources, page.NextCursor
 		})

@@ -61,9 +61,6 @@ func (c *Client) DeleteTrigger(ctx context.Context, topic, subscription string) 
 
 // ListTriggers iterates over a topic's triggers, sorted by subscription.
 func (c *Client) ListTriggers(ctx context.Context, topic string) iter.Seq2[*Trigger, error] {
-	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return errorSeq[*Trigger](err)
-	}
-	return pages(ctx, c, &request{op: "list triggers", path: topicPath(topic, "triggers")},
+	return topicPages(ctx, c, topic, &request{op: "list triggers", path: topicPath(topic, "triggers")},
 		func(page *wire.TriggerList) ([]Trigger, string) { return page.Triggers, page.NextCursor })
 }

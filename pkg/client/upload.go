@@ -105,8 +105,7 @@ func (c *Client) upload(ctx context.Context, topic string, up upload) (o Object,
 		o, err = c.uploadOnce(ctx, topic, up)
 		return err
 	})
-	var api *APIError
-	if errors.As(err, &api) && !api.Code.Retryable() {
+	if api, ok := errors.AsType[*APIError](err); ok && !api.Code.Retryable() {
 		api.Retryable = false // every attempt had a fresh URL, so expiry was not the cause
 	}
 	return o, err
@@ -153,12 +152,10 @@ func (c *Client) put(parent context.Context, op string, target *wire.Upload, bod
 	req.ContentLength = size
 	resp, err := c.doPresigned(parent, op, req, target.Headers)
 	if err == nil {
-		drain(resp.Body)
-		_ = resp.Body.Close()
+		drainAndClose(resp.Body)
 		return nil
 	}
-	var api *APIError
-	if errors.As(err, &api) {
+	if api, ok := errors.AsType[*APIError](err); ok {
 		// Retry if the bytes were damaged in transit or the URL had expired.
 		api.Retryable = api.Retryable || staleURL(err) || api.Code == queue.CodeObjectInvalid
 	}
