@@ -26,6 +26,10 @@ func (s *server) getDelayed(c *requestContext) error {
 	if err != nil {
 		return err
 	}
+	return s.writeDelayed(c, msg)
+}
+
+func (s *server) writeDelayed(c *requestContext, msg delay.Message) error {
 	messages, err := s.delayedMessages(c, msg)
 	if err != nil {
 		return err
@@ -39,9 +43,6 @@ func (s *server) editDelayed(c *requestContext, in *wire.DelayedPatch) (err erro
 		body, err := bodyOf(in.Body, in.BodyBase64)
 		if err != nil {
 			return err
-		}
-		if len(body) > queue.MaxInlineMessageBytes {
-			return queue.TooLarge("body", queue.MaxInlineMessageBytes, int64(len(body)))
 		}
 		edit.Body = &body
 	}

@@ -97,18 +97,9 @@ func bodyText(b []byte) (text, b64 *string) {
 // not worth the copy and recompressing the blocks at both ends. If slicing fails, the whole batch is sent. The caller
 // must recycle the returned buffer, if any, after sending the frame.
 //
-// With exact the records are always copied and a failure is an error, because the rest of the batch may belong to
-// another topic.
+// With exact the records are always copied, and the caller must not send the frame after a failure, because the rest of the
+// batch may belong to another topic. The buffer is nil if the frame is left unchanged.
 func (s *server) shrink(f *wire.Frame, exact bool) (*bytes.Buffer, error) {
-	buf, err := s.slice(f, exact)
-	if !exact {
-		err = nil
-	}
-	return buf, err
-}
-
-// slice implements shrink. It returns a nil buffer if the frame is left unchanged.
-func (s *server) slice(f *wire.Frame, always bool) (*bytes.Buffer, error) {
 	if f.Kind != wire.FrameBatch || f.Reference != nil {
 		return nil, nil
 	}
@@ -124,7 +115,7 @@ func (s *server) slice(f *wire.Frame, always bool) (*bytes.Buffer, error) {
 	}
 	_, bodies := index.Span(int(f.First), f.Count)
 	entries := int64(header.PrefixLen()) * int64(f.Count) / int64(header.Records)
-	if !always && 2*(bodies+entries) >= int64(len(f.Payload)) {
+	if !exact && 2*(bodies+entries) >= int64(len(f.Payload)) {
 		return nil, nil
 	}
 	buf := s.buffer()
@@ -181,7 +172,7 @@ func (s *server) sendFrames(w http.ResponseWriter, frames []*wire.Frame, env env
 	exact := rw != nil && rw.token.scopeOf(readerRights()...) != ""
 	for i, f := range frames {
 		buf, err := s.shrink(f, exact)
-		if err != nil {
+		if err != nil && exact { // otherwise the whole batch is sent
 			return nil, err
 		}
 		if buf != nil {

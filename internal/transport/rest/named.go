@@ -14,11 +14,7 @@ func (s *server) getNamed(c *requestContext) error {
 	if err != nil {
 		return err
 	}
-	messages, err := s.delayedMessages(c, msg)
-	if err != nil {
-		return err
-	}
-	return s.writeJSON(c.w, http.StatusOK, messages[0])
+	return s.writeDelayed(c, msg)
 }
 
 func (s *server) replaceNamed(c *requestContext) error {

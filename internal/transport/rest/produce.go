@@ -189,9 +189,6 @@ func convertMessage(in *wire.MessageIn, out *produce.Message) error {
 	if out.Body, err = bodyOf(in.Body, in.BodyBase64); err != nil {
 		return err
 	}
-	if len(out.Body) > queue.MaxInlineMessageBytes {
-		return queue.TooLarge("body", queue.MaxInlineMessageBytes, int64(len(out.Body)))
-	}
 	out.Headers, out.DedupID = in.Headers, in.DedupID
 	if out.Delay, out.HasDelay, out.TTL, err = timesOf(in.Delay, in.TTL); err != nil {
 		return err
@@ -262,7 +259,10 @@ func bodyOf(body, body64 wire.Text) ([]byte, error) {
 		if err != nil {
 			return nil, queue.Invalid("body_base64", nil, "is not base64 (RFC 4648, padded)")
 		}
-		return out[:n], nil
+		body = out[:n]
+	}
+	if len(body) > queue.MaxInlineMessageBytes {
+		return nil, queue.TooLarge("body", queue.MaxInlineMessageBytes, int64(len(body)))
 	}
 	return body, nil
 }

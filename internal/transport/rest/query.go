@@ -11,7 +11,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/transport/strictjson"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -185,13 +184,4 @@ func seconds(field string, v *float64, lo, hi time.Duration) (*time.Duration, er
 		return nil, err
 	}
 	return &d, nil
-}
-
-// durationOf converts an optional number of seconds, and leaves validating its bounds to the service. A number that is
-// out of range becomes the nearest duration.
-func durationOf(seconds *float64) *time.Duration {
-	if seconds == nil {
-		return nil
-	}
-	return new(amount.FromSeconds(*seconds))
 }

@@ -31,9 +31,8 @@ func (s *server) produceRaw(c *requestContext) error {
 		return err
 	}
 	defer s.bodies.put(buf)
-	m.Body = buf.Bytes()
-	if len(m.Body) > queue.MaxInlineMessageBytes {
-		return queue.TooLarge("body", queue.MaxInlineMessageBytes, int64(len(m.Body)))
+	if m.Body, err = bodyOf(buf.Bytes(), nil); err != nil {
+		return err
 	}
 	req := produce.Request{Topic: c.topic, Messages: []produce.Message{m}}
 	if req.Idempotency, req.Fence, err = rawConditions(c, m.Body); err != nil {

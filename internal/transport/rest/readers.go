@@ -7,6 +7,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/history"
 	"github.com/spillway-mq/spillway/internal/engine/readers"
+	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -19,7 +20,7 @@ func (s *server) joinGroup(c *requestContext, in *wire.JoinRequest) error {
 	}
 	a, err := s.sys.Readers.Join(c.Context(), readers.JoinRequest{
 		Topic: c.topic, Group: c.group, Member: in.Member, Start: startOf(deref(in.Start)),
-		Lease: *cmp.Or(durationOf(in.Lease), new(queue.DefaultReaderLease)),
+		Lease: amount.FromSeconds(*cmp.Or(in.Lease, new(queue.DefaultReaderLease.Seconds()))),
 	})
 	if err != nil {
 		return err
@@ -233,7 +234,7 @@ func (s *server) pollSegments(c *requestContext, in *wire.PollRequest) error {
 		}
 		positions[at.Segment] = readers.Position{Offset: at.Offset, History: history.Token(at.History)}
 	}
-	updates, err := s.sys.Readers.Poll(c.Context(), readers.Topic{Name: c.topic, ID: in.TopicID}, positions, *durationOf(&in.Wait))
+	updates, err := s.sys.Readers.Poll(c.Context(), readers.Topic{Name: c.topic, ID: in.TopicID}, positions, amount.FromSeconds(in.Wait))
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
-	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/internal/engine/redrive"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -132,11 +131,7 @@ func redriveOf(c *requestContext, r *record.Redrive) wire.Redrive {
 		From: wire.Time(r.Filter.From), Until: wire.Time(r.Filter.Until), Reason: r.Filter.Reason,
 		Headers: r.Filter.Headers, IDs: r.Filter.IDs, Pattern: r.Filter.Pattern, Search: r.Filter.Search,
 	}
-	if key := r.Filter.Key; utf8.Valid(key) {
-		f.Key = string(key)
-	} else {
-		f.KeyBase64 = strictBase64.EncodeToString(key)
-	}
+	f.Key, f.KeyBase64 = textOrBase64(r.Filter.Key)
 	out := wire.Redrive{
 		ID: r.ID, State: string(r.State),
 		RedriveRequest: wire.RedriveRequest{Subscription: r.Subscription, To: r.To, Filter: f, Rate: r.Rate, Discard: r.Discard},

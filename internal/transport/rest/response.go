@@ -151,8 +151,7 @@ func timeoutError(method string, err error) error {
 
 // wrapContextError converts a plain context error to KindCanceled, and returns other errors unchanged.
 func wrapContextError(ctx context.Context, err error) error {
-	var e *queue.Error
-	if errors.As(err, &e) || ctx.Err() == nil && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
+	if _, ok := errors.AsType[*queue.Error](err); ok || ctx.Err() == nil && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
 	return &queue.Error{Op: "serve", Kind: queue.KindCanceled, Err: err}
@@ -160,8 +159,7 @@ func wrapContextError(ctx context.Context, err error) error {
 
 func retryAfter(err error) string {
 	wait := minRetryAfter
-	var e *queue.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*queue.Error](err); ok {
 		wait = max(wait, e.RetryAfter)
 	}
 	return fmt.Sprint(int64((wait + time.Second - 1) / time.Second))

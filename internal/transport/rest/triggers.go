@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -14,7 +15,7 @@ func TriggerConfig(in *wire.TriggerConfig) trigger.Config {
 	return trigger.Config{
 		Function: in.Lambda, URL: deref(in.Webhook).URL, Secret: deref(in.Webhook).Secret, Command: in.Command,
 		Topic: deref(in.Forward).Topic, MaxHops: in.MaxHops,
-		BatchSize: in.BatchSize, BatchWindow: *durationOf(&in.Window), Concurrency: in.Concurrency, Timeout: *durationOf(&in.Timeout),
+		BatchSize: in.BatchSize, BatchWindow: amount.FromSeconds(in.Window), Concurrency: in.Concurrency, Timeout: amount.FromSeconds(in.Timeout),
 	}
 }
 

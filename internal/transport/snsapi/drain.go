@@ -11,6 +11,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -102,9 +103,7 @@ func (c *request) drainOne(m *catalog.Map, sub *record.Subscription, deadline ti
 			return left, nil
 		}
 		wake() // the publisher's wake event may have been lost
-		select {
-		case <-time.After(min(pause, time.Until(deadline))):
-		case <-c.ctx.Done():
+		if backoff.Sleep(c.ctx, min(pause, time.Until(deadline))) != nil {
 			return 0, c.ctx.Err()
 		}
 	}

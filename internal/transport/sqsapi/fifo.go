@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -32,10 +33,8 @@ func (a *API) forgetDedupIDs() func(*topics.SubscriptionConfig) error {
 
 // awaitDelay waits until the delay that the request has set applies to the caller's next message.
 func (c *request) awaitDelay(q sqsQueue) error {
-	select {
-	case <-time.After(min(q.rules().DelayStart().Sub(c.Clock.Millis()), sqsqueue.PropagationTime)):
-		return nil
-	case <-c.ctx.Done():
+	if backoff.Sleep(c.ctx, min(q.rules().DelayStart().Sub(c.Clock.Millis()), sqsqueue.PropagationTime)) != nil {
 		return c.ctx.Err()
 	}
+	return nil
 }

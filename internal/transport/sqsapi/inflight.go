@@ -6,6 +6,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -65,9 +66,7 @@ func (c *request) claim(req consume.ClaimRequest) (consume.Claimed, error) {
 		c.quotas.update(id, func(q *quota) { *q = current })
 	}
 	if current.messages <= 0 {
-		select {
-		case <-time.After(min(req.Wait, fullRecheck)): // keeps long polls from spinning
-		case <-c.ctx.Done():
+		if backoff.Sleep(c.ctx, min(req.Wait, fullRecheck)) != nil { // keeps long polls from spinning
 			return consume.Claimed{}, c.ctx.Err()
 		}
 		return consume.Claimed{}, &queue.Error{Op: "claim", Kind: queue.KindThrottled, Code: queue.CodeTooManyInFlight}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/snspolicy"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -151,9 +152,7 @@ func isFinalStatus(err error) bool {
 
 // post sends the request for a batch's message as soon as the throttle policy allows.
 func (s *httpSubscriber) post(ctx context.Context, b *trigger.Batch, policy snspolicy.Policy, header http.Header, body []byte) error {
-	select {
-	case <-time.After(s.reserve(policy.Throttle)):
-	case <-ctx.Done():
+	if backoff.Sleep(ctx, s.reserve(policy.Throttle)) != nil {
 		return ctx.Err()
 	}
 	return s.send(ctx, messageID(&b.Messages[0]), policy, header, body)
