@@ -61,9 +61,7 @@ func newDeployment(t *testing.T) *deployment {
 	d.must(record.InitFormatLevel(t.Context(), d.deps.Meta, d.deps.IDs))
 	sys := system.New(d.deps)
 	d.api = rest.New(sys, rest.Deps{SQS: snsapi.ForConfiguration(sys, "111122223333")})
-	var err error
-	d.Client, err = reconcile.NewClient(d.api)
-	d.must(err)
+	d.Client = reconcile.NewClient(d.api)
 	return d
 }
 

@@ -64,8 +64,8 @@ func New(c host.Config, open func(host.Config) (*host.Host, error)) (*Provider, 
 		account: reconcile.Account{ID: c.Account, Region: c.AWS.Region, Strict: c.StrictAccount},
 		options: reconcile.Options{Retention: c.Retention, CheckTrigger: c.Targets.Check},
 	}
-	p.client, err = reconcile.NewClient(p.api)
-	return p, err
+	p.client = reconcile.NewClient(p.api)
+	return p, nil
 }
 
 // request is what the in-process API and the validation of targets know about an event.

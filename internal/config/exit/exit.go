@@ -120,8 +120,7 @@ func CodeOf(err error) Code {
 	case errors.As(err, &partial):
 		return Partial
 	}
-	var e *queue.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*queue.Error](err); ok {
 		return codeOfKind(e)
 	}
 	switch {

@@ -28,7 +28,8 @@ func (d Declarations) Apply(ctx context.Context, api http.Handler, logger *slog.
 	if err := applyAll(ctx, api, d, logChanges(ctx, logger)); err != nil {
 		return err
 	}
-	return d.logWarningsOf(ctx, api, logger)
+	d.LogWarnings(ctx, NewClient(api), logger)
+	return nil
 }
 
 // Concurrency limits the entries that ApplyTracked applies at once.
@@ -48,7 +49,8 @@ func (d Declarations) ApplyTracked(ctx context.Context, api http.Handler, logger
 			return err
 		}
 	}
-	return d.logWarningsOf(ctx, api, logger)
+	d.LogWarnings(ctx, NewClient(api), logger)
+	return nil
 }
 
 // nextIndependent splits off the first entries, as chains that do not depend on each other.
@@ -71,14 +73,6 @@ func (d Declarations) nextIndependent() (chains [][]*resource, rest Declarations
 	return chains, nil
 }
 
-func (d Declarations) logWarningsOf(ctx context.Context, api http.Handler, logger *slog.Logger) error {
-	c, err := newAPIClient(api)
-	if err == nil {
-		d.LogWarnings(ctx, c.Client, logger)
-	}
-	return err
-}
-
 // apiClient calls the API of a server or of a dry run in-process.
 type apiClient struct {
 	*client.Client
@@ -87,14 +81,11 @@ type apiClient struct {
 }
 
 // NewClient returns a client that calls api in-process.
-func NewClient(api http.Handler) (*client.Client, error) {
-	c, err := newAPIClient(api)
-	return c.Client, err
-}
+func NewClient(api http.Handler) *client.Client { return newAPIClient(api).Client }
 
-func newAPIClient(api http.Handler) (apiClient, error) {
-	c, err := client.New(inProcessEndpoint, client.Options{HTTPClient: &http.Client{Transport: inProcess{api}}})
-	return apiClient{c, api}, err
+func newAPIClient(api http.Handler) apiClient {
+	c, _ := client.New(inProcessEndpoint, client.Options{HTTPClient: &http.Client{Transport: inProcess{api}}}) // these options are always valid
+	return apiClient{c, api}
 }
 
 // appliedChange is the change that applying an entry made.
@@ -146,10 +137,7 @@ func logChanges(ctx context.Context, logger *slog.Logger) applyOptions {
 // applyAll applies the resources through the API, so that the file is validated exactly like requests. It does not
 // modify the resources, so concurrent calls may share them.
 func applyAll(ctx context.Context, api http.Handler, all []*resource, o applyOptions) error {
-	c, err := newAPIClient(api)
-	if err != nil {
-		return err
-	}
+	c := newAPIClient(api)
 	for _, r := range all {
 		change, err := r.apply(ctx, c, o)
 		if queue.Is(err, queue.KindExists) || queue.Is(err, queue.KindNotFound) {

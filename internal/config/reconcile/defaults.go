@@ -14,10 +14,7 @@ import (
 // for it, because defaults apply only when a topic is created. It omits a topic whose entry chooses the setting. api serves
 // the data before the declarations are applied.
 func (d Declarations) LogMissedDefaults(ctx context.Context, api http.Handler, o Options, logger *slog.Logger) {
-	c, err := newAPIClient(api)
-	if err != nil { // applying the declarations reports it
-		return
-	}
+	c := newAPIClient(api)
 	var noRetention, noLimit []string
 	for _, r := range d {
 		declared := r.topicConfig

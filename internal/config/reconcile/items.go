@@ -116,10 +116,7 @@ func (d Declarations) WithoutTriggers(triggers []Item) Declarations {
 
 // Remove deletes an item through api. The error is of KindNotFound if there is no such item.
 func Remove(ctx context.Context, api http.Handler, item Item) error {
-	c, err := newAPIClient(api)
-	if err != nil {
-		return err
-	}
+	c := newAPIClient(api)
 	named := awsResource{resource: resource{name: item.Name}}
 	switch item.Kind {
 	case Topic:

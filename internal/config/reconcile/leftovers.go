@@ -50,7 +50,8 @@ func (d Declarations) ApplyAndRecord(ctx context.Context, api http.Handler, reco
 	for _, l := range leftovers {
 		logger.Warn("no longer in the configuration file, but still in force; declare the wanted value, or change it by hand", "leftover", l.String())
 	}
-	return d.logWarningsOf(ctx, api, logger)
+	d.LogWarnings(ctx, NewClient(api), logger)
+	return nil
 }
 
 // PreviewLeftovers returns the leftovers that ApplyAndRecord would find, and changes nothing.
@@ -154,10 +155,7 @@ func forEachItem(records meta.Store, items []Item, find func(apiClient, Item) (f
 	if len(items) == 0 {
 		return nil, nil
 	}
-	c, err := newAPIClient(dryrun.New(records, dryrun.Options{}))
-	if err != nil {
-		return nil, err
-	}
+	c := newAPIClient(dryrun.New(records, dryrun.Options{}))
 	slices.SortFunc(items, func(a, b Item) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Part, b.Part), cmp.Compare(a.Kind, b.Kind))
 	})
@@ -187,10 +185,7 @@ func (s *newServer) fingerprints(ctx context.Context, item Item) fingerprints {
 	defer s.mu.Unlock()
 	if s.client == nil {
 		api := dryrun.New(dryrun.NoRecords(ctx), dryrun.Options{Retention: s.options.Retention, MaxBacklogBytes: s.options.MaxBacklogBytes})
-		c, err := newAPIClient(api)
-		if err != nil {
-			return nil
-		}
+		c := newAPIClient(api)
 		_, _ = rejectedEntries(ctx, api, s.declared) // an entry that depends on the data gets the defaults below
 		s.client = &c
 	}

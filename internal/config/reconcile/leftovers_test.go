@@ -33,9 +33,7 @@ func (f *fleet) must(err error) {
 }
 
 func (f *fleet) server() apiClient {
-	c, err := newAPIClient(dryrun.On(f.records, dryrun.Options{Retention: f.options.Retention, MaxBacklogBytes: f.options.MaxBacklogBytes}))
-	f.must(err)
-	return c
+	return newAPIClient(dryrun.On(f.records, dryrun.Options{Retention: f.options.Retention, MaxBacklogBytes: f.options.MaxBacklogBytes}))
 }
 
 func (f *fleet) read(file string) Declarations {

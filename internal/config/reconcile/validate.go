@@ -70,8 +70,7 @@ func (d Declarations) Preview(ctx context.Context, records dryrun.Records, o Opt
 	if err := applyAll(ctx, api, d, applyOptions{}); err != nil {
 		return nil, err
 	}
-	c, err := newAPIClient(api)
-	return c.Client, err
+	return NewClient(api), nil
 }
 
 // ValidateTargets returns the error of the first trigger whose target the server does not allow.
@@ -114,11 +113,8 @@ func (d Declarations) ValidateWithoutData(ctx context.Context, o Options, logger
 			logger.Warn("the server starts only if its data has what this entry needs: " + err.Error())
 		}
 	}
-	c, err := newAPIClient(api)
-	if err == nil {
-		d.LogWarnings(ctx, c.Client, logger)
-	}
-	return needsData, err
+	d.LogWarnings(ctx, NewClient(api), logger)
+	return needsData, nil
 }
 
 // dependsOnlyOn reports whether everything that the entry refers to is among the applied entries, so that existing data

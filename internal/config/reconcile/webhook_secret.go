@@ -52,10 +52,7 @@ func (w *WebhookSecret) Read() (string, error) {
 // Replace gives the declaration and the stored trigger a new secret. The trigger keeps its other settings, and one that was
 // deleted or given another target by hand is left alone, because only a reload may undo such changes.
 func (w *WebhookSecret) Replace(ctx context.Context, api http.Handler, secret string, logger *slog.Logger) error {
-	c, err := newAPIClient(api)
-	if err != nil {
-		return err
-	}
+	c := newAPIClient(api)
 	topic, subscription := w.trigger.topics[0], w.trigger.subscription
 	stored, err := c.GetTrigger(ctx, topic, subscription)
 	switch {

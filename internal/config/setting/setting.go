@@ -365,8 +365,7 @@ func (s Sources) Locate(err error) error {
 // FlagError rewrites pflag's error for an invalid value, which names the Go function that failed, in terms that a user
 // knows.
 func FlagError(err error) error {
-	var invalid *pflag.InvalidValueError
-	if errors.As(err, &invalid) {
+	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 		cause := errors.Unwrap(invalid)
 		if number := new(strconv.NumError); errors.As(cause, &number) {
 			what := "a whole number"

@@ -182,8 +182,7 @@ func TestWebhookSecretFollowsItsFile(t *testing.T) {
 		"topics: {orders: {subscriptions: {mail: {trigger: {webhook: '"+url+"', secret-file: hook}}}}}\n")
 	reload(ctx, f.env, f.runningServer)
 	f.wantProblem("")
-	c, err := reconcile.NewClient(f.api)
-	f.must(err)
+	c := reconcile.NewClient(f.api)
 	topic, err := c.GetTopic(ctx, "orders")
 	f.must(err)
 	want := func(n string, batch int) {
