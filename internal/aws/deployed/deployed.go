@@ -69,10 +69,7 @@ func (a *Account) Read(ctx context.Context, name string) (*Stack, error) {
 	if id, err := arn.Parse(aws.ToString(out.Stacks[0].StackId)); err == nil {
 		s.partition = id.Partition
 	}
-	outputs := make(map[string]string)
-	for _, o := range out.Stacks[0].Outputs {
-		outputs[aws.ToString(o.OutputKey)] = aws.ToString(o.OutputValue)
-	}
+	outputs := OutputsOf(&out.Stacks[0])
 	s.Outputs, s.Bucket, s.Table = outputs, outputs["BucketName"], outputs["TableName"]
 	if s.Bucket == "" || s.Table == "" {
 		return nil, fmt.Errorf("the stack %s has no outputs BucketName and TableName: it is not a Spillway deployment, or it is incomplete", name)
@@ -101,6 +98,17 @@ func (a *Account) Read(ctx context.Context, name string) (*Stack, error) {
 // FromRelease reports whether a stack was deployed from a release, rather than by the CDK.
 func FromRelease(s *types.Stack) bool {
 	return slices.ContainsFunc(s.Parameters, func(p types.Parameter) bool { return aws.ToString(p.ParameterKey) == CodeBucketParameter })
+}
+
+// OutputsOf returns a stack's outputs by key. A nil stack has none.
+func OutputsOf(s *types.Stack) map[string]string {
+	outputs := map[string]string{}
+	if s != nil {
+		for _, o := range s.Outputs {
+			outputs[aws.ToString(o.OutputKey)] = aws.ToString(o.OutputValue)
+		}
+	}
+	return outputs
 }
 
 // completed reports whether a stack has been created, whatever happened to it later.

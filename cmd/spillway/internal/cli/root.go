@@ -75,8 +75,7 @@ func Main(p Program) int {
 		err = cause
 	}
 	code := exit.CodeOf(err)
-	var usage *exit.UsageError
-	if errors.As(err, &usage) && usage.Command == "" {
+	if usage, ok := errors.AsType[*exit.UsageError](err); ok && usage.Command == "" {
 		usage.Command = cmd.CommandPath()
 	}
 	var silent *exit.SilentError

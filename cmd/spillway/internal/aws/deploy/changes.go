@@ -110,8 +110,7 @@ func (d *Deployer) execute(ctx context.Context, set *changeSet) (*stack, error) 
 	}
 	return d.operate(ctx, set.stack, len(set.changes), want, func() error {
 		_, err := d.cloudformation.ExecuteChangeSet(ctx, &cloudformation.ExecuteChangeSetInput{ChangeSetName: &set.id, ClientRequestToken: token()})
-		var obsolete *types.InvalidChangeSetStatusException
-		if errors.As(err, &obsolete) {
+		if _, ok := errors.AsType[*types.InvalidChangeSetStatusException](err); ok {
 			return conflict(*set.stack.StackName, "the stack was changed concurrently: deploy again")
 		}
 		return err

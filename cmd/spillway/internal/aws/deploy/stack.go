@@ -13,6 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/cloudformation/types"
 	"github.com/aws/smithy-go"
 
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/aws/transient"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/client/sigv4"
@@ -22,15 +23,7 @@ import (
 // stack is CloudFormation's description of a stack. A nil *stack means that it does not exist.
 type stack types.Stack
 
-func (s *stack) outputs() map[string]string {
-	all := map[string]string{}
-	if s != nil {
-		for _, o := range s.Outputs {
-			all[aws.ToString(o.OutputKey)] = aws.ToString(o.OutputValue)
-		}
-	}
-	return all
-}
+func (s *stack) outputs() map[string]string { return deployed.OutputsOf((*types.Stack)(s)) }
 
 // busy reports whether an operation is running. A stack under review has only a change set, and is not busy.
 func (s *stack) busy() bool {

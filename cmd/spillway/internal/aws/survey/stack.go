@@ -86,10 +86,7 @@ func hasHost(stack *types.Stack, endpoint string) bool {
 
 func (s *surveyor) readStack(stack *types.Stack) {
 	f, out := s.facts, &s.facts.Stack.Value
-	outputs := map[string]string{}
-	for _, o := range stack.Outputs {
-		outputs[aws.ToString(o.OutputKey)] = aws.ToString(o.OutputValue)
-	}
+	outputs := deployed.OutputsOf(stack)
 	f.Outputs = outputs
 	out.Name, out.Status, out.Version = aws.ToString(stack.StackName), string(stack.StackStatus), outputs["Version"]
 	out.Changed = aws.ToTime(cmp.Or(stack.LastUpdatedTime, stack.CreationTime))

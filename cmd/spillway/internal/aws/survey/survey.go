@@ -9,6 +9,7 @@ import (
 	"errors"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -24,7 +25,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/scheduler"
 	"github.com/aws/aws-sdk-go-v2/service/sts"
 	"github.com/aws/smithy-go"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -98,13 +98,13 @@ func Survey(ctx context.Context, cfg aws.Config, p Place, o Options) *doctor.Fac
 		return s.facts
 	}
 	s.stack(ctx)
-	var g errgroup.Group
+	var lookups sync.WaitGroup
 	for _, part := range []func(context.Context){
 		s.api, s.functionURLs, s.table, s.bucket, s.bucketOwnership, s.formatLevel, s.functions, s.schedules, s.alarms, s.sources,
 	} {
-		g.Go(func() error { part(ctx); return nil })
+		lookups.Go(func() { part(ctx) })
 	}
-	_ = g.Wait() // the lookups record their errors in the facts
+	lookups.Wait() // the lookups record their errors in the facts
 	return s.facts
 }
 

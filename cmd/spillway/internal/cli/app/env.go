@@ -2,7 +2,6 @@ package app
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -70,7 +69,7 @@ func (env *Env) Signals() (context.Context, func()) {
 			if s == syscall.SIGHUP || time.Since(first) < duplicateSignalWindow {
 				continue
 			}
-			_, _ = fmt.Fprintln(env.Stderr, "spillway: second signal received, exiting immediately")
+			env.Notify("second signal received, exiting immediately")
 			if cleanup := env.BeforeExit.Load(); cleanup != nil {
 				(*cleanup)()
 			}

@@ -2,6 +2,7 @@ package app
 
 import (
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -50,6 +51,14 @@ func CheckRange[N int | int64](flag string, got, lo, hi N) error {
 		return nil
 	}
 	return exit.Usagef("%s: must be %d to %d, not %d", flag, lo, hi, got)
+}
+
+// CheckDuration returns a usage error if got is negative or greater than limit.
+func CheckDuration(flag string, got, limit time.Duration) error {
+	if got < 0 || got > limit {
+		return exit.Usagef("%s: must be 0 to %s, not %s", flag, limit, got)
+	}
+	return nil
 }
 
 // RejectEmpty returns a usage error if one of flags is set to "". An unset shell variable must not widen a selection.

@@ -19,7 +19,7 @@ func (env *Env) ParseTimePosition(flag, text string) (client.Position, error) {
 	now := time.Now()
 	position, t, err := resourceflag.ParseTimePosition(flag, text, now)
 	if err == nil && position.Word == "" {
-		_, _ = fmt.Fprintf(env.Stderr, "spillway: %s %s is %s, %s\n", flag, render.ShellQuote(text), t.Truncate(time.Millisecond).Format(time.RFC3339Nano),
+		env.Notify("%s %s is %s, %s", flag, render.ShellQuote(text), t.Truncate(time.Millisecond).Format(time.RFC3339Nano),
 			render.RelativeTime(now.Sub(t)))
 	}
 	return position, err

@@ -39,6 +39,14 @@ func (f *ProgressFlags) Shown(env *Env, copiesToTerminal bool) bool {
 	return f.progress || IsTerminal(env.Stderr) && !f.noProgress && !copiesToTerminal
 }
 
+// StartSpinner is StartProgress for a command that does not know its total. It returns nil if no progress is shown.
+func (f *ProgressFlags) StartSpinner(env *Env, bytes bool, state func() (read int64, text string)) *Progress {
+	if !f.Shown(env, false) {
+		return nil
+	}
+	return StartProgress(env.Stderr, -1, bytes, state)
+}
+
 // Progress draws a progress bar on standard error until end is called.
 type Progress struct {
 	stop chan struct{}
@@ -48,7 +56,6 @@ type Progress struct {
 // StartProgress starts a bar that polls state for its position and text. total is the input size in bytes or the number
 // of messages. If total is -1, the bar is a spinner without a time estimate.
 func StartProgress(w io.Writer, total int64, bytes bool, state func() (read int64, text string)) *Progress {
-	p := &Progress{make(chan struct{}), make(chan struct{})}
 	bar := progressbar.NewOptions64(total,
 		progressbar.OptionSetWriter(terminal.Unfiltered(w)), // a bar needs carriage returns
 		progressbar.OptionShowBytes(bytes),
@@ -72,18 +79,24 @@ func StartProgress(w io.Writer, total int64, bytes bool, state func() (read int6
 		// A failure to draw the bar is not worth reporting.
 		_ = bar.Set64(max(read, 0))
 	}
+	draw()
+	return repeat(progressInterval, draw, func() { _ = bar.Clear() })
+}
+
+// repeat calls update at every interval until the progress ends, and then calls finish.
+func repeat(interval time.Duration, update, finish func()) *Progress {
+	p := &Progress{make(chan struct{}), make(chan struct{})}
 	go func() {
 		defer close(p.done)
-		ticker := time.NewTicker(progressInterval)
+		ticker := time.NewTicker(interval)
 		defer ticker.Stop()
-		draw()
 		for {
 			select {
 			case <-p.stop:
-				_ = bar.Clear()
+				finish()
 				return
 			case <-ticker.C:
-				draw()
+				update()
 			}
 		}
 	}()
@@ -98,19 +111,7 @@ func (f *ProgressFlags) LogProgress(env *Env, state func() string) *Progress {
 	if f.noProgress {
 		return nil
 	}
-	p := &Progress{make(chan struct{}), make(chan struct{})}
-	go func() {
-		defer close(p.done)
-		for {
-			select {
-			case <-p.stop:
-				return
-			case <-time.After(progressLogInterval):
-				env.Notify("%s", state())
-			}
-		}
-	}()
-	return p
+	return repeat(progressLogInterval, func() { env.Notify("%s", state()) }, func() {})
 }
 
 // End stops and clears the bar. It does nothing if p is nil.

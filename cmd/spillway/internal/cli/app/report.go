@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/config/exit"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -45,8 +46,7 @@ func (r *Reporter) Failed(id string, err error) {
 	defer r.mu.Unlock()
 	line := exit.Line(err, r.endpoint)
 	reason := line
-	var apiErr *client.APIError
-	if errors.As(err, &apiErr) {
+	if apiErr, ok := errors.AsType[*client.APIError](err); ok {
 		bare := *apiErr
 		bare.RequestID = "" // it differs between failures with the same reason
 		reason = exit.Line(&bare, r.endpoint)
@@ -113,6 +113,11 @@ func (env *Env) RetryUnavailable(ctx context.Context, s *Connection, forever boo
 	return env.Reporter("", s.Endpoint).RetryUnavailable(ctx, s.Timeout, forever, call)
 }
 
+// RetryWithTimeout is RetryUnavailable for a call that is safe to repeat, with --timeout as the deadline of each attempt.
+func (env *Env) RetryWithTimeout(ctx context.Context, s *Connection, forever bool, call func(context.Context) error) error {
+	return env.RetryUnavailable(ctx, s, forever, func() error { return s.WithTimeout(ctx, call) })
+}
+
 // RetryUnavailable is Env.RetryUnavailable for calls that share r, so that an outage is reported only once.
 func (r *Reporter) RetryUnavailable(ctx context.Context, timeout time.Duration, forever bool, call func() error) error {
 	start := time.Now()
@@ -125,10 +130,8 @@ func (r *Reporter) RetryUnavailable(ctx context.Context, timeout time.Duration, 
 			return err
 		}
 		r.Unavailable(err)
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-time.After(pause):
+		if err := backoff.Sleep(ctx, pause); err != nil {
+			return err
 		}
 	}
 }

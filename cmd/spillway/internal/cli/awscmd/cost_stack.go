@@ -1,6 +1,7 @@
 package awscmd
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/cost"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/internal/aws/preset"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/units"
@@ -67,17 +69,13 @@ func (f *costStackFlags) validate() error {
 			return exit.Usagef("%s: must be %s, not %q", choice.flag, strings.Join(choice.allowed, " or "), choice.got)
 		}
 	}
-	if memory := f.values.FunctionMemoryMiB; memory < 128 || memory > 10240 {
-		return exit.Usagef("--function-memory: must be 128 to 10240, not %d", memory)
-	}
-	if memory := f.fanOutMemory; memory < 128 || memory > 10240 {
-		return exit.Usagef("--fan-out-memory: must be 128 to 10240, not %d", memory)
-	}
-	if pause := f.pollPause.D; pause < 0 || pause > wire.MaxPollPause {
-		return exit.Usagef("--poll-pause: must be 0 to %s, not %s", wire.MaxPollPause, pause)
-	}
-	if after := f.pollPauseAfter.D; after < 0 || after > wire.MaxPollPauseAfter {
-		return exit.Usagef("--poll-pause-after: must be 0 to %s, not %s", wire.MaxPollPauseAfter, after)
+	if err := cmp.Or(
+		app.CheckRange("--function-memory", f.values.FunctionMemoryMiB, 128, 10240),
+		app.CheckRange("--fan-out-memory", f.fanOutMemory, 128, 10240),
+		app.CheckDuration("--poll-pause", f.pollPause.D, wire.MaxPollPause),
+		app.CheckDuration("--poll-pause-after", f.pollPauseAfter.D, wire.MaxPollPauseAfter),
+	); err != nil {
+		return err
 	}
 	if read, write := f.capacityUnits(); f.capacity != onDemand && (read < 1 || write < 1) {
 		return exit.Usagef("--table-capacity: must be on-demand, or READ/WRITE with at least one unit each, not %q", f.capacity)

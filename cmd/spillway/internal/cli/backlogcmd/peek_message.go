@@ -24,7 +24,7 @@ func peekMessage(ctx context.Context, s *app.Connection, topic, idText string) e
 		return err
 	}
 	if s.JSON {
-		return printMessages(ctx, s, func(yield func(*client.Received, error) bool) { yield(m, nil) }, 1)
+		return printMessage(ctx, s, m)
 	}
 	return s.PrintResult(s.Out, nil, func() string { return messageDetail(m) })
 }

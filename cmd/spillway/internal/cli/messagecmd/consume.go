@@ -238,21 +238,19 @@ func notifyOfRunningCommands(ctx context.Context, env *app.Env, c *command.Comma
 func checkRemaining(ctx context.Context, env *app.Env, s *app.Connection, sources []client.Source, quiet bool) (n uint64, err error) {
 	ended := 0
 	for _, source := range sources {
-		err = env.RetryUnavailable(ctx, s, false, func() error {
-			return s.WithTimeout(ctx, func(ctx context.Context) error {
-				sub, err := s.Client.GetSubscription(ctx, source.Topic, source.Subscription)
-				switch {
-				case err != nil || sub.Status == nil:
-				case sub.Status.End:
-					ended++
-				default:
-					n += sub.Status.Unreadable
-					if !quiet {
-						notifyOfHeldMessages(env, sub)
-					}
+		err = env.RetryWithTimeout(ctx, s, false, func(ctx context.Context) error {
+			sub, err := s.Client.GetSubscription(ctx, source.Topic, source.Subscription)
+			switch {
+			case err != nil || sub.Status == nil:
+			case sub.Status.End:
+				ended++
+			default:
+				n += sub.Status.Unreadable
+				if !quiet {
+					notifyOfHeldMessages(env, sub)
 				}
-				return err
-			})
+			}
+			return err
 		})
 		if err != nil {
 			return n, err
@@ -280,20 +278,18 @@ func ensureSubscription(ctx context.Context, env *app.Env, s *app.Connection, to
 	if err != nil {
 		return err
 	}
-	return env.RetryUnavailable(ctx, s, f.follow, func() error {
-		return s.WithTimeout(ctx, func(ctx context.Context) (err error) {
-			if _, err = s.Client.GetSubscription(ctx, topic, subscription); !f.create || !errors.Is(err, client.ErrSubscriptionNotFound) {
-				return err
-			}
-			_, err = s.Client.CreateSubscription(ctx, topic, subscription, client.SubscriptionConfig{Start: &position})
-			if errors.Is(err, client.ErrSubscriptionExists) { // keep the existing subscription, whatever its config
-				return nil
-			}
-			if err == nil && !f.quiet {
-				env.Notify("created %s", render.Subject(topic, subscription))
-			}
+	return env.RetryWithTimeout(ctx, s, f.follow, func(ctx context.Context) (err error) {
+		if _, err = s.Client.GetSubscription(ctx, topic, subscription); !f.create || !errors.Is(err, client.ErrSubscriptionNotFound) {
 			return err
-		})
+		}
+		_, err = s.Client.CreateSubscription(ctx, topic, subscription, client.SubscriptionConfig{Start: &position})
+		if errors.Is(err, client.ErrSubscriptionExists) { // keep the existing subscription, whatever its config
+			return nil
+		}
+		if err == nil && !f.quiet {
+			env.Notify("created %s", render.Subject(topic, subscription))
+		}
+		return err
 	})
 }
 
@@ -323,7 +319,7 @@ func finishConsume(ctx context.Context, env *app.Env, stats *consumeStats, err e
 		return err
 	case failed+stats.unreadable > 0:
 		if stats.unreadable > 0 {
-			_, _ = fmt.Fprintf(env.Stderr, "spillway: %s cannot be read%s\n", render.MessageCount(stats.unreadable), render.UnreadableHint)
+			env.Notify("%s cannot be read%s", render.MessageCount(stats.unreadable), render.UnreadableHint)
 		}
 		return &exit.PartialError{Failed: failed + stats.unreadable, Total: done + failed + stats.unreadable, What: "consumed"}
 	}

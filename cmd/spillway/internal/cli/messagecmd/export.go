@@ -133,7 +133,7 @@ func export(ctx context.Context, env *app.Env, topic string, f exportFlags) erro
 		return err
 	}
 	if !e.Continues.IsZero() {
-		_, _ = fmt.Fprintf(env.Stderr, "spillway: continuing the export that began %s; newer messages are not in it (--restart starts over)\n",
+		env.Notify("continuing the export that began %s; newer messages are not in it (--restart starts over)",
 			render.RelativeTime(time.Since(e.Continues)))
 	}
 	c, err := runExport(ctx, env, e, f)
@@ -158,7 +158,7 @@ func parseBound(env *app.Env, flag, text string) (b transfer.Bound, err error) {
 	}
 	b.Time = p.Time.Millis().Time()
 	if flag == "--to" && b.Time.After(time.Now()) {
-		_, _ = fmt.Fprintln(env.Stderr, "spillway: --to is in the future: messages produced between now and then are not in the export")
+		env.Notify("--to is in the future: messages produced between now and then are not in the export")
 	}
 	return b, err
 }
@@ -223,7 +223,7 @@ func runExport(ctx context.Context, env *app.Env, e *transfer.Export, f exportFl
 		return c, app.ErrReaderGone
 	}
 	if err != nil && f.output != "-" {
-		_, _ = fmt.Fprintf(env.Stderr, "spillway: %s of %s are done; the same command continues the export\n",
+		env.Notify("%s of %s are done; the same command continues the export",
 			units.Group(c.Messages), render.MessageCount(e.Total))
 	}
 	if err != nil {

@@ -200,13 +200,11 @@ func (j *sqsImport) drain(ctx context.Context, dedup bool, started time.Time) er
 	if f.failFast {
 		o.MaxFailed = 1
 	}
-	if f.Shown(j.Env, false) {
-		bar := app.StartProgress(j.Stderr, -1, false, func() (int64, string) {
-			stored := j.counts.Stored.Load()
-			return int64(stored), render.MessagesText(stored, j.counts.Failed.Load(), time.Since(started))
-		})
-		defer bar.End()
-	}
+	bar := f.StartSpinner(j.Env, false, func() (int64, string) {
+		stored := j.counts.Stored.Load()
+		return int64(stored), render.MessagesText(stored, j.counts.Failed.Load(), time.Since(started))
+	})
+	defer bar.End()
 	return sqsdrain.Run(ctx, j.source, o, &j.counts)
 }
 

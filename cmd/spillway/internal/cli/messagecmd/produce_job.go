@@ -449,11 +449,11 @@ func printProduced(env *app.Env, s *app.Connection, c *load.Counts, sum digest.S
 		out.Checksum, out.ChecksumCount = sum.String(), sum.Count
 	}
 	if f.key != "" && out.WithoutKey > 0 && !s.JSON {
-		_, _ = fmt.Fprintf(env.Stderr, "spillway: %s of %s messages have no %s\n",
+		env.Notify("%s of %s messages have no %s",
 			units.Group(out.WithoutKey), units.Group(c.Read.Load()), f.key)
 	}
 	if out.DelayIgnored > 0 && !s.JSON {
-		_, _ = fmt.Fprintf(env.Stderr, "spillway: the delay of %s was ignored: the topic does not allow delays\n",
+		env.Notify("the delay of %s was ignored: the topic does not allow delays",
 			render.MessageCount(out.DelayIgnored))
 	}
 	return s.PrintResult(env.Stdout, out, func() string {

@@ -134,7 +134,7 @@ func runRead(ctx context.Context, env *app.Env, topic string, f *readFlags) erro
 		return err
 	}
 	if err = reader.Run(running, p.message); errors.Is(err, client.ErrEndOfTopic) {
-		_, _ = fmt.Fprintf(env.Stderr, "spillway: topic %s is sealed, and all of it was read\n", topic)
+		env.Notify("topic %s is sealed, and all of it was read", topic)
 		return p.missed()
 	}
 	return cmp.Or(err, p.missed(), context.Cause(ctx))

@@ -50,10 +50,7 @@ func (r *backupRun) Write(b []byte) (int, error) {
 }
 
 func (r *backupRun) showProgress(env *app.Env) *app.Progress {
-	if !r.Shown(env, false) {
-		return nil
-	}
-	return app.StartProgress(env.Stderr, -1, true, func() (int64, string) {
+	return r.StartSpinner(env, true, func() (int64, string) {
 		text, _ := r.status.Load().(string)
 		return r.copied.Load(), text
 	})

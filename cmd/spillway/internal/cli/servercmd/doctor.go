@@ -56,14 +56,18 @@ and need the right monitor.`,
 			if err != nil {
 				return err
 			}
+			config, err := app.Configure(env.Globals, env.LookupEnv)
+			if err != nil {
+				return err
+			}
 			if shared != nil {
-				return doctorPostgres(c.Context(), env, *shared)
+				return doctorPostgres(c.Context(), env, config, *shared)
 			}
 			p := survey.Place{Stack: stack, Table: storage.table, Bucket: storage.bucket.Name}
 			if !c.Flags().Changed("stack") && p.Table == "" && p.Bucket == "" {
 				p.Stack, p.FindByURL = app.DefaultStack, true
 			}
-			return runDoctor(c.Context(), env, p, storage.bucket.Region)
+			return runDoctor(c.Context(), env, config, p, storage.bucket.Region)
 		},
 	}
 	fs := c.Flags()
@@ -90,11 +94,7 @@ type diagnosis struct {
 	Findings []doctor.Finding `json:"findings"`
 }
 
-func runDoctor(ctx context.Context, env *app.Env, p survey.Place, region string) error {
-	c, err := app.Configure(env.Globals, env.LookupEnv)
-	if err != nil {
-		return err
-	}
+func runDoctor(ctx context.Context, env *app.Env, c app.Config, p survey.Place, region string) error {
 	if env.EndpointGiven() {
 		if p.FindByURL && region == "" && namesServer(ctx, c) {
 			return doctorServers(ctx, env, c)
@@ -131,11 +131,7 @@ func runDoctor(ctx context.Context, env *app.Env, p survey.Place, region string)
 	})
 }
 
-func doctorPostgres(ctx context.Context, env *app.Env, storage fleet.Storage) error {
-	c, err := app.Configure(env.Globals, env.LookupEnv)
-	if err != nil {
-		return err
-	}
+func doctorPostgres(ctx context.Context, env *app.Env, c app.Config, storage fleet.Storage) error {
 	surveying, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	facts := pgsurvey.Survey(surveying, storage)

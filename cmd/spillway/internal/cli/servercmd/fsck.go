@@ -115,9 +115,7 @@ func runFsck(ctx context.Context, env *app.Env, checkStorage CheckFunc, f *fsckF
 		return err
 	}
 	out := newFsckOutput(&c, env.Stdout)
-	if f.Shown(env, false) {
-		defer app.StartProgress(env.Stderr, -1, false, out.state).End()
-	}
+	defer f.StartSpinner(env, false, out.state).End()
 	out.all.Summary, err = checkDirectly(ctx, env, checkStorage, &c, f, out)
 	if queue.Is(err, queue.KindCorrupt) && !f.target.usesPostgres() {
 		out.all.Summary = &fsck.Summary{Harm: 1}

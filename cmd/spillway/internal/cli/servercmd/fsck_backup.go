@@ -89,9 +89,7 @@ func verifyBackup(ctx context.Context, env *app.Env, c *cobra.Command, checkStor
 	at, age := formatRestoreTime(source.stateTime()), ageOf(source.stateTime())
 	out := newFsckOutput(&r.Config, env.Stdout)
 	out.all.Checked, out.all.Backup = r.file, &verifiedBackup{Time: at, AgeSeconds: age.Seconds()}
-	if f.Shown(env, false) {
-		bar = app.StartProgress(env.Stderr, -1, false, out.state)
-	}
+	bar = f.StartSpinner(env, false, out.state)
 	out.all.Summary, err = checkStorage(ctx, ServerOptions{Options: local.Options{Dir: dir}}, fsck.Options{Data: true}, func(string) {}, out)
 	bar.End()
 	if err != nil {

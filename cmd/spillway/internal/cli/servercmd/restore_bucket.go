@@ -44,9 +44,7 @@ func (s *bucketSource) restore(ctx context.Context, dir string) (err error) {
 // findAffectedMessages checks the restored folder. It prints the findings, or keeps them for the JSON output.
 func (s *bucketSource) findAffectedMessages(ctx context.Context, env *app.Env, checkStorage CheckFunc) (err error) {
 	out := newFsckOutput(&s.run.Config, env.Stdout)
-	if s.run.Shown(env, false) {
-		defer app.StartProgress(env.Stderr, -1, false, out.state).End()
-	}
+	defer s.run.StartSpinner(env, false, out.state).End()
 	out.all.Summary, err = checkStorage(ctx, ServerOptions{Options: local.Options{Dir: s.run.data}}, fsck.Options{}, func(string) {}, out)
 	if err != nil {
 		return fmt.Errorf("the folder was restored, but its check failed; list the affected messages with spillway fsck: %w", err)

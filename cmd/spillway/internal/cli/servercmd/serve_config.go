@@ -197,19 +197,11 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 
 // validateDurations repeats checks of server.Config, so that the error names the flag instead of the field.
 func (f *serveFlags) validateDurations() error {
-	for _, d := range []struct {
-		flag       string
-		got, limit time.Duration
-	}{
-		{"--drain-delay", f.drainDelay.D, server.MaxDrainDelay},
-		{"--producer-linger", f.producerLinger.D, wire.MaxLinger},
-		{"--commit-interval", f.commitInterval.D, server.MaxCommitInterval},
-	} {
-		if d.got < 0 || d.got > d.limit {
-			return exit.Usagef("%s: must be 0 to %s, not %s", d.flag, d.limit, d.got)
-		}
-	}
-	return nil
+	return cmp.Or(
+		app.CheckDuration("--drain-delay", f.drainDelay.D, server.MaxDrainDelay),
+		app.CheckDuration("--producer-linger", f.producerLinger.D, wire.MaxLinger),
+		app.CheckDuration("--commit-interval", f.commitInterval.D, server.MaxCommitInterval),
+	)
 }
 
 func readKeys(file string) (keys sqsauth.Keys, _ error) {

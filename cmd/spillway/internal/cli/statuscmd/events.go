@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/internal/config/exit"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -63,11 +64,9 @@ func showEvents(ctx context.Context, env *app.Env, s *app.Connection, topic stri
 	first := true
 	for {
 		var page []client.Event
-		err := env.RetryUnavailable(ctx, s, follow, func() error {
-			return s.WithTimeout(ctx, func(ctx context.Context) (err error) {
-				page, err = s.Client.LatestEvents(ctx, topic, limit)
-				return err
-			})
+		err := env.RetryWithTimeout(ctx, s, follow, func(ctx context.Context) (err error) {
+			page, err = s.Client.LatestEvents(ctx, topic, limit)
+			return err
 		})
 		if err != nil {
 			return err
@@ -81,10 +80,8 @@ func showEvents(ctx context.Context, env *app.Env, s *app.Connection, topic stri
 		// One page of the maximum size covers a polling interval, because all topics together have at most a few events
 		// per second.
 		first, limit = false, queue.MaxPageSize
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-time.After(followInterval):
+		if err := backoff.Sleep(ctx, followInterval); err != nil {
+			return err
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
@@ -45,10 +46,8 @@ func (w overviewWait) poll(ctx context.Context, notify func(string, ...any), req
 			notify("waiting for the server to check %s; --wait limits this", render.Plural(uint64(page.Totals.Topics), "topic"))
 			notified = true
 		}
-		select {
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		case <-time.After(overviewInterval):
+		if err := backoff.Sleep(ctx, overviewInterval); err != nil {
+			return nil, err
 		}
 	}
 }

@@ -40,7 +40,7 @@ func subscriptionCreate(env *app.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			notifyOfRateLimit(env, client.SubscriptionConfig{}, config)
+			env.NotifyAll(resourceflag.RateLimitConsequences(client.SubscriptionConfig{}, config))
 			counts := ""
 			if sub.Status != nil {
 				counts = "; messages: " + StatusCounts(sub.Status)
@@ -68,18 +68,12 @@ func subscriptionUpdate(env *app.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			notifyOfRateLimit(env, *cmp.Or(old, &sub.Config), config)
+			env.NotifyAll(resourceflag.RateLimitConsequences(*cmp.Or(old, &sub.Config), config))
 			if old != nil && resourceflag.ReplacesFilter(*old, config) {
 				env.Notify("%s; to preview one: %s", resourceflag.FilterConsequence, replayPreview(sub))
 			}
 			return printSubscription(s, sub)
 		}))
-}
-
-func notifyOfRateLimit(env *app.Env, old, patch client.SubscriptionConfig) {
-	for _, line := range resourceflag.RateLimitConsequences(old, patch) {
-		env.Notify("%s", line)
-	}
 }
 
 type changeSubscription func(ctx context.Context, s *app.Connection, args []string, config client.SubscriptionConfig) error

@@ -26,8 +26,7 @@ func jsonSyntaxError(text []byte) error {
 	}
 	var v json.RawMessage
 	err := json.Unmarshal(text, &v)
-	var syntax *json.SyntaxError
-	if errors.As(err, &syntax) {
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		return fmt.Errorf("is not one JSON value: %w, at byte %d", err, syntax.Offset)
 	}
 	return errors.New("is not one JSON value")

@@ -220,8 +220,7 @@ func (o *Object) abort(ctx context.Context, s *state) error {
 }
 
 func codeOf(err error) string {
-	var api smithy.APIError
-	if errors.As(err, &api) {
+	if api, ok := errors.AsType[smithy.APIError](err); ok {
 		return api.ErrorCode()
 	}
 	return ""
@@ -231,8 +230,7 @@ func codeOf(err error) string {
 func (o *Object) wrapError(op string, err error) error {
 	e := &queue.Error{Op: op, Subject: o.String(), Kind: queue.KindInternal, Err: err}
 	code, status := codeOf(err), exit.StatusOf(err)
-	var api smithy.APIError
-	if errors.As(err, &api) {
+	if api, ok := errors.AsType[smithy.APIError](err); ok {
 		e.Err = api // the SDK's wrappers add no information
 	}
 	switch {
