@@ -188,7 +188,7 @@ func (g *receiptGroup) releaseToDeadLetter(
 	if err != nil {
 		return cur, nil, err
 	}
-	if cursors.RoundRobin(g.sub) {
+	if g.sub.TracksKeys() {
 		g.s.Cursors.SplitOrPrune(ctx, g.sub, cur, after) // otherwise the key would wait until the claim's expiry time
 	}
 	return newerIfSplit(cur, after), rangeset.Intersect(cursors.HeldBy(cur, g.claim), cursors.DoneIn(after)), nil

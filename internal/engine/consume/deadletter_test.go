@@ -372,3 +372,21 @@ func TestDeadLetteringRollsAFullTail(t *testing.T) {
 		t.Errorf("got %d dead letters, want %d", len(got), n)
 	}
 }
+
+func TestDeadLetterFromAChainUnblocksItsKeyAtOnce(t *testing.T) {
+	f := consumetest.New(t, consumetest.Options{})
+	f.Deps.MaxCursorBytes = 1
+	f.Restart()
+	f.CreateTopic("dead", 1, nil)
+	m, seg := f.CreateOrdered(func(s *record.Subscription) { s.MaxDeliveries, s.DeadLetterTopic = 2, "dead" })
+	f.AddKeys(seg, false, "a1")
+	f.Release("a", f.WantClaim("first delivery", 1, "a1"), consume.ReleaseOptions{HasDelay: true})
+	last := f.WantClaim("last delivery", 1, "a1")
+	f.AddKeys(seg, false, "a2")
+	f.WantClaim("while the key is in flight", 1, "")
+	if f.CountLeaves(m, seg) == 0 {
+		t.Fatal("the key has no chain")
+	}
+	f.Release("a", last, consume.ReleaseOptions{})
+	f.WantClaim("after the dead letter", 1, "a2")
+}
