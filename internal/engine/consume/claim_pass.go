@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"math"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/admission"
@@ -280,4 +281,12 @@ func (cand *candidate) hasNewMessages(ctx context.Context, cur *record.Cursor) (
 	}
 	// Truncated messages count as new, so that a scan moves the cursor past them.
 	return found || cur.Next < cand.view.Start, err
+}
+
+// maxNewMessages returns an upper bound of the messages of a first record that were never claimed.
+func (cand *candidate) maxNewMessages(cur *record.Cursor) int {
+	if cand.view.Head == nil {
+		return math.MaxInt / 2 // the view has read only a page, and any number may follow it
+	}
+	return cand.view.CountFrom(cur.Next)
 }

@@ -117,7 +117,7 @@ func (p *plan) selectOldest(ctx context.Context) error {
 func (p *plan) scanWithReserve(ctx context.Context) (*cursors.Scanner, error) {
 	var o scanOptions
 	if p.hasNew {
-		o.reservedMessages = min(p.pass.share(choiceRetryOrNew, p.seg.ID, p.MessagesLeft, len(p.due) > 0), p.view.CountFrom(p.cur.Next))
+		o.reservedMessages = min(p.pass.share(choiceRetryOrNew, p.seg.ID, p.MessagesLeft, len(p.due) > 0), p.cand.maxNewMessages(p.cur))
 		o.reservedBytes = p.BytesLeft / 2
 	}
 	sc, err := p.scan(ctx, o)

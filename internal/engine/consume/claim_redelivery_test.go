@@ -561,3 +561,31 @@ func TestLargeRedeliveriesDoNotBlockNewMessages(t *testing.T) {
 		consumetest.WantOffsets(t, fmt.Sprintf("%+v", config), got, 0, 3, 4)
 	}
 }
+
+// A claim that is far behind reads a page instead of the head, and must not take the page's end for that of the new messages.
+func TestNewMessagesKeepTheirShareAtTheEndOfAPage(t *testing.T) {
+	const retries, fresh, limit = 300, 140, 14
+	for name, retryBatch := range map[string]int{"retries in the first record": retries, "retries in leaves": 1} {
+		t.Run(name, func(t *testing.T) {
+			f := consumetest.New(t, consumetest.Options{})
+			m := f.CreateTopic("a", 1, nil)
+			f.Add(m.Open[0], false, slices.Repeat(consumetest.Bodies("retry"), retries)...)
+			var held []consumetest.Received
+			for len(held) < retries {
+				held = append(held, f.Claim("a", retryBatch)...)
+			}
+			f.Release("a", held[:retries/2], consume.ReleaseOptions{HasDelay: true}) // the oldest claims are those in leaves
+			for range fresh {
+				f.Add(m.Open[0], false, consumetest.Bodies("new")...)
+			}
+			for i := range fresh / (limit / 2) {
+				got := f.Claim("a", limit)
+				f.Ack("a", got)
+				got = slices.DeleteFunc(got, func(m consumetest.Received) bool { return m.Attempt > 1 })
+				if len(got) != limit/2 {
+					t.Fatalf("claim %d has %d new messages, want %d", i, len(got), limit/2)
+				}
+			}
+		})
+	}
+}
