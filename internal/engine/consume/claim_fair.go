@@ -63,7 +63,7 @@ type lookahead struct {
 // it takes to find enough other messages to fill the response.
 func (p *plan) deferFloods(ctx context.Context) error {
 	v, from := p.view, p.cur.Next
-	if !p.hasNew || !p.sub.Fair || from < v.Start || v.Head != nil && v.CountFrom(from) < max(cursors.MinFlood, p.MessagesLeft+1) {
+	if !p.hasNew || !p.sub.Fair || from < v.Start || p.cand.maxNewMessages(p.cur) < cursors.MinFlood || p.allNewMessagesFit(ctx) {
 		return nil
 	}
 	if cursors.FirstUnreached(p.cur) < from {
@@ -79,6 +79,17 @@ func (p *plan) deferFloods(ctx context.Context) error {
 		return nil // the scan handles the damage when it gets there
 	}
 	return err
+}
+
+// allNewMessagesFit reports whether the response has room for all new messages. It estimates their bytes from the first ref,
+// which has been read already.
+func (p *plan) allNewMessagesFit(ctx context.Context) bool {
+	count := p.cand.maxNewMessages(p.cur)
+	if count > p.MessagesLeft || !p.LimitsBytes {
+		return count <= p.MessagesLeft
+	}
+	loc, ok, _ := p.view.RefAt(ctx, p.cur.Next) // the scan reports an error
+	return !ok || int64(count)*loc.Ref.Bytes <= p.BytesLeft*int64(loc.Ref.Count)
 }
 
 // floodLikely samples the next messages and reports whether they may begin a flood. If messages have no keys, it reads

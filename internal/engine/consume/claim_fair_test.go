@@ -2,6 +2,7 @@ package consume_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -259,5 +260,15 @@ func TestFailuresInChains(t *testing.T) {
 	f.WantClaim("up to the damaged one", 10, "a2")
 	if st := f.Status(); st.InFlight != 1 || st.Unreadable != 1 || st.Ready != 30 {
 		t.Errorf("status = %+v, want 1 in flight, 1 unreadable and 30 ready", st)
+	}
+}
+
+func TestFloodThatExceedsOnlyMaxBytesIsDeferred(t *testing.T) {
+	f := consumetest.New(t, consumetest.Options{})
+	m := f.CreateTopic("a", 1, func(_ *record.Topic, s *record.Subscription) { s.Fair = true })
+	f.AddKeys(m.Open[0], false, strings.Repeat("busy1 ", 50)+"quiet1")
+	got := f.ClaimWith(consume.ClaimRequest{Topic: "a", MaxMessages: 100, MaxBytes: 50})
+	if !slices.ContainsFunc(got, func(m consumetest.Received) bool { return m.Body == "quiet1" }) {
+		t.Errorf("got %v, want the quiet key's message in the first claim", got)
 	}
 }
