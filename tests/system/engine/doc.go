@@ -1,6 +1,11 @@
 // Package engine tests features that span several packages of the engine, on whole systems and without the HTTP API.
 // Each subject has its own files and fixture. They share one package because every test binary takes seconds to link.
 //
+// # Differential test
+//
+// The files differential*_test.go run generated workloads on every path that can serve a request, such as coalesced,
+// piggybacked, handed off and forwarded, and check the same guarantees on each. differential_test.go lists the paths.
+//
 // # Seals
 //
 // The files seal*_test.go test seals, fences and conditional appends. Several processes, each with its own cached topic
