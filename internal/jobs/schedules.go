@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/schedule"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -18,9 +17,9 @@ func (w *Worker) scheduleLoop(ctx context.Context) {
 	// Read the clock every second, because it may be adjusted and timers stop while a machine sleeps.
 	for wait := time.Second; backoff.Sleep(ctx, wait) == nil; {
 		if at := w.Schedules.TakeAdded(); at != 0 {
-			next, added = schedule.Earlier(next, at), time.Now()
+			next, added = queue.Earlier(next, at), time.Now()
 		}
-		next = schedule.Earlier(next, queue.Millis(w.foundOccurrence.Swap(0)))
+		next = queue.Earlier(next, queue.Millis(w.foundOccurrence.Swap(0)))
 		leading := w.leading.Load()
 		if !leading && time.Since(added) > 2*w.timing.maintenance {
 			next = 0

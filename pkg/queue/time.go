@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"math"
 	"strconv"
 	"time"
@@ -30,6 +31,9 @@ func (m Millis) Add(d time.Duration) Millis { return m + Millis(d.Milliseconds()
 
 // Sub returns the duration m-o.
 func (m Millis) Sub(o Millis) time.Duration { return time.Duration(m-o) * time.Millisecond }
+
+// Earlier returns the earlier of two times, where 0 means never.
+func Earlier(a, b Millis) Millis { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 
 // TimeLayout is RFC 3339 with milliseconds, the API's form of a time.
 const TimeLayout = "2006-01-02T15:04:05.000Z07:00"

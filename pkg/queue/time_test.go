@@ -14,3 +14,11 @@ func TestMillisAppendToMatchesString(t *testing.T) {
 		}
 	}
 }
+
+func TestEarlierTreatsZeroAsNever(t *testing.T) {
+	for _, c := range []struct{ a, b, want queue.Millis }{{0, 0, 0}, {0, 2, 2}, {2, 0, 2}, {1, 2, 1}, {2, 1, 1}} {
+		if got := queue.Earlier(c.a, c.b); got != c.want {
+			t.Errorf("Earlier(%d, %d) = %d, want %d", c.a, c.b, got, c.want)
+		}
+	}
+}

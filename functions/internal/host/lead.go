@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/emf"
-	"github.com/spillway-mq/spillway/internal/engine/schedule"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -49,7 +48,7 @@ func (h *Host) runSchedules(ctx context.Context) (next queue.Millis, _ error) {
 	defer cancel()
 	rep, err := h.System.Schedules.Tick(ctx)
 	if ctx.Err() != nil {
-		rep.Next = schedule.Earlier(rep.Next, h.clock.Millis()) // an old time shows that the schedules are overdue
+		rep.Next = queue.Earlier(rep.Next, h.clock.Millis()) // an old time shows that the schedules are overdue
 	}
 	if rep.Appended == 0 && err == nil {
 		return rep.Next, nil // metrics are billed, so an idle run writes none

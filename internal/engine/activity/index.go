@@ -162,6 +162,3 @@ func (x *Index) Reschedule(ctx context.Context, subject queue.TopicID, name stri
 	_, err := x.Meta.Apply(ctx, put)
 	return Entry{Activity: next, Version: put.Version}, err
 }
-
-// Earlier returns the earlier of two due times, where 0 means never.
-func Earlier(a, b queue.Millis) queue.Millis { return min(cmp.Or(a, b), cmp.Or(b, a)) }

@@ -48,7 +48,7 @@ func (t *Timers) Set(topic queue.TopicID, at queue.Millis) {
 	if t.due == nil {
 		t.due = make(map[queue.TopicID]queue.Millis)
 	}
-	t.due[topic] = Earlier(t.due[topic], at)
+	t.due[topic] = queue.Earlier(t.due[topic], at)
 }
 
 // TakeDue removes and returns the timers that are due by the given time.

@@ -1,7 +1,6 @@
 package admission
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
@@ -59,9 +58,7 @@ func (r *rateRule) Admit(ctx context.Context, m cursors.Message) (bool, error) {
 		return true, nil
 	}
 	r.keys.block(key) // the key's later messages need no lookup
-	if due != 0 {
-		sc.AdmitsAt = min(cmp.Or(sc.AdmitsAt, due), due)
-	}
+	sc.AdmitsAt = queue.Earlier(sc.AdmitsAt, due)
 	return false, err
 }
 
@@ -91,7 +88,7 @@ func (r *rateRule) hasTokens(ctx context.Context, key logview.KeyHash, off queue
 	_, due, err := r.allowance.Available(ctx, uint64(key), func() []uint64 { return r.upcomingKeys(off) })
 	if due != 0 {
 		r.keys.block(key)
-		r.sc.AdmitsAt = min(cmp.Or(r.sc.AdmitsAt, due), due)
+		r.sc.AdmitsAt = queue.Earlier(r.sc.AdmitsAt, due)
 	}
 	return due == 0, err
 }

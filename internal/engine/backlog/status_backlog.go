@@ -93,9 +93,7 @@ func (s *Service) TotalBacklog(ctx context.Context, m *catalog.Map, sub *record.
 	total := Backlog{Settled: !m.Partial()}
 	for _, b := range backlogs {
 		total.Settled = total.Settled && b.Settled
-		if b.Oldest != 0 && (total.Oldest == 0 || b.Oldest < total.Oldest) {
-			total.Oldest = b.Oldest
-		}
+		total.Oldest = queue.Earlier(total.Oldest, b.Oldest)
 	}
 	return total, cmp.Or(errs...)
 }

@@ -1,7 +1,6 @@
 package backlog
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -164,7 +163,7 @@ func (e *Examination) examineSegment(c *segmentCount) {
 		case r.state != stateInFlight && r.firstRef != nil:
 			e.examineWaiting(r, c.view.Retention)
 		case r.state == stateInFlight && atLimit:
-			p.FirstClaimEnd, p.LastClaimEnd = earliest(p.FirstClaimEnd, r.entry.until), max(p.LastClaimEnd, r.entry.until)
+			p.FirstClaimEnd, p.LastClaimEnd = queue.Earlier(p.FirstClaimEnd, r.entry.until), max(p.LastClaimEnd, r.entry.until)
 		}
 	}
 	p.FinishedAfterOldest += excess(uint64(c.status.End-first), unfinished)
@@ -190,7 +189,7 @@ func (e *Examination) examineClaim(r *unfinishedRange) {
 func (e *Examination) examineFailures(r *unfinishedRange) {
 	p := &e.Progress
 	if r.entry.state == PendingWaiting && r.entry.until <= e.Now {
-		p.RetryDueSince = earliest(p.RetryDueSince, r.entry.until)
+		p.RetryDueSince = queue.Earlier(p.RetryDueSince, r.entry.until)
 		if r.entry.reason == cursors.ReasonClaimExpired {
 			p.Expired += r.existing
 		}
@@ -203,7 +202,7 @@ func (e *Examination) examineFailures(r *unfinishedRange) {
 	case r.failing() && !r.unreadable():
 		p.Failing, p.MostFailures = p.Failing+r.existing, max(p.MostFailures, r.failures())
 		if r.state == stateHidden {
-			p.BackingOff, p.NextAttempt = p.BackingOff+r.existing, earliest(p.NextAttempt, r.entry.until)
+			p.BackingOff, p.NextAttempt = p.BackingOff+r.existing, queue.Earlier(p.NextAttempt, r.entry.until)
 		}
 	}
 }
@@ -211,18 +210,18 @@ func (e *Examination) examineFailures(r *unfinishedRange) {
 // examineWaiting examines a range that is not in flight, and whose first ref is known.
 func (e *Examination) examineWaiting(r *unfinishedRange, retention record.Retention) {
 	p, ref := &e.Progress, r.firstRef
-	if since := max(ref.VisibleAt(), r.entry.until); r.entry.until <= e.Now && since == earliest(p.ClaimableSince, since) {
+	if since := max(ref.VisibleAt(), r.entry.until); r.entry.until <= e.Now && since == queue.Earlier(p.ClaimableSince, since) {
 		p.ClaimableSince = since
 		_, p.DeadLetters = batch.Headers(ref.Headers).Get(queue.HeaderDeadSourceTopic)
 	}
 	if r.entry.until <= e.Now {
-		p.OldestClaimable = earliest(p.OldestClaimable, ref.VisibleAt())
+		p.OldestClaimable = queue.Earlier(p.OldestClaimable, ref.VisibleAt())
 	}
-	p.AgeDeadline = earliest(p.AgeDeadline, retention.ExpiresAt(ref))
+	p.AgeDeadline = queue.Earlier(p.AgeDeadline, retention.ExpiresAt(ref))
 	if ref.MinExpires > e.Now {
-		p.TTLDeadline = earliest(p.TTLDeadline, ref.MinExpires)
+		p.TTLDeadline = queue.Earlier(p.TTLDeadline, ref.MinExpires)
 	} else {
-		p.TTLDeadline = earliest(p.TTLDeadline, ref.MaxExpires)
+		p.TTLDeadline = queue.Earlier(p.TTLDeadline, ref.MaxExpires)
 	}
 }
 
@@ -244,6 +243,3 @@ func (r *unfinishedRange) failures() uint32 {
 	}
 	return r.entry.attempts
 }
-
-// earliest returns the earlier of two times, of which either may be 0 for none.
-func earliest(a, b queue.Millis) queue.Millis { return min(cmp.Or(a, b), cmp.Or(b, a)) }

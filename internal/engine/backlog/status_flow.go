@@ -50,7 +50,7 @@ func (e *Examination) Sample() Sample {
 			r := &c.ranges[i]
 			s.Unfinished += uint64(r.Hi - min(r.Hi, max(r.Lo, c.view.Start)))
 			if r.existing > 0 && r.firstRef != nil {
-				s.NextExpiry = earliest(s.NextExpiry, r.firstRef.MinExpires)
+				s.NextExpiry = queue.Earlier(s.NextExpiry, r.firstRef.MinExpires)
 			}
 			if e.mayHoldKey(r) && r.firstRef != nil && (oldest == 0 || r.firstRef.VisibleAt() < oldest) {
 				oldest = r.firstRef.VisibleAt()

@@ -188,7 +188,7 @@ func (e *Examination) ClaimableSinceUnlessPostponed(ctx context.Context) queue.M
 	if sc.Holder == nil {
 		return e.Progress.ClaimableSince
 	}
-	return earliest(sc.ClaimableSince, sc.otherBlockedSince)
+	return queue.Earlier(sc.ClaimableSince, sc.otherBlockedSince)
 }
 
 func (e *Examination) scanKeys(ctx context.Context, isFailing func(*unfinishedRange) bool) *keyScan {
@@ -250,13 +250,13 @@ func (sc *keyScan) visit(m examined) *position {
 		case holder != nil:
 			sc.block(holder, 1)
 		case m.in.entry.until <= sc.now:
-			sc.otherBlockedSince = earliest(sc.otherBlockedSince, max(m.visible, m.in.entry.until))
+			sc.otherBlockedSince = queue.Earlier(sc.otherBlockedSince, max(m.visible, m.in.entry.until))
 		}
 		return nil
 	}
 	sc.ahead[m.key]++
 	if due := m.in.entry.until; m.in.state != stateInFlight && due <= sc.now {
-		sc.ClaimableSince = earliest(sc.ClaimableSince, max(m.visible, due))
+		sc.ClaimableSince = queue.Earlier(sc.ClaimableSince, max(m.visible, due))
 	}
 	if !sc.isFailing(m.in) {
 		return nil

@@ -41,23 +41,16 @@ const dueGranularity = 10_000
 // DueEntries lists the entries of cur that are due at now, oldest first. Within a window of dueGranularity, entries
 // that failed more often come later, so that they do not hold up others. nextDue is when more will be due, or 0.
 func DueEntries(sub *record.Subscription, cur *record.Cursor, now queue.Millis) (due []DueEntry, nextDue queue.Millis) {
-	later := func(at queue.Millis) {
-		if nextDue == 0 || at < nextDue {
-			nextDue = at
-		}
-	}
 	for _, claim := range cur.Claims {
 		d := DueEntry{Claim: &claim, Attempts: claim.Attempt, KeepWhole: sub.NoIsolation}
 		for _, p := range claim.Parts {
 			at := sub.RedeliverAt(claim.Attempt, p.Expires)
 			if at > now {
-				later(at)
+				nextDue = queue.Earlier(nextDue, at)
 				d.notDue = append(d.notDue, p)
 				continue
 			}
-			if d.since == 0 || at < d.since {
-				d.since = at
-			}
+			d.since = queue.Earlier(d.since, at)
 			d.Ranges = rangeset.Append(d.Ranges, p.OffsetRange)
 			d.Count += p.Len()
 		}
@@ -68,7 +61,7 @@ func DueEntries(sub *record.Subscription, cur *record.Cursor, now queue.Millis) 
 	for i := range cur.Retries {
 		r := &cur.Retries[i]
 		if r.NotBefore > now {
-			later(r.NotBefore)
+			nextDue = queue.Earlier(nextDue, r.NotBefore)
 			continue
 		}
 		due = append(due, DueEntry{

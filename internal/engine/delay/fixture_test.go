@@ -336,7 +336,7 @@ func (s *Service) PromoteAll(ctx context.Context) (promoted int, next queue.Mill
 			}
 			n, due, topicErr := s.Maintain(ctx, m)
 			promoted += n
-			next, err = earlier(next, due), errors.Join(err, topicErr)
+			next, err = queue.Earlier(next, due), errors.Join(err, topicErr)
 		}
 	}
 	return promoted, next, err

@@ -116,7 +116,7 @@ func (m *model) promoteDue(t *rapid.T) {
 		switch {
 		case msg.state != "waiting":
 		case msg.visible > m.stores.Millis():
-			wantNext = earlier(wantNext, msg.visible)
+			wantNext = queue.Earlier(wantNext, msg.visible)
 		case msg.expires != 0 && msg.expires <= m.stores.Millis():
 			msg.state = "expired"
 		default:

@@ -101,7 +101,7 @@ func (s *Service) Maintain(ctx context.Context, m *catalog.Map) (promoted int, n
 	if err = errors.Join(err, resumeErr); err != nil && onlyTopicDeleted(err) {
 		return promoted, 0, nil
 	}
-	return promoted, earlier(next, resumeAt), err
+	return promoted, queue.Earlier(next, resumeAt), err
 }
 
 // onlyTopicDeleted reports whether err says nothing but that the topic was deleted after it was read.
@@ -207,14 +207,6 @@ func (s *Service) pruneTombstones(ctx context.Context, topic queue.TopicID, now 
 			return nil
 		}
 	}
-}
-
-// earlier returns the earlier of two times, where 0 means never.
-func earlier(a, b queue.Millis) queue.Millis {
-	if a == 0 || b != 0 && b < a {
-		return b
-	}
-	return a
 }
 
 func errContention(op, subject string, cause error) error {

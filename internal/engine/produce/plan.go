@@ -99,12 +99,8 @@ func (p part) ref() record.Ref {
 	neverExpires := false
 	for _, m := range p.messages() {
 		r.Bytes += m.size
-		switch {
-		case m.expires == 0:
-			neverExpires = true
-		case r.MinExpires == 0 || m.expires < r.MinExpires:
-			r.MinExpires = m.expires
-		}
+		neverExpires = neverExpires || m.expires == 0
+		r.MinExpires = queue.Earlier(r.MinExpires, m.expires)
 		r.MaxExpires = max(r.MaxExpires, m.expires)
 	}
 	if neverExpires {

@@ -1,7 +1,6 @@
 package readers
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -21,7 +20,7 @@ type Expired struct {
 
 func (x *Expired) add(other Expired) {
 	x.Messages += other.Messages
-	x.Oldest = min(cmp.Or(x.Oldest, other.Oldest), cmp.Or(other.Oldest, x.Oldest))
+	x.Oldest = queue.Earlier(x.Oldest, other.Oldest)
 	x.Last = max(x.Last, other.Last)
 }
 

@@ -136,9 +136,7 @@ func (g *group) scanUnread(ctx context.Context, h *record.Head, from queue.Offse
 			oldest = ref.VisibleAt()
 		}
 	})
-	if oldest != 0 && (lag.Oldest == 0 || oldest < lag.Oldest) {
-		lag.Oldest = oldest
-	}
+	lag.Oldest = queue.Earlier(lag.Oldest, oldest)
 	return err
 }
 

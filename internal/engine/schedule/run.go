@@ -89,7 +89,7 @@ func (s *Service) run(ctx context.Context, slack time.Duration) (rep Report, err
 	_ = group.Wait() // each topicRun keeps its own error
 	for _, t := range runs {
 		rep.Appended += t.Appended
-		rep.Next = Earlier(rep.Next, t.Next)
+		rep.Next = queue.Earlier(rep.Next, t.Next)
 		err = errors.Join(err, t.err)
 	}
 	return rep, err
@@ -116,7 +116,7 @@ func (t *topicRun) run(ctx context.Context) error {
 	}
 	for _, o := range t.due {
 		if failed := t.catchUp(ctx, o); failed != nil {
-			t.Next = Earlier(t.Next, o.At)
+			t.Next = queue.Earlier(t.Next, o.At)
 			err = errors.Join(err, failed)
 			if ctx.Err() != nil {
 				break
@@ -154,10 +154,10 @@ func (t *topicRun) catchUp(ctx context.Context, o *record.Occurrence) error {
 			retry.Reset()
 			continue
 		case err == nil:
-			t.Next = Earlier(t.Next, old.Next)
+			t.Next = queue.Earlier(t.Next, old.Next)
 			return nil
 		case quota.IsFull(err):
-			t.Next = Earlier(t.Next, t.now.Add(fullRetryInterval))
+			t.Next = queue.Earlier(t.Next, t.now.Add(fullRetryInterval))
 			return nil
 		case retry.IsLast():
 			return contended(key, err)

@@ -113,7 +113,7 @@ func (s *Service) Put(
 	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.added = Earlier(s.added, first) // even after an error, whose outcome may be unknown
+	s.added = queue.Earlier(s.added, first) // even after an error, whose outcome may be unknown
 	return put, created, err
 }
 
@@ -239,14 +239,6 @@ func (s *Service) moveOccurrence(old, next *record.Schedule) (ops []meta.Op) {
 		ops = append(ops, meta.Put{Record: next.Due(), If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
 	}
 	return ops
-}
-
-// Earlier returns the earlier of two times, where 0 means never.
-func Earlier(a, b queue.Millis) queue.Millis {
-	if a == 0 || b != 0 && b < a {
-		return b
-	}
-	return a
 }
 
 var errSuspended = errors.New(catalog.SuspensionMessage("schedule"))

@@ -213,7 +213,7 @@ func (c *claimer) claimFor(ctx context.Context, j *job, size int, searches []sea
 					}
 				}
 			}
-			b.due = earlier(b.due, got.Next)
+			b.due = queue.Earlier(b.due, got.Next)
 			c.updateWindow(j)
 		}
 	})
@@ -241,7 +241,7 @@ func (c *claimer) updateWindow(j *job) {
 	c.backlog.lastBatchBytes = j.bytes
 	// The window starts when the first message became claimable, so a backlog does not wait, and a handover does not
 	// restart the window.
-	j.windowEnd = earlier(j.windowEnd, min(now, j.messages[0].Visible).Add(c.view.config.BatchWindow))
+	j.windowEnd = queue.Earlier(j.windowEnd, min(now, j.messages[0].Visible).Add(c.view.config.BatchWindow))
 	if expiry := c.view.expiry(j.messages...); expiry != 0 {
 		j.windowEnd = min(j.windowEnd, expiry.Add(-expiryMargin))
 	}
@@ -272,7 +272,7 @@ func (c *claimer) addDeliveries(ctx context.Context, j *job, deliveries []logvie
 			}
 		})
 		c.view.noteExpiry(j, deliveries[i].ClaimExpires)
-		j.expires = earlier(j.expires, deliveries[i].ClaimExpires)
+		j.expires = queue.Earlier(j.expires, deliveries[i].ClaimExpires)
 		j.heldUntil = j.expires
 		j.extendAt = j.expires.Add(-c.view.claimDuration() * 2 / 3)
 	}

@@ -122,7 +122,7 @@ func (h *hostedDispatchers) request(ctx context.Context, sub *subscriber) {
 	switch at := max(state.due, state.notBefore); {
 	case state.runs >= maxIdleRuns && (h.billed || state.due == 0):
 	case at > h.service.Clock.Millis():
-		h.due = earlier(h.due, at)
+		h.due = queue.Earlier(h.due, at)
 	case !h.lease.held(): // the holder would otherwise find the subscriber's lease taken, and wait for it to expire
 		h.due = h.service.Clock.Millis()
 	default:

@@ -1,7 +1,6 @@
 package trigger
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -240,6 +239,3 @@ func (e *storeErrors) persistent() bool {
 func elapsed(since queue.Millis, interval time.Duration, now queue.Millis) bool {
 	return now < since || now.Sub(since) >= interval
 }
-
-// earlier returns the earlier of two times, ignoring 0.
-func earlier(a, b queue.Millis) queue.Millis { return min(cmp.Or(a, b), cmp.Or(b, a)) }

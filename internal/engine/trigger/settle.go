@@ -138,7 +138,7 @@ func (s *settler) settleCall(ctx context.Context, j *job, o *outcome, ackBy queu
 		s.ackBy = min(s.service.Clock.Millis().Add(ackWait), ackBy)
 		s.acksExpire = 0
 	}
-	s.acksExpire = earlier(s.acksExpire, j.heldUntil)
+	s.acksExpire = queue.Earlier(s.acksExpire, j.heldUntil)
 	toRelease := releases{ordered: s.view.sub.OrderedByKey(), ownExpiries: j.ownExpiries}
 	for i := range o.fails {
 		switch m := &j.messages[i]; {
@@ -286,7 +286,7 @@ func (s *settler) settle(ctx context.Context, what settlement) {
 			if opts != nil {
 				s.released = true
 				s.backlog.empty = false
-				s.backlog.due = earlier(s.backlog.due, s.service.Clock.Millis().Add(opts.Delay))
+				s.backlog.due = queue.Earlier(s.backlog.due, s.service.Clock.Millis().Add(opts.Delay))
 			}
 		}
 	})
@@ -330,10 +330,10 @@ func (s *settler) publishExpiry() {
 		first = s.acksExpire
 	}
 	for _, expires := range s.settling {
-		first = earlier(first, expires)
+		first = queue.Earlier(first, expires)
 	}
 	for _, j := range s.jobs.all {
-		first = earlier(first, earlier(j.heldUntil, j.acksExpire))
+		first = queue.Earlier(first, queue.Earlier(j.heldUntil, j.acksExpire))
 	}
 	s.self.heldUntil.Store(int64(first))
 }

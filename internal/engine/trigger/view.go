@@ -94,9 +94,9 @@ func (v *triggerView) claimRequest(messages int) consume.ClaimRequest {
 func (v *triggerView) expiry(messages ...Message) (first queue.Millis) {
 	age := v.m.Topic.Config.Retention.Age
 	for i := range messages {
-		first = earlier(first, messages[i].Expires)
+		first = queue.Earlier(first, messages[i].Expires)
 		if age > 0 {
-			first = earlier(first, messages[i].retainedFrom.Add(age))
+			first = queue.Earlier(first, messages[i].retainedFrom.Add(age))
 		}
 	}
 	return first

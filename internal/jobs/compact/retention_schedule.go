@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -92,13 +91,13 @@ func (r *remainder) add(sc *segmentCut, limits record.Retention) {
 	if sc.ref.Ref != nil {
 		r.firstVisible = append(r.firstVisible, sc.ref.VisibleAt())
 		r.bytes += sc.remainingBytes()
-		r.firstExpiry = activity.Earlier(r.firstExpiry, activity.Earlier(sc.ref.MaxExpires, limits.ExpiresAt(sc.ref.Ref)))
+		r.firstExpiry = queue.Earlier(r.firstExpiry, queue.Earlier(sc.ref.MaxExpires, limits.ExpiresAt(sc.ref.Ref)))
 	}
 }
 
 // requestPass requests another pass no later than at.
 func (rp *retentionPass) requestPass(at queue.Millis) {
-	rp.nextPass = activity.Earlier(rp.nextPass, at)
+	rp.nextPass = queue.Earlier(rp.nextPass, at)
 }
 
 // nextDue returns when the next pass is due, or 0 for never.
@@ -240,7 +239,7 @@ func (s *Service) firstDrop(st TopicState, oldest queue.Millis) (due queue.Milli
 	// OldestUnfinished is computed from an age, so it is not exact.
 	finished := st.OldestUnfinished == 0 || st.OldestUnfinished > oldest.Add(unfinishedSlack)
 	if limits.Consumed > 0 && hasConsumers && (finished || st.Retained.Due == 0) {
-		due = activity.Earlier(due, s.consumedDue(limits, oldest, st.Bytes))
+		due = queue.Earlier(due, s.consumedDue(limits, oldest, st.Bytes))
 	}
 	return cmp.Or(due, now.Add(maxInterval))
 }

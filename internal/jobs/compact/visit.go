@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -22,7 +21,7 @@ type TopicState struct {
 // makes store calls only to bring the topic's retention pass forward. It returns when the topic needs another visit, or 0.
 func (s *Service) Visit(ctx context.Context, st TopicState) (next queue.Millis, _ error) {
 	next, err := s.visitRetention(ctx, st)
-	return activity.Earlier(next, s.visitRepack(st)), err
+	return queue.Earlier(next, s.visitRepack(st)), err
 }
 
 // touch makes a topic active before the compactor changes what it stores, so that the overview reads it again and it is

@@ -209,7 +209,7 @@ func (r *run) load(ctx context.Context) (err error) {
 	for id, sub := range r.subjects {
 		entry, stored := index[id]
 		if stored && (entry.Version != sub.entry.Version || entry.Invalid) { // another process has written it
-			sub.due = activity.Earlier(sub.due, entry.Due)
+			sub.due = queue.Earlier(sub.due, entry.Due)
 			if entry.Until == 0 { // its scan has found work that no writer has recorded, perhaps after this process's last check
 				sub.changedUntil = max(sub.changedUntil, r.began)
 			}
@@ -217,7 +217,7 @@ func (r *run) load(ctx context.Context) (err error) {
 		sub.entry, sub.name = entry, cmp.Or(sub.name, entry.Name)
 		sub.changedUntil = max(sub.changedUntil, index.ChangedUntil(id, sub.dependsOn))
 		if sub.checkedAt != 0 && sub.checkedAt < sub.changedUntil {
-			sub.due = activity.Earlier(sub.due, r.began)
+			sub.due = queue.Earlier(sub.due, r.began)
 		}
 		if sub.due == 0 && len(sub.dependsOn) == 0 && (r.isComplete() || r.began.Sub(sub.visitedAt) > maxDueLag) {
 			delete(r.subjects, id)
@@ -301,11 +301,11 @@ func (r *run) visit(ctx context.Context, sub *subject) bool {
 		return false
 	}
 	if err != nil {
-		next = activity.Earlier(sub.due, began)
+		next = queue.Earlier(sub.due, began)
 		r.addError(ctx, fmt.Errorf("visit %s: %w", cmp.Or(sub.name, string(sub.id)), err))
 	}
 	if began < sub.entry.ActiveUntil() {
-		next = activity.Earlier(next, began)
+		next = queue.Earlier(next, began)
 	}
 	sub.due = next
 	err = r.store(ctx, sub, began)
@@ -333,7 +333,7 @@ func (r *run) store(ctx context.Context, sub *subject, began queue.Millis) error
 		sub.entry = entry
 		return nil
 	}
-	sub.due = activity.Earlier(sub.due, began) // the next run reads the entry again, and repeats the visit
+	sub.due = queue.Earlier(sub.due, began) // the next run reads the entry again, and repeats the visit
 	if _, changed := meta.AsConditionFailed(err); changed {
 		return nil
 	}

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
@@ -43,10 +42,10 @@ func (r *run) visitTopic(ctx context.Context, sub *subject) (next queue.Millis, 
 	woken, wakeErr := r.Triggers.WakeWaiting(ctx, m, sub.promoteAt)
 	next, checkErr := r.check(ctx, sub, m)
 	if sub.promoteAt != 0 { // early enough for a trigger, and for the timers of a new process
-		next = activity.Earlier(next, sub.promoteAt.Add(-trigger.Lookahead))
+		next = queue.Earlier(next, sub.promoteAt.Add(-trigger.Lookahead))
 	}
 	if woken {
-		next = activity.Earlier(next, r.began)
+		next = queue.Earlier(next, r.began)
 	}
 	return next, errors.Join(promoteErr, wakeErr, checkErr)
 }
@@ -83,7 +82,7 @@ func (r *run) check(ctx context.Context, sub *subject, m *catalog.Map) (next que
 		compactAt, compactErr = r.Compact.Visit(ctx, state)
 		err = errors.Join(err, compactErr)
 	}
-	sub.checkedAt, sub.checkAt = now, activity.Earlier(watched.Next, compactAt)
+	sub.checkedAt, sub.checkAt = now, queue.Earlier(watched.Next, compactAt)
 	sub.dependsOn = watched.DependsOn
 	if err != nil {
 		sub.checkAt = now

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 
-	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -27,7 +26,7 @@ func PromoteAll(ctx context.Context, s *delay.Service) (promoted int, next queue
 		for _, name := range names {
 			n, due, topicErr := maintain(ctx, s, name)
 			promoted += n
-			next, err = activity.Earlier(next, due), errors.Join(err, topicErr)
+			next, err = queue.Earlier(next, due), errors.Join(err, topicErr)
 		}
 		if next == 0 || next > s.Clock.Millis() || ctx.Err() != nil {
 			return promoted, next, err
