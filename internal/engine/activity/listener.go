@@ -132,9 +132,7 @@ func (x *Index) isCovered(c change) bool {
 func (x *Index) recordAll(ctx context.Context, changes []change) error {
 	enabled, err := x.Enabled(ctx)
 	if enabled {
-		errs := make([]error, len(changes))
-		parallel.For(len(changes), func(i int) { errs[i] = x.record(ctx, changes[i]) })
-		err = cmp.Or(errs...)
+		err = parallel.Try(len(changes), func(i int) error { return x.record(ctx, changes[i]) })
 	}
 	switch {
 	case err == nil:

@@ -92,10 +92,9 @@ func (s *Service) findDeadLetter(
 	firstClaimable := max(msg.Visible, sub.Created)
 	after := firstClaimable.Add(-outcomeMargin)
 	segments := slices.DeleteFunc(slices.Clone(dead.Segments), func(seg *record.Segment) bool { return seg.Sealed != 0 && seg.Sealed <= after })
-	searches, errs := make([]deadLetterSearch, len(segments)), make([]error, len(segments))
-	parallel.For(len(segments), func(i int) {
-		searches[i] = deadLetterSearch{id: msg.ID.String(), scan: deadLetterScan{log: s.Views.Log, source: source, subscription: sub.Name, after: after}}
-		errs[i] = searches[i].run(ctx, s.Views.NewView(dead, segments[i], s.Clock.Millis()), segments[i], max(1, deadLetterReads/len(segments)))
+	searches, err := parallel.Map(segments, func(seg *record.Segment) (*deadLetterSearch, error) {
+		q := &deadLetterSearch{id: msg.ID.String(), scan: deadLetterScan{log: s.Views.Log, source: source, subscription: sub.Name, after: after}}
+		return q, q.run(ctx, s.Views.NewView(dead, seg, s.Clock.Millis()), seg, max(1, deadLetterReads/len(segments)))
 	})
 	ruledOut = dead.Topic.Created <= firstClaimable // otherwise it may have replaced a topic that had the dead letter
 	for i := range searches {
@@ -104,7 +103,7 @@ func (s *Service) findDeadLetter(
 		}
 		ruledOut = ruledOut && !searches[i].inconclusive
 	}
-	return Outcome{}, ruledOut, cmp.Or(errs...)
+	return Outcome{}, ruledOut, err
 }
 
 // deadLetterSearch looks for the dead letter of one message in one segment.

@@ -101,20 +101,19 @@ func describeAll(ctx context.Context, v *logview.View, msgs []PendingMessage) (d
 			byRef[loc.Offset] = append(byRef[loc.Offset], i)
 		}
 	}
-	errs := make([]error, len(refs))
-	parallel.For(len(refs), func(r int) {
+	err := parallel.Try(len(refs), func(r int) (err error) {
 		own := v.WithRefs(refs[r : r+1])
 		for _, i := range byRef[refs[r].Offset] {
-			exists[i], errs[r] = describe(ctx, own, &msgs[i])
-			if errs[r] != nil {
-				return
+			if exists[i], err = describe(ctx, own, &msgs[i]); err != nil {
+				return err
 			}
 		}
+		return nil
 	})
 	for i := range msgs {
 		if exists[i] || msgs[i].State == PendingInFlight {
 			described = append(described, msgs[i])
 		}
 	}
-	return described, cmp.Or(errs...)
+	return described, err
 }

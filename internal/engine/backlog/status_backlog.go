@@ -87,15 +87,15 @@ func (s *Service) TotalBacklog(ctx context.Context, m *catalog.Map, sub *record.
 	if err != nil {
 		return Backlog{}, err
 	}
-	segs := s.Cursors.UndrainedSegments(m, sub)
-	backlogs, errs := make([]Backlog, len(segs)), make([]error, len(segs))
-	parallel.For(len(segs), func(i int) { backlogs[i], errs[i] = s.Backlog(ctx, m, sub, segs[i], 0) })
+	backlogs, err := parallel.Map(s.Cursors.UndrainedSegments(m, sub), func(seg *record.Segment) (Backlog, error) {
+		return s.Backlog(ctx, m, sub, seg, 0)
+	})
 	total := Backlog{Settled: !m.Partial()}
 	for _, b := range backlogs {
 		total.Settled = total.Settled && b.Settled
 		total.Oldest = queue.Earlier(total.Oldest, b.Oldest)
 	}
-	return total, cmp.Or(errs...)
+	return total, err
 }
 
 // oldestVisible returns when the first message in ranges that matches the filter and has not expired became visible, or

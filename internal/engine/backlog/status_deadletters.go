@@ -1,7 +1,6 @@
 package backlog
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -49,16 +48,17 @@ func (s *Service) RecentDeadLetters(
 	ctx context.Context, source *catalog.Map, sub *record.Subscription, dead *catalog.Map, after queue.Millis,
 ) (letters []DeadLetter, partial bool, _ error) {
 	segments := slices.DeleteFunc(slices.Clone(dead.Segments), func(seg *record.Segment) bool { return seg.Sealed != 0 && seg.Sealed <= after })
-	scans, errs := make([]deadLetterScan, len(segments)), make([]error, len(segments))
-	parallel.For(len(segments), func(i int) {
-		scans[i] = deadLetterScan{log: s.Views.Log, source: source, subscription: sub.Name, after: after}
-		errs[i] = scans[i].run(ctx, s.Views.NewView(dead, segments[i], s.Clock.Millis()), max(1, deadLetterReads/len(segments)))
+	scans, err := parallel.Map(segments, func(seg *record.Segment) (scan deadLetterScan, err error) {
+		scan = deadLetterScan{log: s.Views.Log, source: source, subscription: sub.Name, after: after}
+		v := s.Views.NewView(dead, seg, s.Clock.Millis())
+		scan.partial, err = walkRefsBackwards(ctx, scan.log, v, max(1, deadLetterReads/len(segments)), scan.collect)
+		return scan, err
 	})
 	for _, scan := range scans {
 		letters = append(letters, scan.found...)
 		partial = partial || scan.partial
 	}
-	if err := cmp.Or(errs...); err != nil || len(letters) == 0 {
+	if err != nil || len(letters) == 0 {
 		return nil, partial, err
 	}
 	return letters, partial, s.markFinished(ctx, dead, letters)
@@ -73,11 +73,6 @@ type deadLetterScan struct {
 
 	found   []DeadLetter
 	partial bool
-}
-
-func (sc *deadLetterScan) run(ctx context.Context, v *logview.View, maxReads int) (err error) {
-	sc.partial, err = walkRefsBackwards(ctx, sc.log, v, maxReads, sc.collect)
-	return err
 }
 
 // walkRefsBackwards passes a segment's refs to visit, the newest page first, until it returns false or the segment's start is

@@ -2,7 +2,6 @@ package logread
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"slices"
 
@@ -100,8 +99,7 @@ func (q *searcher) candidatesOf(ctx context.Context, wave []*walkStep) (candidat
 		}
 	}
 	q.s.Log.Prefetch(ctx, small)
-	indexes, errs := make([]*batch.Index, len(wave)), make([]error, len(wave))
-	parallel.For(len(wave), func(i int) { indexes[i], errs[i] = q.indexOf(ctx, wave[i]) })
+	indexes, err := parallel.Map(wave, func(step *walkStep) (*batch.Index, error) { return q.indexOf(ctx, step) })
 	for i, step := range wave {
 		first := len(candidates)
 		q.visit = func(match logview.Run) bool {
@@ -111,7 +109,7 @@ func (q *searcher) candidatesOf(ctx context.Context, wave []*walkStep) (candidat
 		q.searchRef(step.view, step.loc, indexes[i], step.OffsetRange)
 		slices.Reverse(candidates[first:])
 	}
-	return candidates, cmp.Or(errs...)
+	return candidates, err
 }
 
 // indexOf returns the index of a step's batch, or nil if it is not needed or permanently unreadable. If a compactor has

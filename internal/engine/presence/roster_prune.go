@@ -1,7 +1,6 @@
 package presence
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -89,11 +88,10 @@ func (t *Tracker) archive(ctx context.Context, entries []entry, index rosterInde
 		}
 	}
 	subs := slices.Sorted(maps.Keys(bySub))
-	errs := make([]error, len(subs))
-	parallel.For(len(subs), func(i int) {
+	return parallel.Try(len(subs), func(i int) error {
 		if err := t.save(ctx, subs[i], bySub[subs[i]]); !queue.Is(err, queue.KindCorrupt) { // a retry cannot repair a damaged record
-			errs[i] = err
+			return err
 		}
+		return nil
 	})
-	return cmp.Or(errs...)
 }

@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -107,28 +105,19 @@ func (a appender) appendToSegment(ctx context.Context, w segmentWrite) (misroute
 	return nil
 }
 
-// appendInParallel calls appendToSegment for several segments at once.
+// appendInParallel calls appendToSegment for several segments at once, and returns the misrouted parts.
 // The results need no lock, because each message belongs to one write.
-func (a appender) appendInParallel(ctx context.Context, writes []segmentWrite) (misrouted []part) {
+func (a appender) appendInParallel(ctx context.Context, writes []segmentWrite) []part {
 	ctx, flush := longpoll.DeferSignals(ctx)
 	defer flush()
-	var mu sync.Mutex // guards misrouted
-	var group errgroup.Group
-	group.SetLimit(maxParallel)
-	for _, ofSegment := range groupBySegment(writes) {
-		group.Go(func() error {
-			for _, w := range ofSegment {
-				if parts := a.appendToSegment(ctx, w); len(parts) > 0 {
-					mu.Lock()
-					misrouted = append(misrouted, parts...)
-					mu.Unlock()
-				}
-			}
-			return nil
-		})
-	}
-	_ = group.Wait() // errors are in the plan's results
-	return misrouted
+	bySegment := groupBySegment(writes)
+	misrouted := make([][]part, len(bySegment))
+	parallel.ForAtMost(maxParallel, len(bySegment), func(i int) {
+		for _, w := range bySegment[i] {
+			misrouted[i] = append(misrouted[i], a.appendToSegment(ctx, w)...)
+		}
+	})
+	return slices.Concat(misrouted...)
 }
 
 // newCommit returns the commit for w. producer may be nil.
@@ -154,7 +143,7 @@ func (a appender) newCommit(w segmentWrite, producer *record.Sequence) segment.C
 	return commit
 }
 
-// observeLoad passes what an append has shown of a segment's load to the catalog, which may request a split.
+// observeLoad passes what an append has shown of a segment's load to the topics service, which may request a split.
 func (a appender) observeLoad(ctx context.Context, done segment.Committed) {
 	a.Catalog.ObserveCommit(ctx, a.topic, done.Head)
 }

@@ -4,10 +4,9 @@ import (
 	"context"
 	"slices"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -84,16 +83,7 @@ type share struct {
 
 // appendInParallel updates each segment's head with a write of its own.
 func (g *group) appendInParallel(ctx context.Context, writes []segmentWrite, payload *record.Payload) {
-	var others errgroup.Group
-	others.SetLimit(maxParallel - 1)
-	for _, w := range writes[1:] {
-		others.Go(func() error {
-			g.newSegmentAppend(w, payload).run(ctx)
-			return nil
-		})
-	}
-	g.newSegmentAppend(writes[0], payload).run(ctx)
-	_ = others.Wait() // errors are in the members' results
+	parallel.ForAtMost(maxParallel, len(writes), func(i int) { g.newSegmentAppend(writes[i], payload).run(ctx) })
 }
 
 // appendTogether updates the heads in one transaction. A segment that needs further updates makes them alone.

@@ -62,9 +62,8 @@ func (t *transaction) putPayloads(ctx context.Context) error {
 		}
 		batchesOf[b.payload] = append(batchesOf[b.payload], i)
 	}
-	errs := make([]error, len(payloads))
-	parallel.For(len(payloads), func(n int) { errs[n] = t.putPayloadOf(ctx, batchesOf[payloads[n]]) })
-	if err := cmp.Or(errs...); err != nil {
+	err := parallel.Try(len(payloads), func(n int) error { return t.putPayloadOf(ctx, batchesOf[payloads[n]]) })
+	if err != nil {
 		return cmp.Or(meta.Canceled(ctx, "produce"), err)
 	}
 	return nil

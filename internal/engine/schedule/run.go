@@ -7,12 +7,11 @@ import (
 	"maps"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -81,12 +80,7 @@ func (s *Service) run(ctx context.Context, slack time.Duration) (rep Report, err
 		}
 		t.due = append(t.due, o)
 	}
-	var group errgroup.Group
-	group.SetLimit(maxParallelTopics)
-	for _, t := range runs {
-		group.Go(func() error { t.err = t.run(ctx); return nil })
-	}
-	_ = group.Wait() // each topicRun keeps its own error
+	parallel.ForAtMost(maxParallelTopics, len(runs), func(i int) { runs[i].err = runs[i].run(ctx) })
 	for _, t := range runs {
 		rep.Appended += t.Appended
 		rep.Next = queue.Earlier(rep.Next, t.Next)

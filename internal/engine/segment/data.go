@@ -7,8 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -318,19 +317,15 @@ func (l *Log) Prefetch(ctx context.Context, refs []*record.Ref) {
 	slices.SortFunc(wanted, func(a, b *record.Ref) int {
 		return cmp.Or(strings.Compare(a.Object, b.Object), cmp.Compare(a.Pos, b.Pos))
 	})
-	var reads errgroup.Group
-	reads.SetLimit(maxRangeReads)
+	var groups [][]*record.Ref
 	for len(wanted) > 0 {
-		group := wanted[:countNearby(wanted)]
-		if len(group) > 1 {
-			reads.Go(func() error {
-				l.readRange(ctx, group)
-				return nil
-			})
+		n := countNearby(wanted)
+		if n > 1 {
+			groups = append(groups, wanted[:n])
 		}
-		wanted = wanted[len(group):]
+		wanted = wanted[n:]
 	}
-	_ = reads.Wait() // the reads return no errors
+	parallel.ForAtMost(maxRangeReads, len(groups), func(i int) { l.readRange(ctx, groups[i]) })
 }
 
 // countNearby returns how many of the leading refs are close enough to share one read.

@@ -149,17 +149,16 @@ func (s *groupServer) recordDrained(ctx context.Context, seg *record.Segment, su
 		s.topic.expire()
 		s.hasWork = true
 	}
-	errs := make([]error, len(subs))
-	parallel.For(len(subs), func(i int) {
+	return parallel.Try(len(subs), func(i int) error {
 		_, err := meta.Update(ctx, s.service.Meta, s.service.IDs, subs[i].Key(), func(old *record.Subscription) (*record.Subscription, error) {
 			if old.ID != subs[i].ID {
 				return old, nil
 			}
 			return s.set.m.MarkDrained(ctx, old, func(id queue.SegmentID) bool { return id == seg.ID || slices.Contains(old.Drained, id) })
 		})
-		if !queue.Is(err, queue.KindNotFound) {
-			errs[i] = err
+		if queue.Is(err, queue.KindNotFound) {
+			return nil
 		}
+		return err
 	})
-	return cmp.Or(errs...)
 }

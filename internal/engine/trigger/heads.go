@@ -6,9 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/spillway-mq/spillway/internal/engine/catalog"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -143,15 +142,10 @@ func (w *headWatcher) mark(ctx context.Context, segments []queue.SegmentID, unti
 			}
 		}
 	}
-	var g errgroup.Group
-	g.SetLimit(markWriters)
-	for _, op := range ops {
-		g.Go(func() error {
-			if _, err := w.store.Apply(ctx, op); !meta.IsConditionFailed(err, meta.ReasonAbsent) {
-				return err
-			}
-			return nil
-		})
-	}
-	return g.Wait()
+	return parallel.TryAtMost(markWriters, len(ops), func(i int) error {
+		if _, err := w.store.Apply(ctx, ops[i]); !meta.IsConditionFailed(err, meta.ReasonAbsent) {
+			return err
+		}
+		return nil
+	})
 }

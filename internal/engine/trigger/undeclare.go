@@ -36,9 +36,8 @@ func (s *Service) DeleteUndeclared(ctx context.Context) (done bool, _ error) {
 		return false, err
 	}
 	page = slices.DeleteFunc(page, (*record.Name).IsLink)
-	errs := make([]error, len(page))
-	parallel.For(len(page), func(i int) { errs[i] = s.deleteUndeclaredOf(ctx, page[i]) })
-	if err := cmp.Or(errs...); err != nil {
+	err = parallel.Try(len(page), func(i int) error { return s.deleteUndeclaredOf(ctx, page[i]) })
+	if err != nil {
 		return false, err
 	}
 	// An overlapping run may set the position back, which only repeats a page.

@@ -1,7 +1,6 @@
 package scale
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -160,9 +159,8 @@ func (l *leader) prune(ctx context.Context, expired []storedRequest) error {
 	if ctx.Err() != nil {
 		return nil //nolint:nilerr // running out of time is no failure
 	}
-	errs := make([]error, len(expired))
-	parallel.For(len(expired), func(i int) { errs[i] = l.deleteRequest(ctx, expired[i]) })
-	return errors.Join(cmp.Or(errs...), l.trim(ctx))
+	err := parallel.Try(len(expired), func(i int) error { return l.deleteRequest(ctx, expired[i]) })
+	return errors.Join(err, l.trim(ctx))
 }
 
 // stillLeads renews the lease if it is about to expire, and reports whether it is held.

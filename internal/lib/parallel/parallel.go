@@ -7,6 +7,7 @@
 package parallel
 
 import (
+	"cmp"
 	"sync"
 	"sync/atomic"
 )
@@ -35,6 +36,26 @@ func ForAtMost(limit, n int, f func(int)) {
 	}
 	work(limit - 1)
 	wg.Wait()
+}
+
+// Try is For with calls that can fail. It returns the error of the failed call with the lowest index.
+func Try(n int, f func(int) error) error { return TryAtMost(Limit, n, f) }
+
+// TryAtMost is Try with another limit.
+func TryAtMost(limit, n int, f func(int) error) error {
+	errs := make([]error, n)
+	ForAtMost(limit, n, func(i int) { errs[i] = f(i) })
+	return cmp.Or(errs...)
+}
+
+// Map is like Try, and returns the result for each input, even if some calls have failed.
+func Map[In, Out any](inputs []In, f func(In) (Out, error)) ([]Out, error) {
+	results := make([]Out, len(inputs))
+	err := Try(len(inputs), func(i int) (err error) {
+		results[i], err = f(inputs[i])
+		return err
+	})
+	return results, err
 }
 
 // Limit limits the concurrent store calls of one request.

@@ -1,7 +1,6 @@
 package cursorgroup
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -144,9 +143,7 @@ func (s *Store) commitMembers(ctx context.Context, guard meta.Put, next *Group, 
 
 // restoreCursors returns the ops that write the offsets of members into their own cursors.
 func (s *Store) restoreCursors(ctx context.Context, g *Group, ids []queue.SubscriptionID) ([]meta.Op, error) {
-	ops, errs := make([]meta.Op, len(ids)), make([]error, len(ids))
-	parallel.For(len(ids), func(i int) { ops[i], errs[i] = s.restoreCursor(ctx, g, ids[i]) })
-	return ops, cmp.Or(errs...)
+	return parallel.Map(ids, func(id queue.SubscriptionID) (meta.Op, error) { return s.restoreCursor(ctx, g, id) })
 }
 
 func (s *Store) restoreCursor(ctx context.Context, g *Group, id queue.SubscriptionID) (meta.Op, error) {

@@ -1,7 +1,6 @@
 package cursorgroup
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
@@ -59,18 +58,16 @@ func (s *Store) Resolve(ctx context.Context, g *Group, known map[queue.Subscript
 		return g, nil
 	}
 	pending := g.position.Pending
-	outcomes, errs := make([]Outcome, len(pending)), make([]error, len(pending))
-	parallel.For(len(pending), func(i int) {
-		if outcome, ok := known[pending[i].Member]; ok {
-			outcomes[i] = outcome
-		} else {
-			outcomes[i], errs[i] = s.abort(ctx, g.position, pending[i].Segment)
+	outcomes, err := parallel.Map(pending, func(p record.PendingAppend) (_ Outcome, err error) {
+		outcome, ok := known[p.Member]
+		if !ok {
+			if outcome, err = s.abort(ctx, g.position, p.Segment); err != nil {
+				return Outcome{}, err
+			}
 		}
-		if errs[i] == nil {
-			errs[i] = s.putDedupOutcome(ctx, g.position.DedupOutcome(pending[i]), outcomes[i])
-		}
+		return outcome, s.putDedupOutcome(ctx, g.position.DedupOutcome(p), outcome)
 	})
-	if err := cmp.Or(errs...); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	position := *g.position

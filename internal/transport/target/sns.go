@@ -143,18 +143,16 @@ func (s *subscriber) wrap(ctx context.Context, b *trigger.Batch, all []notificat
 	if err != nil {
 		return err
 	}
-	errs := make([]error, len(all))
-	parallel.For(len(all), func(i int) {
-		errs[i] = ctx.Err()
-		if errs[i] != nil {
-			return
+	return parallel.Try(len(all), func(i int) error {
+		if err := ctx.Err(); err != nil {
+			return err
 		}
 		n := &all[i]
 		e := n.envelope(template)
-		errs[i] = signer.Sign(&e)
+		err := signer.Sign(&e)
 		n.Body, n.Attributes = e.JSON(), nil
+		return err
 	})
-	return cmp.Or(errs...)
 }
 
 // envelope adds the notification's content to e. Only native producers can store texts that are not UTF-8.
