@@ -145,12 +145,9 @@ func (s Snapshot) ChangedUntil(topic queue.TopicID, dependsOn []queue.TopicID) q
 // Reschedule changes when a subject is due, and returns the new entry. A due time of 0 deletes the entry. It fails with a
 // *meta.ConditionFailed if the stored entry is no longer old.
 func (x *Index) Reschedule(ctx context.Context, subject queue.TopicID, name string, old Entry, due queue.Millis) (Entry, error) {
-	unchanged := meta.At(old.Version)
-	switch {
-	case old.Version == 0 && old.Invalid:
+	unchanged := meta.AtOrAbsent(old.Version)
+	if old.Version == 0 && old.Invalid {
 		unchanged = meta.Any()
-	case old.Version == 0:
-		unchanged = meta.Absent()
 	}
 	if due == 0 {
 		_, err := x.Meta.Apply(ctx, meta.Delete{Key: record.ActivityKey(subject), If: unchanged, Kind: meta.KindActivity})

@@ -89,10 +89,7 @@ type attemptRecord struct {
 // write replaces the record by next, unless another attempt has changed it. The ops in with are part of the
 // transaction.
 func (r *attemptRecord) write(ctx context.Context, a *attempt, next *record.Attempt, with ...meta.Op) error {
-	put := meta.Put{Record: next, If: meta.Absent(), Version: meta.NewVersion(a.IDs)}
-	if r.version != 0 {
-		put.If = meta.At(r.version)
-	}
+	put := meta.Put{Record: next, If: meta.AtOrAbsent(r.version), Version: meta.NewVersion(a.IDs)}
 	if err := meta.Commit(ctx, a.Meta, append([]meta.Op{put}, with...)...); err != nil {
 		return err
 	}

@@ -147,10 +147,7 @@ func (g *group) acquire(self *Member) {
 
 // put returns a put that is conditional on *version (0 means absent), and sets *version to the new version.
 func (s *Service) put(rec meta.Record, version *meta.Version) meta.Put {
-	put := meta.Put{Record: rec, If: meta.At(*version), Version: meta.NewVersion(s.IDs)}
-	if *version == 0 {
-		put.If = meta.Absent()
-	}
+	put := meta.Put{Record: rec, If: meta.AtOrAbsent(*version), Version: meta.NewVersion(s.IDs)}
 	*version = put.Version
 	return put
 }

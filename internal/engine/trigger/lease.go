@@ -171,9 +171,5 @@ func (s *Service) readState(ctx context.Context, trigger string) (*state, error)
 
 // replaceBy returns the op that stores next, provided that the stored state is still st.
 func (st *state) replaceBy(next *record.TriggerState, ids *queue.IDs) meta.Put {
-	put := meta.Put{Record: next, If: meta.At(st.version), Version: meta.NewVersion(ids)}
-	if st.version == 0 {
-		put.If = meta.Absent()
-	}
-	return put
+	return meta.Put{Record: next, If: meta.AtOrAbsent(st.version), Version: meta.NewVersion(ids)}
 }

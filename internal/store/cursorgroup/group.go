@@ -68,10 +68,7 @@ func (s *Store) Advance(g *Group, through queue.SubscriptionID, end queue.Offset
 }
 
 func (s *Store) replace(g *Group, position *record.GroupPosition, members *record.GroupMembers) (meta.Put, *Group) {
-	put := meta.Put{Record: position, If: meta.At(g.version), Version: meta.NewVersion(s.ids)}
-	if g.version == 0 {
-		put.If = meta.Absent()
-	}
+	put := meta.Put{Record: position, If: meta.AtOrAbsent(g.version), Version: meta.NewVersion(s.ids)}
 	return put, &Group{position: position, version: put.Version, members: members}
 }
 

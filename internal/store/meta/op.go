@@ -138,6 +138,14 @@ func Present() Condition { return Condition{kind: condPresent} }
 // At returns the condition that the record exists and has version v.
 func At(v Version) Condition { return Condition{kind: condVersion, version: v} }
 
+// AtOrAbsent returns At(v), or Absent if v is 0, which no record has.
+func AtOrAbsent(v Version) Condition {
+	if v == 0 {
+		return Absent()
+	}
+	return At(v)
+}
+
 // Version returns the version of an At condition, and false for other conditions.
 func (c Condition) Version() (Version, bool) { return c.version, c.kind == condVersion }
 
