@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
+	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -170,6 +171,6 @@ func describe(ctx context.Context, v *logview.View, msg *PendingMessage) (exists
 		return true, nil // the ref points outside its batch
 	}
 	msg.Key = slices.Clone(entry.Key)
-	expires := logview.ExpiryOf(loc.Ref, &entry.Record)
+	expires := segment.ExpiryOf(loc.Ref, &entry.Record)
 	return expires == 0 || expires > v.Now, nil
 }

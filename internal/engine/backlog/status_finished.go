@@ -80,8 +80,8 @@ func (a *arrivals) add(ctx context.Context, e *Examination, c *segmentCount, loc
 			}
 		}
 	}
-	waiting := countOffsets(rangeset.Intersect(matching, unfinished))
-	a.finished += countOffsets(matching) - waiting
+	waiting := uint64(rangeset.Len(rangeset.Intersect(matching, unfinished)))
+	a.finished += uint64(rangeset.Len(matching)) - waiting
 	if !loc.Ref.Expired(e.Now) {
 		a.unfinished += waiting
 	}
@@ -92,18 +92,9 @@ func (a *arrivals) add(ctx context.Context, e *Examination, c *segmentCount, loc
 func (c *segmentCount) unfinishedOffsets() []record.OffsetRange {
 	var offsets []record.OffsetRange
 	for i := range c.ranges {
-		if r := c.ranges[i].OffsetRange; r.Lo < r.Hi {
-			offsets = append(offsets, r)
-		}
+		offsets = append(offsets, c.ranges[i].OffsetRange)
 	}
-	return rangeset.Union(offsets)
-}
-
-func countOffsets(ranges []record.OffsetRange) (n uint64) {
-	for _, r := range ranges {
-		n += uint64(r.Len())
-	}
-	return n
+	return record.JoinRanges(offsets)
 }
 
 // excess returns by how much a exceeds b, or 0.

@@ -186,27 +186,21 @@ func (s *Service) latestMap(ctx context.Context, m *catalog.Map) *catalog.Map {
 // its message is gone.
 func (s *Service) pruneTombstones(ctx context.Context, topic queue.TopicID, now queue.Millis) error {
 	q := meta.Range{PK: record.ForwardPK(topic), To: record.DelayedSK(now+1, ""), Limit: scanSize, IncludeDamaged: true}
-	for {
-		page, err := s.Meta.Query(ctx, q)
+	for item, err := range meta.Items(ctx, s.Meta, q) {
 		if err != nil {
 			return err
 		}
-		for _, item := range page.Items {
-			q.From = meta.After(item.Record.Key().SK)
-			f, ok := item.Record.(*record.Forward)
-			if !ok || f.Entry != "" {
-				continue
-			}
-			_, err := s.Meta.Apply(ctx, meta.Delete{Key: f.Key(), If: meta.At(item.Version), Kind: f.Kind()})
-			if _, changed := meta.AsConditionFailed(err); err != nil && !changed {
-				// An unknown outcome needs no recovery: the next call finds what is left.
-				return err
-			}
+		f, ok := item.Record.(*record.Forward)
+		if !ok || f.Entry != "" {
+			continue
 		}
-		if !page.More {
-			return nil
+		_, err = s.Meta.Apply(ctx, meta.Delete{Key: f.Key(), If: meta.At(item.Version), Kind: f.Kind()})
+		if _, changed := meta.AsConditionFailed(err); err != nil && !changed {
+			// An unknown outcome needs no recovery: the next call finds what is left.
+			return err
 		}
 	}
+	return nil
 }
 
 func errContention(op, subject string, cause error) error {

@@ -333,7 +333,7 @@ func (q *searcher) searchRef(v *logview.View, loc segment.Located, index *batch.
 		entry := batch.Entry{Record: batch.Record{Key: ref.Key}, BodyLen: ref.Bytes / int64(ref.Count)}
 		if index != nil {
 			entry, _ = index.Entry(first + int(off-r.Lo)) // reading the body reports a ref that points outside its batch
-			if expires := logview.ExpiryOf(ref, &entry.Record); expires != 0 && expires <= v.Now {
+			if expires := segment.ExpiryOf(ref, &entry.Record); expires != 0 && expires <= v.Now {
 				continue
 			}
 		}

@@ -258,7 +258,7 @@ func (s *Reader) readIndexEntries(
 	entries = make([]IndexEntry, 0, r.Len())
 	for _, e := range index.EntriesOf(int(messages.firstBatchRecord()), r.Len()) {
 		entries = append(entries, IndexEntry{
-			Bytes: e.BodyLen, Expires: ExpiryOf(loc.Ref, &e.Record), Slot: e.Slot, Key: HashKey(e.Key), Headers: e.Headers,
+			Bytes: e.BodyLen, Expires: segment.ExpiryOf(loc.Ref, &e.Record), Slot: e.Slot, Key: HashKey(e.Key), Headers: e.Headers,
 			HasDedupID: len(e.DedupID) > 0,
 		})
 	}
@@ -282,15 +282,6 @@ func (s *Reader) ReadIndex(ctx context.Context, loc segment.Located) (_ *batch.I
 		return nil, loc, moved, nil
 	}
 	return index, loc, moved, err
-}
-
-// ExpiryOf returns when a message of ref expires, or 0 for never. If all messages of the ref expire at the same time,
-// the ref overrides the message's own TTL. That is how a dead letter outlives its TTL.
-func ExpiryOf(ref *record.Ref, rec *batch.Record) queue.Millis {
-	if ref.MinExpires == ref.MaxExpires {
-		return ref.MinExpires
-	}
-	return segment.ExpiryOf(ref, rec)
 }
 
 // CachedKeys appends the keys of the messages in r to dst, and stops at the first one that is not cached.

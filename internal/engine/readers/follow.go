@@ -188,7 +188,7 @@ func (s *Service) Poll(ctx context.Context, t Topic, positions map[queue.Segment
 		}
 		timer.Unsubscribe()
 		if ctx.Err() != nil && err == nil {
-			return nil, canceled(ctx)
+			return nil, meta.Canceled(ctx, "serve reader")
 		}
 		if !again {
 			return updates, err

@@ -119,7 +119,7 @@ func (s *Service) retry(ctx context.Context, key meta.Key, attempt func(n int) e
 	}
 	unlock, err := s.retryLocks.Lock(ctx, key)
 	if err != nil {
-		return canceled(ctx)
+		return meta.Canceled(ctx, "serve reader")
 	}
 	defer unlock()
 	n := 0
@@ -127,8 +127,4 @@ func (s *Service) retry(ctx context.Context, key meta.Key, attempt func(n int) e
 		n++
 		return attempt(n)
 	})
-}
-
-func canceled(ctx context.Context) error {
-	return &queue.Error{Op: "serve reader", Kind: queue.KindCanceled, Err: context.Cause(ctx)}
 }

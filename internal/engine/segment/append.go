@@ -265,7 +265,7 @@ func (c *appendCall) rollLargeHead(ctx context.Context, cause error) (Committed,
 	if len(head.Tail) == 0 {
 		return Committed{}, false, cause // a roll would free nothing
 	}
-	if err := c.log.Roll(ctx, head); err != nil && !queue.Retryable(err) {
+	if err := c.log.makeRoom(ctx, head); err != nil {
 		return Committed{}, false, err
 	}
 	// Reported as a full tail, the attempt is repeated without a wait. If the attempts run out, the caller gets

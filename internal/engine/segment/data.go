@@ -307,10 +307,7 @@ const (
 func (l *Log) Prefetch(ctx context.Context, refs []*record.Ref) {
 	var wanted []*record.Ref
 	for _, r := range refs {
-		if r.Kind != record.RefBatch || r.Inline || r.Len > wholeBatchBytes {
-			continue
-		}
-		if _, ok := l.cache.bytes(cacheKey(r, 'd')); !ok {
+		if r.Kind == record.RefBatch && !r.Inline && r.Len <= wholeBatchBytes && !l.IsCached(r) {
 			wanted = append(wanted, r)
 		}
 	}

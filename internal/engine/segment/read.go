@@ -74,12 +74,7 @@ func (l Located) Check() meta.Op {
 
 // TailOf returns the refs of a head's tail.
 func TailOf(head *record.Head) []Located {
-	out := make([]Located, 0, len(head.Tail))
-	yieldFrom(tailSource(head), head.Tail, head.TailFirst, func(loc Located, _ error) bool {
-		out = append(out, loc)
-		return true
-	})
-	return out
+	return locateFrom(tailSource(head), head.Tail, head.TailFirst)
 }
 
 // Relocate returns the current location of a ref whose object is gone: the compactor may have moved the bytes since the
@@ -145,12 +140,17 @@ func (l *Log) PageRefs(ctx context.Context, id queue.SegmentID, offset queue.Off
 	if err != nil {
 		return nil, err
 	}
-	out := make([]Located, 0, len(page.Refs))
-	yieldFrom(pageSource(page, version), page.Refs, offset, func(loc Located, _ error) bool {
+	return locateFrom(pageSource(page, version), page.Refs, offset), nil
+}
+
+// locateFrom returns the refs that yieldFrom yields.
+func locateFrom(at source, refs []record.Ref, from queue.Offset) []Located {
+	out := make([]Located, 0, len(refs))
+	yieldFrom(at, refs, from, func(loc Located, _ error) bool {
 		out = append(out, loc)
 		return true
 	})
-	return out, nil
+	return out
 }
 
 // pagesAhead is how many pages PageRefsAhead reads at once. Those of early rolls then take about two read units.
@@ -163,20 +163,28 @@ func (l *Log) PageRefsAhead(ctx context.Context, id queue.SegmentID, first queue
 	if !l.saveWriteUnits || first >= l.TailFirst(id) {
 		return nil
 	}
-	now := l.readTime()
-	if cached, _ := l.cache.page(id, first, now); cached == nil {
-		found, err := l.meta.Query(ctx, record.PagesFrom(id, first, pagesAhead))
-		if err != nil {
+	if cached, _ := l.cache.page(id, first, l.readTime()); cached == nil {
+		if err := l.cachePages(ctx, record.PagesFrom(id, first, pagesAhead)); err != nil {
 			return nil
-		}
-		for i := range found.Items {
-			if page, ok := found.Items[i].Record.(*record.RefPage); ok {
-				l.cache.putPage(page, &found.Items[i], now)
-			}
 		}
 	}
 	refs, _ := l.PageRefs(ctx, id, first)
 	return refs
+}
+
+// cachePages reads the pages of a query into the cache.
+func (l *Log) cachePages(ctx context.Context, query meta.Range) error {
+	now := l.readTime()
+	found, err := l.meta.Query(ctx, query)
+	if err != nil {
+		return err
+	}
+	for i, item := range found.Items {
+		if page, ok := item.Record.(*record.RefPage); ok {
+			l.cache.putPage(page, &found.Items[i], now)
+		}
+	}
+	return nil
 }
 
 // page returns the page that holds offset, and its version.

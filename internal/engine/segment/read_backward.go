@@ -2,6 +2,7 @@ package segment
 
 import (
 	"context"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -12,7 +13,9 @@ import (
 func (l *Log) RefsBefore(ctx context.Context, id queue.SegmentID, start, end queue.Offset, pages int) (refs []Located, _ error) {
 	for ; pages > 0 && end > start; pages-- {
 		if cached, _ := l.cache.page(id, end-1, l.readTime()); cached == nil && pages > 1 {
-			if err := l.cachePagesBefore(ctx, id, end, pages); err != nil {
+			query := record.PageAt(id, end-1)
+			query.Limit = pages
+			if err := l.cachePages(ctx, query); err != nil {
 				return refs, err
 			}
 		}
@@ -20,30 +23,9 @@ func (l *Log) RefsBefore(ctx context.Context, id queue.SegmentID, start, end que
 		if err != nil {
 			return refs, err
 		}
-		var earlier []Located
-		yieldFrom(pageSource(page, version), page.Refs, page.First, func(loc Located, _ error) bool {
-			earlier = append(earlier, loc)
-			return loc.End() < end
-		})
-		earlier = append(earlier, refs...)
-		refs = earlier
+		all := locateFrom(pageSource(page, version), page.Refs, page.First)
+		refs = slices.Concat(slices.DeleteFunc(all, func(loc Located) bool { return loc.Offset >= end }), refs)
 		end = page.First
 	}
 	return refs, nil
-}
-
-func (l *Log) cachePagesBefore(ctx context.Context, id queue.SegmentID, end queue.Offset, pages int) error {
-	now := l.readTime()
-	query := record.PageAt(id, end-1)
-	query.Limit = pages
-	found, err := l.meta.Query(ctx, query)
-	if err != nil {
-		return err
-	}
-	for i, item := range found.Items {
-		if page, ok := item.Record.(*record.RefPage); ok {
-			l.cache.putPage(page, &found.Items[i], now)
-		}
-	}
-	return nil
 }
