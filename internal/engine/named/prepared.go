@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Change replaces or cancels the message whose name is Message.DedupID.
@@ -93,7 +94,7 @@ func (s *Service) prepareReplace(ctx context.Context, st *state, r *produce.Repl
 	if err := s.Produce.Validate(st.topic, &r.Message); err != nil {
 		return err
 	}
-	r.Message.Headers = produce.WithNameHeader(r.Message.Headers, r.Message.DedupID)
+	r.Message.Headers = produce.WithHeaderIfRoom(r.Message.Headers, queue.HeaderName, r.Message.DedupID)
 	if err := s.locate(ctx, st); err != nil {
 		return err
 	}

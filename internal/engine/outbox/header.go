@@ -1,9 +1,9 @@
 package outbox
 
 import (
-	"maps"
 	"strconv"
 
+	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -14,11 +14,5 @@ func headersWithID(row *outboxdb.Row) map[string]string {
 	if row.ID < 0 {
 		return row.Headers
 	}
-	headers := make(map[string]string, len(row.Headers)+1)
-	maps.Copy(headers, row.Headers)
-	headers[queue.HeaderOutboxID] = strconv.FormatInt(row.ID, 10)
-	if queue.ValidateHeaders("headers", headers) != nil {
-		return row.Headers
-	}
-	return headers
+	return produce.WithHeaderIfRoom(row.Headers, queue.HeaderOutboxID, strconv.FormatInt(row.ID, 10))
 }

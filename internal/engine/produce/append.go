@@ -81,7 +81,7 @@ func (a appender) append(ctx context.Context, parts []part) {
 func (a appender) appendToSegment(ctx context.Context, w segmentWrite) (misrouted []part) {
 	commit := a.newCommit(w, a.idem.sequence(a.plan, w.number))
 	done, err := a.Log.Append(ctx, commit)
-	a.observeLoad(ctx, done)
+	a.Catalog.ObserveCommit(ctx, a.topic, done.Head)
 
 	if producer, ok := a.idem.(*producerSequence); ok && err == nil && done.Count == 0 {
 		// The head has the sequence without any messages: that is a sequence barrier.
@@ -141,11 +141,6 @@ func (a appender) newCommit(w segmentWrite, producer *record.Sequence) segment.C
 		}
 	}
 	return commit
-}
-
-// observeLoad passes what an append has shown of a segment's load to the topics service, which may request a split.
-func (a appender) observeLoad(ctx context.Context, done segment.Committed) {
-	a.Catalog.ObserveCommit(ctx, a.topic, done.Head)
 }
 
 func (a *attempt) reportThrottling(ctx context.Context, cause error) {

@@ -25,12 +25,6 @@ type Replacement struct {
 	Receipt func(rec *record.Dedup, warnings []Warning) (meta.Op, error)
 }
 
-// WithNameHeader returns a copy of headers with queue.HeaderName. Full headers are returned as they are, so that their message is
-// not rejected.
-func WithNameHeader(headers map[string]string, name string) map[string]string {
-	return withHeaderIfRoom(headers, queue.HeaderName, name)
-}
-
 // PrepareReplacement is PrepareRequest for messages that are never duplicates. Their dedup IDs must differ. It writes dedup records even
 // if the topic has no dedup window. The caller must remove the messages that the previous records name, in the same transaction.
 func (s *Service) PrepareReplacement(ctx context.Context, topic *catalog.Map, replacements ...*Replacement) (*Prepared, error) {

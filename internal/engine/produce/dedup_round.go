@@ -312,7 +312,7 @@ func (r *dedupRound) appendToSegment(ctx context.Context, writes []segmentWrite,
 	for i, w := range writes {
 		commit := r.commitOf(w.parts[0])
 		done, err := r.Log.Append(ctx, a.newCommit(w, &commit.Producer))
-		a.observeLoad(ctx, done)
+		a.Catalog.ObserveCommit(ctx, a.topic, done.Head)
 		if _, hot := meta.AsHotPartition(err); hot && queue.Is(err, queue.KindThrottled) {
 			return r.recordNotStored(ctx, writes[i:]) && recorded, err
 		}

@@ -93,16 +93,6 @@ func (m *member) small() bool {
 	return len(m.plan.object) <= queue.InlinePayloadBytes
 }
 
-// firstError returns the first error among the messages that passed validation.
-func (m *member) firstError() error {
-	for _, message := range m.messages() {
-		if err := m.plan.results[message.pos].err; err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 func newGroups(d *Deps) keylock.Group[groupKey, *member] {
 	opts := groupOptions[*member](d)
 	opts.Fits = fitsGroup
@@ -176,7 +166,7 @@ func commitInGroup(ctx context.Context, a *attempt, p *plan, idem idempotency) e
 		switch pending := idem.skipCommitted(ctx, p, p.immediate); {
 		case p.isWhole(pending): // nothing was found, so the request joins a group
 		case p.anyFailed(p.immediate):
-			p.fail(pending, m.firstError()) // a retry must find all of these messages stored, or none (see errOtherPartFailed)
+			p.fail(pending, p.firstErrorIn(p.immediate)) // a retry must find all of these messages stored, or none (see errOtherPartFailed)
 			return nil
 		case len(pending) == 0:
 			return nil

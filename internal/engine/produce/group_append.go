@@ -133,7 +133,7 @@ func (a *segmentAppend) nextCommit() (commit segment.Commit) {
 
 // recordResult passes the result of the latest commit to the members, and removes the shares that it settles.
 func (a *segmentAppend) recordResult(ctx context.Context, done segment.Committed, err error) {
-	appender{attempt: a.attempt}.observeLoad(ctx, done)
+	a.Catalog.ObserveCommit(ctx, a.topic, done.Head)
 	sent, rest := a.pending[:a.inCommit], a.pending[a.inCommit:]
 	switch {
 	case isStaleMap(err):

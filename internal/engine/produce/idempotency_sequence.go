@@ -238,17 +238,10 @@ func (s *producerSequence) setBarriers(ctx context.Context, p *plan) (*planParam
 	barriers.barrierOnly = true
 	appender{attempt: s.a, plan: barriers, idem: s}.append(ctx, slices.Clone(barriers.immediate))
 
-	appended := false
-	for _, pt := range barriers.immediate {
-		for _, m := range pt.messages() {
-			r := &barriers.results[m.pos]
-			if r.err != nil {
-				return nil, r.err
-			}
-			appended = appended || r.id != queue.MessageID{}
-		}
+	if err := barriers.firstErrorIn(barriers.immediate); err != nil {
+		return nil, err
 	}
-	if !appended {
+	if !slices.ContainsFunc(barriers.results, func(r messageResult) bool { return r.id != queue.MessageID{} }) {
 		return nil, nil
 	}
 	_, err = s.recordConfig(ctx, p, params.times, []byte(appendAllNote))

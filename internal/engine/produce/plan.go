@@ -197,15 +197,18 @@ func (p *plan) fail(parts []part, err error) {
 }
 
 // anyFailed reports whether a message in parts has an error.
-func (p *plan) anyFailed(parts []part) bool {
+func (p *plan) anyFailed(parts []part) bool { return p.firstErrorIn(parts) != nil }
+
+// firstErrorIn returns the first error among the messages of parts.
+func (p *plan) firstErrorIn(parts []part) error {
 	for _, pt := range parts {
 		for _, m := range pt.messages() {
-			if p.results[m.pos].err != nil {
-				return true
+			if err := p.results[m.pos].err; err != nil {
+				return err
 			}
 		}
 	}
-	return false
+	return nil
 }
 
 // firstError returns the error of the first message that has one.

@@ -42,7 +42,7 @@ func (b *Prepared) DeferAppend(producer record.Sequence) (_ record.PendingAppend
 func (b *Prepared) AppendDeferred(ctx context.Context) (_ queue.Offset, stored bool, _ error) {
 	a := appender{attempt: b.attempt, plan: b.plan}
 	done, err := a.Log.Append(ctx, a.newCommit(b.deferred.write, &b.deferred.producer))
-	a.observeLoad(ctx, done)
+	a.Catalog.ObserveCommit(ctx, a.topic, done.Head)
 	if version := a.topic.Version; isStaleMap(err) && a.refreshTopic(ctx) == nil && a.topic.Version != version {
 		return 0, false, nil
 	}

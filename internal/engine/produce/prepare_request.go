@@ -60,12 +60,14 @@ func withPublishedHeaders(messages []Message) []Message {
 		if m.DedupID == "" || m.Published == 0 {
 			continue
 		}
-		m.Headers = withHeaderIfRoom(m.Headers, record.HeaderPublished, strconv.FormatInt(int64(m.Published), 10))
+		m.Headers = WithHeaderIfRoom(m.Headers, record.HeaderPublished, strconv.FormatInt(int64(m.Published), 10))
 	}
 	return messages
 }
 
-func withHeaderIfRoom(headers map[string]string, name, value string) map[string]string {
+// WithHeaderIfRoom returns a copy of headers with one more. Full headers are returned as they are, so that their message is not
+// rejected.
+func WithHeaderIfRoom(headers map[string]string, name, value string) map[string]string {
 	more := make(map[string]string, len(headers)+1)
 	maps.Copy(more, headers)
 	more[name] = value

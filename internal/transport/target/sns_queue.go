@@ -169,6 +169,6 @@ func (q *queueWriter) markDelayed(m *produce.Message) {
 // keepName marks m as a copy of a replacement if its source is one, so that no queue drops it as a duplicate.
 func keepName(m *produce.Message, source *trigger.Message) {
 	if source.Headers.IsName(source.DedupID) {
-		m.Headers = produce.WithNameHeader(m.Headers, string(source.DedupID))
+		m.Headers = produce.WithHeaderIfRoom(m.Headers, queue.HeaderName, string(source.DedupID))
 	}
 }
