@@ -1,14 +1,18 @@
 package queue
 
-// The headers that are added to a message when it is dead-lettered: the reason, its original topic and id, the
-// subscription, the number of deliveries and the time of the move.
+// The headers that are added to a message when it is dead-lettered.
 const (
-	HeaderDeadReason       = "spillway-dead-letter-reason"
-	HeaderDeadSourceTopic  = "spillway-dead-letter-source-topic"
-	HeaderDeadSourceID     = "spillway-dead-letter-source-id"
+	// HeaderDeadReason is the reason that the consumer gave when it last released the message, or else one that Spillway gives.
+	HeaderDeadReason = "spillway-dead-letter-reason"
+	// HeaderDeadSourceTopic and HeaderDeadSourceID are the topic that the message was in, and its ID there.
+	HeaderDeadSourceTopic = "spillway-dead-letter-source-topic"
+	HeaderDeadSourceID    = "spillway-dead-letter-source-id"
+	// HeaderDeadSubscription is the subscription that failed to process the message, and HeaderDeadAttempts the number of
+	// deliveries there.
 	HeaderDeadSubscription = "spillway-dead-letter-subscription"
 	HeaderDeadAttempts     = "spillway-dead-letter-attempts"
-	HeaderDeadMoved        = "spillway-dead-letter-moved-at"
+	// HeaderDeadMoved is when the message was moved, in TimeLayout.
+	HeaderDeadMoved = "spillway-dead-letter-moved-at"
 )
 
 // The headers that replace the dead-letter headers when a message is redriven.

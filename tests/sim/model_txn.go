@@ -3,7 +3,6 @@ package sim
 import (
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -297,7 +296,7 @@ func (t *txn) checkDeadLetters(letters []appendedMsg) {
 	moved := make(map[queue.MessageID]*appendedMsg)
 	for i := range letters {
 		a := &letters[i]
-		source, _ := batch.Headers(a.ref.Headers).Get(move.HeaderSourceID)
+		source, _ := batch.Headers(a.ref.Headers).Get(queue.HeaderDeadSourceID)
 		id, err := queue.ParseMessageID(source)
 		if err != nil || moved[id] != nil {
 			t.violation("dead letter", "%s at %s has an invalid or duplicate source ID: %q", a.msg.uid, a.at, source)

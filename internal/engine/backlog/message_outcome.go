@@ -8,7 +8,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/catalog"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
-	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -137,8 +136,8 @@ func (q *deadLetterSearch) visit(v *logview.View, refs []segment.Located) bool {
 			return false
 		}
 		headers := batch.Headers(loc.Ref.Headers)
-		sourceID, isDeadLetter := headers.Get(move.HeaderSourceID)
-		subscription, _ := headers.Get(move.HeaderSubscription)
+		sourceID, isDeadLetter := headers.Get(queue.HeaderDeadSourceID)
+		subscription, _ := headers.Get(queue.HeaderDeadSubscription)
 		switch {
 		case loc.Ref.VisibleAt() <= q.scan.after:
 			q.reachedOlder = true
@@ -149,7 +148,7 @@ func (q *deadLetterSearch) visit(v *logview.View, refs []segment.Located) bool {
 		case !q.scan.isFromSource(headers) || v.Unavailable(loc.Ref, v.Now): // it is a fork's, or has expired
 			q.inconclusive = true
 		default:
-			reason, _ := headers.Get(move.HeaderReason)
+			reason, _ := headers.Get(queue.HeaderDeadReason)
 			q.found = &DeadLetter{ID: queue.MessageID{Segment: v.ID, Offset: loc.Offset}, MovedAt: loc.Ref.VisibleAt(), Reason: reason}
 			return false
 		}

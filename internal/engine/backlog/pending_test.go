@@ -10,7 +10,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
@@ -138,7 +137,7 @@ func TestDeadLetterByIDInEveryState(t *testing.T) {
 
 	var got []string
 	for _, m := range f.DeadLetters() {
-		got = append(got, m.Body+":"+m.Headers[move.HeaderAttempts]+":"+m.Headers[move.HeaderReason])
+		got = append(got, m.Body+":"+m.Headers[queue.HeaderDeadAttempts]+":"+m.Headers[queue.HeaderDeadReason])
 	}
 	want := []string{"a0:1:boom", "a1:0:operator", "d0:0:operator", "b0:1:operator", "c0:1:ticket 7"}
 	if !slices.Equal(got, want) || finished != 5 || moved != 5 {

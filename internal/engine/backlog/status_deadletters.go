@@ -109,7 +109,7 @@ func (sc *deadLetterScan) collect(v *logview.View, refs []segment.Located) bool 
 			return false
 		}
 		headers := batch.Headers(loc.Ref.Headers)
-		reason, _ := headers.Get(move.HeaderReason)
+		reason, _ := headers.Get(queue.HeaderDeadReason)
 		if loc.Offset < v.Head.Next && reason != move.ReasonOperator && sc.isFromSource(headers) {
 			sc.found = append(sc.found, DeadLetter{
 				ID: queue.MessageID{Segment: v.ID, Offset: loc.Offset}, MovedAt: loc.Ref.VisibleAt(), Reason: reason,
@@ -121,18 +121,18 @@ func (sc *deadLetterScan) collect(v *logview.View, refs []segment.Located) bool 
 }
 
 func (sc *deadLetterScan) isFromSource(headers batch.Headers) bool {
-	if name, _ := headers.Get(move.HeaderSubscription); name != sc.subscription {
+	if name, _ := headers.Get(queue.HeaderDeadSubscription); name != sc.subscription {
 		return false
 	}
 	if move.FailedInSNS(headers) {
 		id, _ := headers.Get(move.HeaderSNSTopic)
 		return queue.TopicID(id) == sc.source.ID()
 	}
-	if name, _ := headers.Get(move.HeaderSourceTopic); name == sc.source.Name {
+	if name, _ := headers.Get(queue.HeaderDeadSourceTopic); name == sc.source.Name {
 		return true
 	}
 	// After a rename, the segment identifies the topic, unless forks share it.
-	id, _ := headers.Get(move.HeaderSourceID)
+	id, _ := headers.Get(queue.HeaderDeadSourceID)
 	segmentID, _, _ := strings.Cut(id, "-")
 	return sc.source.Topic.Depth == 0 && len(sc.source.Topic.Forks) == 0 && sc.source.Segment(queue.SegmentID(segmentID)) != nil
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/engine/move"
+	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
 )
 
@@ -63,5 +63,5 @@ func TestDeadLetterHasTheLastReasonGiven(t *testing.T) {
 	if len(letters) != 1 {
 		t.Fatalf("dead letters = %v, want 1", letters)
 	}
-	wantDeadLetter(t, letters[0], "m0", map[string]string{move.HeaderReason: "no such customer"})
+	wantDeadLetter(t, letters[0], "m0", map[string]string{queue.HeaderDeadReason: "no such customer"})
 }

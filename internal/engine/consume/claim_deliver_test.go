@@ -11,7 +11,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
-	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -108,7 +107,7 @@ func TestUnreadableMessagesAreRetriedAndDeadLettered(t *testing.T) {
 			if int(h.Next) != bad {
 				t.Errorf("%d dead letters, want %d", h.Next, bad)
 			}
-			if reason, _ := batch.Headers(h.Tail[0].Headers).Get(move.HeaderReason); reason != "payload_unreadable" {
+			if reason, _ := batch.Headers(h.Tail[0].Headers).Get(queue.HeaderDeadReason); reason != "payload_unreadable" {
 				t.Errorf("reason = %q, want payload_unreadable", reason)
 			}
 			if cur := f.Cursor(m, seg); cur.Committed != last+1 {

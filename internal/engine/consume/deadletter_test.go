@@ -48,9 +48,9 @@ func TestDeadLetterAfterExpiry(t *testing.T) {
 		t.Fatalf("dead letters = %v, want 1", got)
 	}
 	wantDeadLetter(t, got[0], "m1", map[string]string{
-		move.HeaderReason: move.ReasonMaxDeliveries, move.HeaderSourceTopic: "a",
-		move.HeaderSourceID:     queue.MessageID{Segment: seg.ID, Offset: 1}.String(),
-		move.HeaderSubscription: "sub", move.HeaderAttempts: "2",
+		queue.HeaderDeadReason: move.ReasonMaxDeliveries, queue.HeaderDeadSourceTopic: "a",
+		queue.HeaderDeadSourceID:     queue.MessageID{Segment: seg.ID, Offset: 1}.String(),
+		queue.HeaderDeadSubscription: "sub", queue.HeaderDeadAttempts: "2",
 	})
 	if cur := f.Cursor(m, seg); cur.Committed != 3 {
 		t.Errorf("cursor = %+v, want Committed = 3", cur)
@@ -117,7 +117,7 @@ func TestDeadLetterAtRelease(t *testing.T) {
 			if len(letters) != 1 {
 				t.Fatalf("dead letters = %v, want 1", letters)
 			}
-			wantDeadLetter(t, letters[0], "m1", map[string]string{move.HeaderReason: tc.reason})
+			wantDeadLetter(t, letters[0], "m1", map[string]string{queue.HeaderDeadReason: tc.reason})
 			consumetest.WantOffsets(t, "again", f.Claim("a", 10))
 			f.Ack("a", []consumetest.Received{got[0], got[2]})
 			if cur := f.Cursor(m, m.Open[0]); cur.Committed != 3 {
@@ -148,8 +148,8 @@ func TestManyDeadLetters(t *testing.T) {
 	bodies := make(map[string]int)
 	for _, l := range f.Claim("dead", 2*n) {
 		bodies[l.Body]++
-		if want := fmt.Sprintf("%s-%s", m.Open[0].ID, strings.TrimPrefix(l.Body, "m")); l.Headers[move.HeaderSourceID] != want {
-			t.Errorf("source ID of %s = %s, want %s", l.Body, l.Headers[move.HeaderSourceID], want)
+		if want := fmt.Sprintf("%s-%s", m.Open[0].ID, strings.TrimPrefix(l.Body, "m")); l.Headers[queue.HeaderDeadSourceID] != want {
+			t.Errorf("source ID of %s = %s, want %s", l.Body, l.Headers[queue.HeaderDeadSourceID], want)
 		}
 	}
 	if len(bodies) != n {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -201,7 +200,7 @@ func TestProduceAndDeadLetteringWakeLongPolls(t *testing.T) {
 		if len(ms) != 1 || time.Since(start) != 2468*time.Millisecond {
 			t.Fatalf("got %v at %v, want one dead letter at 2.468s", ms, time.Since(start))
 		}
-		if h := ms[0].Headers; h["own"] != "header" || h[move.HeaderReason] != "why" {
+		if h := ms[0].Headers; h["own"] != "header" || h[queue.HeaderDeadReason] != "why" {
 			t.Errorf("headers = %v, want the message's own and the reason", h)
 		}
 	})

@@ -13,22 +13,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The headers that a dead letter carries in addition to its own.
-const (
-	// HeaderReason is the reason that the consumer gave when it last released the message, or one of the Reason
-	// constants.
-	HeaderReason = queue.HeaderDeadReason
-	// HeaderSourceTopic and HeaderSourceID are the topic that the message was in, and its ID there.
-	HeaderSourceTopic = queue.HeaderDeadSourceTopic
-	HeaderSourceID    = queue.HeaderDeadSourceID
-	// HeaderSubscription is the subscription that failed to process the message, and HeaderAttempts the number of
-	// deliveries there.
-	HeaderSubscription = queue.HeaderDeadSubscription
-	HeaderAttempts     = queue.HeaderDeadAttempts
-	// HeaderMoved is when the message was moved, in queue.TimeLayout.
-	HeaderMoved = queue.HeaderDeadMoved
-)
-
 // The reasons of dead letters for which the consumer gave none.
 const (
 	ReasonMaxDeliveries = "max_deliveries"

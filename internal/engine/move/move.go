@@ -147,12 +147,12 @@ func withPublishTime(headers, own batch.Headers, created queue.Millis) batch.Hea
 func (msg *Message) RefHeaders(from Source, at queue.Millis) batch.Headers {
 	id := queue.MessageID{Segment: from.Segment.ID, Offset: msg.Offset}.String()
 	deadLetter := map[string]string{
-		HeaderReason:       msg.reason,
-		HeaderSourceTopic:  from.Map.Name,
-		HeaderSourceID:     id,
-		HeaderSubscription: from.Subscription.Name,
-		HeaderAttempts:     strconv.FormatUint(uint64(msg.attempts), 10),
-		HeaderMoved:        at.String(),
+		queue.HeaderDeadReason:       msg.reason,
+		queue.HeaderDeadSourceTopic:  from.Map.Name,
+		queue.HeaderDeadSourceID:     id,
+		queue.HeaderDeadSubscription: from.Subscription.Name,
+		queue.HeaderDeadAttempts:     strconv.FormatUint(uint64(msg.attempts), 10),
+		queue.HeaderDeadMoved:        at.String(),
 	}
 	redrive := map[string]string{queue.HeaderRedriveSourceID: id, queue.HeaderRedriveMoved: at.String()}
 	add, remove := deadLetter, redrive
@@ -160,7 +160,7 @@ func (msg *Message) RefHeaders(from Source, at queue.Millis) batch.Headers {
 		add, remove = redrive, deadLetter
 	}
 	headers := maps.Collect(batch.Headers(msg.Loc.Ref.Headers).All())
-	if msg.Redriven && headers[HeaderReason] == queue.ReasonMaxHops {
+	if msg.Redriven && headers[queue.HeaderDeadReason] == queue.ReasonMaxHops {
 		headers[queue.HeaderHops] = "0" // otherwise the trigger would dead-letter it again at once
 	}
 	for name := range remove {

@@ -7,7 +7,7 @@ import (
 )
 
 // HeaderSNSTopic has the ID of the topic whose SNS subscriber wrote a dead letter. Such a dead letter is a new message
-// rather than a moved one, so it has no HeaderSourceID. Later moves keep this header.
+// rather than a moved one, so it has no queue.HeaderDeadSourceID. Later moves keep this header.
 const HeaderSNSTopic = "sqs:sns-topic"
 
 // SNSTopic returns the HeaderSNSTopic of a ref, or "". It ignores an uploaded body, whose producer chooses the ref's headers.
@@ -23,6 +23,6 @@ func SNSTopic(ref *record.Ref) queue.TopicID {
 // of the dead-letter queue dead-letters the message again.
 func FailedInSNS(headers batch.Headers) bool {
 	_, fromSNS := headers.Get(HeaderSNSTopic)
-	_, moved := headers.Get(HeaderSourceID)
+	_, moved := headers.Get(queue.HeaderDeadSourceID)
 	return fromSNS && !moved
 }

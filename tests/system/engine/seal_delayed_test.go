@@ -10,7 +10,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
-	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -207,9 +206,9 @@ func TestSealMovesDelayedMessagesToEachDeadLetterTopic(t *testing.T) {
 			fx.audit()
 			for _, d := range must(fx.cachedProcess(name).LogRead.Peek(ctx, logread.PeekRequest{Topic: name, Limit: 1000})).Deliveries {
 				h := batch.Headers(d.Ref.Headers).Map()
-				fx.wantEqual("reason and source", h[move.HeaderReason]+" "+h[move.HeaderSourceTopic], "topic_sealed t")
-				at := name + " " + h[move.HeaderSubscription]
-				got[at] = append(got[at], h[move.HeaderSourceID])
+				fx.wantEqual("reason and source", h[queue.HeaderDeadReason]+" "+h[queue.HeaderDeadSourceTopic], "topic_sealed t")
+				at := name + " " + h[queue.HeaderDeadSubscription]
+				got[at] = append(got[at], h[queue.HeaderDeadSourceID])
 				slices.Sort(got[at])
 			}
 			fx.wantCode(fx.Topics.Delete(ctx, name), "")
