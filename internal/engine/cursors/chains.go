@@ -101,11 +101,8 @@ func (s *Store) UpdateChains(
 func (s *Store) readMarks(
 	ctx context.Context, sub queue.SubscriptionID, seg queue.SegmentID, chains []ChainUpdate,
 ) (marks []meta.Item, hasLeaves []bool, err error) {
-	keys := make([]meta.Key, len(chains))
-	for i, u := range chains {
-		keys[i] = record.ChainMarkKey(sub, seg, u.Chain)
-	}
-	if marks, err = s.Meta.GetAll(ctx, keys); err != nil {
+	marks, err = meta.GetEach(ctx, s.Meta, chains, func(u ChainUpdate) meta.Key { return record.ChainMarkKey(sub, seg, u.Chain) })
+	if err != nil {
 		return nil, nil, err
 	}
 	hasLeaves, errs := make([]bool, len(chains)), make([]error, len(chains))
