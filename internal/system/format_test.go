@@ -39,6 +39,8 @@ func TestProcessReadsTheLatestFormatLevelOnce(t *testing.T) {
 			s.Subscribe("orders", "billing", topics.SubscriptionConfig{})
 			s.Send("orders", produce.Message{Body: []byte("x")})
 			s.Must(s.Diagnose.Dismiss(ctx, "orders", "billing", wire.ProblemDropped))
+			s.Must(s.Topics.Pause(ctx, "orders", true))
+			s.Must(s.Topics.Pause(ctx, "orders", false))
 			m := s.Topic("orders")
 			s.Presence.List(ctx, reads, m, m.Subscriptions["billing"])
 

@@ -237,7 +237,7 @@ func New(d Deps) *System {
 		Loaded: waker.OnLoaded, AlwaysInvalidated: d.OnlyProcess,
 	})
 	s.Topics = topics.New(topics.Deps{
-		Catalog: s.Catalog, Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Retention: d.Retention, Wake: d.Wake,
+		Catalog: s.Catalog, Meta: d.Meta, Format: d.format, IDs: d.IDs, Clock: d.Clock, Retention: d.Retention, Wake: d.Wake,
 		WaitForCaches: d.Profile.Shared, Changed: waker.OnChanged, Payloads: payloads,
 		Delivered: delivered, After: d.After, MaxBacklogBytes: d.MaxBacklogBytes,
 	})

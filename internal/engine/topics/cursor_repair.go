@@ -184,7 +184,7 @@ func (s *Service) findRewind(ctx context.Context, m *catalog.Map, sub *record.Su
 
 // commitRepair writes a plan and its report. It returns errConcurrentSeek if the subscription's ID has changed.
 func (s *Service) commitRepair(ctx context.Context, m *catalog.Map, old *record.Subscription, plan *repairPlan) error {
-	level, err := record.ReadFormatLevel(ctx, s.meta)
+	level, err := s.format.Level(ctx, record.FormatAdvisory)
 	if err != nil {
 		return err
 	}

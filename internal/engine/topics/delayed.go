@@ -43,8 +43,8 @@ func (s *Service) NoteExpiredDelayed(ctx context.Context, m *catalog.Map, messag
 	if isRecent(m.Topic) {
 		return nil
 	}
-	level, err := s.formatLevel.Get(ctx, s.meta, s.clock())
-	if err != nil || level < record.FormatAdvisory {
+	allowed, err := s.format.AllowsCached(ctx, record.FormatAdvisory)
+	if err != nil || !allowed {
 		return err
 	}
 	defer s.catalog.Invalidate(m.Name)
@@ -53,7 +53,7 @@ func (s *Service) NoteExpiredDelayed(ctx context.Context, m *catalog.Map, messag
 			return old, nil
 		}
 		topic := *old // Modified stays, because no setting changes
-		return &topic, topic.AddExpiredDelayed(level, messages, now)
+		return &topic, topic.AddExpiredDelayed(record.FormatAdvisory, messages, now)
 	})
 	return err
 }

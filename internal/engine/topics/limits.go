@@ -43,7 +43,7 @@ func CheckDefaultMaxBacklog(ctx context.Context, store meta.Store, bytes int64) 
 	if bytes == 0 {
 		return nil
 	}
-	const need = record.FormatFailover
+	const need = record.FormatBacklogLimits
 	level, err := record.ReadFormatLevel(ctx, store)
 	if queue.Is(err, queue.KindCorrupt) {
 		return nil // damage must not keep a server from starting

@@ -13,8 +13,8 @@ import (
 // NoteMonitored records that a topic has reader groups or failing schedules. It writes the topic's record even if that says so
 // already, because the write makes the monitor check a quiet topic again.
 func (s *Service) NoteMonitored(ctx context.Context, m *catalog.Map, kind record.Monitored) error {
-	level, err := s.formatLevel.Get(ctx, s.meta, s.clock())
-	if err != nil || level < record.FormatAdvisory {
+	allowed, err := s.format.AllowsCached(ctx, record.FormatAdvisory)
+	if err != nil || !allowed {
 		return err
 	}
 	return s.commit(ctx, m.Name, func() ([]meta.Op, error) {
@@ -23,7 +23,7 @@ func (s *Service) NoteMonitored(ctx context.Context, m *catalog.Map, kind record
 			return nil, err
 		}
 		topic := *stored // Modified stays, because no setting changes
-		err = topic.NoteMonitored(level, kind)
+		err = topic.NoteMonitored(record.FormatAdvisory, kind)
 		return []meta.Op{s.putAt(&topic, version)}, err
 	})
 }

@@ -12,15 +12,14 @@ func (s *Service) recordStarted(ctx context.Context, old, next *record.Subscript
 	case moved && old.RecordsStarted():
 		next.SetStarted(record.FormatAdvisory, next.Modified)
 	case moved, old.RecordsStarted():
-	case !next.Advisory.IsZero(), next.AdvisorySettings != record.AdvisorySettings{}: // which proves the level, even if the cache has not seen it yet
+	case !next.Advisory.IsZero(), next.AdvisorySettings != record.AdvisorySettings{}: // which proves the level, even if the gate has not seen it yet
 		next.SetStarted(record.FormatAdvisory, old.Started())
 	default:
 		// A level that is out of date is too low, and only restarts the age as that level always did.
-		level, err := s.formatLevel.Get(ctx, s.meta, s.clock())
-		if err != nil {
+		if allowed, err := s.format.AllowsCached(ctx, record.FormatAdvisory); err != nil || !allowed {
 			return err
 		}
-		next.SetStarted(level, old.Started())
+		next.SetStarted(record.FormatAdvisory, old.Started())
 	}
 	return nil
 }

@@ -67,21 +67,14 @@ func (s *Service) putUsage(ctx context.Context, m *catalog.Map, u catalog.Usage)
 	topic := *m.Topic
 	put := s.putAt(&topic, m.Version)
 	u.Version = put.Version
-	s.catalog.CacheUsage(m.Name, u)         // if the put fails, the record never has this version
-	if u.Large() && s.allowsAdvisory(ctx) { // without the entry, other processes count again
+	s.catalog.CacheUsage(m.Name, u) // if the put fails, the record never has this version
+	if !u.Large() {
+		return put
+	}
+	if allowed, _ := s.format.Allows(ctx, record.FormatAdvisory); allowed { // without the entry, other processes count again
 		topic.Advisory, _ = topic.Advisory.With(record.FormatAdvisory, record.SubscriptionUsageTag, fmt.Sprintf(usageFormat, u.Version, u.Subscriptions, u.FilterBytes))
 	}
 	return put
-}
-
-// allowsAdvisory reports whether the format level is known to allow advisory sections. It remembers a positive result,
-// because every read before a conditional write makes a conflict more likely.
-func (s *Service) allowsAdvisory(ctx context.Context) bool {
-	if !s.advisoryAllowed.Load() {
-		level, err := record.ReadFormatLevel(ctx, s.meta)
-		s.advisoryAllowed.Store(err == nil && level >= record.FormatAdvisory)
-	}
-	return s.advisoryAllowed.Load()
 }
 
 // reserveFilterBytes returns the put that must accompany the growth of a subscription's filter policy.
