@@ -57,7 +57,7 @@ const (
 	RewindInterval = 10 * time.Minute
 )
 
-// Deps are the dependencies of a Worker. All are required except OnScale, ScaleRequests, Leases, Handover and FreeReads.
+// Deps are the dependencies of a Worker. All are required except OnScale, ScaleRequests, Leases, Handover and PaidCalls.
 type Deps struct {
 	Maintenance *maintenance.Service
 	Delay       *delay.Service
@@ -75,8 +75,8 @@ type Deps struct {
 	Leases *lease.Keeper
 	// Handover lets the leader continue the work of stopping servers.
 	Handover *Handover
-	// FreeReads makes a fleet poll its stores often, because that costs no money.
-	FreeReads bool
+	// PaidCalls makes a fleet poll its stores rarely, because each call costs money.
+	PaidCalls bool
 	Logger    *slog.Logger
 }
 

@@ -130,7 +130,7 @@ func startFleet(t *testing.T, n int, freeReads bool) []*process {
 			Maintenance: p.Maintenance, Schedules: p.Schedules,
 			Delay: p.Delay, Compact: p.Compact, Scale: p.Scale, Timers: timers,
 			Leases: lease.New(store, ids, time.Now), Logger: logger,
-			Redrive: p.Redrive, FreeReads: freeReads,
+			Redrive: p.Redrive, PaidCalls: !freeReads,
 		})
 		ctx, stop := context.WithCancel(t.Context())
 		p.stop = stop

@@ -50,13 +50,13 @@ func (w *Worker) runInFleet(ctx context.Context) {
 	}
 }
 
-// follow is what a follower does after each poll of the lease. Where reads are free, it promotes the delayed messages
+// follow is what a follower does after each poll of the lease. Unless calls are paid, it promotes the delayed messages
 // that it has stored itself, because they may be due before the leader has read the index again.
 func (w *Worker) follow(ctx context.Context) {
-	if w.FreeReads {
-		w.promoteDue(ctx)
-	} else {
+	if w.PaidCalls {
 		w.Timers.TakeAll() // they would only grow
+	} else {
+		w.promoteDue(ctx)
 	}
 }
 

@@ -16,7 +16,7 @@ func timingFor(d *Deps) timing {
 	switch {
 	case d.Leases == nil: // the timers and the triggers see every write
 		return timing{maintenance: FleetInterval, scan: 10 * time.Minute}
-	case d.FreeReads:
+	case !d.PaidCalls:
 		// The work of a killed leader resumes within leasePoll + leaseTTL + one second.
 		return timing{leaseTTL: 10 * time.Second, renew: 3 * time.Second, leasePoll: promoteInterval, maintenance: 5 * time.Second}
 	default:

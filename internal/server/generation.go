@@ -122,7 +122,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 	g.worker = jobs.New(jobs.Deps{
 		Maintenance: sys.Maintenance, Schedules: sys.Schedules, Redrive: sys.Redrive, Delay: sys.Delay, Compact: sys.Compact, Scale: sys.Scale,
 		OnScale: s.metrics.observeScaling, ScaleRequests: scaleRequests, Timers: timers, Leases: leases, Logger: o.Logger,
-		FreeReads: !o.Profile.SaveMonitorCalls, Handover: handover,
+		PaidCalls: o.Profile.SaveMonitorCalls, Handover: handover,
 	})
 	g.collectors = []prometheus.Collector{
 		overdueCollector{sys.Maintenance}, damageCounter(sys.Damage), s.lossGauge(g), slowPeersGauge(g.peers),

@@ -17,7 +17,7 @@ func newOverview(d *Deps, index *activity.Index) *overview.Cache {
 		Profile: Profile{Shared: d.Profile.Shared, PayloadTTL: d.Profile.PayloadTTL}, PayloadsSweptUntil: d.PayloadsSweptUntil,
 		DefaultMaxLatency: d.DefaultMaxLatency, damage: d.damage, presence: d.presence, format: d.format,
 	}
-	return overview.New(overview.Deps{Clock: d.Clock, SmallBudgets: d.Profile.SaveMonitorCalls, Open: func() overview.Services {
+	return overview.New(overview.Deps{Clock: d.Clock, PaidCalls: d.Profile.SaveMonitorCalls, Open: func() overview.Services {
 		calls := meter.New()
 		metered := reader
 		metered.Meta, metered.Blob = calls.Meta(reader.Meta), calls.Blob(reader.Blob)

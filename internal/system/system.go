@@ -208,7 +208,7 @@ func New(d Deps) *System {
 	}
 	if d.presence == nil {
 		d.presence = presence.New(presence.Deps{
-			Meta: d.format, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Background: d.Background, SaveCalls: d.Profile.SaveMonitorCalls,
+			Meta: d.format, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Background: d.Background, PaidCalls: d.Profile.SaveMonitorCalls,
 			Shared: d.Profile.Shared,
 		})
 	}
@@ -317,7 +317,7 @@ func New(d Deps) *System {
 	s.Compact = compact.New(compact.Deps{
 		Meta: d.Meta, Format: d.format, Blob: d.Blob, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
 		Log:    segment.New(segment.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: compactCacheBytes}),
-		OnDrop: d.Dropped, NewFileWriter: d.Files, Tuning: d.Compact, SaveCalls: d.Profile.SaveCompactorCalls, Payloads: payloads,
+		OnDrop: d.Dropped, NewFileWriter: d.Files, Tuning: d.Compact, PaidCalls: d.Profile.SaveCompactorCalls, Payloads: payloads,
 		Disk: d.Disk, InUse: s.InUse, RemovePurged: s.Delay.RemovePurged, Activity: s.Activity,
 	})
 	s.stores = fsck.Deps{

@@ -30,7 +30,7 @@ import (
 
 const (
 	// defaultInterval is the shortest time between two updates of a record by one process, and savingInterval replaces it
-	// with Deps.SaveCalls.
+	// with Deps.PaidCalls.
 	defaultInterval = 15 * time.Second
 	savingInterval  = 5 * time.Minute
 	// keepFor is how long a name is stored. It outlasts the longest claim.
@@ -53,11 +53,11 @@ type Deps struct {
 	Clock  queue.Clock
 	Logger *slog.Logger
 	// Background, unless nil, lets a request start a Flush that is due. A Lambda function needs it, because it cannot call Run.
-	// It is used only with SaveCalls.
+	// It is used only with PaidCalls.
 	Background func(work func())
-	// SaveCalls makes updates rare and turns rosters off, for stores that charge for each call. Either all processes on a store
+	// PaidCalls makes updates rare and turns rosters off, for stores that charge for each call. Either all processes on a store
 	// must set it, or none.
-	SaveCalls bool
+	PaidCalls bool
 	// Shared means that other processes use the store at the same time.
 	Shared bool
 }
@@ -94,7 +94,7 @@ func New(d Deps) *Tracker {
 	if d.Shared {
 		t.stored.maxAge = sharedCacheAge
 	}
-	if d.SaveCalls {
+	if d.PaidCalls {
 		t.interval = savingInterval
 	}
 	return t
@@ -128,7 +128,7 @@ func (t *Tracker) note(sub queue.SubscriptionID, name string, emptyPoll bool) {
 		}
 		a.unsaved[name] = c
 	}
-	start := t.deps.SaveCalls && t.deps.Background != nil && !a.scheduled && now.Sub(a.flushed).Abs() >= t.interval
+	start := t.deps.PaidCalls && t.deps.Background != nil && !a.scheduled && now.Sub(a.flushed).Abs() >= t.interval
 	a.scheduled = a.scheduled || start
 	t.mu.Unlock()
 	if start {
@@ -174,7 +174,7 @@ func (t *Tracker) flush(ctx context.Context, final bool) {
 
 // hasRosters reports whether the deployment uses rosters.
 func (t *Tracker) hasRosters(ctx context.Context) (bool, error) {
-	if t.deps.SaveCalls {
+	if t.deps.PaidCalls {
 		return false, nil
 	}
 	return t.deps.Meta.AllowsCached(ctx, record.FormatRosters)
@@ -183,7 +183,7 @@ func (t *Tracker) hasRosters(ctx context.Context) (bool, error) {
 // writesRosters reports whether this process stores its activity in rosters. It makes no store call while there is no activity.
 func (t *Tracker) writesRosters(ctx context.Context) (bool, error) {
 	if !t.hasUnsaved() {
-		return !t.deps.SaveCalls && t.deps.Meta.Known() >= record.FormatRosters, nil
+		return !t.deps.PaidCalls && t.deps.Meta.Known() >= record.FormatRosters, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()

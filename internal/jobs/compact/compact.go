@@ -101,9 +101,9 @@ type Deps struct {
 	IDs    *queue.IDs
 	Clock  queue.Clock
 	Logger *slog.Logger
-	// SaveCalls is for stores whose calls cost money. Short-lived topics are then not merged, payload records are left
+	// PaidCalls is for stores whose calls cost money. Short-lived topics are then not merged, payload records are left
 	// to expire where that is cheaper than deleting them, and orphans are searched for less often.
-	SaveCalls bool
+	PaidCalls bool
 	// Payloads says whether the store deletes payload records by itself.
 	Payloads record.PayloadExpiry
 	// OnDrop, if not nil, is called with the messages and bytes that a topic's retention has dropped, by reason. unread
@@ -138,7 +138,7 @@ func New(d Deps) *Service {
 	d.Tuning = d.withDefaults()
 	d.Activity = cmp.Or(d.Activity, activity.New(activity.Deps{}))
 	s := &Service{Deps: d}
-	if d.SaveCalls {
+	if d.PaidCalls {
 		s.orphanDelay = overdueAge
 	}
 	return s
@@ -306,7 +306,7 @@ func (s *Service) processSegment(ctx context.Context, work *record.Work, state *
 func (s *Service) mergeAndExport(ctx context.Context, work *record.Work, state *runState) (report Report, done bool, err error) {
 	done, known := state.merged[work.Segment]
 	if !known {
-		if s.SaveCalls && state.mergeUntil == 0 { // a topic that is no longer short-lived may have days to merge
+		if s.PaidCalls && state.mergeUntil == 0 { // a topic that is no longer short-lived may have days to merge
 			state.mergeUntil = s.Clock.Millis().Add(3 * turnTime)
 		}
 		if report, done, err = s.mergeSegment(ctx, work, state.mergeUntil); err != nil {

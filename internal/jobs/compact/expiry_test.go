@@ -53,7 +53,7 @@ func TestPayloadsAreLeftToExpire(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
-			f.paidRequests = tc.paid
+			f.paidCalls = tc.paid
 			f.CreateTopic("one", topics.Config{MinSegments: 2, Retention: record.Retention{Age: tc.age}})
 			f.fill("one", 200, 0)
 			f.Advance(queue.CompactAge + time.Minute)
@@ -88,7 +88,7 @@ func TestMessageLifetimeCost_Slow(t *testing.T) {
 	const calls = 2048
 	cost := func(paid bool) (all, compaction float64) {
 		f := newFixture(t)
-		f.paidRequests, f.targetBytes = paid, 1<<20
+		f.paidCalls, f.targetBytes = paid, 1<<20
 		use, compacted := meter.New(), meter.New()
 		f.Restart(withMeter(use))
 		compactor := f.compactor(compacted.Meta(f.Records), compacted.Blob(f.Objects))
@@ -194,7 +194,7 @@ func newExpiryModel(t *testing.T) *expiryModel {
 			a.NewProcess(func(d *system.Deps) { d.Clock, d.Logger = clock, logger }),
 			compact.New(compact.Deps{
 				Meta: a.Records, Blob: a.Objects, Lease: lock, Log: log, IDs: a.IDs, Clock: clock, Logger: logger,
-				SaveCalls: i > 0, Tuning: compact.Tuning{TargetBytes: 200}, Format: record.EnforceFormatLevel(a.Records, clock),
+				PaidCalls: i > 0, Tuning: compact.Tuning{TargetBytes: 200}, Format: record.EnforceFormatLevel(a.Records, clock),
 			}),
 		})
 	}

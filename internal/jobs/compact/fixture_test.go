@@ -38,9 +38,9 @@ import (
 // fixture is a system on memory stores, with helpers that run compactors and compare what readers see.
 type fixture struct {
 	*testsys.System
-	// targetBytes and paidRequests configure the compactors that the fixture creates.
-	targetBytes  int64
-	paidRequests bool
+	// targetBytes and paidCalls configure the compactors that the fixture creates.
+	targetBytes int64
+	paidCalls   bool
 	// sending is held for reading during a request of fill, and for writing while fill advances the clock.
 	sending sync.RWMutex
 }
@@ -55,7 +55,7 @@ func newFixture(t *testing.T) *fixture {
 func newIndexedFixture(t *testing.T, profile system.Profile) *fixture {
 	stores := teststore.New(t, teststore.Options{Tick: true})
 	stores.Must(record.InitFormatLevel(t.Context(), stores.Records, stores.IDs))
-	return &fixture{System: testsys.New(stores, system.Deps{Profile: profile}), targetBytes: 60_000, paidRequests: profile.SaveCompactorCalls}
+	return &fixture{System: testsys.New(stores, system.Deps{Profile: profile}), targetBytes: 60_000, paidCalls: profile.SaveCompactorCalls}
 }
 
 // leaderOf returns a function that runs a new leader's maintenance, which tells the given compactor of the topics that it visits.
@@ -100,7 +100,7 @@ func (f *fixture) tunedCompactor(m meta.Store, b blob.Store, tuning compact.Tuni
 		Logger:        slog.New(slog.DiscardHandler),
 		Log:           segment.New(segment.Deps{Meta: m, Blob: b, IDs: f.IDs, Clock: f.Now, CacheBytes: 1 << 20}),
 		NewFileWriter: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
-		Tuning:        tuning, SaveCalls: f.paidRequests, Activity: f.Activity, Format: record.EnforceFormatLevel(m, f.Now),
+		Tuning:        tuning, PaidCalls: f.paidCalls, Activity: f.Activity, Format: record.EnforceFormatLevel(m, f.Now),
 	})
 }
 

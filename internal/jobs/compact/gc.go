@@ -150,7 +150,7 @@ const expiryBreakEven = 40 * 24 * time.Hour
 // itself, unless the run belongs to an object reference.
 func (s *Service) needRelease(runs []record.Run) []record.Run {
 	from := s.Clock.Millis()
-	if s.SaveCalls {
+	if s.PaidCalls {
 		from = from.Add(expiryBreakEven)
 	}
 	return slices.DeleteFunc(slices.Clone(runs), func(r record.Run) bool {

@@ -82,7 +82,7 @@ func (s *Service) mergeSegment(ctx context.Context, work *record.Work, until que
 		return total, false, err
 	}
 	limits := mergeLimits{age: s.Age, span: maxSpan(topic.Config.Retention), until: until}
-	if s.SaveCalls && topic.ShortLived() {
+	if s.PaidCalls && topic.ShortLived() {
 		if overdue, err := s.postponeMerge(ctx, work); err != nil || !overdue {
 			return Report{hasRetention: true}, err == nil, err
 		}
@@ -148,7 +148,7 @@ const moveCheckInterval = 10 * fullMinute
 // postponeForMove schedules a segment for later while its topic's payloads are being moved after a raised age. Those
 // payloads may be about to expire, and a merge would take the compactor's time and the segment's lease from the move.
 func (s *Service) postponeForMove(ctx context.Context, work *record.Work, topic *record.Topic) (postponed bool, err error) {
-	if !s.SaveCalls || topic.AgeRaised == 0 || topic.State == record.TopicDeleting {
+	if !s.PaidCalls || topic.AgeRaised == 0 || topic.State == record.TopicDeleting {
 		return false, nil
 	}
 	// AgeRaised alone is not enough: it stays set after the move for as long as the topic has lost messages.
@@ -237,7 +237,7 @@ func (s *Service) nextGroup(
 // largeBytes returns the size from which an object is not merged. Where requests are paid that is a little less than a
 // megabyte, a common size of a batch. The embedded store keeps such objects in packs, which only a merge frees.
 func (s *Service) largeBytes() int64 {
-	if s.SaveCalls {
+	if s.PaidCalls {
 		return min(s.TargetBytes/2, 900<<10)
 	}
 	return s.TargetBytes / 2

@@ -20,7 +20,7 @@ type pacer struct{ topics int }
 // pace is called before a pass makes store calls for one topic. It does not pause where the time is paid for.
 func (s *Service) pace(ctx context.Context, p *pacer) {
 	p.topics++
-	if !s.SaveCalls && p.topics > unpacedTopics && p.topics <= unpacedTopics+maxPauses {
+	if !s.PaidCalls && p.topics > unpacedTopics && p.topics <= unpacedTopics+maxPauses {
 		_ = backoff.Sleep(ctx, topicPause) // the next store call reports a canceled context
 	}
 }

@@ -73,7 +73,7 @@ func (q *repackQueue) pending() (ids []queue.TopicID) {
 }
 
 func (s *Service) requestRepack(id queue.TopicID) {
-	if !s.SaveCalls {
+	if !s.PaidCalls {
 		s.repacks.update(id, func(t *repackedTopic) { t.pending = true })
 	}
 }
@@ -81,7 +81,7 @@ func (s *Service) requestRepack(id queue.TopicID) {
 // visitRepack requests a check of a topic that may have changed since its last one. It returns when to look for the result.
 func (s *Service) visitRepack(st TopicState) (next queue.Millis) {
 	written := st.Archived > 0 || st.Topic.EverDelayed() || slices.ContainsFunc(st.Heads(), func(h *record.Head) bool { return h.Next > 0 })
-	if s.SaveCalls || !written {
+	if s.PaidCalls || !written {
 		return 0
 	}
 	now := s.Clock.Millis()

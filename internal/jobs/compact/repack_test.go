@@ -400,7 +400,7 @@ func TestRepackStoreCalls(t *testing.T) {
 	if n := len(f.storedLabels()); n != 197 {
 		t.Errorf("%d bodies are stored, want 197", n)
 	}
-	f.paidRequests = true
+	f.paidCalls = true
 	f.use(f.compactor(f.Meta, f.Blob))
 	f.truncate(f.at(5))
 	f.lead()

@@ -186,7 +186,7 @@ func (rp *retentionPass) loadRetained(ctx context.Context, id queue.TopicID) err
 // them. If so, it requests another pass. Where requests are paid, only a truncated topic gets that pass soon.
 func (rp *retentionPass) tooRecent(appended queue.Millis) bool {
 	young := appended >= rp.now.Add(-rp.Age)
-	if young && (rp.isTruncated() || !rp.SaveCalls) {
+	if young && (rp.isTruncated() || !rp.PaidCalls) {
 		rp.requestPass(rp.now.Add(rp.Age + time.Second))
 	} else if young && rp.hasLimits() {
 		rp.requestPass(rp.now.Add(max(backoffInterval, rp.passInterval(rp.topic.Config.Retention))))

@@ -109,7 +109,7 @@ func stripPage(old *record.RefPage, unread record.OffsetRange) (_ *record.RefPag
 
 // removePurgedEntries removes a topic's purged delayed entries, once for each purge, unless requests are paid.
 func (rp *retentionPass) removePurgedEntries(ctx context.Context) error {
-	if rp.SaveCalls || rp.RemovePurged == nil || rp.topic == nil || rp.topic.Purges == 0 || rp.topic.State == record.TopicDeleting {
+	if rp.PaidCalls || rp.RemovePurged == nil || rp.topic == nil || rp.topic.Purges == 0 || rp.topic.State == record.TopicDeleting {
 		return nil
 	}
 	if removed, _ := rp.removedPurges.Load(rp.topic.ID); removed == rp.topic.Purges {

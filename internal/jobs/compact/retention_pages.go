@@ -30,14 +30,14 @@ func (rp *retentionPass) freeBelowStart(ctx context.Context, commit commitFunc, 
 			break
 		}
 		g.add(pageItem{p, item.Version, item.Size}, func(*record.Ref) bool { return true })
-		if rp.SaveCalls && len(g.pages) < maxGroupPages && g.refs < rp.MaxRefs && g.recordBytes < maxGroupBytes {
+		if rp.PaidCalls && len(g.pages) < maxGroupPages && g.refs < rp.MaxRefs && g.recordBytes < maxGroupBytes {
 			continue
 		}
 		if err := rp.freePages(ctx, d, g); err != nil {
 			return err
 		}
 		g = (&pageGroup{segment: head.Segment})
-		if rp.SaveCalls && rp.yields(ctx) {
+		if rp.PaidCalls && rp.yields(ctx) {
 			return d.flush(ctx)
 		}
 	}
@@ -64,7 +64,7 @@ func (rp *retentionPass) freePages(ctx context.Context, d *deleteBatch, g *pageG
 	if len(g.pages) == 0 {
 		return nil
 	}
-	if rp.SaveCalls {
+	if rp.PaidCalls {
 		var runs []record.Run
 		for _, item := range g.pages {
 			runs = append(runs, record.RunsIn(item.page)...)

@@ -25,7 +25,7 @@ import (
 func newTTLFixture(t *testing.T) *fixture {
 	t.Helper()
 	f := newFixture(t)
-	f.paidRequests = true
+	f.paidCalls = true
 	return f
 }
 

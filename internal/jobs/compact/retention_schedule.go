@@ -52,7 +52,7 @@ func (s *Service) passInterval(limits record.Retention) time.Duration {
 	interval := maxInterval
 	if limits.Age > 0 {
 		interval = AgePassInterval(limits.Age)
-		if !s.SaveCalls {
+		if !s.PaidCalls {
 			interval = min(interval, maxDropDelay)
 		}
 	}
@@ -64,7 +64,7 @@ func (s *Service) passInterval(limits record.Retention) time.Duration {
 
 // consumedDue returns when a pass should drop a finished message, given the time when it became visible and the topic's size.
 func (s *Service) consumedDue(limits record.Retention, visible queue.Millis, bytes uint64) queue.Millis {
-	if s.SaveCalls && bytes < SmallTopicBytes {
+	if s.PaidCalls && bytes < SmallTopicBytes {
 		visible = visible.Add(SmallTopicDelay(limits.Consumed))
 	}
 	return visible.Add(limits.Consumed)
@@ -139,7 +139,7 @@ func (rp *retentionPass) scheduleDrop() {
 			rp.requestPass(max(due, soon))
 		case len(rp.subs) == 0, rp.left.segments == 1: // Visit notices when the message is finished
 			rp.requestPass(rp.now.Add(min(max(rp.now.Sub(due), backoffInterval), maxInterval)))
-		case rp.SaveCalls: // Visit sees only the oldest unfinished message, and not the progress in other segments
+		case rp.PaidCalls: // Visit sees only the oldest unfinished message, and not the progress in other segments
 			rp.requestPass(rp.now.Add(backoffInterval))
 		default:
 			rp.requestPass(soon)
@@ -157,7 +157,7 @@ func (rp *retentionPass) scheduleEmpty(ctx context.Context) {
 	}
 	limits, wait := rp.topic.Config.Retention, maxInterval
 	switch {
-	case limits.Age > 0 && !rp.SaveCalls && !indexed: // an earlier version requests no pass for the next message
+	case limits.Age > 0 && !rp.PaidCalls && !indexed: // an earlier version requests no pass for the next message
 		wait = min(wait, max(limits.Age+queue.ClockSlack, maxDropDelay))
 	case limits.Bytes == 0 && limits.Consumed == 0:
 		wait = max(wait, limits.Age)

@@ -420,7 +420,7 @@ func TestRetentionYearlyCost_Slow(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, empty := newFixture(t), newFixture(t)
-			f.paidRequests, empty.paidRequests = true, true // as in every deployment that pays these prices
+			f.paidCalls, empty.paidCalls = true, true // as in every deployment that pays these prices
 			f.CreateTopic("one", withRetention(tc.retention))
 			f.Subscribe("one", "sub", topics.SubscriptionConfig{})
 			produced, compaction := meter.New(), meter.New()

@@ -68,10 +68,10 @@ func TestSharedPayloadsSurviveChangesOfOneTopic(t *testing.T) {
 		}, "a", 1, 0},
 	} {
 		// Unless requests are paid, the compactor releases payload records instead of leaving them to expire.
-		for _, paidRequests := range []bool{true, false} {
-			t.Run(fmt.Sprintf("%s, paid requests %v", name, paidRequests), func(t *testing.T) {
+		for _, paidCalls := range []bool{true, false} {
+			t.Run(fmt.Sprintf("%s, paid requests %v", name, paidCalls), func(t *testing.T) {
 				f := newFixture(t)
-				f.paidRequests = paidRequests
+				f.paidCalls = paidCalls
 				for _, topic := range []string{"a", "b"} {
 					f.newTopic(topic, topics.Config{Retention: topics.Retention{Age: day}})
 				}

@@ -60,7 +60,7 @@ type scanPosition struct {
 }
 
 func (s *Service) newTrace() *trace {
-	return &trace{Service: s, candidates: make(map[object]candidate), began: s.Clock.Millis(), readOnly: !s.SaveCalls, tracePass: newTracePass()}
+	return &trace{Service: s, candidates: make(map[object]candidate), began: s.Clock.Millis(), readOnly: !s.PaidCalls, tracePass: newTracePass()}
 }
 
 func newTracePass() tracePass {

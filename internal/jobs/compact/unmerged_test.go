@@ -86,7 +86,7 @@ func TestOnlyShortLivedTopicsStayUnmerged(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
-			f.paidRequests = !tc.free
+			f.paidCalls = !tc.free
 			f.CreateTopic("one", tc.config)
 			f.sendPages("one", 2, objectBody)
 			if tc.forked {
@@ -107,7 +107,7 @@ func TestLargeObjectsStayUnmergedWhereRequestsArePaid(t *testing.T) {
 		size, refs int
 	}{{true, 1_000_000, 0}, {true, 900_000, 4}, {false, 1_000_000, 4}} {
 		f := newFixture(t)
-		f.paidRequests, f.targetBytes = tc.paid, 3<<20
+		f.paidCalls, f.targetBytes = tc.paid, 3<<20
 		f.CreateTopic("one", topics.Config{})
 		f.sendPages("one", 1, tc.size)
 		if got := f.mergeNow("one"); got.Refs != tc.refs {
@@ -299,7 +299,7 @@ func TestListedDeletionSurvivesFaults_Slow(t *testing.T) {
 		failing := f.tunedCompactor(fault.Meta(f.Records, plan), fault.Blob(f.Objects, plan), compact.Tuning{MinListed: 1})
 		_, _ = failing.Run(t.Context())
 		plan.Heal()
-		f.paidRequests = false
+		f.paidCalls = false
 		next := f.compactor(f.Records, f.Objects)
 		for range 3 { // the lease of the failed compactor has to expire
 			f.Advance(3 * time.Minute)

@@ -28,7 +28,7 @@ func (s *Service) Visit(ctx context.Context, st TopicState) (next queue.Millis, 
 // repacked even after a restart. Where calls are paid, neither needs that. A failure must not keep space from being freed, and
 // is left to the repair scan.
 func (s *Service) touch(ctx context.Context, id queue.TopicID) {
-	if s.SaveCalls || id == "" {
+	if s.PaidCalls || id == "" {
 		return
 	}
 	s.requestRepack(id)

@@ -49,16 +49,16 @@ type Deps struct {
 	// Open creates the services. It is not called before the first refresh.
 	Open  func() Services
 	Clock queue.Clock
-	// SmallBudgets refreshes less often and with fewer store calls. It is for stores whose calls cost money.
-	SmallBudgets bool
+	// PaidCalls refreshes less often and with fewer store calls. It is for stores whose calls cost money.
+	PaidCalls bool
 }
 
 // Cache holds the last values read for each topic and subscription. It is safe for concurrent use.
 type Cache struct {
-	open         func() Services
-	clock        queue.Clock
-	smallBudgets bool
-	started      queue.Millis
+	open      func() Services
+	clock     queue.Clock
+	paidCalls bool
+	started   queue.Millis
 
 	// refreshing is a semaphore: one refresh runs at a time.
 	refreshing chan struct{}
@@ -91,7 +91,7 @@ type entry struct {
 func New(d Deps) *Cache {
 	return &Cache{
 		open: d.Open, clock: d.Clock, started: d.Clock.Millis(),
-		smallBudgets: d.SmallBudgets, unfinished: make(chan *view, maxUnfinished),
+		paidCalls: d.PaidCalls, unfinished: make(chan *view, maxUnfinished),
 		refreshing: make(chan struct{}, 1), topics: make(map[queue.TopicID]*entry), views: make(map[viewKey]*view),
 	}
 }

@@ -29,7 +29,7 @@ type checker struct {
 
 func (c *Cache) newChecker(l limits) *checker {
 	services := c.services.Load()
-	if services == nil || c.checks.Load() >= checksPerServices && !c.smallBudgets { // cached pages save paid calls
+	if services == nil || c.checks.Load() >= checksPerServices && !c.paidCalls { // cached pages save paid calls
 		services = new(c.open())
 		c.services.Store(services)
 		c.checks.Store(0)

@@ -18,7 +18,7 @@ func (r *checker) isConfirmable(ctx context.Context, t *Topic, st *topics.Status
 	}
 	config := &st.Topic.Config
 	// Where calls are paid, the compactor does not record what retention drops.
-	mayDrop := config.Compaction != "" || st.Archived > 0 || r.limits.paid && config.Retention != record.Retention{}
+	mayDrop := config.Compaction != "" || st.Archived > 0 || r.limits.paidCalls && config.Retention != record.Retention{}
 	if t.Stored > 0 && mayDrop || t.retained > 0 && config.Retention.Age > 0 {
 		return false
 	}
@@ -85,7 +85,7 @@ func (t *Topic) renew(now time.Time) {
 // audit checks the quiet topics that have gone longest without a check, about auditRows rows of them. That finds what the index
 // does not record, such as a damaged cursor.
 func (r *refresh) audit(ctx context.Context, limit float64) {
-	if r.limits.paid || !r.hasElapsed(r.view.auditedAt, r.view.confirmInterval()) {
+	if r.limits.paidCalls || !r.hasElapsed(r.view.auditedAt, r.view.confirmInterval()) {
 		return
 	}
 	r.view.auditedAt = r.startedAt

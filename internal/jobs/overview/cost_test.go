@@ -15,9 +15,9 @@ import (
 
 func TestStoreCalls(t *testing.T) {
 	const refresh = "get 2, get all head 2, get head 2, get name 2, query name 1, query topic 2"
-	for interval, paid := range map[time.Duration]bool{time.Second: false, 15 * time.Second: true} {
+	for interval, paidCalls := range map[time.Duration]bool{time.Second: false, 15 * time.Second: true} {
 		var profile system.Profile
-		if paid {
+		if paidCalls {
 			profile = system.Lambda()
 			profile.ActivityIndex = false // confirm_test.go has the calls with the index
 		}

@@ -16,7 +16,7 @@ import (
 // topic that is older than this process and has had messages can have one that matters. Where calls are paid, processes are
 // short-lived and would keep repeating the query, so it is not made.
 func (r *checker) discoverGroups(ctx context.Context, st *topics.Status, t *Topic) (err error) {
-	if r.limits.paid || t.groupsRuledOut || st.Topic.IsMonitored(record.MonitoredGroups) || st.Topic.Created >= r.cache.started {
+	if r.limits.paidCalls || t.groupsRuledOut || st.Topic.IsMonitored(record.MonitoredGroups) || st.Topic.Created >= r.cache.started {
 		return nil
 	}
 	if st.Archived == 0 && !slices.ContainsFunc(st.Heads(), func(h *record.Head) bool { return h.Next > 0 }) {

@@ -23,7 +23,7 @@ type TopicSize struct {
 // Largest returns up to n topics of a scope that store the most bytes, largest first. It makes no store call, and knows
 // only the topics that Page has checked.
 func (c *Cache) Largest(scope record.Scope, n int) (largest []TopicSize) {
-	v := c.viewOf(viewKey{scope: scope}, pageLimits(c.smallBudgets))
+	v := c.viewOf(viewKey{scope: scope}, pageLimits(c.paidCalls))
 	c.mu.Lock()
 	shown := v.snapshot(nil)
 	c.mu.Unlock()

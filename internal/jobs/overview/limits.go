@@ -49,8 +49,8 @@ const (
 type limits struct {
 	// subscriptions bounds what the view shows. It shows the first ones by name.
 	subscriptions int
-	// paid means that store calls cost money. Only then does calls apply.
-	paid bool
+	// paidCalls means that store calls cost money. Only then does calls apply.
+	paidCalls bool
 	// calls and duration are the full budget of a refresh. When either is used up, it starts no further check.
 	calls    int
 	duration time.Duration
@@ -65,9 +65,9 @@ type limits struct {
 	delayed int
 }
 
-func pageLimits(paid bool) limits {
-	l := limits{subscriptions: maxSubscriptions, delayed: maxDelayed, quietChecksPerMinute: 60 * checksPerSecond, paid: paid}
-	if paid {
+func pageLimits(paidCalls bool) limits {
+	l := limits{subscriptions: maxSubscriptions, delayed: maxDelayed, quietChecksPerMinute: 60 * checksPerSecond, paidCalls: paidCalls}
+	if paidCalls {
 		l.calls, l.duration, l.refill, l.interval = 500, 3*time.Second, 20*time.Second, 15*time.Second
 	} else {
 		l.duration, l.refill, l.interval = time.Second, 2*time.Second, time.Second
@@ -75,17 +75,17 @@ func pageLimits(paid bool) limits {
 	return l
 }
 
-func scrapeLimits(paid bool) limits {
-	l := limits{subscriptions: maxSubscriptions, delayed: maxDelayed, quietChecksPerMinute: 60 * checksPerSecond, paid: paid, duration: 2 * time.Second}
-	if paid {
+func scrapeLimits(paidCalls bool) limits {
+	l := limits{subscriptions: maxSubscriptions, delayed: maxDelayed, quietChecksPerMinute: 60 * checksPerSecond, paidCalls: paidCalls, duration: 2 * time.Second}
+	if paidCalls {
 		l.calls, l.interval, l.quietChecksPerMinute = 2_000, time.Minute, 1_000
 	}
 	return l
 }
 
 // watchLimits is the budget of the leader for one topic. No alarm needs the number of delayed messages.
-func watchLimits(paid bool) limits {
-	return limits{subscriptions: maxSubscriptions, paid: paid, duration: 2 * time.Second}
+func watchLimits(paidCalls bool) limits {
+	return limits{subscriptions: maxSubscriptions, paidCalls: paidCalls, duration: 2 * time.Second}
 }
 
 // confirmInterval is the minimum time between two confirmations of a quiet topic. It grows with each 1,000 names after the first.

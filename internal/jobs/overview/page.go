@@ -41,7 +41,7 @@ func (c *Cache) Page(ctx context.Context, q Query) (*wire.Overview, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := c.viewOf(viewKey{scope: q.Scope}, pageLimits(c.smallBudgets))
+	v := c.viewOf(viewKey{scope: q.Scope}, pageLimits(c.paidCalls))
 	if !c.isPaging(v, f) && c.acquire(ctx) {
 		c.refreshForPage(v, f)
 	}

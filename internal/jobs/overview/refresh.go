@@ -102,7 +102,7 @@ func (r *refresh) snapshot() []shownTopic {
 func (r *refresh) spent() float64 {
 	l := &r.limits
 	spent := r.cache.clock().Sub(r.startedAt).Seconds() / l.duration.Seconds()
-	if l.paid {
+	if l.paidCalls {
 		spent = max(spent, float64(r.Calls()-r.startCalls)/float64(l.calls))
 	}
 	return spent
@@ -179,7 +179,7 @@ func (r *refresh) paced(selected selector) selector {
 	}
 	activeInterval := min(time.Duration(active/checksPerSecond)*time.Second, maxCheckInterval)
 	quietInterval := (time.Duration(quiet) * time.Minute / time.Duration(r.limits.quietChecksPerMinute)).Truncate(time.Second)
-	if !r.limits.paid {
+	if !r.limits.paidCalls {
 		quietInterval = min(quietInterval, maxQuietInterval)
 	}
 	return func(t *shownTopic, s *Subscription) bool {
@@ -241,7 +241,7 @@ func (r *refresh) exhausted(ctx context.Context, limit float64) bool {
 // forEach calls f for 0 to n-1, several at a time, until spent reaches limit.
 func (r *refresh) forEach(ctx context.Context, limit float64, n int, f func(int)) {
 	workers := concurrency
-	if r.limits.paid {
+	if r.limits.paidCalls {
 		workers = 1 // each worker can overrun the budget
 	}
 	var started atomic.Int64

@@ -31,7 +31,7 @@ type Scrape struct {
 // Scrape refreshes the topics that are due, as far as a full budget allows, and leaves the rest to Run. The result is nil
 // until a listing has succeeded. An error is the first failure of the refresh; the result is valid nevertheless.
 func (c *Cache) Scrape(ctx context.Context) (_ *Scrape, err error) {
-	v := c.viewOf(viewKey{metrics: true}, scrapeLimits(c.smallBudgets))
+	v := c.viewOf(viewKey{metrics: true}, scrapeLimits(c.paidCalls))
 	if c.acquire(ctx) {
 		err = c.refreshForScrape(v)
 	}

@@ -15,7 +15,7 @@ func (r *refresh) sweep(ctx context.Context) {
 func (r *refresh) finishLater() {
 	v := r.view
 	v.round = r.round
-	if !r.unfinished || v.queued || v.limits.paid {
+	if !r.unfinished || v.queued || v.limits.paidCalls {
 		return
 	}
 	select {

@@ -38,7 +38,7 @@ type Watched struct {
 // forAlarms says that the caller reports Summary to alarms.
 func (c *Cache) Watch(ctx context.Context, m *catalog.Map, since queue.Millis, forAlarms bool) (Watched, error) {
 	c.prune()
-	r, began := c.newChecker(watchLimits(c.smallBudgets)), c.clock()
+	r, began := c.newChecker(watchLimits(c.paidCalls)), c.clock()
 	c.mu.Lock()
 	e := c.topics[m.ID()]
 	if e == nil {
