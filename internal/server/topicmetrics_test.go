@@ -253,6 +253,7 @@ func TestNamedMetricsAreServed(t *testing.T) {
 		w.do("PUT", "/v1/topics/small", `{"max_message_bytes":1024}`)
 		w.sendBodies("small", 2000)
 		w.ok(record.RaiseFormatLevel(t.Context(), w.options.Meta, seed.IDs(t), 8))
+		time.Sleep(20 * time.Second) // until a running server has noticed the raise
 		w.join("small", "g", time.Minute)
 		text, _ := w.scrape()
 		if problems, err := promlint.New(strings.NewReader(text)).Lint(); err != nil || len(problems) > 0 {

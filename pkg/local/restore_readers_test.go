@@ -363,7 +363,7 @@ func TestStoreCallsOfSendsAndReadsAfterAStart(t *testing.T) {
 			name, want string
 			do         func()
 		}{
-			{"the first send", "append 1, get activity 1, get format 1", func() { f.send(1) }},
+			{"the first send", "append 1, get activity 1", func() { f.send(1) }},
 			{"the second send", "append 1", func() { f.send(1) }},
 			{"the first read", "get head 1", read},
 			{"the second read", "get head 1", read},

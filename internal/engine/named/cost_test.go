@@ -43,8 +43,8 @@ func TestStoreCalls(t *testing.T) {
 		wantCalls("a first replacement", "check topic 1, get all dedup 1, put attempt 1, put dedup 1, put dedup outcome 1, put delayed 1, "+
 			"put payload 1, transact 1",
 			2, func() { id = *f.replace(job("c", time.Hour), false).Delayed })
-		wantCalls("an edit that postpones", "get all dedup 1, get delayed 1, get format 1, get payload 1, put dedup 1, put delayed 2, put forward 1, transact 1",
-			5, func() { f.Must(f.Delay.Edit(ctx, topic, id, delay.Edit{Delay: new(90 * time.Minute)})) })
+		wantCalls("an edit that postpones", "get all dedup 1, get delayed 1, get payload 1, put dedup 1, put delayed 2, put forward 1, transact 1",
+			4, func() { f.Must(f.Delay.Edit(ctx, topic, id, delay.Edit{Delay: new(90 * time.Minute)})) })
 		wantCalls("a cancellation by ID", "delete delayed 1, delete forward 1, get all dedup 1, get delayed 2, get forward 1, put attempt 1, put dedup 1, put drop 1, transact 1",
 			5, func() { f.Must(f.Delay.Cancel(ctx, topic, id, "")) })
 	})

@@ -88,7 +88,7 @@ func TestFanOutStoreCallsDoNotDependOnRejectingSubscribers(t *testing.T) {
 			}
 			sendAndWait()
 			f.want("calls of a new process", opsDuring(f.dispatchers, sendAndWait),
-				"append 1, get activity 1, get all head 2, get format 2, get group members 1, get group position 1, get name 1, get payload 1, get trigger state 2, "+
+				"append 1, get activity 1, get all head 2, get format 1, get group members 1, get group position 1, get name 1, get payload 1, get trigger state 2, "+
 					"put group position 2, put payload 1, put trigger state 2, query topic 3")
 			f.want("events, messages in q0 and q1", []int{f.after(0).events, f.remaining("q0"), f.remaining("q1")}, "[2 0 2]")
 			f.wantFannedOut(0, "q0")
