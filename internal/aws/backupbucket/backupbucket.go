@@ -82,19 +82,13 @@ func (b *bucket) Get(ctx context.Context, name string) ([]byte, error) {
 
 func (b *bucket) List(ctx context.Context, prefix string) ([]string, error) {
 	var names []string
-	for after := ""; ; {
-		page, err := b.store.List(ctx, b.prefix+prefix, after, queue.MaxPageSize)
+	for object, err := range blob.Objects(ctx, b.store, b.prefix+prefix) {
 		if err != nil {
 			return nil, err
 		}
-		for _, object := range page.Objects {
-			names = append(names, strings.TrimPrefix(object.Key, b.prefix))
-		}
-		if !page.More {
-			return names, nil
-		}
-		after = page.Next()
+		names = append(names, strings.TrimPrefix(object.Key, b.prefix))
 	}
+	return names, nil
 }
 
 func (b *bucket) Delete(ctx context.Context, names ...string) error {

@@ -583,13 +583,11 @@ func (ex *exporter) deleteDroppedFiles(ctx context.Context) (left bool, err erro
 
 // deleteFiles deletes the files of a topic for which gone returns true. It reports whether other files are left.
 func (s *Service) deleteFiles(ctx context.Context, topic queue.TopicID, gone func(key string) (bool, error)) (left bool, err error) {
-	barrier, after := s.Meta.Barrier(), ""
-	for {
-		page, err := s.Blob.List(ctx, filePrefix(topic), after, queue.MaxPageSize)
+	barrier := s.Meta.Barrier()
+	for page, err := range blob.Pages(ctx, s.Blob, filePrefix(topic)) {
 		if err != nil {
 			return left, err
 		}
-		after = page.Next()
 		var keys []string
 		for _, info := range page.Objects {
 			ok, err := gone(info.Key)
@@ -604,8 +602,6 @@ func (s *Service) deleteFiles(ctx context.Context, topic queue.TopicID, gone fun
 		if err := s.deleteKeys(ctx, barrier, keys); err != nil {
 			return left, err
 		}
-		if !page.More {
-			return left, nil
-		}
 	}
+	return left, nil
 }

@@ -186,21 +186,12 @@ func (sc *scan) addPayload(p *record.Payload) {
 
 // scanObjects scans the object store.
 func (sc *scan) scanObjects() error {
-	for _, prefix := range []string{blob.PrefixBatches, blob.PrefixSegments, blob.PrefixUploads, blob.PrefixFiles} {
-		for after := ""; ; {
-			page, err := sc.Blob.List(sc.ctx, prefix, after, queue.MaxPageSize)
-			if err != nil {
-				return err
-			}
-			for i := range page.Objects {
-				if err := sc.addObject(&page.Objects[i]); err != nil {
-					return err
-				}
-			}
-			after = page.Next()
-			if !page.More {
-				break
-			}
+	for info, err := range blob.Objects(sc.ctx, sc.Blob, blob.PrefixBatches, blob.PrefixSegments, blob.PrefixUploads, blob.PrefixFiles) {
+		if err != nil {
+			return err
+		}
+		if err := sc.addObject(&info); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -173,15 +173,12 @@ func explainTempDir(err error, tempDir string) error {
 }
 
 func (a *archiver) list(ctx context.Context, prefix string, visit func(key string) error) error {
-	for page := (blob.Page{More: true}); page.More; {
-		var err error
-		if page, err = a.objects.List(ctx, prefix, page.Next(), queue.MaxPageSize); err != nil {
+	for info, err := range blob.Objects(ctx, a.objects, prefix) {
+		if err != nil {
 			return err
 		}
-		for _, info := range page.Objects {
-			if err := visit(info.Key); err != nil {
-				return err
-			}
+		if err := visit(info.Key); err != nil {
+			return err
 		}
 	}
 	return nil

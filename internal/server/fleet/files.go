@@ -35,14 +35,12 @@ func CopyFiles(ctx context.Context, storage Storage, topic, dir string) (done Co
 		return done, err
 	}
 	prefix := blob.PrefixFiles + string(m.ID()) + "/"
-	for page := (blob.Page{More: true}); page.More; {
-		if page, err = stores.Blob.List(ctx, prefix, page.Next(), queue.MaxPageSize); err != nil {
+	for info, err := range blob.Objects(ctx, stores.Blob, prefix) {
+		if err != nil {
 			return done, err
 		}
-		for _, info := range page.Objects {
-			if err := done.add(ctx, stores.Blob, info, dir, strings.TrimPrefix(info.Key, prefix)); err != nil {
-				return done, err
-			}
+		if err := done.add(ctx, stores.Blob, info, dir, strings.TrimPrefix(info.Key, prefix)); err != nil {
+			return done, err
 		}
 	}
 	if done == (CopiedFiles{}) && m.Topic.Config.Files == "" {

@@ -106,22 +106,12 @@ func checkBucketUnused(ctx context.Context, config cloud.BucketConfig, again boo
 
 // eachPage calls visit with the keys of Spillway's objects, a page at a time. A bucket may hold other objects too.
 func eachPage(ctx context.Context, objects blob.Store, visit func(keys []string) error) error {
-	for _, prefix := range []string{blob.PrefixBatches, blob.PrefixFiles, blob.PrefixSegments, blob.PrefixUploads} {
-		for after, more := "", true; more; {
-			page, err := objects.List(ctx, prefix, after, queue.MaxPageSize)
-			if err != nil {
-				return err
-			}
-			keys := make([]string, len(page.Objects))
-			for i, info := range page.Objects {
-				keys[i] = info.Key
-			}
-			if len(keys) > 0 {
-				if err := visit(keys); err != nil {
-					return err
-				}
-			}
-			after, more = page.Next(), page.More
+	for page, err := range blob.Pages(ctx, objects, blob.PrefixBatches, blob.PrefixFiles, blob.PrefixSegments, blob.PrefixUploads) {
+		if err == nil && len(page.Objects) > 0 {
+			err = visit(page.Keys())
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/backup"
+	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -222,19 +223,13 @@ func (g *generation) repackingError() error {
 
 // uploadListed passes the keys of all objects in the folder through filter to upload.
 func (g *generation) uploadListed(ctx context.Context, filter func([]string) []string, needs selector) error {
-	for after, more := "", true; more; {
-		page, err := g.Objects.List(ctx, "", after, queue.MaxPageSize)
+	for page, err := range blob.Pages(ctx, g.Objects, "") {
 		if err != nil {
 			return err
 		}
-		keys := make([]string, len(page.Objects))
-		for i, info := range page.Objects {
-			keys[i] = info.Key
-		}
-		if _, err := g.upload(ctx, filter(keys), needs); err != nil {
+		if _, err := g.upload(ctx, filter(page.Keys()), needs); err != nil {
 			return err
 		}
-		after, more = page.Next(), page.More
 	}
 	return nil
 }

@@ -272,21 +272,15 @@ func (p *Stores) findEvidence(ctx context.Context, before queue.Millis) (ours, e
 
 // firstOlder returns the key of the first object under prefix that is older than before, or "" if there is none.
 func (p *Stores) firstOlder(ctx context.Context, prefix string, before queue.Millis) (string, error) {
-	for after := ""; ; {
-		page, err := p.Blob.List(ctx, prefix, after, queue.MaxPageSize)
+	for o, err := range blob.Objects(ctx, p.Blob, prefix) {
 		if err != nil {
 			return "", err
 		}
-		for _, o := range page.Objects {
-			if o.Key != blob.OwnerMarkerKey && queue.MillisOf(o.Modified) < before {
-				return o.Key, nil
-			}
-		}
-		after = page.Next()
-		if !page.More {
-			return "", nil
+		if o.Key != blob.OwnerMarkerKey && queue.MillisOf(o.Modified) < before {
+			return o.Key, nil
 		}
 	}
+	return "", nil
 }
 
 // referencedObjects yields keys of objects that the table refers to: the oldest object in the head and in the first
