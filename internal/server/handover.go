@@ -2,8 +2,10 @@ package server
 
 import (
 	"context"
-	"sync"
 	"time"
+
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 )
 
 const (
@@ -30,21 +32,13 @@ func (s *Server) startHandover(ctx context.Context) (finish func()) {
 		}
 		return err
 	}
-	finished := make(chan struct{})
-	var sending sync.WaitGroup
-	sending.Go(func() {
-		for {
-			select {
-			case <-finished:
-				return
-			case <-time.After(handoverInterval):
-				_ = send() // the next attempt includes what this one has left
-			}
+	stop := tasks.Start(ctx, func(sending context.Context) {
+		for backoff.Sleep(sending, handoverInterval) == nil {
+			_ = send() // the next attempt includes what this one has left
 		}
 	})
 	return func() {
-		close(finished)
-		sending.Wait()
+		stop()
 		if err := send(); err != nil {
 			s.options.Logger.Warn("hand over this server's triggers and delayed messages; the leader's next visits will find them", "error", err)
 		}

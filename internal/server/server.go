@@ -172,7 +172,10 @@ func (s *Server) serve(first *generation, listener net.Listener) {
 	s.serving = true
 	s.activate(first)
 	s.mu.Unlock()
-	s.startReverts()
+	// Unlike the jobs, the revert queue continues until the last request has ended.
+	s.stopReverts = tasks.Start(context.Background(), func(ctx context.Context) {
+		s.reverts.Run(ctx, func() *consume.Service { return s.current().sys.Consume })
+	})
 	s.background.Go(func() { logUnbounded(first.lifetime, first.sys.Topics, s.options.Logger) })
 
 	var handler http.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { (*s.current().api.Load()).ServeHTTP(w, r) })
@@ -197,17 +200,6 @@ func (s *Server) serve(first *generation, listener net.Listener) {
 			s.serveErr = fmt.Errorf("serve %s: %w", listener.Addr(), err)
 		}
 	}()
-}
-
-// startReverts runs the revert queue. Unlike the jobs, it continues until the last request has ended.
-func (s *Server) startReverts() {
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() { s.reverts.Run(ctx, func() *consume.Service { return s.current().sys.Consume }) })
-	s.stopReverts = func() {
-		cancel()
-		running.Wait()
-	}
 }
 
 // defaultMemory is the assumed memory limit of the process if GOMEMLIMIT is not set.

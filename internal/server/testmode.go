@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
@@ -128,18 +129,7 @@ func bindMemory() Binding {
 	records := memmeta.New(nil)
 	ctx, cancel := context.WithCancel(context.Background())
 	_ = record.InitFormatLevel(ctx, records, queue.NewIDs(nil)) // cannot fail on an empty store in memory
-	go func() {
-		ticker := time.NewTicker(memorySweepInterval)
-		defer ticker.Stop()
-		for {
-			select {
-			case now := <-ticker.C:
-				records.Sweep(queue.MillisOf(now))
-			case <-ctx.Done():
-				return
-			}
-		}
-	}()
+	go tasks.Every(ctx, memorySweepInterval, func() { records.Sweep(queue.MillisOf(time.Now())) })
 	refuseBackup := func(context.Context, io.Writer) error {
 		return &queue.Error{Op: "back up", Kind: queue.KindConflict, Message: "a server in test mode has no durable data to back up"}
 	}

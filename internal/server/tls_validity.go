@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -141,16 +142,7 @@ func (c *certificate) report() wire.Problem {
 
 // watch checks the certificate until ctx is done.
 func (c *certificate) watch(ctx context.Context) {
-	ticker := time.NewTicker(certificateCheckInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-			c.check()
-		}
-	}
+	tasks.Every(ctx, certificateCheckInterval, func() { c.check() })
 }
 
 // problems returns the certificate's problem, if it has one. Every caller may see it, because the handshake shows the same

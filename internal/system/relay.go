@@ -2,10 +2,10 @@ package system
 
 import (
 	"context"
-	"sync"
 
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -16,13 +16,7 @@ func (s *System) StartRelay() (stop func()) {
 	if s.Hub.Relay == nil {
 		return func() {}
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() { s.Hub.Relay.Run(ctx, s.applyHint) })
-	return func() {
-		cancel()
-		running.Wait()
-	}
+	return tasks.Start(context.Background(), func(ctx context.Context) { s.Hub.Relay.Run(ctx, s.applyHint) })
 }
 
 // applyHint acts on a hint from another process.

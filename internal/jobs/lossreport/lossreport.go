@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -100,10 +101,8 @@ func (r *Reporter) Run(ctx context.Context, current *Journal, stores Stores) {
 			r.logger.Warn("cannot check yet whether the failover has lost messages", "error", err)
 		}
 		failing = err != nil
-		select {
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, checkInterval) != nil {
 			return
-		case <-time.After(checkInterval):
 		}
 	}
 	r.mu.Lock()

@@ -1,4 +1,5 @@
-// Package tasks runs best-effort background tasks that the caller need not wait for.
+// Package tasks runs background work: best-effort tasks that the caller need not wait for (Group), and loops that run until
+// they are stopped (Start and Every).
 //
 // Each task starts immediately in its own goroutine; there is no queue and no concurrency limit. Wait waits for all
 // started tasks. The process may exit before a task finishes, so do not use a task for work that must happen.

@@ -20,7 +20,9 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs"
 	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/lib/backup"
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -106,7 +108,8 @@ func (a *archiver) run(ctx context.Context, w io.Writer, tempDir string) (_ *bac
 	}
 
 	metaPath := filepath.Join(dir, backup.MetaName)
-	stop := a.keepAlive()
+	var keepAliveErr error
+	stop := tasks.Start(ctx, func(ctx context.Context) { keepAliveErr = a.keepAlive(ctx) })
 	err = a.convertRecords(ctx, filepath.Join(dir, "spool"), metaPath)
 	if err == nil {
 		err = a.addNewFiles(ctx, metaPath)
@@ -114,7 +117,8 @@ func (a *archiver) run(ctx context.Context, w io.Writer, tempDir string) (_ *bac
 	if err == nil { // no record knows of an upload until it is submitted
 		err = a.list(ctx, blob.PrefixUploads, a.addOptional)
 	}
-	if err := cmp.Or(err, stop()); err != nil {
+	stop()
+	if err := cmp.Or(err, keepAliveErr); err != nil {
 		return nil, err
 	}
 	if err := a.copyObjects(ctx); err != nil {
@@ -132,28 +136,14 @@ func (a *archiver) run(ctx context.Context, w io.Writer, tempDir string) (_ *bac
 	return a.out.Close()
 }
 
-// keepAlive sends filler until stop is called. Copying many records takes longer than clients and load balancers wait for
+// keepAlive sends filler until ctx ends. Copying many records takes longer than clients and load balancers wait for
 // a silent server. The filler is empty files in the object store's folder for temporary files, which a restore discards.
-func (a *archiver) keepAlive() (stop func() error) {
-	stopped := make(chan struct{})
-	var group errgroup.Group
-	group.Go(func() error {
-		for n := 0; ; n++ {
-			select {
-			case <-stopped:
-				return nil
-			case <-time.After(keepAliveInterval):
-			}
-			name := fmt.Sprintf("%s/%s/filler-%d", backup.ObjectsName, fileblob.TempDir, n)
-			if err := cmp.Or(a.out.Add(name, 0, a.began, strings.NewReader("")), a.out.Flush()); err != nil {
-				return err
-			}
-		}
-	})
-	return func() error {
-		close(stopped)
-		return group.Wait()
+func (a *archiver) keepAlive(ctx context.Context) (err error) {
+	for n := 0; err == nil && backoff.Sleep(ctx, keepAliveInterval) == nil; n++ {
+		name := fmt.Sprintf("%s/%s/filler-%d", backup.ObjectsName, fileblob.TempDir, n)
+		err = cmp.Or(a.out.Add(name, 0, a.began, strings.NewReader("")), a.out.Flush())
 	}
+	return err
 }
 
 // explainTempDir adds advice to an error about a temporary file.

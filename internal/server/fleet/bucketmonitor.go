@@ -3,12 +3,13 @@ package fleet
 import (
 	"context"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -25,26 +26,19 @@ const (
 // It fails no calls, because small batches need only the database.
 type bucketMonitor struct {
 	// err is why the bucket cannot be used, or nil.
-	err     atomic.Pointer[error]
-	stop    context.CancelFunc
-	running sync.WaitGroup
+	err   atomic.Pointer[error]
+	close func()
 }
 
 // startBucketMonitor calls check at intervals. The caller has just verified the bucket.
 func startBucketMonitor(ctx context.Context, check func(context.Context) error, logger *slog.Logger) *bucketMonitor {
 	m := new(bucketMonitor)
-	ctx, m.stop = context.WithCancel(context.WithoutCancel(ctx))
-	m.running.Go(func() { m.run(ctx, check, logger) })
+	m.close = tasks.Start(ctx, func(ctx context.Context) { m.run(ctx, check, logger) })
 	return m
 }
 
 func (m *bucketMonitor) run(ctx context.Context, check func(context.Context) error, logger *slog.Logger) {
-	for failures, interval := 0, bucketInterval; ; {
-		select {
-		case <-time.After(interval):
-		case <-ctx.Done():
-			return
-		}
+	for failures, interval := 0, bucketInterval; backoff.Sleep(ctx, interval) == nil; {
 		switch err := check(ctx); {
 		case ctx.Err() != nil:
 			return
@@ -60,11 +54,6 @@ func (m *bucketMonitor) run(ctx context.Context, check func(context.Context) err
 			}
 		}
 	}
-}
-
-func (m *bucketMonitor) close() {
-	m.stop()
-	m.running.Wait()
 }
 
 // ready returns an error while the bucket is known not to work. It makes no request.

@@ -3,12 +3,12 @@ package fleet
 import (
 	"context"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
 )
 
@@ -30,35 +30,19 @@ type monitor struct {
 	// status is nil if the last reading failed.
 	status atomic.Pointer[postgres.Status]
 	// warned is set while the last successful reading found no synchronous standby.
-	warned  bool
-	vacuum  vacuumMonitor
-	stop    context.CancelFunc
-	running sync.WaitGroup
+	warned bool
+	vacuum vacuumMonitor
+	close  func()
 }
 
 // startMonitor takes the first reading before it returns, so that the warning appears when the server starts.
 func startMonitor(ctx context.Context, db database, logger *slog.Logger) *monitor {
 	m := &monitor{db: db, logger: logger}
 	m.inspect(ctx)
-	ctx, m.stop = context.WithCancel(context.WithoutCancel(ctx))
-	m.running.Go(func() {
-		ticker := time.NewTicker(inspectInterval)
-		defer ticker.Stop()
-		for {
-			select {
-			case <-ticker.C:
-				m.inspect(ctx)
-			case <-ctx.Done():
-				return
-			}
-		}
+	m.close = tasks.Start(ctx, func(ctx context.Context) {
+		tasks.Every(ctx, inspectInterval, func() { m.inspect(ctx) })
 	})
 	return m
-}
-
-func (m *monitor) close() {
-	m.stop()
-	m.running.Wait()
 }
 
 func (m *monitor) inspect(ctx context.Context) {

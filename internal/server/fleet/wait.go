@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/transient"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -22,9 +23,7 @@ func await(ctx context.Context, storage Storage, o OpenOptions, step func() erro
 		if first {
 			o.Logger.Warn("the storage is unavailable; waiting for it", "timeout", o.Wait.String(), "error", err)
 		}
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, retryInterval) != nil {
 			return &queue.Error{Op: "open", Subject: storage.String(), Kind: queue.KindCanceled, Err: ctx.Err()}
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -86,18 +87,10 @@ func (s *Store) sweep(ctx context.Context) error {
 }
 
 func (s *Store) runSweeper(ctx context.Context) {
-	defer close(s.sweeperDone)
-	ticker := time.NewTicker(sweepInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
+	tasks.Every(ctx, sweepInterval, func() {
 		// An outage of the database is reported elsewhere.
 		if err := s.sweep(ctx); err != nil && ctx.Err() == nil && !queue.Is(err, queue.KindUnavailable) {
 			s.opts.Logger.Warn("cannot remove the chunks of abandoned uploads", "error", err)
 		}
-	}
+	})
 }

@@ -30,6 +30,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -57,8 +58,7 @@ type Store struct {
 	// turn spreads inserts over the lanes.
 	turn atomic.Uint32
 
-	stopSweeper context.CancelFunc
-	sweeperDone chan struct{}
+	stopSweeper func()
 }
 
 var _ blob.Store = (*Store)(nil)
@@ -74,17 +74,13 @@ func New(db *postgres.Bound, o Options) *Store {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	ctx, stop := context.WithCancel(context.Background())
-	s := &Store{db: db, opts: o, inserts: newInsertGroup(), stopSweeper: stop, sweeperDone: make(chan struct{})}
-	go s.runSweeper(ctx)
+	s := &Store{db: db, opts: o, inserts: newInsertGroup()}
+	s.stopSweeper = tasks.Start(context.Background(), s.runSweeper)
 	return s
 }
 
 // Close stops the sweeper. It leaves the database open.
-func (s *Store) Close() {
-	s.stopSweeper()
-	<-s.sweeperDone
-}
+func (s *Store) Close() { s.stopSweeper() }
 
 // query runs one statement that returns about size bytes, and passes its rows to read. If the statement is repeated,
 // read is called again.

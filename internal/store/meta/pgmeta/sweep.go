@@ -2,11 +2,11 @@ package pgmeta
 
 import (
 	"context"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -20,18 +20,11 @@ const sweepSQL = `DELETE FROM spillway.records WHERE key = ANY(ARRAY(
 	SELECT key FROM spillway.records WHERE expires <= $1 ORDER BY expires LIMIT $2 FOR UPDATE SKIP LOCKED))`
 
 func (s *Store) runSweeper(ctx context.Context) {
-	ticker := time.NewTicker(s.opts.SweepEvery)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
+	tasks.Every(ctx, s.opts.SweepEvery, func() {
 		if err := s.sweep(ctx, s.opts.Clock.Millis()); err != nil && ctx.Err() == nil {
 			s.opts.Logger.WarnContext(ctx, "cannot remove expired records", "error", err)
 		}
-	}
+	})
 }
 
 // sweep removes the records that have expired at now.
