@@ -1,8 +1,6 @@
 package server
 
 import (
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/jobs/lossreport"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
@@ -124,17 +122,13 @@ func (s *Server) activate(g *generation) {
 	})
 }
 
-// lossGauge exports the messages that recent failovers have lost.
-func (s *Server) lossGauge(g *generation) prometheus.Collector {
-	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "spillway_failover_lost_messages", Help: "Acknowledged messages that database failovers are known to have lost in the last day.",
-	}, func() (messages float64) {
-		if g.journal == nil {
-			return 0
-		}
-		for _, loss := range s.losses.Losses(g.lifetime, g.records, "") {
-			messages += float64(loss.Messages)
-		}
-		return messages
-	})
+// lostMessages counts the messages that recent failovers have lost.
+func (s *Server) lostMessages(g *generation) (messages uint64) {
+	if g.journal == nil {
+		return 0
+	}
+	for _, loss := range s.losses.Losses(g.lifetime, g.records, "") {
+		messages += loss.Messages
+	}
+	return messages
 }

@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/spillway-mq/spillway/internal/console"
 	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/catalog"
@@ -45,8 +43,6 @@ type generation struct {
 	triggers *triggerRunner
 	peers    *peers              // nil unless the storage is shared
 	journal  *lossreport.Journal // nil unless the storage can fail over
-	// collectors are the metrics that are read from the stores.
-	collectors []prometheus.Collector
 
 	// apiDeps has the dependencies of api that no reload changes.
 	apiDeps rest.Deps
@@ -124,9 +120,6 @@ func (s *Server) newGeneration(previous *generation) *generation {
 		OnScale: s.metrics.observeScaling, ScaleRequests: scaleRequests, Timers: timers, Leases: leases, Logger: o.Logger,
 		PaidCalls: o.Profile.SaveMonitorCalls, Handover: handover,
 	})
-	g.collectors = []prometheus.Collector{
-		overdueCollector{sys.Maintenance}, damageCounter(sys.Damage), s.lossGauge(g), slowPeersGauge(g.peers),
-	}
 	g.apiDeps = s.apiDeps(g)
 	return g
 }

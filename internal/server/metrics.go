@@ -16,9 +16,8 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
-	"github.com/spillway-mq/spillway/internal/store/damage"
+	"github.com/spillway-mq/spillway/internal/lib/promexport"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -58,7 +57,7 @@ type requestSeries struct {
 }
 
 // newMetrics creates and registers the metrics. storeMetrics may be nil.
-func newMetrics(counts *meter.Meter, storeMetrics prometheus.Collector, version string) *metrics {
+func newMetrics(storeMetrics prometheus.Collector, version string) *metrics {
 	m := &metrics{
 		registry:  prometheus.NewRegistry(),
 		peerCalls: newPeerCalls(), forwarding: newForwardingTime(), triggerCalls: newTriggerCalls(), drops: newDropMetrics(), traffic: newTraffic(),
@@ -92,7 +91,7 @@ func newMetrics(counts *meter.Meter, storeMetrics prometheus.Collector, version 
 	})
 	info.Set(1)
 	m.registry.MustRegister(
-		m.requests, m.seconds, m.bytes, m.rejected, m.changes, m.hot, info, &storeCollector{counts},
+		m.requests, m.seconds, m.bytes, m.rejected, m.changes, m.hot, info,
 		m.failovers, m.peerCalls, m.forwarding, m.triggerCalls, m.drops.messages, m.drops.bytes, m.drops.unread,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
@@ -151,78 +150,37 @@ func (m *metrics) handler(topics *topicGatherer) http.Handler {
 	}), promhttp.HandlerOpts{})
 }
 
-// storeCollector exports the counts of store operations.
-type storeCollector struct{ counts *meter.Meter }
-
-// Describe implements prometheus.Collector. It describes nothing, which makes the collector unchecked, because the
-// operations are not known in advance.
-func (c *storeCollector) Describe(chan<- *prometheus.Desc) {}
-
-// Collect implements prometheus.Collector.
-func (c *storeCollector) Collect(out chan<- prometheus.Metric) {
-	byOp := func(name, help string) *prometheus.Desc {
-		return prometheus.NewDesc(name, help, []string{"operation"}, nil)
-	}
-	ops := byOp("spillway_store_operations_total", "Operations on the stores.")
-	failures := byOp("spillway_store_errors_total", "Operations on the stores that failed.")
-	conditionFailures := byOp("spillway_store_refusals_total", "Conditional operations whose condition did not hold.")
-	for _, row := range c.counts.Snapshot().Rows {
-		out <- prometheus.MustNewConstMetric(ops, prometheus.CounterValue, float64(row.Ops), row.Op)
-		out <- prometheus.MustNewConstMetric(failures, prometheus.CounterValue, float64(row.Errors), row.Op)
-		out <- prometheus.MustNewConstMetric(conditionFailures, prometheus.CounterValue, float64(row.Refusals), row.Op)
-	}
-}
-
-// generationCollector exports the metrics of a server's current generation.
-type generationCollector struct{ s *Server }
-
-// Describe implements prometheus.Collector. It describes nothing, which makes the collector unchecked.
-func (generationCollector) Describe(chan<- *prometheus.Desc) {}
-
-// Collect implements prometheus.Collector. The collectors run concurrently, so that their timeouts do not add up.
-func (c generationCollector) Collect(out chan<- prometheus.Metric) {
-	var collecting sync.WaitGroup
-	for _, collector := range c.s.current().collectors {
-		collecting.Go(func() { collector.Collect(out) })
-	}
-	collecting.Wait()
-}
-
-// damageCounter exports how often the process has encountered a damaged record.
-func damageCounter(tracker *damage.Tracker) prometheus.Collector {
-	return prometheus.NewCounterFunc(prometheus.CounterOpts{
-		Name: "spillway_damaged_record_reads_total", Help: "Reads of metadata records that could not be decoded.",
-	}, func() float64 { return float64(tracker.Reads()) })
-}
-
-// readyGauge exports the result of /readyz, which Prometheus cannot tell from a successful scrape.
-func (s *Server) readyGauge() prometheus.Collector {
-	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "spillway_ready", Help: "1 if /readyz succeeds, else 0."}, func() float64 {
-		if s.ready(context.Background()) != nil {
-			return 0
-		}
-		return 1
+// collect exports the metrics that are read from the server and its current generation.
+func (s *Server) collect(out chan<- prometheus.Metric) {
+	w, g := promexport.Writer{Out: out}, s.current()
+	var reading sync.WaitGroup // concurrently, so that the timeouts do not add up
+	defer reading.Wait()
+	reading.Go(func() { collectOverdue(out, g.sys.Maintenance) })
+	reading.Go(func() {
+		w.Gauge("spillway_failover_lost_messages",
+			"Acknowledged messages that database failovers are known to have lost in the last day.", float64(s.lostMessages(g)))
 	})
+	// Prometheus cannot tell the result of /readyz from a successful scrape.
+	w.Gauge("spillway_ready", "1 if /readyz succeeds, else 0.", promexport.OneIf(s.ready(context.Background()) == nil))
+	w.Counter("spillway_damaged_record_reads_total", "Reads of metadata records that could not be decoded.", float64(g.sys.Damage.Reads()))
+	w.Gauge("spillway_slow_peers",
+		"Servers to which this one forwards nothing, because that is slower than committing by itself.", float64(g.peers.slowPeers()))
+	for _, row := range s.meter.Snapshot().Rows {
+		byOp := promexport.Writer{Out: out, Labels: prometheus.Labels{"operation": row.Op}}
+		byOp.Counter("spillway_store_operations_total", "Operations on the stores.", float64(row.Ops))
+		byOp.Counter("spillway_store_errors_total", "Operations on the stores that failed.", float64(row.Errors))
+		byOp.Counter("spillway_store_refusals_total", "Conditional operations whose condition did not hold.", float64(row.Refusals))
+	}
 }
 
-// overdueCollector reports the kinds of background work that are overdue.
-type overdueCollector struct{ maintenance *maintenance.Service }
-
-// Describe implements prometheus.Collector. It describes nothing, which makes the collector unchecked.
-func (overdueCollector) Describe(chan<- *prometheus.Desc) {}
-
-// Collect implements prometheus.Collector.
-func (c overdueCollector) Collect(out chan<- prometheus.Metric) {
-	overdue, err := c.maintenance.Overdue(context.Background())
+// collectOverdue exports the kinds of background work that are overdue.
+func collectOverdue(out chan<- prometheus.Metric, service *maintenance.Service) {
+	overdue, err := service.Overdue(context.Background())
 	if err != nil {
 		return // zeros would claim that nothing is overdue
 	}
-	desc := prometheus.NewDesc("spillway_work_overdue", "1 if this kind of background work is overdue, else 0.", []string{"work"}, nil)
 	for _, kind := range maintenance.OverdueKinds() {
-		value := 0.0
-		if slices.Contains(overdue, kind) {
-			value = 1
-		}
-		out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, kind)
+		w := promexport.Writer{Out: out, Labels: prometheus.Labels{"work": kind}}
+		w.Gauge("spillway_work_overdue", "1 if this kind of background work is overdue, else 0.", promexport.OneIf(slices.Contains(overdue, kind)))
 	}
 }

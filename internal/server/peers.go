@@ -94,16 +94,12 @@ func newForwardingTime() *prometheus.HistogramVec {
 	return times
 }
 
-// slowPeersGauge accepts nil, for an embedded server.
-func slowPeersGauge(p *peers) prometheus.Collector {
-	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "spillway_slow_peers", Help: "Servers to which this one forwards nothing, because that is slower than committing by itself.",
-	}, func() float64 {
-		if p == nil {
-			return 0
-		}
-		return float64(p.member.SlowPeers())
-	})
+// slowPeers accepts nil, for an embedded server.
+func (p *peers) slowPeers() int {
+	if p == nil {
+		return 0
+	}
+	return p.member.SlowPeers()
 }
 
 // Send implements cluster.Transport.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/jobs/lossreport"
+	"github.com/spillway-mq/spillway/internal/lib/promexport"
 	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meter"
@@ -115,8 +116,8 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	s.dispatching, s.stopDispatching = context.WithCancel(context.Background())
 	s.leaseOwner = queue.NewIDs(nil).ID()
 	s.losses = lossreport.New(queue.NewIDs(nil), time.Now, o.Logger)
-	s.metrics = newMetrics(s.meter, o.StoreMetrics, o.Version)
-	s.metrics.registry.MustRegister(s.readyGauge(), generationCollector{s})
+	s.metrics = newMetrics(o.StoreMetrics, o.Version)
+	s.metrics.registry.MustRegister(promexport.CollectorFunc(s.collect))
 	first := s.newGeneration(nil)
 	s.generation.Store(first)
 	if err := s.prepare(first); err != nil {

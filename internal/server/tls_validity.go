@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/spillway-mq/spillway/internal/lib/promexport"
 	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -162,15 +163,12 @@ func (*certificate) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (c *certificate) Collect(out chan<- prometheus.Metric) {
-	gauge := func(name, help string, value float64) {
-		out <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, nil), prometheus.GaugeValue, value)
-	}
+	w := promexport.Writer{Out: out}
 	expires, p := c.check()
-	has := map[string]float64{p.Code: 1}
-	gauge("spillway_tls_certificate_expiry_timestamp_seconds", "Earliest expiry of the TLS certificate and its issuers, as a Unix time.",
+	w.Gauge("spillway_tls_certificate_expiry_timestamp_seconds", "Earliest expiry of the TLS certificate and its issuers, as a Unix time.",
 		float64(expires.Unix()))
-	gauge("spillway_tls_certificate_expiring", "1 if the TLS certificate or an issuer is about to expire, else 0.",
-		has[wire.ProblemCertificateExpiring])
-	gauge("spillway_tls_certificate_invalid", "1 if the TLS certificate or an issuer has expired or is not valid yet, else 0.",
-		has[wire.ProblemCertificateInvalid])
+	w.Gauge("spillway_tls_certificate_expiring", "1 if the TLS certificate or an issuer is about to expire, else 0.",
+		promexport.OneIf(p.Code == wire.ProblemCertificateExpiring))
+	w.Gauge("spillway_tls_certificate_invalid", "1 if the TLS certificate or an issuer has expired or is not valid yet, else 0.",
+		promexport.OneIf(p.Code == wire.ProblemCertificateInvalid))
 }

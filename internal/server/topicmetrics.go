@@ -12,6 +12,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/overview"
+	"github.com/spillway-mq/spillway/internal/lib/promexport"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -106,16 +107,10 @@ func (w seriesWriter) topic(t *overview.Topic, f flow) {
 }
 
 func (w seriesWriter) subscription(st *overview.Subscription, f flow) {
-	bound, paused := 0.0, 0.0
-	if st.Paused {
-		paused = 1
-	}
-	if st.UpperBound {
-		bound = 1
-	}
 	w.put("spillway_subscription_ready_messages", "Messages that a consumer would get now.", float64(st.Ready))
-	w.put("spillway_subscription_ready_is_upper_bound", "1 if the ready messages may include expired or filtered ones, else 0.", bound)
-	w.put("spillway_subscription_paused", "1 if the subscription or its topic is paused, else 0.", paused)
+	w.put("spillway_subscription_ready_is_upper_bound", "1 if the ready messages may include expired or filtered ones, else 0.",
+		promexport.OneIf(st.UpperBound))
+	w.put("spillway_subscription_paused", "1 if the subscription or its topic is paused, else 0.", promexport.OneIf(st.Paused))
 	w.put("spillway_subscription_in_flight_messages", "Messages that consumers hold.", float64(st.InFlight))
 	w.put("spillway_subscription_delayed_messages", "Messages that wait after a failed delivery.", float64(st.Delayed))
 	w.put("spillway_subscription_oldest_message_age_seconds",

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/catalog"
+	"github.com/spillway-mq/spillway/internal/lib/promexport"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
@@ -205,8 +206,8 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 	signer := signedurl.NewSigner(opened.key)
 	options := server.Options{
 		Config: config, Meta: opened.meta, Blob: opened.objects(), Presigner: signer, Targets: catalog.LocalTargets(), PayloadsSweptUntil: swept,
-		Ready: opened.ready, StoreMetrics: storeCollector{opened}, CloseStores: opened.shutDown, Listener: listener, Disk: opened.disk,
-		Deployment:  server.DeploymentID(opened.key[:]),
+		Ready: opened.ready, StoreMetrics: promexport.CollectorFunc(opened.collect), CloseStores: opened.shutDown,
+		Listener: listener, Disk: opened.disk, Deployment: server.DeploymentID(opened.key[:]),
 		Objects:     func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
 		Maintenance: &server.Maintenance{Records: opened.meta, Folder: absolute(o.Dir), File: objectPaths(o.Dir), Backup: opened.backup},
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
+	"github.com/spillway-mq/spillway/internal/lib/promexport"
 	"github.com/spillway-mq/spillway/internal/store/bucketbackup"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -130,21 +131,17 @@ func lagProblem(status bucketbackup.Status) wire.Problem {
 
 // collect exports the metrics of the backup.
 func (s *shipping) collect(out chan<- prometheus.Metric) {
-	gauge := func(name, help string, labels prometheus.Labels, value float64) {
-		out <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, labels), prometheus.GaugeValue, value)
-	}
+	w := promexport.Writer{Out: out}
 	status := s.status()
-	gauge("spillway_backup_lag_seconds", "Age of the oldest change that cannot be restored from the bucket yet, or 0.", nil, status.Lag.Seconds())
-	gauge("spillway_backup_last_shipped_timestamp_seconds", "Newest time that this process has made restorable, as a Unix time, or 0.",
-		nil, float64(status.LastShipped)/1000)
+	w.Gauge("spillway_backup_lag_seconds", "Age of the oldest change that cannot be restored from the bucket yet, or 0.", status.Lag.Seconds())
+	w.Gauge("spillway_backup_last_shipped_timestamp_seconds", "Newest time that this process has made restorable, as a Unix time, or 0.",
+		float64(status.LastShipped)/1000)
 	problems := backupProblems(status, "")
 	for _, code := range []string{
 		wire.ProblemBackupBehind, wire.ProblemBackupForeign, wire.ProblemBackupConflict, wire.ProblemBackupIncomplete, wire.ProblemBackupCleanupFailing,
 	} {
-		value := 0.0
-		if slices.ContainsFunc(problems, func(p wire.Problem) bool { return p.Code == code }) {
-			value = 1
-		}
-		gauge("spillway_backup_problem", "1 if the continuous backup has the problem, else 0.", prometheus.Labels{"code": code}, value)
+		found := slices.ContainsFunc(problems, func(p wire.Problem) bool { return p.Code == code })
+		w.Labels = prometheus.Labels{"code": code}
+		w.Gauge("spillway_backup_problem", "1 if the continuous backup has the problem, else 0.", promexport.OneIf(found))
 	}
 }

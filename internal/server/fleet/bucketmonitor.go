@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
+	"github.com/spillway-mq/spillway/internal/lib/promexport"
 	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -73,6 +74,6 @@ type withBucket struct {
 // Collect implements prometheus.Collector.
 func (c withBucket) Collect(out chan<- prometheus.Metric) {
 	c.monitor.Collect(out)
-	desc := prometheus.NewDesc("spillway_bucket_up", "1 unless this process knows that it cannot use the bucket.", nil, nil)
-	out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, oneIf(c.bucket.ready() == nil))
+	w := promexport.Writer{Out: out}
+	w.Gauge("spillway_bucket_up", "1 unless this process knows that it cannot use the bucket.", promexport.OneIf(c.bucket.ready() == nil))
 }

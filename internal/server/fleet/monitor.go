@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/spillway-mq/spillway/internal/lib/promexport"
 	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
 )
@@ -71,37 +72,27 @@ func (m *monitor) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (m *monitor) Collect(out chan<- prometheus.Metric) {
-	const counter, gauge = prometheus.CounterValue, prometheus.GaugeValue
-	export := func(name string, kind prometheus.ValueType, value float64, help string) {
-		out <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, nil), kind, value)
-	}
+	w := promexport.Writer{Out: out}
 	stats := m.db.Stats()
-	export("spillway_postgres_up", gauge, oneIf(m.db.Ready() == nil), "1 unless this process knows that its calls to the database fail.")
-	export("spillway_postgres_can_connect", gauge, oneIf(!stats.CannotConnect), "0 if the last attempt to open a connection failed.")
-	export("spillway_postgres_clock_offset_seconds", gauge, stats.ClockOffset.Seconds(), "How far this process's clock is ahead of the database's.")
-	export("spillway_postgres_commits_total", counter, float64(stats.Commits), "Transactions that this process committed.")
-	export("spillway_postgres_restarts_total", counter, float64(stats.Restarts), "Transactions that were repeated after a conflict.")
-	export("spillway_postgres_failures_total", counter, float64(stats.Failures), "Calls that failed because of the database.")
-	export("spillway_postgres_disk_full_failures_total", counter, float64(stats.DiskFull), "Calls that failed because the database's disk is full.")
-	export("spillway_postgres_refused_connections_total", counter, float64(stats.Refusals), "Connections that a connection limit prevented.")
-	export("spillway_postgres_pool_connections", gauge, float64(stats.Connections), "Open connections in this process's pool.")
-	export("spillway_postgres_pool_connections_in_use", gauge, float64(stats.InUse), "Busy connections in this process's pool.")
-	export("spillway_postgres_pool_max_connections", gauge, float64(stats.MaxConnections), "Size limit of this process's pool.")
-	export("spillway_postgres_pool_allowed_connections", gauge, float64(stats.AllowedConnections),
-		"Current size limit of this process's pool, which is lower after a refused connection.")
+	w.Gauge("spillway_postgres_up", "1 unless this process knows that its calls to the database fail.", promexport.OneIf(m.db.Ready() == nil))
+	w.Gauge("spillway_postgres_can_connect", "0 if the last attempt to open a connection failed.", promexport.OneIf(!stats.CannotConnect))
+	w.Gauge("spillway_postgres_clock_offset_seconds", "How far this process's clock is ahead of the database's.", stats.ClockOffset.Seconds())
+	w.Counter("spillway_postgres_commits_total", "Transactions that this process committed.", float64(stats.Commits))
+	w.Counter("spillway_postgres_restarts_total", "Transactions that were repeated after a conflict.", float64(stats.Restarts))
+	w.Counter("spillway_postgres_failures_total", "Calls that failed because of the database.", float64(stats.Failures))
+	w.Counter("spillway_postgres_disk_full_failures_total", "Calls that failed because the database's disk is full.", float64(stats.DiskFull))
+	w.Counter("spillway_postgres_refused_connections_total", "Connections that a connection limit prevented.", float64(stats.Refusals))
+	w.Gauge("spillway_postgres_pool_connections", "Open connections in this process's pool.", float64(stats.Connections))
+	w.Gauge("spillway_postgres_pool_connections_in_use", "Busy connections in this process's pool.", float64(stats.InUse))
+	w.Gauge("spillway_postgres_pool_max_connections", "Size limit of this process's pool.", float64(stats.MaxConnections))
+	w.Gauge("spillway_postgres_pool_allowed_connections",
+		"Current size limit of this process's pool, which is lower after a refused connection.", float64(stats.AllowedConnections))
 	status := m.status.Load()
 	if status == nil {
 		return // old values could hide a change
 	}
-	export("spillway_postgres_synchronous_replication", gauge, oneIf(status.Synchronous()), "1 if every commit waits for a standby.")
-	export("spillway_postgres_standbys", gauge, float64(status.Standbys), "Replication clients that are connected to the primary.")
+	w.Gauge("spillway_postgres_synchronous_replication", "1 if every commit waits for a standby.", promexport.OneIf(status.Synchronous()))
+	w.Gauge("spillway_postgres_standbys", "Replication clients that are connected to the primary.", float64(status.Standbys))
 	m.vacuum.collect(out)
-	export("spillway_postgres_database_bytes", gauge, float64(status.Bytes), "Size of the database.")
-}
-
-func oneIf(condition bool) float64 {
-	if condition {
-		return 1
-	}
-	return 0
+	w.Gauge("spillway_postgres_database_bytes", "Size of the database.", float64(status.Bytes))
 }

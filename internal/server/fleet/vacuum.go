@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/spillway-mq/spillway/internal/lib/promexport"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
 )
 
@@ -86,15 +87,12 @@ func (v *vacuumMonitor) heldFor(id int64, now time.Time) time.Duration {
 
 // collect exports the last reading, of which there must be one.
 func (v *vacuumMonitor) collect(out chan<- prometheus.Metric) {
-	export := func(name string, value float64, labels prometheus.Labels, help string) {
-		out <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, labels), prometheus.GaugeValue, value)
-	}
-	oldest := v.oldest.Load()
-	export("spillway_postgres_oldest_snapshot_age_seconds", oldest.Age.Seconds(), nil,
-		"How long a transaction, a standby or a replication slot has kept old row versions from being removed.")
+	w, oldest := promexport.Writer{Out: out}, v.oldest.Load()
+	w.Gauge("spillway_postgres_oldest_snapshot_age_seconds",
+		"How long a transaction, a standby or a replication slot has kept old row versions from being removed.", oldest.Age.Seconds())
 	if oldest.Age >= postgres.VacuumWarningAge { // every short transaction would otherwise create a series
-		export("spillway_postgres_vacuum_holder_age_seconds", oldest.Age.Seconds(),
-			prometheus.Labels{"kind": string(oldest.Kind), "holder": oldest.String()},
-			"How long the named holder has held vacuum back, if that is at least a minute.")
+		w.Labels = prometheus.Labels{"kind": string(oldest.Kind), "holder": oldest.String()}
+		w.Gauge("spillway_postgres_vacuum_holder_age_seconds",
+			"How long the named holder has held vacuum back, if that is at least a minute.", oldest.Age.Seconds())
 	}
 }
