@@ -38,6 +38,11 @@ func (l Loss) advance(f *Facts) Loss {
 	return l
 }
 
+// isDue reports whether l must replace the stored loss. A loss that merely grows is stored once in a historyInterval.
+func (l Loss) isDue(stored Loss, now queue.Millis) bool {
+	return l != stored && (l.Total < stored.Total || now.Sub(stored.At).Abs() >= historyInterval)
+}
+
 // episodeUntil returns the value of Since after a loss at the given time.
 func (l Loss) episodeUntil(at queue.Millis) queue.Millis {
 	if at == l.At {

@@ -38,7 +38,7 @@ func (s *Service) Groups(ctx context.Context, m *catalog.Map) ([]GroupFacts, err
 	for i := range lags {
 		f := &groups[i]
 		f.Lag, f.Now, f.DefaultMaxLatency = lags[i], s.Readers.Clock.Millis(), s.DefaultMaxLatency
-		h := groupHistoryOf(f.Advisory)
+		h := historyOf[groupHistory](f.Advisory, record.GroupHistoryTag)
 		f.Loss, f.expiry = f.lossSince(h), f.expirySince(h.Expiry)
 		h.Samples = f.usableSamples(h.Samples)
 		f.Trend = f.flowSince(h.Samples)

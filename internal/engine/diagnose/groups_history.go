@@ -21,14 +21,6 @@ type groupHistory struct {
 	Samples []groupSample `json:"samples,omitempty"`
 }
 
-// groupHistoryOf returns the stored history, or an empty one if it is missing or malformed.
-func groupHistoryOf(a record.Advisory) (h groupHistory) {
-	if json.Unmarshal([]byte(a.Get(record.GroupHistoryTag)), &h) != nil {
-		return groupHistory{}
-	}
-	return h
-}
-
 func (h groupHistory) storeIn(g *record.ReaderGroup) error {
 	encoded, err := json.Marshal(h)
 	if err == nil {
@@ -39,9 +31,8 @@ func (h groupHistory) storeIn(g *record.ReaderGroup) error {
 
 // updateGroupHistory is like updateHistory. Groups are monitored only from record.FormatAdvisory, so it need not read the level.
 func (s *Service) updateGroupHistory(ctx context.Context, m *catalog.Map, f *GroupFacts, h groupHistory) {
-	lossDue := f.Loss != h.Loss && (f.Loss.Total < h.Loss.Total || f.Now.Sub(h.Loss.At).Abs() >= historyInterval)
 	sampleDue := f.isSampleDue(h.Samples)
-	if !lossDue && !sampleDue && f.Truncated == h.Truncated && !f.expiry.isDue(h.Expiry, f.Now) {
+	if !f.Loss.isDue(h.Loss, f.Now) && !sampleDue && f.Truncated == h.Truncated && !f.expiry.isDue(h.Expiry, f.Now) {
 		return
 	}
 	h.Loss, h.Truncated, h.Expiry = f.Loss, f.Truncated, f.expiry
@@ -71,19 +62,12 @@ func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code st
 	if err != nil {
 		return false, err
 	}
-	allowed, err := s.Format.Allows(ctx, record.FormatAdvisory)
-	if err != nil {
+	if err := s.checkDismissalLevel(ctx, group, "a reader group's problem", record.FormatAdvisory); err != nil {
 		return false, err
-	}
-	if !allowed {
-		return false, &queue.Error{
-			Op: "dismiss problem", Subject: group, Kind: queue.KindConflict,
-			Message: "dismissing a reader group's problem needs format level 2; see: spillway help format-level",
-		}
 	}
 	now := s.Readers.Clock.Millis()
 	f := GroupFacts{Lag: lag, Now: now, DefaultMaxLatency: s.DefaultMaxLatency}
-	stored := groupHistoryOf(lag.Advisory)
+	stored := historyOf[groupHistory](lag.Advisory, record.GroupHistoryTag)
 	expiry := f.expirySince(stored.Expiry)
 	if f.lossSince(stored).recent(now)+expiry.Loss.recent(now) == 0 {
 		return false, nil
@@ -93,7 +77,7 @@ func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code st
 		if g.Created != lag.Created {
 			return nil // the loss was deleted with its group
 		}
-		h := groupHistoryOf(g.Advisory)
+		h := historyOf[groupHistory](g.Advisory, record.GroupHistoryTag)
 		h.Loss = Loss{Total: lag.Dropped, Dismissed: lag.Dropped, At: now}
 		h.Truncated, h.Expiry = lag.Truncated, expiry
 		return h.storeIn(g)

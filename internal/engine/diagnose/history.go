@@ -3,6 +3,7 @@ package diagnose
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"time"
 
@@ -41,10 +42,11 @@ type history struct {
 	Samples []backlog.Sample `json:"samples,omitempty"`
 }
 
-// historyOf returns the stored history, or an empty one if it is missing or malformed.
-func historyOf(a record.Advisory) (h history) {
-	if json.Unmarshal([]byte(a.Get(historyTag)), &h) != nil {
-		return history{}
+// historyOf returns a stored history, or an empty one if it is missing or malformed.
+func historyOf[H history | groupHistory](a record.Advisory, tag record.AdvisoryTag) (h H) {
+	if json.Unmarshal([]byte(a.Get(tag)), &h) != nil {
+		var empty H
+		return empty
 	}
 	return h
 }
@@ -66,10 +68,7 @@ func (h history) storeIn(a record.Advisory) (record.Advisory, error) {
 // while the store rejects writes, and the next one tries again.
 func (s *Service) updateHistory(ctx context.Context, m *catalog.Map, f *Facts, h history, current backlog.Sample) {
 	sampleDue := diagnosis{Facts: f}.needsSamples() && (len(h.Samples) == 0 || f.Now.Sub(h.Samples[0].At) >= historyInterval)
-	due := func(loss, stored Loss) bool {
-		return loss != stored && (loss.Total < stored.Total || f.Now.Sub(stored.At).Abs() >= historyInterval)
-	}
-	lossDue := due(f.Loss, h.Loss) || due(f.TriggerLoss, h.TriggerLoss) || due(f.TriggerDeadLetters, h.TriggerDeadLetters)
+	lossDue := f.Loss.isDue(h.Loss, f.Now) || f.TriggerLoss.isDue(h.TriggerLoss, f.Now) || f.TriggerDeadLetters.isDue(h.TriggerDeadLetters, f.Now)
 	redeliveryDue := f.redelivery.Claim != "" && f.redelivery != h.Redelivery && f.Now.Sub(h.Redelivery.Since).Abs() >= historyInterval
 	if f.DamagedSegments > 0 || !sampleDue && !lossDue && !redeliveryDue {
 		return
@@ -114,15 +113,8 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 	if err != nil {
 		return false, err
 	}
-	allowed, err := s.Format.Allows(ctx, record.FormatDiagnostics)
-	if err != nil {
+	if err := s.checkDismissalLevel(ctx, subscription, "a problem", record.FormatDiagnostics); err != nil {
 		return false, err
-	}
-	if !allowed {
-		return false, &queue.Error{
-			Op: "dismiss problem", Subject: subscription, Kind: queue.KindConflict,
-			Message: "dismissing a problem needs format level 4; see: spillway help format-level",
-		}
 	}
 	r, err := s.Subscription(ctx, m, sub, topic)
 	if err != nil || !r.canDismiss(code) {
@@ -136,7 +128,7 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 		if code == wire.ProblemCursorAhead {
 			return stored.With(record.FormatDiagnostics, record.CursorRepairTag, "")
 		}
-		h := historyOf(stored)
+		h := historyOf[history](stored, historyTag)
 		if code == wire.ProblemDropped {
 			h.Loss = Loss{Total: r.Status.Dropped, Dismissed: r.Status.Dropped, At: r.Now}
 			h.ExpiryDismissed = r.Now
@@ -148,6 +140,17 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 		return h.storeIn(stored)
 	})
 	return err == nil, err
+}
+
+// checkDismissalLevel returns Conflict if the format level is too low to store a dismissal. what names the problem in the error.
+func (s *Service) checkDismissalLevel(ctx context.Context, subject, what string, level record.FormatLevel) error {
+	if allowed, err := s.Format.Allows(ctx, level); err != nil || allowed {
+		return err
+	}
+	return &queue.Error{
+		Op: "dismiss problem", Subject: subject, Kind: queue.KindConflict,
+		Message: fmt.Sprintf("dismissing %s needs format level %d; see: spillway help format-level", what, level),
+	}
 }
 
 // canDismiss reports whether a dismissal of the code would end something that the report shows.
