@@ -289,9 +289,7 @@ func (c *cleaner) cleanSegment(ctx context.Context, seg *record.Segment) (wait t
 	var held segmentLease
 	defer func() {
 		if held.Held != nil {
-			if rerr := held.Release(ctx); err == nil {
-				err = ignoreFenced(rerr)
-			}
+			err = cmp.Or(err, ignoreFenced(held.Release(ctx)))
 		}
 	}()
 	for pass.Offset < mark.Upto {

@@ -95,10 +95,11 @@ const firstEpoch = 1
 func (rp *retentionPass) cleanedUpTo(ctx context.Context, sc *segmentCut) (queue.Offset, error) {
 	config := rp.topic.Config
 	if rp.topic.ID == "" { // dropExpired does not read the topic
-		var err error
-		if config, err = rp.configOf(ctx, sc.Topic); err != nil {
+		topic, err := rp.readTopic(ctx, sc.Topic)
+		if err != nil {
 			return 0, err
 		}
+		config = topic.Config
 	}
 	if config.Compaction != record.LatestPerKey || rp.topic.State == record.TopicDeleting || rp.lineage.Inherits(sc.head.Epoch) {
 		return queue.MaxOffset, nil

@@ -1,6 +1,7 @@
 package compact
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -91,8 +92,9 @@ func (s *Service) mergeSegment(ctx context.Context, work *record.Work, until que
 	if postponed, err := s.postponeForMove(ctx, work, topic); err != nil || postponed {
 		return Report{hasRetention: true}, err == nil, err
 	}
-	if s.Disk.Short() { // only a merge finds out whether the segment has TTLs
-		return Report{hasTTL: true, hasRetention: topic.Config.Retention != (record.Retention{})}, true, s.postponeForSpace(ctx, work)
+	if s.Disk.Short() { // a merge needs room for a second copy of its batches, and frees none
+		// Only a merge finds out whether the segment has TTLs.
+		return Report{hasTTL: true, hasRetention: topic.Config.Retention != (record.Retention{})}, true, s.postponeWork(ctx, work)
 	}
 	held, err := s.lockSegment(ctx, id)
 	switch {
@@ -106,10 +108,7 @@ func (s *Service) mergeSegment(ctx context.Context, work *record.Work, until que
 	}
 	total, done, err = s.merge(ctx, held, id, &topic.Config, limits)
 	total.hasRetention = topic.Config.Retention != (record.Retention{})
-	if rerr := held.Release(ctx); err == nil && !queue.Is(rerr, queue.KindFenced) {
-		err = rerr
-	}
-	return total, done, err
+	return total, done, cmp.Or(err, ignoreFenced(held.Release(ctx)))
 }
 
 // mergeLimits bound the merge of a segment.
@@ -142,8 +141,14 @@ func (s *Service) postponeMerge(ctx context.Context, work *record.Work) (overdue
 	return ok && first.Rolled.Add(overdueAge) <= now, nil
 }
 
-// moveCheckInterval is how often a postponed merge checks whether the payload move of its topic is finished.
-const moveCheckInterval = 10 * fullMinute
+// postponeInterval is how often a postponed merge checks whether the disk has room, or the payload move of its topic is finished.
+const postponeInterval = 10 * fullMinute
+
+// postponeWork schedules a segment for later. The due time is rounded so that all work records of the segment coalesce into one.
+func (s *Service) postponeWork(ctx context.Context, work *record.Work) error {
+	due := (max(s.horizon(s.Clock.Millis()), work.Due)/postponeInterval + 1) * postponeInterval
+	return s.putWork(ctx, due, work.Segment, work.Topic)
+}
 
 // postponeForMove schedules a segment for later while its topic's payloads are being moved after a raised age. Those
 // payloads may be about to expire, and a merge would take the compactor's time and the segment's lease from the move.
@@ -156,9 +161,7 @@ func (s *Service) postponeForMove(ctx context.Context, work *record.Work, topic 
 	if ignoreNotFound(err) != nil || err == nil && retained.Move.Finished(topic) {
 		return false, err
 	}
-	// The due time is rounded so that all work records of the segment coalesce into one.
-	due := (max(s.horizon(s.Clock.Millis()), work.Due)/moveCheckInterval + 1) * moveCheckInterval
-	return true, s.putWork(ctx, due, work.Segment, work.Topic)
+	return true, s.postponeWork(ctx, work)
 }
 
 // merge merges small batches into large objects, and then merges the objects that turned out too small. So bytes are

@@ -54,15 +54,6 @@ func (s *Service) readTopic(ctx context.Context, id queue.TopicID) (*record.Topi
 	return topic, err
 }
 
-// configOf reads a topic's config. It returns the zero config if id is empty or the topic is gone.
-func (s *Service) configOf(ctx context.Context, id queue.TopicID) (record.TopicConfig, error) {
-	topic, err := s.readTopic(ctx, id)
-	if err != nil {
-		return record.TopicConfig{}, err
-	}
-	return topic.Config, nil
-}
-
 // segmentsOf returns all segments of a topic, predecessors first, and the set of those that are archived.
 func (s *Service) segmentsOf(
 	ctx context.Context, topic queue.TopicID,

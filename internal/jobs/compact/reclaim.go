@@ -162,10 +162,3 @@ func (s *Service) checkRoom(op string, size int64) error {
 	}
 	return nil
 }
-
-// postponeForSpace schedules a segment for later. A merge needs room for a second copy of its batches, and frees none.
-func (s *Service) postponeForSpace(ctx context.Context, work *record.Work) error {
-	// The due time is rounded so that all work records of the segment coalesce into one.
-	const interval = 10 * fullMinute
-	return s.putWork(ctx, (max(s.horizon(s.Clock.Millis()), work.Due)/interval+1)*interval, work.Segment, work.Topic)
-}

@@ -1,6 +1,7 @@
 package compact
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"reflect"
@@ -41,9 +42,7 @@ func (rp *retentionPass) withLease(ctx context.Context, id queue.SegmentID, work
 		return held.Commit(ctx, held.Value(), ops...)
 	})
 	if held != nil {
-		if rerr := held.Release(ctx); err == nil {
-			err = ignoreFenced(rerr)
-		}
+		err = cmp.Or(err, ignoreFenced(held.Release(ctx)))
 	}
 	if _, failed := meta.AsConditionFailed(err); failed || queue.Is(err, queue.KindFenced) || queue.Is(err, queue.KindConflict) {
 		rp.busy, err = true, nil
