@@ -1,4 +1,7 @@
 // Package promexport exports Prometheus metrics whose values are read at the time of a scrape.
+//
+// Nothing is declared in advance, so a collector that uses a Writer must be unchecked, like CollectorFunc. A mistake then shows
+// only in a scrape: the series of one name must have the same help text, and no two of them the same labels.
 package promexport
 
 import "github.com/prometheus/client_golang/prometheus"
