@@ -42,4 +42,12 @@ func TestObjects_ContinuesAfterEmptyPagesAndStopsAtAnError(t *testing.T) {
 	if want := []string{"a/1", "a/2", "a/3", "b/1", errNoPage.Error()}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
+
+	var errs []error
+	for _, err := range blob.Pages(t.Context(), store, "b/", "c/") {
+		errs = append(errs, err)
+	}
+	if want := []error{nil, errNoPage}; !slices.Equal(errs, want) {
+		t.Errorf("the pages have the errors %v, want %v", errs, want)
+	}
 }
