@@ -42,7 +42,7 @@ func (f *fixture) sendUpdates(topic string, keys, rounds int) {
 		for k := range keys {
 			msgs = append(msgs, produce.Message{Key: fmt.Appendf(nil, "k%d", k), Body: fmt.Appendf(nil, "%d/%d", k, round)})
 		}
-		f.Send(topic, msgs...)
+		f.holdClock(func() { f.Send(topic, msgs...) })
 	}
 }
 
@@ -161,7 +161,7 @@ func TestCleanerKeepsBytesOfDeadLetters(t *testing.T) {
 
 // Several compactors clean a topic while it is written and read.
 func TestConcurrentCleanersLoseNothing(t *testing.T) {
-	f := newFixture(t)
+	f := newConcurrentFixture(t)
 	f.targetBytes = 2000
 	f.CreateTopic("table", table(2))
 	f.sendUpdates("table", 50, 40)
@@ -175,7 +175,7 @@ func TestConcurrentCleanersLoseNothing(t *testing.T) {
 				if _, err := s.Run(t.Context()); err != nil {
 					t.Error(err)
 				}
-				f.Advance(3 * time.Minute)
+				f.advanceBetweenRequests(3 * time.Minute)
 			}
 		})
 	}

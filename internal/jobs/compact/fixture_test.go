@@ -41,12 +41,21 @@ type fixture struct {
 	// targetBytes and paidCalls configure the compactors that the fixture creates.
 	targetBytes int64
 	paidCalls   bool
-	// sending is held for reading during a request of fill, and for writing while fill advances the clock.
-	sending sync.RWMutex
+	// clockHolds is locked for reading by holdClock, and for writing by advanceBetweenRequests.
+	clockHolds sync.RWMutex
 }
 
 func newFixture(t *testing.T) *fixture {
-	stores := teststore.New(t, teststore.Options{Tick: true})
+	return newFixtureOn(t, teststore.New(t, teststore.Options{Tick: true}))
+}
+
+// newConcurrentFixture returns a fixture whose clock does not tick. Otherwise the readings of busy goroutines could use up
+// the timeout of a request that is waiting for a CPU.
+func newConcurrentFixture(t *testing.T) *fixture {
+	return newFixtureOn(t, teststore.New(t, teststore.Options{}))
+}
+
+func newFixtureOn(t *testing.T, stores *teststore.Stores) *fixture {
 	deps := system.Deps{Meta: stores.Records, Blob: blobtest.Checked(t, stores.Objects), Profile: system.Profile{PayloadTTL: true}}
 	return &fixture{System: testsys.New(stores, deps), targetBytes: 60_000}
 }
@@ -124,22 +133,24 @@ func (f *fixture) fill(topic string, calls, first int) {
 			}
 			msgs = append(msgs, msg)
 		}
-		f.sendAndAdvance(topic, msgs)
+		f.holdClock(func() { f.Send(topic, msgs...) })
+		f.advanceBetweenRequests(200 * time.Millisecond)
 	}
 }
 
-// sendAndAdvance sends a request, and advances the clock once no other call of it is sending. Otherwise one producer could move
-// the clock past the commit timeout of another, whose goroutine is merely waiting for a CPU.
-func (f *fixture) sendAndAdvance(topic string, msgs []produce.Message) {
-	f.T.Helper()
-	func() {
-		f.sending.RLock()
-		defer f.sending.RUnlock()
-		f.Send(topic, msgs...)
-	}()
-	f.sending.Lock()
-	defer f.sending.Unlock()
-	f.Advance(200 * time.Millisecond)
+// holdClock runs requests that must finish within a timeout or a lease. advanceBetweenRequests waits for them.
+func (f *fixture) holdClock(requests func()) {
+	f.clockHolds.RLock()
+	defer f.clockHolds.RUnlock()
+	requests()
+}
+
+// advanceBetweenRequests is Advance for concurrent goroutines. A plain Advance could move the clock past the timeout of a
+// request whose goroutine is merely waiting for a CPU.
+func (f *fixture) advanceBetweenRequests(d time.Duration) {
+	f.clockHolds.Lock()
+	defer f.clockHolds.Unlock()
+	f.Advance(d)
 }
 
 // scheduleMerge puts a work record for each open segment of a topic.

@@ -95,7 +95,7 @@ func (s *stress) run() {
 		case <-done:
 			return
 		case <-time.After(time.Millisecond):
-			s.Advance(5 * time.Second)
+			s.advanceBetweenRequests(5 * time.Second)
 		}
 	}
 }
@@ -174,7 +174,7 @@ func TestStress_Slow(t *testing.T) {
 // Producers, readers, dead letters and compactors run concurrently, for the race detector and for arbitrary
 // interleavings.
 func TestConcurrentCompactionLosesNothing(t *testing.T) {
-	f := newFixture(t)
+	f := newConcurrentFixture(t)
 	f.targetBytes = 20_000
 	f.CreateTopic("one", topics.Config{MinSegments: 2})
 	f.CreateTopic("dead", topics.Config{})
@@ -187,7 +187,7 @@ func TestConcurrentCompactionLosesNothing(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 2 {
 		wg.Go(func() { f.fill("one", 100, 1000*(i+1)) })
-		wg.Go(func() { f.deadLetter(f.NewProcess(), "one", 150) })
+		wg.Go(func() { f.holdClock(func() { f.deadLetter(f.NewProcess(), "one", 150) }) })
 		wg.Go(func() {
 			s := f.compactor(f.Records, f.Objects)
 			for range 5 {
