@@ -16,8 +16,6 @@ import (
 )
 
 const (
-	// historyTag is the entry of a subscription's advisory section that holds its history.
-	historyTag record.AdvisoryTag = 1
 	// historyInterval is the minimum time between two samples, and between two updates of a growing loss.
 	historyInterval = time.Minute
 	// historyTimeout limits how long a diagnosis waits for the history to be written.
@@ -61,7 +59,7 @@ func (h history) storeIn(a record.Advisory) (record.Advisory, error) {
 		h.Samples = h.Samples[:len(h.Samples)-1] // a shorter trend is better than none
 		return h.storeIn(a)
 	}
-	return a.With(record.FormatDiagnostics, historyTag, string(encoded))
+	return a.With(record.FormatDiagnostics, record.SubscriptionHistoryTag, string(encoded))
 }
 
 // updateHistory stores the loss and the current sample, if they are due. Errors are ignored: the diagnosis must also work
@@ -92,7 +90,7 @@ func (s *Service) updateHistory(ctx context.Context, m *catalog.Map, f *Facts, h
 		h.Samples = withSample(h.Samples, current, diagnosis{Facts: f}.trendWindow())
 	}
 	_ = s.Catalog.UpdateAdvisory(ctx, m, f.Subscription, func(stored record.Advisory) (record.Advisory, error) {
-		if stored.Get(historyTag) != f.Subscription.Advisory.Get(historyTag) {
+		if stored.Get(record.SubscriptionHistoryTag) != f.Subscription.Advisory.Get(record.SubscriptionHistoryTag) {
 			return stored, nil // another diagnosis or a dismissal came first
 		}
 		return h.storeIn(stored)
@@ -128,7 +126,7 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 		if code == wire.ProblemCursorAhead {
 			return stored.With(record.FormatDiagnostics, record.CursorRepairTag, "")
 		}
-		h := historyOf[history](stored, historyTag)
+		h := historyOf[history](stored, record.SubscriptionHistoryTag)
 		if code == wire.ProblemDropped {
 			h.Loss = Loss{Total: r.Status.Dropped, Dismissed: r.Status.Dropped, At: r.Now}
 			h.ExpiryDismissed = r.Now

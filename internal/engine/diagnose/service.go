@@ -145,7 +145,7 @@ func (s *Service) Subscription(ctx context.Context, m *catalog.Map, sub *record.
 	if f.DamagedRecords, err = s.damagedRecords(ctx, m, &f, e.Damaged); err != nil {
 		return Report{}, err
 	}
-	h, current := historyOf[history](sub.Advisory, historyTag), e.Sample()
+	h, current := historyOf[history](sub.Advisory, record.SubscriptionHistoryTag), e.Sample()
 	f.redelivery = e.TrackRedelivery(h.Redelivery)
 	f.LongestInFlight = e.Progress.LongestInFlight
 	h.Samples = usableSamples(&f, e, h.Samples)
