@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -18,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -296,6 +298,20 @@ func TestStreamConditions(t *testing.T) {
 		must(p.Send(ctx, client.Message{}))(t)
 		if err := p.Close(ctx); !errors.Is(err, want) {
 			t.Errorf("%+v: %v", o, err)
+		}
+	}
+}
+
+func TestNegativeTTLIsRefusedByReferenceToo(t *testing.T) {
+	c, ctx := start(t), t.Context()
+	topic(t, c, "log", client.TopicConfig{})
+	m := client.Message{TTL: -time.Second}
+	inline := must(c.Produce(ctx, "log", []client.Message{m}, client.Guard{}))(t)
+	object := must(c.UploadBytes(ctx, "log", []byte("body")))(t)
+	byReference := must(c.Reference(ctx, "log", []client.Reference{{Object: object, Message: m}}, client.Guard{}))(t)
+	for _, err := range []error{inline[0].Err, byReference[0].Results[0].Err} {
+		if !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), "ttl") {
+			t.Errorf("got %v, want an invalid ttl", err)
 		}
 	}
 }

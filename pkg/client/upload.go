@@ -264,7 +264,7 @@ func referenceIn(r *Reference) wire.ReferenceIn {
 		in.Delay = Seconds(*m.Delay)
 	}
 	in.DeliverAt = formatDeliverAt(m.DeliverAt)
-	if m.TTL > 0 {
+	if m.TTL != 0 {
 		in.TTL = Seconds(m.TTL)
 	}
 	return in
