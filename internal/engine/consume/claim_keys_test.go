@@ -1,9 +1,11 @@
 package consume_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
+	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
@@ -402,4 +405,32 @@ func addPayloadKeyed(f *consumetest.Fixture, seg *record.Segment, body string, d
 		Kind: record.RefPayload, ID: record.RefID(f.IDs.Nonce()), Object: key, Len: int64(len(body)), Count: 1,
 		Bytes: int64(len(body)), Created: f.Millis(), Slot: queue.Slot(seg.Range.Lo), Key: consumetest.KeyOf(body), CRC: sum, HasCRC: true,
 	})
+}
+
+// missingOnce is an object store whose first read finds nothing, as after a compactor has moved a batch.
+type missingOnce struct {
+	blob.Store
+	read atomic.Bool
+}
+
+func (s *missingOnce) Get(ctx context.Context, key string, span blob.Span, dst []byte) ([]byte, error) {
+	if !s.read.Swap(true) {
+		return consumetest.Gone(nil)
+	}
+	return s.Store.Get(ctx, key, span, dst)
+}
+
+func TestKeysStayOrderedIfTheSearchForAMovedBatchFails(t *testing.T) {
+	f := consumetest.New(t, consumetest.Options{})
+	_, seg := f.CreateOrdered(nil)
+	f.AddKeys(seg, true, "a1 a2")
+	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "query", Nth: 1, Fault: fault.FailBefore})
+	f.Service = consume.New(f.DepsOn(fault.Meta(f.Meta, plan), &missingOnce{Store: f.Blob}))
+
+	got, err := f.Service.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 1})
+	if !queue.Is(err, queue.KindUnavailable) {
+		t.Fatalf("claimed %d messages with error %v, want the store's error", len(got.Deliveries), err)
+	}
+	f.WantClaim("after the failure", 1, "a1")
+	f.WantClaim("while the key is in flight", 1, "")
 }

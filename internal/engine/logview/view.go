@@ -273,7 +273,10 @@ func (s *Reader) readIndexEntries(
 func (s *Reader) ReadIndex(ctx context.Context, loc segment.Located) (_ *batch.Index, current segment.Located, moved bool, _ error) {
 	index, _, err := s.Log.Index(ctx, loc.Ref)
 	if queue.Is(err, queue.KindNotFound) {
-		loc, moved, _ = s.Log.Relocate(ctx, loc)
+		var relocateErr error
+		if loc, moved, relocateErr = s.Log.Relocate(ctx, loc); relocateErr != nil {
+			err = relocateErr // the batch may only have moved, and its keys must not count as missing
+		}
 		if moved {
 			index, _, err = s.Log.Index(ctx, loc.Ref)
 		}
