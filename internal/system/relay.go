@@ -77,23 +77,24 @@ func (s *System) announce(h notify.Hint) {
 	s.Hub.Publish(h)
 }
 
-// hintListener announces changes of settings and names. It also repeats the signals of writes whose outcome is unknown,
-// because they may arrive late. Both matter only where polls can sleep without polling.
-func (s *System) hintListener() meta.Listener {
+// hintListener announces changes of settings and names, and repeats the signals of writes whose outcome is unknown, because they may
+// arrive late. If polls never rely on signals, it only wakes those that are waiting for a topic that has changed.
+func (s *System) hintListener(pollsRelyOnSignals bool) meta.Listener {
 	repeater := notify.NewRepeater(s.announce, s.Hub.Closed())
 	return meta.Listener{AfterWrite: func(_ context.Context, w meta.Write) {
 		if !w.MayHaveCommitted() {
 			return
 		}
-		unknown := w.Err != nil
+		repeat := w.Err != nil && pollsRelyOnSignals
 		for op := range w.Ops() {
 			h, ok := settingsHint(op)
-			if ok {
+			switch {
+			case ok && (pollsRelyOnSignals || h.Kind == notify.KindTopic && s.Hub.Awaited(queue.TopicID(h.Subject))):
 				s.announce(h)
-			} else if unknown {
+			case !ok && repeat:
 				h, ok = s.messagesHint(op)
 			}
-			if ok && unknown {
+			if ok && repeat {
 				repeater.Add(h)
 			}
 		}

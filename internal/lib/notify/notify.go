@@ -137,12 +137,16 @@ func (h *Hub) CapacityAwaited(sub queue.SubscriptionID) bool {
 	return h.awaitingCapacity[sub] > 0
 }
 
+// Awaited reports whether the topic has waiters in this process.
+func (h *Hub) Awaited(topic queue.TopicID) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.topics[topic] != nil
+}
+
 // ReportWaiters tells the other processes if the topic has waiters in this one; see KindAwaited.
 func (h *Hub) ReportWaiters(topic queue.TopicID) {
-	h.mu.Lock()
-	awaited := h.topics[topic] != nil
-	h.mu.Unlock()
-	if awaited {
+	if h.Awaited(topic) {
 		h.Publish(Hint{Kind: KindAwaited, Subject: string(topic)})
 	}
 }
