@@ -6,7 +6,7 @@
 //     access is restricted some other way.
 //   - On shutdown, /readyz returns 503 first. The listener stays open for the drain delay after that, so that load
 //     balancers have stopped sending requests when it closes.
-//   - Everything that uses the stores belongs to a generation, which a failover replaces as a whole.
+//   - Everything that uses the stores belongs to a service set, which a failover replaces as a whole.
 //   - No acknowledged message depends on Close being called.
 //
 // Opening stores is left to pkg/local and package fleet, and reading flags and the environment to cmd/spillway.

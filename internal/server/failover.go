@@ -40,26 +40,26 @@ func (b *Binding) replaced() <-chan struct{} {
 	return b.Primary.Replaced()
 }
 
-// current returns the generation that serves new requests. If its primary has been replaced, the first caller builds the
-// next generation. A request that is in progress stays with the old one, and fails at its next store call.
-func (s *Server) current() *generation {
-	g := s.generation.Load()
+// current returns the service set that serves new requests. If its primary has been replaced, the first caller builds the
+// next service set. A request that is in progress stays with the old one, and fails at its next store call.
+func (s *Server) current() *serviceSet {
+	set := s.services.Load()
 	select {
-	case <-g.stores.replaced():
-		return s.replace(g)
+	case <-set.stores.replaced():
+		return s.replace(set)
 	default:
-		return g
+		return set
 	}
 }
 
 // replace builds and starts the successor of old, unless that exists already, and returns it.
-func (s *Server) replace(old *generation) *generation {
+func (s *Server) replace(old *serviceSet) *serviceSet {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if g := s.generation.Load(); g != old || !s.serving {
-		return g
+	if set := s.services.Load(); set != old || !s.serving {
+		return set
 	}
-	next := s.newGeneration(old)
+	next := s.newServiceSet(old)
 	next.api.Store(old.api.Load()) // the new API takes over its memory budget
 	s.reportFailover(old.stores.Primary.ID, next.stores.Primary)
 	old.sys.Triggers.ReplaceWith(next.sys.Triggers)
@@ -72,12 +72,12 @@ func (s *Server) replace(old *generation) *generation {
 	return next
 }
 
-// inheritDueTimes keeps the delayed messages that a stopped generation was waiting for from depending on the next visit of their topics.
-func (s *Server) inheritDueTimes(old *generation) {
+// inheritDueTimes keeps the delayed messages that a stopped service set was waiting for from depending on the next visit of their topics.
+func (s *Server) inheritDueTimes(old *serviceSet) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for topic, at := range old.worker.Timers.TakeAll() {
-		s.generation.Load().worker.Timers.Set(topic, at)
+		s.services.Load().worker.Timers.Set(topic, at)
 	}
 }
 
@@ -101,33 +101,35 @@ func (s *Server) reportFailover(from primary.ID, next *primary.Primary) {
 	}
 }
 
-// activate makes g serve all later requests, and starts its jobs. The caller holds mu.
-func (s *Server) activate(g *generation) {
+// activate makes set serve all later requests, and starts its jobs. The caller holds mu.
+func (s *Server) activate(set *serviceSet) {
 	if s.options.Prepare != nil {
-		g.configAPI = g.newConfigAPI(s.options.AWSAccount, true)
+		set.configAPI = set.newConfigAPI(s.options.AWSAccount, true)
 	}
-	g.installAPI(&s.reloaded, s.cert)
-	s.generation.Store(g)
-	if g.journal != nil {
-		g.jobs.Go(func() { s.losses.Run(g.lifetime, g.journal, lossreport.Stores{Meta: g.format, Blob: g.objects}) })
+	set.installAPI(&s.reloaded, s.cert)
+	s.services.Store(set)
+	if set.journal != nil {
+		set.jobs.Go(func() {
+			s.losses.Run(set.lifetime, set.journal, lossreport.Stores{Meta: set.format, Blob: set.objects})
+		})
 	}
-	g.startJobs()
-	s.dispatchers.Go(func() { g.triggers.run(g.sys.Triggers) })
+	set.startJobs()
+	s.dispatchers.Go(func() { set.triggers.run(set.sys.Triggers) })
 	s.background.Go(func() {
 		select {
-		case <-g.stores.replaced():
-			s.replace(g) // the jobs must continue even if no request arrives
-		case <-g.triggers.lifetime.Done():
+		case <-set.stores.replaced():
+			s.replace(set) // the jobs must continue even if no request arrives
+		case <-set.triggers.lifetime.Done():
 		}
 	})
 }
 
 // lostMessages counts the messages that recent failovers have lost.
-func (s *Server) lostMessages(g *generation) (messages uint64) {
-	if g.journal == nil {
+func (s *Server) lostMessages(set *serviceSet) (messages uint64) {
+	if set.journal == nil {
 		return 0
 	}
-	for _, loss := range s.losses.Losses(g.lifetime, g.records, "") {
+	for _, loss := range s.losses.Losses(set.lifetime, set.records, "") {
 		messages += loss.Messages
 	}
 	return messages

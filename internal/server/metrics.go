@@ -150,21 +150,21 @@ func (m *metrics) handler(topics *topicGatherer) http.Handler {
 	}), promhttp.HandlerOpts{})
 }
 
-// collect exports the metrics that are read from the server and its current generation.
+// collect exports the metrics that are read from the server and its current service set.
 func (s *Server) collect(out chan<- prometheus.Metric) {
-	w, g := promexport.Writer{Out: out}, s.current()
+	w, set := promexport.Writer{Out: out}, s.current()
 	var reading sync.WaitGroup // concurrently, so that the timeouts do not add up
 	defer reading.Wait()
-	reading.Go(func() { collectOverdue(out, g.sys.Maintenance) })
+	reading.Go(func() { collectOverdue(out, set.sys.Maintenance) })
 	reading.Go(func() {
 		w.Gauge("spillway_failover_lost_messages",
-			"Acknowledged messages that database failovers are known to have lost in the last day.", float64(s.lostMessages(g)))
+			"Acknowledged messages that database failovers are known to have lost in the last day.", float64(s.lostMessages(set)))
 	})
 	// Prometheus cannot tell the result of /readyz from a successful scrape.
 	w.Gauge("spillway_ready", "1 if /readyz succeeds, else 0.", promexport.OneIf(s.ready(context.Background()) == nil))
-	w.Counter("spillway_damaged_record_reads_total", "Reads of metadata records that could not be decoded.", float64(g.sys.Damage.Reads()))
+	w.Counter("spillway_damaged_record_reads_total", "Reads of metadata records that could not be decoded.", float64(set.sys.Damage.Reads()))
 	w.Gauge("spillway_slow_peers",
-		"Servers to which this one forwards nothing, because that is slower than committing by itself.", float64(g.peers.slowPeers()))
+		"Servers to which this one forwards nothing, because that is slower than committing by itself.", float64(set.peers.slowPeers()))
 	for _, row := range s.meter.Snapshot().Rows {
 		byOp := promexport.Writer{Out: out, Labels: prometheus.Labels{"operation": row.Op}}
 		byOp.Counter("spillway_store_operations_total", "Operations on the stores.", float64(row.Ops))

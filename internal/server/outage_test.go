@@ -93,7 +93,7 @@ func TestBackgroundWorkContinuesAfterAnOutage(t *testing.T) {
 	})
 }
 
-func TestCloseAbortsTheCallsOfAReplacedGeneration(t *testing.T) {
+func TestCloseAbortsTheCallsOfAReplacedServiceSet(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		f := newFleet(t)
 		s := f.addServer()
@@ -108,7 +108,7 @@ func TestCloseAbortsTheCallsOfAReplacedGeneration(t *testing.T) {
 		}
 		f.send(f.addServer(), "t", "next")
 		time.Sleep(time.Second)
-		f.wantCalls("slow", 2) // it was released through the new generation
+		f.wantCalls("slow", 2) // it was released through the new service set
 	})
 }
 

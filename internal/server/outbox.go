@@ -44,18 +44,18 @@ func ExpectOutboxes(outboxes Outboxes, prepare func(http.Handler) error) func(ht
 // DrainOutboxes makes s drain the outboxes until it is closed, and report their problems and metrics. It may be called
 // once, before Close. It is not a method, because the methods of Server are part of the API of pkg/local.
 func DrainOutboxes(s *Server, outboxes Outboxes) {
-	g := s.current()
-	stop := outboxes.Start(g.sys)
+	set := s.current()
+	stop := outboxes.Start(set.sys)
 	s.background.Go(func() {
 		defer outboxes.Close()
 		for {
-			<-g.lifetime.Done()
+			<-set.lifetime.Done()
 			stop()
 			if s.lifetime.Err() != nil {
 				return
 			}
-			g = s.current()
-			stop = outboxes.Start(g.sys)
+			set = s.current()
+			stop = outboxes.Start(set.sys)
 		}
 	})
 	s.metrics.registry.MustRegister(outboxes)

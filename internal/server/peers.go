@@ -24,8 +24,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// maxForwardedPolls keeps the connections of forwarded long polls well within the range of ephemeral ports.
-const maxForwardedPolls = 10_000
+// maxPeerPolls keeps the connections of forwarded long polls well within the range of ephemeral ports.
+const maxPeerPolls = 10_000
 
 // peers connects a server on shared storage to the others (docs/internals/ownership.md).
 type peers struct {
@@ -36,8 +36,8 @@ type peers struct {
 	handler http.Handler
 }
 
-// newPeers is called before the services of g exist, because they need its router. previous may be nil.
-func (s *Server) newPeers(g, previous *generation, ids *queue.IDs) *peers {
+// newPeers is called before the services of set exist, because they need its router. previous may be nil.
+func (s *Server) newPeers(set, previous *serviceSet, ids *queue.IDs) *peers {
 	o := &s.options
 	p := &peers{calls: s.metrics.peerCalls}
 	address := advertisedURL(o.AdvertiseURL, s.url)
@@ -50,14 +50,14 @@ func (s *Server) newPeers(g, previous *generation, ids *queue.IDs) *peers {
 		o.Logger.Info("this server listens on all addresses, so it owns no topics; with several servers, set --advertise-url")
 	}
 	var rollCall func()
-	if relay := g.stores.Relay; relay != nil {
+	if relay := set.stores.Relay; relay != nil {
 		rollCall = func() { relay.Publish(notify.Hint{Kind: notify.KindRollCall}) }
 	}
 	p.member = cluster.New(cluster.Deps{
-		Meta: g.format, IDs: ids, Clock: time.Now, Logger: o.Logger, Transport: p,
+		Meta: set.format, IDs: ids, Clock: time.Now, Logger: o.Logger, Transport: p,
 		Address: address, Version: o.Version, CommitInterval: o.CommitInterval, Disabled: disabled,
-		Replaces: replaces, Leading: func() bool { return g.worker.Leading() }, RollCall: rollCall,
-		CPU: new(cputime.Meter).Share, Bucket: o.Objects == nil, MaxWaiting: min(maxConnections()/4, maxForwardedPolls),
+		Replaces: replaces, Leading: func() bool { return set.worker.Leading() }, RollCall: rollCall,
+		CPU: new(cputime.Meter).Share, Bucket: o.Objects == nil, MaxWaiting: min(maxConnections()/4, maxPeerPolls),
 		Forwarded: func(method ownership.Method, took time.Duration) {
 			s.metrics.forwarding.WithLabelValues(string(method)).Observe(took.Seconds())
 		},
@@ -71,7 +71,7 @@ func (s *Server) newPeers(g, previous *generation, ids *queue.IDs) *peers {
 	}
 	p.client = peer.NewClient(deps)
 	p.handler = peer.NewHandler(p.member, p.member.Handler(func(ctx context.Context, method ownership.Method, request []byte) ([]byte, error) {
-		return g.sys.ServeCall(ctx, method, request)
+		return set.sys.ServeCall(ctx, method, request)
 	}), time.Now)
 	return p
 }

@@ -16,8 +16,8 @@ func ReportProblems(s *Server, source ProblemSource) { s.configProblems.Store(&s
 
 // problems returns the problems that belong to no row of the overview, as far as a caller with the given scope may see them.
 func (s *Server) problems(ctx context.Context, scope record.Scope) []wire.Problem {
-	g := s.current()
-	all := append(s.cert.problems(), diskProblems(s.options.Disk, g.sys.Overview, scope)...)
+	set := s.current()
+	all := append(s.cert.problems(), diskProblems(s.options.Disk, set.sys.Overview, scope)...)
 	if s.options.StoreProblems != nil {
 		all = append(all, s.options.StoreProblems(scope)...)
 	}
@@ -25,9 +25,9 @@ func (s *Server) problems(ctx context.Context, scope record.Scope) []wire.Proble
 	if source := s.configProblems.Load(); source != nil {
 		all = append(all, (*source)(ctx, scope)...)
 	}
-	if g.journal != nil {
-		all = append(all, s.losses.Problems(ctx, g.records, scope)...)
+	if set.journal != nil {
+		all = append(all, s.losses.Problems(ctx, set.records, scope)...)
 	}
-	all = append(all, g.sys.Maintenance.Problems(ctx)...)
+	all = append(all, set.sys.Maintenance.Problems(ctx)...)
 	return append(all, s.outboxProblems(scope)...)
 }

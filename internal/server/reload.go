@@ -18,28 +18,28 @@ type Guard func(ctx context.Context, records meta.Store, p rest.Proposal) (confl
 
 // installAPI applies the access settings of o to all later requests. It builds a new handler on the same services and
 // swaps it in, so that no request sees a mix of old and new settings. cert is nil without TLS.
-func (g *generation) installAPI(o *Options, cert *certificate) {
-	d := g.apiDeps
+func (set *serviceSet) installAPI(o *Options, cert *certificate) {
+	d := set.apiDeps
 	d.Token, d.Tokens, d.Origins, d.CrossOrigin, d.AllowHost = o.Token, o.Tokens, o.Origins, o.crossOrigin(), o.hostCheck(cert)
-	sns := snsapi.ForSystem(g.sys, sqsapi.Deps{
+	sns := snsapi.ForSystem(set.sys, sqsapi.Deps{
 		Authenticate: o.sqsAuthenticator(), NoCooldown: o.SQSNoCooldown, Account: o.AWSAccount,
 		OtherAccounts: sqsapi.StrictAccount(o.AWSStrictAccount),
 	})
-	sns.AwaitQueues, sns.DispatchersStopped = o.TestMode, g.triggers.lifetime.Done()
+	sns.AwaitQueues, sns.DispatchersStopped = o.TestMode, set.triggers.lifetime.Done()
 	sns.AcceptUndeliverable = o.TestMode
 	d.SQS = sns
 	d.Setup = o.setup()
-	d.Pprof = o.pprofHandler(g.lifetime)
+	d.Pprof = o.pprofHandler(set.lifetime)
 	if review := o.Review; review != nil {
-		d.Review = func(ctx context.Context, change rest.Change) string { return review(ctx, g.records, change) }
+		d.Review = func(ctx context.Context, change rest.Change) string { return review(ctx, set.records, change) }
 	}
 	if guard := o.Guard; guard != nil {
-		d.Guard = func(ctx context.Context, p rest.Proposal) (string, error) { return guard(ctx, g.records, p) }
+		d.Guard = func(ctx context.Context, p rest.Proposal) (string, error) { return guard(ctx, set.records, p) }
 	}
-	if previous := g.api.Load(); previous != nil {
+	if previous := set.api.Load(); previous != nil {
 		d.Replaces = *previous
 	}
-	g.api.Store(new(rest.New(g.sys, d)))
+	set.api.Store(new(rest.New(set.sys, d)))
 }
 
 // Reload replaces the tokens, keys, origins, hosts and certificate files, and Config.Review and Config.Guard. Requests
@@ -72,7 +72,7 @@ func (s *Server) Reload(access Access, review Reviewer, guard Guard) error {
 		}
 	}
 	s.reloaded = o
-	s.generation.Load().installAPI(&o, s.cert)
+	s.services.Load().installAPI(&o, s.cert)
 	return nil
 }
 
@@ -86,7 +86,7 @@ func ReplaceSecrets(s *Server, access Access) {
 	o.Token, o.Tokens, o.Keys = access.Token, access.Tokens, access.Keys
 	o.lockHTTPAPI()
 	s.reloaded = o
-	s.generation.Load().installAPI(&o, s.cert)
+	s.services.Load().installAPI(&o, s.cert)
 }
 
 // Records returns the server's metadata store, for dry runs. Callers must neither write to it nor keep it.

@@ -17,7 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
-func TestNextGenerationRevertsAnUndeliveredClaim(t *testing.T) {
+func TestNextServiceSetRevertsAnUndeliveredClaim(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		var primaries primary.Tracker
 		succeeds(t)(primaries.Observe(primary.ID{Timeline: 1, Started: 1}))

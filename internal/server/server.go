@@ -35,7 +35,7 @@ const (
 // Server is a running server. It is safe for concurrent use.
 //
 // Its fields outlive a failover, so none of them may hold a store, or anything that was read from one. That belongs in a
-// generation.
+// service set.
 type Server struct {
 	options Options
 	url     string
@@ -53,17 +53,17 @@ type Server struct {
 	// configProblems is set by ReportProblems.
 	configProblems atomic.Pointer[ProblemSource]
 
-	// generation is read through current.
-	generation atomic.Pointer[generation]
-	mu         sync.Mutex // serializes reloads and changes of generation, and guards the next two fields
+	// services is read through current.
+	services atomic.Pointer[serviceSet]
+	mu       sync.Mutex // serializes reloads and changes of service set, and guards the next two fields
 	// reloaded is options with the changes of the last Reload.
 	reloaded Options
-	// serving is set while a failover starts a new generation.
+	// serving is set while a failover starts a new service set.
 	serving bool
 
-	// leaseOwner lets each generation take over the leader's lease from the one before.
+	// leaseOwner lets each service set take over the leader's lease from the one before.
 	leaseOwner string
-	// stopDispatching ends dispatching, which stops the triggers of all generations. dispatchers waits for their calls.
+	// stopDispatching ends dispatching, which stops the triggers of all service sets. dispatchers waits for their calls.
 	dispatching     context.Context //nolint:containedctx // the lifetime of the triggers
 	stopDispatching context.CancelFunc
 	dispatchers     sync.WaitGroup
@@ -118,8 +118,8 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	s.losses = lossreport.New(queue.NewIDs(nil), time.Now, o.Logger)
 	s.metrics = newMetrics(o.StoreMetrics, o.Version)
 	s.metrics.registry.MustRegister(promexport.CollectorFunc(s.collect))
-	first := s.newGeneration(nil)
-	s.generation.Store(first)
+	first := s.newServiceSet(nil)
+	s.services.Store(first)
 	if err := s.prepare(first); err != nil {
 		s.stop()
 		s.stopDispatching()
@@ -140,34 +140,34 @@ func (o *Options) listen(ctx context.Context) (net.Listener, error) {
 	return (&net.ListenConfig{}).Listen(ctx, "tcp", o.Listen)
 }
 
-// prepare calls Config.Prepare on a generation that is not active yet. Afterwards the handler follows failovers and resets.
-func (s *Server) prepare(g *generation) error {
+// prepare calls Config.Prepare on a service set that is not active yet. Afterwards the handler follows failovers and resets.
+func (s *Server) prepare(set *serviceSet) error {
 	if s.options.Prepare == nil {
 		return nil
 	}
-	g.configAPI = g.newConfigAPI(s.options.AWSAccount, false)
-	var preparing atomic.Pointer[generation]
-	preparing.Store(g)
+	set.configAPI = set.newConfigAPI(s.options.AWSAccount, false)
+	var preparing atomic.Pointer[serviceSet]
+	preparing.Store(set)
 	defer preparing.Store(nil)
-	return s.options.Prepare(ConfigAPI{s, func() *generation { return cmp.Or(preparing.Load(), s.current()) }})
+	return s.options.Prepare(ConfigAPI{s, func() *serviceSet { return cmp.Or(preparing.Load(), s.current()) }})
 }
 
 // ConfigAPI is the handler that Config.Prepare receives.
 type ConfigAPI struct {
-	server     *Server
-	generation func() *generation
+	server   *Server
+	services func() *serviceSet
 }
 
 // ServeHTTP implements http.Handler.
 func (a ConfigAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	a.generation().configAPI.ServeHTTP(w, r)
+	a.services().configAPI.ServeHTTP(w, r)
 }
 
 // Records returns the store behind the API, in which the caller may note what it has configured. It must not be kept.
-func (a ConfigAPI) Records() meta.Store { return a.generation().records }
+func (a ConfigAPI) Records() meta.Store { return a.services().records }
 
 // serve starts the background jobs and begins to serve requests.
-func (s *Server) serve(first *generation, listener net.Listener) {
+func (s *Server) serve(first *serviceSet, listener net.Listener) {
 	o := &s.options
 	s.mu.Lock()
 	s.serving = true

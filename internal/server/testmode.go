@@ -21,11 +21,11 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// A server in test mode creates its own stores, in memory. A reset replaces the generation, as a failover does, with one on
+// A server in test mode creates its own stores, in memory. A reset replaces the service set, as a failover does, with one on
 // empty stores. It deletes nothing, so no service or cache has to know about it, and it cannot reach durable storage.
 
 const (
-	// testStopGrace is the default of trigger.Hooks.StopGrace in test mode. The messages of a stopping generation are
+	// testStopGrace is the default of trigger.Hooks.StopGrace in test mode. The messages of a stopping service set are
 	// discarded anyway, and a reset waits for its triggers.
 	testStopGrace = time.Millisecond
 	// memorySweepInterval is how often expired records are removed from memory.
@@ -47,8 +47,8 @@ func (s *Server) Reset(ctx context.Context) error {
 	if s.draining.Load() {
 		return &queue.Error{Op: "reset", Kind: queue.KindUnavailable, Message: "the server is stopping"}
 	}
-	old := s.generation.Load()
-	next := s.newGeneration(old)
+	old := s.services.Load()
+	next := s.newServiceSet(old)
 	err := copySigningKey(ctx, old.records, next.records)
 	if err == nil {
 		err = s.prepareAgain(next)
@@ -69,10 +69,10 @@ func (s *Server) Reset(ctx context.Context) error {
 	return nil
 }
 
-// prepareAgain prepares the generation of a reset. A configuration can fail only now if it has been reloaded, and refers
+// prepareAgain prepares the service set of a reset. A configuration can fail only now if it has been reloaded, and refers
 // to something that was created through the API.
-func (s *Server) prepareAgain(g *generation) error {
-	if err := s.prepare(g); err != nil {
+func (s *Server) prepareAgain(set *serviceSet) error {
+	if err := s.prepare(set); err != nil {
 		return &queue.Error{
 			Op: "reset", Kind: queue.KindConflict,
 			Message: "nothing was reset, because the configuration cannot be applied to an empty server: " + err.Error(),
@@ -151,7 +151,7 @@ func RejectDataFolder(dir string) error {
 }
 
 // quietAfter is a log handler that drops all records once stopped is closed. In test mode, the warnings of a stopping
-// generation concern data that is being discarded.
+// service set concern data that is being discarded.
 type quietAfter struct {
 	slog.Handler
 	stopped <-chan struct{}

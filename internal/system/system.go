@@ -290,7 +290,7 @@ func New(d Deps) *System {
 	})
 	s.Quota = quota.New(quota.Deps{
 		Meta: d.Meta, Catalog: s.Catalog, Views: views, Cursors: cursors, IDs: d.IDs, Clock: d.Clock,
-		GroupPositions: s.Readers.Positions, Share: d.Profile.ProcessPerRequest,
+		ReaderGroupPositions: s.Readers.Positions, Share: d.Profile.ProcessPerRequest,
 	})
 	s.Produce = produce.New(produce.Deps{
 		Meta: d.Meta, Format: d.format, Blob: d.Blob, Presigner: d.Presigner, Log: log, Catalog: s.Catalog, Hub: s.Hub,
@@ -326,7 +326,7 @@ func New(d Deps) *System {
 	}
 	s.Triggers = trigger.New(trigger.Deps{
 		Meta: d.Meta, Format: d.format, Catalog: s.Catalog, Topics: s.Topics, Consume: s.Consume, Waker: waker, IDs: d.IDs, Clock: d.Clock,
-		Produce: s.Produce, Delay: s.Delay, Backlog: s.Backlog, Groups: groups, Logger: d.Logger, Hooks: d.Triggers,
+		Produce: s.Produce, Delay: s.Delay, Backlog: s.Backlog, CursorGroups: groups, Logger: d.Logger, Hooks: d.Triggers,
 	})
 	s.Diagnose = diagnose.New(diagnose.Deps{
 		Meta: d.Meta, Format: d.format, Damage: s.Damage, Catalog: s.Catalog, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,

@@ -27,7 +27,7 @@ func (s *scenario) pendingAppends() {
 	sys := system.New(system.Deps{Meta: s.records, Clock: s.now, Profile: system.Profile{SaveWriteUnits: true}})
 	m, err := sys.Catalog.Reload(ctx, "announcing")
 	must(s.t, err)
-	group, err := sys.Triggers.Groups.Read(ctx, m.Open[0].ID)
+	group, err := sys.Triggers.CursorGroups.Read(ctx, m.Open[0].ID)
 	must(s.t, err)
 	now := queue.MillisOf(s.now())
 	batches, pending := make([]*produce.Prepared, len(names)), make([]record.PendingAppend, len(names))
@@ -39,7 +39,7 @@ func (s *scenario) pendingAppends() {
 		pending[i], _ = batches[i].DeferAppend(group.NextSequence(now))
 		pending[i].Member = m.Subscriptions[name].ID
 	}
-	guard, _ := sys.Triggers.Groups.Announce(group, cursorgroup.AllMembers, 1, now, pending)
+	guard, _ := sys.Triggers.CursorGroups.Announce(group, cursorgroup.AllMembers, 1, now, pending)
 	must(s.t, sys.Produce.CommitAll(ctx, batches[:1], guard))
 	_, _, err = batches[0].AppendDeferred(ctx)
 	must(s.t, err)

@@ -20,7 +20,7 @@ func namedMutations() []Mutation {
 		onNamed("a cancellation does not free the ID", freesName, omitIf(freesName)).detectedBy(ruleNamedLost),
 		onNamed("a cancellation leaves no receipt for the send", freesName, omitIf(putsRecord[*record.Attempt])).detectedBy(ruleNamedOnce),
 		onNamed("a promotion ignores a cancellation", isAppend, unconditionalIf(deletesEntry)).detectedBy(ruleNamedOnce),
-		onNamed("an edit does not extend the name", putsRecord[*record.Forward], omitIf(writesName)).detectedBy(ruleNamedFound),
+		onNamed("an edit does not extend the name", putsRecord[*record.Redirect], omitIf(writesName)).detectedBy(ruleNamedFound),
 		onNamed("a send ignores that it was aborted", putsRecord[*record.Delayed], unconditionalIf(putsRecord[*record.DedupOutcome])).
 			detectedBy(ruleNamedFound),
 	}

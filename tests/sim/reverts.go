@@ -25,7 +25,7 @@ type revertBug uint8
 
 const (
 	noRevertQueue revertBug = iota + 1
-	revertQueuePerGeneration
+	revertQueuePerServiceSet
 )
 
 func revertMutations() []Mutation {
@@ -33,7 +33,7 @@ func revertMutations() []Mutation {
 		{Name: "a revert is attempted only once", Rule: ruleUndelivered, Often: []string{Reverts}, revertBug: noRevertQueue},
 		{
 			Name: "a failover discards the queued reverts", Rule: ruleUndelivered, Workload: failoverWorkload,
-			Often: []string{Reverts, Synchronous}, revertBug: revertQueuePerGeneration,
+			Often: []string{Reverts, Synchronous}, revertBug: revertQueuePerServiceSet,
 		},
 	}
 }
@@ -47,7 +47,7 @@ func (w *world) revertQueue(connections *pool) *consume.RevertQueue {
 	switch {
 	case !w.frequent(Reverts), bug == noRevertQueue:
 		return nil
-	case connections == nil, bug == revertQueuePerGeneration:
+	case connections == nil, bug == revertQueuePerServiceSet:
 		return consume.NewRevertQueue()
 	}
 	return connections.reverts

@@ -65,7 +65,7 @@ func (t *Timers) TakeDue(by queue.Millis) map[queue.TopicID]queue.Millis {
 	return taken
 }
 
-// TakeAll removes and returns all timers, for the process or generation that continues after this one.
+// TakeAll removes and returns all timers, for the process or service set that continues after this one.
 func (t *Timers) TakeAll() map[queue.TopicID]queue.Millis {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -4,7 +4,7 @@
 //	DeferFloods  fairness
 //	Exclude      the probes of a trigger
 //	LimitKeys    ordering by key, and the limit on a key's messages in flight
-//	LimitGroups  FIFO claims
+//	LimitMessageGroups  FIFO claims
 //	LimitRate    the rate limit of each key
 //
 // A plain subscription has no rules, so a reader who follows a claim can skip this package.

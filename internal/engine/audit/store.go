@@ -125,7 +125,7 @@ func rescheduled(ops []meta.Op) []Change {
 			if put.If != meta.Absent() {
 				from = r.Visible
 			}
-		case *record.Forward:
+		case *record.Redirect:
 			to = r.Visible
 		}
 	}

@@ -15,7 +15,7 @@ import (
 
 // cache holds Maps for a short time, within a memory limit.
 //
-// An invalidation does not search for the entries that it affects. It increments the generation and records it for its
+// An invalidation does not search for the entries that it affects. It increments the revision and records it for its
 // name or topic ID. A Map is invalid if its key, its own name or its ID was invalidated after its load began. The same
 // rule covers cached Maps, whatever links lead to them, and slow loads, which could otherwise hide a change until their
 // entry expires.
@@ -27,13 +27,13 @@ type cache struct {
 	lifetime          time.Duration
 	alwaysInvalidated bool
 
-	mu         sync.Mutex // guards entries, generation, invalidations and minGeneration
-	entries    lru.Sized[string, loadResult]
-	generation uint64
-	// invalidations has the generation of each subject's latest invalidation, oldest first. Evicting one raises
-	// minGeneration, below which all Maps are invalid.
+	mu       sync.Mutex // guards entries, revision, invalidations and minRevision
+	entries  lru.Sized[string, loadResult]
+	revision uint64
+	// invalidations has the revision of each subject's latest invalidation, oldest first. Evicting one raises
+	// minRevision, below which all Maps are invalid.
 	invalidations lru.Unsynchronized[invalidationSubject, uint64]
-	minGeneration uint64
+	minRevision   uint64
 
 	loads singleflight.Group
 	// reloads are separate from loads, so that a reload never shares a read that began before it.
@@ -47,11 +47,11 @@ type invalidationSubject struct {
 	id   queue.TopicID
 }
 
-// loadResult is a Map with the time and the cache generation at which its load began.
+// loadResult is a Map with the time and the cache revision at which its load began.
 type loadResult struct {
-	m          *Map
-	at         time.Time
-	generation uint64
+	m        *Map
+	at       time.Time
+	revision uint64
 }
 
 const (
@@ -70,8 +70,8 @@ func newCache(clock queue.Clock, ttl time.Duration, maxBytes int) *cache {
 		clock: clock, ttl: ttl, lifetime: ttl, maxBytes: maxBytes,
 		entries: lru.NewSized[string, loadResult](maxBytes), locks: keylock.New[string](),
 	}
-	c.invalidations = lru.NewUnsynchronized(maxInvalidations, func(_ invalidationSubject, generation uint64) {
-		c.minGeneration = max(c.minGeneration, generation)
+	c.invalidations = lru.NewUnsynchronized(maxInvalidations, func(_ invalidationSubject, revision uint64) {
+		c.minRevision = max(c.minRevision, revision)
 	})
 	return c
 }
@@ -104,14 +104,14 @@ func (c *cache) lookup(name string) loadResult {
 
 // isValid reports whether nothing that a result depends on was invalidated after its load began. The caller holds mu.
 func (c *cache) isValid(name string, r loadResult) bool {
-	if r.generation == c.generation {
+	if r.revision == c.revision {
 		return true
 	}
-	if r.generation < c.minGeneration {
+	if r.revision < c.minRevision {
 		return false
 	}
 	for _, subject := range [...]invalidationSubject{{name: name}, {name: r.m.Name}, {id: r.m.ID()}} {
-		if generation, _ := c.invalidations.Peek(subject); generation > r.generation {
+		if revision, _ := c.invalidations.Peek(subject); revision > r.revision {
 			return false
 		}
 	}
@@ -136,10 +136,10 @@ func (c *cache) put(name string, r loadResult) {
 func (c *cache) invalidate(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.generation++
-	c.invalidations.Add(invalidationSubject{name: name}, c.generation)
+	c.revision++
+	c.invalidations.Add(invalidationSubject{name: name}, c.revision)
 	if found, ok := c.entries.Get(name); ok {
-		c.invalidations.Add(invalidationSubject{name: found.m.Name}, c.generation)
+		c.invalidations.Add(invalidationSubject{name: found.m.Name}, c.revision)
 		c.entries.Remove(name)
 	}
 }
@@ -147,29 +147,29 @@ func (c *cache) invalidate(name string) {
 func (c *cache) invalidateID(id queue.TopicID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.generation++
-	c.invalidations.Add(invalidationSubject{id: id}, c.generation)
+	c.revision++
+	c.invalidations.Add(invalidationSubject{id: id}, c.revision)
 }
 
 func (c *cache) invalidateAll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.generation++
-	c.minGeneration = c.generation
+	c.revision++
+	c.minRevision = c.revision
 	c.entries = lru.NewSized[string, loadResult](c.maxBytes)
 }
 
-func (c *cache) currentGeneration() uint64 {
+func (c *cache) currentRevision() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.generation
+	return c.revision
 }
 
-// isTooOld reports whether a shared load may have missed a change that a call with this generation and time must see.
-func (c *cache) isTooOld(name string, r loadResult, generation uint64, calledAt time.Time) bool {
+// isTooOld reports whether a shared load may have missed a change that a call with this revision and time must see.
+func (c *cache) isTooOld(name string, r loadResult, revision uint64, calledAt time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return calledAt.Sub(r.at) >= c.ttl || r.generation < generation && !c.isValid(name, r)
+	return calledAt.Sub(r.at) >= c.ttl || r.revision < revision && !c.isValid(name, r)
 }
 
 // loadShared loads a name, sharing the load with concurrent callers. A slow load may have read the topic before a
@@ -182,14 +182,14 @@ func (c *cache) loadShared(ctx context.Context, name string, load loadFunc) (*Ma
 	if ctx.Err() != nil {
 		return nil, CanceledError(ctx, name)
 	}
-	generation, calledAt := c.currentGeneration(), c.clock()
+	revision, calledAt := c.currentRevision(), c.clock()
 	ownLoad := false
 	fill := func() (any, error) {
 		ownLoad = true
 		return c.fill(ctx, name, load)
 	}
 	got, err := await(ctx, name, c.loads.DoChan(name, fill))
-	if err == nil && c.isTooOld(name, got, generation, calledAt) || queue.Is(err, queue.KindNotFound) && !ownLoad {
+	if err == nil && c.isTooOld(name, got, revision, calledAt) || queue.Is(err, queue.KindNotFound) && !ownLoad {
 		if ctx.Err() != nil {
 			return nil, CanceledError(ctx, name)
 		}
@@ -219,7 +219,7 @@ func (c *cache) reloadShared(ctx context.Context, name string, load loadFunc) (*
 func (c *cache) fill(ctx context.Context, name string, load loadFunc) (loadResult, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), loadTimeout)
 	defer cancel()
-	generation, at := c.currentGeneration(), c.clock()
+	revision, at := c.currentRevision(), c.clock()
 	m, err := load(ctx, name)
 	if err != nil {
 		if queue.Is(err, queue.KindNotFound) {
@@ -234,7 +234,7 @@ func (c *cache) fill(ctx context.Context, name string, load loadFunc) (loadResul
 		}
 		return loadResult{}, err
 	}
-	result := loadResult{m, at, generation}
+	result := loadResult{m, at, revision}
 	c.put(name, result)
 	return result, nil
 }

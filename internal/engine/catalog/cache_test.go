@@ -243,7 +243,7 @@ func TestInvalidationAffectsOnlyItsTopic(t *testing.T) {
 	} {
 		for _, duringLoad := range []bool{false, true} {
 			c := newCache(time.UnixMilli(0).UTC, time.Second, maxCacheBytes)
-			loaded := loadResult{mapOf("a"), c.clock(), c.currentGeneration()}
+			loaded := loadResult{mapOf("a"), c.clock(), c.currentRevision()}
 			c.put("second", loaded)
 			if duringLoad {
 				tt.change(c)
@@ -255,7 +255,7 @@ func TestInvalidationAffectsOnlyItsTopic(t *testing.T) {
 			if cached := c.get("link") != nil; cached != tt.cached {
 				t.Errorf("%s, during the load: %v: cached = %v, want %v", name, duringLoad, cached, tt.cached)
 			}
-			loaded.generation = c.currentGeneration()
+			loaded.revision = c.currentRevision()
 			c.put("link", loaded)
 			c.invalidate("b")
 			if c.get("link") == nil {

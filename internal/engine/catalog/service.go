@@ -134,11 +134,11 @@ func (s *Service) Current(ctx context.Context, name string, id queue.TopicID, pr
 	if m := s.cache.get(name); m != nil && m.ID() == id && m.Via == "" {
 		return m, nil
 	}
-	generation, at := s.cache.currentGeneration(), s.clock()
+	revision, at := s.cache.currentRevision(), s.clock()
 	m, err := s.loadPartition(ctx, name, id, allSubscriptions, previous)
 	if err == nil && m.Name == name { // as in renew
 		s.requestArchiving(ctx, m)
-		s.cache.put(name, loadResult{m, at, generation})
+		s.cache.put(name, loadResult{m, at, revision})
 	}
 	return m, err
 }

@@ -16,17 +16,17 @@ import (
 
 // This file is the path of an ack, in call order:
 //
-//	Ack             settles the receipts with ackGroup
+//	Ack             settles the receipts with ackSet
 //	settleReceipts  groups the receipts by claim, and collects a result for each receipt
 //	ackHere         acknowledges the groups that the topic's owner has not
-//	settleAll       settles the groups in parallel
-//	settleGroup     finds the cursor record that holds a group's claim
-//	ackGroup        coalesces concurrent acks of one claim
+//	settleAll       settles the sets in parallel
+//	settleSet       finds the cursor record that holds a set's claim
+//	ackSet          coalesces concurrent acks of one claim
 //	writeSettle     writes the update, and resends it if the response is lost
 //
 // A release (ack_release.go) and an extension (ack_extend.go) enter this path through settle, with their own
 // settleFunc. Paced and piggybacked acks (see doc.go), and those in the chains of many keys (ack_chains.go), reach
-// settleGroup only if a shared update has not covered them.
+// settleSet only if a shared update has not covered them.
 
 // maxCoalescedAcks limits the requests that share one ack update. DynamoDB can apply that many ranges without a read of
 // the cursor.
@@ -41,14 +41,14 @@ const maxCoalescedAcks = 40
 // The second result is an error of the whole request: NotFound for the topic or the subscription, or Invalid unless
 // there are 1 to queue.MaxReceipts receipts.
 func (s *Service) Ack(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]error, error) {
-	return s.settleReceipts(ctx, topic, subscription, receipts, ackGroup, true)
+	return s.settleReceipts(ctx, topic, subscription, receipts, ackSet, true)
 }
 
-// settleFunc acknowledges, releases or extends a group's messages in one cursor record. It returns the record as it was
+// settleFunc acknowledges, releases or extends a set's messages in one cursor record. It returns the record as it was
 // before, and the offsets for which it succeeded.
-type settleFunc func(ctx context.Context, g *receiptGroup) (before *record.Cursor, settled []record.OffsetRange, err error)
+type settleFunc func(ctx context.Context, rs *receiptSet) (before *record.Cursor, settled []record.OffsetRange, err error)
 
-// settle groups receipts by claim, applies f to each group, and returns an error, or nil, for each receipt.
+// settle groups receipts by claim, applies f to each set, and returns an error, or nil, for each receipt.
 func (s *Service) settle(ctx context.Context, topic, subscription string, receipts []queue.Receipt, f settleFunc) ([]error, error) {
 	return s.settleReceipts(ctx, topic, subscription, receipts, f, false)
 }
@@ -65,92 +65,92 @@ func (s *Service) settleReceipts(
 	if err != nil {
 		return nil, err
 	}
-	groups, errs, err := s.groupReceipts(ctx, m, sub, receipts)
+	sets, errs, err := s.receiptSets(ctx, m, sub, receipts)
 	if err != nil {
 		return nil, err
 	}
 	switch {
 	case !isAck:
-		settleAll(ctx, groups, errs, f)
-	case s.router == nil || len(groups) == 0:
-		s.ackHere(ctx, groups, errs)
+		settleAll(ctx, sets, errs, f)
+	case s.router == nil || len(sets) == 0:
+		s.ackHere(ctx, sets, errs)
 	default:
 		// Ownership: if another server owns the topic, only what it does not confirm is left to this one.
-		s.router.Observe(groups[0].seg)
-		s.ackHere(ctx, s.ackAtOwner(ctx, groups), errs)
+		s.router.Observe(sets[0].seg)
+		s.ackHere(ctx, s.ackAtOwner(ctx, sets), errs)
 	}
 
-	missing := slices.DeleteFunc(groups, func(g *receiptGroup) bool { return !g.claimMissing })
+	missing := slices.DeleteFunc(sets, func(rs *receiptSet) bool { return !rs.claimMissing })
 	if len(missing) > 0 && s.retarget(ctx, topic, subscription, missing, errs) {
 		settleAll(ctx, missing, errs, f)
 	}
 	return errs, nil
 }
 
-// ackHere acknowledges the groups of one request in this process, and puts the results into errs.
-func (s *Service) ackHere(ctx context.Context, groups []*receiptGroup, errs []error) {
+// ackHere acknowledges the sets of one request in this process, and puts the results into errs.
+func (s *Service) ackHere(ctx context.Context, sets []*receiptSet, errs []error) {
 	if s.pacer != nil {
-		s.pacer.ack(ctx, groups, errs)
+		s.pacer.ack(ctx, sets, errs)
 	} else {
-		ackCoalesced(ctx, groups, errs)
+		ackCoalesced(ctx, sets, errs)
 	}
 }
 
 // ackCoalesced is ackHere without a commit interval.
-func ackCoalesced(ctx context.Context, groups []*receiptGroup, errs []error) {
-	if len(groups) == 0 || !cursors.RoundRobin(groups[0].sub) {
-		settleAll(ctx, groups, errs, ackGroup)
+func ackCoalesced(ctx context.Context, sets []*receiptSet, errs []error) {
+	if len(sets) == 0 || !cursors.RoundRobin(sets[0].sub) {
+		settleAll(ctx, sets, errs, ackSet)
 		return
 	}
-	byCursor := groupByCursor(groups)
-	parallel.For(len(byCursor), func(i int) { settleAll(ctx, ackInChains(ctx, byCursor[i]), errs, ackGroup) })
+	byCursor := groupByCursor(sets)
+	parallel.For(len(byCursor), func(i int) { settleAll(ctx, ackInChains(ctx, byCursor[i]), errs, ackSet) })
 }
 
-// settleAll settles groups in parallel, and puts the results into errs.
-func settleAll(ctx context.Context, groups []*receiptGroup, errs []error, f settleFunc) {
-	parallel.For(len(groups), func(i int) {
-		before, settled, err := groups[i].settleGroup(ctx, f)
-		groups[i].report(errs, before, settled, queue.Unsure(err, groups[i].unconfirmed))
+// settleAll settles sets in parallel, and puts the results into errs.
+func settleAll(ctx context.Context, sets []*receiptSet, errs []error, f settleFunc) {
+	parallel.For(len(sets), func(i int) {
+		before, settled, err := sets[i].settleSet(ctx, f)
+		sets[i].report(errs, before, settled, queue.Unsure(err, sets[i].unconfirmed))
 	})
 }
 
-// settleGroup applies f to each cursor record that holds messages of the group. That is usually the first record alone.
+// settleSet applies f to each cursor record that holds messages of the set. That is usually the first record alone.
 // before is a record that had the claim, if any did.
-func (g *receiptGroup) settleGroup(
+func (rs *receiptSet) settleSet(
 	ctx context.Context, f settleFunc,
 ) (before *record.Cursor, settled []record.OffsetRange, err error) {
-	id := cursorID{g.sub.ID, g.seg.ID}
-	leafEnd := g.s.cache.raiseLeafEnd(id, 0)
-	if g.ranges[len(g.ranges)-1].Hi <= leafEnd && !g.sub.TracksKeys() { // all of the messages have moved to leaves
-		return g.settleInLeaves(ctx, f, leafEnd, nil, nil)
+	id := cursorID{rs.sub.ID, rs.seg.ID}
+	leafEnd := rs.s.cache.raiseLeafEnd(id, 0)
+	if rs.ranges[len(rs.ranges)-1].Hi <= leafEnd && !rs.sub.TracksKeys() { // all of the messages have moved to leaves
+		return rs.settleInLeaves(ctx, f, leafEnd, nil, nil)
 	}
-	before, settled, err = f(ctx, g)
-	if err != nil || before == nil || before.Leaves.End <= g.ranges[0].Lo {
+	before, settled, err = f(ctx, rs)
+	if err != nil || before == nil || before.Leaves.End <= rs.ranges[0].Lo {
 		return before, settled, err
 	}
-	return g.settleInLeaves(ctx, f, g.s.cache.raiseLeafEnd(id, before.Leaves.End), before, settled)
+	return rs.settleInLeaves(ctx, f, rs.s.cache.raiseLeafEnd(id, before.Leaves.End), before, settled)
 }
 
-// ackGroup is the settleFunc of an ack. Many consumers may share one claim, so requests that arrive while the claim is
+// ackSet is the settleFunc of an ack. Many consumers may share one claim, so requests that arrive while the claim is
 // being updated share the next update.
-func ackGroup(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
-	s := g.s
-	waiter := &ackWaiter{done: g.ranges}
-	err := s.acks.Do(ctx, claimLocation{g.key(), g.claim}, waiter, func(ctx context.Context, waiters []*ackWaiter) {
+func ackSet(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+	s := rs.s
+	waiter := &ackWaiter{done: rs.ranges}
+	err := s.acks.Do(ctx, claimLocation{rs.key(), rs.claim}, waiter, func(ctx context.Context, waiters []*ackWaiter) {
 		if len(waiters) > 1 {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, coalescedTimeout)
 			defer cancel()
 		}
-		u := g.newUpdate()
+		u := rs.newUpdate()
 		for _, w := range waiters {
 			u.Done = append(u.Done, w.done...)
 		}
 		u.Done = rangeset.Union(u.Done)
-		before, _, err := g.writeSettle(ctx, u, 0)
-		s.reportContention(ctx, g.m, 0, err)
+		before, _, err := rs.writeSettle(ctx, u, 0)
+		s.reportContention(ctx, rs.m, 0, err)
 		if before != nil {
-			s.Finished(g.sub, rangeset.CountOverlap(before.Claims[g.claim].Parts, u.Done), 0)
+			s.Finished(rs.sub, rangeset.CountOverlap(before.Claims[rs.claim].Parts, u.Done), 0)
 		}
 		for _, w := range waiters {
 			w.before, w.err = before, err
@@ -162,7 +162,7 @@ func ackGroup(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.Of
 	if waiter.err != nil {
 		return nil, nil, waiter.err
 	}
-	return waiter.before, append(cursors.HeldBy(waiter.before, g.claim), cursors.DoneIn(waiter.before)...), nil
+	return waiter.before, append(cursors.HeldBy(waiter.before, rs.claim), cursors.DoneIn(waiter.before)...), nil
 }
 
 // writeSettle writes an update of a claim, and returns the cursor record as it was before, or nil if there was none.
@@ -170,17 +170,17 @@ func ackGroup(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.Of
 //
 // If the response is lost, the update is sent again. That is safe: acks and extensions are idempotent, and a second
 // release finds nothing to release. unknown then reports that before may already show the effect of an earlier attempt.
-func (g *receiptGroup) writeSettle(
+func (rs *receiptSet) writeSettle(
 	ctx context.Context, u record.AckUpdate, dueAt queue.Millis,
 ) (before *record.Cursor, unknown bool, err error) {
 	retry := cursors.NewRetry()
 	for range retry.Attempts(ctx) {
 		var res meta.Result
-		res, err = g.applyWithLeafDue(ctx, u, dueAt)
+		res, err = rs.applyWithLeafDue(ctx, u, dueAt)
 		if err == nil {
 			before, _ = res.Before.(*record.Cursor)
 			after, _ := res.Item.Record.(*record.Cursor)
-			g.s.Cursors.SplitOrPrune(ctx, g.sub, before, after)
+			rs.s.Cursors.SplitOrPrune(ctx, rs.sub, before, after)
 			return before, unknown, nil
 		}
 		if failed, ok := meta.AsConditionFailed(err); ok {
@@ -207,8 +207,8 @@ type ackWaiter struct {
 	err    error
 }
 
-// receiptGroup is the receipts of one request that belong to one claim.
-type receiptGroup struct {
+// receiptSet is the receipts of one request that belong to one claim.
+type receiptSet struct {
 	s     *Service
 	m     *catalog.Map
 	sub   *record.Subscription
@@ -228,31 +228,31 @@ type receiptGroup struct {
 	released []record.OffsetRange
 	// claimMissing is set if the cursor turned out not to have the claim.
 	claimMissing bool
-	// unconfirmed is set if the topic's owner or a shared update may have acknowledged messages of the group, or still may.
+	// unconfirmed is set if the topic's owner or a shared update may have acknowledged messages of the set, or still may.
 	unconfirmed bool
 }
 
-// newUpdate returns an empty update of the group's claim.
-func (g *receiptGroup) newUpdate() record.AckUpdate {
-	return record.AckUpdate{Subscription: g.sub.ID, Segment: g.seg.ID, Leaf: g.leaf, Claim: g.claim, Wake: g.wakeScope()}
+// newUpdate returns an empty update of the set's claim.
+func (rs *receiptSet) newUpdate() record.AckUpdate {
+	return record.AckUpdate{Subscription: rs.sub.ID, Segment: rs.seg.ID, Leaf: rs.leaf, Claim: rs.claim, Wake: rs.wakeScope()}
 }
 
-func (g *receiptGroup) wakeScope() record.WakeScope { return g.sub.WakeScope(g.m.Topic) }
+func (rs *receiptSet) wakeScope() record.WakeScope { return rs.sub.WakeScope(rs.m.Topic) }
 
 // key returns the key of the cursor record to update.
-func (g *receiptGroup) key() meta.Key { return g.newUpdate().Target() }
+func (rs *receiptSet) key() meta.Key { return rs.newUpdate().Target() }
 
-// groupReceipts groups receipts by claim. It also returns the request's per-receipt errors, already filled in for
+// receiptSets groups receipts by claim. It also returns the request's per-receipt errors, already filled in for
 // receipts that are malformed or name a segment which the topic does not have.
-func (s *Service) groupReceipts(
+func (s *Service) receiptSets(
 	ctx context.Context, m *catalog.Map, sub *record.Subscription, receipts []queue.Receipt,
-) ([]*receiptGroup, []error, error) {
+) ([]*receiptSet, []error, error) {
 	type key struct {
 		seg   queue.SegmentID
 		claim queue.ClaimID
 	}
-	var groups []*receiptGroup
-	index := make(map[key]*receiptGroup)
+	var sets []*receiptSet
+	index := make(map[key]*receiptSet)
 	errs := make([]error, len(receipts))
 	m, _, err := m.ViewFor(ctx, sub)
 	if err != nil {
@@ -265,8 +265,8 @@ func (s *Service) groupReceipts(
 			errs[i] = queue.Invalid("receipts", nil, "not a receipt")
 			continue
 		}
-		g := index[key{r.Segment, r.Claim}]
-		if g == nil {
+		rs := index[key{r.Segment, r.Claim}]
+		if rs == nil {
 			seg, err := m.Find(ctx, r.Segment)
 			if err == nil && seg == nil && !refreshed {
 				// Another process may have learned of the segment first. One refresh is enough for all receipts.
@@ -284,59 +284,59 @@ func (s *Service) groupReceipts(
 				unknownSegment = true
 				continue
 			}
-			g = &receiptGroup{s: s, m: m, sub: sub, seg: seg, claim: r.Claim}
+			rs = &receiptSet{s: s, m: m, sub: sub, seg: seg, claim: r.Claim}
 			if n := len(receipts); i == 0 { // usually all receipts belong to one claim
-				g.receipts, g.positions = make([]queue.Receipt, 0, n), make([]int, 0, n)
+				rs.receipts, rs.positions = make([]queue.Receipt, 0, n), make([]int, 0, n)
 			}
-			index[key{r.Segment, r.Claim}] = g
-			groups = append(groups, g)
+			index[key{r.Segment, r.Claim}] = rs
+			sets = append(sets, rs)
 		}
-		g.receipts, g.positions = append(g.receipts, r), append(g.positions, i)
-		g.ranges = rangeset.Append(g.ranges, record.OffsetRange{Lo: r.Lo, Hi: r.Hi})
+		rs.receipts, rs.positions = append(rs.receipts, r), append(rs.positions, i)
+		rs.ranges = rangeset.Append(rs.ranges, record.OffsetRange{Lo: r.Lo, Hi: r.Hi})
 	}
 	if unknownSegment { // a former primary lacks the segments of its successor, and cannot pass a barrier
 		if err := barrier.Wait(ctx); err != nil {
 			return nil, nil, err
 		}
 	}
-	for _, g := range groups {
-		g.ranges = rangeset.Union(g.ranges)
+	for _, rs := range sets {
+		rs.ranges = rangeset.Union(rs.ranges)
 	}
-	return groups, errs, nil
+	return sets, errs, nil
 }
 
-// groupByCursor partitions the groups of a request by segment.
-func groupByCursor(groups []*receiptGroup) [][]*receiptGroup {
-	var byCursor [][]*receiptGroup
-	for _, g := range groups {
-		i := slices.IndexFunc(byCursor, func(others []*receiptGroup) bool { return others[0].seg.ID == g.seg.ID })
+// groupByCursor partitions the sets of a request by segment.
+func groupByCursor(sets []*receiptSet) [][]*receiptSet {
+	var byCursor [][]*receiptSet
+	for _, rs := range sets {
+		i := slices.IndexFunc(byCursor, func(others []*receiptSet) bool { return others[0].seg.ID == rs.seg.ID })
 		if i < 0 {
 			i, byCursor = len(byCursor), append(byCursor, nil)
 		}
-		byCursor[i] = append(byCursor[i], g)
+		byCursor[i] = append(byCursor[i], rs)
 	}
 	return byCursor
 }
 
-// mergedReceipts returns a receipt for each range of the groups.
-func mergedReceipts(groups []*receiptGroup) []queue.Receipt {
+// mergedReceipts returns a receipt for each range of the sets.
+func mergedReceipts(sets []*receiptSet) []queue.Receipt {
 	var receipts []queue.Receipt
-	for _, g := range groups {
-		for _, r := range g.ranges {
-			receipts = append(receipts, queue.Receipt{Segment: g.seg.ID, Claim: g.claim, Lo: r.Lo, Hi: r.Hi})
+	for _, rs := range sets {
+		for _, r := range rs.ranges {
+			receipts = append(receipts, queue.Receipt{Segment: rs.seg.ID, Claim: rs.claim, Lo: r.Lo, Hi: r.Hi})
 		}
 	}
 	return receipts
 }
 
-// report turns the result of settleGroup into an entry in errs for each of the group's receipts.
-func (g *receiptGroup) report(errs []error, before *record.Cursor, settled []record.OffsetRange, err error) {
+// report turns the result of settleSet into an entry in errs for each of the set's receipts.
+func (rs *receiptSet) report(errs []error, before *record.Cursor, settled []record.OffsetRange, err error) {
 	if err == nil {
-		g.claimMissing = before == nil || before.Claims[g.claim].Attempt == 0
+		rs.claimMissing = before == nil || before.Claims[rs.claim].Attempt == 0
 	}
-	settled = rangeset.Union(append(settled, g.released...))
-	for i, pos := range g.positions {
-		r := &g.receipts[i]
+	settled = rangeset.Union(append(settled, rs.released...))
+	for i, pos := range rs.positions {
+		r := &rs.receipts[i]
 		errs[pos] = err
 		if err == nil && !rangeset.Covers(settled, record.OffsetRange{Lo: r.Lo, Hi: r.Hi}) {
 			errs[pos] = claimLost(r)
@@ -344,18 +344,18 @@ func (g *receiptGroup) report(errs []error, before *record.Cursor, settled []rec
 	}
 }
 
-// retarget handles groups whose claim the cursor does not have. Usually the claim has simply ended. But another process
+// retarget handles sets whose claim the cursor does not have. Usually the claim has simply ended. But another process
 // may have moved or recreated the subscription, which changes its ID, and the cursor under the old ID then says nothing
-// about the claim. In that case retarget points the groups at the new ID and returns true. If it cannot reload the
+// about the claim. In that case retarget points the sets at the new ID and returns true. If it cannot reload the
 // subscription, it puts the error into errs.
-func (s *Service) retarget(ctx context.Context, topic, subscription string, groups []*receiptGroup, errs []error) bool {
+func (s *Service) retarget(ctx context.Context, topic, subscription string, sets []*receiptSet, errs []error) bool {
 	m, err := s.Catalog.Reload(ctx, topic)
 	if err == nil && m.Subscriptions[subscription] == nil {
 		err = logview.MissingSubscription(m, subscription)
 	}
 	if err != nil {
-		for _, g := range groups {
-			for _, pos := range g.positions {
+		for _, rs := range sets {
+			for _, pos := range rs.positions {
 				// An earlier attempt whose response was lost may have settled these messages.
 				errs[pos] = queue.Unsure(err, errs[pos] == nil)
 			}
@@ -363,11 +363,11 @@ func (s *Service) retarget(ctx context.Context, topic, subscription string, grou
 		return false
 	}
 	sub := m.Subscriptions[subscription]
-	if sub.ID == groups[0].sub.ID {
+	if sub.ID == sets[0].sub.ID {
 		return false
 	}
-	for _, g := range groups {
-		g.m, g.sub = m, sub
+	for _, rs := range sets {
+		rs.m, rs.sub = m, sub
 	}
 	return true
 }

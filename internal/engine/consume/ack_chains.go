@@ -28,26 +28,26 @@ type chainAcks struct {
 	startsChain bool
 }
 
-// ackInChains makes one attempt to acknowledge the groups of one cursor together. It returns the groups that still need an ordinary
+// ackInChains makes one attempt to acknowledge the sets of one cursor together. It returns the sets that still need an ordinary
 // ack, which also finds out why they failed here.
-func ackInChains(ctx context.Context, groups []*receiptGroup) []*receiptGroup {
-	g := groups[0]
-	s := g.s
-	leafEnd, belowEnd := s.cache.raiseLeafEnd(cursorID{g.sub.ID, g.seg.ID}, 0), 0
-	for _, g := range groups {
-		for _, r := range g.receipts {
+func ackInChains(ctx context.Context, sets []*receiptSet) []*receiptSet {
+	rs := sets[0]
+	s := rs.s
+	leafEnd, belowEnd := s.cache.raiseLeafEnd(cursorID{rs.sub.ID, rs.seg.ID}, 0), 0
+	for _, rs := range sets {
+		for _, r := range rs.receipts {
 			if r.Lo < leafEnd {
 				belowEnd++
 			}
 		}
 	}
 	// One receipt has nothing to share. But an ordinary ack makes its chain due, and every function that polls would visit the key in vain.
-	if belowEnd == 0 || belowEnd == 1 && (!s.SeparateTokenWrites || !g.sub.RateLimitPerKey.IsSet()) {
-		return groups
+	if belowEnd == 0 || belowEnd == 1 && (!s.SeparateTokenWrites || !rs.sub.RateLimitPerKey.IsSet()) {
+		return sets
 	}
 	ctx, flush := longpoll.DeferSignals(ctx) // until the chains are due
 	defer flush()
-	located := locateAcks(ctx, groups)
+	located := locateAcks(ctx, sets)
 	var plans []*plan
 	var planned []*chainAcks
 	var ops []meta.Op
@@ -55,7 +55,7 @@ func ackInChains(ctx context.Context, groups []*receiptGroup) []*receiptGroup {
 		if a.cur == nil {
 			continue
 		}
-		p := g.newAckPlan(a.cur)
+		p := rs.newAckPlan(a.cur)
 		p.planAcks([]*piggybackedAcks{&a.piggybackedAcks})
 		if p.hasChanges() {
 			plans, planned, ops = append(plans, p), append(planned, a), append(ops, p.update)
@@ -65,10 +65,10 @@ func ackInChains(ctx context.Context, groups []*receiptGroup) []*receiptGroup {
 	var updates []cursors.ChainUpdate
 	for i, a := range planned {
 		if errs[i] == nil && a.chain != "" {
-			updates = g.appendChainUpdate(updates, a, results[i])
+			updates = rs.appendChainUpdate(updates, a, results[i])
 		}
 	}
-	_, _ = s.Cursors.UpdateChains(ctx, g.sub.ID, g.seg.ID, updates) // after a failure, a later claim does the same work
+	_, _ = s.Cursors.UpdateChains(ctx, rs.sub.ID, rs.seg.ID, updates) // after a failure, a later claim does the same work
 
 	acked, unconfirmed := make(map[int]bool), make(map[int]bool)
 	for i, a := range planned {
@@ -79,29 +79,29 @@ func ackInChains(ctx context.Context, groups []*receiptGroup) []*receiptGroup {
 			acked[pos], unconfirmed[pos] = a.done[j], errs[i] == nil || queue.Is(errs[i], queue.KindOutcomeUnknown)
 		}
 	}
-	return slices.DeleteFunc(groups, func(g *receiptGroup) bool {
-		g.unconfirmed = g.unconfirmed || slices.ContainsFunc(g.positions, func(pos int) bool { return unconfirmed[pos] })
-		return !slices.ContainsFunc(g.positions, func(pos int) bool { return !acked[pos] })
+	return slices.DeleteFunc(sets, func(rs *receiptSet) bool {
+		rs.unconfirmed = rs.unconfirmed || slices.ContainsFunc(rs.positions, func(pos int) bool { return unconfirmed[pos] })
+		return !slices.ContainsFunc(rs.positions, func(pos int) bool { return !acked[pos] })
 	})
 }
 
 // locateAcks partitions the receipts of one cursor by chain, and reads the records that hold them. It leaves out what it cannot read.
-func locateAcks(ctx context.Context, groups []*receiptGroup) []*chainAcks {
-	g := groups[0]
-	store := g.s.Cursors
-	first, err := store.Read(ctx, g.key())
+func locateAcks(ctx context.Context, sets []*receiptSet) []*chainAcks {
+	rs := sets[0]
+	store := rs.s.Cursors
+	first, err := store.Read(ctx, rs.key())
 	if err != nil || first == nil {
 		return nil
 	}
 	var receipts []queue.Receipt
 	var positions []int
-	for _, g := range groups {
-		receipts, positions = append(receipts, g.receipts...), append(positions, g.positions...)
+	for _, rs := range sets {
+		receipts, positions = append(receipts, rs.receipts...), append(positions, rs.positions...)
 	}
 	chains, errs := make([]record.Chain, len(receipts)), make([]error, len(receipts))
 	parallel.For(len(receipts), func(i int) {
 		if r := receipts[i]; !first.Claims[r.Claim].Holds(r.Lo) {
-			chains[i], errs[i] = store.ChainAt(ctx, g.cursor(), r.Lo)
+			chains[i], errs[i] = store.ChainAt(ctx, rs.cursor(), r.Lo)
 		}
 	})
 
@@ -125,31 +125,31 @@ func locateAcks(ctx context.Context, groups []*receiptGroup) []*chainAcks {
 			return
 		}
 		off := a.receipts[0].Lo
-		a.cur, _ = store.QueryLeaf(ctx, record.FirstLeaf(g.sub.ID, g.seg.ID, a.chain, 0))
+		a.cur, _ = store.QueryLeaf(ctx, record.FirstLeaf(rs.sub.ID, rs.seg.ID, a.chain, 0))
 		a.startsChain = a.cur == nil || off < a.cur.LeafRange().Hi
 		if !a.startsChain {
-			a.cur, _ = store.QueryLeaf(ctx, record.LeafOf(g.sub.ID, g.seg.ID, a.chain, off))
+			a.cur, _ = store.QueryLeaf(ctx, record.LeafOf(rs.sub.ID, rs.seg.ID, a.chain, off))
 		}
 	})
 	return all
 }
 
 // appendChainUpdate appends the maintenance that a chain needs after an ack in one of its leaves, if it needs any.
-func (g *receiptGroup) appendChainUpdate(updates []cursors.ChainUpdate, a *chainAcks, result meta.Result) []cursors.ChainUpdate {
+func (rs *receiptSet) appendChainUpdate(updates []cursors.ChainUpdate, a *chainAcks, result meta.Result) []cursors.ChainUpdate {
 	before, _ := result.Before.(*record.Cursor)
 	after, _ := result.Item.Record.(*record.Cursor)
-	now := g.s.Clock.Millis()
+	now := rs.s.Clock.Millis()
 	u := cursors.ChainUpdate{Chain: a.chain, DueAt: now}
-	switch due := after.Due(g.sub); {
+	switch due := after.Due(rs.sub); {
 	case due == 0:
 		u.Finished, u.MayBeEmpty = []*record.Cursor{after}, true
-	case g.sub.OrderedByKey():
+	case rs.sub.OrderedByKey():
 		u.DueAt = max(now, due)
-	case a.startsChain && dueWithin(g.sub, before, cursors.KeyWindow(g.sub)) <= now:
+	case a.startsChain && dueWithin(rs.sub, before, cursors.KeyWindow(rs.sub)) <= now:
 		return updates // the chain was waiting for its turn or for tokens, not for this ack, so its LeafDue is early enough
 	}
 	if key := a.chain.Number(); key != ratelimit.Total {
-		u.DueAt = max(u.DueAt, g.s.Rates.EmptyUntil(g.sub, key, now))
+		u.DueAt = max(u.DueAt, rs.s.Rates.EmptyUntil(rs.sub, key, now))
 	}
 	return append(updates, u)
 }

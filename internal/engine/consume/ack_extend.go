@@ -30,25 +30,25 @@ func (s *Service) Expire(ctx context.Context, topic, subscription string, receip
 }
 
 func (s *Service) setExpiry(ctx context.Context, topic, subscription string, receipts []queue.Receipt, until queue.Millis) ([]error, error) {
-	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
-		u := g.newUpdate()
-		u.Extend, u.Until = g.ranges, until
+	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+		u := rs.newUpdate()
+		u.Extend, u.Until = rs.ranges, until
 		u.ExtendedAt = s.Clock.Millis()
 		var dueAt queue.Millis
 		shortened := func(p record.Part) bool { return p.Expires > until }
-		if slices.ContainsFunc(g.inLeaf.Parts, shortened) {
+		if slices.ContainsFunc(rs.inLeaf.Parts, shortened) {
 			dueAt = until // the leaf becomes due earlier than it was
 		}
-		before, _, err := g.writeSettle(ctx, u, dueAt)
+		before, _, err := rs.writeSettle(ctx, u, dueAt)
 		// Reporting purged messages as lost tells the consumer to stop working on them.
-		return before, g.notTruncated(cursors.HeldBy(before, g.claim)), err
+		return before, rs.notTruncated(cursors.HeldBy(before, rs.claim)), err
 	})
 }
 
-// notTruncated returns the part of ranges, in the group's segment, that no truncation or purge of the topic has
+// notTruncated returns the part of ranges, in the set's segment, that no truncation or purge of the topic has
 // dropped.
-func (g *receiptGroup) notTruncated(ranges []record.OffsetRange) []record.OffsetRange {
-	start := g.m.Topic.Start.At(g.seg.ID, g.seg.Epoch).Offset
+func (rs *receiptSet) notTruncated(ranges []record.OffsetRange) []record.OffsetRange {
+	start := rs.m.Topic.Start.At(rs.seg.ID, rs.seg.Epoch).Offset
 	if start == 0 {
 		return ranges
 	}
@@ -59,19 +59,19 @@ func (g *receiptGroup) notTruncated(ranges []record.OffsetRange) []record.Offset
 // longer holds that message. The cost is one read per claim. Errors: those of a whole Ack request; the store's.
 func (s *Service) Expiries(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]queue.Millis, error) {
 	expiries := make([]queue.Millis, len(receipts))
-	readExpiries := func(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
-		cur, err := s.Cursors.ReadWithRetry(ctx, g.key())
+	readExpiries := func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+		cur, err := s.Cursors.ReadWithRetry(ctx, rs.key())
 		if err != nil || cur == nil {
 			return nil, nil, err
 		}
-		for _, p := range cur.Claims[g.claim].Parts {
-			for i, r := range g.receipts {
+		for _, p := range cur.Claims[rs.claim].Parts {
+			for i, r := range rs.receipts {
 				if p.Lo <= r.Lo && r.Lo < p.Hi {
-					expiries[g.positions[i]] = p.Expires
+					expiries[rs.positions[i]] = p.Expires
 				}
 			}
 		}
-		return cur, cursors.HeldBy(cur, g.claim), nil
+		return cur, cursors.HeldBy(cur, rs.claim), nil
 	}
 	errs, err := s.settle(ctx, topic, subscription, receipts, readExpiries)
 	for _, receiptErr := range errs {

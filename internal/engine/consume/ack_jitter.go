@@ -10,30 +10,30 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// maxJitterGroups limits the different delays among the messages of a claim that are released together, because each delay takes
+// maxJitterDelays limits the different delays among the messages of a claim that are released together, because each delay takes
 // an entry of the cursor record.
-const maxJitterGroups = 16
+const maxJitterDelays = 16
 
-// withJitter returns the retries that the group's messages become. They are copies of template, except that the subscription's
-// jitter shortens their delay. The messages are divided into at most the given number of groups, each with its own delay.
-func (g *receiptGroup) withJitter(template record.Retry, opts *ReleaseOptions, groups int) []record.Retry {
-	jitter := g.sub.BackoffJitter
+// withJitter returns the retries that the set's messages become. They are copies of template, except that the subscription's
+// jitter shortens their delay. The messages get at most the given number of different delays.
+func (rs *receiptSet) withJitter(template record.Retry, opts *ReleaseOptions, delays int) []record.Retry {
+	jitter := rs.sub.BackoffJitter
 	if jitter == 0 || opts.HasDelay && !opts.Jitter {
-		return cursors.RetriesFor(g.ranges, template)
+		return cursors.RetriesFor(rs.ranges, template)
 	}
-	maxReduction := jitter * float64(max(0, template.NotBefore.Sub(g.s.Clock.Millis())))
+	maxReduction := jitter * float64(max(0, template.NotBefore.Sub(rs.s.Clock.Millis())))
 	if maxReduction == 0 {
-		return cursors.RetriesFor(g.ranges, template)
+		return cursors.RetriesFor(rs.ranges, template)
 	}
-	groupSize := (rangeset.Len(g.ranges) + groups - 1) / groups
+	perDelay := (rangeset.Len(rs.ranges) + delays - 1) / delays
 	var retries []record.Retry
-	var remaining int // in the current group
+	var remaining int // with the current delay
 	retry := template
-	for _, r := range g.ranges {
+	for _, r := range rs.ranges {
 		for r.Lo < r.Hi {
 			if remaining == 0 {
-				remaining = groupSize
-				retry.NotBefore = template.NotBefore.Add(-time.Duration(maxReduction * randomFraction(g.s.IDs)))
+				remaining = perDelay
+				retry.NotBefore = template.NotBefore.Add(-time.Duration(maxReduction * randomFraction(rs.s.IDs)))
 			}
 			n := min(remaining, r.Len())
 			retry.OffsetRange = record.OffsetRange{Lo: r.Lo, Hi: r.Lo + queue.Offset(n)}

@@ -11,29 +11,29 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// settleInLeaves applies f to the leaves that hold the group's messages below leafEnd. If f has been applied to the
+// settleInLeaves applies f to the leaves that hold the set's messages below leafEnd. If f has been applied to the
 // first record already, before and settledInFirst are its results; otherwise both are nil.
 //
 // The first record marks messages as done when it moves them to a leaf. So what it says about a message below leafEnd
 // counts only if it still holds the message in a claim, or if no leaf has the message.
-func (g *receiptGroup) settleInLeaves(
+func (rs *receiptSet) settleInLeaves(
 	ctx context.Context, f settleFunc, leafEnd queue.Offset, before *record.Cursor, settledInFirst []record.OffsetRange,
 ) (*record.Cursor, []record.OffsetRange, error) {
 	ctx, flush := longpoll.DeferSignals(ctx) // a key's next messages become claimable only with the LeafDue that follows its ack
 	defer flush()
 	firstApplied := before != nil
-	barrier, needsBarrier := g.s.Meta.Barrier(), false
-	belowEnd, heldInFirst := []record.OffsetRange{{Lo: 0, Hi: leafEnd}}, cursors.HeldBy(before, g.claim)
+	barrier, needsBarrier := rs.s.Meta.Barrier(), false
+	belowEnd, heldInFirst := []record.OffsetRange{{Lo: 0, Hi: leafEnd}}, cursors.HeldBy(before, rs.claim)
 	settledInFirst = rangeset.Union(settledInFirst)
 	settled := append(rangeset.Subtract(settledInFirst, belowEnd), rangeset.Intersect(settledInFirst, heldInFirst)...)
-	pending := rangeset.Subtract(rangeset.Intersect(g.ranges, belowEnd), heldInFirst)
+	pending := rangeset.Subtract(rangeset.Intersect(rs.ranges, belowEnd), heldInFirst)
 	for conflicts := 0; len(pending) > 0; {
 		if conflicts == cursors.MaxAttempts { // the claim may still hold the pending messages, so it must not be reported as lost
 			return before, settled, &queue.Error{
-				Op: "settle claim", Subject: string(g.seg.ID), Kind: queue.KindThrottled, Message: "too many consumers at once",
+				Op: "settle claim", Subject: string(rs.seg.ID), Kind: queue.KindThrottled, Message: "too many consumers at once",
 			}
 		}
-		leaf, covered, err := g.s.Cursors.FindLeaf(ctx, g.cursor(), pending[0], leafEnd)
+		leaf, covered, err := rs.s.Cursors.FindLeaf(ctx, rs.cursor(), pending[0], leafEnd)
 		if err != nil {
 			return before, settled, err
 		}
@@ -41,7 +41,7 @@ func (g *receiptGroup) settleInLeaves(
 			needsBarrier = firstApplied // if the write below still follows, it waits for the standby itself
 			if !firstApplied {
 				firstApplied = true
-				if before, settledInFirst, err = f(ctx, g); err != nil {
+				if before, settledInFirst, err = f(ctx, rs); err != nil {
 					return before, settled, err
 				}
 				settledInFirst = rangeset.Union(settledInFirst)
@@ -50,10 +50,10 @@ func (g *receiptGroup) settleInLeaves(
 			pending = rangeset.Subtract(pending, covered)
 			continue
 		}
-		part := *g
-		part.leaf, part.inLeaf, part.ranges = leaf.Leaf, leaf.Claims[g.claim], rangeset.Intersect(pending, covered)
+		part := *rs
+		part.leaf, part.inLeaf, part.ranges = leaf.Leaf, leaf.Claims[rs.claim], rangeset.Intersect(pending, covered)
 		leafBefore, settledInLeaf, err := f(ctx, &part)
-		g.released = part.released
+		rs.released = part.released
 		if err != nil {
 			return before, settled, err
 		}
@@ -71,7 +71,7 @@ func (g *receiptGroup) settleInLeaves(
 			}
 		}
 		conflicts = 0 // the limit is for one leaf, and a claim can have many
-		if leafBefore.Claims[g.claim].Attempt != 0 {
+		if leafBefore.Claims[rs.claim].Attempt != 0 {
 			before = leafBefore
 		}
 		settled = append(settled, rangeset.Intersect(rangeset.Union(settledInLeaf), covered)...)
@@ -83,19 +83,19 @@ func (g *receiptGroup) settleInLeaves(
 	return before, settled, nil
 }
 
-// cursor names the group's cursor and claim for a search of its leaves.
-func (g *receiptGroup) cursor() cursors.LeafSearch {
-	return cursors.LeafSearch{Map: g.m, Subscription: g.sub, Segment: g.seg, Claim: g.claim}
+// cursor names the set's cursor and claim for a search of its leaves.
+func (rs *receiptSet) cursor() cursors.LeafSearch {
+	return cursors.LeafSearch{Map: rs.m, Subscription: rs.sub, Segment: rs.seg, Claim: rs.claim}
 }
 
-// applyWithLeafDue writes an update of the group's cursor record. If that is a leaf and at is not 0, the same transaction
+// applyWithLeafDue writes an update of the set's cursor record. If that is a leaf and at is not 0, the same transaction
 // marks the leaf as due at that time.
-func (g *receiptGroup) applyWithLeafDue(ctx context.Context, u meta.Op, at queue.Millis) (meta.Result, error) {
-	if at == 0 || g.leaf == "" {
-		return g.s.Meta.Apply(ctx, u)
+func (rs *receiptSet) applyWithLeafDue(ctx context.Context, u meta.Op, at queue.Millis) (meta.Result, error) {
+	if at == 0 || rs.leaf == "" {
+		return rs.s.Meta.Apply(ctx, u)
 	}
-	leaf := &record.Cursor{Subscription: g.sub.ID, Segment: g.seg.ID, Leaf: g.leaf}
-	results, err := g.s.Meta.Transact(ctx, []meta.Op{u, g.s.Cursors.PutLeafDue(leaf, at)})
+	leaf := &record.Cursor{Subscription: rs.sub.ID, Segment: rs.seg.ID, Leaf: rs.leaf}
+	results, err := rs.s.Meta.Transact(ctx, []meta.Op{u, rs.s.Cursors.PutLeafDue(leaf, at)})
 	if err != nil {
 		return meta.Result{}, err
 	}

@@ -32,11 +32,11 @@ func (s *Service) CurrentReceipt(
 	if seg == nil {
 		return receipt, false, barrier.Wait(ctx)
 	}
-	g := &receiptGroup{s: s, m: m, sub: sub, seg: seg}
+	rs := &receiptSet{s: s, m: m, sub: sub, seg: seg}
 	contender, attemptCtx := s.Cursors.NewContender("find claim", seg.ID), ctx
 	defer contender.Reset()
 	for {
-		cur, err := g.readRecordOf(attemptCtx, id.Offset)
+		cur, err := rs.readRecordOf(attemptCtx, id.Offset)
 		if err != nil {
 			return receipt, false, err
 		}
@@ -68,12 +68,12 @@ func (s *Service) CurrentReceipt(
 }
 
 // readRecordOf reads the cursor record that is responsible for an offset. It returns nil if there is none.
-func (g *receiptGroup) readRecordOf(ctx context.Context, off queue.Offset) (*record.Cursor, error) {
-	cur, err := g.s.Cursors.Read(ctx, record.CursorKey(g.sub.ID, g.seg.ID))
+func (rs *receiptSet) readRecordOf(ctx context.Context, off queue.Offset) (*record.Cursor, error) {
+	cur, err := rs.s.Cursors.Read(ctx, record.CursorKey(rs.sub.ID, rs.seg.ID))
 	if err != nil || cur == nil || off >= cur.Leaves.End || !cur.IsDone(off) {
 		return cur, err
 	}
-	leaf, _, err := g.s.Cursors.FindLeaf(ctx, g.cursor(), record.OffsetRange{Lo: off, Hi: off + 1}, cur.Leaves.End)
+	leaf, _, err := rs.s.Cursors.FindLeaf(ctx, rs.cursor(), record.OffsetRange{Lo: off, Hi: off + 1}, cur.Leaves.End)
 	return leaf, err
 }
 

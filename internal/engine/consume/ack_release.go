@@ -28,25 +28,25 @@ func (s *Service) Release(ctx context.Context, topic, subscription string, recei
 	if err := opts.validate(sub); err != nil {
 		return nil, err
 	}
-	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
-		cur, err := s.Cursors.ReadWithRetry(ctx, g.key())
-		if err != nil || len(cursors.HeldBy(cur, g.claim)) == 0 {
+	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+		cur, err := s.Cursors.ReadWithRetry(ctx, rs.key())
+		if err != nil || len(cursors.HeldBy(cur, rs.claim)) == 0 {
 			return cur, nil, err
 		}
-		return g.release(ctx, cur, &opts)
+		return rs.release(ctx, cur, &opts)
 	})
 }
 
-// release dead-letters a group's messages, or turns them into retries. cur is the record that the caller read. Its
+// release dead-letters a set's messages, or turns them into retries. cur is the record that the caller read. Its
 // results are those of a settleFunc.
-func (g *receiptGroup) release(ctx context.Context, cur *record.Cursor, opts *ReleaseOptions) (*record.Cursor, []record.OffsetRange, error) {
-	if opts.deadLetters(g.sub, cur.Claims[g.claim]) {
-		before, moved, err := g.releaseToDeadLetter(ctx, cur, opts)
+func (rs *receiptSet) release(ctx context.Context, cur *record.Cursor, opts *ReleaseOptions) (*record.Cursor, []record.OffsetRange, error) {
+	if opts.deadLetters(rs.sub, cur.Claims[rs.claim]) {
+		before, moved, err := rs.releaseToDeadLetter(ctx, cur, opts)
 		if opts.DeadLetter || !queue.Is(err, queue.KindNotFound) && !queue.Is(err, queue.KindSealed) {
 			return before, moved, err
 		}
 	}
-	return g.releaseForRetry(ctx, cur, opts)
+	return rs.releaseForRetry(ctx, cur, opts)
 }
 
 // deadLetters reports whether a release moves a claim's messages to the dead-letter topic.
@@ -78,19 +78,19 @@ func (o *ReleaseOptions) reasonFor(claim record.Claim) string {
 	return claim.Reason
 }
 
-// releaseForRetry turns a group's messages into retries. cur is the record that the caller read. Its results are those
+// releaseForRetry turns a set's messages into retries. cur is the record that the caller read. Its results are those
 // of a settleFunc.
-func (g *receiptGroup) releaseForRetry(
+func (rs *receiptSet) releaseForRetry(
 	ctx context.Context, cur *record.Cursor, opts *ReleaseOptions,
 ) (*record.Cursor, []record.OffsetRange, error) {
-	retry, held := g.retryFor(cur.Claims[g.claim], opts), cursors.HeldBy(cur, g.claim)
-	update := g.newUpdate()
-	update.Release = g.withJitter(retry, opts, maxJitterGroups)
-	before, unknown, err := g.writeSettle(ctx, update, max(firstDue(update.Release), 1))
-	if !unknown && queue.Is(err, queue.KindTooLarge) && (retry.Reason != "" || len(update.Release) > len(g.ranges)) {
+	retry, held := rs.retryFor(cur.Claims[rs.claim], opts), cursors.HeldBy(cur, rs.claim)
+	update := rs.newUpdate()
+	update.Release = rs.withJitter(retry, opts, maxJitterDelays)
+	before, unknown, err := rs.writeSettle(ctx, update, max(firstDue(update.Release), 1))
+	if !unknown && queue.Is(err, queue.KindTooLarge) && (retry.Reason != "" || len(update.Release) > len(rs.ranges)) {
 		retry.Reason = "" // the reason or the separate delays do not fit into the record, and the release matters more
-		update.Release = g.withJitter(retry, opts, 1)
-		before, unknown, err = g.writeSettle(ctx, update, max(firstDue(update.Release), 1))
+		update.Release = rs.withJitter(retry, opts, 1)
+		before, unknown, err = rs.writeSettle(ctx, update, max(firstDue(update.Release), 1))
 	}
 	if err != nil {
 		return cur, nil, err
@@ -98,26 +98,26 @@ func (g *receiptGroup) releaseForRetry(
 	if unknown {
 		// Whatever the claim held and no longer holds has been released: by an earlier attempt, or by the claim's
 		// expiry.
-		g.released = append(g.released, rangeset.Intersect(held, g.ranges)...)
+		rs.released = append(rs.released, rangeset.Intersect(held, rs.ranges)...)
 	}
 	// If the store applied the update twice, the first time shows only in retries that equal ours.
-	return newerIfSplit(cur, before), append(cursors.HeldBy(before, g.claim), rangeset.Intersect(held, retriesLike(before, update.Release))...), nil
+	return newerIfSplit(cur, before), append(cursors.HeldBy(before, rs.claim), rangeset.Intersect(held, retriesLike(before, update.Release))...), nil
 }
 
 // retryFor returns the retry that a claim's messages become when they are released. The caller sets its range.
-func (g *receiptGroup) retryFor(claim record.Claim, opts *ReleaseOptions) record.Retry {
+func (rs *receiptSet) retryFor(claim record.Claim, opts *ReleaseOptions) record.Retry {
 	delay := opts.Delay
 	if !opts.HasDelay {
-		delay = g.sub.RetryDelay(claim.Attempt)
+		delay = rs.sub.RetryDelay(claim.Attempt)
 	}
-	now := g.s.Clock.Millis()
+	now := rs.s.Clock.Millis()
 	retry := record.Retry{Attempts: claim.Attempt, Reason: opts.reasonFor(claim), NotBefore: now.Add(delay), FirstDelivered: claim.FirstDelivered}
 	if opts.Uncounted {
 		retry.Attempts--
 	}
 	askedForRetry := delay > 0 || opts.Reason == queue.ReasonPostponed
 	if opts.Uncounted && !askedForRetry && claim.FirstDelivered != 0 {
-		retry.FirstDelivered = g.sub.FirstDeliveredOfRelease(&claim, now.Sub(claim.FirstDelivered))
+		retry.FirstDelivered = rs.sub.FirstDeliveredOfRelease(&claim, now.Sub(claim.FirstDelivered))
 	}
 	return retry
 }
@@ -153,23 +153,23 @@ func newerIfSplit(found, newer *record.Cursor) *record.Cursor {
 	return found
 }
 
-// releaseToDeadLetter moves a group's messages to the dead-letter topic, in as many transactions as that takes.
+// releaseToDeadLetter moves a set's messages to the dead-letter topic, in as many transactions as that takes.
 // Messages that have expired are marked as done without being moved. Its results are those of a settleFunc.
-func (g *receiptGroup) releaseToDeadLetter(
+func (rs *receiptSet) releaseToDeadLetter(
 	ctx context.Context, cur *record.Cursor, opts *ReleaseOptions,
 ) (*record.Cursor, []record.OffsetRange, error) {
-	reason := cmp.Or(opts.reasonFor(cur.Claims[g.claim]), move.ReasonMaxDeliveries)
+	reason := cmp.Or(opts.reasonFor(cur.Claims[rs.claim]), move.ReasonMaxDeliveries)
 	if opts.DeadLetter {
 		reason = cmp.Or(opts.Reason, move.ReasonRejected)
 	}
-	trace := g.s.storableStackTrace(ctx, opts.StackTrace)
-	v := g.s.Views.NewView(g.m, g.seg, g.s.Clock.Millis())
-	from := move.Source{Map: g.m, Subscription: g.sub, Segment: g.seg, Cursor: g.key(), View: v}
-	u := g.newUpdate()
+	trace := rs.s.storableStackTrace(ctx, opts.StackTrace)
+	v := rs.s.Views.NewView(rs.m, rs.seg, rs.s.Clock.Millis())
+	from := move.Source{Map: rs.m, Subscription: rs.sub, Segment: rs.seg, Cursor: rs.key(), View: v}
+	u := rs.newUpdate()
 	plan := func(cur *record.Cursor, limit int) (meta.Op, []move.Message, error) {
 		sel := &cursors.Selection{Limit: limit}
 		sc := cursors.NewScanner(v, v.Now, cursors.Budget{MessagesLeft: limit})
-		for _, r := range rangeset.Intersect(cursors.HeldBy(cur, g.claim), g.ranges) {
+		for _, r := range rangeset.Intersect(cursors.HeldBy(cur, rs.claim), rs.ranges) {
 			if _, err := sc.ScanRange(ctx, sel, r); err != nil {
 				return nil, nil, err
 			}
@@ -178,20 +178,20 @@ func (g *receiptGroup) releaseToDeadLetter(
 			return nil, nil, nil
 		}
 		u.Done, u.All = sel.Consumed(), true
-		msgs := move.Selected(sel, cur.Claims[g.claim].Attempt, reason)
+		msgs := move.Selected(sel, cur.Claims[rs.claim].Attempt, reason)
 		for i := range msgs {
 			msgs[i].StackTrace = trace
 		}
 		return u, msgs, nil
 	}
-	after, err := g.s.deadLetter(ctx, from, cur, plan, func() { g.released = append(g.released, u.Done...) })
+	after, err := rs.s.deadLetter(ctx, from, cur, plan, func() { rs.released = append(rs.released, u.Done...) })
 	if err != nil {
 		return cur, nil, err
 	}
-	if g.sub.TracksKeys() {
-		g.s.Cursors.SplitOrPrune(ctx, g.sub, cur, after) // otherwise the key would wait until the claim's expiry time
+	if rs.sub.TracksKeys() {
+		rs.s.Cursors.SplitOrPrune(ctx, rs.sub, cur, after) // otherwise the key would wait until the claim's expiry time
 	}
-	return newerIfSplit(cur, after), rangeset.Intersect(cursors.HeldBy(cur, g.claim), cursors.DoneIn(after)), nil
+	return newerIfSplit(cur, after), rangeset.Intersect(cursors.HeldBy(cur, rs.claim), cursors.DoneIn(after)), nil
 }
 
 // storableStackTrace returns trace if the format level allows it, and otherwise "". Older programs would leave the trace on

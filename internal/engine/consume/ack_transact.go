@@ -28,69 +28,69 @@ func (s *TriggerService) AckInTransaction(
 	ctx context.Context, m *catalog.Map, sub *record.Subscription, receipts []queue.Receipt, undelivered Undelivered,
 	transact func(ack meta.Op) ([]meta.Result, error),
 ) error {
-	groups, _, err := s.groupReceipts(ctx, m, sub, receipts)
+	sets, _, err := s.receiptSets(ctx, m, sub, receipts)
 	if err != nil {
 		return err
 	}
-	if len(groups) != 1 || len(groups[0].receipts) != len(receipts) {
+	if len(sets) != 1 || len(sets[0].receipts) != len(receipts) {
 		return claimLost(&receipts[0])
 	}
-	g := groups[0]
+	rs := sets[0]
 	for range cursors.MaxAttempts {
-		ack := g.newUpdate()
-		ack.Done, ack.All = g.ranges, true
+		ack := rs.newUpdate()
+		ack.Done, ack.All = rs.ranges, true
 		results, err := transact(ack)
 		if err == nil {
-			g.onAcked(ctx, results[0], undelivered)
+			rs.onAcked(ctx, results[0], undelivered)
 			return nil
 		}
 		failed, ok := meta.AsConditionFailed(err)
 		if ackFailed := ok && failed.Index == 0; !ackFailed && !queue.Is(err, queue.KindOutcomeUnknown) {
 			return err
 		}
-		if done, err := g.locateClaim(ctx); done || err != nil {
+		if done, err := rs.locateClaim(ctx); done || err != nil {
 			return err
 		}
 	}
-	return &queue.Error{Op: "settle claim", Subject: string(g.seg.ID), Kind: queue.KindOutcomeUnknown, Message: "the store did not confirm the write"}
+	return &queue.Error{Op: "settle claim", Subject: string(rs.seg.ID), Kind: queue.KindOutcomeUnknown, Message: "the store did not confirm the write"}
 }
 
-func (g *receiptGroup) onAcked(ctx context.Context, result meta.Result, undelivered Undelivered) {
+func (rs *receiptSet) onAcked(ctx context.Context, result meta.Result, undelivered Undelivered) {
 	before, _ := result.Before.(*record.Cursor)
 	after, _ := result.Item.Record.(*record.Cursor)
-	g.s.Cursors.SplitOrPrune(ctx, g.sub, before, after)
+	rs.s.Cursors.SplitOrPrune(ctx, rs.sub, before, after)
 	acked := 0
-	for _, r := range g.ranges {
+	for _, r := range rs.ranges {
 		acked += r.Len()
 	}
-	g.s.Finished(g.sub, acked-undelivered.Dropped-undelivered.DeadLettered, undelivered.DeadLettered)
-	if undelivered.DeadLettered > 0 && g.s.DeadLettered != nil {
-		g.s.DeadLettered(undelivered.DeadLettered)
+	rs.s.Finished(rs.sub, acked-undelivered.Dropped-undelivered.DeadLettered, undelivered.DeadLettered)
+	if undelivered.DeadLettered > 0 && rs.s.DeadLettered != nil {
+		rs.s.DeadLettered(undelivered.DeadLettered)
 	}
-	if undelivered.Dropped > 0 && g.s.Dropped != nil {
-		g.s.Dropped(nil, uint64(undelivered.Dropped))
+	if undelivered.Dropped > 0 && rs.s.Dropped != nil {
+		rs.s.Dropped(nil, uint64(undelivered.Dropped))
 	}
-	if undelivered.Duplicates > 0 && g.s.Deduplicated != nil {
-		g.s.Deduplicated(g.sub, undelivered.Duplicates)
+	if undelivered.Duplicates > 0 && rs.s.Deduplicated != nil {
+		rs.s.Deduplicated(rs.sub, undelivered.Duplicates)
 	}
 }
 
-// locateClaim points g to the cursor record that holds its messages, or reports that they are all done.
-func (g *receiptGroup) locateClaim(ctx context.Context) (done bool, _ error) {
-	barrier, first := g.s.Meta.Barrier(), g.ranges[0].Lo
-	cur, err := g.readRecordOf(ctx, first)
+// locateClaim points rs to the cursor record that holds its messages, or reports that they are all done.
+func (rs *receiptSet) locateClaim(ctx context.Context) (done bool, _ error) {
+	barrier, first := rs.s.Meta.Barrier(), rs.ranges[0].Lo
+	cur, err := rs.readRecordOf(ctx, first)
 	switch {
 	case err != nil:
 		return false, err
 	case cur == nil:
-		return false, claimLost(&g.receipts[0])
-	case len(rangeset.Subtract(g.ranges, rangeset.Union(cursors.HeldBy(cur, g.claim)))) == 0:
-		g.leaf = cur.Leaf
+		return false, claimLost(&rs.receipts[0])
+	case len(rangeset.Subtract(rs.ranges, rangeset.Union(cursors.HeldBy(cur, rs.claim)))) == 0:
+		rs.leaf = cur.Leaf
 		return false, nil
-	case cur.Claims[g.claim].Holds(first):
-		return false, &queue.Error{Op: "settle claim", Subject: string(g.seg.ID), Kind: queue.KindTooLarge, Message: "the claim has been split"}
-	case cur.Leaf == "" && len(rangeset.Subtract(g.ranges, rangeset.Union(cursors.DoneIn(cur)))) == 0:
+	case cur.Claims[rs.claim].Holds(first):
+		return false, &queue.Error{Op: "settle claim", Subject: string(rs.seg.ID), Kind: queue.KindTooLarge, Message: "the claim has been split"}
+	case cur.Leaf == "" && len(rangeset.Subtract(rs.ranges, rangeset.Union(cursors.DoneIn(cur)))) == 0:
 		return true, barrier.Wait(ctx)
 	}
-	return false, claimLost(&g.receipts[0])
+	return false, claimLost(&rs.receipts[0])
 }

@@ -82,7 +82,7 @@ func (p *longPoll) attempt(ctx context.Context) (*claimPass, []logview.Delivery,
 		}
 
 		// The cursors are free again, so other long polls can claim while this one reads the bodies.
-		p.leaveGroup(WakeFanOut)
+		p.stopWaiting(WakeFanOut)
 		if deliveries, err := p.deliver(ctx, pass); len(deliveries) > 0 || err != nil {
 			return pass, deliveries, err
 		}

@@ -39,7 +39,7 @@ func (p *plan) prepareAdmission(ctx context.Context) error {
 func (p *plan) selectMessages(ctx context.Context) error {
 	switch req := &p.pass.req; {
 	case req.isFIFO(p.sub):
-		return p.selectGroups(ctx)
+		return p.selectMessageGroups(ctx)
 	case req.selector != nil:
 		return p.selectForTrigger(ctx)
 	}
@@ -64,7 +64,7 @@ func (p *plan) addRules(ctx context.Context, sc *cursors.Scanner, o scanOptions)
 	}
 	sc.SkipsBacklog = o.quota == nil && p.pass.req.selector == nil && p.MessagesLeft > 0 && cursors.MayHoldBacklog(p.cur)
 	if o.quota != nil {
-		admission.LimitGroups(sc, o.quota)
+		admission.LimitMessageGroups(sc, o.quota)
 	}
 	if p.cand.allowance.LimitsKeys() {
 		admission.LimitRate(sc, keys, p.cand.allowance, p.pass.lookahead)

@@ -99,7 +99,7 @@ func (c *claimPass) collectDeliveries(fetches []claimFetch) (_ []logview.Deliver
 		})
 	}
 	if c.req.isFIFO(c.sub) {
-		deliveries = sortByGroup(deliveries, c.claims)
+		deliveries = sortByMessageGroup(deliveries, c.claims)
 	}
 	return deliveries, nil
 }

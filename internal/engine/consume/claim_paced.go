@@ -39,8 +39,8 @@ type pacedWaiter struct {
 	// acks are an ack's receipts. ackAlone, unless nil, acknowledges them without a read of the cursor.
 	acks     *piggybackedAcks
 	ackAlone func()
-	// group is one of the ack's receipt groups, and identifies the cursor.
-	group *receiptGroup
+	// set is one of the ack's receipt sets, and identifies the cursor.
+	set *receiptSet
 	// startsInterval is set on the first waiter of a batch that the next batch must wait for.
 	startsInterval bool
 }
@@ -83,30 +83,30 @@ func (p *process) tooLateToWait(ctx context.Context) bool {
 	return p.CommitInterval > 0 && ok && time.Until(deadline) < p.CommitInterval+longpoll.ResponseMargin
 }
 
-// ack acknowledges receipt groups through their cursors' queues. It makes an ordinary ack for the groups that the shared
+// ack acknowledges receipt sets through their cursors' queues. It makes an ordinary ack for the sets that the shared
 // updates did not cover, for example because their messages are in a leaf or already done.
-func (a *pacer) ack(ctx context.Context, groups []*receiptGroup, errs []error) {
-	byCursor := groupByCursor(groups)
+func (a *pacer) ack(ctx context.Context, sets []*receiptSet, errs []error) {
+	byCursor := groupByCursor(sets)
 	parallel.For(len(byCursor), func(i int) {
-		groups := byCursor[i]
-		w := &pacedWaiter{acks: newPiggybackedAcks(mergedReceipts(groups)), group: groups[0]}
-		if len(groups) == 1 {
+		sets := byCursor[i]
+		w := &pacedWaiter{acks: newPiggybackedAcks(mergedReceipts(sets)), set: sets[0]}
+		if len(sets) == 1 {
 			w.ackAlone = func() {
-				ackCoalesced(ctx, groups, errs)
-				groups = nil
+				ackCoalesced(ctx, sets, errs)
+				sets = nil
 			}
 		}
-		id := cursorID{w.group.sub.ID, w.group.seg.ID}
+		id := cursorID{w.set.sub.ID, w.set.seg.ID}
 		// If ctx ends first, the ordinary path reports that for each receipt.
 		_ = a.queues.Do(ctx, id, w, func(ctx context.Context, batch []*pacedWaiter) { a.servePaced(ctx, id, batch) })
 
-		var rest []*receiptGroup
+		var rest []*receiptSet
 		done := w.acks.done
-		for _, g := range groups {
-			if slices.Contains(done[:len(g.ranges)], false) {
-				rest = append(rest, g)
+		for _, rs := range sets {
+			if slices.Contains(done[:len(rs.ranges)], false) {
+				rest = append(rest, rs)
 			}
-			done = done[len(g.ranges):]
+			done = done[len(rs.ranges):]
 		}
 		ackCoalesced(ctx, rest, errs)
 	})
@@ -130,7 +130,7 @@ func (a *pacer) servePaced(ctx context.Context, id cursorID, batch []*pacedWaite
 	case len(batch) == 1 && first.ackAlone != nil:
 		first.ackAlone()
 	default:
-		a.writeAcks(ctx, id, first.group, acks)
+		a.writeAcks(ctx, id, first.set, acks)
 	}
 	first.startsInterval = wrote && !a.p.cache.behind.Contains(id)
 }
@@ -189,14 +189,14 @@ func (cand *candidate) isBehind(ctx context.Context, sub *record.Subscription, n
 
 // writeAcks makes one attempt to acknowledge the receipts of several claims in one update of the cursor's first record.
 // After any failure the receipts stay pending, and their requests take the ordinary path.
-func (a *pacer) writeAcks(ctx context.Context, id cursorID, g *receiptGroup, acks []*piggybackedAcks) {
+func (a *pacer) writeAcks(ctx context.Context, id cursorID, rs *receiptSet, acks []*piggybackedAcks) {
 	ctx, cancel := context.WithTimeout(ctx, coalescedTimeout)
 	defer cancel()
 	cur, err := a.p.Cursors.Read(ctx, record.CursorKey(id.sub, id.seg))
 	if err != nil || cur == nil {
 		return
 	}
-	p := g.newAckPlan(cur)
+	p := rs.newAckPlan(cur)
 	p.planAcks(acks)
 	if !p.hasChanges() {
 		return

@@ -25,10 +25,10 @@ func newPiggybackedAcks(receipts []queue.Receipt) *piggybackedAcks {
 	return &piggybackedAcks{receipts: receipts, done: make([]bool, len(receipts))}
 }
 
-// newAckPlan returns a plan for a record of the group's cursor that will only acknowledge messages.
-func (g *receiptGroup) newAckPlan(cur *record.Cursor) *plan {
-	p := &plan{s: g.s, sub: g.sub, seg: g.seg, cur: cur, update: cursors.EmptyUpdate(cur)}
-	p.update.Wake = g.wakeScope()
+// newAckPlan returns a plan for a record of the set's cursor that will only acknowledge messages.
+func (rs *receiptSet) newAckPlan(cur *record.Cursor) *plan {
+	p := &plan{s: rs.s, sub: rs.sub, seg: rs.seg, cur: cur, update: cursors.EmptyUpdate(cur)}
+	p.update.Wake = rs.wakeScope()
 	return p
 }
 

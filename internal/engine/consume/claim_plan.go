@@ -134,7 +134,7 @@ type scanOptions struct {
 	// reservedMessages and reservedBytes are what redeliveries must leave to other messages.
 	reservedMessages int
 	reservedBytes    int64
-	groupOptions
+	fifoOptions
 }
 
 // scan selects from the record's unfinished messages: first from those that are due, then from the new ones.

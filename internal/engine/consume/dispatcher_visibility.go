@@ -20,14 +20,14 @@ import (
 func (s *TriggerService) ExtendUnlessChanged(
 	ctx context.Context, topic, subscription string, receipts []queue.Receipt, until queue.Millis, own []queue.Millis,
 ) ([]error, error) {
-	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
-		before, _, err := g.swapClaim(ctx, func(u *record.AckUpdate, _ record.Claim, p record.Part) {
+	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+		before, _, err := rs.swapClaim(ctx, func(u *record.AckUpdate, _ record.Claim, p record.Part) {
 			if slices.Contains(own, p.Expires) && p.Expires < until {
 				u.Extend, u.Until = append(u.Extend, p.OffsetRange), until
 				u.ExtendedAt = s.Clock.Millis()
 			}
 		})
-		return before, g.notTruncated(cursors.HeldBy(before, g.claim)), err
+		return before, rs.notTruncated(cursors.HeldBy(before, rs.claim)), err
 	})
 }
 
@@ -36,13 +36,13 @@ func (s *TriggerService) ExtendUnlessChanged(
 func (s *TriggerService) ReleaseKeepingChanges(
 	ctx context.Context, topic, subscription string, receipts []queue.Receipt, opts ReleaseOptions, own []queue.Millis,
 ) ([]error, error) {
-	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
-		before, after, err := g.swapClaim(ctx, func(u *record.AckUpdate, claim record.Claim, p record.Part) {
-			retry := g.retryFor(claim, &opts)
+	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+		before, after, err := rs.swapClaim(ctx, func(u *record.AckUpdate, claim record.Claim, p record.Part) {
+			retry := rs.retryFor(claim, &opts)
 			retry.OffsetRange = p.OffsetRange
 			if !slices.Contains(own, p.Expires) {
 				retry.NotBefore = p.Expires
-			} else if opts.deadLetters(g.sub, claim) {
+			} else if opts.deadLetters(rs.sub, claim) {
 				return // moved below
 			}
 			u.Release = append(u.Release, retry)
@@ -50,45 +50,45 @@ func (s *TriggerService) ReleaseKeepingChanges(
 		if err != nil {
 			return nil, nil, err
 		}
-		held := cursors.HeldBy(after, g.claim)
-		g.released = append(g.released, rangeset.Subtract(cursors.HeldBy(before, g.claim), held)...)
-		if len(rangeset.Intersect(held, g.ranges)) == 0 {
+		held := cursors.HeldBy(after, rs.claim)
+		rs.released = append(rs.released, rangeset.Subtract(cursors.HeldBy(before, rs.claim), held)...)
+		if len(rangeset.Intersect(held, rs.ranges)) == 0 {
 			return before, nil, nil
 		}
-		return g.release(ctx, after, &opts)
+		return rs.release(ctx, after, &opts)
 	})
 }
 
-// swapClaim updates the group's claim on the condition that nobody else changes it meanwhile, and returns the cursor
-// record before and after. plan adds to the update what should happen to one range of the group's messages.
-func (g *receiptGroup) swapClaim(
+// swapClaim updates the set's claim on the condition that nobody else changes it meanwhile, and returns the cursor
+// record before and after. plan adds to the update what should happen to one range of the set's messages.
+func (rs *receiptSet) swapClaim(
 	ctx context.Context, plan func(*record.AckUpdate, record.Claim, record.Part),
 ) (before, after *record.Cursor, err error) {
-	cur, err := g.s.Cursors.ReadWithRetry(ctx, g.key())
+	cur, err := rs.s.Cursors.ReadWithRetry(ctx, rs.key())
 	if err != nil {
 		return nil, nil, err
 	}
-	contender, attemptCtx := g.s.Cursors.NewContender("settle claim", g.seg.ID), ctx
+	contender, attemptCtx := rs.s.Cursors.NewContender("settle claim", rs.seg.ID), ctx
 	defer contender.Reset()
 	for {
 		if cur == nil {
 			return nil, nil, nil
 		}
-		u, claim := g.newUpdate(), cur.Claims[g.claim]
+		u, claim := rs.newUpdate(), cur.Claims[rs.claim]
 		for _, p := range claim.Parts {
-			for _, r := range rangeset.Intersect([]record.OffsetRange{p.OffsetRange}, g.ranges) {
+			for _, r := range rangeset.Intersect([]record.OffsetRange{p.OffsetRange}, rs.ranges) {
 				plan(&u, claim, record.Part{OffsetRange: r, Expires: p.Expires})
 			}
 		}
 		if len(u.Extend) == 0 && len(u.Release) == 0 {
 			return cur, cur, nil
 		}
-		after, err := g.writeIfUnchanged(attemptCtx, cur, u)
+		after, err := rs.writeIfUnchanged(attemptCtx, cur, u)
 		failed, conflict := meta.AsConditionFailed(err)
 		if !conflict {
 			return cur, after, err
 		}
-		if attemptCtx, cur, err = contender.AwaitRecord(ctx, cursors.Current(failed), g.key()); err != nil {
+		if attemptCtx, cur, err = contender.AwaitRecord(ctx, cursors.Current(failed), rs.key()); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -96,15 +96,15 @@ func (g *receiptGroup) swapClaim(
 
 // writeIfUnchanged writes the extensions and releases of u as a ClaimUpdate, whose condition fails unless the claim is
 // still as in cur. It returns the record afterwards.
-func (g *receiptGroup) writeIfUnchanged(ctx context.Context, cur *record.Cursor, u record.AckUpdate) (*record.Cursor, error) {
+func (rs *receiptSet) writeIfUnchanged(ctx context.Context, cur *record.Cursor, u record.AckUpdate) (*record.Cursor, error) {
 	_, res, err := u.Change(&meta.Item{Record: cur})
 	planned, err := cursors.After(res, err)
 	if err != nil {
 		return nil, err
 	}
 	swap := cursors.EmptyUpdate(cur)
-	swap.Drop, swap.AddRetries, swap.Wake = []record.Claim{cur.Claims[g.claim]}, u.Release, u.Wake
-	if rest, ok := planned.Claims[g.claim]; ok {
+	swap.Drop, swap.AddRetries, swap.Wake = []record.Claim{cur.Claims[rs.claim]}, u.Release, u.Wake
+	if rest, ok := planned.Claims[rs.claim]; ok {
 		swap.Add = []record.Claim{rest}
 	}
 	var dueAt queue.Millis
@@ -113,7 +113,7 @@ func (g *receiptGroup) writeIfUnchanged(ctx context.Context, cur *record.Cursor,
 			dueAt = r.NotBefore
 		}
 	}
-	after, err := cursors.After(g.applyWithLeafDue(ctx, swap, dueAt))
-	g.s.Cursors.SplitOrPrune(ctx, g.sub, cur, after)
+	after, err := cursors.After(rs.applyWithLeafDue(ctx, swap, dueAt))
+	rs.s.Cursors.SplitOrPrune(ctx, rs.sub, cur, after)
 	return after, err
 }

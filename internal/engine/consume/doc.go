@@ -40,7 +40,7 @@
 // A cursor record takes one update at a time, and each update costs a sync or a paid request. Requests therefore share
 // updates in five ways:
 //
-//   - Coalesced (claim_group.go, and ackGroup in ack.go) is the default. A request writes at once, and those that
+//   - Coalesced (claim_group.go, and ackSet in ack.go) is the default. A request writes at once, and those that
 //     arrive meanwhile share the next update. Claims queue by cursor, and acks by claim.
 //   - Paced (claim_paced.go) applies with a Deps.CommitInterval. Claims and acks wait in one queue for each cursor, and
 //     a busy queue is served once an interval. That trades latency for fewer writes.
@@ -48,7 +48,7 @@
 //     update, whether that is coalesced or paced.
 //   - Handed off (claim_handoff.go) applies with Deps.Handoff. A producer claims its own messages for a sleeping long
 //     poll, in the transaction that appends them.
-//   - Forwarded (forward.go) applies if Deps.Router names another server as the topic's owner. The whole claim or ack then
+//   - Forwarded (peer.go) applies if Deps.Router names another server as the topic's owner. The whole claim or ack then
 //     runs there, in one of the other ways, and only the bodies are read here. Releases, extensions and the requests of
 //     dispatchers are not forwarded.
 //

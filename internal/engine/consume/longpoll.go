@@ -40,8 +40,8 @@ type longPoll struct {
 	in     *ClaimRequest
 	req    claimRequest
 	origin pollOrigin
-	// forwarded is nil unless another server has forwarded the request.
-	forwarded *forwardedPoll
+	// peer is nil unless another server has forwarded the request.
+	peer *peerPoll
 	// owner is the result of Router.Owner when the request was last routed, or nil without a router.
 	owner *ownership.ServerID
 
@@ -53,8 +53,8 @@ type longPoll struct {
 	m   *catalog.Map
 	sub *record.Subscription
 
-	// group is the subscription in whose longPollGroup entry the claim last slept; empty before its first sleep.
-	group queue.SubscriptionID
+	// waitsFor is the subscription in whose longPollCoordinator entry the claim last slept; empty before its first sleep.
+	waitsFor queue.SubscriptionID
 	// firstSleep is zero until the claim has slept.
 	firstSleep time.Time
 	// promotionPauses counts the consecutive pauses for a promotion.
@@ -82,10 +82,10 @@ func (p *longPoll) open(ctx context.Context) (err error) {
 	if p.m, p.sub, err = p.s.openFor(ctx, &p.req); err != nil {
 		return err
 	}
-	if p.in.EndIfReplaced && p.origin.replacedBy(p.sub) || p.forwarded != nil && p.sub.ID != p.forwarded.subscription {
+	if p.in.EndIfReplaced && p.origin.replacedBy(p.sub) || p.peer != nil && p.sub.ID != p.peer.subscription {
 		return errReplaced
 	}
-	if p.forwarded != nil && p.ownerChanged() {
+	if p.peer != nil && p.ownerChanged() {
 		return errOwnerChanged
 	}
 	return nil
@@ -109,8 +109,8 @@ func (p *longPoll) newPass() *claimPass {
 
 // deliver reads the messages that a pass has claimed, unless that is the job of the server which forwarded the request.
 func (p *longPoll) deliver(ctx context.Context, pass *claimPass) ([]logview.Delivery, error) {
-	if p.forwarded != nil {
-		p.forwarded.claims = pass.claims
+	if p.peer != nil {
+		p.peer.claims = pass.claims
 		return nil, errSenderDelivers
 	}
 	return pass.deliver(ctx)
@@ -195,7 +195,7 @@ func (p *longPoll) sleep(ctx context.Context, pass *claimPass, atInFlightLimit b
 		p.promotionPauses = 0
 	}
 	for { // a poll that is woken only to take over from another has no reason to read
-		handed := p.sleepInGroup(ctx, pass, atInFlightLimit)
+		handed := p.sleepUntilWoken(ctx, pass, atInFlightLimit)
 		if handed != nil || !p.Unchanged(pass.nextDue) || p.Expired() || ctx.Err() != nil {
 			return handed
 		}
@@ -210,14 +210,14 @@ func (c *claimPass) mayChangeWithoutSignal() bool {
 		c.atRateLimit // the poll ignores signals then, but must notice a new limit
 }
 
-// sleepInGroup sleeps once. If another long poll is already watching the subscription, this one sleeps until that one wakes it
+// sleepUntilWoken sleeps once. If another long poll is already watching the subscription, this one sleeps until that one wakes it
 // or its own time is up.
-func (p *longPoll) sleepInGroup(ctx context.Context, pass *claimPass, atInFlightLimit bool) *claimPass {
-	if p.group != pass.sub.ID {
-		p.leaveGroup(0) // after a seek or the switch of a link, nobody would watch for the polls that stay behind
+func (p *longPoll) sleepUntilWoken(ctx context.Context, pass *claimPass, atInFlightLimit bool) *claimPass {
+	if p.waitsFor != pass.sub.ID {
+		p.stopWaiting(0) // after a seek or the switch of a link, nobody would watch for the polls that stay behind
 	}
-	p.group, p.Signaled = pass.sub.ID, false
-	woken, done := p.s.polls.join(p.group, atInFlightLimit)
+	p.waitsFor, p.Signaled = pass.sub.ID, false
+	woken, done := p.s.polls.join(p.waitsFor, atInFlightLimit)
 	defer done()
 	sleepCtx, wake := context.WithCancel(ctx)
 	defer wake()
@@ -246,11 +246,11 @@ func (p *longPoll) sleepInGroup(ctx context.Context, pass *claimPass, atInFlight
 	return p.s.Handoffs.collect(ctx, idle)
 }
 
-// leaveGroup is called when a claim stops waiting. It wakes n other long polls, and at least one if none is polling.
-func (p *longPoll) leaveGroup(n int) { p.s.polls.wake(p.group, n) }
+// stopWaiting is called when a claim stops waiting. It wakes n other long polls, and at least one if none is polling.
+func (p *longPoll) stopWaiting(n int) { p.s.polls.wake(p.waitsFor, n) }
 
 // close passes the polling on to another long poll, if this one was polling for others.
-func (p *longPoll) close() { p.leaveGroup(0) }
+func (p *longPoll) close() { p.stopWaiting(0) }
 
 // pollOrigin is when a long poll began, and the subscription that it found then.
 type pollOrigin struct {

@@ -218,16 +218,16 @@ func mayStillApply(u *record.ClaimUpdate, cur *record.Cursor) bool {
 
 // release writes the retries, and reports whether the claim held any messages.
 func (r *claimRevert) release(ctx context.Context, s *Service, m *catalog.Map, sub *record.Subscription, seg *record.Segment) (bool, error) {
-	g := &receiptGroup{s: s, m: m, sub: sub, seg: seg, claim: r.claim}
+	rs := &receiptSet{s: s, m: m, sub: sub, seg: seg, claim: r.claim}
 	for _, retry := range r.retries {
-		g.ranges = append(g.ranges, retry.OffsetRange)
+		rs.ranges = append(rs.ranges, retry.OffsetRange)
 	}
-	g.ranges = rangeset.Union(g.ranges)
-	_, held, err := g.settleGroup(ctx, func(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
-		u := g.newUpdate()
+	rs.ranges = rangeset.Union(rs.ranges)
+	_, held, err := rs.settleSet(ctx, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+		u := rs.newUpdate()
 		u.Release = r.retries
-		before, _, err := g.writeSettle(ctx, u, 1) // the retries may be due at once
-		return before, cursors.HeldBy(before, g.claim), err
+		before, _, err := rs.writeSettle(ctx, u, 1) // the retries may be due at once
+		return before, cursors.HeldBy(before, rs.claim), err
 	})
 	return len(held) > 0, err
 }
@@ -283,15 +283,15 @@ func (r *receiptRevert) attempt(ctx context.Context, s *Service) (pending bool, 
 }
 
 // releaseUnlessExtended is a settleFunc. Of this release and a concurrent extension, only one succeeds.
-func (r *receiptRevert) releaseUnlessExtended(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
-	before, _, err := g.swapClaim(ctx, func(u *record.AckUpdate, claim record.Claim, p record.Part) {
+func (r *receiptRevert) releaseUnlessExtended(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+	before, _, err := rs.swapClaim(ctx, func(u *record.AckUpdate, claim record.Claim, p record.Part) {
 		if slices.Contains(r.expiries, p.Expires) {
-			retry := g.retryFor(claim, uncountedRelease())
+			retry := rs.retryFor(claim, uncountedRelease())
 			retry.OffsetRange = p.OffsetRange
 			u.Release = append(u.Release, retry)
 		}
 	})
-	return before, cursors.HeldBy(before, g.claim), err
+	return before, cursors.HeldBy(before, rs.claim), err
 }
 
 func uncountedRelease() *ReleaseOptions { return &ReleaseOptions{HasDelay: true, Uncounted: true} }

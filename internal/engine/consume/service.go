@@ -165,13 +165,13 @@ type process struct {
 	claims keylock.Group[cursorID, *claimWaiter]
 	acks   keylock.Group[claimLocation, *ackWaiter]
 	pacer  *pacer // nil without a CommitInterval
-	polls  *longPollGroup
+	polls  *longPollCoordinator
 	opens  atomic.Uint64 // see claimRequest.opened
 	cache  *cursorCache
 	// rateLocks lets one claim of a subscription at a time use its rate limit.
 	rateLocks *keylock.Mutex[string]
-	// forwardedWaits maps the tag of each long poll of another server to the channel that ends its wait.
-	forwardedWaits sync.Map
+	// peerWaits maps the tag of each long poll of another server to the channel that ends its wait.
+	peerWaits sync.Map
 }
 
 // New returns a Service.
@@ -205,7 +205,7 @@ func New(d Deps) *Service {
 		Handoffs:  &Handoffs{store: d.Meta, byTopic: make(map[queue.TopicID][]*idlePoll)},
 		claims:    keylock.NewGroup[cursorID](keylock.GroupOptions[*claimWaiter]{MaxBatch: maxCoalescedClaims}),
 		acks:      keylock.NewGroup[claimLocation](keylock.GroupOptions[*ackWaiter]{MaxBatch: maxCoalescedAcks}),
-		polls:     newLongPollGroup(d.Hub),
+		polls:     newLongPollCoordinator(d.Hub),
 		cache:     newCursorCache(),
 		rateLocks: keylock.New[string](),
 	}

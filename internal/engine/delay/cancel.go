@@ -184,7 +184,7 @@ func (s *Service) RemovalOps(messages ...Location) (ops []meta.Op) {
 		}
 		ops = append(ops, meta.Delete{Key: e.Key(), If: meta.At(rest.version), Kind: e.Kind()})
 		if e.Home != nil {
-			ops = append(ops, meta.Delete{Key: record.ForwardKey(e.Topic, *e.Home), Kind: meta.KindForward})
+			ops = append(ops, meta.Delete{Key: record.RedirectKey(e.Topic, *e.Home), Kind: meta.KindRedirect})
 		}
 	}
 	if len(garbage) > 0 {

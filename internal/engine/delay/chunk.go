@@ -44,11 +44,11 @@ func (w *dueEntry) sharesMessage(other *dueEntry) bool {
 	}
 }
 
-// chunk is one transaction of a promotion. The ops on entries and forwards come before the appends, because a failed
+// chunk is one transaction of a promotion. The ops on entries and redirects come before the appends, because a failed
 // condition names the first failing op, and a changed entry is the cause that matters most.
 type chunk struct {
 	ops []meta.Op
-	// indexOps is the number of leading ops that write entries and forwards.
+	// indexOps is the number of leading ops that write entries and redirects.
 	indexOps int
 	// entries is how many due entries the chunk takes. If only some messages of the last one fit, rest is what remains
 	// of it.
@@ -181,7 +181,7 @@ func (c *chunk) add(e *record.Delayed, r run, now queue.Millis) *record.Ref {
 func (c *chunk) removeEntry(w *dueEntry, p *promotion) {
 	c.ops = append(c.ops, meta.Delete{Key: w.entry.Key(), If: meta.At(w.version), Kind: w.entry.Kind()})
 	if w.entry.Home != nil {
-		c.ops = append(c.ops, retireForward(w.entry, p.now, p.service))
+		c.ops = append(c.ops, retireRedirect(w.entry, p.now, p.service))
 	}
 }
 
@@ -200,10 +200,10 @@ func (c *chunk) removeRuns(w *dueEntry, runs []run, s *Service) {
 	c.rest = &dueEntry{entry: &rest, version: version}
 }
 
-// retireForward returns the op that deletes the forward to a promoted or expired entry, or turns it into a tombstone.
-// The op needs no condition, because whoever changes a forward changes its entry in the same transaction.
-func retireForward(e *record.Delayed, now queue.Millis, s *Service) meta.Op {
-	f := &record.Forward{Topic: e.Topic, Home: *e.Home}
+// retireRedirect returns the op that deletes the redirect to a promoted or expired entry, or turns it into a tombstone.
+// The op needs no condition, because whoever changes a redirect changes its entry in the same transaction.
+func retireRedirect(e *record.Delayed, now queue.Millis, s *Service) meta.Op {
+	f := &record.Redirect{Topic: e.Topic, Home: *e.Home}
 	if e.Home.Visible <= now {
 		return meta.Delete{Key: f.Key(), Kind: f.Kind()}
 	}

@@ -3,8 +3,8 @@
 //
 // An entry of the index holds messages of one produce request that have the same visible and expiry times. The id that
 // the producer received, the home id, names a message's first position. An edit moves the message to an entry of its
-// own, and a forward record leads there from the home id. If the message is promoted before its original visible time,
-// the forward stays as a tombstone until then.
+// own, and a redirect record leads there from the home id. If the message is promoted before its original visible time,
+// the redirect stays as a tombstone until then.
 //
 // Claims promote on demand (Promote). The leader promotes where nobody claims (Maintain).
 // Promotions are coalesced within a process (coalesce.go). On Lambda, where each claim has its own process, a
@@ -15,7 +15,7 @@
 //     never promoted twice, lost or promoted early, wherever a process stops.
 //   - Every write to an entry is conditional on its version. Of a promotion, an edit and a cancellation, one wins and
 //     the others notice.
-//   - A forward is only written in a transaction with the entry that it leads to.
+//   - A redirect is only written in a transaction with the entry that it leads to.
 //   - A cancellation frees the message's dedup ID, and an edit keeps it as the message's name, in the same transaction (name.go).
 //   - A topic that was never delayed costs no store call here.
 //

@@ -145,18 +145,18 @@ func (s *Service) applyEdit(ctx context.Context, m *catalog.Map, id queue.Delaye
 		return nil, err
 	}
 	put := meta.Put{Record: next, If: meta.Absent(), Version: meta.NewVersion(s.IDs)}
-	forward := &record.Forward{Topic: m.ID(), Home: id, Visible: next.Visible, Entry: next.ID}
+	redirect := &record.Redirect{Topic: m.ID(), Home: id, Visible: next.Visible, Entry: next.ID}
 	var ops []meta.Op
 	switch {
 	case loc.entry.Home == nil:
-		ops = append(ops, s.markRemoved(loc), put, meta.Put{Record: forward, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
+		ops = append(ops, s.markRemoved(loc), put, meta.Put{Record: redirect, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
 	case next.Visible == loc.entry.Visible:
 		next.ID, next.Shard = loc.entry.ID, loc.entry.Shard
 		put.If = meta.At(loc.version)
 		ops = append(ops, put)
 	default:
-		// The forward needs no condition, because whoever changes it changes the entry in the same transaction.
-		ops = append(ops, s.markRemoved(loc), put, meta.Put{Record: forward, Version: meta.NewVersion(s.IDs)})
+		// The redirect needs no condition, because whoever changes it changes the entry in the same transaction.
+		ops = append(ops, s.markRemoved(loc), put, meta.Put{Record: redirect, Version: meta.NewVersion(s.IDs)})
 	}
 	if old := loc.ref(); next.Ref.Object != old.Object {
 		ops = append(ops, record.PutGarbage(s.Clock.Millis(), s.IDs, old.Owned()))
@@ -177,7 +177,7 @@ func (s *Service) applyEdit(ctx context.Context, m *catalog.Map, id queue.Delaye
 
 // markRemoved returns the op that marks a message as removed from its entry. An emptied entry stays until it is due and
 // a promotion deletes it, so an edit needs no permission to delete. An emptied entry loses its Home, so that its
-// promotion leaves the forward alone.
+// promotion leaves the redirect alone.
 func (s *Service) markRemoved(loc Location) meta.Op {
 	rest := *loc.entry
 	rest.Removed = withRemoved(rest.Removed, loc.index)

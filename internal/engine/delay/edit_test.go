@@ -79,8 +79,8 @@ func TestEditedMessageIsPromotedAsEdited(t *testing.T) {
 				t.Fatal(err)
 			}
 			check(read, true)
-			if n := len(f.waiting(t)); n != 3 || f.forwards(t) != 1 || f.entries(t) != 2 {
-				t.Errorf("got %d messages, %d forwards, %d entries; want 3, 1, 2", n, f.forwards(t), f.entries(t))
+			if n := len(f.waiting(t)); n != 3 || f.redirects(t) != 1 || f.entries(t) != 2 {
+				t.Errorf("got %d messages, %d redirects, %d entries; want 3, 1, 2", n, f.redirects(t), f.entries(t))
 			}
 			f.stores.Advance(visible.Sub(f.stores.Millis()))
 			f.promote(t)
@@ -96,8 +96,8 @@ func TestEditedMessageIsPromotedAsEdited(t *testing.T) {
 			if _, _, err := f.PromoteAll(t.Context()); err != nil {
 				t.Error(err)
 			}
-			if got := bodies(f.contents(t)); len(got) != 3 || f.forwards(t) != 0 || len(f.stored(t)) != 0 {
-				t.Errorf("got messages %.40v, %d forwards, %d entries; want 3 messages and nothing else", got, f.forwards(t), len(f.stored(t)))
+			if got := bodies(f.contents(t)); len(got) != 3 || f.redirects(t) != 0 || len(f.stored(t)) != 0 {
+				t.Errorf("got messages %.40v, %d redirects, %d entries; want 3 messages and nothing else", got, f.redirects(t), len(f.stored(t)))
 			}
 		})
 	}
@@ -153,8 +153,8 @@ func TestEditDeletesNothing(t *testing.T) {
 	if _, _, err := f.PromoteAll(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if got := bodies(f.contents(t)); !slices.Equal(got, []string{"b"}) || len(f.stored(t)) != 0 || f.forwards(t) != 0 {
-		t.Errorf("got messages %v, %d entries, %d forwards; want only message b", got, len(f.stored(t)), f.forwards(t))
+	if got := bodies(f.contents(t)); !slices.Equal(got, []string{"b"}) || len(f.stored(t)) != 0 || f.redirects(t) != 0 {
+		t.Errorf("got messages %v, %d entries, %d redirects; want only message b", got, len(f.stored(t)), f.redirects(t))
 	}
 }
 
@@ -182,7 +182,7 @@ func TestInvalidEditIsRejected(t *testing.T) {
 			}
 		})
 	}
-	if n := f.forwards(t); n != 0 {
+	if n := f.redirects(t); n != 0 {
 		t.Errorf("a rejected edit moved a message")
 	}
 }
@@ -227,8 +227,8 @@ func TestCancelledMessagesAreNotPromoted(t *testing.T) {
 		}
 		teststore.WantCode(t, f.Cancel(t.Context(), topicName, id, ""), queue.CodeDelayedNotFound)
 	}
-	if got := bodiesOf(f.waiting(t)); !slices.Equal(got, []string{"a-3"}) || f.forwards(t) != 0 {
-		t.Errorf("got waiting %v and %d forwards, want a-3 and none", got, f.forwards(t))
+	if got := bodiesOf(f.waiting(t)); !slices.Equal(got, []string{"a-3"}) || f.redirects(t) != 0 {
+		t.Errorf("got waiting %v and %d redirects, want a-3 and none", got, f.redirects(t))
 	}
 	f.stores.Advance(2 * time.Minute)
 	f.promote(t)
@@ -267,15 +267,15 @@ func TestEarlyPromotionLeavesTombstone(t *testing.T) {
 		if _, _, err := f.PromoteAll(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if n := f.forwards(t); n != 1 {
-			t.Errorf("got %d forwards before the original visible time, want 1", n)
+		if n := f.redirects(t); n != 1 {
+			t.Errorf("got %d redirects before the original visible time, want 1", n)
 		}
 	}
 	f.stores.Advance(time.Minute)
 	if _, _, err := f.PromoteAll(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if n := f.forwards(t); n != 0 {
+	if n := f.redirects(t); n != 0 {
 		t.Errorf("%d tombstones left", n)
 	}
 	teststore.WantCode(t, f.Cancel(t.Context(), topicName, ids[0], ""), queue.CodeAlreadyPromoted)

@@ -73,8 +73,8 @@ func checkPromoteUnderFaults(t *testing.T, faults ...fault.Fault) {
 		if !slices.Equal(got, want) || len(f.contents(t)) != before+len(want) {
 			t.Errorf("promoted %v, want %v", got, want)
 		}
-		if f.entries(t) != 1 || f.forwards(t) != 1 {
-			t.Errorf("got %d entries and %d forwards, want 1 of each", f.entries(t), f.forwards(t))
+		if f.entries(t) != 1 || f.redirects(t) != 1 {
+			t.Errorf("got %d entries and %d redirects, want 1 of each", f.entries(t), f.redirects(t))
 		}
 		teststore.WantCode(t, f.Cancel(t.Context(), topicName, moved[0], ""), queue.CodeAlreadyPromoted)
 	}, faults...)
@@ -143,8 +143,8 @@ func TestEditAtEachFault(t *testing.T) {
 				}
 				f.stores.Advance(2 * time.Minute)
 				f.promote(t)
-				if got := bodies(f.contents(t)); len(got) != 2 || !slices.Contains(got, "a-1") || f.entries(t)+f.forwards(t) != 0 {
-					t.Errorf("promoted %.40v; %d entries, %d forwards", got, f.entries(t), f.forwards(t))
+				if got := bodies(f.contents(t)); len(got) != 2 || !slices.Contains(got, "a-1") || f.entries(t)+f.redirects(t) != 0 {
+					t.Errorf("promoted %.40v; %d entries, %d redirects", got, f.entries(t), f.redirects(t))
 				}
 			}, everyFault()...)
 		})
@@ -177,8 +177,8 @@ func TestCancelAtEachFault(t *testing.T) {
 				}
 				f.stores.Advance(time.Minute)
 				f.promote(t)
-				if got := bodies(f.contents(t)); !slices.Equal(got, want) || f.entries(t)+f.forwards(t) != 0 {
-					t.Errorf("promoted %v, want %v; %d entries, %d forwards", got, want, f.entries(t), f.forwards(t))
+				if got := bodies(f.contents(t)); !slices.Equal(got, want) || f.entries(t)+f.redirects(t) != 0 {
+					t.Errorf("promoted %v, want %v; %d entries, %d redirects", got, want, f.entries(t), f.redirects(t))
 				}
 			}, everyFault()...)
 		})
@@ -254,9 +254,9 @@ func TestPruneTombstonesAtEachFault(t *testing.T) {
 		if _, _, err := f.newService().PromoteAll(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		// The message that is still waiting keeps its forward.
-		if n := f.forwards(t); n != 1 {
-			t.Errorf("got %d forwards, want 1", n)
+		// The message that is still waiting keeps its redirect.
+		if n := f.redirects(t); n != 1 {
+			t.Errorf("got %d redirects, want 1", n)
 		}
 		if _, err := f.Get(t.Context(), topicName, ids[2]); err != nil {
 			t.Error(err)

@@ -24,9 +24,9 @@ func (l Location) ref() record.Ref { return refOf(l.entry, int(l.index), 1) }
 func (l Location) Bytes() int64 { return l.ref().Bytes }
 
 // Locate finds a message by its home id. It reads the entry that the id names and, if the message is no longer there,
-// follows the forward. In this order no message is missed, because the transaction that takes a message out of its
-// first entry also writes the forward. If the forward leads nowhere, another edit, a promotion or a cancellation has
-// just intervened, and the forward is read again.
+// follows the redirect. In this order no message is missed, because the transaction that takes a message out of its
+// first entry also writes the redirect. If the redirect leads nowhere, another edit, a promotion or a cancellation has
+// just intervened, and the redirect is read again.
 //
 // Errors: Conflict with CodeAlreadyPromoted; NotFound with CodeDelayedNotFound; those of the store.
 func (s *Service) Locate(ctx context.Context, m *catalog.Map, id queue.DelayedID) (Location, error) {
@@ -42,7 +42,7 @@ func (s *Service) Locate(ctx context.Context, m *catalog.Map, id queue.DelayedID
 		return Location{first, version, id.Index}, nil
 	}
 	for range maxAttempts {
-		f, _, err := meta.Fetch[*record.Forward](ctx, s.Meta, record.ForwardKey(m.ID(), id))
+		f, _, err := meta.Fetch[*record.Redirect](ctx, s.Meta, record.RedirectKey(m.ID(), id))
 		switch {
 		case queue.Is(err, queue.KindNotFound):
 			if id.Visible <= s.Clock.Millis() {

@@ -290,11 +290,11 @@ func bodiesOf(msgs []Message) []string {
 	return out
 }
 
-func (f *fixture) forwards(t teststore.TB) int {
+func (f *fixture) redirects(t teststore.TB) int {
 	t.Helper()
-	page, err := f.stores.Records.Query(t.Context(), meta.Range{PK: record.ForwardPK(f.open(t).ID()), Limit: meta.MaxQueryLimit})
+	page, err := f.stores.Records.Query(t.Context(), meta.Range{PK: record.RedirectPK(f.open(t).ID()), Limit: meta.MaxQueryLimit})
 	if err != nil || page.More {
-		t.Fatalf("query the forwards: %v", err)
+		t.Fatalf("query the redirects: %v", err)
 	}
 	return len(page.Items)
 }

@@ -98,8 +98,8 @@ func TestPromoteEditCancelAndSplitRace(t *testing.T) {
 	if got := bodies(f.contents(t)); !slices.Equal(got, want) {
 		t.Errorf("promoted %v\nwant %v\ncancelled %v", got, want, cancelled)
 	}
-	if f.entries(t)+f.forwards(t) != 0 {
-		t.Errorf("%d entries, %d forwards left", f.entries(t), f.forwards(t))
+	if f.entries(t)+f.redirects(t) != 0 {
+		t.Errorf("%d entries, %d redirects left", f.entries(t), f.redirects(t))
 	}
 }
 

@@ -185,12 +185,12 @@ func (s *Service) latestMap(ctx context.Context, m *catalog.Map) *catalog.Map {
 // pruneTombstones removes the tombstones whose original visible time has passed. From then on, the id itself shows that
 // its message is gone.
 func (s *Service) pruneTombstones(ctx context.Context, topic queue.TopicID, now queue.Millis) error {
-	q := meta.Range{PK: record.ForwardPK(topic), To: record.DelayedSK(now+1, ""), Limit: scanSize, IncludeDamaged: true}
+	q := meta.Range{PK: record.RedirectPK(topic), To: record.DelayedSK(now+1, ""), Limit: scanSize, IncludeDamaged: true}
 	for item, err := range meta.Items(ctx, s.Meta, q) {
 		if err != nil {
 			return err
 		}
-		f, ok := item.Record.(*record.Forward)
+		f, ok := item.Record.(*record.Redirect)
 		if !ok || f.Entry != "" {
 			continue
 		}

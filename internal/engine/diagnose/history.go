@@ -41,7 +41,7 @@ type history struct {
 }
 
 // historyOf returns a stored history, or an empty one if it is missing or malformed.
-func historyOf[H history | groupHistory](a record.Advisory, tag record.AdvisoryTag) (h H) {
+func historyOf[H history | readerGroupHistory](a record.Advisory, tag record.AdvisoryTag) (h H) {
 	if json.Unmarshal([]byte(a.Get(tag)), &h) != nil {
 		var empty H
 		return empty

@@ -115,7 +115,7 @@ func TestNameOutlastsTheWindow(t *testing.T) {
 
 		f.replace(job("new", time.Hour), true)
 		f.wantDelivered("new")
-		if n := f.count(meta.KindDedup) + f.count(meta.KindForward); n > 0 {
+		if n := f.count(meta.KindDedup) + f.count(meta.KindRedirect); n > 0 {
 			f.t.Errorf("%d records outlast their message", n)
 		}
 	})
@@ -216,7 +216,7 @@ func TestReplacementsLeaveNothingBehind(t *testing.T) {
 		}
 		f.collect()
 		want := map[meta.Kind]int{
-			meta.KindDelayed: 1, meta.KindDedup: 1, meta.KindPayload: 1, meta.KindForward: 0, meta.KindDedupOutcome: 0, meta.KindAttempt: 0,
+			meta.KindDelayed: 1, meta.KindDedup: 1, meta.KindPayload: 1, meta.KindRedirect: 0, meta.KindDedupOutcome: 0, meta.KindAttempt: 0,
 		}
 		for kind, n := range want {
 			if got := f.count(kind); got != n {

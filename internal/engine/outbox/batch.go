@@ -25,7 +25,7 @@ type sender struct {
 	// unsent counts the rows that the checkpoint does not mark.
 	unsent   int
 	rejected []outboxdb.Rejection
-	groups   []*group
+	byTopic  []*topicRows
 	// afterCancel has, by ID, the rejections of replace rows. Each applies only once the waiting message of its name is cancelled.
 	afterCancel map[int64]outboxdb.Rejection
 	// cancelled has the IDs of the rejected replace rows for which that has happened.
@@ -64,9 +64,9 @@ func (d *Drain) sendBatch(ctx context.Context, p *position, batch *outboxdb.Batc
 	if len(s.rejected) > 0 {
 		d.warn("rows of the outbox were rejected; list them with spillway outbox rejected", "rows", len(s.rejected), "first_code", s.rejected[0].Code)
 	}
-	o := outcome{full: batch.Full, sent: len(sent), outOfTime: slices.ContainsFunc(s.groups, func(g *group) bool { return g.outOfTime })}
+	o := outcome{full: batch.Full, sent: len(sent), outOfTime: slices.ContainsFunc(s.byTopic, func(tr *topicRows) bool { return tr.outOfTime })}
 	if o.full || o.outOfTime {
-		o.bulk = bulkNames(batch.Rows, s.groups)
+		o.bulk = bulkNames(batch.Rows, s.byTopic)
 	}
 	return o, nil
 }
@@ -79,16 +79,16 @@ func (s *sender) sendRows(ctx context.Context, rows []outboxdb.Row) error {
 		unsent[i] = &rows[i]
 	}
 	s.cancelsOnly = onlyCancels(unsent)
-	groups, err := s.groupByTopic(ctx, rows)
+	byTopic, err := s.groupByTopic(ctx, rows)
 	if err != nil {
 		return err
 	}
 	// A few urgent rows should not wait for the appends of a bulk send.
-	slices.SortStableFunc(groups, func(a, b *group) int { return len(a.rows) - len(b.rows) })
-	s.groups = groups
-	for _, g := range groups {
-		g.rows = coalesce(g.rows)
-		if err := s.sendGroup(ctx, g); err != nil {
+	slices.SortStableFunc(byTopic, func(a, b *topicRows) int { return len(a.rows) - len(b.rows) })
+	s.byTopic = byTopic
+	for _, tr := range byTopic {
+		tr.rows = coalesce(tr.rows)
+		if err := s.sendTopicRows(ctx, tr); err != nil {
 			return err
 		}
 	}
@@ -99,12 +99,12 @@ func (s *sender) sendRows(ctx context.Context, rows []outboxdb.Row) error {
 	return s.writeCheckpoint(ctx)
 }
 
-// sendGroup appends the rows of one topic, in as few transactions as possible. If the topic fails or the batch's time is up,
+// sendTopicRows appends the rows of one topic, in as few transactions as possible. If the topic fails or the batch's time is up,
 // the remaining rows are left for a later batch. An error means that the whole batch cannot continue.
-func (s *sender) sendGroup(ctx context.Context, g *group) error {
-	for rows, limit := g.rows, len(g.rows); len(rows) > 0; {
-		if len(rows) < len(g.rows) && s.deps.Clock().After(s.deadline) {
-			g.outOfTime = true
+func (s *sender) sendTopicRows(ctx context.Context, tr *topicRows) error {
+	for rows, limit := tr.rows, len(tr.rows); len(rows) > 0; {
+		if len(rows) < len(tr.rows) && s.deps.Clock().After(s.deadline) {
+			tr.outOfTime = true
 			break
 		}
 		if err := s.keepLease(ctx); err != nil {
@@ -115,9 +115,9 @@ func (s *sender) sendGroup(ctx context.Context, g *group) error {
 		_, cancelOnly := s.afterCancel[first.ID]
 		var err error
 		if cancelOnly {
-			err = s.cancelAndReject(ctx, g, first)
+			err = s.cancelAndReject(ctx, tr, first)
 		} else {
-			err = s.appendStep(ctx, g, step)
+			err = s.appendStep(ctx, tr, step)
 		}
 		invalid := queue.Is(err, queue.KindTooLarge) || queue.Is(err, queue.KindInvalid)
 		switch {
@@ -130,22 +130,22 @@ func (s *sender) sendGroup(ctx context.Context, g *group) error {
 		case first.Action != outboxdb.Enqueue && len(step) > 1 && (quota.IsFull(err) || queue.Is(err, queue.KindConflict)):
 			limit = 1 // the cause may be a later row
 		case invalid && first.Action == outboxdb.Replace && !cancelOnly:
-			s.afterCancel[first.ID] = s.rejection(g.topic, first, err)
+			s.afterCancel[first.ID] = s.rejection(tr.topic, first, err)
 			// Only its cancel remains, whatever the deadline. The next batch decides which of the later rows are held.
-			g.rows, rows = step, step
+			tr.rows, rows = step, step
 		case invalid:
-			s.reject(g.topic, first, err)
+			s.reject(tr.topic, first, err)
 			return nil
 		default:
 			// This write shows that only the topic has failed, and that the failed transaction will never take effect.
 			if err := s.writeCheckpoint(ctx); err != nil {
 				return err
 			}
-			s.postponed.add(g.topic, g.names, began, s.deps.Clock(), err)
+			s.postponed.add(tr.topic, tr.names, began, s.deps.Clock(), err)
 			return nil
 		}
 	}
-	for _, name := range g.names {
+	for _, name := range tr.names {
 		delete(s.postponed, name)
 	}
 	return nil
@@ -177,7 +177,7 @@ func (s *sender) nextStep(rows []*outboxdb.Row) []*outboxdb.Row {
 }
 
 // appendStep appends rows and marks them in the checkpoint, in one transaction.
-func (s *sender) appendStep(ctx context.Context, g *group, rows []*outboxdb.Row) error {
+func (s *sender) appendStep(ctx context.Context, tr *topicRows, rows []*outboxdb.Row) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	next := s.checkpoint
@@ -187,13 +187,13 @@ func (s *sender) appendStep(ctx context.Context, g *group, rows []*outboxdb.Row)
 	}
 	put := meta.Put{Record: &next, If: s.unchanged, Version: meta.NewVersion(s.deps.IDs)}
 	var duplicates int
-	err := meta.Retry(ctx, s.deps.IDs, g.names[0], maxAttempts, func() error { // another writer may take a dedup ID first
-		prepared, n, err := s.prepare(ctx, g.topic, rows)
+	err := meta.Retry(ctx, s.deps.IDs, tr.names[0], maxAttempts, func() error { // another writer may take a dedup ID first
+		prepared, n, err := s.prepare(ctx, tr.topic, rows)
 		if err != nil {
 			return err
 		}
 		duplicates = n
-		return s.commit(ctx, g, prepared, put)
+		return s.commit(ctx, tr, prepared, put)
 	})
 	if err != nil {
 		return err
@@ -206,9 +206,9 @@ func (s *sender) appendStep(ctx context.Context, g *group, rows []*outboxdb.Row)
 }
 
 // commit applies a change and writes the checkpoint, in one transaction.
-func (s *sender) commit(ctx context.Context, g *group, prepared change, checkpoint meta.Put) error {
+func (s *sender) commit(ctx context.Context, tr *topicRows, prepared change, checkpoint meta.Put) error {
 	_, err := prepared.Commit(ctx, checkpoint)
-	g.topic = prepared.Topic()
+	tr.topic = prepared.Topic()
 	if failed, ok := meta.AsConditionFailed(err); ok && failed.Key == s.checkpoint.Key() {
 		return outboxdb.ErrStale
 	}

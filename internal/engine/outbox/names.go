@@ -62,16 +62,16 @@ func (s *sender) prepare(ctx context.Context, topic *catalog.Map, rows []*outbox
 // cancelAndReject cancels the message that a replace row has outdated, and then rejects the row. The checkpoint guards the
 // cancel but does not mark the row, so the cancel may be repeated after a crash. That cannot remove the message of a later row:
 // an enqueue is held behind this row, and a replace supersedes it.
-func (s *sender) cancelAndReject(ctx context.Context, g *group, row *outboxdb.Row) error {
+func (s *sender) cancelAndReject(ctx context.Context, tr *topicRows, row *outboxdb.Row) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	put := meta.Put{Record: new(s.checkpoint), If: s.unchanged, Version: meta.NewVersion(s.deps.IDs)}
-	err := meta.Retry(ctx, s.deps.IDs, g.names[0], maxAttempts, func() error {
-		prepared, err := s.deps.Named.Prepare(ctx, g.topic, named.Change{Message: produce.Message{DedupID: row.DedupID}, Cancel: true})
+	err := meta.Retry(ctx, s.deps.IDs, tr.names[0], maxAttempts, func() error {
+		prepared, err := s.deps.Named.Prepare(ctx, tr.topic, named.Change{Message: produce.Message{DedupID: row.DedupID}, Cancel: true})
 		if err != nil || prepared.Removed() == 0 {
 			return err
 		}
-		if err := s.commit(ctx, g, prepared, put); err != nil {
+		if err := s.commit(ctx, tr, prepared, put); err != nil {
 			return err
 		}
 		s.unchanged = meta.At(put.Version)

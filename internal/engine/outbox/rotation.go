@@ -67,7 +67,7 @@ func (r *rotation) advance(o outcome) (backlog bool) {
 
 // bulkNames returns the names that must yield after a batch. A topic yields under all of its names, which keeps the order
 // between them.
-func bulkNames(rows []outboxdb.Row, groups []*group) (names []string) {
+func bulkNames(rows []outboxdb.Row, byTopic []*topicRows) (names []string) {
 	counts, sizes, total := make(map[string]int), make(map[string]int), 0
 	for i := range rows {
 		size := rows[i].Size()
@@ -80,9 +80,9 @@ func bulkNames(rows []outboxdb.Row, groups []*group) (names []string) {
 			names = append(names, name)
 		}
 	}
-	for _, g := range groups {
-		if g.outOfTime || slices.ContainsFunc(g.names, func(name string) bool { return slices.Contains(names, name) }) {
-			names = slices.Concat(names, g.names, g.topic.Topic.Links, []string{g.topic.Name})
+	for _, tr := range byTopic {
+		if tr.outOfTime || slices.ContainsFunc(tr.names, func(name string) bool { return slices.Contains(names, name) }) {
+			names = slices.Concat(names, tr.names, tr.topic.Topic.Links, []string{tr.topic.Name})
 		}
 	}
 	slices.Sort(names)

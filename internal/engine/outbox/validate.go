@@ -14,8 +14,8 @@ import (
 
 const heldReason = "an earlier row with the same topic and key is rejected; retry or discard that row"
 
-// group holds the rows of a batch that apply to one topic, which they may reach by several names.
-type group struct {
+// topicRows holds the rows of a batch that apply to one topic, which they may reach by several names.
+type topicRows struct {
 	topic *catalog.Map
 	names []string
 	rows  []*outboxdb.Row
@@ -33,13 +33,13 @@ type destination struct {
 
 // groupByTopic groups the rows that can be sent now, and rejects those that cannot be sent at all. A replace of the second kind
 // is grouped too, because it must cancel the waiting message in its turn.
-func (s *sender) groupByTopic(ctx context.Context, rows []outboxdb.Row) (groups []*group, _ error) {
+func (s *sender) groupByTopic(ctx context.Context, rows []outboxdb.Row) (byTopic []*topicRows, _ error) {
 	byName := make(map[string][]*outboxdb.Row)
 	for i := range rows {
 		byName[rows[i].Topic] = append(byName[rows[i].Topic], &rows[i])
 	}
 	type topicKey struct{ topic, key string }
-	destinations, byID, held := make(map[string]destination), make(map[queue.TopicID]*group), make(map[topicKey]bool)
+	destinations, byID, held := make(map[string]destination), make(map[queue.TopicID]*topicRows), make(map[topicKey]bool)
 	names := heldNames{}
 	for i := range rows {
 		row := &rows[i]
@@ -75,18 +75,18 @@ func (s *sender) groupByTopic(ctx context.Context, rows []outboxdb.Row) (groups 
 			s.afterCancel[row.ID] = *rejection
 		}
 		if to.topic != nil {
-			g := byID[to.topic.ID()]
-			if g == nil {
-				g = &group{topic: to.topic}
-				byID[to.topic.ID()], groups = g, append(groups, g)
+			tr := byID[to.topic.ID()]
+			if tr == nil {
+				tr = &topicRows{topic: to.topic}
+				byID[to.topic.ID()], byTopic = tr, append(byTopic, tr)
 			}
-			if !slices.Contains(g.names, row.Topic) {
-				g.names = append(g.names, row.Topic)
+			if !slices.Contains(tr.names, row.Topic) {
+				tr.names = append(tr.names, row.Topic)
 			}
-			g.rows = append(g.rows, row)
+			tr.rows = append(tr.rows, row)
 		}
 	}
-	return groups, nil
+	return byTopic, nil
 }
 
 // resolve opens the topic of some rows. It bypasses the cache before it lets one of them be rejected or pass a rejected row.

@@ -77,18 +77,18 @@ func (m *member) groupKey() groupKey {
 	return groupKey{topic.ID, topic.Epoch, topic.FenceEpoch, m.plan.times}
 }
 
-// forwardedRequests returns the number of requests that another server has merged into this one, or 0 for a client's request.
-func (a *attempt) forwardedRequests() int {
-	if a.req.forwarded == nil {
+// peerRequests returns the number of requests that another server has merged into this one, or 0 for a client's request.
+func (a *attempt) peerRequests() int {
+	if a.req.peer == nil {
 		return 0
 	}
-	return a.req.forwarded.Count
+	return a.req.peer.Count
 }
 
 // small reports whether each client's request in the member alone would keep its bodies in the metadata store.
 func (m *member) small() bool {
-	if m.req.forwarded != nil {
-		return m.req.forwarded.Small
+	if m.req.peer != nil {
+		return m.req.peer.Small
 	}
 	return len(m.plan.object) <= queue.InlinePayloadBytes
 }
@@ -100,13 +100,13 @@ func newGroups(d *Deps) keylock.Group[groupKey, *member] {
 }
 
 // groupOptions decides when the groups of a topic start. Only forwarded requests make a group linger, so a lone server never does.
-func groupOptions[M interface{ forwardedRequests() int }](d *Deps) keylock.GroupOptions[M] {
+func groupOptions[M interface{ peerRequests() int }](d *Deps) keylock.GroupOptions[M] {
 	opts := keylock.GroupOptions[M]{MaxBatch: maxGroupRequests, Interval: d.CommitInterval, MaxWait: maxGroupWait}
 	if d.CommitInterval > 0 {
-		opts.Weight = func(m M) int { return max(1, m.forwardedRequests()) }
+		opts.Weight = func(m M) int { return max(1, m.peerRequests()) }
 	} else if d.Router != nil {
 		opts.Linger = ownerLinger
-		opts.Weight = M.forwardedRequests
+		opts.Weight = M.peerRequests
 	}
 	return opts
 }
@@ -127,7 +127,7 @@ func canJoinGroup(a *attempt, p *plan, idem idempotency) bool {
 // isSmallAppend is the part of canJoinGroup that does not depend on idempotency.
 func isSmallAppend(a *attempt, p *plan) bool {
 	limit := maxMemberBytes
-	if a.CommitInterval > 0 || a.req.forwarded != nil {
+	if a.CommitInterval > 0 || a.req.peer != nil {
 		limit = maxPacedMemberBytes
 	}
 	return !a.NoGroupCommit && !a.Repeatable && len(p.object) <= limit && len(p.batches) == 1 && !p.batches[0].uploaded && p.isWhole(p.immediate) &&
@@ -207,7 +207,7 @@ func commitRemaining(ctx context.Context, m *member, parts []part) error {
 
 // serveGroup commits the requests of one group. It runs on the goroutine of the first, while the others wait.
 func serveGroup(ctx context.Context, members []*member) {
-	if m := members[0]; len(members) == 1 && m.forwardedRequests() <= 1 {
+	if m := members[0]; len(members) == 1 && m.peerRequests() <= 1 {
 		m.err = commit(ctx, m.attempt, m.plan, m.idem)
 		m.served = true
 		return

@@ -126,7 +126,7 @@ func (g *group) addMergedBatch() error {
 func (g *group) keylessSlot() queue.Slot {
 	random := queue.SlotOf(g.plan.nonce[:])
 	for _, m := range g.members {
-		if m.req.forwarded != nil {
+		if m.req.peer != nil {
 			return slotIn(g.topic.Route(m.messages()[0].slot), random)
 		}
 	}

@@ -56,7 +56,7 @@ func (noIdempotency) mayBeRetry(context.Context) (bool, error) { return false, n
 // begin keeps the fresh parameters, except for a forwarded request. That has dedup IDs, whose records are all the
 // protocol that its two attempts need.
 func (n noIdempotency) begin(_ context.Context, params planParams) (planParams, *Result, error) {
-	if f := n.a.req.forwarded; f != nil && f.Dedup != nil {
+	if f := n.a.req.peer; f != nil && f.Dedup != nil {
 		params.nonce, params.created, params.idempotent = f.Dedup.Nonce, f.Dedup.Created, true
 	}
 	return params, nil, nil

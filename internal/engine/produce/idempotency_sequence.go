@@ -154,7 +154,7 @@ func (a *attempt) timesChangedRecently() bool {
 const appendAllNote = `"segments"`
 
 func (s *producerSequence) pinConfig(ctx context.Context, p *plan) (*planParams, error) {
-	if f := s.a.req.forwarded; f != nil && f.Borrowed {
+	if f := s.a.req.peer; f != nil && f.Borrowed {
 		return nil, nil // the only attempts are those of the sender and the owner, which have the same config
 	}
 	changed := s.sawBarrier.Load() || s.a.timesChangedRecently()

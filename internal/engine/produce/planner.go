@@ -288,7 +288,7 @@ func (p planner) addBatch(data []byte) error {
 		return errNotABatch(err)
 	}
 	applyRule, maxBodyBytes := p.topic.Rule.IsSet(), p.topic.Topic.Config.MaxMessageBytes
-	if f := p.req.forwarded; f != nil && f.Dedup == nil { // the sender has applied both when it encoded the batch
+	if f := p.req.peer; f != nil && f.Dedup == nil { // the sender has applied both when it encoded the batch
 		applyRule, maxBodyBytes = false, batch.MaxBodyBytes
 	}
 	if applyRule && anyKeyless(index) || p.Repeatable && mixesKeyless(index) || slices.Contains(p.only, false) {

@@ -113,7 +113,7 @@ type Deps struct {
 type Service struct {
 	Deps
 	groups         keylock.Group[groupKey, *member]
-	forwarder      *forwarder
+	peerSender     *peerSender
 	dedupProducers producerPool
 	dedupGroups    keylock.Group[dedupGroupKey, *dedupMember]
 	warnedAboutTTL sync.Map // of queue.TopicID
@@ -121,7 +121,7 @@ type Service struct {
 
 // New returns a Service.
 func New(d Deps) *Service {
-	return &Service{Deps: d, groups: newGroups(&d), dedupGroups: newDedupGroups(&d), forwarder: newForwarder(d.CommitInterval)}
+	return &Service{Deps: d, groups: newGroups(&d), dedupGroups: newDedupGroups(&d), peerSender: newPeerSender(d.CommitInterval)}
 }
 
 // Produce encodes, stores and commits messages. The result covers every message, and a rejected message does not fail
@@ -211,7 +211,7 @@ func (s *Service) produceTo(ctx context.Context, topic *catalog.Map, req *reques
 	barrier := s.Meta.Barrier() // covers every read that can set a.foundStored
 	idem := newIdempotency(a)
 
-	if req.forwarded == nil { // otherwise the server that received the messages has admitted them
+	if req.peer == nil { // otherwise the server that received the messages has admitted them
 		a.capacityErr = s.Quota.Check(ctx, topic)
 	}
 	size := req.size()
@@ -237,7 +237,7 @@ func (s *Service) produceTo(ctx context.Context, topic *catalog.Map, req *reques
 	commitCtx, cancel := context.WithTimeout(ctx, queue.CommitTimeout)
 	defer cancel()
 	now := s.Clock.Millis()
-	if now.Sub(began) > queue.MaxCommitDelay || req.forwarded != nil && now.Sub(req.forwarded.sent) > maxForwardAge {
+	if now.Sub(began) > queue.MaxCommitDelay || req.peer != nil && now.Sub(req.peer.sent) > maxPeerRequestAge {
 		// The process was suspended. A commit with so old a timestamp would look older than its object, and the orphan
 		// sweep could delete the object. A forwarded batch may have been stored by another server long ago.
 		err := errTookTooLong(req.topic)

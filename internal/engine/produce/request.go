@@ -152,8 +152,8 @@ type request struct {
 	batch      []byte
 	// entryErrors has the transport's errors for messages or references (see Request.Errors).
 	entryErrors []error
-	// forwarded is set if the request is part of a call to an owner. Such a request is never forwarded again.
-	forwarded *forwardedRequest
+	// peer is set if the request is part of a call to an owner. Such a request is never forwarded again.
+	peer *peerRequest
 }
 
 // conditional reports whether the request expects offsets.

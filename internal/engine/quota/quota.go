@@ -46,8 +46,8 @@ type Deps struct {
 	Cursors *cursors.Store
 	IDs     *queue.IDs
 	Clock   queue.Clock
-	// GroupPositions is readers.Service.Positions.
-	GroupPositions func(context.Context, *catalog.Map) ([]map[queue.SegmentID]queue.Offset, error)
+	// ReaderGroupPositions is readers.Service.Positions.
+	ReaderGroupPositions func(context.Context, *catalog.Map) ([]map[queue.SegmentID]queue.Offset, error)
 	// Share lets processes use each other's measurements, at the price of one more read for each.
 	Share bool
 }

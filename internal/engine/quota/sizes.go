@@ -85,12 +85,12 @@ func (x *sizeIndex) refine(ctx context.Context, r *pageReader, h *record.Head, o
 		if hi.bytes-lo.bytes <= r.tolerance || hi.hasRef && hi.refStart <= lo.offset {
 			return nil
 		}
-		forward := hi.offset <= h.TailFirst && lo.offset >= h.Start && offset-lo.offset < hi.offset-offset
+		ascending := hi.offset <= h.TailFirst && lo.offset >= h.Start && offset-lo.offset < hi.offset-offset
 		wanted := record.OffsetRange{Lo: offset, Hi: hi.offset}
-		if forward {
+		if ascending {
 			wanted = record.OffsetRange{Lo: lo.offset, Hi: offset + 1}
 		}
-		page, err := r.read(ctx, h, wanted, forward)
+		page, err := r.read(ctx, h, wanted, ascending)
 		if err != nil || page == nil {
 			return err
 		}
@@ -151,14 +151,14 @@ type pageReader struct {
 	tolerance uint64
 }
 
-// read returns consecutive refs that include the first message of a range if forward is set, and otherwise its last. It returns
+// read returns consecutive refs that include the first message of a range if ascending is set, and otherwise its last. It returns
 // nil if the budget is spent, or if the page is missing, as it can be during a compaction.
-func (r *pageReader) read(ctx context.Context, h *record.Head, wanted record.OffsetRange, forward bool) (*record.RefPage, error) {
+func (r *pageReader) read(ctx context.Context, h *record.Head, wanted record.OffsetRange, ascending bool) (*record.RefPage, error) {
 	if wanted.Hi > h.TailFirst {
 		return &record.RefPage{First: h.TailFirst, Refs: h.Tail}, nil
 	}
 	needed := wanted.Hi - 1
-	if forward {
+	if ascending {
 		needed = wanted.Lo
 	}
 	found, err := r.query(ctx, record.PageAt(h.Segment, needed))
@@ -168,7 +168,7 @@ func (r *pageReader) read(ctx context.Context, h *record.Head, wanted record.Off
 	joined := &record.RefPage{First: found[0].First, Refs: slices.Clone(found[0].Refs)}
 	end := joined.Next()
 	rest := record.OffsetRange{Lo: wanted.Lo, Hi: joined.First}
-	if forward {
+	if ascending {
 		rest = record.OffsetRange{Lo: end, Hi: wanted.Hi}
 	}
 	if rest.Lo >= rest.Hi {
@@ -176,7 +176,7 @@ func (r *pageReader) read(ctx context.Context, h *record.Head, wanted record.Off
 	}
 	q := record.PagesFrom(h.Segment, rest.Lo, pagesPerQuery)
 	q.To = record.PageKey(h.Segment, rest.Hi).SK
-	q.Reverse = !forward
+	q.Reverse = !ascending
 	found, err = r.query(ctx, q)
 	for _, page := range found {
 		switch {

@@ -10,7 +10,7 @@ import (
 )
 
 // hasDelayed reports whether the topic has any delayed message. An edit may move a message to a part of the index that
-// was already scanned. Its Forward record never moves, so those are scanned afterwards.
+// was already scanned. Its Redirect record never moves, so those are scanned afterwards.
 func (s *Service) hasDelayed(ctx context.Context, t *record.Topic) (bool, error) {
 	const page = 16 // the first record usually decides
 	for shard := range max(t.DelayShards, 1) {
@@ -25,7 +25,7 @@ func (s *Service) hasDelayed(ctx context.Context, t *record.Topic) (bool, error)
 			}
 		}
 	}
-	for f, err := range meta.Records[*record.Forward](ctx, s.meta, meta.Range{PK: record.ForwardPK(t.ID)}) {
+	for f, err := range meta.Records[*record.Redirect](ctx, s.meta, meta.Range{PK: record.RedirectPK(t.ID)}) {
 		if err != nil || f.Entry != "" {
 			return true, err
 		}

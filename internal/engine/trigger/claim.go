@@ -278,5 +278,5 @@ func (c *claimer) addDeliveries(ctx context.Context, j *job, deliveries []logvie
 	}
 	c.settler.release(ctx, j, &toRelease)
 	c.suspects.sortJob(j)
-	return len(toRelease.groups) > 0
+	return len(toRelease.sets) > 0
 }

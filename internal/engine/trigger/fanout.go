@@ -13,7 +13,7 @@ import (
 const fanOutMark = "fan-out"
 
 // fanOut is the dispatcher of all forwards and SNS subscribers of a topic (docs/internals/decisions/0084). This file has its
-// loop, which waits for commits and changes. Its groupServer delivers the messages, and its hostedDispatchers serve the
+// loop, which waits for commits and changes. Its cursorGroupServer delivers the messages, and its hostedDispatchers serve the
 // subscribers that are on their own.
 type fanOut struct {
 	service *Service
@@ -28,7 +28,7 @@ type fanOut struct {
 	tasks       *taskRunner
 	storeErrors *storeErrors
 	hosted      *hostedDispatchers
-	groups      *groupServer
+	groups      *cursorGroupServer
 
 	// served is set after the first batch.
 	served bool
@@ -50,7 +50,7 @@ func (s *Service) fanOut(ctx context.Context, e Event, life lifetime) (due queue
 	}
 	f.hosted = s.newHostedDispatchers(e, pinned, life, f.lease, f.tasks)
 	f.heads = f.hosted.host.newHeadWatcher(s, fanOutMark, life.linger())
-	f.groups = s.newGroupServer(f.topic, f.hosted)
+	f.groups = s.newCursorGroupServer(f.topic, f.hosted)
 	if !f.fits(0) { // otherwise the dispatchers would hand over forever
 		return 0, queue.Invalid("timeout", nil, "no delivery fits into the dispatcher's %v", life.deadline.Sub(f.hosted.host.startedAt))
 	}

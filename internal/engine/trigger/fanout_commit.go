@@ -37,8 +37,8 @@ var (
 	errNotShared   = errors.New("the messages need the subscriber's own dispatcher")
 )
 
-// groupCommit is the delivery of one batch.
-type groupCommit struct {
+// cursorGroupCommit is the delivery of one batch.
+type cursorGroupCommit struct {
 	service *Service
 	set     *subscriberSet
 	batch   *sharedBatch
@@ -71,7 +71,7 @@ type memberCopy struct {
 }
 
 // run delivers the batch. It takes the members in their order, and only as many at a time as fit into memory.
-func (c *groupCommit) run(ctx context.Context) error {
+func (c *cursorGroupCommit) run(ctx context.Context) error {
 	c.batchNonce = c.service.IDs.Nonce()
 	c.defers = c.service.defersAppends(ctx)
 	var copies []*memberCopy
@@ -107,7 +107,7 @@ func (c *groupCommit) run(ctx context.Context) error {
 const messageOverhead = 1 << 10
 
 // commit appends the copies, and advances the members up to and including through.
-func (c *groupCommit) commit(ctx context.Context, copies []*memberCopy, through queue.SubscriptionID) error {
+func (c *cursorGroupCommit) commit(ctx context.Context, copies []*memberCopy, through queue.SubscriptionID) error {
 	copies = c.prepareAll(ctx, copies)
 	for limit := len(copies); ; {
 		if err := c.removeLeaving(ctx); err != nil {
@@ -158,7 +158,7 @@ func countFitting(copies []*memberCopy) int {
 	return len(copies)
 }
 
-func (c *groupCommit) transact(ctx context.Context, copies []*memberCopy, through queue.SubscriptionID) (err error) {
+func (c *cursorGroupCommit) transact(ctx context.Context, copies []*memberCopy, through queue.SubscriptionID) (err error) {
 	if len(c.group.Members()) == 0 {
 		return nil
 	}
@@ -174,7 +174,7 @@ func (c *groupCommit) transact(ctx context.Context, copies []*memberCopy, throug
 		}
 		defer unlock()
 	}
-	guard, advanced := s.Groups.Announce(c.group, through, c.batch.Hi, now, pending)
+	guard, advanced := s.CursorGroups.Announce(c.group, through, c.batch.Hi, now, pending)
 	if len(copies) == 0 {
 		err = meta.Commit(ctx, s.Meta, guard)
 	} else {
@@ -196,12 +196,12 @@ func (c *groupCommit) transact(ctx context.Context, copies []*memberCopy, throug
 	return nil
 }
 
-func (c *groupCommit) exclude(copies []*memberCopy, i int) []*memberCopy {
+func (c *cursorGroupCommit) exclude(copies []*memberCopy, i int) []*memberCopy {
 	c.leaving = append(c.leaving, copies[i].sub.ID)
 	return slices.Delete(copies, i, i+1)
 }
 
-func (c *groupCommit) removeLeaving(ctx context.Context) error {
+func (c *cursorGroupCommit) removeLeaving(ctx context.Context) error {
 	if len(c.leaving) == 0 {
 		return nil
 	}
@@ -209,8 +209,8 @@ func (c *groupCommit) removeLeaving(ctx context.Context) error {
 }
 
 // changeMembers stores the offsets of all members, and removes those that are leaving.
-func (c *groupCommit) changeMembers(ctx context.Context) (err error) {
-	if c.group, err = c.service.Groups.Change(ctx, c.group, nil, c.leaving); err != nil {
+func (c *cursorGroupCommit) changeMembers(ctx context.Context) (err error) {
+	if c.group, err = c.service.CursorGroups.Change(ctx, c.group, nil, c.leaving); err != nil {
 		return err
 	}
 	for _, id := range c.leaving {
@@ -221,7 +221,7 @@ func (c *groupCommit) changeMembers(ctx context.Context) (err error) {
 }
 
 // prepareAll encodes the copies, and returns those that can share a transaction.
-func (c *groupCommit) prepareAll(ctx context.Context, copies []*memberCopy) []*memberCopy {
+func (c *cursorGroupCommit) prepareAll(ctx context.Context, copies []*memberCopy) []*memberCopy {
 	errs := make([]error, len(copies))
 	parallel.For(len(copies), func(i int) { copies[i].prepared, errs[i] = c.prepare(ctx, copies[i].sub, copies[i].messages) })
 	for i, err := range slices.Backward(errs) {
@@ -233,7 +233,7 @@ func (c *groupCommit) prepareAll(ctx context.Context, copies []*memberCopy) []*m
 }
 
 // prepare returns the batch for a subscriber's destination, if that is one step in which every message is appended.
-func (c *groupCommit) prepare(ctx context.Context, sub *subscriber, messages []Message) (*produce.Prepared, error) {
+func (c *cursorGroupCommit) prepare(ctx context.Context, sub *subscriber, messages []Message) (*produce.Prepared, error) {
 	m := c.set.m
 	forwarder := &Forwarder{Source: m, service: c.service, sub: sub.Subscription, shared: true, batchNonce: c.batchNonce}
 	outputs, err := sub.shared.planner.Plan(ctx, &Batch{

@@ -34,7 +34,7 @@ func (o *outsider) settledWithin(head *record.Head) bool {
 
 // updateMembers adds and removes members of a segment's group, and starts dispatchers for the other subscribers that have
 // work. It also returns the subscribers that have drained the segment outside the group.
-func (s *groupServer) updateMembers(
+func (s *cursorGroupServer) updateMembers(
 	ctx context.Context, head *record.Head, g *cursorgroup.Group,
 ) (_ *cursorgroup.Group, drained []*subscriber, _ error) {
 	complete := len(g.Members()) == len(s.set.reading[head.Segment]) && s.hosted.tasks.pending == 0
@@ -75,7 +75,7 @@ func (s *groupServer) updateMembers(
 			s.hosted.request(ctx, o.subscriber)
 		}
 	}
-	g, err = s.service.Groups.Change(ctx, g, joins, leaving)
+	g, err = s.service.CursorGroups.Change(ctx, g, joins, leaving)
 	if failed, ok := meta.AsConditionFailed(err); ok { // a cursor that keeps failing to join must not hold up the others
 		if i := slices.IndexFunc(joins, func(join record.ClaimUpdate) bool { return join.Target() == failed.Key }); i >= 0 {
 			s.hosted.takeOver(ctx, s.set.byID[joins[i].Subscription], queue.MessageID{Segment: head.Segment, Offset: joins[i].From})
@@ -89,7 +89,7 @@ func (s *groupServer) updateMembers(
 }
 
 // furthest returns the offset at which a new group starts.
-func (s *groupServer) furthest(outsiders []*outsider, head *record.Head) (offset queue.Offset) {
+func (s *cursorGroupServer) furthest(outsiders []*outsider, head *record.Head) (offset queue.Offset) {
 	now := s.service.Clock.Millis()
 	for _, o := range outsiders {
 		if s.set.gainsFromGroup(o.subscriber, now) && o.settledWithin(head) {
@@ -101,7 +101,7 @@ func (s *groupServer) furthest(outsiders []*outsider, head *record.Head) (offset
 
 // mayJoin reports whether a subscriber with a settled cursor joins a group that is at the given position. One that is behind
 // first catches up on its own, so that it delays no member.
-func (s *groupServer) mayJoin(o *outsider, position queue.Offset) bool {
+func (s *cursorGroupServer) mayJoin(o *outsider, position queue.Offset) bool {
 	next, last := o.cursor.Next, s.hosted.stateOf(o.subscriber)
 	switch {
 	case !s.set.gainsFromGroup(o.subscriber, s.service.Clock.Millis()), last.leftAt == queue.MessageID{Segment: o.cursor.Segment, Offset: next}:
@@ -114,7 +114,7 @@ func (s *groupServer) mayJoin(o *outsider, position queue.Offset) bool {
 
 // readOutsiders reads the cursors of a segment's subscribers that neither the group nor a dispatcher serves. Usually there
 // are none.
-func (s *groupServer) readOutsiders(ctx context.Context, head *record.Head, g *cursorgroup.Group) (outsiders []*outsider, _ error) {
+func (s *cursorGroupServer) readOutsiders(ctx context.Context, head *record.Head, g *cursorgroup.Group) (outsiders []*outsider, _ error) {
 	for _, sub := range s.set.reading[head.Segment] {
 		if !g.Has(sub.ID) && !s.hosted.isRunning(sub) {
 			outsiders = append(outsiders, &outsider{subscriber: sub})
@@ -123,7 +123,7 @@ func (s *groupServer) readOutsiders(ctx context.Context, head *record.Head, g *c
 	return outsiders, s.readCursors(ctx, head, outsiders)
 }
 
-func (s *groupServer) readCursors(ctx context.Context, head *record.Head, outsiders []*outsider) error {
+func (s *cursorGroupServer) readCursors(ctx context.Context, head *record.Head, outsiders []*outsider) error {
 	items, err := meta.GetEach(ctx, s.service.Meta, outsiders, func(o *outsider) meta.Key { return record.CursorKey(o.ID, head.Segment) })
 	switch half := len(outsiders) / 2; {
 	case queue.Is(err, queue.KindCorrupt) && half == 0:
@@ -144,7 +144,7 @@ func (s *groupServer) readCursors(ctx context.Context, head *record.Head, outsid
 
 // recordDrained lists a sealed segment in the records of subscribers that have finished it, as a claim would. That opens
 // its successors to them, and lets the segment be archived.
-func (s *groupServer) recordDrained(ctx context.Context, seg *record.Segment, subs []*subscriber) error {
+func (s *cursorGroupServer) recordDrained(ctx context.Context, seg *record.Segment, subs []*subscriber) error {
 	if len(subs) > 0 {
 		s.topic.expire()
 		s.hasWork = true

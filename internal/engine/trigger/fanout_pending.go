@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// This file keeps the destinations' heads out of a groupCommit's transactions on DynamoDB, where topics that share a
+// This file keeps the destinations' heads out of a cursorGroupCommit's transactions on DynamoDB, where topics that share a
 // destination would otherwise cancel each other. Package cursorgroup describes the protocol.
 
 const (
@@ -32,7 +32,7 @@ func (s *Service) defersAppends(ctx context.Context) bool {
 }
 
 // deferAppends takes as many appends as possible out of the copies' transaction.
-func (c *groupCommit) deferAppends(copies []*memberCopy, sequence record.Sequence) (pending []record.PendingAppend) {
+func (c *cursorGroupCommit) deferAppends(copies []*memberCopy, sequence record.Sequence) (pending []record.PendingAppend) {
 	for _, member := range copies {
 		p, deferred := member.prepared.DeferAppend(sequence)
 		member.deferred = deferred
@@ -46,7 +46,7 @@ func (c *groupCommit) deferAppends(copies []*memberCopy, sequence record.Sequenc
 
 // appendPending makes the appends that the last transaction has announced, and stores their outcomes. If one has failed, it
 // returns errInterrupted. That member either gets the messages with the next batch, or has left the group.
-func (c *groupCommit) appendPending(ctx context.Context, copies []*memberCopy, through queue.SubscriptionID) error {
+func (c *cursorGroupCommit) appendPending(ctx context.Context, copies []*memberCopy, through queue.SubscriptionID) error {
 	if !c.group.HasPending() {
 		return nil
 	}
@@ -65,7 +65,7 @@ func (c *groupCommit) appendPending(ctx context.Context, copies []*memberCopy, t
 		}
 	}
 	s := c.service
-	resolved, err := s.Groups.Resolve(ctx, c.group, known)
+	resolved, err := s.CursorGroups.Resolve(ctx, c.group, known)
 	if err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (c *groupCommit) appendPending(ctx context.Context, copies []*memberCopy, t
 // awaitPending reads a segment's group once another dispatcher has had the time to finish its pending appends.
 func (s *Service) awaitPending(ctx context.Context, segment queue.SegmentID) (*cursorgroup.Group, error) {
 	for waited := time.Duration(0); ; waited += pendingPollInterval {
-		g, err := s.Groups.Read(ctx, segment)
+		g, err := s.CursorGroups.Read(ctx, segment)
 		if err != nil || !g.HasPending() || max(waited, s.Clock.Millis().Sub(g.Advanced())) >= pendingGrace {
 			return g, err
 		}

@@ -54,7 +54,7 @@ func (f *fixture) addForward(name, to string, filtered bool) {
 func (f *fixture) wantMembers(when string, want int) {
 	f.t.Helper()
 	for _, seg := range f.Topic("t").Open {
-		g, err := f.Triggers.Groups.Read(f.ctx, seg.ID)
+		g, err := f.Triggers.CursorGroups.Read(f.ctx, seg.ID)
 		f.Must(err)
 		f.want("members "+when, len(g.Members()), want)
 	}

@@ -21,19 +21,19 @@ import (
 
 // Deps are the dependencies of a Service. All but Hooks are required.
 type Deps struct {
-	Meta    meta.Store
-	Format  *record.FormatGate
-	Groups  *cursorgroup.Store
-	Catalog *catalog.Service
-	Topics  *topics.Service
-	Consume *consume.Service
-	Produce *produce.Service
-	Delay   *delay.Service
-	Backlog *backlog.Service
-	Waker   *Waker
-	IDs     *queue.IDs
-	Clock   queue.Clock
-	Logger  *slog.Logger
+	Meta         meta.Store
+	Format       *record.FormatGate
+	CursorGroups *cursorgroup.Store
+	Catalog      *catalog.Service
+	Topics       *topics.Service
+	Consume      *consume.Service
+	Produce      *produce.Service
+	Delay        *delay.Service
+	Backlog      *backlog.Service
+	Waker        *Waker
+	IDs          *queue.IDs
+	Clock        queue.Clock
+	Logger       *slog.Logger
 	Hooks
 }
 

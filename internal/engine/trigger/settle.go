@@ -71,22 +71,22 @@ func receiptsOf(messages []Message) (receipts []queue.Receipt) {
 type releases struct {
 	ordered bool
 	keys    map[string]bool
-	groups  []releaseGroup
+	sets    []releaseSet
 	// ownExpiries is that of the job, if its handler has seen the messages.
 	ownExpiries []queue.Millis
 }
 
-type releaseGroup struct {
+type releaseSet struct {
 	opts     consume.ReleaseOptions
 	receipts []queue.Receipt
 }
 
 func (r *releases) add(m *Message, opts consume.ReleaseOptions) {
-	i := slices.IndexFunc(r.groups, func(g releaseGroup) bool { return g.opts == opts })
+	i := slices.IndexFunc(r.sets, func(set releaseSet) bool { return set.opts == opts })
 	if i < 0 {
-		i, r.groups = len(r.groups), append(r.groups, releaseGroup{opts: opts})
+		i, r.sets = len(r.sets), append(r.sets, releaseSet{opts: opts})
 	}
-	r.groups[i].receipts = appendReceipt(r.groups[i].receipts, m.Receipt)
+	r.sets[i].receipts = appendReceipt(r.sets[i].receipts, m.Receipt)
 	if r.ordered && len(m.Key) > 0 {
 		if r.keys == nil {
 			r.keys = make(map[string]bool)
@@ -105,8 +105,8 @@ func (r *releases) addIfBlocked(m *Message) bool {
 }
 
 func (s *settler) release(ctx context.Context, j *job, r *releases) {
-	for _, g := range r.groups {
-		s.settle(ctx, settlement{receipts: g.receipts, opts: &g.opts, own: r.ownExpiries, expires: j.heldUntil})
+	for _, set := range r.sets {
+		s.settle(ctx, settlement{receipts: set.receipts, opts: &set.opts, own: r.ownExpiries, expires: j.heldUntil})
 	}
 }
 

@@ -68,8 +68,8 @@ const (
 	maxPages = 64
 	// maxRuns bounds the runs in one garbage record.
 	maxRuns = 1500
-	// maxGroupBytes bounds the total size of the page records in a pageGroup. Keys and headers can make pages large.
-	maxGroupBytes = 4 << 20
+	// maxPageRangeBytes bounds the total size of the page records in a pageRange. Keys and headers can make pages large.
+	maxPageRangeBytes = 4 << 20
 	// leaseTTL is how long a segment stays locked after its compactor crashed.
 	leaseTTL = 2 * time.Minute
 	// stepTime is roughly how long one step takes. No step starts with less time left.

@@ -28,8 +28,8 @@ func isMerged(object string) bool { return strings.HasPrefix(object, blob.Prefix
 // isFinal reports whether the object is never merged again.
 func isFinal(object string) bool { return isMerged(object) && strings.HasSuffix(object, finalSuffix) }
 
-// pageGroup is a sequence of consecutive pages whose batches are merged into one object.
-type pageGroup struct {
+// pageRange is a sequence of consecutive pages whose batches are merged into one object.
+type pageRange struct {
 	segment queue.SegmentID
 	pages   []pageItem
 	// next is the offset after the last scanned page.
@@ -44,23 +44,23 @@ type pageGroup struct {
 }
 
 // start returns the offset of the first page that has something to move.
-func (g *pageGroup) start() queue.Offset {
-	if len(g.pages) == 0 {
-		return g.next
+func (pr *pageRange) start() queue.Offset {
+	if len(pr.pages) == 0 {
+		return pr.next
 	}
-	return g.pages[0].page.First
+	return pr.pages[0].page.First
 }
 
 // add appends a page, and counts the refs for which moves returns true.
-func (g *pageGroup) add(item pageItem, moves func(*record.Ref) bool) {
-	g.pages = append(g.pages, item)
-	g.recordBytes += item.size
+func (pr *pageRange) add(item pageItem, moves func(*record.Ref) bool) {
+	pr.pages = append(pr.pages, item)
+	pr.recordBytes += item.size
 	for i := range item.page.Refs {
 		r := &item.page.Refs[i]
-		g.hasTTL = g.hasTTL || r.MaxExpires != 0 && !r.Dropped()
+		pr.hasTTL = pr.hasTTL || r.MaxExpires != 0 && !r.Dropped()
 		if moves(r) {
-			g.bytes += bytesOf(r)
-			g.refs++
+			pr.bytes += bytesOf(r)
+			pr.refs++
 		}
 	}
 }
@@ -171,25 +171,25 @@ func (s *Service) merge(
 ) (total Report, done bool, err error) {
 	hasUndersized := false
 	for held.Valid() && s.hasTime(ctx) && !s.Disk.Short() {
-		g, full, err := s.nextGroup(ctx, id, queue.Offset(held.Value()), limits)
+		pr, full, err := s.nextPageRange(ctx, id, queue.Offset(held.Value()), limits)
 		if err != nil {
 			return total, false, err
 		}
-		total.hasTTL = total.hasTTL || g.hasTTL
+		total.hasTTL = total.hasTTL || pr.hasTTL
 		if !full {
-			held.SetValue(uint64(g.start()))
+			held.SetValue(uint64(pr.start()))
 			if hasUndersized {
 				return s.mergeObjects(ctx, held, id, config, total)
 			}
 			return total, true, nil
 		}
-		hasUndersized = hasUndersized || g.bytes < s.TargetBytes && limits.span == 0
-		r, ok, err := s.mergeGroup(ctx, g, config, g.bytes >= s.TargetBytes, s.worthMoving)
+		hasUndersized = hasUndersized || pr.bytes < s.TargetBytes && limits.span == 0
+		r, ok, err := s.mergePageRange(ctx, pr, config, pr.bytes >= s.TargetBytes, s.worthMoving)
 		total.add(r)
 		if err != nil || !ok {
 			return total, false, err
 		}
-		if err := held.KeepAlive(ctx, uint64(g.next)); err != nil {
+		if err := held.KeepAlive(ctx, uint64(pr.next)); err != nil {
 			return total, false, ignoreFenced(err)
 		}
 		total.yielded = s.turnIsOver(limits.until)
@@ -200,41 +200,41 @@ func (s *Service) merge(
 	return total, false, nil
 }
 
-// nextGroup collects the next group of pages from an offset, skipping leading pages that have nothing to move. full
-// reports whether the group fills an object or has reached the limits of one step.
-func (s *Service) nextGroup(
+// nextPageRange collects the next range of pages from an offset, skipping leading pages that have nothing to move. full
+// reports whether the range fills an object or has reached the limits of one step.
+func (s *Service) nextPageRange(
 	ctx context.Context, id queue.SegmentID, from queue.Offset, limits mergeLimits,
-) (g *pageGroup, full bool, err error) {
-	g = &pageGroup{segment: id, next: from}
+) (pr *pageRange, full bool, err error) {
+	pr = &pageRange{segment: id, next: from}
 	old := s.Clock.Millis().Add(-limits.age)
 	for item, err := range meta.Items(ctx, s.Meta, record.PagesFrom(id, from, maxPages)) {
 		if err != nil {
 			return nil, false, err
 		}
 		p, ok := item.Record.(*record.RefPage)
-		if !ok || p.First != g.next && len(g.pages) > 0 {
+		if !ok || p.First != pr.next && len(pr.pages) > 0 {
 			return nil, false, &queue.Error{
 				Op: "compact", Subject: item.Record.Key().String(), Kind: queue.KindCorrupt,
-				Message: fmt.Sprintf("no page starts at offset %d, where the previous page ends", g.next),
+				Message: fmt.Sprintf("no page starts at offset %d, where the previous page ends", pr.next),
 			}
 		}
 		if p.Rolled > old {
 			break
 		}
-		if len(g.pages) > 0 && limits.span > 0 && p.Rolled.Sub(g.pages[0].page.Refs[0].VisibleAt()) > limits.span {
-			*g = pageGroup{segment: id, hasTTL: g.hasTTL} // too little data within the span: leave those pages unmerged
+		if len(pr.pages) > 0 && limits.span > 0 && p.Rolled.Sub(pr.pages[0].page.Refs[0].VisibleAt()) > limits.span {
+			*pr = pageRange{segment: id, hasTTL: pr.hasTTL} // too little data within the span: leave those pages unmerged
 		}
-		g.next = p.Next()
-		g.add(pageItem{p, item.Version, item.Size}, s.worthMoving)
-		if g.refs == 0 {
-			g.pages, g.recordBytes = g.pages[:0], 0
+		pr.next = p.Next()
+		pr.add(pageItem{p, item.Version, item.Size}, s.worthMoving)
+		if pr.refs == 0 {
+			pr.pages, pr.recordBytes = pr.pages[:0], 0
 			continue
 		}
-		if g.bytes >= s.TargetBytes || g.refs >= s.MaxRefs || g.recordBytes >= maxGroupBytes {
-			return g, true, nil
+		if pr.bytes >= s.TargetBytes || pr.refs >= s.MaxRefs || pr.recordBytes >= maxPageRangeBytes {
+			return pr, true, nil
 		}
 	}
-	return g, false, nil
+	return pr, false, nil
 }
 
 // largeBytes returns the size from which an object is not merged. Where requests are paid that is a little less than a
@@ -270,15 +270,15 @@ func (s *Service) worthMoving(r *record.Ref) bool {
 func (s *Service) mergeObjects(
 	ctx context.Context, held *lease.Held, id queue.SegmentID, config *record.TopicConfig, total Report,
 ) (Report, bool, error) {
-	groups, err := s.undersizedGroups(ctx, id, queue.Offset(held.Value()))
+	ranges, err := s.undersizedPageRanges(ctx, id, queue.Offset(held.Value()))
 	if err != nil {
 		return total, false, err
 	}
-	for _, g := range groups {
+	for _, pr := range ranges {
 		if !held.Valid() || !s.hasTime(ctx) {
 			return total, false, nil
 		}
-		r, ok, err := s.mergeGroup(ctx, g, config, true, mergesAgain)
+		r, ok, err := s.mergePageRange(ctx, pr, config, true, mergesAgain)
 		total.add(r)
 		if err != nil || !ok {
 			return total, false, err
@@ -293,8 +293,8 @@ func (s *Service) mergeObjects(
 // mergesAgain reports whether a ref points into an object that may be merged a second time.
 func mergesAgain(r *record.Ref) bool { return isMerged(r.Object) && !isFinal(r.Object) }
 
-// undersizedGroups returns groups of undersized objects below end that are large enough together.
-func (s *Service) undersizedGroups(ctx context.Context, id queue.SegmentID, end queue.Offset) (groups []*pageGroup, err error) {
+// undersizedPageRanges returns ranges of undersized objects below end that are large enough together.
+func (s *Service) undersizedPageRanges(ctx context.Context, id queue.SegmentID, end queue.Offset) (ranges []*pageRange, err error) {
 	pages := record.PagesFrom(id, 0, listLimit)
 	pages.To, pages.Reverse = record.PageKey(id, end).SK, true
 	type object struct {
@@ -330,17 +330,17 @@ func (s *Service) undersizedGroups(ctx context.Context, id queue.SegmentID, end 
 			break
 		}
 	}
-	g := &pageGroup{segment: id}
+	pr := &pageRange{segment: id}
 	for _, o := range slices.Backward(found) {
 		for _, item := range slices.Backward(o.pages) {
-			g.add(item, mergesAgain)
+			pr.add(item, mergesAgain)
 		}
-		if g.bytes >= s.TargetBytes {
-			groups = append(groups, g)
-			g = &pageGroup{segment: id}
+		if pr.bytes >= s.TargetBytes {
+			ranges = append(ranges, pr)
+			pr = &pageRange{segment: id}
 		}
 	}
-	return groups, nil
+	return ranges, nil
 }
 
 // expiredPlaceholder returns the ref that replaces an expired one. It keeps the size of the bodies, because the head
@@ -351,12 +351,12 @@ func expiredPlaceholder(r *record.Ref) record.Ref {
 	return placeholder
 }
 
-// mergeGroup moves the bytes of a group's refs into one new object. It drops expired refs, unless the cleaner needs
+// mergePageRange moves the bytes of a range's refs into one new object. It drops expired refs, unless the cleaner needs
 // their keys.
-func (s *Service) mergeGroup(
-	ctx context.Context, g *pageGroup, config *record.TopicConfig, final bool, moves func(*record.Ref) bool,
+func (s *Service) mergePageRange(
+	ctx context.Context, pr *pageRange, config *record.TopicConfig, final bool, moves func(*record.Ref) bool,
 ) (Report, bool, error) {
-	rw := s.newRewrite(g.segment, g.pages, final)
+	rw := s.newRewrite(pr.segment, pr.pages, final)
 	var refs []*record.Ref
 	for _, page := range rw.refs {
 		for i := range page {

@@ -274,7 +274,7 @@ func (r *removalPass) deleteCursors(ctx context.Context, subs []queue.Subscripti
 	return r.flush(ctx)
 }
 
-// deleteTopicState deletes the topic's delayed entries, forwards, load samples, retention state and reader groups.
+// deleteTopicState deletes the topic's delayed entries, redirects, load samples, retention state and reader groups.
 func (r *removalPass) deleteTopicState(ctx context.Context) error {
 	shards, err := record.DelayShardsOf(ctx, r.Meta, r.removal.Topic)
 	if err != nil {
@@ -296,7 +296,7 @@ func (r *removalPass) deleteTopicState(ctx context.Context) error {
 		}
 	}
 	for _, pk := range []string{
-		record.ForwardPK(r.removal.Topic), record.LoadSamplePK(r.removal.Topic), record.RetainedPK(r.removal.Topic),
+		record.RedirectPK(r.removal.Topic), record.LoadSamplePK(r.removal.Topic), record.RetainedPK(r.removal.Topic),
 		record.ReadersPK(r.removal.Topic),
 	} {
 		if err := r.deletePartition(ctx, pk); err != nil {

@@ -11,7 +11,7 @@ import (
 
 // maxRefDistance bounds the size of the page records between two consecutive refs to one object. A merge stays within it,
 // and objects that exceed it are repacked. So a drop can affect only the objects that have a ref this close to the start.
-const maxRefDistance = maxGroupBytes
+const maxRefDistance = maxPageRangeBytes
 
 // markChanges marks the refs that break the rule, among those that were appended or affected by a drop since before.
 func (sr *segmentRepack) markChanges(ctx context.Context, before repackProgress) error {

@@ -13,14 +13,14 @@ import (
 // transaction costs twice as much as single writes, and a garbage record is billed by its size. Retention avoids both
 // (docs/internals/decisions/0058).
 
-// maxGroupPages bounds the pages that one step deletes with single writes.
-const maxGroupPages = 512
+// maxPageRangePages bounds the pages that one step deletes with single writes.
+const maxPageRangePages = 512
 
 // freeBelowStart deletes the pages and tail refs that lie entirely below a head's start, and records what they owned as
 // garbage.
 func (rp *retentionPass) freeBelowStart(ctx context.Context, commit commitFunc, head *record.Head) error {
 	d := &deleteBatch{Service: rp.Service, commit: commit}
-	g := &pageGroup{segment: head.Segment}
+	pr := &pageRange{segment: head.Segment}
 	for item, err := range meta.Items(ctx, rp.Meta, record.PagesFrom(head.Segment, 0, maxPages)) {
 		if err != nil {
 			return err
@@ -29,19 +29,19 @@ func (rp *retentionPass) freeBelowStart(ctx context.Context, commit commitFunc, 
 		if !ok || p.Next() > head.Start || rp.tooRecent(p.Rolled) {
 			break
 		}
-		g.add(pageItem{p, item.Version, item.Size}, func(*record.Ref) bool { return true })
-		if rp.PaidCalls && len(g.pages) < maxGroupPages && g.refs < rp.MaxRefs && g.recordBytes < maxGroupBytes {
+		pr.add(pageItem{p, item.Version, item.Size}, func(*record.Ref) bool { return true })
+		if rp.PaidCalls && len(pr.pages) < maxPageRangePages && pr.refs < rp.MaxRefs && pr.recordBytes < maxPageRangeBytes {
 			continue
 		}
-		if err := rp.freePages(ctx, d, g); err != nil {
+		if err := rp.freePages(ctx, d, pr); err != nil {
 			return err
 		}
-		g = (&pageGroup{segment: head.Segment})
+		pr = (&pageRange{segment: head.Segment})
 		if rp.PaidCalls && rp.yields(ctx) {
 			return d.flush(ctx)
 		}
 	}
-	if err := rp.freePages(ctx, d, g); err != nil {
+	if err := rp.freePages(ctx, d, pr); err != nil {
 		return err
 	}
 	n, next := 0, head.TailFirst
@@ -58,23 +58,23 @@ func (rp *retentionPass) freeBelowStart(ctx context.Context, commit commitFunc, 
 	return d.flush(ctx)
 }
 
-// freePages deletes a group of pages below the segment's start in the cheapest way. It may leave them to d's next
+// freePages deletes a range of pages below the segment's start in the cheapest way. It may leave them to d's next
 // transaction.
-func (rp *retentionPass) freePages(ctx context.Context, d *deleteBatch, g *pageGroup) error {
-	if len(g.pages) == 0 {
+func (rp *retentionPass) freePages(ctx context.Context, d *deleteBatch, pr *pageRange) error {
+	if len(pr.pages) == 0 {
 		return nil
 	}
 	if rp.PaidCalls {
 		var runs []record.Run
-		for _, item := range g.pages {
+		for _, item := range pr.pages {
 			runs = append(runs, record.RunsIn(item.page)...)
 		}
 		runs = rp.needRelease(runs)
-		if len(runs) == 0 || len(runs)+len(g.pages) >= rp.MinListed {
-			return rp.deleteSingly(ctx, d, g, runs)
+		if len(runs) == 0 || len(runs)+len(pr.pages) >= rp.MinListed {
+			return rp.deleteSingly(ctx, d, pr, runs)
 		}
 	}
-	for _, item := range g.pages {
+	for _, item := range pr.pages {
 		if err := d.deletePage(ctx, &meta.Item{Record: item.page, Version: item.version}); err != nil {
 			return err
 		}
@@ -86,16 +86,16 @@ func (rp *retentionPass) freePages(ctx context.Context, d *deleteBatch, g *pageG
 // deleteSingly deletes pages one by one, oldest first, so that the remaining ones have no gaps. runs are those of their
 // runs that must be released. If there are any, this is a rewrite that has no new pages, and whose object holds only
 // the list of the runs.
-func (rp *retentionPass) deleteSingly(ctx context.Context, d *deleteBatch, g *pageGroup, runs []record.Run) error {
+func (rp *retentionPass) deleteSingly(ctx context.Context, d *deleteBatch, pr *pageRange, runs []record.Run) error {
 	if err := d.flush(ctx); err != nil {
 		return err
 	}
 	if err := d.commit(ctx, nil); err != nil { // acquires or renews the lease
 		return err
 	}
-	swaps := make([]pageSwap, len(g.pages))
+	swaps := make([]pageSwap, len(pr.pages))
 	for i := range swaps {
-		swaps[i].old = g.pages[i : i+1]
+		swaps[i].old = pr.pages[i : i+1]
 	}
 	var report Report
 	var done bool
@@ -103,14 +103,14 @@ func (rp *retentionPass) deleteSingly(ctx context.Context, d *deleteBatch, g *pa
 	if len(runs) == 0 {
 		report, done, err = rp.swapAll(ctx, swaps)
 	} else {
-		report, done, err = rp.commitSwaps(ctx, rp.newRewrite(g.segment, g.pages, false), swaps, &segment.RunLists{Old: runs})
+		report, done, err = rp.commitSwaps(ctx, rp.newRewrite(pr.segment, pr.pages, false), swaps, &segment.RunLists{Old: runs})
 	}
 	rp.report.Pages += report.Pages
 	if err != nil || done {
 		return err
 	}
 	return &queue.Error{
-		Op: "delete pages", Subject: string(g.segment), Kind: queue.KindConflict,
+		Op: "delete pages", Subject: string(pr.segment), Kind: queue.KindConflict,
 		Message: "a page has changed, or the outcome of its deletion is unknown",
 	}
 }

@@ -184,7 +184,7 @@ func (rp *retentionPass) planPages(ctx context.Context, plan *movePlan) error {
 		rp.planPage(plan, item)
 		examined++
 		if plan.stopped || examined == movePages || plan.bytes >= rp.TargetBytes || len(plan.atRisk) >= rp.MaxRefs ||
-			plan.recordBytes >= maxGroupBytes {
+			plan.recordBytes >= maxPageRangeBytes {
 			return nil
 		}
 	}

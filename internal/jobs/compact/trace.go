@@ -284,7 +284,7 @@ func (t *trace) scanTopic(ctx context.Context, id queue.TopicID) (err error) {
 func (t *trace) earliestCommit() queue.Millis { return t.oldest.Add(-queue.GracePeriod) }
 
 // scanDelayed scans a topic's delayed entries, and then those that edits have moved. An edit may move an entry into the
-// part that was already scanned, but its forward record stays in place.
+// part that was already scanned, but its redirect record stays in place.
 func (t *trace) scanDelayed(ctx context.Context, id queue.TopicID) error {
 	shards, err := record.DelayShardsOf(ctx, t.Meta, id)
 	if err != nil {
@@ -299,11 +299,11 @@ func (t *trace) scanDelayed(ctx context.Context, id queue.TopicID) error {
 			return err
 		}
 	}
-	return scanRange(ctx, t, meta.Range{PK: record.ForwardPK(id)}, func(f *record.Forward) error { return t.followForward(ctx, id, f) })
+	return scanRange(ctx, t, meta.Range{PK: record.RedirectPK(id)}, func(f *record.Redirect) error { return t.followRedirect(ctx, id, f) })
 }
 
-// followForward scans the delayed entry that a forward record points to, even if edits keep moving it.
-func (t *trace) followForward(ctx context.Context, id queue.TopicID, f *record.Forward) error {
+// followRedirect scans the delayed entry that a redirect record points to, even if edits keep moving it.
+func (t *trace) followRedirect(ctx context.Context, id queue.TopicID, f *record.Redirect) error {
 	for f.Entry != "" {
 		d, _, err := record.FetchDelayed(ctx, t.Meta, id, f.Visible, f.Entry)
 		if err == nil {
@@ -313,7 +313,7 @@ func (t *trace) followForward(ctx context.Context, id queue.TopicID, f *record.F
 			return err
 		}
 		was := f.Entry
-		if f, _, err = meta.Fetch[*record.Forward](ctx, t.Meta, f.Key()); err != nil || f.Entry == was {
+		if f, _, err = meta.Fetch[*record.Redirect](ctx, t.Meta, f.Key()); err != nil || f.Entry == was {
 			return ignoreNotFound(err) // the message was promoted or cancelled
 		}
 	}

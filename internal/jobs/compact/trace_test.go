@@ -30,7 +30,7 @@ func (b *budgetStore) Query(ctx context.Context, q meta.Range) (meta.Page, error
 	found, err := b.Store.Query(ctx, q)
 	for i, item := range found.Items {
 		switch item.Record.(type) {
-		case *record.RefPage, *record.Delayed, *record.Forward, *record.Garbage:
+		case *record.RefPage, *record.Delayed, *record.Redirect, *record.Garbage:
 			b.read++
 			if b.read >= b.budget {
 				found.Items, found.More = found.Items[:i+1], true

@@ -82,7 +82,7 @@ func effectOfDamage(kind meta.Kind) string {
 
 // simpleLosses says what is lost by deleting a record that nothing else depends on.
 var simpleLosses = map[meta.Kind]string{
-	meta.KindForward:          "the ability to read, edit or cancel one edited delayed message; it is still delivered",
+	meta.KindRedirect:         "the ability to read, edit or cancel one edited delayed message; it is still delivered",
 	meta.KindAttempt:          "the result of a request with an idempotency key; a retry of it may be stored twice",
 	meta.KindDedup:            "a deduplication ID; a duplicate of its message may be stored, and a delayed one loses its name",
 	meta.KindDedupOutcome:     "the outcome of a request with deduplication IDs; a duplicate of its messages may be stored",
@@ -125,12 +125,12 @@ func (sc *scan) replacementFor(key meta.Key, kind meta.Kind, owner partition) (r
 		name := strings.TrimPrefix(key.SK, record.SubscriptionPrefix)
 		return replacement{loss: fmt.Sprintf("the settings, trigger and position of subscription %q; create it again", name)}, true
 	case meta.KindGroupPosition:
-		return replacement{loss: lossSinceJoining, fix: sc.fixGroup(owner.seg)}, true
+		return replacement{loss: lossSinceJoining, fix: sc.fixCursorGroup(owner.seg)}, true
 	case meta.KindGroupMembers:
-		return replacement{loss: lossOfLead, fix: sc.fixGroup(owner.seg)}, true
+		return replacement{loss: lossOfLead, fix: sc.fixCursorGroup(owner.seg)}, true
 	case meta.KindCursor:
 		if g := sc.groups[owner.seg]; g != nil && g.intact() && g.members.Has(owner.sub) && key == record.CursorKey(owner.sub, owner.seg) {
-			return replacement{fix: sc.fixGroup(owner.seg)}, true
+			return replacement{fix: sc.fixCursorGroup(owner.seg)}, true
 		}
 		return replacement{
 			loss:           "the subscription's progress in the segment, so its finished messages are delivered again",
@@ -175,7 +175,7 @@ func (sc *scan) delayedReplacement(key meta.Key, topic queue.TopicID) replacemen
 		return replacement{loss: "the delayed messages of one request"}
 	}
 	first := queue.DelayedID{Visible: visible, Entry: queue.EntryID(entry)}
-	for _, f := range sc.forwards {
+	for _, f := range sc.redirects {
 		if f.Topic == topic && f.Entry == first.Entry && f.Visible == visible {
 			return replacement{loss: fmt.Sprintf("the delayed message %s, due at %s", f.Home, visible), dependents: []meta.Key{f.Key()}}
 		}

@@ -45,7 +45,7 @@ func (sc *scan) checkRecords() {
 	}
 	sc.checkSchedules()
 	for id, g := range sc.groups {
-		sc.checkGroup(id, g)
+		sc.checkCursorGroup(id, g)
 	}
 	for _, c := range sc.cursors {
 		sc.checkCursor(&c)

@@ -36,8 +36,8 @@ type scan struct {
 	occurrences map[record.Occurrence]bool
 	// redrives has the key of the request of each running redrive, by ID.
 	redrives map[string]meta.Key
-	// forwards are those that lead to a delayed entry.
-	forwards []*record.Forward
+	// redirects are those that lead to a delayed entry.
+	redirects []*record.Redirect
 	// damaged are the records other than pages that cannot be decoded. damagedKeys also has the pages.
 	damaged     []*meta.Damaged
 	damagedKeys map[meta.Key]bool
@@ -247,9 +247,9 @@ func (sc *scan) addRecord(r *meta.Scanned) error {
 		sc.schedules = append(sc.schedules, *rec.Due())
 	case *record.Occurrence:
 		sc.occurrences[*rec] = true
-	case *record.Forward:
+	case *record.Redirect:
 		if rec.Entry != "" {
-			sc.forwards = append(sc.forwards, rec)
+			sc.redirects = append(sc.redirects, rec)
 		}
 	case *record.RedriveRequest:
 		sc.redrives[rec.ID] = rec.Key()

@@ -72,7 +72,7 @@ func (r *checker) checkTopic(
 	if err == nil {
 		err = r.discoverGroups(ctx, &st, &t)
 	}
-	var groups []diagnose.GroupFacts
+	var groups []diagnose.ReaderGroupFacts
 	if err == nil {
 		groups, err = r.Diagnose.Groups(ctx, st.Map)
 	}

@@ -41,7 +41,7 @@ type Topic struct {
 	problems []topicProblem
 	notices  []wire.Notice
 	// Groups has the reader groups, ordered by name.
-	Groups []diagnose.GroupFacts
+	Groups []diagnose.ReaderGroupFacts
 	// Produced is the rate at which messages enter the topic.
 	Produced Rate
 	// Subscriptions has the first of the topic's SubscriptionCount subscriptions, ordered by name. Some may not have

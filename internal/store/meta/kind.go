@@ -37,7 +37,7 @@ const (
 	KindSubscription     Kind = 7
 	KindCursor           Kind = 8
 	KindDelayed          Kind = 9
-	KindForward          Kind = 10
+	KindRedirect         Kind = 10
 	KindAttempt          Kind = 11
 	KindLease            Kind = 12
 	KindWork             Kind = 13
@@ -96,7 +96,7 @@ var kindNames = [...]string{
 	KindSubscription:     "subscription",
 	KindCursor:           "cursor",
 	KindDelayed:          "delayed",
-	KindForward:          "forward",
+	KindRedirect:         "forward",
 	KindAttempt:          "attempt",
 	KindLease:            "lease",
 	KindWork:             "work",

@@ -51,8 +51,8 @@ type pool struct {
 	// open counts idle and busy connections. Those that are being opened or closed also count against the limit.
 	open, dialing, closing int
 	limit                  poolLimit
-	// generation increases with each reset.
-	generation int
+	// resets counts how often the pool was reset.
+	resets int
 	// failingSince is the start of the first of consecutive failed connection attempts, or zero.
 	failingSince time.Time
 	nextDial     time.Time
@@ -60,7 +60,7 @@ type pool struct {
 
 type pooledConn struct {
 	*pgx.Conn
-	generation         int
+	resets             int
 	expires, idleSince time.Time
 	// pinged is the time of the last successful ping.
 	pinged time.Time
@@ -159,7 +159,7 @@ func (p *pool) put(conn *pooledConn, now time.Time) {
 // reusable reports whether the pool keeps a connection. The caller holds mu.
 func (p *pool) reusable(conn *pooledConn, now time.Time) bool {
 	expired := p.config.MaxConnLifetime > 0 && now.After(conn.expires)
-	return !expired && conn.generation == p.generation && p.open <= p.limit.at(now) && !p.outdated(conn.Conn)
+	return !expired && conn.resets == p.resets && p.open <= p.limit.at(now) && !p.outdated(conn.Conn)
 }
 
 // wakeFirst ends the wait of the call that has waited longest. The caller holds mu.
@@ -224,7 +224,7 @@ func (p *pool) connect() {
 	p.open++
 	p.running.Add(1)                                                                  // until discard has closed it
 	jitter := time.Duration(rand.Float64() * float64(p.config.MaxConnLifetimeJitter)) //nolint:gosec // not a secret
-	pooled := &pooledConn{Conn: conn, generation: p.generation, expires: now.Add(p.config.MaxConnLifetime + jitter), idleSince: now}
+	pooled := &pooledConn{Conn: conn, resets: p.resets, expires: now.Add(p.config.MaxConnLifetime + jitter), idleSince: now}
 	if p.background.Err() != nil {
 		p.discard(pooled)
 		return
@@ -276,7 +276,7 @@ func (p *pool) maintain() {
 func (p *pool) reset() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.generation++
+	p.resets++
 	p.discardIdle(func(*pooledConn) bool { return true })
 }
 

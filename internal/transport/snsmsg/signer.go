@@ -9,8 +9,8 @@ import (
 	"sync"
 )
 
-// signaturesPerGeneration bounds the cache to about 9 MB. It exceeds the messages that one dispatcher holds.
-const signaturesPerGeneration = 8192
+// signaturesPerMap bounds the cache to about 9 MB. It exceeds the messages that one dispatcher holds.
+const signaturesPerMap = 8192
 
 // Signer signs envelopes with the deployment's key. A signature takes about a millisecond, so the subscribers of a
 // message share it through a cache. A Signer is safe for concurrent use.
@@ -23,7 +23,7 @@ type Signer struct {
 	key      *rsa.PrivateKey
 	tokenKey [sha256.Size]byte
 
-	mu                sync.Mutex // guards the two generations of the cache
+	mu                sync.Mutex // guards the two maps of the cache
 	current, previous map[digest]signature
 }
 
@@ -59,7 +59,7 @@ func (s *Signer) lookup(d digest) signature {
 	if cached := s.previous[d]; cached != nil {
 		return cached
 	}
-	if len(s.current) == signaturesPerGeneration {
+	if len(s.current) == signaturesPerMap {
 		s.previous, s.current = s.current, make(map[digest]signature)
 	}
 	s.current[d] = sync.OnceValues(func() (string, error) { return s.compute(d) })

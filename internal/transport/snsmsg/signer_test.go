@@ -36,10 +36,10 @@ func TestSignaturesVerifyAndAreShared(t *testing.T) {
 		}
 		signer.key = nil // the second subscriber must not need it
 	}
-	for i := range 3 * signaturesPerGeneration {
+	for i := range 3 * signaturesPerMap {
 		signer.lookup(digest{sum: [32]byte{byte(i), byte(i >> 8)}})
 	}
-	if n := len(signer.current) + len(signer.previous); n > 2*signaturesPerGeneration {
+	if n := len(signer.current) + len(signer.previous); n > 2*signaturesPerMap {
 		t.Errorf("the cache has %d entries", n)
 	}
 }

@@ -145,7 +145,7 @@ func buildWithoutGroupIdentity(t *testing.T) string {
 			t.Fatal(err)
 		}
 	}
-	original, err := filepath.Abs("../../../internal/engine/produce/forward_serve.go")
+	original, err := filepath.Abs("../../../internal/engine/produce/peer_serve.go")
 	must(err)
 	source, err := os.ReadFile(original)
 	must(err)

@@ -353,7 +353,7 @@ func (f *damageFixture) fillWithEveryKind() (ofOrders []meta.Key) {
 	f.Must(err)
 	ofOrders = append(ofOrders, record.NameKey("orders"), m.Topic.Key(), m.Open[0].Key(), record.HeadKey(segment), m.Subscriptions["billing"].Key(),
 		record.CursorKey(sub, segment), schedule.Key(), schedule.Due().Key(), f.keys(meta.KindPage)[0], f.keys(meta.KindDelayed)[1],
-		f.keys(meta.KindForward)[0], f.keys(meta.KindFork)[0])
+		f.keys(meta.KindRedirect)[0], f.keys(meta.KindFork)[0])
 	head, _, err := meta.Fetch[*record.Head](ctx, f.Records, record.HeadKey(segment))
 	f.Must(err)
 	ofOrders = append(ofOrders, record.PayloadKey(head.Tail[0].Object))

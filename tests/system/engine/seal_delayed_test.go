@@ -155,7 +155,7 @@ func TestSealRacesWithEdit(t *testing.T) {
 						fx.wantCode(err, queue.CodeAlreadyPromoted)
 						return
 					}
-					f, _, err := meta.Fetch[*record.Forward](ctx, fx.Records, record.ForwardKey(fx.Status("t").ID(), id))
+					f, _, err := meta.Fetch[*record.Redirect](ctx, fx.Records, record.RedirectKey(fx.Status("t").ID(), id))
 					if record.DelayShard(must(f, err).Entry, 2) == shard {
 						return
 					}

@@ -183,7 +183,7 @@ func (a *audit) live(r meta.Record) bool {
 		return a.topics[r.Topic]
 	case *record.Delayed:
 		return a.topics[r.Topic]
-	case *record.Forward:
+	case *record.Redirect:
 		return a.topics[r.Topic]
 	case *record.Head:
 		return a.segments[r.Segment]

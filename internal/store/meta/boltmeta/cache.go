@@ -12,19 +12,19 @@ import (
 // cache is an LRU cache of decoded heads and cursors with a memory limit. It contains only published records.
 //
 // After a miss, a reader may add what it read from the file, but only if nothing was published since it began to read.
-// The generation detects this race:
+// The revision detects this race:
 //
 //	reader reads head v1 from the file … committer publishes v2 … reader adds v1: lost update
 //
 // In the other order, the publication overwrites the reader's entry.
 type cache struct {
-	mu         sync.Mutex // guards all fields
-	limit      int
-	used       int
-	items      lru.Unsynchronized[meta.Key, meta.Item]
-	generation uint64
-	hits       uint64
-	misses     uint64
+	mu       sync.Mutex // guards all fields
+	limit    int
+	used     int
+	items    lru.Unsynchronized[meta.Key, meta.Item]
+	revision uint64
+	hits     uint64
+	misses   uint64
 }
 
 func newCache(limit int) *cache {
@@ -42,8 +42,8 @@ func cacheable(key meta.Key) bool {
 // costOf estimates the memory of a decoded record. A ref takes about four times its encoded size.
 func costOf(item *meta.Item) int { return 256 + 4*item.Size }
 
-// get also returns the generation to pass to fill.
-func (c *cache) get(key meta.Key) (item meta.Item, generation uint64, ok bool) {
+// get also returns the revision to pass to fill.
+func (c *cache) get(key meta.Key) (item meta.Item, revision uint64, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if item, ok = c.items.Get(key); ok {
@@ -51,14 +51,14 @@ func (c *cache) get(key meta.Key) (item meta.Item, generation uint64, ok bool) {
 	} else {
 		c.misses++
 	}
-	return item, c.generation, ok
+	return item, c.revision, ok
 }
 
-// fill adds an item that was read from the file, unless something was published since get returned generation.
-func (c *cache) fill(key meta.Key, item meta.Item, generation uint64) {
+// fill adds an item that was read from the file, unless something was published since get returned revision.
+func (c *cache) fill(key meta.Key, item meta.Item, revision uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.generation == generation {
+	if c.revision == revision {
 		c.put(key, item)
 	}
 }
@@ -67,7 +67,7 @@ func (c *cache) fill(key meta.Key, item meta.Item, generation uint64) {
 func (c *cache) publish(o *overlay) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.generation++
+	c.revision++
 	for key, sl := range o.slots {
 		switch {
 		case !cacheable(key):
@@ -83,7 +83,7 @@ func (c *cache) publish(o *overlay) {
 func (c *cache) reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.generation++
+	c.revision++
 	c.items.Purge()
 }
 

@@ -27,13 +27,13 @@ func (s *Store) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 		return meta.Item{}, err
 	}
 	hot := cacheable(key)
-	var generation uint64
+	var revision uint64
 	if hot && !s.queue.closed.Load() {
 		item, g, ok := s.cache.get(key)
 		if ok {
 			return item, nil
 		}
-		generation = g
+		revision = g
 	}
 	var item meta.Item
 	err := s.view(ctx, op, func(b buckets) error {
@@ -46,7 +46,7 @@ func (s *Store) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 		return err
 	})
 	if err == nil && hot {
-		s.cache.fill(key, item, generation)
+		s.cache.fill(key, item, revision)
 	}
 	return item, err
 }

@@ -49,7 +49,7 @@ func everyKind() []meta.Record {
 			Topic: topID, Shard: 2, Visible: 5000, ID: "ent0000000000001", Ref: full,
 			Slots: []queue.Slot{3, 3, 65535}, Removed: []uint32{1}, Home: &home,
 		},
-		&record.Forward{Topic: topID, Home: home, Visible: 5000, Entry: "ent0000000000001"},
+		&record.Redirect{Topic: topID, Home: home, Visible: 5000, Entry: "ent0000000000001"},
 		&record.Dedup{Topic: topID, Hash: "00ff", Commit: record.DedupCommit{Segment: segID, Until: 1 << 45}, Index: 2},
 		&record.DedupOutcome{Topic: topID, Commit: "s/p/3", Stored: true, Offset: 11, Expires: 1 << 45},
 		&record.Attempt{Topic: topID, Token: "k-abc", Hash: "00", Nonce: [16]byte{9}, Response: []byte("{}"), Expires: 1 << 45},

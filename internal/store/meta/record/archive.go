@@ -34,7 +34,7 @@ func (s *ArchivedSegment) Kind() meta.Kind { return meta.KindArchivedSegment }
 
 // Archive holds the totals of a topic's archived segments. Messages and Bytes include what a fork inherits.
 //
-// The record is stored in the partition of the topic's forwards, which a compactor reads before it deletes anything. An
+// The record is stored in the partition of the topic's redirects, which a compactor reads before it deletes anything. An
 // older compactor that does not know this kind fails on that read. Otherwise it would miss the archived segments,
 // delete their objects as unused, and leave the segments behind when the topic is deleted.
 type Archive struct {
@@ -47,7 +47,7 @@ type Archive struct {
 }
 
 // ArchiveKey returns the key of a topic's Archive.
-func ArchiveKey(topic queue.TopicID) meta.Key { return meta.Key{PK: ForwardPK(topic), SK: "archive"} }
+func ArchiveKey(topic queue.TopicID) meta.Key { return meta.Key{PK: RedirectPK(topic), SK: "archive"} }
 
 // Key implements meta.Record.
 func (a *Archive) Key() meta.Key { return ArchiveKey(a.Topic) }

@@ -78,9 +78,9 @@ type CleanerPass struct {
 	Tombstones uint64 `json:"tombstones,omitempty"`
 }
 
-// CleanerKey returns the key of a topic's CleanerCheckpoint. Like the Archive, it is stored with the topic's forwards,
+// CleanerKey returns the key of a topic's CleanerCheckpoint. Like the Archive, it is stored with the topic's redirects,
 // so that a compactor that does not know the kind fails before it deletes anything.
-func CleanerKey(topic queue.TopicID) meta.Key { return meta.Key{PK: ForwardPK(topic), SK: "cleaner"} }
+func CleanerKey(topic queue.TopicID) meta.Key { return meta.Key{PK: RedirectPK(topic), SK: "cleaner"} }
 
 // Key implements meta.Record.
 func (c *CleanerCheckpoint) Key() meta.Key { return CleanerKey(c.Topic) }

@@ -245,7 +245,7 @@ var kinds = [...]kindSpec{
 	meta.KindSubscription:     {newRecord[Subscription], FormatBase},
 	meta.KindCursor:           {newRecord[Cursor], FormatBase},
 	meta.KindDelayed:          {newRecord[Delayed], FormatBase},
-	meta.KindForward:          {newRecord[Forward], FormatBase},
+	meta.KindRedirect:         {newRecord[Redirect], FormatBase},
 	meta.KindAttempt:          {newRecord[Attempt], FormatBase},
 	meta.KindLease:            {newRecord[Lease], FormatBase},
 	meta.KindWork:             {newRecord[Work], FormatBase},

@@ -105,7 +105,7 @@ func golden() map[string]meta.Item {
 			Topic: topID, Shard: 1, Visible: 1_785_000_900_000, ID: "ent0000000000001", Ref: fullRef(),
 			Slots: []queue.Slot{1, 1, 500, 65535}, Sizes: []uint32{10, 0, 1 << 20, 7}, Removed: []uint32{0, 2}, Home: &home,
 		}},
-		"forward":   {Version: 8, Record: &record.Forward{Topic: topID, Home: home, Visible: 1_785_000_900_000, Entry: "ent0000000000001"}},
+		"forward":   {Version: 8, Record: &record.Redirect{Topic: topID, Home: home, Visible: 1_785_000_900_000, Entry: "ent0000000000001"}},
 		"attempt":   {Version: 9, Record: &record.Attempt{Topic: topID, Token: "k-ab", Hash: "00ff", Sequence: 3, Nonce: [16]byte{1}, Created: 1, Deadline: 2, Delayed: []byte("[]"), Response: []byte("{}"), Expires: 3}},
 		"lease":     {Version: 10, Record: &record.Lease{Name: "compact/" + string(segID), Owner: "o", Epoch: 4, TTL: time.Minute, Free: true, Value: 1 << 40}},
 		"work":      {Version: 11, Record: &record.Work{Due: 1_785_000_900_000, Segment: segID}},

@@ -32,7 +32,7 @@ type Delayed struct {
 	// entry that an edit has emptied lists all of its messages, and stays until it is due.
 	Removed []uint32 `json:"gone,omitempty"`
 	// Home is set if the entry holds a single message that an edit moved here. It is the ID by which the caller knows
-	// the message, and a Forward leads from that ID to this entry.
+	// the message, and a Redirect leads from that ID to this entry.
 	Home *queue.DelayedID `json:"home,omitempty"`
 	// Purges is Topic.Purges as the producer knew it.
 	Purges uint64 `json:"purges,omitempty"`
@@ -65,8 +65,9 @@ func (d *Delayed) Key() meta.Key { return DelayedKey(d.Topic, d.Shard, d.Visible
 // Kind implements meta.Record.
 func (d *Delayed) Kind() meta.Kind { return meta.KindDelayed }
 
-// Forward maps the ID by which a caller knows a delayed message to the entry that an edit moved it to.
-type Forward struct {
+// Redirect maps the ID by which a caller knows a delayed message to the entry that an edit moved it to.
+// Its kind is named "forward" in reports.
+type Redirect struct {
 	Topic queue.TopicID   `json:"topic"`
 	Home  queue.DelayedID `json:"home"`
 	// Visible and Entry identify the new entry. Entry is empty if the message was promoted before the visible time of
@@ -75,19 +76,19 @@ type Forward struct {
 	Entry   queue.EntryID `json:"entry,omitempty"`
 }
 
-// ForwardPK returns the partition of a topic's forwards.
-func ForwardPK(topic queue.TopicID) string { return "f/" + string(topic) }
+// RedirectPK returns the partition of a topic's redirects.
+func RedirectPK(topic queue.TopicID) string { return "f/" + string(topic) }
 
-// ForwardKey returns the key of a delayed message's forward.
-func ForwardKey(topic queue.TopicID, home queue.DelayedID) meta.Key {
-	return meta.Key{PK: ForwardPK(topic), SK: DelayedSK(home.Visible, home.Entry) + "/" + strconv.FormatUint(uint64(home.Index), 10)}
+// RedirectKey returns the key of a delayed message's redirect.
+func RedirectKey(topic queue.TopicID, home queue.DelayedID) meta.Key {
+	return meta.Key{PK: RedirectPK(topic), SK: DelayedSK(home.Visible, home.Entry) + "/" + strconv.FormatUint(uint64(home.Index), 10)}
 }
 
 // Key implements meta.Record.
-func (f *Forward) Key() meta.Key { return ForwardKey(f.Topic, f.Home) }
+func (f *Redirect) Key() meta.Key { return RedirectKey(f.Topic, f.Home) }
 
 // Kind implements meta.Record.
-func (f *Forward) Kind() meta.Kind { return meta.KindForward }
+func (f *Redirect) Kind() meta.Kind { return meta.KindRedirect }
 
 // DelayShard returns the shard of an entry in an index with the given number of shards, which is a power of 2.
 func DelayShard(id queue.EntryID, shards int) int {

@@ -6,7 +6,7 @@
 //   - The log of a segment: Head, RefPage and Payload. A Head changes through Append and the ops in head_ops.go.
 //   - Consumption: Cursor and its leaves, which change through ClaimUpdate and AckUpdate.
 //   - Idempotency and deduplication: Attempt, ProducerRecord and Dedup.
-//   - Delayed messages: Delayed and Forward.
+//   - Delayed messages: Delayed and Redirect.
 //   - Background work: Work, Garbage, Removal, Lease, and the checkpoints of individual jobs.
 //
 // Keys, JSON tags, kind numbers and binary layouts are stored and must not change; see codecVersion for how to add a

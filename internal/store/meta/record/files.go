@@ -36,9 +36,9 @@ type FilesRange struct {
 	To      queue.Offset    `json:"to"`
 }
 
-// FilesKey returns the key of a topic's FilesCheckpoint. It is stored with the topic's forwards for the same reason as
+// FilesKey returns the key of a topic's FilesCheckpoint. It is stored with the topic's redirects for the same reason as
 // the CleanerCheckpoint.
-func FilesKey(topic queue.TopicID) meta.Key { return meta.Key{PK: ForwardPK(topic), SK: "files"} }
+func FilesKey(topic queue.TopicID) meta.Key { return meta.Key{PK: RedirectPK(topic), SK: "files"} }
 
 // Key implements meta.Record.
 func (c *FilesCheckpoint) Key() meta.Key { return FilesKey(c.Topic) }

@@ -35,7 +35,7 @@ var keyPatterns = [...]keyPattern{
 	{"f", "archive", meta.KindArchive},
 	{"f", "cleaner", meta.KindCleaner},
 	{"f", "files", meta.KindFiles},
-	{"f", "", meta.KindForward},
+	{"f", "", meta.KindRedirect},
 	{"a", "", meta.KindArchivedSegment},
 	{"r", "", meta.KindRetained},
 	{"i", "", meta.KindAttempt},

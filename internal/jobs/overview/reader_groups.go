@@ -27,7 +27,7 @@ func (r *checker) discoverGroups(ctx context.Context, st *topics.Status, t *Topi
 }
 
 // checkOwnProblems returns the problems of a topic, its reader groups and its schedules, errors first.
-func (r *checker) checkOwnProblems(ctx context.Context, m *catalog.Map, groups []diagnose.GroupFacts) ([]topicProblem, error) {
+func (r *checker) checkOwnProblems(ctx context.Context, m *catalog.Map, groups []diagnose.ReaderGroupFacts) ([]topicProblem, error) {
 	var usage quota.Usage
 	failures, err := r.Schedules.Failures(ctx, m)
 	if err == nil && len(m.Subscriptions) == 0 { // otherwise the subscriptions report the backlog
@@ -53,5 +53,5 @@ func (r *checker) checkOwnProblems(ctx context.Context, m *catalog.Map, groups [
 
 // hasOwnWork reports whether the topic needs checks whatever its subscriptions do.
 func (t *Topic) hasOwnWork() bool {
-	return len(t.problems) > 0 || slices.ContainsFunc(t.Groups, func(g diagnose.GroupFacts) bool { return g.Messages+g.ExpiredInDoubt.Messages > 0 })
+	return len(t.problems) > 0 || slices.ContainsFunc(t.Groups, func(g diagnose.ReaderGroupFacts) bool { return g.Messages+g.ExpiredInDoubt.Messages > 0 })
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// longPollGroup lets only one of each subscription's long polls poll the store. The others sleep until it finds
+// longPollCoordinator lets only one of each subscription's long polls poll the store. The others sleep until it finds
 // messages, so any number of idle consumers cost as much as one. It is safe for concurrent use.
-type longPollGroup struct {
+type longPollCoordinator struct {
 	hub *notify.Hub
 
 	mu   sync.Mutex // guards subs and its entries
@@ -23,57 +23,57 @@ type pollWaiters struct {
 	sleepers  list.List // of chan struct{}, oldest first
 }
 
-func newLongPollGroup(hub *notify.Hub) *longPollGroup {
-	return &longPollGroup{hub: hub, subs: make(map[queue.SubscriptionID]*pollWaiters)}
+func newLongPollCoordinator(hub *notify.Hub) *longPollCoordinator {
+	return &longPollCoordinator{hub: hub, subs: make(map[queue.SubscriptionID]*pollWaiters)}
 }
 
 // join registers a long poll that found nothing. If woken is nil the caller is the subscription's poller; otherwise it
 // should sleep until woken is closed. Either way it must call done before it polls again. atInFlightLimit means that
 // only the in-flight limit held messages back.
-func (g *longPollGroup) join(sub queue.SubscriptionID, atInFlightLimit bool) (woken <-chan struct{}, done func()) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	w := g.subs[sub]
+func (c *longPollCoordinator) join(sub queue.SubscriptionID, atInFlightLimit bool) (woken <-chan struct{}, done func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	w := c.subs[sub]
 	if w == nil {
 		w = &pollWaiters{}
-		g.subs[sub] = w
+		c.subs[sub] = w
 	}
 	if !w.hasPoller {
 		w.hasPoller = true
 		stopAwaiting := func() {}
 		if atInFlightLimit {
-			stopAwaiting = g.hub.AwaitCapacity(sub)
+			stopAwaiting = c.hub.AwaitCapacity(sub)
 		}
 		return nil, func() {
 			stopAwaiting()
-			g.mu.Lock()
-			defer g.mu.Unlock()
+			c.mu.Lock()
+			defer c.mu.Unlock()
 			w.hasPoller = false
-			g.prune(sub, w)
+			c.prune(sub, w)
 		}
 	}
 	ch := make(chan struct{})
 	sleeper := w.sleepers.PushBack(ch)
 	return ch, func() {
-		g.mu.Lock()
-		defer g.mu.Unlock()
+		c.mu.Lock()
+		defer c.mu.Unlock()
 		w.sleepers.Remove(sleeper) // does nothing if wake has removed it
-		g.prune(sub, w)
+		c.prune(sub, w)
 	}
 }
 
 // hasWaiters reports whether a long poll of the subscription is asleep.
-func (g *longPollGroup) hasWaiters(sub queue.SubscriptionID) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.subs[sub] != nil
+func (c *longPollCoordinator) hasWaiters(sub queue.SubscriptionID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.subs[sub] != nil
 }
 
 // wake wakes n sleepers, and at least one if the subscription has no poller.
-func (g *longPollGroup) wake(sub queue.SubscriptionID, n int) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	w := g.subs[sub]
+func (c *longPollCoordinator) wake(sub queue.SubscriptionID, n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	w := c.subs[sub]
 	if w == nil {
 		return
 	}
@@ -84,13 +84,13 @@ func (g *longPollGroup) wake(sub queue.SubscriptionID, n int) {
 		ch, _ := w.sleepers.Remove(w.sleepers.Front()).(chan struct{})
 		close(ch)
 	}
-	g.prune(sub, w)
+	c.prune(sub, w)
 }
 
-// prune removes an entry that is empty. The caller holds g.mu.
-func (g *longPollGroup) prune(sub queue.SubscriptionID, w *pollWaiters) {
-	if !w.hasPoller && w.sleepers.Len() == 0 && g.subs[sub] == w {
-		delete(g.subs, sub)
+// prune removes an entry that is empty. The caller holds c.mu.
+func (c *longPollCoordinator) prune(sub queue.SubscriptionID, w *pollWaiters) {
+	if !w.hasPoller && w.sleepers.Len() == 0 && c.subs[sub] == w {
+		delete(c.subs, sub)
 	}
 }
 

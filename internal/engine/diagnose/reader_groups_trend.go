@@ -10,8 +10,8 @@ import (
 // samplesPerWindow is how many samples of a changing reader group are stored during one trend window.
 const samplesPerWindow = 3
 
-// groupSample is the state of a reader group at one time.
-type groupSample struct {
+// readerGroupSample is the state of a reader group at one time.
+type readerGroupSample struct {
 	At queue.Millis `json:"at"`
 	// Unread includes the dropped and expired messages, so that a loss does not look like progress.
 	Unread uint64 `json:"unread"`
@@ -20,13 +20,13 @@ type groupSample struct {
 	Epoch    queue.Epoch `json:"epoch"`
 }
 
-func (f *GroupFacts) sample(at queue.Millis) groupSample {
-	return groupSample{At: at, Unread: f.Messages + f.Dropped + f.Expired.Messages + f.ExpiredInDoubt.Messages, Appended: f.Appended, Epoch: f.Epoch}
+func (f *ReaderGroupFacts) sample(at queue.Millis) readerGroupSample {
+	return readerGroupSample{At: at, Unread: f.Messages + f.Dropped + f.Expired.Messages + f.ExpiredInDoubt.Messages, Appended: f.Appended, Epoch: f.Epoch}
 }
 
 // usableSamples omits the samples of an earlier backlog, and those of a wrong clock. The newest sample of a slow group can be older
 // than every unread message, by up to the time between two checks.
-func (f *GroupFacts) usableSamples(samples []groupSample) []groupSample {
+func (f *ReaderGroupFacts) usableSamples(samples []readerGroupSample) []readerGroupSample {
 	if len(samples) == 0 || samples[0].At < f.Oldest.Add(-record.EpisodeGap) || samples[0].At > f.Now.Add(historyInterval) {
 		return nil
 	}
@@ -34,7 +34,7 @@ func (f *GroupFacts) usableSamples(samples []groupSample) []groupSample {
 }
 
 // flowSince compares the group with the newest sample that is at least a trend window old, or else with the oldest one.
-func (f *GroupFacts) flowSince(samples []groupSample) (flow Flow) {
+func (f *ReaderGroupFacts) flowSince(samples []readerGroupSample) (flow Flow) {
 	current, span := f.sample(f.Now), f.asSubscription().trendWindow()
 	for _, s := range samples {
 		window := f.Now.Sub(s.At)
@@ -52,7 +52,7 @@ func (f *GroupFacts) flowSince(samples []groupSample) (flow Flow) {
 }
 
 // isSampleDue reports whether the group is nearly late and needs another sample. A group that does not change needs only one.
-func (f *GroupFacts) isSampleDue(samples []groupSample) bool {
+func (f *ReaderGroupFacts) isSampleDue(samples []readerGroupSample) bool {
 	d := f.asSubscription()
 	if limit := d.maxLatency(); f.longestWait() < max(limit/3, limit-d.trendWindow()) {
 		return false
@@ -65,10 +65,10 @@ func (f *GroupFacts) isSampleDue(samples []groupSample) bool {
 }
 
 // withSample adds the current sample to the earlier ones, newest first, and keeps those that span the trend window.
-func (f *GroupFacts) withSample(earlier []groupSample) []groupSample {
+func (f *ReaderGroupFacts) withSample(earlier []readerGroupSample) []readerGroupSample {
 	window := f.asSubscription().trendWindow()
-	if i := slices.IndexFunc(earlier, func(s groupSample) bool { return f.Now.Sub(s.At) >= window }); i >= 0 {
+	if i := slices.IndexFunc(earlier, func(s readerGroupSample) bool { return f.Now.Sub(s.At) >= window }); i >= 0 {
 		earlier = earlier[:i+1]
 	}
-	return append([]groupSample{f.sample(f.Now)}, earlier...)
+	return append([]readerGroupSample{f.sample(f.Now)}, earlier...)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
-// This file forwards claims and acks to the owner of their topic, whose side is in forward_serve.go. After any failure, the
+// This file forwards claims and acks to the owner of their topic, whose side is in peer_serve.go. After any failure, the
 // sender does the work itself.
 //
 // The owner runs a claim request until it has written claims, and returns those with the batches that it has cached. The sender
@@ -35,7 +35,7 @@ func (p *longPoll) findNewOwner(ctx context.Context) bool {
 		return false
 	}
 	p.owner = new(p.s.router.Owner(p.m.ID()))
-	p.leaveGroup(0)
+	p.stopWaiting(0)
 	return *p.owner != "" && p.in.Selector == nil && !p.s.tooLateToWait(ctx)
 }
 
@@ -156,20 +156,20 @@ func (s *Service) preferredSegments(segs []*record.Segment) (indexes []int) {
 	return indexes
 }
 
-// ackAtOwner returns the groups that the owner has not confirmed. The caller repeats them, and so learns their errors.
-func (s *Service) ackAtOwner(ctx context.Context, groups []*receiptGroup) (rest []*receiptGroup) {
-	m, sub := groups[0].m, groups[0].sub
+// ackAtOwner returns the sets that the owner has not confirmed. The caller repeats them, and so learns their errors.
+func (s *Service) ackAtOwner(ctx context.Context, sets []*receiptSet) (rest []*receiptSet) {
+	m, sub := sets[0].m, sets[0].sub
 	owner := s.router.Owner(m.ID())
 	if owner == "" {
-		return groups
+		return sets
 	}
-	call := ackCall{Topic: m.Name, Subscription: sub.Name, ID: sub.ID, Scope: catalog.ScopeOf(ctx), Receipts: mergedReceipts(groups)}
+	call := ackCall{Topic: m.Name, Subscription: sub.Name, ID: sub.ID, Scope: catalog.ScopeOf(ctx), Receipts: mergedReceipts(sets)}
 	var confirmed []bool
 	_, err := s.callOwner(ctx, owner, ownership.MethodAck, &call, &confirmed, 0)
-	for i, g := range groups {
-		if err != nil || len(confirmed) != len(groups) || !confirmed[i] {
-			g.unconfirmed = true
-			rest = append(rest, g)
+	for i, rs := range sets {
+		if err != nil || len(confirmed) != len(sets) || !confirmed[i] {
+			rs.unconfirmed = true
+			rest = append(rest, rs)
 		}
 	}
 	return rest

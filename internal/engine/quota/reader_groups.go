@@ -11,7 +11,7 @@ import (
 
 // unreadBytes returns the size of the messages that the slowest reader group has not read, or of all if there is no group.
 func (m *measurement) unreadBytes(ctx context.Context) (slowest uint64, _ error) {
-	positions, err := m.GroupPositions(ctx, m.topic)
+	positions, err := m.ReaderGroupPositions(ctx, m.topic)
 	if err != nil {
 		return 0, err
 	}

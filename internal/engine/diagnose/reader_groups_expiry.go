@@ -8,8 +8,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// groupExpiry is the history of the messages that a reader group has lost to their time to live.
-type groupExpiry struct {
+// readerGroupExpiry is the history of the messages that a reader group has lost to their time to live.
+type readerGroupExpiry struct {
 	// Loss adds up the increases of Counted, the last count, which falls when a checkpoint passes messages without counting them.
 	Loss    Loss   `json:"loss,omitzero"`
 	Counted uint64 `json:"counted,omitempty"`
@@ -21,8 +21,8 @@ type groupExpiry struct {
 
 // expirySince advances the stored history. A member may still be handling the messages that expired during its lease, so those
 // count only once they would be late. A group that stores its checkpoints within its max_latency thus gets no false alert.
-func (f *GroupFacts) expirySince(stored groupExpiry) groupExpiry {
-	x, last := groupExpiry{Loss: stored.Loss, Counted: f.Expired.Messages}, f.Expired.Last
+func (f *ReaderGroupFacts) expirySince(stored readerGroupExpiry) readerGroupExpiry {
+	x, last := readerGroupExpiry{Loss: stored.Loss, Counted: f.Expired.Messages}, f.Expired.Last
 	if doubt := f.ExpiredInDoubt; doubt.Messages > 0 {
 		since := doubt.Oldest
 		if stored.Position == f.Position {
@@ -48,14 +48,14 @@ func (f *GroupFacts) expirySince(stored groupExpiry) groupExpiry {
 }
 
 // isDue reports whether x must replace the stored history. A loss that merely grows is stored once in a historyInterval.
-func (x groupExpiry) isDue(stored groupExpiry, now queue.Millis) bool {
+func (x readerGroupExpiry) isDue(stored readerGroupExpiry, now queue.Millis) bool {
 	if x.Counted < stored.Counted || x.WaitingSince != stored.WaitingSince {
 		return true
 	}
 	return x != stored && now.Sub(stored.Loss.At).Abs() >= historyInterval
 }
 
-func (f *GroupFacts) droppedByExpiry() *wire.Problem {
+func (f *ReaderGroupFacts) droppedByExpiry() *wire.Problem {
 	loss := f.expiry.Loss
 	lost := loss.recent(f.Now)
 	if lost == 0 {

@@ -10,18 +10,18 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// groupHistory is what the diagnosis of a reader group stores for later ones, which may run in other processes.
-type groupHistory struct {
+// readerGroupHistory is what the diagnosis of a reader group stores for later ones, which may run in other processes.
+type readerGroupHistory struct {
 	Loss Loss `json:"loss,omitzero"`
 	// Truncated is the value of readers.Lag.Truncated that Loss accounts for.
 	Truncated uint64 `json:"truncated,omitempty"`
 	// Expiry is apart from Loss, because dropped_unread does not count expired messages.
-	Expiry groupExpiry `json:"expiry,omitzero"`
+	Expiry readerGroupExpiry `json:"expiry,omitzero"`
 	// Samples has a few samples of a group that is late or nearly so, newest first.
-	Samples []groupSample `json:"samples,omitempty"`
+	Samples []readerGroupSample `json:"samples,omitempty"`
 }
 
-func (h groupHistory) storeIn(g *record.ReaderGroup) error {
+func (h readerGroupHistory) storeIn(g *record.ReaderGroup) error {
 	encoded, err := json.Marshal(h)
 	if err == nil {
 		g.Advisory, err = g.Advisory.With(record.FormatAdvisory, record.GroupHistoryTag, string(encoded))
@@ -29,8 +29,8 @@ func (h groupHistory) storeIn(g *record.ReaderGroup) error {
 	return err
 }
 
-// updateGroupHistory is like updateHistory. Groups are monitored only from record.FormatAdvisory, so it need not read the level.
-func (s *Service) updateGroupHistory(ctx context.Context, m *catalog.Map, f *GroupFacts, h groupHistory) {
+// updateReaderGroupHistory is like updateHistory. Groups are monitored only from record.FormatAdvisory, so it need not read the level.
+func (s *Service) updateReaderGroupHistory(ctx context.Context, m *catalog.Map, f *ReaderGroupFacts, h readerGroupHistory) {
 	sampleDue := f.isSampleDue(h.Samples)
 	if !f.Loss.isDue(h.Loss, f.Now) && !sampleDue && f.Truncated == h.Truncated && !f.expiry.isDue(h.Expiry, f.Now) {
 		return
@@ -66,8 +66,8 @@ func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code st
 		return false, err
 	}
 	now := s.Readers.Clock.Millis()
-	f := GroupFacts{Lag: lag, Now: now, DefaultMaxLatency: s.DefaultMaxLatency}
-	stored := historyOf[groupHistory](lag.Advisory, record.GroupHistoryTag)
+	f := ReaderGroupFacts{Lag: lag, Now: now, DefaultMaxLatency: s.DefaultMaxLatency}
+	stored := historyOf[readerGroupHistory](lag.Advisory, record.GroupHistoryTag)
 	expiry := f.expirySince(stored.Expiry)
 	if f.lossSince(stored).recent(now)+expiry.Loss.recent(now) == 0 {
 		return false, nil
@@ -77,7 +77,7 @@ func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code st
 		if g.Created != lag.Created {
 			return nil // the loss was deleted with its group
 		}
-		h := historyOf[groupHistory](g.Advisory, record.GroupHistoryTag)
+		h := historyOf[readerGroupHistory](g.Advisory, record.GroupHistoryTag)
 		h.Loss = Loss{Total: lag.Dropped, Dismissed: lag.Dropped, At: now}
 		h.Truncated, h.Expiry = lag.Truncated, expiry
 		return h.storeIn(g)

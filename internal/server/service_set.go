@@ -28,9 +28,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// generation is all of a server that uses the stores: the services with their caches, the APIs and the background jobs.
+// serviceSet is all of a server that uses the stores: the services with their caches, the APIs and the background jobs.
 // A failover replaces it as a whole (see failover.go). So does a reset (see testmode.go). Otherwise a server has only one.
-type generation struct {
+type serviceSet struct {
 	stores Binding
 	// records and objects are the metered stores.
 	records meta.Store
@@ -50,7 +50,7 @@ type generation struct {
 	// configAPI serves the handler of Config.Prepare.
 	configAPI http.Handler
 
-	// lifetime ends when the server stops or the generation is replaced. That cancels the jobs.
+	// lifetime ends when the server stops or the service set is replaced. That cancels the jobs.
 	lifetime context.Context //nolint:containedctx // the lifetime of the jobs, not the context of a call
 	cancel   context.CancelFunc
 	jobs     sync.WaitGroup
@@ -58,19 +58,19 @@ type generation struct {
 	stopRelay func()
 }
 
-// newGeneration assembles the services on the newest primary, without a store call. previous is nil at the server's start.
-func (s *Server) newGeneration(previous *generation) *generation {
+// newServiceSet assembles the services on the newest primary, without a store call. previous is nil at the server's start.
+func (s *Server) newServiceSet(previous *serviceSet) *serviceSet {
 	o := &s.options
-	g := &generation{stores: o.bind(), triggers: s.newTriggerRunner()}
-	g.lifetime, g.cancel = context.WithCancel(s.lifetime)
-	g.records, g.objects = s.meter.Meta(g.stores.Meta), s.meter.Blob(g.stores.Blob)
+	set := &serviceSet{stores: o.bind(), triggers: s.newTriggerRunner()}
+	set.lifetime, set.cancel = context.WithCancel(s.lifetime)
+	set.records, set.objects = s.meter.Meta(set.stores.Meta), s.meter.Blob(set.stores.Blob)
 	var acknowledged func(string, []produce.Run)
-	primaryID := o.Incarnation.Identify(g.stores.Primary)
-	if g.stores.Primary != nil {
-		g.journal = s.losses.NewJournal(primaryID)
-		g.records, acknowledged = meta.Observe(g.records, g.journal.Listener()), g.journal.Acknowledged
+	primaryID := o.Incarnation.Identify(set.stores.Primary)
+	if set.stores.Primary != nil {
+		set.journal = s.losses.NewJournal(primaryID)
+		set.records, acknowledged = meta.Observe(set.records, set.journal.Listener()), set.journal.Acknowledged
 	}
-	g.format = record.EnforceFormatLevel(g.records, time.Now)
+	set.format = record.EnforceFormatLevel(set.records, time.Now)
 
 	ids := queue.NewIDs(nil)
 	timers, scaleRequests := new(activity.Timers), make(chan struct{}, 1)
@@ -81,24 +81,24 @@ func (s *Server) newGeneration(previous *generation) *generation {
 	var onRollCall func()
 	if o.Profile.Shared {
 		// Shared stores are remote. On embedded stores a roll takes no longer than a commit, so it runs inline.
-		leases, rollInBackground = lease.NewResuming(g.records, ids, time.Now, s.leaseOwner), s.tasks.Go
-		g.peers = s.newPeers(g, previous, ids)
-		router, onRollCall = g.peers.member, g.peers.member.RequestHeartbeat
+		leases, rollInBackground = lease.NewResuming(set.records, ids, time.Now, s.leaseOwner), s.tasks.Go
+		set.peers = s.newPeers(set, previous, ids)
+		router, onRollCall = set.peers.member, set.peers.member.RequestHeartbeat
 	}
 	logger := o.Logger
 	if o.TestMode {
-		logger = slog.New(quietAfter{logger.Handler(), g.lifetime.Done()})
+		logger = slog.New(quietAfter{logger.Handler(), set.lifetime.Done()})
 	}
 	sys := system.New(system.Deps{
-		Meta: g.format, Locker: g.stores.Locker, RecordCache: g.stores.Cache, Reverts: s.reverts,
-		Blob: g.objects, Primary: primaryID, IntactPrimaries: o.IntactPrimaries, Presigner: o.Presigner, IDs: ids, Logger: logger,
+		Meta: set.format, Locker: set.stores.Locker, RecordCache: set.stores.Cache, Reverts: s.reverts,
+		Blob: set.objects, Primary: primaryID, IntactPrimaries: o.IntactPrimaries, Presigner: o.Presigner, IDs: ids, Logger: logger,
 		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, MaxBacklogBytes: o.MaxBacklogBytes, Router: router, Disk: o.Disk,
-		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: g.stores.Relay,
+		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: set.stores.Relay,
 		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished, Acknowledged: acknowledged,
 		Deduplicated: s.metrics.traffic.deduplicated, Dropped: s.metrics.drops.dropped,
-		Triggers: g.triggers.hooks(), Timers: timers, Background: rollInBackground,
+		Triggers: set.triggers.hooks(), Timers: timers, Background: rollInBackground,
 		OnlyProcess: !o.Profile.Shared, Repeatable: o.TestMode, OnRollCall: onRollCall, Handovers: handovers,
-		PromotionHeld: func(m *catalog.Map) bool { return s.outboxesHold(g.sys, m) },
+		PromotionHeld: func(m *catalog.Map) bool { return s.outboxesHold(set.sys, m) },
 		Files:         func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 		Wake: func() {
 			select {
@@ -107,35 +107,35 @@ func (s *Server) newGeneration(previous *generation) *generation {
 			}
 		},
 	})
-	g.sys = sys
-	g.stopRelay = sys.StartRelay()
+	set.sys = sys
+	set.stopRelay = sys.StartRelay()
 	var handover *jobs.Handover
 	if o.Profile.Shared && !o.Profile.SaveMonitorCalls {
 		handover = &jobs.Handover{
-			Meta: g.format, IDs: ids, Hub: sys.Hub, Waker: sys.Triggers.Waker, Timers: timers, Announced: handovers,
+			Meta: set.format, IDs: ids, Hub: sys.Hub, Waker: sys.Triggers.Waker, Timers: timers, Announced: handovers,
 		}
 	}
-	g.worker = jobs.New(jobs.Deps{
+	set.worker = jobs.New(jobs.Deps{
 		Maintenance: sys.Maintenance, Schedules: sys.Schedules, Redrive: sys.Redrive, Delay: sys.Delay, Compact: sys.Compact, Scale: sys.Scale,
 		OnScale: s.metrics.observeScaling, ScaleRequests: scaleRequests, Timers: timers, Leases: leases, Logger: o.Logger,
 		PaidCalls: o.Profile.SaveMonitorCalls, Handover: handover,
 	})
-	g.apiDeps = s.apiDeps(g)
-	return g
+	set.apiDeps = s.apiDeps(set)
+	return set
 }
 
-// apiDeps returns the dependencies of a generation's API, except for the access settings.
-func (s *Server) apiDeps(g *generation) rest.Deps {
+// apiDeps returns the dependencies of a service set's API, except for the access settings.
+func (s *Server) apiDeps(set *serviceSet) rest.Deps {
 	o := &s.options
 	deps := rest.Deps{
 		BodyBytes: bodyBytes(), BaseURL: o.baseURL(), Observe: s.metrics.observe, Ready: s.ready,
-		Metrics:        s.metrics.handler(&topicGatherer{cache: g.sys.Overview, traffic: s.metrics.traffic, logger: o.Logger, serverProblems: s.problems}),
+		Metrics:        s.metrics.handler(&topicGatherer{cache: set.sys.Overview, traffic: s.metrics.traffic, logger: o.Logger, serverProblems: s.problems}),
 		ProducerLinger: o.ProducerLinger, Deployment: o.Deployment, Problems: s.problems,
 	}
-	if g.peers != nil {
+	if set.peers != nil {
 		deps.Cluster = clusterView{
-			member: g.peers.member, records: g.format, catalog: g.sys.Catalog,
-			address: advertisedURL(o.AdvertiseURL, s.url), postgres: g.stores.Primary != nil,
+			member: set.peers.member, records: set.format, catalog: set.sys.Catalog,
+			address: advertisedURL(o.AdvertiseURL, s.url), postgres: set.stores.Primary != nil,
 		}
 	}
 	if o.TestMode {
@@ -145,13 +145,13 @@ func (s *Server) apiDeps(g *generation) rest.Deps {
 		deps.Console = console.New()
 	}
 	if o.Objects != nil {
-		deps.Objects = o.Objects(o.Disk.GuardUploads(g.objects))
+		deps.Objects = o.Objects(o.Disk.GuardUploads(set.objects))
 	}
-	if m := g.stores.Maintenance; m != nil {
-		deps.Check = m.checkHandler(s.lifetime, g.sys)
+	if m := set.stores.Maintenance; m != nil {
+		deps.Check = m.checkHandler(s.lifetime, set.sys)
 		backUp := m.backupHandler(s.lifetime, o.Logger)
 		deps.Backup = func(w http.ResponseWriter, r *http.Request) error {
-			defer g.sys.InUse.BeginBackup()()
+			defer set.sys.InUse.BeginBackup()()
 			return backUp(w, r)
 		}
 	}
@@ -159,29 +159,29 @@ func (s *Server) apiDeps(g *generation) rest.Deps {
 }
 
 // newConfigAPI returns an API that needs no token. dispatching says whether the triggers run while it is used.
-func (g *generation) newConfigAPI(account string, dispatching bool) http.Handler {
-	sqs := snsapi.ForConfiguration(g.sys, account)
+func (set *serviceSet) newConfigAPI(account string, dispatching bool) http.Handler {
+	sqs := snsapi.ForConfiguration(set.sys, account)
 	sqs.NoDispatchers = !dispatching
-	return rest.New(g.sys, rest.Deps{SQS: sqs, Logger: slog.New(slog.DiscardHandler)})
+	return rest.New(set.sys, rest.Deps{SQS: sqs, Logger: slog.New(slog.DiscardHandler)})
 }
 
 // startJobs starts the background jobs.
-func (g *generation) startJobs() {
-	g.jobs.Go(func() { g.worker.Run(g.lifetime) })
-	g.jobs.Go(func() { g.sys.Presence.Run(g.lifetime) })
-	g.jobs.Go(func() { g.sys.Overview.Run(g.lifetime) })
-	if g.peers != nil {
-		g.jobs.Go(func() { g.peers.member.Run(g.lifetime) })
+func (set *serviceSet) startJobs() {
+	set.jobs.Go(func() { set.worker.Run(set.lifetime) })
+	set.jobs.Go(func() { set.sys.Presence.Run(set.lifetime) })
+	set.jobs.Go(func() { set.sys.Overview.Run(set.lifetime) })
+	if set.peers != nil {
+		set.jobs.Go(func() { set.peers.member.Run(set.lifetime) })
 	}
 }
 
 // stop ends the long polls and the jobs, and waits for the jobs. It leaves the calls of triggers running.
-func (g *generation) stop() {
-	g.cancel()
-	g.sys.Hub.Close()
-	g.jobs.Wait()
-	g.stopRelay()
-	if g.peers != nil {
-		g.peers.client.Close()
+func (set *serviceSet) stop() {
+	set.cancel()
+	set.sys.Hub.Close()
+	set.jobs.Wait()
+	set.stopRelay()
+	if set.peers != nil {
+		set.peers.client.Close()
 	}
 }

@@ -67,7 +67,7 @@ func TestTriggersContinueAfterAFailover(t *testing.T) {
 		ok(c.SetTrigger(ctx, "source", "forward", client.TriggerConfig{Forward: &wire.Forward{Topic: "t"}}))
 		for failovers := range 3 {
 			ok(c.Produce(ctx, "source", []client.Message{{Key: []byte("k")}}, client.Guard{}))
-			time.Sleep(time.Minute) // the leases of the previous generation expire
+			time.Sleep(time.Minute) // the leases of the previous service set expire
 			wantStored(t, &s.process, failovers+1)
 			s.promote()
 		}
@@ -103,7 +103,7 @@ func (*recordingOutboxes) Holds(*system.System, *catalog.Map) bool { return fals
 
 func (*recordingOutboxes) Problems(record.Scope) []wire.Problem { return nil }
 
-func TestOutboxesDrainIntoEachGeneration(t *testing.T) {
+func TestOutboxesDrainIntoEachServiceSet(t *testing.T) {
 	withReplicatedServer(t, func(t *testing.T, s *replicatedServer) {
 		outboxes := &recordingOutboxes{Collector: prometheus.NewRegistry(), t: t}
 		server.DrainOutboxes(s.Server, outboxes)

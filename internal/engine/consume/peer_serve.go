@@ -51,8 +51,8 @@ type claimCall struct {
 
 // claimReply carries no error: without a Result, the sender makes an attempt of its own and reports the result of that.
 type claimReply struct {
-	Result *Claimed         `json:"result,omitempty"`
-	Claims []forwardedClaim `json:"claims,omitempty"`
+	Result *Claimed    `json:"result,omitempty"`
+	Claims []peerClaim `json:"claims,omitempty"`
 	// Cached has the ref of each attachment, and Acked says which of the request's receipts are acknowledged.
 	Cached []*record.Ref `json:"cached,omitempty"`
 	Acked  []bool        `json:"acked,omitempty"`
@@ -60,17 +60,17 @@ type claimReply struct {
 	Outdated bool `json:"outdated,omitempty"`
 }
 
-// forwardedClaim is a plannedClaim that the owner has written.
-type forwardedClaim struct {
+// peerClaim is a plannedClaim that the owner has written.
+type peerClaim struct {
 	Segment  *record.Segment `json:"segment"`
 	Claim    record.Claim    `json:"claim"`
 	Runs     []logview.Run   `json:"runs"`
 	RevertTo record.Retry    `json:"revert_to,omitzero"`
 }
 
-// forwardedPoll is the additional state of a longPoll that serves another server. The poll ends if its names no longer lead to
+// peerPoll is the additional state of a longPoll that serves another server. The poll ends if its names no longer lead to
 // subscription, with errOwnerChanged, or with errSenderDelivers once it has claims.
-type forwardedPoll struct {
+type peerPoll struct {
 	subscription queue.SubscriptionID
 	claims       []plannedClaim
 }
@@ -89,8 +89,8 @@ func (s *Service) ServeClaim(ctx context.Context, request []byte) ([]byte, error
 	ctx = catalog.WithScope(ctx, call.Scope)
 	endWait := make(chan struct{})
 	call.Request.EndWait = endWait
-	s.forwardedWaits.Store(string(call.Tag), endWait)
-	defer s.forwardedWaits.Delete(string(call.Tag))
+	s.peerWaits.Store(string(call.Tag), endWait)
+	defer s.peerWaits.Delete(string(call.Tag))
 
 	local := *s
 	local.router, local.consumers = nil, noopPresence{}
@@ -98,7 +98,7 @@ func (s *Service) ServeClaim(ctx context.Context, request []byte) ([]byte, error
 	if err != nil {
 		return nil, err
 	}
-	poll.req.tag, poll.forwarded = call.Tag, &forwardedPoll{subscription: call.State.ID}
+	poll.req.tag, poll.peer = call.Tag, &peerPoll{subscription: call.State.ID}
 	if s.Router != nil {
 		poll.owner = new(s.Router.Owner(call.State.Topic))
 	}
@@ -116,16 +116,16 @@ func (s *Service) ServeClaim(ctx context.Context, request []byte) ([]byte, error
 	}
 	succeeded := (err == nil || errors.Is(err, errSenderDelivers)) && result.Subscription == call.State.ID
 	if !succeeded || abandoned(call.Request.Wait) {
-		s.revertClaims(ctx, poll.forwarded.claims)
+		s.revertClaims(ctx, poll.peer.claims)
 		return ownership.Encode(reply)
 	}
 	reply.Result = &result
-	return s.encodeClaims(&reply, poll.forwarded.claims)
+	return s.encodeClaims(&reply, poll.peer.claims)
 }
 
 // ServeEndWait ends the wait of the claim with a tag, if there is one. It implements ownership.MethodEndWait.
 func (s *Service) ServeEndWait(tag []byte) {
-	waiting, _ := s.forwardedWaits.LoadAndDelete(string(tag))
+	waiting, _ := s.peerWaits.LoadAndDelete(string(tag))
 	if endWait, ok := waiting.(chan struct{}); ok {
 		close(endWait)
 	}
@@ -152,7 +152,7 @@ func (s *Service) encodeClaims(reply *claimReply, claims []plannedClaim) ([]byte
 	var batches [][]byte
 	attached, bytesLeft := make(map[logview.BatchLocation]bool), int64(maxAttachedBytes)
 	for _, pc := range claims {
-		reply.Claims = append(reply.Claims, forwardedClaim{Segment: pc.seg, Claim: pc.claim, Runs: pc.runs, RevertTo: pc.revertTo})
+		reply.Claims = append(reply.Claims, peerClaim{Segment: pc.seg, Claim: pc.claim, Runs: pc.runs, RevertTo: pc.revertTo})
 		for _, run := range pc.runs {
 			ref, limit := run.Loc.Ref, min(bytesLeft, max(smallBatchBytes, maxAttachedRatio*run.Bytes))
 			data, cached := s.Log.Cached(ref)
@@ -190,13 +190,13 @@ func (s *Service) ServeAck(ctx context.Context, request []byte) ([]byte, error) 
 	if err != nil || sub.ID != call.ID {
 		return ownership.Encode(confirmed)
 	}
-	groups, errs, err := s.groupReceipts(ctx, m, sub, call.Receipts)
+	sets, errs, err := s.receiptSets(ctx, m, sub, call.Receipts)
 	if err != nil || slices.ContainsFunc(errs, func(err error) bool { return err != nil }) {
 		return ownership.Encode(confirmed)
 	}
-	s.ackHere(ctx, groups, errs)
-	for _, g := range groups {
-		confirmed = append(confirmed, !g.claimMissing && !slices.ContainsFunc(g.positions, func(pos int) bool { return errs[pos] != nil }))
+	s.ackHere(ctx, sets, errs)
+	for _, rs := range sets {
+		confirmed = append(confirmed, !rs.claimMissing && !slices.ContainsFunc(rs.positions, func(pos int) bool { return errs[pos] != nil }))
 	}
 	return ownership.Encode(confirmed)
 }

@@ -12,18 +12,18 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// maxForwardAge is how long after it was sent a request may start to commit. It allows for the difference between
+// maxPeerRequestAge is how long after it was sent a request may start to commit. It allows for the difference between
 // clocks, and is far below queue.ProducerWindow, so that the store remembers the other attempt.
-const maxForwardAge = 2 * queue.ClockSlack
+const maxPeerRequestAge = 2 * queue.ClockSlack
 
 // appendCall is the header of ownership.MethodAppend. Each request has an attachment.
 type appendCall struct {
 	// Topic is only used to find the topic with the ID in Version. The sender has authorized its clients for that one.
-	Topic    string             `json:"topic"`
-	Version  topicVersion       `json:"version"`
-	Fence    string             `json:"fence,omitempty"`
-	Sent     queue.Millis       `json:"sent"`
-	Requests []forwardedRequest `json:"requests"`
+	Topic    string        `json:"topic"`
+	Version  topicVersion  `json:"version"`
+	Fence    string        `json:"fence,omitempty"`
+	Sent     queue.Millis  `json:"sent"`
+	Requests []peerRequest `json:"requests"`
 }
 
 // topicVersion identifies a topic with its config, fence and segments.
@@ -34,12 +34,12 @@ type topicVersion struct {
 
 func versionOf(m *catalog.Map) topicVersion { return topicVersion{m.ID(), m.Topic.Modified} }
 
-// forwardedRequest has messages that the sender has validated and admitted. Either Producer or Dedup makes it safe to repeat.
-type forwardedRequest struct {
+// peerRequest has messages that the sender has validated and admitted. Either Producer or Dedup makes it safe to repeat.
+type peerRequest struct {
 	Producer record.Sequence `json:"producer,omitzero"`
 	// Borrowed says that Producer belongs to the sender and not to a client.
-	Borrowed bool            `json:"borrowed,omitempty"`
-	Dedup    *forwardedDedup `json:"dedup,omitempty"`
+	Borrowed bool       `json:"borrowed,omitempty"`
+	Dedup    *peerDedup `json:"dedup,omitempty"`
 	// Count is the number of clients' requests that were merged. Small says that each of them fits into a payload record.
 	Count int  `json:"count"`
 	Small bool `json:"small,omitempty"`
@@ -50,8 +50,8 @@ type forwardedRequest struct {
 	origins []origin
 }
 
-// forwardedDedup is the part of a forwardedRequest that deduplication needs.
-type forwardedDedup struct {
+// peerDedup is the part of a peerRequest that deduplication needs.
+type peerDedup struct {
 	// Messages is empty if the client has sent a batch.
 	Messages   []Message    `json:"messages,omitempty"`
 	Since      queue.Millis `json:"since,omitempty"`
@@ -109,7 +109,7 @@ func (c *appendCall) request(i int) *request {
 	f := c.Requests[i]
 	f.sent = c.Sent
 	req := &request{
-		topic: c.Topic, fencingToken: c.Fence, batch: f.batch, forwarded: &f,
+		topic: c.Topic, fencingToken: c.Fence, batch: f.batch, peer: &f,
 		idempotency: Idempotency{ProducerID: f.Producer.ID, Sequence: f.Producer.Number},
 	}
 	if d := f.Dedup; d != nil {

@@ -55,13 +55,13 @@ func (sc *scan) subscriptionsIn(g *cursorGroup) []queue.SubscriptionID {
 	return slices.DeleteFunc(slices.Compact(ids), func(id queue.SubscriptionID) bool { return sc.subs[id] == nil })
 }
 
-func (sc *scan) checkGroup(id queue.SegmentID, g *cursorGroup) {
+func (sc *scan) checkCursorGroup(id queue.SegmentID, g *cursorGroup) {
 	seg, key := sc.segments[id], record.GroupPositionKey(id)
 	switch {
 	case seg == nil || seg.desc == nil || sc.deleting(seg.topic): // the compactor or checkPartition removes it
 	case sc.damagedKeys[key] || sc.damagedKeys[record.GroupMembersKey(id)]: // checkDamaged reports it
 	case !g.intact():
-		sc.reportGroup(g, &Finding{
+		sc.reportCursorGroup(g, &Finding{
 			Segment: id, Key: key.PK, Text: "a record of the segment's cursor group is missing or outdated",
 			Effect: effectOfDamage(meta.KindGroupPosition), loss: lossSinceJoining,
 		})
@@ -70,7 +70,7 @@ func (sc *scan) checkGroup(id queue.SegmentID, g *cursorGroup) {
 			sc.checkMember(seg, g, sc.subs[sub])
 		}
 		if seg.hasHead && g.position.Next > seg.next {
-			sc.reportGroup(g, &Finding{
+			sc.reportCursorGroup(g, &Finding{
 				Segment: id, Key: key.String(), Effect: "the topic's forwards and SNS subscriptions will skip the next messages",
 				Text: fmt.Sprintf("the cursor group is at message %d, and the segment ends at an earlier one", g.position.Next),
 			})
@@ -86,27 +86,27 @@ func (sc *scan) checkMember(seg *segmentInfo, g *cursorGroup, sub *record.Subscr
 	case !g.members.Has(sub.ID):
 		f.Text, f.Effect = "the cursor has joined a group that does not list it", effectOfDamage(meta.KindCursor)
 		f.loss = lossSinceJoining
-		sc.reportGroup(g, f)
+		sc.reportCursorGroup(g, f)
 	case g.joined[sub.ID]:
 		sc.checkCursor(&cursor{sub.ID, seg.desc.ID, g.position.OffsetOf(g.members, sub.ID)})
 	case sc.damagedKeys[key]: // checkDamaged reports it
 	case seg.archived && seg.start == seg.next: // retention removes the cursors before the group
 	default:
 		f.Text, f.Effect = "a cursor group lists the subscription, whose cursor has not joined it", "messages may be delivered twice"
-		sc.reportGroup(g, f)
+		sc.reportCursorGroup(g, f)
 	}
 }
 
-func (sc *scan) reportGroup(g *cursorGroup, f *Finding) {
+func (sc *scan) reportCursorGroup(g *cursorGroup, f *Finding) {
 	// A scan can read a cursor before a join or leave, and the group after it. If that happens in both scans, they see
 	// different versions of the members.
 	f.Kind, f.version = Inconsistent, g.membersVersion
-	f.Remedy, f.fix = remedyOfLoss(f.loss), sc.fixGroup(f.Segment)
+	f.Remedy, f.fix = remedyOfLoss(f.loss), sc.fixCursorGroup(f.Segment)
 	sc.report(f)
 }
 
-// fixGroup returns the repair that dissolves a segment's group, once for all findings about it.
-func (sc *scan) fixGroup(id queue.SegmentID) func(context.Context) error {
+// fixCursorGroup returns the repair that dissolves a segment's group, once for all findings about it.
+func (sc *scan) fixCursorGroup(id queue.SegmentID) func(context.Context) error {
 	return func(ctx context.Context) error {
 		g := sc.group(id)
 		if g.dissolved {

@@ -15,8 +15,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// groupServer advances the cursor groups of a topic's segments. Only the loop of its fanOut may use it.
-type groupServer struct {
+// cursorGroupServer advances the cursor groups of a topic's segments. Only the loop of its fanOut may use it.
+type cursorGroupServer struct {
 	service *Service
 	topic   *topicView
 	views   *logview.Reader
@@ -35,13 +35,13 @@ type groupServer struct {
 	turn int
 	// saving counts the calls of saveSuccesses, which no delivery waits for.
 	saving sync.WaitGroup
-	// hostedMu guards hosted while batches are delivered concurrently, and transactions is their groupCommit.transactions.
+	// hostedMu guards hosted while batches are delivered concurrently, and transactions is their cursorGroupCommit.transactions.
 	hostedMu     sync.Mutex
 	transactions *keylock.Mutex[queue.TopicID]
 }
 
-func (s *Service) newGroupServer(topic *topicView, hosted *hostedDispatchers) *groupServer {
-	return &groupServer{
+func (s *Service) newCursorGroupServer(topic *topicView, hosted *hostedDispatchers) *cursorGroupServer {
+	return &cursorGroupServer{
 		service: s, topic: topic, views: s.Consume.Views.ForDispatcher(topic.pinned), hosted: hosted, set: &subscriberSet{},
 		groups: make(map[queue.SegmentID]*cursorgroup.Group), finishedAt: make(map[queue.SegmentID]queue.Offset),
 		verified: make(map[queue.SegmentID]*subscriberSet), transactions: keylock.New[queue.TopicID](),
@@ -49,20 +49,20 @@ func (s *Service) newGroupServer(topic *topicView, hosted *hostedDispatchers) *g
 }
 
 // active reports whether the topic has a subscriber that is not paused.
-func (s *groupServer) active() bool { return len(s.set.byID) > 0 }
+func (s *cursorGroupServer) active() bool { return len(s.set.byID) > 0 }
 
 // recheck makes serve look at all segments, even those without new messages.
-func (s *groupServer) recheck() {
+func (s *cursorGroupServer) recheck() {
 	clear(s.finishedAt)
 	clear(s.verified)
 	s.hasWork = true
 }
 
-func (s *groupServer) stale() bool { return !s.topic.fresh(s.service.Clock.Millis()) }
+func (s *cursorGroupServer) stale() bool { return !s.topic.fresh(s.service.Clock.Millis()) }
 
 // serve delivers one batch of each segment. heads has those of the open segments. A segment that fails does not stop the others.
 // Unless the lease is held, it leaves all but the smallest batches to a later call.
-func (s *groupServer) serve(ctx context.Context, heads map[queue.SegmentID]*record.Head, leased bool) (firstErr error) {
+func (s *cursorGroupServer) serve(ctx context.Context, heads map[queue.SegmentID]*record.Head, leased bool) (firstErr error) {
 	if !s.hasWork || !s.active() {
 		return nil
 	}
@@ -93,7 +93,7 @@ func (s *groupServer) serve(ctx context.Context, heads map[queue.SegmentID]*reco
 
 // concurrentSegments returns how many segments deliver their batches at once, so that one uses the CPU while the others wait
 // for the stores. That would gain nothing if their transactions locked the same heads.
-func (s *groupServer) concurrentSegments(ctx context.Context) int {
+func (s *cursorGroupServer) concurrentSegments(ctx context.Context) int {
 	const heldBytesPerSegment = 8 << 20
 	if !s.service.defersAppends(ctx) {
 		return 1
@@ -113,7 +113,7 @@ type segmentVisit struct {
 }
 
 // serveSegments updates the members of some segments' groups, and delivers their next batches concurrently.
-func (s *groupServer) serveSegments(ctx context.Context, visits []*segmentVisit, leased bool) (firstErr error) {
+func (s *cursorGroupServer) serveSegments(ctx context.Context, visits []*segmentVisit, leased bool) (firstErr error) {
 	var behind []*segmentVisit
 	for _, v := range visits {
 		v.err = s.beginVisit(ctx, v)
@@ -141,7 +141,7 @@ func (s *groupServer) serveSegments(ctx context.Context, visits []*segmentVisit,
 }
 
 // beginVisit reads the head and the group unless they are known, and updates the members.
-func (s *groupServer) beginVisit(ctx context.Context, v *segmentVisit) (err error) {
+func (s *cursorGroupServer) beginVisit(ctx context.Context, v *segmentVisit) (err error) {
 	if v.head == nil {
 		heads, err := s.service.Catalog.Heads(ctx, s.set.m, []*record.Segment{v.segment})
 		if err != nil {
@@ -151,7 +151,7 @@ func (s *groupServer) beginVisit(ctx context.Context, v *segmentVisit) (err erro
 	}
 	g := s.groups[v.segment.ID]
 	if g == nil {
-		if g, err = s.readGroup(ctx, v.segment.ID); err != nil {
+		if g, err = s.readCursorGroup(ctx, v.segment.ID); err != nil {
 			return err
 		}
 	}
@@ -161,7 +161,7 @@ func (s *groupServer) beginVisit(ctx context.Context, v *segmentVisit) (err erro
 }
 
 // endVisit notes whether the segment has more work, or is drained.
-func (s *groupServer) endVisit(ctx context.Context, v *segmentVisit) error {
+func (s *cursorGroupServer) endVisit(ctx context.Context, v *segmentVisit) error {
 	seg, head, g, drained := v.segment, v.head, v.group, v.drained
 	s.groups[seg.ID] = g
 	switch {
@@ -186,8 +186,8 @@ func isGroupConflict(err error) bool {
 	return ok && record.KindAt(failed.Key) == meta.KindGroupPosition
 }
 
-// readGroup reads a segment's group. If it is damaged, the subscribers that do not join it are served all the same.
-func (s *groupServer) readGroup(ctx context.Context, segment queue.SegmentID) (*cursorgroup.Group, error) {
+// readCursorGroup reads a segment's group. If it is damaged, the subscribers that do not join it are served all the same.
+func (s *cursorGroupServer) readCursorGroup(ctx context.Context, segment queue.SegmentID) (*cursorgroup.Group, error) {
 	g, err := s.service.awaitPending(ctx, segment)
 	if queue.Is(err, queue.KindCorrupt) {
 		for _, sub := range s.set.reading[segment] {
@@ -210,7 +210,7 @@ func lacksOneSmallCommit(g *cursorgroup.Group, head *record.Head) bool {
 }
 
 // deliverBatch returns the group after its next batch, which is one of concurrent batches that share the limits.
-func (s *groupServer) deliverBatch(ctx context.Context, head *record.Head, g *cursorgroup.Group, concurrent int) (*cursorgroup.Group, error) {
+func (s *cursorGroupServer) deliverBatch(ctx context.Context, head *record.Head, g *cursorgroup.Group, concurrent int) (*cursorgroup.Group, error) {
 	if s.stale() {
 		return nil, errInterrupted
 	}
@@ -223,7 +223,7 @@ func (s *groupServer) deliverBatch(ctx context.Context, head *record.Head, g *cu
 		return nil, errInterrupted
 	}
 	var unsaved []*subscriber
-	commit := &groupCommit{
+	commit := &cursorGroupCommit{
 		service: s.service, set: s.set, batch: batch, group: g, interrupted: s.stale, transactions: s.transactions,
 		maxBytes: cmp.Or(s.service.MaxHeldBytes, DefaultMaxHeldBytes) / copiesPerBody / int64(concurrent),
 	}

@@ -16,24 +16,24 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// This file forwards requests to the server that owns their topic, and forward_serve.go is the owner's side
+// This file forwards requests to the server that owns their topic, and peer_serve.go is the owner's side
 // (docs/internals/ownership.md). Concurrent requests share a call, in which they travel as idempotent requests. If the call
 // fails, this process runs the same requests itself. That is an ordinary retry, so nothing is stored twice.
 
 const (
-	// maxForwardBytes bounds the batches of a call.
-	maxForwardBytes = maxPacedMemberBytes
-	// forwardWait is how long a group waits for the topic's previous call. It is long so that a slow owner receives fewer
-	// calls. With a commit interval, a group waits for half of that instead, but at least for minForwardWait.
-	forwardWait    = 100 * time.Millisecond
-	minForwardWait = 5 * time.Millisecond
+	// maxPeerCallBytes bounds the batches of a call.
+	maxPeerCallBytes = maxPacedMemberBytes
+	// peerWait is how long a group waits for the topic's previous call. It is long so that a slow owner receives fewer
+	// calls. With a commit interval, a group waits for half of that instead, but at least for minPeerWait.
+	peerWait    = 100 * time.Millisecond
+	minPeerWait = 5 * time.Millisecond
 	// senderLinger bounds how long a busy group waits for the clients of the previous call. Otherwise the first of them would
 	// travel alone, and the owner would linger in vain for the others, which wait here for that call to end.
 	senderLinger = 8 * time.Millisecond
 )
 
-// forwarder is the state of a Service that forwards requests. It keeps nothing for a topic without a call in progress.
-type forwarder struct {
+// peerSender is the state of a Service that forwards requests. It keeps nothing for a topic without a call in progress.
+type peerSender struct {
 	groups keylock.Group[topicVersion, *member]
 
 	mu sync.Mutex // guards the fields below
@@ -48,21 +48,21 @@ type topicProducer struct {
 	id    string
 }
 
-func newForwarder(commitInterval time.Duration) *forwarder {
-	fits := func(members []*member, m *member) bool { return fitsWithin(maxForwardBytes, members, m) }
-	opts := keylock.GroupOptions[*member]{MaxBatch: maxGroupRequests, Fits: fits, MaxWait: forwardWait}
+func newPeerSender(commitInterval time.Duration) *peerSender {
+	fits := func(members []*member, m *member) bool { return fitsWithin(maxPeerCallBytes, members, m) }
+	opts := keylock.GroupOptions[*member]{MaxBatch: maxGroupRequests, Fits: fits, MaxWait: peerWait}
 	if commitInterval > 0 {
-		opts.MaxWait = max(minForwardWait, commitInterval/2)
+		opts.MaxWait = max(minPeerWait, commitInterval/2)
 	} else {
 		opts.Linger = senderLinger
 	}
-	return &forwarder{groups: keylock.NewGroup[topicVersion](opts), borrowed: make(map[topicProducer]bool)}
+	return &peerSender{groups: keylock.NewGroup[topicVersion](opts), borrowed: make(map[topicProducer]bool)}
 }
 
 // chooseOwner returns the server to which a request is forwarded, or "" if this process is to commit it. If an owner could
 // commit the request, it counts towards the topic's load.
 func chooseOwner(ctx context.Context, a *attempt, p *plan, idem idempotency) ownership.ServerID {
-	if a.Router == nil || a.req.forwarded != nil || !canForward(a, p, idem) {
+	if a.Router == nil || a.req.peer != nil || !canSendToOwner(a, p, idem) {
 		return ""
 	}
 	a.Router.Observe(a.topic.Open[0])
@@ -75,7 +75,7 @@ func chooseOwner(ctx context.Context, a *attempt, p *plan, idem idempotency) own
 	return owner
 }
 
-func canForward(a *attempt, p *plan, idem idempotency) bool {
+func canSendToOwner(a *attempt, p *plan, idem idempotency) bool {
 	if p.hasDedupIDs {
 		// The owner plans all of the messages again, with the topic's config instead of one that an earlier attempt has pinned.
 		return isSmallAppend(a, p) && p.firstError() == nil && p.times == a.topic.Topic.Config.Times()
@@ -88,8 +88,8 @@ func canForward(a *attempt, p *plan, idem idempotency) bool {
 // commitAtOwner is like commitInGroup, but another server commits the group.
 func commitAtOwner(ctx context.Context, a *attempt, p *plan, idem idempotency, owner ownership.ServerID) error {
 	m := newMember(a, p, idem)
-	serve := func(ctx context.Context, members []*member) { a.forwardGroup(ctx, owner, members) }
-	if a.forwarder.groups.Do(ctx, versionOf(a.topic), m, serve) != nil {
+	serve := func(ctx context.Context, members []*member) { a.sendGroupToOwner(ctx, owner, members) }
+	if a.peerSender.groups.Do(ctx, versionOf(a.topic), m, serve) != nil {
 		return meta.Canceled(ctx, "produce")
 	}
 	if !m.served {
@@ -101,8 +101,8 @@ func commitAtOwner(ctx context.Context, a *attempt, p *plan, idem idempotency, o
 	return m.err
 }
 
-// forwardGroup has the owner commit a group, and commits by itself what the owner does not confirm.
-func (s *Service) forwardGroup(ctx context.Context, owner ownership.ServerID, members []*member) {
+// sendGroupToOwner has the owner commit a group, and commits by itself what the owner does not confirm.
+func (s *Service) sendGroupToOwner(ctx context.Context, owner ownership.ServerID, members []*member) {
 	topic := members[0].topic
 	call := &appendCall{Topic: topic.Name, Version: versionOf(topic), Fence: members[0].req.fencingToken, Sent: s.Clock.Millis()}
 	members = rejectOverdue(members)
@@ -113,7 +113,7 @@ func (s *Service) forwardGroup(ctx context.Context, owner ownership.ServerID, me
 	if err != nil || len(members) == 0 {
 		return
 	}
-	release := s.forwarder.assignProducers(call, s.IDs)
+	release := s.peerSender.assignProducers(call, s.IDs)
 	defer release()
 
 	replies := s.callOwner(ctx, owner, call)
@@ -137,7 +137,7 @@ func (c *appendCall) add(members []*member) error {
 		if !m.plan.hasDedupIDs && m.producer == nil && !m.ownBatch && len(members) > 1 {
 			mergeable = append(mergeable, m)
 		} else {
-			c.Requests = append(c.Requests, newForwardedRequest(m))
+			c.Requests = append(c.Requests, newPeerRequest(m))
 		}
 	}
 	if len(mergeable) == 0 {
@@ -147,7 +147,7 @@ func (c *appendCall) add(members []*member) error {
 	if err != nil {
 		return err
 	}
-	merged := forwardedRequest{batch: g.plan.object, Count: len(mergeable), Small: g.allSmall()}
+	merged := peerRequest{batch: g.plan.object, Count: len(mergeable), Small: g.allSmall()}
 	for _, message := range g.plan.batches[mergedBatch].messages {
 		merged.origins = append(merged.origins, g.origins[message.pos])
 	}
@@ -155,8 +155,8 @@ func (c *appendCall) add(members []*member) error {
 	return nil
 }
 
-func newForwardedRequest(m *member) forwardedRequest {
-	f := forwardedRequest{batch: m.plan.object, Count: 1, Small: m.small()}
+func newPeerRequest(m *member) peerRequest {
+	f := peerRequest{batch: m.plan.object, Count: 1, Small: m.small()}
 	for i := range m.messages() {
 		f.origins = append(f.origins, origin{member: m, index: i})
 	}
@@ -164,7 +164,7 @@ func newForwardedRequest(m *member) forwardedRequest {
 		// The request travels as the client sent it, because the plan's batch has lost the messages' order and scopes.
 		random := m.IDs.Nonce()
 		f.batch = m.req.batch
-		f.Dedup = &forwardedDedup{
+		f.Dedup = &peerDedup{
 			Messages: m.req.messages, Since: m.req.dedupSince, BothScopes: m.req.dedupBothScopes,
 			Nonce: m.plan.nonce, Created: m.plan.created, RequestID: max(1, binary.BigEndian.Uint64(random[:])),
 		}
@@ -177,7 +177,7 @@ func newForwardedRequest(m *member) forwardedRequest {
 
 // assignProducers gives each request that is not idempotent yet the first of this process's producers that the topic is not
 // using. So a head usually has to remember one producer for each server, however many topics there are.
-func (f *forwarder) assignProducers(call *appendCall, ids *queue.IDs) (release func()) {
+func (f *peerSender) assignProducers(call *appendCall, ids *queue.IDs) (release func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.name == "" {
@@ -237,17 +237,17 @@ func (s *Service) commitUnconfirmed(ctx context.Context, topic *catalog.Map, req
 		}
 	}
 	result, err := s.produceTo(ctx, topic, req)
-	for _, o := range req.forwarded.origins {
+	for _, o := range req.peer.origins {
 		o.member.err = qualify(err)
 	}
 	for i := range result.Runs {
 		result.Runs[i].Err = qualify(result.Runs[i].Err)
 	}
-	req.forwarded.report(result.Runs)
+	req.peer.report(result.Runs)
 }
 
 // report copies the result of each message to its client's request.
-func (f *forwardedRequest) report(runs []Run) {
+func (f *peerRequest) report(runs []Run) {
 	for _, run := range runs {
 		for i, o := range f.origins[run.First:][:run.Count] {
 			o.result().setFromRun(&run, i)

@@ -13,8 +13,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// GroupFacts is everything that the rules know about a reader group.
-type GroupFacts struct {
+// ReaderGroupFacts is everything that the rules know about a reader group.
+type ReaderGroupFacts struct {
 	readers.Lag
 	Now  queue.Millis
 	Loss Loss
@@ -23,32 +23,32 @@ type GroupFacts struct {
 	// Trend is the flow since an earlier sample.
 	Trend Flow
 
-	expiry groupExpiry
+	expiry readerGroupExpiry
 }
 
 // Groups returns the facts about the monitored reader groups of a topic, and updates their histories.
-func (s *Service) Groups(ctx context.Context, m *catalog.Map) ([]GroupFacts, error) {
+func (s *Service) Groups(ctx context.Context, m *catalog.Map) ([]ReaderGroupFacts, error) {
 	lags, err := s.Readers.Lags(ctx, m)
 	if err != nil || len(lags) == 0 {
 		return nil, err
 	}
 	writeCtx, cancel := context.WithTimeout(ctx, historyTimeout)
 	defer cancel()
-	groups := make([]GroupFacts, len(lags))
+	groups := make([]ReaderGroupFacts, len(lags))
 	for i := range lags {
 		f := &groups[i]
 		f.Lag, f.Now, f.DefaultMaxLatency = lags[i], s.Readers.Clock.Millis(), s.DefaultMaxLatency
-		h := historyOf[groupHistory](f.Advisory, record.GroupHistoryTag)
+		h := historyOf[readerGroupHistory](f.Advisory, record.GroupHistoryTag)
 		f.Loss, f.expiry = f.lossSince(h), f.expirySince(h.Expiry)
 		h.Samples = f.usableSamples(h.Samples)
 		f.Trend = f.flowSince(h.Samples)
-		s.updateGroupHistory(writeCtx, m, f, h)
+		s.updateReaderGroupHistory(writeCtx, m, f, h)
 	}
 	return groups, nil
 }
 
 // asSubscription returns the facts that a group has in common with a subscription, so that the same rules judge both.
-func (f *GroupFacts) asSubscription() diagnosis {
+func (f *ReaderGroupFacts) asSubscription() diagnosis {
 	facts := &Facts{Now: f.Now, Subscription: &record.Subscription{Created: f.Created}, DefaultMaxLatency: f.DefaultMaxLatency}
 	facts.Subscription.MaxLatency = f.MaxLatency
 	facts.Dropped, facts.LastDrop, facts.NewestDropped = f.Dropped, f.LastDrop, f.NewestDropped
@@ -59,7 +59,7 @@ func (f *GroupFacts) asSubscription() diagnosis {
 }
 
 // lossSince advances the stored loss. Truncations and purges are deliberate, so what they have added counts as dismissed.
-func (f *GroupFacts) lossSince(h groupHistory) Loss {
+func (f *ReaderGroupFacts) lossSince(h readerGroupHistory) Loss {
 	loss := h.Loss
 	deliberate := min(excess(f.Truncated, h.Truncated), excess(f.Dropped, loss.Total))
 	loss.Total += deliberate
@@ -68,7 +68,7 @@ func (f *GroupFacts) lossSince(h groupHistory) Loss {
 }
 
 // Problems returns the problems of the reader group.
-func (f *GroupFacts) Problems(topicName string) (problems []wire.Problem) {
+func (f *ReaderGroupFacts) Problems(topicName string) (problems []wire.Problem) {
 	for _, p := range []*wire.Problem{f.dropped(topicName), f.behind(topicName)} {
 		if p != nil {
 			p.Group = f.Group
@@ -79,7 +79,7 @@ func (f *GroupFacts) Problems(topicName string) (problems []wire.Problem) {
 	return problems
 }
 
-func (f *GroupFacts) dropped(topicName string) *wire.Problem {
+func (f *ReaderGroupFacts) dropped(topicName string) *wire.Problem {
 	p := combine(f.droppedByRetention(), f.droppedByExpiry())
 	if p == nil {
 		return nil
@@ -91,7 +91,7 @@ func (f *GroupFacts) dropped(topicName string) *wire.Problem {
 	return p
 }
 
-func (f *GroupFacts) droppedByRetention() *wire.Problem {
+func (f *ReaderGroupFacts) droppedByRetention() *wire.Problem {
 	lost := f.Loss.recent(f.Now)
 	if lost == 0 {
 		return nil
@@ -108,7 +108,7 @@ func (f *GroupFacts) droppedByRetention() *wire.Problem {
 }
 
 // longestWait returns the age of the oldest unread message, which was not due before the group existed.
-func (f *GroupFacts) longestWait() time.Duration {
+func (f *ReaderGroupFacts) longestWait() time.Duration {
 	if f.Oldest == 0 {
 		return 0
 	}
@@ -116,7 +116,7 @@ func (f *GroupFacts) longestWait() time.Duration {
 }
 
 // behind judges the messages that have exceeded the max_latency, as diagnosis.late does for a subscription.
-func (f *GroupFacts) behind(topicName string) *wire.Problem {
+func (f *ReaderGroupFacts) behind(topicName string) *wire.Problem {
 	d := f.asSubscription()
 	if f.longestWait() <= d.maxLatency() {
 		return nil
