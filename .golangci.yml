@@ -138,31 +138,43 @@ linters:
           files: ["${config-path}/internal/store/**", "!$test", "!**/metatest/**", "!**/blobtest/**"] # the conformance suites are tests
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "store imports only lib"}]
           allow: [*queue, *lib, &store github.com/spillway-mq/spillway/internal/store]
-        engine:
+        # The engine's layers. The lowest is the rule core, below.
+        admin:
           list-mode: lax
-          files: ["${config-path}/internal/engine/**", "!$test"]
-          deny: [{pkg: github.com/spillway-mq/spillway, desc: "engine imports only store and lib"}]
-          allow: [*queue, *batch, *api, *lib, *store, &engine github.com/spillway-mq/spillway/internal/engine]
+          files: ["${config-path}/internal/admin/**", "!$test"]
+          deny: [{pkg: github.com/spillway-mq/spillway, desc: "admin imports only core, store and lib"}]
+          allow: [*queue, *batch, *api, *lib, *store, &core github.com/spillway-mq/spillway/internal/core,
+            &admin github.com/spillway-mq/spillway/internal/admin]
+        features:
+          list-mode: lax
+          files: ["${config-path}/internal/features/**", "!$test"]
+          deny: [{pkg: github.com/spillway-mq/spillway, desc: "features import only admin, core, store and lib"}]
+          allow: [*queue, *batch, *api, *lib, *store, *core, *admin, &features github.com/spillway-mq/spillway/internal/features]
+        monitor:
+          list-mode: lax
+          files: ["${config-path}/internal/monitor/**", "!$test"]
+          deny: [{pkg: github.com/spillway-mq/spillway, desc: "monitor imports only the rest of the engine, store and lib"}]
+          allow: [*queue, *batch, *api, *lib, *store, *core, *admin, *features, &monitor github.com/spillway-mq/spillway/internal/monitor]
         aws:
           list-mode: lax
           files: ["${config-path}/internal/aws/**", "!$test"]
-          deny: [{pkg: github.com/spillway-mq/spillway, desc: "aws imports only engine, store and lib"}]
-          allow: [*queue, *api, *lib, *store, *engine, &aws github.com/spillway-mq/spillway/internal/aws]
+          deny: [{pkg: github.com/spillway-mq/spillway, desc: "aws imports only the engine, store and lib"}]
+          allow: [*queue, *api, *lib, *store, *core, *admin, *features, *monitor, &aws github.com/spillway-mq/spillway/internal/aws]
         jobs:
           list-mode: lax
           files: ["${config-path}/internal/jobs/**", "!$test"]
-          deny: [{pkg: github.com/spillway-mq/spillway, desc: "jobs import only engine, store and lib"}]
-          allow: [*queue, *batch, *api, *lib, *store, *engine, &jobs github.com/spillway-mq/spillway/internal/jobs]
+          deny: [{pkg: github.com/spillway-mq/spillway, desc: "jobs import only the engine, store and lib"}]
+          allow: [*queue, *batch, *api, *lib, *store, *core, *admin, *features, *monitor, &jobs github.com/spillway-mq/spillway/internal/jobs]
         system:
           list-mode: lax
           files: ["${config-path}/internal/system/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "system imports no transport, server or program"}]
-          allow: [*queue, *lib, *store, *engine, *jobs, &system github.com/spillway-mq/spillway/internal/system]
+          allow: [*queue, *lib, *store, *core, *admin, *features, *monitor, *jobs, &system github.com/spillway-mq/spillway/internal/system]
         transport:
           list-mode: lax
           files: ["${config-path}/internal/transport/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "transport imports no server or program"}]
-          allow: [*queue, *batch, *api, *lib, *store, *engine, *aws, *jobs, *system,
+          allow: [*queue, *batch, *api, *lib, *store, *core, *admin, *features, *monitor, *aws, *jobs, *system,
             github.com/spillway-mq/spillway/internal/transport, github.com/spillway-mq/spillway/docs]
         server:
           list-mode: lax
@@ -189,21 +201,21 @@ linters:
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "the core imports only itself: let the feature call the core, or pass it in through Deps"}]
           files:
             - "!$test"
-            - ${config-path}/internal/engine/admission/*.go
-            - ${config-path}/internal/engine/catalog/*.go
-            - ${config-path}/internal/engine/consume/*.go
-            - ${config-path}/internal/engine/cursors/*.go
-            - ${config-path}/internal/engine/inuse/*.go
-            - ${config-path}/internal/engine/logview/*.go
-            - ${config-path}/internal/engine/longpoll/*.go
-            - ${config-path}/internal/engine/move/*.go
-            - ${config-path}/internal/engine/ownership/*.go
-            - ${config-path}/internal/engine/presence/*.go
-            - ${config-path}/internal/engine/produce/*.go
-            - ${config-path}/internal/engine/quota/*.go
-            - ${config-path}/internal/engine/rangeset/*.go
-            - ${config-path}/internal/engine/ratelimit/*.go
-            - ${config-path}/internal/engine/segment/*.go
+            - ${config-path}/internal/core/admission/*.go
+            - ${config-path}/internal/core/catalog/*.go
+            - ${config-path}/internal/core/consume/*.go
+            - ${config-path}/internal/core/cursors/*.go
+            - ${config-path}/internal/core/inuse/*.go
+            - ${config-path}/internal/core/logview/*.go
+            - ${config-path}/internal/core/longpoll/*.go
+            - ${config-path}/internal/core/move/*.go
+            - ${config-path}/internal/core/ownership/*.go
+            - ${config-path}/internal/core/presence/*.go
+            - ${config-path}/internal/core/produce/*.go
+            - ${config-path}/internal/core/quota/*.go
+            - ${config-path}/internal/core/rangeset/*.go
+            - ${config-path}/internal/core/ratelimit/*.go
+            - ${config-path}/internal/core/segment/*.go
             - ${config-path}/internal/lib/backoff/*.go
             - ${config-path}/internal/lib/keylock/*.go
             - ${config-path}/internal/lib/lru/*.go
@@ -218,21 +230,21 @@ linters:
             - ${config-path}/pkg/batch/*.go
             - ${config-path}/pkg/queue/*.go
           allow:
-            - github.com/spillway-mq/spillway/internal/engine/admission$
-            - github.com/spillway-mq/spillway/internal/engine/catalog$
-            - github.com/spillway-mq/spillway/internal/engine/consume$
-            - github.com/spillway-mq/spillway/internal/engine/cursors$
-            - github.com/spillway-mq/spillway/internal/engine/inuse$
-            - github.com/spillway-mq/spillway/internal/engine/logview$
-            - github.com/spillway-mq/spillway/internal/engine/longpoll$
-            - github.com/spillway-mq/spillway/internal/engine/move$
-            - github.com/spillway-mq/spillway/internal/engine/ownership$
-            - github.com/spillway-mq/spillway/internal/engine/presence$
-            - github.com/spillway-mq/spillway/internal/engine/produce$
-            - github.com/spillway-mq/spillway/internal/engine/quota$
-            - github.com/spillway-mq/spillway/internal/engine/rangeset$
-            - github.com/spillway-mq/spillway/internal/engine/ratelimit$
-            - github.com/spillway-mq/spillway/internal/engine/segment$
+            - github.com/spillway-mq/spillway/internal/core/admission$
+            - github.com/spillway-mq/spillway/internal/core/catalog$
+            - github.com/spillway-mq/spillway/internal/core/consume$
+            - github.com/spillway-mq/spillway/internal/core/cursors$
+            - github.com/spillway-mq/spillway/internal/core/inuse$
+            - github.com/spillway-mq/spillway/internal/core/logview$
+            - github.com/spillway-mq/spillway/internal/core/longpoll$
+            - github.com/spillway-mq/spillway/internal/core/move$
+            - github.com/spillway-mq/spillway/internal/core/ownership$
+            - github.com/spillway-mq/spillway/internal/core/presence$
+            - github.com/spillway-mq/spillway/internal/core/produce$
+            - github.com/spillway-mq/spillway/internal/core/quota$
+            - github.com/spillway-mq/spillway/internal/core/rangeset$
+            - github.com/spillway-mq/spillway/internal/core/ratelimit$
+            - github.com/spillway-mq/spillway/internal/core/segment$
             - github.com/spillway-mq/spillway/internal/lib/backoff$
             - github.com/spillway-mq/spillway/internal/lib/keylock$
             - github.com/spillway-mq/spillway/internal/lib/lru$
@@ -250,7 +262,8 @@ linters:
         # Libraries.
         drivers:
           list-mode: lax
-          files: ["${config-path}/internal/engine/**", "${config-path}/internal/jobs/**", "${config-path}/internal/system/**",
+          files: ["${config-path}/internal/core/**", "${config-path}/internal/admin/**", "${config-path}/internal/features/**",
+            "${config-path}/internal/monitor/**", "${config-path}/internal/jobs/**", "${config-path}/internal/system/**",
             "${config-path}/pkg/client/*.go", "!$test"]
           deny:
             - {pkg: github.com/aws, desc: &portable "this code runs on any store, so it imports no driver and no AWS library"}

@@ -33,7 +33,7 @@ EXTRA_PACKAGES := /tools/|/tests/support/|/oteltrace$$
 TIMED_PACKAGES := /tests/crash/
 # The packages of `make race`: those whose goroutines share state in a server or a client.
 CONCURRENT_PACKAGES := /internal/(server|system|jobs|transport/(rest|sqsapi)|lib/(keylock|notify|tasks))$$|/pkg/client(/internal/direct)?$$
-CONCURRENT_PACKAGES := $(CONCURRENT_PACKAGES)|/engine/(produce|consume|backlog|logread|segment|topics|trigger)$$|/(boltmeta|bucketbackup|fileblob|lease|meter|faketime)$$
+CONCURRENT_PACKAGES := $(CONCURRENT_PACKAGES)|/(produce|consume|catalog|backlog|logread|segment|topics|trigger)$$|/(boltmeta|bucketbackup|fileblob|lease|meter|faketime)$$
 # The packages that `make race-all` leaves out, because the race detector would find nothing: they use one goroutine,
 # measure simulated time, or run programs that are built without it.
 NEVER_RACE := /tests/(compat|perf/(flood|latency|leader|compactor)|crash/soak)$$|/(cost|lineage)$$|/tools/|/docs$$

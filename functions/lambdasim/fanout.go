@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/lambdacpu"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 )
 
 // queueTarget is the target of a queue that is subscribed to an SNS topic.

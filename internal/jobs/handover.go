@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/activity"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/activity"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"

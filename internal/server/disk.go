@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/diagnose"
-	"github.com/spillway-mq/spillway/internal/jobs/overview"
 	"github.com/spillway-mq/spillway/internal/lib/siunit"
+	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
+	"github.com/spillway-mq/spillway/internal/monitor/overview"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"

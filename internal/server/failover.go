@@ -1,9 +1,9 @@
 package server
 
 import (
-	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/jobs/lossreport"
+	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
+	"github.com/spillway-mq/spillway/internal/monitor/lossreport"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/primary"

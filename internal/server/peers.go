@@ -15,7 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/core/ownership"
 	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/lib/cputime"
 	"github.com/spillway-mq/spillway/internal/lib/notify"

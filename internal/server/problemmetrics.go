@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/jobs/overview"
+	"github.com/spillway-mq/spillway/internal/monitor/overview"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 

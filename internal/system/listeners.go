@@ -1,8 +1,8 @@
 package system
 
 import (
-	"github.com/spillway-mq/spillway/internal/engine/longpoll"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/core/longpoll"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 

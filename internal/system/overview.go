@@ -1,8 +1,8 @@
 package system
 
 import (
-	"github.com/spillway-mq/spillway/internal/engine/activity"
-	"github.com/spillway-mq/spillway/internal/jobs/overview"
+	"github.com/spillway-mq/spillway/internal/features/activity"
+	"github.com/spillway-mq/spillway/internal/monitor/overview"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 )
 

@@ -3,7 +3,7 @@ package system
 import (
 	"context"
 
-	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/core/ownership"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

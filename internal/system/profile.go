@@ -3,7 +3,7 @@ package system
 import (
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/core/produce"
 )
 
 // Embedded is the profile of a server that owns a data folder.

@@ -3,7 +3,7 @@ package system
 import (
 	"context"
 
-	"github.com/spillway-mq/spillway/internal/engine/longpoll"
+	"github.com/spillway-mq/spillway/internal/core/longpoll"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/meta"

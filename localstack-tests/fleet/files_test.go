@@ -15,9 +15,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
-	producing "github.com/spillway-mq/spillway/internal/engine/produce" // the package has a function of that name
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	producing "github.com/spillway-mq/spillway/internal/core/produce" // the package has a function of that name
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"

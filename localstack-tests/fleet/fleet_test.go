@@ -19,7 +19,7 @@ import (
 
 const (
 	// visibility is how long the load's claims last. longestPause is the longest interval between two reads of a long
-	// poll (see internal/engine/consume). slack allows for the requests in between.
+	// poll (see internal/core/consume). slack allows for the requests in between.
 	visibility   = 4 * time.Second
 	longestPause = 5 * time.Second
 	slack        = 6 * time.Second

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/catalog"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"

@@ -3,7 +3,7 @@ package compat
 import (
 	"log/slog"
 
-	"github.com/spillway-mq/spillway/internal/engine/presence"
+	"github.com/spillway-mq/spillway/internal/core/presence"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/lib/parquet"

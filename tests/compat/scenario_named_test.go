@@ -3,7 +3,7 @@ package compat
 import (
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/core/produce"
 )
 
 // namedMessages stores a name whose message was postponed, a freed dedup ID, and the receipts of a replacement and of a send.

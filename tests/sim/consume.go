@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/engine/logview"
+	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/outbox"
+	"github.com/spillway-mq/spillway/internal/features/outbox"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/jobs/compact/compacttest"
 	"github.com/spillway-mq/spillway/internal/store/blob"

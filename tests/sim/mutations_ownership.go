@@ -3,7 +3,7 @@ package sim
 import (
 	"bytes"
 
-	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/core/ownership"
 )
 
 // ownershipMutations returns bugs in the calls between servers.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/core/consume"
 )
 
 // Reverts is the element of Options.Often that gives each process a consume.RevertQueue, disturbs claims often, and checks

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/logread"
-	"github.com/spillway-mq/spillway/internal/engine/schedule"
+	"github.com/spillway-mq/spillway/internal/features/logread"
+	"github.com/spillway-mq/spillway/internal/features/schedule"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"

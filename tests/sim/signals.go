@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )

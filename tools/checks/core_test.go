@@ -9,9 +9,15 @@ import (
 	"testing"
 )
 
-// testCore checks that the architecture page and the import rule both list exactly what produce and consume import.
+// testCore checks that the architecture page and the import rule both list exactly what produce and consume import, and that
+// internal/core holds nothing else.
 func testCore(t *testing.T, fsys fs.FS, src *Source) {
-	want := importClosure(src, "internal/engine/produce", "internal/engine/consume")
+	want := importClosure(src, "internal/core/produce", "internal/core/consume")
+	for _, p := range src.Packages {
+		if strings.HasPrefix(p.Dir, "internal/core/") && !want[p.Dir] {
+			t.Errorf("neither produce nor consume imports %s, so it belongs outside internal/core", p.Dir)
+		}
+	}
 	page := section(t, fsys, "docs/internals/architecture.md", "\n## The core\n", "\n## ")
 	rule := section(t, fsys, ".golangci.yml", " core:\n", "\n\n")
 	for _, list := range []struct{ name, text, entry string }{

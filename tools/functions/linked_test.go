@@ -25,13 +25,14 @@ func importedBy() map[string]string {
 		}
 	}
 	// Package host builds a whole system and contains the native API. See TestLinkedCode_Slow for what remains of them.
-	add(all, "", "functions/internal/host internal/system internal/engine/ internal/lib/ pkg/queue pkg/batch pkg/httpapi/ docs")
+	add(all, "", "functions/internal/host internal/system internal/lib/ pkg/queue pkg/batch pkg/httpapi/ docs")
+	add(all, "internal/", "core/ admin/ features/ monitor/diagnose monitor/overview")
 	add(all, "internal/aws/", "cloud emf event grant invoke lambdacpu partition secret transient")
-	add(all, "internal/jobs/", "compact fsck maintenance overview scale")
+	add(all, "internal/jobs/", "compact fsck maintenance scale")
 	add(all, "internal/store/", "blob blob/s3blob meta meta/driver meta/dynamometa meta/record")
 	add(all, "internal/store/", "bucketowner cursorgroup damage diskspace lease meter primary")
 	add(all, "internal/transport/", "forwarded rest sqsmsg sqsqueue strictjson")
-	add(none, "internal/engine/", "outbox")
+	add(none, "internal/features/", "outbox")
 
 	add("consume produce sqs", "", "functions/internal/extension")
 	add("consume provider sqs", "functions/internal/", "targethost")
@@ -116,14 +117,14 @@ func TestLinkedCode_Slow(t *testing.T) {
 	dir := t.TempDir()
 	goForLambda(t, "build", "-tags", tags, "-ldflags", "-s -w", "-o", dir, "../../functions/...")
 	linkedBy := map[string][]string{
-		"transport/rest.New":                 {"consume", "leader", "produce", "provider"},
-		"engine/consume.(*Service).Ack":      {"consume", "leader", "produce", "provider", "sqs"},
-		"engine/trigger.(*Service).Dispatch": {"consume"},
-		"engine/redrive.(*Service).Run":      {"leader"},
-		"engine/schedule.(*Service).Tick":    {"leader"},
-		"jobs/scale.(*Service).RunUntilDone": {"leader"},
-		"jobs/compact.(*Service).Run":        {"compactor"},
-		"jobs/fsck.Check":                    nil,
+		"transport/rest.New":                   {"consume", "leader", "produce", "provider"},
+		"core/consume.(*Service).Ack":          {"consume", "leader", "produce", "provider", "sqs"},
+		"features/trigger.(*Service).Dispatch": {"consume"},
+		"features/redrive.(*Service).Run":      {"leader"},
+		"features/schedule.(*Service).Tick":    {"leader"},
+		"jobs/scale.(*Service).RunUntilDone":   {"leader"},
+		"jobs/compact.(*Service).Run":          {"compactor"},
+		"jobs/fsck.Check":                      nil,
 	}
 	for _, function := range []string{"compactor", "consume", "leader", "produce", "provider", "sqs"} {
 		binary, err := os.ReadFile(filepath.Join(dir, function))

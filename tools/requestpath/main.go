@@ -18,9 +18,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
@@ -51,7 +51,9 @@ func main() {
 		{"send", func() {
 			_, err = s.Produce.Produce(ctx, produce.Request{Topic: "jobs", Messages: []produce.Message{{Body: []byte("job")}}})
 		}},
-		{"claim", func() { claimed, err = s.Consume.Claim(ctx, consume.ClaimRequest{Topic: "jobs", Subscription: "workers"}) }},
+		{"claim", func() {
+			claimed, err = s.Consume.Claim(ctx, consume.ClaimRequest{Topic: "jobs", Subscription: "workers"})
+		}},
 		{"ack", func() { _, err = s.Consume.Ack(ctx, "jobs", "workers", testsys.Receipts(claimed)) }},
 	}
 	for _, r := range slices.Repeat(requests, 3) { // warms the caches

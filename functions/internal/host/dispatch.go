@@ -7,7 +7,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/aws/emf"
 	"github.com/spillway-mq/spillway/internal/aws/event"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 )
 
 // Dispatch runs a dispatcher, which hands over to a new invocation before its deadline.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/aws/event"
 	"github.com/spillway-mq/spillway/internal/aws/lambdacpu"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 )
 

@@ -4,7 +4,7 @@ import (
 	"math"
 	"runtime/debug"
 
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 )
 
 // limitMemory makes the garbage collector work harder before Lambda would kill the process, unless GOMEMLIMIT is set.

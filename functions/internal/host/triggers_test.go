@@ -22,7 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/functions/internal/provider"
 	"github.com/spillway-mq/spillway/functions/internal/targethost"
 	stack "github.com/spillway-mq/spillway/internal/aws/event"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"

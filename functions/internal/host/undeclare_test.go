@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/functions/internal/host"
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	stack "github.com/spillway-mq/spillway/internal/aws/event"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/system"
 )
 

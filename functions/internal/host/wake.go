@@ -9,7 +9,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/aws/event"
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 )
 
 // wakeTimeout bounds a call that wakes a function. Without Config.Background a commit waits for it.

@@ -23,7 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/functions/internal/targethost"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/transport/rest"

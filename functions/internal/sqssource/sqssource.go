@@ -16,7 +16,7 @@ import (
 	"github.com/aws/aws-lambda-go/events"
 
 	"github.com/spillway-mq/spillway/functions/internal/host"
-	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/transport/sqsimport"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/functions/internal/host"
 	"github.com/spillway-mq/spillway/internal/aws/event"
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )

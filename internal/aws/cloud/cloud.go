@@ -2,7 +2,7 @@
 // credentials and region. AWS_ENDPOINT_URL selects an emulator.
 //
 // Opening makes no store call, so that functions start quickly; a wrong table surfaces as an error from Check or from
-// the first call. The SDK's retries are few and short, because internal/engine/segment and other callers know better
+// the first call. The SDK's retries are few and short, because internal/core/segment and other callers know better
 // when to retry.
 //
 // Lambda functions call New. Their build tag nocredentialchain excludes Open, Load and OpenBucket, because merely

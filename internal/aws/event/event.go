@@ -7,7 +7,7 @@ package event
 import (
 	"encoding/json"
 
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 )
 
 // The sources of a Leader event.

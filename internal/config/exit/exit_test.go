@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/config/exit"
-	"github.com/spillway-mq/spillway/internal/engine/catalog"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/client/sigv4"
 	"github.com/spillway-mq/spillway/pkg/queue"

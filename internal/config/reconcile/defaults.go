@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 

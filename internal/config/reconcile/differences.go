@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/config/setting"
 	"github.com/spillway-mq/spillway/internal/config/units"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

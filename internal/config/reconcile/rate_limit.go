@@ -3,8 +3,8 @@ package reconcile
 import (
 	"cmp"
 
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/config/resourceflag"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/config/setting"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 )
 
 // Settings has the keys that each item's entry had when it was last applied. Read resets those that the entry no longer

@@ -7,8 +7,8 @@ import (
 	"log/slog"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
+	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 	"github.com/spillway-mq/spillway/pkg/client"

@@ -3,7 +3,7 @@ package resourceflag
 import (
 	"github.com/spf13/pflag"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 

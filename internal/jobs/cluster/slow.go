@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/core/ownership"
 )
 
 // A server that forwards everything makes no commits of its own to compare with. So whenever forwarding takes long, it times

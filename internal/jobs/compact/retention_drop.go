@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/logview"
-	"github.com/spillway-mq/spillway/internal/engine/rangeset"
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"

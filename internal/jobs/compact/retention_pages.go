@@ -3,7 +3,7 @@ package compact
 import (
 	"context"
 
-	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"

@@ -4,7 +4,7 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

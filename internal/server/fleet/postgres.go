@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
-	"github.com/spillway-mq/spillway/internal/engine/catalog"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/pgblob"

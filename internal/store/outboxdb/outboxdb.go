@@ -1,4 +1,4 @@
-// Package outboxdb is the contract between the drain of an outbox (internal/engine/outbox) and the application's database
+// Package outboxdb is the contract between the drain of an outbox (internal/features/outbox) and the application's database
 // that holds its rows (internal/store/pgoutbox).
 //
 // Every change is atomic, durable, and conditional on the token of the newest batch. So a call that is repeated or arrives

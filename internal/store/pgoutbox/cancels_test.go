@@ -7,8 +7,8 @@ import (
 	"math"
 	"testing"
 
-	"github.com/spillway-mq/spillway/internal/engine/outbox"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/features/outbox"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 )
 

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/spillway-mq/spillway/internal/engine/outbox"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/features/outbox"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/tests/support/servers"

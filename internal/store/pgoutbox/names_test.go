@@ -5,8 +5,8 @@ package pgoutbox
 import (
 	"testing"
 
-	"github.com/spillway-mq/spillway/internal/engine/outbox"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/features/outbox"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )

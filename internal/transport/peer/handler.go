@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/core/ownership"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/core/ownership"
 )
 
 // maxSilence is how long a sender counts as running after its last call. A server pings every second while it has calls in

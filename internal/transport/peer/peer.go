@@ -19,7 +19,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/core/ownership"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/audit"
-	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/admin/audit"
+	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/lib/auditlog"
 	"github.com/spillway-mq/spillway/internal/transport/forwarded"
 	"github.com/spillway-mq/spillway/pkg/queue"

@@ -3,7 +3,7 @@ package rest
 import (
 	"net/http"
 
-	"github.com/spillway-mq/spillway/internal/engine/redrive"
+	"github.com/spillway-mq/spillway/internal/features/redrive"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )

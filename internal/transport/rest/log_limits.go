@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"time"
 
-	topicquota "github.com/spillway-mq/spillway/internal/engine/quota"
+	topicquota "github.com/spillway-mq/spillway/internal/core/quota"
 	"github.com/spillway-mq/spillway/internal/lib/loglimit"
 	"github.com/spillway-mq/spillway/internal/transport/forwarded"
 	"github.com/spillway-mq/spillway/pkg/queue"

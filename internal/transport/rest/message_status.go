@@ -3,7 +3,7 @@ package rest
 import (
 	"net/http"
 
-	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 

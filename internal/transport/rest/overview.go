@@ -3,7 +3,7 @@ package rest
 import (
 	"net/http"
 
-	"github.com/spillway-mq/spillway/internal/jobs/overview"
+	"github.com/spillway-mq/spillway/internal/monitor/overview"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"

@@ -4,9 +4,9 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/audit"
-	"github.com/spillway-mq/spillway/internal/engine/backlog"
-	"github.com/spillway-mq/spillway/internal/engine/presence"
+	"github.com/spillway-mq/spillway/internal/admin/audit"
+	"github.com/spillway-mq/spillway/internal/admin/backlog"
+	"github.com/spillway-mq/spillway/internal/core/presence"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )

@@ -10,8 +10,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/spillway-mq/spillway/internal/engine/catalog"
-	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"

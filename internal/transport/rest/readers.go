@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"strconv"
 
-	"github.com/spillway-mq/spillway/internal/engine/history"
-	"github.com/spillway-mq/spillway/internal/engine/readers"
+	"github.com/spillway-mq/spillway/internal/features/history"
+	"github.com/spillway-mq/spillway/internal/features/readers"
 	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"

@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/redrive"
+	"github.com/spillway-mq/spillway/internal/features/redrive"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"

@@ -3,8 +3,8 @@ package rest
 import (
 	"net/http"
 
-	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/schedule"
+	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/features/schedule"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )

@@ -6,9 +6,9 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/audit"
-	"github.com/spillway-mq/spillway/internal/engine/diagnose"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/admin/audit"
+	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"

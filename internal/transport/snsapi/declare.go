@@ -5,7 +5,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/catalog"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 

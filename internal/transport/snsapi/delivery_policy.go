@@ -3,8 +3,8 @@ package snsapi
 import (
 	"encoding/json"
 
-	"github.com/spillway-mq/spillway/internal/engine/catalog"
-	"github.com/spillway-mq/spillway/internal/engine/snspolicy"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/features/snspolicy"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 

@@ -3,7 +3,7 @@ package snsapi_test
 import (
 	"testing"
 
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 )
 

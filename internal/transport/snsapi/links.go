@@ -1,7 +1,7 @@
 package snsapi
 
 import (
-	"github.com/spillway-mq/spillway/internal/engine/catalog"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 

@@ -4,8 +4,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/backlog"
-	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/admin/backlog"
+	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/pkg/queue"

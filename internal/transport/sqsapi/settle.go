@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

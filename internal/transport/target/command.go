@@ -6,7 +6,7 @@ import (
 	"io"
 
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 	"github.com/spillway-mq/spillway/pkg/batch"

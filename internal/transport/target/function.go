@@ -14,7 +14,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
 	"github.com/spillway-mq/spillway/internal/aws/transient"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

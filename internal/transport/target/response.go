@@ -8,7 +8,7 @@ import (
 	"regexp"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 )
 
 var (

@@ -5,8 +5,8 @@ import (
 	"context"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/catalog"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/lib/cputime"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"

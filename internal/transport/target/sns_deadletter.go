@@ -5,8 +5,8 @@ import (
 	"context"
 	"strconv"
 
-	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
 	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"

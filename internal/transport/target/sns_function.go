@@ -7,7 +7,7 @@ import (
 	"net/http"
 
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
 )
 

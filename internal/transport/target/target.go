@@ -8,7 +8,7 @@
 //   - Errors contain no secret, no URL, and no part of a message or a response, because they are logged and shown to
 //     users.
 //
-// Claiming, retrying and pacing are the job of internal/engine/trigger. The caller supplies the functions that start
+// Claiming, retrying and pacing are the job of internal/features/trigger. The caller supplies the functions that start
 // commands.
 package target
 
@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
 )
 

@@ -1,7 +1,7 @@
 package target
 
 import (
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/lib/tracecontext"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 )

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 	"github.com/spillway-mq/spillway/pkg/batch"
 )

@@ -19,7 +19,7 @@ import (
 	"unicode"
 
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/lib/tracecontext"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )

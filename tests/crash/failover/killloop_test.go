@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/core/ownership"
 	"github.com/spillway-mq/spillway/tests/crash/linearizability"
 	"github.com/spillway-mq/spillway/tests/support/forwardload"
 	"github.com/spillway-mq/spillway/tests/support/history"

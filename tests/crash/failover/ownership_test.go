@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/core/ownership"
 	"github.com/spillway-mq/spillway/tests/crash/linearizability"
 	"github.com/spillway-mq/spillway/tests/support/history"
 	"github.com/spillway-mq/spillway/tests/support/process"
@@ -145,7 +145,7 @@ func buildWithoutGroupIdentity(t *testing.T) string {
 			t.Fatal(err)
 		}
 	}
-	original, err := filepath.Abs("../../../internal/engine/produce/peer_serve.go")
+	original, err := filepath.Abs("../../../internal/core/produce/peer_serve.go")
 	must(err)
 	source, err := os.ReadFile(original)
 	must(err)

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/functions/lambdasim"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"

@@ -17,7 +17,7 @@
 // # Archive
 //
 // The files archive*_test.go test that archived segments are found by everything that needs them: subscriptions, seeks,
-// log reads, listings, statuses and topic deletion. Archiving itself is tested in internal/engine/catalog.
+// log reads, listings, statuses and topic deletion. Archiving itself is tested in internal/core/catalog.
 //
 // # Bad input
 //
@@ -32,7 +32,7 @@
 //
 // # Reader groups
 //
-// The files group*_test.go test readers and reader groups in simulated time: the operations of internal/engine/readers
+// The files group*_test.go test readers and reader groups in simulated time: the operations of internal/features/readers
 // with their store calls, under faults and in races, and the SDK's Reader against several servers on the same stores.
 //
 // SPILLWAY_READER_SEEDS sets the number of random runs, and SPILLWAY_READER_HISTORY the number of archived segments

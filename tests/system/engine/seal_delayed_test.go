@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/delay"
-	"github.com/spillway-mq/spillway/internal/engine/logread"
+	"github.com/spillway-mq/spillway/internal/features/delay"
+	"github.com/spillway-mq/spillway/internal/features/logread"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"

@@ -3,8 +3,8 @@ package cli
 import (
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/config/resourceflag"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 )
 
 // flagGroup is a section of a command's help.

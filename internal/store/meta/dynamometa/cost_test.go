@@ -11,7 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"

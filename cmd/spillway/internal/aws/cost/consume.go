@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

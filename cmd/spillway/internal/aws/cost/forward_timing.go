@@ -11,7 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The behaviour of the fan-out dispatcher, as in internal/engine/trigger and internal/engine/produce.
+// The behaviour of the fan-out dispatcher, as in internal/features/trigger and internal/core/produce.
 // TestLambdaPriceMatchesEstimate compares this model with the real dispatcher.
 const (
 	// After a commit that it has found by itself, the dispatcher polls for lingerMillis, at least minPollMillis apart.

@@ -42,7 +42,7 @@ const (
 	// functionURLAlarms are added to allAlarms by function URLs.
 	functionURLAlarms = 2
 	// longPoll is queue.MaxWait in seconds. longPollReads is how often a long poll reads one segment in that time
-	// (internal/engine/consume pauses for 0.1 to 0.5 s).
+	// (internal/core/consume pauses for 0.1 to 0.5 s).
 	longPoll      = 20.0
 	longPollReads = 43
 	pollEvery     = 10.0

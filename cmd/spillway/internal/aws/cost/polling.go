@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/longpoll"
+	"github.com/spillway-mq/spillway/internal/core/longpoll"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

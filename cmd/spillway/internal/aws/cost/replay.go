@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/spillway-mq/spillway/internal/engine/logread"
+	"github.com/spillway-mq/spillway/internal/features/logread"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

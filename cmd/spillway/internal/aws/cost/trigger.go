@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -38,7 +38,7 @@ func (h *handler) Deliver(_ context.Context, b trigger.Batch) trigger.Result {
 	return trigger.Result{}
 }
 
-// addTrigger writes a subscription's trigger directly, because internal/engine/trigger would wait for other processes
+// addTrigger writes a subscription's trigger directly, because internal/features/trigger would wait for other processes
 // in real time.
 func (v *simulation) addTrigger(ctx context.Context, of *record.Subscription, config trigger.Config) error {
 	config, err := trigger.Normalize(config)

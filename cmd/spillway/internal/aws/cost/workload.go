@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/preset"
-	"github.com/spillway-mq/spillway/internal/engine/catalog"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/pkg/queue"

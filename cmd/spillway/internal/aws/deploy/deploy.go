@@ -13,10 +13,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/sts"
 
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/aws/regions"
 	"github.com/spillway-mq/spillway/internal/aws/transient"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/command"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/tests/support/wait"

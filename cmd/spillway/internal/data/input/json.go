@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/spillway-mq/spillway/internal/engine/catalog"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 )
 
 // keyOfJSON parses Options.Key for the JSON formats.

@@ -7,7 +7,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/engine/catalog"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 )
 
 // lineReader reads lines of any length and keeps at most limit bytes of each.

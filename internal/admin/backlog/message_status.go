@@ -1,0 +1,110 @@
+package backlog
+
+import (
+	"context"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// The states that only MessageStatus returns.
+const (
+	// MessageFinished means that the message was acknowledged, skipped or dead-lettered, or precedes the subscription's
+	// start. Cursors do not record which; see MessageOutcome.
+	MessageFinished PendingState = "finished"
+	// MessageFiltered means that the message does not match the subscription's filter, or was redriven to another one.
+	MessageFiltered PendingState = "filtered"
+	// MessageNotStored means that the message has expired or was dropped, whether or not it had been finished.
+	MessageNotStored PendingState = "not_stored"
+)
+
+// MessageStatus returns where one message stands in a subscription. It reads the subscription, the cursor and at most one
+// of its leaves, and the message's ref and index.
+//
+// Errors: NotFound for the topic or the subscription, and with CodeMessageNotFound for an offset that its segment has not
+// reached; Corrupt if the state depends on damaged data; the stores'.
+func (s *Service) MessageStatus(ctx context.Context, topic, subscription string, id queue.MessageID) (PendingMessage, error) {
+	// A cached subscription may be from before a seek, and so have other cursors.
+	m, sub, err := s.Views.ReloadSubscription(ctx, topic, subscription)
+	if err != nil {
+		return PendingMessage{}, err
+	}
+	notStored := PendingMessage{ID: id, State: MessageNotStored}
+	seg, err := m.Find(ctx, id.Segment)
+	if seg == nil {
+		return notStored, err
+	}
+	msg, byKey, err := s.stateInCursor(ctx, cursors.LeafSearch{Map: m, Subscription: sub, Segment: seg}, id)
+	if err != nil {
+		return PendingMessage{}, err
+	}
+
+	// The log is read after the cursor. Otherwise a message that expired in between, and that a claim then discarded,
+	// would appear to be finished.
+	v := s.Views.NewView(m, seg, s.Clock.Millis())
+	if err := v.LoadHead(ctx); err != nil {
+		return PendingMessage{}, err
+	}
+	if id.Offset >= v.Head.Next {
+		return PendingMessage{}, &queue.Error{
+			Op: "get message status", Subject: id.String(), Kind: queue.KindNotFound, Code: queue.CodeMessageNotFound,
+			Message: "the topic has never had a message with this ID",
+		}
+	}
+	exists, err := describe(ctx, v, &msg)
+	if err != nil || msg.State == PendingInFlight { // a consumer may still finish a message that has expired
+		return msg, err
+	}
+	if !exists {
+		return notStored, nil
+	}
+	loc, ok, _, err := v.Locate(ctx, id.Offset)
+	if !ok {
+		return notStored, err
+	}
+	entries, err := v.IndexEntries(ctx, loc, record.OffsetRange{Lo: id.Offset, Hi: id.Offset + 1})
+	switch {
+	case err != nil:
+		return PendingMessage{}, err
+	case entries == nil && byKey && msg.State == MessageFinished:
+		return PendingMessage{}, &queue.Error{
+			Op: "get message status", Subject: id.String(), Kind: queue.KindCorrupt, Message: "the message's key is damaged or missing",
+		}
+	case msg.Attempts > 0: // the subscription has received the message, whatever its filter is now
+	case v.ForReader(sub.Name).Unavailable(loc.Ref, v.Now), len(entries) > 0 && !logview.Matches(sub.Filter.Headers, loc.Ref, &entries[0]):
+		msg.State = MessageFiltered
+	}
+	return msg, nil
+}
+
+// stateInCursor returns what a subscription's cursor says about a message. byKey reports that the result is valid only if
+// the message's key is readable, because the key selected the leaf.
+func (s *Service) stateInCursor(ctx context.Context, g cursors.LeafSearch, id queue.MessageID) (_ PendingMessage, byKey bool, _ error) {
+	sub := g.Subscription
+	finished := PendingMessage{ID: id, State: MessageFinished}
+	if sub.StartsAfter(g.Segment) || slices.Contains(sub.Drained, id.Segment) || id.Offset < sub.Cut[id.Segment] {
+		return finished, false, nil
+	}
+	first, err := s.Cursors.Read(ctx, record.CursorKey(sub.ID, id.Segment))
+	if first == nil || id.Offset >= first.Next {
+		return PendingMessage{ID: id, State: PendingReady}, false, err
+	}
+	wanted := []record.OffsetRange{{Lo: id.Offset, Hi: id.Offset + 1}}
+	found := cutTo(pendingRanges(sub, first, s.Clock.Millis()), wanted)
+	// Messages move only from the first record to a leaf, so reading in this order misses none.
+	if len(found) == 0 && id.Offset < first.Leaves.End {
+		byKey = sub.TracksKeys()
+		leaf, _, err := s.Cursors.FindLeaf(ctx, g, wanted[0], first.Leaves.End)
+		if leaf == nil {
+			return finished, byKey, err
+		}
+		found = cutTo(pendingRanges(sub, leaf, s.Clock.Millis()), wanted)
+	}
+	if len(found) == 0 {
+		return finished, byKey, nil
+	}
+	return found[0].message(id.Segment, id.Offset), byKey, nil
+}

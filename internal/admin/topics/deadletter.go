@@ -1,0 +1,172 @@
+package topics
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// withDeadLetterName returns the subscription with the current name and ID of its dead-letter topic.
+func (s *Service) withDeadLetterName(ctx context.Context, m *catalog.Map, sub *record.Subscription) (*record.Subscription, error) {
+	if sub.DeadLetterTopic == "" {
+		return sub, nil
+	}
+	dead, err := s.catalog.DeadLetterTopic(ctx, m, sub)
+	if queue.Is(err, queue.KindNotFound) {
+		return sub, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	updated := *sub
+	updated.DeadLetterTopic, updated.DeadLetterID = dead.Name, dead.ID()
+	return &updated, nil
+}
+
+// bindDeadLetterTopic resolves the subscription's dead-letter topic, following a link, and stores its name and ID in
+// sub. It rejects a topic that does not exist, is sealed or is the subscription's own. It returns nil if the
+// subscription names no topic.
+func (s *Service) bindDeadLetterTopic(ctx context.Context, sub *record.Subscription) (*catalog.Map, error) {
+	sub.DeadLetterID = ""
+	if sub.DeadLetterTopic == "" {
+		return nil, nil
+	}
+	dead, err := s.catalog.Reload(ctx, sub.DeadLetterTopic)
+	switch {
+	case queue.Is(err, queue.KindNotFound):
+		return nil, queue.Invalid("dead_letter_topic", nil, "there is no topic %q; create it first", sub.DeadLetterTopic)
+	case err != nil:
+		return nil, err
+	case dead.ID() == sub.Topic:
+		return nil, queue.Invalid("dead_letter_topic", nil, "must not be the subscription's own topic")
+	case dead.Topic.State == record.TopicSealed:
+		return nil, queue.Invalid("dead_letter_topic", nil, "the topic %q is sealed, and accepts no messages", catalog.CallerOf(ctx).Visible.Redact(dead.Name))
+	}
+	sub.DeadLetterTopic, sub.DeadLetterID = dead.Name, dead.ID()
+	return dead, nil
+}
+
+// setDeadLetterTopic binds the dead-letter topic of a subscription of source that is about to be stored, and records
+// the caller's scope.
+func (s *Service) setDeadLetterTopic(ctx context.Context, source *catalog.Map, sub *record.Subscription) error {
+	scope, before := SendingScopeOf(ctx), sub.DeadLetterID
+	dead, err := s.bindDeadLetterTopic(ctx, sub)
+	switch {
+	case err != nil:
+		return err
+	case dead == nil:
+		sub.DeadLetterScope = ""
+		return nil
+	case dead.ID() == before && !scope.TakesOver(sub.DeadLetterScope, source.Name, dead.Name):
+		return nil
+	}
+	sub.DeadLetterScope = scope
+	return cmp.Or(CheckScope(ctx, "a dead-letter setting", source), CheckDestination(ctx, "a dead-letter setting", dead))
+}
+
+// DeadLetterBlock is the reason why a dead-letter topic accepts no messages. It is empty if the topic accepts them.
+type DeadLetterBlock string
+
+// The reasons why a dead-letter topic accepts no messages.
+const (
+	DeadLetterSealed  DeadLetterBlock = "sealed"
+	DeadLetterFenced  DeadLetterBlock = "fenced"
+	DeadLetterDeleted DeadLetterBlock = "deleted"
+	// DeadLetterSuspended means that the setting is suspended (see catalog.IsSuspended).
+	DeadLetterSuspended DeadLetterBlock = "suspended"
+)
+
+// DeadLetterBlock returns why a subscription of source cannot move messages to its dead-letter topic and, if it cannot,
+// that topic's last known name. Reading or changing a subscription caches that topic, so afterwards this makes no store
+// call unless the topic was deleted. Errors are as for catalog.Service.Open.
+func (s *Service) DeadLetterBlock(ctx context.Context, source *catalog.Map, sub *record.Subscription) (_ DeadLetterBlock, name string, _ error) {
+	if !sub.DeadLetters() {
+		return "", "", nil
+	}
+	switch dead, err := s.catalog.DeadLetterTopic(ctx, source, sub); {
+	case catalog.IsSuspended(err):
+		return DeadLetterSuspended, sub.DeadLetterTopic, nil
+	case queue.Is(err, queue.KindNotFound):
+		return DeadLetterDeleted, sub.DeadLetterTopic, nil
+	case err != nil:
+		return "", "", err
+	case dead.Topic.State == record.TopicSealed:
+		return DeadLetterSealed, dead.Name, nil
+	case dead.Topic.Fenced():
+		return DeadLetterFenced, dead.Name, nil
+	}
+	return "", "", nil
+}
+
+// DeadLetterSource is a subscription that sends its dead letters to a given topic.
+type DeadLetterSource struct{ Topic, Subscription string }
+
+// DeadLetterSources returns the subscriptions of the candidate topics that use a topic as their dead-letter topic.
+// There is no index from a topic to its sources, so this costs one query per candidate. Errors are as for catalog.Service.Open.
+func (s *Service) DeadLetterSources(ctx context.Context, topic string, candidates []*record.Name) ([]DeadLetterSource, error) {
+	target, err := s.catalog.Reload(ctx, topic)
+	if err != nil {
+		return nil, err
+	}
+	found, err := s.findSources(ctx, target.ID(), candidates)
+	var sources []DeadLetterSource
+	for _, source := range found {
+		sources = append(sources, DeadLetterSource{source.Topic, source.Subscription.Name})
+	}
+	return sources, err
+}
+
+func (s *Service) findSources(ctx context.Context, target queue.TopicID, candidates []*record.Name) ([]Sender, error) {
+	return s.searchSenders(ctx, candidates, &senderSearch{target: target})
+}
+
+// storeNameInSources writes the current name of a renamed topic into the subscriptions that dead-letter to it. It must
+// succeed before the topic is deleted: those subscriptions then fall back to their stored name, and the name from before
+// the rename may belong to an unrelated topic. It costs one query for each topic, and can be repeated.
+func (s *Service) storeNameInSources(ctx context.Context, dead *record.Name) error {
+	var names []*record.Name
+	for n, err := range meta.Records[*record.Name](ctx, s.meta, meta.Range{PK: record.NamespacePK}) {
+		if err != nil {
+			return err
+		}
+		names = append(names, n)
+	}
+	sources, err := s.findSources(ctx, dead.Topic, names)
+	if err != nil || len(sources) == 0 {
+		return err
+	}
+	for _, source := range sources {
+		_, err := meta.Update(ctx, s.meta, s.ids, source.Subscription.Key(), func(old *record.Subscription) (*record.Subscription, error) {
+			changedMeanwhile := old.DeadLetterTopic != source.Subscription.DeadLetterTopic ||
+				old.DeadLetterID != source.Subscription.DeadLetterID && old.DeadLetterID != dead.Topic
+			if changedMeanwhile || old.DeadLetterTopic == dead.Name {
+				return old, nil
+			}
+			next := *old
+			next.DeadLetterTopic, next.DeadLetterID = dead.Name, dead.Topic
+			return &next, nil
+		})
+		s.catalog.Invalidate(source.Topic)
+		if err != nil && !queue.Is(err, queue.KindNotFound) {
+			return err
+		}
+	}
+	if s.waitForCaches { // other processes must not see the deletion while they have the old name in their caches
+		return sleep(ctx, dead.Name, s.after(catalog.CacheTTL))
+	}
+	return nil
+}
+
+// Aliases returns a topic's own name and the names of its links. It bypasses the cache, which may lack a new link.
+// Errors are as for catalog.Service.Open.
+func (s *Service) Aliases(ctx context.Context, topic string) ([]string, error) {
+	m, err := s.catalog.ReloadFor(ctx, topic, record.SQSSubscription) // any name avoids reading all subscriptions
+	if err != nil {
+		return nil, err
+	}
+	return append([]string{m.Name}, m.Topic.Links...), nil
+}

@@ -1,0 +1,59 @@
+package topics
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+// A dry run plans a change with the code that makes it, and does not commit the plan (docs/internals/decisions/0078).
+
+// DryRunTruncate returns what Truncate would drop. Errors are as for Truncate.
+func (s *Service) DryRunTruncate(ctx context.Context, name string, before Start) (dropped record.Dropped, err error) {
+	err = meta.Retry(ctx, s.ids, name, maxAttempts, func() error {
+		m, err := s.reloadDirect(ctx, "dry run", name)
+		if err != nil {
+			return err
+		}
+		_, dropped, err = s.planTruncation(ctx, m, before, false)
+		return err
+	})
+	return dropped, err
+}
+
+// DryRunUpdate returns the topic as it is, and its record as Update would store it. Errors are as for Update.
+func (s *Service) DryRunUpdate(ctx context.Context, name string, patch *wire.TopicPatch) (*catalog.Map, *record.Topic, error) {
+	m, err := s.catalog.Reload(ctx, name)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := checkModifiedAt(m.Topic, patch.IfModifiedAt); err != nil {
+		return nil, nil, err
+	}
+	updated, err := s.patched(ctx, m.Topic, patch)
+	return m, updated, err
+}
+
+// DryRunSeek returns the topic as it is, and the subscription as Seek would store it. Errors are as for Seek.
+func (s *Service) DryRunSeek(ctx context.Context, topic, name string, start Start) (m *catalog.Map, moved *record.Subscription, err error) {
+	err = meta.Retry(ctx, s.ids, name, maxAttempts, func() (err error) {
+		if m, err = s.catalog.ReloadFor(ctx, topic, name); err != nil {
+			return err
+		}
+		if m.Subscriptions[name] == nil {
+			return cmp.Or(m.DamagedSubscriptions[name], catalog.NoSubscriptionError("dry run", name))
+		}
+		cut, behind, err := s.resolveStart(ctx, m, start)
+		if err != nil {
+			return err
+		}
+		moved = new(*m.Subscriptions[name])
+		s.reposition(moved, cut, behind)
+		return nil
+	})
+	return m, moved, err
+}

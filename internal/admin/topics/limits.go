@@ -1,0 +1,158 @@
+package topics
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/lib/amount"
+	"github.com/spillway-mq/spillway/internal/lib/siunit"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file has the limits that an operator sets for tenants: the number of topics of a token, and the default backlog limit.
+// Package quota enforces backlog limits.
+
+// FieldMaxTopics is the name of a token's limit on topics in errors.
+const FieldMaxTopics = "max_topics"
+
+// NoBacklogLimit is the Config.MaxBacklogBytes that makes Create ignore the deployment's default.
+const NoBacklogLimit = -1
+
+// ValidateMaxBacklog returns an Invalid error unless bytes is a backlog limit, or 0 for none.
+func ValidateMaxBacklog(bytes int64) error {
+	return queue.Whole(catalog.FieldMaxBacklog, bytes, 0, queue.MaxRetentionBytes)
+}
+
+// ParseMaxBacklog parses a backlog limit such as "10GB". "0" and "" mean no limit. Errors are Invalid.
+func ParseMaxBacklog(text string) (int64, error) {
+	bytes, err := amount.Size(cmp.Or(text, "0"))
+	if err != nil {
+		return 0, queue.Invalid(catalog.FieldMaxBacklog, nil, "%v", err)
+	}
+	return bytes, ValidateMaxBacklog(bytes)
+}
+
+// CheckDefaultMaxBacklog returns an Invalid error if the store's format level is too low for a default backlog limit, which
+// would make every creation of a topic fail. Other errors are the store's.
+func CheckDefaultMaxBacklog(ctx context.Context, store meta.Store, bytes int64) error {
+	if bytes == 0 {
+		return nil
+	}
+	const need = record.FormatBacklogLimits
+	level, err := record.ReadFormatLevel(ctx, store)
+	if queue.Is(err, queue.KindCorrupt) {
+		return nil // damage must not keep a server from starting
+	}
+	if err != nil || level >= need {
+		return err
+	}
+	return queue.Invalid("default-max-backlog-bytes", nil, "needs format level %d, but the data has level %d; start without it, and %s",
+		need, level, need.RaiseAdvice())
+}
+
+// explainDefaultMaxBacklog adds the origin of the limit to an error that rejects it. It is for requests that named no limit.
+func explainDefaultMaxBacklog(err error) error {
+	e, ok := errors.AsType[*queue.Error](err)
+	if !ok || e.Kind != queue.KindInvalid || e.Field != catalog.FieldMaxBacklog {
+		return err
+	}
+	explained := *e
+	explained.Message += "; or remove the deployment's default, which the limit comes from " +
+		"(a stack's defaultMaxBacklogBytes, or serve --default-max-backlog-bytes)"
+	return &explained
+}
+
+// initialMaxBacklog returns the backlog limit of a new topic.
+func (s *Service) initialMaxBacklog(requested int64) int64 {
+	if requested == NoBacklogLimit {
+		return 0
+	}
+	return cmp.Or(requested, s.maxBacklog)
+}
+
+// authorizeMaxBacklog returns a Denied error if a caller with a limited number of topics raises a backlog limit above the
+// default. That caller may keep or lower a higher limit that the operator has set.
+func (s *Service) authorizeMaxBacklog(ctx context.Context, from, to int64) error {
+	if catalog.CallerOf(ctx).MaxTopics == 0 || s.maxBacklog == 0 || from == 0 || to != 0 && to <= max(from, s.maxBacklog) {
+		return nil
+	}
+	return &queue.Error{
+		Kind: queue.KindDenied, Code: queue.CodeForbidden, Field: catalog.FieldMaxBacklog, Limit: s.maxBacklog,
+		Message: fmt.Sprintf("a token with a limited number of topics cannot remove %s or raise it above the default of %s; ask the operator",
+			catalog.FieldMaxBacklog, siunit.Bytes(s.maxBacklog)),
+	}
+}
+
+// forkConfig returns the config of a fork. It has the default backlog limit if its parent has none, or has one that the caller
+// could not give to a new topic.
+func (s *Service) forkConfig(ctx context.Context, parent Config) Config {
+	if parent.MaxBacklogBytes == 0 || s.authorizeMaxBacklog(ctx, s.maxBacklog, parent.MaxBacklogBytes) != nil {
+		parent.MaxBacklogBytes = s.maxBacklog
+	}
+	return parent
+}
+
+// reserveTopic returns a Denied error if the caller has as many topics as it may have. Otherwise it returns the ops to add to
+// the transaction that creates one. Their condition fails if a concurrent request has created a topic since the count.
+func (s *Service) reserveTopic(ctx context.Context) ([]meta.Op, error) {
+	c := catalog.CallerOf(ctx)
+	if c.MaxTopics == 0 {
+		return nil, nil
+	}
+	marker := record.CreationMarker()
+	put := s.putNew(marker)
+	switch item, err := s.meta.Get(ctx, marker.Key()); {
+	case err == nil:
+		put = s.putAt(marker, item.Version)
+	case !queue.Is(err, queue.KindNotFound):
+		return nil, err
+	}
+	n, err := s.countTopics(ctx, c.Scope, c.MaxTopics)
+	if err != nil {
+		return nil, err
+	}
+	if n >= c.MaxTopics {
+		return nil, &queue.Error{
+			Op: "create topic", Kind: queue.KindDenied, Code: queue.CodeForbidden, Field: FieldMaxTopics, Limit: c.MaxTopics,
+			Message: fmt.Sprintf("the token or key has reached its %s of %d; delete a topic or queue, or ask the operator to raise the limit",
+				FieldMaxTopics, c.MaxTopics),
+		}
+	}
+	return []meta.Op{put}, nil
+}
+
+// countTopics counts the topics of a scope, without links. It may stop once it has found limit topics.
+func (s *Service) countTopics(ctx context.Context, scope record.Scope, limit int) (n int, _ error) {
+	for _, pattern := range scope.Patterns() {
+		for cursor, more := "", true; more && n < limit; more = cursor != "" {
+			names, next, err := s.ListMatching(ctx, pattern, cursor, queue.MaxPageSize)
+			if err != nil {
+				return 0, err
+			}
+			cursor = next
+			for _, name := range names {
+				if !name.IsLink() {
+					n++
+				}
+			}
+		}
+	}
+	return n, nil
+}
+
+// lockCreation makes the creations of callers with a limited number of topics take turns in this process, because they would
+// conflict in the store.
+func (s *Service) lockCreation(ctx context.Context) (unlock func(), err error) {
+	if catalog.CallerOf(ctx).MaxTopics == 0 {
+		return func() {}, nil
+	}
+	if unlock, err = s.creating.Lock(ctx, struct{}{}); err != nil {
+		return nil, meta.Canceled(ctx, "create topic")
+	}
+	return unlock, nil
+}

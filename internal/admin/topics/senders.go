@@ -1,0 +1,119 @@
+package topics
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// A topic has no index of the subscriptions that send messages to it, so this file searches the other topics.
+
+// searchConcurrency is higher than maxConcurrency, because one request may have to query 10,000 topics.
+const searchConcurrency = 64
+
+// Sender is a subscription that sends messages to another topic, as dead letters or with its trigger.
+type Sender struct {
+	// Topic is the name of the subscription's own topic.
+	Topic        string
+	Subscription *record.Subscription
+	// DeadLetters is set if the other topic is its dead-letter topic, even if that setting is suspended.
+	DeadLetters bool
+}
+
+// Senders returns the subscriptions in the caller's scope that dead-letter to target, or have a trigger that sendsTo
+// accepts, sorted by topic. target may be empty, and sendsTo may be nil. complete is false if damaged records kept some
+// topics from being searched. It costs one query for each topic, and one for each thousand names.
+func (s *Service) Senders(ctx context.Context, target queue.TopicID, sendsTo func(*record.Trigger) bool) (_ []Sender, complete bool, _ error) {
+	search := &senderSearch{target: target, sendsTo: sendsTo, existing: make(map[queue.TopicID]bool), skipDamaged: true}
+	var names []*record.Name
+	for _, pattern := range catalog.ScopeOf(ctx).Patterns() {
+		for cursor, more := "", true; more; more = cursor != "" {
+			page, next, err := s.ListMatching(ctx, pattern, cursor, queue.MaxPageSize)
+			if err != nil {
+				return nil, false, err
+			}
+			names = append(names, page...)
+			cursor = next
+		}
+	}
+	for _, name := range names {
+		if !name.IsLink() {
+			search.existing[name.Topic] = true
+		}
+	}
+	senders, err := s.searchSenders(ctx, names, search)
+	return senders, !search.skipped.Load(), err
+}
+
+// senderSearch has the conditions of one search.
+type senderSearch struct {
+	target  queue.TopicID
+	sendsTo func(*record.Trigger) bool
+	// existing has topics that are known to exist, which saves opening the dead-letter topic of every subscription.
+	existing map[queue.TopicID]bool
+	// skipDamaged makes a damaged record set skipped instead of failing the search.
+	skipDamaged bool
+	skipped     atomic.Bool
+}
+
+func (s *Service) searchSenders(ctx context.Context, candidates []*record.Name, search *senderSearch) ([]Sender, error) {
+	found := make([][]Sender, len(candidates))
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(searchConcurrency)
+	for i, candidate := range candidates {
+		if candidate.IsLink() || candidate.Topic == search.target {
+			continue
+		}
+		g.Go(func() (err error) {
+			found[i], err = s.sendersIn(ctx, candidate, search)
+			if search.skipDamaged && queue.Is(err, queue.KindCorrupt) {
+				search.skipped.Store(true)
+				return nil
+			}
+			return err
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return nil, err
+	}
+	return slices.Concat(found...), nil
+}
+
+func (s *Service) sendersIn(ctx context.Context, topic *record.Name, search *senderSearch) (senders []Sender, _ error) {
+	subscriptions := meta.Range{PK: record.TopicPK(topic.Topic), From: record.SubscriptionPrefix, To: record.SubscriptionRangeEnd}
+	for sub, err := range meta.Records[*record.Subscription](ctx, s.meta, subscriptions) {
+		if err != nil {
+			return nil, err
+		}
+		deadLetters, err := s.deadLettersToTarget(ctx, sub, search)
+		if err != nil {
+			return nil, err
+		}
+		if deadLetters || sub.Trigger != nil && search.sendsTo != nil && search.sendsTo(sub.Trigger) {
+			senders = append(senders, Sender{Topic: topic.Name, Subscription: sub, DeadLetters: deadLetters})
+		}
+	}
+	return senders, nil
+}
+
+func (s *Service) deadLettersToTarget(ctx context.Context, sub *record.Subscription, search *senderSearch) (bool, error) {
+	if !sub.DeadLetters() || search.target == "" {
+		return false, nil
+	}
+	if search.existing[sub.DeadLetterID] {
+		return sub.DeadLetterID == search.target, nil
+	}
+	// The stored ID is not enough: a topic can inherit the role by taking the name of one that was deleted.
+	dead, err := s.catalog.DeadLetterTopicUnscoped(ctx, sub)
+	if queue.Is(err, queue.KindNotFound) {
+		return false, nil
+	}
+	return err == nil && dead.ID() == search.target, err
+}

@@ -1,0 +1,461 @@
+package topics
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// CreateSubscription creates a subscription. It is idempotent: created is false if a subscription with the same name,
+// config and start exists, whatever its current position.
+//
+// Errors: NotFound with CodeTopicNotFound; Exists with CodeSubscriptionExists if the existing one has a different
+// config or start; Invalid, also if the topic already has queue.MaxSubscriptions or the dead-letter topic does not
+// exist; Conflict under persistent contention.
+func (s *Service) CreateSubscription(
+	ctx context.Context, topic, name string, cfg SubscriptionConfig, start Start,
+) (sub *record.Subscription, created bool, _ error) {
+	return s.CreateSubscriptionWith(ctx, topic, NewSubscription{Name: name, Config: cfg, Start: start}, nil)
+}
+
+// NewSubscription describes a subscription to create.
+type NewSubscription struct {
+	Name   string
+	Config SubscriptionConfig
+	Start  Start
+	// Trigger, unless nil, is stored with a new subscription; see AwaitTrigger. It is not compared with an existing one.
+	Trigger *record.Trigger
+}
+
+// CreateSubscriptionWith is like CreateSubscription, and patches the topic in the same transaction. If the subscription
+// exists, the topic is not patched. patchOf, unless nil, returns the patch for the current topic, or nil. It must not
+// change the scaling settings.
+func (s *Service) CreateSubscriptionWith(
+	ctx context.Context, topic string, n NewSubscription, patchOf func(*catalog.Map) *wire.TopicPatch,
+) (sub *record.Subscription, created bool, _ error) {
+	name, cfg, start := n.Name, n.Config, n.Start
+	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
+		return nil, false, err
+	}
+	defaults := SubscriptionDefaults()
+	cfg.VisibilityTimeout = cmp.Or(cfg.VisibilityTimeout, defaults.VisibilityTimeout)
+	cfg.MaxInFlight = cmp.Or(cfg.MaxInFlight, defaults.MaxInFlight)
+	cfg, err := normalizeSubscription(cfg)
+	if err != nil {
+		return nil, false, err
+	}
+	if err := s.requireAdvisoryLevel(ctx, cfg); err != nil {
+		return nil, false, err
+	}
+	s.trackKeys(&cfg, nil)
+	attempts := 0
+	err = s.commit(ctx, topic, func() ([]meta.Op, error) {
+		attempts++
+		only := name
+		if patchOf != nil || attempts > maxPartialAttempts {
+			only = "" // all subscriptions
+		}
+		m, err := s.catalog.ReloadFor(ctx, topic, only)
+		if err != nil {
+			return nil, err
+		}
+		now, have := s.clock.Millis(), m.Subscriptions[name]
+		sub = &record.Subscription{
+			Topic: m.ID(), Name: name, ID: s.ids.Subscription(), SubscriptionConfig: cfg, Start: start.text(), Created: now, Modified: now,
+			Trigger: n.Trigger,
+		}
+		created = have == nil
+		if !created {
+			sub, err = s.matchExisting(ctx, m, have, sub)
+			return nil, err
+		}
+		setQueueDefaults(m, sub)
+		if err := s.setDeadLetterTopic(ctx, m, sub); err != nil {
+			return nil, err
+		}
+		usage, err := s.usageAfter(ctx, m, catalog.Usage{Subscriptions: 1, FilterBytes: n.Trigger.FilterBytes()})
+		if err != nil {
+			return nil, err
+		}
+		sub.Cut, sub.Behind, err = s.resolveStart(ctx, m, start)
+		var patch *wire.TopicPatch
+		if patchOf != nil {
+			patch = patchOf(m)
+		}
+		if patch != nil && err == nil {
+			next, err := s.patched(ctx, m.Topic, patch)
+			return append([]meta.Op{s.putNew(sub), s.putAt(next, m.Version)}, s.compactorWork(m, patch)...), err
+		}
+		// Give the topic record a new version. Otherwise a store call that arrives late could restore a subscription
+		// that has been deleted in the meantime. This also makes the limits on subscriptions exact.
+		return []meta.Op{s.putNew(sub), s.putUsage(ctx, m, usage)}, err
+	})
+	if err != nil {
+		return nil, false, err
+	}
+	return sub, created, nil
+}
+
+// OriginAttribute has the value record.SQSSubscription on a topic that was created as an SQS queue.
+const OriginAttribute = "created-by"
+
+// setQueueDefaults gives the subscription of such a topic the settings of a queue that the HTTP API cannot express, so
+// that the console creates the same queue as CreateQueue does.
+func setQueueDefaults(m *catalog.Map, sub *record.Subscription) {
+	if sub.Name == record.SQSSubscription && m.Topic.Config.Attributes[OriginAttribute] == sub.Name {
+		sub.KeepFirstDelivery, sub.NoIsolation = true, true
+	}
+}
+
+// matchExisting returns the stored subscription if it matches the requested one, and an Exists error otherwise. The
+// request may name the dead-letter topic by its original name or by a current one.
+func (s *Service) matchExisting(ctx context.Context, m *catalog.Map, stored, want *record.Subscription) (*record.Subscription, error) {
+	if stored.DeadLetterTopic != want.DeadLetterTopic {
+		if _, err := s.bindDeadLetterTopic(ctx, want); err != nil {
+			return nil, err
+		}
+	}
+	have, err := s.withDeadLetterName(ctx, m, stored)
+	if err != nil {
+		return nil, err
+	}
+	if want.DeadLetterTopic == stored.DeadLetterTopic || want.DeadLetterID != "" && want.DeadLetterID == have.DeadLetterID {
+		want.DeadLetterTopic = have.DeadLetterTopic
+	}
+	want.SQS = have.SQS                                                                 // the SQS API compares attributes by its own rules
+	want.KeepFirstDelivery, want.NoIsolation = have.KeepFirstDelivery, have.NoIsolation // the HTTP API cannot set these
+	want.ChainsFrom = have.ChainsFrom
+	scope := catalog.CallerOf(ctx).Visible
+	diffs := differences(scope.RedactConfig(have.SubscriptionConfig), scope.RedactConfig(want.SubscriptionConfig))
+	if have.DeadLetterTopic != want.DeadLetterTopic && scope.Redact(have.DeadLetterTopic) == scope.Redact(want.DeadLetterTopic) {
+		diffs = append(diffs, "dead_letter_topic: another topic") // both names are hidden
+	}
+	diffs = append(diffs, advisoryDifferences(have.SubscriptionConfig, want.SubscriptionConfig)...)
+	if have.Start != want.Start {
+		diffs = append(diffs, fmt.Sprintf("start: %q, not %q", have.Start, want.Start))
+	}
+	if len(diffs) == 0 {
+		return have, nil
+	}
+	return nil, &queue.Error{
+		Op: "create subscription", Subject: want.Name, Kind: queue.KindExists, Code: queue.CodeSubscriptionExists,
+		Message: "the subscription already exists with a different configuration (" + strings.Join(diffs, "; ") +
+			"); use PATCH to change it, or seek to move it",
+	}
+}
+
+// UpdateSubscription applies a patch to a subscription's config. Nil fields change nothing, and Ordering and Start are
+// ignored. The subscription's position does not change.
+//
+// Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; Invalid; Conflict under persistent contention.
+func (s *Service) UpdateSubscription(ctx context.Context, topic, name string, patch wire.SubscriptionConfig) (*record.Subscription, error) {
+	return s.UpdateSubscriptionWith(ctx, topic, name, patch, SubscriptionHooks{})
+}
+
+// SubscriptionHooks are optional callbacks of an update. They may run more than once, and their errors are returned
+// unchanged.
+type SubscriptionHooks struct {
+	// If is a precondition on the current subscription.
+	If func(*record.Subscription) error
+	// Edit makes changes that depend on the current config. It runs after the patch and before validation.
+	Edit func(*SubscriptionConfig) error
+}
+
+// UpdateSubscriptionWith is UpdateSubscription with hooks.
+func (s *Service) UpdateSubscriptionWith(
+	ctx context.Context, topic, name string, patch wire.SubscriptionConfig, hooks SubscriptionHooks,
+) (*record.Subscription, error) {
+	m, err := s.catalog.ReloadFor(ctx, topic, name)
+	if err != nil {
+		return nil, err
+	}
+	var requested SubscriptionConfig
+	applySettings(SubscriptionSettings(&requested, &patch))
+	call := subscriptionCall{op: "update subscription", topic: topic, name: name}
+	sub, err := s.changeSubscriptionOf(ctx, m, call, func(sub *record.Subscription) error {
+		if err := runHook(hooks.If, sub); err != nil {
+			return err
+		}
+		config := sub.SubscriptionConfig
+		applySettings(SubscriptionSettings(&config, &patch))
+		if err := runHook(hooks.Edit, &config); err != nil {
+			return err
+		}
+		config, err := normalizeSubscription(config)
+		if err != nil {
+			return err
+		}
+		if err := s.requireAdvisoryLevel(ctx, requested); err != nil {
+			return err
+		}
+		s.trackKeys(&config, &sub.SubscriptionConfig)
+		sub.SubscriptionConfig = config
+		if patch.DeadLetterTopic == nil {
+			return nil
+		}
+		return s.setDeadLetterTopic(ctx, m, sub)
+	})
+	if err == nil && (patch.RateLimit != nil || patch.RateLimitPerKey != nil) {
+		return sub, s.applyRateLimits(ctx, m, sub, &patch)
+	}
+	if err == nil {
+		s.awaitInvalidation(ctx)
+	}
+	return sub, err
+}
+
+// Seek moves a subscription to start. The subscription gets a new ID, so claimed messages can be claimed again and old
+// receipts become invalid. Errors are as for UpdateSubscription.
+//
+// The position stays valid if the topic changes meanwhile. Segments created concurrently are read from their first
+// message and hold no earlier ones, and sealing a segment does not change its offsets.
+func (s *Service) Seek(ctx context.Context, topic, name string, start Start) (*record.Subscription, error) {
+	sub, err := s.seek(ctx, topic, name, start, nil)
+	if err == nil {
+		s.awaitInvalidation(ctx)
+	}
+	return sub, err
+}
+
+// seek implements Seek, with an optional edit of the subscription.
+func (s *Service) seek(
+	ctx context.Context, topic, name string, start Start, edit func(*record.Subscription) error,
+) (*record.Subscription, error) {
+	for range maxAttempts {
+		m, err := s.catalog.ReloadFor(ctx, topic, name)
+		if err != nil {
+			return nil, err
+		}
+		have := m.Subscriptions[name]
+		if have == nil {
+			return nil, cmp.Or(m.DamagedSubscriptions[name], catalog.NoSubscriptionError("seek subscription", name))
+		}
+		cut, behind, err := s.resolveStart(ctx, m, start)
+		if errors.Is(err, errTornRead) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		// The same transaction makes the compactor remove the cursors of the old id.
+		call := subscriptionCall{op: "seek subscription", topic: topic, name: name, rewinds: start.Kind != StartLatest}
+		sub, err := s.changeSubscription(ctx, call, func(sub *record.Subscription) error {
+			if sub.ID != have.ID {
+				return errConcurrentSeek
+			}
+			s.reposition(sub, cut, behind)
+			if edit != nil {
+				return edit(sub)
+			}
+			return nil
+		}, s.removeCursorsOp(m.ID(), have.ID))
+		if err == nil {
+			s.changed(m, sub)
+		}
+		if !errors.Is(err, errConcurrentSeek) {
+			return sub, err
+		}
+	}
+	return nil, catalog.ContentionError("seek subscription", name)
+}
+
+// reposition gives a subscription a result of resolveStart, and a new ID, which has no cursors yet.
+func (s *Service) reposition(sub *record.Subscription, cut map[queue.SegmentID]queue.Offset, behind queue.Epoch) {
+	sub.ID, sub.Cut, sub.Behind, sub.Drained = s.ids.Subscription(), cut, behind, nil
+}
+
+// errConcurrentSeek means that another call has moved the subscription since it was read.
+var errConcurrentSeek = errors.New("the subscription was moved by another request")
+
+// removeCursorsOp returns an op that has the compactor remove the cursors of a subscription ID.
+func (s *Service) removeCursorsOp(topic queue.TopicID, id queue.SubscriptionID) meta.Op {
+	due := s.clock.Millis().Add(queue.GracePeriod)
+	return record.PutRemoval(&record.Removal{Due: due, Topic: topic, Subscription: id}, s.ids)
+}
+
+// subscriptionCall identifies an operation on a subscription.
+type subscriptionCall struct {
+	op, topic, name string
+	// rewinds is set if the subscription may need finished messages again. The topic record then gets a new version, which
+	// stops a retention pass that is about to drop them. That pass cannot check all subscriptions in its transaction.
+	rewinds bool
+	// editsTrigger is set if a filter policy may grow, which also gives the topic record a new version.
+	editsTrigger bool
+}
+
+// changeSubscription reloads the topic and updates the subscription by compare-and-swap. The extra ops join the same
+// transaction.
+func (s *Service) changeSubscription(
+	ctx context.Context, call subscriptionCall, change func(*record.Subscription) error, extra ...meta.Op,
+) (*record.Subscription, error) {
+	m, err := s.catalog.ReloadFor(ctx, call.topic, call.name)
+	if err != nil {
+		return nil, err
+	}
+	return s.changeSubscriptionOf(ctx, m, call, change, extra...)
+}
+
+// changeSubscriptionOf is changeSubscription for a topic that has just been read.
+func (s *Service) changeSubscriptionOf(
+	ctx context.Context, m *catalog.Map, call subscriptionCall, change func(*record.Subscription) error, extra ...meta.Op,
+) (*record.Subscription, error) {
+	if err := queue.ValidateSubscriptionName("subscription", call.name); err != nil {
+		return nil, err
+	}
+	defer s.catalog.Invalidate(m.Name)
+	key := record.SubscriptionKey(m.ID(), call.name)
+	if call.rewinds || call.editsTrigger { // writers of the topic record take turns, as in commit
+		unlock, err := s.commits.Lock(ctx, m.Name)
+		if err != nil {
+			return nil, catalog.CanceledError(ctx, m.Name)
+		}
+		defer unlock()
+	}
+	sub, err := meta.UpdateWith(ctx, s.meta, s.ids, key, func(old *record.Subscription) (*record.Subscription, []meta.Op, error) {
+		if old == nil {
+			return nil, nil, meta.NotFound(key)
+		}
+		old, err := s.withDeadLetterName(ctx, m, old)
+		if err != nil {
+			return nil, nil, err
+		}
+		next := *old
+		next.Modified = s.clock.Millis()
+		if err := change(&next); err != nil {
+			return nil, nil, err
+		}
+		if err := s.recordStarted(ctx, old, &next); err != nil {
+			return nil, nil, err
+		}
+		if growth := next.Trigger.FilterBytes() - old.Trigger.FilterBytes(); growth > 0 {
+			putTopic, err := s.reserveFilterBytes(ctx, m, call.name, growth)
+			return &next, append(slices.Clip(extra), putTopic), err
+		}
+		if !call.rewinds {
+			return &next, extra, nil
+		}
+		topic, version, err := meta.Fetch[*record.Topic](ctx, s.meta, record.TopicKey(m.ID()))
+		if err != nil {
+			return nil, nil, err
+		}
+		return &next, append(slices.Clip(extra), s.putAt(topic, version)), nil
+	})
+	if queue.Is(err, queue.KindNotFound) {
+		return nil, catalog.NoSubscriptionError(call.op, call.name)
+	}
+	return sub, err
+}
+
+// DeleteSubscription deletes a subscription; the compactor removes its cursors later.
+//
+// Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; store errors.
+func (s *Service) DeleteSubscription(ctx context.Context, topic, name string) error {
+	m, err := s.catalog.ReloadFor(ctx, topic, name)
+	if err != nil {
+		return err
+	}
+	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
+		return err
+	}
+	defer s.catalog.Invalidate(m.Name)
+	// The delete is conditional on the version, so a duplicate that arrives late cannot delete a new subscription with
+	// the same name.
+	var target *record.Subscription // as the previous attempt read it
+	_, err = meta.UpdateWith(ctx, s.meta, s.ids, record.SubscriptionKey(m.ID(), name),
+		func(old *record.Subscription) (*record.Subscription, []meta.Op, error) {
+			switch {
+			case old == nil && target == nil:
+				return nil, nil, catalog.NoSubscriptionError("delete subscription", name)
+			case old == nil, target != nil && old.Created != target.Created:
+				return old, nil, nil // already deleted, and perhaps created again
+			}
+			target = old
+			return nil, []meta.Op{s.removeCursorsOp(m.ID(), old.ID)}, nil
+		})
+	if err == nil {
+		s.awaitInvalidation(ctx)
+	}
+	return err
+}
+
+// Subscription reads a subscription, bypassing the cache.
+//
+// Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; store errors.
+func (s *Service) Subscription(ctx context.Context, topic, name string) (*record.Subscription, error) {
+	m, err := s.catalog.ReloadFor(ctx, topic, name)
+	if err != nil {
+		return nil, err
+	}
+	sub := m.Subscriptions[name]
+	if sub == nil {
+		return nil, cmp.Or(m.DamagedSubscriptions[name], catalog.NoSubscriptionError("find subscription", name))
+	}
+	return s.withDeadLetterName(ctx, m, sub)
+}
+
+// ListSubscriptions returns up to limit (1 to queue.MaxPageSize) subscriptions of a topic, ordered by name, and the
+// cursor of the next page, or "" after the last page.
+func (s *Service) ListSubscriptions(ctx context.Context, topic, cursor string, limit int) ([]*record.Subscription, string, error) {
+	if err := queue.Whole("limit", limit, 1, queue.MaxPageSize); err != nil {
+		return nil, "", err
+	}
+	if cursor != "" && queue.ValidateSubscriptionName("cursor", cursor) != nil {
+		return nil, "", queue.Invalid("cursor", nil, "is not a cursor returned by a list request")
+	}
+	m, err := s.catalog.Reload(ctx, topic)
+	if err != nil {
+		return nil, "", err
+	}
+	var out []*record.Subscription
+	for _, sub := range m.Subscriptions {
+		if sub.Name > cursor {
+			out = append(out, sub)
+		}
+	}
+	slices.SortFunc(out, func(a, b *record.Subscription) int { return strings.Compare(a.Name, b.Name) })
+	next := ""
+	if len(out) > limit {
+		out, next = out[:limit], out[limit-1].Name
+	}
+	for i := range out {
+		if out[i], err = s.withDeadLetterName(ctx, m, out[i]); err != nil {
+			return nil, "", err
+		}
+	}
+	return out, next, nil
+}
+
+// SetTrigger replaces a subscription's trigger by the result of change; nil means no trigger. It is meant for package
+// trigger, which validates the settings. Errors are as for UpdateSubscription.
+func (s *Service) SetTrigger(
+	ctx context.Context, m *catalog.Map, name string, change func(*record.Trigger) *record.Trigger,
+) (*record.Subscription, error) {
+	sub, err := s.EditTrigger(ctx, m, name, func(sub *record.Subscription) error {
+		sub.Trigger = change(sub.Trigger)
+		return nil
+	})
+	if sub != nil {
+		s.changed(m, sub) // runs last, because commits through stale Maps wake no trigger
+	}
+	return sub, err
+}
+
+// EditTrigger is like SetTrigger for a change that can fail. edit must replace the trigger instead of modifying it.
+// The caller must wake the trigger afterwards.
+func (s *Service) EditTrigger(ctx context.Context, m *catalog.Map, name string, edit func(*record.Subscription) error) (*record.Subscription, error) {
+	call := subscriptionCall{op: "set trigger", topic: m.Name, name: name, editsTrigger: true}
+	sub, err := s.changeSubscription(ctx, call, edit)
+	if err != nil {
+		return nil, err
+	}
+	return sub, s.propagate(ctx, m)
+}

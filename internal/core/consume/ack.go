@@ -1,0 +1,381 @@
+package consume
+
+import (
+	"context"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file is the path of an ack, in call order:
+//
+//	Ack             settles the receipts with ackSet
+//	settleReceipts  groups the receipts by claim, and collects a result for each receipt
+//	ackHere         acknowledges the groups that the topic's owner has not
+//	settleAll       settles the sets in parallel
+//	settleSet       finds the cursor record that holds a set's claim
+//	ackSet          coalesces concurrent acks of one claim
+//	writeSettle     writes the update, and resends it if the response is lost
+//
+// A release (ack_release.go) and an extension (ack_extend.go) enter this path through settle, with their own
+// settleFunc. Paced and piggybacked acks (see doc.go), and those in the chains of many keys (ack_chains.go), reach
+// settleSet only if a shared update has not covered them.
+
+// maxCoalescedAcks limits the requests that share one ack update. DynamoDB can apply that many ranges without a read of
+// the cursor.
+const maxCoalescedAcks = 40
+
+// Ack marks claimed messages as done. It returns an error, or nil, for each receipt, in order.
+//
+// A receipt whose messages are already done succeeds, so an ack can be repeated. A receipt whose claim no longer holds
+// one of its messages fails with CodeClaimLost, and the other receipts are still acknowledged. The cost is one update
+// per claim, or less if concurrent requests are coalesced.
+//
+// The second result is an error of the whole request: NotFound for the topic or the subscription, or Invalid unless
+// there are 1 to queue.MaxReceipts receipts.
+func (s *Service) Ack(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]error, error) {
+	return s.settleReceipts(ctx, topic, subscription, receipts, ackSet, true)
+}
+
+// settleFunc acknowledges, releases or extends a set's messages in one cursor record. It returns the record as it was
+// before, and the offsets for which it succeeded.
+type settleFunc func(ctx context.Context, rs *receiptSet) (before *record.Cursor, settled []record.OffsetRange, err error)
+
+// settle groups receipts by claim, applies f to each set, and returns an error, or nil, for each receipt.
+func (s *Service) settle(ctx context.Context, topic, subscription string, receipts []queue.Receipt, f settleFunc) ([]error, error) {
+	return s.settleReceipts(ctx, topic, subscription, receipts, f, false)
+}
+
+// settleReceipts is settle with the option of first trying to acknowledge the receipts at the owner or in paced
+// updates.
+func (s *Service) settleReceipts(
+	ctx context.Context, topic, subscription string, receipts []queue.Receipt, f settleFunc, isAck bool,
+) ([]error, error) {
+	if n := len(receipts); n < 1 || n > queue.MaxReceipts {
+		return nil, queue.Invalid("receipts", queue.MaxReceipts, "must be 1 to %d, not %d", queue.MaxReceipts, n)
+	}
+	m, sub, err := s.Views.OpenSubscription(ctx, topic, subscription)
+	if err != nil {
+		return nil, err
+	}
+	sets, errs, err := s.receiptSets(ctx, m, sub, receipts)
+	if err != nil {
+		return nil, err
+	}
+	switch {
+	case !isAck:
+		settleAll(ctx, sets, errs, f)
+	case s.router == nil || len(sets) == 0:
+		s.ackHere(ctx, sets, errs)
+	default:
+		// Ownership: if another server owns the topic, only what it does not confirm is left to this one.
+		s.router.Observe(sets[0].seg)
+		s.ackHere(ctx, s.ackAtOwner(ctx, sets), errs)
+	}
+
+	missing := slices.DeleteFunc(sets, func(rs *receiptSet) bool { return !rs.claimMissing })
+	if len(missing) > 0 && s.retarget(ctx, topic, subscription, missing, errs) {
+		settleAll(ctx, missing, errs, f)
+	}
+	return errs, nil
+}
+
+// ackHere acknowledges the sets of one request in this process, and puts the results into errs.
+func (s *Service) ackHere(ctx context.Context, sets []*receiptSet, errs []error) {
+	if s.pacer != nil {
+		s.pacer.ack(ctx, sets, errs)
+	} else {
+		ackCoalesced(ctx, sets, errs)
+	}
+}
+
+// ackCoalesced is ackHere without a commit interval.
+func ackCoalesced(ctx context.Context, sets []*receiptSet, errs []error) {
+	if len(sets) == 0 || !cursors.RoundRobin(sets[0].sub) {
+		settleAll(ctx, sets, errs, ackSet)
+		return
+	}
+	byCursor := groupByCursor(sets)
+	parallel.For(len(byCursor), func(i int) { settleAll(ctx, ackInChains(ctx, byCursor[i]), errs, ackSet) })
+}
+
+// settleAll settles sets in parallel, and puts the results into errs.
+func settleAll(ctx context.Context, sets []*receiptSet, errs []error, f settleFunc) {
+	parallel.For(len(sets), func(i int) {
+		before, settled, err := sets[i].settleSet(ctx, f)
+		sets[i].report(errs, before, settled, queue.Unsure(err, sets[i].unconfirmed))
+	})
+}
+
+// settleSet applies f to each cursor record that holds messages of the set. That is usually the first record alone.
+// before is a record that had the claim, if any did.
+func (rs *receiptSet) settleSet(
+	ctx context.Context, f settleFunc,
+) (before *record.Cursor, settled []record.OffsetRange, err error) {
+	id := cursorID{rs.sub.ID, rs.seg.ID}
+	leafEnd := rs.s.cache.raiseLeafEnd(id, 0)
+	if rs.ranges[len(rs.ranges)-1].Hi <= leafEnd && !rs.sub.TracksKeys() { // all of the messages have moved to leaves
+		return rs.settleInLeaves(ctx, f, leafEnd, nil, nil)
+	}
+	before, settled, err = f(ctx, rs)
+	if err != nil || before == nil || before.Leaves.End <= rs.ranges[0].Lo {
+		return before, settled, err
+	}
+	return rs.settleInLeaves(ctx, f, rs.s.cache.raiseLeafEnd(id, before.Leaves.End), before, settled)
+}
+
+// ackSet is the settleFunc of an ack. Many consumers may share one claim, so requests that arrive while the claim is
+// being updated share the next update.
+func ackSet(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+	s := rs.s
+	waiter := &ackWaiter{done: rs.ranges}
+	err := s.acks.Do(ctx, claimLocation{rs.key(), rs.claim}, waiter, func(ctx context.Context, waiters []*ackWaiter) {
+		if len(waiters) > 1 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, coalescedTimeout)
+			defer cancel()
+		}
+		u := rs.newUpdate()
+		for _, w := range waiters {
+			u.Done = append(u.Done, w.done...)
+		}
+		u.Done = rangeset.Union(u.Done)
+		before, _, err := rs.writeSettle(ctx, u, 0)
+		s.reportContention(ctx, rs.m, 0, err)
+		if before != nil {
+			s.Finished(rs.sub, rangeset.CountOverlap(before.Claims[rs.claim].Parts, u.Done), 0)
+		}
+		for _, w := range waiters {
+			w.before, w.err = before, err
+		}
+	})
+	if err != nil {
+		return nil, nil, meta.Canceled(ctx, "ack")
+	}
+	if waiter.err != nil {
+		return nil, nil, waiter.err
+	}
+	return waiter.before, append(cursors.HeldBy(waiter.before, rs.claim), cursors.DoneIn(waiter.before)...), nil
+}
+
+// writeSettle writes an update of a claim, and returns the cursor record as it was before, or nil if there was none.
+// dueAt is when the update makes messages due, if that may be earlier than they were due before, and otherwise 0.
+//
+// If the response is lost, the update is sent again. That is safe: acks and extensions are idempotent, and a second
+// release finds nothing to release. unknown then reports that before may already show the effect of an earlier attempt.
+func (rs *receiptSet) writeSettle(
+	ctx context.Context, u record.AckUpdate, dueAt queue.Millis,
+) (before *record.Cursor, unknown bool, err error) {
+	retry := cursors.NewRetry()
+	for range retry.Attempts(ctx) {
+		var res meta.Result
+		res, err = rs.applyWithLeafDue(ctx, u, dueAt)
+		if err == nil {
+			before, _ = res.Before.(*record.Cursor)
+			after, _ := res.Item.Record.(*record.Cursor)
+			rs.s.Cursors.SplitOrPrune(ctx, rs.sub, before, after)
+			return before, unknown, nil
+		}
+		if failed, ok := meta.AsConditionFailed(err); ok {
+			return cursors.Current(failed), unknown, nil
+		}
+		unknown = unknown || queue.Is(err, queue.KindOutcomeUnknown)
+		if !queue.Retryable(err) || queue.Is(err, queue.KindCanceled) {
+			break
+		}
+	}
+	return nil, unknown, queue.Unsure(err, unknown)
+}
+
+// claimLocation identifies a claim in one cursor record.
+type claimLocation struct {
+	record meta.Key
+	claim  queue.ClaimID
+}
+
+// ackWaiter is one request's share of a coalesced ack: the offsets to acknowledge, and the result.
+type ackWaiter struct {
+	done   []record.OffsetRange
+	before *record.Cursor
+	err    error
+}
+
+// receiptSet is the receipts of one request that belong to one claim.
+type receiptSet struct {
+	s     *Service
+	m     *catalog.Map
+	sub   *record.Subscription
+	seg   *record.Segment
+	claim queue.ClaimID
+	// leaf names the cursor record to update; empty for the first record. inLeaf is that leaf's part of the claim.
+	leaf   string
+	inLeaf record.Claim
+
+	receipts []queue.Receipt
+	// positions are the indexes of the receipts in the request.
+	positions []int
+	// ranges is the union of the receipts' offsets.
+	ranges []record.OffsetRange
+	// released are the offsets that an update of this request took out of the claim, or may have if its response was
+	// lost. They count as settled even if a split has since moved them to a leaf, which cannot show who released them.
+	released []record.OffsetRange
+	// claimMissing is set if the cursor turned out not to have the claim.
+	claimMissing bool
+	// unconfirmed is set if the topic's owner or a shared update may have acknowledged messages of the set, or still may.
+	unconfirmed bool
+}
+
+// newUpdate returns an empty update of the set's claim.
+func (rs *receiptSet) newUpdate() record.AckUpdate {
+	return record.AckUpdate{Subscription: rs.sub.ID, Segment: rs.seg.ID, Leaf: rs.leaf, Claim: rs.claim, Wake: rs.wakeScope()}
+}
+
+func (rs *receiptSet) wakeScope() record.WakeScope { return rs.sub.WakeScope(rs.m.Topic) }
+
+// key returns the key of the cursor record to update.
+func (rs *receiptSet) key() meta.Key { return rs.newUpdate().Target() }
+
+// receiptSets groups receipts by claim. It also returns the request's per-receipt errors, already filled in for
+// receipts that are malformed or name a segment which the topic does not have.
+func (s *Service) receiptSets(
+	ctx context.Context, m *catalog.Map, sub *record.Subscription, receipts []queue.Receipt,
+) ([]*receiptSet, []error, error) {
+	type key struct {
+		seg   queue.SegmentID
+		claim queue.ClaimID
+	}
+	var sets []*receiptSet
+	index := make(map[key]*receiptSet)
+	errs := make([]error, len(receipts))
+	m, _, err := m.ViewFor(ctx, sub)
+	if err != nil {
+		return nil, nil, err
+	}
+	refreshed, unknownSegment := false, false
+	var barrier meta.Barrier
+	for i, r := range receipts {
+		if r.Lo >= r.Hi || r.Hi-r.Lo > queue.MaxClaimMessages || r.Hi > queue.MaxOffset+1 {
+			errs[i] = queue.Invalid("receipts", nil, "not a receipt")
+			continue
+		}
+		rs := index[key{r.Segment, r.Claim}]
+		if rs == nil {
+			seg, err := m.Find(ctx, r.Segment)
+			if err == nil && seg == nil && !refreshed {
+				// Another process may have learned of the segment first. One refresh is enough for all receipts.
+				barrier = s.Meta.Barrier()
+				if m, err = s.Catalog.Refresh(ctx, m); err == nil {
+					seg, err = m.Find(ctx, r.Segment)
+				}
+				refreshed = true
+			}
+			if err != nil {
+				return nil, nil, err
+			}
+			if seg == nil {
+				errs[i] = claimLost(&r)
+				unknownSegment = true
+				continue
+			}
+			rs = &receiptSet{s: s, m: m, sub: sub, seg: seg, claim: r.Claim}
+			if n := len(receipts); i == 0 { // usually all receipts belong to one claim
+				rs.receipts, rs.positions = make([]queue.Receipt, 0, n), make([]int, 0, n)
+			}
+			index[key{r.Segment, r.Claim}] = rs
+			sets = append(sets, rs)
+		}
+		rs.receipts, rs.positions = append(rs.receipts, r), append(rs.positions, i)
+		rs.ranges = rangeset.Append(rs.ranges, record.OffsetRange{Lo: r.Lo, Hi: r.Hi})
+	}
+	if unknownSegment { // a former primary lacks the segments of its successor, and cannot pass a barrier
+		if err := barrier.Wait(ctx); err != nil {
+			return nil, nil, err
+		}
+	}
+	for _, rs := range sets {
+		rs.ranges = rangeset.Union(rs.ranges)
+	}
+	return sets, errs, nil
+}
+
+// groupByCursor partitions the sets of a request by segment.
+func groupByCursor(sets []*receiptSet) [][]*receiptSet {
+	var byCursor [][]*receiptSet
+	for _, rs := range sets {
+		i := slices.IndexFunc(byCursor, func(others []*receiptSet) bool { return others[0].seg.ID == rs.seg.ID })
+		if i < 0 {
+			i, byCursor = len(byCursor), append(byCursor, nil)
+		}
+		byCursor[i] = append(byCursor[i], rs)
+	}
+	return byCursor
+}
+
+// mergedReceipts returns a receipt for each range of the sets.
+func mergedReceipts(sets []*receiptSet) []queue.Receipt {
+	var receipts []queue.Receipt
+	for _, rs := range sets {
+		for _, r := range rs.ranges {
+			receipts = append(receipts, queue.Receipt{Segment: rs.seg.ID, Claim: rs.claim, Lo: r.Lo, Hi: r.Hi})
+		}
+	}
+	return receipts
+}
+
+// report turns the result of settleSet into an entry in errs for each of the set's receipts.
+func (rs *receiptSet) report(errs []error, before *record.Cursor, settled []record.OffsetRange, err error) {
+	if err == nil {
+		rs.claimMissing = before == nil || before.Claims[rs.claim].Attempt == 0
+	}
+	settled = rangeset.Union(append(settled, rs.released...))
+	for i, pos := range rs.positions {
+		r := &rs.receipts[i]
+		errs[pos] = err
+		if err == nil && !rangeset.Covers(settled, record.OffsetRange{Lo: r.Lo, Hi: r.Hi}) {
+			errs[pos] = claimLost(r)
+		}
+	}
+}
+
+// retarget handles sets whose claim the cursor does not have. Usually the claim has simply ended. But another process
+// may have moved or recreated the subscription, which changes its ID, and the cursor under the old ID then says nothing
+// about the claim. In that case retarget points the sets at the new ID and returns true. If it cannot reload the
+// subscription, it puts the error into errs.
+func (s *Service) retarget(ctx context.Context, topic, subscription string, sets []*receiptSet, errs []error) bool {
+	m, err := s.Catalog.Reload(ctx, topic)
+	if err == nil && m.Subscriptions[subscription] == nil {
+		err = logview.MissingSubscription(m, subscription)
+	}
+	if err != nil {
+		for _, rs := range sets {
+			for _, pos := range rs.positions {
+				// An earlier attempt whose response was lost may have settled these messages.
+				errs[pos] = queue.Unsure(err, errs[pos] == nil)
+			}
+		}
+		return false
+	}
+	sub := m.Subscriptions[subscription]
+	if sub.ID == sets[0].sub.ID {
+		return false
+	}
+	for _, rs := range sets {
+		rs.m, rs.sub = m, sub
+	}
+	return true
+}
+
+func claimLost(r *queue.Receipt) error {
+	return &queue.Error{
+		Op: "settle claim", Subject: queue.MessageID{Segment: r.Segment, Offset: r.Lo}.String(),
+		Kind: queue.KindConflict, Code: queue.CodeClaimLost,
+		Message: "the claim no longer holds the message",
+	}
+}

@@ -1,0 +1,83 @@
+package consume
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Extend makes claims expire after visibility from now, which must be between queue.MinVisibilityTimeout and
+// queue.MaxVisibilityTimeout. Results and errors are as for Ack, except that a receipt whose messages are done fails
+// with CodeClaimLost.
+func (s *Service) Extend(
+	ctx context.Context, topic, subscription string, receipts []queue.Receipt, visibility time.Duration,
+) ([]error, error) {
+	if err := validateVisibility(visibility); err != nil {
+		return nil, err
+	}
+	return s.setExpiry(ctx, topic, subscription, receipts, s.Clock.Millis().Add(visibility))
+}
+
+// Expire makes claims expire now. Unlike after a release, their receipts stay valid until the messages are claimed
+// again. Results and errors are as for Extend.
+func (s *Service) Expire(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]error, error) {
+	return s.setExpiry(ctx, topic, subscription, receipts, s.Clock.Millis())
+}
+
+func (s *Service) setExpiry(ctx context.Context, topic, subscription string, receipts []queue.Receipt, until queue.Millis) ([]error, error) {
+	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+		u := rs.newUpdate()
+		u.Extend, u.Until = rs.ranges, until
+		u.ExtendedAt = s.Clock.Millis()
+		var dueAt queue.Millis
+		shortened := func(p record.Part) bool { return p.Expires > until }
+		if slices.ContainsFunc(rs.inLeaf.Parts, shortened) {
+			dueAt = until // the leaf becomes due earlier than it was
+		}
+		before, _, err := rs.writeSettle(ctx, u, dueAt)
+		// Reporting purged messages as lost tells the consumer to stop working on them.
+		return before, rs.notTruncated(cursors.HeldBy(before, rs.claim)), err
+	})
+}
+
+// notTruncated returns the part of ranges, in the set's segment, that no truncation or purge of the topic has
+// dropped.
+func (rs *receiptSet) notTruncated(ranges []record.OffsetRange) []record.OffsetRange {
+	start := rs.m.Topic.Start.At(rs.seg.ID, rs.seg.Epoch).Offset
+	if start == 0 {
+		return ranges
+	}
+	return rangeset.Subtract(rangeset.Union(ranges), []record.OffsetRange{{Hi: start}})
+}
+
+// Expiries returns, for each receipt, when the claim on its first message expires or expired, or 0 if the claim no
+// longer holds that message. The cost is one read per claim. Errors: those of a whole Ack request; the store's.
+func (s *Service) Expiries(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]queue.Millis, error) {
+	expiries := make([]queue.Millis, len(receipts))
+	readExpiries := func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+		cur, err := s.Cursors.ReadWithRetry(ctx, rs.key())
+		if err != nil || cur == nil {
+			return nil, nil, err
+		}
+		for _, p := range cur.Claims[rs.claim].Parts {
+			for i, r := range rs.receipts {
+				if p.Lo <= r.Lo && r.Lo < p.Hi {
+					expiries[rs.positions[i]] = p.Expires
+				}
+			}
+		}
+		return cur, cursors.HeldBy(cur, rs.claim), nil
+	}
+	errs, err := s.settle(ctx, topic, subscription, receipts, readExpiries)
+	for _, receiptErr := range errs {
+		if receiptErr != nil && queue.CodeOf(receiptErr) != queue.CodeClaimLost {
+			return nil, receiptErr
+		}
+	}
+	return expiries, err
+}

@@ -1,0 +1,207 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"unicode/utf8"
+
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/move"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Release returns claimed messages, so that they can be claimed again at once or after a delay. They move to the
+// dead-letter topic instead if opts says so or their deliveries are exhausted. The other messages of their claim are
+// not affected. Results are as for Extend. The cost is one read and one update per claim.
+//
+// In addition to Ack's errors, the request fails with Invalid for a delay or reason that is out of range, and for
+// DeadLetter if the subscription has no dead-letter topic. If the dead-letter topic is missing or sealed, receipts fail
+// with that error under DeadLetter; messages that are merely exhausted are kept, as they are when their claim expires.
+func (s *Service) Release(ctx context.Context, topic, subscription string, receipts []queue.Receipt, opts ReleaseOptions) ([]error, error) {
+	_, sub, err := s.Views.OpenSubscription(ctx, topic, subscription)
+	if err != nil {
+		return nil, err
+	}
+	if err := opts.validate(sub); err != nil {
+		return nil, err
+	}
+	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+		cur, err := s.Cursors.ReadWithRetry(ctx, rs.key())
+		if err != nil || len(cursors.HeldBy(cur, rs.claim)) == 0 {
+			return cur, nil, err
+		}
+		return rs.release(ctx, cur, &opts)
+	})
+}
+
+// release dead-letters a set's messages, or turns them into retries. cur is the record that the caller read. Its
+// results are those of a settleFunc.
+func (rs *receiptSet) release(ctx context.Context, cur *record.Cursor, opts *ReleaseOptions) (*record.Cursor, []record.OffsetRange, error) {
+	if opts.deadLetters(rs.sub, cur.Claims[rs.claim]) {
+		before, moved, err := rs.releaseToDeadLetter(ctx, cur, opts)
+		if opts.DeadLetter || !queue.Is(err, queue.KindNotFound) && !queue.Is(err, queue.KindSealed) {
+			return before, moved, err
+		}
+	}
+	return rs.releaseForRetry(ctx, cur, opts)
+}
+
+// deadLetters reports whether a release moves a claim's messages to the dead-letter topic.
+func (o *ReleaseOptions) deadLetters(sub *record.Subscription, claim record.Claim) bool {
+	return o.DeadLetter || !o.Uncounted && sub.Exhausted(claim.Attempt)
+}
+
+func (o *ReleaseOptions) validate(sub *record.Subscription) error {
+	switch {
+	case o.HasDelay && (o.Delay < 0 || o.Delay > queue.MaxVisibilityTimeout):
+		limit := queue.MaxVisibilityTimeout.Seconds()
+		return queue.Invalid("delay", limit, "must be 0 to %s seconds", queue.Plain(limit))
+	case o.DeadLetter && sub.DeadLetterTopic == "":
+		return queue.Invalid("dead_letter", nil, "the subscription has no dead-letter topic")
+	case len(o.StackTrace) > queue.MaxStackTraceBytes:
+		return queue.Invalid("stack_trace", queue.MaxStackTraceBytes, "is longer than %d bytes", queue.MaxStackTraceBytes)
+	case !utf8.ValidString(o.StackTrace):
+		return queue.Invalid("stack_trace", nil, "is not UTF-8")
+	}
+	return cursors.ValidateReason(o.Reason)
+}
+
+// reasonFor returns the reason to store for a claim's messages. A release without a reason keeps that of the previous
+// failure, unless that was an expiry or a postponement and the release is a failure of its own.
+func (o *ReleaseOptions) reasonFor(claim record.Claim) string {
+	if o.Reason != "" || !o.Uncounted && (claim.Reason == cursors.ReasonClaimExpired || claim.Reason == queue.ReasonPostponed) {
+		return o.Reason
+	}
+	return claim.Reason
+}
+
+// releaseForRetry turns a set's messages into retries. cur is the record that the caller read. Its results are those
+// of a settleFunc.
+func (rs *receiptSet) releaseForRetry(
+	ctx context.Context, cur *record.Cursor, opts *ReleaseOptions,
+) (*record.Cursor, []record.OffsetRange, error) {
+	retry, held := rs.retryFor(cur.Claims[rs.claim], opts), cursors.HeldBy(cur, rs.claim)
+	update := rs.newUpdate()
+	update.Release = rs.withJitter(retry, opts, maxJitterDelays)
+	before, unknown, err := rs.writeSettle(ctx, update, max(firstDue(update.Release), 1))
+	if !unknown && queue.Is(err, queue.KindTooLarge) && (retry.Reason != "" || len(update.Release) > len(rs.ranges)) {
+		retry.Reason = "" // the reason or the separate delays do not fit into the record, and the release matters more
+		update.Release = rs.withJitter(retry, opts, 1)
+		before, unknown, err = rs.writeSettle(ctx, update, max(firstDue(update.Release), 1))
+	}
+	if err != nil {
+		return cur, nil, err
+	}
+	if unknown {
+		// Whatever the claim held and no longer holds has been released: by an earlier attempt, or by the claim's
+		// expiry.
+		rs.released = append(rs.released, rangeset.Intersect(held, rs.ranges)...)
+	}
+	// If the store applied the update twice, the first time shows only in retries that equal ours.
+	return newerIfSplit(cur, before), append(cursors.HeldBy(before, rs.claim), rangeset.Intersect(held, retriesLike(before, update.Release))...), nil
+}
+
+// retryFor returns the retry that a claim's messages become when they are released. The caller sets its range.
+func (rs *receiptSet) retryFor(claim record.Claim, opts *ReleaseOptions) record.Retry {
+	delay := opts.Delay
+	if !opts.HasDelay {
+		delay = rs.sub.RetryDelay(claim.Attempt)
+	}
+	now := rs.s.Clock.Millis()
+	retry := record.Retry{Attempts: claim.Attempt, Reason: opts.reasonFor(claim), NotBefore: now.Add(delay), FirstDelivered: claim.FirstDelivered}
+	if opts.Uncounted {
+		retry.Attempts--
+	}
+	askedForRetry := delay > 0 || opts.Reason == queue.ReasonPostponed
+	if opts.Uncounted && !askedForRetry && claim.FirstDelivered != 0 {
+		retry.FirstDelivered = rs.sub.FirstDeliveredOfRelease(&claim, now.Sub(claim.FirstDelivered))
+	}
+	return retry
+}
+
+// retriesLike returns the offsets of cur's retries that equal one of the templates in everything but their range. cur may be nil.
+func retriesLike(cur *record.Cursor, templates []record.Retry) []record.OffsetRange {
+	if cur == nil {
+		return nil
+	}
+	wanted := make(map[record.Retry]bool)
+	for _, template := range templates {
+		template.OffsetRange = record.OffsetRange{}
+		wanted[template] = true
+	}
+	var out []record.OffsetRange
+	for _, r := range cur.Retries {
+		offsets := r.OffsetRange
+		r.OffsetRange = record.OffsetRange{}
+		if wanted[r] {
+			out = append(out, offsets)
+		}
+	}
+	return out
+}
+
+// newerIfSplit returns the record in which a claim was found, or its newer state if it has been split since. The caller
+// then sees that the claim may have moved to a leaf. The result is nil for a leaf that has been deleted, perhaps after a
+// split.
+func newerIfSplit(found, newer *record.Cursor) *record.Cursor {
+	if cursors.MayHaveSplit(found, newer) && (newer != nil || found.Leaf != "") {
+		return newer
+	}
+	return found
+}
+
+// releaseToDeadLetter moves a set's messages to the dead-letter topic, in as many transactions as that takes.
+// Messages that have expired are marked as done without being moved. Its results are those of a settleFunc.
+func (rs *receiptSet) releaseToDeadLetter(
+	ctx context.Context, cur *record.Cursor, opts *ReleaseOptions,
+) (*record.Cursor, []record.OffsetRange, error) {
+	reason := cmp.Or(opts.reasonFor(cur.Claims[rs.claim]), move.ReasonMaxDeliveries)
+	if opts.DeadLetter {
+		reason = cmp.Or(opts.Reason, move.ReasonRejected)
+	}
+	trace := rs.s.storableStackTrace(ctx, opts.StackTrace)
+	v := rs.s.Views.NewView(rs.m, rs.seg, rs.s.Clock.Millis())
+	from := move.Source{Map: rs.m, Subscription: rs.sub, Segment: rs.seg, Cursor: rs.key(), View: v}
+	u := rs.newUpdate()
+	plan := func(cur *record.Cursor, limit int) (meta.Op, []move.Message, error) {
+		sel := &cursors.Selection{Limit: limit}
+		sc := cursors.NewScanner(v, v.Now, cursors.Budget{MessagesLeft: limit})
+		for _, r := range rangeset.Intersect(cursors.HeldBy(cur, rs.claim), rs.ranges) {
+			if _, err := sc.ScanRange(ctx, sel, r); err != nil {
+				return nil, nil, err
+			}
+		}
+		if len(sc.Selections) == 0 {
+			return nil, nil, nil
+		}
+		u.Done, u.All = sel.Consumed(), true
+		msgs := move.Selected(sel, cur.Claims[rs.claim].Attempt, reason)
+		for i := range msgs {
+			msgs[i].StackTrace = trace
+		}
+		return u, msgs, nil
+	}
+	after, err := rs.s.deadLetter(ctx, from, cur, plan, func() { rs.released = append(rs.released, u.Done...) })
+	if err != nil {
+		return cur, nil, err
+	}
+	if rs.sub.TracksKeys() {
+		rs.s.Cursors.SplitOrPrune(ctx, rs.sub, cur, after) // otherwise the key would wait until the claim's expiry time
+	}
+	return newerIfSplit(cur, after), rangeset.Intersect(cursors.HeldBy(cur, rs.claim), cursors.DoneIn(after)), nil
+}
+
+// storableStackTrace returns trace if the format level allows it, and otherwise "". Older programs would leave the trace on
+// a message that they redrive. If the level cannot be read, the release matters more than its trace.
+func (s *Service) storableStackTrace(ctx context.Context, trace string) string {
+	if trace == "" {
+		return ""
+	}
+	if allowed, err := s.Format.AllowsCached(ctx, record.FormatConsumers); err != nil || !allowed {
+		return ""
+	}
+	return trace
+}

@@ -1,0 +1,54 @@
+package consume
+
+import (
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// cursorCache caches facts about cursors that stay true. It is safe for concurrent use.
+type cursorCache struct {
+	// leafEnds holds the highest Leaves.End seen for each cursor. Messages that have moved to leaves stay there.
+	leafEnds lru.Cache[cursorID, queue.Offset]
+	// leafCounts holds the last count of the messages in flight in each cursor's leaves.
+	leafCounts lru.Cache[cursorID, leafCount]
+	// leavesFirst holds the cursors at which the next FIFO claim starts with the leaves. It is a hint for fairness, not
+	// a fact.
+	leavesFirst lru.Cache[cursorID, struct{}]
+	// behind holds the cursors that a commit interval does not apply to for now. It is a hint too.
+	behind lru.Cache[cursorID, struct{}]
+	// emptyAt holds when a trigger's claim last got nothing from each cursor. It is a hint too.
+	emptyAt lru.Cache[cursorID, queue.Millis]
+	// remoteWrites holds the time at which another process last reported a write to each topic.
+	remoteWrites lru.Cache[queue.TopicID, time.Time]
+	// turns counts the turns of each choice, with Deps.Repeatable.
+	turns lru.Cache[turnKey, int]
+}
+
+func newCursorCache() *cursorCache {
+	leafEnds := lru.New[cursorID, queue.Offset](logview.MaxCacheEntries)
+	leafCounts := lru.New[cursorID, leafCount](logview.MaxCacheEntries)
+	leavesFirst := lru.New[cursorID, struct{}](logview.MaxCacheEntries)
+	behind := lru.New[cursorID, struct{}](logview.MaxCacheEntries)
+	emptyAt := lru.New[cursorID, queue.Millis](logview.MaxCacheEntries)
+	remoteWrites := lru.New[queue.TopicID, time.Time](logview.MaxCacheEntries)
+	turns := lru.New[turnKey, int](logview.MaxCacheEntries)
+	return &cursorCache{leafEnds, leafCounts, leavesFirst, behind, emptyAt, remoteWrites, turns}
+}
+
+// raiseLeafEnd records a cursor's Leaves.End, and returns the highest value known.
+func (c *cursorCache) raiseLeafEnd(id cursorID, end queue.Offset) queue.Offset {
+	if known, _ := c.leafEnds.Get(id); known >= end {
+		return known
+	}
+	c.leafEnds.Add(id, end)
+	return end
+}
+
+// cursorID identifies a cursor.
+type cursorID struct {
+	sub queue.SubscriptionID
+	seg queue.SegmentID
+}

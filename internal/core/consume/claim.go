@@ -1,0 +1,181 @@
+package consume
+
+import (
+	"context"
+	"errors"
+
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/core/ratelimit"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+)
+
+// A claim has three levels, with one file each. Each file is in call order, and calls only downwards.
+//
+//	claim.go         the request: find segments that may have messages, wait for a turn at their cursors, deliver
+//	claim_cursor.go  one turn at a cursor, for all requests that were waiting: read it, and claim from its records
+//	claim_record.go  one record of a cursor: select messages, and write them as claimed
+//
+// A step that applies only to some subscriptions or deployments has a comment that begins with the feature's name.
+
+// Claim returns messages of a subscription and hides them from other consumers for the visibility timeout. It scans the
+// topic's segments, starting at a random one, until the request's limits are reached. If no message can be delivered now,
+// it waits up to in.Wait. An empty result is not an error.
+//
+// A message whose payload is missing or damaged is not delivered, and affects no other message. It is retried after a
+// delay, and each attempt counts as a delivery, so it eventually reaches the dead-letter topic.
+//
+// Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; Invalid for a field that is out of range;
+// Throttled with CodeTooManyInFlight if only the in-flight limit holds messages back; Canceled if ctx ends, in which
+// case nothing stays claimed; a store's error if nothing could be claimed from another segment.
+func (s *Service) Claim(ctx context.Context, in ClaimRequest) (Claimed, error) {
+	poll, err := s.newLongPoll(ctx, &in)
+	if err != nil {
+		return Claimed{}, err
+	}
+	result, err := poll.run(ctx)
+
+	// Ownership: the request counts towards the load of its topic.
+	if s.router != nil && len(result.Deliveries) > 0 {
+		s.router.Observe(result.Deliveries[0].ClaimedFrom)
+	}
+	return result, err
+}
+
+// run makes attempts until there are messages or the wait is over.
+func (p *longPoll) run(ctx context.Context) (Claimed, error) {
+	defer p.close()
+	for {
+		if err := p.open(ctx); err != nil {
+			return p.abort(err)
+		}
+
+		// Ownership: if another server owns the topic, it waits and claims. If it fails to, this server takes over.
+		if p.s.router != nil && p.findNewOwner(ctx) {
+			if result, done, err := p.runAtOwner(ctx); done {
+				return result, err
+			}
+			continue
+		}
+
+		p.s.consumers.NoteRequest(p.sub.ID, p.in.Consumer)
+		p.Subscribe(p.m) // before the attempt reads, so that no signal is missed
+		pass, deliveries, err := p.attempt(ctx)
+		if result, done, err := p.respondOrWait(ctx, pass, deliveries, err); done {
+			return result, err
+		}
+	}
+}
+
+// attempt makes a pass over the topic and reads the bodies of the messages that it claimed. It always returns its last
+// pass, even with an error.
+func (p *longPoll) attempt(ctx context.Context) (*claimPass, []logview.Delivery, error) {
+	var pass *claimPass
+	for range 2 { // if no body is readable, an empty response would hide the healthy messages behind them
+		pass = p.newPass()
+		pass.scanTopic(ctx)
+		if len(pass.claims) == 0 && pass.refreshStaleMap(ctx) { // the messages may be in segments that the map lacked
+			pass.scanTopic(ctx)
+		}
+		if len(pass.claims) == 0 {
+			break
+		}
+
+		// The cursors are free again, so other long polls can claim while this one reads the bodies.
+		p.stopWaiting(WakeFanOut)
+		if deliveries, err := p.deliver(ctx, pass); len(deliveries) > 0 || err != nil {
+			return pass, deliveries, err
+		}
+	}
+	err := pass.emptyError(ctx)
+	return pass, nil, err
+}
+
+// scanTopic claims from the segments that the subscription may read.
+func (c *claimPass) scanTopic(ctx context.Context) {
+	// Rate limits and pauses: while no message may be delivered, the pass reads nothing.
+	if c.sub.HasRateLimit() {
+		c.noteRateLimit(c.s.Rates.EmptyUntil(c.sub, ratelimit.Total, c.now))
+	}
+	if c.atRateLimit || c.paused() {
+		return
+	}
+
+	// Delays: messages that are due move into their segments.
+	if c.m.Topic.NeedsPromotion(c.now) {
+		c.promoteDelayed(ctx)
+	}
+
+	// The loop repeats only for a subscription that reads archived segments, which it sees a few at a time.
+	c.s.Cursors.LoadDrained(c.sub)
+	for !c.superseded && len(c.claims) == 0 && ctx.Err() == nil {
+		m, sub, err := c.m.ViewFor(ctx, c.sub)
+		if err != nil {
+			c.fail(err)
+			return
+		}
+		c.m, c.sub = m, sub
+
+		if !sub.TracksKeys() {
+			c.scanSegments(ctx, m.Segments)
+		} else {
+			// Ordering and limits by key: a segment has to wait for its predecessors.
+			for segs := range c.segmentsInKeyOrder(ctx) {
+				if !c.scanSegments(ctx, segs) {
+					break
+				}
+			}
+		}
+
+		if more := c.recordDrained(ctx); !more {
+			return
+		}
+		if c.deadline.Passed() {
+			c.leaveUnfinished()
+			return
+		}
+	}
+}
+
+// scanSegments claims from one segment after another, and reports whether the pass should continue. A segment that fails
+// does not stop the scan.
+func (c *claimPass) scanSegments(ctx context.Context, segs []*record.Segment) bool {
+	for cand := range c.candidates(ctx, segs) {
+		if c.finished() || ctx.Err() != nil {
+			return false
+		}
+		err := cand.err
+		if err == nil {
+			err = c.claimSegment(ctx, cand)
+		}
+		if errors.Is(err, errSubscriptionMoved) {
+			c.superseded = true
+			return false
+		}
+		c.noteSegmentResult(err)
+	}
+	return true
+}
+
+// claimSegment waits for a turn at the segment's cursor, and claims from it. The requests of this process that arrive during
+// one turn share the next.
+func (c *claimPass) claimSegment(ctx context.Context, cand *candidate) error {
+	w := &claimWaiter{pass: c, cand: cand}
+	var err error
+	switch {
+	case c.req.selector.span() != nil:
+		// Triggers: a claim within a span reads other leaves than a group would, so it competes like another process.
+		claimTogether(ctx, []*claimWaiter{w}, nil)
+	case c.s.pacer != nil:
+		// Pacing: a busy cursor has one turn in each commit interval, which acks share too.
+		err = c.s.pacer.claim(ctx, w)
+	default:
+		err = c.s.claims.Do(ctx, cursorID{c.sub.ID, cand.seg.ID}, w, func(ctx context.Context, waiters []*claimWaiter) {
+			claimTogether(ctx, waiters, nil)
+		})
+	}
+	if err != nil {
+		return meta.Canceled(ctx, "claim")
+	}
+	return w.err
+}

@@ -1,0 +1,49 @@
+package consume
+
+import (
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file lets an ordered claim on DynamoDB wait for active keys instead of moving them to chains; see cursors/active_keys.go.
+
+// claimCycleTime is how long after a claim its consumer can be expected to claim again.
+const claimCycleTime = 300 * time.Millisecond
+
+// hasActiveConsumers reports whether consumers are claiming from the first record right now.
+func hasActiveConsumers(cur *record.Cursor, now queue.Millis) bool {
+	return now.Sub(cur.LastClaim).Abs() < claimCycleTime
+}
+
+// splitsAfterClaim reports whether the group splits the first record only after it has written a claim. Otherwise all processes
+// that see a large record would attempt the same transaction, and each attempt blocks the claims and acks of the others.
+func (g *claimGroup) splitsAfterClaim(cand *candidate) bool {
+	return g.s.Cursors.WaitsForActiveKeys(g.sub) && !cand.scanIncomplete && hasActiveConsumers(cand.cur, g.now)
+}
+
+// maxActiveRuns returns admission.KeyState.MaxActiveRuns. A request with acks, whose consumer is already active, may scan further.
+func (p *plan) maxActiveRuns() int {
+	switch {
+	case !p.s.Cursors.WaitsForActiveKeys(p.sub), p.pass.req.selector.span() != nil:
+		return 0
+	case p.pass.acks == nil:
+		return cursors.MaxActiveRuns / 2
+	}
+	return cursors.MaxActiveRuns
+}
+
+// yieldsToActiveConsumers reports whether the plan discards a scan that active keys have stopped. Its few messages would block
+// their keys for the active consumers, and so make their claims smaller too.
+func (p *plan) yieldsToActiveConsumers(sc *cursors.Scanner) bool {
+	return sc.AtActiveKeys && p.pass.acks == nil && hasActiveConsumers(p.cur, sc.Now)
+}
+
+// noteActiveKeys makes the record due again when a scan will get further even without an ack.
+func (p *plan) noteActiveKeys(sc *cursors.Scanner) {
+	if sc.AtActiveKeys {
+		p.noteNextDue(sc.Now.Add(cursors.MaxActiveTime))
+	}
+}

@@ -1,0 +1,137 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/core/admission"
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file adds the rules of a subscription's optional features, and of a request's options, to a plan. For a plain request they
+// hold nothing back.
+
+// admissionState is what the rules of all scans for one plan have in common.
+type admissionState struct {
+	// floods are new messages of flooding keys, which the plan defers.
+	floods []record.OffsetRange
+	// probeFrom is the first offset that a probe may take.
+	probeFrom queue.Offset
+}
+
+// prepareAdmission looks for floods, unless the request has already decided which messages it wants.
+func (p *plan) prepareAdmission(ctx context.Context) error {
+	decided := p.pass.req.selector.span() != nil
+	if p.pass.req.isFIFO(p.sub) {
+		decided = p.MessagesLeft <= 0 || p.cand.continuation != nil
+	}
+	if decided {
+		return nil
+	}
+	return p.deferFloods(ctx)
+}
+
+// selectMessages completes the plan in the order that the request prefers. Every order consists of calls of scan, and is
+// therefore subject to the same rules.
+func (p *plan) selectMessages(ctx context.Context) error {
+	switch req := &p.pass.req; {
+	case req.isFIFO(p.sub):
+		return p.selectMessageGroups(ctx)
+	case req.selector != nil:
+		return p.selectForTrigger(ctx)
+	}
+	return p.selectOldest(ctx)
+}
+
+// addRules adds the rules that decide whether a message may be delivered now.
+func (p *plan) addRules(ctx context.Context, sc *cursors.Scanner, o scanOptions) error {
+	sc.Filter = p.sub.Filter.Headers
+	if len(p.floods) > 0 {
+		admission.DeferFloods(sc, p.floods)
+	}
+	if p.pass.req.selector != nil {
+		p.applySelector(sc)
+	}
+	if !p.sub.TracksKeys() {
+		return nil
+	}
+	keys, err := admission.LimitKeys(ctx, sc, p.keyState(o))
+	if err != nil {
+		return err
+	}
+	sc.SkipsBacklog = o.quota == nil && p.pass.req.selector == nil && p.MessagesLeft > 0 && cursors.MayHoldBacklog(p.cur)
+	if o.quota != nil {
+		admission.LimitMessageGroups(sc, o.quota)
+	}
+	if p.cand.allowance.LimitsKeys() {
+		admission.LimitRate(sc, keys, p.cand.allowance, p.pass.lookahead)
+	}
+	sc.Filled = p.cand.allowance != nil && p.MessagesLeft <= 0 // without tokens, the scan would skip everything
+	return nil
+}
+
+func (p *plan) keyState(o scanOptions) admission.KeyState {
+	state := admission.KeyState{
+		Store: p.s.Cursors, Subscription: p.sub, Record: p.cur,
+		Ahead: p.cand.aheadOfLeaf, InAncestors: p.cand.ancestors.keys, FIFO: p.pass.req.isFIFO(p.sub),
+	}
+	if o.quota != nil {
+		return state // the groups of a quota are known to have nothing in leaves that blocks them
+	}
+	state.MaxActiveRuns = p.maxActiveRuns()
+	if p.cur.Leaf == "" && p.cur.Leaves.End != 0 {
+		state.WithLeaves = []queue.SegmentID{p.seg.ID}
+	}
+	state.WithLeaves = append(state.WithLeaves, p.cand.ancestors.withLeaves...)
+	return state
+}
+
+// admitsEntry reports whether the failures of a due entry allow its messages to be selected.
+func (p *plan) admitsEntry(d *cursors.DueEntry, o scanOptions) bool {
+	return !p.sub.Exhausted(d.Attempts) && (!o.skipFailing || d.Attempts < failingAttempts) && p.pass.req.selector.admits(d)
+}
+
+// arrangeForRules prepares the ranges of the due entries for a sequential scan: it adds the messages that are not due yet,
+// because they block their keys too, and sorts everything by offset. A span is scanned in offset order as well.
+func (p *plan) arrangeForRules(sc *cursors.Scanner, ranges []cursors.SourceRange) []cursors.SourceRange {
+	if sc.Detail == cursors.Sequential {
+		for _, r := range p.cur.Retries {
+			if r.NotBefore > sc.Now {
+				ranges = append(ranges, cursors.SourceRange{OffsetRange: r.OffsetRange})
+			}
+		}
+		for _, r := range cursors.BackingOff(p.sub, p.cur, sc.Now) {
+			ranges = append(ranges, cursors.SourceRange{OffsetRange: r})
+		}
+	}
+	if sc.Detail == cursors.Sequential || p.pass.req.selector.span() != nil {
+		slices.SortFunc(ranges, func(a, b cursors.SourceRange) int { return cmp.Compare(a.Lo, b.Lo) })
+	}
+	if sc.Detail == cursors.Sequential {
+		sc.Upcoming = make([]record.OffsetRange, len(ranges))
+		for i := range ranges {
+			sc.Upcoming[i] = ranges[i].OffsetRange
+		}
+	}
+	return ranges
+}
+
+// movesPastBlocked reports whether the cursor must move past the blocked messages at the end of a scan. It must if there
+// are too many to skip again in time, or if the segment's successors wait for the cursor to reach the end. A scan with a quota
+// never moves it, because it also skips messages that are not blocked.
+func (p *plan) movesPastBlocked(sc *cursors.Scanner, o scanOptions) bool {
+	tooManyBlocked := (sc.SkipsLeft <= 0 || sc.TimedOut) && p.sub.TracksKeys()
+	successorsWait := p.s.Cursors.OpensByKey(p.sub) && p.view.Head != nil && p.view.Head.Sealed
+	return o.quota == nil && (tooManyBlocked || successorsWait)
+}
+
+// revertTimeOfNew returns the NotBefore of new messages whose delivery is undone.
+func (p *plan) revertTimeOfNew() queue.Millis {
+	if cursors.FairWithoutChains(p.sub) {
+		return p.pass.now // without a time, they would count as a deferred flood
+	}
+	return 0
+}

@@ -1,0 +1,161 @@
+package consume
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file lets a subscription claim from a segment before its predecessors are drained; see cursors.Store.OpensByKey.
+//
+// A flood makes its segment split. If the successors opened only when that segment is drained, every key would wait for
+// the flood. They therefore open early, as soon as claims have reached the end of their ancestors, but
+// only for the keys that have nothing left there.
+
+// maxAncestors limits the cursors that are read to claim from one segment. A segment with more undrained ancestors
+// waits.
+const maxAncestors = 2 * queue.MaxSplit
+
+// maxDrainWait is how long a claim in an ancestor can keep its successors closed.
+const maxDrainWait = 500 * time.Millisecond
+
+// openAndEarlySegments returns the segments that are open or may open early, and marks the former in open.
+func (c *claimPass) openAndEarlySegments(ctx context.Context, open map[queue.SegmentID]bool) (segs []*record.Segment) {
+	for _, seg := range c.m.Segments {
+		if c.s.Cursors.IsDrained(c.sub, seg) {
+			continue
+		}
+		open[seg.ID] = c.isOpen(ctx, seg)
+		if _, ok := c.undrainedAncestors(seg); ok {
+			segs = append(segs, seg)
+		}
+	}
+	return segs
+}
+
+// ancestors describes what a subscription has not finished in the segments that precede a segment.
+type ancestors struct {
+	// keys counts, by key, the unfinished messages in the first records of their cursors.
+	keys map[logview.KeyHash]int
+	// withLeaves are the segments whose cursors also have leaves.
+	withLeaves []queue.SegmentID
+}
+
+// undrainedAncestors lists the ancestors of a segment that are not known to be drained. ok is false if there are too
+// many, or if the map lacks one.
+func (pr *progress) undrainedAncestors(seg *record.Segment) (_ []*record.Segment, ok bool) {
+	all := []*record.Segment{seg}
+	for i := 0; i < len(all); i++ {
+		for _, id := range all[i].Predecessors {
+			switch pred := pr.m.Segment(id); {
+			case pr.drained[id], pr.s.Cursors.KnownDrained(pr.sub.ID, id), pred != nil && pr.sub.StartsAfter(pred):
+			case slices.Contains(all, pred):
+			case pred == nil, len(all) > maxAncestors:
+				return nil, false
+			default:
+				all = append(all, pred)
+			}
+		}
+	}
+	return all[1:], true
+}
+
+// readAncestors fills in cand.ancestors. open is false if an ancestor has messages that no claim has reached yet. First
+// records are read here and leaves later, so a message that moves to a leaf in between is not missed.
+func (g *claimGroup) readAncestors(ctx context.Context, cand *candidate) (open bool, _ error) {
+	segs, ok := g.undrainedAncestors(cand.seg)
+	if len(segs) == 0 {
+		return ok, nil
+	}
+	var unfinishedKeys, awaitingTokens []logview.KeyHash
+	collectAwaiting := func(_ queue.Offset, keys []logview.KeyHash) { awaitingTokens = append(awaitingTokens, keys...) }
+	for _, seg := range segs {
+		cur, err := g.s.Cursors.Read(ctx, record.CursorKey(g.sub.ID, seg.ID))
+		if err != nil {
+			return false, err
+		}
+		v := g.s.Views.NewView(g.m, seg, g.now)
+		if err := v.LoadHead(ctx); err != nil {
+			return false, err
+		}
+		if cur == nil {
+			cur = cursors.Initial(g.sub, seg, v.Head)
+		}
+		if !v.Head.Sealed || cursors.FirstUnreached(cur) < v.Head.Next || g.awaitsDrain(cur) {
+			return false, nil
+		}
+		sc := cursors.NewScanner(v, g.now, g.Budget)
+		sc.Deadline = cand.deadline
+		err = sc.EachKeyWhile(ctx, cursors.UnfinishedIn(cur), func(_ queue.Offset, keys []logview.KeyHash) bool {
+			unfinishedKeys = append(unfinishedKeys, keys...)
+			return !sc.TimedOut
+		})
+		if err != nil {
+			return false, err
+		}
+		if sc.TimedOut {
+			g.leaveUnfinished() // the keys that have been read are cached
+			return false, nil
+		}
+		if err := sc.EachKey(ctx, cursors.AwaitingTokens(g.sub, cur), collectAwaiting); err != nil {
+			return false, err
+		}
+		if cur.Leaves.End != 0 {
+			cand.ancestors.withLeaves = append(cand.ancestors.withLeaves, seg.ID)
+		}
+	}
+	cand.ancestors.keys, _ = countKeys(unfinishedKeys)
+	for _, key := range awaitingTokens {
+		if key != logview.NoKey {
+			cand.ancestors.keys[key] = cursors.KeyWindow(g.sub)
+		}
+	}
+	return true, nil
+}
+
+// awaitsDrain reports whether a subscription without round-robin waits for an ancestor that still has active keys. It will probably be
+// drained in a moment, whereas skipping those keys would fragment the successor's cursor.
+func (g *claimGroup) awaitsDrain(ancestor *record.Cursor) bool {
+	if cursors.RoundRobin(g.sub) {
+		return false
+	}
+	for _, claim := range ancestor.Claims {
+		if cursors.IsRecent(&claim, g.now, maxDrainWait) {
+			return true
+		}
+	}
+	return false
+}
+
+// count counts the unfinished messages that a chain's key has in earlier segments. It stops once they are
+// enough to block the key.
+func (a ancestors) count(ctx context.Context, store *cursors.Store, sub *record.Subscription, chain record.Chain) (n int, _ error) {
+	for key, count := range a.keys {
+		if cursors.ChainOf(key, 0) == chain {
+			n = count
+		}
+	}
+	for i := 0; i < len(a.withLeaves) && n < cursors.KeyWindow(sub); i++ {
+		inLeaves, err := store.CountInChain(ctx, sub, a.withLeaves[i], chain)
+		if err != nil {
+			return 0, err
+		}
+		n += inLeaves
+	}
+	return n, nil
+}
+
+// openedEarly reports whether a segment still has undrained ancestors. It must not count as drained then, because its
+// successors would stop checking those ancestors.
+func (pr *progress) openedEarly(seg *record.Segment) bool {
+	if !pr.s.Cursors.OpensByKey(pr.sub) {
+		return false
+	}
+	segs, ok := pr.undrainedAncestors(seg)
+	return !ok || len(segs) > 0
+}

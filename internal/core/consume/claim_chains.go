@@ -1,0 +1,360 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/core/ratelimit"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file claims from the chains of a round-robin subscription. A chain often yields only one message, so the claims of many
+// chains share a transaction, and so do their changes of the index.
+
+const (
+	// maxBilledLeaves limits the leaves of a transaction with Deps.SaveWriteUnits. A concurrent write to any of its records
+	// cancels a DynamoDB transaction, and all of them are billed.
+	maxBilledLeaves = 10
+	// maxBatchAttempts is how many batches of one search may fail before it writes each leaf separately.
+	maxBatchAttempts = 2
+)
+
+// errBatchDiscarded means that the staged claims were not written, and that the search of the index must start again.
+var errBatchDiscarded = errors.New("the staged claims were discarded")
+
+// chainBatch collects the writes of one search of the index.
+//
+// A staged plan is added to the responses at once, so that the next one is planned with the remaining budget. If the transaction
+// fails, the responses are restored.
+type chainBatch struct {
+	g    *claimGroup
+	cand *candidate
+	// maxLeaves is how many leaves a transaction may update. With 0 nothing is staged, and each leaf is written at once.
+	maxLeaves int
+
+	staged []stagedPlan
+	// restore undoes the staging. It is nil if nothing has been planned since the last write.
+	restore func()
+	// turns are the chains whose index entries have yet to move. Those from settled on depend on the staged plans.
+	turns   []*chainTurn
+	settled int
+}
+
+// stagedPlan is the plan of a leaf, with the leaf as the plan leaves it.
+type stagedPlan struct {
+	*plan
+	after *record.Cursor
+	turn  *chainTurn
+}
+
+// chainTurn is one visit of a chain.
+type chainTurn struct {
+	cursors.ChainUpdate
+	// keepsPlace is set if the chain's index entries stay as they are.
+	keepsPlace bool
+	// hasAcks is set if piggybacked acks may have unblocked the chain. It then needs a new index entry: a concurrent claim that
+	// still saw it blocked replaces the old ones by one for the end of the visibility timeout.
+	hasAcks bool
+}
+
+// batchSize returns chainBatch.maxLeaves for a search, after the given number of failed batches.
+func (g *claimGroup) batchSize(failures int) int {
+	switch {
+	case failures >= maxBatchAttempts, g.fifo(): // a FIFO claim follows a key beyond its chain before it takes the next key
+		return 0
+	case g.s.SeparateTokenWrites && g.sub.HasRateLimit():
+		return 0
+	case !g.s.SaveWriteUnits:
+		return meta.MaxTransactOps
+	case g.sub.HasRateLimit(): // the tokens need a transaction anyway
+		return maxBilledLeaves
+	}
+	return 0
+}
+
+// readBuckets reads the token buckets of several chains in one store call.
+func (b *chainBatch) readBuckets(ctx context.Context, due []*dueLeaf) error {
+	if !b.cand.allowance.LimitsKeys() || b.g.Satisfied() {
+		return nil
+	}
+	var keys []uint64
+	for _, d := range due {
+		if key := d.chain().Number(); d.leaf != nil && key != ratelimit.Total {
+			keys = append(keys, key)
+		}
+	}
+	return b.cand.allowance.Preload(ctx, keys)
+}
+
+// claimChain claims from one key's chain, and moves the chain behind the other due chains.
+func (b *chainBatch) claimChain(ctx context.Context, d *dueLeaf) error {
+	g, cand, wanted := b.g, b.cand, b.g.MessagesLeft
+	if b.restore == nil {
+		b.restore = g.snapshot(cand)
+	}
+	t := &chainTurn{ChainUpdate: cursors.ChainUpdate{Chain: d.chain(), Replaces: d.items}}
+	if d.leaf != nil {
+		ahead, err := cand.ancestors.count(ctx, g.s.Cursors, g.sub, t.Chain)
+		if err != nil {
+			return err
+		}
+		if t.DueAt, err = b.claimAlongChain(ctx, t, d.leaf, ahead); err != nil {
+			return err
+		}
+		if ahead > 0 {
+			t.DueAt = g.now // an ack in an earlier segment does not update this segment's index, so the chain stays due
+		}
+	}
+	t.MayBeEmpty, t.DueAt = t.DueAt == 0, max(t.DueAt, g.now)
+	if !t.MayBeEmpty && g.MessagesLeft == wanted && max(t.DueAt, cand.keyEmptyUntil(t.Chain)) <= g.now {
+		// A chain that yielded nothing keeps its place, unless so many do that they would hide the others.
+		cand.emptyLeaves++
+		t.keepsPlace = cand.emptyLeaves <= cursors.MaxDueLeaves/2 && len(t.Finished) == 0
+	}
+	if g.MessagesLeft == wanted && b.servedByOther(d) {
+		t.keepsPlace = true
+		cand.emptyLeaves += cursors.MaxDueLeaves / maxServedByOthers
+		g.noteDue(g.s.Clock.Millis() + 1) // the search may end before chains that are due
+	}
+	b.turns = append(b.turns, t)
+	switch {
+	case b.shufflesChains() && len(b.turns) < parallel.Limit: // their index entries move concurrently
+	case b.maxLeaves == 0, len(b.turns) >= meta.MaxTransactOps:
+		return b.flush(ctx)
+	case b.full():
+		return b.writeClaims(ctx)
+	}
+	return nil
+}
+
+// hasVisited reports whether a chain has unwritten changes. Its further LeafDue records are left to the next claim.
+func (b *chainBatch) hasVisited(chain record.Chain) bool {
+	return slices.ContainsFunc(b.turns, func(t *chainTurn) bool { return t.Chain == chain })
+}
+
+// full reports whether the transaction has no room for another leaf and the bucket of its key.
+func (b *chainBatch) full() bool {
+	buckets := 0
+	if a := b.cand.allowance; a != nil {
+		buckets = a.ReservedBuckets() + 1
+	}
+	return b.maxLeaves > 0 && (len(b.staged) >= b.maxLeaves || len(b.staged)+1+buckets > meta.MaxTransactOps)
+}
+
+// claimAlongChain claims from a leaf and those after it, until the rest of the key's messages are blocked. ahead counts
+// the key's unfinished messages that precede the leaf. It returns when the chain is due again, or 0 if it has nothing
+// left.
+func (b *chainBatch) claimAlongChain(ctx context.Context, t *chainTurn, leaf *record.Cursor, ahead int) (dueAt queue.Millis, err error) {
+	g, cand, claim := b.g, b.cand, b.g.claimRecord
+	if b.maxLeaves > 0 {
+		claim = func(ctx context.Context, inLeaf *candidate) (*record.Cursor, error) { return b.stage(ctx, t, inLeaf) }
+	}
+	for window := cursors.KeyWindow(g.sub); leaf != nil && ahead < window; {
+		next := record.FirstLeaf(g.sub.ID, cand.seg.ID, t.Chain, leaf.LeafRange().Hi)
+		if !g.Satisfied() && !b.full() {
+			t.hasAcks = t.hasAcks || g.hasAcksFor(leaf)
+			if leaf, err = g.claimFromLeafWith(ctx, cand, leaf, ahead, claim); err != nil {
+				return 0, err
+			}
+		}
+		if n := cursors.WindowShare(g.sub, leaf); n > 0 {
+			leafDue := dueWithin(g.sub, leaf, window-ahead)
+			dueAt, ahead = min(cmp.Or(dueAt, leafDue), leafDue), ahead+n
+		} else if leaf != nil {
+			t.Finished = append(t.Finished, leaf)
+		}
+		if ahead >= window {
+			return dueAt, g.continueMessageGroup(ctx, cand, leaf)
+		}
+		if leaf, err = g.s.Cursors.QueryLeaf(ctx, next); err != nil {
+			return 0, err
+		}
+	}
+	return dueAt, nil
+}
+
+// dueWithin returns when a key's leaf is due, ignoring the retries after its first n unfinished messages, which are
+// blocked.
+func dueWithin(sub *record.Subscription, leaf *record.Cursor, n int) queue.Millis {
+	unblocked := *leaf
+	for _, r := range cursors.UnfinishedIn(leaf) {
+		if r.Len() >= n {
+			end := r.Lo + queue.Offset(n)
+			unblocked.Retries = slices.DeleteFunc(slices.Clone(leaf.Retries), func(retry record.Retry) bool { return retry.Lo >= end })
+			break
+		}
+		n -= r.Len()
+	}
+	return unblocked.Due(sub)
+}
+
+// stage is claimRecord for a leaf whose update joins the batch. It returns the leaf as that update will leave it.
+func (b *chainBatch) stage(ctx context.Context, t *chainTurn, inLeaf *candidate) (*record.Cursor, error) {
+	g := b.g
+	if err := g.revertExpired(ctx, inLeaf); err != nil {
+		return nil, err
+	}
+	leaf, err := g.deadLetterExhausted(ctx, inLeaf)
+	g.fail(err) // messages that cannot be moved now stay in the leaf, and others are still claimed
+	if leaf == nil {
+		return nil, nil
+	}
+	p, err := g.plan(ctx, inLeaf, leaf)
+	if err != nil {
+		return nil, err
+	}
+	if p.hasChanges() {
+		if len(p.view.AgedIn(p.update.Done)) > 0 { // counting these takes a transaction of its own
+			b.discard()
+			return nil, errBatchDiscarded
+		}
+		if leaf, err = preview(leaf, &p.update); err != nil {
+			b.discard()
+			return nil, err
+		}
+		b.staged = append(b.staged, stagedPlan{p, leaf, t})
+		g.acceptClaims(p)
+	}
+	g.noteFindings(p)
+	return leaf, nil
+}
+
+// snapshot returns a function that removes from the responses whatever has been staged since the call.
+func (g *claimGroup) snapshot(cand *candidate) (restore func()) {
+	passes := g.members
+	saved := make([]claimPass, len(passes))
+	for i, c := range passes {
+		saved[i].Budget, saved[i].claims, saved[i].lookahead = c.Budget, c.claims, c.lookahead.Clone()
+		saved[i].takenOver, saved[i].isolationBySegment = maps.Clone(c.takenOver), maps.Clone(c.isolationBySegment)
+	}
+	budget, atInFlightLimit, before := g.Budget, g.atInFlightLimit, *cand
+	return func() {
+		for i, c := range passes {
+			c.lookahead = saved[i].lookahead
+			c.Budget, c.claims = saved[i].Budget, saved[i].claims
+			c.takenOver, c.isolationBySegment = saved[i].takenOver, saved[i].isolationBySegment
+		}
+		g.Budget, g.atInFlightLimit = budget, atInFlightLimit
+		cand.inFlightElsewhere, cand.leafClaims, cand.emptyLeaves = before.inFlightElsewhere, before.leafClaims, before.emptyLeaves
+	}
+}
+
+// discard drops the staged plans, their tokens, and the changes of the index that depend on them.
+func (b *chainBatch) discard() {
+	b.restore()
+	b.cand.allowance.Reset()
+	b.staged, b.restore, b.turns = nil, nil, b.turns[:b.settled]
+}
+
+// writeClaims writes the staged plans and their tokens in one transaction. After a conflict it returns errTokensTaken if the
+// subscription has a rate limit, because the other claim has probably changed the buckets too, and otherwise errBatchDiscarded.
+func (b *chainBatch) writeClaims(ctx context.Context) error {
+	g, allowance := b.g, b.cand.allowance
+	if len(b.staged) > 0 {
+		results, written, err := b.transact(ctx)
+		if !written {
+			g.contested = append([]meta.Key{b.staged[0].update.Target()}, allowance.Targets()...)
+			b.discard()
+			switch {
+			case queue.Is(err, queue.KindTooLarge):
+			case err != nil:
+				return err
+			case allowance != nil:
+				return errTokensTaken
+			default:
+				g.conflicts++
+			}
+			return errBatchDiscarded
+		}
+		allowance.Commit()
+		g.wrote = true
+		var done []record.OffsetRange
+		for i, p := range b.staged {
+			p.acceptAcks()
+			done = append(done, p.update.Done...)
+			var stored *record.Cursor
+			if results != nil {
+				stored, _ = results[i].Item.Record.(*record.Cursor)
+			}
+			if stored == nil || rangeset.Len(cursors.UnfinishedIn(stored)) != rangeset.Len(cursors.UnfinishedIn(p.after)) {
+				p.turn.DueAt = g.now // a concurrent ack may have unblocked messages that the plan saw as blocked
+			}
+		}
+		b.cand.noteExpired(g.sub, done)
+	}
+	b.staged, b.restore, b.settled = nil, nil, len(b.turns)
+	return nil
+}
+
+// transact is plan.write for the staged plans. results is nil if the response was lost.
+func (b *chainBatch) transact(ctx context.Context) (results []meta.Result, written bool, err error) {
+	s := b.g.s
+	var ops []meta.Op
+	var claims []plannedClaim
+	witness := b.staged[0].plan // the transaction is atomic, so one leaf with a claim shows whether it took effect
+	for _, p := range b.staged {
+		ops, claims = append(ops, p.update), append(claims, p.claims...)
+		if len(witness.claims) == 0 {
+			witness = p.plan
+		}
+	}
+	ops = append(ops, b.cand.allowance.Ops()...)
+	if len(ops) > 1 {
+		results, err = s.Meta.Transact(ctx, ops)
+	} else {
+		results = make([]meta.Result, 1)
+		results[0], err = s.Meta.Apply(ctx, ops[0])
+	}
+	switch _, conflict := meta.AsConditionFailed(err); {
+	case conflict:
+		return nil, false, nil
+	case queue.Is(err, queue.KindOutcomeUnknown), queue.Is(err, queue.KindCanceled):
+		_, written, err = witness.resolveUnknownWrite(ctx, err, claims)
+		return nil, written, err
+	}
+	return results, err == nil, err
+}
+
+// flush writes the staged plans, and then updates the index for all chains whose claims are written.
+func (b *chainBatch) flush(ctx context.Context) error {
+	err := b.writeClaims(ctx)
+	var updates []cursors.ChainUpdate
+	for _, t := range b.turns {
+		if until := b.cand.keyEmptyUntil(t.Chain); until > t.DueAt && !t.MayBeEmpty {
+			t.DueAt = until
+			b.g.noteDue(until)
+		}
+		if !t.keepsPlace || t.hasAcks {
+			updates = append(updates, t.ChainUpdate)
+		}
+	}
+	b.turns, b.settled = nil, 0
+	return cmp.Or(err, b.updateIndex(ctx, updates))
+}
+
+// updateIndex moves chains in the index. If that saves a commit, it also does the work of flushLeafClaims.
+func (b *chainBatch) updateIndex(ctx context.Context, updates []cursors.ChainUpdate) error {
+	s, cand := b.g.s, b.cand
+	ops, err := s.Cursors.UpdateChains(ctx, b.g.sub.ID, cand.seg.ID, updates)
+	if err != nil {
+		return err
+	}
+	deletes := len(ops)
+	if b.maxLeaves > 0 && !s.SaveWriteUnits && cand.leafClaims > 0 && deletes%meta.MaxTransactOps != 0 {
+		ops = append(ops, s.leafClaimsUpdate(cand))
+	}
+	results, errs := s.Cursors.WriteAll(ctx, ops)
+	if len(ops) > deletes && errs[deletes] == nil {
+		cand.cur, _ = results[deletes].Item.Record.(*record.Cursor)
+		cand.leafClaims = 0
+	}
+	return cmp.Or(cursors.FirstFailure(errs), b.g.yieldIfOvertaken(errs[:deletes]))
+}

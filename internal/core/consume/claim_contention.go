@@ -1,0 +1,161 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/longpoll"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file keeps many processes from overloading a cursor on DynamoDB.
+//
+// Of the claims that plan from one state of a cursor, only one is written. The others fail their condition, and still consume the
+// write units of the cursor's partition key. If hundreds kept retrying, acks would be throttled too, and the cursor would grow with
+// their claims. So a claim that keeps losing yields the cursor: it tries another segment, and then responds or, in a long poll, backs
+// off. No message waits for it, because a conflict means that another claim is taking them.
+
+const (
+	// A claim yields once its failed updates have consumed maxWastedUnits, or half as many if it has messages or has yielded before.
+	// A large claim is worth more: it gets another unit for every messagesPerWastedUnit, within conflictsBeforeYield.
+	maxWastedUnits        = 4
+	messagesPerWastedUnit = 25
+	conflictsBeforeYield  = 4
+	// maxYields is how many cursors a pass yields before it ends.
+	maxYields = 2
+	// A contended cursor is saturated when it is behind by both saturatedClaims, about a second's worth, and saturatedLag. The
+	// lag gives consumers the time to enlarge their claims.
+	saturatedClaims = 50
+	saturatedLag    = 2 * time.Second
+
+	// A backoff takes a random time up to a limit. The first limit is backoffPerUnit for each write unit of the record, or
+	// throttledBackoff. At maxBackoff, a thousand long polls make 200 passes a second.
+	backoffPerUnit   = 50 * time.Millisecond
+	throttledBackoff = 2 * time.Second
+	backoffFactor    = 4
+	maxBackoff       = 10 * time.Second
+)
+
+// errYielded ends the work of a group on a segment.
+var errYielded = errors.New("the claim has left the cursor to other processes")
+
+// contention is what a pass has seen of other processes.
+type contention struct {
+	// mayWait is set if the request has time left for a backoff.
+	mayWait bool
+	// yields counts the cursors that the pass has yielded.
+	yields int
+	// lastBackoff is the limit of the backoff before this pass, or 0. minBackoff is the least limit of the next one.
+	lastBackoff, minBackoff time.Duration
+}
+
+// yieldsAfterConflict accounts for the failed update of p, and reports whether all of the group's requests give up the segment.
+func (g *claimGroup) yieldsAfterConflict(p *plan) bool {
+	if g.wrote && len(g.acks) > 0 && p.cur.Leaf != "" {
+		return false // an ack in an earlier leaf may have unblocked this chain, whose index entry must then be renewed
+	}
+	return g.yieldsAfterWasting(meta.WriteUnits(p.cur.EstimatedSize()))
+}
+
+// yieldIfOvertaken takes the results of deleting LeafDue records, and returns errYielded or nil. A failed condition means that
+// another process has visited the same leaf. All processes follow the index in the same order, so they would meet at the next one too.
+func (g *claimGroup) yieldIfOvertaken(deletes []error) error {
+	lost := 0
+	for _, err := range deletes {
+		if _, conflict := meta.AsConditionFailed(err); conflict {
+			lost++
+		}
+	}
+	if lost == 0 {
+		return nil
+	}
+	return g.yieldAfterLostWrites(1 + lost) // the put of the next LeafDue was needless too
+}
+
+// yieldAfterLostWrites accounts for maintenance that has lost to another process, and returns errYielded or nil.
+func (g *claimGroup) yieldAfterLostWrites(units int) error {
+	if g.yieldsAfterWasting(units) {
+		return errYielded
+	}
+	return nil
+}
+
+func (g *claimGroup) yieldsAfterWasting(units int) bool {
+	if !g.s.SaveWriteUnits || g.sub.HasRateLimit() { // a limited claim has read its buckets, so yielding costs more than a retry
+		return false
+	}
+	g.wastedUnits += units
+	if slices.ContainsFunc(g.members, g.keepsRetrying) {
+		return false
+	}
+	for _, c := range g.members {
+		c.minBackoff = max(c.minBackoff, time.Duration(units)*backoffPerUnit)
+	}
+	return true
+}
+
+// keepsRetrying reports whether a request makes another attempt after the group's conflicts.
+func (g *claimGroup) keepsRetrying(c *claimPass) bool {
+	holdsMessages, fromConsumer := c.NonEmpty || c.acks != nil, c.req.freeSlots != nil
+	switch {
+	case !holdsMessages && !c.req.longPoll && !fromConsumer:
+		return true // its client would repeat it at once, whereas the error after the last attempt makes the client back off
+	case holdsMessages && c.deadline.Passed():
+		return false
+	}
+	allowed := maxWastedUnits
+	if c.NonEmpty || c.lastBackoff > 0 {
+		allowed /= 2
+	}
+	return g.conflicts < conflictsBeforeYield && g.wastedUnits < allowed+c.MessagesLeft/messagesPerWastedUnit
+}
+
+// reportSaturation asks for a split if a cursor for which claims compete has fallen behind a growing segment.
+// Yielding keeps such a cursor from being throttled, so the store would never report it.
+func (g *claimGroup) reportSaturation(ctx context.Context, cand *candidate) {
+	if !g.s.SaveWriteUnits || g.sub.HasRateLimit() || cand.cur == nil || cand.seg.Sealed != 0 {
+		return
+	}
+	loc, ok, _ := cand.view.ReadableRefAt(ctx, cand.cur.Next) // after an error, another claim reports
+	if !ok || g.now.Sub(max(loc.Ref.Created, loc.Ref.Visible)) < saturatedLag {
+		return
+	}
+	head := cand.view.Head
+	if head == nil {
+		head, _ = g.s.Log.Head(ctx, cand.seg.ID)
+	}
+	tolerated := queue.Offset(saturatedClaims * g.firstRequest.limits.MessagesLeft)
+	if head != nil && head.Next > cand.cur.Next+tolerated && g.now.Sub(head.LastAppend) < saturatedLag {
+		g.s.Catalog.ReportThrottling(ctx, g.m, &meta.HotPartition{PK: cand.cur.Key().PK})
+	}
+}
+
+// noteSegmentResult records how the work on a segment has ended. err may be nil. A long poll with time left yields a throttled
+// cursor too, because its client would retry sooner than it does.
+func (c *claimPass) noteSegmentResult(err error) {
+	switch {
+	case errors.Is(err, errYielded):
+	case c.s.SaveWriteUnits && c.mayWait && queue.CodeOf(err) == queue.CodeThrottled:
+		c.minBackoff = max(c.minBackoff, throttledBackoff)
+	default:
+		c.fail(err)
+		return
+	}
+	c.yields++
+	c.leaveUnfinished()
+}
+
+// backOff sleeps if the pass has yielded a cursor. A poll that has yielded before also keeps backing off while messages are held back.
+// Otherwise all surplus polls would soon be awake again, and compete for the next key that is unblocked.
+func (p *longPoll) backOff(ctx context.Context, pass *claimPass) (slept bool) {
+	if pass.yields > 0 {
+		p.lastBackoff = min(max(pass.minBackoff, backoffFactor*p.lastBackoff), maxBackoff)
+	} else if p.lastBackoff <= longpoll.PollIntervalPerSegment || !pass.incomplete || !pass.sub.TracksKeys() {
+		return false
+	}
+	p.Pause(ctx, time.Duration(p.s.random(int(p.lastBackoff.Milliseconds())))*time.Millisecond)
+	return true
+}

@@ -1,0 +1,82 @@
+package consume_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/consumetest"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+)
+
+func processOnDynamoDB(f *consumetest.Fixture, store meta.Store) *consume.Service {
+	deps := f.DepsOn(store, f.Blob)
+	onDynamoDB(&deps)
+	return consume.New(deps)
+}
+
+func TestClaimYieldsAContendedCursor(t *testing.T) {
+	for name, c := range map[string]struct {
+		wait      time.Duration
+		freeSlots *int
+		// The process loses ten updates.
+		writes, messages int
+		more, throttled  bool
+	}{
+		"a long poll backs off":     {wait: 20 * time.Second, writes: 11, messages: 1},
+		"a consumer is told more":   {freeSlots: new(1), writes: 4, more: true},
+		"a short poll is throttled": {writes: 10, throttled: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			consumetest.InBubble(t, func(t *testing.T, f *consumetest.Fixture) {
+				m := f.CreateTopic("a", 1, nil)
+				f.Add(m.Open[0], false, consumetest.Numbered(40)...)
+				writes, began := 0, time.Now()
+				s := processOnDynamoDB(f, consumetest.RacedStore{Store: f.Meta, Before: func() {
+					writes++
+					if writes <= 10 {
+						f.Claim("a", 1)
+					}
+				}})
+				got, err := s.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 1, Wait: c.wait, FreeSlots: c.freeSlots})
+				if n := len(got.Deliveries); writes != c.writes || n != c.messages || got.More != c.more || queue.Is(err, queue.KindThrottled) != c.throttled {
+					t.Errorf("%d writes, %d messages, more %t, error %v; want %+v", writes, n, got.More, err, c)
+				}
+				const fourBackoffs = (50 + 200 + 800 + 3200) * time.Millisecond
+				if took := time.Since(began); c.wait > 0 && (took == 0 || took > fourBackoffs) {
+					t.Errorf("the long poll slept for %v, want up to %v", took, fourBackoffs)
+				}
+			})
+		})
+	}
+}
+
+// throttledStore throttles all single writes until a given time.
+type throttledStore struct {
+	meta.Store
+	until time.Time
+}
+
+func (s throttledStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+	if time.Now().Before(s.until) {
+		return meta.Result{}, &queue.Error{Op: "write", Kind: queue.KindThrottled}
+	}
+	return s.Store.Apply(ctx, op)
+}
+
+func TestLongPollReportsOnlyThrottlingThatOutlastsIt(t *testing.T) {
+	consumetest.InBubble(t, func(t *testing.T, f *consumetest.Fixture) {
+		m := f.CreateTopic("a", 1, nil)
+		f.Add(m.Open[0], false, consumetest.Numbered(1)...)
+		s := processOnDynamoDB(f, throttledStore{f.Meta, time.Now().Add(25 * time.Second)})
+		req := consume.ClaimRequest{Topic: "a", Subscription: "sub", Wait: 20 * time.Second}
+		_, err := s.Claim(t.Context(), req)
+		teststore.WantCode(t, err, queue.CodeThrottled)
+		if got, err := s.Claim(t.Context(), req); err != nil || len(got.Deliveries) != 1 {
+			t.Errorf("the second long poll returned %d deliveries and %v, want the message", len(got.Deliveries), err)
+		}
+	})
+}

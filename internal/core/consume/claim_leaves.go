@@ -1,0 +1,401 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+)
+
+// This file claims from a cursor that has outgrown one record. Its unfinished messages are then in leaves, and LeafDue records
+// index the leaves by the time at which they are due, so that a claim need not read them all.
+
+const (
+	// maxDuePages limits the pages of LeafDue records that one search reads.
+	maxDuePages = 64
+	// slowCount is how long counting the messages in a cursor's leaves may take before it is done less often.
+	slowCount = 50 * time.Millisecond
+	// minCountedLeaves is how many leaves a claim counts even after its deadline.
+	minCountedLeaves = 1000
+)
+
+// claimLeaves splits the cursor's first record if it is too large, and claims what is due in the leaves. If share is
+// set, it reserves part of the response for the first record, and more then reports that the leaves may have further
+// messages due.
+func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share bool) (more bool, err error) {
+	if cand.cur == nil {
+		return false, nil
+	}
+	s, id := g.s, cursorID{g.sub.ID, cand.seg.ID}
+	if !g.splitsAfterClaim(cand) {
+		err = g.splitFirstRecord(ctx, cand)
+	}
+	if err != nil || cand.cur.Leaves.End == 0 {
+		return false, err
+	}
+	s.cache.raiseLeafEnd(id, cand.cur.Leaves.End)
+	if cand.inFlightElsewhere, err = g.inFlightInLeaves(ctx, cand); err != nil {
+		return false, err
+	}
+	if span := g.firstRequest.selector.span(); span != nil {
+		return false, g.claimSpanFromLeaves(ctx, cand, span.OffsetRange)
+	}
+	hasNew, err := cand.hasNewMessages(ctx, cand.cur)
+	if err != nil {
+		return false, err
+	}
+	if share && g.newMessagesFirst {
+		return true, nil // leaves hold mostly retries, so the first record goes first
+	}
+
+	inFirstRecord := 0
+	if hasNew {
+		inFirstRecord = cand.maxNewMessages(cand.cur)
+	}
+	if g.sub.Fair || g.sub.RateLimitPerKey.IsSet() { // what is due in the first record must not wait for the leaves either
+		due, _ := cursors.DueEntries(g.sub, cand.cur, g.now)
+		for i := range due {
+			inFirstRecord += due[i].Count
+		}
+	}
+	if !share || !hasNew && inFirstRecord == 0 {
+		return false, g.claimDueLeaves(ctx, cand)
+	}
+	if g.fifo() {
+		// Half a response each would break up groups. The first record goes first, unless it filled the last response.
+		if !s.cache.leavesFirst.Remove(id) {
+			return true, nil
+		}
+		return false, g.claimDueLeaves(ctx, cand)
+	}
+	reserved := g.reserve(min(g.members[0].share(choiceLeafOrFirstRecord, cand.seg.ID, g.MessagesLeft, true), inFirstRecord))
+	defer g.unreserve(reserved)
+	cand.firstRecordWaits, cand.searchStopped = true, false
+	err = g.claimDueLeaves(ctx, cand)
+	cand.firstRecordWaits = false
+	return g.Satisfied() || cand.searchStopped, err
+}
+
+// returnToLeaves follows the claim from the cursor's first record. It claims from the leaves again if the first record did not
+// use the capacity that was reserved for it, or if a FIFO claim has just moved groups to leaves. done means that the
+// segment needs no further scan.
+func (g *claimGroup) returnToLeaves(ctx context.Context, cand *candidate, leavesHaveMore bool) (done bool, err error) {
+	won := g.wrote && g.s.Cursors.WaitsForActiveKeys(g.sub) // see splitsAfterClaim
+	if won || cand.scanTruncated && cursors.RoundRobin(g.sub) && !cand.deadline.Passed() {
+		// Split now, while this process has cached the keys of the messages that it skipped.
+		if err := g.splitFirstRecord(ctx, cand); err != nil {
+			return true, err
+		}
+	}
+	if g.fifo() && leavesHaveMore && g.Satisfied() { // the leaves got nothing this time, and must not starve
+		g.s.cache.leavesFirst.Add(cursorID{g.sub.ID, cand.seg.ID}, struct{}{})
+	}
+	if movedGroups := g.fifo() && cand.scanTruncated; !leavesHaveMore && !movedGroups || g.Satisfied() {
+		return false, nil
+	}
+	if _, err := g.claimLeaves(ctx, cand, false); err != nil {
+		return true, err
+	}
+	err = g.s.flushLeafClaims(ctx, cand)
+	return err != nil || !g.fifo(), err
+}
+
+// claimDueLeaves claims from one leaf after another, starting with the one that has been due the longest.
+func (g *claimGroup) claimDueLeaves(ctx context.Context, cand *candidate) error {
+	q := record.LeavesDue(g.sub.ID, cand.seg.ID)
+	q.Limit = cursors.MaxDueLeaves
+	if cursors.FairWithoutChains(g.sub) { // redeliveries go before deferred floods
+		redeliveries := q
+		redeliveries.From, cand.retriesOnly = afterDeferredLeaves(), true
+		err := g.searchLeafIndex(ctx, cand, redeliveries)
+		cand.retriesOnly = false
+		if err != nil {
+			return err
+		}
+	}
+	return g.searchLeafIndex(ctx, cand, q)
+}
+
+// dueLeaf is a leaf to claim from, with the LeafDue records that point to it.
+type dueLeaf struct {
+	first *record.LeafDue
+	items []meta.Item
+	leaf  *record.Cursor // nil if it has been deleted
+	err   error
+}
+
+func (d *dueLeaf) chain() record.Chain { return (&record.Cursor{Leaf: d.first.Leaf}).Chain() }
+
+// searchLeafIndex claims from the leaves that the LeafDue records in q point to.
+func (g *claimGroup) searchLeafIndex(ctx context.Context, cand *candidate, q meta.Range) error {
+	for failures := 0; ; failures++ {
+		b := &chainBatch{g: g, cand: cand, maxLeaves: g.batchSize(failures)}
+		err := g.visitDueLeaves(ctx, cand, q, b)
+		// The chains before one that has failed are still served.
+		if err = cmp.Or(err, b.flush(ctx)); !errors.Is(err, errBatchDiscarded) {
+			return err
+		}
+	}
+}
+
+// visitDueLeaves is one attempt of searchLeafIndex. The caller must flush b.
+func (g *claimGroup) visitDueLeaves(ctx context.Context, cand *candidate, q meta.Range, b *chainBatch) error {
+	s := g.s
+	q.IncludeDamaged = true
+	timer := g.newSearchTimer(cand)
+	for range maxDuePages {
+		page, err := s.Meta.Query(ctx, q)
+		if err != nil {
+			return err
+		}
+		due, sawFuture := g.dueLeavesIn(page.Items)
+		if len(due) == 0 && q.From == record.LeavesDue(g.sub.ID, cand.seg.ID).From {
+			return s.pruneLeafIndex(ctx, cand, page.Items)
+		}
+		due = slices.DeleteFunc(due, func(d *dueLeaf) bool { return b.hasVisited(d.chain()) })
+		b.shuffle(due)
+		// Read the leaves in waves that grow while the response has capacity.
+		for width := 1; len(due) > 0; width = min(2*width, parallel.Limit) {
+			wave := due[:min(width, len(due))]
+			due = due[len(wave):]
+			parallel.For(len(wave), func(i int) { wave[i].leaf, wave[i].err = s.Cursors.QueryLeaf(ctx, wave[i].first.First()) })
+			if err := b.readBuckets(ctx, wave); err != nil {
+				return err
+			}
+			for _, d := range wave {
+				if g.Satisfied() || cand.emptyLeaves >= cursors.MaxDueLeaves || timer.stopsSearch() {
+					return nil
+				}
+				if _, damaged := meta.AsDamaged(d.err); damaged {
+					g.fail(d.err) // the other leaves do not depend on this one
+					continue
+				}
+				if d.err != nil {
+					return d.err
+				}
+				if err := g.claimDueLeaf(ctx, cand, d, b); err != nil {
+					return err
+				}
+				timer.noteVisit()
+			}
+		}
+		if sawFuture || !page.More || g.Satisfied() || cand.emptyLeaves >= cursors.MaxDueLeaves {
+			return nil
+		}
+		// The whole page was due, and the next may be too. Many LeafDue records are stale and yield nothing.
+		q.From = meta.After(page.Items[len(page.Items)-1].Record.Key().SK)
+	}
+	return nil
+}
+
+// dueLeavesIn groups LeafDue records, which are in time order, by leaf. It stops at the first one that is not due yet,
+// and then sets sawFuture.
+func (g *claimGroup) dueLeavesIn(items []meta.Item) (due []*dueLeaf, sawFuture bool) {
+	for _, item := range items {
+		entry, ok := item.Record.(*record.LeafDue)
+		if !ok {
+			continue
+		}
+		if entry.At > g.now {
+			g.noteDue(entry.At)
+			return due, true
+		}
+		i := slices.IndexFunc(due, func(d *dueLeaf) bool { return d.first.Leaf == entry.Leaf })
+		if i < 0 {
+			i = len(due)
+			due = append(due, &dueLeaf{first: entry})
+		}
+		due[i].items = append(due[i].items, item)
+	}
+	return due, false
+}
+
+// claimDueLeaf claims from a leaf. If nothing in it is due afterwards, it deletes the LeafDue records that led there.
+func (g *claimGroup) claimDueLeaf(ctx context.Context, cand *candidate, d *dueLeaf, b *chainBatch) error {
+	if d.chain() != "" && (cursors.RoundRobin(g.sub) || g.openedEarly(cand.seg)) { // claimChain also checks the ancestors
+		return b.claimChain(ctx, d)
+	}
+	if err := b.writeClaims(ctx); err != nil { // otherwise this leaf's update would take the tokens of the staged claims
+		return err
+	}
+	s, wanted := g.s, g.MessagesLeft
+	leaf, err := g.claimFromLeaf(ctx, cand, d.leaf, 0)
+	if err != nil {
+		return err
+	}
+	if leaf == nil || leaf.Due(g.sub) == 0 {
+		if last, err := s.Cursors.PruneLeaf(ctx, d.first.Subscription, d.first.Segment, d.chain(), leaf); err != nil || !last {
+			return err
+		}
+		return s.deleteLeafDues(ctx, d.items)
+	}
+	at := leaf.Due(g.sub)
+	if cand.retriesOnly {
+		at = cursors.RedeliveriesDue(g.sub, leaf)
+	}
+	if at <= g.now && cand.allowance.LimitsKeys() && g.MessagesLeft == wanted && cand.rateDue != 0 {
+		at = cand.rateDue // the leaf is older than the limit, and its keys have no tokens
+	}
+	if at != 0 && at <= g.now { // still due, so its LeafDue records stay
+		if g.MessagesLeft == wanted {
+			cand.emptyLeaves++
+		}
+		return nil
+	}
+	// The old records keep the leaf in the index until the new one is stored.
+	if _, err := s.Meta.Apply(ctx, s.Cursors.PutLeafDue(leaf, max(at, 1))); err != nil {
+		return err
+	}
+	return s.deleteLeafDues(ctx, d.items)
+}
+
+// claimFromLeaf claims from a leaf and returns its new state. A nil leaf, as argument or result, is one that has been
+// deleted. ahead counts the unfinished messages of the leaf's key that precede it.
+func (g *claimGroup) claimFromLeaf(ctx context.Context, cand *candidate, leaf *record.Cursor, ahead int) (*record.Cursor, error) {
+	return g.claimFromLeafWith(ctx, cand, leaf, ahead, g.claimRecord)
+}
+
+// claimFromLeafWith is claimFromLeaf with another function in place of claimRecord.
+func (g *claimGroup) claimFromLeafWith(
+	ctx context.Context, cand *candidate, leaf *record.Cursor, ahead int, claim func(context.Context, *candidate) (*record.Cursor, error),
+) (*record.Cursor, error) {
+	if leaf == nil || leaf.Due(g.sub) == 0 {
+		return leaf, nil
+	}
+	wanted := g.MessagesLeft
+	elsewhere := cand.inFlightElsewhere + cursors.CountAgainstLimit(g.sub, cand.cur, g.now) - cursors.CountAgainstLimit(g.sub, leaf, g.now)
+	inLeaf := &candidate{seg: cand.seg, cur: leaf, view: cand.view, allowance: cand.allowance, inFlightElsewhere: elsewhere, aheadOfLeaf: ahead}
+	leaf, err := claim(ctx, inLeaf)
+	cand.rateDue, cand.expired = inLeaf.rateDue, append(cand.expired, inLeaf.expired...)
+	if err != nil {
+		return nil, err
+	}
+	claimed := wanted - g.MessagesLeft
+	cand.inFlightElsewhere += claimed
+	cand.leafClaims += uint64(claimed)
+	// A leaf that holds a deferred flood can collect any number of claims, even after fairness has been turned off.
+	// Probes cut a leaf's retries into pieces, and since that happens at the claim, no release sees the leaf grow.
+	if leaf != nil && leaf.Chain() == "" && (g.sub.Fair || g.firstRequest.selector != nil || len(leaf.Claims) > cursors.MaxClaimsPerRecord) &&
+		leaf.EstimatedSize() > 2*g.s.MaxCursorBytes {
+		leaf = g.s.Cursors.SplitByOffset(ctx, g.sub, leaf)
+	}
+	return leaf, nil
+}
+
+// flushLeafClaims adds the messages claimed from leaves to the first record's LeafClaims, when no other update will.
+func (s *Service) flushLeafClaims(ctx context.Context, cand *candidate) error {
+	if cand.leafClaims == 0 {
+		return nil
+	}
+	_, err := s.Meta.Apply(ctx, s.leafClaimsUpdate(cand))
+	return err
+}
+
+func (s *Service) leafClaimsUpdate(cand *candidate) record.ClaimUpdate {
+	u := cursors.EmptyUpdate(cand.cur)
+	u.LeafClaims, u.ClaimedAt = cand.leafClaims, s.Clock.Millis()
+	return u
+}
+
+// leafCount is a count of the messages in flight in a cursor's leaves.
+type leafCount struct {
+	messages int
+	// leafClaims is the cursor's LeafClaims at the time of the count.
+	leafClaims uint64
+	// notBefore delays the next count, if there are so many leaves that counting would take most of the time.
+	notBefore time.Time
+	// next is the count that is to replace this one, if a claim's deadline has interrupted it.
+	next partialLeafCount
+}
+
+// partialLeafCount is a count of the leaves whose sort keys are below resumeAt. The zero value stands for no count.
+type partialLeafCount struct {
+	messages   int
+	leafClaims uint64
+	resumeAt   string
+	took       time.Duration
+}
+
+// inFlightInLeaves returns an upper bound of the messages in flight in a cursor's leaves: the last count plus
+// everything claimed from leaves since. It counts again only if the bound could keep the claim from being filled.
+func (g *claimGroup) inFlightInLeaves(ctx context.Context, cand *candidate) (int, error) {
+	s, cur := g.s, cand.cur
+	id := cursorID{cur.Subscription, cur.Segment}
+	last, _ := s.cache.leafCounts.Get(id)
+	began := s.Clock()
+	if cur.InFlight()+last.bound(cur)+g.MessagesLeft <= g.sub.MaxInFlight || began.Before(last.notBefore) {
+		return last.bound(cur), nil
+	}
+	q, count := record.AllLeaves(cur.Subscription, cur.Segment), last.next
+	if count.resumeAt == "" {
+		count = partialLeafCount{leafClaims: cur.LeafClaims, resumeAt: q.From}
+	}
+	q.From = count.resumeAt
+	leaves := 0
+	for leaf, err := range meta.Records[*record.Cursor](ctx, s.Meta, q) {
+		if err != nil {
+			return 0, err
+		}
+		if leaves >= minCountedLeaves && cand.deadline.Passed() {
+			count.resumeAt, count.took = leaf.Key().SK, count.took+s.Clock().Sub(began)
+			last.next = count
+			s.cache.leafCounts.Add(id, last)
+			g.leaveUnfinished()
+			return last.bound(cur), nil
+		}
+		count.messages += cursors.CountLive(leaf, g.now)
+		leaves++
+	}
+	last = leafCount{messages: count.messages, leafClaims: count.leafClaims}
+	if took := count.took + s.Clock().Sub(began); took > slowCount {
+		last.notBefore = s.Clock().Add(10 * took) // counting then takes less than a tenth of the time
+	}
+	s.cache.leafCounts.Add(id, last)
+	return last.bound(cur), nil
+}
+
+// bound adds the messages that were claimed from leaves since the count began. cur is the first record.
+func (c leafCount) bound(cur *record.Cursor) int {
+	return c.messages + int(max(cur.LeafClaims, c.leafClaims)-c.leafClaims)
+}
+
+// pruneLeafIndex cleans up after a cursor's leaves once none of them is due. notDue is the first page of its LeafDue
+// records.
+func (s *Service) pruneLeafIndex(ctx context.Context, cand *candidate, notDue []meta.Item) error {
+	if len(notDue) == 0 {
+		// Without any LeafDue, everything that was in leaves is done. Record that the cursor has no leaves; if that
+		// fails, the next claim retries.
+		u := cursors.EmptyUpdate(cand.cur)
+		u.Split = record.Leaves{Version: cand.cur.Leaves.Version + 1}
+		if next, _ := cursors.After(s.Meta.Apply(ctx, u)); next != nil {
+			cand.cur, cand.inFlightElsewhere = next, 0
+		}
+		return nil
+	}
+	// Claims that wait for the segment to be drained should not have to wait for the LeafDue records of deleted leaves.
+	if h := cand.view.Head; h == nil || !h.Sealed || cand.cur.Committed < h.Next {
+		return nil
+	}
+	if leaf, err := s.Cursors.QueryLeaf(ctx, record.AllLeaves(cand.cur.Subscription, cand.cur.Segment)); err != nil || leaf != nil {
+		return err
+	}
+	return s.deleteLeafDues(ctx, notDue)
+}
+
+// deleteLeafDues deletes LeafDue records at the versions that were read. One that has been put again since stays,
+// because it stands for messages that became due after the leaf was read.
+func (s *Service) deleteLeafDues(ctx context.Context, items []meta.Item) error {
+	for _, item := range items {
+		_, err := s.Meta.Apply(ctx, meta.Delete{Key: item.Record.Key(), If: meta.At(item.Version), Kind: meta.KindLeafDue})
+		if _, conflict := meta.AsConditionFailed(err); err != nil && !conflict {
+			return err
+		}
+	}
+	return nil
+}

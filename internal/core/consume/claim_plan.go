@@ -1,0 +1,368 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// plan is an update of one cursor record, with the claims that it creates. Planning reads the stores but never writes.
+type plan struct {
+	// Budget is the capacity that remains once the plan is written.
+	cursors.Budget
+	// pass is the request that the plan is for. It is nil in a group's plan, which has members instead.
+	pass *claimPass
+	s    *Service
+	sub  *record.Subscription
+	seg  *record.Segment
+	view *logview.View
+	cur  *record.Cursor
+	cand *candidate
+
+	// due are the record's entries that can be claimed again, and hasNew is set if the segment has messages from its Next on.
+	due    []cursors.DueEntry
+	hasNew bool
+	admissionState
+
+	update record.ClaimUpdate
+	claims []plannedClaim
+	// members are the plans that a group's plan was merged from.
+	members []*plan
+	// acked points to the done flags of the piggybacked receipts that the update acknowledges, and ackedMessages counts
+	// their messages.
+	acked         []*bool
+	ackedMessages int
+
+	// buckets are the token buckets of a write that has failed.
+	buckets []meta.Key
+
+	findings
+	// skipsUnreached is set if the update passes unreached messages without claiming them.
+	skipsUnreached bool
+	// scanTruncated is set if the scan stopped at one of its limits, so that another scan may find more.
+	scanTruncated bool
+}
+
+func newPlan(s *Service, m *catalog.Map, sub *record.Subscription, cand *candidate, cur *record.Cursor, b cursors.Budget) *plan {
+	return &plan{
+		Budget: b, s: s, sub: sub, seg: cand.seg, view: cand.view, cur: cur, cand: cand,
+		update: record.ClaimUpdate{Subscription: sub.ID, Segment: cand.seg.ID, Wake: sub.WakeScope(m.Topic)},
+	}
+}
+
+// plannedClaim is a claim, written or about to be, with the runs that it delivers.
+type plannedClaim struct {
+	m     *catalog.Map
+	sub   *record.Subscription
+	seg   *record.Segment
+	claim record.Claim
+	runs  []logview.Run
+	// revertTo is the retry that the messages become if the delivery is undone. Its range is filled in when it is used.
+	revertTo record.Retry
+	// undelivered are retries for the messages that could not be delivered.
+	undelivered []record.Retry
+	// shareable is set if each of the claim's messages goes to a different response; see shareClaim.
+	shareable bool
+	// consumer is the hash in the ID of a shareable claim, or zero if it has none.
+	consumer record.ConsumerHash
+}
+
+// plan selects the messages that one request claims from the record cur, within a budget. They come from two sources: the
+// record's entries that are due again, and the new messages from its Next on. cur is nil if the cursor does not exist yet.
+func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Cursor, b cursors.Budget) (_ *plan, err error) {
+	p := newPlan(c.s, c.m, c.sub, cand, cur, b)
+	p.pass = c
+	if cur == nil {
+		if err := p.view.LoadHead(ctx); err != nil {
+			return nil, err
+		}
+		p.cur = cursors.Initial(c.sub, p.seg, p.view.Head)
+		p.update.Create = p.cur
+	}
+	p.update.Leaf, p.update.From, p.update.To = p.cur.Leaf, p.cur.Next, p.cur.Next
+
+	p.due, p.nextDue = cursors.DueEntries(c.sub, p.cur, c.now)
+	if p.hasNew, err = cand.hasNewMessages(ctx, p.cur); err != nil || !p.hasNew && len(p.due) == 0 {
+		return p, err
+	}
+	// If the plan selects none of these messages, a rule holds them back. That can end without a write, because the earlier
+	// message of their key may expire.
+	p.incomplete = true
+	if err := p.prepareAdmission(ctx); err != nil {
+		return nil, err
+	}
+	err = p.selectMessages(ctx)
+	return p, err
+}
+
+// selectOldest completes the plan of a plain request.
+func (p *plan) selectOldest(ctx context.Context) error {
+	sc, err := p.scanWithReserve(ctx)
+	if err == nil && !p.yieldsToActiveConsumers(sc) {
+		p.adopt(sc)
+	}
+	return err
+}
+
+// scanWithReserve selects messages so that redeliveries leave half of the response to new messages. Each kind can use
+// what the other leaves, so neither a flood of failures nor a flood of new messages starves the other.
+func (p *plan) scanWithReserve(ctx context.Context) (*cursors.Scanner, error) {
+	var o scanOptions
+	if p.hasNew {
+		o.reservedMessages = min(p.pass.share(choiceRetryOrNew, p.seg.ID, p.MessagesLeft, len(p.due) > 0), p.cand.maxNewMessages(p.cur))
+		o.reservedBytes = p.BytesLeft / 2
+	}
+	sc, err := p.scan(ctx, o)
+	if err == nil && sc.HitReserve && !sc.Filled { // reserve only as much as the new messages used
+		o.reservedMessages -= sc.ReservedMessages
+		o.reservedBytes -= sc.ReservedBytes
+		return p.scan(ctx, o)
+	}
+	return sc, err
+}
+
+// scanOptions restrict what a plan's scan selects.
+type scanOptions struct {
+	// reservedMessages and reservedBytes are what redeliveries must leave to other messages.
+	reservedMessages int
+	reservedBytes    int64
+	fifoOptions
+}
+
+// scan selects from the record's unfinished messages: first from those that are due, then from the new ones.
+func (p *plan) scan(ctx context.Context, o scanOptions) (*cursors.Scanner, error) {
+	now := p.pass.now
+	sc := cursors.NewScanner(p.view, now, p.Budget)
+	sc.ReservedMessages, sc.ReservedBytes = o.reservedMessages, o.reservedBytes
+	sc.Capacity = p.sub.MaxInFlight - cursors.CountAgainstLimit(p.sub, p.cur, now) - p.cand.inFlightElsewhere
+	sc.TakeoverCapacity = sc.Capacity
+	if o.quota == nil { // a scan with a quota has lower limits of its own
+		sc.Deadline = p.cand.deadline
+	}
+	if err := p.addRules(ctx, sc, o); err != nil {
+		return nil, err
+	}
+
+	var scannedTo queue.Offset
+	for _, r := range p.rangesToScan(sc, o) {
+		// This depends on what the scan has selected so far, so it cannot be decided in advance.
+		if sel := r.Selection; sel != nil && sel.Count == 0 && (sc.MustIsolate(sel.Due) || p.pass.needsOtherResponse(p.seg, sel.Due)) {
+			r.Selection = nil
+		}
+		at, err := sc.ScanRange(ctx, r.Selection, r.OffsetRange)
+		if err != nil {
+			return nil, err
+		}
+		if at > r.Lo {
+			scannedTo = at
+		}
+		if sc.HitReserve && sc.Detail != cursors.Sequential {
+			break // redeliveries have had their share, and scanning the rest would use up RefsLeft
+		}
+	}
+	var err error
+	if p.hasNew {
+		err = p.scanNew(ctx, sc, o)
+	}
+	if p.movesPastBlocked(sc, o) {
+		sc.SkippedTo = scannedTo
+	}
+	p.noteActiveKeys(sc)
+	return sc, err
+}
+
+// rangesToScan returns the messages of the due entries, with one selection for each entry that may be claimed. Entries
+// differ in their number of deliveries, which a claim records only once, so each selection becomes a claim of its own.
+func (p *plan) rangesToScan(sc *cursors.Scanner, o scanOptions) (ranges []cursors.SourceRange) {
+	for i := range p.due {
+		d := &p.due[i]
+		if d.Claim != nil {
+			sc.TakeoverCapacity += d.Count
+		}
+		var sel *cursors.Selection
+		if p.admitsEntry(d, o) {
+			sel = &cursors.Selection{Due: d, Limit: d.MaxRunLength(p.sub)}
+		}
+		for _, r := range d.Ranges {
+			ranges = append(ranges, cursors.SourceRange{OffsetRange: r, Selection: sel})
+		}
+	}
+	return p.arrangeForRules(sc, ranges)
+}
+
+// scanNew selects from the messages that were never claimed.
+func (p *plan) scanNew(ctx context.Context, sc *cursors.Scanner, o scanOptions) error {
+	if sc.Detail == cursors.Keys {
+		// Messages that earlier claims held back must not use up the limits and hide new ones. A sequential scan has no such
+		// choice, because its rules must see them all.
+		sc.RefsLeft, sc.SkipsLeft, sc.TimedOut = cursors.MaxScanRefs, cursors.MaxScanSkips, false
+	}
+	sel := &cursors.Selection{Limit: p.MessagesLeft}
+	at, err := sc.ScanRange(ctx, sel, record.OffsetRange{Lo: p.cur.Next, Hi: queue.MaxOffset})
+	if err != nil {
+		return err
+	}
+	if p.movesPastBlocked(sc, o) {
+		sel.Next = at
+	}
+	if sel.Next > p.cur.Next {
+		sc.Register(sel) // the cursor moves even if nothing was selected
+	}
+	return nil
+}
+
+// needsOtherResponse reports whether d must go to another response, because this one already has a piece of the same
+// expired claim or, if the request leaves messages visible, the same messages.
+func (c *claimPass) needsOtherResponse(seg *record.Segment, d *cursors.DueEntry) bool {
+	if d.Claim != nil && c.takenOver[d.Claim.ID] && !d.KeepWhole {
+		return true
+	}
+	return c.req.stayVisible && slices.ContainsFunc(c.claims, func(pc plannedClaim) bool {
+		return pc.seg.ID == seg.ID && rangeset.CountOverlap(pc.claim.Parts, d.Ranges) > 0
+	})
+}
+
+// adopt turns a scan's selections into the plan's update and claims.
+func (p *plan) adopt(sc *cursors.Scanner) {
+	for _, sel := range sc.Selections {
+		sel.AddTo(&p.update)
+	}
+	for _, sel := range p.mergeFirstDeliveries(sc.Selections) {
+		if sel.Count > 0 {
+			p.addClaim(sel)
+		}
+	}
+	if len(cursors.UnreachedRetries(p.cur)) > 0 {
+		p.skipsUnreached = cursors.MarkReached(&p.update, p.cur, sc.ReachedTo())
+	}
+	p.update.AddRetries = cursors.MergeRetries(p.update.AddRetries)
+	p.Budget, p.atInFlightLimit = sc.Budget, sc.AtInFlightLimit
+	p.worked = sc.CachedNewKeys // the next scan need not read them again
+	// The next scan can fill the response with the messages of a flood that this one has deferred.
+	p.scanTruncated = sc.Truncated() || len(p.floods) > 0 && p.update.To > p.floods[0].Lo
+	if p.cand.allowance != nil {
+		p.reserveTokens(sc)
+	}
+}
+
+// mergeFirstDeliveries joins the selections of the messages that are new or were only skipped. Each skipped run is a retry of its
+// own, and separate claims would enlarge the cursor, and each take an update to acknowledge.
+func (p *plan) mergeFirstDeliveries(all []*cursors.Selection) (out []*cursors.Selection) {
+	if len(all) < 2 {
+		return all
+	}
+	var merged *cursors.Selection
+	for _, sel := range all {
+		switch revertTo := p.revertTo(sel); {
+		case revertTo != record.Retry{OffsetRange: revertTo.OffsetRange}:
+			out = append(out, sel)
+		case merged == nil:
+			merged = &cursors.Selection{Due: sel.Due, Runs: slices.Clone(sel.Runs), Count: sel.Count}
+			out = append(out, merged)
+		default:
+			merged.Runs, merged.Count = append(merged.Runs, sel.Runs...), merged.Count+sel.Count
+		}
+	}
+	if merged != nil {
+		slices.SortFunc(merged.Runs, func(a, b logview.Run) int { return cmp.Compare(a.Lo, b.Lo) })
+	}
+	return out
+}
+
+// revertTo returns the retry that a selection's messages become if their delivery is undone.
+func (p *plan) revertTo(sel *cursors.Selection) record.Retry {
+	if sel.Due == nil {
+		return record.Retry{NotBefore: p.revertTimeOfNew()}
+	}
+	r := sel.Due.AsRetry()
+	if cursors.IsMarkedUnreached(&r) {
+		r.NotBefore = 0
+	}
+	return r
+}
+
+// addClaim adds a new claim for the messages of a selection.
+func (p *plan) addClaim(sel *cursors.Selection) {
+	c := p.pass
+	pc := plannedClaim{m: c.m, sub: p.sub, seg: p.seg, claim: record.Claim{ID: c.req.consumer.Mark(c.s.IDs.Claim()), Attempt: 1}, runs: sel.Runs}
+	copy(pc.claim.ID[:claimTagBytes], c.tag)
+	pc.revertTo = p.revertTo(sel)
+	if sel.Due != nil {
+		pc.claim.Attempt = sel.Due.Attempts + 1
+		// If the claim replaces a whole retry, the reason only moves within the record.
+		reason := sel.Due.FailureReason()
+		moves := sel.Due.Retry != nil && sel.Due.Retry.Reason == reason && sel.Count == sel.Due.Count
+		if reason != "" && (moves || p.reasonBytes()+len(reason) <= maxClaimReasonBytes) {
+			pc.claim.Reason = reason
+		}
+	}
+	visibility := c.req.visibilityTimeout(p.sub)
+	pc.claim.FirstDelivered = p.sub.FirstDeliveredOfClaim(&pc.revertTo, visibility, c.now)
+	if pc.claim.FirstDelivered == 0 && p.s.Cursors.WaitsForActiveKeys(p.sub) {
+		pc.claim.FirstDelivered = c.now // for cursors.IsRecent
+	}
+	expires := c.now.Add(visibility)
+	for i := range sel.Runs {
+		r := sel.Runs[i].OffsetRange
+		if n := len(pc.claim.Parts); n > 0 && pc.claim.Parts[n-1].Hi == r.Lo {
+			pc.claim.Parts[n-1].Hi = r.Hi
+			continue
+		}
+		pc.claim.Parts = append(pc.claim.Parts, record.Part{OffsetRange: r, Expires: expires})
+	}
+	p.update.Add = append(p.update.Add, pc.claim)
+	p.claims = append(p.claims, pc)
+}
+
+// maxClaimReasonBytes limits the failure reasons that claims copy into one record. They serve only diagnosis, and must
+// not make every update expensive when many messages fail.
+const maxClaimReasonBytes = 2 * record.MaxReasonBytes
+
+// reasonBytes returns the total length of the reasons in the record's claims once the update is written.
+func (p *plan) reasonBytes() (n int) {
+	for _, claim := range p.cur.Claims {
+		n += len(claim.Reason)
+	}
+	for _, claim := range p.update.Add {
+		n += len(claim.Reason)
+	}
+	for _, claim := range p.update.Drop {
+		n -= len(claim.Reason)
+	}
+	return n
+}
+
+// stampLastClaim makes the update record the time of the claim, if it is an update of the first record that takes or
+// skips messages. Claims from leaves reach the first record through LeafClaims.
+func (p *plan) stampLastClaim(now queue.Millis) {
+	p.update.LeafClaims = p.cand.leafClaims
+	if u := &p.update; u.Leaf == "" && (len(p.claims) > 0 || u.From != u.To || u.LeafClaims > 0) {
+		u.ClaimedAt = now
+	}
+}
+
+// hasChanges reports whether there is anything to write.
+func (p *plan) hasChanges() bool {
+	return p.update.From != p.update.To || len(p.update.Drop)+len(p.update.DropRetries) > 0 || p.update.LeafClaims > 0
+}
+
+// appliedIn reports whether cur holds the plan's claims, which proves that its update took effect.
+func (p *plan) appliedIn(cur *record.Cursor) bool {
+	if cur == nil {
+		return false
+	}
+	for i := range p.claims {
+		if stored, ok := cur.Claims[p.claims[i].claim.ID]; !ok || !stored.Same(p.claims[i].claim) {
+			return false
+		}
+	}
+	return len(p.claims) > 0 // an update without claims leaves no proof, and planning it again does no harm
+}

@@ -1,0 +1,101 @@
+package consume
+
+import (
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// findings are what scans have found other than messages. They pass from the plan of each request to the group's plan, from there
+// to the group, and then to each request's pass, which decides by them whether to respond, scan again or sleep.
+type findings struct {
+	// advanced is set if a cursor has moved past messages that no claim had reached.
+	advanced bool
+	// atInFlightLimit is set if the subscription's MaxInFlight held messages back.
+	atInFlightLimit bool
+	// atRateLimit is set if the subscription's RateLimit has no tokens left.
+	atRateLimit bool
+	// incomplete is set if the pass may have left messages that are due, or has changed what the next pass will see.
+	incomplete bool
+	// worked is set once the pass has done work that the next one need not repeat, and unfinished if it has left such work at
+	// one of its limits. splitTime is how long its splits took. See claim_deadline.go.
+	worked, unfinished bool
+	splitTime          time.Duration
+	// staleMap is set if m lacks a seal or a segment that the store has.
+	staleMap bool
+	// nextDue is the earliest future time at which more messages become claimable; 0 if none is known.
+	nextDue queue.Millis
+}
+
+func (f *findings) merge(other findings) {
+	f.advanced = f.advanced || other.advanced
+	f.atInFlightLimit = f.atInFlightLimit || other.atInFlightLimit
+	f.atRateLimit = f.atRateLimit || other.atRateLimit
+	f.incomplete = f.incomplete || other.incomplete
+	f.worked = f.worked || other.worked
+	f.unfinished = f.unfinished || other.unfinished
+	f.splitTime = max(f.splitTime, other.splitTime)
+	f.staleMap = f.staleMap || other.staleMap
+	f.noteNextDue(other.nextDue)
+}
+
+// noteNextDue lowers nextDue to at, unless that is 0.
+func (f *findings) noteNextDue(at queue.Millis) {
+	if at != 0 && (f.nextDue == 0 || at < f.nextDue) {
+		f.nextDue = at
+	}
+}
+
+// progress is the running total that a claimPass keeps for one request, and a claimGroup for all of its requests: the
+// remaining budget, and the findings.
+type progress struct {
+	s   *Service
+	m   *catalog.Map
+	sub *record.Subscription
+	// now is the time against which visibility and expiry are evaluated.
+	now queue.Millis
+	cursors.Budget
+	// acceptsCached is set if there is time for another pass, in case cached records hide a message.
+	acceptsCached bool
+
+	findings
+	// drained holds the segments that were found to have nothing left for the subscription, permanently. Those in
+	// unrecorded have yet to be added to the subscription's record.
+	drained    map[queue.SegmentID]bool
+	unrecorded []queue.SegmentID
+	// err is the first failure. It is reported only if no message is delivered.
+	err error
+}
+
+// fail records err unless an earlier error is recorded. err may be nil.
+func (pr *progress) fail(err error) {
+	if pr.err == nil {
+		pr.err = err
+	}
+}
+
+// noteDue records that messages become claimable at the given time, unless that is 0.
+func (pr *progress) noteDue(at queue.Millis) {
+	if at != 0 && at <= pr.now { // a promotion has left messages
+		pr.incomplete = true
+	} else {
+		pr.noteNextDue(at)
+	}
+}
+
+// addFindings is merge for findings that may have become due since they were made.
+func (pr *progress) addFindings(f findings) {
+	pr.noteDue(f.nextDue)
+	f.nextDue = 0
+	pr.merge(f)
+}
+
+// charge accounts for a plan that was written.
+func (pr *progress) charge(p *plan) {
+	pr.Budget = p.Budget
+	pr.incomplete = true
+	pr.advanced = pr.advanced || p.update.From != p.update.To || p.skipsUnreached
+}

@@ -1,0 +1,99 @@
+package consume
+
+import (
+	"context"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/core/longpoll"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file is the first step of a turn at a cursor, which reads the cursor and the head.
+//
+// The owner of a busy topic has usually just written both, so its long polls plan from the store's cache. That is as safe as a
+// read whose response was slow, because the claim's update is conditional. But cached records cannot show that there is no
+// message, so a poll that finds none reads again before it sleeps for long or responds.
+
+// maxCachedAge is the age up to which a long poll uses cached records. The poll's first timed attempt comes after that.
+const maxCachedAge = longpoll.FirstPollInterval
+
+// RecordCache is a metadata store that remembers what this process has written and read.
+type RecordCache interface {
+	// Cached returns a record as the store had it less than maxAge ago, or nil. It makes no store call.
+	Cached(key meta.Key, maxAge time.Duration) meta.Record
+}
+
+// NoteRemoteWrite says that another process has written to a topic, so that the records cached until now are outdated.
+func (s *Service) NoteRemoteWrite(topic queue.TopicID) { s.cache.remoteWrites.Add(topic, s.Clock()) }
+
+// load is candidate.read, unless the records are cached. It does not modify pr, so calls may run concurrently.
+func (pr *progress) load(ctx context.Context, cand *candidate) error {
+	cur, head := pr.cachedRecords(cand.seg.ID)
+	if head == nil || cur.Next > head.Next {
+		return cand.read(ctx, pr.s, pr.m, pr.sub, pr.now)
+	}
+	cand.cur, cand.cached = cur, true
+	cand.view = pr.s.Views.NewView(pr.m, cand.seg, pr.now).ForReader(pr.sub.Name)
+	cand.view.SetHead(head)
+	return nil
+}
+
+// read reads the first record of the segment's cursor, and the refs at which a claim would start. The cursor comes first,
+// because it says whether those refs are in the head or in a page, and because a head that is read later cannot be behind it.
+func (cand *candidate) read(ctx context.Context, s *Service, m *catalog.Map, sub *record.Subscription, now queue.Millis) (err error) {
+	view := s.Views.NewView(m, cand.seg, now).ForReader(sub.Name)
+	if cand.cur, err = s.readCursor(ctx, record.CursorKey(sub.ID, cand.seg.ID), view); err != nil {
+		return err
+	}
+	cand.view = view
+	if cand.cur == nil { // the first claim that takes messages creates it, so that an empty poll writes nothing
+		err = cand.view.LoadHead(ctx)
+		cand.ahead = cand.view.IsBeyondHead(sub.Cut[cand.seg.ID])
+		return err
+	}
+	_, _, err = cand.view.RefAt(ctx, max(cand.cur.Next, cand.view.Start))
+	cand.ahead = cand.view.IsBeyondHead(cand.cur.Next)
+	if queue.Is(err, queue.KindCorrupt) {
+		return nil // a page is missing, which the scan handles
+	}
+	return err
+}
+
+// cachedRecords returns a nil head unless both records can be used.
+func (pr *progress) cachedRecords(seg queue.SegmentID) (cur *record.Cursor, head *record.Head) {
+	s := pr.s
+	if !pr.acceptsCached {
+		return nil, nil
+	}
+	maxAge := maxCachedAge
+	if written, ok := s.cache.remoteWrites.Get(pr.m.ID()); ok {
+		maxAge = min(maxAge, s.Clock().Sub(written))
+	}
+	cur, _ = s.RecordCache.Cached(record.CursorKey(pr.sub.ID, seg), maxAge).(*record.Cursor)
+	if cur != nil && !cur.InGroup() {
+		head, _ = s.RecordCache.Cached(record.HeadKey(seg), maxAge).(*record.Head)
+	}
+	return cur, head
+}
+
+// readCursor reads a cursor's first record. With Deps.SaveRoundTrips, the same store call reads the head for view.
+func (s *Service) readCursor(ctx context.Context, key meta.Key, view *logview.View) (*record.Cursor, error) {
+	if !s.SaveRoundTrips {
+		return s.Cursors.Read(ctx, key)
+	}
+	items, err := s.Meta.GetAll(ctx, []meta.Key{key, record.HeadKey(view.ID)})
+	if err != nil {
+		return nil, err
+	}
+	cur, _ := items[0].Record.(*record.Cursor)
+	// The two reads have no order, so a head that is behind the cursor must be read again.
+	if head, ok := items[1].Record.(*record.Head); ok && (cur == nil || cur.Next <= head.Next) {
+		s.Log.NoteHead(head)
+		view.SetHead(head)
+	}
+	return cur, nil
+}

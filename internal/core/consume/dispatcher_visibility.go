@@ -1,0 +1,119 @@
+package consume
+
+import (
+	"context"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// The handler of a trigger on an SQS queue may change a message's visibility, through any process, while the dispatcher
+// extends or releases the same claim. The handler's timeout must win. So the dispatcher passes the expiries that it has
+// set or attempted to set, any other expiry counts as the handler's, and the claim is replaced by compare-and-swap.
+
+// ExtendUnlessChanged makes claimed messages expire at until, if their current expiry is one of own. Results are as for
+// Extend. The cost is one read and at most one update per claim.
+func (s *TriggerService) ExtendUnlessChanged(
+	ctx context.Context, topic, subscription string, receipts []queue.Receipt, until queue.Millis, own []queue.Millis,
+) ([]error, error) {
+	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+		before, _, err := rs.swapClaim(ctx, func(u *record.AckUpdate, _ record.Claim, p record.Part) {
+			if slices.Contains(own, p.Expires) && p.Expires < until {
+				u.Extend, u.Until = append(u.Extend, p.OffsetRange), until
+				u.ExtendedAt = s.Clock.Millis()
+			}
+		})
+		return before, rs.notTruncated(cursors.HeldBy(before, rs.claim)), err
+	})
+}
+
+// ReleaseKeepingChanges is like Release, except that a message whose expiry is not one of own stays hidden until exactly
+// that time, and is not dead-lettered before it.
+func (s *TriggerService) ReleaseKeepingChanges(
+	ctx context.Context, topic, subscription string, receipts []queue.Receipt, opts ReleaseOptions, own []queue.Millis,
+) ([]error, error) {
+	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+		before, after, err := rs.swapClaim(ctx, func(u *record.AckUpdate, claim record.Claim, p record.Part) {
+			retry := rs.retryFor(claim, &opts)
+			retry.OffsetRange = p.OffsetRange
+			if !slices.Contains(own, p.Expires) {
+				retry.NotBefore = p.Expires
+			} else if opts.deadLetters(rs.sub, claim) {
+				return // moved below
+			}
+			u.Release = append(u.Release, retry)
+		})
+		if err != nil {
+			return nil, nil, err
+		}
+		held := cursors.HeldBy(after, rs.claim)
+		rs.released = append(rs.released, rangeset.Subtract(cursors.HeldBy(before, rs.claim), held)...)
+		if len(rangeset.Intersect(held, rs.ranges)) == 0 {
+			return before, nil, nil
+		}
+		return rs.release(ctx, after, &opts)
+	})
+}
+
+// swapClaim updates the set's claim on the condition that nobody else changes it meanwhile, and returns the cursor
+// record before and after. plan adds to the update what should happen to one range of the set's messages.
+func (rs *receiptSet) swapClaim(
+	ctx context.Context, plan func(*record.AckUpdate, record.Claim, record.Part),
+) (before, after *record.Cursor, err error) {
+	cur, err := rs.s.Cursors.ReadWithRetry(ctx, rs.key())
+	if err != nil {
+		return nil, nil, err
+	}
+	contender, attemptCtx := rs.s.Cursors.NewContender("settle claim", rs.seg.ID), ctx
+	defer contender.Reset()
+	for {
+		if cur == nil {
+			return nil, nil, nil
+		}
+		u, claim := rs.newUpdate(), cur.Claims[rs.claim]
+		for _, p := range claim.Parts {
+			for _, r := range rangeset.Intersect([]record.OffsetRange{p.OffsetRange}, rs.ranges) {
+				plan(&u, claim, record.Part{OffsetRange: r, Expires: p.Expires})
+			}
+		}
+		if len(u.Extend) == 0 && len(u.Release) == 0 {
+			return cur, cur, nil
+		}
+		after, err := rs.writeIfUnchanged(attemptCtx, cur, u)
+		failed, conflict := meta.AsConditionFailed(err)
+		if !conflict {
+			return cur, after, err
+		}
+		if attemptCtx, cur, err = contender.AwaitRecord(ctx, cursors.Current(failed), rs.key()); err != nil {
+			return nil, nil, err
+		}
+	}
+}
+
+// writeIfUnchanged writes the extensions and releases of u as a ClaimUpdate, whose condition fails unless the claim is
+// still as in cur. It returns the record afterwards.
+func (rs *receiptSet) writeIfUnchanged(ctx context.Context, cur *record.Cursor, u record.AckUpdate) (*record.Cursor, error) {
+	_, res, err := u.Change(&meta.Item{Record: cur})
+	planned, err := cursors.After(res, err)
+	if err != nil {
+		return nil, err
+	}
+	swap := cursors.EmptyUpdate(cur)
+	swap.Drop, swap.AddRetries, swap.Wake = []record.Claim{cur.Claims[rs.claim]}, u.Release, u.Wake
+	if rest, ok := planned.Claims[rs.claim]; ok {
+		swap.Add = []record.Claim{rest}
+	}
+	var dueAt queue.Millis
+	for _, r := range u.Release {
+		if dueAt == 0 || r.NotBefore < dueAt {
+			dueAt = r.NotBefore
+		}
+	}
+	after, err := cursors.After(rs.applyWithLeafDue(ctx, swap, dueAt))
+	rs.s.Cursors.SplitOrPrune(ctx, rs.sub, cur, after)
+	return after, err
+}

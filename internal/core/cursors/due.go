@@ -1,0 +1,176 @@
+package cursors
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// DueEntry is an entry of a cursor record whose messages can be claimed again now: a retry whose delay has passed, or
+// the expired parts of a claim.
+//
+// When a claim expires, nobody knows which of its messages failed. To isolate a poison message they are redelivered in
+// smaller and smaller runs: first at most half of the run, then one at a time. The last delivery before max_deliveries
+// is always one at a time.
+type DueEntry struct {
+	// since is when the messages became due.
+	since  queue.Millis
+	Ranges []record.OffsetRange
+	Count  int
+	// Attempts is how often the messages were delivered.
+	Attempts uint32
+	// Exactly one of Claim and Retry is set. notDue are the claim's other parts.
+	Claim  *record.Claim
+	notDue []record.Part
+	Retry  *record.Retry
+	// KeepWhole is set if the subscription does not split expired claims.
+	KeepWhole bool
+}
+
+// ReasonClaimExpired is the failure reason of a message that was neither acknowledged nor released in time.
+const ReasonClaimExpired = "the claim expired"
+
+// dueGranularity is the window, in milliseconds, within which due messages come back in offset order instead of the
+// order in which they became due. A consumer that shuts down releases its messages in several concurrent requests.
+const dueGranularity = 10_000
+
+// DueEntries lists the entries of cur that are due at now, oldest first. Within a window of dueGranularity, entries
+// that failed more often come later, so that they do not hold up others. nextDue is when more will be due, or 0.
+func DueEntries(sub *record.Subscription, cur *record.Cursor, now queue.Millis) (due []DueEntry, nextDue queue.Millis) {
+	for _, claim := range cur.Claims {
+		d := DueEntry{Claim: &claim, Attempts: claim.Attempt, KeepWhole: sub.NoIsolation}
+		for _, p := range claim.Parts {
+			at := sub.RedeliverAt(claim.Attempt, p.Expires)
+			if at > now {
+				nextDue = queue.Earlier(nextDue, at)
+				d.notDue = append(d.notDue, p)
+				continue
+			}
+			d.since = queue.Earlier(d.since, at)
+			d.Ranges = rangeset.Append(d.Ranges, p.OffsetRange)
+			d.Count += p.Len()
+		}
+		if d.Count > 0 {
+			due = append(due, d)
+		}
+	}
+	for i := range cur.Retries {
+		r := &cur.Retries[i]
+		if r.NotBefore > now {
+			nextDue = queue.Earlier(nextDue, r.NotBefore)
+			continue
+		}
+		due = append(due, DueEntry{
+			since: r.NotBefore, Ranges: []record.OffsetRange{r.OffsetRange}, Count: r.Len(), Attempts: r.Attempts, Retry: r,
+		})
+	}
+	slices.SortFunc(due, func(a, b DueEntry) int {
+		return cmp.Or(
+			cmp.Compare(b.windowsWaited(now), a.windowsWaited(now)),
+			cmp.Compare(a.Attempts, b.Attempts),
+			cmp.Compare(a.Ranges[0].Lo, b.Ranges[0].Lo),
+		)
+	})
+	if FairWithoutChains(sub) { // deferred floods go last
+		deferred := func(d DueEntry) bool { return d.Retry != nil && IsDeferred(*d.Retry) }
+		others := slices.DeleteFunc(slices.Clone(due), deferred)
+		due = slices.Concat(others, slices.DeleteFunc(due, func(d DueEntry) bool { return !deferred(d) }))
+	}
+	return due, nextDue
+}
+
+// windowsWaited returns for how many windows of dueGranularity d has been due. They count back from now, because fixed ones
+// would make the order of two entries depend on the time of day.
+func (d *DueEntry) windowsWaited(now queue.Millis) queue.Millis {
+	if d.since <= unreachedMark { // a mark, not a time
+		return math.MaxInt64
+	}
+	return (now - d.since) / dueGranularity
+}
+
+// isolated reports whether d's messages must be kept apart from the others of the run that they were in. That does not
+// apply to released messages, because the consumer has said that these are the ones that failed, nor to a first
+// delivery, which is a whole run.
+func (d *DueEntry) isolated() bool {
+	if d.Retry != nil {
+		return d.Retry.Isolate
+	}
+	return d.Attempts > 1 && !d.KeepWhole
+}
+
+// MaxRunLength returns how many of d's messages may be delivered together.
+func (d *DueEntry) MaxRunLength(sub *record.Subscription) int {
+	lastDelivery := sub.Exhausted(d.Attempts + 1)
+	switch {
+	case d.Count == 1, d.KeepWhole, d.Retry != nil && !d.Retry.Isolate:
+		return d.Count
+	case d.Attempts > 1 || lastDelivery:
+		return 1
+	case d.Claim != nil:
+		return d.Count / 2
+	default:
+		return d.Count // remainder has already cut this retry to half of its first run
+	}
+}
+
+// RemoveIn makes u remove d from its record. The parts of a claim that are not due stay.
+func (d *DueEntry) RemoveIn(u *record.ClaimUpdate) {
+	if d.Retry != nil {
+		u.DropRetries = append(u.DropRetries, *d.Retry)
+		return
+	}
+	u.Drop = append(u.Drop, *d.Claim)
+	if len(d.notDue) > 0 {
+		u.Add = append(u.Add, d.Claim.WithParts(d.notDue))
+	}
+}
+
+// AsRetry returns the retry that d's messages become if they are not delivered after all. The caller sets its range.
+func (d *DueEntry) AsRetry() record.Retry {
+	if d.Retry != nil {
+		return *d.Retry
+	}
+	return record.Retry{Attempts: d.Attempts, NotBefore: d.since, Isolate: !d.KeepWhole, FirstDelivered: d.Claim.FirstDelivered}
+}
+
+// FailureReason returns why the last delivery of d's messages failed, if that is known.
+func (d *DueEntry) FailureReason() string {
+	if d.Retry == nil {
+		return ReasonClaimExpired
+	}
+	return RetryReason(d.Retry)
+}
+
+// RetryReason returns why the last delivery of a retry's messages failed, if that is known.
+func RetryReason(r *record.Retry) string {
+	if r.Isolate {
+		return ReasonClaimExpired
+	}
+	return r.Reason
+}
+
+// remainder returns retries for the messages of d that were not claimed. After a first delivery, no retry is longer
+// than half of that run, so that no second delivery is either.
+func (d *DueEntry) remainder(ranges []record.OffsetRange) []record.Retry {
+	maxLen := d.Count
+	if d.Claim != nil && d.Attempts == 1 && !d.KeepWhole {
+		maxLen = max(1, d.Count/2)
+	}
+	var out []record.Retry
+	for _, r := range ranges {
+		for r.Lo < r.Hi {
+			retry := d.AsRetry()
+			retry.OffsetRange = record.OffsetRange{Lo: r.Lo, Hi: min(r.Hi, r.Lo+queue.Offset(maxLen))}
+			out = append(out, retry)
+			r.Lo = retry.Hi
+		}
+	}
+	return out
+}
+
+// ReasonUnreadable is the reason of a retry or dead letter whose payload is missing or damaged.
+const ReasonUnreadable = "payload_unreadable"

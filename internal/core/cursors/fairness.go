@@ -1,0 +1,106 @@
+package cursors
+
+import (
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// IsDeferred reports whether a retry's messages were only skipped: they were never delivered, and have no delay.
+func IsDeferred(r record.Retry) bool { return r.Attempts == 0 && r.NotBefore == 0 }
+
+// FairWithoutChains reports whether a subscription defers floods but keeps no chain per key. All deferred messages then
+// wait in one queue, and redeliveries must not wait behind them.
+func FairWithoutChains(sub *record.Subscription) bool { return sub.Fair && !sub.TracksKeys() }
+
+// RedeliveriesDue returns when a leaf is due if its deferred messages are ignored, or 0 if it has no others.
+func RedeliveriesDue(sub *record.Subscription, leaf *record.Cursor) queue.Millis {
+	rest := *leaf
+	rest.Retries = slices.DeleteFunc(slices.Clone(leaf.Retries), IsDeferred)
+	return rest.Due(sub)
+}
+
+// MinFlood is the smallest number of messages with which a key floods a fair subscription.
+const MinFlood = 20
+
+// firstTurn returns the time for the LeafDue of a new leaf. The chains that one split of a FIFO queue's cursor creates
+// are due a millisecond apart, so that they take their first turns by age and not by the hash of their keys.
+func (s *Store) firstTurn(sub *record.Subscription, leaf *record.Cursor, newLeaves []*record.Cursor) queue.Millis {
+	at := s.nextTurn(sub, leaf.Due(sub))
+	if !sub.IsFIFOQueue() || !RoundRobin(sub) || at > s.Clock.Millis() {
+		return at
+	}
+	for i, other := range newLeaves {
+		if startsChain := i == 0 || newLeaves[i-1].Chain() != other.Chain(); startsChain && other.LeafRange().Lo > leaf.LeafRange().Lo {
+			at--
+		}
+	}
+	return at
+}
+
+// RoundRobin reports whether a subscription's keys wait only for their own messages. Its chains are then served in
+// turn, and a successor segment opens key by key (docs/internals/decisions/0045).
+func RoundRobin(sub *record.Subscription) bool {
+	return sub.TracksKeys() && (sub.Fair || !sub.OrderedByKey() || sub.RateLimitPerKey.IsSet())
+}
+
+// OpensByKey reports whether a segment can be claimed from before its ancestors are drained, for the keys that have nothing left
+// there. On DynamoDB every flood splits segments, so one stuck key would otherwise stop the workers of all keys.
+func (s *Store) OpensByKey(sub *record.Subscription) bool {
+	return RoundRobin(sub) || s.WaitsForActiveKeys(sub) && sub.Trigger == nil
+}
+
+// KeyWindow returns how many unfinished messages of a key block the later ones. The number of such messages only
+// decreases, so a stale count is safe, and processes need not agree on it.
+func KeyWindow(sub *record.Subscription) int {
+	if sub.OrderedByKey() {
+		return 1
+	}
+	return InFlightPerKey(sub)
+}
+
+// InFlightPerKey returns the subscription's effective MaxInFlightPerKey. Unordered chains always need one, because it
+// bounds the size of their leaves.
+func InFlightPerKey(sub *record.Subscription) int {
+	if sub.MaxInFlightPerKey == 0 && sub.ChainsFrom != 0 {
+		return queue.MaxMaxInFlightPerKey
+	}
+	return sub.MaxInFlightPerKey
+}
+
+// AwaitingTokens returns the messages of a record that may be waiting for their key's rate limit. They fill the key's
+// window, or else its newer messages in other records would take the tokens.
+func AwaitingTokens(sub *record.Subscription, cur *record.Cursor) (ranges []record.OffsetRange) {
+	if !sub.RateLimitPerKey.IsSet() {
+		return nil
+	}
+	for _, r := range cur.Retries {
+		if IsDeferred(r) {
+			ranges = append(ranges, r.OffsetRange)
+		}
+	}
+	return ranges
+}
+
+// WindowShare returns how much of its key's window a leaf takes. leaf may be nil.
+func WindowShare(sub *record.Subscription, leaf *record.Cursor) int {
+	n := rangeset.Len(UnfinishedIn(leaf))
+	if n > 0 && len(AwaitingTokens(sub, leaf)) > 0 {
+		return max(n, KeyWindow(sub))
+	}
+	return n
+}
+
+// nextTurn returns the time for the LeafDue of a leaf that is due at the given time. With round-robin, the leaf goes
+// behind those that are already due.
+func (s *Store) nextTurn(sub *record.Subscription, due queue.Millis) queue.Millis {
+	switch {
+	case !RoundRobin(sub):
+		return due
+	case sub.OrderedByKey():
+		return max(due, s.Clock.Millis())
+	}
+	return s.Clock.Millis() // another leaf of the chain may be due earlier
+}

@@ -1,0 +1,129 @@
+package cursors
+
+import (
+	"context"
+	"sort"
+
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/core/segment"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file reads the keys of messages for a scan.
+//
+// Cursors store offsets, not keys. Keys are read from batch indexes and cached in the process, so a process that has
+// not seen the messages in flight first reads the index of each of their refs. A message whose index is lost counts as
+// having no key.
+
+// MaxKeyReadAhead limits the refs whose keys are read at once.
+const MaxKeyReadAhead = 32
+
+// ResetReads exempts the refs that have been read so far from RefsLeft and Deadline.
+func (sc *Scanner) ResetReads() {
+	sc.RefsLeft, sc.readAhead, sc.reads, sc.TimedOut = MaxScanRefs, 1, 0, false
+}
+
+// EachKey calls yield with the keys of all messages in ranges, a run at a time. It leaves out truncated messages.
+func (sc *Scanner) EachKey(ctx context.Context, ranges []record.OffsetRange, yield func(first queue.Offset, keys []logview.KeyHash)) error {
+	return sc.EachKeyWhile(ctx, ranges, func(first queue.Offset, keys []logview.KeyHash) bool {
+		yield(first, keys)
+		return true
+	})
+}
+
+// EachKeyWhile is like EachKey, but stops when yield returns false.
+func (sc *Scanner) EachKeyWhile(
+	ctx context.Context, ranges []record.OffsetRange, yield func(first queue.Offset, keys []logview.KeyHash) bool,
+) error {
+	defer func(upcoming []record.OffsetRange) { sc.Upcoming = upcoming }(sc.Upcoming)
+	sc.readAhead, sc.Upcoming = MaxKeyReadAhead, ranges
+	for _, r := range ranges {
+		for r.Lo < r.Hi {
+			keys := sc.View.CachedKeys(nil, r)
+			if len(keys) == 0 {
+				loc, ok, truncated, err := sc.View.Locate(ctx, r.Lo)
+				if truncated {
+					r.Lo = min(r.Hi, sc.View.Start)
+					continue
+				}
+				if err != nil || !ok {
+					return err
+				}
+				if keys, err = sc.KeysOf(ctx, loc, record.OffsetRange{Lo: r.Lo, Hi: min(r.Hi, loc.End())}, r.Hi); err != nil {
+					return err
+				}
+			}
+			if !yield(r.Lo, keys) {
+				return nil
+			}
+			r.Lo += queue.Offset(len(keys))
+		}
+	}
+	return nil
+}
+
+// KeysOf returns the keys of the messages in r, which must lie within the ref at loc.
+//
+// On a cache miss it also reads the keys of the following refs that will probably be needed: enough to fill the
+// response, and twice as many each time while the scan only skips messages. It reads no ref that starts at end or
+// later, unless it has upcoming messages.
+func (sc *Scanner) KeysOf(ctx context.Context, loc segment.Located, r record.OffsetRange, end queue.Offset) ([]logview.KeyHash, error) {
+	v := sc.View
+	if keys := v.CachedKeys(make([]logview.KeyHash, 0, r.Len()), r); len(keys) == r.Len() {
+		return keys, nil
+	}
+	wave := sc.refsToRead(ctx, loc, end)
+	results, errs := make([][]logview.KeyHash, len(wave)), make([]error, len(wave))
+	parallel.For(len(wave), func(i int) { results[i], errs[i] = v.ReadKeys(ctx, wave[i]) })
+	sc.RefsLeft -= len(wave)
+	sc.readAhead = min(2*sc.readAhead, MaxKeyReadAhead)
+	if errs[0] != nil {
+		return nil, errs[0] // the other refs are read again, and report their errors, when their keys are needed
+	}
+	if !loc.Lost() { // the keys of a lost page are not cached
+		sc.CachedNewKeys = true
+		sc.noteRead()
+	}
+	return results[0][r.Lo-loc.Offset : r.Hi-loc.Offset], nil
+}
+
+// refsToRead returns loc, and the following refs whose keys KeysOf reads with it.
+func (sc *Scanner) refsToRead(ctx context.Context, loc segment.Located, end queue.Offset) []segment.Located {
+	wave := []segment.Located{loc}
+	messages, bytes := int(loc.Ref.Count), loc.Ref.Bytes
+	full := func() bool {
+		enough := messages >= sc.MessagesLeft || sc.LimitsBytes && bytes > sc.BytesLeft
+		return len(wave) == MaxKeyReadAhead || enough && len(wave) >= sc.readAhead
+	}
+	needed := func(r record.OffsetRange) bool { return r.Lo < end || overlaps(sc.Upcoming, r) }
+	for at := loc.End(); !full() && needed(record.OffsetRange{Lo: at, Hi: queue.MaxOffset}); {
+		before := len(wave)
+		for _, next := range sc.View.RefsAhead(ctx, at) {
+			span := record.OffsetRange{Lo: next.Offset, Hi: next.End()}
+			at = span.Hi
+			if !needed(span) {
+				continue
+			}
+			bytes += next.Ref.Bytes
+			if full() {
+				return wave
+			}
+			messages += span.Len()
+			if cached := sc.View.CachedKeys(nil, span); len(cached) < span.Len() {
+				wave = append(wave, next)
+			}
+		}
+		if len(wave) == before {
+			break // the segment ends, or the refs to read are far apart
+		}
+	}
+	return wave
+}
+
+// overlaps reports whether r overlaps one of ranges, which must be sorted and disjoint.
+func overlaps(ranges []record.OffsetRange, r record.OffsetRange) bool {
+	i := sort.Search(len(ranges), func(i int) bool { return ranges[i].Hi > r.Lo })
+	return i < len(ranges) && ranges[i].Lo < r.Hi
+}

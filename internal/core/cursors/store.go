@@ -1,0 +1,52 @@
+// Package cursors reads and maintains the records of a subscription's cursors, and selects messages for their updates.
+// docs/internals/cursors.md describes the design. records.go has the operations on one record, split.go splits a
+// record that has grown too large, and scan.go selects messages within a budget.
+//
+// Invariants:
+//   - Unfinished messages move only from a cursor's first record to a leaf, and from a leaf to a later one.
+//   - A scan writes nothing. Its caller turns the selections into a conditional update.
+//
+// Pitfall: the first record marks messages as done when they move to a leaf. Below its Leaves.End, only FindLeaf shows
+// whether such a message is finished.
+package cursors
+
+import (
+	"log/slog"
+
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Deps are the dependencies of a Store. All but Locker are required.
+type Deps struct {
+	Meta   meta.Store
+	Locker Locker
+	Views  *logview.Reader
+	IDs    *queue.IDs
+	Clock  queue.Clock
+	Logger *slog.Logger
+
+	// MaxCursorBytes is the approximate size above which a cursor record is split.
+	MaxCursorBytes int
+	// SaveWriteUnits keeps independent writes out of transactions, which cost twice as much on DynamoDB. See also
+	// WaitsForActiveKeys and ChainFinder.
+	SaveWriteUnits bool
+}
+
+// Store reads, splits and prunes cursor records. It is safe for concurrent use.
+type Store struct {
+	Deps
+
+	// drained holds the cursors of sealed segments that have nothing left. They are never read again.
+	drained lru.Cache[drainedID, struct{}]
+	// contended counts, for each record, the updates that will still lock it without waiting for a conflict.
+	contended lru.Cache[meta.Key, int]
+}
+
+// New returns a Store.
+func New(d Deps) *Store {
+	drained := lru.New[drainedID, struct{}](logview.MaxCacheEntries)
+	return &Store{Deps: d, drained: drained, contended: lru.New[meta.Key, int](logview.MaxCacheEntries)}
+}

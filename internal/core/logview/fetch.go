@@ -1,0 +1,345 @@
+package logview
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/core/segment"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file reads the bodies of selected messages, for claims and for reads without a claim.
+
+// Reserve requests memory for n bytes of bodies.
+type Reserve func(ctx context.Context, n int64) error
+
+type reserveKey struct{}
+
+// WithReserve returns a context under which requests call reserve before they read bodies. If reserve fails, so does
+// the request. Its claims are then reverted, and the delivery does not count.
+func WithReserve(ctx context.Context, reserve Reserve) context.Context {
+	return context.WithValue(ctx, reserveKey{}, reserve)
+}
+
+// Run is a range of consecutive messages within one ref.
+type Run struct {
+	Segment queue.SegmentID
+	Loc     segment.Located
+	record.OffsetRange
+	// Bytes is the total size of the bodies, or an upper bound where that was good enough.
+	Bytes int64
+	// Keys has the key of each message if the subscription tracks keys, and is otherwise nil.
+	Keys []KeyHash
+	// Unfiltered is set if the index could not be read to apply the filter. The run then counts as unreadable.
+	Unfiltered bool
+	// BodyBytes, unless nil, is how many bytes to read of each body.
+	BodyBytes *int
+}
+
+// firstBatchRecord returns the position of the run's first message in its batch.
+func (r *Run) firstBatchRecord() uint32 { return r.Loc.Ref.First + uint32(r.Lo-r.Loc.Offset) }
+
+// Fetch is a run whose bodies are to be read, together with the result of that read.
+type Fetch struct {
+	Run *Run
+	// ForceInline makes the run be read even if the claim is by reference.
+	ForceInline bool
+
+	Deliveries []Delivery
+	// Unreadable are the messages that are permanently unreadable.
+	Unreadable []record.OffsetRange
+	// Err is why the run could not be read this time.
+	Err error
+}
+
+// FetchAll reads runs in parallel and stores each result in its fetch. Runs of the same batch are read in sequence,
+// because the first read caches the batch. It fails only if the context's Reserve does.
+func (s *Reader) FetchAll(ctx context.Context, fetches []*Fetch, byReference bool) error {
+	if err := s.reserveMemory(ctx, fetches, byReference); err != nil {
+		return err
+	}
+	urls := &presignCache{presigner: s.Presigner, expires: s.Clock().Add(queue.PresignTTL), signed: make(map[string]*blob.Request)}
+	read := func(fetches []*Fetch) {
+		for _, f := range fetches {
+			if f.Err == nil {
+				f.Deliveries, f.Unreadable, f.Err = s.fetchRun(ctx, f.Run, byReference && !f.ForceInline, urls)
+			}
+		}
+	}
+	if !byReference && !slices.ContainsFunc(fetches, func(f *Fetch) bool { return !s.Log.IsCached(f.Run.Loc.Ref) }) {
+		read(fetches) // nothing blocks, so goroutines would cost more than they save
+		return nil
+	}
+
+	var batches [][]*Fetch
+	index := make(map[BatchLocation]int)
+	for _, f := range fetches {
+		at := LocationOf(f.Run.Loc.Ref)
+		i, ok := index[at]
+		if !ok {
+			i = len(batches)
+			index[at] = i
+			batches = append(batches, nil)
+		}
+		batches[i] = append(batches[i], f)
+	}
+	if !byReference && len(batches) > 1 {
+		refs := make([]*record.Ref, len(batches))
+		for i := range batches {
+			refs[i] = batches[i][0].Run.Loc.Ref
+		}
+		s.Log.Prefetch(ctx, refs)
+	}
+	parallel.For(len(batches), func(i int) {
+		defer s.lockBatch(ctx, batches[i][0].Run.Loc.Ref)()
+		read(batches[i])
+	})
+	return nil
+}
+
+// reserveMemory calls the context's Reserve, if it has one, for all bodies that the response will hold.
+func (s *Reader) reserveMemory(ctx context.Context, fetches []*Fetch, byReference bool) error {
+	reserve, _ := ctx.Value(reserveKey{}).(Reserve)
+	if reserve == nil || byReference && !slices.ContainsFunc(fetches, func(f *Fetch) bool { return f.ForceInline }) {
+		return nil
+	}
+	var n int64
+	for _, f := range fetches {
+		if f.Run.Bytes <= s.MaxInlineBytes && (!byReference || f.ForceInline) {
+			n += f.Run.Bytes
+		}
+	}
+	return reserve(ctx, n)
+}
+
+// fetchRun returns the deliveries of a run, and its permanently unreadable messages. There is one delivery, unless
+// damaged messages split the run.
+func (s *Reader) fetchRun(
+	ctx context.Context, r *Run, byReference bool, urls *presignCache,
+) (deliveries []Delivery, unreadable []record.OffsetRange, err error) {
+	if err := meta.Canceled(ctx, "read payload"); err != nil {
+		return nil, nil, err
+	}
+	attempt := func() {
+		// A payload in the metadata store has no object that a URL could point to.
+		if !r.Loc.Ref.Inline && r.BodyBytes == nil && (byReference || r.Bytes > s.MaxInlineBytes) {
+			deliveries, err = s.presignRun(ctx, r, urls)
+		} else {
+			deliveries, unreadable, err = s.readRun(ctx, r)
+		}
+	}
+	attempt()
+	if queue.Is(err, queue.KindNotFound) { // a compactor has moved the object's messages, or the object is lost
+		loc, moved, relocateErr := s.Log.Relocate(ctx, r.Loc)
+		if relocateErr != nil {
+			return nil, nil, relocateErr
+		}
+		if moved {
+			r.Loc = loc
+			attempt()
+		}
+	}
+	if IsUnreadable(err) {
+		s.Logger.LogAttrs(ctx, slog.LevelError, "payload cannot be read",
+			slog.String("segment", string(r.Segment)), slog.Uint64("offset", uint64(r.Lo)),
+			slog.Int("count", r.Len()), slog.String("object", r.Loc.Ref.Object), slog.Any("error", err))
+		return nil, []record.OffsetRange{r.OffsetRange}, nil
+	}
+	if err == nil && r.Unfiltered {
+		return nil, []record.OffsetRange{r.OffsetRange}, nil
+	}
+	return deliveries, unreadable, err
+}
+
+// readRun returns inline deliveries for a run.
+func (s *Reader) readRun(ctx context.Context, r *Run) (deliveries []Delivery, damaged []record.OffsetRange, err error) {
+	if r.BodyBytes != nil {
+		return s.readPrefixes(ctx, r)
+	}
+	data, first, err := s.Log.Data(ctx, r.Loc.Ref, r.firstBatchRecord(), uint32(r.Len()))
+	if err != nil {
+		if !queue.Is(err, queue.KindCorrupt) || r.Len() == 1 {
+			return nil, nil, err
+		}
+		if _, _, err := s.Log.Index(ctx, r.Loc.Ref); err != nil {
+			return nil, nil, err
+		}
+		return s.bisectRun(ctx, r)
+	}
+	d := Delivery{Offset: r.Lo, Count: r.Len(), Ref: r.Loc.Ref, First: first, Data: data}
+	if r.Loc.Ref.Kind == record.RefPayload {
+		return []Delivery{d}, nil, nil
+	}
+	return s.verifyBodies(ctx, r, d)
+}
+
+// bisectRun reads each half of a run whose bytes were fetched as a whole and are damaged somewhere.
+func (s *Reader) bisectRun(ctx context.Context, r *Run) (deliveries []Delivery, damaged []record.OffsetRange, err error) {
+	mid := r.Lo + (r.Hi-r.Lo)/2
+	for _, half := range []record.OffsetRange{{Lo: r.Lo, Hi: mid}, {Lo: mid, Hi: r.Hi}} {
+		good, bad, err := s.readRun(ctx, &Run{Segment: r.Segment, Loc: r.Loc, OffsetRange: half, BodyBytes: r.BodyBytes})
+		if IsUnreadable(err) {
+			bad, err = []record.OffsetRange{half}, nil
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+		deliveries, damaged = append(deliveries, good...), append(damaged, bad...)
+	}
+	return deliveries, damaged, nil
+}
+
+// verifyBodies decodes every body of d, and splits d around those that are damaged. A consumer would stop decoding at a
+// damaged body and miss the ones after it.
+func (s *Reader) verifyBodies(ctx context.Context, r *Run, d Delivery) (deliveries []Delivery, damaged []record.OffsetRange, err error) {
+	if d.Opened, err = s.Log.ParsedIndex(d.Ref, d.Data); err != nil {
+		return nil, nil, err
+	}
+	if int(d.First)+d.Count > d.Opened.Count() {
+		return nil, nil, runOutsideBatch(r)
+	}
+	if s.Log.IsVerified(d.Ref, d.Data) {
+		return []Delivery{d}, nil, nil
+	}
+	reader, err := d.Opened.Open(d.Data)
+	if err != nil {
+		return nil, nil, err
+	}
+	var rec batch.Record
+	from := 0
+	for i := range d.Count {
+		if i == from { // at the start, and after a damaged record
+			if err := reader.Seek(int(d.First)+i, d.Count-i); err != nil {
+				return nil, nil, err
+			}
+		}
+		if reader.Next(&rec) {
+			continue
+		}
+		off := d.Offset + queue.Offset(i)
+		deliveries = d.AppendPart(deliveries, from, i)
+		damaged = rangeset.Append(damaged, record.OffsetRange{Lo: off, Hi: off + 1})
+		s.Logger.LogAttrs(ctx, slog.LevelError, "message body is damaged",
+			slog.Uint64("offset", uint64(off)), slog.String("object", d.Ref.Object), slog.Any("error", reader.Err()))
+		from = i + 1
+	}
+	return d.AppendPart(deliveries, from, d.Count), damaged, nil
+}
+
+// AppendPart appends a delivery of the messages [from, to) of d to dst, unless that range is empty.
+func (d *Delivery) AppendPart(dst []Delivery, from, to int) []Delivery {
+	if from >= to {
+		return dst
+	}
+	part := *d
+	part.Offset += queue.Offset(from)
+	part.First += uint32(from)
+	part.Count = to - from
+	return append(dst, part)
+}
+
+// presignRun returns a delivery by reference for a run.
+func (s *Reader) presignRun(ctx context.Context, r *Run, urls *presignCache) ([]Delivery, error) {
+	d := Delivery{Offset: r.Lo, Count: r.Len(), Ref: r.Loc.Ref, First: r.firstBatchRecord()}
+	var err error
+	if r.Loc.Ref.Kind == record.RefBatch {
+		var index *batch.Index
+		if index, d.Index, err = s.Log.Index(ctx, r.Loc.Ref); err != nil {
+			return nil, err
+		}
+		if int(d.First)+d.Count > index.Count() {
+			return nil, runOutsideBatch(r)
+		}
+	}
+	if err := s.Log.PinURL(ctx, r.Loc, urls.expires); err != nil {
+		return nil, err
+	}
+	if d.Presigned, err = urls.get(ctx, r.Loc.Ref.Object); err != nil {
+		return nil, err
+	}
+	d.PresignedExpires = d.Presigned.Expires(urls.expires)
+	return []Delivery{d}, nil
+}
+
+// presignCache presigns each object once per request. It is safe for concurrent use.
+type presignCache struct {
+	presigner blob.Presigner
+	expires   time.Time
+	mu        sync.Mutex // guards signed
+	signed    map[string]*blob.Request
+}
+
+func (c *presignCache) get(ctx context.Context, object string) (*blob.Request, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if req := c.signed[object]; req != nil {
+		return req, nil
+	}
+	req, err := c.presigner.PresignGet(ctx, object, c.expires)
+	if err != nil {
+		return nil, err
+	}
+	c.signed[object] = &req
+	return &req, nil
+}
+
+func runOutsideBatch(r *Run) error {
+	return &queue.Error{Op: "read batch", Subject: r.Loc.Ref.Object, Kind: queue.KindCorrupt, Message: "the ref's run is not in its batch"}
+}
+
+// IsUnreadable reports whether an error from reading a payload is permanent, because the bytes are missing or damaged.
+func IsUnreadable(err error) bool {
+	switch queue.KindOf(err) {
+	case queue.KindNotFound, queue.KindCorrupt, queue.KindInvalid:
+		return true
+	default:
+		return false
+	}
+}
+
+// readPrefixes is readRun for a run with BodyBytes.
+func (s *Reader) readPrefixes(ctx context.Context, r *Run) (deliveries []Delivery, damaged []record.OffsetRange, err error) {
+	d := Delivery{Offset: r.Lo, Count: r.Len(), Ref: r.Loc.Ref, First: r.firstBatchRecord()}
+	if d.Ref.Kind == record.RefBatch {
+		if d.Opened, d.Index, err = s.Log.IndexAlone(ctx, d.Ref); err != nil {
+			return nil, nil, err
+		}
+	}
+	d.Prefixes, err = s.Log.BodyPrefixes(ctx, d.Ref, int(d.First), d.Count, *r.BodyBytes)
+	switch {
+	case queue.Is(err, queue.KindCorrupt) && d.Count > 1:
+		return s.bisectRun(ctx, r)
+	case err != nil:
+		return nil, nil, err
+	}
+	return []Delivery{d}, nil, nil
+}
+
+// lockBatch makes a dispatcher's claims read a batch one after another. They arrive at the same moment, so each would
+// otherwise miss the cache. It does nothing for other services.
+func (s *Reader) lockBatch(ctx context.Context, ref *record.Ref) (unlock func()) {
+	if s.batchReads != nil && segment.ReadWhole(ref) {
+		if unlock, err := s.batchReads.Lock(ctx, ref.ID); err == nil {
+			return unlock
+		}
+	}
+	return func() {}
+}
+
+// BatchLocation identifies a batch. Several refs may point to the same one.
+type BatchLocation struct {
+	object string
+	pos    int64
+}
+
+// LocationOf returns the location of a ref's batch.
+func LocationOf(ref *record.Ref) BatchLocation { return BatchLocation{ref.Object, ref.Pos} }

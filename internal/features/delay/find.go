@@ -1,0 +1,97 @@
+package delay
+
+import (
+	"context"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Location is the current position of a delayed message.
+type Location struct {
+	entry   *record.Delayed
+	version meta.Version
+	// index is the message's index in the entry.
+	index uint32
+}
+
+func (l Location) ref() record.Ref { return refOf(l.entry, int(l.index), 1) }
+
+// Bytes returns the length of the message's body.
+func (l Location) Bytes() int64 { return l.ref().Bytes }
+
+// Locate finds a message by its home id. It reads the entry that the id names and, if the message is no longer there,
+// follows the redirect. In this order no message is missed, because the transaction that takes a message out of its
+// first entry also writes the redirect. If the redirect leads nowhere, another edit, a promotion or a cancellation has
+// just intervened, and the redirect is read again.
+//
+// Errors: Conflict with CodeAlreadyPromoted; NotFound with CodeDelayedNotFound; those of the store.
+func (s *Service) Locate(ctx context.Context, m *catalog.Map, id queue.DelayedID) (Location, error) {
+	first, version, err := s.fetch(ctx, m, id.Visible, id.Entry)
+	switch {
+	case err != nil:
+		return Location{}, err
+	case first == nil:
+	case first.Home != nil, int(id.Index) >= len(first.Slots), m.Topic.Purged(first):
+		// The new position of an edited message is not a valid id, and neither is an index past the end.
+		return Location{}, errUnknownID(id)
+	case !isRemoved(first, id.Index):
+		return Location{first, version, id.Index}, nil
+	}
+	for range maxAttempts {
+		f, _, err := meta.Fetch[*record.Redirect](ctx, s.Meta, record.RedirectKey(m.ID(), id))
+		switch {
+		case queue.Is(err, queue.KindNotFound):
+			if id.Visible <= s.Clock.Millis() {
+				return Location{}, errAlreadyPromoted(id)
+			}
+			return Location{}, errUnknownID(id)
+		case err != nil:
+			return Location{}, err
+		case f.Entry == "":
+			return Location{}, errAlreadyPromoted(id)
+		}
+		moved, version, err := s.fetch(ctx, m, f.Visible, f.Entry)
+		if err != nil {
+			return Location{}, err
+		}
+		if moved != nil && m.Topic.Purged(moved) {
+			return Location{}, errUnknownID(id)
+		}
+		if moved != nil && !isRemoved(moved, 0) { // otherwise it has just been moved again
+			return Location{moved, version, 0}, nil
+		}
+	}
+	return Location{}, errContention("find delayed message", id.String(), nil)
+}
+
+// fetch reads an entry. It returns nil if there is none.
+func (s *Service) fetch(ctx context.Context, m *catalog.Map, visible queue.Millis, id queue.EntryID) (*record.Delayed, meta.Version, error) {
+	d, version, err := record.FetchDelayed(ctx, s.Meta, m.ID(), visible, id)
+	if queue.Is(err, queue.KindNotFound) {
+		return nil, 0, nil
+	}
+	return d, version, err
+}
+
+func isRemoved(d *record.Delayed, i uint32) bool {
+	_, found := slices.BinarySearch(d.Removed, i)
+	return found
+}
+
+func errAlreadyPromoted(id queue.DelayedID) error {
+	return &queue.Error{
+		Op: "find delayed message", Subject: id.String(), Kind: queue.KindConflict, Code: queue.CodeAlreadyPromoted,
+		Message: "the message is no longer delayed: it was promoted, or it was cancelled or had expired before",
+	}
+}
+
+func errUnknownID(id queue.DelayedID) error {
+	return &queue.Error{
+		Op: "find delayed message", Subject: id.String(), Kind: queue.KindNotFound, Code: queue.CodeDelayedNotFound,
+		Message: "no delayed message has that id, or it was cancelled or has expired",
+	}
+}

@@ -1,0 +1,80 @@
+package delay
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// purgeRetryDelay is how long after finding a purge in progress a promotion is due again.
+	purgeRetryDelay = time.Second
+	// maxPurgeCount bounds how many delayed messages a purge counts, because each is read from the index.
+	maxPurgeCount = 10_000
+)
+
+// Purge drops all messages of a topic, appended and delayed, in one transaction, and counts them. more has the same
+// meaning as in Count. Promotion removes the purged entries later (docs/internals/decisions/0040).
+//
+// Errors: as for topics.Service.Truncate.
+func (s *Service) Purge(ctx context.Context, name string, restarts ...topics.Restart) (n uint64, more bool, _ error) {
+	m, waiting, err := s.Topics.BeginPurge(ctx, name)
+	delayed := 0
+	if err == nil && waiting {
+		delayed, more, err = s.count(ctx, m, maxPurgeCount)
+	}
+	if err != nil {
+		return 0, false, err
+	}
+	stored, err := s.Topics.CommitPurge(ctx, m, waiting, restarts...)
+	if err != nil {
+		return 0, false, err
+	}
+	return stored + uint64(delayed), more, nil
+}
+
+// DryRunPurge returns the stored and the delayed messages that Purge would drop. Errors are as for Purge.
+func (s *Service) DryRunPurge(ctx context.Context, name string) (stored record.Dropped, delayed int, more bool, err error) {
+	stored, err = s.Topics.DryRunTruncate(ctx, name, topics.Start{Kind: topics.StartLatest})
+	if err == nil {
+		delayed, more, err = s.Count(ctx, name, maxPurgeCount)
+	}
+	return stored, delayed, more, err
+}
+
+// RemovePurged removes all entries that purges have invalidated. Promotion reaches only those that precede the first
+// waiting entry, whereas this reads the topic's whole index.
+func (s *Service) RemovePurged(ctx context.Context, id queue.TopicID) error {
+	m, err := s.Catalog.OpenForJob(ctx, "", id)
+	if err != nil || m.Topic.Closed() { // a seal waits until the purged entries are removed
+		return err
+	}
+	p := promotion{service: s, topic: m, promotionResult: promotionResult{now: s.Clock.Millis()}}
+	q := meta.Range{To: record.DelayedEnd, Limit: max(1, scanSize/max(1, m.Topic.DelayShards))}
+	for rereads := 0; rereads <= maxAttempts; {
+		page, err := record.QueryDelayed(ctx, s.Meta, id, m.Topic.DelayShards, q)
+		if err != nil {
+			return err
+		}
+		purged, _ := p.selectDue(slices.DeleteFunc(slices.Clone(page.Items), func(item meta.Item) bool {
+			d, ok := item.Record.(*record.Delayed)
+			return !ok || !m.Topic.Purged(d)
+		}))
+		switch err := p.promoteEntries(ctx, purged); {
+		case errors.Is(err, errReread):
+			rereads++
+		case err != nil || !page.More:
+			return err
+		default:
+			rereads = 0
+			q.From = meta.After(page.Items[len(page.Items)-1].Record.Key().SK)
+		}
+	}
+	return errContention("remove purged messages", m.Name, errReread)
+}

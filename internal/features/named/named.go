@@ -1,0 +1,142 @@
+// Package named looks up, replaces and cancels delayed messages by their name, which is their dedup ID
+// (docs/internals/idempotency.md#named-messages).
+//
+// The dedup record of the ID leads to the messages. Package produce writes that record, and package delay updates it when a
+// message is edited or cancelled by its delayed ID.
+//
+// Invariants:
+//   - One transaction removes the waiting messages of a name, stores the new one if there is any, and overwrites the dedup record.
+//   - That transaction is conditional on the record and on the entries. Of a promotion, a replacement and a cancellation, one
+//     wins and the others read again.
+//
+// Pitfalls:
+//   - A send may write the dedup record before its entry. That commit must finish or be aborted before the record is overwritten.
+//   - A record may name messages that have left the index. Promotions and purges do not update it.
+//   - Errors are logged, so they must not contain a name.
+//   - Replacing and cancelling delete records, which the produce function on AWS has no permission to.
+package named
+
+import (
+	"context"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/features/delay"
+	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// maxAttempts bounds how often a request starts over because other requests have changed its name.
+const maxAttempts = 16
+
+// Deps are the dependencies of a Service. Those before Acknowledged are required.
+type Deps struct {
+	Meta    meta.Store
+	Catalog *catalog.Service
+	Produce *produce.Service
+	Delay   *delay.Service
+	IDs     *queue.IDs
+	Clock   queue.Clock
+	// Acknowledged is as in produce.Deps. It gets the results of Replace.
+	Acknowledged func(topic string, runs []produce.Run)
+	// LeaseBusyNames lets the replacements of all processes take turns on a name that keeps changing.
+	LeaseBusyNames bool
+}
+
+// Service manages the named messages of all topics. It is safe for concurrent use.
+type Service struct {
+	Deps
+	// locks lets the requests of this process for one name take turns, instead of failing each other's conditions.
+	locks *keylock.Mutex[meta.Key]
+}
+
+// New returns a Service.
+func New(d Deps) *Service { return &Service{Deps: d, locks: keylock.New[meta.Key]()} }
+
+// Get returns the newest waiting message with a name. bodyBytes is as for delay.Service.GetPrefix.
+//
+// Errors: Conflict with CodeAlreadyPromoted; NotFound with CodeDelayedNotFound or CodeTopicNotFound; Invalid for the name.
+func (s *Service) Get(ctx context.Context, topic, name string, bodyBytes *int) (msg delay.Message, _ error) {
+	m, err := s.open(ctx, topic, name)
+	if err != nil {
+		return msg, err
+	}
+	err = meta.Retry(ctx, s.IDs, m.Name, maxAttempts, func() error {
+		st, err := s.read(ctx, m, name)
+		if err != nil {
+			return err
+		}
+		for _, named := range slices.Backward(st.named()) {
+			if msg, err = s.Delay.GetPrefix(ctx, topic, named.ID, bodyBytes); !delay.IsGone(err) {
+				msg.DedupID = name // an uploaded body does not contain it
+				return err
+			}
+			st.noteGone(named.ID, err, s.Clock.Millis())
+		}
+		if err := s.confirmUnchanged(ctx, st); err != nil {
+			return err
+		}
+		return st.errNotWaiting()
+	})
+	return msg, err
+}
+
+// Cancel removes the waiting messages with a name, so that they are never delivered, and frees the dedup ID. idempotencyKey is as for
+// delay.Service.CancelOnce, so a retry leaves a newer message alone.
+//
+// Errors: as for Get, so a name that another request has cancelled is not found; OutcomeUnknown.
+func (s *Service) Cancel(ctx context.Context, topic, name, idempotencyKey string) error {
+	m, err := s.open(ctx, topic, name)
+	if err != nil {
+		return err
+	}
+	unlock, err := s.lock(ctx, m, name)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	return s.Delay.CancelOnce(ctx, m, topic+"/"+hashOf(name), idempotencyKey, func() ([]meta.Op, error) {
+		st, err := s.read(ctx, m, name)
+		if err != nil {
+			return nil, err
+		}
+		p, err := s.prepare(ctx, m, change{state: st})
+		switch {
+		case err != nil:
+			return nil, err
+		case p.Removed() == 0:
+			return nil, st.errNotWaiting()
+		}
+		return p.ops()
+	})
+}
+
+func (s *Service) open(ctx context.Context, topic, name string) (*catalog.Map, error) {
+	if err := validateName(name); err != nil {
+		return nil, err
+	}
+	return s.Catalog.Open(ctx, topic)
+}
+
+func (s *Service) lock(ctx context.Context, m *catalog.Map, name string) (unlock func(), _ error) {
+	unlock, err := s.locks.Lock(ctx, record.DedupKey(m.ID(), hashOf(name)))
+	if err != nil {
+		return nil, meta.Canceled(ctx, "change named message")
+	}
+	return unlock, nil
+}
+
+func validateName(name string) error { return queue.ValidateToken("name", name, queue.MaxDedupIDBytes) }
+
+func hashOf(name string) string { return record.DedupHash([]byte(name), nil) }
+
+// retryIfContended makes meta.Retry repeat a transaction that has collided with another one.
+func retryIfContended(err error) error {
+	if queue.Is(err, queue.KindConflict) {
+		return meta.ErrStale
+	}
+	return err
+}

@@ -1,0 +1,66 @@
+package redrive
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/features/transfer"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// A page of a dry run ends with the step that reaches one of these limits.
+const (
+	dryRunMessages = 10_000
+	dryRunTime     = 5 * time.Second
+)
+
+// DryRun runs the steps of a redrive without committing them. It returns a record with the counts of one page, and the
+// cursor of the next page, or "" after the last. Errors are as for Start, but a running redrive is no conflict.
+func (s *Service) DryRun(ctx context.Context, topic string, cfg record.RedriveConfig, cursor string) (_ *record.Redrive, next string, _ error) {
+	m, r, err := s.newRecord(ctx, topic, cfg)
+	if err != nil {
+		return nil, "", err
+	}
+	if err := resumeAt(r, cursor); err != nil {
+		return nil, "", err
+	}
+	sub, err := chooseSource(m, cfg.Subscription)
+	if err != nil {
+		return nil, "", err
+	}
+	if sub == nil { // Start would create it
+		sub = &record.Subscription{Topic: m.ID(), ID: s.IDs.Subscription(), Name: DefaultSubscription}
+	}
+	j := &job{Service: s, request: r.Request(), record: r, dryRun: true}
+	for {
+		more, err := j.moveFrom(ctx, r, transfer.TransferRequest{Topic: m, Subscription: sub})
+		if cause, ok := errors.AsType[*permanentError](err); ok { // the destination has just changed
+			return nil, "", queue.Invalid("to", nil, "%s", r.Scope.RedactText(cause.text))
+		}
+		if err != nil || !more {
+			return r, "", err
+		}
+		pageFull := r.Examined() >= dryRunMessages || s.Clock.Millis().Sub(r.Created) >= dryRunTime
+		if pageFull && r.Filter.IDs == nil { // a list of IDs is short
+			return r, queue.MessageID{Segment: r.Segment, Offset: r.Offset}.String() + ":" + r.After, nil
+		}
+	}
+}
+
+// resumeAt gives a redrive the position in a cursor that DryRun has returned.
+func resumeAt(r *record.Redrive, cursor string) error {
+	if cursor == "" {
+		return nil
+	}
+	text, after, found := strings.Cut(cursor, ":")
+	printable := !strings.ContainsFunc(after, func(c rune) bool { return c <= ' ' || c > '~' }) // it becomes part of a key
+	id, err := queue.ParseMessageID(text)
+	if err != nil || !found || !printable {
+		return queue.Invalid("cursor", nil, "is not a cursor returned by a dry run")
+	}
+	r.After, r.Segment, r.Offset = after, id.Segment, id.Offset
+	return nil
+}

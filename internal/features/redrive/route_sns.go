@@ -1,0 +1,67 @@
+package redrive
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spillway-mq/spillway/internal/features/transfer"
+	"github.com/spillway-mq/spillway/internal/lib/awsarn"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// oldSNSDeadLetters is the advice for a queue's messages that do not say where they failed.
+const oldSNSDeadLetters = "SNS dead letters from older versions have no source: move them to the subscriber's queue, or receive them with an SQS client"
+
+// routeToSubscriber is routeToOrigin for a dead letter that an SNS subscriber of the given topic has written.
+func (j *job) routeToSubscriber(ctx context.Context, topic queue.TopicID, from origin) (to transfer.Destination, err error) {
+	if to.Topic, err = j.openDestination(ctx, from.topic, topic); err != nil {
+		return to, err
+	}
+	to.Subscription = from.subscription
+	skip := func(code queue.Code, why string) error {
+		return &permanentError{code, fmt.Sprintf("the SNS subscription %q of the topic %q %s", from.subscription, to.Topic.Name, why)}
+	}
+	sub := to.Topic.Subscriptions[from.subscription]
+	switch {
+	case sub == nil || sub.Trigger == nil || sub.Trigger.SNS.Protocol == "":
+		return to, skip(queue.CodeSubscriptionNotFound, "no longer exists; subscribe its endpoint again, or name a queue to move the message to")
+	case sub.Trigger.PendingConfirmation():
+		return to, skip(queue.CodeConflict, "would discard the message until its endpoint confirms it")
+	}
+	// Without a dead-letter queue, a message that fails again would be dropped. This also excludes the queue's forks.
+	feeds, err := j.isRedriveTopic(ctx, awsarn.QueueName(awsarn.RedriveTarget(sub.Trigger.SNS.RedrivePolicy)))
+	if err != nil {
+		return to, err
+	}
+	if !feeds {
+		return to, skip(queue.CodeSubscriptionNotFound, "does not send its dead letters here; set its RedrivePolicy, or name a queue to move the message to")
+	}
+	return to, j.checkFormatLevel(ctx)
+}
+
+// isRedriveTopic reports whether a name, which may be empty, leads to the topic that has the dead letters.
+func (j *job) isRedriveTopic(ctx context.Context, name string) (bool, error) {
+	if !validTopicName(name) {
+		return false, nil
+	}
+	m, err := j.Catalog.Open(ctx, name)
+	if queue.Is(err, queue.KindNotFound) {
+		return false, nil
+	}
+	return err == nil && m.ID() == j.request.Topic, err
+}
+
+// checkFormatLevel returns a permanentError while older servers may run. They would take a dead letter for a new message,
+// and filter it out or put its envelope into another.
+func (j *job) checkFormatLevel(ctx context.Context) error {
+	if !j.routes.levelRefused {
+		if allowed, err := j.Format.Allows(ctx, record.FormatSNSRedrive); err != nil || allowed {
+			return err
+		}
+		j.routes.levelRefused = true
+	}
+	return &permanentError{queue.CodeConflict, "returning a dead letter to an SNS subscriber needs format level 7; see: spillway help format-level"}
+}
+
+func validTopicName(name string) bool { return queue.ValidateTopicName("", name) == nil }

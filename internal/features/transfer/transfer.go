@@ -1,0 +1,369 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/core/move"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/core/segment"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// MaxTransfer limits the messages that one Transfer moves.
+	MaxTransfer = move.MaxMessages
+	// maxExamined limits the messages that one Transfer examines, and the leaves that it looks up.
+	maxExamined = 256
+)
+
+// TransferRequest asks to move messages that a subscription could claim to other topics. Redrives use it.
+type TransferRequest struct {
+	Topic        *catalog.Map
+	Subscription *record.Subscription
+	Segment      *record.Segment
+	// Range is the offsets to examine, and Limit the most messages to move, 1 to MaxTransfer.
+	Range record.OffsetRange
+	Limit int
+	// Indexed must be set if Route needs keys or the producers' headers, which are read from batch indexes.
+	Indexed bool
+	// DryRun plans a transfer that will not be committed. Planning then writes nothing, and Limit may exceed MaxTransfer.
+	DryRun bool
+	// Route is called for each message, in offset order. If it returns the zero Destination the message stays, and no
+	// delivery is counted.
+	Route func(context.Context, *TransferCandidate) (Destination, error)
+}
+
+// Destination is where a message goes. Topic must not be the message's own. Subscription is the only subscription that
+// receives it there, or empty for all.
+type Destination struct {
+	Topic        *catalog.Map
+	Subscription string
+	// Discard, instead of a Topic, finishes the message without appending it anywhere.
+	Discard bool
+}
+
+// TransferCandidate is a message that a Transfer could move.
+type TransferCandidate struct {
+	Visible queue.Millis
+	// Labels are the headers of the message's ref, which include those of a dead letter.
+	Labels batch.Headers
+	// Key and Headers are set if the request is Indexed and the message is not Unreadable. Headers includes Labels.
+	Key        []byte
+	Headers    batch.Headers
+	Unreadable bool
+
+	transfer *Transfer
+	msg      *move.Message
+}
+
+// Run returns the location of the message. Its size is the average of its ref.
+func (c *TransferCandidate) Run() logview.Run {
+	loc, offset := c.msg.Loc, c.msg.Offset
+	return logview.Run{
+		Segment: c.transfer.view.ID, Loc: loc, OffsetRange: record.OffsetRange{Lo: offset, Hi: offset + 1}, Bytes: loc.Ref.Bytes / int64(loc.Ref.Count),
+	}
+}
+
+// HeadersAt returns the headers that the message would have at a destination, as the filters there would see them. It
+// reads the index of the message's batch; readable is false if that is missing or damaged.
+func (c *TransferCandidate) HeadersAt(ctx context.Context, to Destination) (_ batch.Headers, readable bool, _ error) {
+	t, msg := c.transfer, *c.msg
+	entries, err := t.view.IndexEntries(ctx, msg.Loc, record.OffsetRange{Lo: msg.Offset, Hi: msg.Offset + 1})
+	if entries == nil {
+		return nil, false, err
+	}
+	msg.Redriven, msg.TargetSubscription = true, to.Subscription
+	labels := msg.RefHeaders(move.Source{Map: t.req.Topic, Subscription: t.req.Subscription, Segment: t.req.Segment}, t.view.Now)
+	return entries[0].Headers.Merge(labels.Map()), true, nil
+}
+
+// Transfer is one transaction that appends messages to other topics and marks them as done in one cursor record. It
+// takes no claim, so nothing is left to expire if its process stops.
+type Transfer struct {
+	// Next is where the following transfer begins. End is true if the range has no more messages. If the cursor has
+	// too many unreached ranges, a transfer may only work towards the range, and Next is then below it.
+	Next queue.Offset
+	End  bool
+	// SegmentEnd is the offset after the segment's last message.
+	SegmentEnd queue.Offset
+	// Moved counts the messages that it moves or discards, and Busy those that it skips because they are in flight or waiting for a
+	// retry.
+	Moved, Busy int
+
+	s    *Service
+	req  TransferRequest
+	view *logview.View
+	// cur is the record that update changes.
+	cur      *record.Cursor
+	update   record.ClaimUpdate
+	byTopic  []*topicMessages
+	examined int
+	// gradual is set if the cursor has no capacity for more unreached ranges. The transfer then starts at the first
+	// unreached message, and the messages that stay count as blocked, so that splits move them to chains.
+	gradual bool
+	// full is set once the transfer has reached one of its limits.
+	full bool
+}
+
+// topicMessages are the messages that go to one topic.
+type topicMessages struct {
+	to   *catalog.Map
+	msgs []move.Message
+}
+
+// PlanTransfer selects the first messages of a range to move. Errors: Route's; the stores'.
+func (s *Service) PlanTransfer(ctx context.Context, req TransferRequest) (*Transfer, error) {
+	t := &Transfer{s: s, req: req, view: s.Views.NewView(req.Topic, req.Segment, s.Clock.Millis()).ForReader(req.Subscription.Name)}
+	if err := t.readFirstRecord(ctx); err != nil {
+		return nil, err
+	}
+	t.SegmentEnd = t.view.Head.Next
+	from, end := req.Range.Lo, min(req.Range.Hi, t.SegmentEnd)
+	if req.Subscription.TracksKeys() && from < end && !req.DryRun {
+		newRanges := min(req.Limit, int(end-from)) // each message that moves may add one
+		t.gradual = len(cursors.UnreachedRetries(t.cur))+newRanges > cursors.MaxUnreachedRanges
+		if t.gradual {
+			from = min(from, cursors.FirstUnreached(t.cur)) // the messages before the range are not routed
+		}
+	}
+	t.Next = max(from, t.view.Start, req.Subscription.StartOffset(req.Segment, t.view.Head))
+	upTo, err := t.chooseRecord(ctx, end)
+	if err == nil {
+		err = t.scanRecord(ctx, upTo)
+	}
+	t.End = t.Next >= end
+	return t, err
+}
+
+// readFirstRecord reads the cursor's first record and the head. It splits the record as a claim would, because the
+// messages that stay make it grow.
+func (t *Transfer) readFirstRecord(ctx context.Context) (err error) {
+	sub, seg := t.req.Subscription, t.req.Segment
+	if t.cur, err = t.s.Cursors.Read(ctx, record.CursorKey(sub.ID, seg.ID)); err != nil {
+		return err
+	}
+	if err := t.view.LoadHead(ctx); err != nil {
+		return err
+	}
+	if t.cur == nil {
+		t.cur = cursors.Initial(sub, seg, t.view.Head)
+		t.update.Create = t.cur
+		return nil
+	}
+	if t.req.DryRun {
+		return nil
+	}
+	now := t.view.Now
+	for range 2 { // one round moves fewer keys than a transfer may leave behind
+		t.cur, now, err = t.s.Cursors.SplitFirstRecord(ctx, sub, t.view, t.cur, now, cursors.SplitOptions{})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// chooseRecord advances t.Next past messages that are done, and sets t.cur to the record that has all unfinished
+// messages from there up to upTo.
+func (t *Transfer) chooseRecord(ctx context.Context, end queue.Offset) (upTo queue.Offset, _ error) {
+	g := cursors.LeafSearch{Map: t.req.Topic, Subscription: t.req.Subscription, Segment: t.req.Segment}
+	leafEnd := t.cur.Leaves.End
+	for lookups := 0; t.Next < min(end, leafEnd); lookups++ {
+		if !t.cur.IsDone(t.Next) {
+			return nextDone(t.cur, t.Next, end), nil
+		}
+		if lookups == maxExamined {
+			return t.Next, nil
+		}
+		leaf, covered, err := t.s.Cursors.FindLeaf(ctx, g, record.OffsetRange{Lo: t.Next, Hi: leafEnd}, leafEnd)
+		switch {
+		case err != nil:
+			return 0, err
+		case leaf != nil && !g.Subscription.TracksKeys():
+			t.cur = leaf
+			return min(covered[0].Hi, end), nil
+		case leaf != nil && !leaf.IsDone(t.Next):
+			t.cur = leaf
+			return nextDone(leaf, t.Next, min(leaf.LeafRange().Hi, end)), nil
+		}
+		t.Next = covered[0].Hi
+	}
+	return end, nil
+}
+
+// nextDone returns the first offset after from that cur marks as done, or end. That message may still be unfinished in
+// another key's leaf.
+func nextDone(cur *record.Cursor, from, end queue.Offset) queue.Offset {
+	return rangeset.Subtract([]record.OffsetRange{{Lo: from, Hi: end}}, cur.Done)[0].Hi
+}
+
+// scanRecord routes the claimable messages of t.cur from t.Next up to upTo, until the transfer is full, and builds the
+// update.
+func (t *Transfer) scanRecord(ctx context.Context, upTo queue.Offset) error {
+	cur, u, from := t.cur, &t.update, t.Next
+	u.Subscription, u.Segment, u.Leaf, u.From, u.To = cur.Subscription, cur.Segment, cur.Leaf, cur.Next, cur.Next
+	u.Wake = t.req.Subscription.WakeScope(t.req.Topic.Topic)
+	newMessages := &cursors.Selection{}
+	ranges := []cursors.SourceRange{{OffsetRange: record.OffsetRange{Lo: cur.Next, Hi: upTo}, Selection: newMessages}}
+	selections := []*cursors.Selection{newMessages}
+	notBusy := cursors.DoneIn(cur)
+	due, _ := cursors.DueEntries(t.req.Subscription, cur, t.view.Now)
+	for i := range due {
+		sel := &cursors.Selection{Due: &due[i]}
+		selections, notBusy = append(selections, sel), append(notBusy, due[i].Ranges...)
+		for _, r := range due[i].Ranges {
+			ranges = append(ranges, cursors.SourceRange{OffsetRange: r, Selection: sel})
+		}
+	}
+	slices.SortFunc(ranges, func(a, b cursors.SourceRange) int { return cmp.Compare(a.Lo, b.Lo) })
+	for _, r := range ranges {
+		if clipped := (record.OffsetRange{Lo: max(r.Lo, from), Hi: min(r.Hi, upTo)}); clipped.Lo < clipped.Hi && !t.full {
+			if err := t.routeRange(ctx, r.Selection, clipped); err != nil {
+				return err
+			}
+		}
+	}
+	if !t.full {
+		t.Next = max(from, upTo)
+	}
+	t.Busy = rangeset.Len(rangeset.Subtract([]record.OffsetRange{{Lo: from, Hi: min(t.Next, cur.Next)}}, rangeset.Union(notBusy)))
+	for _, sel := range selections {
+		if len(sel.Runs)+len(sel.Discarded) > 0 {
+			sel.AddTo(u)
+		}
+	}
+	if t.req.Subscription.TracksKeys() && cur.Leaf == "" {
+		cursors.MarkUnreached(u)
+		if t.gradual {
+			cursors.MarkReached(u, cur, t.Next)
+		}
+	}
+	u.AddRetries, u.Done = cursors.MergeRetries(u.AddRetries), rangeset.Union(u.Done)
+	return nil
+}
+
+// routeRange routes the messages of r, adds those that move to sel, and advances t.Next past the last one that it
+// handled.
+func (t *Transfer) routeRange(ctx context.Context, sel *cursors.Selection, r record.OffsetRange) (err error) {
+	found := &cursors.Selection{Limit: maxExamined - t.examined}
+	sc := cursors.NewScanner(t.view, t.view.Now, cursors.Budget{MessagesLeft: found.Limit})
+	sc.Filter = t.req.Subscription.Filter.Headers
+	if t.Next, err = sc.ScanRange(ctx, found, r); err != nil {
+		return err
+	}
+	sel.Discarded = append(sel.Discarded, found.Discarded...)
+	msgs := move.Selected(found, 0, "")
+	for i, msg := range msgs {
+		if t.Moved == t.req.Limit {
+			t.Next = msg.Offset
+			break
+		}
+		t.examined++
+		if t.req.Indexed && i%parallel.Limit == 0 {
+			t.prefetch(ctx, msgs[i:min(i+parallel.Limit, len(msgs))])
+		}
+		to, err := t.route(ctx, &msg)
+		if err != nil {
+			return err
+		}
+		if to.Topic != nil || to.Discard {
+			moved := record.OffsetRange{Lo: msg.Offset, Hi: msg.Offset + 1}
+			sel.Runs, t.update.Done = append(sel.Runs, logview.Run{OffsetRange: moved}), append(t.update.Done, moved)
+			t.Moved++
+		}
+		if to.Topic != nil {
+			t.add(msg, to)
+		}
+	}
+	t.full = t.Next < r.Hi
+	return nil
+}
+
+// route asks the request's Route where a message goes.
+func (t *Transfer) route(ctx context.Context, msg *move.Message) (Destination, error) {
+	if msg.Offset < t.req.Range.Lo {
+		return Destination{}, nil
+	}
+	ref := msg.Loc.Ref
+	c := &TransferCandidate{Visible: ref.VisibleAt(), Labels: ref.Headers, Key: ref.Key, Headers: ref.Headers, transfer: t, msg: msg}
+	if t.req.Indexed && ref.Kind == record.RefBatch {
+		index, loc, _, err := t.s.Views.ReadIndex(ctx, msg.Loc)
+		if err != nil {
+			return Destination{}, err
+		}
+		msg.Loc, c.Unreadable = loc, true
+		if index != nil {
+			for _, e := range index.EntriesOf(int(msg.BatchRecord()), 1) {
+				c.Key, c.Headers, c.Unreadable = e.Key, e.Headers.Merge(c.Labels.Map()), false
+			}
+		}
+	}
+	return t.req.Route(ctx, c)
+}
+
+func (t *Transfer) add(msg move.Message, to Destination) {
+	i := slices.IndexFunc(t.byTopic, func(group *topicMessages) bool { return group.to.ID() == to.Topic.ID() })
+	if i < 0 {
+		i, t.byTopic = len(t.byTopic), append(t.byTopic, &topicMessages{to: to.Topic})
+	}
+	msg.Redriven, msg.TargetSubscription = true, to.Subscription
+	t.byTopic[i].msgs = append(t.byTopic[i].msgs, msg)
+}
+
+// prefetch reads the messages' batch indexes into the cache, in parallel. It ignores errors, which recur when an index
+// is needed.
+func (t *Transfer) prefetch(ctx context.Context, msgs []move.Message) {
+	var refs []*record.Ref
+	for _, msg := range msgs {
+		ref := msg.Loc.Ref
+		sameBatch := func(other *record.Ref) bool { return ref.Object == other.Object && ref.Pos == other.Pos }
+		if ref.Kind == record.RefBatch && !slices.ContainsFunc(refs, sameBatch) {
+			refs = append(refs, ref)
+		}
+	}
+	t.s.Log.Prefetch(ctx, refs)
+	parallel.For(len(refs), func(i int) { _, _, _ = t.s.Log.Index(ctx, refs[i]) })
+}
+
+// Commit writes the transfer and guard in one transaction. It makes one attempt. After any error, including an unknown
+// outcome, the caller must plan again, and must learn from guard's record whether this attempt took effect.
+func (t *Transfer) Commit(ctx context.Context, guard meta.Op) error {
+	s, u := t.s, t.update
+	if u.From == u.To && len(u.Drop)+len(u.DropRetries) == 0 {
+		_, err := s.Meta.Apply(ctx, guard)
+		return err
+	}
+	from := move.Source{Map: t.req.Topic, Subscription: t.req.Subscription, Segment: t.req.Segment, Cursor: u.Target(), View: t.view}
+	var appends, keepBytes []meta.Op
+	var msgs []move.Message
+	for _, group := range t.byTopic {
+		t.prefetch(ctx, group.msgs)
+		groupAppends, groupKeep, err := s.Mover.Ops(ctx, from, group.msgs, group.to, s.Clock.Millis())
+		if err != nil {
+			return err
+		}
+		appends, keepBytes, msgs = append(appends, groupAppends...), append(keepBytes, groupKeep...), append(msgs, group.msgs...)
+	}
+	const firstAppend = 2 // after guard and u
+	ops := slices.Concat([]meta.Op{guard, u}, appends, keepBytes)
+	results, outcome, err := s.Log.Transact(ctx, append(ops, move.OwnershipChecks(msgs, ops)...))
+	failed, _ := meta.AsConditionFailed(err)
+	switch {
+	case err == nil:
+		s.Finished(from.Subscription, t.Moved, 0)
+		after, _ := results[1].Item.Record.(*record.Cursor)
+		s.Cursors.SplitOrPrune(ctx, from.Subscription, t.cur, after)
+	case outcome == segment.Conflict && failed.Index >= firstAppend:
+		return s.Mover.ForgetLocations(from, msgs, failed)
+	}
+	return err
+}

@@ -1,0 +1,224 @@
+package trigger
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"strconv"
+
+	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/core/quota"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// maxStepDedupIDs leaves room in a transaction for the other ops of a usual step, since each dedup ID takes one.
+const maxStepDedupIDs = meta.MaxTransactOps - 20
+
+// stepItem is an output with its source message, and the index of both in their batch.
+type stepItem struct {
+	*Output
+	source *Message
+	index  int
+}
+
+// step is the work of one transaction. Its items belong to one claim, and have at most one destination.
+type step struct {
+	items       []stepItem
+	receipts    []queue.Receipt
+	to          *Destination
+	messages    []produce.Message
+	dedupIDs    int
+	undelivered consume.Undelivered
+	failure     deliveryFailure
+	dropNotice  *dropNotice
+	// object is the copy of an uploaded body, which has a step of its own.
+	object string
+}
+
+// nextStep returns the longest step with which items begin.
+func nextStep(items []stepItem) *step {
+	s := &step{}
+	for i, item := range items {
+		if i > 0 && !s.fits(item) {
+			break
+		}
+		s.items = items[:i+1]
+		s.receipts = appendReceipt(s.receipts, item.source.Receipt)
+		switch {
+		case item.To != nil:
+			s.to = item.To
+			s.failure = item.failure()
+			message := item.Message
+			message.Published = publishTime(item.source)
+			s.messages = append(s.messages, message)
+			if item.Message.DedupID != "" && s.to.Topic.Topic.Config.DedupWindow > 0 {
+				s.dedupIDs++
+			}
+			if item.DeadLetterReason != "" {
+				s.undelivered.DeadLettered++
+			}
+		case item.DropReason != "":
+			s.undelivered.Dropped++
+		}
+	}
+	return s
+}
+
+// publishTime returns when a message was first published. That precedes its commit if it has come through a forward, an
+// outbox or a redrive.
+func publishTime(m *Message) queue.Millis {
+	const bits = 44 // enough for the year 2248, and too few to overflow a time.Duration
+	if text, ok := m.Headers.Get(record.HeaderPublished); ok {
+		if at, err := strconv.ParseInt(text, 10, bits); err == nil && at > 0 {
+			return queue.Millis(at)
+		}
+	}
+	return m.Created
+}
+
+func (s *step) fits(item stepItem) bool {
+	first := s.items[0]
+	switch {
+	case first.upload, item.upload, item.source.Receipt.Claim != first.source.Receipt.Claim:
+		return false
+	case s.to == nil, item.To == nil:
+		return true
+	}
+	return item.To == s.to && item.failure() == s.failure && s.dedupIDs < maxStepDedupIDs
+}
+
+// runStep commits a step. It plans the step again after a conflict with another writer, such as over a dedup ID.
+func (f *Forwarder) runStep(ctx context.Context, s *step) (err error) {
+	if first := s.items[0]; first.upload {
+		if s.object, err = f.copyBody(ctx, first.source, s.to); err != nil {
+			return err
+		}
+	}
+	retry := backoff.Retry{Limit: maxAttempts, Delay: backoff.Contention, Jitter: f.service.IDs.Jitter, WaitAfterLast: true}
+	for range retry.Attempts(ctx) {
+		err = f.commitStep(ctx, s)
+		if _, conflict := meta.AsConditionFailed(err); !conflict && queue.CodeOf(err) != queue.CodeThrottled || quota.IsBacklogFull(err) {
+			break
+		}
+	}
+	if err == nil && s.dropNotice != nil {
+		f.logDrops(ctx, s.dropNotice)
+	}
+	return err
+}
+
+func (f *Forwarder) commitStep(ctx context.Context, s *step) error {
+	prepared, err := f.prepare(ctx, s)
+	if err != nil {
+		return err
+	}
+	if prepared != nil {
+		s.undelivered.Duplicates = prepared.Duplicates()
+	}
+	counts, err := f.countUndelivered(ctx, s)
+	if err != nil {
+		return err
+	}
+	return f.consumer.AckInTransaction(ctx, f.Source, f.sub, s.receipts, s.undelivered, func(ack meta.Op) ([]meta.Result, error) {
+		ops := append([]meta.Op{ack}, counts...)
+		if prepared == nil {
+			return f.service.Meta.Transact(ctx, ops)
+		}
+		prepared.Transfer = true
+		prepared.DeadLetters = s.undelivered.DeadLettered == len(s.messages)
+		results, err := prepared.Commit(ctx, ops...)
+		s.to.Topic = prepared.Topic()
+		return results, err
+	})
+}
+
+// prepare encodes the messages of a step. It returns nil if there are none.
+func (f *Forwarder) prepare(ctx context.Context, s *step) (*produce.Prepared, error) {
+	switch {
+	case s.to == nil:
+		return nil, nil
+	case s.undelivered.DeadLettered > 0:
+		return f.service.Produce.PrepareDeadLetters(ctx, s.to.Topic, s.messages, f.deadLetterHeaders(s.failure))
+	case s.object != "":
+		return f.service.Produce.PrepareUpload(ctx, s.to.Topic, &s.messages[0], s.object)
+	}
+	return f.service.Produce.PrepareRequest(ctx, s.to.Topic, produce.Request{
+		Messages: s.messages, DedupSince: s.to.DedupSince, DedupBothScopes: s.to.DedupBothScopes, BatchNonce: f.batchNonce,
+	})
+}
+
+// countUndelivered returns the ops that add a step's drops, dead letters and duplicates to the trigger's state.
+func (f *Forwarder) countUndelivered(ctx context.Context, s *step) ([]meta.Op, error) {
+	if s.undelivered == (consume.Undelivered{}) {
+		return nil, nil
+	}
+	st, err := f.service.readState(ctx, f.sub.Trigger.ID)
+	if err != nil {
+		return nil, err
+	}
+	next, now := st.TriggerState, f.service.Clock.Millis()
+	next.Trigger, next.Expires = f.sub.Trigger.ID, now.Add(StateTTL)
+	for _, item := range s.items {
+		switch {
+		case item.DropReason != "":
+			next.Drops.Add(truncateReason(item.DropReason), now)
+		case item.DeadLetterReason != "":
+			next.DeadLetters.Add(truncateReason(item.DeadLetterReason), now)
+		}
+	}
+	if s.undelivered.Dropped > 0 {
+		if s.dropNotice, err = f.recordDrops(ctx, s, st.Drops, &next); err != nil {
+			return nil, err
+		}
+	}
+	if s.undelivered.Duplicates > 0 {
+		level, err := f.service.Format.Level(ctx, record.FormatAdvisory)
+		if err != nil {
+			return nil, err
+		}
+		next.AddDuplicates(level, uint64(s.undelivered.Duplicates))
+	}
+	return []meta.Op{st.replaceBy(&next, f.service.IDs)}, nil
+}
+
+// copyBody stores the body of a message as an upload of the destination, and returns the object's key. Sharing the
+// source's object instead could expose the other messages in it to the destination's readers.
+func (f *Forwarder) copyBody(ctx context.Context, m *Message, to *Destination) (string, error) {
+	body, err := f.openBody(ctx, m)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = body.Close() }()
+	return f.service.Produce.PutUpload(ctx, to.Topic, body, blob.Expected{Size: m.BodyLen, CRC32C: m.BodyCRC, HasCRC32C: m.HasCRC})
+}
+
+func (f *Forwarder) openBody(ctx context.Context, m *Message) (io.ReadCloser, error) {
+	switch {
+	case m.Reference == nil, m.BodyLen == 0:
+		return io.NopCloser(bytes.NewReader(m.Body)), nil
+	case m.Reference.Format == wire.FormatPayload:
+		body, _, err := f.service.Produce.Blob.Open(ctx, m.ref.Object, blob.Span{Pos: m.Reference.Offset, Len: m.Reference.Length})
+		return body, err
+	}
+	// A body in a compressed batch cannot be streamed.
+	data, index, err := f.service.Produce.Log.Data(ctx, m.ref, uint32(m.Record), 1)
+	if err != nil {
+		return nil, err
+	}
+	records, err := batch.Open(data)
+	if err != nil {
+		return nil, err
+	}
+	var rec batch.Record
+	for range index + 1 {
+		records.Next(&rec)
+	}
+	return io.NopCloser(bytes.NewReader(rec.Body)), records.Err()
+}

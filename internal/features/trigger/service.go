@@ -1,0 +1,305 @@
+package trigger
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/spillway-mq/spillway/internal/admin/backlog"
+	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/features/delay"
+	"github.com/spillway-mq/spillway/internal/store/cursorgroup"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Deps are the dependencies of a Service. All but Hooks are required.
+type Deps struct {
+	Meta         meta.Store
+	Format       *record.FormatGate
+	CursorGroups *cursorgroup.Store
+	Catalog      *catalog.Service
+	Topics       *topics.Service
+	Consume      *consume.Service
+	Produce      *produce.Service
+	Delay        *delay.Service
+	Backlog      *backlog.Service
+	Waker        *Waker
+	IDs          *queue.IDs
+	Clock        queue.Clock
+	Logger       *slog.Logger
+	Hooks
+}
+
+// Service manages and dispatches triggers. Safe for concurrent use.
+type Service struct {
+	Deps
+
+	subscribers  *subscriberCache
+	participants *participants
+	// ReplaceWith sets successor, and then calls retire, which ends inService.
+	successor atomic.Pointer[Service]
+	inService context.Context //nolint:containedctx // the lifetime of the Service
+	retire    context.CancelFunc
+}
+
+// New returns a Service.
+func New(d Deps) *Service {
+	if d.Target == nil {
+		d.Target = func(Config) (Target, error) { return nil, errors.New("this process does not run triggers") }
+	}
+	s := &Service{Deps: d, subscribers: newSubscriberCache(), participants: &participants{byLease: make(map[string][]*participant)}}
+	s.inService, s.retire = context.WithCancel(context.Background())
+	return s
+}
+
+func (s *Service) newTarget(c Config) (Target, error) {
+	if c.Topic != "" {
+		return topicTarget(c.Topic), nil
+	}
+	return s.Target(c)
+}
+
+func (s *Service) find(ctx context.Context, topic, name string) (*catalog.Map, *record.Subscription, error) {
+	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
+		return nil, nil, err
+	}
+	m, err := s.Catalog.ReloadFor(ctx, topic, name)
+	if err != nil {
+		return nil, nil, err
+	}
+	if sub := m.Subscriptions[name]; sub != nil {
+		return m, sub, nil
+	}
+	return nil, nil, cmp.Or(m.DamagedSubscriptions[name], notFound(name, queue.CodeSubscriptionNotFound, "the topic has no such subscription"))
+}
+
+func (s *Service) findTrigger(ctx context.Context, topic, name string) (*catalog.Map, *record.Subscription, error) {
+	m, sub, err := s.find(ctx, topic, name)
+	if err == nil && sub.Trigger == nil {
+		err = notFound(name, queue.CodeTriggerNotFound, "the subscription has no trigger")
+	}
+	return m, sub, err
+}
+
+func notFound(name string, code queue.Code, message string) error {
+	return &queue.Error{Op: "find trigger", Subject: name, Kind: queue.KindNotFound, Code: code, Message: message}
+}
+
+// managedBySNS refuses a change that would make an SNS subscription disappear from the SNS API.
+func managedBySNS() error {
+	return queue.Invalid("subscription", nil, "belongs to an SNS subscriber, so its trigger cannot be replaced or removed; "+
+		"set only its concurrency, change it with the SNS API, or pause or delete the subscription")
+}
+
+// Put creates a subscription's trigger or replaces its config, which ends a cooldown. An empty Secret keeps the stored
+// secret if the URL is unchanged. The returned Trigger has no Health. For an SNS subscription, the config must have only a
+// Concurrency.
+//
+// Errors: KindNotFound for the topic or subscription, KindInvalid, and those of topics.CheckScope, Hooks.Check and the
+// store.
+func (s *Service) Put(ctx context.Context, topic, subscription string, c Config) (_ Trigger, created bool, _ error) {
+	if c.Concurrency != 0 && c == (Config{Concurrency: c.Concurrency}) {
+		t, err := s.setSNSConcurrency(ctx, topic, subscription, c.Concurrency)
+		return t, false, err
+	}
+	c, err := Normalize(c)
+	if err != nil {
+		return Trigger{}, false, err
+	}
+	m, sub, err := s.find(ctx, topic, subscription)
+	if err != nil {
+		return Trigger{}, false, err
+	}
+	current := sub.Trigger
+	if current != nil && current.SNS.Protocol != "" && c.SNS.Protocol == "" {
+		return Trigger{}, false, managedBySNS()
+	}
+	if current != nil && c.Secret == "" && c.URL == current.URL {
+		c.Secret = current.Secret
+	}
+	scope := topics.SendingScopeOf(ctx)
+	if current != nil && current.TriggerConfig == c && !scope.TakesOver(current.Scope, m.Name) {
+		s.Waker.OnChanged(m, sub) // the request that stored the config may have stopped before it sent the event
+		return toTrigger(m, sub), false, nil
+	}
+	if err := topics.CheckScope(ctx, "a trigger", m); err != nil {
+		return Trigger{}, false, err
+	}
+	if err := s.checkTarget(ctx, m, sub, c); err != nil {
+		return Trigger{}, false, err
+	}
+	sub, err = s.Topics.SetTrigger(ctx, m, subscription, func(old *record.Trigger) *record.Trigger {
+		now := s.Clock.Millis()
+		if old == nil {
+			return &record.Trigger{ID: s.IDs.ID(), TriggerConfig: c, Created: now, Modified: now, Scope: scope}
+		}
+		return &record.Trigger{
+			ID: old.ID, TriggerConfig: c, Created: old.Created, Modified: max(now, old.Modified+1), Scope: scope,
+			Confirmed: old.Confirmed && old.SNS.Endpoint == c.SNS.Endpoint,
+		}
+	})
+	if err != nil {
+		return Trigger{}, false, err
+	}
+	return toTrigger(m, sub), current == nil, nil
+}
+
+// Prepare validates the config of an SNS subscriber, and returns the trigger for a topics.NewSubscription.
+func (s *Service) Prepare(ctx context.Context, c Config) (*record.Trigger, error) {
+	c, err := Normalize(c)
+	if err == nil && s.Check != nil {
+		err = s.Check(ctx, c)
+	}
+	if err != nil {
+		return nil, err
+	}
+	now := s.Clock.Millis()
+	return &record.Trigger{ID: s.IDs.ID(), TriggerConfig: c, Created: now, Modified: now, Scope: topics.SendingScopeOf(ctx)}, nil
+}
+
+func (s *Service) checkTarget(ctx context.Context, m *catalog.Map, sub *record.Subscription, c Config) error {
+	switch {
+	case c.Topic != "":
+		return s.checkDestination(ctx, m, sub, c.Topic)
+	case s.Check != nil:
+		return s.Check(ctx, c)
+	}
+	return nil
+}
+
+func paused(m *catalog.Map, sub *record.Subscription) bool {
+	return m.Topic.Paused || sub.Paused || suspended(m, sub)
+}
+
+// suspended reports whether the topic was renamed out of the prefixes of the token that set the trigger.
+func suspended(m *catalog.Map, sub *record.Subscription) bool {
+	return !sub.Trigger.Scope.Covers(m.Name)
+}
+
+func toTrigger(m *catalog.Map, sub *record.Subscription) Trigger {
+	t := sub.Trigger
+	out := Trigger{
+		Topic: m.Name, Subscription: sub.Name, Config: t.TriggerConfig, HasSecret: t.Secret != "", Paused: paused(m, sub),
+		Suspended: suspended(m, sub), Created: t.Created, Modified: t.Modified, PendingConfirmation: t.PendingConfirmation(),
+	}
+	out.Secret = ""
+	out.Concurrency = concurrency(m, t)
+	out.ThrottleRate = throttleRate(m, &t.SNS)
+	if t.SNS.IsHTTP() {
+		out.Timeout = min(out.Timeout, EndpointTimeout)
+	}
+	return out
+}
+
+// Get returns a trigger and its health. It returns KindNotFound if the topic, subscription or trigger does not exist.
+func (s *Service) Get(ctx context.Context, topic, subscription string) (Trigger, error) {
+	m, sub, err := s.findTrigger(ctx, topic, subscription)
+	if err != nil {
+		return Trigger{}, err
+	}
+	return s.describeWithDestinations(ctx, m, sub)
+}
+
+func (s *Service) describeWithDestinations(ctx context.Context, m *catalog.Map, sub *record.Subscription) (Trigger, error) {
+	t, err := s.Describe(ctx, m, sub)
+	if err != nil {
+		return t, err
+	}
+	_, _, err = s.CheckDestinations(ctx, sub, &t)
+	return t, err
+}
+
+// Describe is like Get, for a subscription that has already been read and has a trigger. It does not check the destinations.
+func (s *Service) Describe(ctx context.Context, m *catalog.Map, sub *record.Subscription) (Trigger, error) {
+	st, err := s.readState(ctx, sub.Trigger.ID)
+	if err != nil {
+		return Trigger{}, err
+	}
+	out := toTrigger(m, sub)
+	h := st.healthOf(sub.Trigger)
+	h.Failures += h.Rejections
+	if retryAfterActive(&h, s.Clock.Millis()) {
+		h.RetryAt = max(h.RetryAt, h.DeferredUntil)
+	}
+	out.Health = Health{TriggerHealth: h, Drops: st.Drops, DeadLetters: st.DeadLetters, Duplicates: st.Duplicates()}
+	out.Health.ReplayFrom, out.Health.MaybeReplayed = replayFrom(&st.TriggerState, sub)
+	if suspended(m, sub) {
+		out.Health.LastFailure, out.Health.LastError = m.Topic.Modified, catalog.SuspensionMessage("trigger")
+	}
+	b, err := s.Backlog.TotalBacklog(ctx, m, sub)
+	if b.Oldest != 0 {
+		out.Health.Lag = max(0, s.Clock.Millis().Sub(b.Oldest))
+	}
+	return out, err
+}
+
+// Delete removes a trigger and keeps its subscription. Calls in flight run to completion. Errors are those of Get,
+// and KindInvalid for an SNS subscriber.
+func (s *Service) Delete(ctx context.Context, topic, subscription string) error {
+	m, sub, err := s.findTrigger(ctx, topic, subscription)
+	if err != nil {
+		return err
+	}
+	if sub.Trigger.SNS.Protocol != "" {
+		return managedBySNS()
+	}
+	if _, err := s.Topics.SetTrigger(ctx, m, subscription, func(*record.Trigger) *record.Trigger { return nil }); err != nil {
+		return err
+	}
+	_, _ = s.Meta.Apply(ctx, meta.Delete{Key: record.TriggerStateKey(sub.Trigger.ID), Kind: meta.KindTriggerState}) // on failure the state expires later
+	return nil
+}
+
+// List returns the triggers of a topic, or of all topics if topic is "", sorted by name. It returns KindNotFound if the
+// topic does not exist.
+func (s *Service) List(ctx context.Context, topic string) (all []Trigger, _ error) {
+	found, err := s.triggeredTopics(ctx, topic)
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range found {
+		for _, sub := range m.Triggered() {
+			t, err := s.describeWithDestinations(ctx, m, sub)
+			if _, damaged := meta.AsDamaged(err); damaged {
+				continue // the subscription's status reports it
+			}
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, t)
+		}
+	}
+	return all, nil
+}
+
+// triggeredTopics reads one topic, or all topics with triggers if topic is "".
+func (s *Service) triggeredTopics(ctx context.Context, topic string) (found []*catalog.Map, _ error) {
+	if topic != "" {
+		m, err := s.Catalog.Reload(ctx, topic)
+		return []*catalog.Map{m}, err
+	}
+	for name, err := range meta.Records[*record.Name](ctx, s.Meta, meta.Range{PK: record.NamespacePK, IncludeDamaged: true}) {
+		if err != nil {
+			return nil, err
+		}
+		if name.IsLink() {
+			continue
+		}
+		m, err := s.Catalog.OpenID(ctx, name.Name, name.Topic)
+		switch _, damaged := meta.AsDamaged(err); {
+		case damaged, queue.Is(err, queue.KindNotFound):
+		case err != nil:
+			return nil, err
+		case len(m.Triggered()) > 0:
+			found = append(found, m)
+		}
+	}
+	return found, nil
+}

@@ -1,0 +1,49 @@
+package trigger
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// The handler of an SQS queue expects what a Lambda event source mapping does: each call is one receive. So a failed batch
+// is not delivered again in parts, each message is settled by its own result, and a failed one waits for the visibility
+// timeout. The handler may also delete a message or change its visibility, and the dispatcher must not undo that.
+
+// servesQueue reports whether the trigger calls a handler with the messages of an SQS queue.
+func (v *triggerView) servesQueue() bool {
+	return v.sub.Name == record.SQSSubscription && !appendsToTopic(&v.config)
+}
+
+// noteExpiry records the expiry of a claim that the dispatcher has made for a job.
+func (v *triggerView) noteExpiry(j *job, at queue.Millis) {
+	if v.servesQueue() && !slices.Contains(j.ownExpiries, at) {
+		j.ownExpiries = append(j.ownExpiries, at)
+	}
+}
+
+// extension returns a job's receipts and a function that extends them, which may run outside the dispatcher's loop.
+func (v *triggerView) extension(j *job, now queue.Millis, hold time.Duration) ([]queue.Receipt, receiptRequest) {
+	e := v.event
+	if j.ownExpiries == nil {
+		receipts := receiptsOf(j.messages)
+		return receipts, func(ctx context.Context, consumer *consume.TriggerService) ([]error, error) {
+			return consumer.Extend(ctx, e.Topic, e.Subscription, receipts, hold)
+		}
+	}
+	// The receipts are not merged, because one deleted message would make the whole claim appear lost.
+	receipts := make([]queue.Receipt, len(j.messages))
+	for i := range j.messages {
+		receipts[i] = j.messages[i].Receipt
+	}
+	until := now.Add(hold)
+	j.ownExpiries = append(j.ownExpiries, until)
+	own := j.ownExpiries
+	return receipts, func(ctx context.Context, consumer *consume.TriggerService) ([]error, error) {
+		return consumer.ExtendUnlessChanged(ctx, e.Topic, e.Subscription, receipts, until, own)
+	}
+}
