@@ -329,9 +329,13 @@ func TestPurgeIsNotALossOfAReaderGroup(t *testing.T) {
 			time.Sleep(10 * time.Minute)
 			w.wantGroupProblems("warning group_dropped 1")
 			w.sendBodies("t", 1, 1)
+			earlier, err := sys.Catalog.Reload(ctx, "t")
+			w.ok(err)
 			_, err = sys.Topics.Truncate(ctx, "t", topics.Start{Kind: topics.StartLatest})
 			w.ok(err)
 			w.wantGroupProblems("warning group_dropped 1")
+			_, err = sys.Diagnose.Groups(ctx, earlier) // a diagnosis that has overlapped the truncation
+			w.ok(err)
 			w.sendBodies("t", 1)
 			time.Sleep(61 * time.Second)
 			w.wantGroupProblems("error group_dropped 2")

@@ -35,6 +35,13 @@ func (s *Service) updateReaderGroupHistory(ctx context.Context, m *catalog.Map, 
 	if !f.Loss.isDue(h.Loss, f.Now) && !sampleDue && f.Truncated == h.Truncated && !f.expiry.isDue(h.Expiry, f.Now) {
 		return
 	}
+	if f.Truncated < h.Truncated {
+		// Either segments have been removed, or m predates a truncation. The next diagnosis would then count that a second time,
+		// and so dismiss a real loss.
+		if current, err := s.Catalog.Reload(ctx, m.Name); err != nil || current.Version != m.Version {
+			return
+		}
+	}
 	h.Loss, h.Truncated, h.Expiry = f.Loss, f.Truncated, f.expiry
 	if sampleDue {
 		h.Samples = f.withSample(h.Samples)
