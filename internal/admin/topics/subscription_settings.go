@@ -153,7 +153,7 @@ func (s *Service) requireAdvisoryLevel(ctx context.Context, c SubscriptionConfig
 	if i < 0 {
 		return nil
 	}
-	level, err := s.format.Level(ctx, record.FormatAdvisory)
+	level, err := s.format.LevelForWrite(ctx, record.FormatAdvisory)
 	if err == nil && level < record.FormatAdvisory {
 		err = queue.Invalid(settings[i].Name, nil, "needs format level %d, but the storage is at level %d; see: spillway help format-level",
 			record.FormatAdvisory, level)

@@ -170,22 +170,27 @@ func TestRateLimitPerKeyIsAddedToACursorWithLeaves(t *testing.T) {
 	})
 }
 
-func TestRateLimitSetsTheFormatLevelOfANewTableOnly(t *testing.T) {
+func TestSettingSetsTheFormatLevelOfANewTableOnly(t *testing.T) {
 	for name, makeOld := range map[string]func(*testsys.System){
 		"new":            nil,
 		"old topic":      func(*testsys.System) { time.Sleep(time.Hour) },
 		"claimed bucket": func(s *testsys.System) { s.PutRecord(new(record.BucketOwnership{ID: "id"}).Record()) },
 	} {
-		testsys.Simulate(t, system.Deps{Profile: system.Lambda()}, func(s *testsys.System) {
-			s.CreateTopic("jobs", topics.Config{})
-			if makeOld != nil {
-				makeOld(s)
-			}
-			_, _, err := s.Topics.CreateSubscription(s.T.Context(), "jobs", "workers", topics.SubscriptionConfig{RateLimit: perHour(1, 1)}, topics.Start{})
-			if (err == nil) != (makeOld == nil) {
-				t.Errorf("%s: got error %v", name, err)
-			}
-		})
+		for _, config := range []topics.SubscriptionConfig{
+			{RateLimit: perHour(1, 1)},
+			{AdvisorySettings: record.AdvisorySettings{MaxLatency: time.Hour}},
+		} {
+			testsys.Simulate(t, system.Deps{Profile: system.Lambda()}, func(s *testsys.System) {
+				s.CreateTopic("jobs", topics.Config{})
+				if makeOld != nil {
+					makeOld(s)
+				}
+				_, _, err := s.Topics.CreateSubscription(s.T.Context(), "jobs", "workers", config, topics.Start{})
+				if (err == nil) != (makeOld == nil) {
+					t.Errorf("%s, %+v: got error %v", name, config, err)
+				}
+			})
+		}
 	}
 }
 

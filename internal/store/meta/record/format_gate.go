@@ -119,7 +119,7 @@ func (g *FormatGate) Check(ctx context.Context, op meta.Op) error {
 		return nil
 	}
 	need := g.rules.requirementOf(op)
-	level, err := g.levelForWrite(ctx, need.level)
+	level, err := g.LevelForWrite(ctx, need.level)
 	switch {
 	case queue.Is(err, queue.KindCorrupt):
 		return g.checkInUse(ctx, op, need.level, err)
@@ -133,8 +133,8 @@ func (g *FormatGate) Check(ctx context.Context, op meta.Op) error {
 	return refusal
 }
 
-// levelForWrite is like Level, but lets InitLevel set the level of a new store.
-func (g *FormatGate) levelForWrite(ctx context.Context, need FormatLevel) (FormatLevel, error) {
+// LevelForWrite is like Level, but lets InitLevel set the level of a new store.
+func (g *FormatGate) LevelForWrite(ctx context.Context, need FormatLevel) (FormatLevel, error) {
 	level, err := g.Level(ctx, need)
 	if err != nil || level >= need || level > FormatBase || g.InitLevel == nil {
 		return level, err
