@@ -96,10 +96,10 @@ func TestCostDoesNotDependOnOtherSubscribers(t *testing.T) {
 			sub := "SubscriptionArn=" + want(16, a, "Subscribe", topic, toQueue("plain")).text("SubscriptionArn")
 			want(16, b, "Subscribe", topic, toQueue("filtered"), attributes("FilterPolicy", policyOf(20)))
 			want(12, a, "Subscribe", topic, toQueue("plain"))
-			want(23, a, "SetSubscriptionAttributes", sub, setting("FilterPolicy", policyOf(20))) // the first change reads the format level
-			want(21, b, "SetSubscriptionAttributes", sub, setting("RawMessageDelivery", "true"))
+			want(22, a, "SetSubscriptionAttributes", sub, setting("FilterPolicy", policyOf(20)))
+			want(20, b, "SetSubscriptionAttributes", sub, setting("RawMessageDelivery", "true"))
 			want(4, a, "GetSubscriptionAttributes", sub)
-			want(16, a, "Unsubscribe", sub)
+			want(15, a, "Unsubscribe", sub)
 			want(15, b, "Subscribe", topic, toQueue("plain"))
 			f.wantEqual(counter.wakes.Load(), int64(0))
 			a.call("Publish", topic, "Message=fills the cache")
