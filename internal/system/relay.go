@@ -88,8 +88,9 @@ func (s *System) hintListener(pollsRelyOnSignals bool) meta.Listener {
 		repeat := w.Err != nil && pollsRelyOnSignals
 		for op := range w.Ops() {
 			h, ok := settingsHint(op)
+			_, isPut := op.(meta.Put) // a deletion gives no poll a message
 			switch {
-			case ok && (pollsRelyOnSignals || h.Kind == notify.KindTopic && s.Hub.Awaited(queue.TopicID(h.Subject))):
+			case ok && (pollsRelyOnSignals || isPut && h.Kind == notify.KindTopic && s.Hub.Awaited(queue.TopicID(h.Subject))):
 				s.announce(h)
 			case !ok && repeat:
 				h, ok = s.messagesHint(op)
