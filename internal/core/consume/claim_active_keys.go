@@ -44,6 +44,6 @@ func (p *plan) yieldsToActiveConsumers(sc *cursors.Scanner) bool {
 // noteActiveKeys makes the record due again when a scan will get further even without an ack.
 func (p *plan) noteActiveKeys(sc *cursors.Scanner) {
 	if sc.AtActiveKeys {
-		p.noteNextDue(sc.Now.Add(cursors.MaxActiveTime))
+		p.nextDue = queue.Earlier(p.nextDue, sc.Now.Add(cursors.MaxActiveTime))
 	}
 }

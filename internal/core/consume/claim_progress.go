@@ -39,14 +39,7 @@ func (f *findings) merge(other findings) {
 	f.unfinished = f.unfinished || other.unfinished
 	f.splitTime = max(f.splitTime, other.splitTime)
 	f.staleMap = f.staleMap || other.staleMap
-	f.noteNextDue(other.nextDue)
-}
-
-// noteNextDue lowers nextDue to at, unless that is 0.
-func (f *findings) noteNextDue(at queue.Millis) {
-	if at != 0 && (f.nextDue == 0 || at < f.nextDue) {
-		f.nextDue = at
-	}
+	f.nextDue = queue.Earlier(f.nextDue, other.nextDue)
 }
 
 // progress is the running total that a claimPass keeps for one request, and a claimGroup for all of its requests: the
@@ -82,7 +75,7 @@ func (pr *progress) noteDue(at queue.Millis) {
 	if at != 0 && at <= pr.now { // a promotion has left messages
 		pr.incomplete = true
 	} else {
-		pr.noteNextDue(at)
+		pr.nextDue = queue.Earlier(pr.nextDue, at)
 	}
 }
 

@@ -30,7 +30,7 @@ func (pr *progress) noteRateLimit(until queue.Millis) {
 
 // reserveTokens reserves the tokens for a scan that the plan adopts, and notes when the keys that it skipped are due.
 func (p *plan) reserveTokens(sc *cursors.Scanner) {
-	p.noteNextDue(sc.AdmitsAt)
+	p.nextDue = queue.Earlier(p.nextDue, sc.AdmitsAt)
 	if sc.AdmitsAt != 0 && !sc.AtInFlightLimit && !p.pass.NonEmpty && !p.pass.req.isFIFO(p.sub) {
 		p.cand.rateDue = p.nextDue // only the tokens hold the record's messages back
 	}
