@@ -150,7 +150,7 @@ func (v *simulation) prepareForwards(ctx context.Context) error {
 		return err
 	}
 	v.ready = nil // only the dispatcher consumes
-	service, settings := v.unmetered.Topics, v.topic.Topic.Config
+	settings := v.topic.Topic.Config
 	var config topics.SubscriptionConfig
 	if v.API != SQS || v.Keyed { // a standard SNS topic keeps no order
 		config.Ordering = record.OrderingKey
@@ -161,13 +161,10 @@ func (v *simulation) prepareForwards(ctx context.Context) error {
 			// Envelopes name their subscription, so they share no payload. Different retention ages have the same effect.
 			settings.Retention.Age -= time.Second
 		}
-		if _, _, err := service.Create(ctx, name, settings); err != nil {
+		if _, err := v.createSubscribed(ctx, name, settings, groupName(0), topics.SubscriptionConfig{}); err != nil {
 			return err
 		}
-		if _, _, err := service.CreateSubscription(ctx, name, groupName(0), topics.SubscriptionConfig{}, topics.Start{}); err != nil {
-			return err
-		}
-		sub, _, err := service.CreateSubscription(ctx, v.topic.Name, name, config, topics.Start{})
+		sub, _, err := v.unmetered.Topics.CreateSubscription(ctx, v.topic.Name, name, config, topics.Start{})
 		if err != nil {
 			return err
 		}

@@ -68,10 +68,10 @@ func idleRuns(ctx context.Context, s Stack) (u idleUsage, err error) {
 		_, err := f.Consume.Claim(ctx, consume.ClaimRequest{Topic: "topic-0", Subscription: "s"})
 		return err
 	}
-	if u.poll, err = v.measure(v.consume, pollEvery*time.Second, claim); err != nil {
+	if u.poll, err = v.measure(v.consume, pollEvery*time.Second, idleWarmup, idleMeasured, claim); err != nil {
 		return u, err
 	}
-	if u.wait, err = v.measure(v.consume, longPoll*time.Second/longPollReads, claim); err != nil {
+	if u.wait, err = v.measure(v.consume, longPoll*time.Second/longPollReads, idleWarmup, idleMeasured, claim); err != nil {
 		return u, err
 	}
 	if err := v.addOldDeadLetter(ctx); err != nil {
@@ -87,17 +87,10 @@ func idleRuns(ctx context.Context, s Stack) (u idleUsage, err error) {
 // addOldDeadLetter adds a topic and its dead-letter topic, whose subscription holds a message that is two days old.
 func (v *simulation) addOldDeadLetter(ctx context.Context) error {
 	const source, dead = "source", "dead"
-	subscribe := func(topic string, config topics.SubscriptionConfig) error {
-		if _, _, err := v.unmetered.Topics.Create(ctx, topic, topics.Config{}); err != nil {
-			return err
-		}
-		_, _, err := v.unmetered.Topics.CreateSubscription(ctx, topic, "s", config, topics.Start{})
+	if _, err := v.createSubscribed(ctx, dead, topics.Config{}, "s", topics.SubscriptionConfig{}); err != nil {
 		return err
 	}
-	if err := subscribe(dead, topics.SubscriptionConfig{}); err != nil {
-		return err
-	}
-	if err := subscribe(source, topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: dead}); err != nil {
+	if _, err := v.createSubscribed(ctx, source, topics.Config{}, "s", topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: dead}); err != nil {
 		return err
 	}
 	if _, err := v.unmetered.Produce.Produce(ctx, produce.Request{Topic: source, Messages: []produce.Message{{}}}); err != nil {
@@ -116,11 +109,7 @@ func (v *simulation) addOldDeadLetter(ctx context.Context) error {
 func idleDeployment(ctx context.Context) (*simulation, error) {
 	v := newSimulation(Workload{Batch: 1, Size: 1, Segments: 1, Rate: 1})
 	for i := range idleTopics {
-		name := fmt.Sprintf("topic-%d", i)
-		if _, _, err := v.unmetered.Topics.Create(ctx, name, topics.Config{}); err != nil {
-			return nil, err
-		}
-		sub, _, err := v.unmetered.Topics.CreateSubscription(ctx, name, "s", topics.SubscriptionConfig{}, topics.Start{})
+		sub, err := v.createSubscribed(ctx, fmt.Sprintf("topic-%d", i), topics.Config{}, "s", topics.SubscriptionConfig{})
 		if err == nil {
 			err = v.addTrigger(ctx, sub, trigger.Config{Function: "handler", BatchSize: 1})
 		}
@@ -208,12 +197,12 @@ func (l *runLog) write(r emf.Run) error {
 	return err
 }
 
-// measure runs a function at intervals and returns the total usage of the idleMeasured runs after the warm-up.
-func (v *simulation) measure(f *function, interval time.Duration, run func(*function) error) (*FunctionUsage, error) {
-	if _, err := v.measureRuns(f, interval, idleWarmup, run); err != nil {
+// measure runs a function at intervals and returns the total usage of the n runs that follow warmup unmeasured ones.
+func (v *simulation) measure(f *function, interval time.Duration, warmup, n int, run func(*function) error) (*FunctionUsage, error) {
+	if _, err := v.measureRuns(f, interval, warmup, run); err != nil {
 		return nil, err
 	}
-	return v.measureRuns(f, interval, idleMeasured, run)
+	return v.measureRuns(f, interval, n, run)
 }
 
 // measureRuns runs a function n times at intervals and returns the total usage of these runs.

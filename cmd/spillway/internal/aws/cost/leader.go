@@ -81,11 +81,8 @@ func (t activeTopic) measureLeader(ctx context.Context, exists, active bool) (fl
 		}
 		return f.tick(ctx, t.stack, newRunLog("leader", t.stack))
 	}
-	leader, measured := v.function(), (leaderLifetime+gap-1)/gap*gap
-	if _, err := v.measureRuns(leader, time.Minute, int(max(leaderWarmup, t.gap)/time.Minute), tick); err != nil {
-		return 0, err
-	}
-	used, err := v.measureRuns(leader, time.Minute, measured, tick)
+	warmup, measured := int(max(leaderWarmup, t.gap)/time.Minute), (leaderLifetime+gap-1)/gap*gap
+	used, err := v.measure(v.function(), time.Minute, warmup, measured, tick)
 	if err != nil {
 		return 0, err
 	}

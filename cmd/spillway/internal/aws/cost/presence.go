@@ -13,7 +13,7 @@ func presenceMonthly(ctx context.Context, w Workload) (float64, error) {
 		return 0, err
 	}
 	interval := v.consume.Presence.Interval()
-	u, err := v.measure(v.consume, interval, func(f *function) error {
+	u, err := v.measure(v.consume, interval, idleWarmup, idleMeasured, func(f *function) error {
 		for i := range max(1, w.Workers) {
 			f.Presence.NoteEmptyPoll(v.topic.Subscriptions[groupName(0)].ID, fmt.Sprintf("worker-%025d", i))
 		}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"sync"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
@@ -201,21 +200,9 @@ type delayed struct {
 	n  int
 }
 
-// seeded is a deterministic random source for IDs. It is safe for concurrent use.
-type seeded struct {
-	mu sync.Mutex // guards r
-	r  *rand.ChaCha8
-}
-
-func (s *seeded) Read(b []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.r.Read(b)
-}
-
 func newSimulation(w Workload) *simulation {
 	v := &simulation{
-		Workload: w, now: time.Date(2026, 11, 1, 0, 0, 0, 0, time.UTC), ids: queue.NewIDs(&seeded{r: rand.NewChaCha8([32]byte{1})}),
+		Workload: w, now: time.Date(2026, 11, 1, 0, 0, 0, 0, time.UTC), ids: queue.NewIDs(rand.NewChaCha8([32]byte{1})),
 		memory: memmeta.New(nil), stale: &staleEntries{entries: make(map[meta.Key]int)},
 		ready: make([]int, w.Groups), unacked: make([][]queue.Receipt, w.Groups), onClaim: func(int) {},
 	}
@@ -359,6 +346,17 @@ func (v *simulation) prepare(ctx context.Context) error {
 	var err error
 	v.topic, err = v.unmetered.Catalog.Reload(ctx, topicName)
 	return err
+}
+
+// createSubscribed creates a topic with one subscription, and returns the subscription.
+func (v *simulation) createSubscribed(
+	ctx context.Context, topic string, topicConfig topics.Config, subscription string, config topics.SubscriptionConfig,
+) (*record.Subscription, error) {
+	if _, _, err := v.unmetered.Topics.Create(ctx, topic, topicConfig); err != nil {
+		return nil, err
+	}
+	sub, _, err := v.unmetered.Topics.CreateSubscription(ctx, topic, subscription, config, topics.Start{})
+	return sub, err
 }
 
 func groupName(g int) string { return fmt.Sprintf("group-%d", g) }

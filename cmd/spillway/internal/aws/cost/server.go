@@ -140,7 +140,7 @@ func backgroundPerSecond(ctx context.Context, w Workload) (backgroundJobs, longP
 			return nil
 		}},
 	} {
-		usage, err := v.measure(f, job.every, job.run)
+		usage, err := v.measure(f, job.every, idleWarmup, idleMeasured, job.run)
 		if err != nil {
 			return 0, 0, fmt.Errorf("background jobs: %w", err)
 		}

@@ -55,10 +55,7 @@ func heartbeatsPerSecond(ctx context.Context, w Workload, requestsPerSecond floa
 		}
 		return nil
 	}
-	if _, err := v.measureRuns(f, cluster.TickInterval, heartbeatTicks, tick); err != nil {
-		return 0, false, err
-	}
-	usage, err := v.measureRuns(f, cluster.TickInterval, heartbeatTicks, tick)
+	usage, err := v.measure(f, cluster.TickInterval, heartbeatTicks, heartbeatTicks, tick)
 	if err != nil {
 		return 0, false, err
 	}
