@@ -50,9 +50,7 @@ func Check(ctx context.Context, files []File, o Options) (Options, error) {
 		escaped.backslashEscapes = true
 		if again, err := examine(ctx, files, escaped); err == nil && again.malformed == 0 {
 			o, found = escaped, again
-			if o.Notice != nil {
-				o.Notice(`a backslash within quotes escapes the next character, as Spark writes CSV`)
-			}
+			o.notify(`a backslash within quotes escapes the next character, as Spark writes CSV`)
 		}
 	}
 	if err != nil {

@@ -100,8 +100,8 @@ func (f *File) optionsFor(o Options) Options {
 		case !isPartition, value == "__HIVE_DEFAULT_PARTITION__": // Hive's name for null
 		case known && c <= columnDedupID:
 			o.partition = append(o.partition, partitionValue{c, value})
-		case o.Notice != nil:
-			o.Notice(fmt.Sprintf("the partition column %q is not a message field and is ignored", name))
+		default:
+			o.notify(fmt.Sprintf("the partition column %q is not a message field and is ignored", name))
 		}
 	}
 	return o

@@ -18,6 +18,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -64,10 +65,8 @@ func Formats() []string {
 
 // ParseFormat parses the name of a format.
 func ParseFormat(s string) (Format, error) {
-	for _, f := range Formats() {
-		if s == f {
-			return Format(s), nil
-		}
+	if slices.Contains(Formats(), s) {
+		return Format(s), nil
 	}
 	return "", fmt.Errorf("unknown format %q: use one of %s", s, strings.Join(Formats(), ", "))
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -103,9 +104,8 @@ func Run(ctx context.Context, source *Queue, o Options, counts *Counts) error {
 	}
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	extending, stopExtending := context.WithCancel(context.WithoutCancel(ctx))
-	var extender, receivers sync.WaitGroup
-	extender.Go(func() { d.keepInvisible(extending) })
+	stopExtending := tasks.Start(ctx, d.keepInvisible)
+	var receivers sync.WaitGroup
 	for range o.Receivers {
 		receivers.Go(func() {
 			if err := d.runReceiver(running); err != nil {
@@ -115,7 +115,6 @@ func Run(ctx context.Context, source *Queue, o Options, counts *Counts) error {
 	}
 	receivers.Wait()
 	stopExtending()
-	extender.Wait()
 	if err := d.setVisibility(context.WithoutCancel(ctx), 0); err != nil {
 		d.Warn(fmt.Errorf("the messages that were left in SQS stay invisible for up to %d seconds: %w", visibilitySeconds, err))
 	}

@@ -59,9 +59,14 @@ func readState(path string) (*state, error) {
 	if err != nil {
 		return nil, err
 	}
+	return parseState(path, text)
+}
+
+// parseState decodes the content of the state file or object with the given name.
+func parseState(name string, text []byte) (*state, error) {
 	s := new(state)
 	if err := json.Unmarshal(text, s); err != nil {
-		return nil, fmt.Errorf("%s is damaged; --restart starts over: %w", path, err)
+		return nil, fmt.Errorf("%s is damaged; --restart starts over: %w", name, err)
 	}
 	return s, nil
 }

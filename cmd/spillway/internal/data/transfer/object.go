@@ -100,11 +100,7 @@ func (o *Object) loadState(ctx context.Context) (*state, error) {
 	if err != nil {
 		return nil, &queue.Error{Op: "read " + *o.stateKey(), Kind: queue.KindUnavailable, Err: err}
 	}
-	s := new(state)
-	if err := json.Unmarshal(text, s); err != nil {
-		return nil, fmt.Errorf("%s%s is damaged; --restart starts over: %w", o, stateSuffix, err)
-	}
-	return s, nil
+	return parseState(o.String()+stateSuffix, text)
 }
 
 // begin makes each kind of request that the export needs, so that a missing permission fails before hours of work.

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"sync"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -31,18 +31,13 @@ type ObjectReader struct {
 	object  Object
 	persist func(context.Context, func() error) error
 
-	mu    sync.Mutex // guards cache
-	cache []block    // most recently used last
-}
-
-type block struct {
-	at   int64
-	data []byte
+	mu    sync.Mutex                        // guards cache
+	cache lru.Unsynchronized[int64, []byte] // blocks by their offset
 }
 
 // Open looks up the object and returns a reader for it. persist works like Export.Persist.
 func (o Object) Open(ctx context.Context, persist func(context.Context, func() error) error) (*ObjectReader, error) {
-	r := &ObjectReader{ctx: ctx, object: o, persist: persist}
+	r := &ObjectReader{ctx: ctx, object: o, persist: persist, cache: lru.NewUnsynchronized[int64, []byte](maxCachedBlocks, nil)}
 	err := persist(ctx, func() error {
 		out, err := o.S3.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &o.Bucket, Key: &o.Key})
 		if err != nil {
@@ -62,11 +57,11 @@ func (r *ObjectReader) ReadAt(p []byte, off int64) (n int, err error) {
 		if off >= r.Size {
 			return n, io.EOF
 		}
-		b, err := r.block(off - off%blockBytes)
+		data, err := r.block(off - off%blockBytes)
 		if err != nil {
 			return n, err
 		}
-		got := copy(p[n:], b.data[off-b.at:])
+		got := copy(p[n:], data[off%blockBytes:])
 		n += got
 		off += int64(got)
 	}
@@ -74,33 +69,28 @@ func (r *ObjectReader) ReadAt(p []byte, off int64) (n int, err error) {
 }
 
 // block returns the block that starts at offset at. The caller must hold mu.
-func (r *ObjectReader) block(at int64) (b block, err error) {
-	if i := slices.IndexFunc(r.cache, func(b block) bool { return b.at == at }); i >= 0 {
-		b = r.cache[i]
-		r.cache = append(slices.Delete(r.cache, i, i+1), b)
-		return b, nil
+func (r *ObjectReader) block(at int64) ([]byte, error) {
+	if data, ok := r.cache.Get(at); ok {
+		return data, nil
 	}
-	b = block{at: at, data: make([]byte, min(blockBytes, r.Size-at))}
-	err = r.persist(r.ctx, func() error {
+	data := make([]byte, min(blockBytes, r.Size-at))
+	err := r.persist(r.ctx, func() error {
 		o := &r.object
 		out, err := o.S3.GetObject(r.ctx, &s3.GetObjectInput{
-			Bucket: &o.Bucket, Key: &o.Key, IfMatch: &r.Tag, Range: aws.String(fmt.Sprintf("bytes=%d-%d", at, at+int64(len(b.data))-1)),
+			Bucket: &o.Bucket, Key: &o.Key, IfMatch: &r.Tag, Range: aws.String(fmt.Sprintf("bytes=%d-%d", at, at+int64(len(data))-1)),
 		})
 		if err != nil {
 			return o.wrapError("read", err)
 		}
 		defer func() { _ = out.Body.Close() }()
-		if _, err = io.ReadFull(out.Body, b.data); err != nil {
+		if _, err = io.ReadFull(out.Body, data); err != nil {
 			return &queue.Error{Op: "read", Subject: o.String(), Kind: queue.KindUnavailable, Err: errors.Unwrap(err), Message: "the response was truncated"}
 		}
 		return nil
 	})
 	if err != nil {
-		return b, err
+		return nil, err
 	}
-	if len(r.cache) == maxCachedBlocks {
-		r.cache = slices.Delete(r.cache, 0, 1)
-	}
-	r.cache = append(r.cache, b)
-	return b, nil
+	r.cache.Add(at, data)
+	return data, nil
 }
