@@ -11,6 +11,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/internal/jobs"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -130,9 +131,7 @@ func watchLeader(ctx context.Context, db *postgres.DB) (doctor.LeaderState, erro
 		case !held && waited > takeoverWait:
 			return doctor.NoLeader, nil
 		}
-		select {
-		case <-time.After(leasePoll):
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, leasePoll) != nil {
 			return 0, errors.New("the lease was not renewed before --timeout")
 		}
 	}

@@ -2,7 +2,6 @@ package selftest
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"time"
@@ -76,10 +75,7 @@ func CheckLimitedRole(ctx context.Context, admin, limited *client.Client, pause 
 	return nil
 }
 
-func isForbidden(err error) bool {
-	api, ok := errors.AsType[*client.APIError](err)
-	return ok && api.Status == http.StatusForbidden
-}
+func isForbidden(err error) bool { return statusOf(err) == http.StatusForbidden }
 
 func retryWhile(ctx context.Context, pause time.Duration, repeat func(error) bool, call func() error) (err error) {
 	retry := backoff.Retry{Limit: 30, Delay: backoff.Fixed(pause), WaitAfterLast: true}

@@ -9,6 +9,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -19,6 +20,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/show/latency"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -177,13 +179,8 @@ func (b *bench) consume(ctx context.Context) error {
 			receipts = append(receipts, m.Receipt)
 		}
 		results, err := b.client.Ack(ctx, b.topic, subscription, receipts)
-		if err != nil {
+		if err := cmp.Or(err, cmp.Or(results...)); err != nil {
 			return err
-		}
-		for _, err := range results {
-			if err != nil {
-				return err
-			}
 		}
 		b.consumed.Add(uint64(len(messages)))
 		b.lastConsumed.Store(int64(time.Since(b.began)))
@@ -341,13 +338,9 @@ func (p *producer) send(ctx context.Context, file []byte) error {
 func (b *bench) awaitConsumers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, drainTime)
 	defer cancel()
-	ticker := time.NewTicker(2 * time.Millisecond)
-	defer ticker.Stop()
 	for b.consumed.Load() < b.produced.Load() {
-		select {
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, 2*time.Millisecond) != nil {
 			return
-		case <-ticker.C:
 		}
 	}
 }

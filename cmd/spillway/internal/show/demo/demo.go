@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
@@ -163,22 +164,15 @@ func (d *demo) result() Result {
 // watch periodically shows the state and polls the server for the in-flight and delayed counts.
 func (d *demo) watch(ctx context.Context) {
 	const every, pollEvery = 200 * time.Millisecond, time.Second
-	ticker := time.NewTicker(every)
-	defer ticker.Stop()
 	var lastPoll time.Time
-	for {
-		select {
-		case <-ctx.Done():
-			d.show()
-			return
-		case now := <-ticker.C:
-			if now.Sub(lastPoll) >= pollEvery {
-				lastPoll = now
-				d.pollServer(ctx)
-			}
-			d.show()
+	tasks.Every(ctx, every, func() {
+		if time.Since(lastPoll) >= pollEvery {
+			lastPoll = time.Now()
+			d.pollServer(ctx)
 		}
-	}
+		d.show()
+	})
+	d.show()
 }
 
 // pollServer updates the counts that are only displayed. After an error, they keep their previous values.

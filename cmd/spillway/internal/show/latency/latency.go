@@ -22,12 +22,9 @@ type Histogram struct {
 }
 
 // Add counts d. A negative duration counts as zero.
-func (h *Histogram) Add(d time.Duration) { h.AddN(d, 1) }
-
-// AddN counts d n times.
-func (h *Histogram) AddN(d time.Duration, n uint64) {
+func (h *Histogram) Add(d time.Duration) {
 	d = max(d, 0)
-	h.counts[bucketOf(uint64(d))].Add(n)
+	h.counts[bucketOf(uint64(d))].Add(1)
 	for {
 		old := h.max.Load()
 		if int64(d) <= old || h.max.CompareAndSwap(old, int64(d)) {

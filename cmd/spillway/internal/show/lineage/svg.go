@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 )
 
 func writeSVG(w io.Writer, s *scene) error {
@@ -57,11 +58,7 @@ func (s *shape) svg(b *bytes.Buffer) {
 
 // number formats f to a tenth of a pixel, so that floating-point error does not change the output.
 func number(f float64) string {
-	text := strconv.FormatFloat(f, 'f', 1, 64)
-	if n := len(text) - 2; text[n:] == ".0" {
-		return text[:n]
-	}
-	return text
+	return strings.TrimSuffix(strconv.FormatFloat(f, 'f', 1, 64), ".0")
 }
 
 // escaped escapes text for use in an element. Characters that are invalid in XML are replaced.
