@@ -11,6 +11,7 @@ import (
 	"context"
 	"regexp"
 	"strings"
+	"sync/atomic"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -30,29 +31,46 @@ var bucketName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9._-]*$`)
 
 const maxBucketName = 255
 
+// bucket replaces the errors of the SDK with short ones that say what to do, because operators read them in
+// spillway status and in the log.
 type bucket struct {
-	store *s3blob.Store
+	config cloud.BucketConfig
 	// prefix is empty or ends with a slash.
 	prefix string
+	store  atomic.Pointer[s3blob.Store] // nil until open succeeds
 }
 
 // Open returns the backup at url, which is s3://BUCKET or s3://BUCKET/PREFIX. It ignores config.Name, and sends no request to
 // the store. Its errors are those of cloud.OpenBucket, and Invalid for a malformed URL.
 func Open(ctx context.Context, url string, config cloud.BucketConfig) (bucketbackup.Bucket, error) {
+	b, err := newBucket(url, config)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := b.open(ctx); err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+// OpenLazily is Open for a server, which must start and reload while the provider of its credentials is down. It only validates
+// its arguments. The other errors of Open come from the requests, each of which tries to open the bucket until one succeeds.
+func OpenLazily(url string, config cloud.BucketConfig) (bucketbackup.Bucket, error) {
+	b, err := newBucket(url, config)
+	if err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+func newBucket(url string, config cloud.BucketConfig) (*bucket, error) {
 	name, prefix, err := parseURL(url)
 	if err != nil {
 		return nil, err
 	}
 	config.Name, config.Backup = name, true
-	store, err := cloud.OpenBucket(ctx, config)
-	if err != nil {
-		return nil, err
-	}
-	return explainingBucket{&bucket{store: store, prefix: prefix}, name, formatURL(name, prefix)}, nil
+	return &bucket{config: config, prefix: prefix}, config.Validate()
 }
-
-// formatURL returns the normalized URL, which has no trailing slash.
-func formatURL(name, prefix string) string { return strings.TrimSuffix(Scheme+name+"/"+prefix, "/") }
 
 // parseURL omits the URL from its errors, because a malformed one might contain credentials.
 func parseURL(url string) (name, prefix string, _ error) {
@@ -72,19 +90,54 @@ func parseURL(url string) (name, prefix string, _ error) {
 	return name, prefix + "/", blob.ValidateKey(field, prefix)
 }
 
+// String returns the normalized URL, which has no trailing slash.
+func (b *bucket) String() string { return strings.TrimSuffix(Scheme+b.config.Name+"/"+b.prefix, "/") }
+
+// open takes no lock, so that each caller's context bounds its wait. Opening twice is harmless.
+func (b *bucket) open(ctx context.Context) (*s3blob.Store, error) {
+	if store := b.store.Load(); store != nil {
+		return store, nil
+	}
+	store, err := cloud.OpenBucket(ctx, b.config)
+	if err == nil {
+		b.store.Store(store)
+	}
+	return store, err
+}
+
 func (b *bucket) Put(ctx context.Context, name string, data []byte) error {
-	return b.store.Overwrite(ctx, b.prefix+name, data)
+	store, err := b.open(ctx)
+	if err != nil {
+		return err
+	}
+	return cloud.ExplainBucketError(store.Overwrite(ctx, b.prefix+name, data), "write to bucket", b.config.Name)
 }
 
 func (b *bucket) Get(ctx context.Context, name string) ([]byte, error) {
-	return b.store.Get(ctx, b.prefix+name, blob.Span{}, nil)
+	store, err := b.open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	data, err := store.Get(ctx, b.prefix+name, blob.Span{}, nil)
+	if err == nil || queue.Is(err, queue.KindNotFound) {
+		return data, err
+	}
+	err = cloud.ExplainBucketError(err, "read from bucket", b.config.Name)
+	if queue.Is(err, queue.KindNotFound) { // callers must not take a missing bucket for a gap in the backup
+		return nil, &queue.Error{Kind: queue.KindInternal, Message: err.Error()}
+	}
+	return nil, err
 }
 
 func (b *bucket) List(ctx context.Context, prefix string) ([]string, error) {
+	store, err := b.open(ctx)
+	if err != nil {
+		return nil, err
+	}
 	var names []string
-	for object, err := range blob.Objects(ctx, b.store, b.prefix+prefix) {
+	for object, err := range blob.Objects(ctx, store, b.prefix+prefix) {
 		if err != nil {
-			return nil, err
+			return nil, cloud.ExplainBucketError(err, "list bucket", b.config.Name)
 		}
 		names = append(names, strings.TrimPrefix(object.Key, b.prefix))
 	}
@@ -92,9 +145,13 @@ func (b *bucket) List(ctx context.Context, prefix string) ([]string, error) {
 }
 
 func (b *bucket) Delete(ctx context.Context, names ...string) error {
+	store, err := b.open(ctx)
+	if err != nil {
+		return err
+	}
 	keys := make([]string, len(names))
 	for i, name := range names {
 		keys[i] = b.prefix + name
 	}
-	return b.store.Delete(ctx, keys...)
+	return cloud.ExplainBucketError(store.Delete(ctx, keys...), "delete from bucket", b.config.Name)
 }
