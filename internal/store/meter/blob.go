@@ -30,21 +30,14 @@ func (m *Meter) Blob(store blob.Store) blob.Store {
 	return s
 }
 
-func (s *blobStore) count(name string, bytes int, err error) *counters {
-	row := s.m.row(name)
-	row.calls.Add(1)
-	row.count(bytes, err)
-	return row
-}
-
 func (s *blobStore) put(name string, bytes int, err error) {
-	if row := s.count(name, bytes, err); charged(err) {
+	if row := s.m.countCall(name, bytes, err); charged(err) {
 		row.puts.Add(1)
 	}
 }
 
 func (s *blobStore) get(name string, bytes int, err error) {
-	if row := s.count(name, bytes, err); charged(err) {
+	if row := s.m.countCall(name, bytes, err); charged(err) {
 		row.gets.Add(1)
 	}
 }
@@ -118,6 +111,6 @@ func (s *blobStore) List(ctx context.Context, prefix, after string, limit int) (
 // Delete implements blob.Store. A call counts as one op regardless of the number of keys.
 func (s *blobStore) Delete(ctx context.Context, keys ...string) error {
 	err := s.inner.Delete(ctx, keys...)
-	s.count("delete objects", 0, err)
+	s.m.countCall("delete objects", 0, err)
 	return err
 }

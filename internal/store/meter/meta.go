@@ -54,9 +54,7 @@ func (s *metaStore) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, e
 		s.m.sizes.observe(hashKey(keys[i]), item.Size)
 		name = "get all " + item.Record.Kind().String()
 	}
-	row := s.m.row(name)
-	row.calls.Add(1)
-	row.count(size, err)
+	row := s.m.countCall(name, size, err)
 	if charged(err) {
 		for i := range items {
 			row.readUnits.Add(units(items[i].Size, readUnitBytes))
@@ -81,9 +79,7 @@ func (s *metaStore) Query(ctx context.Context, q meta.Range) (meta.Page, error) 
 		}
 	}
 	if q.Stale {
-		row := s.m.row(name)
-		row.calls.Add(1)
-		row.count(size, err)
+		row := s.m.countCall(name, size, err)
 		if charged(err) {
 			row.halfReads.Add(units(size, readUnitBytes))
 		}
@@ -94,9 +90,7 @@ func (s *metaStore) Query(ctx context.Context, q meta.Range) (meta.Page, error) 
 }
 
 func (s *metaStore) countRead(name string, size int, err error) {
-	row := s.m.row(name)
-	row.calls.Add(1)
-	row.count(size, err)
+	row := s.m.countCall(name, size, err)
 	if charged(err) {
 		row.readUnits.Add(units(size, readUnitBytes))
 	}
@@ -106,13 +100,13 @@ func (s *metaStore) countRead(name string, size int, err error) {
 func (s *metaStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	res, err := s.inner.Apply(ctx, op)
 	if queue.Is(err, queue.KindInvalid) {
-		s.countInvalid("invalid", err)
+		s.m.countCall("invalid", 0, err) // invalid ops may lack a name or a target
 		return res, err
 	}
 	s.countPayload(op, 1, err)
 	row := s.m.row(op.Name())
 	row.calls.Add(1)
-	failed, _ := asConditionFailed(err)
+	failed, _ := errors.AsType[*meta.ConditionFailed](err)
 	s.countWrite(row, op, outcome{res: res, err: err, failed: failed, factor: 1})
 	return res, err
 }
@@ -125,9 +119,7 @@ func (s *metaStore) Barrier() meta.Barrier {
 	}
 	return func(ctx context.Context) error {
 		err := barrier(ctx)
-		row := s.m.row("await replication")
-		row.calls.Add(1)
-		row.count(0, err)
+		s.m.countCall("await replication", 0, err)
 		return err
 	}
 }
@@ -136,13 +128,11 @@ func (s *metaStore) Barrier() meta.Barrier {
 func (s *metaStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
 	results, err := s.inner.Transact(ctx, ops)
 	if queue.Is(err, queue.KindInvalid) {
-		s.countInvalid("transact", err)
+		s.m.countCall("transact", 0, err) // invalid ops may lack a name or a target
 		return results, err
 	}
-	row := s.m.row("transact")
-	row.calls.Add(1)
-	row.count(0, err)
-	failed, conditionFailed := asConditionFailed(err)
+	row := s.m.countCall("transact", 0, err)
+	failed, conditionFailed := errors.AsType[*meta.ConditionFailed](err)
 	if conditionFailed {
 		row.refusals.Add(1)
 	}
@@ -158,13 +148,6 @@ func (s *metaStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result,
 		s.countWrite(s.m.row(op.Name()), op, out)
 	}
 	return results, err
-}
-
-// countInvalid counts a call that the store rejected as invalid. Its ops may lack a name or a target.
-func (s *metaStore) countInvalid(name string, err error) {
-	row := s.m.row(name)
-	row.calls.Add(1)
-	row.count(0, err)
 }
 
 // outcome is the result of one op.
@@ -204,22 +187,13 @@ func (s *metaStore) countPayload(op meta.Op, factor int64, err error) {
 	}
 	size := len(a.Payload.Data) + record.PayloadOverhead
 	row := s.m.row("put payload")
-	if _, failed := asConditionFailed(err); failed {
+	if _, failed := errors.AsType[*meta.ConditionFailed](err); failed {
 		err = nil
 	}
 	row.count(size, err)
 	if charged(err) {
 		row.writeUnits.Add(factor * units(size, writeUnitBytes))
 	}
-}
-
-func asConditionFailed(err error) (*meta.ConditionFailed, bool) {
-	if err == nil {
-		return nil, false
-	}
-	var r *meta.ConditionFailed
-	ok := errors.As(err, &r)
-	return r, ok
 }
 
 // units returns size divided by unit, rounded up, with a minimum of 1.

@@ -56,6 +56,14 @@ func (m *Meter) newRow(name string) *counters {
 	return c
 }
 
+// countCall records a call that consists of one op, and returns its row.
+func (m *Meter) countCall(name string, bytes int, err error) *counters {
+	row := m.row(name)
+	row.calls.Add(1)
+	row.count(bytes, err)
+	return row
+}
+
 // count records one op.
 func (c *counters) count(bytes int, err error) {
 	c.ops.Add(1)
