@@ -1,6 +1,7 @@
 package blob
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,16 @@ func ValidatePrefix(field, prefix string) error {
 		return queue.Invalid(field, MaxKeyBytes-MaxKeySuffixBytes, "is longer than %d bytes", MaxKeyBytes-MaxKeySuffixBytes)
 	}
 	return ValidateKey(field, prefix[:len(prefix)-1])
+}
+
+// ValidateCreate checks the arguments of a Create.
+func ValidateCreate(prefix string, data []byte) error {
+	return cmp.Or(ValidatePrefix("prefix", prefix), Expected{Size: int64(len(data))}.Validate())
+}
+
+// ValidatePut checks the arguments of a Put.
+func ValidatePut(key string, want Expected) error {
+	return cmp.Or(ValidateKey("key", key), want.Validate())
 }
 
 // ValidateLimit checks the limit of a List: 1 to queue.MaxPageSize.
@@ -141,6 +152,16 @@ func (in *VerifyingReader) Read(p []byte) (int, error) {
 	return n, in.err
 }
 
+// ReadPart fills part, which must not extend beyond the expected size. After the last part it reads on to the end, where
+// the size and the checksum are verified.
+func (in *VerifyingReader) ReadPart(part []byte, last bool) error {
+	_, err := io.ReadFull(in, part)
+	for last && err == nil {
+		_, err = in.Read(make([]byte, 1))
+	}
+	return in.Err()
+}
+
 func (in *VerifyingReader) finish() error {
 	switch {
 	case in.read != in.want.Size:
@@ -165,8 +186,7 @@ func (in *VerifyingReader) sourceError(err error) error {
 	if canceled := Canceled(in.ctx, "put object", in.key); canceled != nil {
 		return canceled
 	}
-	var known *queue.Error
-	if errors.As(err, &known) {
+	if _, known := errors.AsType[*queue.Error](err); known {
 		return err
 	}
 	kind := queue.KindUnavailable

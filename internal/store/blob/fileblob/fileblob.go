@@ -255,13 +255,10 @@ func (s *Store) Stats() Stats {
 // Create implements blob.Store. Objects of at most Options.SmallBytes share packs and syncs. Full and Unavailable mean
 // that nothing was stored. After OutcomeUnknown an object may exist under a key that was never returned; List finds it.
 func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string, error) {
-	if err := blob.ValidatePrefix("prefix", prefix); err != nil {
+	if err := blob.ValidateCreate(prefix, data); err != nil {
 		return "", err
 	}
 	size := int64(len(data))
-	if err := (blob.Expected{Size: size}).Validate(); err != nil {
-		return "", err
-	}
 	done, err := s.begin(ctx, "create object", prefix)
 	if err != nil {
 		return "", err
@@ -293,10 +290,7 @@ func (s *Store) appender(prefix string) *appender {
 
 // Put implements blob.Store. It returns Invalid for a key that has the format of a packed object's key.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
-	if err := blob.ValidateKey("key", key); err != nil {
-		return blob.Info{}, err
-	}
-	if err := want.Validate(); err != nil {
+	if err := blob.ValidatePut(key, want); err != nil {
 		return blob.Info{}, err
 	}
 	if _, packed := parseLocation(key); packed {

@@ -1,6 +1,7 @@
 package fileblob
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -284,10 +285,7 @@ func (s *Store) packsUnder(prefix string) []*pack {
 	}
 	s.mu.Unlock()
 	slices.SortFunc(out, func(a, b *pack) int {
-		if c := strings.Compare(a.prefix, b.prefix); c != 0 {
-			return c
-		}
-		return int(int64(a.seq) - int64(b.seq))
+		return cmp.Or(strings.Compare(a.prefix, b.prefix), cmp.Compare(a.seq, b.seq))
 	})
 	return out
 }

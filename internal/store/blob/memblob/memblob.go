@@ -79,10 +79,7 @@ func (s *Store) Clone() *Store {
 
 // Create implements blob.Store.
 func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string, error) {
-	if err := blob.ValidatePrefix("prefix", prefix); err != nil {
-		return "", err
-	}
-	if err := (blob.Expected{Size: int64(len(data))}).Validate(); err != nil {
+	if err := blob.ValidateCreate(prefix, data); err != nil {
 		return "", err
 	}
 	key := prefix + s.ids.ID()
@@ -95,10 +92,7 @@ func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string,
 
 // Put implements blob.Store.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
-	if err := blob.ValidateKey("key", key); err != nil {
-		return blob.Info{}, err
-	}
-	if err := want.Validate(); err != nil {
+	if err := blob.ValidatePut(key, want); err != nil {
 		return blob.Info{}, err
 	}
 	verifier := blob.NewVerifyingReader(ctx, key, r, want)

@@ -41,7 +41,7 @@ func (s *Store) upload(ctx context.Context, key string, in *blob.VerifyingReader
 	buf := make([]byte, partBytes)
 	for pos := int64(0); pos < size && err == nil; pos += partBytes {
 		part, last := buf[:min(partBytes, size-pos)], size-pos <= partBytes
-		if err = readPart(in, part, last); err != nil && pos == 0 {
+		if err = in.ReadPart(part, last); err != nil && pos == 0 {
 			return blob.Info{}, err
 		}
 		switch {

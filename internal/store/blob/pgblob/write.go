@@ -88,10 +88,7 @@ func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string,
 
 // Put implements blob.Store.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
-	if err := blob.ValidateKey("key", key); err != nil {
-		return blob.Info{}, err
-	}
-	if err := want.Validate(); err != nil {
+	if err := blob.ValidatePut(key, want); err != nil {
 		return blob.Info{}, err
 	}
 	in := blob.NewVerifyingReader(ctx, key, r, want)
@@ -99,19 +96,10 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader, want blob.Expe
 		return s.upload(ctx, key, in, want.Size)
 	}
 	data := make([]byte, want.Size)
-	if err := readPart(in, data, true); err != nil {
+	if err := in.ReadPart(data, true); err != nil {
 		return blob.Info{}, err
 	}
 	return s.insert(ctx, opPut, key, data, in.Sum())
-}
-
-// readPart fills part. After the last part it reads on to the end, where the size and the checksum are verified.
-func readPart(in *blob.VerifyingReader, part []byte, last bool) error {
-	_, err := io.ReadFull(in, part)
-	for last && err == nil {
-		_, err = in.Read(make([]byte, 1))
-	}
-	return in.Err()
 }
 
 // insert writes an object of at most partBytes, in a transaction that it may share with other calls.

@@ -89,12 +89,10 @@ func isAmbiguous(err error) bool {
 
 // statusOf returns the HTTP status and S3 error code in err. The status is 0 if there was no response.
 func statusOf(err error) (status int, code string) {
-	var resp *smithyhttp.ResponseError
-	if errors.As(err, &resp) {
+	if resp, ok := errors.AsType[*smithyhttp.ResponseError](err); ok {
 		status = resp.HTTPStatusCode()
 	}
-	var api smithy.APIError
-	if errors.As(err, &api) {
+	if api, ok := errors.AsType[smithy.APIError](err); ok {
 		code = api.ErrorCode()
 	}
 	return status, code

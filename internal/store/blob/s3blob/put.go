@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/hex"
-	"errors"
 	"io"
 	"time"
 
@@ -55,10 +54,7 @@ func (o object) matches(h header) bool {
 // Create implements blob.Store.
 func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string, error) {
 	const op = "create object"
-	if err := blob.ValidatePrefix("prefix", prefix); err != nil {
-		return "", err
-	}
-	if err := (blob.Expected{Size: int64(len(data))}).Validate(); err != nil {
+	if err := blob.ValidateCreate(prefix, data); err != nil {
 		return "", err
 	}
 	// The ID is random from its first character, so keys spread evenly over S3's partitions of a prefix.
@@ -78,10 +74,7 @@ func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string,
 // upload. Each request's body is buffered in memory so that it can be retried.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
 	const op = "put object"
-	if err := blob.ValidateKey("key", key); err != nil {
-		return blob.Info{}, err
-	}
-	if err := want.Validate(); err != nil {
+	if err := blob.ValidatePut(key, want); err != nil {
 		return blob.Info{}, err
 	}
 	in := &partReader{VerifyingReader: blob.NewVerifyingReader(ctx, key, r, want), left: want.Size}
@@ -119,26 +112,8 @@ type partReader struct {
 // ends there and has the expected checksum.
 func (in *partReader) next(buf []byte) ([]byte, error) {
 	buf = buf[:min(int64(len(buf)), in.left)]
-	n, err := io.ReadFull(in.VerifyingReader, buf)
-	in.left -= int64(n)
-	if cause := in.Err(); cause != nil {
-		return nil, cause
-	}
-	if err != nil {
-		return nil, err
-	}
-	if in.left == 0 {
-		var more [1]byte
-		for {
-			if _, err = in.Read(more[:]); errors.Is(err, io.EOF) {
-				break
-			}
-			if err != nil {
-				return nil, err
-			}
-		}
-	}
-	return buf, nil
+	in.left -= int64(len(buf))
+	return buf, in.ReadPart(buf, in.left == 0)
 }
 
 // putWhole stores an object with one request. The returned header is empty unless the outcome had to be resolved with

@@ -249,8 +249,7 @@ func (b *stream) truncatedError(cause error) error {
 
 // readError returns an error from Read unchanged, and treats any other error as a truncated body.
 func (b *stream) readError(err error) error {
-	var known *queue.Error
-	if errors.As(err, &known) {
+	if _, known := errors.AsType[*queue.Error](err); known {
 		return err
 	}
 	return b.truncatedError(err)
