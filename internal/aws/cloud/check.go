@@ -116,9 +116,8 @@ const firstName = "!"
 // explain adds advice for the operator to a store error. denied is the advice for rejected credentials.
 func explain(err error, op, subject, denied string) *queue.Error {
 	e := &queue.Error{Op: op, Subject: subject, Kind: queue.KindOf(err), Err: err}
-	var api smithy.APIError
 	code := ""
-	if errors.As(err, &api) {
+	if api, ok := errors.AsType[smithy.APIError](err); ok {
 		code, e.Err = api.ErrorCode(), api // the wrapping errors add no information
 	}
 	switch {

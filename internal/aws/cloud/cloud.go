@@ -10,6 +10,7 @@
 package cloud
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"net/http"
 	"net/netip"
@@ -116,10 +117,7 @@ func HTTPClient() *awshttp.BuildableClient {
 // pathStyle puts the bucket into the path if the endpoint is an IP address or localhost, which have no subdomains.
 func pathStyle(cfg aws.Config) func(*s3.Options) {
 	return func(o *s3.Options) {
-		endpoint := o.BaseEndpoint
-		if endpoint == nil {
-			endpoint = cfg.BaseEndpoint
-		}
+		endpoint := cmp.Or(o.BaseEndpoint, cfg.BaseEndpoint)
 		if endpoint == nil {
 			return
 		}

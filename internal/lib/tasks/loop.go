@@ -31,3 +31,11 @@ func Every(ctx context.Context, interval time.Duration, f func()) {
 		}
 	}
 }
+
+// Signal wakes the loop that receives from c, without blocking. With a buffer of one, signals coalesce until the loop receives.
+func Signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default: // a signal is already pending
+	}
+}

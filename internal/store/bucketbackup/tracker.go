@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -139,7 +140,7 @@ func (t *Tracker) track(deferrable bool, add func(*cut)) {
 	}
 }
 
-func (t *Tracker) wakeShipper() { signal(t.changed) }
+func (t *Tracker) wakeShipper() { tasks.Signal(t.changed) }
 
 // drop discards the pending changes and ends the generation. The caller must hold mu.
 func (t *Tracker) drop() {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -179,7 +180,7 @@ func (g *generation) postponeUploads(keys []string) []string {
 			g.inventory.postponed[key] = true
 			delete(g.inventory.unaccounted, idOf(key))
 		})
-		signal(g.hasPostponed)
+		tasks.Signal(g.hasPostponed)
 		return true
 	})
 }
@@ -223,14 +224,7 @@ func (g *generation) retryUnreadable(ctx context.Context) {
 		}
 		if err == nil {
 			g.inventory.locked(func() { g.inventory.postponed[key] = true })
-			signal(g.hasPostponed)
+			tasks.Signal(g.hasPostponed)
 		}
-	}
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

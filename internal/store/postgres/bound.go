@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/primary"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -80,7 +81,7 @@ func (b *Bound) call(ctx context.Context, op string, f func(context.Context, *pg
 				return ErrRestart
 			}
 		}
-		signal(b.db.suspect)
+		tasks.Signal(b.db.suspect)
 		return unavailable(op, errOtherServer)
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -55,7 +56,7 @@ func (db *DB) call(caller context.Context, op string, f func(context.Context, *p
 	for reconnects := 0; ; {
 		lost, err := db.attempt(ctx, f)
 		if lost {
-			signal(db.suspect)
+			tasks.Signal(db.suspect)
 		}
 		if codeOf(err) == codeDiskFull {
 			db.diskFull.Add(1)

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -42,10 +43,7 @@ func describe(config *pgx.ConnConfig) string {
 	for _, host := range config.Fallbacks {
 		addresses = append(addresses, net.JoinHostPort(host.Host, strconv.Itoa(int(host.Port))))
 	}
-	database := config.Database
-	if database == "" {
-		database = config.User
-	}
+	database := cmp.Or(config.Database, config.User)
 	return strings.Join(slices.Compact(addresses), ",") + "/" + database // a host is listed with and without TLS
 }
 

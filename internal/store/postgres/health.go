@@ -59,13 +59,6 @@ func (db *DB) setHealth(err error) {
 	}
 }
 
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default: // a signal is already pending
-	}
-}
-
 func pause(ctx context.Context, d time.Duration, interrupt <-chan struct{}) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

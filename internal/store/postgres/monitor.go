@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -56,7 +57,7 @@ func (m *monitor) run(ctx context.Context) {
 		}
 		if err == nil && m.lost {
 			m.lost = false
-			signal(m.db.reconnected)
+			tasks.Signal(m.db.reconnected)
 		}
 		err = cmp.Or(err, m.db.clock.check())
 		m.db.setHealth(err)

@@ -34,8 +34,7 @@ func translate(op, path string, err error) error {
 	if err == nil {
 		return nil
 	}
-	var own *queue.Error
-	if errors.As(err, &own) {
+	if _, own := errors.AsType[*queue.Error](err); own {
 		return err
 	}
 	e := &queue.Error{Op: op, Subject: path, Kind: queue.KindUnavailable, Err: err}

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -83,12 +84,7 @@ func (q *requestQueue) add(r *request) error {
 	return nil
 }
 
-func (q *requestQueue) signal() {
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
-}
+func (q *requestQueue) signal() { tasks.Signal(q.wake) }
 
 // take removes up to n requests and returns them in the reused slice into. It also reports whether the queue is now
 // closed and empty.

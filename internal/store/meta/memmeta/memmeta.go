@@ -11,6 +11,7 @@ package memmeta
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -67,7 +68,7 @@ func New(reporter Reporter) *Store {
 
 // Get implements meta.Store.
 func (s *Store) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
-	if err := first(driver.ValidateKey(key), meta.Canceled(ctx, "get record")); err != nil {
+	if err := cmp.Or(driver.ValidateKey(key), meta.Canceled(ctx, "get record")); err != nil {
 		return meta.Item{}, err
 	}
 	s.mu.RLock()
@@ -80,7 +81,7 @@ func (s *Store) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 
 // GetAll implements meta.Store.
 func (s *Store) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
-	if err := first(driver.ValidateKeys(keys), meta.Canceled(ctx, "get records")); err != nil {
+	if err := cmp.Or(driver.ValidateKeys(keys), meta.Canceled(ctx, "get records")); err != nil {
 		return nil, err
 	}
 	out := make([]meta.Item, len(keys))
@@ -99,7 +100,7 @@ func (s *Store) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error
 
 // Query implements meta.Store. A page ends early once it holds 1 MB.
 func (s *Store) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
-	if err := first(driver.ValidateRange(q), meta.Canceled(ctx, "query records")); err != nil {
+	if err := cmp.Or(driver.ValidateRange(q), meta.Canceled(ctx, "query records")); err != nil {
 		return meta.Page{}, err
 	}
 	s.mu.RLock()
@@ -152,7 +153,7 @@ func (s *Store) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 
 // Transact implements meta.Store.
 func (s *Store) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	if err := first(driver.ValidateTransaction(ops), meta.Canceled(ctx, "transact")); err != nil {
+	if err := cmp.Or(driver.ValidateTransaction(ops), meta.Canceled(ctx, "transact")); err != nil {
 		return nil, err
 	}
 	return s.change(ops)
@@ -361,15 +362,6 @@ func (s *Store) set(key meta.Key, e *entry) {
 			delete(s.partitions, key.PK)
 		}
 	}
-}
-
-func first(errs ...error) error {
-	for _, err := range errs {
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 var _ meta.Scanner = (*Store)(nil)

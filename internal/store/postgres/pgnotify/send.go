@@ -9,6 +9,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
 )
 
@@ -79,12 +80,7 @@ func (o *outbox) delivered() <-chan struct{} {
 	return o.done
 }
 
-func (o *outbox) signal() {
-	select {
-	case o.ready <- struct{}{}:
-	default:
-	}
-}
+func (o *outbox) signal() { tasks.Signal(o.ready) }
 
 // take empties the outbox. Unless done is nil, somebody waits for the delivery of the hints.
 func (o *outbox) take() (hints map[notify.Hint]struct{}, done chan struct{}) {
@@ -144,12 +140,7 @@ func (r *Relay) sendLoop(ctx context.Context) {
 }
 
 // hurry ends the pause of a process that was alone.
-func (r *Relay) hurry() {
-	select {
-	case r.urgent <- struct{}{}:
-	default:
-	}
-}
+func (r *Relay) hurry() { tasks.Signal(r.urgent) }
 
 // send sends one notification. It reports false if ctx ends first.
 func (r *Relay) send(ctx context.Context, payload string) bool {
