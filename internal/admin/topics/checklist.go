@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -65,23 +63,18 @@ func (s *Service) CheckSettings(ctx context.Context, scope record.Scope) (wire.T
 // readMissingSettings bypasses the cache, from which idle topics would evict the busy ones.
 func (s *Service) readMissingSettings(ctx context.Context, names []*record.Name) ([]missingSettings, error) {
 	page := make([]missingSettings, len(names))
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxConcurrency)
-	for i, name := range names {
-		g.Go(func() error {
-			m, err := s.catalog.OpenUnchecked(ctx, name.Name, name.Topic)
-			switch {
-			case queue.Is(err, queue.KindCorrupt):
-				page[i] = missingSettings{exists: true, unreadable: true}
-			case err != nil:
-				return err
-			case m.Topic != nil && m.Topic.State != record.TopicDeleting && m.Name == name.Name: // a new name may be out of scope
-				page[i] = missingSettingsOf(m)
-			}
-			return nil
-		})
-	}
-	err := g.Wait()
+	err := forEach(ctx, maxConcurrency, names, func(ctx context.Context, i int, name *record.Name) error {
+		m, err := s.catalog.OpenUnchecked(ctx, name.Name, name.Topic)
+		switch {
+		case queue.Is(err, queue.KindCorrupt):
+			page[i] = missingSettings{exists: true, unreadable: true}
+		case err != nil:
+			return err
+		case m.Topic != nil && m.Topic.State != record.TopicDeleting && m.Name == name.Name: // a new name may be out of scope
+			page[i] = missingSettingsOf(m)
+		}
+		return nil
+	})
 	return slices.DeleteFunc(page, func(t missingSettings) bool { return !t.exists }), err
 }
 

@@ -112,16 +112,12 @@ func (s *Service) DeadLetterSources(ctx context.Context, topic string, candidate
 	if err != nil {
 		return nil, err
 	}
-	found, err := s.findSources(ctx, target.ID(), candidates)
+	found, err := s.searchSenders(ctx, candidates, &senderSearch{target: target.ID()})
 	var sources []DeadLetterSource
 	for _, source := range found {
 		sources = append(sources, DeadLetterSource{source.Topic, source.Subscription.Name})
 	}
 	return sources, err
-}
-
-func (s *Service) findSources(ctx context.Context, target queue.TopicID, candidates []*record.Name) ([]Sender, error) {
-	return s.searchSenders(ctx, candidates, &senderSearch{target: target})
 }
 
 // storeNameInSources writes the current name of a renamed topic into the subscriptions that dead-letter to it. It must
@@ -135,7 +131,7 @@ func (s *Service) storeNameInSources(ctx context.Context, dead *record.Name) err
 		}
 		names = append(names, n)
 	}
-	sources, err := s.findSources(ctx, dead.Topic, names)
+	sources, err := s.searchSenders(ctx, names, &senderSearch{target: dead.Topic})
 	if err != nil || len(sources) == 0 {
 		return err
 	}

@@ -3,11 +3,8 @@ package topics
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -88,18 +85,13 @@ func (s *Service) awaitedSubscriptions(ctx context.Context, seen *sample) ([]str
 		return nil, nil
 	}
 	names, filled := slices.Sorted(maps.Keys(subs)), seen.nonEmpty()
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxConcurrency)
-	for i, name := range names {
-		g.Go(func() error {
-			behind, err := s.hasUnfinished(ctx, subs[name], filled)
-			if !behind {
-				names[i] = ""
-			}
-			return err
-		})
-	}
-	err := g.Wait()
+	err := forEach(ctx, maxConcurrency, names, func(ctx context.Context, i int, name string) error {
+		behind, err := s.hasUnfinished(ctx, subs[name], filled)
+		if !behind {
+			names[i] = ""
+		}
+		return err
+	})
 	return slices.DeleteFunc(names, func(name string) bool { return name == "" }), err
 }
 
@@ -277,35 +269,20 @@ func (s *Service) messageTimes(ctx context.Context, p *sample) (oldest, newest q
 	slices.SortStableFunc(last, func(a, b sampled) int { return cmp.Compare(b.head.LastAppend, a.head.LastAppend) })
 	ends := slices.Concat(first, capSample(last))
 	found := make([]queue.Millis, len(ends))
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxConcurrency)
-	for i, seg := range ends {
+	err := forEach(ctx, maxConcurrency, ends, func(ctx context.Context, i int, seg sampled) (err error) {
 		off := seg.head.Next - 1
 		if i < len(first) {
 			off = seg.head.Start
 		}
-		g.Go(func() (err error) {
-			found[i], err = s.visibleAt(ctx, seg.head, off)
-			return err
-		})
-	}
-	err := g.Wait()
+		found[i], err = s.VisibleAt(ctx, seg.head, off)
+		if queue.Is(err, queue.KindCorrupt) || queue.Is(err, queue.KindNotFound) {
+			return nil // a page that was just dropped or is corrupt should not prevent showing the topic
+		}
+		return err
+	})
 	found = slices.DeleteFunc(found, func(t queue.Millis) bool { return t == 0 })
 	if len(found) == 0 {
 		return 0, 0, err
 	}
 	return slices.Min(found), slices.Max(found), err
-}
-
-// visibleAt returns when a message became visible. It returns 0 if the message's page was just dropped or is corrupt:
-// neither should prevent showing the topic.
-func (s *Service) visibleAt(ctx context.Context, h *record.Head, off queue.Offset) (t queue.Millis, _ error) {
-	err := s.walkRefs(ctx, h, record.OffsetRange{Lo: off, Hi: off + 1}, func(_ queue.Offset, r *record.Ref) bool {
-		t = r.VisibleAt()
-		return false
-	})
-	if errors.Is(err, errTornRead) || queue.Is(err, queue.KindCorrupt) || queue.Is(err, queue.KindNotFound) {
-		return 0, nil
-	}
-	return t, err
 }

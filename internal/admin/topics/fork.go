@@ -168,7 +168,7 @@ func (s *Service) forkEnd(ctx context.Context, m *catalog.Map, at Start, sum *re
 	if err := s.keepPrefixes(ctx, m, p, at.Kind == StartCut); err != nil {
 		return record.Cut{}, err
 	}
-	err = p.each(ctx, func(ctx context.Context, pt *point) (err error) {
+	err = forEach(ctx, maxConcurrency, p.points, func(ctx context.Context, _ int, pt *point) (err error) {
 		pt.Bytes, err = s.bytesBelow(ctx, m, pt.head, pt.Offset, maxCountedRefs)
 		return err
 	})

@@ -112,11 +112,11 @@ func (s *Service) reserveTopic(ctx context.Context) ([]meta.Op, error) {
 	case !queue.Is(err, queue.KindNotFound):
 		return nil, err
 	}
-	n, err := s.countTopics(ctx, c.Scope, c.MaxTopics)
+	names, err := s.topicsIn(ctx, c.Scope, c.MaxTopics)
 	if err != nil {
 		return nil, err
 	}
-	if n >= c.MaxTopics {
+	if len(names) >= c.MaxTopics {
 		return nil, &queue.Error{
 			Op: "create topic", Kind: queue.KindDenied, Code: queue.CodeForbidden, Field: FieldMaxTopics, Limit: c.MaxTopics,
 			Message: fmt.Sprintf("the token or key has reached its %s of %d; delete a topic or queue, or ask the operator to raise the limit",
@@ -124,25 +124,6 @@ func (s *Service) reserveTopic(ctx context.Context) ([]meta.Op, error) {
 		}
 	}
 	return []meta.Op{put}, nil
-}
-
-// countTopics counts the topics of a scope, without links. It may stop once it has found limit topics.
-func (s *Service) countTopics(ctx context.Context, scope record.Scope, limit int) (n int, _ error) {
-	for _, pattern := range scope.Patterns() {
-		for cursor, more := "", true; more && n < limit; more = cursor != "" {
-			names, next, err := s.ListMatching(ctx, pattern, cursor, queue.MaxPageSize)
-			if err != nil {
-				return 0, err
-			}
-			cursor = next
-			for _, name := range names {
-				if !name.IsLink() {
-					n++
-				}
-			}
-		}
-	}
-	return n, nil
 }
 
 // lockCreation makes the creations of callers with a limited number of topics take turns in this process, because they would

@@ -5,8 +5,6 @@ import (
 	"context"
 	"slices"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -102,17 +100,13 @@ func (s *Service) WithDeadLetterTopic(ctx context.Context, listed []Listed, targ
 		}
 	}
 	matches := make([]bool, len(listed))
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxConcurrency)
-	for i, l := range listed {
+	err = forEach(ctx, maxConcurrency, listed, func(ctx context.Context, i int, l Listed) (err error) {
 		if l.Err == nil && l.Subscription.DeadLetterScope.Connects(l.Name, target.Name) {
-			g.Go(func() (err error) {
-				matches[i], err = s.deadLettersToTarget(ctx, l.Subscription, search)
-				return err
-			})
+			matches[i], err = s.deadLettersToTarget(ctx, l.Subscription, search)
 		}
-	}
-	if err := g.Wait(); err != nil {
+		return err
+	})
+	if err != nil {
 		return nil, err
 	}
 	var kept []Listed

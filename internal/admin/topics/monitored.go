@@ -31,24 +31,11 @@ func (s *Service) NoteMonitored(ctx context.Context, m *catalog.Map, kind record
 // VisibleAt returns when a message became visible. off must be at least h.Start, and below h.Next. It reads a page if off is
 // below h.TailFirst, and returns 0 if the message has just been dropped.
 func (s *Service) VisibleAt(ctx context.Context, h *record.Head, off queue.Offset) (queue.Millis, error) {
-	end, refs := h.TailFirst, h.Tail
-	if off < h.TailFirst {
-		page, err := s.readPage(ctx, h, off)
-		if errors.Is(err, errTornRead) {
-			return 0, nil
-		}
-		if err != nil {
-			return 0, err
-		}
-		end, refs = page.First, page.Refs
+	t, err := s.readVisibleAt(ctx, h, off)
+	if errors.Is(err, errTornRead) {
+		return 0, nil
 	}
-	for i := range refs {
-		end += queue.Offset(refs[i].Count)
-		if off < end {
-			return refs[i].VisibleAt(), nil
-		}
-	}
-	return 0, nil
+	return t, err
 }
 
 // maxExpiredRefs bounds the paged refs that ScanUnread examines.

@@ -55,6 +55,15 @@ func (s *Service) walkRefs(ctx context.Context, h *record.Head, r record.OffsetR
 	return nil
 }
 
+// readVisibleAt returns when a message became visible. Errors are as for walkRefs.
+func (s *Service) readVisibleAt(ctx context.Context, h *record.Head, off queue.Offset) (t queue.Millis, _ error) {
+	err := s.walkRefs(ctx, h, record.OffsetRange{Lo: off, Hi: off + 1}, func(_ queue.Offset, r *record.Ref) bool {
+		t = r.VisibleAt()
+		return false
+	})
+	return t, err
+}
+
 // readPage reads the page that holds an offset. It returns errTornRead if the page was dropped after the head was read.
 func (s *Service) readPage(ctx context.Context, h *record.Head, off queue.Offset) (*record.RefPage, error) {
 	page, _, err := record.FetchPage(ctx, s.meta, h.Segment, off)

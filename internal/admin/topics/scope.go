@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -63,4 +64,18 @@ func (s *Service) ListMatching(ctx context.Context, pattern, cursor string, limi
 		return nil, "", err
 	}
 	return first, "", err
+}
+
+// topicsIn lists the topics of a scope, without links. It may stop once it has found limit topics.
+func (s *Service) topicsIn(ctx context.Context, scope record.Scope, limit int) (names []*record.Name, _ error) {
+	for _, pattern := range scope.Patterns() {
+		for cursor, more := "", true; more && len(names) < limit; more = cursor != "" {
+			page, next, err := s.ListMatching(ctx, pattern, cursor, queue.MaxPageSize)
+			if err != nil {
+				return nil, err
+			}
+			names, cursor = append(names, slices.DeleteFunc(page, (*record.Name).IsLink)...), next
+		}
+	}
+	return names, nil
 }

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -217,7 +215,7 @@ func (s *Service) RunPendingSteps(ctx context.Context, m *catalog.Map) (*record.
 func (s *Service) runStep(ctx context.Context, m *catalog.Map, t *record.Topic) (record.Step, error) {
 	switch t.Pending {
 	case record.StepSealHeads:
-		return "", eachOpen(ctx, m, s.sealHead)
+		return "", forEach(ctx, maxConcurrency, m.Open, func(ctx context.Context, _ int, seg *record.Segment) error { return s.sealHead(ctx, seg) })
 	case record.StepDrain:
 		// A replacement that began before the seal and arrives late can move a message behind a scan. That happens only once
 		// to a message, because later replacements see the seal, so a second scan finds it.
@@ -231,30 +229,19 @@ func (s *Service) runStep(ctx context.Context, m *catalog.Map, t *record.Topic) 
 	}
 	leaseTimer := time.NewTimer(leaseWait)
 	defer leaseTimer.Stop()
-	err := eachOpen(ctx, m, func(ctx context.Context, seg *record.Segment) error {
+	err := forEach(ctx, maxConcurrency, m.Open, func(ctx context.Context, _ int, seg *record.Segment) error {
 		return s.applyIdempotent(ctx, record.RaiseFenceEpoch{Segment: seg.ID, FenceEpoch: t.HeadFenceEpoch()})
 	})
 	if err != nil || t.Pending == record.StepRaiseFence {
 		return "", err
 	}
-	select {
-	case <-leaseTimer.C:
-	case <-ctx.Done():
-		return "", catalog.CanceledError(ctx, m.Name)
+	if err := sleep(ctx, m.Name, leaseTimer.C); err != nil {
+		return "", err
 	}
 	if t.State == record.TopicSealed {
 		return record.StepDrain, nil
 	}
 	return "", nil
-}
-
-func eachOpen(ctx context.Context, m *catalog.Map, do func(context.Context, *record.Segment) error) error {
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxConcurrency)
-	for _, seg := range m.Open {
-		g.Go(func() error { return do(ctx, seg) })
-	}
-	return g.Wait()
 }
 
 // recordStepDone replaces t's pending step by next, unless the topic has moved on. The drain step also requires an

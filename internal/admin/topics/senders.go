@@ -2,10 +2,9 @@ package topics
 
 import (
 	"context"
+	"math"
 	"slices"
 	"sync/atomic"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -32,21 +31,12 @@ type Sender struct {
 // topics from being searched. It costs one query for each topic, and one for each thousand names.
 func (s *Service) Senders(ctx context.Context, target queue.TopicID, sendsTo func(*record.Trigger) bool) (_ []Sender, complete bool, _ error) {
 	search := &senderSearch{target: target, sendsTo: sendsTo, existing: make(map[queue.TopicID]bool), skipDamaged: true}
-	var names []*record.Name
-	for _, pattern := range catalog.ScopeOf(ctx).Patterns() {
-		for cursor, more := "", true; more; more = cursor != "" {
-			page, next, err := s.ListMatching(ctx, pattern, cursor, queue.MaxPageSize)
-			if err != nil {
-				return nil, false, err
-			}
-			names = append(names, page...)
-			cursor = next
-		}
+	names, err := s.topicsIn(ctx, catalog.ScopeOf(ctx), math.MaxInt)
+	if err != nil {
+		return nil, false, err
 	}
 	for _, name := range names {
-		if !name.IsLink() {
-			search.existing[name.Topic] = true
-		}
+		search.existing[name.Topic] = true
 	}
 	senders, err := s.searchSenders(ctx, names, search)
 	return senders, !search.skipped.Load(), err
@@ -65,22 +55,18 @@ type senderSearch struct {
 
 func (s *Service) searchSenders(ctx context.Context, candidates []*record.Name, search *senderSearch) ([]Sender, error) {
 	found := make([][]Sender, len(candidates))
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(searchConcurrency)
-	for i, candidate := range candidates {
+	err := forEach(ctx, searchConcurrency, candidates, func(ctx context.Context, i int, candidate *record.Name) (err error) {
 		if candidate.IsLink() || candidate.Topic == search.target {
-			continue
+			return nil
 		}
-		g.Go(func() (err error) {
-			found[i], err = s.sendersIn(ctx, candidate, search)
-			if search.skipDamaged && queue.Is(err, queue.KindCorrupt) {
-				search.skipped.Store(true)
-				return nil
-			}
-			return err
-		})
-	}
-	if err := g.Wait(); err != nil {
+		found[i], err = s.sendersIn(ctx, candidate, search)
+		if search.skipDamaged && queue.Is(err, queue.KindCorrupt) {
+			search.skipped.Store(true)
+			return nil
+		}
+		return err
+	})
+	if err != nil {
 		return nil, err
 	}
 	return slices.Concat(found...), nil

@@ -10,8 +10,6 @@ import (
 	"maps"
 	"slices"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -96,15 +94,7 @@ func earliest(ctx context.Context, m *catalog.Map) (map[queue.SegmentID]queue.Of
 		return nil, 0, nil
 	}
 	cut := make(map[queue.SegmentID]queue.Offset)
-	var others []queue.SegmentID // archived, or removed by now
-	for _, id := range slices.Sorted(maps.Keys(start.Marks)) {
-		if m.Segment(id) != nil {
-			cut[id] = 0
-		} else {
-			others = append(others, id)
-		}
-	}
-	found, err := m.ReadArchived(ctx, others)
+	found, err := m.FindEach(ctx, slices.Sorted(maps.Keys(start.Marks))) // some may be archived, or removed by now
 	for _, seg := range found {
 		cut[seg.ID] = 0
 	}
@@ -202,16 +192,6 @@ func (p *position) cut() (record.Cut, error) {
 	return cut, nil
 }
 
-// each calls do for all points concurrently.
-func (p *position) each(ctx context.Context, do func(context.Context, *point) error) error {
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxConcurrency)
-	for _, pt := range p.points {
-		g.Go(func() error { return do(ctx, pt) })
-	}
-	return g.Wait()
-}
-
 // locate resolves a start to a position. field names the start in errors. It may return errTornRead.
 func (s *Service) locate(ctx context.Context, m *catalog.Map, field string, start Start) (*position, error) {
 	if err := s.checkComplete(ctx, m); err != nil {
@@ -301,7 +281,7 @@ func (s *Service) atTime(ctx context.Context, m *catalog.Map, p *position, t que
 	if err != nil {
 		return err
 	}
-	return p.each(ctx, func(ctx context.Context, pt *point) (err error) {
+	return forEach(ctx, maxConcurrency, p.points, func(ctx context.Context, _ int, pt *point) (err error) {
 		if !pt.placeholder {
 			pt.Offset, err = s.firstVisible(ctx, pt.head, t)
 			pt.Offset = min(pt.Offset, pt.head.Next) // an inherited segment may end within a page
@@ -349,11 +329,7 @@ func (s *Service) atMessage(ctx context.Context, m *catalog.Map, p *position, fi
 	if i < 0 || id.Offset < p.points[i].head.Start || id.Offset >= p.points[i].head.Next {
 		return queue.Invalid(field, nil, "the topic has no message %s", id)
 	}
-	var t queue.Millis
-	err := s.walkRefs(ctx, p.points[i].head, record.OffsetRange{Lo: id.Offset, Hi: id.Offset + 1}, func(_ queue.Offset, r *record.Ref) bool {
-		t = r.VisibleAt()
-		return false
-	})
+	t, err := s.readVisibleAt(ctx, p.points[i].head, id.Offset)
 	if err == nil {
 		err = s.atTime(ctx, m, p, t)
 	}

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"sync"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -203,35 +201,28 @@ func (s *Service) Growth(ctx context.Context) (Growth, error) {
 	}
 	var mu sync.Mutex // guards sum
 	var sum Growth
-	g, gctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxConcurrency)
-	for _, name := range names {
-		if name.IsLink() {
-			continue
+	names = slices.DeleteFunc(names, (*record.Name).IsLink)
+	err = forEach(ctx, maxConcurrency, names, func(ctx context.Context, _ int, name *record.Name) error {
+		m, err := s.catalog.Open(ctx, name.Name)
+		var st Status
+		if err == nil && m.Unbounded() {
+			st, err = s.StatusOf(ctx, m)
 		}
-		g.Go(func() error {
-			m, err := s.catalog.Open(gctx, name.Name)
-			var st Status
-			if err == nil && m.Unbounded() {
-				st, err = s.StatusOf(gctx, m)
-			}
-			if _, damaged := meta.AsDamaged(err); damaged || queue.Is(err, queue.KindNotFound) {
-				return nil // reported elsewhere, or deleted since it was listed
-			}
-			if err != nil || st.Bytes == 0 {
-				return err
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			sum.Topics++
-			sum.Bytes += st.Bytes
-			if st.Bytes > sum.largest || st.Bytes == sum.largest && name.Name < sum.Largest {
-				sum.Largest, sum.largest = name.Name, st.Bytes
-			}
-			return nil
-		})
-	}
-	err = g.Wait()
+		if _, damaged := meta.AsDamaged(err); damaged || queue.Is(err, queue.KindNotFound) {
+			return nil // reported elsewhere, or deleted since it was listed
+		}
+		if err != nil || st.Bytes == 0 {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		sum.Topics++
+		sum.Bytes += st.Bytes
+		if st.Bytes > sum.largest || st.Bytes == sum.largest && name.Name < sum.Largest {
+			sum.Largest, sum.largest = name.Name, st.Bytes
+		}
+		return nil
+	})
 	return sum, err
 }
 
@@ -283,15 +274,11 @@ func (s *Service) subtractLost(ctx context.Context, st *Status) error {
 	}
 	lost, more := make([]record.LostMessages, len(heads)), make([]bool, len(heads))
 	budget := max(maxLostRefs/max(len(heads), 1), minLostRefs)
-	g, gctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxConcurrency)
-	for i, head := range heads {
-		g.Go(func() (err error) {
-			lost[i], more[i], err = s.countLost(gctx, st.Topic, head, move.Resume(st.Topic, head), budget)
-			return err
-		})
-	}
-	if err := g.Wait(); err != nil {
+	err = forEach(ctx, maxConcurrency, heads, func(ctx context.Context, i int, head *record.Head) (err error) {
+		lost[i], more[i], err = s.countLost(ctx, st.Topic, head, move.Resume(st.Topic, head), budget)
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	st.Lost = Loss{Segments: make(map[queue.SegmentID]record.LostMessages), More: slices.Contains(more, true)}

@@ -253,10 +253,7 @@ func (s *Service) seek(
 				return errConcurrentSeek
 			}
 			s.reposition(sub, cut, behind)
-			if edit != nil {
-				return edit(sub)
-			}
-			return nil
+			return runHook(edit, sub)
 		}, s.removeCursorsOp(m.ID(), have.ID))
 		if err == nil {
 			s.changed(m, sub)

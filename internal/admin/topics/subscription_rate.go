@@ -3,6 +3,7 @@ package topics
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
@@ -87,8 +88,8 @@ func (s *Service) makeLeavesDue(ctx context.Context, sub queue.SubscriptionID, s
 			ops = append(ops, meta.Put{Record: earlier, Version: meta.NewVersion(s.ids)})
 		}
 	}
-	for ; len(ops) > 0; ops = ops[min(len(ops), meta.MaxTransactOps):] {
-		if _, err := s.meta.Transact(ctx, ops[:min(len(ops), meta.MaxTransactOps)]); err != nil {
+	for chunk := range slices.Chunk(ops, meta.MaxTransactOps) {
+		if _, err := s.meta.Transact(ctx, chunk); err != nil {
 			return err
 		}
 	}

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -356,18 +354,14 @@ func (s *Service) finishDelete(ctx context.Context, name *record.Name, version m
 	if err != nil {
 		return err
 	}
-	g, gctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxConcurrency)
-	for _, seg := range m.Segments {
-		g.Go(func() error {
-			err := s.sealHead(gctx, seg)
-			if d, damaged := meta.AsDamaged(err); damaged && d.Cause == meta.CauseContent {
-				return nil // a damaged head accepts no appends either
-			}
-			return err
-		})
-	}
-	if err := g.Wait(); err != nil {
+	err = forEach(ctx, maxConcurrency, m.Segments, func(ctx context.Context, _ int, seg *record.Segment) error {
+		err := s.sealHead(ctx, seg)
+		if d, damaged := meta.AsDamaged(err); damaged && d.Cause == meta.CauseContent {
+			return nil // a damaged head accepts no appends either
+		}
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	defer s.catalog.Invalidate(name.Name)

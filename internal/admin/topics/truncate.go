@@ -103,7 +103,7 @@ func (s *Service) markStart(ctx context.Context, m *catalog.Map, p *position) er
 	if err := s.readHeads(ctx, m, p, func(pt *point) bool { return pt.Offset > start(pt).Offset }); err != nil {
 		return err
 	}
-	return p.each(ctx, func(ctx context.Context, pt *point) (err error) {
+	return forEach(ctx, maxConcurrency, p.points, func(ctx context.Context, _ int, pt *point) (err error) {
 		if pt.placeholder {
 			pt.Mark = start(pt)
 			pt.Offset = min(pt.Offset, pt.head.Next)
