@@ -225,10 +225,8 @@ func (l *leases) run(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
-		for due := l.due(); len(due) > 0; {
-			n := min(len(due), queue.MaxReceipts)
-			l.extend(ctx, due[:n])
-			due = due[n:]
+		for due := range slices.Chunk(l.due(), queue.MaxReceipts) {
+			l.extend(ctx, due)
 		}
 	}
 }

@@ -115,14 +115,7 @@ func (r *consumerRun) ackSeparately(ds []*delivery) {
 
 // handlePiggybackResults processes the results of acks that were sent with a claim.
 func (r *consumerRun) handlePiggybackResults(ds []*delivery, results []error) {
-	var retry []*delivery
-	for i, d := range ds {
-		if results[i] != nil && retryable(results[i], true) {
-			retry = append(retry, d)
-			continue
-		}
-		r.finishAck(d, results[i])
-	}
+	retry, _ := reportFinalResults(ds, results, r.finishAck) // the separate ack reports errors that persist
 	r.ackSeparately(retry)
 	r.signalChange()
 }

@@ -161,20 +161,25 @@ func (r *consumerRun) settle(
 			r.options.OnError(err)
 			return err
 		}
-		var rest []*delivery
-		for i, d := range ds {
-			if results[i] != nil && retryable(results[i], true) {
-				rest, err = append(rest, d), results[i]
-				continue
-			}
-			outcome(d, results[i])
-		}
-		ds = rest
+		ds, err = reportFinalResults(ds, results, outcome)
 		return err
 	})
 	for _, d := range ds {
 		outcome(d, err)
 	}
+}
+
+// reportFinalResults passes each final result to outcome. It returns the other deliveries, which need another attempt, and the
+// last of their errors.
+func reportFinalResults(ds []*delivery, results []error, outcome func(*delivery, error)) (retry []*delivery, err error) {
+	for i, d := range ds {
+		if results[i] != nil && retryable(results[i], true) {
+			retry, err = append(retry, d), results[i]
+			continue
+		}
+		outcome(d, results[i])
+	}
+	return retry, err
 }
 
 func isTransientOrTimeout(err error) bool {

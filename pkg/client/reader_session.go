@@ -52,8 +52,8 @@ func (seg *heldSegment) offset() queue.Offset { return queue.Offset(seg.next.Loa
 
 // retryState tracks the consecutive failures of one kind of request.
 type retryState struct {
-	failed       int
-	since, retry time.Time
+	outage
+	retry time.Time
 }
 
 // readSession is the part of Reader.Run during which the topic and the group membership stay the same. One goroutine
@@ -179,11 +179,8 @@ func (s *readSession) recordResult(ctx context.Context, state *retryState, err e
 		return false
 	}
 	now := time.Now()
-	state.failed++
-	if state.failed == 1 {
-		state.since = now
-	}
-	state.retry = now.Add(s.c.retryDelay(state.failed, err))
+	state.record()
+	state.retry = now.Add(s.c.retryDelay(state.failures, err))
 	transient := retryable(err, true) || s.connected && isExternal(err)
 	if !transient || s.o.OutageTimeout > 0 && now.Sub(state.since) >= s.o.OutageTimeout {
 		s.end(err)
@@ -210,7 +207,7 @@ func (s *readSession) sync(ctx context.Context) {
 	if !s.due(s.syncs.retry) {
 		return
 	}
-	urgent := s.topicID == "" || s.resync || s.syncs.failed > 0 || len(s.ended) > 0 && (s.idle() || s.due(s.synced.Add(s.gap(releaseGap))))
+	urgent := s.topicID == "" || s.resync || s.syncs.failures > 0 || len(s.ended) > 0 && (s.idle() || s.due(s.synced.Add(s.gap(releaseGap))))
 	switch m := s.member; {
 	case m == nil && urgent:
 		s.follow(ctx)
