@@ -1,7 +1,6 @@
 package provider
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -38,17 +37,17 @@ func (p *Provider) release(ctx context.Context, claims *claims, dropped []claim,
 		// Deleting a queue can free its dead-letter queue, so repeat until nothing more can be removed.
 		for before := 0; len(pending) != before; {
 			before = len(pending)
-			errs := make([]error, len(pending))
-			parallel.ForAtMost(reconcile.Concurrency, len(pending), func(i int) {
+			err := parallel.TryAtMost(reconcile.Concurrency, len(pending), func(i int) error {
 				reason, err := p.remove(ctx, claims, pending[i], deleteData)
 				if err != nil {
-					errs[i] = fmt.Errorf("remove the %s: %w", pending[i].Item, err)
+					return fmt.Errorf("remove the %s: %w", pending[i].Item, err)
 				}
 				mu.Lock()
 				defer mu.Unlock()
 				kept[pending[i].Item] = reason
+				return nil
 			})
-			if err := cmp.Or(errs...); err != nil {
+			if err != nil {
 				return nil, err
 			}
 			pending = slices.DeleteFunc(pending, func(c claim) bool { return kept[c.Item] == "" })
