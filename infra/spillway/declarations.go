@@ -2,7 +2,6 @@ package spillway
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -172,11 +171,7 @@ func (d *Declarations) set(props any, path ...string) []string {
 }
 
 func (d *Declarations) text() string {
-	text, err := json.Marshal(d.document)
-	if err != nil {
-		panic(err) // strings always encode
-	}
-	return string(text)
+	return mustEncodeJSON(d.document)
 }
 
 func (d *Declarations) allow(fn awslambda.IFunction) {

@@ -83,5 +83,5 @@ func (d *Deployment) ownIn(scope constructs.IConstruct) *Spillway {
 
 // uniqueID returns a construct ID that no other deployment uses in the same stack.
 func (d *Deployment) uniqueID(name string) string {
-	return "Spillway" + name + (*d.scope.Node().Addr())[:10]
+	return "Spillway" + name + d.shortAddress()
 }

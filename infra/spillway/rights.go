@@ -127,7 +127,7 @@ func (s *Spillway) acceptObjectWildcards(on constructs.IConstruct, rights []Righ
 
 func allow(actions []string, resource *string) awsiam.PolicyStatement {
 	return awsiam.NewPolicyStatement(&awsiam.PolicyStatementProps{
-		Actions: stringsOf(actions), Resources: &[]*string{resource},
+		Actions: jsii.Strings(actions...), Resources: &[]*string{resource},
 	})
 }
 

@@ -1,7 +1,6 @@
 package spillway
 
 import (
-	"encoding/json"
 	"slices"
 	"strings"
 
@@ -31,9 +30,9 @@ func (s *Spillway) addAPI() {
 	}
 	if j := s.props.JWT; j != nil {
 		props.DefaultAuthorizer = awsapigatewayv2authorizers.NewHttpJwtAuthorizer(jsii.String("Tokens"), &j.Issuer,
-			&awsapigatewayv2authorizers.HttpJwtAuthorizerProps{JwtAudience: stringsOf(j.Audience)})
+			&awsapigatewayv2authorizers.HttpJwtAuthorizerProps{JwtAudience: jsii.Strings(j.Audience...)})
 		if len(j.Scopes) > 0 {
-			props.DefaultAuthorizationScopes = stringsOf(j.Scopes)
+			props.DefaultAuthorizationScopes = jsii.Strings(j.Scopes...)
 		}
 	}
 	if len(s.props.CORSOrigins) > 0 {
@@ -43,7 +42,7 @@ func (s *Spillway) addAPI() {
 		}
 		allowed, exposed := corsHeaders()
 		props.CorsPreflight = &awsapigatewayv2.CorsPreflightOptions{
-			AllowOrigins:  stringsOf(s.props.CORSOrigins),
+			AllowOrigins:  jsii.Strings(s.props.CORSOrigins...),
 			AllowMethods:  &methods,
 			AllowHeaders:  allowed,
 			ExposeHeaders: exposed,
@@ -93,7 +92,7 @@ func lowerCase(names []string) *[]*string {
 	for i := range names {
 		names[i] = strings.ToLower(names[i])
 	}
-	return stringsOf(names)
+	return jsii.Strings(names...)
 }
 
 func (s *Spillway) integration(f Function) awsapigatewayv2.HttpRouteIntegration {
@@ -170,9 +169,5 @@ func accessLogFormat() string {
 		"auth_error":          "$context.authorizer.error",
 		"error":               "$context.error.message",
 	}
-	b, err := json.Marshal(fields)
-	if err != nil {
-		panic(err) // strings always encode
-	}
-	return string(b)
+	return mustEncodeJSON(fields)
 }

@@ -50,9 +50,5 @@ func (s *Spillway) addSchedule(f Function, rate, input string, role awsiam.Role)
 
 // tickInput returns the leader's scheduled event. Nothing depends on a schedule, so it can name consume without a cycle.
 func (s *Spillway) tickInput() string {
-	input, err := json.Marshal(event.Leader{Source: event.Tick, Dispatcher: *s.Functions[Consume].FunctionName(), Triggers: []json.RawMessage{}})
-	if err != nil {
-		panic(err) // strings always encode
-	}
-	return string(input)
+	return mustEncodeJSON(event.Leader{Source: event.Tick, Dispatcher: *s.Functions[Consume].FunctionName(), Triggers: []json.RawMessage{}})
 }

@@ -1,6 +1,7 @@
 package spillway
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -101,10 +102,10 @@ func New(scope constructs.Construct, id string, props *Props) (*Spillway, error)
 	return s, nil
 }
 
-func stringsOf(list []string) *[]*string {
-	out := make([]*string, len(list))
-	for i := range list {
-		out[i] = &list[i]
+func mustEncodeJSON(v any) string {
+	text, err := json.Marshal(v)
+	if err != nil {
+		panic(err) // strings always encode
 	}
-	return &out
+	return string(text)
 }

@@ -120,7 +120,7 @@ func (s *Spillway) bucketCORS() *[]*awss3.CorsRule {
 	}
 	return &[]*awss3.CorsRule{{
 		AllowedMethods: &[]awss3.HttpMethods{awss3.HttpMethods_GET, awss3.HttpMethods_HEAD, awss3.HttpMethods_PUT},
-		AllowedOrigins: stringsOf(s.props.CORSOrigins),
+		AllowedOrigins: jsii.Strings(s.props.CORSOrigins...),
 		AllowedHeaders: jsii.Strings("*"),
 		ExposedHeaders: jsii.Strings("ETag", "x-amz-checksum-crc32c"),
 		MaxAge:         jsii.Number(3600),

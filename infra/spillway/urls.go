@@ -59,7 +59,7 @@ func (s *Spillway) functionURLCORS() *awslambda.FunctionUrlCorsOptions {
 	}
 	allowed, exposed := corsHeaders()
 	return &awslambda.FunctionUrlCorsOptions{
-		AllowedOrigins: stringsOf(s.props.CORSOrigins),
+		AllowedOrigins: jsii.Strings(s.props.CORSOrigins...),
 		AllowedMethods: &methods,
 		AllowedHeaders: allowed,
 		ExposedHeaders: exposed,
