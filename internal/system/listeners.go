@@ -19,12 +19,14 @@ func (s *System) listeners(d *Deps, waker *trigger.Waker) []meta.Listener {
 		// After a write, note when a delayed message or a topic's pending step becomes due.
 		all = append(all, d.Timers.Listener())
 	}
-	// After a change of a topic or a name, tell the caches and long polls. After an unknown outcome, tell them repeatedly.
-	all = append(all, s.hintListener(d.Relay != nil || d.OnlyProcess))
-	// After a write that may make a message claimable, wake the topic's long polls.
-	all = append(all, longpoll.Listener(s.Hub, d.Clock))
-	// After a change of a topic, a subscription or a name, make the next overview show it.
-	all = append(all, s.Overview.Listener())
-	// After an append, or a delayed message that is due soon, wake the dispatchers of the topic's triggers.
-	return append(all, waker.Listener())
+	return append(all,
+		// After a change of a topic or a name, tell the caches and long polls. After an unknown outcome, tell them repeatedly.
+		s.hintListener(d.Relay != nil || d.OnlyProcess),
+		// After a write that may make a message claimable, wake the topic's long polls.
+		longpoll.Listener(s.Hub, d.Clock),
+		// After a change of a topic, a subscription or a name, make the next overview show it.
+		s.Overview.Listener(),
+		// After an append, or a delayed message that is due soon, wake the dispatchers of the topic's triggers.
+		waker.Listener(),
+	)
 }

@@ -220,7 +220,7 @@ func (c *Client) probeEndpoint(ctx context.Context, e *endpoint) probeResult {
 		return probeResult{err: err}
 	}
 	req.Header.Set("User-Agent", c.userAgent)
-	resp, err := c.http.Do(req)
+	resp, err := c.http.Do(req) //nolint:bodyclose // drainAndClose closes it
 	if err != nil {
 		return probeResult{err: err}
 	}

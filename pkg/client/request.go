@@ -199,7 +199,7 @@ func (c *Client) send(ctx, parent context.Context, to *endpoint, r *request) (si
 	}
 	r.sends++
 	c.expect.apply(req)
-	resp, err := c.roundTrip(to, req)
+	resp, err := c.roundTrip(to, req) //nolint:bodyclose // drainAndClose closes it
 	c.expect.observe(req, resp, err)
 	if err != nil {
 		return false, transportError(parent, r.op, err)

@@ -150,7 +150,7 @@ func (c *Client) put(parent context.Context, op string, target *wire.Upload, bod
 		return malformed(op, err)
 	}
 	req.ContentLength = size
-	resp, err := c.doPresigned(parent, op, req, target.Headers)
+	resp, err := c.doPresigned(parent, op, req, target.Headers) //nolint:bodyclose // drainAndClose closes it
 	if err == nil {
 		drainAndClose(resp.Body)
 		return nil

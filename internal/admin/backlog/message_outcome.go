@@ -93,7 +93,8 @@ func (s *Service) findDeadLetter(
 	segments := slices.DeleteFunc(slices.Clone(dead.Segments), func(seg *record.Segment) bool { return seg.Sealed != 0 && seg.Sealed <= after })
 	searches, err := parallel.Map(segments, func(seg *record.Segment) (*deadLetterSearch, error) {
 		q := &deadLetterSearch{id: msg.ID.String(), scan: deadLetterScan{log: s.Views.Log, source: source, subscription: sub.Name, after: after}}
-		return q, q.run(ctx, s.Views.NewView(dead, seg, s.Clock.Millis()), seg, max(1, deadLetterReads/len(segments)))
+		err := q.run(ctx, s.Views.NewView(dead, seg, s.Clock.Millis()), seg, max(1, deadLetterReads/len(segments)))
+		return q, err
 	})
 	ruledOut = dead.Topic.Created <= firstClaimable // otherwise it may have replaced a topic that had the dead letter
 	for i := range searches {

@@ -38,7 +38,7 @@ func (topic) HasSegment(id queue.SegmentID) bool { return id == "seg" }
 func observed(err error) (meta.Store, *notify.Hub, *countingRelay) {
 	hub, relay := notify.NewHub(), new(countingRelay)
 	hub.Relay = relay
-	return meta.Observe(fixedOutcome{err: err}, longpoll.Listener(hub, func() time.Time { return now.Time() })), hub, relay
+	return meta.Observe(fixedOutcome{err: err}, longpoll.Listener(hub, now.Time)), hub, relay
 }
 
 var (

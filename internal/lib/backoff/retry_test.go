@@ -4,11 +4,11 @@ import (
 	"context"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestRetrySchedule(t *testing.T) {
@@ -34,7 +34,7 @@ func TestRetrySchedule(t *testing.T) {
 		{name: "canceled before the limit", retry: backoff.Retry{Limit: 6}, starts: []int{0, 10, 30, 60, 90}, end: 101, canceled: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 101*time.Second)
 				defer cancel()
 				began := time.Now()
@@ -60,7 +60,7 @@ func TestRetrySchedule(t *testing.T) {
 }
 
 func TestResetRestoresTheLimitAndTheDelay(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		retry := backoff.Retry{Limit: 2, Delay: backoff.RateLimit}
 		began := time.Now()
 		retry.Next(t.Context())
