@@ -18,7 +18,7 @@ import (
 //
 //	Ack             settles the receipts with ackSet
 //	settleReceipts  groups the receipts by claim, and collects a result for each receipt
-//	ackHere         acknowledges the groups that the topic's owner has not
+//	ackHere         acknowledges the sets in this process, unless the topic's owner has confirmed them
 //	settleAll       settles the sets in parallel
 //	settleSet       finds the cursor record that holds a set's claim
 //	ackSet          coalesces concurrent acks of one claim

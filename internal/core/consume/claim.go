@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
-// A claim has three levels, with one file each. Each file is in call order, and calls only downwards.
+// A claim has three levels, with one file each. Each file is in call order, and no level calls the one above it.
 //
 //	claim.go         the request: find segments that may have messages, wait for a turn at their cursors, deliver
 //	claim_cursor.go  one turn at a cursor, for all requests that were waiting: read it, and claim from its records

@@ -9,8 +9,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// findings are what scans have found other than messages. They pass from the plan of each request to the group's plan, from there
-// to the group, and then to each request's pass, which decides by them whether to respond, scan again or sleep.
+// findings are the results of a scan, apart from the messages that it selected. They are merged from each request's plan into the
+// group, and then copied to each request's pass. The pass uses them to decide whether to respond, scan again or sleep.
 type findings struct {
 	// advanced is set if a cursor has moved past messages that no claim had reached.
 	advanced bool
@@ -24,7 +24,7 @@ type findings struct {
 	// one of its limits. splitTime is how long its splits took. See claim_deadline.go.
 	worked, unfinished bool
 	splitTime          time.Duration
-	// staleMap is set if m lacks a seal or a segment that the store has.
+	// staleMap is set if the topic's map lacks a seal or a segment that the store has.
 	staleMap bool
 	// nextDue is the earliest future time at which more messages become claimable; 0 if none is known.
 	nextDue queue.Millis
