@@ -49,6 +49,7 @@ func TestModule(t *testing.T) {
 	for name, rule := range map[string]func(fs.FS, []string) ([]Problem, error){
 		"home paths":    HomePaths,
 		"links":         Links,
+		"pages in code": PageReferences,
 		"import cycles": ImportCycles,
 	} {
 		t.Run(name, func(t *testing.T) {

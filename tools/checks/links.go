@@ -36,6 +36,32 @@ func Links(fsys fs.FS, files []string) ([]Problem, error) {
 	return problems, nil
 }
 
+// PageReferences reports paths of pages in other files than Markdown, such as a docs/guides/aws.md#deploy in a comment or
+// in a message, whose page or heading does not exist. Such a path starts at the module's root.
+func PageReferences(fsys fs.FS, files []string) ([]Problem, error) {
+	reference := regexp.MustCompile(`docs/(guides|reference|internals)/[\w/.-]*\w(#[\w-]+)?`)
+	var problems []Problem
+	for _, name := range files {
+		if path.Ext(name) == ".md" || strings.Contains(name, "/testdata/") {
+			continue
+		}
+		info, err := fs.Lstat(fsys, name)
+		if err != nil || !info.Mode().IsRegular() {
+			continue // as in HomePaths
+		}
+		text, err := fs.ReadFile(fsys, name)
+		if err != nil {
+			return nil, err
+		}
+		for _, at := range reference.FindAllIndex(text, -1) {
+			if what := checkLink(fsys, ".", string(text[at[0]:at[1]])); what != "" {
+				problems = append(problems, Problem{Path: name, Line: 1 + bytes.Count(text[:at[0]], []byte("\n")), What: what})
+			}
+		}
+	}
+	return problems, nil
+}
+
 // checkLink describes why a link is broken. It returns "" for a valid link.
 func checkLink(fsys fs.FS, from, to string) string {
 	if strings.Contains(to, ":") { // https:, mailto:

@@ -175,6 +175,24 @@ func TestLinks(t *testing.T) {
 	})
 }
 
+func TestPageReferences(t *testing.T) {
+	const guides = "docs/" + "guides/" // in two parts, because the rule also reads this file
+	files := tree{
+		guides + "a.md": "# A page\n\n## Go on\n" + guides + "gone.md\n",
+		"pkg/a.go": "// See " + guides + "a.md.\n// (" + guides + "a.md#go-on)\n// " + guides + "a.md#gone, and\n" +
+			"const page = \"https://example.com/blob/main/" + guides + "b.md\"\n",
+		"pkg/testdata/old.txt": guides + "b.md\n",
+	}
+	got, err := PageReferences(files.fs(), []string{guides + "a.md", "pkg/a.go", "pkg/testdata/old.txt", "removed.go"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	compare(t, got, []string{
+		"pkg/a.go:3: links to " + guides + "a.md#gone, but no such heading",
+		"pkg/a.go:4: links to " + guides + "b.md, which is not there",
+	})
+}
+
 func TestLoadReportsErrors(t *testing.T) {
 	_, err := Load(tree{"pkg/a/a.go": "package a\nfunc {\n"}.fs())
 	if err == nil || !strings.Contains(err.Error(), "pkg/a/a.go:2") {
