@@ -44,6 +44,7 @@ var elsewhere = map[string]struct{ by, why string }{
 	"README.md: go mod edit":                {"./pkg/client", "needs another module, whose dependencies it downloads"},
 	"running.md: SPILLWAY_TOKEN=":           {"make test-packaging", "needs a container engine"},
 	"triggers.md: spillway trigger add":     {"make test-aws", account},
+	"README.md: make local-aws":             {"make test-aws", "needs Node.js and Python"},
 	"README.md: docker run":                 {"make test-packaging", "needs a container engine"},
 	"sqs-access.md: keys=":                  {"make test-aws", account},
 	"aws.md: unzip":                         {"make test-aws", account},

@@ -10,27 +10,53 @@ import (
 	"testing"
 )
 
-// TestOtherModule: a module that only requires this one builds the functions, and synthesizes the stack of docs/guides/aws.md with the
-// construct in it.
+// readmeApp surrounds the README's example, at the line EXAMPLE, with what the text says that the reader has.
+const readmeApp = `package main
+
+import (
+	"log"
+	"time"
+
+	"github.com/aws/aws-cdk-go/awscdk/v2"
+	"github.com/aws/aws-cdk-go/awscdk/v2/awslambda"
+	"github.com/aws/jsii-runtime-go"
+
+	"github.com/spillway-mq/spillway/infra/spillway"
+)
+
+func main() {
+	defer jsii.Close()
+	app := awscdk.NewApp(nil)
+	stack := awscdk.NewStack(app, jsii.String("Readme"), nil)
+	function := func(id string) awslambda.Function {
+		return awslambda.NewFunction(stack, &id, &awslambda.FunctionProps{
+			Runtime: awslambda.Runtime_PYTHON_3_13(), Handler: jsii.String("index.handle"),
+			Code: awslambda.Code_FromInline(jsii.String("def handle(event, context): pass")),
+		})
+	}
+	checkout, bill := function("Checkout"), function("Bill")
+EXAMPLE
+	app.Synth(nil)
+}
+`
+
+// TestOtherModule: a module that only requires this one builds the functions, and synthesizes the stacks of docs/guides/aws.md and
+// the README with the construct in them.
 func TestOtherModule(t *testing.T) {
 	root, err := filepath.Abs("..")
 	if err != nil {
 		t.Fatal(err)
 	}
-	doc, err := os.ReadFile("../docs/guides/aws.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, program, _ := strings.Cut(string(doc), "```go\n")
-	program, _, _ = strings.Cut(program, "```")
 	sums, err := os.ReadFile("../go.sum")
 	if err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
 	for name, text := range map[string]string{
-		"main.go": program, "go.sum": string(sums),
-		"go.mod": "module example.com/shop\n\ngo 1.26\n\nrequire github.com/spillway-mq/spillway v0.0.0\n\nreplace github.com/spillway-mq/spillway => " + root + "\n",
+		"guide.go":  firstGoBlock(t, "../docs/guides/aws.md"),
+		"readme.go": strings.Replace(readmeApp, "EXAMPLE", firstGoBlock(t, "../README.md"), 1),
+		"go.sum":    string(sums),
+		"go.mod":    "module example.com/shop\n\ngo 1.26\n\nrequire github.com/spillway-mq/spillway v0.0.0\n\nreplace github.com/spillway-mq/spillway => " + root + "\n",
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -39,7 +65,8 @@ func TestOtherModule(t *testing.T) {
 	out := filepath.Join(dir, "out")
 	for _, args := range [][]string{
 		{"run", "github.com/spillway-mq/spillway/tools/functions", "-zip=false", "-starts", "0", "-arch", runtime.GOARCH},
-		{"run", "."},
+		{"run", "guide.go"},
+		{"run", "readme.go"},
 	} {
 		cmd := exec.CommandContext(t.Context(), "go", args...)
 		cmd.Dir = dir
@@ -49,7 +76,31 @@ func TestOtherModule(t *testing.T) {
 			t.Fatalf("go %s: %v\n%s", strings.Join(args, " "), err, text)
 		}
 	}
-	data, err := os.ReadFile(filepath.Join(out, "Shop.template.json"))
+	// The README's stack also has the reader's two functions.
+	for stack, want := range map[string]int{"Shop": 7, "Readme": 9} {
+		if got := countFunctions(t, filepath.Join(out, stack+".template.json")); got != want {
+			t.Errorf("the stack %s has %d functions, want %d", stack, got, want)
+		}
+	}
+}
+
+func firstGoBlock(t *testing.T, page string) string {
+	t.Helper()
+	text, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, code, found := strings.Cut(string(text), "```go\n")
+	if !found {
+		t.Fatalf("%s has no Go block", page)
+	}
+	code, _, _ = strings.Cut(code, "```")
+	return code
+}
+
+func countFunctions(t *testing.T, template string) int {
+	t.Helper()
+	data, err := os.ReadFile(template)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +116,5 @@ func TestOtherModule(t *testing.T) {
 			functions++
 		}
 	}
-	if functions != 7 {
-		t.Errorf("%d functions, want 7", functions)
-	}
+	return functions
 }

@@ -130,10 +130,12 @@ func ratio(price, peer float64) string {
 	return fmt.Sprintf("%.*f×", max(0, 1-int(math.Floor(math.Log10(r)))), r)
 }
 
-// TestTableReadme checks the README's prices, which are those of the guide as ratios to SQS.
+// TestTableReadme checks the README's prices, which are some of those of the guide, as ratios to SQS.
 func TestTableReadme(t *testing.T) {
 	rows := [][]string{{"Modelled bill on Lambda, at 100 messages a second unless stated, relative to SQS (below 1× is cheaper)", "Standard stack", "[Lean preset](docs/guides/lean.md)"}}
-	for _, c := range comparisons(t) {
+	all := comparisons(t)
+	for _, name := range []string{"1 KB, 1 per request", "1 KB, 100 per request", "100 KB, 10 per request", "1 KB, 1000 per request, at 10,000 a second"} {
+		c := all[slices.IndexFunc(all, func(c comparison) bool { return c.name == name })]
 		rows = append(rows, []string{c.name, ratio(c.standard, c.peer), ratio(c.lean, c.peer)})
 	}
 	onStandard, onLean := presetBills(t)
