@@ -29,14 +29,8 @@ var elsewhere = map[string]struct{ by, why string }{
 	"testing.md: make model":                {"./tests/system/engine", minutes},
 	"aws.md: spillway policy":               {"./cmd/spillway", account},
 	"aws.md: make deploy ":                  {"make test-aws", account},
-	"aws.md: aws dynamodb create-table":     {"make test-aws", account},
 	"aws.md: eval":                          {"make test-aws", account},
-	"aws.md: printf ID":                     {"./internal/store/bucketowner", account},
-	"aws.md: at=2026-12-21":                 {"make test-aws", account},
 	"aws.md: go get":                        {"make test-infra", "needs Node.js"},
-	"aws.md: make local-aws":                {"make test-aws", "needs Node.js and Python"},
-	"aws.md: . out/local-aws":               {"make test-aws", "needs Node.js and Python"},
-	"aws.md: make release":                  {"make test-aws", "needs Node.js and Python"},
 	"aws.md: spillway deploy":               {"make test-aws", account},
 	"running.md: make static":               {"make test-packaging", "changes the machine"},
 	"running.md: sudo install":              {"make test-packaging", "changes the machine"},
@@ -56,9 +50,18 @@ var elsewhere = map[string]struct{ by, why string }{
 	"README.md: go run ./examples/embedded":   {"make test-clients", "runs with the other examples"},
 	"README.md: make test-clients TESTFLAGS=": {"make test-clients", "needs Node.js and Python"},
 
-	"README.md: tools/cdk deploy":   {"make test-aws", account},
-	"README.md: for order in":       {"make test-aws", account},
-	"README.md: aws cloudformation": {"make test-aws", account},
+	"aws-servers.md: aws dynamodb create-table": {"make test-aws", account},
+	"aws-recovery.md: printf ID":                {"./internal/store/bucketowner", account},
+	"aws-recovery.md: at=2026-12-21":            {"make test-aws", account},
+
+	"local-aws.md: make local-aws":                  {"make test-aws", emulator},
+	"local-aws.md: . out/local-aws":                 {"make test-aws", emulator},
+	"local-aws.md: make release":                    {"make test-aws", emulator},
+	"local-aws.md: spillway selftest":               {"make test-aws", emulator},
+	"local-aws.md: tools/cdk deploy":                {"make test-aws", emulator},
+	"local-aws.md: checkout=":                       {"make test-aws", emulator},
+	"local-aws.md: spillway read":                   {"make test-aws", emulator},
+	"local-aws.md: aws cloudformation delete-stack": {"make test-aws", emulator},
 
 	"README.md: pip install ../../sdk/python": {"make test-clients", "needs Python"},
 	"README.md: spillway outbox sql >":        {"make test-clients", "needs Python and PostgreSQL"},
@@ -75,8 +78,9 @@ var elsewhere = map[string]struct{ by, why string }{
 }
 
 const (
-	minutes = "takes minutes"
-	account = "needs an AWS account"
+	minutes  = "takes minutes"
+	account  = "needs an AWS account"
+	emulator = "needs the AWS emulator"
 )
 
 // TestTargets checks that the packages and make targets named in elsewhere, and the make targets named in any page, exist.

@@ -21,19 +21,19 @@ import (
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 )
 
-// asDocumented creates a user with the permissions that docs/guides/aws.md lists for a process, on this table and
+// asDocumented creates a user with the permissions that docs/guides/aws-servers.md lists for a server, on this table and
 // bucket. It returns the environment for running as that user.
 func asDocumented(t *testing.T, table, bucket string) []string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("..", "..", "docs", "guides", "aws.md"))
+	text, err := os.ReadFile(filepath.Join("..", "..", "docs", "guides", "aws-servers.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, rest, _ := strings.Cut(string(text), "\n## Processes\n")
+	_, rest, _ := strings.Cut(string(text), "\n## Permissions\n")
 	_, rest, _ = strings.Cut(rest, "```json\n")
 	policy, _, ok := strings.Cut(rest, "```")
 	if !ok {
-		t.Fatal("docs/guides/aws.md has no policy under Processes")
+		t.Fatal("docs/guides/aws-servers.md has no policy under Permissions")
 	}
 	policy = strings.NewReplacer("REGION", os.Getenv("AWS_REGION"), "ACCOUNT", "000000000000", "TABLE", table, "BUCKET", bucket).Replace(policy)
 	iam(t, nil, "CreateUser", "UserName", table)

@@ -1,4 +1,4 @@
-// Localaws runs the serverless stack on this machine until it is interrupted (docs/guides/aws.md). It starts the
+// Localaws runs the serverless stack on this machine until it is interrupted (docs/guides/local-aws.md). It starts the
 // emulator, deploys with the CDK, and prints the environment for clients. Run it from the module's folder:
 //
 //	make local-aws PORT=4566 CONTEXT='-c preset=lean'

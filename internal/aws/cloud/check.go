@@ -34,7 +34,7 @@ func (s *Stores) Check(ctx context.Context) error {
 
 // The advice for rejected credentials, in a deployment on AWS and for the bucket of a PostgreSQL database.
 const (
-	deniedOnAWS  = "the credentials were rejected or lack a permission (docs/guides/aws.md lists them)"
+	deniedOnAWS  = "the credentials were rejected or lack a permission (docs/guides/aws-servers.md lists them)"
 	deniedBucket = "the credentials were rejected or lack a permission: check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, " +
 		"or the profile or role in use, and allow them to list, read, write and delete the bucket's objects"
 )

@@ -261,7 +261,7 @@ func (f *Finding) setRange(seg queue.SegmentID, lo, hi queue.Offset) {
 const (
 	effectUnreadable = "these messages cannot be read; consumers get all others"
 	effectSpace      = "no message is affected, only space is wasted"
-	remedyRestore    = "restore it from a backup (on AWS the bucket keeps what was deleted: docs/guides/aws.md#restoring-lost-data)"
+	remedyRestore    = "restore it from a backup (on AWS the bucket keeps what was deleted: docs/guides/aws-recovery.md#restoring-lost-data)"
 	remedyCompactor  = "--repair schedules it for removal by the compactor"
 	remedyReportBug  = "please report this: it is a bug in Spillway"
 )

@@ -127,7 +127,7 @@ func TestWrongBucketSecretNamesTheVariable(t *testing.T) {
 	bucket, _ := minioBuckets(t)
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "wrong")
 	_, err := tryStart(t, fleet.Storage{Postgres: servers.Database(t), Bucket: bucket}, io.Discard)
-	if !queue.Is(err, queue.KindDenied) || !strings.Contains(err.Error(), "AWS_SECRET_ACCESS_KEY") || strings.Contains(err.Error(), "aws.md") {
+	if !queue.Is(err, queue.KindDenied) || !strings.Contains(err.Error(), "AWS_SECRET_ACCESS_KEY") || strings.Contains(err.Error(), "aws-servers.md") {
 		t.Errorf("got %v, want Denied with the variable's name and without the guide for AWS", err)
 	}
 }

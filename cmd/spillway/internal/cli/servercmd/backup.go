@@ -30,7 +30,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const backupsOnAWS = `on AWS the table and the bucket keep their own history: see "Restoring lost data" in docs/guides/aws.md`
+const backupsOnAWS = `on AWS the table and the bucket keep their own history: see "Restoring lost data" in docs/guides/aws-recovery.md`
 
 // backupRun is the state of one backup or restore command.
 type backupRun struct {
