@@ -241,7 +241,7 @@ generate-check: ## check that generated files are current
 	@tools/generatecheck
 
 .PHONY: vuln
-vuln: ## run govulncheck, or report that its database is unreachable
+vuln: ## run govulncheck, or report it as not run if its database (GOVULNDB) is unreachable
 	@go run ./tools/vulncheck
 
 .PHONY: cover

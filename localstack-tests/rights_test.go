@@ -16,6 +16,8 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/iam"
 	iamtypes "github.com/aws/aws-sdk-go-v2/service/iam/types"
+
+	"github.com/spillway-mq/spillway/tests/support/notrun"
 )
 
 // envRoleCalls names the file in which tools/ministack records calls.
@@ -28,16 +30,17 @@ type access struct{ Role, Action, Resource string }
 type grantedRights map[access]string
 
 // checkRightsAreUsed compares the grants with the calls that tools/ministack has recorded. Without a complete recording it
-// logs the reason and registers no subtest, because CI treats a skipped test as a failure.
+// reports the reason and registers no subtest, because CI treats a skipped test as a failure.
 func checkRightsAreUsed(t *testing.T, granted grantedRights, exempt map[string]string) {
+	const check = "the search for unused rights"
 	file := os.Getenv(envRoleCalls)
 	switch {
 	case file == "":
-		t.Log("unused rights are not checked: only `tools/ministack with` records the roles' calls")
+		notrun.Report(t.Output(), check, "only `tools/ministack with` records the roles' calls")
 	case strings.Contains(flag.Lookup("test.run").Value.String()+flag.Lookup("test.skip").Value.String(), "/"):
-		t.Log("unused rights are not checked: -run or -skip filters the subtests, so calls may be missing")
+		notrun.Report(t.Output(), check, "-run or -skip filters the subtests, so calls may be missing")
 	case t.Failed():
-		t.Log("unused rights are not checked: an earlier failure may have prevented calls")
+		notrun.Report(t.Output(), check, "an earlier failure may have prevented calls")
 	default:
 		t.Run("every right is used", func(t *testing.T) {
 			for _, problem := range granted.compare(readCalls(t, file), exempt) {

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/notrun"
 )
 
 // module makes a module with one function of the given body.
@@ -50,7 +52,7 @@ func opts(root string) options {
 
 func TestBuild_Slow(t *testing.T) {
 	if runtime.GOOS != "linux" {
-		t.Log("what is built does not run here: not started")
+		notrun.Report(t.Output(), "starting a built function", "functions run only on Linux")
 	}
 	root := module(t, asks)
 	o := opts(root)

@@ -1,6 +1,7 @@
 // Testsummary summarizes the output of `go test -json`. It prints one line per finished package, the output of each
-// failed or skipped test, and the totals. With -total it prints only the totals, on one line, which is meant for
-// combining the streams of several runs. With -recap it prints the failed tests briefly, for the end of a long log.
+// failed or skipped test, the checks that tests reported with package notrun, and the totals. With -total it prints only
+// the totals, on one line, which is meant for combining the streams of several runs. With -recap it prints the failed
+// tests briefly, for the end of a long log.
 //
 //	go test -json ./... | testsummary
 //	testsummary -total test.json race.json

@@ -8,6 +8,8 @@ import (
 	"io"
 	"slices"
 	"strings"
+
+	"github.com/spillway-mq/spillway/tests/support/notrun"
 )
 
 // event is one line of `go test -json`, as `go doc test2json` and `go help buildjson` define it.
@@ -55,6 +57,8 @@ type suite struct {
 	results map[key]*result
 	// builds holds the compiler's output by import path.
 	builds map[string]*strings.Builder
+	// notRun holds the lines in which tests reported a check that could not run.
+	notRun []string
 }
 
 func newSuite() *suite {
@@ -119,6 +123,9 @@ func (s *suite) event(e event) {
 		s.result(k).running = true
 	case "output":
 		s.result(k).output.WriteString(e.Output)
+		if line := strings.TrimSpace(e.Output); strings.HasPrefix(line, notrun.Prefix) && !slices.Contains(s.notRun, line) {
+			s.notRun = append(s.notRun, line)
+		}
 	case "pass":
 		s.end(k, passed)
 	case "skip":
@@ -210,13 +217,16 @@ func (s *suite) counts() counts {
 	}
 }
 
-// printDetails prints the full output of failed tests and the reasons for skipped ones.
+// printDetails prints the full output of failed tests, the reasons for skipped ones, and the checks that could not run.
 func (s *suite) printDetails(w io.Writer, c counts) {
 	for _, k := range s.counted(failed) {
 		_, _ = fmt.Fprintf(w, "\n--- failed: %s\n%s", k, s.results[k].output.String())
 	}
 	for _, k := range s.counted(skipped) {
 		_, _ = fmt.Fprintf(w, "\n--- skipped: %s\n%s", k, s.results[k].output.String())
+	}
+	for _, line := range s.notRun {
+		_, _ = fmt.Fprintln(w, line)
 	}
 	packages := map[string]bool{}
 	for k := range s.results {

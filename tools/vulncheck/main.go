@@ -1,43 +1,46 @@
-// Vulncheck runs govulncheck on the module. If the vulnerability database is unreachable, it reports that the check did
-// not run and exits successfully, so that offline builds pass.
+// Vulncheck runs govulncheck on the module, with the vulnerability database at GOVULNDB or else Go's own. If the database
+// is unreachable, it reports the check as not run and exits successfully, so that offline builds pass.
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/notrun"
 )
 
-// database is govulncheck's default when GOVULNDB is not set.
-const database = "https://vuln.go.dev"
+const defaultDatabase = "https://vuln.go.dev"
 
 // probeTimeout bounds the one request that decides whether to run at all.
 const probeTimeout = 5 * time.Second
 
 func main() {
-	if err := run(context.Background()); err != nil {
+	if err := run(context.Background(), cmp.Or(os.Getenv("GOVULNDB"), defaultDatabase), os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "vulncheck:", err)
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context) error {
-	url := database
-	if env := os.Getenv("GOVULNDB"); env != "" {
-		url = env
+func run(ctx context.Context, database string, w io.Writer) error {
+	// A copy of the database in a folder needs no network.
+	if !strings.HasPrefix(database, "file:") {
+		if err := probe(ctx, database+"/index/db.json"); err != nil {
+			notrun.Report(w, "govulncheck", "its database is unreachable: "+err.Error())
+			return nil
+		}
 	}
-	if err := probe(ctx, url+"/index/db.json"); err != nil {
-		fmt.Printf("govulncheck: database not reachable, not run (%v)\n", err)
-		return nil
-	}
-	if err := command(ctx, filepath.Join("tools", "install"), "govulncheck"); err != nil {
+	if err := command(ctx, w, filepath.Join("tools", "install"), "govulncheck"); err != nil {
 		return err
 	}
-	return command(ctx, filepath.Join(".tools", "bin", "govulncheck"), "./...")
+	return command(ctx, w, filepath.Join(".tools", "bin", "govulncheck"), "-db", database, "./...")
 }
 
 // probe returns an error unless url responds with 200 within probeTimeout.
@@ -59,9 +62,9 @@ func probe(ctx context.Context, url string) error {
 	return nil
 }
 
-func command(ctx context.Context, name string, args ...string) error {
+func command(ctx context.Context, w io.Writer, name string, args ...string) error {
 	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	cmd.Stdout, cmd.Stderr = w, os.Stderr
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
