@@ -35,7 +35,6 @@ var elsewhere = map[string]struct{ by, why string }{
 	"running.md: make static":               {"make test-packaging", "changes the machine"},
 	"running.md: sudo install":              {"make test-packaging", "changes the machine"},
 	"running.md: sudo systemctl stop":       {"./cmd/spillway", "changes the machine"},
-	"README.md: go mod edit":                {"./pkg/client", "needs another module, whose dependencies it downloads"},
 	"running.md: SPILLWAY_TOKEN=":           {"make test-packaging", "needs a container engine"},
 	"triggers.md: spillway trigger add":     {"make test-aws", account},
 	"README.md: make local-aws":             {"make test-aws", "needs Node.js and Python"},
@@ -44,7 +43,6 @@ var elsewhere = map[string]struct{ by, why string }{
 	"aws.md: unzip":                         {"make test-aws", account},
 	"aws.md: aws cloudformation":            {"make test-aws", account},
 
-	"README.md: pip install \"git+":           {"make test-clients", "needs Node.js and Python"},
 	"README.md: pip install \"$clone":         {"make test-clients", "needs Python"},
 	"README.md: clone=$PWD":                   {"make test-clients", "needs Node.js"},
 	"README.md: go run ./examples/embedded":   {"make test-clients", "runs with the other examples"},

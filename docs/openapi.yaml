@@ -877,7 +877,7 @@ paths:
       tags: [schedules]
       summary: Create or replace a schedule.
       description: |
-        docs/reference/topics.md describes the cron syntax and the effects of daylight saving time. After an outage,
+        docs/reference/messages.md describes the cron syntax and the effects of daylight saving time. After an outage,
         only the latest missed occurrence is appended. If cron, zone and interval are unchanged, so is the next
         occurrence.
       requestBody:
