@@ -32,9 +32,9 @@ var elsewhere = map[string]struct{ by, why string }{
 	"aws.md: eval":                          {"make test-aws", account},
 	"aws.md: go get":                        {"make test-infra", "needs Node.js"},
 	"aws.md: spillway deploy":               {"make test-aws", account},
-	"running.md: make static":               {"make test-packaging", "changes the machine"},
+	"running.md: sudo useradd":              {"make test-packaging", "changes the machine"},
 	"running.md: sudo install":              {"make test-packaging", "changes the machine"},
-	"running.md: sudo systemctl stop":       {"./cmd/spillway", "changes the machine"},
+	"backup-and-recovery.md: sudo":          {"./cmd/spillway", "changes the machine"},
 	"running.md: SPILLWAY_TOKEN=":           {"make test-packaging", "needs a container engine"},
 	"triggers.md: spillway trigger add":     {"make test-aws", account},
 	"README.md: make local-aws":             {"make test-aws", "needs Node.js and Python"},
@@ -72,7 +72,6 @@ var elsewhere = map[string]struct{ by, why string }{
 
 	"postgresql.md: export AWS":             {"./tests/system/restore", "needs a bucket"},
 	"high-availability.md: SPILLWAY_TOKEN=": {"./tests/external/packaging", "needs a container engine"},
-	"high-availability.md: kubectl":         {"./tests/external/packaging", "needs Kubernetes"},
 }
 
 const (
