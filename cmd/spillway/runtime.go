@@ -16,8 +16,10 @@ const (
 	embeddedMinProcs = 4
 )
 
-// tuneRuntime adjusts the Go runtime for a server's tail latency. GOGC and GOMAXPROCS in the environment take precedence.
+// tuneRuntime adjusts the Go runtime for a server's memory limit and tail latency. GOGC and GOMAXPROCS in the environment take
+// precedence.
 func tuneRuntime(o *servercmd.ServerOptions) {
+	sizeMemory(o)
 	if o.Pprof == nil {
 		runtime.MemProfileRate = 0 // linking pprof turns on the sampling of allocations
 	}

@@ -54,6 +54,9 @@ type Config struct {
 	// DrainDelay is how long a stopping server keeps serving while /readyz returns 503, so that load balancers can
 	// notice. It is between 0 and MaxDrainDelay.
 	DrainDelay time.Duration
+	// MemoryBudget is the memory in bytes that large requests and responses share: 0, or at least queue.MaxClaimBytes. With 0,
+	// it follows from the soft limit of the Go runtime.
+	MemoryBudget int64
 	// CommitInterval is passed on to system.Profile.WithCommitInterval. It is between 0 and MaxCommitInterval.
 	CommitInterval time.Duration
 	// ProducerLinger, at most 1 second, asks producers to let each batch wait this long for more messages, which saves
@@ -112,6 +115,9 @@ func (c *Config) Validate() error {
 	}
 	if c.CommitInterval < 0 || c.CommitInterval > MaxCommitInterval {
 		return queue.Invalid("commit_interval", MaxCommitInterval.Seconds(), "must be 0 to %s, not %s", MaxCommitInterval, c.CommitInterval)
+	}
+	if c.MemoryBudget != 0 && c.MemoryBudget < queue.MaxClaimBytes {
+		return queue.Invalid("memory_budget", queue.MaxClaimBytes, "must be 0 or at least %d bytes, not %d", queue.MaxClaimBytes, c.MemoryBudget)
 	}
 	return topics.ValidateMaxBacklog(c.MaxBacklogBytes)
 }

@@ -203,17 +203,24 @@ func (s *Server) serve(first *serviceSet, listener net.Listener) {
 	}()
 }
 
-// defaultMemory is the assumed memory limit of the process if GOMEMLIMIT is not set.
+// defaultMemory is the assumed memory limit of a process that has none.
 const defaultMemory = 512 << 20
 
-// bodyBytes returns the memory budget for large request and response bodies. It is a quarter of the memory limit: each
-// body is in memory at most twice, in its wire form and its stored form, and garbage doubles that.
-func bodyBytes() int64 {
-	limit := debug.SetMemoryLimit(-1) // a negative value only reads the limit
+// MemoryBudgetFor returns the memory budget for large request and response bodies, given the memory limit of the process
+// or math.MaxInt64 for none. It is a quarter of the limit: each body is in memory at most twice, in its wire form and its
+// stored form, and garbage doubles that. However low the limit is, the largest request and the largest claim fit.
+func MemoryBudgetFor(limit int64) int64 {
 	if limit == math.MaxInt64 {
 		limit = defaultMemory
 	}
 	return max(limit/4, queue.MaxClaimBytes)
+}
+
+func (c *Config) memoryBudget() int64 {
+	if c.MemoryBudget > 0 {
+		return c.MemoryBudget
+	}
+	return MemoryBudgetFor(debug.SetMemoryLimit(-1)) // a negative value only reads the limit
 }
 
 func (s *Server) newHTTPServer(handler http.Handler, logger *slog.Logger) *http.Server {

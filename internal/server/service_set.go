@@ -128,7 +128,7 @@ func (s *Server) newServiceSet(previous *serviceSet) *serviceSet {
 func (s *Server) apiDeps(set *serviceSet) rest.Deps {
 	o := &s.options
 	deps := rest.Deps{
-		BodyBytes: bodyBytes(), BaseURL: o.baseURL(), Observe: s.metrics.observe, Ready: s.ready,
+		BodyBytes: o.memoryBudget(), BaseURL: o.baseURL(), Observe: s.metrics.observe, Ready: s.ready,
 		Metrics:        s.metrics.handler(&topicGatherer{cache: set.sys.Overview, traffic: s.metrics.traffic, logger: o.Logger, serverProblems: s.problems}),
 		ProducerLinger: o.ProducerLinger, Deployment: o.Deployment, Problems: s.problems,
 	}

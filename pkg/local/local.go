@@ -71,6 +71,9 @@ type Options struct {
 	// DrainDelay is how long Close keeps serving while /readyz returns 503, so that load balancers can notice. It is
 	// at most 10 minutes.
 	DrainDelay time.Duration
+	// MemoryBudget is the memory in bytes that large requests and responses share, at least 32 MiB. With 0, it is a quarter
+	// of GOMEMLIMIT, or 128 MiB if that is not set.
+	MemoryBudget int64
 	// CommitInterval is the shortest time between two commits of a topic or subscription while three or more requests
 	// overlap. It saves store calls at the price of latency. With 0, only requests that arrive during a commit share the
 	// next one.
@@ -129,7 +132,7 @@ func (o *Options) Config() Config {
 		BaseURL: o.BaseURL, Prepare: o.Prepare, Review: o.Review, Guard: o.Guard, DrainDelay: o.DrainDelay, CommitInterval: o.CommitInterval,
 		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
 		ProducerLinger: o.ProducerLinger, Console: o.Console, AWSAccount: o.AWSAccount, MaxBacklogBytes: o.MaxBacklogBytes, Pprof: o.Pprof,
-		TestMode: o.TestMode, AWSStrictAccount: o.AWSStrictAccount,
+		TestMode: o.TestMode, AWSStrictAccount: o.AWSStrictAccount, MemoryBudget: o.MemoryBudget,
 	}
 }
 

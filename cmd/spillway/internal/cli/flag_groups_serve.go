@@ -60,7 +60,7 @@ owns it, which they reach at its --advertise-url.`,
 		},
 		{
 			title: "Process and diagnostics",
-			flags: []string{"log-format", "address-file", "console", "pprof", "drain-delay"},
+			flags: []string{"log-format", "address-file", "console", "pprof", "memory-limit", "drain-delay"},
 			note: `SIGHUP reloads tokens, keys and declarations. The first SIGINT or SIGTERM starts a graceful shutdown: /readyz
 returns 503, and after --drain-delay the server stops listening, ends long polls and waits for in-flight requests.
 It then ships the last changes to --backup-to, and exits with an error if it cannot. A second signal exits

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"os/signal"
 	"syscall"
 	"time"
 )
@@ -12,6 +13,11 @@ import (
 // ErrReaderGone means that the reader of standard output has exited, which is not a failure. It is a separate error
 // because EPIPE can also come from a network connection.
 var ErrReaderGone = errors.New("standard output is closed")
+
+// CatchBrokenPipe makes a write to standard output or standard error fail with EPIPE if its reader has exited, instead of
+// killing the process. It is for commands that have work to finish. The others keep the default, which ends a pipeline
+// quietly but not with success. Unlike an ignored signal, a handler is not inherited by child commands.
+func CatchBrokenPipe() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
 
 func orReaderGone(err error) error {
 	if errors.Is(err, syscall.EPIPE) {

@@ -10,10 +10,8 @@ import (
 	"math"
 	"os"
 	"os/exec"
-	"os/signal"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -179,9 +177,7 @@ func runConsume(ctx context.Context, env *app.Env, args []string, f consumeFlags
 	}
 	stats := &consumeStats{retryDelay: f.retryDelay.D, checksum: f.checksum, start: time.Now(), report: env.Reporter("message", s.Endpoint)}
 	stats.showSource = len(sources) > 1
-	// Catch SIGPIPE, so that a reader that exits early, such as `head`, causes a write error before the ack instead of
-	// killing the process with open claims. Ignoring the signal would not do: child commands would inherit that.
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	app.CatchBrokenPipe() // a reader that exits early, such as `head`, must not kill the process with open claims
 	if f.exec != "" {
 		c := &command.Command{
 			Shell: app.Shell(), Line: f.exec, Environ: os.Environ(), Stdout: env.Stdout, Stderr: terminal.Unfiltered(env.Stderr),

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -105,7 +104,7 @@ func export(ctx context.Context, env *app.Env, topic string, f exportFlags) erro
 		var end func()
 		ctx, end = env.CancelOnReaderExit(ctx)
 		defer end()
-		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // see consume
+		app.CatchBrokenPipe()
 		e.Target = &transfer.Stream{W: env.Stdout}
 	} else if e.Target, err = exportTarget(ctx, env, f); err != nil {
 		return err

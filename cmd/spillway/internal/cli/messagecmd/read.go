@@ -7,11 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/signal"
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -110,7 +108,7 @@ func runRead(ctx context.Context, env *app.Env, topic string, f *readFlags) erro
 		return err
 	}
 	defer s.Client.Close()
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // see consume
+	app.CatchBrokenPipe()
 	ctx, end := env.CancelOnReaderExit(ctx)
 	defer end()
 	running, stop := context.WithCancel(ctx)

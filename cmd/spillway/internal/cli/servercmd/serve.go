@@ -9,10 +9,8 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -40,6 +38,8 @@ type ServerOptions struct {
 	NoOwnership  bool
 	// Outboxes are drained on any kind of storage.
 	Outboxes OutboxOptions
+	// MemoryLimit is the value of --memory-limit in bytes, or 0.
+	MemoryLimit int64
 }
 
 // Config returns the settings that do not select the storage.
@@ -63,6 +63,8 @@ const (
 	// SharedDrainDelay is the default of --drain-delay for a server that is probably behind a load balancer. It covers
 	// two health checks of one that checks every two seconds, plus one second.
 	SharedDrainDelay = 5 * time.Second
+	// minMemoryLimit is about what an idle server takes. A lower --memory-limit probably lacks its unit.
+	minMemoryLimit = 32 << 20
 )
 
 type serveFlags struct {
@@ -75,7 +77,7 @@ type serveFlags struct {
 	producerLinger                                 units.Duration
 	drainDelay, commitInterval                     units.Duration
 	retention, maxBacklog                          string
-	diskReserve                                    units.Size
+	diskReserve, memoryLimit                       units.Size
 	advertiseURL, publicURL                        string
 	trustedProxies                                 []string
 	ownership                                      bool
@@ -117,6 +119,7 @@ func ServeCommand(env *app.Env, startServer StartFunc, readRecords ReadRecordsFu
   spillway serve --postgres postgres://spillway@db.internal/spillway --postgres-password-file password
   spillway serve --aws --table NAME --bucket NAME --listen 0.0.0.0:8080 --token-file token`,
 		RunE: func(c *cobra.Command, _ []string) error {
+			app.CatchBrokenPipe() // the reader of the log may exit
 			reloads, stop := reloadSignals(env)
 			defer stop()
 			cfg, err := loadServerConfig(env, c, &f)
@@ -165,6 +168,9 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 	fs.Var(&f.diskReserve, "disk-reserve",
 		"free space below which a data folder refuses sends, so that consuming and deleting still work; 0 reserves nothing "+
 			"(default: a fifth of the disk, up to 256MiB)")
+	fs.Var(&f.memoryLimit, "memory-limit",
+		"memory that the server may use, as in 512MiB; sizes its budget for large requests and its garbage collection "+
+			"(default: GOMEMLIMIT, or else the limit of its container or systemd unit)")
 	fs.Var(&f.drainDelay, "drain-delay",
 		"how long to keep serving after /readyz starts to return 503 (default 0s; "+SharedDrainDelay.String()+
 			" with --aws, and with --postgres unless --listen is a loopback address)")
@@ -205,9 +211,6 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 func serve(
 	ctx context.Context, env *app.Env, startServer StartFunc, readRecords ReadRecordsFunc, cfg *serverConfig, reloads <-chan os.Signal,
 ) (err error) {
-	// Without a handler, the first write after the reader of the log has exited would end the process. Unlike an ignored
-	// signal, a handler is not inherited by trigger commands.
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	f, o, logger := cfg.flags, cfg.options, cfg.options.Logger
 	dataWarning := cfg.dataFolderWarning() // before the start creates the folder
 	if dataWarning != "" {

@@ -158,6 +158,10 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 		}
 		o.DiskReserve = cmp.Or(f.diskReserve.Bytes, -1)
 	}
+	if f.memoryLimit.Given && f.memoryLimit.Bytes < minMemoryLimit {
+		return exit.Usagef("--memory-limit: must be at least %dMiB, not %d bytes", minMemoryLimit>>20, f.memoryLimit.Bytes)
+	}
+	o.MemoryLimit = f.memoryLimit.Bytes
 	if !c.Flags().Changed("drain-delay") {
 		o.DrainDelay = o.defaultDrainDelay()
 	}
