@@ -1,4 +1,5 @@
 # Prometheus alert rules for Spillway. docs/guides/monitoring.md shows the setup, and alerts_test.yml tests them.
+# Edit only docs/alerts.yml: `go generate ./...` copies it into the Helm chart.
 groups:
   - name: spillway-problems
     rules:

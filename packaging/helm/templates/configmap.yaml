@@ -1,7 +1,7 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  {{- include "spillway.metadata" . | nindent 2 }}
+  {{- include "spillway.metadata" (dict "root" .) | nindent 2 }}
 data:
   spillway.yaml: |
-    {{- toYaml (.Values.config | default dict) | nindent 4 }}
+    {{- include "spillway.config" . | nindent 4 }}

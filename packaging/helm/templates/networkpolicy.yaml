@@ -2,7 +2,7 @@
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  {{- include "spillway.metadata" . | nindent 2 }}
+  {{- include "spillway.metadata" (dict "root" .) | nindent 2 }}
 spec:
   podSelector:
     matchLabels:

@@ -5,5 +5,9 @@
 // instruction that the chroot cannot emulate fails the test.
 //
 // `make test-postgres` renders the files for PostgreSQL with Compose and Helm, and runs the program with the arguments,
-// variables and mounted files that they produce. It also checks the alert rules with promtool.
+// variables and mounted files that they produce. It installs and upgrades the chart on a Kubernetes API server, which
+// validates the resources but runs no pod, and checks the alert rules with promtool.
 package packaging
+
+// A chart can read only the files in its own folder.
+//go:generate cp ../../../docs/alerts.yml ../../../packaging/helm/files/alerts.yml

@@ -4,164 +4,25 @@ package packaging
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"net/http"
 	"os/exec"
-	"path"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"go.yaml.in/yaml/v4"
-
+	"github.com/spillway-mq/spillway/tests/support/certs"
+	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/servers"
 )
 
 // declaredTopic is the topic that the configuration in the chart's values declares.
 const declaredTopic = "declared"
 
-// manifest has the fields of the chart's resources that the tests use.
-type manifest struct {
-	Kind     string
-	Metadata struct{ Name string }
-	Data     map[string]string
-	Spec     struct {
-		Replicas        int
-		Selector        map[string]any
-		Ingress, Egress []struct {
-			From, To []struct {
-				Pods map[string]any `yaml:"podSelector"`
-			}
-		}
-		Template struct {
-			Metadata struct{ Labels map[string]any }
-			Spec     pod
-		}
-	}
-}
-
-type pod struct {
-	GracePeriod     int `yaml:"terminationGracePeriodSeconds"`
-	SecurityContext struct {
-		RunAsUser int `yaml:"runAsUser"`
-	} `yaml:"securityContext"`
-	Containers []struct {
-		Args []string
-		Env  []struct {
-			Name, Value string
-			ValueFrom   struct {
-				Secret struct{ Name, Key string } `yaml:"secretKeyRef"`
-				Field  struct {
-					Path string `yaml:"fieldPath"`
-				} `yaml:"fieldRef"`
-			} `yaml:"valueFrom"`
-		}
-		Startup   probe   `yaml:"startupProbe"`
-		Readiness probe   `yaml:"readinessProbe"`
-		Liveness  probe   `yaml:"livenessProbe"`
-		Mounts    []mount `yaml:"volumeMounts"`
-	}
-	Volumes []struct {
-		Name      string
-		ConfigMap struct{ Name string } `yaml:"configMap"`
-		Secret    struct {
-			Name  string `yaml:"secretName"`
-			Items []struct{ Key, Path string }
-		}
-	}
-}
-
-type probe struct {
-	Get struct{ Path string } `yaml:"httpGet"`
-}
-
-type mount struct {
-	Name    string
-	Path    string `yaml:"mountPath"`
-	SubPath string `yaml:"subPath"`
-}
-
-// release is the chart's resources, by kind.
-type release map[string]manifest
-
-// render lints the chart and renders it with the given values.
-func render(t *testing.T, values string) release {
-	helm := func(args ...string) *exec.Cmd {
-		args = append(args, root+"/packaging/helm", "--set=image=spillway:test", "--values=-")
-		cmd := exec.Command(servers.Bin(t, "helm")+"/helm", args...)
-		cmd.Env, cmd.Stdin = []string{"HOME=" + t.TempDir()}, strings.NewReader(values)
-		return cmd
-	}
-	prints(t, "0 chart.s. failed", helm("lint", "--strict"))
-	template := helm("template", "shop")
-	template.Stderr = t.Output()
-	out, err := template.Output()
-	check(t, err)
-	r := release{}
-	for decoder := yaml.NewDecoder(bytes.NewReader(out)); ; {
-		var m manifest
-		err := decoder.Decode(&m)
-		if errors.Is(err, io.EOF) {
-			return r
-		}
-		check(t, err)
-		r[m.Kind] = m
-	}
-}
-
-// container does what Kubernetes would do with the pod: it resolves the references to secrets and mounts the volumes.
-func (r release) container(t *testing.T, program string, secrets map[string]map[string]string) *container {
-	pod := r["Deployment"].Spec.Template.Spec
-	spec := pod.Containers[0]
-	c := &container{program: program, dir: t.TempDir(), args: spec.Args}
-	for _, v := range spec.Env {
-		if v.Value != "" {
-			c.env = append(c.env, v.Name+"="+v.Value)
-			continue
-		}
-		if v.ValueFrom.Field.Path == "status.podIP" {
-			c.env = append(c.env, v.Name+"=127.0.0.1")
-			continue
-		}
-		value, ok := secrets[v.ValueFrom.Secret.Name][v.ValueFrom.Secret.Key]
-		if !ok {
-			t.Fatalf("%s refers to an unknown secret: %+v", v.Name, v.ValueFrom.Secret)
-		}
-		c.env = append(c.env, v.Name+"="+value)
-	}
-	volumes := map[string]map[string]string{}
-	for _, v := range pod.Volumes {
-		volumes[v.Name] = secrets[v.Secret.Name]
-		if len(v.Secret.Items) > 0 {
-			volumes[v.Name] = map[string]string{}
-			for _, item := range v.Secret.Items {
-				volumes[v.Name][item.Path] = secrets[v.Secret.Name][item.Key]
-			}
-		}
-		if v.ConfigMap.Name == r["ConfigMap"].Metadata.Name {
-			volumes[v.Name] = r["ConfigMap"].Data
-		}
-	}
-	for _, m := range spec.Mounts {
-		for name, content := range volumes[m.Name] {
-			switch m.SubPath {
-			case "":
-				c.mount(t, path.Join(m.Path, name), content)
-			case name:
-				c.mount(t, m.Path, content)
-			}
-		}
-	}
-	return c
-}
-
 func testHelm(t *testing.T, program string) {
 	t.Parallel()
-	r := render(t, "")
+	r := render(t, "metrics: {serviceMonitor: {enabled: true}}")
 	if _, ok := r["NetworkPolicy"]; ok {
 		t.Error("the default values isolate the pods")
 	}
@@ -193,7 +54,8 @@ func testHelm(t *testing.T, program string) {
 		t.Errorf("only readiness should depend on the database: readiness %+v, liveness %+v", spec.Readiness, spec.Liveness)
 	}
 
-	c := r.container(t, program, map[string]map[string]string{"spillway": {"postgres-url": servers.Database(t), "token": token}})
+	n := &node{program: program, secrets: secrets{"spillway": {"postgres-url": servers.Database(t), "token": token, "metrics-token": metricsToken}}}
+	c := n.container(t, r, pod, spec)
 	if !slices.Contains(c.env, "SPILLWAY_ADVERTISE_URL=127.0.0.1") {
 		t.Error("the server does not advertise the pod's address")
 	}
@@ -203,14 +65,8 @@ func testHelm(t *testing.T, program string) {
 		t.Errorf("the token would not follow its Secret; the mounts are %+v", spec.Mounts)
 	}
 	serving(t, c.server(t), func(url, _ string) {
-		for _, p := range []probe{spec.Startup, spec.Readiness, spec.Liveness} {
-			resp, err := http.Get(url + p.Get.Path)
-			check(t, err)
-			check(t, resp.Body.Close())
-			if resp.StatusCode != http.StatusOK {
-				t.Errorf("probe %q: %s", p.Get.Path, resp.Status)
-			}
-		}
+		checkProbes(t, spec, url)
+		n.checkScrape(t, r, url)
 	})
 	shareMessages(t, c, c, "orders")
 }
@@ -228,16 +84,17 @@ config:
   topics:
     %s: {retention-age: 1d}
 `, bucket.Name, bucket.Region, bucket.Endpoint, declaredTopic))
-	c := r.container(t, program, map[string]map[string]string{
+	n := &node{program: program, store: bucket.Endpoint, secrets: secrets{
 		"database": {"uri": database},
 		"spillway": {"token": token},
 		"store":    {"AWS_ACCESS_KEY_ID": bucket.AccessKey, "AWS_SECRET_ACCESS_KEY": bucket.SecretKey},
 		"files":    {"reader.token": "another-token"},
-	})
+	}}
+	pod := r["Deployment"].Spec.Template.Spec
+	c := n.container(t, r, pod, pod.Containers[0])
 	if !slices.Contains(c.args, "--postgres-allow-fsync-off=true") {
 		t.Errorf("allowFsyncOff is missing from the arguments %q", c.args)
 	}
-	c.env = append(c.env, "AWS_ENDPOINT_URL="+bucket.Endpoint)
 	shareMessages(t, c, c, declaredTopic)
 
 	// The database has recorded that its bodies are in the bucket.
@@ -245,4 +102,99 @@ config:
 	if err == nil || !bytes.Contains(out, []byte(bucket.Name)) {
 		t.Errorf("fsck without the bucket: %v\n%s", err, out)
 	}
+}
+
+func TestHelmWithVolume(t *testing.T) {
+	program := process.Build(t)
+	t.Run("backup and restore", func(t *testing.T) { testHelmBackup(t, program) })
+	t.Run("TLS", func(t *testing.T) { testHelmWithTLS(t, program) })
+}
+
+// testHelmBackup follows docs/guides/kubernetes.md.
+func testHelmBackup(t *testing.T, program string) {
+	t.Parallel()
+	bucket := servers.MinIO(t)
+	n := &node{program: program, store: bucket.Endpoint, secrets: secrets{
+		"spillway": {"token": token},
+		"store":    {"AWS_ACCESS_KEY_ID": bucket.AccessKey, "AWS_SECRET_ACCESS_KEY": bucket.SecretKey},
+	}}
+	onClaim := func(claim, more string) release {
+		return render(t, fmt.Sprintf(`
+persistence: {enabled: true, claimName: %s}
+backup: {url: "s3://%s/shop", history: 48h, region: %q, endpoint: %q, pathStyle: true, secret: store}
+config: {topics: {%s: {retention-age: 1d}}}
+%s`, claim, bucket.Name, bucket.Region, bucket.Endpoint, declaredTopic, more))
+	}
+	// run starts the pod, checks what it restores and stores, sends a message and stops it at once.
+	run := func(r release, wantRestore, wantStored, send string) {
+		t.Helper()
+		pod := r["StatefulSet"].Spec.Template.Spec
+		prints(t, wantRestore, n.container(t, r, pod, pod.InitContainers[0]).command(t))
+		c := n.container(t, r, pod, pod.Containers[0])
+		serving(t, c.server(t), func(url, _ string) {
+			checkProbes(t, pod.Containers[0], url)
+			stored, err := c.client(t, url, "read", declaredTopic).Output()
+			if got := strings.Join(strings.Fields(string(stored)), " "); err != nil || got != wantStored {
+				t.Errorf("the topic has %q (%v), want %q", got, err, wantStored)
+			}
+			prints(t, "", c.client(t, url, "produce", declaredTopic, "--body", send))
+		})
+	}
+	first := onClaim("first", "")
+	set := first["StatefulSet"].Spec
+	if _, ok := first["Deployment"]; ok || set.Replicas != 1 {
+		t.Errorf("more than one pod can use the volume: %d replicas, and a Deployment: %t", set.Replicas, ok)
+	}
+	if pod := set.Template.Spec; !slices.Contains(pod.Containers[0].Args, "--drain-delay=0s") || time.Duration(pod.GracePeriod)*time.Second <= drainTimeout {
+		t.Errorf("a grace period of %d s does not cover the last upload of %v", pod.GracePeriod, pod.Containers[0].Args)
+	}
+	run(first, "no backup yet", "", "one")
+	run(first, "already has a server's data", "one", "two")
+	beforeMistake := time.Now()
+
+	second := onClaim("second", "")
+	run(second, "restored s3://", "one two", "mistake")
+
+	restoring := onClaim("third", fmt.Sprintf("replicas: 0\nrestoreJob: {enabled: true, args: [--time=%s]}", beforeMistake.UTC().Format(time.RFC3339Nano)))
+	if replicas := restoring["StatefulSet"].Spec.Replicas; replicas != 0 {
+		t.Errorf("%d servers run during the restore", replicas)
+	}
+	job := restoring["Job"].Spec.Template.Spec
+	prints(t, "restored s3://", n.container(t, restoring, job, job.Containers[0]).command(t))
+	run(onClaim("third", ""), "already has a server's data", "one two", "three")
+	run(onClaim("fourth", ""), "restored s3://", "one two three", "four")
+
+	// A rollback to an earlier claim must not fork the backup.
+	pod := first["StatefulSet"].Spec.Template.Spec
+	stale := n.container(t, first, pod, pod.Containers[0]).server(t)
+	if out, _ := stale.CombinedOutput(); stale.ProcessState.ExitCode() != 4 {
+		t.Errorf("on the old volume: %v, want exit code 4\n%s", stale.ProcessState, out)
+	}
+}
+
+func testHelmWithTLS(t *testing.T, program string) {
+	t.Parallel()
+	certFile, keyFile := certs.Write(t, certs.Issue(t, nil, "shop-spillway.default.svc"))
+	r := render(t, `
+persistence: {enabled: true, existingClaim: mine}
+extraVolumes: [{name: tls, secret: {secretName: certificate}}]
+extraVolumeMounts: [{name: tls, mountPath: /etc/spillway/tls}]
+config: {tls-cert: tls/tls.crt, tls-key: tls/tls.key}
+metrics:
+  serviceMonitor: {enabled: true, secret: monitoring, key: bearer, tlsConfig: {ca: {secret: {name: certificate, key: tls.crt}}}}
+`)
+	if _, ok := r["PersistentVolumeClaim"]; ok {
+		t.Error("the chart creates a claim besides the existing one")
+	}
+	n := &node{program: program, secrets: secrets{
+		"spillway":    {"token": token},
+		"monitoring":  {"bearer": metricsToken},
+		"certificate": {"tls.crt": read(t, certFile), "tls.key": read(t, keyFile)},
+	}}
+	pod := r["StatefulSet"].Spec.Template.Spec
+	serving(t, n.container(t, r, pod, pod.Containers[0]).server(t), func(url, _ string) {
+		checkProbes(t, pod.Containers[0], url)
+		n.checkScrape(t, r, url)
+	})
+	read(t, n.claims["mine"]+"/spillway-data/meta.db")
 }

@@ -46,14 +46,20 @@ func (c *container) mount(t *testing.T, path, content string) {
 
 // server returns the container's command, on a free loopback port and without a drain delay.
 func (c *container) server(t *testing.T) *exec.Cmd {
+	return c.command(t, "--listen=127.0.0.1:0", "--drain-delay=0s")
+}
+
+// command returns the container's command with further arguments.
+func (c *container) command(t *testing.T, args ...string) *exec.Cmd {
+	paths := strings.NewReplacer("=/etc/", "="+c.dir+"/etc/", "=/var/", "="+c.dir+"/var/")
 	relocate := func(list []string) []string {
 		list = slices.Clone(list)
 		for i := range list {
-			list[i] = strings.Replace(list[i], "=/etc/", "="+c.dir+"/etc/", 1)
+			list[i] = paths.Replace(list[i])
 		}
 		return list
 	}
-	cmd := exec.CommandContext(t.Context(), c.program, append(relocate(c.args), "--listen=127.0.0.1:0", "--drain-delay=0s")...)
+	cmd := exec.CommandContext(t.Context(), c.program, append(relocate(c.args), args...)...)
 	cmd.Dir, cmd.Env = c.dir, append(relocate(c.env), "AWS_EC2_METADATA_DISABLED=true")
 	return cmd
 }
