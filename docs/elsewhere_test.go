@@ -12,6 +12,9 @@ import (
 // target or test package that covers it, and the reason why it cannot run here. TestEveryBlockIsCovered checks that their commands
 // and flags exist.
 var elsewhere = map[string]struct{ by, why string }{
+	"kubernetes.md: kubectl": {"make test-postgres", "needs a cluster"},
+	"kubernetes.md: helm":    {"make test-postgres", "needs a cluster"},
+
 	"monitoring.md: spillway deploy":        {"make test-aws", account},
 	"README.md: go run ./cmd/spillway demo": {"./cmd/spillway", minutes},
 	"CONTRIBUTING.md: make test":            {"make test", minutes},

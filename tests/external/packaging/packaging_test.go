@@ -18,6 +18,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v4"
+
+	"github.com/spillway-mq/spillway/tests/support/notrun"
 )
 
 const tools = ".tools/packaging"
@@ -123,20 +125,30 @@ func build(t *testing.T, context string, volumes []string) image {
 		t.Cleanup(func() {
 			_ = exec.Command("sh", "-c", `$0 rm -f $($0 ps -aq --filter ancestor=$1); $0 volume rm $1; $0 rmi $1`, engine, name).Run()
 		})
-		here, err := filepath.Abs("packaging")
-		check(t, err)
-		return func(env []string, args ...string) *exec.Cmd {
-			flags := []string{"run", "--rm", "--network", "host", "--cap-drop", "ALL"}
-			for _, v := range volumes {
-				flags = append(flags, "--volume", strings.NewReplacer("./", here+"/", "data:", name+":").Replace(v))
-			}
-			for _, e := range env {
-				flags = append(flags, "--env", e)
-			}
-			return exec.CommandContext(t.Context(), engine, slices.Concat(flags, []string{name}, args)...)
-		}
+		return engineImage(t, engine, name, volumes)
 	}
-	t.Log("no container engine: using a chroot")
+	notrun.Report(t.Output(), "the image under a container engine", "neither Docker nor Podman responds, so the tests use a chroot")
+	return chrootImage(t, context, volumes)
+}
+
+// engineImage runs the image with the given name in Docker or Podman. Its data volume has the same name.
+func engineImage(t *testing.T, engine, name string, volumes []string) image {
+	here, err := filepath.Abs("packaging")
+	check(t, err)
+	return func(env []string, args ...string) *exec.Cmd {
+		flags := []string{"run", "--rm", "--network", "host", "--cap-drop", "ALL"}
+		for _, v := range volumes {
+			flags = append(flags, "--volume", strings.NewReplacer("./", here+"/", "data:", name+":").Replace(v))
+		}
+		for _, e := range env {
+			flags = append(flags, "--env", e)
+		}
+		return exec.CommandContext(t.Context(), engine, slices.Concat(flags, []string{name}, args)...)
+	}
+}
+
+// chrootImage follows the Dockerfile in context without a container engine.
+func chrootImage(t *testing.T, context string, volumes []string) image {
 	c := &chroot{t: t, root: t.TempDir()}
 	check(t, os.Chmod(c.root, 0o755))
 	for line := range strings.Lines(strings.ReplaceAll(read(t, filepath.Join(context, "Dockerfile")), "\\\n", "")) {
