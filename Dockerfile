@@ -2,13 +2,16 @@ FROM --platform=$BUILDPLATFORM golang:1.26 AS build
 WORKDIR /src
 COPY . .
 ARG TARGETARCH
+# A release sets the version. Otherwise it is what Go records.
+ARG VERSION
 ENV GOCACHE=/go/pkg/cache
 RUN --mount=type=cache,target=/go/pkg \
-    GOARCH=$TARGETARCH make static BIN=out/image && mkdir -p out/image/empty
+    GOARCH=$TARGETARCH make static BIN=out/image VERSION=$VERSION && mkdir -p out/image/empty
 
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build /usr/share/zoneinfo /usr/share/zoneinfo
+COPY --from=build /src/LICENSE /usr/share/doc/spillway/LICENSE
 COPY --from=build /src/out/image/spillway /usr/local/bin/spillway
 COPY --from=build --chown=65532:65532 /src/out/image/empty /tmp
 COPY --from=build --chown=65532:65532 /src/out/image/empty /var/lib/spillway

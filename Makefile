@@ -82,8 +82,15 @@ CDK_ARGS ?=
 BOOTSTRAP ?= yes
 # The emulator's port in `make local-aws` (default: 4566). Spillway's API uses the next one.
 PORT ?=
-# The program's platform in `make release`, as in linux/amd64 (default: all). There, ARCH defaults to both architectures.
+# `make release` (docs/internals/releasing.md): the version (default: from git), and comma-separated artifacts and
+# platforms, as in program,aws and linux/amd64 (default: all). There, ARCH defaults to both architectures.
+VERSION ?=
+ARTIFACTS ?=
 PLATFORM ?=
+# The folder of a release that `make release-dry-run` tests instead of building one.
+RELEASE ?=
+# The file or folder that `make static` writes to.
+STATIC_OUT ?= $(BIN)/
 # The CDK's bridge from Go warns about a Node.js that is past its end of life.
 export JSII_SILENCE_WARNING_END_OF_LIFE_NODE_VERSION ?= 20
 
@@ -105,6 +112,11 @@ postgres_packages = $$(dirname $(postgres_files) | sort -u | sed 's|^|./|')
 postgres_smoke_packages = $$(dirname $$(grep -lE '^func Test.*_Smoke\(' $(postgres_files)) | sort -u | sed 's|^|./|')
 postgres_tests = ^($$(sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t .*/\1/p' $(postgres_files) | paste -sd '|'))$$
 go_test_postgres = go test -tags postgres -count=1 -timeout 20m -run "$(postgres_tests)" $(TESTFLAGS)
+go_test_release = go test -json -count=1 -timeout 30m -run '^TestDryRun' $(TESTFLAGS)
+build_release = go run ./tools/release -version '$(VERSION)' -artifacts '$(ARTIFACTS)' -systems '$(PLATFORM)' -arch '$(ARCH)'
+# `go test` hides the output of a passing test, and with it the report of a check that could not run. The summary of
+# -json shows it. A caller that asks for -json, as .ci/run does, makes its own summary.
+summarized = $(if $(filter -json,$(TESTFLAGS)),,| go run ./tools/testsummary)
 with_emulator = AWS_EC2_METADATA_DISABLED=true $(if $(AWS_ENDPOINT_URL),,tools/ministack with)
 # With fewer garbage collections the linter takes less time. The limit keeps it within the memory of a small machine.
 # Each checkout has its own cache: cached findings carry absolute paths, and those of another checkout match no exclusion.
@@ -207,12 +219,12 @@ compat: tools-oasdiff need-node ## check the APIs, SDKs, command line, settings,
 .PHONY: vet
 vet: ## run go vet
 	@go vet ./...
-	@go vet -tags localstack ./localstack-tests/...
+	@go vet -tags localstack,release ./localstack-tests/...
 	@go vet -tags cfnlint ./infra
 	@go vet -tags rie ./functions/contract
 	@go vet -tags postgres $(postgres_packages)
 	@go vet -tags clients,moreclients,postgres ./tests/external/clients ./tests/external/duckdb ./tests/compat
-	@go vet -tags packaging ./tests/external/packaging
+	@go vet -tags release,packaging ./tests/external/packaging
 	@go vet -tags browser ./tests/external/console
 	@cd bench && go vet -tags peers,postgres ./...
 
@@ -327,7 +339,7 @@ test-duckdb: need-node ## read a topic's Parquet files with DuckDB
 .PHONY: test-packaging
 test-packaging: ## run the container image (in a chroot if there is no engine) and verify the systemd unit; Linux only
 	@tools/packaging
-	@go test -tags packaging -count=1 -timeout 30m $(TESTFLAGS) ./tests/external/packaging
+	@go test -json -tags packaging -count=1 -timeout 30m $(TESTFLAGS) ./tests/external/packaging $(summarized)
 
 .PHONY: test-bench
 test-bench: ## test the bench module, with a short run of Spillway, NATS and the queues on PostgreSQL
@@ -432,12 +444,12 @@ bench_page = $(BIN)/bench page --series $(1) $(if $(wildcard $(BENCH_OUT)-$(1)/r
 
 .PHONY: bench-peers
 bench-peers: bench-build ## compare with NATS and Kafka (PAIRS, SCALE, PEERS, WORKLOADS); takes 40 minutes and resumes if interrupted
-	@tools/peers nats kafka || echo "not all peers could be installed" >&2
+	@tools/peers nats kafka || echo "a peer could not be installed: its results will say 'not run'" >&2
 	@$(call bench_run,main)
 
 .PHONY: bench-sqs
 bench-sqs: bench-build ## compare with ElasticMQ through an SQS client (PAIRS, SCALE, PEERS, WORKLOADS); takes seven minutes
-	@tools/peers elasticmq || echo "ElasticMQ could not be installed" >&2
+	@tools/peers elasticmq || echo "ElasticMQ could not be installed: its results will say 'not run'" >&2
 	@$(call bench_run,sqs)
 
 .PHONY: bench-postgres
@@ -477,10 +489,11 @@ bench-test-mode: bench-build ## compare the start, memory and reset of test mode
 ##@ Release and deploy
 
 .PHONY: static
-static: ## build bin/spillway as a static binary (GOOS, GOARCH)
+static: ## build bin/spillway as a static binary (GOOS, GOARCH, VERSION)
 	@commit=$$(git describe --always --dirty --abbrev=40 --exclude '*' 2>/dev/null || true); \
-	CGO_ENABLED=0 go build -trimpath -o $(BIN)/ \
-		-ldflags "-s -w -X $$(go list -m)/cmd/spillway/internal/cli.linkedCommit=$$commit" ./cmd/spillway
+	cli=$$(go list -m)/cmd/spillway/internal/cli; \
+	CGO_ENABLED=0 go build -trimpath -o '$(STATIC_OUT)' \
+		-ldflags "-s -w -X $$cli.linkedCommit=$$commit -X $$cli.linkedVersion=$(VERSION)" ./cmd/spillway
 
 .PHONY: functions
 functions: ## build the Lambda functions into build/ and print their sizes (ARCH)
@@ -507,8 +520,21 @@ destroy: need-node ## remove the deployment; keeps the data unless CONTEXT='-c d
 	@go run ./infra/deploy destroy $(if $(filter no,$(BOOTSTRAP)),-bootstrap=false) $(settings) -- $(CDK_ARGS)
 
 .PHONY: release
-release: need-node ## build the binaries and the archive for `spillway deploy` into out/release (PLATFORM, ARCH)
-	@go run ./tools/release -version "$(version)" -out $(OUT)/release -systems '$(PLATFORM)' -arch '$(ARCH)'
+release: need-node ## build everything that a tag publishes into out/release (VERSION, ARTIFACTS, PLATFORM, ARCH)
+	@$(build_release) -out $(OUT)/release
+
+.PHONY: release-dry-run
+release-dry-run: export SPILLWAY_RELEASE = $(abspath $(or $(RELEASE),$(OUT)/release-dry-run))
+release-dry-run: need-node ## build a release, install each artifact outside the checkout and move a message with it (as for release, or RELEASE); Linux only
+	@$(if $(RELEASE),,$(build_release) -out "$$SPILLWAY_RELEASE")
+	@tools/packaging
+	@tools/servers helm
+	@{ \
+		status=0; \
+		$(go_test_release) -tags release,packaging ./tests/external/packaging || status=$$?; \
+		$(with_emulator) $(go_test_release) -tags release,localstack ./localstack-tests || status=$$?; \
+		exit $$status; \
+	} $(summarized)
 
 # Prerequisites of the targets above.
 

@@ -4,6 +4,7 @@ package localstack
 
 import (
 	"encoding/json"
+	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -16,26 +17,13 @@ import (
 func TestReleased(t *testing.T) {
 	const stack = "Released"
 	w := newDeployer(t)
-	out, system := filepath.Join(w.dir, "release"), runtime.GOOS+"-"+runtime.GOARCH
-	w.command(t, 15*time.Minute, "go", "run", "./tools/release", "-version", "v1.2.3", "-systems", strings.Replace(system, "-", "/", 1),
-		"-arch", runtime.GOARCH, "-out", out)
-	p := &program{path: filepath.Join(out, "spillway-"+system), dir: t.TempDir(), env: w.environment()}
-	// deploy takes KEY=VALUE settings and flags.
+	out := filepath.Join(w.dir, "release")
+	w.command(t, 15*time.Minute, "go", "run", "./tools/release", "-version", "v1.2.3", "-artifacts", "program,aws",
+		"-systems", runtime.GOOS+"/"+runtime.GOARCH, "-arch", runtime.GOARCH, "-out", out)
+	p := w.releasedProgram(t, out)
 	deploy := func(set ...string) *deployment {
 		t.Helper()
-		args := []string{"deploy", "--stack", stack, "--output", "json"}
-		for _, s := range set {
-			if !strings.HasPrefix(s, "-") {
-				s = "--set=" + s
-			}
-			args = append(args, s)
-		}
-		stdout, _ := p.run(t, 0, "", args...)
-		var outcome struct{ Outputs *deployment }
-		if err := json.Unmarshal([]byte(stdout), &outcome); err != nil {
-			t.Fatalf("%v: %s", err, stdout)
-		}
-		return w.locate(t, stack, outcome.Outputs)
+		return w.deployRelease(t, p, stack, set...)
 	}
 
 	first := deploy("rateLimit=500") // the only architecture of the release needs no setting
@@ -80,4 +68,32 @@ func TestReleased(t *testing.T) {
 		t.Fatalf("sent %v, claimed %.300v", sent, got)
 	}
 	again.ack(t, "orders", got...)
+}
+
+// releasedProgram returns this machine's program from the release in dir. It finds the archive beside itself.
+func (w *deployer) releasedProgram(t *testing.T, dir string) *program {
+	t.Helper()
+	path := filepath.Join(dir, "spillway-"+runtime.GOOS+"-"+runtime.GOARCH)
+	if err := os.Chmod(path, 0o700); err != nil { // a download is not executable
+		t.Fatal(err)
+	}
+	return &program{path: path, dir: t.TempDir(), env: w.environment()}
+}
+
+// deployRelease runs `spillway deploy` with KEY=VALUE settings and flags.
+func (w *deployer) deployRelease(t *testing.T, p *program, stack string, set ...string) *deployment {
+	t.Helper()
+	args := []string{"deploy", "--stack", stack, "--output", "json"}
+	for _, s := range set {
+		if !strings.HasPrefix(s, "-") {
+			s = "--set=" + s
+		}
+		args = append(args, s)
+	}
+	stdout, _ := p.run(t, 0, "", args...)
+	var outcome struct{ Outputs *deployment }
+	if err := json.Unmarshal([]byte(stdout), &outcome); err != nil {
+		t.Fatalf("%v: %s", err, stdout)
+	}
+	return w.locate(t, stack, outcome.Outputs)
 }

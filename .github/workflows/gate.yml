@@ -7,10 +7,17 @@ on:
       full:
         type: boolean
         default: false
+      strict:
+        type: boolean
+        default: false
   workflow_dispatch:
     inputs:
       full:
         description: Run every check and every suite
+        type: boolean
+        default: false
+      strict:
+        description: Fail a step if one of its checks could not run
         type: boolean
         default: false
 
@@ -53,7 +60,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.12"
-      - run: .ci/run ${{ matrix.step }}
+      - run: .ci/run ${{ inputs.strict && '--strict' || '' }} ${{ matrix.step }}
       - uses: actions/upload-artifact@v4
         if: failure()
         with:

@@ -1,4 +1,5 @@
-# A tag such as v1.2.3 publishes the binaries, the archive for `spillway deploy`, and the container image.
+# A tag such as v1.2.3 publishes every artifact with that version. The logic is in tools/release, and
+# docs/internals/releasing.md describes the procedure. PyPI and npm trust this file by its name.
 name: Release
 
 on:
@@ -8,22 +9,22 @@ on:
 permissions:
   contents: read
 
+concurrency:
+  group: release-${{ github.ref }}
+
 jobs:
   gate:
     uses: ./.github/workflows/gate.yml
     with:
       full: true
+      strict: true
 
-  binaries:
-    needs: gate
+  build:
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
-    permissions:
-      contents: write
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # the version comes from `git describe`
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
@@ -32,32 +33,46 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 22
-      - run: make release
-      - name: Publish
-        env:
-          GH_TOKEN: ${{ github.token }}
-        run: |
-          gh release create "$GITHUB_REF_NAME" out/release/* --verify-tag \
-            --notes "Read [CHANGELOG.md]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md) before you upgrade."
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.12"
+      - run: make release VERSION="$GITHUB_REF_NAME"
+      - run: RELEASE=out/release .ci/run --strict release-dry-run
+      - uses: actions/upload-artifact@v4
+        with:
+          name: release
+          path: out/release
+          overwrite: true
 
-  image:
-    needs: gate
+  publish:
+    needs: [gate, build]
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 30
+    environment: release
     permissions:
-      contents: read
+      contents: write
       packages: write
+      id-token: write # for trusted publishing on PyPI and npm
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: docker/setup-buildx-action@v3
-      - uses: docker/login-action@v3
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          cache: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 24 # trusted publishing needs npm 11.5.1 or newer
+      - uses: actions/download-artifact@v5
+        with:
+          name: release
+          path: out/release
+      - uses: docker/login-action@v3 # skopeo and Helm use Docker's credentials
         with:
           registry: ghcr.io
           username: ${{ github.actor }}
           password: ${{ github.token }}
-      - name: Build and publish
-        run: |
-          docker buildx build --platform linux/amd64,linux/arm64 --push \
-            --tag "ghcr.io/${GITHUB_REPOSITORY,,}:$GITHUB_REF_NAME" .
+      - run: go run ./tools/release publish out/release
+        env:
+          GH_TOKEN: ${{ github.token }}

@@ -1,26 +1,51 @@
-// Release builds the artifacts for users without Go or Node.js: the spillway binary for each platform, and
-// spillway-aws.zip, which holds the CloudFormation template and the function archives for `spillway deploy`.
+// Release builds and publishes everything that users install, with one version: the program for each platform, the
+// archive for `spillway deploy`, the container image, the Helm chart, and the Python and npm packages. It runs in the
+// root of the repository. docs/internals/releasing.md describes the procedure.
 //
 //	go run ./tools/release -version v1.2.3 -out out/release
-//	go run ./tools/release -systems linux/amd64 -arch arm64
+//	go run ./tools/release -artifacts program,aws -systems linux/amd64 -arch arm64
+//	go run ./tools/release publish out/release
+//
+// No file in the repository holds the version: it is written into copies. Publishing builds nothing, so the files
+// that `make release-dry-run` has tested are the files that users get.
 package main
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
 )
 
-// The platforms of the program and the architectures of the functions in a complete release.
+// What a complete release has: the artifacts, the platforms of the program, and the architectures of the functions.
 const (
+	allArtifacts     = "program,aws,image,chart,python,npm"
 	allSystems       = "linux/amd64,linux/arm64,darwin/amd64,darwin/arm64,windows/amd64,windows/arm64"
 	allArchitectures = "arm64,amd64"
+)
+
+// Where a release is published.
+const (
+	repository      = "spillway-mq/spillway"
+	repositoryURL   = "https://github.com/" + repository
+	imageRepository = "ghcr.io/" + repository
+	chartRegistry   = "oci://ghcr.io/spillway-mq/charts"
+	packageName     = "spillway-mq"
+)
+
+// The programs that tools/servers and tools/uv install.
+const (
+	helm     = ".tools/servers/helm/bin/helm"
+	uv       = ".tools/uv/bin/uv"
+	uvPython = ".tools/uv/bin/python"
 )
 
 func main() {
@@ -34,10 +59,17 @@ func main() {
 }
 
 func run(ctx context.Context, args []string, w io.Writer) error {
+	if len(args) > 0 && args[0] == "publish" {
+		if len(args) != 2 {
+			return errors.New("usage: publish FOLDER")
+		}
+		return publish(ctx, args[1], execute, w)
+	}
 	flags := flag.NewFlagSet("release", flag.ContinueOnError)
-	version := flags.String("version", "devel", "what the deployment's output `Version` says")
+	tag := flags.String("version", "", "the release's `tag` (default: the tag of a clean checkout, or else a development version)")
 	out := flags.String("out", "out/release", "write to this `folder`")
-	systemList := flags.String("systems", "", "build the program only for this comma-separated `list` of "+allSystems)
+	artifactList := flags.String("artifacts", "", "build only this comma-separated `list` of "+allArtifacts)
+	systemList := flags.String("systems", "", "build the program and the image only for this comma-separated `list` of "+allSystems)
 	archList := flags.String("arch", "", "build the Lambda functions only for this `architecture`, arm64 or amd64")
 	if err := flags.Parse(args); err != nil {
 		return err
@@ -45,43 +77,24 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 	if flags.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
-	systems, err := choose("PLATFORM (-systems)", *systemList, allSystems)
-	if err != nil {
+	b := &builder{w: w}
+	var err error
+	if b.artifacts, err = choose("ARTIFACTS (-artifacts)", *artifactList, allArtifacts); err != nil {
 		return err
 	}
-	architectures, err := choose("ARCH (-arch)", *archList, allArchitectures)
-	if err != nil {
+	if b.systems, err = choose("PLATFORM (-systems)", *systemList, allSystems); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(*out, 0o750); err != nil {
+	if b.architectures, err = choose("ARCH (-arch)", *archList, allArchitectures); err != nil {
 		return err
 	}
-	l := &checksumList{dir: *out, w: w}
-	if _, err := fmt.Fprintf(w, "building the functions for %s and the program for %s, which takes minutes\n",
-		strings.Join(architectures, ", "), strings.Join(systems, ", ")); err != nil {
+	if b.version, err = chooseVersion(ctx, *tag, execute); err != nil {
 		return err
 	}
-	if err := deployment(ctx, *version, architectures, filepath.Join(*out, "spillway-aws.zip")); err != nil {
+	if b.dir, err = filepath.Abs(*out); err != nil {
 		return err
 	}
-	if err := l.add("spillway-aws.zip"); err != nil {
-		return err
-	}
-	for _, system := range systems {
-		goos, arch, _ := strings.Cut(system, "/")
-		name := "spillway-" + goos + "-" + arch
-		if goos == "windows" {
-			name += ".exe"
-		}
-		if err := command(ctx, []string{"GOOS=" + goos, "GOARCH=" + arch, "CGO_ENABLED=0"},
-			"go", "build", "-trimpath", "-ldflags", "-s -w", "-o", filepath.Join(*out, name), "./cmd/spillway"); err != nil {
-			return err
-		}
-		if err := l.add(name); err != nil {
-			return err
-		}
-	}
-	return l.write()
+	return b.build(ctx)
 }
 
 // choose returns the values of all that list names, or all of them if list is empty. Both are comma-separated.
@@ -97,4 +110,28 @@ func choose(option, list, all string) ([]string, error) {
 		}
 	}
 	return slices.DeleteFunc(valid, func(value string) bool { return !slices.Contains(chosen, value) }), nil
+}
+
+// executor runs a program and returns its standard output, also if it fails.
+type executor func(ctx context.Context, name string, args ...string) (string, error)
+
+// execute is the executor for real programs. Its errors contain the program's output.
+func execute(ctx context.Context, name string, args ...string) (string, error) {
+	var stdout, stderr bytes.Buffer
+	cmd := exec.CommandContext(ctx, name, args...) // #nosec G204 G702 -- this package names the programs
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	if err := cmd.Run(); err != nil {
+		return stdout.String(), fmt.Errorf("%s %s: %w\n%s%s", name, strings.Join(args, " "), err, &stdout, &stderr)
+	}
+	return strings.TrimSpace(stdout.String()), nil
+}
+
+// executeAll runs commands in order, until one fails.
+func executeAll(ctx context.Context, execute executor, commands ...[]string) error {
+	for _, command := range commands {
+		if _, err := execute(ctx, command[0], command[1:]...); err != nil {
+			return err
+		}
+	}
+	return nil
 }

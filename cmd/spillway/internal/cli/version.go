@@ -13,8 +13,11 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 )
 
-// buildVersion returns the module version of this build: a tag, a pseudo-version with the commit, or "devel".
+// buildVersion returns the version of this build: a tag, a pseudo-version with the commit, or "devel".
 func buildVersion() string {
+	if linkedVersion != "" {
+		return linkedVersion
+	}
 	info, ok := debug.ReadBuildInfo()
 	if !ok || info.Main.Version == "" || info.Main.Version == "(devel)" {
 		return "devel"
@@ -26,6 +29,11 @@ func buildVersion() string {
 //
 //checks:state only the linker sets it
 var linkedCommit string
+
+// linkedVersion is set by the linker for a release. Go would record the highest tag of the commit, or none.
+//
+//checks:state only the linker sets it
+var linkedVersion string
 
 var pseudoVersion = regexp.MustCompile(`\d{14}-([0-9a-f]{12})`)
 

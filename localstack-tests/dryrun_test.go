@@ -1,0 +1,49 @@
+//go:build localstack && release
+
+package localstack
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/spillway-mq/spillway/tests/support/notrun"
+)
+
+// TestDryRunOnAWS deploys the archive of the release in SPILLWAY_RELEASE with the released program, checks the stack's
+// version, and moves a message. TestReleased covers updates and removal.
+func TestDryRunOnAWS(t *testing.T) {
+	source := os.Getenv("SPILLWAY_RELEASE")
+	if source == "" {
+		t.Fatal("SPILLWAY_RELEASE is not set: run make release-dry-run")
+	}
+	if _, err := os.Stat(filepath.Join(source, "spillway-aws.zip")); errors.Is(err, fs.ErrNotExist) {
+		notrun.Report(t.Output(), "deploying the AWS archive", "it was not built")
+		return
+	}
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS(source)); err != nil {
+		t.Fatal(err)
+	}
+	tag, err := os.ReadFile(filepath.Join(dir, "VERSION"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	w := newEmptyDeployer(t)
+	// The emulator runs the functions on this machine.
+	d := w.deployRelease(t, w.releasedProgram(t, dir), "DryRun", "arch="+runtime.GOARCH)
+	if want := strings.TrimSpace(string(tag)); d.Version != want {
+		t.Errorf("the stack's version is %s, want %s", d.Version, want)
+	}
+	d.topic(t, "orders", object{}, object{})
+	sent := d.produce(t, "orders", object{"body": "hello"})
+	got := d.claim(t, "orders", object{"max_messages": 10, "wait": 5})
+	if len(got) != 1 || got[0].ID != sent[0].ID {
+		t.Fatalf("sent %v, claimed %v", sent, got)
+	}
+	d.ack(t, "orders", got...)
+}

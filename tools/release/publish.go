@@ -1,0 +1,207 @@
+package main
+
+import (
+	"context"
+	"crypto/sha512"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/semver"
+)
+
+// publisher uploads a release with the registries' own clients, which find their credentials in the environment.
+//
+// No transaction spans the registries, so every step can be repeated. The GitHub release stays a draft until the last
+// step, and so records whether the version is complete.
+type publisher struct {
+	release
+	execute executor
+	// uploads are the paths of all files.
+	uploads []string
+	// drafted is set if an earlier attempt has created the draft.
+	drafted bool
+	// latest is set unless this is a prerelease, or a later version has been published.
+	latest bool
+}
+
+// publish publishes the release in dir, or what an earlier attempt has left of it.
+func publish(ctx context.Context, dir string, execute executor, w io.Writer) error {
+	tag, err := os.ReadFile(release{dir: dir}.path(versionFile))
+	if err != nil {
+		return err
+	}
+	v, err := parseTag(strings.TrimSpace(string(tag)))
+	if err != nil {
+		return err
+	}
+	p := &publisher{release: release{dir, v}, execute: execute, latest: !v.prerelease()}
+	if err := p.validateFiles(); err != nil {
+		return err
+	}
+	existing, err := p.listReleases(ctx)
+	if err != nil {
+		return err
+	}
+	for _, r := range existing {
+		switch {
+		case r.TagName == v.tag && !r.IsDraft:
+			_, err := fmt.Fprintf(w, "%s is already published\n", v.tag)
+			return err
+		case r.TagName == v.tag:
+			p.drafted = true
+		case !r.IsDraft && !r.IsPrerelease && semver.Compare(r.TagName, v.tag) > 0:
+			p.latest = false
+		}
+	}
+
+	// Uploads that can be replaced come before those that are permanent. The image comes before the chart that names it.
+	for _, step := range []struct {
+		name string
+		run  func(context.Context) error
+	}{
+		{"installing the registries' clients", p.installClients},
+		{"uploading the files to a draft on GitHub", p.uploadDraft},
+		{"pushing the image", func(ctx context.Context) error { return p.pushImage(ctx, v.tag) }},
+		{"pushing the chart", p.pushChart},
+		{"publishing on PyPI", p.publishPython},
+		{"publishing on npm", p.publishNPM},
+		{"publishing the draft", p.finish},
+	} {
+		if _, err := fmt.Fprintln(w, step.name); err != nil {
+			return err
+		}
+		if err := step.run(ctx); err != nil {
+			return fmt.Errorf("%s failed; remove the cause and publish the same files again: %w", step.name, err)
+		}
+	}
+	_, err = fmt.Fprintf(w, "published %s\n", v.tag)
+	return err
+}
+
+// validateFiles checks that the release is complete, and unchanged since it was built.
+func (p *publisher) validateFiles() error {
+	sums, err := p.readChecksums()
+	if err != nil {
+		return err
+	}
+	names := []string{versionFile, licenseFile}
+	for artifact := range strings.SplitSeq(allArtifacts, ",") {
+		names = append(names, p.files(artifact, strings.Split(allSystems, ","))...)
+	}
+	for _, name := range names {
+		if sums[name] == "" {
+			return fmt.Errorf("the release is incomplete: it has no %s", name)
+		}
+		sum, err := checksum(p.path(name))
+		if err != nil {
+			return err
+		}
+		if sum != sums[name] {
+			return fmt.Errorf("%s has changed since it was built", name)
+		}
+		p.uploads = append(p.uploads, p.path(name))
+	}
+	p.uploads = append(p.uploads, p.path(checksumsFile))
+	return nil
+}
+
+type gitHubRelease struct {
+	TagName               string
+	IsDraft, IsPrerelease bool
+}
+
+func (p *publisher) listReleases(ctx context.Context) ([]gitHubRelease, error) {
+	out, err := p.execute(ctx, "gh", "release", "list", "--repo", repository, "--limit", "10000", "--json", "tagName,isDraft,isPrerelease")
+	if err != nil {
+		return nil, err
+	}
+	var releases []gitHubRelease
+	if err := json.Unmarshal([]byte(out), &releases); err != nil {
+		return nil, fmt.Errorf("gh release list: %w", err)
+	}
+	return releases, nil
+}
+
+func (p *publisher) installClients(ctx context.Context) error {
+	return executeAll(ctx, p.execute, []string{"tools/servers", "helm"}, []string{"tools/uv"}, []string{"skopeo", "--version"}, []string{"npm", "--version"})
+}
+
+// gitHub runs a subcommand of `gh release` on this release.
+func (p *publisher) gitHub(ctx context.Context, subcommand string, args ...string) error {
+	_, err := p.execute(ctx, "gh", slices.Concat([]string{"release", subcommand, p.version.tag, "--repo", repository}, args)...)
+	return err
+}
+
+func (p *publisher) uploadDraft(ctx context.Context) error {
+	if !p.drafted {
+		notes := fmt.Sprintf("[Installing](%[1]s/docs/guides/installing.md) has the commands. Read the [changelog](%[1]s/CHANGELOG.md) before you upgrade.",
+			repositoryURL+"/blob/"+p.version.tag)
+		if err := p.gitHub(ctx, "create", "--draft", "--verify-tag", "--title", p.version.tag, "--notes", notes); err != nil {
+			return err
+		}
+	}
+	return p.gitHub(ctx, "upload", slices.Concat([]string{"--clobber"}, p.uploads)...)
+}
+
+func (p *publisher) pushImage(ctx context.Context, tag string) error {
+	_, err := p.execute(ctx, "skopeo", "copy", "--all", "--preserve-digests", "--retry-times", "3",
+		"oci-archive:"+p.path(imageFile), "docker://"+imageRepository+":"+tag)
+	return err
+}
+
+func (p *publisher) pushChart(ctx context.Context) error {
+	_, err := p.execute(ctx, helm, "push", p.path(p.chartFile()), chartRegistry)
+	return err
+}
+
+// publishPython relies on --check-url, which skips a file that PyPI has, and fails if its content differs.
+func (p *publisher) publishPython(ctx context.Context) error {
+	_, err := p.execute(ctx, uv, "publish", "--trusted-publishing", "always", "--check-url", "https://pypi.org/simple/",
+		p.path(p.wheelFile()), p.path(p.sdistFile()))
+	return err
+}
+
+func (p *publisher) publishNPM(ctx context.Context) error {
+	data, err := os.ReadFile(p.path(p.npmFile()))
+	if err != nil {
+		return err
+	}
+	sum := sha512.Sum512(data)
+	// The query fails if npm does not have the version. If it fails for another reason and npm has it, so does publishing.
+	published, err := p.execute(ctx, "npm", "view", packageName+"@"+p.version.semver(), "dist.integrity")
+	if err == nil && published != "" {
+		if published != "sha512-"+base64.StdEncoding.EncodeToString(sum[:]) {
+			return fmt.Errorf("npm has %s with other content, and does not allow replacing it", p.version.semver())
+		}
+		return nil
+	}
+	// npm would read a relative path such as out/x.tgz as a repository on GitHub.
+	_, err = p.execute(ctx, "npm", "publish", "file:"+p.path(p.npmFile()), "--access", "public", "--tag", p.npmTag())
+	return err
+}
+
+// npmTag returns the distribution tag, which every version on npm must get.
+func (p *publisher) npmTag() string {
+	switch {
+	case p.latest:
+		return "latest"
+	case p.version.prerelease():
+		return "next"
+	default:
+		return "release-" + strings.TrimPrefix(semver.MajorMinor(p.version.tag), "v")
+	}
+}
+
+func (p *publisher) finish(ctx context.Context) error {
+	if p.latest {
+		if err := p.pushImage(ctx, "latest"); err != nil {
+			return err
+		}
+	}
+	return p.gitHub(ctx, "edit", "--draft=false", fmt.Sprint("--prerelease=", p.version.prerelease()), fmt.Sprint("--latest=", p.latest))
+}
