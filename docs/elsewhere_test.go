@@ -75,12 +75,29 @@ var elsewhere = map[string]struct{ by, why string }{
 
 	"postgresql.md: export AWS":             {"./tests/system/restore", "needs a bucket"},
 	"high-availability.md: SPILLWAY_TOKEN=": {"./tests/external/packaging", "needs a container engine"},
+
+	"installing.md: make static":             {"make test-packaging", "changes the machine"},
+	"installing.md: docker build":            {"make test-packaging", "needs a container engine"},
+	"installing.md: CHART=":                  {"make test-postgres", "needs Helm"},
+	"installing.md: make release":            {"make test-aws", "needs Node.js"},
+	"installing.md: go mod edit":             {"./pkg/client", "needs another module, whose dependencies it downloads"},
+	"installing.md: pip install \"$clone":    {"make test-clients", "needs Python"},
+	"installing.md: npm install \"git+":      {"make test-clients", "needs Node.js"},
+	"installing.md: release=":                {"make release-dry-run", published},
+	"installing.md: docker pull":             {"make release-dry-run", published},
+	"installing.md: helm pull":               {"make release-dry-run", published},
+	"installing.md: go get":                  {"make release-dry-run", published},
+	"installing.md: pip install spillway-mq": {"make release-dry-run", published},
+	"installing.md: npm install spillway-mq": {"make release-dry-run", published},
+	"releasing.md: make release-dry-run":     {"make release-dry-run", minutes},
+	"releasing.md: git tag":                  {"./tools/release", "publishes a release"},
 }
 
 const (
-	minutes  = "takes minutes"
-	account  = "needs an AWS account"
-	emulator = "needs the AWS emulator"
+	published = "needs a published release"
+	minutes   = "takes minutes"
+	account   = "needs an AWS account"
+	emulator  = "needs the AWS emulator"
 )
 
 // TestTargets checks that the packages and make targets named in elsewhere, and the make targets named in any page, exist.
