@@ -224,7 +224,7 @@ vet: ## run go vet
 	@go vet -tags rie ./functions/contract
 	@go vet -tags postgres $(postgres_packages)
 	@go vet -tags clients,moreclients,postgres ./tests/external/clients ./tests/external/duckdb ./tests/compat
-	@go vet -tags release,packaging ./tests/external/packaging
+	@go vet -tags release,packaging,postgres ./tests/external/packaging
 	@go vet -tags browser ./tests/external/console
 	@cd bench && go vet -tags peers,postgres ./...
 
@@ -524,14 +524,14 @@ release: need-node ## build everything that a tag publishes into out/release (VE
 	@$(build_release) -out $(OUT)/release
 
 .PHONY: release-dry-run
-release-dry-run: export SPILLWAY_RELEASE = $(abspath $(or $(RELEASE),$(OUT)/release-dry-run))
+release-dry-run: export RELEASE_DIR = $(abspath $(or $(RELEASE),$(OUT)/release-dry-run))
 release-dry-run: need-node ## build a release, install each artifact outside the checkout and move a message with it (as for release, or RELEASE); Linux only
-	@$(if $(RELEASE),,$(build_release) -out "$$SPILLWAY_RELEASE")
+	@$(if $(RELEASE),,$(build_release) -out "$$RELEASE_DIR")
 	@tools/packaging
 	@tools/servers helm
 	@{ \
 		status=0; \
-		$(go_test_release) -tags release,packaging ./tests/external/packaging || status=$$?; \
+		$(go_test_release) -tags release,packaging,postgres ./tests/external/packaging || status=$$?; \
 		$(with_emulator) $(go_test_release) -tags release,localstack ./localstack-tests || status=$$?; \
 		exit $$status; \
 	} $(summarized)

@@ -14,12 +14,12 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/notrun"
 )
 
-// TestDryRunOnAWS deploys the archive of the release in SPILLWAY_RELEASE with the released program, checks the stack's
+// TestDryRunOnAWS deploys the archive of the release in RELEASE_DIR with the released program, checks the stack's
 // version, and moves a message. TestReleased covers updates and removal.
 func TestDryRunOnAWS(t *testing.T) {
-	source := os.Getenv("SPILLWAY_RELEASE")
+	source := os.Getenv("RELEASE_DIR")
 	if source == "" {
-		t.Fatal("SPILLWAY_RELEASE is not set: run make release-dry-run")
+		t.Fatal("RELEASE_DIR is not set: run make release-dry-run")
 	}
 	if _, err := os.Stat(filepath.Join(source, "spillway-aws.zip")); errors.Is(err, fs.ErrNotExist) {
 		notrun.Report(t.Output(), "deploying the AWS archive", "it was not built")

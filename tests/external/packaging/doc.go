@@ -7,6 +7,8 @@
 // `make test-postgres` renders the files for PostgreSQL with Compose and Helm, and runs the program with the arguments,
 // variables and mounted files that they produce. It installs and upgrades the chart on a Kubernetes API server, which
 // validates the resources but runs no pod, and checks the alert rules with promtool.
+//
+// `make release-dry-run` installs and runs the artifacts of a release (docs/internals/releasing.md).
 package packaging
 
 // A chart can read only the files in its own folder.

@@ -1,4 +1,4 @@
-//go:build release && packaging && linux
+//go:build release && packaging && postgres && linux
 
 package packaging
 

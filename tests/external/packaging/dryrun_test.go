@@ -1,4 +1,4 @@
-//go:build release && packaging && linux
+//go:build release && packaging && postgres && linux
 
 package packaging
 
@@ -25,12 +25,12 @@ type candidate struct {
 	tag          string
 }
 
-// TestDryRun installs each artifact of the release in SPILLWAY_RELEASE as a user would, checks its version, and moves
+// TestDryRun installs each artifact of the release in RELEASE_DIR as a user would, checks its version, and moves
 // a message with it. TestDryRunOnAWS in localstack-tests does that for the AWS archive.
 func TestDryRun(t *testing.T) {
-	source := os.Getenv("SPILLWAY_RELEASE")
+	source := os.Getenv("RELEASE_DIR")
 	if source == "" {
-		t.Fatal("SPILLWAY_RELEASE is not set: run make release-dry-run")
+		t.Fatal("RELEASE_DIR is not set: run make release-dry-run")
 	}
 	t.Chdir("../../..")
 	c := &candidate{dir: t.TempDir()}
@@ -134,14 +134,7 @@ func (c *candidate) testImage(t *testing.T) {
 	}
 	notrun.Report(t.Output(), "running the released image", reason+"; the Dockerfile is followed in a chroot instead")
 	t.Setenv("VERSION", c.tag) // the build argument
-	jail := &chroot{t: t, root: t.TempDir()}
-	check(t, os.Chmod(jail.root, 0o755))
-	for line := range strings.Lines(strings.ReplaceAll(read(t, "Dockerfile"), "\\\n", "")) {
-		if words := strings.Fields(line); len(words) > 0 && words[0] != "#" {
-			jail.follow(words[0], words[1:])
-		}
-	}
-	c.checkProgram(t, jail.run)
+	c.checkProgram(t, chrootImage(t, ".", nil))
 }
 
 // loadImage gives Docker this machine's image from an OCI archive, a format that not every Docker can load itself.
@@ -150,11 +143,5 @@ func loadImage(t *testing.T, archive string) image {
 	prints(t, "", exec.Command("skopeo", "copy", "oci-archive:"+archive, "docker-archive:"+converted+":"+name))
 	prints(t, "", exec.Command("docker", "load", "--input", converted))
 	t.Cleanup(func() { _ = exec.Command("docker", "rmi", "--force", name).Run() })
-	return func(env []string, args ...string) *exec.Cmd {
-		flags := []string{"run", "--rm", "--pull", "never", "--network", "host", "--cap-drop", "ALL"}
-		for _, variable := range env {
-			flags = append(flags, "--env", variable)
-		}
-		return exec.CommandContext(t.Context(), "docker", slices.Concat(flags, []string{name}, args)...)
-	}
+	return engineImage(t, "docker", name, nil)
 }
