@@ -2,7 +2,7 @@ package spillway
 
 import "github.com/aws/jsii-runtime-go"
 
-// addFanOut adds the function to which consume moves the fan-out of a busy topic (docs/internals/decisions/0084). It shares
+// addFanOut adds the function to which consume moves the fan-out of a busy topic (docs/internals/triggers.md#cpu-on-lambda). It shares
 // consume's role, so that it may invoke whatever users have allowed that role to, and so also its log.
 func (s *Spillway) addFanOut() {
 	consume := s.Functions[Consume]

@@ -50,7 +50,7 @@ const (
 
 	// RollRefs is the number of refs in a head's tail at which the writer rolls the tail into a page. The tail is kept
 	// short because every commit pays for its size. MaxTailRefs is the hard limit, which leaves capacity for commits
-	// that arrive during a roll (docs/internals/decisions/0014).
+	// that arrive during a roll (docs/internals/stores.md#when-a-head-is-rolled).
 	RollRefs    = 32
 	MaxTailRefs = 128
 	// RollBytes is the size of a head's record at which a writer rolls, regardless of the number of refs.

@@ -19,7 +19,7 @@ const Compression = "compression"
 const (
 	// maxCompressedBytes is the size up to which a server compresses a batch. A client may compress larger ones.
 	maxCompressedBytes = 128 << 10
-	// serverNonce begins the nonce of a batch that a server has compressed (docs/internals/decisions/0059).
+	// serverNonce begins the nonce of a batch that a server has compressed (docs/internals/aws.md#compressed-payloads).
 	serverNonce = "SPWZ"
 )
 

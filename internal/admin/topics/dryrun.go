@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// A dry run plans a change with the code that makes it, and does not commit the plan (docs/internals/decisions/0078).
+// A dry run plans a change with the code that makes it, and does not commit the plan (docs/internals/topics.md#dry-runs).
 
 // DryRunTruncate returns what Truncate would drop. Errors are as for Truncate.
 func (s *Service) DryRunTruncate(ctx context.Context, name string, before Start) (dropped record.Dropped, err error) {

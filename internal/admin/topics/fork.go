@@ -20,7 +20,7 @@ const (
 )
 
 // Fork creates a topic that shares another topic's messages before a position. It copies no messages and takes one
-// transaction (docs/internals/decisions/0037). The fork inherits the config, but no subscriptions and no delayed
+// transaction (docs/internals/topics.md#truncation-and-forks). The fork inherits the config, but no subscriptions and no delayed
 // messages. It is idempotent: created is false if the new name belongs to a fork of the same topic at the same
 // requested position.
 //

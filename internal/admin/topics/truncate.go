@@ -11,7 +11,7 @@ import (
 )
 
 // Truncate drops the messages before a position in one transaction. It raises the topic's start, and the compactor
-// later frees what no fork needs (docs/internals/decisions/0037). The start never moves back. A StartMessage position
+// later frees what no fork needs (docs/internals/topics.md#truncation-and-forks). The start never moves back. A StartMessage position
 // is treated as a cut of that message's segment alone. Once Truncate has returned, no process starts to read a dropped
 // message.
 //

@@ -16,7 +16,7 @@ import (
 )
 
 // The leader archives sealed segments that all subscriptions have passed: it moves their descriptors to a separate
-// partition, so that loading a Map costs the same however long the topic's history is (docs/internals/decisions/0021).
+// partition, so that loading a Map costs the same however long the topic's history is (docs/internals/topics.md#archived-segments).
 // Correctness does not depend on the subscriptions having passed them. A subscription that is new or has been moved
 // back reads the archived segments that its position requires.
 

@@ -15,7 +15,7 @@ import (
 )
 
 // A fair subscription looks ahead in the log and defers the messages of keys that flood it
-// (docs/internals/decisions/0045). Deferred messages become retries that were never delivered. The heuristics in this
+// (docs/internals/ordering.md#fairness). Deferred messages become retries that were never delivered. The heuristics in this
 // file decide only what comes first; no guarantee depends on them.
 
 const (

@@ -13,7 +13,7 @@ import (
 )
 
 // A FIFO claim (ClaimRequest.FIFO) selects messages as a receive from an SQS FIFO queue does
-// (docs/internals/decisions/0055). In this file a group is an SQS message group: the messages of one key. A message
+// (docs/internals/sqs.md#fifo-receives). In this file a group is an SQS message group: the messages of one key. A message
 // without a key is a group of its own. The code here only restricts what a scan may select. The scan itself still
 // enforces the order within each group.
 

@@ -19,7 +19,7 @@ import (
 const probeWindowFirst, probeWindowLast = 500, 100
 
 // Selector restricts a claim to some of the claimable messages, so that a trigger can keep failing messages from
-// delaying others (docs/internals/decisions/0051). The other messages stay claimable, and ordering by key still holds.
+// delaying others (docs/internals/triggers.md#bad-messages-and-outages). The other messages stay claimable, and ordering by key still holds.
 // The search has the same limits as the search for unblocked keys, so an empty response does not prove that no message
 // matches.
 type Selector struct {

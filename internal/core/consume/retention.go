@@ -15,7 +15,7 @@ import (
 )
 
 // A topic's retention age applies by the clock, so a reader may reach messages that are too old before the compactor
-// has dropped them. This file counts such messages, here called aged (docs/internals/decisions/0029).
+// has dropped them. This file counts such messages, here called aged (docs/internals/retention.md#messages-beyond-the-age).
 
 // errStaleSettings means that an update was not written, because it was planned with a cached retention age that has
 // changed.

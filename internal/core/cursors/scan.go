@@ -386,7 +386,7 @@ func (sc *Scanner) noteExpired(sel *Selection, ref *record.Ref, r record.OffsetR
 }
 
 // discardUnmatched discards a message that the filter does not match, as if it had expired
-// (docs/internals/decisions/0044), and charges it to maxSkipped. It returns the offset after the message.
+// (docs/internals/cursors.md#filters), and charges it to maxSkipped. It returns the offset after the message.
 func (sc *Scanner) discardUnmatched(sel *Selection, msg *logview.Run) queue.Offset {
 	if sc.lastSkippedRef != msg.Loc.Ref {
 		sc.lastSkippedRef = msg.Loc.Ref

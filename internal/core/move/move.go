@@ -250,7 +250,7 @@ func (s *Mover) shareObjects(msgs []Message, refs []record.Ref, at queue.Millis)
 }
 
 // OwnershipChecks returns the ops which verify that the source still owns the objects that the messages share with it
-// (docs/internals/decisions/0007). A head that one of ops appends to needs no check, because the append has its own
+// (docs/internals/garbage-collection.md#who-owns-an-object). A head that one of ops appends to needs no check, because the append has its own
 // conditions.
 func OwnershipChecks(msgs []Message, ops []meta.Op) (checks []meta.Op) {
 	targets := make(map[meta.Key]bool)

@@ -1,7 +1,7 @@
 // Package presence tracks which consumers have recently used each subscription.
 //
 // A request only updates the memory of its process. At most once per interval, and only after such a request, the process
-// stores that memory. No request waits for it or sees its errors. There are two places for it (docs/internals/decisions/0081):
+// stores that memory. No request waits for it or sees its errors. There are two places for it (docs/internals/diagnosis.md#rosters):
 //
 //   - A server writes the consumers of all subscriptions to rosters of its own, in one transaction.
 //   - Each subscription has a record.Consumers, for the consumers that have left the rosters. On AWS, and below

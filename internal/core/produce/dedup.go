@@ -16,7 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Deduplication uses two kinds of record (docs/internals/decisions/0046). A dedup record reserves an id and names the
+// Deduplication uses two kinds of record (docs/internals/idempotency.md#deduplication). A dedup record reserves an id and names the
 // commit that stores its message. An outcome record says whether that commit has succeeded, and at which
 // offset.
 //

@@ -120,7 +120,7 @@ func (s *producerSequence) committedRefs(ctx context.Context, p *plan, head *rec
 
 func (s *producerSequence) finish(context.Context, Result, error) {}
 
-// The rest of this file handles changes of the topic's config between attempts (docs/internals/decisions/0015).
+// The rest of this file handles changes of the topic's config between attempts (docs/internals/idempotency.md#sequence-barriers).
 //
 // While the config stays the same, all attempts delay the same messages, so they agree on each message's arbiter. After
 // a change, one attempt may append what another delays, and the store calls of both may be in flight. Two rules keep

@@ -1,4 +1,4 @@
-// Package quota enforces a topic's max_backlog_bytes (docs/internals/decisions/0077).
+// Package quota enforces a topic's max_backlog_bytes (docs/internals/topics.md#backlog-limits).
 //
 // The backlog is the size of the bodies that the slowest subscription has not finished, plus those of delayed messages. Without a
 // subscription, the slowest reader group takes its place, and without either, all stored bodies count. Each process measures it

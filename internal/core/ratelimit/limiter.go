@@ -1,5 +1,5 @@
 // Package ratelimit keeps the token buckets that limit the deliveries of a subscription and of each of its keys
-// (docs/internals/decisions/0071).
+// (docs/internals/ordering.md#rate-limits).
 //
 // Invariant: no message is delivered before its tokens are written, on condition that the buckets are unchanged. A server
 // does that in the claim's transaction (Allowance.Ops), and a function after the claim's update (Allowance.Take). Tokens are never

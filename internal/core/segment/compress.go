@@ -7,7 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 )
 
-// Where requests are paid, the server compresses the batches of payload records (docs/internals/decisions/0059).
+// Where requests are paid, the server compresses the batches of payload records (docs/internals/aws.md#compressed-payloads).
 //
 // It never leaves such a batch compressed in an object. A delivery by reference points into an object, and most clients
 // need the byte range of a plain body there.

@@ -7,7 +7,7 @@ import (
 )
 
 // Where requests are paid, each commit pays a write unit for every started KB of the head. This file decides when a
-// roll before queue.RollRefs lowers the total (docs/internals/decisions/0059).
+// roll before queue.RollRefs lowers the total (docs/internals/aws.md#early-rolls).
 
 const (
 	// refReserve is the space that a head keeps for its next ref. It exceeds the size of a ref without key and headers.

@@ -11,7 +11,7 @@ import (
 )
 
 // RunLists are the runs that a page move drops, and the runs in its object that replace them
-// (docs/internals/decisions/0031). The object stores the lists as its last batch, with a part of them in each record as
+// (docs/internals/compaction.md#replacing-pages). The object stores the lists as its last batch, with a part of them in each record as
 // JSON.
 type RunLists struct {
 	Old []record.Run `json:"old"`

@@ -1,4 +1,4 @@
-// Package outbox moves rows from an application's database to topics, exactly once (docs/internals/decisions/0070).
+// Package outbox moves rows from an application's database to topics, exactly once (docs/internals/triggers.md#the-outbox).
 //
 // A batch takes three steps, and any process can continue after any of them:
 //  1. The source numbers the batch, which fixes its rows.

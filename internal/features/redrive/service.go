@@ -9,7 +9,7 @@
 //   - A step atomically appends its messages to their destination, acknowledges them in the source subscription and
 //     updates the redrive's record. So no message is lost or duplicated, the counts are exact, and nothing moves after
 //     a cancellation, even if a process stops or stalls.
-//   - There is no lease. If two processes run the same step, one of them succeeds (docs/internals/decisions/0043).
+//   - There is no lease. If two processes run the same step, one of them succeeds (docs/internals/retries.md#redrives).
 //   - A message that all filters at its destination would exclude is not moved.
 //
 // A redrive does not modify messages, and does not wait for messages that are in flight or delayed.

@@ -4,7 +4,7 @@
 // A commit makes the Waker send an Event, and the event starts a dispatcher. The dispatcher claims messages, calls the
 // target with one batch per call, and settles the messages. Under load it takes the trigger's lease and writes awake
 // marks into the segment heads, which tell commits not to send further events. A periodic tick makes up for lost
-// events. See docs/internals/decisions/0041.
+// events. See docs/internals/triggers.md#dispatchers.
 //
 // A dispatcher (dispatch.go, and its loop in lead.go) coordinates parts that each own their state:
 //   - Lease and wake-up: topicView, lease, headWatcher and taskRunner, none of which needs a subscription.
@@ -12,11 +12,11 @@
 //   - Outages of the store: participant and the rest of outage.go keep running calls from being delivered again.
 //   - Failures: targetHealth puts a target that keeps failing into a cooldown, in which prober chooses its messages
 //     (probe.go, sweep.go and neighbors.go). suspects and split.go keep bad messages from delaying good ones. All of these
-//     decide only which messages go first, and how many, so skip them on a first reading (docs/internals/decisions/0051).
+//     decide only which messages go first, and how many, so skip them on a first reading (docs/internals/triggers.md#bad-messages-and-outages).
 //
 // To follow exactly-once forwarding, read topic_target.go, forwarder.go and forwarder_step.go. They use none of these parts.
 //
-// A topic's forwards and SNS subscribers share one fan-out dispatcher (fanout.go, docs/internals/decisions/0084). It appends
+// A topic's forwards and SNS subscribers share one fan-out dispatcher (fanout.go, docs/internals/triggers.md#fan-out). It appends
 // the messages for those that have caught up without any claim (fanout_commit.go), and hosts an ordinary dispatcher for each of
 // the others. That leaves marks, events and the last poll to its host (host.go), and returns its subscriber once that has caught
 // up (handback.go).

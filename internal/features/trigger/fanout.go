@@ -12,7 +12,7 @@ import (
 // fanOutMark is the ID of a fan-out dispatcher's awake marks.
 const fanOutMark = "fan-out"
 
-// fanOut is the dispatcher of all forwards and SNS subscribers of a topic (docs/internals/decisions/0084). This file has its
+// fanOut is the dispatcher of all forwards and SNS subscribers of a topic (docs/internals/triggers.md#fan-out). This file has its
 // loop, which waits for commits and changes. Its cursorGroupServer delivers the messages, and its hostedDispatchers serve the
 // subscribers that are on their own.
 type fanOut struct {

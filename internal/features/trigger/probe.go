@@ -11,7 +11,7 @@ import (
 
 // A target in cooldown may be down, or may only have received bad messages. Probes find out which. Each scope of
 // messages has its own schedule, so that failures in a wider scope never delay a narrower one
-// (docs/internals/decisions/0051).
+// (docs/internals/triggers.md#bad-messages-and-outages).
 
 // scope is the set of messages that a claim may take. Each scope includes the ones before it.
 type scope int

@@ -22,7 +22,7 @@ const (
 )
 
 // cleaner compacts a topic by key: it drops the messages that a newer message of the same key has replaced
-// (docs/internals/decisions/0033).
+// (docs/internals/compaction.md#compaction-by-key).
 //
 // A pass first indexes the keys of the messages that are new since the last pass, and then scans all older messages. It
 // may take several runs. Messages that an interrupted pass has dropped stay dropped, and only the removal of tombstones

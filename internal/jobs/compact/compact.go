@@ -1,6 +1,6 @@
 // Package compact is the compactor. It merges small batches into large objects, applies retention, compacts topics by
 // key, exports Parquet files, removes deleted topics, and deletes the objects that no ref needs any more.
-// docs/internals/garbage-collection.md gives an overview.
+// docs/internals/compaction.md, docs/internals/retention.md and docs/internals/garbage-collection.md describe the design.
 //
 // All work except the sweeps is found through one time-ordered index (record.WorkPK), so an idle run costs one query.
 // [Service.Run] dispatches its records:
@@ -13,7 +13,7 @@
 // rewrite.go has the protocol by which pages get new refs, and sweep*.go and trace.go find what crashed requests left behind.
 // reclaim.go processes the same records early, with a short grace period, while a data folder is short of space.
 //
-// Invariants (docs/internals/decisions/0007 and 0031 give the reasons):
+// Invariants (those pages give the reasons):
 //   - Every message of an object is owned by at most one ref. A ref is dropped only after, or in the same transaction
 //     as, a record that lists what it owned. So a crash loses nothing, and any later run continues from the records.
 //   - Refs are dropped in two ways: by a pageRewrite, or by a deleteBatch. Retention raises the segment's start first.
@@ -24,9 +24,9 @@
 //   - An object is deleted one grace period after its last owner was dropped, unless an object reference keeps it. A
 //     new ref to shared bytes is created only in a transaction that checks that an owner still exists.
 //   - A payload record that would expire before its topic's retention age is moved into an object, or else its messages
-//     are counted as lost (docs/internals/decisions/0049).
+//     are counted as lost (docs/internals/retention.md#raising-the-age).
 //   - Merging only moves bytes: offsets, IDs, times and headers do not change. Where compaction by key drops messages,
-//     refs without bytes preserve the offsets of the others (docs/internals/decisions/0033).
+//     refs without bytes preserve the offsets of the others (docs/internals/compaction.md#compaction-by-key).
 //
 // Pitfalls:
 //   - A topic without a name may still own bytes, because a deleted topic stays readable by URL for a while. The sweep

@@ -33,7 +33,7 @@ type FileWriter interface {
 	Close() error
 }
 
-// exporter writes the messages of one topic to Parquet files (docs/internals/decisions/0032). It saves the planned
+// exporter writes the messages of one topic to Parquet files (docs/internals/compaction.md#parquet-files). It saves the planned
 // ranges in the topic's checkpoint before it writes them, so that a repeated export produces the same files.
 type exporter struct {
 	*Service

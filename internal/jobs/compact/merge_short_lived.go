@@ -11,7 +11,7 @@ import (
 
 // A short-lived topic drops its messages so soon that a merge would cost more than it saves. Only its overdue pages are merged:
 // those that have outlived the expected drop, because a subscription is behind, stuck or missing. The rule reads no cursor and
-// stores no decision, so it needs no correction after a seek or a change of the topic (docs/internals/decisions/0058).
+// stores no decision, so it needs no correction after a seek or a change of the topic (docs/internals/compaction.md#what-is-not-merged).
 
 const (
 	// paidOverdueAge is the age of an overdue page where requests are paid.

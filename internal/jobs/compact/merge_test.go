@@ -424,7 +424,7 @@ func TestMergeHandlesLargePages(t *testing.T) {
 }
 
 // Merged history of single messages takes few requests to read, although each commit still has its own ref.
-// docs/internals/decisions/0012 relies on this.
+// docs/internals/compaction.md#refs-are-not-joined relies on this.
 func TestReplayCost(t *testing.T) {
 	const commits = 2048
 	f := newFixture(t)

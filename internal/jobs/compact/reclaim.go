@@ -11,7 +11,7 @@ import (
 )
 
 // While a data folder is short of space, the records of the work index that free space are processed before they are due
-// (docs/internals/decisions/0075).
+// (docs/internals/garbage-collection.md#when-a-data-folder-is-short-of-space).
 
 const (
 	// ReclaimInterval is the interval between calls of Reclaim.

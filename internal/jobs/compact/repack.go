@@ -15,7 +15,7 @@ import (
 
 // An object is deleted with its last message, so one message could keep any number of dropped ones in storage. Repacking
 // prevents that with one rule: a message is copied out of its object unless all messages of that object are readable in
-// the same segment, or wait in the same delayed entry (docs/internals/decisions/0076).
+// the same segment, or wait in the same delayed entry (docs/internals/garbage-collection.md#repacking).
 //
 // Only topics that have changed are checked. repack_scan.go finds the refs that break the rule, and repack_copy.go and
 // repack_delayed.go copy their messages.

@@ -18,7 +18,7 @@ import (
 // An object spans at most 1/spanShare of the retention time, because it is kept until its last message is dropped.
 const spanShare = 25
 
-// retentionPass is one application of a topic's retention limits to all its segments (docs/internals/decisions/0029).
+// retentionPass is one application of a topic's retention limits to all its segments (docs/internals/retention.md#a-retention-pass).
 // It also frees the messages that truncation or the deletion of a forked topic has made unreadable.
 type retentionPass struct {
 	*Service

@@ -14,7 +14,7 @@ import (
 )
 
 // A payload record's expiry is fixed when it is written. After a topic's retention age was raised, the retention pass
-// moves the payloads that would expire too early into objects (docs/internals/decisions/0049).
+// moves the payloads that would expire too early into objects (docs/internals/retention.md#raising-the-age).
 
 const (
 	// movePages bounds the pages that one step examines, so that a long segment does not delay older payloads of other

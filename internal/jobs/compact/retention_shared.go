@@ -13,7 +13,7 @@ import (
 
 // A segment is shared while several topics can read it, or while its head has not caught up with a truncation.
 // Retention then raises the start in the topic's record, and the head follows the lowest start of all these topics
-// (docs/internals/decisions/0037).
+// (docs/internals/topics.md#freeing-shared-segments).
 
 // resolveSharing determines whether a segment is shared. If the segment is the topic's own, it also frees the parts
 // that no topic reads.

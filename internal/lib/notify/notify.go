@@ -2,7 +2,7 @@
 //
 // Signals carry no payload. A Hub delivers them within one process, and a Relay, if the store has one, carries them to other
 // processes. While a Hub is reliable, long polls sleep until a signal; otherwise they also poll the store
-// (docs/internals/decisions/0079).
+// (docs/internals/long-polls.md#signals).
 //
 // Invariant: every request reads the store before it sleeps, so a missed signal delays a message but never loses it.
 package notify

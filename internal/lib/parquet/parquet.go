@@ -3,7 +3,7 @@
 // names.
 //
 // A column has the same type in every file, so any set of files forms one table. Keys and bodies are stored as bytes,
-// and the reader decides how to decode them (docs/internals/decisions/0032).
+// and the reader decides how to decode them (docs/internals/compaction.md#parquet-files).
 //
 // Equal rows produce identical files. Memory use is bounded by one row group plus one row, regardless of file size.
 package parquet

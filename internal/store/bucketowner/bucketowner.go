@@ -1,5 +1,5 @@
 // Package bucketowner ties an object store (the bucket) to one metadata store (the table). With the records of another
-// table, the compactor would find no refs to the bucket's objects and delete them all (docs/internals/decisions/0035).
+// table, the compactor would find no refs to the bucket's objects and delete them all (docs/internals/aws.md#one-bucket-for-each-table).
 // A PostgreSQL database takes the place of the table in the same way.
 //
 // A table owns a bucket when its ownership record and the bucket's marker object hold the same ID.

@@ -16,7 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// This file selects the schema that holds a deployment's tables (docs/internals/decisions/0062).
+// This file selects the schema that holds a deployment's tables (docs/internals/postgresql.md#schemas).
 //
 // Options.Schema always wins. Otherwise the URL's search_path selects the schema, with one exception. Earlier versions
 // ignored search_path, so if one of them has created the default schema (a legacy schema), a URL with any search_path

@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/forwarded"
 )
 
-// This file keeps one topic from taking the memory of the others (docs/internals/decisions/0083).
+// This file keeps one topic from taking the memory of the others (docs/internals/server.md#sharing-the-budget-among-topics).
 
 const (
 	// shareGrace is how long a send may wait for its topic's share while others wait for the memory that it holds. It is

@@ -11,7 +11,7 @@ import (
 )
 
 // endPoll ends the wait of a claim. A consumer that stops uses it instead of disconnecting, because messages that were
-// claimed for a closed connection can lose a delivery (docs/internals/decisions/0065).
+// claimed for a closed connection can lose a delivery (docs/internals/long-polls.md#ending-a-poll).
 func (s *server) endPoll(c *requestContext) error {
 	key, err := newPollKey(c, "poll", c.PathValue("poll"))
 	if err != nil {

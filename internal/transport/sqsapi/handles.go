@@ -44,7 +44,7 @@ func (c *request) parseHandle(text string) (h handle, err error) {
 
 // On a standard queue, the handle of an earlier receive can still delete its message and change its visibility. The
 // claim that such a handle names is gone, so the action is repeated on the message's current claim
-// (docs/internals/decisions/0055).
+// (docs/internals/sqs.md#receipt-handles).
 
 // maxTakeovers bounds the attempts to act on the current claim while other consumers keep receiving the message.
 const maxTakeovers = 5

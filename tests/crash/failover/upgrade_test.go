@@ -19,7 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
-// previousVersion is the commit that must be able to share a database with the current code (docs/guides/upgrading.md).
+// previousVersion is the commit that must be able to share a database with the current code (CHANGELOG.md).
 const previousVersion = "7b4953eb62f5f667a1f3d3099c4be65679e5e5c4"
 
 // upgrade replaces the processes of a kill loop one at a time, while its load runs.

@@ -61,7 +61,7 @@ func TestReachedRateLimitIsUsed(t *testing.T) {
 	})
 }
 
-// These are the ceilings that docs/reference/topics.md states.
+// These are the ceilings that docs/reference/subscriptions.md#rate-limits-on-aws states.
 func TestRateLimitCeilings(t *testing.T) {
 	eachVariant(t, func(t *testing.T, v variant) {
 		for flags, ceiling := range map[string]float64{

@@ -77,7 +77,7 @@ func TestLatencyGoals(t *testing.T) {
 		// published latency of each is 7.55 ms.
 		{small, 0.5, 15 * time.Millisecond, false},
 		// Heads are rolled at 1 KB to save write units, so more requests wait for a roll than this goal allows
-		// (docs/internals/decisions/0059).
+		// (docs/internals/aws.md#early-rolls).
 		{small, 0.99, 40 * time.Millisecond, false},
 		{small, 0.99, 45 * time.Millisecond, true},
 		// The published latency of the put alone is 100 ms.

@@ -11,7 +11,7 @@
 //
 // Under load, a commit is one WAL entry and costs one fsync. Otherwise it is a checkpoint, which writes the batch and
 // all changes from the WAL to the file. That costs two fsyncs: the data pages, then the meta page that refers to them
-// (docs/internals/decisions/0048). Before the WAL is full, a flush does most of that work in the background (flush.go).
+// (docs/internals/embedded-storage.md#the-write-ahead-log). Before the WAL is full, a flush does most of that work in the background (flush.go).
 //
 // # Invariants
 //
@@ -37,7 +37,7 @@
 // Without the list, Open must read the whole file. Close writes it, so that happens only after a crash.
 //
 // bbolt reuses free pages, but neither returns nor clears them. Some time after a deletion, the reclaimer shrinks the
-// file in place and erases the free pages that remain (reclaim.go, docs/internals/decisions/0074). The file ends in
+// file in place and erases the free pages that remain (reclaim.go, docs/internals/embedded-storage.md#shrinking-the-file). The file ends in
 // preallocated headroom, so that records can be changed and deleted on a full disk (headroom.go).
 //
 // Mapped pages count as memory of the process although they belong to the page cache. Use RssAnon to measure the

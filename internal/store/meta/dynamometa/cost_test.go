@@ -280,7 +280,7 @@ func TestScatteredDoneIsJoined(t *testing.T) {
 }
 
 // TestProducerUnits checks the cost of a commit, including rolls, for different numbers of idempotent producers. The
-// numbers are in docs/internals/decisions/0019.
+// numbers are in docs/internals/idempotency.md#evicted-producers.
 func TestProducerUnits(t *testing.T) {
 	c := client(endpoint(t), nil)
 	for _, tc := range []struct {

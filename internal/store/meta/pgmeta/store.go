@@ -1,5 +1,5 @@
 // Package pgmeta implements the metadata store on PostgreSQL, for any number of processes that share one database
-// (docs/internals/decisions/0056). A record is one row of spillway.records. The driver runs Op.Change
+// (docs/internals/postgresql.md#commits). A record is one row of spillway.records. The driver runs Op.Change
 // itself, so the database knows nothing about ops.
 //
 // # Group commit

@@ -14,7 +14,7 @@ import (
 const MaxAdvisoryBytes = 1024
 
 // Advisory is the section of a record that a program preserves even if it does not understand the entries
-// (docs/internals/decisions/0067). The zero value is empty and is not stored.
+// (docs/internals/formats.md#advisory-data). The zero value is empty and is not stored.
 //
 // An older program changes the rest of the record without updating the entries, so they may be stale or missing.
 // Nothing that affects delivery, rights or the deletion of data belongs here.

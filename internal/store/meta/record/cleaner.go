@@ -15,7 +15,7 @@ func DroppedRef(count uint32, at queue.Millis) Ref {
 // counts for it.
 func (r *Ref) Dropped() bool { return r.Object == "" }
 
-// CleanerCheckpoint is the progress of compaction by key in a topic with LatestPerKey (docs/internals/decisions/0033).
+// CleanerCheckpoint is the progress of compaction by key in a topic with LatestPerKey (docs/internals/compaction.md#compaction-by-key).
 // Compaction processes segments by epoch, and therefore each key's messages in order.
 type CleanerCheckpoint struct {
 	Topic queue.TopicID `json:"topic"`

@@ -15,7 +15,7 @@ import (
 //
 // A cursor with many claims and retries is split into several records, so that each stays small. The root record moves
 // unfinished messages to further records, its leaves, and then counts them as done itself
-// (docs/internals/decisions/0017).
+// (docs/internals/cursors.md#leaves).
 type Cursor struct {
 	Subscription queue.SubscriptionID
 	Segment      queue.SegmentID

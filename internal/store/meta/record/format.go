@@ -11,7 +11,7 @@ import (
 
 // FormatLevel says which stored formats every program of a deployment can read, and therefore which ones may be written.
 // Each kind of record declares its level in the table kinds, and each later field in a formatTag. A FormatGate checks
-// them. A feature asks the gate for the level only to work without its record (docs/internals/decisions/0067).
+// them. A feature asks the gate for the level only to work without its record (docs/internals/formats.md#format-levels).
 type FormatLevel int
 
 // The format levels. Each one includes those below it. The numbers are stored.

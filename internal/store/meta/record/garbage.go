@@ -9,7 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The records in this file drive the deletion of objects (docs/internals/decisions/0007). Each message in an object is
+// The records in this file drive the deletion of objects (docs/internals/garbage-collection.md#how-an-object-is-deleted). Each message in an object is
 // owned by one ref, and these records track the refs that were dropped.
 
 // Garbage lists the runs of refs that are no longer reachable. It is written in the transaction that makes them
@@ -38,7 +38,7 @@ func PutRecheck(now queue.Millis, ids *queue.IDs, runs ...Run) meta.Put {
 	return meta.Put{Record: g, If: meta.Absent(), Version: meta.NewVersion(ids)}
 }
 
-// PageMove records that the refs of some pages are moving to a new object (docs/internals/decisions/0031). It is
+// PageMove records that the refs of some pages are moving to a new object (docs/internals/compaction.md#replacing-pages). It is
 // pending until all of them have moved. The list of dropped runs is stored in the object itself, which keeps the record
 // small.
 //

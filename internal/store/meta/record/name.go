@@ -5,7 +5,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Name is an entry of the namespace: a topic's own name, or a link to a topic (docs/internals/decisions/0036). It
+// Name is an entry of the namespace: a topic's own name, or a link to a topic (docs/internals/topics.md#names-and-links). It
 // contains everything that a list of topics shows.
 type Name struct {
 	Name string `json:"name"`

@@ -7,7 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// PayloadExpiry says whether a store deletes payload records at the time in their IDs (docs/internals/decisions/0030).
+// PayloadExpiry says whether a store deletes payload records at the time in their IDs (docs/internals/retention.md#expiring-payloads-on-dynamodb).
 // The zero value describes a store that does, such as DynamoDB with its TTL.
 type PayloadExpiry struct {
 	// Disabled means that payload records stay until the compactor deletes them. New records get IDs without an expiry.

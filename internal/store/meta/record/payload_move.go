@@ -45,7 +45,7 @@ func (e PayloadExpiry) Status(r *Ref, keeps Retention, now queue.Millis) Payload
 }
 
 // PayloadMove is the compactor's progress in moving the expiring payloads of a topic whose retention age was raised
-// (docs/internals/decisions/0049).
+// (docs/internals/retention.md#raising-the-age).
 type PayloadMove struct {
 	// AgeRaised is the Topic.AgeRaised that the progress belongs to. Progress for an earlier raise is ignored.
 	AgeRaised queue.Millis `json:"age_raised"`

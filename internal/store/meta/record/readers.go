@@ -8,7 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// ReaderGroup is a reader group's progress in a topic (docs/internals/decisions/0039). It is rewritten whenever a
+// ReaderGroup is a reader group's progress in a topic (docs/internals/reader-groups.md#members-and-segments). It is rewritten whenever a
 // member or a lease is added or removed, so an unchanged version means an unchanged assignment of segments.
 type ReaderGroup struct {
 	Topic   queue.TopicID

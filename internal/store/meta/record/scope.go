@@ -14,7 +14,7 @@ import (
 // prefix, or an exact name followed by "$". The empty Scope is unlimited.
 //
 // Links, dead-letter settings, triggers, schedules and redrives store the Scope of the caller that set them. Each is
-// suspended while the own name of a topic that it connects is outside that Scope (docs/internals/decisions/0050). If the
+// suspended while the own name of a topic that it connects is outside that Scope (docs/internals/server.md#tokens-with-prefixes). If the
 // caller may send to other topics than it may manage, the patterns of its destinations follow after " > ".
 type Scope string
 

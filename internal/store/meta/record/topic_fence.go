@@ -8,7 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Step is one step of sealing a topic or of changing its fencing token (docs/internals/decisions/0038). Any process may
+// Step is one step of sealing a topic or of changing its fencing token (docs/internals/topics.md#seals-and-fences). Any process may
 // execute a step, any number of times.
 type Step string
 
