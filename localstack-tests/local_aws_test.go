@@ -89,7 +89,7 @@ func TestLocalAWS(t *testing.T) {
 			t.Fatalf("%v\n%s\n%s", err, commands, output)
 		}
 		for _, want := range []string{
-			"order 3\norder 4, uploaded to S3\n", "'name': 'jobs'", fmt.Sprintf("http://127.0.0.1:%d/%s/emails\n", l.port+1, account), ":user/local\n",
+			"note 3\nnote 4, uploaded to S3\n", "'name': 'jobs'", fmt.Sprintf("http://127.0.0.1:%d/%s/emails\n", l.port+1, account), ":user/local\n",
 			"sent with SQS\npublished with SNS\na wrong secret: SignatureDoesNotMatch\n",
 		} {
 			if !bytes.Contains(output, []byte(want)) {

@@ -40,10 +40,10 @@ func (s *session) instructions(script string) string {
 		section("The stack has auth=jwt, so also set SPILLWAY_TOKEN to a token of your issuer.")
 	}
 	section("The command line:",
-		"spillway topic create orders --retention-age 4d",
-		"seq -f 'order %g' 3 | spillway produce orders",
-		"echo 'order 4, uploaded to S3' | spillway produce orders --by-reference",
-		"spillway consume orders billing --create",
+		"spillway topic create notes --retention-age 4d",
+		"seq -f 'note %g' 3 | spillway produce notes",
+		"echo 'note 4, uploaded to S3' | spillway produce notes --by-reference",
+		"spillway consume notes reader --create",
 		"spillway doctor",
 		"spillway selftest --stack "+stackName)
 	section("The Python SDK (pip install "+shellQuote(filepath.Join(s.root, "sdk", "python"))+"):",
@@ -52,7 +52,8 @@ func (s *session) instructions(script string) string {
 		s.boto3Example("sqs", `create_queue(QueueName="emails")["QueueUrl"]`),
 		s.boto3Example("sns", `create_topic(Name="events")["TopicArn"]`),
 		s.boto3Example("sts", `get_caller_identity()["Arn"]`))
-	section("In that shell, `cdk deploy` and the AWS CLI deploy your own stacks into the emulator, which is already bootstrapped.")
+	section("In that shell, `cdk deploy` and the AWS CLI deploy your own stacks into the emulator, which is already bootstrapped.\n" +
+		"docs/guides/local-aws.md does that with two services.")
 	section("Press Ctrl-C to stop and to delete all data.")
 	return b.String()
 }
