@@ -4,7 +4,7 @@
 // This file has the main path. Each step has a file of its own: plan.go, group*.go, bodies.go, delayed.go and
 // append.go. The optional protocols are in idempotency*.go, dedup*.go, fencing.go and conditional.go, and
 // docs/internals/idempotency.md and docs/internals/topics.md#seals-and-fences explain them. prepare*.go appends batches
-// in a caller's transaction, and forward*.go lets the owner of a topic commit the requests of other servers.
+// in a caller's transaction, and peer*.go lets the owner of a topic commit the requests of other servers.
 //
 // Invariants:
 //   - A message that is reported without an error is durable.
