@@ -47,7 +47,6 @@ var elsewhere = map[string]struct{ by, why string }{
 	"aws.md: unzip":                         {"make test-aws", account},
 	"aws.md: aws cloudformation":            {"make test-aws", account},
 
-	"README.md: pip install \"$clone":         {"make test-clients", "needs Python"},
 	"README.md: clone=$PWD":                   {"make test-clients", "needs Node.js"},
 	"README.md: go run ./examples/embedded":   {"make test-clients", "runs with the other examples"},
 	"README.md: make test-clients TESTFLAGS=": {"make test-clients", "needs Node.js and Python"},
