@@ -2,6 +2,7 @@ package segment
 
 import (
 	"context"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -173,9 +174,10 @@ func (l *Log) newAppendCall(c Commit) *appendCall {
 
 // attempt makes one attempt. If retry is true, another one should follow, and err is the reason.
 func (c *appendCall) attempt(ctx context.Context) (done Committed, retry bool, err error) {
+	began := c.log.clock()
 	res, err := c.apply(ctx)
 	if err == nil {
-		return c.onSuccess(ctx, res), false, nil
+		return c.onSuccess(ctx, res, c.log.clock().Sub(began)), false, nil
 	}
 	if rejected, ok := meta.AsConditionFailed(c.checkSealedIfThrottled(ctx, err)); ok {
 		return c.onConditionFailed(ctx, rejected)
@@ -210,7 +212,7 @@ func (c *appendCall) apply(ctx context.Context) (meta.Result, error) {
 }
 
 // onSuccess updates the caches after a successful attempt, and starts a roll if one is due.
-func (c *appendCall) onSuccess(ctx context.Context, res meta.Result) Committed {
+func (c *appendCall) onSuccess(ctx context.Context, res meta.Result, took time.Duration) Committed {
 	head, _ := res.Item.Record.(*record.Head)
 	c.log.NoteHead(head)
 	if c.log.isChurning(head) {
@@ -219,7 +221,7 @@ func (c *appendCall) onSuccess(ctx context.Context, res meta.Result) Committed {
 	if c.shouldRoll(head, res.Item.Size) || c.log.earlyRollPays(head, res) && (c.commit.Busy == nil || !c.commit.Busy(head)) {
 		c.log.rollInBackground(ctx, head)
 	}
-	c.checkWriteRate(ctx, head, res)
+	c.checkWriteRate(ctx, head, res, took)
 	return Committed{Offset: res.Offset, Count: c.count(), At: c.op.At, Head: head}
 }
 

@@ -66,7 +66,7 @@ func (c *conditionalAppend) attempt(ctx context.Context) (done []Committed, retr
 	case err == nil:
 		for i, call := range c.calls {
 			results[i].Offset = call.from
-			done = append(done, call.onSuccess(ctx, results[i]))
+			done = append(done, call.onSuccess(ctx, results[i], 0))
 		}
 		return done, false, nil
 	case queue.Is(err, queue.KindOutcomeUnknown):

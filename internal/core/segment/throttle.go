@@ -26,6 +26,8 @@ const (
 	partitionUnits = 1000
 	// minRateSpan is the shortest time over which checkWriteRate averages.
 	minRateSpan = 500 * time.Millisecond
+	// congestedAttempt is the duration of an attempt that has conflicted with several rolls in a row.
+	congestedAttempt = 100 * time.Millisecond
 )
 
 // pause stops the appends to a segment until end. The process has found the segment throttled from since on.
@@ -39,16 +41,21 @@ func (c *appendCall) pauseIfHot(ctx context.Context, err error) bool {
 	if _, hot := meta.AsHotPartition(err); !hot {
 		return false
 	}
-	now := c.log.clock()
-	next := pause{since: now, end: now.Truncate(pausePeriod).Add(pausePeriod), cause: err}
-	if last, ok := c.log.pauses.Get(c.op.Segment); ok && now.Sub(last.end).Abs() < splitWait {
-		next.since = last.since
-	}
-	c.log.pauses.Add(c.op.Segment, next)
+	c.pause(err)
 	if c.commit.OnHot != nil {
 		c.commit.OnHot(ctx, err)
 	}
 	return true
+}
+
+// pause pauses the segment until the current period ends.
+func (c *appendCall) pause(cause error) {
+	now := c.log.clock()
+	next := pause{since: now, end: now.Truncate(pausePeriod).Add(pausePeriod), cause: cause}
+	if last, ok := c.log.pauses.Get(c.op.Segment); ok && now.Sub(last.end).Abs() < splitWait {
+		next.since = last.since
+	}
+	c.log.pauses.Add(c.op.Segment, next)
 }
 
 // awaitPause waits until the segment's pause is over, if it has one. It returns Throttled if the commit must not wait.
@@ -98,24 +105,40 @@ type commitCount struct {
 
 // checkWriteRate calls OnHot if the commits of all processes exceed the partition's limit. The store tolerates that for a
 // moment, which is often enough to split the segment before any request has to wait.
-func (c *appendCall) checkWriteRate(ctx context.Context, head *record.Head, res meta.Result) {
+//
+// During that moment, however, rolls follow each other and lock the head most of the time, so appends pile up in the
+// driver's retries although none is throttled. If this attempt took that long, a commit with FailFast pauses the segment
+// at once. A slow attempt alone is no reason, because the store may just be slow.
+func (c *appendCall) checkWriteRate(ctx context.Context, head *record.Head, res meta.Result, took time.Duration) {
 	if c.commit.OnHot == nil || len(head.Tail) == 0 {
 		return
 	}
 	now := c.log.clock()
-	last, ok := c.log.commitCounts.Get(head.Segment)
+	last, known := c.log.commitCounts.Get(head.Segment)
+	if !known {
+		// A new segment cannot wait for a second measurement: it inherits all appends that waited for the split.
+		last.at = c.commit.Segment.Created.Time()
+	}
 	span := now.Sub(last.at)
-	if ok && span.Abs() < minRateSpan {
+	hot := &meta.HotPartition{PK: record.HeadPK(head.Segment), Lasted: span}
+	if c.commit.FailFast && took >= congestedAttempt && exceedsPartition(head, res, last.commits, span) {
+		c.pause(hot)
+	}
+	if known && span.Abs() < minRateSpan {
 		return
 	}
 	c.log.commitCounts.Add(head.Segment, commitCount{head.Load.Commits, now})
-	if !ok {
-		return
+	if known && exceedsPartition(head, res, last.commits, span) {
+		c.commit.OnHot(ctx, hot)
 	}
+}
+
+// exceedsPartition reports whether the commits since the head had earlierCommits took more write units than a partition
+// has in span.
+func exceedsPartition(head *record.Head, res meta.Result, earlierCommits uint64, span time.Duration) bool {
 	tailBytes, _ := encodedSizes(head, res)
 	meanSize := res.Item.Size - tailBytes + tailBytes/len(head.Tail)*queue.RollRefs/2 // halfway between two rolls
 	meanUnits := float64(meanSize)/meta.WriteUnitBytes + 0.5                          // each write is rounded up
-	if commits := float64(head.Load.Commits) - float64(last.commits); commits*meanUnits/span.Seconds() > partitionUnits {
-		c.commit.OnHot(ctx, &meta.HotPartition{PK: record.HeadPK(head.Segment), Lasted: span})
-	}
+	commits := float64(head.Load.Commits) - float64(earlierCommits)
+	return span > 0 && commits*meanUnits/span.Seconds() > partitionUnits
 }

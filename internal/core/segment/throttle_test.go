@@ -106,3 +106,62 @@ func TestWriteRateAboveTheLimitIsReported(t *testing.T) {
 		}
 	}
 }
+
+// slowStore delays each append, as conflicts with rolls do.
+type slowStore struct {
+	meta.Store
+	delay time.Duration
+}
+
+func (s slowStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+	time.Sleep(s.delay)
+	return s.Store.Apply(ctx, op)
+}
+
+// Appends to an overloaded head pile up in conflicts before the store throttles any of them.
+func TestCongestedHeadPausesAppendsBeforeItIsThrottled(t *testing.T) {
+	const slow = 150 * time.Millisecond
+	for name, tc := range map[string]struct {
+		commits          int
+		delay            time.Duration
+		failFast, paused bool
+	}{
+		"above the limit, and slow":   {commits: 200, delay: slow, failFast: true, paused: true},
+		"above the limit, but quick":  {commits: 200, delay: 30 * time.Millisecond, failFast: true},
+		"slow, but below the limit":   {commits: 40, delay: slow, failFast: true},
+		"a commit that awaits splits": {commits: 200, delay: slow},
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				f := newFixture(t)
+				for n := range uint64(tc.commits) {
+					f.mustAppend(f.log, f.commitFrom(1, n+1))
+				}
+				log := segment.New(segment.Deps{Meta: slowStore{f.Records, tc.delay}, Blob: f.Objects, IDs: f.IDs, Clock: time.Now})
+				fresh := *f.commitFrom(0, 1).Segment
+				fresh.Created = queue.MillisOf(time.Now())
+				send := func(sequence uint64) error {
+					commit := f.commitFrom(0, sequence)
+					commit.Segment, commit.FailFast, commit.OnHot = &fresh, tc.failFast, func(context.Context, error) {}
+					_, err := log.Append(t.Context(), commit)
+					return err
+				}
+				if err := send(1); err != nil {
+					t.Fatal(err)
+				}
+				began := time.Now()
+				err := send(2)
+				switch took := time.Since(began); {
+				case tc.paused && (!queue.Is(err, queue.KindThrottled) || took != 0):
+					t.Errorf("the next append returned %v after %v, want Throttled at once", err, took)
+				case !tc.paused && (err != nil || took != tc.delay):
+					t.Errorf("the next append returned %v after %v, want success after %v", err, took, tc.delay)
+				}
+				time.Sleep(500 * time.Millisecond)
+				if err := send(3); err != nil {
+					t.Errorf("after the pause: %v", err)
+				}
+			})
+		})
+	}
+}
