@@ -101,11 +101,14 @@ const (
 )
 
 // send makes the attempts of one request. attempt reports whether it conflicted with a transaction; its error means that
-// it was throttled.
-func (t *Table) send(ctx context.Context, subject meta.Key, attempt func() (conflicted bool, err error)) error {
+// it was throttled. With urgent, a conflict is retried without a backoff.
+func (t *Table) send(ctx context.Context, subject meta.Key, urgent bool, attempt func() (conflicted bool, err error)) error {
 	for conflicts, throttles := 0, 0; conflicts < maxAttempts; {
 		var pause time.Duration
 		switch conflicted, err := attempt(); {
+		case conflicted && urgent && throttles == 0:
+			conflicts++
+			continue
 		case conflicted:
 			pause = conflictBackoff << conflicts
 			conflicts++
@@ -121,14 +124,14 @@ func (t *Table) send(ctx context.Context, subject meta.Key, attempt func() (conf
 }
 
 func (t *Table) sendRead(ctx context.Context, k Kind, keys ...meta.Key) error {
-	return t.send(ctx, meta.Key{}, func() (bool, error) {
+	return t.send(ctx, meta.Key{}, false, func() (bool, error) {
 		t.wait(ctx, k)
 		return false, t.admitRead(keys...)
 	})
 }
 
 func (t *Table) sendWrite(ctx context.Context, key meta.Key) error {
-	return t.send(ctx, key, func() (bool, error) {
+	return t.send(ctx, key, false, func() (bool, error) {
 		t.wait(ctx, Write)
 		if t.conflicts(key) {
 			return true, nil

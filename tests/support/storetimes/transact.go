@@ -49,7 +49,7 @@ func (t *Table) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, err
 		x.readRecords(ctx)
 		attempt = x.attemptHarsh
 	}
-	if err := t.send(ctx, x.keys[0], func() (bool, error) { return attempt(ctx) }); err != nil {
+	if err := t.send(ctx, x.keys[0], record.SealsHead(ops), func() (bool, error) { return attempt(ctx) }); err != nil {
 		return nil, err
 	}
 	if x.err == nil {

@@ -34,7 +34,7 @@
 // # Invariants
 //
 //   - Two appends to a head never conflict, nor do ops on different claims of a cursor, except while a transaction
-//     holds the record. The driver retries those conflicts, with jitter.
+//     holds the record. The driver retries those conflicts, with jitter. A transaction that seals a head retries at once.
 //   - A claim is stored with the parts that it was created with. Acks do not change the parts, but add done entries.
 //     Acks within one part therefore need no read, and acks of the same claim do not conflict. Every other change of a
 //     claim is conditional on its exact state, including its change counter.

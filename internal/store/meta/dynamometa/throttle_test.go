@@ -1,13 +1,20 @@
 package dynamometa_test
 
 import (
+	"context"
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // reject responds with an error that has the given JSON fields.
@@ -61,6 +68,30 @@ func TestOnlyAPartitionsWriteLimitIsHot(t *testing.T) {
 			partition, hot := meta.AsHotPartition(err)
 			if !queue.Is(err, queue.KindThrottled) || hot != tc.hot || hot && partition.PK != record.HeadPK(segID) {
 				t.Errorf("got %v with the hot partition %#v; want Throttled, and the head's partition: %v", err, partition, tc.hot)
+			}
+		})
+	}
+}
+
+// lockedTable rejects every transaction with a conflict.
+type lockedTable struct{ dynamometa.API }
+
+func (lockedTable) TransactWriteItems(
+	context.Context, *dynamodb.TransactWriteItemsInput, ...func(*dynamodb.Options),
+) (*dynamodb.TransactWriteItemsOutput, error) {
+	return nil, &types.TransactionConflictException{}
+}
+
+func TestOnlyASplitRetriesConflictsWithoutABackoff(t *testing.T) {
+	for name, tc := range map[string]struct {
+		op    meta.Op
+		waits bool
+	}{"seal": {seal, false}, "append": {appendOne, true}} {
+		faketime.Test(t, func(t *testing.T) {
+			store, began := dynamometa.New(lockedTable{}, "table", dynamometa.Options{}), time.Now()
+			_, err := store.Transact(t.Context(), []meta.Op{putTopic, tc.op})
+			if waited := time.Since(began); !queue.Is(err, queue.KindThrottled) || store.Stats().Requests != 10 || (waited > 0) != tc.waits {
+				t.Errorf("%s: got %v after %d requests in %v, want Throttled after 10, with waits: %v", name, err, store.Stats().Requests, waited, tc.waits)
 			}
 		})
 	}

@@ -55,6 +55,11 @@ func (s *Store) Transact(ctx context.Context, ops []meta.Op) (_ []meta.Result, e
 			return t.completeResults(ctx)
 		}
 		retry.Delay = throttledDelay(t.throttled)
+		// A split must find a gap between the rolls of an overloaded head, which lock it most of the time. It has no
+		// competitors that a backoff would make room for, and appends pile up while it waits.
+		if t.throttled == 0 && record.SealsHead(ops) {
+			retry.SkipWait()
+		}
 	}
 	if retry.Canceled() {
 		return nil, meta.Canceled(ctx, "transact") // no request is in flight

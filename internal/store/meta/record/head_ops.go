@@ -97,6 +97,14 @@ func (s Seal) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
 	return next, meta.Result{Item: *next}, nil
 }
 
+// SealsHead reports whether ops include a Seal, as those of a split or a merge do.
+func SealsHead(ops []meta.Op) bool {
+	return slices.ContainsFunc(ops, func(op meta.Op) bool {
+		_, ok := op.(Seal)
+		return ok
+	})
+}
+
 // Touch advances a head's LastAppend to At, which makes all appends in flight with an earlier deadline fail. It does
 // not change a head that is sealed or already past At. Its condition fails if the head does not exist.
 type Touch struct {
