@@ -232,6 +232,8 @@ type candidate struct {
 	ahead bool
 	// cached is set if the cursor and the head come from Deps.RecordCache.
 	cached bool
+	// expiredHint is the result of claimPass.renewEmptyHint.
+	expiredHint queue.Millis
 
 	// scanTruncated is set if the last scan was written and stopped at one of its limits, so that another scan may find more.
 	// scanIncomplete is the same for a scan that may have changed nothing.

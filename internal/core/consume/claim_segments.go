@@ -34,27 +34,32 @@ func (c *claimPass) refreshStaleMap(ctx context.Context) bool {
 // once, so that a topic with many segments is quick to poll.
 func (c *claimPass) candidates(ctx context.Context, segs []*record.Segment) iter.Seq[*candidate] {
 	return func(yield func(*candidate) bool) {
-		segs, first := c.scanOrder(segs)
-		width := 1
-		for i := 0; i < len(segs); {
+		first, width := c.startSegment(segs), 1
+		var deferred []*record.Segment // scanned after all of segs
+		for i := 0; i < len(segs)+len(deferred); {
 			var wave []*candidate
-			for ; i < len(segs) && len(wave) < width; i++ {
-				if seg := segs[(first+i)%len(segs)]; !c.s.Cursors.IsDrained(c.sub, seg) && c.req.selector.admitsSegment(seg.ID) {
-					wave = append(wave, &candidate{seg: seg})
+			for ; i < len(segs)+len(deferred) && len(wave) < width; i++ {
+				switch seg := segs[(first+i)%len(segs)]; {
+				case i >= len(segs):
+					wave = append(wave, &candidate{seg: deferred[i-len(segs)]})
+				case c.s.Cursors.IsDrained(c.sub, seg) || !c.req.selector.admitsSegment(seg.ID):
+				case c.wasRecentlyEmpty(seg):
+					deferred = append(deferred, seg)
+				default:
+					wave = append(wave, &candidate{seg: seg, expiredHint: c.renewEmptyHint(seg)})
 				}
 			}
 			if len(wave) > 1 { // a single one is read when its turn at the cursor has come, so that the read is current
 				parallel.For(len(wave), func(j int) { wave[j].err = c.load(ctx, wave[j]) })
 			}
 			claimsBefore := len(c.claims)
-			for _, cand := range wave {
+			for j, cand := range wave {
 				claims := len(c.claims)
 				if !yield(cand) {
+					c.restoreEmptyHints(wave[j:])
 					return
 				}
-				if len(c.claims) == claims && c.defersEmptySegments() {
-					c.s.cache.emptyAt.Add(cursorID{c.sub.ID, cand.seg.ID}, c.s.Clock.Millis())
-				}
+				c.updateEmptyHint(cand, len(c.claims) > claims)
 			}
 			// After a segment with messages, read the next one alone, because it may not be needed. Passes that have waited
 			// for a paced cursor continue together, and share their reads instead.
@@ -73,21 +78,46 @@ const emptyHintTime = 500 * time.Millisecond
 // subscription. On AWS, reading the empty segments for each of them would use up its CPU.
 func (c *claimPass) defersEmptySegments() bool { return c.s.SaveWriteUnits && c.sub.Trigger != nil }
 
-// scanOrder returns the segments to scan in a circle, and the index of the first.
-func (c *claimPass) scanOrder(segs []*record.Segment) ([]*record.Segment, int) {
-	first := c.startSegment(segs)
+// wasRecentlyEmpty reports whether the pass should scan the segment last.
+func (c *claimPass) wasRecentlyEmpty(seg *record.Segment) bool {
 	if !c.defersEmptySegments() {
-		return segs, first
+		return false
 	}
-	var promising, empty []*record.Segment
-	for _, seg := range slices.Concat(segs[first:], segs[:first]) {
-		if at, _ := c.s.cache.emptyAt.Get(cursorID{c.sub.ID, seg.ID}); c.now.Sub(at).Abs() < emptyHintTime {
-			empty = append(empty, seg)
-		} else {
-			promising = append(promising, seg)
+	at, _ := c.s.cache.emptyAt.Get(cursorID{c.sub.ID, seg.ID})
+	return c.s.Clock.Millis().Sub(at).Abs() < emptyHintTime
+}
+
+// renewEmptyHint renews the expired hint of a segment that the pass is about to read, and returns the old one, or 0 if there
+// is none. Otherwise all concurrent passes would read the segment too, until the first had found it empty again.
+func (c *claimPass) renewEmptyHint(seg *record.Segment) (expired queue.Millis) {
+	if !c.defersEmptySegments() {
+		return 0
+	}
+	id := cursorID{c.sub.ID, seg.ID}
+	expired, ok := c.s.cache.emptyAt.Get(id)
+	if ok {
+		c.s.cache.emptyAt.Add(id, c.s.Clock.Millis())
+	}
+	return expired
+}
+
+// restoreEmptyHints undoes renewEmptyHint for segments that the pass has not scanned after all.
+func (c *claimPass) restoreEmptyHints(unscanned []*candidate) {
+	for _, cand := range unscanned {
+		if cand.expiredHint != 0 {
+			c.s.cache.emptyAt.Add(cursorID{c.sub.ID, cand.seg.ID}, cand.expiredHint)
 		}
 	}
-	return append(promising, empty...), 0
+}
+
+// updateEmptyHint records the result of a segment's scan.
+func (c *claimPass) updateEmptyHint(cand *candidate, claimed bool) {
+	switch id := (cursorID{c.sub.ID, cand.seg.ID}); {
+	case !claimed && c.defersEmptySegments():
+		c.s.cache.emptyAt.Add(id, c.s.Clock.Millis())
+	case cand.expiredHint != 0:
+		c.s.cache.emptyAt.Remove(id)
+	}
 }
 
 // startSegment returns the index of the segment at which a scan starts. That is usually one that this server prefers, or else
