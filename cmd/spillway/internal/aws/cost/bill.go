@@ -144,11 +144,13 @@ func (e *Estimator) functionsBill(ctx context.Context, w Workload) (*Bill, error
 	if err != nil {
 		return nil, err
 	}
-	usage := e.consumedUsage
+	var u *Usage
+	var waiting Waiting
 	if w.Forwards > 0 {
-		usage = e.fanOutUsage
+		u, waiting, err = e.fanOutUsage(ctx, w, idle.waitPrices)
+	} else {
+		u, waiting, err = e.consumedUsage(ctx, w, idle.waitPrices, evenGaps())
 	}
-	u, waiting, err := usage(ctx, w, idle.waitPrices)
 	if err != nil {
 		return nil, err
 	}

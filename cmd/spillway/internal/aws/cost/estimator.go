@@ -23,8 +23,9 @@ func (e *Estimator) usage(ctx context.Context, w Workload) (*Usage, error) {
 }
 
 // consumedUsage returns the usage of a run in which the workers' polling sets the size of the claims, and their waiting.
-func (e *Estimator) consumedUsage(ctx context.Context, w Workload, prices Waits) (*Usage, Waiting, error) {
-	waiting, batchesPerClaim, err := waitingOf(ctx, w, prices)
+// gaps is as for waitingOf.
+func (e *Estimator) consumedUsage(ctx context.Context, w Workload, prices Waits, gaps []float64) (*Usage, Waiting, error) {
+	waiting, batchesPerClaim, err := waitingOf(ctx, w, prices, gaps)
 	if err != nil {
 		return nil, Waiting{}, err
 	}

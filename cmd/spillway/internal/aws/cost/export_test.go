@@ -154,7 +154,7 @@ func (e *Estimator) Waiting(t testing.TB, w Workload) Waiting {
 	if err != nil {
 		t.Fatal(err)
 	}
-	waiting, _, err := waitingOf(t.Context(), w, idle.waitPrices)
+	waiting, _, err := waitingOf(t.Context(), w, idle.waitPrices, evenGaps())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -66,7 +66,7 @@ func (e *Estimator) fanOutUsage(ctx context.Context, w Workload, prices Waits) (
 	destination.Batch = max(w.forwardedCallMessages(), min(int(stepMessages), cmp.Or(w.Claim, defaultMaxMessages)))
 	// The run needs batches of a whole number of messages, so a step may stand for more than one batch.
 	destination.batchesPerStep = stepMessages / float64(destination.callMessages())
-	consumed, waiting, err := e.consumedUsage(ctx, destination, prices)
+	consumed, waiting, err := e.consumedUsage(ctx, destination, prices, forwarded.gaps)
 	if err != nil {
 		return nil, Waiting{}, err
 	}
@@ -84,6 +84,8 @@ func (e *Estimator) fanOutUsage(ctx context.Context, w Workload, prices Waits) (
 // forwardUsage is the result of running the fan-out dispatcher.
 type forwardUsage struct {
 	step Dispatching
+	// gaps is dispatcherTiming.gaps.
+	gaps []float64
 	// steps is the usage of dispatchers that each started, made one step and exited. Together they appended copies messages.
 	steps  FunctionUsage
 	copies int64
@@ -93,7 +95,8 @@ type forwardUsage struct {
 
 // measureForwards runs the dispatcher for as many steps and destinations as fit into a run.
 func measureForwards(ctx context.Context, w Workload) (*forwardUsage, error) {
-	mean, steps := simulateDispatcher(w)
+	timing := simulateDispatcher(w)
+	mean, steps := timing.mean, timing.calls
 	w.Batch, w.Size = w.forwardedCallMessages(), w.deliveredSize()
 	stepBytes := int(mean.Calls * float64(w.Batch*(w.Size+callOverhead)))
 	w.Forwards = min(w.Forwards, transactionDestinations, max(maxSharedBytes/sharedBytesPerTopic, runBytes/stepBytes/queue.RollRefs))
@@ -121,7 +124,8 @@ func measureForwards(ctx context.Context, w Workload) (*forwardUsage, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &forwardUsage{step: mean, steps: used, copies: (v.messages - warmUp) * int64(w.Forwards), start: start}, v.checkForwarded(ctx)
+	copies := (v.messages - warmUp) * int64(w.Forwards)
+	return &forwardUsage{step: mean, gaps: timing.gaps, steps: used, copies: copies, start: start}, v.checkForwarded(ctx)
 }
 
 // dispatch makes each number of produce calls in turn, and runs a dispatcher after each. It returns the dispatchers' usage.

@@ -26,12 +26,27 @@ func TestEachDestinationIsConsumedAndStored(t *testing.T) {
 	for i, p := range direct.Parts {
 		near(t, p.Name, three.Parts[i].Total, p.Produce+3*p.Consume+4*(p.Total-p.Produce-p.Consume))
 	}
-	near(t, "waiting", three.Waiting.Monthly, 3*direct.Waiting.Monthly)
+	// Unlike direct sends, steps arrive at irregular times, which depend slightly on the number of destinations.
+	if ratio := three.Waiting.Monthly / billOf(1).Waiting.Monthly; ratio < 2.9 || ratio > 3.1 {
+		t.Errorf("waiting costs %.2f times as much as with one destination, want 3", ratio)
+	}
 	near(t, "SQS", three.Rivals[0].PerMillion, 3*direct.Rivals[0].PerMillion)
 
 	f := three.Usage.Forward
 	if total := f.Meter.Total(); f.Calls == 0 || total.Gets != f.Calls || total.Puts != 3*f.Calls {
 		t.Errorf("want one get and three puts for each of %d batches:\n%s", f.Calls, f.Meter)
+	}
+}
+
+// The steps come about 140 ms apart. At even intervals a worker would claim each by itself; on the model of Lambda it makes
+// about four claims for five steps.
+func TestClaimsCombineStepsThatArriveIrregularly(t *testing.T) {
+	w := fanOut(cost.SQS, 1, 1000, 50)
+	w.Rate = 10
+	u := bill(t, w).Usage
+	steps := float64(u.Destination.Messages) / u.Dispatching.Calls
+	if share := float64(u.Destination.Consume.Meter.Row("take").Ops) / steps; share < 0.7 || share > 0.9 {
+		t.Errorf("a worker makes %.2f claims for each step, want about 0.8", share)
 	}
 }
 

@@ -58,15 +58,23 @@ type Dispatching struct {
 	busyMillis float64
 }
 
-// simulateDispatcher lets produce calls arrive at random times. It returns the average step, and the sorted numbers of calls
-// in all steps. It models only the timing, so it needs no stores.
-func simulateDispatcher(w Workload) (mean Dispatching, steps []int) {
-	mean, steps = simulateDispatcherIn(w, w.Stack.memoryMiB())
+// dispatcherTiming is the result of a simulation of the dispatcher.
+type dispatcherTiming struct {
+	mean Dispatching
+	// calls has the sorted numbers of produce calls in all steps.
+	calls []int
+	// gaps has the time between the ends of each step and of the one before it, as a multiple of the mean.
+	gaps []float64
+}
+
+// simulateDispatcher lets produce calls arrive at random times. It models only the timing, so it needs no stores.
+func simulateDispatcher(w Workload) dispatcherTiming {
+	timing := simulateDispatcherIn(w, w.Stack.memoryMiB())
 	// One busy second moves the dispatcher, and only a calm period brings it back.
-	if mean.busyMillis >= (lambdacpu.Saturated+lambdacpu.LowLoad)/2*mean.Millis {
+	if timing.mean.busyMillis >= (lambdacpu.Saturated+lambdacpu.LowLoad)/2*timing.mean.Millis {
 		return simulateDispatcherIn(w, w.Stack.busyDispatcherMiB())
 	}
-	return mean, steps
+	return timing
 }
 
 // maxStepCalls returns the most produce calls of one step.
@@ -74,8 +82,11 @@ func (w *Workload) maxStepCalls() int {
 	return max(1, min(defaultMaxMessages, maxCallBytes/w.Size)/w.forwardedCallMessages())
 }
 
-func simulateDispatcherIn(w Workload, memoryMiB int) (mean Dispatching, steps []int) {
+func simulateDispatcherIn(w Workload, memoryMiB int) dispatcherTiming {
 	const share = 1.0 / timedSteps
+	var mean Dispatching
+	var steps []int
+	var gaps []float64
 	a := dispatcherLatencies()
 	// A dispatcher reads the lease, the topic, the head and the position, and takes the lease. Before it exits, it releases
 	// the lease and reads the topic and the head again.
@@ -88,7 +99,7 @@ func simulateDispatcherIn(w Workload, memoryMiB int) (mean Dispatching, steps []
 	now, nextCall := 0.0, float64(lingerMillis)
 	lingering := false // it has written the awake mark, so that commits send no events
 	for range timedSteps {
-		began := now
+		began, previousEnd := now, now
 		for lingering && now < min(nextCall, began+lingerMillis) {
 			now += max(minPollMillis, (now-began)/3)
 			mean.Polls += share
@@ -117,9 +128,13 @@ func simulateDispatcherIn(w Workload, memoryMiB int) (mean Dispatching, steps []
 		mean.Millis += share * (now - began)
 		mean.Calls += share * float64(calls)
 		steps = append(steps, calls)
+		gaps = append(gaps, now-previousEnd)
 	}
 	slices.Sort(steps)
-	return mean, steps
+	for i := range gaps {
+		gaps[i] /= share * now
+	}
+	return dispatcherTiming{mean: mean, calls: steps, gaps: gaps}
 }
 
 // stepMillis returns the time to read the bodies of some produce calls, store their copies and commit them. The

@@ -33,9 +33,18 @@ type polling struct {
 	elapsed time.Duration
 }
 
-// simulatePolling lets the workers of one subscription compete for batches that arrive at even intervals. It models only
-// the timing, so it needs no stores.
-func simulatePolling(w Workload, gap time.Duration) polling {
+// arrivals has the ascending times at which batches arrive. The pattern repeats after the last one.
+type arrivals []time.Duration
+
+// after returns the time of the first batch that arrives after t, and its number, counting from 1.
+func (a arrivals) after(t time.Duration) (at time.Duration, number int) {
+	period := a[len(a)-1]
+	i, _ := slices.BinarySearch(a, t%period+1)
+	return t.Truncate(period) + a[i], int(t/period)*len(a) + i + 1
+}
+
+// simulatePolling lets the workers of one subscription compete for batches. It models only the timing, so it needs no stores.
+func simulatePolling(w Workload, batches arrivals) polling {
 	var waits Waits
 	workers := make([]*worker, w.Workers)
 	for i := range workers {
@@ -43,19 +52,20 @@ func simulatePolling(w Workload, gap time.Duration) polling {
 		workers[i].nextCheck = defaultWait * time.Duration(i) / time.Duration(w.Workers) // real workers are not synchronized
 	}
 	var nextBatch, start time.Duration
+	var nextNumber, startNumber int
 	for i := range warmupClaims + measuredClaims {
 		if i == warmupClaims {
-			waits, start = Waits{}, nextBatch
+			waits = Waits{}
+			start, startNumber = nextBatch, nextNumber
 		}
 		for _, worker := range workers {
 			worker.pollUntil(nextBatch)
 		}
 		first := slices.MinFunc(workers, func(a, b *worker) int { return cmp.Compare(a.nextCheck, b.nextCheck) })
-		nextBatch = first.nextCheck.Truncate(gap) + gap
+		nextBatch, nextNumber = batches.after(first.nextCheck)
 		first.receive()
 	}
-	elapsed := nextBatch - start
-	return polling{batchesPerClaim: float64(elapsed/gap) / measuredClaims, waits: waits, elapsed: elapsed}
+	return polling{batchesPerClaim: float64(nextNumber-startNumber) / measuredClaims, waits: waits, elapsed: nextBatch - start}
 }
 
 // simulateIdleWorker returns the steady state of one worker that never receives a message.

@@ -33,9 +33,15 @@ type Waits struct {
 // readsPerSegment is the read units with which a claim checks one segment: its head and its cursor.
 const readsPerSegment = 2
 
+// evenGaps returns the gaps of batches that arrive at even intervals.
+func evenGaps() []float64 { return []float64{1} }
+
 // waitingOf prices the waiting of the workload's workers, given the prices for a topic of one segment. It also returns
 // the average number of produce calls that one claim finds, or 0 if there are no workers.
-func waitingOf(ctx context.Context, w Workload, prices Waits) (_ Waiting, batchesPerClaim float64, _ error) {
+//
+// gaps has the times between successive batches, as multiples of their mean. Irregular gaps make claims larger: a long poll
+// sleeps longer during a long gap, and then finds the batches of several short ones.
+func waitingOf(ctx context.Context, w Workload, prices Waits, gaps []float64) (_ Waiting, batchesPerClaim float64, _ error) {
 	list, err := presenceMonthly(ctx, w)
 	if err != nil {
 		return Waiting{}, 0, err
@@ -50,9 +56,13 @@ func waitingOf(ctx context.Context, w Workload, prices Waits) (_ Waiting, batche
 	}
 	// Workers are idle for the part of a gap that exceeds the settling time, so that part needs no simulation.
 	together := max(1, w.batchesPerStep)
-	gap := max(together*float64(w.callMessages()), float64(w.claimMessages())) / w.Rate
-	simulated := min(gap, w.settlingTime().Seconds())
-	active, activeShare := simulatePolling(w, time.Duration(simulated*float64(time.Second))), simulated/gap
+	meanGap := max(together*float64(w.callMessages()), float64(w.claimMessages())) / w.Rate
+	batches, simulated := make(arrivals, len(gaps)), 0.0
+	for i, gap := range gaps {
+		simulated += min(gap*meanGap, w.settlingTime().Seconds())
+		batches[i] = time.Duration(simulated * float64(time.Second))
+	}
+	active, activeShare := simulatePolling(w, batches), simulated/(meanGap*float64(len(gaps)))
 	out.Monthly = float64(w.Groups*w.consumedTopics()) * (activeShare*active.monthly(prices) + float64(w.Workers)*((1-activeShare)*idle+list))
 	out.Monthly *= float64(w.topics())
 	out.PerMillion = out.Monthly / w.totalMillions()
