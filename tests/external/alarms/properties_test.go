@@ -74,6 +74,8 @@ type outcomes struct {
 	mu             sync.Mutex
 	start          time.Time
 	sent, finished map[int]time.Duration
+	// failed has the end of each message's latest failed attempt.
+	failed map[int]time.Duration
 	// lost has the times at which messages have failed for the last time.
 	lost []time.Duration
 }
@@ -84,11 +86,13 @@ func (o *outcomes) note(times map[int]time.Duration, n int) {
 	times[n] = time.Since(o.start)
 }
 
-// expire counts the messages that no handler has finished as lost at the end of their time to live.
+// expire counts the messages that no handler has finished as lost at the end of their time to live. If a handler
+// was working on one then, it is lost only when that attempt fails, because until then nobody can know that it will.
 func (o *outcomes) expire(ttl time.Duration) {
 	for n, sent := range o.sent {
 		if _, finished := o.finished[n]; !finished && ttl > 0 && sent+ttl <= duration {
-			o.finished[n], o.lost = sent+ttl, append(o.lost, sent+ttl)
+			o.finished[n] = max(sent+ttl, o.failed[n])
+			o.lost = append(o.lost, o.finished[n])
 		}
 	}
 }
@@ -163,7 +167,8 @@ func (o *outcomes) incident(limit time.Duration) (from, to time.Duration) {
 func (s scenario) workload(name string, o *outcomes) workload {
 	const maxDeliveries = 5
 	return workload{name: name, start: func(a *app) {
-		o.start, o.sent, o.finished = time.Now(), make(map[int]time.Duration), make(map[int]time.Duration)
+		o.start = time.Now()
+		o.sent, o.finished, o.failed = make(map[int]time.Duration), make(map[int]time.Duration), make(map[int]time.Duration)
 		settings := fmt.Sprintf(`"backoff": [30], "max_latency": %v`, s.maxLatency.Seconds())
 		if s.deadLetters {
 			a.put(a.name+".failed", `{}`)
@@ -183,6 +188,7 @@ func (s scenario) workload(name string, o *outcomes) workload {
 			// A greater share of failing messages includes those of a smaller one.
 			fails := int(crc32.ChecksumIEEE(m.Body)%100) < s.failing && int(m.Attempt) <= s.failures
 			if fails && (!s.deadLetters || m.Attempt < maxDeliveries) {
+				o.note(o.failed, number(m))
 				return errTransient
 			}
 			o.note(o.finished, number(m))
