@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -67,6 +68,11 @@ func TestLocalAWS(t *testing.T) {
 	install.Dir = ".."
 	if output, err := install.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, output)
+	}
+
+	// Under nohup, make would inherit an ignored SIGHUP. A handler is not inherited.
+	if signal.Ignored(syscall.SIGHUP) {
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 	}
 
 	t.Run("use and Ctrl-C", func(t *testing.T) {
@@ -277,9 +283,9 @@ func (l *localAWS) checkDoctor(t *testing.T) {
 	}
 }
 
-func (l *localAWS) signal(t *testing.T, pid int, signal syscall.Signal) {
+func (l *localAWS) signal(t *testing.T, pid int, sig syscall.Signal) {
 	t.Helper()
-	if err := syscall.Kill(pid, signal); err != nil {
+	if err := syscall.Kill(pid, sig); err != nil {
 		t.Fatal(err)
 	}
 }
