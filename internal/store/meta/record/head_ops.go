@@ -13,7 +13,7 @@ import (
 //
 // A roll is a transaction of a Trim and the creation of a page with the same refs. A page can therefore be created only
 // while the head still has its refs, so a stalled writer cannot restore a page that the compactor has replaced
-// (docs/internals/decisions/0002).
+// (docs/internals/stores.md#rolling-a-head).
 //
 // Trim also removes each producer in Evict whose state is unchanged. The last appends of those producers must lie below
 // the new start of the tail (see Append.SeenFrom). ProducersEvicted sets the head's flag, and means that the same
