@@ -222,6 +222,7 @@ vet: ## run go vet
 	@go vet -tags localstack,release ./localstack-tests/...
 	@go vet -tags cfnlint ./infra
 	@go vet -tags rie ./functions/contract
+	@go vet -tags versitygw,s3endpoint ./internal/store/blob/s3blob
 	@go vet -tags postgres $(postgres_packages)
 	@go vet -tags clients,moreclients,postgres ./tests/external/clients ./tests/external/duckdb ./tests/compat
 	@go vet -tags release,packaging,postgres ./tests/external/packaging
@@ -312,7 +313,7 @@ test-console: console-check ## lint and type-check the web console, and test it 
 .PHONY: test-s3
 test-s3: ## run the S3 driver's conformance suite against versitygw
 	@tools/versitygw
-	@SPILLWAY_S3_STRICT=1 go test $(TESTFLAGS) ./internal/store/blob/s3blob/...
+	@go test -tags versitygw -count=1 -run '^TestVersitygw$$' $(TESTFLAGS) ./internal/store/blob/s3blob
 
 .PHONY: test-rie
 test-rie: ## run the built functions under AWS's emulator of the Lambda runtime

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -23,6 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob/blobtest"
 	"github.com/spillway-mq/spillway/internal/store/blob/s3blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/notrun"
 )
 
 // attempts is the test client's maximum number of attempts per request.
@@ -127,62 +127,23 @@ func conform(t *testing.T, e endpoint) {
 
 func TestConformance(t *testing.T) { conform(t, startFake(t)) }
 
-// TestConformanceStrict_Slow runs the suite against versitygw, if tools/versitygw has installed it.
-func TestConformanceStrict_Slow(t *testing.T) {
-	if e, ok := startStrict(t); ok {
-		conform(t, e)
+// testServer runs the tests that every S3 implementation must pass. Those that call it need a server, and have a build tag.
+func testServer(t *testing.T, e endpoint) {
+	t.Run("probe", func(t *testing.T) { concurrentProbes(t, e) })
+	t.Run("conformance", func(t *testing.T) { conform(t, e) })
+	if e.noParts {
+		notrun.Report(t.Output(), "multipart uploads", "the endpoint rejects the checksum of an object made of parts")
+	} else {
+		t.Run("multipart uploads", func(t *testing.T) { partsConform(t, e) })
 	}
-}
-
-// TestConformanceEndpoint runs the suite against the S3 at AWS_ENDPOINT_URL, if that is set.
-func TestConformanceEndpoint(t *testing.T) {
-	if e, ok := external(t); ok {
-		conform(t, e)
-	}
-}
-
-// external returns the endpoint at AWS_ENDPOINT_URL. The default credentials are the ones that emulators accept.
-func external(t testing.TB) (endpoint, bool) {
-	e := endpoint{url: os.Getenv("AWS_ENDPOINT_URL"), key: os.Getenv("AWS_ACCESS_KEY_ID"), secret: os.Getenv("AWS_SECRET_ACCESS_KEY")}
-	if e.url == "" {
-		t.Log("AWS_ENDPOINT_URL is not set: nothing to run against")
-		return e, false
-	}
-	if e.key == "" {
-		e.key, e.secret = "test", "test"
-	}
-	s := newStore(t, e.client(nil), newBucket(t, e), s3blob.Options{PartBytes: s3blob.MinPartBytes})
-	_, err := s.Put(context.Background(), "uploads/probe", bytes.NewReader(randomBytes(s3blob.MinPartBytes+1)), blob.Expected{Size: s3blob.MinPartBytes + 1})
-	var known smithy.APIError
-	if errors.As(err, &known) && known.ErrorCode() == "BadDigest" {
-		t.Log("this endpoint rejects the checksum of an object made of parts: such objects are left out")
-		e.noParts, e.huge = true, -1
-	}
-	return e, true
-}
-
-// eachEndpoint runs test against every available S3 implementation.
-func eachEndpoint(t *testing.T, test func(t *testing.T, e endpoint)) {
-	t.Run("fake", func(t *testing.T) { test(t, startFake(t)) })
-	t.Run("strict", func(t *testing.T) {
-		if e, ok := startStrict(t); ok {
-			test(t, e)
-		}
-	})
-	t.Run("endpoint", func(t *testing.T) {
-		if e, ok := external(t); ok {
-			test(t, e)
-		}
-	})
+	t.Run("foreign checksums", func(t *testing.T) { foreignChecksums(t, e) })
+	t.Run("presigned URLs", func(t *testing.T) { presigned(t, e) })
 }
 
 // TestPartsConform covers multipart uploads, which the suite's objects are too small for.
-func TestPartsConform(t *testing.T) { eachEndpoint(t, partsConform) }
+func TestPartsConform(t *testing.T) { partsConform(t, startFake(t)) }
 
 func partsConform(t *testing.T, e endpoint) {
-	if e.noParts {
-		return
-	}
 	ctx := context.Background()
 	client := e.client(nil)
 	bucket := newBucket(t, e)
@@ -241,7 +202,7 @@ func wantNoUploads(t testing.TB, client *s3.Client, bucket string) {
 
 // TestForeignChecksums reads objects for which S3 has no CRC32C, such as those uploaded with a URL that was signed
 // without one.
-func TestForeignChecksums(t *testing.T) { eachEndpoint(t, foreignChecksums) }
+func TestForeignChecksums(t *testing.T) { foreignChecksums(t, startFake(t)) }
 
 func foreignChecksums(t *testing.T, e endpoint) {
 	ctx := context.Background()

@@ -121,7 +121,7 @@ func callOnce(req blob.Request, body []byte) (status int, respBody []byte, head 
 }
 
 // TestPresigned uploads and downloads objects with valid URLs.
-func TestPresigned(t *testing.T) { eachEndpoint(t, presigned) }
+func TestPresigned(t *testing.T) { presigned(t, startFake(t)) }
 
 func presigned(t *testing.T, e endpoint) {
 	ctx := context.Background()
@@ -170,14 +170,8 @@ func presigned(t *testing.T, e endpoint) {
 	}
 }
 
-// TestTamperedURLs sends requests that differ from what was signed. It needs versitygw, because gofakes3 does not
+// tamperedURLs sends requests that differ from what was signed. It needs a real server, because gofakes3 does not
 // verify signatures.
-func TestTamperedURLs(t *testing.T) {
-	if e, ok := startStrict(t); ok {
-		tamperedURLs(t, e)
-	}
-}
-
 func tamperedURLs(t *testing.T, e endpoint) {
 	ctx := context.Background()
 	client := e.client(nil)

@@ -41,7 +41,7 @@ func TestProbeRequests(t *testing.T) {
 	}
 }
 
-func TestConcurrentProbes(t *testing.T) { eachEndpoint(t, concurrentProbes) }
+func TestConcurrentProbes(t *testing.T) { concurrentProbes(t, startFake(t)) }
 
 func concurrentProbes(t *testing.T, e endpoint) {
 	s := newStore(t, e.client(nil), newBucket(t, e), e.options())

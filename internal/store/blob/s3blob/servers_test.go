@@ -22,19 +22,13 @@ func TestSeaweedFS(t *testing.T) {
 	e := endpointOf(servers.SeaweedFS(t))
 	e.ignoresCRC, e.slowConflicts = true, true
 	testServer(t, e)
+	t.Run("modified URLs", func(t *testing.T) { tamperedURLs(t, e) })
 }
 
 func TestMinIO(t *testing.T) {
 	t.Parallel()
-	testServer(t, endpointOf(servers.MinIO(t)))
-}
-
-func testServer(t *testing.T, e endpoint) {
-	t.Run("probe", func(t *testing.T) { concurrentProbes(t, e) })
-	t.Run("conformance", func(t *testing.T) { conform(t, e) })
-	t.Run("multipart uploads", func(t *testing.T) { partsConform(t, e) })
-	t.Run("foreign checksums", func(t *testing.T) { foreignChecksums(t, e) })
-	t.Run("presigned URLs", func(t *testing.T) { presigned(t, e) })
+	e := endpointOf(servers.MinIO(t))
+	testServer(t, e)
 	t.Run("modified URLs", func(t *testing.T) { tamperedURLs(t, e) })
 }
 

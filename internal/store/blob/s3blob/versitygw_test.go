@@ -1,3 +1,5 @@
+//go:build versitygw
+
 package s3blob_test
 
 import (
@@ -12,29 +14,29 @@ import (
 )
 
 const (
-	// strictVariable set to 1 makes a missing versitygw a failure.
-	strictVariable = "SPILLWAY_S3_STRICT"
-	strictAccess   = "spillway-test"
-	strictSecret   = "spillway-test-secret"
-	startTimeout   = 20 * time.Second
+	versitygwAccess = "spillway-test"
+	versitygwSecret = "spillway-test-secret"
+	startTimeout    = 20 * time.Second
 )
 
-// startStrict starts versitygw on a free port. ok is false if versitygw is not installed and not required.
-func startStrict(t testing.TB) (e endpoint, ok bool) {
+func TestVersitygw(t *testing.T) {
+	e := startVersitygw(t)
+	testServer(t, e)
+	t.Run("modified URLs", func(t *testing.T) { tamperedURLs(t, e) })
+}
+
+// startVersitygw starts versitygw on a free port.
+func startVersitygw(t testing.TB) endpoint {
 	t.Helper()
-	binary := strictBinary(t)
+	binary := versitygwBinary(t)
 	if _, err := os.Stat(binary); err != nil {
-		if os.Getenv(strictVariable) == "1" {
-			t.Fatalf("%s=1, but versitygw is missing: run tools/versitygw (%v)", strictVariable, err)
-		}
-		t.Log("versitygw is not installed (tools/versitygw): the strict lane has nothing to run against")
-		return endpoint{}, false
+		t.Fatalf("versitygw is not installed: run make test-s3 (%v)", err)
 	}
 	address := freeAddress(t)
 	root, sidecar := t.TempDir(), t.TempDir()
 	log := &bytes.Buffer{}
 	// The sidecar replaces extended attributes, which some file systems lack.
-	cmd := exec.Command(binary, "--access", strictAccess, "--secret", strictSecret, "--port", address,
+	cmd := exec.Command(binary, "--access", versitygwAccess, "--secret", versitygwSecret, "--port", address,
 		"--region", "us-east-1", "--health", "/health", "posix", "--sidecar", sidecar, root)
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Dir = t.TempDir()
@@ -48,13 +50,13 @@ func startStrict(t testing.TB) (e endpoint, ok bool) {
 			t.Logf("versitygw output:\n%s", tail(log.String(), 2000))
 		}
 	})
-	e = endpoint{url: "http://" + address, key: strictAccess, secret: strictSecret}
+	e := endpoint{url: "http://" + address, key: versitygwAccess, secret: versitygwSecret}
 	for deadline := time.Now().Add(startTimeout); ; time.Sleep(20 * time.Millisecond) {
 		resp, err := http.Get(e.url + "/health")
 		if err == nil {
 			_ = resp.Body.Close()
 			if resp.StatusCode == http.StatusOK {
-				return e, true
+				return e
 			}
 		}
 		if time.Now().After(deadline) {
@@ -78,8 +80,8 @@ func freeAddress(t testing.TB) string {
 	return address
 }
 
-// strictBinary returns the path at which tools/versitygw installs the binary.
-func strictBinary(t testing.TB) string {
+// versitygwBinary returns the path at which tools/versitygw installs the binary.
+func versitygwBinary(t testing.TB) string {
 	t.Helper()
 	dir, err := os.Getwd()
 	if err != nil {
