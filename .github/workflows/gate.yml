@@ -60,6 +60,9 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.12"
+      # The soak test mounts its small disk in a user namespace, which Ubuntu restricts.
+      - if: contains(fromJSON('["soak-faults", "test-slow"]'), matrix.step)
+        run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run ${{ inputs.strict && '--strict' || '' }} ${{ matrix.step }}
       - uses: actions/upload-artifact@v4
         if: failure()

@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/spillway-mq/spillway/tests/support/notrun"
 )
 
 const (
@@ -85,7 +87,7 @@ func newDisk(t *testing.T, size int64) *disk {
 		}
 		t.Logf("mount: %v", err)
 	}
-	t.Log("NO SMALL FILE SYSTEM: neither root nor a user namespace may mount one here. A limit of the process's file size stands in for the full disk")
+	notrun.Report(t.Output(), "a full file system", "mounting one needs root or a user namespace, so a limit of the server's file size stands in for it")
 	return d
 }
 
