@@ -6,12 +6,14 @@ ARG TARGETARCH
 ARG VERSION
 ENV GOCACHE=/go/pkg/cache
 RUN --mount=type=cache,target=/go/pkg \
-    GOARCH=$TARGETARCH make static BIN=out/image VERSION=$VERSION && mkdir -p out/image/empty
+    GOARCH=$TARGETARCH make static BIN=out/image VERSION=$VERSION && mkdir -p out/image/empty && \
+    go run ./tools/release notices out/image/THIRD_PARTY_NOTICES
 
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build /usr/share/zoneinfo /usr/share/zoneinfo
 COPY --from=build /src/LICENSE /usr/share/doc/spillway/LICENSE
+COPY --from=build /src/out/image/THIRD_PARTY_NOTICES /usr/share/doc/spillway/THIRD_PARTY_NOTICES
 COPY --from=build /src/out/image/spillway /usr/local/bin/spillway
 COPY --from=build --chown=65532:65532 /src/out/image/empty /tmp
 COPY --from=build --chown=65532:65532 /src/out/image/empty /var/lib/spillway

@@ -3,6 +3,8 @@
 package localstack
 
 import (
+	"archive/zip"
+	"bytes"
 	"errors"
 	"io/fs"
 	"os"
@@ -33,6 +35,7 @@ func TestDryRunOnAWS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	checkArchiveLicenses(t, dir)
 	w := newEmptyDeployer(t)
 	// The emulator runs the functions on this machine.
 	d := w.deployRelease(t, w.releasedProgram(t, dir), "DryRun", "arch="+runtime.GOARCH)
@@ -46,4 +49,22 @@ func TestDryRunOnAWS(t *testing.T) {
 		t.Fatalf("sent %v, claimed %v", sent, got)
 	}
 	d.ack(t, "orders", got...)
+}
+
+// checkArchiveLicenses checks that the AWS archive has the same license and third-party notices as the release in dir.
+func checkArchiveLicenses(t *testing.T, dir string) {
+	archive, err := zip.OpenReader(filepath.Join(dir, "spillway-aws.zip"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = archive.Close() }()
+	for _, name := range []string{"LICENSE", "THIRD_PARTY_NOTICES"} {
+		want, err := os.ReadFile(filepath.Join(dir, name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := fs.ReadFile(archive, name); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("the archive does not have the release's %s (%v)", name, err)
+		}
+	}
 }

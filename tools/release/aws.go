@@ -11,10 +11,13 @@ import (
 	"time"
 )
 
-// awsArchive writes the archive that `spillway deploy` takes: the CloudFormation template and the functions.
+// awsArchive writes the archive that `spillway deploy` takes: the CloudFormation template, the functions and their licenses.
 func (b *builder) awsArchive(ctx context.Context, work string) error {
 	parts := filepath.Join(work, "parts")
 	if err := os.Mkdir(parts, 0o750); err != nil {
+		return err
+	}
+	if err := errors.Join(copyFile(licenseFile, filepath.Join(parts, licenseFile)), writeNotices(ctx, filepath.Join(parts, noticesFile))); err != nil {
 		return err
 	}
 	for _, arch := range b.architectures {

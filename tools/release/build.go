@@ -92,6 +92,9 @@ func (b *builder) buildArtifact(ctx context.Context, artifact string) error {
 
 // programs uses the make target that the Dockerfile uses, so that the image has the same program.
 func (b *builder) programs(ctx context.Context, _ string) error {
+	if err := writeNotices(ctx, b.path(noticesFile)); err != nil {
+		return err
+	}
 	for _, system := range b.systems {
 		goos, arch, _ := strings.Cut(system, "/")
 		if _, err := execute(ctx, "make", "static", "GOOS="+goos, "GOARCH="+arch, "VERSION="+b.version.tag,

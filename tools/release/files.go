@@ -16,6 +16,7 @@ const (
 	awsFile       = "spillway-aws.zip"
 	imageFile     = "spillway-image.tar"
 	licenseFile   = "LICENSE"
+	noticesFile   = "THIRD_PARTY_NOTICES"
 	versionFile   = "VERSION"
 	checksumsFile = "SHA256SUMS"
 )
@@ -50,7 +51,7 @@ func (r release) files(artifact string, systems []string) []string {
 		programs = append(programs, programFile(system))
 	}
 	return map[string][]string{
-		"program": programs,
+		"program": append(programs, noticesFile),
 		"aws":     {awsFile},
 		"image":   {imageFile},
 		"chart":   {r.chartFile()},

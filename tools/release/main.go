@@ -5,6 +5,7 @@
 //	go run ./tools/release -version v1.2.3 -out out/release
 //	go run ./tools/release -artifacts program,aws -systems linux/amd64 -arch arm64
 //	go run ./tools/release publish out/release
+//	go run ./tools/release notices out/THIRD_PARTY_NOTICES
 //
 // No file in the repository holds the version: it is written into copies. Publishing builds nothing, so the files
 // that `make release-dry-run` has tested are the files that users get.
@@ -64,6 +65,12 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 			return errors.New("usage: publish FOLDER")
 		}
 		return publish(ctx, args[1], execute, w)
+	}
+	if len(args) > 0 && args[0] == "notices" {
+		if len(args) != 2 {
+			return errors.New("usage: notices FILE")
+		}
+		return writeNotices(ctx, args[1])
 	}
 	flags := flag.NewFlagSet("release", flag.ContinueOnError)
 	tag := flags.String("version", "", "the release's `tag` (default: the tag of a clean checkout, or else a development version)")

@@ -123,7 +123,7 @@ func TestPublish(t *testing.T) {
 				t.Fatal(err)
 			}
 			want := map[string]string{
-				"files":                            "15",
+				"files":                            "16",
 				"GitHub":                           c.gitHub,
 				image + c.tag:                      imageFile,
 				"oci://ghcr.io/spillway-mq/charts": "spillway-" + c.tag[1:] + ".tgz",
@@ -187,6 +187,7 @@ func TestInvalidReleaseIsRefusedBeforePublishing(t *testing.T) {
 	for want, invalid := range map[string]release{
 		"spillway-aws.zip has changed":         changed,
 		"it has no spillway-image.tar":         writeRelease(t, "v0.3.0", imageFile),
+		"it has no THIRD_PARTY_NOTICES":        writeRelease(t, "v0.3.0", noticesFile),
 		"it has no spillway-windows-arm64.exe": writeRelease(t, "v0.3.0", "spillway-windows-arm64.exe"),
 		"must be like v1.2.3":                  writeRelease(t, "v0.0.0-dev.g0123abc"),
 	} {

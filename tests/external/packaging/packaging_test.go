@@ -164,6 +164,11 @@ func chrootImage(t *testing.T, context string, volumes []string) image {
 	if c.uid == 0 || !x509.NewCertPool().AppendCertsFromPEM([]byte(read(t, c.root+"/etc/ssl/certs/ca-certificates.crt"))) {
 		t.Fatal("the image runs as root, or has no CA certificates")
 	}
+	for _, want := range []string{"Go standard library", "go.etcd.io/bbolt", "github.com/aws/aws-lambda-go", "font/gofont/ttfs/README", "Preact"} {
+		if !strings.Contains(read(t, c.root+"/usr/share/doc/spillway/THIRD_PARTY_NOTICES"), want) {
+			t.Errorf("the image's third-party notices do not mention %s", want)
+		}
+	}
 	commit, _ := exec.Command("git", "rev-parse", "HEAD").Output() // none in an archive of the sources
 	prints(t, "commit "+strings.TrimSpace(string(commit)), c.run(nil, "version"))
 	return c.run

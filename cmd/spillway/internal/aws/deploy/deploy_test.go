@@ -35,6 +35,8 @@ func release(t *testing.T, content string, more ...string) *deploy.Release {
 	for name, text := range map[string]string{
 		"template.json":               `{"Parameters":{` + parameters + `},"Mappings":{"Archives":{"arm64":{"processor":"arm64","produce":"produce-` + content + `.zip"}}}}`,
 		"produce-" + content + ".zip": content,
+		"LICENSE":                     "not uploaded",
+		"THIRD_PARTY_NOTICES":         "not uploaded",
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
