@@ -12,7 +12,7 @@ from typing import Any
 
 import httpx
 
-from spillway import AsyncConsumer, Consumer, Message, Postpone, Retry, SpillwayError
+from spillway import AsyncConsumer, Consumer, DeadLetter, Message, Postpone, Retry, SpillwayError
 
 POLL_INTERVAL = 0.05
 settings: dict[str, Any] = json.loads(os.environ["WORKER_SETTINGS"])
@@ -61,6 +61,8 @@ def query(message: Message) -> dict[str, str]:
 
 
 def raise_for_response(response: httpx.Response) -> None:
+    if "Dead-Letter" in response.headers:
+        raise DeadLetter(response.headers["Dead-Letter"])
     if "Postpone" in response.headers:
         raise Postpone(float(response.headers["Postpone"]))
     if "Retry-After" in response.headers:

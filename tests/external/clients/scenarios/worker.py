@@ -60,6 +60,12 @@ def watch_cancellation(message: Message, finished: threading.Event) -> None:
             return
 
 
+def await_cancellation(message: Message) -> None:
+    protocol.emit(f"handling {message.key.decode()}")
+    message.cancelled.wait()
+    raise InterruptedError
+
+
 def report_digest(message: Message) -> None:
     digest = hashlib.sha256()
     with message.open() as body:
@@ -76,6 +82,8 @@ def main() -> None:
             consume(client, lambda message: report(message, message.body))
         elif command == "block":
             consume(client, protocol.block)
+        elif command == "await-cancellation":
+            consume(client, await_cancellation)
         else:
             Producer(client, "jobs").send(Path(arguments[1]), key="large").result()
             consume(client, report_digest)

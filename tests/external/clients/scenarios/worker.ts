@@ -1,8 +1,9 @@
 // The scenarios' worker for the TypeScript SDK. See README.md.
 import { createHash } from "node:crypto";
+import { once } from "node:events";
 import { openAsBlob, readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
-import { Client, Consumer, type Message, Postpone, Producer, Retry, SpillwayError } from "spillway-mq";
+import { Client, Consumer, DeadLetter, type Message, Postpone, Producer, Retry, SpillwayError } from "spillway-mq";
 
 interface Settings {
   concurrency?: number;
@@ -93,6 +94,7 @@ async function report(message: Message, body: string) {
   message.signal.addEventListener("abort", () => console.error(`cancelled ${message.id}`));
   const query = new URLSearchParams({ id: message.id, key: message.key.toString(), attempt: `${message.attempt}` });
   const response = await fetch(`${handlerUrl}?${query}`, { method: "POST", body });
+  if (response.headers.has("dead-letter")) throw new DeadLetter(response.headers.get("dead-letter")!);
   if (response.headers.has("postpone")) throw new Postpone(Number(response.headers.get("postpone")));
   if (response.headers.has("retry-after")) throw new Retry(Number(response.headers.get("retry-after")));
   if (!response.ok) throw new RangeError(`status ${response.status}`);
@@ -101,6 +103,12 @@ async function report(message: Message, body: string) {
 function block(message: Message) {
   console.error(`handling ${message.key.toString()}`);
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000 * Number(message.body.toString()));
+}
+
+async function awaitCancellation(message: Message) {
+  console.error(`handling ${message.key.toString()}`);
+  await once(message.signal, "abort");
+  message.signal.throwIfAborted();
 }
 
 async function reportDigest(message: Message) {
@@ -116,6 +124,8 @@ try {
     await consume((message) => report(message, message.body.toString()));
   } else if (command === "block") {
     await consume(block);
+  } else if (command === "await-cancellation") {
+    await consume(awaitCancellation);
   } else {
     await new Producer(client, "jobs").send(await openAsBlob(file), { key: "large" });
     await consume(reportDigest, { download: false });

@@ -58,6 +58,11 @@ async def block(message: Message) -> None:
     protocol.block(message)
 
 
+async def await_cancellation(message: Message) -> None:
+    protocol.emit(f"handling {message.key.decode()}")
+    await asyncio.Event().wait()
+
+
 async def report_body(message: Message) -> None:
     await report(message, message.body)
 
@@ -78,6 +83,8 @@ async def main() -> None:
             await consume(client, report_body)
         elif command == "block":
             await consume(client, block)
+        elif command == "await-cancellation":
+            await consume(client, await_cancellation)
         else:
             await AsyncProducer(client, "jobs").send(Path(arguments[1]), key="large")
             await consume(client, report_digest)

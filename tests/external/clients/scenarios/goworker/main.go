@@ -9,6 +9,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -63,6 +64,8 @@ func run(ctx context.Context, command, endpoint string, args []string) error {
 		return consume(ctx, c, s, func(ctx context.Context, m *client.Received) error { return report(ctx, args[0], m, m.Body) })
 	case "block":
 		return consume(ctx, c, s, block)
+	case "await-cancellation":
+		return consume(ctx, c, s, awaitCancellation)
 	default:
 		if err := sendFile(ctx, c, args[1]); err != nil {
 			return err
@@ -157,6 +160,12 @@ func block(_ context.Context, m *client.Received) error {
 	return nil
 }
 
+func awaitCancellation(ctx context.Context, m *client.Received) error {
+	fmt.Fprintf(os.Stderr, "handling %s\n", m.Key)
+	<-ctx.Done()
+	return ctx.Err()
+}
+
 func reportDigest(ctx context.Context, handlerURL string, m *client.Received) error {
 	body, err := m.Open(ctx)
 	if err != nil {
@@ -188,6 +197,9 @@ func post(ctx context.Context, handlerURL string, query url.Values, body io.Read
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
+	if reason := resp.Header.Get("Dead-Letter"); reason != "" {
+		return client.DeadLetter(errors.New(reason))
+	}
 	if delay, err := strconv.Atoi(resp.Header.Get("Postpone")); err == nil {
 		return client.Postpone(seconds(delay))
 	}
