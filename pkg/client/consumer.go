@@ -92,8 +92,9 @@ type ConsumerOptions struct {
 	// claimed. Default: no limit.
 	Limit int64
 	// StopWhenEmpty ends Run when a claim has found no messages within Wait and all messages claimed before are
-	// settled. Run waits for messages in the default backoff, but not for those delayed by RetryAfter, Postpone or the
-	// subscription. Nor does it wait longer for a rate limit: it reports the messages that remain to Options.OnWarning.
+	// settled. Run waits for messages in the default backoff, but not for those delayed by RetryAfter, Postpone, a rejected
+	// DeadLetter or the subscription. Nor does it wait longer for a rate limit: it reports the messages that remain to
+	// Options.OnWarning.
 	StopWhenEmpty bool
 	// TryOnce passes a message to a handler at most once per Run if the handler fails. When such a message is
 	// redelivered, the Consumer holds it until Run ends and then releases it without counting that delivery.
@@ -221,7 +222,7 @@ func (c *Consumer) installHooks(o ConsumerOptions) {
 
 // logRequestError is the default of OnError. It omits the errors of handlers, which may quote a message.
 func (c *Consumer) logRequestError(err error) {
-	if !hasType[*MessageError](err) || errors.Is(err, ErrHandlerAbandoned) {
+	if !hasType[*MessageError](err) || errors.Is(err, ErrHandlerAbandoned) || errors.Is(err, errDeadLetterRejected) {
 		c.client.logger.Warn("spillway: consumer error", "topic", c.topic, "subscription", c.subscription, "error", err)
 	}
 }
@@ -366,7 +367,8 @@ func (e *StopError) Unwrap() error { return e.Err }
 // DeadLetterError is a handler error for a message that can never be processed. See DeadLetter.
 type DeadLetterError struct{ Err error }
 
-// DeadLetter wraps a handler's error: the message is moved to the dead-letter topic now.
+// DeadLetter wraps a handler's error: the message is moved to the dead-letter topic now. If the subscription has none, or
+// that topic is missing or sealed, the Consumer reports that to OnError, and the message is retried after the backoff.
 func DeadLetter(err error) error { return &DeadLetterError{Err: err} }
 
 // Error implements error.

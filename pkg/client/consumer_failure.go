@@ -41,6 +41,14 @@ func (r *consumerRun) applyDefaultBackoff(d *delivery, o *ReleaseOptions) {
 	}
 }
 
+// retryOfDeadLetter returns the options for retrying a message whose release to the dead-letter topic, with o, was rejected.
+func (r *consumerRun) retryOfDeadLetter(d *delivery, o ReleaseOptions) ReleaseOptions {
+	o.DeadLetter = false
+	r.applyDefaultBackoff(d, &o)
+	d.retryAfter = 0 // every attempt will fail, so StopWhenEmpty would wait forever
+	return o
+}
+
 // releaseOptionsFor returns the options for releasing a message whose handler returned err.
 func releaseOptionsFor(err error) ReleaseOptions {
 	if dead, ok := errors.AsType[*DeadLetterError](err); ok {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
@@ -61,6 +62,53 @@ func TestDefaultBackoff(t *testing.T) {
 				}
 				if got := s.releaseDelays(); !slices.Equal(got, row.delays) || len(s.done) != row.done {
 					t.Errorf("got delays %v and %d done, want %v and %d", got, len(s.done), row.delays, row.done)
+				}
+			})
+		})
+	}
+}
+
+// The first release, which asks for the dead letter, fails. StopWhenEmpty does not wait for the retry.
+func TestRejectedDeadLetterIsRetried(t *testing.T) {
+	noTopic := fault{status: 400, code: queue.CodeInvalidArgument}
+	for name, row := range map[string]struct {
+		fault      fault
+		backoff    []float64
+		delays     []float64 // of the releases that the server has applied
+		deadLetter bool
+		rejections int
+	}{
+		"default backoff":        {fault: noTopic, delays: []float64{1}, rejections: 1},
+		"subscription's backoff": {fault: noTopic, backoff: []float64{0}, delays: []float64{-1, -1}, rejections: 1},
+		"outage":                 {fault: fault{status: 503, code: queue.CodeUnavailable}, delays: []float64{-1}, deadLetter: true},
+		"lost response":          {fault: fault{lostAfter: true}, delays: []float64{-1, -1}, deadLetter: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				s := newFake(t)
+				s.fill(1)
+				s.backoff = row.backoff
+				s.faults = func(verb string, n int) fault {
+					if verb == "release" && n == 0 {
+						return row.fault
+					}
+					return fault{}
+				}
+				r := consume(t, s, ConsumerOptions{StopWhenEmpty: true, Wait: 100 * time.Millisecond}, func(context.Context, *Received) error {
+					return DeadLetter(errors.New("never"))
+				})
+				if err := <-r.done; err != nil {
+					t.Error(err)
+				}
+				if got := s.releaseDelays(); !slices.Equal(got, row.delays) {
+					t.Fatalf("got delays %v, want %v", got, row.delays)
+				}
+				if got := s.releases[0]; got.DeadLetter != row.deadLetter || got.Reason != "never" || got.CountDelivery != nil {
+					t.Errorf("released with %+v, want a counted failure with DeadLetter %v", got, row.deadLetter)
+				}
+				rejections := slices.DeleteFunc(r.errors(), func(err error) bool { return !errors.Is(err, errDeadLetterRejected) })
+				if len(rejections) != row.rejections {
+					t.Errorf("got the rejections %v, want %d", rejections, row.rejections)
 				}
 			})
 		})

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -17,6 +18,9 @@ const (
 	// minSettleTimeout is the least time that an ack or release request gets before it is repeated.
 	minSettleTimeout = 2 * time.Second
 )
+
+// errDeadLetterRejected is reported when the server refuses to dead-letter a message.
+var errDeadLetterRejected = errors.New("the message could not be moved to a dead-letter topic, so it will be retried")
 
 // settleItem is the pending ack or release of one message.
 type settleItem struct {
@@ -96,8 +100,11 @@ func (r *consumerRun) gather(next settleItem) (acked []*delivery, released map[R
 }
 
 // releaseAll sends one request per distinct ReleaseOptions. There may be many, because reasons differ between messages.
+// Messages that the server refuses to dead-letter are then released for a retry.
 func (r *consumerRun) releaseAll(ctx context.Context, released map[ReleaseOptions][]*delivery) {
 	coalescePostponements(released)
+	var mu sync.Mutex // guards retries
+	retries := make(map[ReleaseOptions][]*delivery)
 	var requests errgroup.Group
 	requests.SetLimit(maxReleases)
 	for o, ds := range released {
@@ -105,6 +112,14 @@ func (r *consumerRun) releaseAll(ctx context.Context, released map[ReleaseOption
 			r.settle(ctx, ds, func(ctx context.Context, receipts []Receipt) ([]error, error) {
 				return r.client.Release(ctx, r.topic, r.subscription, receipts, o)
 			}, func(d *delivery, err error) {
+				if o.DeadLetter && isRejection(err) {
+					r.options.OnError(&MessageError{ID: d.message.ID, Err: fmt.Errorf("%w: %w", errDeadLetterRejected, err)})
+					retry := r.retryOfDeadLetter(d, o)
+					mu.Lock()
+					defer mu.Unlock()
+					retries[retry] = append(retries[retry], d)
+					return
+				}
 				if err != nil {
 					r.options.OnError(&MessageError{ID: d.message.ID, Err: err})
 				}
@@ -114,6 +129,14 @@ func (r *consumerRun) releaseAll(ctx context.Context, released map[ReleaseOption
 		})
 	}
 	_ = requests.Wait() // errors go to OnError
+	if len(retries) > 0 {
+		r.releaseAll(ctx, retries)
+	}
+}
+
+// isRejection reports whether the server has permanently refused a release, and the message is still claimed.
+func isRejection(err error) bool {
+	return err != nil && !claimLost(err) && !isTransientOrTimeout(err) && !errors.Is(err, context.Canceled)
 }
 
 func (r *consumerRun) ack(ctx context.Context, ds []*delivery) {

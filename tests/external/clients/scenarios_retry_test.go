@@ -17,6 +17,8 @@ import (
 func retryScenarios() []scenario {
 	return []scenario{
 		{name: "postpone", run: postponeLastDelivery},
+		{name: "dead letter without a topic", run: deadLetterWithoutTopic},
+		{name: "dead letter to a sealed topic", run: deadLetterToSealedTopic},
 		{name: "jitter of the backoff", run: jitterOfBackoff},
 		{name: "jitter of the default backoff", run: jitterOfDefaultBackoff},
 	}
@@ -50,6 +52,50 @@ func postponeLastDelivery(t *testing.T, f *fixture) {
 	if output := consumer.output(); strings.Contains(output, "fail") {
 		t.Errorf("the worker has logged a failure:\n%s", output)
 	}
+}
+
+// deadLetterWithoutTopic asks for a dead letter that the server rejects as a whole request.
+func deadLetterWithoutTopic(t *testing.T, f *fixture) {
+	config := longClaims()
+	config.Ordering = new(wire.OrderingKey)
+	f.create(workerTopic, config)
+	expectRetryOfDeadLetter(t, f, "no dead-letter topic")
+}
+
+// deadLetterToSealedTopic asks for a dead letter that the server rejects in the result of its receipt.
+func deadLetterToSealedTopic(t *testing.T, f *fixture) {
+	f.create("dead", client.SubscriptionConfig{})
+	config := longClaims()
+	config.Ordering = new(wire.OrderingKey)
+	config.MaxDeliveries, config.DeadLetterTopic = new(5), new("dead")
+	f.create(workerTopic, config)
+	_, err := f.client.SealTopic(t.Context(), "dead", client.SealOptions{})
+	must(t, err)
+	expectRetryOfDeadLetter(t, f, "sealed")
+}
+
+// expectRetryOfDeadLetter asks for a dead letter for the first message of a key. The worker must report the rejection, and retry the
+// message after the default backoff and before the others of its key.
+func expectRetryOfDeadLetter(t *testing.T, f *fixture, rejection string) {
+	t.Helper()
+	const reason = "invalid JSON"
+	messages := numbered(3, "a")
+	f.send(messages...)
+	consumer := f.worker.start(t, "consume", f.URL(), f.handlerURL)
+	d := f.next(consumer)
+	failedAt := time.Now()
+	d.response <- withHeader("Dead-Letter", reason, page{status: http.StatusOK})
+	d = f.next(consumer)
+	if waited := time.Since(failedAt); d.message != messages[0] || d.attempt != 2 || waited < 990*time.Millisecond {
+		t.Fatalf("attempt %d of %q came %v after the failure", d.attempt, d.message, waited)
+	}
+	if got := lastFailure(t, f, d.id); got != reason {
+		t.Errorf("the reason is %q, want %q", got, reason)
+	}
+	consumer.awaitOutput(rejection)
+	d.succeed()
+	expectEqual(t, "the followers", f.drain(consumer), messages[1:])
+	f.stopConsumer(consumer)
 }
 
 const jitteredMessages = 12
