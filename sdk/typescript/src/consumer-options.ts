@@ -18,7 +18,10 @@ export interface ConsumerOptions<T = unknown> {
   on_failure?: (error: unknown, attempt: FailedAttempt) => void;
   /** Seconds after which `message.signal` aborts and the attempt fails. The handler keeps its slot and key until it returns. */
   timeout?: number;
-  /** Seconds for which a stop waits for running handlers before it cancels them; 30 by default. It may be Infinity. */
+  /**
+   * Seconds for which a stop waits for running handlers before it cancels them; 30 by default. It may be Infinity.
+   * If a handler then returns within a second, its message is released without counting the delivery.
+   */
   drain_timeout?: number;
   /** Functions around the handler, outermost first. */
   middleware?: Middleware<T>[];

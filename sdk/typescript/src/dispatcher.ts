@@ -55,6 +55,7 @@ export class Dispatcher<T> implements PoolMember {
   #wasTickLate = false;
   #isCatchingUp = false;
   #isStopping = false;
+  #hasDrainTimedOut = false;
   #fatal?: unknown;
 
   constructor(
@@ -254,8 +255,11 @@ export class Dispatcher<T> implements PoolMember {
     } else {
       job.failedAt = performance.now();
       this.#changed.notify(); // the deadline of a stop starts now, and covers the release
-      if (outcome === "skipped") await this.#claims.releaseUnhandled([claim]);
-      if (typeof outcome === "object" && !job.isAbandoned) await this.#processor.fail(claim, outcome.error, group.claims.length > 0);
+      if (outcome === "skipped" || this.#hasDrainTimedOut) {
+        await this.#claims.releaseUnhandled([claim]); // the message is not at fault, so a deployment must not dead-letter it
+      } else if (typeof outcome === "object" && !job.isAbandoned) {
+        await this.#processor.fail(claim, outcome.error, group.claims.length > 0);
+      }
       // The later messages of the key must not overtake a message that will be redelivered.
       if (outcome !== "skipped") await this.#claims.releaseUnhandled(group.claims.splice(0));
     }
@@ -337,9 +341,12 @@ export class Dispatcher<T> implements PoolMember {
     this.#changed.notify();
   }
 
-  /** Fails the message of a hung handler. An ordered message stays claimed, so that its key does not run in two places. */
+  /**
+   * Fails the message of a hung handler. An ordered message stays claimed, so that its key does not run in two places. After
+   * `drain_timeout` every such message does, because another worker would start it while this process is still working on it.
+   */
   #abandon(job: Job): void {
-    if (job.isAbandoned || job.group.key !== undefined) return;
+    if (job.isAbandoned || job.group.key !== undefined || this.#hasDrainTimedOut) return;
     job.isAbandoned = true;
     void this.#processor.fail(job.claim, job.claim.cancellation.reason);
   }
@@ -352,10 +359,10 @@ export class Dispatcher<T> implements PoolMember {
     if (count === 0) return;
     const message = `${count} handler(s) were still running ${timeout} s after the stop, and have been cancelled`;
     const error = toError({ code: "drain_timeout", message, details: { count } });
+    this.#hasDrainTimedOut = true;
     for (const job of this.#runningJobs()) job.claim.cancellation.cancel(error);
     this.subscription.warn(error);
     await this.#changed.until(() => this.active === 0, DRAIN_GRACE);
-    for (const job of this.#runningJobs()) this.#abandon(job);
   }
 
   /** Waits for the last claim request and for all acks and releases, which share one deadline. */

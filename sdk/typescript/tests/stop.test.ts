@@ -63,21 +63,27 @@ test("with a server that cannot end a poll, a stop releases what the poll return
   assert.deepEqual([messages.map(({ attempt }) => attempt), rejected, warnings], [[1], 1, []]);
 });
 
-test("drain_timeout cancels the handlers, and a stop ends even if one hangs", limit, async () => {
+test("drain_timeout releases the message of a cancelled handler uncounted, and leaves that of a hung one claimed", limit, async (t) => {
+  const advance = freezeClock(t);
   const { producer, consumer, requests, warnings } = await setUp();
   await Promise.all([producer.send("returns"), producer.send("hangs")]);
+  const failures: unknown[] = [];
   const worker = consumer({
     handler: ({ body, signal }) => (`${body}` === "hangs" ? new Promise(() => {}) : once(signal, "abort")),
     concurrency: 2,
     drain_timeout: 0.01,
+    on_failure: (error) => failures.push(error),
   });
   const running = worker.run();
   await until(() => worker.health().active === 2);
   worker.stop();
   assert.equal(worker.health().state, "stopping");
+  await until(() => requests.release.length > 0);
+  advance(6); // while the consumer runs, this would fail the attempt of a cancelled handler
   await running;
-  assert.deepEqual(requests.release.map(({ reason }) => reason.includes("drain_timeout")), [true, true]);
-  assert.deepEqual([warnings.map(({ code }) => code), requests.ack, worker.health().state], [["drain_timeout"], [], "stopped"]);
+  assert.deepEqual(requests.release.map(({ receipts, ...fields }) => [receipts.length, fields]), [[1, { delay: 0, count_delivery: false }]]);
+  assert.deepEqual(warnings.map(({ code, details }) => [code, details.count]), [["drain_timeout", 2], ["unsettled", 1]]);
+  assert.deepEqual([failures, requests.ack, worker.health().state], [[], [], "stopped"]);
 });
 
 test("a stop ends the startup, whose first failure is reported with the address", limit, async (t) => {

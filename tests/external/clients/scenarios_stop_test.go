@@ -22,6 +22,9 @@ func stopScenarios() []scenario {
 		{name: "stop behind a proxy", run: stopBehindProxy, cli: true, smoke: true},
 		{name: "stop with a hung server", run: stopWithHungServer, cli: true},
 		{name: "stop with a hung handler", run: stopWithHungHandler},
+		{name: "stop with a hung handler of a key", run: stopWithHungHandlerOfKey},
+		{name: "drain timeout", run: drainTimeout},
+		{name: "drain timeout with ordering", run: drainTimeoutWithOrdering},
 	}
 }
 
@@ -161,16 +164,64 @@ func stopWithHungServer(t *testing.T, f *fixture) {
 	}
 }
 
-// stopWithHungHandler stops a consumer whose handler ignores its cancellation.
 func stopWithHungHandler(t *testing.T, f *fixture) {
-	f.create(workerTopic, longClaims())
+	expectHungHandlerKeepsClaim(t, f, longClaims())
+}
+
+func stopWithHungHandlerOfKey(t *testing.T, f *fixture) {
+	config := longClaims()
+	config.Ordering = new(wire.OrderingKey)
+	expectHungHandlerKeepsClaim(t, f, config)
+}
+
+// expectHungHandlerKeepsClaim stops a consumer whose handler ignores its cancellation. After a release, another worker would
+// handle the message while that handler is still running.
+func expectHungHandlerKeepsClaim(t *testing.T, f *fixture, config client.SubscriptionConfig) {
+	t.Helper()
+	f.create(workerTopic, config)
 	f.send("a hung")
 	consumer := f.workerWith(settings{"drain_timeout": 1}).start(t, "consume", f.URL(), f.handlerURL)
 	hung := f.next(consumer)
 	consumer.terminate()
 	consumer.awaitOutput(hung.cancellation())
 	consumer.awaitOutput("run returned\n")
-	if f.unfinished(workerTopic, workerSubscription) != 1 {
-		t.Error("the message of the hung handler was acknowledged")
+	if len(f.pending(wire.PendingInFlight)) != 1 {
+		t.Error("the message of the hung handler was acknowledged or released")
 	}
+}
+
+func drainTimeout(t *testing.T, f *fixture) {
+	expectUncountedCancellation(t, f, longClaims(), numbered(2, "a", "b"))
+}
+
+func drainTimeoutWithOrdering(t *testing.T, f *fixture) {
+	config := longClaims()
+	config.Ordering = new(wire.OrderingKey)
+	expectUncountedCancellation(t, f, config, numbered(6, "a", "b"))
+}
+
+// expectUncountedCancellation stops a consumer whose handlers for the keys a and b run until they are cancelled. Their messages have
+// only one delivery, and must be available again at once.
+func expectUncountedCancellation(t *testing.T, f *fixture, config client.SubscriptionConfig, messages []string) {
+	t.Helper()
+	f.create("dead", client.SubscriptionConfig{})
+	config.MaxDeliveries, config.DeadLetterTopic = new(1), new("dead")
+	f.create(workerTopic, config)
+	f.send(messages...)
+	consumer := f.workerWith(settings{"concurrency": workerConcurrency, "drain_timeout": 1}).start(t, "await-cancellation", f.URL())
+	consumer.awaitOutput("handling a\n")
+	consumer.awaitOutput("handling b\n")
+	consumer.stop()
+
+	expectEqual(t, "dead letters", f.stored("dead"), nil)
+	claimed, err := f.client.Claim(t.Context(), workerTopic, workerSubscription, client.ClaimOptions{MaxMessages: len(messages)})
+	must(t, err)
+	var available []string
+	for _, m := range claimed {
+		available = append(available, fmt.Sprintf("%s %s", m.Key, m.Body))
+		if m.Attempt != 1 {
+			t.Errorf("the stop counted a delivery of %s: this is attempt %d", m.Body, m.Attempt)
+		}
+	}
+	expectEqual(t, "available", byKey(available), byKey(messages))
 }
