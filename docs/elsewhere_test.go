@@ -40,6 +40,7 @@ var elsewhere = map[string]struct{ by, why string }{
 	"backup-and-recovery.md: sudo":          {"./cmd/spillway", "changes the machine"},
 	"running.md: SPILLWAY_TOKEN=":           {"make test-packaging", "needs a container engine"},
 	"triggers.md: spillway trigger add":     {"make test-aws", account},
+	"architecture.md: go test ./internal":   {"make test-infra", "runs tests"},
 	"delays.md: go run ./tools/flood":       {"./tests/perf/flood", minutes},
 	"README.md: make local-aws":             {"make test-aws", "needs Node.js and Python"},
 	"README.md: docker run":                 {"make test-packaging", "needs a container engine"},
