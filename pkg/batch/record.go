@@ -27,7 +27,7 @@ type Record struct {
 	// TTL is the time from commit to expiry, up to queue.MaxTTL. Zero means that the record has no TTL of its own.
 	TTL time.Duration
 	// CreatedDelta is how long after the ref's base time the message was committed, up to
-	// MaxCreatedDelta. A compactor sets it when it merges batches of several commits.
+	// MaxCreatedDelta. It is for a batch that joins several commits, which the compactor does not write.
 	CreatedDelta time.Duration
 	// DedupID is the producer's id for deduplication, printable UTF-8 of at most
 	// queue.MaxDedupIDBytes; empty means none.

@@ -31,7 +31,7 @@ type watchedPoll struct {
 	claimableSince time.Time
 }
 
-// exemptions are the writes for which docs/internals/long-polls.md#signals promises a listener no signal.
+// exemptions are the writes whose signal a listener may miss (docs/internals/long-polls.md#signals).
 type exemptions struct {
 	// lateWrite is when a write last arrived after its sender had died or stopped announcing it.
 	lateWrite time.Time

@@ -18,8 +18,7 @@ import (
 
 // Where signals are not reliable, a long poll also polls the store. The interval doubles from FirstPollInterval
 // up to PollIntervalPerSegment for each open segment, because each one is read, and never exceeds MaxPollInterval.
-// On Lambda this keeps the price of the reads well below the price of the waiting time
-// (docs/internals/performance.md).
+// On Lambda this keeps the price of the reads well below the price of the waiting time.
 const (
 	FirstPollInterval      = 100 * time.Millisecond
 	PollIntervalPerSegment = 500 * time.Millisecond

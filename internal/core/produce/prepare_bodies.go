@@ -14,7 +14,7 @@ import (
 )
 
 // This file stores the bodies of prepared batches. Where requests are paid, identical batches share a payload record
-// (docs/internals/garbage-collection.md).
+// (docs/internals/garbage-collection.md#payloads-that-topics-share).
 
 const (
 	// sharedBytesPerTopic is how large a shared payload may be for each of its topics. Up to that size, its write and a

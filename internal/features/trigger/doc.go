@@ -12,7 +12,8 @@
 //   - Outages of the store: participant and the rest of outage.go keep running calls from being delivered again.
 //   - Failures: targetHealth puts a target that keeps failing into a cooldown, in which prober chooses its messages
 //     (probe.go, sweep.go and neighbors.go). suspects and split.go keep bad messages from delaying good ones. All of these
-//     decide only which messages go first, and how many, so skip them on a first reading (docs/internals/triggers.md#bad-messages-and-outages).
+//     decide only which messages go first, and how many, so skip them on a first reading.
+//     docs/internals/triggers.md#bad-messages-and-outages says why each exists.
 //
 // To follow exactly-once forwarding, read topic_target.go, forwarder.go and forwarder_step.go. They use none of these parts.
 //

@@ -10,8 +10,9 @@
 // reads), and returns the results.
 //
 // Under load, a commit is one WAL entry and costs one fsync. Otherwise it is a checkpoint, which writes the batch and
-// all changes from the WAL to the file. That costs two fsyncs: the data pages, then the meta page that refers to them
-// (docs/internals/embedded-storage.md#the-write-ahead-log). Before the WAL is full, a flush does most of that work in the background (flush.go).
+// all changes from the WAL to the file. That costs two fsyncs: the data pages, then the meta page that refers to them.
+// Before the WAL is full, a flush does most of that work in the background (flush.go). See
+// docs/internals/embedded-storage.md#the-write-ahead-log.
 //
 // # Invariants
 //

@@ -9,8 +9,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The records in this file drive the deletion of objects (docs/internals/garbage-collection.md#how-an-object-is-deleted). Each message in an object is
-// owned by one ref, and these records track the refs that were dropped.
+// The records in this file drive the deletion of objects. Each message in an object is owned by one ref, and these records
+// track the refs that were dropped (docs/internals/garbage-collection.md#how-an-object-is-deleted).
 
 // Garbage lists the runs of refs that are no longer reachable. It is written in the transaction that makes them
 // unreachable, and the compactor releases the runs at Due, one grace period later.
