@@ -26,7 +26,7 @@ func TestParseDuration(t *testing.T) {
 
 func TestParseSize(t *testing.T) {
 	good := map[string]int64{
-		"0": 0, "4096": 4096, "10MB": 10_000_000, "64KiB": 65536, "64k": 65536, "1.5kb": 1500, "2g": 2 << 30, "10 B": 10,
+		"0": 0, "4096": 4096, "10MB": 10_000_000, "64KiB": 65536, "64k": 65536, "1.5kb": 1500, "2g": 2 << 30, "512Mi": 512 << 20, "1Gi": 1 << 30, "10 B": 10,
 	}
 	for in, want := range good {
 		if got, err := units.ParseSize(in); err != nil || got != want {

@@ -99,6 +99,10 @@ func sizeUnits() []unit {
 		{"mb", 1e6},
 		{"gb", 1e9},
 		{"tb", 1e12},
+		{"ki", 1 << 10}, // as Kubernetes writes them
+		{"mi", 1 << 20},
+		{"gi", 1 << 30},
+		{"ti", 1 << 40},
 		{"k", 1 << 10},
 		{"m", 1 << 20},
 		{"g", 1 << 30},
@@ -108,7 +112,7 @@ func sizeUnits() []unit {
 }
 
 // Size parses a byte count with an optional, case-insensitive unit. kB, MB, GB and TB are powers of 1000; KiB, MiB,
-// GiB, TiB and the bare letters K, M, G and T are powers of 1024.
+// GiB, TiB and their short forms, such as Mi and M, are powers of 1024.
 func Size(s string) (int64, error) {
 	number, factor := strings.ToLower(strings.TrimSpace(s)), int64(1)
 	for _, u := range sizeUnits() {

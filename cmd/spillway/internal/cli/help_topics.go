@@ -28,7 +28,7 @@ Requests to an AWS API Gateway are signed with your AWS credentials.`
 
 const valuesHelp = `Values:
   durations  90 (seconds), 30s, 5m, 2h or 7d; a topic's retention requires a unit
-  sizes      4096 (bytes), 64KiB or 10MB
+  sizes      4096 (bytes), 64KiB or 10MB; MiB, Mi and M are powers of 1024, and MB of 1000
   times      2026-01-31T12:00:00Z, 2026-01-31 12:00 (local), 20260131, yesterday, a Unix time of 10 or 13
              digits, or a duration such as 2h for that long ago; commands print the time they understood;
              --deliver-at also takes tomorrow, but no duration`
