@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -98,7 +99,7 @@ func checkEmpty(dir, allowed string) error {
 		return nil
 	}
 	for _, e := range entries {
-		message := "the folder is not empty, and nothing is overwritten: move it away, or use another one"
+		message := fmt.Sprintf("the folder is not empty (it has %q), and nothing is overwritten: move it away, or use another one, such as a new subfolder", e.Name())
 		switch e.Name() {
 		case allowed, "lost+found":
 			continue

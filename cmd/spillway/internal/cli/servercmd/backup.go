@@ -38,7 +38,9 @@ type backupRun struct {
 	app.ProgressFlags
 	file, data     string
 	dataGiven, aws bool
-	copied         atomic.Int64
+	// folderInUse is set if the named folder was backed up through the server that runs on it.
+	folderInUse bool
+	copied      atomic.Int64
 	// status holds the text of the progress bar, if there is one.
 	status atomic.Value
 }
@@ -107,7 +109,10 @@ sends nothing for --timeout.`,
 		case storage == nil && c.Flags().Changed("temp-dir"):
 			return exit.Usagef("--temp-dir: only with --postgres")
 		case storage == nil:
-			return runBackup(ctx, env, r, r.create)
+			if err = runBackup(ctx, env, r, r.create); err == nil && r.folderInUse {
+				env.Notify("a server is running on %s, so the backup lacks what it accepts from now on; to move the server, stop it and back up again", r.data)
+			}
+			return err
 		case c.Flags().Changed("endpoint"):
 			return exit.Usagef("--endpoint: cannot be used with --postgres")
 		}
@@ -257,6 +262,7 @@ func (r *backupRun) create(ctx context.Context, w io.Writer) (from string, sum *
 	if !queue.Is(callErr, queue.KindUnavailable) || r.copied.Load() > 0 {
 		return r.data, sum, callErr
 	}
+	r.folderInUse = true
 	dir, err := filepath.Abs(r.data)
 	if err == nil {
 		sum, err = r.fetch(ctx, url.Values{"folder": {dir}}, w)
