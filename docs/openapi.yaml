@@ -3322,7 +3322,7 @@ components:
         body: { type: string }
         body_base64: { $ref: "#/components/schemas/BodyBase64" }
         reference: { $ref: "#/components/schemas/Reference" }
-        size: { type: integer, format: int64, description: "Size of a delayed message's body, which is omitted above 8388608 bytes. Also the full size of a truncated body." }
+        size: { type: integer, format: int64, description: "Size of a delayed message's body, which is omitted above 8388608 bytes, and on Lambda if it does not fit in a response. Also the full size of a truncated body." }
         truncated: { type: boolean, description: "The body is longer than the request's `body_bytes`, so only its beginning is included." }
         headers: { $ref: "#/components/schemas/HeaderValues" }
         dedup_id: { $ref: "#/components/schemas/DedupId" }

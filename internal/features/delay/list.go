@@ -48,6 +48,8 @@ type ListOptions struct {
 	Unexpired bool
 	// Size, if set, returns how much a message counts towards that total, instead of the length of its body.
 	Size func(*Message) int64
+	// MaxBytes, unless 0, also ends the page before a message that would take the total beyond it, except the first.
+	MaxBytes int64
 }
 
 // List returns a page of waiting messages in order of visible time, and the cursor of the next page, or "" after the
@@ -134,6 +136,9 @@ func (l *pageBuilder) add(ctx context.Context, d *record.Delayed) bool {
 		}
 		if l.BodyBytes != nil {
 			size = max(size, min(msg.Size, segment.MinPrefixCost))
+		}
+		if l.MaxBytes > 0 && len(l.out) > 0 && l.bytes+size > l.MaxBytes {
+			return false
 		}
 		l.out, l.bytes, l.last = append(l.out, msg), l.bytes+size, at
 	}

@@ -147,6 +147,29 @@ func TestFirstMessageFitsByFallingBackToBase64(t *testing.T) {
 	a.wantUndelivered(t)
 }
 
+func TestDelayedMessagesAreListedWithinTheLimit(t *testing.T) {
+	a := newLimitedAPI(t)
+	a.ok(t, nil, "PUT", "/v1/topics/later", `{"default_delay":60}`)
+	for _, size := range []int{60_000, 60_001, 2 * smallLimit} {
+		a.ok(t, nil, "POST", "/v1/topics/later/messages", `{"messages":[{"body":"`+strings.Repeat("x", size)+`"}]}`)
+	}
+	for _, target := range []string{"/v1/topics/later/delayed?", "/v1/topics/later/messages?include_delayed=true&"} {
+		hasBody := map[int64]bool{}
+		for cursor, more := "", true; more; {
+			var page wire.MessageList
+			a.ok(t, &page, "GET", target+"cursor="+cursor, "")
+			for _, m := range page.Messages {
+				hasBody[*m.Size] = m.Body != nil
+				var alone wire.Message
+				a.ok(t, &alone, "GET", "/v1/topics/later/delayed/"+m.DelayedID, "")
+				wantEqual(t, "the message by its ID", alone, m)
+			}
+			cursor, more = page.NextCursor, page.NextCursor != ""
+		}
+		wantEqual(t, target, hasBody, map[int64]bool{60_000: true, 60_001: true, 2 * smallLimit: false})
+	}
+}
+
 func TestReadBeyondTheLimitAsksForFewerEntries(t *testing.T) {
 	a := newLimitedAPI(t)
 	for range 2 {

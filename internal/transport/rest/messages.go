@@ -426,18 +426,31 @@ func measure(claimed bool, d *wire.Delivered, limit int) (fits, shorterInBase64 
 	return false, body > base64.StdEncoding.EncodedLen(len(d.Body))
 }
 
-// delayedSize returns the approximate length of a delayed message in JSON. inBase64 reports that its body is too long
-// as text.
-func (s *server) delayedSize(m *delay.Message) (size int, inBase64 bool) {
+// bodyForm is how a response represents the body of a delayed message.
+type bodyForm int
+
+const (
+	bodyAsIs bodyForm = iota
+	// bodyInBase64 is for text that has too many escapes.
+	bodyInBase64
+	// bodyOmitted is for a body that fits in no response. A delayed message has no reference to send instead.
+	bodyOmitted
+)
+
+// delayedSize returns the approximate length of a delayed message in JSON, and the form of its body.
+func (s *server) delayedSize(m *delay.Message) (size int, form bodyForm) {
 	size = messageOverhead + encodedLen(m.Key)
 	for name, value := range m.Headers {
 		size += escapedLen(name) + escapedLen(value) + len(`"":"",`)
 	}
 	body, encoded := encodedLen(m.Body), base64.StdEncoding.EncodedLen(len(m.Body))
-	if body > encoded && body > s.remainingBytes(size) {
-		return size + encoded, true
+	switch limit := s.remainingBytes(size); {
+	case body <= limit:
+		return size + body, bodyAsIs
+	case encoded <= limit:
+		return size + encoded, bodyInBase64
 	}
-	return size + body, false
+	return size, bodyOmitted
 }
 
 // delayedListing returns the options for a page of unexpired delayed messages with their bodies, bounded by its encoded
@@ -447,7 +460,9 @@ func (s *server) delayedListing(c *requestContext, cursor string, limit int) del
 		size, _ := s.delayedSize(m)
 		return int64(size)
 	}
-	return delay.ListOptions{Cursor: cursor, Limit: limit, Bodies: true, BodyBytes: c.bodyBytes, Unexpired: true, Size: size}
+	return delay.ListOptions{
+		Cursor: cursor, Limit: limit, Bodies: true, BodyBytes: c.bodyBytes, Unexpired: true, Size: size, MaxBytes: int64(s.remainingBytes(0)),
+	}
 }
 
 // delayedMessages converts delayed messages with their bodies, and reserves the memory of their JSON.
@@ -459,9 +474,10 @@ func (s *server) delayedMessages(c *requestContext, page ...delay.Message) ([]wi
 		if truncated {
 			m.Body = trimPartialRune(m.Body)
 		}
-		size, inBase64 := s.delayedSize(m)
-		out[i], total = delayedMessage(m, c.bodyBytes != nil || m.Size <= queue.MaxInlineMessageBytes), total+size
-		if inBase64 {
+		size, form := s.delayedSize(m)
+		hasBody := form != bodyOmitted && (c.bodyBytes != nil || m.Size <= queue.MaxInlineMessageBytes)
+		out[i], total = delayedMessage(m, hasBody), total+size
+		if form == bodyInBase64 {
 			out[i].Body, out[i].BodyBase64 = nil, new(base64.StdEncoding.EncodeToString(m.Body))
 		}
 		out[i].Truncated = truncated

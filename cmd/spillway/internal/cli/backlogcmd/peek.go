@@ -167,8 +167,8 @@ func listedBody(m *client.Received) string {
 		return "(damaged)"
 	case m.ByReference():
 		return "(by reference)"
-	case len(m.Body) == 0 && m.Size > 0:
-		return "(unchanged)"
+	case len(m.Body) == 0 && m.Size > 0: // of a delayed message that is large, or whose edit has left the body unchanged
+		return "(not shown)"
 	}
 	return render.BodyCell(m.Body)
 }

@@ -75,7 +75,8 @@ func NewMessage(m *client.Received, body []byte, now time.Time) *Message {
 		out.KeyBase64 = base64.StdEncoding.EncodeToString(m.Key)
 	}
 	switch {
-	case len(body) == 0 && m.Size > 0: // not fetched
+	case len(body) == 0 && m.Size > 0: // not fetched; the size lets an import say so
+		out.Size = &m.Size
 	case utf8.Valid(body):
 		out.Body = client.Of(string(body))
 	default:
