@@ -60,7 +60,7 @@ var elsewhere = map[string]struct{ by, why string }{
 	"local-aws.md: . out/local-aws":                 {"make test-aws", emulator},
 	"local-aws.md: make release":                    {"make test-aws", emulator},
 	"local-aws.md: spillway selftest":               {"make test-aws", emulator},
-	"local-aws.md: tools/cdk deploy":                {"make test-aws", emulator},
+	"local-aws.md: cdk deploy":                      {"make test-aws", emulator},
 	"local-aws.md: checkout=":                       {"make test-aws", emulator},
 	"local-aws.md: spillway read":                   {"make test-aws", emulator},
 	"local-aws.md: aws cloudformation delete-stack": {"make test-aws", emulator},

@@ -69,6 +69,7 @@ Resources:
             - Fn::ImportValue: !Sub ${Spillway}-ApiUrl
       Code:
         ZipFile: |
+          import base64
           import json
           import os
           from typing import Any
@@ -94,8 +95,11 @@ Resources:
 
 
           def body_of(record: dict[str, Any]) -> bytes:
-              """A body over 3 MiB is not in the event, but in the bucket."""
-              if record["attributes"].get("SpillwayBodyEncoding") != "reference":
+              """A binary body is in base64. A body over 3 MiB is not in the event, but in the bucket."""
+              encoding = record["attributes"].get("SpillwayBodyEncoding")
+              if encoding == "base64":
+                  return base64.b64decode(record["body"])
+              if encoding != "reference":
                   return record["body"].encode()
               at = json.loads(record["body"])
               last = at["offset"] + at["length"] - 1

@@ -53,7 +53,7 @@ func buildEnvironment(tempDir string) []string {
 
 // shellScript returns POSIX shell commands that direct a user's shell to the local deployment, whatever it was
 // configured for before. It keeps the proxies for other hosts, because package managers may need them.
-func shellScript(d deployment, binDir string) string {
+func shellScript(d deployment, binDir, cdkDir string) string {
 	lines := []string{
 		// zsh rejects an unset without names, so one is always given.
 		`unset AWS_PROFILE $(env | sed -nE 's/^((` + strings.Join(accountPrefixes(), "|") + `)[A-Za-z0-9_]*)=.*/\1/p')`,
@@ -66,7 +66,7 @@ func shellScript(d deployment, binDir string) string {
 		[]string{`no_proxy="` + loopback + `,${no_proxy:-${NO_PROXY:-}}"`}, []string{`NO_PROXY="$no_proxy"`},
 		endpoint,
 		[]string{"SPILLWAY_SQS_ACCESS_KEY_ID=" + dummyKey, "SPILLWAY_SQS_SECRET_ACCESS_KEY=" + dummyKey},
-		[]string{"PATH=" + shellQuote(binDir) + `:"$PATH"`},
+		[]string{"PATH=" + shellQuote(binDir) + `:"$PATH":` + shellQuote(cdkDir)}, // the user's own cdk comes first
 	) {
 		lines = append(lines, "export "+strings.Join(group, " "))
 	}

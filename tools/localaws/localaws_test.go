@@ -97,15 +97,15 @@ func TestShellScript(t *testing.T) {
 	setDecoys(t, "BOTO_CONFIG")
 	t.Setenv("no_proxy", "")
 	t.Setenv("NO_PROXY", "internal.example")
-	script := shellScript(deployment{emulatorURL: "http://127.0.0.1:1", apiURL: "http://127.0.0.1:2"}, binDir)
+	script := shellScript(deployment{emulatorURL: "http://127.0.0.1:1", apiURL: "http://127.0.0.1:2"}, binDir, "/cdk")
 	output, err := exec.CommandContext(t.Context(), "sh", "-euc", script+"env").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
 	checkEnvironment(t, strings.Split(string(output), "\n"),
 		"AWS_ENDPOINT_URL=http://127.0.0.1:1", "SPILLWAY_ENDPOINT=http://127.0.0.1:2", "SPILLWAY_AUTH=iam", "AWS_SHARED_CREDENTIALS_FILE=/dev/null",
-		"no_proxy=127.0.0.1,internal.example", "NO_PROXY=127.0.0.1,internal.example", "PATH="+binDir+":"+os.Getenv("PATH"))
-	if script := shellScript(deployment{usesTokens: true}, binDir); strings.Contains(script, "SPILLWAY_AUTH=") {
+		"no_proxy=127.0.0.1,internal.example", "NO_PROXY=127.0.0.1,internal.example", "PATH="+binDir+":"+os.Getenv("PATH")+":/cdk")
+	if script := shellScript(deployment{usesTokens: true}, binDir, "/cdk"); strings.Contains(script, "SPILLWAY_AUTH=") {
 		t.Errorf("with auth=jwt, the command line would sign instead of sending the token:\n%s", script)
 	}
 }

@@ -104,7 +104,7 @@ func (s *session) startAndServe(ctx context.Context) error {
 	server := &http.Server{Handler: gatewayProxy(s.emulatorPort.Addr().String(), s.apiID), ReadHeaderTimeout: time.Minute}
 	defer func() { _ = server.Close() }()
 	background.Go(func() { fail(server.Serve(s.apiPort)) })
-	script := shellScript(s.deployment, filepath.Join(s.root, "bin"))
+	script := shellScript(s.deployment, filepath.Join(s.root, "bin"), filepath.Join(s.root, ".tools", "cdk", "node_modules", ".bin"))
 	if err := os.WriteFile(s.envFile(), []byte(script), 0o600); err != nil {
 		return err
 	}
