@@ -51,7 +51,7 @@ func ciRun(t *testing.T, outputs map[string]string, args ...string) (output stri
 			t.Fatal(err)
 		}
 	}
-	cmd := exec.CommandContext(t.Context(), "bash", append([]string{filepath.Join(dir, ".ci/run")}, args...)...)
+	cmd := exec.CommandContext(t.Context(), "bash", append([]string{filepath.Join(dir, ".ci", "run")}, args...)...)
 	cmd.Env = append(os.Environ(), "TEST_BINARY="+self, "PATH="+filepath.Join(dir, "bin")+":"+os.Getenv("PATH"))
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState == nil {

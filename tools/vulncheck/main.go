@@ -34,7 +34,7 @@ func run(ctx context.Context, database string, w io.Writer) error {
 	if !strings.HasPrefix(database, "file:") {
 		if err := probe(ctx, database+"/index/db.json"); err != nil {
 			notrun.Report(w, "govulncheck", "its database is unreachable: "+err.Error())
-			return nil
+			return nil //nolint:nilerr // an offline run does not fail; .ci/run --strict does
 		}
 	}
 	if err := command(ctx, w, filepath.Join("tools", "install"), "govulncheck"); err != nil {
@@ -63,7 +63,7 @@ func probe(ctx context.Context, url string) error {
 }
 
 func command(ctx context.Context, w io.Writer, name string, args ...string) error {
-	cmd := exec.CommandContext(ctx, name, args...)
+	cmd := exec.CommandContext(ctx, name, args...) //nolint:gosec // the user's own GOVULNDB is one argument of a fixed program
 	cmd.Stdout, cmd.Stderr = w, os.Stderr
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s: %w", name, err)

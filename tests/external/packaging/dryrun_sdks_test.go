@@ -41,7 +41,7 @@ func checkREADME(t *testing.T, text string) {
 	if !strings.Contains(text, "client for Spillway") {
 		t.Errorf("the package has no README: %.200s", text)
 	}
-	prose := regexp.MustCompile("(?ms)^```.*?^```|`[^`\n]*`").ReplaceAllString(text, "")
+	prose := regexp.MustCompile("(?ms)^```.*?\n```|`[^`\n]*`").ReplaceAllString(text, "")
 	for _, link := range regexp.MustCompile(`\]\(([^)]*)\)`).FindAllStringSubmatch(prose, -1) {
 		if !strings.Contains(link[1], "://") {
 			t.Errorf("the README has the relative link %s", link[1])

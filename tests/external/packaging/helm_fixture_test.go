@@ -269,7 +269,7 @@ func fetch(t *testing.T, config *tls.Config, scheme, url, path, bearer string) (
 // checkProbes does what the kubelet does.
 func checkProbes(t *testing.T, spec containerSpec, url string) {
 	for _, p := range []probe{spec.Startup, spec.Readiness, spec.Liveness} {
-		unverified := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // the kubelet verifies no certificate
+		unverified := &tls.Config{InsecureSkipVerify: true} // the kubelet verifies no certificate
 		if status, body := fetch(t, unverified, p.Get.Scheme, url, p.Get.Path, ""); status != http.StatusOK {
 			t.Errorf("probe %+v: %d %s", p.Get, status, body)
 		}
