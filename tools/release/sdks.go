@@ -13,7 +13,7 @@ import (
 var (
 	pythonVersion = regexp.MustCompile(`(?m)^version = ".*"$`)
 	// markdownLink matches a link, an image or a link definition. It also matches code, so that no link is found inside it.
-	markdownLink = regexp.MustCompile("(?ms)^```.*?\n```|`[^`\n]*`|(!\\[[^\\]]*)?(\\]\\(|^\\[[^\\]\n]+\\]: +)([^)\\s]+)")
+	markdownLink = regexp.MustCompile("(?ms)^```.*?\n```|`[^`\n]*`|(!\\[[^\\]]*)?(\\]\\(|^\\[[^\\]\n]+\\]: +)([^)\\s]+)") //nolint:gocritic // with (?m), the second ^ is the start of a line
 )
 
 func (b *builder) pythonPackage(ctx context.Context, work string) error {
