@@ -41,7 +41,15 @@ type problems = map[string]doctor.Status
 const (
 	warn, fail, unknown = doctor.Warn, doctor.Fail, doctor.Unknown
 	standby             = "postgres.standby"
+	checklist           = "checklist"
 )
+
+func merged(a, b problems) problems {
+	all := problems{}
+	maps.Copy(all, a)
+	maps.Copy(all, b)
+	return all
+}
 
 func check(t *testing.T, err error) {
 	t.Helper()
@@ -74,6 +82,9 @@ func (p program) expect(t *testing.T, want problems, database string, flags ...s
 		if (f.Fix == "") != (f.Status == doctor.OK) {
 			t.Errorf("exactly the problems must have a fix: %+v", f)
 		}
+	}
+	if !slices.Contains(flags, "--endpoint") { // only a server can say how it is configured
+		want = merged(want, problems{checklist: unknown})
 	}
 	failed := slices.Contains(slices.Collect(maps.Values(want)), fail)
 	if code := cmd.ProcessState.ExitCode(); !maps.Equal(got, want) || code > 1 || (code == 1) != failed {
@@ -137,13 +148,15 @@ func (p program) testHealthy(t *testing.T) {
 	token := filepath.Join(t.TempDir(), "token")
 	check(t, os.WriteFile(token, []byte("the-token"), 0o600))
 	server := p.serve(t, database, "--token-file", token)
-	p.expect(t, nil, database, "--endpoint", server.URL(), "--token-file", token)
-	p.expect(t, problems{"server": unknown, "server.clock": unknown}, database, "--endpoint", server.URL())
+	// The items of the production checklist that one server with only a token lacks.
+	lacking := problems{"defaults.backlog": warn, "defaults.retention": warn, "server.rights": warn, "servers.count": warn}
+	p.expect(t, lacking, database, "--endpoint", server.URL(), "--token-file", token)
+	p.expect(t, problems{"server": unknown, "server.clock": unknown, checklist: unknown}, database, "--endpoint", server.URL())
 	oneDown := server.URL() + ",http://" + process.FreeAddress(t)
-	p.expect(t, problems{"server": fail, "server.clock": unknown}, database, "--endpoint", oneDown, "--token-file", token)
+	p.expect(t, merged(lacking, problems{"server": fail, "server.clock": unknown}), database, "--endpoint", oneDown, "--token-file", token)
 	other := servers.Database(t)
 	setUp(t, other)
-	p.expect(t, problems{"server": fail, standby: warn, "leader": warn}, other, "--endpoint", server.URL(), "--token-file", token)
+	p.expect(t, merged(lacking, problems{"server": fail, standby: warn, "leader": warn}), other, "--endpoint", server.URL(), "--token-file", token)
 }
 
 func (p program) testReplication(t *testing.T) {
@@ -169,7 +182,7 @@ func (p program) testConnection(t *testing.T) {
 	for old, wrong := range map[string]string{password(t, database): "wrong-secret", u.Path: "/absent", u.Host: process.FreeAddress(t)} {
 		p.expect(t, problems{"postgres": fail}, strings.Replace(database, old, wrong, 1))
 	}
-	p.expect(t, problems{standby: warn, "schema": warn, "server": fail, "server.clock": unknown}, database, "--endpoint", "http://"+process.FreeAddress(t))
+	p.expect(t, problems{standby: warn, "schema": warn, "server": fail, "server.clock": unknown, checklist: unknown}, database, "--endpoint", "http://"+process.FreeAddress(t))
 }
 
 func (p program) testSettings(t *testing.T) {
