@@ -34,7 +34,7 @@ func main() {
 			Code: awslambda.Code_FromInline(jsii.String("def handle(event, context): pass")),
 		})
 	}
-	checkout, bill := function("Checkout"), function("Bill")
+	shop, bill := function("Shop"), function("Bill")
 EXAMPLE
 	app.Synth(nil)
 }
