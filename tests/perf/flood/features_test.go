@@ -24,20 +24,23 @@ func TestSendsKeepUpOrLevelOff(t *testing.T) {
 	for name, row := range map[string]struct {
 		flags string
 		least int
+		// seconds is how long the rate is measured, after the first six.
+		seconds int
 	}{
-		"dedup IDs":      {"-dedup -rate 3000 -batch 10", 2700},
-		"FIFO groups":    {"-api sqs -ordered -keys 10000 -rate 1000", 900},
-		"new names":      {"-names 1000000 -delay 1h -rate 1000", 900},
-		"waiting names":  {"-names 2000 -delay 1h -rate 800", 450},
-		"one key":        {"-keys 1 -rate 1500", 250},
-		"one FIFO group": {"-api sqs -ordered -keys 1 -rate 400", 100},
-		"one name":       {"-names 1 -delay 1h -rate 100", 10},
+		"dedup IDs":      {"-dedup -rate 3000 -batch 10", 2700, 4},
+		"FIFO groups":    {"-api sqs -ordered -keys 10000 -rate 1000", 900, 4},
+		"new names":      {"-names 1000000 -delay 1h -rate 1000", 900, 4},
+		"waiting names":  {"-names 2000 -delay 1h -rate 800", 450, 4},
+		"one FIFO group": {"-api sqs -ordered -keys 1 -rate 400", 100, 4},
+		"one name":       {"-names 1 -delay 1h -rate 100", 10, 4},
+		// A throttled roll lets the head grow, which halves the rate for a second. Four seconds do not average that out.
+		"one key": {"-keys 1 -rate 1500", 250, 14},
 	} {
 		t.Run(name, func(t *testing.T) {
 			eachVariant(t, func(t *testing.T, v variant) {
-				r := v.simulate(t, smallMessages+"-calm 3s -duration 10s -drain 0s %s", row.flags)
+				r := v.simulate(t, smallMessages+"-calm 3s -duration %ds -drain 0s %s", 6+row.seconds, row.flags)
 				wantNoHarm(t, r)
-				if rate := r.From(6*time.Second).Acknowledged / 4; rate < row.least {
+				if rate := r.From(6*time.Second).Acknowledged / row.seconds; rate < row.least {
 					t.Errorf("%d messages a second were accepted, want at least %d", rate, row.least)
 				}
 			})
