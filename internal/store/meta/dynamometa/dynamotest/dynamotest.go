@@ -96,8 +96,9 @@ func mayBeStale(op string, body []byte) bool {
 }
 
 func (f *Server) do(ctx context.Context, op string, body []byte) (int, []byte) {
-	// Stale reads of an object's records are allowed, because the compactor reads them long after they were written.
-	if mayBeStale(op, body) && !bytes.Contains(body, []byte(`"S":"o/`)) {
+	// Two reads may be stale: the compactor reads an object's records long after they were written, and a tick leaves a
+	// schedule's occurrence that it misses to the next one.
+	if mayBeStale(op, body) && !bytes.Contains(body, []byte(`"S":"o/`)) && !bytes.Contains(body, []byte(`"S":"occurrences"`)) {
 		return http.StatusBadRequest, []byte(`{"__type":"ValidationException","message":"a read without ConsistentRead"}`)
 	}
 	if op == "Query" {
