@@ -210,6 +210,13 @@ func (n *network) abandon(r *request) bool {
 	return true
 }
 
+// isParkedAt reports whether the caller of r is still waiting, with r at that stage.
+func (n *network) isParkedAt(r *request, at stage) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return r.parked && r.stage == at
+}
+
 func (n *network) remove(r *request) {
 	r.parked = false
 	for i, p := range n.parked {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/ownership"
@@ -157,8 +158,9 @@ func (p *peers) deliver(r *request) error {
 func (p *peers) respond(o *op, r *request, response []byte) {
 	w := p.w
 	delete(p.serving, o)
+	synctest.Wait() // finishing an op cancels its context, and the sender may be giving up because of that
 	switch {
-	case !r.parked || r.stage != accepted:
+	case !w.net.isParkedAt(r, accepted):
 		w.count("calls served after their sender gave up")
 	case p.cut[direction{o.inst, r.inst}]:
 		w.count("responses blocked by a partition")
