@@ -36,8 +36,8 @@ func Links(fsys fs.FS, files []string) ([]Problem, error) {
 	return problems, nil
 }
 
-// PageReferences reports paths of pages in other files than Markdown, such as a docs/guides/aws.md#deploy in a comment or
-// in a message, whose page or heading does not exist. Such a path starts at the module's root.
+// PageReferences reports broken references to the documentation in files that are not Markdown, for example in comments and
+// error messages. A reference is a path from the module's root, such as docs/guides/aws.md#deploy.
 func PageReferences(fsys fs.FS, files []string) ([]Problem, error) {
 	reference := regexp.MustCompile(`docs/(guides|reference|internals)/[\w/.-]*\w(#[\w-]+)?`)
 	var problems []Problem

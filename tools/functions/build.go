@@ -93,6 +93,8 @@ func sourceOf(ctx context.Context, module string) (string, error) {
 
 // tags exclude code that no function uses: the SDK's credential chain, the Go 1.x runtime's RPC, and
 // HTTP/2, which the runtime API, DynamoDB and S3 do not use.
+//
+// tools/release/notices.go repeats these tags, to list the licenses of what the functions link.
 const tags = "lambda.norpc,nethttpomithttp2,nocredentialchain"
 
 // compile builds one function. Trimmed paths and no VCS stamp make the build reproducible, so that a deployment

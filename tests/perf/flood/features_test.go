@@ -33,7 +33,7 @@ func TestSendsKeepUpOrLevelOff(t *testing.T) {
 		"waiting names":  {"-names 2000 -delay 1h -rate 800", 450, 4},
 		"one FIFO group": {"-api sqs -ordered -keys 1 -rate 400", 100, 4},
 		"one name":       {"-names 1 -delay 1h -rate 100", 10, 4},
-		// A throttled roll lets the head grow, which halves the rate for a second. Four seconds do not average that out.
+		// When a roll is throttled, the head grows and the rate halves for about a second, so this row is measured for longer.
 		"one key": {"-keys 1 -rate 1500", 250, 14},
 	} {
 		t.Run(name, func(t *testing.T) {

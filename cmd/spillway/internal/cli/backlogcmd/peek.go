@@ -167,7 +167,7 @@ func listedBody(m *client.Received) string {
 		return "(damaged)"
 	case m.ByReference():
 		return "(by reference)"
-	case len(m.Body) == 0 && m.Size > 0: // of a delayed message that is large, or whose edit has left the body unchanged
+	case len(m.Body) == 0 && m.Size > 0: // the response omits a delayed message's body if it is large, or if an edit did not change it
 		return "(not shown)"
 	}
 	return render.BodyCell(m.Body)

@@ -96,8 +96,8 @@ func mayBeStale(op string, body []byte) bool {
 }
 
 func (f *Server) do(ctx context.Context, op string, body []byte) (int, []byte) {
-	// Two reads may be stale: the compactor reads an object's records long after they were written, and a tick leaves a
-	// schedule's occurrence that it misses to the next one.
+	// Two eventually consistent reads are allowed. The compactor reads an object's records long after they were written.
+	// If the leader's query misses a new occurrence of a schedule, its next run finds it.
 	if mayBeStale(op, body) && !bytes.Contains(body, []byte(`"S":"o/`)) && !bytes.Contains(body, []byte(`"S":"occurrences"`)) {
 		return http.StatusBadRequest, []byte(`{"__type":"ValidationException","message":"a read without ConsistentRead"}`)
 	}
