@@ -130,7 +130,7 @@ func (d *database) catchUp() {
 	d.standby = nil
 	d.w.logf("the standby catches up")
 	for _, r := range d.hanging {
-		if r.waits() && r.server == d.primary {
+		if d.hangs(r) && r.server == d.primary {
 			d.w.count("commits that waited for the standby")
 			d.w.net.setResponse(r, r.value, r.err)
 		}
@@ -243,12 +243,12 @@ func (d *database) onServer(r *request, do func(late bool) (any, error)) func(bo
 	}
 }
 
-// waits reports whether the caller of an accepted request still expects a response.
-func (r *request) waits() bool { return r.parked && r.stage == accepted }
+// hangs reports whether the caller of an accepted request still expects a response.
+func (d *database) hangs(r *request) bool { return d.w.net.isParkedAt(r, accepted) }
 
 // timeOutOne ends the oldest hanging request, as the driver's timeout does. It returns false if there is none.
 func (d *database) timeOutOne() bool {
-	d.hanging = slices.DeleteFunc(d.hanging, func(r *request) bool { return !r.waits() })
+	d.hanging = slices.DeleteFunc(d.hanging, func(r *request) bool { return !d.hangs(r) })
 	if len(d.hanging) == 0 {
 		return false
 	}
