@@ -138,8 +138,9 @@ func Open(c Config, out io.Writer) (*Host, error) {
 
 // New returns a host on the given stores. It writes logs and metrics to out as JSON lines.
 func New(c Config, d system.Deps, out io.Writer) *Host {
+	lines := &lockedWriter{to: out}
 	h := &Host{
-		Logger: c.Logger(out), watched: c.Ages, forwardAdmins: c.ForwardAdmins,
+		Logger: c.Logger(lines), watched: c.Ages, forwardAdmins: c.ForwardAdmins,
 		linger: c.ProducerLinger, pollPause: c.PollPause, pollPauseAfter: c.PollPauseAfter,
 	}
 	d.Logger = h.Logger
@@ -157,7 +158,7 @@ func New(c Config, d system.Deps, out io.Writer) *Host {
 	h.waker = c.waker(h.Logger)
 	h.fanOut = &fanOutMover{function: c.FanOut, memoryMiB: c.MemoryMiB, cpuTime: c.CPUTime, waker: h.waker}
 	d.Wake, d.WakeRedrive, d.Background = h.waker.wakeLeaderToScale, h.waker.wakeLeader, c.Background
-	h.metrics = &metrics{MetricsConfig: c.Metrics, function: c.Function, table: c.Table, out: out, clock: d.Clock}
+	h.metrics = &metrics{MetricsConfig: c.Metrics, function: c.Function, table: c.Table, out: lines, clock: d.Clock}
 	d.Triggers = c.Targets
 	d.Triggers.MaxHeldBytes = c.maxHeldBytes()
 	d.Triggers.Wake, d.Triggers.OnCall = h.waker.wakeDispatcher, h.metrics.recordCall

@@ -2,7 +2,6 @@ package host
 
 import (
 	"cmp"
-	"io"
 	"sync"
 	"time"
 
@@ -47,8 +46,8 @@ type metrics struct {
 	MetricsConfig
 	function, table string
 	clock           func() time.Time
-	mu              sync.Mutex // guards the fields below, and keeps lines from interleaving
-	out             io.Writer
+	out             *lockedWriter
+	mu              sync.Mutex // guards the fields below
 	trigger         emf.Trigger
 	// sum has the requests that were not written yet, the last of which ended at summedAt. flushedAt is when a sum was
 	// last written.
@@ -135,7 +134,5 @@ func (m *metrics) write(line []byte) {
 	if len(line) == 0 {
 		return
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	_, _ = m.out.Write(line)
 }
