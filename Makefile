@@ -351,8 +351,9 @@ test-bench: ## test the bench module, with a short run of Spillway, NATS and the
 ##@ Long runs and benchmarks
 
 .PHONY: race-all
+# The simulator takes longest and uses one core, so it starts first.
 race-all: ## run the tests of test-all under the race detector
-	@$(go_test_race) -timeout 2h $(TESTFLAGS) $$($(list_tested) | grep -vE '$(NODE_PACKAGES)|$(NEVER_RACE)')
+	@$(go_test_race) -timeout 2h $(TESTFLAGS) ./tests/sim $$($(list_tested) | grep -vE '$(NODE_PACKAGES)|$(NEVER_RACE)')
 
 .PHONY: sim
 sim: ## run every workload of the simulator on fresh seeds (SIM_SEEDS, SIM_FIRST); a failure prints its seed
