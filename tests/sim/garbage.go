@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"reflect"
-	"sync"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/segment"
@@ -29,8 +28,6 @@ type reclaim struct {
 	releasedAt map[object]queue.Millis
 	// removedCursors holds the keys of deleted cursors.
 	removedCursors map[meta.Key]bool
-
-	mu sync.Mutex // guards urls, which ops write from their own goroutines
 	// urls holds the latest expiry of a presigned URL for each object.
 	urls map[string]queue.Millis
 }
@@ -255,11 +252,16 @@ func (m *model) checkReplacedPages(replaced []*record.RefPage) {
 	}
 }
 
-// presigned notes that an object is readable through a URL until the given time.
-func (m *model) presigned(key string, until queue.Millis) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.urls[key] = max(m.urls[key], until)
+// signedURL makes an object readable until a given time.
+type signedURL struct {
+	key   string
+	until queue.Millis
+}
+
+func (m *model) presigned(urls []signedURL) {
+	for _, u := range urls {
+		m.urls[u.key] = max(m.urls[u.key], u.until)
+	}
 }
 
 // checkDeletion checks that an object or payload record is not deleted too early.
@@ -270,10 +272,7 @@ func (m *model) checkDeletion(key string, inline bool) {
 	if left := queue.GracePeriod - maxTravel - tolerance - now.Sub(at); let && left > 0 {
 		m.w.violation("grace", "%s is deleted %s before its grace period ends", key, left)
 	}
-	m.mu.Lock()
-	until := m.urls[key]
-	m.mu.Unlock()
-	if !inline && until > now.Add(tolerance) {
+	if until := m.urls[key]; !inline && until > now.Add(tolerance) {
 		m.w.violation("grace", "%s is deleted while a presigned URL is valid for another %s", key, until.Sub(now))
 	}
 	m.w.count("deletions")

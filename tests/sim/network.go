@@ -107,7 +107,9 @@ type network struct {
 	counts map[string]int
 	// levelReads holds, by goroutine, when its last request was issued, if that request read the format level.
 	levelReads map[int64]time.Time
-	closed     bool
+	// signed holds the URLs that ops have signed, until the scheduler passes them to the model.
+	signed []signedURL
+	closed bool
 }
 
 type labelKey struct{}
@@ -239,6 +241,15 @@ func (n *network) withdraw(r *request) bool {
 		}
 	}
 	return false
+}
+
+// takeSigned returns the URLs that have been signed since its last call.
+func (n *network) takeSigned() []signedURL {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	urls := n.signed
+	n.signed = nil
+	return urls
 }
 
 // serve executes a request without delivering the response.
@@ -507,8 +518,11 @@ func (b *blobNet) PresignPut(_ context.Context, key string, _ blob.Expected, _ t
 	return blob.Request{Method: "PUT", URL: key}, nil
 }
 
-// PresignGet implements blob.Presigner.
+// PresignGet implements blob.Presigner. It must not use the model: for the race detector, synctest.Wait does not
+// synchronize with a caller that goes on to block in sync.WaitGroup.Wait.
 func (b *blobNet) PresignGet(_ context.Context, key string, expires time.Time) (blob.Request, error) {
-	b.net.world.model.presigned(key, queue.MillisOf(expires))
+	b.net.mu.Lock()
+	defer b.net.mu.Unlock()
+	b.net.signed = append(b.net.signed, signedURL{key, queue.MillisOf(expires)})
 	return blob.Request{Method: "GET", URL: key}, nil
 }

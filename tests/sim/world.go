@@ -350,6 +350,7 @@ func (w *world) quiesce() {
 	for synctest.Wait(); w.token.grantNext(); {
 		synctest.Wait()
 	}
+	w.model.presigned(w.net.takeSigned())
 	// Finish ops in the order of their numbers, regardless of which ended first.
 	left := w.ops[:0]
 	var ended []*op
