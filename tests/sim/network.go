@@ -518,8 +518,8 @@ func (b *blobNet) PresignPut(_ context.Context, key string, _ blob.Expected, _ t
 	return blob.Request{Method: "PUT", URL: key}, nil
 }
 
-// PresignGet implements blob.Presigner. It must not use the model: for the race detector, synctest.Wait does not
-// synchronize with a caller that goes on to block in sync.WaitGroup.Wait.
+// PresignGet implements blob.Presigner. It runs on an op's goroutine, so it leaves updating the model to the scheduler.
+// A direct update would be a data race: synctest.Wait does not synchronize with a goroutine blocked in WaitGroup.Wait.
 func (b *blobNet) PresignGet(_ context.Context, key string, expires time.Time) (blob.Request, error) {
 	b.net.mu.Lock()
 	defer b.net.mu.Unlock()

@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// lockedWriter lets the logger and the metrics share a writer. Each of them serializes only its own lines.
+// lockedWriter serializes writes, so that the logger and the metrics can share a writer that is not safe for concurrent use.
 type lockedWriter struct {
 	mu sync.Mutex
 	to io.Writer
