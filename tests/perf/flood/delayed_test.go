@@ -38,14 +38,22 @@ func TestBatchesDueTogether(t *testing.T) {
 }
 
 // Every long poll wakes when a message is due. Once they have met, they must not keep canceling each other's transactions.
+//
+// One slow transaction can hold up a topic for more than a second, so the p99 needs thousands of messages. The cancellations are
+// also checked early on, where the rest of the run cannot dilute them.
 func TestMessagesDueOneByOne_Smoke(t *testing.T) {
 	eachVariant(t, func(t *testing.T, v variant) {
-		r := v.simulate(t, "-rate 10 -calm 3s -duration 20s -delay 2s -workers 32")
+		r := v.simulate(t, "-rate 10 -calm 3s -duration 5m -delay 2s -workers 32")
 		wantAllDelivered(t, r)
-		steady := r.From(10 * time.Second)
-		if p99 := steady.Deliveries.Percentile(99); p99 > time.Second || steady.Table.Canceled > 2*steady.Delivered {
-			t.Errorf("%d messages had a p99 of %v and %d canceled transactions, want at most 1s and two for each",
-				steady.Delivered, p99, steady.Table.Canceled)
+		const warmUp = 10 * time.Second
+		if p99 := r.From(warmUp).Deliveries.Percentile(99); p99 > time.Second {
+			t.Errorf("the p99 of delivery is %v, want at most 1s", p99)
+		}
+		for _, until := range []time.Duration{2 * warmUp, r.Elapsed()} {
+			if s := r.Between(warmUp, until); s.Table.Canceled > 2*s.Delivered {
+				t.Errorf("from %v to %v, %d messages had %d canceled transactions, want at most two for each",
+					warmUp, until, s.Delivered, s.Table.Canceled)
+			}
 		}
 	})
 }
