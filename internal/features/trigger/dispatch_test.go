@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/delaytest"
@@ -194,7 +195,8 @@ func TestFailingMessagesDoNotSlowOthers(t *testing.T) {
 			return trigger.Result{}
 		})
 		f.send(1000)
-		f.want("handled in the time that all would take", f.after(10*sec+eventLatency).handled, 950)
+		// A claim can back off briefly after conflicts with the releases. A further round of calls would take a whole second.
+		f.want("handled in the time that all would take", f.after(10*sec+eventLatency+backoff.Cursor.Last).handled, 950)
 		time.Sleep(40 * sec)
 		f.send(1)
 		f.want("after nothing but failures", f.after(1300*ms).handled, 951)
