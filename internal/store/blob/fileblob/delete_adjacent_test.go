@@ -49,6 +49,29 @@ func TestPackIsRemovedWithItsLastRun(t *testing.T) {
 	f.restart().wantObjects()
 }
 
+// Otherwise the last close would free the file under the lock that every read needs, and Windows would refuse the removal.
+func TestPackIsClosedBeforeItsRemoval(t *testing.T) {
+	for name, lastDeletion := range map[string]int{"by a gap": 60, "by a mark": 1} {
+		f := sealedPack(t)
+		f.delete(f.keys[lastDeletion:]...)
+		h, err := f.s.handles.acquire(1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		h.release()
+		users := -1
+		f.d.setHook(func(op string) {
+			if op == "remove" {
+				users = h.refs
+			}
+		})
+		f.delete(f.keys[:lastDeletion]...)
+		if users != 0 {
+			t.Errorf("%s: the pack had %d users at its removal, want 0", name, users)
+		}
+	}
+}
+
 func TestOpenPackGetsNoGaps(t *testing.T) {
 	f := newPackFixture(t, Options{}, slices.Repeat([]int{700}, 100)...)
 	f.delete(f.keys[:60]...)

@@ -420,11 +420,24 @@ func (e *entry) info(key string) blob.Info {
 // deletePacked durably deletes entries of one pack, in place. If the pack has been removed, it syncs the removal
 // instead.
 func (s *Store) deletePacked(id packID, locs []location) error {
-	const op = "delete objects"
 	p := s.pack(id)
 	if p == nil {
 		return s.syncRemoval(id)
 	}
+	if err := s.deleteEntries(p, locs); err != nil {
+		return err
+	}
+	// The pack's handle has been released by now. Closing it after the removal would free the whole file while the lock of
+	// all handles is held, and so stall every read.
+	p.reclaimMu.RLock()
+	defer p.reclaimMu.RUnlock()
+	_ = s.removeIfEmpty(p) // the reclaimer retries
+	return nil
+}
+
+func (s *Store) deleteEntries(p *pack, locs []location) error {
+	const op = "delete objects"
+	id := p.id()
 	h, err := s.handles.acquire(id)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s.syncRemoval(id)
@@ -440,7 +453,6 @@ func (s *Store) deletePacked(id packID, locs []location) error {
 			return unknownOutcome(op, p.name(), err)
 		}
 		if done {
-			_ = s.removeIfEmpty(p) // the reclaimer retries
 			return nil
 		}
 	}
@@ -463,7 +475,6 @@ func (s *Store) deletePacked(id packID, locs []location) error {
 	if !marked && s.pack(id) == nil { // removed since the first lookup
 		return s.syncRemoval(id)
 	}
-	_ = s.removeIfEmpty(p) // the reclaimer retries
 	return nil
 }
 
