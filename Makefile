@@ -74,8 +74,9 @@ SCALE ?= 1
 PEERS ?=
 WORKLOADS ?=
 BENCH_OUT ?= $(OUT)/bench
-# Comma-separated cases of `make bench-steady` (default: all).
+# Comma-separated cases of `make bench-steady` (default: all). FLOOR=yes measures their floors instead.
 CASES ?=
+FLOOR ?=
 # Arguments of `make serve`.
 SERVE_ARGS ?=
 # AWS (docs/guides/aws.md): the functions' architecture (default: the stack's, or arm64), the deployment's settings
@@ -493,10 +494,10 @@ bench-fanout: bench-build ## measure an SNS topic with 1,000 subscribed queues o
 	@$(BIN)/bench fanout --spillway $(BIN)/spillway --servers .tools/servers --out $(BENCH_OUT)-fanout --peers '$(PEERS)'
 
 .PHONY: bench-steady
-bench-steady: bench-build ## compare the steady state with the first minute, and write the tables (CASES); takes 17 minutes
+bench-steady: bench-build ## compare the steady state with the first minute, and write the tables (CASES, FLOOR); takes 17 minutes
 	@tools/servers postgresql
 	@$(BIN)/bench steady --source . --spillway $(BIN)/spillway --servers .tools/servers --out $(BENCH_OUT)-steady --docs docs/internals \
-		--commit "$$(git describe --always --dirty --tags)" --cases '$(CASES)'
+		--commit "$$(git describe --always --dirty --tags)" --cases '$(CASES)' $(if $(FLOOR),--floor)
 
 .PHONY: bench-test-mode
 bench-test-mode: bench-build ## compare the start, memory and reset of test mode with moto and ElasticMQ, and write the table; takes a minute

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/bench/internal/machine"
@@ -23,9 +24,9 @@ const (
 )
 
 type steadyOptions struct {
-	source, cases      string
-	speedup            int
-	buildOnly, profile bool
+	source, cases             string
+	speedup                   int
+	buildOnly, profile, floor bool
 }
 
 func addSteadyFlags(flags *flag.FlagSet, o *steadyOptions) {
@@ -33,6 +34,7 @@ func addSteadyFlags(flags *flag.FlagSet, o *steadyOptions) {
 	flags.StringVar(&o.cases, "cases", "", "steady: `names` of cases, with commas; docs/internals/bench/steady.md lists them")
 	flags.IntVar(&o.speedup, "speedup", steady.DefaultSpeedup, "steady: the factor by which the periods of background work are shortened")
 	flags.BoolVar(&o.buildOnly, "build-only", false, "steady: build the accelerated server, and exit")
+	flags.BoolVar(&o.floor, "floor", false, "steady: measure a server without background work, whose old bodies the benchmark frees")
 	flags.BoolVar(&o.profile, "profile", false, "steady: write a CPU profile of each steady state")
 }
 
@@ -40,6 +42,9 @@ func addSteadyFlags(flags *flag.FlagSet, o *steadyOptions) {
 // that this one can be repeated alone. Once every case has a valid run of this commit, it also writes the tables to their page.
 func (o *options) runSteady(ctx context.Context) error {
 	cases := steady.Cases()
+	if o.steady.floor {
+		cases = slices.DeleteFunc(cases, func(c steady.Case) bool { return !c.HasFloor() })
+	}
 	var err error
 	if o.steady.cases != "" {
 		if cases, err = choose(o.steady.cases, cases, func(c *steady.Case) string { return c.Name }, nil); err != nil {
@@ -58,8 +63,11 @@ func (o *options) runSteady(ctx context.Context) error {
 		return err
 	}
 	program := filepath.Join(o.out, "spillway-accelerated")
-	if err := steady.Build(ctx, o.steady.source, program, o.steady.speedup); err != nil || o.steady.buildOnly {
+	if err := steady.Build(ctx, o.steady.source, program, o.steady.speedup, o.steady.floor); err != nil || o.steady.buildOnly {
 		return err
+	}
+	if o.steady.floor {
+		return o.runSteadyFloors(ctx, cases, program)
 	}
 	m, err := machine.Describe(o.out, o.commit, time.Now())
 	if err != nil {
@@ -92,6 +100,20 @@ func (o *options) runSteady(ctx context.Context) error {
 	return replaceSection(filepath.Join(o.docs, steadyPage), "results", text)
 }
 
+// runSteadyFloors prints the floor of each case.
+func (o *options) runSteadyFloors(ctx context.Context, cases []steady.Case, program string) error {
+	var results []*steady.Result
+	for _, c := range cases {
+		r, err := o.runSteadyCase(ctx, &c, program, filepath.Join(o.out, c.Name+"-floor"))
+		if err != nil {
+			return fmt.Errorf("floor of %s: %w", c.Name, err)
+		}
+		results = append(results, r)
+	}
+	_, err := fmt.Fprint(o.stdout, steady.Comparison(results))
+	return err
+}
+
 type savedSteadyResult struct {
 	Commit  string
 	Speedup int
@@ -119,7 +141,10 @@ func (o *options) runSteadyCase(ctx context.Context, c *steady.Case, program, di
 	if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o750)); err != nil {
 		return nil, err
 	}
-	run := steady.Options{Start: peer.StartOptions{Spillway: o.spillway, Servers: o.servers, Dir: dir}, Accelerated: program, Speedup: o.steady.speedup}
+	run := steady.Options{
+		Start:       peer.StartOptions{Spillway: o.spillway, Servers: o.servers, Dir: dir},
+		Accelerated: program, Speedup: o.steady.speedup, Floor: o.steady.floor,
+	}
 	if o.steady.profile {
 		run.Profile = filepath.Join(dir, "cpu.pprof")
 	}

@@ -14,6 +14,8 @@ import (
 	"strings"
 )
 
+const fileblob = "internal/store/blob/fileblob/"
+
 // division divides values in some of the server's source files.
 type division struct {
 	// files is a pattern, relative to the root of the source.
@@ -29,7 +31,6 @@ type division struct {
 // how long an operation may take stays as it is: claim and commit timeouts, leases, and the tolerated clock skew.
 func divisions(speedup int) []division {
 	const grace, age, slack = "queue.GracePeriod", "queue.CompactAge", "queue.ClockSlack"
-	const fileblob = "internal/store/blob/fileblob/"
 	return []division{
 		{
 			files: "internal/jobs/compact/*.go", values: []string{grace, age, slack, "time.Minute", "time.Hour", "3 * turnTime", "busyInterval"},
@@ -44,15 +45,25 @@ func divisions(speedup int) []division {
 		{files: "internal/transport/sqsapi/*.go", values: []string{"KeepDeleted"}, by: speedup},
 		{files: "internal/store/meta/boltmeta/store.go", values: []string{"15 * time.Minute"}, by: speedup}, // ReclaimAfter
 		{files: fileblob + "*.go", values: []string{"reclaimDelay", "firstPoll", "pollInterval"}, by: speedup},
-		// An accelerated hour holds less data, so packs shrink until they span as much of the queue's traffic as they really would.
-		{files: fileblob + "*.go", values: []string{"defaultPackBytes"}, by: max(1, speedup*modeledQueueRate/queueRate)},
+		smallerPacks(speedup),
 	}
 }
 
+// smallerPacks shrinks packs until they span as much of the queue's traffic as they really would, because an accelerated hour
+// holds less data.
+func smallerPacks(speedup int) division {
+	return division{files: fileblob + "*.go", values: []string{"defaultPackBytes"}, by: max(1, speedup*modeledQueueRate/queueRate)}
+}
+
 // Build compiles the accelerated server from the repository at source, and writes it to program. Both paths are absolute.
-// It changes no source file, because the compiler reads the changed ones from an overlay.
-func Build(ctx context.Context, source, program string, speedup int) error {
-	changed, err := divide(source, divisions(speedup))
+// It changes no source file, because the compiler reads the changed ones from an overlay. The server for a floor keeps its
+// periods, so its background work does not begin during a run.
+func Build(ctx context.Context, source, program string, speedup int, floor bool) error {
+	all := divisions(speedup)
+	if floor {
+		all = []division{smallerPacks(speedup)}
+	}
+	changed, err := divide(source, all)
 	if err != nil {
 		return err
 	}

@@ -39,7 +39,10 @@ func (s *server) start(ctx context.Context, c *Case, o Options, accelerated bool
 	retention := c.retention
 	var flags, settings []string
 	if accelerated {
-		o.Start.Spillway, retention = o.Accelerated, o.realTime(retention)
+		o.Start.Spillway = o.Accelerated
+		if !o.Floor {
+			retention = o.realTime(retention)
+		}
 		settings = []string{"autovacuum_naptime=1s", "checkpoint_timeout=30s"} // the lowest that PostgreSQL accepts
 		if o.Profile != "" {
 			flags = []string{"--pprof"}

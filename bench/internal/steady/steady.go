@@ -8,6 +8,7 @@ package steady
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/spillway-mq/spillway/bench/internal/peer"
 	"github.com/spillway-mq/spillway/bench/internal/workload"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // DefaultSpeedup makes an hour take 15 seconds.
@@ -94,6 +96,8 @@ type Options struct {
 	// Accelerated is the program that Build has compiled for Speedup.
 	Accelerated string
 	Speedup     int
+	// Floor measures the floor of a case instead (floor.go). Accelerated must have been built for that.
+	Floor bool
 	// Profile, unless empty, is a file for a CPU profile of the steady state.
 	Profile string
 }
@@ -160,6 +164,15 @@ func (c *Case) record(ctx context.Context, s *server, o Options, accelerated boo
 		go func() { profiled <- s.profile(ctx, o.Profile, o.realTime(c.from), o.realTime(c.until-c.from)*9/10) }()
 	} else {
 		profiled <- nil
+	}
+	if accelerated && o.Floor {
+		freeing, stop := context.WithCancel(ctx)
+		freed := make(chan error, 1)
+		go func() { freed <- s.freeOldBodies(freeing, o.realTime(c.retention+queue.GracePeriod)) }()
+		defer func() {
+			stop()
+			err = errors.Join(err, <-freed)
+		}()
 	}
 	err = workload.RunContinuously(ctx, s.queue, c.load, o.realTime(duration), o.realTime(c.sampleEvery), func(p workload.Progress) error {
 		next, err := s.sample(ctx)

@@ -5,13 +5,20 @@ import (
 	"strings"
 )
 
-// Tables formats results as two Markdown tables: the comparison with the first minute, and the background work.
-func Tables(results []*Result) string {
+// Comparison formats the comparison with the first minute as a Markdown table.
+func Comparison(results []*Result) string {
 	var b strings.Builder
 	b.WriteString("| case | measure | first minute | steady state | ratio |\n| --- | --- | --- | --- | --- |\n")
 	for _, r := range results {
 		r.writeComparison(&b)
 	}
+	return b.String()
+}
+
+// Tables formats results as two Markdown tables: the comparison, and the background work.
+func Tables(results []*Result) string {
+	var b strings.Builder
+	b.WriteString(Comparison(results))
 	b.WriteString("\n| case | merged | repacked | dropped | released | lag in minutes: merge, drop, release " +
 		"| peak disk use in hours of traffic | disk growth | storage |\n|" + strings.Repeat(" --- |", 9) + "\n")
 	for _, r := range results {

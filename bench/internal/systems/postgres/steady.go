@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"syscall"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -12,8 +13,8 @@ import (
 // Database is a PostgreSQL server for a workload that starts the queue itself.
 type Database struct {
 	db database
-	// conn stays open, because a new connection for each sample would disturb the measurement.
-	conn *pgx.Conn
+	// These stay open, because a new connection for each sample or deletion would disturb the measurement.
+	conn, deleteConn *pgx.Conn
 }
 
 // StartDatabase starts a server with the usual settings and the given ones.
@@ -22,6 +23,9 @@ func StartDatabase(ctx context.Context, o peer.StartOptions, extraSettings ...st
 	err := d.db.start(ctx, o, extraSettings...)
 	if err == nil {
 		d.conn, err = pgx.Connect(ctx, d.db.url)
+	}
+	if err == nil {
+		d.deleteConn, err = pgx.Connect(ctx, d.db.url)
 	}
 	if err != nil {
 		d.db.stop()
@@ -42,6 +46,7 @@ func (d *Database) Dir() string { return d.db.dir }
 // Stop ends the server and its children.
 func (d *Database) Stop() {
 	_ = d.conn.Close(context.Background())
+	_ = d.deleteConn.Close(context.Background())
 	d.db.process.StopWith(syscall.SIGQUIT)
 }
 
@@ -60,4 +65,11 @@ const upkeepSQL = `SELECT pg_database_size(current_database()),
 func (d *Database) Upkeep(ctx context.Context) (u Upkeep, err error) {
 	err = d.conn.QueryRow(ctx, upkeepSQL).Scan(&u.Bytes, &u.Vacuums, &u.Checkpoints)
 	return u, err
+}
+
+// DeleteBodies deletes Spillway's objects from before a time with one statement, and returns the number of their chunks.
+func (d *Database) DeleteBodies(ctx context.Context, before time.Time) (int64, error) {
+	tag, err := d.deleteConn.Exec(ctx, `WITH old AS (DELETE FROM spillway.objects WHERE modified < $1 RETURNING id)
+		DELETE FROM spillway.chunks WHERE id = ANY (ARRAY (SELECT id FROM old))`, before.UnixMilli())
+	return tag.RowsAffected(), err
 }
