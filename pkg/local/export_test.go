@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"net"
-	"os"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -22,13 +21,13 @@ func (s *Server) Stores() (meta.Store, blob.Store) { return s.stores.meta, s.sto
 func (s *Server) Backup(ctx context.Context, w io.Writer) error { return s.stores.backup(ctx, w) }
 
 // RestoreWithSync is Restore with a replacement for fsync.
-func RestoreWithSync(ctx context.Context, r io.Reader, dir string, sync func(*os.File) error) error {
+func RestoreWithSync(ctx context.Context, r io.Reader, dir string, sync func(string) error) error {
 	_, err := restorer{sync: sync}.restore(ctx, r, dir)
 	return err
 }
 
 // RestoreFromBucketWithSync is RestoreFromBucket with a replacement for fsync.
-func RestoreFromBucketWithSync(ctx context.Context, bucket BackupBucket, dir string, sync func(*os.File) error) error {
+func RestoreFromBucketWithSync(ctx context.Context, bucket BackupBucket, dir string, sync func(string) error) error {
 	_, err := restorer{sync: sync}.restoreFromBucket(ctx, bucket, RestoreOptions{}, dir)
 	return err
 }

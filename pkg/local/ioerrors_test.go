@@ -85,8 +85,8 @@ func TestRestoreSyncsEverything(t *testing.T) {
 	}
 	var synced []state
 	parent := t.TempDir()
-	succeeds(t, local.RestoreWithSync(t.Context(), bytes.NewReader(sampleBackup(t)), filepath.Join(parent, "new", "data"), func(f *os.File) error {
-		synced = append(synced, stateOf(f.Name()))
+	succeeds(t, local.RestoreWithSync(t.Context(), bytes.NewReader(sampleBackup(t)), filepath.Join(parent, "new", "data"), func(path string) error {
+		synced = append(synced, stateOf(path))
 		return nil
 	}))
 	objects := 0
@@ -118,7 +118,7 @@ func TestRestoreReportsFailedSync(t *testing.T) {
 	file := sampleBackup(t)
 	for failing := 1; ; failing++ {
 		parent, calls := t.TempDir(), 0
-		err := local.RestoreWithSync(t.Context(), bytes.NewReader(file), filepath.Join(parent, "data"), func(*os.File) error {
+		err := local.RestoreWithSync(t.Context(), bytes.NewReader(file), filepath.Join(parent, "data"), func(string) error {
 			calls++
 			if calls == failing {
 				return errDisk
@@ -152,7 +152,7 @@ func TestRestoreReportsReadError(t *testing.T) {
 func TestRestoreKeepsWhatAppearsMeanwhile(t *testing.T) {
 	dir := t.TempDir()
 	other := filepath.Join(dir, "meta.db")
-	err := local.RestoreWithSync(t.Context(), bytes.NewReader(sampleBackup(t)), dir, func(*os.File) error {
+	err := local.RestoreWithSync(t.Context(), bytes.NewReader(sampleBackup(t)), dir, func(string) error {
 		return os.WriteFile(other, []byte("other data"), 0o600)
 	})
 	if kept, _ := os.ReadFile(other); err == nil || string(kept) != "other data" {

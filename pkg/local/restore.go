@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/backup"
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/internal/store/bucketbackup"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -26,12 +27,12 @@ import (
 // Errors are Exists if dir is not empty; Corrupt if the backup is damaged or a server would reject its data; and those
 // of r and of the disk.
 func Restore(ctx context.Context, r io.Reader, dir string) (*BackupSummary, error) {
-	return restorer{sync: (*os.File).Sync}.restore(ctx, r, dir)
+	return restorer{sync: osfile.Sync}.restore(ctx, r, dir)
 }
 
 // restorer makes fsync replaceable, because a test cannot see its effect in the files.
 type restorer struct {
-	sync func(*os.File) error
+	sync func(path string) error
 }
 
 func (rs restorer) restore(ctx context.Context, r io.Reader, dir string) (sum *BackupSummary, err error) {
@@ -77,9 +78,9 @@ func (rs restorer) create(ctx context.Context, dir string, fill func(stage strin
 	}
 	err = os.RemoveAll(stage)
 	for _, folder := range created {
-		err = errors.Join(err, rs.syncPath(filepath.Dir(folder)))
+		err = errors.Join(err, rs.sync(filepath.Dir(folder)))
 	}
-	if err := errors.Join(err, rs.syncPath(dir)); err != nil {
+	if err := errors.Join(err, rs.sync(dir)); err != nil {
 		return errors.Join(err, removeAll(moved))
 	}
 	return nil
@@ -132,7 +133,7 @@ func (rs restorer) finish(ctx context.Context, dir string) error {
 		if err := cmp.Or(err, context.Cause(ctx)); err != nil {
 			return err
 		}
-		return rs.syncPath(path)
+		return rs.sync(path)
 	})
 }
 
@@ -186,18 +187,10 @@ func (rs restorer) moveUp(stage, dir string) (moved []string, _ error) {
 		}
 	}
 	for _, name := range parts {
-		if err := os.Rename(filepath.Join(stage, name), filepath.Join(dir, name)); err != nil {
+		if err := osfile.Rename(filepath.Join(stage, name), filepath.Join(dir, name)); err != nil {
 			return moved, err
 		}
 		moved = append(moved, filepath.Join(dir, name))
 	}
-	return moved, rs.syncPath(dir)
-}
-
-func (rs restorer) syncPath(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(rs.sync(f), f.Close())
+	return moved, rs.sync(dir)
 }

@@ -2,8 +2,8 @@ package local
 
 import (
 	"context"
-	"os"
 
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/internal/store/bucketbackup"
 )
 
@@ -32,7 +32,7 @@ func RestoreFromBucket(ctx context.Context, bucket BackupBucket, want RestoreSel
 
 // RestoreFromBucketWithOptions is RestoreFromBucket with further options.
 func RestoreFromBucketWithOptions(ctx context.Context, bucket BackupBucket, o RestoreOptions, dir string) (Restored, error) {
-	return restorer{sync: (*os.File).Sync}.restoreFromBucket(ctx, bucket, o, dir)
+	return restorer{sync: osfile.Sync}.restoreFromBucket(ctx, bucket, o, dir)
 }
 
 func (rs restorer) restoreFromBucket(ctx context.Context, bucket BackupBucket, o RestoreOptions, dir string) (restored Restored, err error) {

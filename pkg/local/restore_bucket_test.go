@@ -55,8 +55,8 @@ func TestRestoreFromBucketSyncsEveryFile(t *testing.T) {
 		populateForBackup(t, s)
 		stop(t, s)
 		var synced []os.FileInfo
-		succeeds(t, local.RestoreFromBucketWithSync(t.Context(), bucket, dir, func(f *os.File) error {
-			info, err := f.Stat()
+		succeeds(t, local.RestoreFromBucketWithSync(t.Context(), bucket, dir, func(path string) error {
+			info, err := os.Stat(path)
 			synced = append(synced, info)
 			return err
 		}))

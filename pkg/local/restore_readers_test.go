@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -91,7 +90,6 @@ func (f *restoreFixture) manualCopy() string {
 	dir := f.t.TempDir()
 	stop(f.t, f.server)
 	succeeds(f.t, os.CopyFS(dir, os.DirFS(f.server.Dir())))
-	succeeds(f.t, os.Chmod(filepath.Join(dir, "url.key"), 0o600)) // CopyFS keeps no permissions
 	f.serve(f.server.Dir())
 	return dir
 }

@@ -32,7 +32,6 @@ func storedBackup(t *testing.T, commit string) (bucket *memoryBucket, dir string
 	must(t, os.CopyFS(root, archive))
 	must(t, archive.Close())
 	dir = filepath.Join(root, "folder")
-	must(t, os.Chmod(filepath.Join(dir, "url.key"), 0o600))
 	return loadBucket(t, filepath.Join(root, "bucket")), dir
 }
 

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 )
 
 const (
@@ -75,12 +77,10 @@ func (j *journal) add(entries []byte, x *index) {
 }
 
 // rewrite replaces the journal durably.
-func (j *journal) rewrite(entries []byte) (err error) {
-	block, temporary := encodeBlock(entries), j.path()+".new"
+func (j *journal) rewrite(entries []byte) error {
+	block := encodeBlock(entries)
 	j.size, j.rewrittenSize = int64(len(block)), int64(len(block))
-	defer func() { j.intact = err == nil }()
-	if err := errors.Join(os.WriteFile(temporary, block, 0o600), syncPath(temporary)); err != nil {
-		return errors.Join(err, os.Remove(temporary))
-	}
-	return errors.Join(os.Rename(temporary, j.path()), syncPath(j.dir))
+	err := osfile.WriteFile(j.path(), block, 0o600)
+	j.intact = err == nil
+	return err
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/lib/backup"
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 )
 
@@ -101,15 +102,7 @@ func (s *state) save(dir string) (err error) {
 	if err := f.Sync(); err != nil || info.Size() > 0 {
 		return err
 	}
-	return syncPath(dir)
-}
-
-func syncPath(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return osfile.Sync(dir)
 }
 
 // Fingerprint identifies the last commit of a data folder that is not open. It returns "" if it cannot.
@@ -125,7 +118,7 @@ func Fingerprint(dir string) string {
 	defer f.Close() //nolint:errcheck // it was only read
 	sum := sha256.New()
 	// Every commit writes its number to one of the first two pages.
-	if _, err := io.CopyN(sum, f, 2*int64(os.Getpagesize())); err != nil {
+	if _, err := io.CopyN(sum, f, 2*boltmeta.PageSizeOf(f)); err != nil {
 		return ""
 	}
 	return hex.EncodeToString(sum.Sum(nil)[:16])

@@ -69,7 +69,6 @@ func (s *virtualServer) crash() {
 	synctest.Wait()
 	dir, bucket := memoryDir(s.t), newRemoteBucket(s.bucket.Clone(), s.bucket.bitsPerSecond)
 	must(s.t, os.CopyFS(dir, os.DirFS(s.dir)))
-	must(s.t, os.Chmod(filepath.Join(dir, "url.key"), 0o600))
 	s.discard()
 	s.dir, s.bucket = dir, bucket
 }

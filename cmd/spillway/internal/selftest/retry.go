@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"syscall"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
@@ -22,6 +23,9 @@ func isTransient(err error) bool {
 	}
 	if api, ok := errors.AsType[*client.APIError](err); ok {
 		return api.Retryable
+	}
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "read" && !op.Timeout() {
+		return true // Windows has another code for a reset connection
 	}
 	return errors.Is(err, transient.ErrCredentials) || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 	"slices"
+
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 )
 
 // maxMoveBytes bounds one move, unless a single entry is larger. It keeps syncs short, and limits the free space that
@@ -171,7 +173,7 @@ func (c *compaction) compact(ctx context.Context, entries []entry, starts []bool
 		case noSpace == nil:
 			end := c.p.limit.Load()
 			_, err = c.move([]entry{e}, newGap(end, end+stride(e.size)))
-			if isFull(err) {
+			if osfile.IsFull(err) {
 				noSpace = err
 				passed = 0
 				err = c.truncate(end)

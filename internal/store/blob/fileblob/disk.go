@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -66,7 +67,7 @@ func (d osDisk) Open(name string, create bool) (file, error) {
 	return osFile{f}, nil
 }
 
-func (d osDisk) Link(old, name string) error { return os.Link(d.path(old), d.path(name)) }
+func (d osDisk) Link(old, name string) error { return osfile.Link(d.path(old), d.path(name)) }
 func (d osDisk) Remove(name string) error    { return os.Remove(d.path(name)) }
 
 func (d osDisk) Mkdir(name string) error {
@@ -76,7 +77,7 @@ func (d osDisk) Mkdir(name string) error {
 	return nil
 }
 
-func (d osDisk) SyncDir(name string) error { return syncDir(d.path(name)) }
+func (d osDisk) SyncDir(name string) error { return osfile.Sync(d.path(name)) }
 
 func (d osDisk) ReadDir(name string) ([]string, error) {
 	f, err := os.Open(d.path(name))
@@ -105,7 +106,7 @@ func (d osDisk) InPlace(name string, f file) (bool, error) {
 
 type osFile struct{ *os.File }
 
-func (f osFile) Sync() error { return dataSync(f.File) }
+func (f osFile) Sync() error { return osfile.SyncData(f.File) }
 
 func (f osFile) WriteVec(bufs [][]byte, off int64) error { return writeVec(f.File, bufs, off) }
 
@@ -134,8 +135,10 @@ func ioError(op, subject string, err error) error {
 	kind := queue.KindUnavailable
 	message := ""
 	switch {
-	case isFull(err):
+	case osfile.IsFull(err):
 		kind, message = queue.KindFull, "the disk is full"
+	case errors.Is(err, osfile.ErrNoHardLinks):
+		message = "the data folder's volume has no hard links"
 	case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
 		message = "the process has too many open files; raise its limit (ulimit -n)"
 	case errors.Is(err, syscall.EROFS), errors.Is(err, fs.ErrPermission):
@@ -154,10 +157,6 @@ func unknownOutcome(op, subject string, err error) error {
 
 func corrupt(op, subject, message string, err error) error {
 	return &queue.Error{Op: op, Subject: subject, Kind: queue.KindCorrupt, Message: message, Err: err}
-}
-
-func isFull(err error) bool {
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EFBIG) || isQuota(err)
 }
 
 func isShortRead(err error) bool {

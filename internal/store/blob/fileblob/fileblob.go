@@ -42,6 +42,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -165,10 +166,10 @@ func Open(dir string, clock queue.Clock, opts Options) (*Store, error) {
 		s.disk = osDisk{dir}
 		if opts.ReadOnly {
 			s.disk = readOnlyDisk{osDisk{dir}}
-		} else if err := makeFolder(dir, syncDir); err != nil {
+		} else if err := makeFolder(dir, osfile.Sync); err != nil {
 			return nil, err
 		}
-		if s.lock, err = acquireLock(dir); err != nil {
+		if s.lock, err = acquireLock(dir, opts.ReadOnly); err != nil {
 			return nil, err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -174,7 +175,7 @@ func (im *Importer) addFile(info blob.Info, content io.Reader, keep func() bool)
 	if err := errors.Join(os.Chtimes(temporary, info.Modified, info.Modified), os.MkdirAll(filepath.Dir(path), dirPerm)); err != nil {
 		return err
 	}
-	return os.Rename(temporary, path)
+	return osfile.Rename(temporary, path)
 }
 
 // Remove deletes an object, if it exists. As on a server, the packs do not grow much beyond 7/6 of their live entries.

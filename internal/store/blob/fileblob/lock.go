@@ -14,8 +14,12 @@ const lockName = "LOCK"
 
 var errLocked = errors.New("locked")
 
-func acquireLock(dir string) (*os.File, error) {
-	f, err := os.OpenFile(filepath.Join(dir, lockName), os.O_RDWR|os.O_CREATE, filePerm)
+func acquireLock(dir string, readOnly bool) (*os.File, error) {
+	path := filepath.Join(dir, lockName)
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, filePerm)
+	if err != nil && readOnly { // such as a snapshot that is mounted read-only
+		f, err = os.Open(path)
+	}
 	if err != nil {
 		return nil, ioError("open object folder", dir, err)
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 )
 
 // This file decides when the deleted entries of a pack are reclaimed. compact.go changes the pack.
@@ -99,7 +101,7 @@ func (r *reclaimer) run() {
 			continue
 		}
 		r.schedule(id, retryDelay)
-		if !isFull(err) { // a full disk has its own alert
+		if !osfile.IsFull(err) { // a full disk has its own alert
 			r.s.opts.Logger.Warn("the space of deleted objects was not reclaimed; will retry", "error", ioError(op, packName(id), err))
 		}
 	}

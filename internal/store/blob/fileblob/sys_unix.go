@@ -9,15 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func syncDir(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	err = f.Sync()
-	return errors.Join(err, f.Close())
-}
-
 // lockFile acquires the lock or returns errLocked immediately. The kernel releases the lock when the file is closed, so
 // a killed process leaves no stale lock.
 func lockFile(f *os.File) error {
@@ -27,5 +18,3 @@ func lockFile(f *os.File) error {
 	}
 	return err
 }
-
-func isQuota(err error) bool { return errors.Is(err, unix.EDQUOT) }

@@ -8,14 +8,12 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const keyPerm = 0o600
-
 // LoadOrCreateKey reads the key file at path. If there is none, it durably creates one from random, readable only by
-// the owner. Processes that start concurrently all get the same key. It returns Corrupt if the file has the wrong
-// length, and Invalid if other users can access it.
+// the owner. Processes that start concurrently all get the same key. It returns Corrupt if the file has the wrong length.
 func LoadOrCreateKey(path string, random io.Reader) ([KeyBytes]byte, error) {
 	key, err := loadKey(path)
 	if !errors.Is(err, fs.ErrNotExist) {
@@ -32,13 +30,6 @@ func keyError(path string, kind queue.Kind, message string, err error) error {
 }
 
 func loadKey(path string) (key [KeyBytes]byte, err error) {
-	info, err := os.Stat(path)
-	if err != nil {
-		return key, keyError(path, queue.KindUnavailable, "", err)
-	}
-	if othersMayRead(info.Mode()) {
-		return key, keyError(path, queue.KindInvalid, fmt.Sprintf("mode is %v; it must be -rw-------", info.Mode()), nil)
-	}
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return key, keyError(path, queue.KindUnavailable, "", err)
@@ -65,16 +56,13 @@ func createKey(path string, random io.Reader) error {
 	defer os.Remove(f.Name()) //nolint:errcheck // a leftover is a key that nobody uses
 	_, err = f.Write(key[:])
 	if err == nil {
-		err = f.Chmod(keyPerm)
-	}
-	if err == nil {
 		err = f.Sync()
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	if err := os.Link(f.Name(), path); err != nil {
+	if err := osfile.Link(f.Name(), path); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(path))
+	return osfile.Sync(filepath.Dir(path))
 }

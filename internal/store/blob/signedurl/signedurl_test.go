@@ -393,16 +393,7 @@ func TestKeyFile(t *testing.T) {
 	if names, _ := os.ReadDir(filepath.Dir(path)); len(names) != 1 {
 		t.Fatalf("%d files are left", len(names))
 	}
-	if err = os.Chmod(path, 0o644); err != nil {
-		t.Fatal(err)
-	}
-	if _, err = signedurl.LoadOrCreateKey(path, random); !queue.Is(err, queue.KindInvalid) {
-		t.Fatal(err)
-	}
 	if err = os.WriteFile(path, []byte("short"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err = os.Chmod(path, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err = signedurl.LoadOrCreateKey(path, random); !queue.Is(err, queue.KindCorrupt) {

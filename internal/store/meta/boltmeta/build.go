@@ -37,7 +37,7 @@ type Builder struct {
 
 // NewBuilder creates the file at path. The caller must call Close.
 func NewBuilder(path string) (*Builder, error) {
-	db, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: true, NoGrowSync: true})
+	db, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: true, NoGrowSync: true, PageSize: defaultPageSize})
 	if err != nil {
 		return nil, err
 	}

@@ -103,7 +103,7 @@ func LastCommitOf(path string) (_ uint64, ok bool) {
 		return 0, false
 	}
 	defer f.Close() //nolint:errcheck // it was only read
-	newest, err := (&verifier{file: f, pageSize: pageSizeOf(f)}).newestMeta()
+	newest, err := (&verifier{file: f, pageSize: PageSizeOf(f)}).newestMeta()
 	return newest.txid, err == nil
 }
 

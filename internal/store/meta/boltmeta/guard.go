@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"io/fs"
 	"runtime/debug"
-	"strings"
 	"syscall"
 
 	berrors "go.etcd.io/bbolt/errors"
 
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -67,12 +67,4 @@ func isNotWritable(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS)
 }
 
-// isFull also checks the message, because bbolt formats some causes into its errors without wrapping them.
-func isFull(err error) bool {
-	for _, cause := range []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG} {
-		if errors.Is(err, cause) || strings.Contains(err.Error(), cause.Error()) {
-			return true
-		}
-	}
-	return errors.Is(err, berrors.ErrMaxSizeReached)
-}
+func isFull(err error) bool { return osfile.IsFull(err) || errors.Is(err, berrors.ErrMaxSizeReached) }

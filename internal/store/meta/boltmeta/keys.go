@@ -7,6 +7,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
@@ -145,8 +146,11 @@ func (s *Store) repairKeys() (repaired []meta.Key, _ error) {
 	if err == nil {
 		err = checkInPlace(s.path, s.file) // do not overwrite a file that someone has put there
 	}
+	if err == nil && !osfile.CanReplaceOpen {
+		err = s.db.Close()
+	}
 	if err == nil {
-		err = os.Rename(next, s.path)
+		err = osfile.Rename(next, s.path)
 	}
 	if err != nil {
 		_ = os.Remove(next)
@@ -221,7 +225,7 @@ func copyWithRecoveredKeys(to, from *bolt.DB) error {
 // copyFile creates a file, fills it with copyWithRecoveredKeys, and syncs it.
 func copyFile(db *bolt.DB, path string) error {
 	_, err := guarded("copy file", func() error {
-		to, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: true, NoFreelistSync: true, FreelistType: bolt.FreelistMapType})
+		to, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: true, NoFreelistSync: true, FreelistType: bolt.FreelistMapType, PageSize: defaultPageSize})
 		if err != nil {
 			return err
 		}

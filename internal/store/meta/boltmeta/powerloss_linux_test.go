@@ -14,6 +14,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -90,7 +91,7 @@ func TestPowerLossDuringKeyRepair(t *testing.T) {
 		data, err := os.ReadFile(w.path)
 		check(t, err)
 		data[bytes.Index(data, []byte(powerID(1)))] ^= 1
-		check(t, errors.Join(os.WriteFile(w.path, data, 0o600), syncPath(w.path)))
+		check(t, errors.Join(os.WriteFile(w.path, data, 0o600), osfile.Sync(w.path)))
 		w.open(Options{RepairKeys: true})
 		if keys := w.store.RecoveryReport().RepairedKeys; len(keys) != 1 {
 			t.Errorf("repaired keys: %v, want one", keys)

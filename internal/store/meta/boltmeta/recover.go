@@ -4,12 +4,12 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"runtime"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
 	berrors "go.etcd.io/bbolt/errors"
 
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -19,10 +19,18 @@ const (
 	minPause = 100 * time.Millisecond
 	// pauseFactor makes the pause a multiple of the duration of the failed commit, if that is longer.
 	pauseFactor = 4
-	// initialMap is address space, not memory. It keeps bbolt from remapping, which waits for all readers, until the
-	// file reaches this size.
-	initialMap = 1 << 30
+	// defaultPageSize is that of new files and exports. bbolt would take the machine's, and so write four times as much on a Mac.
+	defaultPageSize = 4096
 )
+
+// initialMap is address space, not memory. It keeps bbolt from remapping, which waits for all readers, until the file reaches
+// this size.
+func initialMap() int {
+	if !osfile.CanMapPastEnd {
+		return 0 // the file would grow to that size at once
+	}
+	return 1 << 30
+}
 
 // failure describes a failed commit.
 type failure struct {
@@ -229,8 +237,8 @@ func openFile(path string, lockTimeout time.Duration) (*bolt.DB, error) {
 		return nil, err
 	}
 	err = db.Sync()
-	if err == nil && runtime.GOOS != "windows" { // Windows cannot sync a directory
-		err = syncPath(filepath.Dir(path))
+	if err == nil {
+		err = osfile.Sync(filepath.Dir(path))
 	}
 	if err != nil {
 		_ = closeWithin(db, lockTimeout)
@@ -251,12 +259,12 @@ func createIfMissing(path string, lockTimeout time.Duration) error {
 	}
 	next := path + copySuffix
 	_ = os.Remove(next) // an interrupted attempt may have left one
-	db, err := bolt.Open(next, 0o600, &bolt.Options{Timeout: lockTimeout})
+	db, err := bolt.Open(next, 0o600, &bolt.Options{Timeout: lockTimeout, PageSize: defaultPageSize})
 	if err == nil {
 		err = db.Close()
 	}
 	if err == nil && missing() { // another process may have been faster
-		return os.Rename(next, path)
+		return osfile.Rename(next, path)
 	}
 	_ = os.Remove(next)
 	return err
@@ -324,7 +332,8 @@ func openAt(path string, lockTimeout time.Duration, allocator bolt.FreelistType)
 		Timeout:         lockTimeout,
 		NoFreelistSync:  true,
 		FreelistType:    allocator,
-		InitialMmapSize: initialMap,
+		InitialMmapSize: initialMap(),
+		PageSize:        defaultPageSize,
 		OpenFile: func(name string, flag int, perm os.FileMode) (*os.File, error) {
 			f, err := os.OpenFile(name, flag, perm)
 			if err == nil {
@@ -347,19 +356,10 @@ func openAt(path string, lockTimeout time.Duration, allocator bolt.FreelistType)
 func removeIncomplete(path string) error {
 	const pages = 4
 	info, err := os.Stat(path)
-	if err != nil || info.Size() >= int64(pages*os.Getpagesize()) {
+	if err != nil || info.Size() >= pages*defaultPageSize {
 		return err
 	}
 	return os.Remove(path)
-}
-
-// syncPath syncs a file or a directory. A new file is not durable until its directory entry is.
-func syncPath(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // closeFile closes the file after a last commit that writes the free list, which saves the next open a walk of the

@@ -2,9 +2,10 @@ package boltmeta
 
 import (
 	"errors"
-	"runtime"
 
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 )
 
 // The file shrinks in place, because a full disk has no room for a copy:
@@ -17,7 +18,6 @@ const (
 	fastAllocator = bolt.FreelistMapType
 	// lowestFirstAllocator takes time in proportion to the number of free pages.
 	lowestFirstAllocator = bolt.FreelistArrayType
-	canTruncateMapped    = runtime.GOOS != "windows"
 	// truncateStep limits how long one truncation blocks commits.
 	truncateStep = 32 << 20
 	// Pages are moved if the free ones exceed the slack plus this fraction of the used ones.
@@ -95,7 +95,7 @@ func (r *reclaimer) reopenWith(allocator bolt.FreelistType) error {
 // truncate cuts off what follows the last page, except for the headroom and the space that the WAL relies on.
 func (r *reclaimer) truncate() (err error) {
 	s := r.store
-	for more := canTruncateMapped; more && err == nil; {
+	for more := osfile.CanMapPastEnd; more && err == nil; {
 		err = r.step(func(b *batch, file *pageFile) error {
 			info, err := file.Stat()
 			if err != nil {

@@ -58,13 +58,10 @@ func (s *Store) Export(ctx context.Context) (file io.ReadCloser, size int64, err
 	go func() {
 		_ = w.CloseWithError(s.view(ctx, opExport, func(b buckets) error { return writeExport(ctx, b, m, w) }))
 	}()
-	return r, int64(m.pages) * exportPageSize, nil
+	return r, int64(m.pages) * defaultPageSize, nil
 }
 
-const (
-	opExport       = "export store"
-	exportPageSize = 4096
-)
+const opExport = "export store"
 
 // planExport makes a dry run, because the meta pages come first and refer to the last pages.
 func planExport(ctx context.Context, b buckets) (m metaPage, err error) {
@@ -78,7 +75,7 @@ func planExport(ctx context.Context, b buckets) (m metaPage, err error) {
 func writeExport(ctx context.Context, b buckets, m metaPage, w io.Writer) error {
 	out := bufio.NewWriterSize(w, 256<<10)
 	for range 2 {
-		_, _ = out.Write(m.encode(exportPageSize)) // Flush returns the error
+		_, _ = out.Write(m.encode(defaultPageSize)) // Flush returns the error
 		m.txid++
 	}
 	if _, err := writePages(ctx, b, out); err != nil {
@@ -125,7 +122,7 @@ func (w *treeWriter) writeBucket(ctx context.Context, b buckets, bucket byte) (r
 		}
 		previous = key
 		e := element{key: []byte(key), value: value}
-		if !size.fits(e, exportPageSize) {
+		if !size.fits(e, defaultPageSize) {
 			level = append(level, w.writeNode(flagLeaf, leaf))
 			leaf, size = leaf[:0], nodeSize{}
 			if err := cmp.Or(meta.Canceled(ctx, opExport), w.err); err != nil {
@@ -146,7 +143,7 @@ func (w *treeWriter) writeBranches(children []element) (branches []element) {
 	var size nodeSize
 	first := 0
 	for i, child := range children {
-		if !size.fits(child, exportPageSize) && i < len(children)-1 { // the last branch needs two children as well
+		if !size.fits(child, defaultPageSize) && i < len(children)-1 { // the last branch needs two children as well
 			branches = append(branches, w.writeNode(flagBranch, children[first:i]))
 			first, size = i, nodeSize{}
 		}
@@ -161,7 +158,7 @@ func (w *treeWriter) writeNode(flags uint16, elements []element) element {
 	for _, e := range elements {
 		size.add(e)
 	}
-	ne, pages := binary.NativeEndian, size.pages(exportPageSize)
+	ne, pages := binary.NativeEndian, size.pages(defaultPageSize)
 	page := appendPageHeader(w.buf[:0], w.next, flags, len(elements), pages-1)
 	dataAt := pageHeader + elementSize*len(elements)
 	for _, e := range elements {
@@ -182,7 +179,7 @@ func (w *treeWriter) writeNode(flags uint16, elements []element) element {
 	for _, e := range elements {
 		page = append(append(page, e.key...), e.value...)
 	}
-	page = append(page, make([]byte, int(pages)*exportPageSize-len(page))...)
+	page = append(page, make([]byte, int(pages)*defaultPageSize-len(page))...)
 	w.buf = page
 	if w.err == nil {
 		_, w.err = w.out.Write(page)

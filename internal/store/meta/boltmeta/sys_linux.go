@@ -10,8 +10,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 )
 
-func dataSync(f *os.File) error { return syscall.Fdatasync(int(f.Fd())) }
-
 // disableReadahead makes reads of f cache single pages. Readahead would cache the file in units of up to megabytes, and a
 // later commit would dirty a whole unit for each page that it writes.
 func disableReadahead(f *os.File) {

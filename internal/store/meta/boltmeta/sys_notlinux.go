@@ -7,8 +7,6 @@ import (
 	"os"
 )
 
-func dataSync(f *os.File) error { return f.Sync() }
-
 func disableReadahead(*os.File) {}
 
 func unchangedAt(path string, file os.FileInfo) bool { return unchangedByStat(path, file) }

@@ -312,18 +312,18 @@ func syncMetaPages(path string) error {
 	return errors.Join(rewriteMeta(f), f.Close())
 }
 
-// pageSizeOf reads the page size from the first meta page. If that is invalid, it assumes the default size.
-func pageSizeOf(f *os.File) int64 {
+// PageSizeOf reads the page size from the first meta page. If that is invalid, it assumes the default size.
+func PageSizeOf(f *os.File) int64 {
 	first := make([]byte, pageHeader+metaSize)
 	_, _ = f.ReadAt(first, 0) // the caller's read fails too
 	if _, ok := parseMeta(first); ok {
 		return int64(binary.NativeEndian.Uint32(first[pageHeader+8:]))
 	}
-	return int64(os.Getpagesize())
+	return defaultPageSize
 }
 
 func rewriteMeta(f *os.File) error {
-	for _, at := range []int64{0, pageSizeOf(f)} {
+	for _, at := range []int64{0, PageSizeOf(f)} {
 		page := make([]byte, pageHeader+metaSize)
 		if _, err := f.ReadAt(page, at); err != nil {
 			return err

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -55,7 +56,7 @@ func createWAL(path string) (*wal, error) {
 	if err == nil {
 		w.info, err = f.Stat()
 	}
-	if err = errors.Join(err, f.Sync(), syncPath(filepath.Dir(path))); err != nil {
+	if err = errors.Join(err, f.Sync(), osfile.Sync(filepath.Dir(path))); err != nil {
 		return nil, errors.Join(err, f.Close(), os.Remove(path))
 	}
 	return w, nil
@@ -103,7 +104,7 @@ func (w *wal) append(changes []change) error {
 	}
 	w.end += len(w.buf)
 	w.entries++
-	return dataSync(w.f)
+	return osfile.SyncData(w.f)
 }
 
 // entrySum includes the salt, because a torn write may have put a new salt in front of an old entry.
@@ -187,7 +188,7 @@ func readWAL(path string, s salt) (_ []change, tornAt int, _ error) {
 	} else if err != nil {
 		return nil, -1, translate("open store", path, err)
 	}
-	_ = syncPath(path)
+	_ = osfile.Sync(path)
 	changes, tornAt, err := parseWAL(data, s)
 	if err != nil {
 		return nil, -1, &queue.Error{Op: "open store", Subject: path, Kind: queue.KindCorrupt, Message: "the file is damaged", Err: err}

@@ -2,7 +2,6 @@ package app
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 )
 
 // Values of --output.
@@ -93,11 +93,8 @@ func WriteLine(w io.Writer, v any) error {
 func WriteFile(flag, path string, write func(io.Writer) error) error {
 	tmp, err := os.CreateTemp(filepath.Dir(path), ".spillway-*")
 	if err == nil {
-		defer func() { _ = os.Remove(tmp.Name()) }()
-		err = errors.Join(write(tmp), tmp.Close(), os.Chmod(tmp.Name(), 0o644)) // #nosec G302 -- the usual mode of a user's file
-	}
-	if err == nil {
-		err = os.Rename(tmp.Name(), path)
+		_ = tmp.Chmod(0o644) // the usual mode of a user's file; some volumes have no modes
+		err = osfile.Replace(path, tmp, write)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", flag, err)

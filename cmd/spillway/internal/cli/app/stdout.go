@@ -8,6 +8,8 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 )
 
 // ErrReaderGone means that the reader of standard output has exited, which is not a failure. It is a separate error
@@ -20,7 +22,7 @@ var ErrReaderGone = errors.New("standard output is closed")
 func CatchBrokenPipe() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
 
 func orReaderGone(err error) error {
-	if errors.Is(err, syscall.EPIPE) {
+	if osfile.IsBrokenPipe(err) {
 		return ErrReaderGone
 	}
 	return err

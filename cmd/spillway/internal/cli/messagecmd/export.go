@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -19,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/transfer"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/units"
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -217,7 +217,7 @@ func runExport(ctx context.Context, env *app.Env, e *transfer.Export, f exportFl
 	}
 	c, err := e.Run(ctx)
 	bar.End()
-	gone := errors.Is(err, syscall.EPIPE) || errors.Is(context.Cause(ctx), app.ErrReaderGone)
+	gone := osfile.IsBrokenPipe(err) || errors.Is(context.Cause(ctx), app.ErrReaderGone)
 	if gone {
 		return c, app.ErrReaderGone
 	}

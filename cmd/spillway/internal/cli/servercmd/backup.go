@@ -24,6 +24,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/internal/lib/backup"
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
@@ -216,26 +217,15 @@ func saveBackup(path string, write func(io.Writer) error) error {
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target
 	}
-	dir, err := os.Open(filepath.Dir(path))
+	dir := filepath.Dir(path)
+	if _, err := os.Stat(dir); err != nil {
+		return err // unlike the next error, it does not name a temporary file
+	}
+	f, err := os.CreateTemp(dir, filepath.Base(path)+".*.partial") // mode 0600
 	if err != nil {
 		return err
 	}
-	defer dir.Close()                                                     //nolint:errcheck // it was only synced
-	f, err := os.CreateTemp(dir.Name(), filepath.Base(path)+".*.partial") // mode 0600
-	if err != nil {
-		return err
-	}
-	if err = write(f); err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	_ = dir.Sync() // not every system can sync a directory
-	return nil
+	return osfile.Replace(path, f, write)
 }
 
 func isBackup(path string) bool {

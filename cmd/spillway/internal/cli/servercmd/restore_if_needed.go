@@ -10,6 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/internal/lib/backup"
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/pkg/local"
 )
 
@@ -77,14 +78,14 @@ func recoverKilledRestore(env *app.Env, dir string, names []string) error {
 	}
 	env.Notify("completing an interrupted restore in %s", dir)
 	for _, name := range staged {
-		if err := os.Rename(filepath.Join(stage, name), filepath.Join(dir, name)); err != nil {
+		if err := osfile.Rename(filepath.Join(stage, name), filepath.Join(dir, name)); err != nil {
 			return err
 		}
 	}
-	if err := syncRestoreFolder(dir); err != nil {
+	if err := osfile.Sync(dir); err != nil {
 		return err
 	}
-	return errors.Join(os.Remove(stage), syncRestoreFolder(dir))
+	return errors.Join(os.Remove(stage), osfile.Sync(dir))
 }
 
 // discardKilledFirstStart empties a folder whose first server was killed before it had stored anything. It leaves any other alone.
@@ -124,12 +125,4 @@ func entryNames(dir string) (names []string, _ error) {
 		}
 	}
 	return names, err
-}
-
-func syncRestoreFolder(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
 }

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -41,7 +42,7 @@ func withFolder(dir string, use func() error) error {
 			return err
 		}
 		defer os.Remove(dir) //nolint:errcheck // fails unless it is empty
-		if err := syncRestoreFolder(parent); err != nil {
+		if err := osfile.Sync(parent); err != nil {
 			return err
 		}
 		return use()

@@ -1,8 +1,7 @@
 // Package command runs a shell command for each message.
 //
-// The exit code alone decides whether a message was processed, even if the command leaves child processes running. On
-// Unix, signals meant for this program do not reach a command, so it only stops with the program if Terminate is
-// called.
+// The exit code alone decides whether a message was processed, even if the command leaves child processes running.
+// Signals meant for this program do not reach a command, so it only stops with the program if Terminate is called.
 package command
 
 import (
@@ -71,7 +70,7 @@ func (c *Command) Handle(ctx context.Context, m *client.Received, body io.Reader
 func (c *Command) run(ctx context.Context, env []string, stdin io.Reader, stdout io.Writer) (reason string, _ error) {
 	cmd := exec.CommandContext(ctx, c.Shell[0], slices.Concat(c.Shell[1:], []string{c.Line})...) // #nosec G204 -- the user's own command
 	cmd.Stdin, cmd.Stdout, cmd.Env = stdin, stdout, slices.Concat(c.Environ, env)
-	setProcessGroup(cmd)
+	configure(cmd)
 	cmd.Cancel = func() error { return terminate(cmd.Process) }
 	cmd.WaitDelay = cmp.Or(c.outputWait, killDelay)
 	// Use our own pipe, because Wait would wait on exec's pipe for the command's child processes too.

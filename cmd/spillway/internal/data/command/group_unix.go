@@ -8,9 +8,9 @@ import (
 	"syscall"
 )
 
-// setProcessGroup puts a command in its own process group. Ctrl-C in a terminal signals this program's whole group, and
+// configure puts a command in its own process group. Ctrl-C in a terminal signals this program's whole group, and
 // a command killed that way would appear to have failed.
-func setProcessGroup(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
+func configure(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
 
 // terminate sends SIGTERM to a command's process group.
 func terminate(p *os.Process) error { return syscall.Kill(-p.Pid, syscall.SIGTERM) }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -112,16 +113,7 @@ func writeState(path string, s any) error {
 	if err != nil {
 		return err
 	}
-	out, err := os.Create(path + ".new")
-	if err != nil {
-		return err
-	}
-	_, err = out.Write(text)
-	err = errors.Join(err, out.Sync(), out.Close())
-	if err != nil {
-		return err
-	}
-	return os.Rename(out.Name(), path)
+	return osfile.WriteFile(path, text, 0o666)
 }
 
 func (f *File) finish(_ context.Context, s *state) error {
@@ -133,7 +125,7 @@ func (f *File) finish(_ context.Context, s *state) error {
 		if _, err := os.Lstat(f.Path); err == nil && !f.Overwrite {
 			return exists(f.Path)
 		}
-		if err := os.Rename(f.Path+partialSuffix, f.Path); err != nil {
+		if err := osfile.Rename(f.Path+partialSuffix, f.Path); err != nil {
 			return err
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 )
 
 // AppendRate is the throughput of sequential appends of one size, each synced to disk.
@@ -80,7 +82,7 @@ func probeSequential(o DiskOptions) (rate float64, err error) {
 				return err
 			}
 		}
-		if err := syncData(f); err != nil {
+		if err := osfile.SyncData(f); err != nil {
 			return err
 		}
 		rate = float64(o.SequentialBytes) / time.Since(started).Seconds()
@@ -98,7 +100,7 @@ func probeAppends(o DiskOptions, size int) (rate AppendRate, err error) {
 			if _, err := f.Write(block); err != nil {
 				return err
 			}
-			if err := syncData(f); err != nil {
+			if err := osfile.SyncData(f); err != nil {
 				return err
 			}
 			n++

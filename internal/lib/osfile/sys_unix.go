@@ -1,0 +1,40 @@
+//go:build !windows
+
+package osfile
+
+import (
+	"errors"
+	"os"
+	"syscall"
+)
+
+const (
+	// CanReplaceOpen says whether a file can be replaced while it is open.
+	CanReplaceOpen = true
+	// CanMapPastEnd says whether a file can be shorter than its memory mapping.
+	CanMapPastEnd = true
+
+	hasModes       = true
+	errLinkRefused = syscall.EPERM // from FAT on Linux
+)
+
+var (
+	fullErrors       = []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG}
+	brokenPipeErrors = []error{syscall.EPIPE}
+	inUseErrors      []error
+)
+
+func syncPath(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	err = f.Sync()
+	// Some shared folders of networks and virtual machines can sync only files.
+	if errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
+		if info, statErr := f.Stat(); statErr == nil && info.IsDir() {
+			err = nil
+		}
+	}
+	return errors.Join(err, f.Close())
+}
