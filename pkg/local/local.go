@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/internal/lib/promexport"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -196,6 +197,8 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 			o.Logger.Warn("the last commits were discarded; "+discardedEffect, "file", d.File, "reason", d.Reason)
 		}
 	}
+	osfile.WarnIfExposed(o.Logger, opened.paths.key)
+	osfile.WarnIfExposed(o.Logger, opened.paths.meta) // it has the secrets of webhooks
 	if err := record.InitFormatLevelIfEmpty(ctx, opened.meta, opened.meta, queue.NewIDs(nil)); err != nil {
 		return nil, errors.Join(err, opened.close())
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -92,9 +93,17 @@ func isAny(err error, causes []error) bool {
 	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
 }
 
-// IsWorldReadable reports whether the modes of a file and of the folders above it let every user read it. It returns false
+// WarnIfExposed logs a warning if every user can read a file with secrets. It is not an error, because copying or mounting
+// a folder often changes its modes. logger may be nil.
+func WarnIfExposed(logger *slog.Logger, path string) {
+	if logger != nil && isWorldReadable(path) {
+		logger.Warn("every user of this machine can read a file with secrets; restrict it with chmod o-r", "file", path)
+	}
+}
+
+// isWorldReadable reports whether the modes of a file and of the folders above it let every user read it. It returns false
 // if that is unknown.
-func IsWorldReadable(path string) bool {
+func isWorldReadable(path string) bool {
 	const othersRead, othersEnter fs.FileMode = 0o004, 0o001
 	path, err := filepath.Abs(path)
 	if err == nil {

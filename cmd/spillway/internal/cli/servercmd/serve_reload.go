@@ -53,7 +53,8 @@ type runningServer struct {
 
 // newRunningServer returns the state of a server that is about to start.
 func newRunningServer(cfg *serverConfig) *runningServer {
-	s := &runningServer{started: cfg, access: cfg.options.Config().Access, secrets: secretFilesOf(cfg)}
+	s := &runningServer{started: cfg, access: cfg.options.Config().Access}
+	s.watchSecrets(cfg)
 	s.declared.Store(&cfg.declared)
 	return s
 }
@@ -164,7 +165,8 @@ func (s *runningServer) replaceSettings(ctx context.Context, next *serverConfig)
 		return conflict, err
 	}
 	accessaudit.LogChanges(ctx, running.Logger, audited(s.access), audited(access))
-	s.access, s.secrets = access, secretFilesOf(next)
+	s.access = access
+	s.watchSecrets(next)
 	s.secretFailure.clear()
 	return conflict, nil
 }

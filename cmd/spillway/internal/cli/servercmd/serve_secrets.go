@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
 	"github.com/spillway-mq/spillway/internal/config/setting"
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/transport/accessaudit"
 	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
@@ -65,6 +66,14 @@ func secretFilesOf(cfg *serverConfig) (files []*secretFile) {
 		add(&secretFile{path: w.Path(), webhook: w}, secretContent{secret: w.Current()})
 	}
 	return files
+}
+
+// watchSecrets makes the files of cfg those that the server polls.
+func (s *runningServer) watchSecrets(cfg *serverConfig) {
+	s.secrets = secretFilesOf(cfg)
+	for _, f := range s.secrets {
+		osfile.WarnIfExposed(s.started.options.Logger, f.path)
+	}
 }
 
 func (f *secretFile) poll() {

@@ -228,3 +228,13 @@ func TestTokenFromAPipeIsNotReadAgain(t *testing.T) {
 		t.Errorf("%s is polled, although it is not a regular file", files[0].path)
 	}
 }
+
+func TestTokenFileThatEveryoneCanReadGetsAWarning(t *testing.T) {
+	var log strings.Builder
+	cfg := &serverConfig{flags: new(serveFlags), tokenFiles: map[string]string{"public": "/bin/sh"}} // only its mode is read
+	cfg.options.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	newRunningServer(cfg)
+	if !strings.Contains(log.String(), "can read a file with secrets") {
+		t.Errorf("got the log %q, want a warning", log.String())
+	}
+}

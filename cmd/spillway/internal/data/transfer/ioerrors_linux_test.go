@@ -34,7 +34,7 @@ func TestExportReportsDiskErrors(t *testing.T) {
 			if counts, err := e.Run(t.Context()); !errors.Is(err, tc.want) || counts.Messages != 0 || read() != nil {
 				t.Fatalf("got %+v, %v and an output of %d bytes, want %v", counts, err, len(read()), tc.want)
 			}
-			if err := errors.Join(os.Remove(path+tc.suffix), target.Restart(t.Context())); err != nil {
+			if err := errors.Join(os.RemoveAll(path+tc.suffix), target.Restart(t.Context())); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := run(t.Context(), newExport(c, target, Form{Format: JSONL})); err != nil {
