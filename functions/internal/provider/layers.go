@@ -98,7 +98,7 @@ func (l *layer) usesItem() bool            { return l.Role == configures || l.Ro
 func (l *layer) configuresItem() bool      { return l.Role == configures }
 func (l *layer) declares(name string) bool { return slices.Contains(l.Declared, name) }
 
-func (l *layer) isOf(topic queue.TopicID) bool {
+func (l *layer) matchesTopic(topic queue.TopicID) bool {
 	return l.TopicID == topic || l.TopicID == "" || topic == ""
 }
 
@@ -144,38 +144,38 @@ func (c *claim) complete(l *layer, now settings.State) {
 
 // release removes a layer, and returns the changes to undo. Where a later layer has overwritten a value, that layer inherits
 // the previous value instead, so layers can be released in any order. rollback is set if the version may have failed.
-func (c *claim) release(gone *layer, rollback bool) (undo changes) {
-	i := slices.Index(c.Layers, gone)
+func (c *claim) release(removed *layer, rollback bool) (undo changes) {
+	i := slices.Index(c.Layers, removed)
 	c.Layers = slices.Delete(c.Layers, i, i+1)
-	sameItem := func(l *layer) bool { return l.isOf(gone.TopicID) }
-	inStack := func(l *layer) bool { return l.Owner.stack() == gone.Owner.stack() }
+	sameItem := func(l *layer) bool { return l.matchesTopic(removed.TopicID) }
+	inStack := func(l *layer) bool { return l.Owner.stack() == removed.Owner.stack() }
 	later, remaining := filter(c.Layers[i:], sameItem), filter(filter(c.Layers, sameItem), (*layer).configuresItem)
-	heir := first(remaining, inStack)
-	if heir != nil && gone.Creator {
-		heir.Creator = true
+	sibling := first(remaining, inStack)
+	if sibling != nil && removed.Creator {
+		sibling.Creator = true
 	}
 	if len(remaining) > 0 {
-		remaining[0].Created = remaining[0].Created || gone.Created
+		remaining[0].Created = remaining[0].Created || removed.Created
 	}
-	leaves := heir == nil && gone.configuresItem() && !c.isExclusive() && (gone.Created || !rollback)
+	keepsSettings := sibling == nil && removed.configuresItem() && !c.isExclusive() && (removed.Created || !rollback)
 
 	// A later resource of the stack, such as one with a new logical ID, has taken the place of this one.
-	successor := first(later, func(l *layer) bool { return l.configuresItem() && inStack(l) && !gone.isPending() })
+	successor := first(later, func(l *layer) bool { return l.configuresItem() && inStack(l) && !removed.isPending() })
 	undo = changes{}
-	for name, ch := range gone.Changes {
+	for name, ch := range removed.Changes {
 		overwriter := first(later, func(l *layer) bool { _, ok := l.Changes[name]; return ok || l.Found != nil && l.declares(name) })
 		switch {
-		case !gone.declares(name) && !rollback:
+		case !removed.declares(name) && !rollback:
 		case overwriter != nil && overwriter.Found != nil:
 			overwriter.Found[name] = ch.Before
 		case overwriter != nil:
 			overwriter.Changes[name] = ch.to(overwriter.Changes[name].After)
-		case leaves:
+		case keepsSettings:
 		case rollback && successor == nil:
 			undo[name] = ch
 		default:
 			result := ch.After
-			if gone.declares(name) {
+			if removed.declares(name) {
 				result = c.beforeLeftover(name, ch)
 				undo[name] = change{Before: result, After: ch.After}
 			}
@@ -184,26 +184,26 @@ func (c *claim) release(gone *layer, rollback bool) (undo changes) {
 			}
 		}
 	}
-	if leaves {
-		return c.leave(gone)
+	if keepsSettings {
+		return c.keepAsLeftover(removed)
 	}
 	return undo
 }
 
-// leave keeps the settings of a stack's last layer in force, because the item's users may rely on them. Only a topic that existed
+// keepAsLeftover keeps the settings of a stack's last layer in force, because the item's users may rely on them. Only a topic that existed
 // before gets its retention back.
-func (c *claim) leave(gone *layer) (undo changes) {
-	undo, left := changes{}, &layer{version: version{Owner: gone.Owner, At: gone.At}, Keys: gone.Keys, TopicID: gone.TopicID}
-	left.Created = gone.Created
-	if old := c.Leftover; old != nil && old.isOf(gone.TopicID) {
+func (c *claim) keepAsLeftover(removed *layer) (undo changes) {
+	undo, left := changes{}, &layer{version: version{Owner: removed.Owner, At: removed.At}, Keys: removed.Keys, TopicID: removed.TopicID}
+	left.Created = removed.Created
+	if old := c.Leftover; old != nil && old.matchesTopic(removed.TopicID) {
 		left.Created = left.Created || old.Created
 		if len(c.Layers) > 0 { // they may not have been reset
 			left.Keys, left.Changes = sortedSet(slices.Concat(left.Keys, old.Keys)), maps.Clone(old.Changes)
 		}
 	}
-	for name, ch := range gone.Changes {
+	for name, ch := range removed.Changes {
 		ch = change{Before: c.beforeLeftover(name, ch), After: ch.After}
-		if gone.declares(name) && !c.othersDeclare(name, gone.Owner) && ch.Before != ch.After && c.Kind != reconcile.Link {
+		if removed.declares(name) && !c.othersDeclare(name, removed.Owner) && ch.Before != ch.After && c.Kind != reconcile.Link {
 			left.setChange(name, ch)
 			if settings.IsRetention(name) && !left.Created {
 				undo[name] = ch

@@ -22,9 +22,9 @@ type releaseOptions struct {
 type releasedLayer struct {
 	// claim no longer has the layer. stored is the encoding that it had before.
 	*claim
-	stored string
-	gone   *layer
-	undo   changes
+	stored  string
+	removed *layer
+	undo    changes
 	// interrupted means that the entry may not have been applied completely.
 	interrupted bool
 	// diverted is set for a new topic to which the failed version has directed the messages of an existing item.
@@ -53,16 +53,16 @@ func (op *operation) tryRelease(ctx context.Context, id string, o releaseOptions
 	for _, c := range op.claims.withLayer(func(l *layer) bool { return l.ID == id }) {
 		r := &releasedLayer{stored: c.encode()}
 		r.claim = decodeClaim(r.stored)
-		r.gone = r.layerOf(id)
-		if r.gone.Found != nil {
-			now, err := op.read(ctx, c.Item, r.gone.TopicID)
+		r.removed = r.layerOf(id)
+		if r.removed.Found != nil {
+			now, err := op.read(ctx, c.Item, r.removed.TopicID)
 			if err != nil {
 				return err
 			}
-			r.complete(r.gone, now)
-			r.interrupted, r.gone.TopicID = true, cmp.Or(r.gone.TopicID, now.TopicID())
+			r.complete(r.removed, now)
+			r.interrupted, r.removed.TopicID = true, cmp.Or(r.removed.TopicID, now.TopicID())
 		}
-		r.undo = r.release(r.gone, o.rollback)
+		r.undo = r.release(r.removed, o.rollback)
 		if err := op.handOver(ctx, r); err != nil {
 			return err
 		}
@@ -88,7 +88,7 @@ func (op *operation) tryRelease(ctx context.Context, id string, o releaseOptions
 // handOver does for the layers of overlapping items what claim.release does within one claim.
 func (op *operation) handOver(ctx context.Context, r *releasedLayer) error {
 	for name, ch := range r.undo {
-		item, later := op.laterDeclarer(r.Item, name, r.gone)
+		item, later := op.laterDeclarer(r.Item, name, r.removed)
 		if later == nil {
 			continue
 		}
@@ -135,10 +135,10 @@ func (op *operation) restore(ctx context.Context, r *releasedLayer, o releaseOpt
 	// Only a rollback follows a topic that has lost its name. After a link is switched, the old topic's trigger drains it.
 	var topic queue.TopicID
 	if o.rollback {
-		topic = r.gone.TopicID
+		topic = r.removed.TopicID
 	}
 	now, err := op.read(ctx, r.Item, topic)
-	if err != nil || !r.gone.isOf(now.TopicID()) || !now.Exists && r.Kind != reconcile.Queue && !settings.IsSingleValue(r.Kind) {
+	if err != nil || !r.removed.matchesTopic(now.TopicID()) || !now.Exists && r.Kind != reconcile.Queue && !settings.IsSingleValue(r.Kind) {
 		return err
 	}
 	values := settings.Values{}
@@ -149,17 +149,17 @@ func (op *operation) restore(ctx context.Context, r *releasedLayer, o releaseOpt
 			values[name] = ch.Before
 		}
 	}
-	recent := o.rollback && op.isRecent(r.gone.version)
+	recent := o.rollback && op.isRecent(r.removed.version)
 	undeclared := slices.ContainsFunc(now.Values.Shortened(values), func(name string) bool {
 		return first(r.Layers, func(l *layer) bool { return l.declares(name) && l.Changes[name].After == values[name] }) == nil
 	})
-	if !recent || undeclared && !r.gone.isPending() {
+	if !recent || undeclared && !r.removed.isPending() {
 		if err := op.protectMessages(ctx, r.Item, now, values, recent); err != nil {
 			return err
 		}
 	}
 	err = write(ctx, r.Item, now, values)
-	if err == nil && r.isExclusive() && values[string(r.Kind)] != "" && !r.gone.isPending() {
+	if err == nil && r.isExclusive() && values[string(r.Kind)] != "" && !r.removed.isPending() {
 		op.noticef("gave back the %s that existed before", r.Item)
 	}
 	return err

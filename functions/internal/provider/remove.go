@@ -19,7 +19,7 @@ import (
 // deleteAll deletes the items that belong to the released version. It adds a notice for each item that stays although the user
 // may expect it to go.
 func (op *operation) deleteAll(ctx context.Context, all []*releasedLayer, o releaseOptions) error {
-	candidates := filter(all, func(r *releasedLayer) bool { return r.gone.configuresItem() && !r.isExclusive() })
+	candidates := filter(all, func(r *releasedLayer) bool { return r.removed.configuresItem() && !r.isExclusive() })
 	if o.rollback {
 		markDiverted(all)
 	}
@@ -39,7 +39,7 @@ func (op *operation) deleteAll(ctx context.Context, all []*releasedLayer, o rele
 func markDiverted(all []*releasedLayer) {
 	created, destinations := make(map[reconcile.Item]bool), make(map[string]bool)
 	for _, r := range all {
-		created[r.Item] = r.gone.Created
+		created[r.Item] = r.removed.Created
 	}
 	for _, r := range all {
 		if r.Kind == reconcile.Trigger && created[reconcile.Item{Kind: reconcile.Subscription, Name: r.Name, Part: r.Part}] {
@@ -56,7 +56,7 @@ func markDiverted(all []*releasedLayer) {
 
 // deleteIfOwned deletes an item that the resource has created, if no other version declares it.
 func (op *operation) deleteIfOwned(ctx context.Context, r *releasedLayer, deleteData bool) (keptBecause string, _ error) {
-	if !r.gone.Creator || slices.ContainsFunc(r.Layers, (*layer).usesItem) {
+	if !r.removed.Creator || slices.ContainsFunc(r.Layers, (*layer).usesItem) {
 		return r.whyNotOwned(deleteData), nil
 	}
 	isTopic := r.Part == "" && r.Kind != reconcile.Link
@@ -66,7 +66,7 @@ func (op *operation) deleteIfOwned(ctx context.Context, r *releasedLayer, delete
 		}
 	}
 	now, err := op.read(ctx, r.Item, "")
-	if err != nil || !now.Exists || !r.gone.isOf(now.TopicID()) || isTopic && now.Topic.Name != r.Topic() { // replaced, or renamed
+	if err != nil || !now.Exists || !r.removed.matchesTopic(now.TopicID()) || isTopic && now.Topic.Name != r.Topic() { // replaced, or renamed
 		r.Leftover = nil
 		return "", err
 	}
@@ -127,13 +127,13 @@ func (op *operation) removeRemains(ctx context.Context, r *releasedLayer) error 
 func (r *releasedLayer) whyNotOwned(deleteData bool) string {
 	var users []string
 	for _, other := range filter(r.Layers, (*layer).usesItem) {
-		if other.Owner.stack() == r.gone.Owner.stack() {
+		if other.Owner.stack() == r.removed.Owner.stack() {
 			return ""
 		}
 		users = append(users, "the resource "+string(other.Owner))
 	}
 	switch {
-	case r.gone.Creator:
+	case r.removed.Creator:
 		return usedBy(sortedSet(users))
 	case deleteData && len(users) == 0 && r.Part != record.SQSSubscription: // a queue brings its own
 		return "it existed before this resource declared it"
@@ -143,8 +143,8 @@ func (r *releasedLayer) whyNotOwned(deleteData bool) string {
 
 // usersOf describes what would be lost with a topic, queue or SNS topic, or would break without it.
 func (op *operation) usersOf(ctx context.Context, r *releasedLayer) (users []string, _ error) {
-	for _, other := range op.claims.overlapping(r.Item, r.gone.TopicID) {
-		if slices.ContainsFunc(other.Layers, func(l *layer) bool { return l.usesItem() && l.ID != r.gone.ID }) {
+	for _, other := range op.claims.overlapping(r.Item, r.removed.TopicID) {
+		if slices.ContainsFunc(other.Layers, func(l *layer) bool { return l.usesItem() && l.ID != r.removed.ID }) {
 			users = append(users, "the declaration of the "+other.String())
 		}
 	}

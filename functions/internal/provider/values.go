@@ -96,7 +96,9 @@ func (op *operation) protectMessages(ctx context.Context, item reconcile.Item, n
 // laterDeclarer returns the first layer of a later version than l that declares a value through an overlapping item, or nil.
 func (op *operation) laterDeclarer(item reconcile.Item, name string, l *layer) (reconcile.Item, *layer) {
 	for _, c := range op.claims.overlapping(item, l.TopicID) {
-		if later := first(c.Layers, func(other *layer) bool { return other.At > l.At && other.isOf(l.TopicID) && other.declares(name) }); later != nil {
+		if later := first(c.Layers, func(other *layer) bool {
+			return other.At > l.At && other.matchesTopic(l.TopicID) && other.declares(name)
+		}); later != nil {
 			return c.Item, later
 		}
 	}
