@@ -49,8 +49,9 @@ func (s *Service) DryRunPurge(ctx context.Context, name string) (stored record.D
 }
 
 // RemovePurged removes all entries that purges have invalidated. Promotion reaches only those that precede the first
-// waiting entry, whereas this reads the topic's whole index.
-func (s *Service) RemovePurged(ctx context.Context, id queue.TopicID) error {
+// waiting entry, whereas this reads the topic's whole index. It asks stop after each page that had such entries, and leaves
+// the rest to the next call if that returns true.
+func (s *Service) RemovePurged(ctx context.Context, id queue.TopicID, stop func() bool) error {
 	m, err := s.Catalog.OpenForJob(ctx, "", id)
 	if err != nil || m.Topic.Closed() { // a seal waits until the purged entries are removed
 		return err
@@ -69,7 +70,7 @@ func (s *Service) RemovePurged(ctx context.Context, id queue.TopicID) error {
 		switch err := p.promoteEntries(ctx, purged); {
 		case errors.Is(err, errReread):
 			rereads++
-		case err != nil || !page.More:
+		case err != nil || !page.More || len(purged) > 0 && stop():
 			return err
 		default:
 			rereads = 0

@@ -118,8 +118,8 @@ type Deps struct {
 	// Disk, InUse and RemovePurged are required for a data folder. On other storage, Disk and InUse are nil.
 	Disk  *diskspace.Volume
 	InUse *inuse.Tracker
-	// RemovePurged removes the delayed entries that purges of a topic have invalidated.
-	RemovePurged func(context.Context, queue.TopicID) error
+	// RemovePurged removes the delayed entries that purges of a topic have invalidated, until stop returns true.
+	RemovePurged func(ctx context.Context, topic queue.TopicID, stop func() bool) error
 	Tuning
 }
 

@@ -117,7 +117,12 @@ func (rp *retentionPass) removePurgedEntries(ctx context.Context) error {
 	if removed, _ := rp.removedPurges.Load(rp.topic.ID); removed == rp.topic.Purges {
 		return nil
 	}
-	if err := rp.RemovePurged(ctx, rp.topic.ID); err != nil {
+	yielded := false
+	err := rp.RemovePurged(ctx, rp.topic.ID, func() bool {
+		yielded = rp.yields(ctx)
+		return yielded
+	})
+	if err != nil || yielded {
 		return ignoreNotFound(err)
 	}
 	rp.removedPurges.Store(rp.topic.ID, rp.topic.Purges)

@@ -112,6 +112,12 @@ func TestBusyTopicDoesNotHoldUpRetention(t *testing.T) {
 			f.sendPages(2000)
 			f.Must(f.Delay.Purge(f.ctx, "q"))
 		}},
+		"purged delays": {"delayed", func(f *fixture) {
+			for range 4000 {
+				f.sendDelayed(queue.DefaultMaxDelay)
+			}
+			f.Must(f.Topics.CommitPurge(f.ctx, f.Topic("q"), true))
+		}},
 		"deleted topic": {"page", func(f *fixture) {
 			f.sendPages(2000)
 			f.Must(f.Topics.Delete(f.ctx, "q"))
@@ -120,6 +126,9 @@ func TestBusyTopicDoesNotHoldUpRetention(t *testing.T) {
 		}},
 	} {
 		for _, d := range deployments {
+			if tc.kind == "delayed" && d == lambda {
+				continue // there the leader removes them, not the compactor
+			}
 			t.Run(d.name+"/"+name, func(t *testing.T) {
 				l := d.uniform(100 * time.Millisecond)
 				l.transact = 3 * time.Second
