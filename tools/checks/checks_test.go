@@ -35,6 +35,7 @@ func TestModule(t *testing.T) {
 		})
 	}
 	t.Run("core", func(t *testing.T) { testCore(t, fsys, src) })
+	t.Run("macOS", func(t *testing.T) { compare(t, macOSProblems(t, fsys, src), nil) })
 	quick := LoadQuickTests(src, slowPackages(t, fsys))
 	for name, rule := range map[string]func(*QuickTests) []Problem{"real time": RealTime, "randomness": Randomness} {
 		t.Run(name, func(t *testing.T) {
@@ -46,6 +47,7 @@ func TestModule(t *testing.T) {
 		})
 	}
 	tracked := trackedFiles(t, root)
+	t.Run("case collisions", func(t *testing.T) { compare(t, CaseCollisions(tracked), nil) })
 	for name, rule := range map[string]func(fs.FS, []string) ([]Problem, error){
 		"home paths":    HomePaths,
 		"links":         Links,

@@ -38,8 +38,6 @@ func testCore(t *testing.T, fsys fs.FS, src *Source) {
 	}
 }
 
-const modulePrefix = "github.com/spillway-mq/spillway/"
-
 // importClosure returns the given directories and those that they import, directly or not. Tests do not count.
 func importClosure(src *Source, pending ...string) map[string]bool {
 	imports := map[string][]string{}

@@ -6,6 +6,8 @@
 //   - no `if` or `switch` changes something in the statement before its condition;
 //   - the architecture page and .golangci.yml list exactly the packages of the core;
 //   - no tracked text file contains a machine-specific directory;
+//   - no two tracked files or folders have names that differ only in case;
+//   - the code and its tests use no name that exists on Linux but not on macOS;
 //   - every link between Markdown files leads to a file, and to a heading if it names one;
 //   - the TypeScript SDK has no import cycle;
 //   - the SDKs have the names and constants of docs/internals/consumers.md;
