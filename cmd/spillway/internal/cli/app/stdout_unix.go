@@ -15,7 +15,7 @@ func ReaderGone(w io.Writer) error {
 	if !ok {
 		return nil
 	}
-	out := []unix.PollFd{{Fd: int32(f.Fd())}}
+	out := []unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLOUT}} // macOS reports no hangup unless an event is requested
 	if n, err := unix.Poll(out, 0); err == nil && n > 0 && out[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0 {
 		return ErrReaderGone
 	}
