@@ -6,6 +6,7 @@ package exit
 
 import (
 	"context"
+	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -157,6 +158,15 @@ func unreachable(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.As(err, &dns) || errors.As(err, &op) && op.Op == "dial"
 }
 
+// UntrustedCertificate reports whether err may come from a certificate of an unknown authority. The verifier of macOS rejects many
+// private certificates with an untyped error, such as "not standards compliant".
+func UntrustedCertificate(err error) bool {
+	if errors.As(err, new(x509.HostnameError)) || errors.As(err, new(x509.CertificateInvalidError)) {
+		return false
+	}
+	return errors.As(err, new(x509.UnknownAuthorityError)) || errors.As(err, new(*tls.CertificateVerificationError))
+}
+
 // Line returns a one-line message for err, without the program's name. endpoint is the server's URL, or "" if the error
 // is not about a server.
 func Line(err error, endpoint string) string {
@@ -173,7 +183,7 @@ func Line(err error, endpoint string) string {
 		return line
 	case credentialsLine(err, endpoint) != "":
 		return credentialsLine(err, endpoint)
-	case errors.As(err, new(x509.UnknownAuthorityError)) && endpoint != "":
+	case UntrustedCertificate(err) && endpoint != "":
 		return oneLine(err.Error()) + "; to trust a private certificate authority, use --ca-file FILE"
 	case unreachable(err) && strings.HasPrefix(endpoint, "https://"):
 		return fmt.Sprintf("no server at %s : check the host name and your network", endpoint)

@@ -2,6 +2,8 @@ package exit_test
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -42,6 +44,23 @@ func TestErrorsOfStoresGetNoAdviceAboutServers(t *testing.T) {
 	} {
 		if got := exit.Line(err, ""); got != err.Error() {
 			t.Errorf("got %q, want %q", got, err)
+		}
+	}
+}
+
+func TestCAFileIsSuggestedOnlyIfItCanHelp(t *testing.T) {
+	for name, c := range map[string]struct {
+		cause error
+		want  bool
+	}{
+		"unknown authority": {x509.UnknownAuthorityError{}, true},
+		"rejected by macOS": {errors.New("x509: certificate is not standards compliant"), true},
+		"expired":           {x509.CertificateInvalidError{Reason: x509.Expired}, false},
+		"another host":      {x509.HostnameError{Certificate: &x509.Certificate{}, Host: "h"}, false},
+	} {
+		line := exit.Line(&tls.CertificateVerificationError{Err: c.cause}, "https://h:1")
+		if got := strings.Contains(line, "--ca-file"); got != c.want {
+			t.Errorf("%s: %q suggests --ca-file: %v, want %v", name, line, got, c.want)
 		}
 	}
 }

@@ -1,10 +1,9 @@
 package doctor
 
 import (
-	"crypto/x509"
-	"errors"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -66,7 +65,7 @@ func ServerFix(err error) string {
 	switch {
 	case queue.Is(err, queue.KindDenied):
 		return "pass the server's token with --token-file, or a token that has the right monitor and no prefixes"
-	case errors.As(err, new(x509.UnknownAuthorityError)):
+	case exit.UntrustedCertificate(err):
 		return "to trust a private certificate authority, use --ca-file FILE"
 	}
 	return "check the URL, and read the server's log"
