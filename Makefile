@@ -1,12 +1,14 @@
-# `make` alone prints the targets. `make test` and `make test-all` need only Go. Scripts in tools/ install what
-# the other suites need, at pinned versions.
+# `make` alone prints the targets. `make test` and `make test-all` need only Go, bash and git. Scripts in tools/ install
+# what the other suites need, at pinned versions.
+#
+# Write for what macOS ships: make 3.81, bash 3.2 and BSD tools. The checkout's path may contain spaces.
 
-SHELL := bash
-.SHELLFLAGS := -euo pipefail -c
+# make 3.81 ignores .SHELLFLAGS.
+SHELL := /usr/bin/env bash -euo pipefail
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
 
-TOOLS := $(CURDIR)/.tools/bin
+TOOLS := .tools/bin
 BIN   := bin
 OUT   := out
 
@@ -14,11 +16,11 @@ OUT   := out
 TESTFLAGS ?=
 # The seed of fixtures, property tests and fault schedules. It is fixed, so that a failure comes from a change and not from chance.
 SEED ?= 1
-seeded := test test-extras test-slow test-profiles test-drivers test-postgres smoke-postgres race race-all
+seeded := test test-extras test-like-macos test-slow test-profiles test-drivers test-postgres smoke-postgres race race-all
 $(seeded): export RAPID_SEED ?= $(SEED)
 $(seeded): export SPILLWAY_SEED ?= $(SEED)
 # Most tests have a small heap, and with Go's default they spend a fifth of their CPU time collecting it.
-test test-extras compat test-drivers sim-fixed smoke-floods smoke-backup flood flood-search: export GOGC ?= 400
+test test-extras test-like-macos compat test-drivers sim-fixed smoke-floods smoke-backup flood flood-search: export GOGC ?= 400
 
 # A marker in its name says where a test runs (docs/internals/testing.md).
 SLOW := _Slow$$
@@ -37,6 +39,8 @@ CONCURRENT_PACKAGES := $(CONCURRENT_PACKAGES)|/(produce|consume|catalog|backlog|
 # The packages that `make race-all` leaves out, because the race detector would find nothing: they use one goroutine,
 # measure simulated time, or run programs that are built without it.
 NEVER_RACE := /tests/(compat|perf/(flood|floodsearch|latency|leader|compactor)|crash/soak)$$|/(cost|lineage)$$|/tools/|/docs$$
+# The packages of `make test-like-macos`: those with code for each system, and those that test a data folder through them.
+PLATFORM_PACKAGES := /(osfile|boltmeta|fileblob|diskspace|bucketbackup|store/postgres|pkg/local|cli/app|servercmd|show/bench|cmd/spillway|system/api)$$
 # How many packages, and parallel tests of a package, run at once: twice the cores, because many tests wait for disks and processes.
 TEST_PARALLEL ?= $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 
@@ -109,13 +113,17 @@ go_test_race = CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(go_test) -race -exec 'e
 list_tested = go list -find -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...
 quick_packages = $$($(list_tested) | grep -vE '$(NODE_PACKAGES)|$(SLOW_PACKAGES)')
 slow_packages = $$($(list_tested) | grep -E '$(SLOW_PACKAGES)')
+# Turns paths of files in the checkout into their packages.
+to_packages = sed -e 's|/[^/]*$$||' -e 's|^|./|' | sort -u
+test_files_format = {{range .TestGoFiles}}{{$$.ImportPath}}/{{println .}}{{end}}{{range .XTestGoFiles}}{{$$.ImportPath}}/{{println .}}{{end}}
+quick_test_files = $$(go list -find -f '$(test_files_format)' $(quick_packages) | sed "s|^$$(go list -m)/||")
 # Naming only these packages saves linking the test binaries of all the others a second time.
-packages_with_slow_tests = $$(grep -lE '^func Test.*_Slow\(' $$(go list -find -f '{{range .TestGoFiles}}{{$$.Dir}}/{{.}} {{end}}{{range .XTestGoFiles}}{{$$.Dir}}/{{.}} {{end}}' $(quick_packages)) | xargs -n 1 dirname | sort -u)
+packages_with_slow_tests = $$(grep -lE '^func Test.*_Slow\(' $(quick_test_files) | $(to_packages))
 # The test files with the build tag postgres. Naming their tests keeps the other tests of their packages from running again.
 postgres_files = $$(grep -rlx --include='*_test.go' '//go:build postgres' cmd docs internal pkg tests)
-postgres_packages = $$(dirname $(postgres_files) | sort -u | sed 's|^|./|')
-postgres_smoke_packages = $$(dirname $$(grep -lE '^func Test.*_Smoke\(' $(postgres_files)) | sort -u | sed 's|^|./|')
-postgres_tests = ^($$(sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t .*/\1/p' $(postgres_files) | paste -sd '|'))$$
+postgres_packages = $$(printf '%s\n' $(postgres_files) | $(to_packages))
+postgres_smoke_packages = $$(grep -lE '^func Test.*_Smoke\(' $(postgres_files) | $(to_packages))
+postgres_tests = ^($$(sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t .*/\1/p' $(postgres_files) | paste -sd '|' -))$$
 go_test_postgres = go test -tags postgres -count=1 -timeout 20m -run "$(postgres_tests)" $(TESTFLAGS)
 go_test_release = go test -json -count=1 -timeout 30m -run '^TestDryRun' $(TESTFLAGS)
 build_release = go run ./tools/release -version '$(VERSION)' -artifacts '$(ARTIFACTS)' -systems '$(PLATFORM)' -arch '$(ARCH)'
@@ -125,7 +133,7 @@ summarized = $(if $(filter -json,$(TESTFLAGS)),,| go run ./tools/testsummary)
 with_emulator = AWS_EC2_METADATA_DISABLED=true $(if $(AWS_ENDPOINT_URL),,tools/ministack with)
 # With fewer garbage collections the linter takes less time. The limit keeps it within the memory of a small machine.
 # Each checkout has its own cache: cached findings carry absolute paths, and those of another checkout match no exclusion.
-lint = GOGC=400 GOMEMLIMIT=5GiB GOLANGCI_LINT_CACHE="$(CURDIR)/.tools/lint-cache" $(TOOLS)/golangci-lint run
+lint = GOGC=400 GOMEMLIMIT=5GiB GOLANGCI_LINT_CACHE="$(CURDIR)/.tools/lint-cache" "$(CURDIR)/$(TOOLS)/golangci-lint" run
 # Hidden folders, testdata and installed packages are not ours to format.
 go_files = find . \( -name '.?*' -o -name testdata -o -name node_modules -o -name cdk.out \) -prune -o -name '*.go' -print
 
@@ -173,6 +181,10 @@ clean: ## remove build output, but keep the installed tools
 .PHONY: test-extras
 test-extras: ## run the project's checks, and the tests of the tools, the test fixtures and the OpenTelemetry adapter
 	@$(go_test_quick) $$(echo "$(quick_packages)" | grep -E '$(EXTRA_PACKAGES)')
+
+.PHONY: test-like-macos
+test-like-macos: ## on Linux, run the quick tests that depend on the system with the source files, page size and temporary folder of a Mac
+	@tools/likemacos env $(go_test_quick) $$($(list_tested) | grep -E '$(PLATFORM_PACKAGES)')
 
 .PHONY: test-profiles
 test-profiles: ## run all system tests on each deployment profile (PROFILES)
@@ -522,7 +534,7 @@ functions: ## build the Lambda functions into build/ and print their sizes (ARCH
 .PHONY: synth
 synth: need-node functions ## write the CloudFormation template to out/cdk (CONTEXT); needs no AWS account
 	@echo "writing the template, which takes a minute: Node.js runs the CDK"
-	@CDK_OUTDIR=$(CURDIR)/$(OUT)/cdk go run ./infra $(settings)
+	@CDK_OUTDIR="$(CURDIR)/$(OUT)/cdk" go run ./infra $(settings)
 	@echo "template: $(OUT)/cdk"
 
 .PHONY: local-aws
