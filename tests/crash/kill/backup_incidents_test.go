@@ -195,10 +195,11 @@ func (l *backupLoop) damageRecords() {
 	name := filepath.Join(l.data, "meta.db")
 	file, err := os.ReadFile(name)
 	l.must(err)
+	const pageSize = 4096 // of a new meta.db, on every machine
 	wholePage := l.rng.IntN(2) == 0
 	for damaged := false; !damaged; {
 		body := backupBody(l.rng.Uint64N(l.ledger.next), 32)
-		for page := range slices.Chunk(file, os.Getpagesize()) {
+		for page := range slices.Chunk(file, pageSize) {
 			at := bytes.Index(page, body)
 			if at < 0 {
 				continue

@@ -12,6 +12,9 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
+// DefaultPageSize is the page size of a new file.
+const DefaultPageSize = defaultPageSize
+
 // FailCommits makes WAL appends fail after their write, and replaces the commit of checkpoints, until restore is
 // called. The store must be idle at both times, and must not sweep.
 func FailCommits(s *Store, commit func(*bolt.Tx) error) (restore func()) {

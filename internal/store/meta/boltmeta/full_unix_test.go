@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"os/signal"
 	"path/filepath"
 	"strings"
@@ -29,7 +28,7 @@ func createOnFullDisk(path string) error {
 	}
 	was := limit.Cur
 	for pages := range uint64(4) {
-		limit.Cur = pages * uint64(os.Getpagesize())
+		limit.Cur = pages * boltmeta.DefaultPageSize
 		if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &limit); err != nil {
 			return err
 		}

@@ -125,7 +125,7 @@ func commitWithoutLastSync(tx *bolt.Tx, path string) error {
 		_, err := readOrWrite(metaPages, 0)
 		return err
 	}
-	before, after := make([]byte, 2*os.Getpagesize()), make([]byte, 2*os.Getpagesize())
+	before, after := make([]byte, 2*defaultPageSize), make([]byte, 2*defaultPageSize)
 	tx.DB().NoSync = true // until the store reopens the file
 	return errors.Join(transfer(f.ReadAt, before), tx.Commit(), transfer(f.ReadAt, after),
 		transfer(f.WriteAt, before), f.Sync(), transfer(f.WriteAt, after), f.Close(), syscall.EIO)

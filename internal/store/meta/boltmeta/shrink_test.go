@@ -252,7 +252,7 @@ func TestCrashWhileDroppingTrailingPages(t *testing.T) {
 		check(t, os.WriteFile(path, data, 0o600))
 		f, err := os.OpenFile(path, os.O_RDWR, 0)
 		check(t, err)
-		file := pageFile{f, int64(os.Getpagesize())}
+		file := pageFile{f, defaultPageSize}
 		list, err := file.readFreeList()
 		check(t, err)
 		if err := list.dropTrailing(&tornFile{f, n / 2, n % 2 * 64}, file.pageSize); (err == nil) != (n == 6) {
