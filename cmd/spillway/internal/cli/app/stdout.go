@@ -78,6 +78,9 @@ func (o *StdoutWriter) Flush() error {
 		return orReaderGone(err)
 	}
 	o.held = o.held[:0]
+	if !canCountUnread {
+		return nil // a reader that exits now has waited for the last byte, and must not look like one that left early
+	}
 	return awaitReader(o.pipe)
 }
 

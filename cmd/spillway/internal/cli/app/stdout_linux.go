@@ -7,6 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// canCountUnread says whether a writer can learn how much data is in its pipe.
+const canCountUnread = true
+
 // slowReaderTimeout is how long data may stay unread in a pipe before the reader is considered slow rather than about
 // to exit.
 const slowReaderTimeout = time.Second
