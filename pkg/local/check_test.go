@@ -113,7 +113,7 @@ func TestDiscardedCommitIsReported(t *testing.T) {
 	path := filepath.Join(dir, "meta.db")
 	data, err := os.ReadFile(path)
 	succeeds(t, err)
-	data[os.Getpagesize()+32] ^= 1 // in the second header page
+	data[4096+32] ^= 1 // in the second header page
 	succeeds(t, os.WriteFile(path, data, 0o600))
 
 	if err := local.RaiseFormatLevel(t.Context(), dir, 2); !queue.Is(err, queue.KindCorrupt) {

@@ -21,7 +21,7 @@ const (
 var (
 	fullErrors       = []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG}
 	brokenPipeErrors = []error{syscall.EPIPE}
-	inUseErrors      []error
+	inUseErrors      = []error{}
 )
 
 func syncPath(path string) error {
