@@ -1,6 +1,7 @@
 // Package osfile hides how operating systems differ in syncing, replacing and linking files, and in reporting why a write failed.
 //
 // Use it instead of package os for these operations: a call that works on Linux, such as syncing a folder, may fail on Windows.
+// Windows also refuses to remove an open file, so close a file first.
 package osfile
 
 import (
