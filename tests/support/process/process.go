@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -80,6 +81,7 @@ func NewWith(t *testing.T, o Options) *Server {
 	}
 	t.Cleanup(func() {
 		s.Kill()
+		_ = s.log.Close() // Windows cannot remove an open file
 		if log, err := os.ReadFile(s.log.Name()); err == nil && t.Failed() {
 			t.Logf("the server's log ends:\n%s", log[max(0, len(log)-logShown):])
 		}
@@ -94,6 +96,9 @@ func Build(t *testing.T, args ...string) string {
 		args = []string{"github.com/spillway-mq/spillway/cmd/spillway"}
 	}
 	binary := filepath.Join(t.TempDir(), "spillway")
+	if runtime.GOOS == "windows" {
+		binary += ".exe"
+	}
 	build := exec.CommandContext(t.Context(), "go", append([]string{"build", "-o", binary}, args...)...) // #nosec G204 -- the test's own
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the server: %v\n%s", err, out)
