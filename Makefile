@@ -38,7 +38,7 @@ CONCURRENT_PACKAGES := /internal/(server|system|jobs|transport/(rest|sqsapi)|lib
 CONCURRENT_PACKAGES := $(CONCURRENT_PACKAGES)|/(produce|consume|catalog|backlog|logread|segment|topics|trigger)$$|/(boltmeta|bucketbackup|fileblob|lease|meter|faketime)$$
 # The packages that `make race-all` leaves out, because the race detector would find nothing: they use one goroutine,
 # measure simulated time, or run programs that are built without it.
-NEVER_RACE := /tests/(compat|perf/(flood|floodsearch|latency|leader|compactor)|crash/soak)$$|/(cost|lineage)$$|/tools/|/docs$$
+NEVER_RACE := /tests/(compat|perf/(flood|floodsearch|latency|leader|compactor)|crash/soak|platform)$$|/(cost|lineage)$$|/tools/|/docs$$
 # The packages of `make test-like-macos`: those with code for each system, and those that test a data folder through them.
 PLATFORM_PACKAGES := /(osfile|boltmeta|fileblob|diskspace|bucketbackup|store/postgres|pkg/local|cli/app|servercmd|cmd/spillway|system/api)$$
 # How many packages, and parallel tests of a package, run at once: twice the cores, because many tests wait for disks and processes.
@@ -336,6 +336,14 @@ test-s3: ## run the S3 driver's conformance suite against versitygw
 test-rie: ## run the built functions under AWS's emulator of the Lambda runtime
 	@tools/rie
 	@go test -tags rie -count=1 -timeout 10m $(TESTFLAGS) ./functions/contract
+
+.PHONY: test-windows
+test-windows: ## run the smoke test of the Windows program under Wine; Linux on amd64 only
+	@tools/wine $(TESTFLAGS)
+
+.PHONY: test-arm64
+test-arm64: ## run the smoke test and test-rie for linux/arm64 under QEMU; Linux only
+	@tools/qemu $(TESTFLAGS)
 
 .PHONY: test-clients
 test-clients: need-node ## run the SDKs, SQS and SNS clients, and clients generated from docs/openapi.yaml against a server

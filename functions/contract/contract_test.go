@@ -4,6 +4,7 @@ package contract_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -52,7 +53,8 @@ func build(t *testing.T) (code, tool string) {
 	if _, err := os.Stat(tool); err != nil {
 		t.Fatalf("%v: `make test-rie` installs it", err)
 	}
-	cmd := exec.CommandContext(t.Context(), "go", "run", "./tools/functions", "-arch", runtime.GOARCH, "-zip=false", "-starts", "0", "-out", code)
+	arch := cmp.Or(os.Getenv("SPILLWAY_TEST_ARCH"), runtime.GOARCH)
+	cmd := exec.CommandContext(t.Context(), "go", "run", "./tools/functions", "-arch", arch, "-zip=false", "-starts", "0", "-out", code)
 	cmd.Dir = root
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
@@ -111,8 +113,12 @@ func freeAddress(t *testing.T) string {
 func (b *fixture) start(t *testing.T, name, seconds string) *function {
 	t.Helper()
 	address := freeAddress(t)
-	cmd := exec.CommandContext(t.Context(), b.tool, "--log-level", "error", "--runtime-interface-emulator-address", address,
-		"--runtime-api-address", freeAddress(t), filepath.Join(b.code, name, "bootstrap"))
+	args := []string{"--log-level", "error", "--runtime-interface-emulator-address", address, "--runtime-api-address", freeAddress(t)}
+	if qemu := os.Getenv("SPILLWAY_TEST_QEMU"); qemu != "" {
+		args = append(args, qemu)
+	}
+	args = append(args, filepath.Join(b.code, name, "bootstrap"))
+	cmd := exec.CommandContext(t.Context(), b.tool, args...)
 	f := &function{name: name, url: "http://" + address + "/2015-03-31/functions/function/invocations", out: new(output)}
 	cmd.Stdout, cmd.Stderr = f.out, f.out
 	cmd.Env = []string{
