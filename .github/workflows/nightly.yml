@@ -1,4 +1,5 @@
-# The steps of `.ci/run --full`, and the long runs on fresh seeds. A failure prints the seed that reproduces it.
+# The steps of `.ci/run --full`, the tests on other platforms, and the long runs on fresh seeds.
+# A failure prints the seed that reproduces it.
 name: Nightly
 
 on:
@@ -14,6 +15,23 @@ jobs:
     uses: ./.github/workflows/gate.yml
     with:
       full: true
+
+  platforms:
+    uses: ./.github/workflows/platforms.yml
+
+  macos:
+    name: make test on macOS
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+      - run: go run ./cmd/spillway demo
+      - run: make test
 
   long:
     name: make ${{ matrix.target }}

@@ -44,8 +44,14 @@ jobs:
           path: out/release
           overwrite: true
 
+  platforms:
+    needs: build
+    uses: ./.github/workflows/platforms.yml
+    with:
+      artifact: release
+
   publish:
-    needs: [gate, build]
+    needs: [gate, build, platforms]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     environment: release
