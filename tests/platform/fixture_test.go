@@ -30,7 +30,7 @@ func check(t *testing.T, err error) {
 // newFolder returns an empty folder whose name has a space and a letter outside ASCII, as home folders often do.
 func newFolder(t *testing.T) string {
 	t.Helper()
-	dir := filepath.Join(t.TempDir(), "Zoë Smith")
+	dir := filepath.Join(t.TempDir(), "café orders")
 	check(t, os.Mkdir(dir, 0o700))
 	return dir
 }

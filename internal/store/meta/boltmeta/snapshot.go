@@ -16,7 +16,7 @@ import (
 // copy without a WAL. The copy is an Export, unless pages or keys are damaged: such a file is copied as it is.
 //
 // w must not block, so it should be a local file. Until Snapshot returns, free pages are not reused, and a commit that
-// must remap the file (at each full GiB) waits.
+// must remap the file (at each full GiB, and on Windows whenever it doubles) waits.
 func (s *Store) Snapshot(ctx context.Context, w io.Writer) error {
 	const op = "copy store"
 	if err := cmp.Or(meta.Canceled(ctx, op), s.checkFile()); err != nil {
