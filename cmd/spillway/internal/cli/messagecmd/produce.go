@@ -93,7 +93,8 @@ Formats:
   auto    detected from the file name or the first line
 The default is lines, jsonl if --key starts with $, auto with any other --key, or csv with --delimiter,
 --header-line or --body-column. A Parquet file is recognized by its content. On a terminal, the command asks
-before it sends a .csv or .tsv file as plain lines, unless you pass --format lines.
+before it sends a .csv or .tsv file as plain lines, unless you pass --format lines. Binary data, such as an
+image, needs --format raw. With --by-reference as well, a file or pipe can have up to 5 GiB.
 
 --body-column sends one column of a CSV or Parquet file instead of the whole row. Text and bytes are sent
 unchanged, structs and lists as JSON, and null as an empty body. A --key that starts with $ is a path into that body.
@@ -297,6 +298,13 @@ func runProduce(ctx context.Context, env *app.Env, args []string, f produceFlags
 	}
 	if err := j.openTopic(ctx, &f); err != nil {
 		return err
+	}
+	if j.uploadsWholeInput() && src.size < 0 {
+		release, err := src.spool(ctx, f.maxRecord.Bytes)
+		if err != nil {
+			return err
+		}
+		defer release()
 	}
 	total, send, err := j.prepare()
 	if err != nil {

@@ -156,7 +156,7 @@ func (j *produceJob) openTopic(ctx context.Context, f *produceFlags) error {
 // prepare returns the function that sends the input, and how many bytes it will read.
 func (j *produceJob) prepare() (total int64, send func(context.Context) (digest.Sum, error), err error) {
 	in := &j.load.Input
-	if in.Format == input.Raw && j.sender.ByReference && j.src.size >= 0 {
+	if j.uploadsWholeInput() && j.src.size >= 0 {
 		total = 2 * j.src.size // the SDK reads the file twice: for its checksum, and to upload it
 		if j.load.Checksum {
 			total += j.src.size
@@ -170,7 +170,7 @@ func (j *produceJob) prepare() (total int64, send func(context.Context) (digest.
 	in.EmptyRow = j.countEmptyRow
 	in.TrailingRows = func(count int) { j.trailingRows += uint64(count) }
 	j.report = j.Reporter("line", j.s.Endpoint)
-	j.load.Report = func(line int, err error) { j.report.Failed(strconv.Itoa(line), err) }
+	j.load.Report = func(line int, err error) { j.report.Failed(strconv.Itoa(line), j.withUploadHint(err)) }
 	if in.Format.IsParquet() {
 		j.report.Noun = "row"
 	}
@@ -224,6 +224,18 @@ func (j *produceJob) prepare() (total int64, send func(context.Context) (digest.
 		}
 		return sum, err
 	}, nil
+}
+
+func (j *produceJob) uploadsWholeInput() bool {
+	return j.load.Input.Format == input.Raw && j.sender.ByReference
+}
+
+// withUploadHint adds the remedy to the error for an oversized record, if the command can upload its input.
+func (j *produceJob) withUploadHint(err error) error {
+	if j.isImport || j.expected != nil || !errors.As(err, new(*input.TooLongError)) {
+		return err
+	}
+	return fmt.Errorf("%w; raise that limit, or upload the whole input as one message with --format raw --by-reference", err)
 }
 
 // sendObject uploads the file unchanged as the body of one message. The file is streamed, so it can be as large as an

@@ -142,7 +142,7 @@ func (e *BadRecord) Unwrap() error { return e.Err }
 // Options configures a reader.
 type Options struct {
 	// Format defaults to Lines. When the default applies and the input looks like a format whose records Lines would
-	// split incorrectly, Looks (if set) is called with that format.
+	// split incorrectly, Looks (if set) is called with that format. The default and Auto reject binary data.
 	Format Format
 	Looks  func(Format)
 	// Name is the file name. Auto considers it before the content.
@@ -197,7 +197,7 @@ func (o Options) withDefaultLimit() Options {
 func New(ctx context.Context, r io.Reader, o Options) (Reader, error) {
 	o = o.withDefaultLimit()
 	if o.Format == Raw {
-		return &raw{src: interruptible(ctx, r), limit: o.MaxRecordBytes}, nil
+		return &raw{src: Interruptible(ctx, r), limit: o.MaxRecordBytes}, nil
 	}
 	text, o, err := prepareText(ctx, r, o)
 	if err != nil {
@@ -212,12 +212,18 @@ func prepareText(ctx context.Context, r io.Reader, o Options) (*text, Options, e
 	if !given {
 		o.Format = Lines
 	}
-	text, err := openText(interruptible(ctx, r), o)
+	text, err := openText(Interruptible(ctx, r), o)
 	if err != nil {
 		return nil, o, err
 	}
+	assumed := !given || o.Format == Auto
 	if o.Format == Auto {
 		o.Format = detect(o.Name, text.Reader)
+	}
+	if assumed && o.Format == Lines && text.encoding == "" {
+		if err := rejectBinary(text.Reader, o.ReadAhead); err != nil {
+			return nil, o, err
+		}
 	}
 	if !given && o.Looks != nil {
 		if f := detect(o.Name, text.Reader); f != Lines && f != JSONL {
@@ -287,6 +293,12 @@ func (r *raw) Next(rec *Record) error {
 	return nil
 }
 
-func tooLong(limit int) error {
-	return fmt.Errorf("is longer than %d bytes (--max-record)", limit)
+// TooLongError is the cause of a BadRecord that exceeds Options.MaxRecordBytes.
+type TooLongError struct{ limit int }
+
+// Error names the limit and its flag.
+func (e *TooLongError) Error() string {
+	return fmt.Sprintf("is longer than %d bytes (--max-record)", e.limit)
 }
+
+func tooLong(limit int) error { return &TooLongError{limit} }

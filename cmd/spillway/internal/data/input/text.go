@@ -33,8 +33,8 @@ const (
 	parquetMagic = "PAR1\x15"
 )
 
-// interruptible returns a reader of r that fails when ctx is done, even while blocked on a terminal or an idle pipe.
-func interruptible(ctx context.Context, r io.Reader) io.Reader {
+// Interruptible returns a reader of r that fails when ctx is done, even while blocked on a terminal or an idle pipe.
+func Interruptible(ctx context.Context, r io.Reader) io.Reader {
 	out, in := io.Pipe()
 	context.AfterFunc(ctx, func() { _ = in.CloseWithError(context.Cause(ctx)) })
 	go func() {
@@ -62,7 +62,7 @@ func foreignFormat(r *bufio.Reader) error {
 	const orRaw = " (spillway produce --format raw sends it as it is)"
 	switch {
 	case hasPrefix(r, "\xfd7zXZ\x00"):
-		return errors.New("is compressed with xz: decompress it first, as in xz -dc FILE | spillway produce")
+		return errors.New("is compressed with xz: decompress it first, as in xz -dc FILE | spillway produce" + orRaw)
 	case hasPrefix(r, "PK\x03\x04"):
 		return errors.New("is a ZIP archive or a spreadsheet: save it as CSV or unpack it" + orRaw)
 	case hasPrefix(r, "\xd0\xcf\x11\xe0"):
@@ -157,6 +157,9 @@ func encodingOf(r *bufio.Reader, o Options) (name string, from encoding.Encoding
 		return o.Encoding, from, err
 	case o.Format == Lines:
 		return "", nil, nil // Lines keeps bytes unchanged
+	}
+	if head, _ := r.Peek(r.Buffered()); hasBinarySignature(head) {
+		return "", nil, nil
 	}
 	// Text contains no NUL, so a NUL next to an ASCII character is half of a UTF-16 code unit.
 	switch head, _ := r.Peek(2); {
