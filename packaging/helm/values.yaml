@@ -48,8 +48,8 @@ networkPolicy:
 
 persistence:
   enabled: false
-  # The PersistentVolumeClaim that the chart creates. Helm never deletes it, so a new name gives the server a new, empty
-  # volume and keeps the old one. Empty means the name of the Service.
+  # The PersistentVolumeClaim that the chart creates. Neither Helm nor Argo CD deletes it, so a new name gives the server a
+  # new, empty volume and keeps the old one. Empty means the name of the Service.
   claimName: ""
   # Empty means 10Gi.
   size: ""
@@ -82,6 +82,7 @@ restoreJob:
 # --- The server ---
 
 # The contents of the configuration file: see `spillway help config-file`. A change restarts the servers one at a time.
+# Write an entry without settings as `orders: {}`, because Helm can drop a key that has no value.
 config:
   log-format: json
 
@@ -146,7 +147,7 @@ affinity: {}
 # Empty means that servers on PostgreSQL prefer different nodes. A constraint without a labelSelector gets that of the pods.
 topologySpreadConstraints: []
 
-# These change single fields of the chart's contexts, which meet the Pod Security Standard "restricted". null removes a
+# These change single fields of the chart's contexts, which meet the Pod Security Standard "restricted". "" removes a
 # field: on OpenShift, remove runAsUser, runAsGroup and fsGroup.
 podSecurityContext: {}
 securityContext: {}

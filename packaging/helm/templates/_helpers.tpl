@@ -74,11 +74,14 @@ annotations: {{ toJson . }}
 {{- toYaml $config }}
 {{- end }}
 
-{{/* Takes a list of two dicts, and returns the first with the fields of the second. A null field is removed. */}}
+{{/*
+Takes a list of two dicts, and returns the first with the fields of the second. A field that is null or "" is removed. Only
+"" works in the values of a parent chart, from which Helm drops nulls.
+*/}}
 {{- define "spillway.override" -}}
 {{- $result := first . }}
 {{- range $key, $value := last . }}
-{{- $result = kindIs "invalid" $value | ternary (omit $result $key) (set $result $key $value) }}
+{{- $result = or (kindIs "invalid" $value) (eq (toString $value) "") | ternary (omit $result $key) (set $result $key $value) }}
 {{- end }}
 {{- toJson $result }}
 {{- end }}

@@ -156,3 +156,39 @@ securityContext: {runAsNonRoot: true, fsGroup: 1000, seccompProfile: {type: Runt
 		t.Errorf("the container's security context was not merged: %s", containers)
 	}
 }
+
+// Helm drops nulls from the values of a parent chart, so the examples must not depend on them.
+func TestHelmExamplesInParentChart(t *testing.T) {
+	guide := read(t, root+"/docs/guides/kubernetes.md")
+	topics := regexp.MustCompile(`(?m)^topics:\n(  .*\n)+`).FindString(read(t, root+"/docs/guides/running.md"))
+	openShift := regexp.MustCompile("`(podSecurityContext: .*?)`").FindStringSubmatch(guide)[1]
+	nest := func(key, text string) string { return key + strings.ReplaceAll(":\n"+text, "\n", "\n  ") }
+	values := "image: spillway:test\n" + openShift + "\n" + nest("config", topics)
+
+	parent := t.TempDir()
+	check(t, os.CopyFS(parent+"/charts/spillway", os.DirFS(chartDir)))
+	check(t, os.WriteFile(parent+"/Chart.yaml", []byte("{apiVersion: v2, name: shop, version: 1.0.0, dependencies: [{name: spillway, version: '*'}]}"), 0o600))
+	check(t, os.WriteFile(parent+"/values.yaml", []byte(nest("spillway", values)), 0o600))
+	wrapped := parseRelease(t, helmCommand(t, "", "template", "shop", parent))
+
+	got, want := wrapped["ConfigMap"].Data["spillway.yaml"], render(t, values)["ConfigMap"].Data["spillway.yaml"]
+	if got != want || !strings.Contains(got, "shop.failed:") {
+		t.Errorf("the configuration file is:\n%s\nwant:\n%s", got, want)
+	}
+	if user := wrapped["Deployment"].field("spec", "template", "spec", "securityContext", "runAsUser"); user != nil {
+		t.Errorf("runAsUser is %v, want none", user)
+	}
+}
+
+func TestHelmKeepsClaimFromArgoCD(t *testing.T) {
+	const key = "argocd.argoproj.io/sync-options"
+	for _, c := range []struct{ values, want string }{
+		{"persistence: {enabled: true}", "Prune=false,Delete=false"},
+		{"persistence: {enabled: true, annotations: {" + key + ": 'Validate=false, Prune=false'}}", "Prune=false,Delete=false,Validate=false"},
+		{"persistence: {enabled: true}\ncommonAnnotations: {" + key + ": Validate=false}", "Prune=false,Delete=false,Validate=false"},
+	} {
+		if got := render(t, c.values)["PersistentVolumeClaim"].Metadata.Annotations[key]; got != c.want {
+			t.Errorf("%s: the sync options are %v, want %s", c.values, got, c.want)
+		}
+	}
+}

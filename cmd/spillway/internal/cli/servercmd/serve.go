@@ -217,7 +217,7 @@ func serve(
 		logger.Warn(dataWarning)
 	}
 	if err := validateBeforeRaise(context.WithoutCancel(ctx), env, readRecords, cfg); err != nil {
-		return err
+		return o.startError(err)
 	}
 	s := newRunningServer(cfg)
 	o.Prepare = func(api http.Handler) error {
@@ -236,7 +236,7 @@ func serve(
 		startCtx = ctx
 	}
 	if s.Server, err = startServer(startCtx, o); err != nil {
-		return err
+		return o.startError(err)
 	}
 	logger.Debug("started", "seconds", time.Since(started).Seconds())
 	server.ReportProblems(s.Server, s.problems)

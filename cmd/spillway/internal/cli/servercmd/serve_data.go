@@ -1,10 +1,14 @@
 package servercmd
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"path/filepath"
+	"syscall"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/internal/config/exit"
 )
 
 // dataFolderWarning returns a warning if the server uses the default data folder, which follows the working directory,
@@ -25,4 +29,19 @@ func (cfg *serverConfig) dataFolderWarning() string {
 	}
 	return fmt.Sprintf("the server %s %s in the working directory, although there is one next to the configuration file; "+
 		"to use that one, start it with --data %s, or set data in the file", effect, o.where(), render.ShellQuote(other))
+}
+
+// startError turns a start that lacks access to its data folder into a usage error. A retry cannot succeed, and the systemd
+// unit does not restart the server after that exit code.
+func (o *ServerOptions) startError(err error) error {
+	denied, ok := errors.AsType[*fs.PathError](err)
+	switch {
+	case !ok || o.Shared != nil || o.TestMode || exit.CodeOf(err) == exit.Usage:
+		return err
+	case errors.Is(denied, fs.ErrPermission):
+		return exit.Usagef("%w; give the server's user access to the data folder, as in: chown -R USER %s", err, render.ShellQuote(o.where()))
+	case errors.Is(denied, syscall.EROFS):
+		return exit.Usagef("%w; the data folder must be writable: check its mount, or ReadWritePaths in a systemd unit", err)
+	}
+	return err
 }
