@@ -96,7 +96,7 @@ func flagGroups() map[string][]flagGroup {
 			monitoring,
 		},
 		"spillway backup": {
-			{title: "Common flags", flags: []string{"data", "temp-dir"}},
+			{title: "Common flags", flags: []string{"data", "config", "temp-dir"}},
 			postgres,
 			bucket,
 			progress,
@@ -109,7 +109,7 @@ func flagGroups() map[string][]flagGroup {
 			progress,
 		},
 		"spillway fsck": {
-			{title: "Common flags", flags: []string{"data", "bodies", "repair"}},
+			{title: "Common flags", flags: []string{"data", "config", "bodies", "repair"}},
 			{title: "Verify a backup", flags: []string{"backup", "time", "generation", "temp-dir"}},
 			postgres,
 			{title: "Storage in DynamoDB", flags: []string{"aws", "table", "read-units"}},

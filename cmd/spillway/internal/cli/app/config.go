@@ -1,10 +1,12 @@
 package app
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"log/slog"
 	"net"
@@ -47,6 +49,8 @@ const (
 type Globals struct {
 	Endpoint, Auth, TokenFile, caFile, Output string
 	Timeout                                   units.Duration
+	// PinnedCertFile is not a flag. If set, it names the PEM file with the only certificate that the server may present.
+	PinnedCertFile string
 }
 
 // AddGlobalFlags defines the flags that root and its subcommands parse into env.Globals.
@@ -76,7 +80,7 @@ type Config struct {
 	// Token is set even if auth does not send it, because serve uses it as the server's own token. tokenFile is the
 	// file it was read from, if any.
 	Token, tokenFile string
-	// TLS is nil unless --ca-file adds certificate authorities.
+	// TLS is nil unless --ca-file adds certificate authorities, or a certificate is pinned.
 	TLS     *tls.Config
 	JSON    bool
 	Timeout time.Duration
@@ -169,6 +173,9 @@ func Configure(g Globals, lookup func(string) (string, bool)) (Config, error) {
 	if err := c.addCAFile(cmp.Or(g.caFile, Getenv(lookup, envCAFile))); err != nil {
 		return c, err
 	}
+	if g.PinnedCertFile != "" {
+		c.TLS = pinnedTLS(g.PinnedCertFile)
+	}
 	err = c.ChooseAuth(g.Auth, lookup)
 	return c, err
 }
@@ -197,6 +204,26 @@ func (c *Config) addCAFile(file string) error {
 	}
 	c.TLS = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
 	return nil
+}
+
+// pinnedTLS accepts only the first certificate in file. It is for a server on this machine, whose certificate names its
+// public host instead of the address that it listens on.
+func pinnedTLS(file string) *tls.Config {
+	verify := func(state tls.ConnectionState) error {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			return fmt.Errorf("tls-cert: %w", err)
+		}
+		block, rest := pem.Decode(bytes.TrimPrefix(text, []byte("\ufeff")))
+		for block != nil && block.Type != "CERTIFICATE" { // the file may also hold the key
+			block, rest = pem.Decode(rest)
+		}
+		if block == nil || !bytes.Equal(block.Bytes, state.PeerCertificates[0].Raw) {
+			return fmt.Errorf("the server's certificate is not the one in %s; specify the server with --endpoint", file)
+		}
+		return nil
+	}
+	return &tls.Config{InsecureSkipVerify: true, VerifyConnection: verify, MinVersion: tls.VersionTLS12} // #nosec G402 -- verify replaces the default check
 }
 
 // findToken reads the token from --token-file, SPILLWAY_TOKEN or SPILLWAY_TOKEN_FILE, in that order of precedence.

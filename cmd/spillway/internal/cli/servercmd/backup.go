@@ -87,10 +87,14 @@ names it and no server is using it.
 With --postgres or SPILLWAY_POSTGRES, the database and its bucket are read directly, whether or not servers are
 running. The records are first copied to --temp-dir. --endpoint and --data override SPILLWAY_POSTGRES.
 
+--config takes the storage from the server's configuration file, and also the address, token and certificate of a
+server that is running on its data folder. Flags override the file.
+
 FILE is created, or an earlier backup replaced, only when the backup is complete. It is a tar archive that only
 you can read, because it contains all messages and the key that signs URLs. The command fails if the server
 sends nothing for --timeout.`,
 		Example: `  spillway backup spillway.tar
+  spillway backup spillway.tar --config /etc/spillway/spillway.yaml
   spillway backup spillway.tar --data /var/lib/spillway
   spillway backup spillway.tar --postgres postgres://spillway@db.example.com/spillway
   spillway backup - | zstd >spillway.tar.zst`,
@@ -99,6 +103,9 @@ sends nothing for --timeout.`,
 	var tempDir string
 	flags.registerPostgres(c.Flags())
 	c.Flags().StringVar(&tempDir, "temp-dir", "", "with --postgres, the `folder` for a copy of the records (default: the system's temporary folder)")
+	addConfigFlag(env, c, "back up the server that has this configuration `file`", func(s *configuredServer, _ []string) error {
+		return s.applyStorageAndServer(c.Context(), env, c.Flags())
+	})
 	return withBackupFlags(env, func(ctx context.Context, r *backupRun) (err error) {
 		var storage *fleet.Storage
 		if c.Flags().Changed("postgres") || !c.Flags().Changed("endpoint") {

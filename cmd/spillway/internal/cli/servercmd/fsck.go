@@ -57,6 +57,9 @@ If a server is using the data folder, that server runs the check; specify it wit
 --aws, the storage is read directly while the deployment keeps running; a DynamoDB table is read at up to
 --read-units per second.
 
+--config takes the storage from the server's configuration file, and also the address, token and certificate of a
+server that is running on its data folder. Flags override the file.
+
 --repair never loses a message that can still be read. It rebuilds or discards damaged records and prints what it gave
 up; a run without --repair shows that in advance. It also gives a name to topics that have lost theirs, recomputes
 counts, and removes leftovers (an hour or more later), but not while records are missing or corrupt.
@@ -67,6 +70,7 @@ and fails if any time cannot be restored. Wasted space in a backup does not affe
 
 The exit code is 0 if nothing is wrong, 6 if only space is wasted, and 1 if messages are affected.`,
 		Example: `  spillway fsck
+  spillway fsck --config /etc/spillway/spillway.yaml
   spillway fsck --data /var/lib/spillway --bodies
   spillway fsck --postgres postgres://spillway@db.internal/spillway --postgres-password-file password
   spillway fsck --backup s3://backups/spillway
@@ -92,6 +96,12 @@ The exit code is 0 if nothing is wrong, 6 if only space is wasted, and 1 if mess
 	f.storage.registerPostgres(fs)
 	f.storage.registerAWS(fs, "check a DynamoDB table and an S3 bucket instead of a folder")
 	fs.IntVar(&f.options.ReadUnits, "read-units", defaultReadUnits, "with --aws, the maximum number of read units per second")
+	addConfigFlag(env, c, "check the server that has this configuration `file`", func(s *configuredServer, _ []string) error {
+		if fs.Changed("backup") {
+			return s.applyBackupStore(fs, f.verify.backup)
+		}
+		return s.applyStorageAndServer(c.Context(), env, fs)
+	})
 	f.verify.register(c)
 	f.Register(c)
 	return c

@@ -126,24 +126,33 @@ func localServerURL(env *app.Env, args []string) (string, error) {
 		// A running server ignores a file that has become invalid, so it may be healthy.
 		env.Notify("warning: %s", exit.Line(err, ""))
 	}
+	u, err := f.localURL()
+	if err != nil {
+		return "", err
+	}
+	return u.String(), nil
+}
+
+// localURL returns the URL at which this machine reaches a server with these settings.
+func (f *serveFlags) localURL() (*url.URL, error) {
 	u := &url.URL{Scheme: "http", Host: f.listen}
 	if f.tls.Cert != "" {
 		u.Scheme = "https"
 	}
 	if u.Port() == "0" {
 		if f.addressFile == "" {
-			return "", errors.New("the server listens on a free port and has no address-file; pass --endpoint")
+			return nil, errors.New("the server listens on a free port and has no address-file; pass --endpoint")
 		}
 		text, err := os.ReadFile(f.addressFile)
 		if err != nil {
-			return "", err
+			return nil, err
 		}
 		if u, err = url.Parse(strings.TrimSpace(string(text))); err != nil {
-			return "", err
+			return nil, err
 		}
 	}
 	if ip, err := netip.ParseAddr(u.Hostname()); u.Hostname() == "" || err == nil && ip.IsUnspecified() {
 		u.Host = net.JoinHostPort("127.0.0.1", u.Port()) // a listener on [::] also accepts IPv4
 	}
-	return u.String(), nil
+	return u, nil
 }

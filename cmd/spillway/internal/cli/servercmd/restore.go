@@ -55,18 +55,17 @@ Flags and variables override the file.`,
 	var flags storageFlags
 	var point pointFlags
 	var mode restoreMode
-	var tempDir, configFile string
+	var tempDir string
 	flags.registerPostgres(c.Flags())
 	point.register(c.Flags())
 	mode.register(c.Flags())
 	c.Flags().StringVar(&tempDir, "temp-dir", "", "with --postgres, the `folder` in which to unpack the backup (default: the system's temporary folder)")
-	c.Flags().StringVar(&configFile, "config", "", "restore into the storage that this configuration `file` of a server names")
-	c.PreRunE = func(c *cobra.Command, args []string) error {
-		if configFile == "" {
-			return app.RejectEmpty(c.Flags(), "config")
+	addConfigFlag(env, c, "restore into the storage that this configuration `file` of a server names", func(s *configuredServer, args []string) error {
+		if err := s.applyStorage(c.Flags()); err != nil {
+			return err
 		}
-		return applyServerConfig(env, c.Flags(), configFile, isBucketURL(args[0]))
-	}
+		return s.applyBackupStore(c.Flags(), args[0])
+	})
 	return withBackupFlags(env, func(ctx context.Context, r *backupRun) error {
 		flags.usesBackup = isBucketURL(r.file)
 		storage, err := sharedStorage(env, c, &flags)
