@@ -76,6 +76,8 @@ func upload(t *testing.T, f *fixture) {
 	check(t, os.WriteFile(f.path("my video.bin"), body, 0o600))
 	f.run("produce", "videos", f.path("my video.bin"), "--create", "--format", "raw", "--by-reference")
 	f.wantOutput(string(body)+"\n", "consume", "videos", "encoder", "--create")
+	f.runWithInput(string(body), "produce", "videos", "--format", "raw", "--by-reference") // through a temporary file
+	f.wantOutput(string(body)+"\n", "consume", "videos", "encoder")
 }
 
 // execWithQuotes uses the program itself as the command, because no other exists on every system.

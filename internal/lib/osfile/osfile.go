@@ -62,6 +62,9 @@ func WriteFile(path string, data []byte, perm fs.FileMode) error {
 	})
 }
 
+// CreateScratch returns a temporary file that the system deletes when it is closed, even if the process is killed.
+func CreateScratch(prefix string) (*os.File, error) { return createScratch(prefix) }
+
 // Rename is os.Rename with retries on Windows, which refuses while a virus scanner or an indexer has either file open.
 func Rename(from, to string) error {
 	for deadline := time.Now().Add(renameRetryTime); ; time.Sleep(20 * time.Millisecond) {

@@ -13,6 +13,8 @@ const (
 	CanReplaceOpen = true
 	// CanMapPastEnd says whether a file can be shorter than its memory mapping.
 	CanMapPastEnd = true
+	// TempDirVariable is the environment variable that names the temporary folder.
+	TempDirVariable = "TMPDIR"
 
 	hasModes       = true
 	errLinkRefused = syscall.EPERM // from FAT on Linux
@@ -37,4 +39,15 @@ func syncPath(path string) error {
 		}
 	}
 	return errors.Join(err, f.Close())
+}
+
+func createScratch(prefix string) (*os.File, error) {
+	f, err := os.CreateTemp("", prefix)
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Remove(f.Name()); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
 }

@@ -1,8 +1,10 @@
 package osfile
 
 import (
+	"crypto/rand"
 	"errors"
 	"os"
+	"path/filepath"
 	"syscall"
 
 	"golang.org/x/sys/windows"
@@ -13,6 +15,8 @@ const (
 	CanReplaceOpen = false
 	// CanMapPastEnd says whether a file can be shorter than its memory mapping.
 	CanMapPastEnd = false
+	// TempDirVariable is the environment variable that names the temporary folder.
+	TempDirVariable = "TMP"
 
 	hasModes       = false // access control lists decide
 	errLinkRefused = windows.ERROR_INVALID_FUNCTION
@@ -36,4 +40,9 @@ func syncPath(path string) error {
 		return err
 	}
 	return errors.Join(f.Sync(), f.Close())
+}
+
+func createScratch(prefix string) (*os.File, error) {
+	path := filepath.Join(os.TempDir(), prefix+rand.Text())
+	return os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL|windows.FILE_FLAG_DELETE_ON_CLOSE, 0o600)
 }

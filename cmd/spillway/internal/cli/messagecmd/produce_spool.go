@@ -8,6 +8,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
 	"github.com/spillway-mq/spillway/internal/config/exit"
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -28,7 +29,7 @@ func (s *source) spool(ctx context.Context, memoryLimit int64) (release func(), 
 		s.r = bytes.NewReader(head)
 		return func() {}, nil
 	}
-	file, err := createSpoolFile()
+	file, err := osfile.CreateScratch("spillway-upload-")
 	if err != nil {
 		return nil, s.spoolError(err)
 	}
@@ -51,5 +52,5 @@ func (s *source) setContent(content io.ReaderAt, size int64) {
 }
 
 func (s *source) spoolError(err error) error {
-	return fmt.Errorf("copy %s to the temporary folder (%s) for the upload: %w", s.name, tempDirVariable, err)
+	return fmt.Errorf("copy %s to the temporary folder (%s) for the upload: %w", s.name, osfile.TempDirVariable, err)
 }
