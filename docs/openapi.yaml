@@ -816,7 +816,7 @@ paths:
       description: |
         Removes the waiting message of that name, if there is one, and stores the new one, in one transaction. The new message
         is never dropped as a duplicate, and keeps nothing of the old one. Its delay counts from now. A delay that the topic
-        would ignore is `invalid_argument`, and so is one that outlasts the time to live if a message is waiting. Send an
+        would ignore is `invalid_argument`, and so is one that outlasts the time to live. Send an
         `Idempotency-Key`, so that a retry does not schedule the message again.
       parameters:
         - $ref: "#/components/parameters/IdempotencyKey"
@@ -2097,7 +2097,8 @@ components:
       format: date-time
       description: |
         When the message becomes visible, with a time zone, at most the topic's max_delay ahead. It excludes `delay`, and a time in the past
-        means now. A future time is rejected if the topic ignores delays, or if the message would expire first.
+        means now. A future time is rejected if the topic ignores delays, or if the message would expire first. So is a Unix time
+        in seconds of the years 2000 to 2049 that was taken for milliseconds, which gives 11 to 30 January 1970.
     Ttl: { type: [number, "null"], format: double, minimum: 0.001, maximum: 316224000, description: "Seconds from commit to expiry; defaults to the topic's default_ttl." }
     DedupId: { type: string, maxLength: 128 }
     Batch: { type: string, format: binary, description: An encoded batch; see docs/internals/formats.md. }

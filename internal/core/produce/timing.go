@@ -54,6 +54,9 @@ func (p planner) resolveTiming(delay time.Duration, hasDelay bool, ttl time.Dura
 // delayUntil converts a message's DeliverAt to a delay from the plan's time. It rejects a message that would be delivered
 // early or never, for which a delay causes only a warning.
 func (p planner) delayUntil(m *Message) (time.Duration, error) {
+	if err := queue.ValidateDeliverAt(m.DeliverAt); err != nil {
+		return 0, err
+	}
 	switch {
 	case m.DeliverAt <= p.created && m.OrderOverdue && p.times.AllowsDelay():
 		return time.Millisecond, nil

@@ -98,7 +98,7 @@ func (e Edit) validate(c record.TopicConfig, now queue.Millis) error {
 	if e.DeliverAt > now.Add(c.MaxDelay) {
 		return catalog.ErrBeyondMaxDelay(c.MaxDelay)
 	}
-	return nil
+	return queue.ValidateDeliverAt(e.DeliverAt)
 }
 
 // visibleTime returns when the message of ref becomes visible after the edit.

@@ -87,21 +87,22 @@ func (s *Service) prepare(ctx context.Context, m *catalog.Map, changes ...change
 	return p, nil
 }
 
+// Validate returns the error with which a topic rejects msg as a replacement, whether or not a message is waiting. A message
+// that would be delivered early or never is an error, because a warning would come after the removal of the waiting one.
+func (s *Service) Validate(m *catalog.Map, msg *produce.Message) error {
+	return s.Produce.ValidateStrictly(m, msg, produce.WarnDedupIgnored) // a name needs no dedup window
+}
+
 // prepareReplace completes r, and locates the messages that it removes.
 func (s *Service) prepareReplace(ctx context.Context, st *state, r *produce.Replacement) error {
 	r.Message.DedupPerKey = false // a name applies to the whole topic
 	// Unlike the error of a batch, this one names its field without a position.
-	if err := s.Produce.Validate(st.topic, &r.Message); err != nil {
+	if err := s.Validate(st.topic, &r.Message); err != nil {
 		return err
 	}
 	r.Message.Headers = produce.WithHeaderIfRoom(r.Message.Headers, queue.HeaderName, r.Message.DedupID)
 	if err := s.locate(ctx, st); err != nil {
 		return err
-	}
-	if len(st.waiting) > 0 { // a warning would come too late for the message that is removed
-		if err := s.Produce.ValidateStrictly(st.topic, &r.Message, produce.WarnDedupIgnored, produce.WarnDelayIgnored); err != nil {
-			return err
-		}
 	}
 	var removedBytes int64
 	for _, loc := range st.waiting {

@@ -40,8 +40,8 @@ type Result struct {
 // is never a duplicate. For queue.IdempotencyWindow, a request with the same name and a nonempty idempotencyKey changes nothing
 // and gets the same result.
 //
-// Errors: those of produce.Service.Produce and of its messages; Conflict or Throttled if other requests keep changing the name. Unless the
-// kind is OutcomeUnknown, the earlier message is still there.
+// Errors: those of Validate, of produce.Service.Produce and of its messages; Conflict or Throttled if other requests keep changing the
+// name. Unless the kind is OutcomeUnknown, the earlier message is still there.
 func (s *Service) Replace(ctx context.Context, topic string, msg produce.Message, idempotencyKey string) (Result, error) {
 	if idempotencyKey != "" {
 		if err := queue.ValidateToken("Idempotency-Key", idempotencyKey, queue.MaxIdempotencyKeyBytes); err != nil {
@@ -51,6 +51,13 @@ func (s *Service) Replace(ctx context.Context, topic string, msg produce.Message
 	m, err := s.open(ctx, topic, msg.DedupID)
 	if err != nil {
 		return Result{}, err
+	}
+	// A rejection must not rest on a cached map. It also has to wait until the receipt is read, because the topic's settings may
+	// have changed since an earlier attempt succeeded.
+	if s.Validate(m, &msg) != nil {
+		if m, err = s.Catalog.Reload(ctx, topic); err != nil {
+			return Result{}, err
+		}
 	}
 	var result Result
 	err = s.Produce.ShedLoad(ctx, m, func(ctx context.Context) (_ []produce.Run, err error) {

@@ -168,6 +168,22 @@ func TestRowsThatWouldExpireBeforeTheyAreDueAreRejectedUntilTheTTLIsRaised(t *te
 	})
 }
 
+func TestRowsWithUnixSecondsTakenForMillisecondsAreRejected(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.create("jobs", topics.Config{Delays: "allowed"})
+		f.start(f.db)
+		due := time.UnixMilli(1_800_000_000)
+		f.send(
+			outboxdb.Row{Topic: "jobs", DeliverAt: &due},
+			outboxdb.Row{Topic: "jobs", Action: outboxdb.Replace, DedupID: "n", DeliverAt: &due},
+		)
+		f.want("rejected", f.rejectedCodes(), "[1:invalid_argument 2:invalid_argument]")
+		for i := range 2 {
+			f.wantReason(i, "taken for milliseconds")
+		}
+	})
+}
+
 func TestReasonsNameTheCommandThatFixesThem(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		f.start(f.db)

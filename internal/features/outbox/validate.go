@@ -134,7 +134,7 @@ func (s *sender) validate(topic *catalog.Map, row *outboxdb.Row) error {
 	}
 	m := messageOf(topic, row)
 	if row.Action == outboxdb.Replace {
-		return s.deps.Produce.ValidateStrictly(topic, &m, produce.WarnDedupIgnored) // a name needs no dedup window
+		return s.deps.Named.Validate(topic, &m)
 	}
 	err := s.deps.Produce.ValidateStrictly(topic, &m)
 	if invalid, ok := errors.AsType[*queue.Error](err); ok && invalid.Field == "dedup_id" && topic.Topic.Config.DedupWindow == 0 {

@@ -75,6 +75,7 @@ func TestInvalidDeliverAtNamesTheCause(t *testing.T) {
 			{in(901 * time.Second), "", "max_delay"},
 			{"9999-12-31T23:59:59Z", "", "max_delay"},
 			{in(600 * time.Second), "", "would expire"},
+			{queue.Millis(1_800_000_000).String(), "", "taken for milliseconds; multiply it by 1000 to get 2027-01-15T08:00:00"},
 		} {
 			_, err := call(c.deliverAt, c.delay)
 			if err == nil || err.Details.Field != "deliver_at" || !strings.Contains(err.Message, c.cause) {
@@ -109,12 +110,37 @@ func TestReplacementWithAPastTimeRemovesTheWaitingMessage(t *testing.T) {
 	a.wantWaiting(t, orders)
 }
 
-func TestADelayBeyondTheTTLNeverDestroysAWaitingMessage(t *testing.T) {
+func TestReplacementOrEditWithADelayBeyondTheTTLIsRejected(t *testing.T) {
 	a := newNamedAPI(t)
 	const doomed = `{"body":"doomed","delay":600,"ttl":60}`
-	wantEqual(t, "with nothing to lose", a.replace(t, reminder, doomed).Warnings, []string{"expires_before_visible"})
+	a.wantFailure(t, "PUT", reminder, doomed, queue.CodeInvalidArgument, "delay")
+	a.wantWaiting(t, orders)
 	kept := a.replace(t, reminder, `{"body":"kept","delay":30,"ttl":60}`)
 	a.wantFailure(t, "PUT", reminder, doomed, queue.CodeInvalidArgument, "delay")
 	a.wantFailure(t, "PATCH", orders+"/delayed/"+kept.DelayedID, `{"delay":60}`, queue.CodeInvalidArgument, "delay")
 	wantEqual(t, "due time", get[wire.Message](t, a, reminder).VisibleAt, kept.VisibleAt)
+}
+
+func TestPastTimesThatAreNotRecentUnixSecondsMeanNow(t *testing.T) {
+	for _, day := range []string{"0001-01-01", "1970-01-01", "1970-01-11", "1970-01-31", "1999-12-31"} {
+		t.Run(day, func(t *testing.T) {
+			eachTimedCall(t, func(t *testing.T, a *api, call func(string, string) (wire.Time, *wire.Error)) {
+				visible, err := call(day+"T00:00:00Z", "")
+				wantEqual(t, "result", []any{visible.Millis(), err}, []any{a.Millis(), (*wire.Error)(nil)})
+			})
+		})
+	}
+}
+
+func TestRetriedReplacementSucceedsAfterTheTopicHasBecomeStricter(t *testing.T) {
+	for _, patch := range []string{`{"default_ttl":60}`, `{"max_delay":60}`, `{"delays":"ignored"}`} {
+		t.Run(patch, func(t *testing.T) {
+			a := newNamedAPI(t)
+			const message = `{"body":"job","delay":600}`
+			first := a.replace(t, reminder, message, "Idempotency-Key", "first")
+			a.ok(t, nil, "PATCH", orders, patch)
+			wantEqual(t, "the retry", a.replace(t, reminder, message, "Idempotency-Key", "first"), first)
+			a.wantFailure(t, "PUT", reminder, message, queue.CodeInvalidArgument, "delay", "Idempotency-Key", "second")
+		})
+	}
 }

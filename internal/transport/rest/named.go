@@ -3,7 +3,6 @@ package rest
 import (
 	"net/http"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -43,15 +42,6 @@ func (s *server) replaceNamed(c *requestContext) error {
 		return err
 	}
 	if err := validateJSONConditions(c, nil); err != nil {
-		return err
-	}
-	// A message that was delivered at once could be neither replaced nor cancelled, so a warning would not be enough.
-	validate := func(topic *catalog.Map, m *produce.Message) error {
-		unnamed := *m
-		unnamed.DedupID = "" // the service validates the name, which needs no dedup window
-		return s.sys.Produce.ValidateStrictly(topic, &unnamed, produce.WarnExpiresBeforeVisible)
-	}
-	if _, err := s.openValidTopic(c, &m, validate); err != nil {
 		return err
 	}
 	result, err := s.sys.Named.Replace(c.Context(), c.topic, m, idempotency.IdempotencyKey)

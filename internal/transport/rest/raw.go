@@ -38,7 +38,7 @@ func (s *server) produceRaw(c *requestContext) error {
 	if req.Idempotency, req.Fence, err = rawConditions(c, m.Body); err != nil {
 		return withHeaderNames(err)
 	}
-	topic, err := s.openValidTopic(c, &m, s.validateRawOptions)
+	topic, err := s.openValidTopic(c, &m)
 	if err != nil {
 		return err
 	}
@@ -190,16 +190,16 @@ func rawConditions(c *requestContext, body []byte) (idempotency produce.Idempote
 	return idempotency, fence, err
 }
 
-// openValidTopic returns the topic of a request, or the error with which validate rejects the message for that topic.
-func (s *server) openValidTopic(c *requestContext, m *produce.Message, validate func(*catalog.Map, *produce.Message) error) (*catalog.Map, error) {
+// openValidTopic returns the topic of a request, or the error with which that topic rejects the raw message.
+func (s *server) openValidTopic(c *requestContext, m *produce.Message) (*catalog.Map, error) {
 	topic, err := s.sys.Catalog.Open(c.Context(), c.topic)
-	if err == nil && validate(topic, m) != nil { // a rejection must not rest on a cached map
+	if err == nil && s.validateRawOptions(topic, m) != nil { // a rejection must not rest on a cached map
 		topic, err = s.sys.Catalog.Reload(c.Context(), c.topic)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return topic, validate(topic, m)
+	return topic, s.validateRawOptions(topic, m)
 }
 
 // validateRawOptions rejects a message with an option that the topic would ignore. It accepts a delay that outlasts the time to

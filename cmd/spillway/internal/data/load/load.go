@@ -272,8 +272,14 @@ func (l *run) message(rec *input.Record) (client.Message, error) {
 		m.DeliverAt = rec.Visible
 	case waits:
 		m.Delay = new(until(rec.Visible))
-	case rec.Scheduled:
-		m.Delay = new(time.Duration(0)) // it is overdue, so the topic's default delay must not apply
+	default:
+		// A past time is not sent, so the server cannot validate it.
+		if err := queue.ValidateDeliverAt(queue.MillisOf(rec.Visible)); err != nil {
+			return m, err
+		}
+		if rec.Scheduled {
+			m.Delay = new(time.Duration(0)) // it is overdue, so the topic's default delay must not apply
+		}
 	}
 	if l.options.NoDelays && m.Delay != nil && *m.Delay > 0 {
 		return m, errNoDelays
