@@ -49,7 +49,7 @@ func (c *Client) warnOnce(ctx context.Context, topic string, codes []string) {
 func explainWarning(code string) string {
 	switch code {
 	case delayIgnored:
-		return `the topic ignored the delay of messages; its config allows delays with "delays": "allowed"`
+		return `the topic ignored the delay of messages; to allow delays, set "delays": "allowed" (spillway topic update TOPIC --delays allowed)`
 	case "dedup_ignored":
 		return "the topic ignored the dedup ID of messages, because it has no dedup_window"
 	case "expires_before_visible":

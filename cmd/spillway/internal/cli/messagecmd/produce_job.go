@@ -468,7 +468,7 @@ func printProduced(env *app.Env, s *app.Connection, c *load.Counts, sum digest.S
 			units.Group(out.WithoutKey), units.Group(c.Read.Load()), f.key)
 	}
 	if out.DelayIgnored > 0 && !s.JSON {
-		env.Notify("the delay of %s was ignored: the topic does not allow delays",
+		env.Notify("the delay of %s was ignored: the topic does not allow delays (spillway topic update TOPIC --delays allowed)",
 			render.MessageCount(out.DelayIgnored))
 	}
 	return s.PrintResult(env.Stdout, out, func() string {
