@@ -83,9 +83,9 @@ class LostResponses:
     async def test_a_seek_is_repeated_only_to_a_fixed_position(self) -> None:
         self.other.create_subscription(self.topic, "s")
         message_id, now, hour = self.send("a")["id"], datetime.now(UTC), timedelta(hours=1)
-        for position in ["earliest", message_id, {message_id[:16]: 0}, (now - hour).isoformat()]:
+        for position in ["earliest", message_id, {message_id[:16]: 0}, (now - hour).isoformat(), now - hour]:
             await self.failing("lose").seek(self.topic, "s", position)
-        for position in ["latest", now.isoformat(), (now + hour).isoformat()]:
+        for position in ["latest", now.isoformat(), (now + hour).isoformat(), now, now + hour]:
             await self.assert_unknown(self.failing("lose").seek(self.topic, "s", position), attempts=1)
         await self.failing("unavailable").seek(self.topic, "s", "latest")
 

@@ -4,7 +4,7 @@ import { mayHaveTakenEffect, NotFoundError, toError } from "./errors.js";
 import type { Json } from "./platform.js";
 import { canRetry, retry } from "./retry.js";
 import type { Position } from "./schemas.js";
-import { typeTag } from "./validate.js";
+import { encodeRequest, typeTag } from "./validate.js";
 
 /** The largest assumed error of the estimate of the server's time. */
 const CLOCK_SLACK_MS = 60_000;
@@ -14,7 +14,7 @@ const CLOCK_SLACK_MS = 60_000;
  * Unless the change is idempotent, it is retried only while no attempt can have taken effect.
  */
 export function change<T>(connection: Connection, method: string, path: string, body?: Json, { idempotent = true } = {}): Promise<T> {
-  const text = body && JSON.stringify(body);
+  const text = body && encodeRequest(body);
   let uncertain = false;
   return retry(connection.retryFor, async (timeout) => {
     try {

@@ -12,7 +12,7 @@ import type { Json, Strings } from "./platform.js";
 import { retry, retryBatch } from "./retry.js";
 import type * as api from "./schemas.js";
 import { type ReferenceOptions, submitReference, type UploadedObject } from "./sending.js";
-import { BOOLEAN, NAME, optional, type Rule, STRING, validate } from "./validate.js";
+import { BOOLEAN, encodeRequest, NAME, optional, type Rule, STRING, validate } from "./validate.js";
 
 function pathPart(field: string, value: string): string {
   validate({ [field]: value }, { [field]: NAME });
@@ -43,7 +43,7 @@ export class Encoded {
   constructor(readonly text: string) {}
 }
 
-const encode = (body?: Json): string | undefined => body && (body instanceof Encoded ? body.text : JSON.stringify(body));
+const encode = (body?: Json): string | undefined => body && (body instanceof Encoded ? body.text : encodeRequest(body));
 
 /** Returns the seconds for which a request asks the server to wait, which its timeout must allow for. */
 function pollWait(path: string, body?: Json): number {

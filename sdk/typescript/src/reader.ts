@@ -2,7 +2,7 @@
 import { type Client, CLIENT, connection, route } from "./client.js";
 import { type Entry, type Message, toMessage } from "./messages.js";
 import type { Position } from "./schemas.js";
-import { validate } from "./validate.js";
+import { typeTag, validate } from "./validate.js";
 
 /** Truncation, a purge or retention dropped messages before `read` reached them. */
 export class DroppedError extends Error {
@@ -93,7 +93,7 @@ export async function* read<T = unknown>(client: Client, topic: string, options:
   let plan = await client.call<Plan>("POST", `${path}/follow`, { start });
   // Retention drops the oldest messages continuously, so a reader that starts there would often report a loss at once.
   // A segment's first read therefore reports nothing if it happens within 5 seconds of the start.
-  const atOldest = start instanceof Date || (typeof start === "string" && start !== "latest");
+  const atOldest = typeTag(start) === "Date" || (typeof start === "string" && start !== "latest");
   let graceEnds = atOldest ? performance.now() + 5000 : 0;
   while (!plan.sealed) {
     const { topic_id, cursor } = plan;

@@ -51,7 +51,7 @@ export type TopicConfig = {
 };
 
 export type TopicPatch = {
-    if_modified_at?: string;
+    if_modified_at?: string | Date;
     delays?: "ignored" | "allowed";
     default_delay?: number;
     max_delay?: number;
@@ -184,8 +184,8 @@ export type RedriveRequest = {
 };
 
 export type RedriveSelection = {
-    from?: string;
-    until?: string;
+    from?: string | Date;
+    until?: string | Date;
     reason?: string;
     key?: string;
     key_base64?: string;

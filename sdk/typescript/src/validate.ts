@@ -25,3 +25,11 @@ export function validate(values: object, rules: Record<string, Rule>): void {
     if (!test((values as Record<string, unknown>)[name])) throw new TypeError(`${name} must be ${expected}`);
   }
 }
+
+/** Encodes a request's body. `JSON.stringify` alone turns an invalid Date into null, which the server takes for an omitted field. */
+export function encodeRequest(body: object): string {
+  return JSON.stringify(body, function (this: Record<string, unknown>, name, value: unknown) {
+    if (value === null && typeTag(this[name]) === "Date") validate(this, { [name]: DATE });
+    return value;
+  });
+}

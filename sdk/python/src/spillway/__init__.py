@@ -1,4 +1,4 @@
-"""The Python client for Spillway. All durations are in seconds."""
+"""The Python client for Spillway. Pass a duration as seconds or a timedelta, and a time as an aware datetime."""
 
 from .batches import Sent
 from .client import AsyncClient, Client

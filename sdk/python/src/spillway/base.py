@@ -11,16 +11,19 @@ import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass, field, fields
+from datetime import timedelta
 from email.utils import parsedate_to_datetime
 from typing import Any, ClassVar, TypeVar
 from urllib.parse import parse_qs, quote, unquote, urlencode
 
 import httpx
 
+from .encoding import encode_request
 from .endpoints import DEPLOYMENT_HEADER, Endpoints
 from .errors import NotFoundError, SpillwayError, TooLargeError, UnavailableError, api_error, new_error, response_error
 from .runtime import REQUEST_TIMEOUT, Asyncio, Request, Response, Runtime, Threads, default_tls
 from .sigv4 import CredentialsError, SigV4, detect
+from .times import to_seconds
 from .types import Json
 
 log = logging.getLogger("spillway")
@@ -53,7 +56,7 @@ class Call:
         """Returns how long the server may hold the request as a long poll."""
         if "wait" in parse_qs(self.path.partition("?")[2]):
             return MAX_WAIT
-        wait = self.body.get("wait") if isinstance(self.body, dict) else None
+        wait = to_seconds(self.body.get("wait")) if isinstance(self.body, dict) else None
         return min(max(0, wait), MAX_WAIT) if isinstance(wait, int | float) else 0
 
 
@@ -193,7 +196,7 @@ class BaseClient:
     """Returns additional headers for a method, URL and body. It is called for each attempt, and may block."""
     iam: SigV4 | None = None
     """Signs each attempt with AWS credentials. An address on AWS gets one by default, which reads the environment."""
-    retry_for: float = 60
+    retry_for: float | timedelta = 60
     """How many seconds a failed request is retried for, at most 600. Unless it is 0, it also limits each attempt."""
     on_warning: Callable[[str], object] | None = None
     """Receives the warnings of successful requests. By default they go to the logger `spillway`."""
@@ -207,6 +210,7 @@ class BaseClient:
     _runtime_class: ClassVar[type[Threads] | type[Asyncio]]
 
     def __post_init__(self) -> None:
+        self.retry_for = to_seconds(self.retry_for)
         if not 0 <= self.retry_for <= 600:  # after that, the server would not recognize a producer's retry
             raise ValueError("retry_for must be 0 to 600 seconds")
         if self.iam and self.token:
@@ -299,7 +303,7 @@ class BaseClient:
         return response
 
     async def _retry(self, attempt: Callable[[], Awaitable[T]], before_retry: RetryHook | None = None) -> T:
-        deadline, delays = time.monotonic() + self.retry_for, backoff_delays()
+        deadline, delays = time.monotonic() + to_seconds(self.retry_for), backoff_delays()
         while True:
             try:
                 return await attempt()
@@ -315,7 +319,8 @@ class BaseClient:
         """Returns the timeout with which an attempt does not outlast `retry_for`, counted from `started`."""
         if not self.retry_for:
             return REQUEST_TIMEOUT
-        return min(max(started + self.retry_for - time.monotonic(), MIN_ATTEMPT_TIMEOUT), REQUEST_TIMEOUT)
+        remaining = started + to_seconds(self.retry_for) - time.monotonic()
+        return min(max(remaining, MIN_ATTEMPT_TIMEOUT), REQUEST_TIMEOUT)
 
     async def _call_once(self, method: str, path: str, body: Json | None = None) -> Json:
         decoded, _ = await self._attempt(Call(method, path, body))
@@ -427,7 +432,7 @@ class BaseClient:
     async def _prepare(self, address: str, call: Call) -> Request:
         """Returns the request of one attempt, with its credentials."""
         method = call.method
-        body = call.body if call.body is None or isinstance(call.body, bytes) else json.dumps(call.body).encode()
+        body = call.body if call.body is None or isinstance(call.body, bytes) else encode_request(call.body)
         timeout = call.timeout + call.wait() + len(body or b"") / SLOWEST_UPLOAD
         headers = {"Content-Type": "application/json"} | call.headers
         if method == "POST" and call.path.endswith(CONSUMER_ACTIONS):

@@ -17,6 +17,7 @@ from .base import BaseClient, route
 from .bodies import File, Source, upload
 from .encoding import encode_json, validate_key, validate_options
 from .errors import TooLargeError, api_error
+from .times import to_seconds
 from .types import Json
 
 if TYPE_CHECKING:
@@ -28,7 +29,7 @@ ENTRY_OVERHEAD = 16  # covers the comma after an entry, and the escaping of the 
 MAX_HEADERS, MAX_HEADERS_BYTES = 64, 16 << 10
 UNESCAPED = bytes(set(range(32, 127)) - set(b'"\\<>&'))  # a gateway's JSON encoder may also escape <, > and &
 WARNINGS = {
-    "delay_ignored": 'the message is delivered at once, because the topic does not have delays="allowed"',
+    "delay_ignored": 'the message is delivered at once; to allow delays, call update_topic(topic, delays="allowed")',
     "dedup_ignored": "dedup_id has no effect, because the topic has no dedup_window",
     "expires_before_visible": "the message is never delivered, because its ttl ends before its delay",
 }
@@ -140,10 +141,10 @@ def report_warnings(client: BaseClient, topic: str, codes: list[str]) -> None:
 class Sender:
     """Sends queued messages one batch at a time, so that each key stays in order and retries add no duplicates."""
 
-    def __init__(self, client: BaseClient, topic: str, linger: float | None) -> None:
+    def __init__(self, client: BaseClient, topic: str, linger: float | timedelta | None) -> None:
         self.queue: deque[Pending] = deque()
         self.in_flight: list[Pending] = []  # stays set if the request is interrupted
-        self._client, self._topic, self._path, self._linger = client, topic, route(topic), linger
+        self._client, self._topic, self._path, self._linger = client, topic, route(topic), to_seconds(linger)
         self._id, self._sequence = uuid4().hex, 0
         self._batch_bytes = BATCH_BYTES  # lowered when a request turns out to be too large
         self.telemetry = tracing.Telemetry(client, topic)

@@ -5,8 +5,8 @@ import time
 from datetime import datetime
 
 from .base import BaseClient, Call, can_retry
-from .encoding import validate_time
 from .errors import NotFoundError, SpillwayError, new_error
+from .times import format_time
 from .types import Json, Position
 
 CLOCK_SLACK = 60  # the largest assumed error, in seconds, of the estimate of the server's time
@@ -52,12 +52,10 @@ async def delete(client: BaseClient, path: str) -> None:
     await client._retry(attempt)
 
 
-def encode_position(name: str, position: Position | datetime) -> Position:
-    return validate_time(name, position) if isinstance(position, datetime) else position
-
-
 def is_fixed(client: BaseClient, position: Position) -> bool:
     """Returns whether a position stays in its place when more messages are sent, unlike "latest" and future times."""
+    if isinstance(position, datetime):
+        position = format_time("a position", position)
     if not isinstance(position, str) or re.fullmatch(r"earliest|\w{16}-\d+", position):
         return True
     try:

@@ -20,6 +20,7 @@ from .outcomes import UNHANDLED, Release
 from .poll_schedule import MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, MAX_POLL_PAUSE_AFTER, parse_seconds
 from .received import unix_time
 from .runtime import Wakeup, run_blocking, start_thread
+from .times import to_seconds
 from .tracing import Telemetry
 from .types import Json
 
@@ -292,7 +293,7 @@ class Claims:
         if not deliveries or self._closed.is_set():
             return {}
         started = time.monotonic()
-        deadline = started + max(self._client.retry_for, self.visibility_timeout)
+        deadline = started + max(to_seconds(self._client.retry_for), self.visibility_timeout)
         rejected: Errors = {}
         pending = deliveries
         for attempt, delay in enumerate(backoff_delays()):

@@ -7,7 +7,7 @@ from typing import Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
 
 from .base import BaseClient, escape, link_route, route, subscription_route, with_query
 from .batches import Body, Sent
-from .changes import change, delete, encode_position, is_fixed
+from .changes import change, delete, is_fixed
 from .delayed import (
     DelayedMessage,
     EditResult,
@@ -115,18 +115,18 @@ class AsyncClient(BaseClient):
         request = {"delayed": "dead_letter" if dead_letter else "keep"}
         return cast(TopicStatus, await change(self, "POST", f"{route(topic)}/seal", request))
 
-    async def truncate_topic(self, topic: str, before: Position | datetime) -> TopicStatus:
+    async def truncate_topic(self, topic: str, before: Position) -> TopicStatus:
         """Drops the messages before a position.
 
         With "latest" or a future time, a lost response raises `outcome_unknown`: a retry could drop newer messages.
         """
-        path, position = f"{route(topic)}/truncate", encode_position("before", before)
-        status = await change(self, "POST", path, {"before": position}, idempotent=is_fixed(self, position))
+        path = f"{route(topic)}/truncate"
+        status = await change(self, "POST", path, {"before": before}, idempotent=is_fixed(self, before))
         return cast(TopicStatus, status)
 
-    async def fork_topic(self, topic: str, to: str, *, at: Position | datetime = "latest") -> TopicStatus:
+    async def fork_topic(self, topic: str, to: str, *, at: Position = "latest") -> TopicStatus:
         """Creates the topic `to`, which shares the messages before a position without copying them, and returns it."""
-        request = {"to": to, "at": encode_position("at", at)}
+        request = {"to": to, "at": at}
         return cast(TopicStatus, await change(self, "POST", f"{route(topic)}/fork", request))
 
     async def rename_topic(self, topic: str, to: str, *, leave_link: bool = False) -> TopicStatus:

@@ -5,6 +5,8 @@ import inspect
 from collections.abc import Sequence
 from concurrent.futures import Future, wait
 from dataclasses import KW_ONLY, dataclass, fields
+from datetime import timedelta
+from typing import Any
 
 from .claim_size import DEFAULT_MAX_MESSAGES
 from .client import AsyncClient, Client, require
@@ -15,6 +17,7 @@ from .middleware import AsyncChain, AsyncHandler, AsyncMiddleware, Chain, Handle
 from .outcomes import DeadLetter, Postpone, Retry
 from .runtime import start_thread
 from .supervisor import Run, Supervisor
+from .times import to_seconds
 from .workers import TaskWorkers, ThreadWorkers, Workers
 
 __all__ = [
@@ -38,11 +41,11 @@ class BaseConsumer:
     """The number of handlers that run at the same time."""
     max_messages: int = DEFAULT_MAX_MESSAGES
     """The upper limit of a claim, up to 10,000. The consumer claims only as many messages as it can start soon."""
-    wait: float | None = None
+    wait: float | timedelta | None = None
     """The duration of a long poll, up to 20 seconds. The default is 5, or short polls if the deployment asks for it."""
-    timeout: float | None = None
+    timeout: float | timedelta | None = None
     """After this many seconds a handler is cancelled, and its attempt fails."""
-    drain_timeout: float | None = 30
+    drain_timeout: float | timedelta | None = 30
     """How many seconds the running handlers may continue after a stop, before they are cancelled. None is no limit."""
     default_backoff: bool = True
     """If the subscription has no backoff, a failed message waits 1 s, doubled with each attempt up to 10 minutes."""
@@ -52,6 +55,8 @@ class BaseConsumer:
     def __post_init__(self) -> None:
         if self.concurrency < 1:
             raise ValueError("concurrency must be at least 1")
+        self.timeout = to_seconds(self.timeout)
+        self.drain_timeout = to_seconds(self.drain_timeout)
         if self.timeout is not None and not self.timeout > 0:
             raise ValueError("timeout must be above 0 seconds, or None")
         if self.drain_timeout is not None and not self.drain_timeout >= 0:
@@ -79,7 +84,10 @@ class BaseConsumer:
         return self._supervisor.health() if self._supervisor else Health("not_started")
 
     def _settings(self, topic: str, subscription: str) -> Settings:
-        options = {option.name: getattr(self, option.name) for option in fields(BaseConsumer)}
+        # An option may have been assigned since the constructor converted it.
+        options: dict[str, Any] = {
+            option.name: to_seconds(getattr(self, option.name)) for option in fields(BaseConsumer)
+        }
         return Settings(topic, subscription, **options)
 
     def _new_run(self, invoke: Invoke, workers: Workers) -> Run:

@@ -4,13 +4,14 @@ import dataclasses
 import json
 import math
 from base64 import b64decode
-from collections.abc import Callable
-from datetime import UTC, date, datetime, time, timedelta
+from collections.abc import Callable, Sequence
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from typing import Any
 from uuid import UUID
 
+from .times import format_time, to_seconds
 from .types import Json
 
 JsonDefault = Callable[[Any], object]
@@ -80,8 +81,7 @@ def validate_text(name: str, value: object) -> None:
 
 
 def validate_seconds(name: str, value: object) -> float:
-    if isinstance(value, timedelta):
-        return value.total_seconds()
+    value = to_seconds(value)
     if isinstance(value, bool) or not isinstance(value, (int, float)):
         raise wrong_type(name, "a number of seconds or a timedelta", value)
     if not math.isfinite(value):
@@ -93,9 +93,22 @@ def validate_time(name: str, value: object) -> str:
     """Returns a time in the format of RFC 3339."""
     if not isinstance(value, datetime):
         raise wrong_type(name, "a datetime", value)
-    if value.utcoffset() is None:
-        raise ValueError(f"{name} must have a time zone, as datetime.now(UTC) does")
-    return value.astimezone(UTC).isoformat()
+    return format_time(name, value)
+
+
+def encode_request(body: Json) -> bytes:
+    """Encodes the body of a request to the API, with times and durations at any depth."""
+    return json.dumps(body, default=request_default).encode()
+
+
+def request_default(value: object) -> object:
+    if isinstance(value, datetime):
+        return format_time(f"the time {value}", value)
+    if isinstance(value, timedelta):
+        return to_seconds(value)
+    if isinstance(value, Sequence) and not isinstance(value, bytes | bytearray | memoryview):
+        return list(value)
+    raise wrong_type("a value in a request", "a JSON value, a datetime or a timedelta", value)
 
 
 def wrong_type(name: str, expected: str, value: object) -> TypeError:

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from datetime import datetime
 from urllib.parse import urlencode
 
 from .base import BaseClient, log, route
@@ -101,7 +102,7 @@ async def read_log(
     path = route(topic)
     plan = await client._call("POST", f"{path}/follow", {"start": start})
     positions: dict[str, Json] = {}
-    grace_ends = time.monotonic() + START_GRACE if isinstance(start, str) and start != "latest" else 0
+    grace_ends = time.monotonic() + START_GRACE if isinstance(start, str | datetime) and start != "latest" else 0
     while not plan["sealed"]:
         granted = {s["segment"]: position(s["offset"], s.get("history")) for s in plan["segments"]}
         positions = {segment: positions.get(segment, at) for segment, at in granted.items()}

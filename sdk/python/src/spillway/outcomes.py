@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from .base import log
 from .encoding import validate_seconds
+from .times import to_seconds
 from .types import Json
 
 FIRST_BACKOFF, MAX_BACKOFF = 1, 600
@@ -32,7 +33,7 @@ class Retry(Exception):
     after: float
 
     def __init__(self, after: float | timedelta) -> None:
-        self.after = after.total_seconds() if isinstance(after, timedelta) else after
+        self.after = to_seconds(after)
         super().__init__(self.after)  # pickle passes only `args` to the constructor
 
 

@@ -8,6 +8,7 @@ import time
 import weakref
 from concurrent.futures import Future, wait
 from contextlib import suppress
+from datetime import timedelta
 from functools import partial
 from threading import Condition, RLock, Thread
 from typing import Self, Unpack
@@ -28,7 +29,7 @@ YIELD_INTERVAL = 0.0005
 
 
 class BaseProducer:
-    def __init__(self, client: BaseClient, topic: str, linger: float | None) -> None:
+    def __init__(self, client: BaseClient, topic: str, linger: float | timedelta | None) -> None:
         self._client, self._topic, self._linger = client, topic, linger
         self._reset()
         producers.add(self)
@@ -95,7 +96,7 @@ class Producer(BaseProducer):
     long the first message of a batch waits for more; by default the server decides.
     """
 
-    def __init__(self, client: Client, topic: str, *, linger: float | None = None) -> None:
+    def __init__(self, client: Client, topic: str, *, linger: float | timedelta | None = None) -> None:
         require(client, Client, "Producer")
         super().__init__(client, topic, linger)
 
@@ -160,7 +161,7 @@ class Producer(BaseProducer):
 class AsyncProducer(BaseProducer):
     """Works like Producer, with asyncio. While it has unsent messages, other event loops get a RuntimeError."""
 
-    def __init__(self, client: AsyncClient, topic: str, *, linger: float | None = None) -> None:
+    def __init__(self, client: AsyncClient, topic: str, *, linger: float | timedelta | None = None) -> None:
         require(client, AsyncClient, "AsyncProducer")
         super().__init__(client, topic, linger)
 

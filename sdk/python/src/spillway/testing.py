@@ -4,7 +4,7 @@ import asyncio
 import inspect
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any, Literal, TypedDict, Unpack
 
 from .base import log
@@ -13,6 +13,7 @@ from .middleware import AsyncChain, AsyncHandler, AsyncMiddleware, Chain, Handle
 from .outcomes import NotRunError, release_for
 from .received import Message
 from .runtime import run_blocking
+from .times import to_seconds
 
 __all__ = ["Outcome", "RetryOptions", "arun_handler", "make_message", "run_handler"]
 
@@ -35,7 +36,7 @@ class Outcome:
 class RetryOptions(TypedDict, total=False):
     """The settings of the subscription and of the consumer that decide what happens after a failure."""
 
-    backoff: Sequence[float]
+    backoff: Sequence[float | timedelta]
     """The subscription's backoff. By default it has none."""
     max_deliveries: int
     """The attempt whose failure makes the message a dead letter. By default there is no limit."""
@@ -122,7 +123,7 @@ async def arun_handler(
 
 
 def _validate(options: RetryOptions) -> None:
-    """Rejects what would make a test pass for the wrong reason, and converts the backoff to seconds in place."""
+    """Rejects what would make a test pass for the wrong reason."""
     known = RetryOptions.__annotations__
     for name in options:
         if name not in known:
@@ -131,7 +132,8 @@ def _validate(options: RetryOptions) -> None:
     if backoff is not None:
         if isinstance(backoff, str | bytes) or not isinstance(backoff, Sequence):
             raise wrong_type("backoff", "a list of seconds, such as [1, 10]", backoff)
-        options["backoff"] = [validate_seconds("each delay of backoff", delay) for delay in backoff]
+        for delay in backoff:
+            validate_seconds("each delay of backoff", delay)
     for name, kind in (("max_deliveries", int), ("has_dead_letter_topic", bool), ("default_backoff", bool)):
         if name in options and not isinstance(options.get(name), kind):
             raise wrong_type(name, "an int" if kind is int else "a bool", options.get(name))
@@ -150,5 +152,5 @@ def _outcome_of(error: BaseException, attempt: int, options: RetryOptions) -> Ou
         return Outcome("dead_letter", None, release.reason, error)
     delay = release.delay
     if delay is None:
-        delay = backoff[min(attempt, len(backoff)) - 1] if backoff else 0
+        delay = to_seconds(backoff[min(attempt, len(backoff)) - 1]) if backoff else 0
     return Outcome("retry", delay, release.reason, error)
