@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta, timezone
 from typing import get_args, get_type_hints, is_typeddict
 
 import spillway
-from spillway import InvalidArgumentError, Message, aread, read, testing
+from spillway import Message, aread, read, testing
 from support import Awaited, both_flavors
 
 MINUTE = timedelta(minutes=1)
@@ -92,8 +92,15 @@ class Times:
 
     async def test_a_duration_is_not_taken_for_an_offset(self) -> None:
         await self.fill("a", "b")
-        with self.assertRaises(InvalidArgumentError):
-            await self.admin.truncate_topic(self.topic, timedelta(seconds=1))
+        second = timedelta(seconds=1)
+        for call in [
+            self.admin.truncate_topic(self.topic, second),
+            self.admin.fork_topic(self.topic, f"{self.topic}-fork", at=second),
+            self.admin.create_subscription(self.topic, "new", start=second),
+            self.admin.seek(self.topic, "s", second),
+        ]:
+            with self.assertRaisesRegex(TypeError, "must be a position"):
+                await call
 
     async def test_options_of_clients_producers_and_consumers(self) -> None:
         self.assertEqual(self.connect(self.proxy.url, retry_for=MINUTE).retry_for, 60)

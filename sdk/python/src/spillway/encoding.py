@@ -15,6 +15,7 @@ from .times import format_time, to_seconds
 from .types import Json
 
 JsonDefault = Callable[[Any], object]
+POSITION_FIELDS = ("at", "before", "start", "to")
 
 
 def validate_key(key: object) -> bytes:
@@ -98,6 +99,9 @@ def validate_time(name: str, value: object) -> str:
 
 def encode_request(body: Json) -> bytes:
     """Encodes the body of a request to the API, with times and durations at any depth."""
+    for name in POSITION_FIELDS:
+        if name in body and isinstance(body[name], timedelta):  # the server would take its seconds for an offset
+            raise wrong_type(name, "a position, such as datetime.now(UTC) - duration", body[name])
     return json.dumps(body, default=request_default).encode()
 
 
