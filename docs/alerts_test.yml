@@ -236,3 +236,26 @@ tests:
         exp_samples:
           - {labels: '{alertname="SpillwayForwardingSlow", job="slow"}', value: 1}
           - {labels: '{alertname="SpillwayPeerSlow", job="retried"}', value: 1}
+
+  - name: sends that keep being rejected raise one warning for each code, unless it asks for a retry
+    interval: 1m
+    input_series:
+      - {series: 'up{job="spillway", instance="a"}', values: 1x20}
+      - {series: 'spillway_rejected_sends_total{job="spillway", instance="a", code="too_large"}', values: 0+5x20}
+      - {series: 'spillway_rejected_sends_total{job="spillway", instance="b", code="too_large"}', values: 0+5x20}
+      - {series: 'spillway_rejected_sends_total{job="spillway", instance="a", code="InvalidMessageContents"}', values: 0 1x2 2x2 3x2 4x2}
+      - {series: 'spillway_rejected_sends_total{job="spillway", instance="a", code="topic_not_found"}', values: 0+50x3 150x16}
+      - {series: 'spillway_rejected_sends_total{job="spillway", instance="a", code="throttled"}', values: 0+5x20}
+      - {series: 'spillway_rejected_sends_total{job="spillway", instance="a", code="outcome_unknown"}', values: 0+5x20}
+      - {series: 'spillway_rejected_sends_total{job="spillway", instance="a", code="RequestThrottled"}', values: 0+5x20}
+      - {series: 'spillway_rejected_sends_total{job="spillway", instance="a", code="Throttling"}', values: 0+5x20}
+      - {series: 'spillway_rejected_sends_total{job="spillway", instance="a", code="ServiceUnavailable"}', values: 0+5x20}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 10m
+        exp_samples: []
+      - expr: count by (alertname, severity, code) (ALERTS{alertstate="firing"})
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="SpillwaySendsRejected", severity="warning", code="too_large"}', value: 1}
+          - {labels: '{alertname="SpillwaySendsRejected", severity="warning", code="InvalidMessageContents"}', value: 1}

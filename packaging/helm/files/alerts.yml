@@ -108,6 +108,17 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.instance }} fail with a server error."
           runbook: *alerts
 
+      # A batch has the status 200 even if all its messages are rejected. The codes left out only ask the producer to retry.
+      - alert: SpillwaySendsRejected
+        expr: |
+          sum by (job, code) (rate(spillway_rejected_sends_total{code!~"Throttling|RequestThrottled|ServiceUnavailable",
+            code!~"throttled|too_many_in_flight|unavailable|outcome_unknown|storage_full|conflict|idempotency_in_progress|canceled"}[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Sends keep being rejected with the code {{ $labels.code }}. The server's log has the requests."
+          runbook: docs/guides/monitoring.md#rejected-messages
+
   - name: spillway-postgres
     rules:
       - alert: SpillwayPostgresDown
