@@ -103,8 +103,9 @@ func (d diagnosis) lag() time.Duration {
 func (d diagnosis) needsSamples() bool {
 	limit := d.maxLatency()
 	behind := (d.Ready >= minBacklog || d.Subscription.TracksKeys() && d.InFlight > 0) && d.lag() >= behindAfter-minRateWindow
-	nearlyLate := d.longestWait() >= limit/3 && d.Now.Sub(d.LastClaim) <= limit
-	return !d.isPaused() && (behind || d.mayAllFail() || nearlyLate)
+	nearlyLate := d.longestWait() >= limit/3 || d.maxInFlightTime()-d.LongestInFlight <= limit*2/3
+	claiming := d.Now.Sub(d.LastClaim) <= limit
+	return !d.isPaused() && (behind || d.mayAllFail() || claiming && (nearlyLate || d.expired().Messages > 0))
 }
 
 func (d diagnosis) fallingBehind() *wire.Problem {
@@ -231,7 +232,7 @@ const heldAdvice = "If the handler hangs, restart its consumer and give the hand
 
 // messageHeld reports a message that has been in flight for too long, even if no ready message waits for it.
 func (d diagnosis) messageHeld() *wire.Problem {
-	if d.LongestInFlight <= d.maxLatency() || d.silentConsumer() != nil {
+	if d.LongestInFlight <= d.maxInFlightTime() || d.silentConsumer() != nil {
 		return nil
 	}
 	p := &wire.Problem{

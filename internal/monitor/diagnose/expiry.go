@@ -39,6 +39,10 @@ func (d diagnosis) expiring() *harm {
 	text := fmt.Sprintf("The time to live of at least %s ended unread, most recently %s ago.",
 		count(expired.Messages, "message"), FormatDuration(d.Now.Sub(expired.Last)))
 	h := &harm{severity: d.lossSeverity(expired.Since, expired.Last, d.LastClaim), text: text, explainedBy: expiryCodes, fallback: d.slowConsumers()}
+	if d.fewExpire(expired.Messages) {
+		h.severity = wire.SeverityWarning
+		h.text += " Most messages succeed."
+	}
 	if d.unfinished() == 0 {
 		h.fallback.Cause = ""
 	}
@@ -50,6 +54,33 @@ func (d diagnosis) expiring() *harm {
 	h.fallback.Action += fmt.Sprintf(" A longer time to live gives new messages more time. This problem is shown for %s after the last expiry.",
 		FormatDuration(record.RememberExpiryFor))
 	return h
+}
+
+// fewExpire reports whether a minor share of the messages has expired during the trend. total includes the earlier ones.
+func (d diagnosis) fewExpire(total uint64) bool {
+	if d.isPaused() || !d.Subscription.Filter.IsZero() { // the messages that a filter skips would count as successes
+		return false
+	}
+	if total >= d.expiredBeforeTrend { // otherwise the count has restarted
+		total -= d.expiredBeforeTrend
+	}
+	lost := max(1, total, d.projectedExpiry())
+	return lost*minorShare <= excess(d.Trend.Finished, d.DeadLettered.DuringTrend)
+}
+
+// projectedExpiry estimates the loss during the trend from the waiting messages. Only one claim a minute records what it skips,
+// so the count alone would make the large loss of a busy consumer look small. Once the oldest message has used half of its
+// time to live, this assumes that as many as are waiting expire within each time to live.
+func (d diagnosis) projectedExpiry() uint64 {
+	remaining := max(0, d.TTLDeadline.Sub(d.Now))
+	age := d.OldestAge
+	if d.Delayed == 0 && d.OldestClaimable != 0 { // a message in flight may be much older
+		age = d.Now.Sub(d.OldestClaimable)
+	}
+	if d.TTLDeadline == 0 || age <= remaining {
+		return 0
+	}
+	return uint64(float64(d.Ready+d.Delayed) * d.Trend.Window.Seconds() / (age + remaining).Seconds())
 }
 
 // expiredDelayed returns the topic's loss of delayed messages, if it concerns the subscription.

@@ -7,19 +7,20 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // This file judges harm: messages that are late or lost. Harm that continues is an error. Harm that has ended or is shrinking,
-// or that affects few messages among many successes, is a warning. The rules that find the reasons for a delay only explain
-// it, with the severity info.
+// or that affects few messages among many successes, is a warning. So is the failure of every delivery, before any message is
+// late. The rules that find the reasons for a delay only explain it, with the severity info.
 
 const (
 	// persistentFailures is the number of failures from which those of one message are not transient.
 	persistentFailures = 3
-	// Late messages and dead letters are only a warning while they are at most 1/minorShare of the finished messages.
+	// Late, expired and dead-lettered messages are only a warning while they are at most 1/minorShare of the finished messages.
 	minorShare = 10
 	// sustainedFor is how long messages must keep being lost before that is more than one interruption.
 	sustainedFor = 2 * time.Minute
@@ -52,7 +53,7 @@ func (d diagnosis) judge() *harm {
 	if late != nil && late.severity == wire.SeverityError && expiring != nil && expiring.severity != wire.SeverityError {
 		return late
 	}
-	return cmp.Or(expiring, late)
+	return cmp.Or(expiring, late, d.totalFailure())
 }
 
 // applyHarm gives the severity of the harm to the symptom that explains it best.
@@ -84,6 +85,20 @@ func (d diagnosis) maxLatency() time.Duration {
 	return cmp.Or(d.Subscription.MaxLatency, d.DefaultMaxLatency, queue.DefaultMaxLatency)
 }
 
+// maxInFlightTime returns how long one delivery may take. Unless the subscription has a max_latency, a long visibility timeout
+// declares that. Extensions of a claim do not, because SDKs also extend the claims of a handler that hangs.
+func (d diagnosis) maxInFlightTime() time.Duration {
+	return cmp.Or(d.Subscription.MaxLatency, max(d.maxLatency(), d.Subscription.VisibilityTimeout))
+}
+
+// excusedInFlight returns the time in flight that does not count against the max_latency.
+func (d diagnosis) excusedInFlight() time.Duration {
+	if limit := d.maxInFlightTime(); limit > d.maxLatency() && d.LongestInFlight <= limit {
+		return d.LongestInFlight
+	}
+	return 0
+}
+
 // accepted names the max_latency in a sentence.
 func (d diagnosis) accepted() string {
 	if d.Subscription.MaxLatency != 0 {
@@ -93,16 +108,25 @@ func (d diagnosis) accepted() string {
 }
 
 // longestWait returns the age of the oldest unfinished message, which only the subscription's creation and a seek restart.
-// Dead letters wait for an operator, and their source reports them.
+// It omits excusedInFlight. Dead letters wait for an operator, and their source reports them.
 func (d diagnosis) longestWait() time.Duration {
 	if d.DeadLetters && d.Trigger == nil && d.InFlight == 0 && d.Now.Sub(d.LastClaim) >= IdleAfter {
 		return 0
 	}
-	wait := max(d.OldestAge, d.LongestInFlight)
+	sinceStart, excused := d.Now.Sub(d.started()), d.excusedInFlight()
+	wait := min(max(d.OldestAge, d.LongestInFlight), sinceStart) - excused
+	if excused > 0 { // a long job must not hide the other messages
+		wait = max(wait, d.Now.Sub(cmp.Or(d.OldestClaimable, d.Now)))
+		for _, m := range []*backlog.PendingMessage{d.Inspection.Oldest, d.Inspection.Failing} {
+			if m != nil && m.Visible != 0 {
+				wait = max(wait, min(d.Now.Sub(m.Visible), sinceStart)-m.InFlightFor)
+			}
+		}
+	}
 	if d.ClaimableSince != 0 {
 		wait = max(wait, d.Now.Sub(d.ClaimableSince))
 	}
-	return min(wait, d.Now.Sub(d.started()))
+	return min(wait, sinceStart)
 }
 
 func (d diagnosis) started() queue.Millis { return d.unlessFuture(d.Subscription.Started()) }
@@ -119,7 +143,7 @@ func (d diagnosis) late() *harm {
 	h := &harm{severity: wire.SeverityWarning, text: text, explainedBy: delayCodes}
 	switch {
 	case d.isPaused():
-	case d.LongestInFlight > limit:
+	case d.LongestInFlight > d.maxInFlightTime():
 		h.explainedBy = slices.Concat(holdCodes, delayCodes)
 	case d.oldestKeepsFailing():
 		h.explainedBy = slices.Concat(failureCodes, delayCodes)
@@ -152,7 +176,7 @@ func (d diagnosis) isStalled() bool {
 // hasOnlyStragglers reports whether many more messages have succeeded than are unfinished, and new ones would succeed too.
 func (d diagnosis) hasOnlyStragglers() bool {
 	succeeded, consumersActive := excess(d.Trend.Finished, d.DeadLettered.DuringTrend), !d.isStalled()
-	if d.unfinished() < minBacklog && d.LongestInFlight <= d.maxLatency() && d.Subscription.Filter.IsZero() {
+	if d.unfinished() < minBacklog && d.LongestInFlight <= d.maxInFlightTime() && d.Subscription.Filter.IsZero() {
 		// Once traffic stops, the trend forgets the successes, and no claim is expected until a backoff ends.
 		succeeded = max(succeeded, excess(d.FinishedAfterOldest, d.DeadLettered.Messages))
 		consumersActive = consumersActive || !d.isPaused() && d.idleSince(IdleAfter) == 0

@@ -65,7 +65,9 @@ func withDefaultAndDeclaredLatency(t *testing.T, s setup, test func(*fixture)) {
 func TestTotalFailureIsAnErrorOnceMessagesAreLate(t *testing.T) {
 	withDefaultAndDeclaredLatency(t, setup{sub: quickRetries()}, func(f *fixture) {
 		f.sendMany(10)
-		f.wantHarm(f.watch(15*time.Minute, f.failAll))
+		f.wantHarm(f.watch(30*time.Second, f.failAll))
+		f.wantHarm(f.watch(30*time.Second, f.failAll), "warning backoff")
+		f.wantHarm(f.watch(14*time.Minute, f.failAll), "warning backoff")
 		f.wantHarm(f.watch(5*time.Minute, f.failAll), "error backoff")
 		f.wantHarm(f.watch(30*time.Second, func() { f.finish(10) }))
 	})
@@ -291,5 +293,62 @@ func TestSkippedMessagesCountOnlyIfTheyMatchTheFilter(t *testing.T) {
 		f.Advance(time.Minute)
 		f.claim(1)
 		f.wantCause("warning falling_behind 0", "at least 1 message ended unread")
+	})
+}
+
+func TestLongVisibilityTimeoutExcusesOnlyTimeInFlight(t *testing.T) {
+	for name, tc := range map[string]struct {
+		// during runs a minute after the claim of a job that had waited for ten minutes.
+		during   func(f *fixture, job []queue.Receipt)
+		quietFor time.Duration
+		want     string
+	}{
+		"the claim expires": {func(*fixture, []queue.Receipt) {}, 58*time.Minute + 30*time.Second, "error falling_behind"},
+		"the claim is extended": {func(f *fixture, job []queue.Receipt) {
+			f.Must(f.Consume.Extend(f.T.Context(), f.topic, "worker", job, 2*time.Hour))
+		}, 59 * time.Minute, "error message_held"},
+		"a max_latency wins":    {func(f *fixture, _ []queue.Receipt) { f.acceptLatency(30 * time.Minute) }, 19 * time.Minute, "error falling_behind"},
+		"another is claimable":  {func(f *fixture, _ []queue.Receipt) { f.send("b") }, 15 * time.Minute, "error no_consumer"},
+		"another has its key":   {func(f *fixture, _ []queue.Receipt) { f.send("a") }, 15 * time.Minute, "error key_held"},
+		"another is in backoff": {func(f *fixture, _ []queue.Receipt) { f.send("b"); f.failAll() }, 15 * time.Minute, "error backoff"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			sub := ordered(time.Hour)
+			sub.VisibilityTimeout = time.Hour
+			setup{sub: sub}.runWithHistory(t, func(f *fixture) {
+				f.send("a")
+				f.Advance(10 * time.Minute)
+				job := f.claim(1)
+				f.Advance(time.Minute)
+				tc.during(f, job)
+				f.wantHarm(f.watch(tc.quietFor, func() {}))
+				f.wantHarm(f.watch(30*time.Second, func() {}), tc.want)
+			})
+		})
+	}
+}
+
+func TestExpiryIsAnErrorWhileItsShareIsLarge(t *testing.T) {
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
+		losing := func(n int) func() { return func() { f.sendMany(20); f.finish(20 - n) } }
+		f.wantHarm(f.watch(20*time.Minute, losing(1)), "warning falling_behind")
+		f.wantHarm(f.watch(10*time.Minute, losing(15)), "warning falling_behind", "error falling_behind")
+		f.wantHarm(f.watch(25*time.Minute, losing(1)), "error falling_behind", "warning falling_behind")
+	})
+}
+
+// Each claim skips one message, and only one claim a minute records that.
+func TestLargeExpiryOfABusyConsumerIsAnError(t *testing.T) {
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
+		for minute := range 6 {
+			for range 30 {
+				f.Advance(2 * time.Second)
+				f.sendMany(2)
+				f.finish(1)
+			}
+			if p := f.report(f.NewProcess()).Problems[0]; minute >= 3 && p.Severity != wire.SeverityError {
+				t.Errorf("got %+v in minute %d, want an error", p, minute)
+			}
+		}
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -38,6 +39,8 @@ type history struct {
 	Redelivery           backlog.Redelivery `json:"redelivery,omitzero"`
 	// Samples has a few samples of a subscription with a backlog, newest first.
 	Samples []backlog.Sample `json:"samples,omitempty"`
+	// SkippedExpired has record.SkippedExpiry.Messages at the time of each sample, unless it was 0.
+	SkippedExpired map[queue.Millis]uint64 `json:"skipped_expired,omitempty"`
 }
 
 // historyOf returns a stored history, or an empty one if it is missing or malformed.
@@ -51,6 +54,10 @@ func historyOf[H history | readerGroupHistory](a record.Advisory, tag record.Adv
 
 // storeIn returns a with this history. The caller has checked the format level.
 func (h history) storeIn(a record.Advisory) (record.Advisory, error) {
+	h.SkippedExpired = maps.Clone(h.SkippedExpired)
+	maps.DeleteFunc(h.SkippedExpired, func(at queue.Millis, n uint64) bool {
+		return n == 0 || !slices.ContainsFunc(h.Samples, func(s backlog.Sample) bool { return s.At == at })
+	})
 	encoded, err := json.Marshal(h)
 	if err != nil {
 		return a, err
@@ -88,6 +95,9 @@ func (s *Service) updateHistory(ctx context.Context, m *catalog.Map, f *Facts, h
 	if sampleDue {
 		h.Success.NoneSince = f.Success.NoneSince
 		h.Samples = withSample(h.Samples, current, diagnosis{Facts: f}.trendWindow())
+		skipped := map[queue.Millis]uint64{current.At: f.Subscription.SkippedExpiry(f.Now).Messages}
+		maps.Copy(skipped, h.SkippedExpired)
+		h.SkippedExpired = skipped
 	}
 	_ = s.Catalog.UpdateAdvisory(ctx, m, f.Subscription, func(stored record.Advisory) (record.Advisory, error) {
 		if stored.Get(record.SubscriptionHistoryTag) != f.Subscription.Advisory.Get(record.SubscriptionHistoryTag) {

@@ -89,6 +89,8 @@ type Facts struct {
 	Success Success
 	// expiryDismissed comes from the history.
 	expiryDismissed queue.Millis
+	// expiredBeforeTrend is how many expired messages claims had skipped when the window of Trend began.
+	expiredBeforeTrend uint64
 	// redelivery is the claim whose duration the history measures.
 	redelivery backlog.Redelivery
 	// Loss, Flow and Trend compare the subscription with its history: Flow covers about a minute, and Trend up to
@@ -149,10 +151,11 @@ func (s *Service) Subscription(ctx context.Context, m *catalog.Map, sub *record.
 	f.redelivery = e.TrackRedelivery(h.Redelivery)
 	f.LongestInFlight = e.Progress.LongestInFlight
 	h.Samples = usableSamples(&f, e, h.Samples)
-	var earlier backlog.Sample
+	var earlier, trendStart backlog.Sample
 	f.Flow, earlier = flowSince(h.Samples, current, minRateWindow)
 	f.Success = h.Success.assumingNone(earlier)
-	f.Trend, _ = flowSince(h.Samples, current, diagnosis{Facts: &f}.trendWindow())
+	f.Trend, trendStart = flowSince(h.Samples, current, diagnosis{Facts: &f}.trendWindow())
+	f.expiredBeforeTrend = h.SkippedExpired[trendStart.At]
 	f.Loss, f.expiryDismissed = h.Loss.advance(&f), h.ExpiryDismissed
 	if f.Trigger != nil {
 		f.TriggerLoss = h.TriggerLoss.advanceTrigger(f.Trigger.Health.Drops, f.Now)

@@ -3,16 +3,22 @@ package diagnose
 import (
 	"cmp"
 	"context"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // This file finds out whether any delivery succeeds. Nothing stores the time of an acknowledgement, so that follows from the
 // samples.
 
-// minFailing is how many messages must fail before it matters whether any succeeds.
-const minFailing = 3
+const (
+	// minFailing is how many messages must fail before it matters whether any succeeds.
+	minFailing = 3
+	// totalFailureAfter is how long every delivery must have failed for a warning.
+	totalFailureAfter = time.Minute
+)
 
 // Success describes the successful deliveries that diagnoses have seen.
 type Success struct {
@@ -49,5 +55,37 @@ func (s *Service) findSuccess(ctx context.Context, e *backlog.Examination, f *Fa
 
 // mayAllFail reports whether enough deliveries fail for it to matter whether any succeeds.
 func (d diagnosis) mayAllFail() bool {
-	return d.Failing >= minFailing && d.MostFailures >= persistentFailures || d.DeadLettered.Messages >= minFailing && d.DeadLettered.Recent > 0
+	return d.severalFail() || d.DeadLettered.Messages >= minFailing && d.DeadLettered.Recent > 0
+}
+
+// severalFail reports whether minFailing messages fail, or wait behind an ordered key or a trigger that keeps failing.
+func (d diagnosis) severalFail() bool {
+	holdsBack := d.Subscription.TracksKeys() && d.MostFailures >= backlog.RepeatedFailures ||
+		d.Trigger != nil && d.Trigger.Health.Failures >= persistentFailures
+	return d.Failing >= minFailing || holdsBack && d.Failing+d.Ready >= minFailing && d.unfinished() >= minFailing
+}
+
+// totalFailure warns that every delivery fails. That becomes an error only once messages are late or lost.
+func (d diagnosis) totalFailure() *harm {
+	switch {
+	case !d.severalFail(), d.OldestAge < totalFailureAfter, !d.noneSucceeds():
+		return nil
+	case d.isPaused(), d.noConsumer() != nil: // nothing is being delivered
+		return nil
+	case d.MostFailures < backlog.RepeatedFailures && d.InFlight > d.Failing && d.Trigger == nil: // most may be long jobs
+		return nil
+	}
+	return &harm{severity: wire.SeverityWarning, text: "Every recent delivery has failed.", explainedBy: failureCodes}
+}
+
+// noneSucceeds reports whether the recent deliveries include no success.
+func (d diagnosis) noneSucceeds() bool {
+	since := d.Success.NoneSince
+	// After a success, the next sample can be a minute away, so many new failures shorten the wait.
+	sampled := since != 0 && (d.Now.Sub(since) >= totalFailureAfter || d.Flow.MoreFailing >= minBacklog)
+	if d.FinishedAfterOldest == 0 { // that suffices unless a sample contradicts it, so the first status shows the failure
+		return sampled || d.Trend.Finished == 0
+	}
+	onlyStragglers := d.LastAppend <= since && d.unfinished()*minorShare <= d.FinishedAfterOldest
+	return sampled && d.LastClaim > since && !onlyStragglers
 }

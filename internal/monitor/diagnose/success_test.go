@@ -40,3 +40,50 @@ func TestSkippedMessagesAreNotSuccesses(t *testing.T) {
 		})
 	}
 }
+
+func TestTotalFailureIsAWarningWithin90Seconds(t *testing.T) {
+	filtered := quickRetries()
+	filtered.Filter, _ = queue.ParseFilter([]string{"key=a"})
+	release := func(f *fixture) { f.send("a", "a", "a", "b"); f.failAll() }
+	for name, tc := range map[string]struct {
+		sub  topics.SubscriptionConfig
+		step func(*fixture)
+		want string
+	}{
+		"quick retries":   {quickRetries(), release, "warning backoff"},
+		"long backoff":    {topics.SubscriptionConfig{Backoff: []time.Duration{10 * time.Minute}}, release, "warning backoff"},
+		"filter":          {filtered, release, "warning backoff"},
+		"claims expire":   {topics.SubscriptionConfig{}, func(f *fixture) { f.sendMany(3); f.claim(100); f.claim(100); f.claim(100); f.claim(100) }, "warning backoff"},
+		"one ordered key": {ordered(time.Second), func(f *fixture) { f.send("a"); f.fail("bug") }, "warning key_blocked"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			setup{sub: tc.sub}.runWithHistory(t, func(f *fixture) {
+				f.send("a")
+				f.finish(1)
+				tc.step(f)
+				f.wantHarm(f.watch(90*time.Second, func() { tc.step(f) }), tc.want)
+			})
+		})
+	}
+}
+
+func TestFirstStatusShowsTotalFailureUntilASuccess(t *testing.T) {
+	setup{sub: quickRetries()}.runWithHistory(t, func(f *fixture) {
+		f.sendMany(10)
+		f.failAll()
+		f.Advance(time.Minute)
+		f.failAll()
+		f.wantCause("warning backoff 10", "Every recent delivery has failed.")
+		f.wantHarm(f.watch(time.Minute, func() { f.finish(1); f.failAll() }))
+	})
+}
+
+func TestStragglersOfABatchAreNotATotalFailure(t *testing.T) {
+	setup{sub: quickRetries()}.runWithHistory(t, func(f *fixture) {
+		f.sendMany(3)
+		f.failAll()
+		f.sendMany(30)
+		f.finish(30)
+		f.wantHarm(f.watch(10*time.Minute, f.failAll))
+	})
+}

@@ -39,6 +39,17 @@ func TestAlarmsMeanHarm(t *testing.T) {
 		checkTotals(t, observations, 0)
 		evaluateAlerts(t, observations, expectNone(everFired("")))
 	})
+	t.Run("workloads that may warn but never page", func(t *testing.T) {
+		observations := simulate(t, tolerable)
+		for _, w := range tolerable {
+			history := problemHistory(w, observations)
+			t.Logf("%s: %s", w.name, history)
+			if want := w.explanation + "/" + wire.SeverityWarning; !strings.Contains(fmt.Sprint(history), want) {
+				t.Errorf("%s never shows %s", w.name, want)
+			}
+		}
+		evaluateAlerts(t, observations, expectNone(everFired(`severity="critical"`)))
+	})
 	t.Run("incidents", func(t *testing.T) {
 		observations := simulate(t, incidents)
 		var expectations []expectation

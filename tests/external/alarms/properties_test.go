@@ -231,9 +231,13 @@ func TestAlertProperties_Smoke(t *testing.T) {
 			incidents++
 			gaps := fmt.Sprintf("min_over_time(%s[%ds:%v]) == 0", anyFiring(w, ""), int((to - from).Seconds()), scrapeInterval)
 			expectations = append(expectations, expectation{Query: gaps, Time: to.String()})
-		case truth[i].inTime(limit): // if every message finishes in time, nothing alerts
+		case truth[i].inTime(limit): // if every message finishes in time, nothing pages
 			healthy++
-			expectations = append(expectations, expectNone(everFired(w.topics())))
+			matchers := w.topics()
+			if s.failing > 0 { // it is a warning if every delivery fails for a while
+				matchers += `,severity="critical"`
+			}
+			expectations = append(expectations, expectNone(everFired(matchers)))
 		}
 		if i%2 == 1 { // a worse incident never alerts less
 			// Its harm may come later, as when slower handlers take longer to exhaust the attempts of a message. Any alert needs

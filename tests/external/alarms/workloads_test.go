@@ -76,26 +76,6 @@ var healthy = []workload{
 		a.produceEvery(20*time.Second, 10)
 		a.consume(8, failOnce(20))
 	}},
-	{name: "deliberate-retry", explanation: wire.ProblemBackoff, start: func(a *app) {
-		a.create(`{}`, `{}`)
-		a.produceEvery(time.Minute, 1)
-		a.consume(8, func(_ context.Context, m *client.Received) error {
-			if m.Attempt <= 3 {
-				return client.RetryAfter(2*time.Minute, errors.New("the export is not ready"))
-			}
-			return nil
-		})
-	}},
-	{name: "polling", explanation: wire.ProblemBackoff, start: func(a *app) { // minutes pass between two successes
-		a.create(`{}`, `{}`)
-		a.produceEvery(3*time.Minute, 1)
-		a.consume(8, func(_ context.Context, m *client.Received) error {
-			if m.Attempt <= 4 || m.Attempt <= 6 && number(m) > 1 {
-				return client.RetryAfter(2*time.Minute, errors.New("the export is not ready"))
-			}
-			return nil
-		})
-	}},
 	{name: "filtered-poison", explanation: wire.ProblemBackoff, start: func(a *app) {
 		a.create(`{}`, `{"filter": {"headers": {"kind": ["refund"]}}, "max_latency": 7200}`)
 		a.send(refund(poison), refund(poison), refund(poison))
@@ -135,6 +115,20 @@ var healthy = []workload{
 		a.createQueue(a.name, map[string]string{"VisibilityTimeout": "600"})
 		a.every(6*time.Minute, a.sendToQueue)
 		a.receiveFromQueue(func() bool { return a.sleep(fiveMinute) })
+	}},
+	{name: "declared-long-job-sqs", start: func(a *app) {
+		a.createQueue(a.name, map[string]string{"VisibilityTimeout": "3600"})
+		a.every(20*time.Minute, a.sendToQueue)
+		a.receiveFromQueue(func() bool { return a.sleep(28 * time.Minute) })
+	}},
+	{name: "declared-long-redelivery-sqs", start: func(a *app) {
+		a.createQueue(a.name, map[string]string{"VisibilityTimeout": "3600"})
+		a.sendToQueue()
+		a.receiveOnce(1)
+		a.sleep(2 * time.Second)
+		a.receiveOnce(3600)
+		a.every(20*time.Second, a.sendToQueue)
+		a.receiveFromQueue(func() bool { return true })
 	}},
 	{name: "long-job-sqs-backlog", start: func(a *app) {
 		a.createQueue(a.name, map[string]string{"VisibilityTimeout": "600"})
@@ -207,6 +201,36 @@ var healthy = []workload{
 		a.create(`{}`, `{}`)
 		a.produceEvery(20*time.Second, 1)
 		a.after(3*time.Minute, func() { a.consume(8, succeed) })
+	}},
+}
+
+// tolerable are workloads in which every delivery fails for a while, or a few messages expire.
+var tolerable = []workload{
+	{name: "deliberate-retry", explanation: wire.ProblemBackoff, start: func(a *app) {
+		a.create(`{}`, `{}`)
+		a.produceEvery(time.Minute, 1)
+		a.consume(8, func(_ context.Context, m *client.Received) error {
+			if m.Attempt <= 3 {
+				return client.RetryAfter(2*time.Minute, errors.New("the export is not ready"))
+			}
+			return nil
+		})
+	}},
+	{name: "polling", explanation: wire.ProblemBackoff, start: func(a *app) { // minutes pass between two successes
+		a.create(`{}`, `{}`)
+		a.produceEvery(3*time.Minute, 1)
+		a.consume(8, func(_ context.Context, m *client.Received) error {
+			if m.Attempt <= 4 || m.Attempt <= 6 && number(m) > 1 {
+				return client.RetryAfter(2*time.Minute, errors.New("the export is not ready"))
+			}
+			return nil
+		})
+	}},
+	{name: "rare-expiry", explanation: wire.ProblemFallingBehind, start: func(a *app) {
+		a.create(`{"default_ttl": 20}`, `{}`)
+		a.produceEvery(10*time.Second, 3)
+		a.produceEvery(4*time.Minute, 20)
+		a.consumeIntermittently(duration, 0, a.work(4500*time.Millisecond))
 	}},
 }
 
@@ -312,7 +336,7 @@ var incidents = []workload{
 		}
 	}},
 	{name: "hung-redelivery-sqs", severity: wire.SeverityWarning, explanation: wire.ProblemMessageHeld, start: func(a *app) {
-		a.createQueue(a.name, map[string]string{"VisibilityTimeout": "3600"})
+		a.createQueue(a.name, map[string]string{"VisibilityTimeout": "1200"})
 		a.sendToQueue()
 		a.receiveOnce(1)
 		a.sleep(2 * time.Second)
