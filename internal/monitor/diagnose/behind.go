@@ -49,7 +49,11 @@ func usableSamples(f *Facts, e *backlog.Examination, samples []backlog.Sample) [
 	d := diagnosis{Facts: f}
 	// Only the newest sample must be of the current backlog. The others passed this check when it was stored, and may be older
 	// than every message by now, because a slow consumer advances too.
-	if len(samples) == 0 || samples[0].At < f.Now.Add(-max(f.OldestAge, historyInterval)-historyInterval) {
+	maxAge := max(f.OldestAge, historyInterval) + historyInterval
+	if d.expired().Messages > 0 { // their share spans several backlogs, and without samples a small one is an error
+		maxAge = max(maxAge, maxTrendWindow)
+	}
+	if len(samples) == 0 || f.Now.Sub(samples[0].At) > maxAge {
 		return nil
 	}
 	from := max(d.unlessFuture(f.Subscription.Modified), d.unlessFuture(f.Topic.Modified))

@@ -332,6 +332,8 @@ func TestExpiryIsAnErrorWhileItsShareIsLarge(t *testing.T) {
 	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
 		losing := func(n int) func() { return func() { f.sendMany(20); f.finish(20 - n) } }
 		f.wantHarm(f.watch(20*time.Minute, losing(1)), "warning falling_behind")
+		f.Advance(3 * time.Minute) // a gap between two checks must not discard the samples
+		f.wantHarm(f.watch(time.Minute, losing(1)), "warning falling_behind")
 		f.wantHarm(f.watch(10*time.Minute, losing(15)), "warning falling_behind", "error falling_behind")
 		f.wantHarm(f.watch(25*time.Minute, losing(1)), "error falling_behind", "warning falling_behind")
 	})
