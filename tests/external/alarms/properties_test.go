@@ -21,6 +21,8 @@ const (
 	generatedPairs = 16
 	// alertWithin is how long harm may last before an alert fires.
 	alertWithin = 8 * time.Minute
+	// shortestAlertWait is how long a problem must last before any alert fires.
+	shortestAlertWait = 4 * time.Minute
 	// recursWithin is the longest interval between two episodes of harm that count as one incident.
 	recursWithin = 15 * time.Minute
 	parallelism  = 4
@@ -246,12 +248,15 @@ func TestAlertProperties_Smoke(t *testing.T) {
 			if s.deadLetters { // they must last for two minutes, and none arises while the worker is down
 				critical += scenarios[i-1].downtime
 			}
+			// An alert that fires sooner than harm can raise one is the early warning that every delivery fails. It says nothing
+			// about the size of the harm: a worker that is down for longer fails less often.
+			harmAlertsFrom := min(truth[i-1].firstHarm(limit)+shortestAlertWait, duration)
 			for severity, later := range map[string]time.Duration{
 				"":                     max(0, truth[i].firstHarm(limit)-truth[i-1].firstHarm(limit)),
 				`severity="critical",`: critical,
 			} {
 				expectations = append(expectations, expectNone(fmt.Sprintf("%s - %s > %d",
-					scrapesFiring(workloads[i-1], severity), scrapesFiring(w, severity), (timingNoise+later)/scrapeInterval)))
+					scrapesFiring(workloads[i-1], severity, harmAlertsFrom), scrapesFiring(w, severity, 0), (timingNoise+later)/scrapeInterval)))
 			}
 		}
 		t.Logf("%s: %+v, incident from %v to %v: %s", w.name, s, from, to, problemHistory(w, observations))
@@ -278,8 +283,8 @@ func anyFiring(w workload, matchers string) string {
 	return "(group(" + firing(matchers+w.topics()) + ") or vector(0))"
 }
 
-func scrapesFiring(w workload, matchers string) string {
-	return fmt.Sprintf("sum_over_time(%s[1h:%v])", anyFiring(w, matchers), scrapeInterval)
+func scrapesFiring(w workload, matchers string, from time.Duration) string {
+	return fmt.Sprintf("sum_over_time(%s[%ds:%v])", anyFiring(w, matchers), int((duration-from).Seconds())+1, scrapeInterval)
 }
 
 // problemHistory lists the changes of a workload's first problem, for the log of a failed run.
