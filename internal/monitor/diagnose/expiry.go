@@ -41,7 +41,6 @@ func (d diagnosis) expiring() *harm {
 	h := &harm{severity: d.lossSeverity(expired.Since, expired.Last, d.LastClaim), text: text, explainedBy: expiryCodes, fallback: d.slowConsumers()}
 	if d.fewExpire(expired.Messages) {
 		h.severity = wire.SeverityWarning
-		h.text += " Most messages succeed."
 	}
 	if d.unfinished() == 0 {
 		h.fallback.Cause = ""
@@ -60,6 +59,9 @@ func (d diagnosis) expiring() *harm {
 func (d diagnosis) fewExpire(total uint64) bool {
 	if d.isPaused() || !d.Subscription.Filter.IsZero() { // the messages that a filter skips would count as successes
 		return false
+	}
+	if d.Trend.Window == 0 { // until there is a sample, consumers that have caught up are judged by all earlier messages
+		return d.ExpiredUnread == 0 && d.Ready+d.Delayed < minBacklog && total*minorShare <= d.finishedEver
 	}
 	if total >= d.expiredBeforeTrend { // otherwise the count has restarted
 		total -= d.expiredBeforeTrend

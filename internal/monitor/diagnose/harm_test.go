@@ -331,6 +331,10 @@ func TestLongVisibilityTimeoutExcusesOnlyTimeInFlight(t *testing.T) {
 func TestExpiryIsAnErrorWhileItsShareIsLarge(t *testing.T) {
 	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
 		losing := func(n int) func() { return func() { f.sendMany(20); f.finish(20 - n) } }
+		for range 10 { // the first check has no sample
+			f.Advance(30 * time.Second)
+			losing(1)()
+		}
 		f.wantHarm(f.watch(20*time.Minute, losing(1)), "warning falling_behind")
 		f.Advance(3 * time.Minute) // a gap between two checks must not discard the samples
 		f.wantHarm(f.watch(time.Minute, losing(1)), "warning falling_behind")

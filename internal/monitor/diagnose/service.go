@@ -91,6 +91,8 @@ type Facts struct {
 	expiryDismissed queue.Millis
 	// expiredBeforeTrend is how many expired messages claims had skipped when the window of Trend began.
 	expiredBeforeTrend uint64
+	// finishedEver counts the offsets that the subscription has finished or skipped.
+	finishedEver uint64
 	// redelivery is the claim whose duration the history measures.
 	redelivery backlog.Redelivery
 	// Loss, Flow and Trend compare the subscription with its history: Flow covers about a minute, and Trend up to
@@ -155,6 +157,7 @@ func (s *Service) Subscription(ctx context.Context, m *catalog.Map, sub *record.
 	f.Flow, earlier = flowSince(h.Samples, current, minRateWindow)
 	f.Success = h.Success.assumingNone(earlier)
 	f.Trend, trendStart = flowSince(h.Samples, current, diagnosis{Facts: &f}.trendWindow())
+	f.finishedEver = excess(current.Appended, current.Unfinished)
 	f.expiredBeforeTrend = h.SkippedExpired[trendStart.At]
 	f.Loss, f.expiryDismissed = h.Loss.advance(&f), h.ExpiryDismissed
 	if f.Trigger != nil {
