@@ -9,6 +9,7 @@ from typing import get_args, get_type_hints, is_typeddict
 
 import spillway
 from spillway import Message, aread, read, testing
+from spillway.futures import SendFuture
 from support import Awaited, both_flavors
 
 MINUTE = timedelta(minutes=1)
@@ -115,6 +116,12 @@ class Times:
         consumer = self.consumer(handle, wait=timedelta(milliseconds=50), timeout=MINUTE, drain_timeout=MINUTE)
         await Awaited(consumer).run()
         self.assertEqual(bodies, [b"a"])
+
+
+class FutureTimeout(unittest.TestCase):
+    def test_takes_a_timedelta(self) -> None:
+        with self.assertRaises(TimeoutError):
+            SendFuture().result(timedelta(milliseconds=1))
 
 
 ThreadedTimes, AsyncTimes = both_flavors(Times)

@@ -3,9 +3,11 @@
 import asyncio
 from collections.abc import Callable, Generator
 from concurrent.futures import Future
+from datetime import timedelta
 from typing import Any, ClassVar
 
 from .batches import Sent
+from .times import to_seconds
 
 
 class ObservedFailure:
@@ -36,12 +38,12 @@ class SendFuture(ObservedFailure, Future[Sent]):
         self._on_observed = on_observed
         self.set_exception(error)
 
-    def result(self, timeout: float | None = None) -> Sent:
+    def result(self, timeout: float | timedelta | None = None) -> Sent:
         self.exception(timeout)
         return super().result()
 
-    def exception(self, timeout: float | None = None) -> BaseException | None:
-        error = super().exception(timeout)
+    def exception(self, timeout: float | timedelta | None = None) -> BaseException | None:
+        error = super().exception(to_seconds(timeout))
         self._observe()
         return error
 
