@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/setting"
 )
 
@@ -89,6 +90,10 @@ func (s *configuredServer) applyStorageAndServer(ctx context.Context, env *app.E
 	// The default folder depends on the working directory, so a running server may use another one.
 	if fs.Changed("data") || running && !s.flags.dataNamed {
 		return nil
+	}
+	if !s.flags.dataNamed && !hasRecords(s.flags.data) {
+		return exit.Usagef("the server is not running, and its configuration names no data folder: pass --data, " +
+			"or run this in the server's working directory (/var/lib/spillway for the systemd unit)")
 	}
 	return fs.Set("data", s.flags.data)
 }
