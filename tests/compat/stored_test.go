@@ -166,7 +166,7 @@ func diff(path string, want, got any) (out []string) {
 	case []any:
 		got, _ := got.([]any)
 		if strings.HasSuffix(path, ".problems") {
-			got = alignProblems(want, got)
+			return diffProblems(path, want, got)
 		}
 		for i := range min(len(want), len(got)) {
 			out = append(out, diff(fmt.Sprintf("%s[%d]", path, i), want[i], got[i])...)
@@ -182,20 +182,25 @@ func diff(path string, want, got any) (out []string) {
 	return out
 }
 
-// alignProblems returns the problems of got that have the codes of want, with the order and the severities of want. Every code
-// must remain, but the severities, the order that follows from them, and further problems are not part of the promise.
-func alignProblems(want, got []any) (aligned []any) {
-	for _, w := range want {
+// diffProblems compares the problems that have the same code. Every code must remain, but the severities, the order that follows
+// from them, and further problems are not part of the promise.
+func diffProblems(path string, want, got []any) (out []string) {
+	for i, w := range want {
 		recorded, _ := w.(map[string]any)
+		matches := 0
 		for _, g := range got {
 			if problem, _ := g.(map[string]any); problem != nil && problem["code"] == recorded["code"] {
 				problem = maps.Clone(problem)
 				problem["severity"] = recorded["severity"]
-				aligned = append(aligned, problem)
+				out = append(out, diff(fmt.Sprintf("%s[%d]", path, i), recorded, problem)...)
+				matches++
 			}
 		}
+		if matches != 1 {
+			out = append(out, fmt.Sprintf("%s has %d of %v, had 1", path, matches, recorded["code"]))
+		}
 	}
-	return aligned
+	return out
 }
 
 // TestServe starts a complete server, on the real clock, on the data folder of each earlier version. The server must

@@ -140,6 +140,10 @@ func (c cluster) testUpgrade(t *testing.T) {
 	} {
 		prints(t, "deployed", c.install(t, name, tc.chart, tc.values))
 		before := parseRelease(t, c.helm(t, "", "get", "manifest", name))
+		if claim, ok := before["PersistentVolumeClaim"]; ok { // the upgrade must protect an existing claim from Argo CD
+			annotations, _ := claim.field("metadata", "annotations").(map[string]any)
+			annotations["argocd.argoproj.io/sync-options"] = "Prune=false,Delete=false"
+		}
 		// The first upgrade sees only the values and defaults of the old chart.
 		for _, upgrade := range []*exec.Cmd{c.install(t, name, chartDir, "", "--reuse-values"), c.install(t, name, chartDir, tc.values)} {
 			prints(t, "deployed", upgrade)
