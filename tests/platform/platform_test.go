@@ -88,7 +88,8 @@ func execWithQuotes(t *testing.T, f *fixture) {
 	if runtime.GOOS == "windows" {
 		variable = "%SPILLWAY_TOPIC%"
 	}
-	command := fmt.Sprintf(`"%s" produce copies --create --format raw --key-value "copy of %s"`, strings.Join(f.program, `" "`), variable)
+	program := `"` + strings.Join(f.program, `" "`) + `"`
+	command := program + ` produce copies --create --format raw --key-value "copy of ` + variable + `"`
 	f.run("consume", "orders", "copier", "--create", "--exec", command)
 	f.wantOutput(sent, "read", "copies")
 	if out := f.run("read", "copies", "--output", "json"); !strings.Contains(out, `"key":"copy of orders"`) {

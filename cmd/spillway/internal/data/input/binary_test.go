@@ -8,9 +8,9 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestBinaryDataNeedsAFormat(t *testing.T) {
@@ -64,7 +64,7 @@ func TestUnusualTextIsReadAtOnce(t *testing.T) {
 		"NUL delimiters":  "12\x00ab\x00cd\x00ef",
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { // waiting for more input would deadlock
+			faketime.Test(t, func(t *testing.T) { // waiting for more input would deadlock
 				idle, w := io.Pipe()
 				defer func() { _ = w.Close() }()
 				r, err := input.New(t.Context(), io.MultiReader(strings.NewReader(line+"\n"), idle), input.Options{})
