@@ -79,7 +79,7 @@ func Link(existing, path string) error { return explainLinkError(os.Link(existin
 
 func explainLinkError(err error) error {
 	if errors.Is(err, errors.ErrUnsupported) || errors.Is(err, errLinkRefused) {
-		return fmt.Errorf("%w (%s)", ErrNoHardLinks, err.Error()) // the cause would pass for a lack of permission
+		return fmt.Errorf("%w (%s)", ErrNoHardLinks, err.Error()) // not wrapped, because EPERM would match fs.ErrPermission
 	}
 	return err
 }

@@ -32,7 +32,7 @@ func syncPath(path string) error {
 		return err
 	}
 	err = f.Sync()
-	// Some shared folders of networks and virtual machines can sync only files.
+	// Some network shares and virtual machine mounts cannot sync a folder.
 	if errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
 		if info, statErr := f.Stat(); statErr == nil && info.IsDir() {
 			err = nil
