@@ -2885,7 +2885,7 @@ components:
         fair: { type: [boolean, "null"], description: Let other keys overtake a key with a large backlog. }
         backoff_jitter: { type: [number, "null"], format: double, minimum: 0, maximum: 1, description: "The largest fraction by which each delay of the backoff is randomly shortened; 0 by default. The SDKs and triggers apply it to their default backoff too." }
         max_in_flight_per_key: { type: [integer, "null"], minimum: 0, maximum: 1000, description: "Maximum number of messages of one key that are claimed or wait for a retry, in all segments; 0 means no limit. With ordering `none`, adding or removing it later needs format level 6, and a limit of 1000 remains after its removal." }
-        max_latency: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds that a message may take from becoming due until it is finished, at least 5; 0 means the default of 900. The diagnosis judges delays by it, and delivery does not depend on it. If it is omitted, an existing subscription matches whatever its value. Needs format level 2." }
+        max_latency: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds that a message may take from becoming due until it is finished, at least 5; 0 means the default of 900, with which a longer visibility_timeout excuses time in flight. The diagnosis judges delays by it, and delivery does not depend on it. If it is omitted, an existing subscription matches whatever its value. Needs format level 2." }
         rate_limit: { $ref: "#/components/schemas/RateLimit" }
         rate_limit_per_key: { $ref: "#/components/schemas/RateLimit" }
         start: { $ref: "#/components/schemas/Position" }

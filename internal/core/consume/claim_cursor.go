@@ -135,9 +135,7 @@ func (g *claimGroup) finishCursor(ctx context.Context, cand *candidate, result e
 	}
 
 	// Expiry: the messages that the scans have skipped are counted for the diagnosis.
-	if len(cand.expired) > 0 {
-		g.s.storeExpired(ctx, g.sub, cand)
-	}
+	g.s.storeExpired(ctx, g.sub, cand)
 }
 
 // claimWithinRate runs claimCursor with the tokens that the subscription's rate limits have left.

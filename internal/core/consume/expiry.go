@@ -3,11 +3,14 @@ package consume
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // This file tells the diagnosis about the expired messages that claims skip. It cannot find them afterwards, and a busy
@@ -40,44 +43,94 @@ func (cand *candidate) noteExpired(sub *record.Subscription, done []record.Offse
 	cand.view.Expired = nil
 }
 
-// storeExpired adds the messages that noteExpired has kept to the subscription's record.SkippedExpiry, if an update is due.
-// Errors are ignored: the claim has succeeded, and the next one that skips messages tries again.
+// storeExpired adds the messages that noteExpired has kept to the subscription's record.SkippedExpiry. If no update is due, it
+// leaves their count to a later claim of this process. Errors are ignored: the claim has succeeded, and the count is a lower bound.
 func (s *Service) storeExpired(ctx context.Context, sub *record.Subscription, cand *candidate) {
 	expired, v := cand.expired, cand.view
 	cand.expired = nil
-	due := func(stored record.SkippedExpiry) bool { return v.Now.Sub(stored.At) >= expiryInterval }
 	hasFilterPolicy := sub.Trigger != nil && sub.Trigger.SNS.FilterPolicy != "" // only the trigger can apply it
-	if len(expired) == 0 || hasFilterPolicy || !due(sub.SkippedExpiry(v.Now)) {
+	if hasFilterPolicy || len(expired) == 0 && !s.unstoredExpiry.has(sub) {
 		return
 	}
+	due := func(stored record.SkippedExpiry) bool { return v.Now.Sub(stored.At) >= expiryInterval }
+	isDue := due(sub.SkippedExpiry(v.Now))
 	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
 	defer cancel()
-	if allowed, err := s.Format.AllowsCached(ctx, record.FormatDiagnostics); err != nil || !allowed {
+	if isDue {
+		if allowed, err := s.Format.AllowsCached(ctx, record.FormatDiagnostics); err != nil || !allowed {
+			return
+		}
+	}
+	if len(expired) > 0 && (isDue || len(sub.Filter.Headers) == 0) { // applying a filter takes reads
+		if skipped, err := s.summarizeExpired(ctx, sub, v, expired); err == nil {
+			s.unstoredExpiry.add(sub, skipped, v.Now)
+		}
+	}
+	if !isDue {
 		return
 	}
-	skipped, err := s.summarizeExpired(ctx, sub, v, expired)
-	if err != nil || skipped.Messages == 0 {
+	skipped := s.unstoredExpiry.take(sub, v.Now)
+	if skipped.Messages == 0 {
 		return
 	}
-	_ = s.Catalog.UpdateAdvisory(ctx, v.Map, sub, func(a record.Advisory) (record.Advisory, error) {
+	err := s.Catalog.UpdateAdvisory(ctx, v.Map, sub, func(a record.Advisory) (record.Advisory, error) {
 		current := *sub
 		current.Advisory = a
-		stored, sum := current.SkippedExpiry(v.Now), skipped
-		if !due(stored) {
+		stored := current.SkippedExpiry(v.Now)
+		isDue = due(stored)
+		if !isDue {
 			return a, nil // another process came first
 		}
-		sum.Messages += stored.Messages
-		sum.Last = max(sum.Last, stored.Last)
-		sum.Since = record.EpisodeStart(stored.Since, stored.Last, sum.Last)
+		sum := addExpiry(stored, skipped)
+		sum.At, sum.Since = v.Now, record.EpisodeStart(stored.Since, stored.Last, sum.Last)
 		return sum.StoreIn(a, record.FormatDiagnostics)
 	})
+	if err == nil && !isDue {
+		s.unstoredExpiry.add(sub, skipped, v.Now)
+	}
+}
+
+func addExpiry(earlier, later record.SkippedExpiry) record.SkippedExpiry {
+	return record.SkippedExpiry{Messages: earlier.Messages + later.Messages, Last: max(earlier.Last, later.Last), Failed: later.Failed}
+}
+
+// expiryCounts holds what the claims of this process have skipped since it last updated each subscription.
+type expiryCounts struct {
+	mu     sync.Mutex // makes add and take atomic
+	counts lru.Cache[queue.SubscriptionID, record.SkippedExpiry]
+}
+
+func newExpiryCounts() *expiryCounts {
+	return &expiryCounts{counts: lru.New[queue.SubscriptionID, record.SkippedExpiry](lru.FleetSize)}
+}
+
+func (c *expiryCounts) has(sub *record.Subscription) bool { return c.counts.Contains(sub.ID) }
+
+func (c *expiryCounts) add(sub *record.Subscription, x record.SkippedExpiry, now queue.Millis) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.counts.Add(sub.ID, addExpiry(c.recent(sub, now), x))
+}
+
+func (c *expiryCounts) take(sub *record.Subscription, now queue.Millis) record.SkippedExpiry {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	defer c.counts.Remove(sub.ID)
+	return c.recent(sub, now)
+}
+
+func (c *expiryCounts) recent(sub *record.Subscription, now queue.Millis) record.SkippedExpiry {
+	if x, _ := c.counts.Get(sub.ID); x.Last > sub.ExpiryCountsAfter(now) {
+		return x
+	}
+	return record.SkippedExpiry{}
 }
 
 // summarizeExpired counts the expired messages that match the subscription's filter. Without a filter it reads nothing.
 func (s *Service) summarizeExpired(
 	ctx context.Context, sub *record.Subscription, v *logview.View, expired []logview.ExpiredRange,
 ) (record.SkippedExpiry, error) {
-	x := record.SkippedExpiry{At: v.Now}
+	var x record.SkippedExpiry
 	if len(sub.Filter.Headers) > 0 {
 		expired = expired[max(0, len(expired)-filteredExpiryRanges):]
 		if err := v.LoadHead(ctx); err != nil {

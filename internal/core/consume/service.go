@@ -176,6 +176,8 @@ type process struct {
 	rateLocks *keylock.Mutex[string]
 	// peerWaits maps the tag of each long poll of another server to the channel that ends its wait.
 	peerWaits sync.Map
+
+	unstoredExpiry *expiryCounts
 }
 
 // New returns a Service.
@@ -213,6 +215,8 @@ func New(d Deps) *Service {
 		polls:     newLongPollCoordinator(d.Hub),
 		cache:     newCursorCache(),
 		rateLocks: keylock.New[string](),
+
+		unstoredExpiry: newExpiryCounts(),
 	}
 	if d.CommitInterval > 0 {
 		p.pacer = newPacer(p)

@@ -70,8 +70,8 @@ func (d diagnosis) fewExpire(total uint64) bool {
 	return lost*minorShare <= excess(d.Trend.Finished, d.DeadLettered.DuringTrend)
 }
 
-// projectedExpiry estimates the loss during the trend from the waiting messages. Only one claim a minute records what it skips,
-// so the count alone would make the large loss of a busy consumer look small. Once the oldest message has used half of its
+// projectedExpiry estimates the loss during the trend from the waiting messages. Only one process a minute stores its count,
+// so with many processes the count alone would make a large loss look small. Once the oldest message has used half of its
 // time to live, this assumes that as many as are waiting expire within each time to live.
 func (d diagnosis) projectedExpiry() uint64 {
 	remaining := max(0, d.TTLDeadline.Sub(d.Now))

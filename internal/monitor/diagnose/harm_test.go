@@ -270,7 +270,7 @@ func TestBackoffExplainsOnlyTheExpiryOfFailedMessages(t *testing.T) {
 
 func TestClaimsStoreSkippedMessagesOnceAMinute(t *testing.T) {
 	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
-		for _, want := range []uint64{1, 1, 2, 2} {
+		for _, want := range []uint64{1, 1, 3, 3} {
 			f.send("a")
 			f.Advance(30 * time.Second)
 			f.claim(1)
@@ -343,7 +343,7 @@ func TestExpiryIsAnErrorWhileItsShareIsLarge(t *testing.T) {
 	})
 }
 
-// Each claim skips one message, and only one claim a minute records that.
+// Each claim skips one message.
 func TestLargeExpiryOfABusyConsumerIsAnError(t *testing.T) {
 	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
 		for minute := range 6 {
@@ -356,5 +356,23 @@ func TestLargeExpiryOfABusyConsumerIsAnError(t *testing.T) {
 				t.Errorf("got %+v in minute %d, want an error", p, minute)
 			}
 		}
+	})
+}
+
+// No check sees a waiting message, and the first claim of a burst skips only one.
+func TestLargeExpiryInShortBurstsIsAnError(t *testing.T) {
+	setup{topic: topics.Config{DefaultTTL: time.Second}}.runWithHistory(t, func(f *fixture) {
+		for range 4 {
+			for range 20 {
+				f.sendMany(2)
+				f.finish(1)
+				f.Advance(2 * time.Second)
+			}
+			f.claim(1)
+			f.Advance(time.Minute)
+			f.claim(1) // skips nothing, and stores what the earlier claims have skipped
+			f.report(f.NewProcess())
+		}
+		f.wantCause("error falling_behind 0", "at least 80 messages ended unread")
 	})
 }
