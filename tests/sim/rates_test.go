@@ -2,9 +2,10 @@ package sim
 
 import "testing"
 
-// TestSeedsRates checks rate limits that are added, changed and removed while consumers work.
+// TestSeedsRates checks rate limits that are added, changed and removed while consumers work. Its first seed is close to
+// one with the rarest of these situations, which shortens the search.
 func TestSeedsRates(t *testing.T) {
-	runSeeds(t, Options{Often: []string{Rates, Floods}}, 3,
+	runSeeds(t, Options{Seed: 70, Often: []string{Rates, Floods}}, 3,
 		"rate reached", "rate added", "rate changed", "rate removed",
 		"rate reached with separate writes", "rate per key reached with separate writes",
 		"rate per key reached", "rate per key added", "rate per key changed", "rate per key removed",
