@@ -95,7 +95,7 @@ func (p planner) errExpiresFirst(m *Message) error {
 	}
 	source, remedy := "its ttl", "give it a longer ttl"
 	if m.TTL == 0 {
-		source, remedy = "the topic's default_ttl", "raise that (spillway topic update TOPIC --default-ttl DURATION)"
+		source, remedy = "the topic's default_ttl", "raise that (spillway topic update TOPIC --default-ttl DURATION), or give the message a longer ttl"
 	}
 	return queue.Invalid(field, nil, "the message would expire before %s, because %s of %s seconds counts from now; %s",
 		due, source, queue.Plain(p.ttlOf(m).Seconds()), remedy)
