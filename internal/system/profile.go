@@ -33,7 +33,7 @@ func Lambda() Profile {
 		Shared:             true,
 		PayloadTTL:         true,
 		GroupPayload:       produce.PayloadBeforeAppends,
-		SaveWriteUnits:     true,
+		TuneForDynamoDB:    true,
 		SaveCompactorCalls: true,
 		SaveMonitorCalls:   true,
 		ActivityIndex:      true,
@@ -66,10 +66,25 @@ type Profile struct {
 	HeadProducers int
 	// SaveRoundTrips reads a cursor and its head in one call, even if the head turns out to be unnecessary.
 	SaveRoundTrips bool
-	// SaveWriteUnits compresses payloads and rolls heads early where that takes fewer DynamoDB write units. It also
-	// makes sends with dedup IDs, and updates of the chains of keys, use single writes instead of a transaction, and makes
-	// a throttled process shed sends.
-	SaveWriteUnits bool
+	// TuneForDynamoDB selects the mechanisms that suit three properties of that store. Other processes can use what they store.
+	//
+	// Requests are billed by their number and size:
+	//   - Payloads are compressed, and those of prepared batches are shared.
+	//   - Heads roll early, also to evict producers, and reading ahead crosses the resulting small pages.
+	//   - Claims skip reads that are unlikely to find a message: of leaves, ancestors, empty segments and further keys.
+	//   - The marks of chains are listed instead of being looked up.
+	//
+	// A transaction costs twice as much, and conflicts with every other write of its records:
+	//   - Sends with dedup IDs use single writes and join no group, and payloads are written before their transaction.
+	//   - The replacement of a named message has no condition on its topic.
+	//   - Chains are updated with single writes, or in small transactions.
+	//   - A fan-out announces pending appends, and makes them outside its transaction.
+	//
+	// A busy record is throttled:
+	//   - A process sheds sends, and a long poll waits instead of failing.
+	//   - Claims yield a contended cursor, distribute its backlog, and ask for a split of its segment.
+	//   - Ordered claims wait for active keys, and only the request that has made a cursor too large splits it.
+	TuneForDynamoDB bool
 	// SaveCompactorCalls leaves topics of up to 14 days unmerged, and payload records to expire (see compact.Deps.PaidCalls).
 	SaveCompactorCalls bool
 	// SaveMonitorCalls makes the overview, and a server's metrics and background jobs, poll the stores less often.

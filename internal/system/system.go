@@ -249,7 +249,7 @@ func New(d Deps) *System {
 	}
 	log := segment.New(segment.Deps{
 		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: d.CacheBytes, Background: d.Background,
-		Producers: d.Profile.HeadProducers, TopicOf: s.Catalog.TopicOf, SaveWriteUnits: d.Profile.SaveWriteUnits, InUse: s.InUse,
+		Producers: d.Profile.HeadProducers, TopicOf: s.Catalog.TopicOf, TuneForDynamoDB: d.Profile.TuneForDynamoDB, InUse: s.InUse,
 		Unmerged: func(id queue.SegmentID) bool { return d.Profile.SaveCompactorCalls && s.Catalog.ShortLived(id) },
 	})
 	s.Scale = scale.New(scale.Deps{
@@ -268,7 +268,7 @@ func New(d Deps) *System {
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered, Deduplicated: d.Deduplicated,
 		MaxInlineBytes: d.MaxInlineBytes, MaxCursorBytes: d.MaxCursorBytes, CommitInterval: d.Profile.commitInterval,
 		Dropped: d.Dropped, Locker: d.Locker, RecordCache: d.RecordCache, SaveRoundTrips: d.Profile.SaveRoundTrips,
-		SaveWriteUnits: d.Profile.SaveWriteUnits, SeparateTokenWrites: d.Profile.ProcessPerRequest, MinCompetitors: d.MinCompetitors,
+		TuneForDynamoDB: d.Profile.TuneForDynamoDB, SeparateTokenWrites: d.Profile.ProcessPerRequest, MinCompetitors: d.MinCompetitors,
 		Handoff: d.Profile.Handoff, Router: d.Router, Presence: s.Presence, Reverts: d.Reverts, Repeatable: d.Repeatable,
 	})
 	views, cursors, mover := s.Consume.Views, s.Consume.Cursors, s.Consume.Mover
@@ -299,7 +299,7 @@ func New(d Deps) *System {
 		Meta: d.Meta, Format: d.format, Blob: d.Blob, Presigner: d.Presigner, Log: log, Catalog: s.Catalog, Hub: s.Hub,
 		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced, Acknowledged: d.Acknowledged, Disk: d.Disk, Payloads: payloads, Logger: d.Logger,
 		CommitInterval: d.Profile.commitInterval, NoGroupCommit: d.Profile.noGroupCommit, GroupPayload: d.Profile.GroupPayload,
-		SaveWriteUnits: d.Profile.SaveWriteUnits, CacheWrites: d.Profile.CacheWrites, Router: d.Router, Quota: s.Quota,
+		TuneForDynamoDB: d.Profile.TuneForDynamoDB, CacheWrites: d.Profile.CacheWrites, Router: d.Router, Quota: s.Quota,
 		Repeatable: d.Repeatable,
 	})
 	if s.Consume.Handoff {

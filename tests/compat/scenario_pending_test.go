@@ -24,7 +24,7 @@ func (s *scenario) pendingAppends() {
 	s.dispatch(s.t, "announcing")
 	s.do("POST"+source+"/messages", `{"messages":[{"key":"a","body":"once"}]}`)
 
-	sys := system.New(system.Deps{Meta: s.records, Clock: s.now, Profile: system.Profile{SaveWriteUnits: true}})
+	sys := system.New(system.Deps{Meta: s.records, Clock: s.now, Profile: system.Profile{TuneForDynamoDB: true}})
 	m, err := sys.Catalog.Reload(ctx, "announcing")
 	must(s.t, err)
 	group, err := sys.Triggers.CursorGroups.Read(ctx, m.Open[0].ID)

@@ -24,7 +24,7 @@ func hasActiveConsumers(cur *record.Cursor, now queue.Millis) bool {
 // splitsAfterClaim reports whether the group splits the first record only after it has written a claim. Otherwise all processes
 // that see a large record would attempt the same transaction, and each attempt blocks the claims and acks of the others.
 func (g *claimGroup) splitsAfterClaim(cand *candidate) bool {
-	return (g.s.Cursors.WaitsForActiveKeys(g.sub) || g.s.SaveWriteUnits && !g.sub.TracksKeys()) && !cand.scanIncomplete && hasActiveConsumers(cand.cur, g.now)
+	return (g.s.Cursors.WaitsForActiveKeys(g.sub) || g.s.TuneForDynamoDB && !g.sub.TracksKeys()) && !cand.scanIncomplete && hasActiveConsumers(cand.cur, g.now)
 }
 
 // maxActiveRuns returns admission.KeyState.MaxActiveRuns. A request with acks, whose consumer is already active, may scan further.

@@ -11,7 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
-func onDynamoDB(d *consume.Deps) { d.SaveWriteUnits = true }
+func onDynamoDB(d *consume.Deps) { d.TuneForDynamoDB = true }
 
 // eachKey repeats a list of bodies n times, and replaces each # by the number of the repetition.
 func eachKey(n int, list string) string {
@@ -52,7 +52,7 @@ func TestScanWaitsForActiveKeysOnlyBriefly(t *testing.T) {
 		"another store":    {400, false, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := consumetest.New(t, consumetest.Options{Change: func(d *consume.Deps) { d.SaveWriteUnits = c.dynamoDB }})
+			f := consumetest.New(t, consumetest.Options{Change: func(d *consume.Deps) { d.TuneForDynamoDB = c.dynamoDB }})
 			_, seg := f.CreateOrdered(nil)
 			f.AddKeys(seg, true, strings.Repeat(eachKey(c.keys, "#held"), 20)+"other")
 			f.Claim("a", c.keys)

@@ -73,7 +73,7 @@ func (g *claimGroup) readAncestors(ctx context.Context, cand *candidate) (open b
 	if len(segs) == 0 {
 		return ok, nil
 	}
-	if g.s.SaveWriteUnits && cand.view.Head != nil && cand.view.Head.Next == 0 && !cand.view.Head.Sealed {
+	if g.s.TuneForDynamoDB && cand.view.Head != nil && cand.view.Head.Next == 0 && !cand.view.Head.Sealed {
 		return false, nil // there is nothing to claim
 	}
 	var unfinishedKeys, awaitingTokens []logview.KeyHash
@@ -143,7 +143,7 @@ func (g *claimGroup) distributedKeysOf(ctx context.Context, ancestor *candidate)
 // followsUnreached reports whether the pass has already found that an ancestor keeps the segment closed. On DynamoDB, asking again for each
 // of its successors would use up the read units of that ancestor's cursor.
 func (c *claimPass) followsUnreached(seg *record.Segment) bool {
-	if !c.s.SaveWriteUnits || c.unreached == "" || c.advanced {
+	if !c.s.TuneForDynamoDB || c.unreached == "" || c.advanced {
 		return false
 	}
 	ancestors, _ := c.undrainedAncestors(seg)

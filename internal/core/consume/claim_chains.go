@@ -20,7 +20,7 @@ import (
 // chains share a transaction, and so do their changes of the index.
 
 const (
-	// maxBilledLeaves limits the leaves of a transaction with Deps.SaveWriteUnits. A concurrent write to any of its records
+	// maxBilledLeaves limits the leaves of a transaction with Deps.TuneForDynamoDB. A concurrent write to any of its records
 	// cancels a DynamoDB transaction, and all of them are billed.
 	maxBilledLeaves = 10
 	// maxBatchAttempts is how many batches of one search may fail before it writes each leaf separately.
@@ -72,7 +72,7 @@ func (g *claimGroup) batchSize(failures int) int {
 		return 0
 	case g.s.SeparateTokenWrites && g.sub.HasRateLimit():
 		return 0
-	case !g.s.SaveWriteUnits:
+	case !g.s.TuneForDynamoDB:
 		return meta.MaxTransactOps
 	case g.sub.HasRateLimit(): // the tokens need a transaction anyway
 		return maxBilledLeaves
@@ -348,7 +348,7 @@ func (b *chainBatch) updateIndex(ctx context.Context, updates []cursors.ChainUpd
 		return err
 	}
 	deletes := len(ops)
-	if b.maxLeaves > 0 && !s.SaveWriteUnits && cand.leafClaims > 0 && deletes%meta.MaxTransactOps != 0 {
+	if b.maxLeaves > 0 && !s.TuneForDynamoDB && cand.leafClaims > 0 && deletes%meta.MaxTransactOps != 0 {
 		ops = append(ops, s.leafClaimsUpdate(cand))
 	}
 	results, errs := s.Cursors.WriteAll(ctx, ops)

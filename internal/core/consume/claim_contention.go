@@ -117,7 +117,7 @@ func (g *claimGroup) yieldAfterLostWrites(units int) error {
 }
 
 func (g *claimGroup) yieldsAfterWasting(units int) bool {
-	if !g.s.SaveWriteUnits || g.sub.HasRateLimit() { // a limited claim has read its buckets, so yielding costs more than a retry
+	if !g.s.TuneForDynamoDB || g.sub.HasRateLimit() { // a limited claim has read its buckets, so yielding costs more than a retry
 		return false
 	}
 	g.wastedUnits += units
@@ -180,7 +180,7 @@ func (s *Service) cursorUnits(ctx context.Context, sub *record.Subscription, id 
 // reportSaturation asks for a split if a cursor for which claims compete has fallen behind a growing segment.
 // Yielding keeps such a cursor from being throttled, so the store would never report it.
 func (g *claimGroup) reportSaturation(ctx context.Context, cand *candidate) {
-	if !g.s.SaveWriteUnits || g.sub.HasRateLimit() || cand.cur == nil || cand.seg.Sealed != 0 {
+	if !g.s.TuneForDynamoDB || g.sub.HasRateLimit() || cand.cur == nil || cand.seg.Sealed != 0 {
 		return
 	}
 	loc, ok, _ := cand.view.ReadableRefAt(ctx, cand.cur.Next) // after an error, another claim reports
@@ -217,7 +217,7 @@ func (c *claimPass) noteSegmentResult(err error) {
 		}
 		c.minBackoff = max(c.minBackoff, limit)
 		c.yields = maxYields
-	case c.s.SaveWriteUnits && c.mayWait && queue.CodeOf(err) == queue.CodeThrottled:
+	case c.s.TuneForDynamoDB && c.mayWait && queue.CodeOf(err) == queue.CodeThrottled:
 		c.minBackoff = max(c.minBackoff, fullTableBackoff)
 		if _, hot := meta.AsHotPartition(err); hot {
 			c.minBackoff = max(c.minBackoff, throttledBackoff)
@@ -233,7 +233,7 @@ func (c *claimPass) noteSegmentResult(err error) {
 // isSurplus reports whether the pass should end because there are more workers than messages. Its search of the other segments would cost reads,
 // and most likely lose again. A due time wakes all workers at once, however few they are.
 func (c *claimPass) isSurplus() bool {
-	return c.outpacedBy > 0 && c.s.SaveWriteUnits && !c.sub.HasRateLimit() && c.sub.Trigger == nil && !c.awaitedDueTime &&
+	return c.outpacedBy > 0 && c.s.TuneForDynamoDB && !c.sub.HasRateLimit() && c.sub.Trigger == nil && !c.awaitedDueTime &&
 		(c.mayWait || c.NonEmpty || c.acks != nil)
 }
 
@@ -259,5 +259,5 @@ func (p *longPoll) backOff(ctx context.Context, pass *claimPass) (slept bool) {
 func (p *plan) skipsLookahead() bool {
 	const minClaims, oneIn = 3, 32
 	busy := len(p.cur.Claims) >= minClaims && p.pass.now.Sub(p.cur.LastClaim).Abs() < cursors.MaxActiveTime || len(p.pass.m.Open) >= queue.MaxSplit
-	return p.s.SaveWriteUnits && !p.pass.distributes && busy && len(p.cur.Retries) <= max(len(p.cur.Claims), minClaims) && p.s.random(oneIn) > 0
+	return p.s.TuneForDynamoDB && !p.pass.distributes && busy && len(p.cur.Retries) <= max(len(p.cur.Claims), minClaims) && p.s.random(oneIn) > 0
 }

@@ -17,7 +17,7 @@ func TestOnlyOneClaimRechecksAnEmptySegment(t *testing.T) {
 		// Each claim starts at a random segment, so that among this many, several start at the empty one.
 		const claims = 40
 		deps := f.DepsOn(slowReads{f.Meta}, f.Blob)
-		deps.SaveWriteUnits = true
+		deps.TuneForDynamoDB = true
 		f.Service = consume.New(deps)
 		m := f.CreateTopic("a", 2, func(_ *record.Topic, s *record.Subscription) {
 			s.Trigger = &record.Trigger{ID: "trigger"}

@@ -76,7 +76,7 @@ func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share boo
 	}
 	reserved := g.reserve(min(g.members[0].share(choiceLeafOrFirstRecord, cand.seg.ID, g.MessagesLeft, true), inFirstRecord))
 	defer g.unreserve(reserved)
-	if s.SaveWriteUnits && g.Satisfied() {
+	if s.TuneForDynamoDB && g.Satisfied() {
 		return true, nil // reading the index would only give other processes time to change the first record
 	}
 	cand.firstRecordWaits, cand.searchStopped = true, false
@@ -170,7 +170,7 @@ func (g *claimGroup) visitDueLeaves(ctx context.Context, cand *candidate, q meta
 		due = slices.DeleteFunc(due, func(d *dueLeaf) bool { return b.hasVisited(d.chain()) })
 		b.shuffle(due)
 		// Read the leaves in waves that grow while the response has capacity.
-		for width := 1; len(due) > 0 && (!s.SaveWriteUnits || !g.Satisfied()); width = min(2*width, parallel.Limit) {
+		for width := 1; len(due) > 0 && (!s.TuneForDynamoDB || !g.Satisfied()); width = min(2*width, parallel.Limit) {
 			wave := due[:min(width, len(due))]
 			due = due[len(wave):]
 			parallel.For(len(wave), func(i int) { wave[i].leaf, wave[i].err = s.Cursors.QueryLeaf(ctx, wave[i].first.First()) })
@@ -420,13 +420,13 @@ func (g *claimGroup) leaveIndex(ctx context.Context, d *dueLeaf) error {
 }
 
 // deleteLeafDues deletes LeafDue records at the versions that were read. One that has been put again since stays,
-// because it stands for messages that became due after the leaf was read. With Deps.SaveWriteUnits, it stops at one that is
+// because it stands for messages that became due after the leaf was read. With Deps.TuneForDynamoDB, it stops at one that is
 // gone, and reports that another process is deleting the same records.
 func (s *Service) deleteLeafDues(ctx context.Context, items []meta.Item) (overtaken bool, _ error) {
 	for _, item := range items {
 		_, err := s.Meta.Apply(ctx, meta.Delete{Key: item.Record.Key(), If: meta.At(item.Version), Kind: meta.KindLeafDue})
 		switch failed, conflict := meta.AsConditionFailed(err); {
-		case conflict && failed.Current == nil && s.SaveWriteUnits:
+		case conflict && failed.Current == nil && s.TuneForDynamoDB:
 			return true, nil
 		case err != nil && !conflict:
 			return false, err

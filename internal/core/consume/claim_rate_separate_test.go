@@ -16,7 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
-func withSeparateTokenWrites(d *consume.Deps) { d.SeparateTokenWrites, d.SaveWriteUnits = true, true }
+func withSeparateTokenWrites(d *consume.Deps) { d.SeparateTokenWrites, d.TuneForDynamoDB = true, true }
 
 func perDay(n int) record.RateLimit {
 	return record.RateLimit{Deliveries: n, Period: 24 * time.Hour, Burst: n}

@@ -76,7 +76,7 @@ const emptyHintTime = 500 * time.Millisecond
 
 // defersEmptySegments reports whether the pass scans recently empty segments last. A trigger's dispatcher makes all claims of its
 // subscription. On AWS, reading the empty segments for each of them would use up its CPU.
-func (c *claimPass) defersEmptySegments() bool { return c.s.SaveWriteUnits && c.sub.Trigger != nil }
+func (c *claimPass) defersEmptySegments() bool { return c.s.TuneForDynamoDB && c.sub.Trigger != nil }
 
 // wasRecentlyEmpty reports whether the pass should scan the segment last.
 func (c *claimPass) wasRecentlyEmpty(seg *record.Segment) bool {
@@ -132,7 +132,7 @@ func (c *claimPass) startSegment(segs []*record.Segment) int {
 	var preferred []int
 	if c.s.router != nil {
 		preferred = c.s.preferredSegments(segs)
-	} else if c.s.SaveWriteUnits && c.acks == nil && len(segs) > 1 {
+	} else if c.s.TuneForDynamoDB && c.acks == nil && len(segs) > 1 {
 		preferred = c.distributedSegments(segs)
 	}
 	if (c.acks != nil || len(preferred) > 0) && c.choose(choiceAckedSegment, "", randomOneIn) > 0 {

@@ -291,7 +291,7 @@ func checkKeyedModel(t *testing.T, fifo bool) {
 		stream := rapid.Byte().Draw(rt, "stream of IDs")
 		small := rapid.SampledFrom([]int{0, 20, 50}).Draw(rt, "bytes of a cursor")
 		dynamoDB := rapid.Bool().Draw(rt, "on DynamoDB")
-		f := consumetest.New(t, consumetest.Options{Stream: stream, Change: func(d *consume.Deps) { d.MaxCursorBytes, d.SaveWriteUnits = small, dynamoDB }})
+		f := consumetest.New(t, consumetest.Options{Stream: stream, Change: func(d *consume.Deps) { d.MaxCursorBytes, d.TuneForDynamoDB = small, dynamoDB }})
 		f.CreateTopic("dead", 1, nil)
 		m, _ := f.CreateOrdered(func(s *record.Subscription) { s.MaxDeliveries, s.DeadLetterTopic = modelDeliveries, "dead" })
 		m.Subscriptions["sub"].Backoff = rapid.SampledFrom(modelBackoff).Draw(rt, "backoff")

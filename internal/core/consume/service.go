@@ -99,9 +99,8 @@ type Deps struct {
 	Handoff bool
 	// SaveRoundTrips reads a cursor and its head in one store call.
 	SaveRoundTrips bool
-	// SaveWriteUnits keeps independent writes out of transactions, which cost twice as much on DynamoDB. It also makes claims
-	// yield a contended cursor (claim_contention.go), and wait for active keys (claim_active_keys.go).
-	SaveWriteUnits bool
+	// TuneForDynamoDB is the field of system.Profile, which lists its effects.
+	TuneForDynamoDB bool
 	// SeparateTokenWrites takes the tokens of rate limits after a claim's update, instead of in one transaction with it.
 	SeparateTokenWrites bool
 	// Repeatable makes competing messages take turns instead of choosing at random (claim_turns.go). It is fair only if one
@@ -203,7 +202,7 @@ func New(d Deps) *Service {
 	})
 	store := cursors.New(cursors.Deps{
 		Meta: d.Meta, Locker: d.Locker, Views: views, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, MaxCursorBytes: d.MaxCursorBytes,
-		SaveWriteUnits: d.SaveWriteUnits,
+		TuneForDynamoDB: d.TuneForDynamoDB,
 	})
 	p := &process{
 		Deps:      d,

@@ -120,7 +120,7 @@ func (s *Store) readMarks(
 const maxSharedConflicts = 3
 
 // WriteAll writes independent ops on distinct records, and returns a result or an error for each. The ops share transactions, unless
-// Deps.SaveWriteUnits is set. A failed condition affects only its own op.
+// Deps.TuneForDynamoDB is set. A failed condition affects only its own op.
 func (s *Store) WriteAll(ctx context.Context, ops []meta.Op) ([]meta.Result, []error) {
 	results, errs := make([]meta.Result, len(ops)), make([]error, len(ops))
 	for lo := 0; lo < len(ops); lo += meta.MaxTransactOps {
@@ -135,7 +135,7 @@ func (s *Store) writeTogether(ctx context.Context, ops []meta.Op, results []meta
 	for i := range pending {
 		pending[i] = i
 	}
-	for conflicts := 0; !s.SaveWriteUnits && len(pending) > 1 && conflicts < maxSharedConflicts; conflicts++ {
+	for conflicts := 0; !s.TuneForDynamoDB && len(pending) > 1 && conflicts < maxSharedConflicts; conflicts++ {
 		shared := make([]meta.Op, len(pending))
 		for i, op := range pending {
 			shared[i] = ops[op]

@@ -19,7 +19,7 @@ const (
 // ChainFinder finds out which keys have a chain in one cursor. It remembers what it has listed, so it must be created after the
 // first record was read, and serves only that state of the record.
 //
-// With Deps.SaveWriteUnits it lists the marks, and looks up only those beyond the end of the list. Otherwise a single chain would
+// With Deps.TuneForDynamoDB it lists the marks, and looks up only those beyond the end of the list. Otherwise a single chain would
 // make every scanned key cost a read unit, of which a partition key has 3,000 a second.
 type ChainFinder struct {
 	store *Store
@@ -41,7 +41,7 @@ func (s *Store) NewChainFinder(sub queue.SubscriptionID, seg queue.SegmentID) *C
 
 // Existing returns those of the given distinct chains that have a mark, in any order.
 func (f *ChainFinder) Existing(ctx context.Context, chains []record.Chain) (existing []record.Chain, _ error) {
-	if f.store.SaveWriteUnits && len(chains) > 0 && f.unlisted.From != f.unlisted.To {
+	if f.store.TuneForDynamoDB && len(chains) > 0 && f.unlisted.From != f.unlisted.To {
 		if err := f.list(ctx, min(marksPerReadUnit*len(chains), maxListedMarks)); err != nil {
 			return nil, err
 		}

@@ -187,5 +187,5 @@ func (s *Store) putLeaves(sub *record.Subscription, leaves []*record.Cursor, emp
 // Outgrew reports whether an update has taken a record past its size limit, or past a further half of it. Many requests see a large
 // record, but few see that, so their splits do not conflict.
 func (s *Store) Outgrew(before, after *record.Cursor) bool {
-	return s.SaveWriteUnits && 2*(after.EstimatedSize()-1)/s.MaxCursorBytes > max(1, 2*(before.EstimatedSize()-1)/s.MaxCursorBytes)
+	return s.TuneForDynamoDB && 2*(after.EstimatedSize()-1)/s.MaxCursorBytes > max(1, 2*(before.EstimatedSize()-1)/s.MaxCursorBytes)
 }

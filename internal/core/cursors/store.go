@@ -30,9 +30,8 @@ type Deps struct {
 
 	// MaxCursorBytes is the approximate size above which a cursor record is split.
 	MaxCursorBytes int
-	// SaveWriteUnits keeps independent writes out of transactions, which cost twice as much on DynamoDB. See also
-	// WaitsForActiveKeys and ChainFinder.
-	SaveWriteUnits bool
+	// TuneForDynamoDB is the field of system.Profile, which lists its effects.
+	TuneForDynamoDB bool
 }
 
 // Store reads, splits and prunes cursor records. It is safe for concurrent use.

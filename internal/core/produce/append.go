@@ -126,7 +126,7 @@ func (a appender) newCommit(w segmentWrite, producer *record.Sequence) segment.C
 		Segment: w.segment, FenceEpoch: a.topic.Topic.FenceEpoch, At: a.plan.created, Deadline: a.deadline,
 		Payload: a.payload, Producer: producer, Retry: a.plan.resumed, FirstAttempt: a.firstAttempt,
 	}
-	if a.SaveWriteUnits {
+	if a.TuneForDynamoDB {
 		commit.Busy = a.Catalog.Policy(a.topic).Busy
 		commit.OnHot = a.onHot
 	}

@@ -65,7 +65,7 @@ func storeObject(ctx context.Context, a *attempt, p *plan) (unwritten *record.Pa
 // A shared object is never compressed. Its attempts must produce the same bytes (see objectName), and another version
 // of the server may compress differently, or not at all.
 func compress(a *attempt, p *plan, inline bool) {
-	if !a.SaveWriteUnits || p.sharedObject {
+	if !a.TuneForDynamoDB || p.sharedObject {
 		return
 	}
 	refs := make([]*record.Ref, 0, len(p.batches))

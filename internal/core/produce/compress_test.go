@@ -236,7 +236,7 @@ func BenchmarkCompression(b *testing.B) {
 	for _, shape := range [][3]int{{1, 1000, 500}, {1, 1000, 1000}, {10, 1000, 300}, {120, 1000, 300}, {120, 1000, 1000}} {
 		for _, paid := range []bool{false, true} {
 			b.Run(fmt.Sprintf("messages=%d/size=%d/random=%d/paid=%v", shape[0], shape[1], shape[2], paid), func(b *testing.B) {
-				s := testsys.New(teststore.New(b, teststore.Options{}), system.Deps{Profile: system.Profile{SaveWriteUnits: paid}})
+				s := testsys.New(teststore.New(b, teststore.Options{}), system.Deps{Profile: system.Profile{TuneForDynamoDB: paid}})
 				s.CreateTopic("t", topics.Config{Retention: topics.Retention{Age: time.Hour}})
 				sent := compressible(b, shape[0], shape[1], shape[2])
 				b.ReportAllocs()

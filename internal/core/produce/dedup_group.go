@@ -60,7 +60,7 @@ func (d *deduplicator) runInGroup(ctx context.Context) bool {
 func (d *deduplicator) mergeableMessages() []Message {
 	p := d.plan
 	switch {
-	case d.SaveWriteUnits, d.NoGroupCommit, d.admissionErr() != nil:
+	case d.TuneForDynamoDB, d.NoGroupCommit, d.admissionErr() != nil:
 		return nil
 	case len(p.delayed) > 0, len(d.req.references) > 0, len(p.object) > maxMemberBytes, !d.hasRoomFor(len(p.results)):
 		return nil

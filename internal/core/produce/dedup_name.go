@@ -71,13 +71,13 @@ func (b *Prepared) isWithinBacklog() bool {
 // instead of by a condition on the topic's record. On DynamoDB that condition would let only one replacement of a topic run at
 // a time. A replacement with a receipt can do without it, because its retries learn from ConfirmReplay whether it came too late.
 func (b *Prepared) reliesOnMapLease() bool {
-	return b.attempt.SaveWriteUnits && b.hasReceipt() && len(b.plan.delayed) > 0
+	return b.attempt.TuneForDynamoDB && b.hasReceipt() && len(b.plan.delayed) > 0
 }
 
 // ConfirmReplay returns nil if the message that an earlier attempt of a replacement has stored for rec can be delivered. It
 // returns Sealed if that attempt wrote its entry after the topic was closed.
 func (s *Service) ConfirmReplay(ctx context.Context, topic *catalog.Map, rec *record.Dedup) error {
-	if !s.SaveWriteUnits || rec.Entry == "" {
+	if !s.TuneForDynamoDB || rec.Entry == "" {
 		return nil
 	}
 	return (&attempt{Service: s, topic: topic}).checkPromotable(ctx, rec)

@@ -81,7 +81,7 @@ func (d *deduplicator) newRound(ctx context.Context, n int) (*dedupRound, error)
 // they are for the next round.
 func (r *dedupRound) run(ctx context.Context) error {
 	// On DynamoDB a transaction costs twice as much, and conflicts with concurrent writes of its head.
-	if r.SaveWriteUnits || len(r.plan.delayed) > 0 || len(r.plan.immediate) != 1 {
+	if r.TuneForDynamoDB || len(r.plan.delayed) > 0 || len(r.plan.immediate) != 1 {
 		return r.runInSteps(ctx)
 	}
 	b := &Prepared{

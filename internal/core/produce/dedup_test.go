@@ -32,9 +32,9 @@ func newDedupFixture(t *testing.T, window time.Duration) *fixture {
 }
 
 // inSteps makes a process write reservations, appends and outcomes separately, as on DynamoDB and in earlier versions.
-func inSteps(d *system.Deps) { d.Profile.SaveWriteUnits = true }
+func inSteps(d *system.Deps) { d.Profile.TuneForDynamoDB = true }
 
-func inTransactions(d *system.Deps) { d.Profile.SaveWriteUnits = false }
+func inTransactions(d *system.Deps) { d.Profile.TuneForDynamoDB = false }
 
 // requestOf returns a request with one message for each word. The word is the message's body and dedup id, and its
 // first letter is the key. A word with + is delayed, and a word with - has no dedup id.

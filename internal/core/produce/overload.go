@@ -30,7 +30,7 @@ var errShed = errors.New("refused after recent throttling")
 // ShedLoad calls send, which stores new messages in topic and returns their results. It returns the error of send, or
 // Throttled instead of calling it if the stores keep throttling this process. Produce, ProduceBatch and References use it.
 func (s *Service) ShedLoad(ctx context.Context, topic *catalog.Map, send func(context.Context) ([]Run, error)) error {
-	if !s.SaveWriteUnits {
+	if !s.TuneForDynamoDB {
 		_, err := send(ctx)
 		return err
 	}
@@ -66,7 +66,7 @@ func (s *Service) produceUnlessShed(ctx context.Context, topic *catalog.Map, req
 			meta.NotifyThrottling(ctx, err)
 		}
 		for i := range result.Runs {
-			if run := &result.Runs[i]; s.SaveWriteUnits && isOverload(run.Err) {
+			if run := &result.Runs[i]; s.TuneForDynamoDB && isOverload(run.Err) {
 				meta.NotifyThrottling(ctx, run.Err)
 				run.Err = errOverloaded(topic.Name, run.Err)
 			}
@@ -82,7 +82,7 @@ func (a *attempt) isShedForSegment(p *plan) bool {
 	writesTo := func(scope shedScope) bool {
 		return slices.ContainsFunc(route(a.topic, p.immediate), func(w segmentWrite) bool { return w.segment.ID == scope.segment })
 	}
-	return a.SaveWriteUnits && a.req.peer == nil && a.shedder.refuses(writesTo)
+	return a.TuneForDynamoDB && a.req.peer == nil && a.shedder.refuses(writesTo)
 }
 
 // isBystander takes the segment in which a send was throttled, or "". It reports whether that segment merely shares its partition

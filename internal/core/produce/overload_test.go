@@ -19,7 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
-func onDynamoDB(d *system.Deps) { d.Profile.SaveWriteUnits = true }
+func onDynamoDB(d *system.Deps) { d.Profile.TuneForDynamoDB = true }
 
 // overloadedStore throttles the writes for which cause returns an error, and notifies as the DynamoDB driver does. With
 // retrySucceeds they take effect nonetheless.

@@ -83,7 +83,7 @@ func (b *Prepared) Topic() *catalog.Map { return b.attempt.topic }
 
 // Commit appends all messages and applies ops in one transaction, and returns the results of ops. It rolls full heads
 // and follows splits and merges. A batch that is too large for a payload record is first put as an object, which the
-// compactor deletes if no transaction takes effect. With Deps.SaveWriteUnits, a payload record is put first too.
+// compactor deletes if no transaction takes effect. With Deps.TuneForDynamoDB, a payload record is put first too.
 //
 // ops must include a guard, as for segment.Log.Transact. After an error, Commit may be called again with the same guard,
 // and does not store the bodies again. A batch that has been appended must not be committed under another guard.
@@ -130,7 +130,7 @@ func (b *Prepared) route() batchRoute {
 	if b.hasReceipt() {
 		r.ops++
 	}
-	if !b.attempt.SaveWriteUnits {
+	if !b.attempt.TuneForDynamoDB {
 		r.ops++ // a payload record in the transaction counts as an op
 	}
 	if n := len(b.plan.delayed); n > 0 {

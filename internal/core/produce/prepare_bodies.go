@@ -32,7 +32,7 @@ func (t *transaction) storeBodies(ctx context.Context) error {
 		}
 	}
 	err := t.eachBatch(ctx, func(i int) error { return t.batches[i].store(ctx) })
-	if err != nil || !t.SaveWriteUnits {
+	if err != nil || !t.TuneForDynamoDB {
 		return err
 	}
 	return t.putPayloads(ctx)
@@ -111,7 +111,7 @@ func groupIdentical(batches []*Prepared) (groups [][]*Prepared) {
 // Such a batch has no delayed messages, so its plan has a single encoded batch.
 func (b *Prepared) maySharePayload() bool {
 	a, p := b.attempt, b.plan
-	return a.SaveWriteUnits && !b.stored && len(p.object) > 0 &&
+	return a.TuneForDynamoDB && !b.stored && len(p.object) > 0 &&
 		payloadExpires(a, p) && p.times.Age <= record.ShortRetention && a.topic.Topic.ShortLived()
 }
 

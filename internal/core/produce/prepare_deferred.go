@@ -17,7 +17,7 @@ type deferredAppend struct {
 }
 
 // DeferAppend makes CommitAll store the batch's bodies and reserve its dedup IDs, but leave its append to AppendDeferred. The
-// guard must record the result, so that the append can be resolved after a crash. It needs Deps.SaveWriteUnits.
+// guard must record the result, so that the append can be resolved after a crash. It needs Deps.TuneForDynamoDB.
 //
 // It returns false if the batch has delayed messages or spans segments, because only a transaction stores those atomically.
 func (b *Prepared) DeferAppend(producer record.Sequence) (_ record.PendingAppend, ok bool) {

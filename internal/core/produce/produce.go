@@ -87,10 +87,8 @@ type Deps struct {
 	Payloads record.PayloadExpiry
 	// CommitInterval is the shortest time between two group commits of a topic while three or more requests overlap.
 	CommitInterval time.Duration
-	// SaveWriteUnits lets the Log compress payloads, and tells it which segments are too busy for an early roll. The
-	// payloads of prepared batches are then shared where possible, and written before their transaction. Requests with
-	// dedup IDs use single writes instead of a transaction, and throttling makes the process shed load.
-	SaveWriteUnits bool
+	// TuneForDynamoDB is the field of system.Profile, which lists its effects.
+	TuneForDynamoDB bool
 	// GroupPayload selects the write that stores the payload record of a group commit.
 	GroupPayload PayloadWrite
 	// CacheWrites keeps the batches that it stores in the Log's cache. It is for processes that also serve consumers.

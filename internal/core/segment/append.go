@@ -34,7 +34,7 @@ type Commit struct {
 	OnHot func(context.Context, error)
 	// FirstAttempt, unless nil, replaces the store's Apply in the first attempt, so that other ops can share the write.
 	FirstAttempt ApplyFunc
-	// Busy, unless nil, reports whether the segment has too much load for an early roll (see Deps.SaveWriteUnits).
+	// Busy, unless nil, reports whether the segment has too much load for an early roll (see Deps.TuneForDynamoDB).
 	Busy func(*record.Head) bool
 }
 

@@ -39,7 +39,7 @@ func (l *Log) Compress(object []byte, refs []*record.Ref, p Placement) []byte {
 	if p.Inline {
 		maxUnits = record.PayloadUnits(len(object)) - 1
 	}
-	if !l.saveWriteUnits || maxUnits == 0 || len(object) > maxCompressBytes {
+	if !l.tuneForDynamoDB || maxUnits == 0 || len(object) > maxCompressBytes {
 		return object
 	}
 	enc, ok := l.zstdEncoders.Get().(*batch.Encoder)

@@ -49,7 +49,7 @@ func (f *fixture) encodeBodies(codec batch.Codec, bodies [][]byte) ([]byte, reco
 func (f *fixture) putCompressed(bodies [][]byte) record.Ref {
 	f.t.Helper()
 	data, ref := f.encodeBodies(batch.CodecNone, bodies)
-	paid := segment.New(segment.Deps{Meta: f.Records, Blob: f.Objects, IDs: f.IDs, Clock: f.Now, SaveWriteUnits: true})
+	paid := segment.New(segment.Deps{Meta: f.Records, Blob: f.Objects, IDs: f.IDs, Clock: f.Now, TuneForDynamoDB: true})
 	data = paid.Compress(data, []*record.Ref{&ref}, segment.Placement{Writes: 1})
 	f.wantBatch("the payload", data, 0, batch.CodecZstd, bodies)
 	ref.Inline, ref.Object = true, f.IDs.ID()

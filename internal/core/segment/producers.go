@@ -51,7 +51,7 @@ func (l *Log) cacheIfEvicting(head *record.Head) {
 // isChurning reports whether a head keeps evicting producers, on a store where a rejected append uses up as much of the
 // partition's throughput as a successful one. Reading such a head first is cheaper than guessing which producers it still lists.
 func (l *Log) isChurning(head *record.Head) bool {
-	return l.saveWriteUnits && head.ProducersEvicted && len(head.Producers) > l.producers
+	return l.tuneForDynamoDB && head.ProducersEvicted && len(head.Producers) > l.producers
 }
 
 // pickEvictions returns the producers that leave head when its whole tail is rolled, and those among them that get a

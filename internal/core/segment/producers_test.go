@@ -295,7 +295,7 @@ func TestChurningHeadsRejectNoAppend(t *testing.T) {
 		f.Advance(time.Second)
 	}
 	store := &busyStore{Store: f.Records}
-	log := segment.New(segment.Deps{Meta: store, Blob: f.Objects, IDs: f.IDs, Clock: f.Now, SaveWriteUnits: true})
+	log := segment.New(segment.Deps{Meta: store, Blob: f.Objects, IDs: f.IDs, Clock: f.Now, TuneForDynamoDB: true})
 	send := func(when string, sequence uint64, rejected int) {
 		churn()
 		store.rejected = 0

@@ -157,10 +157,10 @@ func locateFrom(at source, refs []record.Ref, from queue.Offset) []Located {
 const pagesAhead = 8
 
 // PageRefsAhead is PageRefs for a caller that has reached the end of a page and reads ahead. It also caches the following pages. It
-// returns nothing without Deps.SaveWriteUnits, because only early rolls make pages so small that reading ahead must cross them. It
+// returns nothing without Deps.TuneForDynamoDB, because only early rolls make pages so small that reading ahead must cross them. It
 // also returns nothing after an error, which PageRefs will report when the refs are needed.
 func (l *Log) PageRefsAhead(ctx context.Context, id queue.SegmentID, first queue.Offset) []Located {
-	if !l.saveWriteUnits || first >= l.TailFirst(id) {
+	if !l.tuneForDynamoDB || first >= l.TailFirst(id) {
 		return nil
 	}
 	if cached, _ := l.cache.page(id, first, l.readTime()); cached == nil {

@@ -21,7 +21,7 @@ const (
 // That is so if the next commit would pay for one more write unit, and the roll costs less than one unit for each ref
 // that it moves. Only the append that takes the head over the threshold qualifies, so only one writer rolls.
 func (l *Log) earlyRollPays(head *record.Head, res meta.Result) bool {
-	if !l.saveWriteUnits {
+	if !l.tuneForDynamoDB {
 		return false
 	}
 	tailBytes, addedBytes := encodedSizes(head, res)

@@ -53,9 +53,8 @@ type Deps struct {
 	Unmerged func(queue.SegmentID) bool
 	// Producers is how many idempotent producers a roll leaves in a head. 0 means 32.
 	Producers int
-	// SaveWriteUnits rolls a head early, and compresses a payload, where that costs less in total on a store that bills
-	// writes by size.
-	SaveWriteUnits bool
+	// TuneForDynamoDB is the field of system.Profile, which lists its effects.
+	TuneForDynamoDB bool
 	// InUse is nil unless the stores are a data folder.
 	InUse *inuse.Tracker
 }
@@ -82,12 +81,12 @@ type Log struct {
 	// loads has the latest sample of each segment's load.
 	loads lru.Cache[queue.SegmentID, loadSample]
 	// churningTopics has the time at which an append last found a head of the topic churning.
-	churningTopics lru.Cache[queue.TopicID, queue.Millis]
-	producers      int
-	saveWriteUnits bool
-	background     func(func())
-	topicOf        func(queue.SegmentID) queue.TopicID
-	unmerged       func(queue.SegmentID) bool
+	churningTopics  lru.Cache[queue.TopicID, queue.Millis]
+	producers       int
+	tuneForDynamoDB bool
+	background      func(func())
+	topicOf         func(queue.SegmentID) queue.TopicID
+	unmerged        func(queue.SegmentID) bool
 	// zstdEncoders holds batch encoders for Compress, because creating one costs far more than compressing a payload.
 	zstdEncoders sync.Pool
 	// rolling has a channel for each segment with a background roll. It is closed when the roll ends.
@@ -120,7 +119,7 @@ func New(d Deps) *Log {
 		sealed: sealed, evictingHeads: evictingHeads, evicted: evicted, producers: d.Producers, topicOf: d.TopicOf,
 		churningTopics: lru.New[queue.TopicID, queue.Millis](lru.FleetSize), loads: lru.New[queue.SegmentID, loadSample](lru.FleetSize),
 		unmerged: d.Unmerged, inUse: d.InUse,
-		rolling: make(map[queue.SegmentID]chan struct{}), payloadReads: keylock.New[string](), saveWriteUnits: d.SaveWriteUnits,
+		rolling: make(map[queue.SegmentID]chan struct{}), payloadReads: keylock.New[string](), tuneForDynamoDB: d.TuneForDynamoDB,
 	}
 }
 

@@ -24,7 +24,7 @@ const (
 
 // defersAppends reports whether the store needs pending appends, and every program that may use it understands them.
 func (s *Service) defersAppends(ctx context.Context) bool {
-	if !s.Produce.SaveWriteUnits {
+	if !s.Produce.TuneForDynamoDB {
 		return false
 	}
 	allowed, err := s.Format.AllowsCached(ctx, record.FormatPendingAppends)

@@ -16,7 +16,7 @@ import (
 // sendShared appends n messages to all topics, each in a payload record that the topics share.
 func (f *fixture) sendShared(n int, names ...string) {
 	f.T.Helper()
-	s := f.NewProcess(func(d *system.Deps) { d.Profile.SaveWriteUnits = true }).Produce
+	s := f.NewProcess(func(d *system.Deps) { d.Profile.TuneForDynamoDB = true }).Produce
 	for i := range n {
 		req := produce.Request{Messages: sized(1, 2000+i), BatchNonce: f.IDs.Nonce()}
 		var batches []*produce.Prepared

@@ -77,7 +77,7 @@ func TestWhichThrottlingSplits(t *testing.T) {
 				f.CreateTopic("t", topics.Config{})
 				others, throttled := newFixtureOn(f.Stores), []*fixture{newFixtureOn(f.Stores), newFixtureOn(f.Stores)}
 				for _, p := range throttled {
-					p.Restart(testsys.WithMeta(rejectedAppends{f.Records, tc.cause}), func(d *system.Deps) { d.Profile.SaveWriteUnits = true })
+					p.Restart(testsys.WithMeta(rejectedAppends{f.Records, tc.cause}), func(d *system.Deps) { d.Profile.TuneForDynamoDB = true })
 					p.Produce.Log.RecentLoad(t.Context(), f.Topic("t").Open[0].ID) // as an earlier send would
 				}
 				for i, span := range []time.Duration{time.Second, tc.gap} {

@@ -13,7 +13,7 @@ func TestExpiredMessagesOfChainsAreCounted(t *testing.T) {
 		simulateRate(t, 1, oneOfEachKey()["one in flight"], func(f *rateFixture) {
 			f.Must(f.Topics.Update(f.T.Context(), "jobs", wire.TopicPatch{DefaultTTL: new(20.0)}))
 			f.sendToChains(10, 3)
-			f.Restart(func(d *system.Deps) { d.Profile.SaveWriteUnits = writeSeparately })
+			f.Restart(func(d *system.Deps) { d.Profile.TuneForDynamoDB = writeSeparately })
 			f.Advance(time.Minute)
 			f.wantClaim("after the expiry", 0)
 			f.Restart()

@@ -119,7 +119,7 @@ func TestChainsSaveWriteUnits(t *testing.T) {
 	} {
 		simulateRate(t, 1, oneOfEachKey()[kind], func(f *rateFixture) {
 			f.sendToChains(20, 3)
-			f.Restart(func(d *system.Deps) { d.Profile.SaveWriteUnits = true })
+			f.Restart(func(d *system.Deps) { d.Profile.TuneForDynamoDB = true })
 			f.Topic("jobs")
 			var messages []consumetest.Received
 			f.WantOps(kind+": a claim", want[0], func() { messages = f.wantClaim(kind, 20) })

@@ -37,7 +37,7 @@ func simulateRate(t *testing.T, segments int, cfg topics.SubscriptionConfig, tes
 func simulateBothWrites(t *testing.T, segments int, cfg topics.SubscriptionConfig, test func(f *rateFixture)) {
 	t.Run("transaction", func(t *testing.T) { simulateRate(t, segments, cfg, test) })
 	t.Run("separate writes", func(t *testing.T) {
-		simulateRateOn(t, system.Profile{ProcessPerRequest: true, SaveWriteUnits: true}, segments, cfg, test)
+		simulateRateOn(t, system.Profile{ProcessPerRequest: true, TuneForDynamoDB: true}, segments, cfg, test)
 	})
 }
 

@@ -40,7 +40,7 @@ func newStreamFixture(t *testing.T) *streamFixture { return newStreamFixtureOn(t
 // messages, which are freed a page at a time.
 func newFullPageFixture(t *testing.T) *streamFixture {
 	profile := testsys.Profile(t)
-	profile.SaveWriteUnits = false
+	profile.TuneForDynamoDB = false
 	return newStreamFixtureOn(t, profile)
 }
 
