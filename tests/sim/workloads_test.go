@@ -9,7 +9,7 @@ import (
 // simulates that many runs from SPILLWAY_SIM_SEED.
 func TestSeedsStreams(t *testing.T) {
 	const maximum = 100
-	first, minimum := envNumber(t, "SPILLWAY_SIM_SEED", max(base.Seed, 1)), envNumber(t, "SPILLWAY_SIM_SEEDS", uint64(len(streamThemes())))
+	first, minimum := envNumber(t, "SPILLWAY_SIM_SEED", 1), envNumber(t, "SPILLWAY_SIM_SEEDS", uint64(len(streamThemes())))
 	fixed := os.Getenv("SPILLWAY_SIM_SEEDS") == ""
 	seen := make(map[string]int)
 	runs := uint64(0)
@@ -107,7 +107,7 @@ func TestSeedsFanOuts(t *testing.T) {
 // occurred. By default it starts at base.Seed or 1, and seeds is the number of runs.
 func runSeeds(t *testing.T, base Options, seeds uint64, wanted ...string) {
 	t.Helper()
-	first, minimum := envNumber(t, "SPILLWAY_SIM_SEED", 1), envNumber(t, "SPILLWAY_SIM_SEEDS", seeds)
+	first, minimum := envNumber(t, "SPILLWAY_SIM_SEED", max(base.Seed, 1)), envNumber(t, "SPILLWAY_SIM_SEEDS", seeds)
 	base.Steps = int(envNumber(t, "SPILLWAY_SIM_STEPS", uint64(base.Steps)))
 	counts := make(map[string]int)
 	runs := uint64(0)
