@@ -6,10 +6,11 @@
 //
 //	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 //		records := memmeta.New(t)
-//		first := open(fault.Meta(records, plan))
-//		err := first.Append(ctx, batch) // may fail at any step, in any way
-//		second := open(records)         // the next process uses the bare store
-//		// finish or retry with second, and check the invariants
+//		err := open(fault.Meta(records, plan)).Append(ctx, batch) // may fail at any step, in any way
+//		err = plan.Recover(func(plan *fault.Plan) error {
+//			return open(fault.Meta(records, plan)).Append(ctx, batch) // may fail too, and then runs again
+//		})
+//		// check the invariants on the bare store
 //	})
 //
 // Calls of the metadata store are named "get", "get all", "query" and "transact"; an Apply has the name of its op, such

@@ -2,8 +2,6 @@ package fault_test
 
 import (
 	"context"
-	"slices"
-	"strings"
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -60,16 +58,13 @@ func TestEachStepBreaksEveryStep(t *testing.T) {
 		"create object: fail before", "create object: fail after", "create object: crash before", "create object: crash after",
 		"put name: fail before", "put name: fail after", "put name: crash before", "put name: crash after",
 	}
-	if !slices.Equal(seen, want) {
-		t.Errorf("runs: %s\nwant: %s", strings.Join(seen, "\n"), strings.Join(want, "\n"))
-	}
+	wantRuns(t, seen, want...)
 }
 
 func TestEachStepNamesItsRuns(t *testing.T) {
 	var names []string
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		_, sub, _ := strings.Cut(t.Name(), "/")
-		names = append(names, sub)
+		names = append(names, runName(t))
 		s := fault.Meta(memmeta.New(t), plan)
 		_, _ = s.Get(t.Context(), record.NameKey("a"))
 		_, _ = s.Transact(t.Context(), []meta.Op{meta.Put{Record: name("a"), Version: 1}, meta.Put{Record: name("b"), Version: 1}})
@@ -88,9 +83,7 @@ func TestEachStepNamesItsRuns(t *testing.T) {
 		"step_3_put_name_n_c:_fail_after",
 		"step_3_put_name_n_c:_repeat",
 	}
-	if !slices.Equal(names, want) {
-		t.Errorf("runs:\n%s\nwant:\n%s", strings.Join(names, "\n"), strings.Join(want, "\n"))
-	}
+	wantRuns(t, names, want...)
 }
 
 // With Late, a request arrives after the next process has done its work, and must not overwrite it.

@@ -15,7 +15,8 @@ type Options struct {
 
 // Plan decides the faults for the calls of one process, and records those calls.
 type Plan struct {
-	options Options
+	options  Options
+	recovery recovery
 
 	mu    sync.Mutex // guards the fields below
 	rules []Rule
@@ -78,15 +79,18 @@ func run[T any](ctx context.Context, p *Plan, c *Call, do func(context.Context) 
 	case Late:
 		return none, p.postpone(ctx, c, func(ctx context.Context) error {
 			_, err := do(ctx)
+			p.executed(c, err)
 			return err
 		})
 	case Repeat:
 		if !c.repeatsItself {
-			_, _ = do(ctx) // the first response is lost
+			_, err := do(ctx) // the first response is lost
+			p.executed(c, err)
 		}
 	default:
 	}
 	v, stored := do(ctx)
+	p.executed(c, stored)
 	if err := p.leave(c); err != nil {
 		p.end(c, err, outcome(stored))
 		if o, ok := any(v).(opened); ok && stored == nil {
@@ -166,6 +170,7 @@ func (p *Plan) postpone(ctx context.Context, c *Call, do func(context.Context) e
 	ctx = context.WithoutCancel(ctx)
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	c.inFlight = true
 	p.late = append(p.late, func() { p.end(c, lost, outcome(do(ctx))) })
 	return lost
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Call is a plan's record of one store call.
@@ -24,6 +26,10 @@ type Call struct {
 	parts []part
 	// repeatsItself means that the store wrapper implements Repeat for this call, so run must not.
 	repeatsItself bool
+	// applied counts the executions of a write that the store did not reject.
+	applied int
+	// inFlight means that the call is Late and has not been released.
+	inFlight bool
 }
 
 type part struct{ op, key string }
@@ -43,6 +49,16 @@ func (p *Plan) end(c *Call, err error, dropped string) {
 	c.Outcome = outcome(err)
 	if dropped != "" {
 		c.Outcome += " (the store returned: " + dropped + ")"
+	}
+}
+
+// executed records that the store has responded to c with err.
+func (p *Plan) executed(c *Call, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c.inFlight = false
+	if c.Write && (err == nil || queue.Is(err, queue.KindOutcomeUnknown)) {
+		c.applied++
 	}
 }
 
