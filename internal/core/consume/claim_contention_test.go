@@ -7,6 +7,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -51,6 +52,47 @@ func TestClaimYieldsAContendedCursor(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// A claim takes redeliveries from leaves, and then yields the first record, whose update would have counted them.
+func TestInFlightLimitCountsTheMessagesOfAClaimThatYields(t *testing.T) {
+	const limit = 30
+	f := consumetest.New(t, consumetest.Options{Change: func(d *consume.Deps) { d.MaxCursorBytes = 1 }})
+	m := f.CreateTopic("a", 1, func(_ *record.Topic, s *record.Subscription) { s.MaxInFlight = limit })
+	f.Add(m.Open[0], false, consumetest.Numbered(3*limit)...)
+	released := f.Claim("a", 5)
+	others := append(f.Claim("a", 1), f.Claim("a", 1)...) // these move the first claim to a leaf
+	f.Ack("a", others)
+	f.Release("a", released, consume.ReleaseOptions{HasDelay: true, Delay: time.Second})
+	f.UseBareProcess()
+	// This process counts the leaves while nothing is in flight there, and later relies on that count.
+	f.Ack("a", f.Claim("a", limit))
+	f.Advance(time.Second)
+
+	inFlight := 0
+	contended := meta.Observe(f.Meta, meta.Listener{BeforeWrite: func(_ context.Context, w meta.Write) error {
+		for op := range w.Ops() {
+			if u, ok := op.(record.ClaimUpdate); ok && u.Leaf == "" && u.From != u.To {
+				inFlight += len(f.Claim("a", 1))
+			}
+		}
+		return nil
+	}})
+	got, err := processOnDynamoDB(f, contended).Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 12})
+	f.Must(err)
+	consumetest.WantOffsets(t, "the claim that yields", consumetest.Messages(t, got.Deliveries), consumetest.Span(0, 5)...)
+	inFlight += len(released)
+
+	for range limit {
+		got, err := f.Service.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 1})
+		if err != nil {
+			teststore.WantCode(t, err, queue.CodeTooManyInFlight)
+		}
+		inFlight += len(got.Deliveries)
+	}
+	if inFlight != limit {
+		t.Errorf("%d messages are in flight, want %d", inFlight, limit)
 	}
 }
 

@@ -123,6 +123,17 @@ func TestWritesAreRecorded(t *testing.T) {
 	}
 }
 
+// Unlike other new topics, a fork has messages, so the background jobs must visit it.
+func TestNewForkHasAnEntry(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.Send("dead", produce.Message{})
+		f.Must(f.Topics.Fork(f.ctx, "dead", "fork", topics.Start{Kind: topics.StartLatest}))
+		if e, ok := f.index()[f.Topic("fork").ID()]; !ok || e.Due > f.Millis() {
+			t.Errorf("the fork has the entry %+v, want one that is due", e)
+		}
+	})
+}
+
 func TestStoreCallsOfSends(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		f.Topic("t")

@@ -61,7 +61,11 @@ func checkPromoteUnderFaults(t *testing.T, faults ...fault.Fault) {
 			t.Errorf("promoted without an error, but %d entries are left, next %v", f.entries(t), next)
 		}
 		plan.Release() // the late writes arrive
-		if _, next, err = f.newService().Promote(t.Context(), m, f.stores.Millis(), all); err != nil || next != f.in(30) {
+		err = plan.Recover(func(plan *fault.Plan) (err error) {
+			_, next, err = f.faultyService(plan).Promote(t.Context(), m, f.stores.Millis(), all)
+			return err
+		})
+		if err != nil || next != f.in(30) {
 			t.Fatalf("the next process: next %v, %v", next, err)
 		}
 		want := []string{"a-0", "a-1", "a-2", "a-3", "a-4", "a-5", "a-6", "b-0"}
@@ -92,9 +96,10 @@ func TestPromoteInPartsAtEachFault(t *testing.T) {
 			t.Errorf("promoted without an error, but %d entries are left", n)
 		}
 		plan.Release()
-		if _, _, err := f.newService().Promote(t.Context(), m, f.stores.Millis(), all); err != nil {
-			t.Fatal(err)
-		}
+		f.stores.Must(plan.Recover(func(plan *fault.Plan) error {
+			_, _, err := f.faultyService(plan).Promote(t.Context(), m, f.stores.Millis(), all)
+			return err
+		}, fault.CrashAfter))
 		got := bodies(f.contents(t))
 		if len(got) != 260 || len(slices.Compact(got)) != 260 || f.entries(t) != 0 {
 			t.Errorf("got %d messages and %d entries, want 260 distinct messages and no entry", len(got), f.entries(t))
@@ -185,6 +190,20 @@ func TestCancelAtEachFault(t *testing.T) {
 	}
 }
 
+// A receipt answers only the retries for its own message.
+func TestCancelsOfTwoMessagesMayShareAnIdempotencyKey(t *testing.T) {
+	f := newFixture(t, delayedTopic(1))
+	ids := f.put(t, entrySpec{visible: f.in(60), slots: spread(3), name: "a"})
+	for _, id := range []queue.DelayedID{ids[0], ids[1], ids[0], ids[1]} {
+		f.stores.Must(f.Cancel(t.Context(), topicName, id, "key"))
+	}
+	f.stores.Advance(time.Minute)
+	f.promote(t)
+	if got := bodies(f.contents(t)); !slices.Equal(got, []string{"a-2"}) {
+		t.Errorf("promoted %v, want only a-2", got)
+	}
+}
+
 // A cancelled message that has become due looks like a promoted one. Only the receipt tells them apart.
 func TestCancelOfADueMessageWithALostResponse(t *testing.T) {
 	f := newFixture(t, delayedTopic(1))
@@ -251,9 +270,10 @@ func TestPruneTombstonesAtEachFault(t *testing.T) {
 		f.stores.Advance(time.Minute)
 		_, _, _ = f.faultyService(plan).PromoteAll(t.Context())
 		plan.Release()
-		if _, _, err := f.newService().PromoteAll(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		f.stores.Must(plan.Recover(func(plan *fault.Plan) error {
+			_, _, err := f.faultyService(plan).PromoteAll(t.Context())
+			return err
+		}))
 		// The message that is still waiting keeps its redirect.
 		if n := f.redirects(t); n != 1 {
 			t.Errorf("got %d redirects, want 1", n)
