@@ -81,6 +81,17 @@ func wantAllAccountedFor(f *consumetest.Fixture, n int, acked map[string]bool) {
 	}
 }
 
+// recoverByClaim lets the claims in "a" expire, and claims in a new process, which moves exhausted messages to the
+// dead-letter topic.
+func recoverByClaim(f *consumetest.Fixture, plan *fault.Plan) {
+	f.Must(plan.Recover(func(plan *fault.Plan) error {
+		f.Advance(5 * time.Minute)
+		_, err := consume.New(f.DepsOn(f.Faulty(plan))).Claim(f.T.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub"})
+		return err
+	}))
+	f.WantValidCursors(f.Registry.Maps["a"])
+}
+
 func TestFaultsDuringClaim(t *testing.T) {
 	consumetest.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := consumetest.New(t, consumetest.Options{Plan: plan})
@@ -242,6 +253,7 @@ func TestFaultsDuringDeadLetterAtRelease(t *testing.T) {
 		}
 		f.Advance(time.Second)
 		f.WantValidCursors(m)
+		recoverByClaim(f, plan)
 		wantAllAccountedFor(f, 5, nil)
 	})
 }
@@ -266,6 +278,7 @@ func TestFaultsDuringDeadLetterAtClaim(t *testing.T) {
 			t.Error("got both messages and an error")
 		}
 		f.WantValidCursors(m)
+		recoverByClaim(f, plan)
 		wantAllAccountedFor(f, 6, map[string]bool{got[3].Body: true})
 	})
 }

@@ -178,13 +178,17 @@ func TestDedupGroupSurvivesFaultAtEachStep(t *testing.T) {
 		withDedupGroups(t, func(l *ledger) {
 			l.split()
 			l.send(l.Produce, requestOf("a0"))
-			faulty, stepwise := l.newProducer(testsys.WithFaults(plan), withGetAllHooks), l.newProducer(inSteps)
+			faulty := l.newProducer(testsys.WithFaults(plan), withGetAllHooks)
 			l.inOneTurn(faulty, len(words), func(i int) { l.send(faulty, requestOf(words[i])) })
-			for _, w := range words {
-				if !l.send(stepwise, requestOf(w)) {
-					t.Errorf("the retry of %s failed", w)
+			l.Must(plan.Recover(func(plan *fault.Plan) error {
+				stepwise := l.newProducer(testsys.WithFaults(plan), inSteps)
+				for _, w := range words {
+					if !l.send(stepwise, requestOf(w)) {
+						return fmt.Errorf("the retry of %s failed", w)
+					}
 				}
-			}
+				return nil
+			}, fault.CrashAfter))
 			plan.Release()
 			l.check(6)
 		})

@@ -2,6 +2,7 @@ package produce_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -273,9 +274,20 @@ func checkDedupUnderFaults(t *testing.T, faults ...fault.Fault) {
 					l.send(l.newProducer(testsys.WithFaults(plan)), req)
 					c.between(l.fixture)
 					l.Advance(queue.CommitTimeout)
-					if !l.send(l.Produce, requestOf(c.second)) || !l.send(l.Produce, req) {
+					// A second request without overlap recovers nothing, and outside a window it cannot be repeated.
+					overlaps := strings.HasPrefix(c.second, "a1")
+					if !overlaps && !l.send(l.Produce, requestOf(c.second)) {
 						t.Error("a request without injected faults failed")
 					}
+					l.Must(plan.Recover(func(plan *fault.Plan) error {
+						next := l.newProducer(testsys.WithFaults(plan))
+						sent := (!overlaps || l.send(next, requestOf(c.second))) && l.send(next, req)
+						l.Advance(queue.CommitTimeout) // a process that has failed holds the idempotency key until then
+						if !sent {
+							return errors.New("a request failed")
+						}
+						return nil
+					}))
 					plan.Release()
 					l.check(5)
 				})

@@ -24,6 +24,14 @@ import (
 // Every fault is injected at every store call of an idempotent request, and another process then retries it twice. Each
 // message must be stored exactly once, and all results must report the same ids.
 func TestRetryAfterFaultAtEachStepStoresOnce(t *testing.T) {
+	checkRetriesUnderFaults(t, fault.CrashAfter)
+}
+
+func TestRetryThatFailsAtEachStepStoresOnce_Slow(t *testing.T) {
+	checkRetriesUnderFaults(t, append(fault.DefaultFaults(), fault.Late)...)
+}
+
+func checkRetriesUnderFaults(t *testing.T, recoveryFaults ...fault.Fault) {
 	configs := map[string]topics.Config{
 		"normal":  {MinSegments: 2},
 		"delayed": {MinSegments: 2, DefaultDelay: time.Minute},
@@ -33,7 +41,7 @@ func TestRetryAfterFaultAtEachStepStoresOnce(t *testing.T) {
 			for sizeName, size := range map[string]string{"inline": "x", "object": strings.Repeat("x", 3000)} {
 				t.Run(kind+" "+configName+" "+sizeName, func(t *testing.T) {
 					fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-						checkRetries(t, plan, idem, cfg, size)
+						checkRetries(t, plan, idem, cfg, size, recoveryFaults)
 					})
 				})
 			}
@@ -41,7 +49,7 @@ func TestRetryAfterFaultAtEachStepStoresOnce(t *testing.T) {
 	}
 }
 
-func checkRetries(t *testing.T, plan *fault.Plan, idem produce.Idempotency, cfg topics.Config, body string) {
+func checkRetries(t *testing.T, plan *fault.Plan, idem produce.Idempotency, cfg topics.Config, body string, recoveryFaults []fault.Fault) {
 	f := newFixture(t)
 	f.createTopic("t", cfg)
 	req := produce.Request{Topic: "t", Messages: messages(6, body, 6), Idempotency: idem}
@@ -50,17 +58,22 @@ func checkRetries(t *testing.T, plan *fault.Plan, idem produce.Idempotency, cfg 
 	}
 	first := f.newProducer(testsys.WithFaults(plan))
 	a1, err1 := first.Produce(t.Context(), req)
-	second := f.newProducer()
+	var second *produce.Service
 	retry := func() (produce.Result, error) {
 		a, err := second.Produce(t.Context(), req)
 		if queue.CodeOf(err) == queue.CodeIdempotencyInProgress {
-			// The first process held the key when it crashed.
+			// An earlier process held the key when it crashed.
 			f.Advance(queue.CommitTimeout + time.Millisecond)
 			a, err = second.Produce(t.Context(), req)
 		}
 		return a, err
 	}
-	a2, err := retry()
+	var a2 produce.Result
+	err := plan.Recover(func(plan *fault.Plan) (err error) {
+		second = f.newProducer(testsys.WithFaults(plan))
+		a2, err = retry()
+		return err
+	}, recoveryFaults...)
 	if err != nil {
 		t.Fatalf("the retry failed: %v (first attempt: %v)", err, err1)
 	}

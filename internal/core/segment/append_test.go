@@ -82,10 +82,11 @@ func TestAppendSurvivesFaultAtEachStep(t *testing.T) {
 			}
 		}
 		c.Retry = true
-		again, err := f.log.Append(t.Context(), c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		var again segment.Committed
+		f.Must(plan.Recover(func(plan *fault.Plan) (err error) {
+			again, err = f.newLog(f.Faulty(plan)).Append(t.Context(), c)
+			return err
+		}))
 		if again.Offset != 2*(queue.RollRefs-1) {
 			t.Errorf("the retry got offset %d, want %d", again.Offset, 2*(queue.RollRefs-1))
 		}

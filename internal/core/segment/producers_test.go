@@ -191,7 +191,11 @@ func TestEvictedProducerSurvivesFaultAtEachStep(t *testing.T) {
 		}
 		log := f.newLog(fault.Meta(f.Records, plan), fault.Blob(f.Objects, plan))
 		done, err := log.Append(t.Context(), f.commitFrom(0, 2))
-		again := f.mustAppend(f.log, f.commitFrom(0, 2))
+		var again segment.Committed
+		f.Must(plan.Recover(func(plan *fault.Plan) (err error) {
+			again, err = f.newLog(f.Faulty(plan)).Append(t.Context(), f.commitFrom(0, 2))
+			return err
+		}))
 		if err == nil && (again.Offset != done.Offset || !again.Repeated) {
 			t.Errorf("the retry got %+v, want a repeat of %+v", again, done)
 		}

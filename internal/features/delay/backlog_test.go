@@ -81,9 +81,7 @@ func TestStepwisePromotionAtEachFault_Slow(t *testing.T) {
 		}
 		_ = promote(f.faultyService(plan))
 		plan.Release()
-		if err := promote(f.newService()); err != nil {
-			t.Fatal(err)
-		}
+		f.stores.Must(plan.Recover(func(plan *fault.Plan) error { return promote(f.faultyService(plan)) }, fault.CrashAfter))
 		f.wantInOrder(t, n)
 		if left := f.entries(t); left != 0 {
 			t.Errorf("%d entries left", left)

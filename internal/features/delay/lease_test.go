@@ -106,12 +106,14 @@ func TestLeasedPromotionAtEachFault(t *testing.T) {
 	const n = 10
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := newFixture(t, delayedTopic(1))
-		f.LeaseBacklog = true
 		f.backlog(t, n)
 		_, _, _ = leasing(f.faultyService(plan)).Promote(t.Context(), f.open(t), f.stores.Millis(), all)
 		plan.Release()
-		f.stores.Advance(leaseTTL)
-		f.promote(t)
+		f.stores.Must(plan.Recover(func(plan *fault.Plan) error {
+			f.stores.Advance(leaseTTL)
+			_, _, err := leasing(f.faultyService(plan)).Promote(t.Context(), f.open(t), f.stores.Millis(), all)
+			return err
+		}))
 		f.wantInOrder(t, n)
 	}, everyFault()...)
 }

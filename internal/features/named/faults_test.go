@@ -17,9 +17,15 @@ import (
 
 func allFaults() []fault.Fault { return append(fault.DefaultFaults(), fault.Late, fault.Repeat) }
 
-func TestReplaceUnderFaults(t *testing.T) { testsys.EachProfile(t, testReplaceUnderFaults) }
+func TestReplaceUnderFaults(t *testing.T) {
+	testsys.EachProfile(t, func(t *testing.T) { testReplaceUnderFaults(t, fault.CrashAfter) })
+}
 
-func testReplaceUnderFaults(t *testing.T) {
+func TestReplaceWhoseRetryFails_Slow(t *testing.T) {
+	testsys.EachProfile(t, func(t *testing.T) { testReplaceUnderFaults(t, allFaults()...) })
+}
+
+func testReplaceUnderFaults(t *testing.T, recoveryFaults ...fault.Fault) {
 	for _, delay := range []time.Duration{0, time.Hour} {
 		fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 			run(t, withWindow(time.Hour), func(f *fixture) {
@@ -29,10 +35,13 @@ func testReplaceUnderFaults(t *testing.T) {
 				if err != nil && !plan.Crashed() && !queue.Is(err, queue.KindOutcomeUnknown) {
 					f.wantWaiting("old")
 				}
-				retry, retryErr := f.Named.Replace(ctx, topic, job("new", delay), "key")
-				if retryErr != nil || !retry.Replaced || err == nil && (!retry.Replayed || retry.ID != first.ID || retry.Visible != first.Visible) {
-					f.t.Errorf("%+v, %v; the retry: %+v, %v", first, err, retry, retryErr)
-				}
+				f.Must(plan.Recover(func(plan *fault.Plan) error {
+					retry, retryErr := f.NewProcess(testsys.WithFaults(plan)).Named.Replace(ctx, topic, job("new", delay), "key")
+					if retryErr == nil && (!retry.Replaced || err == nil && (!retry.Replayed || retry.ID != first.ID || retry.Visible != first.Visible)) {
+						f.t.Errorf("%+v, %v; the retry: %+v", first, err, retry)
+					}
+					return retryErr
+				}, recoveryFaults...))
 				plan.Release()
 				f.wantDelivered("new")
 			})
@@ -49,7 +58,7 @@ func TestCancelUnderFaults(t *testing.T) {
 					if err := cancel(f, f.NewProcess(testsys.WithFaults(plan)), id, "key"); err != nil && !plan.Crashed() && !queue.Is(err, queue.KindOutcomeUnknown) {
 						f.wantWaiting("old")
 					}
-					f.Must(cancel(f, f.Process, id, "key"))
+					f.Must(plan.Recover(func(plan *fault.Plan) error { return cancel(f, f.NewProcess(testsys.WithFaults(plan)), id, "key") }))
 					f.send(job("new", time.Hour))
 					plan.Release()
 					f.wantDelivered("new")

@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
@@ -47,6 +48,19 @@ func simulate(t *testing.T, test func(*fixture)) {
 func (f *fixture) create(topic string, config topics.Config) {
 	f.CreateTopic(topic, config)
 	f.Subscribe(topic, "s", topics.SubscriptionConfig{Ordering: "key"})
+}
+
+// takeOver starts the drain that recovers from the faults of plan, and gives it the time to do so. A drain that crashes is
+// replaced.
+func (f *fixture) takeOver(plan *fault.Plan) {
+	f.Must(plan.Recover(func(plan *fault.Plan) error {
+		_, stop := f.start(f.db, testsys.WithFaults(plan))
+		time.Sleep(7 * time.Second)
+		if plan.Crashed() {
+			stop()
+		}
+		return nil
+	}, fault.CrashAfter))
 }
 
 // start runs a drain in a new process.

@@ -134,6 +134,14 @@ func TestFanOutStoresOnePayloadForShortLivedDestinations(t *testing.T) {
 
 // One transaction cannot append to a head twice, so each batch takes two.
 func TestFanOutAppendsTwiceForTwoForwardsToOneTopic(t *testing.T) {
+	checkTwoForwardsToOneTopic(t, fault.None)
+}
+
+func TestFanOutSurvivesAnInterruptedRecovery_Slow(t *testing.T) {
+	checkTwoForwardsToOneTopic(t, fault.CrashAfter)
+}
+
+func checkTwoForwardsToOneTopic(t *testing.T, recoveryFaults ...fault.Fault) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		simulateFanOut(t, setup{}, 1, false, func(f *fixture, _ []string) {
 			f.addForward("again", "q0", false)
@@ -141,8 +149,10 @@ func TestFanOutAppendsTwiceForTwoForwardsToOneTopic(t *testing.T) {
 			f.send(3)
 			f.locked(func() { f.wrap = nil })
 			time.Sleep(15 * sec)
-			f.send(1)
-			time.Sleep(sec)
+			f.recoverWith(plan, func() {
+				f.send(1)
+				time.Sleep(sec)
+			}, recoveryFaults...)
 			f.want("copies", f.remaining("q0"), 8)
 			f.wantMembers("at the end", 2)
 		})

@@ -22,6 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
+	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -253,6 +254,18 @@ func (f *fixture) tick() (ops string) {
 		ops += opsDuring(f.Meter, func() { f.Must(f.Triggers.WakeWaiting(f.ctx, m, next)) })
 	}
 	return ops
+}
+
+// recoverWith runs wake, whose dispatchers recover from the faults of plan. If they get a fault too, the leader's ticks
+// start the next ones.
+func (f *fixture) recoverWith(plan *fault.Plan, wake func(), faults ...fault.Fault) {
+	f.Must(plan.Recover(func(plan *fault.Plan) error {
+		f.locked(func() { f.wrap = func(s meta.Store) meta.Store { return fault.Meta(s, plan) } })
+		wake()
+		f.locked(func() { f.wrap = nil })
+		wake = func() { f.runMinutes(2) }
+		return nil
+	}, faults...))
 }
 
 // runMinutes lets n minutes pass, with a tick at the start of each.

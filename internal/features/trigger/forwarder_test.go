@@ -108,6 +108,14 @@ var destinations = map[string]topics.Config{
 }
 
 func TestForwardIsExactlyOnceWithAFaultAtEachStep(t *testing.T) {
+	checkForwardUnderFaults(t, fault.None)
+}
+
+func TestForwardIsExactlyOnceAfterAnInterruptedRecovery_Slow(t *testing.T) {
+	checkForwardUnderFaults(t, fault.CrashAfter, fault.FailBefore)
+}
+
+func checkForwardUnderFaults(t *testing.T, recoveryFaults ...fault.Fault) {
 	for name, to := range destinations {
 		t.Run(name, func(t *testing.T) {
 			fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
@@ -116,8 +124,10 @@ func TestForwardIsExactlyOnceWithAFaultAtEachStep(t *testing.T) {
 					f.produce(numbered(0, 6)...)
 					f.locked(func() { f.wrap = nil })
 					time.Sleep(45 * sec)
-					f.produce(numbered(6, 9)...)
-					f.runMinutes(1)
+					f.recoverWith(plan, func() {
+						f.produce(numbered(6, 9)...)
+						f.runMinutes(1)
+					}, recoveryFaults...)
 					plan.Release()
 					if to.DedupWindow > 0 {
 						f.Send("to", numbered(0, 9)...)
@@ -320,7 +330,7 @@ func TestDropsAreCountedOnceWithAFaultAtEachStep(t *testing.T) {
 			f.send(5)
 			f.locked(func() { f.wrap = nil })
 			time.Sleep(5 * sec) // otherwise the tick's dispatcher may take the messages first
-			f.runMinutes(2)
+			f.recoverWith(plan, func() { f.runMinutes(2) }, fault.CrashAfter)
 			drops := f.health().Drops
 			f.want("drops, reason, left", []any{drops.Messages, drops.Reason, f.remaining("t")}, "[3 no queue 0]")
 		})

@@ -400,6 +400,14 @@ func TestCleanerSurvivesFaults_Slow(t *testing.T) {
 
 // Here the kept message stays in its own object, so no ref points into the new one.
 func TestCleanerSurvivesFaultsWithoutMovingBytes(t *testing.T) {
+	checkCleanerWithoutMovingBytes(t, fault.None)
+}
+
+func TestCleanerSurvivesAnInterruptedRecovery_Slow(t *testing.T) {
+	checkCleanerWithoutMovingBytes(t, fault.CrashAfter)
+}
+
+func checkCleanerWithoutMovingBytes(t *testing.T, recoveryFaults ...fault.Fault) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := newFixture(t)
 		f.CreateTopic("table", table(1))
@@ -410,7 +418,7 @@ func TestCleanerSurvivesFaultsWithoutMovingBytes(t *testing.T) {
 		_, _ = f.compactor(fault.Meta(f.Records, plan), fault.Blob(f.Objects, plan)).Run(t.Context())
 		plan.Heal()
 		f.Advance(3 * time.Minute)
-		f.collectAll()
+		f.recoverAll(plan, recoveryFaults...)
 		f.scheduleCleaner("table")
 		f.collectAll()
 		if n := len(f.read("table")); n != 1 {

@@ -31,6 +31,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -175,12 +176,39 @@ func (f *fixture) run() compact.Report {
 // collectAll runs a compactor over several grace periods, until all work is done.
 func (f *fixture) collectAll() {
 	f.T.Helper()
-	s := f.compactor(f.Records, f.Objects)
+	f.Must(f.collectWith(f.compactor(f.Records, f.Objects)))
+}
+
+// recoverAll is collectAll as the recovery from the faults of plan.
+func (f *fixture) recoverAll(plan *fault.Plan, faults ...fault.Fault) {
+	f.T.Helper()
+	f.Must(plan.Recover(func(plan *fault.Plan) error { return f.collectWith(f.compactor(f.Faulty(plan))) }, faults...))
+}
+
+func (f *fixture) collectWith(s *compact.Service) error {
 	for range 4 {
-		f.Must(s.Run(f.T.Context()))
+		if _, err := s.Run(f.T.Context()); err != nil {
+			return err
+		}
 		f.Advance(queue.GracePeriod + time.Minute)
 	}
-	f.Must(s.Run(f.T.Context()))
+	_, err := s.Run(f.T.Context())
+	return err
+}
+
+// takeOver runs a new compactor until the lease of the one that failed under plan has expired. It crashes after each write.
+func (f *fixture) takeOver(plan *fault.Plan) {
+	f.T.Helper()
+	f.Must(plan.Recover(func(plan *fault.Plan) error {
+		next := f.compactor(f.Faulty(plan))
+		for range 3 {
+			f.Advance(3 * time.Minute)
+			if _, err := next.Run(f.T.Context()); err != nil {
+				return err
+			}
+		}
+		return nil
+	}, fault.CrashAfter))
 }
 
 // readMessage is everything that a reader learns about a message.

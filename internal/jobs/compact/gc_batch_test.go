@@ -82,7 +82,7 @@ func TestBatchedDeletionsSurviveFaults(t *testing.T) {
 		runs := append(f.dueGarbage(2, true), f.dueGarbage(2, false)...)
 		_, _ = f.compactor(f.Faulty(plan)).Run(t.Context())
 		plan.Heal()
-		f.collectAll()
+		f.recoverAll(plan)
 		f.wantFreed(runs)
 	})
 }

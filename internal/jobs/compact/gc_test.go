@@ -114,7 +114,7 @@ func TestReleasingReferencesSurvivesFaults_Slow(t *testing.T) {
 		plan.Heal()
 		f.scheduleMerge("one")
 		f.scheduleMerge("dead")
-		f.collectAll()
+		f.recoverAll(plan, fault.CrashAfter)
 		f.wantMessages("one", f.read("one"), one)
 		f.wantMessages("dead", f.read("dead"), dead)
 		f.Audit()

@@ -194,7 +194,7 @@ func TestMergeSurvivesFaults_Slow(t *testing.T) {
 		_, _ = s.Run(t.Context())
 		f.wantMessages("after the second run", f.read("two"), want)
 		plan.Heal()
-		f.collectAll()
+		f.recoverAll(plan, fault.CrashAfter)
 		f.scheduleMerge("two")
 		f.collectAll()
 		f.wantMessages("after other compactors ran", f.read("two"), want)

@@ -291,11 +291,7 @@ func TestRetentionSurvivesFaults_Slow(t *testing.T) {
 		_, _ = f.compactor(fault.Meta(f.Records, plan), fault.Blob(f.Objects, plan)).Run(t.Context())
 		plan.Heal()
 		f.read("one") // no reader sees an error
-		next := f.compactor(f.Records, f.Objects)
-		for range 3 { // the lease of the failed compactor has to expire
-			f.Advance(3 * time.Minute)
-			f.Must(next.Run(t.Context()))
-		}
+		f.takeOver(plan)
 		f.wantMessages("after the next retention pass", f.read("one"), want)
 		kept := f.retained("one")
 		if n := kept.Dropped[record.DropAge]; n.Messages != uint64(len(old)) || kept.Unread["slow"] != uint64(len(old)) {

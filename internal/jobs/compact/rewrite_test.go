@@ -359,6 +359,7 @@ func TestReorderedIntentsSurviveFaults_Slow(t *testing.T) {
 		f := reorderedIntents(t, time.Minute)
 		_, _ = f.compactor(fault.Meta(f.Records, plan), fault.Blob(f.Objects, plan)).Run(t.Context())
 		plan.Heal()
+		f.recoverAll(plan, fault.CrashAfter)
 		f.wantClean()
 	})
 }

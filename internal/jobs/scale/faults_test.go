@@ -74,16 +74,24 @@ func TestLeaderAtEachFault_Slow(t *testing.T) {
 		plan.Release()
 		f.Restart()
 		f.checkTiling("t")
-		for range 3 {
-			f.send("t", produce.Idempotency{}, keys("k", 1000)...)
-			f.runLeader()
-			f.Advance(scale.LeaderTTL + time.Second)
-		}
+		sent := uint64(90 * 200)
+		f.Must(plan.Recover(func(plan *fault.Plan) error {
+			leader := f.NewProcess(testsys.WithFaults(plan))
+			for range 3 {
+				f.send("t", produce.Idempotency{}, keys("k", 1000)...)
+				sent += 1000
+				if _, err := leader.Scale.Run(t.Context()); err != nil {
+					return err
+				}
+				f.Advance(scale.LeaderTTL + time.Second)
+			}
+			return nil
+		}, fault.CrashAfter))
 		f.checkTiling("t")
 		if n := len(f.Topic("t").Open); n < 8 {
 			t.Errorf("got %d open segments, want at least 8", n)
 		}
-		if n := f.countMessages("t"); n != 90*200+3000 {
+		if n := f.countMessages("t"); n != sent {
 			t.Errorf("got %d messages, want all that were sent", n)
 		}
 	}, allFaults()...)

@@ -266,8 +266,11 @@ func TestDissolveSurvivesFaults(t *testing.T) {
 				f.join(offsets{"d": 30})
 				f.advance("a", 20)
 				f.Records.Damage(key)
-				if err := cursorgroup.Dissolve(t.Context(), fault.Meta(f.Records, plan), f.IDs, segment, subs); err != nil {
-					f.Must(cursorgroup.Dissolve(t.Context(), f.Records, f.IDs, segment, subs))
+				dissolve := func(plan *fault.Plan) error {
+					return cursorgroup.Dissolve(t.Context(), fault.Meta(f.Records, plan), f.IDs, segment, subs)
+				}
+				if err := dissolve(plan); err != nil {
+					f.Must(plan.Recover(dissolve))
 				}
 				f.wantCommitted(want)
 				f.wantMembers()
