@@ -16,9 +16,13 @@ OUT   := out
 TESTFLAGS ?=
 # The seed of fixtures, property tests and fault schedules. It is fixed, so that a failure comes from a change and not from chance.
 SEED ?= 1
-seeded := test test-extras test-like-macos test-slow test-profiles test-drivers test-postgres smoke-postgres race race-all
-$(seeded): export RAPID_SEED ?= $(SEED)
-$(seeded): export SPILLWAY_SEED ?= $(SEED)
+export SPILLWAY_SEED ?= $(SEED)
+export RAPID_SEED ?= $(or $(SEED),1)
+export PYTHONHASHSEED ?= 1
+# Only these long runs let their tests choose fresh seeds, unless the command line sets SEED.
+kill failover soak soak-faults soak-postgres test-aws: SEED =
+# Only these check the targets that depend on the machine's speed or on a draw of the Lambda model (tests/support/targets).
+test-slow test-postgres test-aws kill failover soak-faults flood: export SPILLWAY_TARGETS ?= exact
 # Most tests have a small heap, and with Go's default they spend a fifth of their CPU time collecting it.
 test test-extras test-like-macos compat test-drivers sim-fixed smoke-floods smoke-backup flood flood-search: export GOGC ?= 400
 
@@ -125,6 +129,7 @@ postgres_packages = $$(printf '%s\n' $(postgres_files) | $(to_packages))
 postgres_smoke_packages = $$(grep -lE '^func Test.*_Smoke\(' $(postgres_files) | $(to_packages))
 postgres_tests = ^($$(sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t .*/\1/p' $(postgres_files) | paste -sd '|' -))$$
 go_test_postgres = go test -tags postgres -count=1 -timeout 20m -run "$(postgres_tests)" $(TESTFLAGS)
+go_test_kill = go test -count=1 -parallel $(TEST_PARALLEL) -timeout $(or $(KILL_TIMEOUT),15m) -run '^TestKill' $(TESTFLAGS) ./tests/crash/kill
 go_test_release = go test -json -count=1 -timeout 30m -run '^TestDryRun' $(TESTFLAGS)
 build_release = go run ./tools/release -version '$(VERSION)' -artifacts '$(ARTIFACTS)' -systems '$(PLATFORM)' -arch '$(ARCH)'
 # `go test` hides the output of a passing test, and with it the report of a check that could not run. The summary of
@@ -220,7 +225,7 @@ smoke-backup: ## check what a backup loses, uploads and stores, on a small folde
 
 .PHONY: kill-short
 kill-short: ## run the kill loop with five kills
-	@$(MAKE) kill SPILLWAY_KILLS=5
+	@SPILLWAY_KILLS=5 $(go_test_kill)
 
 .PHONY: race
 race: ## run the quick tests of the concurrent packages under the race detector
@@ -294,7 +299,7 @@ smoke-aws: need-node ## run one short scenario on a deployment in the emulator
 .PHONY: smoke-postgres
 smoke-postgres: ## run the conformance suites and one failover on PostgreSQL, and the alert rules on generated workloads
 	@tools/servers postgresql promtool
-	@go test -tags postgres -count=1 -p 1 -run '$(SMOKE)' $(TESTFLAGS) $(postgres_smoke_packages)
+	@go test -tags postgres -count=1 -p 1 -parallel $(TEST_PARALLEL) -run '$(SMOKE)' $(TESTFLAGS) $(postgres_smoke_packages)
 
 .PHONY: smoke-sdks
 smoke-sdks: need-node ## lint and type-check the SDKs, and run their basic scenarios against a server
@@ -399,7 +404,7 @@ model: ## check random sequences of management operations against a model (MODEL
 
 .PHONY: kill
 kill: ## kill -9 a server under load and check that nothing is lost (SPILLWAY_KILLS)
-	@SPILLWAY_KILLS=$(SPILLWAY_KILLS) go test -count=1 -timeout $(or $(KILL_TIMEOUT),15m) -run '^TestKill' $(TESTFLAGS) ./tests/crash/kill
+	@SPILLWAY_KILLS=$(SPILLWAY_KILLS) $(go_test_kill)
 
 .PHONY: failover
 failover: ## kill and freeze servers and fail their PostgreSQL over, and check that nothing is lost (FAILOVERS)
