@@ -3,6 +3,8 @@ package flood_test
 import (
 	"testing"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/targets"
 )
 
 // One shard of the delayed index allows 500 promotions a second. More workers must not lower the rate.
@@ -46,13 +48,13 @@ func TestMessagesDueOneByOne_Smoke(t *testing.T) {
 		r := v.simulate(t, "-rate 10 -calm 3s -duration 5m -delay 2s -workers 32")
 		wantAllDelivered(t, r)
 		const warmUp = 10 * time.Second
-		if p99 := r.From(warmUp).Deliveries.Percentile(99); p99 > time.Second {
-			t.Errorf("the p99 of delivery is %v, want at most 1s", p99)
+		if p99, limit := r.From(warmUp).Deliveries.Percentile(99), targets.AtMost(time.Second); p99 > limit {
+			t.Errorf("the p99 of delivery is %v, want at most %v", p99, limit)
 		}
 		for _, until := range []time.Duration{2 * warmUp, r.Elapsed()} {
-			if s := r.Between(warmUp, until); s.Table.Canceled > 2*s.Delivered {
-				t.Errorf("from %v to %v, %d messages had %d canceled transactions, want at most two for each",
-					warmUp, until, s.Delivered, s.Table.Canceled)
+			if s := r.Between(warmUp, until); s.Table.Canceled > targets.AtMost(2*s.Delivered) {
+				t.Errorf("from %v to %v, %d messages had %d canceled transactions, want at most %d for each",
+					warmUp, until, s.Delivered, s.Table.Canceled, targets.AtMost(2))
 			}
 		}
 	})

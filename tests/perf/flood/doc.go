@@ -3,4 +3,6 @@
 //
 // Each load runs with harsh and with mild conflicts, and with the seed of the run. `make flood` sets SPILLWAY_FLOOD=full,
 // which uses three seeds. A failed test prints the command that repeats its load.
+//
+// The gate runs the smoke tests, so they take their limits from tests/support/targets.
 package flood

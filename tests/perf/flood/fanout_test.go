@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/functions/lambdasim"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/targets"
 )
 
 const (
@@ -33,8 +34,8 @@ func TestTopicsThatShareQueuesDoNotCancelEachOther_Smoke(t *testing.T) {
 		for _, kind := range []string{"", "-ordered -keys 1000"} {
 			r := v.simulate(t, snsLoad+"-topics 20 -queues 5 -rate 50 -workers 2 -duration 15s %s", kind)
 			wantFannedOut(t, r)
-			if p99 := r.From(0).Deliveries.Percentile(99); p99 > time.Second {
-				t.Errorf("the p99 from a publish to a worker is %v, want at most 1s", p99)
+			if p99, limit := r.From(0).Deliveries.Percentile(99), targets.AtMost(time.Second); p99 > limit {
+				t.Errorf("the p99 from a publish to a worker is %v, want at most %v", p99, limit)
 			}
 		}
 	})

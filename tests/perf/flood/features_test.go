@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/targets"
 )
 
 // These tests run the features that a server coordinates in memory, with an instance for each request.
@@ -13,8 +14,8 @@ func TestReplacementsOfNamedMessages_Smoke(t *testing.T) {
 	eachVariant(t, func(t *testing.T, v variant) {
 		r := v.simulate(t, "-rate 200 -names 1000 -delay 8s -workers 2 -calm 5s -duration 10s")
 		wantAllDelivered(t, r)
-		if p99 := r.From(0).Sends.Percentile(99); p99 > 500*time.Millisecond {
-			t.Errorf("the p99 of a replacement is %v, want at most 0.5s", p99)
+		if p99, limit := r.From(0).Sends.Percentile(99), targets.AtMost(500*time.Millisecond); p99 > limit {
+			t.Errorf("the p99 of a replacement is %v, want at most %v", p99, limit)
 		}
 	})
 }

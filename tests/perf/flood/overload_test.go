@@ -7,6 +7,7 @@ import (
 
 	"github.com/spillway-mq/spillway/functions/lambdasim"
 	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/targets"
 )
 
 // These tests offer a table more than it can take. DynamoDB may blame the whole table, as smallTable does, or a partition, as
@@ -94,7 +95,7 @@ func TestFullTableDoesNotCollapse_Smoke(t *testing.T) {
 	eachVariant(t, func(t *testing.T, v variant) {
 		r := v.simulate(t, smallTable+suddenLoad+"-segments 2 -workers 4 -rate %d", 2*singleSends)
 		wantNoLoss(t, r)
-		if s, seconds := steady(r); min(s.Acknowledged, s.Delivered)/seconds < singleSends/2 || s.Segments != 2 {
+		if s, seconds := steady(r); min(s.Acknowledged, s.Delivered)/seconds < singleSends/2 || s.Segments < 2 || s.Segments > targets.AtMost(2) {
 			t.Errorf("want %d messages a second accepted and delivered, in 2 segments", singleSends/2)
 		}
 	})

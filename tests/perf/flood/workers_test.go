@@ -3,6 +3,9 @@ package flood_test
 import (
 	"testing"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/targets"
 )
 
 // Jobs of 1 KB and one second.
@@ -35,12 +38,12 @@ func TestManyWorkersShareABacklog(t *testing.T) {
 	}
 }
 
-// Without distribution, these workers finish about 160 jobs a second.
+// These workers finish about 600 jobs a second, and 160 without distribution. Half of the target would hardly tell the two apart.
 func TestManyWorkersShareABacklog_Smoke(t *testing.T) {
-	r := variantOf("harsh", 1).simulate(t, jobBacklog+"-backlog 4000 -size 20 -workers 100 -ordered -keys 100000")
+	r := variantOf("harsh", seed.Value(t)).simulate(t, jobBacklog+"-backlog 4000 -size 20 -workers 100 -ordered -keys 100000")
 	wantAllDelivered(t, r)
-	if got := r.BacklogRate(); got < 350 {
-		t.Errorf("%.0f jobs a second, want 350", got)
+	if got, least := r.BacklogRate(), max(targets.AtLeast(350.0), 600/2); got < least {
+		t.Errorf("%.0f jobs a second, want %.0f", got, least)
 	}
 }
 
