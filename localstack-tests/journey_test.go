@@ -10,6 +10,8 @@ import (
 	"time"
 
 	schedulertypes "github.com/aws/aws-sdk-go-v2/service/scheduler/types"
+
+	"github.com/spillway-mq/spillway/tests/support/targets"
 )
 
 // TestDeployed is a single test because its subtests share two deployments, which are slow to create. The first has the
@@ -131,6 +133,9 @@ type results struct {
 
 type object = map[string]any
 
+// longClaim is a visibility timeout, in seconds, that does not expire while a slow emulator serves a test.
+const longClaim = 600
+
 // topic creates a topic with a subscription "s".
 func (d *deployment) topic(t *testing.T, name string, config, subscription object) {
 	t.Helper()
@@ -182,7 +187,7 @@ func (d *deployment) ack(t *testing.T, topic string, messages ...message) {
 }
 
 func journey(t *testing.T, d *deployment) {
-	d.topic(t, "orders", object{}, object{})
+	d.topic(t, "orders", object{}, object{"visibility_timeout": longClaim})
 	binary := []byte{0, 0xff, 0xfe, '"', 0x80}
 	sent := d.produce(t, "orders",
 		object{"key": "c42", "body": "héllo ☃", "headers": object{"kind": "new"}},
@@ -204,7 +209,7 @@ func journey(t *testing.T, d *deployment) {
 		t.Errorf("claimed twice: %+v", again)
 	}
 	var extended results
-	d.call(t, "POST", "/v1/topics/orders/subscriptions/s/extend", object{"receipts": []string{got[0].Receipt}, "visibility_timeout": 60}).into(t, &extended)
+	d.call(t, "POST", "/v1/topics/orders/subscriptions/s/extend", object{"receipts": []string{got[0].Receipt}, "visibility_timeout": 2 * longClaim}).into(t, &extended)
 	d.ack(t, "orders", got[0])
 	mixed := d.settle(t, "orders", "ack", object{"receipts": []string{got[1].Receipt, "nonsense"}})
 	if len(mixed) != 2 || !mixed[0].OK || mixed[1].Error == nil {
@@ -222,7 +227,7 @@ func journey(t *testing.T, d *deployment) {
 	if late := d.claim(t, "orders", object{"wait": 2}); len(late) != 0 {
 		t.Errorf("claimed %+v after all was acked", late)
 	}
-	if waited := time.Since(began); waited < 1500*time.Millisecond || waited > 20*time.Second {
+	if waited := time.Since(began); waited < 1500*time.Millisecond || waited > targets.Timeout(20*time.Second) {
 		t.Errorf("a poll of 2 s took %v", waited)
 	}
 }

@@ -49,7 +49,7 @@ func (d *deployment) download(t *testing.T, m message) []byte {
 // upload transfers a body without passing it through the functions: presigned PUT, produce by reference, claim by
 // reference, presigned GET.
 func upload(t *testing.T, d *deployment) {
-	d.topic(t, "files", object{}, object{})
+	d.topic(t, "files", object{}, object{"visibility_timeout": longClaim})
 	payload := bytes.Repeat([]byte("0123456789abcdef"), 1<<19) // 8 MiB: more than any call could carry
 	var made struct {
 		Uploads []struct {

@@ -11,7 +11,7 @@ import (
 // scaled checks that a producer wakes the leader to split an overloaded segment, that no message is lost, and that a
 // key-ordered subscription stays in order across the split.
 func scaled(t *testing.T, d *deployment) {
-	d.topic(t, "flood", object{"scaling": object{"target_messages_per_second": 1}}, object{"ordering": "key"})
+	d.topic(t, "flood", object{"scaling": object{"target_messages_per_second": 1}}, object{"ordering": "key", "visibility_timeout": longClaim})
 	const keys = 5
 	sent := 0
 	eventually(t, "a split by the leader", func() bool {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/local"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // TestMetrics uses a server, and compares the names, types and labels of its metrics with the baseline. TestNames covers
@@ -35,12 +36,13 @@ func TestMetrics(t *testing.T) {
 	// The trigger and the leader's jobs run in the background, so their metrics appear a little later.
 	const file = "testdata/metrics.txt"
 	var series []string
-	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
-		series = describeMetrics(send(t, http.MethodGet, server.URL()+"/metrics", ""))
-		if !*update && len(missingLines(t, file, series)) == 0 {
-			break
-		}
+	if *update {
+		time.Sleep(30 * time.Second) // no baseline says which new metrics to wait for
 	}
+	wait.Until(func() bool {
+		series = describeMetrics(send(t, http.MethodGet, server.URL()+"/metrics", ""))
+		return *update || len(missingLines(t, file, series)) == 0
+	})
 	checkBaseline(t, file, series)
 }
 

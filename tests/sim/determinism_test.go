@@ -10,13 +10,14 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/tests/support/faketime"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // TestSimultaneousFailuresDoNotDeadlock checks that the run does not deadlock when two goroutines of an errgroup fail
 // at the same moment.
 func TestSimultaneousFailuresDoNotDeadlock(t *testing.T) {
 	// The watchdog runs outside the bubble, in real time, because nothing else ends a deadlocked run.
-	guard := time.AfterFunc(20*time.Second, func() { panic("deadlock: the scheduler waits for a goroutine that is blocked on a mutex") })
+	guard := time.AfterFunc(wait.Limit, func() { panic("deadlock: the scheduler waits for a goroutine that is blocked on a mutex") })
 	defer guard.Stop()
 	faketime.Test(t, func(t *testing.T) {
 		w := &world{token: &runToken{}}

@@ -160,12 +160,15 @@ func (c *Clients) SetUp(ctx context.Context, t *testing.T, segments int) {
 		if topic == Later {
 			config.DefaultDelay = client.Seconds(time.Second)
 		}
-		_, err := u.client().CreateTopic(ctx, topic, config)
-		for _, sub := range subs {
-			if err == nil {
-				_, err = u.client().CreateSubscription(ctx, topic, sub, client.SubscriptionConfig{VisibilityTimeout: client.Seconds(c.o.Visibility)})
+		err := u.retry(ctx, func() error {
+			_, err := u.client().CreateTopic(ctx, topic, config)
+			for _, sub := range subs {
+				if err == nil {
+					_, err = u.client().CreateSubscription(ctx, topic, sub, client.SubscriptionConfig{VisibilityTimeout: client.Seconds(c.o.Visibility)})
+				}
 			}
-		}
+			return err
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -16,10 +16,12 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/targets"
 )
 
 const (
-	// startTimeout bounds the wait for a server that starts.
+	// startTimeout is the target for the start of a server.
 	startTimeout = 20 * time.Second
 	// logShown is the number of bytes from the end of the log that a failed test prints.
 	logShown = 8000
@@ -132,7 +134,8 @@ func (s *Server) TryStart() error {
 	}
 	s.pid.Store(int64(s.cmd.Process.Pid))
 	client := &http.Client{Transport: s.Pool}
-	for deadline := time.Now().Add(startTimeout); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
+	limit := targets.Timeout(startTimeout)
+	for deadline := time.Now().Add(limit); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
 		select {
 		case <-s.ended:
 			err := fmt.Errorf("the server has ended: %s", s.cmd.ProcessState)
@@ -153,7 +156,7 @@ func (s *Server) TryStart() error {
 		}
 	}
 	s.Kill()
-	return fmt.Errorf("the server is not ready after %v", startTimeout)
+	return fmt.Errorf("the server is not ready after %v", limit)
 }
 
 // PID returns the ID of the running process, or 0 if there is none. It may be called at any time.
