@@ -24,7 +24,7 @@ kill failover soak soak-faults soak-postgres test-aws: SEED =
 # Only these check the targets that depend on the machine's speed or on a draw of the Lambda model (tests/support/targets).
 test-slow test-postgres test-aws kill failover soak-faults flood: export SPILLWAY_TARGETS ?= exact
 # Most tests have a small heap, and with Go's default they spend a fifth of their CPU time collecting it.
-test test-extras test-like-macos compat test-drivers sim-fixed smoke-floods smoke-backup flood flood-search: export GOGC ?= 400
+test test-extras test-like-macos compat test-drivers sim-fixed smoke-floods smoke-backup flood flood-search stress: export GOGC ?= 400
 
 # A marker in its name says where a test runs (docs/internals/testing.md).
 SLOW := _Slow$$
@@ -37,7 +37,7 @@ NODE_PACKAGES := /infra(/|$$)
 EXTRA_PACKAGES := /tools/|/tests/support/|/oteltrace$$
 # The packages of `make test-postgres` that run alone, because they hold a rate of messages and limit the time of a recovery.
 TIMED_PACKAGES := /tests/crash/
-# The packages of `make race`: those whose goroutines share state in a server or a client.
+# The packages of `make race` and `make stress`: those whose goroutines share state in a server or a client.
 CONCURRENT_PACKAGES := /internal/(server|system|jobs|transport/(rest|sqsapi)|lib/(keylock|notify|tasks))$$|/pkg/client(/internal/direct)?$$
 CONCURRENT_PACKAGES := $(CONCURRENT_PACKAGES)|/(produce|consume|catalog|backlog|logread|segment|topics|trigger)$$|/(boltmeta|bucketbackup|fileblob|lease|meter|faketime)$$
 # The packages that `make race-all` leaves out, because the race detector would find nothing: they use one goroutine,
@@ -70,6 +70,10 @@ MODEL_SEED ?= $(shell date +%s)
 SEARCH_LOADS ?= 40
 SEARCH_FIRST ?= 0
 SEARCH_SEED ?= $(shell date +%s)
+# The rounds of `make stress`, the seed of the first one, and its packages.
+STRESS_ROUNDS ?= 20
+STRESS_FIRST ?= $(shell date +%s)
+STRESS_PACKAGES ?= $(concurrent_packages) ./tests/perf/flood
 # A pattern for the rows of `make growth`: 'delayed/100000'.
 GROWTH ?=
 # A pattern for the benchmarks of `make bench`, and how often each runs.
@@ -117,6 +121,7 @@ go_test_race = CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(go_test) -race -exec 'e
 list_tested = go list -find -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...
 quick_packages = $$($(list_tested) | grep -vE '$(NODE_PACKAGES)|$(SLOW_PACKAGES)')
 slow_packages = $$($(list_tested) | grep -E '$(SLOW_PACKAGES)')
+concurrent_packages = $$($(list_tested) | grep -E '$(CONCURRENT_PACKAGES)')
 # Turns paths of files in the checkout into their packages.
 to_packages = sed -e 's|/[^/]*$$||' -e 's|^|./|' | sort -u
 test_files_format = {{range .TestGoFiles}}{{$$.ImportPath}}/{{println .}}{{end}}{{range .XTestGoFiles}}{{$$.ImportPath}}/{{println .}}{{end}}
@@ -229,7 +234,7 @@ kill-short: ## run the kill loop with five kills
 
 .PHONY: race
 race: ## run the quick tests of the concurrent packages under the race detector
-	@$(go_test_race) -timeout 20m -skip '$(SLOW)' $(TESTFLAGS) $$($(list_tested) | grep -E '$(CONCURRENT_PACKAGES)')
+	@$(go_test_race) -timeout 20m -skip '$(SLOW)' $(TESTFLAGS) $(concurrent_packages)
 
 .PHONY: compat
 compat: tools-oasdiff need-node ## check the APIs, SDKs, command line, settings, metrics and stored data against their baselines
@@ -384,6 +389,10 @@ test-bench: ## test the bench module, with a short run of Spillway, NATS and the
 # The simulator takes longest and uses one core, so it starts first.
 race-all: ## run the tests of test-all under the race detector
 	@$(go_test_race) -timeout 2h $(TESTFLAGS) ./tests/sim $$($(list_tested) | grep -vE '$(NODE_PACKAGES)|$(NEVER_RACE)')
+
+.PHONY: stress
+stress: ## repeat the quick tests of the concurrent packages and the smoke floods on fresh seeds (STRESS_ROUNDS, STRESS_FIRST, STRESS_PACKAGES)
+	@SLOW_PACKAGES='$(SLOW_PACKAGES)' tools/stress $(STRESS_ROUNDS) $(STRESS_FIRST) $(STRESS_PACKAGES)
 
 .PHONY: sim
 sim: ## run every workload of the simulator on fresh seeds (SIM_SEEDS, SIM_FIRST); a failure prints its seed

@@ -43,6 +43,7 @@ jobs:
         target:
           - sim SIM_SEEDS=300
           - model
+          - stress
           - flood-search
           - kill SPILLWAY_KILLS=200 KILL_TIMEOUT=2h
           - soak-faults SOAK=1h
@@ -58,3 +59,8 @@ jobs:
         with:
           go-version: "1.26"
       - run: make ${{ matrix.target }}
+      - uses: actions/upload-artifact@v4
+        if: failure() && matrix.target == 'stress'
+        with:
+          name: output-of-stress
+          path: out/stress
