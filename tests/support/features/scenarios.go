@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -146,8 +147,14 @@ func filters(first *topic) func(*topic) {
 	first.create("", `{"fair":true,"filter":{"headers":{"skip":[{"exists":false}]}}}`)
 	first.do("POST /messages", `{"messages":[{"key":"k","body":"skipped","headers":{"skip":"yes"}}]}`)
 	first.send("first", "second")
-	first.ack(first.claim(1, 20)[0])
-	return func(second *topic) { second.wantBodies("second") }
+	// The subscription is unordered, so either message may come first.
+	claimed := first.claim(1, 20)[0]
+	first.ack(claimed)
+	rest := slices.DeleteFunc([]string{"first", "second"}, func(body string) bool { return body == *claimed.Body })
+	if len(rest) != 1 {
+		first.t.Errorf("%s: the filter has passed %q", first.name, *claimed.Body)
+	}
+	return func(second *topic) { second.wantBodies(rest...) }
 }
 
 func schedules(first *topic) func(*topic) {
