@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/restclient"
 	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/targets"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -29,10 +30,14 @@ const (
 	churned = "churned"
 )
 
+// minOperations is how many operations each server process completes before it is killed, however slow the machine is.
+const minOperations = 20
+
 // TestKillMix is like TestKillLoop, but covers the less common operations: dead-lettering, editing and canceling
 // delayed messages, creating, seeking and deleting subscriptions, and creating and deleting topics. It also reads
 // SPILLWAY_KILLS and SPILLWAY_SEED.
 func TestKillMix(t *testing.T) {
+	targets.ParallelUnlessExact(t)
 	kills := process.Number(t, "SPILLWAY_KILLS", 4)
 	runSeed := seed.Fresh(t)
 	t.Logf("%d kills", kills)
@@ -41,7 +46,8 @@ func TestKillMix(t *testing.T) {
 	s.Start()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
 	defer cancel()
-	m := &mix{api: &restclient.Client{HTTP: &http.Client{Timeout: 15 * time.Second, Transport: s.Pool}, URL: s.URL}, stop: make(chan struct{})}
+	httpClient := &http.Client{Timeout: wait.Limit, Transport: &cancelTransport{next: s.Pool}}
+	m := &mix{api: &restclient.Client{HTTP: httpClient, URL: s.URL}, stop: make(chan struct{})}
 	m.setUp(ctx, t)
 
 	var working, draining sync.WaitGroup
@@ -59,6 +65,8 @@ func TestKillMix(t *testing.T) {
 		}
 	})
 	for range kills {
+		before := m.operations.Load()
+		wait.For(t, "the load to resume", func() bool { return t.Failed() || m.operations.Load() >= before+minOperations })
 		time.Sleep(time.Duration(50+rng.IntN(400)) * time.Millisecond)
 		s.Kill()
 		s.Start()
@@ -88,6 +96,8 @@ func (m *mix) hasAllKinds() bool {
 type mix struct {
 	api  *restclient.Client
 	stop chan struct{}
+	// operations counts the calls of note.
+	operations atomic.Int64
 
 	mu sync.Mutex // guards all below
 	// poison and sound are the bodies that the topic fragile accepted. acked holds those for which a consumer sent an
@@ -96,17 +106,16 @@ type mix struct {
 	acked         map[string]bool
 	// The topic edited must contain each body of must exactly once, and no body of mustNot.
 	must, mustNot []string
-	// If a kill hid the outcome of a cancellation, the topic may contain the body once. If it hid that of an edit, the
-	// topic must contain exactly one of the two bodies.
-	atMostOnce []string
-	oneOf      [][2]string
-	rounds     map[string]int
+	// If a kill hid the outcome of an edit, the topic must contain exactly one of the two bodies.
+	oneOf  [][2]string
+	rounds map[string]int
 }
 
 func (m *mix) note(what string, change func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.rounds[what]++
+	m.operations.Add(1)
 	change()
 }
 
@@ -123,6 +132,32 @@ func (m *mix) callWithRetry(ctx context.Context, method, path string, in, out an
 		maybeApplied = connected.Load()
 		time.Sleep(10 * time.Millisecond)
 	}
+}
+
+// cancelTransport gives each cancellation an Idempotency-Key, so that a retry must report the outcome of the first attempt.
+// Few kills fall between a commit and its response, so it also drops every third response to a cancellation.
+type cancelTransport struct {
+	next      http.RoundTripper
+	responses atomic.Int64
+}
+
+// RoundTrip implements http.RoundTripper.
+func (c *cancelTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	_, id, isDelayed := strings.Cut(r.URL.Path, "/delayed/")
+	if !isDelayed || r.Method != http.MethodDelete {
+		return c.next.RoundTrip(r)
+	}
+	r = r.Clone(r.Context())
+	r.Header.Set("Idempotency-Key", id)
+	response, err := c.next.RoundTrip(r)
+	if err != nil {
+		return nil, err
+	}
+	if n := c.responses.Add(1); n%3 == 1 {
+		_ = response.Body.Close()
+		return nil, restclient.ErrDown
+	}
+	return response, nil
 }
 
 func (m *mix) stopped() bool {
@@ -248,19 +283,14 @@ func (m *mix) edits(ctx context.Context, rng *rand.Rand) error {
 		case 0:
 			m.note("left alone", func() { m.must = append(m.must, body) })
 		case 1:
-			maybeApplied, err := m.callWithRetry(ctx, http.MethodDelete, at, nil, nil)
+			_, err := m.callWithRetry(ctx, http.MethodDelete, at, nil, nil)
 			switch {
 			case err == nil:
 				m.note("cancelled", func() { m.mustNot = append(m.mustNot, body) })
 			case is(err, http.StatusConflict) && time.Now().UnixMilli() < int64(id.Visible):
 				return fmt.Errorf("the message is not due yet: %w", err)
-			case is(err, http.StatusConflict) && !maybeApplied:
-				m.note("promoted before", func() { m.must = append(m.must, body) })
 			case is(err, http.StatusConflict):
-				// A cancellation leaves no record, so once the message is due, the server responds as if it was promoted.
-				m.note("cancelled or promoted", func() { m.atMostOnce = append(m.atMostOnce, body) })
-			case maybeApplied && is(err, http.StatusNotFound): // an earlier attempt cancelled it
-				m.note("cancelled", func() { m.mustNot = append(m.mustNot, body) })
+				m.note("promoted before", func() { m.must = append(m.must, body) })
 			default:
 				return err
 			}
@@ -429,11 +459,6 @@ func (m *mix) verify(ctx context.Context, t *testing.T) {
 	for _, body := range m.mustNot {
 		if there[body] != 0 {
 			t.Errorf("invariant 8: %q was cancelled or edited, but occurs %d times", body, there[body])
-		}
-	}
-	for _, body := range m.atMostOnce {
-		if there[body] > 1 {
-			t.Errorf("invariant 8: %q was cancelled or promoted, but occurs %d times", body, there[body])
 		}
 	}
 	for _, pair := range m.oneOf {
