@@ -23,8 +23,6 @@ import (
 const (
 	// pace keeps the load to what the final check can read quickly.
 	pace = 20 * time.Millisecond
-	// drainTimeout bounds the time in which the SQS clients must receive the remaining messages.
-	drainTimeout = 30 * time.Second
 	// clockTolerance is the tolerance for timestamps. The server reports them in milliseconds.
 	clockTolerance = 5 * time.Millisecond
 	// balancerURL stands for the load balancer. It is never dialed, because RoundTrip replaces its host.

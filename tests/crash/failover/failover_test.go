@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/history"
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/targets"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -18,6 +19,7 @@ func TestMain(m *testing.M) { servers.Main(m) }
 
 // TestOneFailover_Smoke crashes a primary with unreplicated commits, under the load and with the checks of the kill loop.
 func TestOneFailover_Smoke(t *testing.T) {
+	targets.ParallelUnlessExact(t)
 	k := startKillLoop(t, process.Build(t), newPeerNetwork())
 	k.awaitLoad()
 	k.inject(k.failOverWithUnreplicatedCommits)

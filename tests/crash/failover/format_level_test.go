@@ -12,6 +12,7 @@ import (
 
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/targets"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -86,6 +87,7 @@ func TestFormatLevelWithAnOlderVersion(t *testing.T) {
 // level.
 func TestFormatLevelWithThePreviousVersion_Smoke(t *testing.T) {
 	previous, current := program(process.BuildCommit(t, previousVersion)), program(process.Build(t))
+	targets.ParallelUnlessExact(t) // after the builds, which the other tests then find in the cache
 	db := servers.Database(t)
 	old, upgraded := previous.serve(t, db), current.serve(t, db)
 	wait.For(t, "the old server to register", func() bool {

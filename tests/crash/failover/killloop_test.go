@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/servers"
 	"github.com/spillway-mq/spillway/tests/support/sqsload"
+	"github.com/spillway-mq/spillway/tests/support/targets"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -111,7 +112,7 @@ func (k *killLoop) inject(fault func()) {
 func (k *killLoop) finish(repeat string) {
 	k.clients.Stop()
 	for _, q := range k.queues {
-		k.t.Logf("%s: %v", q.Queue, q.Finish(drainTimeout))
+		k.t.Logf("%s: %v", q.Queue, q.Finish(targets.Timeout(30*time.Second)))
 	}
 	outages := k.crashes
 	if k.network != nil {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/ownership"
+	"github.com/spillway-mq/spillway/tests/support/features"
 	"github.com/spillway-mq/spillway/tests/support/history"
 	"github.com/spillway-mq/spillway/tests/support/process"
 )
@@ -62,7 +63,7 @@ func (n *peerNetwork) newServer(t *testing.T, binary, databaseURL string) *proce
 	proxy := httptest.NewUnstartedServer(nil)
 	t.Cleanup(proxy.Close)
 	args := process.PostgresArgs(databaseURL, "--advertise-url", "http://"+proxy.Listener.Addr().String())
-	s := process.NewWith(t, process.Options{Binary: binary, Args: args})
+	s := process.NewWith(t, process.Options{Binary: binary, Env: []string{features.WebhookEnv}, Args: args})
 	proxy.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		began := time.Now()
 		responded := n.relay(t.Context(), w, r, s) && r.Context().Err() == nil

@@ -20,6 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/proxy"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/targets"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -28,6 +29,7 @@ const longPause = 2*queue.StoreTimeout + time.Second
 
 // TestMinorUpgrade_Smoke is the most common of the procedures that TestProcedures runs.
 func TestMinorUpgrade_Smoke(t *testing.T) {
+	targets.ParallelUnlessExact(t)
 	runProcedure(t, process.Build(t), (*deployment).minorUpgrade)
 }
 

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -25,6 +24,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/restclient"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -202,9 +202,9 @@ func (q *quietTraffic) startWorker(s *stream) (url *string) {
 
 func (q *quietTraffic) startSender(s *stream, send func(ctx context.Context, body string) error) {
 	q.streams = append(q.streams, s)
-	ctx := q.t.Context()
+	ctx, rng := q.t.Context(), seed.Rand(q.t)
 	q.clients.Go(func() {
-		for backoff.Sleep(ctx, time.Second/2+rand.N(time.Second/2)) == nil {
+		for backoff.Sleep(ctx, time.Duration(500+rng.IntN(500))*time.Millisecond) == nil {
 			q.sending.RLock()
 			body := strconv.FormatInt(s.sent.Add(1), 10)
 			retry(ctx, func() error { return send(ctx, body) })

@@ -16,6 +16,7 @@ import (
 
 	"github.com/spillway-mq/spillway/tests/support/features"
 	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/targets"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -36,6 +37,7 @@ type upgrade struct {
 // TestRollingUpgrade_Smoke upgrades three processes from previousVersion, with the load and the checks of the kill loop.
 // While the versions are mixed, each finishes work that the other has begun.
 func TestRollingUpgrade_Smoke(t *testing.T) {
+	targets.ParallelUnlessExact(t)
 	u := startUpgrade(t, previousVersion)
 	u.replaceAll(u.current)
 	u.finishUpgrade()
@@ -95,8 +97,6 @@ func (u *upgrade) anyMetric(text string) bool {
 }
 
 func startUpgrade(t *testing.T, commit string) *upgrade {
-	name, value, _ := strings.Cut(features.WebhookEnv, "=")
-	t.Setenv(name, value)
 	u := &upgrade{previous: process.BuildCommit(t, commit), current: process.Build(t), installed: filepath.Join(t.TempDir(), "spillway")}
 	if err := os.Symlink(u.previous, u.installed); err != nil {
 		t.Fatal(err)

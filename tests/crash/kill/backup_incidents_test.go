@@ -21,6 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/fakes3"
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/targets"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -30,6 +31,7 @@ const exitDamaged, exitForked = 1, 4
 // TestKillAndRestoreAfterIncidents is TestKillAndRestoreFromBucket with restarts, second folders and damaged files. It runs one
 // round for every three SPILLWAY_KILLS, and by default each incident once. The seed sets their order.
 func TestKillAndRestoreAfterIncidents(t *testing.T) {
+	targets.ParallelUnlessExact(t)
 	binary, rng := process.Build(t), rand.New(rand.NewPCG(seed.Fresh(t), 0))
 	const seriesLength = 5
 	count := seriesLength * max(1, process.Number(t, "SPILLWAY_KILLS", 3*len(incidents))/3/seriesLength)
@@ -72,7 +74,7 @@ func (l *backupLoop) restartAndKill() {
 	l.stop()
 	before := len(l.bucket.uploads("snapshot"))
 	l.resume()
-	l.runFor(maxBackupLoss)
+	l.runWithHealthyBucket(maxBackupLoss)
 	l.kill()
 	if added := l.bucket.uploads("snapshot")[before:]; len(added) > 0 {
 		l.t.Errorf("a graceful restart has uploaded %v", added)

@@ -11,6 +11,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/targets"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -26,6 +28,10 @@ const (
 	backupTopic, backupSubscription = "orders", "workers"
 	// backupRate is in messages a second.
 	backupRate = 500
+	// maxPendingProduces keeps a machine that is too slow for backupRate from being overloaded, unless the targets are exact.
+	maxPendingProduces = 64
+	// awaitLoad waits for this many acknowledged messages and acks.
+	minProduces, minAcks = 100, 50
 	// statusRequests is how many requests a check makes at once.
 	statusRequests = 32
 	// uploadBytes is more than one file of the backup holds.
@@ -36,6 +42,8 @@ const (
 type backupLedger struct {
 	t      *testing.T
 	client *client.Client
+	// produces and acks count what the server has acknowledged in the latest run of the load.
+	produces, acks atomic.Int64
 
 	mu sync.Mutex // guards the fields below, and the messages
 	// kept has the messages of the last restore, and sent those since, by their numbers.
@@ -76,11 +84,14 @@ func backupBody(number uint64, size int) []byte {
 	return body
 }
 
-// startLoad produces in an open loop: each message is sent when it is due, however many earlier ones await their response.
+// startLoad produces in an open loop: each message is sent when it is due, even if earlier ones await their response.
 func (l *backupLedger) startLoad() (stop func()) {
 	l.began, l.ended = time.Now(), time.Time{}
 	ctx, cancel := context.WithCancel(l.t.Context())
+	l.produces.Store(0)
+	l.acks.Store(0)
 	var clients sync.WaitGroup
+	var pending atomic.Int64
 	clients.Go(func() {
 		for n := 0; ctx.Err() == nil; n++ {
 			time.Sleep(time.Until(l.began.Add(time.Duration(n) * time.Second / backupRate)))
@@ -90,7 +101,14 @@ func (l *backupLedger) startLoad() (stop func()) {
 			} else if n%100 == 0 {
 				size = 200_000
 			}
-			clients.Go(func() { l.report(l.produce(ctx, size)) })
+			if pending.Load() >= maxPendingProduces && size != uploadBytes && !targets.Exact() {
+				continue
+			}
+			pending.Add(1)
+			clients.Go(func() {
+				defer pending.Add(-1)
+				l.report(l.produce(ctx, size))
+			})
 		}
 	})
 	clients.Go(func() {
@@ -102,6 +120,15 @@ func (l *backupLedger) startLoad() (stop func()) {
 	stop = func() { l.expectFailures(); cancel(); clients.Wait() }
 	l.t.Cleanup(stop)
 	return stop
+}
+
+func (l *backupLedger) awaitLoad() {
+	wait.NoError(l.t, "a minimum of load", func() error {
+		if produces, acks := l.produces.Load(), l.acks.Load(); produces < minProduces || acks < minAcks {
+			return fmt.Errorf("only %d messages were produced and %d acked", produces, acks)
+		}
+		return nil
+	})
 }
 
 // expectFailures is called just before the server ends.
@@ -136,6 +163,7 @@ func (l *backupLedger) produce(ctx context.Context, size int) error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		m.id, m.produce.acknowledged = results[0].ID, time.Now()
+		l.produces.Add(1)
 	}
 	return results[0].Err
 }
@@ -175,12 +203,13 @@ func (l *backupLedger) find(ctx context.Context, r *client.Received) (uint64, *l
 }
 
 // consume claims once. It never acks every tenth message, so that a restore also has unfinished ones among the finished.
+// After one redelivery it postpones such a message by an hour, or a slow consumer would get nothing but redeliveries.
 func (l *backupLedger) consume(ctx context.Context) error {
 	claimed, err := l.client.Claim(ctx, backupTopic, backupSubscription, client.ClaimOptions{MaxMessages: 200, Wait: time.Second})
 	if err != nil {
 		return err
 	}
-	var receipts []client.Receipt
+	var receipts, postponed []client.Receipt
 	var messages []*ledgerMessage
 	for _, r := range claimed {
 		number, m, err := l.find(ctx, r)
@@ -191,6 +220,13 @@ func (l *backupLedger) consume(ctx context.Context) error {
 			return fmt.Errorf("%v was delivered although its ack was restored", r.ID)
 		case number%10 != 0:
 			receipts, messages = append(receipts, r.Receipt), append(messages, m)
+		case r.Attempt > 1:
+			postponed = append(postponed, r.Receipt)
+		}
+	}
+	if len(postponed) > 0 {
+		if _, err := l.client.Release(ctx, backupTopic, backupSubscription, postponed, client.ReleaseOptions{Delay: time.Hour, HasDelay: true}); err != nil {
+			return err
 		}
 	}
 	if len(receipts) == 0 {
@@ -204,6 +240,7 @@ func (l *backupLedger) consume(ctx context.Context) error {
 		}
 		if err == nil && errs[i] == nil {
 			m.ack.acknowledged = time.Now()
+			l.acks.Add(1)
 		}
 	}
 	return err
@@ -268,8 +305,8 @@ func (l *backupLedger) measureRates() (r roundResult) {
 }
 
 // verify compares a server on the restored folder with the ledger, and makes its state the start of the next round. A maxLoss of
-// 0 allows no loss, and a negative one any.
-func (l *backupLedger) verify(s *process.Server, maxLoss time.Duration) roundResult {
+// 0 allows no loss, and a negative one any. A positive one is an exact target. Whatever was acknowledged before backedUp must be there.
+func (l *backupLedger) verify(s *process.Server, maxLoss time.Duration, backedUp time.Time) roundResult {
 	t, ctx := l.t, wait.Context(l.t)
 	c, err := client.New(s.URL(), client.Options{HTTPClient: &http.Client{Transport: s.Pool}})
 	if err != nil {
@@ -294,7 +331,8 @@ func (l *backupLedger) verify(s *process.Server, maxLoss time.Duration) roundRes
 		m.finished, m.ack = finished, ledgerRequest{}
 	}
 	result := l.measureRates()
-	if maxLoss > 0 && result.sentRate < 0.9*backupRate {
+	timed := maxLoss > 0 && targets.Exact()
+	if timed && result.sentRate < 0.9*backupRate {
 		t.Errorf("only %.0f messages a second were sent, but the limit of the loss is for %d", result.sentRate, backupRate)
 	}
 	if cut.lost > 0 {
@@ -303,7 +341,11 @@ func (l *backupLedger) verify(s *process.Server, maxLoss time.Duration) roundRes
 			t.Errorf("the server never had this state: a restored request began %v after a lost one was acknowledged",
 				cut.lastKeptBegan.Sub(cut.firstLostAcknowledged))
 		}
-		if maxLoss == 0 || maxLoss > 0 && result.loss > maxLoss {
+		if cut.firstLostAcknowledged.Before(backedUp) {
+			t.Errorf("a request is lost that was acknowledged %v before the time that the server reported as backed up",
+				backedUp.Sub(cut.firstLostAcknowledged))
+		}
+		if maxLoss == 0 || timed && result.loss > maxLoss {
 			t.Errorf("a request that was acknowledged %v before the end is lost; the limit is %v", result.loss, maxLoss)
 		}
 	}

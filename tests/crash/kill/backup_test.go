@@ -3,11 +3,14 @@
 package kill
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net/http"
 	"os"
 	"os/exec"
+	"strconv"
 	"testing"
 	"time"
 
@@ -16,15 +19,18 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/targets"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
-// maxBackupLoss is how long before a kill a lost request may have been acknowledged, if the bucket is healthy.
+// maxBackupLoss is how long before a kill a lost request may have been acknowledged, if the bucket is healthy. It is an
+// exact target. Every run checks that nothing is lost which the server has reported as backed up.
 const maxBackupLoss = 2 * time.Second
 
 // TestKillAndRestoreFromBucket stops a server under load SPILLWAY_KILLS times (default 5, rounded up to a multiple of 5), deletes
 // its folder, restores the folder from the bucket, and continues there. SPILLWAY_SEED sets the faults and the durations.
 func TestKillAndRestoreFromBucket(t *testing.T) {
+	targets.ParallelUnlessExact(t)
 	binary, rng := process.Build(t), rand.New(rand.NewPCG(seed.Fresh(t), 0))
 	// A new backup for each series keeps the time of the checks constant.
 	for kills := 0; kills < process.Number(t, "SPILLWAY_KILLS", len(backupRounds)); kills += len(backupRounds) {
@@ -53,7 +59,7 @@ var backupRounds = []backupRound{
 	}, 0},
 	{"kill with a healthy bucket", func(l *backupLoop) {
 		l.awaitRestorePoint()
-		l.runFor(maxBackupLoss)
+		l.runWithHealthyBucket(maxBackupLoss)
 		l.kill()
 	}, maxBackupLoss},
 	{"kill with a failing bucket", func(l *backupLoop) {
@@ -72,7 +78,7 @@ var backupRounds = []backupRound{
 		wait.For(l.t, "the server to retry a request", func() bool { return l.bucket.faults.Load() > 3 })
 		l.bucket.setFaultRate(0)
 		l.awaitRestorePoint()
-		l.runFor(time.Second)
+		l.runWithHealthyBucket(time.Second)
 		l.kill()
 	}, maxBackupLoss},
 }
@@ -90,6 +96,8 @@ type backupLoop struct {
 	stopLoad func()
 	// restoreFlags are for the restore that ends the current round.
 	restoreFlags []string
+	// backedUp is the result of readBackedUp before the last kill of the current round, or zero.
+	backedUp time.Time
 }
 
 func runBackupRounds(t *testing.T, binary string, store servers.Bucket, rng *rand.Rand, rounds []backupRound) {
@@ -101,6 +109,7 @@ func runBackupRounds(t *testing.T, binary string, store servers.Bucket, rng *ran
 	for _, round := range rounds {
 		t.Log(round.name)
 		l.stopLoad, l.restoreFlags = l.ledger.startLoad(), nil
+		l.backedUp = time.Time{}
 		round.run(l)
 		l.bucket.setFaultRate(0)
 		l.must(os.RemoveAll(l.data))
@@ -118,7 +127,7 @@ func runBackupRounds(t *testing.T, binary string, store servers.Bucket, rng *ran
 		}
 		checked := process.NewWith(t, process.Options{Binary: binary, Data: checkedData})
 		checked.Start()
-		if result := l.ledger.verify(checked, round.maxLoss); round.maxLoss > 0 && result.loss >= worst.loss {
+		if result := l.ledger.verify(checked, round.maxLoss, l.backedUp); round.maxLoss > 0 && result.loss >= worst.loss {
 			worst = result
 		}
 		l.must(checked.Stop(wait.Limit))
@@ -127,7 +136,7 @@ func runBackupRounds(t *testing.T, binary string, store servers.Bucket, rng *ran
 	if worst != (roundResult{}) {
 		t.Logf("worst loss with a healthy bucket: %v", worst)
 	}
-	if acked := l.ledger.countAcked(); len(l.ledger.kept) < 200 || acked < 100 {
+	if acked := l.ledger.countAcked(); len(l.ledger.kept) < 2*minProduces || acked < 2*minAcks {
 		t.Errorf("%d messages and %d acks are too few for a meaningful test", len(l.ledger.kept), acked)
 	}
 }
@@ -139,9 +148,40 @@ func (l *backupLoop) must(err error) {
 	}
 }
 
-// runFor adds up to a second, so that the server ends at any moment between two uploads.
+// runFor adds up to a second, so that the server ends at any moment between two uploads. On a slow machine, it also waits
+// for a minimum of load.
 func (l *backupLoop) runFor(d time.Duration) {
 	time.Sleep(d + time.Duration(l.rng.IntN(1000))*time.Millisecond)
+	l.ledger.awaitLoad()
+}
+
+// runWithHealthyBucket runs the load until the backup must have some of it: for d if maxBackupLoss applies, and otherwise until the
+// server reports so.
+func (l *backupLoop) runWithHealthyBucket(d time.Duration) {
+	if targets.Exact() {
+		l.runFor(d)
+		return
+	}
+	l.ledger.awaitLoad()
+	loaded := time.Now()
+	wait.For(l.t, "the server to report the load as backed up", func() bool { return l.readBackedUp().After(loaded) })
+	l.runFor(0)
+}
+
+// readBackedUp returns the time before which, according to either of the server's metrics, all changes can be restored.
+func (l *backupLoop) readBackedUp() time.Time {
+	began := time.Now()
+	response, err := (&http.Client{Transport: l.server.Pool}).Get(l.server.URL() + "/metrics")
+	l.must(err)
+	metrics, err := io.ReadAll(response.Body)
+	l.must(errors.Join(err, response.Body.Close()))
+	millis := func(name string) int64 {
+		seconds, err := strconv.ParseFloat(l.find(string(metrics), `(?m)^`+name+` (\S+)$`), 64)
+		l.must(err)
+		return int64(seconds * 1000)
+	}
+	byLag := began.UnixMilli() - millis("spillway_backup_lag_seconds")
+	return time.UnixMilli(max(byLag, millis("spillway_backup_last_shipped_timestamp_seconds"))).Add(-clockTolerance)
 }
 
 func (l *backupLoop) awaitRestorePoint() {
@@ -150,6 +190,7 @@ func (l *backupLoop) awaitRestorePoint() {
 }
 
 func (l *backupLoop) kill() {
+	l.backedUp = l.readBackedUp()
 	l.ledger.expectFailures()
 	l.server.Kill()
 	l.stopLoad()

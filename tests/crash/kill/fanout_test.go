@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/forwardload"
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/targets"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -26,6 +27,7 @@ const subscribers = meta.MaxTransactOps/2 + 2*forwardload.Disturbed
 // TestKillLoopWithFanOut kills the server while the subscribers of a topic leave and rejoin their cursor groups, and the
 // topic splits. Each round has its own topic, because a killed dispatcher's lease outlasts the round.
 func TestKillLoopWithFanOut(t *testing.T) {
+	targets.ParallelUnlessExact(t)
 	rounds := min(max(2, process.Number(t, "SPILLWAY_KILLS", 4)/2), maxForwards)
 	rng := rand.New(rand.NewPCG(seed.Fresh(t), 0))
 	var dir string

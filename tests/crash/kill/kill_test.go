@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/sqsload"
+	"github.com/spillway-mq/spillway/tests/support/targets"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -48,6 +49,7 @@ func awaitGroup(t *testing.T, c *linearizability.Clients) {
 // commit groups before it is killed, and every second one has a commit interval. The test prints its seed, and
 // SPILLWAY_SEED sets it. The exact timing of the kills is not reproducible.
 func TestKillLoop(t *testing.T) {
+	targets.ParallelUnlessExact(t)
 	kills := process.Number(t, "SPILLWAY_KILLS", 4)
 	runSeed := seed.Fresh(t)
 	t.Logf("%d kills", kills)
@@ -61,7 +63,7 @@ func TestKillLoop(t *testing.T) {
 		return serveArgs(addr, data)
 	}})
 	s.Start()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute+time.Duration(kills)*20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(1+kills)*wait.Limit)
 	defer cancel()
 	c := linearizability.New(linearizability.Options{
 		Seed: runSeed, Endpoint: func(int) string { return s.URL() },
@@ -96,12 +98,16 @@ func TestKillLoop(t *testing.T) {
 	for _, f := range forwards {
 		f.Stop()
 	}
+	wait.For(t, "enough produces and settles for a meaningful test", func() bool {
+		produces, settles := c.Calls()
+		return min(produces, settles) >= 20
+	})
 	c.Stop()
 	t.Logf("at least %d requests shared a group commit", c.Grouped())
 	for _, q := range queues {
-		t.Logf("%s: %v", q.Queue, q.Finish(30*time.Second))
+		t.Logf("%s: %v", q.Queue, q.Finish(targets.Timeout(30*time.Second)))
 	}
-	h := c.Verify(ctx, t, history.Options{
+	c.Verify(ctx, t, history.Options{
 		Tolerance: clockTolerance, Dir: filepath.Join("..", "..", "..", "out", "histories"), Label: fmt.Sprintf("kill-%d", runSeed),
 	}, fmt.Sprintf("repeat: SPILLWAY_SEED=%d SPILLWAY_KILLS=%d go test ./tests/crash/kill -run TestKillLoop", runSeed, kills))
 	for _, f := range forwards {
@@ -111,8 +117,5 @@ func TestKillLoop(t *testing.T) {
 	}
 	for _, p := range priorities {
 		p.verify(t)
-	}
-	if len(h.Produces) < 20 || len(h.Settles) < 20 {
-		t.Errorf("%d produces and %d settles are too few for a meaningful test", len(h.Produces), len(h.Settles))
 	}
 }
