@@ -72,13 +72,12 @@ func TestNothingIsLost(t *testing.T) {
 	}
 }
 
-// A load beyond one segment's capacity is throttled.
+// A load beyond one segment's capacity is throttled. A process sheds sends once they pile up at the head, which can be before the store refuses any.
 func TestOverloadIsThrottled(t *testing.T) {
 	const tooMuch = 3000
 	out := simulate(t, scenario{batch: 1, rate: tooMuch, calls: 2 * tooMuch, overload: true})
-	if out.throttles == 0 || len(out.acknowledged) == 0 || len(out.acknowledged) == 2*tooMuch {
-		t.Errorf("of %d requests, %d were acknowledged and %d store calls throttled; want some but not all acknowledged",
-			2*tooMuch, len(out.acknowledged), out.throttles)
+	if acknowledged := len(out.acknowledged); out.refused == 0 || acknowledged == 0 || acknowledged+out.refused != 2*tooMuch {
+		t.Errorf("of %d requests, %d were acknowledged and %d throttled; want some of each, and no other result", 2*tooMuch, acknowledged, out.refused)
 	}
 }
 

@@ -74,7 +74,8 @@ func (s distribution) at(p float64) time.Duration {
 // outcome is the result of a scenario.
 type outcome struct {
 	acknowledged, received distribution
-	throttles              int
+	// throttles counts store calls, and refused the requests that failed as throttled.
+	throttles, refused int
 	// unrolled are the latencies of the requests that overlapped with no roll. It is set only for sequential requests.
 	unrolled distribution
 }
@@ -96,6 +97,7 @@ type deployment struct {
 	// began and claimed are times, keyed by the offset of a request's first message.
 	began, claimed map[queue.Offset]time.Time
 	took, unrolled distribution
+	refused        int
 }
 
 // discardObjects stores no objects. Without a consumer they would only fill the memory.
@@ -230,14 +232,17 @@ func (d *deployment) call(ctx context.Context, producer *system.System, i int) {
 	if err == nil {
 		err = result.Runs[0].Err
 	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if queue.Is(err, queue.KindThrottled) {
+		d.refused++
+	}
 	if err != nil {
 		if !d.overload || !queue.Retryable(err) {
 			d.t.Errorf("request %d of %d messages, at %g a second, after %d throttled calls: %v", i, d.batch, d.rate, d.table.Counts().Throttles, err)
 		}
 		return
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
 	d.took = append(d.took, took)
 	if d.rate == 0 && d.table.Counts().Transactions == before {
 		d.unrolled = append(d.unrolled, took)
@@ -305,7 +310,7 @@ func (d *deployment) consume(ctx context.Context) {
 
 func (d *deployment) outcome() outcome {
 	counts := d.table.Counts()
-	out := outcome{acknowledged: d.took, unrolled: d.unrolled, throttles: counts.Throttles}
+	out := outcome{acknowledged: d.took, unrolled: d.unrolled, throttles: counts.Throttles, refused: d.refused}
 	for off, began := range d.began {
 		if claimed, ok := d.claimed[off]; ok {
 			out.received = append(out.received, claimed.Sub(began))
