@@ -74,6 +74,9 @@ func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share boo
 		}
 		return false, g.claimDueLeaves(ctx, cand)
 	}
+	if hasNew && g.members[0].startsWithLargeMessage(ctx, cand.view, cand.cur.Next) {
+		return true, nil
+	}
 	reserved := g.reserve(min(g.members[0].share(choiceLeafOrFirstRecord, cand.seg.ID, g.MessagesLeft, true), inFirstRecord))
 	defer g.unreserve(reserved)
 	if s.TuneForDynamoDB && g.Satisfied() {

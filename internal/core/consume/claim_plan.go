@@ -118,6 +118,11 @@ func (p *plan) selectOldest(ctx context.Context) error {
 // scanWithReserve selects messages so that redeliveries leave half of the response to new messages. Each kind can use
 // what the other leaves, so neither a flood of failures nor a flood of new messages starves the other.
 func (p *plan) scanWithReserve(ctx context.Context) (*cursors.Scanner, error) {
+	if p.hasNew && len(p.due) > 0 && p.pass.startsWithLargeMessage(ctx, p.view, p.cur.Next) {
+		if sc, err := p.scan(ctx, scanOptions{reservedMessages: p.MessagesLeft}); err != nil || sc.NonEmpty {
+			return sc, err
+		}
+	}
 	var o scanOptions
 	if p.hasNew {
 		o.reservedMessages = min(p.pass.share(choiceRetryOrNew, p.seg.ID, p.MessagesLeft, len(p.due) > 0), p.cand.maxNewMessages(p.cur))

@@ -1,6 +1,12 @@
 package consume
 
-import "github.com/spillway-mq/spillway/pkg/queue"
+import (
+	"context"
+
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
 
 // Where kinds of messages compete for a response, a claim must choose so that none of them starves. The choice cannot follow
 // from the cursor, because a message that is released uncounted leaves the cursor as it was. It is normally random, which
@@ -19,6 +25,7 @@ const (
 	choiceRetryOrNew
 	choiceLeafOrFirstRecord
 	choiceFailingGroup
+	choiceLargeMessage
 )
 
 // turnKey identifies a sequence of turns. Each choice has its own, or one option could always coincide with another's.
@@ -51,6 +58,21 @@ func (c *claimPass) share(what choice, seg queue.SegmentID, messages int, contes
 		return messages / 2 // this uses up no turn
 	}
 	return (messages + c.choose(what, seg, 2)) / 2
+}
+
+// startsWithLargeMessage reports whether the response begins with the new message at next instead of with redeliveries. One that
+// exceeds its share of the bytes may fit only there, and blocks all later ones until it does. A claim of one message is left to share.
+func (c *claimPass) startsWithLargeMessage(ctx context.Context, v *logview.View, next queue.Offset) bool {
+	if !c.LimitsBytes || c.NonEmpty || c.MessagesLeft == 1 || next < v.Start {
+		return false
+	}
+	loc, ok, _ := v.RefAt(ctx, next) // the scan reports an error
+	isLarge := ok && loc.Ref.Bytes > c.BytesLeft/2
+	if isLarge && loc.Ref.Count > 1 {
+		entries, err := v.IndexEntries(ctx, loc, record.OffsetRange{Lo: next, Hi: next + 1})
+		isLarge = err == nil && len(entries) > 0 && entries[0].Bytes > c.BytesLeft/2
+	}
+	return isLarge && c.choose(choiceLargeMessage, v.ID, 2) == 1
 }
 
 // advanceTurns ends the turns that the pass has used. Only a delivery does that, because the number of empty polls and of

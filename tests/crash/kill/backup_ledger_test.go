@@ -203,13 +203,12 @@ func (l *backupLedger) find(ctx context.Context, r *client.Received) (uint64, *l
 }
 
 // consume claims once. It never acks every tenth message, so that a restore also has unfinished ones among the finished.
-// After one redelivery it postpones such a message by an hour, or a slow consumer would get nothing but redeliveries.
 func (l *backupLedger) consume(ctx context.Context) error {
 	claimed, err := l.client.Claim(ctx, backupTopic, backupSubscription, client.ClaimOptions{MaxMessages: 200, Wait: time.Second})
 	if err != nil {
 		return err
 	}
-	var receipts, postponed []client.Receipt
+	var receipts []client.Receipt
 	var messages []*ledgerMessage
 	for _, r := range claimed {
 		number, m, err := l.find(ctx, r)
@@ -220,13 +219,6 @@ func (l *backupLedger) consume(ctx context.Context) error {
 			return fmt.Errorf("%v was delivered although its ack was restored", r.ID)
 		case number%10 != 0:
 			receipts, messages = append(receipts, r.Receipt), append(messages, m)
-		case r.Attempt > 1:
-			postponed = append(postponed, r.Receipt)
-		}
-	}
-	if len(postponed) > 0 {
-		if _, err := l.client.Release(ctx, backupTopic, backupSubscription, postponed, client.ReleaseOptions{Delay: time.Hour, HasDelay: true}); err != nil {
-			return err
 		}
 	}
 	if len(receipts) == 0 {
