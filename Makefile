@@ -24,7 +24,7 @@ kill failover soak soak-faults soak-postgres test-aws: SEED =
 # Only these check the targets that depend on the machine's speed or on a draw of the Lambda model (tests/support/targets).
 test-slow test-postgres test-aws kill failover soak-faults flood: export SPILLWAY_TARGETS ?= exact
 # Most tests have a small heap, and with Go's default they spend a fifth of their CPU time collecting it.
-test test-extras test-like-macos compat test-drivers sim-fixed smoke-floods smoke-backup flood flood-search stress: export GOGC ?= 400
+test test-extras test-like-macos compat test-drivers sim-fixed smoke-floods smoke-backup flood flood-search stress mutate: export GOGC ?= 400
 
 # A marker in its name says where a test runs (docs/internals/testing.md).
 SLOW := _Slow$$
@@ -74,6 +74,12 @@ SEARCH_SEED ?= $(shell date +%s)
 STRESS_ROUNDS ?= 20
 STRESS_FIRST ?= $(shell date +%s)
 STRESS_PACKAGES ?= $(concurrent_packages) ./tests/perf/flood
+# `make mutate`: the size of the sample, a package's folder (default: the code that stores and delivers messages), the comma-separated
+# folders whose tests also count, and the comma-separated IDs of the mutants to repeat. SEED selects the sample.
+MUTANTS ?= 30
+PACKAGE ?=
+CALLERS ?=
+ONLY ?=
 # A pattern for the rows of `make growth`: 'delayed/100000'.
 GROWTH ?=
 # A pattern for the benchmarks of `make bench`, and how often each runs.
@@ -407,6 +413,10 @@ sim-compare: ## check that a refactoring reproduces the simulator's histories of
 mutations: ## find each planted fault with the simulator, print the run and rule, and record the seeds
 	@SPILLWAY_SIM_UPDATE=1 go test -count=1 -timeout 1h -v $(TESTFLAGS) -run 'TestMutations$$' ./tests/sim
 
+.PHONY: mutate
+mutate: ## run the quick tests against a sample of generated faults, and list the survivors (MUTANTS, SEED, PACKAGE, CALLERS, ONLY)
+	@go run ./tools/mutate -count $(MUTANTS) -seed $(SEED) -package '$(PACKAGE)' -callers '$(CALLERS)' -only '$(ONLY)' $(TESTFLAGS)
+
 .PHONY: model
 model: ## check random sequences of management operations against a model (MODEL_RUNS, MODEL_SEED)
 	@RAPID_CHECKS=$(MODEL_RUNS) RAPID_SEED=$(MODEL_SEED) go test -count=1 -timeout 24h -run '^TestManagementModel' $(TESTFLAGS) ./tests/system/engine
@@ -590,6 +600,10 @@ release-dry-run: need-node ## build a release, install each artifact outside the
 	} $(summarized)
 
 # Prerequisites of the targets above.
+
+.PHONY: race-build
+race-build:
+	@CGO_ENABLED=1 go list -race -export -test -deps $(concurrent_packages) >/dev/null
 
 .PHONY: bench-build
 bench-build:

@@ -147,7 +147,7 @@ func filters(first *topic) func(*topic) {
 	first.create("", `{"fair":true,"filter":{"headers":{"skip":[{"exists":false}]}}}`)
 	first.do("POST /messages", `{"messages":[{"key":"k","body":"skipped","headers":{"skip":"yes"}}]}`)
 	first.send("first", "second")
-	// The subscription is unordered, so either message may come first.
+	// The subscription is unordered. If a slow owner's claim is taken back, the second message comes first.
 	claimed := first.claim(1, 20)[0]
 	first.ack(claimed)
 	rest := slices.DeleteFunc([]string{"first", "second"}, func(body string) bool { return body == *claimed.Body })
