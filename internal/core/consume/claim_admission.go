@@ -107,6 +107,9 @@ func (p *plan) keyState(ctx context.Context, o scanOptions) (admission.KeyState,
 
 // admitsEntry reports whether the failures of a due entry allow its messages to be selected.
 func (p *plan) admitsEntry(d *cursors.DueEntry, o scanOptions) bool {
+	if o.large != nil && d.Attempts > o.large.Attempts() {
+		return false
+	}
 	return !p.sub.Exhausted(d.Attempts) && (!o.skipFailing || d.Attempts < failingAttempts) && p.pass.req.selector.admits(d)
 }
 

@@ -74,7 +74,7 @@ func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share boo
 		}
 		return false, g.claimDueLeaves(ctx, cand)
 	}
-	if hasNew && g.members[0].startsWithLargeMessage(ctx, cand.view, cand.cur.Next) {
+	if hasNew && g.members[0].leavesYieldToLargeMessage(ctx, cand.view, cand.cur.Next) {
 		return true, nil
 	}
 	reserved := g.reserve(min(g.members[0].share(choiceLeafOrFirstRecord, cand.seg.ID, g.MessagesLeft, true), inFirstRecord))

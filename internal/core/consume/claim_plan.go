@@ -118,11 +118,6 @@ func (p *plan) selectOldest(ctx context.Context) error {
 // scanWithReserve selects messages so that redeliveries leave half of the response to new messages. Each kind can use
 // what the other leaves, so neither a flood of failures nor a flood of new messages starves the other.
 func (p *plan) scanWithReserve(ctx context.Context) (*cursors.Scanner, error) {
-	if p.hasNew && len(p.due) > 0 && p.pass.startsWithLargeMessage(ctx, p.view, p.cur.Next) {
-		if sc, err := p.scan(ctx, scanOptions{reservedMessages: p.MessagesLeft}); err != nil || sc.NonEmpty {
-			return sc, err
-		}
-	}
 	var o scanOptions
 	if p.hasNew {
 		o.reservedMessages = min(p.pass.share(choiceRetryOrNew, p.seg.ID, p.MessagesLeft, len(p.due) > 0), p.cand.maxNewMessages(p.cur))
@@ -132,7 +127,12 @@ func (p *plan) scanWithReserve(ctx context.Context) (*cursors.Scanner, error) {
 	if err == nil && sc.HitReserve && !sc.Filled { // reserve only as much as the new messages used
 		o.reservedMessages -= sc.ReservedMessages
 		o.reservedBytes -= sc.ReservedBytes
-		return p.scan(ctx, o)
+		sc, err = p.scan(ctx, o)
+	}
+	if err == nil && p.yieldsToLargeMessage(sc) {
+		if other, err := p.scan(ctx, scanOptions{large: sc.TooLarge}); err != nil || other.NonEmpty {
+			return other, err
+		}
 	}
 	return sc, err
 }
@@ -142,6 +142,8 @@ type scanOptions struct {
 	// reservedMessages and reservedBytes are what redeliveries must leave to other messages.
 	reservedMessages int
 	reservedBytes    int64
+	// large, unless nil, excludes the messages that have had more attempts than those of this selection.
+	large *cursors.Selection
 	fifoOptions
 }
 

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
 )
 
@@ -51,6 +53,31 @@ func TestRedeliveriesAndLargeNewMessagesDoNotStarveEachOther(t *testing.T) {
 					t.Errorf("the cursor has leaves: %v", hasLeaves)
 				}
 			})
+		}
+	}
+}
+
+// With ordering, messages are selected by offset, and the large one need be neither new nor the next.
+func TestFailingKeyDoesNotStarveALargeMessage(t *testing.T) {
+	for _, fifo := range []bool{false, true} {
+		f := consumetest.New(t, consumetest.Options{})
+		m := f.CreateTopic("a", 1, func(_ *record.Topic, s *record.Subscription) { orderByKey(s) })
+		large := strings.Repeat("x", 3000)
+		for _, r := range [][2]string{{"a", "poison"}, {"a", "blocked"}, {"b", large}} {
+			f.AddRecords(m.Open[0], true, []batch.Record{{Key: []byte(r[0]), Body: []byte(r[1])}})
+		}
+		for claims, deliveries := 0, 0; deliveries < 3; claims++ {
+			if claims == 100 {
+				t.Fatalf("FIFO %v: the large message had %d deliveries", fifo, deliveries)
+			}
+			got := f.ClaimWith(consume.ClaimRequest{Topic: "a", MaxMessages: 10, MaxBytes: 2000, FIFO: fifo})
+			switch got[0].Body {
+			case "blocked":
+				t.Fatalf("FIFO %v: a message has passed an earlier one of its key", fifo)
+			case large:
+				deliveries++
+			}
+			f.Release("a", got, consume.ReleaseOptions{})
 		}
 	}
 }

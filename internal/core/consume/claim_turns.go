@@ -2,7 +2,9 @@ package consume
 
 import (
 	"context"
+	"slices"
 
+	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -60,9 +62,16 @@ func (c *claimPass) share(what choice, seg queue.SegmentID, messages int, contes
 	return (messages + c.choose(what, seg, 2)) / 2
 }
 
-// startsWithLargeMessage reports whether the response begins with the new message at next instead of with redeliveries. One that
-// exceeds its share of the bytes may fit only there, and blocks all later ones until it does. A claim of one message is left to share.
-func (c *claimPass) startsWithLargeMessage(ctx context.Context, v *logview.View, next queue.Offset) bool {
+// yieldsToLargeMessage reports whether the redeliveries that sc has selected leave the response to a large message that has failed
+// less often. Otherwise one message that always fails would block it, and all new messages behind it.
+func (p *plan) yieldsToLargeMessage(sc *cursors.Scanner) bool {
+	failedMore := func(sel *cursors.Selection) bool { return sel.Count > 0 && sel.Attempts() > sc.TooLarge.Attempts() }
+	return sc.TooLarge != nil && !p.NonEmpty && slices.ContainsFunc(sc.Selections, failedMore) && p.pass.choose(choiceLargeMessage, p.seg.ID, 2) == 1
+}
+
+// leavesYieldToLargeMessage is the same for the leaves and the new message at next. It must decide in advance, because their claims are
+// written before the first record is scanned. A claim of one message is left to share.
+func (c *claimPass) leavesYieldToLargeMessage(ctx context.Context, v *logview.View, next queue.Offset) bool {
 	if !c.LimitsBytes || c.NonEmpty || c.MessagesLeft == 1 || next < v.Start {
 		return false
 	}

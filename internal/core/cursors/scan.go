@@ -43,6 +43,14 @@ type Selection struct {
 	Next queue.Offset
 }
 
+// Attempts returns how often the selection's messages have been delivered before.
+func (sel *Selection) Attempts() uint32 {
+	if sel.Due == nil {
+		return 0
+	}
+	return sel.Due.Attempts
+}
+
 // Consumed returns the offsets that the selection delivers or discards.
 func (sel *Selection) Consumed() []record.OffsetRange {
 	out := slices.Clone(sel.Discarded)
@@ -123,6 +131,10 @@ type Scanner struct {
 	CachedNewKeys bool
 	// HitReserve and AtInFlightLimit are set if the reserve or the capacity held messages back.
 	HitReserve, AtInFlightLimit bool
+	// TooLarge, unless nil, is a selection whose next message did not fit, and exceeds largeBytes, which is half of the budget. Such
+	// a message may fit only as the first of a response. Of several selections, it is the one with the fewest attempts.
+	TooLarge   *Selection
+	largeBytes int64
 	// AdmitsAt, unless 0, is the earliest time at which a rule will admit a message that it has held back.
 	AdmitsAt queue.Millis
 	// SkippedTo, unless 0, is the offset up to which unreached messages count as reached even if none was selected.
@@ -135,7 +147,7 @@ type Scanner struct {
 func NewScanner(v *logview.View, now queue.Millis, b Budget) *Scanner {
 	return &Scanner{
 		Budget: b, View: v, Now: now, Capacity: b.MessagesLeft, TakeoverCapacity: b.MessagesLeft,
-		RefsLeft: MaxScanRefs, SkipsLeft: MaxScanSkips, readAhead: 1, Until: queue.MaxOffset,
+		RefsLeft: MaxScanRefs, SkipsLeft: MaxScanSkips, readAhead: 1, Until: queue.MaxOffset, largeBytes: b.BytesLeft / 2,
 	}
 }
 
@@ -321,6 +333,9 @@ func (sc *Scanner) Fitting(sel *Selection, bytes int64) int {
 	n, available := sc.allowed(sel), sc.bytesFor(sel)
 	if n == 0 || !sc.LimitsBytes || !sc.NonEmpty || bytes <= available {
 		return n
+	}
+	if bytes > sc.largeBytes && (sc.TooLarge == nil || sel.Attempts() < sc.TooLarge.Attempts()) {
+		sc.TooLarge = sel
 	}
 	// If only the reserve stands in the way, the response still has room for new messages.
 	sc.Filled = available == sc.BytesLeft
