@@ -311,3 +311,37 @@ func TestReceiptsOfMovedSubscription(t *testing.T) {
 		})
 	}
 }
+
+func TestExtendReportsPurgedMessagesAsLost(t *testing.T) {
+	f := layout{}.build(t)
+	f.m.Topic.Start.Marks = map[queue.SegmentID]record.Mark{f.seg.ID: {Offset: 2}}
+	errs, err := f.Service.Extend(t.Context(), "a", "sub", consumetest.Receipts(f.held), time.Hour)
+	f.WantNoErrors("extend", errs[1:], err)
+	teststore.WantCode(t, errs[0], queue.CodeClaimLost)
+}
+
+func TestSettleReportsFailedLookups(t *testing.T) {
+	f := layout{}.build(t)
+	receipts := consumetest.Receipts(f.held)
+	_, err := f.Service.Ack(t.Context(), "missing", "sub", receipts)
+	teststore.WantCode(t, err, queue.CodeTopicNotFound)
+	_, err = f.Service.Release(t.Context(), "missing", "sub", receipts, consume.ReleaseOptions{DeadLetter: true})
+	teststore.WantCode(t, err, queue.CodeTopicNotFound)
+
+	id := queue.MessageID{Segment: f.IDs.Segment()}
+	if _, ok, err := f.Service.CurrentReceipt(t.Context(), f.m, f.sub, id); ok || err != nil {
+		t.Errorf("in an unknown segment, got %v, %v; want no receipt", ok, err)
+	}
+	// The segment may be new, so the claim must not be reported as lost, nor the message as done.
+	f.Registry.ReloadErr = &queue.Error{Op: "test", Kind: queue.KindUnavailable}
+	f.held[0].Segment = id.Segment
+	for name, err := range map[string]error{
+		"Ack":              teststore.LastError(f.Service.Ack(t.Context(), "a", "sub", consumetest.Receipts(f.held))),
+		"AckInTransaction": f.ackInTransaction(f.Service, f.held, consume.Undelivered{}),
+		"CurrentReceipt":   teststore.LastError(f.Service.CurrentReceipt(t.Context(), f.m, f.sub, id)),
+	} {
+		if !queue.Is(err, queue.KindUnavailable) {
+			t.Errorf("%s: got %v, want the error of the reload", name, err)
+		}
+	}
+}

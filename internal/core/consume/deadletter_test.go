@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/move"
 	"github.com/spillway-mq/spillway/internal/features/logread"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
@@ -389,4 +390,55 @@ func TestDeadLetterFromAChainUnblocksItsKeyAtOnce(t *testing.T) {
 	}
 	f.Release("a", last, consume.ReleaseOptions{})
 	f.WantClaim("after the dead letter", 1, "a2")
+}
+
+func TestAgedMessagesAreCountedInsteadOfDeadLettered(t *testing.T) {
+	for name, c := range map[string]struct {
+		storedAge time.Duration
+		ttl       time.Duration
+		dead      int
+		unread    uint64
+	}{
+		"aged":                    {storedAge: time.Hour, dead: 1, unread: 2},
+		"the age has been raised": {storedAge: 2 * time.Hour, dead: 3},
+		"expired":                 {storedAge: time.Hour, ttl: 31 * time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachFailure(t, func(t *testing.T, plan *fault.Plan) {
+				f, msg := newCursorFixture(t), consumetest.Message{TTL: c.ttl}
+				f.sub.MaxDeliveries, f.m.Topic.Config.Retention.Age = 1, time.Hour
+				stored := *f.m.Topic
+				stored.Config.Retention.Age = c.storedAge
+				f.Put(&stored)
+				f.Add(f.seg, true, msg, msg)
+				f.Advance(30 * time.Minute)
+				f.Add(f.seg, true, msg)
+				wantCount(t, "the only delivery", f.Claim("a", 3), 3)
+				f.Advance(45 * time.Minute)
+				if _, err := f.process(plan).Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub"}); err != nil {
+					f.wantDrained("")
+				}
+				wantCount(t, "dead letters", f.DeadLetters(), c.dead)
+				var unread uint64
+				if retained, _, err := meta.Fetch[*record.Retained](t.Context(), f.Bare, record.RetainedKey(f.m.ID())); err == nil {
+					unread = retained.Unread["sub"]
+				}
+				if unread != c.unread || f.first().Committed != 3 {
+					t.Errorf("%d messages count as unread, want %d; cursor = %+v", unread, c.unread, f.first())
+				}
+			})
+		})
+	}
+}
+
+func TestAckWinsARaceWithPostponedDeadLettering(t *testing.T) {
+	f := layout{}.build(t)
+	f.sub.MaxDeliveries = 1
+	f.Registry.Drop("dead")
+	f.Advance(time.Minute)
+	s := consume.New(f.DepsOn(consumetest.RacedStore{Store: f.Bare, Before: func() { f.Ack("a", f.held) }}, f.Objects))
+	claimed, err := s.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub"})
+	if got := consumetest.InOrder(t, claimed.Deliveries); err != nil || got != "a1 b1 c1" || f.first().Committed != 4 {
+		t.Errorf("claimed %q, %v; cursor = %+v; want only the new messages to be left", got, err, f.first())
+	}
 }

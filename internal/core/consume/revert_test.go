@@ -3,7 +3,9 @@ package consume_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
+	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
@@ -242,4 +245,130 @@ func TestClaimAfterAFailedCallIsReverted(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		f.wantIdle()
 	})
+}
+
+func TestQueuedRevertSurvivesEachFailure(t *testing.T) {
+	for name, enqueue := range map[string]func(*revertFixture){
+		"a claim": func(f *revertFixture) { f.claimInOutage()() },
+		"receipts": func(f *revertFixture) {
+			receipts := consumetest.Receipts(f.Claim("a", 2))
+			f.store.down.Store(true)
+			f.Service.Revert(f.T.Context(), "a", "sub", receipts, nil)
+		},
+		"a call whose claim has moved to a leaf": func(f *revertFixture) {
+			ctx, cancel := context.WithCancel(f.T.Context())
+			defer cancel()
+			useSender(f.Fixture).afterEachCall(func() error {
+				m := f.Registry.Maps["a"]
+				splitAt(f.Fixture, m.Subscriptions["sub"], m.Open[0], 0)
+				cancel()
+				return errNoResponse
+			})
+			_, _ = f.Service.Claim(ctx, consume.ClaimRequest{Topic: "a", Subscription: "sub"})
+			time.Sleep(15 * time.Second) // the call is no longer watched, so only an error leads to another attempt
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+				withReverts(t, func(f *revertFixture) {
+					enqueue(f)
+					wantFirstDeliveries(f.Fixture, 0)
+					deps := f.DepsOn(f.Faulty(plan))
+					deps.Reverts = f.Deps.Reverts
+					for range 2 {
+						deps.Reverts.RetryDue(f.T.Context(), consume.New(deps))
+						time.Sleep(300 * time.Millisecond)
+					}
+					wantFirstDeliveries(f.Fixture, 2)
+				})
+			}, fault.FailBefore, fault.FailAfter)
+		})
+	}
+}
+
+func TestFailedClaimDoesNotDeadLetterWhatAwaitsARevert(t *testing.T) {
+	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+		withReverts(t, func(f *revertFixture) {
+			f.claimInOutage()()
+			time.Sleep(2 * time.Hour)
+			deps := f.DepsOn(f.Faulty(plan))
+			deps.Reverts = f.Deps.Reverts
+			f.Service = consume.New(deps)
+			if claimed, err := f.claim(); err == nil {
+				consumetest.WantOffsets(f.T, "claimed", consumetest.Messages(f.T, claimed.Deliveries), 0, 1)
+			}
+			plan.Heal()
+			consumetest.WantOffsets(f.T, "dead letters", f.DeadLetters())
+		})
+	}, fault.FailBefore)
+}
+
+func TestOnlyAbandonedRevertsAreLogged(t *testing.T) {
+	for name, c := range map[string]struct {
+		noQueue, deleted, queued bool
+		outage                   time.Duration
+		warnings                 int
+	}{
+		"a short outage":    {outage: time.Minute, queued: true},
+		"an endless outage": {outage: queue.MaxVisibilityTimeout, warnings: 1},
+		"a deleted topic":   {deleted: true},
+		"no queue":          {noQueue: true, warnings: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withReverts(t, func(f *revertFixture) {
+				var log strings.Builder
+				deps := f.Deps
+				deps.Logger = slog.New(slog.NewTextHandler(&log, nil))
+				if c.noQueue {
+					deps.Reverts = nil
+				}
+				s, receipts := consume.New(deps), consumetest.Receipts(f.Claim("a", 2))
+				f.store.down.Store(true)
+				s.Revert(f.T.Context(), "a", "sub", receipts, nil)
+				if c.deleted {
+					f.Registry.Drop("a")
+				}
+				time.Sleep(c.outage)
+				succeeded := f.Deps.Reverts.RetryDue(f.T.Context(), s)
+				if _, queued := f.Deps.Reverts.NextDue(); succeeded || queued != c.queued || strings.Count(log.String(), "could not be released") != c.warnings {
+					f.T.Errorf("succeeded %v, queued %v, log %q; want queued %v and %d warnings", succeeded, queued, log.String(), c.queued, c.warnings)
+				}
+			})
+		})
+	}
+}
+
+// Another claim has taken the retry that a late write needs. The retry can return until its messages are done.
+func TestLateRedeliveryIsWatchedUntilItsMessagesAreDone(t *testing.T) {
+	withReverts(t, func(f *revertFixture) {
+		defer f.runQueue()()
+		f.Release("a", f.Claim("a", 2), consume.ReleaseOptions{Uncounted: true})
+		f.claimInOutage()
+		f.store.down.Store(false)
+		held := f.Claim("a", 2)
+		time.Sleep(10 * time.Second)
+		if _, queued := f.Deps.Reverts.NextDue(); !queued {
+			f.T.Error("the revert has left the queue")
+		}
+		f.Ack("a", held)
+		time.Sleep(10 * time.Second)
+		f.wantIdle()
+	})
+}
+
+func TestRevertEndsWithItsSubscription(t *testing.T) {
+	for name, end := range map[string]func(*revertFixture){
+		"deleted": func(f *revertFixture) { clear(f.Registry.Maps["a"].Subscriptions) },
+		"moved":   func(f *revertFixture) { f.Registry.Maps["a"].Subscriptions["sub"].ID = f.IDs.Subscription() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withReverts(t, func(f *revertFixture) {
+				f.claimInOutage()
+				end(f)
+				defer f.runQueue()()
+				time.Sleep(time.Second)
+				f.wantIdle()
+			})
+		})
+	}
 }
