@@ -128,3 +128,20 @@ func TestFailingGarbageRecordHoldsBackNoOther(t *testing.T) {
 		t.Errorf("got %v and %d payload records, want Corrupt and 1", err, f.countStored())
 	}
 }
+
+func TestPendingGarbageStaysWhileItsWriterCanCommit(t *testing.T) {
+	for _, injected := range []fault.Fault{fault.Delay, fault.FailBefore} {
+		f := newFixture(t)
+		f.putObject(orphanKey)
+		pending := &record.Garbage{Due: f.Millis(), ID: "pending", Pending: true, Runs: []record.Run{{Object: orphanKey, Count: 1, Total: 1}}}
+		f.PutRecord(pending)
+		commit := func(ctx context.Context) {
+			f.Must(f.Records.Apply(ctx, meta.Delete{Key: pending.Key(), Kind: pending.Kind()}))
+		}
+		plan := fault.NewPlan(fault.Options{Before: commit}, fault.Rule{Op: "put drop", Nth: 1, Fault: injected})
+		_, err := f.compactor(f.Faulty(plan)).Run(t.Context())
+		if len(plan.Fired()) != 1 || f.countStored() != 1 || (err != nil) != (injected == fault.FailBefore) {
+			t.Errorf("%v: got %v and the objects %q", injected, err, f.ObjectKeys())
+		}
+	}
+}

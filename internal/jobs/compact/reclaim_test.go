@@ -473,3 +473,19 @@ func TestRetentionRunsAfterAFailedMerge(t *testing.T) {
 		}
 	})
 }
+
+func TestPassAfterAPurgeReportsEachFailedStoreCall(t *testing.T) {
+	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+		inFolder(t, topics.Config{}, func(f *folder) {
+			f.sendRolled("t", 1, 10)
+			f.Send("t", sized(1, 10)...)
+			f.purge("t")
+			f.Send("t", sized(1, 7)...)
+			_, err := f.NewProcess(testsys.WithFaults(plan)).Compact.Run(f.T.Context())
+			f.wantReported(plan, err)
+			f.runFor(6 * time.Minute)
+			f.wantCounts("t", "1 kept (7 B), 2 truncated (20 B), 0 unread")
+			f.wantRefs(1)
+		})
+	}, fault.FailBefore)
+}

@@ -446,3 +446,55 @@ func TestUploadsAreCheckedOnce(t *testing.T) {
 	f.collectAll()
 	f.Audit()
 }
+
+// onePayloadShard has payload records only in the first shard, and lists them two at a time.
+type onePayloadShard struct{ meta.Store }
+
+func (s onePayloadShard) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
+	if q.PK == record.PayloadPK(0) {
+		q.Limit = 2
+	} else if q.PK > record.PayloadPK(0) && q.PK < record.PayloadPK(record.PayloadShards) {
+		return meta.Page{}, nil
+	}
+	return s.Store.Query(ctx, q)
+}
+
+func TestSweepListsPayloadRecordsWithOneQueryForEachPage(t *testing.T) {
+	f := newFixture(t)
+	const orphans = 3
+	shard, written := record.PayloadPK(0), f.Millis()
+	for i, n := 0, 0; n < orphans; i++ {
+		if id := record.PayloadID(written, fmt.Sprint(i)); record.PayloadKey(id).PK == shard {
+			f.PutRecord(&record.Payload{ID: id, Data: []byte("x")})
+			n++
+		}
+	}
+	f.Advance(3 * time.Hour)
+	plan := fault.NewPlan(fault.Options{})
+	deleted, err := f.compactor(onePayloadShard{fault.Meta(f.Records, plan)}, f.Objects).Sweep(t.Context())
+	queries := slices.DeleteFunc(plan.Calls(), func(c fault.Call) bool { return c.Write || !strings.HasPrefix(c.Key, shard) })
+	if err != nil || deleted != orphans || len(queries) != 2 {
+		t.Errorf("deleted %d records after %d queries, %v; want %d after 2", deleted, len(queries), err, orphans)
+	}
+}
+
+func TestSweepReportsEachFailedStoreCall(t *testing.T) {
+	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+		f := newFixture(t)
+		f.CreateTopic("one", topics.Config{})
+		f.Send("one", large(1)...)
+		want := f.ObjectKeys()
+		f.putObject(orphanKey)
+		f.putObject(blob.PrefixSegments + "orphan")
+		f.Advance(3 * time.Hour)
+		records, objects := f.Faulty(plan)
+		s := f.compactor(confirmedReads{onePayloadShard{records}}, objects)
+		_, err := s.Sweep(t.Context())
+		f.wantReported(plan, err)
+		plan.Heal()
+		f.Must(s.Sweep(t.Context()))
+		if got := f.ObjectKeys(); !slices.Equal(got, want) {
+			t.Errorf("got the objects %q, want %q", got, want)
+		}
+	}, fault.FailBefore)
+}

@@ -246,11 +246,7 @@ func expiredPages(t *testing.T, pages, size int) *fixture {
 	f := newTTLFixture(t)
 	f.CreateTopic("one", withRetention(topics.Retention{Age: 4 * day}))
 	f.sendPages("one", pages, size)
-	for _, item := range f.QueryAll(record.WorkPK(0)) {
-		if item.Record.Kind() == meta.KindWork {
-			f.Must(f.Records.Apply(t.Context(), meta.Delete{Key: item.Record.Key(), Kind: meta.KindWork}))
-		}
-	}
+	f.cancelMerges()
 	f.advanceWithoutCompactor(9 * day)
 	return f
 }
