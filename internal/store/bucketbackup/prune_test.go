@@ -1,6 +1,8 @@
 package bucketbackup
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -162,4 +164,30 @@ func TestUploadThatOutlastsTheHistory(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestFailedPruningIsReportedAndRepeated(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		bucket := newBucket(t)
+		bucket.setFault(func(_ context.Context, request, _ string) error {
+			if request == "delete" {
+				return errOutage
+			}
+			return nil
+		})
+		s := startServer(t, t.TempDir(), bucket, shortHistory)
+		s.set("a", "secret")
+		settle()
+		s.set("a", "2")
+		time.Sleep(2 * maxSnapshotAge)
+		if got := s.shipper.Status(); !errors.Is(got.CleanupErr, errOutage) {
+			t.Errorf("got %+v while deletions fail", got)
+		}
+		bucket.setFault(nil)
+		time.Sleep(2 * inspectInterval)
+		if got := s.shipper.Status(); got.CleanupErr != nil || bucket.holds("secret") {
+			t.Errorf("got %+v and %v afterwards", got, bucket.names(""))
+		}
+		wantRestored(t, bucket, 0, "map[a:2]")
+	})
 }

@@ -1,6 +1,7 @@
 package bucketbackup
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -76,5 +77,73 @@ func TestRestoreFromAnEmptyOrFailingBucket(t *testing.T) {
 		if _, _, err := restore(t, bucket, Selection{}); !errors.Is(err, errOutage) {
 			t.Errorf("got %v during an outage", err)
 		}
+	})
+}
+
+// backupOfTwoCuts returns a backup with the values a and b, and the time at which it had only a.
+func backupOfTwoCuts(t *testing.T) (_ *memoryBucket, between queue.Millis) {
+	s := startServer(t, t.TempDir(), newBucket(t))
+	settle()
+	s.set("a", "1")
+	settle()
+	between = now()
+	settle()
+	s.set("b", "2")
+	must(0, s.stop(time.Minute))
+	return s.bucket, between
+}
+
+func TestRestoreReportsItsProgress(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		bucket, _ := backupOfTwoCuts(t)
+		var got, want [][2]int
+		restoreFolder(t, bucket, RestoreOptions{Progress: func(done, total int) { got = append(got, [2]int{done, total}) }})
+		records := len(bucket.names("/snapshot/")) + len(bucket.names("/log/"))
+		for done := range records + 1 {
+			want = append(want, [2]int{done, records})
+		}
+		for bundles := range 3 {
+			want = append(want, [2]int{records + bundles, records + 2})
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	})
+}
+
+func TestRestoreDoesNotTakeAnOutageForDamage(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		bucket, _ := backupOfTwoCuts(t)
+		for _, failing := range []string{"/snapshot/", "/log/", "/objects/"} {
+			bucket.setFault(func(_ context.Context, request, name string) error {
+				if request == "get" && strings.Contains(name, failing) {
+					return errOutage
+				}
+				return nil
+			})
+			o := RestoreOptions{OnMissing: func(name string) { t.Errorf("%s is reported as missing", name) }}
+			if _, err := Restore(t.Context(), bucket, o, t.TempDir()); !errors.Is(err, errOutage) || queue.Is(err, queue.KindCorrupt) {
+				t.Errorf("%s: got %v", failing, err)
+			}
+		}
+	})
+}
+
+func TestRestoreSaysWhyASelectionCannotBeRestored(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		bucket, between := backupOfTwoCuts(t)
+		wantError := func(selection Selection, kind queue.Kind, text string) {
+			t.Helper()
+			if _, _, err := restore(t, bucket, selection); !queue.Is(err, kind) || !strings.Contains(err.Error(), text) {
+				t.Errorf("got %v, want %v with %q", err, kind, text)
+			}
+		}
+		wantError(Selection{Generation: "unknown"}, queue.KindNotFound, `no generation "unknown"`)
+		wantError(Selection{Time: 1}, queue.KindNotFound, "earliest")
+		log := bucket.names("/log/")
+		delete(bucket.files, log[len(log)-2]) // an earlier point must not be restored in its place
+		wantError(Selection{Time: between}, queue.KindCorrupt, "is missing")
+		delete(bucket.files, bucket.names("/snapshot/")[0])
+		wantError(Selection{Time: 1}, queue.KindNotFound, "no state at or before")
 	})
 }
