@@ -46,11 +46,12 @@ func TestOnePassDrainsEmptySegmentsInOrder(t *testing.T) {
 	f.Subscribe("one", "idle", topics.SubscriptionConfig{})
 	chain := []queue.SegmentID{f.split("one")}
 	f.Send("one", sized(32, 10)...)
-	for range 5 {
+	for range 11 {
 		chain = append(chain, f.split("one"))
 	}
+	f.cancelMerges() // each of them could run a further pass
+	f.scheduleRetention("one")
 	for _, want := range [][]queue.SegmentID{chain[:1], chain, chain} {
-		f.scheduleRetention("one")
 		f.run()
 		if got := f.Topic("one").Subscriptions["idle"].Drained; !slices.Equal(got, want) {
 			t.Errorf("drained %v, want %v", got, want)
