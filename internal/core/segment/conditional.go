@@ -75,13 +75,24 @@ func (c *conditionalAppend) attempt(ctx context.Context) (done []Committed, retr
 	case rejected:
 		return c.onConditionFailed(ctx, r)
 	case queue.Is(err, queue.KindTooLarge):
-		for _, call := range c.calls {
-			_, rolled, _ := call.rollLargeHead(ctx, err)
-			retry = retry || rolled
-		}
+		retry, err = c.rollLargeHeads(ctx, err)
 		return nil, retry, err
 	}
 	return nil, queue.Is(err, queue.KindUnavailable) || queue.Is(err, queue.KindThrottled), err
+}
+
+// rollLargeHeads rolls every head, because the store does not say which became too large. It returns cause, which blames the
+// messages, only if all tails are empty already.
+func (c *conditionalAppend) rollLargeHeads(ctx context.Context, cause error) (retry bool, _ error) {
+	reason := cause
+	for _, call := range c.calls {
+		_, rolled, err := call.rollLargeHead(ctx, cause)
+		retry = retry || rolled
+		if !queue.Is(err, queue.KindTooLarge) {
+			reason = err
+		}
+	}
+	return retry, reason
 }
 
 func (c *conditionalAppend) send(ctx context.Context) ([]meta.Result, error) {

@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
@@ -79,4 +80,60 @@ func (f *fixture) layout() map[queue.Offset]byte {
 		f.t.Fatalf("the refs end at %d, but the head ends at %d", next, head.Next)
 	}
 	return got
+}
+
+func (f *fixture) head() *record.Head {
+	f.t.Helper()
+	head, err := f.log.Head(f.t.Context(), segID)
+	f.Must(err)
+	return head
+}
+
+func (f *fixture) changeHead(change func(*record.Head)) {
+	head := *f.head()
+	change(&head)
+	f.PutRecord(&head)
+}
+
+func (f *fixture) roll() { f.Must(f.log.Roll(f.t.Context(), f.head())) }
+
+func (f *fixture) seal() {
+	f.Must(f.Records.Apply(f.t.Context(), record.Seal{Segment: segID, Epoch: 1}))
+}
+
+// addSegment creates another empty segment.
+func (f *fixture) addSegment() *record.Segment {
+	seg := &record.Segment{ID: f.IDs.Segment(), Range: queue.Ring(), Epoch: 1}
+	f.PutRecord(&record.Head{Segment: seg.ID, Epoch: 1, Range: queue.Ring()})
+	return seg
+}
+
+// fillHead appends refs with headers of the given size, without a roll, until the head has no room for another.
+func (f *fixture) fillHead(headerBytes int) {
+	for n := byte(1); ; n++ {
+		filler := f.commit(n, 1).Op()
+		filler.Refs[0].Headers = make([]byte, headerBytes)
+		_, err := f.Records.Apply(f.t.Context(), filler)
+		if queue.Is(err, queue.KindTooLarge) || meta.IsConditionFailed(err, meta.ReasonTailFull) {
+			return
+		}
+		f.Must(err)
+	}
+}
+
+// wantNext checks where a segment ends.
+func (f *fixture) wantNext(id queue.SegmentID, want queue.Offset) {
+	f.t.Helper()
+	head, err := f.log.Head(f.t.Context(), id)
+	f.Must(err)
+	if head.Next != want {
+		f.t.Errorf("segment %s ends at %d, want %d", id, head.Next, want)
+	}
+}
+
+// simulate runs a subtest in virtual time, so that backoffs take none.
+func simulate(t *testing.T, name string, test func(*testing.T, *fixture)) {
+	t.Run(name, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) { test(t, newFixture(t)) })
+	})
 }
