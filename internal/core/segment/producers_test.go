@@ -3,6 +3,7 @@ package segment_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
 // commitFrom returns a commit of one message by producer p, with a unique ref.
@@ -316,4 +318,108 @@ func TestChurningHeadsRejectNoAppend(t *testing.T) {
 	f.segment = &sibling
 	f.Must(f.Records.Apply(t.Context(), meta.Put{Record: &record.Head{Segment: sibling.ID, Epoch: sibling.Epoch, Range: queue.Ring()}, Version: 1}))
 	send("another segment of the topic", 3, 0)
+}
+
+func TestRollRemovesIdleProducers(t *testing.T) {
+	group := record.GroupProducer(segID)
+	for name, c := range map[string]struct {
+		id                          string
+		idle                        time.Duration
+		barrier, inHead, remembered bool
+	}{
+		"at the end of its window":        {id: "p", idle: queue.ProducerWindow, inHead: true, remembered: true},
+		"after its window":                {id: "p", idle: queue.ProducerWindow + time.Millisecond},
+		"with a longer window":            {id: group, idle: queue.ProducerWindow + time.Millisecond, remembered: true},
+		"after the longer window":         {id: group, idle: record.ProducerWindow(group) + time.Millisecond},
+		"barrier behind the last message": {id: "p", idle: 2 * queue.ProducerWindow, barrier: true, inHead: true, remembered: true},
+	} {
+		simulate(t, name, func(t *testing.T, f *fixture) {
+			f.mustAppend(f.log, f.commit(1, 1))
+			commit := f.commit(2, 1)
+			commit.Producer = &record.Sequence{ID: c.id, Number: 1}
+			if c.barrier {
+				commit.Refs = nil
+			}
+			f.mustAppend(f.log, commit)
+			f.Advance(c.idle)
+			f.roll()
+			_, inHead := f.head().Producers.Get(c.id)
+			if remembered := f.mustAppend(f.log, commit).Repeated; inHead != c.inHead || remembered != c.remembered {
+				t.Errorf("in the head: %v, remembered: %v; want %+v", inHead, remembered, c)
+			}
+		})
+	}
+}
+
+// evictAll moves the head's producers to records.
+func (f *fixture) evictAll() {
+	log := segment.New(segment.Deps{Meta: f.Records, Blob: f.Objects, IDs: f.IDs, Clock: f.Now, Producers: 1})
+	f.Must(log.Roll(f.t.Context(), f.mustAppend(log, f.commitFrom(10+f.commits, 1)).Head))
+}
+
+func TestSequenceIsCheckedAloneAndInAGroup(t *testing.T) {
+	for name, c := range map[string]struct {
+		sequence          uint64
+		idle              time.Duration
+		evicted, repeated bool
+	}{
+		"same":          {sequence: 5, repeated: true},
+		"next":          {sequence: 6},
+		"same, evicted": {sequence: 5, evicted: true, repeated: true},
+		"next, evicted": {sequence: 6, evicted: true},
+		"same, expired": {sequence: 5, evicted: true, idle: 2 * queue.ProducerWindow},
+	} {
+		for _, grouped := range []bool{false, true} {
+			simulate(t, fmt.Sprint(name, ", grouped ", grouped), func(t *testing.T, f *fixture) {
+				f.mustAppend(f.log, f.commitFrom(1, 5))
+				if c.evicted {
+					f.evictAll()
+				}
+				f.Advance(c.idle)
+				commit, want := f.commitFrom(1, c.sequence), f.head().Next
+				if grouped {
+					commit.Members = []record.Member{{Sequence: *commit.Producer, Count: 1}}
+					commit.Producer = nil
+				}
+				// A record that cannot be read must not count as absent.
+				plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "get*", Nth: 1, Fault: fault.FailBefore})
+				done := f.mustAppend(f.newLog(f.Faulty(plan)), commit)
+				if repeated := done.Repeated || slices.Equal(done.RepeatedMembers, []string{"producer-1"}); repeated != c.repeated {
+					t.Errorf("got %+v, want a repeat: %v", done, c.repeated)
+				}
+				if !c.repeated {
+					want++
+				}
+				f.wantNext(segID, want)
+			})
+		}
+	}
+}
+
+func TestProducersOfReturnsTheLatestSequence(t *testing.T) {
+	f := newFixture(t)
+	log := f.newLog(f.Meta, f.Blob)
+	check := func(when string, sequence uint64, calls int64) {
+		t.Helper()
+		before := f.Meter.Snapshot()
+		got, err := log.ProducersOf(t.Context(), f.head(), "producer-1")
+		if n := f.Meter.Snapshot().Sub(before).Calls(); err != nil || len(got) != 1 || got[0].Sequence != sequence || n != calls {
+			t.Errorf("%s: got %+v, %v with %d calls; want sequence %d with %d", when, got, err, n, sequence, calls)
+		}
+	}
+	f.mustAppend(f.log, f.commitFrom(100, 9)) // its name has the other's as a prefix
+	f.mustAppend(f.log, f.commitFrom(1, 1))
+	check("in the head", 1, 0)
+	f.evictAll()
+	check("evicted", 1, 1)
+	f.mustAppend(f.log, f.commitFrom(1, 2))
+	check("back in the head", 2, 1)
+	f.evictAll()
+	f.seal()
+	check("sealed", 2, 1)
+	check("sealed and cached", 2, 0)
+
+	down := f.newLog(f.Faulty(fault.NewPlan(fault.Options{}, fault.Rule{Fault: fault.FailBefore})))
+	_, err := down.ProducersOf(t.Context(), f.head(), "producer-1")
+	teststore.WantCode(t, err, queue.CodeUnavailable)
 }

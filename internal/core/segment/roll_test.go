@@ -105,3 +105,55 @@ func TestLateRoll(t *testing.T) {
 		t.Errorf("the late roll brought the page back: %v", err)
 	}
 }
+
+func TestLongAppendInATransactionEndsInAPage(t *testing.T) {
+	for name, c := range map[string]struct {
+		// before and between are the appends of another writer, before RollOps and after it.
+		before, between, refs int
+		outcome               segment.Outcome
+		tail                  int
+		trims                 int64
+	}{
+		"short":            {refs: queue.RollRefs - 1, outcome: segment.Appended, tail: queue.RollRefs - 1},
+		"without a roll":   {refs: queue.RollRefs, outcome: segment.Appended},
+		"behind a tail":    {before: 1, refs: queue.RollRefs, outcome: segment.Appended, trims: 1},
+		"completes a tail": {before: 1, refs: queue.RollRefs - 1, outcome: segment.Appended, trims: 1},
+		"overtaken":        {between: 1, refs: queue.RollRefs, outcome: segment.Retry, tail: 1},
+	} {
+		simulate(t, name, func(t *testing.T, f *fixture) {
+			op := f.commit(0, 1).Op()
+			for n := 1; n < c.refs; n++ {
+				op.Refs = append(op.Refs, f.commit(byte(n), 1).Refs...)
+			}
+			for range c.before {
+				f.mustAppend(f.log, f.commit(200, 1))
+			}
+			page := f.log.RollOps(t.Context(), &op)
+			for range c.between {
+				f.mustAppend(f.log, f.commit(201, 1))
+			}
+			_, outcome, err := f.newLog(f.Meta, f.Blob).Transact(t.Context(), append([]meta.Op{op}, page...))
+			if tail, trims := len(f.head().Tail), f.Meter.Snapshot().Ops("trim"); outcome != c.outcome || tail != c.tail || trims != c.trims {
+				t.Errorf("got outcome %d (%v), a tail of %d and %d trims; want %+v", outcome, err, tail, trims, c)
+			}
+			if got := len(f.layout()); err == nil && got != c.before+c.refs {
+				t.Errorf("%d messages, want %d", got, c.before+c.refs)
+			}
+		})
+	}
+}
+
+func TestRollOfAStaleOrEmptyHeadDoesNothing(t *testing.T) {
+	f := newFixture(t)
+	f.roll()
+	f.mustAppend(f.log, f.commit(1, 1))
+	stale := f.head()
+	f.roll()
+	f.mustAppend(f.log, f.commit(2, 1))
+	f.Must(f.log.Roll(t.Context(), stale))
+	f.Must(f.Records.Apply(t.Context(), meta.Delete{Key: record.PageKey(segID, 0), If: meta.Present(), Kind: meta.KindPage}))
+	f.Must(f.log.Roll(t.Context(), stale))
+	if tail := f.head().Tail; len(tail) != 1 {
+		t.Errorf("got a tail of %d refs, want 1", len(tail))
+	}
+}

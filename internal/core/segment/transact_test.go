@@ -11,23 +11,11 @@ import (
 )
 
 func TestTransactOutcomes(t *testing.T) {
-	fillTail := func(f *fixture, _ *record.Append) {
-		for n := range queue.MaxTailRefs {
-			f.Must(f.Records.Apply(f.t.Context(), f.commit(byte(n+1), 1).Op()))
-		}
-	}
+	fillTail := func(f *fixture, _ *record.Append) { f.fillHead(0) }
 	fillBytes := func(f *fixture, op *record.Append) {
 		op.Refs[0].Key = make([]byte, queue.MaxKeyBytes)
 		op.Refs[0].Headers = make([]byte, 8<<10)
-		for n := byte(1); ; n++ {
-			filler := f.commit(n, 1).Op()
-			filler.Refs[0].Headers = op.Refs[0].Headers
-			_, err := f.Records.Apply(f.t.Context(), filler)
-			if queue.Is(err, queue.KindTooLarge) {
-				return
-			}
-			f.Must(err)
-		}
+		f.fillHead(8 << 10)
 	}
 	tests := []struct {
 		name   string
@@ -45,6 +33,10 @@ func TestTransactOutcomes(t *testing.T) {
 		{
 			name: "full tail and a failed roll", setup: fillTail, faults: []fault.Rule{{Op: "transact", Nth: 2, Fault: fault.FailBefore}},
 			want: []segment.Outcome{segment.Retry, segment.Retry, segment.Appended},
+		},
+		{
+			name: "large head and a failed read", setup: fillBytes, faults: []fault.Rule{{Op: "get", Nth: 1, Fault: fault.FailBefore}},
+			want: []segment.Outcome{segment.Failed, segment.Retry, segment.Appended},
 		},
 		{name: "large head", setup: fillBytes, want: []segment.Outcome{segment.Retry, segment.Appended}},
 		{
