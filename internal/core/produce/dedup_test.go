@@ -487,3 +487,40 @@ func checkOutageAtEachStep(t *testing.T, mode testsys.Option) {
 		})
 	}
 }
+
+func TestDedupAcrossAChangeOfScope(t *testing.T) {
+	for _, both := range []bool{false, true} {
+		f := newFixture(t)
+		f.createTopic("t", topics.Config{DedupWindow: time.Minute})
+		perKey := func(id string) produce.Message {
+			return produce.Message{Key: []byte("k"), DedupID: id, DedupPerKey: true}
+		}
+		f.Send("t", produce.Message{Key: []byte("k"), DedupID: "other scope"}, perKey("same scope"))
+		for id, want := range map[string][2]bool{"other scope": {both, both}, "same scope": {true, false}, "new": {}} {
+			run := f.mustProduce(produce.Request{Topic: "t", DedupBothScopes: both, Messages: []produce.Message{perKey(id)}}).Runs[0]
+			if run.Err != nil || [2]bool{run.Duplicate, run.OtherScope} != want {
+				t.Errorf("%s, both scopes %v: got %+v, want Duplicate and OtherScope %v", id, both, run, want)
+			}
+		}
+	}
+}
+
+func TestDedupIDStaysFreeAfterAPersistentFailure(t *testing.T) {
+	for name, rule := range map[string]fault.Rule{
+		"no object is stored":       {Op: "create object", Fault: fault.FailBefore},
+		"every reservation is lost": {Op: "put dedup", Fault: fault.Late},
+	} {
+		simulate(t, name, func(t *testing.T) {
+			f := newFixture(t)
+			f.createTopic("t", topics.Config{DedupWindow: time.Minute})
+			req := produce.Request{Topic: "t", Messages: []produce.Message{{Body: make([]byte, 10_000), DedupID: "d"}}}
+			plan := fault.NewPlan(fault.Options{}, rule)
+			if _, err := f.NewProcess(testsys.WithFaults(plan)).TrySend(req); !queue.Retryable(err) {
+				t.Errorf("got %v, want a retryable error", err)
+			}
+			result := f.mustProduce(req)
+			plan.Release()
+			f.wantStoredAs(req, result)
+		})
+	}
+}

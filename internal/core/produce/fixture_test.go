@@ -2,15 +2,20 @@ package produce_test
 
 import (
 	"fmt"
+	"maps"
+	"strings"
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
+	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -140,4 +145,42 @@ func messages(n int, body string, keys int) []produce.Message {
 		}
 	}
 	return out
+}
+
+// simulate runs a subtest in virtual time, so that backoffs take none.
+func simulate(t *testing.T, name string, test func(*testing.T)) {
+	t.Run(name, func(t *testing.T) { faketime.Test(t, test) })
+}
+
+func withRules(rules ...fault.Rule) testsys.Option {
+	return testsys.WithFaults(fault.NewPlan(fault.Options{}, rules...))
+}
+
+// uploadBody uploads the body "x" and returns its object.
+func (f *fixture) uploadBody(topic string) string {
+	f.t.Helper()
+	uploads, err := f.Produce.Uploads(f.t.Context(), topic, []blob.Expected{{Size: 1}})
+	f.Must(err)
+	f.Must(f.Objects.Put(f.t.Context(), uploads[0].Object, strings.NewReader("x"), blob.Expected{Size: 1}))
+	return uploads[0].Object
+}
+
+// firstHead returns a copy of the head of a topic's first open segment.
+func (f *fixture) firstHead(topic string) *record.Head {
+	f.t.Helper()
+	head, err := f.Produce.Log.Head(f.t.Context(), f.Topic(topic).Open[0].ID)
+	f.Must(err)
+	return new(*head)
+}
+
+// wantStoredAs checks that a topic's segments have exactly the messages of req, under the IDs of result.
+func (f *fixture) wantStoredAs(req produce.Request, result produce.Result) {
+	f.t.Helper()
+	want := make(map[string]string)
+	for i, id := range ids(result) {
+		want[id] = string(req.Messages[i].Body)
+	}
+	if got := f.bodies(req.Topic); len(got) != len(req.Messages) || !maps.Equal(got, want) {
+		f.t.Errorf("the topic has %.20q, want %.20q", got, want)
+	}
 }

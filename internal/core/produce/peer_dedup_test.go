@@ -17,7 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-func (f *groupFixture) raiseFormatLevel() {
+func (f *fixture) raiseFormatLevel() {
 	f.Must(record.RaiseFormatLevel(f.t.Context(), f.Records, f.IDs, record.FormatLatest))
 }
 

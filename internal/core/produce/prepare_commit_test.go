@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -213,5 +214,43 @@ func TestOpsFillATransaction(t *testing.T) {
 			t.Errorf("with one op too many: got %v, want TooLarge", err)
 		}
 		f.Must(f.Produce.CommitAll(t.Context(), batches))
+	}
+}
+
+func TestCommitAllFollowsAClockThatIsAhead(t *testing.T) {
+	f := newFixture(t)
+	names := f.createQueues(2, topics.Config{})
+	head := f.firstHead("q1")
+	head.LastAppend = f.Millis().Add(2 * queue.CommitTimeout)
+	f.PutRecord(head)
+	f.Must(f.Produce.CommitAll(t.Context(), f.prepareEach(f.Produce, names, produce.Message{Body: []byte("x")}), f.newGuard()))
+	f.wantCopies(1, []byte("x"), names...)
+}
+
+func TestCommitAllBlamesAHeadThatStaysFull(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		s := f.newProducer(withRules(fault.Rule{Op: "trim", Fault: fault.FailBefore}))
+		batches := f.prepareEach(s, f.createQueues(2, topics.Config{}), produce.Message{})
+		f.fillHeadsOf("q0")
+		err := s.CommitAll(t.Context(), batches, f.newGuard())
+		if e, ok := errors.AsType[*produce.BatchError](err); !ok || e.Index != 0 || !queue.Is(err, queue.KindThrottled) {
+			t.Errorf("got %#v (%[1]v), want Throttled for batch 0", err)
+		}
+	})
+}
+
+func TestCommitAllBlamesTheLargestBatchForTooManyOps(t *testing.T) {
+	f := newFixture(t)
+	f.createQueues(2, topics.Config{})
+	f.createTopic("dedup", topics.Config{DedupWindow: time.Minute})
+	sent := make([]produce.Message, meta.MaxTransactOps)
+	for i := range sent {
+		sent[i].DedupID = fmt.Sprint("id", i)
+	}
+	batches := f.prepareEach(f.Produce, []string{"q0", "q1"}, produce.Message{})
+	err := f.Produce.CommitAll(t.Context(), slices.Insert(batches, 1, f.prepareEach(f.Produce, []string{"dedup"}, sent...)...), f.newGuard())
+	if e, ok := errors.AsType[*produce.BatchError](err); !ok || e.Index != 1 || !queue.Is(err, queue.KindTooLarge) {
+		t.Errorf("got %#v (%[1]v), want TooLarge for batch 1", err)
 	}
 }

@@ -96,3 +96,16 @@ func TestForwardedRequestWithAPastDeliverAtIsStoredOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestDeliverAtPinsItsTimeWithOneWrite(t *testing.T) {
+	for _, ahead := range []time.Duration{-time.Second, time.Second} {
+		f := newFixture(t)
+		f.createTopic("t", topics.Config{Delays: "allowed"})
+		req := produce.Request{
+			Topic: "t", Idempotency: produce.Idempotency{ProducerID: "p", Sequence: 1}, Messages: []produce.Message{{DeliverAt: f.Millis().Add(ahead)}},
+		}
+		if cost := f.Count(func() { f.Must(f.TrySend(req)) }); cost.Ops("put attempt") != 1 {
+			t.Errorf("a time %v ahead costs\n%s\nwant one write of the attempt record", ahead, cost)
+		}
+	}
+}
