@@ -211,3 +211,52 @@ func TestScanOfAShardedIndex(t *testing.T) {
 		})
 	}
 }
+
+// A store ends a page early if its records are large. The same query would only return the same page again.
+func TestShortPageIsReadOnce(t *testing.T) {
+	const pages = 3
+	f := newFixture(t, delayedTopic(1))
+	f.backlog(t, pages*probeSize-1)
+	queries := 0
+	store := queryStore{f.stores.Records, func(ctx context.Context, q meta.Range) (meta.Page, error) {
+		queries++
+		q.Limit = probeSize
+		return f.stores.Records.Query(ctx, q)
+	}}
+	f.stores.Must(f.serviceOn(store, f.stores.Objects).Promote(t.Context(), f.open(t), f.in(0), all))
+	f.wantInOrder(t, pages*probeSize-1)
+	if queries != pages {
+		t.Errorf("got %d queries, want %d", queries, pages)
+	}
+}
+
+func TestBacklogWithMoreHeadersThanAHeadHolds(t *testing.T) {
+	const n = meta.MaxRecordBytes/queue.MaxHeadersBytes + 1
+	f := newFixture(t, delayedTopic(1))
+	for _, id := range f.backlog(t, n) {
+		f.modifyEntry(t, id, func(d *record.Delayed) { d.Ref.Headers = make([]byte, queue.MaxHeadersBytes) })
+	}
+	f.promote(t)
+	f.wantInOrder(t, n)
+}
+
+// A moved entry takes a second op for its redirect, and expired entries take one for their garbage record.
+func TestBacklogOfMovedEntriesFitsIntoTransactions(t *testing.T) {
+	const n = meta.MaxTransactOps/2 + 5
+	for _, expired := range []int{0, 1, n} {
+		f := newFixture(t, delayedTopic(1))
+		for i := range n {
+			spec := entrySpec{visible: f.in(1), name: fmt.Sprint("m", i)}
+			if i < expired {
+				spec.expires = f.in(100)
+			}
+			f.stores.Must(f.Edit(t.Context(), topicName, f.put(t, spec)[0], Edit{Delay: new(time.Duration(2+i) * time.Second)}))
+		}
+		f.stores.Advance(time.Hour)
+		f.promote(t)
+		f.wantInOrder(t, n-expired)
+		if left := f.entries(t) + f.redirects(t); left != 0 {
+			t.Errorf("with %d expired: %d entries and redirects left", expired, left)
+		}
+	}
+}

@@ -8,12 +8,15 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
+	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
@@ -431,5 +434,97 @@ func TestGracePeriodBeginsAtTheDrop(t *testing.T) {
 	if len(store.drops) != 1 || store.drops[0].Due.Sub(f.stores.Millis()) < queue.GracePeriod {
 		t.Errorf("got %d garbage records, the first due in %v; want one, due after the grace period",
 			len(store.drops), store.drops[0].Due.Sub(f.stores.Millis()))
+	}
+}
+
+func (f *fixture) modifyTopic(t teststore.TB, change func(*record.Topic)) {
+	topic := *f.open(t).Topic
+	change(&topic)
+	f.stores.PutRecord(&topic)
+}
+
+func TestPromoteFollowsTheStateOfItsTopic(t *testing.T) {
+	for name, c := range map[string]struct {
+		change         func(*fixture, *record.Topic)
+		promoted, left int
+		next           time.Duration
+	}{
+		"held":            {func(f *fixture, _ *record.Topic) { f.Held = func(*catalog.Map) bool { return true } }, 0, 2, heldRetryDelay},
+		"not held":        {func(f *fixture, _ *record.Topic) { f.Held = func(*catalog.Map) bool { return false } }, 1, 1, time.Minute},
+		"purging":         {func(f *fixture, topic *record.Topic) { topic.PurgingUntil = f.in(1) }, 0, 2, purgeRetryDelay},
+		"abandoned purge": {func(f *fixture, topic *record.Topic) { topic.PurgingUntil = f.in(0) }, 1, 1, time.Minute},
+		"purged":          {func(_ *fixture, topic *record.Topic) { topic.Purges++ }, 0, 0, 0},
+		"closed": {func(_ *fixture, topic *record.Topic) {
+			topic.State, topic.Pending = record.TopicSealed, record.StepSealHeads
+		}, 0, 2, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, delayedTopic(1))
+			f.put(t, entrySpec{visible: f.in(0), name: "due"})
+			f.put(t, entrySpec{visible: f.in(60), name: "later"})
+			f.modifyTopic(t, func(topic *record.Topic) { c.change(f, topic) })
+			var wantNext queue.Millis
+			if c.next > 0 {
+				wantNext = f.in(0).Add(c.next)
+			}
+			if _, next := f.promote(t); next != wantNext || f.entries(t) != c.left {
+				t.Errorf("next %v with %d entries left; want %v with %d", next, f.entries(t), wantNext, c.left)
+			}
+			f.wantInOrder(t, c.promoted)
+		})
+	}
+}
+
+func TestPromoteReadsPastUnreadableEntries(t *testing.T) {
+	f := newFixture(t, delayedTopic(1))
+	f.backlog(t, probeSize+scanSize+1)
+	for _, item := range f.stored(t)[:probeSize+scanSize] {
+		f.stores.Records.Damage(item.Record.Key())
+	}
+	f.stores.Must(f.Promote(t.Context(), f.open(t), f.in(0), 0))
+	f.wantInOrder(t, 1)
+}
+
+func TestPromoteCountsExpiredMessages(t *testing.T) {
+	for purges, want := range []uint64{2, 0} {
+		f := newFixture(t, delayedTopic(1))
+		f.stores.Must(record.RaiseFormatLevel(t.Context(), f.stores.Records, f.IDs, record.FormatLatest))
+		ids := f.put(t, entrySpec{visible: f.in(1), expires: f.in(2), slots: spread(3), name: "expired"})
+		f.put(t, entrySpec{visible: f.in(1), name: "live"})
+		f.stores.Must(f.Cancel(t.Context(), topicName, ids[1], ""))
+		for range purges {
+			f.modifyTopic(t, func(topic *record.Topic) { topic.Purges++ })
+		}
+		f.stores.Advance(time.Hour)
+		f.promote(t)
+		if got := f.open(t).Topic.ExpiredDelayed(f.in(0)).Messages; got != want {
+			t.Errorf("after %d purges: %d messages count as expired, want %d", purges, got, want)
+		}
+	}
+}
+
+func TestPromoteGivesUpAndKeepsItsEntries(t *testing.T) {
+	lost := fault.Rule{Op: "transact", Fault: fault.Late}
+	for name, c := range map[string]struct {
+		faults []fault.Rule
+		want   queue.Kind
+	}{
+		"every write fails":          {[]fault.Rule{{Op: "transact", Fault: fault.FailBefore}}, queue.KindConflict},
+		"every write is lost":        {[]fault.Rule{lost}, queue.KindConflict},
+		"the outcome cannot be read": {[]fault.Rule{lost, {Op: "get", Fault: fault.FailBefore}}, queue.KindUnavailable},
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				f := newFixture(t, delayedTopic(1))
+				f.backlog(t, 2)
+				plan := fault.NewPlan(fault.Options{}, c.faults...)
+				if n, _, err := f.faultyService(plan).Promote(t.Context(), f.open(t), f.in(0), all); n != 0 || !queue.Is(err, c.want) {
+					t.Errorf("promoted %d, %v; want 0, %v", n, err, c.want)
+				}
+				f.promote(t)
+				plan.Release()
+				f.wantInOrder(t, 2)
+			})
+		})
 	}
 }

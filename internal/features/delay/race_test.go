@@ -166,15 +166,14 @@ func TestSharedPromotionHonorsEachCallersNow(t *testing.T) {
 	}
 }
 
-// afterQueryStore calls a function after each query.
-type afterQueryStore struct {
+// queryStore replaces the queries of a store.
+type queryStore struct {
 	meta.Store
-	after func()
+	query func(context.Context, meta.Range) (meta.Page, error)
 }
 
-func (s afterQueryStore) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
-	defer s.after()
-	return s.Store.Query(ctx, q)
+func (s queryStore) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
+	return s.query(ctx, q)
 }
 
 // An edit moves a message between two queries of one scan, which therefore finds it in both places.
@@ -194,7 +193,11 @@ func TestMessageThatMovesDuringAScanIsPromotedOnce(t *testing.T) {
 			if movedBefore {
 				move(2 * time.Second)
 			}
-			store := afterQueryStore{f.stores.Records, sync.OnceFunc(func() { move(4 * time.Second) })}
+			moveOnce := sync.OnceFunc(func() { move(4 * time.Second) })
+			store := queryStore{f.stores.Records, func(ctx context.Context, q meta.Range) (meta.Page, error) {
+				defer moveOnce()
+				return f.stores.Records.Query(ctx, q)
+			}}
 			if _, _, err := f.serviceOn(store, f.stores.Objects).Promote(t.Context(), f.open(t), f.in(5), all); err != nil {
 				t.Fatal(err)
 			}
@@ -202,6 +205,50 @@ func TestMessageThatMovesDuringAScanIsPromotedOnce(t *testing.T) {
 			if got := bodies(f.contents(t)); !slices.Equal(got, want) {
 				t.Errorf("promoted %v, want %v", got, want)
 			}
+		})
+	}
+}
+
+// Shards are read at different times, so a scan can also find a message's new entry ahead of its outdated one.
+func TestMessageThatMovesForwardDuringAScanIsPromotedOnce(t *testing.T) {
+	f := newFixture(t, delayedTopic(1))
+	id := f.put(t, entrySpec{visible: f.in(4), name: "a"})[0]
+	outdated := f.stored(t)
+	f.stores.Must(f.Edit(t.Context(), topicName, id, Edit{Delay: new(time.Second)}))
+	var once sync.Once
+	store := queryStore{f.stores.Records, func(ctx context.Context, q meta.Range) (meta.Page, error) {
+		page, err := f.stores.Records.Query(ctx, q)
+		once.Do(func() { page.Items = slices.Concat(page.Items[:1], outdated) })
+		return page, err
+	}}
+	f.stores.Must(f.serviceOn(store, f.stores.Objects).Promote(t.Context(), f.open(t), f.in(5), all))
+	f.wantInOrder(t, 1)
+}
+
+// Callers queue behind a running promotion, and the first of them leaves. The next promotion has its now and all quotas.
+func TestQueuedCallersGetWhatTheyAskedFor(t *testing.T) {
+	for name, c := range map[string]struct{ firstNow, firstWants, secondWants int }{
+		"a later now":    {-3600, 1, all},
+		"a larger quota": {0, all, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				const n = scanSize + probeSize + 1
+				f := newFixture(t, delayedTopic(1))
+				f.backlog(t, n)
+				m := f.open(t)
+				unlock, err := f.topicLocks.Lock(t.Context(), string(m.ID()))
+				f.stores.Must(err)
+				time.AfterFunc(2*time.Second, unlock)
+				impatient, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				if _, _, err := f.Promote(impatient, m, f.in(c.firstNow), c.firstWants); !queue.Is(err, queue.KindCanceled) {
+					t.Errorf("the caller that left got %v, want Canceled", err)
+				}
+				if got, next, err := f.Promote(t.Context(), m, f.in(0), c.secondWants); got != n || next != 0 || err != nil {
+					t.Errorf("promoted %d, next %v, %v; want %d, 0", got, next, err, n)
+				}
+			})
 		})
 	}
 }
