@@ -143,6 +143,17 @@ func TestChangeOfManyMembersTakesSeveralTransactions(t *testing.T) {
 	f.wantMembers("a", "b", "c")
 }
 
+// DynamoDB bills and limits the size of a record.
+func TestMembersRecordHasOnlyTheOffsetsThatAreAhead(t *testing.T) {
+	f := newFixture(t)
+	f.join(offsets{"d": 30})
+	members, _, err := meta.Fetch[*record.GroupMembers](t.Context(), f.Records, record.GroupMembersKey(segment))
+	f.Must(err)
+	if !maps.Equal(members.Ahead, offsets{"d": 30}) {
+		t.Errorf("got the offsets %v, want only that of d", members.Ahead)
+	}
+}
+
 func TestStoreCalls(t *testing.T) {
 	f := newFixture(t)
 	f.WantOps("a member", "get cursor 1, get group position 1", func() { f.cursor(f.store, "a") })
@@ -156,6 +167,9 @@ func TestStoreCalls(t *testing.T) {
 	const leaveAndClaim = "get cursor 1, get group position 1, put cursor 1, put group members 1, put group position 1, take 2, transact 1"
 	f.WantOps("a claim from a member", leaveAndClaim, func() { f.Must(f.store.Apply(t.Context(), claimOne("a", 10))) })
 	f.WantOps("an ordinary cursor", "get cursor 1", func() { f.cursor(f.store, "a") })
+	f.WantOps("the group after its own change", "get group position 1", func() { f.group() })
+	f.store = cursorgroup.New(f.Meta, f.IDs)
+	f.WantOps("the group twice in a new process", "get group members 1, get group position 2", func() { f.group(); f.group() })
 }
 
 func TestClaimAndAdvanceExcludeEachOther(t *testing.T) {
@@ -222,10 +236,7 @@ func (s *tornStore) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 func TestReadsDuringTransactionSeeCurrentOffset(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		rejoin := func() {
-			f.Must(f.store.Change(t.Context(), f.group(), []record.ClaimUpdate{cursorAt("a", 10).JoinGroup()}, nil))
-		}
-		for step, transaction := range []func(){func() { f.leave("a") }, rejoin} {
+		for step, transaction := range []func(){func() { f.leave("a") }, func() { f.rejoin("a") }} {
 			before := f.Records.Clone()
 			transaction()
 			for n := range 4 * 4 * 4 {
