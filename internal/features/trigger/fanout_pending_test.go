@@ -45,7 +45,7 @@ func TestPendingAppendIsResolvedWhateverHappensMeanwhile(t *testing.T) {
 			t.Run(fmt.Sprint(name, "/", kind), func(t *testing.T) {
 				simulateForward(t, setup{}, topics.Config{}, func(f *fixture) {
 					plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Nth: 1, Fault: kind})
-					f.locked(func() { f.wrap = func(s meta.Store) meta.Store { return fault.Meta(s, plan) } })
+					f.injectFaults(plan)
 					f.send(3)
 					f.locked(func() { f.wrap = nil })
 					time.Sleep(time.Minute)
@@ -96,7 +96,7 @@ func TestStalledAppendIsRejectedAfterItsMemberHasLeft(t *testing.T) {
 func TestDedupIDsOfAPendingAppendSurviveItsDispatcher(t *testing.T) {
 	simulateForward(t, setup{}, destinations["dedup"], func(f *fixture) {
 		plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Nth: 1, Fault: fault.CrashAfter})
-		f.locked(func() { f.wrap = func(s meta.Store) meta.Store { return fault.Meta(s, plan) } })
+		f.injectFaults(plan)
 		f.produce(numbered(0, 3)...)
 		f.locked(func() { f.wrap = nil })
 		time.Sleep(15 * sec)

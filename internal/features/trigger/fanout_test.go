@@ -105,7 +105,7 @@ func TestFanOutContinuesABatchAfterAFaultBetweenItsTransactions(t *testing.T) {
 	for _, kind := range []fault.Fault{fault.FailBefore, fault.CrashBefore, fault.CrashAfter, fault.Late} {
 		simulateFanOut(t, setup{}, 110, false, func(f *fixture, names []string) {
 			plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Nth: 2, Fault: kind})
-			f.locked(func() { f.wrap = func(s meta.Store) meta.Store { return fault.Meta(s, plan) } })
+			f.injectFaults(plan)
 			f.send(3)
 			f.locked(func() { f.wrap = nil })
 			time.Sleep(15 * sec)
@@ -145,7 +145,7 @@ func checkTwoForwardsToOneTopic(t *testing.T, recoveryFaults ...fault.Fault) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		simulateFanOut(t, setup{}, 1, false, func(f *fixture, _ []string) {
 			f.addForward("again", "q0", false)
-			f.locked(func() { f.wrap = func(s meta.Store) meta.Store { return fault.Meta(s, plan) } })
+			f.injectFaults(plan)
 			f.send(3)
 			f.locked(func() { f.wrap = nil })
 			time.Sleep(15 * sec)
@@ -191,7 +191,7 @@ func TestSubscriberLeavesAndRejoinsUnderSteadyTraffic(t *testing.T) {
 		},
 		"throttled destination": func(f *fixture) func() {
 			plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Key: record.HeadPK(f.Topic("q0").Open[0].ID), Fault: fault.Throttle})
-			f.locked(func() { f.wrap = func(s meta.Store) meta.Store { return fault.Meta(s, plan) } })
+			f.injectFaults(plan)
 			return plan.Heal
 		},
 		"hanging destination": func(f *fixture) func() {

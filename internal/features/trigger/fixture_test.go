@@ -47,6 +47,8 @@ type setup struct {
 	awsLatency bool
 	// level is the format level, by default the latest.
 	level record.FormatLevel
+	// configure, if set, changes the dependencies of all processes.
+	configure testsys.Option
 }
 
 // fixture runs each event in a process of its own, as Lambda may, in simulated time.
@@ -106,10 +108,14 @@ func simulate(t *testing.T, s setup, test func(*fixture)) {
 			f.timeLimit = 15 * time.Minute
 		}
 		f.trigger.Function = "f"
-		f.System = testsys.New(stores, system.Deps{
+		deps := system.Deps{
 			Meta: stores.Meter.Meta(f.records), Blob: stores.Meter.Blob(f.objects), Profile: system.Lambda(),
 			Triggers: trigger.Hooks{Wake: f.wake, Target: func(trigger.Config) (trigger.Target, error) { return f, nil }},
-		})
+		}
+		if s.configure != nil {
+			s.configure(&deps)
+		}
+		f.System = testsys.New(stores, deps)
 		f.PutRecord(&record.Format{Level: cmp.Or(s.level, record.FormatLatest)})
 		f.CreateTopic("dead", topics.Config{})
 		f.Subscribe("dead", "s", topics.SubscriptionConfig{})
@@ -150,6 +156,11 @@ func (f *fixture) setEventCopies(copies int) { f.locked(func() { f.copies = copi
 
 func (f *fixture) setHandler(fn func(trigger.Batch) trigger.Result) {
 	f.locked(func() { f.handler = fn })
+}
+
+// injectFaults applies a plan to the metadata store of each new dispatcher.
+func (f *fixture) injectFaults(plan *fault.Plan) {
+	f.locked(func() { f.wrap = func(s meta.Store) meta.Store { return fault.Meta(s, plan) } })
 }
 
 func failing(trigger.Batch) trigger.Result { return trigger.Result{Err: errDown} }
@@ -260,7 +271,7 @@ func (f *fixture) tick() (ops string) {
 // start the next ones.
 func (f *fixture) recoverWith(plan *fault.Plan, wake func(), faults ...fault.Fault) {
 	f.Must(plan.Recover(func(plan *fault.Plan) error {
-		f.locked(func() { f.wrap = func(s meta.Store) meta.Store { return fault.Meta(s, plan) } })
+		f.injectFaults(plan)
 		wake()
 		f.locked(func() { f.wrap = nil })
 		wake = func() { f.runMinutes(2) }

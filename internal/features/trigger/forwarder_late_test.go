@@ -8,7 +8,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
@@ -51,7 +50,7 @@ func TestLateForwardSuppressesAndCountsOnlyTrueDuplicates(t *testing.T) {
 func TestLateForwardWithAFaultAtEachStep(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		simulateForward(t, setup{}, topics.Config{DedupWindow: shortWindow}, func(f *fixture) {
-			f.locked(func() { f.wrap = func(s meta.Store) meta.Store { return fault.Meta(s, plan) } })
+			f.injectFaults(plan)
 			f.publishRepeatsWhilePaused("t", 3)
 			time.Sleep(45 * sec)
 			f.locked(func() { f.wrap = nil })

@@ -20,7 +20,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/blob"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -120,7 +119,7 @@ func checkForwardUnderFaults(t *testing.T, recoveryFaults ...fault.Fault) {
 		t.Run(name, func(t *testing.T) {
 			fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 				simulateForward(t, setup{}, to, func(f *fixture) {
-					f.locked(func() { f.wrap = func(s meta.Store) meta.Store { return fault.Meta(s, plan) } })
+					f.injectFaults(plan)
 					f.produce(numbered(0, 6)...)
 					f.locked(func() { f.wrap = nil })
 					time.Sleep(45 * sec)
@@ -326,7 +325,7 @@ func TestDropsAreCountedOnceWithAFaultAtEachStep(t *testing.T) {
 				}
 				return trigger.ForwarderOf(&b).Forward(f.ctx, &b, outputs)
 			})
-			f.locked(func() { f.wrap = func(s meta.Store) meta.Store { return fault.Meta(s, plan) } })
+			f.injectFaults(plan)
 			f.send(5)
 			f.locked(func() { f.wrap = nil })
 			time.Sleep(5 * sec) // otherwise the tick's dispatcher may take the messages first
