@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
-	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
@@ -100,8 +99,12 @@ func TestOnlyTheMemberWithAFailingDestinationLeaves(t *testing.T) {
 					f.send(2)
 					f.after(5 * sec)
 					for i, name := range names {
-						left := countCalls(plan, "put cursor", string(f.Topic("t").Subscriptions[name].ID)) > 0
-						f.want("has left, is behind: "+name, []bool{left, f.remaining(name) < 3}, []bool{i == 2, i == 2})
+						left := countCalls(plan, "put cursor", string(f.Topic("t").Subscriptions[name].ID))
+						want := "[0 3]"
+						if i == 2 {
+							want = "[1 1]"
+						}
+						f.want("times that it has left, messages: "+name, []int{left, f.remaining(name)}, want)
 					}
 					end()
 					f.runMinutes(1)
@@ -111,6 +114,48 @@ func TestOnlyTheMemberWithAFailingDestinationLeaves(t *testing.T) {
 			})
 		})
 	}
+}
+
+// q0 leaves because its destination is missing. q1 accepts no message, so the group then advances without an append.
+func TestLeavingMemberSkipsNothingWithAFaultAtEachStep(t *testing.T) {
+	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+		simulateFanOut(t, setup{}, 2, true, func(f *fixture, _ []string) {
+			f.Must(f.Topics.Delete(f.ctx, "q0"))
+			f.injectFaults(plan)
+			m := numbered(0, 1)[0]
+			m.Headers = map[string]string{"to": "q0"}
+			f.produce(m)
+			f.after(eventLatency + ms)
+			plan.Heal()
+			f.CreateTopic("q0", topics.Config{})
+			f.Subscribe("q0", "s", byKey)
+			f.runMinutes(2)
+			f.wantFannedOut(1, "q0")
+			f.wantFannedOut(0, "q1")
+		})
+	}, fault.FailBefore)
+}
+
+func TestDispatcherReportsAPositionThatCannotBeWritten(t *testing.T) {
+	simulateFanOut(t, setup{}, 1, true, func(f *fixture, _ []string) {
+		f.send(1)
+		f.after(5 * sec)
+		f.injectFaults(fault.NewPlan(fault.Options{}, fault.Rule{Op: "put group position", Nth: 1, Times: 1000, Fault: fault.FailBefore}))
+		f.send(1)
+		errs := f.after(time.Minute).errs
+		f.want(fmt.Sprint("one store error in ", errs), len(errs) == 1 && queue.Is(errs[0], queue.KindUnavailable), true)
+	})
+}
+
+func TestFanOutReadsMessagesThatHaveLeftTheHead(t *testing.T) {
+	simulateFanOut(t, setup{}, 1, false, func(f *fixture, names []string) {
+		f.send(3)
+		head, err := f.Produce.Log.Head(f.ctx, f.Topic("t").Open[0].ID)
+		f.Must(err)
+		f.Must(f.Produce.Log.Roll(f.ctx, head))
+		f.after(sec)
+		f.wantFannedOut(3, names...)
+	})
 }
 
 func TestFanOutUsesTheFewestTransactionsThatFit(t *testing.T) {
@@ -205,18 +250,21 @@ func TestSegmentsAreServedConcurrentlyOnlyWithPendingAppends(t *testing.T) {
 	} {
 		s := setup{level: c.level, topic: topics.Config{MinSegments: 3}, configure: func(d *system.Deps) { d.Triggers.MaxHeldBytes = c.heldBytes }}
 		simulateFanOut(t, s, 1, false, func(f *fixture, names []string) {
-			plan := f.interpose(fault.Rule{Op: "put payload"}, func() { time.Sleep(100 * ms) })
+			plan := f.interpose(fault.Rule{Op: "get", Key: "p/"}, func() { time.Sleep(100 * ms) })
 			f.setEventCopies(0)
-			for _, m := range numbered(0, 20) {
-				f.produce(produce.Message{Key: m.Body, Body: m.Body})
+			for i, seg := range f.Topic("t").Open {
+				m := numbered(i, i+1)[0]
+				for !seg.Range.Contains(queue.SlotOf(m.Key)) {
+					m.Key = append(m.Key, 'k')
+				}
+				f.produce(m)
 			}
-			time.Sleep(sec)
 			f.setEventCopies(1)
-			f.produce(numbered(20, 21)...)
+			f.wake(trigger.Event{TopicID: f.Topic("t").ID(), Topic: "t"})
 			f.after(eventLatency + 50*ms)
-			f.want(name+": batches being written", len(plan.Fired()), c.want)
+			f.want(name+": payloads being read", len(plan.Fired()), c.want)
 			f.after(5 * sec)
-			f.wantFannedOut(21, names...)
+			f.wantFannedOut(3, names...)
 		})
 	}
 }
@@ -284,5 +332,22 @@ func TestEndpointLeavesItsGroupOnlyForMessagesThatItAccepts(t *testing.T) {
 			f.wantIdle(5*sec, want)
 			f.want("times that it has left", f.dispatchers.Snapshot().Ops("put cursor"), want)
 		}
+	})
+}
+
+func TestSubscriberThatSeeksIntoArchivedSegmentsGetsAllMessagesAgain(t *testing.T) {
+	simulateFanOut(t, setup{configure: func(d *system.Deps) { d.KeepSealed = 1 }}, 1, false, func(f *fixture, names []string) {
+		for range 3 {
+			f.send(7)
+			f.MergeSegments(f.SplitSegment(f.Status("t").Open[0]))
+			f.after(5 * sec)
+		}
+		f.wantFannedOut(21, names...)
+		f.Must(f.Topics.DeleteSubscription(f.ctx, "t", "s")) // it would hold the segments back
+		f.Must(f.Catalog.Archive(f.ctx, f.Status("t").Map))
+		f.want("has archived segments", f.Status("t").Archived > 0, true)
+		f.Must(f.Topics.Seek(f.ctx, "t", "q0", topics.Start{Kind: topics.StartEarliest}))
+		f.after(15 * sec)
+		f.wantFannedOut(21, names...)
 	})
 }

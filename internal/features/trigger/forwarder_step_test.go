@@ -253,6 +253,12 @@ func TestForwarderOpensNoDestinationOutsideItsScope(t *testing.T) {
 	})
 }
 
+func (f *fixture) upload(key, body []byte) {
+	object, err := f.Produce.PutUpload(f.ctx, f.Topic("t"), bytes.NewReader(body), blob.Expected{Size: int64(len(body))})
+	f.Must(err)
+	f.Must(f.Produce.References(f.ctx, produce.ReferencesRequest{Topic: "t", References: []produce.Reference{{Object: object, Key: key}}}))
+}
+
 func TestForwardCopiesAnUploadBetweenOtherMessagesWithAFaultAtEachStep(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		simulateForward(t, setup{}, topics.Config{MaxMessageBytes: 1024}, func(f *fixture) {
@@ -260,15 +266,28 @@ func TestForwardCopiesAnUploadBetweenOtherMessagesWithAFaultAtEachStep(t *testin
 			f.objects = fault.Blob(f.objects, plan)
 			f.setEventCopies(0)
 			f.produce(produce.Message{Key: key, Body: []byte("<")})
-			object, err := f.Produce.PutUpload(f.ctx, f.Topic("t"), strings.NewReader(body), blob.Expected{Size: int64(len(body))})
-			f.Must(err)
-			f.Must(f.Produce.References(f.ctx, produce.ReferencesRequest{Topic: "t", References: []produce.Reference{{Object: object, Key: key}}}))
+			f.upload(key, []byte(body))
 			time.Sleep(sec)
 			f.setEventCopies(1)
 			f.produce(produce.Message{Key: key, Body: []byte(">")})
 			time.Sleep(5 * sec)
 			f.runMinutes(2)
 			f.want("bodies", f.receiveText("to"), "<"+body+">")
+		})
+	}, fault.FailBefore)
+}
+
+// The message has no body of its own, so any shortcut would forward an empty one.
+func TestForwardCopiesAReferencedBodyWithAFaultAtEachStep(t *testing.T) {
+	body := bytes.Repeat([]byte("large"), 1<<20)
+	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+		simulateForward(t, setup{}, topics.Config{}, func(f *fixture) {
+			f.objects = fault.Blob(f.objects, plan)
+			f.upload(nil, body)
+			time.Sleep(5 * sec)
+			f.runMinutes(2)
+			got := f.receiveAll("to")
+			f.want("one intact copy", len(got) == 1 && bytes.Equal(got[0].Body, body), true)
 		})
 	}, fault.FailBefore)
 }

@@ -1,10 +1,13 @@
 package cursorgroup_test
 
 import (
+	"context"
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/store/cursorgroup"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
@@ -61,4 +64,25 @@ func TestDissolveUsesMembersThatADispatcherHasRewritten(t *testing.T) {
 		f.wantCommitted(offsets{"a": 10, "b": 10, "c": 10})
 		f.wantMembers()
 	})
+}
+
+// newerFormat cannot decode one record, as if a newer version had written it.
+type newerFormat struct {
+	meta.Store
+	key meta.Key
+}
+
+func (s newerFormat) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
+	if key == s.key {
+		return meta.Item{}, &queue.Error{Kind: queue.KindCorrupt, Err: &meta.Damaged{At: key, Cause: meta.CauseFormat}}
+	}
+	return s.Store.Get(ctx, key)
+}
+
+func TestDissolveOverwritesNoRecordOfANewerVersion(t *testing.T) {
+	for _, key := range []meta.Key{record.GroupPositionKey(segment), record.GroupMembersKey(segment), keyOf("a")} {
+		f := newFixture(t)
+		f.wantKind(cursorgroup.Dissolve(t.Context(), newerFormat{f.Records, key}, f.IDs, segment, ids{"a", "b", "c"}), queue.KindCorrupt)
+		f.wantMembers("a", "b", "c")
+	}
 }
