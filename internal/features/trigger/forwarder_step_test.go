@@ -263,7 +263,7 @@ func TestForwardCopiesAnUploadBetweenOtherMessagesWithAFaultAtEachStep(t *testin
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		simulateForward(t, setup{}, topics.Config{MaxMessageBytes: 1024}, func(f *fixture) {
 			key, body := []byte("k"), strings.Repeat("u", 2000)
-			f.objects = fault.Blob(f.objects, plan)
+			f.locked(func() { f.objects = fault.Blob(f.objects, plan) })
 			f.setEventCopies(0)
 			f.produce(produce.Message{Key: key, Body: []byte("<")})
 			f.upload(key, []byte(body))
@@ -282,7 +282,7 @@ func TestForwardCopiesAReferencedBodyWithAFaultAtEachStep(t *testing.T) {
 	body := bytes.Repeat([]byte("large"), 1<<20)
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		simulateForward(t, setup{}, topics.Config{}, func(f *fixture) {
-			f.objects = fault.Blob(f.objects, plan)
+			f.locked(func() { f.objects = fault.Blob(f.objects, plan) })
 			f.upload(nil, body)
 			time.Sleep(5 * sec)
 			f.runMinutes(2)
