@@ -18,7 +18,7 @@ type Undelivered struct{ Dropped, DeadLettered, Duplicates int }
 // the first op of one transaction, and return the results. It may be called several times, but at most one of all
 // transactions that acknowledge a message takes effect, because ack fails unless the claim holds all of its messages.
 //
-// It also succeeds if the messages are done already.
+// It also succeeds if the messages are done already. In a leaf, however, an ack whose response was lost can fail with CodeClaimLost.
 //
 // Errors:
 //   - CodeClaimLost: the claim no longer holds the messages.

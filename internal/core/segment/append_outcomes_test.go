@@ -3,7 +3,6 @@ package segment_test
 import (
 	"context"
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -117,7 +116,7 @@ func TestAppendReportsWhyNothingWasAppended(t *testing.T) {
 					c.setup(f, &commit)
 				}
 				next := f.head().Next
-				plan := fault.NewPlan(fault.Options{}, slices.Clone(c.faults)...) // a plan counts calls in its rules
+				plan := fault.NewPlan(fault.Options{}, c.faults...)
 				if _, err := appendTo(f, f.newLog(f.Faulty(plan)), commit); !queue.Is(err, c.want) {
 					t.Errorf("got %v, want %v", err, c.want)
 				}

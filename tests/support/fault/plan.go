@@ -2,6 +2,7 @@ package fault
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -29,7 +30,9 @@ type Plan struct {
 
 // NewPlan returns a plan with the given rules. Every matching rule counts a call, and the first one that is due decides
 // its fault. A plan without rules only records calls.
-func NewPlan(opts Options, rules ...Rule) *Plan { return &Plan{options: opts, rules: rules} }
+func NewPlan(opts Options, rules ...Rule) *Plan {
+	return &Plan{options: opts, rules: slices.Clone(rules)} // a plan counts calls in its rules
+}
 
 // Crash simulates the death of the process. Calls in progress lose their responses, and all later calls fail with
 // Canceled. Late calls stay in flight.

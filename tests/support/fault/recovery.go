@@ -82,7 +82,7 @@ func (e *explorer) interruptRecovery(t *testing.T, rules []Rule, r *recovery) {
 		}
 		t.Run("recovery "+in.String(), func(t *testing.T) {
 			// The fault may not fire: if the operation makes concurrent calls, it can leave less to recover this time.
-			plan := NewPlan(Options{}, slices.Clone(rules)...)
+			plan := NewPlan(Options{}, rules...)
 			plan.recovery.rules = []Rule{in.rule}
 			traceIfFailed(t, plan)
 			e.scenario(t, plan)
