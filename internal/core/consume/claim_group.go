@@ -66,6 +66,7 @@ func newClaimGroup(waiters []*claimWaiter, acks []*piggybackedAcks) claimGroup {
 		g.MessagesLeft += w.pass.MessagesLeft
 		g.newMessagesFirst = g.newMessagesFirst && w.pass.req.selector.excludesFailed()
 	}
+	orderByCallGroup(g.members)
 	return g
 }
 

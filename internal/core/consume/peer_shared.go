@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"cmp"
 	"encoding/binary"
 	"slices"
 	"sync"
@@ -50,6 +51,13 @@ func (m groupMember) mark(id queue.ClaimID) queue.ClaimID {
 }
 
 func groupTagOf(id queue.ClaimID) uint32 { return binary.BigEndian.Uint32(id[groupTagStart:]) }
+
+// orderByCallGroup moves the requests of each callGroup together, so that their shared claim has one range of messages instead of
+// one for each request. That keeps the cursor small. The first request stays first, because the differences of tags are unsigned.
+func orderByCallGroup(passes []*claimPass) {
+	first := passes[0].req.group.Tag
+	slices.SortStableFunc(passes, func(a, b *claimPass) int { return cmp.Compare(a.req.group.Tag-first, b.req.group.Tag-first) })
+}
 
 // joinCallGroup returns the group for a call. A new group takes its tag from random.
 func (s *Service) joinCallGroup(sub queue.SubscriptionID, random []byte) (*callGroup, groupMember) {
