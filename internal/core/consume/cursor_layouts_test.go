@@ -234,7 +234,7 @@ func TestCurrentReceiptInEachLayout(t *testing.T) {
 			for _, c := range []struct {
 				off       queue.Offset
 				delivered bool
-			}{{0, false}, {2, true}, {3, true}, {4, false}} {
+			}{{0, false}, {2, true}, {2, false}, {3, true}, {4, false}} { // once acknowledged, 2 is just past the retry of 1
 				id := queue.MessageID{Segment: f.seg.ID, Offset: c.off}
 				receipt, ok, err := s.CurrentReceipt(t.Context(), f.m, f.sub, id)
 				if queue.Is(err, queue.KindUnavailable) && !ok {

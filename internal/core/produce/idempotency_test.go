@@ -271,6 +271,26 @@ func TestIdempotencyKeyIsFreeAfterClockIsSetBack(t *testing.T) {
 	checkStoredOnce(t, f, req, topics.Config{})
 }
 
+func TestLoserOfAKeyTakeoverIsToldToRetry(t *testing.T) {
+	f := newFixture(t)
+	f.createTopic("t", topics.Config{})
+	req := produce.Request{Topic: "t", Messages: messages(2, "x", 0), Idempotency: produce.Idempotency{IdempotencyKey: "k", BodyHash: "h"}}
+	_, _ = f.newProducer(withRules(fault.Rule{Op: "append", Nth: 1, Fault: fault.CrashBefore})).Produce(t.Context(), req)
+	f.Advance(queue.CommitTimeout + time.Millisecond)
+
+	// The first put finds the crashed attempt, and the second takes it over.
+	overtake := func(context.Context) { f.mustProduce(req) }
+	plan := fault.NewPlan(fault.Options{Before: overtake}, fault.Rule{Op: "put attempt", Nth: 2, Fault: fault.Delay})
+	loser := f.newProducer(testsys.WithFaults(plan))
+	if _, err := loser.Produce(t.Context(), req); queue.CodeOf(err) != queue.CodeIdempotencyInProgress {
+		t.Fatalf("got %v, want idempotency_in_progress", err)
+	}
+	if result, err := loser.Produce(t.Context(), req); err != nil || !result.Replayed {
+		t.Errorf("the retry got %+v, %v; want the winner's result", result, err)
+	}
+	checkStoredOnce(t, f, req, topics.Config{})
+}
+
 // suspendingStore advances the clock by two hours after the first write, as if the process had been suspended.
 type suspendingStore struct {
 	meta.Store

@@ -219,3 +219,18 @@ func TestThrottledPromotionPausesAndEndsWithItsLease(t *testing.T) {
 		})
 	}
 }
+
+func TestThrottledPromotionIsNotRetriedAfterItsTimeout(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		f := newFixture(t, delayedTopic(1))
+		f.backlog(t, 1)
+		store := &throttledStore{slowStore: slowStore{f.stores.Records, f.stores}}
+		// The first retry is immediate, so only the second attempt is followed by a backoff.
+		stall := func(ctx context.Context) { <-ctx.Done() }
+		plan := fault.NewPlan(fault.Options{Before: stall}, fault.Rule{Op: "transact", Nth: 2, Fault: fault.Delay})
+		_, _, err := f.serviceOn(fault.Meta(store, plan), f.stores.Objects).Promote(t.Context(), f.open(t), f.stores.Millis(), all)
+		if !queue.Is(err, queue.KindUnavailable) || store.transactions != 2 {
+			t.Errorf("got %v after %d transactions, want Unavailable after 2", err, store.transactions)
+		}
+	})
+}

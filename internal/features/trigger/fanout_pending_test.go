@@ -94,17 +94,25 @@ func TestStalledAppendIsRejectedAfterItsMemberHasLeft(t *testing.T) {
 }
 
 func TestDedupIDsOfAPendingAppendSurviveItsDispatcher(t *testing.T) {
-	simulateForward(t, setup{}, destinations["dedup"], func(f *fixture) {
-		plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Nth: 1, Fault: fault.CrashAfter})
-		f.injectFaults(plan)
-		f.produce(numbered(0, 3)...)
-		f.locked(func() { f.wrap = nil })
-		time.Sleep(15 * sec)
-		f.produce(numbered(3, 5)...) // the head forgets the first sequence
-		time.Sleep(5 * sec)
-		f.Send("to", numbered(0, 5)...)
-		f.wantForwarded(5)
-	})
+	for name, rule := range map[string]fault.Rule{
+		"crash after the append":   {Op: "append", Nth: 1, Fault: fault.CrashAfter},
+		"outcome cannot be stored": {Op: "put dedup outcome", Fault: fault.FailBefore},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateForward(t, setup{}, destinations["dedup"], func(f *fixture) {
+				plan := fault.NewPlan(fault.Options{}, rule)
+				f.injectFaults(plan)
+				f.produce(numbered(0, 3)...)
+				f.locked(func() { f.wrap = nil })
+				time.Sleep(15 * sec)
+				f.produce(numbered(3, 5)...) // the head forgets the first sequence
+				time.Sleep(5 * sec)
+				f.Send("to", numbered(0, 5)...)
+				f.want("a fault was injected", len(plan.Fired()) > 0, true)
+				f.wantForwarded(5)
+			})
+		})
+	}
 }
 
 // lockedHeads counts the appends that are part of a transaction.

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -154,7 +156,8 @@ func TestLogContinuesIfASnapshotFails(t *testing.T) {
 			s.set("a", "1")
 			must(0, s.stop(time.Minute))
 			disk.failing.Store(true)
-			s = startServer(t, s.dir, bucket, disk.underRecords)
+			var log strings.Builder
+			s = startServer(t, s.dir, bucket, disk.underRecords, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 			s.set("b", "2")
 			time.Sleep(beyondHistory)
 			s.set("c", "3")
@@ -169,6 +172,10 @@ func TestLogContinuesIfASnapshotFails(t *testing.T) {
 				t.Errorf("got %+v and %v after the repair", got, bucket.names("/snapshot/"))
 			}
 			wantRestored(t, bucket, 0, "map[a:1 b:2 c:3]")
+			s.kill()
+			if n := strings.Count(log.String(), "a snapshot for the backup has failed"); n != 1 {
+				t.Errorf("the failure was logged %d times, want once", n)
+			}
 		})
 	}
 }

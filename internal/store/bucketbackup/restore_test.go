@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -91,6 +93,18 @@ func backupOfTwoCuts(t *testing.T) (_ *memoryBucket, between queue.Millis) {
 	s.set("b", "2")
 	must(0, s.stop(time.Minute))
 	return s.bucket, between
+}
+
+func TestRestoreReportsAFolderThatCannotBeWritten(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		bucket, _ := backupOfTwoCuts(t)
+		file := filepath.Join(t.TempDir(), "file")
+		must(0, os.WriteFile(file, nil, 0o600))
+		_, err := Restore(t.Context(), bucket, RestoreOptions{}, file)
+		if _, ok := errors.AsType[*os.PathError](err); !ok {
+			t.Errorf("got %v, want the error of the file system", err)
+		}
+	})
 }
 
 func TestRestoreReportsItsProgress(t *testing.T) {

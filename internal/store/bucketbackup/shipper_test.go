@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -131,6 +132,22 @@ func TestOutageIsReportedAndHeals(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRestartBackoffIsResetByARestorePoint(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		s := startServer(t, t.TempDir(), newBucket(t))
+		settle()
+		for i := range 6 { // enough for a doubling pause to outlast the wait
+			s.tracker.Interrupted()
+			s.set("a", strconv.Itoa(i))
+			time.Sleep(4 * cutInterval)
+			if got := s.shipper.Status(); got.Err != nil || got.Lag != 0 {
+				t.Fatalf("after interruption %d: got %+v, want a backup that has caught up", i, got)
+			}
+		}
+		wantRestored(t, s.bucket, 0, "map[a:5]")
+	})
 }
 
 func TestLargeObjectSpansFiles(t *testing.T) {
