@@ -75,7 +75,7 @@ func (f *Forwarder) recordDrops(ctx context.Context, s *step, before record.Trig
 		point.from = min(point.from, item.source.Visible)
 	}
 	if encoded := fmt.Sprintf("%s %d", point.subscription, point.from); encoded != next.Advisory.Get(record.ReplayPointTag) {
-		level, err := f.service.Format.Level(ctx, record.FormatAdvisory)
+		level, err := f.service.formatLevel(ctx, record.FormatAdvisory)
 		if err != nil {
 			return nil, err
 		}

@@ -132,10 +132,11 @@ func (c *subscriberCache) put(set *subscriberSet) {
 
 // subscribersOf returns the subscribers of a Map.
 func (s *Service) subscribersOf(ctx context.Context, m *catalog.Map) (*subscriberSet, error) {
-	allowed, err := s.Format.Allows(ctx, record.FormatCursorGroups)
-	if err != nil && !queue.Is(err, queue.KindCorrupt) { // a damaged level must not stop deliveries
+	level, err := s.formatLevel(ctx, record.FormatCursorGroups)
+	if err != nil {
 		return nil, err
 	}
+	allowed := level >= record.FormatCursorGroups
 	previous := s.subscribers.get(m.ID())
 	if previous.m == m && previous.groupsAllowed == allowed {
 		return previous, nil

@@ -53,3 +53,23 @@ func TestDuplicateIsCountedIfALevelReadFails(t *testing.T) {
 		})
 	}
 }
+
+func TestDamagedLevelDoesNotStopAForwardAtADuplicateOrDrop(t *testing.T) {
+	simulateForward(t, setup{}, topics.Config{DedupWindow: shortWindow}, func(f *fixture) {
+		f.Records.Damage(record.FormatKey())
+		m := produce.Message{Key: []byte("a"), Body: []byte("0"), DedupID: "same"}
+		f.produce(m, m)
+		f.runMinutes(2)
+		f.want("messages left after a duplicate", f.remaining("t"), 0)
+		f.want("messages forwarded", f.remaining("to"), 1)
+	})
+	simulate(t, setup{}, func(f *fixture) {
+		f.Records.Damage(record.FormatKey())
+		f.setHandler(func(b trigger.Batch) trigger.Result {
+			return trigger.ForwarderOf(&b).Forward(f.ctx, &b, []trigger.Output{{DropReason: "no queue"}})
+		})
+		f.send(1)
+		f.runMinutes(2)
+		f.want("messages left after a drop", f.remaining("t"), 0)
+	})
+}

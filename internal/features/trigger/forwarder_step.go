@@ -179,7 +179,7 @@ func (f *Forwarder) countUndelivered(ctx context.Context, s *step) ([]meta.Op, e
 		}
 	}
 	if s.undelivered.Duplicates > 0 {
-		level, err := f.service.Format.Level(ctx, record.FormatAdvisory)
+		level, err := f.service.formatLevel(ctx, record.FormatAdvisory)
 		if err != nil {
 			return nil, err
 		}

@@ -303,3 +303,12 @@ func (s *Service) triggeredTopics(ctx context.Context, topic string) (found []*c
 	}
 	return found, nil
 }
+
+// formatLevel is Format.Level, but returns the last known level if the record is damaged, because that must not stop deliveries.
+func (s *Service) formatLevel(ctx context.Context, need record.FormatLevel) (record.FormatLevel, error) {
+	level, err := s.Format.Level(ctx, need)
+	if queue.Is(err, queue.KindCorrupt) {
+		return s.Format.Known(), nil
+	}
+	return level, err
+}
