@@ -73,7 +73,7 @@ SEARCH_SEED ?= $(shell date +%s)
 # The rounds of `make stress`, the seed of the first one, and its packages.
 STRESS_ROUNDS ?= 20
 STRESS_FIRST ?= $(shell date +%s)
-STRESS_PACKAGES ?= $(concurrent_packages) ./tests/perf/flood
+STRESS_PACKAGES ?= $(or $(PACKAGE),$(concurrent_packages) ./tests/perf/flood)
 # `make mutate`: the size of the sample, a package's folder (default: the code that stores and delivers messages), the comma-separated
 # folders whose tests also count, and the comma-separated IDs of the mutants to repeat. SEED selects the sample.
 MUTANTS ?= 30

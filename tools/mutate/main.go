@@ -14,6 +14,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -43,6 +44,11 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 	targets := deliveryCode
 	if *folder != "" {
 		targets = []target{{*folder, *files, splitList(*callers)}}
+		for _, name := range append(splitList(*callers), *folder) {
+			if info, err := os.Stat(name); err != nil || !info.IsDir() || filepath.IsAbs(name) {
+				return fmt.Errorf("%s is not the relative path of a folder, such as internal/features/delay", name)
+			}
+		}
 	} else if *files != "" || *callers != "" {
 		return errors.New("files and callers need a package")
 	}
@@ -66,6 +72,7 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 	if err := r.writeOverlay(sample); err != nil { // the whole sample, so that a run with -only finds it in the build cache
 		return err
 	}
+	ran := 0
 	for _, pkg := range packagesOf(results) {
 		alive := slices.DeleteFunc(slices.Clone(results), func(m *result) bool { return m.caughtBy != "" || !slices.Contains(m.packages, pkg) })
 		if len(alive) == 0 {
@@ -79,6 +86,10 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 		if err != nil {
 			return err
 		}
+		ran += len(tests)
+	}
+	if ran == 0 {
+		return fmt.Errorf("no quick test matches %q", *pattern)
 	}
 	_, err = io.WriteString(w, report(results))
 	return err

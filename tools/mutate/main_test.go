@@ -31,12 +31,14 @@ func TestSurvivorsAreListed(t *testing.T) {
 func TestErrorsNameTheirCause(t *testing.T) {
 	t.Setenv("WINDOW_IS_BROKEN", "yes")
 	for args, want := range map[string]string{
-		"-package testdata/window":              "TestWindow fails without a mutant",
-		"-package testdata/window -only 123":    "the sample has no mutant 123",
-		"-package testdata/window -files other": "nothing to mutate",
-		"-package hooks":                        "hooks has no tests",
-		"-callers testdata/caller":              "need a package",
-		"-count 0":                              "at least 1 mutant",
+		"-package testdata/window":               "TestWindow fails without a mutant",
+		"-package testdata/window -only 123":     "the sample has no mutant 123",
+		"-package testdata/window -files other":  "nothing to mutate",
+		"-package hooks":                         "hooks has no tests",
+		"-callers testdata/caller":               "need a package",
+		"-package testdata/window -run Typo":     "no quick test matches",
+		"-package testdata/window -callers typo": "typo is not the relative path of a folder",
+		"-count 0":                               "at least 1 mutant",
 	} {
 		if err := run(t.Context(), strings.Fields(args), io.Discard); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", args, err, want)
