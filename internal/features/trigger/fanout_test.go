@@ -128,7 +128,7 @@ func TestFanOutStoresOnePayloadForShortLivedDestinations(t *testing.T) {
 		time.Sleep(5 * sec)
 		f.want("payloads written", f.dispatchers.Snapshot().Ops("put payload"), 1)
 		f.wantFannedOut(3, names...)
-		f.Audit()
+		f.sweepAndAudit()
 	})
 }
 
@@ -235,7 +235,7 @@ func TestFanOutFollowsSplitsAndHandsOver(t *testing.T) {
 		f.want("any ack in "+claims, strings.Contains(claims, "settle"), false)
 		f.wantMembers("at the end", 3)
 		f.wantFannedOut(f.sent, names...)
-		f.Audit()
+		f.sweepAndAudit()
 	})
 }
 

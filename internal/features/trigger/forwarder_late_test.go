@@ -40,7 +40,7 @@ func TestLateForwardSuppressesAndCountsOnlyTrueDuplicates(t *testing.T) {
 					f.runMinutes(2)
 					f.wantForwarded(150)
 					f.want("duplicates", f.health().Duplicates, counted)
-					f.Audit()
+					f.sweepAndAudit()
 				})
 			})
 		}

@@ -49,7 +49,7 @@ func TestForwardedReplacementsAreNoDuplicates(t *testing.T) {
 					send(f)
 					f.runMinutes(2)
 					f.wantForwarded(3)
-					f.Audit()
+					f.sweepAndAudit()
 				})
 			})
 		}

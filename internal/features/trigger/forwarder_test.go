@@ -84,11 +84,13 @@ func (f *fixture) wantOnceInOrder(topic string, n int) {
 	f.want("copies of each message", counts, slices.Repeat([]int{1}, n))
 }
 
-// sweepOrphans lets the compactor delete the payloads that were written for transactions which then failed.
-func (f *fixture) sweepOrphans() {
+// sweepAndAudit lets the compactor delete the payloads of failed commits, and then audits the stores. Even without faults, a
+// dispatcher can write a payload and then lose the commit to another one.
+func (f *fixture) sweepAndAudit() {
 	f.t.Helper()
 	time.Sleep(3 * queue.GracePeriod)
 	f.Must(f.Compact.CollectAll(f.ctx))
+	f.Audit()
 }
 
 func numbered(from, to int) (messages []produce.Message) {
@@ -133,8 +135,7 @@ func checkForwardUnderFaults(t *testing.T, recoveryFaults ...fault.Fault) {
 						time.Sleep(to.DefaultDelay)
 					}
 					f.wantForwarded(9)
-					f.sweepOrphans()
-					f.Audit()
+					f.sweepAndAudit()
 				})
 			}, append(fault.DefaultFaults(), fault.Repeat, fault.Late)...)
 		})
@@ -154,7 +155,7 @@ func TestForwardKeepsOrderAcrossSplits(t *testing.T) {
 				}
 				f.runMinutes(1)
 				f.wantForwarded(2000)
-				f.Audit()
+				f.sweepAndAudit()
 			})
 		})
 	}
@@ -281,7 +282,7 @@ func TestForwardCopiesUploads(t *testing.T) {
 			got = append(got, crc32.ChecksumIEEE(m.Body))
 		}
 		f.want("checksums "+f.health().LastError, got, want)
-		f.Audit()
+		f.sweepAndAudit()
 	})
 }
 
