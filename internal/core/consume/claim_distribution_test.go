@@ -174,7 +174,8 @@ func TestLargeClaimsPreventADistribution(t *testing.T) {
 func TestStoreCallsInADistribution(t *testing.T) {
 	for name, change := range map[string]func(*record.Subscription){"unordered": nil, "ordered": orderByKey} {
 		t.Run(name, func(t *testing.T) {
-			withDistribution(t, change, eachKey(250, "#key"), func(_ *testing.T, b *contendedBacklog) {
+			// A leaf's last messages take further calls. Claims choose their leaves at random, so each must have enough for all of them.
+			withDistribution(t, change, eachKey(600, "#key"), func(_ *testing.T, b *contendedBacklog) {
 				got := b.Claim("a", 1) // caches the batch
 				b.WantOps("claim", "get cursor 1, get head 1, query cursor 1, query due 1, take 1", func() { got = b.Claim("a", 1) })
 				b.WantOps("claim with an ack", "get cursor 1, get head 1, query cursor 1, take 1", func() {
