@@ -281,6 +281,28 @@ func TestClaimsStoreSkippedMessagesOnceAMinute(t *testing.T) {
 	})
 }
 
+func TestProcessKeepsItsCountOfSkippedMessagesIfAnotherStoresFirst(t *testing.T) {
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
+		f.send("a")
+		f.Advance(time.Second)
+		f.send("b", "c")
+		f.Advance(19 * time.Second)
+		second := f.NewProcess()
+		second.Topic(f.topic) // caches the subscription before the first update
+		f.Must(f.Consume.Release(f.T.Context(), f.topic, "worker", f.claim(1), consume.ReleaseOptions{}))
+		for _, step := range []struct {
+			after time.Duration
+			want  uint64
+		}{{time.Second, 1}, {time.Minute, 3}} {
+			f.Advance(step.after)
+			second.Claim(f.topic, "worker", 1)
+			if got := f.report(f.NewProcess()).Subscription.SkippedExpiry(f.Millis()); got.Messages != step.want {
+				t.Errorf("after %v: got %+v, want %d messages", step.after, got, step.want)
+			}
+		}
+	})
+}
+
 func TestSkippedMessagesCountOnlyIfTheyMatchTheFilter(t *testing.T) {
 	var sub topics.SubscriptionConfig
 	sub.Filter, _ = queue.ParseFilter([]string{"key=a"})
