@@ -66,7 +66,7 @@ type Profile struct {
 	HeadProducers int
 	// SaveRoundTrips reads a cursor and its head in one call, even if the head turns out to be unnecessary.
 	SaveRoundTrips bool
-	// TuneForDynamoDB selects the mechanisms that suit three properties of that store. Other processes can use what they store.
+	// TuneForDynamoDB selects the mechanisms that suit three properties of that store.
 	//
 	// Requests are billed by their number and size:
 	//   - Payloads are compressed, and those of prepared batches are shared.

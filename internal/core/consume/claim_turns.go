@@ -62,15 +62,15 @@ func (c *claimPass) share(what choice, seg queue.SegmentID, messages int, contes
 	return (messages + c.choose(what, seg, 2)) / 2
 }
 
-// yieldsToLargeMessage reports whether the redeliveries that sc has selected leave the response to a large message that has failed
-// less often. Otherwise one message that always fails would block it, and all new messages behind it.
+// yieldsToLargeMessage reports whether to scan again without the redeliveries that kept a large message out of the response. If they
+// have failed more often than it has, they yield half of the time. Otherwise one that always fails would block it, and all messages behind it.
 func (p *plan) yieldsToLargeMessage(sc *cursors.Scanner) bool {
 	failedMore := func(sel *cursors.Selection) bool { return sel.Count > 0 && sel.Attempts() > sc.TooLarge.Attempts() }
 	return sc.TooLarge != nil && !p.NonEmpty && slices.ContainsFunc(sc.Selections, failedMore) && p.pass.choose(choiceLargeMessage, p.seg.ID, 2) == 1
 }
 
-// leavesYieldToLargeMessage is the same for the leaves and the new message at next. It must decide in advance, because their claims are
-// written before the first record is scanned. A claim of one message is left to share.
+// leavesYieldToLargeMessage reports whether to claim from the first record before the leaves, because the new message at next is large.
+// It looks ahead, because claims from leaves are written before that record is scanned. For a claim of one message, share already alternates.
 func (c *claimPass) leavesYieldToLargeMessage(ctx context.Context, v *logview.View, next queue.Offset) bool {
 	if !c.LimitsBytes || c.NonEmpty || c.MessagesLeft == 1 || next < v.Start {
 		return false

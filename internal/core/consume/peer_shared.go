@@ -53,7 +53,7 @@ func (m groupMember) mark(id queue.ClaimID) queue.ClaimID {
 func groupTagOf(id queue.ClaimID) uint32 { return binary.BigEndian.Uint32(id[groupTagStart:]) }
 
 // orderByCallGroup moves the requests of each callGroup together, so that their shared claim has one range of messages instead of
-// one for each request. That keeps the cursor small. The first request stays first, because the differences of tags are unsigned.
+// one for each request. That keeps the cursor small. Subtracting the first request's tag makes its key 0, so it stays first.
 func orderByCallGroup(passes []*claimPass) {
 	first := passes[0].req.group.Tag
 	slices.SortStableFunc(passes, func(a, b *claimPass) int { return cmp.Compare(a.req.group.Tag-first, b.req.group.Tag-first) })

@@ -131,8 +131,8 @@ type Scanner struct {
 	CachedNewKeys bool
 	// HitReserve and AtInFlightLimit are set if the reserve or the capacity held messages back.
 	HitReserve, AtInFlightLimit bool
-	// TooLarge, unless nil, is a selection whose next message did not fit, and exceeds largeBytes, which is half of the budget. Such
-	// a message may fit only as the first of a response. Of several selections, it is the one with the fewest attempts.
+	// TooLarge, unless nil, is the selection of a large message that did not fit. If there are several, it has the fewest attempts.
+	// A message is large if it exceeds largeBytes, half of the byte budget, and so may fit only as the first of a response.
 	TooLarge   *Selection
 	largeBytes int64
 	// AdmitsAt, unless 0, is the earliest time at which a rule will admit a message that it has held back.
