@@ -358,6 +358,26 @@ func TestSchedulesRunOnTimeInAFleet(t *testing.T) {
 	})
 }
 
+// A run that has lost a conflict ends between two milliseconds, as this process starts.
+func TestSchedulesDoNotInheritTheDelayOfARun(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		time.Sleep(900 * time.Microsecond)
+		fleet := newFleet(t, 1)
+		defer stopAll(fleet)
+		p := fleet[0]
+		p.createTopic(t, "t", topics.Config{})
+		put, _, err := p.Schedules.Put(t.Context(), "t", "s", record.Timing{Interval: 5 * time.Second}, record.ScheduledMessage{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Until(put.Next.Time()))
+		synctest.Wait()
+		if s, err := p.Schedules.Get(t.Context(), "t", "s"); err != nil || s.Last != put.Next {
+			t.Fatalf("at %v: %+v, %v", time.Now(), s, err)
+		}
+	})
+}
+
 func TestLongSweepDoesNotHoldUpTheCompactor(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		fleet := newFleet(t, 1)

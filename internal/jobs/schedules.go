@@ -44,7 +44,7 @@ func (w *Worker) scheduleLoop(ctx context.Context) {
 		}
 		wait = time.Second
 		if next != 0 {
-			wait = min(wait, next.Sub(w.Schedules.Clock.Millis()))
+			wait = min(wait, next.Time().Sub(w.Schedules.Clock()))
 		}
 	}
 }
