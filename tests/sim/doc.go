@@ -37,5 +37,7 @@
 // (reverts*.go) and competition for a backlog (distributions*.go). A theme draws random numbers only in the runs that select it,
 // so adding one changes no other run.
 //
-// The simulator does not test the store drivers, performance, cost or data races.
+// The simulator does not test the store drivers, performance, cost or data races. The streams workload uses only "latest" and cuts
+// as positions, and its seals keep delayed messages; tests/system/engine tests the other forms. The signals theme leaves log
+// readers, links, pauses and seals to internal/system/sleep_test.go.
 package sim
