@@ -44,6 +44,8 @@ const adminPlaceholder = "arn:aws:iam::000007130012:role/placeholder"
 
 const boundaryPlaceholder = "arn:aws:iam::000007130013:policy/placeholder"
 
+// parameters returns the settings that a release offers. One that changes the structure of the template also needs an
+// entry in conditions and in variants, and possibly in combinations.
 func parameters() []parameter {
 	return append([]parameter{
 		{name: "arch", about: "Processor of the functions", def: "arm64", allowed: []string{"arm64", "amd64"}},

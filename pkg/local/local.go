@@ -73,7 +73,7 @@ type Options struct {
 	// at most 10 minutes.
 	DrainDelay time.Duration
 	// MemoryBudget is the memory in bytes that large requests and responses share, at least 32 MiB. With 0, it is a quarter
-	// of GOMEMLIMIT, or 128 MiB if that is not set.
+	// of GOMEMLIMIT, or 128 MiB if that is not set. A container's limit is ignored, because that memory belongs to the application.
 	MemoryBudget int64
 	// CommitInterval is the shortest time between two commits of a topic or subscription while three or more requests
 	// overlap. It saves store calls at the price of latency. With 0, only requests that arrive during a commit share the

@@ -22,6 +22,7 @@ const (
 
 // schema creates the tables, which docs/internals/formats.md describes. The large ones are vacuumed without pauses, because
 // by default autovacuum frees less than a busy deployment deletes. Their TOAST tables inherit that option.
+// Servers do not set it on existing tables, whose options an operator may have chosen.
 var schema = []string{
 	`CREATE TABLE spillway.settings (name text PRIMARY KEY, value bytea NOT NULL)`,
 
