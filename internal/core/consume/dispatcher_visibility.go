@@ -14,6 +14,7 @@ import (
 // The handler of a trigger on an SQS queue may change a message's visibility, through any process, while the dispatcher
 // extends or releases the same claim. The handler's timeout must win. So the dispatcher passes the expiries that it has
 // set or attempted to set, any other expiry counts as the handler's, and the claim is replaced by compare-and-swap.
+// A handler's expiry that equals one of the dispatcher's to the millisecond is not recognized.
 
 // ExtendUnlessChanged makes claimed messages expire at until, if their current expiry is one of own. Results are as for
 // Extend. The cost is one read and at most one update per claim.
@@ -33,6 +34,7 @@ func (s *TriggerService) ExtendUnlessChanged(
 
 // ReleaseKeepingChanges is like Release, except that a message whose expiry is not one of own stays hidden until exactly
 // that time, and is not dead-lettered before it.
+// It becomes a retry instead of staying in its claim, because live claims count towards the trigger's concurrency.
 func (s *TriggerService) ReleaseKeepingChanges(
 	ctx context.Context, topic, subscription string, receipts []queue.Receipt, opts ReleaseOptions, own []queue.Millis,
 ) ([]error, error) {

@@ -18,6 +18,7 @@ const (
 	DistributedLeaves = MaxDueLeaves
 	// DistributionLease is how long other claims leave the first record to the process that distributes, and how long they
 	// attempt no other distribution after an abandoned one.
+	// The lease is advisory: if its holder stops, only this time is lost.
 	DistributionLease = 3 * time.Second
 	// DistributionTime is how long claims prefer the leaves of a distribution. Workers that take longer to claim those
 	// are too few to conflict.

@@ -219,6 +219,7 @@ func (sc *Scanner) scanRefs(ctx context.Context, sel *Selection, r record.Offset
 // scanRef scans the messages of r that are in the ref at loc, and returns where it stopped.
 func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Located, r record.OffsetRange) (next queue.Offset, err error) {
 	inRef := record.OffsetRange{Lo: r.Lo, Hi: min(r.Hi, loc.End())}
+	// Redeliveries are matched again, because their index may have been unreadable the first time.
 	filtering := sel != nil && len(sc.Filter) > 0
 	if filtering {
 		inRef.Hi = min(inRef.Hi, inRef.Lo+maxFilteredAtOnce)

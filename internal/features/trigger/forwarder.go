@@ -66,6 +66,7 @@ func (e ScopeError) Unwrap() error { return e.error }
 
 // Open resolves the name of a destination. It returns KindNotFound if there is no such topic, and a ScopeError if the name
 // leads outside the prefixes of the token that set the trigger.
+// Each batch resolves the name again. A topic's ID would not do, because an SNS subscription may precede its queue and outlive it.
 func (f *Forwarder) Open(ctx context.Context, name string) (*Destination, error) {
 	return f.open(ctx, f.service.Catalog.Open, name)
 }

@@ -73,6 +73,7 @@ type SubscriptionConfig struct {
 	RateLimitPerKey RateLimit `json:"rate_limit_per_key,omitzero" format:"6"`
 	// ChainsFrom is set when an unordered subscription first gets a RateLimitPerKey, or an update adds or removes its
 	// MaxInFlightPerKey. It stays set. The subscription then tracks keys, and its cursors may create chains from this time on.
+	// By then, the cached settings of all processes have expired.
 	ChainsFrom queue.Millis `json:"chains_from,omitempty" format:"6"`
 
 	AdvisorySettings `json:"-"`
