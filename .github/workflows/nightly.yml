@@ -15,6 +15,7 @@ jobs:
     uses: ./.github/workflows/gate.yml
     with:
       full: true
+      strict: true # a release relies on this run for the suites that it does not repeat
 
   platforms:
     uses: ./.github/workflows/platforms.yml

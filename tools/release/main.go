@@ -4,7 +4,9 @@
 //
 //	go run ./tools/release -version v1.2.3 -out out/release
 //	go run ./tools/release -artifacts program,aws -systems linux/amd64 -arch arm64
+//	go run ./tools/release preflight out/release
 //	go run ./tools/release publish out/release
+//	go run ./tools/release site v1.2.3
 //	go run ./tools/release notices out/THIRD_PARTY_NOTICES
 //
 // No file in the repository holds the version: it is written into copies. Publishing builds nothing, so the files
@@ -14,7 +16,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -60,17 +61,22 @@ func main() {
 }
 
 func run(ctx context.Context, args []string, w io.Writer) error {
-	if len(args) > 0 && args[0] == "publish" {
-		if len(args) != 2 {
-			return errors.New("usage: publish FOLDER")
+	for _, command := range []struct {
+		name, argument string
+		run            func(string) error
+	}{
+		{"preflight", "FOLDER", func(dir string) error { return preflight(ctx, dir, execute, w) }},
+		{"publish", "FOLDER", func(dir string) error { return publish(ctx, dir, execute, w) }},
+		{"site", "TAG", func(tag string) error { return decideSite(ctx, tag, execute, w) }},
+		{"notices", "FILE", func(file string) error { return writeNotices(ctx, file) }},
+	} {
+		if len(args) == 0 || args[0] != command.name {
+			continue
 		}
-		return publish(ctx, args[1], execute, w)
-	}
-	if len(args) > 0 && args[0] == "notices" {
 		if len(args) != 2 {
-			return errors.New("usage: notices FILE")
+			return fmt.Errorf("usage: %s %s", command.name, command.argument)
 		}
-		return writeNotices(ctx, args[1])
+		return command.run(args[1])
 	}
 	flags := flag.NewFlagSet("release", flag.ContinueOnError)
 	tag := flags.String("version", "", "the release's `tag` (default: the tag of a clean checkout, or else a development version)")

@@ -25,38 +25,69 @@ type publisher struct {
 	uploads []string
 	// drafted is set if an earlier attempt has created the draft.
 	drafted bool
+	// published is set if an earlier attempt has finished.
+	published bool
 	// latest is set unless this is a prerelease, or a later version has been published.
 	latest bool
 }
 
-// publish publishes the release in dir, or what an earlier attempt has left of it.
-func publish(ctx context.Context, dir string, execute executor, w io.Writer) error {
+// newPublisher validates the release in dir, looks up the existing releases and installs the clients. It uploads nothing.
+func newPublisher(ctx context.Context, dir string, execute executor) (*publisher, error) {
 	tag, err := os.ReadFile(release{dir: dir}.path(versionFile))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	v, err := parseTag(strings.TrimSpace(string(tag)))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	p := &publisher{release: release{dir, v}, execute: execute, latest: !v.prerelease()}
 	if err := p.validateFiles(); err != nil {
-		return err
+		return nil, err
 	}
-	existing, err := p.listReleases(ctx)
+	existing, err := listReleases(ctx, execute)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, r := range existing {
 		switch {
 		case r.TagName == v.tag && !r.IsDraft:
-			_, err := fmt.Fprintf(w, "%s is already published\n", v.tag)
-			return err
+			p.published = true
 		case r.TagName == v.tag:
 			p.drafted = true
 		case !r.IsDraft && !r.IsPrerelease && semver.Compare(r.TagName, v.tag) > 0:
 			p.latest = false
 		}
+	}
+	if err := p.installClients(ctx); err != nil {
+		return nil, fmt.Errorf("installing the registries' clients: %w", err)
+	}
+	return p, nil
+}
+
+// preflight does what publish does before its first upload, and needs only read access.
+func preflight(ctx context.Context, dir string, execute executor, w io.Writer) error {
+	p, err := newPublisher(ctx, dir, execute)
+	if err != nil {
+		return err
+	}
+	state := "ready to be published as " + p.npmTag()
+	if p.published {
+		state = "already published"
+	}
+	_, err = fmt.Fprintf(w, "%s is %s\n", p.version.tag, state)
+	return err
+}
+
+// publish publishes the release in dir, or what an earlier attempt has left of it.
+func publish(ctx context.Context, dir string, execute executor, w io.Writer) error {
+	p, err := newPublisher(ctx, dir, execute)
+	if err != nil {
+		return err
+	}
+	if p.published {
+		_, err := fmt.Fprintf(w, "%s is already published\n", p.version.tag)
+		return err
 	}
 
 	// Uploads that can be replaced come before those that are permanent. The image comes before the chart that names it.
@@ -64,9 +95,8 @@ func publish(ctx context.Context, dir string, execute executor, w io.Writer) err
 		name string
 		run  func(context.Context) error
 	}{
-		{"installing the registries' clients", p.installClients},
 		{"uploading the files to a draft on GitHub", p.uploadDraft},
-		{"pushing the image", func(ctx context.Context) error { return p.pushImage(ctx, v.tag) }},
+		{"pushing the image", func(ctx context.Context) error { return p.pushImage(ctx, p.version.tag) }},
 		{"pushing the chart", p.pushChart},
 		{"publishing on PyPI", p.publishPython},
 		{"publishing on npm", p.publishNPM},
@@ -79,7 +109,7 @@ func publish(ctx context.Context, dir string, execute executor, w io.Writer) err
 			return fmt.Errorf("%s failed; remove the cause and publish the same files again: %w", step.name, err)
 		}
 	}
-	_, err = fmt.Fprintf(w, "published %s\n", v.tag)
+	_, err = fmt.Fprintf(w, "published %s\n", p.version.tag)
 	return err
 }
 
@@ -115,8 +145,8 @@ type gitHubRelease struct {
 	IsDraft, IsPrerelease bool
 }
 
-func (p *publisher) listReleases(ctx context.Context) ([]gitHubRelease, error) {
-	out, err := p.execute(ctx, "gh", "release", "list", "--repo", repository, "--limit", "10000", "--json", "tagName,isDraft,isPrerelease")
+func listReleases(ctx context.Context, execute executor) ([]gitHubRelease, error) {
+	out, err := execute(ctx, "gh", "release", "list", "--repo", repository, "--limit", "10000", "--json", "tagName,isDraft,isPrerelease")
 	if err != nil {
 		return nil, err
 	}

@@ -170,6 +170,22 @@ func TestPublishedReleaseIsNotChanged(t *testing.T) {
 	}
 }
 
+func TestPreflightPublishesNothing(t *testing.T) {
+	for tag, want := range map[string]string{
+		"v0.3.0": "v0.3.0 is ready to be published as latest\n",
+		"v0.2.0": "v0.2.0 is already published\n",
+	} {
+		r := newRegistries(gitHubRelease{TagName: "v0.2.0"})
+		var out strings.Builder
+		if err := preflight(t.Context(), writeRelease(t, tag).dir, r.execute, &out); err != nil || out.String() != want {
+			t.Errorf("printed %q, %v; want %q", &out, err, want)
+		}
+		if len(r.published) > 0 || len(r.releases) > 1 {
+			t.Errorf("%s: published %v, releases %v", tag, r.published, r.releases)
+		}
+	}
+}
+
 func TestOtherContentOnNPMStopsThePublication(t *testing.T) {
 	r := newRegistries()
 	r.npmIntegrity = "sha512-other"
@@ -192,6 +208,9 @@ func TestInvalidReleaseIsRefusedBeforePublishing(t *testing.T) {
 		"must be like v1.2.3":                  writeRelease(t, "v0.0.0-dev.g0123abc"),
 	} {
 		r := newRegistries()
+		if err := preflight(t.Context(), invalid.dir, r.execute, io.Discard); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("preflight: error %v, want %q", err, want)
+		}
 		if err := publish(t.Context(), invalid.dir, r.execute, io.Discard); err == nil || !strings.Contains(err.Error(), want) || r.commands > 0 {
 			t.Errorf("error %v after %d commands, want %q", err, r.commands, want)
 		}
