@@ -22,15 +22,15 @@ func TestLargeTablesAreVacuumedWithoutPauses(t *testing.T) {
 		t.Error("new tables lack the option")
 	}
 
-	changelog, err := os.ReadFile("../../../CHANGELOG.md")
+	notes, err := os.ReadFile("../../../docs/guides/upgrading-unreleased.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	server.Exec(`ALTER TABLE spillway.records RESET (autovacuum_vacuum_cost_delay); ALTER TABLE spillway.chunks RESET (autovacuum_vacuum_cost_delay)`)
 	exec(t, connect(t, url), `BEGIN; LOCK spillway.records, spillway.chunks IN ROW EXCLUSIVE MODE`) // as a commit in progress does
-	statements := regexp.MustCompile("ALTER TABLE spillway.records SET [^`]*").Find(changelog)
+	statements := regexp.MustCompile("ALTER TABLE spillway.records SET [^`]*").Find(notes)
 	exec(t, connect(t, url), `SET lock_timeout = '1min'; `+string(statements))
 	if !server.Holds(configured) {
-		t.Errorf("existing tables lack the option after the changelog's %q", statements)
+		t.Errorf("existing tables lack the option after the documented %q", statements)
 	}
 }

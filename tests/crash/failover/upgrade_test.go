@@ -20,7 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
-// previousVersion is the commit that must be able to share a database with the current code (CHANGELOG.md).
+// previousVersion is the commit that must be able to share a database with the current code (docs/guides/upgrading-unreleased.md).
 const previousVersion = "3e6aa3fd9b1b91a79fd3939e3ec6b59652a219a0"
 
 // level6Version supports format levels up to 6, so its databases can be raised, and a raise must lock it out.
