@@ -33,6 +33,7 @@ func usd(v float64) string {
 }
 
 const (
+	readme     = "../../../../../README.md"
 	guide      = "../../../../../docs/guides/cost.md"
 	pricesPage = "../../../../../docs/reference/prices.md"
 )
@@ -143,7 +144,31 @@ func TestTableReadme(t *testing.T) {
 	rows = append(rows,
 		[]string{"No messages and no worker (free on SQS)", "$" + usd(onStandard.Idle.Total) + " a month", "$" + usd(onLean.Idle.Total) + " a month"},
 		[]string{"Each idle worker", ratio(onStandard.Waiting.IdleWorker, sqsWorker), ratio(onLean.Waiting.IdleWorker, sqsWorker)})
-	doctable.Check(t, "../../../../../README.md", "prices", doctable.Render(rows), *update)
+	doctable.Check(t, readme, "prices", doctable.Render(rows), *update)
+}
+
+// TestTableDeployments_Slow checks the README's comparison of the functions, SQS and one process for a steady load.
+func TestTableDeployments_Slow(t *testing.T) {
+	w := lean(1, 1000)
+	w.Rate = 200
+	title := fmt.Sprintf("Modelled monthly bill for a steady %g single messages of 1 KB a second", w.Rate)
+	rows := [][]string{{title, "[Lean](docs/guides/lean.md) functions", "SQS", "One process"}}
+	add := func(name string, w cost.Workload) {
+		a := advise(t, w)
+		options := slices.Concat(a.Spillway, a.Others)
+		monthly := func(name string) string {
+			option := options[slices.IndexFunc(options, func(o cost.Option) bool { return o.Name == name })]
+			if option.Unavailable != "" {
+				t.Fatalf("%s: %s", name, option.Unavailable)
+			}
+			return "$" + usd(option.Monthly)
+		}
+		rows = append(rows, []string{name, monthly(cost.Functions), monthly("SQS standard"), monthly(cost.OneProcess)})
+	}
+	add(fmt.Sprintf("`spillway cost --preset lean --batch %d --rate %g --keep %gd`", w.Batch, w.Rate, w.Keep.Hours()/24), w)
+	w.Claim = 1
+	add("If workers also receive one at a time: add `--claim 1`", w)
+	doctable.Check(t, readme, "deployments", doctable.Render(rows), *update)
 }
 
 // TestTableWaiting checks the table of what waiting costs at each rate.
