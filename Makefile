@@ -555,8 +555,9 @@ bench-test-mode: bench-build ## compare the start, memory and reset of test mode
 static: ## build bin/spillway as a static binary (GOOS, GOARCH, VERSION)
 	@commit=$$(git describe --always --dirty --abbrev=40 --exclude '*' 2>/dev/null || true); \
 	cli=$$(go list -m)/cmd/spillway/internal/cli; \
+	manual=$$(go list -m)/internal/lib/manual; \
 	CGO_ENABLED=0 go build -trimpath -o '$(STATIC_OUT)' \
-		-ldflags "-s -w -X $$cli.linkedCommit=$$commit -X $$cli.linkedVersion=$(VERSION)" ./cmd/spillway
+		-ldflags "-s -w -X $$cli.linkedCommit=$$commit -X $$cli.linkedVersion=$(VERSION) -X $$manual.linkedVersion=$(VERSION)" ./cmd/spillway
 
 .PHONY: functions
 functions: ## build the Lambda functions into build/ and print their sizes (ARCH)

@@ -2101,7 +2101,7 @@ components:
         in seconds of the years 2000 to 2049 that was taken for milliseconds, which gives 11 to 30 January 1970.
     Ttl: { type: [number, "null"], format: double, minimum: 0.001, maximum: 316224000, description: "Seconds from commit to expiry; defaults to the topic's default_ttl." }
     DedupId: { type: string, maxLength: 128 }
-    Batch: { type: string, format: binary, description: An encoded batch; see docs/internals/formats.md. }
+    Batch: { type: string, format: binary, description: "An encoded batch; see docs/internals/formats.md." }
     Frames:
       type: string
       format: binary

@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/infra/spillway"
 	"github.com/spillway-mq/spillway/internal/aws/warming"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 )
 
 // config is the parsed context.
@@ -265,7 +266,7 @@ func readConfig(node constructs.Node) (*config, error) {
 	ours := regexp.MustCompile(`^[a-z][A-Za-z]*$`)
 	for key := range all {
 		if ours.MatchString(key) && !slices.ContainsFunc(known, func(s setting) bool { return s.key == key }) {
-			return nil, fmt.Errorf("unknown setting %q: docs/reference/aws.md lists them", key)
+			return nil, fmt.Errorf("unknown setting %q: %s lists them", key, manual.Link("docs/reference/aws.md#settings"))
 		}
 	}
 	for _, s := range known {

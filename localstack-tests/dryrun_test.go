@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 	"github.com/spillway-mq/spillway/tests/support/notrun"
 )
 
@@ -41,6 +42,10 @@ func TestDryRunOnAWS(t *testing.T) {
 	d := w.deployRelease(t, w.releasedProgram(t, dir), "DryRun", "arch="+runtime.GOARCH)
 	if want := strings.TrimSpace(string(tag)); d.Version != want {
 		t.Errorf("the stack's version is %s, want %s", d.Version, want)
+	}
+	address := manual.Resolve("docs/guides/scaling.md", d.Version)
+	if served := d.call(t, "GET", "/v1/openapi.yaml", nil); !bytes.Contains(served.body, []byte(address)) {
+		t.Errorf("the functions' OpenAPI document does not link to %s", address)
 	}
 	d.topic(t, "orders", object{}, object{})
 	sent := d.produce(t, "orders", object{"body": "hello"})

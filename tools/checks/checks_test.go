@@ -22,6 +22,7 @@ func TestModule(t *testing.T) {
 		t.Fatalf("found only %d packages: the root directory is wrong", len(src.Packages))
 	}
 	rules := map[string]func(*Source) []Problem{
+		"citations":     Citations,
 		"conditions":    Conditions,
 		"doc comments":  DocComments,
 		"package names": PackageNames,
@@ -52,6 +53,7 @@ func TestModule(t *testing.T) {
 		"home paths":    HomePaths,
 		"links":         Links,
 		"pages in code": PageReferences,
+		"console texts": ConsoleCitations,
 		"import cycles": ImportCycles,
 	} {
 		t.Run(name, func(t *testing.T) {

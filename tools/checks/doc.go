@@ -9,6 +9,7 @@
 //   - no two tracked files or folders have names that differ only in case;
 //   - the code and its tests use no name that exists on Linux but not on macOS;
 //   - every link between Markdown files leads to a file, and to a heading if it names one;
+//   - messages cite the manual through manual.Link, and every cited page and heading exists;
 //   - the TypeScript SDK has no import cycle;
 //   - the SDKs have the names and constants of docs/internals/consumers.md;
 //   - the tests of `make test` do not depend on real time, and take their randomness from the run's seed.

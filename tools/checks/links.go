@@ -36,10 +36,12 @@ func Links(fsys fs.FS, files []string) ([]Problem, error) {
 	return problems, nil
 }
 
+const pageReference = `docs/(guides|reference|internals)/[\w/.-]*\w(#[\w-]+)?`
+
 // PageReferences reports broken references to the documentation in files that are not Markdown, for example in comments and
 // error messages. A reference is a path from the module's root, such as docs/guides/aws.md#deploy.
 func PageReferences(fsys fs.FS, files []string) ([]Problem, error) {
-	reference := regexp.MustCompile(`docs/(guides|reference|internals)/[\w/.-]*\w(#[\w-]+)?`)
+	reference := regexp.MustCompile(pageReference)
 	var problems []Problem
 	for _, name := range files {
 		if path.Ext(name) == ".md" || strings.Contains(name, "/testdata/") {

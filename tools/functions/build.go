@@ -21,6 +21,8 @@ type options struct {
 	// Arch is a GOARCH.
 	Arch  string
 	Names []string
+	// Version is the version whose manual the functions link to. It is empty for a checkout.
+	Version string
 	// Zip selects whether to write an archive of each function.
 	Zip bool
 	// Starts is how many times to start each function. The report flags a fastest start above SlowStart.
@@ -57,7 +59,7 @@ func buildOne(ctx context.Context, o options, name, native string) (row string, 
 	if err := os.Remove(archive); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return "", err
 	}
-	if err := compile(ctx, o.Root, name, o.Arch, file); err != nil {
+	if err := compile(ctx, o, name, o.Arch, file); err != nil {
 		return "", err
 	}
 	binary, err := os.Stat(file)
@@ -99,14 +101,18 @@ const tags = "lambda.norpc,nethttpomithttp2,nocredentialchain"
 
 // compile builds one function. Trimmed paths and no VCS stamp make the build reproducible, so that a deployment
 // replaces only the functions that changed.
-func compile(ctx context.Context, root, name, arch, file string) error {
+func compile(ctx context.Context, o options, name, arch, file string) error {
 	abs, err := filepath.Abs(file)
 	if err != nil {
 		return err
 	}
-	args := []string{"build", "-buildvcs=false", "-mod=readonly", "-trimpath", "-tags", tags, "-ldflags", "-s -w", "-o", abs}
+	ldflags := "-s -w"
+	if o.Version != "" {
+		ldflags += " -X github.com/spillway-mq/spillway/internal/lib/manual.linkedVersion=" + o.Version
+	}
+	args := []string{"build", "-buildvcs=false", "-mod=readonly", "-trimpath", "-tags", tags, "-ldflags", ldflags, "-o", abs}
 	cmd := exec.CommandContext(ctx, "go", append(args, "./functions/"+name)...)
-	cmd.Dir = root
+	cmd.Dir = o.Root
 	cmd.Env = append(os.Environ(), "GOOS=linux", "GOARCH="+arch, "CGO_ENABLED=0", "GOWORK=off")
 	if output, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build functions/%s: %w\n%s", name, err, output)
@@ -149,7 +155,7 @@ func startTime(ctx context.Context, o options, name, file, native string) (strin
 	note := ""
 	if o.Arch != runtime.GOARCH {
 		file = filepath.Join(native, name)
-		if err := compile(ctx, o.Root, name, runtime.GOARCH, file); err != nil {
+		if err := compile(ctx, o, name, runtime.GOARCH, file); err != nil {
 			return "", err
 		}
 		note = ", as " + runtime.GOARCH

@@ -17,6 +17,8 @@ import (
 	"os/signal"
 	"runtime"
 	"time"
+
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 )
 
 func main() {
@@ -34,6 +36,8 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 	flags := flag.NewFlagSet("functions", flag.ContinueOnError)
 	flags.StringVar(&o.Arch, "arch", "arm64", "build for `arm64 or amd64`")
 	flags.StringVar(&o.Out, "out", "build", "write to this `folder`")
+	// The functions are compiled inside the module's folder, so Go records no version in them, even for a downloaded module.
+	flags.StringVar(&o.Version, "version", manual.Version(), "link to the manual of this `version`")
 	flags.BoolVar(&o.Zip, "zip", true, "write NAME.zip; a deployment with the CDK needs no archives")
 	flags.IntVar(&o.Starts, "starts", 10, "how often to start each; the fastest counts. 0 measures nothing")
 	if err := flags.Parse(args); err != nil {

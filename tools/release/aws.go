@@ -22,7 +22,7 @@ func (b *builder) awsArchive(ctx context.Context, work string) error {
 	}
 	for _, arch := range b.architectures {
 		built := filepath.Join(work, arch)
-		if _, err := execute(ctx, "go", "run", "./tools/functions", "-arch", arch, "-starts", "0", "-out", built); err != nil {
+		if _, err := execute(ctx, "go", "run", "./tools/functions", "-arch", arch, "-version", b.version.tag, "-starts", "0", "-out", built); err != nil {
 			return err
 		}
 		archives, err := filepath.Glob(filepath.Join(built, "*.zip"))
@@ -34,8 +34,7 @@ func (b *builder) awsArchive(ctx context.Context, work string) error {
 			if err != nil {
 				return err
 			}
-			// Content-addressed names let one bucket hold all releases, and an update changes only the modified
-			// functions.
+			// Content-addressed names let one bucket hold all releases.
 			name := fmt.Sprintf("%s-%s-%.12s.zip", strings.TrimSuffix(filepath.Base(archive), ".zip"), arch, sum)
 			if err := os.Rename(archive, filepath.Join(parts, name)); err != nil {
 				return err

@@ -133,7 +133,7 @@ func (b *builder) chart(ctx context.Context, work string) error {
 	if err := needAny("installing Helm needs micromamba, mamba or conda", helm, "micromamba", "mamba", "conda"); err != nil {
 		return err
 	}
-	if err := os.CopyFS(work, os.DirFS("packaging/helm")); err != nil {
+	if err := b.copySources("packaging/helm", work); err != nil {
 		return err
 	}
 	if err := copyFile(licenseFile, filepath.Join(work, licenseFile)); err != nil {

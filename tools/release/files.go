@@ -9,6 +9,9 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"unicode/utf8"
+
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 )
 
 // The files of a release whose names do not depend on the version.
@@ -129,6 +132,24 @@ func rewriteFile(from, to string, change func(string) string) error {
 		return err
 	}
 	return writeFile(to, change(string(text)))
+}
+
+// copySources copies a folder, and replaces the paths of the manual in its text files with the release's addresses.
+func (r release) copySources(from, to string) error {
+	return fs.WalkDir(os.DirFS(from), ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if entry.IsDir() {
+			return os.MkdirAll(filepath.Join(to, name), 0o750)
+		}
+		return rewriteFile(filepath.Join(from, name), filepath.Join(to, name), func(text string) string {
+			if !utf8.ValidString(text) {
+				return text
+			}
+			return manual.Resolve(text, r.version.tag)
+		})
+	})
 }
 
 func copyFile(from, to string) error {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 	"github.com/spillway-mq/spillway/tests/support/notrun"
 )
 
@@ -107,6 +108,11 @@ func TestVersions(t *testing.T) {
 		if err != nil || got != c.want {
 			t.Errorf("%s: %+v, %v; want %+v", name, got, err, c.want)
 		}
+		// A program knows only its version, and must derive the same ref from it.
+		const page = "docs/guides/aws.md"
+		if link, want := manual.Resolve(page, got.tag), repositoryURL+"/blob/"+got.ref+"/"+page; link != want {
+			t.Errorf("%s: messages link to %s, want %s", name, link, want)
+		}
 	}
 }
 
@@ -124,6 +130,17 @@ func TestAbsoluteLinks(t *testing.T) {
 		if got := absoluteLinks(text, "sdk/python/README.md", "v1.2.3"); got != want {
 			t.Errorf("%q became %q, want %q", text, got, want)
 		}
+	}
+}
+
+func TestCopiedSourcesLinkToTheManual(t *testing.T) {
+	r := release{dir: t.TempDir(), version: version{tag: "v1.2.3"}}
+	if err := r.copySources("../../packaging/helm", r.dir); err != nil {
+		t.Fatal(err)
+	}
+	const want = "runbook: " + repositoryURL + "/blob/v1.2.3/docs/"
+	if text, err := os.ReadFile(r.path("files/alerts.yml")); err != nil || !strings.Contains(string(text), want) {
+		t.Errorf("the alert rules do not contain %q (%v)", want, err)
 	}
 }
 

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"os"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -25,6 +24,7 @@ func (b *builder) pythonPackage(ctx context.Context, work string) error {
 	}
 	project := filepath.Join(work, "pyproject.toml")
 	if err := rewriteFile(project, project, func(text string) string {
+		text = strings.ReplaceAll(text, repositoryURL+"/blob/main/", repositoryURL+"/blob/"+b.version.ref+"/")
 		return pythonVersion.ReplaceAllLiteralString(text, `version = "`+b.version.python+`"`)
 	}); err != nil {
 		return err
@@ -53,7 +53,7 @@ func (b *builder) npmPackage(ctx context.Context, work string) error {
 // copySDK copies what a package is built from: src, the license, the README and the named files. It leaves out what an
 // earlier build has put beside them.
 func (b *builder) copySDK(sdk, work string, files ...string) error {
-	if err := os.CopyFS(filepath.Join(work, "src"), os.DirFS(filepath.Join(sdk, "src"))); err != nil {
+	if err := b.copySources(filepath.Join(sdk, "src"), filepath.Join(work, "src")); err != nil {
 		return err
 	}
 	for _, name := range slices.Concat(files, []string{licenseFile}) {

@@ -9,6 +9,7 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/spillway-mq/spillway/internal/aws/transient"
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 	"github.com/spillway-mq/spillway/internal/lib/stall"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -27,17 +28,19 @@ func (s *Stores) Check(ctx context.Context) error {
 	// The lower bound makes the table compare sort keys, which exposes a table that has none.
 	names := meta.Range{PK: record.NamespacePK, From: firstName, Limit: 1}
 	if _, err := s.Meta.Query(ctx, names); err != nil {
-		return explain(err, "open table", s.config.Table, deniedOnAWS)
+		return explain(err, "open table", s.config.Table, deniedOnAWS())
 	}
-	return checkBucket(ctx, s.Blob, s.config.Bucket, deniedOnAWS)
+	return checkBucket(ctx, s.Blob, s.config.Bucket, deniedOnAWS())
 }
 
-// The advice for rejected credentials, in a deployment on AWS and for the bucket of a PostgreSQL database.
-const (
-	deniedOnAWS  = "the credentials were rejected or lack a permission (docs/guides/aws-servers.md lists them)"
-	deniedBucket = "the credentials were rejected or lack a permission: check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, " +
-		"or the profile or role in use, and allow them to list, read, write and delete the bucket's objects"
-)
+// deniedOnAWS returns the advice for rejected credentials in a deployment on AWS.
+func deniedOnAWS() string {
+	return "the credentials were rejected or lack a permission (" + manual.Link("docs/guides/aws-servers.md#permissions") + " lists them)"
+}
+
+// deniedBucket is the advice for rejected credentials for the bucket of a PostgreSQL database.
+const deniedBucket = "the credentials were rejected or lack a permission: check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, " +
+	"or the profile or role in use, and allow them to list, read, write and delete the bucket's objects"
 
 // CheckBucket verifies that a bucket from OpenBucket exists and is accessible. It writes nothing. Errors are those of Check.
 func CheckBucket(ctx context.Context, bucket blob.Store, name string) error {

@@ -390,5 +390,5 @@ func errOutOfRange(field string, limit time.Duration) error {
 }
 
 func errNotABatch(cause error) error {
-	return queue.Invalid("body", nil, "is not a batch of docs/internals/formats.md: %v", cause)
+	return queue.Invalid("body", nil, "is not a valid encoded batch: %v", cause)
 }

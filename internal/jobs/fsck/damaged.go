@@ -35,7 +35,7 @@ func (sc *scan) checkDamaged(d *meta.Damaged) {
 	}
 	f := &Finding{
 		Kind: Corrupt, Topic: string(owner.topic), Segment: owner.seg, Key: d.At.String(),
-		Text: d.Corrupt().Error(), Effect: effectOfDamage(kind), Remedy: remedyRestore,
+		Text: d.Corrupt().Error(), Effect: effectOfDamage(kind), Remedy: remedyRestore(),
 	}
 	if sub := sc.subs[owner.sub]; sub != nil {
 		f.Topic, f.Subscription = string(sub.Topic), sub.Name

@@ -26,6 +26,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/segment"
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -261,7 +262,10 @@ func (f *Finding) setRange(seg queue.SegmentID, lo, hi queue.Offset) {
 const (
 	effectUnreadable = "these messages cannot be read; consumers get all others"
 	effectSpace      = "no message is affected, only space is wasted"
-	remedyRestore    = "restore it from a backup (on AWS the bucket keeps what was deleted: docs/guides/aws-recovery.md#restoring-lost-data)"
 	remedyCompactor  = "--repair schedules it for removal by the compactor"
 	remedyReportBug  = "please report this: it is a bug in Spillway"
 )
+
+func remedyRestore() string {
+	return "restore it from a backup (on AWS the bucket keeps what was deleted: " + manual.Link("docs/guides/aws-recovery.md#restoring-lost-data") + ")"
+}

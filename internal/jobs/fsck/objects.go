@@ -262,7 +262,7 @@ func (sc *scan) checkExportedFile(info *blob.Info, rest string) error {
 	if ends != magic+magic {
 		sc.report(&Finding{
 			Kind: Corrupt, Topic: id, Key: info.Key, File: sc.file(object{key: info.Key}), Text: "the Parquet file is incomplete",
-			Effect: "other programs cannot read it; its messages are not affected", Remedy: remedyRestore,
+			Effect: "other programs cannot read it; its messages are not affected", Remedy: remedyRestore(),
 		})
 	}
 	return sc.progress()
@@ -403,7 +403,7 @@ func (sc *scan) newLoss(r *record.Ref, kind queue.Kind) *Finding {
 	sc.reported[r.Object] = true
 	f := &Finding{
 		Kind: Corrupt, Key: r.Object, File: sc.file(object{key: r.Object, inline: r.Inline}),
-		Text: "the data of these messages is damaged", Effect: effectUnreadable, Remedy: remedyRestore,
+		Text: "the data of these messages is damaged", Effect: effectUnreadable, Remedy: remedyRestore(),
 	}
 	if kind == queue.KindNotFound {
 		f.Kind, f.Text = Missing, "the data of these messages is missing"

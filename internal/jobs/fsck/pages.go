@@ -34,7 +34,7 @@ func (sc *scan) checkMissingPages(id queue.SegmentID, s *segmentInfo) {
 		if gap.Lo >= gap.Hi {
 			continue
 		}
-		f := &Finding{Kind: Missing, Text: "the record that lists these messages is missing", Effect: effectUnreadable, Remedy: remedyRestore}
+		f := &Finding{Kind: Missing, Text: "the record that lists these messages is missing", Effect: effectUnreadable, Remedy: remedyRestore()}
 		f.setRange(id, gap.Lo, gap.Hi)
 		sc.report(f)
 	}
@@ -54,7 +54,7 @@ func (sc *scan) checkDamagedPages(id queue.SegmentID, s *segmentInfo) {
 		}
 		f := &Finding{
 			Kind: Corrupt, Segment: id, Key: p.At.String(), Text: "a record that lists messages is damaged",
-			Effect: "the segment's storage cannot be freed", Remedy: remedyRestore,
+			Effect: "the segment's storage cannot be freed", Remedy: remedyRestore(),
 		}
 		switch from := max(p.first, s.start); {
 		case !s.hasHead && (!sc.deleting(s.topic) || sc.forked(s.topic)): // the extent of the loss is unknown

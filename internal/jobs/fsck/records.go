@@ -83,13 +83,13 @@ func (sc *scan) checkForks(id queue.TopicID, t *topic) {
 	switch origin := t.lineage.Origin(); {
 	case !t.exists:
 	case len(t.lineage) != t.Depth:
-		report(Missing, "a record of what the fork inherits is missing", "the topic cannot be used", remedyRestore)
+		report(Missing, "a record of what the fork inherits is missing", "the topic cannot be used", remedyRestore())
 	case slices.ContainsFunc(t.lineage, func(f *record.Fork) bool { return gone(f.Parent) }):
-		report(Missing, "a topic that it was forked from is missing", "inherited messages cannot be read", remedyRestore)
+		report(Missing, "a topic that it was forked from is missing", "inherited messages cannot be read", remedyRestore())
 	case origin != nil && !slices.Contains(sc.topics[origin.Parent].Forks, id):
 		report(Inconsistent, "its parent does not list the fork", "inherited messages may be deleted", remedyReportBug)
 	case slices.ContainsFunc(t.Forks, gone):
-		report(Missing, "one of its forks is missing", "none of the topic's storage is freed", remedyRestore)
+		report(Missing, "one of its forks is missing", "none of the topic's storage is freed", remedyRestore())
 	}
 }
 
@@ -98,7 +98,7 @@ func (sc *scan) checkTopic(id queue.TopicID, t *topic) {
 	switch {
 	case !t.exists && t.name != "":
 		f.Kind, f.Text = Missing, "the name refers to a topic that no longer exists"
-		f.Effect, f.Remedy = "the topic cannot be used", remedyRestore
+		f.Effect, f.Remedy = "the topic cannot be used", remedyRestore()
 	case !t.exists:
 		return // its leftovers are reported by partition
 	case t.State == record.TopicDeleting:
@@ -163,7 +163,7 @@ func (sc *scan) checkSegment(id queue.SegmentID, s *segmentInfo) {
 	if !s.hasHead {
 		if !sc.damagedKeys[record.HeadKey(id)] {
 			report(Missing, "the segment's head is missing",
-				"nothing can be written to the segment, and its newest messages cannot be read", remedyRestore)
+				"nothing can be written to the segment, and its newest messages cannot be read", remedyRestore())
 		}
 		return
 	}
@@ -219,7 +219,7 @@ func (sc *scan) checkPartition(p *partition) {
 		f.Text, f.fix = "records remain of a segment that no longer exists", sc.fixByDeleting(p.pk)
 		if seg != nil && seg.next > seg.start {
 			f.Kind, f.Harmless, f.Text, f.fix = Missing, false, "no topic has this segment", nil
-			f.Effect, f.Remedy = "its messages cannot be read", remedyRestore
+			f.Effect, f.Remedy = "its messages cannot be read", remedyRestore()
 			f.setRange(p.seg, seg.start, seg.next)
 		} else if seg != nil && seg.pages > 0 {
 			f.fix = sc.fixOrphanSegment(p.seg)

@@ -2,8 +2,10 @@ package rest
 
 import (
 	"net/http"
+	"sync"
 
 	"github.com/spillway-mq/spillway/docs"
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -43,10 +45,13 @@ func (s *server) serveOptional(c *requestContext, h http.Handler) error {
 	return nil
 }
 
+// servedSpec returns the OpenAPI document with this build's addresses of the manual.
+var servedSpec = sync.OnceValue(func() string { return manual.Resolve(string(docs.OpenAPI), manual.Version()) })
+
 func (s *server) spec(c *requestContext) error {
 	buf := s.buffer()
 	defer s.recycle(buf)
-	buf.Write(docs.OpenAPI)
+	buf.WriteString(servedSpec())
 	return writeBody(c.w, http.StatusOK, mediaTypeYAML, buf)
 }
 

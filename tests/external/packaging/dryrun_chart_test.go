@@ -22,6 +22,9 @@ func (c *candidate) testChart(t *testing.T, file string) {
 	if "v"+metadata.Version != c.tag || metadata.AppVersion != c.tag {
 		t.Errorf("the chart of %s has %+v", c.tag, metadata)
 	}
+	for _, name := range []string{"values.yaml", "files/alerts.yml"} {
+		c.checkCitations(t, name, read(t, chart+"/"+name))
+	}
 
 	r := renderChart(t, chart, "persistence: {enabled: true}")
 	pod := r["StatefulSet"].Spec.Template.Spec

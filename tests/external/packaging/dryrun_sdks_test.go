@@ -37,11 +37,12 @@ func (c *candidate) runClient(t *testing.T, client *exec.Cmd) {
 }
 
 // checkREADME checks that a package has its README, without links that work only in the repository.
-func checkREADME(t *testing.T, text string) {
+func (c *candidate) checkREADME(t *testing.T, text string) {
 	if !strings.Contains(text, "client for Spillway") {
 		t.Errorf("the package has no README: %.200s", text)
 	}
 	prose := regexp.MustCompile("(?ms)^```.*?\n```|`[^`\n]*`").ReplaceAllString(text, "")
+	c.checkCitations(t, "the package's description", prose)
 	for _, link := range regexp.MustCompile(`\]\(([^)]*)\)`).FindAllStringSubmatch(prose, -1) {
 		if !strings.Contains(link[1], "://") {
 			t.Errorf("the README has the relative link %s", link[1])
@@ -64,7 +65,7 @@ func (c *candidate) testPython(t *testing.T, file string) {
 	}
 	installed("spillway/py.typed")
 	installed("spillway_mq-*.dist-info/licenses/LICENSE")
-	checkREADME(t, installed("spillway_mq-*.dist-info/METADATA"))
+	c.checkREADME(t, installed("spillway_mq-*.dist-info/METADATA"))
 	c.runClient(t, commandIn(t, dir, dir+"/venv/bin/python", "client.py"))
 }
 
@@ -81,7 +82,7 @@ func (c *candidate) testNPM(t *testing.T, file string) {
 	}
 	read(t, installed+metadata.Types)
 	read(t, installed+"LICENSE")
-	checkREADME(t, read(t, installed+"README.md"))
+	c.checkREADME(t, read(t, installed+"README.md"))
 	prints(t, "^function", commandIn(t, dir, "node", "--print", `typeof require("spillway-mq").Client`))
 	c.runClient(t, commandIn(t, dir, "node", "client.mjs"))
 }

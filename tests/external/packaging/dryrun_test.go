@@ -5,6 +5,8 @@ package packaging
 import (
 	"debug/buildinfo"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +16,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"go.yaml.in/yaml/v4"
 
 	"github.com/spillway-mq/spillway/tests/support/notrun"
 )
@@ -91,9 +95,40 @@ func installedProgram(t *testing.T, program string) image {
 // checkProgram checks the version of a program or an image, and moves a message through it as server and client.
 func (c *candidate) checkProgram(t *testing.T, run image) {
 	prints(t, "^spillway "+regexp.QuoteMeta(c.tag)+" ", run(nil, "version"))
+	help, err := run(nil, "deploy", "--help").Output()
+	check(t, err)
+	c.checkCitations(t, "the help", string(help))
 	serving(t, run([]string{"SPILLWAY_LISTEN=127.0.0.1:0"}, "serve"), func(url, _ string) {
 		produceAndConsume(t, run, "SPILLWAY_ENDPOINT="+url)
+		c.checkServedOpenAPI(t, url)
 	})
+}
+
+func (c *candidate) checkServedOpenAPI(t *testing.T, url string) {
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url+"/v1/openapi.yaml", http.NoBody)
+	check(t, err)
+	response, err := http.DefaultClient.Do(request)
+	check(t, err)
+	defer func() { _ = response.Body.Close() }()
+	document, err := io.ReadAll(response.Body)
+	check(t, err)
+	check(t, yaml.Unmarshal(document, new(any)))
+	c.checkCitations(t, "the OpenAPI document", string(document))
+}
+
+// checkCitations checks that text cites Markdown pages, and only by their addresses at the release's tag or commit.
+func (c *candidate) checkCitations(t *testing.T, what, text string) {
+	ref := strings.TrimSuffix(strings.TrimPrefix(c.tag, "v0.0.0-dev.g"), ".dirty")
+	want := "https://github.com/spillway-mq/spillway/blob/" + ref + "/"
+	pages := regexp.MustCompile(`[\w:/.-]+/[\w-]+\.md\b`).FindAllString(text, -1)
+	if len(pages) == 0 {
+		t.Errorf("%s cites no page", what)
+	}
+	for _, page := range pages {
+		if !strings.HasPrefix(page, want) {
+			t.Errorf("%s cites %s, want an address below %s", what, page, want)
+		}
+	}
 }
 
 func produceAndConsume(t *testing.T, run image, env ...string) {

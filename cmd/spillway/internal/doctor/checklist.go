@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
@@ -53,7 +54,7 @@ func examineReported[T any](a advice, c check, fact Fact[T], judge func(check, T
 	case t == nil:
 		return judge(c, fact.Value)
 	case t.Kind == Absent:
-		return c.bad(Unknown, a.upgrade+", or check by hand: docs/guides/production.md", "not checked: this version does not report it")
+		return c.bad(Unknown, a.upgrade+", or check by hand: "+manual.Link("docs/guides/production.md"), "not checked: this version does not report it")
 	case t.Kind == Denied:
 		return c.bad(Unknown, a.denied, "not checked: permission denied")
 	case t.Kind == NotLookedUp:

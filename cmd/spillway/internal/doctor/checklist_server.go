@@ -4,6 +4,7 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
@@ -36,7 +37,7 @@ func ExamineFleet(l *Checklist, withFormatLevel bool) []Finding {
 	}
 	out := []Finding{examineReported(serverAdvice(), check{"servers.count", ""}, l.Servers, func(c check, list wire.ServerList) Finding {
 		if len(list.Servers) < 2 {
-			return c.bad(Warn, "start a second server with the same configuration, behind a load balancer (docs/guides/high-availability.md)",
+			return c.bad(Warn, "start a second server with the same configuration, behind a load balancer ("+manual.Link("docs/guides/high-availability.md")+")",
 				"only one server is running, so nothing is served while it restarts")
 		}
 		return c.ok("%d servers are running", len(list.Servers))
@@ -66,7 +67,7 @@ func checkDurability(c check, s wire.Setup) Finding {
 
 func checkAuthentication(c check, authentication string) Finding {
 	if authentication == wire.AuthenticationNone {
-		return c.bad(Warn, "start the server with --token-file FILE (docs/guides/running.md)",
+		return c.bad(Warn, "start the server with --token-file FILE ("+manual.Link("docs/guides/running.md#tokens-and-tls")+")",
 			"no token is required, so anyone who can connect can read and delete messages")
 	}
 	return c.ok("requests need a token")
@@ -74,7 +75,7 @@ func checkAuthentication(c check, authentication string) Finding {
 
 func checkCredentials(c check, s wire.Setup) Finding {
 	if !s.LimitedCredentials {
-		return c.bad(Warn, "give each service a token with only the rights and topics that it needs (docs/guides/prefixes.md)",
+		return c.bad(Warn, "give each service a token with only the rights and topics that it needs ("+manual.Link("docs/guides/prefixes.md")+")",
 			"every token and key has the right admin, so every service can delete every topic")
 	}
 	return c.ok("there are tokens or keys with limited rights")
@@ -82,7 +83,7 @@ func checkCredentials(c check, s wire.Setup) Finding {
 
 func checkBackup(c check, s wire.Setup) Finding {
 	if !s.ContinuousBackup {
-		return c.bad(Warn, "start the server with --backup-to s3://BUCKET/PREFIX (docs/guides/continuous-backup.md)",
+		return c.bad(Warn, "start the server with --backup-to s3://BUCKET/PREFIX ("+manual.Link("docs/guides/continuous-backup.md")+")",
 			"there is no continuous backup, so losing the disk loses all messages since any manual backup")
 	}
 	return c.ok("the continuous backup is on")
@@ -116,7 +117,7 @@ func (l *Checklist) checkTLS(a advice) Finding {
 // checkBaseURL detects a proxy that changes the scheme, host or path without the server knowing.
 func (l *Checklist) checkBaseURL(c check, s wire.Setup) Finding {
 	if s.PublicURL == "" && normalizeURL(s.BaseURL) != normalizeURL(l.Endpoint) {
-		return c.bad(Warn, "start the server with --public-url and the URL that clients use (docs/guides/running.md)",
+		return c.bad(Warn, "start the server with --public-url and the URL that clients use ("+manual.Link("docs/guides/running.md#behind-a-proxy")+")",
 			"upload and queue URLs begin with %s, and not with this address", s.BaseURL)
 	}
 	return c.ok("upload and queue URLs begin with %s", s.BaseURL)

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
 )
 
@@ -35,7 +36,7 @@ func (f *PostgresFacts) checkStandby(c check, s postgres.Status) Finding {
 		return c.bad(Warn, "name a standby in synchronous_standby_names",
 			"no standby is synchronous: a failover loses acknowledged messages")
 	case !s.Synchronous():
-		return c.bad(Warn, "add a synchronous standby (docs/guides/high-availability.md), unless the storage itself is replicated",
+		return c.bad(Warn, "add a synchronous standby ("+manual.Link("docs/guides/high-availability.md")+"), unless the storage itself is replicated",
 			"there is no standby: losing the database's disk loses messages")
 	}
 	return examine(c, f.Replication, func(c check, r Replication) Finding { return checkSynchronous(c, s.SynchronousStandbyNames, r) })

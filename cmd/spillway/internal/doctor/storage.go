@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 )
 
@@ -94,7 +95,7 @@ func checkBucket(f *Facts) []Finding {
 	out := []Finding{
 		c.ok("exists"),
 		pair.expect(f.Pair.Failure, "dynamodb:GetItem, dynamodb:Query and s3:GetObject", f.Pair.Value == "",
-			pair.bad(Fail, "use the table and the bucket of one deployment (docs/guides/aws-recovery.md, One bucket for each table)", "%s", f.Pair.Value), "belongs to the table"),
+			pair.bad(Fail, "use the table and the bucket of one deployment ("+manual.Link("docs/guides/aws-recovery.md#one-bucket-for-each-table")+")", "%s", f.Pair.Value), "belongs to the table"),
 		public.expect(ignoreAbsent(f.Blocked.Failure), "s3:GetBucketPublicAccessBlock", f.Blocked.Value, open, "public access is blocked"),
 		encryption.expect(ignoreAbsent(f.Encryption.Failure), "s3:GetEncryptionConfiguration", f.Encryption.Value != "" && !kms, plain, f.Encryption.Value),
 		tls.expect(ignoreAbsent(f.Policy.Failure), "s3:GetBucketPolicy", deniesPlainHTTP(f.Policy.Value, f.BucketName), allowsHTTP(f, tls), "plain HTTP is denied"),
@@ -198,7 +199,7 @@ func checkLifecycle(f *Facts) Finding {
 		if !r.overlaps(blob.PrefixUploads) {
 			continue
 		}
-		found := c.bad(Warn, "make sure that no topic keeps messages for so long (docs/reference/aws.md, the setting uploadExpiryDays)", "rule %q deletes uploads after %d days, including those of messages", r.ID, r.ExpireDays)
+		found := c.bad(Warn, "make sure that no topic keeps messages for so long (see uploadExpiryDays in "+manual.Link("docs/reference/aws.md#settings")+")", "rule %q deletes uploads after %d days, including those of messages", r.ID, r.ExpireDays)
 		warning = &found
 	}
 	switch {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 )
 
 func checkFunctions(f *Facts) []Finding {
@@ -192,7 +194,7 @@ func checkAlarms(f *Facts) []Finding {
 	}
 	c.name = "alarms.on"
 	if len(on) > 0 {
-		out = append(out, c.bad(Warn, "see docs/reference/aws.md, Alarms, for what each means", "in alarm: %s", strings.Join(on, ", ")))
+		out = append(out, c.bad(Warn, "see "+manual.Link("docs/reference/aws.md#alarms")+" for what each means", "in alarm: %s", strings.Join(on, ", ")))
 	} else {
 		out = append(out, c.ok("none in alarm"))
 	}

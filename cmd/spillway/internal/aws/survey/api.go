@@ -1,12 +1,12 @@
 package survey
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"net/url"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -45,7 +45,8 @@ func (s *surveyor) api(ctx context.Context) {
 	document, err := c.Document(ctx)
 	f.API.Same.Failure = probeResult(err).Failure
 	if err == nil {
-		f.API.Same.Value = bytes.Equal(document, s.o.Document)
+		// Two versions with the same API still link to different manuals.
+		f.API.Same.Value = manual.Unresolve(string(document)) == string(s.o.Document)
 	} else if f.API.Same.Failure == nil {
 		f.API.Same.Failure = &doctor.LookupError{Text: doctor.OneLine(err)}
 	}

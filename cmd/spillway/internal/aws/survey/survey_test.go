@@ -16,6 +16,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/survey"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/local"
 )
@@ -109,6 +110,28 @@ func TestFailedLookupsAreUnknown(t *testing.T) {
 	for _, check := range []string{"stack", "table", "bucket", "alarms"} {
 		if got[check] != doctor.Unknown {
 			t.Errorf("%s = %q, want unknown", check, got[check])
+		}
+	}
+}
+
+func TestDocumentComparisonIgnoresTheManualsVersion(t *testing.T) {
+	t.Parallel()
+	const document = "description: See docs/guides/scaling.md."
+	for served, same := range map[string]bool{document: true, document + " Changed.": false} {
+		api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/v1/openapi.yaml" {
+				http.NotFound(w, r)
+				return
+			}
+			_, _ = io.WriteString(w, manual.Resolve(served, "v1.2.3"))
+		}))
+		t.Cleanup(api.Close)
+		o := options()
+		o.Document = []byte(document)
+		o.Dial = func(context.Context, string) (*client.Client, error) { return client.New(api.URL, client.Options{}) }
+		f := survey.Survey(t.Context(), rejecting(t, http.StatusForbidden, "AccessDenied", 0), place, o)
+		if got := f.API.Same; got.Failure != nil || got.Value != same {
+			t.Errorf("%q: same = %+v, want %t", served, got, same)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/internal/aws/warming"
 	"github.com/spillway-mq/spillway/internal/lib/amount"
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 )
 
 func billText(b *cost.Bill) string {
@@ -142,7 +143,7 @@ func adviceText(a *cost.Advice, deployCommand string) string {
 	}
 	add("Spillway, lean: ", a.Spillway)
 	add("", a.Others)
-	return fmt.Sprintf("\n%s\n%s%sdocs/guides/cost.md explains these figures.\n", out, recommendation(a, deployCommand), comparison(a))
+	return fmt.Sprintf("\n%s\n%s%s%s explains these figures.\n", out, recommendation(a, deployCommand), comparison(a), manual.Link("docs/guides/cost.md"))
 }
 
 // recommendation says which way to run Spillway is the cheapest, and what its price assumes.

@@ -22,6 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/preset"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/setting"
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 )
 
 // releaseFile is the archive that `make release` writes, and the default release to deploy.
@@ -52,7 +53,8 @@ RELEASE is spillway-aws.zip, or the folder it was unpacked to. By default the fi
 folder, and then next to this program. Its archives are uploaded to a private bucket in the region,
 spillway-releases-ACCOUNT-REGION, which is created if necessary.
 
-Omitted settings keep their values, and an empty value restores the default. docs/reference/aws.md describes them:
+Omitted settings keep their values, and an empty value restores the default.
+` + manual.Link("docs/reference/aws.md#settings") + ` describes them:
 arch, logLevel, defaultRetention, rateLimit, burstLimit, sqsRateLimit, sqsBurstLimit, oldestMessageAge, alarmTopic,
 auth, jwtIssuer, jwtAudience, sqsKeys, forwardAdmins, producerLinger, bucket, table, preset, recoveryDays,
 dashboard, accessLog, alarms, metrics, functionUrls, functionMemory, pollPause, pollPauseAfter, apiConcurrency,
@@ -64,8 +66,9 @@ A new standard stack gets these cheaper settings, unless you give others. An upd
   ` + deployed.Text(preset.NewStackValues()) + `
 
 --preset lean deploys at the lowest cost, and gives up point-in-time restore and most monitoring
-(docs/guides/lean.md). Its clients should use the output FunctionUrl, because API Gateway bills every request to
-ApiUrl. "spillway cost" prices both presets for your workload.
+(` + manual.Link("docs/guides/lean.md") + `).
+Its clients should use the output FunctionUrl, because API Gateway bills every request to ApiUrl.
+"spillway cost" prices both presets for your workload.
 
 A preset changes only defaults, so a setting that you give overrides it. A change that ends the restore window of
 an existing stack asks for confirmation, or needs --end-restore-window.

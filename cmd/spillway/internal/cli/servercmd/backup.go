@@ -24,6 +24,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/internal/lib/backup"
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -31,7 +32,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const backupsOnAWS = `on AWS the table and the bucket keep their own history: see "Restoring lost data" in docs/guides/aws-recovery.md`
+func backupsOnAWS() string {
+	return "on AWS the table and the bucket keep their own history: see " + manual.Link("docs/guides/aws-recovery.md#restoring-lost-data")
+}
 
 // backupRun is the state of one backup or restore command.
 type backupRun struct {
@@ -140,7 +143,7 @@ func withBackupFlags(env *app.Env, do func(context.Context, *backupRun) error, f
 	c.RunE = func(c *cobra.Command, args []string) (err error) {
 		switch {
 		case r.aws:
-			return exit.Usagef("%s is for data folders and PostgreSQL; %s", c.Name(), backupsOnAWS)
+			return exit.Usagef("%s is for data folders and PostgreSQL; %s", c.Name(), backupsOnAWS())
 		case r.data == "" && c.Flags().Changed("data"):
 			return exit.Usagef("--data: is empty")
 		}
@@ -272,7 +275,7 @@ func (r *backupRun) create(ctx context.Context, w io.Writer) (from string, sum *
 
 // fetch downloads a backup from the server to w, and verifies it while copying.
 func (r *backupRun) fetch(ctx context.Context, query url.Values, w io.Writer) (*backup.Summary, error) {
-	unsupported := exit.Usagef("%s cannot create backups: for an older server on PostgreSQL, use --postgres; %s", r.Endpoint, backupsOnAWS)
+	unsupported := exit.Usagef("%s cannot create backups: for an older server on PostgreSQL, use --postgres; %s", r.Endpoint, backupsOnAWS())
 	if r.Signs() {
 		return nil, unsupported
 	}
