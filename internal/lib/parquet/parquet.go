@@ -6,6 +6,8 @@
 // and the reader decides how to decode them (docs/internals/compaction.md#parquet-files).
 //
 // Equal rows produce identical files. Memory use is bounded by one row group plus one row, regardless of file size.
+//
+// The writer is injected into the compactor, so that the other Lambda functions do not link the Parquet library (1.4 MB).
 package parquet
 
 import (
