@@ -103,7 +103,7 @@ ARCH ?=
 CONTEXT ?=
 CDK_ARGS ?=
 BOOTSTRAP ?= yes
-# The emulator's port in `make local-aws` (default: 4566). Spillway's API uses the next one.
+# The emulator's port in `make local-aws` (default: 4566). Spillway's API uses the next one. Also the port of `make docs-serve`.
 PORT ?=
 # `make release` (docs/internals/releasing.md): the version (default: from git), and comma-separated artifacts and
 # platforms, as in program,aws and linux/amd64 (default: all). There, ARCH defaults to both architectures.
@@ -187,6 +187,17 @@ serve: build ## run a local server (SERVE_ARGS)
 .PHONY: demo
 demo: build ## run the demonstration against a local server
 	@exec $(BIN)/spillway demo
+
+.PHONY: docs
+docs: ## build the manual as a site in out/site (VERSION); a broken link fails it; needs Python and npm
+	@tools/zensical
+	@go build -buildvcs=false -o $(OUT)/site-tools/ ./cmd/spillway ./tools/site
+	@$(OUT)/site-tools/site -spillway $(OUT)/site-tools/spillway -ref '$(or $(VERSION),main)' -out $(OUT)
+	@echo "site: $(OUT)/site"
+
+.PHONY: docs-serve
+docs-serve: docs ## build the site, and serve it on http://127.0.0.1:8000 until Ctrl-C (PORT)
+	@exec python3 -m http.server --bind 127.0.0.1 --directory $(OUT)/site $(or $(PORT),8000)
 
 .PHONY: clean
 clean: ## remove build output, but keep the installed tools

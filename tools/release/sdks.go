@@ -7,13 +7,11 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/spillway-mq/spillway/tools/internal/mdlink"
 )
 
-var (
-	pythonVersion = regexp.MustCompile(`(?m)^version = ".*"$`)
-	// markdownLink matches a link, an image or a link definition. It also matches code, so that no link is found inside it.
-	markdownLink = regexp.MustCompile("(?ms)^```.*?\n```|`[^`\n]*`|(!\\[[^\\]]*)?(\\]\\(|^\\[[^\\]\n]+\\]: +)([^)\\s]+)") //nolint:gocritic // with (?m), the second ^ is the start of a line
-)
+var pythonVersion = regexp.MustCompile(`(?m)^version = ".*"$`)
 
 func (b *builder) pythonPackage(ctx context.Context, work string) error {
 	if err := needAny("it needs Python 3.11 or newer", "python3"); err != nil {
@@ -70,21 +68,11 @@ func (b *builder) copySDK(sdk, work string, files ...string) error {
 // absoluteLinks points the relative links of a page at the repository as it is at ref. On PyPI and npm they would lead
 // nowhere, or to the manual of another version.
 func absoluteLinks(text, page, ref string) string {
-	return markdownLink.ReplaceAllStringFunc(text, func(match string) string {
-		parts := markdownLink.FindStringSubmatch(match)
-		image, opening, target := parts[1], parts[2], parts[3]
-		if target == "" || strings.Contains(target, ":") {
-			return match
-		}
-		file, _, _ := strings.Cut(target, "#")
-		fragment := target[len(file):]
-		if file == "" {
-			file = path.Base(page)
-		}
+	return mdlink.Rewrite(text, page, func(file string, image bool) string {
 		view := "blob"
-		if image != "" {
+		if image {
 			view = "raw"
 		}
-		return image + opening + repositoryURL + "/" + path.Join(view, ref, path.Dir(page), file) + fragment
+		return repositoryURL + "/" + path.Join(view, ref, file)
 	})
 }

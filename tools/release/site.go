@@ -11,8 +11,7 @@ import (
 
 // decideSite prints whether a release's manual replaces the site, as the output "deploy" of a workflow step.
 //
-// The site has one version: the highest stable release, or the highest prerelease until there is a stable one. Even
-// the first prerelease needs a site, because its messages link to it.
+// The site has one version: the highest stable release, or the highest prerelease until there is a stable one.
 func decideSite(ctx context.Context, tag string, execute executor, w io.Writer) error {
 	v, err := parseTag(tag)
 	if err != nil {

@@ -1,0 +1,36 @@
+# Zensical's settings. tools/site appends the navigation.
+site_name: Spillway
+site_description: A message queue and a replayable log on object storage
+site_url: https://spillway-mq.github.io/spillway/
+docs_dir: site-source
+site_dir: site
+theme:
+  # The site makes no request to another host.
+  font: false
+  features:
+    - content.code.copy
+    - navigation.footer
+    - navigation.path
+    - navigation.prune
+    - navigation.tabs
+    - search.highlight
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+      toggle: { icon: lucide/sun, name: Switch to dark mode }
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+      toggle: { icon: lucide/moon, name: Switch to light mode }
+# Only the syntax that GitHub has too, and GitHub's anchors.
+markdown_extensions:
+  - tables
+  - sane_lists
+  - toc:
+      permalink: true
+      slugify: !!python/object/apply:pymdownx.slugs.slugify { kwds: { case: lower } }
+  - pymdownx.highlight
+  - pymdownx.superfences:
+      custom_fences:
+        - name: mermaid
+          class: mermaid
+          format: !!python/name:pymdownx.superfences.fence_code_format
