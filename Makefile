@@ -270,7 +270,7 @@ vet: ## run go vet
 	@go vet -tags postgres $(postgres_packages)
 	@go vet -tags clients,moreclients,postgres ./tests/external/clients ./tests/external/duckdb ./tests/compat
 	@go vet -tags release,packaging,postgres ./tests/external/packaging
-	@go vet -tags browser ./tests/external/console
+	@go vet -tags browser ./tests/external/console ./tools/site
 	@cd bench && go vet -tags peers,postgres ./...
 
 .PHONY: lint
@@ -351,8 +351,8 @@ test-postgres: ## test on real PostgreSQL, PgBouncer, nginx and S3-compatible se
 	exit $$status
 
 .PHONY: test-console
-test-console: console-check ## lint and type-check the web console, and test it in Chromium
-	@go test -tags browser -count=1 -timeout 15m $(TESTFLAGS) ./tests/external/console
+test-console: console-check docs ## lint and type-check the web console, and test it and the manual's site in Chromium
+	@go test -tags browser -count=1 -timeout 15m $(TESTFLAGS) ./tests/external/console ./tools/site
 
 .PHONY: test-s3
 test-s3: ## run the S3 driver's conformance suite against versitygw

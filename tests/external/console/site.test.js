@@ -1,0 +1,68 @@
+// The manual's site, which `make docs` builds. It shares the console's browser and its checks.
+import assert from "node:assert/strict";
+import { readdir, readFile } from "node:fs/promises";
+import { extname } from "node:path";
+import { listen, screenshot, test } from "./support/browser.js";
+import { eventually } from "./support/server.js";
+
+const site = new URL("../../../out/site/", import.meta.url);
+const types = { ".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml" };
+
+/** Serves the site below a path, as GitHub Pages does, and returns its URL. */
+async function serve(t) {
+  const port = await listen(t, async (request, response) => {
+    const file = new URL(request.url, "http://site").pathname.replace(/\/$/, "/index.html").match(/^\/spillway\/(.*)/)?.[1];
+    try {
+      const body = await readFile(new URL(`./${file}`, site));
+      response.writeHead(200, { "Content-Type": types[extname(file)] ?? "application/octet-stream" }).end(body);
+    } catch {
+      response.writeHead(404).end();
+    }
+  });
+  return `http://127.0.0.1:${port}/spillway/`;
+}
+
+/** What new users search for, and the sections that answer it. */
+const questions = {
+  "delay a message": /faq\/#.*delay/,
+  "dead letter queue": /faq\/#.*dead-letter/,
+  "maximum message size": /faq\/#.*size|reference\/limits/,
+  "how much does it cost": /faq\/#.*cost|guides\/cost/,
+  "exactly once": /faq\/#.*exactly-once/,
+  "message ordering": /faq\/#.*order|writing-a-worker\/#.*ordering/,
+  "replay messages": /(faq|api\/consume)\/#.*replay/,
+  "docker compose": /guides\/running\/#.*compose|faq\/#.*docker/,
+  authentication: /(faq|api|guides\/running)\/#.*authentication/,
+  "migrate from SQS": /faq\/#.*migrate|guides\/moving/,
+};
+
+test("site: the answers to common questions are among the first three results", async (t, open) => {
+  const page = await open(await serve(t));
+  await page.getByRole("button", { name: "Search" }).first().click();
+  for (const [question, answer] of Object.entries(questions)) {
+    await page.getByRole("combobox").fill(question);
+    await eventually(async () => {
+      const results = (await page.getByRole("option").evaluateAll((links) => links.map((link) => link.href))).map((href) => new URL(href));
+      assert.equal(results[0]?.searchParams.get("h"), question);
+      const best = results.slice(0, 3).map((url) => url.pathname + url.hash);
+      assert.match(best.join("\n"), answer);
+    });
+  }
+});
+
+test("site: every diagram is drawn", async (t, open) => {
+  const url = await serve(t);
+  const page = await open(url);
+  let total = 0;
+  for (const file of await readdir(site, { recursive: true })) {
+    if (!file.endsWith(".html")) continue;
+    const count = (await readFile(new URL(file, site), "utf8")).split('<pre class="mermaid">').length - 1;
+    if (count === 0) continue;
+    await page.goto(url + file);
+    // The theme replaces the source with a div once Mermaid has drawn it.
+    await eventually(async () => assert.equal(await page.locator("div.mermaid").count(), count, file));
+    await screenshot(page, `site ${file}`);
+    total += count;
+  }
+  assert.ok(total >= 6, `found only ${total} diagrams`);
+});
