@@ -40,6 +40,8 @@ TIMED_PACKAGES := /tests/crash/
 # The packages of `make race` and `make stress`: those whose goroutines share state in a server or a client.
 CONCURRENT_PACKAGES := /internal/(server|system|jobs|transport/(rest|sqsapi)|lib/(keylock|notify|tasks))$$|/pkg/client(/internal/direct)?$$
 CONCURRENT_PACKAGES := $(CONCURRENT_PACKAGES)|/(produce|consume|catalog|backlog|logread|segment|topics|trigger)$$|/(boltmeta|bucketbackup|fileblob|lease|meter|faketime)$$
+# The quick tests that `make race` leaves to `make race-all`. They repeat one path for each fault or for many megabytes, which is slow under the detector.
+REPETITIVE := (Each|Every)Step|^TestSnapshotIsDueOnlyIfItShortensARestore$$|^TestTextWithTooManyEscapesIsSentInBase64$$|^TestResponseEndsAtItsEncodedLimit$$
 # The packages that `make race-all` leaves out, because the race detector would find nothing: they use one goroutine,
 # measure simulated time, or run programs that are built without it.
 NEVER_RACE := /tests/(compat|perf/(flood|floodsearch|latency|leader|compactor)|crash/soak|platform)$$|/(cost|lineage)$$|/tools/|/docs$$
@@ -251,7 +253,7 @@ kill-short: ## run the kill loop with five kills
 
 .PHONY: race
 race: ## run the quick tests of the concurrent packages under the race detector
-	@$(go_test_race) -timeout 20m -skip '$(SLOW)' $(TESTFLAGS) $(concurrent_packages)
+	@$(go_test_race) -timeout 20m -skip '$(SLOW)|$(REPETITIVE)' $(TESTFLAGS) $(concurrent_packages)
 
 .PHONY: compat
 compat: tools-oasdiff need-node ## check the APIs, SDKs, command line, settings, metrics and stored data against their baselines

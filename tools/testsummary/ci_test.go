@@ -60,6 +60,21 @@ func ciRun(t *testing.T, outputs map[string]string, args ...string) (output stri
 	return string(out), cmd.ProcessState.ExitCode()
 }
 
+func TestCIReportsBothSuitesThatRunTogether(t *testing.T) {
+	suites := []string{"test", "sim-fixed", "compat", "race"}
+	for _, failing := range suites[1:] {
+		outputs := make(map[string]string)
+		for _, name := range suites {
+			outputs[name] = passingTest(t, "Test"+name, "fine\n")
+		}
+		delete(outputs, failing)
+		out, exitCode := ciRun(t, outputs, suites...)
+		if exitCode != 1 || !strings.Contains(out, "=== "+failing+": FAILED") || !strings.HasSuffix(out, "\n3 passed, 1 failed, 0 skipped\n") {
+			t.Errorf("when %s fails, the exit code is %d: %q", failing, exitCode, out)
+		}
+	}
+}
+
 // passingTest returns the stream of a test that passes and prints the given output.
 func passingTest(t *testing.T, name, output string) string {
 	var stream strings.Builder
