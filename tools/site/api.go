@@ -45,7 +45,7 @@ func apiPages(source []byte) (*site, error) {
 	}
 	add("Overview", "index", apiOverview(api))
 	for _, tag := range api.Tags {
-		add(strings.ToUpper(tag.Name[:1])+tag.Name[1:], tag.Name, byTag[tag.Name])
+		add(capitalize(tag.Name), tag.Name, byTag[tag.Name])
 	}
 	add("Error codes", "errors", errorCodes(string(source)))
 	add("Schemas", "schemas", schemaPage(api.Components.Schemas))
@@ -56,9 +56,13 @@ func apiOverview(api *openapi3.T) *document {
 	d := &document{"# HTTP API", "These pages are generated from [the OpenAPI document](openapi.yaml), which a server also has at `/v1/openapi.yaml`."}
 	var schemes [][]string
 	for _, name := range sortedKeys(api.Components.SecuritySchemes) {
-		schemes = append(schemes, []string{name, prose(api.Components.SecuritySchemes[name].Value.Description)})
+		scheme := api.Components.SecuritySchemes[name].Value
+		schemes = append(schemes, []string{code("Authorization: " + capitalize(scheme.Scheme) + " …"), prose(scheme.Description)})
 	}
-	d.add("## Conventions", prose(api.Info.Description), "## Authentication", table(schemes, "Scheme", "Description"))
+	for _, server := range api.Servers {
+		d.add("Default address: " + code(server.URL))
+	}
+	d.add("## Conventions", prose(api.Info.Description), "## Authentication", table(schemes, "Header", "Description"))
 	return d
 }
 
@@ -73,11 +77,16 @@ func errorCodes(source string) *document {
 func (d *document) addOperation(request string, shared openapi3.Parameters, operation *openapi3.Operation) {
 	title, rest, _ := strings.Cut(operation.Summary, ". ")
 	d.add("## "+prose(strings.TrimSuffix(title, ".")), codeBlock("text", request), prose(rest), prose(operation.Description))
+	d.add("Operation ID: " + code(operation.OperationID))
 
 	var rows [][]string
 	for _, ref := range slices.Concat(shared, operation.Parameters) {
 		p := ref.Value
-		rows = append(rows, []string{code(p.Name), p.In, typeOf(p.Schema), describe(p.Description, p.Schema, p.Required)})
+		description := describe(p.Description, p.Schema, p.Required)
+		if p.Example != nil {
+			description += " Example: " + literal(p.Example) + "."
+		}
+		rows = append(rows, []string{code(p.Name), p.In, typeOf(p.Schema), description})
 	}
 	d.add(table(rows, "Parameter", "In", "Type", "Description"))
 
@@ -116,5 +125,7 @@ func contentOf(content openapi3.Content) string {
 	}
 	return strings.Join(forms, ", or ")
 }
+
+func capitalize(word string) string { return strings.ToUpper(word[:1]) + word[1:] }
 
 func sortedKeys[M ~map[string]V, V any](m M) []string { return slices.Sorted(maps.Keys(m)) }

@@ -22,7 +22,7 @@ func TestAPIPagesCoverTheDocument(t *testing.T) {
 	}
 	for route, item := range api.Paths.Map() {
 		for method, operation := range item.Operations() {
-			wantIn(t, s, "api/"+operation.Tags[0]+".md", "\n"+method+" "+route+"\n")
+			wantIn(t, s, "api/"+operation.Tags[0]+".md", "\n"+method+" "+route+"\n", code(operation.OperationID))
 		}
 	}
 	for name, schema := range api.Components.Schemas {
@@ -38,6 +38,8 @@ func TestAPIPagesCoverTheDocument(t *testing.T) {
 		wantIn(t, s, "api/errors.md", fmt.Sprintf("| `%s` |", name))
 	}
 	wantIn(t, s, "api/errors.md", "| `throttled` | 429, retryable |")
+	wantIn(t, s, "api/index.md", "`Authorization: Bearer …`")
+	wantIn(t, s, "api/read.md", "Example: `kind:new`.")
 	wantIn(t, s, "api/topics.md",
 		"| `topic` | path | [Name](schemas.md#name) | **Required.**",
 		"Minimum: `1`. Maximum: `1000`. Default: `100`.",

@@ -36,6 +36,6 @@ Global flags:
 	wantIn(t, s, "commands/topic-create.md",
 		`Create &lt;topic> with \_ID and \* \* \*; see [guides/aws.md#deploy](../guides/aws.md#deploy).`,
 		"```sh\nspillway topic create a | cat\n```",
-		"| `-a, --age duration` | a\\|b, not with --bytes |\n| `--quiet` | print nothing |",
+		"| `-a, --age duration` | a\\|b, not with `--bytes` |\n| `--quiet` | print nothing |",
 		"[global flags](index.md#flags)")
 }

@@ -25,6 +25,9 @@ const toolsDir = ".tools/zensical"
 //go:embed zensical.yml
 var settings string
 
+//go:embed tables.css
+var tableStyles string
+
 func main() {
 	program := flag.String("spillway", "bin/spillway", "the `program` whose help is published")
 	ref := flag.String("ref", "main", "the tag or `branch` for links to source files")
@@ -58,6 +61,7 @@ func render(ctx context.Context, s *site, out string) error {
 	if err := os.RemoveAll(source); err != nil {
 		return err
 	}
+	s.files["assets/tables.css"] = tableStyles
 	for name, text := range s.files {
 		if err := writeFile(filepath.Join(source, name), text); err != nil {
 			return err

@@ -8,8 +8,8 @@ import (
 var (
 	// citation matches a reference to the manual in the help or the OpenAPI document.
 	citation = regexp.MustCompile(`\bdocs/((?:guides|reference|internals)/[\w/-]+\.md(?:#[\w-]+)?)`)
-	// markup matches a code span, or a character outside one that Markdown would interpret.
-	markup = regexp.MustCompile("`[^`]*`|[<*\\[\\\\|]|\\b_")
+	// markup matches a code span, a flag, or a character that Markdown would interpret.
+	markup = regexp.MustCompile("`[^`]*`|\\B--[a-z][a-z0-9-]*|[<*\\[\\\\|]|\\b_")
 )
 
 // prose turns text, whose only markup is code spans, into Markdown for a generated page.
@@ -18,6 +18,8 @@ func prose(text string) string {
 		switch match[0] {
 		case '`':
 			return match
+		case '-':
+			return code(match)
 		case '<':
 			return "&lt;"
 		}

@@ -4,6 +4,9 @@ site_description: A message queue and a replayable log on object storage
 site_url: https://spillway-mq.github.io/spillway/
 docs_dir: site-source
 site_dir: site
+extra_css: [assets/tables.css]
+validation:
+  unresolved_references: true
 theme:
   # The site makes no request to another host.
   font: false

@@ -24,7 +24,7 @@ async function serve(t) {
 
 /** What new users search for, and the sections that answer it. */
 const questions = {
-  "delay a message": /faq\/#.*delay/,
+  "delay a message": /(faq|guides\/concepts)\/#.*delay/,
   "dead letter queue": /faq\/#.*dead-letter/,
   "maximum message size": /faq\/#.*size|reference\/limits/,
   "how much does it cost": /faq\/#.*cost|guides\/cost/,
@@ -32,7 +32,7 @@ const questions = {
   "message ordering": /faq\/#.*order|writing-a-worker\/#.*ordering/,
   "replay messages": /(faq|api\/consume)\/#.*replay/,
   "docker compose": /guides\/running\/#.*compose|faq\/#.*docker/,
-  authentication: /(faq|api|guides\/running)\/#.*authentication/,
+  authentication: /(faq|api)\/#.*authentication|reference\/access/,
   "migrate from SQS": /faq\/#.*migrate|guides\/moving/,
 };
 
