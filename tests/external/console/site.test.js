@@ -34,6 +34,11 @@ const questions = {
   "docker compose": /guides\/running\/#.*compose|faq\/#.*docker/,
   authentication: /(faq|api)\/#.*authentication|reference\/access/,
   "migrate from SQS": /faq\/#.*migrate|guides\/moving/,
+  backup: /guides\/backup-and-recovery/,
+  "python consumer example": /faq\/#.*example-consumer/,
+  "cancel a scheduled job": /faq\/#.*cancel/,
+  terraform: /faq\/#.*terraform/,
+  "run in unit tests": /faq\/#.*unit-tests/,
 };
 
 test("site: the answers to common questions are among the first three results", async (t, open) => {
