@@ -23,7 +23,7 @@ func TestZensicalRejectsABrokenAnchor(t *testing.T) {
 	if err := renderLinkTo("errors"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(filepath.Join(out, "site/start/a/index.html")); err != nil {
+	if _, err := os.Stat(filepath.Join(out, "site", "start", "a", "index.html")); err != nil {
 		t.Error(err)
 	}
 	if err := renderLinkTo("gone"); err == nil || !strings.Contains(err.Error(), "start/a.md") {
