@@ -46,8 +46,8 @@ type Reporter struct {
 	clock  queue.Clock
 	logger *slog.Logger
 
-	// running serializes Run, whose calls overlap in a failover.
-	running sync.Mutex
+	// running serializes Run, whose calls overlap in a failover. They may start in any order, so the wait must be cancellable.
+	running chan struct{}
 
 	mu sync.Mutex
 	// journals are in the order of their primaries.
@@ -61,7 +61,7 @@ type Reporter struct {
 
 // New returns a Reporter.
 func New(ids *queue.IDs, clock queue.Clock, logger *slog.Logger) *Reporter {
-	return &Reporter{ids: ids, clock: clock, logger: logger}
+	return &Reporter{ids: ids, clock: clock, logger: logger, running: make(chan struct{}, 1)}
 }
 
 // NewJournal returns the journal for a primary that replaces all earlier ones.
@@ -76,8 +76,12 @@ func (r *Reporter) NewJournal(id primary.ID) *Journal {
 // Run compares the journals that precede current with the stores, which are bound to the primary of current. It returns
 // when those journals can no longer grow, or ctx ends.
 func (r *Reporter) Run(ctx context.Context, current *Journal, stores Stores) {
-	r.running.Lock()
-	defer r.running.Unlock()
+	select {
+	case r.running <- struct{}{}:
+	case <-ctx.Done():
+		return
+	}
+	defer func() { <-r.running }()
 	r.mu.Lock()
 	journals := slices.Clone(r.journals[:slices.Index(r.journals, current)+1])
 	r.mu.Unlock()

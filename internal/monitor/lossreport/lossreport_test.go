@@ -254,3 +254,25 @@ func TestReportSurvivesAFaultAtEachCall(t *testing.T) {
 		})
 	}, fault.FailBefore, fault.FailAfter)
 }
+
+// After two failovers in a row, the run of the newest primary may start first. The one before it must still stop in time.
+func TestWaitingRunEndsWithItsContext(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		d := deploy(t, record.FormatFailover)
+		d.promote(d.records)
+		replaced := d.servers[0].journal
+		d.promote(d.records)
+		s := d.servers[0]
+		stores := lossreport.Stores{Meta: record.EnforceFormatLevel(d.records, time.Now), Blob: d.objects}
+		go s.reporter.Run(t.Context(), s.journal, stores)
+		time.Sleep(time.Second)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		start := time.Now()
+		s.reporter.Run(ctx, replaced, stores)
+		if took := time.Since(start); took != time.Second {
+			t.Errorf("the run returned after %v, want 1s", took)
+		}
+	})
+}
