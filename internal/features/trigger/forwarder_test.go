@@ -88,8 +88,11 @@ func (f *fixture) wantOnceInOrder(topic string, n int) {
 // dispatcher can write a payload and then lose the commit to another one.
 func (f *fixture) sweepAndAudit() {
 	f.t.Helper()
-	time.Sleep(3 * queue.GracePeriod)
-	f.Must(f.Compact.CollectAll(f.ctx))
+	// The first run may also merge pages. The second deletes what that has replaced, after the grace period.
+	for range 2 {
+		time.Sleep(3 * queue.GracePeriod)
+		f.Must(f.Compact.CollectAll(f.ctx))
+	}
 	f.Audit()
 }
 
