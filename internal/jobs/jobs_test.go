@@ -358,7 +358,7 @@ func TestSchedulesRunOnTimeInAFleet(t *testing.T) {
 	})
 }
 
-// A run that has lost a conflict ends between two milliseconds, as this process starts.
+// A jittered retry leaves the loop a fraction of a millisecond late. The test starts the process with such an offset.
 func TestSchedulesDoNotInheritTheDelayOfARun(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		time.Sleep(900 * time.Microsecond)

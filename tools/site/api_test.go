@@ -55,3 +55,17 @@ func TestOperationWithAnUnknownTagFailsTheBuild(t *testing.T) {
 		t.Errorf("got %v, want an error that names the operation", err)
 	}
 }
+
+func TestFieldsOfInlineObjectsAreListed(t *testing.T) {
+	inner := openapi3.NewObjectSchema().WithProperty("id", openapi3.NewStringSchema())
+	outer := openapi3.NewObjectSchema().
+		WithProperty("one", inner).
+		WithProperty("list", openapi3.NewArraySchema().WithItems(inner)).
+		WithProperty("map", openapi3.NewObjectSchema().WithAdditionalProperties(inner))
+	page := schemaPage(openapi3.Schemas{"Outer": outer.NewRef()}).String()
+	for _, field := range []string{"one.id", "list[].id", "map.*.id"} {
+		if !strings.Contains(page, "| `"+field+"` | string |") {
+			t.Errorf("the field %s is missing:\n%s", field, page)
+		}
+	}
+}

@@ -30,7 +30,7 @@ func prose(text string) string {
 
 func code(text string) string { return "`" + text + "`" }
 
-// document is the blocks of a generated page.
+// document is a generated page, as a list of Markdown blocks.
 type document []string
 
 // add appends the blocks that are not empty.

@@ -8,7 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/tools/internal/mdlink"
 )
 
-// entry is a page or a section of the navigation. A page without a title has that of its first heading.
+// entry is a page or a section of the navigation. A page's title defaults to its first heading.
 type entry struct {
 	title, target string
 	children      []*entry

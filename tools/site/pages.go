@@ -80,7 +80,7 @@ func (s *site) addPage(repository fs.FS, page string, pages []string, ref string
 	return errors.Join(problems...)
 }
 
-// sitePath returns where the site has a file of the repository.
+// sitePath maps a path in the repository to a path in the site.
 func sitePath(file string) string {
 	switch file {
 	case homePage:
