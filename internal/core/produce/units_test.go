@@ -62,7 +62,7 @@ func TestEarlyRollsSaveWriteUnits_Slow(t *testing.T) {
 		"no producer":            {0, 1, 10 * time.Millisecond, usage{330, 6, 74}, usage{192, 15, 66}},
 		"one producer":           {1, 1, 10 * time.Millisecond, usage{341, 6, 74}, usage{192, 17, 68}},
 		"ten producers":          {10, 1, 10 * time.Millisecond, usage{423, 6, 74}, usage{332, 9, 74}},
-		"32 producers":           {32, 1, 10 * time.Millisecond, usage{613, 6, 86}, usage{533, 9, 96}},
+		"32 producers":           {32, 1, 10 * time.Millisecond, usage{613, 6, 86}, usage{517, 10, 100}},
 		"always a new producer":  {commits, 1, 10 * time.Millisecond, usage{750, 6, 426}, usage{720, 6, 386}},
 		"many commits a second":  {1, 1, 5 * time.Millisecond, usage{341, 6, 74}, usage{341, 6, 74}},
 		"many messages a second": {1, 40, 10 * time.Millisecond, usage{352, 6, 74}, usage{352, 6, 74}},
@@ -109,5 +109,31 @@ func TestPromotionsRollEarly(t *testing.T) {
 	})
 	if appends := used.Row("append"); appends.Ops != promotions || appends.WriteUnits != 2*promotions {
 		t.Errorf("got %d appends for %d write units, want %d for 2 units each", appends.Ops, appends.WriteUnits, promotions)
+	}
+}
+
+// The first message in each load bucket adds a counter to the head. These topics have keys of different slots and lengths,
+// so in some of them it is a counter that takes the head over the threshold.
+func TestNewLoadCountersDoNotHideAnEarlyRoll(t *testing.T) {
+	const queues, commits = 100, 16
+	for _, prepared := range []bool{false, true} {
+		f := newBilledFixture(t, true)
+		names := f.createQueues(queues, retainFor(4*day))
+		used := f.Count(func() {
+			for commit := range commits {
+				for i, name := range names {
+					m := produce.Message{Key: fmt.Appendf(nil, "%0*d", i%16, i*commits+commit)}
+					if prepared {
+						f.Must(f.Produce.CommitAll(t.Context(), f.prepareEach(f.Produce, []string{name}, m)))
+					} else {
+						f.Send(name, m)
+					}
+				}
+				f.Advance(time.Second)
+			}
+		})
+		if got := used.Ops("put page"); got != queues {
+			t.Errorf("prepared %v: %d heads were rolled, want all %d", prepared, got, queues)
+		}
 	}
 }

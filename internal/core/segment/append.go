@@ -214,7 +214,7 @@ func (c *appendCall) onSuccess(ctx context.Context, res meta.Result, took time.D
 	if c.log.isChurning(head) {
 		c.log.churningTopics.Add(c.commit.Segment.Topic, c.log.clock.Millis())
 	}
-	if c.shouldRoll(head, res.Item.Size) || c.log.earlyRollPays(head, res) && (c.commit.Busy == nil || !c.commit.Busy(head)) {
+	if c.shouldRoll(head, res.Item.Size) || c.log.earlyRollPays(&c.op, head, res) && (c.commit.Busy == nil || !c.commit.Busy(head)) {
 		c.log.rollInBackground(ctx, head)
 	}
 	c.checkWriteRate(ctx, head, res.Item.Size, took)

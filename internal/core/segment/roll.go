@@ -136,12 +136,13 @@ func needsWorkRecord(first queue.Offset) bool {
 
 // rollLongHeads rolls, in parallel, the long or large heads among the results of a transaction, as Append does after a
 // commit. If a roll fails, the next writer rolls.
-func (l *Log) rollLongHeads(ctx context.Context, results []meta.Result) {
+func (l *Log) rollLongHeads(ctx context.Context, ops []meta.Op, results []meta.Result) {
 	var rolls sync.WaitGroup
 	defer rolls.Wait()
 	for i := range results {
 		head, ok := results[i].Item.Record.(*record.Head)
-		if ok && (len(head.Tail) >= queue.RollRefs || results[i].Item.Size >= queue.RollBytes || l.earlyRollPays(head, results[i])) {
+		op, _ := ops[i].(record.Append) // other ops add no counters
+		if ok && (len(head.Tail) >= queue.RollRefs || results[i].Item.Size >= queue.RollBytes || l.earlyRollPays(&op, head, results[i])) {
 			rolls.Go(func() { _ = l.Roll(ctx, head) })
 		}
 	}

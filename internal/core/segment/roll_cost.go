@@ -14,17 +14,24 @@ const (
 	refReserve = 96
 	// pageOverhead is about the size of a page's record without its refs.
 	pageOverhead = 96
+	// counterBytes is about the size of a load bucket's counter, with its name.
+	counterBytes = 5
 )
 
 // earlyRollPays reports whether the append with this result should roll a head that is not due by its number of refs.
 //
 // That is so if the next commit would pay for one more write unit, and the roll costs less than one unit for each ref
 // that it moves. Only the append that takes the head over the threshold qualifies, so only one writer rolls.
-func (l *Log) earlyRollPays(head *record.Head, res meta.Result) bool {
+func (l *Log) earlyRollPays(op *record.Append, head *record.Head, res meta.Result) bool {
 	if !l.tuneForDynamoDB {
 		return false
 	}
 	tailBytes, addedBytes := encodedSizes(head, res)
+	for i, n := range op.Buckets {
+		if n > 0 && head.Load.Buckets[i] == uint64(n) {
+			addedBytes += counterBytes // a counter takes no space until its first message
+		}
+	}
 	size := res.Item.Size
 	if meta.WriteUnits(size+refReserve) == meta.WriteUnits(size-addedBytes+refReserve) {
 		return false

@@ -48,7 +48,7 @@ func (l *Log) TransactWith(
 		outcome, err := l.Recover(ctx, ops, err)
 		return nil, outcome, err
 	}
-	l.rollLongHeads(ctx, results)
+	l.rollLongHeads(ctx, ops, results)
 	return results, Appended, nil
 }
 
