@@ -66,8 +66,12 @@ func TestMinIOSendsBucketEvents(t *testing.T) {
 			},
 		})
 	}
-	_, err = objects.PutBucketNotificationConfiguration(ctx, &s3.PutBucketNotificationConfigurationInput{
-		Bucket: &bucket.Name, NotificationConfiguration: &rules,
+	// MinIO already serves buckets while it registers its notification targets.
+	wait.For(t, "MinIO to register the webhooks", func() bool {
+		_, err = objects.PutBucketNotificationConfiguration(ctx, &s3.PutBucketNotificationConfigurationInput{
+			Bucket: &bucket.Name, NotificationConfiguration: &rules,
+		})
+		return err == nil || !strings.Contains(err.Error(), "destination ARN does not exist")
 	})
 	check(t, err)
 
