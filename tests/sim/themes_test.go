@@ -14,15 +14,6 @@ func TestSeedsOperators(t *testing.T) {
 	)
 }
 
-// In this run a skip of the messages in flight takes effect, its response is lost, and the claim expires before the update is
-// repeated. The call must still count the messages as changed.
-func TestOperatorCountsChangesAfterTheirClaimExpires(t *testing.T) {
-	opts := Options{Seed: 5020, Steps: 700, Often: []string{Operators}}
-	if res := simulate(t, opts); res.Finding != nil {
-		report(t, opts, res)
-	}
-}
-
 func TestSeedsRedrivesByID(t *testing.T) {
 	runSeeds(t, Options{Workload: "redrive", Steps: scenarioSteps, Often: []string{Operators}}, 1,
 		"messages redriven by ID", "IDs skipped by a redrive", "keys redriven by ID from several segments",

@@ -149,6 +149,19 @@ func TestChangePendingRacesWithAConsumer(t *testing.T) {
 				t.Errorf("%d writes made %d dead letters", writes, dead)
 			}
 		})
+		run("an expiry and a lost response of "+string(action), func(t *testing.T, f *consumetest.Fixture, _ *record.Segment, _ []consumetest.Received) {
+			req := forAll(action)
+			req.State = backlog.PendingInFlight
+			writes := 0
+			wantRacedChange(f, consumetest.RacedStore{After: func() bool {
+				writes++
+				if writes == 1 {
+					time.Sleep(queue.DefaultVisibilityTimeout + time.Second)
+				}
+				return writes == 1
+			}}, req, 1)
+			wantPending(f, "", "")
+		})
 	}
 }
 
