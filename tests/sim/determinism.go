@@ -1,17 +1,18 @@
 package sim
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"hash/fnv"
 	"io"
 	"math/rand/v2"
 	"runtime"
+	"runtime/pprof"
 	"slices"
 	"strconv"
 	"sync"
 	"time"
+	"unsafe"
 
 	"github.com/petermattis/goid"
 
@@ -23,6 +24,9 @@ import (
 // be repeatable. So a goroutine that does not hold the token blocks until the scheduler grants it, which it does in
 // the order of the ops. Goroutines wait for the token when they read the clock, generate an ID, check the op's context,
 // begin or end a store call, or call keylock.Yield.
+//
+// Only world.quiesce grants the token, and nobody holds it when quiesce returns. A holder could otherwise run in the middle of a
+// step if the runtime preempts the scheduler, or between two timers that are due at the same instant.
 //
 // A context that is derived from the op's does not wait for the token when it is checked. Code that waits for another
 // goroutine must therefore call keylock.Yield before it uses shared state, such as a cache. The race detector
@@ -56,19 +60,13 @@ func (b *runToken) wait(label string, id int64) {
 	<-w.granted
 }
 
-// grant makes a goroutine the holder.
-func (b *runToken) grant(id int64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.holder = id
-}
-
-// grantNext grants the token to the first waiting goroutine, and returns false if there is none. Goroutines of one op
-// are ordered by ID, which is the order in which they were started.
+// grantNext takes the token from its holder, which must be blocked, and grants it to the first waiting goroutine. It returns
+// false if there is none. Goroutines of one op are ordered by ID, which is the order in which they were started.
 func (b *runToken) grantNext() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.waiting) == 0 {
+		b.holder = 0
 		return false
 	}
 	slices.SortFunc(b.waiting, func(a, o *tokenWaiter) int {
@@ -150,15 +148,15 @@ type idSource struct {
 	seed  uint64
 	token *runToken
 
-	mu      sync.Mutex // guards the fields below
-	labels  map[int64]string
+	mu      sync.Mutex                // guards the fields below
+	labels  map[unsafe.Pointer]string // by profilerLabels
 	streams map[string]*rand.Rand
 	// unowned counts draws by goroutines that belong to no op. The seed does not determine their order.
 	unowned int
 }
 
 func newIDSource(seed uint64, b *runToken) *idSource {
-	return &idSource{seed: seed, token: b, labels: make(map[int64]string), streams: make(map[string]*rand.Rand)}
+	return &idSource{seed: seed, token: b, labels: make(map[unsafe.Pointer]string), streams: make(map[string]*rand.Rand)}
 }
 
 var _ io.Reader = (*idSource)(nil)
@@ -185,43 +183,31 @@ func (s *idSource) Read(b []byte) (int, error) {
 
 func (s *idSource) ids() *queue.IDs { return queue.NewIDs(s) }
 
-// register assigns the calling goroutine to the op with the given label, and returns the goroutine's ID. A process never
-// reuses a goroutine ID.
+// register assigns the calling goroutine, and those that it starts from now on, to the op with the given label. It returns the
+// goroutine's ID, which a process never reuses.
 func (s *idSource) register(label string) int64 {
-	id := goid.Get()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.labels[id] = label
+	current, id := s.lookup()
+	if current != label {
+		pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels("op", label)))
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.labels[profilerLabels()] = label
+	}
 	return id
 }
 
 // lookup returns the op label and the ID of the calling goroutine.
 func (s *idSource) lookup() (label string, id int64) {
-	id = goid.Get()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	label, ok := s.labels[id]
-	if !ok {
-		label = s.labels[parentGoroutine()]
-		s.labels[id] = label
-	}
-	return label, id
+	return s.labels[profilerLabels()], goid.Get()
 }
 
-// parentGoroutine returns the ID of the goroutine that started the calling one, or 0 if there is none. Only a stack trace
-// exposes it, which is too slow to take on every call.
-func parentGoroutine() int64 {
-	const marker = " in goroutine "
-	trace := make([]byte, 64<<10)
-	trace = trace[:runtime.Stack(trace, false)]
-	at := bytes.LastIndex(trace, []byte(marker))
-	if at < 0 {
-		return 0
-	}
-	digits, _, _ := bytes.Cut(trace[at+len(marker):], []byte("\n"))
-	id, _ := strconv.ParseInt(string(digits), 10, 64)
-	return id
-}
+// profilerLabels returns the identity of the calling goroutine's profiler labels. The go statement passes them on, so a goroutine
+// has its label even if it runs before its parent continues. The runtime keeps this function available to other packages.
+//
+//go:linkname profilerLabels runtime/pprof.runtime_getProfLabel
+func profilerLabels() unsafe.Pointer
 
 func hash(parts ...string) uint64 {
 	h := fnv.New64a()

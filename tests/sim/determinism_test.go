@@ -3,12 +3,14 @@ package sim
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
@@ -28,7 +30,7 @@ func TestSimultaneousFailuresDoNotDeadlock(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go func() {
-			w.token.grant(w.ids.register("op"))
+			w.ids.register("op")
 			g, _ := errgroup.WithContext(&tokenContext{ctx, w})
 			for range 2 {
 				g.Go(func() error {
@@ -49,17 +51,50 @@ func TestSimultaneousFailuresDoNotDeadlock(t *testing.T) {
 	})
 }
 
-// The ID of a goroutine comes from the runtime's internal structure, and that of its parent from a stack trace. This test
-// fails if a new version of Go changes either.
-func TestChildGoroutineBelongsToTheOpOfItsParent(t *testing.T) {
+// A goroutine's ID and its profiler labels come from the runtime's internals, so this test also fails if a new version of Go
+// changes either.
+func TestDescendantsBelongToTheOpOfTheirAncestor(t *testing.T) {
 	ids := newIDSource(1, &runToken{})
-	parent := ids.register("op")
+	ancestor := ids.register("op")
 	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		if label, child := ids.lookup(); label != "op" || child == parent {
-			t.Errorf("got the label %q and the ID %d, want the label op and another ID than %d", label, child, parent)
-		}
+	go func() { // this goroutine never looks up its own label, as if it had been preempted
+		go func() {
+			defer close(done)
+			if label, id := ids.lookup(); label != "op" || id == ancestor {
+				t.Errorf("got the label %q and the ID %d, want the label op and another ID than %d", label, id, ancestor)
+			}
+		}()
 	}()
 	<-done
+}
+
+// TestOpsRunOnlyDuringQuiesce checks each event that wakes an op. synctest.Wait stands for a preemption of the scheduler.
+func TestOpsRunOnlyDuringQuiesce(t *testing.T) {
+	simulate(t, Options{Seed: 1, script: func(w *world) {
+		var continued atomic.Bool
+		expectProgress := func(event string) {
+			synctest.Wait()
+			if continued.Swap(false) {
+				t.Errorf("after its %s, the op ran before quiesce", event)
+			}
+			w.quiesce()
+			if !continued.Swap(false) {
+				t.Errorf("after its %s, the op did not run during quiesce", event)
+			}
+		}
+		w.begin(w.clients, "probe", func(ctx context.Context) error {
+			continued.Store(true)
+			_, _ = (&metaNet{w.net, w.clients}).Get(ctx, record.FormatKey()) // any response will do
+			continued.Store(true)
+			time.Sleep(time.Second)
+			w.awaitToken()
+			continued.Store(true)
+			return nil
+		}, nil)
+		expectProgress("start")
+		w.net.respond(w.requests()[0], nil, nil)
+		expectProgress("response")
+		time.Sleep(time.Minute)
+		expectProgress("timer")
+	}})
 }

@@ -9,8 +9,8 @@
 //
 // The same options produce the same history, byte for byte. Request names and keys are inputs to hashes and sort
 // orders, so changing one, or the order of random draws, gives every seed a different run. The model never influences
-// the system. Pitfall: timers that are due at the same instant fire in random order, so a simulated timeout must not equal a
-// deadline of its caller.
+// the system. Pitfall: timers that are due at the same instant fire in random order, so a select must not choose between two
+// that can tie.
 //
 // Injected faults stay within the contracts of internal/store/meta and internal/store/blob. A write whose outcome is
 // unknown, whose caller gave up, or that the store's client sent twice may arrive minutes later, or never. A write that

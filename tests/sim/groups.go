@@ -38,7 +38,7 @@ func (l *workload) burst(start func()) bool {
 	l.pinned = l.instance()
 	for range 3 + w.rng.IntN(4) {
 		start()
-		w.quiesce() // a new op takes the run token, so the previous one must be blocked
+		w.quiesce() // the op must be under way before its client retries or cancels it
 	}
 	l.pinned = nil
 	if len(w.ops) > 0 && !w.healed.Load() && w.rng.IntN(4) == 0 {

@@ -295,7 +295,6 @@ func (n *network) respond(r *request, v any, err error) {
 	defer n.mu.Unlock()
 	n.remove(r)
 	r.value, r.err = v, err
-	n.world.token.grant(r.goroutine)
 	close(r.reply)
 }
 

@@ -197,12 +197,7 @@ func (*randomRouter) Observe(*record.Segment) {}
 
 // Call implements ownership.Router.
 func (r *randomRouter) Call(ctx context.Context, to ownership.ServerID, method ownership.Method, body []byte, wait time.Duration) ([]byte, error) {
-	// Timers that are due at the same instant fire in random order, so the caller's deadline must win a tie.
-	timeout := r.timeout + wait
-	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) == timeout {
-		timeout++
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, r.timeout+wait)
 	defer cancel()
 	return r.send(ctx, to, method, body)
 }

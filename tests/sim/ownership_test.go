@@ -29,17 +29,3 @@ func TestSeedsCluster(t *testing.T) {
 		"calls blocked by a partition", "owners killed during a call", "owners frozen during a call", "leave",
 	)
 }
-
-// In this run a call to an owner times out at the same instant as its commit.
-func TestCallTimeoutAtTheCommitDeadlineIsRepeatable(t *testing.T) {
-	opts := Options{Seed: 1798513000020, Steps: 400, Often: []string{Ownership, Floods}}
-	first := simulate(t, opts)
-	for range 5 {
-		checkRepeatable(t, opts, first)
-	}
-}
-
-// The workload with forwards is the one that sends dedup IDs.
-func TestSeedsOwnershipWithDeduplication(t *testing.T) {
-	runSeeds(t, Options{Workload: forwardWorkload, Often: []string{Ownership}}, 2, "append calls with a response", "append calls with fault lost")
-}

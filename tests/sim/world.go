@@ -350,7 +350,7 @@ func (w *world) run() {
 // subscribers, but is finite, because the model accepts each copy only once.
 func (w *world) stalled() bool { return w.step > max(w.opts.Steps, w.forwardedAt)+200_000 }
 
-// quiesce waits until every goroutine is blocked, and then finishes the ops that have ended.
+// quiesce lets the goroutines run one at a time until all are blocked, and then finishes the ops that have ended.
 func (w *world) quiesce() {
 	for synctest.Wait(); w.token.grantNext(); {
 		synctest.Wait()
@@ -638,7 +638,7 @@ func (w *world) begin(inst *instance, what string, do func(ctx context.Context) 
 	w.logf("%s i%d begins: %s", o.label, inst.number, what)
 	go func() {
 		defer close(o.done)
-		w.token.grant(w.ids.register(o.label))
+		w.token.wait(o.label, w.ids.register(o.label))
 		o.err = do(ctx)
 	}()
 }
