@@ -29,3 +29,8 @@ func TestSeedsCluster(t *testing.T) {
 		"calls blocked by a partition", "owners killed during a call", "owners frozen during a call", "leave",
 	)
 }
+
+// The workload with forwards is the one that sends dedup IDs.
+func TestSeedsOwnershipWithDeduplication(t *testing.T) {
+	runSeeds(t, Options{Workload: forwardWorkload, Often: []string{Ownership}}, 2, "append calls with a response", "append calls with fault lost")
+}
