@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -340,10 +341,12 @@ func TestDeadLettersOutliveUnmergedSource(t *testing.T) {
 // slowStore advances the clock by a turn with each write of a page, and records the segments of those pages.
 type slowStore struct {
 	meta.Store
-	f       *fixture
-	written []string
+	f *fixture
 	// slowQueries makes each query take a turn instead.
 	slowQueries bool
+
+	mu      sync.Mutex // a run that is behind processes topics concurrently
+	written []string
 }
 
 func (s *slowStore) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
@@ -355,6 +358,8 @@ func (s *slowStore) Query(ctx context.Context, q meta.Range) (meta.Page, error) 
 
 func (s *slowStore) note(op meta.Op) {
 	if strings.HasSuffix(op.Name(), " page") && !s.slowQueries {
+		s.mu.Lock()
+		defer s.mu.Unlock()
 		s.f.Advance(25 * time.Second)
 		s.written = append(s.written, op.Target().PK)
 	}
