@@ -17,7 +17,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"slices"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -80,13 +79,7 @@ func Main(p Program) int {
 	}
 	var silent *exit.SilentError
 	if !errors.As(err, &silent) {
-		endpoint := ""
-		// These commands do not connect to --endpoint, so their errors must not mention it.
-		direct := env.UsesDatabase || cmd.Flags().Changed("deploy") ||
-			slices.Contains([]string{servercmd.ServeName, servercmd.HealthName, "deploy", "undeploy"}, cmd.Name())
-		if c, err := app.Configure(env.Globals, p.LookupEnv); err == nil && !direct {
-			endpoint = c.Endpoint
-		}
+		endpoint := env.UsedEndpoint()
 		if wantsJSON(p.Args) {
 			_ = app.WriteLine(p.Stderr, exit.JSON(err, endpoint))
 		} else {

@@ -72,6 +72,7 @@ func (c *Config) BehindGateway() bool {
 
 // ClientOptions returns the SDK options for the configured server, without a retry policy.
 func (c *Config) ClientOptions(ctx context.Context, userAgent string) (client.Options, error) {
+	c.markEndpointUsed()
 	o := client.Options{UserAgent: userAgent, TLS: c.TLS, Logger: slog.New(slog.DiscardHandler)} // commands report errors themselves
 	if c.BehindGateway() {
 		o.MaxRequestBytes = sigv4.MaxRequestBytes

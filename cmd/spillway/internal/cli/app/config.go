@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -51,11 +52,14 @@ type Globals struct {
 	Timeout                                   units.Duration
 	// PinnedCertFile is not a flag. If set, it names the PEM file with the only certificate that the server may present.
 	PinnedCertFile string
+	// usedEndpoints is not a flag. It is the set of endpoints for which the command has created a client or a request.
+	usedEndpoints *sync.Map
 }
 
 // AddGlobalFlags defines the flags that root and its subcommands parse into env.Globals.
 func (env *Env) AddGlobalFlags(root *cobra.Command) {
 	env.Globals.Timeout = units.NewDuration(defaultTimeout)
+	env.Globals.usedEndpoints = new(sync.Map)
 	f := root.PersistentFlags()
 	f.StringVar(&env.Globals.Endpoint, "endpoint", "",
 		"the server's `URL`, or several separated by commas (default "+DefaultEndpoint+")")
@@ -88,6 +92,8 @@ type Config struct {
 	warnings interface{ Warn(text string) }
 	// httpClient is Env.HTTPClient.
 	httpClient *http.Client
+	// usedEndpoints is Globals.usedEndpoints. It may be nil.
+	usedEndpoints *sync.Map
 }
 
 // withScheme turns HOST:PORT into a URL, with https for port 443 and http otherwise.
@@ -145,7 +151,7 @@ func (c *Config) oneEndpoint(ctx context.Context) (string, error) {
 
 // Configure validates the global flags and the environment; a flag overrides its variable.
 func Configure(g Globals, lookup func(string) (string, bool)) (Config, error) {
-	c := Config{Endpoint: g.Endpoint, Timeout: g.Timeout.D}
+	c := Config{Endpoint: g.Endpoint, Timeout: g.Timeout.D, usedEndpoints: g.usedEndpoints}
 	source := "--endpoint"
 	if c.Endpoint == "" {
 		c.Endpoint = DefaultEndpoint
@@ -271,4 +277,23 @@ func (c *Config) NewClient(ctx context.Context, version string) (*client.Client,
 func (env *Env) EndpointGiven() bool {
 	v, ok := env.LookupEnv(EnvEndpoint)
 	return env.Globals.Endpoint != "" || ok && v != ""
+}
+
+// UsedEndpoint returns the configured endpoint, or "" if the command has not tried to use it. A failure to reach AWS or a
+// database must not be reported as a failure of that server.
+func (env *Env) UsedEndpoint() string {
+	c, err := Configure(env.Globals, env.LookupEnv)
+	if err != nil || c.usedEndpoints == nil {
+		return ""
+	}
+	if _, used := c.usedEndpoints.Load(c.Endpoint); !used {
+		return ""
+	}
+	return c.Endpoint
+}
+
+func (c *Config) markEndpointUsed() {
+	if c.usedEndpoints != nil {
+		c.usedEndpoints.Store(c.Endpoint, true)
+	}
 }

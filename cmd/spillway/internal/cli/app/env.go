@@ -27,8 +27,6 @@ type Env struct {
 	Version   string
 	// HTTPClient, if not nil, replaces the HTTP client of the SDK. Tests use it for in-memory connections.
 	HTTPClient *http.Client
-	// UsesDatabase is set if the command works directly on PostgreSQL instead of calling a server.
-	UsesDatabase bool
 	// Reloads is set once serve handles SIGHUP itself, as a request to reload.
 	Reloads atomic.Bool
 	// BeforeExit, if set, is called before a second signal ends the process.

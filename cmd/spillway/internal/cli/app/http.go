@@ -31,6 +31,7 @@ func (c *Config) Post(ctx context.Context, path string) (*http.Response, error) 
 
 // Send sends a request to a route that the SDK does not support.
 func (c *Config) Send(ctx context.Context, method, path string) (*http.Response, error) {
+	c.markEndpointUsed()
 	endpoint, err := c.oneEndpoint(ctx)
 	if err != nil {
 		return nil, err

@@ -164,9 +164,15 @@ func runCost(ctx context.Context, env *app.Env, f *costFlags) error {
 			"this estimate is for --segments %d", n, w.Segments)
 	}
 	result, text, err := estimateCost(ctx, w, &f.stack)
-	if errors.Is(err, cost.ErrCapacity) {
+	switch {
+	case errors.Is(err, cost.ErrCapacity):
 		return exit.Usagef("--table-capacity: %w", err)
-	} else if err != nil {
+	case errors.Is(err, context.DeadlineExceeded): // the sample has the deadlines of real requests, which --timeout does not change
+		return &queue.Error{
+			Op: "estimate cost", Kind: queue.KindUnavailable,
+			Message: "the sample timed out, probably because this machine is overloaded or was suspended",
+		}
+	case err != nil:
 		return err
 	}
 	return cfg.PrintResult(env.Stdout, result, func() string { return text })

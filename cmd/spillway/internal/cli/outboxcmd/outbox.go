@@ -42,7 +42,6 @@ line, so omit a URL that has a password, and set ` + app.EnvOutbox + ` instead.`
 // no client, and serves only for output and timeouts.
 func databaseCommand(env *app.Env, name, short string, do func(context.Context, *app.Connection, *pgoutbox.DB) error) *cobra.Command {
 	c := env.WithArgs(&cobra.Command{Use: name + " [URL]", Short: short, RunE: func(c *cobra.Command, args []string) error {
-		env.UsesDatabase = true
 		global, err := app.Configure(env.Globals, env.LookupEnv)
 		if err != nil {
 			return err

@@ -21,9 +21,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/setting"
 )
 
-// HealthName is the name of the health command.
-const HealthName = "health"
-
 // mainProcessCommandLine has the arguments of a container's main process. A health check inherits the container's
 // variables, but not these.
 const mainProcessCommandLine = "/proc/1/cmdline"
@@ -32,7 +29,7 @@ const mainProcessCommandLine = "/proc/1/cmdline"
 func HealthCommand(env *app.Env) *cobra.Command {
 	var configFile string
 	c := &cobra.Command{
-		Use:   HealthName,
+		Use:   "health",
 		Short: "Check that a server is ready, as a container's health check",
 		Long: `Request /readyz of a server, and exit with 0 if it is ready and with 1 if it is not. No token is needed.
 
@@ -108,7 +105,7 @@ func requireReady(resp *http.Response, err error) error {
 func serveArguments(commandLine string) []string {
 	words := strings.Split(strings.TrimSuffix(commandLine, "\x00"), "\x00")
 	program := slices.IndexFunc(words, func(word string) bool { return filepath.Base(word) == "spillway" })
-	command := slices.Index(words, ServeName)
+	command := slices.Index(words, serveName)
 	if program < 0 || command < program {
 		return nil
 	}

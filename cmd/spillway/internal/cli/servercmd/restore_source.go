@@ -68,7 +68,6 @@ func openRestoreSource(
 	ctx context.Context, env *app.Env, fs *pflag.FlagSet, r *backupRun, flags *storageFlags, point pointFlags, mode restoreMode,
 ) (restoreSource, error) {
 	if isBucketURL(r.file) {
-		env.UsesDatabase = true // errors must not mention --endpoint
 		want, err := point.selection(fs, time.Now())
 		if err != nil {
 			return nil, err

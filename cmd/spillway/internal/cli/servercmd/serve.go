@@ -55,8 +55,8 @@ func (o *ServerOptions) usesPostgres() bool { return o.Shared != nil && o.Shared
 type StartFunc func(context.Context, ServerOptions) (*server.Server, error)
 
 const (
-	// ServeName is the name of the serve command.
-	ServeName = "serve"
+	// serveName is the name of the serve command.
+	serveName = "serve"
 	// drainTimeout is how long in-flight requests may take after the server stops listening. It allows for the slowest
 	// request, a large body on a slow connection.
 	drainTimeout = 25 * time.Second
@@ -107,7 +107,7 @@ else the YAML file named by --config, which can also declare tokens and topics: 
 func ServeCommand(env *app.Env, startServer StartFunc, readRecords ReadRecordsFunc) *cobra.Command {
 	var f serveFlags
 	c := &cobra.Command{
-		Use:   ServeName,
+		Use:   serveName,
 		Short: "Run a server, with local storage, on PostgreSQL or on AWS",
 		Long:  serveHelp,
 		Example: `  spillway serve

@@ -63,7 +63,7 @@ func loadServerConfig(env *app.Env, c *cobra.Command, f *serveFlags) (*serverCon
 // loadSettings sets the flags that are not on the command line from the environment, and then from the configuration
 // file.
 func loadSettings(env *app.Env, c *cobra.Command, f *serveFlags, sources setting.Sources) error {
-	fs := pflag.NewFlagSet(ServeName, pflag.ContinueOnError)
+	fs := pflag.NewFlagSet(serveName, pflag.ContinueOnError)
 	c.LocalFlags().VisitAll(func(flag *pflag.Flag) {
 		if flag.Name != "help" && flag.Name != "config" && flag.Name != "check" {
 			fs.AddFlag(flag)

@@ -35,7 +35,7 @@ func TestExitCodeOfFailedStart(t *testing.T) {
 			root := &cobra.Command{SilenceErrors: true, SilenceUsage: true}
 			env.AddGlobalFlags(root)
 			root.AddCommand(ServeCommand(env, start, nil))
-			root.SetArgs([]string{ServeName, "--data", t.TempDir()})
+			root.SetArgs([]string{serveName, "--data", t.TempDir()})
 			if err := root.ExecuteContext(t.Context()); exit.CodeOf(err) != c.want {
 				t.Errorf("exit code %d for %v, want %d", exit.CodeOf(err), err, c.want)
 			}

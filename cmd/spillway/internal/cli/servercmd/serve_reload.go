@@ -128,7 +128,7 @@ func reloadServerConfig(ctx context.Context, env *app.Env) (*serverConfig, error
 func newServeParser(env *app.Env) (*cobra.Command, *serveFlags) {
 	root := new(cobra.Command)
 	env.AddGlobalFlags(root)
-	c := &cobra.Command{Use: ServeName}
+	c := &cobra.Command{Use: serveName}
 	root.AddCommand(c)
 	f := new(serveFlags)
 	f.register(c.Flags())

@@ -82,7 +82,6 @@ func sharedStorage(env *app.Env, c *cobra.Command, f *storageFlags) (*fleet.Stor
 		return nil, err
 	}
 	storage, err := storageSelection{f, fs, sources, env.LookupEnv}.resolve()
-	env.UsesDatabase = storage != nil && storage.Postgres != ""
 	return storage, sources.Locate(err)
 }
 
