@@ -54,6 +54,7 @@ jobs:
       - uses: actions/setup-go@v6
         with:
           go-version: "1.26"
+          check-latest: true # the Go that builds a release
       - uses: actions/setup-node@v5
         with:
           node-version: 22

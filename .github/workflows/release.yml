@@ -28,19 +28,6 @@ jobs:
     with:
       strict: true
 
-  vuln:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - uses: actions/setup-go@v6
-        with:
-          go-version: "1.26"
-          cache: false
-      - run: .ci/run --strict vuln
-
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
@@ -51,6 +38,7 @@ jobs:
       - uses: actions/setup-go@v6
         with:
           go-version: "1.26"
+          check-latest: true # the runner's own Go may lack security fixes
           cache: false # a release uses nothing that another run has built
       - uses: actions/setup-node@v5
         with:
@@ -58,6 +46,8 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.12"
+      # In this job, so that the standard library that is scanned is the one that is released.
+      - run: .ci/run --strict vuln
       - run: make release VERSION="$RELEASE_TAG"
       - run: RELEASE=out/release .ci/run --strict release-dry-run
       - uses: actions/upload-artifact@v4
@@ -124,7 +114,7 @@ jobs:
   publish:
     # The event decides and not the ref, because a rehearsal can be started on a tag.
     if: github.event_name == 'push'
-    needs: [gate, vuln, build, build-site, platforms, preflight]
+    needs: [gate, build, build-site, platforms, preflight]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     environment: release

@@ -115,7 +115,6 @@ func TestRehearsalAndReleaseNeedTheSameChecks(t *testing.T) {
 	if job := w.Jobs["gate"]; job.Uses != gateWorkflow || !maps.Equal(job.With, map[string]string{"strict": "true"}) {
 		t.Errorf("gate calls %s with %v, want the strict gate without the nightly suites", job.Uses, job.With)
 	}
-	w.Jobs["vuln"].step(t, ".ci/run --strict vuln")
 	w.Jobs["build"].step(t, `make release VERSION="$RELEASE_TAG"`)
 	w.Jobs["build"].step(t, "RELEASE=out/release .ci/run --strict release-dry-run")
 	w.Jobs["build-site"].step(t, `make docs VERSION="$RELEASE_TAG"`)
@@ -123,6 +122,21 @@ func TestRehearsalAndReleaseNeedTheSameChecks(t *testing.T) {
 	built := w.Jobs["build"].step(t, "actions/upload-artifact@").With["name"]
 	if job := w.Jobs["platforms"]; job.Uses != platformsWorkflow || job.With["artifact"] != built {
 		t.Errorf("platforms calls %s with %v, want the smoke tests of the artifact %s", job.Uses, job.With, built)
+	}
+}
+
+// Without check-latest, setup-go takes the patch release that the runner happens to have, which can differ between jobs.
+func TestReleaseIsBuiltWithTheGoThatWasScanned(t *testing.T) {
+	build := readWorkflow(t, releaseWorkflow).Jobs["build"]
+	build.step(t, ".ci/run --strict vuln")
+	series := build.step(t, "actions/setup-go@").With["go-version"]
+	for name, job := range map[string]workflowJob{"the build": build, "the gate": readWorkflow(t, gateWorkflow).Jobs["step"]} {
+		if with := job.step(t, "actions/setup-go@").With; with["go-version"] != series || with["check-latest"] != "true" {
+			t.Errorf("%s sets up Go with %v, want the latest patch release of %s", name, with, series)
+		}
+	}
+	if !strings.Contains(workflowText(t, "Dockerfile"), " golang:"+series+" ") {
+		t.Errorf("the image is not built with Go %s", series)
 	}
 }
 
