@@ -19,8 +19,12 @@ var volatile = regexp.MustCompile(strings.Join([]string{
 	`\b(\d+(\.\d+)?(ms|µs|s|m|h|d))+\b`,
 }, "|"))
 
-// normalize replaces what is volatile, and ignores the width of columns, which depends on that.
+// moduleDownload matches the line that "go run" prints for a module that is not in the machine's cache yet.
+var moduleDownload = regexp.MustCompile(`(?m)^go: downloading \S+ v\S+$`)
+
+// normalize replaces what is volatile, and ignores the width of columns, which depends on that. It also removes module downloads.
 func normalize(text string) string {
+	text = moduleDownload.ReplaceAllString(text, "")
 	var lines strings.Builder
 	for line := range strings.Lines(volatile.ReplaceAllString(text, "<>")) {
 		if fields := strings.Fields(line); len(fields) > 0 {
@@ -55,6 +59,17 @@ func TestMatchesOutput(t *testing.T) {
 	} {
 		if got := matchesOutput(page, output); got != want {
 			t.Errorf("%q: got %t", page, got)
+		}
+	}
+}
+
+func TestOutputDoesNotDependOnTheModuleCache(t *testing.T) {
+	for output, want := range map[string]bool{
+		"go: downloading example.com/a v1.3.0\ngo: downloading example.com/b v0.2.0\nbatch of 3\n": true,
+		"go: example.com/a@v1.3.0: connection refused\nbatch of 3\n":                               false,
+	} {
+		if got := matchesOutput("batch of 3\n", output); got != want {
+			t.Errorf("%q: got %t", output, got)
 		}
 	}
 }
