@@ -669,7 +669,10 @@ paths:
       tags: [produce]
       summary: Get presigned URLs for uploading large payloads.
       description: |
-        Each URL is valid only for the stated size and checksum.
+        `objects` requests URLs that upload an object in one PUT each. The other fields are the steps of a multipart upload:
+        `start` it, `sign` its parts and PUT them in any order, and `complete` or `abort` it. Then submit the object as a reference.
+
+        Each URL is valid only for the stated size and checksum. Status 409 or 412 in response to a PUT means that an earlier attempt has stored it.
       requestBody:
         required: true
         content:
@@ -1130,6 +1133,8 @@ paths:
       operationId: extend
       tags: [consume]
       summary: Extend the visibility timeout of messages.
+      description: |
+        With `references`, it also renews the URLs of their bodies.
       requestBody:
         required: true
         content:
@@ -2797,11 +2802,64 @@ components:
       properties:
         size: { type: integer, format: int64, minimum: 0, maximum: 5368709120 }
         checksum: { $ref: "#/components/schemas/Checksum" }
+        md5: { $ref: "#/components/schemas/Md5" }
+    Md5: { type: string, pattern: "^[A-Za-z0-9+/]{22}==$", description: "An MD5 digest in base64. It is used only if the response has `md5_required`." }
+    MultipartStart:
+      type: object
+      required: [size]
+      additionalProperties: false
+      properties:
+        size: { type: integer, format: int64, minimum: 1, maximum: 5368709120 }
+        content_type: { type: string, maxLength: 255, description: "Becomes the header `content-type` of the message, unless its reference has that header." }
+    PartIn:
+      type: object
+      required: [number, checksum]
+      additionalProperties: false
+      properties:
+        number: { type: integer, format: int64, minimum: 1 }
+        checksum: { $ref: "#/components/schemas/Checksum" }
+        md5: { $ref: "#/components/schemas/Md5" }
+    MultipartSign:
+      type: object
+      description: Requests URLs for parts. It may be repeated, for example after a URL has expired.
+      required: [object, parts]
+      additionalProperties: false
+      properties:
+        object: { type: string, minLength: 1, maxLength: 256 }
+        parts:
+          type: array
+          minItems: 1
+          maxItems: 100
+          items: { $ref: "#/components/schemas/PartIn" }
+    MultipartComplete:
+      type: object
+      description: >-
+        Turns the parts into an object, given the checksum of all of its bytes. It may be repeated. It fails with `object_invalid` if a part is
+        missing or the checksum differs, and with `object_not_found` if the upload was aborted.
+      required: [object, checksum]
+      additionalProperties: false
+      properties:
+        object: { type: string, minLength: 1, maxLength: 256 }
+        checksum: { $ref: "#/components/schemas/Checksum" }
+    MultipartAbort:
+      type: object
+      description: Frees the parts of an upload that will not be completed. It may be repeated.
+      required: [object]
+      additionalProperties: false
+      properties:
+        object: { type: string, minLength: 1, maxLength: 256 }
+    Multipart:
+      type: object
+      required: [object, part_size, parts]
+      properties:
+        object: { type: string, description: The name to use in the other steps and in the reference. }
+        part_size: { type: integer, format: int64, minimum: 1, description: The size of every part but the last. }
+        parts: { type: integer, format: int64, minimum: 1, description: The number of parts. }
     UploadsRequest:
       type: object
+      description: Exactly one field is required.
       examples:
         - {objects: [{size: 5242880, checksum: 'crc32c:0000abcd'}]}
-      required: [objects]
       additionalProperties: false
       properties:
         objects:
@@ -2809,6 +2867,10 @@ components:
           minItems: 1
           maxItems: 100
           items: { $ref: "#/components/schemas/ObjectIn" }
+        start: { $ref: "#/components/schemas/MultipartStart" }
+        sign: { $ref: "#/components/schemas/MultipartSign" }
+        complete: { $ref: "#/components/schemas/MultipartComplete" }
+        abort: { $ref: "#/components/schemas/MultipartAbort" }
     Upload:
       type: object
       properties:
@@ -2827,7 +2889,10 @@ components:
       properties:
         uploads:
           type: array
+          description: One for each requested object or part, in order.
           items: { $ref: "#/components/schemas/Upload" }
+        multipart: { $ref: "#/components/schemas/Multipart" }
+        md5_required: { type: boolean, description: "The object store may ignore `checksum`. Request URLs with `md5` too, so that it rejects damaged bytes." }
     ReferenceIn:
       type: object
       required: [object, format]
@@ -3407,11 +3472,12 @@ components:
       type: object
       examples:
         - {receipts: [AXjpV3apBdb8dyPFts1SNVzfw63cnsIAAQ], visibility_timeout: 60}
-      required: [receipts, visibility_timeout]
+      required: [receipts]
       additionalProperties: false
       properties:
         receipts: { $ref: "#/components/schemas/Receipts" }
-        visibility_timeout: { type: number, format: double, minimum: 1, maximum: 43200, description: "Seconds from now." }
+        visibility_timeout: { type: number, format: double, minimum: 1, maximum: 43200, description: "Seconds from now. It is required unless `references` is set. Without it, the claims stay as they are." }
+        references: { type: boolean, description: "Return a fresh URL for the body of each message whose claim is live. Each receipt must then name one message. A body in the metadata store has no URL." }
     PollId: { type: string, pattern: "^[A-Za-z0-9_-]{1,64}$", examples: [5f1c9a7e03b2d864] }
     EndPollResult:
       type: object
@@ -3433,6 +3499,7 @@ components:
       properties:
         ok: { type: boolean, description: "`true`, or absent if there is an error." }
         error: { $ref: "#/components/schemas/Error" }
+        reference: { $ref: "#/components/schemas/Reference" }
     DelayedPatch:
       type: object
       description: Omitted fields are left unchanged; at least one is required.

@@ -173,8 +173,16 @@ func (p presigner) PresignPut(_ context.Context, key string, e blob.Expected, _ 
 	return blob.Request{Method: http.MethodPut, URL: endpoint + "/s3/" + key}, nil
 }
 
+// PresignPart implements blob.Presigner.
+func (p presigner) PresignPart(ctx context.Context, up blob.Multipart, _ int, want blob.Expected, expires time.Time) (blob.Request, error) {
+	return p.PresignPut(ctx, up.Key, want, expires)
+}
+
+// RequiresMD5 implements blob.Presigner.
+func (presigner) RequiresMD5() bool { return false }
+
 // PresignGet implements blob.Presigner.
-func (presigner) PresignGet(_ context.Context, key string, _ time.Time) (blob.Request, error) {
+func (presigner) PresignGet(_ context.Context, key, _ string, _ time.Time) (blob.Request, error) {
 	return blob.Request{Method: http.MethodGet, URL: endpoint + "/s3/" + key}, nil
 }
 

@@ -29,7 +29,13 @@ func (presigner) PresignPut(context.Context, string, blob.Expected, time.Time) (
 	return blob.Request{}, nil
 }
 
-func (presigner) PresignGet(context.Context, string, time.Time) (blob.Request, error) {
+func (p presigner) PresignPart(ctx context.Context, up blob.Multipart, _ int, want blob.Expected, expires time.Time) (blob.Request, error) {
+	return p.PresignPut(ctx, up.Key, want, expires)
+}
+
+func (presigner) RequiresMD5() bool { return false }
+
+func (presigner) PresignGet(context.Context, string, string, time.Time) (blob.Request, error) {
 	return blob.Request{}, nil
 }
 

@@ -537,9 +537,17 @@ func (b *blobNet) PresignPut(_ context.Context, key string, _ blob.Expected, _ t
 	return blob.Request{Method: "PUT", URL: key}, nil
 }
 
+// PresignPart implements blob.Presigner.
+func (b *blobNet) PresignPart(ctx context.Context, up blob.Multipart, _ int, want blob.Expected, expires time.Time) (blob.Request, error) {
+	return b.PresignPut(ctx, up.Key, want, expires)
+}
+
+// RequiresMD5 implements blob.Presigner.
+func (*blobNet) RequiresMD5() bool { return false }
+
 // PresignGet implements blob.Presigner. It runs on an op's goroutine, so it leaves updating the model to the scheduler.
 // A direct update would be a data race: synctest.Wait does not synchronize with a goroutine blocked in WaitGroup.Wait.
-func (b *blobNet) PresignGet(_ context.Context, key string, expires time.Time) (blob.Request, error) {
+func (b *blobNet) PresignGet(_ context.Context, key, _ string, expires time.Time) (blob.Request, error) {
 	b.net.mu.Lock()
 	defer b.net.mu.Unlock()
 	b.net.signed = append(b.net.signed, signedURL{key, queue.MillisOf(expires)})

@@ -22,7 +22,7 @@ type expiryRecorder struct {
 	end *time.Time
 }
 
-func (u expiryRecorder) PresignGet(_ context.Context, key string, end time.Time) (blob.Request, error) {
+func (u expiryRecorder) PresignGet(_ context.Context, key, _ string, end time.Time) (blob.Request, error) {
 	*u.end = end
 	return blob.Request{Method: "GET", URL: "https://bucket.example/" + key}, nil
 }

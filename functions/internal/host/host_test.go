@@ -33,7 +33,13 @@ func (presigner) PresignPut(_ context.Context, key string, _ blob.Expected, _ ti
 	return blob.Request{Method: "PUT", URL: "https://bucket.example/" + key}, nil
 }
 
-func (presigner) PresignGet(_ context.Context, key string, _ time.Time) (blob.Request, error) {
+func (p presigner) PresignPart(ctx context.Context, up blob.Multipart, _ int, want blob.Expected, expires time.Time) (blob.Request, error) {
+	return p.PresignPut(ctx, up.Key, want, expires)
+}
+
+func (presigner) RequiresMD5() bool { return false }
+
+func (presigner) PresignGet(_ context.Context, key, _ string, _ time.Time) (blob.Request, error) {
 	return blob.Request{Method: "GET", URL: "https://bucket.example/" + key}, nil
 }
 

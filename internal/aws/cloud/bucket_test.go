@@ -60,7 +60,7 @@ func TestBucketAddress(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			req, err := s.PresignGet(t.Context(), "batches/a", time.Now().Add(time.Minute))
+			req, err := s.PresignGet(t.Context(), "batches/a", "", time.Now().Add(time.Minute))
 			if err != nil || !strings.HasPrefix(req.URL, c.want+"/batches/a?") || !strings.Contains(req.URL, c.region+"%2Fs3%2F") {
 				t.Errorf("got %s, %v; want %s in region %q", req.URL, err, c.want, c.region)
 			}

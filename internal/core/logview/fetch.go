@@ -284,7 +284,7 @@ func (c *presignCache) get(ctx context.Context, object string) (*blob.Request, e
 	if req := c.signed[object]; req != nil {
 		return req, nil
 	}
-	req, err := c.presigner.PresignGet(ctx, object, c.expires)
+	req, err := c.presigner.PresignGet(ctx, object, "", c.expires)
 	if err != nil {
 		return nil, err
 	}

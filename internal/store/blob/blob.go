@@ -86,6 +86,8 @@ type Expected struct {
 	// CRC32C is the Castagnoli checksum of the bytes; checked if HasCRC32C.
 	CRC32C    uint32
 	HasCRC32C bool
+	// MD5 is the value of Content-MD5, or empty. Only a Presigner whose RequiresMD5 is true uses it.
+	MD5 string
 }
 
 // Info describes an object.
@@ -94,8 +96,14 @@ type Info struct {
 	Size int64
 	// CRC32C is the checksum that the store verified or computed when the object was written. It may be 0 in a
 	// listing, and below PrefixFiles.
-	CRC32C   uint32
-	Modified time.Time
+	CRC32C uint32
+	// UnknownCRC32C is set by Head and Open if the store keeps no checksum of the object. That happens only in a bucket,
+	// mainly for an upload that came without one.
+	UnknownCRC32C bool
+	// ContentType is set by Head in a store that keeps types, and is then never empty. The other stores keep the type of
+	// an upload in its UploadNote.
+	ContentType string
+	Modified    time.Time
 }
 
 // Page is one page of a listing.
@@ -124,9 +132,13 @@ type Presigner interface {
 	// Request.CredentialsExpire. The signature covers the key, the size and the checksum (if any), and a request that
 	// differs is rejected with 403.
 	PresignPut(ctx context.Context, key string, want Expected, expires time.Time) (Request, error)
-	// PresignGet returns an HTTP request that reads the object or a range of it. It is valid until expires or
-	// Request.CredentialsExpire.
-	PresignGet(ctx context.Context, key string, expires time.Time) (Request, error)
+	// PresignPart is PresignPut for one part of a multipart upload.
+	PresignPart(ctx context.Context, up Multipart, number int, want Expected, expires time.Time) (Request, error)
+	// RequiresMD5 reports whether the store may ignore the CRC32C of an upload, so that it verifies only Expected.MD5.
+	RequiresMD5() bool
+	// PresignGet returns an HTTP request that reads the object or a range of it, and needs no headers. It is valid until
+	// expires or Request.CredentialsExpire. The response is an attachment, of the type ServedType(contentType).
+	PresignGet(ctx context.Context, key, contentType string, expires time.Time) (Request, error)
 }
 
 // Request is a presigned HTTP request.

@@ -44,3 +44,27 @@ func ParseChecksum(field, text string) (uint32, error) {
 	}
 	return uint32(sum), nil
 }
+
+// CombineCRC32C returns the checksum of two byte strings one after the other, given their checksums and the length of
+// the second. Appending n bytes multiplies the first checksum by x^(8n), modulo the CRC's polynomial.
+func CombineCRC32C(first, second uint32, secondLen int64) uint32 {
+	// In a CRC's reflected form, the highest bit is the coefficient of x^0.
+	const x8 = 1 << (31 - 8)
+	for power := uint32(x8); secondLen > 0; secondLen >>= 1 {
+		if secondLen&1 != 0 {
+			first = multiplyModCastagnoli(first, power)
+		}
+		power = multiplyModCastagnoli(power, power)
+	}
+	return first ^ second
+}
+
+func multiplyModCastagnoli(a, b uint32) (product uint32) {
+	for ; a != 0; a <<= 1 {
+		if a&(1<<31) != 0 {
+			product ^= b
+		}
+		b = b>>1 ^ crc32.Castagnoli*(b&1)
+	}
+	return product
+}

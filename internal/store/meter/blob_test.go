@@ -95,7 +95,13 @@ func (presigning) PresignPut(context.Context, string, blob.Expected, time.Time) 
 	return blob.Request{Method: "PUT"}, nil
 }
 
-func (presigning) PresignGet(context.Context, string, time.Time) (blob.Request, error) {
+func (p presigning) PresignPart(ctx context.Context, up blob.Multipart, _ int, want blob.Expected, expires time.Time) (blob.Request, error) {
+	return p.PresignPut(ctx, up.Key, want, expires)
+}
+
+func (presigning) RequiresMD5() bool { return false }
+
+func (presigning) PresignGet(context.Context, string, string, time.Time) (blob.Request, error) {
 	return blob.Request{Method: "GET"}, nil
 }
 
@@ -108,7 +114,7 @@ func TestBlobKeepsPresigner(t *testing.T) {
 	if !ok {
 		t.Fatal("the inner store is a Presigner, but the wrapper is not")
 	}
-	r, err := p.PresignGet(context.Background(), "uploads/a", time.Time{})
+	r, err := p.PresignGet(context.Background(), "uploads/a", "", time.Time{})
 	if err != nil || r.Method != "GET" || m.Snapshot().Calls() != 0 {
 		t.Errorf("request %v, error %v, counted:\n%s", r, err, m.Snapshot())
 	}

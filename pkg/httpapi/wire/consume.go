@@ -125,8 +125,10 @@ const MaxReasonBytes = 256
 type ExtendRequest struct {
 	Receipts []string `json:"receipts"`
 	// VisibilityTimeout counts from now; queue.MinVisibilityTimeout to
-	// queue.MaxVisibilityTimeout, in seconds.
-	VisibilityTimeout *float64 `json:"visibility_timeout"`
+	// queue.MaxVisibilityTimeout, in seconds. It may be omitted if References is set, and the claims then stay as they are.
+	VisibilityTimeout *float64 `json:"visibility_timeout,omitempty"`
+	// References requests a fresh URL for the body of each message. Each receipt must then name one message.
+	References bool `json:"references,omitempty"`
 }
 
 // EndPollResult is the response to DELETE polls/{poll}.
@@ -174,6 +176,8 @@ const ackedOK = "ok"
 type ReceiptResult struct {
 	OK    bool   `json:"ok,omitempty"`
 	Error *Error `json:"error,omitempty"`
+	// Reference is the response to ExtendRequest.References. It is absent for a body in the metadata store, which has no URL.
+	Reference *Reference `json:"reference,omitempty"`
 }
 
 // RecordList is a part of a segment, read as a log.

@@ -103,36 +103,6 @@ type Run struct {
 	Duplicate bool `json:"duplicate,omitempty"`
 }
 
-// UploadsRequest requests presigned upload URLs.
-type UploadsRequest struct {
-	// Objects are 1 to queue.MaxReferences.
-	Objects []ObjectIn `json:"objects"`
-}
-
-// ObjectIn describes one object to upload.
-type ObjectIn struct {
-	// Size is 0 to queue.MaxUploadBytes; it is required.
-	Size *int64 `json:"size"`
-	// Checksum is "crc32c:" and 8 lower-case hexadecimal digits; empty for none.
-	Checksum string `json:"checksum,omitempty"`
-}
-
-// UploadsAnswer has one upload for each object, in order.
-type UploadsAnswer struct {
-	Uploads []Upload `json:"uploads"`
-}
-
-// Upload is a presigned upload for one object, or an Error.
-type Upload struct {
-	Object string `json:"object,omitempty"`
-	URL    string `json:"url,omitempty"`
-	Method string `json:"method,omitempty"`
-	// Headers must be sent unchanged.
-	Headers   map[string]string `json:"headers,omitempty"`
-	ExpiresAt Time              `json:"expires_at,omitzero"`
-	Error     *Error            `json:"error,omitempty"`
-}
-
 // Formats of a referenced object.
 const (
 	// FormatPayload means that the object is the body of one message.

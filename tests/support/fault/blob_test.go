@@ -90,7 +90,13 @@ func (presigning) PresignPut(context.Context, string, blob.Expected, time.Time) 
 	return blob.Request{Method: "PUT"}, nil
 }
 
-func (presigning) PresignGet(context.Context, string, time.Time) (blob.Request, error) {
+func (p presigning) PresignPart(ctx context.Context, up blob.Multipart, _ int, want blob.Expected, expires time.Time) (blob.Request, error) {
+	return p.PresignPut(ctx, up.Key, want, expires)
+}
+
+func (presigning) RequiresMD5() bool { return false }
+
+func (presigning) PresignGet(context.Context, string, string, time.Time) (blob.Request, error) {
 	return blob.Request{Method: "GET"}, nil
 }
 

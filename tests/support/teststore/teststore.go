@@ -226,8 +226,16 @@ func (Presigner) PresignPut(_ context.Context, key string, _ blob.Expected, _ ti
 	return blob.Request{Method: "PUT", URL: "/" + key}, nil
 }
 
+// PresignPart implements blob.Presigner.
+func (p Presigner) PresignPart(ctx context.Context, up blob.Multipart, _ int, want blob.Expected, expires time.Time) (blob.Request, error) {
+	return p.PresignPut(ctx, up.Key, want, expires)
+}
+
+// RequiresMD5 implements blob.Presigner.
+func (Presigner) RequiresMD5() bool { return false }
+
 // PresignGet implements blob.Presigner.
-func (Presigner) PresignGet(_ context.Context, key string, _ time.Time) (blob.Request, error) {
+func (Presigner) PresignGet(_ context.Context, key, _ string, _ time.Time) (blob.Request, error) {
 	return blob.Request{Method: "GET", URL: "/" + key}, nil
 }
 

@@ -47,9 +47,35 @@ func (s *Store) PresignPut(ctx context.Context, key string, want blob.Expected, 
 	return toRequest(out, credsExpire), nil
 }
 
+// PresignPart implements blob.Presigner.
+func (s *Store) PresignPart(ctx context.Context, up blob.Multipart, number int, want blob.Expected, expires time.Time) (blob.Request, error) {
+	const op = "presign part"
+	if _, err := up.ValidatePart(number, want); err != nil {
+		return blob.Request{}, err
+	}
+	life, credsExpire, err := s.lifetime(ctx, op, up.Key, expires)
+	if err != nil {
+		return blob.Request{}, err
+	}
+	in := &s3.UploadPartInput{
+		Bucket: s.bucket, Key: &up.Key, UploadId: &up.ID, PartNumber: aws.Int32(int32(number)), ContentLength: &want.Size,
+	}
+	if want.HasCRC32C {
+		in.ChecksumCRC32C = formatSum(want.CRC32C)
+	}
+	out, err := s.presigner.PresignUploadPart(ctx, in, s3.WithPresignExpires(life))
+	if err != nil {
+		return blob.Request{}, call{ctx, op, up.Key, reading}.fail(&attemptTracker{}, err)
+	}
+	return toRequest(out, credsExpire), nil
+}
+
+// RequiresMD5 implements blob.Presigner.
+func (s *Store) RequiresMD5() bool { return s.fallbackChecksums }
+
 // PresignGet implements blob.Presigner. The response is served as an attachment, so a browser never renders it,
 // whatever Content-Type the object was uploaded with.
-func (s *Store) PresignGet(ctx context.Context, key string, expires time.Time) (blob.Request, error) {
+func (s *Store) PresignGet(ctx context.Context, key, contentType string, expires time.Time) (blob.Request, error) {
 	const op = "presign get"
 	life, credsExpire, err := s.lifetime(ctx, op, key, expires)
 	if err != nil {
@@ -57,7 +83,7 @@ func (s *Store) PresignGet(ctx context.Context, key string, expires time.Time) (
 	}
 	out, err := s.presigner.PresignGetObject(ctx, &s3.GetObjectInput{
 		Bucket: s.bucket, Key: &key,
-		ResponseContentType:        aws.String("application/octet-stream"),
+		ResponseContentType:        aws.String(blob.ServedType(contentType)),
 		ResponseContentDisposition: aws.String("attachment"),
 	}, s3.WithPresignExpires(life))
 	if err != nil {

@@ -69,12 +69,12 @@ func TestPresignedForm(t *testing.T) {
 			}
 		})
 	}
-	req, err := s.PresignGet(ctx, "uploads/a.b", now.Add(time.Minute))
+	req, err := s.PresignGet(ctx, "uploads/a.b", "", now.Add(time.Minute))
 	if err != nil || req.Method != http.MethodGet || len(req.Headers) != 0 || !strings.Contains(req.URL, "X-Amz-SignedHeaders=host&") {
 		t.Fatalf("%+v, %v", req, err)
 	}
 	for name, expires := range map[string]time.Time{"past": now.Add(-time.Second), "now": now, "far": now.Add(8 * 24 * time.Hour)} {
-		if _, err = s.PresignGet(ctx, "uploads/a", expires); !queue.Is(err, queue.KindInvalid) {
+		if _, err = s.PresignGet(ctx, "uploads/a", "", expires); !queue.Is(err, queue.KindInvalid) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -147,7 +147,7 @@ func presigned(t *testing.T, e endpoint) {
 			if status, respBody, _ := call(t, req, data); status != http.StatusPreconditionFailed {
 				t.Fatalf("put %s again: %d %s", key, status, respBody)
 			}
-			get, err := s.PresignGet(ctx, key, expires)
+			get, err := s.PresignGet(ctx, key, "", expires)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -194,7 +194,7 @@ func tamperedURLs(t *testing.T, e endpoint) {
 		return req
 	}
 	get := func(s *s3blob.Store, expires time.Time) blob.Request {
-		req, err := s.PresignGet(ctx, key, expires)
+		req, err := s.PresignGet(ctx, key, "", expires)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,6 +1,7 @@
 package signedurl
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io"
@@ -41,7 +42,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if t.Method == http.MethodPut {
 			err = h.put(w, r, t)
 		} else {
-			err = h.get(w, r, t.Key)
+			err = h.get(w, r, t)
 		}
 	default:
 		head.Set("Allow", "GET, HEAD, PUT")
@@ -92,8 +93,8 @@ func etag(info blob.Info) string {
 	return `"` + digits(info.CRC32C) + "-" + strconv.FormatInt(info.Size, 16) + `"`
 }
 
-func (h *handler) get(w http.ResponseWriter, r *http.Request, key string) error {
-	info, err := h.store.Head(r.Context(), key)
+func (h *handler) get(w http.ResponseWriter, r *http.Request, t Terms) error {
+	info, err := h.store.Head(r.Context(), t.Key)
 	if err != nil {
 		return err
 	}
@@ -115,6 +116,7 @@ func (h *handler) get(w http.ResponseWriter, r *http.Request, key string) error 
 			status = http.StatusPartialContent
 		}
 	}
+	head.Set("Content-Type", cmp.Or(t.ContentType, blob.UnknownType))
 	return h.send(w, r, info, span, status)
 }
 
@@ -135,7 +137,6 @@ func (h *handler) send(w http.ResponseWriter, r *http.Request, info blob.Info, s
 	defer body.Close() //nolint:errcheck // only read
 	head := w.Header()
 	describe(head, info)
-	head.Set("Content-Type", "application/octet-stream")
 	head.Set("Content-Disposition", "attachment")
 	length := info.Size
 	if status == http.StatusPartialContent {

@@ -1,12 +1,13 @@
 // Package signedurl creates and serves presigned URLs for the local server, which let a client without credentials
-// write or read one object. The signature is an HMAC-SHA256 of the Terms of the URL: method, key, expiry and, for a PUT,
-// the size and optional checksum.
+// write or read one object. The signature is an HMAC-SHA256 of the Terms of the URL: method, key and expiry; for a PUT,
+// the size, the optional checksum and the part; and for a GET, the content type.
 //
 // Invariants:
 //   - A request that does not match the terms is rejected with 403 before its body is read. This covers tampering,
 //     expiry, a different method or length, and repeated or extra parameters.
 //   - A set of terms has exactly one URL.
-//   - A browser never renders an object, because it is served as application/octet-stream with nosniff.
+//   - A browser never renders an object, because it is served as an attachment with nosniff, and with no type that
+//     can run scripts (blob.ServedType).
 //
 // Non-goals: credentials of the API itself, rotation of keys (a new key invalidates earlier URLs,
 // which live for minutes), browser uploads by form.
@@ -40,7 +41,12 @@ const (
 	paramSize    = "size"
 	// paramChecksum holds the 8 digits only: a ":" is escaped by some clients and not by others.
 	paramChecksum  = "crc32c"
+	paramUpload    = "upload"
+	paramTotal     = "total"
+	paramPart      = "part"
 	paramSignature = "signature"
+	// paramType holds a content type with "_" for its "/", for the same reason as paramChecksum.
+	paramType = "type"
 )
 
 // Terms are the properties of a request that a URL's signature covers.
@@ -51,6 +57,11 @@ type Terms struct {
 	Expires time.Time // rounded down to seconds
 	// Put holds size and checksum of a PUT.
 	Put blob.Expected
+	// Part is the number of the part that a PUT stores in Multipart, or 0 if it stores a whole object.
+	Part      int
+	Multipart blob.Multipart
+	// ContentType is the type with which a GET is served. Empty means blob.UnknownType.
+	ContentType string
 }
 
 // Signer creates and verifies presigned URLs. It implements blob.Presigner and is safe for concurrent use.
@@ -67,16 +78,34 @@ func (s *Signer) PresignPut(ctx context.Context, key string, want blob.Expected,
 	if err := want.Validate(); err != nil {
 		return blob.Request{}, err
 	}
-	req, err := s.presign(ctx, Terms{Method: http.MethodPut, Key: key, Expires: expires, Put: want})
-	if err == nil && want.HasCRC32C {
-		req.Headers = map[string]string{blob.ChecksumHeader: blob.FormatChecksum(want.CRC32C)}
-	}
-	return req, err
+	return s.presign(ctx, Terms{Method: http.MethodPut, Key: key, Expires: expires, Put: want})
 }
 
+// PresignPart implements blob.Presigner.
+func (s *Signer) PresignPart(ctx context.Context, up blob.Multipart, number int, want blob.Expected, expires time.Time) (blob.Request, error) {
+	if _, err := up.ValidatePart(number, want); err != nil {
+		return blob.Request{}, err
+	}
+	if !validUploadID(up.ID) {
+		return blob.Request{}, up.NotInProgress("presign part") // a bucket began it, before the data was restored here
+	}
+	return s.presign(ctx, Terms{Method: http.MethodPut, Key: up.Key, Expires: expires, Put: want, Part: number, Multipart: up})
+}
+
+func validUploadID(id string) bool {
+	return id != "" && strings.Trim(id, "0123456789abcdefghijklmnopqrstuvwxyz") == ""
+}
+
+// RequiresMD5 implements blob.Presigner. The Handler verifies the CRC32C.
+func (*Signer) RequiresMD5() bool { return false }
+
 // PresignGet implements blob.Presigner.
-func (s *Signer) PresignGet(ctx context.Context, key string, expires time.Time) (blob.Request, error) {
-	return s.presign(ctx, Terms{Method: http.MethodGet, Key: key, Expires: expires})
+func (s *Signer) PresignGet(ctx context.Context, key, contentType string, expires time.Time) (blob.Request, error) {
+	t := Terms{Method: http.MethodGet, Key: key, Expires: expires}
+	if served := blob.ServedType(contentType); served != blob.UnknownType {
+		t.ContentType = served
+	}
+	return s.presign(ctx, t)
 }
 
 func (s *Signer) presign(ctx context.Context, t Terms) (blob.Request, error) {
@@ -89,8 +118,12 @@ func (s *Signer) presign(ctx context.Context, t Terms) (blob.Request, error) {
 	if err := blob.Canceled(ctx, "presign", t.Key); err != nil {
 		return blob.Request{}, err
 	}
-	// Keys, numbers, checksums and signatures contain no characters that need escaping.
-	return blob.Request{Method: t.Method, URL: BasePath + t.Key + "?" + query(t, s.sign(t))}, nil
+	// No key or parameter contains characters that need escaping.
+	req := blob.Request{Method: t.Method, URL: BasePath + t.Key + "?" + query(t, s.sign(t))}
+	if t.Put.HasCRC32C {
+		req.Headers = map[string]string{blob.ChecksumHeader: blob.FormatChecksum(t.Put.CRC32C)}
+	}
+	return req, nil
 }
 
 // query formats the terms and signature in the canonical form, the only one that Verify accepts.
@@ -103,8 +136,20 @@ func query(t Terms, signature string) string {
 			b.WriteString("&" + paramChecksum + "=" + digits(t.Put.CRC32C))
 		}
 	}
+	b.WriteString(optionalQuery(t))
 	b.WriteString("&" + paramSignature + "=" + signature)
 	return b.String()
+}
+
+// optionalQuery formats the part of a PUT or the type of a GET. It is empty if there is neither.
+func optionalQuery(t Terms) string {
+	switch {
+	case t.Method == http.MethodPut && t.Part != 0:
+		return fmt.Sprintf("&%s=%s&%s=%d&%s=%d", paramUpload, t.Multipart.ID, paramTotal, t.Multipart.Size, paramPart, t.Part)
+	case t.Method == http.MethodGet && t.ContentType != "":
+		return "&" + paramType + "=" + strings.Replace(t.ContentType, "/", "_", 1)
+	}
+	return ""
 }
 
 func digits(sum uint32) string { return fmt.Sprintf("%08x", sum) }
@@ -117,6 +162,9 @@ func (s *Signer) sign(t Terms) string {
 		if t.Put.HasCRC32C {
 			fields[5] = digits(t.Put.CRC32C)
 		}
+	}
+	if optional := optionalQuery(t); optional != "" {
+		fields = append(fields, optional)
 	}
 	mac := hmac.New(sha256.New, s.key[:])
 	_, _ = mac.Write([]byte(strings.Join(fields, "\n"))) // a hash never fails
@@ -213,6 +261,20 @@ func (t *Terms) setParam(name, value string, signature *string) bool {
 		sum, err := strconv.ParseUint(value, 16, 32)
 		t.Put.CRC32C, t.Put.HasCRC32C = uint32(sum), true
 		return err == nil
+	case paramUpload:
+		t.Multipart.Key, t.Multipart.ID = t.Key, value
+		return validUploadID(value)
+	case paramTotal:
+		size, err := strconv.ParseInt(value, 10, 64)
+		t.Multipart.Size = size
+		return err == nil
+	case paramPart:
+		number, err := strconv.Atoi(value)
+		t.Part = number
+		return err == nil
+	case paramType:
+		t.ContentType = strings.Replace(value, "_", "/", 1)
+		return blob.ServedType(t.ContentType) == t.ContentType
 	case paramSignature:
 		*signature = value
 		return true

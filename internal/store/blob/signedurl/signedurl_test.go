@@ -108,7 +108,7 @@ func presignPut(t *testing.T, s *signedurl.Signer, checksum bool) blob.Request {
 
 func presignGet(t *testing.T, s *signedurl.Signer, key string) string {
 	t.Helper()
-	req, err := s.PresignGet(context.Background(), key, start().Add(time.Minute))
+	req, err := s.PresignGet(context.Background(), key, "", start().Add(time.Minute))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -317,10 +317,10 @@ func TestUnknownLengthIsRejected(t *testing.T) {
 func TestPresignRejectsBadInput(t *testing.T) {
 	s := newSigner()
 	later := start().Add(time.Minute)
-	if _, err := s.PresignGet(context.Background(), "../x", later); !queue.Is(err, queue.KindInvalid) {
+	if _, err := s.PresignGet(context.Background(), "../x", "", later); !queue.Is(err, queue.KindInvalid) {
 		t.Error(err)
 	}
-	if _, err := s.PresignGet(context.Background(), "uploads/x", time.Time{}); !queue.Is(err, queue.KindInvalid) {
+	if _, err := s.PresignGet(context.Background(), "uploads/x", "", time.Time{}); !queue.Is(err, queue.KindInvalid) {
 		t.Error(err)
 	}
 	if _, err := s.PresignPut(context.Background(), "uploads/x", blob.Expected{Size: -1}, later); !queue.Is(err, queue.KindInvalid) {
@@ -331,7 +331,7 @@ func TestPresignRejectsBadInput(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	if _, err := s.PresignGet(ctx, "uploads/x", later); !queue.Is(err, queue.KindCanceled) {
+	if _, err := s.PresignGet(ctx, "uploads/x", "", later); !queue.Is(err, queue.KindCanceled) {
 		t.Error(err)
 	}
 }
@@ -433,7 +433,7 @@ func FuzzVerify(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	get, err := signer.PresignGet(context.Background(), "uploads/x", now.Add(time.Hour))
+	get, err := signer.PresignGet(context.Background(), "uploads/x", "", now.Add(time.Hour))
 	if err != nil {
 		f.Fatal(err)
 	}

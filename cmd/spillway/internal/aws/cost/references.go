@@ -116,7 +116,15 @@ func (o *objects) PresignPut(context.Context, string, blob.Expected, time.Time) 
 	return blob.Request{}, nil
 }
 
+// PresignPart implements blob.Presigner.
+func (o *objects) PresignPart(ctx context.Context, up blob.Multipart, _ int, want blob.Expected, expires time.Time) (blob.Request, error) {
+	return o.PresignPut(ctx, up.Key, want, expires)
+}
+
+// RequiresMD5 implements blob.Presigner.
+func (*objects) RequiresMD5() bool { return false }
+
 // PresignGet implements blob.Presigner.
-func (o *objects) PresignGet(context.Context, string, time.Time) (blob.Request, error) {
+func (o *objects) PresignGet(context.Context, string, string, time.Time) (blob.Request, error) {
 	return blob.Request{}, nil
 }
