@@ -816,7 +816,7 @@ paths:
       description: |
         Removes the waiting message of that name, if there is one, and stores the new one, in one transaction. The new message
         is never dropped as a duplicate, and keeps nothing of the old one. Its delay counts from now. A delay that the topic
-        would ignore is `invalid_argument`, and so is one that outlasts the time to live if a message is waiting. Send an
+        would ignore is `invalid_argument`, and so is one that outlasts the time to live. Send an
         `Idempotency-Key`, so that a retry does not schedule the message again.
       parameters:
         - $ref: "#/components/parameters/IdempotencyKey"
@@ -968,13 +968,22 @@ paths:
       operationId: getSubscription
       tags: [consume]
       summary: Get the configuration and status of a subscription.
+      description: >-
+        Counting a backlog can take hundreds of store reads. A worker that needs only the settings should send
+        `Accept: application/vnd.spillway.settings+json`, which omits `status`. Older servers respond with
+        `application/json` regardless.
       responses:
         "200":
           description: Success.
-          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
+          headers:
+            X-Request-Id: { $ref: "#/components/headers/RequestId" }
+            ETag: { $ref: "#/components/headers/ConfigTag" }
+            Spillway-Paused: { description: Present in a response without `status` if the subscription or its topic is paused., schema: { type: boolean } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/SubscriptionStatus" }
+            application/vnd.spillway.settings+json:
+              schema: { $ref: "#/components/schemas/SubscriptionEntry" }
         default: { $ref: "#/components/responses/ErrorResponse" }
     patch:
       operationId: updateSubscription
@@ -2088,10 +2097,11 @@ components:
       format: date-time
       description: |
         When the message becomes visible, with a time zone, at most the topic's max_delay ahead. It excludes `delay`, and a time in the past
-        means now. A future time is rejected if the topic ignores delays, or if the message would expire first.
+        means now. A future time is rejected if the topic ignores delays, or if the message would expire first. So is a Unix time
+        in seconds of the years 2000 to 2049 that was taken for milliseconds, which gives 11 to 30 January 1970.
     Ttl: { type: [number, "null"], format: double, minimum: 0.001, maximum: 316224000, description: "Seconds from commit to expiry; defaults to the topic's default_ttl." }
     DedupId: { type: string, maxLength: 128 }
-    Batch: { type: string, format: binary, description: An encoded batch; see docs/internals/formats.md. }
+    Batch: { type: string, format: binary, description: "An encoded batch; see docs/internals/formats.md." }
     Frames:
       type: string
       format: binary
@@ -2875,7 +2885,7 @@ components:
         fair: { type: [boolean, "null"], description: Let other keys overtake a key with a large backlog. }
         backoff_jitter: { type: [number, "null"], format: double, minimum: 0, maximum: 1, description: "The largest fraction by which each delay of the backoff is randomly shortened; 0 by default. The SDKs and triggers apply it to their default backoff too." }
         max_in_flight_per_key: { type: [integer, "null"], minimum: 0, maximum: 1000, description: "Maximum number of messages of one key that are claimed or wait for a retry, in all segments; 0 means no limit. With ordering `none`, adding or removing it later needs format level 6, and a limit of 1000 remains after its removal." }
-        max_latency: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds that a message may take from becoming due until it is finished, at least 5; 0 means the default of 900. The diagnosis judges delays by it, and delivery does not depend on it. If it is omitted, an existing subscription matches whatever its value. Needs format level 2." }
+        max_latency: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds that a message may take from becoming due until it is finished, at least 5; 0 means the default of 900, with which a longer visibility_timeout excuses time in flight. The diagnosis judges delays by it, and delivery does not depend on it. If it is omitted, an existing subscription matches whatever its value. Needs format level 2." }
         rate_limit: { $ref: "#/components/schemas/RateLimit" }
         rate_limit_per_key: { $ref: "#/components/schemas/RateLimit" }
         start: { $ref: "#/components/schemas/Position" }

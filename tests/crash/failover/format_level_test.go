@@ -83,10 +83,10 @@ func TestFormatLevelWithAnOlderVersion(t *testing.T) {
 	})
 }
 
-// TestFormatLevelWithThePreviousVersion_Smoke checks that previousVersion can use its database until an operator raises the
+// TestFormatLevelWithThePreviousLevel_Smoke checks that level8Version can use its database until an operator raises the
 // level.
-func TestFormatLevelWithThePreviousVersion_Smoke(t *testing.T) {
-	previous, current := program(process.BuildCommit(t, previousVersion)), program(process.Build(t))
+func TestFormatLevelWithThePreviousLevel_Smoke(t *testing.T) {
+	previous, current := program(process.BuildCommit(t, level8Version)), program(process.Build(t))
 	targets.ParallelUnlessExact(t) // after the builds, which the other tests then find in the cache
 	db := servers.Database(t)
 	old, upgraded := previous.serve(t, db), current.serve(t, db)

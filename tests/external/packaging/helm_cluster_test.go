@@ -17,7 +17,8 @@ import (
 // The charts of the compatibility baselines. The first supports only PostgreSQL.
 const (
 	firstChart  = "testdata/chart-a39f6180"
-	latestChart = "testdata/chart-3e6aa3fd"
+	secondChart = "testdata/chart-3e6aa3fd"
+	latestChart = "testdata/chart-c9841c8d"
 )
 
 // baselineValues sets every value of firstChart, some with the loose types that it accepted.
@@ -134,6 +135,9 @@ func (c cluster) testUpgrade(t *testing.T) {
 	for name, tc := range map[string]struct{ chart, values string }{
 		"defaults":        {firstChart, ""},
 		"everything":      {firstChart, baselineValues},
+		"second-defaults": {secondChart, ""},
+		"second-postgres": {secondChart, platformValues},
+		"second-volume":   {secondChart, platformValues + backupValues},
 		"latest-defaults": {latestChart, ""},
 		"latest-postgres": {latestChart, platformValues},
 		"latest-volume":   {latestChart, platformValues + backupValues},

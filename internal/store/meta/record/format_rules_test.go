@@ -12,7 +12,7 @@ import (
 )
 
 // releasedLevel is the highest level of the previous version. Nothing can be added to it or to a lower level.
-const releasedLevel = record.FormatPendingAppends
+const releasedLevel = record.FormatDistribution
 
 // TestEveryStoredFieldHasALevel compares the kinds and fields up to releasedLevel with a list. The list changes only when
 // releasedLevel does, or when a Go name changes.
