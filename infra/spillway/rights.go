@@ -31,6 +31,9 @@ type Right struct {
 // headers of the messages that it redrives. Consume writes the batches that triggers forward, and copies uploaded bodies,
 // large ones in parts.
 //
+// Produce completes and aborts the multipart uploads of clients, and so does Consume, which serves all routes at a function
+// URL. The compactor aborts the abandoned ones.
+//
 // All functions that read objects need ListBucket: without it S3 returns 403 instead of 404 for a missing object, and a
 // replaced batch would look like a missing permission. It has no condition on the prefix, which S3 would ignore.
 func Rights(f Function) []Right {
@@ -39,6 +42,7 @@ func Rights(f Function) []Right {
 	check, batchGet := "dynamodb:ConditionCheckItem", "dynamodb:BatchGetItem"
 	list := Right{"bucket", []string{"s3:ListBucket"}}
 	read := []string{"s3:GetObject"}
+	upload := Right{"uploads/*", []string{"s3:GetObject", "s3:PutObject", "s3:ListMultipartUploadParts", "s3:AbortMultipartUpload"}}
 	wake := Right{"leader", []string{"lambda:InvokeFunction"}} // to have a topic's load evaluated
 	dispatch := Right{"consume", wake.Actions}                 // for triggers
 	switch f {
@@ -47,7 +51,7 @@ func Rights(f Function) []Right {
 			{"table", append(write, check, batchGet)},
 			list,
 			{"batches/*", []string{"s3:GetObject", "s3:PutObject"}},
-			{"uploads/*", []string{"s3:GetObject", "s3:PutObject"}},
+			upload,
 			wake,
 			dispatch,
 		}
@@ -56,7 +60,7 @@ func Rights(f Function) []Right {
 			{"table", append(all, check, batchGet)},
 			list,
 			{"batches/*", []string{"s3:GetObject", "s3:PutObject"}},
-			{"uploads/*", []string{"s3:GetObject", "s3:PutObject", "s3:AbortMultipartUpload"}},
+			upload,
 			{"segments/*", read},
 			wake,
 			dispatch,
@@ -74,7 +78,7 @@ func Rights(f Function) []Right {
 			{"table", append(all, check, batchGet)},
 			list,
 			{"batches/*", collect},
-			{"uploads/*", collect},
+			{"uploads/*", slices.Concat(collect, []string{"s3:AbortMultipartUpload"})},
 			{"segments/*", write},
 			{"files/*", write},
 		}

@@ -37,8 +37,10 @@ func ExpectedOf(f Function) Expected {
 		batchGet        = "dynamodb:BatchGetItem"
 		fetch, store    = "s3:GetObject", "s3:PutObject"
 		discard         = "s3:DeleteObject"
+		abort           = "s3:AbortMultipartUpload"
 	)
 	list := Right{"bucket", []string{"s3:ListBucket"}}
+	upload := Right{"uploads/*", []string{store, fetch, "s3:ListMultipartUploadParts", abort}}
 	wake := Right{"leader", []string{"lambda:InvokeFunction"}}
 	dispatch := Right{"consume", wake.Actions}
 	log := Right{"its log", []string{"logs:CreateLogStream", "logs:PutLogEvents"}}
@@ -48,7 +50,7 @@ func ExpectedOf(f Function) Expected {
 			{"table", []string{get, batchGet, query, put, update, condition}},
 			list,
 			{"batches/*", []string{store, fetch}},
-			{"uploads/*", []string{store, fetch}},
+			upload,
 			wake,
 			dispatch,
 			log,
@@ -58,7 +60,7 @@ func ExpectedOf(f Function) Expected {
 			{"table", []string{get, batchGet, query, put, update, remove, condition}},
 			list,
 			{"batches/*", []string{store, fetch}},
-			{"uploads/*", []string{store, fetch, "s3:AbortMultipartUpload"}},
+			upload,
 			{"segments/*", []string{fetch}},
 			wake,
 			dispatch,
@@ -91,9 +93,9 @@ func ExpectedOf(f Function) Expected {
 			{"table", []string{get, batchGet, query, put, update, remove, condition}},
 			list,
 			{"batches/*", []string{fetch, discard}},
-			{"uploads/*", []string{fetch, discard}},
-			{"segments/*", []string{fetch, store, discard, "s3:AbortMultipartUpload"}},
-			{"files/*", []string{fetch, store, discard, "s3:AbortMultipartUpload"}},
+			{"uploads/*", []string{fetch, discard, abort}},
+			{"segments/*", []string{fetch, store, discard, abort}},
+			{"files/*", []string{fetch, store, discard, abort}},
 			log,
 		}}
 	}
