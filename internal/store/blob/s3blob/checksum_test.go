@@ -69,7 +69,7 @@ func TestChecksumInMetadataOfUploadIsIgnored(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if info, err := f.Head(t.Context(), "uploads/t/a"); err != nil || info.CRC32C != blob.CRC32C([]byte("body")) {
+	if info, err := f.Head(t.Context(), "uploads/t/a"); err != nil || !info.UnknownCRC32C {
 		t.Errorf("head: %+v, %v", info, err)
 	}
 }

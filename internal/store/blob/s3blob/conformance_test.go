@@ -216,12 +216,14 @@ func foreignChecksums(t *testing.T, e endpoint) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+	// Some stores compute a CRC32C by themselves.
+	rightOrUnknown := func(info blob.Info) bool { return info.UnknownCRC32C || info.CRC32C == 0xe3069283 }
 	info, err := s.Head(ctx, "uploads/foreign")
-	if err != nil || info.CRC32C != 0xe3069283 {
+	if err != nil || !rightOrUnknown(info) {
 		t.Fatalf("head %+v, %v", info, err)
 	}
 	r, info, err := s.Open(ctx, "uploads/foreign", blob.Span{})
-	if err != nil || info.CRC32C != 0xe3069283 {
+	if err != nil || !rightOrUnknown(info) {
 		t.Fatalf("open %+v, %v", info, err)
 	}
 	if err = r.Close(); err != nil {
@@ -250,7 +252,7 @@ func foreignChecksums(t *testing.T, e endpoint) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if info, err = s.Head(ctx, "uploads/composite"); err != nil || info.CRC32C != 0xe3069283 {
+	if info, err = s.Head(ctx, "uploads/composite"); err != nil || !rightOrUnknown(info) {
 		t.Fatalf("head of a composite %+v, %v", info, err)
 	}
 	if got, err := s.Get(ctx, "uploads/composite", blob.Span{}, nil); err != nil || string(got) != text {

@@ -19,11 +19,14 @@ import (
 
 // Codes of S3's errors (https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html).
 const (
-	codeConflict     = "ConditionalRequestConflict"
-	codeNoSuchKey    = "NoSuchKey"
-	codeNoSuchBucket = "NoSuchBucket"
-	codeNoSuchUpload = "NoSuchUpload"
-	codeSlowDown     = "SlowDown"
+	codeBadDigest        = "BadDigest"
+	codeChecksumMismatch = "XAmzContentChecksumMismatch"
+	codeConflict         = "ConditionalRequestConflict"
+	codeInvalidPart      = "InvalidPart"
+	codeNoSuchKey        = "NoSuchKey"
+	codeNoSuchBucket     = "NoSuchBucket"
+	codeNoSuchUpload     = "NoSuchUpload"
+	codeSlowDown         = "SlowDown"
 )
 
 // effect distinguishes calls that may change an object from those that cannot.
@@ -98,6 +101,18 @@ func statusOf(err error) (status int, code string) {
 	return status, code
 }
 
+// isUploadGone reports whether err means that a multipart upload was completed or aborted, or never existed.
+func isUploadGone(err error) bool {
+	_, code := statusOf(err)
+	return code == codeNoSuchUpload || code == codeNoSuchKey
+}
+
+// isChecksumMismatch reports whether the store has rejected the checksum of a request.
+func isChecksumMismatch(err error) bool {
+	_, code := statusOf(err)
+	return code == codeBadDigest || code == codeChecksumMismatch
+}
+
 // call describes a store call, for use in its errors.
 type call struct {
 	ctx    context.Context // a call lives no longer than its context
@@ -155,7 +170,7 @@ func kindOf(status int, code string) (queue.Kind, string) {
 		return queue.KindInternal, "the bucket does not exist: create it, or correct the setting"
 	case codeNoSuchUpload:
 		return queue.KindUnavailable, "the multipart upload ended without creating an object"
-	case "BadDigest", "InvalidDigest", "XAmzContentChecksumMismatch", "XAmzContentSHA256Mismatch", "IncompleteBody":
+	case codeBadDigest, "InvalidDigest", codeChecksumMismatch, "XAmzContentSHA256Mismatch", "IncompleteBody":
 		// The bytes were verified before they were sent, so they were corrupted in transit.
 		return queue.KindUnavailable, "the bytes were corrupted in transit"
 	case "RequestTimeout", codeConflict, "OperationAborted":

@@ -18,8 +18,8 @@ import (
 // maxPresign is the longest lifetime that S3 allows for a presigned URL.
 const maxPresign = 7 * 24 * time.Hour
 
-// PresignPut implements blob.Presigner. The length, If-None-Match and the checksum are in the
-// request's headers, and signed.
+// PresignPut implements blob.Presigner. The length, If-None-Match and the checksums are in the
+// request's headers, and signed. Content-Type is not signed, so the client may send any, and S3 keeps it.
 func (s *Store) PresignPut(ctx context.Context, key string, want blob.Expected, expires time.Time) (blob.Request, error) {
 	const op = "presign put"
 	if err := want.Validate(); err != nil {
@@ -30,7 +30,7 @@ func (s *Store) PresignPut(ctx context.Context, key string, want blob.Expected, 
 		return blob.Request{}, err
 	}
 	in := &s3.PutObjectInput{
-		Bucket: s.bucket, Key: &key, ContentLength: &want.Size, IfNoneMatch: aws.String(noneMatch),
+		Bucket: s.bucket, Key: &key, ContentLength: &want.Size, IfNoneMatch: aws.String(noneMatch), ContentMD5: s.announcedMD5(want),
 	}
 	if want.HasCRC32C {
 		in.ChecksumCRC32C = formatSum(want.CRC32C)
@@ -47,10 +47,13 @@ func (s *Store) PresignPut(ctx context.Context, key string, want blob.Expected, 
 	return toRequest(out, credsExpire), nil
 }
 
-// PresignPart implements blob.Presigner.
+// PresignPart implements blob.Presigner. S3 has no condition for a part, so a repeated request replaces it.
 func (s *Store) PresignPart(ctx context.Context, up blob.Multipart, number int, want blob.Expected, expires time.Time) (blob.Request, error) {
 	const op = "presign part"
 	if _, err := up.ValidatePart(number, want); err != nil {
+		return blob.Request{}, err
+	}
+	if err := validateUpload(ctx, op, up); err != nil {
 		return blob.Request{}, err
 	}
 	life, credsExpire, err := s.lifetime(ctx, op, up.Key, expires)
@@ -59,6 +62,7 @@ func (s *Store) PresignPart(ctx context.Context, up blob.Multipart, number int, 
 	}
 	in := &s3.UploadPartInput{
 		Bucket: s.bucket, Key: &up.Key, UploadId: &up.ID, PartNumber: aws.Int32(int32(number)), ContentLength: &want.Size,
+		ContentMD5: s.announcedMD5(want),
 	}
 	if want.HasCRC32C {
 		in.ChecksumCRC32C = formatSum(want.CRC32C)
@@ -73,6 +77,14 @@ func (s *Store) PresignPart(ctx context.Context, up blob.Multipart, number int, 
 // RequiresMD5 implements blob.Presigner.
 func (s *Store) RequiresMD5() bool { return s.fallbackChecksums }
 
+// announcedMD5 returns the Content-MD5 header of a presigned upload, or nil if it has none.
+func (s *Store) announcedMD5(want blob.Expected) *string {
+	if !s.RequiresMD5() {
+		return nil
+	}
+	return optional(want.MD5)
+}
+
 // PresignGet implements blob.Presigner. The response is served as an attachment, so a browser never renders it,
 // whatever Content-Type the object was uploaded with.
 func (s *Store) PresignGet(ctx context.Context, key, contentType string, expires time.Time) (blob.Request, error) {
@@ -85,6 +97,8 @@ func (s *Store) PresignGet(ctx context.Context, key, contentType string, expires
 		Bucket: s.bucket, Key: &key,
 		ResponseContentType:        aws.String(blob.ServedType(contentType)),
 		ResponseContentDisposition: aws.String("attachment"),
+		// An uploader can store any Content-Encoding, and HTTP clients would then decompress the body.
+		ResponseContentEncoding: aws.String("identity"),
 	}, s3.WithPresignExpires(life))
 	if err != nil {
 		return blob.Request{}, call{ctx, op, key, reading}.fail(&attemptTracker{}, err)
@@ -135,6 +149,11 @@ func toRequest(out *v4.PresignedHTTPRequest, credsExpire time.Time) blob.Request
 
 func newPresignClient(client *s3.Client, clock queue.Clock) *s3.PresignClient {
 	return s3.NewPresignClient(client, func(o *s3.PresignOptions) {
+		o.ClientOptions = append(o.ClientOptions, func(o *s3.Options) {
+			// By default the SDK signs X-Amz-Checksum-Mode into a GET, which then fails without that header.
+			o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
+			o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
+		})
 		o.Presigner = &presigner{clock: clock, signer: v4.NewSigner(func(o *v4.SignerOptions) {
 			// S3 signs the path as it is sent.
 			o.DisableURIPathEscaping = true

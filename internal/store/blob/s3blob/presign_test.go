@@ -141,7 +141,8 @@ func presigned(t *testing.T, e endpoint) {
 				t.Fatalf("put %s: %d %s", key, status, respBody)
 			}
 			info, err := s.Head(ctx, key)
-			if err != nil || info.Size != expected.Size || info.CRC32C != expected.CRC32C {
+			if err != nil || info.Size != expected.Size || !info.UnknownCRC32C && info.CRC32C != expected.CRC32C ||
+				info.UnknownCRC32C && hasSum && !e.ignoresCRC {
 				t.Fatalf("head %s: %+v, %v", key, info, err)
 			}
 			if status, respBody, _ := call(t, req, data); status != http.StatusPreconditionFailed {

@@ -67,7 +67,7 @@ func (p *probe) checkWrite(ctx context.Context) error {
 		return p.unsupported("does not return an object right after it was written, so consumers would miss messages")
 	case err != nil:
 		return err
-	case !h.hasSum || h.info.CRC32C != blob.CRC32C([]byte(probeContent)):
+	case h.info.UnknownCRC32C || h.info.CRC32C != blob.CRC32C([]byte(probeContent)):
 		return p.unsupported("does not return the CRC32C checksum of an object, so corrupted messages would go unnoticed")
 	}
 	p.started = h.info.Modified

@@ -48,7 +48,7 @@ func (s *Store) metadata(o object) map[string]string {
 
 // matches reports whether h describes this object.
 func (o object) matches(h header) bool {
-	return h.nonce == o.nonce && h.info.Size == o.size && (!h.hasSum || h.info.CRC32C == o.sum)
+	return h.nonce == o.nonce && h.info.Size == o.size && (h.info.UnknownCRC32C || h.info.CRC32C == o.sum)
 }
 
 // Create implements blob.Store.
@@ -162,11 +162,7 @@ func (s *Store) resolve(ctx context.Context, o object, w *attemptTracker, err er
 	h, headErr := s.head(ctx, o.op, o.key)
 	switch {
 	case headErr == nil && o.matches(h):
-		if !h.hasSum {
-			// The bytes were sent with their checksum, so this happens only with a store that does not keep checksums.
-			h.info.CRC32C = o.sum
-		}
-		return h, nil
+		return h.withSum(o.sum), nil
 	case headErr == nil:
 		taken := blob.Exists(o.key)
 		taken.Op, taken.Err = o.op, err
@@ -180,7 +176,7 @@ func (s *Store) resolve(ctx context.Context, o object, w *attemptTracker, err er
 	return header{}, e
 }
 
-// verifyStored compares the size and checksum in S3 with what was sent, and adds S3's modification time to info. The
+// verifyStored compares the size and checksum in S3 with what was sent, and adds S3's modification time and type to info. The
 // object is already durable, so if HeadObject fails, the put still succeeds and uses the local clock.
 func (s *Store) verifyStored(ctx context.Context, o object, info blob.Info) (blob.Info, error) {
 	h, err := s.head(ctx, o.op, o.key)
@@ -188,11 +184,10 @@ func (s *Store) verifyStored(ctx context.Context, o object, info blob.Info) (blo
 		info.Modified = s.clock().UTC().Truncate(time.Second)
 		return info, nil //nolint:nilerr // see above
 	}
-	if h.info.Size != info.Size || h.hasSum && h.info.CRC32C != info.CRC32C {
+	if h.info.Size != info.Size || !h.info.UnknownCRC32C && h.info.CRC32C != info.CRC32C {
 		return blob.Info{}, &queue.Error{
 			Op: o.op, Subject: o.key, Kind: queue.KindCorrupt, Message: "the store holds bytes that differ from those sent",
 		}
 	}
-	info.Modified = h.info.Modified
-	return info, nil
+	return h.withSum(info.CRC32C).info, nil
 }

@@ -19,13 +19,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const (
-	// maxReadAttempts bounds the attempts of a Get whose response body is cut short. The SDK retries only failures that
-	// occur before the body.
-	maxReadAttempts = 3
-	// copyBytes is the buffer size for reading an object only to compute its checksum.
-	copyBytes = 64 << 10
-)
+// maxReadAttempts bounds the attempts of a Get whose response body is cut short. The SDK retries only failures that
+// occur before the body.
+const maxReadAttempts = 3
 
 // Get implements blob.Store.
 func (s *Store) Get(ctx context.Context, key string, span blob.Span, dst []byte) (_ []byte, err error) {
@@ -92,15 +88,7 @@ func (s *Store) Open(ctx context.Context, key string, span blob.Span) (io.ReadCl
 		if err != nil {
 			return nil, blob.Info{}, err
 		}
-		if body.hasSum {
-			return body, body.info, nil
-		}
-		info, err := s.computeChecksum(ctx, body.info)
-		if err != nil {
-			_ = body.Close()
-			return nil, blob.Info{}, err
-		}
-		return body, info, nil
+		return body, body.info, nil
 	}
 	// A ranged response does not include the object's checksum.
 	info, err := s.Head(ctx, key)
@@ -118,21 +106,6 @@ func (s *Store) Open(ctx context.Context, key string, span blob.Span) (io.ReadCl
 		return nil, blob.Info{}, err
 	}
 	return body, info, nil
-}
-
-// computeChecksum reads a whole object for which S3 has no CRC32C, and returns info with the checksum set.
-func (s *Store) computeChecksum(ctx context.Context, info blob.Info) (blob.Info, error) {
-	body, err := s.fetch(ctx, "head object", info.Key, blob.Span{})
-	if err != nil {
-		return blob.Info{}, err
-	}
-	defer body.Close() //nolint:errcheck // only read
-	sum := blob.NewCRC32C()
-	if _, err = io.CopyBuffer(sum, struct{ io.Reader }{body}, make([]byte, copyBytes)); err != nil {
-		return blob.Info{}, err
-	}
-	info.CRC32C = sum.Sum32()
-	return info, nil
 }
 
 // stream is a response body. It verifies the length and, for a whole object, the checksum. It is not safe for
@@ -165,9 +138,10 @@ func (s *Store) fetch(ctx context.Context, op, key string, span blob.Span) (*str
 		return nil, c.fail(w, err)
 	}
 	b := &stream{call: c, body: out.Body, want: aws.ToInt64(out.ContentLength), sum: blob.NewCRC32C()}
-	b.info = blob.Info{Key: key, Size: b.want, Modified: aws.ToTime(out.LastModified).UTC()}
+	b.info = blob.Info{Key: key, Size: b.want, Modified: aws.ToTime(out.LastModified).UTC(), ContentType: storedType(out.ContentType)}
 	if span.Whole() {
 		b.info.CRC32C, b.hasSum = storedSum(key, out.ChecksumCRC32C, out.Metadata)
+		b.info.UnknownCRC32C = !b.hasSum
 		return b, nil
 	}
 	if err = b.validateRange(span, aws.ToString(out.ContentRange)); err != nil {

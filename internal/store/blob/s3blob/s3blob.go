@@ -1,6 +1,7 @@
 package s3blob
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -65,8 +66,9 @@ type Store struct {
 }
 
 var (
-	_ blob.Store     = (*Store)(nil)
-	_ blob.Presigner = (*Store)(nil)
+	_ blob.Store          = (*Store)(nil)
+	_ blob.MultipartStore = (*Store)(nil)
+	_ blob.Presigner      = (*Store)(nil)
 )
 
 // New returns a store for an existing bucket without sending a request. The client's Retryer controls retries, and its
@@ -129,13 +131,7 @@ func (s *Store) Head(ctx context.Context, key string) (blob.Info, error) {
 		return blob.Info{}, err
 	}
 	head, err := s.head(ctx, op, key)
-	if err != nil {
-		return blob.Info{}, err
-	}
-	if !head.hasSum {
-		return s.computeChecksum(ctx, head.info)
-	}
-	return head.info, nil
+	return head.info, err
 }
 
 // validateCall returns an error if key is invalid or ctx is done.
@@ -148,9 +144,14 @@ func validateCall(ctx context.Context, op, key string) error {
 
 // header is the result of HeadObject.
 type header struct {
-	info   blob.Info
-	hasSum bool // info.CRC32C is the object's checksum, not just 0
-	nonce  string
+	info  blob.Info
+	nonce string
+}
+
+// withSum returns h with the checksum that its writer knows, for a store that keeps none.
+func (h header) withSum(sum uint32) header {
+	h.info.CRC32C, h.info.UnknownCRC32C = sum, false
+	return h
 }
 
 func (s *Store) head(ctx context.Context, op, key string) (_ header, err error) {
@@ -165,7 +166,14 @@ func (s *Store) head(ctx context.Context, op, key string) (_ header, err error) 
 	}
 	h := header{nonce: out.Metadata[nonceName], info: blob.Info{
 		Key: key, Size: aws.ToInt64(out.ContentLength), Modified: aws.ToTime(out.LastModified).UTC(),
+		ContentType: storedType(out.ContentType),
 	}}
-	h.info.CRC32C, h.hasSum = storedSum(key, out.ChecksumCRC32C, out.Metadata)
+	sum, known := storedSum(key, out.ChecksumCRC32C, out.Metadata)
+	h.info.CRC32C, h.info.UnknownCRC32C = sum, !known
 	return h, nil
+}
+
+// storedType returns an object's Content-Type. Some stores omit the header if the writer sent none.
+func storedType(contentType *string) string {
+	return cmp.Or(aws.ToString(contentType), blob.UnknownType)
 }
