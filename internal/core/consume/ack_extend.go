@@ -58,8 +58,19 @@ func (rs *receiptSet) notTruncated(ranges []record.OffsetRange) []record.OffsetR
 // Expiries returns, for each receipt, when the claim on its first message expires or expired, or 0 if the claim no
 // longer holds that message. The cost is one read per claim. Errors: those of a whole Ack request; the store's.
 func (s *Service) Expiries(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]queue.Millis, error) {
+	expiries, errs, err := s.readExpiries(ctx, topic, subscription, receipts)
+	for _, receiptErr := range errs {
+		if receiptErr != nil && queue.CodeOf(receiptErr) != queue.CodeClaimLost {
+			return nil, receiptErr
+		}
+	}
+	return expiries, err
+}
+
+// readExpiries is Expiries with an error, or nil, for each receipt.
+func (s *Service) readExpiries(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]queue.Millis, []error, error) {
 	expiries := make([]queue.Millis, len(receipts))
-	readExpiries := func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+	read := func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
 		cur, err := s.Cursors.ReadWithRetry(ctx, rs.key())
 		if err != nil || cur == nil {
 			return nil, nil, err
@@ -73,11 +84,6 @@ func (s *Service) Expiries(ctx context.Context, topic, subscription string, rece
 		}
 		return cur, cursors.HeldBy(cur, rs.claim), nil
 	}
-	errs, err := s.settle(ctx, topic, subscription, receipts, readExpiries)
-	for _, receiptErr := range errs {
-		if receiptErr != nil && queue.CodeOf(receiptErr) != queue.CodeClaimLost {
-			return nil, receiptErr
-		}
-	}
-	return expiries, err
+	errs, err := s.settle(ctx, topic, subscription, receipts, read)
+	return expiries, errs, err
 }

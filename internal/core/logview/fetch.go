@@ -4,13 +4,10 @@ import (
 	"context"
 	"log/slog"
 	"slices"
-	"sync"
-	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
-	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -67,7 +64,7 @@ func (s *Reader) FetchAll(ctx context.Context, fetches []*Fetch, byReference boo
 	if err := s.reserveMemory(ctx, fetches, byReference); err != nil {
 		return err
 	}
-	urls := &presignCache{presigner: s.Presigner, expires: s.Clock().Add(queue.PresignTTL), signed: make(map[string]*blob.Request)}
+	urls := s.newPresignCache()
 	read := func(fetches []*Fetch) {
 		for _, f := range fetches {
 			if f.Err == nil {
@@ -247,51 +244,6 @@ func (d *Delivery) AppendPart(dst []Delivery, from, to int) []Delivery {
 	return append(dst, part)
 }
 
-// presignRun returns a delivery by reference for a run.
-func (s *Reader) presignRun(ctx context.Context, r *Run, urls *presignCache) ([]Delivery, error) {
-	d := Delivery{Offset: r.Lo, Count: r.Len(), Ref: r.Loc.Ref, First: r.firstBatchRecord()}
-	var err error
-	if r.Loc.Ref.Kind == record.RefBatch {
-		var index *batch.Index
-		if index, d.Index, err = s.Log.Index(ctx, r.Loc.Ref); err != nil {
-			return nil, err
-		}
-		if int(d.First)+d.Count > index.Count() {
-			return nil, runOutsideBatch(r)
-		}
-	}
-	if err := s.Log.PinURL(ctx, r.Loc, urls.expires); err != nil {
-		return nil, err
-	}
-	if d.Presigned, err = urls.get(ctx, r.Loc.Ref.Object); err != nil {
-		return nil, err
-	}
-	d.PresignedExpires = d.Presigned.Expires(urls.expires)
-	return []Delivery{d}, nil
-}
-
-// presignCache presigns each object once per request. It is safe for concurrent use.
-type presignCache struct {
-	presigner blob.Presigner
-	expires   time.Time
-	mu        sync.Mutex // guards signed
-	signed    map[string]*blob.Request
-}
-
-func (c *presignCache) get(ctx context.Context, object string) (*blob.Request, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if req := c.signed[object]; req != nil {
-		return req, nil
-	}
-	req, err := c.presigner.PresignGet(ctx, object, "", c.expires)
-	if err != nil {
-		return nil, err
-	}
-	c.signed[object] = &req
-	return &req, nil
-}
-
 func runOutsideBatch(r *Run) error {
 	return &queue.Error{Op: "read batch", Subject: r.Loc.Ref.Object, Kind: queue.KindCorrupt, Message: "the ref's run is not in its batch"}
 }
@@ -304,6 +256,11 @@ func IsUnreadable(err error) bool {
 	default:
 		return false
 	}
+}
+
+// Damaged returns the error for a request that needs a message which is permanently unreadable.
+func Damaged(id queue.MessageID) error {
+	return &queue.Error{Op: "read message", Subject: id.String(), Kind: queue.KindCorrupt, Message: "the message's data is damaged or missing"}
 }
 
 // readPrefixes is readRun for a run with BodyBytes.

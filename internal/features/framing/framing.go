@@ -75,6 +75,16 @@ func Reference(f *wire.Frame, d *wire.Delivered) *wire.Reference {
 	return out
 }
 
+// OnlyReference is Reference for a frame that delivers one message by reference.
+func OnlyReference(f *wire.Frame) (reference *wire.Reference, err error) {
+	EachMessage(f, func(d wire.Delivered, readErr error) {
+		if err = readErr; err == nil {
+			reference = Reference(f, &d)
+		}
+	})
+	return reference, err
+}
+
 // EachMessage yields the messages of a frame. If its batch cannot be opened, each message comes with that error, and
 // has only its ID, receipt, attempt and times.
 func EachMessage(f *wire.Frame, yield func(wire.Delivered, error)) {

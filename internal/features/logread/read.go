@@ -177,7 +177,7 @@ func (s *Service) MessagePrefix(ctx context.Context, topic string, id queue.Mess
 	case err != nil:
 		return logview.Delivery{}, err
 	case len(res.unreadable) > 0:
-		return logview.Delivery{}, messageDamaged(id)
+		return logview.Delivery{}, logview.Damaged(id)
 	case len(res.deliveries) != 1 || res.deliveries[0].Offset != id.Offset:
 		return logview.Delivery{}, notFound
 	}
@@ -249,7 +249,7 @@ func (s *Service) readRecords(ctx context.Context, m *catalog.Map, req *RecordsR
 		res.next = res.unreadable[0].Lo
 		res.deliveries = slices.DeleteFunc(res.deliveries, func(d logview.Delivery) bool { return d.Offset >= res.next })
 		if len(res.deliveries) == 0 {
-			return Records{}, messageDamaged(queue.MessageID{Segment: seg.ID, Offset: res.next})
+			return Records{}, logview.Damaged(queue.MessageID{Segment: seg.ID, Offset: res.next})
 		}
 	}
 	page := Records{Deliveries: res.deliveries, Next: res.next, End: v.Head.Sealed && res.next >= v.Head.Next}
@@ -392,10 +392,6 @@ func segmentNotFound(id queue.SegmentID) error {
 		Op: "open segment", Subject: string(id), Kind: queue.KindNotFound, Code: queue.CodeSegmentNotFound,
 		Message: "the topic has no such segment",
 	}
-}
-
-func messageDamaged(id queue.MessageID) error {
-	return &queue.Error{Op: "read message", Subject: id.String(), Kind: queue.KindCorrupt, Message: "the message's data is damaged or missing"}
 }
 
 // maxCharge returns the most that one body counts towards the size of a page, or 0 if it counts in full.

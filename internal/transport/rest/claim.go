@@ -6,9 +6,11 @@ import (
 	"errors"
 	"net/http"
 	"strconv"
+	"time"
 	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/features/framing"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -210,22 +212,45 @@ func (s *server) release(c *requestContext, in *wire.ReleaseRequest) error {
 }
 
 func (s *server) extend(c *requestContext, in *wire.ExtendRequest) error {
-	if in.VisibilityTimeout == nil {
+	if in.VisibilityTimeout == nil && !in.References {
 		return queue.Invalid("visibility_timeout", nil, "is required")
 	}
 	visibility, err := seconds("visibility_timeout", in.VisibilityTimeout, queue.MinVisibilityTimeout, queue.MaxVisibilityTimeout)
 	if err != nil {
 		return err
 	}
+	if in.References {
+		return s.renew(c, in.Receipts, deref(visibility))
+	}
 	return s.settle(c, in.Receipts, func(receipts []queue.Receipt) ([]error, error) {
 		return s.sys.Consume.Extend(c.Context(), c.topic, c.subscription, receipts, *visibility)
+	})
+}
+
+// renew responds with a new reference to the body of each receipt's message.
+func (s *server) renew(c *requestContext, texts []string, visibility time.Duration) error {
+	return s.respondPerReceipt(c, texts, queue.MaxReferences, func(r *receiptList) ([]error, error) {
+		renewed, err := s.sys.Consume.Renew(c.Context(), c.topic, c.subscription, r.valid, visibility)
+		errs := make([]error, len(renewed))
+		for i, result := range renewed {
+			errs[i] = result.Err
+			if result.Delivery != nil {
+				r.results[r.indexes[i]].Reference, errs[i] = framing.OnlyReference(s.frameOf(c.Request, result.Delivery))
+			}
+		}
+		return errs, err
 	})
 }
 
 // settle applies do to the valid receipts and responds with a result for each receipt. An invalid receipt does not
 // affect the others.
 func (s *server) settle(c *requestContext, texts []string, do func([]queue.Receipt) ([]error, error)) error {
-	if err := validateCount("receipts", len(texts), queue.MaxReceipts); err != nil {
+	return s.respondPerReceipt(c, texts, queue.MaxReceipts, func(r *receiptList) ([]error, error) { return do(r.valid) })
+}
+
+// respondPerReceipt is settle for up to limit receipts, with a function that may add to their results.
+func (s *server) respondPerReceipt(c *requestContext, texts []string, limit int, do func(*receiptList) ([]error, error)) error {
+	if err := validateCount("receipts", len(texts), limit); err != nil {
 		return err
 	}
 	consumer, err := ConsumerName(c.Request, c.token())
@@ -234,7 +259,7 @@ func (s *server) settle(c *requestContext, texts []string, do func([]queue.Recei
 	}
 	r := parseReceipts("receipts", texts)
 	if len(r.valid) > 0 {
-		errs, err := do(r.valid)
+		errs, err := do(r)
 		if err == nil {
 			s.noteConsumer(c, consumer)
 			err = r.setResults(c.w, errs)
