@@ -66,10 +66,29 @@ func TestChecksumInMetadataOfUploadIsIgnored(t *testing.T) {
 	if _, err := f.client.PutObject(t.Context(), &s3.PutObjectInput{
 		Bucket: &f.bucket, Key: aws.String("uploads/t/a"), Body: strings.NewReader("body"),
 		Metadata: map[string]string{"spillway-crc32c": sumOf([]byte("other"))},
-	}); err != nil {
+	}, withoutChecksum); err != nil {
 		t.Fatal(err)
 	}
 	if info, err := f.Head(t.Context(), "uploads/t/a"); err != nil || !info.UnknownCRC32C {
 		t.Errorf("head: %+v, %v", info, err)
+	}
+}
+
+func TestObjectWithoutChecksumIsNotReadToComputeOne(t *testing.T) {
+	f := ignoringCRC(t, true)
+	if _, err := f.Put(t.Context(), "uploads/t/a", strings.NewReader("body"), blob.Expected{Size: 4}); err != nil {
+		t.Fatal(err)
+	}
+	f.faults.reset()
+	if info, err := f.Head(t.Context(), "uploads/t/a"); err != nil || !info.UnknownCRC32C || f.faults.ops() != "head" {
+		t.Errorf("head: %+v, %v, with the requests %q", info, err, f.faults.ops())
+	}
+	for span, ops := range map[blob.Span]string{{}: "get", {Pos: 1, Len: 2}: "head get"} {
+		f.faults.reset()
+		r, info, err := f.Open(t.Context(), "uploads/t/a", span)
+		if err != nil || !info.UnknownCRC32C || f.faults.ops() != ops {
+			t.Fatalf("open %v: %+v, %v, with the requests %q", span, info, err, f.faults.ops())
+		}
+		_ = r.Close()
 	}
 }

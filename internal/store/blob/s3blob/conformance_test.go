@@ -22,7 +22,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob/blobtest"
 	"github.com/spillway-mq/spillway/internal/store/blob/s3blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/tests/support/notrun"
 )
 
 // attempts is the test client's maximum number of attempts per request.
@@ -35,10 +34,10 @@ type endpoint struct {
 	huge int64
 	// adapt, if not nil, modifies the client's options.
 	adapt func(o *s3.Options)
-	// noParts is set if the endpoint lacks full-object checksums for multipart uploads, as MiniStack 1.5.33 does.
-	noParts bool
 	// fallback is s3blob.Options.FallbackChecksums. ignoresCRC is set if the endpoint needs it.
 	fallback, ignoresCRC bool
+	// compositeOnly is set if the endpoint lacks full-object checksums for multipart uploads, as MiniStack 1.5.33 does.
+	compositeOnly bool
 	// slowConflicts is blobtest.Harness.SlowConflicts.
 	slowConflicts bool
 	// ownServer is set for a real server that the test started. It gets fewer objects, and its buckets need no cleanup.
@@ -58,7 +57,10 @@ func (e endpoint) client(transport http.RoundTripper) *s3.Client {
 	return s3.New(s3.Options{
 		Region: "us-east-1", BaseEndpoint: &e.url, UsePathStyle: true,
 		Credentials: credentials.NewStaticCredentialsProvider(e.key, e.secret, ""),
-		HTTPClient:  &http.Client{Transport: transport},
+		// These are the defaults of a loaded configuration.
+		RequestChecksumCalculation: aws.RequestChecksumCalculationWhenSupported,
+		ResponseChecksumValidation: aws.ResponseChecksumValidationWhenSupported,
+		HTTPClient:                 &http.Client{Transport: transport},
 		Retryer: retry.NewStandard(func(o *retry.StandardOptions) {
 			o.MaxAttempts, o.MaxBackoff, o.RateLimiter = attempts, time.Millisecond, ratelimit.None
 		}),
@@ -131,11 +133,10 @@ func TestConformance(t *testing.T) { conform(t, startFake(t)) }
 func testServer(t *testing.T, e endpoint) {
 	t.Run("probe", func(t *testing.T) { concurrentProbes(t, e) })
 	t.Run("conformance", func(t *testing.T) { conform(t, e) })
-	if e.noParts {
-		notrun.Report(t.Output(), "multipart uploads", "the endpoint rejects the checksum of an object made of parts")
-	} else {
-		t.Run("multipart uploads", func(t *testing.T) { partsConform(t, e) })
-	}
+	t.Run("multipart uploads", func(t *testing.T) { partsConform(t, e) })
+	t.Run("presigned parts", func(t *testing.T) { presignedParts(t, e) })
+	t.Run("corrupted uploads", func(t *testing.T) { corruptedUploads(t, e) })
+	t.Run("types and encodings", func(t *testing.T) { typesAndEncodings(t, e) })
 	t.Run("foreign checksums", func(t *testing.T) { foreignChecksums(t, e) })
 	t.Run("presigned URLs", func(t *testing.T) { presigned(t, e) })
 }
@@ -155,6 +156,9 @@ func partsConform(t *testing.T, e endpoint) {
 		info, err := s.Put(ctx, key, bytes.NewReader(data), expected)
 		if err != nil || info.Size != size || info.CRC32C != expected.CRC32C || info.Modified.IsZero() {
 			t.Fatalf("put %d: %+v, %v", size, info, err)
+		}
+		if e.compositeOnly && !e.fallback {
+			info.CRC32C, info.UnknownCRC32C = 0, true
 		}
 		if head, err := s.Head(ctx, key); err != nil || head != info {
 			t.Fatalf("head %+v, %v; want %+v", head, err, info)
@@ -212,8 +216,8 @@ func foreignChecksums(t *testing.T, e endpoint) {
 	const text = "123456789"
 	if _, err := client.PutObject(ctx, &s3.PutObjectInput{
 		Bucket: &bucket, Key: aws.String("uploads/foreign"), Body: strings.NewReader(text), ContentLength: aws.Int64(9),
-		ContentMD5: aws.String("JfnnlDI7RTiF9RgfG2JNCw=="), // so that the SDK adds no checksum
-	}); err != nil {
+		ContentMD5: aws.String("JfnnlDI7RTiF9RgfG2JNCw=="),
+	}, withoutChecksum); err != nil {
 		t.Fatal(err)
 	}
 	// Some stores compute a CRC32C by themselves.
@@ -258,6 +262,11 @@ func foreignChecksums(t *testing.T, e endpoint) {
 	if got, err := s.Get(ctx, "uploads/composite", blob.Span{}, nil); err != nil || string(got) != text {
 		t.Fatalf("get of a composite %q, %v", got, err)
 	}
+}
+
+// withoutChecksum keeps the SDK from adding a checksum to a request.
+func withoutChecksum(o *s3.Options) {
+	o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 }
 
 func TestNewRejectsBadOptions(t *testing.T) {

@@ -4,11 +4,8 @@ package s3blob_test
 
 import (
 	"bytes"
-	"errors"
 	"os"
 	"testing"
-
-	"github.com/aws/smithy-go"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/s3blob"
@@ -27,9 +24,12 @@ func TestConformanceEndpoint(t *testing.T) {
 		e.key, e.secret = "test", "test"
 	}
 	s := newStore(t, e.client(nil), newBucket(t, e), e.options())
-	_, err := s.Put(t.Context(), "uploads/probe", bytes.NewReader(randomBytes(s3blob.MinPartBytes+1)), blob.Expected{Size: s3blob.MinPartBytes + 1})
-	if known, ok := errors.AsType[smithy.APIError](err); ok && known.ErrorCode() == "BadDigest" {
-		e.noParts, e.huge = true, -1
+	size := int64(s3blob.MinPartBytes + 1)
+	if _, err := s.Put(t.Context(), "uploads/probe", bytes.NewReader(randomBytes(size)), blob.Expected{Size: size}); err != nil {
+		t.Fatal(err)
+	}
+	if info, err := s.Head(t.Context(), "uploads/probe"); err == nil && info.UnknownCRC32C {
+		e.compositeOnly, e.huge = true, -1
 	}
 	testServer(t, e)
 }

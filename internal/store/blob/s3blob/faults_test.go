@@ -79,6 +79,8 @@ func opOf(r *http.Request) string {
 		return "head"
 	case q.Has("list-type"):
 		return "list"
+	case r.Method == http.MethodGet && q.Has("uploadId"):
+		return "parts"
 	case r.Method == http.MethodGet:
 		return "get"
 	case q.Has("partNumber"):

@@ -3,8 +3,11 @@ package s3blob_test
 import (
 	"bytes"
 	"context"
+	"crypto/md5"
+	"encoding/base64"
 	"io"
 	"net/http"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -212,6 +215,15 @@ func tamperedURLs(t *testing.T, e endpoint) {
 	}
 	method := func(req blob.Request, method string) blob.Request { req.Method = method; return req }
 	free := blob.Expected{Size: 9}
+	up, err := s.StartMultipart(ctx, "uploads/a", blob.PartBytes+9, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	otherUp, err := s.StartMultipart(ctx, "uploads/a", 9, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	part := func() blob.Request { return presignPart(t, s, up, 2, data) }
 	cases := []struct {
 		name string
 		req  blob.Request
@@ -232,6 +244,12 @@ func tamperedURLs(t *testing.T, e endpoint) {
 		{"put: no condition", without(put(s, expected, expires), "If-None-Match"), data, 403},
 		{"put: as a get", method(put(s, expected, expires), http.MethodGet), nil, 403},
 		{"put: as a delete", method(put(s, expected, expires), http.MethodDelete), nil, 403},
+		{"part: another key", url(part(), "uploads/a", "uploads/b"), data, 403},
+		{"part: another upload", url(part(), up.ID, otherUp.ID), data, 403},
+		{"part: another number", url(part(), "partNumber=2", "partNumber=1"), data, 403},
+		{"part: shorter", part(), data[:8], 403},
+		{"part: other bytes and their checksum", header(part(), checksumHeader, sumOf(other)), other, 403},
+		{"part: as an abort", method(part(), http.MethodDelete), nil, 403},
 		{"get: another key", url(get(s, expires), "batches", "segments"), nil, 403},
 		{"get: signature", url(get(s, expires), "X-Amz-Signature=", "X-Amz-Signature=0"), nil, 403},
 		{"get: later expiry", url(get(s, expires), "X-Amz-Expires=", "X-Amz-Expires=1"), nil, 403},
@@ -244,8 +262,8 @@ func tamperedURLs(t *testing.T, e endpoint) {
 		t.Run(c.name, func(t *testing.T) {
 			status, respBody, _ := call(t, c.req, c.body)
 			if e.ignoresCRC && c.name == "put: other bytes" {
-				// The store accepts the upload, so Head must expose the difference when it is submitted.
-				if info, err := s.Head(ctx, "uploads/a"); err != nil || info.CRC32C != blob.CRC32C(other) {
+				// Without an MD5 the store accepts the upload, so Head must not vouch for the announced checksum.
+				if info, err := s.Head(ctx, "uploads/a"); err != nil || !info.UnknownCRC32C {
 					t.Errorf("head: %+v, %v", info, err)
 				}
 				if err := s.Delete(ctx, "uploads/a"); err != nil {
@@ -271,5 +289,120 @@ func tamperedURLs(t *testing.T, e endpoint) {
 	// An unmodified request must succeed, or the rejections above would prove nothing.
 	if status, respBody, _ := call(t, put(s, expected, expires), data); status != http.StatusOK {
 		t.Fatalf("%d %s", status, respBody)
+	}
+	wantStatus(t, part(), data, http.StatusOK)
+}
+
+func wantStatus(t *testing.T, req blob.Request, body []byte, want int) {
+	t.Helper()
+	if status, respBody, _ := call(t, req, body); status != want {
+		t.Fatalf("got status %d, want %d: %s", status, want, respBody)
+	}
+}
+
+// announce returns what a client that sends both checksums announces for data.
+func announce(data []byte) blob.Expected {
+	sum := md5.Sum(data)
+	return blob.Expected{
+		Size: int64(len(data)), CRC32C: blob.CRC32C(data), HasCRC32C: true, MD5: base64.StdEncoding.EncodeToString(sum[:]),
+	}
+}
+
+func presignPart(t *testing.T, s *s3blob.Store, up blob.Multipart, number int, data []byte) blob.Request {
+	t.Helper()
+	req, err := s.PresignPart(t.Context(), up, number, announce(data), time.Now().Add(time.Minute))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return req
+}
+
+func presignPut(t *testing.T, s *s3blob.Store, key string, data []byte) blob.Request {
+	t.Helper()
+	req, err := s.PresignPut(t.Context(), key, announce(data), time.Now().Add(time.Minute))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return req
+}
+
+func TestMD5IsSignedOnlyWithFallbackChecksums(t *testing.T) {
+	for fallback, signed := range map[bool]string{false: "content-length%3Bhost%3B", true: "content-length%3Bcontent-md5%3Bhost%3B"} {
+		e := endpoint{url: "http://127.0.0.1:1", key: "key", secret: "secret", fallback: fallback}
+		s, data := newStore(t, e.client(nil), "bucket", e.options()), []byte("123456789")
+		if s.RequiresMD5() != fallback {
+			t.Errorf("RequiresMD5 is not %t", fallback)
+		}
+		for rest, req := range map[string]blob.Request{
+			"if-none-match%3Bx-amz-checksum-crc32c&": presignPut(t, s, "uploads/a", data),
+			"x-amz-checksum-crc32c&":                 presignPart(t, s, blob.Multipart{Key: "uploads/a", ID: "id", Size: 9}, 1, data),
+		} {
+			if !strings.Contains(req.URL, "SignedHeaders="+signed+rest) || fallback && req.Headers["Content-Md5"] != "JfnnlDI7RTiF9RgfG2JNCw==" {
+				t.Errorf("fallback %t: %+v", fallback, req)
+			}
+		}
+	}
+}
+
+func TestCorruptedUploads(t *testing.T) { corruptedUploads(t, startFake(t)) }
+
+// corruptedUploads flips a bit between the client and the store.
+func corruptedUploads(t *testing.T, e endpoint) {
+	s := newStore(t, e.client(nil), newBucket(t, e), e.options())
+	data, flipped := []byte("123456789"), []byte("123456788")
+	up, err := s.StartMultipart(t.Context(), "uploads/parts", 9, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	put, part := presignPut(t, s, "uploads/whole", data), presignPart(t, s, up, 1, data)
+	wantStatus(t, put, flipped, http.StatusBadRequest)
+	wantStatus(t, part, flipped, http.StatusBadRequest)
+	if _, err := s.CompleteMultipart(t.Context(), up, blob.CRC32C(data)); queue.CodeOf(err) != queue.CodeObjectInvalid {
+		t.Fatalf("completion without the part: %v", err)
+	}
+	wantStatus(t, put, data, http.StatusOK)
+	wantStatus(t, part, data, http.StatusOK)
+	if _, err := s.CompleteMultipart(t.Context(), up, blob.CRC32C(data)); err != nil {
+		t.Fatal(err)
+	}
+	for _, key := range []string{"uploads/whole", "uploads/parts"} {
+		if got, err := s.Get(t.Context(), key, blob.Span{}, nil); err != nil || !bytes.Equal(got, data) {
+			t.Errorf("%s: %q, %v", key, got, err)
+		}
+	}
+}
+
+func TestTypesAndEncodings(t *testing.T) { typesAndEncodings(t, startFake(t)) }
+
+// typesAndEncodings uploads with headers that are not signed, and downloads with nothing but the URL.
+func typesAndEncodings(t *testing.T, e endpoint) {
+	s := newStore(t, e.client(nil), newBucket(t, e), e.options())
+	data := []byte("not compressed")
+	for i, c := range []struct{ sent, served string }{
+		{"video/mp4", "video/mp4"}, {"text/html; charset=utf-8", blob.UnknownType}, {"", blob.UnknownType},
+	} {
+		key := "uploads/" + strconv.Itoa(i)
+		put := presignPut(t, s, key, data)
+		put.Headers["Content-Encoding"] = "gzip"
+		if c.sent != "" {
+			put.Headers["Content-Type"] = c.sent
+		}
+		wantStatus(t, put, data, http.StatusOK)
+		info, err := s.Head(t.Context(), key)
+		if err != nil || info.ContentType == "" || blob.DeclaredType(info.ContentType) != c.sent {
+			t.Errorf("head of type %q: %+v, %v", c.sent, info, err)
+		}
+		if got, err := s.Get(t.Context(), key, blob.Span{}, nil); err != nil || !bytes.Equal(got, data) {
+			t.Errorf("get: %q, %v", got, err)
+		}
+		get, err := s.PresignGet(t.Context(), key, c.sent, time.Now().Add(time.Minute))
+		if err != nil {
+			t.Fatal(err)
+		}
+		status, body, head := call(t, blob.Request{Method: http.MethodGet, URL: get.URL}, nil)
+		if status != http.StatusOK || !bytes.Equal(body, data) || head.Get("Content-Encoding") != "identity" ||
+			head.Get("Content-Type") != c.served || head.Get("Content-Disposition") != "attachment" {
+			t.Errorf("download of type %q: %d %q %v", c.sent, status, body, head)
+		}
 	}
 }
