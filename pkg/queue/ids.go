@@ -244,14 +244,30 @@ func (r Receipt) AppendTo(dst []byte) []byte {
 }
 
 // ParseReceipt parses the format of Receipt.String. The error is of KindInvalid with Field "receipts".
-// It also accepts the receipt handle that a trigger on an SQS queue gives its handler, which continues after a dot.
+// It also accepts the receipt handle that a trigger on an SQS queue gives its handler, which continues after a dot and
+// may use the standard base64 alphabet.
 func ParseReceipt(s string) (Receipt, error) {
-	s, _, _ = strings.Cut(s, ".")
+	s, _, isHandle := strings.Cut(s, ".")
+	if isHandle {
+		s = strings.Map(toURLAlphabet, s)
+	}
 	r, ok := parseReceipt(s)
 	if !ok {
 		return Receipt{}, Invalid("receipts", nil, "is not a receipt")
 	}
 	return r, nil
+}
+
+// toURLAlphabet maps a character of standard base64 to URL-safe base64. A space stands for a plus sign that a client did
+// not escape in a query string or form.
+func toURLAlphabet(c rune) rune {
+	switch c {
+	case '+', ' ':
+		return '-'
+	case '/':
+		return '_'
+	}
+	return c
 }
 
 func parseReceipt(s string) (r Receipt, ok bool) {

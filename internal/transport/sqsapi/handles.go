@@ -9,7 +9,8 @@ import (
 )
 
 // handle is a parsed receipt handle (see sqsmsg.AppendHandle). The times save a read of the cursor. A client that
-// forges them can do nothing that a consumer of the native API cannot do. A bare receipt is also a valid handle.
+// forges them can do nothing that a consumer of the native API cannot do. A bare receipt is also a valid handle,
+// and so is a handle whose receipt is in URL-safe base64, as earlier versions issued it.
 type handle struct {
 	queue.Receipt
 	received    queue.Millis
@@ -21,8 +22,8 @@ func (c *request) parseHandle(text string) (h handle, err error) {
 	if text == "" {
 		return h, missing("ReceiptHandle")
 	}
-	receipt, rest, dotted := strings.Cut(text, ".")
-	if h.Receipt, err = queue.ParseReceipt(receipt); err == nil && !dotted {
+	_, rest, dotted := strings.Cut(text, ".")
+	if h.Receipt, err = queue.ParseReceipt(text); err == nil && !dotted {
 		h.received = c.Clock.Millis()
 		return h, nil
 	}

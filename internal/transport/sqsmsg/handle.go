@@ -13,8 +13,21 @@ import (
 
 // AppendHandle appends a receipt handle: "<receipt>.<topic id>.<received>.<number>". On a standard queue the number is the
 // message's Fingerprint. On a FIFO queue it is the number of seconds for which the handle is known to be valid.
+//
+// The receipt is in standard base64, like a handle of SQS. A handle must not contain "-": AWS's Extended Client for Python
+// puts the location of a body before the handle, and recovers the handle as the text after the last "-".
 func AppendHandle(dst []byte, r queue.Receipt, topic queue.TopicID, received queue.Millis, number int64) []byte {
-	dst = append(append(r.AppendTo(dst), '.'), topic...)
+	start := len(dst)
+	dst = r.AppendTo(dst)
+	for i := start; i < len(dst); i++ {
+		switch dst[i] {
+		case '-':
+			dst[i] = '+'
+		case '_':
+			dst[i] = '/'
+		}
+	}
+	dst = append(append(dst, '.'), topic...)
 	dst = strconv.AppendInt(append(dst, '.'), int64(received), 10)
 	return strconv.AppendInt(append(dst, '.'), number, 10)
 }

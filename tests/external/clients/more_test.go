@@ -16,6 +16,14 @@ func TestMoreSpring(t *testing.T) {
 	run(t, dir, []string{"java", "-cp", jars + ":.", "WithSpring"}, env...)
 }
 
+func TestMoreExtendedClient(t *testing.T) {
+	t.Parallel()
+	tools, _, _ := installed(t)
+	dir, jars := t.TempDir(), tools+"/java_extended/*"
+	run(t, "sqs/java-extended", []string{"javac", "-Xlint:all,-classfile,-path", "-Werror", "-cp", jars, "-d", dir, "WithExtendedClient.java"})
+	run(t, dir, []string{"java", "-cp", jars + ":.", "WithExtendedClient"}, extendedClientEnvironment(t)...)
+}
+
 func TestMoreSpringOnSNS(t *testing.T) {
 	t.Parallel()
 	tools, _, _ := installed(t)

@@ -13,6 +13,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/spillway-mq/spillway/tests/support/fakes3"
 )
 
 // kombu's tests hard-code these credentials.
@@ -48,6 +50,21 @@ func TestSQS(t *testing.T) {
 	t.Parallel()
 	url, env := sqsServer(t)
 	runSQSClients(t, url, env)
+}
+
+func TestSQSExtendedClient(t *testing.T) {
+	t.Parallel()
+	_, python, _ := installed(t)
+	run(t, "sqs", []string{python + "/python", "with_extended_client.py"}, extendedClientEnvironment(t)...)
+}
+
+// extendedClientEnvironment starts a server, and a bucket for the bodies of an Extended Client.
+func extendedClientEnvironment(t *testing.T) []string {
+	t.Helper()
+	_, env := sqsServer(t)
+	handler, _ := fakes3.New(t)
+	bucket := fakes3.Serve(t, handler)
+	return append(env, "AWS_ENDPOINT_URL_S3="+bucket.Endpoint, "BUCKET="+bucket.Name)
 }
 
 // runSQSClients runs the programs of sqs/, which check what they get, side by side on one endpoint.
