@@ -3,11 +3,13 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"os"
 	_ "time/tzdata" // for schedules, where the system has no time zones
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/servercmd"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/watchdog"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
@@ -19,10 +21,19 @@ import (
 func main() { os.Exit(run()) }
 
 func run() int {
+	if len(os.Args) == 2 && os.Args[1] == watchdog.Argument {
+		if err := watchdog.Run(); err != nil {
+			_, _ = fmt.Fprintln(os.Stderr, "spillway: watchdog:", err)
+			return 1
+		}
+		return 0
+	}
+	program, _ := os.Executable() // if it is unknown, no watchdog starts, and commands get their input in a file
 	return cli.Main(cli.Program{
 		Name: os.Args[0], Args: os.Args[1:],
 		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr,
 		LookupEnv:   os.LookupEnv,
+		Watchdog:    watchdog.New(program),
 		Start:       start,
 		Check:       check,
 		ReadRecords: readRecords,

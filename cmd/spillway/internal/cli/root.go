@@ -29,6 +29,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/servercmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/statuscmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/topiccmd"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/watchdog"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 )
@@ -43,6 +44,8 @@ type Program struct {
 	Stderr io.Writer
 	// LookupEnv is os.LookupEnv.
 	LookupEnv func(string) (string, bool)
+	// Watchdog guards the input of shell commands. It may be nil.
+	Watchdog *watchdog.Client
 	// Start starts a server.
 	Start servercmd.StartFunc
 	// Check checks storage for fsck.
@@ -56,7 +59,7 @@ func Main(p Program) int {
 	p.Stderr = terminal.Filter(p.Stderr)
 	env := &app.Env{
 		Name: p.Name, Args: p.Args, Version: buildVersion(), LookupEnv: p.LookupEnv,
-		Stdin: p.Stdin, Stdout: p.Stdout, Stderr: p.Stderr,
+		Stdin: p.Stdin, Stdout: p.Stdout, Stderr: p.Stderr, Watchdog: p.Watchdog,
 	}
 	ctx, stop := env.Signals()
 	defer stop()

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/watchdog"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 )
 
@@ -27,6 +28,8 @@ type Env struct {
 	Version   string
 	// HTTPClient, if not nil, replaces the HTTP client of the SDK. Tests use it for in-memory connections.
 	HTTPClient *http.Client
+	// Watchdog guards the input of the shell commands that this process runs. It may be nil.
+	Watchdog *watchdog.Client
 	// Reloads is set once serve handles SIGHUP itself, as a request to reload.
 	Reloads atomic.Bool
 	// BeforeExit, if set, is called before a second signal ends the process.
@@ -37,7 +40,7 @@ type Env struct {
 func (env *Env) WithoutFlags() *Env {
 	return &Env{
 		Name: env.Name, Args: env.Args, Version: env.Version, LookupEnv: env.LookupEnv,
-		Stdin: env.Stdin, Stdout: env.Stdout, Stderr: env.Stderr,
+		Stdin: env.Stdin, Stdout: env.Stdout, Stderr: env.Stderr, Watchdog: env.Watchdog,
 	}
 }
 

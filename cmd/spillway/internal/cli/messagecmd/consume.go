@@ -181,6 +181,7 @@ func runConsume(ctx context.Context, env *app.Env, args []string, f consumeFlags
 	if f.exec != "" {
 		c := &command.Command{
 			Shell: app.Shell(), Line: f.exec, Environ: os.Environ(), Stdout: env.Stdout, Stderr: terminal.Unfiltered(env.Stderr),
+			Watchdog: env.Watchdog,
 		}
 		terminate := c.Terminate
 		env.BeforeExit.Store(&terminate)
@@ -349,7 +350,7 @@ type consumeStats struct {
 func (s *consumeStats) message(ctx context.Context, m *client.Received) error {
 	body, err := m.Open(ctx)
 	if err != nil {
-		return client.RetryAfter(s.retryDelay, fmt.Errorf("fetch the body: %w", err))
+		return client.RetryAfter(s.retryDelay, command.FetchError(err))
 	}
 	defer body.Close() //nolint:errcheck // it was only read
 	read := io.Reader(body)

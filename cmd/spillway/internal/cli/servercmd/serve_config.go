@@ -307,7 +307,9 @@ func (f *targetFlags) options(ctx context.Context, env *app.Env, serving *Server
 		if queue.ValidateSubscriptionName("", name) != nil || strings.TrimSpace(line) == "" { // an empty command succeeds, and would acknowledge every message
 			return o, exit.Usagef("--trigger-command: needs a name and a command, as in resize=./resize.sh")
 		}
-		c := &command.Command{Shell: app.Shell(), Line: line, Environ: environ, Stdout: env.Stdout, Stderr: terminal.Unfiltered(env.Stderr)}
+		c := &command.Command{
+			Shell: app.Shell(), Line: line, Environ: environ, Stdout: env.Stdout, Stderr: terminal.Unfiltered(env.Stderr), Watchdog: env.Watchdog,
+		}
 		o.Commands[name], all = c.Deliver, append(all, c)
 	}
 	env.BeforeExit.Store(new(func() {

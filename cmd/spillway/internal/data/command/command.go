@@ -1,6 +1,7 @@
 // Package command runs a shell command for each message.
 //
 // The exit code alone decides whether a message was processed, even if the command leaves child processes running.
+// A command never sees the end of an incomplete input: it is killed first, and the message counts as failed.
 // Signals meant for this program do not reach a command, so it only stops with the program if Terminate is called.
 package command
 
@@ -19,6 +20,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/watchdog"
 	"github.com/spillway-mq/spillway/internal/lib/pattern"
 	"github.com/spillway-mq/spillway/internal/lib/tracecontext"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -34,6 +36,8 @@ type Command struct {
 	// Environ is the environment that the command inherits.
 	Environ        []string
 	Stdout, Stderr io.Writer
+	// Watchdog allows streaming a long input. If it is nil or fails, such an input is first copied to a temporary file.
+	Watchdog *watchdog.Client
 
 	// outputWait, if not zero, replaces killDelay, stderrWait and stderrWaitOnFailure. Tests set it so that a busy machine
 	// cannot cut the output short.
@@ -67,9 +71,9 @@ func (c *Command) Handle(ctx context.Context, m *client.Received, body io.Reader
 
 // run runs the command once. If it fails without being canceled, run also returns the reason from its standard error,
 // and the error has the end of that output as its stack trace.
-func (c *Command) run(ctx context.Context, env []string, stdin io.Reader, stdout io.Writer) (reason string, _ error) {
+func (c *Command) run(ctx context.Context, env []string, input io.Reader, stdout io.Writer) (reason string, _ error) {
 	cmd := exec.CommandContext(ctx, c.Shell[0], slices.Concat(c.Shell[1:], []string{c.Line})...) // #nosec G204 -- the user's own command
-	cmd.Stdin, cmd.Stdout, cmd.Env = stdin, stdout, slices.Concat(c.Environ, env)
+	cmd.Stdout, cmd.Env = stdout, slices.Concat(c.Environ, env)
 	configure(cmd)
 	cmd.Cancel = func() error { return terminate(cmd.Process) }
 	cmd.WaitDelay = cmp.Or(c.outputWait, killDelay)
@@ -78,7 +82,12 @@ func (c *Command) run(ctx context.Context, env []string, stdin io.Reader, stdout
 	if err != nil {
 		return "", err
 	}
-	cmd.Stderr = w
+	in, err := c.openStdin(input)
+	if err != nil {
+		_ = errors.Join(r.Close(), w.Close())
+		return "", err
+	}
+	cmd.Stdin, cmd.Stderr = in.file(), w
 	err = c.start(cmd)
 	_ = w.Close()
 	tail := &tailWriter{out: c.Stderr}
@@ -89,9 +98,12 @@ func (c *Command) run(ctx context.Context, env []string, stdin io.Reader, stdout
 		_ = r.Close()
 	}()
 	if err == nil {
+		in.started(ctx, cmd.Process)
 		err = cmd.Wait()
 		c.untrack(cmd.Process)
 	}
+	succeeded := err == nil || errors.Is(err, exec.ErrWaitDelay) // Wait only returns ErrWaitDelay after a successful exit
+	inputErr := in.finish(ctx, succeeded)
 	limit := stderrWait
 	if err != nil {
 		limit = stderrWaitOnFailure
@@ -101,7 +113,9 @@ func (c *Command) run(ctx context.Context, env []string, stdin io.Reader, stdout
 	case <-time.After(cmp.Or(c.outputWait, limit)):
 	}
 	switch cause := context.Cause(ctx); {
-	case err == nil || errors.Is(err, exec.ErrWaitDelay): // Wait only returns ErrWaitDelay after a successful exit
+	case inputErr != nil:
+		return "", inputErr
+	case succeeded:
 		return "", nil
 	case cause != nil:
 		return "", cause

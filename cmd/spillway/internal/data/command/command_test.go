@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/command"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/watchdog"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -39,7 +40,7 @@ func (o *output) String() string {
 }
 
 func newCommand(line string, out *output) *command.Command {
-	c := &command.Command{Shell: []string{"sh", "-c"}, Line: line, Environ: os.Environ(), Stdout: out, Stderr: out}
+	c := &command.Command{Shell: []string{"sh", "-c"}, Line: line, Environ: os.Environ(), Stdout: out, Stderr: out, Watchdog: watchdog.New(os.Args[0])}
 	c.SetOutputWait(wait.Limit)
 	return c
 }
@@ -103,6 +104,15 @@ func readPID(t *testing.T, file string) (pid int) {
 		return err
 	})
 	return pid
+}
+
+func awaitExit(t *testing.T, pid int) {
+	t.Helper()
+	wait.For(t, "the command's child process to exit", func() bool {
+		state, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+		zombie := strings.Contains(string(state), ") Z ") // it has exited but was not reaped
+		return zombie || syscall.Kill(pid, 0) != nil
+	})
 }
 
 func TestHandleDoesNotWaitForChildProcesses(t *testing.T) {
@@ -170,11 +180,7 @@ func TestStopTerminatesChildProcesses(t *testing.T) {
 			if err := wait.Receive(t, "Handle to return", done); err == nil || row.want != nil && !errors.Is(err, row.want) {
 				t.Errorf("got error %v, want %v", err, row.want)
 			}
-			wait.For(t, "the command's child process to exit", func() bool {
-				state, _ := os.ReadFile("/proc/" + strconv.Itoa(child) + "/stat")
-				zombie := strings.Contains(string(state), ") Z ") // it has exited but was not reaped
-				return zombie || syscall.Kill(child, 0) != nil
-			})
+			awaitExit(t, child)
 		})
 	}
 }

@@ -1,0 +1,12 @@
+package watchdog
+
+import "errors"
+
+// Client has no function on Windows.
+type Client struct{}
+
+// New returns nil.
+func New(string) *Client { return nil }
+
+// Run returns errors.ErrUnsupported.
+func Run() error { return errors.ErrUnsupported }
