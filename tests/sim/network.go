@@ -532,6 +532,44 @@ func (b *blobNet) Delete(ctx context.Context, keys ...string) error {
 	return err
 }
 
+// StartMultipart implements blob.MultipartStore.
+func (b *blobNet) StartMultipart(ctx context.Context, key string, size int64, contentType string) (blob.Multipart, error) {
+	r := &request{inst: b.inst, object: true, name: "start upload", key: key, write: true, kinds: singleKind(storetimes.Put)}
+	return send(ctx, b.net, r, func(bool) (blob.Multipart, error) {
+		return b.net.world.objects.StartMultipart(context.Background(), key, size, contentType)
+	})
+}
+
+// PutPart implements blob.MultipartStore.
+func (b *blobNet) PutPart(ctx context.Context, up blob.Multipart, number int, body io.Reader, want blob.Expected) error {
+	data, err := io.ReadAll(io.LimitReader(body, want.Size+1))
+	if err != nil {
+		return err
+	}
+	r := &request{inst: b.inst, object: true, name: "put part", key: up.Key, write: true, kinds: singleKind(storetimes.Put)}
+	_, err = send(ctx, b.net, r, func(bool) (struct{}, error) {
+		return struct{}{}, b.net.world.objects.PutPart(context.Background(), up, number, bytes.NewReader(data), want)
+	})
+	return err
+}
+
+// CompleteMultipart implements blob.MultipartStore.
+func (b *blobNet) CompleteMultipart(ctx context.Context, up blob.Multipart, crc32c uint32) (blob.Info, error) {
+	r := &request{inst: b.inst, object: true, name: "complete upload", key: up.Key, write: true, kinds: singleKind(storetimes.Put)}
+	return send(ctx, b.net, r, func(bool) (blob.Info, error) {
+		return b.net.world.objects.CompleteMultipart(context.Background(), up, crc32c)
+	})
+}
+
+// AbortMultipart implements blob.MultipartStore.
+func (b *blobNet) AbortMultipart(ctx context.Context, up blob.Multipart) error {
+	r := &request{inst: b.inst, object: true, name: "abort upload", key: up.Key, write: true, kinds: singleKind(storetimes.Put)}
+	_, err := send(ctx, b.net, r, func(bool) (struct{}, error) {
+		return struct{}{}, b.net.world.objects.AbortMultipart(context.Background(), up)
+	})
+	return err
+}
+
 // PresignPut implements blob.Presigner. Signing a URL makes no store request.
 func (b *blobNet) PresignPut(_ context.Context, key string, _ blob.Expected, _ time.Time) (blob.Request, error) {
 	return blob.Request{Method: "PUT", URL: key}, nil

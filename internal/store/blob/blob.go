@@ -40,6 +40,8 @@ import (
 
 // Store keeps immutable objects.
 type Store interface {
+	MultipartStore
+
 	// Create stores data as a new object and returns its key: prefix, which is PrefixBatches, followed by a unique
 	// suffix of at most 64 bytes. The store chooses the key so that small objects can share a file or an fsync. Create
 	// does not retain data.

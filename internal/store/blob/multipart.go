@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -12,6 +13,10 @@ import (
 // PartBytes is the size of every part of a multipart upload but the last. It is above S3's minimum of 5 MiB, and
 // gives the largest object 640 parts, which S3 lists in one page.
 const PartBytes = 8 << 20
+
+// MultipartIdleLimit is how long a multipart upload may go without a part. After that, a store other than a bucket frees
+// it without an AbortMultipart, because the record that would lead to that call may have been lost.
+const MultipartIdleLimit = 24 * time.Hour
 
 // MultipartStore stores an object whose parts arrive in separate requests, in any order and through any process.
 // Nothing of the object is visible before CompleteMultipart. No call but PutPart takes longer for a larger object.
@@ -104,4 +109,20 @@ func (up Multipart) Verify(sums map[int]uint32, want uint32) error {
 		return up.CannotComplete("the parts have checksum %s, not the announced %s", FormatChecksum(whole), FormatChecksum(want))
 	}
 	return nil
+}
+
+// VerifyCompleted returns the result of a CompleteMultipart that finds the object info under the upload's key.
+func (up Multipart) VerifyCompleted(info Info, want uint32) (Info, error) {
+	switch {
+	case info.Size != up.Size:
+		return Info{}, Exists(up.Key)
+	case info.CRC32C != want:
+		return Info{}, up.CannotComplete("the object has checksum %s, not the announced %s", FormatChecksum(info.CRC32C), FormatChecksum(want))
+	}
+	return info, nil
+}
+
+// PartExists returns the error of PutPart for a part that is stored already.
+func (up Multipart) PartExists(number int) *queue.Error {
+	return &queue.Error{Op: "put part", Subject: up.Key, Kind: queue.KindExists, Message: fmt.Sprintf("part %d is stored already", number)}
 }

@@ -208,11 +208,22 @@ func (s trackedObjects) Put(ctx context.Context, key string, r io.Reader, want b
 	if err == nil && strings.HasPrefix(key, blob.PrefixSegments) {
 		s.tracker.awaitUpload(ctx, key)
 	}
+	s.reportWrite(key, err)
+	return info, err
+}
+
+// CompleteMultipart is the only call of a multipart upload that the backup sees: unfinished uploads are not shipped.
+func (s trackedObjects) CompleteMultipart(ctx context.Context, up blob.Multipart, crc32c uint32) (blob.Info, error) {
+	info, err := s.Store.CompleteMultipart(ctx, up, crc32c)
+	s.reportWrite(up.Key, err)
+	return info, err
+}
+
+func (s trackedObjects) reportWrite(key string, err error) {
 	// The caller knows the key, so it can use the object after these errors too.
 	if err == nil || queue.Is(err, queue.KindOutcomeUnknown) || queue.Is(err, queue.KindExists) {
 		s.tracker.objectCreated(key)
 	}
-	return info, err
 }
 
 // Delete reports the objects first, so that the Shipper does not take them for lost. No record refers to them any more, so the

@@ -114,3 +114,35 @@ func (s *blobStore) Delete(ctx context.Context, keys ...string) error {
 	s.m.countCall("delete objects", 0, err)
 	return err
 }
+
+// StartMultipart implements blob.MultipartStore.
+func (s *blobStore) StartMultipart(ctx context.Context, key string, size int64, contentType string) (blob.Multipart, error) {
+	up, err := s.inner.StartMultipart(ctx, key, size, contentType)
+	s.put("start upload", 0, err)
+	return up, err
+}
+
+// PutPart implements blob.MultipartStore.
+func (s *blobStore) PutPart(ctx context.Context, up blob.Multipart, number int, r io.Reader, want blob.Expected) error {
+	err := s.inner.PutPart(ctx, up, number, r, want)
+	n := want.Size
+	if err != nil {
+		n = 0
+	}
+	s.put("put part", int(n), err)
+	return err
+}
+
+// CompleteMultipart implements blob.MultipartStore. Its bytes were counted with the parts.
+func (s *blobStore) CompleteMultipart(ctx context.Context, up blob.Multipart, crc32c uint32) (blob.Info, error) {
+	info, err := s.inner.CompleteMultipart(ctx, up, crc32c)
+	s.put("complete upload", 0, err)
+	return info, err
+}
+
+// AbortMultipart implements blob.MultipartStore.
+func (s *blobStore) AbortMultipart(ctx context.Context, up blob.Multipart) error {
+	err := s.inner.AbortMultipart(ctx, up)
+	s.m.countCall("abort upload", 0, err)
+	return err
+}

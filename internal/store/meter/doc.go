@@ -12,8 +12,8 @@
 //   - Record writes use the name of the meta.Op ("append", "put page"). An Append's payload is "put payload".
 //   - A transaction's call is "transact", and its ops count under their own names.
 //   - An op that the store rejected as invalid is "invalid".
-//   - Object ops are "create object", "put object", "get object", "open object", "head object", "list objects" and
-//     "delete objects".
+//   - Object ops are "create object", "put object", "get object", "open object", "head object", "list objects",
+//     "delete objects", "start upload", "put part", "complete upload" and "abort upload".
 //
 // # Pricing rules
 //

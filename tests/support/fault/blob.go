@@ -43,18 +43,24 @@ func (s *blobStore) Create(ctx context.Context, prefix string, data []byte) (str
 
 // Put implements blob.Store.
 func (s *blobStore) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
-	source := func() io.Reader { return r }
+	source, detach := repeatable(r, terms.Size)
 	return run(ctx, s.plan, &Call{Op: "put object", Key: key, Write: true}, func(ctx context.Context) (blob.Info, error) {
 		return s.inner.Put(ctx, key, source(), terms)
-	}, func() {
-		data, err := io.ReadAll(io.LimitReader(r, terms.Size+1))
-		source = func() io.Reader {
+	}, detach)
+}
+
+// repeatable returns a source of r. After detach, which reads r into memory, each call of source starts from the beginning.
+func repeatable(r io.Reader, size int64) (source func() io.Reader, detach func()) {
+	current := func() io.Reader { return r }
+	return func() io.Reader { return current() }, func() {
+		data, err := io.ReadAll(io.LimitReader(r, size+1))
+		current = func() io.Reader {
 			if err != nil { // a failing source fails on every attempt
 				return io.MultiReader(bytes.NewReader(data), iotest.ErrReader(err))
 			}
 			return bytes.NewReader(data)
 		}
-	})
+	}
 }
 
 // Get implements blob.Store.
@@ -124,5 +130,36 @@ func (s *blobStore) Delete(ctx context.Context, keys ...string) error {
 	_, err := run(ctx, s.plan, c, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, s.inner.Delete(ctx, keys...)
 	}, func() { keys = slices.Clone(keys) })
+	return err
+}
+
+// StartMultipart implements blob.MultipartStore.
+func (s *blobStore) StartMultipart(ctx context.Context, key string, size int64, contentType string) (blob.Multipart, error) {
+	return run(ctx, s.plan, &Call{Op: "start upload", Key: key, Write: true}, func(ctx context.Context) (blob.Multipart, error) {
+		return s.inner.StartMultipart(ctx, key, size, contentType)
+	}, nil)
+}
+
+// PutPart implements blob.MultipartStore.
+func (s *blobStore) PutPart(ctx context.Context, up blob.Multipart, number int, r io.Reader, want blob.Expected) error {
+	source, detach := repeatable(r, want.Size)
+	_, err := run(ctx, s.plan, &Call{Op: "put part", Key: up.Key, Write: true}, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, s.inner.PutPart(ctx, up, number, source(), want)
+	}, detach)
+	return err
+}
+
+// CompleteMultipart implements blob.MultipartStore.
+func (s *blobStore) CompleteMultipart(ctx context.Context, up blob.Multipart, crc32c uint32) (blob.Info, error) {
+	return run(ctx, s.plan, &Call{Op: "complete upload", Key: up.Key, Write: true}, func(ctx context.Context) (blob.Info, error) {
+		return s.inner.CompleteMultipart(ctx, up, crc32c)
+	}, nil)
+}
+
+// AbortMultipart implements blob.MultipartStore.
+func (s *blobStore) AbortMultipart(ctx context.Context, up blob.Multipart) error {
+	_, err := run(ctx, s.plan, &Call{Op: "abort upload", Key: up.Key, Write: true}, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, s.inner.AbortMultipart(ctx, up)
+	}, nil)
 	return err
 }

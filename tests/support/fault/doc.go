@@ -15,7 +15,8 @@
 //
 // Calls of the metadata store are named "get", "get all", "query" and "transact"; an Apply has the name of its op, such
 // as "append" or "put page". Calls of the blob store are named "create object", "put object", "get object", "open
-// object", "head object", "list objects" and "delete objects".
+// object", "head object", "list objects", "delete objects", "start upload", "put part", "complete upload" and
+// "abort upload".
 //
 // Every injected fault obeys the stores' contracts. An error that says that nothing happened leaves the store
 // untouched, and no call is executed more than once except under Repeat. There are no torn objects, lost acknowledged

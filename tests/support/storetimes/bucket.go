@@ -74,3 +74,27 @@ func (b *Bucket) Delete(ctx context.Context, keys ...string) error {
 	b.wait(ctx, &b.figures.Put, &b.put, 0)
 	return b.Store.Delete(ctx, keys...)
 }
+
+// StartMultipart implements blob.MultipartStore.
+func (b *Bucket) StartMultipart(ctx context.Context, key string, size int64, contentType string) (blob.Multipart, error) {
+	b.wait(ctx, &b.figures.Put, &b.put, 0)
+	return b.Store.StartMultipart(ctx, key, size, contentType)
+}
+
+// PutPart implements blob.MultipartStore.
+func (b *Bucket) PutPart(ctx context.Context, up blob.Multipart, number int, r io.Reader, want blob.Expected) error {
+	b.wait(ctx, &b.figures.Put, &b.put, int(want.Size))
+	return b.Store.PutPart(ctx, up, number, r, want)
+}
+
+// CompleteMultipart implements blob.MultipartStore.
+func (b *Bucket) CompleteMultipart(ctx context.Context, up blob.Multipart, crc32c uint32) (blob.Info, error) {
+	b.wait(ctx, &b.figures.Put, &b.put, 0)
+	return b.Store.CompleteMultipart(ctx, up, crc32c)
+}
+
+// AbortMultipart implements blob.MultipartStore.
+func (b *Bucket) AbortMultipart(ctx context.Context, up blob.Multipart) error {
+	b.wait(ctx, &b.figures.Put, &b.put, 0)
+	return b.Store.AbortMultipart(ctx, up)
+}

@@ -53,7 +53,7 @@ type testCase struct {
 
 // Run runs the whole suite.
 func Run(t *testing.T, h Harness) {
-	cases := slices.Concat(createCases(), readCases(), putCases(), listCases(), deleteCases(), fileCases(h), raceCases(h))
+	cases := slices.Concat(createCases(), readCases(), putCases(), multipartCases(), listCases(), deleteCases(), fileCases(h), raceCases(h))
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) { c.run(t, Checked(t, h.New(t))) })
 	}
@@ -66,6 +66,7 @@ func Run(t *testing.T, h Harness) {
 	}
 	if h.Reopen != nil {
 		t.Run("written objects survive a restart", func(t *testing.T) { reopen(t, h) })
+		t.Run("an upload and its parts survive a restart", func(t *testing.T) { reopenUpload(t, h) })
 	}
 }
 

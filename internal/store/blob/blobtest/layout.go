@@ -50,10 +50,20 @@ func (s *checked) Create(ctx context.Context, prefix string, data []byte) (strin
 
 // Put implements blob.Store.
 func (s *checked) Put(ctx context.Context, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
-	if blob.ValidateKey("key", key) == nil && !layoutKey.MatchString(key) {
-		s.t.Errorf("blob contract: Put is called with the key %q, which is outside the layout", key)
-	}
+	s.checkKey("Put", key)
 	return s.Store.Put(ctx, key, r, want)
+}
+
+// StartMultipart implements blob.MultipartStore.
+func (s *checked) StartMultipart(ctx context.Context, key string, size int64, contentType string) (blob.Multipart, error) {
+	s.checkKey("StartMultipart", key)
+	return s.Store.StartMultipart(ctx, key, size, contentType)
+}
+
+func (s *checked) checkKey(method, key string) {
+	if blob.ValidateKey("key", key) == nil && !layoutKey.MatchString(key) {
+		s.t.Errorf("blob contract: %s is called with the key %q, which is outside the layout", method, key)
+	}
 }
 
 // List implements blob.Store.

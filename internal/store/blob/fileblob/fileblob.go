@@ -8,7 +8,8 @@
 //	packs/<seq>.pack      small objects from Create, or from an Importer
 //	objects/<hh>/<name>   large objects from Create, all from Put, and those from another store's backup
 //	files/…/<name>        objects that other programs read, plain, under their keys
-//	tmp/                  uploads under way; emptied by Open
+//	parts/<id>.*          multipart uploads in progress; they survive a restart
+//	tmp/                  single uploads under way; emptied by Open
 //	*/PROBE               exists briefly while Ready tests the disk
 //
 // Invariants:
@@ -21,6 +22,7 @@
 //   - Entries past the last sync are not readable. After a failed sync a pack takes no more entries, and only those
 //     up to its last good sync can be read: the kernel may have dropped the dirty pages.
 //   - A pack is never appended to after a restart, so a torn write damages only its own entry.
+//   - A stored part of a multipart upload is never written again, and completion copies nothing (see staging.go).
 //   - Reads of a whole object verify its checksum. Reads of a span verify only the entry's header or the footer:
 //     spans are batches, which have their own checksums.
 //
@@ -29,6 +31,7 @@ package fileblob
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -136,6 +139,7 @@ type Store struct {
 	shards    [256]atomic.Bool
 	handles   *handles
 	reclaimer *reclaimer
+	uploads   *stagingArea
 	// holdSem is acquired in full by Hold, and with weight 1 by each change that must wait for holds.
 	holdSem *semaphore.Weighted
 	// lastVariant has the highest variant of each pack number, unless that is 0. Only Open and an Importer change it.
@@ -175,12 +179,14 @@ func Open(dir string, clock queue.Clock, opts Options) (*Store, error) {
 	}
 	s.handles = newHandles(s.disk, maxHandles)
 	s.reclaimer = newReclaimer(s)
+	s.uploads = newStagingArea(s)
 	if err = s.load(); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.packs)) {
 		s.reclaimer.schedule(id, startDelay)
 	}
+	s.uploads.sweep()
 	return s, nil
 }
 
@@ -218,6 +224,7 @@ func (s *Store) Close() error {
 		return nil
 	}
 	s.reclaimer.stop()
+	s.uploads.stop()
 	s.writers.Wait()
 	var errs []error
 	for _, l := range s.appenders {
@@ -293,11 +300,8 @@ func (s *Store) appender(prefix string) *appender {
 
 // Put implements blob.Store. It returns Invalid for a key that has the format of a packed object's key.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
-	if err := blob.ValidatePut(key, want); err != nil {
+	if err := cmp.Or(blob.ValidatePut(key, want), validateNotPacked(key)); err != nil {
 		return blob.Info{}, err
-	}
-	if _, packed := parseLocation(key); packed {
-		return blob.Info{}, queue.Invalid("key", nil, "has the form reserved for keys that the store chooses")
 	}
 	done, err := s.begin(ctx, "put object", key)
 	if err != nil {
@@ -306,6 +310,13 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader, want blob.Expe
 	defer done()
 	info, err := s.putFile(ctx, key, r, want)
 	return info, s.recordWrite(err)
+}
+
+func validateNotPacked(key string) error {
+	if _, packed := parseLocation(key); packed {
+		return queue.Invalid("key", nil, "has the form reserved for keys that the store chooses")
+	}
+	return nil
 }
 
 // Delete implements blob.Store. It blocks during a Hold. If a sync fails it returns OutcomeUnknown, and any number of

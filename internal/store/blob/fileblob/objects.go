@@ -173,27 +173,40 @@ func (s *Store) writeTemp(ctx context.Context, f file, key string, r io.Reader, 
 	if strings.HasPrefix(key, blob.PrefixSegments) { // no client waits for these, so they can afford more syncs
 		w = &syncingWriter{s: s, f: f}
 	}
+	if err := s.copyVerified("put object", key, w, verifier); err != nil {
+		return blob.Info{}, err
+	}
+	info := blob.Info{Key: key, Size: want.Size, CRC32C: verifier.Sum(), Modified: s.clock.Millis().Time()}
+	if err := s.finishFile(f, info); err != nil {
+		return blob.Info{}, ioError("put object", key, err)
+	}
+	return info, blob.Canceled(ctx, "put object", key)
+}
+
+// copyVerified copies all of a request's body to a file.
+func (s *Store) copyVerified(op, key string, w io.Writer, verifier *blob.VerifyingReader) error {
 	// The wrapper hides WriterTo, which would allocate its own buffer.
 	n, err := io.CopyBuffer(w, struct{ io.Reader }{verifier}, make([]byte, copyBytes))
 	s.written.Add(n)
 	if verifier.Err() != nil {
-		return blob.Info{}, verifier.Err()
+		return verifier.Err()
 	}
 	if err != nil {
-		return blob.Info{}, ioError("put object", key, err)
+		return ioError(op, key, err)
 	}
-	info := blob.Info{Key: key, Size: want.Size, CRC32C: verifier.Sum(), Modified: s.clock.Millis().Time()}
-	if !isPlain(key) {
+	return nil
+}
+
+// finishFile appends the footer to a file that has all bytes of its object, unless it is a plain file, and syncs it.
+func (s *Store) finishFile(f file, info blob.Info) error {
+	if !isPlain(info.Key) {
 		footer := encodeFooter(info)
-		if _, err = f.WriteAt(footer, n); err != nil {
-			return blob.Info{}, ioError("put object", key, err)
+		if _, err := f.WriteAt(footer, info.Size); err != nil {
+			return err
 		}
 		s.written.Add(int64(len(footer)))
 	}
-	if err = s.sync(f); err != nil {
-		return blob.Info{}, ioError("put object", key, err)
-	}
-	return info, blob.Canceled(ctx, "put object", key)
+	return s.sync(f)
 }
 
 // syncingWriter writes a file from its start, and syncs it whenever maxUnsyncedBytes are pending and more follow.

@@ -19,6 +19,7 @@ import (
 const (
 	packsDir   = "packs"
 	objectsDir = "objects"
+	partsDir   = "parts"
 	tmpDir     = "tmp"
 	packSuffix = ".pack"
 

@@ -44,7 +44,9 @@ type Store struct {
 	mu      sync.RWMutex // guards all below
 	objects map[string]object
 	deleted map[string]struct{}
-	bytes   int64
+	uploads map[blob.Multipart]upload
+	// bytes counts objects and parts.
+	bytes int64
 }
 
 // object is immutable once it is in the map, so a reader needs the lock only to find it.
@@ -63,17 +65,17 @@ func New(report Reporter, clock queue.Clock, opts Options) *Store {
 	}
 	return &Store{
 		report: report, clock: clock, ids: opts.IDs, capacity: opts.MaxBytes,
-		objects: map[string]object{}, deleted: map[string]struct{}{},
+		objects: map[string]object{}, deleted: map[string]struct{}{}, uploads: map[blob.Multipart]upload{},
 	}
 }
 
-// Clone returns an independent store with the same objects.
+// Clone returns an independent store with the same objects and multipart uploads.
 func (s *Store) Clone() *Store {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return &Store{
 		report: s.report, clock: s.clock, ids: s.ids, capacity: s.capacity,
-		objects: maps.Clone(s.objects), deleted: maps.Clone(s.deleted), bytes: s.bytes,
+		objects: maps.Clone(s.objects), deleted: maps.Clone(s.deleted), uploads: maps.Clone(s.uploads), bytes: s.bytes,
 	}
 }
 
@@ -106,6 +108,10 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader, want blob.Expe
 func (s *Store) add(key string, data []byte, sum uint32) (blob.Info, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.addLocked(key, data, sum)
+}
+
+func (s *Store) addLocked(key string, data []byte, sum uint32) (blob.Info, error) {
 	if old, ok := s.objects[key]; ok {
 		if !bytes.Equal(old.data, data) {
 			s.reportViolation("object %q is written again with other bytes", key)
@@ -115,7 +121,7 @@ func (s *Store) add(key string, data []byte, sum uint32) (blob.Info, error) {
 	if _, ok := s.deleted[key]; ok {
 		s.reportViolation("object %q is written again after its deletion", key)
 	}
-	if s.capacity > 0 && s.bytes+int64(len(data)) > s.capacity {
+	if !s.fits(len(data)) {
 		return blob.Info{}, &queue.Error{Op: "put object", Subject: key, Kind: queue.KindFull}
 	}
 	info := blob.Info{Key: key, Size: int64(len(data)), CRC32C: sum, Modified: s.clock.Millis().Time()}
@@ -123,6 +129,8 @@ func (s *Store) add(key string, data []byte, sum uint32) (blob.Info, error) {
 	s.bytes += info.Size
 	return info, nil
 }
+
+func (s *Store) fits(size int) bool { return s.capacity <= 0 || s.bytes+int64(size) <= s.capacity }
 
 func (s *Store) reportViolation(format string, args ...any) {
 	if s.report != nil {

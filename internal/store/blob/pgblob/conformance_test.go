@@ -113,6 +113,22 @@ func (s spread) Put(ctx context.Context, key string, r io.Reader, want blob.Expe
 	return s.any().Put(ctx, key, r, want)
 }
 
+func (s spread) StartMultipart(ctx context.Context, key string, size int64, contentType string) (blob.Multipart, error) {
+	return s.any().StartMultipart(ctx, key, size, contentType)
+}
+
+func (s spread) PutPart(ctx context.Context, up blob.Multipart, number int, r io.Reader, want blob.Expected) error {
+	return s.any().PutPart(ctx, up, number, r, want)
+}
+
+func (s spread) CompleteMultipart(ctx context.Context, up blob.Multipart, crc32c uint32) (blob.Info, error) {
+	return s.any().CompleteMultipart(ctx, up, crc32c)
+}
+
+func (s spread) AbortMultipart(ctx context.Context, up blob.Multipart) error {
+	return s.any().AbortMultipart(ctx, up)
+}
+
 func (s spread) Get(ctx context.Context, key string, span blob.Span, dst []byte) ([]byte, error) {
 	return s.any().Get(ctx, key, span, dst)
 }

@@ -41,10 +41,10 @@ func TestLostConnection(t *testing.T) {
 	}{
 		{"small object, before the commit", 1000, 0, false, queue.KindOutcomeUnknown, false},
 		{"small object, after the commit", 1000, 0, true, queue.KindOutcomeUnknown, true},
-		{"first part, before the commit", partBytes + 100, 0, false, queue.KindUnavailable, false},
-		{"first part, after the commit", partBytes + 100, 0, true, queue.KindUnavailable, false},
-		{"last part, before the commit", partBytes + 100, partBytes, false, queue.KindOutcomeUnknown, false},
-		{"last part, after the commit", partBytes + 100, partBytes, true, queue.KindOutcomeUnknown, true},
+		{"first part, before the commit", pieceBytes + 100, 0, false, queue.KindUnavailable, false},
+		{"first part, after the commit", pieceBytes + 100, 0, true, queue.KindUnavailable, false},
+		{"last part, before the commit", pieceBytes + 100, pieceBytes, false, queue.KindOutcomeUnknown, false},
+		{"last part, after the commit", pieceBytes + 100, pieceBytes, true, queue.KindOutcomeUnknown, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s, p := openThroughProxy(t, address)
@@ -100,7 +100,7 @@ func TestUnreachableDatabase(t *testing.T) {
 
 func TestRoundTrips(t *testing.T) {
 	s, p := openThroughProxy(t, servers.Database(t))
-	ctx, data := t.Context(), random(partBytes+1)
+	ctx, data := t.Context(), random(pieceBytes+1)
 	var key string
 	create := func(size int) func() error {
 		return func() (err error) {
@@ -166,7 +166,7 @@ func TestSharedTransaction(t *testing.T) {
 
 func TestThroughPgBouncer(t *testing.T) {
 	s := open(t, servers.PgBouncer(t, servers.Database(t)), Options{})
-	for _, size := range []int{10, partBytes + 1} {
+	for _, size := range []int{10, pieceBytes + 1} {
 		data := random(size)
 		key, err := s.Create(t.Context(), blob.PrefixBatches, data)
 		must(t, err)

@@ -1,12 +1,16 @@
 // Package pgblob stores objects in PostgreSQL, for deployments that have no bucket.
 //
 // An object is a row of spillway.objects, which holds a random ID, and the rows of spillway.chunks with that ID. An
-// object of up to partBytes is written in one transaction. A larger one is written in parts, and its row comes last.
+// object of up to pieceBytes is written in one transaction. A larger one is written in pieces of that size, and its row comes last.
+//
+// A multipart upload is an ID in spillway.unpublished. Each attempt at a part writes its pieces under an ID of its own, and
+// its last transaction moves them to the upload's ID. A row of spillway.chunks with the negated number of the part holds
+// its checksum until the upload is complete.
 //
 // Invariants: those of package blob. Beyond them:
 //   - The ID of every chunk is in exactly one of spillway.objects and spillway.unpublished, so the sweeper finds the
 //     chunks of abandoned uploads and deleted objects without reading the other chunks.
-//   - A transaction that adds a part to an upload, or publishes it, locks the upload's row in spillway.unpublished and
+//   - A transaction that adds chunks to an upload, or publishes it, locks the upload's row in spillway.unpublished and
 //     does nothing unless the row has a deadline. Chunks are removed only after the deadline has been cleared, which is
 //     final. A wrong clock can therefore fail an upload, but cannot damage an object.
 //   - No connection, transaction or snapshot is held while the store waits for a caller's reader, or for a caller to read.
@@ -14,10 +18,13 @@
 //
 // Cost of a call in round trips:
 //
-//	Create, Put   1 for each partBytes; concurrent calls for small objects share one
+//	Create, Put   1 for each pieceBytes; concurrent calls for small objects share one
+//	PutPart       1 for each pieceBytes
 //	Get           1 for each getBytes
 //	Open          1 for each streamBytes
 //	Head, List    1
+//	Start, Abort  1
+//	Complete      2
 //	Delete        1, and 1 more for each purgeChunks after the first
 package pgblob
 

@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	uploadKey     = "uploads/large"
-	chunksPerPart = partBytes / chunkBytes
+	uploadKey      = "uploads/large"
+	chunksPerPiece = pieceBytes / chunkBytes
 )
 
 func random(size int) []byte {
@@ -59,11 +59,11 @@ func (h hook) Read([]byte) (int, error) {
 // putWithPauses uploads data under uploadKey, and calls pause after each part but the last has been stored.
 func putWithPauses(s *Store, data []byte, pause func(parts int)) error {
 	var parts []io.Reader
-	for pos := 0; pos < len(data); pos += partBytes {
+	for pos := 0; pos < len(data); pos += pieceBytes {
 		if pos > 0 {
-			parts = append(parts, hook(func() { pause(pos / partBytes) }))
+			parts = append(parts, hook(func() { pause(pos / pieceBytes) }))
 		}
-		parts = append(parts, bytes.NewReader(data[pos:min(pos+partBytes, len(data))]))
+		parts = append(parts, bytes.NewReader(data[pos:min(pos+pieceBytes, len(data))]))
 	}
 	_, err := s.Put(context.Background(), uploadKey, io.MultiReader(parts...), blob.Expected{Size: int64(len(data))})
 	return err
@@ -146,16 +146,16 @@ func TestSpanReadsFewPages(t *testing.T) {
 func TestSlowUploadIsInvisibleAndSurvivesSweeps(t *testing.T) {
 	clock := new(manualClock)
 	s := open(t, servers.Database(t), Options{Clock: clock.now})
-	data := random(2*partBytes + 1)
+	data := random(2*pieceBytes + 1)
 	must(t, putWithPauses(s, data, func(parts int) {
 		wantNothingHeld(t, s)
 		clock.advance(uploadIdleLimit)
 		must(t, s.sweep(t.Context()))
-		wantRows(t, s, 0, parts*chunksPerPart, 1)
+		wantRows(t, s, 0, parts*chunksPerPiece, 1)
 	}))
 	clock.advance(2 * uploadIdleLimit)
 	must(t, s.sweep(t.Context()))
-	wantRows(t, s, 1, 2*chunksPerPart+1, 0)
+	wantRows(t, s, 1, 2*chunksPerPiece+1, 0)
 	wantContent(t, s, uploadKey, data)
 }
 
@@ -176,7 +176,7 @@ func TestUploadThatLostChunksIsNotPublished(t *testing.T) {
 	} {
 		for at := 1; at <= 2; at++ {
 			t.Run(name+" after part "+strconv.Itoa(at), func(t *testing.T) {
-				wantKind(t, putWithPauses(s, random(2*partBytes+1), func(parts int) {
+				wantKind(t, putWithPauses(s, random(2*pieceBytes+1), func(parts int) {
 					if parts == at {
 						lose(t)
 					}
@@ -190,7 +190,7 @@ func TestUploadThatLostChunksIsNotPublished(t *testing.T) {
 
 // The sweeper leaves an upload alone while its last transaction is running, even if its deadline has passed.
 func TestSweepSkipsUploadThatIsBeingPublished(t *testing.T) {
-	url, data := servers.Database(t), random(partBytes+1)
+	url, data := servers.Database(t), random(pieceBytes+1)
 	s := open(t, url, Options{})
 	late := open(t, url, Options{Clock: func() time.Time { return time.Now().Add(10 * uploadIdleLimit) }})
 	// An uncommitted row with the same key makes the last transaction wait after it has counted the chunks.
@@ -219,7 +219,7 @@ func TestSweepSkipsUploadThatIsBeingPublished(t *testing.T) {
 
 func TestLargePutToTakenKeyLeavesNoChunks(t *testing.T) {
 	s := open(t, servers.Database(t), Options{})
-	wantKind(t, putWithPauses(s, random(partBytes+1), func(int) {
+	wantKind(t, putWithPauses(s, random(pieceBytes+1), func(int) {
 		_, err := s.Put(t.Context(), uploadKey, bytes.NewReader([]byte("first")), blob.Expected{Size: 5})
 		must(t, err)
 	}), queue.KindExists)

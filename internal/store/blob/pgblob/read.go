@@ -216,14 +216,17 @@ func (s *Store) List(ctx context.Context, prefix, after string, limit int) (blob
 
 func (s *Store) queryInfos(ctx context.Context, op, sql string, args ...any) (found []blob.Info, _ error) {
 	read := func(rows pgx.Rows) (err error) {
-		found, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (info blob.Info, err error) {
-			var modified int64
-			err = row.Scan(&info.Key, &info.Size, &info.CRC32C, &modified)
-			info.Modified = queue.Millis(modified).Time()
-			return info, err
-		})
+		found, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (blob.Info, error) { return scanInfo(row) })
 		return err
 	}
 	err := s.query(ctx, op, 0, read, sql, args...)
 	return found, err
+}
+
+// scanInfo reads a row of headSQL or listSQL.
+func scanInfo(row pgx.Row) (info blob.Info, err error) {
+	var modified int64
+	err = row.Scan(&info.Key, &info.Size, &info.CRC32C, &modified)
+	info.Modified = queue.Millis(modified).Time()
+	return info, err
 }

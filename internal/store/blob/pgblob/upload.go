@@ -13,7 +13,7 @@ import (
 
 const opPut = "put object"
 
-// uploadIdleLimit is how long an upload may take from one part to the next before the sweeper removes it.
+// uploadIdleLimit is how long a request may take from one piece to the next before the sweeper removes its chunks.
 const uploadIdleLimit = time.Hour
 
 const (
@@ -22,7 +22,7 @@ const (
 	uploadChunkSQL  = `INSERT INTO spillway.chunks (id, number, data)
 		SELECT id, $2, $3 FROM spillway.unpublished WHERE id = $1 AND deadline IS NOT NULL`
 	abandonUploadSQL = `UPDATE spillway.unpublished SET deadline = NULL WHERE id = $1`
-	// publishSQL counts the chunks because a failover to a standby that lags may have lost earlier parts.
+	// publishSQL counts the chunks because a failover to a standby that lags may have lost earlier pieces.
 	publishSQL = `WITH complete AS (
 			SELECT id FROM spillway.unpublished
 			WHERE id = $2 AND deadline IS NOT NULL AND (SELECT count(*) FROM spillway.chunks WHERE id = $2) = $6
@@ -35,91 +35,101 @@ const (
 		SELECT EXISTS (SELECT FROM complete), EXISTS (SELECT FROM published)`
 )
 
-// upload writes an object that is larger than partBytes, with one transaction for each part.
-func (s *Store) upload(ctx context.Context, key string, in *blob.VerifyingReader, size int64) (_ blob.Info, err error) {
+// upload writes an object that is larger than pieceBytes.
+func (s *Store) upload(ctx context.Context, key string, in *blob.VerifyingReader, size int64) (blob.Info, error) {
 	o := object{Info: blob.Info{Key: key, Size: size}, id: s.opts.IDs.Nonce()}
-	buf := make([]byte, partBytes)
-	for pos := int64(0); pos < size && err == nil; pos += partBytes {
-		part, last := buf[:min(partBytes, size-pos)], size-pos <= partBytes
-		if err = in.ReadPart(part, last); err != nil && pos == 0 {
-			return blob.Info{}, err
-		}
-		switch {
-		case err != nil:
-		case last:
-			o.CRC32C, o.Modified = in.Sum(), s.opts.Clock.Millis().Time()
-			err = s.publish(ctx, &o, pos, part)
-		default:
-			err = s.writePart(ctx, &o, pos, part)
-		}
-	}
-	if err != nil {
-		s.abandon(ctx, &o)
+	var complete, published bool
+	err := s.writePieces(ctx, opPut, o.id, blob.Span{Len: size}, in, func(b *pgx.Batch) {
+		o.CRC32C, o.Modified = in.Sum(), s.opts.Clock.Millis().Time()
+		b.Queue(publishSQL, append(o.row(), chunkCount(size))...).QueryRow(func(row pgx.Row) error { return row.Scan(&complete, &published) })
+	})
+	switch {
+	case err != nil:
 		return blob.Info{}, withSubject(err, key)
+	case !complete:
+		return blob.Info{}, withSubject(uploadLost(opPut), key)
+	case !published:
+		return blob.Info{}, blob.Exists(key)
 	}
 	return o.Info, nil
 }
 
-// queuePart queues the statements that write the part at pos. They set running to false, and write nothing, if the
-// sweeper has taken the upload.
-func (s *Store) queuePart(b *pgx.Batch, o *object, pos int64, part []byte, running *bool) {
-	lock := extendUploadSQL
-	if pos == 0 {
-		lock = beginUploadSQL
-	}
-	b.Queue(lock, o.id, int64(s.opts.Clock.Millis().Add(uploadIdleLimit))).Exec(changedRow(running))
-	n := pos / chunkBytes
-	for chunk := range slices.Chunk(part, chunkBytes) {
-		b.Queue(uploadChunkSQL, o.id, n, chunk)
-		n++
-	}
-}
+func chunkCount(size int64) int64 { return (size + chunkBytes - 1) / chunkBytes }
 
-// writePart writes a part other than the last.
-func (s *Store) writePart(ctx context.Context, o *object, pos int64, part []byte) error {
-	var running bool
-	err := s.commit(ctx, opPut, partBytes, func(b *pgx.Batch) { s.queuePart(b, o, pos, part, &running) })
-	switch {
-	case queue.Is(err, queue.KindOutcomeUnknown):
-		// Whether or not the part was stored, the object was not.
-		return &queue.Error{Op: opPut, Kind: queue.KindUnavailable, Message: "the database did not confirm a part of the object: " + err.Error()}
-	case err == nil && !running:
-		return uploadLost()
-	}
-	return err
-}
-
-// publish writes the last part and the object's row.
-func (s *Store) publish(ctx context.Context, o *object, pos int64, part []byte) error {
-	var running, complete, published bool
-	err := s.commit(ctx, opPut, partBytes, func(b *pgx.Batch) {
-		s.queuePart(b, o, pos, part, &running)
-		chunks := (o.Size + chunkBytes - 1) / chunkBytes
-		b.Queue(publishSQL, append(o.row(), chunks)...).QueryRow(func(row pgx.Row) error { return row.Scan(&complete, &published) })
-	})
-	switch {
-	case err != nil:
-		return err
-	case !complete:
-		return uploadLost()
-	case !published:
-		return blob.Exists(o.Key)
+// writePieces writes the chunks of span under a new unpublished ID, with one transaction for each piece. finish adds
+// statements to the last transaction, which runs only once in has been verified. The chunks that they leave unpublished
+// are handed to the sweeper, as are those of a failed call.
+func (s *Store) writePieces(ctx context.Context, op string, id [16]byte, span blob.Span, in *blob.VerifyingReader, finish func(*pgx.Batch)) error {
+	buf := make([]byte, min(pieceBytes, span.Len))
+	for done := int64(0); done < span.Len; done += pieceBytes {
+		p := piece{
+			id: id, pos: span.Pos + done, data: buf[:min(pieceBytes, span.Len-done)],
+			first: done == 0, last: span.Len-done <= pieceBytes,
+		}
+		err := in.ReadPart(p.data, p.last)
+		if err != nil && p.first {
+			return err
+		}
+		if err == nil {
+			err = s.writePiece(ctx, op, &p, finish)
+		}
+		if err != nil {
+			s.abandon(ctx, op, id)
+			return err
+		}
 	}
 	return nil
 }
 
-func uploadLost() error {
+// piece is the content that one transaction writes.
+type piece struct {
+	id          [16]byte
+	pos         int64
+	data        []byte
+	first, last bool
+}
+
+// writePiece writes nothing if the sweeper has taken the ID.
+func (s *Store) writePiece(ctx context.Context, op string, p *piece, finish func(*pgx.Batch)) error {
+	lock := extendUploadSQL
+	if p.first {
+		lock = beginUploadSQL
+	}
+	var running bool
+	err := s.commit(ctx, op, pieceBytes, func(b *pgx.Batch) {
+		b.Queue(lock, p.id, int64(s.opts.Clock.Millis().Add(uploadIdleLimit))).Exec(changedRow(&running))
+		n := p.pos / chunkBytes
+		for chunk := range slices.Chunk(p.data, chunkBytes) {
+			b.Queue(uploadChunkSQL, p.id, n, chunk)
+			n++
+		}
+		if p.last {
+			finish(b)
+			b.Queue(abandonUploadSQL, p.id)
+		}
+	})
+	switch {
+	case queue.Is(err, queue.KindOutcomeUnknown) && !p.last:
+		// Whether or not the piece was stored, the call has had no visible effect.
+		return &queue.Error{Op: op, Kind: queue.KindUnavailable, Message: "the database did not confirm a piece of the object: " + err.Error()}
+	case err == nil && !running:
+		return uploadLost(op)
+	}
+	return err
+}
+
+func uploadLost(op string) error {
 	return &queue.Error{
-		Op: opPut, Kind: queue.KindUnavailable,
-		Message: "earlier parts of the object are gone, because the upload stalled or the database lost them; send it again",
+		Op: op, Kind: queue.KindUnavailable,
+		Message: "earlier pieces of the object are gone, because the upload stalled or the database lost them; send it again",
 	}
 }
 
 // abandon hands the chunks of a failed upload to the next sweep. It does nothing to an upload that was published after
 // all. If it fails, the sweeper takes the upload at its deadline.
-func (s *Store) abandon(ctx context.Context, o *object) {
+func (s *Store) abandon(ctx context.Context, op string, id [16]byte) {
 	// The usual cause is a client that has disconnected, which also cancels ctx.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	_ = s.commit(ctx, opPut, 0, func(b *pgx.Batch) { b.Queue(abandonUploadSQL, o.id) })
+	_ = s.commit(ctx, op, 0, func(b *pgx.Batch) { b.Queue(abandonUploadSQL, id) })
 }

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// partBytes bounds the content that one transaction writes. It is a multiple of chunkBytes.
-	partBytes = 8 * chunkBytes
+	// pieceBytes bounds the content that one transaction writes. It is a multiple of chunkBytes.
+	pieceBytes = 8 * chunkBytes
 	// insertLanes is how many transactions insert small objects at once. More calls than that share transactions, which
 	// leaves the other connections to the metadata store.
 	insertLanes = 2
@@ -44,7 +44,7 @@ func (o *object) row() []any {
 	return []any{o.Key, o.id, o.Size, int64(o.CRC32C), int64(queue.MillisOf(o.Modified))}
 }
 
-// insert is a call that writes an object of at most partBytes.
+// insert is a call that writes an object of at most pieceBytes.
 type insert struct {
 	object
 	data []byte
@@ -56,7 +56,7 @@ type insert struct {
 func newInsertGroup() keylock.Group[uint32, *insert] {
 	return keylock.NewGroup[uint32](keylock.GroupOptions[*insert]{
 		MaxBatch: maxInserts,
-		Fits:     func(batch []*insert, next *insert) bool { return totalSize(batch)+next.Size <= partBytes },
+		Fits:     func(batch []*insert, next *insert) bool { return totalSize(batch)+next.Size <= pieceBytes },
 	})
 }
 
@@ -75,7 +75,7 @@ func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string,
 	}
 	key := prefix + s.opts.IDs.ID()
 	var err error
-	if len(data) > partBytes {
+	if len(data) > pieceBytes {
 		_, err = s.Put(ctx, key, bytes.NewReader(data), blob.Expected{Size: int64(len(data))})
 	} else {
 		_, err = s.insert(ctx, op, key, data, blob.CRC32C(data))
@@ -92,7 +92,7 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader, want blob.Expe
 		return blob.Info{}, err
 	}
 	in := blob.NewVerifyingReader(ctx, key, r, want)
-	if want.Size > partBytes {
+	if want.Size > pieceBytes {
 		return s.upload(ctx, key, in, want.Size)
 	}
 	data := make([]byte, want.Size)
@@ -102,7 +102,7 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader, want blob.Expe
 	return s.insert(ctx, opPut, key, data, in.Sum())
 }
 
-// insert writes an object of at most partBytes, in a transaction that it may share with other calls.
+// insert writes an object of at most pieceBytes, in a transaction that it may share with other calls.
 func (s *Store) insert(ctx context.Context, op, key string, data []byte, sum uint32) (_ blob.Info, err error) {
 	in := &insert{data: data}
 	in.Info, in.id = blob.Info{Key: key, Size: int64(len(data)), CRC32C: sum}, s.opts.IDs.Nonce()
