@@ -5,13 +5,14 @@ import { callNamed, cancel, edit, replaceNamed, toDelayedMessage } from "./delay
 import type { DelayedEdit, DelayedEntry, DelayedMessage, EditResult, ReplaceOptions } from "./delayed.js";
 import { TIMEOUT } from "./http.js";
 import { type Entry, type Message, toMessage } from "./messages.js";
-import { type Body, toSource, upload } from "./objects.js";
 import { type Sent, validateOptions } from "./outgoing.js";
 import { type PeekOptions, peekQuery } from "./peek.js";
 import type { Json, Strings } from "./platform.js";
 import { retry, retryBatch } from "./retry.js";
 import type * as api from "./schemas.js";
 import { type ReferenceOptions, submitReference, type UploadedObject } from "./sending.js";
+import { type Body, toSource } from "./sources.js";
+import { type PresignedUpload, UPLOAD_OPTIONS, UPLOAD_REQUEST, Uploader, type UploadOptions, type UploadRequest } from "./upload.js";
 import { BOOLEAN, encodeRequest, NAME, optional, type Rule, STRING, validate } from "./validate.js";
 
 function pathPart(field: string, value: string): string {
@@ -53,26 +54,36 @@ function pollWait(path: string, body?: Json): number {
 
 /** The key of a client's Connection. The package does not export it. */
 export const connection = Symbol("connection");
+/** The key of a client's Uploader. The package does not export it. */
+export const uploader = Symbol("uploader");
 
 /** Sends requests to a Spillway server, or to one of several servers of the same deployment. */
 export class Client {
   /** The address, or the addresses separated by commas, without users and passwords. */
   readonly endpoint: string;
   readonly #connection: Connection;
+  readonly #uploader: Uploader;
 
   constructor(endpoint: string | readonly string[] = "http://127.0.0.1:8080", options: ClientOptions = {}) {
     validate({ endpoint }, { endpoint: ENDPOINT });
     // After 600 seconds, the server would not recognize a producer's retry.
     if (!((options.retry_for ?? 0) <= 600)) throw new RangeError("retry_for must be at most 600 seconds");
+    if (!((options.stall_timeout ?? 1) > 0)) throw new RangeError("stall_timeout must be above 0 seconds");
     // A path may contain commas, so only those before another URL separate addresses.
     const urls = typeof endpoint === "string" ? endpoint.split(/,(?=\s*https?:\/\/)/i) : endpoint;
     this.endpoint = urls.map(withoutUserInfo).join(",");
     this.#connection = new Connection(urls, options);
+    this.#uploader = new Uploader(this.#connection);
   }
 
   /** @internal A getter, so that logging a client does not show its token. */
   get [connection](): Connection {
     return this.#connection;
+  }
+
+  /** @internal */
+  get [uploader](): Uploader {
+    return this.#uploader;
   }
 
   /** Estimates the server's time from its latest response, to about a second. */
@@ -228,22 +239,32 @@ export class Client {
   /** Yields visible messages without claiming them, by default the oldest of each segment first. It requests pages as they are needed. */
   async *peek<T = unknown>(topic: string, options: PeekOptions = {}): AsyncGenerator<Message<T>, void> {
     for await (const entry of this.#list<Entry>(`${route(topic)}/messages`, "messages", peekQuery(options))) {
-      yield await this.#receive<T>(entry, options);
+      yield await this.#receive<T>(topic, entry, options);
     }
   }
 
   /** Returns one message without claiming it. Throws a NotFoundError if it was dropped or has expired. */
   async getMessage<T = unknown>(topic: string, id: string, options: Pick<PeekOptions, "download"> = {}): Promise<Message<T>> {
-    return this.#receive(await this.call<Entry>("GET", `${route(topic)}/messages/${pathPart("id", id)}`), options);
+    return this.#receive(topic, await this.call<Entry>("GET", `${route(topic)}/messages/${pathPart("id", id)}`), options);
   }
 
   /**
    * Writes a body to the object store without sending a message. A stream needs its `size`.
    * Pass the result to `reference` within a day. After that, the server deletes the object by default.
    */
-  async upload(topic: string, body: Body, options: { size?: number } = {}): Promise<UploadedObject> {
+  async upload(topic: string, body: Body, options: UploadOptions = {}): Promise<UploadedObject> {
     const source = toSource(body, options.size);
-    return { name: await upload(this.#connection, route(topic), source), size: source.size };
+    validate(options, UPLOAD_OPTIONS);
+    return this.#uploader.upload(route(topic), source, options);
+  }
+
+  /**
+   * Issues a URL to which someone without a token, such as a browser, can upload one body of exactly this size.
+   * Keep the result, and pass it to `reference` when the body is stored.
+   */
+  async createUpload(topic: string, body: UploadRequest): Promise<PresignedUpload> {
+    validateOptions("createUpload", body, UPLOAD_REQUEST);
+    return this.#uploader.createUpload(route(topic), body);
   }
 
   /** Sends a message whose body is an uploaded object. The options are those of a producer's `send`. */
@@ -380,8 +401,8 @@ export class Client {
     return retry(this.#connection.retryFor, () => attempt(), signal);
   }
 
-  async #receive<T>(entry: Entry, { download = true }: PeekOptions): Promise<Message<T>> {
-    const message = toMessage<T>(this.#connection, entry);
+  async #receive<T>(topic: string, entry: Entry, { download = true }: PeekOptions): Promise<Message<T>> {
+    const message = toMessage<T>({ connection: this.#connection, topicPath: route(topic) }, entry);
     if (download) await message.bytes();
     return message;
   }

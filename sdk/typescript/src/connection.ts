@@ -28,6 +28,8 @@ export interface ClientOptions {
   iam?: Signer;
   /** How many seconds a failed request is retried for: 60 by default, at most 600. It also limits the wait for a response. */
   retry_for?: number;
+  /** After how many seconds without a byte moving an attempt of an upload or download is aborted and retried; 30 by default. */
+  stall_timeout?: number;
   /** Receives the server's warnings, such as an ignored delay, and a line for each failed batch; `console.warn` by default. */
   on_warning?: (text: string) => void;
   /** The certificate authorities to trust in addition to the default ones, in PEM format. Only in Node.js. */
@@ -40,7 +42,9 @@ export interface ClientOptions {
   consumer_name?: string;
 }
 
-const OPTION_NAMES: (keyof ClientOptions)[] = ["token", "sign", "iam", "retry_for", "on_warning", "ca", "ca_file", "fetch", "consumer_name"];
+const OPTION_NAMES: (keyof ClientOptions)[] = [
+  "token", "sign", "iam", "retry_for", "stall_timeout", "on_warning", "ca", "ca_file", "fetch", "consumer_name",
+];
 
 type Address = { url: string; server: { host: string; port: number }; signer?: Signer; basicAuth?: string };
 type Target = { address: Address; failOver: () => void };
@@ -139,6 +143,10 @@ export class Connection {
 
   get retryFor(): number {
     return this.options.retry_for ?? 60;
+  }
+
+  get stallTimeout(): number {
+    return this.options.stall_timeout ?? 30;
   }
 
   /** The host and port of the current address. */

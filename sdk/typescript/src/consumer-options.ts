@@ -29,7 +29,7 @@ export interface ConsumerOptions<T = unknown> {
   default_backoff?: boolean;
   /** Unless this is false, a dead letter keeps the stack trace of its last failure. */
   stack_traces?: boolean;
-  /** With false, a body that comes by reference is left for `message.stream()`. */
+  /** With false, a body that comes by reference is not downloaded before the handler starts. */
   download?: boolean;
 }
 

@@ -4,31 +4,32 @@ import type { ObservedPromise } from "./observed-promise.js";
 /** Bounds the memory of a producer that is never flushed. */
 const MAX_FAILURES = 20_000;
 
+/** The messages that were queued between two calls of `flush`. */
+export type Generation = { number: number; unfinished: number };
 /** `result` is the promise that `send` has returned for the message. */
-type Failure = { error: unknown; result: ObservedPromise<unknown> };
-/** A flush that waits until `count` messages have finished. */
-type Flush = { count: number; failure?: Failure; finish: (failure?: Failure) => void };
+type Failure = { error: unknown; result: ObservedPromise<unknown>; generation: Generation };
+/** A flush that waits for the messages of its generation, and of the earlier ones. */
+type Flush = { generation: Generation; failure?: Failure; finish: (failure?: Failure) => void };
 
-/** Counts a producer's messages, which must finish in the order in which they were queued. */
+/** Counts a producer's messages. They may finish in any order, because other keys pass an upload. */
 export class FlushTracker {
-  #queued = 0;
-  #finished = 0;
+  unsent = 0;
+  #current: Generation = { number: 0, unfinished: 0 };
   readonly #flushes: Flush[] = [];
   /** The failures that no flush has thrown yet. */
   #failures: Failure[] = [];
 
-  get unsent(): number {
-    return this.#queued - this.#finished;
+  recordQueued(): Generation {
+    this.unsent++;
+    this.#current.unfinished++;
+    return this.#current;
   }
 
-  recordQueued(): void {
-    this.#queued++;
-  }
-
-  /** Records that the oldest unfinished message has been stored or has failed. */
-  recordFinished(failure?: Failure): void {
-    this.#finished++;
-    if (failure) this.#recordFailure(failure);
+  /** Records that a message has been stored or has failed. */
+  recordFinished(generation: Generation, failure?: Omit<Failure, "generation">): void {
+    this.unsent--;
+    generation.unfinished--;
+    if (failure) this.#recordFailure({ ...failure, generation });
     this.#finishFlushes();
   }
 
@@ -36,14 +37,16 @@ export class FlushTracker {
     return new Promise((resolve, reject) => {
       this.#dropObserved();
       const finish = (failure?: Failure): void => (failure ? reject(failure.error) : resolve());
-      this.#flushes.push({ count: this.#queued, failure: this.#failures[0], finish });
+      this.#flushes.push({ generation: this.#current, failure: this.#failures[0], finish });
+      this.#current = { number: this.#current.number + 1, unfinished: 0 };
       this.#finishFlushes();
     });
   }
 
   #recordFailure(failure: Failure): void {
-    // Every waiting flush was called after the message was queued: an earlier one has finished with the previous message.
-    for (const flush of this.#flushes) flush.failure ??= failure;
+    for (const flush of this.#flushes) {
+      if (flush.generation.number >= failure.generation.number) flush.failure ??= failure;
+    }
     if (this.#failures.length === MAX_FAILURES) {
       this.#dropObserved();
       this.#failures.splice(MAX_FAILURES / 2);
@@ -57,9 +60,9 @@ export class FlushTracker {
   }
 
   #finishFlushes(): void {
-    while (this.#flushes[0]?.count === this.#finished) {
-      const { failure, finish } = this.#flushes.shift()!;
-      this.#failures = [];
+    while (this.#flushes[0]?.generation.unfinished === 0) {
+      const { generation, failure, finish } = this.#flushes.shift()!;
+      this.#failures = this.#failures.filter((later) => later.generation.number > generation.number);
       finish(failure);
     }
   }

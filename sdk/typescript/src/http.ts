@@ -37,7 +37,7 @@ export function throwNoResponse(error: unknown, server?: string): never {
 
 /** Sends a request once, and reads its response. The time for transferring the bodies is added to `timeout`. */
 export async function exchange(url: string, request: HttpRequest, timeout = TIMEOUT): Promise<Exchange> {
-  const size = request.stream?.size ?? request.body?.length ?? 0;
+  const size = request.body?.length ?? 0;
   const controller = new AbortController();
   let cancelTimeout = abortAfter(timeout + size / MIN_BYTES_PER_SECOND, controller);
   const abort = (): void => controller.abort();
@@ -61,9 +61,9 @@ export async function exchange(url: string, request: HttpRequest, timeout = TIME
 }
 
 /** Starts a timeout, and returns a function that cancels it. AbortSignal.timeout cannot be cancelled, and would retain the request. */
-function abortAfter(seconds: number, controller: AbortController): () => void {
+export function abortAfter(seconds: number, controller: AbortController, reason = "the request timed out"): () => void {
   const dueAt = performance.now() + 1000 * seconds;
-  const abort = (): void => controller.abort(new Error("the request timed out"));
+  const abort = (): void => controller.abort(new Error(reason));
   let timer = setTimeout(() => {
     // After the event loop was blocked, timers run before the response that has arrived meanwhile is read.
     if (performance.now() - dueAt > LATE_TIMER_MS) timer = setTimeout(abort, LATE_TIMER_GRACE_MS);

@@ -20,7 +20,6 @@ export {
 } from "./errors.js";
 export type { Message } from "./messages.js";
 export { type Middleware, SKIP } from "./middleware.js";
-export type { Body } from "./objects.js";
 export { DeadLetter, Postpone, Retry } from "./outcomes.js";
 export type { Sent } from "./outgoing.js";
 export type { PeekOptions } from "./peek.js";
@@ -31,4 +30,6 @@ export type { FailedAttempt } from "./report.js";
 export type * from "./schemas.js";
 export type { ReferenceOptions, UploadedObject } from "./sending.js";
 export { type Credentials, type Signer, sigV4, type SigV4Options } from "./sigv4.js";
+export { type Body, type Digest, digest, type FileBody, openFile } from "./sources.js";
 export { useOpenTelemetry } from "./telemetry.js";
+export type { PresignedUpload, UploadOptions, UploadRequest } from "./upload.js";

@@ -1,8 +1,10 @@
 // Received messages.
-import type { Connection } from "./connection.js";
+import { downloadChunks, downloadTo } from "./download.js";
 import { type Failure, toError } from "./errors.js";
-import { download, type Reference } from "./objects.js";
-import { type Bytes, platform, type Strings } from "./platform.js";
+import { contentTypeOf } from "./outgoing.js";
+import { type Bytes, type Fill, platform, requireFiles, type Strings, type TemporaryFile } from "./platform.js";
+import { noUrl, type Origin, type Reference, StoredBody, validateFormat } from "./stored-body.js";
+import { STRING, validate } from "./validate.js";
 
 /** A received message. `T` is the type of its JSON body. */
 export interface Message<T = unknown> {
@@ -19,6 +21,8 @@ export interface Message<T = unknown> {
   created_at: Date;
   /** The length of the body, whether or not it has been downloaded. */
   readonly size: number;
+  /** The header `content-type`, which the sender's Blob or option `content_type` has set. */
+  readonly content_type?: string;
   /** Aborts when the consumer's `timeout` or `drain_timeout` passes, or the claim is lost. */
   readonly signal: AbortSignal;
   /** Parses the body as JSON. It does not validate the value against `T`. */
@@ -27,6 +31,15 @@ export interface Message<T = unknown> {
   bytes(): Promise<Bytes>;
   /** Returns the body as a stream. With `download: false`, a body of any size is read in constant memory. */
   stream(): ReadableStream<Uint8Array>;
+  /** Returns the path of a temporary file with the body, which is removed when the handler ends. Only in Node.js. */
+  file(): Promise<string>;
+  /** Writes the body to a file. The file appears, or is replaced, only when the whole body has been verified. Only in Node.js. */
+  save(path: string): Promise<void>;
+  /**
+   * Returns a presigned URL of the body that needs no headers, for a tool such as ffprobe. Anyone who has the URL can read the body.
+   * It throws the code `unsupported` if the body is not an object of its own.
+   */
+  url(): Promise<string>;
 }
 
 type Texts = Partial<Record<"key" | "key_base64" | "body" | "body_base64" | "dedup_id", string>>;
@@ -60,12 +73,30 @@ const toBytes = (text = "", base64?: string): Bytes => (base64 ? platform.fromBa
 
 // A message is a plain object whose enumerable properties are all data, so that it can be logged or posted to a thread.
 const CONTEXT = Symbol("context");
-type Internal = Message & { [CONTEXT]: { connection: Connection; cancellation: Cancellation; reference?: Reference } };
+type Context = {
+  /** It is absent in a message from `makeMessage`. */
+  origin?: Origin;
+  cancellation: Cancellation;
+  /** The ID and the size as they were received, since middleware may assign to the message. */
+  id: string;
+  size: number;
+  /** It is created on demand if the body was delivered inline. */
+  stored?: StoredBody;
+  isInMemory: boolean;
+  temporary?: { file: Promise<TemporaryFile>; download: AbortController };
+  isHandled?: boolean;
+};
+type Internal = Message & { [CONTEXT]: Context };
 
 const MEMBERS = Object.entries<PropertyDescriptor & ThisType<Internal>>({
   size: {
     get() {
-      return this[CONTEXT].reference?.length ?? this.body.length;
+      return this[CONTEXT].isInMemory ? this.body.length : this[CONTEXT].size;
+    },
+  },
+  content_type: {
+    get() {
+      return contentTypeOf(this.headers);
     },
   },
   signal: {
@@ -76,6 +107,9 @@ const MEMBERS = Object.entries<PropertyDescriptor & ThisType<Internal>>({
   json: { value: json },
   bytes: { value: bytes },
   stream: { value: stream },
+  file: { value: file },
+  save: { value: save },
+  url: { value: url },
 });
 
 const NOT_DOWNLOADED: PropertyDescriptor & ThisType<Internal> = {
@@ -84,7 +118,7 @@ const NOT_DOWNLOADED: PropertyDescriptor & ThisType<Internal> = {
     throw new TypeError("the body has not been downloaded: use message.stream() or await message.bytes()");
   },
   set(value: Bytes) {
-    this[CONTEXT].reference = undefined;
+    this[CONTEXT].isInMemory = true;
     Object.defineProperty(this, "body", { value, enumerable: true, writable: true });
   },
 };
@@ -95,20 +129,15 @@ function json(this: Internal): unknown {
 }
 
 async function bytes(this: Internal): Promise<Bytes> {
-  const { connection, reference } = this[CONTEXT];
-  if (!reference) return this.body;
-  const body = platform.allocate(reference.length);
-  let length = 0;
-  for await (const chunk of download(connection, reference, this.signal)) {
-    body.set(chunk, length);
-    length += chunk.length;
-  }
+  if (this[CONTEXT].isInMemory) return this.body;
+  const body = platform.allocate(this.size);
+  await fillWithBody(this, this.signal)((chunk, position) => body.set(chunk, position));
   return (this.body = body);
 }
 
 function stream(this: Internal): ReadableStream<Uint8Array> {
-  const { connection, reference } = this[CONTEXT];
-  const chunks = reference ? download(connection, reference, this.signal) : [this.body].values();
+  const { stored, isInMemory } = this[CONTEXT];
+  const chunks = isInMemory ? [this.body].values() : downloadChunks(stored!, this.signal);
   const pull = async (controller: ReadableStreamDefaultController<Uint8Array>): Promise<void> => {
     const next = await chunks.next();
     if (next.done) controller.close();
@@ -117,17 +146,61 @@ function stream(this: Internal): ReadableStream<Uint8Array> {
   return new ReadableStream({ pull, cancel: async () => void (await chunks.return?.()) }, { highWaterMark: 0 });
 }
 
+async function file(this: Internal): Promise<string> {
+  const context = this[CONTEXT];
+  const files = requireFiles("message.file");
+  if (context.isHandled || (context.origin && !context.origin.claim)) {
+    throw new TypeError("message.file works only while a handler runs; use message.save(path) elsewhere");
+  }
+  if (!context.temporary) {
+    const download = new AbortController();
+    this.signal.throwIfAborted();
+    this.signal.addEventListener("abort", () => download.abort(this.signal.reason));
+    context.temporary = { file: files.saveTemporary(fillWithBody(this, download.signal)), download };
+    context.temporary.file.catch(() => (context.temporary = undefined)); // a later call tries again
+  }
+  return (await context.temporary.file).path;
+}
+
+async function save(this: Internal, path: string): Promise<void> {
+  validate({ path }, { path: STRING });
+  await requireFiles("message.save").save(path, fillWithBody(this, this.signal));
+}
+
+async function url(this: Internal): Promise<string> {
+  const context = this[CONTEXT];
+  if (!context.origin) throw noUrl("the message is not from a server");
+  context.stored ??= new StoredBody(context.origin, context.id, context.size);
+  return context.stored.url(this.signal);
+}
+
+function fillWithBody(message: Internal, signal: AbortSignal): Fill {
+  const { stored, isInMemory } = message[CONTEXT];
+  return async (sink) => (isInMemory ? sink(message.body, 0) : downloadTo(stored!, sink, signal));
+}
+
+/** Records that a message's handler has ended. If the message has a temporary file, it returns a promise for its removal. */
+export function endHandling(message: Message): Promise<void> | undefined {
+  const context = (message as Partial<Internal>)[CONTEXT]; // a test may pass its own object to `runHandler`
+  if (!context) return undefined;
+  context.isHandled = context.origin !== undefined; // a test may pass one message to several handlers
+  const { temporary } = context;
+  context.temporary = undefined;
+  temporary?.download.abort(new Error("the handler has ended"));
+  return temporary?.file.then(({ remove }) => remove(), () => {});
+}
+
 /** Returns the message of an entry, without downloading a body that comes by reference. */
-export function toMessage<T>(connection: Connection, entry: Entry, cancellation = new Cancellation()): Message<T> {
+export function toMessage<T>(origin: Origin | undefined, entry: Entry, cancellation = new Cancellation()): Message<T> {
   const { id, headers = {}, dedup_id, attempt = 0, error } = entry;
   if (error) throw toError(error);
   const reference = entry.reference?.length ? entry.reference : undefined;
-  if (reference && reference.format !== "payload") {
-    throw toError({ code: "unsupported", message: "the body is in a large compressed batch" });
-  }
+  if (reference) validateFormat(reference);
   const [key, body] = [toBytes(entry.key, entry.key_base64), toBytes(entry.body, entry.body_base64)];
   const message = { id, key, body, headers, dedup_id, attempt, created_at: new Date(entry.created_at) } as Message<T>;
-  Object.defineProperty(message, CONTEXT, { value: { connection, cancellation, reference } });
+  const stored = reference && origin && new StoredBody(origin, id, reference.length, reference);
+  const context: Context = { origin, cancellation, id, size: stored?.size ?? body.length, stored, isInMemory: !stored };
+  Object.defineProperty(message, CONTEXT, { value: context });
   for (const [name, member] of MEMBERS) Object.defineProperty(message, name, member); // faster than defineProperties
   if (reference) Object.defineProperty(message, "body", NOT_DOWNLOADED);
   return message;

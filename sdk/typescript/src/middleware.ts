@@ -1,5 +1,5 @@
 // Running a handler and its middleware, so that a message is never acknowledged before its handler has finished.
-import type { Cancellation, Message } from "./messages.js";
+import { type Cancellation, endHandling, type Message } from "./messages.js";
 import { ObservedPromise } from "./observed-promise.js";
 import { typeTag } from "./validate.js";
 
@@ -46,7 +46,12 @@ export async function runHandlerChain<T>(
       clearTimeout(timer);
     }
   };
-  await call(0, message);
+  try {
+    await call(0, message);
+  } finally {
+    const removal = endHandling(message);
+    if (removal) await removal.catch(warn);
+  }
   return hasRun;
 }
 

@@ -1,27 +1,34 @@
 // What Node.js can do beyond the web APIs.
 import { AsyncLocalStorage } from "node:async_hooks";
+import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import http, { type ClientRequest, type IncomingMessage } from "node:http";
 import https from "node:https";
 import { createRequire } from "node:module";
 import { hostname } from "node:os";
-import { pipeline } from "node:stream/promises";
 import tls from "node:tls";
-import { type Authorities, type HttpRequest, platform, type Strings } from "./platform.js";
+import { nodeFiles } from "./node-files.js";
+import { type Authorities, type HttpRequest, platform, type PutBody, type Strings } from "./platform.js";
 
 /** A body of up to this size is written whole before a proxy can close the connection. */
 const SMALL_BODY_BYTES = 32 << 10;
 /** How long to wait for the response to `Expect: 100-continue`, which not every server sends. */
 const CONTINUE_TIMEOUT_MS = 1000;
+/** The progress of an upload is known only when a write has finished, so a write must be quick even on a slow link. */
+const WRITE_BYTES = 64 << 10;
+const MAX_REDIRECTS = 5;
+// Compressed responses would double the CPU time of receiving, in the client and in the server.
+const IDENTITY = { "accept-encoding": "identity" };
+
+const originalFetch = globalThis.fetch;
 
 /** Replaces the defaults of `platform`. Optional dependencies are resolved from the file `entryPoint`. */
 export function useNodePlatform(entryPoint: string): void {
   const webFetch = platform.fetch;
   const send: typeof webFetch = (url, request) => {
-    // fetch has no option for certificate authorities, and keeps a streamed request body in memory.
-    if (!request.fetch && (request.ca || request.stream)) return nodeFetch(url, request, (request.stream?.size ?? 0) > SMALL_BODY_BYTES);
-    // Compressed responses would double the CPU time of receiving, in the client and in the server.
-    return webFetch(url, { ...request, headers: { "accept-encoding": "identity", ...request.headers } });
+    // fetch has no option for certificate authorities.
+    if (!request.fetch && request.ca) return nodeFetch(url, request, false);
+    return webFetch(url, { ...request, headers: { ...IDENTITY, ...request.headers } });
   };
   // A proxy may respond with 413 and close the connection while the body is being written, and Node.js then discards the response.
   // The incomplete request had no effect, so it is repeated, and this time waits for the response first.
@@ -30,6 +37,27 @@ export function useNodePlatform(entryPoint: string): void {
       if (request.fetch || (request.body?.length ?? 0) <= SMALL_BODY_BYTES || !isWriteFailure(error)) throw error;
       return nodeFetch(url, request, true);
     });
+  // Transfers avoid fetch, which hides the progress of an upload, keeps a streamed body in memory, and decompresses downloads.
+  const { put: webPut, get: webGet } = platform;
+  platform.put = (url, request, body) =>
+    request.fetch || (usesFetch(request) && body.whole instanceof Uint8Array) ? webPut(url, request, body) : nodePut(url, request, body);
+  platform.get = async (url, request) => {
+    if (!usesFetch(request)) return nodeGet(url, request);
+    const { response } = await webGet(url, request);
+    if (request.fetch || (response.headers.get("Content-Encoding") ?? "identity") === "identity") return { response };
+    await response.body?.cancel();
+    return nodeGet(url, request);
+  };
+  platform.files = nodeFiles;
+  platform.has32BitBlobs = true;
+  const webMd5 = platform.createMd5;
+  platform.createMd5 = () => {
+    try {
+      return createHash("md5");
+    } catch {
+      return webMd5(); // FIPS mode forbids it
+    }
+  };
   platform.readAuthorities = (path) => readFileSync(path, "utf8");
   platform.allocate = (size) => Buffer.alloc(size);
   platform.fromText = (text) => Buffer.from(text);
@@ -47,6 +75,13 @@ export function useNodePlatform(entryPoint: string): void {
       return undefined; // it is an optional dependency
     }
   };
+}
+
+/** Returns whether the application has its own fetch, or routes the global one through a proxy or a mock. Transfers then need it too. */
+function usesFetch(request: HttpRequest): boolean {
+  if (request.fetch || request.ca) return !request.ca;
+  const dispatcher = (globalThis as Record<symbol, object | undefined>)[Symbol.for("undici.globalDispatcher.1")];
+  return globalThis.fetch !== originalFetch || /Proxy|Mock/.test(dispatcher?.constructor.name ?? "");
 }
 
 function isWriteFailure(error: unknown): boolean {
@@ -100,17 +135,72 @@ function agentTrusting(ca: Authorities): https.Agent {
   return agent;
 }
 
-/** Sends a request over a kept-alive connection, and follows no redirects. With `askFirst`, the server can refuse the body unsent. */
-async function nodeFetch(url: string, { method, headers, body, stream, signal, ca }: HttpRequest, askFirst: boolean): Promise<Response> {
-  const response = await new Promise<IncomingMessage>((resolve, reject) => {
+/** Sends a request over a kept-alive connection, and follows no redirects. `write` must write the body and end the request. */
+function nodeRequest(url: string, { method, headers, signal, ca }: HttpRequest, write: (request: ClientRequest) => void): Promise<IncomingMessage> {
+  return new Promise((resolve, reject) => {
     const isSecure = new URL(url).protocol === "https:";
     const options = { method, headers, signal, agent: isSecure && ca ? agentTrusting(ca) : undefined };
-    const request = (isSecure ? https : http).request(url, options, resolve).on("error", reject);
-    if (stream || askFirst) request.setHeader("content-length", stream?.size ?? Buffer.byteLength(body ?? ""));
-    const writeBody = (): void => void (stream ? pipeline(stream.chunks, request).catch(reject) : request.end(body));
-    if (askFirst) writeOnContinue(request, writeBody);
-    else writeBody();
+    write((isSecure ? https : http).request(url, options, resolve).on("error", reject));
   });
+}
+
+/** With `askFirst`, the server can refuse the body unsent. */
+async function nodeFetch(url: string, options: HttpRequest, askFirst: boolean): Promise<Response> {
+  const { body } = options;
+  const write = (request: ClientRequest): void => {
+    if (!askFirst) return void request.end(body);
+    request.setHeader("content-length", Buffer.byteLength(body ?? ""));
+    writeOnContinue(request, () => request.end(body));
+  };
+  return toResponse(await nodeRequest(url, options, write));
+}
+
+async function nodePut(url: string, options: HttpRequest, body: PutBody): Promise<Response> {
+  const write = (request: ClientRequest): void => {
+    request.setHeader("content-length", body.size);
+    const writeBody = (): void => void writeChunks(request, body).catch((error: Error) => request.destroy(error));
+    if (body.size > SMALL_BODY_BYTES) writeOnContinue(request, writeBody);
+    else writeBody();
+  };
+  return toResponse(await nodeRequest(url, options, write));
+}
+
+/** Waits for each write, because the source reuses its buffer. It stops once the request has a response or has failed. */
+async function writeChunks(request: ClientRequest, body: PutBody): Promise<void> {
+  let isOver = false;
+  let wake: (() => void) | undefined;
+  request.on("response", () => (isOver = true));
+  // Node.js does not call back the pending writes of a request that was destroyed before it had a socket.
+  request.on("close", () => {
+    isOver = true;
+    wake?.();
+  });
+  let sent = 0;
+  for await (const chunk of body.read()) {
+    for (let start = 0; start < chunk.length; start += WRITE_BYTES) {
+      const slice = chunk.subarray(start, start + WRITE_BYTES);
+      if (!isOver) await new Promise<void>((resolve) => request.write(slice, (wake = () => resolve())));
+      if (request.destroyed || (isOver && sent + slice.length < body.size)) return;
+      sent += slice.length;
+      if (!isOver) body.onSent(sent);
+    }
+  }
+  request.end();
+}
+
+async function nodeGet(url: string, options: HttpRequest): Promise<{ response: Response; body?: IncomingMessage }> {
+  const request = { ...options, headers: { ...IDENTITY, ...options.headers } };
+  for (let redirects = 0; ; redirects++) {
+    const incoming = await nodeRequest(url, request, (outgoing) => outgoing.end());
+    const { statusCode: status = 500, headers } = incoming;
+    if (status < 300) return { response: new Response(null, { status, headers: headers as Strings }), body: incoming };
+    if (status >= 400 || !headers.location || redirects === MAX_REDIRECTS) return { response: toResponse(incoming) };
+    incoming.resume();
+    url = new URL(headers.location, url).href;
+  }
+}
+
+function toResponse(response: IncomingMessage): Response {
   const status = response.statusCode ?? 500;
   const isEmpty = [204, 205, 304].includes(status);
   if (isEmpty) response.resume();

@@ -39,13 +39,21 @@ export function validateOptions(call: string, options: object, rules: Record<str
   }
 }
 
-/** Adds trace headers to the caller's, unless the server would then reject the message. */
-export function mergeHeaders(trace: Strings, own?: Strings): Strings {
-  if (!own) return trace;
-  const merged = { ...trace, ...own };
+/** Adds the SDK's headers to the caller's, unless the server would then reject the message. */
+export function mergeHeaders(added: Strings, own?: Strings): Strings {
+  if (!own) return added;
+  const merged = { ...added, ...own };
   const pairs = Object.entries(merged);
   return pairs.length <= MAX_HEADERS && platform.fromText(pairs.flat().join("")).length <= MAX_HEADER_BYTES ? merged : own;
 }
+
+/** Returns the header `content-type`, in any case of its name. */
+export const contentTypeOf = (headers?: Strings): string | undefined =>
+  Object.entries(headers ?? {}).find(([name, value]) => value && name.toLowerCase() === "content-type")?.[1];
+
+/** Adds the header `content-type`, unless the caller has set it. */
+export const withContentType = (headers: Strings | undefined, type: string | undefined): Strings | undefined =>
+  !type || contentTypeOf(headers) ? headers : mergeHeaders({ "content-type": type }, headers);
 
 export const toBase64 = (data: string | Uint8Array): string =>
   platform.toBase64(typeof data === "string" ? platform.fromText(data) : Uint8Array.from(data));

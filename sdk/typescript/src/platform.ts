@@ -1,4 +1,6 @@
 // What differs between runtimes. The defaults use only web APIs; node-platform.ts replaces them.
+import { type Hash, Md5 } from "./md5.js";
+import { canPutWithProgress, putWithProgress } from "./xhr.js";
 
 /** A Buffer in Node.js, and a Uint8Array elsewhere. */
 export type Bytes = typeof globalThis extends { Buffer: { isBuffer(value: unknown): value is infer B } } ? B : Uint8Array;
@@ -13,8 +15,6 @@ export interface HttpRequest {
   method?: string;
   headers?: Strings;
   body?: string | Uint8Array;
-  /** A body that must not be buffered. */
-  stream?: { chunks: AsyncIterable<Uint8Array>; size: number; blob?: Blob };
   redirect?: "manual" | "follow";
   signal?: AbortSignal;
   ca?: Authorities;
@@ -22,8 +22,44 @@ export interface HttpRequest {
   fetch?: Fetch;
 }
 
+/** The body of an upload. */
+export interface PutBody {
+  size: number;
+  /** The same bytes as `read` yields, if they exist in a form that `fetch` takes. */
+  whole?: Uint8Array | Blob;
+  /** A chunk is valid only until the next is requested. */
+  read(): AsyncIterable<Uint8Array>;
+  /** Reports how many bytes have been sent so far. */
+  onSent(bytes: number): void;
+  /** Reports that sending begins, and that `onSent` will not be called. */
+  onSendingUnobserved(): void;
+}
+
+/** Stores a chunk at a position within a body. */
+export type Sink = (chunk: Uint8Array, position: number) => void | Promise<void>;
+/** Writes a whole body to a sink. */
+export type Fill = (sink: Sink) => Promise<void>;
+/** `read` throws if the file has changed. Each of its chunks is valid only until the next is requested. */
+export type OpenedFile = { size: number; read(start: number, end: number): AsyncIterable<Uint8Array> };
+export type TemporaryFile = { path: string; remove(): Promise<void> };
+
+export interface Files {
+  open(path: string): Promise<OpenedFile>;
+  /** Writes a file that gets its name only once it is complete. */
+  save(path: string, fill: Fill): Promise<void>;
+  saveTemporary(fill: Fill): Promise<TemporaryFile>;
+}
+
 interface Platform {
   fetch(url: string, request: HttpRequest): Promise<Response>;
+  /** Uploads to a presigned URL. */
+  put(url: string, request: HttpRequest, body: PutBody): Promise<Response>;
+  /** Downloads from a presigned URL. If there is a `body`, it replaces that of the response, which `fetch` may have decompressed. */
+  get(url: string, request: HttpRequest): Promise<{ response: Response; body?: AsyncIterable<Uint8Array> }>;
+  createMd5(): Hash;
+  files?: Files;
+  /** Whether the size of a Blob, and the positions in it, are limited to 32 bits. */
+  has32BitBlobs?: boolean;
   allocate(size: number): Bytes;
   fromText(text: string): Bytes;
   fromBase64(text: string): Bytes;
@@ -43,11 +79,17 @@ interface Platform {
 }
 
 export const platform: Platform = {
-  async fetch(url, { stream, fetch: send = fetch, ...request }) {
+  fetch: async (url, { fetch: send = fetch, ...request }) => send(url, request as RequestInit),
+  async put(url, request, body) {
     // Browsers cannot stream a request with a Content-Length, but they keep large Blobs on disk.
-    const body = stream ? (stream.blob ?? (await toBlob(stream.chunks))) : request.body;
-    return send(url, { ...request, body } as RequestInit);
+    const whole = body.whole ?? (await toBlob(body.read()));
+    if (!request.fetch && canPutWithProgress()) return putWithProgress(url, request, whole, body.onSent);
+    body.onSendingUnobserved();
+    const { fetch: send = fetch, ...init } = request;
+    return send(url, { ...init, body: whole } as RequestInit);
   },
+  get: async (url, request) => ({ response: await platform.fetch(url, request) }), // a browser sets Accept-Encoding for a range itself
+  createMd5: () => new Md5(),
   allocate: (size) => new Uint8Array(size) as Bytes,
   fromText: (text) => new TextEncoder().encode(text) as Bytes,
   fromBase64(text) {
@@ -61,7 +103,13 @@ export const platform: Platform = {
   },
 };
 
-export async function toBlob(chunks: AsyncIterable<Uint8Array>): Promise<Blob> {
+/** Returns the file system, for the function `caller`. */
+export function requireFiles(caller: string): Files {
+  if (!platform.files) throw new TypeError(`${caller} needs Node.js`);
+  return platform.files;
+}
+
+async function toBlob(chunks: AsyncIterable<Uint8Array>): Promise<Blob> {
   const parts = [];
   for await (const chunk of chunks) parts.push(new Blob([chunk as Uint8Array<ArrayBuffer>]));
   return new Blob(parts);

@@ -1,6 +1,5 @@
 // One attempt to handle a message, and the release of the message if the attempt fails.
 import type { Claim, Claims } from "./claims.js";
-import { connection } from "./client.js";
 import type { ConsumerOptions } from "./consumer-options.js";
 import { InvalidArgumentError, isRetryable, toError } from "./errors.js";
 import { type Message, toMessage } from "./messages.js";
@@ -38,7 +37,7 @@ export class Processor<T> {
     if (!this.claims.holds(claim)) return "lost";
     if (this.#skipIfExpired(claim)) return "skipped";
     try {
-      const message = toMessage<T>(this.subscription.client[connection], claim.entry, claim.cancellation);
+      const message = toMessage<T>(this.subscription.originOf(claim.entry), claim.entry, claim.cancellation);
       message.topic = this.subscription.topic;
       message.subscription = this.subscription.name;
       if (claim.entry.reference && (this.options.download ?? true)) {

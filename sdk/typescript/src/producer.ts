@@ -1,17 +1,22 @@
 // An idempotent producer that batches messages.
-import { type Client, CLIENT, connection, Encoded, route } from "./client.js";
+import { type Client, CLIENT, connection, Encoded, route, uploader } from "./client.js";
 import { describeError, type Results, toError, TooLargeError, unexpectedResponse } from "./errors.js";
-import { FlushTracker } from "./flush.js";
-import { type Body, readSource, type Source, toSource, upload } from "./objects.js";
+import { FlushTracker, type Generation } from "./flush.js";
 import { ObservedPromise } from "./observed-promise.js";
-import { mergeHeaders, MESSAGE_OPTIONS, randomId, reportWarnings, type Sent, toBase64, validateOptions } from "./outgoing.js";
-import { platform, sleep, type Strings, toBlob } from "./platform.js";
+import { mergeHeaders, MESSAGE_OPTIONS, randomId, reportWarnings, type Sent, toBase64, validateOptions, withContentType } from "./outgoing.js";
+import { platform, sleep, type Strings } from "./platform.js";
+import { callHook } from "./report.js";
+import { referenceFields } from "./sending.js";
+import { type Body, readAll, type Source, toSource } from "./sources.js";
 import { type SendSpan, traceSend } from "./tracing.js";
+import { BODY_OPTIONS } from "./upload.js";
 import { NAME, NUMBER, optional, STRING, validate } from "./validate.js";
 
 const BATCH_MESSAGES = 10_000;
 const BATCH_BYTES = 4 << 20; // a batch must fit into one Lambda request
+const BATCH_REFERENCES = 100;
 const INLINE_BYTES = 1 << 20;
+const MAX_UPLOADS = 4;
 
 export type SendOptions = {
   key?: string | Uint8Array;
@@ -23,6 +28,10 @@ export type SendOptions = {
   dedup_id?: string;
   /** The number of bytes in a stream. Other bodies do not need it. */
   size?: number;
+  /** It becomes the header `content-type`, unless `headers` has that. The default is the type of a Blob or file. */
+  content_type?: string;
+  /** Receives the bytes of the body that have been sent. `done` never decreases, and reaches `total` when the body is stored. */
+  on_progress?: (done: number, total: number) => void;
 };
 
 type Pending = {
@@ -31,16 +40,24 @@ type Pending = {
   /** The body is either encoded already, or still in its source. */
   base64?: string;
   source?: Source;
+  /** For a body that goes by reference: whether it still has to be uploaded, and then the members that name its object. */
+  awaitsUpload?: boolean;
+  reference?: string;
+  /** The key in base64. */
+  key?: string;
+  bodySize: number;
+  on_progress?: SendOptions["on_progress"];
   /** An upper bound of the message's size in a request. */
   size: number;
   queuedAt: number;
+  generation: Generation;
   span?: SendSpan;
   result: ObservedPromise<Sent>;
   resolve: (sent: Sent) => void;
   reject: (error: unknown) => void;
 };
 
-const SEND_OPTIONS = { ...MESSAGE_OPTIONS, dedup_id: optional(STRING), size: optional(NUMBER) };
+const SEND_OPTIONS = { ...MESSAGE_OPTIONS, dedup_id: optional(STRING), ...BODY_OPTIONS };
 
 const base64Length = (size: number): number => 4 * Math.ceil(size / 3);
 
@@ -50,14 +67,23 @@ const encodedLength = (fields: string): number => (fields ? platform.fromText(JS
 /**
  * Sends messages in batches, one batch at a time, so that each key stays in order and retries add no duplicates.
  * An idle producer sends at once, and the messages that are queued meanwhile form the next batch.
+ * Large bodies are uploaded meanwhile, and delay only the later messages of their own keys.
  * `T` is the type of the values that `sendJson` takes.
  */
 export class Producer<T = unknown> {
   readonly #id = randomId();
-  readonly #queue: Pending[] = [];
+  /** The messages that can be sent now. */
+  #queue: Pending[] = [];
+  /** For each key with an unfinished upload: that message and the later ones, in order. */
+  readonly #held = new Map<string, Pending[]>();
+  /** The messages whose uploads have not started. */
+  readonly #uploadQueue: Pending[] = [];
+  #uploading = 0;
   #sequence = 0;
   #batchBytes = BATCH_BYTES; // lowered when a request turns out to be too large
+  #batchReferences = BATCH_REFERENCES; // likewise
   #sending = false;
+  #removeExitListener?: () => void;
   readonly #tracker = new FlushTracker();
 
   /** `linger` is how many seconds a batch waits for more messages. By default the server decides. */
@@ -68,16 +94,19 @@ export class Producer<T = unknown> {
 
   /** Queues a message, or throws a TypeError if it is malformed. Awaiting the result is optional, because `flush` also reports failures. */
   send(body: Body, sendOptions: SendOptions = {}): Promise<Sent> {
-    const { key, size, ...options } = sendOptions;
+    const { key, size, content_type, on_progress, ...options } = sendOptions;
     let source: Source | undefined = toSource(body, size);
     validateOptions("send", sendOptions, SEND_OPTIONS);
     const entry: SendOptions & { key_base64?: string } = options;
     if (key) entry.key_base64 = toBase64(key);
+    const type = content_type || source.type;
+    if (type) entry.headers = withContentType(entry.headers, type);
     const span = traceSend({ connection: this.client[connection], topic: this.topic }, options.headers ?? {});
     if (span) entry.headers = mergeHeaders(span.headers, options.headers);
     const members = JSON.stringify(entry).slice(1, -1);
     const fields = members && `${members},`;
-    const entrySize = encodedLength(fields) + base64Length(source.size) + 24;
+    const bodySize = source.size;
+    const entrySize = encodedLength(fields) + base64Length(bodySize) + 24;
     let base64: string | undefined;
     // Bytes are encoded or copied now, so that the caller may reuse them.
     if (source.data instanceof Uint8Array && source.size <= INLINE_BYTES) {
@@ -92,9 +121,12 @@ export class Producer<T = unknown> {
       resolve = onSent;
       reject = onError;
     });
-    this.#queue.push({ fields, base64, source, size: entrySize, queuedAt: performance.now(), span, result, resolve, reject });
-    this.#tracker.recordQueued();
-    if (!this.#sending) void this.#sendQueue();
+    const generation = this.#tracker.recordQueued();
+    this.#removeExitListener ??= platform.onExit?.(() => this.#warnOfExit());
+    this.#enqueue({
+      fields, base64, source, key: entry.key_base64, bodySize, on_progress, size: entrySize,
+      queuedAt: performance.now(), generation, span, result, resolve, reject,
+    });
     return result;
   }
 
@@ -113,12 +145,64 @@ export class Producer<T = unknown> {
     return this.#tracker.flush();
   }
 
+  /** Starts the upload of a message if it needs one, and queues the message unless it has to wait for an upload of its key. */
+  #enqueue(message: Pending): void {
+    if (!message.awaitsUpload && !message.reference && (message.bodySize > INLINE_BYTES || message.size > this.#batchBytes)) {
+      message.awaitsUpload = true;
+      this.#uploadQueue.push(message);
+      if (this.#uploading < MAX_UPLOADS) void this.#runUploads();
+    }
+    const held = message.key ? this.#held.get(message.key) : undefined;
+    if (held) held.push(message);
+    else if (!message.awaitsUpload) this.#queue.push(message);
+    else if (message.key) this.#held.set(message.key, [message]);
+    if (!this.#sending && this.#queue.length > 0) void this.#sendQueue();
+  }
+
+  async #runUploads(): Promise<void> {
+    this.#uploading++;
+    for (let message = this.#uploadQueue.shift(); message; message = this.#uploadQueue.shift()) {
+      const isUploaded = await this.#upload(message);
+      message.awaitsUpload = false;
+      if (message.key) this.#releaseHeld(message.key, isUploaded ? undefined : message);
+      else if (isUploaded) this.#queue.push(message);
+      if (!this.#sending && this.#queue.length > 0) void this.#sendQueue();
+    }
+    this.#uploading--;
+  }
+
+  /** Uploads the body of a message, or rejects the message and returns false. */
+  async #upload(message: Pending): Promise<boolean> {
+    const { fields, base64 = "", source = toSource(platform.fromBase64(base64)), on_progress } = message;
+    message.base64 = undefined;
+    message.source = undefined;
+    try {
+      // The content type is among the message's headers already, if they have room for it.
+      const uploaded = await this.client[uploader].upload(route(this.topic), { ...source, type: undefined }, { on_progress });
+      message.reference = JSON.stringify(referenceFields(uploaded)).slice(1, -1);
+      message.size = encodedLength(fields + message.reference);
+      return true;
+    } catch (error) {
+      this.#reject(message, error);
+      this.#logFailure(1, error);
+      return false;
+    }
+  }
+
+  /** Queues the held messages of a key up to its next unfinished upload, and drops the message `failed`. */
+  #releaseHeld(key: string, failed?: Pending): void {
+    const held = this.#held.get(key)!;
+    if (failed) held.splice(held.indexOf(failed), 1);
+    const next = held.findIndex(({ awaitsUpload }) => awaitsUpload);
+    for (const message of held.splice(0, next < 0 ? held.length : next)) this.#queue.push(message);
+    if (held.length === 0) this.#held.delete(key);
+  }
+
   async #sendQueue(): Promise<void> {
     this.#sending = true;
-    const removeExitListener = platform.onExit?.(() => this.#warnOfExit());
     await Promise.resolve(); // the caller's synchronous code may queue more messages
     while (this.#queue[0]) {
-      const linger = this.options.linger ?? this.client[connection].linger;
+      const linger = this.#queue[0].reference ? 0 : (this.options.linger ?? this.client[connection].linger);
       const wait = linger - (performance.now() - this.#queue[0].queuedAt) / 1000;
       if (wait > 0 && this.#batchLength() === this.#queue.length) await sleep(wait);
       const batch = this.#queue.splice(0, this.#batchLength());
@@ -129,42 +213,49 @@ export class Producer<T = unknown> {
         this.#logFailure(batch.length, error);
       }
     }
-    removeExitListener?.();
     this.#sending = false;
   }
 
-  /** Returns how many queued messages fit into the next request. A body that is not in its entry goes alone. */
+  /** Returns how many queued messages fit into the next request, which has either references or bodies. A body in a source goes alone. */
   #batchLength(): number {
+    const hasReferences = Boolean(this.#queue[0]?.reference);
+    const limit = hasReferences ? this.#batchReferences : BATCH_MESSAGES;
     let bytes = 0;
-    const first = this.#queue.findIndex(({ size, source }, i) => i === BATCH_MESSAGES || source || (bytes += size) > this.#batchBytes);
+    const first = this.#queue.findIndex(({ size, source, reference }, i) => {
+      bytes += size;
+      return i === limit || source || Boolean(reference) !== hasReferences || bytes > this.#batchBytes;
+    });
     return first < 0 ? this.#queue.length : Math.max(first, 1);
   }
 
   async #sendBatch(batch: Pending[]): Promise<void> {
     const first = batch[0]!;
-    if (first.size > this.#batchBytes || (first.source?.size ?? 0) > INLINE_BYTES) return this.#sendByReference(first);
     if (first.source) {
-      const blob = await toBlob(readSource(first.source));
-      first.base64 = platform.toBase64(new Uint8Array(await blob.arrayBuffer()));
+      first.base64 = platform.toBase64(await readAll(first.source));
       first.source = undefined;
     }
     const { failovers } = this.client[connection];
     try {
-      await this.#produce("messages", batch, batch.map(({ fields, base64 }) => `{${fields}"body_base64":"${base64}"}`));
+      if (first.reference) await this.#produce("references", batch, batch.map(({ fields, reference }) => `{${fields}${reference}}`));
+      else await this.#produce("messages", batch, batch.map(({ fields, base64 }) => `{${fields}"body_base64":"${base64}"}`));
     } catch (error) {
-      if (!(error instanceof TooLargeError)) throw error;
-      // A proxy has a lower limit than expected. A single message now exceeds ours too, and so goes by reference.
-      this.#batchBytes = Math.floor(batch.reduce((sum, { size }) => sum + size, 0) / 2);
+      if (!(error instanceof TooLargeError) || (first.reference && batch.length === 1)) throw error;
+      // A proxy has a lower limit than expected. A single body now exceeds ours too, and so goes by reference.
+      if (first.reference) this.#batchReferences = Math.ceil(batch.length / 2);
+      else this.#batchBytes = Math.floor(batch.reduce((sum, { size }) => sum + size, 0) / 2);
       // The previous address may have stored the batch, and the server would not recognize its parts as retries.
-      if (failovers !== this.client[connection].failovers) throw error;
-      this.#queue.unshift(...batch);
+      const mayBeStored = failovers !== this.client[connection].failovers;
+      this.#requeue(mayBeStored ? [] : batch);
+      if (mayBeStored) throw error;
     }
   }
 
-  async #sendByReference(message: Pending): Promise<void> {
-    const { fields, base64 = "", source = toSource(platform.fromBase64(base64)) } = message;
-    const object = await upload(this.client[connection], route(this.topic), source);
-    await this.#produce("references", [message], [`{${fields}"object":${JSON.stringify(object)},"format":"payload"}`]);
+  /** Queues `batch` and all waiting messages again, in the order of each key, because some of them may need an upload now. */
+  #requeue(batch: Pending[]): void {
+    const messages = [batch, this.#queue, ...this.#held.values()].flat();
+    this.#queue = [];
+    this.#held.clear();
+    for (const message of messages) this.#enqueue(message);
   }
 
   async #produce(kind: "messages" | "references", batch: Pending[], entries: string[]): Promise<void> {
@@ -190,15 +281,24 @@ export class Producer<T = unknown> {
 
   #resolve(message: Pending, sent: Sent): void {
     message.span?.end?.(sent.id ?? sent.delayed_id);
+    const { on_progress, bodySize } = message;
+    if (on_progress && !message.reference) callHook("on_progress", () => on_progress(bodySize, bodySize));
     message.resolve(sent);
-    this.#tracker.recordFinished();
+    this.#recordFinished(message.generation);
   }
 
-  #reject({ span, result, reject }: Pending, error: unknown): void {
+  #reject({ span, result, reject, generation }: Pending, error: unknown): void {
     span?.end?.(undefined, error);
     void result.catchUnobserved(() => {}); // awaiting the result is optional, so this is no unhandled rejection
     reject(error);
-    this.#tracker.recordFinished({ error, result });
+    this.#recordFinished(generation, { error, result });
+  }
+
+  #recordFinished(...outcome: Parameters<FlushTracker["recordFinished"]>): void {
+    this.#tracker.recordFinished(...outcome);
+    if (this.#tracker.unsent > 0) return;
+    this.#removeExitListener?.();
+    this.#removeExitListener = undefined;
   }
 
   /** Failures are also logged, because the caller may await neither the messages nor `flush`. */

@@ -66,13 +66,14 @@ function hasExpired(client: Client, entry?: Entry): boolean {
 /** Yields records up to the first expired one, and returns that record's offset if there is one. */
 async function* untilExpired<T>(
   client: Client,
+  topicPath: string,
   records: Entry[],
   trustFirst: boolean,
   download: boolean,
 ): AsyncGenerator<Message<T>, number | undefined> {
   for (const [i, entry] of records.entries()) {
     const expired = (): boolean => !(trustFirst && i === 0) && hasExpired(client, entry);
-    const message = expired() ? undefined : toMessage<T>(client[connection], entry);
+    const message = expired() ? undefined : toMessage<T>({ connection: client[connection], topicPath }, entry);
     if (entry.reference && download) await message?.bytes();
     if (!message || expired()) return Number(entry.id.split("-").at(-1)); // it may expire during a download
     yield message;
@@ -122,7 +123,7 @@ export async function* read<T = unknown>(client: Client, topic: string, options:
         await on_dropped(new DroppedError(topic, segment, offset, page.dropped));
       }
       // If a record seems expired, read again from there and let the server decide: a wrong clock loses nothing.
-      const resumeAt = yield* untilExpired<T>(client, page.records, trustFirst, download);
+      const resumeAt = yield* untilExpired<T>(client, path, page.records, trustFirst, download);
       positions.set(segment, { segment, offset: resumeAt ?? page.next_offset, history: page.history });
       if (page.end_of_segment && resumeAt === undefined) finished.push(segment);
     }

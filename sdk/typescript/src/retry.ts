@@ -5,6 +5,7 @@ import { sleep } from "./platform.js";
 
 /** The seconds that an attempt gets even at the end of the retry period. */
 const MIN_TIMEOUT = 1;
+const FIRST_BACKOFF = 0.05;
 
 /** Makes one attempt, which should take at most `timeout` seconds. */
 type Attempt<T> = (timeout: number) => Promise<T>;
@@ -12,16 +13,28 @@ type Attempt<T> = (timeout: number) => Promise<T>;
 /** After a conflict with `if_modified_at`, only the caller can retry, because it has to read the topic again. */
 export const canRetry = (error: unknown): error is SpillwayError => isRetryable(error) && error.details.field !== "if_modified_at";
 
-/** Calls `attempt`, and retries its retryable errors for `period` seconds, or until `signal` aborts. */
-export async function retry<T>(period: number, attempt: Attempt<T>, signal?: AbortSignal): Promise<T> {
-  const deadline = performance.now() + 1000 * period;
+/** Counts the steps by which a transfer has advanced. */
+export type Progress = { count: number };
+
+/**
+ * Calls `attempt`, and retries its retryable errors for `period` seconds, or until `signal` aborts.
+ * An attempt of a transfer may take any time, so with `progress`, the period begins at the first failure after the latest step.
+ */
+export async function retry<T>(period: number, attempt: Attempt<T>, signal?: AbortSignal, progress?: Progress): Promise<T> {
+  let deadline = performance.now() + 1000 * period;
+  let countAtFailure: number | undefined;
   const remaining = (): number => (deadline - performance.now()) / 1000;
-  for (let backoff = 0.05; ; backoff = Math.min(2 * backoff, 5)) {
+  for (let backoff = FIRST_BACKOFF; ; backoff = Math.min(2 * backoff, 5)) {
     try {
       // A period of zero turns off retries, and says nothing about the duration of the only attempt.
       return await attempt(period > 0 ? Math.min(Math.max(remaining(), MIN_TIMEOUT), TIMEOUT) : TIMEOUT);
     } catch (error) {
       if (!canRetry(error)) throw error;
+      if (progress && progress.count !== countAtFailure) {
+        countAtFailure = progress.count;
+        deadline = performance.now() + 1000 * period;
+        backoff = FIRST_BACKOFF;
+      }
       const delay = error.retry_after + (backoff * (1 + Math.random())) / 2;
       if (delay > remaining()) throw error;
       await sleep(delay, signal);

@@ -1,6 +1,6 @@
 // Sending a single message without a producer: under a name, or as a reference to an uploaded body.
 import { type Results, toError, unexpectedResponse } from "./errors.js";
-import { mergeHeaders, MESSAGE_OPTIONS, randomId, reportWarnings, type Sent, toBase64, validateOptions } from "./outgoing.js";
+import { mergeHeaders, MESSAGE_OPTIONS, randomId, reportWarnings, type Sent, toBase64, validateOptions, withContentType } from "./outgoing.js";
 import type { Json, Strings } from "./platform.js";
 import { retryBatch } from "./retry.js";
 import type { Destination } from "./telemetry.js";
@@ -8,7 +8,14 @@ import { traceSend } from "./tracing.js";
 import { optional, type Rule, STRING, validate } from "./validate.js";
 
 /** A body in the object store that is not a message yet. It can be passed to another process as JSON. */
-export type UploadedObject = { name: string; size: number };
+export type UploadedObject = {
+  name: string;
+  size: number;
+  /** `crc32c:` and 8 hexadecimal digits. */
+  checksum?: string;
+  /** It becomes the message's header `content-type`, unless that is given. */
+  content_type?: string;
+};
 
 export type ReferenceOptions = {
   key?: string | Uint8Array;
@@ -44,12 +51,15 @@ export async function sendOne<T extends Sent>(
   }
 }
 
+/** Returns the members of a reference that identify its body. */
+export const referenceFields = ({ name, size, checksum }: UploadedObject): Json => ({ object: name, size, checksum, format: "payload" });
+
 export async function submitReference(to: Destination, path: string, uploaded: UploadedObject, options: ReferenceOptions): Promise<Sent> {
   validate({ uploaded }, { uploaded: UPLOADED });
   validateOptions("reference", options, REFERENCE_OPTIONS);
   const { connection } = to;
-  return sendOne(to, options, async (fields, headers) => {
-    const text = JSON.stringify({ references: [{ ...fields, object: uploaded.name, size: uploaded.size, format: "payload" }] });
+  return sendOne(to, { ...options, headers: withContentType(options.headers, uploaded.content_type) }, async (fields, headers) => {
+    const text = JSON.stringify({ references: [{ ...fields, ...referenceFields(uploaded) }] });
     const attempt = async (timeout: number) => (await connection.send<Results<Sent>>("POST", path, text, { headers, timeout })).json;
     const result = (await retryBatch(connection.retryFor, attempt)).results?.[0];
     if (!result) throw unexpectedResponse(`POST ${path}`);

@@ -1,11 +1,12 @@
 // The requests that a consumer sends to its subscription.
-import { type Client, connection, subscriptionRoute } from "./client.js";
+import { type Client, connection, route, subscriptionRoute } from "./client.js";
 import type { Connection, Reply, RequestOptions } from "./connection.js";
 import { asConsumerError, InvalidArgumentError, isRetryable, type Results, unexpectedResponse } from "./errors.js";
 import type { Entry } from "./messages.js";
 import { type Json, sleep } from "./platform.js";
 import { retry } from "./retry.js";
 import type { SubscriptionSettings, SubscriptionStatus } from "./schemas.js";
+import type { Origin } from "./stored-body.js";
 
 const END_POLL_ATTEMPTS = 5;
 const END_POLL_DELAY = 0.05;
@@ -21,11 +22,18 @@ export class Subscription {
   isFailing = false;
   lastError?: unknown;
   readonly connection: Connection;
+  readonly #topicPath: string;
   readonly #path: string;
 
   constructor(readonly client: Client, readonly topic: string, readonly name: string, readonly warn: (error: unknown) => void) {
     this.connection = client[connection];
+    this.#topicPath = route(topic);
     this.#path = subscriptionRoute(topic, name);
+  }
+
+  /** Returns what a claimed message needs to renew the URL of its body. */
+  originOf({ receipt }: ClaimedEntry): Origin {
+    return { connection: this.connection, topicPath: this.#topicPath, claim: { subscriptionPath: this.#path, receipt } };
   }
 
   /** Reads the settings at the start. Unlike later requests, it fails for a wrong address or wrong credentials. */

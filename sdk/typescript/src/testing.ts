@@ -1,5 +1,4 @@
 /** Testing a handler without a server. */
-import type { Connection } from "./connection.js";
 import { OPTIONS } from "./consumer-options.js";
 import { Cancellation, type Message, toMessage } from "./messages.js";
 import { GENERATOR_ERROR, type Middleware, runHandlerChain } from "./middleware.js";
@@ -84,8 +83,7 @@ export function makeMessage<T = unknown>(fields: MessageFields<T> = {}): Message
   const cancellation = new Cancellation();
   if (signal?.aborted) cancellation.cancel(signal.reason);
   signal?.addEventListener("abort", () => cancellation.cancel(signal.reason));
-  const noConnection = undefined as unknown as Connection; // only a body that comes by reference needs one
-  const message = toMessage<T>(noConnection, { id, headers: { ...headers }, dedup_id, attempt, ...encoded }, cancellation);
+  const message = toMessage<T>(undefined, { id, headers: { ...headers }, dedup_id, attempt, ...encoded }, cancellation);
   message.topic = fields.topic ?? "test";
   message.subscription = fields.subscription ?? "test";
   cancellations.set(message, cancellation);

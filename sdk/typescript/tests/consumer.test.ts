@@ -253,7 +253,9 @@ test("an ack does not wait for a slow handler", async (t) => {
   assert.deepEqual(requests.ack.map((request) => request.receipts.length), [1]);
 });
 
-for (const [name, status, wantAttempt] of [["an outage of the object store", 503, 1], ["a missing body", 404, 2]] as const) {
+// After a 404, the consumer tries once more with a new URL.
+const failedDownloads = [["an outage of the object store", 503, 1, 1], ["a missing body", 404, 2, 2]] as const;
+for (const [name, status, failures, wantAttempt] of failedDownloads) {
   test(`after ${name}, the handler receives attempt ${wantAttempt}`, async (t) => {
     const { producer, seal, consumer, warnings } = await setUp();
     producer.send(Buffer.alloc(2 << 20));
@@ -262,7 +264,7 @@ for (const [name, status, wantAttempt] of [["an outage of the object store", 503
     const url = await proxy(t, (request, response, forward) => {
       if (request.url?.endsWith("/claims")) request.headers["x-fault"] = "by-reference";
       // The delay exceeds the client's retry period, so the download fails at once.
-      return request.headers.range && downloads++ === 0 ? response.writeHead(status, { "retry-after": "600" }).end() : forward();
+      return request.headers.range && downloads++ < failures ? response.writeHead(status, { "retry-after": "600" }).end() : forward();
     });
     const attempts: number[] = [];
     await consumer({ handler: (message) => attempts.push(message.attempt) }, new Client(url, { token })).run();

@@ -168,7 +168,8 @@ test("Blobs and streams are sent in order, and small ones inline", async () => {
   reused.fill(0);
   await producer.flush();
   const received = (await collect(read(client, topic))).map(({ body }) => (body.equals(large) ? "large" : `${body.subarray(0, 9)}`));
-  assert.deepEqual([received.join(" "), requests.references.length], ["large large large small small small large", 4]);
+  const references = requests.references.flatMap((request) => request.references);
+  assert.deepEqual([received.join(" "), references.length], ["large large large small small small large", 4]);
 });
 
 test("a stream of the wrong size fails, and the next message does not", async () => {
@@ -178,27 +179,6 @@ test("a stream of the wrong size fails, and the next message does not", async ()
   }
   await producer.send("next");
   assert.deepEqual(await bodies(), ["next"]);
-});
-
-test("a stream is uploaded while it is read, and only a Blob is uploaded again", async (t) => {
-  const { topic } = await setUp();
-  let [received, failures] = [0, 0];
-  const url = await proxy(t, (request, response, forward) => {
-    if (request.method === "PUT" && failures-- > 0) return request.resume().on("end", () => response.writeHead(503).end());
-    if (request.method === "PUT") request.on("data", (chunk: Buffer) => (received += chunk.length));
-    return forward();
-  });
-  async function* halves(): AsyncGenerator<Buffer> {
-    yield large;
-    await until(() => received === large.length);
-    yield large;
-  }
-  const producer = new Producer(new Client(url, { token }), topic);
-  await producer.send(halves(), { size: 2 * large.length });
-  failures = 2;
-  await assert.rejects(producer.send(Readable.from([large]), { size: large.length }), { code: "http_error" });
-  await producer.send(new Blob([large]));
-  assert.equal(failures, -1);
 });
 
 test("with download: false, a body is streamed, and a broken download resumes", async (t) => {

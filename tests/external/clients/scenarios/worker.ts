@@ -1,9 +1,11 @@
 // The scenarios' worker for the TypeScript SDK. See README.md.
 import { createHash } from "node:crypto";
 import { once } from "node:events";
-import { openAsBlob, readFileSync } from "node:fs";
+import { createReadStream, openAsBlob, readFileSync } from "node:fs";
+import { basename } from "node:path";
 import { createInterface } from "node:readline";
-import { Client, Consumer, DeadLetter, type Message, Postpone, Producer, Retry, SpillwayError } from "spillway-mq";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Client, Consumer, DeadLetter, type Message, openFile, Postpone, Producer, Retry, SpillwayError } from "spillway-mq";
 
 interface Settings {
   concurrency?: number;
@@ -15,13 +17,21 @@ interface Settings {
   token_file?: string;
   throwing_hooks?: boolean;
   health?: boolean;
+  stall_timeout?: number;
+  content_type?: string;
+  read_delay?: number;
+  read_pause?: number;
 }
 
-const [command, endpoint = "", handlerUrl = "", file = ""] = process.argv.slice(2);
+const MIB = 1 << 20;
+
+const [command, endpoint = "", ...operands] = process.argv.slice(2);
+const [handlerUrl = "", file = ""] = operands;
 const settings: Settings = JSON.parse(process.env.WORKER_SETTINGS ?? "{}");
-const { retry_for, token_file, throwing_hooks, health, ...consumerOptions } = settings;
+const { retry_for, token_file, throwing_hooks, health, stall_timeout, content_type, read_delay = 0, read_pause = 0, ...consumerOptions } = settings;
 const client = new Client(endpoint, {
   retry_for,
+  stall_timeout,
   sign: token_file ? () => sign(token_file) : undefined,
   on_warning: throwing_hooks ? throwingHook : undefined,
 });
@@ -63,10 +73,15 @@ async function flush(producer: Producer) {
   }
 }
 
-async function consume(handler: (message: Message) => unknown, options: { download?: boolean } = {}) {
+async function consume(handler: (message: Message, consumer: Consumer) => unknown, options: { download?: boolean } = {}) {
   // One hook throws, and the other returns a rejected promise.
   const hooks = throwing_hooks ? { warn: throwingHook, on_failure: async () => throwingHook() } : {};
-  const consumer = new Consumer(client, "jobs", "worker", { handler, ...consumerOptions, ...hooks, ...options });
+  const consumer: Consumer = new Consumer(client, "jobs", "worker", {
+    handler: (message) => handler(message, consumer),
+    ...consumerOptions,
+    ...hooks,
+    ...options,
+  });
   process.once("SIGTERM", () => {
     consumer.stop();
     console.error("stopping");
@@ -117,6 +132,58 @@ async function reportDigest(message: Message) {
   await report(message, digest.digest("hex"));
 }
 
+/** Sends files, and prints the progress of all of them together. */
+async function upload(paths: string[]) {
+  const producer = new Producer(client, "jobs");
+  const bodies = await Promise.all(paths.map((path) => openFile(path)));
+  const total = bodies.reduce((sum, { size }) => sum + size, 0);
+  let done = 0;
+  let printed = 0;
+  const results = bodies.map((body, i) => {
+    let previous = 0;
+    const on_progress = (bytes: number) => {
+      done += bytes - previous;
+      previous = bytes;
+      if (done - printed < MIB && done < total) return;
+      printed = done;
+      console.error(`progress ${done} ${total}`);
+    };
+    return producer.send(body, { key: basename(paths[i]), content_type, on_progress });
+  });
+  for (const _ of await Promise.all(results)) console.error("sent");
+}
+
+async function download(mode: string, message: Message, consumer: Consumer) {
+  if (message.content_type) console.error(`type ${message.content_type}`);
+  await sleep(1000 * read_delay);
+  try {
+    if (mode === "url") {
+      console.error(`url ${await message.url()}`);
+    } else if (mode === "file") {
+      const path = await message.file();
+      console.error("downloaded");
+      await printDigest(createReadStream(path));
+    } else {
+      await printDigest(message.stream());
+    }
+  } catch (error) {
+    if (error instanceof SpillwayError) console.error(`failed ${error.code}: ${error.message}`);
+    throw error;
+  }
+  consumer.stop();
+}
+
+async function printDigest(chunks: AsyncIterable<Uint8Array>) {
+  const digest = createHash("sha256");
+  let length = 0;
+  for await (const chunk of chunks) {
+    digest.update(chunk);
+    if (length < MIB && length + chunk.length >= MIB) await sleep(1000 * read_pause);
+    length += chunk.length;
+  }
+  console.error(`sha256 ${digest.digest("hex")}`);
+}
+
 try {
   if (command === "produce") {
     await produce();
@@ -126,6 +193,10 @@ try {
     await consume(block);
   } else if (command === "await-cancellation") {
     await consume(awaitCancellation);
+  } else if (command === "upload") {
+    await upload(operands);
+  } else if (command === "download") {
+    await consume((message, consumer) => download(operands[0], message, consumer), { download: false });
   } else {
     await new Producer(client, "jobs").send(await openAsBlob(file), { key: "large" });
     await consume(reportDigest, { download: false });
