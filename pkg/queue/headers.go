@@ -25,6 +25,9 @@ const (
 	HeaderRedriveSubscription = "spillway-redrive-subscription"
 )
 
+// HeaderContentType is the media type of the body. A raw send and an upload set it from their Content-Type.
+const HeaderContentType = "content-type"
+
 // HeaderName has the name under which a message has replaced others. If it equals the message's dedup ID, that ID is only a
 // name, and no topic drops the message as a duplicate. Responses then have the field "named" instead of this header.
 const HeaderName = "spillway-name"

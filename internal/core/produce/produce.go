@@ -158,7 +158,7 @@ func (s *Service) References(ctx context.Context, req ReferencesRequest) (Result
 	}
 	return s.produce(ctx, &request{
 		topic: req.Topic, idempotency: req.Idempotency, fencingToken: req.Fence, expectedOffsets: req.ExpectedOffset,
-		references: req.References, entryErrors: req.Errors,
+		references: req.References, clientUploads: true, entryErrors: req.Errors,
 	})
 }
 

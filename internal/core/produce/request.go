@@ -150,6 +150,8 @@ type request struct {
 	messages   []Message
 	references []Reference
 	batch      []byte
+	// clientUploads says that a client uploaded the referenced objects, and may have given them a content type.
+	clientUploads bool
 	// entryErrors has the transport's errors for messages or references (see Request.Errors).
 	entryErrors []error
 	// peer is set if the request is part of a call to an owner. Such a request is never forwarded again.

@@ -383,63 +383,6 @@ func warningsOf(list []produce.Warning) []string {
 	return out
 }
 
-func (s *server) createUploads(c *requestContext, in *wire.UploadsRequest) error {
-	if err := validateCount("objects", len(in.Objects), queue.MaxReferences); err != nil {
-		return err
-	}
-	out := wire.UploadsAnswer{Uploads: make([]wire.Upload, len(in.Objects))}
-	var expected []blob.Expected
-	var indexes []int // the index in the request of each valid object
-	for i, o := range in.Objects {
-		object, err := expectedOf(o.Size, o.Checksum)
-		if o.Size == nil {
-			err = queue.Invalid("size", nil, "is required")
-		}
-		if err != nil {
-			out.Uploads[i].Error = wire.ErrorOf(err)
-			continue
-		}
-		expected, indexes = append(expected, object), append(indexes, i)
-	}
-	if len(expected) == 0 {
-		return s.writeJSON(c.w, http.StatusOK, out)
-	}
-	uploads, err := s.sys.Produce.Uploads(c.Context(), c.topic, expected)
-	if err != nil {
-		return err
-	}
-	if len(uploads) != len(expected) {
-		return incompleteResultError()
-	}
-	for i, u := range uploads {
-		out.Uploads[indexes[i]] = wire.Upload{
-			Object: u.Object, URL: s.absoluteURL(c.Request, u.Request.URL), Method: u.Request.Method,
-			Headers: u.Request.Headers, ExpiresAt: wire.Time(u.Expires),
-		}
-	}
-	return s.writeJSON(c.w, http.StatusOK, out)
-}
-
-// expectedOf validates an object's size and optional checksum.
-func expectedOf(size *int64, checksum string) (blob.Expected, error) {
-	var expected blob.Expected
-	if size != nil {
-		if *size < 0 {
-			return expected, queue.Invalid("size", 0, "must not be negative")
-		}
-		if *size > queue.MaxUploadBytes {
-			return expected, queue.TooLarge("size", queue.MaxUploadBytes, *size)
-		}
-		expected.Size = *size
-	}
-	if checksum == "" {
-		return expected, nil
-	}
-	sum, err := blob.ParseChecksum("checksum", checksum)
-	expected.CRC32C, expected.HasCRC32C = sum, err == nil
-	return expected, err
-}
-
 func (s *server) submitReferences(c *requestContext) error {
 	buf, err := s.readSend(c)
 	if err != nil {

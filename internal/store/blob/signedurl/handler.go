@@ -59,7 +59,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (h *handler) put(w http.ResponseWriter, r *http.Request, t Terms) error {
 	if r.Header.Get("Content-Range") != "" {
 		// RFC 9110, 14.5: a partial put must not succeed.
-		return queue.Invalid("Content-Range", nil, "is not supported: an object must be uploaded in one request")
+		return queue.Invalid("Content-Range", nil, "is not supported: upload the object in one request, or start a multipart upload")
 	}
 	// Verify a checksum that the client sends, even if the URL was signed without one.
 	if sent := r.Header.Values(blob.ChecksumHeader); len(sent) > 0 && !t.Put.HasCRC32C {
@@ -72,14 +72,32 @@ func (h *handler) put(w http.ResponseWriter, r *http.Request, t Terms) error {
 		}
 		t.Put.CRC32C, t.Put.HasCRC32C = sum, true
 	}
-	info, err := h.store.Put(r.Context(), t.Key, r.Body, t.Put)
+	var err error
+	if t.Part != 0 {
+		err = h.store.PutPart(r.Context(), t.Multipart, t.Part, r.Body, t.Put)
+	} else {
+		err = h.putObject(w, r, t)
+	}
 	if err != nil {
 		return err
 	}
-	describe(w.Header(), info)
 	w.Header().Set("Content-Length", "0")
 	w.WriteHeader(http.StatusCreated)
 	return nil
+}
+
+func (h *handler) putObject(w http.ResponseWriter, r *http.Request, t Terms) error {
+	// The note comes first, because a retry that finds the object stored does not expect anything else to be missing.
+	if contentType := blob.DeclaredType(r.Header.Get("Content-Type")); contentType != "" {
+		if err := blob.PutNote(r.Context(), h.store, t.Key, blob.UploadNote{ContentType: contentType}); err != nil {
+			return err
+		}
+	}
+	info, err := h.store.Put(r.Context(), t.Key, r.Body, t.Put)
+	if err == nil {
+		describe(w.Header(), info)
+	}
+	return err
 }
 
 func describe(head http.Header, info blob.Info) {

@@ -464,3 +464,53 @@ func FuzzVerify(f *testing.F) {
 		}
 	})
 }
+
+func TestURLServesOnlyTheTypeThatWasSigned(t *testing.T) {
+	s := newServer(t)
+	if _, err := s.store.Put(t.Context(), "uploads/t/x", strings.NewReader(payload), blob.Expected{Size: int64(len(payload))}); err != nil {
+		t.Fatal(err)
+	}
+	for contentType, want := range map[string]string{"video/mp4; a=b": "video/mp4", "text/html": blob.UnknownType} {
+		get, err := s.signer.PresignGet(t.Context(), "uploads/t/x", contentType, start().Add(time.Minute))
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, body := s.do(t, http.MethodGet, get.URL, "", nil)
+		if body != payload || resp.Header.Get("Content-Type") != want || resp.Header.Get("Content-Disposition") != "attachment" {
+			t.Errorf("%s: got %q with %v, want an attachment of type %s", contentType, body, resp.Header, want)
+		}
+		changed := strings.Replace(strings.Replace(get.URL, "&type=video_mp4", "", 1), "&signature", "&type=image_png&signature", 1)
+		if resp, _ := s.do(t, http.MethodGet, changed, "", nil); resp.StatusCode != http.StatusForbidden {
+			t.Errorf("%s: got status %d with another type, want 403", contentType, resp.StatusCode)
+		}
+	}
+}
+
+func TestURLOfAPartStoresOnlyThatPart(t *testing.T) {
+	s := newServer(t)
+	want := blob.Expected{Size: int64(len(payload))}
+	up, err := s.store.StartMultipart(t.Context(), "uploads/t/x", want.Size, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	put, err := s.signer.PresignPart(t.Context(), up, 1, want, start().Add(time.Minute))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for from, to := range map[string]string{
+		"part=1":                                "part=2",
+		"total=15":                              "total=16",
+		"&upload=":                              "&upload=0",
+		"&upload=" + up.ID + "&total=15&part=1": "",
+	} {
+		if resp, _ := s.do(t, http.MethodPut, strings.Replace(put.URL, from, to, 1), payload, nil); resp.StatusCode != http.StatusForbidden {
+			t.Errorf("%q for %q: got status %d, want 403", to, from, resp.StatusCode)
+		}
+	}
+	if resp, body := s.do(t, http.MethodPut, put.URL, payload, nil); resp.StatusCode != http.StatusCreated {
+		t.Fatalf("got status %d: %s", resp.StatusCode, body)
+	}
+	if _, err := s.store.CompleteMultipart(t.Context(), up, blob.CRC32C([]byte(payload))); err != nil {
+		t.Error(err)
+	}
+}

@@ -80,7 +80,8 @@ func work(ctx context.Context, c *api.ClientWithResponses, topic string) (more b
 	for _, m := range claimed.JSON200.Messages {
 		receipts = append(receipts, m.Receipt)
 	}
-	longer := api.ExtendRequest{Receipts: receipts, VisibilityTimeout: 60}
+	seconds := 60.0
+	longer := api.ExtendRequest{Receipts: receipts, VisibilityTimeout: &seconds}
 	if _, err := c.ExtendWithResponse(ctx, topic, subscription, longer); err != nil {
 		return false, err
 	}
