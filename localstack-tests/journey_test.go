@@ -52,6 +52,7 @@ func TestDeployed(t *testing.T) {
 	// These follow the doctor, because their failures can raise alarms.
 	t.Run("a failed multipart forward", func(t *testing.T) { failedMultipartForward(t, editor) })
 	t.Run("a failed multipart compaction", func(t *testing.T) { failedMultipartCompaction(t, editor) })
+	t.Run("abandoned parts", func(t *testing.T) { abandonedParts(t, editor) })
 
 	two := w.validating().deploy(t, "SpillwayTwo", "preset=lean", declaredTrigger("SpillwayTwo"), keys)
 	granted.add(t, two)
@@ -75,6 +76,7 @@ func testAPI(t *testing.T, w *deployer, d *deployment) {
 		"delayed":           delayed,
 		"dead letter":       deadLetter,
 		"upload":            upload,
+		"upload in parts":   uploadInParts,
 		"large claim":       largeClaim,
 		"sizes":             sizes,
 		"rejected requests": rejectedRequests,
