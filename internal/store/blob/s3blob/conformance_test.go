@@ -38,6 +38,8 @@ type endpoint struct {
 	fallback, ignoresCRC bool
 	// compositeOnly is set if the endpoint lacks full-object checksums for multipart uploads, as MiniStack 1.5.33 does.
 	compositeOnly bool
+	// guessesTypes is set if the endpoint derives a type from the content of a PUT that has none.
+	guessesTypes bool
 	// slowConflicts is blobtest.Harness.SlowConflicts.
 	slowConflicts bool
 	// ownServer is set for a real server that the test started. It gets fewer objects, and its buckets need no cleanup.

@@ -22,7 +22,8 @@
 //
 // A store that ignores CRC32C checksums needs Options.FallbackChecksums. It verifies a presigned put or part only if
 // Expected.MD5 is set, and keeps no CRC32C for uploads, or for a multipart Put without an expected checksum. A store
-// that has only composite checksums for multipart uploads keeps no CRC32C for them either.
+// that has only composite checksums for multipart uploads keeps no CRC32C for them either. SeaweedFS guesses the
+// Content-Type of a presigned put that has none.
 //
 // Cost of a call in requests (put-class and get-class as in package meter, which counts one for each
 // call; attempts that S3 throttled are free):

@@ -79,7 +79,7 @@ func (s *Store) CompleteMultipart(ctx context.Context, m blob.Multipart, sum uin
 	up.sum = sum
 	listed, err := up.listParts(ctx)
 	switch {
-	case isUploadGone(err):
+	case isUploadGone(err), err == nil && len(listed) == 0 && up.isUnlisted(ctx):
 		return up.completedEarlier(ctx, m.NotInProgress(op))
 	case err != nil:
 		return blob.Info{}, err
@@ -127,6 +127,22 @@ func (up *upload) listParts(ctx context.Context) (_ map[int]types.Part, err erro
 		}
 	}
 	return parts, nil
+}
+
+// isUnlisted reports whether the store's list of uploads proves that this one is not in progress. SeaweedFS lists no parts
+// for such an upload, where S3 returns an error. The request needs a further permission, and without it the upload counts
+// as in progress.
+func (up *upload) isUnlisted(ctx context.Context) bool {
+	if !up.store.fallbackChecksums {
+		return false
+	}
+	var err error
+	ctx, end := queue.StoreOperation(ctx, 0)
+	defer end(&err)
+	out, err := up.store.client.ListMultipartUploads(ctx, &s3.ListMultipartUploadsInput{
+		Bucket: up.store.bucket, Prefix: &up.key,
+	}, callOptions(&attemptTracker{}))
+	return err == nil && !aws.ToBool(out.IsTruncated) && len(out.Uploads) == 0
 }
 
 // selectParts sets up.parts, if the listed parts make up the object.

@@ -25,6 +25,8 @@ func presignedParts(t *testing.T, e endpoint) {
 	first, last, sum := data[:blob.PartBytes], data[blob.PartBytes:], blob.CRC32C(data)
 	up, err := s.StartMultipart(ctx, "uploads/t/a", int64(len(data)), "video/mp4")
 	wantKind(t, err, success)
+	_, err = s.CompleteMultipart(ctx, up, sum)
+	wantKind(t, err, queue.KindCorrupt)
 	for range 2 { // as after a lost response
 		wantStatus(t, presignPart(t, s, up, 2, last), last, http.StatusOK)
 	}

@@ -2,6 +2,7 @@ package s3blob
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -54,7 +55,9 @@ func (up *upload) start(ctx context.Context, metadata map[string]string, content
 	defer end(&err)
 	w := &attemptTracker{}
 	out, err := up.store.client.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
-		Bucket: up.store.bucket, Key: &up.key, Metadata: metadata, ContentType: optional(contentType),
+		Bucket: up.store.bucket, Key: &up.key, Metadata: metadata, 
+// Some stores guess a type if the request has none.
+ContentType: aws.String(cmp.Or(contentType, blob.UnknownType)),
 		// Request a full-object checksum instead of a composite one, because that is what all other code computes.
 		ChecksumAlgorithm: types.ChecksumAlgorithmCrc32c, ChecksumType: types.ChecksumTypeFullObject,
 	}, callOptions(w))
@@ -157,12 +160,4 @@ func (up *upload) abort(ctx context.Context) (err error) {
 		return nil
 	}
 	return call{ctx, up.op, up.key, writing}.fail(w, err)
-}
-
-// optional returns nil for "", so that the SDK omits the header.
-func optional(value string) *string {
-	if value == "" {
-		return nil
-	}
-	return &value
 }

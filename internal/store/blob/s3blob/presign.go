@@ -79,10 +79,10 @@ func (s *Store) RequiresMD5() bool { return s.fallbackChecksums }
 
 // announcedMD5 returns the Content-MD5 header of a presigned upload, or nil if it has none.
 func (s *Store) announcedMD5(want blob.Expected) *string {
-	if !s.RequiresMD5() {
+	if !s.RequiresMD5() || want.MD5 == "" {
 		return nil
 	}
-	return optional(want.MD5)
+	return &want.MD5
 }
 
 // PresignGet implements blob.Presigner. The response is served as an attachment, so a browser never renders it,

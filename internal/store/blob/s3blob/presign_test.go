@@ -379,7 +379,7 @@ func typesAndEncodings(t *testing.T, e endpoint) {
 	s := newStore(t, e.client(nil), newBucket(t, e), e.options())
 	data := []byte("not compressed")
 	for i, c := range []struct{ sent, served string }{
-		{"video/mp4", "video/mp4"}, {"text/html; charset=utf-8", blob.UnknownType}, {"", blob.UnknownType},
+		{"video/mp4", "video/mp4"}, {"text/html; charset=utf-8", blob.UnknownType}, {blob.UnknownType, blob.UnknownType}, {"", blob.UnknownType},
 	} {
 		key := "uploads/" + strconv.Itoa(i)
 		put := presignPut(t, s, key, data)
@@ -389,7 +389,8 @@ func typesAndEncodings(t *testing.T, e endpoint) {
 		}
 		wantStatus(t, put, data, http.StatusOK)
 		info, err := s.Head(t.Context(), key)
-		if err != nil || info.ContentType == "" || blob.DeclaredType(info.ContentType) != c.sent {
+		guessed := e.guessesTypes && c.sent == ""
+		if err != nil || info.ContentType == "" || !guessed && blob.DeclaredType(info.ContentType) != blob.DeclaredType(c.sent) {
 			t.Errorf("head of type %q: %+v, %v", c.sent, info, err)
 		}
 		if got, err := s.Get(t.Context(), key, blob.Span{}, nil); err != nil || !bytes.Equal(got, data) {

@@ -20,7 +20,7 @@ func endpointOf(b servers.Bucket) endpoint {
 func TestSeaweedFS(t *testing.T) {
 	t.Parallel()
 	e := endpointOf(servers.SeaweedFS(t))
-	e.ignoresCRC, e.slowConflicts = true, true
+	e.ignoresCRC, e.slowConflicts, e.guessesTypes = true, true, true
 	testServer(t, e)
 	t.Run("modified URLs", func(t *testing.T) { tamperedURLs(t, e) })
 }
