@@ -57,7 +57,7 @@ func abandonedParts(t *testing.T, s *resourceEditor) {
 	before := s.environ(t, "Compactor", setting, f.Environment.Variables[setting]+",uploads=1s")
 	defer s.environ(t, "Compactor", setting, before)
 	eventually(t, "the compactor aborts the upload", func() bool {
-		done[*lambda.InvokeOutput](t)(s.lambda.Invoke(t.Context(), &lambda.InvokeInput{FunctionName: &f.FunctionName, Payload: []byte("{}")}))
+		done[*lambda.InvokeOutput](t)(s.lambda.Invoke(t.Context(), &lambda.InvokeInput{FunctionName: f.FunctionName, Payload: []byte("{}")}))
 		out, err := s.s3.ListMultipartUploads(t.Context(), &s3.ListMultipartUploadsInput{Bucket: &s.BucketName})
 		done[any](t)(nil, err)
 		return len(out.Uploads) == 0
