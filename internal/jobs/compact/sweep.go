@@ -1,9 +1,11 @@
 package compact
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -19,7 +21,8 @@ const (
 )
 
 // Sweep deletes data that has neither an owner nor a garbage record: uploads that were not submitted within
-// Tuning.UploadAge, and the objects, payload records and upload references that crashed requests left behind.
+// Tuning.UploadAge, the parts of those that were not completed, and the objects, payload records and upload references
+// that crashed requests left behind.
 //
 // Sweep continues where the last call stopped, and returns when it is done or the deadline of ctx is near. A complete
 // sweep starts over a quarter of UploadAge later. While nothing is due, a call costs one read. Callers with a deadline
@@ -34,9 +37,10 @@ func (s *Service) Sweep(ctx context.Context) (deleted int, err error) {
 		}
 		saved[p.Name] = *p
 	}
-	n, err := s.runSweep(ctx, saved[sweepUploads], s.uploadStep)
+	uploads := &uploadSweep{Service: s}
+	n, err := s.runSweep(ctx, saved[sweepUploads], uploads.step)
 	m, merr := s.runOrphanSweep(ctx, saved[sweepOrphans])
-	return n + m, errors.Join(err, merr)
+	return n + m, errors.Join(err, uploads.noteErr, merr)
 }
 
 // runSweep calls step until it reports that nothing more is left, and saves the progress after each call. A step
@@ -93,8 +97,17 @@ func parseUploadPosition(text string) uploadPosition {
 	return pos
 }
 
-// uploadStep lists one page of uploads, and deletes those that have newly passed UploadAge without a reference.
-func (s *Service) uploadStep(ctx context.Context, p *record.Progress) (int, bool, error) {
+// uploadSweep is the part of the upload sweep that one call of Sweep runs.
+type uploadSweep struct {
+	*Service
+	// noteErr is the first failure to end an upload that has a note. It does not stop the sweep, because a missing
+	// permission to abort must not keep all other uploads from being deleted.
+	noteErr error
+}
+
+// step lists one page of uploads, and deletes those that have newly passed UploadAge without a reference. It also ends the
+// uploads of all notes of that age, and deletes the notes.
+func (s *uploadSweep) step(ctx context.Context, p *record.Progress) (int, bool, error) {
 	pos := parseUploadPosition(p.After)
 	if pos.after == "" {
 		pos.since, pos.until = pos.until, s.Clock.Millis().Add(-s.UploadAge)+1
@@ -105,20 +118,91 @@ func (s *Service) uploadStep(ctx context.Context, p *record.Progress) (int, bool
 	}
 	pos.after = page.Next()
 	var due []object
+	var notes []string
 	for _, info := range page.Objects {
-		if at := queue.MillisOf(info.Modified); at < pos.since || at >= pos.until {
-			continue
+		_, isNote := blob.UploadOfNote(info.Key)
+		switch at := queue.MillisOf(info.Modified); {
+		case at >= pos.until:
+		case isNote: // however old it is, since an earlier sweep may have had to keep it
+			notes = append(notes, info.Key)
+		case at >= pos.since:
+			due = append(due, object{key: info.Key})
 		}
 		// Each upload costs a query, and a step must be short.
-		due = append(due, object{key: info.Key})
-		if len(due) == listLimit {
+		if len(due)+len(notes) == listLimit {
 			pos.after = info.Key
 			break
 		}
 	}
 	p.After = pos.String()
-	n, err := s.deleteUnreferenced(ctx, due)
+	ended, completed := s.endUploads(ctx, notes, pos.until)
+	due = append(due, completed...)
+	slices.SortFunc(due, object.compare)
+	n, err := s.deleteUnreferenced(ctx, slices.Compact(due))
+	if err == nil { // the notes go last, so that a failure repeats everything
+		err = s.deleteKeys(ctx, nil, ended)
+	}
 	return n, pos.after != "", err
+}
+
+// endUploads calls endUpload for each of the notes. It returns the notes that may be deleted, and the uploads to check.
+func (s *uploadSweep) endUploads(ctx context.Context, notes []string, until queue.Millis) (ended []string, completed []object) {
+	check, done := make([]bool, len(notes)), make([]bool, len(notes))
+	errs := make([]error, len(notes))
+	_ = forEach(s.readConcurrency(len(notes)), len(notes), func(i int) error { // errs has the error
+		upload, _ := blob.UploadOfNote(notes[i])
+		check[i], errs[i] = s.endUpload(ctx, upload, until)
+		done[i] = errs[i] == nil
+		if queue.Retryable(errs[i]) {
+			return errs[i] // the other calls would fail too
+		}
+		return nil
+	})
+	for i, note := range notes {
+		s.noteErr = cmp.Or(s.noteErr, errs[i])
+		if done[i] {
+			ended = append(ended, note)
+		}
+		if upload, _ := blob.UploadOfNote(note); check[i] {
+			completed = append(completed, object{key: upload})
+		}
+	}
+	return ended, completed
+}
+
+// endUpload aborts the multipart upload that the note of upload names, and reports whether it had produced an object that
+// is older than until.
+//
+// Listings cannot be relied on to find that object. S3 dates it by the start of its upload, so it can appear after the sweep
+// has passed its time. Once the upload is aborted, the object either exists or never will.
+func (s *Service) endUpload(ctx context.Context, upload string, until queue.Millis) (check bool, _ error) {
+	note, err := blob.GetNote(ctx, s.Blob, upload)
+	switch {
+	case queue.Is(err, queue.KindNotFound): // another sweep has deleted it
+		return false, nil
+	case queue.Is(err, queue.KindCorrupt):
+		s.Logger.WarnContext(ctx, "the note of an upload is damaged, so its parts cannot be freed", "object", upload, "error", err.Error())
+	case err != nil:
+		return false, err
+	default:
+		multipart, ok := note.Multipart(upload)
+		if !ok {
+			return false, nil
+		}
+		if err := s.Blob.AbortMultipart(ctx, multipart); err != nil {
+			return false, err
+		}
+	}
+	info, err := s.Blob.Head(ctx, upload)
+	switch {
+	case queue.Is(err, queue.KindNotFound):
+		return false, nil
+	case queue.Is(err, queue.KindCorrupt): // only a local store reports damage, and its listings have the time of the completion
+		return false, nil
+	case err != nil:
+		return false, err
+	}
+	return queue.MillisOf(info.Modified) < until, nil
 }
 
 // deleteUnreferenced deletes those of the objects that have no references, and returns their number.

@@ -230,6 +230,9 @@ func (s *Service) listCandidates(ctx context.Context, pos *orphanPosition, t *tr
 		return "", err
 	}
 	for _, info := range page.Objects {
+		if _, isNote := blob.UploadOfNote(info.Key); isNote {
+			continue // only the upload sweep deletes notes, because it aborts their uploads first
+		}
 		if at := queue.MillisOf(info.Modified); at.Add(wait) >= pos.since && at.Add(wait) < pos.until {
 			t.add(object{key: info.Key}, at)
 		}

@@ -320,6 +320,28 @@ func checkHealthySystem(t *testing.T, driver string) {
 	}
 }
 
+// The note of an upload is no finding at any age, and a repair deletes it only together with the upload's parts.
+func TestUploadNotesAreLeftToTheSweep(t *testing.T) {
+	f := newFixture(t, "memory")
+	up, err := f.blob.StartMultipart(t.Context(), "uploads/t/a", 1, "")
+	f.Must(err)
+	f.Must(blob.PutNote(t.Context(), f.blob, up.Key, blob.UploadNote{MultipartID: up.ID, Size: up.Size}))
+	for _, wait := range []time.Duration{time.Hour, 72 * time.Hour} {
+		f.Advance(wait)
+		if found, sum := f.check(fsck.Options{Data: true}); len(found) != 0 || sum.Young != 0 {
+			t.Errorf("after %v: %d findings, %+v", wait, len(found), sum)
+		}
+	}
+	f.Must(f.blob.Create(t.Context(), blob.PrefixBatches, []byte("something to repair")))
+	f.Advance(25 * time.Hour)
+	f.check(fsck.Options{Repair: true})
+	_, noteErr := blob.GetNote(t.Context(), f.blob, up.Key)
+	partErr := f.blob.PutPart(t.Context(), up, 1, strings.NewReader("x"), blob.Expected{Size: 1})
+	if !queue.Is(noteErr, queue.KindNotFound) || !queue.Is(partErr, queue.KindNotFound) {
+		t.Errorf("after a repair, reading the note gives %v, and storing a part %v", noteErr, partErr)
+	}
+}
+
 // Unreferenced objects are only counted until they are old enough to be reported.
 func TestYoungOrphansAreOnlyCounted(t *testing.T) {
 	f := newFixture(t, "memory")

@@ -144,6 +144,27 @@ func TestBackupHasTheObjectsOfItsSnapshot(t *testing.T) {
 	}
 }
 
+// withoutChecksums is like a bucket that keeps no CRC32C of uploads.
+type withoutChecksums struct{ blob.Store }
+
+func (s withoutChecksums) Open(ctx context.Context, key string, span blob.Span) (io.ReadCloser, blob.Info, error) {
+	r, info, err := s.Store.Open(ctx, key, span)
+	info.CRC32C, info.UnknownCRC32C = 0, true
+	return r, info, err
+}
+
+// A data folder verifies the checksums that the backup has computed, and takes an upload's type from its note.
+func TestBackupHasUploadsWithoutChecksumsAndTheirNotes(t *testing.T) {
+	s := newBackupSource(t)
+	upload := s.put("uploads/" + string(s.Topic("jobs").ID()) + "/a")
+	s.Must(blob.PutNote(t.Context(), s.Objects, upload, blob.UploadNote{ContentType: "video/mp4"}))
+	var archive bytes.Buffer
+	s.Must((&archiver{snapshot: s.snapshot, objects: withoutChecksums{s.Objects}}).run(t.Context(), &archive, t.TempDir()))
+	if _, got := s.restore(&archive); len(got) != 2 || !maps.Equal(got, s.contents(s.Objects)) {
+		t.Errorf("got the objects %q", got)
+	}
+}
+
 func TestBackupFailsIfAnObjectIsCollectedAfterTheSnapshot(t *testing.T) {
 	for name, c := range map[string]struct {
 		message produce.Message
