@@ -2,6 +2,7 @@ package bucketbackup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"reflect"
@@ -80,6 +81,10 @@ func (s hookedWrites) Put(context.Context, string, io.Reader, blob.Expected) (bl
 	return blob.Info{}, s.write()
 }
 
+func (s hookedWrites) CompleteMultipart(context.Context, blob.Multipart, uint32) (blob.Info, error) {
+	return blob.Info{}, s.write()
+}
+
 func (s hookedWrites) Delete(context.Context, ...string) error { return s.write() }
 
 func TestFailedPutIsTrackedIfItsObjectMayExist(t *testing.T) {
@@ -88,6 +93,18 @@ func TestFailedPutIsTrackedIfItsObjectMayExist(t *testing.T) {
 		objects := tracker.Objects(hookedWrites{write: func() error { return &queue.Error{Op: "put", Kind: kind} }})
 		_, err := objects.Put(t.Context(), "key", strings.NewReader(""), blob.Expected{})
 		if got, _ := tracker.take(); !queue.Is(err, kind) || got.created["key"] != want {
+			t.Errorf("%v: tracked %v, want %t", err, got.created, want)
+		}
+	}
+}
+
+func TestCompletedUploadIsTrackedIfItsObjectMayExist(t *testing.T) {
+	for result, want := range map[error]bool{
+		nil: true, &queue.Error{Kind: queue.KindOutcomeUnknown}: true, &queue.Error{Kind: queue.KindCorrupt}: false,
+	} {
+		tracker := NewTracker(time.Now)
+		_, err := tracker.Objects(hookedWrites{write: func() error { return result }}).CompleteMultipart(t.Context(), blob.Multipart{Key: "key"}, 0)
+		if got, _ := tracker.take(); !errors.Is(err, result) || got.created["key"] != want {
 			t.Errorf("%v: tracked %v, want %t", err, got.created, want)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/blob/blobtest"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -97,6 +98,31 @@ func TestUploadsLeaveTheReserve(t *testing.T) {
 	objects = (*diskspace.Volume)(nil).GuardUploads(memblob.New(t, time.Now, memblob.Options{IDs: seed.IDs(t)}))
 	if err := put("large", 2*mb, 2*mb); err != nil {
 		t.Errorf("without a data folder: %v", err)
+	}
+}
+
+func TestMultipartUploadsLeaveTheReserve(t *testing.T) {
+	free := int64(22 * mb)
+	v := diskspace.New("", diskspace.Options{Measure: func(string) (int64, int64, error) { return 100 * mb, free, nil }})
+	inner := memblob.New(t, time.Now, memblob.Options{IDs: seed.IDs(t)})
+	objects := v.GuardUploads(inner)
+	if _, err := objects.StartMultipart(t.Context(), "uploads/large", 2*mb, ""); !queue.Is(err, queue.KindFull) {
+		t.Errorf("got %v, want a refusal of the start", err)
+	}
+	// Neither a start nor a broken or stored part may still count afterwards.
+	a, b := blobtest.StartUpload(t, objects, "uploads/a", mb), blobtest.StartUpload(t, objects, "uploads/b", mb)
+	if a.PutFrom(objects, 1, bytes.NewReader(a.Data[:10])) == nil {
+		t.Error("a short part succeeded")
+	}
+	a.MustPut(t, objects, 1)
+	b.MustPut(t, objects, 1)
+	free = 0
+	if err := b.Put(objects, 1); !queue.Is(err, queue.KindFull) {
+		t.Errorf("got %v, want a refusal of the part", err)
+	}
+	a.MustComplete(t, objects)
+	if err := objects.AbortMultipart(t.Context(), b.Multipart); err != nil || inner.Multiparts() != 0 {
+		t.Errorf("got %v, and %d uploads in progress", err, inner.Multiparts())
 	}
 }
 

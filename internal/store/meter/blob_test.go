@@ -89,6 +89,28 @@ func TestObjectRequests(t *testing.T) {
 	}
 }
 
+func TestMultipartRequests(t *testing.T) {
+	m := meter.New()
+	s := m.Blob(newBlob(t))
+	u := blobtest.StartUpload(t, s, "uploads/a", 10)
+	u.MustPut(t, s, 1)
+	if u.Put(s, 1) == nil {
+		t.Fatal("a part was stored twice")
+	}
+	if _, err := u.Complete(s); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.AbortMultipart(t.Context(), u.Multipart); err != nil {
+		t.Fatal(err)
+	}
+	wantRows(t, m.Snapshot(), []meter.Row{
+		{Op: "abort upload", Calls: 1, Ops: 1},
+		{Op: "complete upload", Calls: 1, Ops: 1, Puts: 1},
+		{Op: "put part", Calls: 2, Ops: 2, Errors: 1, Bytes: 10, Puts: 2},
+		{Op: "start upload", Calls: 1, Ops: 1, Puts: 1},
+	})
+}
+
 type presigning struct{ blob.Store }
 
 func (presigning) PresignPut(context.Context, string, blob.Expected, time.Time) (blob.Request, error) {

@@ -80,6 +80,23 @@ func TestRepeatedPut(t *testing.T) {
 	wantKind(t, err, queue.KindUnavailable)
 }
 
+func TestMultipartCallsGetFaults(t *testing.T) {
+	bare, s := withObject(t, fault.FailAfter)
+	_, err := s.StartMultipart(t.Context(), "uploads/b", 1, "")
+	wantKind(t, err, queue.KindOutcomeUnknown)
+	with := func(f fault.Fault) blob.Store {
+		return fault.Blob(bare, fault.NewPlan(fault.Options{}, fault.Rule{Nth: 1, Fault: f}))
+	}
+	u := blobtest.StartUpload(t, bare, "uploads/b", 3)
+	wantKind(t, u.Put(with(fault.Repeat), 1), queue.KindExists)
+	wantKind(t, with(fault.FailBefore).AbortMultipart(t.Context(), u.Multipart), queue.KindUnavailable)
+	_, err = u.Complete(with(fault.FailAfter))
+	wantKind(t, err, queue.KindOutcomeUnknown)
+	if _, err := bare.Head(t.Context(), u.Key); err != nil {
+		t.Error(err)
+	}
+}
+
 type iotestError struct{}
 
 func (iotestError) Read([]byte) (int, error) { return 0, errors.New("the source broke") }

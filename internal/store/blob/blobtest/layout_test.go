@@ -29,6 +29,8 @@ func TestCheckedReportsCallsOutsideTheLayout(t *testing.T) {
 	} {
 		_, err := s.Put(t.Context(), key, strings.NewReader(""), blob.Expected{})
 		wantReport("put "+key, err)
+		_, err = s.StartMultipart(t.Context(), key, 1, "")
+		wantReport("start "+key, err)
 	}
 	_, err := s.Create(t.Context(), blob.PrefixSegments, nil)
 	wantReport("create", err)

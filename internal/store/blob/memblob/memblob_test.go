@@ -108,3 +108,24 @@ func TestFull(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestPartsTakeSpaceUntilTheirUploadIsAbandoned(t *testing.T) {
+	now := time.Now()
+	s := memblob.New(t, func() time.Time { return now }, memblob.Options{MaxBytes: 10})
+	first := blobtest.StartUpload(t, s, "uploads/a", 8)
+	clone := s.Clone()
+	first.MustPut(t, s, 1)
+	now = now.Add(blob.MultipartIdleLimit)
+	second := blobtest.StartUpload(t, s, "uploads/b", 8)
+	if err := second.Put(s, 1); !queue.Is(err, queue.KindFull) {
+		t.Fatalf("got %v, want a full store", err)
+	}
+	now = now.Add(time.Millisecond)
+	blobtest.StartUpload(t, s, "uploads/c", 8)
+	second.MustPut(t, s, 1)
+	second.MustComplete(t, s)
+	if got := s.Multiparts(); got != 1 {
+		t.Errorf("%d uploads are in progress, want 1", got)
+	}
+	first.MustPut(t, clone, 1) // the clone has the upload, but not the later part
+}

@@ -18,13 +18,13 @@ import (
 )
 
 // openThroughProxy returns a store with a single connection, which goes through a proxy.
-func openThroughProxy(t *testing.T, address string) (*Store, *proxy.Proxy) {
+func openThroughProxy(t *testing.T, address string, o Options) (*Store, *proxy.Proxy) {
 	t.Helper()
 	u, err := url.Parse(address)
 	must(t, err)
 	p := proxy.New(t, u.Host)
 	u.Host, u.RawQuery = p.Addr, "sslmode=disable&pool_max_conns=1"
-	return open(t, u.String(), Options{}), p
+	return open(t, u.String(), o), p
 }
 
 // A write that loses its connection is Unavailable only if the object is absent, and is never stored twice or in part.
@@ -41,13 +41,13 @@ func TestLostConnection(t *testing.T) {
 	}{
 		{"small object, before the commit", 1000, 0, false, queue.KindOutcomeUnknown, false},
 		{"small object, after the commit", 1000, 0, true, queue.KindOutcomeUnknown, true},
-		{"first part, before the commit", pieceBytes + 100, 0, false, queue.KindUnavailable, false},
-		{"first part, after the commit", pieceBytes + 100, 0, true, queue.KindUnavailable, false},
-		{"last part, before the commit", pieceBytes + 100, pieceBytes, false, queue.KindOutcomeUnknown, false},
-		{"last part, after the commit", pieceBytes + 100, pieceBytes, true, queue.KindOutcomeUnknown, true},
+		{"first piece, before the commit", pieceBytes + 100, 0, false, queue.KindUnavailable, false},
+		{"first piece, after the commit", pieceBytes + 100, 0, true, queue.KindUnavailable, false},
+		{"last piece, before the commit", pieceBytes + 100, pieceBytes, false, queue.KindOutcomeUnknown, false},
+		{"last piece, after the commit", pieceBytes + 100, pieceBytes, true, queue.KindOutcomeUnknown, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s, p := openThroughProxy(t, address)
+			s, p := openThroughProxy(t, address, Options{})
 			data := random(c.size)
 			copy(data[c.markerAt:], marker)
 			p.CutBefore(marker)
@@ -70,7 +70,7 @@ func TestLostConnection(t *testing.T) {
 }
 
 func TestLostConnectionDuringReadAndDelete(t *testing.T) {
-	s, p := openThroughProxy(t, servers.Database(t))
+	s, p := openThroughProxy(t, servers.Database(t), Options{})
 	data := append(random(2*chunkBytes), "the end"...)
 	key, err := s.Create(t.Context(), blob.PrefixBatches, data)
 	must(t, err)
@@ -89,7 +89,7 @@ func TestLostConnectionDuringReadAndDelete(t *testing.T) {
 
 func TestUnreachableDatabase(t *testing.T) {
 	address := servers.Database(t)
-	s, p := openThroughProxy(t, address)
+	s, p := openThroughProxy(t, address, Options{})
 	p.Cut()
 	_, err := s.Head(t.Context(), uploadKey)
 	wantKind(t, err, queue.KindUnavailable)
@@ -99,7 +99,7 @@ func TestUnreachableDatabase(t *testing.T) {
 }
 
 func TestRoundTrips(t *testing.T) {
-	s, p := openThroughProxy(t, servers.Database(t))
+	s, p := openThroughProxy(t, servers.Database(t), Options{})
 	ctx, data := t.Context(), random(pieceBytes+1)
 	var key string
 	create := func(size int) func() error {
@@ -114,7 +114,7 @@ func TestRoundTrips(t *testing.T) {
 		call func() error
 	}{
 		{"create 1 MiB", 1, create(1 << 20)},
-		{"create two parts", 2, create(len(data))},
+		{"create two pieces", 2, create(len(data))},
 		{"get a span", 1, func() error { _, err := s.Get(ctx, key, blob.Span{Pos: chunkBytes - 5, Len: 10}, nil); return err }},
 		{"get all", 1, func() error { _, err := s.Get(ctx, key, blob.Span{}, nil); return err }},
 		{"stream all", 3, func() error {
