@@ -238,10 +238,3 @@ func TestOutboxMigrationWithAlembicAndAsyncpg(t *testing.T) {
 	expectValue(t, "version", out, "2\n")
 	expectValue(t, "the outbox is removed", database.Holds("to_regnamespace('spillway') IS NULL"), true)
 }
-
-func expectValue[T comparable](t *testing.T, what string, got, want T) {
-	t.Helper()
-	if got != want {
-		t.Fatalf("%s: got %v, want %v", what, got, want)
-	}
-}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/sdkworker"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -36,28 +37,28 @@ type sdk struct {
 	failure string
 }
 
-// buildTypeScript builds a copy of the TypeScript SDK, compiles the given programs against it with the strict type checker, and
-// returns the folder with their JavaScript. Programs inside a package can import that package by its name.
+func checkout(t *testing.T) sdkworker.Checkout {
+	t.Helper()
+	return sdkworker.Checkout(absolute(t, "../../.."))
+}
+
+// buildTypeScript compiles the given programs against the TypeScript SDK, and returns the folder with their JavaScript.
 func buildTypeScript(t *testing.T, programs ...string) string {
 	t.Helper()
-	_, _, node := installed(t)
+	paths := make([]string, len(programs))
+	for i, program := range programs {
+		paths[i] = absolute(t, program)
+	}
 	dir := t.TempDir()
-	run(t, "../../../sdk/typescript", []string{"sh", "-c", `cp -R src *.json "$0"`, dir})
-	run(t, ".", slices.Concat([]string{"cp"}, programs, []string{dir}))
-	run(t, dir, []string{"ln", "-s", node, "node_modules"})
-	run(t, dir, []string{"npm", "run", "prepare"})
-	compile(t, dir)
+	must(t, checkout(t).BuildTypeScript(t.Context(), dir, paths...))
 	return dir
 }
 
 // pythonCommand runs Python with the SDK of this checkout.
 func pythonCommand(t *testing.T, args ...string) command {
 	t.Helper()
-	_, python, _ := installed(t)
-	return command{
-		args: append([]string{python + "/python"}, args...),
-		env:  []string{"PYTHONPATH=" + absolute(t, "../../../sdk/python/src")},
-	}
+	python := checkout(t).Python("python", args...)
+	return command{args: python.Args, env: python.Env}
 }
 
 // deployment is a server process with its own data, and the test's client of it.
@@ -72,6 +73,12 @@ func startDeployment(t *testing.T, binary string) *deployment {
 	server := process.NewWith(t, process.Options{Binary: binary, Args: func(addr, data string) []string {
 		return []string{"serve", "--listen", addr, "--data", data, "--webhook-allow", "localhost"}
 	}})
+	return deploy(t, server)
+}
+
+// deploy starts a server, and connects the test's client to it.
+func deploy(t *testing.T, server *process.Server) *deployment {
+	t.Helper()
 	server.Start()
 	c, err := client.New(server.URL(), client.Options{})
 	must(t, err)
@@ -191,11 +198,16 @@ func newFixture(t *testing.T, binary string, s sdk) *fixture {
 // workerWith returns a worker that has only the given settings.
 func (f *fixture) workerWith(s settings) command {
 	f.t.Helper()
+	return f.command.with(f.t, s)
+}
+
+// with returns a worker's command with the given settings.
+func (c command) with(t *testing.T, s settings) command {
+	t.Helper()
 	encoded, err := json.Marshal(s)
-	must(f.t, err)
-	worker := f.command
-	worker.env = append(slices.Clone(worker.env), "WORKER_SETTINGS="+string(encoded))
-	return worker
+	must(t, err)
+	c.env = append(slices.Clone(c.env), "WORKER_SETTINGS="+string(encoded))
+	return c
 }
 
 // produce sends messages with the SDK and waits until they are stored.
@@ -314,5 +326,12 @@ func expectEqual(t *testing.T, what string, got, want []string) {
 	t.Helper()
 	if !slices.Equal(got, want) {
 		t.Fatalf("%s:\ngot  %d: %q\nwant %d: %q", what, len(got), got, len(want), want)
+	}
+}
+
+func expectValue[T comparable](t *testing.T, what string, got, want T) {
+	t.Helper()
+	if got != want {
+		t.Fatalf("%s: got %v, want %v", what, got, want)
 	}
 }

@@ -66,8 +66,7 @@ func TestScenarios_Smoke(t *testing.T) {
 func (s scenario) runWithEach(t *testing.T, server string, w workers) {
 	sdks := w.sdks()
 	if s.cli {
-		cli := command{args: []string{w.goWorker}, env: []string{"WORKER_CLI=" + server}, stopStatus: 130}
-		sdks = append(sdks, sdk{name: "cli", command: cli})
+		sdks = append(sdks, w.cli(server))
 	}
 	for _, sdk := range sdks {
 		t.Run(sdk.name+"/"+s.name, func(t *testing.T) {
@@ -102,4 +101,9 @@ func (w workers) sdks() []sdk {
 		{"asyncio", w.pythonAsyncio, "ValueError: status 500"},
 		{"typescript", command{args: []string{"node", w.typescript + "/worker.js"}}, "RangeError: status 500"},
 	}
+}
+
+// cli returns the worker that runs the command line of the given program.
+func (w workers) cli(binary string) sdk {
+	return sdk{name: "cli", command: command{args: []string{w.goWorker}, env: []string{"WORKER_CLI=" + binary}, stopStatus: 130}}
 }

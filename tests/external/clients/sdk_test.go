@@ -20,6 +20,7 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/sdkworker"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -196,7 +197,7 @@ func consumerRules(t *testing.T) string {
 	return "CONSUMER_RULES=" + absolute(t, "../../../sdk/testdata/consumer-rules.json")
 }
 
-const tscFlags = "--strict --skipLibCheck --module nodenext --lib es2023 --types node"
+const tscFlags = sdkworker.TypeScriptFlags
 
 // compile checks the types of the TypeScript files in a folder, and writes JavaScript beside them. The folder's node_modules must have
 // Node's types.
