@@ -1,6 +1,6 @@
 // Package fileblob is the object store of the local server. It stores objects durably in local files. Small objects
 // are appended to shared pack files as entries. Each large or caller-named object has its own object file, which ends
-// in a footer.
+// in a footer. A multipart upload fills such a file part by part.
 //
 // Layout of the folder (docs/internals/formats.md, "Local object files"):
 //

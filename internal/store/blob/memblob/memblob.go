@@ -4,7 +4,8 @@
 // different bytes, or after a delete, violates immutability, and the store reports that to the test. Writing the same
 // bytes again is a retry, which only returns Exists.
 //
-// Non-goals: durability, and speed with very many objects (a listing sorts all keys).
+// Non-goals: durability, and speed with very many objects (a listing sorts all keys) or very large ones (completing a
+// multipart upload copies its parts).
 package memblob
 
 import (
