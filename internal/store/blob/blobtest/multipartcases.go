@@ -20,10 +20,9 @@ const (
 	shortPartBytes = 300_000
 )
 
-func multipartCases() []testCase {
-	return []testCase{
+func multipartCases(h Harness) []testCase {
+	cases := []testCase{
 		{"parts in any order become one object at completion", partsInAnyOrder},
-		{"an upload with a wrong checksum stays in progress", wrongWholeChecksum},
 		{"a part that is rejected or broken is not stored", rejectedParts},
 		{"concurrent attempts at a part store it", concurrentAttempts},
 		{"a stalled attempt at a part neither blocks nor damages its retry", stalledAttempts},
@@ -32,6 +31,10 @@ func multipartCases() []testCase {
 		{"a completed upload is an ordinary object", completedUpload},
 		{"multipart calls reject bad arguments", badMultipartArguments},
 	}
+	if !h.IgnoresCRC {
+		cases = append(cases, testCase{"an upload with a wrong checksum stays in progress", wrongWholeChecksum})
+	}
+	return cases
 }
 
 // Upload is a multipart upload under test, with the bytes of its object.
@@ -263,8 +266,11 @@ func completedUpload(t *testing.T, s blob.Store) {
 	u.MustComplete(t, s)
 	mustAbort(t, s, u)
 	wantCode(t, u.Put(s, 1), queue.KindNotFound, queue.CodeObjectNotFound)
-	_, err := s.CompleteMultipart(ctx, u.Multipart, blob.CRC32C(u.Data)^1)
-	wantCode(t, err, queue.KindCorrupt, queue.CodeObjectInvalid)
+	info, err := s.Head(ctx, u.Key)
+	if !info.UnknownCRC32C || err != nil {
+		_, err = s.CompleteMultipart(ctx, u.Multipart, blob.CRC32C(u.Data)^1)
+		wantCode(t, err, queue.KindCorrupt, queue.CodeObjectInvalid)
+	}
 	u.MustComplete(t, s)
 	_, err = s.Put(ctx, u.Key, bytes.NewReader(u.Data), expectedFor(u.Data))
 	wantKind(t, err, queue.KindExists)

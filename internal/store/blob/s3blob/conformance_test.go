@@ -125,7 +125,7 @@ func conform(t *testing.T, e endpoint) {
 		New: func(t testing.TB) blob.Store {
 			return newStore(t, client, newBucket(t, e), e.options())
 		},
-		HugeBytes: e.huge, SlowConflicts: e.slowConflicts, FewCreates: e.ownServer,
+		HugeBytes: e.huge, SlowConflicts: e.slowConflicts, FewCreates: e.ownServer, IgnoresCRC: e.ignoresCRC,
 	})
 }
 
