@@ -95,7 +95,9 @@ func (c *Client) claim(ctx context.Context, topic, subscription string, o ClaimO
 	if o.ByReference {
 		req.Deliver = wire.DeliverReference
 	}
-	f := frameCollector{client: c, op: "claim", limit: cmp.Or(o.MaxMessages, queue.MaxClaimMessages)}
+	f := frameCollector{
+		origin: &origin{client: c, topic: topic, subscription: subscription}, op: "claim", limit: cmp.Or(o.MaxMessages, queue.MaxClaimMessages),
+	}
 	var runs []receiptRun
 	if o.Ack != nil {
 		o.Ack.Results = nil

@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client/internal/direct"
@@ -42,7 +43,7 @@ const (
 type Options struct {
 	// HTTPClient sends the requests. The default has a connection pool for parallel HTTP/1.1 requests, and honours the
 	// usual proxy variables except for loopback addresses. If you set a Timeout, allow for long polls. Redirects are
-	// never followed.
+	// never followed. With HTTP/2, the parallel parts of a large body share one connection, which is usually slower.
 	HTTPClient *http.Client
 	// TLS configures the default HTTPClient, for example with your own certificate authorities.
 	TLS *tls.Config
@@ -97,6 +98,9 @@ type Client struct {
 	batchLimit   sizeLimit // of batches in produce requests
 	uploadLimit  sizeLimit // of uploads, which may bypass the proxy
 	expect       continuePolicy
+	parts        *fairLimiter // of the parts that are being uploaded
+	buffers      *bufferPool
+	md5Required  atomic.Bool     // set once the server has said that its store verifies only MD5 digests
 	tracer       Tracer          // may be nil
 	batchBuffers sync.Pool       // of *batchBuffer
 	ownTransport *http.Transport // the transport that New created; nil if the caller passed an HTTPClient
@@ -143,6 +147,7 @@ func New(endpoint string, o Options) (*Client, error) {
 		endpoints: addresses, token: o.Token, signer: o.Signer, userAgent: cmp.Or(o.UserAgent, DefaultUserAgent), consumerName: name,
 		maxBody: int64(cmp.Or(o.MaxRequestBytes, queue.MaxRequestBytes)),
 		retry:   retry, clock: o.Clock, ids: queue.NewIDs(source), logger: cmp.Or(o.Logger, slog.Default()),
+		parts: newFairLimiter(false), buffers: &bufferPool{fairLimiter: newFairLimiter(true)},
 	}
 	o.OnWarning = guardHook(c, "OnWarning", o.OnWarning)
 	c.tracer, c.warnings.onWarning = o.Tracer, o.OnWarning

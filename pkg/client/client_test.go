@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
@@ -276,7 +277,7 @@ func TestUploads(t *testing.T) {
 	}{
 		"seeker":         {bytes.NewReader(data), int64(len(data)), true, true},
 		"part":           {bytes.NewReader(data), 100, true, true},
-		"stream":         {io.MultiReader(bytes.NewReader(data)), int64(len(data)), false, false}, // its only attempt is lost
+		"stream":         {io.MultiReader(bytes.NewReader(data)), int64(len(data)), true, true},
 		"empty":          {bytes.NewReader(nil), 0, true, true},
 		"too short":      {bytes.NewReader(data), int64(len(data)) + 1, true, false},
 		"negative":       {bytes.NewReader(data), -1, true, false},
@@ -332,6 +333,16 @@ func TestUploadReplacesExpiredURL(t *testing.T) {
 	}
 }
 
+// referenceTo returns a message that was peeked by reference.
+func referenceTo(t *testing.T, c *Client, reference wire.Reference) *Received {
+	t.Helper()
+	m, err := receivedOfJSON(c, "orders", "peek", &wire.Message{ID: MessageID{Segment: fakeSegment}.String(), Reference: &reference})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
 // A stream ends without an error only if every byte is correct.
 func TestOpenVerifiesBody(t *testing.T) {
 	t.Parallel()
@@ -344,7 +355,7 @@ func TestOpenVerifiesBody(t *testing.T) {
 	}{
 		"right":   {body, crc32.Checksum(body, castagnoli()), fault{}, 255},
 		"changed": {body, 1, fault{}, queue.KindCorrupt},
-		"cut":     {body, crc32.Checksum(body, castagnoli()), fault{cut: 500}, 254},
+		"cut":     {body, crc32.Checksum(body, castagnoli()), fault{cut: 500}, 255}, // resumed,
 		"missing": {nil, 0, fault{}, queue.KindNotFound},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -354,8 +365,9 @@ func TestOpenVerifiesBody(t *testing.T) {
 				s.objects["/objects/o"] = row.stored
 			}
 			s.faults = func(string, int) fault { return row.fault }
-			m := &Received{Size: int64(len(body)), crc: row.sum, hasCRC: true}
-			m.source = &bodySource{client: s.client(Options{Token: "secret"}), url: "http://fake/objects/o", size: m.Size, lock: make(chan struct{}, 1)}
+			m := referenceTo(t, s.client(Options{Token: "secret"}), wire.Reference{
+				URL: "http://fake/objects/o", Length: int64(len(body)), Checksum: formatCRC(row.sum),
+			})
 			r, err := m.Open(t.Context())
 			var got []byte
 			if err == nil {
@@ -366,10 +378,6 @@ func TestOpenVerifiesBody(t *testing.T) {
 			case 255:
 				if err != nil || !bytes.Equal(got, body) {
 					t.Errorf("%d bytes, %v", len(got), err)
-				}
-			case 254:
-				if err == nil {
-					t.Error("got no error for a truncated stream")
 				}
 			default:
 				if !queue.Is(err, row.want) {

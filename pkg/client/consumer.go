@@ -68,7 +68,7 @@ type ConsumerOptions struct {
 	// is too large for a response is always delivered by reference.
 	ByReference bool
 	// FetchBelow is the size up to which a body that is delivered by reference is fetched before its handler
-	// runs. Default: 1 MiB; negative for never. Larger ones have a nil Body: use Received.Open.
+	// runs. Default: 1 MiB; negative for never. Larger ones have a nil Body: use Received.Open, File, Save or URL.
 	FetchBelow int64
 	// HandlerTimeout limits one call of the handler. When it passes, the handler's context ends and the attempt fails with
 	// ErrHandlerTimeout, even if the handler returns nil later. RetryAfter, DeadLetter and Stop still apply, but Postpone does

@@ -147,6 +147,7 @@ func (r *consumerRun) callHandler(ctx context.Context, m *Received) error {
 			m.Body = []byte{} // nil would mean that the body has not been fetched
 		}
 	}
+	defer r.client.removeFileOf(m)
 	return r.handler(withHandledTrace(ctx, m), m)
 }
 

@@ -64,7 +64,7 @@ func (c *Client) DeadLetters(ctx context.Context, topic string, o DeadLetterOpti
 	if err := c.onTopic(ctx, topic, r); err != nil {
 		return nil, err
 	}
-	list, err := receivedList(c, r.op, response.Messages)
+	list, err := receivedList(c, topic, r.op, response.Messages)
 	if err != nil {
 		return nil, err
 	}

@@ -301,23 +301,33 @@ func isUnavailableStatus(status int) bool {
 	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
 }
 
-// redirectPresigned points a presigned URL of one of several endpoints at the current one, and returns that. All servers
-// of a deployment accept each other's URLs. It returns nil for any other URL, such as a bucket's.
+// redirectPresigned points a presigned URL of one of several endpoints at the current one, and returns that. It returns nil
+// for any other URL, such as a bucket's.
 func (s *endpoints) redirectPresigned(req *http.Request) *endpoint {
-	if !s.several() {
+	target, e := s.relocate(req.URL.String())
+	if e == nil {
 		return nil
 	}
+	u, err := url.Parse(target)
+	if err != nil {
+		return nil
+	}
+	req.URL, req.Host = u, u.Host
+	s.requireDeployment(req.Header)
+	return e
+}
+
+// relocate returns a presigned URL of one of several endpoints as a URL of the current one, and that endpoint. All servers of a
+// deployment accept each other's URLs. It returns any other URL unchanged, and no endpoint.
+func (s *endpoints) relocate(presigned string) (string, *endpoint) {
+	if !s.several() {
+		return presigned, nil
+	}
 	for _, signer := range s.all {
-		object, ok := strings.CutPrefix(req.URL.String(), signer.base+objectsPath)
-		if !ok {
-			continue
-		}
-		e := s.current.Load()
-		if u, err := url.Parse(e.base + objectsPath + object); err == nil {
-			req.URL, req.Host = u, u.Host
-			s.requireDeployment(req.Header)
-			return e
+		if object, ok := strings.CutPrefix(presigned, signer.base+objectsPath); ok {
+			e := s.current.Load()
+			return e.base + objectsPath + object, e
 		}
 	}
-	return nil
+	return presigned, nil
 }

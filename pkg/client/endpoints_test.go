@@ -53,6 +53,7 @@ func (s *scriptedHosts) RoundTrip(req *http.Request) (*http.Response, error) {
 	case "old":
 	default:
 		resp.StatusCode, _ = strconv.Atoi(state)
+		resp.Header.Set("Content-Range", "bytes 0-1/2")
 	}
 	return resp, nil
 }
@@ -156,7 +157,7 @@ func TestDownloadLeavesAnEndpointThatHangs(t *testing.T) {
 		}
 		hosts.states = map[string]string{"a": "hang", "b": "206", "bucket": "206"}
 		for _, host := range []string{"a", "bucket"} {
-			body, err := (&bodySource{client: c, url: "http://" + host + objectsPath + "key"}).get(t.Context(), 0, 2)
+			body, err := referenceTo(t, c, wire.Reference{URL: "http://" + host + objectsPath + "key", Length: 2}).Open(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -634,6 +634,16 @@ func (s *fakeServer) extend(w http.ResponseWriter, body []byte) {
 		failFake(w, queue.CodeInvalidArgument, err.Error())
 		return
 	}
+	if in.References {
+		receipt, _ := queue.ParseReceipt(in.Receipts[0])
+		name := fmt.Sprintf("/objects/body-%d", receipt.Lo)
+		s.objects[name] = s.log[receipt.Lo].Body
+		reference := &wire.Reference{
+			URL: "http://fake" + name, Length: int64(len(s.objects[name])), Format: wire.FormatPayload, ExpiresAt: wire.Time(queue.MillisOf(time.Now().Add(queue.PresignTTL))),
+		}
+		writeFake(w, 200, wire.ReceiptsAnswer{Results: []wire.ReceiptResult{{OK: true, Reference: reference}}})
+		return
+	}
 	s.extended++
 	until := time.Now().Add(time.Duration(*in.VisibilityTimeout * float64(time.Second)))
 	var response wire.ReceiptsAnswer

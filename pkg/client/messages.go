@@ -126,7 +126,7 @@ func (c *Client) messagePage(ctx context.Context, topic string, r *request, limi
 	if err := c.onTopic(ctx, topic, r); err != nil {
 		return nil, err
 	}
-	list, err := receivedList(c, r.op, response.Messages)
+	list, err := receivedList(c, topic, r.op, response.Messages)
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +153,7 @@ func (c *Client) oneMessage(ctx context.Context, topic string, r *request) (*Rec
 	if err := c.onTopic(ctx, topic, r); err != nil {
 		return nil, err
 	}
-	return receivedOfJSON(c, r.op, &response)
+	return receivedOfJSON(c, topic, r.op, &response)
 }
 
 // RecordsOptions select the part of a segment that ReadRecords reads.
@@ -225,7 +225,7 @@ func (c *Client) records(ctx context.Context, topic string, o RecordsOptions, at
 		return c.recordsAsJSON(ctx, topic, r)
 	}
 	out := new(Records)
-	r.accept, r.read = wire.MediaTypeBatch, func(resp *http.Response) error { return c.readRecords(ctx, resp, out) }
+	r.accept, r.read = wire.MediaTypeBatch, func(resp *http.Response) error { return c.readRecords(ctx, topic, resp, out) }
 	if err := c.onTopic(ctx, topic, r); err != nil {
 		return nil, err
 	}
@@ -239,7 +239,7 @@ func (c *Client) recordsAsJSON(ctx context.Context, topic string, r *request) (*
 	if err := c.onTopic(ctx, topic, r); err != nil {
 		return nil, err
 	}
-	list, err := receivedList(c, r.op, response.Records)
+	list, err := receivedList(c, topic, r.op, response.Records)
 	if err != nil {
 		return nil, err
 	}
@@ -254,7 +254,7 @@ func formatSeconds(d time.Duration) string {
 }
 
 // readRecords decodes the headers and the frames of a records response.
-func (c *Client) readRecords(ctx context.Context, resp *http.Response, out *Records) error {
+func (c *Client) readRecords(ctx context.Context, topic string, resp *http.Response, out *Records) error {
 	*out = Records{}
 	next, err := strconv.ParseUint(resp.Header.Get(wire.HeaderNextOffset), 10, 64)
 	if err != nil || next > uint64(queue.MaxOffset)+1 {
@@ -271,7 +271,7 @@ func (c *Client) readRecords(ctx context.Context, resp *http.Response, out *Reco
 			out.Successors = append(out.Successors, queue.SegmentID(id))
 		}
 	}
-	f := frameCollector{client: c, limit: queue.MaxBatchRecords, op: "read records"}
+	f := frameCollector{origin: &origin{client: c, topic: topic}, limit: queue.MaxBatchRecords, op: "read records"}
 	err = f.readAll(ctx, resp.Body)
 	out.Messages = f.messages
 	return err
@@ -322,7 +322,7 @@ func (c *Client) EditDelayed(ctx context.Context, topic, id string, edit Delayed
 	if err := c.change(ctx, topic, r); err != nil {
 		return nil, err
 	}
-	return receivedOfJSON(c, r.op, &response)
+	return receivedOfJSON(c, topic, r.op, &response)
 }
 
 // CancelDelayed removes a message that is not visible yet. The error is ErrAlreadyPromoted if the message is already

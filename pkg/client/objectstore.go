@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/xml"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
@@ -12,19 +13,56 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// doPresigned sends a presigned request to the object store, with the presigned headers and without the client's
-// credentials. parent is the caller's context, from which that of req is derived. The caller closes the response body.
-func (c *Client) doPresigned(
-	parent context.Context, op string, req *http.Request, headers map[string]string,
+// errStalled is the cause with which the stall timer ends a request.
+var errStalled = errors.New("stalled")
+
+// presignedRequest is one request to the object store. A timer aborts it when no byte moves for RetryPolicy.StallTimeout.
+type presignedRequest struct {
+	client *Client
+	op     string
+	// parent is the caller's context, and ctx that of the request.
+	parent, ctx context.Context //nolint:containedctx // they outlive send, until the response has been read
+	cancel      context.CancelCauseFunc
+	timer       *time.Timer
+	// endpoint is the server that the request went to, if that is one of several.
+	endpoint *endpoint
+}
+
+// newPresignedRequest starts the stall timer. The caller must call close.
+func (c *Client) newPresignedRequest(parent context.Context, op string) *presignedRequest {
+	r := &presignedRequest{client: c, op: op, parent: parent}
+	r.ctx, r.cancel = context.WithCancelCause(parent)
+	r.timer = time.AfterFunc(c.retry.StallTimeout, func() { r.cancel(errStalled) })
+	return r
+}
+
+// expectProgress restarts the stall timer.
+func (r *presignedRequest) expectProgress() { r.timer.Reset(r.client.retry.StallTimeout) }
+
+// pause stops the stall timer, while the request waits for the application.
+func (r *presignedRequest) pause() { r.timer.Stop() }
+
+func (r *presignedRequest) stalled() bool { return errors.Is(context.Cause(r.ctx), errStalled) }
+
+func (r *presignedRequest) close() {
+	r.timer.Stop()
+	r.cancel(nil)
+}
+
+// send sends the request with header and the signed headers, and without the client's credentials. The caller closes the
+// response body.
+func (r *presignedRequest) send(
+	method, url string, header http.Header, signed map[string]string, body io.Reader, size int64,
 ) (_ *http.Response, err error) {
-	do := c.http.Do
-	if e := c.endpoints.redirectPresigned(req); e != nil {
-		defer func() { c.endpoints.failOverOnError(e, err) }()
-		if req.Method == http.MethodGet { // a stream has no other timeout, and another server could deliver it
-			do = c.doWithHeaderTimeout
-		}
+	c := r.client
+	req, err := http.NewRequestWithContext(r.ctx, method, url, body)
+	if err != nil {
+		return nil, malformed(r.op, errors.New("an invalid presigned request")) // err would quote the URL
 	}
-	for name, value := range headers {
+	req.Header, req.ContentLength = header, size
+	r.endpoint = c.endpoints.redirectPresigned(req)
+	defer func() { r.failOverOnError(err) }()
+	for name, value := range signed {
 		switch {
 		case strings.EqualFold(name, "Host"):
 			req.Host = value
@@ -33,44 +71,45 @@ func (c *Client) doPresigned(
 		}
 	}
 	c.expect.apply(req)
-	resp, err := do(req)
+	resp, err := c.http.Do(req) // #nosec G704 -- the URL is one that the client's own server has signed
 	c.expect.observe(req, resp, err)
-	if err != nil {
-		return nil, transportError(parent, op, err)
-	}
-	if resp.StatusCode >= 200 && resp.StatusCode <= 299 {
+	switch {
+	case err != nil && r.stalled():
+		return nil, r.stallError()
+	case err != nil:
+		return nil, transportError(r.parent, r.op, err)
+	case resp.StatusCode >= 200 && resp.StatusCode <= 299:
 		return resp, nil
 	}
 	defer drainAndClose(resp.Body)
-	return nil, c.storeError(op, resp)
+	r.expectProgress()
+	return nil, c.storeError(r.op, resp)
 }
 
-// doWithHeaderTimeout sends a request, and fails if the response does not begin within the attempt timeout. Its body may
-// take any time.
-func (c *Client) doWithHeaderTimeout(req *http.Request) (*http.Response, error) {
-	ctx, cancel := context.WithCancelCause(req.Context())
-	timer := time.AfterFunc(c.retry.AttemptTimeout, func() { cancel(context.DeadlineExceeded) })
-	defer timer.Stop()
-	// #nosec G704 -- the URL is one that the client's own server has signed
-	resp, err := c.http.Do(req.WithContext(ctx))
-	if err != nil {
-		cancel(nil)
-		return nil, err
+// bodyError classifies an error that ended the response body early.
+func (r *presignedRequest) bodyError(cause error) (err error) {
+	defer func() { r.failOverOnError(err) }()
+	switch {
+	case r.parent.Err() != nil:
+		return canceled(r.parent, r.op)
+	case r.stalled():
+		return r.stallError()
+	case errors.Is(cause, io.EOF):
+		cause = io.ErrUnexpectedEOF // nobody may take the error for the end of the body
 	}
-	resp.Body = &cancelOnClose{resp.Body, cancel}
-	return resp, nil
+	return &clientError{&queue.Error{Op: r.op, Kind: queue.KindUnavailable, Message: "the connection broke before the end of the body", Err: cause}}
 }
 
-// cancelOnClose releases the context of a request when its response body is closed.
-type cancelOnClose struct {
-	io.ReadCloser
-	cancel context.CancelCauseFunc
+func (r *presignedRequest) stallError() error {
+	return &clientError{&queue.Error{
+		Op: r.op, Kind: queue.KindUnavailable, Message: fmt.Sprintf("the transfer made no progress for %v", r.client.retry.StallTimeout),
+	}}
 }
 
-// Close implements io.Closer.
-func (b *cancelOnClose) Close() error {
-	defer b.cancel(nil)
-	return b.ReadCloser.Close()
+func (r *presignedRequest) failOverOnError(err error) {
+	if r.endpoint != nil {
+		r.client.endpoints.failOverOnError(r.endpoint, err)
+	}
 }
 
 // storeError converts a non-2xx response of the object store. It uses the code in the body, because S3 responds with
@@ -100,7 +139,7 @@ func storeCode(code string) (c queue.Code, known bool) {
 		return queue.CodeUnavailable, true
 	case "SlowDown", "TooManyRequests":
 		return queue.CodeThrottled, true
-	case "NoSuchKey":
+	case "NoSuchKey", "NoSuchUpload":
 		return queue.CodeObjectNotFound, true
 	case "EntityTooLarge":
 		return queue.CodeTooLarge, true
@@ -111,3 +150,15 @@ func storeCode(code string) (c queue.Code, known bool) {
 // staleURL reports whether the store rejected a presigned URL, which is taken to mean that it expired. The credentials
 // that signed a URL can expire before the URL does. A new URL may succeed.
 func staleURL(err error) bool { return errors.Is(err, ErrForbidden) }
+
+// isNotFound reports whether the store lacks the object or the multipart upload that a request names.
+func isNotFound(err error) bool {
+	api, ok := errors.AsType[*APIError](err)
+	return ok && (api.Status == http.StatusNotFound || api.Code == queue.CodeObjectNotFound)
+}
+
+// isRejectedAsInvalid reports whether the server has rejected a request as it rejects a field that it is too old to know.
+func isRejectedAsInvalid(err error) bool {
+	api, ok := errors.AsType[*APIError](err)
+	return ok && api.Code == queue.CodeInvalidArgument && !api.external
+}

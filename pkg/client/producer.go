@@ -64,7 +64,8 @@ type ProducerOptions struct {
 	// Codec is the compression of bodies: batch.CodecNone, the default, or batch.CodecZstd.
 	Codec batch.Codec
 	// ReferenceAbove is the size above which a body is uploaded on its own and submitted by reference, up to
-	// queue.MaxInlineMessageBytes. Default: 1 MiB, the default of a topic's max_message_bytes.
+	// queue.MaxInlineMessageBytes. Default: 1 MiB, the default of a topic's max_message_bytes. Up to 4 bodies are uploaded
+	// at a time. An upload delays only the later messages with its key, unless the Producer is Ordered.
 	ReferenceAbove int64
 	// ByReference uploads every batch and submits it by reference, so that no body passes through the server. It
 	// changes the defaults for a batch to 5000 messages, 8 MiB and a Linger of 50 ms.
@@ -88,8 +89,8 @@ type ProducerOptions struct {
 	// MaxInFlightBytes limits the size of the accepted messages that have no result yet. Send blocks at the limit.
 	// Default: 64 MiB. A single larger message is accepted when no others are in flight.
 	MaxInFlightBytes int64
-	// DeliveryTimeout is how long a batch is retried before its messages fail, up to 10 minutes. Default: 2
-	// minutes.
+	// DeliveryTimeout is how long a batch is retried before its messages fail, up to 10 minutes. An upload may take any
+	// time, and fails when it has been retried for this long without progress. Default: 2 minutes.
 	DeliveryTimeout time.Duration
 }
 
@@ -144,13 +145,14 @@ type Producer struct {
 	// capacity enforces MaxInFlightBytes. Waiters are served in order.
 	capacity *semaphore.Weighted
 	lanes    []*lane
+	uploads  uploadQueue
 	// sticky is the lane that messages without a key go to.
 	sticky atomic.Uint32
 
 	open    context.Context // canceled by Close
 	closing context.CancelFunc
 	abort   context.CancelFunc // cancels the lanes' requests
-	wg      sync.WaitGroup     // the lanes' goroutines
+	wg      sync.WaitGroup     // the goroutines of the lanes and the uploads
 
 	mu       sync.Mutex // guards the fields below
 	failures []error    // the first maxFailures message errors since the last Flush
@@ -170,6 +172,7 @@ func NewProducer(c *Client, topic string, o ProducerOptions) (*Producer, error) 
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &Producer{client: c, topic: topic, options: o, adaptive: adaptive, capacity: semaphore.NewWeighted(o.MaxInFlightBytes), abort: cancel}
+	p.uploads.ctx = ctx
 	p.syncFutures.New = func() any { return &Future{wakeup: make(chan struct{}, 1)} }
 	p.open, p.closing = context.WithCancel(ctx)
 	for _, slots := range queue.Tile(o.Lanes) {
@@ -299,7 +302,7 @@ func (p *Producer) laneOf(r *batch.Record) *lane {
 // Each failure is reported by only one Flush. Goroutines that share a Producer must therefore use their Futures or
 // SendSync to learn whether their own messages were stored.
 func (p *Producer) Flush(ctx context.Context) error {
-	targets := make([]uint64, len(p.lanes))
+	targets := make([]flushTarget, len(p.lanes))
 	for i, l := range p.lanes {
 		targets[i] = l.flush()
 	}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"container/list"
 	"context"
 	"sync"
 	"time"
@@ -13,6 +14,9 @@ type Future struct {
 	record batch.Record
 	// deliverAt is Message.DeliverAt, which a record cannot hold.
 	deliverAt time.Time
+	// upload is set if the body is uploaded on its own, and ticket if the message was held for an upload.
+	upload *bodyUpload
+	ticket *list.Element
 	// cost is the number of bytes that the message counts against MaxInFlightBytes.
 	cost int64
 	done func(Result) // may be nil
@@ -87,6 +91,7 @@ func (f *Future) resolve(r Result) {
 	if f.done != nil {
 		f.done(r) // first, so that the message's span has ended when a waiter wakes up
 	}
+	f.upload, f.ticket = nil, nil
 	if f.wakeup != nil {
 		f.record, f.result, f.done = batch.Record{}, r, nil
 		f.wakeup <- struct{}{}

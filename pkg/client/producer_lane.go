@@ -1,6 +1,8 @@
 package client
 
 import (
+	"bytes"
+	"container/list"
 	"context"
 	"runtime"
 	"slices"
@@ -29,11 +31,12 @@ type lane struct {
 	id       string // the producer id
 	sequence uint64
 	encoder  *batch.Encoder
-	buffer   []byte    // buffer of the last encoded batch, if it can be reused
-	group    []*Future // the messages of the request in flight
-	cost     int64     // the capacity that the messages of group have reserved
-	results  []Result  // the results of group
-	added    []int     // the positions in group of the messages in encoder
+	buffer   []byte          // buffer of the last encoded batch, if it can be reused
+	group    []*Future       // the messages of the request in flight
+	cost     int64           // the capacity that the messages of group have reserved
+	results  []Result        // the results of group
+	tickets  []*list.Element // the tickets of the messages of group that were held
+	added    []int           // the positions in group of the messages in encoder
 
 	// busy is set while a request is in flight, and queued is the size of the pending messages in bytes. Both are hints
 	// for routing messages without a key, and may be stale.
@@ -49,9 +52,10 @@ type lane struct {
 	head    int
 	since   time.Time
 	closed  bool
-	// accepted and done count messages. The first flushTo messages are sent without lingering.
+	held    heldMessages
+	// accepted and done count the messages that were never held. The first flushTo messages are sent without lingering.
 	accepted, done, flushTo uint64
-	// progress is closed when done increases. It is nil if nobody waits.
+	// progress is closed when messages finish. It is nil if nobody waits.
 	progress chan struct{}
 }
 
@@ -92,22 +96,32 @@ func (l *lane) add(f *Future) bool {
 		l.mu.Unlock()
 		return false
 	}
+	if l.mustHold(f) {
+		l.hold(f)
+		l.mu.Unlock()
+		return true
+	}
+	l.accepted++
+	wake := l.push(f)
+	l.mu.Unlock()
+	if wake {
+		l.signal()
+	}
+	return true
+}
+
+// push appends a message to the pending ones. It reports whether run must be woken: for the first message, which starts the
+// linger timer, and when the batch becomes full. The caller holds l.mu.
+func (l *lane) push(f *Future) (wake bool) {
 	first := l.head == len(l.pending)
 	if first {
 		l.since = time.Now()
 	}
 	l.pending = append(l.pending, f)
-	l.accepted++
 	size := f.size()
 	before := l.queued.Add(size) - size
-	// Wake run for the first message, which starts the linger timer, and when the batch becomes full.
-	full := before < l.p.options.MaxBatchBytes && before+size >= l.p.options.MaxBatchBytes ||
+	return first || before < l.p.options.MaxBatchBytes && before+size >= l.p.options.MaxBatchBytes ||
 		len(l.pending)-l.head == l.p.options.MaxBatchMessages
-	l.mu.Unlock()
-	if first || full {
-		l.signal()
-	}
-	return true
 }
 
 func (l *lane) signal() {
@@ -120,20 +134,23 @@ func (l *lane) signal() {
 // full reports whether the pending messages have enough bytes to fill a batch. The result may be stale.
 func (l *lane) full() bool { return l.queued.Load() >= l.p.options.MaxBatchBytes }
 
+// flushTarget counts the messages that a lane had accepted at some time: those that it queued at once, and those that it held.
+type flushTarget struct{ queued, held uint64 }
+
 // flush ends the linger time of all accepted messages, and returns the target to pass to wait.
-func (l *lane) flush() uint64 {
+func (l *lane) flush() flushTarget {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.flushTo = l.accepted
 	l.signal()
-	return l.accepted
+	return flushTarget{queued: l.accepted, held: l.held.issued}
 }
 
-// wait blocks until target messages are done. It returns false if ctx ends first.
-func (l *lane) wait(ctx context.Context, target uint64) bool {
+// wait blocks until the messages of target are done. It returns false if ctx ends first.
+func (l *lane) wait(ctx context.Context, target flushTarget) bool {
 	for {
 		l.mu.Lock()
-		if l.done >= target {
+		if l.done >= target.queued && l.held.finishedBefore(target.held) {
 			l.mu.Unlock()
 			return true
 		}
@@ -187,14 +204,15 @@ func (l *lane) next() bool {
 		waiting := len(l.pending) - l.head
 		linger, eager := l.p.pace()
 		linger -= time.Since(l.since)
-		ready := linger <= 0 || l.closed || l.done < l.flushTo || l.full() || waiting >= l.p.options.MaxBatchMessages
+		ready := linger <= 0 || l.closed || l.done < l.flushTo || l.full() || waiting >= l.p.options.MaxBatchMessages ||
+			l.held.released > 0 // these have waited for an upload already
 		switch {
 		case waiting > 0 && l.p.gate.enter(l, ready, eager):
 			l.busy.Store(true)
 			l.takeGroup()
 			l.mu.Unlock()
 			return true
-		case waiting == 0 && l.closed:
+		case waiting == 0 && l.closed && l.held.tickets.Len() == 0:
 			l.mu.Unlock()
 			return false
 		}
@@ -219,22 +237,23 @@ func (l *lane) next() bool {
 const jsonGuardBytes = 2048
 
 // takeGroup moves the oldest pending messages to l.group. A group has either small messages, which form a batch, or
-// large ones, which are sent by reference (as a batch, if the producer is ordered). Not mixing them preserves the
-// order. Messages with a DeliverAt form groups of their own too. The caller holds l.mu.
+// large ones, which are sent by reference (as a batch, if the producer is ordered and has them in memory). Not mixing
+// them preserves the order. Messages with a DeliverAt form groups of their own too. The caller holds l.mu.
 func (l *lane) takeGroup() {
 	o := &l.p.options
 	l.group, l.cost = l.group[:0], 0
-	bytes, large, timed := int64(0), l.large(l.pending[l.head]), l.pending[l.head].timed()
+	first := l.pending[l.head]
+	size, large, timed := int64(0), l.large(first), first.timed()
 	jsonBytes := int64(jsonGuardBytes)
 	for _, f := range l.pending[l.head:] {
 		limit := o.MaxBatchMessages
 		if large {
 			limit = queue.MaxReferences
 		}
-		if len(l.group) == limit || l.large(f) != large || f.timed() != timed {
+		if len(l.group) == limit || l.large(f) != large || f.timed() != timed || (f.upload == nil) != (first.upload == nil) {
 			break
 		}
-		if (!large || o.Ordered) && len(l.group) > 0 && bytes+f.size() > o.MaxBatchBytes {
+		if (!large || o.Ordered) && len(l.group) > 0 && size+f.size() > o.MaxBatchBytes {
 			break
 		}
 		if timed && !large {
@@ -243,13 +262,17 @@ func (l *lane) takeGroup() {
 				break // never at the first message, which would count as large
 			}
 		}
-		bytes += f.size()
+		size += f.size()
 		l.cost += f.cost
 		l.group = append(l.group, f)
+		if f.ticket != nil {
+			l.tickets = append(l.tickets, f.ticket)
+		}
 	}
+	l.held.released -= len(l.tickets)
 	clear(l.pending[l.head : l.head+len(l.group)])
 	l.head += len(l.group)
-	l.queued.Add(-bytes)
+	l.queued.Add(-size)
 	switch {
 	case l.head == len(l.pending):
 		l.pending, l.head = l.pending[:0], 0
@@ -264,27 +287,29 @@ func (l *lane) takeGroup() {
 // large reports whether a message's body is uploaded on its own. A batch cannot hold a DeliverAt, so that is the only way to
 // upload such a message.
 func (l *lane) large(f *Future) bool {
-	return int64(len(f.record.Body)) > l.p.options.ReferenceAbove || f.timed() && (l.p.options.ByReference || jsonGuardBytes+f.jsonSize() > l.p.client.maxBody)
+	return f.upload != nil || int64(len(f.record.Body)) > l.p.options.ReferenceAbove ||
+		f.timed() && (l.p.options.ByReference || jsonGuardBytes+f.jsonSize() > l.p.client.maxBody)
 }
 
 // finish counts the messages of l.group as done and releases their capacity.
 func (l *lane) finish() {
 	l.p.capacity.Release(l.cost)
-	n := uint64(len(l.group))
+	n := uint64(len(l.group) - len(l.tickets))
 	clear(l.group)
 	clear(l.results)
 	l.group = l.group[:0]
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.done += n
+	for _, ticket := range l.tickets {
+		l.held.tickets.Remove(ticket)
+	}
+	l.tickets = l.tickets[:0]
 	if l.progress != nil {
 		close(l.progress)
 		l.progress = nil
 	}
 }
-
-// maxUploads limits the concurrent uploads of large bodies for one request.
-const maxUploads = 4
 
 // deliver sends l.group and resolves the future of each of its messages.
 func (l *lane) deliver(ctx context.Context) {
@@ -293,7 +318,7 @@ func (l *lane) deliver(ctx context.Context) {
 	switch {
 	case ctx.Err() != nil: // Close timed out before these messages were sent
 		whole.fail(l.results, canceled(ctx, opProduce))
-	case l.large(l.group[0]) && (!l.p.options.Ordered || l.group[0].timed()):
+	case l.group[0].upload != nil || l.large(l.group[0]) && l.group[0].timed():
 		l.sendLarge(ctx, whole)
 	case l.group[0].timed():
 		_ = sendInParts(whole, l.results, func(p part) error { return l.sendTimed(ctx, p) }) // the error is in the results
@@ -311,8 +336,6 @@ func (l *lane) deliver(ctx context.Context) {
 // sendPart sends a part of l.group as one batch, and sets its results. It returns an error only if the batch is
 // refused as too large.
 func (l *lane) sendPart(ctx context.Context, p part) error {
-	ctx, cancel := context.WithTimeout(ctx, l.p.options.DeliveryTimeout)
-	defer cancel()
 	l.encoder.Reset()
 	defer l.encoder.Reset() // drops the references to the callers' bytes
 	slot := l.slot
@@ -375,7 +398,7 @@ func (l *lane) sendInline(ctx context.Context, p part, data []byte) ([]Result, e
 		return nil, err
 	}
 	attempts := 0
-	results, err := l.sendGuarded(ctx, p, func(guard Guard) ([]Result, error) {
+	results, err := l.sendGuarded(ctx, p, func(ctx context.Context, guard Guard) ([]Result, error) {
 		attempts++
 		return l.p.client.produceBatch(ctx, l.p.topic, data, guard, 1)
 	})
@@ -395,7 +418,7 @@ func (l *lane) sendByReference(ctx context.Context, p part, data []byte) ([]Resu
 	if err := limit.check(len(data)); err != nil && p.len() > 1 {
 		return nil, err
 	}
-	object, err := l.uploadBody(ctx, data)
+	object, err := l.p.upload(ctx, bytes.NewReader(data), int64(len(data)), UploadOptions{})
 	limit.observe(len(data), err)
 	if err != nil {
 		return nil, err
@@ -414,15 +437,13 @@ func (l *lane) sendByReference(ctx context.Context, p part, data []byte) ([]Resu
 
 // sendTimed is sendPart for messages with a DeliverAt.
 func (l *lane) sendTimed(ctx context.Context, p part) error {
-	ctx, cancel := context.WithTimeout(ctx, l.p.options.DeliveryTimeout)
-	defer cancel()
 	messages := make([]wire.MessageIn, p.len())
 	for i, f := range l.group[p.from:p.to] {
 		m := messageOf(f)
 		m.Body = f.record.Body
 		messages[i], _ = jsonMessage("headers", &m) // Send has validated the headers
 	}
-	results, err := l.sendGuarded(ctx, p, func(guard Guard) ([]Result, error) {
+	results, err := l.sendGuarded(ctx, p, func(ctx context.Context, guard Guard) ([]Result, error) {
 		return l.p.client.sendJSON(ctx, l.p.topic, messages, guard, 1)
 	})
 	switch {
@@ -438,27 +459,31 @@ func (l *lane) sendTimed(ctx context.Context, p part) error {
 	return nil
 }
 
-// sendLarge uploads the bodies of a part of l.group concurrently, submits them together, and sets their results.
+// sendLarge submits the bodies of a part of l.group together, and sets their results. It first uploads those that were not held
+// for their upload.
 func (l *lane) sendLarge(ctx context.Context, whole part) {
-	ctx, cancel := context.WithTimeout(ctx, l.p.options.DeliveryTimeout)
-	defer cancel()
-	references := make([]Reference, len(l.group))
 	var uploads errgroup.Group
 	uploads.SetLimit(maxUploads)
-	for i := whole.from; i < whole.to; i++ {
-		uploads.Go(func() error {
-			f := l.group[i]
-			references[i].Message = messageOf(f)
-			references[i].Object, l.results[i].Err = l.uploadBody(ctx, f.record.Body)
-			return nil
-		})
+	for _, f := range l.group[whole.from:whole.to] {
+		if f.upload == nil {
+			f.upload = uploadOf(f)
+		}
+		if !f.upload.ended {
+			uploads.Go(func() error {
+				l.p.uploadBody(ctx, f)
+				return nil
+			})
+		}
 	}
-	_ = uploads.Wait() // the errors are in the results
-	uploaded := references[:0]
+	_ = uploads.Wait() // the errors are in the uploads
+	var uploaded []Reference
 	l.added = l.added[:0]
 	for i := whole.from; i < whole.to; i++ {
-		if l.results[i].Err == nil {
-			l.added, uploaded = append(l.added, i), append(uploaded, references[i])
+		f := l.group[i]
+		l.results[i].Err = f.upload.err
+		if f.upload.err == nil {
+			l.added = append(l.added, i)
+			uploaded = append(uploaded, Reference{Object: f.upload.object, Message: messageOf(f)})
 		}
 	}
 	if len(uploaded) == 0 {
@@ -500,29 +525,23 @@ func (l *lane) withRetries(ctx context.Context, attempt func() error) (maybeAppl
 	})
 }
 
-func (l *lane) uploadBody(ctx context.Context, body []byte) (o Object, err error) {
-	_, err = l.withRetries(ctx, func() error {
-		o, err = l.p.client.UploadBytes(ctx, l.p.topic, body)
-		return err
-	})
-	return o, err
-}
-
 func (l *lane) reference(ctx context.Context, p part, references []Reference) ([]Result, error) {
-	return l.sendGuarded(ctx, p, func(guard Guard) ([]Result, error) {
+	return l.sendGuarded(ctx, p, func(ctx context.Context, guard Guard) ([]Result, error) {
 		return l.p.client.submit(ctx, l.p.topic, references, guard, 1)
 	})
 }
 
 // sendGuarded sends a produce request under the lane's next guard, and retries until every message has a final result
-// or ctx ends. Every attempt carries the same bytes. A returned error applies to all messages.
-func (l *lane) sendGuarded(ctx context.Context, p part, attempt func(Guard) ([]Result, error)) ([]Result, error) {
+// or DeliveryTimeout has passed. Every attempt carries the same bytes. A returned error applies to all messages.
+func (l *lane) sendGuarded(ctx context.Context, p part, attempt func(context.Context, Guard) ([]Result, error)) ([]Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, l.p.options.DeliveryTimeout)
+	defer cancel()
 	guard := l.guard(p)
 	guard.Fence = l.p.options.Fence
 	var results []Result // merged from all responses
 	responded := false   // whether the last attempt got results
 	maybeApplied, err := l.withRetries(ctx, func() error {
-		got, err := attempt(guard)
+		got, err := attempt(ctx, guard)
 		if err == nil && len(got) == 1 && len(results) > 1 {
 			err = got[0].Err // an uploaded batch that fails as a whole has a single result
 		}

@@ -326,7 +326,7 @@ func (s *readSession) runTask(task *readTask) {
 			next = m.ID.Offset
 			break
 		}
-		if err := s.handle(ctx, m); err != nil {
+		if err := s.callHandler(ctx, m); err != nil {
 			if ctx.Err() == nil {
 				task.failure = err
 			}
@@ -507,4 +507,10 @@ func (s *readSession) graceEnds() time.Time {
 		return time.Time{}
 	}
 	return time.Now().Add(startGrace)
+}
+
+// callHandler calls the handler, and removes the file of the message's body afterwards.
+func (s *readSession) callHandler(ctx context.Context, m *Received) error {
+	defer s.c.removeFileOf(m)
+	return s.handle(ctx, m)
 }

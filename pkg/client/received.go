@@ -35,8 +35,8 @@ type Received struct {
 	Topic, Subscription string
 	// Key is nil if the message has none.
 	Key []byte
-	// Body is nil if the message was delivered by reference and has not been fetched; see Open and Bytes. An empty body
-	// may also be nil.
+	// Body is nil if the message was delivered by reference and has not been fetched; see Open, Bytes, Save, File
+	// and URL. An empty body may also be nil.
 	Body []byte
 	// Size is the length of the body in bytes, or -1 if it is unknown until the body is fetched.
 	Size    int64
@@ -58,7 +58,9 @@ type Received struct {
 
 	headers batch.Headers
 	source  *bodySource // location of the body; nil if it was inline
-	record  int         // index of the message in the source's batch
+	origin  *origin
+	file    string // the path that File has returned
+	record  int    // index of the message in the source's batch
 	crc     uint32
 	hasCRC  bool
 }
@@ -99,9 +101,10 @@ func (m *Received) setDelivered(d *wire.Delivered, src *bodySource) {
 }
 
 // receivedOfJSON converts a message of a JSON response.
-func receivedOfJSON(c *Client, op string, in *wire.Message) (*Received, error) {
+func receivedOfJSON(c *Client, topic, op string, in *wire.Message) (*Received, error) {
 	m := &Received{
 		DelayedID: in.DelayedID, DedupID: in.DedupID, Named: in.Named, Attempt: in.Attempt, Truncated: in.Truncated,
+		origin:  &origin{client: c, topic: topic},
 		Created: in.CreatedAt.Millis().Time(), Visible: in.VisibleAt.Millis().Time(),
 		Expires: in.ExpiresAt.Millis().Time(), ClaimExpires: in.ClaimExpiresAt.Millis().Time(),
 	}
@@ -154,11 +157,11 @@ func textOrBase64(text *string, encoded string) ([]byte, error) {
 	}
 }
 
-func receivedList(c *Client, op string, in []wire.Message) ([]*Received, error) {
+func receivedList(c *Client, topic, op string, in []wire.Message) ([]*Received, error) {
 	out := make([]*Received, len(in))
 	for i := range in {
 		var err error
-		if out[i], err = receivedOfJSON(c, op, &in[i]); err != nil {
+		if out[i], err = receivedOfJSON(c, topic, op, &in[i]); err != nil {
 			return nil, err
 		}
 	}
@@ -170,7 +173,7 @@ const frameBuffer = 1 << 10
 
 // frameCollector collects the messages of a stream of frames.
 type frameCollector struct {
-	client *Client
+	origin *origin
 	op     string
 	// limit is the number of messages requested. A response with more is malformed.
 	limit    int
@@ -205,7 +208,7 @@ func (f *frameCollector) add(frame *wire.Frame) {
 	var src *bodySource
 	var shared []Received
 	if frame.Reference != nil {
-		src = f.client.sourceOf(frame)
+		src = f.origin.client.sourceOf(frame)
 	} else {
 		shared = make([]Received, frame.Count)
 	}
@@ -222,7 +225,7 @@ func (f *frameCollector) add(frame *wire.Frame) {
 			m = new(Received)
 		}
 		m.setDelivered(&d, src)
-		m.Err = err
+		m.origin, m.Err = f.origin, err
 		if err != nil {
 			m.Body, m.source = nil, nil
 		}

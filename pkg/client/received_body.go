@@ -3,330 +3,225 @@ package client
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
-	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
 
-	"github.com/spillway-mq/spillway/pkg/batch"
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const opFetch = "fetch body"
+const headerContentType = "content-type"
 
-// bodySource is an object, or a part of one, that holds the bodies of messages delivered by reference.
-type bodySource struct {
-	client  *Client
-	url     string
-	headers map[string]string
-	// pos and size are the byte range of the body or the batch within the object.
-	pos, size int64
-	isBatch   bool
-	// first and count are the range of the delivered records within the batch.
-	first, count int
+// minURLLifetime is how long a URL that is handed to the application lasts at least.
+const minURLLifetime = 5 * time.Minute
 
-	// lock guards the fields below. It is a channel rather than a mutex because it is held during a fetch, and a waiter
-	// must be able to stop when its context ends.
-	lock chan struct{}
-	// prefix is the batch's header, index and block table, or nil until they are known.
-	prefix []byte
-	index  *batch.Index
-	// run caches the bodies of all delivered records once they are fetched. runPos is their position in the batch.
-	run    []byte
-	runPos int64
+// ErrNoURL is wrapped by the error of Received.URL if no URL yields exactly the body.
+var ErrNoURL = errors.New("the body has no URL of its own")
+
+// ContentType returns the media type of the body, which is its header "content-type", or "" if it has none.
+func (m *Received) ContentType() string {
+	value, _ := contentTypeOf(m.Headers())
+	return value
 }
 
-func (c *Client) sourceOf(f *wire.Frame) *bodySource {
-	s := &bodySource{
-		client: c, url: f.Reference.URL, headers: f.Reference.Headers.Map(), pos: f.Reference.Pos, size: f.Reference.Len,
-		isBatch: f.Kind == wire.FrameBatch, first: int(f.First), count: f.Count, lock: make(chan struct{}, 1),
+// contentTypeOf returns the header "content-type", which producers may spell in any case.
+func contentTypeOf(headers map[string]string) (value string, ok bool) {
+	if value, ok := headers[headerContentType]; ok {
+		return value, true
 	}
-	if s.isBatch {
-		s.prefix = f.Payload
-	}
-	return s
-}
-
-// setReference points the message at the body that a JSON response refers to.
-func (m *Received) setReference(c *Client, ref *wire.Reference) error {
-	m.source = &bodySource{
-		client: c, url: ref.URL, headers: ref.Headers, pos: ref.Offset, size: ref.Length, isBatch: ref.Format == wire.FormatBatch,
-		lock: make(chan struct{}, 1),
-	}
-	if ref.Checksum != "" {
-		if _, err := fmt.Sscanf(ref.Checksum, "crc32c:%08x", &m.crc); err != nil {
-			return fmt.Errorf("checksum %q: %w", ref.Checksum, err)
+	for name, value := range headers {
+		if strings.EqualFold(name, headerContentType) {
+			return value, true
 		}
-		m.hasCRC = true
 	}
-	m.Size = ref.Length
-	if !m.source.isBatch {
-		return nil
+	return "", false
+}
+
+// Open returns the body as a stream, from memory or from the object store. The caller must close the stream, and ctx must
+// last as long as the stream is read. The caller may pause for any time: the download resumes where it broke, and
+// renews its URL, for which a claimed message needs its claim. A body above 16 MiB is read ahead in parallel ranges,
+// through at most 96 MiB of buffers for the whole Client.
+//
+// The stream ends with io.EOF only if the length and the checksum match. If the body is damaged, it fails with an error of
+// KindCorrupt before it yields its last bytes.
+func (m *Received) Open(ctx context.Context) (io.ReadCloser, error) {
+	if m.Err != nil {
+		return nil, m.Err
 	}
-	m.Size = -1
-	if ref.Record == nil || *ref.Record < 0 || *ref.Record >= queue.MaxBatchRecords {
-		return fmt.Errorf("a reference to a batch without a record number")
+	if !m.ByReference() {
+		return io.NopCloser(bytes.NewReader(m.Body)), nil
 	}
-	m.record = *ref.Record
-	m.source.first, m.source.count = m.record, 1
+	d, err := m.startDownload(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return d.stream(ctx)
+}
+
+// Bytes returns the whole body, and fetches it if needed, as Save does. It does not set Body.
+func (m *Received) Bytes(ctx context.Context) ([]byte, error) {
+	if m.Err != nil || !m.ByReference() {
+		return m.Body, m.Err
+	}
+	d, err := m.startDownload(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if at := d.current.Load(); at.source == nil {
+		return at.data, nil
+	}
+	body := make(memoryFile, d.size)
+	if err := d.copyTo(ctx, body); err != nil {
+		return nil, err
+	}
+	return body, nil
+}
+
+// memoryFile is an io.WriterAt of a fixed size.
+type memoryFile []byte
+
+func (f memoryFile) WriteAt(b []byte, pos int64) (int, error) { return copy(f[pos:], b), nil }
+
+// Save writes the body to a file, which it creates or replaces. The download resumes and renews its URL as for Open, and
+// fetches a body above 16 MiB in parallel ranges. If the checksum differs, it is repeated once and then fails with an error
+// of KindCorrupt.
+//
+// The file appears under path only when it is whole and verified. Until then it has a temporary name in the same directory.
+// Like os.WriteFile, Save does not sync the file to disk.
+func (m *Received) Save(ctx context.Context, path string) error {
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
+		return queue.Invalid("path", nil, "must name a regular file, and %s is none", path)
+	}
+	partial := filepath.Join(filepath.Dir(path), ".spillway-"+queue.NewIDs(nil).ID()+".partial")
+	// #nosec G302 G304 -- the caller chooses the directory, and the umask applies as for os.Create
+	file, err := os.OpenFile(partial, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
+	if err != nil {
+		return fmt.Errorf("save the body: %w", err)
+	}
+	if err := m.fill(ctx, file); err != nil {
+		return err
+	}
+	if err := os.Rename(partial, path); err != nil {
+		_ = os.Remove(partial)
+		return fmt.Errorf("save the body: %w", err)
+	}
 	return nil
 }
 
-// Open returns the body as a stream, from memory or from the object store. The stream ends with io.EOF only if the
-// checksum matches, and otherwise with an error of KindCorrupt. The caller must close the stream, and ctx must last as
-// long as the stream is read. A presigned URL expires queue.PresignTTL after the claim.
-func (m *Received) Open(ctx context.Context) (io.ReadCloser, error) {
-	switch {
-	case !m.ByReference():
-		return io.NopCloser(bytes.NewReader(m.Body)), nil
-	case m.source.isBatch:
-		return m.openRecord(ctx)
+// File saves the body as Save does, to a file in os.TempDir that only the current user can read, and returns its path.
+// Further calls return the same path. File must not be called concurrently for one message.
+//
+// A Consumer or Reader removes the file when the message's handler returns. For a message from elsewhere, such as
+// Client.Claim, call RemoveFile.
+func (m *Received) File(ctx context.Context) (path string, err error) {
+	if m.file != "" {
+		return m.file, nil
 	}
-	body, err := m.source.get(ctx, 0, m.source.size)
+	file, err := os.CreateTemp("", "spillway-body-*")
 	if err != nil {
-		return nil, err
+		return "", fmt.Errorf("save the body: %w", err)
 	}
-	return m.verified(body), nil
+	if err := m.fill(ctx, file); err != nil {
+		return "", err
+	}
+	m.file = file.Name()
+	return m.file, nil
 }
 
-// Bytes returns the whole body, and fetches it if needed. It does not set Body.
-func (m *Received) Bytes(ctx context.Context) ([]byte, error) {
+// RemoveFile removes the file that File has created. It does nothing if there is none, or if it was moved.
+func (m *Received) RemoveFile() error {
+	if m.file == "" {
+		return nil
+	}
+	if err := os.Remove(m.file); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("remove the body's file: %w", err)
+	}
+	m.file = ""
+	return nil
+}
+
+// removeFileOf removes the file of a message whose handler has ended. A failure is not the handler's, and is only logged.
+func (c *Client) removeFileOf(m *Received) {
+	if err := m.RemoveFile(); err != nil {
+		c.logger.Warn("spillway: a temporary file remains", "error", err)
+	}
+}
+
+// fill writes the body to a new file and closes that. It removes the file on failure.
+func (m *Received) fill(ctx context.Context, file *os.File) error {
+	err := m.writeTo(ctx, file)
+	if closeErr := file.Close(); err == nil && closeErr != nil {
+		err = fmt.Errorf("save the body: %w", closeErr)
+	}
+	if err != nil {
+		_ = os.Remove(file.Name())
+	}
+	return err
+}
+
+func (m *Received) writeTo(ctx context.Context, w io.WriterAt) error {
+	if m.Err != nil {
+		return m.Err
+	}
 	if !m.ByReference() {
-		return m.Body, nil
-	}
-	if m.source.isBatch {
-		return m.recordBytes(ctx)
-	}
-	r, err := m.Open(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = r.Close() }()
-	return readBounded(r, m.Size, m.Size)
-}
-
-// openRecord opens a body that is part of a batch. It streams a large uncompressed body. Any other body is read whole,
-// because it shares a block of at most batch.MaxBlockBytes with other bodies.
-func (m *Received) openRecord(ctx context.Context) (io.ReadCloser, error) {
-	index, err := m.source.open(ctx)
-	if err != nil {
-		return nil, err
-	}
-	pos, length := index.Span(m.record, 1)
-	e, ok := index.Entry(m.record)
-	if ok && length == e.BodyLen && length > batch.MaxBlockBytes {
-		// The span is longer than any compressed block and equals the body's length, so the body is uncompressed.
-		m.crc, m.hasCRC, m.Size = e.BodyCRC, true, e.BodyLen
-		body, err := m.source.get(ctx, pos, length)
-		if err != nil {
-			return nil, err
-		}
-		return m.verified(body), nil
-	}
-	b, err := m.recordBytes(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return io.NopCloser(bytes.NewReader(b)), nil
-}
-
-// maxRunBytes limits the bodies of one delivery that are fetched in a single request. They stay in memory as long as
-// any of their messages does.
-const maxRunBytes = 8 << 20
-
-func (m *Received) recordBytes(ctx context.Context) ([]byte, error) {
-	s := m.source
-	index, err := s.open(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if m.record >= index.Count() {
-		return nil, &queue.Error{Op: opFetch, Kind: queue.KindCorrupt, Message: "the batch does not have this record"}
-	}
-	bodies, pos, err := s.bodies(ctx, index, m.record)
-	if err != nil {
-		return nil, err
-	}
-	r, err := batch.OpenRun(s.prefix, bodies, pos, m.record, 1)
-	if err != nil {
-		return nil, err
-	}
-	var rec batch.Record
-	if !r.Next(&rec) {
-		return nil, r.Err()
-	}
-	m.Size = int64(len(rec.Body))
-	return rec.Body, nil
-}
-
-func (s *bodySource) acquire(ctx context.Context) error {
-	select {
-	case s.lock <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return canceled(ctx, opFetch)
-	}
-}
-
-func (s *bodySource) release() { <-s.lock }
-
-// open returns the batch's index, and fetches it if the response did not include it.
-func (s *bodySource) open(ctx context.Context) (*batch.Index, error) {
-	if err := s.acquire(ctx); err != nil {
-		return nil, err
-	}
-	defer s.release()
-	if s.index != nil {
-		return s.index, nil
-	}
-	if s.prefix == nil {
-		head, err := s.read(ctx, 0, batch.HeaderSize)
-		if err != nil {
-			return nil, err
-		}
-		h, err := batch.ParseHeader(head)
-		if err != nil {
-			return nil, err
-		}
-		if s.prefix, err = s.read(ctx, 0, int64(h.PrefixLen())); err != nil {
-			s.prefix = nil
-			return nil, err
-		}
-	}
-	index, err := batch.OpenIndex(s.prefix)
-	if err != nil {
-		return nil, err
-	}
-	s.index = index
-	return index, nil
-}
-
-// bodies returns bytes that include the record's body, and their position in the batch. If the bodies of the whole
-// delivery fit in maxRunBytes, it fetches them all once and caches them.
-func (s *bodySource) bodies(ctx context.Context, index *batch.Index, record int) ([]byte, int64, error) {
-	if err := s.acquire(ctx); err != nil {
-		return nil, 0, err
-	}
-	defer s.release()
-	if s.run != nil {
-		return s.run, s.runPos, nil
-	}
-	if s.first+s.count <= index.Count() {
-		if pos, length := index.Span(s.first, s.count); length <= maxRunBytes {
-			b, err := s.read(ctx, pos, length)
-			if err == nil {
-				s.run, s.runPos = b, pos
-			}
-			return b, pos, err
-		}
-	}
-	pos, length := index.Span(record, 1)
-	b, err := s.read(ctx, pos, length)
-	return b, pos, err
-}
-
-// read reads length bytes at pos of the source, and retries transient errors.
-func (s *bodySource) read(ctx context.Context, pos, length int64) (b []byte, err error) {
-	if pos < 0 || length < 0 || pos+length > s.size {
-		return nil, &queue.Error{Op: opFetch, Kind: queue.KindCorrupt, Message: "the batch is larger than its object"}
-	}
-	if length == 0 {
-		return []byte{}, nil
-	}
-	_, err = s.client.withRetries(ctx, s.client.retry.Attempts, true, func() error {
-		attemptCtx, cancel := context.WithTimeout(ctx, s.client.retry.AttemptTimeout+transferTime(length))
-		defer cancel()
-		body, err := s.getOnce(attemptCtx, ctx, pos, length)
-		if err != nil {
-			return err
-		}
-		defer drainAndClose(body)
-		b = make([]byte, length)
-		if _, err := io.ReadFull(body, b); err != nil {
-			return transportError(ctx, opFetch, err)
+		if _, err := w.WriteAt(m.Body, 0); err != nil {
+			return fmt.Errorf("save the body: %w", err)
 		}
 		return nil
-	})
-	return b, err
-}
-
-// get opens a range of the source as a stream. Errors while reading the stream are not retried: a consumer releases the
-// message, and the next claim gets a fresh URL.
-func (s *bodySource) get(ctx context.Context, pos, length int64) (body io.ReadCloser, err error) {
-	_, err = s.client.withRetries(ctx, s.client.retry.Attempts, true, func() error {
-		body, err = s.getOnce(ctx, ctx, pos, length)
+	}
+	d, err := m.startDownload(ctx)
+	if err != nil {
 		return err
-	})
-	return body, err
+	}
+	return d.copyTo(ctx, w)
 }
 
-// getOnce sends one range request. ctx is derived from parent, the caller's context.
-func (s *bodySource) getOnce(ctx, parent context.Context, pos, length int64) (io.ReadCloser, error) {
-	if length == 0 {
-		return http.NoBody, nil
+// URL returns a presigned URL from which a tool such as curl or ffprobe can read the body, without headers or credentials.
+// The URL lasts for at least 5 more minutes, and is a secret until then. Call URL again for a later one. Unlike Open, a
+// tool does not verify the body's checksum.
+//
+// The error wraps ErrNoURL if the body is only a part of an object, as that of a small message is, or if the URL needs
+// headers. Use File or Open for such a body.
+func (m *Received) URL(ctx context.Context) (string, error) {
+	if m.Err != nil {
+		return "", m.Err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.url, http.NoBody)
-	if err != nil {
-		return nil, malformed(opFetch, err)
-	}
-	pos += s.pos
-	req.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", pos, pos+length-1))
-	resp, err := s.client.doPresigned(parent, opFetch, req, s.headers)
-	if err != nil {
-		return nil, err
-	}
-	// A store may respond with 200 if the range covers the whole object.
-	if resp.StatusCode == http.StatusPartialContent || pos == 0 && resp.ContentLength == length {
-		return resp.Body, nil
-	}
-	drainAndClose(resp.Body)
-	return nil, malformed(opFetch, fmt.Errorf("the object store does not support ranges"))
-}
-
-// verified wraps a stream so that it is checked against the message's length and checksum.
-func (m *Received) verified(body io.ReadCloser) io.ReadCloser {
-	v := &verifier{body: body, left: m.Size, sum: m.crc}
-	if m.hasCRC {
-		v.hash = crc32.New(castagnoli())
-	}
-	return v
-}
-
-// verifier is a reader that fails unless its stream has the expected length and checksum.
-type verifier struct {
-	body io.ReadCloser
-	left int64
-	hash interface {
-		io.Writer
-		Sum32() uint32
-	} // nil if no checksum is known
-	sum uint32
-	err error
-}
-
-func (v *verifier) Read(b []byte) (int, error) {
-	if v.err != nil {
-		return 0, v.err
-	}
-	n, err := v.body.Read(b)
-	v.left -= int64(n)
-	if v.hash != nil {
-		_, _ = v.hash.Write(b[:n]) // a hash never returns an error
-	}
-	switch {
-	case v.left < 0:
-		n, err = 0, &queue.Error{Op: opFetch, Kind: queue.KindCorrupt, Message: "the body is larger than expected"}
-	case err == io.EOF && v.left > 0:
-		err = &queue.Error{
-			Op: opFetch, Kind: queue.KindUnavailable, Err: io.ErrUnexpectedEOF,
-			Message: "the connection broke before the end of the body",
+	s := m.source
+	if s == nil || s.whyNoURL() != "" || s.expires.Sub(s.client.clock()) < minURLLifetime {
+		if m.origin == nil {
+			return "", noURL("it did not come from a server")
 		}
-	case v.left == 0 && v.hash != nil && v.hash.Sum32() != v.sum:
-		n, err = 0, &queue.Error{Op: opFetch, Kind: queue.KindCorrupt, Message: "checksum mismatch of the body"}
+		fresh, err := m.renewReference(ctx, 0)
+		if err != nil {
+			return "", err
+		}
+		if fresh.source == nil {
+			return "", noURL("the server delivers it only inline")
+		}
+		s = fresh.source
 	}
-	v.err = err
-	return n, err
+	if reason := s.whyNoURL(); reason != "" {
+		return "", noURL(reason)
+	}
+	url, _ := s.client.endpoints.relocate(s.url)
+	return url, nil
 }
 
-func (v *verifier) Close() error { return v.body.Close() }
+// whyNoURL says why the source's URL does not yield exactly one body, or returns "" if it does.
+func (s *bodySource) whyNoURL() string {
+	switch {
+	case s.isBatch || s.pos != 0:
+		return "it is only a part of a stored object"
+	case len(s.headers) > 0:
+		return "the server has signed a URL that works only with headers"
+	}
+	return ""
+}
+
+func noURL(reason string) error {
+	return &queue.Error{Op: "get body URL", Kind: queue.KindInvalid, Message: "use a file or a stream", Err: fmt.Errorf("%w: %s", ErrNoURL, reason)}
+}

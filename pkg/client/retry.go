@@ -19,9 +19,13 @@ type RetryPolicy struct {
 	// MinDelay and MaxDelay bound the delay before a retry, which doubles each time. Jitter then reduces it by up to
 	// half. Defaults: 50 ms and 5 s. A longer Retry-After from the server takes precedence.
 	MinDelay, MaxDelay time.Duration
-	// AttemptTimeout limits one attempt, in addition to the wait of a long poll and the time that an upload needs.
+	// AttemptTimeout limits one attempt, in addition to the wait of a long poll. It does not apply to transfers.
 	// Default: 30 s, which is longer than the server takes for a commit.
 	AttemptTimeout time.Duration
+	// StallTimeout aborts an attempt to upload or download a body when no byte has moved for this long. Time in which the
+	// application does not read or supply bytes does not count. Nothing limits the duration of a transfer: the count of
+	// Attempts restarts whenever it makes progress. Default: 30 s.
+	StallTimeout time.Duration
 }
 
 const (
@@ -29,16 +33,18 @@ const (
 	defaultMinDelay       = 50 * time.Millisecond
 	defaultMaxDelay       = 5 * time.Second
 	defaultAttemptTimeout = 30 * time.Second
+	defaultStallTimeout   = 30 * time.Second
 )
 
 func (p RetryPolicy) withDefaults() (RetryPolicy, error) {
-	if p.Attempts < 0 || p.MinDelay < 0 || p.MaxDelay < 0 || p.AttemptTimeout < 0 {
+	if p.Attempts < 0 || p.MinDelay < 0 || p.MaxDelay < 0 || p.AttemptTimeout < 0 || p.StallTimeout < 0 {
 		return p, queue.Invalid("retry", 0, "must not be negative")
 	}
 	p.Attempts = cmp.Or(p.Attempts, defaultAttempts)
 	p.MinDelay = cmp.Or(p.MinDelay, defaultMinDelay)
 	p.MaxDelay = max(cmp.Or(p.MaxDelay, defaultMaxDelay), p.MinDelay)
 	p.AttemptTimeout = cmp.Or(p.AttemptTimeout, defaultAttemptTimeout)
+	p.StallTimeout = cmp.Or(p.StallTimeout, defaultStallTimeout)
 	return p, nil
 }
 

@@ -121,8 +121,10 @@ func TestProducerSplitsReferences(t *testing.T) {
 	messages := sized(4, 10)
 	for i := range messages {
 		messages[i].Headers = map[string]string{"padding": strings.Repeat("x", 2000)}
+		messages[i].DeliverAt = time.Unix(1, 0) // keeps the body out of a batch
 	}
-	results := sendAll(t, connectTo(t, proxy.URL, nil), client.ProducerOptions{Lanes: 1, ReferenceAbove: 1}, messages)
+	// Only an ordered producer waits for all four uploads, and so is sure to submit them together.
+	results := sendAll(t, connectTo(t, proxy.URL, nil), client.ProducerOptions{Ordered: true, ReferenceAbove: 1}, messages)
 	if failed := expectStored(t, server.Client, messages, results); failed != nil || proxy.Refused() != 1 {
 		t.Errorf("messages %v failed, and %d requests were refused; want none and 1", failed, proxy.Refused())
 	}

@@ -2,29 +2,21 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"crypto/md5" // #nosec G501 -- only for its size
 	"encoding/base64"
 	"errors"
-	"fmt"
-	"hash/crc32"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// minUploadRate is the slowest tolerated transfer, in bytes per second. The timeout of a transfer is the attempt
-// timeout plus the time that the body takes at this rate.
-const minUploadRate = 256 << 10
-
-// castagnoli returns the CRC-32C table, which the standard library caches.
-func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
-
-func transferTime(size int64) time.Duration {
-	return time.Duration(size/minUploadRate) * time.Second
-}
+const opUpload = "upload"
 
 // Object is an uploaded object. Submit it with Client.Reference before garbage collection deletes it.
 type Object struct {
@@ -34,6 +26,8 @@ type Object struct {
 	// CRC32C is the checksum of the object's bytes. It is valid only if HasCRC is set.
 	CRC32C uint32
 	HasCRC bool
+	// ContentType, if set, becomes the header "content-type" of the message, unless the message has that header.
+	ContentType string
 }
 
 // checksum returns the checksum in the API's format, or "" if there is none.
@@ -41,231 +35,271 @@ func (o Object) checksum() string {
 	if !o.HasCRC {
 		return ""
 	}
-	return fmt.Sprintf("crc32c:%08x", o.CRC32C)
+	return formatCRC(o.CRC32C)
 }
 
-// Upload writes size bytes of r, 0 to queue.MaxUploadBytes, directly to the object store. An io.ReadSeeker is read
-// twice from its current position: first to compute a checksum, which the store verifies, and then for the upload,
-// which is retried on failure. Any other reader is read once, without a checksum or retries.
+// UploadOptions are the optional arguments of Client.UploadWith, Producer.SendReader and Producer.SendFile.
+type UploadOptions struct {
+	// ContentType is the media type of the body, such as "video/mp4". See Received.ContentType.
+	ContentType string
+	// Progress, if set, is called with the number of bytes sent and their total. done never decreases, and equals total only
+	// in the last call, when the object is stored. Calls are frequent, do not overlap, and must not block.
+	Progress func(done, total int64)
+}
+
+func (o UploadOptions) validate(size int64) error {
+	switch {
+	case size < 0 || size > queue.MaxUploadBytes:
+		return queue.Invalid("size", queue.Bound(size, 0, queue.MaxUploadBytes), "must be 0 to %d bytes, not %d", int64(queue.MaxUploadBytes), size)
+	case !validContentType(o.ContentType):
+		return queue.Invalid("content_type", maxContentTypeBytes, "must be at most %d printable ASCII characters", maxContentTypeBytes)
+	}
+	return nil
+}
+
+const maxContentTypeBytes = 255
+
+func validContentType(s string) bool {
+	return len(s) <= maxContentTypeBytes && !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' })
+}
+
+// Upload writes the next size bytes of r, 0 to queue.MaxUploadBytes, directly to the object store, with a checksum that the
+// store verifies. A body above 16 MiB goes in parts, up to 12 at a time for the whole Client, and only a failed part is sent
+// again. The upload may take any time while it makes progress; see RetryPolicy.StallTimeout.
+//
+// A reader that has ReadAt and Seek, such as a file, is read by position and needs no buffers. Its bytes must not change. Any
+// other reader is read in order, through at most 96 MiB of buffers for the whole Client and 16 MiB for each upload. If ctx
+// ends, Upload does not wait for a call of Read that blocks. If it fails, it seeks back to where it began, if it can.
+//
+// A server without multipart uploads takes every body in one request. That is not retried if the body exceeds 16 MiB and r
+// cannot seek.
 func (c *Client) Upload(ctx context.Context, topic string, r io.Reader, size int64) (Object, error) {
-	if size < 0 || size > queue.MaxUploadBytes {
-		return Object{}, queue.Invalid("size", queue.Bound(size, 0, queue.MaxUploadBytes),
-			"must be 0 to %d bytes, not %d", int64(queue.MaxUploadBytes), size)
+	return c.UploadWith(ctx, topic, r, size, UploadOptions{})
+}
+
+// UploadWith is Upload with a content type or a progress callback.
+func (c *Client) UploadWith(ctx context.Context, topic string, r io.Reader, size int64, o UploadOptions) (Object, error) {
+	if err := o.validate(size); err != nil {
+		return Object{}, err
 	}
-	up := upload{op: "upload", object: Object{Size: size}}
-	seeker, ok := r.(io.ReadSeeker)
-	if !ok {
-		up.open = func() (io.Reader, error) { return r, nil }
-		return c.upload(ctx, topic, up)
-	}
-	start, err := seeker.Seek(0, io.SeekCurrent)
-	if err != nil {
-		return Object{}, fmt.Errorf("seek in the upload: %w", err)
-	}
-	sum := crc32.New(castagnoli())
-	if _, err := io.CopyN(sum, seeker, size); err != nil {
-		return Object{}, fmt.Errorf("read the upload's %d bytes: %w", size, err)
-	}
-	up.object.CRC32C, up.object.HasCRC = sum.Sum32(), true
-	up.rewindable = true
-	up.open = func() (io.Reader, error) {
-		_, err := seeker.Seek(start, io.SeekStart)
-		return seeker, err
-	}
-	return c.upload(ctx, topic, up)
+	return c.newUpload(topic, r, size, o).run(ctx)
 }
 
 // UploadBytes is Upload for data in memory.
 func (c *Client) UploadBytes(ctx context.Context, topic string, data []byte) (Object, error) {
-	return c.upload(ctx, topic, upload{
-		op:         "upload",
-		object:     Object{Size: int64(len(data)), CRC32C: crc32.Checksum(data, castagnoli()), HasCRC: true},
-		rewindable: true,
-		open:       func() (io.Reader, error) { return bytes.NewReader(data), nil },
-	})
+	return c.Upload(ctx, topic, bytes.NewReader(data), int64(len(data)))
 }
 
-// upload describes one object to upload.
-type upload struct {
-	op     string
-	object Object
-	// rewindable says that open may be called more than once.
-	rewindable bool
-	open       func() (io.Reader, error)
+// CreateUploadOptions are the optional arguments of CreateUpload.
+type CreateUploadOptions struct {
+	// CRC32C, if HasCRC is set, is the checksum that the uploaded bytes must have.
+	CRC32C uint32
+	HasCRC bool
+	// MD5, if set, is the digest that they must have, 16 bytes. It is used only if the store may ignore CRC32C.
+	MD5 []byte
 }
 
-// upload requests a presigned URL and uploads the object to it. Each attempt requests a new URL, because the previous
-// one may have caused the failure. A partly written object is left to garbage collection.
-func (c *Client) upload(ctx context.Context, topic string, up upload) (o Object, err error) {
-	maxAttempts := c.retry.Attempts
-	if !up.rewindable {
-		maxAttempts = 1
+// PresignedUpload lets someone without credentials, such as a browser, upload one object.
+type PresignedUpload struct {
+	// Object is what to pass to Client.Reference once the upload is done.
+	Object Object
+	// The uploader sends the body to URL with Method and exactly these Headers, and may add a Content-Type. Status 409 or 412
+	// means that an earlier request has stored the object. URL is a secret.
+	URL     string
+	Method  string
+	Headers map[string]string
+	// Expires is when the URL expires, by the server's clock.
+	Expires time.Time
+	// MD5Required reports that the store may ignore CRC32C, and verifies the bytes only if CreateUploadOptions.MD5 was set.
+	MD5Required bool
+}
+
+// CreateUpload returns a URL for uploading exactly size bytes, 0 to queue.MaxUploadBytes, in one request. It uploads nothing.
+func (c *Client) CreateUpload(ctx context.Context, topic string, size int64, o CreateUploadOptions) (*PresignedUpload, error) {
+	if err := (UploadOptions{}).validate(size); err != nil {
+		return nil, err
 	}
-	_, err = c.withRetries(ctx, maxAttempts, true, func() error {
-		o, err = c.uploadOnce(ctx, topic, up)
+	if len(o.MD5) != 0 && len(o.MD5) != md5.Size {
+		return nil, queue.Invalid("md5", md5.Size, "must have %d bytes, not %d", md5.Size, len(o.MD5))
+	}
+	object := Object{Size: size, CRC32C: o.CRC32C, HasCRC: o.HasCRC}
+	var target *wire.Upload
+	var md5Required bool
+	u := &upload{transfer: transfer{client: c}, topic: topic}
+	err := u.newRetrier().run(ctx, opUpload, func() (err error) {
+		target, md5Required, err = u.requestURL(ctx, object, base64.StdEncoding.EncodeToString(o.MD5))
 		return err
 	})
-	if api, ok := errors.AsType[*APIError](err); ok && !api.Code.Retryable() {
-		api.Retryable = false // every attempt had a fresh URL, so expiry was not the cause
-	}
-	return o, err
-}
-
-func (c *Client) uploadOnce(ctx context.Context, topic string, up upload) (Object, error) {
-	o := up.object
-	var response wire.UploadsAnswer
-	r := &request{
-		op: up.op, method: http.MethodPost, path: topicPath(topic, "uploads"), out: &response,
-		in: &wire.UploadsRequest{Objects: []wire.ObjectIn{{Size: &o.Size, Checksum: o.checksum()}}},
-	}
-	if err := c.onTopic(ctx, topic, r); err != nil {
-		return o, err
-	}
-	if len(response.Uploads) != 1 {
-		return o, malformed(up.op, errCount(len(response.Uploads), 1))
-	}
-	target := &response.Uploads[0]
-	if target.Error != nil {
-		return o, apiError(up.op, target.Error)
-	}
-	body, err := up.open()
-	if err != nil {
-		return o, fmt.Errorf("read the upload again: %w", err)
-	}
-	o.Name = target.Object
-	return o, c.put(ctx, up.op, target, body, o.Size)
-}
-
-// put sends the object to its presigned URL.
-func (c *Client) put(parent context.Context, op string, target *wire.Upload, body io.Reader, size int64) error {
-	ctx, cancel := context.WithTimeout(parent, c.retry.AttemptTimeout+transferTime(size))
-	defer cancel()
-	// LimitReader also hides any Close method from net/http, because the caller owns the reader.
-	body = io.LimitReader(body, size)
-	if size == 0 {
-		body = http.NoBody
-	}
-	req, err := http.NewRequestWithContext(ctx, target.Method, target.URL, body)
-	if err != nil {
-		return malformed(op, err)
-	}
-	req.ContentLength = size
-	resp, err := c.doPresigned(parent, op, req, target.Headers) //nolint:bodyclose // drainAndClose closes it
-	if err == nil {
-		drainAndClose(resp.Body)
-		return nil
-	}
-	if api, ok := errors.AsType[*APIError](err); ok {
-		// Retry if the bytes were damaged in transit or the URL had expired.
-		api.Retryable = api.Retryable || staleURL(err) || api.Code == queue.CodeObjectInvalid
-	}
-	return err
-}
-
-// Reference describes an uploaded object to submit. If Batch is set, the object is an encoded batch. Otherwise it is
-// the body of Message, whose Body field stays empty.
-type Reference struct {
-	Object  Object
-	Batch   bool
-	Message Message
-}
-
-// ReferenceResult is the outcome of one reference. Results has one entry for a body. For a batch it has one entry per
-// record, in the batch's order, or a single entry if the whole batch was rejected.
-type ReferenceResult struct {
-	Results []Result
-}
-
-// Reference submits uploaded objects as messages: 1 to queue.MaxReferences, at most one of them a batch. It
-// returns a result for each, in order. The guard and the returned error work as in Produce.
-func (c *Client) Reference(ctx context.Context, topic string, references []Reference, guard Guard) ([]ReferenceResult, error) {
-	if c.tracing(ctx) {
-		return c.referenceTraced(ctx, topic, references, guard)
-	}
-	return c.reference(ctx, topic, references, guard)
-}
-
-func (c *Client) reference(ctx context.Context, topic string, references []Reference, guard Guard) ([]ReferenceResult, error) {
-	batches := 0
-	for i := range references {
-		if references[i].Batch {
-			batches++
-		}
-	}
-	if len(references) == 0 || len(references) > queue.MaxReferences || batches > 1 {
-		return nil, queue.Invalid("references", queue.MaxReferences, "must be 1 to %d, and at most one batch", queue.MaxReferences)
-	}
-	results, err := c.submit(ctx, topic, references, guard, 0)
 	if err != nil {
 		return nil, err
 	}
-	// An accepted batch has one result per record, and a rejected one has a single result. Either way, the batch gets
-	// the results that the other references do not account for.
-	ofBatch := len(results) - len(references) + batches
-	if ofBatch < batches || batches == 0 && ofBatch > 0 {
-		return nil, malformed("reference", errCount(len(results), len(references)))
-	}
-	out := make([]ReferenceResult, len(references))
-	for i := range references {
-		n := 1
-		if references[i].Batch {
-			n = ofBatch
-		}
-		out[i].Results, results = results[:n:n], results[n:]
-	}
-	return out, nil
+	object.Name = target.Object
+	return &PresignedUpload{
+		Object: object, URL: target.URL, Method: target.Method, Headers: target.Headers,
+		Expires: target.ExpiresAt.Millis().Time(), MD5Required: md5Required,
+	}, nil
 }
 
-// submit submits uploaded objects and returns the results of all messages. attempts overrides RetryPolicy.Attempts
-// unless it is 0.
-func (c *Client) submit(ctx context.Context, topic string, references []Reference, guard Guard, attempts int) ([]Result, error) {
-	req := wire.ReferencesRequest{
-		References: make([]wire.ReferenceIn, len(references)), Producer: guard.producer(), Fence: guard.Fence, ExpectedOffset: guard.expected(),
+// upload is the transfer of one body to the object store.
+type upload struct {
+	transfer
+	topic       string
+	contentType string
+	source      *uploadSource
+	progress    *uploadProgress
+}
+
+func (c *Client) newUpload(topic string, r io.Reader, size int64, o UploadOptions) *upload {
+	return &upload{
+		transfer: transfer{client: c}, topic: topic, contentType: o.ContentType, source: newUploadSource(r, size),
+		progress: &uploadProgress{client: c, report: o.Progress, total: size},
 	}
-	for i := range references {
-		req.References[i] = referenceIn(&references[i])
+}
+
+func (u *upload) run(ctx context.Context) (Object, error) {
+	object, err := u.send(ctx)
+	if err != nil {
+		u.source.rewind()
+		return Object{}, err
 	}
-	return c.produceJSON(ctx, topic, &request{
-		op: opReference, method: http.MethodPost, path: topicPath(topic, "references"), in: &req,
-		guard: guard, idempotent: guard.idempotent(), attempts: attempts,
+	u.source.skipBody()
+	u.progress.finish()
+	object.ContentType = u.contentType
+	return object, nil
+}
+
+// send uploads the body in the way that its size and the server allow.
+func (u *upload) send(ctx context.Context) (Object, error) {
+	if u.source.size <= parallelAbove {
+		whole, err := u.source.piece(ctx, 0, u.source.size, func(size int64) []byte { return make([]byte, size) })
+		if err != nil {
+			return Object{}, err
+		}
+		return u.sendWhole(ctx, whole)
+	}
+	object, err := u.sendParts(ctx)
+	if hasType[uploadGoneError](err) && u.source.rewind() {
+		u.progress.restart()
+		object, err = u.sendParts(ctx)
+	}
+	if isRejectedAsInvalid(err) && u.source.rewind() { // by an older server
+		u.progress.restart()
+		return u.sendWhole(ctx, u.source.unbuffered())
+	}
+	return object, err
+}
+
+// sendWhole uploads the body in one PUT. Each attempt has a new URL and object, because the previous URL may have caused the
+// failure. An object whose response was lost is left to garbage collection.
+func (u *upload) sendWhole(ctx context.Context, p *piece) (Object, error) {
+	object := Object{Size: p.size}
+	retrier := u.newRetrier()
+	err := retrier.run(ctx, opUpload, func() error {
+		target, err := u.signWhole(ctx, p)
+		if err != nil {
+			return err
+		}
+		object.Name = target.Object
+		err = u.put(ctx, retrier, p, target, u.contentType)
+		if err != nil && p.once {
+			return sourceError{err}
+		}
+		return err
 	})
+	object.CRC32C, object.HasCRC = p.crc, p.hasCRC
+	return object, err
 }
 
-// produceJSON sends a produce request whose response has one result per message.
-func (c *Client) produceJSON(ctx context.Context, topic string, r *request) ([]Result, error) {
-	var response wire.ProduceAnswer
-	r.out = &response
-	if err := c.onProduce(ctx, topic, r); err != nil {
+// signWhole requests the URL for a whole body, with the digests that the store verifies.
+func (u *upload) signWhole(ctx context.Context, p *piece) (*wire.Upload, error) {
+	for withMD5 := u.client.md5Required.Load(); ; withMD5 = true {
+		if err := p.digest(ctx, withMD5); err != nil {
+			return nil, err
+		}
+		target, md5Required, err := u.requestURL(ctx, Object{Size: p.size, CRC32C: p.crc, HasCRC: p.hasCRC}, p.md5)
+		if err != nil || withMD5 || !md5Required {
+			return target, err
+		}
+	}
+}
+
+// requestURL requests the URL for one PUT of an object. md5 may be empty.
+func (u *upload) requestURL(ctx context.Context, o Object, md5 string) (target *wire.Upload, md5Required bool, err error) {
+	request := &wire.UploadsRequest{Objects: []wire.ObjectIn{{Size: &o.Size, Checksum: o.checksum(), MD5: md5}}}
+	response, err := u.call(ctx, request, 1)
+	if md5 != "" && isRejectedAsInvalid(err) { // by an older server
+		request.Objects[0].MD5 = ""
+		response, err = u.call(ctx, request, 1)
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	u.client.md5Required.Store(response.MD5Required)
+	return &response.Uploads[0], response.MD5Required, nil
+}
+
+// call makes one attempt of POST uploads, whose response must have this many URLs.
+func (u *upload) call(ctx context.Context, in *wire.UploadsRequest, urls int) (*wire.UploadsAnswer, error) {
+	var response wire.UploadsAnswer
+	timeout := u.client.retry.AttemptTimeout
+	r := &request{
+		op: opUpload, method: http.MethodPost, path: topicPath(u.topic, "uploads"), in: in, out: &response,
+		attempts: 1, timeout: min(timeout, cmp.Or(u.period, timeout)),
+	}
+	if err := u.client.onTopic(ctx, u.topic, r); err != nil {
 		return nil, err
 	}
-	out := make([]Result, len(response.Results))
-	for i := range out {
-		var err error
-		if out[i], err = resultOf(r.op, &response.Results[i]); err != nil {
+	if len(response.Uploads) != urls {
+		return nil, malformed(opUpload, errCount(len(response.Uploads), urls))
+	}
+	for i := range response.Uploads {
+		if err := apiError(opUpload, response.Uploads[i].Error); err != nil {
 			return nil, err
 		}
 	}
-	return out, nil
+	return &response, nil
 }
 
-func referenceIn(r *Reference) wire.ReferenceIn {
-	in := wire.ReferenceIn{
-		Object: r.Object.Name, Format: wire.FormatBatch, Size: &r.Object.Size, Checksum: r.Object.checksum(),
+// put makes one attempt to send a piece to its presigned URL. contentType may be empty.
+func (u *upload) put(ctx context.Context, retrier *retrier, p *piece, target *wire.Upload, contentType string) error {
+	content, err := p.open()
+	if err != nil {
+		return readError(err)
 	}
-	if r.Batch {
-		return in
+	request := u.client.newPresignedRequest(withSmallSendQueue(ctx), opUpload)
+	defer request.close()
+	body := &putBody{request: request, piece: p, content: content, progress: u.progress}
+	var reader io.Reader = body
+	if p.size == 0 {
+		reader = http.NoBody
 	}
-	m := &r.Message
-	in.Format, in.Headers, in.DedupID = wire.FormatPayload, m.Headers, m.DedupID
-	if len(m.Key) > 0 {
-		in.KeyBase64 = base64.StdEncoding.EncodeToString(m.Key)
+	header := http.Header{}
+	if contentType != "" {
+		header.Set("Content-Type", contentType)
 	}
-	if m.Delay != nil {
-		in.Delay = Seconds(*m.Delay)
+	furthest := p.furthest
+	resp, err := request.send(target.Method, target.URL, header, target.Headers, reader, p.size) //nolint:bodyclose // drainAndClose closes it
+	if err == nil {
+		request.expectProgress()
+		drainAndClose(resp.Body)
 	}
-	in.DeliverAt = formatDeliverAt(m.DeliverAt)
-	if m.TTL != 0 {
-		in.TTL = Seconds(m.TTL)
+	if readErr := body.detach(); readErr != nil {
+		return readErr
 	}
-	return in
+	if body.sent > furthest {
+		retrier.restart()
+	}
+	if body.sent == p.size && request.stalled() {
+		p.responseTimeouts++
+	}
+	api, ok := errors.AsType[*APIError](err)
+	switch {
+	case !ok:
+		return err
+	case api.Status == http.StatusPreconditionFailed, api.Status == http.StatusConflict && api.Code != queue.CodeUnavailable:
+		return nil // an earlier attempt has stored the piece
+	}
+	// Retry if the bytes were damaged in transit or the URL had expired.
+	api.Retryable = api.Retryable || staleURL(err) || api.Code == queue.CodeObjectInvalid
+	return err
 }

@@ -62,6 +62,10 @@ func run(ctx context.Context, command, endpoint string, args []string) error {
 		return produce(ctx, c, s)
 	case "consume":
 		return consume(ctx, c, s, func(ctx context.Context, m *client.Received) error { return report(ctx, args[0], m, m.Body) })
+	case "upload":
+		return upload(ctx, c, s, args)
+	case "download":
+		return download(ctx, c, s, args[0])
 	case "block":
 		return consume(ctx, c, s, block)
 	case "await-cancellation":

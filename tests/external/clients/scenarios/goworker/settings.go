@@ -22,15 +22,22 @@ type settings struct {
 	TokenFile     string `json:"token_file"`
 	ThrowingHooks bool   `json:"throwing_hooks"`
 	Health        bool   `json:"health"`
+
+	StallTimeout float64 `json:"stall_timeout"`
+	ContentType  string  `json:"content_type"`
+	ReadDelay    float64 `json:"read_delay"`
+	ReadPause    float64 `json:"read_pause"`
 }
 
-func seconds(n int) time.Duration { return time.Duration(n) * time.Second }
+func seconds[T int | float64](n T) time.Duration {
+	return time.Duration(float64(n) * float64(time.Second))
+}
 
 // HookError is the value with which hooks panic. It has the same name in every worker.
 type HookError struct{}
 
 func (s settings) clientOptions() client.Options {
-	var o client.Options
+	o := client.Options{Retry: client.RetryPolicy{StallTimeout: seconds(s.StallTimeout)}}
 	if s.TokenFile != "" {
 		o.Signer = tokenFile(s.TokenFile)
 	}
