@@ -334,7 +334,7 @@ func TestUploadReplacesExpiredURL(t *testing.T) {
 }
 
 // referenceTo returns a message that was peeked by reference.
-func referenceTo(t *testing.T, c *Client, reference wire.Reference) *Received {
+func referenceTo(t testing.TB, c *Client, reference wire.Reference) *Received {
 	t.Helper()
 	m, err := receivedOfJSON(c, "orders", "peek", &wire.Message{ID: MessageID{Segment: fakeSegment}.String(), Reference: &reference})
 	if err != nil {

@@ -14,8 +14,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const headerContentType = "content-type"
-
 // minURLLifetime is how long a URL that is handed to the application lasts at least.
 const minURLLifetime = 5 * time.Minute
 
@@ -30,11 +28,11 @@ func (m *Received) ContentType() string {
 
 // contentTypeOf returns the header "content-type", which producers may spell in any case.
 func contentTypeOf(headers map[string]string) (value string, ok bool) {
-	if value, ok := headers[headerContentType]; ok {
+	if value, ok := headers[queue.HeaderContentType]; ok {
 		return value, true
 	}
 	for name, value := range headers {
-		if strings.EqualFold(name, headerContentType) {
+		if strings.EqualFold(name, queue.HeaderContentType) {
 			return value, true
 		}
 	}

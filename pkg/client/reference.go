@@ -105,7 +105,7 @@ func referenceIn(r *Reference) wire.ReferenceIn {
 	m := &r.Message
 	in.Format, in.Headers, in.DedupID = wire.FormatPayload, m.Headers, m.DedupID
 	if _, typed := contentTypeOf(m.Headers); !typed && r.Object.ContentType != "" {
-		in.Headers = mergeHeaders(map[string]string{headerContentType: r.Object.ContentType}, m.Headers)
+		in.Headers = mergeHeaders(map[string]string{queue.HeaderContentType: r.Object.ContentType}, m.Headers)
 	}
 	if len(m.Key) > 0 {
 		in.KeyBase64 = base64.StdEncoding.EncodeToString(m.Key)
