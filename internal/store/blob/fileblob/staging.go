@@ -111,13 +111,13 @@ func (u *stagedUpload) create(up blob.Multipart) error {
 	if err != nil {
 		return err
 	}
-	if err = data.Close(); err != nil {
+	if err := data.Close(); err != nil {
 		return err
 	}
-	if err = u.writeManifest(true, encodeManifest(up, s.clock.Millis()), 0); err != nil {
+	if err := u.writeManifest(true, encodeManifest(up, s.clock.Millis()), 0); err != nil {
 		return err
 	}
-	if err = s.syncDir(partsDir); err != nil {
+	if err := s.syncDir(partsDir); err != nil {
 		return err
 	}
 	return s.syncDir(".")
