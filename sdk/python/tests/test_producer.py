@@ -53,7 +53,7 @@ class Producing:
         sleep = self.enterContext(patch.object(self.client._runtime, "sleep"))
         await self.result(self.producer(linger=0).send("b"))
         sleep.assert_not_called()
-        with patch("spillway.batches.time") as clock:
+        with patch("spillway.batches.time") as clock, patch("spillway.sender.time", clock):
             clock.monotonic.return_value = 0
             await self.result(self.producer().send("c"))
         sleep.assert_called_once_with(1)
@@ -256,7 +256,7 @@ class Producing:
         await self.fill()
         self.client = self.connect(ENDPOINT, sign=lambda _, url, __: {"X-Fault": "by-reference" * ("/claims" in url)})
         self.enterContext(patch("spillway.bodies.MEMORY_BYTES", 0))
-        self.enterContext(patch("tempfile.TemporaryFile", side_effect=OSError("read-only file system")))
+        self.enterContext(patch("tempfile.tempdir", os.devnull))  # no file can be created there
         with self.assertLogs("spillway"):
             await self.consume(lambda message: asyncio.sleep(0, received.append(message.body)))
         self.assertTrue(received == [body])

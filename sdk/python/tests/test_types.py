@@ -9,7 +9,7 @@ import httpx
 import yaml
 
 from spillway import Sent
-from spillway.producer import Options
+from spillway.batches import MessageOptions
 from support import ENDPOINT, TOKEN
 
 Schema = dict[str, Any]
@@ -69,4 +69,6 @@ class TypesTest(unittest.TestCase):
         self.assert_matches(Sent, "ProduceResult", omitted=frozenset({"error"}))  # an error is raised instead
 
     def test_options_of_send(self) -> None:
-        self.assert_matches(Options, "MessageIn", omitted=frozenset({"key", "key_base64", "body", "body_base64"}))
+        self.assert_matches(
+            MessageOptions, "MessageIn", omitted=frozenset({"key", "key_base64", "body", "body_base64"})
+        )

@@ -22,8 +22,10 @@ from .outcomes import DeadLetter, Postpone, Retry
 from .priority import AsyncPriorityConsumer, PriorityConsumer, Source, SourceError
 from .producer import AsyncProducer, Producer
 from .received import Message
-from .sending import UploadedObject
+from .sending import PresignedUpload
 from .sigv4 import Credentials, SigV4
+from .streams import AsyncReader
+from .uploads import UploadedObject
 
 __all__ = [
     "AsyncClient",
@@ -32,6 +34,7 @@ __all__ = [
     "AsyncMiddleware",
     "AsyncPriorityConsumer",
     "AsyncProducer",
+    "AsyncReader",
     "AuthError",
     "CertificateError",
     "Client",
@@ -49,6 +52,7 @@ __all__ = [
     "Middleware",
     "NotFoundError",
     "Postpone",
+    "PresignedUpload",
     "PriorityConsumer",
     "Producer",
     "Retry",

@@ -2,6 +2,7 @@
 
 import json
 import logging
+import math
 import os
 import random
 import re
@@ -24,6 +25,7 @@ from .errors import NotFoundError, SpillwayError, TooLargeError, UnavailableErro
 from .runtime import REQUEST_TIMEOUT, Asyncio, Request, Response, Runtime, Threads, default_tls
 from .sigv4 import CredentialsError, SigV4, detect
 from .times import to_seconds
+from .transfer_slots import TransferState
 from .types import Json
 
 log = logging.getLogger("spillway")
@@ -206,6 +208,8 @@ class BaseClient:
     """Replaces the default TLS settings, for example to present a client certificate."""
     consumer_name: str | None = None
     """Identifies this client in the status of the subscriptions that it consumes. The default is HOST:PID."""
+    stall_timeout: float | timedelta = 30
+    """An attempt to upload or download a body is aborted when no byte has moved for this many seconds."""
 
     _runtime_class: ClassVar[type[Threads] | type[Asyncio]]
 
@@ -213,6 +217,9 @@ class BaseClient:
         self.retry_for = to_seconds(self.retry_for)
         if not 0 <= self.retry_for <= 600:  # after that, the server would not recognize a producer's retry
             raise ValueError("retry_for must be 0 to 600 seconds")
+        self.stall_timeout = to_seconds(self.stall_timeout)
+        if not 0 < self.stall_timeout < math.inf:
+            raise ValueError("stall_timeout must be above 0 seconds, and finite")
         if self.iam and self.token:
             raise ValueError("iam cannot be combined with a token")
         if self.consumer_name is not None and not re.fullmatch(f"[!-~]{{1,{MAX_CONSUMER_NAME}}}", self.consumer_name):
@@ -220,6 +227,8 @@ class BaseClient:
         self._apply_endpoint()
         self._tls_context = self._tls()
         self._runtime: Runtime = self._runtime_class(self._tls_context)
+        self._transfer_runtime = Threads(self._tls_context, for_transfers=True)
+        self._transfers = TransferState()
         self._has_reached_api = False
         self._clock_offset = 0.0
         self._warned: set[str] = set()
@@ -474,21 +483,10 @@ class BaseClient:
         except (httpx.TransportError, ssl.SSLError) as cause:
             raise transport_error(cause, request.url) from cause
 
-    async def _transfer(self, request: Request) -> None:
-        """Uploads or downloads an object in a single attempt. A presigned URL gets no token or signature."""
-        address, endpoints = self._endpoints.current, self._endpoints
-        # A server that stores objects itself signs URLs under its own address, and the other servers accept them too.
-        issuer = next((a for a in endpoints.addresses if request.url.startswith(f"{a}/v1/objects/")), None)
-        if issuer:
-            request.url = address + request.url.removeprefix(issuer)
-            if basic_auth := endpoints.basic_auth[address]:  # for the proxy in front of that server
-                request.headers["Authorization"] = basic_auth
-        try:
-            raise_for_status(await self._exchange(request))
-        except UnavailableError:
-            if issuer:
-                endpoints.fail_over(address)
-            raise
+    def _transfer_state(self) -> TransferState:
+        if self._transfers.process != os.getpid():  # the threads that held slots do not exist after a fork
+            self._transfers = TransferState()
+        return self._transfers
 
     async def _list(self, path: str, name: str, limit: int | None = None, /, **parameters: str | None) -> Json:
         """Requests a listing's pages, and returns the last one with all entries, up to `limit`, under `name`."""
@@ -527,9 +525,9 @@ class ThreadedView(BaseClient):
 
     __slots__ = ("_runtime",)  # a slot takes precedence over the shared dictionary
 
-    def __init__(self, client: BaseClient) -> None:
+    def __init__(self, client: BaseClient, runtime: Threads | None = None) -> None:
         self.__dict__ = client.__dict__
-        self._runtime = Threads(client._tls_context)
+        self._runtime = runtime or Threads(client._tls_context)
 
     async def _identify(self, address: str) -> None:
         """Learns the ID of a server that has restarted or recovered, and closes the view."""

@@ -1,29 +1,25 @@
-"""What Producer and AsyncProducer share: encoding messages, and sending them in idempotent batches."""
+"""Validating and encoding the messages that producers send."""
 
 import io
 import json
 import os
 import time
-from binascii import a2b_base64, b2a_base64
-from collections import deque
-from contextlib import ExitStack, suppress
+from binascii import b2a_base64
+from concurrent.futures import Future
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, TypedDict
-from uuid import uuid4
 
 from . import tracing
-from .base import BaseClient, route
-from .bodies import File, Source, upload
-from .encoding import encode_json, validate_key, validate_options
-from .errors import TooLargeError, api_error
-from .times import to_seconds
+from .base import BaseClient
+from .encoding import encode_json, validate_key, validate_options, with_content_type, wrong_type
+from .sources import File
 from .types import Json
+from .uploads import OnProgress, Progress, UploadedObject
 
 if TYPE_CHECKING:
     from opentelemetry.trace import Span
 
-BATCH_MESSAGES, BATCH_BYTES = 10_000, 4 << 20  # a batch must fit into one Lambda request
 INLINE_BYTES = 1 << 20
 ENTRY_OVERHEAD = 16  # covers the comma after an entry, and the escaping of the quotes around its body
 MAX_HEADERS, MAX_HEADERS_BYTES = 64, 16 << 10
@@ -36,12 +32,21 @@ WARNINGS = {
 Body = str | bytes | bytearray | memoryview | File
 
 
-class Options(TypedDict, total=False):
+class MessageOptions(TypedDict, total=False):
+    """The options that are fields of a message in the API."""
+
     headers: dict[str, str]
     delay: float | timedelta
     deliver_at: datetime
     ttl: float | timedelta
     dedup_id: str
+
+
+class Options(MessageOptions, total=False):
+    content_type: str
+    """The media type of the body, which becomes the header `content-type`."""
+    on_progress: OnProgress
+    """Is called with the bytes that have been sent and the size of the body. They are equal once it is stored."""
 
 
 class Sent(TypedDict, total=False):
@@ -60,18 +65,36 @@ Outcome = Sent | Exception
 
 
 @dataclass(slots=True)
+class Large:
+    """A file, or a body that is too large for a batch."""
+
+    body: bytes | File
+    content_type: str | None = None
+    upload: Future[None] | None = None  # None for a small file, which is read when its turn has come
+
+
+@dataclass(slots=True)
 class Pending:
     """A queued message."""
 
-    entry: bytes  # the message as a JSON object, which lacks the body if `large_body` is set
-    large_body: bytes | File | None  # a file, or a body that is too large for a batch
-    size: int  # what the message adds to a request, or to the buffer if it is sent alone
+    entry: bytes  # the message as a JSON object, which lacks the body while `large` is set
+    large: Large | None
+    size: int  # what the message adds to the buffer
+    request_size: int  # what `entry` adds to a request
+    key: bytes
     queued_at: float
     span: "Span | None"
+    progress: Progress | None
+    is_reference: bool = False  # `entry` refers to an uploaded body
+    number: int = 0
     future: Any = None
 
+    def set_entry(self, entry: bytes, *, is_reference: bool = False) -> None:
+        self.request_size += len(entry) - len(self.entry)
+        self.entry, self.is_reference = entry, is_reference
 
-def encode(telemetry: tracing.Telemetry, body: Body, key: str | bytes, options: Any) -> Pending:  # noqa: ANN401
+
+def encode(client: BaseClient, telemetry: tracing.Telemetry, body: Body, key: str | bytes, options: Any) -> Pending:  # noqa: ANN401
     """Validates and encodes a message now, because the caller may change its fields later, and starts its span."""
     if isinstance(body, str):
         body = body.encode()
@@ -79,7 +102,12 @@ def encode(telemetry: tracing.Telemetry, body: Body, key: str | bytes, options: 
         body = bytes(body) if isinstance(body, bytearray | memoryview) else validate_file(body)
     if type(key) is not bytes:
         key = validate_key(key)
+    content_type = progress = None
     if options:
+        if "on_progress" in options:
+            progress = progress_for(client, options.pop("on_progress"), len(body) if isinstance(body, bytes) else 0)
+        if (content_type := options.pop("content_type", None)) is not None:
+            options["headers"] = with_content_type(options.get("headers"), content_type)
         validate_options(options)
     span, context = telemetry.start_send()
     fields, overhead = b"", ENTRY_OVERHEAD
@@ -88,9 +116,19 @@ def encode(telemetry: tracing.Telemetry, body: Body, key: str | bytes, options: 
         overhead += fields.count(b'"') + fields.count(b"\\")  # API Gateway escapes these again for Lambda
     if isinstance(body, bytes) and len(body) <= INLINE_BYTES:
         entry = inline_entry(fields, body)
-        return Pending(entry, None, len(entry) + overhead, time.monotonic(), span)
+        size = len(entry) + overhead
+        return Pending(entry, None, size, size, key, time.monotonic(), span, progress)
     size = len(fields) + overhead + (len(body) if isinstance(body, bytes) else INLINE_BYTES)
-    return Pending(b"{%b}" % fields, body, size, time.monotonic(), span)
+    large = Large(body, content_type)
+    return Pending(b"{%b}" % fields, large, size, len(fields) + overhead, key, time.monotonic(), span, progress)
+
+
+def progress_for(client: BaseClient, on_progress: OnProgress | None, total: int = 0) -> Progress | None:
+    if on_progress is None:
+        return None
+    if not callable(on_progress):
+        raise wrong_type("on_progress", "a function", on_progress)
+    return Progress(client._runtime.in_caller(on_progress), total)
 
 
 def encode_fields(key: bytes, options: Json, context: dict[str, str]) -> bytes:
@@ -133,99 +171,14 @@ def inline_entry(fields: bytes, body: bytes) -> bytes:
     return b'{%b%b"body_base64":"%b"}' % (fields, separator, b2a_base64(body, newline=False))
 
 
+def reference_fields(uploaded: UploadedObject) -> bytes:
+    """Returns the members of a reference's JSON object that describe its body."""
+    fields = {"object": uploaded["name"], "size": uploaded["size"], "format": "payload"}
+    if checksum := uploaded.get("checksum"):
+        fields["checksum"] = checksum
+    return encode_json(fields)[1:-1]
+
+
 def report_warnings(client: BaseClient, topic: str, codes: list[str]) -> None:
     for code in codes:
         client._warn_once(f"topic {topic}: {code}: {WARNINGS.get(code, 'see the HTTP API')}")
-
-
-class Sender:
-    """Sends queued messages one batch at a time, so that each key stays in order and retries add no duplicates."""
-
-    def __init__(self, client: BaseClient, topic: str, linger: float | timedelta | None) -> None:
-        self.queue: deque[Pending] = deque()
-        self.in_flight: list[Pending] = []  # stays set if the request is interrupted
-        self._client, self._topic, self._path, self._linger = client, topic, route(topic), to_seconds(linger)
-        self._id, self._sequence = uuid4().hex, 0
-        self._batch_bytes = BATCH_BYTES  # lowered when a request turns out to be too large
-        self.telemetry = tracing.Telemetry(client, topic)
-
-    async def send_next(self, buffered: int) -> tuple[list[Pending], list[Outcome]]:
-        """Sends a batch from the head of the queue, which holds `buffered` bytes. Callers may append meanwhile."""
-        linger = self._client._linger if self._linger is None else self._linger
-        remaining = self.queue[0].queued_at + linger - time.monotonic()
-        if remaining > 0 and buffered < self._batch_bytes and self.queue[0].large_body is None:
-            await self._client._runtime.sleep(remaining)
-        self.in_flight = batch = self._take()
-        started = time.monotonic()
-        try:
-            results = await self._send(batch)
-            if results is None:
-                self.queue.extendleft(reversed(batch))
-                self.in_flight = []
-                return [], []
-            outcomes = [self._outcome(result) for _, result in zip(batch, results, strict=True)]
-        except Exception as error:
-            outcomes = [error] * len(batch)
-        self.in_flight = []
-        for pending, outcome in zip(batch, outcomes, strict=True):
-            if pending.span:
-                tracing.end_send(pending.span, outcome)
-        self.telemetry.sent(outcomes, time.monotonic() - started)
-        return batch, outcomes
-
-    def _take(self) -> list[Pending]:
-        queue = self.queue
-        batch = [queue.popleft()]
-        room = self._batch_bytes - batch[0].size if batch[0].large_body is None else 0
-        for _ in range(min(len(queue), BATCH_MESSAGES - 1)):
-            following = queue[0]
-            room -= following.size
-            if room < 0 or following.large_body is not None:
-                break
-            batch.append(queue.popleft())
-        return batch
-
-    async def _send(self, batch: list[Pending]) -> list[Json] | None:
-        """Returns the result of each message, or None if the messages have to be sent in smaller batches."""
-        first = batch[0]
-        if first.large_body is not None:
-            return await self._send_alone(first.entry[1:-1], first.large_body)
-        if first.size <= self._batch_bytes:
-            try:
-                return await self._produce("messages", [pending.entry for pending in batch])
-            except TooLargeError:  # a proxy has a lower limit than the server
-                self._batch_bytes = sum(pending.size for pending in batch) // 2
-                if len(batch) > 1:
-                    return None
-        fields = json.loads(first.entry)
-        body = fields.pop("body").encode() if "body" in fields else a2b_base64(fields.pop("body_base64"))
-        return await self._send_alone(json.dumps(fields)[1:-1].encode(), body)
-
-    async def _send_alone(self, fields: bytes, body: bytes | File) -> list[Json]:
-        """Uploads a body and sends a reference to it. A small file is sent inline instead, if the request fits."""
-        runtime = self._client._runtime
-        with ExitStack() as cleanup:
-            source = await runtime.offload(
-                lambda: Source(io.BytesIO(body) if isinstance(body, bytes) else body, cleanup)
-            )
-            if not isinstance(body, bytes) and source.size <= INLINE_BYTES:
-                content = await runtime.offload(lambda: b"".join(source.chunks()))
-                with suppress(TooLargeError):
-                    return await self._produce("messages", [inline_entry(fields, content)])
-            reference = await upload(self._client, self._path, source)
-        return await self._produce("references", [encode_json(json.loads(b"{%b}" % fields) | reference)])
-
-    async def _produce(self, kind: str, entries: list[bytes]) -> list[Json]:
-        self._sequence += 1
-        producer = encode_json({"id": self._id, "sequence": self._sequence})
-        request = b'{"%b":[%b],"producer":%b}' % (kind.encode(), b",".join(entries), producer)
-        results: list[Json] = (await self._client._call("POST", f"{self._path}/{kind}", request))["results"]
-        return results
-
-    def _outcome(self, result: Any) -> Outcome:  # noqa: ANN401
-        if "error" in result:
-            return api_error(result["error"])
-        if "warnings" in result:
-            report_warnings(self._client, self._topic, result["warnings"])
-        sent: Sent = result
-        return sent

@@ -1,88 +1,53 @@
-"""Uploading and downloading bodies that are sent by reference, in constant memory."""
+"""Keeping a downloaded body in memory or in a file."""
 
 import io
 import os
 import shutil
 import tempfile
-import time
 import weakref
-from collections.abc import Iterator
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
 from threading import Lock
-from typing import IO, Any, BinaryIO
+from typing import Any, BinaryIO
+from uuid import uuid4
 
-from .base import SLOWEST_UPLOAD, BaseClient, Call, log
-from .errors import api_error, new_error
-from .runtime import CHUNK_BYTES, REQUEST_TIMEOUT, Request
-from .types import Json
+from .base import log
+from .downloads import RemoteBody, Write
+from .runtime import Wait
+from .transfers import Transfer
 
 MEMORY_BYTES = 8 << 20  # a larger download goes to a temporary file
-File = os.PathLike[str] | IO[bytes] | io.BufferedIOBase | io.RawIOBase
-
-
-class Source:
-    """A file from its current position to its end, which each upload attempt reads again. The constructor blocks."""
-
-    def __init__(self, body: File, cleanup: ExitStack) -> None:
-        self._file: Any = cleanup.enter_context(open(body, "rb")) if isinstance(body, os.PathLike) else body  # noqa: SIM115
-        if not (hasattr(self._file, "seekable") and self._file.seekable()):  # an upload needs the size in advance
-            stream, self._file = self._file, cleanup.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
-            shutil.copyfileobj(stream, self._file)
-            self._file.seek(0)
-        self._start: int = self._file.tell()
-        self._file.seek(0, os.SEEK_END)
-        self.size: int = max(0, self._file.tell() - self._start)
-
-    def chunks(self) -> Iterator[bytes]:
-        self._file.seek(self._start)
-        remaining = self.size
-        while remaining:
-            chunk = self._file.read(min(remaining, CHUNK_BYTES))
-            if not chunk:
-                raise OSError("the file became shorter while it was being sent")
-            remaining -= len(chunk)
-            yield chunk
-
-
-async def upload(client: BaseClient, topic_path: str, source: Source) -> Json:
-    """Uploads a body, and returns the fields that refer to it."""
-
-    started = time.monotonic()
-
-    async def attempt() -> Json:
-        timeout = client._attempt_timeout(started)
-        call = Call("POST", f"{topic_path}/uploads", {"objects": [{"size": source.size}]}, timeout=timeout)
-        response, _ = await client._attempt(call)
-        if "error" in (target := response["uploads"][0]):
-            raise api_error(target["error"])
-        headers = {name.lower(): value for name, value in target.get("headers", {}).items()}
-        headers["content-length"] = str(source.size)
-        timeout = min(timeout + source.size / SLOWEST_UPLOAD, REQUEST_TIMEOUT)  # it applies to each chunk
-        await client._transfer(Request(target["method"], target["url"], headers, source.chunks(), timeout))
-        return {"object": target["object"], "format": "payload"}
-
-    return await client._retry(attempt)
+COPY_BYTES = 1 << 20
 
 
 class Spool:
-    """A body in an anonymous temporary file, which is closed when the message and its readers are gone."""
+    """A body in a temporary file, which is closed when the message and its readers are gone."""
 
-    def __init__(self, size: int) -> None:
-        self._size, self._lock = size, Lock()
-        self.file = tempfile.TemporaryFile(buffering=CHUNK_BYTES)  # noqa: SIM115
-        weakref.finalize(self, self.file.close)
+    def __init__(self, size: int, file: BinaryIO) -> None:
+        self._size, self._file = size, file
+        self._lock = Lock()  # guards the file's position
+        weakref.finalize(self, file.close)
 
     def __len__(self) -> int:
         return self._size
 
     def read_at(self, position: int, count: int) -> bytes:
         with self._lock:
-            self.file.seek(position)
-            data: bytes = self.file.read(count)
-        return data
+            self._file.seek(position)
+            return self._file.read(count)
 
     def open(self) -> BinaryIO:
         return io.BufferedReader(SpoolReader(self))
+
+    def link(self, path: Path) -> bool:
+        """Gives a file from `anonymous_file` a name without copying it, if the system can."""
+        with suppress(OSError, NotImplementedError):
+            descriptor = self._file.fileno()
+            # Only with a src_dir_fd, which an absolute path ignores, does Python follow the symbolic link.
+            os.link(f"/proc/self/fd/{descriptor}", path, src_dir_fd=descriptor)
+            return True
+        return False
 
 
 class SpoolReader(io.RawIOBase):
@@ -115,32 +80,78 @@ class SpoolReader(io.RawIOBase):
         return data
 
 
-async def download(client: BaseClient, reference: Json) -> bytes | Spool:
-    """Downloads a body completely, so that it stays readable after its URL has expired."""
-    if reference["format"] != "payload":
-        raise new_error("unsupported", "the body is in a large compressed batch")
-    if reference["length"] > MEMORY_BYTES:
-        try:
-            spool = await client._runtime.offload(lambda: Spool(reference["length"]))
-            await download_to(client, reference, spool.file)
-            await client._runtime.offload(spool.file.flush)
-            return spool
-        except OSError as error:
-            log.warning("a large body is held in memory, because a temporary file cannot be written: %s", error)
+async def download(body: RemoteBody, wait_for: Wait) -> bytes | Spool:
+    """Downloads and verifies a whole body, so that it stays readable after its claim has ended."""
+    transfer = body.new_transfer()
+
+    def run() -> bytes | Spool:
+        if body.size > MEMORY_BYTES:
+            try:
+                return download_to_spool(body, transfer.child(), anonymous_file())
+            except OSError as error:
+                log.warning("a large body is held in memory, because a temporary file cannot be written: %s", error)
+        return download_to_memory(body, transfer)
+
+    return await transfer.perform(run, wait_for)
+
+
+def download_to_memory(body: RemoteBody, transfer: Transfer) -> bytes:
     buffer = io.BytesIO()
-    if reference["length"]:
-        await download_to(client, reference, buffer)
+    body.download(transfer, writer(buffer))
     return buffer.getvalue()
 
 
-async def download_to(client: BaseClient, reference: Json, file: IO[bytes]) -> None:
-    first, length = reference["offset"], reference["length"]
+def download_to_spool(body: RemoteBody, transfer: Transfer, file: BinaryIO) -> Spool:
+    try:
+        body.download(transfer, writer(file))
+        file.flush()
+    except BaseException:
+        file.close()
+        raise
+    return Spool(body.size, file)
 
-    async def attempt() -> None:
-        if file.tell() < length:  # a retry continues where the previous attempt stopped
-            headers = reference.get("headers", {}) | {"Range": f"bytes={first + file.tell()}-{first + length - 1}"}
-            await client._transfer(Request("GET", reference["url"], headers, sink=file.write))
 
-    await client._retry(attempt)
-    if file.tell() != length:
-        raise new_error("corrupt", f"the download has {file.tell()} bytes instead of {length}")
+def writer(file: BinaryIO) -> Write:
+    lock = Lock()
+
+    def write(position: int, data: bytes) -> None:
+        with lock:
+            file.seek(position)
+            file.write(data)
+
+    return write
+
+
+def anonymous_file() -> BinaryIO:
+    """Returns a temporary file that even a killed process does not leave behind. On Linux it can get a name later."""
+    with suppress(AttributeError, OSError):
+        flags: int = getattr(os, "O_TMPFILE")  # noqa: B009 - other systems lack it
+        return open(os.open(tempfile.gettempdir(), flags | os.O_RDWR, 0o600), "r+b")
+    return tempfile.TemporaryFile()
+
+
+def temporary_folder(owner: object) -> tuple[Path, Callable[[], object]]:
+    """Returns a private folder, and a function that removes it. It is also removed when `owner` is gone."""
+    folder, process = tempfile.mkdtemp(prefix="spillway-"), os.getpid()
+
+    def remove() -> None:
+        if os.getpid() == process:  # a forked process leaves the folder to its parent
+            shutil.rmtree(folder, ignore_errors=True)
+
+    return Path(folder), weakref.finalize(owner, remove)
+
+
+@contextmanager
+def replacing(path: Path) -> Iterator[BinaryIO]:
+    """Yields a new file, which gets the name `path` only when it is complete."""
+    partial = path.with_name(f".spillway-{uuid4().hex}.partial")
+    try:
+        with open(partial, "xb") as file:
+            yield file
+            file.flush()
+            os.fsync(
+                file.fileno()
+            )  # the message is acknowledged next, and a crash must not leave a part under the name
+        os.replace(partial, path)
+    finally:
+        partial.unlink(missing_ok=True)

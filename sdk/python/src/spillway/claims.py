@@ -18,9 +18,8 @@ from .errors import SpillwayError, api_error, as_spillway_error, is_permanent
 from .health import RequestStatus
 from .outcomes import UNHANDLED, Release
 from .poll_schedule import MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, MAX_POLL_PAUSE_AFTER, parse_seconds
-from .received import unix_time
 from .runtime import Wakeup, run_blocking, start_thread
-from .times import to_seconds
+from .times import to_seconds, unix_time
 from .tracing import Telemetry
 from .types import Json
 

@@ -19,11 +19,12 @@ from .delayed import (
     named_route,
     replace_named,
 )
+from .downloads import Origin
 from .errors import SpillwayError
 from .peek import PeekOptions, peek_query
 from .received import Message, receive
 from .runtime import Asyncio, Threads, Work, run_blocking
-from .sending import UploadedObject, submit_reference, upload_object
+from .sending import PresignedUpload, presign_upload, submit_reference, upload_object
 from .types import (
     Json,
     Link,
@@ -47,6 +48,7 @@ from .types import (
     Trigger,
     TriggerConfig,
 )
+from .uploads import OnProgress, UploadedObject
 
 __all__ = ["AsyncClient", "Client", "Json", "Position", "SpillwayError"]
 
@@ -68,6 +70,7 @@ class AsyncClient(BaseClient):
     async def aclose(self) -> None:
         """Closes the kept-alive connections."""
         await self._runtime.close()
+        await self._transfer_runtime.close()
 
     async def create_topic(self, topic: str, **config: Unpack[TopicConfig]) -> TopicStatus:
         """Creates a topic. Raises ConflictError if it exists with other settings."""
@@ -207,18 +210,31 @@ class AsyncClient(BaseClient):
     async def peek(self, topic: str, *, limit: int | None = 100, **options: Unpack[PeekOptions]) -> list[Message]:
         """Returns up to `limit` visible messages without claiming them, by default the oldest of each segment first."""
         page = await self._list(f"{route(topic)}/messages", "messages", limit, **peek_query(options))
-        return [await receive(self, entry) for entry in page["messages"]]
+        return [await receive(Origin(self, topic), entry) for entry in page["messages"]]
 
     async def get_message(self, topic: str, message_id: str) -> Message:
         """Returns one message without claiming it. Raises NotFoundError if it was dropped or has expired."""
-        return await receive(self, await self._call("GET", f"{route(topic)}/messages/{escape('message', message_id)}"))
+        entry = await self._call("GET", f"{route(topic)}/messages/{escape('message', message_id)}")
+        return await receive(Origin(self, topic), entry)
 
-    async def upload(self, topic: str, body: Body) -> UploadedObject:
-        """Writes a body to the object store without sending a message. A file is streamed.
+    async def upload(
+        self, topic: str, body: Body, *, content_type: str | None = None, on_progress: OnProgress | None = None
+    ) -> UploadedObject:
+        """Writes a body to the object store without sending a message. The options are those of a producer's `send`.
 
         Pass the result to `reference` within a day. After that, the server deletes the object by default.
         """
-        return await upload_object(self, topic, body)
+        return await upload_object(self, topic, body, content_type, on_progress)
+
+    async def create_upload(
+        self, topic: str, size: int, *, checksum: str | None = None, md5: str | None = None
+    ) -> PresignedUpload:
+        """Returns a request with which someone without a token, such as a browser, can upload exactly `size` bytes.
+
+        The store rejects other content if you give its `checksum` ("crc32c:" and 8 hexadecimal digits) or its `md5` (in
+        base64). After the upload, pass the result, or only its `name` and `size`, to `reference`.
+        """
+        return await presign_upload(self, topic, size, checksum, md5)
 
     async def reference(
         self,
@@ -440,6 +456,7 @@ class Client(BaseClient):
     peek = blocking(AsyncClient.peek)
     get_message = blocking(AsyncClient.get_message)
     upload = blocking(AsyncClient.upload)
+    create_upload = blocking(AsyncClient.create_upload)
     reference = blocking(AsyncClient.reference)
     replace_named = blocking(AsyncClient.replace_named)
     get_named = blocking(AsyncClient.get_named)

@@ -51,6 +51,8 @@ class BaseConsumer:
     """If the subscription has no backoff, a failed message waits 1 s, doubled with each attempt up to 10 minutes."""
     stack_traces: bool = True
     """Whether a dead letter keeps the traceback of its last failure."""
+    download: bool = True
+    """Whether a body that is delivered by reference is downloaded before the handler starts, or when it is read."""
 
     def __post_init__(self) -> None:
         if self.concurrency < 1:

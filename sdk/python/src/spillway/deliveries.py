@@ -38,6 +38,8 @@ class Delivery:
         if self.task:
             with suppress(RuntimeError):  # the event loop is closed
                 self.task.get_loop().call_soon_threadsafe(self._cancel_task)
+        elif message._remote:
+            message._remote.cancel_transfers()  # a thread that waits for the body can be interrupted
 
     def _cancel_task(self) -> None:
         if self.task and self.message:  # otherwise the task has continued with another message

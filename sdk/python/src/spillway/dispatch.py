@@ -11,6 +11,7 @@ from .base import BaseClient, ThreadedView, log, names_in, subscription_route
 from .claim_size import ClaimSizer
 from .claims import MAX_RECEIPTS, Claimed, Claims, Poll
 from .deliveries import Delivery, WaitingQueue
+from .downloads import Origin
 from .errors import SpillwayError, as_spillway_error, is_permanent
 from .give_back import CHECKS_PER_HORIZON, stale_after, starves_other_keys
 from .health import RequestStatus
@@ -25,10 +26,11 @@ from .outcomes import (
     completed,
     release_for,
     stack_trace_of,
+    unwrap,
 )
 from .poll_schedule import PollSchedule
-from .received import Message, receive, receive_inline
-from .runtime import Wakeup, Work
+from .received import Message, receive, receive_inline, remote_body
+from .runtime import Wakeup
 from .tracing import Telemetry
 from .types import Json
 from .workers import StoppedError, Workers
@@ -53,6 +55,7 @@ class Settings:
     drain_timeout: float | None
     default_backoff: bool
     stack_traces: bool
+    download: bool
 
 
 class Dispatcher:
@@ -72,6 +75,7 @@ class Dispatcher:
         self._client, self._settings, self._invoke, self._workers = client, settings, invoke, workers
         self._status, self._supervisor = status, supervisor
         self._path = subscription_route(settings.topic, settings.subscription)
+        self._origin = Origin(client, settings.topic, settings.subscription)
         self._uses_default_backoff = settings.default_backoff and not config["backoff"]
         self._backoff_jitter: float = config.get("backoff_jitter", 0)
         self._telemetry = Telemetry(client, settings.topic, settings.subscription)
@@ -299,7 +303,7 @@ class Dispatcher:
         if not self._may_start(delivery):
             return StoppedError()
         try:
-            message = receive_inline(delivery.entry) or await self._receive(delivery.entry)
+            message = receive_inline(self._origin, delivery.entry) or await self._receive(delivery.entry)
         except Exception as failure:
             is_outage = "reference" in delivery.entry and isinstance(failure, SpillwayError) and failure.retryable
             return DownloadUnavailableError(failure) if is_outage else failure
@@ -317,9 +321,13 @@ class Dispatcher:
         except BaseException as error:
             if delivery.task and not isinstance(error, Exception | asyncio.CancelledError | SystemExit):
                 raise  # in an event loop, a KeyboardInterrupt is not the handler's failure, and ends the run
+            if message._remote and unwrap(error) is message._remote.outage:
+                return DownloadUnavailableError(message._remote.outage)
             return error
         finally:
             delivery.message = None
+            if message._remote or message._path:
+                message._end_handler()
             if delivery.task:
                 delivery.task.uncancel()  # the worker continues with the next message
         # A cancelled handler may have returned without doing its work.
@@ -332,10 +340,17 @@ class Dispatcher:
             return False
         return not self.stopping and not delivery.lost and time.monotonic() < delivery.claim_ends
 
-    def _receive(self, entry: Json) -> Work[Message]:
+    async def _receive(self, entry: Json) -> Message:
         """A stop abandons a download, because its handler would not start anyway."""
-        work = receive(self._client, entry)
-        return self._workers.unless_stopped(work) if "reference" in entry else work
+        remote = remote_body(self._origin, entry)
+        work = receive(self._origin, entry, remote, lazy=not self._settings.download)
+        if not remote:
+            return await work
+        try:
+            return await self._workers.unless_stopped(work)
+        except StoppedError:
+            remote.cancel_transfers()
+            raise
 
     async def _attempt(self, delivery: Delivery, message: Message) -> None:
         """Raises TimeoutError if the handler has exceeded the timeout, whatever it has returned or raised."""

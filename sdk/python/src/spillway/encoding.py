@@ -3,6 +3,7 @@
 import dataclasses
 import json
 import math
+import re
 from base64 import b64decode
 from collections.abc import Callable, Sequence
 from datetime import date, datetime, time, timedelta
@@ -15,6 +16,7 @@ from .times import format_time, to_seconds
 from .types import Json
 
 JsonDefault = Callable[[Any], object]
+CONTENT_TYPE = "content-type"  # the message header that holds the media type of the body
 POSITION_FIELDS = ("at", "before", "start", "to")
 
 
@@ -41,7 +43,7 @@ def validate_options(options: Json) -> None:
     """
     for name, value in options.items():
         if name not in ("headers", "delay", "deliver_at", "ttl", "dedup_id", "key_base64"):
-            known = "key, headers, delay, deliver_at, ttl and dedup_id"
+            known = "key, headers, delay, deliver_at, ttl, dedup_id, content_type and on_progress"
             raise TypeError(f"send has no option {name!r}: its options are {known}")
         if value is None:
             continue
@@ -60,6 +62,23 @@ def encode_options(options: Json) -> Json:
     fields = {name: value for name, value in options.items() if value is not None}
     validate_options(fields)
     return fields
+
+
+def validate_content_type(value: object) -> None:
+    """The type is also sent to the object store, as a header of HTTP."""
+    if not isinstance(value, str):
+        raise wrong_type("content_type", "a str", value)
+    if not re.fullmatch(r"[\w!#$&^.+-]+/[\w!#$&^.+-]+( *;[ -~]*[!-~])?", value, re.ASCII):
+        raise ValueError('content_type must be a media type, such as "video/mp4"')
+
+
+def with_content_type(headers: dict[str, str] | None, content_type: str | None) -> dict[str, str] | None:
+    """Adds the header for a content type, unless the caller has set it."""
+    if content_type is None:
+        return headers
+    validate_content_type(content_type)
+    validate_headers({} if headers is None else headers)
+    return {CONTENT_TYPE: content_type} | (headers or {})
 
 
 def validate_headers(headers: object) -> None:

@@ -1,9 +1,11 @@
 """Which of a producer's messages have finished, and which failures `flush` still has to report."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from threading import RLock
+
+from .batches import Pending
 
 # An error's traceback keeps its messages alive, and an application may never call `flush`.
 TRACKED_BYTES, FAILURE_OVERHEAD = 32 << 20, 1024
@@ -14,11 +16,12 @@ class Flush:
     """A call of `flush`, which covers the messages with numbers below `end`."""
 
     end: int
+    unfinished: int
     failure: Exception | None
 
 
 class Ledger:
-    """Messages are numbered from 0 in the order of `send`, which is also the order in which they finish."""
+    """Messages are numbered from 0 in the order of `send`. Those of other keys may finish before an upload."""
 
     def __init__(self) -> None:
         self.queued = self.finished = 0  # the producer updates these counts under its own lock
@@ -27,6 +30,12 @@ class Ledger:
         self._unreported: dict[int, tuple[Exception, int]] = {}  # by number, with the bytes that each keeps alive
         self._unreported_bytes = 0
         self._overflow: tuple[int, Exception] | None = None  # the latest failure that did not fit; a flush clears it
+
+    def finish(self, batch: Sequence[Pending]) -> None:
+        self.finished += len(batch)
+        with self._lock:
+            for flush in self._flushes:
+                flush.unfinished -= sum([pending.number < flush.end for pending in batch])
 
     def fail(self, number: int, size: int, error: Exception) -> None:
         with self._lock:
@@ -46,16 +55,16 @@ class Ledger:
             self._unreported_bytes -= size
 
     @contextmanager
-    def flushing(self) -> Iterator[int]:
-        """Yields the count of finished messages to wait for, and then raises the first failure among them.
+    def flushing(self) -> Iterator[Flush]:
+        """Yields a flush, to wait until none of its messages is unfinished, and then raises their first failure.
 
         If the wait is interrupted, the failures remain for the next flush.
         """
         with self._lock:
-            flush = Flush(self.queued, self._first_unreported())
+            flush = Flush(self.queued, self.queued - self.finished, self._first_unreported())
             self._flushes.add(flush)
         try:
-            yield flush.end
+            yield flush
         finally:
             with self._lock:
                 self._flushes.remove(flush)

@@ -7,9 +7,11 @@ from urllib.parse import urlencode
 
 from .base import BaseClient, log, route
 from .client import AsyncClient, Client, require
+from .downloads import Origin
 from .errors import SpillwayError
-from .received import Message, receive, unix_time
+from .received import Message, receive
 from .runtime import run_blocking
+from .times import unix_time
 from .types import Json, Position
 
 __all__ = ["DroppedError", "Message", "RewoundError", "aread", "read"]
@@ -136,7 +138,7 @@ async def read_log(
             # If a record seems expired, read again from there and let the server decide: a wrong clock loses nothing.
             resume_at = None
             for entry in records:
-                message = await unless_expired(client, entry, trusted=trust_first and entry is records[0])
+                message = await unless_expired(client, topic, entry, trusted=trust_first and entry is records[0])
                 if message is None:
                     resume_at = int(entry["id"].rpartition("-")[2])
                     break
@@ -168,8 +170,8 @@ def has_expired(client: BaseClient, entry: Json) -> bool:
     return "expires_at" in entry and unix_time(entry["expires_at"]) <= client.server_time()
 
 
-async def unless_expired(client: BaseClient, entry: Json, trusted: bool) -> Message | None:
+async def unless_expired(client: BaseClient, topic: str, entry: Json, trusted: bool) -> Message | None:
     if not trusted and has_expired(client, entry):
         return None
-    message = await receive(client, entry)
+    message = await receive(Origin(client, topic), entry)
     return message if trusted or not has_expired(client, entry) else None  # it may expire during a download

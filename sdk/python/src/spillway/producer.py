@@ -14,13 +14,14 @@ from threading import Condition, RLock, Thread
 from typing import Self, Unpack
 
 from .base import BaseClient, log
-from .batches import Body, Options, Outcome, Pending, Sender, Sent, encode
+from .batches import Body, Options, Outcome, Pending, Sent, encode
 from .client import AsyncClient, Client, require
 from .encoding import JsonDefault, encode_json
 from .errors import new_error
 from .futures import AsyncSendFuture, SendFuture
 from .ledger import Ledger
 from .runtime import run_blocking
+from .sender import Sender
 
 __all__ = ["AsyncProducer", "Options", "Producer", "Sent"]
 
@@ -41,29 +42,29 @@ class BaseProducer:
         self._lock = RLock()  # guards _buffered and the ledger's counts
 
     def _enqueue(self, pending: Pending) -> None:
+        pending.number = self._ledger.queued
         self._ledger.queued += 1
         self._buffered += pending.size
-        self._sender.queue.append(pending)
+        self._sender.add(pending)
 
     def _record_failures(self, batch: list[Pending], outcomes: list[Outcome]) -> None:
         """Keeps a batch's failures for `flush`, and logs them, because nobody may wait for them."""
         failures = [(index, outcome) for index, outcome in enumerate(outcomes) if isinstance(outcome, Exception)]
         for index, error in failures:
-            self._ledger.fail(self._ledger.finished + index, batch[index].size, error)
+            self._ledger.fail(batch[index].number, batch[index].size, error)
         if failures:
             _, error = failures[0]
             text = "topic %s: sending failed for %d of %d messages: %s: %s"
             log.warning(text, self._topic, len(failures), len(outcomes), type(error).__name__, error)
 
-    def _resolve(self, future: SendFuture | AsyncSendFuture, index: int, outcome: Outcome) -> None:
-        """Sets the result of a message of the current batch."""
+    def _resolve(self, future: SendFuture | AsyncSendFuture, pending: Pending, outcome: Outcome) -> None:
         if isinstance(outcome, Exception):
-            future._fail(outcome, partial(self._ledger.mark_reported, self._ledger.finished + index))
+            future._fail(outcome, partial(self._ledger.mark_reported, pending.number))
         else:
             future.set_result(outcome)
 
     def _count_finished(self, batch: list[Pending]) -> None:
-        self._ledger.finished += len(batch)
+        self._ledger.finish(batch)
         self._buffered -= sum([pending.size for pending in batch])
 
 
@@ -90,7 +91,7 @@ def report_unsent() -> None:
 
 
 class Producer(BaseProducer):
-    """Sends messages in order and without duplicates. It is safe to share between threads.
+    """Sends the messages of each key in order and without duplicates. It is safe to share between threads.
 
     An idle producer sends at once, and the messages that arrive during a request form the next batch. `linger` is how
     long the first message of a batch waits for more; by default the server decides.
@@ -116,7 +117,8 @@ class Producer(BaseProducer):
         An invalid key or option raises TypeError or ValueError at once.
         A Path or a binary file is streamed. For an open file, `send` waits for the result, so that it can be closed.
         """
-        pending = encode(self._sender.telemetry, body, key, options)
+        pending = encode(self._client, self._sender.telemetry, body, key, options)
+        must_wait = pending.large is not None and hasattr(body, "read")
         future = SendFuture()
         pending.future = weakref.ref(future)
         with self._lock:
@@ -125,7 +127,7 @@ class Producer(BaseProducer):
             if not self._buffered:
                 Thread(target=self._drain, name="spillway-producer", daemon=False).start()
             self._enqueue(pending)
-        if pending.large_body is not None and hasattr(body, "read"):
+        if must_wait:
             wait([future])
         return future
 
@@ -140,8 +142,8 @@ class Producer(BaseProducer):
 
         It leaves out only the failures that a future or another flush had reported before this call.
         """
-        with self._changed, self._ledger.flushing() as end:
-            self._changed.wait_for(lambda: self._ledger.finished >= end)
+        with self._changed, self._ledger.flushing() as flush:
+            self._changed.wait_for(lambda: not flush.unfinished)
 
     def _drain(self) -> None:
         with self._changed:  # waits until `send` has queued the first message
@@ -151,7 +153,7 @@ class Producer(BaseProducer):
             self._record_failures(batch, outcomes)
             for index, pending in enumerate(batch):
                 if future := pending.future():
-                    self._resolve(future, index, outcomes[index])
+                    self._resolve(future, pending, outcomes[index])
             with self._changed:
                 self._count_finished(batch)
                 buffered = self._buffered
@@ -183,7 +185,7 @@ class AsyncProducer(BaseProducer):
         Cancelling the result does not withdraw the message. A file must stay open until the result is there.
         """
         loop = asyncio.get_running_loop()
-        pending = encode(self._sender.telemetry, body, key, options)
+        pending = encode(self._client, self._sender.telemetry, body, key, options)
         future = pending.future = AsyncSendFuture(loop=loop)
         with self._lock:
             if loop is not self._loop:
@@ -214,8 +216,8 @@ class AsyncProducer(BaseProducer):
 
         It leaves out only the failures that a future or another flush had reported before this call.
         """
-        with self._ledger.flushing() as end:
-            while self._ledger.finished < end:
+        with self._ledger.flushing() as flush:
+            while flush.unfinished:
                 await self._wait_for_progress()
 
     async def _wait_for_progress(self) -> None:
@@ -247,7 +249,7 @@ class AsyncProducer(BaseProducer):
         for index, pending in enumerate(batch):
             if not pending.future.cancelled():
                 try:  # noqa: SIM105 - suppress is too slow for each message
-                    self._resolve(pending.future, index, outcomes[index])
+                    self._resolve(pending.future, pending, outcomes[index])
                 except RuntimeError:  # the future's callbacks cannot run, because its event loop is closed
                     pass
         self._count_finished(batch)
@@ -261,7 +263,7 @@ class AsyncProducer(BaseProducer):
                 self._fail_unsent()
 
     def _fail_unsent(self) -> None:
-        unsent = [*self._sender.in_flight, *self._sender.queue]
+        unsent = self._sender.abandon()
         self._sender = Sender(self._client, self._topic, self._linger)
         reason = "the event loop stopped before the message was confirmed: await flush"
         self._finish(unsent, [new_error("canceled", reason, retryable=True)] * len(unsent))

@@ -2,35 +2,81 @@
 
 import io
 import json
+import mimetypes
+import os
+import shutil
+from collections.abc import Callable
 from datetime import datetime
-from functools import cached_property
-from threading import Event
-from typing import Any, BinaryIO
+from functools import cached_property, partial
+from pathlib import Path
+from threading import Event, Lock
+from typing import Any, BinaryIO, TypeVar
 
 from .base import BaseClient
-from .bodies import Spool, download
-from .encoding import bytes_of
-from .errors import api_error
-from .runtime import run_blocking
+from .bodies import (
+    COPY_BYTES,
+    Spool,
+    download,
+    download_to_memory,
+    download_to_spool,
+    replacing,
+    temporary_folder,
+    writer,
+)
+from .downloads import Origin, RemoteBody
+from .encoding import CONTENT_TYPE, bytes_of
+from .errors import api_error, new_error
+from .runtime import Wait, run_blocking, start_thread, wait_blocking, wait_in_loop
+from .streams import AsyncReader, Stream, StreamReader
+from .transfers import Transfer
 from .types import Json
+
+T = TypeVar("T")
+Content = bytes | Spool | RemoteBody  # the last has not been downloaded
+PROCESS_LOCAL = ("_cancelled", "_origin", "_receipt", "_remote", "_path", "_path_lock", "_remove_path")
 
 
 class Message:
-    """A received message. A large body that was delivered by reference is kept in a temporary file."""
+    """A received message.
+
+    Its body has been downloaded and verified, and a large one is in a temporary file. With a consumer's option
+    `download=False`, a body that was delivered by reference is downloaded only when it is read. `body`, `open`, `path`,
+    `save` and `url` may then block, so an async handler uses `aopen`, `apath`, `asave` and `aurl`.
+    """
 
     topic: str = ""
     subscription: str = ""
     """Where a consumer has claimed the message. Both are empty for a message from `read`."""
     _timeout_error: TimeoutError | None = None  # set when the handler has exceeded its timeout
+    _origin: Origin | None = None
+    _remote: RemoteBody | None = None  # for a body that was delivered inline, only once its URL is needed
+    _path: Path | None = None
+    _remove_path: Callable[[], object] | None = None
 
     def __init__(self, client: BaseClient, entry: Json) -> None:
-        self._fill(entry, run_blocking(content_of(client, entry)))
+        origin = Origin(client)
+        run_blocking(self._receive(origin, entry, remote_body(origin, entry), wait_blocking))
 
-    def _fill(self, entry: Json, content: bytes | Spool) -> None:
+    async def _receive(
+        self, origin: Origin, entry: Json, remote: RemoteBody | None, wait_for: Wait, *, lazy: bool = False
+    ) -> None:
+        if "error" in entry:
+            raise api_error(entry["error"])
+        self._origin, self._remote = origin, remote
+        if not remote:
+            self._fill(entry, bytes_of(entry, "body"))
+            return
+        if entry["reference"]["format"] != "payload":
+            transfer = remote.new_transfer()
+            await transfer.perform(partial(remote.locate, transfer), wait_for)
+        self._fill(entry, remote if lazy else await download(remote, wait_for))
+
+    def _fill(self, entry: Json, content: Content) -> None:
         self._content = content
+        self._receipt: str | None = entry.get("receipt")
         self.id: str = entry["id"]
         self.key = bytes_of(entry, "key") if "key" in entry or "key_base64" in entry else b""
-        self.size = len(content)
+        self.size = content.size if isinstance(content, RemoteBody) else len(content)
         self.headers: dict[str, str] = entry.get("headers", {})
         self.dedup_id: str | None = entry.get("dedup_id")
         self.attempt: int = entry.get("attempt", 0)
@@ -46,9 +92,16 @@ class Message:
         if self._timeout_error:
             raise self._timeout_error
 
+    @property
+    def content_type(self) -> str | None:
+        """The media type that the sender gave, which is the header `content-type`."""
+        return self.headers.get(CONTENT_TYPE)
+
     @cached_property
     def body(self) -> bytes:
         """The whole body in memory. `open` reads a large one in constant memory instead."""
+        if isinstance(remote := self._content, RemoteBody):
+            self._content = run_blocking(perform(remote, partial(download_to_memory, remote), wait_blocking))
         with self.open() as file:
             return file.read()
 
@@ -57,8 +110,100 @@ class Message:
         return json.loads(self.body)
 
     def open(self) -> BinaryIO:
-        """Returns the body as a seekable binary file. Reading it does not use the network."""
-        return io.BytesIO(self._content) if isinstance(self._content, bytes) else self._content.open()
+        """Returns the body as a binary file, which is seekable if the body has been downloaded.
+
+        Otherwise it is a stream. If the body is damaged, reading raises the error `corrupt` before the last bytes.
+        """
+        content = self._content
+        if isinstance(content, RemoteBody):
+            return io.BufferedReader(StreamReader(Stream(content)), 64 << 10)
+        return io.BytesIO(content) if isinstance(content, bytes) else content.open()
+
+    def aopen(self) -> AsyncReader:
+        """Works like `open`, with `async with`, `async for` and `await reader.read(size)`."""
+        return AsyncReader(Stream(self._content) if isinstance(self._content, RemoteBody) else self.open())
+
+    def path(self) -> Path:
+        """Returns a temporary file with the verified body, for a program that needs a path. Do not write to it.
+
+        The file is removed when the handler ends or, without a consumer, when the message is gone.
+        """
+        return run_blocking(self._with_transfer(self._create_path, wait_blocking))
+
+    async def apath(self) -> Path:
+        """Works like `path`, without blocking the event loop."""
+        return await self._with_transfer(self._create_path, wait_in_loop)
+
+    def save(self, path: str | os.PathLike[str]) -> None:
+        """Writes the body to a file. It gets its name, and replaces a file of that name, only when it is verified."""
+        run_blocking(self._with_transfer(partial(self._save, Path(path)), wait_blocking))
+
+    async def asave(self, path: str | os.PathLike[str]) -> None:
+        """Works like `save`, without blocking the event loop."""
+        await self._with_transfer(partial(self._save, Path(path)), wait_in_loop)
+
+    def url(self) -> str:
+        """Returns a URL of the body for tools such as curl, ffprobe and Polars. Treat it as a secret.
+
+        It needs no headers, and is renewed if it has less than 5 minutes left. A body that was not uploaded as an
+        object of its own has no URL, and raises the error `unsupported`.
+        """
+        return run_blocking(self._url(wait_blocking))
+
+    async def aurl(self) -> str:
+        """Works like `url`, without blocking the event loop."""
+        return await self._url(wait_in_loop)
+
+    async def _url(self, wait_for: Wait) -> str:
+        if not self._remote:
+            if not self._origin or not self._origin.topic:
+                text = "the body has no URL, because the message is not connected to a server: use a file or a stream"
+                raise new_error("unsupported", text)
+            self._remote = RemoteBody(self._origin, self.id, self._receipt, None)
+        return await perform(self._remote, self._remote.url, wait_for)
+
+    async def _with_transfer(self, function: Callable[[Transfer | None], T], wait_for: Wait) -> T:
+        """Calls a function in a thread, with a transfer if the body has yet to be downloaded."""
+        if isinstance(self._content, RemoteBody):
+            return await perform(self._content, function, wait_for)
+        outcome = start_thread(partial(function, None))
+        await wait_for(outcome, None)
+        return outcome.result()
+
+    def _create_path(self, transfer: Transfer | None) -> Path:
+        with vars(self).setdefault("_path_lock", Lock()):
+            if self._path:
+                return self._path
+            folder, remove = temporary_folder(self)
+            media_type = (self.content_type or "").partition(";")[0].strip()
+            path = folder / f"body{mimetypes.guess_extension(media_type) or ''}"  # some tools go by the extension
+            try:
+                if transfer and isinstance(content := self._content, RemoteBody):
+                    self._content = download_to_spool(content, transfer, path.open("x+b"))
+                elif not (isinstance(self._content, Spool) and self._content.link(path)):
+                    with self.open() as body, path.open("xb") as file:
+                        shutil.copyfileobj(body, file, COPY_BYTES)
+            except BaseException:
+                remove()
+                raise
+            self._path, self._remove_path = path, remove
+            return path
+
+    def _save(self, path: Path, transfer: Transfer | None) -> None:
+        with replacing(path) as file:
+            if transfer and isinstance(content := self._content, RemoteBody):
+                content.download(transfer, writer(file))
+            else:
+                with self.open() as body:
+                    shutil.copyfileobj(body, file, COPY_BYTES)
+
+    def _end_handler(self) -> None:
+        """Ends the downloads that a handler has left open, and removes its file."""
+        if self._remote:
+            self._remote.cancel_transfers()
+        if self._remove_path:
+            self._remove_path()
+            self._path = self._remove_path = None
 
     @property
     def cancelled(self) -> Event:
@@ -67,32 +212,33 @@ class Message:
         return event
 
     def __getstate__(self) -> Json:
-        """Leaves out the file and the event, so that a handler can pass the message to another process."""
-        return {name: value for name, value in vars(self).items() if name != "_cancelled"} | {"_content": self.body}
+        """Leaves out files, connections and the event, so that a handler can pass the message to another process."""
+        body = self.body
+        return {name: value for name, value in vars(self).items() if name not in PROCESS_LOCAL} | {"_content": body}
 
 
-def receive_inline(entry: Json) -> Message | None:
+async def perform(remote: RemoteBody, function: Callable[[Transfer], T], wait_for: Wait) -> T:
+    transfer = remote.new_transfer()
+    return await transfer.perform(partial(function, transfer), wait_for)
+
+
+def remote_body(origin: Origin, entry: Json) -> RemoteBody | None:
+    return RemoteBody(origin, entry["id"], entry.get("receipt"), entry["reference"]) if "reference" in entry else None
+
+
+def receive_inline(origin: Origin, entry: Json) -> Message | None:
     """Constructs a Message whose body is in the entry as text. This common case needs no coroutine."""
     text: str | None = entry.get("body")
     if not text:
         return None
     message = Message.__new__(Message)
+    message._origin = origin
     message._fill(entry, text.encode())
     return message
 
 
-async def receive(client: BaseClient, entry: Json) -> Message:
-    """Constructs a Message without blocking an event loop."""
+async def receive(origin: Origin, entry: Json, remote: RemoteBody | None = None, *, lazy: bool = False) -> Message:
+    """Constructs a Message without blocking an event loop. A caller that passes `remote` can cancel the download."""
     message = Message.__new__(Message)
-    message._fill(entry, await content_of(client, entry))
+    await message._receive(origin, entry, remote or remote_body(origin, entry), origin.client._runtime.wait, lazy=lazy)
     return message
-
-
-async def content_of(client: BaseClient, entry: Json) -> bytes | Spool:
-    if "error" in entry:
-        raise api_error(entry["error"])
-    return await download(client, entry["reference"]) if "reference" in entry else bytes_of(entry, "body")
-
-
-def unix_time(text: str) -> float:
-    return datetime.fromisoformat(text).timestamp()

@@ -7,14 +7,15 @@ of suspending, so `run_blocking` can run such a coroutine without an event loop.
 import asyncio
 import contextvars
 import os
+import socket
 import ssl
 import time
 import weakref
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from concurrent.futures import Future, InvalidStateError, ThreadPoolExecutor, wait
 from contextlib import suppress
-from dataclasses import dataclass
-from functools import lru_cache, partial
+from dataclasses import dataclass, field
+from functools import lru_cache
 from pathlib import Path
 from threading import TIMEOUT_MAX, Lock, Thread
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
@@ -28,8 +29,10 @@ from .errors import new_error
 T = TypeVar("T")
 Pool = TypeVar("Pool", httpx.HTTPTransport, httpx.AsyncHTTPTransport)
 Work = Coroutine[Any, Any, T]
+Wait = Callable[[Future[Any], float | None], Awaitable[None]]  # returns when a future is done, or after a timeout
+SocketOptions = list[tuple[int, int, int]]
 REQUEST_TIMEOUT = 40
-CHUNK_BYTES = 1 << 20
+UNSENT_BYTES = 256 << 10
 SMALL_BODY_BYTES = 32 << 10  # such a body is written whole before a proxy can close the connection
 parse_url = lru_cache(maxsize=128)(httpx.URL)  # producers and consumers repeat a few URLs
 
@@ -45,25 +48,58 @@ def run_blocking(work: Work[T]) -> T:
     raise RuntimeError("a coroutine of the threaded client tried to wait for an event loop")
 
 
+async def wait_blocking(future: Future[Any], timeout: float | None) -> None:
+    wait([future], timeout)
+
+
+async def wait_in_loop(future: Future[Any], timeout: float | None) -> None:
+    """Unlike asyncio.wrap_future, it leaves the future and its exception alone if the wait is abandoned."""
+    loop = asyncio.get_running_loop()
+    done = asyncio.Event()
+
+    def notify(_: object) -> None:
+        with suppress(RuntimeError):  # the event loop is closed
+            loop.call_soon_threadsafe(done.set)
+
+    future.add_done_callback(notify)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout):
+            await done.wait()
+
+
+def wake(signal: Future[None]) -> None:
+    """Ends the waits for a future that only serves as a signal. Any thread may call it, any number of times."""
+    if not signal.done():
+        with suppress(InvalidStateError):
+            signal.set_result(None)
+
+
 @dataclass
 class Request:
+    """Only Threads supports an iterator as the body, and `receive`."""
+
     method: str
     url: str
     headers: dict[str, str]
     body: bytes | Iterator[bytes] | None = None
     timeout: float = REQUEST_TIMEOUT  # for each read and write
-    sink: Callable[[bytes], object] | None = None
-    """Receives the body of a successful response in chunks. Like the iterator in `body`, it may block."""
+    receive: Callable[[httpx.Response], None] | None = None
+    """Reads the body of a successful response."""
+    _timeouts: dict[str, float | None] = field(default_factory=dict, init=False)
 
     def size(self) -> int:
-        return len(self.body) if isinstance(self.body, bytes) else int(self.headers.get("content-length", 0))
+        return len(self.body) if isinstance(self.body, bytes) else 0
 
-    def build(self, content: bytes | Iterator[bytes] | AsyncIterator[bytes] | None) -> httpx.Request:
+    def build(self, content: bytes | Iterator[bytes] | None) -> httpx.Request:
         headers = httpx.Headers({"User-Agent": "spillway-python"})
         headers.update(self.headers)
-        timeouts = httpx.Timeout(self.timeout, connect=min(self.timeout, 10)).as_dict()
-        url = parse_url(self.url)
-        return httpx.Request(self.method, url, headers=headers, content=content, extensions={"timeout": timeouts})
+        self._timeouts = httpx.Timeout(self.timeout, connect=min(self.timeout, 10)).as_dict()
+        extensions = {"timeout": self._timeouts}
+        return httpx.Request(self.method, parse_url(self.url), headers=headers, content=content, extensions=extensions)
+
+    def set_read_timeout(self, seconds: float) -> None:
+        """The body's iterator may call this, because httpcore looks the timeout up only after it has sent the body."""
+        self._timeouts["read"] = seconds
 
 
 class Response(NamedTuple):
@@ -81,6 +117,12 @@ class Runtime(Protocol):
     async def offload(self, function: Callable[[], T]) -> T:
         """Calls a function that may block."""
 
+    async def wait(self, future: Future[Any], timeout: float | None) -> None:
+        """Waits until another thread has completed a future."""
+
+    def in_caller(self, callback: Callable[[int, int], object]) -> Callable[[int, int], object]:
+        """Returns a function that any thread may call. With asyncio, it passes the call to the current event loop."""
+
     def spawn(self, work: Work[T]) -> Callable[[], Awaitable[T]]:
         """Starts work in the background, and returns a function that waits for its result."""
 
@@ -95,8 +137,10 @@ class Pools(Generic[Pool]):
     also follows no redirects, so credentials never reach another host.
     """
 
-    def __init__(self, kind: type[Pool], tls: ssl.SSLContext | None, owner: object) -> None:
-        self.owner, self._tls = owner, tls
+    def __init__(
+        self, kind: type[Pool], tls: ssl.SSLContext | None, owner: object, *, for_transfers: bool = False
+    ) -> None:
+        self.owner, self._tls, self._for_transfers = owner, tls, for_transfers
         self._kind: type[Pool] = kind
         self.by_origin: dict[tuple[str, bytes], Pool] = {}
 
@@ -112,11 +156,26 @@ class Pools(Generic[Pool]):
                 verify=self._tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT),
                 proxy=proxy_for(url),
                 limits=httpx.Limits(keepalive_expiry=20),  # no limit on connections, so nothing waits for a long poll
+                socket_options=transfer_socket_options() if self._for_transfers else None,
             )
         except (ImportError, ValueError, httpx.InvalidURL):  # the error's text may quote the proxy's password
             text = "HTTP_PROXY, HTTPS_PROXY or ALL_PROXY is invalid, or names a SOCKS proxy, which needs httpx[socks]"
             raise new_error("invalid_argument", text) from None
         return self.by_origin.setdefault((url.scheme, url.netloc), pool)
+
+
+def transfer_socket_options() -> SocketOptions:
+    """Limits the unsent bytes in a socket, where the system can.
+
+    Otherwise a write waits until a third of a buffer of megabytes has drained, and a slow link seems stalled.
+    """
+    try:
+        option = socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES
+        with socket.socket() as probe:
+            probe.setsockopt(*option)
+    except (AttributeError, OSError):
+        return []
+    return [option]
 
 
 def proxy_for(url: httpx.URL) -> str | None:
@@ -170,14 +229,14 @@ def start_thread(function: Callable[[], T]) -> Future[T]:
 
 
 class Threads:
-    """The Runtime of Client."""
+    """The Runtime of Client, and of the uploads and downloads of both clients."""
 
-    def __init__(self, tls: ssl.SSLContext | None) -> None:
-        self._tls = tls
+    def __init__(self, tls: ssl.SSLContext | None, *, for_transfers: bool = False) -> None:
+        self._tls, self._for_transfers = tls, for_transfers
         self._pools = self._new_pools()
 
     def _new_pools(self) -> Pools[httpx.HTTPTransport]:
-        pools = Pools(httpx.HTTPTransport, self._tls, os.getpid())
+        pools = Pools(httpx.HTTPTransport, self._tls, os.getpid(), for_transfers=self._for_transfers)
         weakref.finalize(self, close_pools, pools).atexit = False  # closing a Client is optional
         return pools
 
@@ -187,10 +246,9 @@ class Threads:
         built = request.build(request.body)
         response = (self._pools.find(built.url) or self._pools.add(built.url)).handle_request(built)
         try:
-            if not (request.sink and response.is_success):
+            if not (request.receive and response.is_success):
                 return Response(response.status_code, response.headers, response.read())
-            for chunk in response.iter_raw():
-                request.sink(chunk)
+            request.receive(response)
             return Response(response.status_code, response.headers, b"")
         finally:
             response.close()
@@ -201,6 +259,12 @@ class Threads:
 
     async def offload(self, function: Callable[[], T]) -> T:
         return function()
+
+    async def wait(self, future: Future[Any], timeout: float | None) -> None:
+        await wait_blocking(future, timeout)
+
+    def in_caller(self, callback: Callable[[int, int], object]) -> Callable[[int, int], object]:
+        return callback
 
     def spawn(self, work: Work[T]) -> Callable[[], Awaitable[T]]:
         outcome = start_thread(lambda: run_blocking(work))
@@ -252,15 +316,11 @@ class Asyncio:
             raise
 
     async def _exchange_in_loop(self, request: Request) -> Response:
-        built = request.build(self._chunks(request.body) if isinstance(request.body, Iterator) else request.body)
+        built = request.build(request.body)
         pool = await self._pool(built.url)
         response = await pool.handle_async_request(built)
         try:
-            if not (request.sink and response.is_success):
-                return Response(response.status_code, response.headers, await response.aread())
-            async for chunk in response.aiter_raw(CHUNK_BYTES):
-                await self.offload(partial(request.sink, chunk))
-            return Response(response.status_code, response.headers, b"")
+            return Response(response.status_code, response.headers, await response.aread())
         finally:
             await response.aclose()
 
@@ -269,10 +329,6 @@ class Asyncio:
         if pool := pools.find(url):
             return pool
         return await self.offload(lambda: pools.add(url))
-
-    async def _chunks(self, source: Iterator[bytes]) -> AsyncIterator[bytes]:
-        while chunk := await self.offload(lambda: next(source, b"")):
-            yield chunk
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
@@ -283,6 +339,18 @@ class Asyncio:
         except RuntimeError:  # an executor refuses work once the main thread has ended
             outcome = start_thread(function)
         return await asyncio.wrap_future(outcome)
+
+    async def wait(self, future: Future[Any], timeout: float | None) -> None:
+        await wait_in_loop(future, timeout)
+
+    def in_caller(self, callback: Callable[[int, int], object]) -> Callable[[int, int], object]:
+        loop = asyncio.get_running_loop()
+
+        def call(done: int, total: int) -> None:
+            with suppress(RuntimeError):  # the event loop is closed
+                loop.call_soon_threadsafe(callback, done, total)
+
+        return call
 
     def spawn(self, work: Work[T]) -> Callable[[], Awaitable[T]]:
         task = asyncio.create_task(work)

@@ -1,26 +1,29 @@
 """Sending a single message without a producer: under a name, or as a reference to an uploaded body."""
 
-import io
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import ExitStack
-from typing import TypedDict, cast
+from typing import cast
 from uuid import uuid4
 
 from .base import BaseClient, route
-from .batches import Body, Sent, encode_fields, report_warnings, validate_file
-from .bodies import File, Source, upload
-from .encoding import encode_json, encode_options, validate_body, validate_key, wrong_type
+from .batches import Body, Sent, encode_fields, progress_for, reference_fields, report_warnings, validate_file
+from .encoding import encode_options, validate_body, validate_content_type, validate_key, with_content_type, wrong_type
 from .errors import api_error
+from .sources import File, Source
 from .tracing import Telemetry, end_send
+from .transfers import Transfer
 from .types import Json
+from .uploads import OnProgress, UploadedObject, upload
 
 
-class UploadedObject(TypedDict):
-    """A body in the object store that is not a message yet. It can be passed to another process as JSON."""
+class PresignedUpload(UploadedObject):
+    """The request with which someone else, such as a browser, uploads a body. Its URL is a secret."""
 
-    name: str
-    size: int
+    url: str
+    method: str
+    headers: dict[str, str]
+    """They must be sent unchanged."""
+    expires_at: str
 
 
 async def send_one(
@@ -47,13 +50,36 @@ async def send_one(
     return result
 
 
-async def upload_object(client: BaseClient, topic: str, body: Body) -> UploadedObject:
+async def upload_object(
+    client: BaseClient, topic: str, body: Body, content_type: str | None, on_progress: OnProgress | None
+) -> UploadedObject:
     path = route(topic)
     in_memory = isinstance(body, str | bytes | bytearray | memoryview)
-    file = io.BytesIO(validate_body(body)) if in_memory else validate_file(cast(File, body))
-    with ExitStack() as cleanup:
-        source = await client._runtime.offload(lambda: Source(file, cleanup))
-        return {"name": (await upload(client, path, source))["object"], "size": source.size}
+    content = validate_body(body) if in_memory else validate_file(cast(File, body))
+    if content_type is not None:
+        validate_content_type(content_type)
+    transfer, progress = Transfer(client), progress_for(client, on_progress)
+
+    def run() -> UploadedObject:
+        with Source(content, transfer) as source:
+            uploaded = upload(transfer, path, source, content_type, progress)
+        if progress:
+            progress.finish()
+        return uploaded
+
+    return await transfer.perform(run, client._runtime.wait)
+
+
+async def presign_upload(
+    client: BaseClient, topic: str, size: int, checksum: str | None, md5: str | None
+) -> PresignedUpload:
+    known = {"size": size} | ({"checksum": checksum} if checksum else {})
+    request = {"objects": [known | ({"md5": md5} if md5 else {})]}
+    [target] = (await client._call("POST", f"{route(topic)}/uploads", request))["uploads"]
+    if "error" in target:
+        raise api_error(target["error"])
+    presigned = {name: target[name] for name in ("url", "method", "expires_at")}
+    return cast(PresignedUpload, {"name": target["object"], "headers": target.get("headers", {})} | known | presigned)
 
 
 async def submit_reference(
@@ -61,7 +87,8 @@ async def submit_reference(
 ) -> Sent:
     if not isinstance(uploaded, dict) or not uploaded.keys() >= {"name", "size"}:
         raise wrong_type("uploaded", "the result of upload, with its name and size", uploaded)
-    reference = encode_json({"object": uploaded["name"], "size": uploaded["size"], "format": "payload"})[1:-1]
+    reference = reference_fields(uploaded)
+    options = options | {"headers": with_content_type(options["headers"], uploaded.get("content_type"))}
 
     async def request(fields: bytes) -> Json:
         body = b'{"references":[{%b}]}' % b",".join(filter(None, [fields, reference]))

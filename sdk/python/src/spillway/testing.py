@@ -100,6 +100,8 @@ def run_handler(
         run_blocking(Chain(handler, middleware).invoke(message))
     except (Exception, asyncio.CancelledError, SystemExit) as error:
         return _outcome_of(error, message.attempt, options)
+    finally:
+        message._end_handler()
     return Outcome("ack")
 
 
@@ -119,6 +121,8 @@ async def arun_handler(
         if task and task.cancelling():  # the test itself is being cancelled
             raise
         return _outcome_of(error, message.attempt, options)
+    finally:
+        message._end_handler()
     return Outcome("ack")
 
 

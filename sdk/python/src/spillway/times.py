@@ -11,6 +11,10 @@ def to_seconds(duration: T | timedelta) -> T | float:
     return duration.total_seconds() if isinstance(duration, timedelta) else duration
 
 
+def unix_time(text: str) -> float:
+    return datetime.fromisoformat(text).timestamp()
+
+
 def format_time(name: str, time: datetime) -> str:
     """Rejects a naive time, whose meaning would depend on the machine. `name` is for that error."""
     if time.utcoffset() is None:

@@ -15,6 +15,7 @@ import httpx
 from spillway import AsyncConsumer, Consumer, DeadLetter, Message, Postpone, Retry, SpillwayError
 
 POLL_INTERVAL = 0.05
+MIB = 1 << 20
 settings: dict[str, Any] = json.loads(os.environ["WORKER_SETTINGS"])
 
 
@@ -36,12 +37,36 @@ def consumer_options() -> dict[str, Any]:
 
 
 def client_options() -> dict[str, Any]:
-    options = select_settings("retry_for")
+    options = select_settings("retry_for", "stall_timeout")
     if "token_file" in settings:
         options["sign"] = sign
     if "throwing_hooks" in settings:
         options["on_warning"] = throwing_hook
     return options
+
+
+def upload_options() -> dict[str, Any]:
+    """Returns the options for sending one file."""
+    printed = 0
+
+    def on_progress(done: int, total: int) -> None:
+        nonlocal printed
+        if done == total or done - printed >= MIB:
+            printed = done
+            emit(f"progress {done} {total}")
+
+    return select_settings("content_type") | {"on_progress": on_progress}
+
+
+@contextmanager
+def reporting_download(message: Message) -> Iterator[None]:
+    if message.content_type:
+        emit(f"type {message.content_type}")
+    try:
+        yield
+    except SpillwayError as error:
+        emit(f"failed {error}")
+        raise
 
 
 def sign(*_: object) -> dict[str, str]:

@@ -4,6 +4,7 @@ import hashlib
 import signal
 import sys
 import threading
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -74,12 +75,47 @@ def report_digest(message: Message) -> None:
     report(message, digest.hexdigest())
 
 
+def upload(client: Client) -> None:
+    producer = Producer(client, "jobs")
+    results = [producer.send(path, key=path.name, **protocol.upload_options()) for path in map(Path, arguments)]
+    producer.flush()
+    for _ in results:
+        protocol.emit("sent")
+
+
+def download(client: Client, mode: str) -> None:
+    def handle(message: Message) -> None:
+        with protocol.reporting_download(message):
+            time.sleep(protocol.settings.get("read_delay", 0))
+            protocol.emit(f"url {message.url()}" if mode == "url" else f"sha256 {read_digest(message, mode)}")
+        consumer.stop()
+
+    consumer = Consumer(client, "jobs", "worker", handle, download=False, **protocol.consumer_options())
+    signal.signal(signal.SIGTERM, lambda *_: consumer.stop())
+    consumer.run()
+
+
+def read_digest(message: Message, mode: str) -> str:
+    with message.path().open("rb") if mode == "file" else message.open() as body:
+        if mode == "file":
+            protocol.emit("downloaded")
+        digest = hashlib.sha256(body.read(protocol.MIB))
+        time.sleep(protocol.settings.get("read_pause", 0))
+        while chunk := body.read(protocol.MIB):
+            digest.update(chunk)
+    return digest.hexdigest()
+
+
 def main() -> None:
     with Client(endpoint, **protocol.client_options()) as client:
         if command == "produce":
             produce(client)
         elif command == "consume":
             consume(client, lambda message: report(message, message.body))
+        elif command == "upload":
+            upload(client)
+        elif command == "download":
+            download(client, arguments[0])
         elif command == "block":
             consume(client, protocol.block)
         elif command == "await-cancellation":

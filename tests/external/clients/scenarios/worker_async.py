@@ -75,12 +75,55 @@ async def report_digest(message: Message) -> None:
     await report(message, digest.hexdigest())
 
 
+async def upload(client: AsyncClient) -> None:
+    producer = AsyncProducer(client, "jobs")
+    results = [producer.send(path, key=path.name, **protocol.upload_options()) for path in map(Path, arguments)]
+    await producer.flush()
+    for _ in results:
+        protocol.emit("sent")
+
+
+async def download(client: AsyncClient, mode: str) -> None:
+    async def handle(message: Message) -> None:
+        with protocol.reporting_download(message):
+            await asyncio.sleep(protocol.settings.get("read_delay", 0))
+            if mode == "url":
+                protocol.emit(f"url {await message.aurl()}")
+            else:
+                protocol.emit(f"sha256 {await (file_digest if mode == 'file' else stream_digest)(message)}")
+        consumer.stop()
+
+    consumer = AsyncConsumer(client, "jobs", "worker", handle, download=False, **protocol.consumer_options())
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, consumer.stop)
+    await consumer.run()
+
+
+async def stream_digest(message: Message) -> str:
+    async with message.aopen() as body:
+        digest = hashlib.sha256(await body.read(protocol.MIB))
+        await asyncio.sleep(protocol.settings.get("read_pause", 0))
+        async for chunk in body:
+            digest.update(chunk)
+    return digest.hexdigest()
+
+
+async def file_digest(message: Message) -> str:
+    with (await message.apath()).open("rb") as file:
+        protocol.emit("downloaded")
+        await asyncio.sleep(protocol.settings.get("read_pause", 0))
+        return (await asyncio.to_thread(hashlib.file_digest, file, "sha256")).hexdigest()
+
+
 async def main() -> None:
     async with http, AsyncClient(endpoint, **protocol.client_options()) as client:
         if command == "produce":
             await produce(client)
         elif command == "consume":
             await consume(client, report_body)
+        elif command == "upload":
+            await upload(client)
+        elif command == "download":
+            await download(client, arguments[0])
         elif command == "block":
             await consume(client, block)
         elif command == "await-cancellation":
