@@ -27,12 +27,7 @@ func (s *Service) StartMultipart(ctx context.Context, topic string, size int64, 
 	if err := s.Quota.Check(ctx, m); err != nil {
 		return blob.Multipart{}, err
 	}
-	// Refuse at once what the disk cannot hold, instead of after most of its parts.
-	if err := s.Disk.Acquire(size); err != nil {
-		return blob.Multipart{}, err
-	}
-	defer s.Disk.Release(size)
-	up, err := s.Blob.StartMultipart(ctx, uploadPrefix(m.ID())+s.IDs.ID(), size, contentType)
+	up, err := s.Disk.GuardUploads(s.Blob).StartMultipart(ctx, uploadPrefix(m.ID())+s.IDs.ID(), size, contentType)
 	if err != nil {
 		return blob.Multipart{}, err
 	}

@@ -97,6 +97,10 @@ func (h *handler) putObject(w http.ResponseWriter, r *http.Request, t Terms) err
 	if err == nil {
 		describe(w.Header(), info)
 	}
+	if queue.Is(err, queue.KindExists) {
+		// The response tells a retry that its object is stored. A client that is cut off while it sends would not see it.
+		_, _ = io.Copy(io.Discard, r.Body)
+	}
 	return err
 }
 

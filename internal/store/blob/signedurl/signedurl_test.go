@@ -514,3 +514,22 @@ func TestURLOfAPartStoresOnlyThatPart(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// refusingStore reports that a key is taken without reading the body, as the local stores do.
+type refusingStore struct{ blob.Store }
+
+func (refusingStore) Put(_ context.Context, key string, _ io.Reader, _ blob.Expected) (blob.Info, error) {
+	return blob.Info{}, blob.Exists(key)
+}
+
+func TestRepeatedPutIsReadToItsEnd(t *testing.T) {
+	signer, body, w := newSigner(), strings.NewReader(payload), httptest.NewRecorder()
+	put, err := signer.PresignPut(t.Context(), "uploads/t/x", blob.Expected{Size: body.Size()}, start().Add(time.Minute))
+	if err != nil {
+		t.Fatal(err)
+	}
+	signedurl.Handler(refusingStore{}, signer, start).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), put.Method, put.URL, body))
+	if w.Code != http.StatusConflict || body.Len() != 0 {
+		t.Errorf("got status %d with %d bytes unread, want 409 with none", w.Code, body.Len())
+	}
+}
