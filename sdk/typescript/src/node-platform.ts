@@ -135,19 +135,33 @@ function agentTrusting(ca: Authorities): https.Agent {
   return agent;
 }
 
-/** Sends a request over a kept-alive connection, and follows no redirects. `write` must write the body and end the request. */
-function nodeRequest(url: string, { method, headers, signal, ca }: HttpRequest, write: (request: ClientRequest) => void): Promise<IncomingMessage> {
+/** Writes the body of a request and ends it, or calls `fail`. */
+type Write = (request: ClientRequest, fail: (error: unknown) => void) => void;
+
+/** Sends a request over a kept-alive connection, and follows no redirects. */
+function nodeRequest(url: string, { method, headers, signal, ca }: HttpRequest, write: Write): Promise<IncomingMessage> {
   return new Promise((resolve, reject) => {
+    signal?.throwIfAborted();
     const isSecure = new URL(url).protocol === "https:";
-    const options = { method, headers, signal, agent: isSecure && ca ? agentTrusting(ca) : undefined };
-    write((isSecure ? https : http).request(url, options, resolve).on("error", reject));
+    const options = { method, headers, agent: isSecure && ca ? agentTrusting(ca) : undefined };
+    const request = (isSecure ? https : http).request(url, options, resolve).on("error", reject);
+    // The option `signal` would destroy the socket with an error. If the response is complete but unread, nothing listens for that
+    // error, and it ends the process.
+    const fail = (error: unknown): void => {
+      reject(error);
+      request.destroy();
+    };
+    const abort = (): void => fail(signal?.reason);
+    signal?.addEventListener("abort", abort);
+    request.on("close", () => signal?.removeEventListener("abort", abort));
+    write(request, fail);
   });
 }
 
 /** With `askFirst`, the server can refuse the body unsent. */
 async function nodeFetch(url: string, options: HttpRequest, askFirst: boolean): Promise<Response> {
   const { body } = options;
-  const write = (request: ClientRequest): void => {
+  const write: Write = (request) => {
     if (!askFirst) return void request.end(body);
     request.setHeader("content-length", Buffer.byteLength(body ?? ""));
     writeOnContinue(request, () => request.end(body));
@@ -156,9 +170,9 @@ async function nodeFetch(url: string, options: HttpRequest, askFirst: boolean): 
 }
 
 async function nodePut(url: string, options: HttpRequest, body: PutBody): Promise<Response> {
-  const write = (request: ClientRequest): void => {
+  const write: Write = (request, fail) => {
     request.setHeader("content-length", body.size);
-    const writeBody = (): void => void writeChunks(request, body).catch((error: Error) => request.destroy(error));
+    const writeBody = (): void => void writeChunks(request, body).catch(fail);
     if (body.size > SMALL_BODY_BYTES) writeOnContinue(request, writeBody);
     else writeBody();
   };

@@ -26,7 +26,9 @@ export async function putWithProgress(
   signal?.throwIfAborted();
   const request = new (xhrClass()!)();
   request.open(method, url);
-  for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
+  for (const [name, value] of Object.entries(headers)) {
+    if (name.toLowerCase() !== "content-length") request.setRequestHeader(name, value); // only the browser may set it
+  }
   request.upload.addEventListener("progress", (event) => onSent((event as Event & { loaded: number }).loaded));
   signal?.addEventListener("abort", () => request.abort());
   await new Promise((resolve) => {
