@@ -32,7 +32,7 @@ func flagGroups() map[string][]flagGroup {
 		"spillway serve": serveFlagGroups(),
 		"spillway produce": {
 			{title: "Common flags", flags: []string{"body", "file", "create", "format"}},
-			{title: "Keys, headers and timing", flags: []string{"key", "key-value", "header", "delay", "deliver-at", "ttl"}},
+			{title: "Keys, headers and timing", flags: []string{"key", "key-value", "key-from-name", "header", "content-type", "delay", "deliver-at", "ttl"}},
 			{title: "Reading files", flags: []string{
 				"body-column", "delimiter", "header-line", "encoding", "timezone", "max-record", "no-precheck", "fail-fast",
 			}},
@@ -41,7 +41,7 @@ func flagGroups() map[string][]flagGroup {
 			{title: "Progress", flags: []string{"progress", "no-progress", "checksum"}},
 		},
 		"spillway consume": {
-			{title: "Common flags", flags: []string{"create", "follow", "exec", "workers", "max", "output"}},
+			{title: "Common flags", flags: []string{"create", "follow", "exec", "input", "workers", "max", "output"}},
 			{title: "Claims and retries", flags: []string{"start", "wait", "batch", "visibility-timeout", "retry-delay", "no-ack"}},
 			{title: "Several subscriptions", flags: []string{"weights", "max-workers"}},
 			{title: "Reporting", flags: []string{"name", "quiet", "checksum"}},

@@ -17,11 +17,12 @@ func helpTopics() []*cobra.Command {
 }
 
 const environmentHelp = `Environment:
-  SPILLWAY_ENDPOINT     the server's URL, as in --endpoint
-  SPILLWAY_TOKEN        the bearer token itself, instead of a file
-  SPILLWAY_TOKEN_FILE   the file with the bearer token, as in --token-file
-  SPILLWAY_AUTH         the authentication method, as in --auth
-  SPILLWAY_CA_FILE      the file with a private certificate authority, as in --ca-file
+  SPILLWAY_ENDPOINT       the server's URL, as in --endpoint
+  SPILLWAY_TOKEN          the bearer token itself, instead of a file
+  SPILLWAY_TOKEN_FILE     the file with the bearer token, as in --token-file
+  SPILLWAY_AUTH           the authentication method, as in --auth
+  SPILLWAY_CA_FILE        the file with a private certificate authority, as in --ca-file
+  SPILLWAY_STALL_TIMEOUT  how long an upload or download may stand still, as in --stall-timeout
 
 A flag overrides its variable. The flags of serve have variables too, such as SPILLWAY_TABLE for --table.
 Requests to an AWS API Gateway are signed with your AWS credentials.`

@@ -27,16 +27,17 @@ import (
 
 // Environment variables for the global flags, and those that serve shares with the Lambda functions.
 const (
-	EnvEndpoint  = "SPILLWAY_ENDPOINT"
-	EnvToken     = "SPILLWAY_TOKEN" // #nosec G101 -- the name of a variable
-	EnvTokenFile = EnvToken + "_FILE"
-	envCAFile    = "SPILLWAY_CA_FILE"
-	EnvAuth      = "SPILLWAY_AUTH"
-	EnvData      = "SPILLWAY_DATA"
-	EnvPostgres  = "SPILLWAY_POSTGRES"
-	EnvOutbox    = "SPILLWAY_OUTBOX"
-	EnvTable     = "SPILLWAY_TABLE"
-	EnvBucket    = "SPILLWAY_BUCKET"
+	EnvEndpoint     = "SPILLWAY_ENDPOINT"
+	EnvToken        = "SPILLWAY_TOKEN" // #nosec G101 -- the name of a variable
+	EnvTokenFile    = EnvToken + "_FILE"
+	envCAFile       = "SPILLWAY_CA_FILE"
+	envStallTimeout = "SPILLWAY_STALL_TIMEOUT"
+	EnvAuth         = "SPILLWAY_AUTH"
+	EnvData         = "SPILLWAY_DATA"
+	EnvPostgres     = "SPILLWAY_POSTGRES"
+	EnvOutbox       = "SPILLWAY_OUTBOX"
+	EnvTable        = "SPILLWAY_TABLE"
+	EnvBucket       = "SPILLWAY_BUCKET"
 )
 
 // Defaults of serve --listen, --endpoint and --timeout.
@@ -49,7 +50,7 @@ const (
 // Globals are the flags that every command has.
 type Globals struct {
 	Endpoint, Auth, TokenFile, caFile, Output string
-	Timeout                                   units.Duration
+	Timeout, stallTimeout                     units.Duration
 	// PinnedCertFile is not a flag. If set, it names the PEM file with the only certificate that the server may present.
 	PinnedCertFile string
 	// usedEndpoints is not a flag. It is the set of endpoints for which the command has created a client or a request.
@@ -69,6 +70,7 @@ func (env *Env) AddGlobalFlags(root *cobra.Command) {
 	f.StringVar(&env.Globals.caFile, "ca-file", "", "PEM `file` with a private certificate authority to trust (or "+envCAFile+")")
 	f.StringVarP(&env.Globals.Output, "output", "o", OutputTable, "output `format`: json or table")
 	f.Var(&env.Globals.Timeout, "timeout", "timeout of each request, and how long to wait for an unavailable server")
+	f.Var(&env.Globals.stallTimeout, "stall-timeout", "retry an upload or download when no byte has moved for this long (default 30s)")
 }
 
 // Config is the validated result of the global flags and the environment.
@@ -88,6 +90,8 @@ type Config struct {
 	TLS     *tls.Config
 	JSON    bool
 	Timeout time.Duration
+	// stallTimeout is 0 for the default of the SDK.
+	stallTimeout time.Duration
 	// warnings, if not nil, receives the server's warnings.
 	warnings interface{ Warn(text string) }
 	// httpClient is Env.HTTPClient.
@@ -173,6 +177,9 @@ func Configure(g Globals, lookup func(string) (string, bool)) (Config, error) {
 	if c.Timeout <= 0 {
 		return c, exit.Usagef("--timeout: must be greater than 0")
 	}
+	if c.stallTimeout, err = stallTimeout(g.stallTimeout, lookup); err != nil {
+		return c, err
+	}
 	if err := c.findToken(g.TokenFile, lookup); err != nil {
 		return c, err
 	}
@@ -184,6 +191,21 @@ func Configure(g Globals, lookup func(string) (string, bool)) (Config, error) {
 	}
 	err = c.ChooseAuth(g.Auth, lookup)
 	return c, err
+}
+
+// stallTimeout returns the value of --stall-timeout or its variable, or 0 if neither is set.
+func stallTimeout(value units.Duration, lookup func(string) (string, bool)) (time.Duration, error) {
+	source := "--stall-timeout"
+	if text := Getenv(lookup, envStallTimeout); !value.Given && text != "" {
+		source = envStallTimeout
+		if err := value.Set(text); err != nil {
+			return 0, exit.Usagef("%s: %w", source, err)
+		}
+	}
+	if value.Given && value.D <= 0 {
+		return 0, exit.Usagef("%s: must be greater than 0", source)
+	}
+	return value.D, nil
 }
 
 // Getenv returns the value of an environment variable, or "" if it is not set.
@@ -269,7 +291,7 @@ func (c *Config) NewClient(ctx context.Context, version string) (*client.Client,
 	o.HTTPClient = c.httpClient
 	o.ConsumerName = c.consumerName
 	// Only three attempts: the user is waiting, and should learn quickly that there is no server.
-	o.Retry = client.RetryPolicy{Attempts: 3, AttemptTimeout: c.Timeout}
+	o.Retry = client.RetryPolicy{Attempts: 3, AttemptTimeout: c.Timeout, StallTimeout: c.stallTimeout}
 	return client.New(c.Endpoint, o)
 }
 

@@ -1,7 +1,6 @@
 package messagecmd
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -20,7 +19,6 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/command"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/digest"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/units"
@@ -37,8 +35,15 @@ const (
 	defaultRetryDelay = 5 * time.Second
 )
 
+// Values of --input.
+const (
+	inputStdin = "stdin"
+	inputFile  = "file"
+	inputURL   = "url"
+)
+
 type consumeFlags struct {
-	output, exec, start, name         string
+	output, exec, input, start, name  string
 	create, follow, noAck             bool
 	checksum, quiet                   bool
 	workers, batch                    int
@@ -64,11 +69,16 @@ Several subscriptions share the workers, in strict priority from first to last, 
 JSON and table output then include each message's topic and subscription.
 
 --exec runs a shell command for each message, with the body on standard input and these environment
-variables: SPILLWAY_TOPIC, _SUBSCRIPTION, _ID, _KEY, _ATTEMPT, _CREATED_AT, _SIZE, _HEADERS (JSON) and
-SPILLWAY_HEADER_NAME for each header. TRACEPARENT and TRACESTATE hold the message's trace context, if it has one.
+variables: SPILLWAY_TOPIC, _SUBSCRIPTION, _ID, _KEY, _ATTEMPT, _CREATED_AT, _SIZE, _CONTENT_TYPE, _HEADERS (JSON)
+and SPILLWAY_HEADER_NAME for each header. TRACEPARENT and TRACESTATE hold the message's trace context, if any.
 Exit code 0 acknowledges the message. Any other exit code releases it, with the last line of standard error as
 the reason, ignoring stack traces. Ctrl-C, SIGTERM and SIGHUP let running commands finish, and a second signal
 stops them. A command has no time limit unless you add one, as in --exec 'timeout 60 ./charge'.
+
+--input says how the command gets the body:
+  stdin   on standard input; if the download fails, the command is killed before its input ends
+  file    in a verified temporary file, SPILLWAY_BODY_FILE, which is removed when the command exits
+  url     as a URL that needs no credentials, SPILLWAY_BODY_URL; only a body that was uploaded on its own has one
 
 Output formats:
   raw     each body, followed by a newline
@@ -77,6 +87,7 @@ Output formats:
 		Example: `  spillway consume orders billing --create
   spillway consume orders billing --follow --output json | jq .body
   spillway consume orders billing --follow --workers 4 --exec './charge --id "$SPILLWAY_ID"'
+  spillway consume videos probe --input file --exec 'ffprobe "$SPILLWAY_BODY_FILE"'
   spillway consume urgent billing orders billing --follow --weights 3,1 --exec ./charge
   spillway consume urgent billing orders billing --follow --workers 8 --max-workers 0,6 --exec ./charge`,
 		RunE: func(c *cobra.Command, args []string) error { return runConsume(c.Context(), env, args, f) },
@@ -93,6 +104,7 @@ Output formats:
 	fs.IntVar(&f.batch, "batch", 0, "maximum number of messages per claim; slow --exec commands get smaller claims (default 1000)")
 	fs.Uint64Var(&f.max, "max", 0, "stop after exactly this many messages; 0 = no limit")
 	fs.StringVar(&f.exec, "exec", "", "shell `command` to run for each message")
+	fs.StringVar(&f.input, "input", inputStdin, "`way` in which the --exec command gets the body: stdin, file or url")
 	fs.BoolVar(&f.noAck, "no-ack", false, "do not acknowledge; messages are delivered again when their claims expire")
 	fs.BoolVar(&f.checksum, "checksum", false, "print a checksum of all bodies, independent of their order")
 	fs.BoolVarP(&f.quiet, "quiet", "q", false, "do not print a summary")
@@ -101,7 +113,7 @@ Output formats:
 	fs.Var(&f.retryDelay, "retry-delay", "delay before a message whose command failed is delivered again")
 	fs.Var(&f.waitFirst, "wait", "without --follow, how long to wait for a message")
 	app.OnlyWith(c, "create", "start")
-	app.OnlyWith(c, "exec", "retry-delay")
+	app.OnlyWith(c, "exec", "retry-delay", "input")
 	app.NotWith(c, "exec", "output")
 	app.NotWith(c, "follow", "wait")
 	return withSourceArgs(env, c)
@@ -112,6 +124,10 @@ func (f *consumeFlags) check() error {
 	switch {
 	case f.output != app.OutputRaw && f.output != app.OutputJSON && f.output != app.OutputTable:
 		return exit.Usagef("--output: %q is not one of raw, json, table", f.output)
+	case f.input != inputStdin && f.input != inputFile && f.input != inputURL:
+		return exit.Usagef("--input: %q is not one of stdin, file, url", f.input)
+	case f.checksum && f.input != inputStdin:
+		return exit.Usagef("--checksum cannot be used with --input %s", f.input)
 	case f.name != queue.SanitizeConsumerName(f.name):
 		return exit.Usagef("--name: must be at most %d printable ASCII characters without spaces", queue.MaxConsumerNameBytes)
 	case f.noAck && f.exec != "":
@@ -178,6 +194,9 @@ func runConsume(ctx context.Context, env *app.Env, args []string, f consumeFlags
 	stats := &consumeStats{retryDelay: f.retryDelay.D, checksum: f.checksum, start: time.Now(), report: env.Reporter("message", s.Endpoint)}
 	stats.showSource = len(sources) > 1
 	app.CatchBrokenPipe() // a reader that exits early, such as `head`, must not kill the process with open claims
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	p := newPrinter(env.Stdout, f.output, stop)
 	if f.exec != "" {
 		c := &command.Command{
 			Shell: app.Shell(), Line: f.exec, Environ: os.Environ(), Stdout: env.Stdout, Stderr: terminal.Unfiltered(env.Stderr),
@@ -186,29 +205,21 @@ func runConsume(ctx context.Context, env *app.Env, args []string, f consumeFlags
 		terminate := c.Terminate
 		env.BeforeExit.Store(&terminate)
 		defer context.AfterFunc(ctx, func() { notifyOfRunningCommands(ctx, env, c) })()
-		stats.handle = func(ctx context.Context, m *client.Received, body io.Reader) error {
-			err := c.Handle(ctx, m, body)
-			if gone := app.ReaderGone(env.Stdout); err != nil && gone != nil {
-				return client.Stop(gone) // the command failed because of the closed output
-			}
-			if exited := (*exec.ExitError)(nil); errors.As(err, &exited) {
-				stats.exited.Store(m, exited)
-				// A Go type does not belong in the reason of a command's failure.
-				return &queue.StackTraceError{Err: errors.New(err.Error()), StackTrace: queue.StackTraceOf(err)}
-			}
-			return err
+		stats.handle = stats.commandHandler(env, c, f.input)
+		if f.input != inputStdin {
+			o.FetchBelow = -1
 		}
 	} else {
-		out := app.NewStdoutWriter(env.Stdout)
-		p := &printer{out: out, w: bufio.NewWriterSize(out, 64<<10), format: f.output, showSource: stats.showSource}
-		stats.handle, o.BeforeAck = p.handle, p.flush
+		p.showSource = stats.showSource
+		stats.handle, o.BeforeAck = stats.streamTo(p.handle), p.flush
 	}
 	o.OnResult, o.OnError = stats.onResult, stats.onError
 	consumer, err := newConsumer(s.Client, sources, o)
 	if err != nil {
 		return err
 	}
-	if err = consumer.Run(ctx, stats.message); err == nil && ctx.Err() == nil && !f.follow && (f.max == 0 || stats.done.Load() < f.max) {
+	err = consumer.Run(running, stats.message)
+	if err = cmp.Or(p.truncation(), err); err == nil && ctx.Err() == nil && !f.follow && (f.max == 0 || stats.done.Load() < f.max) {
 		stats.unreadable, err = checkRemaining(ctx, env, s, sources, f.quiet)
 	}
 	if errors.Is(err, client.ErrEndOfTopic) {
@@ -325,7 +336,7 @@ func finishConsume(ctx context.Context, env *app.Env, stats *consumeStats, err e
 
 // consumeStats passes message bodies to a handler and counts the results.
 type consumeStats struct {
-	handle     func(context.Context, *client.Received, io.Reader) error
+	handle     client.Handler
 	retryDelay time.Duration // for messages whose handler fails
 	checksum   bool
 	showSource bool // there are several subscriptions
@@ -348,28 +359,61 @@ type consumeStats struct {
 
 // message is the client.Handler of the run.
 func (s *consumeStats) message(ctx context.Context, m *client.Received) error {
-	body, err := m.Open(ctx)
-	if err != nil {
-		return client.RetryAfter(s.retryDelay, command.FetchError(err))
-	}
-	defer body.Close() //nolint:errcheck // it was only read
-	read := io.Reader(body)
-	var sum *digest.Body
-	if s.checksum {
-		sum = digest.NewBody()
-		read = io.TeeReader(body, sum)
-	}
-	err = s.handle(ctx, m, read)
-	if err == nil && s.checksum {
-		// The handler may not have read to the end, but the checksum covers the whole body.
-		if _, err = io.Copy(io.Discard, read); err == nil {
-			s.handled.Store(m, sum.Sum())
-		}
-	}
-	if err != nil {
+	if err := s.handle(ctx, m); err != nil {
 		return client.RetryAfter(s.retryDelay, err)
 	}
 	return nil
+}
+
+// streamTo returns a handler that passes each body to handle as a stream, and computes its checksum if that is wanted.
+func (s *consumeStats) streamTo(handle func(context.Context, *client.Received, io.Reader) error) client.Handler {
+	return func(ctx context.Context, m *client.Received) error {
+		body, err := m.Open(ctx)
+		if err != nil {
+			return command.FetchError(err)
+		}
+		defer body.Close() //nolint:errcheck // it was only read
+		if !s.checksum {
+			return handle(ctx, m, body)
+		}
+		sum := digest.NewBody()
+		read := io.TeeReader(body, sum)
+		if err := handle(ctx, m, read); err != nil {
+			return err
+		}
+		// The handler may not have read to the end, but the checksum covers the whole body.
+		if _, err := io.Copy(io.Discard, read); err != nil {
+			return command.FetchError(err)
+		}
+		s.handled.Store(m, sum.Sum())
+		return nil
+	}
+}
+
+// commandHandler returns a handler that runs c, and passes each body in the way that --input names.
+func (s *consumeStats) commandHandler(env *app.Env, c *command.Command, input string) client.Handler {
+	run := s.streamTo(c.Handle)
+	switch input {
+	case inputFile:
+		run = c.HandleFile
+	case inputURL:
+		run = c.HandleURL
+	}
+	return func(ctx context.Context, m *client.Received) error {
+		err := run(ctx, m)
+		if gone := app.ReaderGone(env.Stdout); err != nil && gone != nil {
+			return client.Stop(gone) // the command failed because of the closed output
+		}
+		if exited := (*exec.ExitError)(nil); errors.As(err, &exited) {
+			s.exited.Store(m, exited)
+			// A Go type does not belong in the reason of a command's failure.
+			return &queue.StackTraceError{Err: errors.New(err.Error()), StackTrace: queue.StackTraceOf(err)}
+		}
+		if e, ok := errors.AsType[*queue.Error](err); ok && errors.Is(e.Err, client.ErrNoURL) {
+			return fmt.Errorf("%w; use --input file or --input stdin", e.Err)
+		}
+		return err
+	}
 }
 
 // onResult counts a message that was acknowledged or has failed.
@@ -440,70 +484,4 @@ func (s *consumeStats) onError(err error) {
 	} else if !errors.As(err, &messageErr) { // onResult reports those
 		s.report.Unavailable(err)
 	}
-}
-
-// printer writes messages to standard output. It is safe for concurrent use.
-type printer struct {
-	mu            sync.Mutex // guards w and headerPrinted
-	out           *app.StdoutWriter
-	w             *bufio.Writer // writes to out
-	headerPrinted bool
-	format        string
-	showSource    bool // there are several subscriptions
-}
-
-func (p *printer) handle(_ context.Context, m *client.Received, body io.Reader) error {
-	if p.format == app.OutputRaw {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		_, err := io.Copy(p.w, body)
-		_ = p.w.WriteByte('\n')
-		return p.ignoreWriteError(err)
-	}
-	text, err := io.ReadAll(body)
-	if err != nil {
-		return err
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.format == app.OutputJSON {
-		line := input.NewMessage(m, text, time.Now())
-		if p.showSource {
-			line.Topic, line.Subscription = m.Topic, m.Subscription
-		}
-		return p.ignoreWriteError(app.WriteLine(p.w, line))
-	}
-	if !p.headerPrinted {
-		p.headerPrinted = true
-		p.writeSourceCell("SUBSCRIPTION")
-		_, _ = fmt.Fprintf(p.w, "%-22s %-20s %7s %-24s %9s %s\n", "ID", "KEY", "ATTEMPT", "CREATED", "SIZE", "BODY")
-	}
-	p.writeSourceCell(sourceName(m))
-	_, err = fmt.Fprintf(p.w, "%-22s %-20s %7d %-24s %9d %s\n", render.IDOf(m), render.Shorten(render.Cell(string(m.Key)), 20), m.Attempt,
-		render.TimeOf(m.Created), len(text), render.BodyCell(text))
-	return p.ignoreWriteError(err)
-}
-
-func (p *printer) writeSourceCell(text string) {
-	if p.showSource {
-		_, _ = fmt.Fprintf(p.w, "%-24s ", text)
-	}
-}
-
-// ignoreWriteError returns err unless it is a write error. The bufio.Writer remembers write errors, and flush returns
-// them for all affected messages.
-func (p *printer) ignoreWriteError(err error) error {
-	if _, broken := p.w.Write(nil); broken != nil {
-		return nil //nolint:nilerr // see above
-	}
-	return err
-}
-
-func (p *printer) flush() error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if err := p.w.Flush(); err != nil {
-		return err
-	}
-	return p.out.Flush()
 }

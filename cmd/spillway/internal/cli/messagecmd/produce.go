@@ -39,13 +39,14 @@ type produceFlags struct {
 	format, encoding, key, delimiter string
 	file, bodyColumn                 string
 	fence, expected                  string
+	contentType                      string
 	body, keyValue, dedupID          string
 	headers                          []string
 	delay, ttl                       units.Duration
 	deliverAt                        app.DeliverAt
 	maxRecord                        units.Size
 	batch, lanes                     int
-	byReference                      bool
+	byReference, keyFromName         bool
 	checksum, failFast, create       bool
 	app.ProgressFlags
 	inputFlags
@@ -73,7 +74,7 @@ func (f *inputFlags) registerInput(fs *pflag.FlagSet) {
 func ProduceCommand(env *app.Env) *cobra.Command {
 	f := produceFlags{verb: "produced", ids: maxIDs, maxRecord: units.NewSize(queue.MaxInlineMessageBytes)}
 	c := &cobra.Command{
-		Use:   "produce TOPIC [FILE]",
+		Use:   "produce TOPIC [FILE]...",
 		Short: "Send messages from a file or standard input",
 		Long: `Send messages from a file or standard input, in constant memory, and wait until all are stored.
 
@@ -94,7 +95,11 @@ Formats:
 The default is lines, jsonl if --key starts with $, auto with any other --key, or csv with --delimiter,
 --header-line or --body-column. A Parquet file is recognized by its content. On a terminal, the command asks
 before it sends a .csv or .tsv file as plain lines, unless you pass --format lines. Binary data, such as an
-image, needs --format raw. With --by-reference as well, a file or pipe can have up to 5 GiB.
+image, needs --format raw.
+
+With --format raw --by-reference, a file or pipe can have up to 5 GiB, and you can name several files, each of
+which becomes one message. Four files are uploaded at a time, and only those with the same key stay in order.
+An upload resumes after a broken connection, and may take any time while it makes progress.
 
 --body-column sends one column of a CSV or Parquet file instead of the whole row. Text and bytes are sent
 unchanged, structs and lists as JSON, and null as an empty body. A --key that starts with $ is a path into that body.
@@ -112,6 +117,7 @@ is 6. It is also 6 if the topic drops messages as duplicates of a dedup_id in th
   spillway produce orders --key-value c42 --body '{"total": 12}'
   spillway produce orders orders.jsonl --key '$.customer'
   spillway produce orders orders.parquet --key customer --body-column payload
+  spillway produce videos *.mp4 --format raw --by-reference --key-from-name --content-type video/mp4
   apt-cache dumpavail | spillway produce debian --format deb822 --key 'Source|Package' --checksum
   spillway consume orders copy --create --output json | spillway produce orders2 --create --format messages`,
 		RunE: func(c *cobra.Command, args []string) error {
@@ -123,6 +129,9 @@ is 6. It is also 6 if the topic drops messages as duplicates of a dedup_id in th
 			}
 			set, err := f.settings(c.Flags(), app.Getenv(env.LookupEnv, command.EnvHops))
 			if err := cmp.Or(err, f.deliverAt.Validate(c.Flags()), f.applyLiterals(c.Flags(), args, &set)); err != nil {
+				return err
+			}
+			if err := f.applyUploadFlags(c.Flags(), args[1:], &set); err != nil {
 				return err
 			}
 			return runProduce(c.Context(), env, args, f, set)
@@ -139,6 +148,9 @@ func (f *produceFlags) registerFlags(c *cobra.Command) {
 	fs.StringVar(&f.file, "file", "", "`path` of the input; the same as the argument FILE")
 	fs.StringVar(&f.bodyColumn, "body-column", "", "send this `column` of a CSV or Parquet file as the body, instead of the whole row")
 	fs.StringVar(&f.keyValue, "key-value", "", "the `key` of every message")
+	fs.BoolVar(&f.keyFromName, "key-from-name", false, "use the name of each uploaded file, without its folder, as the key")
+	fs.StringVar(&f.contentType, "content-type", "",
+		"media `type` of every message, stored as the header content-type; auto takes it from the extension of each uploaded file")
 	fs.StringVar(&f.body, "body", "", "send one message with this `text` instead of reading input")
 	fs.StringVar(&f.dedupID, "dedup-id", "",
 		"deduplication `id` for the single message of --body or --format raw; it is stored once within the topic's --dedup-window")
@@ -161,6 +173,7 @@ func (f *produceFlags) registerFlags(c *cobra.Command) {
 	fs.StringVar(&f.expected, "expected-offset", "",
 		"store the whole input atomically, and only if these are the next `offsets`: SEGMENT=OFFSET,... or a number if the topic has only ever had one segment")
 	app.NotWith(c, "expected-offset", "batch", "lanes", "by-reference", "dedup-id")
+	app.NotWith(c, "key-from-name", "key-value")
 	f.registerInput(fs)
 	f.Register(c)
 }
@@ -182,6 +195,8 @@ type produceSettings struct {
 	framed bool
 	// body, if not nil, is the value of --body, which replaces the input.
 	body *string
+	// keyFromName and typeFromName derive the key and the content type of an uploaded file from its name.
+	keyFromName, typeFromName bool
 }
 
 func (f *produceFlags) settings(fs *pflag.FlagSet, hops string) (produceSettings, error) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"strconv"
@@ -35,7 +34,7 @@ type produceJob struct {
 	topic  string
 	src    *source
 	counts load.Counts
-	report *app.Reporter // reports failed lines; nil if the input is uploaded as one object
+	report *app.Reporter // reports failed lines or files
 
 	journal     *transfer.Journal // nil if the run cannot be resumed
 	fingerprint fingerprintFunc
@@ -157,11 +156,12 @@ func (j *produceJob) openTopic(ctx context.Context, f *produceFlags) error {
 func (j *produceJob) prepare() (total int64, send func(context.Context) (digest.Sum, error), err error) {
 	in := &j.load.Input
 	if j.uploadsWholeInput() && j.src.size >= 0 {
-		total = 2 * j.src.size // the SDK reads the file twice: for its checksum, and to upload it
+		total = j.src.size
 		if j.load.Checksum {
 			total += j.src.size
 		}
-		return total, j.sendObject, nil
+		j.report = j.Reporter("file", j.s.Endpoint)
+		return total, j.sendFiles, nil
 	}
 	in.Looks = func(f input.Format) {
 		_, _ = fmt.Fprintf(j.Stderr, "spillway: %s looks like %s, but each line is sent as a message; --format auto sends whole records\n",
@@ -226,66 +226,12 @@ func (j *produceJob) prepare() (total int64, send func(context.Context) (digest.
 	}, nil
 }
 
-func (j *produceJob) uploadsWholeInput() bool {
-	return j.load.Input.Format == input.Raw && j.sender.ByReference
-}
-
 // withUploadHint adds the remedy to the error for an oversized record, if the command can upload its input.
 func (j *produceJob) withUploadHint(err error) error {
 	if j.isImport || j.expected != nil || !errors.As(err, new(*input.TooLongError)) {
 		return err
 	}
 	return fmt.Errorf("%w; raise that limit, or upload the whole input as one message with --format raw --by-reference", err)
-}
-
-// sendObject uploads the file unchanged as the body of one message. The file is streamed, so it can be as large as an
-// object.
-func (j *produceJob) sendObject(ctx context.Context) (sum digest.Sum, err error) {
-	if j.load.Checksum {
-		body := digest.NewBody()
-		if _, err := io.Copy(body, j.src); err != nil {
-			return sum, err
-		}
-		if _, err := j.src.Seek(0, io.SeekStart); err != nil {
-			return sum, err
-		}
-		sum = body.Sum()
-	}
-	ref := client.Reference{Message: client.Message{
-		Key: j.load.Key, Headers: j.load.Headers, Delay: j.load.Delay, DeliverAt: j.load.DeliverAt, TTL: j.load.TTL, DedupID: j.load.DedupID,
-	}}
-	err = j.RetryUnavailable(ctx, j.s, false, func() (err error) {
-		ref.Object, err = j.s.Client.Upload(ctx, j.topic, j.src, j.src.size)
-		return err
-	})
-	if err != nil {
-		return sum, err
-	}
-	var result client.Result
-	guard := client.Guard{IdempotencyKey: "cli-" + queue.NewIDs(nil).ID(), Fence: j.sender.Fence}
-	err = j.RetryUnavailable(ctx, j.s, false, func() error {
-		resp, err := j.s.Client.Reference(ctx, j.topic, []client.Reference{ref}, guard)
-		if err == nil {
-			result = resp[0].Results[0]
-			err = result.Err
-		}
-		return err
-	})
-	if err != nil {
-		return sum, err
-	}
-	j.counts.Read.Store(1)
-	j.counts.IDs.Set(0, &result)
-	if len(j.load.Key) == 0 {
-		j.counts.Keyless.Store(1)
-	}
-	j.counts.Sent.Store(1)
-	if result.Duplicate {
-		j.counts.AddDuplicate(&ref.Message)
-	}
-	j.counts.Bytes.Store(uint64(j.src.size))
-	j.counts.AddWarnings(&result)
-	return sum, nil
 }
 
 // inputError converts an error from reading the input to a usage error that names the input. Errors that already have

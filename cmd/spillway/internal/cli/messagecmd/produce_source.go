@@ -34,6 +34,8 @@ type source struct {
 	close func()
 	// files gives repeatable access to the content, and is nil for a stream. A folder has files but no r.
 	files []input.File
+	// uploads lists the inputs if there are several. The source then has neither r nor files.
+	uploads []uploadFile
 }
 
 // countedFiles returns the files, wrapped so that reads add to s.read.
@@ -116,6 +118,9 @@ func openInput(ctx context.Context, env *app.Env, conn *app.Connection, args []s
 	}
 	if set.folder != nil {
 		return folderSource(args[1], set.folder), nil
+	}
+	if len(args) > 2 {
+		return filesSource(args[1:])
 	}
 	if len(args) < 2 || args[1] == "-" {
 		if app.IsTerminal(env.Stdin) {

@@ -7,7 +7,6 @@ import (
 	"io"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
-	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -27,6 +26,9 @@ func (s *source) spool(ctx context.Context, memoryLimit int64) (release func(), 
 	}
 	if int64(len(head)) <= memoryLimit {
 		s.r = bytes.NewReader(head)
+		if len(head) > 0 { // with a size it gets an object of its own, and so a URL
+			s.size = int64(len(head))
+		}
 		return func() {}, nil
 	}
 	file, err := osfile.CreateScratch("spillway-upload-")
@@ -41,7 +43,7 @@ func (s *source) spool(ctx context.Context, memoryLimit int64) (release func(), 
 		return nil, s.spoolError(err)
 	case size > queue.MaxUploadBytes:
 		release()
-		return nil, exit.Usagef("%s: is longer than %d bytes, the limit of an upload", s.name, int64(queue.MaxUploadBytes))
+		return nil, tooLongToUpload(s.name)
 	}
 	s.setContent(file, size)
 	return release, nil

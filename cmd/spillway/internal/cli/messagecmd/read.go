@@ -1,11 +1,11 @@
 package messagecmd
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"strconv"
 	"strings"
@@ -113,10 +113,9 @@ func runRead(ctx context.Context, env *app.Env, topic string, f *readFlags) erro
 	defer end()
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	out := app.NewStdoutWriter(env.Stdout)
 	p := &logPrinter{
-		printer: &printer{out: out, w: bufio.NewWriterSize(out, 64<<10), format: f.output},
-		report:  env.Reporter("message", s.Endpoint), flags: f, stop: stop,
+		printer: newPrinter(env.Stdout, f.output, stop),
+		report:  env.Reporter("message", s.Endpoint), flags: f,
 	}
 	defer p.report.End()
 	o := client.ReaderOptions{
@@ -135,7 +134,7 @@ func runRead(ctx context.Context, env *app.Env, topic string, f *readFlags) erro
 		env.Notify("topic %s is sealed, and all of it was read", topic)
 		return p.missed()
 	}
-	return cmp.Or(err, p.missed(), context.Cause(ctx))
+	return cmp.Or(p.truncation(), err, p.missed(), context.Cause(ctx))
 }
 
 // missed returns the partial failure of a run that found dropped messages, or nil if none were dropped.
@@ -164,7 +163,6 @@ type logPrinter struct {
 	*printer
 	report *app.Reporter
 	flags  *readFlags
-	stop   func()
 
 	counting sync.Mutex // guards printed
 	printed  uint64
@@ -180,7 +178,7 @@ func (p *logPrinter) message(ctx context.Context, m *client.Received) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	body, err := m.Open(ctx)
+	body, err := p.open(ctx, m)
 	if err == nil {
 		err = errors.Join(p.handle(ctx, m, body), body.Close())
 	}
@@ -197,6 +195,19 @@ func (p *logPrinter) message(ctx context.Context, m *client.Received) error {
 		p.stop()
 	}
 	return nil
+}
+
+// open returns the body. A damaged one can be skipped only if none of it was printed, so with --skip-damaged a large raw
+// body goes through a temporary file, which the reader removes.
+func (p *logPrinter) open(ctx context.Context, m *client.Received) (io.ReadCloser, error) {
+	if small := m.Size >= 0 && m.Size <= verifiedBytes; small || !p.flags.skipDamaged || p.format != app.OutputRaw {
+		return m.Open(ctx)
+	}
+	path, err := m.File(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return os.Open(path)
 }
 
 func (p *logPrinter) onError(err error) {

@@ -10,7 +10,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -27,8 +26,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Command runs a shell command for each message. It passes the body on standard input and the metadata in SPILLWAY_*
-// environment variables.
+// Command runs a shell command for each message. It passes the body on standard input, in a file or as a URL, and
+// the metadata in SPILLWAY_* environment variables.
 type Command struct {
 	// Shell is the program and arguments that run Line, such as ["sh", "-c"].
 	Shell []string
@@ -45,7 +44,8 @@ type Command struct {
 
 	mu         sync.Mutex // guards the fields below
 	running    map[*os.Process]struct{}
-	terminated bool // set by Terminate; no new command may start
+	tempDirs   []string // hold the files of HandleFile
+	terminated bool     // set by Terminate; no new command may start
 }
 
 const (
@@ -56,18 +56,6 @@ const (
 	stderrWait          = 100 * time.Millisecond
 	stderrWaitOnFailure = time.Second
 )
-
-// Handle runs the command for m. If the command fails, the error includes the reason from its standard error.
-func (c *Command) Handle(ctx context.Context, m *client.Received, body io.Reader) error {
-	headers := m.Headers()
-	trace := tracecontext.Parse(headers[tracecontext.HeaderParent], headers[tracecontext.HeaderState])
-	env := slices.Concat(sourceEnv(m.Topic, m.Subscription), messageEnv(m, headers), traceEnv(trace))
-	reason, err := c.run(ctx, env, body, c.Stdout)
-	if reason != "" {
-		return fmt.Errorf("%w: %s", err, reason)
-	}
-	return err
-}
 
 // run runs the command once. If it fails without being canceled, run also returns the reason from its standard error,
 // and the error has the end of that output as its stack trace.
@@ -121,7 +109,7 @@ func (c *Command) run(ctx context.Context, env []string, input io.Reader, stdout
 		return "", cause
 	}
 	reason, trace := tail.failure()
-	return reason, &queue.StackTraceError{Err: err, StackTrace: trace}
+	return hideSignature(reason, env), &queue.StackTraceError{Err: err, StackTrace: hideSignature(trace, env)}
 }
 
 func (c *Command) start(cmd *exec.Cmd) error {
@@ -153,13 +141,17 @@ func (c *Command) Running() int {
 	return len(c.running)
 }
 
-// Terminate signals all running commands to exit and prevents new ones from starting. It does not wait for them.
+// Terminate signals all running commands to exit, removes their files and prevents new ones from starting. It does not
+// wait for them.
 func (c *Command) Terminate() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.terminated = true
 	for p := range c.running {
 		_ = terminate(p)
+	}
+	for _, dir := range c.tempDirs {
+		_ = os.RemoveAll(dir)
 	}
 }
 
@@ -186,6 +178,7 @@ func messageEnv(m *client.Received, headers map[string]string) []string {
 		"SPILLWAY_ATTEMPT=" + strconv.FormatUint(uint64(m.Attempt), 10),
 		"SPILLWAY_CREATED_AT=" + queue.MillisOf(m.Created).String(),
 		"SPILLWAY_SIZE=" + strconv.FormatInt(m.Size, 10),
+		"SPILLWAY_CONTENT_TYPE=" + strings.ReplaceAll(headers["content-type"], "\x00", ""),
 		"SPILLWAY_HEADERS=" + string(encoded),
 	}
 	for name, value := range headers {

@@ -295,7 +295,7 @@ func (l *run) send(ctx context.Context, s Sender, rec *input.Record, use dedupUs
 	}
 	err = s.SendFunc(ctx, m, func(result client.Result) {
 		if result.Err != nil {
-			if isFatal(result.Err) {
+			if IsFatal(result.Err) {
 				l.failFatally(line, result.Err)
 				return
 			}
@@ -354,9 +354,9 @@ func (l *run) reject(line int, err error) error {
 	return nil
 }
 
-// isFatal reports whether the following messages would fail with the same error: either the sender has exhausted its
+// IsFatal reports whether the following messages would fail with the same error: either the sender has exhausted its
 // retries, which would take as long again for each message, or the topic is sealed or fenced.
-func isFatal(err error) bool {
+func IsFatal(err error) bool {
 	switch queue.KindOf(err) {
 	case queue.KindUnavailable, queue.KindOutcomeUnknown, queue.KindThrottled, queue.KindFull, queue.KindCanceled,
 		queue.KindSealed, queue.KindFenced:

@@ -133,7 +133,7 @@ func (s *Steps) deliver(step []stepMessage) error {
 	duplicates := s.counts.Duplicates.Load()
 	for _, m := range step {
 		err := s.producer.SendFunc(ctx, m.Message, func(r client.Result) {
-			if r.Err != nil && isFatal(r.Err) {
+			if r.Err != nil && IsFatal(r.Err) {
 				fatalErr.Store(&r.Err)
 			}
 			if r.Err == nil {

@@ -100,7 +100,7 @@ func start(program string) (*net.UnixConn, error) {
 	defer func() { _ = errors.Join(ours.Close(), theirs.Close()) }()
 	cmd := exec.Command(program, Argument) // #nosec G204 -- this program
 	cmd.Stdin = theirs
-	cmd.Env = []string{} // it needs none of the secrets there
+	cmd.Env = []string{}                                 // it needs none of the secrets there
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // a signal to this program's group must not reach it
 	if err := cmd.Start(); err != nil {
 		return nil, err

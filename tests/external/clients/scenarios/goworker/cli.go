@@ -12,11 +12,26 @@ import (
 )
 
 // execCLI replaces this process with the spillway command that corresponds to a worker's arguments and settings.
-func execCLI(s settings, binary, command, endpoint string, args []string) error {
+// The command of a transfer runs as a child instead, because its output must be translated.
+func execCLI(ctx context.Context, s settings, binary, command, endpoint string, args []string) error {
 	argv := []string{binary, "--endpoint", endpoint}
-	if command == "produce" {
+	if s.RetryFor != 0 {
+		argv = append(argv, "--timeout", seconds(s.RetryFor).String())
+	}
+	if s.TokenFile != "" {
+		argv = append(argv, "--token-file", s.TokenFile)
+	}
+	if s.StallTimeout != 0 {
+		argv = append(argv, "--stall-timeout", seconds(s.StallTimeout).String())
+	}
+	switch command {
+	case "upload":
+		return uploadWithCLI(ctx, s, argv, args)
+	case "download":
+		return downloadWithCLI(ctx, argv, args[0])
+	case "produce":
 		argv = append(argv, "produce", topic)
-	} else {
+	default:
 		argv = append(argv, "consume", topic, subscription, "--follow")
 		if s.Concurrency != 0 {
 			argv = append(argv, "--workers", strconv.Itoa(s.Concurrency))
@@ -27,12 +42,6 @@ func execCLI(s settings, binary, command, endpoint string, args []string) error 
 	}
 	if command == "consume" {
 		argv = append(argv, "--exec", fmt.Sprintf("exec %q report %q", os.Args[0], args[0]))
-	}
-	if s.RetryFor != 0 {
-		argv = append(argv, "--timeout", seconds(s.RetryFor).String())
-	}
-	if s.TokenFile != "" {
-		argv = append(argv, "--token-file", s.TokenFile)
 	}
 	return syscall.Exec(binary, argv, os.Environ()) // #nosec G204 G702 -- the test's own
 }

@@ -49,8 +49,11 @@ func run(ctx context.Context, command, endpoint string, args []string) error {
 	if err := json.Unmarshal([]byte(os.Getenv("WORKER_SETTINGS")), &s); err != nil {
 		return err
 	}
+	if command == "read-body" {
+		return readBodyFromCLI(s, endpoint)
+	}
 	if binary := os.Getenv("WORKER_CLI"); binary != "" {
-		return execCLI(s, binary, command, endpoint, args)
+		return execCLI(ctx, s, binary, command, endpoint, args)
 	}
 	c, err := client.New(endpoint, s.clientOptions())
 	if err != nil {

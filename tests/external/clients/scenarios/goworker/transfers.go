@@ -98,6 +98,11 @@ func readBody(ctx context.Context, m *client.Received, mode string, pause time.D
 		return "", err
 	}
 	defer func() { _ = body.Close() }()
+	return digestLine(body, pause)
+}
+
+// digestLine reads a body, with a pause after its first MiB, and returns the line with its digest.
+func digestLine(body io.Reader, pause time.Duration) (string, error) {
 	digest := sha256.New()
 	if _, err := io.CopyN(digest, body, mebibyte); err != nil && !errors.Is(err, io.EOF) {
 		return "", err

@@ -1,0 +1,123 @@
+package messagecmd
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/command"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// verifiedBytes is the size up to which a raw body is downloaded whole before any of it is printed.
+const verifiedBytes = queue.MaxInlineMessageBytes
+
+// printer writes messages to standard output. It is safe for concurrent use.
+type printer struct {
+	mu            sync.Mutex // guards w, headerPrinted and truncated
+	out           *app.StdoutWriter
+	w             *bufio.Writer // writes to out
+	headerPrinted bool
+	format        string
+	showSource    bool // there are several subscriptions
+	// truncated is set once the output ends with a part of a body. Anything printed after that would look like its rest.
+	truncated error
+	// stop ends the run.
+	stop func()
+}
+
+func newPrinter(stdout io.Writer, format string, stop func()) *printer {
+	out := app.NewStdoutWriter(stdout)
+	return &printer{out: out, w: bufio.NewWriterSize(out, 64<<10), format: format, stop: stop}
+}
+
+func (p *printer) handle(_ context.Context, m *client.Received, body io.Reader) error {
+	if p.format == app.OutputRaw {
+		return p.printRaw(m, body)
+	}
+	text, err := io.ReadAll(body)
+	if err != nil {
+		return command.FetchError(err)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.format == app.OutputJSON {
+		line := input.NewMessage(m, text, time.Now())
+		if p.showSource {
+			line.Topic, line.Subscription = m.Topic, m.Subscription
+		}
+		return p.ignoreWriteError(app.WriteLine(p.w, line))
+	}
+	if !p.headerPrinted {
+		p.headerPrinted = true
+		p.writeSourceCell("SUBSCRIPTION")
+		_, _ = fmt.Fprintf(p.w, "%-22s %-20s %7s %-24s %9s %s\n", "ID", "KEY", "ATTEMPT", "CREATED", "SIZE", "BODY")
+	}
+	p.writeSourceCell(sourceName(m))
+	_, err = fmt.Fprintf(p.w, "%-22s %-20s %7d %-24s %9d %s\n", render.IDOf(m), render.Shorten(render.Cell(string(m.Key)), 20), m.Attempt,
+		render.TimeOf(m.Created), len(text), render.BodyCell(text))
+	return p.ignoreWriteError(err)
+}
+
+// printRaw prints a body and a newline. If a body fails after a part of it was printed, printRaw stops the run.
+func (p *printer) printRaw(m *client.Received, body io.Reader) error {
+	if m.ByReference() {
+		head, err := io.ReadAll(io.LimitReader(body, verifiedBytes+1))
+		if err != nil {
+			return command.FetchError(err)
+		}
+		body = io.MultiReader(bytes.NewReader(head), body)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.truncated != nil {
+		return client.Stop(p.truncated) // the delivery of this message does not count
+	}
+	n, err := io.Copy(p.w, body)
+	if err = p.ignoreWriteError(err); err != nil {
+		p.truncated = fmt.Errorf("the output ends with only the first %d bytes of message %s: %w", n, render.IDOf(m), err)
+		p.stop()
+		return command.FetchError(err)
+	}
+	_ = p.w.WriteByte('\n')
+	return nil
+}
+
+// truncation returns an error if the output ends with a part of a body.
+func (p *printer) truncation() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.truncated
+}
+
+func (p *printer) writeSourceCell(text string) {
+	if p.showSource {
+		_, _ = fmt.Fprintf(p.w, "%-24s ", text)
+	}
+}
+
+// ignoreWriteError returns err unless it is a write error. The bufio.Writer remembers write errors, and flush returns
+// them for all affected messages.
+func (p *printer) ignoreWriteError(err error) error {
+	if _, broken := p.w.Write(nil); broken != nil {
+		return nil //nolint:nilerr // see above
+	}
+	return err
+}
+
+func (p *printer) flush() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err := p.w.Flush(); err != nil {
+		return err
+	}
+	return p.out.Flush()
+}

@@ -1,0 +1,256 @@
+package messagecmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"mime"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/digest"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/load"
+	"github.com/spillway-mq/spillway/internal/config/exit"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file implements produce --format raw --by-reference, which uploads each input as the body of one message.
+
+const (
+	headerContentType = "content-type"
+	// contentTypeAuto is the value of --content-type that takes the type from each file's extension.
+	contentTypeAuto = "auto"
+)
+
+// uploadsWholeInput reports whether each input is uploaded unchanged, as an object of its own.
+func (s *produceSettings) uploadsWholeInput() bool {
+	return s.load.Input.Format == input.Raw && s.sender.ByReference
+}
+
+// applyUploadFlags applies --content-type and --key-from-name to s, and validates the number of files.
+func (f *produceFlags) applyUploadFlags(fs *pflag.FlagSet, files []string, s *produceSettings) error {
+	s.keyFromName, s.typeFromName = f.keyFromName, f.contentType == contentTypeAuto
+	uploadsFiles := s.uploadsWholeInput() && len(files) > 0 && files[0] != "-"
+	_, hasTypeHeader := s.load.Headers[headerContentType]
+	switch {
+	case len(files) > 1 && !s.uploadsWholeInput():
+		return exit.Usagef("unexpected argument after FILE: several files need --format raw --by-reference")
+	case len(files) > 1 && f.dedupID != "":
+		return exit.Usagef("--dedup-id applies to a single message, and cannot be used with several files")
+	case s.keyFromName && !uploadsFiles:
+		return exit.Usagef("--key-from-name needs FILE and --format raw --by-reference")
+	case s.typeFromName && !uploadsFiles:
+		return exit.Usagef("--content-type auto needs FILE and --format raw --by-reference")
+	case fs.Changed("content-type") && hasTypeHeader:
+		return exit.Usagef("specify either --content-type or --header content-type, not both")
+	case !fs.Changed("content-type") || s.typeFromName:
+		return nil
+	}
+	if mediaType, _, err := mime.ParseMediaType(f.contentType); err != nil || !strings.Contains(mediaType, "/") {
+		return exit.Usagef("--content-type: %q is neither a media type, such as video/mp4, nor auto", f.contentType)
+	}
+	s.load.Headers = withContentType(s.load.Headers, f.contentType)
+	return queue.ValidateHeaders("--content-type", s.load.Headers)
+}
+
+func withContentType(headers map[string]string, contentType string) map[string]string {
+	all := map[string]string{headerContentType: contentType}
+	maps.Copy(all, headers)
+	return all
+}
+
+// uploadFile is an input that becomes the body of one message.
+type uploadFile struct {
+	name string
+	size int64
+	// content is nil for one of several files, which is opened only when its turn comes.
+	content io.ReadSeeker
+}
+
+// filesSource returns a source for several files. It checks all of them, so that a misspelled name sends nothing.
+func filesSource(paths []string) (*source, error) {
+	s := &source{name: fmt.Sprintf("%d files", len(paths)), close: func() {}}
+	for _, path := range paths {
+		if path == "-" || strings.HasPrefix(path, s3Scheme) {
+			return nil, exit.Usagef("standard input or an S3 object must be the only input")
+		}
+		info, err := os.Stat(path)
+		switch {
+		case err != nil:
+			return nil, err
+		case !info.Mode().IsRegular():
+			return nil, exit.Usagef("%s is not a regular file, as each of several files must be", path)
+		case info.Size() > queue.MaxUploadBytes:
+			return nil, tooLongToUpload(path)
+		}
+		s.size += info.Size()
+		s.uploads = append(s.uploads, uploadFile{name: path, size: info.Size()})
+	}
+	return s, nil
+}
+
+func tooLongToUpload(name string) error {
+	return exit.Usagef("%s: is longer than %d bytes, the limit of an upload", name, int64(queue.MaxUploadBytes))
+}
+
+// uploadFiles returns the inputs of a source whose size is known.
+func (s *source) uploadFiles() []uploadFile {
+	if s.uploads != nil {
+		return s.uploads
+	}
+	content := s.r.(io.ReadSeeker) //nolint:forcetypeassert // every source with a size can seek
+	if strings.HasPrefix(s.name, s3Scheme) {
+		// Hide ReadAt. Parallel parts would evict each other's blocks from the cache of the object's reader.
+		content = struct{ io.ReadSeeker }{content}
+	}
+	return []uploadFile{{name: s.name, size: s.size, content: content}}
+}
+
+// pendingUpload is a file that the producer has accepted, or has rejected with err.
+type pendingUpload struct {
+	uploadFile
+	message client.Message
+	sum     digest.Sum
+	future  *client.Future
+	err     error
+}
+
+// sendFiles uploads the inputs, several at a time, and submits each as a message.
+func (j *produceJob) sendFiles(ctx context.Context) (sum digest.Sum, err error) {
+	options := j.sender
+	options.Ordered = false // an ordered producer uploads one body at a time; the order within a key holds anyway
+	options.Lanes = cmp.Or(options.Lanes, 1)
+	options.DeliveryTimeout = min(j.s.Timeout, maxDeliveryTimeout)
+	producer, err := client.NewProducer(j.s.Client, j.topic, options)
+	if err != nil {
+		return sum, err
+	}
+	producer.OnRetry(j.report.Unavailable)
+	sending, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	files := j.src.uploadFiles()
+	pending := make(chan *pendingUpload, len(files))
+	go func() {
+		defer close(pending)
+		for _, file := range files {
+			pending <- j.startUpload(sending, producer, file)
+		}
+		_ = producer.Close(sending) // only repeats the errors of the results
+	}()
+	for u := range pending {
+		result := u.wait()
+		switch {
+		case result.Err == nil:
+			j.countUpload(u, &result)
+			sum.Merge(u.sum)
+		case len(files) == 1:
+			abort(result.Err)
+		case sending.Err() != nil: // the cause is reported once, as the command's error
+			j.counts.Read.Add(1)
+			j.counts.Failed.Add(1)
+		default:
+			j.counts.Read.Add(1)
+			j.counts.Failed.Add(1)
+			j.report.Failed(u.name, result.Err)
+			if load.IsFatal(result.Err) {
+				abort(result.Err)
+			} else if j.load.FailFast {
+				abort(load.ErrFailFast)
+			}
+		}
+	}
+	if j.counts.Sent.Load() == uint64(len(files)) {
+		return sum, nil
+	}
+	return sum, context.Cause(sending)
+}
+
+// startUpload passes a file to the producer.
+func (j *produceJob) startUpload(ctx context.Context, producer *client.Producer, file uploadFile) *pendingUpload {
+	u := &pendingUpload{uploadFile: file, message: client.Message{
+		Key: j.load.Key, Headers: j.load.Headers, Delay: j.load.Delay, DeliverAt: j.load.DeliverAt, TTL: j.load.TTL, DedupID: j.load.DedupID,
+	}}
+	if j.keyFromName {
+		u.message.Key = []byte(filepath.Base(file.name))
+	}
+	if j.typeFromName {
+		if contentType := mime.TypeByExtension(filepath.Ext(file.name)); contentType != "" {
+			u.message.Headers = withContentType(u.message.Headers, contentType)
+		}
+	}
+	u.err = context.Cause(ctx)
+	if u.err == nil && j.load.Checksum {
+		u.sum, u.err = j.checksumOf(ctx, file)
+	}
+	if u.err != nil {
+		return u
+	}
+	var reported int64
+	options := client.UploadOptions{Progress: func(done, _ int64) {
+		j.src.read.Add(done - reported)
+		reported = done
+	}}
+	if file.content == nil {
+		u.future, u.err = producer.SendFile(ctx, u.message, file.name, options)
+	} else {
+		u.future, u.err = producer.SendReader(ctx, u.message, file.content, file.size, options)
+	}
+	return u
+}
+
+// wait needs no context, because closing the producer gives every message its result.
+func (u *pendingUpload) wait() client.Result {
+	if u.err != nil {
+		return client.Result{Err: u.err}
+	}
+	<-u.future.Done()
+	result, _ := u.future.Result()
+	return result
+}
+
+// checksumOf reads a file for --checksum, and leaves its content at the start.
+func (j *produceJob) checksumOf(ctx context.Context, file uploadFile) (digest.Sum, error) {
+	content := file.content
+	if content == nil {
+		opened, err := os.Open(file.name)
+		if err != nil {
+			return digest.Sum{}, err
+		}
+		defer func() { _ = opened.Close() }()
+		content = opened
+	}
+	body := digest.NewBody()
+	for left := file.size; left > 0; {
+		n, err := io.CopyN(body, content, min(left, 1<<20))
+		if err := cmp.Or(context.Cause(ctx), err); err != nil {
+			return digest.Sum{}, fmt.Errorf("read for the checksum: %w", err)
+		}
+		left -= n
+		j.src.read.Add(n)
+	}
+	_, err := content.Seek(0, io.SeekStart)
+	return body.Sum(), err
+}
+
+func (j *produceJob) countUpload(u *pendingUpload, result *client.Result) {
+	j.report.Recovered()
+	if record := j.counts.Read.Add(1) - 1; record < j.load.KeepIDs {
+		j.counts.IDs.Set(record, result)
+	}
+	if len(u.message.Key) == 0 {
+		j.counts.Keyless.Add(1)
+	}
+	j.counts.Sent.Add(1)
+	if result.Duplicate {
+		j.counts.AddDuplicate(&u.message)
+	}
+	j.counts.Bytes.Add(uint64(u.size))
+	j.counts.AddWarnings(result)
+}

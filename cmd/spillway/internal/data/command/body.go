@@ -1,0 +1,103 @@
+package command
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
+	"github.com/spillway-mq/spillway/internal/lib/tracecontext"
+	"github.com/spillway-mq/spillway/pkg/client"
+)
+
+const envBodyURL = "SPILLWAY_BODY_URL"
+
+// Handle runs the command for m, with body on its standard input. If the command fails, the error includes the reason
+// from its standard error.
+func (c *Command) Handle(ctx context.Context, m *client.Received, body io.Reader) error {
+	return c.handle(ctx, m, body)
+}
+
+// HandleFile is Handle with the body in a verified temporary file, whose path is in SPILLWAY_BODY_FILE. The file is
+// removed when the command has exited.
+func (c *Command) HandleFile(ctx context.Context, m *client.Received) error {
+	dir, err := c.createTempDir()
+	if err != nil {
+		return fmt.Errorf("create a file in the temporary folder (%s): %w", osfile.TempDirVariable, err)
+	}
+	defer c.removeTempDir(dir)
+	path := filepath.Join(dir, "body")
+	if err := m.Save(ctx, path); err != nil {
+		return FetchError(err)
+	}
+	return c.handle(ctx, m, strings.NewReader(""), "SPILLWAY_BODY_FILE="+path)
+}
+
+// HandleURL is Handle with a presigned URL of the body in SPILLWAY_BODY_URL. If the body has none, the command does not
+// run, and the error wraps client.ErrNoURL.
+func (c *Command) HandleURL(ctx context.Context, m *client.Received) error {
+	url, err := m.URL(ctx)
+	if err != nil {
+		return err
+	}
+	return c.handle(ctx, m, strings.NewReader(""), envBodyURL+"="+url)
+}
+
+func (c *Command) handle(ctx context.Context, m *client.Received, stdin io.Reader, bodyEnv ...string) error {
+	headers := m.Headers()
+	trace := tracecontext.Parse(headers[tracecontext.HeaderParent], headers[tracecontext.HeaderState])
+	env := slices.Concat(sourceEnv(m.Topic, m.Subscription), messageEnv(m, headers), traceEnv(trace), bodyEnv)
+	reason, err := c.run(ctx, env, stdin, c.Stdout)
+	if reason != "" {
+		return fmt.Errorf("%w: %s", err, reason)
+	}
+	return err
+}
+
+// hideSignature removes the query values of the body's URL, if env has one, from a command's output. Tools quote their URL
+// when they fail, and that output is stored with the message. Values are found by name, because text may end inside one.
+func hideSignature(text string, env []string) string {
+	for _, variable := range env {
+		if url, found := strings.CutPrefix(variable, envBodyURL+"="); found {
+			_, query, _ := strings.Cut(url, "?")
+			for parameter := range strings.SplitSeq(query, "&") {
+				if name, _, found := strings.Cut(parameter, "="); found {
+					text = regexp.MustCompile(`(^|[?&])(`+regexp.QuoteMeta(name)+`=)[\w%.~+/=-]*`).ReplaceAllString(text, "$1$2…")
+				}
+			}
+		}
+	}
+	return text
+}
+
+// createTempDir creates a directory that only this user can read, and that Terminate removes.
+func (c *Command) createTempDir() (string, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.terminated {
+		return "", context.Canceled
+	}
+	parent, err := filepath.Abs(os.TempDir()) // the command may change its working directory
+	if err != nil {
+		return "", err
+	}
+	dir, err := os.MkdirTemp(parent, "spillway-body-")
+	if err == nil {
+		c.tempDirs = append(c.tempDirs, dir)
+	}
+	return dir, err
+}
+
+func (c *Command) removeTempDir(dir string) {
+	if err := os.RemoveAll(dir); err != nil { // the command has done its work, so its message must not fail
+		_, _ = fmt.Fprintln(c.Stderr, "spillway: a temporary file remains:", err)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.tempDirs = slices.DeleteFunc(c.tempDirs, func(d string) bool { return d == dir })
+}
