@@ -228,6 +228,21 @@ def start_thread(function: Callable[[], T]) -> Future[T]:
     return outcome
 
 
+def start_or_call(function: Callable[[], T]) -> Future[T]:
+    """Works like `start_thread`, but calls the function itself if no thread can start.
+
+    Python 3.12.0 to 3.12.2 start none once the main thread has ended, when a Producer may still have messages to send.
+    """
+    with suppress(RuntimeError):
+        return start_thread(function)
+    outcome: Future[T] = Future()
+    try:
+        outcome.set_result(function())
+    except Exception as error:
+        outcome.set_exception(error)
+    return outcome
+
+
 class Threads:
     """The Runtime of Client, and of the uploads and downloads of both clients."""
 

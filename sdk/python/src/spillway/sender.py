@@ -16,7 +16,7 @@ from .base import BaseClient, route
 from .batches import INLINE_BYTES, Large, Outcome, Pending, Sent, inline_entry, reference_fields, report_warnings
 from .encoding import encode_json
 from .errors import TooLargeError, api_error
-from .runtime import start_thread, wake
+from .runtime import start_or_call, wake
 from .sources import Source, known_size
 from .times import to_seconds
 from .transfers import Transfer
@@ -43,13 +43,10 @@ class Uploader:
         outcome: Future[None] = Future()
         with self._lock:
             self._waiting.append((pending, large, outcome))
-            if self._thread_count < PARALLEL_UPLOADS:
-                try:
-                    start_thread(self._work)
-                    self._thread_count += 1
-                except RuntimeError as error:  # the process cannot start another thread
-                    self._waiting.pop()
-                    outcome.set_exception(error)
+            if self._thread_count == PARALLEL_UPLOADS:
+                return outcome
+            self._thread_count += 1
+        start_or_call(self._work)
         return outcome
 
     def cancel(self) -> None:

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 
 from .base import BaseClient, Call, ThreadedView, backoff_delays, raise_for_status
 from .errors import SpillwayError, UnavailableError, new_error
-from .runtime import Request, Wait, run_blocking, start_thread
+from .runtime import Request, Wait, run_blocking, start_or_call
 from .times import to_seconds, unix_time
 from .transfer_slots import MAX_PARALLEL, Stopped, TransferSlots
 from .types import Json
@@ -55,7 +55,7 @@ class Transfer:
 
     async def perform(self, function: Callable[[], T], wait_for: Wait) -> T:
         """Calls a function in a thread, and cancels the transfer if the caller is interrupted."""
-        outcome = start_thread(function)
+        outcome = start_or_call(function)
         try:
             await wait_for(outcome, None)
         except (CancelledError, KeyboardInterrupt, SystemExit):
@@ -120,11 +120,7 @@ class Transfer:
             for piece in pieces:
                 wait_until_at_most(MAX_PARALLEL - 1)
                 slots.acquire(self.stopped)
-                try:
-                    unfinished.add(start_thread(partial(self._run_piece, slots, piece, attempt)))
-                except RuntimeError:  # the process cannot start another thread
-                    slots.release(self.stopped, succeeded=False)
-                    raise
+                unfinished.add(start_or_call(partial(self._run_piece, slots, piece, attempt)))
             wait_until_at_most(0)
             self.raise_if_stopped()
         except BaseException as error:

@@ -17,7 +17,7 @@ import httpx
 from .base import Call, log
 from .crc32c import Crc32c, combine, format_checksum
 from .errors import InvalidArgumentError, SpillwayError, api_error, new_error
-from .runtime import Request, run_blocking, start_thread
+from .runtime import Request, run_blocking, start_or_call
 from .sources import Source
 from .transfers import MAX_RENEWALS, SINGLE_REQUEST_BYTES, Piece, Transfer, is_expired
 from .types import Json
@@ -210,7 +210,7 @@ class Upload:
                 self.transfer.wait_for_any([current])
             while len(ahead) < GROUPS_AHEAD and taken < len(parts):
                 count = min(max(2, taken // 2), MAX_SIGNED_TOGETHER)  # small groups first, so that sending starts soon
-                ahead.append(start_thread(partial(prepare, parts[taken : taken + count])))
+                ahead.append(start_or_call(partial(prepare, parts[taken : taken + count])))
                 taken += count
             if current:
                 yield from current.result()
