@@ -36,11 +36,21 @@ class Proxy(ThreadingHTTPServer):
         self.paths: list[str] = []
         self.connections: list[socket.socket] = []
         self.intercept: Callable[[str, bytes], Reply | None] = lambda *_: None
+        self.relay: Callable[[ProxyHandler, bytes], Reply] = ProxyHandler.ask_server  # may change a request or reply
         self.extra_headers: dict[str, str] = {}
         Thread(target=self.serve_forever, args=(0.005,), daemon=True).start()
 
     def bodies(self, action: str) -> list[Any]:
         return [json.loads(body) for name, body, _ in self.seen if name == action]
+
+    def relay_objects(self, method: str, relay: "Callable[[ProxyHandler, bytes], Reply | None]") -> None:
+        """Passes the uploads or downloads to `relay`. If it returns None, the server responds."""
+
+        def select(request: ProxyHandler, body: bytes) -> Reply:
+            is_selected = request.command == method and "/v1/objects/" in request.path
+            return (relay(request, body) if is_selected else None) or request.ask_server(body)
+
+        self.relay = select
 
     def drop_connections(self) -> None:
         for connection in self.connections:
@@ -70,7 +80,7 @@ class ProxyHandler(BaseHTTPRequestHandler):
         action = "polls" if "/polls/" in self.path else action
         self.server.paths.append(self.path)
         self.server.seen.append((action, body, self.headers))
-        status, headers, reply = self.server.intercept(action, body) or self.ask_server(body)
+        status, headers, reply = self.server.intercept(action, body) or self.server.relay(self, body)
         self.send_response_only(status)
         for name, value in ({"Content-Length": str(len(reply))} | headers | self.server.extra_headers).items():
             self.send_header(name, value)
@@ -85,6 +95,22 @@ class ProxyHandler(BaseHTTPRequestHandler):
             return response.status, headers, response.read()
 
     do_GET = do_PUT = do_POST = do_PATCH = do_DELETE = forward
+
+
+def json_reply(value: object, status: int = 200) -> Reply:
+    return status, {}, json.dumps(value).encode()
+
+
+def api_failure(status: int, code: str) -> Reply:
+    return json_reply({"error": {"code": code, "message": "injected", "retryable": False}}, status)
+
+
+def s3_failure(status: int, code: str) -> Reply:
+    return status, {}, f"<Error><Code>{code}</Code><StringToSign>secret</StringToSign></Error>".encode()
+
+
+def flip_bit(data: bytes) -> bytes:
+    return bytes([data[0] ^ 1]) + data[1:]
 
 
 class Awaited:
