@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"runtime"
 	"slices"
 	"strings"
@@ -68,6 +69,36 @@ func TestLossesNameTheirMessages(t *testing.T) {
 	}
 	if len(found) != len(want) || sum.Harm != uint64(len(want)) || sum.Room != 0 {
 		t.Errorf("%d findings, want %d: %+v", len(found), len(want), sum)
+	}
+}
+
+// uncheckedStore is like a bucket that keeps no checksums. It returns other bytes for the object damaged.
+type uncheckedStore struct {
+	blob.Store
+	damaged string
+}
+
+func (s uncheckedStore) Open(ctx context.Context, key string, span blob.Span) (io.ReadCloser, blob.Info, error) {
+	r, info, err := s.Store.Open(ctx, key, span)
+	if err == nil && key == s.damaged {
+		err = r.Close()
+		r = io.NopCloser(bytes.NewReader(make([]byte, info.Size)))
+	}
+	info.CRC32C, info.UnknownCRC32C = 0, true
+	return r, info, err
+}
+
+func TestUploadIsVerifiedByItsMessageIfTheStoreHasNoChecksum(t *testing.T) {
+	f := newFixture(t, "memory")
+	prefix := blob.PrefixUploads + string(f.Topic("orders").ID()) + "/"
+	for _, key := range []string{prefix + "sound", prefix + "damaged"} {
+		f.Must(f.blob.Put(t.Context(), key, strings.NewReader("body"), blob.Expected{Size: 4}))
+		f.Must(f.Produce.References(t.Context(), produce.ReferencesRequest{Topic: "orders", References: []produce.Reference{{Object: key}}}))
+	}
+	f.blob.Store = uncheckedStore{f.blob.Store, prefix + "damaged"}
+	found, _ := f.check(fsck.Options{Data: true})
+	if len(found) != 1 || found[0].Kind != fsck.Corrupt || found[0].Key != prefix+"damaged" || found[0].Messages != 1 {
+		t.Errorf("got the findings %+v", found)
 	}
 }
 

@@ -36,7 +36,9 @@ type account struct {
 	// total is the number of messages that should have owners. live of them are owned by refs, and released by refs
 	// that were dropped.
 	total, live, released uint32
-	flags                 flags
+	// crc is the checksum that a ref states for an uploaded body, if hasCRC is set.
+	crc   uint32
+	flags flags
 	// end is the minimum size that the refs require, and size the actual size.
 	end, size int64
 	// agedAt is when the object becomes old enough to be reported.
@@ -59,6 +61,7 @@ const (
 	aged
 	// totalUnknown means that a ref does not state how many messages are owned in total.
 	totalUnknown
+	hasCRC
 )
 
 var hashSeed = maphash.MakeSeed()
@@ -102,6 +105,10 @@ func (sc *scan) addRef(r *record.Ref, read bool) uint64 {
 	if read && !sc.Payloads.Unreadable(r, sc.start) {
 		a.flags |= needed
 		a.end = max(a.end, r.Pos+r.Len)
+		if r.Kind == record.RefPayload && r.HasCRC && r.Pos == 0 && strings.HasPrefix(r.Object, blob.PrefixUploads) {
+			a.crc = r.CRC
+			a.flags |= hasCRC
+		}
 	}
 	run := r.Owned()
 	own := sc.accountOf(&run)
@@ -222,7 +229,7 @@ func (sc *scan) addObject(info *blob.Info) error {
 		a.agedAt = created.Add(limit)
 	}
 	if sc.Data && (!sc.second || sc.bad[h] != "") {
-		switch err := sc.verifyObject(info); {
+		switch err := sc.verifyObject(info, a); {
 		case queue.Is(err, queue.KindCorrupt):
 			a.flags |= damaged
 		case err != nil && !queue.Is(err, queue.KindNotFound): // NotFound: deleted since the listing
@@ -271,15 +278,18 @@ func (sc *scan) checkExportedFile(info *blob.Info, rest string) error {
 // maxInMemoryBytes is the largest object that is read into memory to verify every batch in it.
 const maxInMemoryBytes = 64 << 20
 
-// verifyObject reads an object, which makes the driver verify its checksum.
-func (sc *scan) verifyObject(info *blob.Info) error {
+// verifyObject reads an object, which makes the driver verify its checksum. An upload whose checksum the store does not
+// keep is compared with that of its message.
+func (sc *scan) verifyObject(info *blob.Info, a *account) error {
 	if info.Size > maxInMemoryBytes || strings.HasPrefix(info.Key, blob.PrefixUploads) {
-		r, _, err := sc.Blob.Open(sc.ctx, info.Key, blob.Span{})
+		r, stored, err := sc.Blob.Open(sc.ctx, info.Key, blob.Span{})
 		if err != nil {
 			return err
 		}
-		_, err = io.Copy(io.Discard, r)
-		return errors.Join(err, r.Close())
+		if stored.UnknownCRC32C && a.flags&hasCRC != 0 && a.end == stored.Size {
+			return verifyStream(info.Key, r, a.crc, true)
+		}
+		return verifyStream(info.Key, r, 0, false)
 	}
 	data, err := sc.Blob.Get(sc.ctx, info.Key, blob.Span{}, nil)
 	if err != nil {
@@ -515,10 +525,15 @@ func (sc *scan) verifyBody(r *record.Ref) error {
 	if err != nil {
 		return err
 	}
+	return verifyStream(r.Object, in, r.CRC, r.HasCRC)
+}
+
+// verifyStream reads and closes in, and verifies its checksum if that is known.
+func verifyStream(key string, in io.ReadCloser, crc uint32, known bool) error {
 	sum := blob.NewCRC32C()
-	_, err = io.Copy(sum, in)
-	if err = errors.Join(err, in.Close()); err == nil && r.HasCRC && sum.Sum32() != r.CRC {
-		err = &queue.Error{Op: "check body", Subject: r.Object, Kind: queue.KindCorrupt, Message: "it does not match its checksum"}
+	_, err := io.Copy(sum, in)
+	if err = errors.Join(err, in.Close()); err == nil && known && sum.Sum32() != crc {
+		err = &queue.Error{Op: "check body", Subject: key, Kind: queue.KindCorrupt, Message: "it does not match its checksum"}
 	}
 	return err
 }
