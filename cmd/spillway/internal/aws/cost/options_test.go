@@ -143,6 +143,14 @@ func TestReferences(t *testing.T) {
 	}
 }
 
+func TestReferencesInParts(t *testing.T) {
+	const parts = 13
+	b := bill(t, workload(1, parts*8<<20))
+	near(t, "the start, two signings, the completion, references, claims and acks", part(t, b, "API Gateway requests").Total, 7*1.00)
+	near(t, "the start, the note, the parts, their listing and the completion", part(t, b, "S3 puts").Produce, (parts+4)*5)
+	near(t, "the client's ranges", part(t, b, "S3 gets").Consume, parts*0.40)
+}
+
 // An upload that fits into a response is read and verified by the function, for a trigger and for a replay.
 func TestSmallUploadsAreReadable(t *testing.T) {
 	w := workload(1, 2_000_000)

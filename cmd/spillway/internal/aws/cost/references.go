@@ -12,33 +12,97 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 )
 
-// presignedBytes is the approximate length of a presigned URL, including the session token.
-const presignedBytes = 1500
+const (
+	// presignedBytes is the approximate length of a presigned URL, including the session token.
+	presignedBytes = 1500
+	// singleTransferBytes is the largest body that the SDKs upload or download with one request. They transfer a larger one
+	// in pieces of blob.PartBytes.
+	singleTransferBytes = 16 << 20
+	// partsPerSigning is about how many URLs of parts the SDKs request at once.
+	partsPerSigning = 12
+)
 
-// sendReferences performs call i by reference: it requests URLs, uploads each body as an object and submits the
-// references.
+// transferRequests returns the number of requests in which a client uploads or downloads a body.
+func transferRequests(size int64) int64 {
+	if size <= singleTransferBytes {
+		return 1
+	}
+	return int64(blob.Multipart{Size: size}.Parts())
+}
+
+// sendReferences performs call i by reference: it uploads each body as an object and submits the references.
 func (v *simulation) sendReferences(ctx context.Context, i int) error {
 	n := v.callMessages()
-	uploads, err := v.produce.Produce.Uploads(ctx, topicName, slices.Repeat([]blob.Expected{{Size: int64(v.Size)}}, n))
+	upload := v.uploadWhole
+	if v.Size > singleTransferBytes {
+		upload = v.uploadInParts
+	}
+	keys, err := upload(ctx, n)
 	if err != nil {
 		return err
 	}
-	v.produce.countCall(callOverhead+n*perMessage, callOverhead+n*presignedBytes)
 	req := produce.ReferencesRequest{Topic: topicName, Idempotency: v.idempotency(i)}
-	for j, upload := range uploads {
-		if _, err := v.objects.Put(ctx, upload.Object, strings.NewReader(""), blob.Expected{}); err != nil {
-			return err
-		}
+	for j, key := range keys {
 		k := i*n + j
-		req.References = append(req.References, produce.Reference{Object: upload.Object, Key: v.keyOf(k), HasDelay: v.Delayed > 0, Delay: v.delayOf(k)})
+		req.References = append(req.References, produce.Reference{Object: key, Key: v.keyOf(k), HasDelay: v.Delayed > 0, Delay: v.delayOf(k)})
 	}
-	v.produce.usage.ClientPuts += int64(n)
+	v.produce.usage.ClientPuts += int64(n) * transferRequests(int64(v.Size))
 	v.produce.countCall(callOverhead+2*n*perMessage, callOverhead)
 	result, err := v.produce.Produce.References(ctx, req)
 	if err != nil {
 		return err
 	}
 	return firstError(result.Runs)
+}
+
+// uploadWhole uploads n bodies with one PUT each, and returns their keys.
+func (v *simulation) uploadWhole(ctx context.Context, n int) (keys []string, _ error) {
+	uploads, err := v.produce.Produce.Uploads(ctx, topicName, slices.Repeat([]blob.Expected{{Size: int64(v.Size)}}, n))
+	if err != nil {
+		return nil, err
+	}
+	v.produce.countCall(callOverhead+n*perMessage, callOverhead+n*presignedBytes)
+	for _, upload := range uploads {
+		if _, err := v.objects.Put(ctx, upload.Object, strings.NewReader(""), blob.Expected{}); err != nil {
+			return nil, err
+		}
+		keys = append(keys, upload.Object)
+	}
+	return keys, nil
+}
+
+// uploadInParts uploads n bodies as multipart uploads, and returns their keys.
+func (v *simulation) uploadInParts(ctx context.Context, n int) (keys []string, _ error) {
+	service := v.produce.Produce
+	for range n {
+		up, err := service.StartMultipart(ctx, topicName, int64(v.Size), "")
+		if err != nil {
+			return nil, err
+		}
+		v.produce.countCall(callOverhead, callOverhead)
+		parts := make([]produce.Part, up.Parts())
+		for i := range parts {
+			parts[i].Number = i + 1
+		}
+		for some := range slices.Chunk(parts, partsPerSigning) {
+			if _, err := service.SignParts(ctx, topicName, up.Key, some); err != nil {
+				return nil, err
+			}
+			v.produce.countCall(callOverhead+len(some)*perMessage, callOverhead+len(some)*presignedBytes)
+		}
+		if err := service.CompleteMultipart(ctx, topicName, up.Key, 0); err != nil {
+			return nil, err
+		}
+		v.produce.countCall(callOverhead, callOverhead)
+		keys = append(keys, up.Key)
+	}
+	return keys, nil
+}
+
+// isUploadedBody reports whether key is that of an upload, and not of its note.
+func isUploadedBody(key string) bool {
+	_, isNote := blob.UploadOfNote(key)
+	return strings.HasPrefix(key, blob.PrefixUploads) && !isNote
 }
 
 // objects is the run's bucket. Uploads are stored empty and report the workload's size, so that bodies of gigabytes take no memory.
@@ -64,7 +128,7 @@ func (o *objects) track(key string, size int64) {
 }
 
 func (o *objects) sizeOf(key string, stored int64) int64 {
-	if strings.HasPrefix(key, blob.PrefixUploads) {
+	if isUploadedBody(key) {
 		return o.uploadBytes
 	}
 	return stored
@@ -85,6 +149,14 @@ func (o *objects) Put(ctx context.Context, key string, r io.Reader, expected blo
 	return o.Store.Put(ctx, key, r, expected)
 }
 
+// CompleteMultipart implements blob.MultipartStore. The simulation sends no parts.
+func (o *objects) CompleteMultipart(ctx context.Context, up blob.Multipart, _ uint32) (blob.Info, error) {
+	if err := o.AbortMultipart(ctx, up); err != nil {
+		return blob.Info{}, err
+	}
+	return o.Put(ctx, up.Key, strings.NewReader(""), blob.Expected{})
+}
+
 // Delete implements blob.Store.
 func (o *objects) Delete(ctx context.Context, keys ...string) error {
 	for _, key := range keys {
@@ -97,7 +169,7 @@ func (o *objects) Delete(ctx context.Context, keys ...string) error {
 // Head implements blob.Store.
 func (o *objects) Head(ctx context.Context, key string) (blob.Info, error) {
 	info, err := o.Store.Head(ctx, key)
-	if strings.HasPrefix(key, blob.PrefixUploads) {
+	if isUploadedBody(key) {
 		info.Size, info.CRC32C = o.uploadBytes, o.uploadCRC
 	}
 	return info, err
@@ -105,7 +177,7 @@ func (o *objects) Head(ctx context.Context, key string) (blob.Info, error) {
 
 // Get implements blob.Store.
 func (o *objects) Get(ctx context.Context, key string, span blob.Span, dst []byte) ([]byte, error) {
-	if strings.HasPrefix(key, blob.PrefixUploads) {
+	if isUploadedBody(key) {
 		return append(dst, make([]byte, o.uploadBytes)...), nil
 	}
 	return o.Store.Get(ctx, key, span, dst)

@@ -151,7 +151,7 @@ func (f *function) countCall(in, out int) {
 func (f *function) countDeliveries(deliveries []logview.Delivery) (messages int) {
 	for i := range deliveries {
 		if deliveries[i].Presigned != nil {
-			f.usage.ClientGets++
+			f.usage.ClientGets += transferRequests(deliveries[i].Ref.Len)
 		}
 		messages += deliveries[i].Count
 	}

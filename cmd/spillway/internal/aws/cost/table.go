@@ -282,3 +282,9 @@ func (b *bucket) Put(ctx context.Context, key string, r io.Reader, expected blob
 	}
 	return b.Store.Put(ctx, key, r, expected)
 }
+
+// CompleteMultipart implements blob.MultipartStore. The driver first lists the parts, which costs as much as a put.
+func (b *bucket) CompleteMultipart(ctx context.Context, up blob.Multipart, crc32c uint32) (blob.Info, error) {
+	b.extra.Add(1)
+	return b.Store.CompleteMultipart(ctx, up, crc32c)
+}
