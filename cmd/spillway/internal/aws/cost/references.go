@@ -171,6 +171,7 @@ func (o *objects) Head(ctx context.Context, key string) (blob.Info, error) {
 	info, err := o.Store.Head(ctx, key)
 	if isUploadedBody(key) {
 		info.Size, info.CRC32C = o.uploadBytes, o.uploadCRC
+		info.ContentType = blob.UnknownType // S3 keeps types, so a submission reads no note
 	}
 	return info, err
 }
