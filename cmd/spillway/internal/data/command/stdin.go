@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 
 	"github.com/spillway-mq/spillway/internal/lib/osfile"
 )
@@ -48,4 +49,9 @@ func spoolStdin(content io.Reader) (stdin, error) {
 }
 
 // FetchError describes a failure to get the body of a message.
-func FetchError(err error) error { return fmt.Errorf("fetch the body: %w", err) }
+func FetchError(err error) error {
+	if strings.HasPrefix(err.Error(), "fetch body") { // the SDK has said so already
+		return err
+	}
+	return fmt.Errorf("fetch body: %w", err)
+}
