@@ -10,8 +10,15 @@
 //
 // Messages are sent as [Message] and arrive as [Received]. Package oteltrace traces them with OpenTelemetry.
 //
-// To send a large body in constant memory, pass an [io.Reader] to [Client.Upload] and the result to [Client.Reference].
-// [Received.Open] streams it to the receiver.
+// # Large bodies
+//
+// [Producer.SendFile] and [Producer.SendReader] send a body of up to 5 GiB in constant memory, directly to the object store.
+// Without a Producer, call [Client.Upload] and pass the result to [Client.Reference]. [Client.CreateUpload] issues a URL for
+// someone else to upload to. The receiver reads the body as a stream ([Received.Open]), as a file ([Received.File],
+// [Received.Save]), or gives [Received.URL] to a tool.
+//
+// Both directions are checksummed, resume after a break, and use parallel connections above 16 MiB. Nothing limits how long
+// a transfer takes while it makes progress; see [RetryPolicy.StallTimeout].
 //
 // # Guarantees
 //
@@ -22,6 +29,7 @@
 //   - A Producer sends over several lanes, each with at most one request in flight. Messages with the same key use the
 //     same lane, in the order of Send. A retry repeats the same bytes under the same sequence number before the lane's
 //     next request starts.
+//   - A body that the Client reads ends normally only if its length and checksum match.
 //   - A Consumer claims no more messages than it can process, settles each at most once, and cancels the context of a
 //     handler whose claim is lost.
 //   - Options bound the memory used by a Producer's accepted messages, a Consumer's claimed messages and a single

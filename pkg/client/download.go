@@ -175,7 +175,7 @@ func (d *download) copyRange(ctx context.Context, w io.WriterAt, pos, end int64)
 // bodyRange reads the bytes [pos, end) of a body, and renews the URL when that is needed.
 type bodyRange struct {
 	download *download
-	ctx      context.Context //nolint:containedctx // Read has no context
+	ctx      context.Context
 	pos, end int64
 	policy   renewalPolicy
 	at       *location

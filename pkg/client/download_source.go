@@ -184,7 +184,7 @@ func (s *bodySource) read(ctx context.Context, t *transfer, pos, length int64) (
 // it broke. Other errors, such as that of an expired URL, are the caller's to handle.
 type objectRange struct {
 	source   *bodySource
-	ctx      context.Context //nolint:containedctx // Read has no context
+	ctx      context.Context
 	retrier  *retrier
 	pos, end int64
 	// request and body belong to the response that is being read. They are nil between two attempts.

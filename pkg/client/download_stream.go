@@ -12,7 +12,7 @@ import (
 // buffers. A range without a buffer is read straight from its connection, so a stream never waits for another.
 type bodyStream struct {
 	download *download
-	ctx      context.Context //nolint:containedctx // Read has no context
+	ctx      context.Context
 	cancel   context.CancelFunc
 
 	mu sync.Mutex // guards the fields below, because the end of ctx frees the stream from another goroutine

@@ -7,8 +7,10 @@ import (
 	"hash/crc32"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -29,7 +31,7 @@ var readWays = map[string]func(*testing.T, *Received) ([]byte, error){
 		if err != nil {
 			return nil, err
 		}
-		defer r.Close()
+		defer func() { _ = r.Close() }()
 		return io.ReadAll(r)
 	},
 	"file": func(t *testing.T, m *Received) ([]byte, error) {
@@ -115,6 +117,57 @@ func TestDownloadDetectsFlippedBit(t *testing.T) {
 		}
 	}
 }
+
+// The bodies of a batch are cached for its other messages, but not if they arrived damaged.
+func TestDownloadRepeatsADamagedRecord(t *testing.T) {
+	t.Parallel()
+	for flips := 1; flips <= 2; flips++ {
+		faketime.Test(t, func(t *testing.T) {
+			s := newFakeStore(t)
+			s.fill(2)
+			s.byRef = true
+			s.link = func(_ string, n int) linkFault { return linkFault{flip: n < flips} }
+			messages, err := s.client(RetryPolicy{}).Claim(t.Context(), "orders", "worker", ClaimOptions{MaxMessages: 2, VisibilityTimeout: time.Minute})
+			if err != nil {
+				t.Fatal(err)
+			}
+			messages[0].source.url, _ = presign("/objects/run-0", "")
+			first, err := messages[0].Bytes(t.Context())
+			if flips == 1 && string(first) != "0" || flips == 2 && !queue.Is(err, queue.KindCorrupt) {
+				t.Errorf("after %d flips: got %q and %v", flips, first, err)
+			}
+			if second, err := messages[1].Bytes(t.Context()); err != nil || string(second) != "1" || s.total("get") != flips+1 {
+				t.Errorf("after %d flips, the second body is %q with %v after the requests %v", flips, second, err, s.requests)
+			}
+		})
+	}
+}
+
+func TestDownloadLeavesAnEndpointThatStallsInTheBody(t *testing.T) {
+	t.Parallel()
+	faketime.Test(t, func(t *testing.T) {
+		var hosts []string
+		c, err := New("http://a,http://b", Options{HTTPClient: &http.Client{Transport: roundTripFunc(func(req *http.Request) *http.Response {
+			hosts = append(hosts, req.URL.Host)
+			w := httptest.NewRecorder()
+			http.ServeContent(w, req, "", time.Time{}, strings.NewReader("body"))
+			resp := w.Result()
+			resp.Body = io.NopCloser(&faultyLink{ctx: req.Context(), body: resp.Body, fault: linkFault{after: 2, silent: true}})
+			return resp
+		})}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := referenceTo(t, c, wire.Reference{URL: "http://a" + objectsPath + "key", Length: 4}).Bytes(t.Context())
+		if err != nil || string(got) != "body" || !slices.Equal(hosts, []string{"a", "b"}) {
+			t.Errorf("got %q and %v from %v", got, err, hosts)
+		}
+	})
+}
+
+type roundTripFunc func(*http.Request) *http.Response
+
+func (f roundTripFunc) RoundTrip(req *http.Request) (*http.Response, error) { return f(req), nil }
 
 func TestDownloadRenewsItsURL(t *testing.T) {
 	t.Parallel()
@@ -218,7 +271,7 @@ func TestReaderMayPause(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				defer r.Close()
+				defer func() { _ = r.Close() }()
 				var got bytes.Buffer
 				for _, n := range []int64{10, 990} {
 					time.Sleep(time.Hour)

@@ -116,6 +116,51 @@ func ExampleProducer() {
 	// Output: 1000 readings are stored
 }
 
+// A large body goes from a file to the object store and back to a file, in constant memory.
+func ExampleProducer_SendFile() {
+	url, stop := serve()
+	defer stop()
+	ctx := context.Background()
+	check := func(err error) {
+		if err != nil {
+			panic(err)
+		}
+	}
+	c, err := client.New(url, client.Options{})
+	check(err)
+	defer c.Close()
+	_, err = c.CreateTopic(ctx, "videos", client.TopicConfig{})
+	check(err)
+	_, err = c.CreateSubscription(ctx, "videos", "encoder", client.SubscriptionConfig{})
+	check(err)
+	video, err := os.CreateTemp("", "video")
+	check(err)
+	defer func() { _ = os.Remove(video.Name()) }()
+	check(errors.Join(video.Truncate(20<<20), video.Close()))
+
+	p, err := client.NewProducer(c, "videos", client.ProducerOptions{})
+	check(err)
+	_, err = p.SendFile(ctx, client.Message{Key: []byte("holiday")}, video.Name(), client.UploadOptions{ContentType: "video/mp4"})
+	check(err)
+	check(p.Close(ctx))
+
+	consumer, err := client.NewConsumer(c, "videos", "encoder", client.ConsumerOptions{Limit: 1})
+	check(err)
+	check(consumer.Run(ctx, func(ctx context.Context, m *client.Received) error {
+		path, err := m.File(ctx) // removed when the handler returns
+		if err != nil {
+			return err
+		}
+		info, err := os.Stat(path)
+		if err != nil {
+			return err
+		}
+		fmt.Println(m.ContentType(), info.Size())
+		return nil
+	}))
+	// Output: video/mp4 20971520
+}
+
 // A Consumer passes messages to a handler until its context ends.
 func ExampleConsumer() {
 	url, stop := serve()

@@ -21,7 +21,7 @@ type presignedRequest struct {
 	client *Client
 	op     string
 	// parent is the caller's context, and ctx that of the request.
-	parent, ctx context.Context //nolint:containedctx // they outlive send, until the response has been read
+	parent, ctx context.Context // they outlive send, until the response has been read
 	cancel      context.CancelCauseFunc
 	timer       *time.Timer
 	// endpoint is the server that the request went to, if that is one of several.

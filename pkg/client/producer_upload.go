@@ -111,7 +111,7 @@ func (p *Producer) upload(ctx context.Context, r io.Reader, size int64, o Upload
 
 // uploadQueue runs a Producer's uploads in the order of Send, at most maxUploads at a time.
 type uploadQueue struct {
-	ctx context.Context //nolint:containedctx // that of the lanes; Close cancels it
+	ctx context.Context // that of the lanes; Close cancels it
 
 	mu      sync.Mutex // guards the fields below; may be locked while holding a lane's mutex
 	waiting list.List  // of func(context.Context)

@@ -62,7 +62,6 @@ type fakeStore struct {
 	types         map[string]string         // by object
 	headers       []map[string]string       // of the submitted references
 	active, peak  int                       // PUTs
-	received      int                       // bytes of PUTs
 	namesAssigned int
 }
 
@@ -205,7 +204,7 @@ func (s *fakeStore) serveUploads(w http.ResponseWriter, in *wire.UploadsRequest)
 	s.namesAssigned++
 	name := fmt.Sprint("/objects/", s.namesAssigned)
 	switch {
-	case s.old && (in.Objects == nil || in.Objects[0].MD5 != ""):
+	case s.old && (len(in.Objects) == 0 || in.Objects[0].MD5 != ""):
 		failFake(w, queue.CodeInvalidArgument, "unknown field")
 		return
 	case in.Objects != nil:
@@ -271,7 +270,6 @@ func (s *fakeStore) put(w *httptest.ResponseRecorder, req *http.Request) (*http.
 	body, err := io.ReadAll(&faultyLink{ctx: req.Context(), body: req.Body, fault: f})
 	s.mu.Lock()
 	s.active--
-	s.received += len(body)
 	s.mu.Unlock()
 	if err != nil {
 		return nil, err
@@ -328,7 +326,7 @@ func (s *fakeStore) get(w *httptest.ResponseRecorder, req *http.Request) *http.R
 
 // faultyLink passes a body as its fault says.
 type faultyLink struct {
-	ctx    context.Context //nolint:containedctx // Read has no context
+	ctx    context.Context
 	body   io.Reader
 	fault  linkFault
 	passed int

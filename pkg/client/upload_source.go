@@ -122,7 +122,7 @@ func (s *uploadSource) unbuffered() *piece {
 
 // contextReader stops reading when its context has ended.
 type contextReader struct {
-	ctx    context.Context //nolint:containedctx // Read has no context
+	ctx    context.Context
 	reader io.Reader
 }
 

@@ -272,6 +272,20 @@ func TestUploadsShareTheirPartsFairly(t *testing.T) {
 	})
 }
 
+func TestStreamIsReadOnlyAsFarAsItsBuffersReach(t *testing.T) {
+	t.Parallel()
+	faketime.Test(t, func(t *testing.T) {
+		s, stream := newFakeStore(t), bytes.NewReader(make([]byte, largeSize))
+		s.link = always(linkFault{rate: 100})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		_, _ = s.client(RetryPolicy{}).Upload(ctx, "orders", struct{ io.Reader }{stream}, largeSize)
+		if read := largeSize - stream.Len(); read != maxParallel*fakePartSize || s.peak != maxParallel {
+			t.Errorf("%d bytes were read for %d parts in flight", read, s.peak)
+		}
+	})
+}
+
 // Streams that wait for input hold buffers, but cannot keep another stream from finishing.
 func TestBlockedStreamsDoNotStarveAnother(t *testing.T) {
 	t.Parallel()
