@@ -78,8 +78,12 @@ func (s *Store) CompleteMultipart(ctx context.Context, m blob.Multipart, sum uin
 	up := s.uploadOf(op, m)
 	up.sum = sum
 	listed, err := up.listParts(ctx)
+	gone := isUploadGone(err)
+	if err == nil && len(listed) == 0 {
+		gone = up.isUnlisted(ctx)
+	}
 	switch {
-	case isUploadGone(err), err == nil && len(listed) == 0 && up.isUnlisted(ctx):
+	case gone:
 		return up.completedEarlier(ctx, m.NotInProgress(op))
 	case err != nil:
 		return blob.Info{}, err
