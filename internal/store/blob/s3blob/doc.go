@@ -37,7 +37,7 @@
 //	Head               1 get
 //	List               1 put
 //	Delete             free; one request for each 1,000 keys, or for each key if the store has no DeleteObjects
-//	StartMultipart     1 put
+//	StartMultipart     1 put, and 1 more the first time
 //	PutPart            1 put
 //	CompleteMultipart  2 puts (ListParts and the completion), 1 get
 //	AbortMultipart     free

@@ -3,6 +3,7 @@ package s3blob
 import (
 	"context"
 	"io"
+	"net/http"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -26,7 +27,24 @@ func (s *Store) StartMultipart(ctx context.Context, key string, size int64, cont
 		return blob.Multipart{}, err
 	}
 	m.ID = up.id
+	if !s.mayListParts.Load() {
+		return m, s.checkListParts(ctx, up)
+	}
 	return m, nil
+}
+
+// checkListParts finds out before any part is sent whether the credentials can complete an upload, since no other call needs
+// that permission. Without it the start is Invalid, so that clients send the body in one request.
+func (s *Store) checkListParts(ctx context.Context, up *upload) error {
+	_, err := up.listParts(ctx)
+	if err == nil {
+		s.mayListParts.Store(true)
+	}
+	if status, _ := statusOf(err); status != http.StatusForbidden {
+		return nil // another failure says nothing about the permission, and the upload has begun
+	}
+	_ = up.abort(ctx) // it has no parts that could be left behind
+	return queue.Invalid("start", nil, "is not available, because the server lacks the permission s3:ListMultipartUploadParts: upload the object in one request")
 }
 
 // uploadOf returns the upload that m identifies. Its object has no nonce, because any process may complete it.

@@ -75,11 +75,23 @@ func (f *fixture) startWithPart(t *testing.T, data []byte) blob.Multipart {
 	up, err := f.StartMultipart(t.Context(), "uploads/t/a", int64(len(data)), "")
 	wantKind(t, err, success)
 	wantKind(t, f.PutPart(t.Context(), up, 1, bytes.NewReader(data), announce(data)), success)
-	if ops := f.faults.ops(); ops != "start part" {
+	if ops := f.faults.ops(); ops != "start parts part" {
 		t.Fatalf("requests %q", ops)
 	}
 	f.faults.reset()
 	return up
+}
+
+func TestStartIsInvalidWithoutThePermissionToListParts(t *testing.T) {
+	f := newFixture(t)
+	f.faults.on("parts", 1, s3Error(http.StatusForbidden, "AccessDenied"))
+	for _, want := range []queue.Kind{queue.KindInvalid, success, success} {
+		_, err := f.StartMultipart(t.Context(), "uploads/t/a", 1, "")
+		wantKind(t, err, want)
+	}
+	if ops, want := f.faults.ops(), "start parts abort start parts start"; ops != want {
+		t.Errorf("requests %q, want %q", ops, want)
+	}
 }
 
 // editListing returns a fault that replaces the matches of pattern in a response.

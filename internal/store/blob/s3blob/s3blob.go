@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -63,6 +64,9 @@ type Store struct {
 
 	fallbackChecksums bool
 	stallTimeout      time.Duration
+
+	// mayListParts is set once the store has permitted ListParts.
+	mayListParts atomic.Bool
 }
 
 var (
