@@ -217,11 +217,13 @@ linters:
             - ${config-path}/internal/core/ratelimit/*.go
             - ${config-path}/internal/core/segment/*.go
             - ${config-path}/internal/lib/backoff/*.go
+            - ${config-path}/internal/lib/detached/*.go
             - ${config-path}/internal/lib/keylock/*.go
             - ${config-path}/internal/lib/lru/*.go
             - ${config-path}/internal/lib/notify/*.go
             - ${config-path}/internal/lib/parallel/*.go
             - ${config-path}/internal/lib/siunit/*.go
+            - ${config-path}/internal/lib/stall/*.go
             - ${config-path}/internal/store/blob/*.go
             - ${config-path}/internal/store/diskspace/*.go
             - ${config-path}/internal/store/meta/*.go
@@ -246,11 +248,13 @@ linters:
             - github.com/spillway-mq/spillway/internal/core/ratelimit$
             - github.com/spillway-mq/spillway/internal/core/segment$
             - github.com/spillway-mq/spillway/internal/lib/backoff$
+            - github.com/spillway-mq/spillway/internal/lib/detached$
             - github.com/spillway-mq/spillway/internal/lib/keylock$
             - github.com/spillway-mq/spillway/internal/lib/lru$
             - github.com/spillway-mq/spillway/internal/lib/notify$
             - github.com/spillway-mq/spillway/internal/lib/parallel$
             - github.com/spillway-mq/spillway/internal/lib/siunit$
+            - github.com/spillway-mq/spillway/internal/lib/stall$
             - github.com/spillway-mq/spillway/internal/store/blob$
             - github.com/spillway-mq/spillway/internal/store/diskspace$
             - github.com/spillway-mq/spillway/internal/store/meta$

@@ -99,6 +99,8 @@ type Deps struct {
 	// CacheBytes is passed on to segment.Deps, and MaxInlineBytes to consume.Deps.
 	CacheBytes     int64
 	MaxInlineBytes int64
+	// HiddenScopes is passed on to logview.Deps.
+	HiddenScopes bool
 	// MaxCursorBytes and MinCompetitors are passed on to consume.Deps.
 	MaxCursorBytes int
 	MinCompetitors *int
@@ -248,7 +250,7 @@ func New(d Deps) *System {
 		s.InUse = inuse.New(d.Meta, d.Blob, d.IDs, d.Clock)
 	}
 	log := segment.New(segment.Deps{
-		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: d.CacheBytes, Background: d.Background,
+		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: d.CacheBytes, Background: d.Background, Disk: d.Disk,
 		Producers: d.Profile.HeadProducers, TopicOf: s.Catalog.TopicOf, TuneForDynamoDB: d.Profile.TuneForDynamoDB, InUse: s.InUse,
 		Unmerged: func(id queue.SegmentID) bool { return d.Profile.SaveCompactorCalls && s.Catalog.ShortLived(id) },
 	})
@@ -266,7 +268,7 @@ func New(d Deps) *System {
 	s.Consume = consume.New(consume.Deps{
 		Meta: d.Meta, Format: d.format, Presigner: d.Presigner, Log: log, Catalog: s.Catalog, Repairer: s.Topics, Delay: s.Delay, Hub: s.Hub, Finished: d.Finished, Payloads: payloads,
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered, Deduplicated: d.Deduplicated,
-		MaxInlineBytes: d.MaxInlineBytes, MaxCursorBytes: d.MaxCursorBytes, CommitInterval: d.Profile.commitInterval,
+		MaxInlineBytes: d.MaxInlineBytes, HiddenScopes: d.HiddenScopes, MaxCursorBytes: d.MaxCursorBytes, CommitInterval: d.Profile.commitInterval,
 		Dropped: d.Dropped, Locker: d.Locker, RecordCache: d.RecordCache, SaveRoundTrips: d.Profile.SaveRoundTrips,
 		TuneForDynamoDB: d.Profile.TuneForDynamoDB, SeparateTokenWrites: d.Profile.ProcessPerRequest, MinCompetitors: d.MinCompetitors,
 		Handoff: d.Profile.Handoff, Router: d.Router, Presence: s.Presence, Reverts: d.Reverts, Repeatable: d.Repeatable,

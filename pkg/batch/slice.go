@@ -30,6 +30,25 @@ func (x *Index) Slice(dst, data []byte, first, count int, nonce [NonceSize]byte)
 	return r.slice(dst, first, count, nonce)
 }
 
+// AppendPrefixOf appends to dst the header and index of an uncompressed batch that holds only record i. The record's body
+// completes that batch, so the body can be streamed. If there is no such record, dst is returned unchanged.
+func (x *Index) AppendPrefixOf(dst []byte, i int, nonce [NonceSize]byte) []byte {
+	if !x.has(i, 1) {
+		return dst
+	}
+	lo, hi := x.at(i), x.at(i+1)
+	entry := x.entries[lo.off:hi.off]
+	h := Header{
+		Codec: CodecNone, Records: 1, IndexLen: len(entry), IndexCRC: checksum(entry),
+		StoredBodies: hi.pos - lo.pos, RawBodies: hi.pos - lo.pos, Nonce: nonce,
+	}
+	start := len(dst)
+	dst = append(dst, make([]byte, HeaderSize)...)
+	dst = append(dst, entry...)
+	h.put(dst[start:])
+	return dst
+}
+
 func (r *Reader) slice(dst []byte, first, count int, nonce [NonceSize]byte) (_ []byte, err error) {
 	if count < 1 || !r.index.has(first, count) {
 		return dst, encodeError(queue.Invalid("run", r.index.Count(),

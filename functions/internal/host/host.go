@@ -148,6 +148,7 @@ func New(c Config, d system.Deps, out io.Writer) *Host {
 		h.Logger.Error("defaultRetention is invalid, so new topics keep everything", "error", c.retentionErr)
 	}
 	d.MaxInlineBytes, d.Files, d.Retention = maxInlineBytes, c.Files, c.Retention
+	d.HiddenScopes = true // an IAM policy may allow only the routes of one topic
 	d.Compact = c.Compact.ForMemory(int64(c.MemoryMiB) << 20)
 	d.MaxBacklogBytes, d.DefaultMaxLatency = c.MaxBacklogBytes, c.Metrics.OldestMessageAge
 	d.Profile = system.Lambda()

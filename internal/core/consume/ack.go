@@ -24,7 +24,7 @@ import (
 //	ackSet          coalesces concurrent acks of one claim
 //	writeSettle     writes the update, and resends it if the response is lost
 //
-// A release (ack_release.go) and an extension (ack_extend.go) enter this path through settle, with their own
+// A release (ack_release.go) and an extension (ack_extend.go, ack_renew.go) enter this path through settle, with their own
 // settleFunc. Paced and piggybacked acks (see doc.go), and those in the chains of many keys (ack_chains.go), reach
 // settleSet only if a shared update has not covered them.
 

@@ -1,15 +1,11 @@
 package consume
 
 import (
-	"cmp"
 	"context"
-	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -55,16 +51,20 @@ func (s *Service) Renew(ctx context.Context, topic, subscription string, receipt
 		return nil, err
 	}
 
-	r := renewal{s: s, m: m, views: make(map[queue.SegmentID]*logview.View)}
-	runs := make([]*logview.Run, len(receipts))
+	locator, runs := s.Views.NewLocator(m), make([]*logview.Run, len(receipts))
 	for n, i := range positions {
-		if results[i].Err = errs[n]; errs[n] == nil {
-			runs[i], results[i].Err = r.locate(ctx, &receipts[i])
+		r, err := &receipts[i], errs[n]
+		if err == nil {
+			runs[i], err = locator.Find(ctx, queue.MessageID{Segment: r.Segment, Offset: r.Lo})
 		}
+		if err == nil && runs[i] == nil {
+			err = claimLost(r)
+		}
+		results[i].Err = err
 	}
 	parallel.For(len(runs), func(i int) {
 		if run := runs[i]; run != nil && !run.Loc.Ref.Inline {
-			results[i].Delivery, results[i].Err = s.Views.Presign(ctx, run)
+			results[i].Delivery, results[i].Err = s.Views.Presign(ctx, run, sub.Trigger != nil)
 		}
 	})
 	return results, nil
@@ -84,56 +84,4 @@ func (s *Service) confirmClaims(ctx context.Context, topic, subscription string,
 		}
 	}
 	return errs, err
-}
-
-// renewal finds the current refs of one request's messages. It is not safe for concurrent use.
-type renewal struct {
-	s     *Service
-	m     *catalog.Map
-	views map[queue.SegmentID]*logview.View
-}
-
-// locate returns the run of a receipt's message.
-//
-// A claim does not keep its message from being dropped, and may be extended for hours. So only the current head and page show
-// that the ref's object will outlast a new URL.
-func (r *renewal) locate(ctx context.Context, receipt *queue.Receipt) (*logview.Run, error) {
-	v, err := r.view(ctx, receipt)
-	if err != nil {
-		return nil, err
-	}
-	loc, ok, _, err := v.Locate(ctx, receipt.Lo)
-	switch {
-	case err != nil:
-		return nil, err
-	case ok && loc.Lost():
-		return nil, logview.Damaged(queue.MessageID{Segment: receipt.Segment, Offset: receipt.Lo})
-	case !ok || loc.Ref.Dropped():
-		return nil, claimLost(receipt)
-	}
-	run := &logview.Run{Segment: v.ID, Loc: loc, OffsetRange: record.OffsetRange{Lo: receipt.Lo, Hi: receipt.Hi}}
-	if loc.Ref.Inline || !loc.Ref.PartlyExpired(v.Now) {
-		return run, nil
-	}
-	// The compactor leaves an empty, expired record in place of a message that it erases from a batch.
-	entries, err := v.IndexEntries(ctx, loc, run.OffsetRange)
-	erased := func(e logview.IndexEntry) bool { return e.Bytes == 0 && e.Expires != 0 && e.Expires <= v.Now }
-	if err != nil || slices.ContainsFunc(entries, erased) {
-		return nil, cmp.Or(err, claimLost(receipt))
-	}
-	return run, nil
-}
-
-// view returns the view of a receipt's segment, with its head.
-func (r *renewal) view(ctx context.Context, receipt *queue.Receipt) (*logview.View, error) {
-	v := r.views[receipt.Segment]
-	if v == nil {
-		seg, err := r.s.Views.FindSegment(ctx, r.m, receipt.Segment)
-		if seg == nil {
-			return nil, cmp.Or(err, claimLost(receipt))
-		}
-		v = r.s.Views.NewView(r.m, seg, r.s.Clock.Millis())
-		r.views[seg.ID] = v
-	}
-	return v, v.LoadHead(ctx)
 }

@@ -3,17 +3,17 @@ package consume
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/lib/detached"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -21,6 +21,8 @@ const (
 	// An unreadable payload is retried after firstUnreadableDelay, doubled with each delivery up to maxUnreadableDelay.
 	firstUnreadableDelay = time.Second
 	maxUnreadableDelay   = time.Minute
+	// copyRetryDelay lets other messages pass one whose copy is not ready, or has no room on the disk.
+	copyRetryDelay = 2 * time.Second
 )
 
 // claimFetch is the read of one run of a claim.
@@ -61,11 +63,9 @@ func (c *claimPass) planFetches(ctx context.Context) ([]claimFetch, []*logview.F
 		for j := range claims[i].runs {
 			f := &all[len(fetches)]
 			f.claim, f.Run = &claims[i], &claims[i].runs[j]
+			f.Run.Inherited = f.claim.m.Inherits(f.claim.seg.Epoch) // an owner of an earlier version does not set it
 			fetches = append(fetches, &f.Fetch)
 		}
-	}
-	if c.req.byReference && catalog.ScopeOf(ctx) != "" {
-		c.inlineBorrowed(all)
 	}
 	return all, fetches
 }
@@ -88,7 +88,9 @@ func (c *claimPass) collectDeliveries(fetches []claimFetch) (_ []logview.Deliver
 			}
 			deliveries = append(deliveries, d)
 		}
-		err = cmp.Or(err, f.Err)
+		if !errors.Is(f.Err, detached.ErrPending) {
+			err = cmp.Or(err, f.Err)
+		}
 	}
 	if len(deliveries) == 0 {
 		return nil, err
@@ -102,44 +104,6 @@ func (c *claimPass) collectDeliveries(fetches []claimFetch) (_ []logview.Deliver
 		deliveries = sortByMessageGroup(deliveries, c.claims)
 	}
 	return deliveries, nil
-}
-
-// inlineBorrowed keeps a claim by reference from giving a prefix-scoped token the URL of another topic's object,
-// because a URL exposes the whole object and not only the claimed messages. Such runs are delivered inline. The claim
-// was planned without a byte limit, so runs beyond the default limit of an inline claim are released.
-func (c *claimPass) inlineBorrowed(fetches []claimFetch) {
-	var borrowed []*claimFetch
-	for i := range fetches {
-		if fetches[i].isBorrowed() {
-			borrowed = append(borrowed, &fetches[i])
-		}
-	}
-	// The lowest offset goes first, because ordering by key withholds everything behind a run that is released.
-	slices.SortFunc(borrowed, func(a, b *claimFetch) int { return cmp.Compare(a.Run.Lo, b.Run.Lo) })
-	bytesLeft := min(c.s.Views.MaxInlineBytes, queue.DefaultClaimBytes)
-	for i, f := range borrowed {
-		bytesLeft -= f.Run.Bytes
-		if bytesLeft >= 0 || i == 0 {
-			f.ForceInline = true
-		} else {
-			f.Err = &queue.Error{
-				Op: "claim", Subject: c.sub.Name, Kind: queue.KindThrottled,
-				Message: "the response cannot hold more inline bodies; claim again",
-			}
-		}
-	}
-}
-
-// isBorrowed reports whether a run is in a batch that was stored for another topic: it is a dead letter, was redriven,
-// or is inherited by a fork.
-func (f *claimFetch) isBorrowed() bool {
-	ref := f.Run.Loc.Ref
-	if ref.Kind != record.RefBatch || ref.Inline {
-		return false
-	}
-	_, deadLetter := batch.Headers(ref.Headers).Get(queue.HeaderDeadSourceID)
-	_, redriven := batch.Headers(ref.Headers).Get(queue.HeaderRedriveSourceID)
-	return deadLetter || redriven || f.claim.m.Inherits(f.claim.seg.Epoch)
 }
 
 // segmentKey is a key within one segment.
@@ -173,6 +137,7 @@ func withholdBehindUnread(fetches []claimFetch) {
 		for _, r := range f.Unreadable {
 			noteUnread(f.Run, r)
 		}
+		noteUnread(f.Run, f.Omitted)
 		if f.Err != nil {
 			noteUnread(f.Run, f.Run.OffsetRange)
 		}
@@ -215,8 +180,16 @@ func (c *claimPass) releaseUndelivered(ctx context.Context, fetches []claimFetch
 			})
 			c.noteDue(retryAt)
 		}
-		if f.Err != nil {
+		switch {
+		case errors.Is(f.Err, detached.ErrPending), queue.Is(f.Err, queue.KindFull):
+			retry := pc.revertTo
+			retry.OffsetRange, retry.NotBefore = f.Run.OffsetRange, c.s.Clock.Millis().Add(copyRetryDelay)
+			pc.undelivered = append(pc.undelivered, retry)
+			c.noteDue(retry.NotBefore)
+		case f.Err != nil:
 			f.withheld = append(f.withheld, f.Run.OffsetRange)
+		case f.Omitted.Len() > 0:
+			f.withheld = append(f.withheld, f.Omitted)
 		}
 		for _, r := range f.withheld {
 			retry := pc.revertTo

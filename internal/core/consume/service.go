@@ -87,6 +87,8 @@ type Deps struct {
 	// MaxInlineBytes limits the bodies in one response, for transports with a size limit (6 MB on Lambda). A larger
 	// body is delivered by reference. 0 means queue.MaxClaimBytes.
 	MaxInlineBytes int64
+	// HiddenScopes is passed on to logview.Deps.
+	HiddenScopes bool
 	// MaxCursorBytes is the approximate size above which a cursor record is split. 0 means one DynamoDB write unit,
 	// or four with a CommitInterval, or repeatableCursorBytes.
 	MaxCursorBytes int
@@ -198,7 +200,7 @@ func New(d Deps) *Service {
 	}
 	views := logview.New(logview.Deps{
 		Presigner: d.Presigner, Log: d.Log, Catalog: d.Catalog, Clock: d.Clock, Logger: d.Logger,
-		MaxInlineBytes: d.MaxInlineBytes, Payloads: d.Payloads,
+		MaxInlineBytes: d.MaxInlineBytes, HiddenScopes: d.HiddenScopes, Payloads: d.Payloads,
 	})
 	store := cursors.New(cursors.Deps{
 		Meta: d.Meta, Locker: d.Locker, Views: views, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, MaxCursorBytes: d.MaxCursorBytes,

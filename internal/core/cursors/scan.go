@@ -243,7 +243,7 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 	bytes := loc.Ref.Bytes // unless perMessage, charged once for everything selected from the ref
 	off := inRef.Lo
 	for i := 0; off < inRef.Hi && !sc.Finished(); i++ {
-		picked := logview.Run{Segment: sc.View.ID, Loc: loc, OffsetRange: record.OffsetRange{Lo: off, Hi: off + 1}}
+		picked := sc.View.RunAt(loc, off)
 		if entries != nil {
 			if e := entries[i].Expires; e != 0 && e <= sc.Now {
 				sc.noteExpired(sel, loc.Ref, picked.OffsetRange, e)

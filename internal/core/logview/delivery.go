@@ -25,6 +25,8 @@ type Delivery struct {
 	ClaimedFrom *record.Segment
 	// Ref locates the bytes, and carries the times and headers that apply to all of the messages.
 	Ref *record.Ref
+	// Source is the stored ref and its place in the segment. Ref differs from it if the URL is that of a copy.
+	Source segment.Located
 	// First is the position of the first message in its batch. (Ref.First is that of the whole ref.)
 	First uint32
 	// Data is the whole encoded batch, or the body of a payload ref. It is nil if Presigned is set, and must not be

@@ -1,6 +1,7 @@
 package logview
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -40,6 +41,8 @@ type Run struct {
 	Unfiltered bool
 	// BodyBytes, unless nil, is how many bytes to read of each body.
 	BodyBytes *int
+	// Inherited says that the segment belongs to another topic, of which the reader's is a fork.
+	Inherited bool `json:",omitempty"`
 }
 
 // firstBatchRecord returns the position of the run's first message in its batch.
@@ -48,27 +51,41 @@ func (r *Run) firstBatchRecord() uint32 { return r.Loc.Ref.First + uint32(r.Lo-r
 // Fetch is a run whose bodies are to be read, together with the result of that read.
 type Fetch struct {
 	Run *Run
-	// ForceInline makes the run be read even if the claim is by reference.
-	ForceInline bool
+	// forceInline makes the run be read even if the claim is by reference. part, unless nil, is the run without Omitted.
+	forceInline bool
+	part        *Run
 
 	Deliveries []Delivery
 	// Unreadable are the messages that are permanently unreadable.
 	Unreadable []record.OffsetRange
+	// Omitted are the run's last messages, for which a response by reference has no room. It is usually empty.
+	Omitted record.OffsetRange
 	// Err is why the run could not be read this time.
 	Err error
+}
+
+// toRead returns the messages of the run that are not omitted, or nil if there are none or the fetch has failed.
+func (f *Fetch) toRead() *Run {
+	if f.Err != nil || f.Omitted == f.Run.OffsetRange {
+		return nil
+	}
+	return cmp.Or(f.part, f.Run)
 }
 
 // FetchAll reads runs in parallel and stores each result in its fetch. Runs of the same batch are read in sequence,
 // because the first read caches the batch. It fails only if the context's Reserve does.
 func (s *Reader) FetchAll(ctx context.Context, fetches []*Fetch, byReference bool) error {
+	urls := s.newPresignCache(s.isolationFor(ctx))
+	if byReference {
+		s.planIsolated(ctx, fetches, urls.isolation)
+	}
 	if err := s.reserveMemory(ctx, fetches, byReference); err != nil {
 		return err
 	}
-	urls := s.newPresignCache()
 	read := func(fetches []*Fetch) {
 		for _, f := range fetches {
-			if f.Err == nil {
-				f.Deliveries, f.Unreadable, f.Err = s.fetchRun(ctx, f.Run, byReference && !f.ForceInline, urls)
+			if r := f.toRead(); r != nil {
+				f.Deliveries, f.Unreadable, f.Err = s.fetchRun(ctx, r, byReference && !f.forceInline, urls)
 			}
 		}
 	}
@@ -106,13 +123,13 @@ func (s *Reader) FetchAll(ctx context.Context, fetches []*Fetch, byReference boo
 // reserveMemory calls the context's Reserve, if it has one, for all bodies that the response will hold.
 func (s *Reader) reserveMemory(ctx context.Context, fetches []*Fetch, byReference bool) error {
 	reserve, _ := ctx.Value(reserveKey{}).(Reserve)
-	if reserve == nil || byReference && !slices.ContainsFunc(fetches, func(f *Fetch) bool { return f.ForceInline }) {
+	if reserve == nil || byReference && !slices.ContainsFunc(fetches, func(f *Fetch) bool { return f.forceInline }) {
 		return nil
 	}
 	var n int64
 	for _, f := range fetches {
-		if f.Run.Bytes <= s.MaxInlineBytes && (!byReference || f.ForceInline) {
-			n += f.Run.Bytes
+		if r := f.toRead(); r != nil && r.Bytes <= s.MaxInlineBytes && (!byReference || f.forceInline) {
+			n += r.Bytes
 		}
 	}
 	return reserve(ctx, n)
@@ -130,8 +147,11 @@ func (s *Reader) fetchRun(
 		// A payload in the metadata store has no object that a URL could point to.
 		if !r.Loc.Ref.Inline && r.BodyBytes == nil && (byReference || r.Bytes > s.MaxInlineBytes) {
 			deliveries, err = s.presignRun(ctx, r, urls)
-		} else {
-			deliveries, unreadable, err = s.readRun(ctx, r)
+			return
+		}
+		deliveries, unreadable, err = s.readRun(ctx, r)
+		if err == nil && urls.isolation.appliesTo(r) {
+			err = sliceDeliveries(deliveries)
 		}
 	}
 	attempt()
@@ -144,6 +164,9 @@ func (s *Reader) fetchRun(
 			r.Loc = loc
 			attempt()
 		}
+	}
+	for i := range deliveries {
+		deliveries[i].Source = r.Loc
 	}
 	if IsUnreadable(err) {
 		s.Logger.LogAttrs(ctx, slog.LevelError, "payload cannot be read",

@@ -3,7 +3,8 @@
 // fetch.go, which reads the bodies.
 //
 // Invariants:
-//   - The package writes nothing.
+//   - The package writes nothing but the temporary copies of isolate.go.
+//   - A delivery shows no message that its caller may not read, through its batch, its index or its URL.
 //   - The caches hold only facts that stay true, so a missing entry costs a read and nothing else.
 //
 // Pitfall: a View belongs to one request, and is not safe for concurrent use. Any call that reads the head may raise
@@ -47,6 +48,8 @@ type Deps struct {
 
 	// MaxInlineBytes limits the bodies in one response. A larger body is delivered by reference.
 	MaxInlineBytes int64
+	// HiddenScopes says that any caller may be limited to some topics, by a gateway whose policies the process cannot see.
+	HiddenScopes bool
 	// Payloads says whether the store expires payload records by itself.
 	Payloads record.PayloadExpiry
 }
@@ -61,7 +64,8 @@ type Reader struct {
 	heads lru.Cache[queue.SegmentID, cachedHead]
 	keys  *keyCache
 	// batchReads serializes the reads of one batch. Only ForDispatcher sets it.
-	batchReads *keylock.Mutex[record.RefID]
+	batchReads    *keylock.Mutex[record.RefID]
+	forDispatcher bool
 }
 
 // New returns a Reader.
@@ -71,10 +75,11 @@ func New(d Deps) *Reader {
 }
 
 // ForDispatcher returns a Reader for a trigger's dispatcher, with the same caches. It looks up topics with t, and
-// delivers bodies that exceed the default response size by reference.
+// delivers bodies that exceed the default response size by reference. FetchAll does not isolate those, because a forward
+// needs no URL. So the dispatcher must get the URL of a batch from an exclusive Presign before it passes one on.
 func (s *Reader) ForDispatcher(t Catalog) *Reader {
 	d := s.Deps
 	d.Catalog = t
 	d.MaxInlineBytes = min(d.MaxInlineBytes, queue.DefaultClaimBytes)
-	return &Reader{Deps: d, heads: s.heads, keys: s.keys, batchReads: keylock.New[record.RefID]()}
+	return &Reader{Deps: d, heads: s.heads, keys: s.keys, batchReads: keylock.New[record.RefID](), forDispatcher: true}
 }

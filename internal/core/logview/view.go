@@ -46,6 +46,8 @@ type View struct {
 	refs []segment.Located
 	// Start is the first offset that is not known to be truncated.
 	Start queue.Offset
+	// inherited is set if the segment belongs to another topic, of which this one is a fork.
+	inherited bool
 	// assumed is set if Head includes an append that has not been committed.
 	assumed bool
 }
@@ -54,11 +56,17 @@ type View struct {
 func (s *Reader) NewView(m *catalog.Map, seg *record.Segment, now queue.Millis) *View {
 	v := &View{s: s, Map: m, ID: seg.ID, Now: now, Retention: m.Topic.Config.Retention}
 	start := m.Topic.Start.At(seg.ID, seg.Epoch).Offset
-	v.NeedsHead = start == queue.MaxOffset || m.Inherits(seg.Epoch)
+	v.inherited = m.Inherits(seg.Epoch)
+	v.NeedsHead = start == queue.MaxOffset || v.inherited
 	if !v.NeedsHead {
 		v.Start = max(start, s.head(seg.ID).start)
 	}
 	return v
+}
+
+// RunAt returns the run of the one message at off, which the ref at loc has.
+func (v *View) RunAt(loc segment.Located, off queue.Offset) Run {
+	return Run{Segment: v.ID, Loc: loc, OffsetRange: record.OffsetRange{Lo: off, Hi: off + 1}, Inherited: v.inherited}
 }
 
 // ForReader restricts the view to what a subscription may see, or to what a log reader may see if subscription is

@@ -23,6 +23,8 @@ func buildPlan(ctx context.Context, a *attempt, params planParams, only []bool) 
 	switch {
 	case len(a.req.messages) > 0:
 		err = p.addMessages(a.req.messages)
+	case a.req.shared != nil:
+		err = p.addSharedBody()
 	case len(a.req.references) > 0:
 		err = p.addReferences(ctx, a.req.references)
 	default:

@@ -95,7 +95,8 @@ func (b *Prepared) Topic() *catalog.Map { return b.attempt.topic }
 //   - Throttled, Unavailable, Full: nothing was appended. After queue.MaxCommitDelay the batch must be prepared again.
 //   - OutcomeUnknown: the guard's record shows whether the transaction took effect.
 func (b *Prepared) Commit(ctx context.Context, ops ...meta.Op) ([]meta.Result, error) {
-	results, err := (&transaction{Service: b.attempt.Service, guard: ops, batches: []*Prepared{b}}).run(ctx)
+	results, err := (&transaction{Service: b.attempt.Service, guard: slices.Concat(ops, b.sharingOps()), batches: []*Prepared{b}}).run(ctx)
+	results = results[:min(len(results), len(ops))]
 	if err == nil && b.reliesOnMapLease() {
 		err = delayedWriter{b.attempt, b.plan}.confirm(ctx, nil)
 	}

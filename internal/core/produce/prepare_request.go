@@ -79,10 +79,7 @@ func WithHeaderIfRoom(headers map[string]string, name, value string) map[string]
 
 // PrepareUpload is PrepareRequest for one message whose body is an uploaded object instead of m.Body.
 func (s *Service) PrepareUpload(ctx context.Context, topic *catalog.Map, m *Message, object string) (*Prepared, error) {
-	return s.prepare(ctx, topic, request{published: []queue.Millis{m.Published}, references: []Reference{{
-		Object: object, Key: m.Key, Headers: m.Headers, Delay: m.Delay, HasDelay: m.HasDelay, DeliverAt: m.DeliverAt, TTL: m.TTL,
-		DedupID: m.DedupID, dedupPerKey: m.DedupPerKey,
-	}}})
+	return s.prepare(ctx, topic, newUploadRequest(m, object))
 }
 
 func (s *Service) prepare(ctx context.Context, topic *catalog.Map, req request) (*Prepared, error) {
@@ -126,6 +123,9 @@ func (s *Service) prepare(ctx context.Context, topic *catalog.Map, req request) 
 		time.Sleep(time.Millisecond) // entries are ordered by time, so a batch that follows this commit must be later
 	}
 	setOwnerCounts(b.plan)
+	if req.shared != nil {
+		return b, nil // see sharingOps
+	}
 	return b, retainUploads(ctx, a, b.plan)
 }
 

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -152,6 +153,8 @@ type request struct {
 	batch      []byte
 	// clientUploads says that a client uploaded the referenced objects, and may have given them a content type.
 	clientUploads bool
+	// shared, unless nil, is the stored message whose object is the one entry of references.
+	shared *segment.Located
 	// entryErrors has the transport's errors for messages or references (see Request.Errors).
 	entryErrors []error
 	// peer is set if the request is part of a call to an owner. Such a request is never forwarded again.

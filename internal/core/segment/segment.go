@@ -26,9 +26,11 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/spillway-mq/spillway/internal/core/inuse"
+	"github.com/spillway-mq/spillway/internal/lib/detached"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -57,6 +59,8 @@ type Deps struct {
 	TuneForDynamoDB bool
 	// InUse is nil unless the stores are a data folder.
 	InUse *inuse.Tracker
+	// Disk, unless nil, admits the copies of Isolate.
+	Disk *diskspace.Volume
 }
 
 // Log works on any number of segments. It is safe for concurrent use. Its only state is caches of immutable data, and
@@ -68,6 +72,10 @@ type Log struct {
 	clock queue.Clock
 	cache *cache
 	inUse *inuse.Tracker
+	disk  *diskspace.Volume
+	// copySlots and copies bound and coalesce the work of Isolate, within requests and in the background.
+	copySlots *keylock.Mutex[byte]
+	copies    detached.Group[struct{}]
 	// rolls coalesces concurrent rolls of one tail.
 	rolls singleflight.Group
 	// payloadReads serializes the reads of a payload record that has several refs.
@@ -118,7 +126,7 @@ func New(d Deps) *Log {
 		meta: d.Meta, blob: d.Blob, ids: d.IDs, clock: d.Clock, cache: newCache(d.CacheBytes), background: d.Background,
 		sealed: sealed, evictingHeads: evictingHeads, evicted: evicted, producers: d.Producers, topicOf: d.TopicOf,
 		churningTopics: lru.New[queue.TopicID, queue.Millis](lru.FleetSize), loads: lru.New[queue.SegmentID, loadSample](lru.FleetSize),
-		unmerged: d.Unmerged, inUse: d.InUse,
+		unmerged: d.Unmerged, inUse: d.InUse, disk: d.Disk, copySlots: keylock.New[byte](),
 		rolling: make(map[queue.SegmentID]chan struct{}), payloadReads: keylock.New[string](), tuneForDynamoDB: d.TuneForDynamoDB,
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// This file reads messages without claiming them: Peek, Message and Records. None of them writes.
+// This file reads messages without claiming them: Peek, Message and Records. None of them changes a topic or a cursor.
 
 // maxPeekSegments limits the segments that one peek reads.
 const maxPeekSegments = 1000

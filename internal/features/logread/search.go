@@ -340,7 +340,8 @@ func (q *searcher) searchRef(v *logview.View, loc segment.Located, index *batch.
 		if !q.matches(ref, &entry) {
 			continue
 		}
-		match := logview.Run{Segment: v.ID, Loc: loc, OffsetRange: record.OffsetRange{Lo: off, Hi: off + 1}, Bytes: entry.BodyLen}
+		match := v.RunAt(loc, off)
+		match.Bytes = entry.BodyLen
 		accepted := q.accept == nil || q.accept(match, entry.Key)
 		if accepted && !q.visit(match) {
 			q.stopped = true

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -83,7 +84,7 @@ func (c *caller) startCall(ctx context.Context, j *job) {
 		}
 		r := Result{Err: targetErr, Throttled: true}
 		if targetErr == nil {
-			r = target.Deliver(callCtx, b)
+			r = deliver(callCtx, target, b)
 		}
 		o, took := outcomeOf(r, len(b.Messages)), c.service.Clock().Sub(started)
 		stopped := r.Err != nil && errors.Is(callCtx.Err(), context.Canceled)
@@ -101,6 +102,18 @@ func (c *caller) startCall(ctx context.Context, j *job) {
 			c.finishCall(ctx, j, o)
 		}
 	})
+}
+
+// deliver calls the target, with URLs that may leave the process. Forwards and SNS subscribers pass on no URLs.
+func deliver(ctx context.Context, target Target, b Batch) Result {
+	f := b.forwarder
+	if _, forwards := target.(topicTarget); !forwards && f.sub.Trigger.SNS.Protocol == "" {
+		var err error
+		if b.Messages, err = isolateReferences(ctx, f.consumer.Views, f.Source, b.Messages); err != nil {
+			return Result{Err: errors.New("cannot issue the URL of a body: " + withoutTopicNames(err)), Throttled: !logview.IsUnreadable(err)}
+		}
+	}
+	return target.Deliver(ctx, b)
 }
 
 // finishCall records the outcome of a job's call, and settles the messages unless the job delivers them again in parts.

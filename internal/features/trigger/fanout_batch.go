@@ -115,10 +115,10 @@ func (b *sharedBatch) decode(scope record.Scope) (messages []Message) {
 
 // accepts applies what a claim would: the recipient of a redriven message and the subscription's filter. It then asks the target.
 func (s *subscriber) accepts(m *Message) bool {
-	if recipient := segment.TargetSubscription(m.ref); recipient != "" && recipient != s.Name {
+	if recipient := segment.TargetSubscription(m.loc.Ref); recipient != "" && recipient != s.Name {
 		return false
 	}
-	if len(s.Filter.Headers) > 0 && !logview.Matches(s.Filter.Headers, m.ref, &logview.IndexEntry{Headers: m.Headers}) {
+	if len(s.Filter.Headers) > 0 && !logview.Matches(s.Filter.Headers, m.loc.Ref, &logview.IndexEntry{Headers: m.Headers}) {
 		return false
 	}
 	return s.shared.filter == nil || s.shared.filter.Accepts(s.Name, m)

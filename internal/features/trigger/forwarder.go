@@ -54,7 +54,7 @@ type Output struct {
 	// Err fails the message, which the subscription then retries or dead-letters.
 	Err error
 
-	// upload says that the body of the source message is copied to an object, instead of being in Message.
+	// upload says that the body of the source message is forwarded as an object, instead of being in Message.
 	upload bool
 }
 

@@ -39,5 +39,5 @@ func (f *Forwarder) deadLetterHeaders(failure deliveryFailure) batch.Headers {
 // IsReturnedDeadLetter reports whether a message is the dead letter of an Output, which a redrive has returned to its
 // subscription. Producers cannot imitate such a message.
 func IsReturnedDeadLetter(m *Message) bool {
-	return m.ref != nil && move.SNSTopic(m.ref) != "" && segment.TargetSubscription(m.ref) != ""
+	return m.loc.Ref != nil && move.SNSTopic(m.loc.Ref) != "" && segment.TargetSubscription(m.loc.Ref) != ""
 }

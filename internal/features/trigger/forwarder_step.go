@@ -1,20 +1,16 @@
 package trigger
 
 import (
-	"bytes"
 	"context"
-	"io"
 	"strconv"
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/core/quota"
+	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
-	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/batch"
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -38,7 +34,8 @@ type step struct {
 	undelivered consume.Undelivered
 	failure     deliveryFailure
 	dropNotice  *dropNotice
-	// object is the copy of an uploaded body, which has a step of its own.
+	// An upload has a step of its own. Its body is either the object of the ref at shared, or the copy named object.
+	shared *segment.Located
 	object string
 }
 
@@ -96,16 +93,22 @@ func (s *step) fits(item stepItem) bool {
 
 // runStep commits a step. It plans the step again after a conflict with another writer, such as over a dedup ID.
 func (f *Forwarder) runStep(ctx context.Context, s *step) (err error) {
-	if first := s.items[0]; first.upload {
-		if s.object, err = f.copyBody(ctx, first.source, s.to); err != nil {
+	if s.items[0].upload {
+		if err := f.placeBody(ctx, s); err != nil {
 			return err
 		}
 	}
 	retry := backoff.Retry{Limit: maxAttempts, Delay: backoff.Contention, Jitter: f.service.IDs.Jitter, WaitAfterLast: true}
 	for range retry.Attempts(ctx) {
 		err = f.commitStep(ctx, s)
-		if _, conflict := meta.AsConditionFailed(err); !conflict && queue.CodeOf(err) != queue.CodeThrottled || quota.IsBacklogFull(err) {
+		failed, conflict := meta.AsConditionFailed(err)
+		if !conflict && queue.CodeOf(err) != queue.CodeThrottled || quota.IsBacklogFull(err) {
 			break
+		}
+		if conflict {
+			if err := f.relocateShared(ctx, s, failed); err != nil {
+				return err
+			}
 		}
 	}
 	if err == nil && s.dropNotice != nil {
@@ -146,6 +149,8 @@ func (f *Forwarder) prepare(ctx context.Context, s *step) (*produce.Prepared, er
 		return nil, nil
 	case s.undelivered.DeadLettered > 0:
 		return f.service.Produce.PrepareDeadLetters(ctx, s.to.Topic, s.messages, f.deadLetterHeaders(s.failure))
+	case s.shared != nil:
+		return f.service.Produce.PrepareShared(ctx, s.to.Topic, &s.messages[0], *s.shared)
 	case s.object != "":
 		return f.service.Produce.PrepareUpload(ctx, s.to.Topic, &s.messages[0], s.object)
 	}
@@ -186,39 +191,4 @@ func (f *Forwarder) countUndelivered(ctx context.Context, s *step) ([]meta.Op, e
 		next.AddDuplicates(level, uint64(s.undelivered.Duplicates))
 	}
 	return []meta.Op{st.replaceBy(&next, f.service.IDs)}, nil
-}
-
-// copyBody stores the body of a message as an upload of the destination, and returns the object's key. Sharing the
-// source's object instead could expose the other messages in it to the destination's readers.
-func (f *Forwarder) copyBody(ctx context.Context, m *Message, to *Destination) (string, error) {
-	body, err := f.openBody(ctx, m)
-	if err != nil {
-		return "", err
-	}
-	defer func() { _ = body.Close() }()
-	return f.service.Produce.PutUpload(ctx, to.Topic, body, blob.Expected{Size: m.BodyLen, CRC32C: m.BodyCRC, HasCRC32C: m.HasCRC})
-}
-
-func (f *Forwarder) openBody(ctx context.Context, m *Message) (io.ReadCloser, error) {
-	switch {
-	case m.Reference == nil, m.BodyLen == 0:
-		return io.NopCloser(bytes.NewReader(m.Body)), nil
-	case m.Reference.Format == wire.FormatPayload:
-		body, _, err := f.service.Produce.Blob.Open(ctx, m.ref.Object, blob.Span{Pos: m.Reference.Offset, Len: m.Reference.Length})
-		return body, err
-	}
-	// A body in a compressed batch cannot be streamed.
-	data, index, err := f.service.Produce.Log.Data(ctx, m.ref, uint32(m.Record), 1)
-	if err != nil {
-		return nil, err
-	}
-	records, err := batch.Open(data)
-	if err != nil {
-		return nil, err
-	}
-	var rec batch.Record
-	for range index + 1 {
-		records.Next(&rec)
-	}
-	return io.NopCloser(bytes.NewReader(rec.Body)), records.Err()
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
@@ -283,7 +284,7 @@ func TestForwardCopiesAReferencedBodyWithAFaultAtEachStep(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		simulateForward(t, setup{}, topics.Config{}, func(f *fixture) {
 			f.locked(func() { f.objects = fault.Blob(f.objects, plan) })
-			f.upload(nil, body)
+			f.uploadBatch(batch.CodecNone, body) // a whole object would be shared
 			time.Sleep(5 * sec)
 			f.runMinutes(2)
 			got := f.receiveAll("to")

@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/delay"
+	"github.com/spillway-mq/spillway/internal/lib/detached"
 	"github.com/spillway-mq/spillway/internal/store/cursorgroup"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -47,6 +48,8 @@ type Service struct {
 	successor atomic.Pointer[Service]
 	inService context.Context //nolint:containedctx // the lifetime of the Service
 	retire    context.CancelFunc
+	// copies are the large bodies that forwards are copying. Each result is the key of an upload.
+	copies detached.Group[string]
 }
 
 // New returns a Service.

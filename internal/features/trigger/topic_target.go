@@ -59,7 +59,7 @@ func (f *Forwarder) copyOf(m *Message, to *Destination, now queue.Millis) (Outpu
 	}
 	// max_message_bytes does not apply to uploads.
 	limit := to.Topic.Topic.Config.MaxMessageBytes
-	wasUploaded := m.ref.Kind == record.RefPayload || m.BodyLen > f.Source.Topic.Config.MaxMessageBytes
+	wasUploaded := m.loc.Ref.Kind == record.RefPayload || m.BodyLen > f.Source.Topic.Config.MaxMessageBytes
 	switch {
 	case m.BodyLen > limit && !wasUploaded:
 		return out, queue.TooLarge("body", limit, m.BodyLen)

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -102,7 +103,8 @@ type Message struct {
 	rank         uint64
 	// partSize limits the message's batch after a larger one has failed. It is 0 until then.
 	partSize int
-	ref      *record.Ref
+	// loc is the stored ref that has the message, as it was when the message was read.
+	loc segment.Located
 	// memo has the results of Memoize. It is nil unless several subscribers share the message.
 	memo *sync.Map
 }

@@ -126,7 +126,7 @@ func (sc *refScan) addRef(ctx context.Context, first queue.Offset, r *record.Ref
 	case readable == 0:
 		sc.marked = append(sc.marked, first)
 	case first >= sc.Hi || first+queue.Offset(r.Count) <= sc.Lo || !sc.canCopy(r):
-	case borrowsObject(r):
+	case r.BorrowsObject():
 		sc.marked = append(sc.marked, first)
 	case readable < r.Count:
 		erased, err := sc.isErased(ctx, first, r)
@@ -182,10 +182,6 @@ func (sc *refScan) isErased(ctx context.Context, first queue.Offset, r *record.R
 	}
 	return true, nil
 }
-
-// borrowsObject reports whether a ref is a dead letter or a redriven message that points into the object of its source.
-// The object reference of a submitted upload has the ID of its ref instead.
-func borrowsObject(r *record.Ref) bool { return r.Reference != record.RefID{} && r.Reference != r.ID }
 
 // canCopy reports whether a ref's messages can be repacked. These are not:
 //   - an uploaded body, which shares its object with no other body

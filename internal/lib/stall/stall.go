@@ -7,6 +7,7 @@ package stall
 import (
 	"context"
 	"errors"
+	"io"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -38,6 +39,21 @@ func Watch(ctx context.Context, limit time.Duration) (_ context.Context, end fun
 		}
 	}
 }
+
+// Reader returns a reader that reports the bytes of r to ctx as progress.
+func Reader(ctx context.Context, r io.Reader) io.Reader {
+	return readerFunc(func(p []byte) (int, error) {
+		n, err := r.Read(p)
+		if n > 0 {
+			reportProgress(ctx, 0)
+		}
+		return n, err
+	})
+}
+
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 // reportProgress restarts the timeouts of ctx, and extends them by grace until the next report.
 func reportProgress(ctx context.Context, grace time.Duration) {

@@ -99,6 +99,10 @@ func (r *Ref) Expired(now queue.Millis) bool { return r.MaxExpires != 0 && r.Max
 // PartlyExpired reports whether any message of the ref has expired at now.
 func (r *Ref) PartlyExpired(now queue.Millis) bool { return r.MinExpires != 0 && r.MinExpires <= now }
 
+// BorrowsObject reports whether the ref is a dead letter or a redriven message that points into the object of its source.
+// The object reference of a submitted or forwarded upload has the ID of its ref instead.
+func (r *Ref) BorrowsObject() bool { return r.Reference != RefID{} && r.Reference != r.ID }
+
 // Same reports whether r and o are the same append: the same run of the same bytes, with the same headers.
 func (r *Ref) Same(o *Ref) bool {
 	return r.ID == o.ID && r.First == o.First && r.Count == o.Count && r.Object == o.Object &&
