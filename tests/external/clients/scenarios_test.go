@@ -50,7 +50,7 @@ func TestScenarios(t *testing.T) {
 	})
 }
 
-// TestScenarios_Smoke runs a few quick scenarios with every SDK.
+// TestScenarios_Smoke runs a few quick scenarios, including some of TestTransfers, with every SDK.
 func TestScenarios_Smoke(t *testing.T) {
 	t.Parallel()
 	server := process.Build(t)
@@ -60,6 +60,7 @@ func TestScenarios_Smoke(t *testing.T) {
 			s.runWithEach(t, server, w)
 		}
 	}
+	runTransferSample(t, server, w)
 }
 
 // runWithEach starts a parallel subtest for each worker to which the scenario applies.

@@ -67,8 +67,11 @@ func TestBreakHitsOneDownloadAtItsPosition(t *testing.T) {
 	if _, _, err := exchange(t, http.MethodGet, link.URL+"/a?uploadId=1", nil); err != nil {
 		t.Fatal(err)
 	}
+	if _, _, err := exchange(t, http.MethodGet, link.URL+"/b", nil); err != nil {
+		t.Fatal(err)
+	}
 	traffic := link.TakeTraffic()
-	if traffic.Downloaded("/a") != at+size || traffic.Downloaded("/b") != 0 || len(link.TakeTraffic()) != 0 {
+	if traffic.Downloaded() != at+2*size || traffic.OfObjectsIn(traffic[:1]).Downloaded() != at+size || len(link.TakeTraffic()) != 0 {
 		t.Errorf("the traffic is %+v", traffic)
 	}
 }

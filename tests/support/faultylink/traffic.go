@@ -3,7 +3,7 @@ package faultylink
 import (
 	"net/http"
 	"net/url"
-	"strings"
+	"slices"
 	"time"
 )
 
@@ -89,12 +89,21 @@ func (t Traffic) Uploaded() (bytes int64) {
 	return bytes
 }
 
-// Downloaded returns the bytes that were read from objects whose path contains a text. Errors and lists of parts do not count.
-func (t Traffic) Downloaded(inPath string) (bytes int64) {
+// Downloaded returns the bytes that were read from objects. Errors and lists of parts do not count.
+func (t Traffic) Downloaded() (bytes int64) {
 	for _, r := range t {
-		if r.Method == http.MethodGet && r.Status/100 == 2 && strings.Contains(r.URL.Path, inPath) && !r.URL.Query().Has("uploadId") {
+		if r.Method == http.MethodGet && r.Status/100 == 2 && !r.URL.Query().Has("uploadId") {
 			bytes += r.Received
 		}
 	}
 	return bytes
+}
+
+// OfObjectsIn returns the requests for the objects that other traffic has used.
+func (t Traffic) OfObjectsIn(other Traffic) Traffic {
+	paths := map[string]bool{}
+	for _, r := range other {
+		paths[r.URL.Path] = true
+	}
+	return slices.DeleteFunc(slices.Clone(t), func(r Request) bool { return !paths[r.URL.Path] })
 }

@@ -4,6 +4,7 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -20,12 +21,22 @@ import (
 
 // uploadWithCLI runs `spillway produce`, and translates its result into the worker's output.
 func uploadWithCLI(ctx context.Context, s settings, argv, paths []string) error {
-	argv = append(argv, "produce", topic, "--format", "raw", "--by-reference", "--key-from-name", "--output", "json")
+	argv = append(argv, "produce", topic, "--format", "raw", "--by-reference", "--output", "json")
 	if s.ContentType != "" {
 		argv = append(argv, "--content-type", s.ContentType)
 	}
+	var stdin io.Reader
+	if s.Pipe {
+		body, err := os.ReadFile(paths[0]) // #nosec G304 G703 -- the test's own
+		if err != nil {
+			return err
+		}
+		stdin = bytes.NewReader(body)
+	} else {
+		argv = append(append(argv, "--key-from-name"), paths...)
+	}
 	var failure wire.ErrorAnswer
-	err := runCLI(ctx, append(argv, paths...), func(line string) {
+	err := runCLI(ctx, argv, stdin, func(line string) {
 		_ = json.Unmarshal([]byte(line), &failure) // only the last line of a failed command is JSON
 	})
 	if err != nil {
@@ -40,14 +51,22 @@ func uploadWithCLI(ctx context.Context, s settings, argv, paths []string) error 
 // downloadWithCLI runs `spillway consume --exec` until one command succeeds. A command never sees the failure of its
 // download, so the line for that is derived from what consume reports.
 func downloadWithCLI(ctx context.Context, argv []string, mode string) error {
-	argv = append(argv, "consume", topic, subscription, "--follow", "--max", "1", "--retry-delay", "1s",
+	argv = append(argv, "consume", topic, subscription, "--follow", "--max", "1", "--retry-delay", "100ms",
 		"--input", strings.Replace(mode, "stream", "stdin", 1), "--exec", fmt.Sprintf("exec %q read-body %q", os.Args[0], mode))
 	failure := regexp.MustCompile(`^spillway: message \S+: (.*)`)
-	return runCLI(ctx, argv, func(line string) {
-		if match := failure.FindStringSubmatch(line); match != nil {
-			fmt.Fprintf(os.Stderr, "failed %s: %s\n", codeOfReport(match[1]), match[1])
+	// A failed delivery counts towards --max, so each run handles one.
+	for {
+		failed := false
+		err := runCLI(ctx, argv, nil, func(line string) {
+			if match := failure.FindStringSubmatch(line); match != nil {
+				failed = true
+				fmt.Fprintf(os.Stderr, "failed %s: %s\n", codeOfReport(match[1]), match[1])
+			}
+		})
+		if !failed {
+			return err
 		}
-	})
+	}
 }
 
 // codeOfReport recovers the error code from the text with which consume reports a failed message.
@@ -66,9 +85,9 @@ func codeOfReport(text string) queue.Code {
 
 // runCLI runs the command line, and passes on each line of its standard error after onLine has seen it. Its standard output
 // is a pipe to this process, so consume ends if a test kills the worker.
-func runCLI(ctx context.Context, argv []string, onLine func(string)) error {
+func runCLI(ctx context.Context, argv []string, stdin io.Reader, onLine func(string)) error {
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...) // #nosec G204 G702 -- the test's own
-	cmd.Stdout = io.Discard
+	cmd.Stdin, cmd.Stdout = stdin, io.Discard
 	stderr, err := cmd.StderrPipe()
 	if err != nil {
 		return err

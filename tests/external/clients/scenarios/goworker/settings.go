@@ -27,6 +27,7 @@ type settings struct {
 	ContentType  string  `json:"content_type"`
 	ReadDelay    float64 `json:"read_delay"`
 	ReadPause    float64 `json:"read_pause"`
+	Pipe         bool    `json:"pipe"`
 }
 
 func seconds[T int | float64](n T) time.Duration {

@@ -1,0 +1,323 @@
+//go:build clients
+
+package clients
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/spillway-mq/spillway/tests/support/faultylink"
+	"github.com/spillway-mq/spillway/tests/support/process"
+)
+
+const (
+	mebibyte = 1 << 20
+	// A body of singleBytes takes one request, and one of partsBytes takes three, of which the first two have partBytes.
+	singleBytes, partsBytes, partBytes = 10 * mebibyte, 17*mebibyte + 1, 8 * mebibyte
+	// neverInlineBytes is a size that a server delivers by reference, whatever the request prefers.
+	neverInlineBytes = 33 * mebibyte
+	// faultAt is the position of a fault in the body of a request or a response.
+	faultAt = 7 * mebibyte
+	// resumeSlack allows for bytes that had reached the client before a break, but not yet its SDK. It is far below faultAt, so
+	// a download that starts again exceeds it.
+	resumeSlack = mebibyte
+
+	// impatience is the stall timeout and the retry period, in seconds, of the scenarios that wait for them.
+	impatience = 2
+	// slowRate is in bytes a second. At this rate, reaching faultAt takes longer than impatience.
+	slowRate = 2.5e6
+
+	// corruptFailure matches the report of a damaged body.
+	corruptFailure = "^corrupt:"
+	// outageFailure is the error code with which the link rejects requests. A report must name it.
+	outageFailure = "ServiceUnavailable"
+)
+
+// transferScenario is a test of the transfer contract. It runs with every SDK and the command line, for each of its sizes and modes.
+type transferScenario struct {
+	name string
+	run  func(*testing.T, *transfer)
+	// sizes are those of the body: singleBytes and partsBytes, unless it is set.
+	sizes []int64
+	// modes are the ways in which the handler gets the body. Uploads have none.
+	modes []string
+	// cliOnly excludes the SDKs.
+	cliOnly bool
+	// smoke is set if the gate runs the scenario, with its last size and its first mode.
+	smoke bool
+}
+
+func transferScenarios() []transferScenario {
+	stream, file, both := []string{"stream"}, []string{"file"}, []string{"stream", "file"}
+	single, parts := []int64{singleBytes}, []int64{partsBytes}
+	breaks, silence := faultylink.Fault{Kind: faultylink.Break, At: faultAt}, faultylink.Fault{Kind: faultylink.Silence, At: faultAt}
+	return []transferScenario{
+		{name: "upload/clean", run: uploadCleanly},
+		{name: "upload/break", run: uploadResumes(breaks, settings{}), smoke: true},
+		{name: "upload/break with a pipe", run: uploadResumes(breaks, settings{"pipe": true}), cliOnly: true},
+		{name: "upload/silence", run: uploadResumes(silence, settings{"stall_timeout": impatience})},
+		{name: "upload/slowness", run: uploadSlowly},
+		{name: "upload/flipped bit", run: uploadWithFlippedBit},
+		{name: "upload/expired URL", run: uploadWithExpiredURL},
+		{name: "upload/outage", run: uploadInOutage},
+		{name: "upload/delays only its key", run: uploadDelaysOnlyItsKey, sizes: single},
+		{name: "upload/old server", run: uploadToOldServer, sizes: parts},
+
+		{name: "download/clean", run: downloadCleanly, modes: both},
+		{name: "download/break", run: downloadResumes(breaks, settings{}), modes: both, smoke: true},
+		{name: "download/silence", run: downloadResumes(silence, settings{"stall_timeout": impatience}), modes: both},
+		{name: "download/slowness", run: downloadSlowly, modes: both},
+		{name: "download/flipped bit", run: streamWithFlippedBit, modes: stream, smoke: true},
+		{name: "download/flipped bit", run: fileWithFlippedBit, modes: file},
+		{name: "download/flipped bit on disk", run: downloadDamagedObject, modes: both},
+		{name: "download/expired URL", run: downloadWithExpiredURL, modes: both},
+		{name: "download/outage", run: downloadInOutage, modes: both},
+		{name: "download/late reader", run: downloadResumes(breaks, pausing("read_delay")), modes: stream},
+		{name: "download/pausing reader", run: downloadResumes(breaks, pausing("read_pause")), modes: stream},
+		{name: "download/old server", run: downloadFromOldServer, sizes: []int64{neverInlineBytes}, modes: stream},
+		{name: "download/for curl", run: urlForCurl, sizes: single, modes: []string{"url"}},
+	}
+}
+
+func TestTransfers(t *testing.T) {
+	t.Parallel()
+	binary := process.Build(t)
+	w := buildWorkers(t)
+	for _, s := range transferScenarios() {
+		s.runWithEach(t, binary, w)
+	}
+}
+
+// runTransferSample runs the gate's sample of TestTransfers.
+func runTransferSample(t *testing.T, binary string, w workers) {
+	for _, s := range transferScenarios() {
+		if s.smoke {
+			s.sizes = []int64{partsBytes}
+			s.modes = s.modes[:min(1, len(s.modes))]
+			s.runWithEach(t, binary, w)
+		}
+	}
+}
+
+// runWithEach starts a parallel subtest for each worker, size and mode.
+func (s transferScenario) runWithEach(t *testing.T, binary string, w workers) {
+	sdks := []sdk{w.cli(binary)}
+	if !s.cliOnly {
+		sdks = append(sdks, w.sdks()...)
+	}
+	if s.sizes == nil {
+		s.sizes = []int64{singleBytes, partsBytes}
+	}
+	if len(s.modes) == 0 {
+		s.modes = []string{"file"}
+	}
+	sizeNames := map[int64]string{singleBytes: "single", partsBytes: "parts", neverInlineBytes: "large"}
+	for _, sdk := range sdks {
+		for _, size := range s.sizes {
+			for _, mode := range s.modes {
+				t.Run(strings.Join([]string{sdk.name, s.name, sizeNames[size], mode}, "/"), func(t *testing.T) {
+					t.Parallel()
+					s.run(t, newTransfer(t, startOnDataFolder(t, binary), sdk, size, mode))
+				})
+			}
+		}
+	}
+}
+
+func impatient() settings { return settings{"stall_timeout": impatience, "retry_for": impatience} }
+
+// pausing returns the settings of a handler that does not read for longer than the stall timeout and the retry period.
+func pausing(setting string) settings {
+	s := impatient()
+	s[setting] = impatience + 1
+	return s
+}
+
+// uploadCleanly also checks the progress reports, the content type, and the number of requests.
+func uploadCleanly(t *testing.T, x *transfer) {
+	producer := x.startUpload(settings{"content_type": "video/mp4"})
+	traffic, message := x.expectUploaded(producer)
+	expectValue(t, "uploaded bytes", traffic.Uploaded(), x.size)
+	expectValue(t, "requests", len(traffic), map[int64]int{singleBytes: 1, partsBytes: 3}[x.size])
+	expectValue(t, "content type", message.Headers()["content-type"], "video/mp4")
+}
+
+// uploadResumes expects that only the request which a fault has hit is sent again.
+func uploadResumes(fault faultylink.Fault, s settings) func(*testing.T, *transfer) {
+	return func(t *testing.T, x *transfer) {
+		x.link.Inject(fault)
+		traffic, message := x.expectUploaded(x.startUpload(s))
+		expectValue(t, "uploaded bytes", traffic.Uploaded(), x.size+faultAt)
+		expectValue(t, "content type", message.Headers()["content-type"], "")
+	}
+}
+
+// uploadSlowly breaks an upload after it has made progress for longer than the stall timeout and the retry period.
+func uploadSlowly(t *testing.T, x *transfer) {
+	x.link.Limit(faultylink.Rates{PerConnection: slowRate})
+	uploadResumes(faultylink.Fault{Kind: faultylink.Break, At: faultAt}, impatient())(t, x)
+}
+
+func uploadWithFlippedBit(t *testing.T, x *transfer) {
+	x.link.Inject(faultylink.Fault{Kind: faultylink.FlipBit, At: faultAt})
+	traffic, _ := x.expectUploaded(x.startUpload(settings{}))
+	repeated := map[int64]int64{singleBytes: singleBytes, partsBytes: partBytes}[x.size]
+	expectValue(t, "uploaded bytes", traffic.Uploaded(), x.size+repeated)
+}
+
+func uploadWithExpiredURL(t *testing.T, x *transfer) {
+	x.link.Inject(faultylink.Fault{Kind: faultylink.ExpireURL})
+	traffic, _ := x.expectUploaded(x.startUpload(settings{}))
+	expectValue(t, "uploaded bytes", traffic.Uploaded(), x.size)
+	expectValue(t, "requests with the expired URL", countStatus(traffic, http.StatusForbidden), 1)
+}
+
+func countStatus(traffic faultylink.Traffic, status int) (n int) {
+	for _, r := range traffic {
+		if r.Status == status {
+			n++
+		}
+	}
+	return n
+}
+
+// uploadInOutage expects an error from a store that always fails, although each attempt sends all of its bytes.
+func uploadInOutage(t *testing.T, x *transfer) {
+	x.link.Inject(faultylink.Fault{Kind: faultylink.Outage})
+	producer := x.startUpload(impatient())
+	producer.expectFailure(outageFailure)
+	expectNoSignature(producer)
+	expectValue(t, "stored messages", len(x.keys()), 0)
+}
+
+// uploadDelaysOnlyItsKey silences the upload of one key. Another key's upload and small message must pass it.
+func uploadDelaysOnlyItsKey(t *testing.T, x *transfer) {
+	file := func(key string, body []byte) string {
+		path := filepath.Join(t.TempDir(), key)
+		must(t, os.WriteFile(path, body, 0o600))
+		return path
+	}
+	x.link.Inject(faultylink.Fault{Kind: faultylink.Silence, At: faultAt})
+	producer := x.workerWith(settings{"stall_timeout": 600}).start(t, "upload", x.gateway.url,
+		file("held", x.body), file("held", []byte("later")), file("large", x.body[:2*mebibyte]), file("small", []byte("small")))
+	producer.await("the other keys", func() bool { return x.link.Pending() == 0 && len(x.keys()) >= 2 })
+	expectEqual(t, "stored during the upload", sorted(x.keys()), []string{"large 2097152", "small 5"})
+
+	x.link.BreakConnections()
+	producer.expectExit(0)
+	expectEqual(t, "stored afterwards", x.keys()[2:], []string{fmt.Sprint("held ", x.size), "held 5"})
+}
+
+func uploadToOldServer(t *testing.T, x *transfer) {
+	rejections := x.rejectNewFields()
+	traffic, message := x.expectUploaded(x.startUpload(settings{"content_type": "video/mp4"}))
+	expectValue(t, "rejected requests", rejections.Load(), 1)
+	expectValue(t, "requests", len(traffic), 1)
+	expectValue(t, "content type", message.Headers()["content-type"], "video/mp4")
+}
+
+func downloadCleanly(t *testing.T, x *transfer) {
+	x.store()
+	consumer := x.startDownload(settings{})
+	traffic := x.expectDownloaded(consumer, 0)
+	expectValue(t, "downloaded bytes", traffic.Downloaded(), x.size)
+	expectValue(t, "requests", len(traffic), map[int64]int{singleBytes: 1, partsBytes: 3}[x.size])
+	expectEqual(t, "content types", consumer.linesAfter("type "), []string{storedType})
+}
+
+// downloadResumes expects a download to continue at the byte that a fault has hit.
+func downloadResumes(fault faultylink.Fault, s settings) func(*testing.T, *transfer) {
+	return func(_ *testing.T, x *transfer) {
+		x.store()
+		x.link.Inject(fault)
+		x.expectResumed(x.expectDownloaded(x.startDownload(s), 0))
+	}
+}
+
+// downloadSlowly breaks a download after it has made progress for longer than the stall timeout and the retry period.
+func downloadSlowly(t *testing.T, x *transfer) {
+	x.store()
+	x.link.Limit(faultylink.Rates{PerConnection: slowRate})
+	x.link.Inject(faultylink.Fault{Kind: faultylink.Break, At: faultAt})
+	traffic := x.expectDownloaded(x.startDownload(impatient()), 0)
+	x.expectResumed(traffic)
+	expectValue(t, "requests", len(traffic), map[int64]int{singleBytes: 2, partsBytes: 4}[x.size])
+}
+
+// streamWithFlippedBit expects the first delivery to fail, and the second to succeed.
+func streamWithFlippedBit(_ *testing.T, x *transfer) {
+	x.store()
+	x.link.Inject(faultylink.Fault{Kind: faultylink.FlipBit, At: faultAt})
+	consumer := x.startDownload(settings{})
+	x.expectDownloaded(consumer, 1)
+	x.awaitFailure(consumer, corruptFailure)
+}
+
+// fileWithFlippedBit expects the download to be repeated within the first delivery.
+func fileWithFlippedBit(t *testing.T, x *transfer) {
+	x.store()
+	x.link.Inject(faultylink.Fault{Kind: faultylink.FlipBit, At: faultAt})
+	traffic := x.expectDownloaded(x.startDownload(settings{}), 0)
+	expectValue(t, "downloaded bytes", traffic.Downloaded(), 2*x.size)
+}
+
+func downloadDamagedObject(_ *testing.T, x *transfer) {
+	x.store()
+	x.flipBitOnDisk()
+	consumer := x.startDownload(settings{})
+	x.awaitFailure(consumer, corruptFailure)
+	x.expectNotHandled(consumer)
+}
+
+// downloadWithExpiredURL lets the URL expire in the middle of a download.
+func downloadWithExpiredURL(t *testing.T, x *transfer) {
+	x.store()
+	x.link.Inject(faultylink.Fault{Kind: faultylink.Break, At: faultAt}, faultylink.Fault{Kind: faultylink.ExpireURL})
+	x.expectResumed(x.expectDownloaded(x.startDownload(settings{}), 0))
+	expectValue(t, "renewals", len(x.gateway.received(isExtension)), 1)
+}
+
+// downloadInOutage ends a download halfway. The handler must get an error and no end of input, and the message must stay.
+func downloadInOutage(t *testing.T, x *transfer) {
+	x.store()
+	x.link.Inject(faultylink.Fault{Kind: faultylink.Break, At: faultAt}, faultylink.Fault{Kind: faultylink.Outage})
+	consumer := x.startDownload(impatient())
+	x.awaitFailure(consumer, outageFailure)
+	x.expectNotHandled(consumer)
+	expectNoSignature(consumer)
+
+	x.link.Inject()
+	consumer.expectExit(0)
+	expectEqual(t, "digests", consumer.linesAfter("sha256 "), []string{x.digest()})
+}
+
+// downloadFromOldServer expects a fresh URL from a server that cannot renew one for a receipt.
+func downloadFromOldServer(t *testing.T, x *transfer) {
+	x.store()
+	rejections := x.rejectNewFields()
+	x.link.Inject(faultylink.Fault{Kind: faultylink.Break, At: faultAt}, faultylink.Fault{Kind: faultylink.ExpireURL})
+	x.expectResumed(x.expectDownloaded(x.startDownload(settings{}), 0))
+	expectValue(t, "rejected requests", rejections.Load(), 1)
+}
+
+// urlForCurl lets the server deliver the body as it prefers, so the SDK may have to ask for the URL.
+func urlForCurl(t *testing.T, x *transfer) {
+	x.store()
+	x.gateway.setRule(nil)
+	consumer := x.startDownload(settings{})
+	consumer.expectExit(0)
+	expectValue(t, "requests of the worker", len(x.link.TakeTraffic()), 0)
+	x.expectCurlGetsBody(consumer)
+}
+
+// expectNoSignature checks that a worker's errors do not reveal a presigned URL.
+func expectNoSignature(p *program) {
+	p.t.Helper()
+	if strings.Contains(strings.ToLower(p.output()), "signature=") {
+		p.t.Error("the output contains a presigned URL")
+	}
+}
