@@ -97,6 +97,9 @@ BENCH_OUT ?= $(OUT)/bench
 # Comma-separated cases of `make bench-steady` (default: all). FLOOR=yes measures their floors instead.
 CASES ?=
 FLOOR ?=
+# `make bench-transfers` (docs/internals/bench/transfers.md) takes CASES too, and comma-separated clients and the body's size in MiB.
+SDKS ?=
+SIZE ?=
 # Arguments of `make serve`.
 SERVE_ARGS ?=
 # AWS (docs/guides/aws.md): the functions' architecture (default: the stack's, or arm64), the deployment's settings
@@ -337,6 +340,7 @@ smoke-console: console-check ## lint and type-check the web console, and run one
 .PHONY: test-aws
 test-aws: need-node ## deploy to an AWS emulator and test from outside (AWS_ENDPOINT_URL, or tools/ministack starts one)
 	@echo "deploying to an emulator of AWS, and testing it there: about 20 to 40 minutes"
+	@tools/clients smoke
 	@$(with_emulator) go test -tags localstack -count=1 -timeout 60m -v $(TESTFLAGS) ./localstack-tests/...
 
 .PHONY: test-infra
@@ -377,7 +381,7 @@ test-arm64: ## run the smoke test and test-rie for linux/arm64 under QEMU; Linux
 .PHONY: test-clients
 test-clients: need-node ## run the SDKs, SQS and SNS clients, and clients generated from docs/openapi.yaml against a server
 	@tools/clients
-	@tools/servers postgresql
+	@tools/servers postgresql minio
 	@go test -tags clients,postgres -count=1 -parallel 8 -timeout 15m $(TESTFLAGS) ./tests/external/clients
 	@go test -tags clients -count=1 -run '^TestClientCommands$$' $(TESTFLAGS) ./docs
 
@@ -397,9 +401,10 @@ test-packaging: ## run the container image (in a chroot if there is no engine) a
 	@go test -json -tags packaging -count=1 -timeout 30m $(TESTFLAGS) ./tests/external/packaging $(summarized)
 
 .PHONY: test-bench
-test-bench: ## test the bench module, with a short run of Spillway, NATS and the queues on PostgreSQL
+test-bench: need-node ## test the bench module, with a short run of Spillway, NATS, the queues on PostgreSQL and the transfers
 	@tools/peers nats
-	@tools/servers postgresql
+	@tools/clients
+	@tools/servers postgresql minio
 	@cd bench && go test -tags peers,postgres -count=1 -timeout 10m $(TESTFLAGS) ./...
 
 ##@ Long runs and benchmarks
@@ -561,6 +566,13 @@ bench-test-mode: bench-build ## compare the start, memory and reset of test mode
 	@tools/peers moto elasticmq
 	@$(BIN)/bench suite --spillway $(BIN)/spillway --tools .tools/peers --out $(BENCH_OUT)-test-mode --docs docs/internals \
 		--commit "$$(git describe --always --dirty --tags)" --pairs 5 --peers '$(PEERS)'
+
+.PHONY: bench-transfers
+bench-transfers: bench-build need-node ## move a large body with each SDK over a link that breaks, and beside boto3 (CASES, SDKS, SIZE, PAIRS); takes 13 minutes
+	@tools/clients
+	@tools/servers postgresql minio
+	@$(BIN)/bench transfers --source . --spillway $(BIN)/spillway --servers .tools/servers --out $(BENCH_OUT)-transfers \
+		--commit "$$(git describe --always --dirty --tags)" --cases '$(CASES)' --sdks '$(SDKS)' --size $(or $(SIZE),0) --pairs $(PAIRS)
 
 ##@ Release and deploy
 

@@ -32,6 +32,8 @@ const (
 
 type options struct {
 	spillway, tools, servers, out, docs, dir, peers, workloads, peer, workload, commit string
+	source, cases                                                                      string
+	transfers                                                                          transferOptions
 	pairs                                                                              int
 	scale                                                                              float64
 	series                                                                             series
@@ -49,7 +51,7 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	flags.SetOutput(stderr)
 	flags.StringVar(&o.spillway, "spillway", "../bin/spillway", "the `program` under test")
 	flags.StringVar(&o.tools, "tools", "../.tools/peers", "`folder` where tools/peers has installed the peers")
-	flags.StringVar(&o.servers, "servers", "../.tools/servers", "`folder` where tools/servers has installed PostgreSQL")
+	flags.StringVar(&o.servers, "servers", "../.tools/servers", "`folder` where tools/servers has installed PostgreSQL and MinIO")
 	seriesName := flags.String("series", mainSeries, "main, single, sqs or postgres: selects the default peers and workloads, and the tables to write")
 	flags.StringVar(&o.out, "out", "../out/bench", "`folder` for runs, data and logs, on the disk that is to be measured")
 	flags.StringVar(&o.docs, "docs", "../docs/internals", "`folder` of the page")
@@ -62,11 +64,14 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	flags.StringVar(&o.peer, "peer", "", "the peer of one run")
 	flags.StringVar(&o.workload, "workload", "", "the workload of one run")
 	flags.StringVar(&o.dir, "dir", "", "an empty `folder` for the data of one run")
+	flags.StringVar(&o.source, "source", "..", "steady, transfers: the `folder` of the repository, from which the accelerated server or the workers are built")
+	flags.StringVar(&o.cases, "cases", "", "steady, transfers: `names` of cases, with commas; the command's page in docs/internals/bench lists them")
+	addTransferFlags(flags, &o.transfers)
 	addFleetFlags(flags, &o.fleet)
 	addFanOutFlags(flags, &o.fanOut)
 	addSteadyFlags(flags, &o.steady)
 	if len(args) == 0 {
-		return errors.New("specify a command: run, page, fleet, fanout, steady, suite or list")
+		return errors.New("specify a command: run, page, fleet, fanout, steady, suite, transfers or list")
 	}
 	if err := flags.Parse(args[1:]); err != nil {
 		return err
@@ -89,6 +94,8 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		return o.runSteady(ctx)
 	case "suite":
 		return o.runEmulators(ctx)
+	case "transfers":
+		return o.runTransfers(ctx)
 	case "one":
 		return o.runOne(ctx)
 	case spillway.FloorCommand, spillway.StoresFloorCommand:

@@ -24,14 +24,11 @@ const (
 )
 
 type steadyOptions struct {
-	source, cases             string
 	speedup                   int
 	buildOnly, profile, floor bool
 }
 
 func addSteadyFlags(flags *flag.FlagSet, o *steadyOptions) {
-	flags.StringVar(&o.source, "source", "..", "steady: the `folder` of the repository, from which the accelerated server is built")
-	flags.StringVar(&o.cases, "cases", "", "steady: `names` of cases, with commas; docs/internals/bench/steady.md lists them")
 	flags.IntVar(&o.speedup, "speedup", steady.DefaultSpeedup, "steady: the factor by which the periods of background work are shortened")
 	flags.BoolVar(&o.buildOnly, "build-only", false, "steady: build the accelerated server, and exit")
 	flags.BoolVar(&o.floor, "floor", false, "steady: measure a server without background work, whose old bodies the benchmark frees")
@@ -46,15 +43,15 @@ func (o *options) runSteady(ctx context.Context) error {
 		cases = slices.DeleteFunc(cases, func(c steady.Case) bool { return !c.HasFloor() })
 	}
 	var err error
-	if o.steady.cases != "" {
-		if cases, err = choose(o.steady.cases, cases, func(c *steady.Case) string { return c.Name }, nil); err != nil {
+	if o.cases != "" {
+		if cases, err = choose(o.cases, cases, func(c *steady.Case) string { return c.Name }, nil); err != nil {
 			return err
 		}
 	}
 	if o.steady.speedup < 1 {
 		return errors.New("--speedup must be 1 or more")
 	}
-	for _, path := range []*string{&o.spillway, &o.servers, &o.out, &o.steady.source} {
+	for _, path := range []*string{&o.spillway, &o.servers, &o.out, &o.source} {
 		if *path, err = filepath.Abs(*path); err != nil {
 			return err
 		}
@@ -63,7 +60,7 @@ func (o *options) runSteady(ctx context.Context) error {
 		return err
 	}
 	program := filepath.Join(o.out, "spillway-accelerated")
-	if err := steady.Build(ctx, o.steady.source, program, o.steady.speedup, o.steady.floor); err != nil || o.steady.buildOnly {
+	if err := steady.Build(ctx, o.source, program, o.steady.speedup, o.steady.floor); err != nil || o.steady.buildOnly {
 		return err
 	}
 	if o.steady.floor {
