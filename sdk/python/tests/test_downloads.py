@@ -17,10 +17,12 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
+import httpcore
 import httpx
 
 from spillway import Message, SpillwayError
 from spillway.crc32c import crc32c
+from spillway.runtime import RECEIVE_BYTES
 from spillway.testing import make_message, run_handler
 from support import ProxyHandler, Reply, api_failure, both_flavors, flip_bit, json_reply, s3_failure
 
@@ -148,6 +150,13 @@ class Downloading:
         self.alter_once(RANGE, lambda _, reply: (reply[0], reply[1], reply[2][:555]))  # the connection stays open
         self.assertTrue(await self.handle(self.stream) == BODY)
         self.assertIn("100555-199999", self.ranges())
+
+    async def test_connection_of_a_download_reads_large_chunks(self) -> None:
+        await self.store(BODY[:RANGE])
+        stream = httpcore._backends.sync.SyncStream
+        with patch.object(stream, "read", autospec=True, side_effect=stream.read) as read:
+            await self.handle(self.stream)
+        self.assertIn(RECEIVE_BYTES, [call.args[1] for call in read.call_args_list])
 
     async def test_wrong_range_is_not_accepted(self) -> None:
         for status, headers in [(200, {}), (206, {"Content-Range": f"bytes 0-249999/{len(BODY)}"}), (206, {})]:

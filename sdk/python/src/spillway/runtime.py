@@ -32,7 +32,7 @@ Work = Coroutine[Any, Any, T]
 Wait = Callable[[Future[Any], float | None], Awaitable[None]]  # returns when a future is done, or after a timeout
 SocketOptions = list[tuple[int, int, int]]
 REQUEST_TIMEOUT = 40
-UNSENT_BYTES = 256 << 10
+UNSENT_BYTES = RECEIVE_BYTES = 256 << 10  # for the sockets of uploads and downloads
 SMALL_BODY_BYTES = 32 << 10  # such a body is written whole before a proxy can close the connection
 parse_url = lru_cache(maxsize=128)(httpx.URL)  # producers and consumers repeat a few URLs
 
@@ -178,6 +178,12 @@ def transfer_socket_options() -> SocketOptions:
     return [option]
 
 
+def enlarge_reads(response: Any) -> None:  # noqa: ANN401
+    """Saves about a sixth of a fast download's time in the interpreter. httpcore reads 64 KiB, and has no option."""
+    with suppress(AttributeError):  # another version of httpx or httpcore keeps its own size
+        response.stream._httpcore_stream._stream._connection.READ_NUM_BYTES = RECEIVE_BYTES
+
+
 def proxy_for(url: httpx.URL) -> str | None:
     proxies = {} if proxy_bypass(url.netloc.decode()) else getproxies()
     proxy = proxies.get(url.scheme) or proxies.get("all")
@@ -263,6 +269,7 @@ class Threads:
         try:
             if not (request.receive and response.is_success):
                 return Response(response.status_code, response.headers, response.read())
+            enlarge_reads(response)
             request.receive(response)
             return Response(response.status_code, response.headers, b"")
         finally:
