@@ -182,7 +182,7 @@ func TestCommandIsKilledWithTheConsumer(t *testing.T) {
 }
 
 // timeout(1) leaves the process group, so the kill does not reach the program that it runs.
-func TestInputStaysOpenForAReaderOutsideTheGroup(t *testing.T) {
+func TestInputStaysOpenForAReaderOutsideTheGroup_Slow(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	reader := killConsumer(t, `echo $$ >"$OUT/shell"; "$SELF" leave-group "$PUBLISH"; true`, dir)

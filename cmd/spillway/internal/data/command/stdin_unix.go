@@ -85,7 +85,7 @@ func (s *streamedStdin) feed(ctx context.Context) {
 	buf := make([]byte, pipeBytes)
 	for {
 		n, err := s.rest.Read(buf)
-		if err != nil && err != io.EOF { //nolint:errorlint // an error that wraps io.EOF is a broken connection
+		if err != nil && err != io.EOF { // an error that wraps io.EOF is a broken connection
 			s.readErr = err
 			if ctx.Err() == nil { // a canceled command gets SIGTERM and some time to exit
 				s.killGroup()
