@@ -66,5 +66,8 @@ func (l *Locator) view(ctx context.Context, id queue.SegmentID) (*View, error) {
 		v = l.s.NewView(l.m, seg, l.s.Clock.Millis())
 		l.views[id] = v
 	}
-	return v, v.LoadHead(ctx)
+	if err := v.LoadHead(ctx); err != nil {
+		return nil, err
+	}
+	return v, nil
 }

@@ -236,7 +236,8 @@ func TestTargetGetsAURLThatShowsOnlyItsMessageWithAFaultAtEachStep(t *testing.T)
 			f.setHandler(func(b trigger.Batch) trigger.Result {
 				for _, m := range b.Messages {
 					if r := m.Reference; r != nil {
-						data, err := f.Objects.Get(f.ctx, r.URL[strings.Index(r.URL, blob.PrefixBatches):], blob.Span{}, nil)
+						_, name, _ := strings.Cut(r.URL, blob.PrefixBatches)
+						data, err := f.Objects.Get(f.ctx, blob.PrefixBatches+name, blob.Span{}, nil)
 						f.Must(err)
 						f.locked(func() { bodies, objects = append(bodies, data[r.Offset:][:r.Length]...), append(objects, data...) })
 					}

@@ -47,7 +47,8 @@ func runURLCase(t *testing.T, name string, test func(*accessFixture), options ..
 func (fx *accessFixture) download(r *wire.Reference) (body, object string) {
 	fx.T.Helper()
 	if r == nil {
-		fx.T.Fatalf("got no reference")
+		fx.T.Errorf("got no reference")
+		return "", ""
 	}
 	u, err := url.Parse(r.URL)
 	fx.Must(err)
