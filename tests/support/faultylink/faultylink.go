@@ -7,8 +7,7 @@ package faultylink
 
 import (
 	"context"
-	"io"
-	"log"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httputil"
@@ -97,7 +96,7 @@ func (l *Link) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	proxy := httputil.ReverseProxy{
-		Transport: l.transport, FlushInterval: -1, ErrorLog: log.New(io.Discard, "", 0),
+		Transport: l.transport, FlushInterval: -1, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.SetURL(l.target)
 			p.Out.Host = p.In.Host
