@@ -13,8 +13,7 @@ import (
 )
 
 // forwarding forwards a body from the table, one from a batch object, and an upload. The second hop is woken by the first,
-// and ends in a delayed entry. The upload is copied in one part, because MiniStack rejects the full-object checksum of a
-// multipart upload.
+// and ends in a delayed entry.
 func forwarding(t *testing.T, d *deployment) {
 	d.topic(t, "hop-3", object{"default_delay": 1}, object{})
 	for _, hop := range [][2]string{{"hop-2", "hop-3"}, {"hop-1", "hop-2"}} {
@@ -74,6 +73,12 @@ func fanOutTakeover(t *testing.T, d *deployment) {
 
 func (d *deployment) produceUpload(t *testing.T, topic, key string, body []byte) {
 	t.Helper()
+	d.submitUpload(t, topic, body, object{"format": "payload", "key": key})
+}
+
+// submitUpload uploads an object, and submits it with the other fields of a reference.
+func (d *deployment) submitUpload(t *testing.T, topic string, body []byte, reference object) {
+	t.Helper()
 	var made struct {
 		Uploads []struct {
 			Object, URL, Method string
@@ -85,7 +90,7 @@ func (d *deployment) produceUpload(t *testing.T, topic, key string, body []byte)
 	if a := d.fetch(t, u.Method, u.URL, u.Headers, body); a.status != http.StatusOK {
 		t.Fatalf("upload: %v", a)
 	}
-	reference := object{"object": u.Object, "format": "payload", "key": key}
+	reference["object"] = u.Object
 	d.call(t, "POST", "/v1/topics/"+topic+"/references", object{"references": []object{reference}}).into(t, &object{})
 }
 

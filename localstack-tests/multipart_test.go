@@ -17,13 +17,15 @@ import (
 	schedulertypes "github.com/aws/aws-sdk-go-v2/service/scheduler/types"
 
 	"github.com/spillway-mq/spillway/internal/store/blob/s3blob"
+	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // multipartBytes is the size of an object that is uploaded in two parts.
 const multipartBytes = s3blob.DefaultPartBytes + 1<<20
 
-// failedMultipartForward checks that a forward that cannot copy a large upload aborts the copy and keeps the message.
+// failedMultipartForward checks that a forward that cannot copy a large body aborts the copy and keeps the message.
+// The body is part of a batch, because a forward shares an object that is exactly one body.
 func failedMultipartForward(t *testing.T, s *resourceEditor) {
 	p, _, restore := s.behind(t, "Consume")
 	defer restore()
@@ -33,7 +35,11 @@ func failedMultipartForward(t *testing.T, s *resourceEditor) {
 	const trigger = "/v1/topics/videos/subscriptions/s/trigger"
 	s.call(t, "PUT", trigger, object{"forward": object{"topic": "videos-copy"}}).into(t, &object{})
 	body := noise(multipartBytes)
-	s.produceUpload(t, "videos", "k", []byte(body))
+	encoder := batch.NewEncoder(batch.Options{})
+	done[any](t)(nil, encoder.Add(&batch.Record{Body: []byte(body)}))
+	file, err := encoder.Finish(nil, [batch.NonceSize]byte{})
+	done[any](t)(nil, err)
+	s.submitUpload(t, "videos", file, object{"format": "batch"})
 	eventually(t, "the forward uploads a part", rejected.Load)
 	if a := s.call(t, "DELETE", trigger, nil); a.status/100 != 2 {
 		t.Fatalf("delete the trigger: %v", a)
@@ -43,7 +49,7 @@ func failedMultipartForward(t *testing.T, s *resourceEditor) {
 		got = s.claim(t, "videos", object{})
 		return len(got) > 0
 	})
-	if len(got) != 1 || string(s.download(t, got[0])) != body {
+	if len(got) != 1 || !strings.Contains(string(s.download(t, got[0])), body) {
 		t.Errorf("claimed %.300v, want the upload", got)
 	}
 	s.checkNoIncompleteUploads(t)
