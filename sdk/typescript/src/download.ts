@@ -12,6 +12,8 @@ import { Condition } from "./waiting.js";
 const RANGE_BYTES = 8 << 20;
 /** How many ranges a stream holds in memory. */
 const READ_AHEAD_RANGES = 4;
+/** A write to a file has a fixed cost that would dominate with the network's small chunks. */
+const WRITE_BYTES = 1 << 20;
 /** A stream's chunks are copies, because the buffers of its ranges are reused. */
 const STREAM_CHUNK_BYTES = 256 << 10;
 
@@ -83,9 +85,10 @@ class Download {
     const remaining = ranges.entries();
     const tasks = new TaskGroup(signal);
     const work = async (taskSignal: AbortSignal): Promise<void> => {
+      const buffer = platform.allocate(Math.min(this.body.size, WRITE_BYTES));
       for (const [i, range] of remaining) {
         let position = range.start;
-        for await (const chunk of this.#read(range, ranges.length > 1, taskSignal)) {
+        for await (const chunk of coalesce(this.#read(range, ranges.length > 1, taskSignal), buffer)) {
           crcs[i] = crc32c(chunk, crcs[i]);
           await sink(chunk, position);
           position += chunk.length;
@@ -224,6 +227,21 @@ class Download {
       timer.close(isFinished);
     }
   }
+}
+
+/** Copies chunks into `buffer`, and yields it whenever it is full, and the remainder at the end. */
+async function* coalesce(chunks: AsyncIterable<Uint8Array>, buffer: Uint8Array): AsyncGenerator<Uint8Array, void> {
+  let filled = 0;
+  for await (let rest of chunks) {
+    while (rest.length > 0) {
+      const taken = rest.subarray(0, buffer.length - filled);
+      buffer.set(taken, filled);
+      rest = rest.subarray(taken.length);
+      filled = (filled + taken.length) % buffer.length;
+      if (filled === 0) yield buffer;
+    }
+  }
+  if (filled > 0) yield buffer.subarray(0, filled);
 }
 
 /** Returns true if a successful response has the requested range, and false if it has the whole object. */

@@ -35,7 +35,7 @@ export interface PutBody {
   onSendingUnobserved(): void;
 }
 
-/** Stores a chunk at a position within a body. */
+/** Stores a chunk at a position within a body. The caller may then reuse the chunk. */
 export type Sink = (chunk: Uint8Array, position: number) => void | Promise<void>;
 /** Writes a whole body to a sink. */
 export type Fill = (sink: Sink) => Promise<void>;
