@@ -1,6 +1,6 @@
 // Downloading a body from the object store: in ranges, resumed after failures, and verified.
 import { combineCrc32c, crc32c, formatChecksum } from "./crc32c.js";
-import { SpillwayError, toError } from "./errors.js";
+import { isRetryable, SpillwayError, toError } from "./errors.js";
 import { origin, throwNoResponse } from "./http.js";
 import { platform, type Sink } from "./platform.js";
 import { type Progress, retry } from "./retry.js";
@@ -102,19 +102,16 @@ class Download {
 
   /** Yields the body while its next ranges arrive. A range has room for all its bytes, so a reader that pauses holds no connection. */
   async *#readAhead(signal?: AbortSignal): AsyncGenerator<Uint8Array, void> {
-    type Slot = { buffer: Uint8Array; length: number; filled: number; failure?: { error: unknown } };
+    type Slot = { range: Range; buffer: Uint8Array; filled: number; failure?: { error: unknown } };
     const tasks = new TaskGroup(signal);
     const arrived = new Condition();
     const remaining = this.#ranges.values();
     const slots: Slot[] = [];
-    const startNext = (reused?: Uint8Array): void => {
-      const range = remaining.next().value;
-      if (!range) return;
-      const slot: Slot = { buffer: reused ?? platform.allocate(RANGE_BYTES), length: range.end - range.start, filled: 0 };
-      slots.push(slot);
+    const fill = (slot: Slot): void => {
+      slot.failure = undefined;
       tasks.start(async (taskSignal) => {
         try {
-          for await (const chunk of this.#read(range, true, taskSignal)) {
+          for await (const chunk of this.#read({ start: slot.range.start + slot.filled, end: slot.range.end }, true, taskSignal)) {
             slot.buffer.set(chunk, slot.filled);
             slot.filled += chunk.length;
             arrived.notify();
@@ -125,19 +122,27 @@ class Download {
         }
       });
     };
+    const startNext = (reused?: Uint8Array): void => {
+      const range = remaining.next().value;
+      if (!range) return;
+      const slot: Slot = { range, buffer: reused ?? platform.allocate(RANGE_BYTES), filled: 0 };
+      slots.push(slot);
+      fill(slot);
+    };
     try {
       for (let i = 0; i < READ_AHEAD_RANGES; i++) startNext();
-      for (let slot = slots.shift(); slot; slot = slots.shift()) {
-        const current = slot;
-        for (let taken = 0; taken < current.length; ) {
-          await arrived.until(() => current.filled > taken || current.failure !== undefined);
-          if (current.failure) throw current.failure.error;
-          const chunk = platform.allocate(Math.min(current.filled - taken, STREAM_CHUNK_BYTES));
-          chunk.set(current.buffer.subarray(taken, taken + chunk.length));
+      while (slots.length > 0) {
+        const slot = slots.shift()!;
+        for (let taken = 0; taken < slot.range.end - slot.range.start; ) {
+          if (isRetryable(slot.failure?.error)) fill(slot); // it gave up while the reader was elsewhere, and the outage may be over
+          await arrived.until(() => slot.filled > taken || slot.failure !== undefined);
+          if (slot.failure) throw slot.failure.error;
+          const chunk = platform.allocate(Math.min(slot.filled - taken, STREAM_CHUNK_BYTES));
+          chunk.set(slot.buffer.subarray(taken, taken + chunk.length));
           taken += chunk.length;
           yield chunk;
         }
-        startNext(current.buffer);
+        startNext(slot.buffer);
       }
     } finally {
       tasks.cancel(new Error("the stream has ended"));

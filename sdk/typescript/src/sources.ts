@@ -99,7 +99,7 @@ export async function validateBlobSize({ data, size }: Source): Promise<void> {
   // An appended marker follows the real end of the content, so it is found at `size` only if that is right.
   const marker = crypto.getRandomValues(new Uint8Array(MARKER_BYTES));
   const found = new Uint8Array(await new Blob([data, marker]).slice(size).arrayBuffer());
-  if (marker.every((byte, i) => byte === found[i])) return;
+  if (found.every((byte, i) => byte === marker[i])) return;
   throw new RangeError("fs.openAsBlob reports a wrong size for a file of 4 GiB or more; use openFile from spillway-mq instead");
 }
 

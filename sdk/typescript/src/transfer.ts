@@ -20,6 +20,7 @@ export class StallTimer {
   readonly #controller = new AbortController();
   readonly #cancel = (): void => this.#controller.abort();
   #stop?: () => void;
+  #isClosed = false;
 
   constructor(readonly cancelled?: AbortSignal) {
     cancelled?.throwIfAborted();
@@ -33,7 +34,7 @@ export class StallTimer {
   /** Starts or restarts the timer. */
   start(seconds: number): void {
     this.stop();
-    if (this.signal.aborted) return;
+    if (this.#isClosed) return; // a response can arrive before the source has reported its end
     this.#stop = abortAfter(Math.min(seconds, MAX_TIMER), this.#controller, "the transfer stalled");
   }
 
@@ -45,6 +46,7 @@ export class StallTimer {
   /** Ends the attempt. An unfinished request is aborted, so that its connection is closed. */
   close(isFinished: boolean): void {
     this.stop();
+    this.#isClosed = true;
     this.cancelled?.removeEventListener("abort", this.#cancel);
     if (!isFinished) this.#cancel();
   }

@@ -8,7 +8,7 @@ import { test } from "node:test";
 import { gzipSync } from "node:zlib";
 import { type Client, Consumer, type Message } from "spillway-mq";
 import { makeMessage, runHandler } from "spillway-mq/testing";
-import { freezeClock, holdTimers, type Intercept, setUp, until } from "./support.js";
+import { collect, freezeClock, holdTimers, type Intercept, setUp, until } from "./support.js";
 import { editResponse, link, MIB, onePiece, s3Error, silence, tempFolder, threeParts, unknownField, web } from "./transfer-support.js";
 
 const WHOLE = `GET 0-${onePiece.length - 1}`;
@@ -104,6 +104,21 @@ test("the stall timeout ends a silent attempt, and does not run while the reader
     assert.deepEqual([transfers, stallTimers()], [[WHOLE, WHOLE], []]);
     await reader.cancel();
   });
+});
+
+test("a stream outlasts an outage that ends before the reader needs the bytes", async (t) => {
+  let failures = 0;
+  const outage: Intercept = (_request, response) => response.writeHead(503, { "retry-after": "600" }).end(() => failures++);
+  const { client, transfers } = await link(t, (_, { headers }) => `GET ${headers.range?.slice(6)}` === RANGES[1] && failures === 0 && outage);
+  const chunks: Uint8Array[] = [];
+  await handle(client, threeParts, async (message) => {
+    for await (const chunk of message.stream()) {
+      if (chunks.push(chunk) > 1) continue;
+      await until(() => failures > 0);
+      await collect(client.listSubscriptions(message.topic!)); // the failure arrives before this response
+    }
+  });
+  assert.deepEqual([threeParts.equals(Buffer.concat(chunks)), transfers.slice(3)], [true, [RANGES[1]]]);
 });
 
 test("a response with another range is not accepted", async (t) => {
