@@ -3,6 +3,7 @@ import { once } from "node:events";
 import http, { type IncomingMessage, type ServerResponse } from "node:http";
 import https from "node:https";
 import type { AddressInfo } from "node:net";
+import { finished } from "node:stream";
 import type { TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client, type ClientOptions, Consumer, type ConsumerOptions, Producer, read, type SubscriptionConfig } from "spillway-mq";
@@ -86,6 +87,8 @@ export async function proxy(t: TestContext, intercept: Intercept, tls?: https.Se
   const listener = (request: IncomingMessage, response: ServerResponse): unknown =>
     intercept(request, response, (edit) => {
       const outgoing = http.request(endpoint + request.url, { method: request.method, headers: request.headers }, async (upstream) => {
+        // A response that nobody reads would keep its connection open, and with it the test's process.
+        finished(response, () => upstream.unpipe().resume());
         await edit?.(upstream);
         if (!response.headersSent) upstream.pipe(response.writeHead(upstream.statusCode!, upstream.headers));
       });

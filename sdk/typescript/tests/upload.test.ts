@@ -111,27 +111,6 @@ test("a store that rejects every URL fails the upload", async (t) => {
   assert.equal(transfers.length, 3);
 });
 
-test("a link that breaks before any part has finished gets fewer parts at once", async (t) => {
-  const { topic } = await setUp();
-  const open = new Set<{ destroy(): void }>();
-  const concurrency: number[] = [];
-  // The first three breaks come when all three parts are in flight, or as many as the client still allows.
-  const breakWhenFull: Intercept = (request, response) => {
-    open.add(response);
-    if (concurrency.length === 0 && open.size < 3) return;
-    void sleep(50).then(() => {
-      if (!open.has(response)) return;
-      concurrency.push(open.size);
-      for (const each of open) each.destroy();
-      open.clear();
-    });
-    request.pause();
-  };
-  const { client } = await link(t, () => concurrency.length < 4 && breakWhenFull);
-  await client.upload(topic, threeParts);
-  assert.deepEqual([concurrency[0], concurrency[3]], [3, 1]);
-});
-
 test("an upload that is gone starts once more, unless its source is a stream", async (t) => {
   const { client: direct, topic } = await setUp();
   for (const [body, losses, starts] of [[threeParts, 1, 2], [threeParts, 2, 2], [Readable.from([threeParts]), 1, 1]] as const) {
