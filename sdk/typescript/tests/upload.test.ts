@@ -220,7 +220,8 @@ test("an upload delays only its own key, and finished references share a request
   let uploads = 0;
   for (const fill of "23") producer.send(Buffer.alloc(MIB + 1, fill), { key: "a", on_progress: (done, total) => (uploads += Number(done === total)) });
   producer.send("4", { key: "a" });
-  await Promise.all([producer.send("b", { key: "b" }), producer.send("c")]);
+  await producer.send("b", { key: "b" });
+  await producer.send("c");
   await assert.rejects(producer.send("later failure", { ttl: -1 }));
   await until(() => uploads === 2 && held.length === 1);
   assert.equal(await Promise.race([earlyFlush, sleep(0, "waiting")]), "waiting");
