@@ -216,6 +216,16 @@ class Uploading:
         bodies = [message.body for message in await self.read_all() if message.key == b"k"]
         self.assertTrue(bodies == [MEDIUM, b"second", MEDIUM + b"third", b"fourth"])
 
+    async def test_nothing_passes_an_upload_if_the_topic_derives_keys(self) -> None:
+        await Awaited(self.client).update_topic(self.topic, partition_key="header:customer")
+        producer, proceed = self.producer(), self.hold_puts(len(MEDIUM))
+        for body in [MEDIUM, b"second"]:
+            producer.send(body, headers={"customer": "c"})
+        await self.until(lambda: producer._sender._has_explicit_keys is not None)
+        proceed.set()
+        await Awaited(producer).flush()
+        await self.assert_stored(MEDIUM, b"second")
+
     async def test_four_bodies_are_uploaded_at_once_and_submitted_together(self) -> None:
         producer, proceed = self.producer(), self.hold_puts(len(MEDIUM))
         bodies = [MEDIUM, *(MEDIUM + bytes([n]) for n in range(5))]

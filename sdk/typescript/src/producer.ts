@@ -17,6 +17,8 @@ const BATCH_BYTES = 4 << 20; // a batch must fit into one Lambda request
 const BATCH_REFERENCES = 100;
 const INLINE_BYTES = 1 << 20;
 const MAX_UPLOADS = 4;
+/** Stands for the key of every message while the topic may derive keys. It is not valid base64. */
+const ANY_KEY = "*";
 
 export type SendOptions = {
   key?: string | Uint8Array;
@@ -76,6 +78,9 @@ export class Producer<T = unknown> {
   #queue: Pending[] = [];
   /** For each key with an unfinished upload: that message and the later ones, in order. */
   readonly #held = new Map<string, Pending[]>();
+  /** Whether the topic is known to derive no keys, and whether it has been read to find out. */
+  #hasExplicitKeys = false;
+  #hasReadTopic = false;
   /** The messages whose uploads have not started. */
   readonly #uploadQueue: Pending[] = [];
   #uploading = 0;
@@ -152,11 +157,30 @@ export class Producer<T = unknown> {
       this.#uploadQueue.push(message);
       if (this.#uploading < MAX_UPLOADS) void this.#runUploads();
     }
-    const held = message.key ? this.#held.get(message.key) : undefined;
+    const key = this.#keyOf(message);
+    const held = key ? this.#held.get(key) : undefined;
     if (held) held.push(message);
     else if (!message.awaitsUpload) this.#queue.push(message);
-    else if (message.key) this.#held.set(message.key, [message]);
+    else if (key) this.#held.set(key, [message]);
+    if (held && !this.#hasReadTopic) void this.#separateKeys();
     if (!this.#sending && this.#queue.length > 0) void this.#sendQueue();
+  }
+
+  /** Returns what messages share if they must stay in order. */
+  #keyOf(message: Pending): string | undefined {
+    return this.#hasExplicitKeys ? message.key : ANY_KEY;
+  }
+
+  /** Lets messages pass the uploads of other keys, unless the topic derives keys, which only the server knows. */
+  async #separateKeys(): Promise<void> {
+    this.#hasReadTopic = true;
+    // After a failure all messages stay in order, which is always safe.
+    const topic = await this.client.getTopic(this.topic).catch(() => undefined);
+    if (topic?.config?.partition_key !== "") return;
+    const held = this.#held.get(ANY_KEY) ?? [];
+    this.#held.delete(ANY_KEY);
+    this.#hasExplicitKeys = true;
+    for (const message of held) this.#enqueue(message);
   }
 
   async #runUploads(): Promise<void> {
@@ -164,7 +188,8 @@ export class Producer<T = unknown> {
     for (let message = this.#uploadQueue.shift(); message; message = this.#uploadQueue.shift()) {
       const isUploaded = await this.#upload(message);
       message.awaitsUpload = false;
-      if (message.key) this.#releaseHeld(message.key, isUploaded ? undefined : message);
+      const key = this.#keyOf(message);
+      if (key) this.#releaseHeld(key, isUploaded ? undefined : message);
       else if (isUploaded) this.#queue.push(message);
       if (!this.#sending && this.#queue.length > 0) void this.#sendQueue();
     }

@@ -231,6 +231,21 @@ test("an upload delays only its own key, and finished references share a request
   assert.deepEqual(calls.references.map(({ references }) => references.length), [3]);
 });
 
+test("nothing passes an upload if the topic derives keys", async (t) => {
+  const { client: direct, topic } = await setUp();
+  await direct.updateTopic(topic, { partition_key: "header:customer" });
+  const held: (() => void)[] = [];
+  const { client } = await link(t, () => (_request, _response, forward) => held.push(forward));
+  const getTopic = t.mock.method(client, "getTopic");
+  const producer = new Producer(client, topic);
+  for (const body of [Buffer.alloc(2 * MIB, "1"), "2"]) producer.send(body, { headers: { customer: "c" } });
+  await getTopic.mock.calls[0].result;
+  await until(() => held.length === 1);
+  held[0]();
+  await producer.flush();
+  assert.equal((await collect(read(direct, topic))).map(({ body }) => `${body.subarray(0, 1)}`).join(""), "12");
+});
+
 test("a producer uploads four bodies at once, and a failed one frees its key", async (t) => {
   const { topic, bodies } = await setUp();
   const held: (() => void)[] = [];

@@ -15,7 +15,7 @@ from . import tracing
 from .base import BaseClient, route
 from .batches import INLINE_BYTES, Large, Outcome, Pending, Sent, inline_entry, reference_fields, report_warnings
 from .encoding import encode_json
-from .errors import TooLargeError, api_error
+from .errors import SpillwayError, TooLargeError, api_error
 from .runtime import start_or_call, wake
 from .sources import Source, known_size
 from .times import to_seconds
@@ -26,6 +26,7 @@ from .uploads import upload
 BATCH_MESSAGES, BATCH_BYTES = 10_000, 4 << 20  # a batch must fit into one Lambda request
 BATCH_REFERENCES = 100
 PARALLEL_UPLOADS = 4
+ANY_KEY = b""  # stands for the key of every message while the topic may derive keys
 
 
 class Uploader:
@@ -107,7 +108,8 @@ class Sender:
     def __init__(self, client: BaseClient, topic: str, linger: float | timedelta | None) -> None:
         self._client, self._topic, self._path, self._linger = client, topic, route(topic), to_seconds(linger)
         self._queue: deque[Pending] = deque()
-        self._held: dict[bytes | int, deque[Pending]] = {}  # by key or, for a message without one, by its number
+        self._held: dict[bytes | int, deque[Pending]] = {}  # by `_key_of`
+        self._has_explicit_keys: bool | None = None  # None until the topic has been read
         self._ready: deque[Pending] = deque()
         self._in_flight: list[Pending] = []  # stays set if the request is interrupted
         self._uploader = Uploader(client, self._path)
@@ -172,13 +174,31 @@ class Sender:
             large = queue[0].large
             if large and await self._needs_upload(large):
                 self._start_upload(queue[0], large)
-                held.setdefault(queue[0].key or queue[0].number, deque()).append(queue.popleft())
-            elif held and queue[0].key in held:
-                held[queue[0].key].append(queue.popleft())
+                held.setdefault(self._key_of(queue[0]), deque()).append(queue.popleft())
+            elif held and (line := held.get(self._key_of(queue[0]))) is not None:
+                line.append(queue.popleft())
             else:
                 ready.append(queue.popleft())
         while self._uploaded:
             self._release(self._uploaded.popleft())
+        if held and self._has_explicit_keys is None and len(held[ANY_KEY]) > 1:
+            await self._separate_keys()
+
+    def _key_of(self, pending: Pending) -> bytes | int:
+        """Returns what messages share if they must stay in order."""
+        return (pending.key or pending.number) if self._has_explicit_keys else ANY_KEY
+
+    async def _separate_keys(self) -> None:
+        """Lets messages pass the uploads of other keys, unless the topic derives keys, which only the server knows."""
+        try:
+            topic = await self._client._call("GET", self._path)
+            self._has_explicit_keys = not topic["config"]["partition_key"]
+        except (SpillwayError, KeyError):  # keeping all messages in order is always safe
+            self._has_explicit_keys = False
+        for pending in self._held.pop(ANY_KEY):
+            self._held.setdefault(self._key_of(pending), deque()).append(pending)
+        for key in list(self._held):
+            self._release(key)
 
     async def _needs_upload(self, large: Large) -> bool:
         if isinstance(large.body, bytes):
@@ -188,7 +208,7 @@ class Sender:
 
     def _start_upload(self, pending: Pending, large: Large) -> None:
         def on_done(_: object) -> None:
-            self._uploaded.append(pending.key or pending.number)
+            self._uploaded.append(self._key_of(pending))
             if idle := self._idle:
                 wake(idle)
 
@@ -217,13 +237,13 @@ class Sender:
         limit = BATCH_REFERENCES if is_reference else BATCH_MESSAGES
         room = self._batch_bytes - batch[0].request_size
         passed: list[Pending] = []
-        passed_keys: set[bytes] = set()
+        passed_keys: set[bytes | int] = set()
         while ready and len(batch) < limit and len(passed) < BATCH_MESSAGES:
             following = ready[0]
-            if following.large or following.is_reference != is_reference or (passed and following.key in passed_keys):
+            is_other_kind = following.large or following.is_reference != is_reference
+            if is_other_kind or (passed and self._key_of(following) in passed_keys):
                 passed.append(ready.popleft())
-                if following.key:
-                    passed_keys.add(following.key)
+                passed_keys.add(self._key_of(following))
                 continue
             room -= following.request_size
             if room < 0:
@@ -263,13 +283,11 @@ class Sender:
 
     def _upload_instead(self, pending: Pending, large: Large) -> None:
         """Starts the upload of a message that was ready, and holds back the later messages of its key again."""
-        line = deque([pending])
-        if pending.key:
-            line += [other for other in self._ready if other.key == pending.key]
-            line += self._held.get(pending.key, ())
-            self._ready = deque(other for other in self._ready if other.key != pending.key)
+        key = self._key_of(pending)
+        later = [other for other in self._ready if self._key_of(other) == key]
+        self._ready = deque(other for other in self._ready if self._key_of(other) != key)
         pending.large = large
-        self._held[pending.key or pending.number] = line
+        self._held[key] = deque([pending, *later, *self._held.get(key, ())])
         self._start_upload(pending, large)
 
     async def _produce(self, kind: str, entries: list[bytes]) -> list[Json]:
