@@ -23,6 +23,7 @@ var elsewhere = map[string]struct{ by, why string }{
 	"postgres.md: make bench-postgres":      {"make test-bench", minutes},
 	"single.md: make bench-single":          {"make test-bench", minutes},
 	"steady.md: make bench-steady":          {"make test-bench", minutes},
+	"transfers.md: make bench-transfers":    {"make test-bench", minutes},
 	"postgres.md: go test -tags postgres":   {"./tests/perf/vacuum", "is a test with a server of its own"},
 	"README.md: pip install ./":             {"make test-clients", "needs Node.js and Python"},
 	"scaling.md: go run ./tools/flood":      {"./tests/perf/flood", minutes},

@@ -3477,7 +3477,7 @@ components:
       properties:
         receipts: { $ref: "#/components/schemas/Receipts" }
         visibility_timeout: { type: number, format: double, minimum: 1, maximum: 43200, description: "Seconds from now. It is required unless `references` is set. Without it, the claims stay as they are." }
-        references: { type: boolean, description: "Return a fresh URL for the body of each message whose claim is live. Each receipt must then name one message. A body in the metadata store has no URL." }
+        references: { type: boolean, description: "Return a fresh URL for the body of each message whose claim is live. There may then be at most 100 receipts, and each must name one message. A body in the metadata store has no URL." }
     PollId: { type: string, pattern: "^[A-Za-z0-9_-]{1,64}$", examples: [5f1c9a7e03b2d864] }
     EndPollResult:
       type: object

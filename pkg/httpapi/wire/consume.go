@@ -127,7 +127,8 @@ type ExtendRequest struct {
 	// VisibilityTimeout counts from now; queue.MinVisibilityTimeout to
 	// queue.MaxVisibilityTimeout, in seconds. It may be omitted if References is set, and the claims then stay as they are.
 	VisibilityTimeout *float64 `json:"visibility_timeout,omitempty"`
-	// References requests a fresh URL for the body of each message. Each receipt must then name one message.
+	// References requests a fresh URL for the body of each message. There may then be at most queue.MaxReferences
+	// receipts, and each must name one message.
 	References bool `json:"references,omitempty"`
 }
 

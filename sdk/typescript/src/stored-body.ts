@@ -1,7 +1,6 @@
 // Where the body of a received message is stored, and the renewal of its URL.
 import type { Connection } from "./connection.js";
-import { InvalidArgumentError, type Results, toError, unexpectedResponse } from "./errors.js";
-import type { Entry } from "./messages.js";
+import { type Failure, InvalidArgumentError, type Results, toError, unexpectedResponse } from "./errors.js";
 import { abortable, platform, type Strings } from "./platform.js";
 import { retry } from "./retry.js";
 import { secondsLeft } from "./transfer.js";
@@ -18,6 +17,9 @@ export type Reference = {
   checksum?: string;
   expires_at?: string;
 };
+
+/** The members of a message in a response that hold or locate its body. */
+type BodyFields = { body?: string; body_base64?: string; reference?: Reference; error?: Failure };
 
 /** Where a message has come from. A claimed message also has its subscription and receipt. */
 export type Origin = { connection: Connection; topicPath: string; claim?: { subscriptionPath: string; receipt: string } };
@@ -89,7 +91,7 @@ export class StoredBody {
 
   async #renewById(timeout: number): Promise<Location> {
     const path = `${this.#origin.topicPath}/messages/${encodeURIComponent(this.id)}`;
-    const { json } = await this.connection.send<Entry>("GET", path, undefined, { timeout });
+    const { json } = await this.connection.send<BodyFields>("GET", path, undefined, { timeout });
     if (json.error) throw toError(json.error);
     return json.reference ?? (json.body_base64 ? platform.fromBase64(json.body_base64) : platform.fromText(json.body ?? ""));
   }

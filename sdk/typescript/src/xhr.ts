@@ -1,5 +1,4 @@
 // Uploading with XMLHttpRequest, which is the only way in a browser to learn how much of a body has been sent.
-import type { HttpRequest } from "./platform.js";
 
 /** The members that are used here. The SDK is also compiled without the types of the DOM. */
 interface Xhr extends EventTarget {
@@ -19,7 +18,7 @@ export const canPutWithProgress = (): boolean => xhrClass() !== undefined;
 
 export async function putWithProgress(
   url: string,
-  { method = "PUT", headers = {}, signal }: HttpRequest,
+  { method = "PUT", headers = {}, signal }: { method?: string; headers?: Record<string, string>; signal?: AbortSignal },
   body: Uint8Array | Blob,
   onSent: (bytes: number) => void,
 ): Promise<Response> {

@@ -72,7 +72,7 @@ func messageLimits() []limit {
 			oneMessage(`"body":"%s"`, letters(queue.MaxRequestBytes)), splitRequest),
 		newLimit("messages of a produce request, records of a batch", asCount, queue.MaxBatchRecords).exceededBy(
 			post(messagesPath, `{"messages":[%s]}`, entries(queue.MaxBatchRecords+1, "{}")), splitRequest),
-		newLimit("references or uploads of a request", asCount, queue.MaxReferences).exceededBy(
+		newLimit("references, uploads, parts or renewed URLs of a request", asCount, queue.MaxReferences).exceededBy(
 			post(ordersPath+"/references", `{"references":[%s]}`, entries(queue.MaxReferences+1, "{}")), splitRequest),
 		newLimit("key", asSize, queue.MaxKeyBytes).exceededBy(oneMessage(`"key":"%s"`, letters(queue.MaxKeyBytes+1)), "Use a hash of it."),
 		newLimit("headers of a message", asCount, queue.MaxHeaders).exceededBy(

@@ -23,11 +23,8 @@ import (
 
 // This file implements produce --format raw --by-reference, which uploads each input as the body of one message.
 
-const (
-	headerContentType = "content-type"
-	// contentTypeAuto is the value of --content-type that takes the type from each file's extension.
-	contentTypeAuto = "auto"
-)
+// contentTypeAuto is the value of --content-type that takes the type from each file's extension.
+const contentTypeAuto = "auto"
 
 // uploadsWholeInput reports whether each input is uploaded unchanged, as an object of its own.
 func (s *produceSettings) uploadsWholeInput() bool {
@@ -38,7 +35,7 @@ func (s *produceSettings) uploadsWholeInput() bool {
 func (f *produceFlags) applyUploadFlags(fs *pflag.FlagSet, files []string, s *produceSettings) error {
 	s.keyFromName, s.typeFromName = f.keyFromName, f.contentType == contentTypeAuto
 	uploadsFiles := s.uploadsWholeInput() && len(files) > 0 && files[0] != "-"
-	_, hasTypeHeader := s.load.Headers[headerContentType]
+	_, hasTypeHeader := s.load.Headers[queue.HeaderContentType]
 	switch {
 	case len(files) > 1 && !s.uploadsWholeInput():
 		return exit.Usagef("unexpected argument after FILE: several files need --format raw --by-reference")
@@ -61,7 +58,7 @@ func (f *produceFlags) applyUploadFlags(fs *pflag.FlagSet, files []string, s *pr
 }
 
 func withContentType(headers map[string]string, contentType string) map[string]string {
-	all := map[string]string{headerContentType: contentType}
+	all := map[string]string{queue.HeaderContentType: contentType}
 	maps.Copy(all, headers)
 	return all
 }

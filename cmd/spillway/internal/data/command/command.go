@@ -178,7 +178,7 @@ func messageEnv(m *client.Received, headers map[string]string) []string {
 		"SPILLWAY_ATTEMPT=" + strconv.FormatUint(uint64(m.Attempt), 10),
 		"SPILLWAY_CREATED_AT=" + queue.MillisOf(m.Created).String(),
 		"SPILLWAY_SIZE=" + strconv.FormatInt(m.Size, 10),
-		"SPILLWAY_CONTENT_TYPE=" + strings.ReplaceAll(headers["content-type"], "\x00", ""),
+		"SPILLWAY_CONTENT_TYPE=" + strings.ReplaceAll(m.ContentType(), "\x00", ""),
 		"SPILLWAY_HEADERS=" + string(encoded),
 	}
 	for name, value := range headers {
