@@ -63,8 +63,10 @@ func TestEveryBlockIsCovered(t *testing.T) {
 
 // TestGuidesShowOutput requires an example with checked output in each guide, and no assertion in the text that readers see.
 func TestGuidesShowOutput(t *testing.T) {
-	// The example in console.md needs a browser, those in kubernetes.md a cluster, and those in the others an AWS account.
-	notInATerminal := map[string]bool{"console.md": true, "kubernetes.md": true, "lean.md": true, "aws-recovery.md": true, "aws-servers.md": true}
+	// The examples in the first two need a browser, those in kubernetes.md a cluster, and those in the others an AWS account.
+	notInATerminal := map[string]bool{
+		"console.md": true, "browser-uploads.md": true, "kubernetes.md": true, "lean.md": true, "aws-recovery.md": true, "aws-servers.md": true,
+	}
 	assertion := regexp.MustCompile(`\| *grep -[qwx]|wc -l *\| *grep`)
 	for page, text := range pages(t) {
 		if filepath.Base(filepath.Dir(page)) != "guides" {

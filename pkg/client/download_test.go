@@ -94,6 +94,38 @@ func TestDownloadOverFaultyLink(t *testing.T) {
 	}
 }
 
+func TestDownloadThatIsUnderWayOutlastsAnOutage(t *testing.T) {
+	t.Parallel()
+	for name, row := range map[string]struct {
+		retry  RetryPolicy
+		outage time.Duration
+		whole  bool
+	}{
+		"restart of a server": {outage: 50 * time.Second, whole: true},
+		"long outage":         {outage: 2 * time.Minute},
+		"retries are off":     {retry: RetryPolicy{Attempts: 1}, outage: time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				s, start := newFakeStore(t), time.Now()
+				s.link = func(request string, _ int) linkFault {
+					switch {
+					case request == "get 0":
+						return linkFault{after: 5}
+					case time.Since(start) < row.outage:
+						return linkFault{status: 503, code: "ServiceUnavailable"}
+					}
+					return linkFault{}
+				}
+				m, body := s.deliver(s.client(row.retry), 1000)
+				if got, err := m.Bytes(t.Context()); (err == nil) != row.whole || row.whole && !bytes.Equal(got, body) {
+					t.Errorf("got %d bytes and %v, want the body: %v", len(got), err, row.whole)
+				}
+			})
+		})
+	}
+}
+
 // A download to a file or to memory is repeated once. A stream cannot be, and withholds its end.
 func TestDownloadDetectsFlippedBit(t *testing.T) {
 	t.Parallel()

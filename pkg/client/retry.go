@@ -24,7 +24,8 @@ type RetryPolicy struct {
 	AttemptTimeout time.Duration
 	// StallTimeout aborts an attempt to upload or download a body when no byte has moved for this long. Time in which the
 	// application does not read or supply bytes does not count. Nothing limits the duration of a transfer: the count of
-	// Attempts restarts whenever it makes progress. Default: 30 s.
+	// Attempts restarts whenever it makes progress. Once it has received a byte or stored a part, it also retries for at least
+	// twice StallTimeout, unless Attempts is 1. Default: 30 s.
 	StallTimeout time.Duration
 }
 

@@ -75,7 +75,7 @@ func (r *retrier) backOff(ctx context.Context, op string, cause error) error {
 	// If the store rejects fresh URLs or the same bytes several times, waiting for the whole period would not help.
 	api, ok := errors.AsType[*APIError](cause)
 	rejected := ok && !api.Code.Retryable()
-	if (r.period == 0 || rejected) && r.failed >= r.client.retry.Attempts {
+	if r.failed >= r.client.retry.Attempts && (rejected || r.period == 0 && !r.waitsOutOutage()) {
 		if rejected {
 			api.Retryable = false
 		}
@@ -95,6 +95,13 @@ func (r *retrier) backOff(ctx context.Context, op string, cause error) error {
 	default:
 		return cause // the deadline of ctx is too close
 	}
+}
+
+// waitsOutOutage reports whether a transfer continues beyond RetryPolicy.Attempts. Those take only a second, and a transfer
+// that is under way should not lose its work to the restart of a server.
+func (r *retrier) waitsOutOutage() bool {
+	policy := &r.client.retry
+	return r.seen > 0 && policy.Attempts > 1 && time.Since(r.since) < 2*policy.StallTimeout
 }
 
 // urlExpiry returns when a URL that has just arrived expires by the client's clock. A URL that seems to have expired
