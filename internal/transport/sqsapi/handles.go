@@ -9,8 +9,7 @@ import (
 )
 
 // handle is a parsed receipt handle (see sqsmsg.AppendHandle). The times save a read of the cursor. A client that
-// forges them can do nothing that a consumer of the native API cannot do. A bare receipt is also a valid handle,
-// and so is a handle whose receipt is in URL-safe base64, as earlier versions issued it.
+// forges them can do nothing that a consumer of the native API cannot do. A bare receipt is also a valid handle.
 type handle struct {
 	queue.Receipt
 	received    queue.Millis

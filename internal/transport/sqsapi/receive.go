@@ -162,7 +162,7 @@ func (c *request) renderMessage(r *receiveResult, frame *wire.Frame, m *wire.Del
 		number = sqsmsg.Fingerprint(c.q.sub.ID, m)
 	}
 	c.out.bytes("MessageId", sqsmsg.IdentityOf(m.ID, m.Created, m.Headers).AppendMessageID(scratch))
-	c.out.bytes("ReceiptHandle", sqsmsg.AppendHandle(scratch, m.Receipt, c.q.m.ID(), r.At, number))
+	c.out.bytes("ReceiptHandle", sqsmsg.AppendHandle(scratch, m, c.q.m.ID(), r.At, number))
 	c.out.bytes("MD5OfBody", sqsmsg.AppendMD5(scratch, body))
 	c.out.bytes("Body", body)
 	attributes = selectAttributes(attributes, c.in.MessageAttributeNames)

@@ -7,29 +7,50 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/spillway-mq/spillway/internal/core/move"
+	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // AppendHandle appends a receipt handle: "<receipt>.<topic id>.<received>.<number>". On a standard queue the number is the
 // message's Fingerprint. On a FIFO queue it is the number of seconds for which the handle is known to be valid.
-//
-// The receipt is in standard base64, like a handle of SQS. A handle must not contain "-": AWS's Extended Client for Python
-// puts the location of a body before the handle, and recovers the handle as the text after the last "-".
-func AppendHandle(dst []byte, r queue.Receipt, topic queue.TopicID, received queue.Millis, number int64) []byte {
+func AppendHandle(dst []byte, m *wire.Delivered, topic queue.TopicID, received queue.Millis, number int64) []byte {
 	start := len(dst)
-	dst = r.AppendTo(dst)
-	for i := start; i < len(dst); i++ {
-		switch dst[i] {
-		case '-':
-			dst[i] = '+'
-		case '_':
-			dst[i] = '/'
-		}
+	dst = m.Receipt.AppendTo(dst)
+	if isExtendedClientPointer(m.Headers) {
+		toStandardBase64(dst[start:])
 	}
 	dst = append(append(dst, '.'), topic...)
 	dst = strconv.AppendInt(append(dst, '.'), int64(received), 10)
 	return strconv.AppendInt(append(dst, '.'), number, 10)
+}
+
+// isExtendedClientPointer reports whether one of AWS's Extended Clients has sent the message in place of a large body. The one for
+// Python then puts the body's location before the handle, and recovers the handle as the text after the last "-".
+//
+// Only these messages get a handle without "-", because earlier servers reject such handles during a rolling upgrade.
+func isExtendedClientPointer(headers batch.Headers) bool {
+	if len(headers) == 0 {
+		return false
+	}
+	inBody := queryHeader(headers, headerSizes)
+	for _, name := range [...]string{"ExtendedPayloadSize", "SQSLargePayloadSize"} {
+		if _, ok := headers.Get(name); ok || inBody.Has(name) {
+			return true
+		}
+	}
+	return false
+}
+
+func toStandardBase64(text []byte) {
+	for i, c := range text {
+		switch c {
+		case '-':
+			text[i] = '+'
+		case '_':
+			text[i] = '/'
+		}
+	}
 }
 
 // Fingerprint identifies a message in a subscription. The message's ID is not enough: after a restore from a backup, a

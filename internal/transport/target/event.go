@@ -138,7 +138,7 @@ func receiptHandle(b *trigger.Batch, m *trigger.Message) string {
 	if !b.Ordered {
 		number = sqsmsg.Fingerprint(b.SubscriptionID, &m.Delivered)
 	}
-	return string(sqsmsg.AppendHandle(nil, m.Receipt, b.TopicID, b.Started, number))
+	return string(sqsmsg.AppendHandle(nil, &m.Delivered, b.TopicID, b.Started, number))
 }
 
 // setAttributes sets the attributes that SQS clients see, plus Spillway's own headers: a handler of dead letters needs

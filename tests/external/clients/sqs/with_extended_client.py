@@ -32,7 +32,8 @@ class ExtendedClientTest(unittest.TestCase):
 
     def assert_empty(self, queue: str) -> None:
         counts = sqs.get_queue_attributes(QueueUrl=queue, AttributeNames=["All"])["Attributes"]
-        self.assertEqual((counts["ApproximateNumberOfMessages"], counts["ApproximateNumberOfMessagesNotVisible"]), ("0", "0"))
+        self.assertEqual(counts["ApproximateNumberOfMessages"], "0")
+        self.assertEqual(counts["ApproximateNumberOfMessagesNotVisible"], "0")
         self.assertEqual(stored_bodies(), 0)
 
     def test_body_above_the_limit_of_sqs(self) -> None:
