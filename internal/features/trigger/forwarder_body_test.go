@@ -101,6 +101,28 @@ func TestSharedUploadLastsAsLongAsEitherTopicHasIt(t *testing.T) {
 	}
 }
 
+func TestSmallUploadIsSharedUnlessItsKeyComesFromItsBody(t *testing.T) {
+	for name, c := range map[string]struct {
+		to   topics.Config
+		want record.RefKind
+	}{
+		"shared":            {topics.Config{}, record.RefPayload},
+		"key from the body": {topics.Config{PartitionKey: "$.id"}, record.RefBatch},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateForward(t, setup{}, c.to, func(f *fixture) {
+				f.upload(nil, []byte(`{"id":"a"}`))
+				f.runMinutes(1)
+				head, err := f.Consume.Log.Head(f.ctx, f.Topic("to").Open[0].ID)
+				f.Must(err)
+				f.want("kind of the ref", head.Tail[0].Kind, c.want)
+				f.want("objects", len(f.ObjectKeys()), 1)
+				f.want("bodies", f.receiveText("to"), `{"id":"a"}`)
+			})
+		})
+	}
+}
+
 func TestSharedUploadIsForwardedOnceWithAFaultAtEachStep(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		simulateForward(t, smallResponses, topics.Config{}, func(f *fixture) {

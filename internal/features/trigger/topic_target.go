@@ -65,6 +65,9 @@ func (f *Forwarder) copyOf(m *Message, to *Destination, now queue.Millis) (Outpu
 		return out, queue.TooLarge("body", limit, m.BodyLen)
 	case m.BodyLen > limit, m.Reference != nil:
 		out.upload = true
+	case m.loc.Ref.Kind == record.RefPayload && !m.loc.Ref.Inline && (len(m.Key) > 0 || !to.Topic.Rule.NeedsBody()):
+		// A small upload stays an object too, so that its readers can get a URL, unless its key is to come from its body.
+		out.upload = true
 	default:
 		out.Message.Body = m.Body
 	}
