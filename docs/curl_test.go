@@ -48,6 +48,12 @@ func curl(args []string) error {
 			header.Set(name, text)
 		case "-d":
 			method, body = http.MethodPost, value
+		case "-T":
+			content, err := os.ReadFile(value)
+			if err != nil {
+				return err
+			}
+			method, body = http.MethodPut, string(content)
 		case "--retry":
 			retries, _ = strconv.Atoi(value)
 		case "--retry-delay": // always a second

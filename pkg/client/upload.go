@@ -8,6 +8,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"io"
+	"mime"
 	"net/http"
 	"strings"
 	"time"
@@ -52,7 +53,7 @@ func (o UploadOptions) validate(size int64) error {
 	case size < 0 || size > queue.MaxUploadBytes:
 		return queue.Invalid("size", queue.Bound(size, 0, queue.MaxUploadBytes), "must be 0 to %d bytes, not %d", int64(queue.MaxUploadBytes), size)
 	case !validContentType(o.ContentType):
-		return queue.Invalid("content_type", maxContentTypeBytes, "must be at most %d printable ASCII characters", maxContentTypeBytes)
+		return queue.Invalid("content_type", maxContentTypeBytes, "must be a media type such as video/mp4, of at most %d ASCII characters", maxContentTypeBytes)
 	}
 	return nil
 }
@@ -60,7 +61,9 @@ func (o UploadOptions) validate(size int64) error {
 const maxContentTypeBytes = 255
 
 func validContentType(s string) bool {
-	return len(s) <= maxContentTypeBytes && !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' })
+	name, _, _ := mime.ParseMediaType(s) // it returns the name even if a parameter is malformed
+	return (s == "" || strings.Contains(name, "/")) && len(s) <= maxContentTypeBytes &&
+		!strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' })
 }
 
 // Upload writes the next size bytes of r, 0 to queue.MaxUploadBytes, directly to the object store, with a checksum that the

@@ -324,9 +324,10 @@ func TestCreateUpload(t *testing.T) {
 		t.Errorf("got %+v after the requests %v", got, s.requests)
 	}
 	_, badDigest := c.CreateUpload(t.Context(), "orders", 1, CreateUploadOptions{MD5: []byte("short")})
-	_, badType := c.UploadWith(t.Context(), "orders", strings.NewReader(""), 0, UploadOptions{ContentType: "a\nb"})
-	if !queue.Is(badDigest, queue.KindInvalid) || !queue.Is(badType, queue.KindInvalid) {
-		t.Errorf("invalid options got %v and %v", badDigest, badType)
+	_, badType := c.UploadWith(t.Context(), "orders", strings.NewReader(""), 0, UploadOptions{ContentType: "a/b\n"})
+	_, noSubtype := c.UploadWith(t.Context(), "orders", strings.NewReader(""), 0, UploadOptions{ContentType: "mp4"})
+	if !queue.Is(badDigest, queue.KindInvalid) || !queue.Is(badType, queue.KindInvalid) || !queue.Is(noSubtype, queue.KindInvalid) {
+		t.Errorf("invalid options got %v, %v and %v", badDigest, badType, noSubtype)
 	}
 }
 

@@ -88,6 +88,6 @@ func validateUploadName(topic queue.TopicID, object string) error {
 func errNoSuchUpload(object string) error {
 	return &queue.Error{
 		Op: "check object", Subject: object, Kind: queue.KindNotFound, Code: queue.CodeObjectNotFound, Field: "object",
-		Message: "the topic has no such upload: it was not uploaded yet, or its name is wrong",
+		Message: "the topic has no such upload: it was not uploaded or completed yet, or its name is wrong",
 	}
 }

@@ -40,7 +40,8 @@ export type PresignedUpload = UploadedObject & {
   md5_required: boolean;
 };
 
-const CONTENT_TYPE: Rule = ["a media type in printable ASCII", (value) => typeof value === "string" && /^[ -~]*$/.test(value)];
+const MEDIA_TYPE = /^([\w!#$&^.+-]+\/[\w!#$&^.+-]+( *;[ -~]*)?)?$/; // or empty, as the type of a Blob can be
+const CONTENT_TYPE: Rule = ['a media type, such as "video/mp4"', (value) => typeof value === "string" && MEDIA_TYPE.test(value)];
 export const BODY_OPTIONS = { size: optional(NUMBER), content_type: optional(CONTENT_TYPE), on_progress: optional(FUNCTION) };
 export const UPLOAD_OPTIONS = { ...BODY_OPTIONS, signal: optional(["an AbortSignal", (value) => typeTag(value) === "AbortSignal"]) };
 export const UPLOAD_REQUEST = { size: NUMBER, checksum: optional(STRING), md5: optional(STRING) };

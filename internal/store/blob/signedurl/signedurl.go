@@ -207,7 +207,7 @@ func (s *Signer) Verify(a Attempt, now time.Time) (Terms, error) {
 	}
 	if sent := a.Header.Values(blob.ChecksumHeader); t.Put.HasCRC32C &&
 		(len(sent) != 1 || sent[0] != blob.FormatChecksum(t.Put.CRC32C)) {
-		return Terms{}, deniedFor(blob.ChecksumHeader, "differs from the checksum that was announced")
+		return Terms{}, deniedFor(blob.ChecksumHeader, "is missing, or differs from the checksum that was announced")
 	}
 	return t, nil
 }

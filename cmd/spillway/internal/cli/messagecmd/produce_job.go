@@ -156,6 +156,9 @@ func (j *produceJob) openTopic(ctx context.Context, f *produceFlags) error {
 func (j *produceJob) prepare() (total int64, send func(context.Context) (digest.Sum, error), err error) {
 	in := &j.load.Input
 	if j.uploadsWholeInput() && j.src.size >= 0 {
+		if j.src.uploads == nil && j.src.size > queue.MaxUploadBytes {
+			return 0, nil, tooLongToUpload(j.src.name)
+		}
 		total = j.src.size
 		if j.load.Checksum {
 			total += j.src.size

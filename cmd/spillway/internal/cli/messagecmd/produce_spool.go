@@ -25,10 +25,7 @@ func (s *source) spool(ctx context.Context, memoryLimit int64) (release func(), 
 		return nil, inputError(s, err)
 	}
 	if int64(len(head)) <= memoryLimit {
-		s.r = bytes.NewReader(head)
-		if len(head) > 0 { // with a size it gets an object of its own, and so a URL
-			s.size = int64(len(head))
-		}
+		s.setContent(bytes.NewReader(head), int64(len(head)))
 		return func() {}, nil
 	}
 	file, err := osfile.CreateScratch("spillway-upload-")
