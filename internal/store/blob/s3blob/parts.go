@@ -55,9 +55,9 @@ func (up *upload) start(ctx context.Context, metadata map[string]string, content
 	defer end(&err)
 	w := &attemptTracker{}
 	out, err := up.store.client.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
-		Bucket: up.store.bucket, Key: &up.key, Metadata: metadata, 
-// Some stores guess a type if the request has none.
-ContentType: aws.String(cmp.Or(contentType, blob.UnknownType)),
+		Bucket: up.store.bucket, Key: &up.key, Metadata: metadata,
+		// Some stores guess a type if the request has none.
+		ContentType: aws.String(cmp.Or(contentType, blob.UnknownType)),
 		// Request a full-object checksum instead of a composite one, because that is what all other code computes.
 		ChecksumAlgorithm: types.ChecksumAlgorithmCrc32c, ChecksumType: types.ChecksumTypeFullObject,
 	}, callOptions(w))

@@ -98,7 +98,7 @@ func start(program string) (*net.UnixConn, error) {
 	}
 	ours, theirs := os.NewFile(uintptr(pair[0]), "watchdog"), os.NewFile(uintptr(pair[1]), "watchdog")
 	defer func() { _ = errors.Join(ours.Close(), theirs.Close()) }()
-	cmd := exec.Command(program, Argument) //nolint:gosec,noctx // it is this program, and must outlive every context
+	cmd := exec.Command(program, Argument) //nolint:noctx // it is this program, and must outlive every context
 	cmd.Stdin = theirs
 	cmd.Env = []string{}                                 // it needs none of the secrets there
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // a signal to this program's group must not reach it
