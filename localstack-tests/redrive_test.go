@@ -4,11 +4,11 @@ package localstack
 
 import (
 	"maps"
-	"net/url"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -106,15 +106,21 @@ func mergedSQSBacklog(t *testing.T, s *resourceEditor) {
 	s.compactUntilDeleted(t, merged)
 }
 
-// objectOfFirstMessage returns the key of the object that holds a topic's first message.
-func (d *deployment) objectOfFirstMessage(t *testing.T, topic string) string {
+// objectOfFirstMessage returns the key of the object that holds a topic's first message, which was moved there. The object has
+// messages of the source too, so a claim must not reveal it.
+func (s *resourceEditor) objectOfFirstMessage(t *testing.T, topic string) string {
 	t.Helper()
-	d.call(t, "PUT", "/v1/topics/"+topic+"/subscriptions/s", object{"start": "earliest"}).into(t, &object{})
-	got := d.claim(t, topic, object{"max_messages": 1, "deliver": "reference", "wait": 5})
-	if len(got) != 1 || got[0].Reference == nil {
-		t.Fatalf("claimed %.100v, want a reference", got)
+	s.call(t, "PUT", "/v1/topics/"+topic+"/subscriptions/s", object{"start": "earliest"}).into(t, &object{})
+	got := s.claim(t, topic, object{"max_messages": 1, "deliver": "reference", "wait": 5})
+	if len(got) != 1 || got[0].Reference != nil {
+		t.Fatalf("claimed %.100v, want one message inline", got)
 	}
-	address, err := url.Parse(got[0].Reference.URL)
+	id, err := queue.ParseMessageID(got[0].ID)
 	done[any](t)(nil, err)
-	return strings.TrimPrefix(address.Path, "/"+d.BucketName)[1:]
+	item, err := dynamometa.New(s.dynamodb, s.TableName, dynamometa.Options{}).Get(t.Context(), record.HeadKey(id.Segment))
+	head, ok := item.Record.(*record.Head)
+	if err != nil || !ok || len(head.Tail) == 0 {
+		t.Fatalf("read the head %+v, %v; want one with the message's ref", item, err)
+	}
+	return head.Tail[0].Object
 }
