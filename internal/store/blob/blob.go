@@ -27,7 +27,7 @@
 //
 // All methods of all types here are safe for concurrent use.
 //
-// Non-goals: overwriting, appending, renaming, metadata beyond size, checksum and time.
+// Non-goals: overwriting, appending, renaming, metadata beyond size, checksum, content type and time.
 package blob
 
 import (

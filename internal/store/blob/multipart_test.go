@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -37,6 +39,20 @@ func TestPartsTileTheObject(t *testing.T) {
 				t.Errorf("size %d, part %d: got %v, want an invalid argument", size, number, err)
 			}
 		}
+	}
+}
+
+func TestNoteFormatIsPinned(t *testing.T) {
+	const upload, want = "uploads/t/a", `{"content_type":"video/mp4","multipart_id":"m","size":7}`
+	store, note := memblob.New(t, time.Now, memblob.Options{}), blob.UploadNote{ContentType: "video/mp4", MultipartID: "m", Size: 7}
+	if err := blob.PutNote(t.Context(), store, upload, note); err != nil {
+		t.Fatal(err)
+	}
+	if data, err := store.Get(t.Context(), "uploads/t/a-note", blob.Span{}, nil); err != nil || string(data) != want {
+		t.Errorf("stored %s, %v; want %s", data, err, want)
+	}
+	if got, err := blob.GetNote(t.Context(), store, upload); err != nil || got != note {
+		t.Errorf("read %+v, %v; want %+v", got, err, note)
 	}
 }
 
