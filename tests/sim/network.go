@@ -82,10 +82,16 @@ type request struct {
 }
 
 func (r *request) compare(o *request) int {
-	return cmp.Or(
-		cmp.Compare(r.label, o.label), cmp.Compare(r.name, o.name), cmp.Compare(r.key, o.key),
-		cmp.Compare(r.detail, o.detail), cmp.Compare(r.goroutine, o.goroutine),
-	)
+	return cmp.Or(r.compareCall(o), cmp.Compare(r.goroutine, o.goroutine))
+}
+
+// compareLate orders late requests. Several attempts of one call can be late at once, and only their times tell them apart.
+func (r *request) compareLate(o *request) int {
+	return cmp.Or(r.compareCall(o), r.since.Compare(o.since), cmp.Compare(r.goroutine, o.goroutine))
+}
+
+func (r *request) compareCall(o *request) int {
+	return cmp.Or(cmp.Compare(r.label, o.label), cmp.Compare(r.name, o.name), cmp.Compare(r.key, o.key), cmp.Compare(r.detail, o.detail))
 }
 
 func (r *request) String() string {

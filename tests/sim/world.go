@@ -456,7 +456,7 @@ func (w *world) deliverLate() bool {
 		w.net.mu.Unlock()
 		return false
 	}
-	slices.SortFunc(w.net.late, (*request).compare)
+	slices.SortFunc(w.net.late, (*request).compareLate)
 	i := w.rng.IntN(len(w.net.late))
 	r := w.net.late[i]
 	w.net.late = slices.Delete(w.net.late, i, i+1)
