@@ -24,7 +24,7 @@ func TestFormatLevelWithAnOlderVersion(t *testing.T) {
 	previous, current := program(process.BuildCommit(t, level6Version)), program(process.Build(t))
 
 	t.Run("upgrade and restore", func(t *testing.T) {
-		const step = "spillway format-level --raise 9 --postgres URL"
+		const step = "spillway format-level --raise 10 --postgres URL"
 		db := servers.Database(t)
 		old := previous.serve(t, db)
 		upgraded := current.serve(t, db)
@@ -37,13 +37,13 @@ func TestFormatLevelWithAnOlderVersion(t *testing.T) {
 			current.expect(t, 0, want, "status", "--endpoint", upgraded.URL())
 			current.expect(t, 0, want, "doctor", "--postgres", db)
 		}
-		current.expect(t, 4, old.Addr, "format-level", "--postgres", db, "--raise", "9", "--yes")
+		current.expect(t, 4, old.Addr, "format-level", "--postgres", db, "--raise", "10", "--yes")
 		stopServer(t, old)
 		stopServer(t, previous.serve(t, db))
 
 		before, after := filepath.Join(t.TempDir(), "before.tar"), filepath.Join(t.TempDir(), "after.tar")
 		current.expect(t, 0, "", "backup", before, "--postgres", db)
-		current.expect(t, 0, "cannot see", "format-level", "--postgres", db, "--raise", "9", "--yes")
+		current.expect(t, 0, "cannot see", "format-level", "--postgres", db, "--raise", "10", "--yes")
 		previous.expectLockedOut(t, db)
 		if out := current.expect(t, 0, "", "status", "--endpoint", upgraded.URL()); strings.Contains(out, step) {
 			t.Errorf("status still names the step:\n%s", out)
@@ -71,7 +71,7 @@ func TestFormatLevelWithAnOlderVersion(t *testing.T) {
 		stopServer(t, old)
 		database.Exec(`DELETE FROM spillway.records WHERE position('format'::bytea IN key) > 0`)
 		old.Start()
-		current.expect(t, 0, "no server registers", "format-level", "--postgres", database.URL(), "--raise", "9", "--yes")
+		current.expect(t, 0, "no server registers", "format-level", "--postgres", database.URL(), "--raise", "10", "--yes")
 		wait.For(t, "the old server to stop being ready", func() bool {
 			response, err := (&http.Client{Transport: old.Pool}).Get(old.URL() + "/readyz")
 			if err != nil {
@@ -83,21 +83,21 @@ func TestFormatLevelWithAnOlderVersion(t *testing.T) {
 	})
 }
 
-// TestFormatLevelWithThePreviousLevel_Smoke checks that level8Version can use its database until an operator raises the
+// TestFormatLevelWithThePreviousLevel_Smoke checks that previousVersion can use its database until an operator raises the
 // level.
 func TestFormatLevelWithThePreviousLevel_Smoke(t *testing.T) {
-	previous, current := program(process.BuildCommit(t, level8Version)), program(process.Build(t))
+	previous, current := program(process.BuildCommit(t, previousVersion)), program(process.Build(t))
 	targets.ParallelUnlessExact(t) // after the builds, which the other tests then find in the cache
 	db := servers.Database(t)
 	old, upgraded := previous.serve(t, db), current.serve(t, db)
 	wait.For(t, "the old server to register", func() bool {
 		return strings.Contains(current.expect(t, 0, "", "servers", "--endpoint", upgraded.URL()), old.Addr)
 	})
-	current.expect(t, 0, "has format level 8", "format-level", "--postgres", db)
-	current.expect(t, 4, old.Addr, "format-level", "--postgres", db, "--raise", "9", "--yes")
+	current.expect(t, 0, "has format level 9", "format-level", "--postgres", db)
+	current.expect(t, 4, old.Addr, "format-level", "--postgres", db, "--raise", "10", "--yes")
 	stopServer(t, old)
 	stopServer(t, previous.serve(t, db))
-	current.expect(t, 0, "those that still run fail on any record", "format-level", "--postgres", db, "--raise", "9", "--yes")
+	current.expect(t, 0, "those that still run fail on any record", "format-level", "--postgres", db, "--raise", "10", "--yes")
 	previous.expectLockedOut(t, db)
 }
 

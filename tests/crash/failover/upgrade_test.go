@@ -23,9 +23,6 @@ import (
 // previousVersion is the commit that must be able to share a database with the current code (docs/guides/upgrading-unreleased.md).
 const previousVersion = "c9841c8dfcbc48545dbc7421889ef9c07462862b"
 
-// level8Version is the latest baseline whose databases can be raised to a higher format level.
-const level8Version = "3e6aa3fd9b1b91a79fd3939e3ec6b59652a219a0"
-
 // level6Version supports format levels up to 6, so its databases can be raised, and a raise must lock it out.
 const level6Version = "7b4953eb62f5f667a1f3d3099c4be65679e5e5c4"
 
@@ -72,7 +69,7 @@ func TestRollingUpgradeAndRaise(t *testing.T) {
 		})
 	})
 	finish := features.Begin(t, u.processes[0], "raised")
-	u.run(u.current, "format-level", "--postgres", u.url, "--raise", "9", "--yes")
+	u.run(u.current, "format-level", "--postgres", u.url, "--raise", "10", "--yes")
 	u.awaitLoad()
 	finish(u.processes[1])
 	for _, s := range u.processes {

@@ -203,7 +203,7 @@ func TestMisconfigurationsAreReported(t *testing.T) {
 		"other table":       {func(f *doctor.Facts) { f.Table.Value.Keys = "id:S HASH" }, "fail table.keys", "id:S HASH"},
 		"provisioned":       {func(f *doctor.Facts) { f.Table.Value.OnDemand = false }, "warn table.billing", "PAY_PER_REQUEST"},
 		"not protected":     {func(f *doctor.Facts) { f.Table.Value.DeletionProtection = false }, "warn table.protection", "--deletion-protection-enabled"},
-		"old format level":  {func(f *doctor.Facts) { f.FormatLevel.Value = 6 }, "warn format_level", "format-level --raise 9 --aws"},
+		"old format level":  {func(f *doctor.Facts) { f.FormatLevel.Value = 6 }, "warn format_level", "format-level --raise 10 --aws"},
 		"TTL off":           {func(f *doctor.Facts) { f.TTL = fact("") }, "fail table.ttl", "update-time-to-live --table-name table"},
 		"TTL elsewhere":     {func(f *doctor.Facts) { f.TTL = fact("expires") }, "fail table.ttl", `"expires"`},
 		"TTL in secret":     {func(f *doctor.Facts) { f.TTL = trouble[string](doctor.Denied, "") }, "unknown table.ttl", "dynamodb:DescribeTimeToLive"},

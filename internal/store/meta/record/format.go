@@ -34,9 +34,11 @@ const (
 	FormatPendingAppends FormatLevel = 8
 	// FormatDistribution allows a cursor to distribute its backlog over leaves.
 	FormatDistribution FormatLevel = 9
+	// FormatDeletionGate means that every program deletes from a bucket only through the deletion gate.
+	FormatDeletionGate FormatLevel = 10
 
 	// FormatLatest is the highest level that this program can read.
-	FormatLatest = FormatDistribution
+	FormatLatest = FormatDeletionGate
 )
 
 // The other features of levels 7 and 8.

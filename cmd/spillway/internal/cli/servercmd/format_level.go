@@ -52,7 +52,7 @@ From level 7, older versions refuse a PostgreSQL database.
 The command opens the storage directly. To raise the level of a data folder, stop its server first. Servers on
 PostgreSQL or AWS can keep running.`,
 		Example: `  spillway format-level --data /var/lib/spillway
-  spillway format-level --postgres postgres://spillway@db.internal/spillway --raise 9`,
+  spillway format-level --postgres postgres://spillway@db.internal/spillway --raise 10`,
 		RunE: func(c *cobra.Command, _ []string) (err error) {
 			if c.Flags().Changed("endpoint") {
 				return exit.Usagef("--endpoint: this command opens the storage directly; use --data, --postgres or --aws")
