@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"errors"
+	"strconv"
 
 	"github.com/jackc/pgx/v5"
 
@@ -15,13 +16,32 @@ import (
 type Bound struct {
 	db      *DB
 	primary *primary.Primary
+	// identity is what the primary held at Bind.
+	identity *identity
 }
 
 // Bind returns a Bound for the newest primary that the DB has seen. It makes no call to the database.
-func (db *DB) Bind() *Bound { return &Bound{db: db, primary: db.primaries.Newest()} }
+func (db *DB) Bind() *Bound {
+	db.acceptLock.Lock()
+	defer db.acceptLock.Unlock()
+	current := db.current.Load()
+	return &Bound{db: db, primary: current.primary, identity: current.identity}
+}
 
 // Primary returns the primary that b is bound to.
 func (b *Bound) Primary() *primary.Primary { return b.primary }
+
+// Identity identifies the data and the server for the deletion gate. It makes no call to the database, and needs a DB from Open.
+// The values are stored, so all versions of Spillway must compute the same ones.
+//
+// name has the database's name, the schema, and the OIDs of the database and the table. Physical replicas, restarts and
+// pg_upgrade keep it. Loading a dump changes it, unless another cluster happens to assign the same OIDs.
+//
+// run is the server's start time. It also changes with a promotion, because a standby is another process than its primary.
+// The timeline is left out, because not every role may read it.
+func (b *Bound) Identity() (name, run string) {
+	return pgx.Identifier{b.identity.database, b.db.Schema()}.Sanitize() + " " + b.identity.table, strconv.FormatInt(b.identity.run.Started, 10)
+}
 
 // Query runs one SELECT in one round trip, and passes its rows to read. Repetitions and errors are as for DB.Read, and
 // the error is Unavailable once the primary has been replaced.

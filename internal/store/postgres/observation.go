@@ -60,6 +60,7 @@ const (
 	// detailFields are read only after a change. A dump adds each primary key after the rows of its table. The catalog rows
 	// of the column ctid and of the TOAST table date the table and its file, because GRANT and the like leave them alone.
 	detailFields = `, 'Table', (SELECT oid FROM pg_database WHERE datname = current_database()) || '/' || ` + recordsOID + `,
+		'Database', current_database(),
 		'Created', (SELECT xmin::text FROM pg_attribute WHERE attrelid = ` + recordsOID + ` AND attname = 'ctid'),
 		'MajorVersion', current_setting('server_version_num')::int / 10000, 'Recorded', (` + settingSQL + `'` + settingLocation + `'),
 		'Loading', EXISTS (SELECT FROM pg_class c WHERE oid IN ` + tableOIDs + `
@@ -75,11 +76,11 @@ const (
 )
 
 type observedRow struct {
-	Version, Incarnation, Deployment, File, Table, Created, Recorded, Cluster string
-	Clock, Started                                                            int64
-	Timeline                                                                  uint32
-	MajorVersion                                                              int
-	ReadOnly, Loading, Empty, Rewritten                                       bool
+	Version, Incarnation, Deployment, File, Database, Table, Created, Recorded, Cluster string
+	Clock, Started                                                                      int64
+	Timeline                                                                            uint32
+	MajorVersion                                                                        int
+	ReadOnly, Loading, Empty, Rewritten                                                 bool
 }
 
 // observeDetails is observe for all fields that the role may read.
@@ -123,7 +124,7 @@ func (db *DB) observe(ctx context.Context, conn *pgconn.PgConn, moreFields strin
 	o := &observation{
 		identity: identity{
 			run: primary.ID{Timeline: row.Timeline, Started: row.Started}, location: location{table: row.Table, file: row.File},
-			created: row.Created, cluster: row.Cluster, majorVersion: row.MajorVersion,
+			database: row.Database, created: row.Created, cluster: row.Cluster, majorVersion: row.MajorVersion,
 		},
 		loading: row.Loading, empty: row.Empty, rewritten: row.Rewritten, serverTime: time.UnixMicro(row.Clock), sent: sent, received: received,
 	}

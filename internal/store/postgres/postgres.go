@@ -76,6 +76,8 @@ type DB struct {
 	current        atomic.Pointer[accepted]
 	succession     succession
 	successionLock chan struct{}
+	// acceptLock makes primaries and current change together, for a Bind that follows the replacement of a primary at once.
+	acceptLock sync.Mutex
 
 	health atomic.Pointer[health]
 	// unwritable is why the tables cannot be written, and dialError why the last connection attempt failed. Both may be nil.

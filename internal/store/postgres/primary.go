@@ -73,6 +73,8 @@ func (db *DB) withSuccession(ctx context.Context, f func() error) error {
 
 // accept makes the database behind conn the current one. The caller is in withSuccession.
 func (db *DB) accept(conn *pgconn.PgConn, o *observation) (err error) {
+	db.acceptLock.Lock()
+	defer db.acceptLock.Unlock()
 	next := &accepted{identity: &o.identity, guard: guardOf(&o.identity)}
 	if db.succession.replacedBy(o) {
 		next.primary = db.primaries.ObserveCopy(o.id())

@@ -16,6 +16,8 @@ type identity struct {
 	run         primary.ID
 	incarnation primary.Incarnation
 	location
+	// database is the database's own name, which a pooler's alias hides.
+	database string
 	// created is the transaction that created spillway.records. It distinguishes clusters whose OIDs are equal, as after pg_upgrade.
 	created string
 	// cluster is the system identifier, or empty if the role may not read it.
