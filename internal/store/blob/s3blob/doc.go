@@ -45,9 +45,11 @@
 //
 // A write whose condition failed or whose outcome is unknown costs one more get.
 //
+// Store works alike with and without versioning. Versions reads and undeletes the objects that a versioned bucket keeps.
+//
 // Memory: Put holds one part at a time (Options.PartBytes), Open a read buffer of the SDK's.
 //
 // Non-goals: directory buckets (S3 Express One Zone), whose listings have no order; creating buckets or their rules (an
-// incomplete upload that could not be aborted is left to the bucket's lifecycle rule), credentials, versioned buckets,
+// incomplete upload that could not be aborted is left to the bucket's lifecycle rule), credentials,
 // objects over 5 GiB.
 package s3blob

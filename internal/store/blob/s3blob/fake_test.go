@@ -22,12 +22,19 @@ import (
 // startFake starts an in-process gofakes3, wrapped in strictFake.
 func startFake(t testing.TB) endpoint {
 	t.Helper()
+	return serve(t, newStrictFake())
+}
+
+func newStrictFake() *strictFake {
 	backend := s3mem.New()
-	f := &strictFake{
+	return &strictFake{
 		inner:   gofakes3.New(backend, gofakes3.WithLogger(gofakes3.DiscardLog())).Server(),
 		backend: backend, sums: map[string]string{}, parts: map[string]map[int]fakePart{},
 	}
-	server := httptest.NewServer(f)
+}
+
+func serve(t testing.TB, handler http.Handler) endpoint {
+	server := httptest.NewServer(handler)
 	t.Cleanup(server.Close)
 	return endpoint{url: server.URL, key: "key", secret: "secret", huge: -1}
 }

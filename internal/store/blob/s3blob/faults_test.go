@@ -77,6 +77,10 @@ func opOf(r *http.Request) string {
 	switch {
 	case r.Method == http.MethodHead:
 		return "head"
+	case q.Has("versions"):
+		return "versions"
+	case r.Method == http.MethodDelete && q.Has("versionId"):
+		return "undelete"
 	case q.Has("list-type"):
 		return "list"
 	case r.Method == http.MethodGet && q.Has("uploadId"):
@@ -207,7 +211,11 @@ type fixture struct {
 
 func newFixture(t testing.TB) *fixture {
 	t.Helper()
-	e := startFake(t)
+	return newFixtureAt(t, startFake(t))
+}
+
+func newFixtureAt(t testing.TB, e endpoint) *fixture {
+	t.Helper()
 	f := &faults{}
 	f.reset()
 	bucket := newBucket(t, e)

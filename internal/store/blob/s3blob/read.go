@@ -125,7 +125,7 @@ type stream struct {
 // fetch starts reading span, which must be the whole object or a non-empty range. It returns KindInvalid if the span is
 // out of bounds.
 func (s *Store) fetch(ctx context.Context, op, key string, span blob.Span) (*stream, error) {
-	in := &s3.GetObjectInput{Bucket: s.bucket, Key: &key}
+	in := &s3.GetObjectInput{Bucket: s.bucket, Key: &key, VersionId: s.version}
 	if span.Whole() {
 		in.ChecksumMode = types.ChecksumModeEnabled
 	} else {

@@ -64,6 +64,8 @@ type Store struct {
 
 	fallbackChecksums bool
 	stallTimeout      time.Duration
+	// version is the version ID that reads ask for. Only Versions sets it, for the reads of one object.
+	version *string
 
 	// mayListParts is set once the store has permitted ListParts.
 	mayListParts atomic.Bool
@@ -163,7 +165,7 @@ func (s *Store) head(ctx context.Context, op, key string) (_ header, err error) 
 	defer end(&err)
 	w := &attemptTracker{}
 	out, err := s.client.HeadObject(ctx, &s3.HeadObjectInput{
-		Bucket: s.bucket, Key: &key, ChecksumMode: types.ChecksumModeEnabled,
+		Bucket: s.bucket, Key: &key, VersionId: s.version, ChecksumMode: types.ChecksumModeEnabled,
 	}, callOptions(w))
 	if err != nil {
 		return header{}, call{ctx, op, key, reading}.fail(w, err)
