@@ -11,7 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// change is a split or merge: it replaces parents by children that own the same slots. It is planned from a Map and is
+// change is a split, a merge or a renewal: it replaces parents by children that own the same slots. It is planned from a Map and is
 // valid only while the topic still matches that Map.
 type change struct {
 	before   *catalog.Map
@@ -23,8 +23,15 @@ type change struct {
 	ops  []meta.Op
 }
 
-// newChange plans a change. parents must be adjacent and ordered by range, and ranges must tile their slots.
+// newChange plans a change that stores its event. parents must be ordered by range, and ranges must tile their slots.
 func (s *Service) newChange(m *catalog.Map, event *record.Event, parents []*record.Segment, ranges []queue.SlotRange) *change {
+	c := s.newUnrecordedChange(m, event, parents, ranges)
+	c.ops = append(c.ops, meta.Put{Record: event, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
+	return c
+}
+
+// newUnrecordedChange is like newChange, but the event is only logged.
+func (s *Service) newUnrecordedChange(m *catalog.Map, event *record.Event, parents []*record.Segment, ranges []queue.SlotRange) *change {
 	now := s.Clock.Millis()
 	event.At, event.ID, event.Topic, event.Name = now, s.IDs.ID(), m.ID(), m.Name
 	c := &change{before: m, event: event}
@@ -57,7 +64,6 @@ func (s *Service) newChange(m *catalog.Map, event *record.Event, parents []*reco
 		c.put(meta.Put{Record: &sealed, If: meta.At(m.SegmentVersion(p.ID)), Version: meta.NewVersion(s.IDs)})
 		c.ops = append(c.ops, record.Seal{Segment: p.ID, Epoch: p.Epoch})
 	}
-	c.ops = append(c.ops, meta.Put{Record: event, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
 	return c
 }
 
@@ -114,6 +120,12 @@ func (s *Service) commit(ctx context.Context, c *change, write func(context.Cont
 		}
 	}
 	return nil, queue.Unsure(err, unknownErr != nil)
+}
+
+// transact is the write of a change that needs no lease.
+func (s *Service) transact(ctx context.Context, ops []meta.Op) error {
+	_, err := s.Meta.Transact(ctx, ops)
+	return err
 }
 
 // finish logs a committed change and returns the resulting Map.

@@ -166,10 +166,7 @@ func (s *Service) applyManual(ctx context.Context, topic string, dryRun bool, pl
 		// Have the leader watch the topic, so that it undoes the change once the load allows.
 		request := &record.RebalanceRequest{Topic: m.ID(), Name: m.Name, Written: c.event.At}
 		c.ops = append(c.ops, meta.Put{Record: request, Version: meta.NewVersion(s.IDs)})
-		after, err := s.commit(ctx, c, func(ctx context.Context, ops []meta.Op) error {
-			_, err := s.Meta.Transact(ctx, ops)
-			return err
-		})
+		after, err := s.commit(ctx, c, s.transact)
 		if err != nil {
 			return err
 		}

@@ -1,0 +1,174 @@
+package scale
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// actionRenew appears only in the log. Older programs cannot show an event with another action than theirs, and the
+	// renewal of many topics would displace all earlier events.
+	actionRenew record.Action = "renew"
+	// renewBatch is how many segments one transaction renews: each takes four ops, and the topic takes one.
+	renewBatch = (meta.MaxTransactOps - 1) / 4
+)
+
+// RenewReport is the result of Renew.
+type RenewReport struct {
+	// Topics is the number of topics that continue in new segments.
+	Topics int `json:"topics"`
+	// Damaged has the topics that could not be renewed because a record is damaged or missing, ordered by name.
+	Damaged []DamagedTopic `json:"damaged,omitempty"`
+}
+
+// DamagedTopic is a topic that Renew has skipped, with the reason.
+type DamagedTopic struct {
+	Topic  string `json:"topic"`
+	Reason string `json:"reason"`
+}
+
+// Renew gives each open segment one successor with the same range. A restored segment would otherwise give new messages the
+// offsets, and so the IDs, of those that the restore has lost. Stored messages keep their IDs.
+//
+// Without all, it renews only the topics from whose IDs SQS or SNS derives a MessageId. It leaves sealed topics alone, which
+// accept no sends. It is safe while servers run. Each call renews again, so after an error it can simply be repeated.
+//
+// Errors: Conflict if a topic keeps changing; store errors. A damaged topic is no error: see RenewReport.Damaged.
+func (s *Service) Renew(ctx context.Context, all bool) (report RenewReport, _ error) {
+	// The names are listed first, so that a topic that is renamed during the work is neither missed nor renewed twice.
+	var names []*record.Name
+	for item, err := range meta.Items(ctx, s.Meta, meta.Range{PK: record.NamespacePK, IncludeDamaged: true}) {
+		if err != nil {
+			return report, err
+		}
+		switch r := item.Record.(type) {
+		case *record.Name:
+			if !r.IsLink() {
+				names = append(names, r)
+			}
+		case *meta.Damaged:
+			report.Damaged = append(report.Damaged, DamagedTopic{r.At.SK, r.Corrupt().Error()})
+		}
+	}
+
+	var mu sync.Mutex // guards report
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(parallel.Limit)
+	for _, name := range names {
+		group.Go(func() error {
+			renewed, err := s.renewTopic(ctx, name, all)
+			mu.Lock()
+			defer mu.Unlock()
+			switch {
+			case queue.Is(err, queue.KindCorrupt):
+				report.Damaged = append(report.Damaged, DamagedTopic{name.Name, err.Error()})
+			case err != nil:
+				return err
+			case renewed:
+				report.Topics++
+			}
+			return nil
+		})
+	}
+	err := group.Wait()
+	slices.SortFunc(report.Damaged, func(a, b DamagedTopic) int { return strings.Compare(a.Topic, b.Topic) })
+	return report, err
+}
+
+// renewTopic replaces the segments of a topic that are open when it begins. It reports false if the topic needs no renewal.
+//
+// It reads unchecked Maps, because a checked read reports a gap in the ring as a transient error, which would stop the
+// renewal of all other topics. A torn read is harmless, because a change is conditional on the topic's version.
+func (s *Service) renewTopic(ctx context.Context, name *record.Name, all bool) (bool, error) {
+	m, err := s.Catalog.OpenUnchecked(ctx, name.Name, name.Topic)
+	if err != nil || !acceptsSends(m) {
+		return false, err
+	}
+	if !all && !s.yieldsMessageIDs(ctx, m) {
+		return false, nil
+	}
+	through := m.Topic.Epoch // the segments of a concurrent split or merge are new too
+	for acceptsSends(m) && len(openThrough(m, through)) > 0 {
+		err := meta.Retry(ctx, s.IDs, name.Name, 1+maxReplans, func() (err error) {
+			m, err = s.renewNext(ctx, m, through)
+			return err
+		})
+		if err != nil {
+			return false, err
+		}
+	}
+	return acceptsSends(m), nil
+}
+
+// renewNext renews one batch of the segments up to an epoch, and returns the resulting Map. After a concurrent change of the
+// topic, it returns the current Map along with the failed condition.
+func (s *Service) renewNext(ctx context.Context, m *catalog.Map, through queue.Epoch) (*catalog.Map, error) {
+	parents := openThrough(m, through)
+	if !acceptsSends(m) || len(parents) == 0 {
+		return m, nil
+	}
+	parents = parents[:min(len(parents), renewBatch)]
+	ranges := make([]queue.SlotRange, len(parents))
+	for i, p := range parents {
+		ranges[i] = p.Range
+	}
+	c := s.newUnrecordedChange(m, &record.Event{Action: actionRenew, Reason: "after a restore or a takeover"}, parents, ranges)
+	after, commitErr := s.commit(ctx, c, s.transact)
+	if _, failed := meta.AsConditionFailed(commitErr); !failed {
+		return after, commitErr
+	}
+	latest, err := s.Catalog.OpenUnchecked(ctx, m.Name, m.ID())
+	if err != nil {
+		return nil, err
+	}
+	if latest.Version == m.Version { // every change of an open segment also changes the topic's record
+		return nil, &queue.Error{
+			Op: "renew segments", Subject: m.Name, Kind: queue.KindCorrupt,
+			Message: "the head of an open segment is missing, or does not match the segment",
+		}
+	}
+	return latest, commitErr
+}
+
+func acceptsSends(m *catalog.Map) bool { return m.Topic != nil && m.Topic.State == record.TopicOpen }
+
+// openThrough returns the open segments up to an epoch, ordered by range.
+func openThrough(m *catalog.Map, epoch queue.Epoch) []*record.Segment {
+	return slices.DeleteFunc(slices.Clone(m.Open), func(seg *record.Segment) bool { return seg.Epoch > epoch })
+}
+
+// yieldsMessageIDs reports whether SQS or SNS derives a MessageId from the IDs of a topic's messages. Besides queues and SNS
+// topics, that holds for a topic that sends its dead letters to one, because a dead letter keeps the MessageId of its source.
+func (s *Service) yieldsMessageIDs(ctx context.Context, m *catalog.Map) bool {
+	if servesSQSOrSNS(m) {
+		return true
+	}
+	for _, sub := range m.Subscriptions {
+		if sub.DeadLetterTopic == "" {
+			continue
+		}
+		dead, err := s.Catalog.DeadLetterTopicUnscoped(ctx, sub)
+		if queue.Is(err, queue.KindNotFound) {
+			continue
+		}
+		// If the dead-letter topic cannot be read, it may be a queue, and a needless renewal does no harm.
+		if err != nil || servesSQSOrSNS(dead) {
+			return true
+		}
+	}
+	return false
+}
+
+func servesSQSOrSNS(m *catalog.Map) bool {
+	return m.Topic.Config.SNS != nil || m.Subscriptions[record.SQSSubscription] != nil || m.DamagedSubscriptions[record.SQSSubscription] != nil
+}
