@@ -76,6 +76,7 @@ func (s *resourceEditor) lifecycle(t *testing.T, days int32) {
 	rules := []s3types.LifecycleRule{{
 		ID: aws.String("abort-incomplete-multipart-uploads"), Status: s3types.ExpirationStatusEnabled, Filter: &s3types.LifecycleRuleFilter{Prefix: aws.String("")},
 		AbortIncompleteMultipartUpload: &s3types.AbortIncompleteMultipartUpload{DaysAfterInitiation: aws.Int32(1)},
+		NoncurrentVersionExpiration:    &s3types.NoncurrentVersionExpiration{NoncurrentDays: aws.Int32(35)}, // the default period of recovery
 	}}
 	if days > 0 {
 		rules = append(rules, s3types.LifecycleRule{

@@ -34,9 +34,10 @@ func healthy() *doctor.Facts {
 		API: doctor.API{URL: "https://x.example", Same: fact(true), Probes: map[doctor.Function]doctor.Fact[string]{}},
 
 		TableName: "table", Table: fact(doctor.Table{Keys: "pk:S HASH, sk:S RANGE", Status: "ACTIVE", OnDemand: true, DeletionProtection: true}),
-		TTL: fact("ttl"), Backups: fact(true), FormatLevel: fact(record.FormatLatest),
+		TTL: fact("ttl"), RecoveryDays: fact(7), FormatLevel: fact(record.FormatLatest),
 		BucketName: "bucket", Bucket: fact(struct{}{}), Blocked: fact(true), Encryption: fact("AES256"), Policy: fact(policy), Versions: fact(true),
 		Lifecycle: fact([]doctor.Rule{{ID: "abort", Enabled: true, AbortDays: 1}}),
+		Kept:      kept(7, 7),
 		LeaderRan: fact(now.Add(-time.Minute)), Invoke: fact(true), Concurrency: fact(1000),
 		Functions: map[doctor.Function]doctor.Fact[doctor.Lambda]{}, Schedules: map[doctor.Function]doctor.Fact[doctor.Schedule]{},
 		Refused: map[doctor.Function]doctor.Fact[[]doctor.Permission]{},
@@ -71,7 +72,7 @@ func healthy() *doctor.Facts {
 func lean(change func(*doctor.Facts)) func(*doctor.Facts) {
 	return func(f *doctor.Facts) {
 		f.Stack.Value.NeedsRestore, f.Stack.Value.EssentialAlarms = false, true
-		f.Backups, f.Versions, f.Invoke = fact(false), fact(false), fact(false)
+		f.RecoveryDays, f.Versions, f.Invoke = fact(0), fact(false), fact(false)
 		f.API.URL = "https://abc.lambda-url.eu-west-1.on.aws"
 		f.URLs = &doctor.FunctionURLs{AuthTypes: map[doctor.Function]doctor.Fact[string]{doctor.Consume: fact("AWS_IAM"), doctor.SQS: fact("NONE")}}
 		for _, fn := range doctor.All() {
@@ -207,8 +208,8 @@ func TestMisconfigurationsAreReported(t *testing.T) {
 		"TTL off":           {func(f *doctor.Facts) { f.TTL = fact("") }, "fail table.ttl", "update-time-to-live --table-name table"},
 		"TTL elsewhere":     {func(f *doctor.Facts) { f.TTL = fact("expires") }, "fail table.ttl", `"expires"`},
 		"TTL in secret":     {func(f *doctor.Facts) { f.TTL = trouble[string](doctor.Denied, "") }, "unknown table.ttl", "dynamodb:DescribeTimeToLive"},
-		"no recovery":       {func(f *doctor.Facts) { f.Backups = fact(false) }, "warn table.recovery", "PointInTimeRecoveryEnabled=true"},
-		"no restore window": {func(f *doctor.Facts) { f.Backups, f.Versions = fact(false), fact(false) }, "warn table.recovery, warn bucket.versions", ""},
+		"no recovery":       {func(f *doctor.Facts) { f.RecoveryDays = fact(0) }, "warn table.recovery", "PointInTimeRecoveryEnabled=true"},
+		"no restore window": {func(f *doctor.Facts) { f.RecoveryDays, f.Versions = fact(0), fact(false) }, "warn table.recovery, warn bucket.versions", ""},
 		"no bucket":         {func(f *doctor.Facts) { f.Bucket = trouble[struct{}](doctor.Absent, "") }, "fail bucket", "does not exist"},
 		"bucket in secret":  {func(f *doctor.Facts) { f.Bucket = trouble[struct{}](doctor.Denied, "") }, "unknown bucket", "s3:ListBucket"},
 		"another table's":   {func(f *doctor.Facts) { f.Pair = fact("it is another table's") }, "fail bucket.table", "of one deployment"},
@@ -278,12 +279,12 @@ func TestMisconfigurationsAreReported(t *testing.T) {
 		"rights missing": {func(f *doctor.Facts) {
 			f.Refused[doctor.Compactor] = fact([]doctor.Permission{{"s3:DeleteObject", "arn:x"}, {"s3:GetObject", "arn:x"}})
 		}, "fail rights.compactor", "lacks s3:DeleteObject on arn:x, and 1 more"},
-		"an outage": {func(f *doctor.Facts) { f.Backups = trouble[bool](doctor.Failed, "timeout") }, "unknown table.recovery", "timeout"},
+		"an outage": {func(f *doctor.Facts) { f.RecoveryDays = trouble[int](doctor.Failed, "timeout") }, "unknown table.recovery", "timeout"},
 
 		"lean":                           {lean(func(*doctor.Facts) {}), "", ""},
 		"lean with provisioned capacity": {lean(func(f *doctor.Facts) { f.Table.Value.OnDemand, f.Stack.Value.NeedsOnDemand = false, false }), "", ""},
 		"lean with only versions":        {lean(func(f *doctor.Facts) { f.Versions = fact(true) }), "warn table.recovery", ""},
-		"lean with only recovery":        {lean(func(f *doctor.Facts) { f.Backups = fact(true) }), "warn bucket.versions", ""},
+		"lean with only recovery":        {lean(func(f *doctor.Facts) { f.RecoveryDays = fact(7) }), "warn bucket.versions", ""},
 		"lean without an alarm":          {lean(func(f *doctor.Facts) { delete(f.Alarms.Value, "Problems") }), "warn alarms", "missing: Problems "},
 		"lean with unreadable metrics":   {lean(func(f *doctor.Facts) { f.LeaderRan = trouble[time.Time](doctor.Denied, "") }), "unknown leader.ran", "GetMetricStatistics"},
 		"a public native URL":            {lean(func(f *doctor.Facts) { f.URLs.AuthTypes[doctor.Consume] = fact("NONE") }), "fail url.consume", "--auth-type AWS_IAM"},

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/aws/restorewindow"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
@@ -91,9 +92,9 @@ type Facts struct {
 	Table     Fact[Table]
 	// TTL is the name of the table's time-to-live attribute, or empty if TTL is disabled.
 	TTL Fact[string]
-	// Backups reports whether point-in-time recovery is enabled.
-	Backups     Fact[bool]
-	FormatLevel Fact[record.FormatLevel]
+	// RecoveryDays is the period of point-in-time recovery, or 0 if that is off.
+	RecoveryDays Fact[int]
+	FormatLevel  Fact[record.FormatLevel]
 	// WriteLoad is looked up only if the table is Warmable.
 	WriteLoad Fact[WriteLoad]
 
@@ -108,6 +109,8 @@ type Facts struct {
 	Lifecycle  Fact[[]Rule]
 	// Versions reports whether versioning is enabled, so that the bucket keeps deleted objects.
 	Versions Fact[bool]
+	// Kept is how long the lifecycle rules keep deleted objects, provided that versioning is enabled.
+	Kept Fact[restorewindow.Bucket]
 	// Policy is the bucket's policy, in JSON.
 	Policy Fact[string]
 

@@ -48,24 +48,6 @@ func checkBilling(f *Facts) Finding {
 	return c.ok("provisioned: requests beyond %d read and %d write units are throttled", t.ReadUnits, t.WriteUnits)
 }
 
-// restoreIsOff reports whether both halves of a restore window are off, and the stack does not ask for one. One half
-// without the other is never intended: it costs money and cannot restore anything.
-func restoreIsOff(f *Facts) bool {
-	known := f.Table.Failure == nil && f.Backups.Failure == nil && f.Bucket.Failure == nil && f.Versions.Failure == nil
-	return known && !f.Backups.Value && !f.Versions.Value && !f.Stack.Value.NeedsRestore
-}
-
-func checkRecovery(f *Facts) Finding {
-	c := check{"table.recovery", f.TableName}
-	if restoreIsOff(f) {
-		return c.ok("there is no restore window: data deleted by mistake cannot be recovered; the setting recoveryDays adds one")
-	}
-	fix := fmt.Sprintf("aws dynamodb update-continuous-backups --table-name %s --point-in-time-recovery-specification "+
-		"PointInTimeRecoveryEnabled=true", f.TableName)
-	off := c.bad(Warn, fix, "point-in-time recovery is off: data deleted by mistake is lost")
-	return c.expect(f.Backups.Failure, "dynamodb:DescribeContinuousBackups", f.Backups.Value, off, "point-in-time recovery is on")
-}
-
 func checkTTL(f *Facts) Finding {
 	c := check{"table.ttl", f.TableName}
 	fix := fmt.Sprintf("aws dynamodb update-time-to-live --table-name %s --time-to-live-specification Enabled=true,AttributeName=ttl", f.TableName)
@@ -88,9 +70,6 @@ func checkBucket(f *Facts) []Finding {
 	if kms {
 		plain = encryption.bad(Warn, "allow every function to use the key, or go back to SSE-S3: "+fixRedeploy, "encrypted with a KMS key that the functions' roles do not name")
 	}
-	versions := check{"bucket.versions", f.BucketName}
-	gone := versions.bad(Warn, fmt.Sprintf("aws s3api put-bucket-versioning --bucket %s --versioning-configuration Status=Enabled; "+
-		"and add a lifecycle rule that deletes noncurrent versions after 35 days", f.BucketName), "versioning is off: a restored table may point to deleted objects")
 	pair := check{"bucket.table", f.BucketName}
 	out := []Finding{
 		c.ok("exists"),
@@ -100,10 +79,7 @@ func checkBucket(f *Facts) []Finding {
 		encryption.expect(ignoreAbsent(f.Encryption.Failure), "s3:GetEncryptionConfiguration", f.Encryption.Value != "" && !kms, plain, f.Encryption.Value),
 		tls.expect(ignoreAbsent(f.Policy.Failure), "s3:GetBucketPolicy", deniesPlainHTTP(f.Policy.Value, f.BucketName), allowsHTTP(f, tls), "plain HTTP is denied"),
 	}
-	if !restoreIsOff(f) { // otherwise table.recovery describes both
-		out = append(out, versions.expect(f.Versions.Failure, "s3:GetBucketVersioning", f.Versions.Value, gone, "deleted objects are kept for a while"))
-	}
-	return append(out, checkLifecycle(f))
+	return append(append(out, checkVersions(f)...), checkLifecycle(f))
 }
 
 // allowsHTTP returns the finding for a bucket that does not deny plain HTTP. put-bucket-policy replaces the whole

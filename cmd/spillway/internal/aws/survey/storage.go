@@ -18,6 +18,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/aws/restorewindow"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -44,10 +45,8 @@ func (s *surveyor) table(ctx context.Context) {
 		return aws.ToString(d.AttributeName)
 	})
 	backups, err := s.dynamodb.DescribeContinuousBackups(ctx, &dynamodb.DescribeContinuousBackupsInput{TableName: &f.TableName})
-	f.Backups = factOf(backups, err, func(out *dynamodb.DescribeContinuousBackupsOutput) bool {
-		d := out.ContinuousBackupsDescription
-		return d != nil && d.PointInTimeRecoveryDescription != nil &&
-			d.PointInTimeRecoveryDescription.PointInTimeRecoveryStatus == dynamotypes.PointInTimeRecoveryStatusEnabled
+	f.RecoveryDays = factOf(backups, err, func(out *dynamodb.DescribeContinuousBackupsOutput) int {
+		return restorewindow.TableDays(out.ContinuousBackupsDescription)
 	})
 }
 
@@ -138,24 +137,19 @@ func (s *surveyor) bucket(ctx context.Context) {
 	f.Policy = factOf(policy, err, func(out *s3.GetBucketPolicyOutput) string { return aws.ToString(out.Policy) })
 	rules, err := s.s3.GetBucketLifecycleConfiguration(ctx, &s3.GetBucketLifecycleConfigurationInput{Bucket: name})
 	f.Lifecycle = factOf(rules, err, func(out *s3.GetBucketLifecycleConfigurationOutput) []doctor.Rule { return rulesOf(out.Rules) })
+	f.Kept = factOf(rules, err, func(out *s3.GetBucketLifecycleConfigurationOutput) restorewindow.Bucket {
+		return restorewindow.OfRules(out.Rules)
+	})
+	if t := f.Kept.Failure; t != nil && t.Kind == doctor.Absent {
+		f.Kept = doctor.Fact[restorewindow.Bucket]{Value: restorewindow.OfRules(nil)}
+	}
 }
 
 func rulesOf(list []s3types.LifecycleRule) []doctor.Rule {
 	out := make([]doctor.Rule, 0, len(list))
 	for i := range list {
 		r := &list[i]
-		rule := doctor.Rule{
-			ID: aws.ToString(r.ID), Enabled: r.Status == s3types.ExpirationStatusEnabled,
-			Prefix: aws.ToString(r.Prefix), //nolint:staticcheck // deprecated, but old rules still use it
-		}
-		if fl := r.Filter; fl != nil {
-			switch {
-			case fl.Prefix != nil:
-				rule.Prefix = *fl.Prefix
-			case fl.And != nil:
-				rule.Prefix = aws.ToString(fl.And.Prefix)
-			}
-		}
+		rule := doctor.Rule{ID: aws.ToString(r.ID), Enabled: r.Status == s3types.ExpirationStatusEnabled, Prefix: restorewindow.Prefix(r)}
 		if e := r.Expiration; e != nil {
 			rule.ExpireDays = int(aws.ToInt32(e.Days))
 			if e.Date != nil {
