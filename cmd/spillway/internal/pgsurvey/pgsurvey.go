@@ -11,24 +11,16 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/internal/jobs"
-	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/pgmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
 	"github.com/spillway-mq/spillway/internal/store/postgres/pgnotify"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const (
-	// takeoverWait is how long a running server may take to acquire a lease that is free or has expired.
-	takeoverWait = 2 * time.Second
-	leasePoll    = 100 * time.Millisecond
-	// connectionsOutsidePool are those of a server's health check and listener.
-	connectionsOutsidePool = 2
-)
+// connectionsOutsidePool are those of a server's health check and listener.
+const connectionsOutsidePool = 2
 
 // Survey collects the facts about the storage. A lookup that fails is recorded in its fact.
 func Survey(ctx context.Context, storage fleet.Storage) *doctor.PostgresFacts {
@@ -108,31 +100,18 @@ func bodies(ctx context.Context, storage fleet.Storage, f *doctor.PostgresFacts)
 	return doctor.FactOf(doctor.Bodies{Bucket: storage.Bucket.Name, Problem: err}, ctx.Err())
 }
 
-// watchLeader reads the leader's lease until a process renews or acquires it. A lease has no timestamp, so only a change
-// shows that its holder is alive.
 func watchLeader(ctx context.Context, db *postgres.DB) (doctor.LeaderState, error) {
 	records := pgmeta.New(db.Bind(), pgmeta.Options{SweepEvery: -1})
 	defer records.Close()
-	began := time.Now()
-	var first meta.Version
-	for reads := 0; ; reads++ {
-		lease, version, err := meta.Fetch[*record.Lease](ctx, records, record.LeaseKey(jobs.LeaseName))
-		if err != nil && !queue.Is(err, queue.KindNotFound) {
-			return 0, err
-		}
-		if reads == 0 {
-			first = version
-		}
-		switch held, waited := err == nil && !lease.Free, time.Since(began); {
-		case held && version != first:
-			return doctor.LeaderAlive, nil
-		case held && waited > lease.TTL+takeoverWait:
-			return doctor.LeaderDead, nil
-		case !held && waited > takeoverWait:
-			return doctor.NoLeader, nil
-		}
-		if backoff.Sleep(ctx, leasePoll) != nil {
-			return 0, errors.New("the lease was not renewed before --timeout")
-		}
+	switch leader, err := jobs.WatchLeader(ctx, records); {
+	case err != nil && ctx.Err() != nil:
+		return 0, errors.New("the lease was not renewed before --timeout")
+	case err != nil:
+		return 0, err
+	case leader.Alive:
+		return doctor.LeaderAlive, nil
+	case leader.Held:
+		return doctor.LeaderDead, nil
 	}
+	return doctor.NoLeader, nil
 }
