@@ -15,6 +15,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"path"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -77,6 +78,7 @@ func New(cfg aws.Config, c Config) (*Stores, error) {
 	case c.Attempts < 1 || c.Attempts > maxAttempts:
 		return nil, queue.Invalid("attempts", maxAttempts, "must be 1 to %d", maxAttempts)
 	}
+	c.Region = cfg.Region
 	cfg.Retryer = func() aws.Retryer { return retryer(c.Attempts) }
 	objects, err := s3blob.New(s3.NewFromConfig(cfg, pathStyle(cfg)), c.Bucket, s3blob.Options{})
 	if err != nil {
@@ -90,7 +92,12 @@ func New(cfg aws.Config, c Config) (*Stores, error) {
 // BucketOwner returns the checker that verifies that the bucket belongs to the table. A process must claim the bucket
 // before it deletes objects.
 func (s *Stores) BucketOwner() *bucketowner.Stores {
-	return &bucketowner.Stores{Meta: s.Meta, Blob: s.Blob, Clock: time.Now, Table: s.config.Table, Bucket: s.config.Bucket, InitFormat: true}
+	return &bucketowner.Stores{
+		Meta: s.Meta, Blob: s.Blob, Table: s.config.Table, Bucket: s.config.Bucket, InitFormat: true,
+		// The monotonic clock stops while Lambda freezes a process.
+		Clock:    func() time.Time { return time.Now().Round(0) },
+		Identity: bucketowner.Identity{Name: "table " + path.Base(s.config.Table) + " in " + s.config.Region}, // Table may be an ARN
+	}
 }
 
 // retryer retries throttled requests as quickly as any others. By default the SDK waits up to one second and then up to

@@ -253,7 +253,7 @@ func (s *Service) listMergedCandidates(ctx context.Context, pos *orphanPosition,
 	}
 	// While an intent record exists, a stalled writer can add refs to a page that the trace has passed. That record is
 	// written before its object, so it must be looked for after the listing and before the trace.
-	keep := map[string]bool{blob.OwnerMarkerKey: true}
+	keep := make(map[string]bool)
 	for g, err := range meta.Records[*record.Garbage](ctx, s.Meta, meta.Range{PK: record.WorkPK(0)}) {
 		if err != nil {
 			return "", err
@@ -263,7 +263,7 @@ func (s *Service) listMergedCandidates(ctx context.Context, pos *orphanPosition,
 		}
 	}
 	for _, info := range page.Objects {
-		if at := queue.MillisOf(info.Modified); at < pos.until && !keep[info.Key] {
+		if at := queue.MillisOf(info.Modified); at < pos.until && !keep[info.Key] && !blob.IsOwnerKey(info.Key) {
 			t.add(object{key: info.Key}, at)
 			t.oldest = 0 // pages of any age are merged
 		}

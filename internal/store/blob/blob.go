@@ -33,6 +33,7 @@ package blob
 import (
 	"context"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -179,6 +180,14 @@ const (
 // OwnerMarkerKey is the key of the object that records which metadata store owns the bucket (see package bucketowner).
 // No ref points to it.
 const OwnerMarkerKey = PrefixSegments + "table"
+
+// OwnerTokenPrefix begins the keys of the deletion gate's tokens (see package bucketowner).
+const OwnerTokenPrefix = OwnerMarkerKey + "-"
+
+// IsOwnerKey reports whether key is that of the marker or of a token. These objects belong to the bucket, not to its messages.
+func IsOwnerKey(key string) bool {
+	return key == OwnerMarkerKey || strings.HasPrefix(key, OwnerTokenPrefix)
+}
 
 // MaxKeyBytes bounds an object key (S3's bound is 1,024).
 const MaxKeyBytes = 256

@@ -11,7 +11,7 @@
 //     somebody notices.
 //   - Each step of Claim depends only on what the stores hold, so any process can continue where another one stopped.
 //
-// Two tables with the same ID, such as a table and its restored copy, cannot be distinguished.
+// A restored copy of a table has the same ID. [Gate] decides which of them may delete.
 package bucketowner
 
 import (
@@ -50,6 +50,12 @@ type Stores struct {
 	Table, Database, Bucket string
 	// InitFormat makes the first claim give a new table the latest format level. On AWS no other step sets up the table.
 	InitFormat bool
+
+	// The other fields are for the Gate, and optional for a table.
+	Identity Identity
+	// Flags are those that name both stores on the command line, without secrets.
+	Flags string
+	IDs   *queue.IDs
 }
 
 // owner returns the kind and the name of the metadata store.
@@ -276,7 +282,7 @@ func (p *Stores) firstOlder(ctx context.Context, prefix string, before queue.Mil
 		if err != nil {
 			return "", err
 		}
-		if o.Key != blob.OwnerMarkerKey && queue.MillisOf(o.Modified) < before {
+		if !blob.IsOwnerKey(o.Key) && queue.MillisOf(o.Modified) < before {
 			return o.Key, nil
 		}
 	}

@@ -7,8 +7,8 @@ import (
 
 // Progress is the position of a sweep that takes several runs.
 //
-// Three unrelated singleton records are stored in the same form, under reserved names: the rename marker, the creation
-// marker and the bucket ownership. So are the CloudFormation provider's records, and a server's records of its configuration file.
+// Four unrelated singleton records are stored in the same form, under reserved names: the rename marker, the creation
+// marker, the bucket ownership and the deletion gate. So are the CloudFormation provider's records, and a server's records of its configuration file.
 // Use their accessors below instead of the fields. The name "appended" must not be reused,
 // because earlier versions store a marker under it.
 type Progress struct {
@@ -26,6 +26,7 @@ const (
 	renameMarkerName    = "renames"
 	creationMarkerName  = "topic-created"
 	bucketOwnershipName = "bucket"
+	deletionGateName    = "bucket-gate"
 )
 
 // ProgressKey returns the key of a sweep's progress.
@@ -68,6 +69,17 @@ func (o BucketOwnership) Record() *Progress {
 func (p *Progress) BucketOwnership() BucketOwnership {
 	return BucketOwnership{ID: p.After, ClaimStarted: p.Again}
 }
+
+// DeletionGateKey returns the key of the deletion gate's record.
+func DeletionGateKey() meta.Key { return ProgressKey(deletionGateName) }
+
+// DeletionGateRecord returns the stored form of the gate's state, which package bucketowner encodes.
+func DeletionGateRecord(state string) *Progress {
+	return &Progress{Name: deletionGateName, After: state}
+}
+
+// DeletionGate returns the state in the record under DeletionGateKey.
+func (p *Progress) DeletionGate() string { return p.After }
 
 // declarationPrefix begins the names of the records in which the CloudFormation provider notes who declares what.
 const declarationPrefix = "declared/"

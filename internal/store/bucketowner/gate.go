@@ -1,0 +1,220 @@
+package bucketowner
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Identity is what a process can observe of its metadata store, apart from the records.
+type Identity struct {
+	// Name is equal for a store and its failovers, and differs for most copies. It is empty if the table's or the database's
+	// name is all that is known.
+	Name string `json:"name"`
+	// Run changes whenever the database server starts or is promoted. It is empty for a store that never does.
+	Run string `json:"run,omitempty"`
+}
+
+// Gate is the deletion gate. It decides whether a metadata store may delete from its bucket, which its copies may share
+// (docs/internals/deletion-gate.md). It is safe for concurrent use.
+//
+// Invariants:
+//   - The gate is open only for a store that knows the bucket's latest token, and that has the token's identity.
+//   - A token is committed to the store before it is published. Only TakeOver and a new deployment publish it at once.
+//   - Each generation is published once, with a conditional write. Only TakeOver opens a gate after a closing token.
+//   - A store with another name than the chosen one writes no token, unless an operator asks for it.
+type Gate struct {
+	stores Stores
+	// verdict is the result of the last check.
+	verdict atomic.Pointer[verdict]
+}
+
+// Gate returns a new gate of the stores.
+func (p *Stores) Gate() *Gate {
+	g := &Gate{stores: *p}
+	g.stores.Identity.Name = cmp.Or(p.Identity.Name, p.displayName())
+	if g.stores.IDs == nil {
+		g.stores.IDs = queue.NewIDs(nil)
+	}
+	return g
+}
+
+// State says whether a store may delete from its bucket. The values are stored.
+type State string
+
+// The states of a gate.
+const (
+	// StateUnprotected means that no store has been chosen, so the store and all its copies delete.
+	StateUnprotected State = "unprotected"
+	// StateOpen means that this store is the chosen one, and deletes.
+	StateOpen State = "open"
+	// StateWaiting means that the gate will open by itself, unless a copy turns out to be in use.
+	StateWaiting State = "waiting"
+	// StateClosed means that the gate stays closed until this store takes over.
+	StateClosed State = "closed"
+)
+
+// Status describes a gate.
+type Status struct {
+	State State `json:"state"`
+	// Reason is a clause that explains StateWaiting or StateClosed.
+	Reason string `json:"reason,omitempty"`
+	// Chosen names the chosen store, as in "table orders". It is empty if there is none.
+	Chosen string `json:"chosen,omitempty"`
+	// Since is when the store first saw this state. Until is when StateWaiting ends, or 0 if that is not known yet.
+	Since queue.Millis `json:"since,omitempty"`
+	Until queue.Millis `json:"until,omitempty"`
+	// Command is the command with which this store takes over. It is set for StateWaiting and StateClosed, and has no secret.
+	Command string `json:"command,omitempty"`
+}
+
+// Deletes reports whether the store may delete objects and write Parquet files.
+func (s *Status) Deletes() bool { return s.State == StateOpen || s.State == StateUnprotected }
+
+// Advice says why a store does not delete, and what to do about it.
+func (s *Status) Advice() string {
+	if s.State == StateWaiting {
+		return "the deletion gate is not open yet, because " + s.Reason
+	}
+	return fmt.Sprintf("the deletion gate is closed, because %s; if this is the store that you use, run: %s", s.Reason, s.Command)
+}
+
+// ReadStatus returns the status that Gate.Maintain has stored, with one read. That is up to RotationInterval old. A store
+// without one has StateUnprotected.
+func ReadStatus(ctx context.Context, store meta.Store) (Status, error) {
+	l, err := readLedger(ctx, store)
+	if err != nil {
+		return Status{}, err
+	}
+	return cmp.Or(l.Status, Status{State: StateUnprotected}), nil
+}
+
+// Check returns the current status. It writes nothing, and costs a listing and two reads.
+func (g *Gate) Check(ctx context.Context) (Status, error) {
+	v, err := g.check(ctx)
+	if err != nil {
+		return Status{}, err
+	}
+	return v.Status, nil
+}
+
+// verdict is a status, and the time at which its check began.
+type verdict struct {
+	Status
+	at queue.Millis
+}
+
+func (g *Gate) check(ctx context.Context) (*verdict, error) {
+	began := g.stores.Clock.Millis()
+	v, err := g.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	result := &verdict{g.statusOf(v), began}
+	g.verdict.Store(result)
+	return result, nil
+}
+
+// view is what both stores hold of the gate.
+type view struct {
+	// latest is nil if the bucket has no token. Only then is level read.
+	latest *token
+	level  record.FormatLevel
+	// listed has the keys of the newest tokens.
+	listed []string
+	ledger *ledger
+}
+
+// read reads the bucket first. A ledger that is read later has every token that this store has published until then.
+func (g *Gate) read(ctx context.Context) (v *view, err error) {
+	v = &view{}
+	if v.latest, v.listed, err = readLatestToken(ctx, g.stores.Blob); err != nil {
+		return nil, err
+	}
+	if v.ledger, err = readLedger(ctx, g.stores.Meta); err != nil {
+		return nil, err
+	}
+	if v.latest == nil {
+		v.level, err = record.ReadFormatLevel(ctx, g.stores.Meta)
+	}
+	return v, err
+}
+
+// isNew reports whether the store belongs to a new deployment, which chooses it without an operator.
+func (v *view) isNew() bool {
+	return v.latest == nil && v.level >= record.FormatDeletionGate && v.ledger.Choice == ""
+}
+
+// isChosen reports whether the store is the chosen one, or may be its successor after a restart or a failover.
+func (g *Gate) isChosen(v *view) bool {
+	t := v.latest
+	return t != nil && t.Closed == "" && t.Identity.Name == g.stores.Identity.Name && v.ledger.knows(t.ID)
+}
+
+func (g *Gate) statusOf(v *view) Status {
+	s := g.judge(v)
+	if v.latest != nil && v.latest.Closed == "" {
+		s.Chosen = v.latest.Store
+	}
+	if !s.Deletes() {
+		s.Command = g.stores.takeOverCommand()
+	}
+	s.Since = g.stores.Clock.Millis()
+	if stored := v.ledger.Status; stored.State == s.State {
+		s.Since = stored.Since
+	}
+	return s
+}
+
+func (g *Gate) judge(v *view) Status {
+	p, t := &g.stores, v.latest
+	closed := func(format string, args ...any) Status {
+		return Status{State: StateClosed, Reason: fmt.Sprintf(format, args...)}
+	}
+	switch {
+	case t == nil && v.level < record.FormatDeletionGate:
+		return Status{State: StateUnprotected}
+	case v.isNew():
+		return Status{State: StateWaiting, Reason: "no server or compactor has run on this new deployment yet"}
+	case t == nil:
+		return closed("bucket %s has lost the object that names the chosen store", p.Bucket)
+	case t.Closed != "":
+		return closed("%s", t.Closed)
+	case t.Identity.Name != p.Identity.Name && t.Store != p.displayName():
+		return closed("bucket %s belongs to %s, not to %s", p.Bucket, t.Store, p.displayName())
+	case !g.isChosen(v):
+		return closed("%s is a restored or copied state of the store that bucket %s belongs to", p.displayName(), p.Bucket)
+	case t.Identity.Run != p.Identity.Run || t.Probation:
+		return Status{State: StateWaiting, Reason: afterRestart}
+	case p.Clock.Millis() < t.opensAt():
+		reason := afterRestart
+		if t.ID == t.Choice {
+			reason = "the deletions of the store that was chosen before may still be running"
+		}
+		return Status{State: StateWaiting, Reason: reason, Until: t.opensAt()}
+	}
+	return Status{State: StateOpen}
+}
+
+const afterRestart = "the database has restarted or failed over, and its servers need about 25 minutes to rule out that it is a copy"
+
+// displayName names the metadata store for users.
+func (p *Stores) displayName() string {
+	kind, name := p.owner()
+	return kind + " " + name
+}
+
+func (p *Stores) takeOverCommand() string {
+	return "spillway takeover " + cmp.Or(p.Flags, "--aws --table "+p.Table+" --bucket "+p.Bucket)
+}
+
+// elapsed reports whether d has passed since a stored time. A time in the future comes from a wrong clock, and must not stop the gate.
+func (g *Gate) elapsed(since queue.Millis, d time.Duration) bool {
+	return g.stores.Clock.Millis().Sub(since).Abs() >= d
+}

@@ -1,0 +1,99 @@
+package bucketowner
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// DrainTime is how long after the closing of a gate its deletions may still be running.
+	DrainTime = time.Minute
+	// verdictTTL is how long the result of a check is reused. The rest of DrainTime is for the deletion.
+	verdictTTL = 20 * time.Second
+	// keysPerDelete is how many objects a store without bulk deletes can delete in that time.
+	keysPerDelete = 250
+)
+
+// ErrGateClosed is the cause of the error for a call that the gate has refused. Nothing was changed.
+var ErrGateClosed = errors.New("refused by the deletion gate")
+
+// IsOpen reports whether the store may delete. It reuses a recent check. A nil Gate is always open.
+func (g *Gate) IsOpen(ctx context.Context) (bool, error) {
+	if g == nil {
+		return true, nil
+	}
+	v, err := g.recentVerdict(ctx)
+	return err == nil && v.Deletes(), err
+}
+
+func (g *Gate) recentVerdict(ctx context.Context) (*verdict, error) {
+	if v := g.verdict.Load(); v != nil && !g.elapsed(v.at, verdictTTL) {
+		return v, nil
+	}
+	return g.check(ctx)
+}
+
+// Guard returns a store whose Delete and AbortMultipart, and whose Put of a Parquet file, fail with KindFenced and the cause
+// ErrGateClosed unless the gate is open. A nil Gate returns bucket itself.
+func (g *Gate) Guard(bucket blob.Store) blob.Store {
+	if g == nil {
+		return bucket
+	}
+	return &guarded{Store: bucket, gate: g}
+}
+
+type guarded struct {
+	blob.Store
+	gate *Gate
+}
+
+// Delete implements blob.Store.
+func (s *guarded) Delete(ctx context.Context, keys ...string) error {
+	for chunk := range slices.Chunk(keys, keysPerDelete) {
+		if err := s.whileOpen(ctx, func(ctx context.Context) error { return s.Store.Delete(ctx, chunk...) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// AbortMultipart implements blob.Store.
+func (s *guarded) AbortMultipart(ctx context.Context, up blob.Multipart) error {
+	return s.whileOpen(ctx, func(ctx context.Context) error { return s.Store.AbortMultipart(ctx, up) })
+}
+
+// Put implements blob.Store. The key of a Parquet file is the only one that a copy could give to other content.
+func (s *guarded) Put(ctx context.Context, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
+	if strings.HasPrefix(key, blob.PrefixFiles) {
+		if _, err := s.pass(ctx); err != nil {
+			return blob.Info{}, err
+		}
+	}
+	return s.Store.Put(ctx, key, r, want)
+}
+
+// whileOpen calls remove if the gate is open, and cancels it DrainTime after the check began.
+func (s *guarded) whileOpen(ctx context.Context, remove func(context.Context) error) error {
+	v, err := s.pass(ctx)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, v.at.Add(DrainTime).Sub(s.gate.stores.Clock.Millis()))
+	defer cancel()
+	return remove(ctx)
+}
+
+func (s *guarded) pass(ctx context.Context) (*verdict, error) {
+	v, err := s.gate.recentVerdict(ctx)
+	if err == nil && !v.Deletes() {
+		err = &queue.Error{Op: "change bucket", Subject: s.gate.stores.Bucket, Kind: queue.KindFenced, Message: v.Advice(), Err: ErrGateClosed}
+	}
+	return v, err
+}
