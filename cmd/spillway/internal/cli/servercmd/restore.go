@@ -20,8 +20,8 @@ import (
 // RestoreCommand returns `spillway restore`.
 func RestoreCommand(env *app.Env, checkStorage CheckFunc) *cobra.Command {
 	c := &cobra.Command{
-		Use:   "restore BACKUP",
-		Short: "Restore a backup into a new data folder or PostgreSQL database",
+		Use:   "restore [BACKUP]",
+		Short: "Restore a backup, or a stack on AWS to an earlier time",
 		Long: `Restore BACKUP, which is a file, - for standard input, or the s3://BUCKET/PREFIX of a continuous backup. A
 truncated or damaged backup is rejected, and none of it is restored.
 
@@ -66,7 +66,7 @@ Flags and variables override the file.`,
 		}
 		return s.applyBackupStore(c.Flags(), args[0])
 	})
-	return withBackupFlags(env, func(ctx context.Context, r *backupRun) error {
+	withBackupFlags(env, func(ctx context.Context, r *backupRun) error {
 		flags.usesBackup = isBucketURL(r.file)
 		storage, err := sharedStorage(env, c, &flags)
 		switch {
@@ -103,6 +103,7 @@ Flags and variables override the file.`,
 			return restore()
 		})
 	}, local.DefaultDir, c)
+	return withStackRestore(env, c)
 }
 
 // restoreMode holds the flags that apply only to a restore from a bucket into a data folder.

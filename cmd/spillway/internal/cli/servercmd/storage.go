@@ -148,7 +148,7 @@ func (s storageSelection) resolve() (*fleet.Storage, error) {
 	switch {
 	case s.aws:
 		return s.onAWS()
-	case s.fs.Lookup("stack") != nil: // doctor takes the names of AWS resources without --aws
+	case s.fs.Name() == "doctor": // doctor takes the names of AWS resources without --aws
 	case s.explicit("table") && s.table != "":
 		return nil, exit.Usagef("--table: only with --aws")
 	case s.explicit("bucket") && s.bucket.Name != "":
