@@ -22,12 +22,12 @@ func (s *Server) Backup(ctx context.Context, w io.Writer) error { return s.store
 
 // RestoreWithSync is Restore with a replacement for fsync.
 func RestoreWithSync(ctx context.Context, r io.Reader, dir string, sync func(string) error) error {
-	_, err := restorer{sync: sync}.restore(ctx, r, dir)
+	_, err := Restorer{testSync: sync}.Restore(ctx, r, dir)
 	return err
 }
 
 // RestoreFromBucketWithSync is RestoreFromBucket with a replacement for fsync.
 func RestoreFromBucketWithSync(ctx context.Context, bucket BackupBucket, dir string, sync func(string) error) error {
-	_, err := restorer{sync: sync}.restoreFromBucket(ctx, bucket, RestoreOptions{}, dir)
+	_, err := Restorer{testSync: sync}.RestoreFromBucket(ctx, bucket, RestoreOptions{}, dir)
 	return err
 }

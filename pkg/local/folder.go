@@ -86,6 +86,8 @@ type stores struct {
 	repairKeys bool
 	// shipping is nil unless a server has a continuous backup.
 	shipping *shipping
+	// feed, unless nil, receives the changes of the records instead of shipping.
+	feed boltmeta.Feed
 	// incarnation is zero unless a server uses the stores.
 	incarnation primary.Incarnation
 }
@@ -101,7 +103,7 @@ func (s *stores) open(dir string, readOnly bool) (err error) {
 	if s.files, err = fileblob.Open(at.objects, time.Now, fileblob.Options{ReadOnly: readOnly, Volume: s.disk, Logger: s.logger}); err != nil {
 		return err
 	}
-	options := boltmeta.Options{ReadOnly: readOnly, RepairKeys: s.repairKeys, Disk: s.disk, Log: s.logger}
+	options := boltmeta.Options{ReadOnly: readOnly, RepairKeys: s.repairKeys, Disk: s.disk, Log: s.logger, Feed: s.feed}
 	if s.shipping != nil {
 		options.Feed = s.shipping.tracker
 	}

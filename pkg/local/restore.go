@@ -19,7 +19,7 @@ import (
 )
 
 // Restore creates a data folder from a backup, durably. dir must be empty or absent, and is left that way after an
-// error.
+// error. SQS queues and SNS topics continue in new segments: see Restorer.
 //
 // The files are staged in a folder inside dir, because dir may be a mount point. While the staging folder exists, even
 // after this process was killed, no server and no other restore can start on dir.
@@ -27,15 +27,30 @@ import (
 // Errors are Exists if dir is not empty; Corrupt if the backup is damaged or a server would reject its data; and those
 // of r and of the disk.
 func Restore(ctx context.Context, r io.Reader, dir string) (*BackupSummary, error) {
-	return restorer{sync: osfile.Sync}.restore(ctx, r, dir)
+	return Restorer{}.Restore(ctx, r, dir)
 }
 
-// restorer makes fsync replaceable, because a test cannot see its effect in the files.
-type restorer struct {
-	sync func(path string) error
+// Restorer has the options that apply to both kinds of backup. The functions Restore and RestoreFromBucket use its zero value.
+type Restorer struct {
+	// Renew selects the topics that continue in new segments.
+	Renew Renewal
+	// OnRenewed, unless nil, receives the result of that step, after which the restore can still fail. A damaged topic does
+	// not fail the restore, and is reported only here.
+	OnRenewed func(RenewReport)
+
+	// testSync, unless nil, replaces fsync, because a test cannot see its effect in the files.
+	testSync func(path string) error
 }
 
-func (rs restorer) restore(ctx context.Context, r io.Reader, dir string) (sum *BackupSummary, err error) {
+func (rs Restorer) sync(path string) error {
+	if rs.testSync != nil {
+		return rs.testSync(path)
+	}
+	return osfile.Sync(path)
+}
+
+// Restore is the function Restore with the Restorer's options.
+func (rs Restorer) Restore(ctx context.Context, r io.Reader, dir string) (sum *BackupSummary, err error) {
 	err = rs.create(ctx, dir, func(stage string) (err error) {
 		sum, err = unpack(ctx, r, stage)
 		return err
@@ -47,7 +62,7 @@ func (rs restorer) restore(ctx context.Context, r io.Reader, dir string) (sum *B
 }
 
 // create makes dir a data folder with the files that fill writes into an empty staging folder. fill need not sync them.
-func (rs restorer) create(ctx context.Context, dir string, fill func(stage string) error) (err error) {
+func (rs Restorer) create(ctx context.Context, dir string, fill func(stage string) error) (err error) {
 	dir = filepath.Clean(dir)
 	if err := checkEmpty(dir, ""); err != nil {
 		return err
@@ -120,13 +135,22 @@ func missingFolders(dir string) []string {
 	return append([]string{dir}, missingFolders(filepath.Dir(dir))...)
 }
 
-// finish opens a staged folder once as a server would, and makes it durable.
-func (rs restorer) finish(ctx context.Context, dir string) error {
-	opened := new(stores)
-	if err := errors.Join(opened.open(dir, false), opened.close()); err != nil {
+// finish opens a staged folder once as a server would, renews its segments, and makes it durable.
+func (rs Restorer) finish(ctx context.Context, dir string) error {
+	changes := bucketbackup.NewTracker(time.Now)
+	opened := &stores{feed: changes}
+	var report RenewReport
+	err := opened.open(dir, false)
+	if err == nil {
+		report, err = rs.Renew.apply(ctx, opened)
+	}
+	if err := errors.Join(err, opened.close()); err != nil {
 		return err
 	}
-	if err := bucketbackup.FinishRestore(dir); err != nil {
+	if rs.OnRenewed != nil {
+		rs.OnRenewed(report)
+	}
+	if err := bucketbackup.FinishRestore(dir, changes); err != nil {
 		return err
 	}
 	return filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
@@ -175,7 +199,7 @@ func createFile(path string, modified time.Time, content io.Reader) error {
 
 // moveUp moves the parts of a data folder from stage to dir. It returns the new paths of the parts that it moved, even
 // with an error.
-func (rs restorer) moveUp(stage, dir string) (moved []string, _ error) {
+func (rs Restorer) moveUp(stage, dir string) (moved []string, _ error) {
 	if err := checkEmpty(dir, stageName); err != nil { // hours may have passed
 		return nil, err
 	}

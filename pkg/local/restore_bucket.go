@@ -3,7 +3,6 @@ package local
 import (
 	"context"
 
-	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/internal/store/bucketbackup"
 )
 
@@ -32,10 +31,11 @@ func RestoreFromBucket(ctx context.Context, bucket BackupBucket, want RestoreSel
 
 // RestoreFromBucketWithOptions is RestoreFromBucket with further options.
 func RestoreFromBucketWithOptions(ctx context.Context, bucket BackupBucket, o RestoreOptions, dir string) (Restored, error) {
-	return restorer{sync: osfile.Sync}.restoreFromBucket(ctx, bucket, o, dir)
+	return Restorer{}.RestoreFromBucket(ctx, bucket, o, dir)
 }
 
-func (rs restorer) restoreFromBucket(ctx context.Context, bucket BackupBucket, o RestoreOptions, dir string) (restored Restored, err error) {
+// RestoreFromBucket is RestoreFromBucketWithOptions with the Restorer's options.
+func (rs Restorer) RestoreFromBucket(ctx context.Context, bucket BackupBucket, o RestoreOptions, dir string) (restored Restored, err error) {
 	err = rs.create(ctx, dir, func(stage string) (err error) {
 		restored, err = bucketbackup.Restore(ctx, bucket, o, stage)
 		return err

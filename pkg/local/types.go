@@ -6,6 +6,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/lib/backup"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -103,6 +104,10 @@ type (
 	FindingKind = fsck.Kind
 	// BackupSummary has the time and size of a backup.
 	BackupSummary = backup.Summary
+	// RenewReport counts the Topics that a restore has given new segments, and lists those that are too Damaged for that.
+	RenewReport = scale.RenewReport
+	// DamagedTopic names a Topic that a restore could not give new segments, and the Reason.
+	DamagedTopic = scale.DamagedTopic
 	// MeterSnapshot counts store operations.
 	MeterSnapshot = meter.Snapshot
 	// MeterRow counts the store operations of one kind.

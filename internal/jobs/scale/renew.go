@@ -31,7 +31,7 @@ type RenewReport struct {
 	Damaged []DamagedTopic `json:"damaged,omitempty"`
 }
 
-// DamagedTopic is a topic that Renew has skipped, with the reason.
+// DamagedTopic is a topic that Renew has skipped, with the reason. Topic is empty if the damage hides the names of topics.
 type DamagedTopic struct {
 	Topic  string `json:"topic"`
 	Reason string `json:"reason"`
@@ -48,6 +48,10 @@ func (s *Service) Renew(ctx context.Context, all bool) (report RenewReport, _ er
 	// The names are listed first, so that a topic that is renamed during the work is neither missed nor renewed twice.
 	var names []*record.Name
 	for item, err := range meta.Items(ctx, s.Meta, meta.Range{PK: record.NamespacePK, IncludeDamaged: true}) {
+		if queue.Is(err, queue.KindCorrupt) {
+			report.Damaged = append(report.Damaged, DamagedTopic{Reason: "the list of topics cannot be read to its end: " + err.Error()})
+			break
+		}
 		if err != nil {
 			return report, err
 		}
@@ -70,7 +74,7 @@ func (s *Service) Renew(ctx context.Context, all bool) (report RenewReport, _ er
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
-			case queue.Is(err, queue.KindCorrupt):
+			case queue.Is(err, queue.KindCorrupt), queue.Is(err, queue.KindInvalid): // Invalid: the format level's record is lost
 				report.Damaged = append(report.Damaged, DamagedTopic{name.Name, err.Error()})
 			case err != nil:
 				return err

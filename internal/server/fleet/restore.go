@@ -32,7 +32,8 @@ const (
 	recordsPerPage = 1000
 )
 
-// Source restores a backup into the empty folder dir, as local.Restore and local.RestoreFromBucket do.
+// Source restores a backup into the empty folder dir, as local.Restore and local.RestoreFromBucket do. That includes
+// the renewal of segments, so a database never has the restored records without it.
 type Source func(ctx context.Context, dir string) error
 
 // RestoreOptions configure Restore. The zero value is ready to use.

@@ -289,7 +289,7 @@ func restore(t *testing.T, bucket *memoryBucket, want Selection) (map[string]str
 func restoreFolder(t *testing.T, bucket Bucket, o RestoreOptions) (dir string) {
 	dir = t.TempDir()
 	must(Restore(t.Context(), bucket, o, dir))
-	must(0, FinishRestore(dir))
+	must(0, FinishRestore(dir, NewTracker(time.Now)))
 	return dir
 }
 

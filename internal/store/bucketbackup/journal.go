@@ -56,6 +56,14 @@ func (j *journal) load() (*index, cut) {
 	return x, pending
 }
 
+// appendRecords appends the changed records in the form in which load returns them as pending.
+func (c *cut) appendRecords(entries []byte) []byte {
+	for key, value := range c.records {
+		entries = appendRecord(entries, key, value)
+	}
+	return entries
+}
+
 func encodeBlock(entries []byte) []byte {
 	header := binary.LittleEndian.AppendUint32(nil, uint32(len(entries)))
 	return append(binary.LittleEndian.AppendUint32(header, checksum(JournalName, entries)), entries...)

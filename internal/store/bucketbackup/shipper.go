@@ -139,10 +139,7 @@ func (s *Shipper) SaveCheckpoint() error {
 		v.index.schedule.changedAt = 1 // an early snapshot shows whether they have been repaired
 	}
 	// Shipping the deferred changes instead would make a folder outdated that was restored from the idle server.
-	entries := v.index.encode()
-	for key, value := range pending.records {
-		entries = appendRecord(entries, key, value)
-	}
+	entries := pending.appendRecords(v.index.encode())
 	maps.Copy(pending.created, v.postponed)
 	for _, key := range slices.AppendSeq(v.retryable(), maps.Keys(pending.created)) {
 		entries = appendEntry(entries, pendingObject, key)

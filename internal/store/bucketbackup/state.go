@@ -134,12 +134,24 @@ func ForgetCommit(dir string) error {
 	return s.save(dir)
 }
 
-// FinishRestore lets a restored folder continue the log without a snapshot. Call it after the last change of the folder's files,
-// which must not have changed any record since Restore.
-func FinishRestore(dir string) error {
+// FinishRestore lets a restored folder continue the log without a snapshot. Call it after the last change of the folder's files.
+// changes must have been the Feed of every write to the records since Restore. The folder's first cut then ships those writes.
+func FinishRestore(dir string, changes *Tracker) error {
 	s, err := loadState(dir)
-	if err != nil || s.Checkpoint.Snapshot == 0 {
+	pending, complete := changes.take()
+	if err != nil || s.Checkpoint.Snapshot == 0 || !complete {
 		return err
+	}
+	if len(pending.records) > 0 {
+		j := journal{dir: dir}
+		x, _ := j.load()
+		if j.size != s.Checkpoint.JournalBytes {
+			return nil // the index cannot be read, so a snapshot must follow
+		}
+		if err := j.rewrite(pending.appendRecords(x.encode())); err != nil {
+			return err
+		}
+		s.Checkpoint.JournalBytes = j.size
 	}
 	s.Checkpoint.Fingerprint = Fingerprint(dir)
 	return s.save(dir)

@@ -69,11 +69,13 @@ type backupResult struct {
 	*backup.Summary
 }
 
-func (r *backupRun) printSummary(w io.Writer, verb string, b backupResult) error {
-	return r.PrintResult(w, b, func() string {
-		return fmt.Sprintf("%s %s to %s: %s, %s, as of %s\n",
-			verb, b.From, b.To, render.Plural(b.Files, "file"), units.FormatBytes(float64(b.Bytes)), b.Created.Local().Format(time.RFC3339))
-	})
+func (r *backupRun) printSummary(w io.Writer, b backupResult) error {
+	return r.PrintResult(w, b, func() string { return b.describe("backed up") })
+}
+
+func (b backupResult) describe(verb string) string {
+	return fmt.Sprintf("%s %s to %s: %s, %s, as of %s\n",
+		verb, b.From, b.To, render.Plural(b.Files, "file"), units.FormatBytes(float64(b.Bytes)), b.Created.Local().Format(time.RFC3339))
 }
 
 // BackupCommand returns `spillway backup`.
@@ -197,7 +199,7 @@ func runBackup(ctx context.Context, env *app.Env, r *backupRun, create backupSou
 		if statErr == nil && earlier.Mode().IsRegular() && earlier.Size() > 0 {
 			env.Notify("replaced the earlier backup in %s, which was written at %s", r.file, earlier.ModTime().Format(time.RFC3339))
 		}
-		return r.printSummary(env.Stdout, "backed up", done)
+		return r.printSummary(env.Stdout, done)
 	}
 	if f, ok := env.Stdout.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
@@ -207,7 +209,7 @@ func runBackup(ctx context.Context, env *app.Env, r *backupRun, create backupSou
 	if err := write(env.Stdout); err != nil {
 		return err
 	}
-	return r.printSummary(env.Stderr, "backed up", done)
+	return r.printSummary(env.Stderr, done)
 }
 
 // saveBackup writes to a temporary file and renames it once it is complete and durable. It writes directly to a device

@@ -64,7 +64,7 @@ func verifyBackup(ctx context.Context, env *app.Env, c *cobra.Command, checkStor
 	if _, err := sharedStorage(env, c, &f.storage); err != nil { // reads the variables of the bucket's store
 		return err
 	}
-	source, err := openRestoreSource(ctx, env, c.Flags(), r, &f.storage, f.verify.point, restoreMode{allowMissing: true})
+	source, err := openRestoreSource(ctx, env, c.Flags(), r, &f.storage, f.verify.point, restoreMode{allowMissing: true, verifyOnly: true})
 	if err != nil {
 		return err
 	}

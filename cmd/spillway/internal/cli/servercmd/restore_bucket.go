@@ -22,6 +22,7 @@ type bucketSource struct {
 	want     local.RestoreSelection
 	mode     restoreMode
 	restored local.Restored
+	renewed  local.RenewReport
 	// missing has the objects and files that the restore has skipped, and findings has their effects.
 	missing  []string
 	findings []*fsck.Finding
@@ -36,7 +37,7 @@ func (s *bucketSource) restore(ctx context.Context, dir string) (err error) {
 			s.missing = append(s.missing, name)
 		}
 	}
-	s.restored, err = local.RestoreFromBucketWithOptions(stall.CountDownloads(ctx, &s.run.copied), s.bucket, options, dir)
+	s.restored, err = s.mode.restorer(&s.renewed).RestoreFromBucket(stall.CountDownloads(ctx, &s.run.copied), s.bucket, options, dir)
 	slices.Sort(s.missing)
 	return err
 }
@@ -60,24 +61,32 @@ func (s *bucketSource) stateTime() time.Time { return s.restored.Time.Time() }
 
 // bucketRestoreResult is the JSON output of a restore from a bucket.
 type bucketRestoreResult struct {
-	From        string          `json:"from"`
-	To          string          `json:"to"`
-	Time        string          `json:"time"`
-	LastShipped string          `json:"last_shipped"`
-	Generation  string          `json:"generation"`
-	Warning     string          `json:"warning"`
-	Drill       bool            `json:"drill,omitempty"`
-	Missing     []string        `json:"missing,omitempty"`
-	Findings    []*fsck.Finding `json:"findings,omitempty"`
+	From        string            `json:"from"`
+	To          string            `json:"to"`
+	Time        string            `json:"time"`
+	LastShipped string            `json:"last_shipped"`
+	Generation  string            `json:"generation"`
+	Warning     string            `json:"warning"`
+	NewSegments local.RenewReport `json:"new_segments"`
+	Drill       bool              `json:"drill,omitempty"`
+	Missing     []string          `json:"missing,omitempty"`
+	Findings    []*fsck.Finding   `json:"findings,omitempty"`
 }
 
 func (s *bucketSource) printRestored(w io.Writer, to string) error {
 	r := bucketRestoreResult{
 		From: s.run.file, To: to, Generation: s.restored.Generation, Drill: s.mode.drill, Missing: s.missing, Findings: s.findings,
 		Time: formatRestoreTime(s.stateTime()), LastShipped: formatRestoreTime(s.restored.LastShipped.Time()),
+		NewSegments: s.renewed,
 	}
-	r.Warning = "messages produced after " + r.Time + " are lost, and their IDs will be reused; " +
-		"messages acknowledged after that time are delivered again"
+	reuse := ", and their IDs will be reused"
+	switch {
+	case s.mode.newSegments && len(s.renewed.Damaged) == 0:
+		reuse = ""
+	case s.renewed.Topics > 0:
+		reuse += " except in topics with new segments"
+	}
+	r.Warning = "messages produced after " + r.Time + " are lost" + reuse + "; messages acknowledged after that time are delivered again"
 	return s.run.PrintResult(w, r, func() string {
 		var b strings.Builder
 		for _, name := range r.Missing {
@@ -85,6 +94,7 @@ func (s *bucketSource) printRestored(w io.Writer, to string) error {
 		}
 		fmt.Fprintf(&b, "restored %s to %s as of %s\nthe last time that was shipped is %s (%s)\n%s\n",
 			r.From, r.To, r.Time, r.LastShipped, render.RelativeTime(ageOf(s.restored.LastShipped.Time())), r.Warning)
+		b.WriteString(describeRenewal(s.renewed))
 		if r.Drill {
 			fmt.Fprintf(&b, "this is a drill: a server on %s never ships to %s\n", r.To, r.From)
 		}

@@ -78,7 +78,7 @@ func openRestoreSource(
 	if err := rejectFlags(fs, "only with a backup in a bucket", "time", "generation"); err != nil {
 		return nil, err
 	}
-	source := &fileSource{run: r, in: env.Stdin}
+	source := &fileSource{run: r, mode: mode, in: env.Stdin}
 	if r.file != "-" {
 		var err error
 		if source.file, err = os.Open(r.file); err != nil {
@@ -105,11 +105,13 @@ func rejectFlags(fs *pflag.FlagSet, reason string, names ...string) error {
 
 // fileSource is a backup in a file or on standard input.
 type fileSource struct {
-	run *backupRun
-	in  io.Reader
+	run  *backupRun
+	mode restoreMode
+	in   io.Reader
 	// file is nil for standard input.
-	file *os.File
-	sum  *backup.Summary
+	file    *os.File
+	sum     *backup.Summary
+	renewed local.RenewReport
 }
 
 func (s *fileSource) restore(ctx context.Context, dir string) (err error) {
@@ -121,14 +123,18 @@ func (s *fileSource) restore(ctx context.Context, dir string) (err error) {
 		_, err := io.Copy(io.MultiWriter(s.run, feed), s.in)
 		feed.CloseWithError(err)
 	}()
-	s.sum, err = local.Restore(ctx, piped, dir)
+	s.sum, err = s.mode.restorer(&s.renewed).Restore(ctx, piped, dir)
 	return errors.Join(err, piped.Close())
 }
 
 func (s *fileSource) stateTime() time.Time { return s.sum.Created }
 
 func (s *fileSource) printRestored(w io.Writer, to string) error {
-	return s.run.printSummary(w, "restored", backupResult{s.run.file, to, s.sum})
+	r := struct {
+		backupResult
+		NewSegments local.RenewReport `json:"new_segments"`
+	}{backupResult{s.run.file, to, s.sum}, s.renewed}
+	return s.run.PrintResult(w, r, func() string { return r.describe("restored") + describeRenewal(s.renewed) })
 }
 
 func (s *fileSource) close() {
