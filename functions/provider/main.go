@@ -11,19 +11,20 @@ import (
 
 	"github.com/spillway-mq/spillway/functions/internal/host"
 	"github.com/spillway-mq/spillway/functions/internal/provider"
+	"github.com/spillway-mq/spillway/internal/config/stacks"
 )
 
 func main() {
 	config, err := host.FromEnvironment("provider", os.Getenv)
-	var p *provider.Provider
+	var p *stacks.Provider
 	if err == nil {
 		p, err = provider.New(config, func(c host.Config) (*host.Host, error) { return host.Open(c, os.Stdout) })
 	}
-	responder := provider.Responder{Client: config.AWS.HTTPClient, Logger: config.Logger(os.Stdout)}
-	lambda.Start(func(ctx context.Context, e provider.Event) error {
-		return responder.Serve(ctx, e, func(ctx context.Context) (provider.Result, error) {
+	responder := stacks.Responder{Client: config.AWS.HTTPClient, Logger: config.Logger(os.Stdout)}
+	lambda.Start(func(ctx context.Context, e stacks.Event) error {
+		return responder.Serve(ctx, e, func(ctx context.Context) (stacks.Result, error) {
 			if err != nil { // unlike the other functions, this one must start, or the stack would wait for an hour
-				return provider.Result{}, err
+				return stacks.Result{}, err
 			}
 			return p.Handle(ctx, e)
 		})

@@ -23,10 +23,10 @@ import (
 
 	"github.com/spillway-mq/spillway/functions/internal/cloudtest"
 	"github.com/spillway-mq/spillway/functions/internal/host"
-	"github.com/spillway-mq/spillway/functions/internal/provider"
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/aws/preset"
+	"github.com/spillway-mq/spillway/internal/config/stacks"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -241,7 +241,7 @@ func TestProviderFitsLowestMaxMemory_Slow(t *testing.T) {
 	for i := range 100 {
 		text = fmt.Appendf(text, "  t%d: {subscriptions: {s: {trigger: {function: bill}}}}\n", i)
 	}
-	f.invoke(buildFunction(t, "provider"), provider.Event{
+	f.invoke(buildFunction(t, "provider"), stacks.Event{
 		RequestType: "Create", RequestID: "1", ResponseURL: cloudFormation.URL, LogicalResourceID: "Topics",
 		StackID:            "arn:aws:cloudformation:us-east-1:000000000000:stack/Shop/1",
 		ResourceProperties: map[string]any{"Declarations": string(text), "SkipFunctionCheck": "true"},

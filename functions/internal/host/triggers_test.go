@@ -22,6 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/functions/internal/provider"
 	"github.com/spillway-mq/spillway/functions/internal/targethost"
 	stack "github.com/spillway-mq/spillway/internal/aws/event"
+	"github.com/spillway-mq/spillway/internal/config/stacks"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -162,7 +163,7 @@ func (a *account) declare(d declarations) {
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	e := provider.Event{
+	e := stacks.Event{
 		StackID: "arn:aws:cloudformation:eu-west-1:000000000000:stack/Shop/1", LogicalResourceID: "Triggers", PhysicalResourceID: a.version,
 		ResourceProperties: map[string]any{"Declarations": string(d), "SkipFunctionCheck": "true"},
 	}

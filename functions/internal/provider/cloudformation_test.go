@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/spillway-mq/spillway/functions/internal/provider"
+	"github.com/spillway-mq/spillway/internal/config/stacks"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
@@ -44,7 +44,7 @@ type stack struct {
 	// retain skips the cleanup of replaced versions after a success, as UpdateReplacePolicy: Retain does. repeat sends each event twice.
 	retain, repeat bool
 	// handle delivers an event. order arranges logical IDs, which have no dependencies.
-	handle  func(provider.Event) (provider.Result, error)
+	handle  func(stacks.Event) (stacks.Result, error)
 	order   func([]string)
 	notices []string
 }
@@ -53,13 +53,13 @@ func (d *deployment) stack(name string) *stack {
 	return &stack{deployment: d, name: name, resources: map[string]instance{}, generation: 1, handle: d.invoke, order: func([]string) {}}
 }
 
-func (d *deployment) invoke(e provider.Event) (provider.Result, error) {
+func (d *deployment) invoke(e stacks.Event) (stacks.Result, error) {
 	defer time.Sleep(3 * time.Second) // for the cache of the administrator's API
 	return d.start(d.deps.Meta).Handle(d.t.Context(), e)
 }
 
-func (s *stack) event(kind, logicalID string, i instance) provider.Event {
-	return provider.Event{
+func (s *stack) event(kind, logicalID string, i instance) stacks.Event {
+	return stacks.Event{
 		RequestType: kind, StackID: fmt.Sprintf("arn:aws:cloudformation:eu-west-1:111122223333:stack/%s/%d", s.name, s.generation),
 		RequestID: time.Now().String(), LogicalResourceID: logicalID, PhysicalResourceID: i.physicalID, ResourceProperties: i.properties,
 	}
@@ -234,7 +234,7 @@ var errStopped = errors.New("the process has stopped")
 func (s *stack) stopAfter(n int64) (stopped *bool) {
 	stopped, store := new(bool), &stoppingStore{Store: s.deps.Meta}
 	store.left.Store(n)
-	s.handle = func(e provider.Event) (provider.Result, error) {
+	s.handle = func(e stacks.Event) (stacks.Result, error) {
 		defer time.Sleep(3 * time.Second)
 		ctx, cancel := context.WithCancel(s.t.Context())
 		defer cancel()
@@ -245,7 +245,7 @@ func (s *stack) stopAfter(n int64) (stopped *bool) {
 		result, err := s.start(store).Handle(ctx, e)
 		if ctx.Err() != nil {
 			*stopped, s.handle = true, s.invoke
-			return provider.Result{}, errStopped
+			return stacks.Result{}, errStopped
 		}
 		return result, err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/functions/internal/provider"
 	"github.com/spillway-mq/spillway/internal/aws/event"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
+	"github.com/spillway-mq/spillway/internal/config/stacks"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
@@ -61,11 +62,15 @@ func inDeployment(t *testing.T, test func(*testing.T, *deployment)) {
 func newDeployment(t *testing.T, store meta.Store) *deployment {
 	d := &deployment{t: t, deps: system.Deps{Meta: store, Blob: memblob.New(t, time.Now, memblob.Options{}), IDs: seed.IDs(t)}}
 	d.must(record.InitFormatLevel(t.Context(), d.deps.Meta, d.deps.IDs))
-	sys := system.New(d.deps)
-	d.sys = sys
-	d.api = rest.New(sys, rest.Deps{SQS: snsapi.ForConfiguration(sys, "111122223333")})
-	d.Client = reconcile.NewClient(d.api)
+	d.connect()
 	return d
+}
+
+// connect gives the administrator a new process on the stores.
+func (d *deployment) connect() {
+	d.sys = system.New(d.deps)
+	d.api = rest.New(d.sys, rest.Deps{SQS: snsapi.ForConfiguration(d.sys, "111122223333")})
+	d.Client = reconcile.NewClient(d.api)
 }
 
 func (d *deployment) must(err error) {
@@ -90,7 +95,7 @@ func (d *deployment) Do(r *http.Request) (*http.Response, error) {
 }
 
 // start returns a new instance of the function.
-func (d *deployment) start(store meta.Store) *provider.Provider {
+func (d *deployment) start(store meta.Store) *stacks.Provider {
 	d.t.Helper()
 	env := map[string]string{
 		"SPILLWAY_TABLE": "table", "SPILLWAY_BUCKET": "bucket", "AWS_REGION": "eu-west-1", "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",

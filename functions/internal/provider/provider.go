@@ -1,146 +1,27 @@
-// Package provider implements the CloudFormation resource Custom::SpillwayDeclarations, which takes the declarations of a
-// server's configuration file. Package reconcile parses and applies them. This package makes that reversible.
-//
-// Every Create or Update makes a new version of the resource, with its own physical ID, so that CloudFormation deletes the
-// version that has lost once it knows the outcome (lifecycle.go). A version adds a layer to the claim of each of its items, with
-// the values that it has overwritten (apply.go, tracker.go). Rollback, cleanup and removal all release the layers of one version
-// (release.go, layers.go).
-//
-// Invariants:
-//   - A dry run precedes every change, so an invalid declaration changes nothing.
-//   - A layer is stored before its item is changed, and deleted after the item is restored. So every event can be
-//     repeated, and the rollback of an interrupted one finds what it has done.
-//   - Releasing reads only the claims, and validates no declaration, so it is never refused.
+// Package provider wires package stacks, which implements the CloudFormation resource Custom::SpillwayDeclarations, to the host of a
+// Lambda function. The tests of the resource are here, so that they run it as it is deployed.
 package provider
 
 import (
-	"context"
-	"errors"
-	"fmt"
 	"log/slog"
-	"net/http"
-	"time"
-
-	dynamodb "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/spillway-mq/spillway/functions/internal/host"
 	"github.com/spillway-mq/spillway/functions/internal/targethost"
-	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
-	"github.com/spillway-mq/spillway/internal/features/trigger"
-	"github.com/spillway-mq/spillway/internal/lib/backoff"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
-	"github.com/spillway-mq/spillway/internal/transport/snsapi"
-	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/internal/config/stacks"
 )
-
-const (
-	// maxAttempts limits how often an event is handled while a store or Lambda is unavailable.
-	maxAttempts = 6
-	// permissionDelay is how long IAM may take to apply the permission that the same deployment has given for a function.
-	permissionDelay = 20 * time.Second
-)
-
-// Provider handles the events of one deployment's resources.
-type Provider struct {
-	host    *host.Host
-	api     http.Handler
-	client  *client.Client
-	account reconcile.Account
-	options reconcile.Options
-}
 
 // New returns a provider on the host that open returns.
-func New(c host.Config, open func(host.Config) (*host.Host, error)) (*Provider, error) {
+func New(c host.Config, open func(host.Config) (*host.Host, error)) (*stacks.Provider, error) {
 	c.Targets = targethost.Hooks(c, slog.New(slog.DiscardHandler)) // consume reports an invalid webhookAllow
-	c.Targets.Check = awaitingPermission(c.Targets.Check)
+	c.Targets.Check = stacks.AwaitingPermission(c.Targets.Check)
 	h, err := open(c)
 	if err != nil {
 		return nil, err
 	}
-	aws := snsapi.ForConfiguration(h.System, c.Account)
-	aws.NoDispatchers = false
-	p := &Provider{
-		host:    h,
-		api:     rest.New(h.System, rest.Deps{SQS: aws, Caller: func(ctx context.Context) string { return requestOf(ctx).caller }}),
-		account: reconcile.Account{ID: c.Account, Region: c.AWS.Region, Strict: c.StrictAccount},
-		options: reconcile.Options{Retention: c.Retention, MaxBacklogBytes: c.MaxBacklogBytes, CheckTrigger: c.Targets.Check},
-	}
-	p.client = reconcile.NewClient(p.api)
-	return p, nil
-}
-
-// request is what the in-process API and the validation of targets know about an event.
-type request struct {
-	// caller identifies the resource in the audit trail.
-	caller            string
-	skipFunctionCheck bool
-	// restoring is set while a trigger gets back a target that it had before, which needs no validation.
-	restoring bool
-}
-
-type requestKey struct{}
-
-func requestOf(ctx context.Context) request {
-	r, _ := ctx.Value(requestKey{}).(request)
-	return r
-}
-
-// Result is the outcome of an event that has succeeded.
-type Result struct {
-	// Version is the resource's physical ID from now on.
-	Version string
-	// Notices name what was kept, deferred or not restored.
-	Notices []string
-}
-
-// Handle creates, updates or deletes a resource.
-func (p *Provider) Handle(ctx context.Context, e Event) (_ Result, err error) {
-	if err := e.validate(); err != nil {
-		return Result{}, err
-	}
-	ctx = context.WithValue(ctx, requestKey{}, request{caller: e.StackID + " " + e.LogicalResourceID})
-	op := p.newOperation(e)
-	retry := backoff.Retry{Limit: maxAttempts, Delay: backoff.RateLimit, Jitter: op.claims.ids.Jitter}
-	var version string
-	for range retry.Attempts(ctx) {
-		version, err = op.run(ctx)
-		// `spillway undeploy --delete-data` deletes the table before the stack.
-		if _, gone := errors.AsType[*dynamodb.ResourceNotFoundException](err); gone && e.RequestType == "Delete" {
-			return Result{Version: e.givenVersion()}, nil
-		}
-		if exit.CodeOf(err) != exit.Unavailable && !queue.Is(err, queue.KindConflict) {
-			break
-		}
-	}
-	if err != nil {
-		return Result{}, err
-	}
-	return Result{version, sortedSet(op.notices)}, nil
-}
-
-// awaitingPermission wraps the validation of a trigger's target. It repeats the rejected dry run of a function for a while.
-func awaitingPermission(check func(context.Context, trigger.Config) error) func(context.Context, trigger.Config) error {
-	return func(ctx context.Context, c trigger.Config) error {
-		if requestOf(ctx).restoring {
-			return nil
-		}
-		if c.Function == "" && !c.SNS.Lambda {
-			return check(ctx, c)
-		}
-		if requestOf(ctx).skipFunctionCheck {
-			return nil
-		}
-		const pause = 2 * time.Second
-		for waited := time.Duration(0); ; waited += pause {
-			err := check(ctx, c)
-			if !queue.Is(err, queue.KindInvalid) || waited >= permissionDelay {
-				return err
-			}
-			if err := backoff.Sleep(ctx, pause); err != nil {
-				return fmt.Errorf("wait for the permission to invoke a function: %w", err)
-			}
-		}
-	}
+	return stacks.New(stacks.Deps{
+		System: h.System, Logger: h.Logger,
+		Account: reconcile.Account{ID: c.Account, Region: c.AWS.Region, Strict: c.StrictAccount},
+		Options: reconcile.Options{Retention: c.Retention, MaxBacklogBytes: c.MaxBacklogBytes, CheckTrigger: c.Targets.Check},
+	}), nil
 }

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/functions/internal/provider"
+	"github.com/spillway-mq/spillway/internal/config/stacks"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
@@ -45,11 +45,11 @@ const updateEvent = `{"RequestType":"Update","RequestId":"r1","ResponseURL":"htt
 "StackId":"arn:aws:cloudformation:eu-west-1:111122223333:stack/Shop/1","ResourceType":"Custom::SpillwayDeclarations","ServiceToken":"arn",
 "LogicalResourceId":"Topics","PhysicalResourceId":"earlier","ResourceProperties":{"Declarations":[1]},"OldResourceProperties":{}}`
 
-type handler = func(context.Context) (provider.Result, error)
+type handler = func(context.Context) (stacks.Result, error)
 
-func serve(t *testing.T, bucket *responseBucket, change func(*provider.Event), handle handler) error {
+func serve(t *testing.T, bucket *responseBucket, change func(*stacks.Event), handle handler) error {
 	t.Helper()
-	var e provider.Event
+	var e stacks.Event
 	if err := json.Unmarshal([]byte(updateEvent), &e); err != nil {
 		t.Fatal(err)
 	}
@@ -58,14 +58,14 @@ func serve(t *testing.T, bucket *responseBucket, change func(*provider.Event), h
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
-	err := provider.Responder{Client: bucket, Logger: slog.New(slog.DiscardHandler)}.Serve(ctx, e, handle)
+	err := stacks.Responder{Client: bucket, Logger: slog.New(slog.DiscardHandler)}.Serve(ctx, e, handle)
 	if ctx.Err() != nil {
 		t.Error("Lambda would have stopped the function")
 	}
 	return err
 }
 
-func succeed(context.Context) (provider.Result, error) { return provider.Result{}, nil }
+func succeed(context.Context) (stacks.Result, error) { return stacks.Result{}, nil }
 
 func TestEveryPathResponds(t *testing.T) {
 	const ids = `"RequestId":"r1","StackId":"arn:aws:cloudformation:eu-west-1:111122223333:stack/Shop/1","LogicalResourceId":"Topics","PhysicalResourceId":"earlier"}`
@@ -74,14 +74,14 @@ func TestEveryPathResponds(t *testing.T) {
 		defer close(released)
 		for want, handle := range map[string]handler{
 			`{"Status":"SUCCESS","RequestId"`: succeed,
-			`"SUCCESS","Reason":"kept a; kept b"`: func(context.Context) (provider.Result, error) {
-				return provider.Result{Notices: []string{"kept a", "kept b"}}, nil
+			`"SUCCESS","Reason":"kept a; kept b"`: func(context.Context) (stacks.Result, error) {
+				return stacks.Result{Notices: []string{"kept a", "kept b"}}, nil
 			},
-			`"FAILED","Reason":"no such topic"`:              func(context.Context) (provider.Result, error) { return provider.Result{}, errors.New("no such topic") },
-			`"FAILED","Reason":"an internal error`:           func(context.Context) (provider.Result, error) { panic("bug") },
-			`"FAILED","Reason":"the provider ran out of tim`: func(context.Context) (provider.Result, error) { <-released; return provider.Result{}, nil },
-			`... (the function's log has the rest)"`: func(context.Context) (provider.Result, error) {
-				return provider.Result{}, errors.New(strings.Repeat("ü<", 4096))
+			`"FAILED","Reason":"no such topic"`:              func(context.Context) (stacks.Result, error) { return stacks.Result{}, errors.New("no such topic") },
+			`"FAILED","Reason":"an internal error`:           func(context.Context) (stacks.Result, error) { panic("bug") },
+			`"FAILED","Reason":"the provider ran out of tim`: func(context.Context) (stacks.Result, error) { <-released; return stacks.Result{}, nil },
+			`... (the function's log has the rest)"`: func(context.Context) (stacks.Result, error) {
+				return stacks.Result{}, errors.New(strings.Repeat("ü<", 4096))
 			},
 		} {
 			bucket := &responseBucket{failures: []int{0, http.StatusServiceUnavailable}}
@@ -97,8 +97,8 @@ func TestEveryPathResponds(t *testing.T) {
 func TestFailedCreationHasPhysicalID(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		bucket := new(responseBucket)
-		err := serve(t, bucket, func(e *provider.Event) { e.RequestType, e.PhysicalResourceID = "Create", "" },
-			func(context.Context) (provider.Result, error) { return provider.Result{}, io.EOF })
+		err := serve(t, bucket, func(e *stacks.Event) { e.RequestType, e.PhysicalResourceID = "Create", "" },
+			func(context.Context) (stacks.Result, error) { return stacks.Result{}, io.EOF })
 		contains(t, fmt.Sprint(err, bucket.bodies), `"PhysicalResourceId":"111122223333/Shop/Topics#`)
 	})
 }
@@ -112,6 +112,6 @@ func TestUnsentResponseIsAnErrorWithoutTheURL(t *testing.T) {
 				t.Errorf("the error has the signature: %v", err)
 			}
 		}
-		contains(t, serve(t, new(responseBucket), func(e *provider.Event) { e.ResponseURL = "" }, succeed), "no valid ResponseURL")
+		contains(t, serve(t, new(responseBucket), func(e *stacks.Event) { e.ResponseURL = "" }, succeed), "no valid ResponseURL")
 	})
 }

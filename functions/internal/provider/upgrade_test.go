@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/functions/internal/cloudtest"
-	"github.com/spillway-mq/spillway/functions/internal/provider"
+	"github.com/spillway-mq/spillway/internal/config/stacks"
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/tests/support/process"
@@ -23,9 +23,9 @@ import (
 const earlierCommit = "3e6aa3fd9b1b91a79fd3939e3ec6b59652a219a0"
 
 // startEarlier runs that provider under a stand-in for Lambda's runtime API, and returns a function that sends it an event.
-func startEarlier(t *testing.T, binary string, cloud *cloudtest.Cloud) func(provider.Event) (provider.Result, error) {
+func startEarlier(t *testing.T, binary string, cloud *cloudtest.Cloud) func(stacks.Event) (stacks.Result, error) {
 	type response struct{ Status, Reason, PhysicalResourceID string }
-	events, responses, mux := make(chan provider.Event), make(chan response, 1), http.NewServeMux()
+	events, responses, mux := make(chan stacks.Event), make(chan response, 1), http.NewServeMux()
 	mux.HandleFunc("GET /2018-06-01/runtime/invocation/next", func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case e := <-events:
@@ -55,19 +55,19 @@ func startEarlier(t *testing.T, binary string, cloud *cloudtest.Cloud) func(prov
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = program.Wait() }) // the end of the context kills it
-	return func(e provider.Event) (provider.Result, error) {
+	return func(e stacks.Event) (stacks.Result, error) {
 		e.ResponseURL = server.URL + "/response"
 		for timeout, send := time.After(2*time.Minute), events; ; send = nil {
 			select {
 			case send <- e:
 			case got := <-responses:
 				if got.Status != "SUCCESS" {
-					return provider.Result{}, errors.New(got.Reason)
+					return stacks.Result{}, errors.New(got.Reason)
 				}
 				time.Sleep(3 * time.Second) // for the cache of the administrator's API
-				return provider.Result{Version: got.PhysicalResourceID}, nil
+				return stacks.Result{Version: got.PhysicalResourceID}, nil
 			case <-timeout:
-				return provider.Result{}, errors.New("the earlier provider does not respond")
+				return stacks.Result{}, errors.New("the earlier provider does not respond")
 			}
 		}
 	}
@@ -76,7 +76,7 @@ func startEarlier(t *testing.T, binary string, cloud *cloudtest.Cloud) func(prov
 func TestWithEarlierProvider_Slow(t *testing.T) {
 	binary := process.BuildProgramOfCommit(t, earlierCommit, "./functions/provider")
 	changed := strings.NewReplacer("function: bill", "function: other", "retention-age: 7d", "", "current: {target: orders}", "").Replace(shop)
-	type handler = func(provider.Event) (provider.Result, error)
+	type handler = func(stacks.Event) (stacks.Result, error)
 	for name, test := range map[string]func(r *resource, earlier handler){
 		"the cleanup of a failed upgrade removes nothing": func(r *resource, earlier handler) {
 			before := r.snapshot()

@@ -1,4 +1,4 @@
-package provider
+package stacks
 
 import (
 	"cmp"
@@ -33,10 +33,10 @@ type operation struct {
 }
 
 func (p *Provider) newOperation(e Event) *operation {
-	store, ids, clock, _ := p.host.System.Shared()
+	store, ids, clock, _ := p.sys.Shared()
 	return &operation{
 		Provider: p, event: e, who: e.owner(), now: clock.Millis(), claims: &claims{store: store, ids: ids},
-		logger: p.host.Logger.With("resource", e.owner()),
+		logger: p.logger.With("resource", e.owner()),
 	}
 }
 

@@ -1,4 +1,4 @@
-package provider
+package stacks
 
 import (
 	"cmp"
@@ -50,7 +50,7 @@ func (cs *claims) matching(match func(*claim) bool) (found []*claim) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	for _, c := range cs.all {
-		if c.Kind != appliedUpdate && match(c) {
+		if c.isItem() && match(c) {
 			found = append(found, c)
 		}
 	}

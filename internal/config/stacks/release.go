@@ -1,4 +1,4 @@
-package provider
+package stacks
 
 import (
 	"cmp"
@@ -8,8 +8,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/spillway-mq/spillway/functions/internal/provider/settings"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
+	"github.com/spillway-mq/spillway/internal/config/stacks/settings"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

@@ -1,4 +1,4 @@
-package provider
+package stacks
 
 import (
 	"context"
@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spillway-mq/spillway/functions/internal/provider/settings"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
+	"github.com/spillway-mq/spillway/internal/config/stacks/settings"
 	"github.com/spillway-mq/spillway/internal/lib/auditlog"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -17,7 +17,7 @@ import (
 )
 
 func (op *operation) read(ctx context.Context, item reconcile.Item, topic queue.TopicID) (settings.State, error) {
-	return settings.Read(ctx, op.host.System, item, topic)
+	return settings.Read(ctx, op.sys, item, topic)
 }
 
 func (op *operation) defaults(ctx context.Context, item reconcile.Item) (settings.Values, error) {
@@ -37,7 +37,7 @@ func (op *operation) write(ctx context.Context, item reconcile.Item, now setting
 	}
 	r := requestOf(ctx)
 	r.restoring = true
-	if err := settings.Write(context.WithValue(ctx, requestKey{}, r), op.host.System, item, now, values); err != nil {
+	if err := settings.Write(context.WithValue(ctx, requestKey{}, r), op.sys, item, now, values); err != nil {
 		return err
 	}
 	action := "changed"

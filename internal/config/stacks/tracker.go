@@ -1,4 +1,4 @@
-package provider
+package stacks
 
 import (
 	"cmp"
@@ -6,8 +6,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/spillway-mq/spillway/functions/internal/provider/settings"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
+	"github.com/spillway-mq/spillway/internal/config/stacks/settings"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 

@@ -1,4 +1,4 @@
-package provider
+package stacks
 
 import (
 	"cmp"
@@ -6,9 +6,9 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/spillway-mq/spillway/functions/internal/provider/settings"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
+	"github.com/spillway-mq/spillway/internal/config/stacks/settings"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -26,7 +26,7 @@ func (op *operation) apply(ctx context.Context, v version) error {
 	}
 	if len(declared) > 0 {
 		// The dry run needs the format level, which nothing has set yet in a new stack.
-		_, _, clock, _ := op.host.System.Shared()
+		_, _, clock, _ := op.sys.Shared()
 		if err := bucketowner.InitFormatBeforeClaim(ctx, op.claims.store, clock, op.claims.ids); err != nil {
 			return err
 		}

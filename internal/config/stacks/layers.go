@@ -1,12 +1,12 @@
-package provider
+package stacks
 
 import (
 	"maps"
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/functions/internal/provider/settings"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
+	"github.com/spillway-mq/spillway/internal/config/stacks/settings"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -101,6 +101,9 @@ func (l *layer) declares(name string) bool { return slices.Contains(l.Declared, 
 func (l *layer) matchesTopic(topic queue.TopicID) bool {
 	return l.TopicID == topic || l.TopicID == "" || topic == ""
 }
+
+// isItem reports whether the claim is that of a declared item, rather than a record about a resource.
+func (c *claim) isItem() bool { return c.Kind != appliedUpdate }
 
 // isExclusive reports whether a declaration replaces the whole item. It then takes the item over, and only one stack can have it.
 func (c *claim) isExclusive() bool {

@@ -115,7 +115,7 @@ func (s *State) read(ctx context.Context, sys *system.System, item reconcile.Ite
 	}
 	m, err := sys.Catalog.Reload(ctx, item.Topic())
 	if id != "" && (queue.Is(err, queue.KindNotFound) || err == nil && m.ID() != id) {
-		m, err = sys.Catalog.OpenID(ctx, item.Topic(), id)
+		m, err = openID(ctx, sys, id)
 	}
 	if err != nil {
 		return err
@@ -144,6 +144,15 @@ func (s *State) read(ctx context.Context, sys *system.System, item reconcile.Ite
 		return s.readSubscription(ctx, sys, item.Kind, item.Part)
 	}
 	return nil
+}
+
+// openID opens a topic under its own name, which its record has only after a rename. The item's name may lead to another topic.
+func openID(ctx context.Context, sys *system.System, id queue.TopicID) (*catalog.Map, error) {
+	m, err := sys.Catalog.OpenID(ctx, string(id), id)
+	if err != nil || m.Topic.Name != "" {
+		return m, err
+	}
+	return sys.Catalog.OpenForJob(ctx, "", id)
 }
 
 func (s *State) readSubscription(ctx context.Context, sys *system.System, kind reconcile.Kind, name string) error {
