@@ -102,7 +102,7 @@ func flagGroups() map[string][]flagGroup {
 			progress,
 		},
 		"spillway restore": {
-			{title: "Common flags", flags: []string{"data", "config", "temp-dir"}},
+			{title: "Common flags", flags: []string{"data", "config", "new-segments", "temp-dir"}},
 			{title: "Continuous backup", flags: []string{"time", "generation", "drill", "allow-missing", "if-needed"}},
 			{title: "Stack on AWS", flags: []string{"stack", "dry-run", "yes"}},
 			postgres,
