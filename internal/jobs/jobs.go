@@ -36,6 +36,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -123,6 +124,9 @@ func (w *Worker) work(ctx context.Context) {
 	loops.Go(func() { w.maintenanceLoop(ctx) })
 	loops.Go(func() { w.compactLoop(ctx) })
 	loops.Go(func() { w.sweepLoop(ctx) })
+	if w.Compact.Gate != nil {
+		loops.Go(func() { w.gateLoop(ctx) })
+	}
 	if w.Handover != nil {
 		loops.Go(func() { w.handoverLoop(ctx) })
 	}
@@ -208,6 +212,22 @@ func (w *Worker) sweepLoop(ctx context.Context) {
 	for wait := CompactInterval; backoff.Sleep(ctx, wait) == nil; wait = SweepInterval {
 		if _, err := w.Compact.Sweep(ctx); err != nil && ctx.Err() == nil {
 			w.Logger.Warn("sweep orphans and abandoned uploads", "error", err)
+		}
+	}
+}
+
+// gateLoop maintains the deletion gate. It has its own loop because a store that stops rotating its token cannot object to a copy.
+func (w *Worker) gateLoop(ctx context.Context) {
+	logged := bucketowner.StateOpen
+	for wait := time.Duration(0); backoff.Sleep(ctx, wait) == nil; wait = bucketowner.MaintainInterval {
+		status, err := w.Compact.Gate.Maintain(ctx)
+		switch {
+		case ctx.Err() != nil:
+		case err != nil:
+			w.Logger.Warn("maintain the deletion gate", "error", err)
+		case status.State != logged:
+			status.Log(ctx, w.Logger)
+			logged = status.State
 		}
 	}
 }

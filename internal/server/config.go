@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -129,6 +130,8 @@ type Options struct {
 	Meta      meta.Store
 	Blob      blob.Store
 	Presigner blob.Presigner
+	// Owner is Binding.Owner.
+	Owner *bucketowner.Stores
 	// Deployment identifies the stores to clients; see DeploymentID. It may be empty.
 	Deployment string
 	// Incarnation lets readers notice that the stores were restored from a backup. It may be zero.
@@ -139,7 +142,7 @@ type Options struct {
 	Disk *diskspace.Volume
 	// Profile is the kind of deployment. It defaults to system.Embedded.
 	Profile system.Profile
-	// Bind replaces Meta, Blob and Maintenance for storage that can fail over. It returns stores on the newest primary,
+	// Bind replaces Meta, Blob, Owner and Maintenance for storage that can fail over. It returns stores on the newest primary,
 	// without a call to the database. The server calls it at its start and after each failover.
 	Bind func() Binding
 	// PayloadsSweptUntil, CacheBytes and Targets are passed on to system.Deps.

@@ -5,6 +5,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/monitor/lossreport"
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/primary"
 )
@@ -17,6 +18,8 @@ type Binding struct {
 	Locker  consume.Locker      // nil if Meta has no locks
 	Cache   consume.RecordCache // nil if Meta has none
 	Blob    blob.Store
+	// Owner names and identifies the stores for their deletion gate. It is nil unless Blob is a bucket.
+	Owner *bucketowner.Stores
 	// Partitions is nil unless Meta can read partitions in batches.
 	Partitions meta.PartitionReader
 	// Relay, if not nil, wakes the consumers of other processes and invalidates their caches. The server runs it.
@@ -31,7 +34,7 @@ func (o *Options) bind() Binding {
 	if o.Bind != nil {
 		return o.Bind()
 	}
-	return Binding{Meta: o.Meta, Blob: o.Blob, Maintenance: o.Maintenance, Close: func() {}}
+	return Binding{Meta: o.Meta, Blob: o.Blob, Owner: o.Owner, Maintenance: o.Maintenance, Close: func() {}}
 }
 
 // replaced returns a channel that is closed once the stores reject all calls.

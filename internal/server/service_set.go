@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
 	"github.com/spillway-mq/spillway/internal/monitor/lossreport"
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -85,13 +86,17 @@ func (s *Server) newServiceSet(previous *serviceSet) *serviceSet {
 		set.peers = s.newPeers(set, previous, ids)
 		router, onRollCall = set.peers.member, set.peers.member.RequestHeartbeat
 	}
+	var gate *bucketowner.Gate
+	if owner := set.stores.Owner; owner != nil {
+		gate = owner.With(set.records, set.objects).Gate()
+	}
 	logger := o.Logger
 	if o.TestMode {
 		logger = slog.New(quietAfter{logger.Handler(), set.lifetime.Done()})
 	}
 	sys := system.New(system.Deps{
 		Meta: set.format, Locker: set.stores.Locker, RecordCache: set.stores.Cache, Partitions: set.stores.Partitions, Reverts: s.reverts,
-		Blob: set.objects, Primary: primaryID, IntactPrimaries: o.IntactPrimaries, Presigner: o.Presigner, IDs: ids, Logger: logger,
+		Blob: set.objects, Gate: gate, Primary: primaryID, IntactPrimaries: o.IntactPrimaries, Presigner: o.Presigner, IDs: ids, Logger: logger,
 		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, MaxBacklogBytes: o.MaxBacklogBytes, Router: router, Disk: o.Disk,
 		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: set.stores.Relay,
 		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished, Acknowledged: acknowledged,

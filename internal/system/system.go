@@ -43,6 +43,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
 	"github.com/spillway-mq/spillway/internal/monitor/overview"
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/cursorgroup"
 	"github.com/spillway-mq/spillway/internal/store/damage"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
@@ -60,6 +61,8 @@ type Deps struct {
 	Meta      meta.Store
 	Blob      blob.Store
 	Presigner blob.Presigner
+	// Gate guards the deletions from Blob. It is required if that is a bucket, which a copy of Meta may share, and nil otherwise.
+	Gate *bucketowner.Gate
 	// PromotionHeld is delay.Deps.Held.
 	PromotionHeld func(*catalog.Map) bool
 	// Primary identifies the database server that the stores are bound to and the incarnation of their data, or is zero. A
@@ -151,6 +154,8 @@ type System struct {
 	Audit *audit.Store
 	// Format is the source of the format level.
 	Format *record.FormatGate
+	// Gate is Deps.Gate.
+	Gate *bucketowner.Gate
 
 	// Catalog resolves topic names for all other services, and Topics manages topics and subscriptions.
 	Catalog   *catalog.Service
@@ -204,6 +209,8 @@ func New(d Deps) *System {
 	if d.Logger == nil {
 		d.Logger = slog.New(slog.DiscardHandler)
 	}
+	unguarded := d.Blob
+	d.Blob = d.Gate.Guard(d.Blob)
 	if d.damage == nil {
 		d.damage = damage.NewTracker(d.Meta, d.Clock, d.Logger)
 	}
@@ -217,7 +224,9 @@ func New(d Deps) *System {
 			Shared: d.Profile.Shared,
 		})
 	}
-	s := &System{Format: d.format, Hub: notify.NewHub(), Damage: d.damage, Presence: d.presence, ids: d.IDs, clock: d.Clock, logger: d.Logger}
+	s := &System{
+		Format: d.format, Gate: d.Gate, Hub: notify.NewHub(), Damage: d.damage, Presence: d.presence, ids: d.IDs, clock: d.Clock, logger: d.Logger,
+	}
 	index := activity.Deps{IDs: d.IDs, Clock: d.Clock, NameOf: func(id queue.TopicID) string { return s.Catalog.NameOf(id) }}
 	if d.Profile.ActivityIndex {
 		index.Meta = d.format
@@ -298,7 +307,7 @@ func New(d Deps) *System {
 		ReaderGroupPositions: s.Readers.Positions, Share: d.Profile.ProcessPerRequest,
 	})
 	s.Produce = produce.New(produce.Deps{
-		Meta: d.Meta, Format: d.format, Blob: d.Blob, Presigner: d.Presigner, Log: log, Catalog: s.Catalog, Hub: s.Hub,
+		Meta: d.Meta, Format: d.format, Blob: clientAborts{d.Blob, unguarded}, Presigner: d.Presigner, Log: log, Catalog: s.Catalog, Hub: s.Hub,
 		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced, Acknowledged: d.Acknowledged, Disk: d.Disk, Payloads: payloads, Logger: d.Logger,
 		CommitInterval: d.Profile.commitInterval, NoGroupCommit: d.Profile.noGroupCommit, GroupPayload: d.Profile.GroupPayload,
 		TuneForDynamoDB: d.Profile.TuneForDynamoDB, CacheWrites: d.Profile.CacheWrites, Router: d.Router, Quota: s.Quota,
@@ -320,7 +329,7 @@ func New(d Deps) *System {
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Wake: d.WakeRedrive,
 	})
 	s.Compact = compact.New(compact.Deps{
-		Meta: d.Meta, Format: d.format, Blob: d.Blob, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
+		Meta: d.Meta, Format: d.format, Blob: d.Blob, Gate: d.Gate, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
 		Log:    segment.New(segment.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: compactCacheBytes, TopicOf: s.Catalog.TopicOf}),
 		OnDrop: d.Dropped, NewFileWriter: d.Files, Tuning: d.Compact, PaidCalls: d.Profile.SaveCompactorCalls, Payloads: payloads,
 		Disk: d.Disk, InUse: s.InUse, RemovePurged: s.Delay.RemovePurged, Activity: s.Activity, Partitions: d.Partitions,
@@ -328,7 +337,7 @@ func New(d Deps) *System {
 	})
 	s.stores = fsck.Deps{
 		Meta: groups.Store, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, Compactor: s.Compact, Payloads: payloads, OrphanDelay: s.Compact.OrphanDelay(),
-		Catalog: s.Catalog, Topics: s.Topics,
+		Catalog: s.Catalog, Topics: s.Topics, Gate: d.Gate,
 	}
 	s.Triggers = trigger.New(trigger.Deps{
 		Meta: d.Meta, Format: d.format, Catalog: s.Catalog, Topics: s.Topics, Consume: s.Consume, Waker: waker, IDs: d.IDs, Clock: d.Clock,
@@ -347,6 +356,17 @@ func New(d Deps) *System {
 		s.Maintenance.CatchUpTime = serverCatchUpTime
 	}
 	return s
+}
+
+// clientAborts lets a client abort its own unfinished upload without the deletion gate. No store refers to such parts.
+type clientAborts struct {
+	blob.Store
+	unguarded blob.MultipartStore
+}
+
+// AbortMultipart implements blob.Store.
+func (s clientAborts) AbortMultipart(ctx context.Context, up blob.Multipart) error {
+	return s.unguarded.AbortMultipart(ctx, up)
 }
 
 // serverCatchUpTime lets a new server run its maintenance and its compactor before it reports overdue work.

@@ -25,6 +25,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/lib/auditlog"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -129,10 +130,9 @@ func Open(c Config, out io.Writer) (*Host, error) {
 	}
 	c.limitMemory()
 	counts := meter.New()
-	h := New(c, system.Deps{
-		Meta: counts.Meta(stores.Meta), Blob: counts.Blob(stores.Blob), Presigner: stores.Blob, CacheBytes: CacheBytes,
-	}, out)
-	h.claim = stores.BucketOwner().Claim
+	owner := stores.BucketOwner().With(counts.Meta(stores.Meta), counts.Blob(stores.Blob))
+	h := New(c, system.Deps{Meta: owner.Meta, Blob: owner.Blob, Gate: owner.Gate(), Presigner: stores.Blob, CacheBytes: CacheBytes}, out)
+	h.claim = owner.Claim
 	return h, nil
 }
 
@@ -211,9 +211,22 @@ func (h *Host) compact(ctx context.Context) error {
 			return h.recordRun(ctx, emf.Run{What: emf.Deleted}, err)
 		}
 	}
+	gateErr := h.maintainGate(ctx)
 	report, err := h.runCompactor(ctx)
 	swept, serr := h.System.Compact.Sweep(ctx)
-	return h.recordRun(ctx, emf.Run{What: emf.Deleted, Done: report.Deleted + swept}, errors.Join(err, serr))
+	return h.recordRun(ctx, emf.Run{What: emf.Deleted, Done: report.Deleted + swept}, errors.Join(gateErr, err, serr))
+}
+
+// maintainGate returns an error while the deletion gate is closed, so that the run raises an alarm.
+func (h *Host) maintainGate(ctx context.Context) error {
+	if h.System.Gate == nil {
+		return nil
+	}
+	status, err := h.System.Gate.Maintain(ctx)
+	if err == nil && status.State == bucketowner.StateClosed {
+		err = errors.New(status.Advice())
+	}
+	return err
 }
 
 // runCompactor leaves time for the sweep, which a backlog that never ends would otherwise starve. The next run continues.

@@ -12,6 +12,7 @@
 // [Service.Visit] tells the compactor which topics have changed, so that it needs no periodic work for the others.
 // rewrite.go has the protocol by which pages get new refs, and sweep*.go and trace.go find what crashed requests left behind.
 // reclaim.go processes the same records early, with a short grace period, while a data folder is short of space.
+// gate.go postpones what the deletion gate refuses.
 //
 // Invariants (those pages give the reasons):
 //   - Every message of an object is owned by at most one ref. A ref is dropped only after, or in the same transaction
@@ -52,6 +53,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/features/activity"
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -92,6 +94,8 @@ type Deps struct {
 	Meta   meta.Store
 	Format *record.FormatGate
 	Blob   blob.Store
+	// Gate is the deletion gate that guards Blob, or nil if there is none.
+	Gate *bucketowner.Gate
 	// Partitions reads the partitions of Meta in batches, or is nil if the store cannot.
 	Partitions meta.PartitionReader
 	// Activity defaults to an index that is never enabled.

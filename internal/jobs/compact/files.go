@@ -79,6 +79,13 @@ func (s *Service) export(ctx context.Context, w *record.Work) (r Report, done bo
 			return r, err == nil, err
 		}
 	}
+	open, err := s.Gate.IsOpen(ctx)
+	if err != nil {
+		return r, false, err
+	}
+	if !open {
+		return r, true, s.postponeExport(ctx, w)
+	}
 	if err := ex.load(ctx, topic); err != nil {
 		return r, false, err
 	}
@@ -617,7 +624,9 @@ func (s *Service) deleteFiles(ctx context.Context, topic queue.TopicID, gone fun
 				keys = append(keys, info.Key)
 			}
 		}
-		if err := s.deleteKeys(ctx, barrier, keys); err != nil {
+		if err := s.deleteKeys(ctx, barrier, keys); isRefused(err) {
+			return true, nil // the next pass finds them again
+		} else if err != nil {
 			return left, err
 		}
 	}

@@ -40,6 +40,9 @@ type garbageItem struct {
 // collectGarbage releases the runs of garbage records other than intent records, and deletes the objects that have no owner
 // left. It is idempotent: the records are deleted last, so after a crash the next run processes them again.
 func (s *Service) collectGarbage(ctx context.Context, garbage []garbageItem) (deleted int, err error) {
+	if garbage, err = s.postponeAgain(ctx, garbage); err != nil {
+		return 0, err
+	}
 	var lists [][]record.Run
 	var recheck []record.Run
 	var deletes []meta.Op

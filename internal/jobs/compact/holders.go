@@ -64,20 +64,24 @@ const urlWaitPrefix = "url-"
 func waitsForURLs(g *record.Garbage) bool { return strings.HasPrefix(g.ID, urlWaitPrefix) }
 
 // deleteBodies deletes objects that have no owner. In a data folder, those with a live URL get a new garbage record instead.
-// That applies even after a full grace period, because another owner of the object may have been released early.
+// That applies even after a full grace period, because another owner of the object may have been released early. In a bucket,
+// so do all of them while the deletion gate is closed.
 func (s *Service) deleteBodies(ctx context.Context, keys []string) error {
 	if s.InUse == nil || len(keys) == 0 {
-		return s.deleteKeys(ctx, s.Meta.Barrier(), keys)
+		err := s.deleteKeys(ctx, s.Meta.Barrier(), keys)
+		if isRefused(err) {
+			return s.postponeDeletion(ctx, keys)
+		}
+		return err
 	}
 	kept, err := s.InUse.Delete(ctx, keys)
 	if err != nil {
 		return err
 	}
 	for chunk := range slices.Chunk(slices.Sorted(maps.Keys(kept)), maxRuns) {
-		g := &record.Garbage{ID: urlWaitPrefix + s.IDs.ID()}
+		g := &record.Garbage{ID: urlWaitPrefix + s.IDs.ID(), Runs: wholeObjects(chunk)}
 		for _, key := range chunk {
 			g.Due = max(g.Due, s.horizon(kept[key]))
-			g.Runs = append(g.Runs, record.Run{Object: key, Count: 1, Total: 1})
 		}
 		if _, err := s.Meta.Apply(ctx, meta.Put{Record: g, Version: meta.NewVersion(s.IDs)}); err != nil {
 			return err

@@ -53,6 +53,9 @@ func (s *Service) runSweep(
 	if wait := saved.Again.Sub(now); saved.Again > now && wait <= max(s.UploadAge/4, restartDelay)+queue.ClockSlack {
 		return 0, nil
 	}
+	if open, err := s.Gate.IsOpen(ctx); !open {
+		return 0, err // to a copy, the newer objects of its original look like orphans
+	}
 	next := record.Progress{Name: saved.Name, After: saved.After}
 	for s.hasTime(ctx) {
 		n, more, err := step(ctx, &next)

@@ -21,6 +21,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
@@ -28,6 +29,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/lib/manual"
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -51,6 +53,8 @@ type Deps struct {
 	Compactor Compactor
 	Catalog   *catalog.Service
 	Topics    *topics.Service
+	// Gate is the deletion gate of Blob, or nil if there is none.
+	Gate *bucketowner.Gate
 	// File, if not nil, returns the path of an object in local storage.
 	File func(key string) string
 	// Payloads says whether the store deletes payload records by itself.
@@ -147,8 +151,8 @@ func (c *checker) finish(ctx context.Context) error {
 			f.fix, f.Remedy = nil, "none until the other findings are resolved: it may belong to what is missing"
 		}
 	}
-	var repairErr error
-	if c.Repair {
+	repairErr := c.respectGate(ctx)
+	if c.Repair && repairErr == nil {
 		repairErr = c.repair(ctx)
 	}
 	for _, f := range c.found {
@@ -160,6 +164,25 @@ func (c *checker) finish(ctx context.Context) error {
 		}
 	}
 	return repairErr
+}
+
+// respectGate withdraws the repairs of leftovers unless this store may delete. To a copy, the newer objects of its original
+// look like leftovers.
+func (c *checker) respectGate(ctx context.Context) error {
+	isLeftover := func(f *Finding) bool { return f.Kind == Unreferenced && f.fix != nil }
+	if c.Gate == nil || !slices.ContainsFunc(c.found, isLeftover) {
+		return nil
+	}
+	status, err := c.Gate.Check(ctx)
+	if err != nil || status.Deletes() {
+		return err
+	}
+	for _, f := range c.found {
+		if isLeftover(f) {
+			f.fix, f.Remedy = nil, "none from this store, since another one may need it: "+status.Advice()
+		}
+	}
+	return nil
 }
 
 func (c *checker) repair(ctx context.Context) error {

@@ -36,7 +36,7 @@ func openAWS(ctx context.Context, stores *cloud.Stores, o OpenOptions) (*Stores,
 		return nil, err
 	}
 	s := &Stores{
-		Meta: stores.Meta, Blob: stores.Blob, options: server.Options{Presigner: stores.Blob, Profile: system.AWSProcess()},
+		Meta: stores.Meta, Blob: stores.Blob, Owner: stores.BucketOwner(), options: server.Options{Presigner: stores.Blob, Profile: system.AWSProcess()},
 		estimateCost: func(ctx context.Context, options fsck.Options) string { return estimateCost(ctx, stores, options) },
 	}
 	if o.Mode != ModeServe {

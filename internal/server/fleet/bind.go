@@ -24,9 +24,13 @@ func (s *Stores) bind(logger *slog.Logger) server.Binding {
 		next.Blob = objects
 		next.closers = append(next.closers, objects.Close)
 	}
+	if s.Owner != nil {
+		next.Owner = s.Owner.With(records, s.Blob)
+		next.Owner.Identity.Name, next.Owner.Identity.Run = bound.Identity()
+	}
 	return server.Binding{
 		Primary: bound.Primary(), Meta: next.Meta, Locker: records, Cache: records, Partitions: records,
-		Blob: next.Blob, Relay: pgnotify.New(s.DB, logger), Close: next.Close,
+		Blob: next.Blob, Owner: next.Owner, Relay: pgnotify.New(s.DB, logger), Close: next.Close,
 		Maintenance: &server.Maintenance{Backup: func(ctx context.Context, w io.Writer) error {
 			_, err := next.backup(ctx, w, "")
 			return err

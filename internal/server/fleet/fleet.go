@@ -53,8 +53,9 @@ func Start(ctx context.Context, storage Storage, config server.Config) (*server.
 	options := stores.options
 	options.Config, options.CacheBytes = config, cacheBytes
 	if options.Bind == nil {
-		options.Meta, options.Blob = stores.Meta, stores.Blob
+		options.Meta, options.Blob, options.Owner = stores.Meta, stores.Blob, stores.Owner
 	}
+	stores.startGate(ctx, o.Logger)
 	options.CloseStores = func(context.Context) error { stores.Close(); return nil }
 	running, err := server.Start(ctx, options)
 	if err != nil {
@@ -81,7 +82,7 @@ func Check(ctx context.Context, storage Storage, options fsck.Options, onEstimat
 		onEstimate(stores.estimateCost(ctx, options))
 	}
 	sys := system.New(system.Deps{
-		Meta: stores.Meta, Blob: stores.Blob, PayloadsSweptUntil: stores.options.PayloadsSweptUntil,
+		Meta: stores.Meta, Blob: stores.Blob, Gate: stores.gate(), PayloadsSweptUntil: stores.options.PayloadsSweptUntil,
 		Profile: system.Profile{PayloadTTL: stores.options.Profile.PayloadTTL},
 	})
 	return sys.Check(ctx, stores.Meta, nil, options, sink)

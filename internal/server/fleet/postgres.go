@@ -85,7 +85,7 @@ func (s *Stores) openPostgres(ctx context.Context, storage Storage, o OpenOption
 	s.Meta, s.closers = records, append(s.closers, records.Close)
 	if storage.Bucket.Name != "" {
 		s.options.Profile.LocalBodies = false
-		err = s.useBucket(ctx, storage.Bucket, o.Mode)
+		err = s.useBucket(ctx, storage, o.Mode)
 	} else {
 		err = s.useDatabaseForBodies(ctx, o)
 	}
@@ -172,7 +172,8 @@ func (s *Stores) useDatabaseForBodies(ctx context.Context, o OpenOptions) error 
 
 // useBucket opens a bucket for the bodies. The database records the bucket only once it has passed all checks, so that a
 // first start with a wrong one can be corrected.
-func (s *Stores) useBucket(ctx context.Context, config cloud.BucketConfig, mode Mode) error {
+func (s *Stores) useBucket(ctx context.Context, storage Storage, mode Mode) error {
+	config := storage.Bucket
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	place := "bucket " + config.Name
@@ -190,7 +191,9 @@ func (s *Stores) useBucket(ctx context.Context, config cloud.BucketConfig, mode 
 	if err := cloud.CheckBucket(ctx, bucket, config.Name); err != nil {
 		return err
 	}
-	owner := &bucketowner.Stores{Meta: s.Meta, Blob: bucket, Clock: time.Now, Database: s.DB.String(), Bucket: config.Name}
+	owner := &bucketowner.Stores{Meta: s.Meta, Blob: bucket, Clock: time.Now, Database: s.DB.String(), Bucket: config.Name, Flags: storage.Flags()}
+	owner.Identity.Name, owner.Identity.Run = s.bound.Identity()
+	s.Owner = owner
 	if mode.setsUp() {
 		if err := s3blob.Probe(ctx, bucket); err != nil {
 			return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
@@ -55,6 +56,22 @@ func (s Storage) String() string {
 	return text
 }
 
+// Flags returns the flags that name the storage on the command line, without its password and the options in its URL.
+func (s Storage) Flags() string {
+	flags := []string{"--aws --table", s.Table}
+	if s.Postgres != "" {
+		flags = []string{"--postgres", postgres.PublicURL(s.Postgres)}
+	}
+	for _, flag := range [][2]string{
+		{"--postgres-schema", s.PostgresSchema}, {"--bucket", s.Bucket.Name}, {"--region", s.Bucket.Region}, {"--bucket-endpoint", s.Bucket.Endpoint},
+	} {
+		if flag[1] != "" {
+			flags = append(flags, flag[:]...)
+		}
+	}
+	return strings.Join(flags, " ")
+}
+
 // PostgresOptions returns the options with which every command must open the database.
 func (s Storage) PostgresOptions() postgres.Options {
 	return postgres.Options{
@@ -97,6 +114,8 @@ type Stores struct {
 	// Meta is a *pgmeta.Store if DB is not nil.
 	Meta Records
 	Blob blob.Store
+	// Owner has both stores with their names, and provides their deletion gate. It is nil without a bucket.
+	Owner *bucketowner.Stores
 	// DB is nil on AWS.
 	DB *postgres.DB
 	// bound is the primary that Meta and Blob use. They stop working when it is replaced.
@@ -136,6 +155,30 @@ func (s *Stores) Close() {
 		closeOne()
 	}
 	s.closers = nil
+}
+
+// gate returns a new deletion gate of the stores, or nil if they have no bucket.
+func (s *Stores) gate() *bucketowner.Gate {
+	if s.Owner == nil {
+		return nil
+	}
+	return s.Owner.Gate()
+}
+
+// startGate protects a new deployment before its first request, and lets every server of a copy say that it is one. A failure
+// does not keep a server from starting, because the leader repeats this.
+func (s *Stores) startGate(ctx context.Context, logger *slog.Logger) {
+	if s.Owner == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	status, err := s.gate().Maintain(ctx)
+	if err != nil {
+		logger.Warn("maintain the deletion gate", "error", err)
+	} else if !status.Deletes() {
+		status.Log(ctx, logger)
+	}
 }
 
 // verifyOwner verifies that a bucket belongs to the records, and claims it if the mode can delete objects.

@@ -58,6 +58,13 @@ type Stores struct {
 	IDs   *queue.IDs
 }
 
+// With returns the same table and bucket behind other drivers, such as metered ones.
+func (p *Stores) With(records meta.Store, objects blob.Store) *Stores {
+	next := *p
+	next.Meta, next.Blob = records, objects
+	return &next
+}
+
 // owner returns the kind and the name of the metadata store.
 func (p *Stores) owner() (kind, name string) {
 	if p.Database != "" {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -83,6 +84,19 @@ func (s *Status) Advice() string {
 		return "the deletion gate is not open yet, because " + s.Reason
 	}
 	return fmt.Sprintf("the deletion gate is closed, because %s; if this is the store that you use, run: %s", s.Reason, s.Command)
+}
+
+// Log writes the status to a log, unless it is StateUnprotected, which the advice to raise the format level covers.
+func (s *Status) Log(ctx context.Context, logger *slog.Logger) {
+	switch s.State {
+	case StateOpen:
+		logger.InfoContext(ctx, "the deletion gate is open")
+	case StateWaiting:
+		logger.InfoContext(ctx, s.Advice())
+	case StateClosed:
+		logger.ErrorContext(ctx, s.Advice())
+	case StateUnprotected:
+	}
 }
 
 // ReadStatus returns the status that Gate.Maintain has stored, with one read. That is up to RotationInterval old. A store
