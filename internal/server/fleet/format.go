@@ -6,28 +6,99 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/jobs/cluster"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// RaiseFormatLevel raises the format level of storage that may be in use. If it is interrupted, it can be repeated.
+// Format is the format level of storage, and the state of its deletion gate.
+type Format struct {
+	Level record.FormatLevel
+	// Gate is nil if the storage has no bucket.
+	Gate *bucketowner.Status
+}
+
+// ReadFormat returns the format of storage. It changes nothing.
 //
-// Errors are Conflict while a registered server does not support the level, and those of Open and record.RaiseFormatLevel.
-func RaiseFormatLevel(ctx context.Context, storage Storage, level record.FormatLevel) error {
+// Errors are those of Open and of the stores.
+func ReadFormat(ctx context.Context, storage Storage) (Format, error) {
+	stores, err := Open(ctx, storage, OpenOptions{Mode: ModeRead})
+	if err != nil {
+		return Format{}, err
+	}
+	defer stores.Close()
+	return stores.readFormat(ctx)
+}
+
+func (s *Stores) readFormat(ctx context.Context) (Format, error) {
+	level, err := record.ReadFormatLevel(ctx, s.Meta)
+	if err != nil || s.Owner == nil {
+		return Format{Level: level}, err
+	}
+	gate, err := s.Owner.Gate().Check(ctx)
+	return Format{Level: level, Gate: &gate}, err
+}
+
+// needsOpenGate reports whether a raise to level is the one from which a bucket must have a chosen store.
+func (f Format) needsOpenGate(level record.FormatLevel) bool {
+	return f.Gate != nil && f.Level < record.FormatDeletionGate && level >= record.FormatDeletionGate
+}
+
+// ChoosesStore reports whether a raise to level makes this store the only one that deletes from its bucket.
+func (f Format) ChoosesStore(level record.FormatLevel) bool {
+	return f.needsOpenGate(level) && f.Gate.State == bucketowner.StateUnprotected
+}
+
+// CheckRaise returns Conflict if a raise to level would have to take the bucket over.
+func (f Format) CheckRaise(level record.FormatLevel) error {
+	if !f.needsOpenGate(level) || f.Gate.Deletes() {
+		return nil
+	}
+	message := "a raise never takes a bucket over"
+	if f.Gate.Chosen != "" {
+		message += ", and the chosen store is " + f.Gate.Chosen
+	}
+	message += ": " + f.Gate.Advice()
+	if f.Gate.State == bucketowner.StateWaiting {
+		message += "; try again later, or if this is the store that you use, run: " + f.Gate.Command
+	}
+	return &queue.Error{Op: "raise format level", Kind: queue.KindConflict, Message: message}
+}
+
+// RaiseFormatLevel raises the format level of storage that may be in use, and returns the new format. It also makes the store the
+// chosen one of its bucket if Format.ChoosesStore says so. If it is interrupted, it can be repeated.
+//
+// Errors are Conflict while a registered server does not support the level, and those of Open, Format.CheckRaise and
+// record.RaiseFormatLevel.
+func RaiseFormatLevel(ctx context.Context, storage Storage, level record.FormatLevel) (Format, error) {
 	stores, err := Open(ctx, storage, OpenOptions{Mode: ModeRepair})
 	if err != nil {
-		return err
+		return Format{}, err
 	}
 	defer stores.Close()
 	if err := cluster.RequireSupport(ctx, stores.Meta, level, time.Now()); err != nil {
-		return err
+		return Format{}, err
+	}
+	format, err := stores.readFormat(ctx)
+	if err != nil {
+		return Format{}, err
+	}
+	// The store is chosen first, so that a copy that loses the race for the bucket keeps its level.
+	if format.ChoosesStore(level) {
+		if *format.Gate, err = stores.Owner.Gate().Protect(ctx); err != nil {
+			return Format{}, err
+		}
+	}
+	if err := format.CheckRaise(level); err != nil {
+		return Format{}, err
 	}
 	// Older programs are locked out before any server may write what they cannot read.
 	if err := stores.lockOutOlderPrograms(ctx, level); err != nil {
-		return err
+		return Format{}, err
 	}
-	return record.RaiseFormatLevel(ctx, stores.Meta, queue.NewIDs(nil), level)
+	format.Level = level
+	return format, record.RaiseFormatLevel(ctx, stores.Meta, queue.NewIDs(nil), level)
 }
 
 // lockOutOlderPrograms raises the version of a PostgreSQL schema if the level calls for it. Programs from before

@@ -7,9 +7,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/spillway-mq/spillway/tests/support/fakes3"
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/servers"
 	"github.com/spillway-mq/spillway/tests/support/targets"
@@ -101,6 +103,43 @@ func TestFormatLevelWithThePreviousLevel_Smoke(t *testing.T) {
 	previous.expectLockedOut(t, db)
 }
 
+// TestRaiseChoosesTheStore_Smoke raises a database of previousVersion that shares its bucket with a copy.
+func TestRaiseChoosesTheStore_Smoke(t *testing.T) {
+	previous, current := program(process.BuildCommit(t, previousVersion)), program(process.Build(t))
+	targets.ParallelUnlessExact(t)
+	database := servers.Postgres(t)
+	handler, _ := fakes3.New(t)
+	bucket := fakes3.Serve(t, handler)
+	flags := []string{"--bucket", bucket.Name, "--bucket-endpoint", bucket.Endpoint}
+	env := bucket.Env()
+	url := func(name string) string {
+		return strings.Replace(database.URL(), database.Addr()+"/postgres", database.Addr()+"/"+name, 1)
+	}
+	formatLevel := func(name string, code int, text string, args ...string) {
+		t.Helper()
+		current.expectWith(t, env, code, text, slices.Concat([]string{"format-level", "--postgres", url(name)}, flags, args)...)
+	}
+	database.Exec(`CREATE DATABASE original`)
+	for _, p := range []program{previous, current} { // an upgraded server must not choose its store
+		s := process.NewWith(t, process.Options{Binary: string(p), Env: env, Args: process.PostgresArgs(url("original"), flags...)})
+		s.Start()
+		stopServer(t, s)
+	}
+	database.Exec(`CREATE DATABASE staging TEMPLATE original`)
+	original := "database " + database.Addr() + "/original"
+	warning := "only PostgreSQL " + original + " will delete from bucket " + bucket.Name + ", so this must not be run on a copy"
+
+	formatLevel("original", 2, warning+"; confirm it with --yes", "--raise", "10")
+	formatLevel("original", 0, "level 9; this version supports up to level 10\nthe deletion gate is unprotected")
+	formatLevel("original", 0, warning, "--raise", "10", "--yes")
+	formatLevel("original", 0, "level 10\nthe deletion gate is open: only "+original+" deletes", "--raise", "10")
+
+	formatLevel("staging", 4, "the chosen store is "+original, "--raise", "10")
+	formatLevel("staging", 4, "spillway takeover --postgres", "--raise", "10", "--yes")
+	formatLevel("staging", 0, "level 9; this version supports up to level 10\nthe deletion gate is closed")
+	formatLevel("original", 0, `"state": "open"`, "-o", "json")
+}
+
 func (p program) server(t *testing.T, db string) *process.Server {
 	return process.NewWith(t, process.Options{Binary: string(p), Args: process.PostgresArgs(db)})
 }
@@ -124,7 +163,14 @@ func (p program) expectLockedOut(t *testing.T, db string) {
 // expect runs a command, checks its exit code and that its output contains text, and returns the output.
 func (p program) expect(t *testing.T, code int, text string, args ...string) string {
 	t.Helper()
+	return p.expectWith(t, nil, code, text, args...)
+}
+
+// expectWith is expect with additional environment variables.
+func (p program) expectWith(t *testing.T, env []string, code int, text string, args ...string) string {
+	t.Helper()
 	cmd := exec.CommandContext(t.Context(), string(p), args...)
+	cmd.Env = append(os.Environ(), env...)
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState.ExitCode() != code || !strings.Contains(string(out), text) {
 		t.Fatalf("spillway %s: got %v, want exit code %d and %q:\n%s", args[0], err, code, text, out)

@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/local"
@@ -28,6 +29,8 @@ type formatLevelResult struct {
 	Storage   string             `json:"storage"`
 	Level     record.FormatLevel `json:"level"`
 	Supported record.FormatLevel `json:"supported"`
+	// DeletionGate is nil if the storage has no bucket.
+	DeletionGate *bucketowner.Status `json:"deletion_gate,omitempty"`
 }
 
 // FormatLevelCommand returns `spillway format-level`.
@@ -43,6 +46,11 @@ Parts of the diagnosis need level 4, and the names of consumers and stack traces
 Rate limits and outboxes need level 6. Below level 7, readers can skip messages after a failover of PostgreSQL to an
 asynchronous standby, and a topic with more than 80 subscriptions keeps its consumed messages.
 On AWS, many workers on one backlog slow each other down below level 9.
+
+For storage with a bucket, the command also shows the state of the deletion gate. Below level 10, a restored copy of the
+table or database can delete the original's messages from that bucket. The raise to level 10 makes the store that you
+name the only one that deletes from it, so never run it on a copy. If another store has already been chosen, the command
+refuses: see "spillway takeover".
 
 A server raises its data folder by itself when it starts. On PostgreSQL and AWS, use --raise when every server and
 function supports the new level and you will not roll back, because the level cannot be lowered. The command refuses
@@ -83,44 +91,85 @@ func formatLevel(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 	if err != nil {
 		return err
 	}
-	out := formatLevelResult{Storage: f.target.where(), Supported: record.FormatLatest}
-	err = readRecords(ctx, f.target, func(records dryrun.Records) (err error) {
-		out.Level, err = record.ReadFormatLevel(ctx, overlaymeta.New(records))
-		return err
-	})
+	format, err := readFormat(ctx, readRecords, f.target)
+	if err == nil && f.raise != 0 {
+		format, err = raiseFormatLevel(ctx, env, f, format)
+	}
 	if err != nil {
 		return err
 	}
-	if f.raise != 0 {
-		if err := raiseFormatLevel(ctx, env, f, out.Level); err != nil {
-			return err
-		}
-		out.Level = record.FormatLevel(f.raise)
-	}
+	out := formatLevelResult{Storage: f.target.where(), Level: format.Level, Supported: record.FormatLatest, DeletionGate: format.Gate}
 	return c.PrintResult(env.Stdout, out, func() string {
-		return fmt.Sprintf("%s has format level %d; this version supports up to level %d\n", out.Storage, out.Level, out.Supported)
+		text := fmt.Sprintf("%s has format level %d; this version supports up to level %d\n", out.Storage, out.Level, out.Supported)
+		if format.Gate != nil {
+			text += describeGate(format.Gate, f.target.Shared.Bucket.Name) + "\n"
+		}
+		return text
 	})
 }
 
-func raiseFormatLevel(ctx context.Context, env *app.Env, f *formatLevelFlags, current record.FormatLevel) error {
+func readFormat(ctx context.Context, readRecords ReadRecordsFunc, target ServerOptions) (format fleet.Format, err error) {
+	if target.Shared != nil {
+		return fleet.ReadFormat(ctx, *target.Shared)
+	}
+	err = readRecords(ctx, target, func(records dryrun.Records) (err error) {
+		format.Level, err = record.ReadFormatLevel(ctx, overlaymeta.New(records))
+		return err
+	})
+	return format, err
+}
+
+func describeGate(gate *bucketowner.Status, bucket string) string {
+	switch gate.State {
+	case bucketowner.StateUnprotected:
+		return fmt.Sprintf("the deletion gate is unprotected: below level %d, a copy of this store also deletes from bucket %s", record.FormatDeletionGate, bucket)
+	case bucketowner.StateOpen:
+		return fmt.Sprintf("the deletion gate is open: only %s deletes from bucket %s", gate.Chosen, bucket)
+	default:
+		return gate.Advice()
+	}
+}
+
+func raiseFormatLevel(ctx context.Context, env *app.Env, f *formatLevelFlags, current fleet.Format) (fleet.Format, error) {
 	level := record.FormatLevel(f.raise)
-	if level < current {
-		return exit.Usagef("--raise: the format level is already %d, and cannot be lowered", current)
+	if level < current.Level {
+		return current, exit.Usagef("--raise: the format level is already %d, and cannot be lowered", current.Level)
 	}
-	if level > current && f.target.Shared != nil {
-		env.NotifyAll(undetectedPrograms(f.target.Shared, current, level))
+	if err := current.CheckRaise(level); err != nil {
+		return current, err
 	}
-	if level > current && !f.yes {
-		effect := fmt.Sprintf("permanently raise the format level of %s from %d to %d, which breaks servers that do not support that level",
-			f.target.where(), current, level)
-		if err := env.Confirm(ctx, effect); err != nil {
-			return err
+	if level > current.Level {
+		if err := confirmRaise(ctx, env, f, current); err != nil {
+			return current, err
 		}
 	}
 	if f.target.Shared == nil {
-		return local.RaiseFormatLevel(ctx, f.target.Dir, f.raise)
+		return fleet.Format{Level: level}, local.RaiseFormatLevel(ctx, f.target.Dir, f.raise)
 	}
 	return fleet.RaiseFormatLevel(ctx, *f.target.Shared, level)
+}
+
+// confirmRaise says what the raise does, and asks unless --yes was given.
+func confirmRaise(ctx context.Context, env *app.Env, f *formatLevelFlags, current fleet.Format) error {
+	level := record.FormatLevel(f.raise)
+	if f.target.Shared != nil {
+		env.NotifyAll(undetectedPrograms(f.target.Shared, current.Level, level))
+	}
+	effect := fmt.Sprintf("permanently raise the format level of %s from %d to %d, which breaks servers that do not support that level",
+		f.target.where(), current.Level, level)
+	if current.ChoosesStore(level) {
+		store := *f.target.Shared
+		store.Bucket.Name = ""
+		choice := fmt.Sprintf("only %s will delete from bucket %s, so this must not be run on a copy", store, f.target.Shared.Bucket.Name)
+		effect += "; afterwards " + choice
+		if f.yes {
+			env.Notify("%s", choice)
+		}
+	}
+	if f.yes {
+		return nil
+	}
+	return env.Confirm(ctx, effect)
 }
 
 // undetectedPrograms says which older programs the list of servers can miss, and what a raise does to them.
@@ -128,6 +177,9 @@ func undetectedPrograms(storage *fleet.Storage, current, level record.FormatLeve
 	lines := []string{"this command cannot see servers that are stopped, starting or cut off from the storage"}
 	if current < record.FormatOwnership {
 		lines[0] = fmt.Sprintf("this command cannot see any server, because no server registers below level %d", record.FormatOwnership)
+	}
+	if storage.Bucket.Name != "" && level >= record.FormatDeletionGate {
+		lines = append(lines, "older versions ignore the deletion gate, so never use one with a copy of this store")
 	}
 	switch {
 	case storage.Postgres == "":
