@@ -23,6 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
@@ -48,7 +49,8 @@ type node struct {
 	clock   atomic.Int64
 	tick    atomic.Int64 // how far each read advances the clock
 	dir     string
-	table   *dynamotest.Server // nil if the records are in meta.db
+	table   *dynamotest.Server  // nil if the records are in meta.db
+	owner   *bucketowner.Stores // likewise
 	close   func()
 
 	// newAdvisory is added to new records, and lostAdvisory describes a put that did not preserve a record's section.
@@ -72,7 +74,8 @@ func openNode(t *testing.T, dir string, table *dynamotest.Server, now time.Time)
 		must(t, err)
 		records, closeRecords = bolt, bolt.Close
 	} else {
-		records, closeRecords = openTable(t, table)
+		n.owner, closeRecords = openTable(t, table)
+		records = n.owner.Meta
 	}
 	key, err := signedurl.LoadOrCreateKey(filepath.Join(dir, "url.key"), strings.NewReader(strings.Repeat("compat", 9)))
 	must(t, err)
@@ -109,7 +112,7 @@ func (n *node) serve(records meta.Store, objects blob.Store, key [signedurl.KeyB
 	n.Handler = rest.New(n.system, rest.Deps{SQS: sqs, Objects: signedurl.Handler(objects, signer, n.now)})
 }
 
-func openTable(t *testing.T, table *dynamotest.Server) (meta.Store, func() error) {
+func openTable(t *testing.T, table *dynamotest.Server) (*bucketowner.Stores, func() error) {
 	t.Helper()
 	server := httptest.NewServer(table)
 	for name, value := range map[string]string{
@@ -121,7 +124,7 @@ func openTable(t *testing.T, table *dynamotest.Server) (meta.Store, func() error
 	}
 	stores, err := cloud.Open(t.Context(), cloud.Config{Table: tableName, Bucket: "none", Region: "us-east-1"})
 	must(t, err)
-	return stores.Meta, func() error { server.Close(); return nil }
+	return stores.BucketOwner(), func() error { server.Close(); return nil }
 }
 
 func newTable(t *testing.T) *dynamotest.Server {
@@ -154,7 +157,8 @@ type step struct {
 	// After is the number of seconds by which the clock advances before the step.
 	After float64 `json:"after,omitempty"`
 	// Do is an HTTP method and a path, "drain" and the path of a subscription, "dispatch" and "topic[/subscription]",
-	// "checkpoint" and the ID of an outbox, "losses", "activity", "scan-overdue", or the job "work", "redrive" or "sweep".
+	// "checkpoint" and the ID of an outbox, "gate" or "maintain-gate" and a run of the store, "losses", "activity", "scan-overdue",
+	// or the job "work", "redrive" or "sweep".
 	Do       string            `json:"do"`
 	Headers  map[string]string `json:"headers,omitempty"`
 	Body     string            `json:"body,omitempty"`
@@ -185,6 +189,13 @@ func (n *node) do(t *testing.T, c step) step {
 		return c
 	case "checkpoint":
 		c.Response = n.readCheckpoint(t, path)
+		return c
+	case "maintain-gate":
+		_, err := n.gate(path, n.now).Maintain(t.Context())
+		must(t, err)
+		fallthrough
+	case "gate":
+		c.Response = n.readGate(t, path)
 		return c
 	case "losses":
 		c.Response = n.readLosses(t)

@@ -91,8 +91,9 @@ func (s *scenario) run() []step {
 	if s.table != nil {
 		s.namedConsumers()
 		s.distributions()
+		gate := s.deletionGate() // a data folder has none
 		// The emulator reads all items for each query, so a table gets only the features that need further attributes.
-		return append(s.readSteps(), append(s.recorded, s.finalSteps()...)...)
+		return slices.Concat(s.readSteps(), s.recorded, s.finalSteps(), gate)
 	}
 	s.sharedObject()
 	s.longLog()
