@@ -131,6 +131,9 @@ func (s *Spillway) environment(f Function) *map[string]*string {
 			env["SPILLWAY_OTHER_ACCOUNTS"] = jsii.String("refuse")
 		}
 	}
+	if f == Compactor { // only `spillway restore --stack` reads it; a rollback to an older template removes it
+		env["SPILLWAY_HONORS_DELETION_GATE"] = jsii.String("true")
+	}
 	if f == Compactor && s.props.Compact != "" {
 		env["SPILLWAY_COMPACT"] = jsii.String(s.props.Compact)
 	}

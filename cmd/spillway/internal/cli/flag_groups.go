@@ -104,7 +104,7 @@ func flagGroups() map[string][]flagGroup {
 		"spillway restore": {
 			{title: "Common flags", flags: []string{"data", "config", "new-segments", "temp-dir"}},
 			{title: "Continuous backup", flags: []string{"time", "generation", "drill", "allow-missing", "if-needed"}},
-			{title: "Stack on AWS", flags: []string{"stack", "dry-run", "yes"}},
+			{title: "Stack on AWS", flags: []string{"stack", "table", "cancel", "dry-run", "yes"}},
 			postgres,
 			bucket,
 			progress,

@@ -26,12 +26,15 @@ type changeSet struct {
 	changes        []Change
 }
 
-// plan creates a change set and waits for CloudFormation to list its changes.
+// plan creates a change set and waits for CloudFormation to list its changes. If template is empty, the stack keeps its own.
 func (d *Deployer) plan(ctx context.Context, name string, before *stack, template string, parameters []types.Parameter) (*changeSet, error) {
 	id := token()
 	in := &cloudformation.CreateChangeSetInput{
 		StackName: &name, ChangeSetName: id, ClientToken: id, ChangeSetType: types.ChangeSetTypeUpdate,
 		TemplateURL: &template, Parameters: parameters, Capabilities: []types.Capability{types.CapabilityCapabilityIam},
+	}
+	if template == "" {
+		in.TemplateURL, in.UsePreviousTemplate = nil, aws.Bool(true)
 	}
 	if before == nil {
 		in.ChangeSetType = types.ChangeSetTypeCreate

@@ -1,4 +1,3 @@
-// Package restore restores a stack on AWS from its table's point-in-time recovery and its bucket's versions.
 package restore
 
 import (
@@ -19,7 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Config configures a Restorer. All fields but PathStyle are required.
+// Config configures a Restorer. All fields but PathStyle and Sleep are required.
 type Config struct {
 	AWS aws.Config
 	// PathStyle puts the bucket into the path of URLs, which emulators may need.
@@ -29,6 +28,8 @@ type Config struct {
 	Progress func(string)
 	// PollInterval is the time between two polls of a table or a stack.
 	PollInterval time.Duration
+	// Sleep waits until Clock has advanced. If it is nil, real time passes.
+	Sleep func(context.Context, time.Duration) error
 }
 
 // Restorer restores the stacks of one account and region.
@@ -51,6 +52,9 @@ const (
 
 // New returns a Restorer, without sending a request.
 func New(c Config) *Restorer {
+	if c.Sleep == nil {
+		c.Sleep = backoff.Sleep
+	}
 	cfg := transient.Wait(c.AWS, transient.WaitOptions{
 		Limit: faultTimeout, Backoff: queue.Backoff{First: c.PollInterval / 2, Last: 5 * c.PollInterval}, Notify: c.Progress,
 	})
@@ -84,7 +88,7 @@ func (r *Restorer) poll(ctx context.Context, what string, done func() (bool, err
 			reported = now
 			r.Progress("still waiting for " + what + ", after " + now.Sub(began).Round(time.Second).String())
 		}
-		if err := backoff.Sleep(ctx, r.PollInterval); err != nil {
+		if err := r.Sleep(ctx, r.PollInterval); err != nil {
 			return err
 		}
 	}

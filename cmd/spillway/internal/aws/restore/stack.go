@@ -56,20 +56,29 @@ func (r *Restorer) readStack(ctx context.Context, name string) (*stack, error) {
 		return s, nil
 	}
 	// The outputs of a user's own app may be missing, or name other resources.
-	return s, r.findStore(ctx, s)
+	env, err := r.readCompactorEnvironment(ctx, s.name)
+	s.table, s.bucket = env[tableVariable], env[bucketVariable]
+	return s, err
 }
+
+// The variables that the construct gives the compactor function.
+const (
+	tableVariable  = "SPILLWAY_TABLE"
+	bucketVariable = "SPILLWAY_BUCKET"
+	gateVariable   = "SPILLWAY_HONORS_DELETION_GATE"
+)
 
 // compactorID matches the logical ID of the compactor function, to which enclosing constructs add a prefix.
 var compactorID = regexp.MustCompile(`Compactor[0-9A-F]{8}$`)
 
-// findStore takes the table and the bucket from the environment of the stack's compactor.
-func (r *Restorer) findStore(ctx context.Context, s *stack) error {
-	deployments := 0
-	pages := cloudformation.NewListStackResourcesPaginator(r.cloudformation, &cloudformation.ListStackResourcesInput{StackName: &s.name})
+// readCompactorEnvironment returns the environment variables of a stack's compactor function.
+func (r *Restorer) readCompactorEnvironment(ctx context.Context, name string) (map[string]string, error) {
+	var found []map[string]string
+	pages := cloudformation.NewListStackResourcesPaginator(r.cloudformation, &cloudformation.ListStackResourcesInput{StackName: &name})
 	for pages.HasMorePages() {
 		page, err := pages.NextPage(ctx)
 		if err != nil {
-			return awsError("list the resources of stack", s.name, err)
+			return nil, awsError("list the resources of stack", name, err)
 		}
 		for _, resource := range page.StackResourceSummaries {
 			if aws.ToString(resource.ResourceType) != "AWS::Lambda::Function" || !compactorID.MatchString(aws.ToString(resource.LogicalResourceId)) {
@@ -77,16 +86,15 @@ func (r *Restorer) findStore(ctx context.Context, s *stack) error {
 			}
 			function, err := r.lambda.GetFunctionConfiguration(ctx, &lambda.GetFunctionConfigurationInput{FunctionName: resource.PhysicalResourceId})
 			if err != nil {
-				return awsError("read function", aws.ToString(resource.PhysicalResourceId), err)
+				return nil, awsError("read function", aws.ToString(resource.PhysicalResourceId), err)
 			}
-			if env := function.Environment; env != nil && env.Variables["SPILLWAY_TABLE"] != "" {
-				s.table, s.bucket = env.Variables["SPILLWAY_TABLE"], env.Variables["SPILLWAY_BUCKET"]
-				deployments++
+			if env := function.Environment; env != nil && env.Variables[tableVariable] != "" {
+				found = append(found, env.Variables)
 			}
 		}
 	}
-	if deployments != 1 {
-		return conflict(s.name, "it must have exactly one Spillway deployment, and has %d", deployments)
+	if len(found) != 1 {
+		return nil, conflict(name, "it must have exactly one Spillway deployment, and has %d", len(found))
 	}
-	return nil
+	return found[0], nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/units"
+	"github.com/spillway-mq/spillway/internal/lib/manual"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/pkg/local"
 )
@@ -46,14 +47,20 @@ Servers refuse to start until the restore has finished. If it is interrupted, ru
 --data overrides SPILLWAY_POSTGRES.
 
 --config takes the folder or database, and the store of a continuous backup, from the server's configuration file.
-Flags and variables override the file.`,
+Flags and variables override the file.
+
+With --stack, a deployment on AWS is restored to --time: its table is restored under a new name, the objects that it
+needs are undeleted, and the stack is switched to it. The command reports what each topic has lost, and keeps the old
+table, to which --table goes back. It prints the command that resumes it after an interruption, from any machine.
+` + manual.Link("docs/guides/aws-recovery.md"),
 		Example: `  spillway restore spillway.tar --data /var/lib/spillway
   zstd -dc spillway.tar.zst | spillway restore - --data /var/lib/spillway
   spillway restore s3://backups/spillway --config /etc/spillway/spillway.yaml
   spillway restore s3://backups/spillway --time 15m --data /var/lib/spillway
   spillway restore s3://backups/spillway --drill --data ./drill
   spillway restore s3://backups/spillway --if-needed --data /var/lib/spillway
-  spillway restore spillway.tar --postgres postgres://spillway@db.example.com/spillway`,
+  spillway restore spillway.tar --postgres postgres://spillway@db.example.com/spillway
+  spillway restore --stack Spillway --time 2026-01-31T12:00:00Z --dry-run`,
 	}
 	var flags storageFlags
 	var point pointFlags

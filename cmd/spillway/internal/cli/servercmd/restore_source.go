@@ -39,7 +39,7 @@ type pointFlags struct{ time, generation string }
 
 func (p *pointFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&p.time, "time", "",
-		"for a backup in a bucket, the `time` to restore, such as 2026-01-31T12:00:00Z, or 15m for that long ago (default: the newest)")
+		"for a stack or a backup in a bucket, the `time` to restore, such as 2026-01-31T12:00:00Z, or 15m for that long ago (default for a backup: the newest)")
 	fs.StringVar(&p.generation, "generation", "", "for a bucket to which two servers have shipped, the `ID` of the generation to restore")
 }
 

@@ -1,6 +1,7 @@
 package servercmd
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -19,14 +20,14 @@ import (
 type stackRestore struct {
 	env *app.Env
 	// fs also has the flags that a restore of a backup shares, such as --time.
-	fs          *pflag.FlagSet
-	stack       string
-	dryRun, yes bool
+	fs                  *pflag.FlagSet
+	stack, table        string
+	cancel, dryRun, yes bool
 }
 
 // stackOnlyFlags need --stack, and sharedRestoreFlags apply to a stack and to a backup.
 var (
-	stackOnlyFlags     = []string{"dry-run", "yes"}
+	stackOnlyFlags     = []string{"table", "cancel", "dry-run", "yes"}
 	sharedRestoreFlags = []string{"time", "region", "allow-missing", "new-segments", "progress", "no-progress"}
 )
 
@@ -34,14 +35,16 @@ var (
 func withStackRestore(env *app.Env, c *cobra.Command) *cobra.Command {
 	s := &stackRestore{env: env, fs: c.Flags()}
 	s.fs.StringVar(&s.stack, "stack", "", "`name` of the CloudFormation stack to restore, instead of a BACKUP")
+	s.fs.StringVar(&s.table, "table", "", "instead of --time, the `name` of an existing table to switch to, such as the old table of a restore")
+	s.fs.BoolVar(&s.cancel, "cancel", false, "give up an unfinished restore that has not switched the stack yet")
 	s.fs.BoolVar(&s.dryRun, "dry-run", false, "check the stack and its restore windows, and change nothing")
 	s.fs.BoolVarP(&s.yes, "yes", "y", false, "do not ask for confirmation")
-	validateArgs, restoreBackup := c.Args, c.RunE
-	c.Args = func(c *cobra.Command, args []string) error {
-		if err := validateArgs(c, args); err != nil {
+	applyConfig, restoreBackup := c.PreRunE, c.RunE
+	c.PreRunE = func(c *cobra.Command, args []string) error {
+		if err := s.validate(c, args); err != nil {
 			return err
 		}
-		return s.validate(c, args)
+		return applyConfig(c, args)
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if s.stack == "" {
@@ -63,6 +66,9 @@ func (s *stackRestore) validate(c *cobra.Command, args []string) (err error) {
 	case len(args) > 0:
 		return exit.Usagef("--stack: cannot be used with a BACKUP")
 	}
+	if err := s.validateTarget(); err != nil {
+		return err
+	}
 	allowed := slices.Concat([]string{"stack"}, stackOnlyFlags, sharedRestoreFlags)
 	c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
 		if f.Changed && !slices.Contains(allowed, f.Name) {
@@ -70,6 +76,19 @@ func (s *stackRestore) validate(c *cobra.Command, args []string) (err error) {
 		}
 	})
 	return err
+}
+
+// validateTarget requires exactly one of --time, --table and --cancel.
+func (s *stackRestore) validateTarget() error {
+	switch {
+	case s.cancel:
+		return rejectFlags(s.fs, "cannot be used with --cancel", "time", "table", "allow-missing", "new-segments")
+	case s.fs.Changed("table") && s.fs.Changed("time"):
+		return exit.Usagef("--table: cannot be used with --time")
+	case !s.fs.Changed("table") && !s.fs.Changed("time"):
+		return exit.Usagef("--time: required with --stack; choose a time before the loss")
+	}
+	return app.RejectEmpty(s.fs, "table")
 }
 
 func (s *stackRestore) run(ctx context.Context) error {
@@ -85,22 +104,28 @@ func (s *stackRestore) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	result, err := restorer.Restore(ctx, restore.Options{
-		Stack: s.stack, Time: at, AllowMissing: s.isSet("allow-missing"), DryRun: s.dryRun, Confirm: s.confirm,
+	do := restorer.Restore
+	if s.cancel {
+		do = restorer.Cancel
+	}
+	result, err := do(ctx, restore.Options{
+		Stack: s.stack, Time: at, Table: s.table, AllowMissing: s.isSet("allow-missing"), NewSegments: s.isSet("new-segments"),
+		DryRun: s.dryRun, Confirm: s.confirm,
 	})
-	if err != nil {
+	if result == nil {
 		return err
 	}
-	return config.PrintResult(s.env.Stdout, result, func() string { return result.NewTable + "\n" })
+	// An unfinished restore has a result too, which says how to continue. An interruption would hide that in an error.
+	return cmp.Or(err, config.PrintResult(s.env.Stdout, result, func() string { return describeStackRestore(result) }))
 }
 
 // isSet returns the value of a shared Boolean flag.
 func (s *stackRestore) isSet(flag string) bool { return s.fs.Lookup(flag).Value.String() == "true" }
 
-// restoreTime returns --time in whole seconds, which is DynamoDB's resolution.
+// restoreTime returns --time in whole seconds, which is DynamoDB's resolution. It is zero without that flag.
 func (s *stackRestore) restoreTime(now time.Time) (time.Time, error) {
 	if !s.fs.Changed("time") {
-		return time.Time{}, exit.Usagef("--time: required with --stack; choose a time before the loss")
+		return time.Time{}, nil
 	}
 	at, err := units.ParseTime(s.fs.Lookup("time").Value.String(), now)
 	switch {

@@ -1,0 +1,201 @@
+package restore
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/aws/aws-sdk-go-v2/service/cloudformation/types"
+
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
+	"github.com/spillway-mq/spillway/internal/aws/warming"
+	"github.com/spillway-mq/spillway/internal/jobs/cluster"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// plan returns the journal of the restore that o asks for: the bucket's latest one if o repeats its command, or else a new one
+// in StatePlanned. It changes nothing.
+func (r *Restorer) plan(ctx context.Context, s *stack, o Options) (*journal, error) {
+	latest, err := r.readJournal(ctx, s.bucket)
+	if err != nil {
+		return nil, err
+	}
+	latest.Stack = s.name
+	repeats := o.Table == latest.NewTable && o.Table != "" || o.Table == "" && o.Time.Equal(latest.Time)
+	switch {
+	case repeats && latest.State == StateFinished && s.table == latest.NewTable:
+		return latest, nil
+	case latest.isPending(s) && !repeats:
+		return nil, r.otherRestoreError(s, latest)
+	case latest.isPending(s):
+		return latest, r.checkResumable(ctx, s, latest, o)
+	}
+	if err := r.checkSwitchable(ctx, s); err != nil {
+		return nil, err
+	}
+	j := &journal{
+		Result:  Result{State: StatePlanned, Stack: s.name, Bucket: s.bucket, Time: o.Time, OldTable: s.table, NewTable: o.Table},
+		Started: r.Clock(), etag: latest.etag,
+	}
+	if o.Table != "" {
+		return j, r.planSwitch(ctx, s, j, latest, o.AllowMissing)
+	}
+	return j, r.planRestore(ctx, s, j, latest, o.AllowMissing)
+}
+
+// isPending reports whether the restore is unfinished, and has not been overtaken by a deployment with a third table.
+func (j *journal) isPending(s *stack) bool {
+	return j.State == StateUnfinished && (s.table == j.OldTable || s.table == j.NewTable)
+}
+
+func (r *Restorer) otherRestoreError(s *stack, j *journal) error {
+	advice := "resume it with: " + r.resumeCommand(&j.Result)
+	if s.table == j.OldTable {
+		advice += "; or give it up with: " + r.command(s.name, "--cancel")
+	}
+	return conflict(s.name, "a restore into table %s, which began at %s, is unfinished; %s", j.NewTable, FormatTime(j.Started), advice)
+}
+
+// checkResumable checks the windows only until the table exists. After that, fsck shows whether a body is gone.
+func (r *Restorer) checkResumable(ctx context.Context, s *stack, j *journal, o Options) error {
+	if s.table == j.NewTable {
+		return checkStatus(s)
+	}
+	if err := r.checkSwitchable(ctx, s); err != nil {
+		return err
+	}
+	table, err := r.describeTable(ctx, j.NewTable)
+	switch {
+	case err != nil || table != nil:
+		return err
+	case j.Time.IsZero():
+		return tableNotFound(j.NewTable)
+	}
+	return r.checkWindows(ctx, s, j.Time, o.AllowMissing)
+}
+
+// planRestore plans the restore of an earlier time.
+func (r *Restorer) planRestore(ctx context.Context, s *stack, j, latest *journal, allowMissing bool) error {
+	j.NewTable = tableName(s.name, "restored", j.Time)
+	switch existing, err := r.describeTable(ctx, j.NewTable); {
+	case err != nil:
+		return err
+	case existing != nil: // it may have been in use, and then no longer holds the state of that time
+		return conflict(s.name, "table %s exists already; switch to it as it is with --table %[1]s, delete it, or choose another second", j.NewTable)
+	}
+	if latest.State == StateFinished && latest.NewTable == s.table && !latest.Time.IsZero() && j.Time.Before(latest.Started) {
+		return queue.Invalid("time", nil, "%s is before table %s was restored, so only table %s has that state; first go back with: %s",
+			FormatTime(j.Time), s.table, latest.OldTable, r.command(s.name, "--table "+latest.OldTable))
+	}
+	return r.checkWindows(ctx, s, j.Time, allowMissing)
+}
+
+// planSwitch plans the switch to an existing table.
+func (r *Restorer) planSwitch(ctx context.Context, s *stack, j, latest *journal, allowMissing bool) error {
+	if j.NewTable == s.table {
+		return conflict(s.name, "it uses table %s already", s.table)
+	}
+	stores, err := r.openStores(j.NewTable, s.bucket)
+	if err != nil {
+		return err
+	}
+	if err := stores.Check(ctx); err != nil {
+		return err
+	}
+	if err := stores.BucketOwner().Check(ctx); err != nil {
+		return err
+	}
+	if latest.State != StateFinished || latest.NewTable != s.table || latest.OldTable != j.NewTable {
+		return nil // it is not known since when the table's objects can have been deleted
+	}
+	j.Common = latest.Common
+	return r.checkBucketWindow(ctx, s.bucket, latest.Prepared, allowMissing)
+}
+
+// checkSwitchable fails unless the stack can be switched to another table without losing data.
+func (r *Restorer) checkSwitchable(ctx context.Context, s *stack) error {
+	if err := checkStatus(s); err != nil {
+		return err
+	}
+	if s.settings()["data"] == "destroy" {
+		return conflict(s.name, "it has data=destroy, so the switch would delete its table and bucket; first run: %s",
+			deployed.MakeDeploy(map[string]string{"stack": s.name, "data": "keep"}))
+	}
+	env, err := r.readCompactorEnvironment(ctx, s.name)
+	if err != nil {
+		return err
+	}
+	if env[gateVariable] == "" {
+		return conflict(s.name, "its functions are too old to honor the deletion gate, and would delete the restored bodies again; "+
+			"deploy this version first, which leaves the restore window as it is")
+	}
+	switch table, err := r.describeTable(ctx, s.table); {
+	case err != nil:
+		return err
+	case table == nil:
+		return conflict(s.name, "its table %s no longer exists; restore that table's backup in DynamoDB, and deploy with the result and --replace-store %[1]s", s.table)
+	}
+	stores, err := r.openStores(s.table, s.bucket)
+	if err != nil {
+		return err
+	}
+	err = cluster.RequireSupport(ctx, stores.Meta, record.FormatDeletionGate, r.Clock())
+	if e, ok := errors.AsType[*queue.Error](err); ok && e.Kind == queue.KindConflict {
+		return conflict(s.name, "older servers would delete the restored bodies again: %s", e.Message)
+	}
+	return err
+}
+
+func checkStatus(s *stack) error {
+	updatable := []types.StackStatus{
+		types.StackStatusCreateComplete, types.StackStatusUpdateComplete, types.StackStatusUpdateRollbackComplete,
+		types.StackStatusImportComplete, types.StackStatusImportRollbackComplete,
+	}
+	switch {
+	case slices.Contains(updatable, s.status):
+		return nil
+	case s.status == types.StackStatusUpdateRollbackFailed:
+		return conflict(s.name, "it cannot be updated (%s); first run: aws cloudformation continue-update-rollback --stack-name %s", s.status, s.name)
+	}
+	return conflict(s.name, "it cannot be updated (%s); deploy it again first", s.status)
+}
+
+// settings returns the stack's settings, or nil for a user's own app, which does not publish them.
+func (s *stack) settings() map[string]string {
+	var settings map[string]string
+	if json.Unmarshal([]byte(s.outputs[deployed.Output]), &settings) != nil {
+		return nil
+	}
+	return settings
+}
+
+// describeSteps returns what a restore is going to do, as phrases that follow "this will".
+func (r *Restorer) describeSteps(ctx context.Context, s *stack, j *journal) ([]string, error) {
+	var steps []string
+	if s.table == j.OldTable {
+		old, err := r.describeTable(ctx, j.OldTable)
+		if err != nil {
+			return nil, err
+		}
+		next, err := r.describeTable(ctx, j.NewTable)
+		if err != nil {
+			return nil, err
+		}
+		if next == nil {
+			steps = append(steps, fmt.Sprintf("restore table %s as of %s into table %s", j.OldTable, FormatTime(j.Time), j.NewTable))
+		}
+		steps = append(steps, "suspend the deletions in bucket "+j.Bucket+", undelete the objects that the table needs, and run fsck")
+		if from, to := warmWriteUnits(next), warmWriteUnits(old); to > from && isOnDemand(old) {
+			steps = append(steps, fmt.Sprintf("warm the table from %d to %d write units a second, which %s", from, to, warming.DescribePrice(from, to)))
+		}
+		if s.fromRelease {
+			steps = append(steps, "switch the stack to table "+j.NewTable)
+		} else {
+			steps = append(steps, "stop until you have deployed the stack with table "+j.NewTable+", because the CDK has deployed it")
+		}
+	}
+	return append(steps, "hand the deletion gate to that table, and keep table "+j.OldTable), nil
+}
