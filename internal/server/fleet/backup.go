@@ -11,6 +11,7 @@ import (
 	"iter"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -199,7 +200,7 @@ func (a *archiver) convertRecords(ctx context.Context, spoolPath, metaPath strin
 		if err := cmp.Or(err, context.Cause(ctx)); err != nil {
 			return err
 		}
-		if item.Record.Key() == record.BucketOwnershipKey() {
+		if slices.Contains(bucketRecordKeys(), item.Record.Key()) {
 			continue // the restored data has another bucket, or none
 		}
 		if item.Record.Key().PK == record.ClusterPK || item.Record.Key() == record.LeaseKey(cluster.LeaseName) {
@@ -214,6 +215,12 @@ func (a *archiver) convertRecords(ctx context.Context, spoolPath, metaPath strin
 		}
 	}
 	return nil
+}
+
+// bucketRecordKeys returns the keys of the records that tie a database to its bucket. Like the objects of blob.IsOwnerKey, they
+// are neither backed up nor restored.
+func bucketRecordKeys() []meta.Key {
+	return []meta.Key{record.BucketOwnershipKey(), record.DeletionGateKey()}
 }
 
 // addObjectsOf adds the objects that a record refers to to the manifest. Only those of readable messages are required.

@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/pgmeta"
@@ -48,7 +49,8 @@ type RestoreOptions struct {
 // bucket if it has one. Objects keep their keys and records their versions, so receipts and idempotency keys stay valid.
 //
 // Nothing is copied until the whole backup has been unpacked and verified. From then until the copy is complete, the
-// database has a setting that keeps servers from starting, and that lets another Restore start over.
+// database has a setting that keeps servers from starting, and that lets another Restore start over. The restored database is
+// the chosen store of its bucket.
 //
 // Errors are Exists if the database or the bucket has been used, Conflict if another restore is running, Full if the
 // temporary folder is, and those of source, of Open and of the stores.
@@ -61,7 +63,7 @@ func Restore(ctx context.Context, source Source, storage Storage, o RestoreOptio
 	// Unpacking can take hours, so the destination is checked first.
 	again, err := lock.checkUnused(ctx)
 	if err == nil && storage.Bucket.Name != "" {
-		err = checkBucketUnused(ctx, storage.Bucket, again)
+		err = checkBucketUnused(ctx, storage, again)
 	}
 	if err != nil {
 		return err
@@ -85,8 +87,9 @@ func Restore(ctx context.Context, source Source, storage Storage, o RestoreOptio
 }
 
 // checkBucketUnused returns Exists if the bucket has objects of Spillway, unless an unfinished restore may have put them
-// there. Open then verifies that the bucket's marker belongs to this database.
-func checkBucketUnused(ctx context.Context, config cloud.BucketConfig, again bool) error {
+// there.
+func checkBucketUnused(ctx context.Context, storage Storage, again bool) error {
+	config := storage.Bucket
 	bucket, err := cloud.OpenBucket(ctx, config)
 	if err != nil {
 		return err
@@ -94,8 +97,16 @@ func checkBucketUnused(ctx context.Context, config cloud.BucketConfig, again boo
 	if err := cloud.CheckBucket(ctx, bucket, config.Name); err != nil {
 		return err
 	}
-	if _, err := bucket.Head(ctx, blob.OwnerMarkerKey); !queue.Is(err, queue.KindNotFound) && (again || err != nil) {
+	switch _, err := bucket.Head(ctx, blob.OwnerMarkerKey); {
+	case err != nil && !queue.Is(err, queue.KindNotFound):
 		return err
+	case err == nil && again:
+		stores, err := Open(ctx, storage, OpenOptions{Mode: ModeRestore}) // verifies that the marker belongs to this database
+		if err != nil {
+			return err
+		}
+		defer stores.Close()
+		return stores.requireRestorableBucket(ctx)
 	}
 	return eachPage(ctx, bucket, func([]string) error {
 		return &queue.Error{
@@ -103,6 +114,28 @@ func checkBucketUnused(ctx context.Context, config cloud.BucketConfig, again boo
 			Message: "it has Spillway data, and nothing is overwritten: use an empty bucket",
 		}
 	})
+}
+
+// requireRestorableBucket returns Exists if another store may be using the bucket. A copy of a database with an unfinished restore
+// has the marker's ID too. But a bucket gets its first token at the end of a restore, and the copy does not know that one.
+func (s *Stores) requireRestorableBucket(ctx context.Context) error {
+	status, err := s.gate().Check(ctx)
+	if err != nil || status.Deletes() || status.State == bucketowner.StateWaiting && status.Chosen == "" {
+		return err
+	}
+	return &queue.Error{
+		Op: "restore into bucket", Subject: s.Owner.Bucket, Kind: queue.KindExists,
+		Message: "a restore into it has copied everything, so it may be in use by a copy of this database, and nothing is overwritten: " +
+			"use a new database and an empty bucket",
+	}
+}
+
+// chooseRestored makes the restored database the chosen store of its bucket, whatever the backup's format level.
+func (s *Stores) chooseRestored(ctx context.Context) error {
+	if err := s.requireRestorableBucket(ctx); err != nil {
+		return err
+	}
+	return s.gate().TakeOver(ctx)
 }
 
 // eachPage calls visit with the keys of Spillway's objects, a page at a time. A bucket may hold other objects too.
@@ -163,7 +196,8 @@ func (c *copier) run(ctx context.Context, dir string, storage Storage, again boo
 	case storage.Bucket.Name == "":
 		err = copyURLKey(ctx, dir, to)
 	case again:
-		err = eachPage(ctx, to.Blob, func(keys []string) error { return to.Blob.Delete(ctx, withoutMarker(keys)...) })
+		guarded := to.gate().Guard(to.Blob)
+		err = eachPage(ctx, to.Blob, func(keys []string) error { return guarded.Delete(ctx, slices.DeleteFunc(keys, blob.IsOwnerKey)...) })
 	}
 	if err == nil {
 		err = c.copyObjects(ctx, dir, to.Blob)
@@ -174,11 +208,10 @@ func (c *copier) run(ctx context.Context, dir string, storage Storage, again boo
 	if err == nil {
 		err = to.adoptFormatLevel(ctx, slog.New(slog.DiscardHandler))
 	}
+	if err == nil && to.Owner != nil {
+		err = to.chooseRestored(ctx)
+	}
 	return err
-}
-
-func withoutMarker(keys []string) []string {
-	return slices.DeleteFunc(keys, func(key string) bool { return key == blob.OwnerMarkerKey })
 }
 
 // copyURLKey keeps the upload and download URLs valid that were signed before the backup.
@@ -233,12 +266,15 @@ func (c *copier) copyRecords(ctx context.Context, dir string, to *pgmeta.Store) 
 		if found, more, err = from.Scan(ctx, after, recordsPerPage); err != nil {
 			return err
 		}
-		items := make([]meta.Item, len(found))
-		for i, scanned := range found {
+		items := make([]meta.Item, 0, len(found))
+		for _, scanned := range found {
 			if scanned.Err != nil {
 				return scanned.Err
 			}
-			items[i], after = scanned.Item, scanned.Key
+			after = scanned.Key
+			if !slices.Contains(bucketRecordKeys(), scanned.Key) { // an older version backs up the gate's record like any other
+				items = append(items, scanned.Item)
+			}
 		}
 		if err := to.Load(ctx, items); err != nil {
 			return err

@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/pgmeta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
 	"github.com/spillway-mq/spillway/internal/store/primary"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -85,7 +84,7 @@ func (l *restoreLock) scanUsage(row pgx.Row) (again bool, err error) {
 }
 
 // begin marks the restore as unfinished, unless a server has started since checkUnused. It removes what an earlier
-// restore has copied, but keeps the database's claim on its bucket.
+// restore has copied, but keeps the records that tie the database to its bucket.
 func (l *restoreLock) begin(ctx context.Context) error {
 	if err := l.verify(ctx); err != nil {
 		return err
@@ -106,7 +105,7 @@ func (l *restoreLock) begin(ctx context.Context) error {
 		change.Queue(`DELETE FROM spillway.settings WHERE name = $1`, settingURLKey)
 		change.Queue(`UPDATE spillway.settings SET value = $1 WHERE name = 'schema_version'`, []byte(strconv.Itoa(postgres.InitialSchemaVersion)))
 		change.Queue(`TRUNCATE spillway.objects, spillway.chunks, spillway.unpublished`)
-		pgmeta.QueueClear(&change, record.BucketOwnershipKey())
+		pgmeta.QueueClear(&change, bucketRecordKeys()...)
 		return tx.Commit(ctx, &change)
 	})
 }
