@@ -15,7 +15,7 @@ import (
 func TestPostgresScripts(t *testing.T) {
 	server := servers.Postgres(t)
 	server.Exec(`CREATE ROLE app LOGIN PASSWORD 'right-s3cr3t'`)
-	for _, name := range []string{"serve", "schema", "password", "format_level", "selftest", "restore_readers", "doctor", "backup_config"} {
+	for _, name := range []string{"serve", "schema", "password", "format_level", "selftest", "restore_readers", "doctor", "backup_config", "takeover", "takeover_copy"} {
 		server.Exec(`CREATE DATABASE ` + name + ` OWNER app`)
 	}
 	params := scriptParams("postgres")
@@ -23,6 +23,7 @@ func TestPostgresScripts(t *testing.T) {
 	params.Setup = func(env *testscript.Env) error {
 		env.Setenv("ADDR", server.Addr())
 		env.Setenv("PORT", server.Addr()[len("127.0.0.1:"):])
+		env.Setenv("PGBIN", servers.Bin(t, "postgresql"))
 		return setup(env)
 	}
 	testscript.Run(t, params)

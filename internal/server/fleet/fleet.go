@@ -1,6 +1,6 @@
 // Package fleet runs a stateless server on storage that any number of processes share: a PostgreSQL database with or
 // without a bucket, or the table and bucket of an AWS deployment. It also checks such storage and reads its records,
-// and backs up and restores a database.
+// backs up and restores a database, and lets a store take over its bucket.
 //
 // A process holds nothing that another needs, and may be killed at any moment. Messages that it claimed for a client
 // that got no response are redelivered when the claim expires.
@@ -81,11 +81,15 @@ func Check(ctx context.Context, storage Storage, options fsck.Options, onEstimat
 	if stores.estimateCost != nil {
 		onEstimate(stores.estimateCost(ctx, options))
 	}
+	return stores.check(ctx, options, sink)
+}
+
+func (s *Stores) check(ctx context.Context, options fsck.Options, sink fsck.Sink) (*fsck.Summary, error) {
 	sys := system.New(system.Deps{
-		Meta: stores.Meta, Blob: stores.Blob, Gate: stores.gate(), PayloadsSweptUntil: stores.options.PayloadsSweptUntil,
-		Profile: system.Profile{PayloadTTL: stores.options.Profile.PayloadTTL},
+		Meta: s.Meta, Blob: s.Blob, Gate: s.gate(), PayloadsSweptUntil: s.options.PayloadsSweptUntil,
+		Profile: system.Profile{PayloadTTL: s.options.Profile.PayloadTTL},
 	})
-	return sys.Check(ctx, stores.Meta, nil, options, sink)
+	return sys.Check(ctx, s.Meta, nil, options, sink)
 }
 
 // ReadRecords verifies the storage as Start does, and calls read with its records. It changes nothing.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
@@ -29,9 +30,10 @@ import (
 const (
 	// settingURLKey is the key that signs upload and download URLs if the bodies are in the database.
 	settingURLKey = "url_key"
-	// settingBodies is where the bodies are: bodiesInDatabase, or "bucket " and a name.
+	// settingBodies is where the bodies are: bodiesInDatabase, or bucketPrefix and a name.
 	settingBodies    = "bodies"
 	bodiesInDatabase = "postgres"
+	bucketPrefix     = "bucket "
 	// settingRestore exists while a restore is unfinished.
 	settingRestore = "restore"
 )
@@ -85,7 +87,7 @@ func (s *Stores) openPostgres(ctx context.Context, storage Storage, o OpenOption
 	s.Meta, s.closers = records, append(s.closers, records.Close)
 	if storage.Bucket.Name != "" {
 		s.options.Profile.LocalBodies = false
-		err = s.useBucket(ctx, storage, o.Mode)
+		err = s.useBucket(ctx, storage, o)
 	} else {
 		err = s.useDatabaseForBodies(ctx, o)
 	}
@@ -172,16 +174,21 @@ func (s *Stores) useDatabaseForBodies(ctx context.Context, o OpenOptions) error 
 
 // useBucket opens a bucket for the bodies. The database records the bucket only once it has passed all checks, so that a
 // first start with a wrong one can be corrected.
-func (s *Stores) useBucket(ctx context.Context, storage Storage, mode Mode) error {
-	config := storage.Bucket
+func (s *Stores) useBucket(ctx context.Context, storage Storage, o OpenOptions) error {
+	config, mode := storage.Bucket, o.Mode
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	place := "bucket " + config.Name
-	if err := s.verifyBodies(ctx, place, false); err != nil {
+	place := bucketPrefix + config.Name
+	recorded, err := s.DB.Setting(ctx, settingBodies, nil)
+	if err != nil {
+		return err
+	}
+	if name, inBucket := strings.CutPrefix(string(recorded), bucketPrefix); inBucket && name != config.Name && o.acceptBucketCopy {
+		s.previousBucket = name
+	} else if err := s.compareBodies(recorded, place); err != nil {
 		return err
 	}
 	if s.bucket == nil {
-		var err error
 		if s.bucket, err = cloud.OpenBucket(ctx, config); err != nil {
 			return err
 		}
@@ -205,7 +212,12 @@ func (s *Stores) useBucket(ctx context.Context, storage Storage, mode Mode) erro
 			return err
 		}
 	}
-	return verifyOwner(ctx, owner, mode)
+	err = verifyOwner(ctx, owner, mode)
+	if s.previousBucket != "" && queue.Is(err, queue.KindConflict) {
+		return s.conflict("bucket %[1]s is not a copy of bucket %[2]s, which has its message bodies: "+
+			"copy all objects of %[2]s, including %[3]s, into an empty bucket", config.Name, s.previousBucket, blob.OwnerMarkerKey)
+	}
+	return err
 }
 
 // verifyBodies returns Conflict if the database has recorded another place for its bodies. A process that looked in the
@@ -216,13 +228,23 @@ func (s *Stores) verifyBodies(ctx context.Context, place string, record bool) er
 		initial = []byte(place)
 	}
 	stored, err := s.DB.Setting(ctx, settingBodies, initial)
-	switch {
-	case err != nil || stored == nil || string(stored) == place:
+	if err != nil {
 		return err
+	}
+	return s.compareBodies(stored, place)
+}
+
+func (s *Stores) compareBodies(stored []byte, place string) error {
+	switch {
+	case stored == nil || string(stored) == place:
+		return nil
 	case string(stored) == bodiesInDatabase:
 		return s.conflict("it holds its message bodies itself, so it cannot be used with %s: omit --bucket", place)
+	case place == bodiesInDatabase:
+		place = bucketPrefix + "NAME"
 	}
-	return s.conflict("its message bodies are in %[1]s: specify --%[1]s", stored)
+	return s.conflict(`its message bodies are in %[1]s: specify --%[1]s if this database is the original or replaces it; if it is a copy, `+
+		`copy the objects of %[1]s into %[2]s, and run "spillway takeover" with --%[2]s`, stored, place)
 }
 
 func (s *Stores) conflict(format string, args ...any) error {

@@ -101,6 +101,9 @@ type OpenOptions struct {
 	Wait time.Duration
 	// Logger may be nil.
 	Logger *slog.Logger
+
+	// acceptBucketCopy lets ModeRead open a database with a copy of the bucket that it has recorded.
+	acceptBucketCopy bool
 }
 
 // Records is a metadata store that can be scanned.
@@ -123,6 +126,8 @@ type Stores struct {
 	// bucket is the bucket of a database, if it has one. All attempts to open the database share it, because its client
 	// knows whether the credentials have worked.
 	bucket *s3blob.Store
+	// previousBucket is the bucket that the database has recorded, if Blob is a copy of it.
+	previousBucket string
 
 	// options holds the properties of the stores, and with ModeServe what a server needs besides Meta and Blob.
 	options server.Options

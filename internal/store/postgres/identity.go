@@ -8,9 +8,11 @@ import (
 	"fmt"
 	"strconv"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/spillway-mq/spillway/internal/store/primary"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // This file verifies that a connection leads to the database that the process opened. An address can start to lead
@@ -49,6 +51,19 @@ func (db *DB) Deployment(ctx context.Context) ([]byte, error) {
 		return nil, unavailable("read the deployment", err)
 	}
 	return value, nil
+}
+
+// RenewDeployment replaces a setting that processes read only when they start. The same transaction gives the deployment a
+// new value, so every process that has the database open refuses it from then on. It is for a DB from Connect.
+func (db *DB) RenewDeployment(ctx context.Context, setting string, value []byte) (err error) {
+	ctx, end := queue.StoreOperation(ctx, 0)
+	defer end(&err)
+	return db.Write(ctx, "change setting", func(ctx context.Context, tx *Tx) error {
+		var b pgx.Batch
+		b.Queue(`INSERT INTO spillway.settings (name, value) VALUES ($1, $2), ($3, $4) ON CONFLICT (name) DO UPDATE SET value = excluded.value`,
+			setting, value, settingDeployment, []byte(rand.Text()))
+		return tx.Commit(ctx, &b)
+	})
 }
 
 // expectDeployment remembers the first deployment that it sees, and returns an error for any other.

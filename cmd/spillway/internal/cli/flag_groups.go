@@ -117,6 +117,12 @@ func flagGroups() map[string][]flagGroup {
 			bucket,
 			progress,
 		},
+		"spillway takeover": {
+			{title: "Common flags", flags: []string{"config", "new-segments", "allow-missing", "dry-run", "yes"}},
+			postgres,
+			{title: "Storage in DynamoDB", flags: []string{"aws", "table"}},
+			bucket,
+		},
 		"spillway format-level": {
 			{title: "Common flags", flags: []string{"raise", "yes", "data"}},
 			postgres,

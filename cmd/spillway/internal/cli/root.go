@@ -179,6 +179,7 @@ func commandGroups(env *app.Env, p Program) []commandGroup {
 			servercmd.BackupCommand(env),
 			servercmd.RestoreCommand(env, p.Check),
 			servercmd.FsckCommand(env, p.Check),
+			servercmd.TakeoverCommand(env),
 			servercmd.FormatLevelCommand(env, p.ReadRecords),
 			servercmd.BenchCommand(env, p.Start),
 			servercmd.ResetCommand(env),

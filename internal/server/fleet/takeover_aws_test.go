@@ -1,0 +1,64 @@
+package fleet_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/server/fleet"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// The original is at format level 1, as a deployment is that has not been raised.
+func TestTakeoverProtectsATableAndHandsItsBucketToACopy(t *testing.T) {
+	original := onAWS(fakeAWS(t))
+	restored := original
+	restored.Table = "restored"
+	createTable(t, restored.Table)
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	from, err := fleet.Open(t.Context(), original, fleet.OpenOptions{Mode: fleet.ModeRepair})
+	must(err)
+	defer from.Close()
+	_, err = from.Meta.Apply(t.Context(), meta.Delete{Key: record.FormatKey()})
+	must(err)
+
+	var waited time.Duration
+	o := fleet.TakeoverOptions{
+		Clock: func() time.Time { return time.Now().Add(waited) },
+		Sleep: func(_ context.Context, d time.Duration) error { waited += d; return nil },
+	}
+	got, err := fleet.TakeOver(t.Context(), original, o)
+	must(err)
+	if got.Gate.State != bucketowner.StateUnprotected || got.Level != record.FormatBase || waited != 0 {
+		t.Errorf("got %+v with the gate %+v after %v, want an unprotected table at the base level, and no wait", got, got.Gate, waited)
+	}
+
+	to, err := cloud.Open(t.Context(), cloud.Config{Table: restored.Table, Bucket: restored.Bucket.Name, Region: restored.Bucket.Region})
+	must(err)
+	for r, err := range meta.ScanAll(t.Context(), from.Meta) {
+		must(err)
+		_, err = to.Meta.Apply(t.Context(), meta.Put{Record: r.Record, Version: meta.NewVersion(queue.NewIDs(nil))})
+		must(err)
+	}
+	got, err = fleet.TakeOver(t.Context(), restored, o)
+	must(err)
+	if got.Store != "table restored" || got.Gate.State != bucketowner.StateClosed || got.Gate.Chosen != "table table" || waited == 0 {
+		t.Errorf("got %+v with the gate %+v after %v, want a closed gate that names the original, and a wait", got, got.Gate, waited)
+	}
+	stored, err := bucketowner.ReadStatus(t.Context(), to.Meta)
+	must(err)
+	old, err := from.Owner.Gate().Check(t.Context())
+	must(err)
+	if stored.State != bucketowner.StateOpen || old.State != bucketowner.StateClosed {
+		t.Errorf("the copy has %+v and the original %+v, want only the copy's gate open", stored, old)
+	}
+}
