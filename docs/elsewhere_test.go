@@ -77,8 +77,10 @@ var elsewhere = map[string]struct{ by, why string }{
 	"lean.md: make deploy CONTEXT='-c preset=lean -": {"make test-aws", account},
 	"lean.md: export SPILLWAY_ENDPOINT":              {"make test-aws", account},
 
-	"postgresql.md: export AWS":             {"./tests/system/restore", "needs a bucket"},
-	"high-availability.md: SPILLWAY_TOKEN=": {"./tests/external/packaging", "needs a container engine"},
+	"postgresql-backup.md: spillway takeover": {"make test-postgres", "needs a bucket"},
+	"postgresql-backup.md: aws s3 sync":       {"make test-postgres", "needs two buckets"},
+	"postgresql.md: export AWS":               {"./tests/system/restore", "needs a bucket"},
+	"high-availability.md: SPILLWAY_TOKEN=":   {"./tests/external/packaging", "needs a container engine"},
 
 	"installing.md: make static":             {"make test-packaging", "changes the machine"},
 	"installing.md: docker build":            {"make test-packaging", "needs a container engine"},
