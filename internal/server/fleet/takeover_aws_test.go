@@ -10,7 +10,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // The original is at format level 1, as a deployment is that has not been raised.
@@ -46,7 +45,7 @@ func TestTakeoverProtectsATableAndHandsItsBucketToACopy(t *testing.T) {
 	must(err)
 	for r, err := range meta.ScanAll(t.Context(), from.Meta) {
 		must(err)
-		_, err = to.Meta.Apply(t.Context(), meta.Put{Record: r.Record, Version: meta.NewVersion(queue.NewIDs(nil))})
+		_, err = to.Meta.Apply(t.Context(), meta.Put{Record: r.Record, Version: r.Version})
 		must(err)
 	}
 	got, err = fleet.TakeOver(t.Context(), restored, o)
