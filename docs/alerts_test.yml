@@ -73,6 +73,8 @@ tests:
       - {series: 'spillway_problem{topic="log", reader_group="g", code="group_behind", severity="error"}', values: 1x10}
       - {series: 'spillway_problem{topic="log", schedule="daily", code="schedule_failing", severity="error"}', values: 1x10}
       - {series: 'spillway_problem{instance="a", component="backup", code="backup_behind", severity="error"}', values: 1x10}
+      - {series: 'spillway_problem{instance="copy", component="gate", code="gate_closed", severity="error"}', values: 1x10}
+      - {series: 'spillway_problem{instance="restarting", component="gate", code="gate_waiting", severity="warning"}', values: 1x10}
     alert_rule_test:
       - alertname: SpillwayError
         eval_time: 10m
@@ -90,6 +92,8 @@ tests:
             exp_annotations: {summary: Schedule daily of log has a problem., description: "For the cause, run: spillway status log", runbook: *problems}
           - exp_labels: {instance: a, component: backup, severity: critical}
             exp_annotations: {summary: a has a problem (backup)., description: "For the cause, run: spillway status", runbook: *problems}
+          - exp_labels: {instance: copy, component: gate, severity: critical}
+            exp_annotations: {summary: copy has a problem (gate)., description: "For the cause, run: spillway status", runbook: *problems}
     promql_expr_test:
       - expr: count by (topic) (ALERTS{alertstate="firing", alertname="SpillwayWarning"})
         eval_time: 10m
@@ -98,7 +102,7 @@ tests:
           - {labels: '{topic="failed"}', value: 1}
           - {labels: '{topic="full"}', value: 1}
           - {labels: '{topic="log"}', value: 2}
-          - {labels: '{}', value: 1}
+          - {labels: '{}', value: 3}
 
   - name: an incident that gets worse keeps its warning without a gap
     interval: 1m

@@ -3985,12 +3985,12 @@ components:
           type: array
           items: { $ref: "#/components/schemas/Problem" }
           description: |
-            The problems that belong to no subscription: `certificate_invalid`, `certificate_expiring`, `disk_full`, `disk_nearly_full`, `work_overdue`, `reload_failed`, `leftover_settings`, `failover_loss` for each topic, those of
+            The problems that belong to no subscription: `certificate_invalid`, `certificate_expiring`, `disk_full`, `disk_nearly_full`, `work_overdue`, `gate_closed`, `gate_waiting`, `reload_failed`, `leftover_settings`, `failover_loss` for each topic, those of
             the continuous backup: `backup_behind`, `backup_foreign`, `backup_conflict`, `backup_incomplete` and `backup_cleanup_failing`, and those of
             the outboxes: `outbox_unavailable`, `outbox_stopped`, `outbox_stalled`, `outbox_rejected`, `outbox_repeats` and `outbox_outdated`.
             Only the first page has them, whatever `search` and `filter` select. With `topic`, it has only that topic's `leftover_settings`.
-            A token with prefixes sees only the sizes and losses of
-            its topics. It sees the problems of the outboxes only if those may send to its topics, and then without the database's name, `messages` and `detail`.
+            A token with prefixes sees only the sizes, losses and triggers of
+            its topics, and no names of the storage. It sees the problems of the outboxes only if those may send to its topics, and then without the database's name, `messages` and `detail`.
         next_cursor: { type: string }
     OverviewRow:
       type: object
@@ -4049,6 +4049,11 @@ components:
         ownership: { $ref: "#/components/schemas/Ownership" }
         servers: { type: array, items: { $ref: "#/components/schemas/Server" } }
         format_level: { $ref: "#/components/schemas/FormatLevel" }
+        deletion_gate:
+          type: string
+          description: |
+            The state of the gate that guards deletions from the bucket: `open`, `waiting`, `closed` or `unprotected`. It is absent for
+            storage without a bucket, if the state cannot be read, and for older servers.
         setup: { $ref: "#/components/schemas/Setup" }
         topic_check: { $ref: "#/components/schemas/TopicCheck" }
     Setup:

@@ -35,7 +35,7 @@ func (c *topicGatherer) writeServerProblems(w seriesWriter) {
 	ctx, cancel := context.WithTimeout(context.Background(), serverProblemsTimeout)
 	defer cancel()
 	seen := make(map[[2]string]bool) // several outboxes can have the same problem, and a duplicate series is invalid
-	for _, p := range c.serverProblems(ctx, "") {
+	for _, p := range c.serverProblems(ctx) {
 		if key := [2]string{p.Code, p.Severity}; !seen[key] {
 			seen[key] = true
 			component, _, _ := strings.Cut(p.Code, "_")

@@ -15,6 +15,7 @@ type ProblemSource func(context.Context, record.Scope) []wire.Problem
 func ReportProblems(s *Server, source ProblemSource) { s.configProblems.Store(&source) }
 
 // problems returns the problems that belong to no row of the overview, as far as a caller with the given scope may see them.
+// The API adds that of the deletion gate.
 func (s *Server) problems(ctx context.Context, scope record.Scope) []wire.Problem {
 	set := s.current()
 	all := append(s.cert.problems(), diskProblems(s.options.Disk, set.sys.Overview, scope)...)
@@ -30,4 +31,10 @@ func (s *Server) problems(ctx context.Context, scope record.Scope) []wire.Proble
 	}
 	all = append(all, set.sys.Maintenance.Problems(ctx)...)
 	return append(all, s.outboxProblems(scope)...)
+}
+
+// scrapedProblems returns the problems that belong to no row of the overview, for the metrics.
+func (s *Server) scrapedProblems(ctx context.Context) []wire.Problem {
+	gate := s.current().gateMonitor.BriefProblems(ctx) // first, because a slow outbox can use up the scrape's time
+	return append(s.problems(ctx, ""), gate...)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
+	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
 	"github.com/spillway-mq/spillway/internal/monitor/lossreport"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
@@ -39,11 +40,12 @@ type serviceSet struct {
 	// format wraps records. Like the caches, it must not outlive a failover.
 	format *record.FormatGate
 
-	sys      *system.System
-	worker   *jobs.Worker
-	triggers *triggerRunner
-	peers    *peers              // nil unless the storage is shared
-	journal  *lossreport.Journal // nil unless the storage can fail over
+	sys         *system.System
+	worker      *jobs.Worker
+	triggers    *triggerRunner
+	peers       *peers                // nil unless the storage is shared
+	journal     *lossreport.Journal   // nil unless the storage can fail over
+	gateMonitor *diagnose.GateMonitor // nil without a bucket
 
 	// apiDeps has the dependencies of api that no reload changes.
 	apiDeps rest.Deps
@@ -113,6 +115,9 @@ func (s *Server) newServiceSet(previous *serviceSet) *serviceSet {
 		},
 	})
 	set.sys = sys
+	if gate != nil {
+		set.gateMonitor = diagnose.NewGateMonitor(sys.Diagnose, time.Now, func() bool { return s.outboxes.Load() != nil })
+	}
 	set.stopRelay = sys.StartRelay()
 	var handover *jobs.Handover
 	if o.Profile.Shared && !o.Profile.SaveMonitorCalls {
@@ -134,8 +139,8 @@ func (s *Server) apiDeps(set *serviceSet) rest.Deps {
 	o := &s.options
 	deps := rest.Deps{
 		BodyBytes: o.memoryBudget(), BaseURL: o.baseURL(), Observe: s.metrics.observe, Ready: s.ready,
-		Metrics:        s.metrics.handler(&topicGatherer{cache: set.sys.Overview, traffic: s.metrics.traffic, logger: o.Logger, serverProblems: s.problems}),
-		ProducerLinger: o.ProducerLinger, Deployment: o.Deployment, Problems: s.problems,
+		Metrics:        s.metrics.handler(&topicGatherer{cache: set.sys.Overview, traffic: s.metrics.traffic, logger: o.Logger, serverProblems: s.scrapedProblems}),
+		ProducerLinger: o.ProducerLinger, Deployment: o.Deployment, Problems: s.problems, Gate: set.gateMonitor,
 	}
 	if set.peers != nil {
 		deps.Cluster = clusterView{

@@ -24,8 +24,8 @@ type topicGatherer struct {
 	cache   *overview.Cache
 	traffic *traffic
 	logger  *slog.Logger
-	// serverProblems is Server.problems.
-	serverProblems func(context.Context, record.Scope) []wire.Problem
+	// serverProblems is Server.scrapedProblems.
+	serverProblems func(context.Context) []wire.Problem
 }
 
 func (c *topicGatherer) write(w seriesWriter) {

@@ -752,6 +752,7 @@ export type ServerList = {
     ownership: Ownership;
     servers: Server[];
     format_level?: FormatLevel;
+    deletion_gate?: string;
     setup?: Setup;
     topic_check?: TopicCheck;
 };

@@ -49,6 +49,8 @@ const titles: Record<string, string> = {
   reload_failed: "Reload failed",
   leftover_settings: "Leftover settings",
   work_overdue: "Overdue background work",
+  gate_closed: "Deletion gate closed",
+  gate_waiting: "Deletion gate waiting",
   outbox_stalled: "Outbox stalled",
   outbox_rejected: "Rejected outbox rows",
   outbox_repeats: "Possible repeats",

@@ -13,6 +13,7 @@ import (
 	"github.com/aws/aws-lambda-go/events"
 	"github.com/awslabs/aws-lambda-go-api-proxy/core"
 
+	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -44,6 +45,7 @@ func (h *Host) restDeps(sqs rest.SQS) rest.Deps {
 		ProducerLinger: h.linger, PollPause: h.pollPause, PollPauseAfter: h.pollPauseAfter,
 		IAM: true, Identify: identify, AuthorizeForward: h.authorizeForward, Caller: loggedCaller,
 		Problems: func(ctx context.Context, _ record.Scope) []wire.Problem { return h.System.Maintenance.Problems(ctx) },
+		Gate:     diagnose.NewGateMonitor(h.System.Diagnose, h.clock, nil),
 	}
 }
 

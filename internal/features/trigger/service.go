@@ -181,6 +181,22 @@ func paused(m *catalog.Map, sub *record.Subscription) bool {
 	return m.Topic.Paused || sub.Paused || suspended(m, sub)
 }
 
+// ExternalTarget returns the kind of target that a subscription's trigger calls outside the deployment, such as "webhook". It
+// returns "" if the trigger is paused, or only appends to a topic.
+func ExternalTarget(m *catalog.Map, sub *record.Subscription) string {
+	switch c := &sub.Trigger.TriggerConfig; {
+	case paused(m, sub), appendsToTopic(c), c.SNS.IsUndeliverable():
+		return ""
+	case c.SNS.Protocol != "":
+		return "SNS " + c.SNS.Protocol
+	case c.Function != "":
+		return "function"
+	case c.Command != "":
+		return "command"
+	}
+	return "webhook"
+}
+
 // suspended reports whether the topic was renamed out of the prefixes of the token that set the trigger.
 func suspended(m *catalog.Map, sub *record.Subscription) bool {
 	return !sub.Trigger.Scope.Covers(m.Name)

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -58,6 +59,8 @@ type Deps struct {
 	Ready func(ctx context.Context) error
 	// Problems, if not nil, returns wire.Overview.Problems for a caller with the given scope.
 	Problems func(context.Context, record.Scope) []wire.Problem
+	// Gate adds the deletion gate to the problems and to the list of servers. It is nil for storage without a bucket.
+	Gate *diagnose.GateMonitor
 	// Metrics serves GET /metrics; nil disables it.
 	Metrics http.Handler
 	// Check serves POST /fsck; nil disables it.

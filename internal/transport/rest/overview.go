@@ -26,6 +26,9 @@ func (s *server) getOverview(c *requestContext) error {
 	if s.Problems != nil && q.Cursor == "" {
 		page.Problems = append(page.Problems, s.serverProblems(c, q.Scope, q.Topic)...)
 	}
+	if q.Cursor == "" && q.Topic == "" {
+		page.Problems = append(page.Problems, s.Gate.Problems(c.Context(), q.Scope)...)
+	}
 	for i := range page.Rows {
 		page.Rows[i].Problems = problemsForAgent(c.UserAgent(), page.Rows[i].Problems)
 	}

@@ -54,6 +54,7 @@ func (s *server) listServers(c *requestContext) error {
 		member.Ownership = explainOwnership(member.Ownership.State)
 		out.Servers = append(out.Servers, member)
 	}
+	out.DeletionGate = string(s.Gate.Status(c.Context()).State)
 	out.Setup = new(s.Setup)
 	out.Setup.BaseURL = strings.TrimSuffix(s.absoluteURL(c.Request, "/"), "/")
 	out.Setup.DefaultRetention, out.Setup.DefaultBacklogLimit = s.sys.Topics.HasDefaults()

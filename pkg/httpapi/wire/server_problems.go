@@ -22,6 +22,11 @@ const (
 	ProblemDiskNearlyFull = "disk_nearly_full"
 	// ProblemFailoverLoss means that a failover of the database has lost acknowledged messages within the last day.
 	ProblemFailoverLoss = "failover_loss"
+	// ProblemGateClosed means that nothing is deleted from the bucket until an operator lets the table or database take over.
+	// That is the state of a restored or copied one.
+	ProblemGateClosed = "gate_closed"
+	// ProblemGateWaiting means that nothing has been deleted from the bucket for hours, because the database keeps restarting.
+	ProblemGateWaiting = "gate_waiting"
 	// ProblemLeftoverSettings means that the configuration file no longer declares settings that are still in force.
 	ProblemLeftoverSettings = "leftover_settings"
 	// ProblemReloadFailed means that the server could not apply its configuration file, or a secret or certificate file.

@@ -8,6 +8,9 @@ type ServerList struct {
 	Servers   []Server  `json:"servers"`
 	// FormatLevel is zero for an embedded server, which raises its level by itself, and for older servers.
 	FormatLevel FormatLevel `json:"format_level,omitzero"`
+	// DeletionGate is "open", "waiting", "closed" or "unprotected". It is empty for storage without a bucket, if the state cannot be
+	// read, and for older servers.
+	DeletionGate string `json:"deletion_gate,omitempty"`
 	// Setup is nil for older servers.
 	Setup *Setup `json:"setup,omitempty"`
 	// TopicCheck is nil unless the request has check_topics=true.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
@@ -37,7 +38,7 @@ func healthy() *doctor.Facts {
 		TTL: fact("ttl"), RecoveryDays: fact(7), FormatLevel: fact(record.FormatLatest),
 		BucketName: "bucket", Bucket: fact(struct{}{}), Blocked: fact(true), Encryption: fact("AES256"), Policy: fact(policy), Versions: fact(true),
 		Lifecycle: fact([]doctor.Rule{{ID: "abort", Enabled: true, AbortDays: 1}}),
-		Kept:      kept(7, 7),
+		Gate:      fact(doctor.Gate{State: bucketowner.StateOpen}), Kept: kept(7, 7),
 		LeaderRan: fact(now.Add(-time.Minute)), Invoke: fact(true), Concurrency: fact(1000),
 		Functions: map[doctor.Function]doctor.Fact[doctor.Lambda]{}, Schedules: map[doctor.Function]doctor.Fact[doctor.Schedule]{},
 		Refused: map[doctor.Function]doctor.Fact[[]doctor.Permission]{},

@@ -103,6 +103,7 @@ type Facts struct {
 	// Pair is the result of the bucket ownership check: empty if the bucket belongs to the table, otherwise the reason
 	// why it does not.
 	Pair Fact[string]
+	Gate Fact[Gate]
 	// Blocked reports whether all four public access blocks are on.
 	Blocked    Fact[bool]
 	Encryption Fact[string]

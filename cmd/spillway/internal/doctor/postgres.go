@@ -48,6 +48,8 @@ type PostgresFacts struct {
 	FormatLevel Fact[record.FormatLevel]
 	// Deployment is the ID that the servers of this database report. It is empty if none has run yet.
 	Deployment Fact[string]
+	// Gate is nil unless the bodies are in a bucket, and that can be used.
+	Gate *Fact[Gate]
 
 	// Servers has one entry for each endpoint that was named.
 	Servers []Server
@@ -129,6 +131,9 @@ func ExaminePostgres(f *PostgresFacts) []Finding {
 				examine(check{"bodies", ""}, f.Bodies, checkBodies),
 				examine(check{"leader", ""}, f.Leader, checkLeader),
 			)
+		}
+		if f.Gate != nil {
+			out = append(out, examine(check{gateCheck, f.Bodies.Value.Bucket}, *f.Gate, checkGate))
 		}
 	}
 	for i := range f.Servers {

@@ -79,7 +79,7 @@ func checkBucket(f *Facts) []Finding {
 		encryption.expect(ignoreAbsent(f.Encryption.Failure), "s3:GetEncryptionConfiguration", f.Encryption.Value != "" && !kms, plain, f.Encryption.Value),
 		tls.expect(ignoreAbsent(f.Policy.Failure), "s3:GetBucketPolicy", deniesPlainHTTP(f.Policy.Value, f.BucketName), allowsHTTP(f, tls), "plain HTTP is denied"),
 	}
-	return append(append(out, checkVersions(f)...), checkLifecycle(f))
+	return slices.Concat(out, checkTableGate(f), checkVersions(f), []Finding{checkLifecycle(f)})
 }
 
 // allowsHTTP returns the finding for a bucket that does not deny plain HTTP. put-bucket-policy replaces the whole

@@ -60,7 +60,7 @@ func Survey(ctx context.Context, storage fleet.Storage) *doctor.PostgresFacts {
 	f.Deployment = doctor.FactOf(deploymentID(ctx, db))
 	f.Restoring = doctor.FactOf(fleet.Restoring(ctx, db))
 	f.FormatLevel = doctor.FactOf(formatLevel(ctx, db))
-	f.Bodies = bodies(ctx, storage, f)
+	surveyBodies(ctx, storage, f)
 	f.Leader = doctor.FactOf(watchLeader(ctx, db))
 	return f
 }
@@ -88,16 +88,22 @@ func deploymentID(ctx context.Context, db *postgres.DB) (string, error) {
 	return server.DeploymentID(value), nil
 }
 
-// bodies opens the storage as fsck does, which verifies where the bodies are and that a bucket belongs to the database.
-func bodies(ctx context.Context, storage fleet.Storage, f *doctor.PostgresFacts) doctor.Fact[doctor.Bodies] {
+// surveyBodies opens the storage as fsck does, which verifies where the bodies are and that a bucket belongs to the database. It
+// then checks that bucket's deletion gate.
+func surveyBodies(ctx context.Context, storage fleet.Storage, f *doctor.PostgresFacts) {
 	if f.Restoring.Value || f.Status.Failure == nil && !f.Status.Value.Durable && !f.AllowFsyncOff {
-		return doctor.Fact[doctor.Bodies]{Failure: &doctor.LookupError{Kind: doctor.NotLookedUp, Text: "fix the failures above first"}}
+		f.Bodies.Failure = &doctor.LookupError{Kind: doctor.NotLookedUp, Text: "fix the failures above first"}
+		return
 	}
 	stores, err := fleet.Open(ctx, storage, fleet.OpenOptions{Mode: fleet.ModeRead})
-	if err == nil {
-		stores.Close()
+	f.Bodies = doctor.FactOf(doctor.Bodies{Bucket: storage.Bucket.Name, Problem: err}, ctx.Err())
+	if err != nil {
+		return
 	}
-	return doctor.FactOf(doctor.Bodies{Bucket: storage.Bucket.Name, Problem: err}, ctx.Err())
+	defer stores.Close()
+	if stores.Owner != nil {
+		f.Gate = new(doctor.FactOf(doctor.ReadGate(ctx, stores.Owner)))
+	}
 }
 
 func watchLeader(ctx context.Context, db *postgres.DB) (doctor.LeaderState, error) {

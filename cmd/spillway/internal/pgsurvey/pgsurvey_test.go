@@ -244,10 +244,22 @@ func (p program) testBucket(t *testing.T, bucket servers.Bucket) {
 	flags := []string{"--bucket", bucket.Name, "--bucket-endpoint", bucket.Endpoint, "--region", bucket.Region}
 	database, other := servers.Database(t), servers.Database(t)
 	p.serve(t, database, flags...)
-	p.expect(t, problems{standby: warn}, database, flags...)
+	if gate := p.expect(t, problems{standby: warn}, database, flags...)["bucket.gate"]; !strings.Contains(gate, "is open") {
+		t.Errorf("the gate of a new deployment: %q", gate)
+	}
 	p.expect(t, problems{standby: warn, "bodies": fail}, database)
 	setUp(t, other)
 	p.expect(t, problems{standby: warn, "bodies": fail, "leader": warn}, other, flags...)
+
+	storage := fleet.Storage{Postgres: database}
+	storage.Bucket.Name, storage.Bucket.Endpoint, storage.Bucket.Region = bucket.Name, bucket.Endpoint, bucket.Region
+	stores, err := fleet.Open(t.Context(), storage, fleet.OpenOptions{Mode: fleet.ModeServe})
+	check(t, err)
+	defer stores.Close()
+	check(t, stores.Gate().Suspend(t.Context(), "a restore is running"))
+	if gate := p.expect(t, problems{standby: warn, "bucket.gate": fail}, database, flags...)["bucket.gate"]; !strings.Contains(gate, "a restore is running") {
+		t.Errorf("a closed gate: %q", gate)
+	}
 }
 
 func TestTransport(t *testing.T) {

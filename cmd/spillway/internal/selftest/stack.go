@@ -57,6 +57,10 @@ func (r *Report) AddStack(f *doctor.Facts) {
 		switch finding.Check {
 		case "api.produce", "api.consume", "api.leader":
 			continue // the self-test calls these functions itself
+		case "bucket.gate":
+			if f.Gate.Value.Problem != nil { // its texts name the user's topics
+				finding.Message, finding.Fix = "the deletion gate is "+string(f.Gate.Value.State), "for the cause, run: spillway doctor"
+			}
 		case "rights.caller", "url.caller":
 			if status == Fail {
 				status = NotChecked // the caller's missing right is not a fault of the deployment

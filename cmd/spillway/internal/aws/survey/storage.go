@@ -192,15 +192,35 @@ func (s *surveyor) formatLevel(ctx context.Context) {
 	f.FormatLevel = factOf(level, err, func(level record.FormatLevel) record.FormatLevel { return level })
 }
 
-// readFormatLevel returns the level of the table, or the one that a new table is about to get. It writes only to an overlay.
 func (s *surveyor) readFormatLevel(ctx context.Context) (record.FormatLevel, error) {
-	stores, err := cloud.New(s.cfg, cloud.Config{Table: s.facts.TableName, Bucket: s.facts.BucketName})
+	stores, err := s.initializedStores(ctx)
 	if err != nil {
 		return 0, err
 	}
-	overlay := overlaymeta.New(stores.Meta)
-	if err := bucketowner.InitFormatBeforeClaim(ctx, overlay, time.Now, queue.NewIDs(nil)); err != nil {
-		return 0, err
+	return record.ReadFormatLevel(ctx, stores.Meta)
+}
+
+func (s *surveyor) gate(ctx context.Context) {
+	f := s.facts
+	if f.TableName == "" || f.BucketName == "" {
+		f.Gate.Failure = notLookedUp("name both with --table and --bucket, or the stack with --stack")
+		return
 	}
-	return record.ReadFormatLevel(ctx, overlay)
+	var gate doctor.Gate
+	stores, err := s.initializedStores(ctx)
+	if err == nil {
+		gate, err = doctor.ReadGate(ctx, stores)
+	}
+	f.Gate = factOf(gate, err, func(gate doctor.Gate) doctor.Gate { return gate })
+}
+
+// initializedStores returns stores in which a new table has the format level that it is about to get. It writes only to an overlay.
+func (s *surveyor) initializedStores(ctx context.Context) (*bucketowner.Stores, error) {
+	opened, err := cloud.New(s.cfg, cloud.Config{Table: s.facts.TableName, Bucket: s.facts.BucketName})
+	if err != nil {
+		return nil, err
+	}
+	stores := opened.BucketOwner()
+	stores.Meta = overlaymeta.New(stores.Meta)
+	return stores, bucketowner.InitFormatBeforeClaim(ctx, stores.Meta, time.Now, queue.NewIDs(nil))
 }

@@ -31,8 +31,8 @@ func DoctorCommand(env *app.Env) *cobra.Command {
 		Long: `Check a deployment. Nothing is changed. Each check reports ok, warn, fail, or unknown if it could not run, and
 suggests a fix for any problem. The exit code is 1 if a check fails.
 
-On AWS it checks credentials, clock, API and its version, function URLs, table, bucket, functions, schedules,
-alarms and permissions. Without --stack, an API Gateway URL or a function URL in --endpoint selects its stack.
+On AWS it checks credentials, clock, API and its version, function URLs, table, bucket, restore windows,
+functions, schedules, alarms and permissions. Without --stack, an API Gateway URL or a function URL in --endpoint selects its stack.
 Resource names are read from the stack's outputs; --table, --bucket and --endpoint override them.
 
 With --postgres it checks the connection and its TLS, the primary, the version, the settings that durability
@@ -42,6 +42,8 @@ that server's clock and outboxes. The state of standbys is visible only to a use
 
 With only the --endpoint of a server, it checks that the server responds, and reports its problems, such as a full
 disk or an expiring certificate.
+
+If the bodies are in a bucket, it reports whether the deletion gate is open, waiting, closed or unprotected.
 
 Wherever it reaches the API, it also checks the production checklist: retention, backlog limits and dead-letter topics,
 and for a server test mode, tokens, TLS, the public URL, the backup and the number of servers. These checks only warn,
@@ -145,6 +147,9 @@ func doctorPostgres(ctx context.Context, env *app.Env, c app.Config, storage fle
 		if acceptsCaller(server.Error) {
 			findings = append(findings, list.serverFindings(ctx, server.Endpoint)...)
 		}
+	}
+	if facts.Gate == nil {
+		findings = append(findings, list.gateFindings()...)
 	}
 	findings = append(findings, list.sharedFindings(false)...)
 	return printDiagnosis(env, c, diagnosis{

@@ -1,6 +1,7 @@
 package servercmd
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -16,11 +17,14 @@ type checklist struct {
 	// source is the first server that has reported its setup, or else the last one that was asked. topics comes from it.
 	source *doctor.Checklist
 	topics doctor.Fact[wire.TopicCheck]
+	// gate is the first problem of the deletion gate that a server has reported, or nil.
+	gate *wire.Problem
 }
 
 // serverFindings returns the problems that one server reports, and the findings about its own settings.
 func (l *checklist) serverFindings(ctx context.Context, endpoint string) []doctor.Finding {
-	problems := problemFindings(ctx, l.env, l.config, endpoint)
+	problems, gate := problemFindings(ctx, l.env, l.config, endpoint)
+	l.gate = cmp.Or(l.gate, gate)
 	c := l.config
 	c.Endpoint = endpoint
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
@@ -48,6 +52,14 @@ func (l *checklist) sharedFindings(withFormatLevel bool) []doctor.Finding {
 			"name a running server with --endpoint, and use a token with the right monitor")}
 	}
 	return append(doctor.ExamineFleet(l.source, withFormatLevel), doctor.ExamineTopics(l.topics)...)
+}
+
+// gateFindings returns what the servers report about the deletion gate. It follows the calls of serverFindings.
+func (l *checklist) gateFindings() []doctor.Finding {
+	if l.source == nil {
+		return nil
+	}
+	return doctor.ExamineReportedGate(l.source, l.gate)
 }
 
 func uncheckedChecklist(what, fix string) doctor.Finding {

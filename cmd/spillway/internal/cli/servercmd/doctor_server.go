@@ -80,8 +80,9 @@ func clockOffset(ctx context.Context, c *app.Config) (time.Duration, error) {
 	return 0, errors.New("the server does not export " + clockOffsetMetric)
 }
 
-// problemFindings returns a finding for each problem that one server reports about itself.
-func problemFindings(ctx context.Context, env *app.Env, c app.Config, endpoint string) (findings []doctor.Finding) {
+// problemFindings returns a finding for each problem that one server reports about itself. It returns the problem of the
+// deletion gate separately, because all servers share that.
+func problemFindings(ctx context.Context, env *app.Env, c app.Config, endpoint string) (findings []doctor.Finding, gate *wire.Problem) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	c.Endpoint = endpoint
@@ -95,18 +96,18 @@ func problemFindings(ctx context.Context, env *app.Env, c app.Config, endpoint s
 		return []doctor.Finding{{
 			Check: "server.problems", Subject: endpoint, Status: doctor.Unknown,
 			Message: "not checked: " + doctor.OneLine(err), Fix: "use a token with the right monitor",
-		}}
+		}}, nil
 	}
 	for _, p := range overview.Problems {
-		area, _, _ := strings.Cut(p.Code, "_")
-		status := doctor.Fail
-		if p.Severity == wire.SeverityWarning {
-			status = doctor.Warn
+		if p.Code == wire.ProblemGateClosed || p.Code == wire.ProblemGateWaiting {
+			gate = &p
+			continue
 		}
+		area, _, _ := strings.Cut(p.Code, "_")
 		findings = append(findings, doctor.Finding{
-			Check: "server." + area, Subject: endpoint, Status: status, Message: strings.TrimSpace(p.Cause + " " + p.Detail),
+			Check: "server." + area, Subject: endpoint, Status: doctor.StatusOf(&p), Message: strings.TrimSpace(p.Cause + " " + p.Detail),
 			Fix: cmp.Or(p.Command, p.Action),
 		})
 	}
-	return findings
+	return findings, gate
 }
