@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/aws/regions"
 	"github.com/spillway-mq/spillway/internal/lib/prompt"
+	"github.com/spillway-mq/spillway/internal/server/adoption"
 )
 
 // deployment holds the inputs of one deploy or destroy command.
@@ -52,9 +53,11 @@ func (d *deployment) deploy(ctx context.Context) error {
 	if err := regions.CheckDeployment(d.region, settings, d.stack.Outputs, "-c functionUrls=false"); err != nil {
 		return err
 	}
-	if err := d.account.CheckStore(ctx, settings); err != nil {
+	storeSwitch, err := adoption.Plan(ctx, d.account, d.stack, settings)
+	if err != nil {
 		return err
 	}
+	d.printLines(storeSwitch.Notices)
 	d.printLines(warmingNotice)
 	d.printLines(deployed.InitialNotice(d.stack.Initial(d.given)))
 	d.printLines(deployed.Tradeoffs(settings))
@@ -75,6 +78,10 @@ func (d *deployment) deploy(ctx context.Context) error {
 			return fmt.Errorf("cdk bootstrap: %w", err)
 		}
 	}
+	progress := func(line string) { d.printf("%s", line) }
+	if err := storeSwitch.Prepare(ctx, progress); err != nil {
+		return err
+	}
 	if err := d.command(ctx, "tools/cdk", slices.Concat([]string{"deploy"}, context, d.cdkArgs)...); err != nil {
 		table, cleanupErr := d.account.DeleteLeftoverTable(ctx, d.stack.Name)
 		if table != "" {
@@ -88,7 +95,7 @@ func (d *deployment) deploy(ctx context.Context) error {
 	if advice := deployed.URLAdvice(d.stack.Outputs); advice != nil || d.awsEndpoint != nil {
 		d.printLines(append(advice, "  "+deployed.ExportCommand(d.stack.Outputs, d.awsEndpoint)))
 	}
-	return d.account.SecureBucket(ctx, d.stack)
+	return errors.Join(storeSwitch.Complete(ctx, d.stack.Table, progress), d.account.SecureBucket(ctx, d.stack))
 }
 
 // confirm asks whether the restore window may end. Without a terminal, it returns an error that names the flag.
@@ -102,6 +109,11 @@ func (d *deployment) confirm(ctx context.Context, loss string) error {
 // destroy removes the stack. It deletes messages only if it is given data=destroy.
 func (d *deployment) destroy(ctx context.Context) error {
 	old := d.stack
+	if d.given["data"] == "destroy" && old.Table != "" && old.Settings["table"] == "" { // the CDK never deletes an adopted bucket
+		if err := d.account.CheckBucketDeletable(ctx, old.Table, old.Bucket); err != nil {
+			return err
+		}
+	}
 	if d.given["data"] == "destroy" && old.Settings["data"] != "destroy" && old.Table != "" {
 		if err := d.deploy(ctx); err != nil { // the deployed template decides what is retained
 			return err

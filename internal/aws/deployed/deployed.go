@@ -41,6 +41,7 @@ type Stack struct {
 
 // Account holds the AWS clients for one account and region.
 type Account struct {
+	config  aws.Config
 	stacks  *cloudformation.Client
 	tables  *dynamodb.Client
 	buckets *s3.Client
@@ -48,7 +49,7 @@ type Account struct {
 
 // In returns the Account for cfg.
 func In(cfg aws.Config) *Account {
-	return &Account{cloudformation.NewFromConfig(cfg), dynamodb.NewFromConfig(cfg), s3.NewFromConfig(cfg, func(o *s3.Options) {
+	return &Account{cfg, cloudformation.NewFromConfig(cfg), dynamodb.NewFromConfig(cfg), s3.NewFromConfig(cfg, func(o *s3.Options) {
 		o.UsePathStyle = cfg.BaseEndpoint != nil // an emulator's address has no subdomains for buckets
 	})}
 }
@@ -144,7 +145,8 @@ func (s *Stack) Next(given map[string]string, replace string) (map[string]string
 	switch {
 	case replace != s.Table:
 		return nil, fmt.Errorf("nothing was changed, because the API of %s would no longer serve the messages in table %s: "+
-			"the settings table=%[2]s and bucket=%s keep them in use, --replace-store %[2]s stops using them", s.Name, s.Table, s.Bucket)
+			"the settings table=%[2]s and bucket=%s keep them in use, --replace-store %[2]s stops using them, "+
+			"and spillway restore --stack %[1]s --time TIME goes back to an earlier time", s.Name, s.Table, s.Bucket)
 	case s.Settings["data"] == "destroy":
 		return nil, fmt.Errorf("nothing was changed, because the table and the bucket of %s would be deleted with all messages: "+
 			"deploy with the setting data=keep first", s.Name)

@@ -1,9 +1,11 @@
 package deployed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -13,9 +15,29 @@ import (
 	dynamodbtypes "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go"
+
+	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
+	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// CheckStore fails if the settings name an unusable bucket or table, because the API would then return only errors.
+// ReadPermissions are those with which a deployer reads a table and a bucket, as a server does when it starts.
+const ReadPermissions = "dynamodb:Query and GetItem, and s3:ListBucket and GetObject"
+
+// Stores opens a table and a bucket of the account. It makes no request.
+func (a *Account) Stores(table, bucket string) (*cloud.Stores, error) {
+	return cloud.New(a.config, cloud.Config{Table: table, Bucket: bucket, Region: a.config.Region})
+}
+
+// IsMissingTable reports whether a request has failed because its table does not exist.
+func IsMissingTable(err error) bool {
+	_, missing := errors.AsType[*dynamodbtypes.ResourceNotFoundException](err)
+	return missing
+}
+
+// CheckStore fails if the settings name a missing bucket, or a table that serves no requests, because the API would then return
+// only errors. It reads no data; package adoption adds the checks that do.
 func (a *Account) CheckStore(ctx context.Context, settings map[string]string) error {
 	bucket, table := settings["bucket"], settings["table"]
 	switch {
@@ -27,10 +49,55 @@ func (a *Account) CheckStore(ctx context.Context, settings map[string]string) er
 	if _, err := a.buckets.HeadBucket(ctx, &s3.HeadBucketInput{Bucket: &bucket}); err != nil {
 		return fmt.Errorf("the bucket %q cannot be used: %w", bucket, err)
 	}
-	if _, err := a.tables.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: &table}); err != nil {
+	out, err := a.tables.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: &table})
+	if err != nil {
 		return fmt.Errorf("the table %q cannot be used: %w", table, err)
 	}
-	return nil
+	return checkActive(table, cmp.Or(out.Table, new(dynamodbtypes.TableDescription)))
+}
+
+// checkActive also accepts a table that is being updated, which serves requests, and an emulator that reports no status.
+func checkActive(name string, t *dynamodbtypes.TableDescription) error {
+	refusal := &queue.Error{Op: "use table", Subject: name, Kind: queue.KindConflict}
+	switch {
+	case t.RestoreSummary != nil && aws.ToBool(t.RestoreSummary.RestoreInProgress):
+		refusal.Message = "nothing was changed, because it is still being restored, which can take hours: deploy again when its status is ACTIVE, " +
+			"or let spillway restore --stack do all steps of a restore"
+	case !slices.Contains([]dynamodbtypes.TableStatus{dynamodbtypes.TableStatusActive, dynamodbtypes.TableStatusUpdating, ""}, t.TableStatus):
+		refusal.Message = fmt.Sprintf("nothing was changed, because its status is %s: deploy again when it is ACTIVE", t.TableStatus)
+	default:
+		return nil
+	}
+	return refusal
+}
+
+// CheckBucketDeletable fails unless the deletion gate lets a table delete its whole bucket. A copy of the table may have taken the
+// bucket over, and its servers need not belong to any stack.
+func (a *Account) CheckBucketDeletable(ctx context.Context, table, bucket string) error {
+	stores, err := a.Stores(table, bucket)
+	if err != nil {
+		return err
+	}
+	owner := stores.BucketOwner()
+	gate, err := owner.Gate().Check(ctx)
+	tableGone := IsMissingTable(err)
+	if tableGone { // an interrupted removal has deleted it, or it was lost and a copy has replaced it
+		owner.Meta = memmeta.New(nil)
+		gate, err = owner.Gate().Check(ctx)
+	}
+	if api, ok := errors.AsType[smithy.APIError](err); ok && api.ErrorCode() == "NoSuchBucket" {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("nothing was changed, because the deletion gate of bucket %s could not be read, which needs %s: %w", bucket, ReadPermissions, err)
+	}
+	if gate.State != bucketowner.StateClosed || tableGone && gate.IsChosenTable(table) {
+		return nil
+	}
+	return &queue.Error{
+		Op: "delete bucket", Subject: bucket, Kind: queue.KindConflict,
+		Message: "nothing was changed, because another table may need its objects: remove the stack without its data. For table " + table + ", " + gate.Advice(),
+	}
 }
 
 // tlsOnly is a bucket policy that denies plain HTTP; %[1]s is the bucket's ARN.
@@ -68,7 +135,7 @@ func (a *Account) DeleteLeftoverTable(ctx context.Context, name string) (string,
 		for i := range page.StackEvents {
 			if e := &page.StackEvents[i]; e.ResourceStatus == types.ResourceStatusDeleteSkipped && aws.ToString(e.ResourceType) == "AWS::DynamoDB::Table" {
 				err := a.deleteTable(ctx, e.PhysicalResourceId)
-				if gone := (*dynamodbtypes.ResourceNotFoundException)(nil); errors.As(err, &gone) {
+				if IsMissingTable(err) {
 					return "", nil // already deleted
 				}
 				return *e.PhysicalResourceId, err

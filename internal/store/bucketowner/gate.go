@@ -78,6 +78,11 @@ type Status struct {
 // Deletes reports whether the store may delete objects and write Parquet files.
 func (s *Status) Deletes() bool { return s.State == StateOpen || s.State == StateUnprotected }
 
+// IsChosenTable reports whether the bucket's chosen store is a table of this name.
+func (s *Status) IsChosenTable(name string) bool {
+	return s.Chosen == (&Stores{Table: name}).displayName()
+}
+
 // Advice says why a store does not delete, and what to do about it.
 func (s *Status) Advice() string {
 	if s.State == StateWaiting {

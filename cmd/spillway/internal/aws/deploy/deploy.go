@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/aws/regions"
 	"github.com/spillway-mq/spillway/internal/aws/transient"
+	"github.com/spillway-mq/spillway/internal/server/adoption"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -118,7 +120,8 @@ func (d *Deployer) Deploy(ctx context.Context, r *Release, o Options) (*Outcome,
 	if err != nil {
 		return nil, conflict(o.Stack, "%v", err)
 	}
-	if err := d.account.CheckStore(ctx, settings); err != nil {
+	storeSwitch, err := adoption.Plan(ctx, d.account, current, settings)
+	if err != nil {
 		return nil, err
 	}
 	warmingNotice, err := d.account.PlanWarming(ctx, current, settings)
@@ -135,7 +138,7 @@ func (d *Deployer) Deploy(ctx context.Context, r *Release, o Options) (*Outcome,
 	if err := regions.CheckDeployment(d.region, settings, current.Outputs, "--set functionUrls=false"); err != nil {
 		return nil, queue.Invalid("functionUrls", nil, "%v", err)
 	}
-	for _, line := range warmingNotice {
+	for _, line := range slices.Concat(storeSwitch.Notices, warmingNotice) {
 		d.progress(line)
 	}
 	if err := d.confirmTradeoffs(ctx, current, settings, o); err != nil {
@@ -155,6 +158,10 @@ func (d *Deployer) Deploy(ctx context.Context, r *Release, o Options) (*Outcome,
 		d.discard(ctx, set)
 		return done, err
 	}
+	if err := storeSwitch.Prepare(ctx, d.progress); err != nil {
+		d.discard(ctx, set)
+		return nil, err
+	}
 	if set.empty {
 		d.progress("nothing to change")
 	} else {
@@ -164,6 +171,9 @@ func (d *Deployer) Deploy(ctx context.Context, r *Release, o Options) (*Outcome,
 			return nil, r.withMemoryHint(err, settings)
 		}
 		done.Outputs = after.outputs()
+	}
+	if err := storeSwitch.Complete(ctx, done.Outputs["TableName"], d.progress); err != nil {
+		return nil, errors.Join(err, d.secure(ctx, o.Stack, settings))
 	}
 	return done, d.secure(ctx, o.Stack, settings)
 }

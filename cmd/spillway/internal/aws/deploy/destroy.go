@@ -42,8 +42,8 @@ type ownResources struct {
 	dispatcherRole string
 }
 
-// Destroy deletes a stack with the table and bucket that it created, unless another deployment uses them. It first calls
-// confirm with a phrase that describes the loss, and continues only if that returns nil.
+// Destroy deletes a stack with the table and bucket that it created, unless another deployment uses them or the deletion gate is
+// closed. It first calls confirm with a phrase that describes the loss, and continues only if that returns nil.
 func (d *Deployer) Destroy(ctx context.Context, name string, confirm func(ctx context.Context, loss string) error) (*Destroyed, error) {
 	s, err := d.waitIdle(ctx, name)
 	if err != nil {
@@ -68,6 +68,11 @@ func (d *Deployer) Destroy(ctx context.Context, name string, confirm func(ctx co
 	}
 	if err := confirm(ctx, loss); err != nil {
 		return nil, err
+	}
+	if own.table != "" && own.bucket != "" {
+		if err := d.account.CheckBucketDeletable(ctx, own.table, own.bucket); err != nil {
+			return nil, err
+		}
 	}
 	if err := d.destroy(ctx, s, own); err != nil {
 		return nil, err

@@ -125,6 +125,8 @@ func (f *fakeStore) bucket(rw http.ResponseWriter, r *http.Request, body string)
 	switch query := r.URL.Query(); {
 	case !f.has("bucket"):
 		respond(rw, r, "a bucket", "", &apiError{"NoSuchBucket", ""})
+	case query.Has("list-type"): // for the deletion gate
+		list()
 	case query.Has("uploads"):
 		list("Upload")
 	case query.Has("versions"):

@@ -77,7 +77,8 @@ A new table accepts 4000 write units a second, and grows gradually. --set warmWr
 sudden larger load, at a one-time charge that --dry-run shows. A table that already has more is left as it is.
 
 To protect your messages, a change that would switch the API to another bucket or table is rejected unless
---replace-store names the table in use. To roll back, deploy the earlier release.`,
+--replace-store names the table in use. The table must be active, and the bucket must belong to it. To go back to
+an earlier time, use "spillway restore --stack". To roll back a release, deploy the earlier one.`,
 		Example: `  spillway deploy --dry-run
   spillway deploy --preset lean
   spillway deploy --set logLevel=warn --set alarmTopic=arn:aws:sns:eu-west-1:111122223333:ops
@@ -124,8 +125,9 @@ different API URL.
 
 --delete-data also deletes the table and the bucket permanently, with all messages, object versions and continuous
 backups. It asks for confirmation, or needs --yes. It changes nothing if the stack adopted them with the settings
-bucket and table, or if another stack or Lambda function in the region uses them. It cannot detect "serve --aws"
-processes, so stop those first, and your clients too. If it is interrupted, run it again.`,
+bucket and table, if another stack or Lambda function in the region uses them, or if another table has taken over
+the bucket. It cannot detect "serve --aws" processes, so stop those first, and your clients too. If it is
+interrupted, run it again.`,
 		Example: `  spillway undeploy --stack Spillway
   spillway undeploy --stack Staging --delete-data`,
 		RunE: func(c *cobra.Command, _ []string) error {
