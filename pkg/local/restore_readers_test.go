@@ -76,11 +76,18 @@ func (f *restoreFixture) newClient(via *http.Client) *client.Client {
 }
 
 // restoredCopy returns a folder with the present state, which is restored from a backup of the running server.
-func (f *restoreFixture) restoredCopy() string {
+func (f *restoreFixture) restoredCopy() string { return f.restoredBy(local.Restorer{}) }
+
+// renewedCopy is like restoredCopy, but the topic continues in a new segment.
+func (f *restoreFixture) renewedCopy() string {
+	return f.restoredBy(local.Restorer{Renew: local.RenewAll})
+}
+
+func (f *restoreFixture) restoredBy(restorer local.Restorer) string {
 	var archive bytes.Buffer
 	dir := f.t.TempDir()
 	succeeds(f.t, f.server.Backup(f.t.Context(), &archive))
-	_, err := local.Restore(f.t.Context(), &archive, dir)
+	_, err := restorer.Restore(f.t.Context(), &archive, dir)
 	succeeds(f.t, err)
 	return dir
 }
@@ -169,6 +176,7 @@ func TestReadersSkipNothingAfterARestore(t *testing.T) {
 		"the offsets are reused first": {(*restoreFixture).restoredCopy, 40},
 		"the reader returns first":     {(*restoreFixture).restoredCopy, 1},
 		"the folder is copied by hand": {(*restoreFixture).manualCopy, 40},
+		"the segment is renewed":       {(*restoreFixture).renewedCopy, 40},
 	} {
 		for _, group := range []string{"", "index"} {
 			t.Run(name+"/group="+group, func(t *testing.T) {
