@@ -292,6 +292,17 @@ func TestOffsetPastTheEndWithoutAHistoryIsRejected(t *testing.T) {
 	})
 }
 
+// Without a renewal, the offset would become valid again, and a read from it would skip the first new messages.
+func TestOffsetOfALostMessageStaysInvalidAfterARenewal(t *testing.T) {
+	withRestores(t, func(t *testing.T, f *restoreFixture) {
+		f.serve(f.renewedCopy())
+		f.send(3)
+		if _, err := f.read(2, ""); !errors.Is(err, client.ErrInvalidArgument) {
+			t.Errorf("got %v, want an invalid argument", err)
+		}
+	})
+}
+
 func TestReadersLeaveSegmentsThatARestoreHasLost(t *testing.T) {
 	for _, group := range []string{"", "index"} {
 		t.Run("group="+group, func(t *testing.T) {

@@ -37,23 +37,17 @@ func TestMain(m *testing.M) { servers.Main(m) }
 // restoreIntoPostgres backs up the data folder in a snapshot, and restores it into a new database.
 func restoreIntoPostgres(t *testing.T, snapshot []byte) (dir, url string) {
 	t.Helper()
-	dir, _ = restore(t, snapshot)
-	// A snapshot has no empty folders. Opening the store creates them.
-	files, err := fileblob.Open(filepath.Join(dir, "objects"), time.Now, fileblob.Options{})
-	must(t, err)
-	must(t, files.Close())
-	var archive bytes.Buffer
-	_, err = local.Backup(t.Context(), dir, &archive)
-	must(t, err)
+	dir, archive := backUpSnapshot(t, snapshot)
 	url = servers.Database(t)
-	err = fleet.Restore(t.Context(), fromArchive(&archive), fleet.Storage{Postgres: url}, fleet.RestoreOptions{TempDir: t.TempDir()})
+	err := fleet.Restore(t.Context(), fromArchive(archive), fleet.Storage{Postgres: url}, fleet.RestoreOptions{TempDir: t.TempDir()})
 	must(t, err)
 	return dir, url
 }
 
+// fromArchive renews no segments, because the tests compare the copy with the original and replay responses that have IDs.
 func fromArchive(archive *bytes.Buffer) fleet.Source {
 	return func(ctx context.Context, dir string) error {
-		_, err := local.Restore(ctx, archive, dir)
+		_, err := local.Restorer{Renew: local.RenewNone}.Restore(ctx, archive, dir)
 		return err
 	}
 }
@@ -182,8 +176,7 @@ func TestBackupFromPostgres(t *testing.T) {
 	err := fleet.Restore(t.Context(), fromArchive(backUp(fleet.Storage{Postgres: url})), withBucket, fleet.RestoreOptions{TempDir: t.TempDir()})
 	must(t, err)
 	moved := t.TempDir()
-	_, err = local.Restore(t.Context(), backUp(withBucket), moved)
-	must(t, err)
+	must(t, fromArchive(backUp(withBucket))(t.Context(), moved))
 
 	got, files := folderContents(t, moved), 0
 	for key, want := range folderContents(t, original) {

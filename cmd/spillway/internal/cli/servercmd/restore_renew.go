@@ -37,7 +37,7 @@ func describeRenewal(r local.RenewReport) string {
 		fmt.Fprintf(&b, "no new segments for %s: %s\n", subject, render.Printable(d.Reason))
 	}
 	if len(r.Damaged) > 0 {
-		b.WriteString("damaged topics may reuse message IDs; to prevent that, repair them with spillway fsck, and then back up and restore once more\n")
+		b.WriteString("run spillway fsck; a topic that it repairs reuses message IDs unless you then back up and restore once more\n")
 	}
 	return b.String()
 }

@@ -1,0 +1,55 @@
+package compat
+
+import (
+	"bytes"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
+	"github.com/spillway-mq/spillway/pkg/local"
+)
+
+// backUpSnapshot returns the data folder in a snapshot, and a backup of it.
+func backUpSnapshot(t *testing.T, snapshot []byte) (dir string, archive *bytes.Buffer) {
+	t.Helper()
+	dir, _ = restore(t, snapshot)
+	// A snapshot has no empty folders. Opening the store creates them.
+	files, err := fileblob.Open(filepath.Join(dir, "objects"), time.Now, fileblob.Options{})
+	must(t, err)
+	must(t, files.Close())
+	archive = new(bytes.Buffer)
+	_, err = local.Backup(t.Context(), dir, archive)
+	must(t, err)
+	return dir, archive
+}
+
+// A backup is restored at its own format level, however old that is.
+func TestRestoreRenewsTheSegmentsOfEarlierVersions_Slow(t *testing.T) {
+	folders, err := filepath.Glob("testdata/stored/*/folder.txt")
+	must(t, err)
+	for _, folder := range folders {
+		t.Run(filepath.Base(filepath.Dir(folder)), func(t *testing.T) {
+			_, archive := backUpSnapshot(t, read(t, folder))
+			var report local.RenewReport
+			dir := t.TempDir()
+			_, err := local.Restorer{Renew: local.RenewAll, OnRenewed: func(r local.RenewReport) { report = r }}.Restore(t.Context(), archive, dir)
+			must(t, err)
+			if report.Topics == 0 || report.Damaged != nil {
+				t.Errorf("got %+v", report)
+			}
+			_, err = local.Check(t.Context(), dir, local.CheckOptions{Data: true}, harmReporter{fsckReporter{t}})
+			must(t, err)
+		})
+	}
+}
+
+// harmReporter ignores wasted space. On the real clock, a snapshot's garbage is overdue.
+type harmReporter struct{ fsckReporter }
+
+func (r harmReporter) Found(finding *local.Finding) error {
+	if finding.Kind == local.FindingUnreferenced {
+		return nil
+	}
+	return r.fsckReporter.Found(finding)
+}
