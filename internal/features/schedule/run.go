@@ -41,6 +41,10 @@ const (
 // Those occurrences do not count as missed. The text is stored and compared, so it must not change.
 const waitingForRoom = "occurrences are waiting, because the topic has reached its max_backlog_bytes or the disk is full"
 
+// HeldByRestore is the Error of a restored topic's schedule, which skips its occurrences while all subscriptions are paused. The
+// text is stored and compared, so it must not change.
+const HeldByRestore = "the topic was restored, so occurrences are skipped until one of its subscriptions is resumed"
+
 // Report is the result of a run.
 type Report struct {
 	// Appended counts messages. It misses those whose transaction lost its response.
@@ -188,7 +192,8 @@ func (t *topicRun) advance(ctx context.Context, old *record.Schedule, version me
 		at = times.latest(at, t.now)
 	}
 	next.Next = times.next(at)
-	if at == old.Last { // the schedule was rewound to before its last occurrence
+	repeated := at == old.Last // the schedule was rewound to before its last occurrence
+	if repeated || old.Error == HeldByRestore && allPaused(t.topic) {
 		_, err := t.Meta.Transact(ctx, t.replace(old, version, &next))
 		return &next, err
 	}
@@ -222,6 +227,16 @@ func (t *topicRun) advance(ctx context.Context, old *record.Schedule, version me
 	}
 	t.Appended++
 	return &next, nil
+}
+
+// allPaused reports whether a topic has subscriptions, and each of them is paused.
+func allPaused(topic *catalog.Map) bool {
+	for _, sub := range topic.Subscriptions {
+		if !sub.Paused {
+			return false
+		}
+	}
+	return len(topic.Subscriptions) > 0
 }
 
 // prepareInScope is prepare for a stored schedule, which a rename of the topic may have suspended.

@@ -149,10 +149,11 @@ func (t *trace) run(ctx context.Context) error {
 }
 
 // scanTopics scans named topics before those that are being removed, because a topic moves from the first list to the
-// second. Both lists change meanwhile, so it reads them until they have no new topic.
+// second. Both lists change meanwhile, so it reads them until they have no new topic. A restored topic moves the other way,
+// and can be missing from both lists in the first round, so there is always a second one.
 func (t *trace) scanTopics(ctx context.Context) error {
-	for foundNew := true; foundNew; {
-		foundNew = false
+	for round, foundNew := 0, true; foundNew; round++ {
+		foundNew = round == 0
 		for _, list := range []func(context.Context) ([]queue.TopicID, error){t.namedTopics, t.removedTopics} {
 			ids, err := list(ctx)
 			if err != nil {

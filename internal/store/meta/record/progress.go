@@ -81,6 +81,9 @@ func DeletionGateRecord(state string) *Progress {
 // DeletionGate returns the state in the record under DeletionGateKey.
 func (p *Progress) DeletionGate() string { return p.After }
 
+// TopicRestoreKey returns the key of the checkpoint with which package topicrestore restores a topic from one copy.
+func TopicRestoreKey(source string) meta.Key { return ProgressKey("copied-topic/" + source) }
+
 // declarationPrefix begins the names of the records in which the CloudFormation provider notes who declares what.
 const declarationPrefix = "declared/"
 
