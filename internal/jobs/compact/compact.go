@@ -134,6 +134,8 @@ type Service struct {
 	repacks repackQueue
 	// orphanDelay is how much longer than orphanAge the sweep waits before it checks a batch or payload record.
 	orphanDelay time.Duration
+	// repairing is set in the Service with which CollectAll sweeps.
+	repairing bool
 	// unfinishedStep is the step of the orphan sweep that the next call of Sweep continues, or nil.
 	unfinishedStep atomic.Pointer[orphanStep]
 	reclaim        reclaimState

@@ -212,3 +212,38 @@ func TestRepairRespectsTheGate(t *testing.T) {
 		t.Errorf("with an open gate: %+v, and these objects are left: %q", got, f.messageObjects())
 	}
 }
+
+// putForeignMergedObject stores a merged object of which only another store has records.
+func (f *gateFixture) putForeignMergedObject() {
+	f.Must(f.Objects.Put(f.T.Context(), blob.PrefixSegments+f.IDs.ID(), strings.NewReader("merged"), blob.Expected{Size: 6}))
+}
+
+func TestMergedObjectsOfAnotherStoreAreSweptAfterATakeOverOrByARepair(t *testing.T) {
+	f := newGateFixture(t)
+	f.newTopic("t", topics.Config{})
+	f.fill("t", 300, 0)
+	f.work(day)
+	messages := f.read("t")
+	f.putForeignMergedObject()
+	f.takeOverBucket()
+	sweepFor := func(weeks int) []string {
+		for range weeks {
+			f.Advance(compact.FullSweepInterval)
+			f.work(time.Hour)
+		}
+		return f.Fsck()
+	}
+	if found := sweepFor(3); len(found) > 0 {
+		t.Errorf("after a takeover, fsck finds %q", found)
+	}
+
+	f.putForeignMergedObject()
+	if found := sweepFor(2); len(found) != 1 {
+		t.Errorf("fsck finds %q, want the object that is no longer searched for every week", found)
+	}
+	f.Must(f.gated().Check(t.Context(), f.Records, nil, fsck.Options{Repair: true}, new(findingList)))
+	if found := f.Fsck(); len(found) > 0 {
+		t.Errorf("after a repair, fsck finds %q", found)
+	}
+	f.wantMessages("after the sweeps", f.read("t"), messages)
+}

@@ -228,7 +228,7 @@ func (s *Service) CollectAll(ctx context.Context) error {
 		err = errors.Join(err, s.deleteRecord(ctx, &record.Progress{Name: name}))
 	}
 	if err == nil {
-		withoutDelay := &Service{Deps: s.Deps}
+		withoutDelay := &Service{Deps: s.Deps, repairing: true}
 		if _, err = withoutDelay.Sweep(ctx); err == nil && withoutDelay.unfinishedStep.Load() != nil {
 			err = errOutOfTime
 		}

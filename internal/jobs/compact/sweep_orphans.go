@@ -36,6 +36,9 @@ const (
 	// FullSweepInterval is the interval between sweeps that check everything, not only what is new since the last
 	// sweep. They find objects that a writer put with an old timestamp.
 	FullSweepInterval = 7 * 24 * time.Hour
+	// searchAfterTakeOver is how long after a takeover full sweeps search for the merged objects of the previous store, which
+	// may keep running for a while.
+	searchAfterTakeOver = 3 * FullSweepInterval
 	// maxListTime bounds the time that one step spends listing, after which the position is saved. A listing that
 	// crosses delete markers can take hours without finding a candidate.
 	maxListTime = 30 * time.Second
@@ -237,15 +240,26 @@ func (s *Service) listCandidates(ctx context.Context, pos *orphanPosition, t *tr
 			t.add(object{key: info.Key}, at)
 		}
 	}
-	canFailOver := s.Meta.Barrier() != nil
-	if canFailOver && pos.since == 0 && pos.phase == phaseBatches && !page.More {
-		return mergedCursor, nil
+	if pos.since != 0 || pos.phase != phaseBatches || page.More {
+		return page.Next(), nil
 	}
-	return page.Next(), nil
+	if search, err := s.searchesMergedObjects(ctx, pos); err != nil || !search {
+		return "", err
+	}
+	return mergedCursor, nil
 }
 
-// listMergedCandidates adds one page of merged objects to the trace of a full sweep. A merged object becomes an orphan only
-// if a failover loses its intent record, and a bucket keeps the object.
+// searchesMergedObjects reports whether a full sweep checks the merged objects, which takes a trace of all pages. Such an object
+// becomes an orphan only if a failover loses its intent record, or if a copy or the original of this store has written it.
+func (s *Service) searchesMergedObjects(ctx context.Context, pos *orphanPosition) (bool, error) {
+	if canFailOver := s.Meta.Barrier() != nil; canFailOver || s.repairing && s.Gate != nil {
+		return true, nil
+	}
+	at, err := s.Gate.TakenOverAt(ctx)
+	return at != 0 && pos.began().Sub(at) < searchAfterTakeOver, err
+}
+
+// listMergedCandidates adds one page of merged objects to the trace of a full sweep.
 func (s *Service) listMergedCandidates(ctx context.Context, pos *orphanPosition, t *trace) (next string, err error) {
 	page, err := s.Blob.List(ctx, blob.PrefixSegments, strings.TrimPrefix(pos.after, mergedCursor), queue.MaxPageSize)
 	if err != nil {

@@ -127,21 +127,27 @@ func (g *Gate) Check(ctx context.Context) (Status, error) {
 type verdict struct {
 	Status
 	at queue.Millis
+	// takenOverAt is that of the latest token.
+	takenOverAt queue.Millis
 }
 
 func (g *Gate) check(ctx context.Context) (*verdict, error) {
-	began := g.stores.Clock.Millis()
 	v, err := g.read(ctx)
 	if err != nil {
 		return nil, err
 	}
-	result := &verdict{g.statusOf(v), began}
+	result := &verdict{Status: g.statusOf(v), at: v.began}
+	if v.latest != nil {
+		result.takenOverAt = v.latest.TakenOverAt
+	}
 	g.verdict.Store(result)
 	return result, nil
 }
 
 // view is what both stores hold of the gate.
 type view struct {
+	// began is when the reading began. The process may stall at any time after that.
+	began queue.Millis
 	// latest is nil if the bucket has no token. Only then is level read.
 	latest *token
 	level  record.FormatLevel
@@ -152,7 +158,7 @@ type view struct {
 
 // read reads the bucket first. A ledger that is read later has every token that this store has published until then.
 func (g *Gate) read(ctx context.Context) (v *view, err error) {
-	v = &view{}
+	v = &view{began: g.stores.Clock.Millis()}
 	if v.latest, v.listed, err = readLatestToken(ctx, g.stores.Blob); err != nil {
 		return nil, err
 	}

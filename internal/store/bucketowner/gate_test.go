@@ -3,6 +3,7 @@ package bucketowner_test
 import (
 	"context"
 	"errors"
+	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -293,7 +294,7 @@ type watchedDeletes struct {
 
 func (s watchedDeletes) Delete(ctx context.Context, keys ...string) error {
 	deadline, _ := ctx.Deadline()
-	s.onDelete(time.Until(deadline).Round(10*time.Second), len(keys))
+	s.onDelete(time.Until(deadline).Round(5*time.Second), len(keys))
 	return nil
 }
 
@@ -308,7 +309,7 @@ func TestDeletionEndsWithinDrainTime(t *testing.T) {
 		s.Advance(10 * time.Second)
 	}})
 	err := guarded.Delete(t.Context(), slices.Repeat([]string{"batches/a"}, 1000)...)
-	if !errors.Is(err, bucketowner.ErrGateClosed) || deleted != 500 || !slices.Equal(left, []time.Duration{time.Minute, 50 * time.Second}) {
+	if !errors.Is(err, bucketowner.ErrGateClosed) || deleted != 500 || !slices.Equal(left, []time.Duration{45 * time.Second, 35 * time.Second}) {
 		t.Errorf("%d objects were deleted with the timeouts %v, and then: %v", deleted, left, err)
 	}
 }
@@ -424,5 +425,40 @@ func TestGateStoreCalls(t *testing.T) {
 	wantCalls("the check for two deletions", "get object 1, get progress 1, list objects 1", func(g *bucketowner.Gate) {
 		s.Must(g.Guard(s.owner.Blob).Delete(t.Context(), "batches/a"))
 		s.Must(g.Guard(s.owner.Blob).Delete(t.Context(), "batches/b"))
+	})
+}
+
+// afterPut calls then before it returns from a Put.
+type afterPut struct {
+	blob.Store
+	then func()
+}
+
+func (s afterPut) Put(ctx context.Context, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
+	defer s.then()
+	return s.Store.Put(ctx, key, r, want)
+}
+
+// The original is due to object a rotation after it has read the bucket, however late it has stored what it read.
+func TestOriginalObjectsAfterAStalledRotation(t *testing.T) {
+	s := live(t)
+	c := s.copyAs("live", "snapshot")
+	s.Advance(bucketowner.RotationInterval)
+	stalling := afterPut{s.owner.Blob, func() { wantMinutes(t, s.runFor(14*time.Minute, c), 0) }}
+	s.Must(s.owner.With(s.records, stalling).Gate().Maintain(t.Context()))
+	for range 60 {
+		wantMinutes(t, s.runFor(time.Minute, c), 0)
+		s.Must(s.gate.Maintain(t.Context())) // it has nothing to delete, which would also reveal the snapshot
+	}
+}
+
+// A takeover can publish its token and then fail, so that the ledger has that token only among the committed ones.
+func TestOriginalObjectsAfterAnInterruptedTakeOver(t *testing.T) {
+	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+		s := live(t)
+		s.runFor(2*time.Minute, s) // so that no rotation is due soon
+		_ = s.faulty(plan).TakeOver(t.Context())
+		c := s.copyAs("live", "snapshot")
+		wantMinutes(t, s.runFor(time.Hour, c, s)[:1], 0)
 	})
 }

@@ -15,7 +15,10 @@ import (
 const (
 	// DrainTime is how long after the closing of a gate its deletions may still be running.
 	DrainTime = time.Minute
-	// verdictTTL is how long the result of a check is reused. The rest of DrainTime is for the deletion.
+	// cancelAfter is how long after the start of its check a deletion is canceled. The rest of DrainTime is for a request that is
+	// then in transit, and for the difference between two clocks.
+	cancelAfter = 45 * time.Second
+	// verdictTTL is how long the result of a check is reused. The rest of cancelAfter is for the deletion.
 	verdictTTL = 20 * time.Second
 	// keysPerDelete is how many objects a store without bulk deletes can delete in that time.
 	keysPerDelete = 250
@@ -31,6 +34,18 @@ func (g *Gate) IsOpen(ctx context.Context) (bool, error) {
 	}
 	v, err := g.recentVerdict(ctx)
 	return err == nil && v.Deletes(), err
+}
+
+// TakenOverAt returns the time of the last TakeOver, or 0 if there was none. It reuses a recent check. g may be nil.
+func (g *Gate) TakenOverAt(ctx context.Context) (queue.Millis, error) {
+	if g == nil {
+		return 0, nil
+	}
+	v, err := g.recentVerdict(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return v.takenOverAt, nil
 }
 
 func (g *Gate) recentVerdict(ctx context.Context) (*verdict, error) {
@@ -79,13 +94,13 @@ func (s *guarded) Put(ctx context.Context, key string, r io.Reader, want blob.Ex
 	return s.Store.Put(ctx, key, r, want)
 }
 
-// whileOpen calls remove if the gate is open, and cancels it DrainTime after the check began.
+// whileOpen calls remove if the gate is open, and cancels it in time for DrainTime.
 func (s *guarded) whileOpen(ctx context.Context, remove func(context.Context) error) error {
 	v, err := s.pass(ctx)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, v.at.Add(DrainTime).Sub(s.gate.stores.Clock.Millis()))
+	ctx, cancel := context.WithTimeout(ctx, v.at.Add(cancelAfter).Sub(s.gate.stores.Clock.Millis()))
 	defer cancel()
 	return remove(ctx)
 }

@@ -12,7 +12,7 @@ func (g *Gate) Protect(ctx context.Context) (Status, error) {
 		if v.latest != nil {
 			return nil
 		}
-		return g.choose(ctx, v)
+		return g.choose(ctx, v, 0)
 	})
 	if err != nil {
 		return Status{}, err

@@ -53,7 +53,7 @@ func (g *Gate) isDue(l *ledger) bool {
 func (g *Gate) advance(ctx context.Context, v *view) error {
 	switch {
 	case v.isNew():
-		return g.choose(ctx, v)
+		return g.choose(ctx, v, 0)
 	case g.isChosen(v):
 		return g.rotate(ctx, v)
 	case g.isDisplaced(v):
@@ -71,7 +71,10 @@ func (g *Gate) rotate(ctx context.Context, v *view) error {
 		g.addToken(l)
 		return nil
 	}
-	next := &token{ID: l.next(), Choice: previous.Choice, Identity: g.stores.Identity, Store: g.stores.displayName(), Forks: previous.Forks}
+	next := &token{
+		ID: l.next(), Choice: previous.Choice, TakenOverAt: previous.TakenOverAt, Forks: previous.Forks,
+		Identity: g.stores.Identity, Store: g.stores.displayName(),
+	}
 	delay := rotateAfter
 	switch {
 	case previous.Identity.Run != next.Identity.Run:
@@ -94,7 +97,10 @@ func (g *Gate) rotate(ctx context.Context, v *view) error {
 // which of them is the copy. A store that is merely old is not displaced, and so cannot close the gate of the original.
 func (g *Gate) isDisplaced(v *view) bool {
 	l, t := v.ledger, v.latest
-	if t == nil || t.Closed != "" || t.Identity.Name != g.stores.Identity.Name || t.Choice != l.Choice {
+	if t == nil || t.Closed != "" || t.Identity.Name != g.stores.Identity.Name {
+		return false
+	}
+	if t.Choice != l.Choice && !l.knows(t.Choice) { // a takeover may have stopped between its token and storing the choice
 		return false
 	}
 	return l.CommittedBy == g.stores.Identity || slices.Contains(t.Forks, l.Current) || slices.Contains(t.Forks, l.next())
@@ -122,7 +128,7 @@ func (g *Gate) saveStatus(ctx context.Context, v *view) (Status, error) {
 	if g.isChosen(v) {
 		l.Current, l.Choice = v.latest.ID, v.latest.Choice
 	}
-	l.Status, l.CheckedAt, l.CheckedBy = g.statusOf(v), g.stores.Clock.Millis(), g.stores.Identity
+	l.Status, l.CheckedAt, l.CheckedBy = g.statusOf(v), v.began, g.stores.Identity
 	g.verdict.Store(nil)
 	return l.Status, g.save(ctx, l)
 }

@@ -10,7 +10,7 @@ import (
 //
 // It does not wait. If another store may still be deleting, the gate has StateWaiting for up to DrainTime.
 func (g *Gate) TakeOver(ctx context.Context) error {
-	return g.replaceToken(ctx, g.choose, g.isChosen)
+	return g.replaceToken(ctx, func(ctx context.Context, v *view) error { return g.choose(ctx, v, v.began) }, g.isChosen)
 }
 
 // Suspend closes the gates of all stores of the bucket, until one of them takes over. Running deletions end within DrainTime.
@@ -40,9 +40,9 @@ func (g *Gate) replaceToken(ctx context.Context, step func(context.Context, *vie
 	}
 }
 
-// choose publishes a token that no other store knows.
-func (g *Gate) choose(ctx context.Context, v *view) error {
-	t := &token{Identity: g.stores.Identity, Store: g.stores.displayName()}
+// choose publishes a token that no other store knows. takenOverAt is 0 unless this is a takeover.
+func (g *Gate) choose(ctx context.Context, v *view, takenOverAt queue.Millis) error {
+	t := &token{Identity: g.stores.Identity, Store: g.stores.displayName(), TakenOverAt: takenOverAt}
 	if current := g.judge(v); v.latest != nil && !current.Deletes() {
 		wait := DrainTime
 		if v.latest.Closed != "" {
