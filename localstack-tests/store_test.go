@@ -54,7 +54,7 @@ func (s *resourceEditor) requiresTLS(t *testing.T) {
 	}
 }
 
-// restored takes the steps of docs/guides/aws-recovery.md, "Restoring lost data". The emulator restores a table as it is now, so
+// restored restores a table by hand, and switches to it with a plain deployment. The emulator restores a table as it is now, so
 // the loss comes after that.
 func restored(t *testing.T, w *deployer, d *deployment) {
 	s := newResourceEditor(t, d)
