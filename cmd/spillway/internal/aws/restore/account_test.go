@@ -103,7 +103,7 @@ func newAccount(t *testing.T) *account {
 // bucketClock dates the objects, by which the deletion gate measures its waits.
 type bucketClock func() time.Time
 
-func (c bucketClock) Now() time.Time { return c() }
+func (c bucketClock) Now() time.Time                  { return c() }
 func (c bucketClock) Since(t time.Time) time.Duration { return c().Sub(t) }
 
 func (a *account) now() time.Time { return time.UnixMilli(a.millis.Load()).UTC() }

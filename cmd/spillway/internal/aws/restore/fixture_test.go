@@ -107,7 +107,9 @@ func (p *process) send(topic string, messages ...produce.Message) {
 	must(p.t, err)
 }
 
-func small(n int) []produce.Message { return slices.Repeat([]produce.Message{{Body: []byte("small")}}, n) }
+func small(n int) []produce.Message {
+	return slices.Repeat([]produce.Message{{Body: []byte("small")}}, n)
+}
 
 func (p *process) objects() (keys []string) {
 	p.t.Helper()

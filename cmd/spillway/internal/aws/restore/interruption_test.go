@@ -15,7 +15,9 @@ import (
 // fault is what happens to one call. stop ends the process.
 type fault func(c call, stop func()) *httptest.ResponseRecorder
 
-func rejected(c call, _ func()) *httptest.ResponseRecorder { return c.fail(http.StatusBadRequest, "Broken") }
+func rejected(c call, _ func()) *httptest.ResponseRecorder {
+	return c.fail(http.StatusBadRequest, "Broken")
+}
 
 func stoppedAfter(c call, stop func()) *httptest.ResponseRecorder {
 	c.apply()
@@ -96,7 +98,9 @@ func TestRestoreResumesAfterAnyCall_Slow(t *testing.T) {
 }
 
 func TestLostResponseOfTheJournalOrTheRestoreIsNoError(t *testing.T) {
-	counts := func(c call) bool { return c.name == "PUT restores/latest.json" || c.name == "RestoreTableToPointInTime" }
+	counts := func(c call) bool {
+		return c.name == "PUT restores/latest.json" || c.name == "RestoreTableToPointInTime"
+	}
 	eachFault(t, func(t *testing.T, n int) []string {
 		in := newIncident(t)
 		return in.interrupted(n, counts, retriedAfter, func(ctx context.Context, r *restore.Restorer) {
