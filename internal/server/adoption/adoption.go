@@ -1,5 +1,5 @@
-// Package adoption validates, prepares and completes the deployment of a stack on an existing table and bucket. `spillway deploy`,
-// `make deploy` and `spillway restore --stack` share it.
+// Package adoption validates, prepares and completes the deployment of a stack on an existing table and bucket. `spillway deploy`
+// and `make deploy` share it, and `spillway restore --stack` shares the validation.
 //
 // Invariants:
 //   - A stack gets no table and bucket that a server would refuse.
@@ -34,12 +34,6 @@ type Switch struct {
 	restores, takesOver bool
 }
 
-// Restore returns the switch to a restored table that takes over the bucket, for a caller that has verified both.
-func Restore(stores *cloud.Stores) *Switch {
-	owner := stores.BucketOwner()
-	return &Switch{stores: stores, table: owner.Table, bucket: owner.Bucket, restores: true, takesOver: true}
-}
-
 // Plan validates the table and the bucket that the settings name, if any. It writes nothing.
 //
 // The validation reads both. If the stack already uses them, a deployer may lack that right, and gets a notice.
@@ -53,7 +47,7 @@ func Plan(ctx context.Context, account *deployed.Account, current *deployed.Stac
 		return nil, err
 	}
 	unchanged := s.table == current.Table && s.bucket == current.Bucket
-	gate, err := s.validate(ctx)
+	gate, err := Validate(ctx, s.stores)
 	switch kind := queue.KindOf(err); {
 	case err == nil:
 	case unchanged && kind != queue.KindConflict && kind != queue.KindInvalid && ctx.Err() == nil:
@@ -85,16 +79,16 @@ func (s *Switch) noticef(format string, args ...any) {
 	s.Notices = append(s.Notices, fmt.Sprintf(format, args...))
 }
 
-// validate makes the checks of a starting server, and returns the status of the table's deletion gate.
-func (s *Switch) validate(ctx context.Context) (bucketowner.Status, error) {
-	owner := s.stores.BucketOwner()
-	if err := s.stores.Check(ctx); err != nil {
+// Validate makes the checks of a starting server, and returns the status of the table's deletion gate.
+func Validate(ctx context.Context, stores *cloud.Stores) (bucketowner.Status, error) {
+	owner := stores.BucketOwner()
+	if err := stores.Check(ctx); err != nil {
 		return bucketowner.Status{}, err
 	}
 	if err := owner.Check(ctx); err != nil {
 		return bucketowner.Status{}, err
 	}
-	if _, err := dryrun.AfterStart(ctx, s.stores.Meta, true); err != nil {
+	if _, err := dryrun.AfterStart(ctx, stores.Meta, true); err != nil {
 		return bucketowner.Status{}, err
 	}
 	return owner.Gate().Check(ctx)
@@ -121,7 +115,7 @@ func (s *Switch) planRestore(ctx context.Context, account *deployed.Account, cur
 // isCopyOf needs the current table only if the bucket changes too, because a restore may follow the loss of that table.
 func (s *Switch) isCopyOf(ctx context.Context, account *deployed.Account, current *deployed.Stack) (bool, error) {
 	if s.bucket == current.Bucket {
-		return true, nil // validate has shown that the bucket belongs to this table too
+		return true, nil // Validate has shown that the bucket belongs to this table too
 	}
 	old, err := account.Stores(current.Table, current.Bucket)
 	if err != nil {

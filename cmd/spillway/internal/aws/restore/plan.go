@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/aws/warming"
 	"github.com/spillway-mq/spillway/internal/jobs/cluster"
+	"github.com/spillway-mq/spillway/internal/server/adoption"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -102,10 +103,7 @@ func (r *Restorer) planSwitch(ctx context.Context, s *stack, j, latest *journal,
 	if err != nil {
 		return err
 	}
-	if err := stores.Check(ctx); err != nil {
-		return err
-	}
-	if err := stores.BucketOwner().Check(ctx); err != nil {
+	if _, err := adoption.Validate(ctx, stores); err != nil {
 		return err
 	}
 	if latest.State != StateFinished || latest.NewTable != s.table || latest.OldTable != j.NewTable {

@@ -309,11 +309,13 @@ func TestUndeletesWhatNoSegmentRefersTo(t *testing.T) {
 	}
 	dropped, exported := file("000000000000-000000000009"), file("000000000010-000000000019")
 	laterDeleted, later := file("000000000020-000000000029"), file("000000000030-000000000039")
-	for _, key := range []string{moved, dropped, exported, laterDeleted, later} {
+	for _, key := range []string{moved, dropped, exported} {
 		p.putObject(key)
 	}
 	p.deleteObjects(dropped)
 	at := a.backUp()
+	p.putObject(laterDeleted)
+	p.putObject(later)
 	p.deleteObjects(delayed, moved, exported, laterDeleted)
 	must(t, a.sleep(t.Context(), backupLag))
 

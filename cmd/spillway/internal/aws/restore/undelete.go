@@ -27,7 +27,7 @@ const undeleteWorkers = 32
 type needs struct {
 	objects map[string]struct{}
 	// exporting has the topics with Parquet files, which no record lists.
-	exporting []queue.TopicID
+	exporting map[queue.TopicID]bool
 }
 
 func (n *needs) add(rec meta.Record) {
@@ -42,7 +42,11 @@ func (n *needs) add(rec meta.Record) {
 			n.objects[move.Object] = struct{}{}
 		}
 	case *record.FilesCheckpoint:
-		n.exporting = append(n.exporting, rec.Topic)
+		n.exporting[rec.Topic] = true
+	case *record.Topic:
+		if rec.Config.Files != "" { // its first export may have come after the restored time
+			n.exporting[rec.ID] = true
+		}
 	}
 }
 
@@ -50,7 +54,7 @@ func (n *needs) add(rec meta.Record) {
 func (r *run) undelete(ctx context.Context) error {
 	if r.needs == nil {
 		r.Progress("finding the objects that table " + r.journal.NewTable + " needs")
-		found := &needs{objects: map[string]struct{}{}}
+		found := &needs{objects: map[string]struct{}{}, exporting: map[queue.TopicID]bool{}}
 		if err := r.scanRecords(ctx, r.newStores.Meta, r.journal.NewTable, found.add); err != nil {
 			return err
 		}
@@ -107,7 +111,7 @@ func (r *run) undeleteAll(ctx context.Context, keys []string) error {
 func (r *run) findDeletedFiles(ctx context.Context) (deleted []string, _ error) {
 	j := r.journal
 	var stale []string
-	for _, topic := range r.needs.exporting {
+	for _, topic := range slices.Sorted(maps.Keys(r.needs.exporting)) {
 		prefix := blob.PrefixFiles + string(topic) + "/"
 		pages := s3.NewListObjectVersionsPaginator(r.s3, &s3.ListObjectVersionsInput{Bucket: &j.Bucket, Prefix: &prefix})
 		for pages.HasMorePages() {
