@@ -125,7 +125,7 @@ func (s *uploadSweep) step(ctx context.Context, p *record.Progress) (int, bool, 
 	for _, info := range page.Objects {
 		_, isNote := blob.UploadOfNote(info.Key)
 		switch at := queue.MillisOf(info.Modified); {
-		case at >= pos.until:
+		case at >= pos.until || !blob.IsCollectable(info.Key):
 		case isNote: // however old it is, since an earlier sweep may have had to keep it
 			notes = append(notes, info.Key)
 		case at >= pos.since:

@@ -236,7 +236,7 @@ func (s *Service) listCandidates(ctx context.Context, pos *orphanPosition, t *tr
 		if _, isNote := blob.UploadOfNote(info.Key); isNote {
 			continue // only the upload sweep deletes notes, because it aborts their uploads first
 		}
-		if at := queue.MillisOf(info.Modified); at.Add(wait) >= pos.since && at.Add(wait) < pos.until {
+		if at := queue.MillisOf(info.Modified); at.Add(wait) >= pos.since && at.Add(wait) < pos.until && blob.IsCollectable(info.Key) {
 			t.add(object{key: info.Key}, at)
 		}
 	}
@@ -277,7 +277,7 @@ func (s *Service) listMergedCandidates(ctx context.Context, pos *orphanPosition,
 		}
 	}
 	for _, info := range page.Objects {
-		if at := queue.MillisOf(info.Modified); at < pos.until && !keep[info.Key] && !blob.IsOwnerKey(info.Key) {
+		if at := queue.MillisOf(info.Modified); at < pos.until && !keep[info.Key] && blob.IsCollectable(info.Key) {
 			t.add(object{key: info.Key}, at)
 			t.oldest = 0 // pages of any age are merged
 		}

@@ -498,3 +498,21 @@ func TestSweepReportsEachFailedStoreCall(t *testing.T) {
 		}
 	}, fault.FailBefore)
 }
+
+func TestObjectsOfOtherProgramsAreNeverDeleted(t *testing.T) {
+	f := newFixture(t)
+	f.newTopic("t", topics.Config{})
+	foreign := []string{"batches/2027/report", "batches/report.csv", "files/reports/january.pdf", "uploads/2027/photo", "uploads/photo.jpg"}
+	for _, key := range foreign {
+		f.Must(f.Objects.Put(t.Context(), key, strings.NewReader("x"), blob.Expected{Size: 1}))
+	}
+	f.upload("t", "abandoned")
+	f.Advance(3 * day)
+	f.Must(f.compactor(f.Records, f.Objects).CollectAll(t.Context()))
+	if left := f.ObjectKeys(); !slices.Equal(left, foreign) {
+		t.Errorf("the bucket has %q, want %q", left, foreign)
+	}
+	if found := f.Fsck(); len(found) > 0 {
+		t.Errorf("fsck finds %q", found)
+	}
+}

@@ -207,7 +207,7 @@ func (sc *scan) scanObjects() error {
 func (sc *scan) addObject(info *blob.Info) error {
 	sc.sum.Objects++
 	sc.sum.Bytes += uint64(max(info.Size, 0))
-	if _, isNote := blob.UploadOfNote(info.Key); isNote || blob.IsOwnerKey(info.Key) { // no record refers to these
+	if _, isNote := blob.UploadOfNote(info.Key); isNote || !blob.IsCollectable(info.Key) { // no record refers to these
 		return sc.progress()
 	}
 	if rest, isFile := strings.CutPrefix(info.Key, blob.PrefixFiles); isFile {

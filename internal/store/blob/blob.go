@@ -189,6 +189,20 @@ func IsOwnerKey(key string) bool {
 	return key == OwnerMarkerKey || strings.HasPrefix(key, OwnerTokenPrefix)
 }
 
+// IsCollectable reports whether a listed object is one that Spillway has written for messages, and so may be deleted once nothing
+// refers to it. Prefixes such as "uploads/" are common, and a bucket may have another program's objects below them.
+func IsCollectable(key string) bool {
+	folder, rest, _ := strings.Cut(key, "/")
+	switch folder + "/" {
+	case PrefixUploads, PrefixFiles:
+		topic, _, _ := strings.Cut(rest, "/")
+		return queue.ValidID(topic) && ValidateKey("key", key) == nil
+	case PrefixBatches, PrefixSegments:
+		return rest != "" && strings.Trim(rest, "abcdefghijklmnopqrstuvwxyz0123456789-") == "" && !IsOwnerKey(key)
+	}
+	return false
+}
+
 // MaxKeyBytes bounds an object key (S3's bound is 1,024).
 const MaxKeyBytes = 256
 
