@@ -114,9 +114,7 @@ func TestCarryOver(t *testing.T) {
 					d.hasSettings(want)
 					r.remove()
 				}
-				if left := d.inventory(); strings.ContainsAny(left, "!@") || len(d.claims()) > 0 {
-					t.Errorf("the removal has left %s, and the claims %q", left, d.claims())
-				}
+				d.hasNoTriggerOrSchedule()
 			})
 		})
 	}

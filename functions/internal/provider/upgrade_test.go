@@ -137,3 +137,50 @@ func TestWithEarlierProvider_Slow(t *testing.T) {
 		})
 	}
 }
+
+// layersCommit has the last provider that retires no versions, and that forgets the triggers of former topics.
+const layersCommit = "c9841c8dfcbc48545dbc7421889ef9c07462862b"
+
+func TestWithProviderWithoutRetiredVersions_Slow(t *testing.T) {
+	binary := process.BuildProgramOfCommit(t, layersCommit, "./functions/provider")
+	link := nameChanges["a switched link"]
+	type handler = func(stacks.Event) (stacks.Result, error)
+	for name, test := range map[string]func(r *resource, earlier handler){
+		"its records after a switched link": func(r *resource, earlier handler) {
+			r.handle = earlier
+			r.apply(service("orders", "f"))
+			link.change(r.deployment)
+			r.handle = r.invoke
+		},
+		"a duplicate of its cleanup": func(r *resource, earlier handler) {
+			r.handle = earlier
+			r.apply(service("orders", "e"))
+			r.apply(service("orders", "f"))
+			replaced := r.resources[r.id]
+			r.apply(service("orders", "g"))
+			r.handle = r.invoke
+			r.mustDeliver("Delete", r.id, replaced, nil)
+			r.has("orders v1 v1/s v1/s! v1@daily")
+		},
+		"it removes a draining trigger": func(r *resource, earlier handler) {
+			r.apply(service("orders", "f"))
+			link.change(r.deployment)
+			r.apply(service("orders", "g"))
+			r.handle = earlier
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cloud := cloudtest.New(t)
+			table := dynamometa.New(cloud.Client(), cloudtest.Table, dynamometa.Options{})
+			if err := record.RaiseFormatLevel(t.Context(), table, seed.IDs(t), 9); err != nil {
+				t.Fatal(err)
+			}
+			r := newDeployment(t, table).resource("Shop", "Topics", "SkipFunctionCheck")
+			r.byHand(link.prepare)
+			test(r, startEarlier(t, binary, cloud))
+			r.remove()
+			r.hasNoTriggerOrSchedule()
+		})
+	}
+}

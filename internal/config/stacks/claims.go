@@ -3,6 +3,7 @@ package stacks
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 
@@ -57,6 +58,13 @@ func (cs *claims) matching(match func(*claim) bool) (found []*claim) {
 	return found
 }
 
+// ofKind returns the claims of a kind, which need not be that of an item.
+func (cs *claims) ofKind(kind reconcile.Kind) []*claim {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return filter(slices.Collect(maps.Values(cs.all)), func(c *claim) bool { return c.Kind == kind })
+}
+
 // withLayer returns the claims that have a matching layer.
 func (cs *claims) withLayer(match func(*layer) bool) []*claim {
 	return cs.matching(func(c *claim) bool { return slices.ContainsFunc(c.Layers, match) })
@@ -80,7 +88,7 @@ func (cs *claims) update(ctx context.Context, item reconcile.Item, edit func(*cl
 	stored, err := meta.UpdateWith(ctx, cs.store, cs.ids, key, func(old *record.Progress) (*record.Progress, []meta.Op, error) {
 		c := decodeClaim(cmp.Or(old, new(record.Progress)).After)
 		c.Item = item
-		if err := edit(c); err != nil || len(c.Layers) == 0 && c.Leftover == nil {
+		if err := edit(c); err != nil || len(c.Layers) == 0 && c.Leftover == nil && len(c.Retired) == 0 {
 			return nil, nil, err
 		}
 		text := c.encode()

@@ -54,7 +54,12 @@ func (e Event) versionAfter(previous string) string {
 
 // versionPrefix is the part of versionAfter that all attempts share.
 func (e Event) versionPrefix(previous string) string {
-	return string(e.owner()) + versionSeparator + digest([]string{e.StackID, previous}) + "-" + digest(e.ResourceProperties) + "-"
+	return e.successorPrefix(previous) + digest(e.ResourceProperties) + "-"
+}
+
+// successorPrefix begins the ID of every version that replaces previous.
+func (e Event) successorPrefix(previous string) string {
+	return string(e.owner()) + versionSeparator + digest([]string{e.StackID, previous}) + "-"
 }
 
 func digest(value any) string {

@@ -21,6 +21,9 @@ type claim struct {
 	Layers []*layer `json:"layers,omitempty"`
 	// Leftover has the settings of released layers that are still in force. The next new declaration resets them.
 	Leftover *layer `json:"leftover,omitempty"`
+	// Retired has digests of physical IDs, oldest first, and RetiredAt is when the last was added. They are for the kind retiredVersions.
+	Retired   []string     `json:"retired,omitempty"`
+	RetiredAt queue.Millis `json:"retired_at,omitempty"`
 }
 
 // version identifies one set of properties of a resource.
@@ -103,7 +106,7 @@ func (l *layer) matchesTopic(topic queue.TopicID) bool {
 }
 
 // isItem reports whether the claim is that of a declared item, rather than a record about a resource.
-func (c *claim) isItem() bool { return c.Kind != appliedUpdate }
+func (c *claim) isItem() bool { return c.Kind != appliedUpdate && c.Kind != retiredVersions }
 
 // isExclusive reports whether a declaration replaces the whole item. It then takes the item over, and only one stack can have it.
 func (c *claim) isExclusive() bool {

@@ -61,6 +61,7 @@ func (op *operation) run(ctx context.Context) (id string, _ error) {
 		return "", err
 	}
 	op.pruneLeftovers(ctx)
+	op.pruneRetired(ctx)
 	return op.event.givenVersion(), nil
 }
 
@@ -90,6 +91,10 @@ func (op *operation) update(ctx context.Context) (id string, _ error) {
 	}
 	if err := op.adoptClaims(ctx, previous, op.event.OldResourceProperties); err != nil {
 		return "", err
+	}
+	if op.isLost(previous) && len(op.versions(func(v version) bool { return v.ID != next.ID })) > 0 {
+		op.noticef("the table was restored to a time before the last deployment of this resource, so a rollback returns to the declarations "+
+			"of that time%s", listed(", with ", op.ownExclusive()))
 	}
 	// The event's ID shows the outcome of the last update, even if its cleanup never came.
 	if err := op.confirm(ctx, previous); err != nil {
@@ -125,12 +130,21 @@ func (op *operation) delete(ctx context.Context) error {
 	if err := op.adoptClaims(ctx, id, op.event.ResourceProperties); err != nil {
 		return err
 	}
+	if op.isLost(id) {
+		return op.removeLost(ctx, id)
+	}
+	if err := op.retire(ctx, id); err != nil {
+		return err
+	}
 	if winner := op.applied(); winner.Replaces == id {
 		if err := op.confirm(ctx, winner.ID); err != nil {
 			return err
 		}
 		if err := op.cleanUp(ctx, winner, ""); err != nil {
 			return err
+		}
+		if !op.isRecent(winner) { // a restore may have brought back an update that was rolled back, and this event is the removal
+			op.noticef("finished an update of %s, so its declarations are in force%s", winner.At, listed(", with ", op.ownExclusive()))
 		}
 		return op.markApplied(ctx)
 	}
@@ -153,8 +167,11 @@ func (op *operation) delete(ctx context.Context) error {
 	case len(found) == 0:
 		return nil
 	case len(confirmed) == 0:
-		op.noticef("undid the last update, so the previous declarations are in force")
-		return op.rollBack(ctx, func(v version) bool { return v.ID == id })
+		if err := op.rollBack(ctx, func(v version) bool { return v.ID == id }); err != nil {
+			return err
+		}
+		op.noticef("undid the last update, so the previous declarations are in force%s", listed(", with ", op.ownExclusive()))
+		return nil
 	}
 	return op.remove(ctx, confirmed[0])
 }

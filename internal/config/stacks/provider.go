@@ -5,6 +5,7 @@
 // version that has lost once it knows the outcome (lifecycle.go). A version adds a layer to the claim of each of its items, with
 // the values that it has overwritten (apply.go, tracker.go). Rollback, cleanup and removal all release the layers of one version
 // (release.go, layers.go). CarryOver gives a restored table the claims of the table that it replaces (carry_over.go).
+// lost_version.go handles a restore without it, and former_topic.go a name that has come to lead to another topic.
 //
 // Invariants:
 //   - A dry run precedes every change, so an invalid declaration changes nothing.

@@ -16,6 +16,8 @@ import (
 type releaseOptions struct {
 	// rollback is set if the version has failed, or may have.
 	rollback, deleteData bool
+	// restored is set if a restore of the table has brought the version back.
+	restored bool
 }
 
 // releasedLayer is the work of release for one item.
@@ -37,6 +39,9 @@ var errClaimChanged = errors.New("another resource has changed the claim")
 
 // release undoes what only one version has declared, deletes what belongs to it, and removes its layers.
 func (op *operation) release(ctx context.Context, id string, o releaseOptions) error {
+	if err := op.retire(ctx, id); err != nil {
+		return err
+	}
 	for {
 		err := op.tryRelease(ctx, id, o)
 		if !errors.Is(err, errClaimChanged) {
@@ -64,6 +69,9 @@ func (op *operation) tryRelease(ctx context.Context, id string, o releaseOptions
 		}
 		r.undo = r.release(r.removed, o.rollback)
 		if err := op.handOver(ctx, r); err != nil {
+			return err
+		}
+		if err := op.keepDraining(ctx, r); err != nil {
 			return err
 		}
 		all = append(all, r)
@@ -132,9 +140,9 @@ func (op *operation) restore(ctx context.Context, r *releasedLayer, o releaseOpt
 	if len(r.undo) == 0 {
 		return nil
 	}
-	// Only a rollback follows a topic that has lost its name. After a link is switched, the old topic's trigger drains it.
+	// The settings of a topic that has lost the declared name stay, except in a rollback. Its triggers and schedules do not.
 	var topic queue.TopicID
-	if o.rollback {
+	if o.rollback || r.isExclusive() {
 		topic = r.removed.TopicID
 	}
 	now, err := op.read(ctx, r.Item, topic)
@@ -158,11 +166,23 @@ func (op *operation) restore(ctx context.Context, r *releasedLayer, o releaseOpt
 			return err
 		}
 	}
-	err = write(ctx, r.Item, now, values)
-	if err == nil && r.isExclusive() && values[string(r.Kind)] != "" && !r.removed.isPending() {
-		op.noticef("gave back the %s that existed before", r.Item)
+	if err := write(ctx, r.Item, now, values); err != nil || !r.isExclusive() || r.removed.isPending() {
+		return err
 	}
-	return err
+	op.reportRemaining(ctx, r, now, values)
+	return nil
+}
+
+// reportRemaining adds a notice if the release of a trigger or schedule has left one. before is its state until then.
+func (op *operation) reportRemaining(ctx context.Context, r *releasedLayer, before settings.State, written settings.Values) {
+	switch value, changed := written[string(r.Kind)]; {
+	case value != "":
+		op.noticef("gave back the %s that existed before", r.Item)
+	case changed && !r.removed.First && before.Topic.Via != "":
+		op.reportStrays(ctx, r.Item, before)
+	case !changed && before.Exists && len(r.current()) == 0 && r.undo[string(r.Kind)].Before == r.undo[string(r.Kind)].After:
+		op.noticef("kept the %s: it existed before this resource declared it", r.Item)
+	}
 }
 
 // removalOrder lists each kind before those that it can refer to.

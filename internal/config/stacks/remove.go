@@ -26,7 +26,7 @@ func (op *operation) deleteAll(ctx context.Context, all []*releasedLayer, o rele
 	// Deleting a queue can free its dead-letter queue.
 	kept, err := repeatWhileProgressing(candidates, func(r *releasedLayer) (done bool, err error) {
 		if r.Kind != reconcile.SNSSubscription || r.keptBecause == "" { // each attempt waits for its messages
-			r.keptBecause, err = op.deleteIfOwned(ctx, r, o.deleteData)
+			r.keptBecause, err = op.deleteIfOwned(ctx, r, o)
 		}
 		return r.keptBecause == "", err
 	})
@@ -55,7 +55,8 @@ func markDiverted(all []*releasedLayer) {
 }
 
 // deleteIfOwned deletes an item that the resource has created, if no other version declares it.
-func (op *operation) deleteIfOwned(ctx context.Context, r *releasedLayer, deleteData bool) (keptBecause string, _ error) {
+func (op *operation) deleteIfOwned(ctx context.Context, r *releasedLayer, o releaseOptions) (keptBecause string, _ error) {
+	deleteData := o.deleteData
 	if !r.removed.Creator || slices.ContainsFunc(r.Layers, (*layer).usesItem) {
 		return r.whyNotOwned(deleteData), nil
 	}
@@ -68,13 +69,24 @@ func (op *operation) deleteIfOwned(ctx context.Context, r *releasedLayer, delete
 	now, err := op.read(ctx, r.Item, "")
 	if err != nil || !now.Exists || !r.removed.matchesTopic(now.TopicID()) || isTopic && now.Topic.Name != r.Topic() { // replaced, or renamed
 		r.Leftover = nil
-		return "", err
+		if err != nil || r.Kind != reconcile.SNSSubscription {
+			return "", err
+		}
+		// It delivers like a trigger, but the SNS API may not know the name that its topic has now.
+		former, err := op.read(ctx, r.Item, r.removed.TopicID)
+		if err != nil || !former.Exists {
+			return "", err
+		}
+		return "it belongs to the topic " + former.Topic.Name + ", to which the declared name no longer leads; delete it there by hand", nil
 	}
 	switch r.Kind {
 	case reconcile.Link: // it holds no messages
 	case reconcile.SNSSubscription:
 		ctx = snsapi.Removing(ctx, deleteData)
 	default:
+		if o.restored {
+			return "the table was restored", nil
+		}
 		if !deleteData {
 			return "DeleteData is not set", nil
 		}
