@@ -3,6 +3,7 @@ package lambdasim
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"strings"
 	"sync"
@@ -39,6 +40,31 @@ func TestEachConcurrentCallHasAnInstanceWithinTheQuota(t *testing.T) {
 			t.Errorf("billed %v of the function, and %v", f.Duration, u.Bill)
 		}
 	})
+}
+
+// The period lies between two sweeps, and has 60 runs of the compactor. "spillway cost" counts the same requests.
+func TestIdleCompactorRotatesTheTokenOfTheGate(t *testing.T) {
+	for _, lean := range []bool{false, true} {
+		faketime.Test(t, func(t *testing.T) {
+			a := New(t, Config{Seed: seed.Value(t), Lean: lean})
+			a.sleep(33 * time.Minute)
+			a.ResetUsage()
+			a.sleep(5 * time.Hour)
+			got := make(map[string]int64)
+			for _, row := range a.Usage().Functions[Compactor].Calls.Rows {
+				if !strings.HasPrefix(row.Op, "query") { // the gate makes no queries
+					got[row.Op] = row.Calls
+				}
+			}
+			want := map[string]int64{
+				"get progress": 60 + 20, "put progress": 20,
+				"list objects": 20, "get object": 20, "put object": 20, "delete objects": 20,
+			}
+			if !maps.Equal(got, want) {
+				t.Errorf("lean %t: got the calls %v, want %v", lean, got, want)
+			}
+		})
+	}
 }
 
 func TestCPUIsProportionalToMemory(t *testing.T) {

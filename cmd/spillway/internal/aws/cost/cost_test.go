@@ -99,7 +99,7 @@ func TestBillMatchesHandCalculation(t *testing.T) {
 	near(t, "API", part(t, b, "API Gateway requests").Total, 3*1.00)
 	near(t, "Lambda calls", part(t, b, "Lambda calls").Total, 3*0.20)
 	near(t, "consume writes", part(t, b, "DynamoDB writes").Consume, (2+float64(calls/7)/calls)*0.625)
-	near(t, "the merged object, and the list of what retention dropped", part(t, b, "S3 puts").Total, 2*5.00/calls)
+	near(t, "the merged object, and the lists of the gate's tokens and of what retention dropped", part(t, b, "S3 puts").Total, 3*5.00/calls)
 	near(t, "floor", b.Floor, 5.00+0.625)
 	near(t, "a GB of messages of 1,000 bytes is a million of them", b.PerGB, b.PerMillion)
 }

@@ -11,6 +11,8 @@ type Idle struct {
 	Total float64    `json:"usd_per_month"`
 	// FreeTier is the share of Total that AWS's always-free tier covers, if the account uses none of it elsewhere.
 	FreeTier float64 `json:"free_tier_usd_per_month"`
+	// Gate is the share of Total that the deletion gate causes.
+	Gate float64 `json:"deletion_gate_usd_per_month"`
 	// Waiter is the cost of one consumer that long-polls continuously, and Poller of one that polls every ten seconds
 	// without waiting. SQSWaiter is the cost of the same long poll on SQS.
 	Waiter    float64 `json:"long_poll_usd_per_month"`
@@ -85,13 +87,16 @@ func IdleOf(ctx context.Context, s Stack) (Idle, error) {
 	reads := counted(lead.ReadUnits, compaction.ReadUnits)
 	add(fmt.Sprintf("DynamoDB reads (%d topics)", idleTopics), "units", reads, 0, requests().ReadUnits/million)
 	add("DynamoDB writes", "units", counted(lead.WriteUnits, compaction.WriteUnits), 0, requests().WriteUnits/million)
-	add("S3 lists", "requests", counted(lead.Puts, compaction.Puts), 0, requests().Puts/million)
+	tokens := runs.gate.Meter.Row("put object").Puts // S3 bills lists as puts
+	add("S3 lists", "requests", counted(lead.Puts, compaction.Puts-tokens), 0, requests().Puts/million)
+	add("S3 puts", "requests", counted(0, tokens), 0, requests().Puts/million)
 	add("S3 gets", "requests", counted(lead.Gets, compaction.Gets), 0, requests().Gets/million)
 	add("logs", "MB", counted(runs.leaderLog.bytes, runs.compactorLog.bytes)/1e6, 5*gb/1e6, logPrice*1e6/gb)
 	add("metrics of runs", "metrics", float64(len(runs.leaderLog.metrics)+len(runs.compactorLog.metrics)), 10, metric)
 	add("alarms", "alarms", alarms, 10, alarm)
 	add("dashboard", "dashboard", dashboards, 3, dashboard)
 
+	out.Gate = monthly(0, gateCost(runs.gate, a.CompactorGB))
 	out.DeadLetters = monthly(s.leaderCost(runs.deadLetterLeader)-s.leaderCost(runs.leader), 0) +
 		counted(runs.deadLetterLog.bytes-runs.leaderLog.bytes, 0)/gb*logPrice +
 		float64(len(runs.deadLetterLog.metrics)-len(runs.leaderLog.metrics))*metric

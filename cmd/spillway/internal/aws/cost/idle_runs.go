@@ -39,6 +39,8 @@ const (
 type idleUsage struct {
 	leader, deadLetterLeader, compactor, poll, wait *FunctionUsage
 	leaderLog, deadLetterLog, compactorLog          *runLog
+	// gate is the deletion gate's share of compactor.
+	gate *FunctionUsage
 }
 
 // idleRuns measures a deployment whose topics have no traffic.
@@ -63,6 +65,7 @@ func idleRuns(ctx context.Context, s Stack) (u idleUsage, err error) {
 	if err != nil {
 		return u, err
 	}
+	u.gate = &FunctionUsage{Meter: v.compact.gateMeter.Snapshot()}
 	claim := func(f *function) error {
 		f.usage.Calls++
 		_, err := f.Consume.Claim(ctx, consume.ClaimRequest{Topic: "topic-0", Subscription: "s"})
@@ -156,9 +159,10 @@ func (f *function) tick(ctx context.Context, s Stack, log *runLog) error {
 func (v *simulation) compactorRun(ctx context.Context, f *function, log *runLog) error {
 	owner := bucketowner.Stores{Meta: f.meter.Meta(f.table), Blob: f.meter.Blob(f.bucket), Clock: v.clock, Table: "table"}
 	claimErr := owner.Claim(ctx)
+	_, gateErr := f.Gate.Maintain(ctx)
 	report, runErr := f.Compact.Run(ctx)
 	swept, sweepErr := f.Compact.Sweep(ctx)
-	return errors.Join(claimErr, runErr, sweepErr, log.write(emf.Run{What: emf.Deleted, Done: report.Deleted + swept}))
+	return errors.Join(claimErr, gateErr, runErr, sweepErr, log.write(emf.Run{What: emf.Deleted, Done: report.Deleted + swept}))
 }
 
 // runLog counts the bytes and the distinct metrics that the scheduled runs of a function log.
@@ -174,7 +178,7 @@ func newRunLog(function string, s Stack) *runLog {
 }
 
 func (l *runLog) write(r emf.Run) error {
-	r.At, r.Table, r.Function = time.Unix(1_800_000_000, 0), "Spillway-Table0000000-000000000000", l.function
+	r.At, r.Table, r.Function = time.Unix(1_800_000_000, 0), tableName, l.function
 	line := r.Line()
 	if l.bulk {
 		line = r.SparseLine()

@@ -27,9 +27,10 @@ func TestIdleBillMatchesHandCalculation(t *testing.T) {
 			near(t, p.Name, p.USD, usd)
 			delete(want, p.Name)
 		}
-		// A tick reads one record, and a run of the compactor three. A pass over ten topics takes under 50 reads, and there
-		// are three in two hours. Each sweep lists the shards of the payload records.
-		if most := 730 * (60 + 12*3 + 1.5*50 + 10); strings.HasPrefix(p.Name, "DynamoDB reads") && p.Count > most {
+		// A tick reads one record, and a run of the compactor three, and one for the deletion gate. Each of the gate's four
+		// rotations in an hour reads another. A pass over ten topics takes under 50 reads, and there are three in two hours.
+		// Each sweep lists the shards of the payload records.
+		if most := 730 * (60 + 12*4 + 4 + 1.5*50 + 10); strings.HasPrefix(p.Name, "DynamoDB reads") && p.Count > most {
 			t.Errorf("%.0f read units a month, want at most %.0f", p.Count, most)
 		}
 	}
@@ -66,8 +67,9 @@ func TestIdleLeanStackMeetsItsTarget(t *testing.T) {
 		parts[p.Name] = p.USD
 	}
 	near(t, "alarms", parts["alarms"], 0.30)
-	if idle.Total > 0.40 || parts["logs"] != 0 || parts["metrics of runs"] != 0 {
-		t.Errorf("an idle lean stack costs %.4f dollars a month, want at most 0.40 with no logs or metrics: %v", idle.Total, parts)
+	// The deletion gate has a budget of its own, in gate_test.go.
+	if total := idle.Total - idle.Gate; total > 0.40 || parts["logs"] != 0 || parts["metrics of runs"] != 0 {
+		t.Errorf("without its gate, an idle lean stack costs %.4f dollars a month, want at most 0.40 with no logs or metrics: %v", total, parts)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -135,6 +136,8 @@ type function struct {
 	table  *table
 	bucket *bucket
 	usage  FunctionUsage
+	// gateMeter counts the deletion gate's share of the requests.
+	gateMeter *meter.Meter
 	// sqs serves the SQS API, if the workload uses it.
 	sqs http.Handler
 	// compactorCheckedAt is when a leader has last checked the compactor.
@@ -174,6 +177,8 @@ type simulation struct {
 	memory  *memmeta.Store
 	objects *objects
 	stale   *staleEntries
+	// owner has the unmetered stores of the deletion gate.
+	owner *bucketowner.Stores
 	// storedRecords tracks the storage of the records that the metered functions write.
 	storedRecords *ledger[meta.Key]
 	// started is when the run began, and nextCompaction when the compactor is next scheduled.
@@ -215,6 +220,7 @@ func newSimulation(w Workload) *simulation {
 	if w.byReference() && w.Size <= maxCallBytes {
 		v.objects.uploadCRC = blob.CRC32C(make([]byte, w.Size))
 	}
+	v.openGate()
 	v.produce, v.consume, v.compact = v.function(), v.function(), v.function()
 	if w.Server {
 		v.consume = v.produce
@@ -228,8 +234,11 @@ func (v *simulation) clock() time.Time { return v.now }
 func (v *simulation) function() *function {
 	f := &function{
 		meter: meter.New(), table: &table{Store: v.records, stale: v.stale, stored: v.storedRecords}, bucket: &bucket{Store: v.objects},
+		gateMeter: meter.New(),
 	}
-	f.System = system.New(v.deps(f.meter.Meta(f.table), f.meter.Blob(f.bucket)))
+	deps := v.deps(f.meter.Meta(f.table), f.meter.Blob(f.bucket))
+	deps.Gate = v.gate(f)
+	f.System = system.New(deps)
 	if v.API == SQS {
 		f.sqs = rest.New(f.System, rest.Deps{SQS: sqsapi.ForSystem(f.System, sqsapi.Deps{Authenticate: sqsapi.Anyone})})
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/jobs"
 	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -129,6 +130,7 @@ func backgroundPerSecond(ctx context.Context, w Workload) (backgroundJobs, longP
 			_, err := f.Maintenance.Run(ctx, maintenance.Options{CheckInterval: jobs.FleetInterval, NoAlarms: true})
 			return err
 		}},
+		{bucketowner.MaintainInterval, &backgroundJobs, func(f *function) error { _, err := f.Gate.Maintain(ctx); return err }},
 		{jobs.CompactInterval, &backgroundJobs, func(f *function) error { _, err := f.Compact.Run(ctx); return err }},
 		{jobs.SweepInterval, &backgroundJobs, func(f *function) error { _, err := f.Compact.Sweep(ctx); return err }},
 		{longPoll * time.Second / longPollReads * time.Duration(w.Segments), &longPolls, func(*function) error {
