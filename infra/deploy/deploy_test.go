@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/tests/support/fakestores"
 )
 
 // fakeAccount is a fake AWS account with at most one stack, which has a table t and a bucket b.
@@ -29,9 +32,17 @@ type fakeAccount struct {
 
 	terminal         io.Reader
 	endRestoreWindow bool
+	// table and bucket replace t and b. replace is the flag -replace-store.
+	table, bucket, replace string
+	// stores, if not nil, serves the tables, and the buckets that it has.
+	stores *fakestores.Account
 }
 
 func (w *fakeAccount) ServeHTTP(out http.ResponseWriter, r *http.Request) {
+	if w.stores != nil && w.stores.Handles(r) {
+		w.stores.ServeHTTP(out, r)
+		return
+	}
 	body, _ := io.ReadAll(r.Body)
 	status := "CREATE_COMPLETE"
 	if w.failed {
@@ -47,9 +58,9 @@ func (w *fakeAccount) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(out, `<R><DescribeStackEventsResult><StackEvents><member><ResourceType>AWS::DynamoDB::Table</ResourceType>`+
 			`<ResourceStatus>DELETE_SKIPPED</ResourceStatus><PhysicalResourceId>t</PhysicalResourceId></member></StackEvents></DescribeStackEventsResult></R>`)
 	case strings.Contains(request, "DescribeStacks") && w.settings != "":
-		_, _ = fmt.Fprintf(out, `<R><DescribeStacksResult><Stacks><member><StackStatus>%s</StackStatus><Outputs><member><OutputKey>TableName</OutputKey><OutputValue>t</OutputValue></member>`+
-			`<member><OutputKey>BucketName</OutputKey><OutputValue>b</OutputValue></member><member><OutputKey>Settings</OutputKey><OutputValue>%s</OutputValue></member>`+
-			`%s</Outputs></member></Stacks></DescribeStacksResult></R>`, status, w.settings, w.outputs)
+		_, _ = fmt.Fprintf(out, `<R><DescribeStacksResult><Stacks><member><StackStatus>%s</StackStatus><Outputs><member><OutputKey>TableName</OutputKey><OutputValue>%s</OutputValue></member>`+
+			`<member><OutputKey>BucketName</OutputKey><OutputValue>%s</OutputValue></member><member><OutputKey>Settings</OutputKey><OutputValue>%s</OutputValue></member>`+
+			`%s</Outputs></member></Stacks></DescribeStacksResult></R>`, status, cmp.Or(w.table, "t"), cmp.Or(w.bucket, "b"), w.settings, w.outputs)
 	case strings.Contains(request, "DescribeStacks"):
 		out.WriteHeader(http.StatusBadRequest)
 		_, _ = io.WriteString(out, `<R><Error><Code>ValidationError</Code><Message>Stack with id Spillway does not exist</Message></Error></R>`)
@@ -62,9 +73,9 @@ func (w *fakeAccount) run(t *testing.T, remove bool, after func(), given ...stri
 	server := httptest.NewServer(w)
 	defer server.Close()
 	d := &deployment{
-		account: deployed.In(aws.Config{Region: "r", BaseEndpoint: &server.URL, Credentials: credentials.NewStaticCredentialsProvider("A", "s", "")}),
+		account: deployed.In(aws.Config{Region: fakestores.Region, BaseEndpoint: &server.URL, Credentials: credentials.NewStaticCredentialsProvider("A", "s", "")}),
 		given:   make(map[string]string), w: &w.output, cdkArgs: []string{"--force"},
-		terminal: w.terminal, endRestoreWindow: w.endRestoreWindow, region: w.region,
+		terminal: w.terminal, endRestoreWindow: w.endRestoreWindow, region: w.region, replace: w.replace,
 		command: func(_ context.Context, name string, args ...string) error {
 			w.ran = append(w.ran, name+" "+strings.Join(args, " "))
 			if name == "tools/cdk" && after != nil {
@@ -222,5 +233,37 @@ func TestRegionWithoutFunctionURLs(t *testing.T) {
 	w.outputs = "<member><OutputKey>FunctionUrl</OutputKey><OutputValue>https://url.example/</OutputValue></member>"
 	if err := w.run(t, false, nil, "logLevel=warn"); err != nil {
 		t.Errorf("a stack that has function URLs: %v", err)
+	}
+}
+
+func TestSwitchToARestoredTable(t *testing.T) {
+	w := &fakeAccount{settings: "{}", table: "live", bucket: "bucket", stores: fakestores.New(t), replace: "live"}
+	w.stores.Deploy("live", "bucket", record.FormatLatest)
+	w.stores.Copy("live", "restored")
+	epoch := w.stores.Epoch("restored", "bucket")
+
+	w.stores.Describe("restored", `{"TableStatus":"CREATING"}`)
+	if err := w.run(t, false, nil, "table=restored", "bucket=bucket"); err == nil || len(w.ran) > 0 {
+		t.Errorf("an unfinished restore gives the error %v after running %q", err, w.ran)
+	}
+	w.stores.Describe("restored", `{"TableStatus":"ACTIVE"}`)
+
+	// The CDK also succeeds if it executes no change set.
+	for _, after := range []string{"live", "restored"} {
+		err := w.run(t, false, func() {
+			if w.stores.Epoch("restored", "bucket") == epoch {
+				t.Error("the CDK runs before the table has new segments")
+			}
+			w.table = after
+		}, "table=restored", "bucket=bucket")
+		if chosen := w.stores.Chosen("live", "bucket"); err != nil || chosen != "table "+after {
+			t.Errorf("the stack uses table %s, %s is chosen, and the error is %v", after, chosen, err)
+		}
+	}
+
+	// The original's stack must not empty the bucket now.
+	w.table, w.ran = "live", nil
+	if err := w.run(t, true, nil, "data=destroy"); err == nil || !strings.Contains(err.Error(), "belongs to table restored") || len(w.ran) > 0 {
+		t.Errorf("destroy gives the error %v after running %q", err, w.ran)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
+	"github.com/spillway-mq/spillway/tests/support/fakestores"
 )
 
 // fakeStore adds the table t, the bucket b and the region's other deployments to a fakeAWS.
@@ -33,6 +34,8 @@ type fakeStore struct {
 	calls, broken int
 	done          bool
 	confirm       func() error
+	// stores, if not nil, serves the tables, and the buckets that it has.
+	stores *fakestores.Account
 }
 
 func newFakeStore() *fakeStore {
@@ -51,6 +54,10 @@ func (f *fakeStore) remove(what string) {
 }
 
 func (f *fakeStore) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
+	if f.stores != nil && f.stores.Handles(r) {
+		f.stores.ServeHTTP(rw, r)
+		return
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	body, _ := io.ReadAll(r.Body)

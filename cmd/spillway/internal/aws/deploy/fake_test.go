@@ -18,6 +18,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
+	"github.com/spillway-mq/spillway/tests/support/fakestores"
 )
 
 // fakeAWS simulates S3, STS and CloudFormation for an account with at most one stack. A deployed template has its own
@@ -45,6 +46,8 @@ type fakeAWS struct {
 	adds     bool
 	// warmWriteUnits is the warm throughput of every table. With 0, none is reported.
 	warmWriteUnits int
+	// stores, if not nil, serves the tables, and the buckets that it has.
+	stores *fakestores.Account
 }
 
 type fakeStack struct {
@@ -84,6 +87,10 @@ func (w *fakeAWS) deployer(t *testing.T, progress func(string)) *deploy.Deployer
 }
 
 func (w *fakeAWS) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
+	if w.stores != nil && w.stores.Handles(r) {
+		w.stores.ServeHTTP(rw, r)
+		return
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	body, _ := io.ReadAll(r.Body)
