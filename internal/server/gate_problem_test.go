@@ -2,14 +2,18 @@ package server
 
 import (
 	"context"
+	"net/http/httptest"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
@@ -21,7 +25,8 @@ func (w *fixture) wantResponse(path, part string, want bool) {
 	}
 }
 
-func TestClosedGateIsAProblemUntilTheTakeover(t *testing.T) {
+// withCopy runs a server on the table "copy", whose bucket belongs to another table. gate is that of the copy.
+func withCopy(t *testing.T, tokens []rest.Token, test func(w *fixture, gate *bucketowner.Gate)) {
 	faketime.Test(t, func(t *testing.T) {
 		stores := teststore.New(t, teststore.Options{RealTime: true})
 		owner := func(table string) *bucketowner.Stores {
@@ -31,24 +36,54 @@ func TestClosedGateIsAProblemUntilTheTakeover(t *testing.T) {
 		stores.Must(owner("live").Gate().Maintain(t.Context()))
 		s, err := Start(t.Context(), Options{
 			Meta: stores.Meta, Blob: stores.Blob, Owner: owner("copy"), Profile: system.AWSProcess(), Listener: make(idleListener),
-			Config: Config{Access: Access{Listen: "127.0.0.1:0"}},
+			Config: Config{Access: Access{Listen: "127.0.0.1:0", Tokens: tokens}},
 		})
 		stores.Must(err)
 		defer func() { _ = s.Close(context.Background()) }()
-		w := &fixture{Server: s, t: t}
 		time.Sleep(time.Minute)
 		synctest.Wait()
+		test(&fixture{Server: s, t: t, topics: s.current().sys.Topics}, owner("copy").Gate())
+	})
+}
 
+func TestClosedGateIsAProblemUntilTheTakeover(t *testing.T) {
+	withCopy(t, nil, func(w *fixture, gate *bucketowner.Gate) {
 		w.wantProblems("code=gate_closed,component=gate,severity=error")
 		w.wantResponse("/v1/overview", `"command":"spillway takeover --aws --table copy --bucket bodies"`, true)
 		w.wantResponse("/v1/overview?topic=orders", "gate_closed", false)
 		w.wantResponse("/v1/servers", `"deletion_gate":"closed"`, true)
 
-		stores.Must(owner("copy").Gate().TakeOver(t.Context()))
+		w.ok(gate.TakeOver(w.t.Context()))
 		time.Sleep(3 * time.Minute)
 		w.wantProblems()
 		w.wantResponse("/v1/overview", "gate_", false)
 		w.wantResponse("/v1/servers", `"deletion_gate":"open"`, true)
+	})
+}
+
+func TestClosedGateShowsATokenOnlyItsOwnTriggers(t *testing.T) {
+	tokens := []rest.Token{{Name: "team", Secret: "team-secret", Rights: []rest.Right{rest.RightMonitor}, Prefixes: []string{"ours"}}}
+	withCopy(t, tokens, func(w *fixture, _ *bucketowner.Gate) {
+		ctx := w.t.Context()
+		for _, topic := range []string{"ours", "theirs"} {
+			_, _, err := w.topics.Create(ctx, topic, topics.Config{})
+			w.ok(err)
+			_, _, err = w.topics.CreateSubscription(ctx, topic, "s", topics.SubscriptionConfig{}, topics.Start{})
+			w.ok(err)
+			m, err := w.current().sys.Catalog.Reload(ctx, topic)
+			w.ok(err)
+			_, err = w.topics.SetTrigger(ctx, m, "s", func(*record.Trigger) *record.Trigger {
+				return &record.Trigger{ID: topic, TriggerConfig: record.TriggerConfig{Command: "undeclared", BatchSize: 1, Concurrency: 1}}
+			})
+			w.ok(err)
+		}
+		request, response := httptest.NewRequest("GET", "http://127.0.0.1/v1/overview", nil), httptest.NewRecorder()
+		request.Header.Set("Authorization", "Bearer team-secret")
+		w.http.Handler.ServeHTTP(response, request)
+		got := response.Body.String()
+		if !strings.Contains(got, "still fire: ours/s (command).") || regexp.MustCompile(`theirs|bodies|table|takeover`).MatchString(got) {
+			t.Errorf("got %s, want only the trigger of the topic ours, and no name of the storage", got)
+		}
 	})
 }
 

@@ -23,6 +23,8 @@ type Outboxes interface {
 	Holds(sys *system.System, m *catalog.Map) bool
 	// Close closes the connections to the databases, after the last drain has stopped.
 	Close()
+	// Len returns the number of outboxes, which may be 0.
+	Len() int
 	// Problems returns the problems that a caller with the given scope may see.
 	Problems(record.Scope) []wire.Problem
 }
@@ -60,6 +62,11 @@ func DrainOutboxes(s *Server, outboxes Outboxes) {
 	})
 	s.metrics.registry.MustRegister(outboxes)
 	s.outboxes.Store(&outboxes)
+}
+
+func (s *Server) hasOutboxes() bool {
+	outboxes := s.outboxes.Load()
+	return outboxes != nil && (*outboxes).Len() > 0
 }
 
 func (s *Server) outboxesHold(sys *system.System, m *catalog.Map) bool {

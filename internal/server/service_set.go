@@ -116,7 +116,7 @@ func (s *Server) newServiceSet(previous *serviceSet) *serviceSet {
 	})
 	set.sys = sys
 	if gate != nil {
-		set.gateMonitor = diagnose.NewGateMonitor(sys.Diagnose, time.Now, func() bool { return s.outboxes.Load() != nil })
+		set.gateMonitor = diagnose.NewGateMonitor(sys.Diagnose, time.Now, s.hasOutboxes)
 	}
 	set.stopRelay = sys.StartRelay()
 	var handover *jobs.Handover

@@ -101,6 +101,8 @@ func (o *recordingOutboxes) Close() { o.record("close") }
 
 func (*recordingOutboxes) Holds(*system.System, *catalog.Map) bool { return false }
 
+func (*recordingOutboxes) Len() int { return 1 }
+
 func (*recordingOutboxes) Problems(record.Scope) []wire.Problem { return nil }
 
 func TestOutboxesDrainIntoEachServiceSet(t *testing.T) {

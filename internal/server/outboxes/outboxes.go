@@ -78,6 +78,9 @@ func Open(ctx context.Context, urls, prefixes []string, allowRepeats bool) (*Set
 	return s, nil
 }
 
+// Len returns the number of outboxes.
+func (s *Set) Len() int { return len(s.databases) }
+
 // Close closes the connections of a set that is not draining.
 func (s *Set) Close() {
 	for _, db := range s.databases {

@@ -243,7 +243,7 @@ func (p program) testPooler(t *testing.T) {
 func (p program) testBucket(t *testing.T, bucket servers.Bucket) {
 	flags := []string{"--bucket", bucket.Name, "--bucket-endpoint", bucket.Endpoint, "--region", bucket.Region}
 	database, other := servers.Database(t), servers.Database(t)
-	p.serve(t, database, flags...)
+	server := p.serve(t, database, flags...)
 	if gate := p.expect(t, problems{standby: warn}, database, flags...)["bucket.gate"]; !strings.Contains(gate, "is open") {
 		t.Errorf("the gate of a new deployment: %q", gate)
 	}
@@ -259,6 +259,11 @@ func (p program) testBucket(t *testing.T, bucket servers.Bucket) {
 	check(t, stores.Owner.Gate().Suspend(t.Context(), "a restore is running"))
 	if gate := p.expect(t, problems{standby: warn, "bucket.gate": fail}, database, flags...)["bucket.gate"]; !strings.Contains(gate, "a restore is running") {
 		t.Errorf("a closed gate: %q", gate)
+	}
+	// The server has not cached an earlier status, because nothing has asked it for one. It has no outbox to warn of.
+	out, _ := exec.CommandContext(t.Context(), string(p), "doctor", "--endpoint", server.URL()).CombinedOutput()
+	if text := string(out); strings.Count(text, "a restore is running") != 1 || !strings.Contains(text, "do not take over") || strings.Contains(text, "outbox") {
+		t.Errorf("a closed gate, as its server reports it:\n%s", text)
 	}
 }
 

@@ -85,7 +85,7 @@ func TestDeniedLookupsAreUnknown(t *testing.T) {
 	if got["caller"] != doctor.OK || got["clock"] != doctor.OK || got["api.leader"] != doctor.Fail {
 		t.Errorf("statuses = %v, want caller and clock ok, and api.leader fail", got)
 	}
-	for _, tr := range []*doctor.LookupError{f.Stack.Failure, f.Table.Failure, f.TTL.Failure, f.Bucket.Failure, f.Blocked.Failure, f.Policy.Failure} {
+	for _, tr := range []*doctor.LookupError{f.Stack.Failure, f.Table.Failure, f.TTL.Failure, f.Bucket.Failure, f.Blocked.Failure, f.Policy.Failure, f.Kept.Failure, f.Gate.Failure} {
 		if tr == nil || tr.Kind != doctor.Denied {
 			t.Errorf("trouble = %+v, want Denied", tr)
 		}
