@@ -15,7 +15,7 @@ type Renewal int
 
 // The values of Renewal.
 const (
-	// RenewSQSAndSNS selects SQS queues, SNS topics and the topics that send dead letters to them, so that no MessageId is
+	// RenewSQSAndSNS selects SQS queues, SNS topics and the topics whose dead letters reach them, so that no MessageId is
 	// used twice.
 	RenewSQSAndSNS Renewal = 0
 	// RenewAll selects all topics.

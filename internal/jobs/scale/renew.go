@@ -2,6 +2,7 @@ package scale
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -152,21 +153,28 @@ func openThrough(m *catalog.Map, epoch queue.Epoch) []*record.Segment {
 }
 
 // yieldsMessageIDs reports whether SQS or SNS derives a MessageId from the IDs of a topic's messages. Besides queues and SNS
-// topics, that holds for a topic that sends its dead letters to one, because a dead letter keeps the MessageId of its source.
+// topics, that holds for a topic whose dead letters reach one, because a dead letter keeps the MessageId of its source.
 func (s *Service) yieldsMessageIDs(ctx context.Context, m *catalog.Map) bool {
 	if servesSQSOrSNS(m) {
 		return true
 	}
-	for _, sub := range m.Subscriptions {
-		if sub.DeadLetterTopic == "" {
-			continue
+	visited := make(map[queue.TopicID]bool)
+	// A topic that cannot be read may be a queue, and a needless renewal does no harm.
+	var reachesSQSOrSNS func(*catalog.Map, error) bool
+	reachesSQSOrSNS = func(to *catalog.Map, err error) bool {
+		if err != nil {
+			return !queue.Is(err, queue.KindNotFound)
 		}
-		dead, err := s.Catalog.DeadLetterTopicUnscoped(ctx, sub)
-		if queue.Is(err, queue.KindNotFound) {
-			continue
+		if visited[to.ID()] {
+			return false
 		}
-		// If the dead-letter topic cannot be read, it may be a queue, and a needless renewal does no harm.
-		if err != nil || servesSQSOrSNS(dead) {
+		visited[to.ID()] = true
+		return servesSQSOrSNS(to) || slices.ContainsFunc(to.Triggered(), func(sub *record.Subscription) bool {
+			return sub.Trigger.Topic != "" && reachesSQSOrSNS(s.Catalog.Open(ctx, sub.Trigger.Topic)) // a forward keeps the source's ID too
+		})
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.Subscriptions)) {
+		if sub := m.Subscriptions[name]; sub.DeadLetterTopic != "" && reachesSQSOrSNS(s.Catalog.DeadLetterTopicUnscoped(ctx, sub)) {
 			return true
 		}
 	}

@@ -24,6 +24,16 @@ func (f *fixture) createQueue(name string, cfg topics.Config) {
 	f.Subscribe(name, record.SQSSubscription, topics.SubscriptionConfig{})
 }
 
+// forward stores a trigger without the checks that would reject a cycle.
+func (f *fixture) forward(from, to string) {
+	f.T.Helper()
+	f.Subscribe(from, "forward", topics.SubscriptionConfig{})
+	sub := *f.Topic(from).Subscriptions["forward"]
+	sub.Trigger = &record.Trigger{ID: f.Stores.IDs.ID(), TriggerConfig: record.TriggerConfig{Topic: to}}
+	f.PutRecord(&sub)
+	f.Catalog.Invalidate(from)
+}
+
 func (f *fixture) renew(all bool) scale.RenewReport {
 	f.T.Helper()
 	report, err := f.Scale.Renew(f.T.Context(), all)
@@ -44,8 +54,8 @@ func (f *fixture) wantRenewed(topic string, before []*record.Segment) {
 }
 
 func TestRenewSelectsTopics(t *testing.T) {
-	withMessageIDs := []string{"events.sns", "fenced", "fork", "renamed", "single", "to-queue"}
-	native := []string{"native", "native-fork", "to-deleted", "to-native"}
+	withMessageIDs := []string{"events.sns", "fenced", "fork", "renamed", "single", "to-queue", "to-relay"}
+	native := []string{"native", "native-fork", "relay", "to-deleted", "to-native"}
 	for all, want := range map[bool][]string{false: withMessageIDs, true: slices.Concat(withMessageIDs, native)} {
 		t.Run(fmt.Sprint("all=", all), func(t *testing.T) {
 			f, ctx := newFixture(t), t.Context()
@@ -57,7 +67,10 @@ func TestRenewSelectsTopics(t *testing.T) {
 				f.createQueue(name, topics.Config{})
 				f.send(name, produce.Idempotency{}, "k")
 			}
-			for source, dead := range map[string]string{"to-queue": "old-name", "to-native": "native", "to-deleted": "deleted"} {
+			f.CreateTopic("relay", topics.Config{})
+			f.forward("relay", "single")
+			f.forward("native", "native") // a cycle
+			for source, dead := range map[string]string{"to-queue": "old-name", "to-native": "native", "to-deleted": "deleted", "to-relay": "relay"} {
 				f.CreateTopic(source, topics.Config{})
 				f.Subscribe(source, "work", topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: dead})
 			}
