@@ -15,7 +15,10 @@ import (
 func TestPostgresScripts(t *testing.T) {
 	server := servers.Postgres(t)
 	server.Exec(`CREATE ROLE app LOGIN PASSWORD 'right-s3cr3t'`)
-	for _, name := range []string{"serve", "schema", "password", "format_level", "selftest", "restore_readers", "doctor", "backup_config", "takeover", "takeover_copy"} {
+	for _, name := range []string{
+		"serve", "schema", "password", "format_level", "selftest", "restore_readers", "doctor", "backup_config", "takeover", "takeover_copy",
+		"restore_topic", "restore_topic_copy",
+	} {
 		server.Exec(`CREATE DATABASE ` + name + ` OWNER app`)
 	}
 	params := scriptParams("postgres")

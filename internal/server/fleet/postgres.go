@@ -83,7 +83,7 @@ func (s *Stores) openPostgres(ctx context.Context, storage Storage, o OpenOption
 		return err
 	}
 	s.bound = s.DB.Bind()
-	records := pgmeta.New(s.bound, pgmeta.Options{Logger: o.Logger})
+	records := pgmeta.New(s.bound, pgmeta.Options{Logger: o.Logger, SweepEvery: o.sweepInterval()})
 	s.Meta, s.closers = records, append(s.closers, records.Close)
 	if storage.Bucket.Name != "" {
 		s.options.Profile.LocalBodies = false
@@ -109,6 +109,14 @@ func (s *Stores) openPostgres(ctx context.Context, storage Storage, o OpenOption
 		err = s.prepareServer(ctx, storage.Bucket.Name, o.Logger)
 	}
 	return err
+}
+
+// sweepInterval returns pgmeta.Options.SweepEvery.
+func (o OpenOptions) sweepInterval() time.Duration {
+	if o.noSweeps {
+		return -1
+	}
+	return 0
 }
 
 func (m Mode) setsUp() bool { return m == ModeRestore || m == ModeServe }
@@ -149,7 +157,7 @@ func (s *Stores) useDatabaseForBodies(ctx context.Context, o OpenOptions) error 
 	if err := s.verifyBodies(ctx, bodiesInDatabase, o.Mode.setsUp()); err != nil {
 		return err
 	}
-	objects := pgblob.New(s.bound, pgblob.Options{Logger: o.Logger})
+	objects := pgblob.New(s.bound, pgblob.Options{Logger: o.Logger, NoSweeper: o.noSweeps})
 	s.Blob, s.closers = objects, append(s.closers, objects.Close)
 	if o.Mode != ModeServe {
 		return nil

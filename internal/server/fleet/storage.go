@@ -104,6 +104,8 @@ type OpenOptions struct {
 
 	// acceptBucketCopy lets ModeRead open a database with a copy of the bucket that it has recorded.
 	acceptBucketCopy bool
+	// noSweeps keeps the stores of a database from removing its expired rows, so that ModeRead changes nothing.
+	noSweeps bool
 }
 
 // Records is a metadata store that can be scanned.

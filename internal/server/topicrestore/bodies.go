@@ -77,6 +77,10 @@ func isLost(err error) bool {
 	return queue.Is(err, queue.KindNotFound) || queue.Is(err, queue.KindCorrupt)
 }
 
+func (r *restore) missing(what string) error {
+	return &queue.Error{Op: op, Subject: r.Topic, Kind: queue.KindCorrupt, Message: what + "; --allow-missing restores the rest"}
+}
+
 // copyBodies copies bodies into new objects. It returns the ops that must be in the transaction that stores their refs.
 func (r *restore) copyBodies(ctx context.Context, bodies []*body) (ops []meta.Op, _ error) {
 	refs := make([]*record.Ref, len(bodies))
@@ -98,6 +102,11 @@ func (r *restore) copyBodies(ctx context.Context, bodies []*body) (ops []meta.Op
 	}
 	if err := parallel.TryAtMost(parallelStreams, len(streamed), func(i int) error { return r.stream(ctx, streamed[i]) }); err != nil {
 		return nil, err
+	}
+	for _, b := range bodies {
+		if b.lost && !r.AllowMissing {
+			return nil, r.missing("the message bodies in " + b.Object + " are missing or damaged")
+		}
 	}
 	for _, b := range streamed {
 		if !b.lost {

@@ -62,6 +62,8 @@ func (r *restore) commitPages(ctx context.Context, segment int, refs []placedRef
 	var bodies []*body
 	for i := range refs {
 		switch ref := &refs[i]; {
+		case ref.missing && !r.AllowMissing:
+			return r.missing("the copy lacks the page of message " + queue.MessageID{Segment: r.from.heads[segment].Segment, Offset: ref.offset}.String())
 		case ref.missing:
 			next.Lost += uint64(ref.Count)
 		case !ref.Dropped():

@@ -9,52 +9,60 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Report describes a restored topic, and what did not come back with it.
+// Report describes a restored topic, and what did not come back with it. It is the JSON output of the command, and has no secret.
 type Report struct {
 	// Name is the restored topic's name, and At is the time of the copy.
-	Name string
-	At   queue.Millis
+	Name string    `json:"name"`
+	At   wire.Time `json:"time"`
 	// Repeated means that an earlier call had completed the restore.
-	Repeated bool
+	Repeated bool `json:"repeated,omitempty"`
 	Totals
-	// Lost counts the messages, among the Totals, whose bodies or refs were missing or damaged. Readers skip them.
-	Lost uint64
+	// Lost counts the messages, among the Totals, that were missing or damaged. Readers skip them.
+	Lost uint64 `json:"lost_messages"`
 
-	// Original is the topic's record in the copy.
-	Original *record.Topic
-	// Lifted has the retention limits that the topic came back without, because they would have dropped its messages.
-	Lifted record.Retention
+	// Config is the original's. Lifted has the retention limits that the topic came back without, because they would have dropped
+	// its messages.
+	Config record.TopicConfig `json:"-"`
+	Lifted record.Retention   `json:"-"`
+	// Paused and Fenced describe the topic. The original's fencing token is not valid for it.
+	Paused bool `json:"paused,omitempty"`
+	Fenced bool `json:"fenced,omitempty"`
 
-	Subscriptions []Subscription
+	Subscriptions []Subscription `json:"subscriptions"`
 	// DamagedSubscriptions could not be read, and were not restored.
-	DamagedSubscriptions []string
-	Schedules            []string
-	ReaderGroups         []string
+	DamagedSubscriptions []string `json:"damaged_subscriptions,omitempty"`
+	Schedules            []string `json:"schedules,omitempty"`
+	ReaderGroups         []string `json:"reader_groups,omitempty"`
 	// MissingLinks are the topic's former links that do not lead to it now.
-	MissingLinks []string
+	MissingLinks []string `json:"missing_links,omitempty"`
 }
 
 // Totals count the messages that the topic had.
 type Totals struct {
-	Stored, Delayed uint64
-	Bytes           int64
+	Stored  uint64 `json:"messages"`
+	Delayed uint64 `json:"delayed_messages"`
+	Bytes   int64  `json:"bytes"`
 	// Expired is a lower bound of how many of them have passed their time to live since.
-	Expired uint64
+	Expired uint64 `json:"expired_messages"`
 	// Oldest is when the first of them became or becomes visible, or 0 if there are none.
-	Oldest queue.Millis
+	Oldest queue.Millis `json:"-"`
 }
 
-// Subscription describes a restored subscription.
+// Subscription describes a restored subscription as it was at the time of the copy.
 type Subscription struct {
-	// Subscription is the record in the copy.
-	*record.Subscription
-	// Unfinished counts the messages that it had not finished at the time of the copy, and will deliver.
-	Unfinished backlog.Status
+	Name string `json:"name"`
+	// Unfinished counts the stored messages that it will deliver, or is their upper bound. InFlight of them were claimed.
+	Unfinished uint64 `json:"unfinished"`
+	UpperBound bool   `json:"upper_bound,omitempty"`
+	InFlight   uint64 `json:"in_flight"`
+	Trigger    bool   `json:"trigger,omitempty"`
+	WasPaused  bool   `json:"was_paused,omitempty"`
 	// MissingTopics are its dead-letter topic and the topic that it forwards to, if they do not exist now.
-	MissingTopics []string
+	MissingTopics []string `json:"missing_topics,omitempty"`
 }
 
 // count counts the messages of the topic. It reads no body.
@@ -92,7 +100,8 @@ func (s *source) count(ctx context.Context, now queue.Millis) (t Totals, _ error
 // describe returns the part of the report that is known before the restore.
 func (r *restore) describe(ctx context.Context) (*Report, error) {
 	report := &Report{
-		Name: r.As, At: r.from.at, Repeated: r.state.Complete, Totals: r.totals, Original: r.from.Topic,
+		Name: r.As, At: wire.Time(r.from.at), Repeated: r.state.Complete, Totals: r.totals, Subscriptions: []Subscription{},
+		Config: r.from.Topic.Config, Paused: r.from.Topic.Paused, Fenced: r.from.Topic.Fenced(),
 		DamagedSubscriptions: slices.Sorted(maps.Keys(r.from.DamagedSubscriptions)),
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.from.Subscriptions)) {
@@ -123,9 +132,16 @@ func (r *restore) describe(ctx context.Context) (*Report, error) {
 }
 
 func (r *restore) describeSubscription(ctx context.Context, original *record.Subscription) (sub Subscription, err error) {
-	sub.Subscription = original
-	if sub.Unfinished, err = r.from.system.Backlog.StatusOf(ctx, r.from.Map, original, backlog.StatusReads); err != nil {
+	status, err := r.from.system.Backlog.StatusOf(ctx, r.from.Map, original, backlog.StatusReads)
+	if isLost(err) { // the restore reports the damage
+		status, err = backlog.Status{Ready: r.totals.Stored, UpperBound: true}, nil
+	}
+	if err != nil {
 		return sub, err
+	}
+	sub = Subscription{
+		Name: original.Name, Unfinished: status.Ready + status.InFlight + status.Delayed, UpperBound: status.UpperBound || status.Unfiltered,
+		InFlight: status.InFlight, Trigger: original.Trigger != nil, WasPaused: original.Paused,
 	}
 	needs := func(name string, id queue.TopicID) error {
 		if name == "" || name == r.As {

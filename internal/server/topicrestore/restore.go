@@ -66,6 +66,8 @@ type Request struct {
 	Topic, As string
 	// At is the time of the copy. 0 means that of the topic's last message.
 	At queue.Millis
+	// AllowMissing skips the messages that are missing or damaged in the copy. Otherwise the restore stops at the first.
+	AllowMissing bool
 	// DryRun writes nothing and reads no body, so the report counts no lost messages.
 	DryRun bool
 	// Progress, unless nil, is called with the bytes of the bodies that have been copied, and their total.
@@ -94,11 +96,11 @@ type restore struct {
 // Restore copies a topic. After an error, a call with the same Source continues it, even with another Request.As. Once the
 // restore is complete, such a call only reports it again.
 //
-// Errors: NotFound with CodeTopicNotFound if the copy has no such topic; Exists with CodeTopicExists if the name is in use;
+// Errors: NotFound if the copy has no such topic; Exists with CodeTopicExists if the name is in use; Corrupt for missing messages;
 // Conflict if another process is restoring the same topic; Invalid; those of the stores.
 func Restore(ctx context.Context, from Source, to Target, req Request) (*Report, error) {
 	req.As = cmp.Or(req.As, req.Topic)
-	if err := cmp.Or(queue.ValidateTopicName("topic", req.Topic), queue.ValidateTopicName("as", req.As)); err != nil {
+	if err := req.validate(); err != nil {
 		return nil, err
 	}
 	r := &restore{Request: req, blob: to.Blob, copiedBatches: lru.New[batchLocation, string](lru.FleetSize)}
@@ -111,14 +113,14 @@ func Restore(ctx context.Context, from Source, to Target, req Request) (*Report,
 		return nil, err
 	}
 	if !r.state.published() {
-		if err := CheckName(ctx, r.meta, r.As); err != nil {
+		if err := req.Check(ctx, r.meta); err != nil {
 			return nil, err
 		}
 	}
 	if r.totals, err = r.from.count(ctx, r.clock.Millis()); err != nil {
 		return nil, err
 	}
-	// The report only reads, so a failure here does not hide a restore that has succeeded.
+	// The report is read first, so that a failed read does not hide a restore that has succeeded.
 	report, err := r.describe(ctx)
 	if err != nil {
 		return nil, err
@@ -133,8 +135,16 @@ func Restore(ctx context.Context, from Source, to Target, req Request) (*Report,
 	return report, nil
 }
 
-// CheckName returns Exists with CodeTopicExists if a topic or link has the name.
-func CheckName(ctx context.Context, live meta.Store, name string) error {
+func (req Request) validate() error {
+	return cmp.Or(queue.ValidateTopicName("topic", req.Topic), queue.ValidateTopicName("as", cmp.Or(req.As, req.Topic)))
+}
+
+// Check returns the errors of Restore that do not depend on the copy: Invalid, and Exists if a topic or link has the new name.
+func (req Request) Check(ctx context.Context, live meta.Store) error {
+	if err := req.validate(); err != nil {
+		return err
+	}
+	name := cmp.Or(req.As, req.Topic)
 	_, err := live.Get(ctx, record.NameKey(name))
 	switch {
 	case err == nil:

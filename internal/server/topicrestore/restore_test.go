@@ -115,14 +115,14 @@ func TestSubscriptionsReturnPausedAtTheirPositions(t *testing.T) {
 		f.Advance(time.Hour)
 		want := map[string]int{"plain": 110, "ordered": 126, "filtered": 65, "sqs": 130, "late": 10}
 		for _, sub := range report.Subscriptions {
-			if got := after.Subscriptions[sub.Name].SubscriptionConfig; !reflect.DeepEqual(got, sub.SubscriptionConfig) {
-				t.Errorf("%s: config = %+v, want %+v", sub.Name, got, sub.SubscriptionConfig)
+			if got, want := after.Subscriptions[sub.Name], before.Subscriptions[sub.Name]; !reflect.DeepEqual(got.SubscriptionConfig, want.SubscriptionConfig) {
+				t.Errorf("%s: got %+v, want the config of %+v", sub.Name, got, want)
 			}
 			if claimed := f.Claim(topic, sub.Name, 10); !claimed.Paused || len(claimed.Deliveries) > 0 {
 				t.Errorf("%s is not paused", sub.Name)
 			}
-			if got := sub.Unfinished.Ready + sub.Unfinished.InFlight + sub.Unfinished.Delayed; int(got) != want[sub.Name] {
-				t.Errorf("%s: the report announces %d messages, want %d", sub.Name, got, want[sub.Name])
+			if int(sub.Unfinished) != want[sub.Name] {
+				t.Errorf("%s: the report announces %d messages, want %d", sub.Name, sub.Unfinished, want[sub.Name])
 			}
 			f.wantSameDeliveries(sub.Name, want[sub.Name])
 			delete(want, sub.Name)
@@ -322,7 +322,7 @@ func TestSealAndFenceReturn(t *testing.T) {
 	}
 }
 
-func TestMissingBodiesAndPagesAreReportedAndSkipped(t *testing.T) {
+func TestMissingBodiesAndPagesAreSkippedOnlyIfAllowed(t *testing.T) {
 	f := newFixture(t)
 	f.CreateTopic(topic, delaysAllowed)
 	f.Subscribe(topic, "all", topics.SubscriptionConfig{})
@@ -337,8 +337,12 @@ func TestMissingBodiesAndPagesAreReportedAndSkipped(t *testing.T) {
 	f.Must(f.records.Apply(t.Context(), meta.Delete{Key: page}))
 	f.Must(f.objects.Delete(t.Context(), f.ObjectKeys()...))
 
-	if report := f.restore(); report.Lost != queue.RollRefs+3 {
-		t.Errorf("lost %d messages, want %d", report.Lost, queue.RollRefs+3)
+	if _, err := f.try(noFaults(), topicrestore.Request{}); !queue.Is(err, queue.KindCorrupt) {
+		t.Fatalf("without AllowMissing, the restore returned %v", err)
+	}
+	f.wantNoTopic()
+	if report, err := f.try(noFaults(), topicrestore.Request{AllowMissing: true}); err != nil || report.Lost != queue.RollRefs+3 {
+		t.Fatalf("got %+v, %v, want %d lost messages", report, err, queue.RollRefs+3)
 	}
 	f.resume(topic, "all")
 	f.Advance(time.Hour)

@@ -133,7 +133,7 @@ func (s *source) notFound(ctx context.Context, live meta.Store, name string) err
 	if len(gone) > 0 {
 		message += ". These topics existed then, and do not now: " + strings.Join(gone, ", ")
 	}
-	return &queue.Error{Op: op, Subject: name, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound, Message: message}
+	return &queue.Error{Op: op, Subject: name, Kind: queue.KindNotFound, Message: message}
 }
 
 // placedRef is a ref with its position in a segment.

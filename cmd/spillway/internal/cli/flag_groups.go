@@ -105,6 +105,7 @@ func flagGroups() map[string][]flagGroup {
 			{title: "Common flags", flags: []string{"data", "config", "new-segments", "temp-dir"}},
 			{title: "Continuous backup", flags: []string{"time", "generation", "drill", "allow-missing", "if-needed"}},
 			{title: "Stack on AWS", flags: []string{"stack", "table", "cancel", "dry-run", "yes"}},
+			{title: "One topic", flags: []string{"topic", "as", "from-postgres"}},
 			postgres,
 			bucket,
 			progress,

@@ -54,6 +54,8 @@ type Options struct {
 	IDs *queue.IDs
 	// Logger receives the sweeper's failures; nil discards them.
 	Logger *slog.Logger
+	// NoSweeper leaves abandoned chunks alone, for a database that must not be changed.
+	NoSweeper bool
 }
 
 // Store implements blob.Store. It is safe for concurrent use, also with other stores on the same database.
@@ -81,8 +83,10 @@ func New(db *postgres.Bound, o Options) *Store {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	s := &Store{db: db, opts: o, inserts: newInsertGroup()}
-	s.stopSweeper = tasks.Start(context.Background(), s.runSweeper)
+	s := &Store{db: db, opts: o, inserts: newInsertGroup(), stopSweeper: func() {}}
+	if !o.NoSweeper {
+		s.stopSweeper = tasks.Start(context.Background(), s.runSweeper)
+	}
 	return s
 }
 

@@ -1,7 +1,7 @@
 // Package restore restores a stack on AWS from its table's point-in-time recovery and its bucket's versions.
 //
 // Restore replaces the stack's table. plan.go decides whether it can start, restore.go has its steps in order, and journal.go
-// has the record from which any machine resumes it.
+// has the record from which any machine resumes it. RestoreTopic (topic.go) instead copies one topic into the stack's table.
 //
 // Invariants:
 //   - The journal is written before the first change, and every step can be repeated.

@@ -52,6 +52,10 @@ Flags and variables override the file.
 With --stack, a deployment on AWS is restored to --time: its table is restored under a new name, the objects that it
 needs are undeleted, and the stack is switched to it. The command reports what each topic has lost, and keeps the old
 table, to which --table goes back. It prints the command that resumes it after an interruption, from any machine.
+
+With --topic, only that topic comes back, while the deployment keeps serving. With --stack it is copied from the table
+as of --time, and with --postgres from the restored database --from-postgres. Its subscriptions return paused. If the
+command is interrupted, run it again to continue.
 ` + manual.Link("docs/guides/aws-recovery.md"),
 		Example: `  spillway restore spillway.tar --data /var/lib/spillway
   zstd -dc spillway.tar.zst | spillway restore - --data /var/lib/spillway
@@ -60,7 +64,8 @@ table, to which --table goes back. It prints the command that resumes it after a
   spillway restore s3://backups/spillway --drill --data ./drill
   spillway restore s3://backups/spillway --if-needed --data /var/lib/spillway
   spillway restore spillway.tar --postgres postgres://spillway@db.example.com/spillway
-  spillway restore --stack Spillway --time 2026-01-31T12:00:00Z --dry-run`,
+  spillway restore --stack Spillway --time 2026-01-31T12:00:00Z --dry-run
+  spillway restore --stack Spillway --time 2026-01-31T12:00:00Z --topic orders`,
 	}
 	var flags storageFlags
 	var point pointFlags
@@ -71,7 +76,7 @@ table, to which --table goes back. It prints the command that resumes it after a
 	mode.register(c.Flags())
 	c.Flags().StringVar(&tempDir, "temp-dir", "", "with --postgres, the `folder` in which to unpack the backup (default: the system's temporary folder)")
 	addConfigFlag(env, c, "restore into the storage that this configuration `file` of a server names", func(s *configuredServer, args []string) error {
-		if err := s.applyStorage(c.Flags()); err != nil {
+		if err := s.applyStorage(c.Flags()); err != nil || len(args) == 0 {
 			return err
 		}
 		return s.applyBackupStore(c.Flags(), args[0])
@@ -113,7 +118,7 @@ table, to which --table goes back. It prints the command that resumes it after a
 			return restore()
 		})
 	}, local.DefaultDir, c)
-	return withStackRestore(env, c)
+	return withTopicRestore(env, c, &flags, withStackRestore)
 }
 
 // restoreMode holds the flags that say how to restore.
