@@ -15,8 +15,7 @@ func (s *scenario) deletionGate() []step {
 	ctx := s.t.Context()
 	// Advancing the node's clock would age the other data.
 	earlier := func() time.Time { return s.now().Add(-6 * time.Minute) }
-	_, err := s.gate("first", earlier).Protect(ctx)
-	must(s.t, err)
+	must(s.t, s.gate("first", earlier).TakeOver(ctx))
 	must(s.t, record.RaiseFormatLevel(ctx, s.records, queue.NewIDs(nil), record.FormatDeletionGate))
 	for _, clock := range []queue.Clock{earlier, s.now} {
 		_, err := s.gate("second", clock).Maintain(ctx)
@@ -40,9 +39,15 @@ func (n *node) gate(run string, clock queue.Clock) *bucketowner.Gate {
 // readGate returns the live and the stored status of the gate, in the form of decoded JSON.
 func (n *node) readGate(t *testing.T, run string) any {
 	t.Helper()
-	live, err := n.gate(run, n.now).Check(t.Context())
+	gate := n.gate(run, n.now)
+	live, err := gate.Check(t.Context())
+	must(t, err)
+	takenOver, err := gate.TakenOverAt(t.Context())
 	must(t, err)
 	stored, err := bucketowner.ReadStatus(t.Context(), n.records)
 	must(t, err)
-	return map[string]any{"state": string(live.State), "chosen": live.Chosen, "stored": string(stored.State), "since": float64(stored.Since)}
+	return map[string]any{
+		"state": string(live.State), "chosen": live.Chosen, "taken_over": float64(takenOver),
+		"stored": string(stored.State), "since": float64(stored.Since),
+	}
 }
