@@ -4,6 +4,7 @@ package fakestores
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -64,9 +65,9 @@ func (a *Account) Handles(r *http.Request) bool {
 // ServeHTTP implements http.Handler.
 func (a *Account) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, action, isDynamo := strings.Cut(r.Header.Get("X-Amz-Target"), ".")
-	_, denied := a.denied.Load(action)
+	_, denied := a.denied.Load(cmp.Or(action, r.Method))
 	if !isDynamo {
-		if _, denied = a.denied.Load(r.Method); denied {
+		if denied {
 			http.Error(w, "<Error><Code>AccessDenied</Code></Error>", http.StatusForbidden)
 			return
 		}
