@@ -354,7 +354,7 @@ func checkHealthySystem(t *testing.T, driver string) {
 // The note of an upload is no finding at any age, and a repair deletes it only together with the upload's parts.
 func TestUploadNotesAreLeftToTheSweep(t *testing.T) {
 	f := newFixture(t, "memory")
-	up, err := f.blob.StartMultipart(t.Context(), "uploads/"+queue.NewIDs(nil).ID()+"/a", 1, "")
+	up, err := f.blob.StartMultipart(t.Context(), "uploads/"+f.IDs.ID()+"/a", 1, "")
 	f.Must(err)
 	f.Must(blob.PutNote(t.Context(), f.blob, up.Key, blob.UploadNote{MultipartID: up.ID, Size: up.Size}))
 	for _, wait := range []time.Duration{time.Hour, 72 * time.Hour} {
