@@ -211,6 +211,7 @@ func TestBackupDoesNotNeedObjectsBelowTheStart(t *testing.T) {
 func TestRestoredDataHasNoLeaderAndNoBucket(t *testing.T) {
 	s := newBackupSource(t)
 	s.PutRecord(record.BucketOwnership{ID: "old"}.Record())
+	s.PutRecord(record.DeletionGateRecord(`{"choice": "old"}`))
 	leader, err := lease.New(s.Records, s.IDs, s.Now).Acquire(t.Context(), jobs.LeaseName, time.Hour)
 	s.Must(err)
 	var archive bytes.Buffer
@@ -219,8 +220,10 @@ func TestRestoredDataHasNoLeaderAndNoBucket(t *testing.T) {
 	if next, err := lease.New(records, s.IDs, s.Now).Acquire(t.Context(), jobs.LeaseName, time.Hour); err != nil || next.Epoch() <= leader.Epoch() {
 		t.Errorf("the first server cannot lead at once with a higher epoch: %v", err)
 	}
-	if _, err := records.Get(t.Context(), record.BucketOwnershipKey()); !queue.Is(err, queue.KindNotFound) {
-		t.Errorf("reading the claim on the old bucket: got %v, want NotFound", err)
+	for _, key := range []meta.Key{record.BucketOwnershipKey(), record.DeletionGateKey()} {
+		if _, err := records.Get(t.Context(), key); !queue.Is(err, queue.KindNotFound) {
+			t.Errorf("reading %s, which is about the old bucket: got %v, want NotFound", key, err)
+		}
 	}
 }
 

@@ -7,19 +7,25 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/jobs"
+	"github.com/spillway-mq/spillway/internal/lib/backup"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/servers"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -219,4 +225,22 @@ func TestRestoreStartsOverOnlyInABucketThatNoOtherStoreUses(t *testing.T) {
 	c.must(restore(t.Context(), c.original, nil))
 	c.want(c.original, open)
 	c.wantMessages(c.original, 1, 0)
+}
+
+// Such a backup has a format level below the gate's, and the gate's record, which that version does not know.
+func TestBackupOfAnOlderVersionIsRestoredAsTheChosenStore(t *testing.T) {
+	bucket, _ := minioBuckets(t)
+	c := &copies{t: t, original: fleet.Storage{Postgres: servers.Database(t), Bucket: bucket}}
+	c.must(fleet.Restore(t.Context(), func(ctx context.Context, dir string) error {
+		c.must(os.Mkdir(filepath.Join(dir, backup.ObjectsName), 0o700))
+		records, err := boltmeta.Open(filepath.Join(dir, backup.MetaName), boltmeta.Options{})
+		c.must(err)
+		_, err = records.Apply(ctx, meta.Put{Record: record.DeletionGateRecord(`{"choice": "old"}`), Version: 1})
+		return errors.Join(err, records.Close())
+	}, c.original, fleet.RestoreOptions{TempDir: t.TempDir(), Progress: func(_, records int) {
+		if records > 0 {
+			t.Error("the gate's record was restored")
+		}
+	}}))
+	c.want(c.original, open)
 }
