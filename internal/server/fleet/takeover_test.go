@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
@@ -232,7 +233,7 @@ func TestBackupOfAnOlderVersionIsRestoredAsTheChosenStore(t *testing.T) {
 	bucket, _ := minioBuckets(t)
 	c := &copies{t: t, original: fleet.Storage{Postgres: servers.Database(t), Bucket: bucket}}
 	c.must(fleet.Restore(t.Context(), func(ctx context.Context, dir string) error {
-		c.must(os.Mkdir(filepath.Join(dir, backup.ObjectsName), 0o700))
+		c.must(os.MkdirAll(filepath.Join(dir, backup.ObjectsName, fileblob.TempDir), 0o700))
 		records, err := boltmeta.Open(filepath.Join(dir, backup.MetaName), boltmeta.Options{})
 		c.must(err)
 		_, err = records.Apply(ctx, meta.Put{Record: record.DeletionGateRecord(`{"choice": "old"}`), Version: 1})

@@ -30,14 +30,19 @@ func describeRenewal(r local.RenewReport) string {
 		fmt.Fprintf(&b, "%s continue in new segments, so they reuse no message ID\n", render.Plural(uint64(r.Topics), "topic"))
 	}
 	for _, d := range r.Damaged {
-		subject := "some topics"
-		if d.Topic != "" {
-			subject = "topic " + render.Printable(d.Topic)
-		}
-		fmt.Fprintf(&b, "no new segments for %s: %s\n", subject, render.Printable(d.Reason))
+		b.WriteString(describeUnrenewed(d.Topic, d.Reason) + "\n")
 	}
 	if len(r.Damaged) > 0 {
 		b.WriteString("run spillway fsck; a topic that it repairs reuses message IDs unless you then back up and restore once more\n")
 	}
 	return b.String()
+}
+
+// describeUnrenewed reports a damaged topic. topic is empty if the damage hides the names of topics.
+func describeUnrenewed(topic, reason string) string {
+	subject := "some topics"
+	if topic != "" {
+		subject = "topic " + topic
+	}
+	return render.Printable("no new segments for " + subject + ": " + reason)
 }

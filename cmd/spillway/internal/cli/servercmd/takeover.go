@@ -124,7 +124,7 @@ func takeOver(ctx context.Context, env *app.Env, storage fleet.Storage, f *takeo
 		return err
 	}
 	for _, d := range t.Renewed.Damaged {
-		env.Warn(fmt.Sprintf("no new segments for topic %s: %s; repair it with spillway fsck, and run this command again", d.Topic, d.Reason))
+		env.Warn(describeUnrenewed(d.Topic, d.Reason) + "; repair that with spillway fsck, and run this command again")
 	}
 	if len(t.Renewed.Damaged) > 0 {
 		return &exit.SilentError{Code: exit.Partial}
