@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -233,7 +232,9 @@ func TestBackupOfAnOlderVersionIsRestoredAsTheChosenStore(t *testing.T) {
 	bucket, _ := minioBuckets(t)
 	c := &copies{t: t, original: fleet.Storage{Postgres: servers.Database(t), Bucket: bucket}}
 	c.must(fleet.Restore(t.Context(), func(ctx context.Context, dir string) error {
-		c.must(os.MkdirAll(filepath.Join(dir, backup.ObjectsName, fileblob.TempDir), 0o700))
+		objects, err := fileblob.Open(filepath.Join(dir, backup.ObjectsName), time.Now, fileblob.Options{})
+		c.must(err)
+		c.must(objects.Close())
 		records, err := boltmeta.Open(filepath.Join(dir, backup.MetaName), boltmeta.Options{})
 		c.must(err)
 		_, err = records.Apply(ctx, meta.Put{Record: record.DeletionGateRecord(`{"choice": "old"}`), Version: 1})
