@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
@@ -286,32 +287,34 @@ func TestSuspendClosesEveryGate(t *testing.T) {
 	c.wantReported(open) // no deletion can be running any more
 }
 
-// watchedDeletes records the time that each deletion is given.
+// watchedDeletes calls a function instead of deleting.
 type watchedDeletes struct {
 	blob.Store
-	onDelete func(left time.Duration, keys int)
+	onDelete func(ctx context.Context, keys int)
 }
 
 func (s watchedDeletes) Delete(ctx context.Context, keys ...string) error {
-	deadline, _ := ctx.Deadline()
-	s.onDelete(time.Until(deadline).Round(5*time.Second), len(keys))
+	s.onDelete(ctx, len(keys))
 	return nil
 }
 
 func TestDeletionEndsWithinDrainTime(t *testing.T) {
-	s := live(t)
-	c := s.copyAs("restored", "first")
-	var left []time.Duration
-	deleted := 0
-	guarded := s.owner.Gate().Guard(watchedDeletes{s.owner.Blob, func(d time.Duration, keys int) {
-		left, deleted = append(left, d), deleted+keys
-		s.Must(c.gate.Suspend(t.Context(), "a restore is running"))
-		s.Advance(10 * time.Second)
-	}})
-	err := guarded.Delete(t.Context(), slices.Repeat([]string{"batches/a"}, 1000)...)
-	if !errors.Is(err, bucketowner.ErrGateClosed) || deleted != 500 || !slices.Equal(left, []time.Duration{45 * time.Second, 35 * time.Second}) {
-		t.Errorf("%d objects were deleted with the timeouts %v, and then: %v", deleted, left, err)
-	}
+	faketime.Test(t, func(t *testing.T) {
+		s := live(t)
+		c := s.copyAs("restored", "first")
+		var left []time.Duration
+		deleted := 0
+		guarded := s.owner.Gate().Guard(watchedDeletes{s.owner.Blob, func(ctx context.Context, keys int) {
+			deadline, _ := ctx.Deadline()
+			left, deleted = append(left, time.Until(deadline)), deleted+keys
+			s.Must(c.gate.Suspend(ctx, "a restore is running"))
+			s.Advance(10 * time.Second)
+		}})
+		err := guarded.Delete(t.Context(), slices.Repeat([]string{"batches/a"}, 1000)...)
+		if !errors.Is(err, bucketowner.ErrGateClosed) || deleted != 500 || !slices.Equal(left, []time.Duration{45 * time.Second, 35 * time.Second}) {
+			t.Errorf("%d objects were deleted with the timeouts %v, and then: %v", deleted, left, err)
+		}
+	})
 }
 
 func TestClosedGateRefusesOnlyDeletionsAndFiles(t *testing.T) {
