@@ -189,6 +189,9 @@ func (r *Restorer) describeSteps(ctx context.Context, s *stack, j *journal) ([]s
 		if from, to := warmWriteUnits(next), warmWriteUnits(old); to > from && isOnDemand(old) {
 			steps = append(steps, fmt.Sprintf("warm the table from %d to %d write units a second, which %s", from, to, warming.DescribePrice(from, to)))
 		}
+		if from, to := warmReadUnits(next), warmReadUnits(old); to > from && isOnDemand(old) {
+			steps = append(steps, fmt.Sprintf("warm the table from %d to %d read units a second, for a one-time charge", from, to))
+		}
 		if s.fromRelease {
 			steps = append(steps, "switch the stack to table "+j.NewTable)
 		} else {

@@ -56,8 +56,8 @@ func (r *run) report(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if table == nil {
-		r.Progress("table " + j.OldTable + " was deleted, so it is not known what was lost")
+	j.OldTableDeleted = table == nil
+	if j.OldTableDeleted {
 		return nil
 	}
 	r.Progress("comparing the tables")

@@ -254,8 +254,10 @@ func (r *run) finish(ctx context.Context) error {
 		return err
 	}
 	finished := *j
-	finished.State, finished.Snapshot = StateFinished, nil
-	finished.Commands = Commands{GoBack: r.command(j.Stack, "--table "+j.OldTable), DeleteUnusedTable: r.deleteTableCommand(j.OldTable)}
+	finished.State, finished.Snapshot, finished.Commands = StateFinished, nil, Commands{}
+	if !j.OldTableDeleted {
+		finished.Commands = Commands{GoBack: r.command(j.Stack, "--table "+j.OldTable), DeleteUnusedTable: r.deleteTableCommand(j.OldTable)}
+	}
 	if err := r.saveJournal(ctx, &finished); err != nil {
 		return err
 	}

@@ -365,3 +365,35 @@ func TestReport(t *testing.T) {
 		t.Errorf("got the servers %q, want the running one", result.Servers)
 	}
 }
+
+func TestStackThatIsSwitchedTooEarlyIsStillPrepared(t *testing.T) {
+	in := newIncident(t)
+	_, err := in.restorer(func(c call) *httptest.ResponseRecorder {
+		if c.name == "Scan" {
+			return c.fail(http.StatusBadRequest, "Broken")
+		}
+		return c.apply()
+	}).Restore(t.Context(), confirmed(restore.Options{Time: in.at}))
+	if err == nil {
+		t.Fatal("the restore has not stopped")
+	}
+	in.stack.table = in.newTable()
+	result := in.mustRestore(restore.Options{Time: in.at})
+	if result.Undeleted != 1 || result.NewSegments.Topics != 1 || len(result.Declarations) != 1 || !strings.Contains(result.Declarations[0], "Revision") {
+		t.Errorf("got %+v, want an undeleted object, a renewed queue, and the advice to deploy the services", result)
+	}
+}
+
+func TestRestoreFinishesWithoutTheOldTable(t *testing.T) {
+	in := newIncident(t)
+	result, err := in.restorer(func(c call) *httptest.ResponseRecorder {
+		if c.name == "ExecuteChangeSet" {
+			delete(in.tables, oldTable)
+		}
+		return c.apply()
+	}).Restore(t.Context(), confirmed(restore.Options{Time: in.at}))
+	if err != nil || !result.OldTableDeleted || result.Commands != (restore.Commands{}) {
+		t.Errorf("got %+v and %v, want a result that offers no way back", result, err)
+	}
+	in.wantGate(in.newTable(), bucketowner.StateOpen)
+}

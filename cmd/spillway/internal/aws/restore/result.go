@@ -39,6 +39,8 @@ type Result struct {
 	NewSegments  system.RenewReport `json:"new_segments"`
 	// Declarations says what was changed for the services' current declarations, and where the new table differs from them.
 	Declarations []string `json:"declarations,omitempty"`
+	// OldTableDeleted means that someone has deleted the old table during the restore, so the fields below say nothing.
+	OldTableDeleted bool `json:"old_table_deleted,omitempty"`
 	// Topics has the topics that differ between the tables, ordered by name.
 	Topics []TopicLoss `json:"topics,omitempty"`
 	// StaleFiles has the keys of the Parquet files that only the old table has written. The new one may export their messages again.

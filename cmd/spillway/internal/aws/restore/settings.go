@@ -62,7 +62,7 @@ func tableUpdates(from, to *types.TableDescription) (updates []*dynamodb.UpdateT
 	// A table reports its old values while it is being warmed, which it is usable during.
 	wanted, has := warmThroughput(from), warmThroughput(to)
 	raised := types.WarmThroughput{}
-	if aws.ToInt64(wanted.ReadUnitsPerSecond) > aws.ToInt64(has.ReadUnitsPerSecond) {
+	if warmReadUnits(from) > warmReadUnits(to) {
 		raised.ReadUnitsPerSecond = wanted.ReadUnitsPerSecond
 	}
 	if warmWriteUnits(from) > warmWriteUnits(to) {
@@ -96,6 +96,14 @@ func warmThroughput(t *types.TableDescription) *types.TableWarmThroughputDescrip
 // warmWriteUnits returns the units of a new table if t is nil.
 func warmWriteUnits(t *types.TableDescription) int {
 	return max(int(aws.ToInt64(warmThroughput(t).WriteUnitsPerSecond)), warming.NewTableUnits)
+}
+
+// newTableReadUnits is the warm read throughput of a new on-demand table.
+const newTableReadUnits = 12_000
+
+// warmReadUnits is warmWriteUnits for reads.
+func warmReadUnits(t *types.TableDescription) int {
+	return max(int(aws.ToInt64(warmThroughput(t).ReadUnitsPerSecond)), newTableReadUnits)
 }
 
 func (r *Restorer) copyTags(ctx context.Context, from, to *types.TableDescription) error {

@@ -35,7 +35,7 @@ func writeUnfinished(b *strings.Builder, r *restore.Result) {
 	} else {
 		fmt.Fprintf(b, "the restore is unfinished, but stack %s uses table %s already\n", r.Stack, r.NewTable)
 	}
-	b.WriteString("deletions that it has suspended stay suspended until it ends, so the bucket grows\n")
+	b.WriteString("deletions may be suspended until it ends, so the bucket grows\n")
 	writeCommand(b, "to switch the stack, run in your checkout", r.Commands.Switch)
 	writeCommand(b, "to resume", r.Commands.Resume)
 	writeCommand(b, "to give up", r.Commands.Cancel)
@@ -50,7 +50,7 @@ func writeFinished(b *strings.Builder, r *restore.Result) {
 	for _, line := range r.Declarations {
 		b.WriteString("declarations: " + render.Printable(line) + "\n")
 	}
-	b.WriteString("\n" + describeLosses(r.Topics) + "\n")
+	b.WriteString("\n" + describeLosses(r) + "\n")
 	if len(r.Findings) > 0 {
 		writeFindings(b, r)
 		writeCommand(b, "to list them again, or with --repair to repair them", "spillway fsck --aws --table "+r.NewTable+" --bucket "+r.Bucket)
@@ -71,12 +71,15 @@ func writeFinished(b *strings.Builder, r *restore.Result) {
 	writeCommand(b, fmt.Sprintf("the old table costs about $%.2f a month (%s); to delete it", r.OldTableCost, cost.Region), r.Commands.DeleteUnusedTable)
 }
 
-func describeLosses(topics []restore.TopicLoss) string {
-	if len(topics) == 0 {
+func describeLosses(r *restore.Result) string {
+	switch {
+	case r.OldTableDeleted:
+		return "table " + r.OldTable + " no longer exists, so it is not known what was lost\n"
+	case len(r.Topics) == 0:
 		return "the tables have the same topics, subscriptions and messages\n"
 	}
 	table := render.NewTable("TOPIC", "SUBSCRIPTION", "CHANGE", "LOST", "EXPIRED", "DELIVERED AGAIN")
-	for _, topic := range topics {
+	for _, topic := range r.Topics {
 		table.Add(topic.Topic, "", topic.Change, topic.Lost, topic.Expired, "")
 		for _, sub := range topic.Subscriptions {
 			table.Add(topic.Topic, sub.Subscription, sub.Change, "", "", sub.Redelivered)
