@@ -57,7 +57,7 @@ var elsewhere = map[string]struct{ by, why string }{
 
 	"aws-servers.md: aws dynamodb create-table": {"make test-aws", account},
 	"aws-recovery.md: printf ID":                {"./internal/store/bucketowner", account},
-	"aws-recovery.md: at=2026-12-21":            {"make test-aws", account},
+	"aws-recovery.md: spillway restore":         {"make test-aws", account},
 
 	"local-aws.md: make local-aws":                  {"make test-aws", emulator},
 	"local-aws.md: . out/local-aws":                 {"make test-aws", emulator},
