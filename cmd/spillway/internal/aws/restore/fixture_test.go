@@ -149,7 +149,7 @@ func (p *process) putObject(key string) {
 
 func (p *process) putRecord(r meta.Record) {
 	p.t.Helper()
-	_, err := p.stores.Meta.Apply(p.t.Context(), meta.Put{Record: r, Version: meta.NewVersion(queue.NewIDs(nil))})
+	_, err := p.stores.Meta.Apply(p.t.Context(), meta.Put{Record: r, Version: meta.NewVersion(seed.IDs(p.t))})
 	must(p.t, err)
 }
 

@@ -217,12 +217,14 @@ func TestStackOfTheCDKIsSwitchedByItsUser(t *testing.T) {
 				t.Errorf("got %q, want the advice %q", got, tc.advice)
 			}
 
-			// An operator reopens the old table's gate, which deletes the object again. Then the new table gets messages.
+			// An operator reopens the old table's gate, which deletes the object again. Then the new table is used, which must not change the report.
 			must(t, in.old.Gate.TakeOver(t.Context()))
 			must(t, in.sleep(t.Context(), bucketowner.DrainTime))
 			in.old.deleteObjects(in.needed)
 			in.stack.table = in.newTable()
-			in.open(in.newTable()).send("invoices", small(5)...)
+			live := in.open(in.newTable())
+			live.send("invoices", small(5)...)
+			live.consume("jobs", record.SQSSubscription, 10)
 			_, err = in.readOnly().Cancel(t.Context(), confirmed(restore.Options{}))
 			wantError(t, err, queue.KindConflict, "finish the restore")
 			in.wantRestored(in.mustRestore(restore.Options{Time: in.at}))
