@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/warming"
 	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/server/adoption"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -35,6 +36,9 @@ func (r *Restorer) plan(ctx context.Context, s *stack, o Options) (*journal, err
 		return latest, r.checkResumable(ctx, s, latest, o)
 	}
 	if err := r.checkSwitchable(ctx, s); err != nil {
+		return nil, err
+	}
+	if err := r.checkChosen(ctx, s, o.Table); err != nil {
 		return nil, err
 	}
 	j := &journal{
@@ -145,6 +149,20 @@ func (r *Restorer) checkSwitchable(ctx context.Context, s *stack) error {
 		return conflict(s.name, "older servers would delete the restored bodies again: %s", e.Message)
 	}
 	return err
+}
+
+// checkChosen fails if the bucket belongs to neither the stack's table nor to target, which may be empty. The stack may then run on a
+// copy beside the original, from which a restore would take the bucket.
+func (r *Restorer) checkChosen(ctx context.Context, s *stack, target string) error {
+	stores, err := r.openStores(s.table, s.bucket)
+	if err != nil {
+		return err
+	}
+	gate, err := r.gateOf(stores).Check(ctx)
+	if err != nil || gate.State != bucketowner.StateClosed || gate.IsChosenTable(target) {
+		return err
+	}
+	return conflict(s.name, "a restore would take over bucket %s, which another deployment may be using: %s", s.bucket, gate.Advice())
 }
 
 func checkStatus(s *stack) error {

@@ -101,6 +101,10 @@ func TestRefusals(t *testing.T) {
 		"an old server": {func(a *account, _ *restore.Options) {
 			a.open(oldTable).putRecord(&record.Server{ID: "s1", Version: "v0", Heartbeat: queue.MillisOf(a.now())})
 		}, queue.KindConflict, "older servers"},
+		"a stack on a copy of the original": {func(a *account, _ *restore.Options) {
+			a.createTable("Original")
+			must(t, a.open("Original").Gate.TakeOver(t.Context()))
+		}, queue.KindConflict, "belongs to table Original"},
 		"a table with the new name": {func(a *account, o *restore.Options) {
 			a.tables[stackName+"-restored-"+o.Time.Format("20060102T150405Z")] = &fakeTable{}
 		}, queue.KindConflict, "exists already"},
