@@ -103,6 +103,7 @@ func TestRefusals(t *testing.T) {
 		}, queue.KindConflict, "older servers"},
 		"a stack on a copy of the original": {func(a *account, _ *restore.Options) {
 			a.createTable("Original")
+			a.tables["Original"] = &fakeTable{}
 			must(t, a.open("Original").Gate.TakeOver(t.Context()))
 		}, queue.KindConflict, "belongs to table Original"},
 		"a table with the new name": {func(a *account, o *restore.Options) {
