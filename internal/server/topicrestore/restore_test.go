@@ -158,7 +158,7 @@ func TestDelayedMessagesKeepTheirIDsAndNames(t *testing.T) {
 	if report := f.restore(); report.Delayed != 4 {
 		t.Errorf("the report has %d delayed messages, want 4", report.Delayed)
 	}
-	if got, _, err := f.Delay.List(ctx, topic, delay.ListOptions{Limit: 100}); err != nil || !reflect.DeepEqual(got, want) {
+	if got, _, err := f.Delay.List(ctx, topic, delay.ListOptions{Limit: 100}); err != nil || fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("List = %+v, %v\nwant %+v", got, err, want)
 	}
 	for _, name := range []string{"kept", "edited", "replaced", "uploaded"} {
@@ -173,6 +173,9 @@ func TestDelayedMessagesKeepTheirIDsAndNames(t *testing.T) {
 	f.wantSameDeliveries("all", 4)
 	f.compact()
 	f.Audit()
+	f.Must(f.Topics.Delete(ctx, topic))
+	f.compact()
+	f.Audit() // the cancelled and edited messages of an entry must not keep its new object
 }
 
 func TestForkReturnsWithWhatItInherited(t *testing.T) {

@@ -65,7 +65,7 @@ func TestVersionsReadWithoutUndeleting(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			defer body.Close()
+			defer body.Close() //nolint:errcheck // only read
 			if got, err := io.ReadAll(body); err != nil || string(got) != versionedKey {
 				t.Errorf("Open read %q, %v", got, err)
 			}

@@ -27,11 +27,11 @@ func (in *incident) restoreTopic(r *restore.Restorer, req topicrestore.Request) 
 	return r.RestoreTopic(in.t.Context(), confirmed(restore.Options{Time: in.at}), req)
 }
 
-func (p *process) records() (all []meta.Scanned) {
+func (p *process) records() (all []meta.Item) {
 	p.t.Helper()
 	for found, err := range meta.ScanAll(p.t.Context(), p.stores.Meta) {
 		must(p.t, err)
-		all = append(all, *found)
+		all = append(all, found.Item)
 	}
 	return all
 }
