@@ -84,11 +84,25 @@ func (s *Service) collectIntent(ctx context.Context, g *record.Garbage) (deleted
 	if deleted, err = s.collectEarlierIntents(ctx, g, runs); err != nil {
 		return deleted, err
 	}
-	n, err := s.releaseAll(ctx, runs)
-	if err != nil {
-		return deleted, err
+	for _, step := range listLast(runs, g.PageMove().Object) {
+		n, err := s.releaseAll(ctx, step)
+		if err != nil {
+			return deleted, err
+		}
+		deleted += n
 	}
-	return deleted + n, s.deleteRecord(ctx, g)
+	return deleted, s.deleteRecord(ctx, g)
+}
+
+// listLast returns the steps in which the runs of an intent record are released. The release records of a shared object are
+// deleted after that object, and only the list leads to them. So an object that holds only the list then gets a step of its own.
+func listLast(runs []record.Run, list string) [][]record.Run {
+	last := len(runs) - 1
+	isShared := func(r record.Run) bool { return !coversObject([]record.Run{r}) }
+	if last > 0 && runs[last].Object == list && slices.ContainsFunc(runs, isShared) {
+		return [][]record.Run{runs[:last], runs[last:]}
+	}
+	return [][]record.Run{runs}
 }
 
 // collectEarlierIntents processes the remaining intent records of the merged objects that intent is about to release.

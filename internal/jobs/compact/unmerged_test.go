@@ -320,6 +320,27 @@ func TestListedDeletionSurvivesFaults_Slow(t *testing.T) {
 	}, append(fault.DefaultFaults(), fault.Repeat)...)
 }
 
+// Once the list of runs is deleted, nothing leads to the release records of the objects that segments have shared.
+func TestListOutlastsTheReleasesOfSharedObjects(t *testing.T) {
+	eachCall(t, "put drop", func(t *testing.T, rule fault.Rule) *fault.Plan {
+		f := newTTLFixture(t)
+		config := withRetention(topics.Retention{Age: 4 * day})
+		config.MinSegments = 2
+		f.CreateTopic("one", config)
+		f.Send("one", sized(8, objectBody)...)
+		f.rollAll("one")
+		f.cancelMerges()
+		f.advanceWithoutCompactor(9 * day)
+		f.Must(f.tunedCompactor(f.Records, f.Objects, compact.Tuning{MinListed: 1}).Run(t.Context()))
+		f.Advance(2 * time.Hour)
+		rule.Fault = fault.FailBefore
+		plan := fault.NewPlan(fault.Options{}, rule)
+		_, _ = f.compactor(f.Faulty(plan)).Run(t.Context())
+		f.wantClean()
+		return plan
+	})
+}
+
 // Dead letters outlive the unmerged pages of their source, whether they share its object or have a copy.
 func TestDeadLettersOutliveUnmergedSource(t *testing.T) {
 	f := newTTLFixture(t)
