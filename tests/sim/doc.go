@@ -31,6 +31,9 @@
 // stores, and makes world.replica the one that a request or a response concerns. So an op must not keep a pointer into the
 // model from its start to its end.
 //
+// The copies workload (copies*.go) runs copies of the metadata store beside their original, on one bucket, and checks the deletion
+// gate. Each process is bound to one store, which is world.replica only while one of its requests is executed.
+//
 // Options.Often adds themes to a workload: floods of one key (floods.go), bursts that form groups (groups.go and
 // groups_large.go), operators' actions (operators.go), large compressed batches (compression.go), rate limits
 // (rates.go), owners of segments (ownership*.go), polls that sleep on signals (signals*.go), claims that reach no client

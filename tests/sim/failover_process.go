@@ -8,6 +8,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/primary"
 )
 
@@ -32,6 +33,9 @@ type binding struct {
 	retired bool
 	// firstOp is the label of the first op that may use the binding. Only the bug keptSystem sets it.
 	firstOp string
+	// store and identity are set instead of the other fields in a run with copies.
+	store    *metadataStore
+	identity bucketowner.Identity
 }
 
 // openPool returns the pool of a new process, or nil if the run has no failovers.
@@ -122,7 +126,7 @@ func (d *database) rebuild(at int) {
 	old.retired = true
 	old.system.Hub.Close()
 	w.quiesce()
-	w.instances[at] = w.buildInstance(old.skew, old.pool)
+	w.instances[at] = w.buildInstance(old.skew, old.pool.bind())
 	w.count("systems rebuilt")
 	w.logf("i%d continues as i%d", old.number, w.instances[at].number)
 	if w.peers != nil && !w.frequent(Cluster) {

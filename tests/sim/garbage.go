@@ -345,23 +345,25 @@ func (w *world) reclaimAll() {
 			break
 		}
 	}
-	var keys []string
-	for after := ""; ; {
-		page, err := w.rawBlobs.List(w.background(), "", after, queue.MaxPageSize)
+	w.model.checkOldDataRemoved()
+	w.auditStores(w.rawMeta.All(), w.objectKeys())
+}
+
+// objectKeys lists all objects.
+func (w *world) objectKeys() (keys []string) {
+	for info, err := range blob.Objects(w.background(), w.rawBlobs, "") {
 		if err != nil {
 			w.violation("collect", "the objects cannot be listed: %v", err)
-			return
-		}
-		for _, info := range page.Objects {
-			keys = append(keys, info.Key)
-			after = info.Key
-		}
-		if !page.More {
 			break
 		}
+		keys = append(keys, info.Key)
 	}
-	w.model.checkOldDataRemoved()
-	found := compacttest.Audit(w.rawMeta.All(), keys, w.clients.now())
+	return keys
+}
+
+// auditStores checks that the records and the objects with the given keys are exactly the reachable ones.
+func (w *world) auditStores(records []meta.Item, keys []string) {
+	found := compacttest.Audit(records, keys, w.clients.now())
 	for _, what := range found.Lost {
 		w.violation("lost", "%s", what)
 	}

@@ -52,6 +52,8 @@ type Mutation struct {
 	signalBug signalBug
 	// revertBug breaks the queues of a run with Reverts.
 	revertBug revertBug
+	// gateBug breaks the deletion gate of each process of the copies workload.
+	gateBug gateBug
 }
 
 func (m Mutation) withPaidCompactor() Mutation {

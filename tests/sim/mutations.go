@@ -29,7 +29,7 @@ func Mutations() []Mutation {
 		"retry does not look in predecessors":              {"split"},
 	}
 	all = slices.Concat(all, floodMutations(), forwardMutations(), fanOutMutations(), rateMutations(), failoverMutations(), signalMutations())
-	all = slices.Concat(all, namedMutations(), revertMutations(), activityMutations(), distributionMutations())
+	all = slices.Concat(all, namedMutations(), revertMutations(), activityMutations(), distributionMutations(), gateMutations())
 	seeds := foundBy()
 	for i := range all {
 		all[i].From, all[i].Often = seeds[all[i].Name], append(all[i].Often, often[all[i].Name]...)

@@ -168,6 +168,9 @@ func send[T any](ctx context.Context, n *network, r *request, do func(late bool)
 	if n.world.database.serves(r) {
 		r.do = n.world.database.onServer(r, r.do)
 	}
+	if store := r.inst.store; store != nil {
+		r.do = store.execute(ctx, r, r.do)
+	}
 	n.world.token.wait(r.label, r.goroutine)
 	if err := n.park(ctx, r); err != nil {
 		return none, err

@@ -42,7 +42,8 @@ func Shrink(opts Options, found *Result, run func(Options) *Result, limit time.D
 func Kinds() []string {
 	out := []string{"process", "freeze", "kill", "skew", "delayed topics", "scaling", Groups, "commit interval", "partition"}
 	out = append(out, faultNames[1:]...)
-	for _, a := range slices.Concat(actions, operatorActions(), compressionActions(), largeGroupActions(), signalActions(), new(failovers).ownActions()) {
+	themes := slices.Concat(operatorActions(), compressionActions(), largeGroupActions(), signalActions(), new(failovers).ownActions(), new(copies).events())
+	for _, a := range slices.Concat(actions, themes) {
 		if a.name != "produce" {
 			out = append(out, a.name)
 		}

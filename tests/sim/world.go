@@ -28,7 +28,7 @@ import (
 // Options configure a run. Equal options produce identical runs.
 type Options struct {
 	Seed uint64
-	// Steps is the number of scheduler steps before faults stop and the run is drained. 0 means 3,000.
+	// Steps is the number of scheduler steps before faults stop and the run is drained. 0 means 3,000, or 1,000 with copies.
 	Steps int
 	// Streams selects the workload that races renames, links, forks, seals, fences and truncations. Call
 	// Result.CheckHistory after such a run.
@@ -104,7 +104,7 @@ type instance struct {
 	// log performs forced rolls, and keeper takes leases on behalf of the workload.
 	log    *segment.Log
 	keeper *lease.Keeper
-	// binding is the zero value unless the stores can fail over.
+	// binding is the zero value unless the stores can fail over or be copied.
 	binding
 
 	mu sync.Mutex // guards running and frozen
@@ -154,7 +154,7 @@ func newReplica(m *model, records *memmeta.Store, objects *memblob.Store) *repli
 
 // world is the state of one run. Its methods are the scheduler.
 type world struct {
-	// replica changes only in a run with failovers.
+	// replica changes only in a run with failovers or copies.
 	*replica
 
 	opts     Options
@@ -198,6 +198,9 @@ type world struct {
 
 // Run executes one run. It must be called inside a testing/synctest bubble.
 func Run(opts Options) *Result {
+	if opts.Workload == copiesWorkload {
+		opts = withCopiesDefaults(opts)
+	}
 	if opts.Steps == 0 {
 		opts.Steps = defaultSteps
 	}
@@ -260,19 +263,23 @@ func Run(opts Options) *Result {
 
 // newInstance starts a process.
 func (w *world) newInstance() *instance {
-	var skew time.Duration
+	return w.buildInstance(w.drawSkew(), w.database.openPool().bind())
+}
+
+// drawSkew returns the error of a new process's clock.
+func (w *world) drawSkew() (skew time.Duration) {
 	if w.profile.skew && w.instanceCount > 0 {
 		skew = (time.Duration(w.rng.Int64N(int64(tolerance))) - maxSkew).Round(time.Millisecond)
 	}
 	if w.opts.Workload == activityWorkload {
 		skew = min(max(skew*(queue.ClockSlack/maxSkew), -activitySkew), activitySkew) // half of the clocks are at a limit
 	}
-	return w.buildInstance(skew, w.database.openPool())
+	return skew
 }
 
-// buildInstance builds the services of a process. connections is nil unless the stores can fail over.
-func (w *world) buildInstance(skew time.Duration, connections *pool) *instance {
-	i := &instance{number: w.instanceCount, skew: skew, running: make(chan struct{}), binding: connections.bind()}
+// buildInstance builds the services of a process.
+func (w *world) buildInstance(skew time.Duration, stores binding) *instance {
+	i := &instance{number: w.instanceCount, skew: skew, running: make(chan struct{}), binding: stores}
 	close(i.running)
 	w.instanceCount++
 	shared := w.opts.Streams || w.opts.Workload != "" || w.peers != nil || w.signals != nil || w.frequent(Rates) || w.distributes()
@@ -283,15 +290,20 @@ func (w *world) buildInstance(skew time.Duration, connections *pool) *instance {
 		Meta: &metaNet{w.net, i}, Blob: &blobNet{w.net, i}, Presigner: &blobNet{w.net, i},
 		IDs: w.ids.ids(), Clock: w.clock(skew), KeepSealed: w.keepSealed(),
 		MaxCursorBytes: w.profile.cursorBytes, MinCompetitors: w.minCompetitors(), Profile: w.systemProfile(i, shared), Triggers: w.triggerHooks(i),
-		Router: w.peers.newRouter(i), Primary: i.primaryID(), Relay: w.newRelay(i), Reverts: w.revertQueue(connections),
+		Router: w.peers.newRouter(i), Primary: i.primaryID(), Relay: w.newRelay(i), Reverts: w.revertQueue(i.pool),
+	}
+	if i.store != nil {
+		i.store.addGate(&deps)
 	}
 	if deps.Profile.SaveRoundTrips { // as on PostgreSQL
 		deps.RecordCache, deps.Meta = teststore.NewRecordCache(deps.Meta)
 	}
 	i.system = system.New(deps)
 	stopRelay := i.system.StartRelay()
-	stopRelay() // the simulated relay needs no goroutine
-	i.system.Compact = w.compactor(i, w.clock(skew))
+	stopRelay()                                                     // the simulated relay needs no goroutine
+	if compactor := w.compactor(i, w.clock(skew)); i.store == nil { // a process with a gate keeps the compactor that is wired to it
+		i.system.Compact = compactor
+	}
 	return i
 }
 
@@ -505,7 +517,12 @@ func (w *world) freeze(i *instance) {
 // replace kills a process and starts another.
 func (w *world) replace(i *instance) {
 	w.kill(i)
-	next := w.newInstance()
+	var next *instance
+	if i.store != nil {
+		next = i.store.newProcess()
+	} else {
+		next = w.newInstance()
+	}
 	w.instances[slices.Index(w.instances, i)] = next
 	w.logf("i%d starts, clock %s off", next.number, next.skew)
 }
@@ -690,6 +707,7 @@ type scenario interface {
 func scenarios() map[string]func(*world) scenario {
 	return map[string]func(*world) scenario{
 		activityWorkload: newActivities,
+		copiesWorkload:   newCopies,
 		failoverWorkload: newFailovers,
 		fanOutWorkload:   newFanOuts,
 		forwardWorkload:  newForwards,
