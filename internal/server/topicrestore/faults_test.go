@@ -148,3 +148,21 @@ func TestAbandonedRestoreIsRemoved(t *testing.T) {
 		t.Errorf("the objects %v are left", left)
 	}
 }
+
+// The orphan sweep lists the named topics and then those that are being removed. A restored topic moves from the second list to the first.
+func TestRestoreFinishesBetweenAnyTwoQueriesOfTheOrphanSweep(t *testing.T) {
+	for n, fired := 1, true; fired; n++ {
+		f := newLostTopic(t)
+		if _, err := f.try(fault.NewPlan(fault.Options{}, fault.Rule{Op: "put name", Fault: fault.CrashBefore}), topicrestore.Request{}); err == nil {
+			t.Fatal("the restore was not interrupted")
+		}
+		f.Advance(2 * 24 * time.Hour)
+		f.compact()
+		plan := fault.NewPlan(fault.Options{Before: func(context.Context) { f.restore() }}, fault.Rule{Op: "query", Nth: n, Fault: fault.Delay})
+		f.Must(f.NewProcess(testsys.WithFaults(plan)).Compact.CollectAll(t.Context()))
+		fired = len(plan.Fired()) > 0
+		if fired {
+			f.wantWhole()
+		}
+	}
+}
