@@ -324,6 +324,9 @@ func (c *copies) compactForHours() {
 
 func (c *copies) audit(exempt func(key string) bool) {
 	records := slices.DeleteFunc(c.w.rawMeta.All(), func(item meta.Item) bool {
+		if work, ok := item.Record.(*record.Work); ok { // the next export may have become due by another clock than the compactor's
+			return c.w.clients.now().Sub(work.Due) <= tolerance
+		}
 		key := objectOfUsage(item.Record)
 		return c.deletedByOthers[key] && !c.bucket.has(key)
 	})
