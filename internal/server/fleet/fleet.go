@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/system"
 )
 
@@ -64,11 +65,11 @@ func Start(ctx context.Context, storage Storage, config server.Config) (*server.
 	return running, err
 }
 
-// Check runs fsck on the storage, which may be in use. If requests cost money, it first calls onEstimate with an
-// estimate of the cost.
+// Check runs fsck on the storage, which may be in use. It first calls notify with an estimate of the cost, if requests cost
+// money, and with a warning if the deletion gate is closed. notify may be nil.
 //
 // Errors are those of Open and of fsck.Check.
-func Check(ctx context.Context, storage Storage, options fsck.Options, onEstimate func(string), sink fsck.Sink) (*fsck.Summary, error) {
+func Check(ctx context.Context, storage Storage, options fsck.Options, notify func(string), sink fsck.Sink) (*fsck.Summary, error) {
 	mode := ModeRead
 	if options.Repair {
 		mode = ModeRepair
@@ -78,10 +79,23 @@ func Check(ctx context.Context, storage Storage, options fsck.Options, onEstimat
 		return nil, err
 	}
 	defer stores.Close()
-	if stores.estimateCost != nil {
-		onEstimate(stores.estimateCost(ctx, options))
+	if notify != nil {
+		stores.describeCheck(ctx, options, notify)
 	}
 	return stores.check(ctx, options, sink)
+}
+
+func (s *Stores) describeCheck(ctx context.Context, options fsck.Options, notify func(string)) {
+	if s.estimateCost != nil {
+		notify(s.estimateCost(ctx, options))
+	}
+	if s.Owner == nil {
+		return
+	}
+	// The check itself reports a store that fails.
+	if status, err := s.gate().Check(ctx); err == nil && status.State == bucketowner.StateClosed {
+		notify("the deletion gate is closed, because " + status.Reason + "; objects that nothing here refers to may be another store's, and are not deleted")
+	}
 }
 
 func (s *Stores) check(ctx context.Context, options fsck.Options, sink fsck.Sink) (*fsck.Summary, error) {

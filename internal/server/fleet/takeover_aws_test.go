@@ -2,10 +2,12 @@ package fleet_test
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -59,5 +61,14 @@ func TestTakeoverProtectsATableAndHandsItsBucketToACopy(t *testing.T) {
 	must(err)
 	if stored.State != bucketowner.StateOpen || old.State != bucketowner.StateClosed {
 		t.Errorf("the copy has %+v and the original %+v, want only the copy's gate open", stored, old)
+	}
+
+	for storage, want := range map[fleet.Storage]bool{original: true, restored: false} {
+		var notices string
+		_, err := fleet.Check(t.Context(), storage, fsck.Options{}, func(text string) { notices += text }, new(findings))
+		must(err)
+		if strings.Contains(notices, "the deletion gate is closed") != want {
+			t.Errorf("fsck of table %s says: %s", storage.Table, notices)
+		}
 	}
 }

@@ -56,8 +56,11 @@ func (f *PostgresFacts) checkServer(s *Server) Finding {
 			"the server responds, but may use another database: %s", s.Deployment.Failure.Text)
 	case f.Deployment.Failure != nil:
 		return c.bad(Unknown, "fix the failures above first", "the server responds, but may use another database")
+	case f.Leader.Failure == nil && f.Leader.Value != LeaderAlive: // a copy has the ID of its original
+		return c.bad(Warn, "compare --postgres with the setting of that server",
+			"the server responds, but no server leads this database, so the server may be using its original or a copy of it")
 	}
-	return c.ok("%s responds, and reads this database", s.Endpoint)
+	return c.ok("%s responds, and belongs to this deployment", s.Endpoint)
 }
 
 // ServerFix returns the fix for a request to a server that has failed with err.

@@ -66,6 +66,7 @@ func TestPostgresFindings(t *testing.T) {
 
 		"server down":            {func(f *facts) { f.Servers[1].Error = errors.New("connection refused") }, problems{"server": doctor.Fail}},
 		"server without an ID":   {func(f *facts) { f.Servers[0].Deployment.Failure = failure }, problems{"server": doctor.Unknown}},
+		"server on a copy":       {func(f *facts) { f.Leader.Value = doctor.LeaderDead }, problems{"server": doctor.Warn, "leader": doctor.Fail}},
 		"database without an ID": {func(f *facts) { f.Deployment.Failure = failure }, problems{"server": doctor.Unknown}},
 
 		"no TLS":                         {transport(doctor.Transport{}, false), problems{"postgres.tls": doctor.Warn}},
