@@ -20,6 +20,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
+	"github.com/spillway-mq/spillway/internal/server/topicrestore"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/servers"
@@ -95,6 +96,25 @@ func TestDatabaseKeepsItsPlaceForBodies(t *testing.T) {
 	}
 	startAtOnce(t, 1, fleet.Storage{Postgres: alone})
 	assertRefused(t, fleet.Storage{Postgres: alone, Bucket: other}, "omit --bucket")
+}
+
+func TestNoAdviceLeadsIntoTheBucketOfAnotherDeployment(t *testing.T) {
+	bucket, other := minioBuckets(t)
+	own := fleet.Storage{Postgres: servers.Database(t), Bucket: bucket}
+	foreign := fleet.Storage{Postgres: servers.Database(t), Bucket: other}
+	startAtOnce(t, 1, own)
+	startAtOnce(t, 1, foreign)
+
+	_, err := tryStart(t, fleet.Storage{Postgres: foreign.Postgres, Bucket: bucket}, io.Discard)
+	wantError(t, err, queue.KindConflict, "into a new, empty bucket")
+	if strings.Contains(err.Error(), "bucket "+bucket.Name) {
+		t.Errorf("the refusal names the bucket that is in use: %v", err)
+	}
+	_, err = fleet.RestoreTopic(t.Context(), own, foreign.Postgres, topicrestore.Request{Topic: "orders"})
+	wantError(t, err, queue.KindConflict, "--from-postgres: database "+postgres.Describe(foreign.Postgres)+
+		" is not a copy of this deployment: it keeps its message bodies in bucket "+other.Name)
+	_, err = fleet.RestoreTopic(t.Context(), own, servers.Database(t), topicrestore.Request{Topic: "orders"})
+	wantError(t, err, queue.KindNotFound, "has no Spillway data; name a database")
 }
 
 func TestReadinessFollowsTheBucket(t *testing.T) {

@@ -247,13 +247,21 @@ func (s *Stores) compareBodies(stored []byte, place string) error {
 	case stored == nil || string(stored) == place:
 		return nil
 	case string(stored) == bodiesInDatabase:
-		return s.conflict("it holds its message bodies itself, so it cannot be used with %s: omit --bucket", place)
-	case place == bodiesInDatabase:
-		place = bucketPrefix + "NAME"
+		return &bodiesElsewhereError{"the database", s.conflict("it holds its message bodies itself, so it cannot be used with %s: omit --bucket", place)}
 	}
-	return s.conflict(`its message bodies are in %[1]s: specify --%[1]s if this database is the original or replaces it; if it is a copy, `+
-		`copy the objects of %[1]s into %[2]s, and run "spillway takeover" with --%[2]s`, stored, place)
+	// The advice never names place, which may be the bucket of another deployment.
+	return &bodiesElsewhereError{string(stored), s.conflict(`its message bodies are in %[1]s: specify --%[1]s; only if this database is a copy that needs `+
+		`a bucket of its own, copy the objects of %[1]s into a new, empty bucket, and run "spillway takeover" with that one as --bucket`, stored)}
 }
+
+// bodiesElsewhereError is the Conflict of a database that has recorded another place for its bodies.
+type bodiesElsewhereError struct {
+	place string
+	err   error
+}
+
+func (e *bodiesElsewhereError) Error() string { return e.err.Error() }
+func (e *bodiesElsewhereError) Unwrap() error { return e.err }
 
 func (s *Stores) conflict(format string, args ...any) error {
 	return &queue.Error{Op: "use database", Subject: s.DB.String(), Kind: queue.KindConflict, Message: fmt.Sprintf(format, args...)}

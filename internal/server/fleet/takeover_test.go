@@ -105,7 +105,7 @@ func TestDumpGetsItsOwnBucket(t *testing.T) {
 	loaded := c.load("staging")
 	staging := c.withSpare(loaded)
 	assertRefused(t, staging, "specify --bucket "+c.original.Bucket.Name)
-	assertRefused(t, staging, `run "spillway takeover" with --bucket `+c.spare.Name)
+	assertRefused(t, staging, `into a new, empty bucket, and run "spillway takeover" with that one as --bucket`)
 	_, err := c.tryTakeOver(staging, fleet.TakeoverOptions{})
 	wantError(t, err, queue.KindConflict, "is not a copy of bucket "+c.original.Bucket.Name)
 

@@ -77,7 +77,7 @@ func isLost(err error) bool {
 	return queue.Is(err, queue.KindNotFound) || queue.Is(err, queue.KindCorrupt)
 }
 
-func (r *restore) missing(what string) error {
+func (r *restore) unreadable(what string) error {
 	return &queue.Error{Op: op, Subject: r.Topic, Kind: queue.KindCorrupt, Message: what + "; --allow-missing restores the rest"}
 }
 
@@ -105,7 +105,7 @@ func (r *restore) copyBodies(ctx context.Context, bodies []*body) (ops []meta.Op
 	}
 	for _, b := range bodies {
 		if b.lost && !r.AllowMissing {
-			return nil, r.missing("the message bodies in " + b.Object + " are missing or damaged")
+			return nil, r.unreadable("the message bodies in " + b.Object + " are missing or damaged")
 		}
 	}
 	for _, b := range streamed {

@@ -28,9 +28,10 @@ type checkpoint struct {
 	// Delayed is the key of the last delayed entry that was copied, and Shard is its shard.
 	Shard   int    `json:"shard,omitempty"`
 	Delayed string `json:"delayed,omitempty"`
-	// Bytes is the size of the bodies that were copied or lost. Lost counts the messages whose bodies could not be read.
-	Bytes int64  `json:"bytes,omitempty"`
-	Lost  uint64 `json:"lost,omitempty"`
+	// Bytes is the size of the bodies that were copied or lost.
+	Bytes int64 `json:"bytes,omitempty"`
+	// Lost counts the messages that could not be read.
+	Lost loss `json:"loss,omitzero"`
 	// Name and Lifted are set when the topic is published. Complete means that it also has all its schedules.
 	Name     string           `json:"name,omitempty"`
 	Lifted   record.Retention `json:"lifted,omitzero"`

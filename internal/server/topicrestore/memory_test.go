@@ -23,6 +23,8 @@ type bottomless struct {
 
 func (*bottomless) Read(p []byte) (int, error) { return len(p), nil }
 
+func (*bottomless) Head(context.Context, string) (blob.Info, error) { return blob.Info{}, nil }
+
 func (b *bottomless) Open(_ context.Context, _ string, span blob.Span) (io.ReadCloser, blob.Info, error) {
 	return io.NopCloser(io.LimitReader(b, span.Len)), blob.Info{}, nil
 }

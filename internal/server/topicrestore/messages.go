@@ -63,9 +63,9 @@ func (r *restore) commitPages(ctx context.Context, segment int, refs []placedRef
 	for i := range refs {
 		switch ref := &refs[i]; {
 		case ref.missing && !r.AllowMissing:
-			return r.missing("the copy lacks the page of message " + queue.MessageID{Segment: r.from.heads[segment].Segment, Offset: ref.offset}.String())
+			return r.unreadable("the copy lacks the page of message " + queue.MessageID{Segment: r.from.heads[segment].Segment, Offset: ref.offset}.String())
 		case ref.missing:
-			next.Lost += uint64(ref.Count)
+			next.Lost.add(lossOfRef(&ref.Ref))
 		case !ref.Dropped():
 			bodies = append(bodies, &body{Ref: &ref.Ref, owned: ref.Count})
 			next.Bytes += ref.Bytes
@@ -77,7 +77,7 @@ func (r *restore) commitPages(ctx context.Context, segment int, refs []placedRef
 	}
 	for _, b := range bodies {
 		if b.lost {
-			next.Lost += uint64(b.Count)
+			next.Lost.add(lossOfRef(b.Ref))
 			*b.Ref = placeholder(b.Ref)
 		}
 	}
@@ -147,7 +147,7 @@ func (r *restore) commitEntries(ctx context.Context, entries []*record.Delayed) 
 	}
 	for i, entry := range entries {
 		if bodies[i].lost {
-			next.Lost += uint64(waiting(entry))
+			next.Lost.add(lossOfEntry(entry))
 			ops = append(ops, r.dropRedirect(entry)...)
 			continue
 		}

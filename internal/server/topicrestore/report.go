@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -15,14 +16,17 @@ import (
 
 // Report describes a restored topic, and what did not come back with it. It is the JSON output of the command, and has no secret.
 type Report struct {
-	// Name is the restored topic's name, and At is the time of the copy.
+	// Name is the restored topic's name, and At is the time of the copy. If that is not known, it is when the topic last got
+	// a message or new settings.
 	Name string    `json:"name"`
 	At   wire.Time `json:"time"`
 	// Repeated means that an earlier call had completed the restore.
 	Repeated bool `json:"repeated,omitempty"`
+	// Totals count the messages that came back, and Lost those that did not, because they were missing or damaged. LostCause is a
+	// clause with the likely cause, if this call has found missing ones.
 	Totals
-	// Lost counts the messages, among the Totals, that were missing or damaged. Readers skip them.
-	Lost uint64 `json:"lost_messages"`
+	Lost      uint64 `json:"lost_messages"`
+	LostCause string `json:"lost_cause,omitempty"`
 
 	// Config is the original's. Lifted has the retention limits that the topic came back without, because they would have dropped
 	// its messages.
@@ -41,7 +45,7 @@ type Report struct {
 	MissingLinks []string `json:"missing_links,omitempty"`
 }
 
-// Totals count the messages that the topic had.
+// Totals count the messages of a topic.
 type Totals struct {
 	Stored  uint64 `json:"messages"`
 	Delayed uint64 `json:"delayed_messages"`
@@ -143,6 +147,7 @@ func (r *restore) describeSubscription(ctx context.Context, original *record.Sub
 		Name: original.Name, Unfinished: status.Ready + status.InFlight + status.Delayed, UpperBound: status.UpperBound || status.Unfiltered,
 		InFlight: status.InFlight, Trigger: original.Trigger != nil, WasPaused: original.Paused,
 	}
+	r.discountMissing(&sub, status.Segments)
 	needs := func(name string, id queue.TopicID) error {
 		if name == "" || name == r.As {
 			return nil
@@ -162,10 +167,39 @@ func (r *restore) describeSubscription(ctx context.Context, original *record.Sub
 	return sub, err
 }
 
+// discountMissing takes the missing messages out of a subscription's count. The status of a segment only says between which offsets
+// the unfinished messages are, so the result is an upper bound if there are both finished and missing ones among them.
+func (r *restore) discountMissing(sub *Subscription, segments []backlog.SegmentStatus) {
+	for _, seg := range segments {
+		span := []record.OffsetRange{{Lo: min(seg.Committed, seg.End), Hi: seg.End}}
+		lost := uint64(rangeset.Len(rangeset.Intersect(rangeset.Union(span), r.missing.offsets[seg.Segment])))
+		if lost == 0 {
+			continue
+		}
+		unfinished, all := seg.Ready+seg.InFlight+seg.Delayed, uint64(rangeset.Len(span))
+		sub.Unfinished -= unfinished - min(unfinished, all-lost)
+		sub.UpperBound = sub.UpperBound || unfinished != all && lost != all
+	}
+}
+
 // addOutcome completes a report after the restore or its dry run.
 func (r *restore) addOutcome(report *Report) {
-	report.Lost, report.Lifted = r.state.Lost, r.state.Lifted
+	lost := r.state.Lost
+	report.Lifted = r.state.Lifted
 	if !r.state.published() {
+		lost.add(r.missing.loss)
 		report.Lifted = r.retentionToLift()
+	}
+	report.Lost = lost.Messages
+	report.Stored -= lost.Messages - lost.Delayed
+	report.Delayed -= lost.Delayed
+	report.Bytes -= lost.Bytes
+	// The subscriptions' counts still include the messages that were damaged, or that an earlier call has skipped.
+	discounted := lost.Messages-lost.Delayed == r.missing.Messages-r.missing.Delayed
+	for i := range report.Subscriptions {
+		sub := &report.Subscriptions[i]
+		sub.Unfinished = min(sub.Unfinished, report.Stored)
+		sub.InFlight = min(sub.InFlight, sub.Unfinished)
+		sub.UpperBound = sub.Unfinished > 0 && (sub.UpperBound || !discounted)
 	}
 }

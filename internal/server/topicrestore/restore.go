@@ -45,10 +45,13 @@ type Source struct {
 	Records overlaymeta.Base
 	// Objects must also read the objects that have been deleted since the copy's time, as s3blob.Versions does.
 	Objects Objects
+	// ExplainMissing, unless nil, returns a clause that says why objects are likely to be missing.
+	ExplainMissing func(context.Context) string
 }
 
 // Objects is the part of blob.Store that reads objects.
 type Objects interface {
+	Head(ctx context.Context, key string) (blob.Info, error)
 	Get(ctx context.Context, key string, span blob.Span, dst []byte) ([]byte, error)
 	Open(ctx context.Context, key string, span blob.Span) (io.ReadCloser, blob.Info, error)
 }
@@ -66,9 +69,10 @@ type Request struct {
 	Topic, As string
 	// At is the time of the copy. 0 means that of the topic's last message.
 	At queue.Millis
-	// AllowMissing skips the messages that are missing or damaged in the copy. Otherwise the restore stops at the first.
+	// AllowMissing skips the messages that are missing or damaged in the copy. Otherwise the restore does not begin if one
+	// is missing, and stops at the first that is damaged.
 	AllowMissing bool
-	// DryRun writes nothing and reads no body, so the report counts no lost messages.
+	// DryRun writes nothing and downloads no object, so it finds the missing messages, but not the damaged ones.
 	DryRun bool
 	// Progress, unless nil, is called with the bytes of the bodies that have been copied, and their total.
 	Progress func(copied, total int64)
@@ -84,8 +88,10 @@ type restore struct {
 	ids   *queue.IDs
 	clock queue.Clock
 
-	totals Totals
-	state  checkpoint
+	// totals count all messages of the copy, also the missing ones.
+	totals  Totals
+	missing missing
+	state   checkpoint
 	// version is that of the stored checkpoint, or 0 if there is none.
 	version meta.Version
 	renamer *renamer
@@ -120,11 +126,21 @@ func Restore(ctx context.Context, from Source, to Target, req Request) (*Report,
 	if r.totals, err = r.from.count(ctx, r.clock.Millis()); err != nil {
 		return nil, err
 	}
+	if !r.state.published() {
+		if r.missing, err = r.findMissing(ctx); err != nil {
+			return nil, err
+		}
+	}
+	cause := r.explainMissing(ctx, from)
+	if r.missing.Messages > 0 && !r.AllowMissing {
+		return nil, r.missingError(cause)
+	}
 	// The report is read first, so that a failed read does not hide a restore that has succeeded.
 	report, err := r.describe(ctx)
 	if err != nil {
 		return nil, err
 	}
+	report.LostCause = cause
 	if !r.DryRun {
 		if err := r.run(ctx); err != nil {
 			return nil, err
@@ -136,7 +152,7 @@ func Restore(ctx context.Context, from Source, to Target, req Request) (*Report,
 }
 
 func (req Request) validate() error {
-	return cmp.Or(queue.ValidateTopicName("topic", req.Topic), queue.ValidateTopicName("as", cmp.Or(req.As, req.Topic)))
+	return cmp.Or(queue.ValidateTopicName("--topic", req.Topic), queue.ValidateTopicName("--as", cmp.Or(req.As, req.Topic)))
 }
 
 // Check returns the errors of Restore that do not depend on the copy: Invalid, and Exists if a topic or link has the new name.

@@ -1,10 +1,13 @@
 package topicrestore_test
 
 import (
+	"context"
 	"fmt"
+	"io"
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/features/delay"
 	"github.com/spillway-mq/spillway/internal/features/readers"
 	"github.com/spillway-mq/spillway/internal/server/topicrestore"
+	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -340,12 +344,23 @@ func TestMissingBodiesAndPagesAreSkippedOnlyIfAllowed(t *testing.T) {
 	f.Must(f.records.Apply(t.Context(), meta.Delete{Key: page}))
 	f.Must(f.objects.Delete(t.Context(), f.ObjectKeys()...))
 
-	if _, err := f.try(noFaults(), topicrestore.Request{}); !queue.Is(err, queue.KindCorrupt) {
-		t.Fatalf("without AllowMissing, the restore returned %v", err)
+	for _, dryRun := range []bool{true, false} {
+		plan := noFaults()
+		_, err := f.try(plan, topicrestore.Request{DryRun: dryRun})
+		want := fmt.Sprintf("%d of its %d messages cannot be restored: objects such as ", queue.RollRefs+3, queue.RollRefs+5)
+		if !queue.Is(err, queue.KindCorrupt) || !strings.Contains(err.Error(), want) || !strings.HasSuffix(err.Error(), "with the other 2") {
+			t.Fatalf("without AllowMissing, the restore returned %v", err)
+		}
+		if slices.ContainsFunc(plan.Calls(), func(call fault.Call) bool { return call.Write }) {
+			t.Errorf("the refused restore has written:\n%s", plan.Trace())
+		}
 	}
-	f.wantNoTopic()
-	if report, err := f.try(noFaults(), topicrestore.Request{AllowMissing: true}); err != nil || report.Lost != queue.RollRefs+3 {
-		t.Fatalf("got %+v, %v, want %d lost messages", report, err, queue.RollRefs+3)
+	for _, dryRun := range []bool{true, false, false} { // the last call only reports
+		report, err := f.try(noFaults(), topicrestore.Request{AllowMissing: true, DryRun: dryRun})
+		f.Must(err)
+		if report.Lost != queue.RollRefs+3 || report.Stored != 2 || report.Delayed != 0 || report.Subscriptions[0].Unfinished != 2 {
+			t.Fatalf("got %+v, want %d lost and 2 restored messages", report, queue.RollRefs+3)
+		}
 	}
 	f.resume(topic, "all")
 	f.Advance(time.Hour)
@@ -353,6 +368,98 @@ func TestMissingBodiesAndPagesAreSkippedOnlyIfAllowed(t *testing.T) {
 		t.Errorf("delivered %q, want the 2 intact messages", got)
 	}
 	f.wantClean()
+}
+
+func TestSubscriptionsCountOnlyWhatComesBack(t *testing.T) {
+	f := newFixture(t)
+	f.CreateTopic(topic, topics.Config{})
+	finished := map[string][]int{"behind": nil, "past": {0, 1, 2}, "with-gap": {1}, "done": {0, 1, 2, 3}}
+	for name := range finished {
+		f.Subscribe(topic, name, topics.SubscriptionConfig{})
+	}
+	f.upload([]byte("missing"), produce.Reference{})
+	f.upload([]byte("missing"), produce.Reference{})
+	gone := f.ObjectKeys()
+	f.upload([]byte("kept"), produce.Reference{})
+	f.upload([]byte("kept"), produce.Reference{})
+	for name, offsets := range finished {
+		for offset := range 4 {
+			if receipts := testsys.Receipts(f.Claim(topic, name, 1)); slices.Contains(offsets, offset) {
+				f.Ack(topic, name, receipts...)
+			}
+		}
+	}
+	f.lose()
+	f.Must(f.objects.Delete(t.Context(), gone...))
+
+	objects := &headsOnly{Objects: f.objects}
+	planned, err := topicrestore.Restore(t.Context(), topicrestore.Source{Records: f.records, Objects: objects}, topicrestore.Target{System: f.System.System},
+		topicrestore.Request{Topic: topic, At: f.at, AllowMissing: true, DryRun: true})
+	f.Must(err)
+	if heads, downloads := objects.heads.Load(), objects.downloads.Load(); heads != 4 || downloads != 0 {
+		t.Errorf("the dry run has looked up %d objects and downloaded %d, want 4 and 0", heads, downloads)
+	}
+	report, err := f.try(noFaults(), topicrestore.Request{AllowMissing: true})
+	f.Must(err)
+	if !reflect.DeepEqual(planned, report) {
+		t.Errorf("the dry run reported %+v, and the restore %+v", planned, report)
+	}
+	want := []topicrestore.Subscription{
+		{Name: "behind", Unfinished: 2, InFlight: 2},
+		{Name: "done"},
+		{Name: "past", Unfinished: 1, InFlight: 1},
+		{Name: "with-gap", Unfinished: 2, InFlight: 2, UpperBound: true},
+	}
+	if report.Stored != 2 || report.Bytes != 8 || report.Lost != 2 || !reflect.DeepEqual(report.Subscriptions, want) {
+		t.Errorf("got %+v, want 2 messages of 8 bytes, and %+v", report, want)
+	}
+}
+
+// headsOnly counts the requests for objects, and serves only those for their metadata.
+type headsOnly struct {
+	topicrestore.Objects
+	heads, downloads atomic.Int64
+}
+
+func (o *headsOnly) Head(ctx context.Context, key string) (blob.Info, error) {
+	o.heads.Add(1)
+	return o.Objects.Head(ctx, key)
+}
+
+func (o *headsOnly) Get(context.Context, string, blob.Span, []byte) ([]byte, error) {
+	o.downloads.Add(1)
+	return nil, io.ErrUnexpectedEOF
+}
+
+func (o *headsOnly) Open(context.Context, string, blob.Span) (io.ReadCloser, blob.Info, error) {
+	o.downloads.Add(1)
+	return nil, blob.Info{}, io.ErrUnexpectedEOF
+}
+
+func TestDamagedBodyIsFoundWhileItIsCopied(t *testing.T) {
+	f := newFixture(t)
+	f.CreateTopic(topic, topics.Config{})
+	f.Subscribe(topic, "all", topics.SubscriptionConfig{})
+	f.upload([]byte("kept"), produce.Reference{})
+	damaged := f.Objects.Clone()
+	f.upload([]byte("intact"), produce.Reference{})
+	for _, key := range f.ObjectKeys() {
+		if _, err := damaged.Head(t.Context(), key); err != nil {
+			f.Must(damaged.Put(t.Context(), key, strings.NewReader("broken"), blob.Expected{Size: 6}))
+		}
+	}
+	f.lose()
+	f.objects = damaged
+
+	if _, err := f.try(noFaults(), topicrestore.Request{}); !queue.Is(err, queue.KindCorrupt) {
+		t.Fatalf("without AllowMissing, the restore returned %v", err)
+	}
+	report, err := f.try(noFaults(), topicrestore.Request{AllowMissing: true})
+	f.Must(err)
+	if want := (topicrestore.Subscription{Name: "all", Unfinished: 1, UpperBound: true}); report.Stored != 1 || report.Bytes != 4 || report.Lost != 1 ||
+		!reflect.DeepEqual(report.Subscriptions[0], want) {
+		t.Errorf("got %+v, want 1 message of 4 bytes, and %+v", report, want)
+	}
 }
 
 func TestReportNamesWhatTheTopicLacks(t *testing.T) {
@@ -394,7 +501,7 @@ func TestRequestsThatWriteNothing(t *testing.T) {
 		"name of link":  {topicrestore.Request{As: "link"}, "the name link is in use"},
 		"unknown topic": {topicrestore.Request{Topic: "order"}, "These topics existed then, and do not now: orders"},
 		"link":          {topicrestore.Request{Topic: "link", As: "new"}, "link was a link to the topic orders"},
-		"invalid name":  {topicrestore.Request{As: "a b"}, "as: "},
+		"invalid name":  {topicrestore.Request{As: "a b"}, "--as: "},
 	} {
 		report, err := f.try(noFaults(), c.req)
 		if c.want == "" && (err != nil || report.Stored != 3) || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {

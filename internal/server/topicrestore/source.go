@@ -80,7 +80,7 @@ func openSource(ctx context.Context, from Source, live meta.Store, name string, 
 	case err != nil:
 		return nil, err
 	case s.Via != "":
-		return nil, queue.Invalid("topic", nil, "%s was a link to the topic %s; restore that topic, or create the link again", name, s.Name)
+		return nil, queue.Invalid("--topic", nil, "%s was a link to the topic %s; restore that topic, or create the link again", name, s.Name)
 	}
 	if s.segments, err = s.List(ctx, "", 0, false); err != nil {
 		return nil, err
@@ -127,6 +127,9 @@ func (s *source) notFound(ctx context.Context, live meta.Store, name string) err
 		}
 	}
 	message := fmt.Sprintf("there was no topic %s at the time of the copy; choose a time between its creation and its deletion", name)
+	if s.at == 0 { // the request has no time that could be changed
+		message = fmt.Sprintf("the copy has no topic %s; use a backup that was taken between its creation and its deletion", name)
+	}
 	if len(gone) > maxSuggestions {
 		gone = append(gone[:maxSuggestions], fmt.Sprintf("and %d more", len(gone)-maxSuggestions))
 	}

@@ -77,6 +77,9 @@ func unavailable(op string, cause error) error {
 	return &queue.Error{Op: op, Kind: queue.KindUnavailable, Message: "PostgreSQL is unavailable", RetryAfter: time.Second, Err: cause}
 }
 
+// IsUnknownDatabase reports whether err says that the server has no database of the URL's name.
+func IsUnknownDatabase(err error) bool { return codeOf(err) == codeUnknownDatabase }
+
 // startError describes a failure to open the database. Only Unavailable is worth waiting for.
 func (db *DB) startError(cause error) error {
 	e := &queue.Error{Op: "open PostgreSQL", Subject: db.name, Kind: queue.KindUnavailable, Message: "cannot reach a server that accepts writes", Err: cause}

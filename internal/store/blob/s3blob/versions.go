@@ -6,6 +6,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -60,6 +61,23 @@ func (v *Versions) Open(ctx context.Context, key string, span blob.Span) (body i
 		return err
 	})
 	return body, info, err
+}
+
+// ExplainMissing returns a clause that says why the bucket is likely to have no version of a deleted object. Without the
+// permission s3:GetBucketVersioning, it names both causes.
+func (v *Versions) ExplainMissing(ctx context.Context) string {
+	var err error
+	ctx, end := v.store.withTimeout(ctx, 0)
+	defer end(&err)
+	bucket := "bucket " + aws.ToString(v.store.bucket)
+	out, err := v.store.client.GetBucketVersioning(ctx, &s3.GetBucketVersioningInput{Bucket: v.store.bucket})
+	switch {
+	case err != nil:
+		return bucket + " probably has no versioning, or has expired their versions"
+	case out.Status != types.BucketVersioningStatusEnabled:
+		return bucket + " has no versioning, so it keeps no deleted objects"
+	}
+	return bucket + " has probably expired their versions, or got its versioning after their deletion"
 }
 
 // read calls do with the store, and if the object is deleted, with a store that reads the object's last version.

@@ -19,7 +19,7 @@ func (r *Restorer) Cancel(ctx context.Context, o Options) (*Result, error) {
 	case !j.isPending(s):
 		return nil, conflict(s.name, "it has no unfinished restore")
 	case s.table == j.NewTable:
-		return nil, conflict(s.name, "it uses table %s already; finish the restore, which then says how to go back: %s", s.table, r.resumeCommand(&j.Result))
+		return nil, conflict(s.name, "it uses table %s already; finish the restore, which then says how to go back: %s", s.table, j.Commands.Resume)
 	}
 	effect := "give up the restore into table " + j.NewTable + ", and let table " + j.OldTable + " delete objects again"
 	if o.DryRun {

@@ -57,7 +57,7 @@ func (j *journal) isPending(s *stack) bool {
 }
 
 func (r *Restorer) otherRestoreError(s *stack, j *journal) error {
-	advice := "resume it with: " + r.resumeCommand(&j.Result)
+	advice := "resume it with: " + j.Commands.Resume
 	if s.table == j.OldTable {
 		advice += "; or give it up with: " + r.command(s.name, "--cancel")
 	}
@@ -92,7 +92,7 @@ func (r *Restorer) planRestore(ctx context.Context, s *stack, j, latest *journal
 		return conflict(s.name, "table %s exists already; switch to it as it is with --table %[1]s, delete it, or choose another second", j.NewTable)
 	}
 	if latest.State == StateFinished && latest.NewTable == s.table && !latest.Time.IsZero() && j.Time.Before(latest.Started) {
-		return queue.Invalid("time", nil, "%s is before table %s was restored, so only table %s has that state; first go back with: %s",
+		return queue.Invalid("--time", nil, "%s is before table %s was restored, so only table %s has that state; first go back with: %s",
 			FormatTime(j.Time), s.table, latest.OldTable, r.command(s.name, "--table "+latest.OldTable))
 	}
 	return r.checkWindows(ctx, s, j.Time, allowMissing)

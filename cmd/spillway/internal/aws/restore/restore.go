@@ -53,8 +53,9 @@ func (r *Restorer) Restore(ctx context.Context, o Options) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
+	j.AllSegments = j.AllSegments || o.NewSegments
 	if o.DryRun {
-		j.Steps, j.Commands = steps, Commands{Resume: r.resumeCommand(&j.Result)}
+		j.Steps, j.Commands = steps, Commands{Resume: r.resumeCommand(j, o.AllowMissing)}
 		return &j.Result, nil
 	}
 	if s.table == j.OldTable {
@@ -63,7 +64,6 @@ func (r *Restorer) Restore(ctx context.Context, o Options) (*Result, error) {
 		}
 	}
 	run := &run{Restorer: r, stack: s, journal: j, allowMissing: o.AllowMissing}
-	j.AllSegments = j.AllSegments || o.NewSegments
 	err = run.execute(ctx)
 	if errors.Is(err, errSuperseded) {
 		return nil, err
@@ -120,10 +120,7 @@ func (r *run) execute(ctx context.Context) (err error) {
 func (r *run) switched() bool { return r.stack.table == r.journal.NewTable }
 
 func (r *run) commandsToContinue() Commands {
-	commands := Commands{Resume: r.resumeCommand(&r.journal.Result)}
-	if r.allowMissing {
-		commands.Resume += " --allow-missing"
-	}
+	commands := Commands{Resume: r.resumeCommand(r.journal, r.allowMissing)}
 	if !r.switched() {
 		commands.Cancel = r.command(r.stack.name, "--cancel")
 	}

@@ -73,11 +73,20 @@ func (r *Restorer) command(stack, flags string) string {
 }
 
 // resumeCommand has an absolute time, because a relative one would select another state.
-func (r *Restorer) resumeCommand(result *Result) string {
-	if result.Time.IsZero() {
-		return r.command(result.Stack, "--table "+result.NewTable)
+func (r *Restorer) resumeCommand(j *journal, allowMissing bool) string {
+	flags := "--time " + FormatTime(j.Time)
+	if j.Time.IsZero() {
+		flags = "--table " + j.NewTable
 	}
-	return r.command(result.Stack, "--time "+FormatTime(result.Time))
+	return r.command(j.Stack, flags+flagIf(j.AllSegments, "--new-segments")+flagIf(allowMissing, "--allow-missing"))
+}
+
+// flagIf returns a flag with a leading space, or "" if it is not set.
+func flagIf(set bool, flag string) string {
+	if !set {
+		return ""
+	}
+	return " " + flag
 }
 
 func (r *Restorer) deleteTableCommand(table string) string {

@@ -20,6 +20,8 @@ type TopicResult struct {
 	// Report is nil until the topic has been restored, or a dry run has found it in an existing copy.
 	Report *topicrestore.Report `json:"topic,omitempty"`
 	Copy   TableCopy            `json:"copy"`
+	// Command repeats or continues this restore, with an absolute time.
+	Command string `json:"command"`
 }
 
 // TableCopy is the table from which a topic is restored. It expires no record, and can serve further topics.
@@ -55,9 +57,10 @@ func (r *Restorer) RestoreTopic(ctx context.Context, o Options, req topicrestore
 		return nil, err
 	}
 	result := &TopicResult{}
-	if result.Copy, err = r.describeCopy(ctx, s, o); err != nil {
+	if result.Copy, err = r.describeCopy(ctx, s, o, req.AllowMissing); err != nil {
 		return nil, err
 	}
+	result.Command = result.Copy.Restore + " --topic " + req.Topic + flagIf(req.As != "", "--as "+req.As)
 	if !result.Copy.Exists {
 		if err := r.checkTopicRestore(ctx, s, live, o, req); err != nil {
 			return nil, err
@@ -73,7 +76,7 @@ func (r *Restorer) RestoreTopic(ctx context.Context, o Options, req topicrestore
 		result.Copy.Exists = true
 	}
 	if !req.DryRun {
-		r.Progress("if this is interrupted, run it again with --time " + FormatTime(o.Time))
+		r.Progress("if this is interrupted, continue it with: " + result.Command)
 	}
 	if err := r.restoreTable(ctx, s.table, result.Copy.Table, o.Time); err != nil {
 		return result, err
@@ -83,10 +86,10 @@ func (r *Restorer) RestoreTopic(ctx context.Context, o Options, req topicrestore
 }
 
 // describeCopy describes the copy of a stack's table as of o.Time, which need not exist.
-func (r *Restorer) describeCopy(ctx context.Context, s *stack, o Options) (TableCopy, error) {
+func (r *Restorer) describeCopy(ctx context.Context, s *stack, o Options, allowMissing bool) (TableCopy, error) {
 	name := tableName(s.name, "copy", o.Time)
 	c := TableCopy{
-		Table: name, Restore: r.command(s.name, "--time "+FormatTime(o.Time)),
+		Table: name, Restore: r.command(s.name, "--time "+FormatTime(o.Time)+flagIf(allowMissing, "--allow-missing")),
 		Delete: "aws dynamodb delete-table --region " + r.AWS.Region + " --table-name " + name,
 	}
 	if name == s.table {
@@ -129,7 +132,8 @@ func (r *Restorer) copyTopic(
 		return nil, err
 	}
 	req.At = queue.MillisOf(o.Time)
-	from := topicrestore.Source{Records: copied.Meta, Objects: s3blob.NewVersions(copied.Blob)}
+	versions := s3blob.NewVersions(copied.Blob)
+	from := topicrestore.Source{Records: copied.Meta, Objects: versions, ExplainMissing: versions.ExplainMissing}
 	sys := system.New(system.Deps{Meta: live.Meta, Blob: live.Blob, Clock: r.Clock, Profile: system.AWSProcess()})
 	return topicrestore.Restore(ctx, from, topicrestore.Target{System: sys, Blob: live.Blob}, req)
 }

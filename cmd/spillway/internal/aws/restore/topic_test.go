@@ -111,18 +111,41 @@ func TestTopicIsCheckedBeforeTheTableIsCopied(t *testing.T) {
 		t.Errorf("got %v, want the error of the confirmation", err)
 	}
 	_, err = in.readOnly().RestoreTopic(t.Context(), restore.Options{Stack: stackName, Time: in.at.Add(-30 * day)}, orders)
-	wantError(t, err, queue.KindInvalid, "outside the restore window")
+	wantError(t, err, queue.KindInvalid, "--time: "+restore.FormatTime(in.at.Add(-30*day))+" is outside the restore window")
 
 	in.old.create("orders", topics.Config{})
 	_, err = in.restoreTopic(in.readOnly(), orders)
 	wantError(t, err, queue.KindExists, "--as NEW")
 }
 
+func TestPrintedCommandsKeepTheFlags(t *testing.T) {
+	in := newIncident(t)
+	at := command + "--time " + restore.FormatTime(in.at)
+	topic, err := in.restoreTopic(in.readOnly(), topicrestore.Request{Topic: "orders", As: "again", AllowMissing: true, DryRun: true})
+	must(t, err)
+	wantEqual(t, "the command for a topic", topic.Command, at+" --allow-missing --topic orders --as again")
+
+	planned, err := in.restore(restore.Options{Time: in.at, NewSegments: true, AllowMissing: true, DryRun: true})
+	must(t, err)
+	wantEqual(t, "the command of a dry run", planned.Commands.Resume, at+" --new-segments --allow-missing")
+
+	in.objects.Expire(bucket, in.needed)
+	unfinished, err := in.restore(restore.Options{Time: in.at, NewSegments: true})
+	wantError(t, err, queue.KindCorrupt, "missing")
+	wantEqual(t, "the command that resumes", unfinished.Commands.Resume, at+" --new-segments")
+	_, err = in.restoreTopic(in.readOnly(), orders)
+	wantError(t, err, queue.KindConflict, "resume it with: "+at+" --new-segments;")
+}
+
 func TestTopicWithAnExpiredBody(t *testing.T) {
 	in := newIncident(t)
 	in.objects.Expire(bucket, in.needed)
 	_, err := in.restoreTopic(in.restorer(nil), orders)
-	wantError(t, err, queue.KindCorrupt, in.needed+" are missing or damaged; --allow-missing")
+	wantError(t, err, queue.KindCorrupt, "1 of its 1 messages cannot be restored: objects such as "+in.needed+" do not exist, and bucket "+bucket+
+		" has probably expired their versions")
+	in.keepDays = 0
+	_, err = in.restoreTopic(in.readOnly(), topicrestore.Request{Topic: "orders", DryRun: true})
+	wantError(t, err, queue.KindCorrupt, "has no versioning, so it keeps no deleted objects; --allow-missing restores the topic without messages")
 	result, err := in.restoreTopic(in.restorer(nil), topicrestore.Request{Topic: "orders", AllowMissing: true})
 	if err != nil || result.Report.Lost != 1 {
 		t.Errorf("got %+v, %v, want 1 lost message", result, err)

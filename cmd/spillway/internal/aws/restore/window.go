@@ -30,7 +30,7 @@ func (r *Restorer) checkWindows(ctx context.Context, s *stack, at time.Time, all
 	case recovery == nil:
 		return conflict(s.name, "table %s has no point-in-time recovery, so its earlier states are not kept", s.table)
 	case at.Before(aws.ToTime(recovery.EarliestRestorableDateTime)):
-		return queue.Invalid("time", nil, "%s is outside the restore window of table %s, which begins at %s",
+		return queue.Invalid("--time", nil, "%s is outside the restore window of table %s, which begins at %s",
 			FormatTime(at), s.table, FormatTime(aws.ToTime(recovery.EarliestRestorableDateTime)))
 	}
 	return r.checkBucketWindow(ctx, s.bucket, at, allowMissing)
@@ -56,7 +56,7 @@ func (r *Restorer) checkBucketWindow(ctx context.Context, bucket string, at time
 	}
 	problem = "message bodies of " + FormatTime(at) + " may be gone: " + problem
 	if !allowMissing {
-		return queue.Invalid("time", nil, "%s; --allow-missing restores the rest", problem)
+		return queue.Invalid("--time", nil, "%s; --allow-missing restores the rest", problem)
 	}
 	r.Progress(problem)
 	return nil

@@ -26,6 +26,8 @@ type topicRestore struct {
 	stackRestore
 	storage *storageFlags
 	request topicrestore.Request
+	// topics has every --topic, so that a second one can be refused.
+	topics  []string
 	copyURL string
 }
 
@@ -35,14 +37,15 @@ type topicResult struct {
 	Report *topicrestore.Report `json:"topic,omitempty"`
 	// Notices say what differs from the original, and what to do about it.
 	Notices []string `json:"notices,omitempty"`
-	// Copy is set for a stack.
-	Copy *restore.TableCopy `json:"copy,omitempty"`
+	// Copy and Command are set for a stack.
+	Command string             `json:"command,omitempty"`
+	Copy    *restore.TableCopy `json:"copy,omitempty"`
 }
 
 // withTopicRestore makes c restore one topic if --topic is given. Otherwise c does what withOthers makes it do.
 func withTopicRestore(env *app.Env, c *cobra.Command, storage *storageFlags, withOthers func(*app.Env, *cobra.Command) *cobra.Command) *cobra.Command {
 	t := &topicRestore{stackRestore: stackRestore{env: env, fs: c.Flags()}, storage: storage}
-	t.fs.StringVar(&t.request.Topic, "topic", "", "restore only the topic that had this `name`, and leave all others as they are")
+	t.fs.StringArrayVar(&t.topics, "topic", nil, "restore only the topic that had this `name`, and leave all others as they are")
 	t.fs.StringVar(&t.request.As, "as", "", "the `name` of the restored topic (default: its former name)")
 	t.fs.StringVar(&t.copyURL, "from-postgres", "", "with --postgres, the `URL` of a restored copy of that database, which is only read")
 	applyConfig := c.PreRunE
@@ -72,6 +75,8 @@ func withTopicRestore(env *app.Env, c *cobra.Command, storage *storageFlags, wit
 func (t *topicRestore) validate(c *cobra.Command, args []string) (err error) {
 	allowed, with := []string{"topic", "as", "allow-missing", "dry-run", "yes", "region", "progress", "no-progress"}, "--stack"
 	switch {
+	case len(t.topics) > 1:
+		return exit.Usagef("--topic: is given more than once; run the command once for each topic")
 	case len(args) > 0:
 		return exit.Usagef("--topic: cannot be used with a BACKUP; restore that into another database, and name it with --from-postgres")
 	case t.fs.Changed("stack") && !t.fs.Changed("time"):
@@ -96,6 +101,7 @@ func (t *topicRestore) run(c *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+	t.request.Topic = t.topics[0]
 	t.stack, t.yes = t.fs.Lookup("stack").Value.String(), t.isSet("yes")
 	t.request.AllowMissing, t.request.DryRun, t.request.Progress = t.isSet("allow-missing"), t.isSet("dry-run"), t.newProgress()
 	result := &topicResult{DryRun: t.request.DryRun}
@@ -126,7 +132,7 @@ func (t *topicRestore) fromTable(ctx context.Context, result *topicResult) error
 	if restored == nil {
 		return err
 	}
-	result.Report, result.Copy = restored.Report, &restored.Copy
+	result.Report, result.Copy, result.Command = restored.Report, &restored.Copy, restored.Command
 	if err != nil {
 		t.env.Notify("table %s stays, if it was created, so that the command continues from it; %s: %s",
 			restored.Copy.Table, copyCost(result.Copy), restored.Copy.Delete)
@@ -143,6 +149,10 @@ func (t *topicRestore) fromDatabase(c *cobra.Command, result *topicResult) error
 		return exit.Usagef("--from-postgres: name the deployment's own database with --postgres")
 	}
 	result.Report, err = fleet.RestoreTopic(c.Context(), *storage, t.copyURL, t.request)
+	if err != nil && c.Context().Err() != nil && !t.request.DryRun {
+		t.env.Notify("the restore of topic %s is unfinished; run the same command again to continue it, or else what it has copied is removed after seven days",
+			t.request.Topic)
+	}
 	return err
 }
 

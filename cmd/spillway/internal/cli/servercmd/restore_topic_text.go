@@ -1,6 +1,7 @@
 package servercmd
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -22,7 +23,7 @@ func describeTopicRestore(topic string, result *topicResult) string {
 		fmt.Fprintf(&b, "nothing was changed; without --dry-run, this would restore the table into table %s, and copy topic %s from there\n"+
 			"only that copy can show whether the topic existed, and it costs about $%.2f a month (%s) until you delete it\n",
 			table.Table, topic, table.Cost, cost.Region)
-		writeCommand(&b, "to restore exactly this state", table.Restore+" --topic "+topic)
+		writeCommand(&b, "to restore exactly this state", result.Command)
 		return b.String()
 	}
 	verb := "restored"
@@ -31,8 +32,17 @@ func describeTopicRestore(topic string, result *topicResult) string {
 	} else if r.Repeated {
 		verb = "an earlier command has restored"
 	}
-	fmt.Fprintf(&b, "%s topic %s as of %s: %s and %s, %s\n", verb, r.Name, restore.FormatTime(r.At.Millis().Time()),
+	at := restore.FormatTime(r.At.Millis().Time())
+	state := "as of " + at
+	if table == nil { // a database does not know when it was dumped
+		state = "from the copy, where its last message or change of settings is of " + at
+	}
+	fmt.Fprintf(&b, "%s topic %s %s: %s and %s, %s", verb, r.Name, state,
 		render.MessageCount(r.Stored), render.Plural(r.Delayed, "delayed message"), units.FormatBytes(float64(r.Bytes)))
+	if r.Lost > 0 {
+		b.WriteString("; " + render.MessageCount(r.Lost) + " cannot be restored")
+	}
+	b.WriteString("\n")
 	writeRestoredSubscriptions(&b, r)
 	b.WriteString("\n")
 	for _, notice := range result.Notices {
@@ -61,7 +71,7 @@ func writeRestoredSubscriptions(b *strings.Builder, r *topicrestore.Report) {
 	table := render.NewTable("SUBSCRIPTION", "WILL DELIVER", "WERE IN FLIGHT", "NOTE", "TO RESUME")
 	for _, sub := range r.Subscriptions {
 		count := strconv.FormatUint(sub.Unfinished, 10)
-		if sub.UpperBound || r.Expired+r.Lost > 0 {
+		if sub.Unfinished > 0 && (sub.UpperBound || r.Expired > 0) {
 			count = "at most " + count
 		}
 		var notes []string
@@ -85,7 +95,7 @@ func topicNotices(topic string, r *topicrestore.Report) (notices []string) {
 	}
 	list := func(names []string) string { return strings.Join(names, ", ") }
 	update, kept := render.CommandOn("topic update", r.Name, ""), r.Config.Retention
-	add(r.Lost > 0, "%s could not be read, and will be skipped", render.MessageCount(r.Lost))
+	add(r.Lost > 0, "%s cannot be restored: %s", render.MessageCount(r.Lost), cmp.Or(r.LostCause, "the data is missing or damaged"))
 	add(r.Expired > 0, "at least %s passed the time to live since then, and will not be delivered", render.MessageCount(r.Expired))
 	add(r.Lifted.Age > 0, "retention.age is off, because it would drop restored messages; once they are handled, run: %s --retention-age %s",
 		update, amount.Text(r.Lifted.Age))
@@ -110,8 +120,13 @@ func topicNotices(topic string, r *topicrestore.Report) (notices []string) {
 	add(r.Name == topic, "links, forwards and dead-letter settings that still name %s reach it again", topic)
 	add(r.Name != topic, "producers, forwards and dead-letter settings that name %s do not reach it", topic)
 	add(r.Config.SNS != nil && !strings.HasSuffix(r.Name, record.SNSSuffix), "the SNS API does not serve it, because its name does not end in %s", record.SNSSuffix)
+	add(isFIFOName(topic) && !isFIFOName(r.Name), "it keeps its FIFO settings, but its name lacks .fifo, by which AWS clients and tools recognize a FIFO queue or topic")
 	add(r.Config.Files != "", "its Parquet files are written again, under its new topic ID")
 	add(true, "stored messages have new IDs, also in SQS, so earlier IDs and receipts are not valid, and a consumer cannot recognize a repeat by its ID")
 	add(r.Config.DedupWindow > 0, "only the dedup IDs of delayed messages are restored, so a repeated send of another message is stored again")
 	return notices
+}
+
+func isFIFOName(topic string) bool {
+	return strings.HasSuffix(strings.TrimSuffix(topic, record.SNSSuffix), ".fifo")
 }
