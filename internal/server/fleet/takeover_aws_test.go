@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
+	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -63,12 +64,14 @@ func TestTakeoverProtectsATableAndHandsItsBucketToACopy(t *testing.T) {
 		t.Errorf("the copy has %+v and the original %+v, want only the copy's gate open", stored, old)
 	}
 
-	for storage, want := range map[fleet.Storage]bool{original: true, restored: false} {
-		var notices string
-		_, err := fleet.Check(t.Context(), storage, fsck.Options{}, func(text string) { notices += text }, new(findings))
-		must(err)
-		if strings.Contains(notices, "the deletion gate is closed") != want {
-			t.Errorf("fsck of table %s says: %s", storage.Table, notices)
-		}
+	// To the old table, the file of a topic that only the new one has looks like a leftover.
+	_, err = to.Blob.Put(t.Context(), "files/0000000000000000/day=2027-01-01/a.parquet", strings.NewReader("x"), blob.Expected{Size: 1})
+	must(err)
+	var notices string
+	var found findings
+	_, err = fleet.Check(t.Context(), original, fsck.Options{Repair: true}, func(text string) { notices += text }, &found)
+	must(err)
+	if len(found) != 1 || found[0].Repaired || !strings.Contains(notices, "the deletion gate is closed") {
+		t.Errorf("the repair of the old table finds %+v, and says: %s", found, notices)
 	}
 }
