@@ -3988,7 +3988,7 @@ components:
             The problems that belong to no subscription: `certificate_invalid`, `certificate_expiring`, `disk_full`, `disk_nearly_full`, `work_overdue`, `gate_closed`, `gate_waiting`, `reload_failed`, `leftover_settings`, `failover_loss` for each topic, those of
             the continuous backup: `backup_behind`, `backup_foreign`, `backup_conflict`, `backup_incomplete` and `backup_cleanup_failing`, and those of
             the outboxes: `outbox_unavailable`, `outbox_stopped`, `outbox_stalled`, `outbox_rejected`, `outbox_repeats` and `outbox_outdated`.
-            Only the first page has them, whatever `search` and `filter` select. With `topic`, it has only that topic's `leftover_settings`.
+            Only the first page has them, whatever `search` and `filter` select. With `topic`, it has only `gate_closed`, `gate_waiting` and that topic's `leftover_settings`.
             A token with prefixes sees only the sizes, losses and triggers of
             its topics, and no names of the storage. It sees the problems of the outboxes only if those may send to its topics, and then without the database's name, `messages` and `detail`.
         next_cursor: { type: string }

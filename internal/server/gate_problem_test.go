@@ -50,7 +50,7 @@ func TestClosedGateIsAProblemUntilTheTakeover(t *testing.T) {
 	withCopy(t, nil, func(w *fixture, gate *bucketowner.Gate) {
 		w.wantProblems("code=gate_closed,component=gate,severity=error")
 		w.wantResponse("/v1/overview", `"command":"spillway takeover --aws --table copy --bucket bodies"`, true)
-		w.wantResponse("/v1/overview?topic=orders", "gate_closed", false)
+		w.wantResponse("/v1/overview?topic=orders", "gate_closed", true)
 		w.wantResponse("/v1/servers", `"deletion_gate":"closed"`, true)
 
 		w.ok(gate.TakeOver(w.t.Context()))

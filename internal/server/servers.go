@@ -33,7 +33,7 @@ func (v clusterView) ID() string {
 
 func (v clusterView) SoleOwner(m *catalog.Map) string { return v.member.SoleOwner(m.ID()) }
 
-func (v clusterView) List(ctx context.Context) (list wire.ServerList, _ error) {
+func (v clusterView) List(ctx context.Context, storageFlags string) (list wire.ServerList, _ error) {
 	level, err := v.records.ReadLevel(ctx)
 	if err != nil {
 		return list, err
@@ -47,7 +47,7 @@ func (v clusterView) List(ctx context.Context) (list wire.ServerList, _ error) {
 		return list, err
 	}
 	self := servers[slices.IndexFunc(servers, func(s cluster.ServerStatus) bool { return s.ID == v.member.ID() })]
-	list.FormatLevel = rest.DescribeFormatLevel(level, v.postgres)
+	list.FormatLevel = rest.DescribeFormatLevel(level, v.postgres, storageFlags)
 	list.Ownership.State = ownershipState(level, &self)
 	for _, s := range servers {
 		version, _ := s.Program()

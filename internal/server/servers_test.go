@@ -19,7 +19,7 @@ func TestClusterView(t *testing.T) {
 	v := clusterView{member: cluster.New(cluster.Deps{Meta: records, IDs: stores.IDs, Clock: time.Now, Version: "v1"}), records: records}
 	expect := func(state string) wire.ServerList {
 		t.Helper()
-		list, err := v.List(t.Context())
+		list, err := v.List(t.Context(), "")
 		if err != nil || list.Ownership.State != state {
 			t.Fatalf("got %+v and %v, want the state %s", list, err, state)
 		}

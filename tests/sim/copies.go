@@ -392,7 +392,7 @@ func (c *copies) raise() bool {
 func (c *copies) suspend() bool {
 	i, began := c.instance(), c.moment()
 	reason := fmt.Sprint(suspensionReason, " in op ", c.w.opCount)
-	return c.callOn(i, "suspend", func(ctx context.Context, s *system.System) error { return s.Gate.Suspend(ctx, reason) }, func(o *op) {
+	return c.callOn(i, "suspend", func(ctx context.Context, s *system.System) error { return s.Gate.Suspend(ctx, reason, "") }, func(o *op) {
 		if o.ok() && c.suspendedAt < began {
 			c.w.violation(ruleOperator, "%s has succeeded, but has closed no gate", o.label)
 		}

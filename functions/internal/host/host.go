@@ -115,6 +115,8 @@ type Host struct {
 	compactor      compactorWatch
 	// undeclaredDeleted is set once trigger.Service.DeleteUndeclared is done.
 	undeclaredDeleted atomic.Bool
+	// storageFlags name the table and the bucket on the command line.
+	storageFlags string
 	// claim verifies that the bucket belongs to the table. It is nil when a test supplies the stores.
 	claim func(context.Context) error
 }
@@ -132,6 +134,7 @@ func Open(c Config, out io.Writer) (*Host, error) {
 	counts := meter.New()
 	owner := stores.BucketOwner().With(counts.Meta(stores.Meta), counts.Blob(stores.Blob))
 	h := New(c, system.Deps{Meta: owner.Meta, Blob: owner.Blob, Gate: owner.Gate(), Presigner: stores.Blob, CacheBytes: CacheBytes}, out)
+	h.storageFlags = owner.CommandFlags()
 	h.claim = owner.Claim
 	return h, nil
 }

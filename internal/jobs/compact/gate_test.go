@@ -31,7 +31,7 @@ type gateFixture struct {
 func newGateFixture(t *testing.T) *gateFixture {
 	f := &gateFixture{fixture: newFixture(t)}
 	f.owner = &bucketowner.Stores{Meta: f.Records, Blob: f.Objects, Clock: f.Now, Table: "copy", Bucket: "shared"}
-	f.Must(f.owner.Gate().Suspend(t.Context(), "a restore is running"))
+	f.Must(f.owner.Gate().Suspend(t.Context(), "a restore is running", ""))
 	return f
 }
 
@@ -116,7 +116,7 @@ func TestClosedGatePostponesFiles(t *testing.T) {
 	f.work(2 * day)
 	files := append(f.fileKeys(kept), f.fileKeys(deleted)...)
 
-	f.Must(f.owner.Gate().Suspend(t.Context(), "a restore is running"))
+	f.Must(f.owner.Gate().Suspend(t.Context(), "a restore is running", ""))
 	f.Must(f.Topics.Delete(t.Context(), "deleted"))
 	for n := range 4 {
 		f.fill("kept", 200, 1000*(n+1))

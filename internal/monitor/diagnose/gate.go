@@ -46,11 +46,17 @@ func (f *GateFacts) Problem(scope record.Scope) *wire.Problem {
 		reason = ": " + f.Reason
 	}
 	switch waited := f.Now.Sub(f.Since); {
+	case f.Suspended:
+		p.Code, p.Severity = wire.ProblemGateClosed, wire.SeverityError
+		p.Cause = effect + "is closed" + reason + "."
+		p.Action = "If the restore is still running, wait: it opens the gate when it finishes. If it has stopped, resume it, " +
+			"or give it up with --cancel in place of --time or --table. Do not take over the bucket, which could delete objects that the restore needs."
 	case f.State == bucketowner.StateClosed:
 		p.Code, p.Severity = wire.ProblemGateClosed, wire.SeverityError
 		p.Cause = effect + "is closed" + reason + "." + f.Triggers.describe()
-		p.Action = "If this deployment is a copy, do not take over the bucket: that would delete messages of the original. " + f.isolationAdvice() +
-			"If it is the one that you use, stop every other deployment that has this bucket, and take over."
+		p.Action = "If this deployment is a copy, do not take over this bucket: that would delete messages of the original. " + f.isolationAdvice() +
+			"Give a lasting copy its own bucket: stop it, copy all objects into a new bucket, run spillway takeover with --bucket NEW, and start it with that bucket. " +
+			"Only if it is the original or replaces it, stop every other deployment that has this bucket, and take over with the command as shown."
 	case f.State == bucketowner.StateWaiting && waited > gateWaitLimit:
 		p.Code, p.Severity = wire.ProblemGateWaiting, wire.SeverityWarning
 		p.Cause = effect + "has been waiting for " + FormatDuration(waited) + reason + "."
@@ -163,7 +169,7 @@ func (m *GateMonitor) problems(ctx context.Context, scope record.Scope, withTrig
 		return nil
 	}
 	f := GateFacts{Status: m.Status(ctx), Now: m.clock.Millis(), HasOutboxes: m.hasOutboxes != nil && m.hasOutboxes()}
-	if withTriggers && f.State == bucketowner.StateClosed {
+	if withTriggers && f.State == bucketowner.StateClosed && !f.Suspended {
 		f.Triggers = m.externalTriggers(ctx, scope, f.Now)
 	}
 	if p := f.Problem(scope); p != nil {

@@ -75,6 +75,15 @@ func wantHidden(t *testing.T, text string, secrets ...string) {
 	}
 }
 
+func TestSuspendedGateShowsTheCommandThatResumes(t *testing.T) {
+	f := newGateFixture(t)
+	stores := bucketowner.Stores{Meta: f.Records, Blob: f.Objects, Clock: f.Now, Table: "live", Bucket: "bodies"}
+	f.Must(stores.Gate().Suspend(t.Context(), "a restore of stack S is unfinished", "spillway restore --stack S"))
+	text := wantProblem(t, f.monitor().Problems(t.Context(), ""), wire.ProblemGateClosed, "still running, wait", "--cancel", "$ spillway restore --stack S")
+	wantHidden(t, text, "spillway takeover")
+	wantHidden(t, wantProblem(t, f.monitor().Problems(t.Context(), "ours."), wire.ProblemGateClosed), "stack S")
+}
+
 func TestClosedGateNamesTheTriggersThatCallOutside(t *testing.T) {
 	f := newGateFixture(t)
 	f.addTrigger("orders", "billing", record.TriggerConfig{Function: "bill"})
@@ -91,7 +100,7 @@ func TestClosedGateNamesTheTriggersThatCallOutside(t *testing.T) {
 
 	text := wantProblem(t, f.monitor().Problems(t.Context(), ""), wire.ProblemGateClosed, "error: ", "belongs to table live, not to table copy.",
 		"still fire: news/http (SNS https), orders/billing (function), orders/crm (webhook), orders/export (command). If",
-		"spillway pause news http.", "$ spillway takeover --aws --table copy --bucket bodies")
+		"spillway pause news http.", "its own bucket", "$ spillway takeover --aws --table copy --bucket bodies")
 	wantHidden(t, text, "s3cr3t", "outbox")
 
 	withOutboxes := diagnose.NewGateMonitor(f.Diagnose, f.Now, func() bool { return true })

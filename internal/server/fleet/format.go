@@ -17,6 +17,8 @@ type Format struct {
 	Level record.FormatLevel
 	// Gate is nil if the storage has no bucket.
 	Gate *bucketowner.Status
+	// SignOfCopy is that of bucketowner.Gate, while the gate is unprotected.
+	SignOfCopy string
 }
 
 // ReadFormat returns the format of storage. It changes nothing.
@@ -37,7 +39,11 @@ func (s *Stores) readFormat(ctx context.Context) (Format, error) {
 		return Format{Level: level}, err
 	}
 	gate, err := s.Owner.Gate().Check(ctx)
-	return Format{Level: level, Gate: &gate}, err
+	format := Format{Level: level, Gate: &gate}
+	if err == nil && gate.State == bucketowner.StateUnprotected {
+		format.SignOfCopy, err = s.Owner.Gate().SignOfCopy(ctx)
+	}
+	return format, err
 }
 
 // needsOpenGate reports whether a raise to level is the one from which a bucket must have a chosen store.
@@ -124,7 +130,11 @@ func (s *Stores) adoptFormatLevel(ctx context.Context, logger *slog.Logger) erro
 	if err := level.CheckSupported(); err != nil {
 		return err
 	}
-	if step := rest.DescribeFormatLevel(level, s.DB != nil).Message; step != "" {
+	flags := ""
+	if s.Owner != nil {
+		flags = s.Owner.CommandFlags()
+	}
+	if step := rest.DescribeFormatLevel(level, s.DB != nil, flags).Message; step != "" {
 		logger.Warn(step)
 	}
 	return s.lockOutOlderPrograms(ctx, level)

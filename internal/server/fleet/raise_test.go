@@ -33,7 +33,7 @@ func TestRaiseToTheLevelOfTheGate(t *testing.T) {
 		"suspended": {
 			state: bucketowner.StateClosed, refusal: "a restore is running",
 			prepare: func(t *testing.T, own, _ *bucketowner.Gate) error {
-				return own.Suspend(t.Context(), "a restore is running")
+				return own.Suspend(t.Context(), "a restore is running", "")
 			},
 		},
 	} {

@@ -1,14 +1,18 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
+	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/lib/shell"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/s3blob"
@@ -56,18 +60,32 @@ func (s Storage) String() string {
 	return text
 }
 
-// Flags returns the flags that name the storage on the command line, without its password and the options in its URL.
+// Flags returns the flags with which a command opens the storage, quoted for a shell. They have no password.
 func (s Storage) Flags() string {
-	flags := []string{"--aws --table", s.Table}
-	if s.Postgres != "" {
-		flags = []string{"--postgres", postgres.PublicURL(s.Postgres)}
-	}
-	for _, flag := range [][2]string{
-		{"--postgres-schema", s.PostgresSchema}, {"--bucket", s.Bucket.Name}, {"--region", s.Bucket.Region}, {"--bucket-endpoint", s.Bucket.Endpoint},
-	} {
-		if flag[1] != "" {
-			flags = append(flags, flag[:]...)
+	var flags []string
+	add := func(name, value string) {
+		if value != "" {
+			flags = append(flags, name, shell.Quote(value))
 		}
+	}
+	if s.Postgres == "" {
+		add("--aws --table", s.Table)
+	} else {
+		add("--postgres", postgres.PublicURL(s.Postgres))
+	}
+	if file := s.PostgresPasswordFile; file != "" {
+		absolute, _ := filepath.Abs(file) // the command may be run in another folder
+		add("--postgres-password-file", cmp.Or(absolute, file))
+	}
+	add("--postgres-schema", s.PostgresSchema)
+	if s.PostgresAllowFsyncOff {
+		flags = append(flags, "--postgres-allow-fsync-off")
+	}
+	add("--bucket", s.Bucket.Name)
+	add("--region", s.Bucket.Region)
+	add("--bucket-endpoint", s.Bucket.Endpoint)
+	if s.Bucket.PathStyle != nil {
+		flags = append(flags, "--bucket-path-style="+strconv.FormatBool(*s.Bucket.PathStyle))
 	}
 	return strings.Join(flags, " ")
 }

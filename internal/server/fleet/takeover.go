@@ -18,6 +18,8 @@ type TakeoverOptions struct {
 	AllTopics bool
 	// AllowMissing accepts a copy of the bucket that lacks the bodies of some messages.
 	AllowMissing bool
+	// IgnoreRestore takes over although the restore of a stack has suspended deletions.
+	IgnoreRestore bool
 	// Approve, if not nil, is called before the first change. Unless it returns true, nothing is changed.
 	Approve func(*Takeover) (bool, error)
 	// Progress, if not nil, receives a description of each step that can take long.
@@ -47,8 +49,8 @@ type Takeover struct {
 // Servers may be running, unless the bucket is not the one that the database has recorded. It must then be a copy of that
 // bucket, and replaces it. The recorded bucket is not used.
 //
-// Errors are Conflict if the database cannot change to the bucket, and those of Open, of o.Approve, of Stores.RenewSegments and
-// of bucketowner.Gate.TakeOver.
+// Errors are Conflict if the database cannot change to the bucket or a restore has suspended deletions, and those of Open, of o.Approve,
+// of Stores.RenewSegments and of bucketowner.Gate.TakeOver.
 func TakeOver(ctx context.Context, storage Storage, o TakeoverOptions) (*Takeover, error) {
 	if o.Progress == nil {
 		o.Progress = func(string) {}
@@ -74,7 +76,11 @@ func TakeOver(ctx context.Context, storage Storage, o TakeoverOptions) (*Takeove
 	}
 	// A store that is already chosen takes over too. The new token excludes the snapshots that were taken until now.
 	gate := stores.gateAt(o.Clock)
-	if err := gate.TakeOver(ctx); err != nil {
+	takeOver := gate.TakeOverUnlessSuspended // a restore may have begun since the approval was requested
+	if o.IgnoreRestore {
+		takeOver = gate.TakeOver
+	}
+	if err := takeOver(ctx); err != nil {
 		return nil, unfinishedTakeover(err)
 	}
 	if err := awaitOpenGate(ctx, gate, storage.Bucket.Name, o); err != nil {
@@ -119,6 +125,9 @@ func prepareTakeover(ctx context.Context, storage Storage, o TakeoverOptions) (_
 	if stores.Owner != nil {
 		status, err := stores.gateAt(o.Clock).Check(ctx)
 		if err != nil {
+			return nil, false, err
+		}
+		if err := status.CheckTakeover(); err != nil && !o.IgnoreRestore {
 			return nil, false, err
 		}
 		t.Gate = &status

@@ -2,6 +2,7 @@ package fleet_test
 
 import (
 	"context"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // The original is at format level 1, as a deployment is that has not been raised.
@@ -73,5 +75,47 @@ func TestTakeoverProtectsATableAndHandsItsBucketToACopy(t *testing.T) {
 	must(err)
 	if len(found) != 1 || found[0].Repaired || !strings.Contains(notices, "the deletion gate is closed") {
 		t.Errorf("the repair of the old table finds %+v, and says: %s", found, notices)
+	}
+}
+
+func TestTakeoverRefusesDuringARestore(t *testing.T) {
+	const resume = "spillway restore --stack S"
+	storage := onAWS(fakeAWS(t))
+	stores, err := fleet.Open(t.Context(), storage, fleet.OpenOptions{Mode: fleet.ModeRepair})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stores.Close()
+	var waited time.Duration
+	approvals := 0
+	o := fleet.TakeoverOptions{
+		Clock: func() time.Time { return time.Now().Add(waited) },
+		Sleep: func(_ context.Context, d time.Duration) error { waited += d; return nil },
+		Approve: func(*fleet.Takeover) (bool, error) {
+			approvals++
+			return true, stores.Owner.Gate().Suspend(t.Context(), "a restore is unfinished", resume)
+		},
+	}
+	for _, when := range []string{"during the approval", "earlier"} {
+		if _, err := fleet.TakeOver(t.Context(), storage, o); !queue.Is(err, queue.KindConflict) || !strings.Contains(err.Error(), resume) || approvals != 1 {
+			t.Errorf("the restore began %s: got %v after %d approvals, want a Conflict with its command after one", when, err, approvals)
+		}
+	}
+	o.IgnoreRestore = true
+	if _, err := fleet.TakeOver(t.Context(), storage, o); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestFlagsCanBePasted(t *testing.T) {
+	storage := fleet.Storage{
+		Postgres: "postgres://app:s3cr3t@db/prod?sslmode=require", PostgresPassword: "s3cr3t", PostgresPasswordFile: "my pw", PostgresAllowFsyncOff: true,
+		Bucket: cloud.BucketConfig{Name: "bodies", Endpoint: "http://minio:9000", PathStyle: new(false)},
+	}
+	file, _ := filepath.Abs("my pw")
+	want := "--postgres 'postgres://app@db:5432/prod?sslmode=require' --postgres-password-file '" + file + "' --postgres-allow-fsync-off " +
+		"--bucket bodies --bucket-endpoint http://minio:9000 --bucket-path-style=false"
+	if got := storage.Flags(); got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -119,8 +119,9 @@ func TestDumpGetsItsOwnBucket(t *testing.T) {
 	// This process stands for a server that is not seen, because it does not lead.
 	unseen := c.open(loaded)
 	defer unseen.Close()
-	if got := c.takeOver(staging); got.PreviousBucket != c.original.Bucket.Name {
-		t.Errorf("got %+v, want the original's bucket as the previous one", got)
+	ahead := c.ahead
+	if got := c.takeOver(staging); got.PreviousBucket != c.original.Bucket.Name || got.Gate.Chosen != "" || c.ahead != ahead {
+		t.Errorf("got %+v after %v, want the original's bucket as the previous one, no chosen store and no wait", got, c.ahead-ahead)
 	}
 	wait.For(t, "the process with the previous bucket to refuse the database", func() bool { return unseen.DB.Ready() != nil })
 	assertRefused(t, loaded, "its message bodies are in bucket "+c.spare.Name)

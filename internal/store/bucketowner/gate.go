@@ -71,7 +71,10 @@ type Status struct {
 	// Since is when the store first saw this state. Until is when StateWaiting ends, or 0 if that is not known yet.
 	Since queue.Millis `json:"since,omitempty"`
 	Until queue.Millis `json:"until,omitempty"`
-	// Command is the command with which this store takes over. It is set for StateWaiting and StateClosed, and has no secret.
+	// Suspended means that a restore has closed the gate, and will open it when it finishes.
+	Suspended bool `json:"suspended,omitempty"`
+	// Command is the command with which this store takes over, or which resumes the restore if Suspended is set. It is set for
+	// StateWaiting and StateClosed, and has no secret.
 	Command string `json:"command,omitempty"`
 }
 
@@ -85,10 +88,15 @@ func (s *Status) IsChosenTable(name string) bool {
 
 // Advice says why a store does not delete, and what to do about it.
 func (s *Status) Advice() string {
-	if s.State == StateWaiting {
+	switch {
+	case s.State == StateWaiting:
 		return "the deletion gate is not open yet, because " + s.Reason
+	case s.Suspended:
+		return fmt.Sprintf("the deletion gate is closed, because %s; it opens when the restore finishes; "+
+			"if the restore has stopped, give it up with --cancel in place of --time or --table, or resume it: %s", s.Reason, s.Command)
 	}
-	return fmt.Sprintf("the deletion gate is closed, because %s; if this is the store that you use, run: %s", s.Reason, s.Command)
+	return fmt.Sprintf("the deletion gate is closed, because %s; a copy must not take over this bucket, and needs its own if it is to last; "+
+		"only if this store is the original or replaces it, run: %s", s.Reason, s.Command)
 }
 
 // Log writes the status to a log, unless it is StateUnprotected, which the advice to raise the format level covers.
@@ -179,16 +187,22 @@ func (v *view) isNew() bool {
 // isChosen reports whether the store is the chosen one, or may be its successor after a restart or a failover.
 func (g *Gate) isChosen(v *view) bool {
 	t := v.latest
-	return t != nil && t.Closed == "" && t.Identity.Name == g.stores.Identity.Name && v.ledger.knows(t.ID)
+	return t != nil && t.Closed == "" && !g.isForeign(t) && t.Identity.Name == g.stores.Identity.Name && v.ledger.knows(t.ID)
 }
+
+// isForeign reports whether a token was copied from another bucket. It opens no gate in this one.
+func (g *Gate) isForeign(t *token) bool { return t.Bucket != "" && t.Bucket != g.stores.Bucket }
+
+// isUnusedCopy reports whether the bucket is a copy in which no store has published a token, so that none has deleted from it.
+func (g *Gate) isUnusedCopy(v *view) bool { return len(v.listed) == 1 && g.isForeign(v.latest) }
 
 func (g *Gate) statusOf(v *view) Status {
 	s := g.judge(v)
-	if v.latest != nil && v.latest.Closed == "" {
+	if v.latest != nil && v.latest.Closed == "" && !g.isUnusedCopy(v) {
 		s.Chosen = v.latest.Store
 	}
-	if !s.Deletes() {
-		s.Command = g.stores.takeOverCommand()
+	if !s.Deletes() && !s.Suspended {
+		s.Command = "spillway takeover " + g.stores.CommandFlags()
 	}
 	s.Since = g.stores.Clock.Millis()
 	if stored := v.ledger.Status; stored.State == s.State {
@@ -210,7 +224,9 @@ func (g *Gate) judge(v *view) Status {
 	case t == nil:
 		return closed("bucket %s has lost the object that names the chosen store", p.Bucket)
 	case t.Closed != "":
-		return closed("%s", t.Closed)
+		return Status{State: StateClosed, Reason: t.Closed, Suspended: t.Resume != "", Command: t.Resume}
+	case g.isForeign(t):
+		return closed("bucket %s is a copy of bucket %s, and has not been taken over since it was copied", p.Bucket, t.Bucket)
 	case t.Identity.Name != p.Identity.Name && t.Store != p.displayName():
 		return closed("bucket %s belongs to %s, not to %s", p.Bucket, t.Store, p.displayName())
 	case !g.isChosen(v):
@@ -235,8 +251,9 @@ func (p *Stores) displayName() string {
 	return kind + " " + name
 }
 
-func (p *Stores) takeOverCommand() string {
-	return "spillway takeover " + cmp.Or(p.Flags, "--aws --table "+p.Table+" --bucket "+p.Bucket)
+// CommandFlags returns the flags that name both stores on the command line.
+func (p *Stores) CommandFlags() string {
+	return cmp.Or(p.Flags, "--aws --table "+p.Table+" --bucket "+p.Bucket)
 }
 
 // elapsed reports whether d has passed since a stored time. A time in the future comes from a wrong clock, and must not stop the gate.

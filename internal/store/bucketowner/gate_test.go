@@ -164,7 +164,8 @@ func TestCopyWithAnotherNameNeverDeletes(t *testing.T) {
 		wantMinutes(t, s.runFor(2*time.Hour, c, s), 0, 120)
 		status := c.wantReported(closed)
 		const want = "the deletion gate is closed, because bucket shared belongs to table live, not to table staging; " +
-			"if this is the store that you use, run: spillway takeover --aws --table staging --bucket shared"
+			"a copy must not take over this bucket, and needs its own if it is to last; " +
+			"only if this store is the original or replaces it, run: spillway takeover --aws --table staging --bucket shared"
 		if status.Advice() != want || status.Chosen != "table live" {
 			t.Errorf("%+v, want the advice: %s", status, want)
 		}
@@ -278,13 +279,84 @@ func TestTakeOverWaitsForRunningDeletions(t *testing.T) {
 func TestSuspendClosesEveryGate(t *testing.T) {
 	s := live(t)
 	c := s.copyAs("restored", "first")
-	s.Must(c.gate.Suspend(t.Context(), "a restore is running"))
+	s.Must(c.gate.Suspend(t.Context(), "a restore is running", ""))
 	wantMinutes(t, s.runFor(time.Hour, s, c), 0, 0)
 	if status := s.wantReported(closed); status.Reason != "a restore is running" || status.Chosen != "" {
 		t.Errorf("%+v", status)
 	}
 	s.Must(c.gate.TakeOver(t.Context()))
 	c.wantReported(open) // no deletion can be running any more
+}
+
+func TestSuspendedGateAdvisesToResumeTheRestore(t *testing.T) {
+	const resume = "spillway restore --stack S --table restored"
+	s := live(t)
+	s.Must(s.gate.Suspend(t.Context(), "a restore is unfinished", resume+" --allow-missing"))
+	s.Must(s.gate.Suspend(t.Context(), "a restore is unfinished", resume))
+	status := s.wantReported(closed)
+	if advice := status.Advice(); !status.Suspended || !strings.HasSuffix(advice, resume) || strings.Contains(advice, "takeover") {
+		t.Errorf("got %+v with the advice %q", status, advice)
+	}
+	if err := s.gate.TakeOverUnlessSuspended(t.Context()); !queue.Is(err, queue.KindConflict) || !strings.Contains(err.Error(), "--cancel") {
+		t.Errorf("got %v, want a Conflict that names --cancel", err)
+	}
+	s.want(closed)
+	s.Must(s.gate.TakeOver(t.Context()))
+	s.Must(s.gate.TakeOverUnlessSuspended(t.Context()))
+}
+
+func TestRepeatedTakeOverWaitsOnlyForTheRest(t *testing.T) {
+	c := live(t).copyAs("restored", "first")
+	c.Must(c.gate.TakeOver(t.Context()))
+	until := c.want(waiting).Until
+	c.Advance(bucketowner.DrainTime / 2)
+	c.Must(c.gate.TakeOver(t.Context()))
+	if got := c.want(waiting).Until; got != until {
+		t.Errorf("the gate opens at %v, want %v", got, until)
+	}
+}
+
+func TestTakeOverOfACopiedBucketWaitsOnlyIfItIsInUse(t *testing.T) {
+	s := newFixture(t).deploy(record.FormatDeletionGate)
+	database := func(name, bucket string) *site {
+		c := s.copyAs("", "first")
+		c.owner.Database, c.owner.Bucket = name, bucket // the same objects under another name stand for a copy
+		c.gate = c.owner.Gate()
+		return c
+	}
+	s = database("live", "shared")
+	s.runFor(time.Hour, s)
+	wantMinutes(t, s.runFor(time.Hour, database("live", "copy")), 0)
+
+	first, second := database("first", "copy"), database("second", "copy")
+	if status := first.want(closed); status.Chosen != "" {
+		t.Errorf("got %+v, want no chosen store", status)
+	}
+	s.Must(first.gate.TakeOver(t.Context()))
+	first.want(open)
+	s.Must(second.gate.TakeOver(t.Context()))
+	second.want(waiting)
+
+	// The token of another bucket has been copied on top of those of this one.
+	third := database("third", "other")
+	s.Must(third.gate.TakeOver(t.Context()))
+	third.want(waiting)
+}
+
+func TestSignOfCopy(t *testing.T) {
+	s := newFixture(t).deploy(record.FormatDeletionGate - 1)
+	want := func(s *site, part string) {
+		t.Helper()
+		if got, err := s.gate.SignOfCopy(t.Context()); err != nil || !strings.Contains(got, part) || (got == "") != (part == "") {
+			t.Errorf("got %q (error %v), want %q", got, err, part)
+		}
+	}
+	want(s, "of this version")
+	s.runFor(time.Hour, s)
+	want(s, "")
+	want(s.copyAs("staging", "first"), "restored or copied")
+	s.Advance(2 * bucketowner.RotationInterval)
+	want(s, "lately")
 }
 
 // watchedDeletes calls a function instead of deleting.
@@ -307,7 +379,7 @@ func TestDeletionEndsWithinDrainTime(t *testing.T) {
 		guarded := s.owner.Gate().Guard(watchedDeletes{s.owner.Blob, func(ctx context.Context, keys int) {
 			deadline, _ := ctx.Deadline()
 			left, deleted = append(left, time.Until(deadline)), deleted+keys
-			s.Must(c.gate.Suspend(ctx, "a restore is running"))
+			s.Must(c.gate.Suspend(ctx, "a restore is running", ""))
 			s.Advance(10 * time.Second)
 		}})
 		err := guarded.Delete(t.Context(), slices.Repeat([]string{"batches/a"}, 1000)...)

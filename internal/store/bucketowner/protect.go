@@ -19,3 +19,19 @@ func (g *Gate) Protect(ctx context.Context) (Status, error) {
 	}
 	return g.Check(ctx) // a published token may not be the latest: see publish
 }
+
+// SignOfCopy returns a clause with evidence that the store is a copy, or "" if it has none. It reads who has last called Maintain,
+// so a copy with running servers has none, and an original whose servers are stopped has some.
+func (g *Gate) SignOfCopy(ctx context.Context) (string, error) {
+	switch l, err := readLedger(ctx, g.stores.Meta); {
+	case err != nil:
+		return "", err
+	case l.CheckedAt == 0:
+		return "no server or compactor of this version has run on it", nil
+	case l.CheckedBy.Name != g.stores.Identity.Name:
+		return "it was restored or copied, and no server or compactor has run on it since", nil
+	case g.elapsed(l.CheckedAt, 2*RotationInterval):
+		return "no server or compactor has run on it lately", nil
+	}
+	return "", nil
+}

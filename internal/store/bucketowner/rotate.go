@@ -97,7 +97,7 @@ func (g *Gate) rotate(ctx context.Context, v *view) error {
 // which of them is the copy. A store that is merely old is not displaced, and so cannot close the gate of the original.
 func (g *Gate) isDisplaced(v *view) bool {
 	l, t := v.ledger, v.latest
-	if t == nil || t.Closed != "" || t.Identity.Name != g.stores.Identity.Name {
+	if t == nil || t.Closed != "" || g.isForeign(t) || t.Identity.Name != g.stores.Identity.Name {
 		return false
 	}
 	if t.Choice != l.Choice && !l.knows(t.Choice) { // a takeover may have stopped between its token and storing the choice

@@ -2,6 +2,7 @@ package bucketowner
 
 import (
 	"context"
+	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -13,15 +14,37 @@ func (g *Gate) TakeOver(ctx context.Context) error {
 	return g.replaceToken(ctx, func(ctx context.Context, v *view) error { return g.choose(ctx, v, v.began) }, g.isChosen)
 }
 
+// TakeOverUnlessSuspended is like TakeOver, but returns the error of Status.CheckTakeover while a restore is unfinished.
+func (g *Gate) TakeOverUnlessSuspended(ctx context.Context) error {
+	return g.replaceToken(ctx, func(ctx context.Context, v *view) error {
+		status := g.judge(v)
+		if err := status.CheckTakeover(); err != nil {
+			return err
+		}
+		return g.choose(ctx, v, v.began)
+	}, g.isChosen)
+}
+
+// CheckTakeover returns Conflict if a takeover would let a store delete the objects that an unfinished restore needs.
+func (s *Status) CheckTakeover() error {
+	if !s.Suspended {
+		return nil
+	}
+	return &queue.Error{
+		Op: "take over", Kind: queue.KindConflict,
+		Message: "a takeover could delete objects that the restored table needs, so use --ignore-restore only if the stack no longer exists: " + s.Advice(),
+	}
+}
+
 // Suspend closes the gates of all stores of the bucket, until one of them takes over. Running deletions end within DrainTime.
-// reason is a clause that users see. Suspend may be repeated.
-func (g *Gate) Suspend(ctx context.Context, reason string) error {
-	isSuspended := func(v *view) bool { return v.latest != nil && v.latest.Closed == reason }
+// reason is a clause that users see, and resume is the command that resumes the restore, if there is one. Suspend may be repeated.
+func (g *Gate) Suspend(ctx context.Context, reason, resume string) error {
+	isSuspended := func(v *view) bool { return v.latest != nil && v.latest.Closed == reason && v.latest.Resume == resume }
 	return g.replaceToken(ctx, func(ctx context.Context, v *view) error {
 		if isSuspended(v) {
 			return nil
 		}
-		return g.publish(ctx, v, &token{Closed: reason})
+		return g.publish(ctx, v, &token{Closed: reason, Resume: resume})
 	}, isSuspended)
 }
 
@@ -42,14 +65,7 @@ func (g *Gate) replaceToken(ctx context.Context, step func(context.Context, *vie
 
 // choose publishes a token that no other store knows. takenOverAt is 0 unless this is a takeover.
 func (g *Gate) choose(ctx context.Context, v *view, takenOverAt queue.Millis) error {
-	t := &token{Identity: g.stores.Identity, Store: g.stores.displayName(), TakenOverAt: takenOverAt}
-	if current := g.judge(v); v.latest != nil && !current.Deletes() {
-		wait := DrainTime
-		if v.latest.Closed != "" {
-			wait -= max(g.stores.Clock.Millis().Sub(v.latest.At), 0)
-		}
-		t.WaitMillis = max(wait, 0).Milliseconds()
-	}
+	t := &token{Identity: g.stores.Identity, Store: g.stores.displayName(), TakenOverAt: takenOverAt, WaitMillis: g.drainTime(v).Milliseconds()}
 	l := v.ledger
 	if !v.isNew() || l.next() == "" { // the servers of a new deployment all publish the same token
 		g.addToken(l)
@@ -63,4 +79,18 @@ func (g *Gate) choose(ctx context.Context, v *view, takenOverAt queue.Millis) er
 	}
 	g.addToken(l)
 	return nil
+}
+
+// drainTime returns for how long the deletions of other stores may still be running.
+func (g *Gate) drainTime(v *view) time.Duration {
+	t, current, now := v.latest, g.judge(v), g.stores.Clock.Millis()
+	switch {
+	case t == nil || current.Deletes() || g.isUnusedCopy(v):
+		return 0
+	case t.Closed != "":
+		return max(DrainTime-max(now.Sub(t.At), 0), 0)
+	case t.ID == t.Choice && current.Until != 0: // a repeated takeover
+		return min(max(current.Until.Sub(now), 0), DrainTime)
+	}
+	return DrainTime
 }

@@ -24,6 +24,8 @@ type token struct {
 	// Identity is that of the publishing store, and Store is its name for users.
 	Identity Identity `json:"identity,omitzero"`
 	Store    string   `json:"store,omitempty"`
+	// Bucket is the bucket in which a database has published the token. Only a takeover changes the bucket of a database.
+	Bucket string `json:"bucket,omitempty"`
 	// Probation is set in the first token of a new run, and keeps the gate from opening until the next token.
 	Probation bool `json:"probation,omitempty"`
 	// Forks has the IDs of the last tokens since the takeover that another run has succeeded.
@@ -33,6 +35,8 @@ type token struct {
 	WaitMillis int64        `json:"wait_ms,omitempty"`
 	// Closed, if not empty, is the reason why no store may delete.
 	Closed string `json:"closed,omitempty"`
+	// Resume is the command that resumes the restore which has set Closed.
+	Resume string `json:"resume,omitempty"`
 
 	generation int64
 }
@@ -122,6 +126,9 @@ func (g *Gate) publish(ctx context.Context, v *view, t *token) error {
 	t.generation, t.At = 1, g.stores.Clock.Millis()
 	if v.latest != nil {
 		t.generation = v.latest.generation + 1
+	}
+	if g.stores.Database != "" && t.Closed == "" {
+		t.Bucket = g.stores.Bucket
 	}
 	data, err := json.Marshal(t)
 	if err != nil {

@@ -38,15 +38,6 @@ func Describe(url string) string {
 	return describe(config.ConnConfig)
 }
 
-// PublicURL returns a URL with the user, the hosts and the database of url, but without its password and options.
-func PublicURL(url string) string {
-	config, err := parse(url, "")
-	if err != nil {
-		return "URL"
-	}
-	return "postgres://" + config.ConnConfig.User + "@" + describe(config.ConnConfig)
-}
-
 func describe(config *pgx.ConnConfig) string {
 	addresses := []string{net.JoinHostPort(config.Host, strconv.Itoa(int(config.Port)))}
 	for _, host := range config.Fallbacks {

@@ -26,7 +26,7 @@ func (s *server) getOverview(c *requestContext) error {
 	if s.Problems != nil && q.Cursor == "" {
 		page.Problems = append(page.Problems, s.serverProblems(c, q.Scope, q.Topic)...)
 	}
-	if q.Cursor == "" && q.Topic == "" {
+	if q.Cursor == "" { // the gate concerns every topic
 		page.Problems = append(page.Problems, s.Gate.Problems(c.Context(), q.Scope)...)
 	}
 	for i := range page.Rows {

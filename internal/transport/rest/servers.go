@@ -17,8 +17,9 @@ type Cluster interface {
 	ID() string
 	// SoleOwner returns the ID of the server that owns a topic, or "".
 	SoleOwner(m *catalog.Map) string
-	// List returns the servers with the segments of all busy topics. The caller adds the messages of the states.
-	List(ctx context.Context) (wire.ServerList, error)
+	// List returns the servers with the segments of all busy topics. The caller adds the messages of the states. storageFlags is for
+	// DescribeFormatLevel.
+	List(ctx context.Context, storageFlags string) (wire.ServerList, error)
 }
 
 func (s *server) listServers(c *requestContext) error {
@@ -26,10 +27,14 @@ func (s *server) listServers(c *requestContext) error {
 	if err != nil {
 		return err
 	}
+	flags := s.StorageFlags
+	if c.scope() != "" { // such a caller must not learn the names of the stores
+		flags = ""
+	}
 	var list wire.ServerList
 	switch {
 	case s.Cluster != nil:
-		if list, err = s.Cluster.List(c.Context()); err != nil {
+		if list, err = s.Cluster.List(c.Context(), flags); err != nil {
 			return err
 		}
 	case s.IAM:
@@ -37,7 +42,7 @@ func (s *server) listServers(c *requestContext) error {
 		if err != nil {
 			return err
 		}
-		list.FormatLevel = DescribeFormatLevel(level, false)
+		list.FormatLevel = DescribeFormatLevel(level, false, flags)
 		list.Ownership.State = wire.OwnershipLambda
 	default:
 		list.Ownership.State = wire.OwnershipEmbedded
@@ -68,11 +73,14 @@ func (s *server) listServers(c *requestContext) error {
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
-// DescribeFormatLevel returns the API's description of shared storage that has a level, on PostgreSQL or else on AWS.
-func DescribeFormatLevel(level record.FormatLevel, postgres bool) wire.FormatLevel {
+// DescribeFormatLevel returns the API's description of shared storage that has a level, on PostgreSQL or else on AWS. flags name
+// the storage in the command that raises the level. If they are empty, the command has placeholders.
+func DescribeFormatLevel(level record.FormatLevel, postgres bool, flags string) wire.FormatLevel {
 	message := level.RemainingStep() // ends with the command
 	switch {
 	case message == "":
+	case flags != "":
+		message += " " + flags
 	case postgres:
 		message += " --postgres URL"
 	default:

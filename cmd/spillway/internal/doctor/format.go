@@ -1,6 +1,10 @@
 package doctor
 
-import "github.com/spillway-mq/spillway/internal/store/meta/record"
+import (
+	"cmp"
+
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+)
 
 // checkFormatLevel takes the flags that select the storage, and the effect of a level below the latest.
 func checkFormatLevel(c check, level record.FormatLevel, flags, effect string) Finding {
@@ -15,12 +19,16 @@ func checkFormatLevel(c check, level record.FormatLevel, flags, effect string) F
 
 const featuresOff = "the features of the higher levels are off"
 
-func checkDatabaseFormatLevel(c check, level record.FormatLevel) Finding {
+func (f *PostgresFacts) checkFormatLevel(c check, level record.FormatLevel) Finding {
 	effect := featuresOff
 	if level < record.FormatFailover {
 		effect += ", and readers can skip messages after a failover to an asynchronous standby"
 	}
-	return checkFormatLevel(c, level, "--postgres URL", effect)
+	flags := "--postgres URL"
+	if f.Gate != nil {
+		flags = cmp.Or(f.Gate.Value.Flags, flags+" --bucket "+f.Bodies.Value.Bucket)
+	}
+	return checkFormatLevel(c, level, flags, effect)
 }
 
 func checkTableFormatLevel(f *Facts) Finding {
@@ -28,5 +36,5 @@ func checkTableFormatLevel(f *Facts) Finding {
 	if failure := f.FormatLevel.Failure; failure != nil {
 		return c.unchecked(failure, "dynamodb:GetItem and dynamodb:Query", "")
 	}
-	return checkFormatLevel(c, f.FormatLevel.Value, "--aws --table NAME --bucket NAME", featuresOff)
+	return checkFormatLevel(c, f.FormatLevel.Value, cmp.Or(f.Gate.Value.Flags, "--aws --table NAME --bucket NAME"), featuresOff)
 }

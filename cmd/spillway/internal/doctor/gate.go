@@ -3,6 +3,7 @@ package doctor
 import (
 	"cmp"
 	"context"
+	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
@@ -34,11 +35,10 @@ func ReadGate(ctx context.Context, stores *bucketowner.Stores) (Gate, error) {
 		return Gate{}, err
 	}
 	facts := diagnose.GateFacts{Status: status, Now: queue.MillisOf(time.Now())}
-	if status.State == bucketowner.StateClosed {
+	if status.State == bucketowner.StateClosed && !status.Suspended {
 		facts.Triggers = system.New(system.Deps{Meta: overlaymeta.New(stores.Meta), Blob: stores.Blob}).Diagnose.ExternalTriggers(ctx, "")
 	}
-	flags := cmp.Or(stores.Flags, "--aws --table "+stores.Table+" --bucket "+stores.Bucket)
-	return Gate{State: status.State, Reason: status.Reason, Problem: facts.Problem(""), Flags: flags}, nil
+	return Gate{State: status.State, Reason: status.Reason, Problem: facts.Problem(""), Flags: stores.CommandFlags()}, nil
 }
 
 func checkGate(c check, g Gate) Finding {
@@ -85,7 +85,9 @@ func checkTableGate(f *Facts) []Finding {
 // gate's entry in the server's problems, or nil. Storage without a bucket has no finding, and neither has an older server.
 func ExamineReportedGate(l *Checklist, problem *wire.Problem) []Finding {
 	list := l.Servers.Value
-	g := Gate{State: bucketowner.State(list.DeletionGate), Problem: problem, Flags: "with the storage flags of the servers"}
+	g := Gate{State: bucketowner.State(list.DeletionGate), Problem: problem}
+	_, flags, _ := strings.Cut(list.FormatLevel.Message, record.FormatLatest.RaiseAdvice()+" ")
+	g.Flags = cmp.Or(flags, "with the storage flags of the servers")
 	switch {
 	case g.State == "" && problem == nil:
 		return nil

@@ -127,7 +127,7 @@ func ExaminePostgres(f *PostgresFacts) []Finding {
 		if f.KnownSchema() {
 			out = append(out,
 				examine(check{"schema.restore", ""}, f.Restoring, checkRestore),
-				examine(check{"format_level", ""}, f.FormatLevel, checkDatabaseFormatLevel),
+				examine(check{"format_level", ""}, f.FormatLevel, f.checkFormatLevel),
 				examine(check{"bodies", ""}, f.Bodies, checkBodies),
 				examine(check{"leader", ""}, f.Leader, checkLeader),
 			)

@@ -256,7 +256,7 @@ func (p program) testBucket(t *testing.T, bucket servers.Bucket) {
 	stores, err := fleet.Open(t.Context(), storage, fleet.OpenOptions{Mode: fleet.ModeServe})
 	check(t, err)
 	defer stores.Close()
-	check(t, stores.Owner.Gate().Suspend(t.Context(), "a restore is running"))
+	check(t, stores.Owner.Gate().Suspend(t.Context(), "a restore is running", ""))
 	if gate := p.expect(t, problems{standby: warn, "bucket.gate": fail}, database, flags...)["bucket.gate"]; !strings.Contains(gate, "a restore is running") {
 		t.Errorf("a closed gate: %q", gate)
 	}

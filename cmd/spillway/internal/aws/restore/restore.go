@@ -134,7 +134,7 @@ func (r *run) prepare(ctx context.Context) error {
 		return err
 	}
 	r.Progress("suspending deletions, and waiting for those that are running")
-	if err := r.gateOf(r.oldStores).Suspend(ctx, "a restore of stack "+j.Stack+" is unfinished; resume or cancel it with spillway restore"); err != nil {
+	if err := r.gateOf(r.oldStores).Suspend(ctx, "a restore of stack "+j.Stack+" is unfinished", j.Commands.Resume); err != nil {
 		return err
 	}
 	if err := r.Sleep(ctx, bucketowner.DrainTime); err != nil {

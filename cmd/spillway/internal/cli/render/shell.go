@@ -2,18 +2,12 @@ package render
 
 import (
 	"strings"
+
+	"github.com/spillway-mq/spillway/internal/lib/shell"
 )
 
 // ShellQuote quotes s for a POSIX shell, if necessary.
-func ShellQuote(s string) string {
-	plain := s != "" && strings.IndexFunc(s, func(r rune) bool {
-		return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:@%+=,", r)
-	}) < 0
-	if plain {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
-}
+func ShellQuote(s string) string { return shell.Quote(s) }
 
 // CommandOn returns a command line for a topic and an optional subscription. A name may begin with "-", and then has to
 // follow "--".

@@ -80,7 +80,7 @@ PostgreSQL or AWS can keep running.`,
 	fs := c.Flags()
 	fs.StringVar(&f.target.Dir, "data", "./spillway-data", "data `folder` (or "+app.EnvData+")")
 	fs.IntVar(&f.raise, "raise", 0, "raise the format level to this `level`")
-	fs.BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
+	fs.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
 	f.storage.registerPostgres(fs)
 	f.storage.registerAWS(fs, "use a DynamoDB table and an S3 bucket instead of a folder")
 	return c
@@ -100,11 +100,11 @@ func formatLevel(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 	}
 	out := formatLevelResult{Storage: f.target.where(), Level: format.Level, Supported: record.FormatLatest, DeletionGate: format.Gate}
 	return c.PrintResult(env.Stdout, out, func() string {
-		text := fmt.Sprintf("%s has format level %d; this version supports up to level %d\n", out.Storage, out.Level, out.Supported)
-		if format.Gate != nil {
-			text += describeGate(format.Gate, f.target.Shared.Bucket.Name) + "\n"
+		level := fmt.Sprintf("format level %d; this version supports up to level %d\n", out.Level, out.Supported)
+		if format.Gate == nil {
+			return out.Storage + " has " + level
 		}
-		return text
+		return out.Storage + " have " + level + describeGate(format.Gate, f.target.Shared.Bucket.Name) + "\n"
 	})
 }
 
@@ -164,6 +164,9 @@ func confirmRaise(ctx context.Context, env *app.Env, f *formatLevelFlags, curren
 		effect += "; afterwards " + choice
 		if f.yes {
 			env.Notify("%s", choice)
+		}
+		if current.SignOfCopy != "" {
+			env.Warn(fmt.Sprintf("%s may be a copy: %s; if you raise a copy by mistake, run spillway takeover on the original at once", store, current.SignOfCopy))
 		}
 	}
 	if f.yes {

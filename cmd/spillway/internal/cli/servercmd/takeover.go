@@ -51,11 +51,11 @@ First, SQS queues and SNS topics continue in new segments, so that no new messag
 and it is all that happens on PostgreSQL without a bucket.
 
 The command opens the storage directly, and servers can keep running. It can take a minute, and can be repeated if it
-is interrupted.
+is interrupted. It refuses while "spillway restore --stack" is unfinished: resume or cancel that instead.
 
-To give a copy of a database its own bucket, copy all objects of the original bucket, and name the new one with
---bucket. The original bucket is not touched. For this, the servers of the copied database must be stopped, and the new
-bucket must have the bodies of all its messages.
+To give a copy its own bucket, stop its servers, copy all objects of the original bucket, and name the new one with
+--bucket. The original bucket is not touched. For a database, the command verifies that no server is running, and that
+the new bucket has the bodies of all its messages.
 
 The exit code is 6 if a damaged topic could not be given new segments.`,
 		Example: `  spillway takeover --postgres postgres://spillway@db.internal/restored --bucket bodies
@@ -79,6 +79,7 @@ The exit code is 6 if a damaged topic could not be given new segments.`,
 	fs := c.Flags()
 	fs.BoolVar(&f.options.AllTopics, "new-segments", false, "let all topics continue in new segments, and not only SQS queues and SNS topics")
 	fs.BoolVar(&f.options.AllowMissing, "allow-missing", false, "accept a copy of the bucket that lacks the bodies of some messages")
+	fs.BoolVar(&f.options.IgnoreRestore, "ignore-restore", false, "take over despite an unfinished restore of a stack; only if that stack no longer exists")
 	fs.BoolVar(&f.dryRun, "dry-run", false, "print what would happen, and change nothing")
 	fs.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
 	f.storage.registerPostgres(fs)
@@ -96,19 +97,25 @@ func takeOver(ctx context.Context, env *app.Env, storage fleet.Storage, f *takeo
 	}
 	bucket, o := storage.Bucket.Name, f.options
 	o.Progress = func(step string) { env.Notify("%s", step) }
+	approved := false
 	o.Approve = func(t *fleet.Takeover) (bool, error) {
 		for _, line := range takeoverNotices(t, bucket) {
 			env.Notify("%s", render.Printable(line))
 		}
 		// New segments alone lose nothing.
-		if f.dryRun || f.yes || !changesChoice(t) {
-			return !f.dryRun, nil
+		if !f.dryRun && !f.yes && changesChoice(t) {
+			if err := env.Confirm(ctx, takeoverEffect(t, bucket, o.AllTopics)); err != nil {
+				return false, err
+			}
 		}
-		err := env.Confirm(ctx, takeoverEffect(t, bucket, o.AllTopics))
-		return err == nil, err
+		approved = !f.dryRun
+		return approved, nil
 	}
 	t, err := fleet.TakeOver(ctx, storage, o)
 	if err != nil {
+		if approved && ctx.Err() != nil { // only "interrupted" is printed in place of err
+			env.Notify("the takeover may be unfinished: run the same command again")
+		}
 		return err
 	}
 
@@ -155,7 +162,9 @@ func takeoverNotices(t *fleet.Takeover, bucket string) []string {
 		return []string{t.Store + " is already the chosen store of bucket " + bucket}
 	}
 	lines := []string{"bucket " + bucket + " has no chosen store"}
-	if t.Gate.Chosen != "" {
+	if t.Gate.Chosen == t.Store && t.Gate.State == bucketowner.StateClosed {
+		lines[0] = "bucket " + bucket + " was last used by another state of " + t.Store + ", such as the one before a restore"
+	} else if t.Gate.Chosen != "" {
 		lines[0] = "the chosen store of bucket " + bucket + " is " + t.Gate.Chosen
 	}
 	if t.Gate.Reason != "" {
@@ -188,6 +197,9 @@ func takeoverEffect(t *fleet.Takeover, bucket string, allTopics bool) string {
 
 func takeoverText(t *fleet.Takeover, bucket string) string {
 	text := "opened new segments for " + render.Plural(uint64(t.Renewed.Topics), "topic") + "\n"
+	if t.Renewed.Topics == 0 {
+		text = "opened no new segments\n"
+	}
 	if changesChoice(t) {
 		text += t.Store + " has taken over bucket " + bucket + "\n"
 	}

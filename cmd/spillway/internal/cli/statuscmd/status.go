@@ -56,8 +56,8 @@ func StatusCommand(env *app.Env) *cobra.Command {
 	c.Long = `Without arguments, list all subscriptions with their problems, worst first. WAITING counts the messages that wait for a
 retry. The rows come from the server's cache, and CHECKED gives their age. With --output json, the result is the list of
 topics by name, and each topic that the server has checked has its rows in "subscriptions". Problems of the server
-follow on standard error: its certificate, a full disk, outboxes, messages lost in a failover, and a format level that has
-yet to be raised.
+follow on standard error: its certificate, a full disk, outboxes, messages lost in a failover, a closed deletion gate,
+and a format level that has yet to be raised.
 
 With a topic or an SQS queue, show the problems of its subscriptions and what to do about them, then each subscription's
 message counts, then a summary of the topic. With a subscription too, show that subscription's problems, oldest unfinished
@@ -66,9 +66,10 @@ message, counts, main settings and consumers. "topic show" and "subscription sho
 
 The exit code is 0 even if there are problems. With --fail-on, it is 7 if there is a problem of at least that severity,
 and otherwise 5 if some subscriptions could not be checked. Rows that --filter or --search omit do not count.
-Problems of the server count whatever those flags select. With a topic, only those of the disk and the topic's leftover
-settings do; with a subscription, only those of the disk. Notices, which name the attributes of SQS queues and SNS topics
-that have no effect, never count. Nor do explanations, such as a backoff or a pause: they have the severity info
+Problems of the server count whatever those flags select. With a topic, only those of the disk, the deletion gate and the
+topic's leftover settings do; with a subscription, only those of the disk.
+Notices, which name the attributes of SQS queues and SNS topics that have no effect, never count.
+Nor do explanations, such as a backoff or a pause: they have the severity info
 until messages take longer than the subscription's --max-latency.`
 	c.Example = `  spillway status
   spillway status --filter problems --sort oldest_age
