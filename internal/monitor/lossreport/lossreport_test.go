@@ -186,12 +186,16 @@ func TestLostDelayedMessagesAreToldFromFinishedOnes(t *testing.T) {
 func TestTwoFailoversLoseTheSameIDAndTheFirstReport(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		d := deploy(t, record.FormatFailover, "orders")
+		var lost produce.Run
 		for _, standby := range []*memmeta.Store{d.records.Clone(), d.records.Clone()} {
-			d.send(0, "orders", plain)
+			lost = d.send(0, "orders", plain)
 			d.promote(standby)
 			d.check(d.records)
 		}
 		d.wantLosses(2, "", "orders=2")
+		if p, want := d.problems()[0], fmt.Sprintf(": %s.", lost.ID); !strings.HasSuffix(p.Cause, want) || !strings.Contains(p.Action, "spillway takeover") {
+			t.Errorf("got %+v, want a cause that ends with %q, and the advice to take over", p, want)
+		}
 	})
 }
 

@@ -131,16 +131,9 @@ func (r *Reporter) Problems(ctx context.Context, store meta.Store, scope record.
 
 func (t *TopicLoss) problem(subject string, now queue.Millis) wire.Problem {
 	since, until, found := t.ranges[0].Since, t.ranges[0].Until, t.ranges[0].found
-	var ids []string
 	for i := range t.ranges {
 		l := &t.ranges[i]
 		since, until, found = min(since, l.Since), max(until, l.Until), max(found, l.found)
-		if i < maxRanges {
-			ids = append(ids, l.IDs())
-		}
-	}
-	if len(t.ranges) > maxRanges {
-		ids = append(ids, "and more in the servers' logs")
 	}
 	severity := wire.SeverityError
 	if now.Sub(found) > errorPeriod {
@@ -149,8 +142,34 @@ func (t *TopicLoss) problem(subject string, now queue.Millis) wire.Problem {
 	return wire.Problem{
 		Code: wire.ProblemFailoverLoss, Severity: severity, Messages: t.Messages, Since: wire.Time(found),
 		Cause: fmt.Sprintf("A database failover or restore lost at least %d of the acknowledged messages of %s, sent between %s and %s: %s.",
-			t.Messages, subject, since, until, strings.Join(ids, ", ")),
+			t.Messages, subject, since, until, t.listIDs()),
 		Action: "Send those messages again, unless consumers have received them. New messages may have their IDs. " +
+			`Unless the data came from a dump, run "spillway takeover" now, so that SQS and SNS reuse no more of them. ` +
 			"A synchronous standby prevents a loss in a failover.",
 	}
+}
+
+// listIDs names each lost ID once, although successive failovers can lose several messages that had it.
+func (t *TopicLoss) listIDs() string {
+	var listed []record.LostRange
+	more := ""
+	for i := range t.ranges {
+		l, at := t.ranges[i].LostRange, len(listed)
+		for j := len(listed) - 1; j >= 0; j-- {
+			if other := &listed[j]; other.Segment == l.Segment && other.Entry == l.Entry && other.First < l.End && l.First < other.End {
+				l.First, l.End = min(l.First, other.First), max(l.End, other.End)
+				listed, at = slices.Delete(listed, j, j+1), j
+			}
+		}
+		if at == maxRanges {
+			more = ", and more in the servers' logs"
+			continue
+		}
+		listed = slices.Insert(listed, at, l)
+	}
+	ids := make([]string, len(listed))
+	for i := range listed {
+		ids[i] = listed[i].IDs()
+	}
+	return strings.Join(ids, ", ") + more
 }

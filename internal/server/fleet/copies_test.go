@@ -410,4 +410,7 @@ func TestRunningServerGivesItsGateTheIdentityOfEachDatabase(t *testing.T) {
 
 	c.primary.Run("pg_restore", "--dbname", standby.URL(), "--clean", "--single-transaction", "spillway.dump")
 	c.awaitStoredState(c.at(standby), closed)
+	if !standby.Holds(`EXISTS (SELECT FROM spillway.settings WHERE name = 'segment_renewal' AND value <> 'due')`) {
+		t.Error("the server uses the dump without new segments")
+	}
 }

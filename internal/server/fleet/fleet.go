@@ -48,6 +48,9 @@ func Start(ctx context.Context, storage Storage, config server.Config) (*server.
 		stores.Close()
 		return nil, err
 	}
+	if stores.needsRenewal() { // otherwise a long renewal would make Prepare fail at every start
+		stores.renewLoadedDump(ctx, o.Logger)
+	}
 	if prepare := config.Prepare; prepare != nil {
 		config.Prepare = func(api http.Handler) error { return await(ctx, storage, o, func() error { return prepare(api) }) }
 	}

@@ -144,14 +144,17 @@ func (db *DB) identify(ctx context.Context, conn *pgconn.PgConn) error {
 //
 // It does not wait for the standby, which receives it before any write that depends on it.
 func recordLocation(ctx context.Context, conn *pgconn.PgConn, o *observation, renew bool) error {
-	rows := fmt.Sprintf(`('%s', decode('%x', 'hex'))`, settingLocation, o.table+" "+o.file)
+	rows := fmt.Sprintf(`('%s', decode('%x', 'hex'))`, settingLocation, o.setting())
+	if o.needsRenewal { // the new location hides the restore from later observations
+		rows += fmt.Sprintf(`, ('%s', '%s')`, settingRenewal, renewalDue)
+	}
 	if renew {
 		rows += fmt.Sprintf(`, ('%s', '%d')`, SettingIncarnation, primary.NewIncarnation())
 	}
 	unchanged := fmt.Sprintf(`%s = %d AND convert_to(%s, 'UTF8') = decode('%x', 'hex') AND coalesce((%s'%s')::bigint, 0) = %d`,
 		startedSQL, o.run.Started, fileSQL, o.file, settingSQL, SettingIncarnation, o.incarnation)
 	if o.recorded != o.location {
-		unchanged += fmt.Sprintf(` AND NOT EXISTS (%s'%s' AND value = decode('%x', 'hex'))`, settingSQL, settingLocation, o.table+" "+o.file)
+		unchanged += fmt.Sprintf(` AND NOT EXISTS (%s'%s' AND value = decode('%x', 'hex'))`, settingSQL, settingLocation, o.setting())
 	}
 	return conn.Exec(ctx, `SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '1s'; SET LOCAL synchronous_commit = local;
 		SELECT FROM spillway.settings WHERE name = 'schema_version' FOR NO KEY UPDATE;

@@ -63,6 +63,7 @@ const (
 		'Database', current_database(),
 		'Created', (SELECT xmin::text FROM pg_attribute WHERE attrelid = ` + recordsOID + ` AND attname = 'ctid'),
 		'MajorVersion', current_setting('server_version_num')::int / 10000, 'Recorded', (` + settingSQL + `'` + settingLocation + `'),
+		'Renewal', (` + settingSQL + `'` + settingRenewal + `'),
 		'Loading', EXISTS (SELECT FROM pg_class c WHERE oid IN ` + tableOIDs + `
 				AND NOT EXISTS (SELECT FROM pg_index WHERE indisprimary AND indrelid = c.oid))
 			OR EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid IN ` + tableOIDs + ` AND srsubstate NOT IN ('s', 'r')),
@@ -76,11 +77,11 @@ const (
 )
 
 type observedRow struct {
-	Version, Incarnation, Deployment, File, Database, Table, Created, Recorded, Cluster string
-	Clock, Started                                                                      int64
-	Timeline                                                                            uint32
-	MajorVersion                                                                        int
-	ReadOnly, Loading, Empty, Rewritten                                                 bool
+	Version, Incarnation, Deployment, File, Database, Table, Created, Recorded, Renewal, Cluster string
+	Clock, Started                                                                               int64
+	Timeline                                                                                     uint32
+	MajorVersion                                                                                 int
+	ReadOnly, Loading, Empty, Rewritten                                                          bool
 }
 
 // observeDetails is observe for all fields that the role may read.
@@ -129,6 +130,7 @@ func (db *DB) observe(ctx context.Context, conn *pgconn.PgConn, moreFields strin
 		loading: row.Loading, empty: row.Empty, rewritten: row.Rewritten, serverTime: time.UnixMicro(row.Clock), sent: sent, received: received,
 	}
 	o.recorded.table, o.recorded.file, _ = strings.Cut(row.Recorded, " ")
+	o.needsRenewal = row.Renewal == renewalDue || o.reloadedSince(o.recorded) && row.Renewal != o.setting()
 	o.incarnation, err = db.parseIncarnation(row.Incarnation)
 	return o, err
 }

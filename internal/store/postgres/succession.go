@@ -23,6 +23,8 @@ type identity struct {
 	// cluster is the system identifier, or empty if the role may not read it.
 	cluster      string
 	majorVersion int
+	// needsRenewal is set if the data is a loaded dump whose segments had not been renewed when it was observed.
+	needsRenewal bool
 }
 
 // location says where spillway.records is stored in a cluster. A physical standby has the same location as its primary.
@@ -32,6 +34,9 @@ type location struct {
 	// file is the path of the table's file. It changes with table, and also with TRUNCATE and VACUUM FULL.
 	file string
 }
+
+// setting returns the location as settings store it.
+func (l location) setting() string { return l.table + " " + l.file }
 
 // id returns the ID that heads and readers' tokens have. All versions of Spillway must compute the same one.
 func (i *identity) id() primary.ID { return i.incarnation.Identify(&primary.Primary{ID: i.run}) }
