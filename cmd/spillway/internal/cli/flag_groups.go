@@ -119,7 +119,7 @@ func flagGroups() map[string][]flagGroup {
 			progress,
 		},
 		"spillway takeover": {
-			{title: "Common flags", flags: []string{"config", "new-segments", "allow-missing", "dry-run", "yes"}},
+			{title: "Common flags", flags: []string{"config", "new-segments", "allow-missing", "ignore-restore", "dry-run", "yes"}},
 			postgres,
 			{title: "Storage in DynamoDB", flags: []string{"aws", "table"}},
 			bucket,
