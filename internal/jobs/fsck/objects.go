@@ -205,6 +205,9 @@ func (sc *scan) scanObjects() error {
 }
 
 func (sc *scan) addObject(info *blob.Info) error {
+	if strings.HasPrefix(info.Key, blob.OwnerTokenPrefix) { // their number varies, and operators compare the counts of copies
+		return nil
+	}
 	sc.sum.Objects++
 	sc.sum.Bytes += uint64(max(info.Size, 0))
 	if _, isNote := blob.UploadOfNote(info.Key); isNote || !blob.IsCollectable(info.Key) { // no record refers to these
