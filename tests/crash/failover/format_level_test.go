@@ -132,7 +132,7 @@ func TestRaiseChoosesTheStore_Smoke(t *testing.T) {
 	formatLevel("original", 2, warning+"; confirm it with --yes", "--raise", "10")
 	formatLevel("staging", 2, "/staging may be a copy", "--raise", "10")
 	formatLevel("original", 0, "level 9; this version supports up to level 10\nthe deletion gate is unprotected")
-	formatLevel("original", 0, warning, "--raise", "10", "-y")
+	formatLevel("original", 0, warning, "--raise", "10", "--yes")
 	formatLevel("original", 0, "level 10\nthe deletion gate is open: only "+original+" deletes", "--raise", "10")
 
 	formatLevel("staging", 4, "the chosen store is "+original, "--raise", "10")

@@ -80,7 +80,7 @@ PostgreSQL or AWS can keep running.`,
 	fs := c.Flags()
 	fs.StringVar(&f.target.Dir, "data", "./spillway-data", "data `folder` (or "+app.EnvData+")")
 	fs.IntVar(&f.raise, "raise", 0, "raise the format level to this `level`")
-	fs.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
+	fs.BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
 	f.storage.registerPostgres(fs)
 	f.storage.registerAWS(fs, "use a DynamoDB table and an S3 bucket instead of a folder")
 	return c
