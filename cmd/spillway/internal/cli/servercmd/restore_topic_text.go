@@ -35,7 +35,7 @@ func describeTopicRestore(topic string, result *topicResult) string {
 	at := restore.FormatTime(r.At.Millis().Time())
 	state := "as of " + at
 	if table == nil { // a database does not know when it was dumped
-		state = "from the copy, where its last message or change of settings is of " + at
+		state = "from the copy (last message or change of settings at " + at + ")"
 	}
 	fmt.Fprintf(&b, "%s topic %s %s: %s and %s, %s", verb, r.Name, state,
 		render.MessageCount(r.Stored), render.Plural(r.Delayed, "delayed message"), units.FormatBytes(float64(r.Bytes)))

@@ -34,7 +34,7 @@ only that copy can show whether the topic existed, and it costs about $2.50 a mo
 to restore exactly this state:
   spillway restore --stack Shop --time T --topic orders --as again
 `},
-		"from a database": {topicResult{Report: empty, Notices: topicNotices("jobs.fifo", empty)}, `restored topic jobs from the copy, where its last message or change of settings is of 2026-12-21T10:00:00Z: 0 messages and 0 delayed messages, 0 B; 3 messages cannot be restored
+		"from a database": {topicResult{Report: empty, Notices: topicNotices("jobs.fifo", empty)}, `restored topic jobs from the copy (last message or change of settings at 2026-12-21T10:00:00Z): 0 messages and 0 delayed messages, 0 B; 3 messages cannot be restored
 
 its subscriptions return paused; each will deliver what it had not finished then, even if that was handled later:
 SUBSCRIPTION  WILL DELIVER  WERE IN FLIGHT  NOTE  TO RESUME
