@@ -3,7 +3,6 @@ package bucketowner
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -37,7 +36,7 @@ type ledger struct {
 // readLedger returns an empty ledger if there is none, or if it is damaged. Such a store knows no token.
 func readLedger(ctx context.Context, store meta.Store) (*ledger, error) {
 	stored, version, err := meta.Fetch[*record.Progress](ctx, store, record.DeletionGateKey())
-	if _, damaged := errors.AsType[*meta.Damaged](err); damaged {
+	if _, damaged := meta.AsDamaged(err); damaged {
 		return &ledger{}, nil
 	}
 	if queue.Is(err, queue.KindNotFound) {

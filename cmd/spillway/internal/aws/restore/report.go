@@ -7,9 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/cost"
 	"github.com/spillway-mq/spillway/internal/aws/restorewindow"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -75,11 +72,7 @@ func (r *run) report(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	unused := cost.UnusedTable{Bytes: aws.ToInt64(table.TableSizeBytes), Recovery: recovery != nil}
-	if capacity := table.ProvisionedThroughput; capacity != nil && !isOnDemand(table) {
-		unused.ReadUnits, unused.WriteUnits = aws.ToInt64(capacity.ReadCapacityUnits), aws.ToInt64(capacity.WriteCapacityUnits)
-	}
-	j.OldTableCost = unused.Monthly()
+	j.OldTableCost = unusedTableCost(table, recovery != nil)
 	window, err := r.readBucketWindow(ctx, j.Bucket)
 	if err == nil && window.Days != restorewindow.Forever {
 		j.GoBackUntil = j.Prepared.Add(max(time.Duration(window.Days)*day-restoreMargin, 0)).UTC().Truncate(time.Second)

@@ -8,6 +8,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/cost"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -91,6 +92,15 @@ func (r *Restorer) describeTable(ctx context.Context, name string) (*types.Table
 		return nil, awsError("describe table", name, err)
 	}
 	return out.Table, nil
+}
+
+// unusedTableCost returns the monthly cost, in US dollars, of keeping a table that serves no requests.
+func unusedTableCost(table *types.TableDescription, hasRecovery bool) float64 {
+	unused := cost.UnusedTable{Bytes: aws.ToInt64(table.TableSizeBytes), Recovery: hasRecovery}
+	if capacity := table.ProvisionedThroughput; capacity != nil && !isOnDemand(table) {
+		unused.ReadUnits, unused.WriteUnits = aws.ToInt64(capacity.ReadCapacityUnits), aws.ToInt64(capacity.WriteCapacityUnits)
+	}
+	return unused.Monthly()
 }
 
 func tableNotFound(name string) error {

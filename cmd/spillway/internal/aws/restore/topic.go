@@ -5,9 +5,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/cost"
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/server/topicrestore"
 	"github.com/spillway-mq/spillway/internal/store/blob/s3blob"
@@ -105,11 +102,7 @@ func (r *Restorer) describeCopy(ctx context.Context, s *stack, o Options, allowM
 	if err != nil || original == nil {
 		return c, cmp.Or(err, tableNotFound(s.table))
 	}
-	unused := cost.UnusedTable{Bytes: aws.ToInt64(original.TableSizeBytes)}
-	if capacity := original.ProvisionedThroughput; capacity != nil && !isOnDemand(original) {
-		unused.ReadUnits, unused.WriteUnits = aws.ToInt64(capacity.ReadCapacityUnits), aws.ToInt64(capacity.WriteCapacityUnits)
-	}
-	c.Cost = unused.Monthly()
+	c.Cost = unusedTableCost(original, false)
 	return c, nil
 }
 
