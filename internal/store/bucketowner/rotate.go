@@ -10,22 +10,23 @@ import (
 )
 
 const (
-	// RotationInterval is the interval at which the chosen store publishes a token. A failover may lose the commits of that long.
+	// RotationInterval is the interval at which the chosen store publishes a token. The gate tolerates a failover that
+	// loses the commits of one interval.
 	RotationInterval = 15 * time.Minute
 	// MaintainInterval is the interval at which a server calls Maintain.
 	MaintainInterval = time.Minute
-	// rotateAfter keeps a caller whose period divides RotationInterval from missing a rotation by a moment.
+	// rotateAfter is slightly less than RotationInterval, so that a periodic caller that is a moment early does not wait another period.
 	rotateAfter = RotationInterval - MaintainInterval/2
 	// successionDelay is how long after its commit a new run publishes its first token.
 	successionDelay = 5 * time.Minute
-	// objectionTime is how long a successor waits after its second token. A predecessor that still runs is due to rotate by then,
-	// and retries every MaintainInterval, so it objects in time even if the bucket has only just come back.
-	objectionTime = 5 * time.Minute
+	// contestWindow is how long a successor waits after its second token. A predecessor that still runs is due to rotate by then,
+	// and retries every MaintainInterval, so it contests the token in time even if the bucket has only just come back.
+	contestWindow = 5 * time.Minute
 	// maxForks bounds token.Forks.
 	maxForks = 16
 )
 
-// Maintain rotates the token of the chosen store, objects to a copy that has continued in its place, and stores the status for
+// Maintain rotates the token of the chosen store, closes both gates if a copy has continued in its place, and stores the status for
 // ReadStatus. While nothing is due, it costs one read of the metadata store. Any number of processes may call it.
 func (g *Gate) Maintain(ctx context.Context) (Status, error) {
 	l, err := readLedger(ctx, g.stores.Meta)
@@ -80,7 +81,7 @@ func (g *Gate) rotate(ctx context.Context, v *view) error {
 	case previous.Identity.Run != next.Identity.Run:
 		next.Probation, next.Forks, delay = true, appendBounded(previous.Forks, previous.ID, maxForks), successionDelay
 	case previous.Probation:
-		next.WaitMillis = objectionTime.Milliseconds()
+		next.WaitMillis = contestWindow.Milliseconds()
 	}
 	if !g.elapsed(l.CommittedAt, delay) {
 		return nil

@@ -19,8 +19,8 @@ func (r *run) check(ctx context.Context) error {
 	j := r.journal
 	r.Progress("checking table " + j.NewTable + " and the bucket")
 	j.Findings, j.MoreFindings = nil, 0
-	sink := &findingSink{result: &j.Result, progress: r.newTicker()}
-	if _, err := r.newSystem().Check(ctx, r.patient(r.newStores.Meta), nil, fsck.Options{}, sink); err != nil {
+	sink := &findingSink{result: &j.Result, progress: r.newProgressLimiter()}
+	if _, err := r.newSystem().Check(ctx, r.retryThrottled(r.newStores.Meta), nil, fsck.Options{}, sink); err != nil {
 		return fmt.Errorf("check table %s: %w", j.NewTable, err)
 	}
 	if sink.unreadable == 0 || r.allowMissing {
@@ -35,7 +35,7 @@ func (r *run) check(ctx context.Context) error {
 // findingSink adds the findings that affect messages to a result.
 type findingSink struct {
 	result     *Result
-	progress   *ticker
+	progress   *progressLimiter
 	unreadable uint64
 }
 

@@ -13,9 +13,9 @@ import (
 
 // scanRecords calls visit with each record of a table. It skips the damaged ones, which fsck reports.
 func (r *Restorer) scanRecords(ctx context.Context, table meta.Scanner, name string, visit func(meta.Record)) error {
-	progress := r.newTicker()
+	progress := r.newProgressLimiter()
 	count := 0
-	for scanned, err := range meta.ScanAll(ctx, r.patient(table)) {
+	for scanned, err := range meta.ScanAll(ctx, r.retryThrottled(table)) {
 		if err != nil {
 			return fmt.Errorf("read table %s: %w", name, err)
 		}
@@ -31,19 +31,19 @@ func (r *Restorer) scanRecords(ctx context.Context, table meta.Scanner, name str
 	return nil
 }
 
-// patientScanner repeats a throttled page. A scan exceeds the capacity of a provisioned table, and would never end if it had to
+// retryingScanner repeats a throttled page. A scan exceeds the capacity of a provisioned table, and would never end if it had to
 // start over.
-type patientScanner struct {
+type retryingScanner struct {
 	meta.Scanner
 	delay queue.Backoff
 }
 
-func (r *Restorer) patient(s meta.Scanner) meta.Scanner {
-	return patientScanner{s, queue.Backoff{First: r.PollInterval / 2, Last: 5 * r.PollInterval}}
+func (r *Restorer) retryThrottled(s meta.Scanner) meta.Scanner {
+	return retryingScanner{s, queue.Backoff{First: r.PollInterval / 2, Last: 5 * r.PollInterval}}
 }
 
 // Scan implements meta.Scanner.
-func (s patientScanner) Scan(ctx context.Context, after meta.Key, limit int) (found []meta.Scanned, more bool, err error) {
+func (s retryingScanner) Scan(ctx context.Context, after meta.Key, limit int) (found []meta.Scanned, more bool, err error) {
 	retry := backoff.Retry{Delay: s.delay}
 	for range retry.Attempts(ctx) {
 		if found, more, err = s.Scanner.Scan(ctx, after, limit); !queue.Is(err, queue.KindThrottled) {
@@ -53,16 +53,18 @@ func (s patientScanner) Scan(ctx context.Context, after meta.Key, limit int) (fo
 	return nil, false, context.Cause(ctx)
 }
 
-// ticker limits the progress lines of a step to one in progressInterval. It is safe for concurrent use.
-type ticker struct {
+// progressLimiter limits the progress lines of a step to one in progressInterval. It is safe for concurrent use.
+type progressLimiter struct {
 	restorer *Restorer
 	mu       sync.Mutex // guards last
 	last     time.Time
 }
 
-func (r *Restorer) newTicker() *ticker { return &ticker{restorer: r, last: r.Clock()} }
+func (r *Restorer) newProgressLimiter() *progressLimiter {
+	return &progressLimiter{restorer: r, last: r.Clock()}
+}
 
-func (t *ticker) report(format string, args ...any) {
+func (t *progressLimiter) report(format string, args ...any) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if now := t.restorer.Clock(); now.Sub(t.last) >= progressInterval {

@@ -79,7 +79,7 @@ func (r *run) undeleteAll(ctx context.Context, keys []string) error {
 		return nil
 	}
 	r.Progress(fmt.Sprintf("undeleting objects: %d", len(keys)))
-	versions, progress := s3blob.NewVersions(r.newStores.Blob), r.newTicker()
+	versions, progress := s3blob.NewVersions(r.newStores.Blob), r.newProgressLimiter()
 	var undeleted atomic.Int64
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(undeleteWorkers)
