@@ -55,7 +55,7 @@ func (a appender) append(ctx context.Context, parts []part) {
 		if writes := route(a.topic, pending); len(writes) == 1 {
 			single := a
 			single.firstAttempt = a.Handoff
-			misrouted = single.appendToSegment(ctx, writes[0])
+			misrouted = single.appendToSegment(ctx, writes)
 		} else {
 			misrouted = a.appendInParallel(ctx, writes)
 		}
@@ -77,8 +77,24 @@ func (a appender) append(ctx context.Context, parts []part) {
 	a.plan.fail(parts, errTooManyReroutes(a.topic.Name))
 }
 
-// appendToSegment makes one head update, which commits its messages. It returns the parts if the segment map was stale.
-func (a appender) appendToSegment(ctx context.Context, w segmentWrite) (misrouted []part) {
+// appendToSegment makes the writes to one segment in order, and stops at the first that fails. The later writes share its
+// result, because a retry would store the failed messages behind theirs. That includes an unknown outcome, so that a caller
+// which retries by the kind of error treats them all alike. If the segment map was stale, it returns the unwritten parts.
+func (a appender) appendToSegment(ctx context.Context, writes []segmentWrite) (misrouted []part) {
+	for i, w := range writes {
+		switch err := a.updateHead(ctx, w); {
+		case isStaleMap(err):
+			return partsOf(writes[i:])
+		case err != nil:
+			a.plan.fail(partsOf(writes[i:]), err)
+			return nil
+		}
+	}
+	return nil
+}
+
+// updateHead makes one head update, which commits its messages, and records their IDs.
+func (a appender) updateHead(ctx context.Context, w segmentWrite) error {
 	commit := a.newCommit(w, a.idem.sequence(a.plan, w.number))
 	done, err := a.Log.Append(ctx, commit)
 	a.Catalog.ObserveCommit(ctx, a.topic, done.Head)
@@ -90,18 +106,15 @@ func (a appender) appendToSegment(ctx context.Context, w segmentWrite) (misroute
 		}
 		done, err = producer.appendPastBarrier(ctx, a.plan, commit, w.number)
 	}
-	switch {
-	case isStaleMap(err):
-		return w.parts
-	case err != nil:
-		a.plan.fail(w.parts, err)
-	case done.Count != countMessages(w.parts):
+	if err != nil {
+		return err
+	}
+	if done.Count != countMessages(w.parts) {
 		// A head remembers how many messages a sequence had, but not their content. So only a different count reveals
 		// that the request is not a retry.
-		a.plan.fail(w.parts, errSequenceReused(a.topic.Name))
-	default:
-		a.recordAppended(w, done)
+		return errSequenceReused(a.topic.Name)
 	}
+	a.recordAppended(w, done)
 	return nil
 }
 
@@ -112,11 +125,7 @@ func (a appender) appendInParallel(ctx context.Context, writes []segmentWrite) [
 	defer flush()
 	bySegment := groupBySegment(writes)
 	misrouted := make([][]part, len(bySegment))
-	parallel.ForAtMost(maxParallel, len(bySegment), func(i int) {
-		for _, w := range bySegment[i] {
-			misrouted[i] = append(misrouted[i], a.appendToSegment(ctx, w)...)
-		}
-	})
+	parallel.ForAtMost(maxParallel, len(bySegment), func(i int) { misrouted[i] = a.appendToSegment(ctx, bySegment[i]) })
 	return slices.Concat(misrouted...)
 }
 
@@ -239,6 +248,13 @@ func groupBySegment(writes []segmentWrite) [][]segmentWrite {
 		groups = append(groups, []segmentWrite{w})
 	}
 	return groups
+}
+
+func partsOf(writes []segmentWrite) (parts []part) {
+	for _, w := range writes {
+		parts = append(parts, w.parts...)
+	}
+	return parts
 }
 
 // runningRolls returns the background rolls of the segments that parts go to (see segment.Deps.Background).

@@ -111,8 +111,8 @@ type refSeq = iter.Seq2[segment.Located, error]
 // ancestors of each target segment, back to the time since. Sealed heads do not change, so a process reads each of them
 // once.
 //
-// candidates returns the refs of a segment that may be the request's, or nil if there are none. Messages whose segments
-// cannot be searched fail.
+// candidates returns the refs of a segment that may be the request's, or nil if there are none. If a search fails, so do all
+// messages for its target segment that were not found, because none of them may overtake another.
 //
 // The search comes before the final routing, so that the writes for the remaining parts do not depend on what was
 // found.
@@ -120,21 +120,22 @@ func searchEarlierAttempts(
 	ctx context.Context, a *attempt, p *plan, parts []part, since queue.Millis, candidates func(*record.Head) (refSeq, error),
 ) []part {
 	var remaining []part
-	for _, w := range route(a.topic, parts) {
-		segments, err := ancestorsSince(ctx, a, w.segment, since)
+	for _, writes := range groupBySegment(route(a.topic, parts)) {
+		target, missing := writes[0].segment, partsOf(writes)
+		segments, err := ancestorsSince(ctx, a, target, since)
 		if err == nil && !a.canAppend() {
-			segments = append(segments, w.segment) // no append will be sent, so the head cannot report a repeat
+			segments = append(segments, target) // no append will be sent, so the head cannot report a repeat
 		}
 		for _, seg := range segments {
-			if w.parts, err = searchSegment(ctx, a, p, w.parts, seg.ID, candidates); err != nil || len(w.parts) == 0 {
+			if missing, err = searchSegment(ctx, a, p, missing, seg.ID, candidates); err != nil || len(missing) == 0 {
 				break
 			}
 		}
 		if err != nil {
-			p.fail(w.parts, a.preferAdmissionErr(err))
+			p.fail(missing, a.preferAdmissionErr(err))
 			continue
 		}
-		remaining = append(remaining, w.parts...)
+		remaining = append(remaining, missing...)
 	}
 	return p.mergeAdjacent(remaining)
 }

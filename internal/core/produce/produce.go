@@ -12,6 +12,8 @@
 //   - A plain request costs one write for its bodies and one head update for each segment that it touches.
 //     Concurrent requests for a topic share those writes.
 //   - An idempotent request stores each message at most once, however often it is retried.
+//   - A key's messages keep their order within a request and across its retries: after a write to a segment has failed,
+//     the request's later writes to that segment fail too.
 //
 // Pitfalls:
 //   - A segment does not know the producers of its predecessors. Code that checks a sequence or searches for an earlier
