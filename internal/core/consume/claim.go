@@ -13,8 +13,8 @@ import (
 // A claim has three levels, with one file each. Each file is in call order, and no level calls the one above it.
 //
 //	claim.go         the request: find segments that may have messages, wait for a turn at their cursors, deliver
-//	claim_cursor.go  one turn at a cursor, for all requests that were waiting: read it, and claim from its records
-//	claim_record.go  one record of a cursor: select messages, and write them as claimed
+//	claim_cursor.go  one turn at a cursor (segmentTurn), for all requests that were waiting: read it, and claim from its records
+//	claim_record.go  one attempt on a record of that cursor (recordAttempt): select messages, and write them as claimed
 //
 // A step that applies only to some subscriptions or deployments has a comment that begins with the feature's name.
 
@@ -140,13 +140,13 @@ func (c *claimPass) scanTopic(ctx context.Context) {
 // scanSegments claims from one segment after another, and reports whether the pass should continue. A segment that fails
 // does not stop the scan.
 func (c *claimPass) scanSegments(ctx context.Context, segs []*record.Segment) bool {
-	for cand := range c.candidates(ctx, segs) {
+	for turn := range c.upcomingTurns(ctx, segs) {
 		if c.finished() || ctx.Err() != nil {
 			return false
 		}
-		err := cand.err
+		err := turn.readErr
 		if err == nil {
-			err = c.claimSegment(ctx, cand)
+			err = c.claimSegment(ctx, turn)
 		}
 		if errors.Is(err, errSubscriptionMoved) {
 			c.superseded = true
@@ -159,8 +159,8 @@ func (c *claimPass) scanSegments(ctx context.Context, segs []*record.Segment) bo
 
 // claimSegment waits for a turn at the segment's cursor, and claims from it. The requests of this process that arrive during
 // one turn share the next.
-func (c *claimPass) claimSegment(ctx context.Context, cand *candidate) error {
-	w := &claimWaiter{pass: c, cand: cand}
+func (c *claimPass) claimSegment(ctx context.Context, turn *segmentTurn) error {
+	w := &claimWaiter{pass: c, turn: turn}
 	var err error
 	switch {
 	case c.req.selector.span() != nil:
@@ -170,7 +170,7 @@ func (c *claimPass) claimSegment(ctx context.Context, cand *candidate) error {
 		// Pacing: a busy cursor has one turn in each commit interval, which acks share too.
 		err = c.s.pacer.claim(ctx, w)
 	default:
-		err = c.s.claims.Do(ctx, cursorID{c.sub.ID, cand.seg.ID}, w, func(ctx context.Context, waiters []*claimWaiter) {
+		err = c.s.claims.Do(ctx, cursorID{c.sub.ID, turn.seg.ID}, w, func(ctx context.Context, waiters []*claimWaiter) {
 			claimTogether(ctx, waiters, nil)
 		})
 	}

@@ -23,8 +23,8 @@ func hasActiveConsumers(cur *record.Cursor, now queue.Millis) bool {
 
 // splitsAfterClaim reports whether the group splits the first record only after it has written a claim. Otherwise all processes
 // that see a large record would attempt the same transaction, and each attempt blocks the claims and acks of the others.
-func (g *claimGroup) splitsAfterClaim(cand *candidate) bool {
-	return (g.s.Cursors.WaitsForActiveKeys(g.sub) || g.s.TuneForDynamoDB && !g.sub.TracksKeys()) && !cand.scanIncomplete && hasActiveConsumers(cand.cur, g.now)
+func (g *claimGroup) splitsAfterClaim(turn *segmentTurn) bool {
+	return (g.s.Cursors.WaitsForActiveKeys(g.sub) || g.s.TuneForDynamoDB && !g.sub.TracksKeys()) && !turn.scanIncomplete && hasActiveConsumers(turn.first, g.now)
 }
 
 // maxActiveRuns returns admission.KeyState.MaxActiveRuns. A request with acks, whose consumer is already active, may scan further.
@@ -56,6 +56,6 @@ func (p *plan) noteActiveKeys(sc *cursors.Scanner) {
 func (p *plan) waitForBriefFailures() {
 	const oneIn = 32
 	if p.hasNew && p.maxActiveRuns() > 0 && p.sub.Trigger == nil && cursors.CountBriefFailures(p.cur, p.pass.now) > maxBriefRetries {
-		p.hasNew, p.cand.fullOfRetries = p.s.random(oneIn) == 0, true
+		p.hasNew, p.attempt.result.fullOfRetries = p.s.random(oneIn) == 0, true
 	}
 }

@@ -26,7 +26,7 @@ type admissionState struct {
 func (p *plan) prepareAdmission(ctx context.Context) error {
 	decided := p.pass.req.selector.span() != nil
 	if p.pass.req.isFIFO(p.sub) {
-		decided = p.MessagesLeft <= 0 || p.cand.continuation != nil
+		decided = p.MessagesLeft <= 0 || p.attempt.continuation != nil
 	}
 	if decided {
 		return nil
@@ -74,34 +74,34 @@ func (p *plan) addRules(ctx context.Context, sc *cursors.Scanner, o scanOptions)
 	if o.quota != nil {
 		admission.LimitMessageGroups(sc, o.quota)
 	}
-	if p.cand.allowance.LimitsKeys() {
-		admission.LimitRate(sc, keys, p.cand.allowance, p.pass.lookahead)
+	if p.attempt.allowance.LimitsKeys() {
+		admission.LimitRate(sc, keys, p.attempt.allowance, p.pass.lookahead)
 	}
-	sc.Filled = p.cand.allowance != nil && p.MessagesLeft <= 0 // without tokens, the scan would skip everything
+	sc.Filled = p.attempt.allowance != nil && p.MessagesLeft <= 0 // without tokens, the scan would skip everything
 	return nil
 }
 
 // takesAnyKey reports whether the plan needs no keys, because its record has only the first unfinished message of each.
 func (p *plan) takesAnyKey() bool {
-	return p.sub.OrderedByKey() && p.cur.Leaf != "" && p.cur.Chain() == "" && p.cand.allowance == nil && p.sub.Trigger == nil
+	return p.sub.OrderedByKey() && p.cur.Leaf != "" && p.cur.Chain() == "" && p.attempt.allowance == nil && p.sub.Trigger == nil
 }
 
 func (p *plan) keyState(ctx context.Context, o scanOptions) (admission.KeyState, error) {
 	state := admission.KeyState{
 		Store: p.s.Cursors, Subscription: p.sub, Record: p.cur,
-		Ahead: p.cand.aheadOfLeaf, InAncestors: p.cand.ancestors.keys, FIFO: p.pass.req.isFIFO(p.sub), FirstOfKey: p.pass.distributes,
+		Ahead: p.attempt.ahead, InAncestors: p.attempt.ancestors.keys, FIFO: p.pass.req.isFIFO(p.sub), FirstOfKey: p.pass.distributes,
 	}
 	if o.quota != nil {
 		return state, nil // the groups of a quota are known to have nothing in leaves that blocks them
 	}
 	state.MaxActiveRuns = p.maxActiveRuns()
 	if p.cur.Leaf == "" && p.cur.Leaves.End != 0 {
-		if err := p.cand.readDistributedKeys(ctx, p.s, p.sub, p.cur); err != nil {
+		if err := p.attempt.distributed.read(ctx, p.s, p.sub, p.view, p.cur); err != nil {
 			return state, err
 		}
-		state.WithLeaves, state.Distributed = []queue.SegmentID{p.seg.ID}, p.cand.distributed.Keys
+		state.WithLeaves, state.Distributed = []queue.SegmentID{p.seg.ID}, p.attempt.distributed.Keys
 	}
-	state.WithLeaves = append(state.WithLeaves, p.cand.ancestors.withLeaves...)
+	state.WithLeaves = append(state.WithLeaves, p.attempt.ancestors.withLeaves...)
 	return state, nil
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -66,14 +67,14 @@ func (pr *progress) undrainedAncestors(seg *record.Segment) (_ []*record.Segment
 	return all[1:], true
 }
 
-// readAncestors fills in cand.ancestors. open is false if an ancestor has messages that no claim has reached yet. First
+// readAncestors fills in turn.ancestors. open is false if an ancestor has messages that no claim has reached yet. First
 // records are read here and leaves later, so a message that moves to a leaf in between is not missed.
-func (g *claimGroup) readAncestors(ctx context.Context, cand *candidate) (open bool, _ error) {
-	segs, ok := g.undrainedAncestors(cand.seg)
+func (g *claimGroup) readAncestors(ctx context.Context, turn *segmentTurn) (open bool, _ error) {
+	segs, ok := g.undrainedAncestors(turn.seg)
 	if len(segs) == 0 {
 		return ok, nil
 	}
-	if g.s.TuneForDynamoDB && cand.view.Head != nil && cand.view.Head.Next == 0 && !cand.view.Head.Sealed {
+	if g.s.TuneForDynamoDB && turn.view.Head != nil && turn.view.Head.Next == 0 && !turn.view.Head.Sealed {
 		return false, nil // there is nothing to claim
 	}
 	var unfinishedKeys, awaitingTokens []logview.KeyHash
@@ -95,7 +96,7 @@ func (g *claimGroup) readAncestors(ctx context.Context, cand *candidate) (open b
 			return false, nil
 		}
 		sc := cursors.NewScanner(v, g.now, g.Budget)
-		sc.Deadline = cand.deadline
+		sc.Deadline = turn.deadline
 		err = sc.EachKeyWhile(ctx, cursors.UnfinishedIn(cur), func(_ queue.Offset, keys []logview.KeyHash) bool {
 			unfinishedKeys = append(unfinishedKeys, keys...)
 			return !sc.TimedOut
@@ -110,34 +111,41 @@ func (g *claimGroup) readAncestors(ctx context.Context, cand *candidate) (open b
 		if err := sc.EachKey(ctx, cursors.AwaitingTokens(g.sub, cur), collectAwaiting); err != nil {
 			return false, err
 		}
-		distributed, err := g.distributedKeysOf(ctx, &candidate{seg: seg, cur: cur, view: v})
+		distributed, err := g.distributedKeysOf(ctx, v, cur)
 		if err != nil {
 			return false, err
 		}
 		unfinishedKeys = slices.AppendSeq(unfinishedKeys, maps.Values(distributed.Keys))
 		if cur.Leaves.End != 0 {
-			cand.ancestors.withLeaves = append(cand.ancestors.withLeaves, seg.ID)
+			turn.ancestors.withLeaves = append(turn.ancestors.withLeaves, seg.ID)
 		}
 	}
-	cand.ancestors.keys, _ = countKeys(unfinishedKeys)
+	turn.ancestors.keys, _ = countKeys(unfinishedKeys)
 	for _, key := range awaitingTokens {
 		if key != logview.NoKey {
-			cand.ancestors.keys[key] = cursors.KeyWindow(g.sub)
+			turn.ancestors.keys[key] = cursors.KeyWindow(g.sub)
 		}
 	}
 	return true, nil
 }
 
+// ancestorKeys are the distributed keys of an ancestor's cursor.
+type ancestorKeys struct {
+	cursor meta.Key
+	distributedKeys
+}
+
 // distributedKeysOf reads the distributed keys of an ancestor, unless the pass has just done so.
-func (g *claimGroup) distributedKeysOf(ctx context.Context, ancestor *candidate) (cursors.DistributedKeys, error) {
-	if known := g.members[0].ancestor; known != nil && known.cur.Key() == ancestor.cur.Key() {
-		ancestor.distributionState = known.distributionState
+func (g *claimGroup) distributedKeysOf(ctx context.Context, v *logview.View, first *record.Cursor) (cursors.DistributedKeys, error) {
+	ancestor := &ancestorKeys{cursor: first.Key()}
+	if known := g.members[0].ancestor; known != nil && known.cursor == ancestor.cursor {
+		*ancestor = *known
 	}
-	err := ancestor.readDistributedKeys(ctx, g.s, g.sub, ancestor.cur)
-	if ancestor.cur.Leaves.Sharded() {
+	err := ancestor.read(ctx, g.s, g.sub, v, first)
+	if first.Leaves.Sharded() {
 		g.ancestor = ancestor
 	}
-	return ancestor.distributed, err
+	return ancestor.DistributedKeys, err
 }
 
 // followsUnreached reports whether the pass has already found that an ancestor keeps the segment closed. On DynamoDB, asking again for each

@@ -36,15 +36,15 @@ var errBatchDiscarded = errors.New("the staged claims were discarded")
 // fails, the responses are restored.
 type chainBatch struct {
 	g    *claimGroup
-	cand *candidate
+	turn *segmentTurn
 	// maxLeaves is how many leaves a transaction may update. With 0 nothing is staged, and each leaf is written at once.
 	maxLeaves int
 
 	staged []stagedPlan
 	// restore undoes the staging. It is nil if nothing has been planned since the last write.
 	restore func()
-	// turns are the chains whose index entries have yet to move. Those from settled on depend on the staged plans.
-	turns   []*chainTurn
+	// visits are the chains whose index entries have yet to move. Those from settled on depend on the staged plans.
+	visits  []*chainVisit
 	settled int
 }
 
@@ -52,11 +52,11 @@ type chainBatch struct {
 type stagedPlan struct {
 	*plan
 	after *record.Cursor
-	turn  *chainTurn
+	visit *chainVisit
 }
 
-// chainTurn is one visit of a chain.
-type chainTurn struct {
+// chainVisit is one visit of a chain.
+type chainVisit struct {
 	cursors.ChainUpdate
 	// keepsPlace is set if the chain's index entries stay as they are.
 	keepsPlace bool
@@ -82,7 +82,7 @@ func (g *claimGroup) batchSize(failures int) int {
 
 // readBuckets reads the token buckets of several chains in one store call.
 func (b *chainBatch) readBuckets(ctx context.Context, due []*dueLeaf) error {
-	if !b.cand.allowance.LimitsKeys() || b.g.Satisfied() {
+	if !b.turn.allowance.LimitsKeys() || b.g.Satisfied() {
 		return nil
 	}
 	var keys []uint64
@@ -91,43 +91,43 @@ func (b *chainBatch) readBuckets(ctx context.Context, due []*dueLeaf) error {
 			keys = append(keys, key)
 		}
 	}
-	return b.cand.allowance.Preload(ctx, keys)
+	return b.turn.allowance.Preload(ctx, keys)
 }
 
 // claimChain claims from one key's chain, and moves the chain behind the other due chains.
 func (b *chainBatch) claimChain(ctx context.Context, d *dueLeaf) error {
-	g, cand, wanted := b.g, b.cand, b.g.MessagesLeft
+	g, turn, wanted := b.g, b.turn, b.g.MessagesLeft
 	if b.restore == nil {
-		b.restore = g.snapshot(cand)
+		b.restore = g.snapshot(turn)
 	}
-	t := &chainTurn{ChainUpdate: cursors.ChainUpdate{Chain: d.chain(), Replaces: d.items}}
+	v := &chainVisit{ChainUpdate: cursors.ChainUpdate{Chain: d.chain(), Replaces: d.items}}
 	if d.leaf != nil {
-		ahead, err := cand.ancestors.count(ctx, g.s.Cursors, g.sub, t.Chain)
+		ahead, err := turn.ancestors.count(ctx, g.s.Cursors, g.sub, v.Chain)
 		if err != nil {
 			return err
 		}
-		if t.DueAt, err = b.claimAlongChain(ctx, t, d.leaf, ahead); err != nil {
+		if v.DueAt, err = b.claimAlongChain(ctx, v, d.leaf, ahead); err != nil {
 			return err
 		}
 		if ahead > 0 {
-			t.DueAt = g.now // an ack in an earlier segment does not update this segment's index, so the chain stays due
+			v.DueAt = g.now // an ack in an earlier segment does not update this segment's index, so the chain stays due
 		}
 	}
-	t.MayBeEmpty, t.DueAt = t.DueAt == 0, max(t.DueAt, g.now)
-	if !t.MayBeEmpty && g.MessagesLeft == wanted && max(t.DueAt, cand.keyEmptyUntil(t.Chain)) <= g.now {
+	v.MayBeEmpty, v.DueAt = v.DueAt == 0, max(v.DueAt, g.now)
+	if !v.MayBeEmpty && g.MessagesLeft == wanted && max(v.DueAt, turn.keyEmptyUntil(v.Chain)) <= g.now {
 		// A chain that yielded nothing keeps its place, unless so many do that they would hide the others.
-		cand.emptyLeaves++
-		t.keepsPlace = cand.emptyLeaves <= cursors.MaxDueLeaves/2 && len(t.Finished) == 0
+		turn.emptyLeaves++
+		v.keepsPlace = turn.emptyLeaves <= cursors.MaxDueLeaves/2 && len(v.Finished) == 0
 	}
 	if g.MessagesLeft == wanted && b.servedByOther(d) {
-		t.keepsPlace = true
-		cand.emptyLeaves += cursors.MaxDueLeaves / maxServedByOthers
+		v.keepsPlace = true
+		turn.emptyLeaves += cursors.MaxDueLeaves / maxServedByOthers
 		g.noteDue(g.s.Clock.Millis() + 1) // the search may end before chains that are due
 	}
-	b.turns = append(b.turns, t)
+	b.visits = append(b.visits, v)
 	switch {
-	case b.shufflesChains() && len(b.turns) < parallel.Limit: // their index entries move concurrently
-	case b.maxLeaves == 0, len(b.turns) >= meta.MaxTransactOps:
+	case b.shufflesChains() && len(b.visits) < parallel.Limit: // their index entries move concurrently
+	case b.maxLeaves == 0, len(b.visits) >= meta.MaxTransactOps:
 		return b.flush(ctx)
 	case b.full():
 		return b.writeClaims(ctx)
@@ -137,13 +137,13 @@ func (b *chainBatch) claimChain(ctx context.Context, d *dueLeaf) error {
 
 // hasVisited reports whether a chain has unwritten changes. Its further LeafDue records are left to the next claim.
 func (b *chainBatch) hasVisited(chain record.Chain) bool {
-	return slices.ContainsFunc(b.turns, func(t *chainTurn) bool { return t.Chain == chain })
+	return slices.ContainsFunc(b.visits, func(v *chainVisit) bool { return v.Chain == chain })
 }
 
 // full reports whether the transaction has no room for another leaf and the bucket of its key.
 func (b *chainBatch) full() bool {
 	buckets := 0
-	if a := b.cand.allowance; a != nil {
+	if a := b.turn.allowance; a != nil {
 		buckets = a.ReservedBuckets() + 1
 	}
 	return b.maxLeaves > 0 && (len(b.staged) >= b.maxLeaves || len(b.staged)+1+buckets > meta.MaxTransactOps)
@@ -152,27 +152,29 @@ func (b *chainBatch) full() bool {
 // claimAlongChain claims from a leaf and those after it, until the rest of the key's messages are blocked. ahead counts
 // the key's unfinished messages that precede the leaf. It returns when the chain is due again, or 0 if it has nothing
 // left.
-func (b *chainBatch) claimAlongChain(ctx context.Context, t *chainTurn, leaf *record.Cursor, ahead int) (dueAt queue.Millis, err error) {
-	g, cand, claim := b.g, b.cand, b.g.claimRecord
+func (b *chainBatch) claimAlongChain(ctx context.Context, v *chainVisit, leaf *record.Cursor, ahead int) (dueAt queue.Millis, err error) {
+	g, turn, claim := b.g, b.turn, b.g.claimRecord
 	if b.maxLeaves > 0 {
-		claim = func(ctx context.Context, inLeaf *candidate) (*record.Cursor, error) { return b.stage(ctx, t, inLeaf) }
+		claim = func(ctx context.Context, a *recordAttempt) (attemptResult, error) { return b.stage(ctx, v, a) }
 	}
 	for window := cursors.KeyWindow(g.sub); leaf != nil && ahead < window; {
-		next := record.FirstLeaf(g.sub.ID, cand.seg.ID, t.Chain, leaf.LeafRange().Hi)
+		next := record.FirstLeaf(g.sub.ID, turn.seg.ID, v.Chain, leaf.LeafRange().Hi)
 		if !g.Satisfied() && !b.full() {
-			t.hasAcks = t.hasAcks || g.hasAcksFor(leaf)
-			if leaf, err = g.claimFromLeafWith(ctx, cand, leaf, ahead, claim); err != nil {
+			v.hasAcks = v.hasAcks || g.hasAcksFor(leaf)
+			r, err := g.claimFromLeafWith(ctx, turn, leaf, ahead, claim)
+			if err != nil {
 				return 0, err
 			}
+			leaf = r.cur
 		}
 		if n := cursors.WindowShare(g.sub, leaf); n > 0 {
 			leafDue := dueWithin(g.sub, leaf, window-ahead)
 			dueAt, ahead = min(cmp.Or(dueAt, leafDue), leafDue), ahead+n
 		} else if leaf != nil {
-			t.Finished = append(t.Finished, leaf)
+			v.Finished = append(v.Finished, leaf)
 		}
 		if ahead >= window {
-			return dueAt, g.continueMessageGroup(ctx, cand, leaf)
+			return dueAt, g.continueMessageGroup(ctx, turn, leaf)
 		}
 		if leaf, err = g.s.Cursors.QueryLeaf(ctx, next); err != nil {
 			return 0, err
@@ -196,46 +198,47 @@ func dueWithin(sub *record.Subscription, leaf *record.Cursor, n int) queue.Milli
 	return unblocked.Due(sub)
 }
 
-// stage is claimRecord for a leaf whose update joins the batch. It returns the leaf as that update will leave it.
-func (b *chainBatch) stage(ctx context.Context, t *chainTurn, inLeaf *candidate) (*record.Cursor, error) {
+// stage is claimRecord for a leaf whose update joins the batch. Its result has the leaf as that update will leave it.
+func (b *chainBatch) stage(ctx context.Context, v *chainVisit, a *recordAttempt) (attemptResult, error) {
 	g := b.g
-	if err := g.revertExpired(ctx, inLeaf); err != nil {
-		return nil, err
+	leaf, err := g.revertExpired(ctx, a.cur)
+	if err != nil {
+		return a.end(nil), err
 	}
-	leaf, err := g.deadLetterExhausted(ctx, inLeaf)
+	leaf, err = g.deadLetterExhausted(ctx, a, leaf)
 	g.fail(err) // messages that cannot be moved now stay in the leaf, and others are still claimed
 	if leaf == nil {
-		return nil, nil
+		return a.end(nil), nil
 	}
-	p, err := g.plan(ctx, inLeaf, leaf)
+	p, err := g.plan(ctx, a, leaf)
 	if err != nil {
-		return nil, err
+		return a.end(nil), err
 	}
 	if p.hasChanges() {
 		if len(p.view.AgedIn(p.update.Done)) > 0 { // counting these takes a transaction of its own
 			b.discard()
-			return nil, errBatchDiscarded
+			return a.end(nil), errBatchDiscarded
 		}
 		if leaf, err = cursors.Preview(leaf, &p.update); err != nil {
 			b.discard()
-			return nil, err
+			return a.end(nil), err
 		}
-		b.staged = append(b.staged, stagedPlan{p, leaf, t})
+		b.staged = append(b.staged, stagedPlan{p, leaf, v})
 		g.acceptClaims(p)
 	}
 	g.noteFindings(p)
-	return leaf, nil
+	return a.end(leaf), nil
 }
 
 // snapshot returns a function that removes from the responses whatever has been staged since the call.
-func (g *claimGroup) snapshot(cand *candidate) (restore func()) {
+func (g *claimGroup) snapshot(turn *segmentTurn) (restore func()) {
 	passes := g.members
 	saved := make([]claimPass, len(passes))
 	for i, c := range passes {
 		saved[i].Budget, saved[i].claims, saved[i].lookahead = c.Budget, c.claims, c.lookahead.Clone()
 		saved[i].takenOver, saved[i].isolationBySegment = maps.Clone(c.takenOver), maps.Clone(c.isolationBySegment)
 	}
-	budget, atInFlightLimit, before := g.Budget, g.atInFlightLimit, *cand
+	budget, atInFlightLimit, before := g.Budget, g.atInFlightLimit, turn.leafSearch
 	return func() {
 		for i, c := range passes {
 			c.lookahead = saved[i].lookahead
@@ -243,21 +246,21 @@ func (g *claimGroup) snapshot(cand *candidate) (restore func()) {
 			c.takenOver, c.isolationBySegment = saved[i].takenOver, saved[i].isolationBySegment
 		}
 		g.Budget, g.atInFlightLimit = budget, atInFlightLimit
-		cand.inFlightElsewhere, cand.leafClaims, cand.emptyLeaves = before.inFlightElsewhere, before.leafClaims, before.emptyLeaves
+		turn.inFlightElsewhere, turn.leafClaims, turn.emptyLeaves = before.inFlightElsewhere, before.leafClaims, before.emptyLeaves
 	}
 }
 
 // discard drops the staged plans, their tokens, and the changes of the index that depend on them.
 func (b *chainBatch) discard() {
 	b.restore()
-	b.cand.allowance.Reset()
-	b.staged, b.restore, b.turns = nil, nil, b.turns[:b.settled]
+	b.turn.allowance.Reset()
+	b.staged, b.restore, b.visits = nil, nil, b.visits[:b.settled]
 }
 
 // writeClaims writes the staged plans and their tokens in one transaction. After a conflict it returns errTokensTaken if the
 // subscription has a rate limit, because the other claim has probably changed the buckets too, and otherwise errBatchDiscarded.
 func (b *chainBatch) writeClaims(ctx context.Context) error {
-	g, allowance := b.g, b.cand.allowance
+	g, allowance := b.g, b.turn.allowance
 	if len(b.staged) > 0 {
 		results, written, err := b.transact(ctx)
 		if !written {
@@ -285,12 +288,12 @@ func (b *chainBatch) writeClaims(ctx context.Context) error {
 				stored, _ = results[i].Item.Record.(*record.Cursor)
 			}
 			if stored == nil || rangeset.Len(cursors.UnfinishedIn(stored)) != rangeset.Len(cursors.UnfinishedIn(p.after)) {
-				p.turn.DueAt = g.now // a concurrent ack may have unblocked messages that the plan saw as blocked
+				p.visit.DueAt = g.now // a concurrent ack may have unblocked messages that the plan saw as blocked
 			}
 		}
-		b.cand.noteExpired(g.sub, done)
+		b.turn.expired = appendExpired(b.turn.expired, g.sub, b.turn.view, done)
 	}
-	b.staged, b.restore, b.settled = nil, nil, len(b.turns)
+	b.staged, b.restore, b.settled = nil, nil, len(b.visits)
 	return nil
 }
 
@@ -306,7 +309,7 @@ func (b *chainBatch) transact(ctx context.Context) (results []meta.Result, writt
 			witness = p.plan
 		}
 	}
-	ops = append(ops, b.cand.allowance.Ops()...)
+	ops = append(ops, b.turn.allowance.Ops()...)
 	if len(ops) > 1 {
 		results, err = s.Meta.Transact(ctx, ops)
 	} else {
@@ -327,34 +330,34 @@ func (b *chainBatch) transact(ctx context.Context) (results []meta.Result, writt
 func (b *chainBatch) flush(ctx context.Context) error {
 	err := b.writeClaims(ctx)
 	var updates []cursors.ChainUpdate
-	for _, t := range b.turns {
-		if until := b.cand.keyEmptyUntil(t.Chain); until > t.DueAt && !t.MayBeEmpty {
-			t.DueAt = until
+	for _, v := range b.visits {
+		if until := b.turn.keyEmptyUntil(v.Chain); until > v.DueAt && !v.MayBeEmpty {
+			v.DueAt = until
 			b.g.noteDue(until)
 		}
-		if !t.keepsPlace || t.hasAcks {
-			updates = append(updates, t.ChainUpdate)
+		if !v.keepsPlace || v.hasAcks {
+			updates = append(updates, v.ChainUpdate)
 		}
 	}
-	b.turns, b.settled = nil, 0
+	b.visits, b.settled = nil, 0
 	return cmp.Or(err, b.updateIndex(ctx, updates))
 }
 
 // updateIndex moves chains in the index. If that saves a commit, it also does the work of flushLeafClaims.
 func (b *chainBatch) updateIndex(ctx context.Context, updates []cursors.ChainUpdate) error {
-	s, cand := b.g.s, b.cand
-	ops, err := s.Cursors.UpdateChains(ctx, b.g.sub.ID, cand.seg.ID, updates)
+	s, turn := b.g.s, b.turn
+	ops, err := s.Cursors.UpdateChains(ctx, b.g.sub.ID, turn.seg.ID, updates)
 	if err != nil {
 		return err
 	}
 	deletes := len(ops)
-	if b.maxLeaves > 0 && !s.TuneForDynamoDB && cand.leafClaims > 0 && deletes%meta.MaxTransactOps != 0 {
-		ops = append(ops, s.leafClaimsUpdate(cand))
+	if b.maxLeaves > 0 && !s.TuneForDynamoDB && turn.leafClaims > 0 && deletes%meta.MaxTransactOps != 0 {
+		ops = append(ops, s.leafClaimsUpdate(turn))
 	}
 	results, errs := s.Cursors.WriteAll(ctx, ops)
 	if len(ops) > deletes && errs[deletes] == nil {
-		cand.cur, _ = results[deletes].Item.Record.(*record.Cursor)
-		cand.leafClaims = 0
+		turn.first, _ = results[deletes].Item.Record.(*record.Cursor)
+		turn.leafClaims = 0
 	}
 	return cmp.Or(cursors.FirstFailure(errs), b.g.yieldIfOvertaken(errs[:deletes]))
 }

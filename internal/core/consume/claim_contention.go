@@ -77,7 +77,7 @@ func (g *claimGroup) handleConflict(ctx context.Context, p *plan, cur *record.Cu
 	leased := p.cur.Leaf == "" && g.supportsDistribution() && cursors.DistributionOf(cur, g.now) == record.DistributionBegun
 	contended := (yields || g.conflicts > maxConflicts) && g.s.hasOnlySmallClaims(cur)
 	switch {
-	case g.mayDistribute() && (leased || contended && g.isDistributable(ctx, p.cand, cur)):
+	case g.mayDistribute() && (leased || contended && g.isDistributable(ctx, p.view, cur)):
 		return errDistribute
 	case yields, leased:
 		return errYielded
@@ -179,11 +179,11 @@ func (s *Service) cursorUnits(ctx context.Context, sub *record.Subscription, id 
 
 // reportSaturation asks for a split if a cursor for which claims compete has fallen behind a growing segment.
 // Yielding keeps such a cursor from being throttled, so the store would never report it.
-func (g *claimGroup) reportSaturation(ctx context.Context, cand *candidate) {
-	if !g.s.TuneForDynamoDB || g.sub.HasRateLimit() || cand.cur == nil || cand.seg.Sealed != 0 {
+func (g *claimGroup) reportSaturation(ctx context.Context, turn *segmentTurn) {
+	if !g.s.TuneForDynamoDB || g.sub.HasRateLimit() || turn.first == nil || turn.seg.Sealed != 0 {
 		return
 	}
-	loc, ok, _ := cand.view.ReadableRefAt(ctx, cand.cur.Next) // after an error, another claim reports
+	loc, ok, _ := turn.view.ReadableRefAt(ctx, turn.first.Next) // after an error, another claim reports
 	if !ok {
 		return
 	}
@@ -195,12 +195,12 @@ func (g *claimGroup) reportSaturation(ctx context.Context, cand *candidate) {
 	} else if lag < saturatedLag {
 		return
 	}
-	head := cand.view.Head
+	head := turn.view.Head
 	if head == nil {
-		head, _ = g.s.Log.Head(ctx, cand.seg.ID)
+		head, _ = g.s.Log.Head(ctx, turn.seg.ID)
 	}
-	if head != nil && head.Next > cand.cur.Next+tolerated && g.now.Sub(head.LastAppend) < maxSilence {
-		g.s.Catalog.ReportThrottling(ctx, g.m, &meta.HotPartition{PK: cand.cur.Key().PK})
+	if head != nil && head.Next > turn.first.Next+tolerated && g.now.Sub(head.LastAppend) < maxSilence {
+		g.s.Catalog.ReportThrottling(ctx, g.m, &meta.HotPartition{PK: turn.first.Key().PK})
 	}
 }
 

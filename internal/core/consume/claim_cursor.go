@@ -7,82 +7,130 @@ import (
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/ratelimit"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // This file is the second level of a claim (see claim.go): one turn at the cursor of a segment.
 
+// segmentTurn is one turn at the cursor of a segment. It has what the attempts on the cursor's records share.
+//
+// One goroutine uses it at a time: that of the request until it waits for the cursor, then that of the group. The comments say which
+// functions write each field. Plans never do, because they see only a recordAttempt.
+type segmentTurn struct {
+	seg *record.Segment
+
+	// claimPass.upcomingTurns sets these before the turn: the error of an early load, and the result of renewEmptyHint.
+	readErr     error
+	expiredHint queue.Millis
+
+	// progress.load sets these once. view is nil until then. beyondHead means that the cursor is beyond the head, and cached that
+	// both come from Deps.RecordCache.
+	view               *logview.View
+	beyondHead, cached bool
+	// first is the latest known state of the cursor's first record, or nil if the cursor does not exist yet. progress.load sets it,
+	// and every step that writes or rereads that record replaces it.
+	first *record.Cursor
+
+	// deadline ends the work on the segment. claimTogether sets it, and a distribution extends it.
+	deadline cursors.Deadline
+	// allowance is nil unless the subscription has a rate limit. claimAllowance sets it.
+	allowance *ratelimit.Allowance
+	// ancestors describes the predecessors that are not drained. readAncestors sets it, and claimAllowance clears it.
+	ancestors ancestors
+	// horizon limits the lookahead of a fair subscription. lookahead.search advances it.
+	horizon horizon
+
+	// claimFirstRecord copies these from the results of its attempts. splitFirstRecord sets progressed too, and claimRecords clears
+	// scanTruncated for each round.
+	scanTruncated, scanIncomplete, outgrown, fullOfRetries, progressed bool
+	// expired are the expired messages that updates have skipped. Every write appends to it, and finishCursor takes it.
+	expired []logview.ExpiredRange
+
+	leafSearch
+	distributionState
+}
+
+// attemptOnFirstRecord returns an attempt on the cursor's first record.
+func (turn *segmentTurn) attemptOnFirstRecord() *recordAttempt {
+	return &recordAttempt{
+		seg: turn.seg, view: turn.view, cur: turn.first, allowance: turn.allowance, inFlightElsewhere: turn.inFlightElsewhere,
+		deadline: turn.deadline, leafClaims: turn.leafClaims, ancestors: turn.ancestors, horizon: &turn.horizon, distributed: &turn.distributed,
+	}
+}
+
 // claimTogether claims from one segment for all requests that are waiting for its cursor, and adds the acks of other
-// requests to the update. No other request of this process claims from the cursor meanwhile. It returns the cursor as
-// it left it, and whether it wrote a plan.
-func claimTogether(ctx context.Context, waiters []*claimWaiter, acks []*piggybackedAcks) (_ *candidate, wrote bool) {
-	cand := waiters[0].cand
+// requests to the update. No other request of this process claims from the cursor meanwhile. It returns the turn, which has
+// the cursor as it left it, and whether it wrote a plan.
+func claimTogether(ctx context.Context, waiters []*claimWaiter, acks []*piggybackedAcks) (_ *segmentTurn, wrote bool) {
+	turn := waiters[0].turn
 	if len(waiters)+len(acks) > 1 {
-		cand = &candidate{seg: cand.seg} // what the request read while it waited predates the last update
+		turn = &segmentTurn{seg: turn.seg} // what the request read while it waited predates the last update
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, coalescedTimeout)
 		defer cancel()
 	}
-	cand.deadline = waiters[0].pass.deadline.AtLeast(minTurnTime)
+	turn.deadline = waiters[0].pass.deadline.AtLeast(minTurnTime)
 	g := newClaimGroup(waiters, acks)
 
 	var err error
 	if !g.sub.HasRateLimit() {
-		err = g.claimCursor(ctx, cand)
+		err = g.claimCursor(ctx, turn)
 	} else {
 		// Rate limits: the same steps run with a smaller budget, and again if another claim takes the tokens first.
-		err = g.claimWithinRate(ctx, cand)
+		err = g.claimWithinRate(ctx, turn)
 	}
 
 	err = cmp.Or(err, g.err)
 	g.s.reportContention(ctx, g.m, g.sub, g.conflicts, err)
-	g.reportTo(waiters, cand, err)
-	return cand, g.wrote
+	g.reportTo(waiters, turn, err)
+	return turn, g.wrote
 }
 
 // claimCursor reads the segment's cursor and claims from its records.
-func (g *claimGroup) claimCursor(ctx context.Context, cand *candidate) (result error) {
-	if cand.view == nil { // unless it was read together with other segments
-		if err := g.load(ctx, cand); err != nil {
+func (g *claimGroup) claimCursor(ctx context.Context, turn *segmentTurn) (result error) {
+	if turn.view == nil { // unless it was read together with other segments
+		if err := g.load(ctx, turn); err != nil {
 			return err
 		}
 	}
-	g.incomplete = g.incomplete || cand.cached
+	g.incomplete = g.incomplete || turn.cached
 
 	// Restores and failovers: a cursor that is beyond its head is moved back.
-	if cand.ahead {
-		if err := g.repairCursor(ctx, cand); err != nil {
+	if turn.beyondHead {
+		if err := g.repairCursor(ctx, turn); err != nil {
 			return err
 		}
 	}
 
 	// Ordering and limits by key: keys that are unfinished in earlier segments are blocked in this one.
 	if g.s.Cursors.OpensByKey(g.sub) {
-		if ready, err := g.readAncestors(ctx, cand); !ready {
+		if ready, err := g.readAncestors(ctx, turn); !ready {
 			g.incomplete = true // another consumer's claim can open the segment
 			return err
 		}
 	}
 
-	defer func() { g.finishCursor(ctx, cand, result) }()
-	err := g.claimRecords(ctx, cand)
+	defer func() { g.finishCursor(ctx, turn, result) }()
+	err := g.claimRecords(ctx, turn)
 
 	// Contention on DynamoDB: the backlog moves to many leaves, so that claims no longer compete for one record.
 	if errors.Is(err, errDistribute) {
-		if err = g.distribute(ctx, cand); err == nil {
-			err = g.claimRecords(ctx, cand)
+		if err = g.distribute(ctx, turn); err == nil {
+			err = g.claimRecords(ctx, turn)
 		}
 	}
 	return err
 }
 
 // claimRecords claims from the records of a cursor. That is usually one record, and then the loop runs once.
-func (g *claimGroup) claimRecords(ctx context.Context, cand *candidate) error {
+func (g *claimGroup) claimRecords(ctx context.Context, turn *segmentTurn) error {
 	// Contention on DynamoDB: while the backlog is distributed, the first record is left to the next distribution.
-	if g.followsDistribution(cand) && !g.seeksQuietKeys(cand) {
-		if done, err := g.claimDistributed(ctx, cand); done || err != nil {
+	if g.followsDistribution(turn) && !g.seeksQuietKeys(turn) {
+		if done, err := g.claimDistributed(ctx, turn); done || err != nil {
 			return err
 		}
 	}
@@ -90,56 +138,71 @@ func (g *claimGroup) claimRecords(ctx context.Context, cand *candidate) error {
 		wanted := g.MessagesLeft
 
 		// Large cursors: the leaves hold the older messages, so they come first. They leave a share to the first record.
-		leavesHaveMore, err := g.claimLeaves(ctx, cand, true)
+		leavesHaveMore, err := g.claimLeaves(ctx, turn, true)
 		if err != nil {
 			return err
 		}
 
-		cand.scanTruncated = false
-		if cand.cur, err = g.claimRecord(ctx, cand); err != nil {
+		turn.scanTruncated = false
+		if err := g.claimFirstRecord(ctx, turn, turn.attemptOnFirstRecord()); err != nil {
 			return err
 		}
 
 		// Large cursors: the leaves get what the first record has not used.
-		if done, err := g.returnToLeaves(ctx, cand, leavesHaveMore); done {
+		if done, err := g.returnToLeaves(ctx, turn, leavesHaveMore); done {
 			return err
 		}
 
 		// A scan that stopped at one of its limits without claiming anything has not shown that the segment is empty.
-		if !cand.scanTruncated || g.MessagesLeft < wanted || g.SkipLimitReached() || cand.deadline.Passed() {
+		if !turn.scanTruncated || g.MessagesLeft < wanted || g.SkipLimitReached() || turn.deadline.Passed() {
 			return nil
 		}
 	}
 	return nil
 }
 
+// claimFirstRecord makes an attempt on the cursor's first record, and adds its result to the turn.
+func (g *claimGroup) claimFirstRecord(ctx context.Context, turn *segmentTurn, a *recordAttempt) error {
+	r, err := g.claimRecord(ctx, a)
+	turn.first, turn.expired = r.cur, append(turn.expired, r.expired...)
+	turn.fullOfRetries, turn.progressed = turn.fullOfRetries || r.fullOfRetries, turn.progressed || r.progressed
+	if r.scanned {
+		turn.scanIncomplete = r.scanIncomplete
+	}
+	if r.wrote {
+		turn.scanTruncated, turn.outgrown, turn.leafClaims = r.scanTruncated, r.outgrown, 0
+	}
+	return err
+}
+
 // finishCursor records what claimCursor has found, whatever its result.
-func (g *claimGroup) finishCursor(ctx context.Context, cand *candidate, result error) {
+func (g *claimGroup) finishCursor(ctx context.Context, turn *segmentTurn, result error) {
 	// Contention on DynamoDB: the group may have left the cursor to other processes.
 	yielded := errors.Is(result, errYielded)
-	if yielded && cand.cur != nil {
-		g.fail(g.s.flushLeafClaims(ctx, cand)) // the yielded update would have counted them for the in-flight limit
+	if yielded && turn.first != nil {
+		g.fail(g.s.flushLeafClaims(ctx, turn)) // the yielded update would have counted them for the in-flight limit
 	}
 	if yielded || g.conflicts >= conflictsBeforeYield {
-		g.reportSaturation(ctx, cand)
+		g.reportSaturation(ctx, turn)
 	}
-	if !g.wrote && len(cand.distributed.Keys) >= manyKeys && cand.distributed.HasActiveKeys(g.now) {
-		g.outpacedBy = len(cand.distributed.Leaves) // other workers have the keys, and finding that out has taken many reads
+	if !g.wrote && len(turn.distributed.Keys) >= manyKeys && turn.distributed.HasActiveKeys(g.now) {
+		g.outpacedBy = len(turn.distributed.Leaves) // other workers have the keys, and finding that out has taken many reads
 	}
-	if cand.fullOfRetries && cand.cur != nil {
-		g.s.Catalog.ReportThrottling(ctx, g.m, &meta.HotPartition{PK: cand.cur.Key().PK})
+	if turn.fullOfRetries && turn.first != nil {
+		g.s.Catalog.ReportThrottling(ctx, g.m, &meta.HotPartition{PK: turn.first.Key().PK})
 	}
 
-	if cand.scanIncomplete && cand.progressed { // the scan stopped at a limit that the next one will get past
+	if turn.scanIncomplete && turn.progressed { // the scan stopped at a limit that the next one will get past
 		g.leaveUnfinished()
 	}
 
 	// Expiry: the messages that the scans have skipped are counted for the diagnosis.
-	g.s.storeExpired(ctx, g.sub, cand)
+	g.s.storeExpired(ctx, g.sub, turn.view, turn.expired)
+	turn.expired = nil
 }
 
 // claimWithinRate runs claimCursor with the tokens that the subscription's rate limits have left.
-func (g *claimGroup) claimWithinRate(ctx context.Context, cand *candidate) error {
+func (g *claimGroup) claimWithinRate(ctx context.Context, turn *segmentTurn) error {
 	if g.sub.RateLimit.IsSet() { // claims from different segments would conflict on the one bucket
 		unlock, err := g.s.rateLocks.Lock(ctx, string(g.sub.ID))
 		if err != nil {
@@ -147,14 +210,14 @@ func (g *claimGroup) claimWithinRate(ctx context.Context, cand *candidate) error
 		}
 		defer unlock()
 	}
-	contender, attemptCtx := g.s.Cursors.NewContender("claim", cand.seg.ID), ctx
+	contender, attemptCtx := g.s.Cursors.NewContender("claim", turn.seg.ID), ctx
 	defer contender.Reset()
 	for {
 		wanted := g.MessagesLeft
-		switch err := g.claimAllowance(attemptCtx, cand); {
+		switch err := g.claimAllowance(attemptCtx, turn); {
 		case errors.Is(err, errTokensTaken): // not counted in g.conflicts, because more segments would not help
-			keys := slices.Compact(append([]meta.Key{record.CursorKey(g.sub.ID, cand.seg.ID)}, g.contested...))
-			attemptCtx, cand.cur, err = contender.AwaitRecord(ctx, cand.cur, keys...)
+			keys := slices.Compact(append([]meta.Key{record.CursorKey(g.sub.ID, turn.seg.ID)}, g.contested...))
+			attemptCtx, turn.first, err = contender.AwaitRecord(ctx, turn.first, keys...)
 			if contender.Exhausted() {
 				g.noteDue(g.s.Clock.Millis() + 1) // other claims are using the tokens, which is no failure
 				return nil
@@ -162,26 +225,26 @@ func (g *claimGroup) claimWithinRate(ctx context.Context, cand *candidate) error
 			if err != nil {
 				return err
 			}
-		case err != nil, !cand.allowance.Truncated, g.Satisfied(), g.MessagesLeft == wanted, cand.deadline.Passed():
+		case err != nil, !turn.allowance.Truncated, g.Satisfied(), g.MessagesLeft == wanted, turn.deadline.Passed():
 			return err
 		}
 	}
 }
 
 // claimAllowance makes one attempt, with a new snapshot of the buckets.
-func (g *claimGroup) claimAllowance(ctx context.Context, cand *candidate) error {
-	cand.allowance, cand.ancestors = g.s.Rates.NewAllowance(g.sub), ancestors{}
+func (g *claimGroup) claimAllowance(ctx context.Context, turn *segmentTurn) error {
+	turn.allowance, turn.ancestors = g.s.Rates.NewAllowance(g.sub), ancestors{}
 	if !g.sub.RateLimit.IsSet() {
-		return g.claimCursor(ctx, cand)
+		return g.claimCursor(ctx, turn)
 	}
-	tokens, _, err := cand.allowance.Available(ctx, ratelimit.Total, nil)
+	tokens, _, err := turn.allowance.Available(ctx, ratelimit.Total, nil)
 	if tokens > 0 {
 		// Reducing the budget, instead of ending the scan, keeps the shares of retries, leaves and new messages.
 		withheld := max(0, g.MessagesLeft-tokens)
 		g.MessagesLeft -= withheld
-		err = g.claimCursor(ctx, cand)
+		err = g.claimCursor(ctx, turn)
 		g.MessagesLeft += withheld
 	}
-	g.noteRateLimit(cand.allowance.EmptyUntil(ratelimit.Total))
+	g.noteRateLimit(turn.allowance.EmptyUntil(ratelimit.Total))
 	return err
 }

@@ -40,16 +40,13 @@ func (c *claimPass) outOfTime() bool {
 // progress, or else a long poll would spin.
 func (pr *progress) leaveUnfinished() { pr.unfinished, pr.incomplete, pr.worked = true, true, true }
 
-// noteProgress records work in a segment that the next pass need not repeat.
-func (pr *progress) noteProgress(cand *candidate) { cand.progressed, pr.worked = true, true }
-
 // hasMore reports whether another pass may find messages without waiting.
 func (c *claimPass) hasMore() bool { return c.SkipLimitReached() || c.unfinished && !c.atRateLimit }
 
 // searchTimer decides when a search of the due leaves leaves the others to the next pass.
 type searchTimer struct {
 	g    *claimGroup
-	cand *candidate
+	turn *segmentTurn
 	// fruitless is renewed with every message that the search finds.
 	fruitless cursors.Deadline
 	// messagesLeft and emptyLeaves are the values before the current visit.
@@ -58,10 +55,10 @@ type searchTimer struct {
 	progressed bool
 }
 
-func (g *claimGroup) newSearchTimer(cand *candidate) searchTimer {
+func (g *claimGroup) newSearchTimer(turn *segmentTurn) searchTimer {
 	return searchTimer{
-		g: g, cand: cand, fruitless: cursors.DeadlineAfter(g.s.Clock, fruitlessSearchTime),
-		messagesLeft: g.MessagesLeft, emptyLeaves: cand.emptyLeaves,
+		g: g, turn: turn, fruitless: cursors.DeadlineAfter(g.s.Clock, fruitlessSearchTime),
+		messagesLeft: g.MessagesLeft, emptyLeaves: turn.emptyLeaves,
 	}
 }
 
@@ -70,18 +67,18 @@ func (t *searchTimer) noteVisit() {
 	if t.g.MessagesLeft < t.messagesLeft {
 		t.fruitless = cursors.DeadlineAfter(t.g.s.Clock, fruitlessSearchTime)
 	}
-	if t.cand.emptyLeaves == t.emptyLeaves { // an empty leaf stays due
+	if t.turn.emptyLeaves == t.emptyLeaves { // an empty leaf stays due
 		t.progressed, t.g.worked = true, true
 	}
-	t.messagesLeft, t.emptyLeaves = t.g.MessagesLeft, t.cand.emptyLeaves
+	t.messagesLeft, t.emptyLeaves = t.g.MessagesLeft, t.turn.emptyLeaves
 }
 
 // stopsSearch reports whether the search must end before its next leaf, and then leaves the pass unfinished.
 func (t *searchTimer) stopsSearch() bool {
-	othersWait := t.cand.firstRecordWaits || t.g.hasMessages()
-	stops := t.progressed && (t.cand.deadline.Passed() || othersWait && t.fruitless.Passed())
+	othersWait := t.turn.firstRecordWaits || t.g.hasMessages()
+	stops := t.progressed && (t.turn.deadline.Passed() || othersWait && t.fruitless.Passed())
 	if stops {
-		t.cand.searchStopped = true
+		t.turn.searchStopped = true
 		t.g.leaveUnfinished()
 	}
 	return stops
@@ -93,21 +90,21 @@ func (g *claimGroup) hasMessages() bool {
 }
 
 // splitFirstRecord splits the cursor's first record if it is too large.
-func (g *claimGroup) splitFirstRecord(ctx context.Context, cand *candidate) (err error) {
-	if cand.allowance != nil && g.keepsClaimsInFirstRecord(cand) {
+func (g *claimGroup) splitFirstRecord(ctx context.Context, turn *segmentTurn) (err error) {
+	if turn.allowance != nil && g.keepsClaimsInFirstRecord(turn) {
 		return nil
 	}
 	clock := g.s.Clock
-	o := cursors.SplitOptions{Deadline: cand.deadline, EmptyUntil: cand.keyEmptyUntil, KeepsActiveKeys: g.s.Cursors.WaitsForActiveKeys(g.sub)}
+	o := cursors.SplitOptions{Deadline: turn.deadline, EmptyUntil: turn.keyEmptyUntil, KeepsActiveKeys: g.s.Cursors.WaitsForActiveKeys(g.sub)}
 	o.Lost = g.yieldAfterLostWrites
-	if !cand.scanIncomplete { // otherwise only a split lets the scan get further
+	if !turn.scanIncomplete { // otherwise only a split lets the scan get further
 		o.BacklogDeadline = cursors.DeadlineAfter(clock, backlogSplitTime-g.splitTime)
 	}
-	began, before := clock(), cand.cur.Leaves
-	cand.cur, g.now, err = g.s.Cursors.SplitFirstRecord(ctx, g.sub, cand.view, cand.cur, g.now, o)
-	if cand.cur.Leaves != before {
+	began, before := clock(), turn.first.Leaves
+	turn.first, g.now, err = g.s.Cursors.SplitFirstRecord(ctx, g.sub, turn.view, turn.first, g.now, o)
+	if turn.first.Leaves != before {
 		g.splitTime += clock().Sub(began)
-		g.noteProgress(cand)
+		turn.progressed, g.worked = true, true
 	}
 	return err
 }

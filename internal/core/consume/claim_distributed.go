@@ -21,71 +21,71 @@ const (
 )
 
 // followsDistribution reports whether the group claims with claimDistributed.
-func (g *claimGroup) followsDistribution(cand *candidate) bool {
-	state := cursors.DistributionOf(cand.cur, g.now)
+func (g *claimGroup) followsDistribution(turn *segmentTurn) bool {
+	state := cursors.DistributionOf(turn.first, g.now)
 	return (state == record.DistributionBegun || state == record.DistributionWritten) && g.supportsDistribution()
 }
 
 // seeksQuietKeys reports whether a fair claim visits the first record after all. New messages must not wait behind a deferred flood that has
 // been distributed, so about ten claims a second do. With ordering, a flood is in a chain instead.
-func (g *claimGroup) seeksQuietKeys(cand *candidate) bool {
+func (g *claimGroup) seeksQuietKeys(turn *segmentTurn) bool {
 	const interval = 100 * time.Millisecond
-	cur := cand.cur
+	cur := turn.first
 	if !cursors.FairWithoutChains(g.sub) || cur.Leaves.Distribution.State != record.DistributionWritten || g.now.Sub(cur.LastClaim) < interval {
 		return false
 	}
-	unseen := cand.maxNewMessages(cur)
+	unseen := maxNewMessages(turn.view, cur)
 	return unseen > 0 && (unseen < g.minBacklog() || slices.ContainsFunc(cur.Retries, cursors.IsDeferred))
 }
 
 // claimDistributed claims from the leaves. It returns errDistribute if they are running out. Unless it returns done, the first record may
 // have messages that are too few to distribute.
-func (g *claimGroup) claimDistributed(ctx context.Context, cand *candidate) (done bool, err error) {
+func (g *claimGroup) claimDistributed(ctx context.Context, turn *segmentTurn) (done bool, err error) {
 	wanted := g.MessagesLeft
 	g.incomplete = true
-	if leaves := cand.cur.Leaves; leaves.End != 0 {
-		g.s.cache.noteLeaves(cursorID{g.sub.ID, cand.seg.ID}, leaves)
+	if leaves := turn.first.Leaves; leaves.End != 0 {
+		g.s.cache.noteLeaves(cursorID{g.sub.ID, turn.seg.ID}, leaves)
 		g.now = max(g.now, g.s.Clock.Millis()) // the leaves may be newer than the pass
-		if cand.inFlightElsewhere, err = g.inFlightInLeaves(ctx, cand); err == nil {
-			err = g.claimFromAckedLeaf(ctx, cand)
+		if turn.inFlightElsewhere, err = g.inFlightInLeaves(ctx, turn); err == nil {
+			err = g.claimFromAckedLeaf(ctx, turn)
 		}
 		if err == nil && !g.Satisfied() {
-			cand.checksSupply = true
-			err = g.claimDueLeaves(ctx, cand)
+			turn.checksSupply = true
+			err = g.claimDueLeaves(ctx, turn)
 		}
 		if err != nil {
 			return true, err
 		}
 	}
 	if g.MessagesLeft < wanted {
-		return true, g.s.flushLeafClaims(ctx, cand)
+		return true, g.s.flushLeafClaims(ctx, turn)
 	}
-	state := cursors.DistributionOf(cand.cur, g.now)
+	state := cursors.DistributionOf(turn.first, g.now)
 	g.distributionPending = state == record.DistributionBegun ||
-		state == record.DistributionWritten && g.isDistributable(ctx, cand, cand.cur)
-	if g.distributionPending && g.sub.OrderedByKey() && cand.maxNewMessages(cand.cur) > 0 {
-		g.unreached = cand.seg.ID
+		state == record.DistributionWritten && g.isDistributable(ctx, turn.view, turn.first)
+	if g.distributionPending && g.sub.OrderedByKey() && maxNewMessages(turn.view, turn.first) > 0 {
+		g.unreached = turn.seg.ID
 	}
 	return g.distributionPending, nil
 }
 
 // claimFromAckedLeaf claims from a leaf that holds messages which the request acknowledges, so that one update does both. A leaf's last
 // messages are left to a claim that comes through the index, because that one renews its entry.
-func (g *claimGroup) claimFromAckedLeaf(ctx context.Context, cand *candidate) error {
+func (g *claimGroup) claimFromAckedLeaf(ctx context.Context, turn *segmentTurn) error {
 	const maxLookups = 3
 	if len(g.acks) == 0 {
 		return nil
 	}
-	search := cursors.LeafSearch{Map: g.m, Subscription: g.sub, Segment: cand.seg}
+	search := cursors.LeafSearch{Map: g.m, Subscription: g.sub, Segment: turn.seg}
 	tried := make(map[queue.ClaimID]bool)
 	for _, r := range g.acks[0].receipts {
-		if r.Segment != cand.seg.ID || tried[r.Claim] || len(tried) == maxLookups {
+		if r.Segment != turn.seg.ID || tried[r.Claim] || len(tried) == maxLookups {
 			continue
 		}
 		tried[r.Claim] = true
 		leaf, _ := g.s.Cursors.GuessLeaf(ctx, search, r.Lo) // after an error, any other leaf will do
 		if leaf != nil && cursors.CountDistributed(leaf) > g.MessagesLeft {
-			_, err := g.claimFromLeaf(ctx, cand, leaf, 0)
+			_, err := g.claimFromLeaf(ctx, turn, leaf, 0)
 			return err
 		}
 	}
@@ -93,43 +93,43 @@ func (g *claimGroup) claimFromAckedLeaf(ctx context.Context, cand *candidate) er
 }
 
 // needsRefill takes the first page of due leaves, and reports whether the group should distribute more messages before it claims.
-func (g *claimGroup) needsRefill(ctx context.Context, cand *candidate, due []*dueLeaf) bool {
-	if !cand.checksSupply {
+func (g *claimGroup) needsRefill(ctx context.Context, turn *segmentTurn, due []*dueLeaf) bool {
+	if !turn.checksSupply {
 		return false
 	}
-	d, needed := cand.cur.Leaves.Distribution, minSupply
-	cand.checksSupply, cand.supply = false, 0
+	d, needed := turn.first.Leaves.Distribution, minSupply
+	turn.checksSupply, turn.supply = false, 0
 	for _, leaf := range due {
 		if leaf.chain() == "" && leaf.first.At <= d.At { // if later redeliveries counted, they could starve new messages
-			cand.supply += len(leaf.items)
+			turn.supply += len(leaf.items)
 		}
 	}
-	pause := minRefillPause + time.Duration(cand.supply)*refillPausePerLeaf
-	if next := cand.cur.Next; g.sub.OrderedByKey() && len(cand.view.CachedKeys(nil, record.OffsetRange{Lo: next - 1, Hi: next})) == 0 {
+	pause := minRefillPause + time.Duration(turn.supply)*refillPausePerLeaf
+	if next := turn.first.Next; g.sub.OrderedByKey() && len(turn.view.CachedKeys(nil, record.OffsetRange{Lo: next - 1, Hi: next})) == 0 {
 		needed, pause = needed/2, 2*pause // the process of the last distribution goes first, because it knows the keys
 	}
-	return d.State == record.DistributionWritten && cand.supply < needed && g.now.Sub(d.At) >= pause &&
-		g.mayDistribute() && g.isDistributable(ctx, cand, cand.cur)
+	return d.State == record.DistributionWritten && turn.supply < needed && g.now.Sub(d.At) >= pause &&
+		g.mayDistribute() && g.isDistributable(ctx, turn.view, turn.first)
 }
 
 // sparesFirstRecord reports whether an ordered claim leaves no share to the first record after a distribution has lapsed. A scan there reads all
 // shards, which would slow down a store that is slow already. Some claims still share, so that redeliveries starve no new message.
-func (g *claimGroup) sparesFirstRecord(cand *candidate) bool {
+func (g *claimGroup) sparesFirstRecord(turn *segmentTurn) bool {
 	const oneIn = 8
-	l := cand.cur.Leaves
+	l := turn.first.Leaves
 	return cursors.HasDistributedKeys(g.sub, l) && l.Distribution.State != record.DistributionAbandoned && g.s.random(oneIn) > 0
 }
 
 // leavesRenewalToOthers reports whether a claim that has found a distributed leaf exhausted leaves its index entry alone. The claim that took
 // the last messages is probably renewing it, and many others are about to. A few do, in case that one has failed.
-func (g *claimGroup) leavesRenewalToOthers(cand *candidate, d *dueLeaf, leaf *record.Cursor) bool {
+func (g *claimGroup) leavesRenewalToOthers(turn *segmentTurn, d *dueLeaf, leaf *record.Cursor) bool {
 	const oneIn = 8
-	return d.first.At == leaf.Leaves.Distribution.At && g.followsDistribution(cand) && g.s.random(oneIn) > 0
+	return d.first.At == leaf.Leaves.Distribution.At && g.followsDistribution(turn) && g.s.random(oneIn) > 0
 }
 
 // precedesDistribution reports whether an index entry is ahead of distributed leaves, although its leaf became due after them.
-func (cand *candidate) precedesDistribution(entry *record.LeafDue, due queue.Millis) bool {
-	at := cand.cur.Leaves.Distribution.At
+func (turn *segmentTurn) precedesDistribution(entry *record.LeafDue, due queue.Millis) bool {
+	at := turn.first.Leaves.Distribution.At
 	return entry.At <= at && at < due
 }
 
@@ -146,12 +146,12 @@ func (c *claimPass) distributedSegments(segs []*record.Segment) (indexes []int) 
 
 // leafClaimsToAdd returns how much to add to the first record's LeafClaims for messages that were claimed from a leaf. A distribution has
 // added the counted ones in advance.
-func (g *claimGroup) leafClaimsToAdd(cand *candidate, claimed, counted int) int {
+func (g *claimGroup) leafClaimsToAdd(turn *segmentTurn, claimed, counted int) int {
 	const oneIn, minHeadroom = 16, 8192
 	switch {
-	case g.now.Sub(cand.cur.LastClaim) >= cursors.DistributionTime: // the update has to renew LastClaim
+	case g.now.Sub(turn.first.LastClaim) >= cursors.DistributionTime: // the update has to renew LastClaim
 		return claimed
-	case !g.followsDistribution(cand) || claimed > maxClaimSize || g.sub.MaxInFlight-cand.inFlightElsewhere < minHeadroom:
+	case !g.followsDistribution(turn) || claimed > maxClaimSize || g.sub.MaxInFlight-turn.inFlightElsewhere < minHeadroom:
 		return claimed - counted
 	case g.s.random(oneIn) == 0:
 		// Far below the in-flight limit, a sample of the redeliveries stands for all. It counts double, because too high a number

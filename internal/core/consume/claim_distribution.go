@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -57,20 +58,25 @@ const (
 // errDistribute interrupts a claim for a distribution.
 var errDistribute = errors.New("the backlog has to be distributed")
 
-// distributionState is the part of a candidate that concerns distributions.
+// distributionState is the part of a segmentTurn that concerns distributions.
 type distributionState struct {
-	// contended is the leaf for which claims compete, or nil for the first record.
+	// contended is the leaf for which claims compete, or nil for the first record. claimFromLeafWith sets it.
 	contended *record.Cursor
-	// claimsPerLeaf sets the size of the distribution.
+	// claimsPerLeaf is the size of the distribution. distribute sets it.
 	claimsPerLeaf int
-	// supply counts the due leaves up to those of the latest distribution. checksSupply is set until they are counted.
+	// supply counts the due leaves up to those of the latest distribution. claimDistributed sets checksSupply, and needsRefill clears it
+	// when it counts them.
 	supply       int
 	checksSupply bool
-	// countedClaims counts the messages claimed from this leaf that the first record's LeafClaims already includes.
-	countedClaims int
-	// distributed was read after a first record with the value distributedAt.
-	distributed   cursors.DistributedKeys
-	distributedAt record.Leaves
+	// distributed is filled by the first plan or distribution that needs it.
+	distributed distributedKeys
+}
+
+// distributedKeys caches the keys of a cursor's distributed leaves.
+type distributedKeys struct {
+	cursors.DistributedKeys
+	// readAfter is the value of the first record after which they were read.
+	readAfter record.Leaves
 }
 
 // supportsDistribution excludes the claims that would gain nothing: a rate limit has a record of its own for which they compete, and
@@ -106,7 +112,7 @@ func (s *Service) hasOnlySmallClaims(cur *record.Cursor) bool {
 }
 
 // isDistributable reports whether a record, which may be nil, has enough messages for a distribution, and nothing else prevents one.
-func (g *claimGroup) isDistributable(ctx context.Context, cand *candidate, cur *record.Cursor) bool {
+func (g *claimGroup) isDistributable(ctx context.Context, v *logview.View, cur *record.Cursor) bool {
 	if cur == nil || !g.supportsDistribution() || g.claimSize() > maxClaimSize || g.sub.MaxInFlight < 2*g.minBacklog() {
 		return false
 	}
@@ -122,115 +128,117 @@ func (g *claimGroup) isDistributable(ctx context.Context, cand *candidate, cur *
 	if cur.Leaf != "" { // a flood that fairness has deferred
 		return !g.sub.OrderedByKey() && backlog >= g.minBacklog()
 	}
-	return cursors.DistributionOf(cur, g.now) != record.DistributionAbandoned && cand.view.LoadHead(ctx) == nil &&
-		backlog+cand.view.CountFrom(cur.Next) >= g.minBacklog()
+	return cursors.DistributionOf(cur, g.now) != record.DistributionAbandoned && v.LoadHead(ctx) == nil &&
+		backlog+v.CountFrom(cur.Next) >= g.minBacklog()
 }
 
-// distribute makes a distribution, unless another process does. It updates cand.cur in either case.
-func (g *claimGroup) distribute(ctx context.Context, cand *candidate) error {
+// distribute makes a distribution, unless another process does. It updates turn.first in either case.
+func (g *claimGroup) distribute(ctx context.Context, turn *segmentTurn) error {
 	g.triedDistribution, g.conflicts, g.wastedUnits = true, 0, 0
-	defer func() { g.now, cand.deadline = max(g.now, g.s.Clock.Millis()), cand.deadline.AtLeast(minTurnTime) }()
-	g.reportSaturation(ctx, cand)
-	previous := cursors.DistributionOf(cand.cur, g.now)
-	cand.claimsPerLeaf = minClaimsPerLeaf
-	if previous == record.DistributionWritten && g.now.Sub(cand.cur.Leaves.Distribution.At) < quickRefill {
-		cand.claimsPerLeaf = claimsPerLeaf
+	defer func() { g.now, turn.deadline = max(g.now, g.s.Clock.Millis()), turn.deadline.AtLeast(minTurnTime) }()
+	g.reportSaturation(ctx, turn)
+	previous := cursors.DistributionOf(turn.first, g.now)
+	turn.claimsPerLeaf = minClaimsPerLeaf
+	if previous == record.DistributionWritten && g.now.Sub(turn.first.Leaves.Distribution.At) < quickRefill {
+		turn.claimsPerLeaf = claimsPerLeaf
 	}
-	if elected, err := g.beginDistribution(ctx, cand); !elected {
+	if elected, err := g.beginDistribution(ctx, turn); !elected {
 		return err
 	}
-	lease := cand.cur.Leaves.Distribution
+	lease := turn.first.Leaves.Distribution
 	var err error
 	for range distributionAttempts {
-		err = g.attemptDistribution(ctx, cand)
+		err = g.attemptDistribution(ctx, turn)
 		if _, conflict := meta.AsConditionFailed(err); !conflict {
 			break
 		}
-		if err = g.rereadFirstRecord(ctx, cand); err != nil || cand.cur.Leaves.Distribution != lease {
+		if err = g.rereadFirstRecord(ctx, turn); err != nil || turn.first.Leaves.Distribution != lease {
 			break
 		}
 	}
-	if cand.cur.Leaves.Distribution != lease {
+	if turn.first.Leaves.Distribution != lease {
 		return nil
 	}
 	// If a refill fails, claims stay away from the first record while the earlier leaves may be what blocks its messages, or while their
 	// scans would add to an overload.
 	state, throttled := record.DistributionAbandoned, queue.Is(err, queue.KindThrottled)
-	if previous == record.DistributionWritten && (cand.supply >= minDistributedLeaves || cand.distributed.HasActiveKeys(g.now) || throttled) {
+	if previous == record.DistributionWritten && (turn.supply >= minDistributedLeaves || turn.distributed.HasActiveKeys(g.now) || throttled) {
 		state = previous
 	}
 	g.fail(err) // the claim continues, and reports this only if it finds nothing
-	cand.cur, _, err = g.s.Cursors.SetDistribution(ctx, cand.cur, state)
+	turn.first, _, err = g.s.Cursors.SetDistribution(ctx, turn.first, state)
 	return err
 }
 
 // beginDistribution takes the lease, unless another distribution has begun since the pass did.
-func (g *claimGroup) beginDistribution(ctx context.Context, cand *candidate) (elected bool, err error) {
-	seen := cand.cur.Leaves.Distribution
-	if err := g.rereadFirstRecord(ctx, cand); err != nil { // many claims get here together, and a read is cheaper than a failed write
+func (g *claimGroup) beginDistribution(ctx context.Context, turn *segmentTurn) (elected bool, err error) {
+	seen := turn.first.Leaves.Distribution
+	if err := g.rereadFirstRecord(ctx, turn); err != nil { // many claims get here together, and a read is cheaper than a failed write
 		return false, err
 	}
-	state := cursors.DistributionOf(cand.cur, g.s.Clock.Millis())
-	if cand.cur.Leaves.Distribution != seen || state != 0 && (state != record.DistributionWritten || seen.At > g.now) {
+	state := cursors.DistributionOf(turn.first, g.s.Clock.Millis())
+	if turn.first.Leaves.Distribution != seen || state != 0 && (state != record.DistributionWritten || seen.At > g.now) {
 		return false, nil
 	}
-	cand.cur, elected, err = g.s.Cursors.SetDistribution(ctx, cand.cur, record.DistributionBegun)
+	turn.first, elected, err = g.s.Cursors.SetDistribution(ctx, turn.first, record.DistributionBegun)
 	return elected, err
 }
 
-func (g *claimGroup) rereadFirstRecord(ctx context.Context, cand *candidate) error {
-	first, err := g.s.Cursors.Read(ctx, cand.cur.Key())
-	cand.cur = cmp.Or(first, cand.cur) // if the cursor has been deleted, the next update fails
+func (g *claimGroup) rereadFirstRecord(ctx context.Context, turn *segmentTurn) error {
+	first, err := g.s.Cursors.Read(ctx, turn.first.Key())
+	turn.first = cmp.Or(first, turn.first) // if the cursor has been deleted, the next update fails
 	return err
 }
 
 // attemptDistribution plans and writes a distribution. Without an error, it writes none only if there are too few messages.
-func (g *claimGroup) attemptDistribution(ctx context.Context, cand *candidate) (err error) {
-	cand.deadline = cursors.DeadlineAfter(g.s.Clock, distributionScanTime)
-	cand.view.Reset()
+func (g *claimGroup) attemptDistribution(ctx context.Context, turn *segmentTurn) (err error) {
+	turn.deadline = cursors.DeadlineAfter(g.s.Clock, distributionScanTime)
+	turn.view.Reset()
 	if g.sub.OrderedByKey() {
-		if err := g.maintainFirstRecord(ctx, cand); err != nil || len(cand.distributed.Leaves) >= maxOrderedLeaves {
+		if err := g.maintainFirstRecord(ctx, turn); err != nil || len(turn.distributed.Leaves) >= maxOrderedLeaves {
 			return err
 		}
 	}
-	source := *cand
-	if cand.contended != nil {
-		source.cur, err = g.s.Cursors.Read(ctx, cand.contended.Key())
+	source, horizon := turn.attemptOnFirstRecord(), turn.horizon
+	source.horizon = &horizon    // the claim that follows has its own lookahead
+	source.inFlightElsewhere = 0 // the in-flight limit applies when the messages are claimed
+	if turn.contended != nil {
+		source.cur, err = g.s.Cursors.Read(ctx, turn.contended.Key())
 		if source.cur == nil {
 			return err
 		}
 	}
-	plan, err := g.planDistribution(ctx, &source)
+	plan, err := g.planDistribution(ctx, source, turn.claimsPerLeaf)
 	if err != nil || len(plan.Messages) == 0 {
 		return err
 	}
-	plan.First = cand.cur
+	plan.First = turn.first
 	first, err := g.s.Cursors.Distribute(ctx, g.sub, plan)
 	if err != nil {
 		return err
 	}
-	cand.cur = first
-	cand.noteExpired(g.sub, plan.Update.Done)
-	g.s.Cursors.ChainStragglers(ctx, g.sub, cand.distributed, min(len(cand.distributed.Leaves)-maxOrderedLeaves/2, cursors.DistributedLeaves))
+	turn.first = first
+	turn.expired = appendExpired(turn.expired, g.sub, turn.view, plan.Update.Done)
+	g.s.Cursors.ChainStragglers(ctx, g.sub, turn.distributed.DistributedKeys, min(len(turn.distributed.Leaves)-maxOrderedLeaves/2, cursors.DistributedLeaves))
 	return nil
 }
 
 // maintainFirstRecord does the work of the ordered claims that now bypass the first record. Without ordering, its entries move to leaves.
-func (g *claimGroup) maintainFirstRecord(ctx context.Context, cand *candidate) error {
-	first, err := g.deadLetterExhausted(ctx, cand)
+func (g *claimGroup) maintainFirstRecord(ctx context.Context, turn *segmentTurn) error {
+	first, err := g.deadLetterExhausted(ctx, turn.attemptOnFirstRecord(), turn.first)
 	g.fail(err)
-	cand.cur = cmp.Or(first, cand.cur)
-	if err := g.splitFirstRecord(ctx, cand); err != nil && !errors.Is(err, errYielded) {
+	turn.first = cmp.Or(first, turn.first)
+	if err := g.splitFirstRecord(ctx, turn); err != nil && !errors.Is(err, errYielded) {
 		return err
 	}
-	return cand.readDistributedKeys(ctx, g.s, g.sub, cand.cur)
+	return turn.distributed.read(ctx, g.s, g.sub, turn.view, turn.first)
 }
 
 // planDistribution selects the messages that a large claim would take from a record. The result has none if they are too few.
-func (g *claimGroup) planDistribution(ctx context.Context, source *candidate) (none cursors.DistributionPlan, _ error) {
+func (g *claimGroup) planDistribution(ctx context.Context, source *recordAttempt, perLeaf int) (none cursors.DistributionPlan, _ error) {
 	pass := g.s.newClaimPass(&claimRequest{}, g.m, g.sub, nil)
-	pass.distributes, source.inFlightElsewhere = true, 0 // the in-flight limit applies when the messages are claimed
-	least, limit := g.minBacklog()/2, cursors.DistributedLeaves*min(source.claimsPerLeaf*g.claimSize(), record.ShardStripe)
+	pass.distributes = true
+	least, limit := g.minBacklog()/2, cursors.DistributedLeaves*min(perLeaf*g.claimSize(), record.ShardStripe)
 	limit = min(limit, g.sub.MaxInFlight/4) // otherwise every claim would have to count the messages in flight
 	if g.sub.OrderedByKey() {
 		limit = min(limit, maxOrderedMessages)
@@ -272,14 +280,14 @@ func (p *plan) asDistribution() cursors.DistributionPlan {
 	return d
 }
 
-// readDistributedKeys sets cand.distributed for a state of the first record.
-func (cand *candidate) readDistributedKeys(ctx context.Context, s *Service, sub *record.Subscription, first *record.Cursor) error {
-	if cand.distributedAt == first.Leaves {
+// read fills the cache for a state of the first record, unless it already has that state's keys.
+func (d *distributedKeys) read(ctx context.Context, s *Service, sub *record.Subscription, v *logview.View, first *record.Cursor) error {
+	if d.readAfter == first.Leaves {
 		return nil
 	}
-	keys, err := s.Cursors.ReadDistributedKeys(ctx, sub, cand.view, first)
+	keys, err := s.Cursors.ReadDistributedKeys(ctx, sub, v, first)
 	if err == nil {
-		cand.distributed, cand.distributedAt = keys, first.Leaves
+		*d = distributedKeys{keys, first.Leaves}
 	}
 	return err
 }

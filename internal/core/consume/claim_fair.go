@@ -63,7 +63,7 @@ type lookahead struct {
 // it takes to find enough other messages to fill the response.
 func (p *plan) deferFloods(ctx context.Context) error {
 	v, from := p.view, p.cur.Next
-	if !p.hasNew || !p.sub.Fair || from < v.Start || p.cand.maxNewMessages(p.cur) < cursors.MinFlood || p.allNewMessagesFit(ctx) {
+	if !p.hasNew || !p.sub.Fair || from < v.Start || maxNewMessages(p.view, p.cur) < cursors.MinFlood || p.allNewMessagesFit(ctx) {
 		return nil
 	}
 	if cursors.FirstUnreached(p.cur) < from {
@@ -72,7 +72,7 @@ func (p *plan) deferFloods(ctx context.Context) error {
 	l := lookahead{plan: p, reader: cursors.NewScanner(v, p.pass.now, p.Budget)}
 	likely, err := l.floodLikely(ctx)
 	if err == nil && likely {
-		err = l.search(ctx, &p.cand.horizon)
+		err = l.search(ctx, p.attempt.horizon)
 	}
 	p.floods = l.deferred
 	if logview.IsUnreadable(err) {
@@ -84,7 +84,7 @@ func (p *plan) deferFloods(ctx context.Context) error {
 // allNewMessagesFit reports whether the response has room for all new messages. It estimates their bytes from the first ref,
 // which has been read already.
 func (p *plan) allNewMessagesFit(ctx context.Context) bool {
-	count := p.cand.maxNewMessages(p.cur)
+	count := maxNewMessages(p.view, p.cur)
 	if count > p.MessagesLeft || !p.LimitsBytes {
 		return count <= p.MessagesLeft
 	}

@@ -44,7 +44,7 @@ type fifoOptions struct {
 // selectMessageGroups completes the plan of a FIFO claim.
 func (p *plan) selectMessageGroups(ctx context.Context) (err error) {
 	var sc *cursors.Scanner
-	switch cont := p.cand.continuation; {
+	switch cont := p.attempt.continuation; {
 	case p.MessagesLeft <= 0, cont != nil && cont.leaves != p.cur.Leaves:
 		return nil
 	case cont != nil:
@@ -137,7 +137,7 @@ func (p *plan) chooseMessageGroups(ctx context.Context, o scanOptions, inLogOrde
 // continueMessageGroup claims from the following leaves of a key's chain, and then from the first record, as long as one
 // response holds everything that is unfinished before them. Without it a FIFO claim would switch groups at the end of
 // each leaf.
-func (g *claimGroup) continueMessageGroup(ctx context.Context, cand *candidate, leaf *record.Cursor) (err error) {
+func (g *claimGroup) continueMessageGroup(ctx context.Context, turn *segmentTurn, leaf *record.Cursor) (err error) {
 	members := g.members
 	i := slices.IndexFunc(members, func(member *claimPass) bool { return member.holdsAll(leaf) })
 	if i < 0 {
@@ -155,13 +155,13 @@ func (g *claimGroup) continueMessageGroup(ctx context.Context, cand *candidate, 
 			}
 		}
 		chain := leaf.Chain()
-		if leaf, err = g.s.Cursors.QueryLeaf(ctx, record.FirstLeaf(g.sub.ID, cand.seg.ID, chain, leaf.LeafRange().Hi)); err != nil {
+		if leaf, err = g.s.Cursors.QueryLeaf(ctx, record.FirstLeaf(g.sub.ID, turn.seg.ID, chain, leaf.LeafRange().Hi)); err != nil {
 			return err
 		}
 		if leaf == nil {
-			return g.continueInFirstRecord(ctx, cand, holder.keyOfChain(chain), ahead)
+			return g.continueInFirstRecord(ctx, turn, holder.keyOfChain(chain), ahead)
 		}
-		if leaf, err = g.claimFromLeaf(ctx, cand, leaf, ahead); err != nil {
+		if leaf, err = g.claimFromLeaf(ctx, turn, leaf, ahead); err != nil {
 			return err
 		}
 	}
@@ -177,14 +177,13 @@ type continuation struct {
 }
 
 // continueInFirstRecord claims the messages of a key that follow its last leaf.
-func (g *claimGroup) continueInFirstRecord(ctx context.Context, cand *candidate, key logview.KeyHash, ahead int) (err error) {
+func (g *claimGroup) continueInFirstRecord(ctx context.Context, turn *segmentTurn, key logview.KeyHash, ahead int) error {
 	if key == logview.NoKey {
 		return nil
 	}
-	cand.continuation, cand.aheadOfLeaf = &continuation{key, cand.cur.Leaves}, ahead
-	cand.cur, err = g.claimRecord(ctx, cand)
-	cand.continuation, cand.aheadOfLeaf = nil, 0
-	return err
+	a := turn.attemptOnFirstRecord()
+	a.continuation, a.ahead = &continuation{key, turn.first.Leaves}, ahead
+	return g.claimFirstRecord(ctx, turn, a)
 }
 
 // keyOfChain returns a chain's key if the pass has claimed a message with that key, and otherwise logview.NoKey.

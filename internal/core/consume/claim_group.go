@@ -19,7 +19,7 @@ const maxCoalescedClaims = 1000
 // claimWaiter is a request that is waiting for its turn at one segment's cursor.
 type claimWaiter struct {
 	pass *claimPass
-	cand *candidate
+	turn *segmentTurn
 	err  error
 }
 
@@ -58,7 +58,7 @@ func newClaimGroup(waiters []*claimWaiter, acks []*piggybackedAcks) claimGroup {
 	g.splitTime, g.Skipped, g.drained = first.splitTime, first.Skipped, maps.Clone(newest.drained)
 	for _, w := range waiters {
 		g.members = append(g.members, w.pass)
-		w.pass.IsolationState = w.pass.isolationBySegment[w.cand.seg.ID]
+		w.pass.IsolationState = w.pass.isolationBySegment[w.turn.seg.ID]
 		if w.pass.acks != nil {
 			g.acks = append(g.acks, w.pass.acks)
 		}
@@ -70,8 +70,8 @@ func newClaimGroup(waiters []*claimWaiter, acks []*piggybackedAcks) claimGroup {
 	return g
 }
 
-// reportTo passes the group's findings and error on to its requests. cand is the cursor as the group has left it.
-func (g *claimGroup) reportTo(waiters []*claimWaiter, cand *candidate, err error) {
+// reportTo passes the group's findings and error on to its requests. turn has the cursor as the group has left it.
+func (g *claimGroup) reportTo(waiters []*claimWaiter, turn *segmentTurn, err error) {
 	first := waiters[0].pass
 	first.unrecorded = append(first.unrecorded, g.unrecorded...)
 	for _, w := range waiters {
@@ -79,11 +79,11 @@ func (g *claimGroup) reportTo(waiters []*claimWaiter, cand *candidate, err error
 		c := w.pass
 		c.now, c.Skipped = g.now, max(c.Skipped, g.Skipped)
 		c.addFindings(g.findings)
-		if g.drained[cand.seg.ID] {
-			c.markDrained(cand.seg.ID)
+		if g.drained[turn.seg.ID] {
+			c.markDrained(turn.seg.ID)
 		}
 		if c.s.Handoff && len(c.claims) == 0 {
-			c.noteEnd(cand)
+			c.noteEnd(turn)
 		}
 	}
 }
@@ -95,8 +95,8 @@ func (g *claimGroup) fifo() bool { return g.firstRequest.isFIFO(g.sub) }
 // The group first plans its members' acks, and then plans for each member from the record as the previous
 // member leaves it. The result equals a series of separate updates, with every rule applied to each response, but it
 // takes one write.
-func (g *claimGroup) plan(ctx context.Context, cand *candidate, cur *record.Cursor) (*plan, error) {
-	merged := newPlan(g.s, g.m, g.sub, cand, cur, g.Budget)
+func (g *claimGroup) plan(ctx context.Context, a *recordAttempt, cur *record.Cursor) (*plan, error) {
+	merged := newPlan(g.s, g.m, g.sub, a, cur, g.Budget)
 	// cur becomes the record as it will be after everything planned so far. Applying an update copies the record, so the
 	// latest one stays unapplied until another member needs the result.
 	var unapplied *record.ClaimUpdate
@@ -119,7 +119,7 @@ func (g *claimGroup) plan(ctx context.Context, cand *candidate, cur *record.Curs
 			cur, unapplied = next, nil
 		}
 		member.now = g.now // the members plan one update, so they must agree on which claims have expired
-		p, err := member.planAsMember(ctx, cand, cur, merged.MessagesLeft)
+		p, err := member.planAsMember(ctx, a, cur, merged.MessagesLeft)
 		if err != nil {
 			if !merged.hasChanges() {
 				return nil, err
@@ -152,10 +152,10 @@ func (g *claimGroup) plan(ctx context.Context, cand *candidate, cur *record.Curs
 }
 
 // planAsMember plans at most limit messages from a record that has not been written yet.
-func (c *claimPass) planAsMember(ctx context.Context, cand *candidate, cur *record.Cursor, limit int) (*plan, error) {
+func (c *claimPass) planAsMember(ctx context.Context, a *recordAttempt, cur *record.Cursor, limit int) (*plan, error) {
 	limited := c.Budget
 	limited.MessagesLeft = min(c.MessagesLeft, limit)
-	p, err := c.plan(ctx, cand, cur, limited)
+	p, err := c.plan(ctx, a, cur, limited)
 	if err != nil {
 		return nil, err
 	}
@@ -228,15 +228,13 @@ func (p *plan) addMember(member *plan) {
 	}
 }
 
-// accept hands the claims and acks of a plan that was written to the requests that they belong to.
-func (g *claimGroup) accept(p *plan) {
-	g.wrote = true
-	p.cand.leafClaims = 0
-	p.cand.countedClaims += p.countDistributed()
-	g.noteProgress(p.cand)
-	if g.sub.TracksKeys() {
-		p.cand.scanTruncated = p.scanTruncated // claimCursor repeats the scan; see scansAgain
-	}
+// accept hands the claims and acks of a plan that was written to the requests that they belong to. written is the record afterwards.
+func (g *claimGroup) accept(p *plan, written *record.Cursor) {
+	r := &p.attempt.result
+	g.wrote, g.worked, r.wrote, r.progressed = true, true, true, true
+	r.outgrown, p.cur = g.s.Cursors.Outgrew(p.cur, written), written
+	r.countedClaims += p.countDistributed()
+	r.scanTruncated = g.sub.TracksKeys() && p.scanTruncated // claimRecords repeats the scan; see scansAgain
 	g.acceptClaims(p)
 	p.acceptAcks()
 }
@@ -250,16 +248,16 @@ func (g *claimGroup) acceptClaims(p *plan) {
 }
 
 // scansAgain reports whether the group continues in the record that it has just written, because the scan stopped at one of
-// its limits. With keys it leaves that to claimCursor, because blocked messages may first have to move to leaves.
+// its limits. With keys it leaves that to claimRecords, because blocked messages may first have to move to leaves.
 func (g *claimGroup) scansAgain(p *plan) bool {
-	return !g.sub.TracksKeys() && p.scanTruncated && g.MessagesLeft > 0 && !g.SkipLimitReached() && !p.cand.deadline.Passed()
+	return !g.sub.TracksKeys() && p.scanTruncated && g.MessagesLeft > 0 && !g.SkipLimitReached() && !p.attempt.deadline.Passed()
 }
 
 // noteFindings records a plan's findings, and whether its records show a stale map or a drained segment.
 func (g *claimGroup) noteFindings(p *plan) {
 	g.addFindings(p.findings)
-	p.cand.scanIncomplete = p.scanTruncated && !p.atInFlightLimit
-	p.cand.progressed = p.cand.progressed || p.worked
+	r := &p.attempt.result
+	r.scanned, r.scanIncomplete, r.progressed = true, p.scanTruncated && !p.atInFlightLimit, r.progressed || p.worked
 	if p.cur != nil && p.cur.Leaves.End != 0 {
 		g.incomplete = true // a claim reads only some of the leaves
 	}

@@ -141,11 +141,11 @@ func (c *claimPass) acceptsHandoff() bool {
 }
 
 // noteEnd remembers a segment's head and cursor for a handoff, because the pass may be about to sleep.
-func (c *claimPass) noteEnd(cand *candidate) {
-	if cand.view == nil || c.openedEarly(cand.seg) {
+func (c *claimPass) noteEnd(turn *segmentTurn) {
+	if turn.view == nil || c.openedEarly(turn.seg) {
 		return
 	}
-	if end := (segmentEnd{cand.seg, cand.view.Head, cand.cur}); end.reached() {
+	if end := (segmentEnd{turn.seg, turn.view.Head, turn.first}); end.reached() {
 		c.ends = append(c.ends, end)
 	}
 }
@@ -278,9 +278,9 @@ func (poll *idlePoll) planHandoff(op *record.Append) *plan {
 		}
 	}
 
-	cand := &candidate{seg: end.seg, cur: end.cur, view: s.Views.NewView(m, end.seg, pass.now).ForReader(sub.Name)}
-	cand.view.AssumeAppend(end.head, op.Refs)
-	p, err := pass.plan(poll.ctx, cand, end.cur, pass.Budget)
+	turn := &segmentTurn{seg: end.seg, first: end.cur, view: s.Views.NewView(m, end.seg, pass.now).ForReader(sub.Name)}
+	turn.view.AssumeAppend(end.head, op.Refs)
+	p, err := pass.plan(poll.ctx, turn.attemptOnFirstRecord(), end.cur, pass.Budget)
 	if err != nil || len(p.claims) == 0 || len(p.update.Done) > 0 {
 		return nil
 	}

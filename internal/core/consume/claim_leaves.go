@@ -25,28 +25,45 @@ const (
 	minCountedLeaves = 1000
 )
 
+// leafSearch is the part of a segmentTurn that concerns the cursor's leaves. Only the functions that visit leaves write it. If a
+// chainBatch is discarded, it restores the three counts.
+type leafSearch struct {
+	// inFlightElsewhere counts the messages in flight in the leaves. inFlightInLeaves provides it, and claimFromLeafWith adds to it.
+	inFlightElsewhere int
+	// leafClaims counts the messages claimed from leaves that the first record's LeafClaims does not include yet. claimFromLeafWith
+	// adds to it, and an update of the first record clears it.
+	leafClaims uint64
+	// emptyLeaves counts the leaves that were due but yielded nothing for this response. claimDueLeaf and claimChain add to it.
+	emptyLeaves int
+	// firstRecordWaits is set by claimLeaves while it searches the leaves before a first record that may have messages.
+	// searchTimer sets searchStopped if that search runs out of time.
+	firstRecordWaits, searchStopped bool
+	// retriesOnly is set by claimDueLeaves while it searches only the leaves that have redeliveries.
+	retriesOnly bool
+}
+
 // claimLeaves splits the cursor's first record if it is too large, and claims what is due in the leaves. If share is
 // set, it reserves part of the response for the first record, and more then reports that the leaves may have further
 // messages due.
-func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share bool) (more bool, err error) {
-	if cand.cur == nil {
+func (g *claimGroup) claimLeaves(ctx context.Context, turn *segmentTurn, share bool) (more bool, err error) {
+	if turn.first == nil {
 		return false, nil
 	}
-	s, id := g.s, cursorID{g.sub.ID, cand.seg.ID}
-	if !g.splitsAfterClaim(cand) {
-		err = g.splitFirstRecord(ctx, cand)
+	s, id := g.s, cursorID{g.sub.ID, turn.seg.ID}
+	if !g.splitsAfterClaim(turn) {
+		err = g.splitFirstRecord(ctx, turn)
 	}
-	if err != nil || cand.cur.Leaves.End == 0 {
+	if err != nil || turn.first.Leaves.End == 0 {
 		return false, err
 	}
-	s.cache.noteLeaves(id, cand.cur.Leaves)
-	if cand.inFlightElsewhere, err = g.inFlightInLeaves(ctx, cand); err != nil {
+	s.cache.noteLeaves(id, turn.first.Leaves)
+	if turn.inFlightElsewhere, err = g.inFlightInLeaves(ctx, turn); err != nil {
 		return false, err
 	}
 	if span := g.firstRequest.selector.span(); span != nil {
-		return false, g.claimSpanFromLeaves(ctx, cand, span.OffsetRange)
+		return false, g.claimSpanFromLeaves(ctx, turn, span.OffsetRange)
 	}
-	hasNew, err := cand.hasNewMessages(ctx, cand.cur)
+	hasNew, err := hasNewMessages(ctx, turn.view, turn.first)
 	if err != nil {
 		return false, err
 	}
@@ -56,79 +73,79 @@ func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share boo
 
 	inFirstRecord := 0
 	if hasNew {
-		inFirstRecord = cand.maxNewMessages(cand.cur)
+		inFirstRecord = maxNewMessages(turn.view, turn.first)
 	}
 	if g.sub.Fair || g.sub.RateLimitPerKey.IsSet() { // what is due in the first record must not wait for the leaves either
-		due, _ := cursors.DueEntries(g.sub, cand.cur, g.now)
+		due, _ := cursors.DueEntries(g.sub, turn.first, g.now)
 		for i := range due {
 			inFirstRecord += due[i].Count
 		}
 	}
-	if !share || !hasNew && inFirstRecord == 0 || g.sparesFirstRecord(cand) {
-		return false, g.claimDueLeaves(ctx, cand)
+	if !share || !hasNew && inFirstRecord == 0 || g.sparesFirstRecord(turn) {
+		return false, g.claimDueLeaves(ctx, turn)
 	}
 	if g.fifo() {
 		// Half a response each would break up groups. The first record goes first, unless it filled the last response.
 		if !s.cache.leavesFirst.Remove(id) {
 			return true, nil
 		}
-		return false, g.claimDueLeaves(ctx, cand)
+		return false, g.claimDueLeaves(ctx, turn)
 	}
-	if hasNew && g.members[0].leavesYieldToLargeMessage(ctx, cand.view, cand.cur.Next) {
+	if hasNew && g.members[0].leavesYieldToLargeMessage(ctx, turn.view, turn.first.Next) {
 		return true, nil
 	}
-	reserved := g.reserve(min(g.members[0].share(choiceLeafOrFirstRecord, cand.seg.ID, g.MessagesLeft, true), inFirstRecord))
+	reserved := g.reserve(min(g.members[0].share(choiceLeafOrFirstRecord, turn.seg.ID, g.MessagesLeft, true), inFirstRecord))
 	defer g.unreserve(reserved)
 	if s.TuneForDynamoDB && g.Satisfied() {
 		return true, nil // reading the index would only give other processes time to change the first record
 	}
-	cand.firstRecordWaits, cand.searchStopped = true, false
-	err = g.claimDueLeaves(ctx, cand)
-	cand.firstRecordWaits = false
-	return g.Satisfied() || cand.searchStopped, err
+	turn.firstRecordWaits, turn.searchStopped = true, false
+	err = g.claimDueLeaves(ctx, turn)
+	turn.firstRecordWaits = false
+	return g.Satisfied() || turn.searchStopped, err
 }
 
 // returnToLeaves follows the claim from the cursor's first record. It claims from the leaves again if the first record did not
 // use the capacity that was reserved for it, or if a FIFO claim has just moved groups to leaves. done means that the
 // segment needs no further scan.
-func (g *claimGroup) returnToLeaves(ctx context.Context, cand *candidate, leavesHaveMore bool) (done bool, err error) {
-	won := g.wrote && g.s.Cursors.WaitsForActiveKeys(g.sub) || cand.outgrown && !g.sub.TracksKeys() // see splitsAfterClaim
+func (g *claimGroup) returnToLeaves(ctx context.Context, turn *segmentTurn, leavesHaveMore bool) (done bool, err error) {
+	won := g.wrote && g.s.Cursors.WaitsForActiveKeys(g.sub) || turn.outgrown && !g.sub.TracksKeys() // see splitsAfterClaim
 	if won {
-		g.s.Cursors.ChainStragglers(ctx, g.sub, cand.distributed, 1)
+		g.s.Cursors.ChainStragglers(ctx, g.sub, turn.distributed.DistributedKeys, 1)
 	}
-	if won || cand.scanTruncated && cursors.RoundRobin(g.sub) && !cand.deadline.Passed() {
+	if won || turn.scanTruncated && cursors.RoundRobin(g.sub) && !turn.deadline.Passed() {
 		// Split now, while this process has cached the keys of the messages that it skipped.
-		if err := g.splitFirstRecord(ctx, cand); err != nil {
+		if err := g.splitFirstRecord(ctx, turn); err != nil {
 			return true, err
 		}
 	}
 	if g.fifo() && leavesHaveMore && g.Satisfied() { // the leaves got nothing this time, and must not starve
-		g.s.cache.leavesFirst.Add(cursorID{g.sub.ID, cand.seg.ID}, struct{}{})
+		g.s.cache.leavesFirst.Add(cursorID{g.sub.ID, turn.seg.ID}, struct{}{})
 	}
-	if movedGroups := g.fifo() && cand.scanTruncated; !leavesHaveMore && !movedGroups || g.Satisfied() {
+	if movedGroups := g.fifo() && turn.scanTruncated; !leavesHaveMore && !movedGroups || g.Satisfied() {
 		return false, nil
 	}
-	if _, err := g.claimLeaves(ctx, cand, false); err != nil {
+	if _, err := g.claimLeaves(ctx, turn, false); err != nil {
 		return true, err
 	}
-	err = g.s.flushLeafClaims(ctx, cand)
+	err = g.s.flushLeafClaims(ctx, turn)
 	return err != nil || !g.fifo(), err
 }
 
 // claimDueLeaves claims from one leaf after another, starting with the one that has been due the longest.
-func (g *claimGroup) claimDueLeaves(ctx context.Context, cand *candidate) error {
-	q := record.LeavesDue(g.sub.ID, cand.seg.ID)
+func (g *claimGroup) claimDueLeaves(ctx context.Context, turn *segmentTurn) error {
+	q := record.LeavesDue(g.sub.ID, turn.seg.ID)
 	q.Limit = cursors.MaxDueLeaves
 	if cursors.FairWithoutChains(g.sub) { // redeliveries go before deferred floods
 		redeliveries := q
-		redeliveries.From, cand.retriesOnly = afterDeferredLeaves(), true
-		err := g.searchLeafIndex(ctx, cand, redeliveries)
-		cand.retriesOnly = false
+		redeliveries.From, turn.retriesOnly = afterDeferredLeaves(), true
+		err := g.searchLeafIndex(ctx, turn, redeliveries)
+		turn.retriesOnly = false
 		if err != nil || g.Satisfied() {
 			return err
 		}
 	}
-	return g.searchLeafIndex(ctx, cand, q)
+	return g.searchLeafIndex(ctx, turn, q)
 }
 
 // dueLeaf is a leaf to claim from, with the LeafDue records that point to it.
@@ -142,10 +159,10 @@ type dueLeaf struct {
 func (d *dueLeaf) chain() record.Chain { return (&record.Cursor{Leaf: d.first.Leaf}).Chain() }
 
 // searchLeafIndex claims from the leaves that the LeafDue records in q point to.
-func (g *claimGroup) searchLeafIndex(ctx context.Context, cand *candidate, q meta.Range) error {
+func (g *claimGroup) searchLeafIndex(ctx context.Context, turn *segmentTurn, q meta.Range) error {
 	for failures := 0; ; failures++ {
-		b := &chainBatch{g: g, cand: cand, maxLeaves: g.batchSize(failures)}
-		err := g.visitDueLeaves(ctx, cand, q, b)
+		b := &chainBatch{g: g, turn: turn, maxLeaves: g.batchSize(failures)}
+		err := g.visitDueLeaves(ctx, turn, q, b)
 		// The chains before one that has failed are still served.
 		if err = cmp.Or(err, b.flush(ctx)); !errors.Is(err, errBatchDiscarded) {
 			return err
@@ -154,21 +171,21 @@ func (g *claimGroup) searchLeafIndex(ctx context.Context, cand *candidate, q met
 }
 
 // visitDueLeaves is one attempt of searchLeafIndex. The caller must flush b.
-func (g *claimGroup) visitDueLeaves(ctx context.Context, cand *candidate, q meta.Range, b *chainBatch) error {
+func (g *claimGroup) visitDueLeaves(ctx context.Context, turn *segmentTurn, q meta.Range, b *chainBatch) error {
 	s := g.s
 	q.IncludeDamaged = true
-	timer := g.newSearchTimer(cand)
+	timer := g.newSearchTimer(turn)
 	for range maxDuePages {
 		page, err := s.Meta.Query(ctx, q)
 		if err != nil {
 			return err
 		}
 		due, sawFuture := g.dueLeavesIn(page.Items)
-		if g.needsRefill(ctx, cand, due) {
+		if g.needsRefill(ctx, turn, due) {
 			return errDistribute
 		}
-		if len(due) == 0 && q.From == record.LeavesDue(g.sub.ID, cand.seg.ID).From {
-			return s.pruneLeafIndex(ctx, cand, page.Items)
+		if len(due) == 0 && q.From == record.LeavesDue(g.sub.ID, turn.seg.ID).From {
+			return s.pruneLeafIndex(ctx, turn, page.Items)
 		}
 		due = slices.DeleteFunc(due, func(d *dueLeaf) bool { return b.hasVisited(d.chain()) })
 		b.shuffle(due)
@@ -181,7 +198,7 @@ func (g *claimGroup) visitDueLeaves(ctx context.Context, cand *candidate, q meta
 				return err
 			}
 			for _, d := range wave {
-				if g.Satisfied() || cand.emptyLeaves >= cursors.MaxDueLeaves || timer.stopsSearch() {
+				if g.Satisfied() || turn.emptyLeaves >= cursors.MaxDueLeaves || timer.stopsSearch() {
 					return nil
 				}
 				if _, damaged := meta.AsDamaged(d.err); damaged {
@@ -191,13 +208,13 @@ func (g *claimGroup) visitDueLeaves(ctx context.Context, cand *candidate, q meta
 				if d.err != nil {
 					return d.err
 				}
-				if err := g.claimDueLeaf(ctx, cand, d, b); err != nil {
+				if err := g.claimDueLeaf(ctx, turn, d, b); err != nil {
 					return err
 				}
 				timer.noteVisit()
 			}
 		}
-		if sawFuture || !page.More || g.Satisfied() || cand.emptyLeaves >= cursors.MaxDueLeaves {
+		if sawFuture || !page.More || g.Satisfied() || turn.emptyLeaves >= cursors.MaxDueLeaves {
 			return nil
 		}
 		// The whole page was due, and the next may be too. Many LeafDue records are stale and yield nothing.
@@ -229,18 +246,19 @@ func (g *claimGroup) dueLeavesIn(items []meta.Item) (due []*dueLeaf, sawFuture b
 }
 
 // claimDueLeaf claims from a leaf. If nothing in it is due afterwards, it deletes the LeafDue records that led there.
-func (g *claimGroup) claimDueLeaf(ctx context.Context, cand *candidate, d *dueLeaf, b *chainBatch) error {
-	if d.chain() != "" && (cursors.RoundRobin(g.sub) || g.openedEarly(cand.seg)) { // claimChain also checks the ancestors
+func (g *claimGroup) claimDueLeaf(ctx context.Context, turn *segmentTurn, d *dueLeaf, b *chainBatch) error {
+	if d.chain() != "" && (cursors.RoundRobin(g.sub) || g.openedEarly(turn.seg)) { // claimChain also checks the ancestors
 		return b.claimChain(ctx, d)
 	}
 	if err := b.writeClaims(ctx); err != nil { // otherwise this leaf's update would take the tokens of the staged claims
 		return err
 	}
 	s, wanted := g.s, g.MessagesLeft
-	leaf, err := g.claimFromLeaf(ctx, cand, d.leaf, 0)
+	r, err := g.claimFromLeafWith(ctx, turn, d.leaf, 0, g.claimRecord)
 	if err != nil {
 		return err
 	}
+	leaf := r.cur
 	if leaf == nil || leaf.Due(g.sub) == 0 {
 		if last, err := s.Cursors.PruneLeaf(ctx, d.first.Subscription, d.first.Segment, d.chain(), leaf); err != nil || !last {
 			return err
@@ -248,20 +266,20 @@ func (g *claimGroup) claimDueLeaf(ctx context.Context, cand *candidate, d *dueLe
 		return g.leaveIndex(ctx, d)
 	}
 	at := leaf.Due(g.sub)
-	if cand.retriesOnly {
+	if turn.retriesOnly {
 		at = cursors.RedeliveriesDue(g.sub, leaf)
 	}
-	if at <= g.now && cand.allowance.LimitsKeys() && g.MessagesLeft == wanted && cand.rateDue != 0 {
-		at = cand.rateDue // the leaf is older than the limit, and its keys have no tokens
+	if at <= g.now && turn.allowance.LimitsKeys() && g.MessagesLeft == wanted && r.rateDue != 0 {
+		at = r.rateDue // the leaf is older than the limit, and its keys have no tokens
 	}
-	if at != 0 && at <= g.now && !cand.precedesDistribution(d.first, at) { // still due, so its LeafDue records stay
+	if at != 0 && at <= g.now && !turn.precedesDistribution(d.first, at) { // still due, so its LeafDue records stay
 		if g.MessagesLeft == wanted {
-			cand.emptyLeaves++
+			turn.emptyLeaves++
 		}
 		return nil
 	}
-	if g.MessagesLeft == wanted && g.leavesRenewalToOthers(cand, d, leaf) {
-		cand.emptyLeaves += cursors.MaxDueLeaves / maxServedByOthers
+	if g.MessagesLeft == wanted && g.leavesRenewalToOthers(turn, d, leaf) {
+		turn.emptyLeaves += cursors.MaxDueLeaves / maxServedByOthers
 		return nil
 	}
 	// The old records keep the leaf in the index until the new one is stored.
@@ -273,52 +291,53 @@ func (g *claimGroup) claimDueLeaf(ctx context.Context, cand *candidate, d *dueLe
 
 // claimFromLeaf claims from a leaf and returns its new state. A nil leaf, as argument or result, is one that has been
 // deleted. ahead counts the unfinished messages of the leaf's key that precede it.
-func (g *claimGroup) claimFromLeaf(ctx context.Context, cand *candidate, leaf *record.Cursor, ahead int) (*record.Cursor, error) {
-	return g.claimFromLeafWith(ctx, cand, leaf, ahead, g.claimRecord)
+func (g *claimGroup) claimFromLeaf(ctx context.Context, turn *segmentTurn, leaf *record.Cursor, ahead int) (*record.Cursor, error) {
+	r, err := g.claimFromLeafWith(ctx, turn, leaf, ahead, g.claimRecord)
+	return r.cur, err
 }
 
-// claimFromLeafWith is claimFromLeaf with another function in place of claimRecord.
+// claimFromLeafWith makes an attempt on a leaf, with claimRecord or a function in its place, and adds the result to the turn.
 func (g *claimGroup) claimFromLeafWith(
-	ctx context.Context, cand *candidate, leaf *record.Cursor, ahead int, claim func(context.Context, *candidate) (*record.Cursor, error),
-) (*record.Cursor, error) {
+	ctx context.Context, turn *segmentTurn, leaf *record.Cursor, ahead int, claim func(context.Context, *recordAttempt) (attemptResult, error),
+) (attemptResult, error) {
 	if leaf == nil || leaf.Due(g.sub) == 0 {
-		return leaf, nil
+		return attemptResult{cur: leaf}, nil
 	}
 	wanted := g.MessagesLeft
-	elsewhere := cand.inFlightElsewhere + cursors.CountAgainstLimit(g.sub, cand.cur, g.now) - cursors.CountAgainstLimit(g.sub, leaf, g.now)
-	inLeaf := &candidate{seg: cand.seg, cur: leaf, view: cand.view, allowance: cand.allowance, inFlightElsewhere: elsewhere, aheadOfLeaf: ahead}
-	leaf, err := claim(ctx, inLeaf)
-	cand.rateDue, cand.expired = inLeaf.rateDue, append(cand.expired, inLeaf.expired...)
+	elsewhere := turn.inFlightElsewhere + cursors.CountAgainstLimit(g.sub, turn.first, g.now) - cursors.CountAgainstLimit(g.sub, leaf, g.now)
+	r, err := claim(ctx, &recordAttempt{seg: turn.seg, view: turn.view, cur: leaf, allowance: turn.allowance, inFlightElsewhere: elsewhere, ahead: ahead})
+	turn.expired = append(turn.expired, r.expired...)
 	if errors.Is(err, errDistribute) {
-		cand.contended = leaf
+		turn.contended = r.cur
 	}
 	if err != nil {
-		return nil, err
+		return attemptResult{}, err
 	}
 	claimed := wanted - g.MessagesLeft
-	cand.inFlightElsewhere += claimed
-	cand.leafClaims += uint64(g.leafClaimsToAdd(cand, claimed, inLeaf.countedClaims))
+	turn.inFlightElsewhere += claimed
+	turn.leafClaims += uint64(g.leafClaimsToAdd(turn, claimed, r.countedClaims))
+	leaf = r.cur
 	// A leaf that holds a deferred flood can collect any number of claims, even after fairness has been turned off.
 	// Probes cut a leaf's retries into pieces, and since that happens at the claim, no release sees the leaf grow.
 	if leaf != nil && leaf.Chain() == "" && (g.sub.Fair || g.firstRequest.selector != nil || len(leaf.Claims) > cursors.MaxClaimsPerRecord) &&
 		leaf.EstimatedSize() > 2*g.s.MaxCursorBytes {
-		leaf = g.s.Cursors.SplitByOffset(ctx, g.sub, leaf)
+		r.cur = g.s.Cursors.SplitByOffset(ctx, g.sub, leaf)
 	}
-	return leaf, nil
+	return r, nil
 }
 
 // flushLeafClaims adds the messages claimed from leaves to the first record's LeafClaims, when no other update will.
-func (s *Service) flushLeafClaims(ctx context.Context, cand *candidate) error {
-	if cand.leafClaims == 0 {
+func (s *Service) flushLeafClaims(ctx context.Context, turn *segmentTurn) error {
+	if turn.leafClaims == 0 {
 		return nil
 	}
-	_, err := s.Meta.Apply(ctx, s.leafClaimsUpdate(cand))
+	_, err := s.Meta.Apply(ctx, s.leafClaimsUpdate(turn))
 	return err
 }
 
-func (s *Service) leafClaimsUpdate(cand *candidate) record.ClaimUpdate {
-	u := cursors.EmptyUpdate(cand.cur)
-	u.LeafClaims, u.ClaimedAt = cand.leafClaims, s.Clock.Millis()
+func (s *Service) leafClaimsUpdate(turn *segmentTurn) record.ClaimUpdate {
+	u := cursors.EmptyUpdate(turn.first)
+	u.LeafClaims, u.ClaimedAt = turn.leafClaims, s.Clock.Millis()
 	return u
 }
 
@@ -345,8 +364,8 @@ type partialLeafCount struct {
 
 // inFlightInLeaves returns an upper bound of the messages in flight in a cursor's leaves: the last count plus
 // everything claimed from leaves since. It counts again only if the bound could keep the claim from being filled.
-func (g *claimGroup) inFlightInLeaves(ctx context.Context, cand *candidate) (int, error) {
-	s, cur := g.s, cand.cur
+func (g *claimGroup) inFlightInLeaves(ctx context.Context, turn *segmentTurn) (int, error) {
+	s, cur := g.s, turn.first
 	id := cursorID{cur.Subscription, cur.Segment}
 	last, _ := s.cache.leafCounts.Get(id)
 	began := s.Clock()
@@ -363,7 +382,7 @@ func (g *claimGroup) inFlightInLeaves(ctx context.Context, cand *candidate) (int
 		if err != nil {
 			return 0, err
 		}
-		if leaves >= minCountedLeaves && cand.deadline.Passed() {
+		if leaves >= minCountedLeaves && turn.deadline.Passed() {
 			count.resumeAt, count.took = leaf.Key().SK, count.took+s.Clock().Sub(began)
 			last.next = count
 			s.cache.leafCounts.Add(id, last)
@@ -391,22 +410,22 @@ func (c leafCount) bound(cur *record.Cursor) int {
 
 // pruneLeafIndex cleans up after a cursor's leaves once none of them is due. notDue is the first page of its LeafDue
 // records.
-func (s *Service) pruneLeafIndex(ctx context.Context, cand *candidate, notDue []meta.Item) error {
-	if len(notDue) == 0 && cursors.DistributionOf(cand.cur, s.Clock.Millis()) != record.DistributionBegun {
+func (s *Service) pruneLeafIndex(ctx context.Context, turn *segmentTurn, notDue []meta.Item) error {
+	if len(notDue) == 0 && cursors.DistributionOf(turn.first, s.Clock.Millis()) != record.DistributionBegun {
 		// Without any LeafDue, everything that was in leaves is done. Record that the cursor has no leaves; if that
 		// fails, the next claim retries.
-		u := cursors.EmptyUpdate(cand.cur)
-		u.Split = record.Leaves{Version: cand.cur.Leaves.Version + 1}
+		u := cursors.EmptyUpdate(turn.first)
+		u.Split = record.Leaves{Version: turn.first.Leaves.Version + 1}
 		if next, _ := cursors.After(s.Meta.Apply(ctx, u)); next != nil {
-			cand.cur, cand.inFlightElsewhere = next, 0
+			turn.first, turn.inFlightElsewhere = next, 0
 		}
 		return nil
 	}
 	// Claims that wait for the segment to be drained should not have to wait for the LeafDue records of deleted leaves.
-	if h := cand.view.Head; h == nil || !h.Sealed || cand.cur.Committed < h.Next {
+	if h := turn.view.Head; h == nil || !h.Sealed || turn.first.Committed < h.Next {
 		return nil
 	}
-	if leaf, err := s.Cursors.QueryLeafIn(ctx, cand.cur.Leaves, record.AllLeaves(cand.cur.Subscription, cand.cur.Segment)); err != nil || leaf != nil {
+	if leaf, err := s.Cursors.QueryLeafIn(ctx, turn.first.Leaves, record.AllLeaves(turn.first.Subscription, turn.first.Segment)); err != nil || leaf != nil {
 		return err
 	}
 	_, err := s.deleteLeafDues(ctx, notDue)

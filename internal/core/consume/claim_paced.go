@@ -59,10 +59,10 @@ func newPacer(p *process) *pacer {
 // claim claims from one segment through its cursor's queue. It fails only if ctx ends first.
 func (a *pacer) claim(ctx context.Context, w *claimWaiter) error {
 	c := w.pass
-	id := cursorID{c.sub.ID, w.cand.seg.ID}
+	id := cursorID{c.sub.ID, w.turn.seg.ID}
 	busy, paced := a.queues.State(id)
 	if busy {
-		w.cand = &candidate{seg: w.cand.seg} // what the pass has read will be out of date
+		w.turn = &segmentTurn{seg: w.turn.seg} // what the pass has read will be out of date
 		switch {
 		case len(c.claims) > 0:
 			return nil
@@ -146,12 +146,12 @@ func (a *pacer) serveLocked(ctx context.Context, id cursorID, claims []*claimWai
 	for _, w := range claims {
 		w.pass.now = max(w.pass.now, now) // the wait must not shorten the visibility timeout
 	}
-	cand, wrote := claimTogether(ctx, claims, acks)
+	turn, wrote := claimTogether(ctx, claims, acks)
 	maxLag := a.maxLag(id.sub, claims) // before the sleeping polls are woken
-	if wrote && cand.cur != nil && cand.view.CountFrom(cand.cur.Next) > 0 {
+	if wrote && turn.first != nil && turn.view.CountFrom(turn.first.Next) > 0 {
 		a.p.polls.wake(id.sub, maxCoalescedClaims) // woken two at a time, they would need several intervals
 	}
-	if cand.isBehind(ctx, claims[0].pass.sub, now, maxLag) {
+	if turn.isBehind(ctx, claims[0].pass.sub, now, maxLag) {
 		a.p.cache.behind.Add(id, struct{}{})
 	} else {
 		a.p.cache.behind.Remove(id)
@@ -170,20 +170,20 @@ func (a *pacer) maxLag(sub queue.SubscriptionID, claims []*claimWaiter) time.Dur
 }
 
 // isBehind reports whether a claim has left messages that are due and at least maxLag old.
-func (cand *candidate) isBehind(ctx context.Context, sub *record.Subscription, now queue.Millis, maxLag time.Duration) bool {
-	if cand.cur == nil || cand.view == nil {
+func (turn *segmentTurn) isBehind(ctx context.Context, sub *record.Subscription, now queue.Millis, maxLag time.Duration) bool {
+	if turn.first == nil || turn.view == nil {
 		return false
 	}
-	if sub.TracksKeys() && cand.cur.Leaves.End != 0 {
+	if sub.TracksKeys() && turn.first.Leaves.End != 0 {
 		return true // so many messages are waiting for their keys that they were moved to leaves
 	}
-	oldest := cand.cur.Next
-	for i := range cand.cur.Retries {
-		if r := &cand.cur.Retries[i]; r.NotBefore <= now {
+	oldest := turn.first.Next
+	for i := range turn.first.Retries {
+		if r := &turn.first.Retries[i]; r.NotBefore <= now {
 			oldest = min(oldest, r.Lo)
 		}
 	}
-	loc, ok, _ := cand.view.RefAt(ctx, max(oldest, cand.view.Start))
+	loc, ok, _ := turn.view.RefAt(ctx, max(oldest, turn.view.Start))
 	return ok && now.Sub(loc.Ref.Created) >= maxLag
 }
 

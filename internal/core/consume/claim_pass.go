@@ -5,15 +5,12 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"math"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/admission"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
-	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/longpoll"
-	"github.com/spillway-mq/spillway/internal/core/ratelimit"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -222,81 +219,3 @@ func tooManyInFlight(sub *record.Subscription) error {
 }
 
 func isTooManyInFlight(err error) bool { return queue.CodeOf(err) == queue.CodeTooManyInFlight }
-
-// candidate is a cursor record to claim from, with a view of its segment. The record is the cursor's first one, except
-// in the short-lived candidates that claimFromLeaf creates.
-type candidate struct {
-	seg  *record.Segment
-	cur  *record.Cursor // nil if the cursor does not exist yet
-	view *logview.View  // nil until candidate.read has run
-	err  error          // from candidate.read
-	// ahead is set if candidate.read found the cursor beyond the head.
-	ahead bool
-	// cached is set if the cursor and the head come from Deps.RecordCache.
-	cached bool
-	// expiredHint is the result of claimPass.renewEmptyHint.
-	expiredHint queue.Millis
-
-	// scanTruncated is set if the last scan was written and stopped at one of its limits, so that another scan may find more.
-	// scanIncomplete is the same for a scan that may have changed nothing.
-	scanTruncated, scanIncomplete bool
-	// fullOfRetries is set if retries have kept a plan from taking new messages.
-	fullOfRetries bool
-	// outgrown is set if the last claim has made the record too large.
-	outgrown bool
-	// deadline ends the work on the segment, and progressed is set once some of that work need not be repeated.
-	deadline   cursors.Deadline
-	progressed bool
-	// rateDue is when the last leaf that was planned is due again, if its keys had no tokens.
-	rateDue queue.Millis
-	// allowance is nil unless the subscription has a rate limit.
-	allowance *ratelimit.Allowance
-
-	// inFlightElsewhere counts the messages in flight in the cursor's other records.
-	inFlightElsewhere int
-	// leafClaims counts the messages claimed from leaves that the first record's LeafClaims does not include yet.
-	leafClaims uint64
-	// emptyLeaves counts the leaves that were due but yielded nothing for this response.
-	emptyLeaves int
-	// firstRecordWaits is set while the leaves are searched before a first record that may have messages. searchStopped is set if
-	// the search has run out of time.
-	firstRecordWaits, searchStopped bool
-	// retriesOnly is set while only the leaves that have redeliveries are being searched.
-	retriesOnly bool
-
-	distributionState
-
-	// ancestors is set for a segment that is claimed from before its predecessors are drained.
-	ancestors ancestors
-	// aheadOfLeaf counts the unfinished messages of a leaf's key that precede the leaf.
-	aheadOfLeaf int
-	// horizon limits the lookahead of a fair subscription.
-	horizon horizon
-	// continuation is set while a FIFO claim follows one key from its leaves into the first record.
-	continuation *continuation
-	// expired are the expired messages that claims have skipped, until storeExpired takes them.
-	expired []logview.ExpiredRange
-}
-
-func (cand *candidate) isLeaf() bool { return cand.cur != nil && cand.cur.Leaf != "" }
-
-// hasNewMessages reports whether a record has messages that were never claimed. Leaves never have any.
-func (cand *candidate) hasNewMessages(ctx context.Context, cur *record.Cursor) (bool, error) {
-	if cur.Leaf != "" {
-		return false, nil
-	}
-	_, found, err := cand.view.RefAt(ctx, max(cur.Next, cand.view.Start))
-	if queue.Is(err, queue.KindCorrupt) {
-		return true, nil // a page is missing, which the scan handles
-	}
-	// Truncated messages count as new, so that a scan moves the cursor past them.
-	return found || cur.Next < cand.view.Start, err
-}
-
-// maxNewMessages returns an upper bound of the messages of a first record that were never claimed.
-func (cand *candidate) maxNewMessages(cur *record.Cursor) int {
-	if cand.view.Head == nil {
-		return math.MaxInt / 2 // the view has read only a page, and any number may follow it
-	}
-	return cand.view.CountFrom(cur.Next)
-}

@@ -3,6 +3,7 @@ package consume
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
@@ -25,7 +26,8 @@ type plan struct {
 	seg  *record.Segment
 	view *logview.View
 	cur  *record.Cursor
-	cand *candidate
+	// attempt is the one that the plan belongs to. It makes a new plan after each conflict.
+	attempt *recordAttempt
 
 	// due are the record's entries that can be claimed again, and hasNew is set if the segment has messages from its Next on.
 	due    []cursors.DueEntry
@@ -51,10 +53,10 @@ type plan struct {
 	scanTruncated bool
 }
 
-func newPlan(s *Service, m *catalog.Map, sub *record.Subscription, cand *candidate, cur *record.Cursor, b cursors.Budget) *plan {
+func newPlan(s *Service, m *catalog.Map, sub *record.Subscription, a *recordAttempt, cur *record.Cursor, b cursors.Budget) *plan {
 	return &plan{
-		Budget: b, s: s, sub: sub, seg: cand.seg, view: cand.view, cur: cur, cand: cand,
-		update: record.ClaimUpdate{Subscription: sub.ID, Segment: cand.seg.ID, Wake: sub.WakeScope(m.Topic)},
+		Budget: b, s: s, sub: sub, seg: a.seg, view: a.view, cur: cur, attempt: a,
+		update: record.ClaimUpdate{Subscription: sub.ID, Segment: a.seg.ID, Wake: sub.WakeScope(m.Topic)},
 	}
 }
 
@@ -79,8 +81,8 @@ type plannedClaim struct {
 
 // plan selects the messages that one request claims from the record cur, within a budget. They come from two sources: the
 // record's entries that are due again, and the new messages from its Next on. cur is nil if the cursor does not exist yet.
-func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Cursor, b cursors.Budget) (_ *plan, err error) {
-	p := newPlan(c.s, c.m, c.sub, cand, cur, b)
+func (c *claimPass) plan(ctx context.Context, a *recordAttempt, cur *record.Cursor, b cursors.Budget) (_ *plan, err error) {
+	p := newPlan(c.s, c.m, c.sub, a, cur, b)
 	p.pass = c
 	if cur == nil {
 		if err := p.view.LoadHead(ctx); err != nil {
@@ -92,7 +94,7 @@ func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Curso
 	p.update.Leaf, p.update.From, p.update.To = p.cur.Leaf, p.cur.Next, p.cur.Next
 
 	p.due, p.nextDue = cursors.DueEntries(c.sub, p.cur, c.now)
-	if p.hasNew, err = cand.hasNewMessages(ctx, p.cur); err != nil || !p.hasNew && len(p.due) == 0 {
+	if p.hasNew, err = hasNewMessages(ctx, a.view, p.cur); err != nil || !p.hasNew && len(p.due) == 0 {
 		return p, err
 	}
 	// If the plan selects none of these messages, a rule holds them back. That can end without a write, because the earlier
@@ -104,6 +106,27 @@ func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Curso
 	}
 	err = p.selectMessages(ctx)
 	return p, err
+}
+
+// hasNewMessages reports whether a record has messages that were never claimed. Leaves never have any.
+func hasNewMessages(ctx context.Context, v *logview.View, cur *record.Cursor) (bool, error) {
+	if cur.Leaf != "" {
+		return false, nil
+	}
+	_, found, err := v.RefAt(ctx, max(cur.Next, v.Start))
+	if queue.Is(err, queue.KindCorrupt) {
+		return true, nil // a page is missing, which the scan handles
+	}
+	// Truncated messages count as new, so that a scan moves the cursor past them.
+	return found || cur.Next < v.Start, err
+}
+
+// maxNewMessages returns an upper bound of the messages of a first record that were never claimed.
+func maxNewMessages(v *logview.View, first *record.Cursor) int {
+	if v.Head == nil {
+		return math.MaxInt / 2 // the view has read only a page, and any number may follow it
+	}
+	return v.CountFrom(first.Next)
 }
 
 // selectOldest completes the plan of a plain request.
@@ -120,7 +143,7 @@ func (p *plan) selectOldest(ctx context.Context) error {
 func (p *plan) scanWithReserve(ctx context.Context) (*cursors.Scanner, error) {
 	var o scanOptions
 	if p.hasNew {
-		o.reservedMessages = min(p.pass.share(choiceRetryOrNew, p.seg.ID, p.MessagesLeft, len(p.due) > 0), p.cand.maxNewMessages(p.cur))
+		o.reservedMessages = min(p.pass.share(choiceRetryOrNew, p.seg.ID, p.MessagesLeft, len(p.due) > 0), maxNewMessages(p.view, p.cur))
 		o.reservedBytes = p.BytesLeft / 2
 	}
 	sc, err := p.scan(ctx, o)
@@ -152,13 +175,13 @@ func (p *plan) scan(ctx context.Context, o scanOptions) (*cursors.Scanner, error
 	now := p.pass.now
 	sc := cursors.NewScanner(p.view, now, p.Budget)
 	sc.ReservedMessages, sc.ReservedBytes = o.reservedMessages, o.reservedBytes
-	sc.Capacity = p.sub.MaxInFlight - cursors.CountAgainstLimit(p.sub, p.cur, now) - p.cand.inFlightElsewhere
+	sc.Capacity = p.sub.MaxInFlight - cursors.CountAgainstLimit(p.sub, p.cur, now) - p.attempt.inFlightElsewhere
 	sc.TakeoverCapacity = sc.Capacity
 	if p.pass.distributes {
 		sc.Urgent, sc.RefsLeft = true, maxDistributedRefs
 	}
 	if o.quota == nil { // a scan with a quota has lower limits of its own
-		sc.Deadline = p.cand.deadline
+		sc.Deadline = p.attempt.deadline
 	}
 	if err := p.addRules(ctx, sc, o); err != nil {
 		return nil, err
@@ -261,7 +284,7 @@ func (p *plan) adopt(sc *cursors.Scanner) {
 	p.worked = sc.CachedNewKeys // the next scan need not read them again
 	// The next scan can fill the response with the messages of a flood that this one has deferred.
 	p.scanTruncated = sc.Truncated() || len(p.floods) > 0 && p.update.To > p.floods[0].Lo
-	if p.cand.allowance != nil {
+	if p.attempt.allowance != nil {
 		p.reserveTokens(sc)
 	}
 }
@@ -360,7 +383,9 @@ func (p *plan) reasonBytes() (n int) {
 // stampLastClaim makes the update record the time of the claim, if it is an update of the first record that takes or
 // skips messages. Claims from leaves reach the first record through LeafClaims.
 func (p *plan) stampLastClaim(now queue.Millis) {
-	p.update.LeafClaims = p.cand.leafClaims
+	if !p.attempt.result.wrote { // otherwise an earlier update has added them
+		p.update.LeafClaims = p.attempt.leafClaims
+	}
 	if u := &p.update; u.Leaf == "" && (len(p.claims) > 0 || u.From != u.To || u.LeafClaims > 0) {
 		u.ClaimedAt = now
 	}

@@ -32,14 +32,14 @@ func (pr *progress) noteRateLimit(until queue.Millis) {
 func (p *plan) reserveTokens(sc *cursors.Scanner) {
 	p.nextDue = queue.Earlier(p.nextDue, sc.AdmitsAt)
 	if sc.AdmitsAt != 0 && !sc.AtInFlightLimit && !p.pass.NonEmpty && !p.pass.req.isFIFO(p.sub) {
-		p.cand.rateDue = p.nextDue // only the tokens hold the record's messages back
+		p.attempt.result.rateDue = p.nextDue // only the tokens hold the record's messages back
 	}
 	for _, sel := range sc.Selections {
-		p.cand.allowance.Reserve(ratelimit.Total, sel.Count)
+		p.attempt.allowance.Reserve(ratelimit.Total, sel.Count)
 		for i := range sel.Runs {
 			for _, key := range sel.Runs[i].Keys {
 				if key != logview.NoKey {
-					p.cand.allowance.Reserve(uint64(key), 1)
+					p.attempt.allowance.Reserve(uint64(key), 1)
 				}
 			}
 		}
@@ -53,12 +53,12 @@ func (g *claimGroup) writeWithTokens(ctx context.Context, p *plan) (cur *record.
 	}
 	cur, written, err = p.write(ctx)
 	if written {
-		p.cand.allowance.Commit()
+		p.attempt.allowance.Commit()
 		return cur, true, nil
 	}
-	p.buckets = p.cand.allowance.Targets()
+	p.buckets = p.attempt.allowance.Targets()
 	g.contested = p.contested()
-	p.cand.allowance.Reset()
+	p.attempt.allowance.Reset()
 	switch {
 	case err == nil && g.sub.RateLimit.IsSet():
 		err = errTokensTaken // all processes wake for the same token, so the bucket has probably changed too
@@ -89,11 +89,11 @@ func (s *Service) applyWithTokens(ctx context.Context, u *record.ClaimUpdate, a 
 }
 
 // keyEmptyUntil returns when a chain's key gets its next tokens, or 0 unless it is known to have none.
-func (cand *candidate) keyEmptyUntil(chain record.Chain) queue.Millis {
-	if !cand.allowance.LimitsKeys() || chain.Number() == ratelimit.Total {
+func (turn *segmentTurn) keyEmptyUntil(chain record.Chain) queue.Millis {
+	if !turn.allowance.LimitsKeys() || chain.Number() == ratelimit.Total {
 		return 0
 	}
-	return cand.allowance.EmptyUntil(chain.Number())
+	return turn.allowance.EmptyUntil(chain.Number())
 }
 
 // chargeLookahead records the claims of a plan that was written in the request's lookahead.

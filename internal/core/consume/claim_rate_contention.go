@@ -47,12 +47,12 @@ func (p *longPoll) backOffFromTokens(ctx context.Context, pass *claimPass) {
 
 // shufflesChains reports whether many processes may visit the chains at once, because they wake for the same tokens.
 func (b *chainBatch) shufflesChains() bool {
-	return b.g.s.SeparateTokenWrites && b.cand.allowance.LimitsKeys() && !b.g.fifo()
+	return b.g.s.SeparateTokenWrites && b.turn.allowance.LimitsKeys() && !b.g.fifo()
 }
 
 // shuffle reorders one page of due chains, so that concurrent claims start with different keys.
 func (b *chainBatch) shuffle(due []*dueLeaf) {
-	for i := len(due) - 1; i > 0 && (b.shufflesChains() || b.cand.cur.Leaves.Distribution.State != 0); i-- {
+	for i := len(due) - 1; i > 0 && (b.shufflesChains() || b.turn.first.Leaves.Distribution.State != 0); i-- {
 		j := b.g.s.random(i + 1)
 		due[i], due[j] = due[j], due[i]
 	}
@@ -61,7 +61,7 @@ func (b *chainBatch) shuffle(due []*dueLeaf) {
 // servedByOther reports whether another claim has just used up the tokens of a due chain. That claim moves the chain in the
 // index. If it fails to, a claim after indexGrace does.
 func (b *chainBatch) servedByOther(d *dueLeaf) bool {
-	until := b.cand.keyEmptyUntil(d.chain())
+	until := b.turn.keyEmptyUntil(d.chain())
 	if until == 0 || !b.shufflesChains() {
 		return false
 	}
@@ -71,13 +71,13 @@ func (b *chainBatch) servedByOther(d *dueLeaf) bool {
 
 // keepsClaimsInFirstRecord reports whether a first record is large only because of messages in flight. Their keys are below the
 // limit, and a chain for each would take more write units than the larger record does.
-func (g *claimGroup) keepsClaimsInFirstRecord(cand *candidate) bool {
-	if !g.s.SeparateTokenWrites || !cand.allowance.LimitsKeys() || cand.scanIncomplete {
+func (g *claimGroup) keepsClaimsInFirstRecord(turn *segmentTurn) bool {
+	if !g.s.SeparateTokenWrites || !turn.allowance.LimitsKeys() || turn.scanIncomplete {
 		return false
 	}
 	waiting := 0
-	for _, r := range cand.cur.Retries {
+	for _, r := range turn.first.Retries {
 		waiting += r.Len()
 	}
-	return waiting < cursors.MinFlood && cand.cur.EstimatedSize() <= inFlightSizeFactor*g.s.MaxCursorBytes
+	return waiting < cursors.MinFlood && turn.first.EstimatedSize() <= inFlightSizeFactor*g.s.MaxCursorBytes
 }

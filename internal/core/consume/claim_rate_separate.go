@@ -25,7 +25,7 @@ const maxBucketWait = 3 * time.Second
 
 // writeThenTakeTokens is writeWithTokens with Deps.SeparateTokenWrites.
 func (g *claimGroup) writeThenTakeTokens(ctx context.Context, p *plan) (cur *record.Cursor, written bool, err error) {
-	a := p.cand.allowance
+	a := p.attempt.allowance
 	g.contested = p.contested()
 	if !a.CoversTotal() {
 		if p.update.Create == nil {

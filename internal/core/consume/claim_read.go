@@ -30,33 +30,33 @@ type RecordCache interface {
 // NoteRemoteWrite says that another process has written to a topic, so that the records cached until now are outdated.
 func (s *Service) NoteRemoteWrite(topic queue.TopicID) { s.cache.remoteWrites.Add(topic, s.Clock()) }
 
-// load is candidate.read, unless the records are cached. It does not modify pr, so calls may run concurrently.
-func (pr *progress) load(ctx context.Context, cand *candidate) error {
-	cur, head := pr.cachedRecords(cand.seg.ID)
+// load is segmentTurn.read, unless the records are cached. It does not modify pr, so calls may run concurrently.
+func (pr *progress) load(ctx context.Context, turn *segmentTurn) error {
+	cur, head := pr.cachedRecords(turn.seg.ID)
 	if head == nil || cur.Next > head.Next {
-		return cand.read(ctx, pr.s, pr.m, pr.sub, pr.now)
+		return turn.read(ctx, pr.s, pr.m, pr.sub, pr.now)
 	}
-	cand.cur, cand.cached = cur, true
-	cand.view = pr.s.Views.NewView(pr.m, cand.seg, pr.now).ForReader(pr.sub.Name)
-	cand.view.SetHead(head)
+	turn.first, turn.cached = cur, true
+	turn.view = pr.s.Views.NewView(pr.m, turn.seg, pr.now).ForReader(pr.sub.Name)
+	turn.view.SetHead(head)
 	return nil
 }
 
 // read reads the first record of the segment's cursor, and the refs at which a claim would start. The cursor comes first,
 // because it says whether those refs are in the head or in a page, and because a head that is read later cannot be behind it.
-func (cand *candidate) read(ctx context.Context, s *Service, m *catalog.Map, sub *record.Subscription, now queue.Millis) (err error) {
-	view := s.Views.NewView(m, cand.seg, now).ForReader(sub.Name)
-	if cand.cur, err = s.readCursor(ctx, record.CursorKey(sub.ID, cand.seg.ID), view); err != nil {
+func (turn *segmentTurn) read(ctx context.Context, s *Service, m *catalog.Map, sub *record.Subscription, now queue.Millis) (err error) {
+	view := s.Views.NewView(m, turn.seg, now).ForReader(sub.Name)
+	if turn.first, err = s.readCursor(ctx, record.CursorKey(sub.ID, turn.seg.ID), view); err != nil {
 		return err
 	}
-	cand.view = view
-	if cand.cur == nil { // the first claim that takes messages creates it, so that an empty poll writes nothing
-		err = cand.view.LoadHead(ctx)
-		cand.ahead = cand.view.IsBeyondHead(sub.Cut[cand.seg.ID])
+	turn.view = view
+	if turn.first == nil { // the first claim that takes messages creates it, so that an empty poll writes nothing
+		err = turn.view.LoadHead(ctx)
+		turn.beyondHead = turn.view.IsBeyondHead(sub.Cut[turn.seg.ID])
 		return err
 	}
-	_, _, err = cand.view.RefAt(ctx, max(cand.cur.Next, cand.view.Start))
-	cand.ahead = cand.view.IsBeyondHead(cand.cur.Next)
+	_, _, err = turn.view.RefAt(ctx, max(turn.first.Next, turn.view.Start))
+	turn.beyondHead = turn.view.IsBeyondHead(turn.first.Next)
 	if queue.Is(err, queue.KindCorrupt) {
 		return nil // a page is missing, which the scan handles
 	}

@@ -4,77 +4,134 @@ import (
 	"context"
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/core/ratelimit"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // This file is the third level of a claim (see claim.go): one record of a cursor, which is its first record or a leaf.
 
-// claimRecord claims from the cursor record cand.cur and returns its new state, or nil for a leaf that no longer
-// exists.
-func (g *claimGroup) claimRecord(ctx context.Context, cand *candidate) (*record.Cursor, error) {
-	if err := g.revertExpired(ctx, cand); err != nil {
-		return cand.cur, err
+// recordAttempt is an attempt to claim from one record. It is all that a plan may see of the turn at the cursor. Whoever creates it
+// sets its fields, and the attempt itself changes only result, and what view, allowance, horizon and distributed point to.
+type recordAttempt struct {
+	seg  *record.Segment
+	view *logview.View
+	// cur is the record at the start of the attempt, or nil if the cursor does not exist yet.
+	cur *record.Cursor
+	// allowance is nil unless the subscription has a rate limit.
+	allowance *ratelimit.Allowance
+	// inFlightElsewhere counts the messages in flight in the cursor's other records.
+	inFlightElsewhere int
+	// ahead counts the unfinished messages of a chain's key that precede the record.
+	ahead int
+
+	// The following fields are set only for a first record; see segmentTurn.attemptOnFirstRecord.
+	deadline    cursors.Deadline
+	leafClaims  uint64
+	ancestors   ancestors
+	horizon     *horizon
+	distributed *distributedKeys
+	// continuation is set if a FIFO claim follows one key from its leaves into the first record.
+	continuation *continuation
+
+	result attemptResult
+}
+
+// attemptResult is what an attempt reports to its turn, even if it fails. The claims go to the requests instead.
+type attemptResult struct {
+	// cur is the record afterwards. It is nil for a leaf that no longer exists, and may be nil after an error. Set by end.
+	cur *record.Cursor
+
+	// claimGroup.accept sets these for a plan that was written. scanTruncated means that its scan stopped at one of its limits, so
+	// that another may find more, and outgrown that it has made the record too large. countedClaims counts the messages from a leaf that
+	// the first record's LeafClaims already includes.
+	wrote, scanTruncated, outgrown bool
+	countedClaims                  int
+	// claimGroup.noteFindings sets these for a plan that was written or had no changes. scanIncomplete is like scanTruncated, and
+	// progressed means that some of the work need not be repeated.
+	scanned, scanIncomplete, progressed bool
+
+	// fullOfRetries means that retries have kept a plan from taking new messages. Set by plan.waitForBriefFailures.
+	fullOfRetries bool
+	// rateDue is when the record is due again, if its keys had no tokens. Set by plan.reserveTokens.
+	rateDue queue.Millis
+	// expired are the expired messages that the updates have skipped. Set by plan.write.
+	expired []logview.ExpiredRange
+}
+
+func (a *recordAttempt) isLeaf() bool { return a.cur != nil && a.cur.Leaf != "" }
+
+// end returns the result of an attempt that leaves its record as cur.
+func (a *recordAttempt) end(cur *record.Cursor) attemptResult {
+	a.result.cur = cur
+	return a.result
+}
+
+// claimRecord makes an attempt: it plans and writes until an update takes effect, or there is nothing to claim.
+func (g *claimGroup) claimRecord(ctx context.Context, a *recordAttempt) (attemptResult, error) {
+	cur, err := g.revertExpired(ctx, a.cur)
+	if err != nil {
+		return a.end(cur), err
 	}
 
 	// Dead letters: messages without a delivery left are moved. If that fails, they stay, and others are still claimed.
-	cur, err := g.deadLetterExhausted(ctx, cand)
+	cur, err = g.deadLetterExhausted(ctx, a, cur)
 	g.fail(err)
 
-	contender, attemptCtx := g.s.Cursors.NewContender("claim", cand.seg.ID), ctx
+	contender, attemptCtx := g.s.Cursors.NewContender("claim", a.seg.ID), ctx
 	defer contender.Reset()
 	conflicts := g.conflicts
 	for writes := 0; writes < cursors.MaxAttempts; {
-		if cur == nil && cand.isLeaf() {
-			return nil, nil // the leaf was deleted, so all of its messages are done
+		if cur == nil && a.isLeaf() {
+			return a.end(nil), nil // the leaf was deleted, so all of its messages are done
 		}
 
 		// Select the messages of each request. Most empty polls end here.
-		p, err := g.plan(attemptCtx, cand, cur)
+		p, err := g.plan(attemptCtx, a, cur)
 		if err != nil {
-			return cur, err
+			return a.end(cur), err
 		}
 		p.stampLastClaim(g.now)
 		if !p.hasChanges() {
 			g.noteFindings(p)
-			if g.conflicts > conflicts && !p.incomplete && !cand.isLeaf() {
+			if g.conflicts > conflicts && !p.incomplete && !a.isLeaf() {
 				g.outpacedBy = max(g.outpacedBy, len(p.cur.Claims), 1)
 			}
-			return p.cur, nil
+			return a.end(p.cur), nil
 		}
 
 		// Row locks: a record that keeps conflicting is locked and planned again, unless the plan has reserved tokens.
-		if cand.allowance == nil && contender.ExpectsConflict(cur) {
+		if a.allowance == nil && contender.ExpectsConflict(cur) {
 			if attemptCtx, cur, err = contender.LockRecord(ctx, cur); err != nil {
-				return cur, err
+				return a.end(cur), err
 			}
 			continue
 		}
 
 		// Write the messages as claimed.
 		var written bool
-		if cand.allowance == nil {
+		if a.allowance == nil {
 			cur, written, err = p.write(attemptCtx)
 		} else {
 			// Rate limits: the write also takes the tokens.
 			cur, written, err = g.writeWithTokens(attemptCtx, p)
 		}
 		if err != nil {
-			return cur, err
+			return a.end(cur), err
 		}
 		if !written { // another process changed the record, so plan again from its current state
 			g.conflicts++
 			if err := g.handleConflict(ctx, p, cur); err != nil {
-				return cur, err
+				return a.end(cur), err
 			}
 			if attemptCtx, cur, err = contender.AwaitRecord(ctx, cur, p.contested()...); err != nil {
-				return cur, err
+				return a.end(cur), err
 			}
 			continue
 		}
 
-		cand.outgrown = g.s.Cursors.Outgrew(p.cur, cur)
-		p.cur = cur
-		g.accept(p)
+		g.accept(p, cur)
 		g.noteFindings(p)
 		if !g.scansAgain(p) {
 			break
@@ -82,5 +139,5 @@ func (g *claimGroup) claimRecord(ctx context.Context, cand *candidate) (*record.
 		writes++
 		contender.Reset()
 	}
-	return cur, nil
+	return a.end(cur), nil
 }

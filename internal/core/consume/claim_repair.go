@@ -9,13 +9,13 @@ import (
 // errSubscriptionMoved means that a repair has given the subscription a new ID, so the claim needs a new pass.
 var errSubscriptionMoved = errors.New("a repair has moved the subscription")
 
-// repairCursor repairs a cursor that candidate.read found beyond its head. If that moves the subscription, it returns
+// repairCursor repairs a cursor that segmentTurn.read found beyond its head. If that moves the subscription, it returns
 // errSubscriptionMoved.
-func (g *claimGroup) repairCursor(ctx context.Context, cand *candidate) error {
+func (g *claimGroup) repairCursor(ctx context.Context, turn *segmentTurn) error {
 	// The repair outlasts a caller that cancels, because the evidence is gone once the head has overtaken the cursor.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), coalescedTimeout)
 	defer cancel()
-	result, err := g.s.Repairer.RepairCursors(ctx, g.m, g.sub, cand.seg)
+	result, err := g.s.Repairer.RepairCursors(ctx, g.m, g.sub, turn.seg)
 	if err != nil || !result.Moved {
 		return err
 	}

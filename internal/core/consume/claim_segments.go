@@ -30,36 +30,36 @@ func (c *claimPass) refreshStaleMap(ctx context.Context) bool {
 	return err == nil
 }
 
-// candidates yields the segments that may have messages. While they turn out to be empty, it reads more and more of them at
+// upcomingTurns yields a turn for each segment that may have messages. While they are empty, it reads more and more of them at
 // once, so that a topic with many segments is quick to poll.
-func (c *claimPass) candidates(ctx context.Context, segs []*record.Segment) iter.Seq[*candidate] {
-	return func(yield func(*candidate) bool) {
+func (c *claimPass) upcomingTurns(ctx context.Context, segs []*record.Segment) iter.Seq[*segmentTurn] {
+	return func(yield func(*segmentTurn) bool) {
 		first, width := c.startSegment(segs), 1
 		var deferred []*record.Segment // scanned after all of segs
 		for i := 0; i < len(segs)+len(deferred); {
-			var wave []*candidate
+			var wave []*segmentTurn
 			for ; i < len(segs)+len(deferred) && len(wave) < width; i++ {
 				switch seg := segs[(first+i)%len(segs)]; {
 				case i >= len(segs):
-					wave = append(wave, &candidate{seg: deferred[i-len(segs)]})
+					wave = append(wave, &segmentTurn{seg: deferred[i-len(segs)]})
 				case c.s.Cursors.IsDrained(c.sub, seg) || !c.req.selector.admitsSegment(seg.ID) || c.followsUnreached(seg):
 				case c.wasRecentlyEmpty(seg):
 					deferred = append(deferred, seg)
 				default:
-					wave = append(wave, &candidate{seg: seg, expiredHint: c.renewEmptyHint(seg)})
+					wave = append(wave, &segmentTurn{seg: seg, expiredHint: c.renewEmptyHint(seg)})
 				}
 			}
 			if len(wave) > 1 { // a single one is read when its turn at the cursor has come, so that the read is current
-				parallel.For(len(wave), func(j int) { wave[j].err = c.load(ctx, wave[j]) })
+				parallel.For(len(wave), func(j int) { wave[j].readErr = c.load(ctx, wave[j]) })
 			}
 			claimsBefore := len(c.claims)
-			for j, cand := range wave {
+			for j, turn := range wave {
 				claims := len(c.claims)
-				if !yield(cand) {
+				if !yield(turn) {
 					c.restoreEmptyHints(wave[j:])
 					return
 				}
-				c.updateEmptyHint(cand, len(c.claims) > claims)
+				c.updateEmptyHint(turn, len(c.claims) > claims)
 			}
 			// After a segment with messages, read the next one alone, because it may not be needed. Passes that have waited
 			// for a paced cursor continue together, and share their reads instead.
@@ -102,20 +102,20 @@ func (c *claimPass) renewEmptyHint(seg *record.Segment) (expired queue.Millis) {
 }
 
 // restoreEmptyHints undoes renewEmptyHint for segments that the pass has not scanned after all.
-func (c *claimPass) restoreEmptyHints(unscanned []*candidate) {
-	for _, cand := range unscanned {
-		if cand.expiredHint != 0 {
-			c.s.cache.emptyAt.Add(cursorID{c.sub.ID, cand.seg.ID}, cand.expiredHint)
+func (c *claimPass) restoreEmptyHints(unscanned []*segmentTurn) {
+	for _, turn := range unscanned {
+		if turn.expiredHint != 0 {
+			c.s.cache.emptyAt.Add(cursorID{c.sub.ID, turn.seg.ID}, turn.expiredHint)
 		}
 	}
 }
 
 // updateEmptyHint records the result of a segment's scan.
-func (c *claimPass) updateEmptyHint(cand *candidate, claimed bool) {
-	switch id := (cursorID{c.sub.ID, cand.seg.ID}); {
+func (c *claimPass) updateEmptyHint(turn *segmentTurn, claimed bool) {
+	switch id := (cursorID{c.sub.ID, turn.seg.ID}); {
 	case !claimed && c.defersEmptySegments():
 		c.s.cache.emptyAt.Add(id, c.s.Clock.Millis())
-	case cand.expiredHint != 0:
+	case turn.expiredHint != 0:
 		c.s.cache.emptyAt.Remove(id)
 	}
 }

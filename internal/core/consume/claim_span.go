@@ -64,15 +64,15 @@ func (s *TriggerService) ProbeCandidates(ctx context.Context, m *catalog.Map, su
 }
 
 func (s *TriggerService) probeCandidatesIn(ctx context.Context, m *catalog.Map, sub *record.Subscription, seg *record.Segment) ([]ProbeCandidate, error) {
-	cand := &candidate{seg: seg}
-	if err := cand.read(ctx, &s.Service, m, sub, s.Clock.Millis()); err != nil {
+	turn := &segmentTurn{seg: seg}
+	if err := turn.read(ctx, &s.Service, m, sub, s.Clock.Millis()); err != nil {
 		return nil, err
 	}
-	v := cand.view
+	v := turn.view
 	if err := v.LoadHead(ctx); err != nil {
 		return nil, err
 	}
-	first := cmp.Or(cand.cur, cursors.Initial(sub, seg, v.Head))
+	first := cmp.Or(turn.first, cursors.Initial(sub, seg, v.Head))
 	var leaves []*record.Cursor
 	for leaf, err := range s.Cursors.AllLeaves(ctx, first) {
 		if err != nil {
@@ -168,22 +168,22 @@ func retryAt(cur *record.Cursor, off queue.Offset) (record.Retry, bool) {
 
 // claimSpanFromLeaves claims from the leaves that may have messages of a span. It leaves the index alone: a leaf that is
 // due already has a LeafDue record that is.
-func (g *claimGroup) claimSpanFromLeaves(ctx context.Context, cand *candidate, span record.OffsetRange) error {
-	span.Hi = min(span.Hi, cand.cur.Leaves.End)
+func (g *claimGroup) claimSpanFromLeaves(ctx context.Context, turn *segmentTurn, span record.OffsetRange) error {
+	span.Hi = min(span.Hi, turn.first.Leaves.End)
 	if span.Lo >= span.Hi {
 		return nil
 	}
-	if cursors.HasDistributedKeys(g.sub, cand.cur.Leaves) {
-		if err := g.claimSpanFromDistributed(ctx, cand, span); err != nil || g.Satisfied() {
+	if cursors.HasDistributedKeys(g.sub, turn.first.Leaves) {
+		if err := g.claimSpanFromDistributed(ctx, turn, span); err != nil || g.Satisfied() {
 			return err
 		}
 	}
 	if g.sub.TracksKeys() {
-		return g.claimSpanFromChains(ctx, cand, span)
+		return g.claimSpanFromChains(ctx, turn, span)
 	}
-	q := record.LeafOf(g.sub.ID, cand.seg.ID, "", span.Lo)
+	q := record.LeafOf(g.sub.ID, turn.seg.ID, "", span.Lo)
 	for range cursors.MaxDueLeaves {
-		leaf, err := g.s.Cursors.QueryLeafIn(ctx, cand.cur.Leaves, q)
+		leaf, err := g.s.Cursors.QueryLeafIn(ctx, turn.first.Leaves, q)
 		if err != nil {
 			return err
 		}
@@ -192,27 +192,27 @@ func (g *claimGroup) claimSpanFromLeaves(ctx context.Context, cand *candidate, s
 		}
 		if leaf != nil && leaf.LeafRange().Hi > span.Lo {
 			span.Lo = leaf.LeafRange().Hi
-			if _, err := g.claimFromLeaf(ctx, cand, leaf, 0); err != nil || g.Satisfied() || span.Lo >= span.Hi {
+			if _, err := g.claimFromLeaf(ctx, turn, leaf, 0); err != nil || g.Satisfied() || span.Lo >= span.Hi {
 				return err
 			}
 		}
-		q = record.FirstLeaf(g.sub.ID, cand.seg.ID, "", span.Lo)
+		q = record.FirstLeaf(g.sub.ID, turn.seg.ID, "", span.Lo)
 	}
 	return nil
 }
 
 // claimSpanFromDistributed claims from the distributed leaves of an ordered subscription, which may remain from before it had a
 // trigger. They can overlap, so any that starts before the end of the span may have some of its messages.
-func (g *claimGroup) claimSpanFromDistributed(ctx context.Context, cand *candidate, span record.OffsetRange) error {
-	q := record.OffsetLeaves(g.sub.ID, cand.seg.ID, span.Hi-1)
-	for leaf, err := range meta.Records[*record.Cursor](ctx, cand.cur.Leaves.In(g.s.Meta), q) {
+func (g *claimGroup) claimSpanFromDistributed(ctx context.Context, turn *segmentTurn, span record.OffsetRange) error {
+	q := record.OffsetLeaves(g.sub.ID, turn.seg.ID, span.Hi-1)
+	for leaf, err := range meta.Records[*record.Cursor](ctx, turn.first.Leaves.In(g.s.Meta), q) {
 		if err != nil {
 			return err
 		}
 		if leaf.Chain() != "" || len(rangeset.Intersect(cursors.UnfinishedIn(leaf), []record.OffsetRange{span})) == 0 {
 			continue
 		}
-		if _, err := g.claimFromLeaf(ctx, cand, leaf, 0); err != nil || g.Satisfied() {
+		if _, err := g.claimFromLeaf(ctx, turn, leaf, 0); err != nil || g.Satisfied() {
 			return err
 		}
 	}
@@ -220,9 +220,9 @@ func (g *claimGroup) claimSpanFromDistributed(ctx context.Context, cand *candida
 }
 
 // claimSpanFromChains claims from the first leaf of each key that occurs in a span.
-func (g *claimGroup) claimSpanFromChains(ctx context.Context, cand *candidate, span record.OffsetRange) error {
+func (g *claimGroup) claimSpanFromChains(ctx context.Context, turn *segmentTurn, span record.OffsetRange) error {
 	var chains []record.Chain
-	err := cursors.NewScanner(cand.view, g.now, g.Budget).EachKey(ctx, []record.OffsetRange{span}, func(first queue.Offset, keys []logview.KeyHash) {
+	err := cursors.NewScanner(turn.view, g.now, g.Budget).EachKey(ctx, []record.OffsetRange{span}, func(first queue.Offset, keys []logview.KeyHash) {
 		for i := 0; i < len(keys) && len(chains) < cursors.MaxDueLeaves; i++ {
 			if chain := cursors.ChainOf(keys[i], first+queue.Offset(i)); !slices.Contains(chains, chain) {
 				chains = append(chains, chain)
@@ -233,13 +233,13 @@ func (g *claimGroup) claimSpanFromChains(ctx context.Context, cand *candidate, s
 		return err
 	}
 	for _, chain := range chains {
-		leaf, err := g.s.Cursors.QueryLeaf(ctx, record.FirstLeaf(g.sub.ID, cand.seg.ID, chain, 0))
+		leaf, err := g.s.Cursors.QueryLeaf(ctx, record.FirstLeaf(g.sub.ID, turn.seg.ID, chain, 0))
 		if err != nil {
 			return err
 		}
-		ahead, err := cand.ancestors.count(ctx, g.s.Cursors, g.sub, chain)
+		ahead, err := turn.ancestors.count(ctx, g.s.Cursors, g.sub, chain)
 		if err == nil && ahead < cursors.KeyWindow(g.sub) {
-			_, err = g.claimFromLeaf(ctx, cand, leaf, ahead)
+			_, err = g.claimFromLeaf(ctx, turn, leaf, ahead)
 		}
 		if err != nil || g.Satisfied() {
 			return err

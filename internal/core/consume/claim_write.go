@@ -16,7 +16,7 @@ import (
 // is false the update did not take effect, and cur is the state to plan from again.
 func (p *plan) write(ctx context.Context) (cur *record.Cursor, written bool, err error) {
 	if cur, err = p.apply(ctx); err == nil {
-		p.cand.noteExpired(p.sub, p.update.Done)
+		p.attempt.result.expired = appendExpired(p.attempt.result.expired, p.sub, p.view, p.update.Done)
 		return cur, true, nil
 	}
 	switch failed, conflict := meta.AsConditionFailed(err); {
@@ -36,10 +36,10 @@ func (p *plan) apply(ctx context.Context) (*record.Cursor, error) {
 	// Retention and rate limits: the same transaction counts the aged messages and takes the tokens.
 	if aged := p.view.AgedIn(p.update.Done); len(aged) > 0 {
 		from := move.Source{Subscription: p.sub, Segment: p.seg, View: p.view}
-		return p.s.applyCountingAged(ctx, from, &p.update, aged, p.cand.allowance)
+		return p.s.applyCountingAged(ctx, from, &p.update, aged, p.attempt.allowance)
 	}
-	if p.cand.allowance != nil {
-		return p.s.applyWithTokens(ctx, &p.update, p.cand.allowance)
+	if p.attempt.allowance != nil {
+		return p.s.applyWithTokens(ctx, &p.update, p.attempt.allowance)
 	}
 	return cursors.After(p.s.Meta.Apply(ctx, p.update))
 }

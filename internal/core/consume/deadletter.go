@@ -25,15 +25,15 @@ const (
 	postponeDelay = time.Minute
 )
 
-// deadLetterExhausted moves the due messages of cand.cur whose deliveries are exhausted to the dead-letter topic. It
+// deadLetterExhausted moves the due messages of a record whose deliveries are exhausted to the dead-letter topic. It
 // returns the latest known state of the record, even with an error.
-func (g *claimGroup) deadLetterExhausted(ctx context.Context, cand *candidate) (*record.Cursor, error) {
-	if cand.cur == nil || !g.sub.DeadLetters() {
-		return cand.cur, nil
+func (g *claimGroup) deadLetterExhausted(ctx context.Context, a *recordAttempt, cur *record.Cursor) (*record.Cursor, error) {
+	if cur == nil || !g.sub.DeadLetters() {
+		return cur, nil
 	}
-	from := move.Source{Map: g.m, Subscription: g.sub, Segment: cand.seg, Cursor: cand.cur.Key(), View: cand.view}
+	from := move.Source{Map: g.m, Subscription: g.sub, Segment: a.seg, Cursor: cur.Key(), View: a.view}
 	moves := 0
-	cur, err := g.s.deadLetter(ctx, from, cand.cur, func(cur *record.Cursor, limit int) (meta.Op, []move.Message, error) {
+	cur, err := g.s.deadLetter(ctx, from, cur, func(cur *record.Cursor, limit int) (meta.Op, []move.Message, error) {
 		moves++
 		if moves > maxMovesPerClaim {
 			g.incomplete = true

@@ -58,26 +58,27 @@ func (s *TriggerService) ClaimIfQuiet(ctx context.Context, in ClaimRequest, admi
 	if len(segs) != 1 || m.IsView() || pass.paused() || sub.HasRateLimit() || m.Topic.NeedsPromotion(now) {
 		return declined, nil
 	}
-	cand := &candidate{seg: segs[0]}
-	if err = cand.read(ctx, &s.Service, m, sub, now); err == nil {
-		err = cand.view.LoadHead(ctx)
+	turn := &segmentTurn{seg: segs[0]}
+	if err = turn.read(ctx, &s.Service, m, sub, now); err == nil {
+		err = turn.view.LoadHead(ctx)
 	}
 	if err != nil {
 		return declined, err
 	}
 
-	head := cand.view.Head
-	cur := cmp.Or(cand.cur, cursors.Initial(sub, cand.seg, head))
+	head := turn.view.Head
+	cur := cmp.Or(turn.first, cursors.Initial(sub, turn.seg, head))
 	claims := len(cur.Claims)
 	if !s.separateClaims {
 		claims = cur.InFlight()
 	}
-	waiting := (cand.view.CountFrom(cur.Next) + pass.MessagesLeft - 1) / pass.MessagesLeft
-	if head.Sealed || cand.ahead || !onlyLiveClaims(cur, now) || !admit(head, claims, waiting) {
+	waiting := (turn.view.CountFrom(cur.Next) + pass.MessagesLeft - 1) / pass.MessagesLeft
+	if head.Sealed || turn.beyondHead || !onlyLiveClaims(cur, now) || !admit(head, claims, waiting) {
 		return declined, nil
 	}
 
-	p, err := pass.plan(ctx, cand, cand.cur, pass.Budget)
+	attempt := turn.attemptOnFirstRecord()
+	p, err := pass.plan(ctx, attempt, turn.first, pass.Budget)
 	if err != nil || !p.hasChanges() {
 		// A claim in flight may belong to a dispatcher that has died, unless it has only just taken the last commit.
 		return Claimed{More: cur.Next < head.Next || claims > 0 && now.Sub(head.LastAppend) > logview.HeadMaxAge}, err
@@ -90,7 +91,7 @@ func (s *TriggerService) ClaimIfQuiet(ctx context.Context, in ClaimRequest, admi
 	result := Claimed{More: cur.Next < head.Next || !onlyLiveClaims(cur, now)}
 	if written {
 		pass.accept(p)
-		s.storeExpired(ctx, sub, cand)
+		s.storeExpired(ctx, sub, turn.view, attempt.result.expired)
 		result.Deliveries, err = pass.deliver(ctx)
 		result.More = result.More || slices.ContainsFunc(pass.claims, func(pc plannedClaim) bool { return len(pc.undelivered) > 0 })
 	}

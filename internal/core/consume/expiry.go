@@ -25,29 +25,28 @@ const (
 	filteredExpiryRanges = 16
 )
 
-// noteExpired keeps the recently expired messages among those that a write has marked as done. Call it after the write,
+// appendExpired takes from the view the recently expired messages among those that a write has marked as done. Call it after the write,
 // because a scan of an outdated cursor also finds messages that another claim has delivered in time.
-func (cand *candidate) noteExpired(sub *record.Subscription, done []record.OffsetRange) {
-	if len(cand.view.Expired) == 0 {
-		return
+func appendExpired(expired []logview.ExpiredRange, sub *record.Subscription, v *logview.View, done []record.OffsetRange) []logview.ExpiredRange {
+	if len(v.Expired) == 0 {
+		return expired
 	}
-	done, after := rangeset.Union(slices.Clone(done)), sub.ExpiryCountsAfter(cand.view.Now)
-	for _, r := range cand.view.Expired {
+	done, after := rangeset.Union(slices.Clone(done)), sub.ExpiryCountsAfter(v.Now)
+	for _, r := range v.Expired {
 		if r.At <= after || r.Visible < sub.Created {
 			continue
 		}
 		for _, skipped := range rangeset.Intersect([]record.OffsetRange{r.OffsetRange}, done) {
-			cand.expired = append(cand.expired, logview.ExpiredRange{OffsetRange: skipped, At: r.At, Failed: r.Failed})
+			expired = append(expired, logview.ExpiredRange{OffsetRange: skipped, At: r.At, Failed: r.Failed})
 		}
 	}
-	cand.view.Expired = nil
+	v.Expired = nil
+	return expired
 }
 
-// storeExpired adds the messages that noteExpired has kept to the subscription's record.SkippedExpiry. If no update is due, it
+// storeExpired adds the messages from appendExpired to the subscription's record.SkippedExpiry. If no update is due, it
 // leaves their count to a later claim of this process. Errors are ignored: the claim has succeeded, and the count is a lower bound.
-func (s *Service) storeExpired(ctx context.Context, sub *record.Subscription, cand *candidate) {
-	expired, v := cand.expired, cand.view
-	cand.expired = nil
+func (s *Service) storeExpired(ctx context.Context, sub *record.Subscription, v *logview.View, expired []logview.ExpiredRange) {
 	hasFilterPolicy := sub.Trigger != nil && sub.Trigger.SNS.FilterPolicy != "" // only the trigger can apply it
 	if hasFilterPolicy || len(expired) == 0 && !s.unstoredExpiry.has(sub) {
 		return

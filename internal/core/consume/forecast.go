@@ -33,41 +33,41 @@ func (s *Service) Forecast(ctx context.Context, m *catalog.Map, sub *record.Subs
 	}
 	pass := s.newClaimPass(&claimRequest{limits: cursors.Budget{MessagesLeft: 1}}, m, sub, nil)
 	dueNow := Forecast{Due: pass.now}
-	unfinished, err := parallel.Map(s.Cursors.UndrainedSegments(m, sub), func(seg *record.Segment) (*candidate, error) {
+	unfinished, err := parallel.Map(s.Cursors.UndrainedSegments(m, sub), func(seg *record.Segment) (*segmentTurn, error) {
 		return pass.readUnfinished(ctx, seg)
 	})
 	if err != nil || m.Partial() {
 		return dueNow, err
 	}
-	unfinished = slices.DeleteFunc(unfinished, func(cand *candidate) bool { return cand == nil })
+	unfinished = slices.DeleteFunc(unfinished, func(turn *segmentTurn) bool { return turn == nil })
 
 	var f Forecast
-	var ready []*candidate // these have messages that wait for no time
-	for _, cand := range unfinished {
-		due, next := cursors.DueEntries(sub, cand.cur, pass.now)
-		if cand.ahead || slices.ContainsFunc(due, func(d cursors.DueEntry) bool { return sub.Exhausted(d.Attempts) }) {
+	var ready []*segmentTurn // these have messages that wait for no time
+	for _, turn := range unfinished {
+		due, next := cursors.DueEntries(sub, turn.first, pass.now)
+		if turn.beyondHead || slices.ContainsFunc(due, func(d cursors.DueEntry) bool { return sub.Exhausted(d.Attempts) }) {
 			return dueNow, nil
 		}
-		inLeaves, err := pass.leavesDue(ctx, cand.cur)
+		inLeaves, err := pass.leavesDue(ctx, turn.first)
 		if err != nil {
 			return dueNow, err
 		}
 		f.Due = queue.Earlier(f.Due, queue.Earlier(next, inLeaves))
-		if len(due) > 0 || cand.cur.Next < cand.view.Head.Next {
-			ready = append(ready, cand)
+		if len(due) > 0 || turn.first.Next < turn.view.Head.Next {
+			ready = append(ready, turn)
 		}
 		switch {
-		case cursors.CountLive(cand.cur, pass.now) > 0:
+		case cursors.CountLive(turn.first, pass.now) > 0:
 			f.RecheckAt = pass.now
-		case len(ready) > 0, inLeaves != 0, len(cand.cur.Claims) > 0:
+		case len(ready) > 0, inLeaves != 0, len(turn.first.Claims) > 0:
 			f.RecheckAt = queue.Earlier(f.RecheckAt, pass.now.Add(forecastRecheck))
 		}
 	}
 	if len(unfinished) > 0 && f.Due <= soon {
 		return dueNow, nil
 	}
-	for _, cand := range ready {
-		if blocked, err := pass.isBlocked(ctx, cand, unfinished); !blocked {
+	for _, turn := range ready {
+		if blocked, err := pass.isBlocked(ctx, turn, unfinished); !blocked {
 			return dueNow, err
 		}
 	}
@@ -75,15 +75,15 @@ func (s *Service) Forecast(ctx context.Context, m *catalog.Map, sub *record.Subs
 }
 
 // readUnfinished reads a segment's cursor and head. It returns nil if the subscription has finished all messages there.
-func (c *claimPass) readUnfinished(ctx context.Context, seg *record.Segment) (_ *candidate, err error) {
+func (c *claimPass) readUnfinished(ctx context.Context, seg *record.Segment) (_ *segmentTurn, err error) {
 	v := c.s.Views.NewView(c.m, seg, c.now).ForReader(c.sub.Name)
 	if !c.s.SaveRoundTrips { // a segment that has no messages for the subscription then costs only one read
 		if err := v.LoadHead(ctx); err != nil || c.sub.StartOffset(seg, v.Head) == v.Head.Next {
 			return nil, err
 		}
 	}
-	cand := &candidate{seg: seg, view: v}
-	if cand.cur, err = c.s.readCursor(ctx, record.CursorKey(c.sub.ID, seg.ID), v); err != nil {
+	turn := &segmentTurn{seg: seg, view: v}
+	if turn.first, err = c.s.readCursor(ctx, record.CursorKey(c.sub.ID, seg.ID), v); err != nil {
 		return nil, err
 	}
 	if err := v.LoadHead(ctx); err != nil {
@@ -92,14 +92,14 @@ func (c *claimPass) readUnfinished(ctx context.Context, seg *record.Segment) (_ 
 	if err := v.SkipAged(ctx); err != nil {
 		return nil, err
 	}
-	if cand.cur == nil {
-		cand.cur = cursors.Initial(c.sub, seg, v.Head)
+	if turn.first == nil {
+		turn.first = cursors.Initial(c.sub, seg, v.Head)
 	}
-	cand.ahead = v.IsBeyondHead(cand.cur.Next)
-	if max(cand.cur.Committed, v.Start) >= v.Head.Next && cand.cur.Leaves.End == 0 && !cand.ahead {
+	turn.beyondHead = v.IsBeyondHead(turn.first.Next)
+	if max(turn.first.Committed, v.Start) >= v.Head.Next && turn.first.Leaves.End == 0 && !turn.beyondHead {
 		return nil, nil
 	}
-	return cand, nil
+	return turn, nil
 }
 
 // leavesDue returns when a claim must look at a cursor's leaves, or 0 if it has none.
@@ -120,22 +120,22 @@ func (c *claimPass) leavesDue(ctx context.Context, cur *record.Cursor) (queue.Mi
 
 // isBlocked reports whether all of the ready messages in a cursor's first record wait for earlier messages. It plans a claim
 // without writing it, so that the same rules decide.
-func (c *claimPass) isBlocked(ctx context.Context, cand *candidate, unfinished []*candidate) (bool, error) {
+func (c *claimPass) isBlocked(ctx context.Context, turn *segmentTurn, unfinished []*segmentTurn) (bool, error) {
 	switch {
 	case !c.sub.TracksKeys():
 		return false, nil
 	case c.s.Cursors.OpensByKey(c.sub):
-		g := newClaimGroup([]*claimWaiter{{pass: c, cand: cand}}, nil)
-		if open, err := g.readAncestors(ctx, cand); !open {
+		g := newClaimGroup([]*claimWaiter{{pass: c, turn: turn}}, nil)
+		if open, err := g.readAncestors(ctx, turn); !open {
 			return false, err
 		}
 	default:
-		ancestors, _ := c.undrainedAncestors(cand.seg)
-		if slices.ContainsFunc(unfinished, func(other *candidate) bool { return slices.Contains(ancestors, other.seg) }) {
+		ancestors, _ := c.undrainedAncestors(turn.seg)
+		if slices.ContainsFunc(unfinished, func(other *segmentTurn) bool { return slices.Contains(ancestors, other.seg) }) {
 			return true, nil
 		}
 	}
-	p, err := c.plan(ctx, cand, cand.cur, c.Budget)
+	p, err := c.plan(ctx, turn.attemptOnFirstRecord(), turn.first, c.Budget)
 	if err != nil {
 		return false, err
 	}

@@ -156,30 +156,27 @@ func (p *plan) revertUnconfirmed(ctx context.Context, claims []plannedClaim) {
 	}
 }
 
-// revertExpired finishes the queued reverts of the expired claims in cand.cur. After an outage that outlasted their
-// visibility timeout, the group could otherwise overtake the queue, and count or dead-letter the messages.
-func (g *claimGroup) revertExpired(ctx context.Context, cand *candidate) error {
-	cur := cand.cur
+// revertExpired finishes the queued reverts of the expired claims in a record. After an outage that outlasted their
+// visibility timeout, the group could otherwise overtake the queue, and count or dead-letter the messages. It returns the
+// latest known state of the record, even with an error.
+func (g *claimGroup) revertExpired(ctx context.Context, cur *record.Cursor) (*record.Cursor, error) {
 	if g.s.Reverts == nil || cur == nil || cursors.CountLive(cur, g.now) == cur.InFlight() {
-		return nil
+		return cur, nil
 	}
 	found := g.s.Reverts.find(revertBatch, func(e *queuedRevert) bool {
 		r, ok := e.revert.(*claimRevert)
 		return ok && cur.Claims[r.claim].Holds(r.retries[0].Lo)
 	})
 	if len(found) == 0 {
-		return nil
+		return cur, nil
 	}
 	for _, e := range found {
 		if _, err := e.attempt(ctx, g.s); err != nil && queue.Retryable(err) {
-			return err
+			return cur, err
 		}
 	}
-	cur, err := g.s.Cursors.Read(ctx, cur.Key())
-	if cur != nil { // if the record is gone, the group's write finds that out
-		cand.cur = cur
-	}
-	return err
+	reverted, err := g.s.Cursors.Read(ctx, cur.Key())
+	return cmp.Or(reverted, cur), err // if the record is gone, the group's write finds that out
 }
 
 func (r *claimRevert) weight() int { return revertOverhead + len(r.retries) }
