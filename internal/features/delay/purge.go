@@ -49,9 +49,9 @@ func (s *Service) DryRunPurge(ctx context.Context, name string) (stored record.D
 }
 
 // RemovePurged removes all entries that purges have invalidated. Promotion reaches only those that precede the first
-// waiting entry, whereas this reads the topic's whole index. It asks stop after each page that had such entries, and leaves
-// the rest to the next call if that returns true.
-func (s *Service) RemovePurged(ctx context.Context, id queue.TopicID, stop func() bool) error {
+// waiting entry, whereas this reads the topic's whole index. It calls checkTime after each page that had such entries. If that
+// fails, it returns the error and leaves the rest to the next call.
+func (s *Service) RemovePurged(ctx context.Context, id queue.TopicID, checkTime func() error) error {
 	m, err := s.Catalog.OpenForJob(ctx, "", id)
 	if err != nil || m.Topic.Closed() { // a seal waits until the purged entries are removed
 		return err
@@ -70,9 +70,14 @@ func (s *Service) RemovePurged(ctx context.Context, id queue.TopicID, stop func(
 		switch err := p.promoteEntries(ctx, purged); {
 		case errors.Is(err, errReread):
 			rereads++
-		case err != nil || !page.More || len(purged) > 0 && stop():
+		case err != nil || !page.More:
 			return err
 		default:
+			if len(purged) > 0 {
+				if err := checkTime(); err != nil {
+					return err
+				}
+			}
 			rereads = 0
 			q.From = meta.After(page.Items[len(page.Items)-1].Record.Key().SK)
 		}

@@ -3,6 +3,7 @@ package compact
 import (
 	"cmp"
 	"context"
+	"errors"
 	"iter"
 	"slices"
 	"time"
@@ -75,7 +76,7 @@ func (s *Service) compactByKey(ctx context.Context, id queue.TopicID) (Report, e
 		return Report{}, err
 	}
 	wait, err := c.runPass(ctx)
-	if err == nil {
+	if ignoreOutOfTime(err) == nil { // the checkpoint has the position, and the new work record continues from there
 		err = c.save(ctx, wait)
 	}
 	return c.report, err
@@ -154,7 +155,7 @@ func (c *cleaner) runPass(ctx context.Context) (wait time.Duration, err error) {
 		if seg.ID != pass.Segment {
 			pass.Epoch, pass.Segment, pass.Offset = seg.Epoch, seg.ID, 0
 		}
-		if wait, complete, err := c.cleanSegment(ctx, seg); err != nil || !complete {
+		if wait, done, err := c.cleanSegment(ctx, seg); err != nil || !done {
 			return wait, err
 		}
 	}
@@ -274,7 +275,7 @@ func (c *cleaner) finishedOffset(ctx context.Context, seg *record.Segment) (head
 
 // cleanSegment drops the replaced messages of a segment, starting at the position of the pass. If it does not reach the
 // end, it returns how long to wait before continuing.
-func (c *cleaner) cleanSegment(ctx context.Context, seg *record.Segment) (wait time.Duration, complete bool, err error) {
+func (c *cleaner) cleanSegment(ctx context.Context, seg *record.Segment) (wait time.Duration, done bool, err error) {
 	pass, mark := c.checkpoint.Pass, c.checkpoint.Marks[seg.ID]
 	c.sharedEnd = 0
 	if c.forks.inheritEpoch(seg.Epoch) && pass.Offset < mark.Upto {
@@ -289,12 +290,12 @@ func (c *cleaner) cleanSegment(ctx context.Context, seg *record.Segment) (wait t
 	var held segmentLease
 	defer func() {
 		if held.Held != nil {
-			err = cmp.Or(err, ignoreFenced(held.Release(ctx)))
+			err = errors.Join(err, ignoreFenced(held.Release(ctx)))
 		}
 	}()
 	for pass.Offset < mark.Upto {
-		if !c.hasTime(ctx) {
-			return 0, false, nil
+		if err := checkTime(ctx); err != nil {
+			return 0, false, err
 		}
 		cleaned, err := c.cleanPages(ctx, seg, pass.Offset, mark)
 		if err != nil {

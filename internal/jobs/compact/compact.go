@@ -12,7 +12,7 @@
 // [Service.Visit] tells the compactor which topics have changed, so that it needs no periodic work for the others.
 // rewrite.go has the protocol by which pages get new refs, and sweep*.go and trace.go find what crashed requests left behind.
 // reclaim.go processes the same records early, with a short grace period, while a data folder is short of space.
-// gate.go postpones what the deletion gate refuses.
+// gate.go postpones what the deletion gate refuses. deadline.go has the error with which all work stops early.
 //
 // Invariants (those pages give the reasons):
 //   - Every message of an object is owned by at most one ref. A ref is dropped only after, or in the same transaction
@@ -26,6 +26,7 @@
 //     new ref to shared bytes is created only in a transaction that checks that an owner still exists.
 //   - A payload record that would expire before its topic's retention age is moved into an object, or else its messages
 //     are counted as lost (docs/internals/retention.md#raising-the-age).
+//   - Work that is skipped for lack of time holds back what depends on it, as failed work does.
 //   - Merging only moves bytes: offsets, IDs, times and headers do not change. Where compaction by key drops messages,
 //     refs without bytes preserve the offsets of the others (docs/internals/compaction.md#compaction-by-key).
 //
@@ -122,8 +123,9 @@ type Deps struct {
 	// Disk, InUse and RemovePurged are required for a data folder. On other storage, Disk and InUse are nil.
 	Disk  *diskspace.Volume
 	InUse *inuse.Tracker
-	// RemovePurged removes the delayed entries that purges of a topic have invalidated, until stop returns true.
-	RemovePurged func(ctx context.Context, topic queue.TopicID, stop func() bool) error
+	// RemovePurged removes the delayed entries that purges of a topic have invalidated. It stops at an error of checkTime, and
+	// returns that error.
+	RemovePurged func(ctx context.Context, topic queue.TopicID, checkTime func() error) error
 	Tuning
 }
 
@@ -167,8 +169,6 @@ type Report struct {
 	// hasTTL is set if the segment has messages with a TTL. hasRetention is set if the topic has a retention, whose
 	// passes drop such messages.
 	hasTTL, hasRetention bool
-	// yielded is set if work has ended its turn, and is due again.
-	yielded bool
 }
 
 func (r *Report) add(o Report) {
@@ -180,41 +180,34 @@ func (r *Report) add(o Report) {
 	r.Removed += o.Removed
 	r.Files += o.Files
 	r.hasTTL, r.hasRetention = r.hasTTL || o.hasTTL, r.hasRetention || o.hasRetention
-	r.yielded = r.yielded || o.yielded
-}
-
-// hasTime reports whether there is time for one more step.
-func (s *Service) hasTime(ctx context.Context) bool {
-	if ctx.Err() != nil {
-		return false
-	}
-	end, ok := ctx.Deadline()
-	return !ok || time.Until(end) > stepTime
 }
 
 // processSegment merges a segment, does the work that its topic's config asks for, and deletes the work record. It
 // keeps the record if another process holds the segment's lease or time runs out.
 func (s *Service) processSegment(ctx context.Context, work *record.Work, state *runState) (Report, error) {
+	if err := checkTime(ctx); err != nil {
+		return Report{}, err
+	}
 	report, done, err := s.mergeAndExport(ctx, work, state)
-	if err == nil && !done {
-		return report, nil
+	if !done && ignoreOutOfTime(err) == nil {
+		return report, err
 	}
 	// Messages are dropped even after a failure, whose cause may be a lack of the space that this frees.
 	expire := !report.hasRetention && (report.hasTTL || err == nil && work.Due%fullMinute == 0)
 	dropped, dropErr := s.dropMessages(ctx, work, expire, state)
 	report.add(dropped)
-	if err != nil || dropErr != nil {
+	if err != nil || ignoreRescheduled(dropErr) != nil {
 		return report, errors.Join(err, dropErr)
 	}
 	if work.Topic != "" && !state.cleaned[work.Topic] {
 		cleaned, err := s.compactByKey(ctx, work.Topic)
 		report.add(cleaned)
 		if err != nil {
-			return report, err
+			return report, errors.Join(dropErr, err)
 		}
 		state.cleaned[work.Topic] = true
 	}
-	return report, s.deleteRecord(ctx, work) // later rolls put their own work records
+	return report, errors.Join(dropErr, s.deleteRecord(ctx, work)) // later rolls put their own work records
 }
 
 // mergeAndExport does the part of processSegment that copies messages. done is false if the work record must be kept.
@@ -224,10 +217,13 @@ func (s *Service) mergeAndExport(ctx context.Context, work *record.Work, state *
 		if state.mergeUntil == 0 { // merges that are behind the traffic must not keep retention and garbage collection from freeing space
 			state.mergeUntil = s.Clock.Millis().Add(3 * turnTime)
 		}
-		if report, done, err = s.mergeSegment(ctx, work, state); err != nil {
+		report, done, err = s.mergeSegment(ctx, work, state)
+		if ignoreOutOfTime(err) == nil {
+			state.merged[work.Segment] = done
+		}
+		if err != nil {
 			return report, false, err
 		}
-		state.merged[work.Segment] = done
 	}
 	if !done || work.Topic == "" {
 		return report, done, nil
@@ -240,19 +236,16 @@ func (s *Service) mergeAndExport(ctx context.Context, work *record.Work, state *
 // dropMessages does the part of processSegment that applies retention, and TTLs if expire is set.
 func (s *Service) dropMessages(ctx context.Context, work *record.Work, expire bool, state *runState) (report Report, err error) {
 	if expire {
-		if report, err = s.dropExpired(ctx, work.Topic, work.Segment); err != nil {
+		if report, err = s.dropExpired(ctx, work.Topic, work.Segment); ignoreRescheduled(err) != nil {
 			return report, err
 		}
 	}
-	if _, applied := state.retained[work.Topic]; applied || work.Topic == "" {
-		return report, nil
+	if work.Topic == "" {
+		return report, err
 	}
-	retained, err := s.retainAfterRoll(ctx, work.Topic)
+	retained, retainErr := state.retainOnce(work.Topic, func() (Report, error) { return s.retainAfterRoll(ctx, work.Topic) })
 	report.add(retained)
-	if err == nil {
-		state.retained[work.Topic] = retained.yielded
-	}
-	return report, err
+	return report, errors.Join(err, retainErr)
 }
 
 // ignoreFenced returns nil for the error that another process has taken over the lease.

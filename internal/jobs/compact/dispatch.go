@@ -35,8 +35,8 @@ type runState struct {
 	garbageTurn, garbageTime time.Duration
 	// merged has the segments for which this run has attempted a merge. The value is false if the merge is incomplete.
 	merged map[queue.SegmentID]bool
-	// retained has the topics whose retention this run has applied. The value is true if the pass has yielded.
-	retained map[queue.TopicID]bool
+	// retained has the topics whose retention this run has applied. The value is not nil if the pass ran out of time.
+	retained map[queue.TopicID]error
 	// cleaned has the topics whose compaction by key this run has handled.
 	cleaned map[queue.TopicID]bool
 	pacer   pacer
@@ -49,13 +49,15 @@ type runState struct {
 	intentPending bool
 	listNeeded    map[string]bool
 	report        Report
-	errs          []error
+	// errs has the failures, and outOfTime is set if some work has stopped early.
+	errs      []error
+	outOfTime bool
 }
 
 func newRunState(began queue.Millis, garbageTurn time.Duration) *runState {
 	return &runState{
 		behindAt: began.Add(turnTime), garbageTurn: garbageTurn, merged: map[queue.SegmentID]bool{},
-		retained: map[queue.TopicID]bool{}, cleaned: map[queue.TopicID]bool{}, listNeeded: map[string]bool{},
+		retained: map[queue.TopicID]error{}, cleaned: map[queue.TopicID]bool{}, listNeeded: map[string]bool{},
 	}
 }
 
@@ -63,9 +65,22 @@ func (state *runState) addResult(r Report, err error) {
 	state.mu.Lock()
 	defer state.mu.Unlock()
 	state.report.add(r)
-	if err != nil {
-		state.errs = append(state.errs, err)
+	state.outOfTime = state.outOfTime || errors.Is(err, errOutOfTime)
+	if failure := ignoreOutOfTime(err); failure != nil {
+		state.errs = append(state.errs, failure)
 	}
+}
+
+// retainOnce calls pass, unless this run has applied the topic's retention. Only a pass that has failed is repeated.
+func (state *runState) retainOnce(id queue.TopicID, pass func() (Report, error)) (Report, error) {
+	if err, applied := state.retained[id]; applied {
+		return Report{}, err
+	}
+	report, err := pass()
+	if ignoreOutOfTime(err) == nil {
+		state.retained[id] = err
+	}
+	return report, err
 }
 
 // mustWait reports whether g must be left for the next run.
@@ -75,7 +90,8 @@ func (state *runState) mustWait(g garbageItem) bool {
 	return state.intentPending || slices.ContainsFunc(g.Runs, func(r record.Run) bool { return state.listNeeded[r.Object] })
 }
 
-// intentFailed holds back the garbage that may depend on an intent record, and returns the error to report.
+// intentFailed holds back the garbage that may depend on an intent record that has failed or was skipped, and
+// returns the error to report.
 func (state *runState) intentFailed(intent *record.PageMove, err error) error {
 	state.mu.Lock()
 	defer state.mu.Unlock()
@@ -89,35 +105,45 @@ func (state *runState) intentFailed(intent *record.PageMove, err error) error {
 
 // Run processes the work that is due, until none is left or the deadline of ctx is near. The next run continues from
 // there. Run does not stop at a failure, and returns all errors joined.
-func (s *Service) Run(ctx context.Context) (total Report, err error) {
+func (s *Service) Run(ctx context.Context) (Report, error) {
+	report, err := s.runTurns(ctx)
+	return report, ignoreOutOfTime(err)
+}
+
+// runTurns calls runOnce until no work stops early. Its error includes errOutOfTime if some work is left.
+func (s *Service) runTurns(ctx context.Context) (total Report, err error) {
 	began := s.Clock.Millis()
 	for now, garbageTurn := began, minGarbageTurn; ; {
 		state := newRunState(began, garbageTurn)
-		s.runOnce(ctx, s.horizon(now), state)
-		total.yielded = false
+		state.addResult(Report{}, s.runOnce(ctx, s.horizon(now), state))
 		total.add(state.report)
 		err = errors.Join(err, errors.Join(state.errs...))
 		end := s.Clock.Millis()
-		if !total.yielded || !s.hasTime(ctx) || err != nil && end.Sub(began) >= maxErrorDelay {
+		if !state.outOfTime {
 			return total, err
+		}
+		if checkTime(ctx) != nil || err != nil && end.Sub(began) >= maxErrorDelay {
+			return total, errors.Join(err, errOutOfTime)
 		}
 		// The other work creates garbage, so it must not get more time than the garbage does.
 		now, garbageTurn = end, max(minGarbageTurn, end.Sub(now)-state.garbageTime)
 	}
 }
 
-// runOnce gives each record that is due one turn.
-func (s *Service) runOnce(ctx context.Context, due queue.Millis, state *runState) {
+// runOnce gives each record that is due one turn, and adds its result to state.
+func (s *Service) runOnce(ctx context.Context, due queue.Millis, state *runState) error {
 	q := meta.Range{PK: record.WorkPK(0), To: record.WorkSK(due+1, ""), Limit: workLimit, IncludeDamaged: true}
 	for {
 		page, err := s.Meta.Query(ctx, q)
 		if err != nil || len(page.Items) == 0 {
-			state.addResult(Report{}, err)
-			return
+			return err
 		}
 		s.processPage(ctx, page.Items, state)
-		if !page.More || !s.hasTime(ctx) {
-			return
+		if !page.More {
+			return nil
+		}
+		if err := checkTime(ctx); err != nil {
+			return err
 		}
 		size := 1
 		for _, item := range page.Items {
@@ -146,9 +172,7 @@ func (s *Service) processPage(ctx context.Context, items []meta.Item, state *run
 				s.processTopic(ctx, earlier, state)
 				byTopic[r.Topic] = earlier[:0]
 			}
-			if s.hasTime(ctx) {
-				state.addResult(s.processSegment(ctx, r, state))
-			}
+			state.addResult(s.processSegment(ctx, r, state))
 		case *record.Garbage:
 			garbage = append(garbage, garbageItem{r, item.Version})
 		case *record.RetentionWork:
@@ -172,11 +196,12 @@ func (s *Service) processTopics(ctx context.Context, topics []queue.TopicID, byT
 	passes.SetLimit(maxConcurrency)
 	removals.SetLimit(maxPaidWrites) // unlike a retention pass, a removal holds no bodies in memory
 	for _, id := range topics {
-		if !s.hasTime(ctx) {
+		if err := checkTime(ctx); err != nil {
+			state.addResult(Report{}, err)
 			break
 		}
 		s.pace(ctx, &state.pacer)
-		if !s.turnIsOver(state.behindAt) {
+		if !s.hasPassed(state.behindAt) {
 			s.processTopic(ctx, byTopic[id], state)
 			continue
 		}
@@ -200,25 +225,26 @@ func removesTopic(item meta.Item) bool {
 // processTopic processes the retention work and the removals of one topic, which would conflict if they ran concurrently.
 func (s *Service) processTopic(ctx context.Context, items []meta.Item, state *runState) {
 	for _, item := range items {
-		if !s.hasTime(ctx) {
+		if err := checkTime(ctx); err != nil {
+			state.addResult(Report{}, err)
 			return
 		}
 		switch r := item.Record.(type) {
 		case *record.RetentionWork:
 			state.addResult(s.newRetentionPass().execute(ctx, r.Topic, r))
 		case *record.Removal:
-			pass := s.newRemovalPass(r, item.Version)
-			n, err := pass.execute(ctx)
-			state.addResult(Report{Removed: n, yielded: pass.yielded}, err)
+			n, err := s.newRemovalPass(r, item.Version).execute(ctx)
+			state.addResult(Report{Removed: n}, err)
 		}
 	}
 }
 
-// processGarbage collects garbage records in batches of about maxRuns runs, until their turn is over.
+// processGarbage collects garbage records in batches of about maxRuns runs, until their turn is over. From then on the
+// run collects none, so it cannot reach one that depends on an intent record that it has skipped.
 func (s *Service) processGarbage(ctx context.Context, garbage []garbageItem, state *runState) {
-	for len(garbage) > 0 && s.hasTime(ctx) {
-		if state.garbageTime >= state.garbageTurn {
-			state.addResult(Report{yielded: true}, nil)
+	for len(garbage) > 0 {
+		if checkTime(ctx) != nil || state.garbageTime >= state.garbageTurn {
+			state.addResult(Report{}, errOutOfTime)
 			return
 		}
 		var intents, lists []garbageItem
@@ -239,14 +265,17 @@ func (s *Service) processGarbage(ctx context.Context, garbage []garbageItem, sta
 // processIntents collects intent records. collectEarlierIntents orders those that depend on each other.
 func (s *Service) processIntents(ctx context.Context, intents []garbageItem, state *runState) {
 	limit := 1
-	if s.turnIsOver(state.behindAt) {
+	if s.hasPassed(state.behindAt) {
 		limit = maxConcurrency
 	}
 	parallel.ForAtMost(limit, len(intents), func(i int) {
-		if state.mustWait(intents[i]) || !s.hasTime(ctx) {
+		if state.mustWait(intents[i]) {
 			return
 		}
-		n, err := s.collectIntent(ctx, intents[i].Garbage)
+		n, err := 0, checkTime(ctx)
+		if err == nil {
+			n, err = s.collectIntent(ctx, intents[i].Garbage)
+		}
 		if err != nil {
 			err = state.intentFailed(intents[i].PageMove(), err)
 		}
@@ -263,7 +292,7 @@ func (s *Service) processLists(ctx context.Context, lists []garbageItem, state *
 		return
 	}
 	until := s.Clock.Millis().Add(turnTime)
-	for i := 0; i < len(lists) && s.hasTime(ctx) && !s.turnIsOver(until); i++ {
+	for i := 0; i < len(lists) && checkTime(ctx) == nil && !s.hasPassed(until); i++ { // the failure above is reported for the rest
 		s.processLists(ctx, lists[i:i+1], state)
 	}
 }

@@ -43,8 +43,12 @@ func (s *Service) dropExpired(ctx context.Context, topic queue.TopicID, id queue
 	if err := rp.finishSegment(ctx, sc); err != nil {
 		return rp.report, err
 	}
-	if s.PaidCalls && rp.busy || rp.report.yielded { // pages may be left below the start
-		return rp.report, s.putWork(ctx, (s.horizon(s.Clock.Millis())/fullMinute+1)*fullMinute, id, topic)
+	if s.PaidCalls && rp.busy || rp.hasBacklog { // pages may be left below the start
+		err := s.putWork(ctx, (s.horizon(s.Clock.Millis())/fullMinute+1)*fullMinute, id, topic)
+		if err == nil && rp.hasBacklog {
+			err = errRescheduled
+		}
+		return rp.report, err
 	}
 	if next.Ref == nil || next.MaxExpires == 0 {
 		return rp.report, nil

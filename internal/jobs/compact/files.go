@@ -3,6 +3,7 @@ package compact
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -92,11 +93,11 @@ func (s *Service) export(ctx context.Context, w *record.Work) (r Report, done bo
 	if !due {
 		ex.segments = slices.DeleteFunc(ex.segments, func(seg *record.Segment) bool { return seg.ID != w.Segment })
 	}
-	complete, err := ex.run(ctx)
+	done, err = ex.run(ctx)
 	switch {
-	case err != nil:
-	case !complete:
-		done, err = ex.reschedule(ctx, w, ex.Clock.Millis())
+	case errors.Is(err, errOutOfTime): // the new record needs another key than w, which is deleted next
+		done, err = ex.reschedule(ctx, w, max(ex.Clock.Millis(), w.Due+1))
+	case !done:
 	case due:
 		done, err = ex.finishPeriod(ctx, w)
 	default:
@@ -150,13 +151,13 @@ func (ex *exporter) load(ctx context.Context, topic *record.Topic) error {
 	return nil
 }
 
-// run plans and writes files until nothing is left. complete is false if it had to stop before that.
-func (ex *exporter) run(ctx context.Context) (complete bool, err error) {
+// run plans and writes files until nothing is left. done is false after an error, or if another compactor has changed the checkpoint.
+func (ex *exporter) run(ctx context.Context) (done bool, err error) {
 	left := ex.segments
 	for {
 		for len(ex.checkpoint.Plan) > 0 {
-			if !ex.hasTime(ctx) || time.Now().After(ex.yieldAt) {
-				return false, nil
+			if checkTime(ctx) != nil || time.Now().After(ex.yieldAt) {
+				return false, errOutOfTime
 			}
 			r := ex.checkpoint.Plan[0]
 			if err := ex.writeRange(ctx, r); err != nil {

@@ -1,8 +1,8 @@
 package compact
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -81,10 +81,10 @@ func shareOf(r *record.Ref, batchBytes int64) int64 {
 }
 
 // mergeSegment merges the batches of a segment, or postpones that. done is false if the work record must be kept, because
-// another process holds the segment's lease or time ran out.
+// another process holds the segment's lease, or because of the error.
 func (s *Service) mergeSegment(ctx context.Context, work *record.Work, state *runState) (total Report, done bool, err error) {
-	if s.turnIsOver(state.mergeUntil) {
-		return Report{yielded: true}, false, nil
+	if err := s.checkTurn(state.mergeUntil); err != nil {
+		return Report{}, false, err
 	}
 	topic, err := s.readTopic(ctx, work.Topic)
 	if err != nil {
@@ -103,9 +103,10 @@ func (s *Service) mergeSegment(ctx context.Context, work *record.Work, state *ru
 		if overdue, err := s.postponeMerge(ctx, work, overdueAge); err != nil || !overdue {
 			return total, err == nil, err
 		}
-		total.add(s.dropBeforeMerge(ctx, topic.ID, state))
-		if total.yielded {
-			return total, false, nil
+		dropped, err := s.dropBeforeMerge(ctx, topic.ID, state)
+		total.add(dropped)
+		if err != nil {
+			return total, false, err
 		}
 		limits.age = overdueAge
 		if s.PaidCalls {
@@ -132,7 +133,7 @@ func (s *Service) mergeSegment(ctx context.Context, work *record.Work, state *ru
 	}
 	merged, done, err := s.merge(ctx, held, work.Segment, &topic.Config, limits)
 	total.add(merged)
-	return total, done, cmp.Or(err, ignoreFenced(held.Release(ctx)))
+	return total, done, errors.Join(err, ignoreFenced(held.Release(ctx)))
 }
 
 // mergeLimits bound the merge of a segment.
@@ -142,8 +143,6 @@ type mergeLimits struct {
 	// until is the end of the merge's turn.
 	until queue.Millis
 }
-
-func (s *Service) turnIsOver(until queue.Millis) bool { return until != 0 && s.Clock.Millis() >= until }
 
 // postponeInterval is how often a postponed merge checks whether it can begin.
 const postponeInterval = 10 * fullMinute
@@ -174,7 +173,10 @@ func (s *Service) merge(
 	ctx context.Context, held *lease.Held, id queue.SegmentID, config *record.TopicConfig, limits mergeLimits,
 ) (total Report, done bool, err error) {
 	hasUndersized := false
-	for held.Valid() && s.hasTime(ctx) && !s.Disk.Short() {
+	for held.Valid() && !s.Disk.Short() {
+		if err := checkTime(ctx); err != nil {
+			return total, false, err
+		}
 		pr, full, err := s.nextPageRange(ctx, id, queue.Offset(held.Value()), limits)
 		if err != nil {
 			return total, false, err
@@ -196,9 +198,8 @@ func (s *Service) merge(
 		if err := held.KeepAlive(ctx, uint64(pr.next)); err != nil {
 			return total, false, ignoreFenced(err)
 		}
-		total.yielded = s.turnIsOver(limits.until)
-		if total.yielded {
-			break
+		if err := s.checkTurn(limits.until); err != nil {
+			return total, false, err
 		}
 	}
 	return total, false, nil
@@ -281,8 +282,8 @@ func (s *Service) mergeObjects(
 		return total, false, err
 	}
 	for _, pr := range ranges {
-		if !held.Valid() || !s.hasTime(ctx) {
-			return total, false, nil
+		if err := checkTime(ctx); err != nil || !held.Valid() {
+			return total, false, err
 		}
 		r, ok, err := s.mergePageRange(ctx, pr, config, true, mergesAgain)
 		total.add(r)

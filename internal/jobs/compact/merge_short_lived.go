@@ -2,6 +2,7 @@ package compact
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -99,14 +100,11 @@ func (s *Service) overdueAt(ctx context.Context, pages meta.Range, age time.Dura
 }
 
 // dropBeforeMerge applies a topic's retention, once in a run. Pages are also overdue if only the compactor is late, as after a
-// downtime, and those must be dropped instead of merged. If the report has yielded set, some of them are left.
-func (s *Service) dropBeforeMerge(ctx context.Context, id queue.TopicID, state *runState) Report {
-	if yielded, ok := state.retained[id]; ok {
-		return Report{yielded: yielded}
+// downtime, and those must be dropped instead of merged. It returns errOutOfTime if some of them are left.
+func (s *Service) dropBeforeMerge(ctx context.Context, id queue.TopicID, state *runState) (Report, error) {
+	report, err := state.retainOnce(id, func() (Report, error) { return s.newRetentionPass().execute(ctx, id, nil) })
+	if errors.Is(err, errOutOfTime) {
+		return report, errOutOfTime
 	}
-	report, err := s.newRetentionPass().execute(ctx, id, nil)
-	if err == nil { // a failure must not prevent the merge; dropMessages repeats the pass and reports it
-		state.retained[id] = report.yielded
-	}
-	return report
+	return report, nil // a failure must not prevent the merge; dropMessages repeats the pass and reports it
 }

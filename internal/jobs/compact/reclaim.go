@@ -120,8 +120,8 @@ func (s *Service) processEarly(ctx context.Context, item *meta.Item) (done bool,
 		if err != nil {
 			return false, err
 		}
-		complete, err := rp.apply(ctx, segments)
-		return complete && !rp.busy && !rp.report.yielded, err
+		err = rp.apply(ctx, segments)
+		return !rp.busy && !rp.hasBacklog, err
 	case *record.Removal:
 		pass := s.newRemovalPass(r, item.Version)
 		if !r.Dead {

@@ -2,6 +2,7 @@ package compact
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -17,8 +18,6 @@ type removalPass struct {
 	// lineage is set if the topic is a fork. forked is set if the topic has forks, which keep its segments alive.
 	lineage record.Lineage
 	forked  bool
-	// yielded is set if the pass has ended its turn, and left the rest to the next one.
-	yielded bool
 }
 
 func (s *Service) newRemovalPass(removal *record.Removal, version meta.Version) *removalPass {
@@ -51,14 +50,14 @@ func (r *removalPass) execute(ctx context.Context) (removed int, err error) {
 		// Once the forks are gone, a new pass starts at the first segment.
 		return 0, r.reschedule(ctx, err == nil && len(topic.Forks) > 0)
 	}
-	complete, err := r.runTurn(ctx)
-	switch {
-	case err != nil:
-		return 0, err
-	case !complete:
+	switch err := r.runTurn(ctx); {
+	case errors.Is(err, errOutOfTime):
 		stopped := *r.removal
 		stopped.Found = stopped.Found || r.found || r.forked && stopped.Subscription == "" // the forks may be gone when it resumes
-		_, err = r.save(ctx, &stopped)                                                     // time ran out: the next run resumes here
+
+		_, saveErr := r.save(ctx, &stopped) // the next turn resumes here
+		return 0, errors.Join(err, saveErr)
+	case err != nil:
 		return 0, err
 	case r.removal.Found || r.found:
 		return 0, r.reschedule(ctx, false)
@@ -174,28 +173,23 @@ func (r *removalPass) readTopic(ctx context.Context) (segments []queue.SegmentID
 
 // runTurn is run for one turn, so that a large topic does not hold up other work. The turn ends only after a deletion, which
 // ensures progress.
-func (r *removalPass) runTurn(ctx context.Context) (complete bool, err error) {
+func (r *removalPass) runTurn(ctx context.Context) error {
 	turnEnd := r.Clock.Millis().Add(turnTime)
 	r.commit = func(ctx context.Context, ops []meta.Op) error {
-		if err := r.transact(ctx, ops); err != nil || !r.turnIsOver(turnEnd) {
+		if err := r.transact(ctx, ops); err != nil {
 			return err
 		}
-		r.yielded = true
-		return errOutOfTime
+		return r.checkTurn(turnEnd)
 	}
-	complete, err = r.run(ctx)
-	r.commit = r.transact
-	if r.yielded {
-		return false, nil
-	}
-	return complete, err
+	defer func() { r.commit = r.transact }()
+	return r.run(ctx)
 }
 
-// run deletes the records and files of the topic or subscription ID. complete is false if time ran out before the end.
-func (r *removalPass) run(ctx context.Context) (complete bool, err error) {
+// run deletes the records and files of the topic or subscription ID.
+func (r *removalPass) run(ctx context.Context) error {
 	segments, subs, err := r.readTopic(ctx)
 	if err != nil {
-		return false, err
+		return err
 	}
 	ids := []queue.SubscriptionID{r.removal.Subscription}
 	whole := r.removal.Subscription == ""
@@ -207,19 +201,19 @@ func (r *removalPass) run(ctx context.Context) (complete bool, err error) {
 	}
 	all, err := r.withInherited(ctx, segments)
 	if err != nil {
-		return false, err
+		return err
 	}
 	for _, id := range all {
 		if id <= r.removal.After {
 			continue
 		}
-		if !r.hasTime(ctx) {
-			return false, nil
+		if err := checkTime(ctx); err != nil {
+			return err
 		}
 		_, own := slices.BinarySearch(segments, id)
 		if whole && own && !r.forked {
 			if err := r.emptySegment(ctx, id); err != nil {
-				return false, err
+				return err
 			}
 		}
 		owners := ids
@@ -227,7 +221,7 @@ func (r *removalPass) run(ctx context.Context) (complete bool, err error) {
 			owners = append(slices.Clip(ids), record.CursorGroupID)
 		}
 		if err := r.deleteCursors(ctx, owners, id); err != nil {
-			return false, err
+			return err
 		}
 		next := *r.removal
 		next.After, next.Found = id, next.Found || r.found
@@ -235,27 +229,27 @@ func (r *removalPass) run(ctx context.Context) (complete bool, err error) {
 	}
 	for _, id := range ids {
 		if err := r.deletePartition(ctx, record.ConsumersKey(id).PK); err != nil {
-			return false, err
+			return err
 		}
 	}
 	if !whole {
-		return true, r.flush(ctx)
+		return r.flush(ctx)
 	}
 	if err := r.deleteTopicState(ctx); err != nil {
-		return false, err
+		return err
 	}
 	if _, err := r.deleteFiles(ctx, r.removal.Topic, func(string) (bool, error) {
 		r.found = true
 		return true, nil
 	}); err != nil {
-		return false, err
+		return err
 	}
 	for _, sub := range subs {
 		if err := r.add(ctx, meta.Delete{Key: sub.Key(), Kind: meta.KindSubscription}); err != nil {
-			return false, err
+			return err
 		}
 	}
-	return true, r.flush(ctx)
+	return r.flush(ctx)
 }
 
 // emptySegment empties a segment. It clears the tail first, so that no roll can create another page, and then deletes

@@ -108,8 +108,8 @@ func (s *Service) Repack(ctx context.Context) error {
 	var errs []error
 	var p pacer
 	for _, id := range s.repacks.pending() {
-		if !s.hasTime(ctx) {
-			break
+		if checkTime(ctx) != nil {
+			break // the other topics stay pending
 		}
 		s.pace(ctx, &p)
 		began := s.Clock.Millis()

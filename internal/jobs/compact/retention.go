@@ -56,8 +56,10 @@ type retentionPass struct {
 	// dropped has the reasons for which the pass has dropped messages.
 	dropped map[record.DropReason]bool
 	// busy is set if the pass conflicted with another process and must be repeated soon.
-	busy   bool
-	report Report
+	busy bool
+	// hasBacklog is set if a step has ended its turn, and left the rest to a pass that is due at once.
+	hasBacklog bool
+	report     Report
 }
 
 func (s *Service) newRetentionPass() *retentionPass {
@@ -68,16 +70,23 @@ func (s *Service) newRetentionPass() *retentionPass {
 	}
 }
 
-// yields reports whether the pass must leave the rest of a backlog to the next one, which is then due at once. Callers
-// ask only after they have made some progress.
-func (rp *retentionPass) yields(ctx context.Context) bool {
-	over := rp.turnIsOver(rp.turnEnd) || !rp.hasTime(ctx)
-	rp.report.yielded = rp.report.yielded || over
-	return over
+// checkYield returns errOutOfTime if the pass must leave the rest of a backlog to the next one. Callers ask only after they
+// have made some progress.
+func (rp *retentionPass) checkYield(ctx context.Context) error {
+	return cmp.Or(rp.checkTurn(rp.turnEnd), checkTime(ctx))
+}
+
+// leaveBacklog lets the pass go on after a step that ran out of time, so that one backlog does not hold up the other segments
+// and steps. It returns any other error. A later step that depends on the skipped work must check rp.hasBacklog.
+func (rp *retentionPass) leaveBacklog(err error) error {
+	rp.hasBacklog = rp.hasBacklog || errors.Is(err, errOutOfTime)
+	return ignoreOutOfTime(err)
 }
 
 // execute runs the pass: it drops what the topic's limits no longer keep, and schedules the next pass.
 // work is the record that requested the pass, or nil. Any number of processes may do this for a topic at once.
+//
+// It returns errRescheduled if it has left a backlog to the next pass. After any other error, the work record stays.
 func (rp *retentionPass) execute(ctx context.Context, id queue.TopicID, work *record.RetentionWork) (Report, error) {
 	segments, err := rp.load(ctx, id)
 	if err != nil {
@@ -86,23 +95,30 @@ func (rp *retentionPass) execute(ctx context.Context, id queue.TopicID, work *re
 	if work != nil && rp.previousDue != 0 && rp.previousDue < work.Due { // the topic's own work record is due earlier, and stays
 		return Report{}, rp.deleteRecord(ctx, work)
 	}
-	if complete, err := rp.apply(ctx, segments); err != nil || !complete {
-		return rp.report, err // the work record stays
+	scheduled := false
+	if err = rp.apply(ctx, segments); err == nil {
+		scheduled, err = rp.finish(ctx, work)
 	}
-	return rp.report, rp.finish(ctx, work)
+	switch {
+	case rp.hasBacklog && scheduled:
+		err = errRescheduled
+	case rp.hasBacklog:
+		err = errors.Join(err, errOutOfTime)
+	}
+	return rp.report, err
 }
 
-// apply frees what the topic no longer keeps. complete is false if time ran out.
-func (rp *retentionPass) apply(ctx context.Context, segments []*segmentCut) (complete bool, err error) {
+// apply frees what the topic no longer keeps.
+func (rp *retentionPass) apply(ctx context.Context, segments []*segmentCut) error {
 	if rp.topic != nil && len(rp.topic.Forks) > 0 { // a fork may have released messages, which is no write to this topic
 		rp.touch(ctx, rp.topic.ID)
 	}
 	if rp.hasLimits() || rp.isTruncated() {
-		if complete, err := rp.run(ctx, segments); err != nil || !complete {
-			return false, err
+		if err := rp.run(ctx, segments); err != nil {
+			return err
 		}
 	}
-	return true, rp.removePurgedEntries(ctx)
+	return rp.removePurgedEntries(ctx)
 }
 
 // maxSpan returns the longest time span that the messages of one object may cover, or 0 for no limit.
@@ -231,16 +247,16 @@ type segmentCut struct {
 	ref locatedRef
 }
 
-// run applies retention to all segments of the topic. complete is false if time ran out.
-func (rp *retentionPass) run(ctx context.Context, all []*segmentCut) (complete bool, err error) {
+// run applies retention to all segments of the topic.
+func (rp *retentionPass) run(ctx context.Context, all []*segmentCut) (err error) {
 	if rp.forks, err = rp.descendantsOf(ctx, rp.topic); errors.Is(err, errForksChanged) || len(rp.lineage) != rp.topic.Depth {
 		rp.busy = true
-		return true, nil
+		return nil
 	} else if err != nil {
-		return false, err
+		return err
 	}
 	if all, err = rp.loadSegments(ctx, all); err != nil {
-		return false, err
+		return err
 	}
 	defer func() {
 		for _, sc := range all {
@@ -248,57 +264,58 @@ func (rp *retentionPass) run(ctx context.Context, all []*segmentCut) (complete b
 		}
 	}()
 	rp.severalSegments = len(all) > 1
-	complete, err = rp.applyLimits(ctx, all)
-	if err = cmp.Or(err, rp.freeBacklogs(ctx)); err == nil {
-		err = rp.raiseStart(ctx, all)
+	limitsErr := rp.applyLimits(ctx, all)
+	// The cuts that were made before time ran out still take effect, so that the next pass begins further on.
+	if err := cmp.Or(ignoreOutOfTime(limitsErr), rp.freeBacklogs(ctx)); err != nil {
+		return err
 	}
-	if err == nil && complete {
-		err = rp.releaseBodies(ctx, all)
+	if err := cmp.Or(rp.raiseStart(ctx, all), limitsErr); err != nil {
+		return err
 	}
-	if err != nil || !complete || rp.topic.State == record.TopicDeleting {
-		return complete, err
+	if err := rp.releaseBodies(ctx, all); err != nil || rp.topic.State == record.TopicDeleting {
+		return err
 	}
-	if complete, err = rp.movePayloads(ctx, all); err != nil || !complete {
-		return false, err
+	if err := rp.movePayloads(ctx, all); err != nil {
+		return err
 	}
-	return true, rp.markEmptyDrained(ctx, all)
+	return rp.markEmptyDrained(ctx, all)
 }
 
 // applyLimits first drops messages by TTL, age and consumption. If the topic still exceeds its size limit, it then
 // drops the oldest messages across all segments.
-func (rp *retentionPass) applyLimits(ctx context.Context, all []*segmentCut) (complete bool, err error) {
+func (rp *retentionPass) applyLimits(ctx context.Context, all []*segmentCut) error {
 	limit := rp.topic.Config.Retention.Bytes
 	for _, sc := range all {
-		if !rp.hasTime(ctx) {
-			return false, nil
+		if err := checkTime(ctx); err != nil {
+			return err
 		}
 		if err := rp.resolveSharing(ctx, sc); err != nil {
-			return false, err
+			return err
 		}
 		if err := rp.beginSegment(ctx, sc); err != nil {
-			return false, err
+			return err
 		}
 		if limit == 0 {
 			if err := rp.finishSegment(ctx, sc); err != nil { // right away, so that a pass that runs out of time makes progress
-				return false, err
+				return err
 			}
 		}
 	}
 	if limit == 0 {
-		return true, nil
+		return nil
 	}
 	if err := rp.applySizeLimit(ctx, all); err != nil {
-		return false, err
+		return err
 	}
 	for _, sc := range all {
-		if !rp.hasTime(ctx) {
-			return false, nil
+		if err := checkTime(ctx); err != nil {
+			return err
 		}
 		if err := rp.finishSegment(ctx, sc); err != nil {
-			return false, err
+			return err
 		}
 	}
-	return true, nil
+	return nil
 }
 
 // finishSegment drops everything below a segment's cut, or removes the segment if it has been empty for long enough.
@@ -393,7 +410,7 @@ func (rp *retentionPass) beginSegment(ctx context.Context, sc *segmentCut) error
 	if err := rp.openRefs(ctx, sc); err != nil || sc.nextRef == nil {
 		return err
 	}
-	return rp.advanceCut(ctx, sc)
+	return rp.leaveBacklog(rp.advanceCut(ctx, sc))
 }
 
 // openRefs puts a segment's cut at its start. It leaves sc.nextRef nil if the pass has nothing to read there.
@@ -515,8 +532,13 @@ func (rp *retentionPass) advanceCut(ctx context.Context, sc *segmentCut) error {
 			sc.ref = ref
 		}
 		reason, err := rp.dropReason(ctx, sc)
-		if err != nil || reason == "" || passed >= minCutRefs && rp.hasLimits() && rp.yields(ctx) {
+		if err != nil || reason == "" {
 			return err
+		}
+		if passed >= minCutRefs && rp.hasLimits() {
+			if err := rp.checkYield(ctx); err != nil {
+				return err
+			}
 		}
 		rp.cutAt(sc, reason, sc.ref.end)
 	}
@@ -580,11 +602,11 @@ func (rp *retentionPass) applySizeLimit(ctx context.Context, all []*segmentCut) 
 	for _, sc := range all {
 		total += sc.remainingBytes()
 	}
-	if limit == 0 || total <= limit || rp.report.yielded { // after a yield, total includes messages that the other limits drop
+	if limit == 0 || total <= limit || rp.hasBacklog { // with a backlog, total includes messages that the other limits drop
 		return nil
 	}
 	rp.excess = total - limit
-	for rp.excess > 0 && !rp.report.yielded {
+	for rp.excess > 0 {
 		var first *segmentCut
 		until := queue.Millis(math.MaxInt64) // when the oldest message of any other segment became visible
 		for _, sc := range all {
@@ -599,13 +621,14 @@ func (rp *retentionPass) applySizeLimit(ctx context.Context, all []*segmentCut) 
 		if first == nil {
 			return nil
 		}
-		for rp.excess > 0 && !rp.report.yielded && first.ref.Ref != nil && first.visibleAt() <= until {
+		for rp.excess > 0 && first.ref.Ref != nil && first.visibleAt() <= until {
 			rp.cutAt(first, record.DropBytes, first.ref.after(first.cut, rp.excess))
-			if rp.dryRun && rp.turnIsOver(rp.turnEnd) {
-				rp.report.yielded = true
+			err := rp.advanceCut(ctx, first)
+			if err == nil && rp.dryRun {
+				err = rp.checkTurn(rp.turnEnd)
 			}
-			if err := rp.advanceCut(ctx, first); err != nil {
-				return err
+			if err != nil {
+				return rp.leaveBacklog(err)
 			}
 		}
 	}

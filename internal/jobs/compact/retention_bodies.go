@@ -31,7 +31,7 @@ func (rp *retentionPass) releaseBodies(ctx context.Context, all []*segmentCut) e
 		end := queue.Offset(0)
 		for _, view := range views {
 			if end < view.Start {
-				err := rp.stripRange(ctx, sc.ID, record.OffsetRange{Lo: end, Hi: view.Start})
+				err := rp.leaveBacklog(rp.stripRange(ctx, sc.ID, record.OffsetRange{Lo: end, Hi: view.Start}))
 				if _, changed := meta.AsConditionFailed(err); changed {
 					rp.busy = true
 				} else if err != nil {
@@ -78,8 +78,8 @@ func (rp *retentionPass) stripRange(ctx context.Context, id queue.SegmentID, unr
 		}
 		err = d.add(ctx, meta.Put{Record: page, If: meta.At(item.version), Version: meta.NewVersion(rp.IDs)}, runs...)
 		if err == nil && len(d.ops) == maxStrippedPages {
-			if err = d.flush(ctx); err == nil && rp.yields(ctx) {
-				return nil
+			if err = d.flush(ctx); err == nil {
+				err = rp.checkYield(ctx)
 			}
 		}
 		if err != nil {
@@ -117,13 +117,8 @@ func (rp *retentionPass) removePurgedEntries(ctx context.Context) error {
 	if removed, _ := rp.removedPurges.Load(rp.topic.ID); removed == rp.topic.Purges {
 		return nil
 	}
-	yielded := false
-	err := rp.RemovePurged(ctx, rp.topic.ID, func() bool {
-		yielded = rp.yields(ctx)
-		return yielded
-	})
-	if err != nil || yielded {
-		return ignoreNotFound(err)
+	if err := rp.RemovePurged(ctx, rp.topic.ID, func() error { return rp.checkYield(ctx) }); err != nil {
+		return ignoreNotFound(rp.leaveBacklog(err))
 	}
 	rp.removedPurges.Store(rp.topic.ID, rp.topic.Purges)
 	return nil

@@ -41,8 +41,10 @@ func (rp *retentionPass) freeBacklogs(ctx context.Context) error {
 	err := parallel.TryAtMost(maxConcurrency, len(passes), func(i int) error {
 		own, head := &passes[i], rp.backlogs[i]
 		*own = retentionPass{Service: rp.Service, topic: rp.topic, now: rp.now, turnEnd: rp.turnEnd}
-		if i >= maxConcurrency && own.yields(ctx) {
-			return nil
+		if i >= maxConcurrency {
+			if err := own.checkYield(ctx); err != nil {
+				return own.leaveBacklog(err)
+			}
 		}
 		return own.withLease(ctx, head.Segment, func(commit commitFunc) error { return own.freeBelowStart(ctx, commit, head) })
 	})
@@ -50,12 +52,14 @@ func (rp *retentionPass) freeBacklogs(ctx context.Context) error {
 		rp.report.add(passes[i].report)
 		rp.requestPass(passes[i].nextPass)
 		rp.busy = rp.busy || passes[i].busy
+		rp.hasBacklog = rp.hasBacklog || passes[i].hasBacklog
 	}
 	return err
 }
 
 // withLease calls work with a commitFunc that commits under the segment's lease. The first commit acquires the lease.
-// If another process holds it, or a record has changed since it was read, the pass is marked to be repeated soon.
+// If another process holds it, or a record has changed since it was read, the pass is marked to be repeated soon. If work
+// runs out of time, the rest is a backlog.
 func (rp *retentionPass) withLease(ctx context.Context, id queue.SegmentID, work func(commitFunc) error) error {
 	var held *lease.Held
 	err := work(func(ctx context.Context, ops []meta.Op) (err error) {
@@ -66,6 +70,7 @@ func (rp *retentionPass) withLease(ctx context.Context, id queue.SegmentID, work
 		}
 		return held.Commit(ctx, held.Value(), ops...)
 	})
+	err = rp.leaveBacklog(err)
 	if held != nil {
 		err = cmp.Or(err, ignoreFenced(held.Release(ctx)))
 	}

@@ -77,7 +77,7 @@ func (rp *retentionPass) moveCuts(ctx context.Context, all []*segmentCut, limits
 		if sc.nextRef == nil || !rp.hasLimits() {
 			continue
 		}
-		if err := rp.advanceCut(ctx, sc); err != nil {
+		if err := rp.leaveBacklog(rp.advanceCut(ctx, sc)); err != nil {
 			return err
 		}
 	}
@@ -86,7 +86,7 @@ func (rp *retentionPass) moveCuts(ctx context.Context, all []*segmentCut, limits
 
 func (rp *retentionPass) loss(ctx context.Context, all []*segmentCut) (Loss, error) {
 	unread, err := rp.countUnread(ctx, all)
-	loss := Loss{Unread: unread, More: rp.report.yielded || rp.busy}
+	loss := Loss{Unread: unread, More: rp.hasBacklog || rp.busy}
 	for _, sc := range all {
 		for reason, dropped := range sc.dropped {
 			if reason != record.DropExpired {

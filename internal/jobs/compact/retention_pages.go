@@ -1,6 +1,7 @@
 package compact
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/spillway-mq/spillway/internal/core/segment"
@@ -37,8 +38,10 @@ func (rp *retentionPass) freeBelowStart(ctx context.Context, commit commitFunc, 
 			return err
 		}
 		pr = (&pageRange{segment: head.Segment})
-		if progressed := rp.PaidCalls || d.found; progressed && rp.yields(ctx) {
-			return d.flush(ctx)
+		if progressed := rp.PaidCalls || d.found; progressed {
+			if err := rp.checkYield(ctx); err != nil {
+				return cmp.Or(d.flush(ctx), err)
+			}
 		}
 	}
 	if err := rp.freePages(ctx, d, pr); err != nil {

@@ -40,10 +40,10 @@ type segmentScan struct {
 func (s *segmentScan) finished() bool { return s.Next >= s.head.Next }
 
 // movePayloads moves the payloads at risk in all segments that the topic reads, oldest first. It records its progress
-// and the messages that it cannot save. complete is false if time ran out.
-func (rp *retentionPass) movePayloads(ctx context.Context, all []*segmentCut) (complete bool, _ error) {
+// and the messages that it cannot save.
+func (rp *retentionPass) movePayloads(ctx context.Context, all []*segmentCut) error {
 	if rp.topic.AgeRaised == 0 {
-		return true, nil
+		return nil
 	}
 	scans := make([]*segmentScan, len(all))
 	for i, sc := range all {
@@ -53,15 +53,20 @@ func (rp *retentionPass) movePayloads(ctx context.Context, all []*segmentCut) (c
 	var errs []error
 	pending := slices.Clone(scans)
 	rp.turnEnd = rp.Clock.Millis().Add(turnTime) // a turn of its own, because the payloads have deadlines
-	yielded := false
 	for steps := 0; ; steps++ {
 		pending = slices.DeleteFunc(pending, func(s *segmentScan) bool { return s.stopped || s.finished() })
-		if len(pending) == 0 || !rp.hasTime(ctx) {
+		if len(pending) == 0 {
 			break
 		}
-		yielded = steps >= len(scans) && rp.yields(ctx)
-		if yielded {
+		if err := checkTime(ctx); err != nil {
+			errs = append(errs, err)
 			break
+		}
+		if steps >= len(scans) {
+			if err := rp.checkTurn(rp.turnEnd); err != nil {
+				errs = append(errs, rp.leaveBacklog(err))
+				break
+			}
 		}
 		oldest := slices.MinFunc(pending, func(a, b *segmentScan) int { return cmp.Compare(a.reached, b.reached) })
 		if err := rp.moveStep(ctx, oldest); err != nil {
@@ -73,7 +78,7 @@ func (rp *retentionPass) movePayloads(ctx context.Context, all []*segmentCut) (c
 			slog.String("topic_id", string(rp.topic.ID)), slog.Uint64("messages", lost))
 		rp.requestPass(rp.Clock.Millis().Add(record.MoveMargin + 2*queue.ClockSlack)) // to drop them once they are gone
 	}
-	return len(pending) == 0 || yielded, errors.Join(append(errs, rp.saveMove(ctx, scans))...)
+	return errors.Join(append(errs, rp.saveMove(ctx, scans))...)
 }
 
 func lostIn(scans []*segmentScan) (messages uint64) {

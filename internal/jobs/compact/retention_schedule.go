@@ -103,9 +103,9 @@ func (rp *retentionPass) requestPass(at queue.Millis) {
 // nextDue returns when the next pass is due, or 0 for never.
 func (rp *retentionPass) nextDue(ctx context.Context) queue.Millis {
 	switch {
-	case rp.report.yielded: // even after a conflict, because the rest of the backlog may be about to expire
+	case rp.hasBacklog: // even after a conflict, because the rest of the backlog may be about to expire
 		return rp.Clock.Millis() // behind all other work that is due
-	case rp.busy, rp.hasLimits() && rp.turnIsOver(rp.turnEnd): // a slow pass may have outlasted the visits for a new message
+	case rp.busy, rp.hasLimits() && rp.hasPassed(rp.turnEnd): // a slow pass may have outlasted the visits for a new message
 		return rp.now.Add(busyInterval)
 	case !rp.hasLimits():
 	case len(rp.left.firstVisible) > 0:
@@ -166,9 +166,10 @@ func (rp *retentionPass) scheduleEmpty(ctx context.Context) {
 }
 
 // finish schedules the next pass. The same transaction deletes the work record that requested this one.
-func (rp *retentionPass) finish(ctx context.Context, work *record.RetentionWork) error {
+// scheduled is false if the topic has changed or another process has run a pass. The work record then stays.
+func (rp *retentionPass) finish(ctx context.Context, work *record.RetentionWork) (scheduled bool, _ error) {
 	err := rp.reschedule(ctx, work, rp.nextDue(ctx), slices.Min(append(rp.left.firstVisible, rp.now)))
-	return ignoreConditionFailed(err) // the topic changed or another process ran a pass: the work record stays
+	return err == nil, ignoreConditionFailed(err)
 }
 
 // reschedule moves the topic's work record to next, or deletes it if next is 0. It also deletes work, which may be nil. No

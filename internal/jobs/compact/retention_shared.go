@@ -105,7 +105,10 @@ func (rp *retentionPass) freeGap(ctx context.Context, commit commitFunc, id queu
 			break
 		}
 		if len(pages) == maxPages || len(runs)+len(p.Refs) > maxRuns {
-			if err := flush(); err != nil || rp.yields(ctx) {
+			if err := flush(); err != nil {
+				return err
+			}
+			if err := rp.checkYield(ctx); err != nil {
 				return err
 			}
 		}

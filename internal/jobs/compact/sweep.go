@@ -28,6 +28,12 @@ const (
 // sweep starts over a quarter of UploadAge later. While nothing is due, a call costs one read. Callers with a deadline
 // should keep using the same Service, because it holds the progress of a long search for orphans.
 func (s *Service) Sweep(ctx context.Context) (deleted int, err error) {
+	deleted, err = s.sweepAll(ctx)
+	return deleted, ignoreOutOfTime(err)
+}
+
+// sweepAll is Sweep with an error that includes errOutOfTime if a sweep has stopped early.
+func (s *Service) sweepAll(ctx context.Context) (deleted int, err error) {
 	saved := map[string]record.Progress{sweepUploads: {Name: sweepUploads}, sweepOrphans: {Name: sweepOrphans}}
 	// The partition begins with a record for each declared item, and there may be thousands.
 	sweeps := meta.Range{PK: record.ProgressPK, From: sweepOrphans, Limit: listLimit, IncludeDamaged: true}
@@ -57,7 +63,10 @@ func (s *Service) runSweep(
 		return 0, err // to a copy, the newer objects of its original look like orphans
 	}
 	next := record.Progress{Name: saved.Name, After: saved.After}
-	for s.hasTime(ctx) {
+	for {
+		if err := checkTime(ctx); err != nil {
+			return deleted, err
+		}
 		n, more, err := step(ctx, &next)
 		deleted += n
 		if err != nil {
@@ -70,7 +79,6 @@ func (s *Service) runSweep(
 			return deleted, err
 		}
 	}
-	return deleted, nil
 }
 
 func (s *Service) saveProgress(ctx context.Context, p record.Progress) error {
@@ -221,17 +229,15 @@ func (s *Service) deleteUnreferenced(ctx context.Context, objects []object) (int
 }
 
 // CollectAll processes all work that is due, and then runs full sweeps regardless of when the last ones ran. Package
-// fsck calls it to repair what it has found.
+// fsck calls it to repair what it has found. Unlike Run and Sweep, it fails if time runs out.
 func (s *Service) CollectAll(ctx context.Context) error {
-	_, err := s.Run(ctx)
+	_, err := s.runTurns(ctx)
 	for _, name := range []string{sweepUploads, sweepOrphans} {
 		err = errors.Join(err, s.deleteRecord(ctx, &record.Progress{Name: name}))
 	}
 	if err == nil {
 		withoutDelay := &Service{Deps: s.Deps, repairing: true}
-		if _, err = withoutDelay.Sweep(ctx); err == nil && withoutDelay.unfinishedStep.Load() != nil {
-			err = errOutOfTime
-		}
+		_, err = withoutDelay.sweepAll(ctx)
 	}
 	return err
 }

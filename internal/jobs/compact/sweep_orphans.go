@@ -105,14 +105,11 @@ type orphanStep struct {
 	trace    *trace
 }
 
-var (
-	errOutOfTime error = &queue.Error{Op: "sweep orphans", Kind: queue.KindCanceled, Message: "time ran out"}
-	errSkipped   error = &queue.Error{
-		Op: "sweep orphans", Kind: queue.KindCanceled,
-		Message: `no process ran long enough to search all records, so some objects stay unchecked until the next weekly sweep; ` +
-			`run "spillway fsck --repair" to delete the orphans among them now`,
-	}
-)
+var errSkipped error = &queue.Error{
+	Op: "sweep orphans", Kind: queue.KindCanceled,
+	Message: `no process ran long enough to search all records, so some objects stay unchecked until the next weekly sweep; ` +
+		`run "spillway fsck --repair" to delete the orphans among them now`,
+}
 
 // runOrphanSweep runs the orphan sweep. A step that does not fit into one call stays in memory, and the next call
 // continues it. If this process ends first, another one restarts the step after restartDelay.
@@ -126,6 +123,7 @@ func (s *Service) runOrphanSweep(ctx context.Context, saved record.Progress) (in
 	var start orphanPosition
 	start.resume(saved.After, s.Clock.Millis())
 	restarted := saved.Again != 0 && start.String() == saved.After // within a sweep, only an unfinished step sets Again
+	interrupted := false                                           // time ran out within a step, and not between two
 	deleted, err := s.runSweep(ctx, saved, func(ctx context.Context, p *record.Progress) (n int, more bool, err error) {
 		if step == nil {
 			if step, err = s.newOrphanStep(ctx, p.After); err != nil {
@@ -133,18 +131,19 @@ func (s *Service) runOrphanSweep(ctx context.Context, saved record.Progress) (in
 			}
 		}
 		if n, err = step.trace.deleteOrphans(ctx); err != nil {
+			interrupted = errors.Is(err, errOutOfTime)
 			return n, false, err
 		}
 		p.After, more = step.to.String(), step.to.phase < phaseDone
 		step, restarted = nil, false
 		return n, more, nil
 	})
-	outOfTime, now := errors.Is(err, errOutOfTime), s.Clock.Millis()
-	if outOfTime && restarted && now.Sub(start.began()) > restartWindow {
+	now := s.Clock.Millis()
+	if interrupted && restarted && now.Sub(start.began()) > restartWindow {
 		return deleted, s.skipStep(ctx, step)
 	}
-	if outOfTime {
-		err = s.saveProgress(ctx, record.Progress{Name: sweepOrphans, After: step.from.String(), Again: now.Add(restartDelay)})
+	if interrupted {
+		err = errors.Join(err, s.saveProgress(ctx, record.Progress{Name: sweepOrphans, After: step.from.String(), Again: now.Add(restartDelay)}))
 	}
 	if step != nil {
 		s.unfinishedStep.Store(step)
@@ -308,8 +307,8 @@ func (t *trace) deleteOrphans(ctx context.Context) (deleted int, _ error) {
 		t.missing = t.missing[n:]
 	}
 	for len(t.orphans) > 0 {
-		if !t.hasTime(ctx) {
-			return deleted, errOutOfTime
+		if err := checkTime(ctx); err != nil {
+			return deleted, err
 		}
 		chunk := t.orphans[:min(len(t.orphans), listLimit)]
 		n, err := t.deleteUnreferenced(ctx, chunk)
@@ -356,8 +355,8 @@ func (t *trace) findOrphans(ctx context.Context) error {
 	for chunk := range slices.Chunk(slices.SortedFunc(maps.Keys(t.candidates), object.compare)[t.classified:], listLimit) {
 		// Most candidates have all their owners, and need no query.
 		doubtful := slices.DeleteFunc(chunk, func(o object) bool { return t.candidates[o].complete() && !o.isUpload() })
-		if len(doubtful) > 0 && !t.hasTime(ctx) {
-			return errOutOfTime
+		if err := checkTime(ctx); err != nil && len(doubtful) > 0 {
+			return err
 		}
 		usages, err := t.readUsages(ctx, doubtful, false)
 		if err != nil {

@@ -92,8 +92,8 @@ func scanRange[R meta.Record](ctx context.Context, t *trace, q meta.Range, visit
 			return err
 		}
 		pos.last = r.Key().SK
-		if !t.hasTime(ctx) {
-			return errOutOfTime
+		if err := checkTime(ctx); err != nil {
+			return err
 		}
 	}
 	pos.done = true
@@ -186,7 +186,10 @@ func (t *trace) scanRewrite(ctx context.Context, move *record.PageMove) error {
 // namedTopics lists the topics that have names. It starts over if a topic was renamed in the meantime, because that
 // name may have moved into the part that was already read.
 func (t *trace) namedTopics(ctx context.Context) ([]queue.TopicID, error) {
-	for t.hasTime(ctx) {
+	for {
+		if err := checkTime(ctx); err != nil {
+			return nil, err
+		}
 		noRenames := meta.Check{Key: record.RenameMarkerKey(), If: meta.Absent(), Kind: meta.KindProgress}
 		if item, err := t.Meta.Get(ctx, noRenames.Key); err == nil {
 			noRenames.If = meta.At(item.Version)
@@ -201,7 +204,6 @@ func (t *trace) namedTopics(ctx context.Context) ([]queue.TopicID, error) {
 			return ids, err
 		}
 	}
-	return nil, errOutOfTime
 }
 
 func (t *trace) listNames(ctx context.Context) (ids []queue.TopicID, err error) {
@@ -255,8 +257,8 @@ func (t *trace) scanTopic(ctx context.Context, id queue.TopicID) (err error) {
 	if t.scanned[id] {
 		return nil
 	}
-	if !t.hasTime(ctx) {
-		return errOutOfTime
+	if err := checkTime(ctx); err != nil {
+		return err
 	}
 	t.pace(ctx, &t.pacer)
 	t.scanned[id] = true // already now, so that damaged fork records cannot cause an endless recursion
@@ -354,8 +356,8 @@ func (t *trace) scanBackward(ctx context.Context, pages meta.Range, pos *scanPos
 		}
 		t.markRefsIn(p)
 		pos.last = p.Key().SK
-		if !t.hasTime(ctx) {
-			return errOutOfTime
+		if err := checkTime(ctx); err != nil {
+			return err
 		}
 		read++
 		if maySkip && read == listLimit && p.Rolled > t.skipAfter {
