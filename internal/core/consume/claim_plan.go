@@ -220,7 +220,7 @@ func (p *plan) scan(ctx context.Context, o scanOptions) (*cursors.Scanner, error
 func (p *plan) rangesToScan(sc *cursors.Scanner, o scanOptions) (ranges []cursors.SourceRange) {
 	for i := range p.due {
 		d := &p.due[i]
-		if d.Claim != nil {
+		if d.Claim != nil && p.cur.Leaf == "" { // the count of the leaves omits expired claims already
 			sc.TakeoverCapacity += d.Count
 		}
 		var sel *cursors.Selection

@@ -101,7 +101,7 @@ type Scanner struct {
 	// Capacity is how many more messages may be in flight. Messages of an expired claim can take the place of any
 	// expired messages, so TakeoverCapacity is Capacity plus all of those. The difference matters when more messages
 	// are in flight than the limit allows, because the limit was lowered or several claims found capacity at the same
-	// time.
+	// time. No selection exceeds TakeoverCapacity.
 	Capacity, TakeoverCapacity int
 	// RefsLeft and SkipsLeft count down from MaxScanRefs and MaxScanSkips.
 	RefsLeft, SkipsLeft int
@@ -311,7 +311,7 @@ func (sc *Scanner) allowed(sel *Selection) int {
 	if sel == nil {
 		return 0
 	}
-	n, capacity := min(sc.MessagesLeft, sel.Limit), sc.Capacity
+	n, capacity := min(sc.MessagesLeft, sel.Limit), min(sc.Capacity, sc.TakeoverCapacity)
 	if sel.Due != nil && sel.Due.Claim != nil {
 		capacity = sc.TakeoverCapacity
 	}
