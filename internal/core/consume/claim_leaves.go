@@ -185,7 +185,7 @@ func (g *claimGroup) visitDueLeaves(ctx context.Context, turn *segmentTurn, q me
 			return errDistribute
 		}
 		if len(due) == 0 && q.From == record.LeavesDue(g.sub.ID, turn.seg.ID).From {
-			return s.pruneLeafIndex(ctx, turn, page.Items)
+			return g.pruneLeafIndex(ctx, turn, page.Items)
 		}
 		due = slices.DeleteFunc(due, func(d *dueLeaf) bool { return b.hasVisited(d.chain()) })
 		b.shuffle(due)
@@ -263,6 +263,7 @@ func (g *claimGroup) claimDueLeaf(ctx context.Context, turn *segmentTurn, d *due
 		if last, err := s.Cursors.PruneLeaf(ctx, d.first.Subscription, d.first.Segment, d.chain(), leaf); err != nil || !last {
 			return err
 		}
+		g.noteDrainProgress(turn)
 		return g.leaveIndex(ctx, d)
 	}
 	at := leaf.Due(g.sub)
@@ -410,7 +411,8 @@ func (c leafCount) bound(cur *record.Cursor) int {
 
 // pruneLeafIndex cleans up after a cursor's leaves once none of them is due. notDue is the first page of its LeafDue
 // records.
-func (s *Service) pruneLeafIndex(ctx context.Context, turn *segmentTurn, notDue []meta.Item) error {
+func (g *claimGroup) pruneLeafIndex(ctx context.Context, turn *segmentTurn, notDue []meta.Item) error {
+	s := g.s
 	if len(notDue) == 0 && cursors.DistributionOf(turn.first, s.Clock.Millis()) != record.DistributionBegun {
 		// Without any LeafDue, everything that was in leaves is done. Record that the cursor has no leaves; if that
 		// fails, the next claim retries.
@@ -428,8 +430,21 @@ func (s *Service) pruneLeafIndex(ctx context.Context, turn *segmentTurn, notDue 
 	if leaf, err := s.Cursors.QueryLeafIn(ctx, turn.first.Leaves, record.AllLeaves(turn.first.Subscription, turn.first.Segment)); err != nil || leaf != nil {
 		return err
 	}
-	_, err := s.deleteLeafDues(ctx, notDue)
-	return err
+	if _, err := s.deleteLeafDues(ctx, notDue); err != nil {
+		return err
+	}
+	if len(notDue) > 0 {
+		g.noteDrainProgress(turn)
+	}
+	return nil
+}
+
+// noteDrainProgress follows the removal of finished leaves from the index. If successors wait for the segment, the next pass may find it
+// drained, so an empty response must not say that there are no messages.
+func (g *claimGroup) noteDrainProgress(turn *segmentTurn) {
+	if turn.seg.Sealed != 0 && g.sub.TracksKeys() && !g.s.Cursors.OpensByKey(g.sub) {
+		g.leaveUnfinished()
+	}
 }
 
 // leaveIndex deletes the LeafDue records that have led to a leaf. It may return errYielded; see yieldIfOvertaken.
