@@ -20,13 +20,16 @@ import (
 
 // layout is one of the ways in which a cursor stores unfinished messages.
 type layout struct {
-	name                              string
-	ordered, fair, split, distributed bool
-	perKey                            int
+	name string
+	// These are settings of the subscription.
+	ordered, fair bool
+	perKey        int
+	// split moves the messages to leaves, which are chains if the subscription tracks keys. distributed moves them to leaves in shards.
+	split, distributed bool
 }
 
-func eachLayout(t *testing.T, test func(*testing.T, layout)) {
-	for _, l := range []layout{
+func cursorLayouts() []layout {
+	return []layout{
 		{name: "first record"},
 		{name: "leaves", split: true},
 		{name: "chains", split: true, ordered: true},
@@ -34,8 +37,20 @@ func eachLayout(t *testing.T, test func(*testing.T, layout)) {
 		{name: "unordered chains", split: true, perKey: 1},
 		{name: "distributed", distributed: true},
 		{name: "distributed keys", distributed: true, ordered: true},
-	} {
+	}
+}
+
+func eachLayout(t *testing.T, test func(*testing.T, layout)) {
+	for _, l := range cursorLayouts() {
 		t.Run(l.name, func(t *testing.T) { test(t, l) })
+	}
+}
+
+// configure gives a subscription the layout's settings.
+func (l layout) configure(sub *record.Subscription) {
+	sub.Fair, sub.MaxInFlightPerKey = l.fair, l.perKey
+	if l.ordered {
+		orderByKey(sub)
 	}
 }
 
@@ -49,7 +64,11 @@ type cursorFixture struct {
 }
 
 func newCursorFixture(t *testing.T) *cursorFixture {
-	f := consumetest.New(t, consumetest.Options{})
+	return newCursorFixtureWith(t, consumetest.Options{})
+}
+
+func newCursorFixtureWith(t *testing.T, o consumetest.Options) *cursorFixture {
+	f := consumetest.New(t, o)
 	m, _ := f.CreateWithDeadLetters(9, 1)
 	return &cursorFixture{Fixture: f, m: m, sub: m.Subscriptions["sub"], seg: m.Open[0]}
 }
@@ -57,10 +76,7 @@ func newCursorFixture(t *testing.T) *cursorFixture {
 // build returns a cursor in which offset 0 is done, "a0 b0 c0" are held at offsets 1 to 3, and "a1 b1 c1" follow.
 func (l layout) build(t *testing.T) *cursorFixture {
 	f := newCursorFixture(t)
-	f.sub.Fair, f.sub.MaxInFlightPerKey = l.fair, l.perKey
-	if l.ordered {
-		orderByKey(f.sub)
-	}
+	l.configure(f.sub)
 	f.AddKeys(f.seg, true, "x0 a0 b0 c0")
 	f.Ack("a", f.WantClaim("setup", 1, "x0"))
 	if l.distributed {
