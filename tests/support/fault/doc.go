@@ -1,5 +1,6 @@
 // Package fault injects failures into a meta.Store or a blob.Store. A Plan decides what happens to each call: the store
-// rejects it, its response is lost, it arrives late or twice, or the process crashes before or after it.
+// rejects it, its response is lost, it arrives late or twice, its request runs out of time, or the process crashes before
+// or after it.
 //
 // A plan represents one process and is shared by all of that process's stores. Its faults come from rules (NewPlan) or
 // from EachStep, which repeats a scenario with one fault at a time until every call has failed in every way:
@@ -12,6 +13,8 @@
 //		})
 //		// check the invariants on the bare store
 //	})
+//
+// EachSite does the same for scenarios of a whole system, and can take a sample of the calls of each call site.
 //
 // Calls of the metadata store are named "get", "get all", "query" and "transact"; an Apply has the name of its op, such
 // as "append" or "put page". Calls of the blob store are named "create object", "put object", "get object", "open

@@ -10,6 +10,12 @@ import (
 // call takes effect.
 func DefaultFaults() []Fault { return []Fault{FailBefore, FailAfter, CrashBefore, CrashAfter} }
 
+// AllFaults returns DefaultFaults, throttling, and the faults that use up a request's time. A scenario needs simulated time and
+// WithTimeout for the latter.
+func AllFaults() []Fault {
+	return append(DefaultFaults(), Throttle, TimeUpBefore, TimeUpAfter, TimeShort)
+}
+
 // EachStep runs scenario once without faults, as subtest "clean", and records the calls that it makes through plan. It
 // then runs the scenario once for each combination of a call and one of faults (by default DefaultFaults), in subtests
 // such as "step 3 append s/abc head: fail after". Each run gets a new plan and must create its own stores. A failed run
@@ -21,7 +27,7 @@ func DefaultFaults() []Fault { return []Fault{FailBefore, FailAfter, CrashBefore
 //
 // A fault targets the k-th call with a given name, not the k-th call overall, so a scenario may make differently named
 // calls concurrently. A read is skipped for Repeat, and for a fault that is equivalent to another one in the list,
-// because a caller cannot tell whether a failed read was executed.
+// because a caller cannot tell whether a failed read was executed. A call without WithTimeout has no time to use up.
 //
 // If the scenario calls plan.Recover, each run is repeated for each fault of its recovery, in subtests such as "recovery
 // step 2 put page s/abc: crash after". Of the runs that have applied the same writes and then recover with the same calls,
@@ -116,6 +122,10 @@ func redundant(c Call, f Fault, faults []Fault) bool {
 		return !c.Write && slices.Contains(faults, FailBefore)
 	case CrashAfter:
 		return !c.Write && slices.Contains(faults, CrashBefore)
+	case TimeUpBefore, TimeShort:
+		return c.deadline.IsZero()
+	case TimeUpAfter:
+		return c.deadline.IsZero() || !c.Write && slices.Contains(faults, TimeUpBefore)
 	default:
 		return f == Repeat && !c.Write
 	}

@@ -32,11 +32,22 @@ const (
 	// response, except for a write to the metadata store. That obeys the contract of package meta: it ends in success or
 	// OutcomeUnknown instead of a failed condition, and a meta.NoResend op is executed only once.
 	Repeat
+	// TimeUpBefore stalls the process until the deadline of the call's request has passed (see WithTimeout), and then passes the
+	// call to the store. From this call on, only calls that are detached from the request succeed.
+	TimeUpBefore
+	// TimeUpAfter executes the call, stalls the process until the deadline has passed, and loses the response.
+	TimeUpAfter
+	// TimeShort stalls the process until a second before the deadline, and then passes the call to the store. Calls still succeed,
+	// but code that checks its remaining time skips work.
+	TimeShort
 )
 
 // String returns the fault's name.
 func (f Fault) String() string {
-	return [...]string{"no fault", "fail before", "fail after", "crash before", "crash after", "throttle", "delay", "late", "repeat"}[f]
+	return [...]string{
+		"no fault", "fail before", "fail after", "crash before", "crash after", "throttle", "delay", "late", "repeat",
+		"time up before", "time up after", "time short",
+	}[f]
 }
 
 // fail returns the injected error for the call.

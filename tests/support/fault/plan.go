@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -18,6 +19,8 @@ type Options struct {
 type Plan struct {
 	options  Options
 	recovery recovery
+	// sites is nil unless the plan belongs to EachSite, because finding a call's site takes longer than most calls.
+	sites *siteNames
 
 	mu    sync.Mutex // guards the fields below
 	rules []Rule
@@ -26,6 +29,8 @@ type Plan struct {
 	afterCrash      int
 	crashed, healed bool
 	late            []func()
+	// stalledUntil is when the calls that wait for a request's deadline continue.
+	stalledUntil time.Time
 }
 
 // NewPlan returns a plan with the given rules. Every matching rule counts a call, and the first one that is due decides
@@ -108,6 +113,10 @@ func run[T any](ctx context.Context, p *Plan, c *Call, do func(context.Context) 
 // enter numbers a call, decides its fault, and applies the part of the fault that precedes the call. An error ends the
 // call.
 func (p *Plan) enter(ctx context.Context, c *Call) error {
+	c.deadline, _ = ctx.Value(deadlineKey{}).(time.Time)
+	if p.sites != nil && p.needsSite(c) {
+		c.site = p.sites.ofCaller(c)
+	}
 	if !p.decide(c) {
 		return c.fail(queue.KindCanceled)
 	}
@@ -121,8 +130,11 @@ func (p *Plan) enter(ctx context.Context, c *Call) error {
 		return c.fail(queue.KindCanceled)
 	case Delay:
 		p.options.Before(ctx)
+	case TimeUpBefore, TimeShort:
+		p.beginStall(c)
 	default:
 	}
+	p.awaitStall()
 	return nil
 }
 
@@ -159,7 +171,11 @@ func (p *Plan) leave(c *Call) error {
 	if p.Crashed() {
 		return c.fail(queue.KindCanceled)
 	}
-	if c.Fault == FailAfter {
+	if c.Fault == TimeUpAfter {
+		p.beginStall(c)
+		p.awaitStall()
+	}
+	if c.Fault == FailAfter || c.Fault == TimeUpAfter {
 		return c.lost()
 	}
 	return nil

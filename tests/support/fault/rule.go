@@ -22,6 +22,8 @@ type Rule struct {
 
 	// exact matches only a call's whole name, never a part of a transaction.
 	exact bool
+	// site, unless empty, matches the calls of one call site instead of Op and Key.
+	site string
 	// seen counts the calls that matched.
 	seen int
 }
@@ -36,6 +38,9 @@ func (r *Rule) fires(c *Call) bool {
 }
 
 func (r *Rule) matches(c *Call) bool {
+	if r.site != "" {
+		return c.site == r.site
+	}
 	if r.exact {
 		return c.Op == r.Op
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -22,6 +23,10 @@ type Call struct {
 	// empty while the call is in progress.
 	Outcome string
 
+	// deadline is that of the call's request, or zero without WithTimeout.
+	deadline time.Time
+	// site names the code that made the call, in a plan of EachSite.
+	site string
 	// parts are the ops or keys of a call that has several.
 	parts []part
 	// repeatsItself means that the store wrapper implements Repeat for this call, so run must not.
