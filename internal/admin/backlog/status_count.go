@@ -199,7 +199,7 @@ func (c *backlogCounter) countByIndex(ctx context.Context, r unfinishedRange) (n
 				c.indexReader = cursors.NewScanner(c.view, c.view.Now, cursors.Budget{})
 			}
 			// Asking for keys reads the following indexes in parallel.
-			if _, err := c.indexReader.KeysOf(ctx, loc, r.OffsetRange, c.view.Head.Next); err != nil {
+			if _, err := c.indexReader.KeysWithIndex(ctx, loc, r.OffsetRange, c.view.Head.Next); err != nil {
 				return 0, err
 			}
 		}

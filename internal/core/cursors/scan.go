@@ -120,6 +120,8 @@ type Scanner struct {
 	Urgent bool
 	// readAhead is how many refs to read at once for their keys.
 	readAhead int
+	// indexWave has the offsets of the refs that KeysWithIndex read last.
+	indexWave record.OffsetRange
 
 	// Filled is set once nothing more fits into the response.
 	Filled bool
@@ -228,7 +230,7 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 	var keys []logview.KeyHash
 	if sc.Detail == Offsets && !filtering {
 		sc.RefsLeft--
-	} else if keys, err = sc.KeysOf(ctx, loc, inRef, r.Hi); err != nil {
+	} else if keys, err = sc.keysOf(ctx, loc, inRef, r.Hi, filtering); err != nil {
 		return r.Lo, err
 	}
 	// The index is needed only if the ref's messages may have to be handled differently from each other.

@@ -2,6 +2,7 @@ package cursors
 
 import (
 	"context"
+	"slices"
 	"sort"
 
 	"github.com/spillway-mq/spillway/internal/core/logview"
@@ -13,9 +14,9 @@ import (
 
 // This file reads the keys of messages for a scan.
 //
-// Cursors store offsets, not keys. Keys are read from batch indexes and cached in the process, so a process that has
-// not seen the messages in flight first reads the index of each of their refs. A message whose index is lost counts as
-// having no key.
+// Cursors store offsets, not keys. The ref of a single message has its key's hash. Other keys are read from batch indexes
+// and cached in the process, so a process that has not seen the messages in flight first reads the index of each of their
+// batches. A message whose index is lost counts as having no key.
 
 // MaxKeyReadAhead limits the refs whose keys are read at once.
 const MaxKeyReadAhead = 32
@@ -70,17 +71,36 @@ func (sc *Scanner) EachKeyWhile(
 // response, and twice as many each time while the scan only skips messages. It reads no ref that starts at end or
 // later, unless it has upcoming messages.
 func (sc *Scanner) KeysOf(ctx context.Context, loc segment.Located, r record.OffsetRange, end queue.Offset) ([]logview.KeyHash, error) {
+	return sc.keysOf(ctx, loc, r, end, false)
+}
+
+// KeysWithIndex is like KeysOf, for a caller that also needs the index of each ref, as a filter does. It reads the indexes
+// into the cache, in parallel, even if the refs themselves have the keys.
+func (sc *Scanner) KeysWithIndex(ctx context.Context, loc segment.Located, r record.OffsetRange, end queue.Offset) ([]logview.KeyHash, error) {
+	return sc.keysOf(ctx, loc, r, end, true)
+}
+
+func (sc *Scanner) keysOf(
+	ctx context.Context, loc segment.Located, r record.OffsetRange, end queue.Offset, withIndex bool,
+) ([]logview.KeyHash, error) {
 	v := sc.View
-	if keys := v.CachedKeys(make([]logview.KeyHash, 0, r.Len()), r); len(keys) == r.Len() {
+	// Reading the keys of other refs caches their indexes too.
+	needsIndex := func(loc segment.Located) bool { return withIndex && loc.Ref.HasKeyHash && !v.HasIndex(loc.Ref) }
+	// An index of the last wave that is not cached is unreadable or was evicted, so another wave would only repeat the reads.
+	inLastWave := sc.indexWave.Lo <= loc.Offset && loc.Offset < sc.indexWave.Hi
+	if keys := v.CachedKeys(make([]logview.KeyHash, 0, r.Len()), r); len(keys) == r.Len() && (inLastWave || !needsIndex(loc)) {
 		return keys, nil
 	}
-	wave := sc.refsToRead(ctx, loc, end)
-	results, errs := make([][]logview.KeyHash, len(wave)), make([]error, len(wave))
-	width := parallel.Limit
-	if sc.Urgent {
-		width = MaxKeyReadAhead
+	wave := sc.refsToRead(ctx, loc, end, needsIndex)
+	if withIndex {
+		sc.indexWave = record.OffsetRange{Lo: loc.Offset, Hi: wave[len(wave)-1].End()}
 	}
-	parallel.ForAtMost(width, len(wave), func(i int) { results[i], errs[i] = v.ReadKeys(ctx, wave[i]) })
+	results, errs := make([][]logview.KeyHash, len(wave)), make([]error, len(wave))
+	parallel.ForAtMost(sc.parallelReads(wave, withIndex), len(wave), func(i int) {
+		if results[i], errs[i] = v.ReadKeys(ctx, wave[i]); errs[i] == nil && needsIndex(wave[i]) {
+			errs[i] = v.CacheIndex(ctx, wave[i])
+		}
+	})
 	sc.RefsLeft -= len(wave)
 	sc.readAhead = min(2*sc.readAhead, MaxKeyReadAhead)
 	if errs[0] != nil {
@@ -93,8 +113,21 @@ func (sc *Scanner) KeysOf(ctx context.Context, loc segment.Located, r record.Off
 	return results[0][r.Lo-loc.Offset : r.Hi-loc.Offset], nil
 }
 
-// refsToRead returns loc, and the following refs whose keys KeysOf reads with it.
-func (sc *Scanner) refsToRead(ctx context.Context, loc segment.Located, end queue.Offset) []segment.Located {
+// parallelReads returns how many refs of a wave to read at once.
+func (sc *Scanner) parallelReads(wave []segment.Located, withIndex bool) int {
+	switch {
+	case !withIndex && !slices.ContainsFunc(wave, func(loc segment.Located) bool { return !loc.Ref.HasKeyHash }):
+		return 1 // nothing waits for a store
+	case sc.Urgent:
+		return MaxKeyReadAhead
+	}
+	return parallel.Limit
+}
+
+// refsToRead returns loc, and the following refs that are read with it, because their keys are not cached or needsIndex is true.
+func (sc *Scanner) refsToRead(
+	ctx context.Context, loc segment.Located, end queue.Offset, needsIndex func(segment.Located) bool,
+) []segment.Located {
 	wave := []segment.Located{loc}
 	messages, bytes := int(loc.Ref.Count), loc.Ref.Bytes
 	full := func() bool {
@@ -115,7 +148,7 @@ func (sc *Scanner) refsToRead(ctx context.Context, loc segment.Located, end queu
 				return wave
 			}
 			messages += span.Len()
-			if cached := sc.View.CachedKeys(nil, span); len(cached) < span.Len() {
+			if cached := sc.View.CachedKeys(nil, span); len(cached) < span.Len() || needsIndex(next) {
 				wave = append(wave, next)
 			}
 		}

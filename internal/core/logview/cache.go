@@ -3,8 +3,6 @@ package logview
 import (
 	"sync"
 
-	"github.com/cespare/xxhash/v2"
-
 	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -27,20 +25,14 @@ func (s *Reader) head(id queue.SegmentID) cachedHead {
 	return h
 }
 
-// KeyHash identifies a message's key. Two keys with the same hash wait for each other, and both keep their order. The
-// hash is a stored format, because a leaf is found by the hash of its messages' key.
-type KeyHash uint64
+// KeyHash identifies a message's key.
+type KeyHash = record.KeyHash
 
 // NoKey is the KeyHash of a message without a key.
-const NoKey KeyHash = 0
+const NoKey = record.NoKey
 
 // HashKey returns the hash of a key, or NoKey for an empty one.
-func HashKey(key []byte) KeyHash {
-	if len(key) == 0 {
-		return NoKey
-	}
-	return max(KeyHash(xxhash.Sum64(key)), 1)
-}
+func HashKey(key []byte) KeyHash { return record.HashKey(key) }
 
 const (
 	stripeLen = 64

@@ -316,10 +316,23 @@ func (v *View) WithRefs(refs []segment.Located) *View {
 	return &clone
 }
 
-// ReadKeys reads and caches the keys of a ref's messages. If the index is permanently unreadable, the messages count as
-// having no key and so block no others. Delivering them will fail, and the claim handles that.
+// ReadKeys returns and caches the keys of a ref's messages. It reads the batch's index unless the ref itself has the key.
 // Calls for one view may run concurrently.
-func (v *View) ReadKeys(ctx context.Context, loc segment.Located) ([]KeyHash, error) {
+func (v *View) ReadKeys(ctx context.Context, loc segment.Located) (keys []KeyHash, err error) {
+	if key, ok := loc.Ref.SingleKey(); ok {
+		keys = []KeyHash{key}
+	} else if keys, err = v.readKeysFromIndex(ctx, loc); err != nil {
+		return nil, err
+	}
+	if !loc.Lost() && !v.assumed { // a lost page may be restored
+		v.s.keys.put(v.ID, loc.Offset, keys)
+	}
+	return keys, nil
+}
+
+// readKeysFromIndex returns the keys in the index of a batch ref. If the index is permanently unreadable, the messages count as
+// having no key and so block no others. Delivering them will fail, and the claim handles that.
+func (v *View) readKeysFromIndex(ctx context.Context, loc segment.Located) ([]KeyHash, error) {
 	entries, _, err := v.s.readIndexEntries(ctx, loc, record.OffsetRange{Lo: loc.Offset, Hi: loc.End()})
 	if err != nil {
 		return nil, err
@@ -331,10 +344,16 @@ func (v *View) ReadKeys(ctx context.Context, loc segment.Located) ([]KeyHash, er
 	for i := range entries {
 		keys[i] = entries[i].Key
 	}
-	if !loc.Lost() && !v.assumed { // a lost page may be restored
-		v.s.keys.put(v.ID, loc.Offset, keys)
-	}
 	return keys, nil
+}
+
+// HasIndex reports whether the index of a batch ref is cached.
+func (v *View) HasIndex(ref *record.Ref) bool { return v.s.Log.HasIndex(ref) }
+
+// CacheIndex reads the index of a batch ref into the cache. Calls for one view may run concurrently.
+func (v *View) CacheIndex(ctx context.Context, loc segment.Located) error {
+	_, _, _, err := v.s.ReadIndex(ctx, loc)
+	return err
 }
 
 // Matches reports whether a filter matches a message of ref. The ref's headers override the message's own.

@@ -113,6 +113,7 @@ func (s *Mover) newRef(
 	if entries != nil {
 		slot, ref.Bytes = entries[0].Slot, entries[0].Bytes
 		own = entries[0].Headers
+		ref.SetKeyHash(entries[0].Key)
 	}
 	// The message becomes visible in its new topic now, and that topic's default TTL applies. When MinExpires equals
 	// MaxExpires, the message's own TTL is ignored.

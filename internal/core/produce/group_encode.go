@@ -151,7 +151,7 @@ func (g *group) addBatch(number, start int, messages []plannedMessage) error {
 	if err != nil {
 		return err
 	}
-	b := planner{plan: g.plan}.addEncoded(header, int64(start), messages)
+	b := planner{attempt: g.attempt, plan: g.plan}.addEncoded(header, int64(start), messages)
 	// refID mixes the number with the nonce, which a member's retry does not know. The plain number lets ungroupedRef
 	// recognize the merged batch.
 	binary.BigEndian.PutUint16(b.ref.ID[refNumberAt:], uint16(number))

@@ -24,6 +24,8 @@ type planParams struct {
 	sharedObject bool
 	// resumed says that this attempt took over from an unfinished one, which may have committed some messages.
 	resumed bool
+	// omitKeyHashes keeps key hashes out of the refs even if the format level allows them (see record.Attempt.KeyHashes).
+	omitKeyHashes bool
 }
 
 // plan is a validated and encoded request. buildPlan returns it, and the later steps fill in two things: storeBodies
@@ -61,6 +63,8 @@ type encodedBatch struct {
 	ref record.Ref
 	// uploaded says that the client has uploaded the bytes. Otherwise they are in plan.object.
 	uploaded bool
+	// keyHashes says that the ref of a single message gets the hash of its key.
+	keyHashes bool
 	// messages are in the order of the batch, which is by slot.
 	messages []plannedMessage
 }
@@ -68,6 +72,7 @@ type encodedBatch struct {
 // plannedMessage is what routing and accounting need to know about a message.
 type plannedMessage struct {
 	slot queue.Slot
+	key  record.KeyHash
 	// size is the length of the body.
 	size int64
 	// pos is the message's position in the request.
@@ -96,6 +101,9 @@ func (p part) ref() record.Ref {
 		r.First = uint32(p.first)
 	}
 	r.Count = uint32(p.count)
+	if p.batch.keyHashes {
+		r.SetKeyHash(p.messages()[0].key)
+	}
 	neverExpires := false
 	for _, m := range p.messages() {
 		r.Bytes += m.size

@@ -264,7 +264,8 @@ func (p planner) encodeBatch(enc *batch.Encoder, records []batch.Record, positio
 	for n, k := range enc.Order() {
 		pos := added[k]
 		messages[n] = plannedMessage{
-			slot: records[pos].Slot, size: int64(len(records[pos].Body)), pos: pos, timing: timing{visible, p.results[pos].expires},
+			slot: records[pos].Slot, key: record.HashKey(records[pos].Key), size: int64(len(records[pos].Body)), pos: pos,
+			timing: timing{visible, p.results[pos].expires},
 		}
 	}
 	p.addEncoded(header, int64(start), messages)
@@ -278,6 +279,8 @@ func (p planner) addEncoded(header batch.Header, start int64, messages []planned
 		Prefix: uint32(header.PrefixLen()), CRC: header.CRC, HasCRC: true,
 		Created: p.created, DefaultTTL: p.times.DefaultTTL.Milliseconds(),
 	}}
+	// The format gate would omit a hash that the level does not allow, but might decide differently for a retry of the append.
+	b.keyHashes = !p.omitKeyHashes && p.allowsKeyHashes()
 	p.batches = append(p.batches, b)
 	return b
 }
@@ -328,7 +331,7 @@ func (p planner) validateIndex(index *batch.Index, firstPos int, maxBodyBytes in
 	messages := make([]plannedMessage, index.Count())
 	for i, e := range index.Entries() {
 		pos := firstPos + i
-		messages[i] = plannedMessage{slot: e.Slot, size: e.BodyLen, pos: pos}
+		messages[i] = plannedMessage{slot: e.Slot, key: record.HashKey(e.Key), size: e.BodyLen, pos: pos}
 		t, warnings, err := p.resolveTiming(e.Delay, e.HasDelay, e.TTL)
 		switch {
 		case err != nil:

@@ -87,6 +87,9 @@ type Deps struct {
 	Quota *quota.Service
 	// Payloads says whether the store deletes expired payload records by itself.
 	Payloads record.PayloadExpiry
+	// RefreshFormatLevel makes sends read the format level, as FormatGate.AllowsCached does, until it allows key hashes. Otherwise
+	// they rely on the level that other work of the process has read.
+	RefreshFormatLevel bool
 	// CommitInterval is the shortest time between two group commits of a topic while three or more requests overlap.
 	CommitInterval time.Duration
 	// TuneForDynamoDB is the field of system.Profile, which lists its effects.
@@ -210,6 +213,9 @@ func canMoveTo(ended, next *catalog.Map) bool {
 // produceTo makes one attempt on one topic: it checks the limits and the fencing token, begins the idempotency
 // protocol, writes the messages and finishes the protocol.
 func (s *Service) produceTo(ctx context.Context, topic *catalog.Map, req *request) (Result, error) {
+	if s.RefreshFormatLevel {
+		_, _ = s.Format.AllowsCached(ctx, record.FormatKeyHashes) // after an error, the refs have no key hashes
+	}
 	began := s.Clock.Millis()
 	params := planParams{nonce: s.IDs.Nonce(), created: began, times: topic.Topic.Config.Times()}
 	a := &attempt{Service: s, req: *req, topic: topic}
@@ -276,6 +282,9 @@ func (s *Service) produceTo(ctx context.Context, topic *catalog.Map, req *reques
 	}
 	return result, timeoutAsUnavailable(ctx, err)
 }
+
+// allowsKeyHashes reports whether refs may have key hashes, by the format level that the process has last read.
+func (s *Service) allowsKeyHashes() bool { return s.Format.Known() >= record.FormatKeyHashes }
 
 // write plans the request, stores the bodies and commits the messages. The returned plan has the result of each
 // message.

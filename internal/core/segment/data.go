@@ -121,6 +121,15 @@ func (l *Log) IsCached(ref *record.Ref) bool {
 	return ok
 }
 
+// HasIndex reports whether Index would find a batch's index in the cache.
+func (l *Log) HasIndex(ref *record.Ref) bool {
+	if ReadWhole(ref) {
+		return l.IsCached(ref)
+	}
+	_, ok := l.cache.bytes(cacheKey(ref, 'i'))
+	return ok
+}
+
 // Cached returns a ref's whole batch or payload if it is in the cache. The bytes must not be modified.
 func (l *Log) Cached(ref *record.Ref) ([]byte, bool) { return l.cache.bytes(cacheKey(ref, 'd')) }
 

@@ -348,6 +348,7 @@ func encodePiece(s *scannedRef, keep []bool, p piece, nonce [batch.NonceSize]byt
 			r.MaxExpires = max(expires, r.MaxExpires)
 		}
 		r.Bytes += int64(len(rec.Body))
+		r.SetKeyHash(record.HashKey(rec.Key))
 		rec.Body = slices.Clone(rec.Body) // the reader reuses its buffer
 		if err := enc.Add(&rec); err != nil {
 			return r, nil, err

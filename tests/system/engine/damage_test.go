@@ -192,13 +192,16 @@ func TestDamagedPageBlocksNoLaterMessage(t *testing.T) {
 			f := newDamageFixture(t, config)
 			f.send("orders", 100, 0)
 			key, segment := f.keys(meta.KindPage)[1], f.Topic("orders").Open[0].ID
+			page, _, err := meta.Fetch[*record.RefPage](t.Context(), f.Records, key) // its length depends on early rolls
+			f.Must(err)
+			lost := len(page.Refs)
 			f.damage(key)
-			f.wantDrained("orders", "billing", 68)
+			f.wantDrained("orders", "billing", 100-lost)
 			f.wantNamedInStatus(key)
-			if st, err := f.Backlog.Status(t.Context(), "orders", "billing"); err != nil || st.Unreadable != 32 {
-				t.Errorf("the status counts %d unreadable messages, want 32; error %v", st.Unreadable, err)
+			if st, err := f.Backlog.Status(t.Context(), "orders", "billing"); err != nil || int(st.Unreadable) != lost {
+				t.Errorf("the status counts %d unreadable messages, want %d; error %v", st.Unreadable, lost, err)
 			}
-			if got, want := f.repair(key).GaveUp, fmt.Sprintf("the messages %s-32 to %[1]s-63", segment); got != want {
+			if got, want := f.repair(key).GaveUp, fmt.Sprintf("the messages %s-%d to %[1]s-%[3]d", segment, page.First, page.Next()-1); got != want {
 				t.Errorf("the repair gave up %q, want %q", got, want)
 			}
 			f.Advance(time.Minute)

@@ -24,6 +24,7 @@ type binaryRecord interface {
 
 var (
 	errWrongKey          = errors.New("the key is invalid for this kind of record")
+	errKeyHash           = errors.New("only the ref of a single message can have a key hash")
 	errDistributionState = errors.New("the state of the distribution is unknown")
 )
 
@@ -44,6 +45,8 @@ const (
 	refHeaders
 	refTotal
 	refReference
+	refHasKeyHash // implies a count of 1, which is omitted, so that a message without a key takes no extra byte
+	refKeyHash
 	refKnownFlags = 1<<iota - 1
 )
 
@@ -51,6 +54,7 @@ func refFlags(r *Ref) (flags uint64) {
 	for i, present := range [...]bool{
 		r.Inline, r.Pos != 0, r.First != 0, r.Prefix != 0, r.CRC != 0, r.HasCRC, r.Visible != 0, r.DefaultTTL != 0, r.MinExpires != 0,
 		r.MaxExpires != 0, r.Slot != 0, r.Key != nil, r.Headers != nil, r.Total != 0, r.Reference != RefID{},
+		r.HasKeyHash, r.KeyHash != NoKey,
 	} {
 		if present {
 			flags |= 1 << i
@@ -90,7 +94,7 @@ func (c *coder) ref(r *Ref) {
 	c.raw(r.ID[:])
 	text(c, &r.Object)
 	number(c, &r.Len)
-	number(c, &r.Count)
+	c.countAndKeyHash(r, flags)
 	distance(c, &r.Created, 0)
 	number(c, &r.Bytes)
 	if flags&refPos != 0 {
@@ -136,6 +140,26 @@ func (c *coder) ref(r *Ref) {
 	}
 	if flags&refReference != 0 {
 		c.raw(r.Reference[:])
+	}
+}
+
+// countAndKeyHash codes the number of a ref's messages or, in its place, the key hash of its only message.
+func (c *coder) countAndKeyHash(r *Ref, flags uint64) {
+	if flags&refHasKeyHash == 0 {
+		number(c, &r.Count)
+	} else if c.reading {
+		r.Count, r.HasKeyHash = 1, true
+	}
+	if flags&refKeyHash != 0 {
+		var sum [8]byte
+		binary.BigEndian.PutUint64(sum[:], uint64(r.KeyHash))
+		c.raw(sum[:])
+		if c.reading {
+			r.KeyHash = KeyHash(binary.BigEndian.Uint64(sum[:]))
+		}
+	}
+	if !r.keyHashValid() {
+		c.fail(errKeyHash)
 	}
 }
 

@@ -41,6 +41,7 @@ func TestNoFieldIsLost(t *testing.T) {
 						r.Pending[i].Range.Lo, r.Pending[i].Range.Hi = 1, 3
 					}
 				}
+				limitKeyHashes(rng, rec)
 				item := meta.Item{Record: rec, Version: version}
 				data, err := record.Encode(nil, &item)
 				if err != nil {
@@ -59,6 +60,28 @@ func TestNoFieldIsLost(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// limitKeyHashes gives each ref of a record either a count or a key hash, because only the ref of one message has a hash.
+func limitKeyHashes(rng *rand.Rand, rec meta.Record) {
+	limit := func(r *record.Ref) {
+		if rng.IntN(2) == 0 {
+			r.Kind, r.Count = record.RefBatch, 1
+		}
+		r.SetKeyHash(r.KeyHash)
+	}
+	var refs []record.Ref
+	switch r := rec.(type) {
+	case *record.Head:
+		refs = r.Tail
+	case *record.RefPage:
+		refs = r.Refs
+	case *record.Delayed:
+		limit(&r.Ref)
+	}
+	for i := range refs {
+		limit(&refs[i])
 	}
 }
 

@@ -41,7 +41,7 @@ const (
 	FormatLatest = FormatDeletionGate
 )
 
-// The other features of levels 7 and 8.
+// The other features of levels 7, 8 and 10.
 const (
 	// FormatRosters allows the rosters of consumers.
 	FormatRosters FormatLevel = 7
@@ -62,6 +62,9 @@ const (
 
 	// FormatActivityIndex allows the activity index, which every writer then maintains.
 	FormatActivityIndex FormatLevel = 8
+
+	// FormatKeyHashes allows the key hash in the ref of a single message.
+	FormatKeyHashes FormatLevel = 10
 )
 
 // RaiseAdvice tells an operator how to reach the level.

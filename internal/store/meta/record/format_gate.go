@@ -20,6 +20,9 @@ const formatLevelMaxAge = 20 * time.Second
 // lose a raise, so a gate must not outlive the primary of its store.
 //
 // While the level's record is damaged, a write that would begin to use a format fails with KindCorrupt.
+//
+// The key hashes of refs are optional, so the gate omits them instead of refusing the write. Refs can therefore always be
+// copied: by a roll after the level's record was lost, or by a restore into storage with a lower level.
 type FormatGate struct {
 	meta.Store
 	// InitLevel, unless nil, may give a level to a store that has none, before a write is refused. OnDamaged, unless nil, is
@@ -97,7 +100,8 @@ func (g *FormatGate) ReadLevel(ctx context.Context) (FormatLevel, error) {
 
 // Apply implements meta.Store.
 func (g *FormatGate) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	if err := g.Check(ctx, op); err != nil {
+	op, err := g.admit(ctx, op)
+	if err != nil {
 		return meta.Result{}, err
 	}
 	return g.Store.Apply(ctx, op)
@@ -105,12 +109,34 @@ func (g *FormatGate) Apply(ctx context.Context, op meta.Op) (meta.Result, error)
 
 // Transact implements meta.Store.
 func (g *FormatGate) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	for _, op := range ops {
-		if err := g.Check(ctx, op); err != nil {
+	if g.Known() >= FormatLatest {
+		return g.Store.Transact(ctx, ops)
+	}
+	admitted := make([]meta.Op, len(ops))
+	for i, op := range ops {
+		var err error
+		if admitted[i], err = g.admit(ctx, op); err != nil {
 			return nil, err
 		}
 	}
-	return g.Store.Transact(ctx, ops)
+	return g.Store.Transact(ctx, admitted)
+}
+
+// admit returns op as it may be written, or the error with which the gate refuses it.
+func (g *FormatGate) admit(ctx context.Context, op meta.Op) (meta.Op, error) {
+	if g.Known() >= FormatKeyHashes {
+		return op, g.Check(ctx, op)
+	}
+	if plain := withoutKeyHashes(op); plain != nil {
+		allowed, err := g.AllowsCached(ctx, FormatKeyHashes)
+		if err != nil && !queue.Is(err, queue.KindCorrupt) {
+			return nil, err
+		}
+		if !allowed {
+			op = plain
+		}
+	}
+	return op, g.Check(ctx, op)
 }
 
 // Check returns the error with which the gate would refuse op. Work that has other effects before it writes calls it first.

@@ -65,6 +65,10 @@ type Ref struct {
 	Slot    queue.Slot `json:"slot,omitempty"`
 	Key     []byte     `json:"key,omitempty"`
 	Headers []byte     `json:"headers,omitempty"`
+	// KeyHash is valid if HasKeyHash is set, which only a RefBatch with one message may have (see SetKeyHash). It repeats
+	// what the batch's index says, so that a scan learns the key without a read. A ref is complete without it.
+	KeyHash    KeyHash `json:"key_hash,omitempty" format:"10"`
+	HasKeyHash bool    `json:"has_key_hash,omitempty" format:"10"`
 }
 
 // VisibleAt returns when the messages become visible.
