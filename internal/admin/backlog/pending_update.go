@@ -29,7 +29,6 @@ const maxOperatorConflicts = 100
 func (c *segmentChange) changeRecord(
 	ctx context.Context, cur *record.Cursor, wanted []record.OffsetRange,
 ) (absent []record.OffsetRange, latest *record.Cursor, _ error) {
-	before, wrote := cur, false
 	isLeaf := cur != nil && cur.Leaf != ""
 	limit := move.MaxMessages
 	var now queue.Millis
@@ -49,7 +48,7 @@ func (c *segmentChange) changeRecord(
 		switch {
 		case err == nil:
 			stale = stale && after == cur
-			cur, wrote, conflicts = after, wrote || after != cur, 0
+			cur, conflicts = after, 0
 			retry.Reset()
 		case conflict, errors.Is(err, move.ErrRelocated):
 			conflicts++
@@ -63,16 +62,12 @@ func (c *segmentChange) changeRecord(
 			limit = 1 // the messages' headers do not fit into one head together
 		default:
 			if queue.Is(err, queue.KindOutcomeUnknown) || queue.Is(err, queue.KindCanceled) {
-				c.uncertain, wrote, stale = append(c.uncertain, batch...), true, true
+				c.uncertain, stale = append(c.uncertain, batch...), true
 			}
 			if !queue.Retryable(err) || queue.Is(err, queue.KindCanceled) || !retry.Next(ctx) {
 				return nil, nil, err
 			}
 		}
-	}
-	// The update has already put the LeafDue that a chain with messages left needs.
-	if wrote && cur != nil && (!c.sub.TracksKeys() || cur.Due(c.sub) == 0) {
-		c.s.Cursors.SplitOrPrune(ctx, c.sub, before, cur)
 	}
 	return rangeset.Subtract(c.remaining(wanted), cursors.UnfinishedIn(cur)), cur, nil
 }
@@ -135,13 +130,14 @@ func (c *segmentChange) write(
 			return nil, cur, err
 		}
 	}
-	ops := c.updateOps(cur, batch)
+	st := cursors.Settlement{Update: c.update(cur, batch), Read: cur}
 	switch {
 	case c.req.DryRun:
 		after = cur
 	case len(msgs) > 0:
-		from := move.Source{Map: c.m, Subscription: c.sub, Segment: c.seg, Cursor: ops[0].Target(), View: c.view}
-		after, err = c.s.Mover.CommitDeadLetters(ctx, from, ops[0], msgs, ops[1:]...)
+		from := move.Source{Map: c.m, Subscription: c.sub, Segment: c.seg, Cursor: st.Update.Target(), View: c.view}
+		settled := c.s.Mover.SettleDeadLetters(ctx, from, st, msgs)
+		after, err = settled.After, settled.Err
 		if err == nil && cur != nil && cursors.MayHaveSplit(cur, after) {
 			// After a lost response, messages that have moved to a leaf look as if they were done.
 			c.uncertain = append(c.uncertain, batch...)
@@ -150,13 +146,10 @@ func (c *segmentChange) write(
 		if _, conflict := meta.AsConditionFailed(err); !conflict { // the condition on a deleted leaf also fails with NotFound
 			err = explainDeadLetterTopic(c.sub, err)
 		}
-	case len(ops) == 1:
-		after, err = cursors.After(c.s.Meta.Apply(ctx, ops[0]))
 	default:
-		var results []meta.Result
-		if results, err = c.s.Meta.Transact(ctx, ops); err == nil {
-			after, err = cursors.After(results[0], nil)
-		}
+		st.Commit = func(ops []meta.Op) (meta.Result, error) { return c.s.Cursors.WriteAtomically(ctx, ops) }
+		settled := c.s.Cursors.Settle(ctx, c.sub, st)
+		after, err = settled.After, settled.Err
 	}
 	if err == nil {
 		c.confirmed = rangeset.Union(append(c.confirmed, offsetsOf(batch)...))
@@ -190,20 +183,13 @@ func (c *segmentChange) selectDeadLetters(
 	return movable, msgs, nil
 }
 
-// updateOps returns the update of cur that applies the action to a batch. For a leaf it also returns a LeafDue, because
-// the messages, or the next ones of their key, are claimable now.
-func (c *segmentChange) updateOps(cur *record.Cursor, batch []pendingRange) []meta.Op {
+// update returns the update of cur that applies the action to a batch.
+func (c *segmentChange) update(cur *record.Cursor, batch []pendingRange) meta.Op {
 	now := c.s.Clock.Millis()
-	var ops []meta.Op
 	if batch[0].claim != nil {
-		ops = append(ops, c.claimedUpdate(cur, batch, now))
-	} else {
-		ops = append(ops, c.unclaimedUpdate(cur, batch, now))
+		return c.claimedUpdate(cur, batch, now)
 	}
-	if cur != nil && cur.Leaf != "" && (c.sub.TracksKeys() || !c.req.Action.Finishes()) {
-		ops = append(ops, c.s.Cursors.PutLeafDue(cur, now))
-	}
-	return ops
+	return c.unclaimedUpdate(cur, batch, now)
 }
 
 // claimedUpdate returns the update for messages of one claim.

@@ -151,13 +151,13 @@ func ackSet(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.Offse
 			u.Done = append(u.Done, w.done...)
 		}
 		u.Done = rangeset.Union(u.Done)
-		before, _, err := rs.writeSettle(ctx, u, 0)
+		before, _, err := rs.writeSettle(ctx, u)
 		s.reportContention(ctx, rs.m, rs.sub, 0, err)
 		if before != nil {
 			s.Finished(rs.sub, rangeset.CountOverlap(before.Claims[rs.claim].Parts, u.Done), 0)
 		}
 		for _, w := range waiters {
-			w.before, w.err = before, err
+			w.before, w.indexed, w.err = before, rs.indexed, err
 		}
 	})
 	if err != nil {
@@ -166,26 +166,22 @@ func ackSet(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.Offse
 	if waiter.err != nil {
 		return nil, nil, waiter.err
 	}
+	rs.indexed = waiter.indexed
 	return waiter.before, append(cursors.HeldBy(waiter.before, rs.claim), cursors.DoneIn(waiter.before)...), nil
 }
 
-// writeSettle writes an update of a claim, and returns the cursor record as it was before, or nil if there was none.
-// dueAt is when the update makes messages due, if that may be earlier than they were due before, and otherwise 0.
+// writeSettle writes an update of a claim, and returns the cursor record as it was before, or nil if there was none. It also
+// returns that record with an error, if the update has taken effect but the index of the leaves does not show it.
 //
 // If the response is lost, the update is sent again. That is safe: acks and extensions are idempotent, and a second
 // release finds nothing to release. unknown then reports that before may already show the effect of an earlier attempt.
-func (rs *receiptSet) writeSettle(
-	ctx context.Context, u record.AckUpdate, dueAt queue.Millis,
-) (before *record.Cursor, unknown bool, err error) {
+func (rs *receiptSet) writeSettle(ctx context.Context, u record.AckUpdate) (before *record.Cursor, unknown bool, err error) {
 	retry := cursors.NewRetry()
 	for range retry.Attempts(ctx) {
-		var res meta.Result
-		res, err = rs.applyWithLeafDue(ctx, u, dueAt)
-		if err == nil {
-			before, _ = res.Before.(*record.Cursor)
-			after, _ := res.Item.Record.(*record.Cursor)
-			rs.s.Cursors.SplitOrPrune(ctx, rs.sub, before, after)
-			return before, unknown, nil
+		settled := rs.settleOnce(ctx, cursors.Settlement{Update: u, Read: rs.leaf})
+		err = settled.Err
+		if settled.After != nil {
+			return settled.Before, unknown, err
 		}
 		if failed, ok := meta.AsConditionFailed(err); ok {
 			return cursors.Current(failed), unknown, nil
@@ -198,6 +194,13 @@ func (rs *receiptSet) writeSettle(
 	return nil, unknown, queue.Unsure(err, unknown)
 }
 
+// settleOnce makes one attempt at an update of the set's record.
+func (rs *receiptSet) settleOnce(ctx context.Context, st cursors.Settlement) cursors.Settled {
+	settled := rs.s.Cursors.Settle(ctx, rs.sub, st)
+	rs.indexed = settled.Err == nil
+	return settled
+}
+
 // claimLocation identifies a claim in one cursor record.
 type claimLocation struct {
 	record meta.Key
@@ -206,9 +209,10 @@ type claimLocation struct {
 
 // ackWaiter is one request's share of a coalesced ack: the offsets to acknowledge, and the result.
 type ackWaiter struct {
-	done   []record.OffsetRange
-	before *record.Cursor
-	err    error
+	done    []record.OffsetRange
+	before  *record.Cursor
+	indexed bool
+	err     error
 }
 
 // receiptSet is the receipts of one request that belong to one claim.
@@ -218,11 +222,12 @@ type receiptSet struct {
 	sub   *record.Subscription
 	seg   *record.Segment
 	claim queue.ClaimID
-	// leaf names the cursor record to update; empty for the first record. inLeaf is that leaf's part of the claim.
-	leaf   string
-	inLeaf record.Claim
-	// leafDue is when a leaf in a shard was due as it was read, and otherwise 0.
-	leafDue queue.Millis
+	// leaf is the record to update, as it was read. nil stands for the first record.
+	leaf *record.Cursor
+	// indexed is set once an update of that record has had its whole effect, so that its chain needs no repair.
+	indexed bool
+	// readOnly is set if the request only reads the claim.
+	readOnly bool
 
 	receipts []queue.Receipt
 	// positions are the indexes of the receipts in the request.
@@ -240,7 +245,11 @@ type receiptSet struct {
 
 // newUpdate returns an empty update of the set's claim.
 func (rs *receiptSet) newUpdate() record.AckUpdate {
-	return record.AckUpdate{Subscription: rs.sub.ID, Segment: rs.seg.ID, Leaf: rs.leaf, Claim: rs.claim, Wake: rs.wakeScope()}
+	u := record.AckUpdate{Subscription: rs.sub.ID, Segment: rs.seg.ID, Claim: rs.claim, Wake: rs.wakeScope()}
+	if rs.leaf != nil {
+		u.Leaf = rs.leaf.Leaf
+	}
+	return u
 }
 
 func (rs *receiptSet) wakeScope() record.WakeScope { return rs.sub.WakeScope(rs.m.Topic) }

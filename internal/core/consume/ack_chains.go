@@ -8,7 +8,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/longpoll"
 	"github.com/spillway-mq/spillway/internal/core/ratelimit"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -53,7 +52,7 @@ func ackInChains(ctx context.Context, sets []*receiptSet) []*receiptSet {
 	located := locateAcks(ctx, sets)
 	var plans []*plan
 	var planned []*chainAcks
-	var ops []meta.Op
+	var settlements []cursors.Settlement
 	for _, a := range located {
 		if a.cur == nil {
 			continue
@@ -61,25 +60,23 @@ func ackInChains(ctx context.Context, sets []*receiptSet) []*receiptSet {
 		p := rs.newAckPlan(a.cur)
 		p.planAcks([]*piggybackedAcks{&a.piggybackedAcks})
 		if p.hasChanges() {
-			plans, planned, ops = append(plans, p), append(planned, a), append(ops, p.update)
+			st := cursors.Settlement{Update: p.update, Read: a.cur, StartsChain: a.startsChain}
+			if key := a.chain.Number(); key != ratelimit.Total {
+				st.EmptyUntil = s.Rates.EmptyUntil(rs.sub, key, s.Clock.Millis())
+			}
+			plans, planned, settlements = append(plans, p), append(planned, a), append(settlements, st)
 		}
 	}
-	results, errs := s.Cursors.WriteAll(ctx, ops)
-	var updates []cursors.ChainUpdate
-	for i, a := range planned {
-		if errs[i] == nil && a.chain != "" {
-			updates = rs.appendChainUpdate(updates, a, results[i])
-		}
-	}
-	_, _ = s.Cursors.UpdateChains(ctx, rs.sub.ID, rs.seg.ID, updates) // after a failure, a later claim does the same work
+	results := s.Cursors.SettleAll(ctx, rs.sub, settlements)
 
 	acked, unconfirmed := make(map[int]bool), make(map[int]bool)
 	for i, a := range planned {
-		if errs[i] == nil {
+		err := results[i].Err
+		if results[i].After != nil {
 			plans[i].acceptAcks()
 		}
 		for j, pos := range a.positions {
-			acked[pos], unconfirmed[pos] = a.done[j], errs[i] == nil || queue.Is(errs[i], queue.KindOutcomeUnknown)
+			acked[pos], unconfirmed[pos] = a.done[j] && err == nil, err == nil || queue.Is(err, queue.KindOutcomeUnknown)
 		}
 	}
 	return slices.DeleteFunc(sets, func(rs *receiptSet) bool {
@@ -135,24 +132,4 @@ func locateAcks(ctx context.Context, sets []*receiptSet) []*chainAcks {
 		}
 	})
 	return all
-}
-
-// appendChainUpdate appends the maintenance that a chain needs after an ack in one of its leaves, if it needs any.
-func (rs *receiptSet) appendChainUpdate(updates []cursors.ChainUpdate, a *chainAcks, result meta.Result) []cursors.ChainUpdate {
-	before, _ := result.Before.(*record.Cursor)
-	after, _ := result.Item.Record.(*record.Cursor)
-	now := rs.s.Clock.Millis()
-	u := cursors.ChainUpdate{Chain: a.chain, DueAt: now}
-	switch due := after.Due(rs.sub); {
-	case due == 0:
-		u.Finished, u.MayBeEmpty = []*record.Cursor{after}, true
-	case rs.sub.OrderedByKey():
-		u.DueAt = max(now, due)
-	case a.startsChain && dueWithin(rs.sub, before, cursors.KeyWindow(rs.sub)) <= now:
-		return updates // the chain was waiting for its turn or for tokens, not for this ack, so its LeafDue is early enough
-	}
-	if key := a.chain.Number(); key != ratelimit.Total {
-		u.DueAt = max(u.DueAt, rs.s.Rates.EmptyUntil(rs.sub, key, now))
-	}
-	return append(updates, u)
 }

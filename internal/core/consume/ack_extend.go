@@ -2,7 +2,6 @@ package consume
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
@@ -34,12 +33,7 @@ func (s *Service) setExpiry(ctx context.Context, topic, subscription string, rec
 		u := rs.newUpdate()
 		u.Extend, u.Until = rs.ranges, until
 		u.ExtendedAt = s.Clock.Millis()
-		var dueAt queue.Millis
-		shortened := func(p record.Part) bool { return p.Expires > until }
-		if slices.ContainsFunc(rs.inLeaf.Parts, shortened) {
-			dueAt = until // the leaf becomes due earlier than it was
-		}
-		before, _, err := rs.writeSettle(ctx, u, dueAt)
+		before, _, err := rs.writeSettle(ctx, u)
 		// Reporting purged messages as lost tells the consumer to stop working on them.
 		return before, rs.notTruncated(cursors.HeldBy(before, rs.claim)), err
 	})
@@ -71,6 +65,7 @@ func (s *Service) Expiries(ctx context.Context, topic, subscription string, rece
 func (s *Service) readExpiries(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]queue.Millis, []error, error) {
 	expiries := make([]queue.Millis, len(receipts))
 	read := func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+		rs.readOnly = true
 		cur, err := s.Cursors.ReadWithRetry(ctx, rs.key())
 		if err != nil || cur == nil {
 			return nil, nil, err

@@ -50,13 +50,3 @@ func randomFraction(ids *queue.IDs) float64 {
 	nonce := ids.Nonce()
 	return float64(binary.BigEndian.Uint32(nonce[:])) / (1 << 32)
 }
-
-// firstDue returns when the first of the retries is due, or 0 if there is none.
-func firstDue(retries []record.Retry) (due queue.Millis) {
-	for i := range retries {
-		if i == 0 || retries[i].NotBefore < due {
-			due = retries[i].NotBefore
-		}
-	}
-	return due
-}

@@ -2,11 +2,11 @@ package consume
 
 import (
 	"context"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/longpoll"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -28,6 +28,7 @@ func (rs *receiptSet) settleInLeaves(
 	settledInFirst = rangeset.Union(settledInFirst)
 	settled := append(rangeset.Subtract(settledInFirst, belowEnd), rangeset.Intersect(settledInFirst, heldInFirst)...)
 	pending := rangeset.Subtract(rangeset.Intersect(rs.ranges, belowEnd), heldInFirst)
+	var unindexed []record.Chain
 	for conflicts := 0; len(pending) > 0; found = nil {
 		if conflicts == cursors.MaxAttempts { // the claim may still hold the pending messages, so it must not be reported as lost
 			return before, settled, &queue.Error{
@@ -42,6 +43,13 @@ func (rs *receiptSet) settleInLeaves(
 			}
 		}
 		if leaf == nil { // the messages are done, and the first record's result applies to them
+			if rs.sub.TracksKeys() {
+				chain, err := rs.s.Cursors.ChainAt(ctx, rs.cursor(), pending[0].Lo)
+				if err != nil {
+					return before, settled, err
+				}
+				unindexed = append(unindexed, chain)
+			}
 			needsBarrier = firstApplied // if the write below still follows, it waits for the standby itself
 			if !firstApplied {
 				firstApplied = true
@@ -55,14 +63,14 @@ func (rs *receiptSet) settleInLeaves(
 			continue
 		}
 		part := *rs
-		part.leaf, part.inLeaf, part.ranges = leaf.Leaf, leaf.Claims[rs.claim], rangeset.Intersect(pending, covered)
-		if leaf.Shard() != "" {
-			part.leafDue = cursors.RedeliveriesDue(rs.sub, leaf)
-		}
+		part.leaf, part.indexed, part.ranges = leaf, false, rangeset.Intersect(pending, covered)
 		leafBefore, settledInLeaf, err := f(ctx, &part)
-		rs.released = part.released
+		rs.released, rs.readOnly = part.released, part.readOnly
 		if err != nil {
 			return before, settled, err
+		}
+		if !part.indexed && leaf.Chain() != "" {
+			unindexed = append(unindexed, leaf.Chain())
 		}
 		if cursors.MayHaveSplit(leaf, leafBefore) {
 			// The result is valid for the messages that the leaf has kept, and f may have changed those. The others have
@@ -79,6 +87,9 @@ func (rs *receiptSet) settleInLeaves(
 		}
 		settled = append(settled, rangeset.Intersect(rangeset.Union(settledInLeaf), covered)...)
 		pending = rangeset.Subtract(pending, covered)
+	}
+	if err := rs.repairChains(ctx, unindexed); err != nil {
+		return before, settled, err
 	}
 	if needsBarrier {
 		return before, settled, barrier.Wait(ctx)
@@ -104,27 +115,14 @@ func (rs *receiptSet) cursor() cursors.LeafSearch {
 	return cursors.LeafSearch{Map: rs.m, Subscription: rs.sub, Segment: rs.seg, Claim: rs.claim}
 }
 
-// applyWithLeafDue writes an update of the set's cursor record. If that is a leaf and at is not 0, the same transaction
-// marks the leaf as due at that time.
-func (rs *receiptSet) applyWithLeafDue(ctx context.Context, u meta.Op, at queue.Millis) (meta.Result, error) {
-	if at == 0 || rs.leaf == "" {
-		return rs.s.Meta.Apply(ctx, u)
+// repairChains maintains the chains of messages that this request has not changed, because they were settled already. The attempt
+// that settled them may have failed or stopped before it made their keys due.
+func (rs *receiptSet) repairChains(ctx context.Context, chains []record.Chain) error {
+	if len(chains) == 0 || rs.readOnly {
+		return nil
 	}
-	leaf := &record.Cursor{Subscription: rs.sub.ID, Segment: rs.seg.ID, Leaf: rs.leaf}
-	if rs.leafDue != 0 && rs.leafDue <= at {
-		// The leaf's entry is early enough, unless a claim has just taken what was due. All shards share the index's write units.
-		rs.leafDue = 0 // a further attempt could not tell
-		res, err := rs.s.Meta.Apply(ctx, u)
-		before, _ := res.Before.(*record.Cursor)
-		if queue.Is(err, queue.KindOutcomeUnknown) || err == nil && cursors.RedeliveriesDue(rs.sub, before) > at {
-			// After a failure, the messages come back when their claim would have expired.
-			_, _ = rs.s.Meta.Apply(ctx, rs.s.Cursors.PutLeafDue(leaf, at))
-		}
-		return res, err
-	}
-	results, err := rs.s.Meta.Transact(ctx, []meta.Op{u, rs.s.Cursors.PutLeafDue(leaf, at)})
-	if err != nil {
-		return meta.Result{}, err
-	}
-	return results[0], nil
+	slices.Sort(chains)
+	err := rs.s.Cursors.RepairChains(ctx, rs.sub, rs.seg.ID, slices.Compact(chains))
+	rs.s.Hub.Signal(rs.m.ID()) // only updates of cursor records signal by themselves
+	return err
 }

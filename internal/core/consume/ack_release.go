@@ -86,11 +86,11 @@ func (rs *receiptSet) releaseForRetry(
 	retry, held := rs.retryFor(cur.Claims[rs.claim], opts), cursors.HeldBy(cur, rs.claim)
 	update := rs.newUpdate()
 	update.Release = rs.withJitter(retry, opts, maxJitterDelays)
-	before, unknown, err := rs.writeSettle(ctx, update, max(firstDue(update.Release), 1))
+	before, unknown, err := rs.writeSettle(ctx, update)
 	if !unknown && queue.Is(err, queue.KindTooLarge) && (retry.Reason != "" || len(update.Release) > len(rs.ranges)) {
 		retry.Reason = "" // the reason or the separate delays do not fit into the record, and the release matters more
 		update.Release = rs.withJitter(retry, opts, 1)
-		before, unknown, err = rs.writeSettle(ctx, update, max(firstDue(update.Release), 1))
+		before, unknown, err = rs.writeSettle(ctx, update)
 	}
 	if err != nil {
 		return cur, nil, err
@@ -184,12 +184,21 @@ func (rs *receiptSet) releaseToDeadLetter(
 		}
 		return u, msgs, nil
 	}
-	after, err := rs.s.deadLetter(ctx, from, cur, plan, func() { rs.released = append(rs.released, u.Done...) })
+	commit := func(cur *record.Cursor, markDone meta.Op, msgs []move.Message) (*record.Cursor, error) {
+		var settled cursors.Settled
+		if st := (cursors.Settlement{Update: markDone, Read: cur}); len(msgs) == 0 {
+			settled = rs.s.Cursors.Settle(ctx, rs.sub, st)
+		} else {
+			settled = rs.s.Mover.SettleDeadLetters(ctx, from, st, msgs)
+		}
+		if settled.Err == nil {
+			rs.released, rs.indexed = append(rs.released, u.Done...), true
+		}
+		return settled.After, settled.Err
+	}
+	after, err := rs.s.deadLetter(from, cur, plan, commit)
 	if err != nil {
 		return cur, nil, err
-	}
-	if rs.sub.TracksKeys() {
-		rs.s.Cursors.SplitOrPrune(ctx, rs.sub, cur, after) // otherwise the key would wait until the claim's expiry time
 	}
 	return newerIfSplit(cur, after), rangeset.Intersect(cursors.HeldBy(cur, rs.claim), cursors.DoneIn(after)), nil
 }

@@ -15,7 +15,7 @@ import (
 type Undelivered struct{ Dropped, DeadLettered, Duplicates int }
 
 // AckInTransaction acknowledges receipts of one claim atomically with the caller's writes. transact must write ack as
-// the first op of one transaction, and return the results. It may be called several times, but at most one of all
+// the first ops of one transaction, and return the results. It may be called several times, but at most one of all
 // transactions that acknowledge a message takes effect, because ack fails unless the claim holds all of its messages.
 //
 // It also succeeds if the messages are done already. In a leaf, however, an ack whose response was lost can fail with CodeClaimLost.
@@ -26,7 +26,7 @@ type Undelivered struct{ Dropped, DeadLettered, Duplicates int }
 //   - Those of transact. After OutcomeUnknown it is safe to repeat the call, or to release the messages.
 func (s *TriggerService) AckInTransaction(
 	ctx context.Context, m *catalog.Map, sub *record.Subscription, receipts []queue.Receipt, undelivered Undelivered,
-	transact func(ack meta.Op) ([]meta.Result, error),
+	transact func(ack []meta.Op) ([]meta.Result, error),
 ) error {
 	sets, _, err := s.receiptSets(ctx, m, sub, receipts)
 	if err != nil {
@@ -36,13 +36,21 @@ func (s *TriggerService) AckInTransaction(
 		return claimLost(&receipts[0])
 	}
 	rs := sets[0]
+	commit := func(ops []meta.Op) (meta.Result, error) {
+		results, err := transact(ops)
+		if err != nil {
+			return meta.Result{}, err
+		}
+		return results[0], nil
+	}
 	for range cursors.MaxAttempts {
 		ack := rs.newUpdate()
 		ack.Done, ack.All = rs.ranges, true
-		results, err := transact(ack)
-		if err == nil {
-			rs.onAcked(ctx, results[0], undelivered)
-			return nil
+		settled := rs.settleOnce(ctx, cursors.Settlement{Update: ack, Read: rs.leaf, Commit: commit})
+		err := settled.Err
+		if settled.After != nil {
+			rs.onAcked(undelivered)
+			return err
 		}
 		failed, ok := meta.AsConditionFailed(err)
 		if ackFailed := ok && failed.Index == 0; !ackFailed && !queue.Is(err, queue.KindOutcomeUnknown) {
@@ -55,10 +63,7 @@ func (s *TriggerService) AckInTransaction(
 	return &queue.Error{Op: "settle claim", Subject: string(rs.seg.ID), Kind: queue.KindOutcomeUnknown, Message: "the store did not confirm the write"}
 }
 
-func (rs *receiptSet) onAcked(ctx context.Context, result meta.Result, undelivered Undelivered) {
-	before, _ := result.Before.(*record.Cursor)
-	after, _ := result.Item.Record.(*record.Cursor)
-	rs.s.Cursors.SplitOrPrune(ctx, rs.sub, before, after)
+func (rs *receiptSet) onAcked(undelivered Undelivered) {
 	acked := 0
 	for _, r := range rs.ranges {
 		acked += r.Len()
@@ -85,7 +90,7 @@ func (rs *receiptSet) locateClaim(ctx context.Context) (done bool, _ error) {
 	case cur == nil:
 		return false, claimLost(&rs.receipts[0])
 	case len(rangeset.Subtract(rs.ranges, rangeset.Union(cursors.HeldBy(cur, rs.claim)))) == 0:
-		rs.leaf = cur.Leaf
+		rs.leaf = cur
 		return false, nil
 	case cur.Claims[rs.claim].Holds(first):
 		return false, &queue.Error{Op: "settle claim", Subject: string(rs.seg.ID), Kind: queue.KindTooLarge, Message: "the claim has been split"}

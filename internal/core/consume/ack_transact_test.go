@@ -19,7 +19,7 @@ import (
 func (f *cursorFixture) ackInTransaction(s *consume.Service, ms []consumetest.Received, undelivered consume.Undelivered) error {
 	ctx := f.T.Context()
 	return consume.NewTriggerService(s, f.Registry, true).AckInTransaction(ctx, f.m, f.sub, consumetest.Receipts(ms), undelivered,
-		func(ack meta.Op) ([]meta.Result, error) { return s.Meta.Transact(ctx, []meta.Op{ack}) })
+		func(ack []meta.Op) ([]meta.Result, error) { return s.Meta.Transact(ctx, ack) })
 }
 
 func TestAckInTransactionInEachLayout(t *testing.T) {
@@ -104,8 +104,8 @@ func TestAckInTransactionIsAllOrNothing(t *testing.T) {
 func TestAckInTransactionReturnsTheCallersFailedCondition(t *testing.T) {
 	f := layout{}.build(t)
 	s := consume.NewTriggerService(f.Service, f.Registry, true)
-	err := s.AckInTransaction(t.Context(), f.m, f.sub, consumetest.Receipts(f.held), consume.Undelivered{}, func(ack meta.Op) ([]meta.Result, error) {
-		return f.Meta.Transact(t.Context(), []meta.Op{ack, f.putMark(1, true)})
+	err := s.AckInTransaction(t.Context(), f.m, f.sub, consumetest.Receipts(f.held), consume.Undelivered{}, func(ack []meta.Op) ([]meta.Result, error) {
+		return f.Meta.Transact(t.Context(), append(ack, f.putMark(1, true)))
 	})
 	if conflict, ok := meta.AsConditionFailed(err); !ok || conflict.Index != 1 {
 		t.Errorf("got %v, want the failed condition of the second op", err)

@@ -168,7 +168,7 @@ func (b *chainBatch) claimAlongChain(ctx context.Context, v *chainVisit, leaf *r
 			leaf = r.cur
 		}
 		if n := cursors.WindowShare(g.sub, leaf); n > 0 {
-			leafDue := dueWithin(g.sub, leaf, window-ahead)
+			leafDue := cursors.DueWithin(g.sub, leaf, window-ahead)
 			dueAt, ahead = min(cmp.Or(dueAt, leafDue), leafDue), ahead+n
 		} else if leaf != nil {
 			v.Finished = append(v.Finished, leaf)
@@ -181,21 +181,6 @@ func (b *chainBatch) claimAlongChain(ctx context.Context, v *chainVisit, leaf *r
 		}
 	}
 	return dueAt, nil
-}
-
-// dueWithin returns when a key's leaf is due, ignoring the retries after its first n unfinished messages, which are
-// blocked.
-func dueWithin(sub *record.Subscription, leaf *record.Cursor, n int) queue.Millis {
-	unblocked := *leaf
-	for _, r := range cursors.UnfinishedIn(leaf) {
-		if r.Len() >= n {
-			end := r.Lo + queue.Offset(n)
-			unblocked.Retries = slices.DeleteFunc(slices.Clone(leaf.Retries), func(retry record.Retry) bool { return retry.Lo >= end })
-			break
-		}
-		n -= r.Len()
-	}
-	return unblocked.Due(sub)
 }
 
 // stage is claimRecord for a leaf whose update joins the batch. Its result has the leaf as that update will leave it.
@@ -281,7 +266,7 @@ func (b *chainBatch) writeClaims(ctx context.Context) error {
 		g.wrote = true
 		var done []record.OffsetRange
 		for i, p := range b.staged {
-			p.acceptAcks()
+			g.acceptAcks(p.plan)
 			done = append(done, p.update.Done...)
 			var stored *record.Cursor
 			if results != nil {
@@ -349,6 +334,9 @@ func (b *chainBatch) updateIndex(ctx context.Context, updates []cursors.ChainUpd
 	ops, err := s.Cursors.UpdateChains(ctx, b.g.sub.ID, turn.seg.ID, updates)
 	if err != nil {
 		return err
+	}
+	for _, u := range updates {
+		delete(b.g.unindexedAcks, u.Chain)
 	}
 	deletes := len(ops)
 	if b.maxLeaves > 0 && !s.TuneForDynamoDB && turn.leafClaims > 0 && deletes%meta.MaxTransactOps != 0 {

@@ -84,6 +84,7 @@ func claimTogether(ctx context.Context, waiters []*claimWaiter, acks []*piggybac
 		err = g.claimWithinRate(ctx, turn)
 	}
 
+	g.reopenUnindexedAcks()
 	err = cmp.Or(err, g.err)
 	g.s.reportContention(ctx, g.m, g.sub, g.conflicts, err)
 	g.reportTo(waiters, turn, err)

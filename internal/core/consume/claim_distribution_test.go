@@ -182,7 +182,7 @@ func TestStoreCallsInADistribution(t *testing.T) {
 					got = b.ClaimWith(consume.ClaimRequest{Topic: "a", MaxMessages: 2, Ack: consumetest.Receipts(got)})
 				})
 				b.WantOps("ack", "query cursor 1, settle 1", func() { b.Ack("a", got[:1]) })
-				b.WantOps("release", "get cursor 1, query cursor 1, settle 1", func() { b.Release("a", got[1:], consumetest.FailFor(time.Second, "")) })
+				b.WantOps("release", "get cursor 1, query cursor 1, take 1", func() { b.Release("a", got[1:], consumetest.FailFor(time.Second, "")) })
 			})
 		})
 	}

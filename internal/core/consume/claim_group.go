@@ -32,6 +32,9 @@ type claimGroup struct {
 	members []*claimPass // in order of arrival
 	// acks are the receipts that the group acknowledges in its updates.
 	acks []*piggybackedAcks
+	// unindexedAcks are the done flags of the receipts that were acknowledged in a chain which has not got its new LeafDue yet.
+	// acceptAcks adds to it, and chainBatch.updateIndex removes from it.
+	unindexedAcks map[record.Chain][]*bool
 
 	// firstRequest is the request that arrived first. It decides whether the group claims in FIFO order.
 	firstRequest *claimRequest
@@ -236,7 +239,7 @@ func (g *claimGroup) accept(p *plan, written *record.Cursor) {
 	r.countedClaims += p.countDistributed()
 	r.scanTruncated = g.sub.TracksKeys() && p.scanTruncated // claimRecords repeats the scan; see scansAgain
 	g.acceptClaims(p)
-	p.acceptAcks()
+	g.acceptAcks(p)
 }
 
 // acceptClaims adds a plan's claims to the responses, and charges them to the budgets.

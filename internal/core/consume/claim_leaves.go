@@ -247,7 +247,8 @@ func (g *claimGroup) dueLeavesIn(items []meta.Item) (due []*dueLeaf, sawFuture b
 
 // claimDueLeaf claims from a leaf. If nothing in it is due afterwards, it deletes the LeafDue records that led there.
 func (g *claimGroup) claimDueLeaf(ctx context.Context, turn *segmentTurn, d *dueLeaf, b *chainBatch) error {
-	if d.chain() != "" && (cursors.RoundRobin(g.sub) || g.openedEarly(turn.seg)) { // claimChain also checks the ancestors
+	// claimChain also checks the ancestors, and indexes what piggybacked acks unblock.
+	if d.chain() != "" && (cursors.RoundRobin(g.sub) || g.openedEarly(turn.seg) || d.leaf != nil && g.hasAcksFor(d.leaf)) {
 		return b.claimChain(ctx, d)
 	}
 	if err := b.writeClaims(ctx); err != nil { // otherwise this leaf's update would take the tokens of the staged claims
@@ -423,11 +424,11 @@ func (g *claimGroup) pruneLeafIndex(ctx context.Context, turn *segmentTurn, notD
 		}
 		return nil
 	}
-	// Claims that wait for the segment to be drained should not have to wait for the LeafDue records of deleted leaves.
+	// Claims that wait for the segment to be drained should not have to wait for the LeafDue records of finished leaves.
 	if h := turn.view.Head; h == nil || !h.Sealed || turn.first.Committed < h.Next {
 		return nil
 	}
-	if leaf, err := s.Cursors.QueryLeafIn(ctx, turn.first.Leaves, record.AllLeaves(turn.first.Subscription, turn.first.Segment)); err != nil || leaf != nil {
+	if noneLeft, err := s.Cursors.PruneFinishedLeaves(ctx, g.sub, turn.first); !noneLeft {
 		return err
 	}
 	if _, err := s.deleteLeafDues(ctx, notDue); err != nil {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/longpoll"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
@@ -201,7 +202,7 @@ func (a *pacer) writeAcks(ctx context.Context, id cursorID, rs *receiptSet, acks
 	if !p.hasChanges() {
 		return
 	}
-	if _, err := a.p.Meta.Apply(ctx, p.update); err == nil {
+	if settled := a.p.Cursors.Settle(ctx, rs.sub, cursors.Settlement{Update: p.update, Read: cur}); settled.Err == nil {
 		p.acceptAcks()
 	}
 }

@@ -87,6 +87,27 @@ func (p *plan) acceptAcks() {
 	}
 }
 
+// acceptAcks is plan.acceptAcks for a plan of the group, whose record may be a leaf.
+func (g *claimGroup) acceptAcks(p *plan) {
+	p.acceptAcks()
+	if chain := p.cur.Chain(); chain != "" && len(p.acked) > 0 {
+		if g.unindexedAcks == nil {
+			g.unindexedAcks = make(map[record.Chain][]*bool)
+		}
+		g.unindexedAcks[chain] = append(g.unindexedAcks[chain], p.acked...)
+	}
+}
+
+// reopenUnindexedAcks leaves receipts to an ordinary ack if the group has acknowledged them, but has failed to make their chains
+// due. That ack repairs the chains, or reports the failure.
+func (g *claimGroup) reopenUnindexedAcks() {
+	for _, flags := range g.unindexedAcks {
+		for _, done := range flags {
+			*done = false
+		}
+	}
+}
+
 // finishAcks sends an ordinary ack for the receipts that the claim's updates did not cover, because the claim did not
 // update their record or the record does not hold them. It sets p.acked, and reports whether there were such receipts.
 func (p *longPoll) finishAcks(ctx context.Context) bool {

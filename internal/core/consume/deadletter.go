@@ -33,14 +33,19 @@ func (g *claimGroup) deadLetterExhausted(ctx context.Context, a *recordAttempt, 
 	}
 	from := move.Source{Map: g.m, Subscription: g.sub, Segment: a.seg, Cursor: cur.Key(), View: a.view}
 	moves := 0
-	cur, err := g.s.deadLetter(ctx, from, cur, func(cur *record.Cursor, limit int) (meta.Op, []move.Message, error) {
+	cur, err := g.s.deadLetter(from, cur, func(cur *record.Cursor, limit int) (meta.Op, []move.Message, error) {
 		moves++
 		if moves > maxMovesPerClaim {
 			g.incomplete = true
 			return nil, nil, nil
 		}
 		return planExhausted(ctx, from, cur, g.now, limit)
-	}, nil)
+	}, func(_ *record.Cursor, markDone meta.Op, msgs []move.Message) (*record.Cursor, error) {
+		if len(msgs) == 0 {
+			return g.s.commitWithoutMove(ctx, from, markDone)
+		}
+		return g.s.Mover.CommitDeadLetters(ctx, from, markDone, msgs)
+	})
 	if queue.Is(err, queue.KindNotFound) || queue.Is(err, queue.KindSealed) || queue.Is(err, queue.KindTooLarge) {
 		return g.s.postponeExhausted(ctx, from, cur, g.now, err)
 	}
@@ -120,10 +125,10 @@ func (s *Service) postponeExhausted(
 
 // deadLetter moves messages to the dead-letter topic, one transaction at a time, and returns the latest known state of
 // their cursor record. For each transaction, next returns at most limit messages and the op that marks them as done, or
-// a nil op if there are no more. committed, unless nil, is called after each transaction that succeeded.
+// a nil op if there are no more. commit writes them, and returns the record afterwards.
 func (s *Service) deadLetter(
-	ctx context.Context, from move.Source, cur *record.Cursor, next func(cur *record.Cursor, limit int) (meta.Op, []move.Message, error),
-	committed func(),
+	from move.Source, cur *record.Cursor, next func(cur *record.Cursor, limit int) (meta.Op, []move.Message, error),
+	commit func(cur *record.Cursor, markDone meta.Op, msgs []move.Message) (*record.Cursor, error),
 ) (*record.Cursor, error) {
 	limit := move.MaxMessages
 	for conflicts := 0; conflicts < cursors.MaxAttempts; {
@@ -131,20 +136,12 @@ func (s *Service) deadLetter(
 		if err != nil || markDone == nil {
 			return cur, err
 		}
-		var after *record.Cursor
-		if len(msgs) == 0 {
-			after, err = s.commitWithoutMove(ctx, from, markDone)
-		} else {
-			after, err = s.Mover.CommitDeadLetters(ctx, from, markDone, msgs)
-		}
+		after, err := commit(cur, markDone, msgs)
 		failed, conditionFailed := meta.AsConditionFailed(err)
 		switch {
 		case err == nil:
 			cur = after
 			s.Mover.ReportDeadLetters(from.Subscription, len(msgs))
-			if committed != nil {
-				committed()
-			}
 		case errors.Is(err, move.ErrRelocated):
 			conflicts++
 		case conditionFailed:

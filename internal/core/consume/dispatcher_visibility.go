@@ -99,23 +99,10 @@ func (rs *receiptSet) swapClaim(
 // writeIfUnchanged writes the extensions and releases of u as a ClaimUpdate, whose condition fails unless the claim is
 // still as in cur. It returns the record afterwards.
 func (rs *receiptSet) writeIfUnchanged(ctx context.Context, cur *record.Cursor, u record.AckUpdate) (*record.Cursor, error) {
-	_, res, err := u.Change(&meta.Item{Record: cur})
-	planned, err := cursors.After(res, err)
+	swap, err := cursors.CombineUpdates(cur, []record.AckUpdate{u})
 	if err != nil {
 		return nil, err
 	}
-	swap := cursors.EmptyUpdate(cur)
-	swap.Drop, swap.AddRetries, swap.Wake = []record.Claim{cur.Claims[rs.claim]}, u.Release, u.Wake
-	if rest, ok := planned.Claims[rs.claim]; ok {
-		swap.Add = []record.Claim{rest}
-	}
-	var dueAt queue.Millis
-	for _, r := range u.Release {
-		if dueAt == 0 || r.NotBefore < dueAt {
-			dueAt = r.NotBefore
-		}
-	}
-	after, err := cursors.After(rs.applyWithLeafDue(ctx, swap, dueAt))
-	rs.s.Cursors.SplitOrPrune(ctx, rs.sub, cur, after)
-	return after, err
+	settled := rs.settleOnce(ctx, cursors.Settlement{Update: swap, Read: cur})
+	return settled.After, settled.Err
 }

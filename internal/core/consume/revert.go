@@ -223,7 +223,7 @@ func (r *claimRevert) release(ctx context.Context, s *Service, m *catalog.Map, s
 	_, held, err := rs.settleSet(ctx, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
 		u := rs.newUpdate()
 		u.Release = r.retries
-		before, _, err := rs.writeSettle(ctx, u, 1) // the retries may be due at once
+		before, _, err := rs.writeSettle(ctx, u)
 		return before, cursors.HeldBy(before, rs.claim), err
 	})
 	return len(held) > 0, err

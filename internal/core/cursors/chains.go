@@ -51,7 +51,7 @@ func (s *Store) UpdateChains(
 	}
 	for _, u := range updates {
 		for _, leaf := range u.Finished {
-			ops = append(ops, meta.Delete{Key: leaf.Key(), Kind: meta.KindCursor})
+			ops = append(ops, deleteLeaf(leaf))
 		}
 		if u.MayBeEmpty {
 			mayBeEmpty = append(mayBeEmpty, u)
@@ -115,54 +115,17 @@ func (s *Store) readMarks(
 	return marks, hasLeaves, cmp.Or(errs...)
 }
 
-// maxSharedConflicts is how many failed conditions WriteAll removes from a transaction before it writes the ops separately.
-// More suggest that another process has done the same work, and each would cost another attempt.
-const maxSharedConflicts = 3
-
-// WriteAll writes independent ops on distinct records, and returns a result or an error for each. The ops share transactions, unless
-// Deps.TuneForDynamoDB is set. A failed condition affects only its own op.
-func (s *Store) WriteAll(ctx context.Context, ops []meta.Op) ([]meta.Result, []error) {
-	results, errs := make([]meta.Result, len(ops)), make([]error, len(ops))
-	for lo := 0; lo < len(ops); lo += meta.MaxTransactOps {
-		hi := min(lo+meta.MaxTransactOps, len(ops))
-		s.writeTogether(ctx, ops[lo:hi], results[lo:hi], errs[lo:hi])
-	}
-	return results, errs
-}
-
-func (s *Store) writeTogether(ctx context.Context, ops []meta.Op, results []meta.Result, errs []error) {
-	pending := make([]int, len(ops))
-	for i := range pending {
-		pending[i] = i
-	}
-	for conflicts := 0; !s.TuneForDynamoDB && len(pending) > 1 && conflicts < maxSharedConflicts; conflicts++ {
-		shared := make([]meta.Op, len(pending))
-		for i, op := range pending {
-			shared[i] = ops[op]
+// DueWithin returns when a key's leaf is due, ignoring the retries after its first n unfinished messages, which are
+// blocked.
+func DueWithin(sub *record.Subscription, leaf *record.Cursor, n int) queue.Millis {
+	unblocked := *leaf
+	for _, r := range UnfinishedIn(leaf) {
+		if r.Len() >= n {
+			end := r.Lo + queue.Offset(n)
+			unblocked.Retries = slices.DeleteFunc(slices.Clone(leaf.Retries), func(retry record.Retry) bool { return retry.Lo >= end })
+			break
 		}
-		written, err := s.Meta.Transact(ctx, shared)
-		failed, conflict := meta.AsConditionFailed(err)
-		if !conflict {
-			for i, op := range pending {
-				errs[op] = err
-				if err == nil {
-					results[op] = written[i]
-				}
-			}
-			return
-		}
-		errs[pending[failed.Index]] = err
-		pending = slices.Delete(pending, failed.Index, failed.Index+1)
+		n -= r.Len()
 	}
-	parallel.For(len(pending), func(i int) { results[pending[i]], errs[pending[i]] = s.Meta.Apply(ctx, ops[pending[i]]) })
-}
-
-// FirstFailure returns the first error that is not a failed condition.
-func FirstFailure(errs []error) error {
-	for _, err := range errs {
-		if _, conflict := meta.AsConditionFailed(err); err != nil && !conflict {
-			return err
-		}
-	}
-	return nil
+	return unblocked.Due(sub)
 }

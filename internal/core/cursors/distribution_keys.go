@@ -136,6 +136,8 @@ func (s *Store) moveToChains(ctx context.Context, sub *record.Subscription, leaf
 	}
 	update, leaves := leaf.SplitKeys(moved, keyedSizeFactor*s.MaxCursorBytes)
 	after, _ := s.writeSplit(ctx, sub, leaf, update, leaves, nil)
-	s.SplitOrPrune(ctx, sub, leaf, after)
+	if after.Due(sub) == 0 {
+		_, _ = s.Meta.Apply(ctx, deleteLeaf(after)) // see maintain for why this may fail
+	}
 	return after
 }

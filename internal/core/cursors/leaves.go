@@ -13,28 +13,9 @@ import (
 // This file indexes and deletes a cursor's leaves (docs/internals/cursors.md#leaves).
 //
 // Claims find leaves through LeafDue records, an index by time. The invariant is that every leaf with unfinished
-// messages, or every chain of one key's leaves, has a LeafDue no later than the time when it has something to claim. A
-// release or extension that makes messages due earlier puts a LeafDue in the same transaction. A claim puts the next
-// LeafDue before it deletes those that led it to the leaf.
-
-// SplitOrPrune maintains a record after an update has settled messages in it. It deletes a leaf whose messages are all
-// done, schedules the next turn of a key's chain, and splits a record that has grown too large. Failures are ignored,
-// because a later claim does the same work.
-func (s *Store) SplitOrPrune(ctx context.Context, sub *record.Subscription, before, after *record.Cursor) {
-	switch {
-	case before == nil || after == nil:
-	case after.Leaf != "" && after.Due(sub) == 0:
-		if last, err := s.PruneLeaf(ctx, after.Subscription, after.Segment, after.Chain(), after); err == nil && !last {
-			_, _ = s.Meta.Apply(ctx, s.PutLeafDue(after, s.nextTurn(sub, 1))) // the key's next messages are claimable now
-		}
-	case after.Chain() != "":
-		_, _ = s.Meta.Apply(ctx, s.PutLeafDue(after, s.nextTurn(sub, after.Due(sub))))
-	case after.Leaf == "" && sub.TracksKeys(): // only claims split such a first record
-	case after.EstimatedSize()/s.MaxCursorBytes > max(1, before.EstimatedSize()/s.MaxCursorBytes):
-		// Many requests see a large record, but only the one that took it past a multiple of the limit splits it.
-		s.SplitByOffset(ctx, sub, after)
-	}
-}
+// messages, or every chain of one key's leaves, has a LeafDue no later than the time when it has something to claim. Settle
+// puts a LeafDue for an update that makes messages due earlier. A claim puts the next LeafDue before it deletes those that
+// led it to the leaf.
 
 // ChainNumber returns the number of a message's chain, which is the hash of its key. A message without a key waits for
 // no other, so it has a chain of its own, numbered by its offset.
@@ -53,8 +34,7 @@ func (s *Store) PruneLeaf(
 	ctx context.Context, sub queue.SubscriptionID, seg queue.SegmentID, chain record.Chain, leaf *record.Cursor,
 ) (last bool, err error) {
 	if leaf != nil {
-		// This needs no condition, because nothing changes a leaf whose messages are all done.
-		if _, err := s.Meta.Apply(ctx, meta.Delete{Key: leaf.Key(), Kind: meta.KindCursor}); err != nil {
+		if _, err := s.Meta.Apply(ctx, deleteLeaf(leaf)); err != nil {
 			return false, err
 		}
 	}
@@ -79,6 +59,26 @@ func (s *Store) PruneLeaf(
 		return false, nil
 	}
 	return err == nil, err
+}
+
+// deleteLeaf needs no condition, because nothing changes a leaf whose messages are all done.
+func deleteLeaf(leaf *record.Cursor) meta.Op {
+	return meta.Delete{Key: leaf.Key(), Kind: meta.KindCursor}
+}
+
+// PruneFinishedLeaves deletes a cursor's leaves up to the first that has unfinished messages, and reports whether none is left.
+// first is the cursor's first record.
+func (s *Store) PruneFinishedLeaves(ctx context.Context, sub *record.Subscription, first *record.Cursor) (noneLeft bool, _ error) {
+	for range MaxDueLeaves {
+		leaf, err := s.QueryLeafIn(ctx, first.Leaves, record.AllLeaves(sub.ID, first.Segment))
+		if err != nil || leaf == nil || leaf.Due(sub) != 0 {
+			return err == nil && leaf == nil, err
+		}
+		if _, err := s.PruneLeaf(ctx, sub.ID, first.Segment, leaf.Chain(), leaf); err != nil {
+			return false, err
+		}
+	}
+	return false, nil
 }
 
 // PutLeafDue returns the op that marks a leaf, or its chain, as due at the given time.

@@ -45,7 +45,7 @@ func EmptyUpdate(cur *record.Cursor) record.ClaimUpdate {
 }
 
 // Preview returns a record as an update will leave it. cur is nil if the update creates it.
-func Preview(cur *record.Cursor, u *record.ClaimUpdate) (*record.Cursor, error) {
+func Preview(cur *record.Cursor, u meta.Op) (*record.Cursor, error) {
 	var item *meta.Item
 	if cur != nil {
 		item = &meta.Item{Record: cur}

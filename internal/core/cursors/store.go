@@ -1,6 +1,6 @@
 // Package cursors reads and maintains the records of a subscription's cursors, and selects messages for their updates.
-// docs/internals/cursors.md describes the design. records.go has the operations on one record, split.go splits a
-// record that has grown too large, and scan.go selects messages within a budget.
+// docs/internals/cursors.md describes the design. records.go has the operations on one record, settle.go writes the
+// updates that settle messages, split.go splits a record that has grown too large, and scan.go selects messages within a budget.
 //
 // Invariants:
 //   - Unfinished messages move only from a cursor's first record to a leaf, and from a leaf to a later one.

@@ -110,7 +110,7 @@ func (l listener) ackWakes(u *record.AckUpdate, before *record.Cursor) bool {
 }
 
 // claimWakes reports whether a ClaimUpdate concerns a poll. Most only take messages that were claimable. But one can also
-// carry acks, release a claim that has not expired, or finish or advance a retry that is not due.
+// carry acks, release or shorten a claim that has not expired, or finish or advance a retry that is not due.
 func (l listener) claimWakes(u *record.ClaimUpdate) bool {
 	if len(u.Drop)+len(u.DropRetries) == 0 || u.Split != (record.Leaves{}) { // a split only moves messages to other records
 		return false
@@ -127,12 +127,20 @@ func (l listener) claimWakes(u *record.ClaimUpdate) bool {
 	}
 	for i := range u.Drop {
 		for _, p := range u.Drop[i].Parts {
-			if endsEarly(p.OffsetRange, p.Expires) {
+			if endsEarly(p.OffsetRange, p.Expires) || l.shortens(u, u.Drop[i].ID, p) {
 				return true
 			}
 		}
 	}
 	return slices.ContainsFunc(u.DropRetries, func(r record.Retry) bool { return r.NotBefore > now && endsEarly(r.OffsetRange, r.NotBefore) })
+}
+
+// shortens reports whether u makes a part of a claim expire earlier, and soon.
+func (l listener) shortens(u *record.ClaimUpdate, id queue.ClaimID, old record.Part) bool {
+	i := slices.IndexFunc(u.Add, func(c record.Claim) bool { return c.ID == id })
+	return i >= 0 && slices.ContainsFunc(u.Add[i].Parts, func(p record.Part) bool {
+		return p.Overlaps(old.OffsetRange) && p.Expires < old.Expires && DueSoon(p.Expires, l.clock)
+	})
 }
 
 // finishingUnblocks reports whether a poll may be waiting for messages of a subscription to be finished: for earlier

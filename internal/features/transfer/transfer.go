@@ -353,17 +353,17 @@ func (t *Transfer) Commit(ctx context.Context, guard meta.Op) error {
 		}
 		appends, keepBytes, msgs = append(appends, groupAppends...), append(keepBytes, groupKeep...), append(msgs, group.msgs...)
 	}
-	const firstAppend = 2 // after guard and u
-	ops := slices.Concat([]meta.Op{guard, u}, appends, keepBytes)
-	results, outcome, err := s.Log.Transact(ctx, append(ops, move.OwnershipChecks(msgs, ops)...))
-	failed, _ := meta.AsConditionFailed(err)
-	switch {
-	case err == nil:
-		s.Finished(from.Subscription, t.Moved, 0)
-		after, _ := results[1].Item.Record.(*record.Cursor)
-		s.Cursors.SplitOrPrune(ctx, from.Subscription, t.cur, after)
-	case outcome == segment.Conflict && failed.Index >= firstAppend:
-		return s.Mover.ForgetLocations(from, msgs, failed)
+	commit := func(update []meta.Op) (meta.Result, error) {
+		ops := slices.Concat([]meta.Op{guard}, update, appends, keepBytes)
+		results, outcome, err := s.Log.Transact(ctx, append(ops, move.OwnershipChecks(msgs, ops)...))
+		if err == nil {
+			s.Finished(from.Subscription, t.Moved, 0)
+			return results[1], nil
+		}
+		if failed, _ := meta.AsConditionFailed(err); outcome == segment.Conflict && failed.Index > len(update) {
+			err = s.Mover.ForgetLocations(from, msgs, failed)
+		}
+		return meta.Result{}, err
 	}
-	return err
+	return s.Cursors.Settle(ctx, from.Subscription, cursors.Settlement{Update: u, Read: t.cur, Commit: commit}).Err
 }

@@ -2,6 +2,7 @@ package trigger
 
 import (
 	"context"
+	"slices"
 	"strconv"
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
@@ -129,8 +130,8 @@ func (f *Forwarder) commitStep(ctx context.Context, s *step) error {
 	if err != nil {
 		return err
 	}
-	return f.consumer.AckInTransaction(ctx, f.Source, f.sub, s.receipts, s.undelivered, func(ack meta.Op) ([]meta.Result, error) {
-		ops := append([]meta.Op{ack}, counts...)
+	return f.consumer.AckInTransaction(ctx, f.Source, f.sub, s.receipts, s.undelivered, func(ack []meta.Op) ([]meta.Result, error) {
+		ops := slices.Concat(ack, counts)
 		if prepared == nil {
 			return f.service.Meta.Transact(ctx, ops)
 		}
