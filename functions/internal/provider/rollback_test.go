@@ -369,3 +369,31 @@ func TestRollbackKeepsAManualChangeDuringTheDeployment(t *testing.T) {
 		contains(t, d.snapshot(), `"dedup_window":60`, `"max_segments":9`)
 	})
 }
+
+// An operator renames or deletes the topic between the update that defers its deletion and the cleanup, and reuses its name.
+func TestDeferredDeletionSparesANewTopicOfTheSameName(t *testing.T) {
+	for name, tc := range map[string]struct {
+		freeName func(*deployment) error
+		want     string
+	}{
+		"renamed": {func(d *deployment) error {
+			return errorOf(d.RenameTopic(d.t.Context(), "old", "archive", client.RenameOptions{}))
+		}, "archive old orders"},
+		"deleted": {func(d *deployment) error { return d.DeleteTopic(d.t.Context(), "old") }, "old orders"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inDeployment(t, func(t *testing.T, d *deployment) {
+				d.byHand("topics: {old: {}, unused: {}}")
+				r := d.resource("Shop", "Topics", "DeleteData")
+				r.apply("topics: {orders: {}}")
+				update := r.begin(r.with("topics: {orders: {}, old: {delete: true}, unused: {delete: true}}"))
+				d.must(update.err)
+				d.must(tc.freeName(d))
+				d.must(errorOf(d.CreateTopic(t.Context(), "old", client.TopicConfig{})))
+				d.send("old")
+				update.succeed()
+				d.has(tc.want)
+			})
+		})
+	}
+}
