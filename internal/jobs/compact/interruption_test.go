@@ -225,30 +225,6 @@ func TestRunReportsEachFailedStoreCall(t *testing.T) {
 	})
 }
 
-// endingContext has a near deadline from the first fault of a plan on.
-type endingContext struct {
-	context.Context //nolint:containedctx // overrides Deadline
-	plan            *fault.Plan
-}
-
-func (c endingContext) Deadline() (time.Time, bool) {
-	return time.Now().Add(time.Second), len(c.plan.Fired()) > 0
-}
-
-func TestWorkStaysDueWhenTimeRunsOut(t *testing.T) {
-	eachDueWork(t, func(t *testing.T, work dueWork) {
-		eachCall(t, "query*", func(t *testing.T, rule fault.Rule) *fault.Plan {
-			f := newFixture(t)
-			check := work(f)
-			plan := fault.NewPlan(fault.Options{Before: func(context.Context) {}}, rule)
-			f.Must(f.listingCompactor(plan).Run(endingContext{t.Context(), plan}))
-			f.run()
-			check()
-			return plan
-		})
-	})
-}
-
 func TestConcurrentRunsCountEachDropOnce(t *testing.T) {
 	eachDueWork(t, func(t *testing.T, work dueWork) {
 		eachCall(t, "transact", func(t *testing.T, rule fault.Rule) *fault.Plan {

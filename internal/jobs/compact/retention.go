@@ -92,7 +92,9 @@ func (rp *retentionPass) execute(ctx context.Context, id queue.TopicID, work *re
 	if err != nil {
 		return Report{}, err
 	}
-	if work != nil && rp.previousDue != 0 && rp.previousDue < work.Due { // the topic's own work record is due earlier, and stays
+	// A deleted topic no longer updates previousDue, so the record that it names may be gone.
+	isLive := rp.topic != nil && rp.topic.State != record.TopicDeleting
+	if work != nil && isLive && rp.previousDue != 0 && rp.previousDue < work.Due { // the topic's own work record is due earlier, and stays
 		return Report{}, rp.deleteRecord(ctx, work)
 	}
 	scheduled := false
