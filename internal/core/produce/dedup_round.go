@@ -73,8 +73,23 @@ func (d *deduplicator) newRound(ctx context.Context, n int) (*dedupRound, error)
 	}
 	p.immediate, p.delayed = p.splitByDestination()
 	p.hasDelays, p.hasDedupIDs = p.hasDelays || whole.hasDelays, true
+	if whole.idempotent {
+		reuseObjectReferences(p, whole)
+	}
 	round.plan = p
 	return round, nil
+}
+
+// reuseObjectReferences gives an uploaded body the same ref ID, and so the same object reference, in every round of every attempt.
+// The reference of a round that stored nothing would otherwise keep the upload after its message is dropped.
+//
+// A batch file keeps the round's ID. Several rounds may each store a part of it, and a reference counts the messages of only one.
+func reuseObjectReferences(round, whole *plan) {
+	for _, b := range round.batches {
+		if b.uploaded && b.ref.Kind == record.RefPayload {
+			b.ref.ID = whole.refID(b.messages[0].pos)
+		}
+	}
 }
 
 // run stores the bodies, reserves the ids and commits the messages. If it returns nil and messages are still pending,

@@ -145,7 +145,8 @@ func (k *idempotencyKey) finish(ctx context.Context, result Result, err error) {
 	worthRetrying := func(run Run) bool { return queue.Retryable(run.Err) || queue.Is(run.Err, queue.KindFenced) }
 	if err != nil || slices.ContainsFunc(result.Runs, worthRetrying) {
 		next.Deadline = 0
-		if !k.resumed && queue.Is(err, queue.KindThrottled) {
+		// A submission may have written object references. Its retry must get the same IDs, or they would keep the uploads.
+		if !k.resumed && queue.Is(err, queue.KindThrottled) && len(k.a.req.references) == 0 {
 			// Nothing was stored, so the key expires, by any clock, and the retry is a new request. A resumed one would leave a
 			// retry marker in the head, which makes each append dearer just when the store is overloaded.
 			next.Expires = next.Created.Add(-queue.IdempotencyWindow)
