@@ -7,7 +7,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
-	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/core/ratelimit"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -156,16 +155,8 @@ func (r *KeyRule) countUnfinished(key logview.KeyHash, n int) {
 
 // countInFlight counts the keys of all messages in flight in the record.
 func (r *KeyRule) countInFlight(ctx context.Context) error {
-	var live []record.OffsetRange
-	for _, claim := range r.state.Record.Claims {
-		for _, part := range claim.Parts {
-			if part.Expires > r.sc.Now {
-				live = append(live, part.OffsetRange)
-			}
-		}
-	}
 	defer r.sc.ResetReads() // MaxInFlight limits these reads, and they must not keep the scan from reaching other messages
-	err := r.sc.EachKey(ctx, rangeset.Union(live), func(first queue.Offset, keys []logview.KeyHash) {
+	err := r.sc.EachKey(ctx, cursors.InLiveClaims(r.state.Record, r.sc.Now), func(first queue.Offset, keys []logview.KeyHash) {
 		for i, key := range keys {
 			switch _, known := r.firstInFlight[key]; {
 			case key == logview.NoKey, known:

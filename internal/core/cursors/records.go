@@ -92,21 +92,6 @@ func DoneIn(cur *record.Cursor) []record.OffsetRange {
 	return append([]record.OffsetRange{{Lo: 0, Hi: cur.Committed}}, cur.Done...)
 }
 
-// UnfinishedIn returns the offsets in the claims and retries of cur, which may be nil.
-func UnfinishedIn(cur *record.Cursor) []record.OffsetRange {
-	if cur == nil {
-		return nil
-	}
-	var out []record.OffsetRange
-	for id := range cur.Claims {
-		out = append(out, HeldBy(cur, id)...)
-	}
-	for i := range cur.Retries {
-		out = append(out, cur.Retries[i].OffsetRange)
-	}
-	return rangeset.Union(out)
-}
-
 // BackingOff returns the offsets of expired claims that are waiting out the subscription's backoff.
 func BackingOff(sub *record.Subscription, cur *record.Cursor, now queue.Millis) (waiting []record.OffsetRange) {
 	for _, claim := range cur.Claims {
@@ -135,13 +120,6 @@ func CountLive(cur *record.Cursor, now queue.Millis) (n int) {
 // that are backing off.
 func CountAgainstLimit(sub *record.Subscription, cur *record.Cursor, now queue.Millis) int {
 	return cur.InFlight() - rangeset.Len(BackingOff(sub, cur, now))
-}
-
-// IsDrained reports whether a segment will never have another message for a subscription. cur is the cursor's
-// first record; either argument may be nil.
-func IsDrained(h *record.Head, cur *record.Cursor) bool {
-	return h != nil && h.Sealed && cur != nil && cur.Leaf == "" &&
-		cur.Committed >= h.Next && cur.Leaves.End == 0 && len(cur.Claims)+len(cur.Retries) == 0
 }
 
 // MergeRetries merges adjacent retries that are otherwise equal, so that a key with many messages does not fill the

@@ -139,6 +139,10 @@ type Scanner struct {
 	largeBytes int64
 	// AdmitsAt, unless 0, is the earliest time at which a rule will admit a message that it has held back.
 	AdmitsAt queue.Millis
+	// NextDrop, unless 0, is the earliest time at which a message that was passed outside of any selection may be dropped.
+	// passedDropped are those that are dropped already; see FinishPassed.
+	NextDrop      queue.Millis
+	passedDropped []record.OffsetRange
 	// SkippedTo, unless 0, is the offset up to which unreached messages count as reached even if none was selected.
 	SkippedTo queue.Offset
 	// Selections are those that are not empty, in the order of their first message.
@@ -199,15 +203,13 @@ func (sc *Scanner) scanRefs(ctx context.Context, sel *Selection, r record.Offset
 			r.Lo = sc.discard(sel, record.OffsetRange{Lo: r.Lo, Hi: min(r.Hi, sc.View.Start)})
 		case err != nil || !ok:
 			return r.Lo, err
-		case sc.View.Unavailable(loc.Ref, sc.Now):
+		case DroppedOf(sc.View, loc.Ref, sc.Now) == AllDropped:
 			sc.RefsLeft--
-			expired := record.OffsetRange{Lo: r.Lo, Hi: min(r.Hi, loc.End())}
-			sc.View.NoteAged(loc.Ref, expired)
-			if sc.View.ExpiredForReader(loc.Ref) {
-				sc.noteExpired(sel, loc.Ref, expired, loc.Ref.MaxExpires)
-			}
-			r.Lo = sc.discard(sel, expired)
+			r.Lo = sc.discardRef(sel, loc.Ref, record.OffsetRange{Lo: r.Lo, Hi: min(r.Hi, loc.End())})
 		default:
+			if sel == nil {
+				sc.NextDrop = queue.Earlier(sc.NextDrop, nextDrop(sc.View, loc.Ref, sc.Now))
+			}
 			from := r.Lo
 			// No progress means that the next message is too large for the selection's share.
 			if r.Lo, err = sc.scanRef(ctx, sel, loc, r); err != nil || r.Lo == from {
@@ -247,9 +249,8 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 	for i := 0; off < inRef.Hi && !sc.Finished(); i++ {
 		picked := sc.View.RunAt(loc, off)
 		if entries != nil {
-			if e := entries[i].Expires; e != 0 && e <= sc.Now {
-				sc.noteExpired(sel, loc.Ref, picked.OffsetRange, e)
-				off = sc.discard(sel, picked.OffsetRange)
+			if expired := sc.discardIfExpired(sel, loc.Ref, off, entries[i].Expires); expired {
+				off++
 				continue
 			}
 			if filtering && !logview.Matches(sc.Filter, loc.Ref, &entries[i]) {
@@ -391,21 +392,45 @@ func (sc *Scanner) Add(sel *Selection, r logview.Run) {
 	sel.Runs = append(sel.Runs, r)
 }
 
-// discard marks the messages of r as done without a delivery, and returns r.Hi. If sel is nil they stay as they are,
-// and no rule sees them.
+// discard marks the messages of r as done without a delivery, and returns r.Hi. No rule sees them. If sel is nil they are left to
+// FinishPassed.
 func (sc *Scanner) discard(sel *Selection, r record.OffsetRange) queue.Offset {
-	if sel != nil {
-		sc.Register(sel)
-		sel.Discarded = rangeset.Append(sel.Discarded, r)
+	if sel == nil {
+		sc.passedDropped = rangeset.Append(sc.passedDropped, r)
+		return r.Hi
 	}
+	sc.Register(sel)
+	sel.Discarded = rangeset.Append(sel.Discarded, r)
 	return r.Hi
 }
 
-// noteExpired records in the view that sel discards messages whose time to live ended at the given time.
-func (sc *Scanner) noteExpired(sel *Selection, ref *record.Ref, r record.OffsetRange, at queue.Millis) {
-	if sel != nil {
-		sc.View.NoteExpired(logview.ExpiredRange{OffsetRange: r, Visible: ref.VisibleAt(), At: at, Failed: sel.Due != nil && sel.Due.Attempts > 0})
+// discardRef is discard for messages of a ref that is dropped as a whole. It records the reason in the view.
+func (sc *Scanner) discardRef(sel *Selection, ref *record.Ref, r record.OffsetRange) queue.Offset {
+	sc.View.NoteAged(ref, r)
+	if sc.View.ExpiredForReader(ref) {
+		sc.noteExpired(sel, ref, r, ref.MaxExpires)
 	}
+	return sc.discard(sel, r)
+}
+
+// discardIfExpired discards the message at off if its own expiry has passed, and reports that.
+func (sc *Scanner) discardIfExpired(sel *Selection, ref *record.Ref, off queue.Offset, expires queue.Millis) bool {
+	if !HasExpired(expires, sc.Now) {
+		if sel == nil {
+			sc.NextDrop = queue.Earlier(sc.NextDrop, expires)
+		}
+		return false
+	}
+	msg := record.OffsetRange{Lo: off, Hi: off + 1}
+	sc.noteExpired(sel, ref, msg, expires)
+	sc.discard(sel, msg)
+	return true
+}
+
+// noteExpired records in the view that the scan discards messages whose time to live ended at the given time. Those outside of any
+// selection wait for a retry, and so count as failed.
+func (sc *Scanner) noteExpired(sel *Selection, ref *record.Ref, r record.OffsetRange, at queue.Millis) {
+	sc.View.NoteExpired(logview.ExpiredRange{OffsetRange: r, Visible: ref.VisibleAt(), At: at, Failed: sel == nil || sel.Attempts() > 0})
 }
 
 // discardUnmatched discards a message that the filter does not match, as if it had expired

@@ -1,6 +1,7 @@
 // Package cursors reads and maintains the records of a subscription's cursors, and selects messages for their updates.
 // docs/internals/cursors.md describes the design. records.go has the operations on one record, settle.go writes the
 // updates that settle messages, split.go splits a record that has grown too large, and scan.go selects messages within a budget.
+// unfinished.go defines which messages are unfinished.
 //
 // Invariants:
 //   - Unfinished messages move only from a cursor's first record to a leaf, and from a leaf to a later one.
@@ -42,10 +43,13 @@ type Store struct {
 	drained lru.Cache[drainedID, struct{}]
 	// contended counts, for each record, the updates that will still lock it without waiting for a conflict.
 	contended lru.Cache[meta.Key, int]
+	// sweeps has the last sweep of each cursor's leaves, by the key of its first record.
+	sweeps lru.Cache[meta.Key, sweep]
 }
 
 // New returns a Store.
 func New(d Deps) *Store {
 	drained := lru.New[drainedID, struct{}](logview.MaxCacheEntries)
-	return &Store{Deps: d, drained: drained, contended: lru.New[meta.Key, int](logview.MaxCacheEntries)}
+	sweeps := lru.New[meta.Key, sweep](logview.MaxCacheEntries)
+	return &Store{Deps: d, drained: drained, contended: lru.New[meta.Key, int](logview.MaxCacheEntries), sweeps: sweeps}
 }
