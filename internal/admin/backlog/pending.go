@@ -146,8 +146,8 @@ func (r *pendingRange) message(seg queue.SegmentID, off queue.Offset) PendingMes
 }
 
 // describe sets the Key and Visible of a message of the view's segment, which may cost a read of its page and one of its
-// index. They stay empty if those are permanently unreadable. exists is false if the message has expired or was
-// truncated, which the cursor learns only from the next claim.
+// index. They stay empty if those are permanently unreadable. exists is false if the message is dropped,
+// which the cursor learns only from the next claim.
 func describe(ctx context.Context, v *logview.View, msg *PendingMessage) (exists bool, _ error) {
 	off := msg.ID.Offset
 	loc, ok, truncated, err := v.Locate(ctx, off)
@@ -158,7 +158,7 @@ func describe(ctx context.Context, v *logview.View, msg *PendingMessage) (exists
 		return false, err
 	}
 	msg.Visible = loc.Ref.VisibleAt()
-	if v.Unavailable(loc.Ref, v.Now) {
+	if cursors.DroppedOf(v, loc.Ref, v.Now) == cursors.AllDropped {
 		return false, nil
 	}
 	if loc.Ref.Kind == record.RefPayload {
@@ -174,6 +174,5 @@ func describe(ctx context.Context, v *logview.View, msg *PendingMessage) (exists
 		return true, nil // the ref points outside its batch
 	}
 	msg.Key = slices.Clone(entry.Key)
-	expires := segment.ExpiryOf(loc.Ref, &entry.Record)
-	return expires == 0 || expires > v.Now, nil
+	return !cursors.HasExpired(segment.ExpiryOf(loc.Ref, &entry.Record), v.Now), nil
 }

@@ -24,7 +24,7 @@ type Backlog struct {
 	Oldest queue.Millis
 	// End is the offset after the segment's last message.
 	End queue.Offset
-	// Settled is true if all messages below End are done, and Sealed if no more will be appended.
+	// Settled is true if no message below End is unfinished, and Sealed if no more will be appended.
 	Settled, Sealed bool
 	// LastClaim is record.Cursor.LastClaim if the backlog is not settled, and otherwise 0.
 	LastClaim queue.Millis
@@ -61,8 +61,7 @@ func (s *Service) Backlog(
 	if cur == nil {
 		cur = cursors.Initial(sub, seg, v.Head)
 	}
-	// A cursor beyond the head means either newer messages or that a claim has to repair it.
-	b.Settled = max(cur.Committed, v.Start) >= b.End && cur.Leaves.End == 0 && !v.IsBeyondHead(cur.Next)
+	b.Settled = cursors.IsSettled(v, cur)
 	if !b.Settled {
 		b.LastClaim = cur.LastClaim
 	}
@@ -110,7 +109,7 @@ func oldestVisible(ctx context.Context, v *logview.View, sub *record.Subscriptio
 	}
 	// Messages mostly expire in the order in which they arrived, so if the newest has expired, assume that all have.
 	newest, ok, err := v.ReadableRefAt(ctx, v.Head.Next-1)
-	if err != nil || ok && v.Unavailable(newest.Ref, v.Now) && !newest.Ref.Dropped() {
+	if err != nil || ok && cursors.DroppedOf(v, newest.Ref, v.Now) == cursors.AllDropped && !newest.Ref.Dropped() {
 		return 0, err
 	}
 	return counter.oldest, nil

@@ -127,7 +127,10 @@ func (c *backlogCounter) count(ctx context.Context, ranges []unfinishedRange) er
 	slices.SortFunc(ranges, func(a, b unfinishedRange) int { return cmp.Compare(a.Lo, b.Lo) })
 	var next queue.Offset // ranges can overlap, if a record was split while the cursor was being read
 	for i, r := range ranges {
-		for r.Lo = max(r.Lo, next, c.view.Start); r.Lo < r.Hi; r.Lo = next {
+		if r.state != stateInFlight {
+			r.Lo = max(r.Lo, c.view.Start)
+		}
+		for r.Lo = max(r.Lo, next); r.Lo < r.Hi; r.Lo = next {
 			n, end, err := c.countPrefix(ctx, r)
 			if err != nil {
 				return err
@@ -158,6 +161,9 @@ func (c *backlogCounter) countPrefix(ctx context.Context, r unfinishedRange) (n,
 	if r.state == stateInFlight && c.oldest != 0 {
 		return r.Hi - r.Lo, r.Hi, nil
 	}
+	if end := min(r.Hi, v.Start); r.Lo < end { // in a live claim, and so unfinished although they have no ref
+		return end - r.Lo, end, nil
+	}
 	pagedEnd := min(r.Hi, v.Head.TailFirst)
 	if _, loaded := v.LoadedRefAt(r.Lo); !loaded && r.Lo < pagedEnd && (c.lastRef.Ref != nil || c.upperBound) && !c.reads.take() {
 		c.upperBound = true
@@ -176,14 +182,14 @@ func (c *backlogCounter) countPrefix(ctx context.Context, r unfinishedRange) (n,
 		c.refMessages, c.refBytes = c.refMessages+uint64(loc.Ref.Count), c.refBytes+uint64(loc.Ref.Bytes)
 	}
 	r.Hi = min(r.Hi, loc.End())
-	switch {
-	case r.state == stateInFlight: // a consumer has the messages, whether or not they have expired
-	case v.Unavailable(loc.Ref, v.Now):
+	switch dropped := cursors.DroppedOf(v, loc.Ref, v.Now); {
+	case r.state == stateInFlight: // a consumer has the messages, whether or not they are dropped
+	case dropped == cursors.AllDropped:
 		if v.ExpiredForReader(loc.Ref) {
 			c.expiry.addRun(loc, r, len(c.filter) > 0)
 		}
 		return 0, r.Hi, nil
-	case loc.Ref.PartlyExpired(v.Now), len(c.filter) > 0:
+	case dropped == cursors.SomeDropped, len(c.filter) > 0:
 		n, err = c.countByIndex(ctx, r)
 		return n, r.Hi, err
 	}
@@ -212,7 +218,7 @@ func (c *backlogCounter) countByIndex(ctx context.Context, r unfinishedRange) (n
 	for _, entry := range c.lastIndex[r.Lo-loc.Offset : r.Hi-loc.Offset] {
 		switch {
 		case !logview.Matches(c.filter, loc.Ref, &entry):
-		case entry.Expires == 0 || entry.Expires > c.view.Now:
+		case !cursors.HasExpired(entry.Expires, c.view.Now):
 			n++
 		default:
 			c.expiry.addEntry(loc.Ref, entry.Expires, r.failures() > 0)

@@ -127,7 +127,7 @@ type examined struct {
 func (e *Examination) eachMessage(
 	ctx context.Context, c *segmentCount, r *unfinishedRange, refs *readLimit, yield func(examined) bool,
 ) (complete bool) {
-	for off := r.firstOffset; off < r.Hi && r.existing > 0; {
+	for off := max(r.firstOffset, c.view.Start); off < r.Hi && r.existing > 0; {
 		if !refs.take() {
 			return false
 		}
@@ -137,7 +137,7 @@ func (e *Examination) eachMessage(
 		}
 		run := record.OffsetRange{Lo: max(off, loc.Offset), Hi: min(r.Hi, loc.End())}
 		off = run.Hi
-		if run.Lo >= run.Hi || c.view.Unavailable(loc.Ref, e.Now) {
+		if run.Lo >= run.Hi || cursors.DroppedOf(c.view, loc.Ref, e.Now) == cursors.AllDropped {
 			continue
 		}
 		entries, err := c.view.IndexEntries(ctx, loc, run)
@@ -146,7 +146,7 @@ func (e *Examination) eachMessage(
 		}
 		for i := range entries {
 			entry := &entries[i]
-			exists := (entry.Expires == 0 || entry.Expires > e.Now) && logview.Matches(e.sub.Filter.Headers, loc.Ref, entry)
+			exists := !cursors.HasExpired(entry.Expires, e.Now) && logview.Matches(e.sub.Filter.Headers, loc.Ref, entry)
 			if exists && !yield(examined{position{c, r, run.Lo + queue.Offset(i)}, entry.Key, loc.Ref.VisibleAt()}) {
 				return false
 			}

@@ -39,8 +39,8 @@ func TestTruncationFreesAndMovesSubscriptions(t *testing.T) {
 	}
 	st, err := fx.Backlog.Status(ctx, "a", "s")
 	fx.Must(err)
-	if st.Ready != 9 || st.InFlight != 0 || st.Segments[0].Committed != 201 {
-		t.Errorf("got status %+v, want 9 ready, none in flight and 201 committed", st)
+	if st.Ready != 9 || st.InFlight != 6 || st.Segments[0].Committed != 201 {
+		t.Errorf("got status %+v, want 9 ready, the 6 of the live claim in flight, and 201 committed", st)
 	}
 	errs, err := fx.Consume.Ack(ctx, "a", "s", testsys.Receipts(held)[:1])
 	fx.Must(err)
