@@ -24,8 +24,8 @@ var deliveryCode = []target{
 	{"internal/core/segment", `^(append|conditional|producers|roll\.|transact)`, []string{"internal/core/produce"}},
 	{"internal/core/produce", `^(append|dedup|group|idempotency|prepare)`, []string{"tests/system/engine"}},
 	// This package has no tests of its own.
-	{"internal/core/cursors", `^(chains|distribution|drained|leaves|records|scan|split)`, []string{"internal/core/consume", "tests/system/engine"}},
-	{"internal/core/consume", `^(ack|claim_(ancestors|plan|record|write)|deadletter|revert)`, []string{"tests/system/engine"}},
+	{"internal/core/cursors", `^(chains|distribution|drained|leaves|records|scan|split|unfinished)`, []string{"internal/core/consume", "tests/system/engine"}},
+	{"internal/core/consume", `^(ack|claim_(ancestors|dropped|plan|record|write)|deadletter|revert)`, []string{"tests/system/engine"}},
 	{"internal/store/cursorgroup", ``, []string{"internal/features/trigger"}},
 	{"internal/features/delay", `^(chunk|coalesce|promote)`, []string{"tests/system/engine"}},
 	{"internal/features/trigger", `^(forwarder|fanout_(commit|cursor_groups|pending))`, []string{"tests/system/engine"}},

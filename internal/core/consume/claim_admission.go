@@ -117,12 +117,7 @@ func (p *plan) admitsEntry(d *cursors.DueEntry, o scanOptions) bool {
 // because they block their keys too, and sorts everything by offset. A span is scanned in offset order as well.
 func (p *plan) arrangeForRules(sc *cursors.Scanner, ranges []cursors.SourceRange) []cursors.SourceRange {
 	if sc.Detail == cursors.Sequential {
-		for _, r := range p.cur.Retries {
-			if r.NotBefore > sc.Now {
-				ranges = append(ranges, cursors.SourceRange{OffsetRange: r.OffsetRange})
-			}
-		}
-		for _, r := range cursors.BackingOff(p.sub, p.cur, sc.Now) {
+		for _, r := range cursors.Waiting(p.sub, p.cur, sc.Now) {
 			ranges = append(ranges, cursors.SourceRange{OffsetRange: r})
 		}
 	}

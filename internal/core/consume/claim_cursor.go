@@ -116,7 +116,14 @@ func (g *claimGroup) claimCursor(ctx context.Context, turn *segmentTurn) (result
 	}
 
 	defer func() { g.finishCursor(ctx, turn, result) }()
+
+	// Dropped messages: those that hold back others are finished first. If they were in leaves, one round removes those from the
+	// index, and a second can find the segment drained.
+	inLeaves := g.finishDropped(ctx, turn)
 	err := g.claimRecords(ctx, turn)
+	if inLeaves && err == nil && !g.hasMessages() && g.awaitsDraining(turn) {
+		err = g.claimRecords(ctx, turn)
+	}
 
 	// Contention on DynamoDB: the backlog moves to many leaves, so that claims no longer compete for one record.
 	if errors.Is(err, errDistribute) {

@@ -142,9 +142,11 @@ func (g *claimGroup) distribute(ctx context.Context, turn *segmentTurn) error {
 	if previous == record.DistributionWritten && g.now.Sub(turn.first.Leaves.Distribution.At) < quickRefill {
 		turn.claimsPerLeaf = claimsPerLeaf
 	}
+	before := turn.first
 	if elected, err := g.beginDistribution(ctx, turn); !elected {
 		return err
 	}
+	defer g.sweepLeaves(ctx, turn, before)
 	lease := turn.first.Leaves.Distribution
 	var err error
 	for range distributionAttempts {

@@ -413,29 +413,40 @@ func (c leafCount) bound(cur *record.Cursor) int {
 // pruneLeafIndex cleans up after a cursor's leaves once none of them is due. notDue is the first page of its LeafDue
 // records.
 func (g *claimGroup) pruneLeafIndex(ctx context.Context, turn *segmentTurn, notDue []meta.Item) error {
-	s := g.s
-	if len(notDue) == 0 && cursors.DistributionOf(turn.first, s.Clock.Millis()) != record.DistributionBegun {
-		// Without any LeafDue, everything that was in leaves is done. Record that the cursor has no leaves; if that
-		// fails, the next claim retries.
-		u := cursors.EmptyUpdate(turn.first)
-		u.Split = record.Leaves{Version: turn.first.Leaves.Version + 1}
-		if next, _ := cursors.After(s.Meta.Apply(ctx, u)); next != nil {
-			turn.first, turn.inFlightElsewhere = next, 0
-		}
-		return nil
-	}
+	s, first := g.s, turn.first
 	// Claims that wait for the segment to be drained should not have to wait for the LeafDue records of finished leaves.
-	if h := turn.view.Head; h == nil || !h.Sealed || turn.first.Committed < h.Next {
+	for len(notDue) > 0 {
+		if h := turn.view.Head; h == nil || !h.Sealed || first.Committed < h.Next {
+			return nil
+		}
+		if noneLeft, err := s.Cursors.PruneFinishedLeaves(ctx, g.sub, first); !noneLeft {
+			return err
+		}
+		overtaken, err := s.deleteLeafDues(ctx, notDue)
+		if err != nil {
+			return err
+		}
+		g.noteDrainProgress(turn)
+		if overtaken || turn.deadline.Passed() {
+			return nil
+		}
+		q := record.LeavesDue(first.Subscription, first.Segment)
+		q.Limit, q.IncludeDamaged = cursors.MaxDueLeaves, true
+		page, err := s.Meta.Query(ctx, q)
+		if err != nil || len(page.Items) > 0 && page.Items[0].Record.Key() == notDue[0].Record.Key() { // it has been put again
+			return err
+		}
+		notDue = page.Items
+	}
+	if cursors.DistributionOf(first, s.Clock.Millis()) == record.DistributionBegun {
 		return nil
 	}
-	if noneLeft, err := s.Cursors.PruneFinishedLeaves(ctx, g.sub, turn.first); !noneLeft {
-		return err
-	}
-	if _, err := s.deleteLeafDues(ctx, notDue); err != nil {
-		return err
-	}
-	if len(notDue) > 0 {
-		g.noteDrainProgress(turn)
+	// Without any LeafDue, everything that was in leaves is done. Record that the cursor has no leaves; if that
+	// fails, the next claim retries.
+	u := cursors.EmptyUpdate(first)
+	u.Split = record.Leaves{Version: first.Leaves.Version + 1}
+	if next, _ := cursors.After(s.Meta.Apply(ctx, u)); next != nil {
+		turn.first, turn.inFlightElsewhere = next, 0
 	}
 	return nil
 }

@@ -279,6 +279,8 @@ func (p *plan) adopt(sc *cursors.Scanner) {
 	if len(cursors.UnreachedRetries(p.cur)) > 0 {
 		p.skipsUnreached = cursors.MarkReached(&p.update, p.cur, sc.ReachedTo())
 	}
+	sc.FinishPassed(&p.update, p.cur)
+	p.nextDue = queue.Earlier(p.nextDue, sc.NextDrop)
 	p.update.AddRetries = cursors.MergeRetries(p.update.AddRetries)
 	p.Budget, p.atInFlightLimit = sc.Budget, sc.AtInFlightLimit
 	p.worked = sc.CachedNewKeys // the next scan need not read them again

@@ -13,7 +13,7 @@ import (
 // findings are the results of a scan, apart from the messages that it selected. They are merged from each request's plan into the
 // group, and then copied to each request's pass. The pass uses them to decide whether to respond, scan again or sleep.
 type findings struct {
-	// advanced is set if a cursor has moved past messages that no claim had reached.
+	// advanced is set if a cursor has moved past messages that no claim had reached, or has finished dropped ones.
 	advanced bool
 	// atInFlightLimit is set if the subscription's MaxInFlight held messages back.
 	atInFlightLimit bool

@@ -71,6 +71,14 @@ func (s *Service) Forecast(ctx context.Context, m *catalog.Map, sub *record.Subs
 			return dueNow, err
 		}
 	}
+	for _, turn := range unfinished {
+		at, err := pass.droppedDue(ctx, turn)
+		if err != nil {
+			return dueNow, err
+		}
+		f.Due = queue.Earlier(f.Due, at)
+	}
+	f.Due = queue.Earlier(f.Due, pass.nextDue)
 	return f, nil
 }
 
@@ -96,7 +104,7 @@ func (c *claimPass) readUnfinished(ctx context.Context, seg *record.Segment) (_ 
 		turn.first = cursors.Initial(c.sub, seg, v.Head)
 	}
 	turn.beyondHead = v.IsBeyondHead(turn.first.Next)
-	if max(turn.first.Committed, v.Start) >= v.Head.Next && turn.first.Leaves.End == 0 && !turn.beyondHead {
+	if cursors.IsSettled(v, turn.first) {
 		return nil, nil
 	}
 	return turn, nil
@@ -139,5 +147,6 @@ func (c *claimPass) isBlocked(ctx context.Context, turn *segmentTurn, unfinished
 	if err != nil {
 		return false, err
 	}
+	c.nextDue = queue.Earlier(c.nextDue, p.nextDue) // an earlier message may be dropped before it is due
 	return !p.hasChanges() && !p.scanTruncated, nil
 }

@@ -21,17 +21,18 @@ import (
 // changed.
 var errStaleSettings = errors.New("the topic's retention age has changed")
 
-// applyCountingAged writes a cursor update that marks aged messages as done, and returns the record afterwards.
+// applyCountingAged writes a cursor update that marks aged messages as done, together with any other ops, and returns the record
+// afterwards.
 //
 // The compactor counts a dropped message only for the subscriptions that have not finished it. So this update must
 // count the aged messages itself, in the same transaction.
 func (s *Service) applyCountingAged(
-	ctx context.Context, from move.Source, u *record.ClaimUpdate, aged []record.OffsetRange, tokens *ratelimit.Allowance,
+	ctx context.Context, from move.Source, u *record.ClaimUpdate, aged []record.OffsetRange, tokens *ratelimit.Allowance, other ...meta.Op,
 ) (*record.Cursor, error) {
 	contender, attemptCtx := s.Cursors.NewContender("claim", from.Segment.ID), ctx
 	defer contender.Reset()
 	for {
-		cur, err := s.attemptCountingAged(attemptCtx, from, u, aged, tokens)
+		cur, err := s.attemptCountingAged(attemptCtx, from, u, aged, tokens, other...)
 		if failed, ok := meta.AsConditionFailed(err); !ok || failed.Index == 0 {
 			return cur, err
 		}
@@ -46,7 +47,7 @@ func (s *Service) applyCountingAged(
 
 // attemptCountingAged is one attempt of applyCountingAged. The cursor update is the first op of its transaction.
 func (s *Service) attemptCountingAged(
-	ctx context.Context, from move.Source, u *record.ClaimUpdate, aged []record.OffsetRange, tokens *ratelimit.Allowance,
+	ctx context.Context, from move.Source, u *record.ClaimUpdate, aged []record.OffsetRange, tokens *ratelimit.Allowance, other ...meta.Op,
 ) (*record.Cursor, error) {
 	v := from.View
 	items, err := s.Meta.GetAll(ctx, []meta.Key{record.TopicKey(v.Map.ID()), record.RetainedKey(v.Map.ID())})
@@ -56,7 +57,7 @@ func (s *Service) attemptCountingAged(
 	topicItem, retainedItem := items[0], items[1]
 	topic, ok := topicItem.Record.(*record.Topic)
 	if !ok || topic.State == record.TopicDeleting {
-		return s.applyWithTokens(ctx, u, tokens)
+		return s.applyWithTokens(ctx, u, tokens, other...)
 	}
 	if topic.Config.Retention.Age != v.Retention.Age {
 		v.Retention, v.Aged = topic.Config.Retention, nil
@@ -75,12 +76,13 @@ func (s *Service) attemptCountingAged(
 		return nil, err
 	}
 	if messages == 0 {
-		return s.applyWithTokens(ctx, u, tokens)
+		return s.applyWithTokens(ctx, u, tokens, other...)
 	}
-	cur, err := s.applyWithTokens(ctx, u, tokens,
+	counting := []meta.Op{
 		s.addUnread(topic.ID, retainedItem, from.Subscription.Name, messages),
 		meta.Check{Key: topic.Key(), If: meta.At(topicItem.Version), Kind: meta.KindTopic},
-	)
+	}
+	cur, err := s.applyWithTokens(ctx, u, tokens, append(counting, other...)...)
 	if err != nil {
 		return nil, err
 	}

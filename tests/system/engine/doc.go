@@ -10,6 +10,10 @@
 //
 // The files distributed*_test.go test the features that read, change or delete cursors, on cursors with leaves in shards.
 //
+// # Dropped messages
+//
+// The files dropped*_test.go test that a purged, truncated or expired message holds nothing back, in every state and cursor layout.
+//
 // # Seals
 //
 // The files seal*_test.go test seals, fences and conditional appends. Several processes, each with its own cached topic
