@@ -57,6 +57,14 @@ func withoutKeyHashes(op meta.Op) meta.Op {
 			op.Refs = refs
 			return op
 		}
+	case Trim: // it writes no ref, but the gate inspects the whole op
+		if op.Seen == nil {
+			return nil
+		}
+		if head, ok := recordWithoutKeyHashes(op.Seen).(*Head); ok {
+			op.Seen = head
+			return op
+		}
 	case meta.Put:
 		if r := recordWithoutKeyHashes(op.Record); r != nil {
 			op.Record = r
