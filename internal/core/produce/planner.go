@@ -279,7 +279,6 @@ func (p planner) addEncoded(header batch.Header, start int64, messages []planned
 		Prefix: uint32(header.PrefixLen()), CRC: header.CRC, HasCRC: true,
 		Created: p.created, DefaultTTL: p.times.DefaultTTL.Milliseconds(),
 	}}
-	// The format gate would omit a hash that the level does not allow, but might decide differently for a retry of the append.
 	b.keyHashes = !p.omitKeyHashes && p.allowsKeyHashes()
 	p.batches = append(p.batches, b)
 	return b

@@ -213,9 +213,7 @@ func canMoveTo(ended, next *catalog.Map) bool {
 // produceTo makes one attempt on one topic: it checks the limits and the fencing token, begins the idempotency
 // protocol, writes the messages and finishes the protocol.
 func (s *Service) produceTo(ctx context.Context, topic *catalog.Map, req *request) (Result, error) {
-	if s.RefreshFormatLevel {
-		_, _ = s.Format.AllowsCached(ctx, record.FormatKeyHashes) // after an error, the refs have no key hashes
-	}
+	s.refreshFormatLevel(ctx)
 	began := s.Clock.Millis()
 	params := planParams{nonce: s.IDs.Nonce(), created: began, times: topic.Topic.Config.Times()}
 	a := &attempt{Service: s, req: *req, topic: topic}
@@ -282,9 +280,6 @@ func (s *Service) produceTo(ctx context.Context, topic *catalog.Map, req *reques
 	}
 	return result, timeoutAsUnavailable(ctx, err)
 }
-
-// allowsKeyHashes reports whether refs may have key hashes, by the format level that the process has last read.
-func (s *Service) allowsKeyHashes() bool { return s.Format.Known() >= record.FormatKeyHashes }
 
 // write plans the request, stores the bodies and commits the messages. The returned plan has the result of each
 // message.

@@ -1,0 +1,397 @@
+package logview_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/features/delay"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
+)
+
+// levelWithoutHashes is the last format level at which refs have no key hashes.
+const levelWithoutHashes = record.FormatKeyHashes - 1
+
+type fixture struct{ *testsys.System }
+
+// onLambda runs test in simulated time, with the profile of a function, on stores that have the given format level.
+func onLambda(t *testing.T, level record.FormatLevel, test func(f fixture)) {
+	t.Helper()
+	testsys.Simulate(t, system.Deps{Profile: system.Lambda()}, func(s *testsys.System) {
+		f := fixture{s}
+		f.raise(level)
+		test(f)
+	})
+}
+
+func (f fixture) raise(level record.FormatLevel) {
+	f.T.Helper()
+	f.Must(record.RaiseFormatLevel(f.T.Context(), f.Records, f.IDs, level))
+}
+
+// keyed returns n messages, each with a key of its own.
+func keyed(n int) []produce.Message {
+	messages := make([]produce.Message, n)
+	for i := range messages {
+		messages[i] = produce.Message{Key: fmt.Appendf(nil, "key %d", i), Body: []byte("body")}
+	}
+	return messages
+}
+
+// sendSingly sends each message in a request of its own.
+func (f fixture) sendSingly(topic string, messages []produce.Message) {
+	f.T.Helper()
+	for _, m := range messages {
+		f.Send(topic, m)
+		f.Advance(time.Second)
+	}
+}
+
+// checkKeyHashes returns how many stored refs of single messages have a key hash, and how many have none. Each hash must be that
+// of the key in the batch's index.
+func (f fixture) checkKeyHashes() (with, without int) {
+	f.T.Helper()
+	for _, item := range f.Records.All() {
+		for ref := range record.RefsIn(item.Record) {
+			if !ref.HasKeyHash {
+				if ref.Count == 1 {
+					without++
+				}
+				continue
+			}
+			with++
+			index, _, err := f.Produce.Log.Index(f.T.Context(), ref.Ref)
+			f.Must(err)
+			if entry, _ := index.Entry(int(ref.First)); ref.KeyHash != record.HashKey(entry.Key) {
+				f.T.Errorf("the ref at offset %d has the hash %x, which is not that of the key %q", ref.Offset, ref.KeyHash, entry.Key)
+			}
+		}
+	}
+	return with, without
+}
+
+func (f fixture) wantKeyHashes(wantWith, wantWithout int) {
+	f.T.Helper()
+	if with, without := f.checkKeyHashes(); with != wantWith || without != wantWithout {
+		f.T.Errorf("%d refs of single messages have a key hash and %d have none, want %d and %d", with, without, wantWith, wantWithout)
+	}
+}
+
+// keysOfEachSegment returns one message for each segment of a topic, in descending order of their slots.
+func (f fixture) keysOfEachSegment(topic string) (messages []produce.Message) {
+	candidates := keyed(100)
+	for _, seg := range slices.Backward(f.Topic(topic).Open) {
+		i := slices.IndexFunc(candidates, func(m produce.Message) bool { return seg.Range.Contains(queue.SlotOf(m.Key)) })
+		messages = append(messages, candidates[i])
+	}
+	return messages
+}
+
+// deadLetterBatch sends a batch of three messages to the topic t, and moves them to the topic dead.
+func (f fixture) deadLetterBatch() {
+	f.CreateTopic("dead", topics.Config{})
+	f.Subscribe("t", "s", topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"})
+	f.Send("t", keyed(3)...)
+	f.Must(f.Consume.Release(f.T.Context(), "t", "s", testsys.Receipts(f.Claim("t", "s", 3)), consume.ReleaseOptions{DeadLetter: true}))
+}
+
+// compact runs the compactor once all refs are old enough to be rewritten.
+func (f fixture) compact(topic string) {
+	f.Advance(queue.CompactAge + time.Minute)
+	m := f.Topic(topic)
+	f.PutRecord(&record.Work{Due: f.Millis(), Segment: m.Open[0].ID, Topic: m.ID()})
+	mergeAll := func(d *system.Deps) { d.Profile.SaveCompactorCalls, d.Compact.TargetBytes = false, 500 }
+	f.Must(f.NewProcess(mergeAll).Compact.Run(f.T.Context()))
+}
+
+func TestRefsOfSingleMessagesHaveKeyHashes(t *testing.T) {
+	delayed := func(messages []produce.Message) []produce.Message {
+		for i := range messages {
+			messages[i].Delay, messages[i].HasDelay = time.Minute, true
+		}
+		return messages
+	}
+	sendOnce := func(idempotency produce.Idempotency) func(f fixture) {
+		return func(f fixture) {
+			f.Must(f.TrySend(produce.Request{Topic: "t", Messages: keyed(1), Idempotency: idempotency}))
+		}
+	}
+	for name, tc := range map[string]struct {
+		config topics.Config
+		write  func(f fixture)
+		// singles is the number of refs with one message that write leaves.
+		singles int
+	}{
+		"a send":                  {write: func(f fixture) { f.Send("t", keyed(1)...) }, singles: 1},
+		"a send without a key":    {write: func(f fixture) { f.Send("t", produce.Message{}) }, singles: 1},
+		"a batch":                 {write: func(f fixture) { f.Send("t", keyed(2)...) }},
+		"an idempotency key":      {write: sendOnce(produce.Idempotency{IdempotencyKey: "k", BodyHash: "h"}), singles: 1},
+		"a producer's sequence":   {write: sendOnce(produce.Idempotency{ProducerID: "p", Sequence: 1}), singles: 1},
+		"rolled pages":            {write: func(f fixture) { f.sendSingly("t", keyed(40)) }, singles: 40},
+		"a batch over segments":   {topics.Config{MinSegments: 4}, func(f fixture) { f.Send("t", f.keysOfEachSegment("t")...) }, 4},
+		"dead letters of a batch": {write: fixture.deadLetterBatch, singles: 3},
+		"redriven messages": {write: func(f fixture) {
+			f.deadLetterBatch()
+			f.Must(f.Redrive.Start(f.T.Context(), "dead", record.RedriveConfig{}))
+			f.Must(f.Redrive.Run(f.T.Context()))
+		}, singles: 6},
+		"a dedup ID": {topics.Config{DedupWindow: time.Minute}, func(f fixture) {
+			f.Send("t", produce.Message{Key: []byte("key"), DedupID: "id"})
+		}, 1},
+		"an encoded batch": {write: func(f fixture) {
+			enc := batch.NewEncoder(batch.Options{})
+			f.Must(enc.Add(&batch.Record{Key: []byte("key"), Slot: queue.SlotOf([]byte("key"))}))
+			data, err := enc.Finish(nil, f.IDs.Nonce())
+			f.Must(err)
+			f.Must(f.Produce.ProduceBatch(f.T.Context(), produce.BatchRequest{Topic: "t", Data: data}))
+		}, singles: 1},
+		"a transaction, as of a forward": {write: func(f fixture) {
+			prepared, err := f.Produce.Prepare(f.Topic("t"), keyed(1)...)
+			f.Must(err)
+			guard := meta.Put{Record: &record.Attempt{Token: "guard"}, If: meta.Absent(), Version: meta.NewVersion(f.IDs)}
+			f.Must(prepared.Commit(f.T.Context(), guard))
+		}, singles: 1},
+		"a group commit over segments": {topics.Config{MinSegments: 4}, func(f fixture) {
+			p := f.NewProcess(testsys.WithMeta(slowStore{f.Meta}))
+			var senders sync.WaitGroup
+			used := f.Count(func() {
+				for _, m := range f.keysOfEachSegment("t") {
+					senders.Go(func() { p.Send("t", m) })
+				}
+				senders.Wait()
+			})
+			if used.Ops("put payload") == 4 {
+				f.T.Error("the sends were not coalesced")
+			}
+		}, 4},
+		"a promoted message": {topics.Config{Delays: record.DelaysAllowed}, func(f fixture) {
+			f.Send("t", delayed(keyed(1))...)
+			f.Advance(time.Minute)
+			f.Must(f.Delay.Promote(f.T.Context(), f.Topic("t"), f.Millis(), 1))
+		}, 1},
+		"an edited delayed message": {topics.Config{Delays: record.DelaysAllowed}, func(f fixture) {
+			id := *f.Send("t", delayed(keyed(3))...).Runs[0].Delayed
+			id.Index = 0 // the other two stay adjacent
+			f.Must(f.Delay.Edit(f.T.Context(), "t", id, delay.Edit{Body: new([]byte("new"))}))
+		}, 1},
+		"merged batches": {topics.Config{Retention: topics.Retention{Age: 100 * 24 * time.Hour}}, func(f fixture) {
+			f.sendSingly("t", keyed(40))
+			f.compact("t")
+			page, _, err := record.FetchPage(f.T.Context(), f.Records, f.Topic("t").Open[0].ID, 0)
+			f.Must(err)
+			if page.Refs[0].Object != page.Refs[1].Object {
+				f.T.Error("nothing was merged")
+			}
+		}, 40},
+		"compaction by key": {topics.Config{Compaction: record.LatestPerKey}, func(f fixture) {
+			f.Send("t", keyed(3)...)
+			f.Send("t", keyed(2)...)
+			f.compact("t")
+		}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for level, want := range map[record.FormatLevel][2]int{record.FormatKeyHashes: {tc.singles, 0}, levelWithoutHashes: {0, tc.singles}} {
+				onLambda(t, level, func(f fixture) {
+					f.CreateTopic("t", tc.config)
+					tc.write(f)
+					f.wantKeyHashes(want[0], want[1])
+				})
+			}
+		})
+	}
+}
+
+// A new process claims 10 of 200 messages that were sent singly, while 100 are in flight. It reads the payload records of only the 10.
+func TestColdClaimStoreCalls(t *testing.T) {
+	ordered, limited := topics.SubscriptionConfig{Ordering: record.OrderingKey}, topics.SubscriptionConfig{MaxInFlightPerKey: 2}
+	rated := topics.SubscriptionConfig{RateLimitPerKey: record.RateLimit{Deliveries: 1000, Period: time.Second, Burst: 1000}}
+	const (
+		twoPages   = "get cursor 1, get head 1, get payload 10, query page 2, take 1"
+		threePages = "get cursor 1, get head 1, get payload 10, query page 3, take 1"
+		withTokens = "get all 1, get cursor 1, get format 1, get head 1, get payload 10, put rate_buckets 10, query page 3, take 1"
+	)
+	for name, tc := range map[string]struct {
+		config   topics.SubscriptionConfig
+		messages []produce.Message
+		want     string
+		// payloadsWithoutHashes is the number of payload records that the claim reads at the level before.
+		payloadsWithoutHashes int
+	}{
+		"plain":                 {topics.SubscriptionConfig{}, keyed(200), twoPages, 10},
+		"ordered":               {ordered, keyed(200), threePages, 110},
+		"ordered, without keys": {ordered, make([]produce.Message, 200), threePages, 110},
+		"a limit per key":       {limited, keyed(200), threePages, 110},
+		"a rate limit per key":  {rated, keyed(200), withTokens, 110},
+		"fair":                  {topics.SubscriptionConfig{Fair: true}, keyed(200), twoPages, 100},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for level, wantPayloads := range map[record.FormatLevel]int{record.FormatKeyHashes: 10, levelWithoutHashes: tc.payloadsWithoutHashes} {
+				onLambda(t, level, func(f fixture) {
+					f.CreateTopic("t", topics.Config{})
+					f.Subscribe("t", "s", tc.config)
+					f.sendSingly("t", tc.messages)
+					if n := len(f.Claim("t", "s", 100).Deliveries); n != 100 {
+						t.Fatalf("the first claim got %d messages, want 100", n)
+					}
+					reads := &payloadReads{Store: f.Meta}
+					cold := f.NewProcess(testsys.WithMeta(reads))
+					cold.Topic("t")
+					used := f.Count(func() {
+						if n := len(cold.Claim("t", "s", 10).Deliveries); n != 10 {
+							t.Errorf("the claim got %d messages, want 10", n)
+						}
+					})
+					if n := int(reads.n.Load()); n != wantPayloads {
+						t.Errorf("level %d: the claim read %d payload records, want %d", level, n, wantPayloads)
+					}
+					if level == record.FormatKeyHashes {
+						teststore.WantOps(t, "the claim", used, tc.want)
+					}
+				})
+			}
+		})
+	}
+}
+
+// A filter needs the headers in each index. Key hashes must not make it read the indexes one after the other, even if the lookahead
+// of a fair subscription has cached the keys.
+func TestFilterReadsIndexesInParallel(t *testing.T) {
+	filter := queue.Filter{Headers: queue.HeaderFilter{"kind": {{Equals: new("wanted")}}}}
+	for name, config := range map[string]topics.SubscriptionConfig{
+		"plain":   {Filter: filter},
+		"ordered": {Filter: filter, Ordering: record.OrderingKey},
+		"fair":    {Filter: filter, Fair: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onLambda(t, record.FormatKeyHashes, func(f fixture) {
+				const count = 100
+				f.CreateTopic("t", topics.Config{})
+				f.Subscribe("t", "s", config)
+				messages := keyed(count)
+				for i := range messages {
+					messages[i].Key = messages[i%2].Key
+				}
+				messages[count-1].Headers = map[string]string{"kind": "wanted"}
+				f.sendSingly("t", messages)
+
+				wantParallel := func(what string, read func(p *testsys.Process)) {
+					reads := &payloadReads{Store: f.Meta, latency: time.Millisecond}
+					began := f.Now()
+					read(f.NewProcess(testsys.WithMeta(reads)))
+					if n, rounds := reads.n.Load(), int(f.Now().Sub(began)/reads.latency); n != count || rounds > count/4 {
+						t.Errorf("%s read %d payload records in %d rounds, want %d in at most %d", what, n, rounds, count, count/4)
+					}
+				}
+				wantParallel("the status", func(p *testsys.Process) { f.Must(p.Backlog.Status(f.T.Context(), "t", "s")) })
+				wantParallel("the claim", func(p *testsys.Process) {
+					if got := p.Claim("t", "s", 10).Deliveries; len(got) != 1 || got[0].Offset != count-1 {
+						t.Errorf("got %d deliveries, want only the last message", len(got))
+					}
+				})
+			})
+		})
+	}
+}
+
+// A key keeps its order across messages with and without hashes.
+func TestSenderNoticesARaise(t *testing.T) {
+	onLambda(t, levelWithoutHashes, func(f fixture) {
+		f.CreateTopic("t", topics.Config{})
+		f.Subscribe("t", "s", topics.SubscriptionConfig{Ordering: record.OrderingKey})
+		f.sendSingly("t", keyed(1))
+		f.raise(record.FormatKeyHashes)
+		f.Advance(20 * time.Second)
+		f.sendSingly("t", keyed(2))
+		f.wantKeyHashes(2, 1)
+		for _, want := range []queue.Offset{0, 2} {
+			if got := f.NewProcess().Claim("t", "s", 1).Deliveries; len(got) != 1 || got[0].Offset != want {
+				t.Errorf("got %+v, want the message at offset %d", got, want)
+			}
+		}
+	})
+}
+
+// DynamoDB recognizes the append of an earlier attempt by the bytes of its refs.
+func TestRetryAcrossARaiseAppendsTheSameBytes(t *testing.T) {
+	for name, firstHasHash := range map[string]bool{"the first attempt precedes the raise": false, "the retry has not seen the raise": true} {
+		t.Run(name, func(t *testing.T) {
+			onLambda(t, levelWithoutHashes, func(f fixture) {
+				f.CreateTopic("t", topics.Config{})
+				req := produce.Request{Topic: "t", Messages: keyed(1), Idempotency: produce.Idempotency{IdempotencyKey: "k", BodyHash: "h"}}
+				retrying := f.NewProcess()
+				if firstHasHash {
+					f.Must(retrying.Format.ReadLevel(f.T.Context()))
+					f.raise(record.FormatKeyHashes)
+				}
+				plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Fault: fault.FailBefore})
+				if _, err := f.NewProcess(testsys.WithFaults(plan)).TrySend(req); err == nil {
+					t.Fatal("the first attempt has succeeded")
+				}
+				f.raise(record.FormatKeyHashes)
+				f.Must(retrying.TrySend(req))
+				if with, without := f.checkKeyHashes(); with+without != 1 || (with == 1) != firstHasHash {
+					t.Errorf("%d refs have a key hash and %d have none; the first attempt had one: %t", with, without, firstHasHash)
+				}
+			})
+		})
+	}
+}
+
+// A repair deletes a damaged record of the level. A new process must still roll the refs that have hashes.
+func TestRefsWithHashesAreRolledWithoutTheLevel(t *testing.T) {
+	onLambda(t, record.FormatKeyHashes, func(f fixture) {
+		f.CreateTopic("t", topics.Config{})
+		f.sendSingly("t", keyed(5))
+		f.Advance(time.Hour) // otherwise a function takes the table for a new one, and sets the level again
+		f.Must(f.Records.Apply(f.T.Context(), meta.Delete{Key: record.FormatKey(), Kind: meta.KindFormat}))
+		f.Restart()
+		f.sendSingly("t", keyed(queue.RollRefs))
+		f.wantKeyHashes(0, 5+queue.RollRefs)
+	})
+}
+
+// slowStore takes a millisecond for each single write, so that concurrent sends overlap.
+type slowStore struct{ meta.Store }
+
+func (s slowStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+	time.Sleep(time.Millisecond)
+	return s.Store.Apply(ctx, op)
+}
+
+// payloadReads counts the payload records that are read, and delays each call that reads any.
+type payloadReads struct {
+	meta.Store
+	latency time.Duration
+	n       atomic.Int64
+}
+
+func (s *payloadReads) note(keys ...meta.Key) {
+	if record.KindAt(keys[0]) == meta.KindPayload {
+		s.n.Add(int64(len(keys)))
+		time.Sleep(s.latency)
+	}
+}
+
+func (s *payloadReads) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
+	s.note(key)
+	return s.Store.Get(ctx, key)
+}
+
+func (s *payloadReads) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
+	s.note(keys...)
+	return s.Store.GetAll(ctx, keys)
+}
