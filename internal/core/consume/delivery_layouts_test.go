@@ -124,6 +124,8 @@ type ruleFixture struct {
 	stored []string
 	// latest has the last delivery of each message.
 	latest map[string]consumetest.Received
+	// moved is set once the rule itself has moved messages out of the layout.
+	moved bool
 }
 
 func (rule *deliveryRule) run(t *testing.T, l ruleLayout) {
@@ -191,8 +193,15 @@ func (f *ruleFixture) store(edit func(*batch.Record)) {
 	}
 }
 
+// splitAll splits the first record of each segment's cursor, as if it had become too large.
 func (f *ruleFixture) splitAll() {
-	f.Must(f.split(fault.NewPlan(fault.Options{}), 1, cursors.SplitOptions{}))
+	for _, seg := range f.m.Segments {
+		c := *f.cursorFixture
+		c.seg = seg
+		if c.first() != nil {
+			f.Must(c.split(fault.NewPlan(fault.Options{}), 1, cursors.SplitOptions{}))
+		}
+	}
 }
 
 func (f *ruleFixture) offsetOf(body string) queue.Offset {
@@ -284,7 +293,7 @@ func (f *ruleFixture) received(claimed consume.Claimed) (got []consumetest.Recei
 		f.latest[m.Body] = m
 		// A distributed message that has failed may move on to the chain of its key.
 		straggler := f.layout.distributed && f.layout.ordered && m.Attempt > 1 && f.placeOf(m.Offset) == inChain
-		if slices.Contains(f.stored, m.Body) && !straggler {
+		if slices.Contains(f.stored, m.Body) && !straggler && !f.moved {
 			f.wantPlace(m.Body, f.placeFor(m.Body))
 		}
 	}

@@ -1,6 +1,7 @@
 package consume_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -133,6 +134,19 @@ func claimRules() []deliveryRule {
 			f.claim("a0#2 b0#2")
 			f.service().Revert(f.t.Context(), "a", "sub", f.receipts("a0 d0"), nil)
 			f.claim("a0#2 d0")
+		},
+	}, {
+		name: "a claim whose caller has left is reverted",
+		test: func(f *ruleFixture) {
+			for attempt := range uint32(2) {
+				ctx, cancel := context.WithCancel(f.t.Context())
+				deps := f.Deps
+				deps.Meta = consumetest.RacedStore{Store: deps.Meta, After: func() bool { cancel(); return false }}
+				_, err := consume.New(deps).Claim(ctx, consume.ClaimRequest{Topic: "a", Subscription: "sub"})
+				f.want("canceled", queue.Is(err, queue.KindCanceled), true)
+				f.claim(atAttempt(attempt+1, fourKeys))
+				f.release(fourKeys, consume.ReleaseOptions{})
+			}
 		},
 	}, {
 		name: "a claim whose bodies cannot be read is reverted",
@@ -487,6 +501,34 @@ func bodiesOf(got []consumetest.Received) string {
 	return strings.Join(bodies, " ")
 }
 
+// keyRuns returns the key of each run of adjacent messages with the same key.
+func keyRuns(got []consumetest.Received) (keys []string) {
+	for _, m := range got {
+		keys = append(keys, string(consumetest.KeyOf(m.Body)))
+	}
+	return slices.Compact(keys)
+}
+
+func testBlockedKeys(f *ruleFixture) {
+	one := consume.ClaimRequest{MaxMessages: 1}
+	f.claimWith(one, fourKeys)
+	f.release("a0", consumetest.FailFor(time.Second, ""))
+	f.claim("")
+	f.ack("b0")
+	f.claim("b1")
+	f.release("c0", consume.ReleaseOptions{DeadLetter: true})
+	f.claim("c1")
+	f.operate(backlog.ActionSkip, "d0")
+	f.claim("d1")
+	f.ack("b1 c1 d1")
+	f.Advance(time.Second)
+	f.claimWith(one, "a0#2")
+	f.Advance(timeout)
+	f.claimWith(one, "a0#3")
+	f.ack("a0")
+	f.claim("a1")
+}
+
 func keyRules() []deliveryRule {
 	one := consume.ClaimRequest{MaxMessages: 1}
 	return []deliveryRule{{
@@ -502,24 +544,12 @@ func keyRules() []deliveryRule {
 		name:      "a message blocks its key, and no other, until it is finished",
 		appliesTo: isOrdered,
 		messages:  "a0 b0 c0 d0 a1 b1 c1 d1",
-		test: func(f *ruleFixture) {
-			f.claimWith(one, fourKeys)
-			f.release("a0", consumetest.FailFor(time.Second, ""))
-			f.claim("")
-			f.ack("b0")
-			f.claim("b1")
-			f.release("c0", consume.ReleaseOptions{DeadLetter: true})
-			f.claim("c1")
-			f.operate(backlog.ActionSkip, "d0")
-			f.claim("d1")
-			f.ack("b1 c1 d1")
-			f.Advance(time.Second)
-			f.claimWith(one, "a0#2")
-			f.Advance(timeout)
-			f.claimWith(one, "a0#3")
-			f.ack("a0")
-			f.claim("a1")
-		},
+		test:      testBlockedKeys,
+	}, {
+		name:      "a message blocks the adjacent one of its key until it is finished",
+		appliesTo: isOrdered,
+		messages:  "a0 a1 b0 b1 c0 c1 d0 d1",
+		test:      testBlockedKeys,
 	}, {
 		name:      "a message blocks those of its key that are sent later",
 		appliesTo: isOrdered,
@@ -535,30 +565,32 @@ func keyRules() []deliveryRule {
 			f.claim("a1 b1")
 		},
 	}, {
-		name:      "a FIFO response keeps the messages of a key adjacent and in order",
+		name:      "a FIFO claim delivers each key in order, to one response at a time",
 		appliesTo: isOrdered,
 		messages:  "a0 b0 a1 b1 a2 b2",
 		test: func(f *ruleFixture) {
-			for f.Status().Ready > 0 {
-				responses := f.responses(consume.ClaimRequest{FIFO: true, MaxMessages: 10})
-				var inFlight []string
-				for _, response := range responses {
-					for _, m := range response {
-						inFlight = append(inFlight, string(consumetest.KeyOf(m.Body)))
-					}
-					inFlight = append(inFlight, "|")
-				}
-				groups := slices.DeleteFunc(slices.Compact(inFlight), func(key string) bool { return key == "|" })
-				f.want("groups in flight", slices.Sorted(slices.Values(groups)), "[a b]")
-				got := slices.Concat(responses...)
-				for i, m := range got[1:] {
-					if before := got[i]; before.Body[0] == m.Body[0] && before.Body > m.Body {
-						f.t.Fatalf("%s was delivered after %s", m.Body, before.Body)
-					}
-				}
-				f.ack(bodiesOf(got))
+			fifo := consume.ClaimRequest{FIFO: true, MaxMessages: 4}
+			responses := f.responses(fifo)
+			var groups []string
+			for _, response := range responses {
+				groups = append(groups, keyRuns(response)...)
 			}
-			f.want("delivered", len(f.latest), len(f.stored))
+			f.want("the runs of each key in flight", slices.Sorted(slices.Values(groups)), "[a b]")
+			f.release(bodiesOf(slices.Concat(responses...)), consume.ReleaseOptions{})
+			f.want("delivered", f.finishAll(fifo), "a0 a1 a2 b0 b1 b2")
+		},
+	}, {
+		name: "a FIFO claim takes as many messages of one key as it can",
+		// These leaves have one message of each key, and only a fair claim continues in a key's next leaf.
+		appliesTo: func(l ruleLayout) bool { return l.ordered && !l.distributed && (!l.split || l.fair) },
+		messages:  "a0 b0 a1 b1 a2 b2 a3 b3",
+		test: func(f *ruleFixture) {
+			var got []string
+			for _, response := range f.responses(consume.ClaimRequest{FIFO: true, MaxMessages: 4}) {
+				got = append(got, bodiesOf(response))
+			}
+			slices.Sort(got)
+			f.want("responses", strings.Join(got, ", "), "a0 a1 a2 a3, b0 b1 b2 b3")
 		},
 	}, {
 		name:      "the limit per key counts messages in flight and waiting",
@@ -650,6 +682,19 @@ func limitRules() []deliveryRule {
 			f.claimCount(consume.ClaimRequest{}, 2)
 			f.Advance(timeout)
 			f.claimCount(consume.ClaimRequest{}, 4)
+		},
+	}, {
+		name:      "max_in_flight counts later messages against earlier ones",
+		appliesTo: func(l ruleLayout) bool { return !l.predecessor }, // the limit is per segment, and a predecessor gets no later messages
+		messages:  "a0 b0",
+		configure: func(s *record.Subscription) { s.MaxInFlight = 3 },
+		test: func(f *ruleFixture) {
+			f.claim("a0 b0")
+			f.release("a0 b0", consumetest.FailFor(time.Second, ""))
+			f.Send(f.m, "c0 d0")
+			f.claim("c0 d0")
+			f.Advance(time.Second)
+			f.claimCount(consume.ClaimRequest{}, 1)
 		},
 	}, {
 		name:      "expired claims behind a retry of their key leave room for it",
@@ -802,6 +847,13 @@ func (f *ruleFixture) holdFourStates() {
 	f.Advance(timeout)
 }
 
+// These are the entries of the pending list after holdFourStates.
+const (
+	pendingA = "a0 in_flight #2 1h0m0s first"
+	pendingB = "b0 waiting #1 2h0m0s second"
+	pendingD = "d0 waiting #1 0s the claim expired"
+)
+
 func operatorRules() []deliveryRule {
 	return []deliveryRule{{
 		name: "the status counts each message in its state",
@@ -819,10 +871,23 @@ func operatorRules() []deliveryRule {
 		test: func(f *ruleFixture) {
 			f.wantPending("")
 			f.holdFourStates()
-			a, b, d := "a0 in_flight #2 1h0m0s first", "b0 waiting #1 2h0m0s second", "d0 waiting #1 0s the claim expired"
-			f.wantPending("", a, b, d)
-			f.wantPending(backlog.PendingInFlight, a)
-			f.wantPending(backlog.PendingWaiting, b, d)
+			f.wantPending("", pendingA, pendingB, pendingD)
+			f.wantPending(backlog.PendingInFlight, pendingA)
+			f.wantPending(backlog.PendingWaiting, pendingB, pendingD)
+		},
+	}, {
+		name: "a split of the first record changes the state of no message",
+		test: func(f *ruleFixture) {
+			f.holdFourStates()
+			f.moved = true
+			f.splitAll()
+			f.want("in the first record", f.placeOf(f.offsetOf("b0")) == inFirstRecord, false)
+			f.wantPending("", pendingA, pendingB, pendingD)
+			f.claim("c0 d0#2")
+			f.ack("c0 d0")
+			f.claimAfter(time.Hour, "a0#3")
+			f.ack("a0")
+			f.claimAfter(time.Hour, "b0#2")
 		},
 	}, {
 		name: "a message has its own status",
