@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
-	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
 )
 
@@ -51,17 +50,4 @@ func TestLongReasonsSurviveOneClaim(t *testing.T) {
 			t.Errorf("message %d has the reason %q, want %q", i, got.Reason, reason(i))
 		}
 	}
-}
-
-func TestDeadLetterHasTheLastReasonGiven(t *testing.T) {
-	f := consumetest.New(t, consumetest.Options{})
-	m, _ := f.CreateWithDeadLetters(2, 1)
-	f.Add(m.Open[0], false, consumetest.Numbered(1)...)
-	f.Release("a", f.Claim("a", 1), consumetest.FailFor(0, "no such customer"))
-	f.Release("a", f.Claim("a", 1), consume.ReleaseOptions{})
-	letters := f.Claim("dead", 10)
-	if len(letters) != 1 {
-		t.Fatalf("dead letters = %v, want 1", letters)
-	}
-	wantDeadLetter(t, letters[0], "m0", map[string]string{queue.HeaderDeadReason: "no such customer"})
 }

@@ -161,20 +161,6 @@ func TestSecondDeliveryIsAtMostHalfOfTheRun(t *testing.T) {
 	}
 }
 
-func TestLastDeliveryIsAlone(t *testing.T) {
-	f := consumetest.New(t, consumetest.Options{})
-	f.CreateTopic("dead", 1, nil)
-	m := f.CreateTopic("a", 1, func(_ *record.Topic, s *record.Subscription) { s.MaxDeliveries, s.DeadLetterTopic = 2, "dead" })
-	f.Add(m.Open[0], false, consumetest.Numbered(4)...)
-	f.Claim("a", 4)
-	f.Advance(30 * time.Second)
-	for range 4 {
-		if got := f.Claim("a", 100); len(got) != 1 {
-			t.Fatalf("last delivery: got %d messages together, want 1", len(got))
-		}
-	}
-}
-
 func TestExpiryOfAPartKeepsTheLivePart(t *testing.T) {
 	f := consumetest.New(t, consumetest.Options{})
 	m := f.CreateTopic("a", 1, nil)

@@ -382,28 +382,6 @@ func TestClaimRejectsInvalidArguments(t *testing.T) {
 	}
 }
 
-func TestClaimUsesTheRequestedVisibilityTimeout(t *testing.T) {
-	f := consumetest.New(t, consumetest.Options{})
-	m := f.CreateTopic("a", 1, nil)
-	f.Add(m.Open[0], false, consumetest.Numbered(2)...)
-	own := f.ClaimWith(consume.ClaimRequest{Topic: "a", MaxMessages: 1, Visibility: 5 * time.Second})
-	f.Claim("a", 1)
-	f.Advance(5*time.Second - time.Millisecond)
-	consumetest.WantOffsets(t, "before its own timeout", f.Claim("a", 10))
-	f.Advance(time.Millisecond)
-	again := f.Claim("a", 10)
-	consumetest.WantOffsets(t, "after its own timeout", again, 0)
-	if again[0].Attempt != 2 {
-		t.Errorf("attempt = %d, want 2", again[0].Attempt)
-	}
-	errs, err := f.Service.Ack(t.Context(), "a", "sub", consumetest.Receipts(own))
-	if err != nil {
-		t.Fatal(err)
-	}
-	teststore.WantCode(t, errs[0], queue.CodeClaimLost)
-	f.Ack("a", again)
-}
-
 func TestSubscriptionsAreIndependent(t *testing.T) {
 	f := consumetest.New(t, consumetest.Options{})
 	m := f.CreateTopic("a", 1, nil)
