@@ -105,12 +105,13 @@ func (p *plan) keyState(ctx context.Context, o scanOptions) (admission.KeyState,
 	return state, nil
 }
 
-// admitsEntry reports whether the failures of a due entry allow its messages to be selected.
-func (p *plan) admitsEntry(d *cursors.DueEntry, o scanOptions) bool {
-	if o.large != nil && d.Attempts > o.large.Attempts() {
+// admitsEntry reports whether the failures of the plan's ith due entry allow its messages to be selected.
+func (p *plan) admitsEntry(i int, o scanOptions) bool {
+	d := &p.due[i]
+	if i >= len(p.due)-o.yielding && d.IsRedelivery() {
 		return false
 	}
-	return !p.sub.Exhausted(d.Attempts) && (!o.skipFailing || d.Attempts < failingAttempts) && p.pass.req.selector.admits(d)
+	return !p.sub.Exhausted(d.Attempts) && (!o.skipFailing || d.Attempts < cursors.FailingAttempts) && p.pass.req.selector.admits(d)
 }
 
 // arrangeForRules prepares the ranges of the due entries for a sequential scan: it adds the messages that are not due yet,

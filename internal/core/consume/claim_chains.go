@@ -157,9 +157,16 @@ func (b *chainBatch) claimAlongChain(ctx context.Context, v *chainVisit, leaf *r
 	if b.maxLeaves > 0 {
 		claim = func(ctx context.Context, a *recordAttempt) (attemptResult, error) { return b.stage(ctx, v, a) }
 	}
-	for window := cursors.KeyWindow(g.sub); leaf != nil && ahead < window; {
+	var from queue.Offset
+	for window, chosen := cursors.KeyWindow(g.sub), g.sub.OrderedByKey(); leaf != nil && ahead < window; {
+		if !chosen && g.hasDueRedeliveries(leaf) {
+			if from, err = g.chooseLeafOfChain(ctx, leaf, ahead); err != nil {
+				return 0, err
+			}
+			chosen = true
+		}
 		next := record.FirstLeaf(g.sub.ID, turn.seg.ID, v.Chain, leaf.LeafRange().Hi)
-		if !g.Satisfied() && !b.full() {
+		if !g.Satisfied() && !b.full() && leaf.LeafRange().Lo >= from {
 			v.hasAcks = v.hasAcks || g.hasAcksFor(leaf)
 			r, err := g.claimFromLeafWith(ctx, turn, leaf, ahead, claim)
 			if err != nil {

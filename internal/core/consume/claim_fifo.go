@@ -28,16 +28,13 @@ const (
 	// several writes each. That is too expensive for groups with few messages, so sparse groups are gathered only while
 	// the cursor is small.
 	sparseDistance = 150
-	// failingAttempts is the number of deliveries after which a group no longer always comes first for being the
-	// oldest.
-	failingAttempts = 3
 )
 
 // fifoOptions are the scanOptions of a FIFO claim.
 type fifoOptions struct {
 	// quota, if set, lists the only groups to select from.
 	quota *admission.MessageGroupQuota
-	// skipFailing leaves out messages that were delivered failingAttempts times or more.
+	// skipFailing leaves out messages that were delivered cursors.FailingAttempts times or more.
 	skipFailing bool
 }
 
@@ -67,22 +64,27 @@ func (p *plan) selectMessageGroups(ctx context.Context) (err error) {
 func (p *plan) scanByMessageGroup(ctx context.Context) (*cursors.Scanner, error) {
 	var o scanOptions
 	inLogOrder, err := p.scan(ctx, o)
-	if err != nil || !inLogOrder.Filled || p.cur.Leaf != "" {
-		return inLogOrder, err // all available messages fit, or all have the same key
+	if err != nil || p.cur.Chain() != "" {
+		return inLogOrder, err
 	}
-	// A group that keeps failing stays the oldest. It yields every other time on average, or it could starve all other
-	// groups.
-	failing := func(sel *cursors.Selection) bool {
-		return sel.Count > 0 && sel.Due != nil && sel.Due.Attempts >= failingAttempts
+	// A group that keeps failing stays the oldest. Every other time on average it yields to the groups that have not failed, and
+	// otherwise to those that have waited longer.
+	if slices.ContainsFunc(inLogOrder.Selections, selectsFailing) && p.isCrowded(inLogOrder) {
+		if p.pass.choose(choiceFailingGroup, p.seg.ID, 2) == 0 {
+			others, err := p.scan(ctx, scanOptions{fifoOptions: fifoOptions{skipFailing: true}})
+			if err != nil {
+				return nil, err
+			}
+			if others.MessagesLeft < p.MessagesLeft {
+				inLogOrder, o.skipFailing = others, true
+			}
+		}
+		if inLogOrder, o, err = p.rescanForOverdue(ctx, inLogOrder, o); err != nil {
+			return nil, err
+		}
 	}
-	if slices.ContainsFunc(inLogOrder.Selections, failing) && p.pass.choose(choiceFailingGroup, p.seg.ID, 2) == 0 {
-		others, err := p.scan(ctx, scanOptions{fifoOptions: fifoOptions{skipFailing: true}})
-		if err != nil || others.MessagesLeft < p.MessagesLeft && !others.Filled {
-			return others, err
-		}
-		if others.Filled {
-			inLogOrder, o.skipFailing = others, true
-		}
+	if !inLogOrder.Filled || p.cur.Leaf != "" {
+		return inLogOrder, nil // all available messages fit, or each has another key
 	}
 	o.quota, err = p.chooseMessageGroups(ctx, o, inLogOrder)
 	if err != nil || o.quota == nil {

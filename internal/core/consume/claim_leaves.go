@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // This file claims from a cursor that has outgrown one record. Its unfinished messages are then in leaves, and LeafDue records
@@ -35,9 +36,11 @@ type leafSearch struct {
 	leafClaims uint64
 	// emptyLeaves counts the leaves that were due but yielded nothing for this response. claimDueLeaf and claimChain add to it.
 	emptyLeaves int
-	// firstRecordWaits is set by claimLeaves while it searches the leaves before a first record that may have messages.
-	// searchTimer sets searchStopped if that search runs out of time.
-	firstRecordWaits, searchStopped bool
+	// claimLeavesBeforeFirstRecord sets these for its search: firstRecordWaits if that record has a share of the response, and
+	// firstRecordCompetes if it has messages that need more than a share. yieldToFirstRecord clears the latter.
+	firstRecordWaits, firstRecordCompetes bool
+	// searchStopped is set by searchTimer if that search runs out of time.
+	searchStopped bool
 	// retriesOnly is set by claimDueLeaves while it searches only the leaves that have redeliveries.
 	retriesOnly bool
 }
@@ -70,39 +73,49 @@ func (g *claimGroup) claimLeaves(ctx context.Context, turn *segmentTurn, share b
 	if share && g.newMessagesFirst {
 		return true, nil // leaves hold mostly retries, so the first record goes first
 	}
-
-	inFirstRecord := 0
-	if hasNew {
-		inFirstRecord = maxNewMessages(turn.view, turn.first)
-	}
-	if g.sub.Fair || g.sub.RateLimitPerKey.IsSet() { // what is due in the first record must not wait for the leaves either
-		due, _ := cursors.DueEntries(g.sub, turn.first, g.now)
-		for i := range due {
-			inFirstRecord += due[i].Count
-		}
-	}
-	if !share || !hasNew && inFirstRecord == 0 || g.sparesFirstRecord(turn) {
+	if !share || g.sparesFirstRecord(turn) {
 		return false, g.claimDueLeaves(ctx, turn)
 	}
-	if g.fifo() {
-		// Half a response each would break up groups. The first record goes first, unless it filled the last response.
-		if !s.cache.leavesFirst.Remove(id) {
+	return g.claimLeavesBeforeFirstRecord(ctx, turn, hasNew)
+}
+
+// claimLeavesBeforeFirstRecord claims from the leaves, but lets them starve no message of the first record. more reports that the leaves
+// may have further messages due.
+func (g *claimGroup) claimLeavesBeforeFirstRecord(ctx context.Context, turn *segmentTurn, hasNew bool) (more bool, err error) {
+	due, _ := cursors.DueEntries(g.sub, turn.first, g.now)
+	entitled := 0 // to a share of this response
+	if hasNew {
+		entitled = maxNewMessages(turn.view, turn.first)
+	}
+	for i := 0; i < len(due) && (g.sub.Fair || g.sub.RateLimitPerKey.IsSet()); i++ {
+		entitled += due[i].Count
+	}
+	shares := hasNew || entitled > 0
+	if shares && g.fifo() {
+		// Half a response each would break up groups. The first record goes first, unless it filled this process's last response.
+		if !g.s.cache.leavesFirst.Remove(cursorID{g.sub.ID, turn.seg.ID}) && !g.members[0].reorders(choiceLeavesFirst, turn.seg.ID) {
 			return true, nil
 		}
 		return false, g.claimDueLeaves(ctx, turn)
 	}
-	if hasNew && g.members[0].leavesYieldToLargeMessage(ctx, turn.view, turn.first.Next) {
+	if hasNew && g.leavesYieldToNew(ctx, turn) {
 		return true, nil
 	}
-	reserved := g.reserve(min(g.members[0].share(choiceLeafOrFirstRecord, turn.seg.ID, g.MessagesLeft, true), inFirstRecord))
-	defer g.unreserve(reserved)
-	if s.TuneForDynamoDB && g.Satisfied() {
-		return true, nil // reading the index would only give other processes time to change the first record
+	if shares {
+		reserved := g.reserve(min(g.members[0].share(choiceLeafOrFirstRecord, turn.seg.ID, g.MessagesLeft, true), entitled))
+		defer g.unreserve(reserved)
+		if g.s.TuneForDynamoDB && g.Satisfied() {
+			return true, nil // reading the index would only give other processes time to change the first record
+		}
 	}
-	turn.firstRecordWaits, turn.searchStopped = true, false
+	turn.firstRecordWaits, turn.searchStopped = shares, false
+	turn.firstRecordCompetes = len(due) > 0 || hasNew && g.sub.RateLimitPerKey.IsSet()
 	err = g.claimDueLeaves(ctx, turn)
-	turn.firstRecordWaits = false
-	return g.Satisfied() || turn.searchStopped, err
+	turn.firstRecordWaits, turn.firstRecordCompetes = false, false
+	if errors.Is(err, errLeavesYield) {
+		return true, nil
+	}
+	return shares && (g.Satisfied() || turn.searchStopped), err
 }
 
 // returnToLeaves follows the claim from the cursor's first record. It claims from the leaves again if the first record did not
@@ -136,7 +149,7 @@ func (g *claimGroup) returnToLeaves(ctx context.Context, turn *segmentTurn, leav
 func (g *claimGroup) claimDueLeaves(ctx context.Context, turn *segmentTurn) error {
 	q := record.LeavesDue(g.sub.ID, turn.seg.ID)
 	q.Limit = cursors.MaxDueLeaves
-	if cursors.FairWithoutChains(g.sub) { // redeliveries go before deferred floods
+	if cursors.FairWithoutChains(g.sub) && !g.members[0].reorders(choiceFloodsFirst, turn.seg.ID) { // redeliveries go before deferred floods
 		redeliveries := q
 		redeliveries.From, turn.retriesOnly = afterDeferredLeaves(), true
 		err := g.searchLeafIndex(ctx, turn, redeliveries)
@@ -152,8 +165,10 @@ func (g *claimGroup) claimDueLeaves(ctx context.Context, turn *segmentTurn) erro
 type dueLeaf struct {
 	first *record.LeafDue
 	items []meta.Item
-	leaf  *record.Cursor // nil if it has been deleted
-	err   error
+	// nextAt is the time of the entry that waits behind first, or 0 if none is due.
+	nextAt queue.Millis
+	leaf   *record.Cursor // nil if it has been deleted
+	err    error
 }
 
 func (d *dueLeaf) chain() record.Chain { return (&record.Cursor{Leaf: d.first.Leaf}).Chain() }
@@ -181,11 +196,19 @@ func (g *claimGroup) visitDueLeaves(ctx context.Context, turn *segmentTurn, q me
 			return err
 		}
 		due, sawFuture := g.dueLeavesIn(page.Items)
+		if last := len(due) - 1; last >= 0 && page.More && !sawFuture {
+			due[last].nextAt = due[last].first.At // the next page may have a leaf that has been due for as long
+		}
 		if g.needsRefill(ctx, turn, due) {
 			return errDistribute
 		}
 		if len(due) == 0 && q.From == record.LeavesDue(g.sub.ID, turn.seg.ID).From {
 			return g.pruneLeafIndex(ctx, turn, page.Items)
+		}
+		if len(due) > 0 {
+			if err := g.yieldToFirstRecord(turn); err != nil {
+				return err
+			}
 		}
 		due = slices.DeleteFunc(due, func(d *dueLeaf) bool { return b.hasVisited(d.chain()) })
 		b.shuffle(due)
@@ -238,6 +261,9 @@ func (g *claimGroup) dueLeavesIn(items []meta.Item) (due []*dueLeaf, sawFuture b
 		i := slices.IndexFunc(due, func(d *dueLeaf) bool { return d.first.Leaf == entry.Leaf })
 		if i < 0 {
 			i = len(due)
+			if i > 0 {
+				due[i-1].nextAt = entry.At
+			}
 			due = append(due, &dueLeaf{first: entry})
 		}
 		due[i].items = append(due[i].items, item)
@@ -245,7 +271,8 @@ func (g *claimGroup) dueLeavesIn(items []meta.Item) (due []*dueLeaf, sawFuture b
 	return due, false
 }
 
-// claimDueLeaf claims from a leaf. If nothing in it is due afterwards, it deletes the LeafDue records that led there.
+// claimDueLeaf claims from a leaf. It replaces the LeafDue records that led there if nothing in it is due afterwards, or if
+// other leaves have then been due for longer.
 func (g *claimGroup) claimDueLeaf(ctx context.Context, turn *segmentTurn, d *dueLeaf, b *chainBatch) error {
 	// claimChain also checks the ancestors, and indexes what piggybacked acks unblock.
 	if d.chain() != "" && (cursors.RoundRobin(g.sub) || g.openedEarly(turn.seg) || d.leaf != nil && g.hasAcksFor(d.leaf)) {
@@ -254,7 +281,7 @@ func (g *claimGroup) claimDueLeaf(ctx context.Context, turn *segmentTurn, d *due
 	if err := b.writeClaims(ctx); err != nil { // otherwise this leaf's update would take the tokens of the staged claims
 		return err
 	}
-	s, wanted := g.s, g.MessagesLeft
+	s, wanted, threshold := g.s, g.MessagesLeft, g.renewalThreshold(turn, d)
 	r, err := g.claimFromLeafWith(ctx, turn, d.leaf, 0, g.claimRecord)
 	if err != nil {
 		return err
@@ -274,7 +301,8 @@ func (g *claimGroup) claimDueLeaf(ctx context.Context, turn *segmentTurn, d *due
 	if at <= g.now && turn.allowance.LimitsKeys() && g.MessagesLeft == wanted && r.rateDue != 0 {
 		at = r.rateDue // the leaf is older than the limit, and its keys have no tokens
 	}
-	if at != 0 && at <= g.now && !turn.precedesDistribution(d.first, at) { // still due, so its LeafDue records stay
+	overtaken := d.nextAt != 0 && at > d.nextAt && wanted-g.MessagesLeft >= threshold
+	if at != 0 && at <= g.now && !overtaken && !turn.precedesDistribution(d.first, at) { // still due, so its LeafDue records stay
 		if g.MessagesLeft == wanted {
 			turn.emptyLeaves++
 		}

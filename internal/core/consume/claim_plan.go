@@ -147,17 +147,16 @@ func (p *plan) scanWithReserve(ctx context.Context) (*cursors.Scanner, error) {
 		o.reservedBytes = p.BytesLeft / 2
 	}
 	sc, err := p.scan(ctx, o)
+	reserved := o.reservedMessages > 0
 	if err == nil && sc.HitReserve && !sc.Filled { // reserve only as much as the new messages used
 		o.reservedMessages -= sc.ReservedMessages
 		o.reservedBytes -= sc.ReservedBytes
 		sc, err = p.scan(ctx, o)
 	}
-	if err == nil && p.yieldsToLargeMessage(sc) {
-		if other, err := p.scan(ctx, scanOptions{large: sc.TooLarge}); err != nil || other.NonEmpty {
-			return other, err
-		}
+	if err != nil {
+		return nil, err
 	}
-	return sc, err
+	return p.rescanIfStarving(ctx, sc, o, reserved)
 }
 
 // scanOptions restrict what a plan's scan selects.
@@ -165,8 +164,8 @@ type scanOptions struct {
 	// reservedMessages and reservedBytes are what redeliveries must leave to other messages.
 	reservedMessages int
 	reservedBytes    int64
-	// large, unless nil, excludes the messages that have had more attempts than those of this selection.
-	large *cursors.Selection
+	// yielding excludes the redeliveries among that many of the plan's due entries, counted from the last.
+	yielding int
 	fifoOptions
 }
 
@@ -220,11 +219,11 @@ func (p *plan) scan(ctx context.Context, o scanOptions) (*cursors.Scanner, error
 func (p *plan) rangesToScan(sc *cursors.Scanner, o scanOptions) (ranges []cursors.SourceRange) {
 	for i := range p.due {
 		d := &p.due[i]
-		if d.Claim != nil && p.cur.Leaf == "" { // the count of the leaves omits expired claims already
+		if d.CountsAgainstLimit() && p.cur.Leaf == "" { // the count of the leaves omits expired claims already
 			sc.TakeoverCapacity += d.Count
 		}
 		var sel *cursors.Selection
-		if p.admitsEntry(d, o) {
+		if p.admitsEntry(i, o) {
 			sel = &cursors.Selection{Due: d, Limit: d.MaxRunLength(p.sub)}
 		}
 		for _, r := range d.Ranges {

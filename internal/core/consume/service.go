@@ -105,7 +105,7 @@ type Deps struct {
 	TuneForDynamoDB bool
 	// SeparateTokenWrites takes the tokens of rate limits after a claim's update, instead of in one transaction with it.
 	SeparateTokenWrites bool
-	// Repeatable makes competing messages take turns instead of choosing at random (claim_turns.go). It is fair only if one
+	// Repeatable makes competing messages take turns instead of choosing at random (claim_choice.go). It is fair only if one
 	// process serves all claims.
 	Repeatable bool
 	// Router, unless nil, passes claims and acks to the server that owns their topic.

@@ -92,6 +92,20 @@ func (d *DueEntry) windowsWaited(now queue.Millis) queue.Millis {
 	return (now - d.since) / dueGranularity
 }
 
+// FailingAttempts is the number of deliveries after which a message is assumed to keep failing, and loses its precedence.
+const FailingAttempts = 3
+
+// CountsAgainstLimit reports whether CountAgainstLimit includes d's messages. d may be nil.
+func (d *DueEntry) CountsAgainstLimit() bool {
+	return d != nil && d.Claim != nil && d.Attempts < FailingAttempts
+}
+
+// IsRedelivery reports whether d's messages have come back from a consumer, counted or not, as opposed to having been skipped.
+func (d *DueEntry) IsRedelivery() bool { return d.Attempts > 0 || d.since > unreachedMark }
+
+// HasWaitedLong reports whether d has been due for a whole window of dueGranularity.
+func (d *DueEntry) HasWaitedLong(now queue.Millis) bool { return d.windowsWaited(now) > 0 }
+
 // isolated reports whether d's messages must be kept apart from the others of the run that they were in. That does not
 // apply to released messages, because the consumer has said that these are the ones that failed, nor to a first
 // delivery, which is a whole run.

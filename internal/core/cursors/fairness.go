@@ -94,11 +94,14 @@ func WindowShare(sub *record.Subscription, leaf *record.Cursor) int {
 }
 
 // nextTurn returns the time for the LeafDue of a leaf that is due at the given time. With round-robin, the leaf goes
-// behind those that are already due.
+// behind those that are already due. The chains of other ordered subscriptions take turns too, or a key that always has another
+// message would stay first. But they keep a lead of dueGranularity, because each of their messages has waited for the one before.
 func (s *Store) nextTurn(sub *record.Subscription, due queue.Millis) queue.Millis {
 	switch {
-	case !RoundRobin(sub):
+	case !sub.TracksKeys():
 		return due
+	case !RoundRobin(sub):
+		return max(due, s.Clock.Millis()-dueGranularity)
 	case sub.OrderedByKey():
 		return max(due, s.Clock.Millis())
 	}

@@ -116,10 +116,17 @@ func CountLive(cur *record.Cursor, now queue.Millis) (n int) {
 	return n
 }
 
-// CountAgainstLimit counts the messages of cur that count against MaxInFlight: all that are in claims, except those
-// that are backing off.
-func CountAgainstLimit(sub *record.Subscription, cur *record.Cursor, now queue.Millis) int {
-	return cur.InFlight() - rangeset.Len(BackingOff(sub, cur, now))
+// CountAgainstLimit counts the messages of cur that count against MaxInFlight: those in live claims, and those in expired
+// ones that are due again, unless they keep failing. Such messages would otherwise keep their places for ever.
+func CountAgainstLimit(sub *record.Subscription, cur *record.Cursor, now queue.Millis) (n int) {
+	for _, claim := range cur.Claims {
+		for _, p := range claim.Parts {
+			if p.Expires > now || claim.Attempt < FailingAttempts && sub.RedeliverAt(claim.Attempt, p.Expires) <= now {
+				n += p.Len()
+			}
+		}
+	}
+	return n
 }
 
 // MergeRetries merges adjacent retries that are otherwise equal, so that a key with many messages does not fill the

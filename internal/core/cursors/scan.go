@@ -133,10 +133,6 @@ type Scanner struct {
 	CachedNewKeys bool
 	// HitReserve and AtInFlightLimit are set if the reserve or the capacity held messages back.
 	HitReserve, AtInFlightLimit bool
-	// TooLarge, unless nil, is the selection of a large message that did not fit. If there are several, it has the fewest attempts.
-	// A message is large if it exceeds largeBytes, half of the byte budget, and so may fit only as the first of a response.
-	TooLarge   *Selection
-	largeBytes int64
 	// AdmitsAt, unless 0, is the earliest time at which a rule will admit a message that it has held back.
 	AdmitsAt queue.Millis
 	// NextDrop, unless 0, is the earliest time at which a message that was passed outside of any selection may be dropped.
@@ -153,7 +149,7 @@ type Scanner struct {
 func NewScanner(v *logview.View, now queue.Millis, b Budget) *Scanner {
 	return &Scanner{
 		Budget: b, View: v, Now: now, Capacity: b.MessagesLeft, TakeoverCapacity: b.MessagesLeft,
-		RefsLeft: MaxScanRefs, SkipsLeft: MaxScanSkips, readAhead: 1, Until: queue.MaxOffset, largeBytes: b.BytesLeft / 2,
+		RefsLeft: MaxScanRefs, SkipsLeft: MaxScanSkips, readAhead: 1, Until: queue.MaxOffset,
 	}
 }
 
@@ -315,7 +311,7 @@ func (sc *Scanner) allowed(sel *Selection) int {
 		return 0
 	}
 	n, capacity := min(sc.MessagesLeft, sel.Limit), min(sc.Capacity, sc.TakeoverCapacity)
-	if sel.Due != nil && sel.Due.Claim != nil {
+	if sel.Due.CountsAgainstLimit() {
 		capacity = sc.TakeoverCapacity
 	}
 	if sc.isRedelivery(sel) {
@@ -338,9 +334,6 @@ func (sc *Scanner) Fitting(sel *Selection, bytes int64) int {
 	if n == 0 || !sc.LimitsBytes || !sc.NonEmpty || bytes <= available {
 		return n
 	}
-	if bytes > sc.largeBytes && (sc.TooLarge == nil || sel.Attempts() < sc.TooLarge.Attempts()) {
-		sc.TooLarge = sel
-	}
 	// If only the reserve stands in the way, the response still has room for new messages.
 	sc.Filled = available == sc.BytesLeft
 	sc.HitReserve = sc.HitReserve || !sc.Filled
@@ -353,7 +346,7 @@ func (sc *Scanner) Register(sel *Selection) {
 		return
 	}
 	sc.Selections = append(sc.Selections, sel)
-	if sel.Due != nil && sel.Due.Claim != nil {
+	if sel.Due.CountsAgainstLimit() {
 		sc.Capacity += sel.Due.Count // the update removes the expired claim
 	}
 }
