@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -122,5 +123,33 @@ func TestRetentionAgeChangesBetweenAttempts(t *testing.T) {
 				})
 			}
 		}
+	}
+}
+
+// A request cannot know that no write of its own, or of another attempt, will still refer to a body. So only the orphan sweep
+// deletes those that were never committed.
+func TestFailedRequestLeavesItsBodies(t *testing.T) {
+	for name, size := range map[string]int{"payload record": 10, "object": 2 * queue.InlinePayloadBytes} {
+		t.Run(name, func(t *testing.T) {
+			fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+				faketime.Test(t, func(t *testing.T) {
+					f := newFixture(t)
+					f.createTopic("t", topics.Config{MinSegments: 2, Delays: record.DelaysAllowed})
+					req := produce.Request{Topic: "t", Messages: messages(8, strings.Repeat("x", size), 8)}
+					req.Messages[0].Delay, req.Messages[0].HasDelay = time.Minute, true
+					_, _ = f.newProducer(testsys.WithFaults(plan)).Produce(t.Context(), req)
+					for _, call := range plan.Calls() {
+						if strings.HasPrefix(call.Op, "delete") {
+							t.Errorf("the request has made the call %q", call.Op)
+						}
+					}
+					for _, item := range f.Records.All() {
+						if item.Record.Kind() == meta.KindGarbage {
+							t.Errorf("the request has written the garbage record %+v", item.Record)
+						}
+					}
+				})
+			}, fault.Throttle, fault.FailBefore, fault.FailAfter)
+		})
 	}
 }

@@ -53,6 +53,7 @@ func (d *deduplicator) newRound(ctx context.Context, n int) (*dedupRound, error)
 		round.plan = &plan{
 			planParams: whole.planParams, batches: whole.batches, object: whole.object, immediate: whole.immediate, delayed: whole.delayed,
 			results: slices.Clone(whole.results), hasDelays: whole.hasDelays, hasFixedTimes: whole.hasFixedTimes, hasDedupIDs: true,
+			orderedEntries: whole.orderedEntries,
 		}
 		return round, nil
 	}

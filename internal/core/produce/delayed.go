@@ -111,11 +111,12 @@ func (w delayedWriter) writeOnce(ctx context.Context, entries []meta.Op) (err er
 // become visible in between. A request is no more atomic here than it is across segments.
 func (w delayedWriter) putTracked(ctx context.Context, tracker *attemptRecord, expires queue.Millis) error {
 	parts := w.plan.delayed
-	progress := delayedProgress{Of: len(parts), Digest: delayedDigest(w.plan)}
+	progress := delayedProgress{Of: len(parts), Digest: delayedDigest(w.plan), Ordered: w.plan.orderedEntries && len(parts) > 1}
 	if last := tracker.current; last != nil && len(last.Delayed) > 0 && !progress.resume(last.Delayed, parts) {
 		w.plan.fail(parts, w.preferAdmissionErr(errSequenceReused(w.topic.Name)))
 		return nil
 	}
+	w.plan.orderedEntries = progress.Ordered // the format level may have been raised since the first attempt
 	if progress.Put > 0 {
 		w.foundStored.Store(true)
 	}
@@ -174,35 +175,6 @@ func (w delayedWriter) newEntries(from, to int) []meta.Op {
 		puts = append(puts, meta.Put{Record: entry, If: meta.Absent(), Version: meta.NewVersion(w.IDs)})
 	}
 	return puts
-}
-
-// entryID returns the id of the n-th entry. It is derived from the nonce if other attempts or dedup records refer to
-// it, and is random otherwise.
-func (w delayedWriter) entryID(n int) queue.EntryID {
-	if w.Repeatable {
-		return record.SequentialEntryID(w.plan.created, n, w.plan.refID(n))
-	}
-	if w.plan.hasFixedTimes {
-		return w.orderedEntryID(n)
-	}
-	if w.plan.idempotent || w.plan.hasDedupIDs {
-		return queue.EntryIDOf(w.plan.refID(n))
-	}
-	return w.IDs.Entry()
-}
-
-// orderedEntryID returns an id that grows with the time of the request and with n. Entries that are due at the same time
-// are promoted in the order of their ids.
-//
-// An entry id consists of the last 80 bits: 35 for the complement of the delay, 8 for n, and 37 from the nonce. The delay
-// is shorter than a timestamp, which leaves enough bits to distinguish the requests of one millisecond.
-func (w delayedWriter) orderedEntryID(n int) queue.EntryID {
-	const delayBits, nonceBits = 35, 21 // the other 16 bits of the nonce are in the last two bytes
-	id := w.plan.refID(n)
-	delay := uint64(w.plan.delayed[n].messages()[0].visible - w.plan.created)
-	order := (1<<delayBits-1-delay)<<8 | uint64(n&0xff)
-	binary.BigEndian.PutUint64(id[6:], order<<nonceBits|binary.BigEndian.Uint64(id[6:])&(1<<nonceBits-1))
-	return queue.EntryIDOf(id)
 }
 
 // confirm returns nil if the entries that were just written came before any seal, fence or deletion of the topic.
@@ -293,6 +265,8 @@ type delayedProgress struct {
 	Of  int `json:"of"`
 	// Digest distinguishes the request from another one with the same sequence.
 	Digest string `json:"digest"`
+	// Ordered says that the entries have ascending IDs.
+	Ordered bool `json:"ordered,omitempty"`
 }
 
 // resume adopts the progress that an earlier attempt has stored. It returns false if that progress belongs to different
@@ -306,6 +280,7 @@ func (p *delayedProgress) resume(stored []byte, parts []part) bool {
 		return false
 	}
 	p.Put = last.Put
+	p.Ordered = last.Ordered
 	return true
 }
 
@@ -327,6 +302,7 @@ func (p *delayedProgress) resumeLegacy(stored []byte, parts []part) bool {
 		}
 	}
 	p.Put = p.Of
+	p.Ordered = false
 	return err == nil && countMessages(parts) == len(listed)
 }
 

@@ -159,9 +159,16 @@ func withRules(rules ...fault.Rule) testsys.Option {
 // uploadBody uploads the body "x" and returns its object.
 func (f *fixture) uploadBody(topic string) string {
 	f.t.Helper()
-	uploads, err := f.Produce.Uploads(f.t.Context(), topic, []blob.Expected{{Size: 1}})
+	return f.uploadText(topic, "x")
+}
+
+// uploadText uploads a body and returns its object.
+func (f *fixture) uploadText(topic, body string) string {
+	f.t.Helper()
+	expected := blob.Expected{Size: int64(len(body))}
+	uploads, err := f.Produce.Uploads(f.t.Context(), topic, []blob.Expected{expected})
 	f.Must(err)
-	f.Must(f.Objects.Put(f.t.Context(), uploads[0].Object, strings.NewReader("x"), blob.Expected{Size: 1}))
+	f.Must(f.Objects.Put(f.t.Context(), uploads[0].Object, strings.NewReader(body), expected))
 	return uploads[0].Object
 }
 

@@ -140,7 +140,17 @@ func (a *segmentAppend) recordResult(ctx context.Context, done segment.Committed
 		a.returnToMembers(a.pending...)
 		rest = nil
 	case err != nil:
-		a.eachOrigin(sent, func(o *origin) { o.result().err = err })
+		// As in a lone request, a member's later writes to the segment fail too. Other members get their own attempt.
+		failed := make(map[*member]bool)
+		for _, s := range sent {
+			failed[s.member] = true
+		}
+		a.eachOrigin(a.pending, func(o *origin) {
+			if failed[o.member] {
+				o.result().err = err
+			}
+		})
+		rest = slices.DeleteFunc(rest, func(s share) bool { return failed[s.member] })
 	case len(done.RepeatedMembers) > 0:
 		rest = slices.DeleteFunc(a.pending, func(s share) bool {
 			repeated := s.member.producer != nil && slices.Contains(done.RepeatedMembers, s.member.producer.ID)

@@ -51,6 +51,22 @@ func eventsBetweenReminders(f *fixture, dedup bool) sendEvents {
 	}
 }
 
+// uploadedEvents returns a sender that submits each event as an upload.
+func uploadedEvents(f *fixture) sendEvents {
+	var uploads []produce.Reference
+	for _, body := range numberedBodies(orderedEvents) {
+		uploads = append(uploads, produce.Reference{Object: f.uploadText("t", body), Key: []byte("k"), Headers: map[string]string{"content-type": "text/plain"}})
+	}
+	return func(s *produce.Service, numbers []int, idem produce.Idempotency) []error {
+		req := produce.ReferencesRequest{Topic: "t", Idempotency: idem}
+		for _, n := range numbers {
+			req.References = append(req.References, uploads[n])
+		}
+		result, err := s.References(f.t.Context(), req)
+		return errorsOf(result, err, len(numbers))
+	}
+}
+
 // errorsOf returns the error of each of a request's n messages.
 func errorsOf(result produce.Result, err error, n int) []error {
 	errs := slices.Repeat([]error{err}, n)
@@ -86,9 +102,9 @@ func (f *fixture) bodiesInOrder(topic string) []string {
 // one repeats the request, and another sends the failed messages again.
 func TestKeyKeepsItsOrderAcrossRetries(t *testing.T) {
 	for _, tc := range []struct {
-		name  string
-		idem  produce.Idempotency
-		dedup bool
+		name           string
+		idem           produce.Idempotency
+		dedup, uploads bool
 		// staleMap splits the segment after the producing process has cached it.
 		staleMap bool
 	}{
@@ -98,6 +114,7 @@ func TestKeyKeepsItsOrderAcrossRetries(t *testing.T) {
 		{name: "producer after a split", idem: produce.Idempotency{ProducerID: "p", Sequence: 1}, staleMap: true},
 		{name: "idempotency key", idem: produce.Idempotency{IdempotencyKey: "i", BodyHash: strings.Repeat("0", 64)}},
 		{name: "dedup IDs", dedup: true},
+		{name: "uploads", uploads: true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
@@ -113,7 +130,11 @@ func TestKeyKeepsItsOrderAcrossRetries(t *testing.T) {
 						_, _ = s.Catalog.Open(t.Context(), "t") // if it fails, the request reads the new map
 						f.Must(f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: f.Topic("t").Open[0].ID, Into: 2}))
 					}
-					f.wantOrderAfterRetries(s.Produce, eventsBetweenReminders(f, tc.dedup), tc.idem, plan)
+					send := eventsBetweenReminders(f, tc.dedup)
+					if tc.uploads {
+						send = uploadedEvents(f)
+					}
+					f.wantOrderAfterRetries(s.Produce, send, tc.idem, plan)
 				})
 			}, fault.Throttle, fault.FailAfter, fault.Late)
 		})
@@ -160,4 +181,27 @@ func (f *fixture) wantOrderAfterRetries(s *produce.Service, send sendEvents, ide
 	if !slices.Equal(got, want) {
 		f.t.Errorf("the key has the events %v, want %v", got, want)
 	}
+}
+
+// The group has more producers than one head update can check, and a request with many keys has messages in both updates.
+func TestGroupMemberFailsWholeAfterAFailedWrite(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		f := &groupFixture{fixture: newFixture(t)}
+		f.createTopic("t", topics.Config{MinSegments: 1})
+		f.startGrouping(withRules(fault.Rule{Op: "append", Nth: 1, Fault: fault.Throttle}))
+		requests := []produce.Request{{Topic: "t", Messages: messages(200, "many keys", 200)}}
+		for i := range 2 * record.MaxAppendMembers {
+			requests = append(requests, produce.Request{
+				Topic: "t", Messages: []produce.Message{{Key: fmt.Append(nil, "other ", i)}},
+				Idempotency: produce.Idempotency{ProducerID: fmt.Sprint("p", i), Sequence: 1},
+			})
+		}
+		outcomes := f.together(requests...)
+		if err := outcomes[0].err; !queue.Is(err, queue.KindThrottled) {
+			t.Errorf("the request with many keys got %v, %v; want Throttled", ids(outcomes[0].Result), err)
+		}
+		if stored := len(f.bodies("t")); stored != record.MaxAppendMembers {
+			t.Errorf("%d messages are stored, want those of the %d producers in the second update", stored, record.MaxAppendMembers)
+		}
+	})
 }

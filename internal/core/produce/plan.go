@@ -42,6 +42,9 @@ type plan struct {
 	// results has one entry for each message, in request order.
 	results []messageResult
 
+	// orderedEntries says that delayed entries which are due together are promoted in the order of the request, for each key
+	// (see delayed_order.go).
+	orderedEntries bool
 	// hasFixedTimes is the result of request.hasFixedTimes.
 	hasFixedTimes bool
 	// hasDelays says that some message has a delay. Rejected messages count, because attempts may differ in what they

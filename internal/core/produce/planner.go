@@ -14,11 +14,26 @@ import (
 )
 
 // buildPlan validates and encodes the request. An invalid message gets an error in the plan's results and does not fail
-// the others. It writes nothing, and reads only the sizes and indexes of uploads.
+// the others. It writes nothing, and reads only the sizes and indexes of uploads and, rarely, the format level.
 //
 // If only is not nil, it selects the messages to encode. Uploads are always planned whole.
 func buildPlan(ctx context.Context, a *attempt, params planParams, only []bool) (*plan, error) {
-	p := planner{attempt: a, plan: &plan{planParams: params, hasFixedTimes: a.req.hasFixedTimes()}, only: only}
+	// The attempts of an idempotent request must agree on its entries, and a program from before this level does not order them.
+	ordered := !params.idempotent || a.Format.Known() >= record.FormatOrderedEntries
+	p, err := planRequest(ctx, a, &plan{planParams: params, orderedEntries: ordered}, only)
+	if err != nil || ordered || p.hasDedupIDs || !p.hasEntriesDueTogether() {
+		return p, err
+	}
+	if allowed, err := a.Format.Allows(ctx, record.FormatOrderedEntries); err != nil || !allowed {
+		return p, err
+	}
+	return planRequest(ctx, a, &plan{planParams: params, orderedEntries: true}, only)
+}
+
+// planRequest adds the messages of the request to an empty plan.
+func planRequest(ctx context.Context, a *attempt, empty *plan, only []bool) (*plan, error) {
+	p := planner{attempt: a, plan: empty, only: only}
+	p.hasFixedTimes = a.req.hasFixedTimes()
 	var err error
 	switch {
 	case len(a.req.messages) > 0:
@@ -48,7 +63,7 @@ type planner struct {
 // of the delayed ones.
 func (p planner) addMessages(messages []Message) error {
 	p.results = make([]messageResult, len(messages))
-	byTiming := make(map[timing][]int)
+	var batches batchesByTiming
 	records := make([]batch.Record, len(messages))
 	keylessSlot := p.keylessSlot()
 	if !p.idempotent && !p.req.conditional() && p.req.batchNonce == [16]byte{} {
@@ -86,20 +101,14 @@ func (p planner) addMessages(messages []Message) error {
 		if t.visible == 0 {
 			t.expires = 0 // messages that are not delayed share a batch whatever their expiry
 		}
-		byTiming[t] = append(byTiming[t], i)
+		keepsOrder := p.orderedEntries && t.visible != 0 && (len(rec.Key) > 0 || m.hasSlot)
+		batches.add(i, rec.Slot, t, keepsOrder)
 	}
 
-	timings := make([]timing, 0, len(byTiming))
-	for t := range byTiming {
-		timings = append(timings, t)
-	}
-	slices.SortFunc(timings, func(a, b timing) int {
-		return cmp.Or(cmp.Compare(a.visible, b.visible), cmp.Compare(a.expires, b.expires))
-	})
 	enc := batch.NewEncoder(batch.Options{})
-	for _, t := range timings {
-		for _, positions := range p.splitInRequestOrder(records, byTiming[t]) {
-			if err := p.encodeBatch(enc, records, positions, t.visible); err != nil {
+	for visible, timed := range batches.sorted() {
+		for _, positions := range p.splitInRequestOrder(records, timed) {
+			if err := p.encodeBatch(enc, records, positions, visible); err != nil {
 				return err
 			}
 		}

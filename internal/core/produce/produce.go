@@ -1,7 +1,7 @@
 // Package produce accepts messages. It validates and encodes them, stores their bodies, and then appends them to
 // segments or puts them in the delayed index.
 //
-// This file has the main path. Each step has a file of its own: plan.go, group*.go, bodies.go, delayed.go and
+// This file has the main path. Each step has a file of its own: plan.go, group*.go, bodies.go, delayed*.go and
 // append.go. The optional protocols are in idempotency*.go, dedup*.go, fencing.go and conditional.go, and
 // docs/internals/idempotency.md and docs/internals/topics.md#seals-and-fences explain them. prepare*.go appends batches
 // in a caller's transaction, and peer*.go lets the owner of a topic commit the requests of other servers.
@@ -14,6 +14,8 @@
 //   - An idempotent request stores each message at most once, however often it is retried.
 //   - A key's messages keep their order within a request and across its retries: after a write to a segment has failed,
 //     the request's later writes to that segment fail too.
+//   - A request never deletes a body that it could not commit, because a write in doubt or another attempt may still refer to
+//     it. The orphan sweep does.
 //
 // Pitfalls:
 //   - A segment does not know the producers of its predecessors. Code that checks a sequence or searches for an earlier

@@ -59,6 +59,8 @@ const (
 	FormatSeekChangesTopic FormatLevel = 7
 	// FormatCheckedAtStart means that every program refuses to start on data with a level that it does not support.
 	FormatCheckedAtStart FormatLevel = 7
+	// FormatOrderedEntries means that every program can continue an idempotent request whose delayed entries have ascending IDs.
+	FormatOrderedEntries FormatLevel = 10
 
 	// FormatActivityIndex allows the activity index, which every writer then maintains.
 	FormatActivityIndex FormatLevel = 8
