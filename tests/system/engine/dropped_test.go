@@ -12,7 +12,9 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/consumetest"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -252,5 +254,20 @@ func TestSweepStoreCalls(t *testing.T) {
 		f.drain()
 		f.sub()
 		f.WantOps("a poll after the drop", "get cursor 1, get head 1, query due 1", poll)
+	})
+}
+
+func TestDroppedMessageWaitsForNoToken(t *testing.T) {
+	hourly := topics.SubscriptionConfig{RateLimitPerKey: record.RateLimit{Deliveries: 1, Period: time.Hour, Burst: 1}}
+	simulateRate(t, 1, hourly, func(f *rateFixture) {
+		f.Must(f.Topics.Update(f.T.Context(), "jobs", wire.TopicPatch{DefaultTTL: new(60.0)}))
+		f.sendToChains(3, 2)
+		f.Ack("jobs", "workers", consumetest.Receipts(f.wantClaim("the first of each key", 3))...)
+		f.wantClaim("without tokens", 0)
+		f.Must(f.Delay.Seal(f.T.Context(), "jobs", false))
+		f.Advance(time.Minute)
+		if claimed := f.Claim("jobs", "workers", 10); !claimed.End {
+			f.t.Errorf("got %+v, want the end", claimed)
+		}
 	})
 }
