@@ -145,15 +145,19 @@ func (r *run) claim(sub subscription, limit int, acks ...delivery) (got []delive
 func (r *run) receive(sub subscription, claimed consume.Claimed) (got []delivery) {
 	for i := range claimed.Deliveries {
 		for _, m := range consumetest.Messages(r.t, claimed.Deliveries[i:i+1]) {
-			text, _, _ := strings.Cut(m.Body, " ")
-			number, err := strconv.Atoi(text)
-			r.Must(err)
-			got = append(got, delivery{sub, number, queue.MessageID{Segment: m.Segment, Offset: m.Offset}, m.Claim, m.Attempt, time.Now()})
+			got = append(got, delivery{sub, r.numberOf(m), queue.MessageID{Segment: m.Segment, Offset: m.Offset}, m.Claim, m.Attempt, time.Now()})
 		}
 	}
 	r.deliveries = append(r.deliveries, got...)
 	r.held = append(r.held, got...)
 	return got
+}
+
+func (r *run) numberOf(m consumetest.Received) int {
+	text, _, _ := strings.Cut(m.Body, " ")
+	number, err := strconv.Atoi(text)
+	r.Must(err)
+	return number
 }
 
 func receipts(ds []delivery) (all []queue.Receipt) {

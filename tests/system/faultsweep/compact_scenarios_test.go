@@ -3,6 +3,7 @@ package faultsweep
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/consumetest"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
@@ -20,7 +22,7 @@ import (
 const afterCompactAge = queue.CompactAge + 5*time.Minute
 
 func compactScenarios() []scenario {
-	return []scenario{mergeAndTruncate(), retentionByAge(), retentionOfSharedBodies(), truncationOfManyPages(), mergeOfManyRefs(), truncationOfManyTopics()}
+	return []scenario{mergeAndTruncate(), retentionByAge(), retentionOfSharedBodies(), truncationOfManyPages(), mergeOfManyRefs(), compactionByKey(), truncationOfManyTopics()}
 }
 
 // sendPage sends enough requests for a page. Every eighth has an object, and the others a payload record.
@@ -188,6 +190,40 @@ func mergeOfManyRefs() scenario {
 			r.compact(afterGrace) // the messages must be readable after this has deleted what the merge has replaced
 		},
 		shows: []evidence{splits("refs in pages", refsPerPage, pagedRefs)},
+	}
+}
+
+// compactionByKey rewrites a page of which only the newest message of each key is needed.
+func compactionByKey() scenario {
+	return scenario{
+		name: "compaction by key",
+		prepare: func(r *run) {
+			orderedTopic(topics.Config{Compaction: record.LatestPerKey})(r)
+			r.send(orders, produce.Idempotency{}, r.newMessages(orders, 8, 8)...) // a batch of which some messages stay
+			r.sendPage(orders)
+			r.work(0)
+			time.Sleep(afterCompactAge)
+			r.requestMerges(orders)
+		},
+		act: func(r *run) {
+			r.compact(0)
+			r.compact(afterGrace)
+			r.endFaults()
+			r.compact(afterGrace)
+			newest, replayed := make(map[string]int), make(map[string]int)
+			for number, m := range r.messages {
+				newest[m.key] = number
+			}
+			r.sys.Subscribe(orders, "replay", topics.SubscriptionConfig{})
+			for _, m := range consumetest.Messages(r.t, r.sys.Claim(orders, "replay", queue.MaxClaimMessages).Deliveries) {
+				number := r.numberOf(m)
+				replayed[r.messages[number].key] = number
+			}
+			if !maps.Equal(replayed, newest) {
+				r.t.Errorf("a replay ends with the messages %v, want %v", replayed, newest)
+			}
+		},
+		shows: []evidence{writes("a rewritten page", named("put page")), writes("a finished pass", puts(always[*record.CleanerCheckpoint]))},
 	}
 }
 

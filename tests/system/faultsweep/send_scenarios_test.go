@@ -38,7 +38,7 @@ func sendScenarios() []scenario {
 	// SQS clients have only dedup IDs, and send neither batches nor references.
 	dedup := sendingWay{"dedup", func(*run, int) produce.Idempotency { return produce.Idempotency{} }, true}
 	all = append(all, dedup.json(), dedup.delayedAndImmediate())
-	return append(all, largeHeaders(), rolls(), promotionByClaims(), promotionByLeader(), splitAndMerge())
+	return append(all, largeHeaders(), rolls(), promotionByClaims(), promotionByLeader(), promotionOfLargeHeaders(), splitAndMerge())
 }
 
 // sendingWay is one of the ways to make the retry of a send safe.
@@ -92,11 +92,11 @@ func (w sendingWay) json() scenario {
 	}
 }
 
-// alternating returns pairs of an immediate and a delayed message of one key. Each delayed one takes an entry of its own.
-// In a batch, whose order the server cannot change, each immediate one takes a ref.
-func (r *run) alternating(pairs int) (messages []produce.Message) {
+// alternating returns pairs of an immediate and a delayed message of one key. The delays are spread apart, and each takes
+// an entry. In a batch, whose order the server cannot change, every message takes a ref or an entry of its own.
+func (r *run) alternating(pairs int, spread time.Duration) (messages []produce.Message) {
 	for i := range pairs {
-		messages = append(messages, r.newMessage(orders, "key", 0, 0), r.newMessage(orders, "key", 0, sendDelay+time.Duration(i)*time.Millisecond))
+		messages = append(messages, r.newMessage(orders, "key", 0, 0), r.newMessage(orders, "key", 0, sendDelay+time.Duration(i)*spread))
 	}
 	return messages
 }
@@ -116,7 +116,7 @@ func (w sendingWay) delayedAndImmediate() scenario {
 	return scenario{
 		name: "send delayed and immediate with " + w.name, prepare: w.topic(1),
 		act: func(r *run) {
-			r.send(orders, w.idempotency(r, 1), w.identify(r.alternating(pairs))...)
+			r.send(orders, w.idempotency(r, 1), w.identify(r.alternating(pairs, time.Millisecond))...)
 			r.awaitDelays()
 		},
 		shows: shows,
@@ -128,7 +128,7 @@ func (w sendingWay) batch() scenario {
 		name: "send batch with " + w.name, prepare: w.topic(2),
 		act: func(r *run) {
 			encoder := batch.NewEncoder(batch.Options{})
-			for _, m := range w.identify(append(r.newMessages(orders, 8, 8), r.alternating(queue.MaxCommitRefs+2)...)) {
+			for _, m := range w.identify(append(r.newMessages(orders, 8, 8), r.alternating(queue.MaxCommitRefs+2, 0)...)) {
 				r.Must(encoder.Add(&batch.Record{
 					Slot: queue.SlotOf(m.Key), Key: m.Key, Body: m.Body, Delay: m.Delay, HasDelay: m.HasDelay, DedupID: []byte(m.DedupID),
 				}))
@@ -159,7 +159,9 @@ func (r *run) sendByReference(topic string, idempotency produce.Idempotency, mes
 	})
 	for i, m := range messages {
 		r.Must(r.Objects.Put(r.t.Context(), uploads[i].Object, bytes.NewReader(m.Body), expected[i]))
-		req.References = append(req.References, produce.Reference{Object: uploads[i].Object, Key: m.Key, Headers: m.Headers, DedupID: m.DedupID})
+		req.References = append(req.References, produce.Reference{
+			Object: uploads[i].Object, Key: m.Key, Headers: m.Headers, DedupID: m.DedupID, Delay: m.Delay, HasDelay: m.HasDelay,
+		})
 	}
 	r.request("a submission", func(ctx context.Context, p *testsys.Process) error { return firstError(p.Produce.References(ctx, req)) })
 }
@@ -178,18 +180,23 @@ func (w sendingWay) references() scenario {
 	}
 }
 
+// sendLargeHeaders submits uploads of one key whose refs together have more than total bytes of headers.
+func (r *run) sendLargeHeaders(total int, delay time.Duration) {
+	const headerBytes = 15 << 10
+	var messages []produce.Message
+	for range total/headerBytes + 2 {
+		m := r.newMessage(orders, "key", 0, delay)
+		m.Headers = map[string]string{"trace": strings.Repeat("x", headerBytes)}
+		messages = append(messages, m)
+	}
+	r.sendByReference(orders, r.withKey(), messages)
+}
+
 // largeHeaders sends few refs that are too large for one update of a head.
 func largeHeaders() scenario {
-	const headerBytes = 15 << 10
 	return scenario{
 		name: "send large headers", prepare: orderedTopic(topics.Config{}),
-		act: func(r *run) {
-			messages := r.newMessages(orders, queue.MaxCommitRefBytes/headerBytes+2, 1)
-			for i := range messages {
-				messages[i].Headers = map[string]string{"trace": strings.Repeat("x", headerBytes)}
-			}
-			r.sendByReference(orders, r.withKey(), messages)
-		},
+		act:   func(r *run) { r.sendLargeHeaders(queue.MaxCommitRefBytes, 0) },
 		shows: []evidence{splits("bytes of headers", queue.MaxCommitRefBytes, appendedHeaderBytes), writes("a roll", named("put page"))},
 	}
 }
@@ -252,6 +259,20 @@ func promotionByLeader() scenario {
 			})
 		},
 		shows: []evidence{splits("promoted refs", queue.MaxAppendRefs, appendedRefs), appendsToSegments(2)},
+	}
+}
+
+func promotionOfLargeHeaders() scenario {
+	const bytesPerAppend = 64 << 10
+	return scenario{
+		name: "promotion of large headers",
+		prepare: func(r *run) {
+			orderedTopic(topics.Config{Delays: record.DelaysAllowed})(r)
+			r.sendLargeHeaders(bytesPerAppend, sendDelay)
+			time.Sleep(sendDelay)
+		},
+		act:   func(r *run) { r.work(0) },
+		shows: []evidence{splits("promoted bytes of headers", bytesPerAppend, appendedHeaderBytes)},
 	}
 }
 
