@@ -14,7 +14,7 @@ import (
 
 // This file reads the keys of messages for a scan.
 //
-// Cursors store offsets, not keys. The ref of a single message has its key's hash. Other keys are read from batch indexes
+// Cursors store offsets, not keys. The ref of a small batch has its keys' hashes. Other keys are read from batch indexes
 // and cached in the process, so a process that has not seen the messages in flight first reads the index of each of their
 // batches. A message whose index is lost counts as having no key.
 
@@ -85,7 +85,7 @@ func (sc *Scanner) keysOf(
 ) ([]logview.KeyHash, error) {
 	v := sc.View
 	// Reading the keys of other refs caches their indexes too.
-	needsIndex := func(loc segment.Located) bool { return withIndex && loc.Ref.HasKeyHash && !v.HasIndex(loc.Ref) }
+	needsIndex := func(loc segment.Located) bool { return withIndex && loc.Ref.HasKeyHashes() && !v.HasIndex(loc.Ref) }
 	// An index of the last wave that is not cached is unreadable or was evicted, so another wave would only repeat the reads.
 	inLastWave := sc.indexWave.Lo <= loc.Offset && loc.Offset < sc.indexWave.Hi
 	if keys := v.CachedKeys(make([]logview.KeyHash, 0, r.Len()), r); len(keys) == r.Len() && (inLastWave || !needsIndex(loc)) {
@@ -116,7 +116,7 @@ func (sc *Scanner) keysOf(
 // parallelReads returns how many refs of a wave to read at once.
 func (sc *Scanner) parallelReads(wave []segment.Located, withIndex bool) int {
 	switch {
-	case !withIndex && !slices.ContainsFunc(wave, func(loc segment.Located) bool { return !loc.Ref.HasKeyHash }):
+	case !withIndex && !slices.ContainsFunc(wave, func(loc segment.Located) bool { return !loc.Ref.HasKeyHashes() }):
 		return 1 // nothing waits for a store
 	case sc.Urgent:
 		return MaxKeyReadAhead

@@ -61,14 +61,14 @@ func (f fixture) sendSingly(topic string, messages []produce.Message) {
 	}
 }
 
-// checkKeyHashes returns how many stored refs of single messages have a key hash, and how many have none. Each hash must be that
+// checkKeyHashes returns how many stored refs of few messages have key hashes, and how many have none. Each hash must be that
 // of the key in the batch's index.
 func (f fixture) checkKeyHashes() (with, without int) {
 	f.T.Helper()
 	for _, item := range f.Records.All() {
 		for ref := range record.RefsIn(item.Record) {
-			if !ref.HasKeyHash {
-				if ref.Count == 1 {
+			if !ref.HasKeyHashes() {
+				if ref.Count <= record.MaxKeyHashes {
 					without++
 				}
 				continue
@@ -76,8 +76,10 @@ func (f fixture) checkKeyHashes() (with, without int) {
 			with++
 			index, _, err := f.Produce.Log.Index(f.T.Context(), ref.Ref)
 			f.Must(err)
-			if entry, _ := index.Entry(int(ref.First)); ref.KeyHash != record.HashKey(entry.Key) {
-				f.T.Errorf("the ref at offset %d has the hash %x, which is not that of the key %q", ref.Offset, ref.KeyHash, entry.Key)
+			for i, hash := range ref.Keys() {
+				if entry, _ := index.Entry(int(ref.First) + i); hash != record.HashKey(entry.Key) {
+					f.T.Errorf("message %d of the ref at offset %d has the hash %x, which is not that of the key %q", i, ref.Offset, hash, entry.Key)
+				}
 			}
 		}
 	}
@@ -87,7 +89,7 @@ func (f fixture) checkKeyHashes() (with, without int) {
 func (f fixture) wantKeyHashes(wantWith, wantWithout int) {
 	f.T.Helper()
 	if with, without := f.checkKeyHashes(); with != wantWith || without != wantWithout {
-		f.T.Errorf("%d refs of single messages have a key hash and %d have none, want %d and %d", with, without, wantWith, wantWithout)
+		f.T.Errorf("%d refs of few messages have key hashes and %d have none, want %d and %d", with, without, wantWith, wantWithout)
 	}
 }
 
@@ -101,12 +103,12 @@ func (f fixture) keysOfEachSegment(topic string) (messages []produce.Message) {
 	return messages
 }
 
-// deadLetterBatch sends a batch of three messages to the topic t, and moves them to the topic dead.
+// deadLetterBatch sends a batch of five messages to the topic t, and moves them to the topic dead.
 func (f fixture) deadLetterBatch() {
 	f.CreateTopic("dead", topics.Config{})
 	f.Subscribe("t", "s", topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"})
-	f.Send("t", keyed(3)...)
-	f.Must(f.Consume.Release(f.T.Context(), "t", "s", testsys.Receipts(f.Claim("t", "s", 3)), consume.ReleaseOptions{DeadLetter: true}))
+	f.Send("t", keyed(5)...)
+	f.Must(f.Consume.Release(f.T.Context(), "t", "s", testsys.Receipts(f.Claim("t", "s", 5)), consume.ReleaseOptions{DeadLetter: true}))
 }
 
 // compact runs the compactor once all refs are old enough to be rewritten.
@@ -118,7 +120,7 @@ func (f fixture) compact(topic string) {
 	f.Must(f.NewProcess(mergeAll).Compact.Run(f.T.Context()))
 }
 
-func TestRefsOfSingleMessagesHaveKeyHashes(t *testing.T) {
+func TestRefsOfFewMessagesHaveKeyHashes(t *testing.T) {
 	delayed := func(messages []produce.Message) []produce.Message {
 		for i := range messages {
 			messages[i].Delay, messages[i].HasDelay = time.Minute, true
@@ -133,22 +135,28 @@ func TestRefsOfSingleMessagesHaveKeyHashes(t *testing.T) {
 	for name, tc := range map[string]struct {
 		config topics.Config
 		write  func(f fixture)
-		// singles is the number of refs with one message that write leaves.
-		singles int
+		// small is the number of refs with few messages that write leaves.
+		small int
 	}{
-		"a send":                  {write: func(f fixture) { f.Send("t", keyed(1)...) }, singles: 1},
-		"a send without a key":    {write: func(f fixture) { f.Send("t", produce.Message{}) }, singles: 1},
-		"a batch":                 {write: func(f fixture) { f.Send("t", keyed(2)...) }},
-		"an idempotency key":      {write: sendOnce(produce.Idempotency{IdempotencyKey: "k", BodyHash: "h"}), singles: 1},
-		"a producer's sequence":   {write: sendOnce(produce.Idempotency{ProducerID: "p", Sequence: 1}), singles: 1},
-		"rolled pages":            {write: func(f fixture) { f.sendSingly("t", keyed(40)) }, singles: 40},
+		"a send":               {write: func(f fixture) { f.Send("t", keyed(1)...) }, small: 1},
+		"a send without a key": {write: func(f fixture) { f.Send("t", produce.Message{}) }, small: 1},
+		"a small batch":        {write: func(f fixture) { f.Send("t", keyed(record.MaxKeyHashes)...) }, small: 1},
+		"a larger batch":       {write: func(f fixture) { f.Send("t", keyed(record.MaxKeyHashes+1)...) }},
+		"a batch that a promotion cuts": {topics.Config{Delays: record.DelaysAllowed, MinSegments: 4}, func(f fixture) {
+			f.Send("t", delayed(f.keysOfEachSegment("t"))...)
+			f.Advance(time.Minute)
+			f.Must(f.Delay.Promote(f.T.Context(), f.Topic("t"), f.Millis(), 4))
+		}, 4},
+		"an idempotency key":      {write: sendOnce(produce.Idempotency{IdempotencyKey: "k", BodyHash: "h"}), small: 1},
+		"a producer's sequence":   {write: sendOnce(produce.Idempotency{ProducerID: "p", Sequence: 1}), small: 1},
+		"rolled pages":            {write: func(f fixture) { f.sendSingly("t", keyed(40)) }, small: 40},
 		"a batch over segments":   {topics.Config{MinSegments: 4}, func(f fixture) { f.Send("t", f.keysOfEachSegment("t")...) }, 4},
-		"dead letters of a batch": {write: fixture.deadLetterBatch, singles: 3},
+		"dead letters of a batch": {write: fixture.deadLetterBatch, small: 5},
 		"redriven messages": {write: func(f fixture) {
 			f.deadLetterBatch()
 			f.Must(f.Redrive.Start(f.T.Context(), "dead", record.RedriveConfig{}))
 			f.Must(f.Redrive.Run(f.T.Context()))
-		}, singles: 6},
+		}, small: 10},
 		"a dedup ID": {topics.Config{DedupWindow: time.Minute}, func(f fixture) {
 			f.Send("t", produce.Message{Key: []byte("key"), DedupID: "id"})
 		}, 1},
@@ -158,13 +166,13 @@ func TestRefsOfSingleMessagesHaveKeyHashes(t *testing.T) {
 			data, err := enc.Finish(nil, f.IDs.Nonce())
 			f.Must(err)
 			f.Must(f.Produce.ProduceBatch(f.T.Context(), produce.BatchRequest{Topic: "t", Data: data}))
-		}, singles: 1},
+		}, small: 1},
 		"a transaction, as of a forward": {write: func(f fixture) {
 			prepared, err := f.Produce.Prepare(f.Topic("t"), keyed(1)...)
 			f.Must(err)
 			guard := meta.Put{Record: &record.Attempt{Token: "guard"}, If: meta.Absent(), Version: meta.NewVersion(f.IDs)}
 			f.Must(prepared.Commit(f.T.Context(), guard))
-		}, singles: 1},
+		}, small: 1},
 		"a group commit over segments": {topics.Config{MinSegments: 4}, func(f fixture) {
 			p := f.NewProcess(testsys.WithMeta(slowStore{f.Meta}))
 			var senders sync.WaitGroup
@@ -187,7 +195,7 @@ func TestRefsOfSingleMessagesHaveKeyHashes(t *testing.T) {
 			id := *f.Send("t", delayed(keyed(3))...).Runs[0].Delayed
 			id.Index = 0 // the other two stay adjacent
 			f.Must(f.Delay.Edit(f.T.Context(), "t", id, delay.Edit{Body: new([]byte("new"))}))
-		}, 1},
+		}, 2},
 		"merged batches": {topics.Config{Retention: topics.Retention{Age: 100 * 24 * time.Hour}}, func(f fixture) {
 			f.sendSingly("t", keyed(40))
 			f.compact("t")
@@ -198,13 +206,13 @@ func TestRefsOfSingleMessagesHaveKeyHashes(t *testing.T) {
 			}
 		}, 40},
 		"compaction by key": {topics.Config{Compaction: record.LatestPerKey}, func(f fixture) {
-			f.Send("t", keyed(3)...)
-			f.Send("t", keyed(2)...)
+			f.Send("t", keyed(6)...)
+			f.Send("t", keyed(5)...)
 			f.compact("t")
 		}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for level, want := range map[record.FormatLevel][2]int{record.FormatKeyHashes: {tc.singles, 0}, levelWithoutHashes: {0, tc.singles}} {
+			for level, want := range map[record.FormatLevel][2]int{record.FormatKeyHashes: {tc.small, 0}, levelWithoutHashes: {0, tc.small}} {
 				onLambda(t, level, func(f fixture) {
 					f.CreateTopic("t", tc.config)
 					tc.write(f)
@@ -265,6 +273,16 @@ func TestColdClaimStoreCalls(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The runs of a larger batch would enlarge the heads of a busy topic, although they share one read of the index.
+func TestRunsOfALargerBatchHaveNoKeyHashes(t *testing.T) {
+	onLambda(t, record.FormatKeyHashes, func(f fixture) {
+		f.CreateTopic("t", topics.Config{MinSegments: 4})
+		each := f.keysOfEachSegment("t")
+		f.Send("t", slices.Concat(each, each[1:])...)
+		f.wantKeyHashes(1, 3) // one run has a single message
+	})
 }
 
 // A filter needs the headers in each index. Key hashes must not make it read the indexes one after the other, even if the lookahead

@@ -316,13 +316,14 @@ func (v *View) WithRefs(refs []segment.Located) *View {
 	return &clone
 }
 
-// ReadKeys returns and caches the keys of a ref's messages. It reads the batch's index unless the ref itself has the key.
+// ReadKeys returns and caches the keys of a ref's messages. It reads the batch's index unless the ref itself has the keys.
 // Calls for one view may run concurrently.
 func (v *View) ReadKeys(ctx context.Context, loc segment.Located) (keys []KeyHash, err error) {
-	if key, ok := loc.Ref.SingleKey(); ok {
-		keys = []KeyHash{key}
-	} else if keys, err = v.readKeysFromIndex(ctx, loc); err != nil {
-		return nil, err
+	keys = slices.Clone(loc.Ref.Keys()) // callers append to the result, and refs are shared
+	if keys == nil {
+		if keys, err = v.readKeysFromIndex(ctx, loc); err != nil {
+			return nil, err
+		}
 	}
 	if !loc.Lost() && !v.assumed { // a lost page may be restored
 		v.s.keys.put(v.ID, loc.Offset, keys)

@@ -104,16 +104,15 @@ func (s *Mover) newRef(
 		return record.Ref{}, 0, err
 	}
 	ref := *msg.Loc.Ref
-	ref.First = msg.BatchRecord()
 	ref.Bytes /= int64(ref.Count)
-	ref.Count = 1
+	ref.Cut(uint32(msg.Offset-msg.Loc.Offset), 1)
 	// If the batch is unreadable the message's slot is unknown, so use one of its segment's.
 	slot := queue.Slot(from.Segment.Range.Lo)
 	var own batch.Headers
 	if entries != nil {
 		slot, ref.Bytes = entries[0].Slot, entries[0].Bytes
 		own = entries[0].Headers
-		ref.SetKeyHash(entries[0].Key)
+		ref.SetKeyHashes(entries[0].Key)
 	}
 	// The message becomes visible in its new topic now, and that topic's default TTL applies. When MinExpires equals
 	// MaxExpires, the message's own TTL is ignored.

@@ -6,7 +6,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
-// The ref of a single message has the hash of its key if the format level allows that (docs/internals/ordering.md#key-hashes-in-refs).
+// The ref of a single message or of a small batch has the hashes of its keys if the format level allows that (docs/internals/ordering.md#key-hashes-in-refs).
 // The format gate would omit the hash by itself, but could decide differently for the retry of an append, and DynamoDB recognizes a
 // duplicate ref by its bytes. So a plan decides once for each batch.
 
@@ -29,4 +29,17 @@ func (t *transaction) decideKeyHashes(ctx context.Context) {
 			b.keyHashes = !prepared.plan.omitKeyHashes && t.allowsKeyHashes()
 		}
 	}
+}
+
+// keyHashes returns the hashes for a part's ref, or nil. The parts of a larger batch share one read of its index, and would enlarge
+// the heads of a busy topic, so they get a hash only for a single message.
+func (p part) keyHashes() []record.KeyHash {
+	if !p.batch.keyHashes || p.count > 1 && len(p.batch.messages) > record.MaxKeyHashes {
+		return nil
+	}
+	keys := make([]record.KeyHash, p.count)
+	for i, m := range p.messages() {
+		keys[i] = m.key
+	}
+	return keys
 }

@@ -66,7 +66,7 @@ type encodedBatch struct {
 	ref record.Ref
 	// uploaded says that the client has uploaded the bytes. Otherwise they are in plan.object.
 	uploaded bool
-	// keyHashes says that the ref of a single message gets the hash of its key.
+	// keyHashes says that refs may have key hashes.
 	keyHashes bool
 	// messages are in the order of the batch, which is by slot.
 	messages []plannedMessage
@@ -104,9 +104,7 @@ func (p part) ref() record.Ref {
 		r.First = uint32(p.first)
 	}
 	r.Count = uint32(p.count)
-	if p.batch.keyHashes {
-		r.SetKeyHash(p.messages()[0].key)
-	}
+	r.SetKeyHashes(p.keyHashes()...)
 	neverExpires := false
 	for _, m := range p.messages() {
 		r.Bytes += m.size

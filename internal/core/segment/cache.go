@@ -69,7 +69,7 @@ func headBytes(h *record.Head) int {
 	total := fixedBytes + producerBytes*len(h.Producers)
 	for i := range h.Tail {
 		ref := &h.Tail[i]
-		total += refBytes + len(ref.Object) + len(ref.Key) + len(ref.Headers)
+		total += refBytes + len(ref.Object) + len(ref.Key) + len(ref.Headers) + 8*len(ref.KeyHashes)
 	}
 	return total
 }

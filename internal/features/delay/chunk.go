@@ -239,8 +239,7 @@ func runsOf(e *record.Delayed, m *catalog.Map) []run {
 // refOf returns the ref of the messages [first, first+count) of an entry.
 func refOf(e *record.Delayed, first, count int) record.Ref {
 	r := e.Ref
-	r.First += uint32(first)
-	r.Count = uint32(count)
+	r.Cut(uint32(first), uint32(count))
 	r.Visible = e.Visible
 	r.Bytes = bytesOf(e, first, count)
 	return r

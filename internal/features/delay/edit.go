@@ -274,7 +274,7 @@ func (s *Service) rewrite(ctx context.Context, ref *record.Ref, slot queue.Slot,
 		CRC: h.CRC, HasCRC: true, Created: ref.Created, Visible: ref.Visible, DefaultTTL: ref.DefaultTTL,
 		MinExpires: ref.MinExpires, MaxExpires: ref.MaxExpires, Bytes: int64(len(rec.Body)),
 	}
-	ref.SetKeyHash(record.HashKey(rec.Key))
+	ref.SetKeyHashes(record.HashKey(rec.Key))
 	// The payload record is put in a transaction, and does not expire.
 	data = s.Log.Compress(data, []*record.Ref{ref}, segment.Placement{Inline: len(data) <= queue.InlinePayloadBytes, Writes: 3})
 	if len(data) <= queue.InlinePayloadBytes {

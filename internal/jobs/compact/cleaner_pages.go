@@ -330,6 +330,7 @@ func encodePiece(s *scannedRef, keep []bool, p piece, nonce [batch.NonceSize]byt
 	r.Count, r.Bytes, r.DefaultTTL, r.MinExpires, r.MaxExpires = uint32(p.to-p.from), 0, 0, 0, 0
 	enc := batch.NewEncoder(batch.Options{Codec: rd.Index().Header().Codec})
 	neverExpires := false
+	var keys []record.KeyHash
 	var rec batch.Record
 	for i := p.from; rd.Next(&rec); i++ {
 		expires := segment.ExpiryOf(s.ref, &rec)
@@ -348,12 +349,13 @@ func encodePiece(s *scannedRef, keep []bool, p piece, nonce [batch.NonceSize]byt
 			r.MaxExpires = max(expires, r.MaxExpires)
 		}
 		r.Bytes += int64(len(rec.Body))
-		r.SetKeyHash(record.HashKey(rec.Key))
+		keys = append(keys, record.HashKey(rec.Key))
 		rec.Body = slices.Clone(rec.Body) // the reader reuses its buffer
 		if err := enc.Add(&rec); err != nil {
 			return r, nil, err
 		}
 	}
+	r.SetKeyHashes(keys...)
 	if neverExpires {
 		r.MaxExpires = 0
 	}

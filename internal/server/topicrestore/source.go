@@ -174,8 +174,7 @@ func (s *source) refs(ctx context.Context, h *record.Head, from queue.Offset) it
 				}
 				count := min(end, h.Next) - next
 				ref.Bytes = int64(ref.BytesOfLast(count))
-				ref.First += uint32(next - first)
-				ref.Count = uint32(count)
+				ref.Cut(uint32(next-first), uint32(count))
 				if !yield(placedRef{Ref: ref, offset: next, rolled: page.Rolled}, nil) {
 					return
 				}

@@ -232,9 +232,6 @@ func (a Append) Validate() error {
 		if n := a.Refs[i].Count; n == 0 || n > queue.MaxBatchRecords {
 			return queue.Invalid("refs", queue.MaxBatchRecords, "a ref has %d messages, not 1 to %d", n, queue.MaxBatchRecords)
 		}
-		if !a.Refs[i].keyHashValid() {
-			return queue.Invalid("refs", nil, "%v", errKeyHash)
-		}
 		for j := range i {
 			if a.Refs[i].Same(&a.Refs[j]) {
 				return queue.Invalid("refs", nil, "contains a ref twice")

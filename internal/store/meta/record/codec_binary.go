@@ -24,7 +24,7 @@ type binaryRecord interface {
 
 var (
 	errWrongKey          = errors.New("the key is invalid for this kind of record")
-	errKeyHash           = errors.New("only the ref of a single message can have a key hash")
+	errKeyHashes         = errors.New("the key hashes do not match the count of the ref")
 	errDistributionState = errors.New("the state of the distribution is unknown")
 )
 
@@ -45,16 +45,17 @@ const (
 	refHeaders
 	refTotal
 	refReference
-	refHasKeyHash // implies a count of 1, which is omitted, so that a message without a key takes no extra byte
-	refKeyHash
+	refSingle // one message with a known key; the count is omitted, so that a message without a key takes no extra byte
+	refKeyHashes
 	refKnownFlags = 1<<iota - 1
 )
 
 func refFlags(r *Ref) (flags uint64) {
+	single := r.HasKeyHashes() && r.Count == 1
 	for i, present := range [...]bool{
 		r.Inline, r.Pos != 0, r.First != 0, r.Prefix != 0, r.CRC != 0, r.HasCRC, r.Visible != 0, r.DefaultTTL != 0, r.MinExpires != 0,
 		r.MaxExpires != 0, r.Slot != 0, r.Key != nil, r.Headers != nil, r.Total != 0, r.Reference != RefID{},
-		r.HasKeyHash, r.KeyHash != NoKey,
+		single, r.HasKeyHashes() && (!single || r.KeyHashes[0] != NoKey),
 	} {
 		if present {
 			flags |= 1 << i
@@ -94,7 +95,7 @@ func (c *coder) ref(r *Ref) {
 	c.raw(r.ID[:])
 	text(c, &r.Object)
 	number(c, &r.Len)
-	c.countAndKeyHash(r, flags)
+	c.countAndKeyHashes(r, flags)
 	distance(c, &r.Created, 0)
 	number(c, &r.Bytes)
 	if flags&refPos != 0 {
@@ -143,23 +144,31 @@ func (c *coder) ref(r *Ref) {
 	}
 }
 
-// countAndKeyHash codes the number of a ref's messages or, in its place, the key hash of its only message.
-func (c *coder) countAndKeyHash(r *Ref, flags uint64) {
-	if flags&refHasKeyHash == 0 {
+// countAndKeyHashes codes the number of a ref's messages, and the hashes of their keys.
+func (c *coder) countAndKeyHashes(r *Ref, flags uint64) {
+	const hashBytes = 8
+	if flags&refSingle == 0 {
 		number(c, &r.Count)
 	} else if c.reading {
-		r.Count, r.HasKeyHash = 1, true
+		r.Count = 1
 	}
-	if flags&refKeyHash != 0 {
-		var sum [8]byte
-		binary.BigEndian.PutUint64(sum[:], uint64(r.KeyHash))
-		c.raw(sum[:])
-		if c.reading {
-			r.KeyHash = KeyHash(binary.BigEndian.Uint64(sum[:]))
+	if c.reading && flags&(refSingle|refKeyHashes) != 0 {
+		if flags&refKeyHashes != 0 && (r.Count == 0 || uint64(r.Count) > uint64(len(c.b)/hashBytes)) {
+			c.fail(errKeyHashes)
+			return
 		}
+		r.KeyHashes = make([]KeyHash, r.Count)
 	}
-	if !r.keyHashValid() {
-		c.fail(errKeyHash)
+	if flags&refKeyHashes == 0 {
+		return
+	}
+	for i := range r.KeyHashes {
+		var hash [hashBytes]byte
+		binary.BigEndian.PutUint64(hash[:], uint64(r.KeyHashes[i]))
+		c.raw(hash[:])
+		if c.reading {
+			r.KeyHashes[i] = KeyHash(binary.BigEndian.Uint64(hash[:]))
+		}
 	}
 }
 

@@ -63,13 +63,13 @@ func TestNoFieldIsLost(t *testing.T) {
 	}
 }
 
-// limitKeyHashes gives each ref of a record either a count or a key hash, because only the ref of one message has a hash.
+// limitKeyHashes gives each ref of a record either no key hashes, or as many messages as it has hashes.
 func limitKeyHashes(rng *rand.Rand, rec meta.Record) {
 	limit := func(r *record.Ref) {
 		if rng.IntN(2) == 0 {
-			r.Kind, r.Count = record.RefBatch, 1
+			r.Kind, r.Count = record.RefBatch, uint32(len(r.KeyHashes))
 		}
-		r.SetKeyHash(r.KeyHash)
+		r.SetKeyHashes(r.KeyHashes...)
 	}
 	var refs []record.Ref
 	switch r := rec.(type) {

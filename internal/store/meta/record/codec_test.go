@@ -181,9 +181,10 @@ func golden() map[string]meta.Item {
 			Kept: 5, Tombstones: 2, Ended: 1_785_000_000_000, Settled: 1_784_000_000_000,
 			Pass: &record.CleanerPass{Epoch: 1, Segment: segID, Offset: 7, Expire: true, Kept: 3, Tombstones: 1},
 		}},
-		"page_key_hashes": {Version: 5, Record: &record.RefPage{Segment: segID, First: 7, Refs: []record.Ref{singleRef("customer-7"), singleRef("")}}},
-		"page_dropped":    {Version: 5, Record: &record.RefPage{Segment: segID, First: 7, Refs: []record.Ref{record.DroppedRef(10_000, 1_785_000_000_000), inlineRef()}}},
-		"removal":         {Version: 17, Record: &record.Removal{Due: 1_785_000_900_000, Topic: topID, Name: "shop.orders", Subscription: subID, Pending: true, Dead: true, Found: true, After: segID}},
+		"page_key_hashes":    {Version: 5, Record: &record.RefPage{Segment: segID, First: 7, Refs: []record.Ref{refOfKeys("customer-7"), refOfKeys("")}}},
+		"page_key_hash_list": {Version: 5, Record: &record.RefPage{Segment: segID, First: 7, Refs: []record.Ref{refOfKeys("a", "", "abc")}}},
+		"page_dropped":       {Version: 5, Record: &record.RefPage{Segment: segID, First: 7, Refs: []record.Ref{record.DroppedRef(10_000, 1_785_000_000_000), inlineRef()}}},
+		"removal":            {Version: 17, Record: &record.Removal{Due: 1_785_000_900_000, Topic: topID, Name: "shop.orders", Subscription: subID, Pending: true, Dead: true, Found: true, After: segID}},
 
 		"dedup": {Version: 26, Record: &record.Dedup{
 			Topic: topID, Hash: "00ff", Index: 2, Entry: "ent0000000000001", Visible: 6, Expires: 7,

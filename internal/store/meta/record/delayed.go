@@ -175,7 +175,7 @@ func (d *Delayed) Waiting() []Ref {
 			end = min(end, gone[0])
 		}
 		r := d.Ref
-		r.First, r.Count = r.First+i, end-i
+		r.Cut(i, end-i)
 		out = append(out, r)
 		i = end
 	}

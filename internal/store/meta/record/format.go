@@ -65,7 +65,7 @@ const (
 	// FormatActivityIndex allows the activity index, which every writer then maintains.
 	FormatActivityIndex FormatLevel = 8
 
-	// FormatKeyHashes allows the key hash in the ref of a single message.
+	// FormatKeyHashes allows the key hashes in the refs of small batches.
 	FormatKeyHashes FormatLevel = 10
 )
 

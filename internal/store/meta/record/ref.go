@@ -65,10 +65,9 @@ type Ref struct {
 	Slot    queue.Slot `json:"slot,omitempty"`
 	Key     []byte     `json:"key,omitempty"`
 	Headers []byte     `json:"headers,omitempty"`
-	// KeyHash is valid if HasKeyHash is set, which only a RefBatch with one message may have (see SetKeyHash). It repeats
-	// what the batch's index says, so that a scan learns the key without a read. A ref is complete without it.
-	KeyHash    KeyHash `json:"key_hash,omitempty" format:"10"`
-	HasKeyHash bool    `json:"has_key_hash,omitempty" format:"10"`
+	// KeyHashes has the key of each message of a small RefBatch, so that a scan need not read the index. A ref is complete
+	// without it. Use Keys and SetKeyHashes.
+	KeyHashes []KeyHash `json:"key_hashes,omitempty" format:"10"`
 }
 
 // VisibleAt returns when the messages become visible.

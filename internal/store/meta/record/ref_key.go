@@ -9,7 +9,7 @@ import (
 )
 
 // KeyHash identifies a message's key. Two keys with the same hash wait for each other, and both keep their order. The
-// hash is a stored format: the ref of a single message has it, and a leaf is found by the hash of its messages' key.
+// hash is a stored format: the ref of a small batch has it, and a leaf is found by the hash of its messages' key.
 type KeyHash uint64
 
 // NoKey is the KeyHash of a message without a key.
@@ -23,31 +23,44 @@ func HashKey(key []byte) KeyHash {
 	return max(KeyHash(xxhash.Sum64(key)), 1)
 }
 
-// SingleKey returns the key of the ref's only message. ok is false if only the batch's index has the ref's keys.
-func (r *Ref) SingleKey() (key KeyHash, ok bool) {
+// MaxKeyHashes is the size of the largest batch whose refs get key hashes. Every commit to a head pays for the hashes in its tail,
+// whereas a larger batch shares one read of its index among more messages.
+const MaxKeyHashes = 4
+
+// Keys returns the keys of the ref's messages, or nil if only the batch's index has them. The result must not be modified.
+func (r *Ref) Keys() []KeyHash {
 	if r.Kind == RefPayload {
-		return HashKey(r.Key), true
+		return []KeyHash{HashKey(r.Key)}
 	}
-	return r.KeyHash, r.HasKeyHash
+	if !r.HasKeyHashes() {
+		return nil
+	}
+	return r.KeyHashes
 }
 
-// SetKeyHash stores the key of the ref's first message in a batch ref that has no other messages. Any other ref gets no hash.
-func (r *Ref) SetKeyHash(key KeyHash) {
-	if r.Kind != RefBatch || r.Count != 1 {
-		r.clearKeyHash()
-		return
+// HasKeyHashes reports whether KeyHashes is valid. A ref that was cut out of another without Cut has hashes of other messages too.
+func (r *Ref) HasKeyHashes() bool { return r.Count > 0 && len(r.KeyHashes) == int(r.Count) }
+
+// SetKeyHashes gives a batch ref the keys of all its messages, if they are worth storing. Several messages without keys are not, so
+// that a topic without keys stores no extra byte.
+func (r *Ref) SetKeyHashes(keys ...KeyHash) {
+	r.KeyHashes = nil
+	hasKey := slices.ContainsFunc(keys, func(key KeyHash) bool { return key != NoKey })
+	if r.Kind == RefBatch && len(keys) == int(r.Count) && (len(keys) == 1 || hasKey && len(keys) <= MaxKeyHashes) {
+		r.KeyHashes = keys
 	}
-	r.KeyHash, r.HasKeyHash = key, true
 }
 
-func (r *Ref) keyHashValid() bool {
-	if r.HasKeyHash {
-		return r.Count == 1
+// Cut restricts a batch ref to its messages [first, first+count). The caller must adjust Bytes.
+func (r *Ref) Cut(first, count uint32) {
+	var keys []KeyHash
+	if r.HasKeyHashes() {
+		keys = r.KeyHashes[first : first+count]
 	}
-	return r.KeyHash == NoKey
+	r.First += first
+	r.Count = count
+	r.SetKeyHashes(keys...)
 }
-
-func (r *Ref) clearKeyHash() { r.KeyHash, r.HasKeyHash = NoKey, false }
 
 // withoutKeyHashes returns a copy of op whose refs have no key hashes, or nil if they have none to begin with.
 func withoutKeyHashes(op meta.Op) meta.Op {
@@ -90,9 +103,9 @@ func recordWithoutKeyHashes(r meta.Record) meta.Record {
 			return &page
 		}
 	case *Delayed:
-		if r.Ref.HasKeyHash {
+		if len(r.Ref.KeyHashes) > 0 {
 			entry := *r
-			entry.Ref.clearKeyHash()
+			entry.Ref.KeyHashes = nil
 			return &entry
 		}
 	}
@@ -101,12 +114,12 @@ func recordWithoutKeyHashes(r meta.Record) meta.Record {
 
 // refsWithoutKeyHashes is withoutKeyHashes for a list of refs.
 func refsWithoutKeyHashes(refs []Ref) []Ref {
-	if !slices.ContainsFunc(refs, func(r Ref) bool { return r.HasKeyHash }) {
+	if !slices.ContainsFunc(refs, func(r Ref) bool { return len(r.KeyHashes) > 0 }) {
 		return nil
 	}
 	refs = slices.Clone(refs)
 	for i := range refs {
-		refs[i].clearKeyHash()
+		refs[i].KeyHashes = nil
 	}
 	return refs
 }

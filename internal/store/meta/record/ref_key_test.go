@@ -1,8 +1,11 @@
 package record_test
 
 import (
+	"bytes"
 	"context"
+	"encoding/binary"
 	"reflect"
+	"slices"
 	"testing"
 	"time"
 
@@ -11,16 +14,23 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// singleRef returns the ref of one message with the given key.
-func singleRef(key string) record.Ref {
+// refOfKeys returns the ref of a batch with one message for each key.
+func refOfKeys(keys ...string) record.Ref {
 	ref := inlineRef()
-	ref.Count, ref.Total = 1, 1
-	ref.SetKeyHash(record.HashKey([]byte(key)))
+	ref.Count, ref.Total = uint32(len(keys)), uint32(len(keys))
+	ref.SetKeyHashes(hashesOf(keys...)...)
 	return ref
 }
 
+func hashesOf(keys ...string) (hashes []record.KeyHash) {
+	for _, key := range keys {
+		hashes = append(hashes, record.HashKey([]byte(key)))
+	}
+	return hashes
+}
+
 func withoutKeyHash(ref record.Ref) record.Ref {
-	ref.KeyHash, ref.HasKeyHash = record.NoKey, false
+	ref.KeyHashes = nil
 	return ref
 }
 
@@ -33,28 +43,63 @@ func TestHashKey(t *testing.T) {
 	}
 }
 
-func TestKeyHashSize(t *testing.T) {
-	for key, want := range map[string]int{"": 0, "key": 8} {
-		ref := singleRef(key)
-		plain := withoutKeyHash(ref)
-		if got := len(record.AppendRef(nil, &ref)) - len(record.AppendRef(nil, &plain)); got != want {
-			t.Errorf("the hash of the key %q takes %d bytes, want %d", key, got, want)
-		}
+func TestWhichRefsHaveKeyHashes(t *testing.T) {
+	for name, tc := range map[string]struct {
+		keys       []string
+		known      bool
+		extraBytes int
+	}{
+		"one message":                   {[]string{"a"}, true, 8},
+		"one message without a key":     {[]string{""}, true, 0},
+		"several messages without keys": {[]string{"", ""}, false, 0},
+		"the largest batch":             {[]string{"a", "", "b", "a"}, true, 33},
+		"a larger batch":                {[]string{"a", "b", "c", "d", "e"}, false, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			ref := refOfKeys(tc.keys...)
+			plain := withoutKeyHash(ref)
+			data := record.AppendRef(nil, &ref)
+			if got := len(data) - len(record.AppendRef(nil, &plain)); got != tc.extraBytes {
+				t.Errorf("the hashes take %d bytes, want %d", got, tc.extraBytes)
+			}
+			var want []record.KeyHash
+			if tc.known {
+				want = hashesOf(tc.keys...)
+			}
+			if decoded, err := record.DecodeRef(data); err != nil || !slices.Equal(decoded.Keys(), want) {
+				t.Errorf("the decoded ref has the keys %x and the error %v, want %x", decoded.Keys(), err, want)
+			}
+		})
 	}
 }
 
-func TestOnlyASingleMessageHasAKeyHash(t *testing.T) {
-	ref := singleRef("key")
-	ref.Count = 2
-	if _, err := record.Encode(nil, &meta.Item{Record: &record.RefPage{Segment: segID, Refs: []record.Ref{ref}}}); err == nil {
-		t.Error("a page was encoded with the hash of one of two messages")
+func TestCutKeepsTheHashesOfItsMessages(t *testing.T) {
+	ref := refOfKeys("a", "b", "c", "d")
+	ref.Cut(1, 3)
+	ref.Cut(1, 2)
+	if want := hashesOf("c", "d"); ref.First != 2 || ref.Count != 2 || !slices.Equal(ref.Keys(), want) {
+		t.Errorf("got %d messages from %d with the keys %x, want 2 from 2 with %x", ref.Count, ref.First, ref.Keys(), want)
 	}
-	if err := (record.Append{Segment: segID, Refs: []record.Ref{ref}}).Validate(); !queue.Is(err, queue.KindInvalid) {
-		t.Errorf("an append with the hash of one of two messages: got %v, want KindInvalid", err)
+}
+
+func TestRefThatWasCutByHandHasNoKeys(t *testing.T) {
+	ref := refOfKeys("a", "b")
+	ref.First, ref.Count = 1, 1
+	decoded, err := record.DecodeRef(record.AppendRef(nil, &ref))
+	if err != nil || ref.Keys() != nil || !reflect.DeepEqual(decoded, withoutKeyHash(ref)) {
+		t.Errorf("the ref has the keys %x, and decodes to %+v with the error %v", ref.Keys(), decoded, err)
 	}
-	ref.SetKeyHash(7)
-	if key, ok := ref.SingleKey(); ok {
-		t.Errorf("a ref of two messages has the key %#x", key)
+}
+
+func TestDecodeRejectsMissingKeyHashes(t *testing.T) {
+	ref := refOfKeys("a", "b")
+	data := record.AppendRef(nil, &ref)
+	count := bytes.Index(data, binary.BigEndian.AppendUint64(nil, uint64(ref.KeyHashes[0]))) - 1
+	for _, wrong := range []uint64{0, 1 << 31} {
+		damaged := slices.Concat(data[:count], binary.AppendUvarint(nil, wrong), data[count+1:])
+		if _, err := record.DecodeRef(damaged); !queue.Is(err, queue.KindCorrupt) {
+			t.Errorf("a count of %d: got %v, want KindCorrupt", wrong, err)
+		}
 	}
 }
 
@@ -82,7 +127,7 @@ func TestGateOmitsKeyHashesThatTheLevelDoesNotAllow(t *testing.T) {
 		"page":    func(ref record.Ref) meta.Op { return meta.Put{Record: &record.RefPage{Refs: []record.Ref{ref}}} },
 		"delayed": func(ref record.Ref) meta.Op { return meta.Put{Record: &record.Delayed{Ref: ref}} },
 	}
-	ref := singleRef("key")
+	ref := refOfKeys("key")
 	for name, tc := range map[string]struct {
 		store levelStore
 		want  record.Ref
