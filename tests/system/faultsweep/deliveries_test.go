@@ -132,7 +132,7 @@ func sameDelivery(a, b delivery) bool {
 }
 
 // excusedMessages returns the numbers of the messages in claims in doubt, and of those that wait behind them
-// because of their key. The former must be delivered when their claim expires: again, or as dead letters.
+// because of their key or their segment. The former must be delivered when their claim expires: again, or as dead letters.
 func (r *run) excusedMessages() map[int]bool {
 	excused := make(map[int]bool)
 	numbers := make(map[queue.MessageID]int)
@@ -155,9 +155,29 @@ func (r *run) excusedMessages() map[int]bool {
 				excused[other] = true
 			}
 		}
+		closed := r.segmentsClosedBy(doubt)
+		for id, other := range numbers {
+			if closed[id.Segment] {
+				excused[other] = true
+			}
+		}
 	}
 	r.report("claims in doubt that do not expire", wrong)
 	return excused
+}
+
+// segmentsClosedBy returns the successors of a claim's segment, if its subscription opens them only once that is drained
+// (docs/internals/ordering.md).
+func (r *run) segmentsClosedBy(d doubt) map[queue.SegmentID]bool {
+	m := r.sys.Topic(d.sub.topic)
+	if !d.sub.blocksKeys || r.sys.Consume.Cursors.OpensByKey(m.Subscriptions[d.sub.name]) {
+		return nil
+	}
+	closed := make(map[queue.SegmentID]bool)
+	for _, seg := range m.Segments { // predecessors come first
+		closed[seg.ID] = slices.ContainsFunc(seg.Predecessors, func(id queue.SegmentID) bool { return id == d.id.Segment || closed[id] })
+	}
+	return closed
 }
 
 // precedes reports whether two messages have the same key, and a comes first. Scenarios give a delayed message a delay that
