@@ -59,10 +59,7 @@ func (m *model) clone() *model {
 		deadLettered: cloneValues(m.deadLettered, maps.Clone), fifoClaimed: maps.Clone(m.fifoClaimed),
 		compressed: maps.Clone(m.compressed), compressedIDs: slices.Clone(m.compressedIDs),
 		lineage: lineage{segments: maps.Clone(m.segments)},
-		reclaim: reclaim{
-			deleting: maps.Clone(m.deleting), releasedAt: maps.Clone(m.releasedAt),
-			removedCursors: maps.Clone(m.removedCursors), urls: maps.Clone(m.urls),
-		},
+		reclaim: m.reclaim.clone(),
 	}
 	c.sent = cloneValues(m.sent, func(original *sentMessage) *sentMessage {
 		s := *original

@@ -4,7 +4,10 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"reflect"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/segment"
@@ -30,6 +33,10 @@ type reclaim struct {
 	removedCursors map[meta.Key]bool
 	// urls holds the latest expiry of a presigned URL for each object.
 	urls map[string]queue.Millis
+	// deleted holds the objects that were ever deleted.
+	deleted map[object]bool
+	// replacedRuns holds the runs of all pages that were replaced or deleted. After a merge, the logs have only the new refs.
+	replacedRuns map[record.Run]bool
 }
 
 type object struct {
@@ -37,10 +44,18 @@ type object struct {
 	inline bool
 }
 
+func (r reclaim) clone() reclaim {
+	return reclaim{
+		deleting: maps.Clone(r.deleting), releasedAt: maps.Clone(r.releasedAt), removedCursors: maps.Clone(r.removedCursors),
+		urls: maps.Clone(r.urls), deleted: maps.Clone(r.deleted), replacedRuns: maps.Clone(r.replacedRuns),
+	}
+}
+
 func newReclaim() reclaim {
 	return reclaim{
 		deleting: make(map[queue.TopicID]queue.Millis), releasedAt: make(map[object]queue.Millis),
 		removedCursors: make(map[meta.Key]bool), urls: make(map[string]queue.Millis),
+		deleted: make(map[object]bool), replacedRuns: make(map[record.Run]bool),
 	}
 }
 
@@ -66,6 +81,7 @@ func (l *workload) compact() bool {
 	var got compact.Report
 	var swept int
 	sweeps := l.w.rng.IntN(3) == 0
+	checks := l.w.rng.IntN(2 * maxTimeChecks) // about half of the runs end before their deadline
 	roll := func(context.Context) {}
 	if len(l.w.model.order) > 0 {
 		id := pick(l, l.w.model.order)
@@ -76,6 +92,8 @@ func (l *workload) compact() bool {
 	}
 	l.w.begin(inst, "compact", func(ctx context.Context) (err error) {
 		roll(ctx)
+		ctx, cancel := l.w.withDeadline(ctx, checks)
+		defer cancel()
 		if got, err = inst.system.Compact.Run(ctx); err == nil && sweeps {
 			swept, err = inst.system.Compact.Sweep(ctx)
 		}
@@ -93,6 +111,45 @@ func (l *workload) compact() bool {
 		}
 	})
 	return true
+}
+
+// maxTimeChecks is about how often a run with some work checks its deadline.
+const maxTimeChecks = 24
+
+// deadlineContext gets its deadline when it has been asked for it a given number of times. A deadline at a random time would
+// hardly ever fall between two steps of a run, because most store calls take no simulated time.
+type deadlineContext struct {
+	context.Context //nolint:containedctx // overrides Deadline
+	w               *world
+	cancel          context.CancelFunc
+	checksLeft      int
+	end             time.Time
+	timer           *time.Timer
+}
+
+// withDeadline returns a context that leaves the compactor no time for another step after the given number of checks.
+func (w *world) withDeadline(ctx context.Context, checks int) (context.Context, context.CancelFunc) {
+	c := &deadlineContext{w: w, checksLeft: checks}
+	c.Context, c.cancel = context.WithCancel(ctx)
+	return &tokenContext{c, w}, func() {
+		if c.timer != nil {
+			c.timer.Stop()
+		}
+		c.cancel()
+	}
+}
+
+// Deadline implements context.Context. The run token guards the fields.
+func (c *deadlineContext) Deadline() (time.Time, bool) {
+	const timeLeft = 9 * time.Second // less than a step of the compactor needs
+	c.w.awaitToken()
+	if c.checksLeft == 0 {
+		c.end = time.Now().Add(timeLeft)
+		c.timer = time.AfterFunc(timeLeft, c.cancel)
+		c.w.count("compactor deadlines")
+	}
+	c.checksLeft--
+	return c.end, c.timer != nil
 }
 
 // rollNow rolls a tail regardless of its length. Runs this short would otherwise rarely create pages.
@@ -163,6 +220,9 @@ func (t *txn) notePage(c *change) {
 	if p, ok := c.before.(*record.RefPage); ok {
 		t.replaced = append(t.replaced, p)
 		t.m.released(p.Refs)
+		for _, run := range record.RunsIn(p) {
+			t.m.replacedRuns[run] = true
+		}
 		if c.after == nil && p.Next() <= t.m.log(p.Segment).start && t.m.pageMovePending(p.Segment, "") {
 			t.m.w.count("pages deleted under an intent record")
 		}
@@ -275,6 +335,7 @@ func (m *model) checkDeletion(key string, inline bool) {
 	if until := m.urls[key]; !inline && until > now.Add(tolerance) {
 		m.w.violation("grace", "%s is deleted while a presigned URL is valid for another %s", key, until.Sub(now))
 	}
+	m.deleted[object{key, inline}] = true
 	m.w.count("deletions")
 }
 
@@ -314,6 +375,7 @@ func (w *world) reclaimAll() {
 		}
 		return nil
 	}, nil)
+	w.collectWithoutSweep()
 	rounds := 12
 	if w.streams != nil {
 		for _, t := range w.streams.all {
@@ -322,11 +384,6 @@ func (w *world) reclaimAll() {
 	}
 	for round := range rounds {
 		time.Sleep(queue.GracePeriod + time.Minute)
-		for _, id := range w.model.order {
-			if round == 0 && !w.model.logs[id].removed {
-				w.scheduleCompaction(id)
-			}
-		}
 		if round == 3 {
 			time.Sleep(36 * time.Hour) // long enough for uploads to expire and for the sweep to examine every object
 		}
@@ -347,6 +404,116 @@ func (w *world) reclaimAll() {
 	}
 	w.model.checkOldDataRemoved()
 	w.auditStores(w.rawMeta.All(), w.objectKeys())
+}
+
+// collectWithoutSweep runs the compactor until no garbage record is left, and then checks for leaks that the orphan sweep would hide.
+func (w *world) collectWithoutSweep() {
+	// The merges come half a grace period before the pages of the deleted topics are dropped. So one run finds both an intent
+	// record and the garbage that deletes its list.
+	const halfGrace, maxRounds = queue.GracePeriod/2 + time.Minute, 6
+	w.compactWithDeadlines()
+	time.Sleep(halfGrace)
+	for _, id := range w.model.order {
+		if !w.model.logs[id].removed {
+			w.scheduleCompaction(id)
+		}
+	}
+	w.compactWithDeadlines()
+	time.Sleep(halfGrace)
+	w.compactWithDeadlines()
+	for round := 0; round < maxRounds && w.result.Finding == nil; round++ {
+		time.Sleep(queue.GracePeriod + time.Minute)
+		w.compactWithDeadlines()
+		records := w.rawMeta.All()
+		if !slices.ContainsFunc(records, func(item meta.Item) bool { return item.Record.Kind() == meta.KindGarbage }) {
+			w.checkCommittedObjectsFreed(records)
+			return
+		}
+	}
+}
+
+// compactWithDeadlines runs the compactor with later and later deadlines, and then without one.
+func (w *world) compactWithDeadlines() {
+	err := w.runOp("compact without a sweep", func(ctx context.Context, s *system.System) error {
+		for checks := 1; checks < maxTimeChecks; checks *= 2 {
+			ending, cancel := w.withDeadline(ctx, checks)
+			_, err := s.Compact.Run(ending)
+			timedOut := ending.Err() != nil // a step that takes longer than the time left fails, as it does on Lambda
+			cancel()
+			if err != nil && !timedOut {
+				return err
+			}
+		}
+		_, err := s.Compact.Run(ctx)
+		return err
+	}, nil)
+	if err != nil {
+		w.violation("collect", "the compactor fails after faults have stopped: %v", err)
+	}
+}
+
+// checkCommittedObjectsFreed checks that no object is stored without a ref if all of its messages were committed, or if the
+// compactor has written it. records must have no garbage record.
+func (w *world) checkCommittedObjectsFreed(records []meta.Item) {
+	if w.database != nil {
+		return // a failover can lose the record that leads to an object
+	}
+	w.count("leak checks before the sweep")
+	inUse := make(map[object]bool)
+	var stored []object
+	for _, item := range records {
+		for _, run := range record.RunsIn(item.Record) {
+			inUse[object{run.Object, run.Inline}] = true
+		}
+		if p, ok := item.Record.(*record.Payload); ok && p.ExpiresAt() == 0 {
+			stored = append(stored, object{p.ID, true})
+		}
+	}
+	for _, key := range w.objectKeys() {
+		stored = append(stored, object{key: key})
+	}
+	committed := w.model.committedObjects()
+	for _, o := range stored {
+		// A write that arrives late can bring back a deleted object, which only the sweep finds.
+		if (committed[o] || strings.HasPrefix(o.key, blob.PrefixSegments)) && !inUse[o] && !w.model.deleted[o] {
+			w.violation("leaked", "%s was committed and has no ref, but only the orphan sweep would delete it", o.key)
+		}
+	}
+}
+
+// committedObjects returns the objects of which every message was appended to a segment. It omits uploads, which a request
+// that has failed may have referenced too.
+func (m *model) committedObjects() map[object]bool {
+	type message struct {
+		object
+		batch int64
+		index uint32
+	}
+	runs := maps.Clone(m.replacedRuns)
+	for _, id := range m.order {
+		for i := range m.logs[id].refs {
+			runs[m.logs[id].refs[i].ref.Owned()] = true
+		}
+	}
+	seen, counts, totals := make(map[message]bool), make(map[object]uint32), make(map[object]uint32)
+	for run := range runs {
+		if run.Reference != "" {
+			continue
+		}
+		o := object{run.Object, run.Inline}
+		totals[o] = max(totals[o], run.Total)
+		for n := run.First; n < run.First+run.Count; n++ {
+			if msg := (message{o, run.Pos, n}); !seen[msg] {
+				seen[msg] = true
+				counts[o]++
+			}
+		}
+	}
+	committed := make(map[object]bool)
+	for o, total := range totals {
+		committed[o] = counts[o] == total
+	}
+	return committed
 }
 
 // objectKeys lists all objects.
