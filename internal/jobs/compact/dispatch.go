@@ -90,8 +90,8 @@ func (state *runState) mustWait(g garbageItem) bool {
 	return state.intentPending || slices.ContainsFunc(g.Runs, func(r record.Run) bool { return state.listNeeded[r.Object] })
 }
 
-// intentFailed holds back the garbage that may depend on an intent record that has failed or was skipped, and
-// returns the error to report.
+// intentFailed holds back the garbage that may depend on an intent record that has failed or was skipped.
+// It returns the error to report.
 func (state *runState) intentFailed(intent *record.PageMove, err error) error {
 	state.mu.Lock()
 	defer state.mu.Unlock()

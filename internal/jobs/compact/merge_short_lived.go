@@ -104,7 +104,7 @@ func (s *Service) overdueAt(ctx context.Context, pages meta.Range, age time.Dura
 func (s *Service) dropBeforeMerge(ctx context.Context, id queue.TopicID, state *runState) (Report, error) {
 	report, err := state.retainOnce(id, func() (Report, error) { return s.newRetentionPass().execute(ctx, id, nil) })
 	if errors.Is(err, errOutOfTime) {
-		return report, errOutOfTime
+		return report, err
 	}
 	return report, nil // a failure must not prevent the merge; dropMessages repeats the pass and reports it
 }

@@ -54,8 +54,7 @@ func (r *removalPass) execute(ctx context.Context) (removed int, err error) {
 	case errors.Is(err, errOutOfTime):
 		stopped := *r.removal
 		stopped.Found = stopped.Found || r.found || r.forked && stopped.Subscription == "" // the forks may be gone when it resumes
-
-		_, saveErr := r.save(ctx, &stopped) // the next turn resumes here
+		_, saveErr := r.save(ctx, &stopped)                                                // the next turn resumes here
 		return 0, errors.Join(err, saveErr)
 	case err != nil:
 		return 0, err
