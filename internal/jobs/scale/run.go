@@ -179,6 +179,8 @@ func (l *leader) write(ctx context.Context, ops []meta.Op) error {
 
 // rebalance measures a topic's load, makes the changes that it calls for, and saves the samples.
 func (l *leader) rebalance(ctx context.Context, r request) error {
+	// An update writes its request before the topic, so the topic must be read after the request has become old enough to delete.
+	watchedFor := elapsed(r.Written, l.Clock.Millis())
 	m, err := l.Catalog.OpenID(ctx, r.Name, r.Topic)
 	if queue.Is(err, queue.KindNotFound) {
 		return l.unwatch(ctx, r)
@@ -209,7 +211,7 @@ func (l *leader) rebalance(ctx context.Context, r request) error {
 		s := &st.Open[i].Sample
 		s.Hot = s.Hot && (st.Open[i].Throttled || peakScore(st.Policy, s) > 1)
 	}
-	if len(decisions) == 0 && calm(st) && elapsed(r.Written, load.now) >= minWatchTime {
+	if len(decisions) == 0 && calm(st) && watchedFor >= minWatchTime {
 		if err := l.deleteFrom(ctx, load, 0); err != nil {
 			return err
 		}
