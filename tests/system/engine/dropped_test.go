@@ -134,6 +134,7 @@ func eachBlockingLayout(t *testing.T, drop dropWay, test func(f *droppedFixture)
 func TestLongPollWakesWhenBlockerIsDropped(t *testing.T) {
 	for _, drop := range []dropWay{byTTL, byTTLInBatch, byAge} {
 		eachBlockingLayout(t, drop, func(f *droppedFixture) {
+			f.Hub.SetReliable(true)
 			f.Advance(f.dropsAt.Sub(f.Millis()) - 7777*time.Millisecond)
 			got := f.claim(consume.ClaimRequest{Wait: queue.MaxWait})
 			if late := f.Millis().Sub(f.dropsAt); len(got) != 1 || got[0].Body != "a-next" || late < 0 || late > 10*time.Millisecond {
@@ -146,6 +147,7 @@ func TestLongPollWakesWhenBlockerIsDropped(t *testing.T) {
 // The compactor sends no signal.
 func TestLongPollNoticesRetentionBySize(t *testing.T) {
 	eachBlockingLayout(t, bySize, func(f *droppedFixture) {
+		f.Hub.SetReliable(true) // otherwise every poll keeps reading
 		f.Advance(time.Hour)
 		var compactor sync.WaitGroup
 		compactor.Go(func() {
