@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/features/logread"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -19,21 +20,29 @@ import (
 )
 
 // drainTopic claims and acknowledges everything that is left in "a", as a new process without faults. It returns the bodies
-// that it received, and those in the dead-letter topic.
+// that it received, and those in the dead-letter topic. Time passes only while no message is due, so that a late one is noticed.
 func drainTopic(f *consumetest.Fixture) (delivered, dead []string) {
 	f.T.Helper()
 	f.UseBareProcess()
+	m := f.Registry.Maps["a"]
 	for range 60 {
-		f.Advance(5 * time.Minute)
 		got := f.Claim("a", 100)
 		for _, m := range got {
 			delivered = append(delivered, m.Body)
 		}
 		if len(got) > 0 {
 			f.Ack("a", got)
+			continue
 		}
+		due, now := nextDue(f, m), f.Service.Clock.Millis()
+		if due == 0 {
+			break
+		}
+		if due <= now {
+			f.T.Fatalf("a claim found nothing, although a message has been due for %s", now.Sub(due))
+		}
+		f.Advance(due.Sub(now))
 	}
-	m := f.Registry.Maps["a"]
 	for _, seg := range m.Open {
 		h, err := f.Log.Head(context.Background(), seg.ID)
 		if err != nil {
@@ -56,6 +65,16 @@ func drainTopic(f *consumetest.Fixture) (delivered, dead []string) {
 		dead = append(dead, m.Body)
 	}
 	return delivered, dead
+}
+
+// nextDue returns when the next message in the cursors of a topic can be claimed again, or 0 if all are done.
+func nextDue(f *consumetest.Fixture, m *catalog.Map) (at queue.Millis) {
+	for _, seg := range m.Open {
+		if cur := f.Cursor(m, seg); cur != nil {
+			at = queue.Earlier(at, cur.Due(m.Subscriptions["sub"]))
+		}
+	}
+	return at
 }
 
 // wantAllAccountedFor checks that each of n messages left the subscription exactly once: it is in acked, is delivered
