@@ -69,7 +69,7 @@ func run(args []string, out, errs io.Writer, simulate runner) int {
 		"operators (actions on pending messages, and redrives by ID), compression (compressed batches of several blocks), "+
 		"distributions (many processes that compete for a backlog), "+
 		"rates (rate limits that change during the run), signals (polls that sleep while signals are late or lost), "+
-		"reverts (claims that reach no client), "+
+		"reverts (claims that reach no client), long-calls (sends that need several appends), long-claims (leaves, and claims of 12 hours), "+
 		"ownership (random owners of segments, and faults between servers), cluster (the same with the real assignment), "+
 		"synchronous or asynchronous (the standby of the failover workload)")
 	f.StringVar(&g.times, "times", bySeed, "response times of the stores: coarse, published, or seed (the seed chooses)")

@@ -21,6 +21,8 @@ import (
 type heldClaim struct {
 	sub      *subSpec
 	receipts []queue.Receipt
+	// unsettled are the receipts for which the last ack, release or extension should be repeated.
+	unsettled []queue.Receipt
 }
 
 func (l *workload) claim() bool { return l.claimFrom(pick(l, pick(l, l.topics).subs)) }
@@ -42,6 +44,9 @@ func (l *workload) claimFrom(s *subSpec) bool {
 	}
 	if rng.IntN(8) == 0 {
 		req.MaxBytes = int64(1 + rng.IntN(5000))
+	}
+	if l.w.frequent(LongClaims) && rng.IntN(2) == 0 {
+		req.Visibility = queue.MaxVisibilityTimeout
 	}
 	return l.beginClaim(s, req)
 }
@@ -69,7 +74,17 @@ func (l *workload) produceToWaitingPoll(p *producer) bool {
 	return true
 }
 
+// beginClaim starts a claim, and leaves its messages to settleRandom.
 func (l *workload) beginClaim(s *subSpec, req consume.ClaimRequest) bool {
+	return l.claimAndHandle(s, req, func(_ *op, h *heldClaim) {
+		if len(h.receipts) > 0 {
+			l.claimed = append(l.claimed, h)
+		}
+	})
+}
+
+// claimAndHandle starts a claim. If it succeeds, its response is checked and passed to handle.
+func (l *workload) claimAndHandle(s *subSpec, req consume.ClaimRequest, handle func(*op, *heldClaim)) bool {
 	var got consume.Claimed
 	recorded := l.w.rec.claim(s, req.Visibility)
 	what := fmt.Sprintf("claim %s/%s: %d messages, wait %s, hold %s", s.topic.name, s.name, req.MaxMessages, req.Wait, req.Visibility)
@@ -90,9 +105,7 @@ func (l *workload) beginClaim(s *subSpec, req consume.ClaimRequest) bool {
 			l.checkDelivery(o, d, &req)
 			o.summary += fmt.Sprintf("%d of %s-%d by %s, attempt %d; ", d.Count, d.Segment, d.Offset, d.Claim.String()[:6], d.Attempt)
 		}
-		if len(h.receipts) > 0 {
-			l.claimed = append(l.claimed, h)
-		}
+		handle(o, h)
 		if n := len(h.receipts); n > req.MaxMessages {
 			l.w.violation("claim", "%s got %d messages, more than %d", o.label, n, req.MaxMessages)
 		}
@@ -194,7 +207,7 @@ func (l *workload) settleRandom() bool {
 		i := rng.IntN(len(receipts))
 		receipts = receipts[i : i+1+rng.IntN(len(receipts)-i)]
 	}
-	subset := &heldClaim{h.sub, receipts}
+	subset := &heldClaim{sub: h.sub, receipts: receipts}
 	switch n := rng.IntN(20); {
 	case n < 12:
 		l.ack(subset)
@@ -261,6 +274,7 @@ func (l *workload) settle(
 	}, func(o *op) {
 		l.w.rec.endSettle(o, recorded, errs)
 		if !o.ok() {
+			h.unsettled = h.receipts
 			return
 		}
 		if len(errs) != len(h.receipts) {
@@ -268,6 +282,7 @@ func (l *workload) settle(
 			return
 		}
 		counts := make(map[string]int)
+		var settled []queue.Receipt
 		for i, err := range errs {
 			summary := "ok"
 			if err != nil {
@@ -277,8 +292,15 @@ func (l *workload) settle(
 				}
 			}
 			counts[summary]++
+			switch {
+			case err == nil:
+				settled = append(settled, h.receipts[i])
+			case retryable(err):
+				h.unsettled = append(h.unsettled, h.receipts[i])
+			}
 			check(o, &h.receipts[i], err)
 		}
+		l.w.model.confirmSettled(settled)
 		o.summary = fmt.Sprint(counts)
 	})
 }
@@ -314,6 +336,10 @@ func (l *workload) release(h *heldClaim) {
 	if rng.IntN(3) == 0 {
 		how.Reason = "because"
 	}
+	l.releaseWith(h, how)
+}
+
+func (l *workload) releaseWith(h *heldClaim, how consume.ReleaseOptions) {
 	record := history.Settle{Kind: history.Release, For: how.Delay, Uncounted: how.Uncounted}
 	l.settle(h, record, fmt.Sprintf(" %+v", how), func(ctx context.Context, c *consume.Service) ([]error, error) {
 		return c.Release(ctx, h.sub.topic.name, h.sub.name, h.receipts, how)
@@ -325,7 +351,10 @@ func (l *workload) release(h *heldClaim) {
 }
 
 func (l *workload) extend(h *heldClaim) {
-	d := time.Duration(1+l.w.rng.IntN(20)) * time.Second
+	l.extendBy(h, time.Duration(1+l.w.rng.IntN(20))*time.Second)
+}
+
+func (l *workload) extendBy(h *heldClaim, d time.Duration) {
 	l.settle(h, history.Settle{Kind: history.Extend, For: d}, " by "+d.String(), func(ctx context.Context, c *consume.Service) ([]error, error) {
 		return c.Extend(ctx, h.sub.topic.name, h.sub.name, h.receipts, d)
 	}, func(*op, *queue.Receipt, error) {})

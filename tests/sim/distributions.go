@@ -33,6 +33,11 @@ func (w *world) distributes() bool {
 	return w.frequent(Distributions) && w.opts.Workload == "" && !w.opts.Streams
 }
 
+// competes reports whether the run has enough competing functions for distributions.
+func (w *world) competes() bool {
+	return w.distributes() || w.opts.Workload == starvationWorkload && w.starvationLayout() == distributedLayout
+}
+
 // backlogKind is the kind of subscription and claims in a run with Distributions.
 type backlogKind string
 
@@ -215,15 +220,20 @@ func (l *workload) competingClaims() bool {
 		l.w.quiesce()
 	}
 	l.pinned = nil
-	if l.w.timing.published() {
-		return true // these times keep the claims in step anyway
+	l.w.serveInRounds(first)
+	return true
+}
+
+// serveInRounds lets the ops from number first on all read before any of them writes, several times in a row.
+func (w *world) serveInRounds(first int) {
+	if w.timing.published() {
+		return // these times keep the ops in step anyway
 	}
 	for range conflictRounds {
-		l.w.serveWhile(first, func(r *request) bool { return !r.write })
-		writes := l.w.requests()
-		l.w.serveWhile(first, func(r *request) bool { return slices.Contains(writes, r) })
+		w.serveWhile(first, func(r *request) bool { return !r.write })
+		writes := w.requests()
+		w.serveWhile(first, func(r *request) bool { return slices.Contains(writes, r) })
 	}
-	return true
 }
 
 // settleBacklog is settleRandom, and includes the receipts from before the upgrade once their claims may have moved to shards.

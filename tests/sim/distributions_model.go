@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -12,10 +11,7 @@ import (
 // This file checks the layout of a distributed cursor, and counts the situations that a run has covered. Claims, acks and the order of
 // keys are checked as for any other cursor.
 
-const (
-	ruleLeafIndex       = "leaf index"
-	ruleDistributedKeys = "distributed keys"
-)
+const ruleDistributedKeys = "distributed keys"
 
 // cursorRecords returns the first record and the leaves of a cursor. It reads the shards whether or not the first record points to
 // them, but only in runs that have created one.
@@ -50,43 +46,6 @@ func (c *cursorChange) distributes() bool {
 	after, exists := c.root.after.(*record.Cursor)
 	return existed && exists && c.createsLeaves && after.Leaves.Distribution.State == record.DistributionWritten &&
 		before.Leaves.Distribution != after.Leaves.Distribution
-}
-
-// checkLeavesReachable checks, after a request that may have changed it, that claims can find every unfinished leaf of a cursor.
-func (t *txn) checkLeavesReachable(all []change) {
-	for _, c := range all {
-		if due, ok := c.before.(*record.LeafDue); ok && c.after == nil {
-			t.checkLeafIndex(due.Subscription, due.Segment)
-		}
-		before, existed := c.before.(*record.Cursor)
-		if after, ok := c.after.(*record.Cursor); ok && existed && before.Leaves != after.Leaves {
-			t.checkLeafIndex(after.Subscription, after.Segment)
-		}
-	}
-}
-
-func (t *txn) checkLeafIndex(id queue.SubscriptionID, seg queue.SegmentID) {
-	first, ok := t.m.stored(record.CursorKey(id, seg)).(*record.Cursor)
-	if !ok || !t.m.liveSub(first) {
-		return
-	}
-	indexed := make(map[string]bool)
-	for due, err := range meta.Records[*record.LeafDue](t.m.w.background(), t.m.w.rawMeta, record.LeavesDue(id, seg)) {
-		if err != nil {
-			t.violation("store rules", "reading the index of %s: %v", first.Key(), err)
-			return
-		}
-		indexed[due.Leaf] = true
-	}
-	for _, leaf := range t.m.cursorRecords(first.Key()) {
-		switch {
-		case leaf.Leaf == "", len(leaf.Claims)+len(leaf.Retries) == 0:
-		case leaf.LeafRange().Hi > first.Leaves.End, leaf.Shard() != "" && !first.Leaves.Sharded():
-			t.violation(ruleLeafIndex, "%s is unfinished, but the first record has %+v", leaf.Key(), first.Leaves)
-		case !indexed[cmp.Or(string(leaf.Chain()), leaf.Leaf)]:
-			t.violation(ruleLeafIndex, "%s is unfinished, but has no entry in the index", leaf.Key())
-		}
-	}
 }
 
 // checkDistributedKeys checks that an ordered subscription's leaves without a chain hold only the first unfinished message of a key, and
@@ -173,9 +132,13 @@ func (t *txn) countDistribution(c *cursorChange) {
 		r := leaf.LeafRange()
 		return slices.ContainsFunc(older, func(o *record.Cursor) bool { return o.LeafRange().Lo < r.Hi && r.Lo < o.LeafRange().Hi })
 	}
+	hasFailed := func(leaf *record.Cursor) bool { // checkRetry compares their delivery counts
+		return slices.ContainsFunc(leaf.Retries, func(r record.Retry) bool { return c.before[r.Lo].deliveries() > 0 })
+	}
 	w.countEvents(map[string]bool{
 		string(w.backlogKind()) + " distributions": true,
 		string(w.backlogKind()) + " refills":       len(older) > 0,
+		"distributions of failed messages":         slices.ContainsFunc(created, hasFailed),
 		"distributions from a leaf":                len(t.cursors) > len(created)+1,
 		"distributions with overlapping leaves":    slices.ContainsFunc(created, overlapsOlder),
 		"distributions in a successor":             len(t.m.ancestry(c.seg)) > 1,

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
@@ -15,9 +16,9 @@ func TestSeedsDistributions(t *testing.T) {
 // TestEachKindOfDistribution lets claims compete without faults until each kind of distribution has occurred, and drains the backlog.
 // Random runs would take much longer to cover all of them.
 func TestEachKindOfDistribution(t *testing.T) {
-	const fromLeaf = "distributions from a leaf"
+	const fromLeaf, ofFailed = "distributions from a leaf", "distributions of failed messages"
 	for wanted, seed := range map[string]uint64{
-		"unordered distributions": 4, "ordered distributions": 1, "fair distributions": 2, "FIFO distributions": 3, fromLeaf: 6,
+		"unordered distributions": 4, "ordered distributions": 1, "fair distributions": 2, "FIFO distributions": 3, fromLeaf: 6, ofFailed: 1,
 	} {
 		t.Run(wanted, func(t *testing.T) {
 			res := simulate(t, Options{Seed: seed, Times: TimesCoarse, Often: []string{Distributions}, Without: []string{"skew"}, script: func(w *world) {
@@ -25,6 +26,9 @@ func TestEachKindOfDistribution(t *testing.T) {
 				w.healed.Store(true)
 				l.raiseFormatLevel(record.FormatDistribution)
 				l.topics[0].subs[0].config.VisibilityTimeout = time.Minute
+				if wanted == ofFailed {
+					l.topics[0].subs[0].config.MaxDeliveries, l.topics[0].subs[0].config.DeadLetterTopic = 0, ""
+				}
 				for l.produceBacklog() {
 					w.runUntilIdle()
 				}
@@ -36,6 +40,12 @@ func TestEachKindOfDistribution(t *testing.T) {
 					for range 40 {
 						l.await(l.smallClaim())
 					}
+				}
+				if wanted == ofFailed {
+					l.await(l.beginClaim(l.topics[0].subs[0], consume.ClaimRequest{Topic: "t0", Subscription: "s0", MaxMessages: 60}))
+					l.releaseWith(l.claimed[0], consume.ReleaseOptions{HasDelay: true})
+					w.runUntilIdle()
+					l.await(l.produceAs(l.producers[0]))
 				}
 				for round := 0; round < 10 && w.result.Counts[wanted] == 0; round++ {
 					l.competingClaims()
@@ -55,7 +65,7 @@ func TestEachKindOfDistribution(t *testing.T) {
 func TestRareDistributions_Slow(t *testing.T) {
 	runSeeds(t, Options{Often: []string{Distributions}}, 4,
 		"unordered refills", "ordered refills", "fair refills", "FIFO refills",
-		"distributions with overlapping leaves", "distributed claims moved to a chain",
+		"distributions of failed messages", "distributions with overlapping leaves", "distributed claims moved to a chain",
 		"distributions in a successor", "ordered claims behind a distributed predecessor",
 		"receipts from before the upgrade acked after a distribution",
 		"distributed messages expired", "distributed messages dead-lettered",

@@ -27,6 +27,8 @@
 //
 // The activity workload (activity*.go) checks that the activity index covers all background work.
 //
+// The starvation workload (starvation*.go) never drains, and checks that every claimable message is delivered in time.
+//
 // The failover workload (failover*.go) runs the queue model on a primary with a standby. It keeps a model for each copy of the
 // stores, and makes world.replica the one that a request or a response concerns. So an op must not keep a pointer into the
 // model from its start to its end.
@@ -37,7 +39,8 @@
 // Options.Often adds themes to a workload: floods of one key (floods.go), bursts that form groups (groups.go and
 // groups_large.go), operators' actions (operators.go), large compressed batches (compression.go), rate limits
 // (rates.go), owners of segments (ownership*.go), polls that sleep on signals (signals*.go), claims that reach no client
-// (reverts*.go) and competition for a backlog (distributions*.go). A theme draws random numbers only in the runs that select it,
+// (reverts*.go), competition for a backlog (distributions*.go), calls that need several appends (long_calls.go) and claims that outlast
+// the run (long_claims.go). A theme draws random numbers only in the runs that select it,
 // so adding one changes no other run.
 //
 // The simulator does not test the store drivers, performance, cost or data races. The streams workload uses only "latest" and cuts

@@ -156,16 +156,27 @@ func (l *workload) spec(topic, name string) *subSpec {
 	return nil
 }
 
-// drainSub claims and acks until a subscription has no messages left.
+const (
+	ruleLate = "late"
+	// drainPause is the time between two claims that find nothing although a message is claimable.
+	drainPause = 5 * time.Second
+	// maxDrainLateness is how long claims may find nothing. It allows for the entries that a faster clock has written, and for a
+	// distribution or a rate limit that keeps claims away for some seconds.
+	maxDrainLateness = 20 * time.Second
+)
+
+// drainSub claims and acks until a subscription has no messages left. Time passes only until the next message is due, so that the expiry
+// of a claim cannot hide that its messages should have been claimable earlier.
 func (w *world) drainSub(topic string, sub *record.Subscription) {
 	const enough = 60
+	var late time.Duration
 	for best, stalled := w.countUnfinished(topic, sub), 0; stalled < enough; stalled++ {
 		left := w.countUnfinished(topic, sub)
 		if left == 0 || w.result.Finding != nil {
 			return
 		}
 		if left < best {
-			best, stalled = left, 0
+			best, stalled, late = left, 0, 0
 		}
 		var got consume.Claimed
 		req := consume.ClaimRequest{Topic: topic, Subscription: sub.Name, MaxMessages: 500, MaxBytes: queue.MaxClaimBytes}
@@ -184,13 +195,38 @@ func (w *world) drainSub(topic string, sub *record.Subscription) {
 			}
 		})
 		if len(got.Deliveries) == 0 {
-			time.Sleep(30 * time.Second)
+			late = w.awaitClaimable(sub, late, got.More)
 			continue
 		}
-		w.load.ack(&heldClaim{spec, receiptsOf(got.Deliveries)})
+		w.load.ack(&heldClaim{sub: spec, receipts: receiptsOf(got.Deliveries)})
 		w.runUntilIdle()
 	}
 	w.violation("drain", "%s/%s cannot be drained: %d left", topic, sub.Name, w.countUnfinished(topic, sub))
+}
+
+// awaitClaimable lets time pass after an empty claim. late is how long claims have missed a claimable message; it returns the new value.
+func (w *world) awaitClaimable(sub *record.Subscription, late time.Duration, more bool) time.Duration {
+	now := w.instances[0].now()
+	state := w.model.stateOf(sub, now)
+	claimable := state.claimable()
+	if len(claimable) == 0 {
+		time.Sleep(max(state.nextChange(), now.Add(drainPause)).Sub(now))
+		return 0
+	}
+	if late >= maxDrainLateness {
+		until := w.model.lateUntil(func(l indexedLeaf) bool { return l.sub == sub.ID })
+		if until <= now {
+			w.violation(ruleLate, "%s has been claimable for %s, but the claims of %s find nothing", claimable[0].id, late, sub.Name)
+			return late
+		}
+		time.Sleep(until.Sub(now)) // a settle has failed, and its client has not repeated it
+		return 0
+	}
+	time.Sleep(drainPause)
+	if more {
+		return late
+	}
+	return late + drainPause
 }
 
 // countUnfinished counts the messages of a subscription that are neither done nor expired.

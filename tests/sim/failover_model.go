@@ -54,7 +54,7 @@ func (w *world) withReplica(r *replica, do func()) {
 // clone returns the model of a copy of the stores. It shares what clients have done, which no failover takes back.
 func (m *model) clone() *model {
 	c := &model{
-		w: m.w, acked: m.acked, operatorModel: m.operatorModel, rollbacks: m.rollbacks,
+		w: m.w, acked: m.acked, operatorModel: m.operatorModel, rollbacks: m.rollbacks, advances: slices.Clone(m.advances),
 		order: slices.Clone(m.order), topics: maps.Clone(m.topics), subs: maps.Clone(m.subs), claims: maps.Clone(m.claims),
 		deadLettered: cloneValues(m.deadLettered, maps.Clone), fifoClaimed: maps.Clone(m.fifoClaimed),
 		compressed: maps.Clone(m.compressed), compressedIDs: slices.Clone(m.compressedIDs),

@@ -109,6 +109,12 @@ func (w *world) drawProfile() {
 	if w.distributes() {
 		w.drawDistributionProfile(&s)
 	}
+	if w.frequent(LongClaims) {
+		w.drawLongClaimsProfile(&s)
+	}
+	if w.opts.Workload == starvationWorkload {
+		w.drawStarvationProfile(&s)
+	}
 	for k, name := range faultNames {
 		if w.frequent(name) {
 			s.faults[k] = 15
@@ -169,6 +175,13 @@ func (w *world) drawFault(r *request) faultKind {
 	rare := w.isOperatorWrite(r) || r.forwardStep || r.distributes || w.activities != nil && isEntryWrite(r) || r.claims && w.frequent(Reverts)
 	if rare && w.rng.IntN(3) == 0 {
 		if k := []faultKind{lost, late, doubled, echoed, slow}[w.rng.IntN(5)]; !w.disabled(faultNames[k]) {
+			return k
+		}
+	}
+	// Other writes of the request have come before these, or will follow.
+	partial := w.frequent(LongCalls) && isFullAppend(r) || w.frequent(LongClaims) && w.writesLeafIndex(r)
+	if partial && w.rng.IntN(3) == 0 {
+		if k := []faultKind{refused, throttled}[w.rng.IntN(2)]; !w.disabled(faultNames[k]) {
 			return k
 		}
 	}

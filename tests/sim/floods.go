@@ -105,7 +105,11 @@ func (t *txn) checkSelection(c *cursorChange) {
 func (m *model) ancestry(id queue.SegmentID) []queue.SegmentID {
 	all := []queue.SegmentID{id}
 	for i := 0; i < len(all); i++ {
-		for _, p := range m.segments[all[i]].Predecessors {
+		seg := m.segments[all[i]]
+		if seg == nil {
+			continue // it has been removed
+		}
+		for _, p := range seg.Predecessors {
 			if !slices.Contains(all, p) {
 				all = append(all, p)
 			}

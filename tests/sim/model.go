@@ -105,6 +105,8 @@ type segmentLog struct {
 	refs  []placedRef
 	// start is the first readable offset.
 	start queue.Offset
+	// truncatedTo is where a client's truncation or purge has made the segment begin. The compactor raises start later.
+	truncatedTo queue.Offset
 	// removed means that the topic was deleted and the compactor is removing the segment.
 	removed bool
 	// sizeCut is the latest truncation for the size limit.
@@ -164,6 +166,8 @@ type model struct {
 	rates           map[rateID]*rateHistory
 	undeliveredUses map[claimedMessage][]rateUse
 	fifoClaimed     map[claimedByOp]bool
+	// advances are the writes that may have left an entry of a leaf index too late.
+	advances []advance
 	// rollbacks counts the failovers that may have lost acknowledged writes.
 	rollbacks int
 	reclaim
@@ -249,6 +253,7 @@ func (m *model) checkChanges(all []change) {
 			if c.after != nil {
 				m.topics[rec.ID] = rec
 				m.noteState(rec)
+				m.noteTruncation(rec)
 			}
 		case *record.Segment:
 			m.log(rec.ID).topic = rec.Topic
@@ -261,9 +266,7 @@ func (m *model) checkChanges(all []change) {
 		}
 	}
 	t.checkCursors()
-	if m.w.distributes() {
-		t.checkLeavesReachable(all)
-	}
+	t.checkLeafIndexes(all)
 	t.checkSegments(all)
 	t.checkMergeIntent()
 	t.checkCombined()

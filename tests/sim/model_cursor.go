@@ -141,7 +141,7 @@ func (t *txn) checkCursor(c *cursorChange) {
 	}
 	t.checkKeyOrder(c)
 	t.checkRates(c)
-	if t.m.w.frequent(Floods) || t.m.w.distributes() && len(t.m.ancestry(c.seg)) > 1 {
+	if t.m.w.frequent(Floods) || t.m.w.opts.Workload == starvationWorkload || t.m.w.distributes() && len(t.m.ancestry(c.seg)) > 1 {
 		t.checkSelection(c)
 	}
 	if t.m.w.distributes() {

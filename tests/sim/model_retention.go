@@ -48,7 +48,21 @@ func (w *world) sweepExpired() {
 // mayBeGone reports whether a message is allowed to be unreadable at now.
 func (m *model) mayBeGone(log *segmentLog, off queue.Offset, now queue.Millis) bool {
 	msg := &log.msgs[off]
-	return off < log.start || msg.dropped || msg.expires != 0 && msg.expires <= now || m.tooOld(log, off, now)
+	return off < log.firstReadable() || msg.dropped || msg.expires != 0 && msg.expires <= now || m.tooOld(log, off, now)
+}
+
+func (log *segmentLog) firstReadable() queue.Offset { return max(log.start, log.truncatedTo) }
+
+// noteTruncation records the start of a topic if a client's truncation or purge has written it.
+func (m *model) noteTruncation(topic *record.Topic) {
+	if kind := m.w.opKinds[m.cause.label]; kind != "truncate" && kind != "purge" {
+		return
+	}
+	for id, seg := range m.segments {
+		if log := m.log(id); seg.Topic == topic.ID {
+			log.truncatedTo = min(topic.Start.At(id, seg.Epoch).Offset, queue.Offset(len(log.msgs)))
+		}
+	}
 }
 
 func (m *model) retention(log *segmentLog) topics.Retention {
@@ -118,7 +132,7 @@ func (log *segmentLog) bytesFrom(start queue.Offset) (n int64) {
 
 // bytesMayBeGone reports whether the bytes of a ref are allowed to be deleted.
 func (m *model) bytesMayBeGone(log *segmentLog, ref *placedRef) bool {
-	return ref.ref.Dropped() || ref.off+queue.Offset(ref.ref.Count) <= log.start || m.tooOld(log, ref.off, m.w.clients.now())
+	return ref.ref.Dropped() || ref.off+queue.Offset(ref.ref.Count) <= log.firstReadable() || m.tooOld(log, ref.off, m.w.clients.now())
 }
 
 // checkTruncation checks that raising a segment's start drops no message that must remain readable.
@@ -135,7 +149,7 @@ func (t *txn) checkTruncation(log *segmentLog, start queue.Offset) {
 	for off := was; off < start; off++ {
 		msg := &log.msgs[off]
 		switch {
-		case msg.dropped, msg.expires != 0 && msg.expires <= t.now, t.m.tooOld(log, off, t.now):
+		case off < log.truncatedTo, msg.dropped, msg.expires != 0 && msg.expires <= t.now, t.m.tooOld(log, off, t.now):
 		case retention.Consumed > 0 && msg.visible.Add(retention.Consumed) <= t.now && t.m.finished(log, off):
 			t.m.w.count("messages dropped once finished")
 		case retention.Bytes > 0 && t.m.sizeBeforeDrop(log, was, off) > retention.Bytes:

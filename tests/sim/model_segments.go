@@ -287,7 +287,7 @@ func (t *txn) checkPosition(c *change) {
 			continue
 		}
 		cur, ok := ordinary(t.m.stored, t.m.stored(record.CursorKey(after.ID, id))).(*record.Cursor)
-		if seg.Sealed == 0 || log.start < end.Next && (!ok || cur.Committed < end.Next) {
+		if seg.Sealed == 0 || log.firstReadable() < end.Next && (!ok || cur.Committed < end.Next) {
 			t.violation("position", "%s passes %s, which it has not drained", after.Name, id)
 		}
 	}

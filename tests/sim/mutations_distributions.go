@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -18,6 +19,17 @@ func distributionMutations() []Mutation {
 			}
 			return p
 		}).detectedBy(ruleLeafIndex),
+		mutateOps("distributions reset the delivery count", func(p meta.Put, _ *rand.Rand) meta.Op {
+			if leaf, ok := p.Record.(*record.Cursor); ok && isDistributedLeaf(leaf) {
+				altered := *leaf
+				altered.Retries = slices.Clone(leaf.Retries)
+				for i := range altered.Retries {
+					altered.Retries[i].Attempts = 0
+				}
+				p.Record = &altered
+			}
+			return p
+		}).detectedBy("claim"),
 		hideShards("claims do not wait for distributed keys", func(q meta.Range) bool { return !q.Reverse && q.Limit > 1 }).detectedBy(ruleDistributedKeys),
 		hideShards("acks do not search the shards", func(q meta.Range) bool { return q.Reverse }).detectedBy("ack"),
 	}

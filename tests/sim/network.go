@@ -57,6 +57,8 @@ type request struct {
 	hotKey string
 	// claims means that the request claims messages.
 	claims bool
+	// leafDue means that the request only puts an entry of a leaf index.
+	leafDue bool
 	// distributes is the result of movesDistributedMessages.
 	distributes bool
 	// server is set once the request has been sent to a database that can fail over.
@@ -378,6 +380,7 @@ func (m *metaNet) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	r := &request{
 		inst: m.inst, name: op.Name(), key: op.Target().String(), detail: opDetail(op), write: true, noResend: meta.NoResend(op),
 		kinds: storetimes.OfApply(op), append: asAppend(op), claims: isClaim(op), hotKey: hotKeyOf(op),
+		leafDue: putsLeafDue(op),
 	}
 	return send(ctx, m.net, r, func(late bool) (meta.Result, error) {
 		m.net.world.model.cause = cause{label: r.label, inst: m.inst, sent: r.issued, late: late, op: op}
@@ -406,6 +409,11 @@ func asAppend(op meta.Op) *record.Append {
 func isClaim(op meta.Op) bool {
 	u, ok := op.(record.ClaimUpdate)
 	return ok && len(u.Add) > 0
+}
+
+func putsLeafDue(op meta.Op) bool {
+	put, ok := op.(meta.Put)
+	return ok && put.Record.Kind() == meta.KindLeafDue
 }
 
 // opDetail returns a string that distinguishes ops on the same record.

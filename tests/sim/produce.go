@@ -170,12 +170,21 @@ func (l *workload) newCall(p *producer) *produceCall {
 	if l.w.frequent(Compression) {
 		l.inflate(c)
 	}
+	if l.w.frequent(LongCalls) {
+		l.lengthen(c)
+	}
 	if p.bursts || l.w.peers != nil && rng.IntN(2) == 0 {
 		l.makeGroupable(c)
 	}
 	if p.inLargeGroups {
 		l.makeLargeGroupMember(c)
 	}
+	l.register(c)
+	return c
+}
+
+// register completes a call whose messages are chosen, and tells the model about them.
+func (l *workload) register(c *produceCall) {
 	l.setIdempotency(c)
 	if c.form == asBatch || c.form == asBatchFile {
 		l.encode(c)
@@ -186,7 +195,6 @@ func (l *workload) newCall(p *producer) *produceCall {
 		l.w.model.sent[uid] = &sentMessage{uid: uid, call: c, pos: i, states: make(map[queue.TopicID]*messageState)}
 	}
 	l.w.rec.beginProduce(c)
-	return c
 }
 
 func (l *workload) setIdempotency(c *produceCall) {
@@ -324,6 +332,9 @@ func (l *workload) checkProduce(o *op, c *produceCall, res produce.Result) {
 	} else {
 		o.summary = l.checkRuns(o, c, res, settle)
 	}
+	if l.w.frequent(LongCalls) && len(c.ids) > queue.MaxCommitRefs {
+		l.w.countEvents(map[string]bool{"long calls stored by a retry": c.attempts > 1, "long calls of uploads": c.form == asPayloads})
+	}
 	if c.form == asBatchFile && err == nil && len(res.Runs) == 1 && res.Runs[0].Count < len(c.outcomes) {
 		for i := range c.outcomes {
 			settle(i, res.Runs[0].Err)
@@ -421,6 +432,7 @@ func (l *workload) checkAcknowledged(o *op, c *produceCall, run *produce.Run, j 
 	if len(c.messages[run.First+j].Key) == 0 {
 		return
 	}
+	l.checkOrderWithinCall(o, c, run.First+j)
 	if last, ok := c.p.last[key]; ok && last != at && !l.w.model.follows(at, last) {
 		if prev := l.w.model.logs[last.Segment].msgs[last.Offset]; !prev.deadLetter && l.w.model.sent[prev.uid].call != c {
 			l.w.violation("order", "%s: %s at %s comes before an older message of its key and producer at %s", o.label, uid, at, last)
@@ -428,6 +440,25 @@ func (l *workload) checkAcknowledged(o *op, c *produceCall, run *produce.Run, j 
 	}
 	if last, ok := c.p.last[key]; !ok || l.w.model.follows(at, last) {
 		c.p.last[key] = at
+	}
+}
+
+// checkOrderWithinCall checks that an acknowledged message is in order with the call's other messages of its key, whichever attempts
+// have stored them.
+func (l *workload) checkOrderWithinCall(o *op, c *produceCall, pos int) {
+	m := l.w.model
+	for other := range c.messages {
+		otherAt, acked := c.ids[other]
+		if other == pos || !acked || !bytes.Equal(c.messages[other].Key, c.messages[pos].Key) {
+			continue
+		}
+		// A failover may have lost the other message, and a retry may have reached a new topic of the same name.
+		at, log := c.ids[pos], m.logs[otherAt.Segment]
+		stored := log != nil && int(otherAt.Offset) < len(log.msgs) && log.msgs[otherAt.Offset].uid == c.outcomes[other].uid
+		if stored && log.topic == m.logs[at.Segment].topic && m.follows(at, otherAt) != (pos > other) {
+			l.w.violation(l.rule(c, "order"), "%s: messages %d and %d of call %d have one key, but are at %s and %s", o.label, pos, other, c.number, at, otherAt)
+			return
+		}
 	}
 }
 

@@ -99,6 +99,9 @@ func (l *workload) shortenLongRates() {
 
 // claimsAsFIFO reports whether the consumers of a subscription claim as those of an SQS FIFO queue do.
 func (w *world) claimsAsFIFO(sub string) bool {
+	if w.opts.Workload == starvationWorkload {
+		return w.starvationRule() == fifoRule
+	}
 	if w.distributes() {
 		return w.backlogKind() == fifoBacklog
 	}

@@ -38,3 +38,13 @@ func TestSeedsLargeGroups(t *testing.T) {
 		"large groups interrupted by a split", "large groups interrupted by a merge",
 	)
 }
+
+// TestSeedsLongCalls checks the order of a key within calls that take several appends, some of which fail.
+func TestSeedsLongCalls(t *testing.T) {
+	runSeeds(t, Options{Often: []string{LongCalls}}, 2, "long calls stored by a retry", "long calls of uploads")
+}
+
+// TestSeedsLongClaims checks that settled messages are claimable when promised, where the expiry of their claims would come far too late.
+func TestSeedsLongClaims(t *testing.T) {
+	runSeeds(t, Options{Often: []string{LongClaims}}, 2, "settles that make a leaf due earlier", "settles that make a chain due earlier")
+}

@@ -84,6 +84,9 @@ func newWorkload(w *world) *workload {
 		p.last = make(map[string]queue.MessageID)
 		l.producers = append(l.producers, p)
 	}
+	if w.frequent(LongCalls) {
+		l.setUpLongCalls()
+	}
 	if w.profile.bursts {
 		l.addBurstProducers()
 	}
@@ -126,7 +129,7 @@ func newWorkload(w *world) *workload {
 			l.weights[i] *= 10
 		}
 		if a.name == "delete-topic" && w.opts.Seed%4 != 0 &&
-			slices.ContainsFunc([]string{Operators, Compression, LargeGroups, Rates, Ownership, Cluster, Signals, Reverts}, w.frequent) {
+			slices.ContainsFunc([]string{Operators, Compression, LargeGroups, Rates, Ownership, Cluster, Signals, Reverts, LongCalls, LongClaims}, w.frequent) {
 			l.weights[i] = 0 // these themes need topics that live long enough to collect messages
 		}
 		if a.name == "update-topic" && w.peers != nil && w.opts.Seed%3 != 0 {
@@ -283,7 +286,7 @@ func (l *workload) instance() *instance {
 	if l.pinned != nil {
 		return l.pinned
 	}
-	if l.distributions != nil {
+	if l.distributions != nil || l.w.opts.Workload == starvationWorkload {
 		return pick(l, l.w.responsiveInstances())
 	}
 	return pick(l, l.w.instances)

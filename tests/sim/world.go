@@ -28,7 +28,8 @@ import (
 // Options configure a run. Equal options produce identical runs.
 type Options struct {
 	Seed uint64
-	// Steps is the number of scheduler steps before faults stop and the run is drained. 0 means 3,000, or 1,000 with copies.
+	// Steps is the number of scheduler steps before faults stop and the run is drained. 0 means 3,000, 1,000 with copies,
+	// and 8,000 with starvation.
 	Steps int
 	// Streams selects the workload that races renames, links, forks, seals, fences and truncations. Call
 	// Result.CheckHistory after such a run.
@@ -40,7 +41,7 @@ type Options struct {
 	// Without disables kinds of faults and ops by name (see Kinds). Shrink uses it.
 	Without []string
 	// Often makes kinds of faults, and ops of the queue workload, more frequent, by name. It also selects the themes
-	// Floods, Groups, LargeGroups, Operators, Compression, Rates, Ownership, Cluster, Signals, Reverts and Distributions.
+	// Floods, Groups, LargeGroups, Operators, Compression, Rates, Ownership, Cluster, Signals, Reverts, Distributions, LongCalls and LongClaims.
 	Often []string
 	// Skip lists request faults to omit, numbered from 1 in the order in which they occur.
 	Skip []int
@@ -201,6 +202,9 @@ func Run(opts Options) *Result {
 	if opts.Workload == copiesWorkload {
 		opts = withCopiesDefaults(opts)
 	}
+	if opts.Workload == starvationWorkload && opts.Steps == 0 {
+		opts.Steps = starvationSteps
+	}
 	if opts.Steps == 0 {
 		opts.Steps = defaultSteps
 	}
@@ -232,7 +236,7 @@ func Run(opts Options) *Result {
 	for range 1 + w.rng.IntN(3) {
 		w.instances = append(w.instances, w.newInstance())
 	}
-	for w.distributes() && len(w.instances) < competingInstances {
+	for w.competes() && len(w.instances) < competingInstances {
 		w.instances = append(w.instances, w.newInstance())
 	}
 	switch {
@@ -312,7 +316,7 @@ func (w *world) buildInstance(skew time.Duration, stores binding) *instance {
 func (w *world) isFunction(i *instance) bool {
 	onServers := w.frequent(Ownership) || w.frequent(Signals) || w.opts.Workload == failoverWorkload
 	forRates := w.frequent(Rates) && w.opts.Seed%2 == 0 && !onServers
-	return (w.profile.paidRequests || forRates) && i.number%3 != 2 || w.distributes() && i.number%competingInstances != 2
+	return (w.profile.paidRequests || forRates) && i.number%3 != 2 || w.competes() && i.number%competingInstances != 2
 }
 
 // systemProfile returns the profile of an instance. Every instance has PayloadTTL, because all use the same store. Some
@@ -339,7 +343,7 @@ func (w *world) systemProfile(i *instance, shared bool) system.Profile {
 
 // run takes the configured number of steps, then stops the faults and drains.
 func (w *world) run() {
-	for w.step = 1; w.step <= w.opts.Steps; w.step++ {
+	for w.step = 1; w.step <= w.opts.Steps || w.awaitsDeliveries(); w.step++ {
 		w.quiesce()
 		if w.result.Finding != nil {
 			return
@@ -706,14 +710,15 @@ type scenario interface {
 // scenarios returns the constructors of the scenarios by name. Each constructor also sets world.load.
 func scenarios() map[string]func(*world) scenario {
 	return map[string]func(*world) scenario{
-		activityWorkload: newActivities,
-		copiesWorkload:   newCopies,
-		failoverWorkload: newFailovers,
-		fanOutWorkload:   newFanOuts,
-		forwardWorkload:  newForwards,
-		namedWorkload:    newNamedJobs,
-		"redrive":        newRedrives,
-		"triggers":       newTriggers,
+		activityWorkload:   newActivities,
+		copiesWorkload:     newCopies,
+		failoverWorkload:   newFailovers,
+		fanOutWorkload:     newFanOuts,
+		forwardWorkload:    newForwards,
+		namedWorkload:      newNamedJobs,
+		"redrive":          newRedrives,
+		starvationWorkload: newStarvation,
+		"triggers":         newTriggers,
 	}
 }
 
