@@ -136,7 +136,8 @@ func (c *segmentChange) write(
 		after = cur
 	case len(msgs) > 0:
 		from := move.Source{Map: c.m, Subscription: c.sub, Segment: c.seg, Cursor: st.Update.Target(), View: c.view}
-		settled := c.s.Mover.SettleDeadLetters(ctx, from, st, msgs)
+		st.Commit = c.s.Mover.DeadLetterCommit(ctx, from, msgs)
+		settled := c.s.Cursors.Settle(ctx, c.sub, st)
 		after, err = settled.After, settled.Err
 		if err == nil && cur != nil && cursors.MayHaveSplit(cur, after) {
 			// After a lost response, messages that have moved to a leaf look as if they were done.

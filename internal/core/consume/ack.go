@@ -16,16 +16,16 @@ import (
 
 // This file is the path of an ack, in call order:
 //
-//	Ack             settles the receipts with ackSet
-//	settleReceipts  groups the receipts by claim, and collects a result for each receipt
-//	ackHere         acknowledges the sets in this process, unless the topic's owner has confirmed them
-//	settleAll       settles the sets in parallel
-//	settleSet       finds the cursor record that holds a set's claim
-//	ackSet          coalesces concurrent acks of one claim
-//	writeSettle     writes the update, and resends it if the response is lost
+//	Ack           settles the receipts with ackAction
+//	settle        groups the receipts by claim, and collects a result for each receipt
+//	ackHere       acknowledges the sets in this process, unless the topic's owner has confirmed them
+//	settleAll     settles the sets of each cursor
+//	settleSet     finds the cursor record that holds a set's claim
+//	ackSet        coalesces concurrent acks of one claim
+//	writeSettle   has cursors.Store.Settle write the update, and resends it if the response is lost
 //
-// A release (ack_release.go) and an extension (ack_extend.go, ack_renew.go) enter this path through settle, with their own
-// settleFunc. Paced and piggybacked acks (see doc.go), and those in the chains of many keys (ack_chains.go), reach
+// A release (ack_release.go) and an extension (ack_extend.go, ack_renew.go) enter this path at settle, with their own
+// action. Paced and piggybacked acks (see doc.go), and requests with several claims in one cursor (ack_shared.go), reach
 // settleSet only if a shared update has not covered them.
 
 // maxCoalescedAcks limits the requests that share one ack update. DynamoDB can apply that many ranges without a read of
@@ -36,28 +36,40 @@ const maxCoalescedAcks = 40
 //
 // A receipt whose messages are already done succeeds, so an ack can be repeated. A receipt whose claim no longer holds
 // one of its messages fails with CodeClaimLost, and the other receipts are still acknowledged. The cost is one update
-// per claim, or less if concurrent requests are coalesced.
+// per cursor record, or less if concurrent requests are coalesced, and a read of each record if it has several of the claims.
 //
 // The second result is an error of the whole request: NotFound for the topic or the subscription, or Invalid unless
 // there are 1 to queue.MaxReceipts receipts.
 func (s *Service) Ack(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]error, error) {
-	return s.settleReceipts(ctx, topic, subscription, receipts, ackSet, true)
+	return s.settle(ctx, topic, subscription, receipts, ackAction())
+}
+
+// action is what a request does to the messages of its receipts.
+type action struct {
+	// alone settles one claim, and plan adds a claim to a shared update. Without plan, all claims are settled alone.
+	alone settleFunc
+	plan  planFunc
+	// conditional is set if plan depends on the claim's expiries, so that its update must fail if they have changed.
+	conditional bool
+	// isAck is set for an ack, which the topic's owner or a paced update may write.
+	isAck bool
+}
+
+func ackAction() *action {
+	plan := func(_ context.Context, _ *sharedUpdate, rs *receiptSet, held []record.OffsetRange) (record.AckUpdate, error) {
+		u := rs.newUpdate()
+		u.Done = held
+		return u, nil
+	}
+	return &action{alone: ackSet, plan: plan, isAck: true}
 }
 
 // settleFunc acknowledges, releases or extends a set's messages in one cursor record. It returns the record as it was
 // before, and the offsets for which it succeeded.
 type settleFunc func(ctx context.Context, rs *receiptSet) (before *record.Cursor, settled []record.OffsetRange, err error)
 
-// settle groups receipts by claim, applies f to each set, and returns an error, or nil, for each receipt.
-func (s *Service) settle(ctx context.Context, topic, subscription string, receipts []queue.Receipt, f settleFunc) ([]error, error) {
-	return s.settleReceipts(ctx, topic, subscription, receipts, f, false)
-}
-
-// settleReceipts is settle with the option of first trying to acknowledge the receipts at the owner or in paced
-// updates.
-func (s *Service) settleReceipts(
-	ctx context.Context, topic, subscription string, receipts []queue.Receipt, f settleFunc, isAck bool,
-) ([]error, error) {
+// settle groups receipts by claim, applies an action to each set, and returns an error, or nil, for each receipt.
+func (s *Service) settle(ctx context.Context, topic, subscription string, receipts []queue.Receipt, a *action) ([]error, error) {
 	if n := len(receipts); n < 1 || n > queue.MaxReceipts {
 		return nil, queue.Invalid("receipts", queue.MaxReceipts, "must be 1 to %d, not %d", queue.MaxReceipts, n)
 	}
@@ -70,8 +82,8 @@ func (s *Service) settleReceipts(
 		return nil, err
 	}
 	switch {
-	case !isAck:
-		settleAll(ctx, sets, errs, f)
+	case !a.isAck:
+		settleAll(ctx, sets, errs, a)
 	case s.router == nil || len(sets) == 0:
 		s.ackHere(ctx, sets, errs)
 	default:
@@ -82,7 +94,7 @@ func (s *Service) settleReceipts(
 
 	missing := slices.DeleteFunc(sets, func(rs *receiptSet) bool { return !rs.claimMissing })
 	if len(missing) > 0 && s.retarget(ctx, topic, subscription, missing, errs) {
-		settleAll(ctx, missing, errs, f)
+		settleAll(ctx, missing, errs, a)
 	}
 	return errs, nil
 }
@@ -92,25 +104,28 @@ func (s *Service) ackHere(ctx context.Context, sets []*receiptSet, errs []error)
 	if s.pacer != nil {
 		s.pacer.ack(ctx, sets, errs)
 	} else {
-		ackCoalesced(ctx, sets, errs)
+		settleAll(ctx, sets, errs, ackAction())
 	}
 }
 
-// ackCoalesced is ackHere without a commit interval.
-func ackCoalesced(ctx context.Context, sets []*receiptSet, errs []error) {
-	if len(sets) == 0 || !cursors.RoundRobin(sets[0].sub) {
-		settleAll(ctx, sets, errs, ackSet)
-		return
-	}
+// settleAll settles sets, and puts the results into errs.
+func settleAll(ctx context.Context, sets []*receiptSet, errs []error, a *action) {
 	byCursor := groupByCursor(sets)
-	parallel.For(len(byCursor), func(i int) { settleAll(ctx, ackInChains(ctx, byCursor[i]), errs, ackSet) })
-}
-
-// settleAll settles sets in parallel, and puts the results into errs.
-func settleAll(ctx context.Context, sets []*receiptSet, errs []error, f settleFunc) {
-	parallel.For(len(sets), func(i int) {
-		before, settled, err := sets[i].settleSet(ctx, f)
-		sets[i].report(errs, before, settled, queue.Unsure(err, sets[i].unconfirmed))
+	parallel.For(len(byCursor), func(i int) {
+		sets := byCursor[i]
+		if sharesUpdates(sets, a) {
+			settleShared(ctx, sets, a)
+		}
+		parallel.For(len(sets), func(i int) {
+			rs := sets[i]
+			if len(rs.ranges) == 0 || rs.failure != nil {
+				rs.report(errs, nil, rs.failure)
+				return
+			}
+			before, settled, err := rs.settleSet(ctx, a.alone)
+			rs.claimMissing = err == nil && (before == nil || before.Claims[rs.claim].Attempt == 0)
+			rs.report(errs, settled, err)
+		})
 	})
 }
 
@@ -119,8 +134,7 @@ func settleAll(ctx context.Context, sets []*receiptSet, errs []error, f settleFu
 func (rs *receiptSet) settleSet(
 	ctx context.Context, f settleFunc,
 ) (before *record.Cursor, settled []record.OffsetRange, err error) {
-	id := cursorID{rs.sub.ID, rs.seg.ID}
-	leaves, end := rs.s.cache.noteLeaves(id, record.Leaves{}), rs.ranges[len(rs.ranges)-1].Hi
+	leaves, end := rs.cachedLeaves(), rs.ranges[len(rs.ranges)-1].Hi
 	if end <= leaves.End && !rs.sub.TracksKeys() { // all of the messages have moved to leaves
 		return rs.settleInLeaves(ctx, f, leaves, nil, nil, nil)
 	}
@@ -132,7 +146,7 @@ func (rs *receiptSet) settleSet(
 	if err != nil || before == nil || before.Leaves.End <= rs.ranges[0].Lo {
 		return before, settled, err
 	}
-	return rs.settleInLeaves(ctx, f, rs.s.cache.noteLeaves(id, before.Leaves), before, settled, nil)
+	return rs.settleInLeaves(ctx, f, rs.s.cache.noteLeaves(cursorID{rs.sub.ID, rs.seg.ID}, before.Leaves), before, settled, nil)
 }
 
 // ackSet is the settleFunc of an ack. Many consumers may share one claim, so requests that arrive while the claim is
@@ -232,8 +246,10 @@ type receiptSet struct {
 	receipts []queue.Receipt
 	// positions are the indexes of the receipts in the request.
 	positions []int
-	// ranges is the union of the receipts' offsets.
-	ranges []record.OffsetRange
+	// ranges is the union of the receipts' offsets, apart from those that a shared update has settled, which are confirmed.
+	ranges, confirmed []record.OffsetRange
+	// failure is the error with which a shared update has given up.
+	failure error
 	// released are the offsets that an update of this request took out of the claim, or may have if its response was
 	// lost. They count as settled even if a split has since moved them to a leaf, which cannot show who released them.
 	released []record.OffsetRange
@@ -344,16 +360,21 @@ func mergedReceipts(sets []*receiptSet) []queue.Receipt {
 	return receipts
 }
 
-// report turns the result of settleSet into an entry in errs for each of the set's receipts.
-func (rs *receiptSet) report(errs []error, before *record.Cursor, settled []record.OffsetRange, err error) {
-	if err == nil {
-		rs.claimMissing = before == nil || before.Claims[rs.claim].Attempt == 0
+// report puts a result into errs for each of the set's receipts. settled and err are those of the messages that are not confirmed.
+func (rs *receiptSet) report(errs []error, settled []record.OffsetRange, err error) {
+	if err != nil {
+		err, settled = queue.Unsure(err, rs.unconfirmed || len(rs.confirmed) > 0), nil
+	} else {
+		settled = append(settled, rs.released...)
 	}
-	settled = rangeset.Union(append(settled, rs.released...))
+	settled = rangeset.Union(append(settled, rs.confirmed...))
 	for i, pos := range rs.positions {
-		r := &rs.receipts[i]
-		errs[pos] = err
-		if err == nil && !rangeset.Covers(settled, record.OffsetRange{Lo: r.Lo, Hi: r.Hi}) {
+		switch r := &rs.receipts[i]; {
+		case rangeset.Covers(settled, record.OffsetRange{Lo: r.Lo, Hi: r.Hi}):
+			errs[pos] = nil
+		case err != nil:
+			errs[pos] = err
+		default:
 			errs[pos] = claimLost(r)
 		}
 	}

@@ -29,13 +29,21 @@ func (s *Service) Expire(ctx context.Context, topic, subscription string, receip
 }
 
 func (s *Service) setExpiry(ctx context.Context, topic, subscription string, receipts []queue.Receipt, until queue.Millis) ([]error, error) {
-	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+	extend := func(rs *receiptSet, ranges []record.OffsetRange) record.AckUpdate {
 		u := rs.newUpdate()
-		u.Extend, u.Until = rs.ranges, until
+		u.Extend, u.Until = ranges, until
 		u.ExtendedAt = s.Clock.Millis()
-		before, _, err := rs.writeSettle(ctx, u)
-		// Reporting purged messages as lost tells the consumer to stop working on them.
-		return before, rs.notTruncated(cursors.HeldBy(before, rs.claim)), err
+		return u
+	}
+	// Reporting purged messages as lost tells the consumer to stop working on them.
+	return s.settle(ctx, topic, subscription, receipts, &action{
+		alone: func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+			before, _, err := rs.writeSettle(ctx, extend(rs, rs.ranges))
+			return before, rs.notTruncated(cursors.HeldBy(before, rs.claim)), err
+		},
+		plan: func(_ context.Context, _ *sharedUpdate, rs *receiptSet, held []record.OffsetRange) (record.AckUpdate, error) {
+			return extend(rs, rs.notTruncated(held)), nil
+		},
 	})
 }
 
@@ -79,6 +87,6 @@ func (s *Service) readExpiries(ctx context.Context, topic, subscription string, 
 		}
 		return cur, cursors.HeldBy(cur, rs.claim), nil
 	}
-	errs, err := s.settle(ctx, topic, subscription, receipts, read)
+	errs, err := s.settle(ctx, topic, subscription, receipts, &action{alone: read})
 	return expiries, errs, err
 }

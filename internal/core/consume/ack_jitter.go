@@ -14,22 +14,22 @@ import (
 // an entry of the cursor record.
 const maxJitterDelays = 16
 
-// withJitter returns the retries that the set's messages become. They are copies of template, except that the subscription's
+// withJitter returns the retries that some of the set's messages become. They are copies of template, except that the subscription's
 // jitter shortens their delay. The messages get at most the given number of different delays.
-func (rs *receiptSet) withJitter(template record.Retry, opts *ReleaseOptions, delays int) []record.Retry {
+func (rs *receiptSet) withJitter(ranges []record.OffsetRange, template record.Retry, opts *ReleaseOptions, delays int) []record.Retry {
 	jitter := rs.sub.BackoffJitter
 	if jitter == 0 || opts.HasDelay && !opts.Jitter {
-		return cursors.RetriesFor(rs.ranges, template)
+		return cursors.RetriesFor(ranges, template)
 	}
 	maxReduction := jitter * float64(max(0, template.NotBefore.Sub(rs.s.Clock.Millis())))
 	if maxReduction == 0 {
-		return cursors.RetriesFor(rs.ranges, template)
+		return cursors.RetriesFor(ranges, template)
 	}
-	perDelay := (rangeset.Len(rs.ranges) + delays - 1) / delays
+	perDelay := (rangeset.Len(ranges) + delays - 1) / delays
 	var retries []record.Retry
 	var remaining int // with the current delay
 	retry := template
-	for _, r := range rs.ranges {
+	for _, r := range ranges {
 		for r.Lo < r.Hi {
 			if remaining == 0 {
 				remaining = perDelay

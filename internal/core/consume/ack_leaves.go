@@ -100,7 +100,7 @@ func (rs *receiptSet) settleInLeaves(
 // findDistributed returns the leaf that holds all of the set's messages, if a distribution makes that likely and a short search finds it.
 // Trying the first record instead would cost a write.
 func (rs *receiptSet) findDistributed(ctx context.Context, leaves record.Leaves) *record.Cursor {
-	if !leaves.Sharded() || rs.s.Clock.Millis().Sub(leaves.Distribution.At) > cursors.DistributionTime {
+	if !rs.recentlyDistributed(leaves) {
 		return nil
 	}
 	leaf, _ := rs.s.Cursors.GuessLeaf(ctx, rs.cursor(), rs.ranges[0].Lo) // the ordinary path reports errors
@@ -108,6 +108,15 @@ func (rs *receiptSet) findDistributed(ctx context.Context, leaves record.Leaves)
 		return nil
 	}
 	return leaf
+}
+
+func (rs *receiptSet) recentlyDistributed(leaves record.Leaves) bool {
+	return leaves.Sharded() && rs.s.Clock.Millis().Sub(leaves.Distribution.At) <= cursors.DistributionTime
+}
+
+// cachedLeaves returns what this process knows about the leaves of the set's cursor.
+func (rs *receiptSet) cachedLeaves() record.Leaves {
+	return rs.s.cache.noteLeaves(cursorID{rs.sub.ID, rs.seg.ID}, record.Leaves{})
 }
 
 // cursor names the set's cursor and claim for a search of its leaves.

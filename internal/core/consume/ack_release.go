@@ -6,6 +6,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/move"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -15,7 +16,7 @@ import (
 
 // Release returns claimed messages, so that they can be claimed again at once or after a delay. They move to the
 // dead-letter topic instead if opts says so or their deliveries are exhausted. The other messages of their claim are
-// not affected. Results are as for Extend. The cost is one read and one update per claim.
+// not affected. Results are as for Extend. The cost is one read and one update per cursor record.
 //
 // In addition to Ack's errors, the request fails with Invalid for a delay or reason that is out of range, and for
 // DeadLetter if the subscription has no dead-letter topic. If the dead-letter topic is missing or sealed, receipts fail
@@ -28,13 +29,34 @@ func (s *Service) Release(ctx context.Context, topic, subscription string, recei
 	if err := opts.validate(sub); err != nil {
 		return nil, err
 	}
-	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
-		cur, err := s.Cursors.ReadWithRetry(ctx, rs.key())
-		if err != nil || len(cursors.HeldBy(cur, rs.claim)) == 0 {
-			return cur, nil, err
-		}
-		return rs.release(ctx, cur, &opts)
-	})
+	return s.settle(ctx, topic, subscription, receipts, &action{alone: opts.releaseAlone, plan: opts.planRelease})
+}
+
+// releaseAlone is the settleFunc of a release.
+func (o *ReleaseOptions) releaseAlone(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+	cur, err := rs.s.Cursors.ReadWithRetry(ctx, rs.key())
+	if err != nil || len(cursors.HeldBy(cur, rs.claim)) == 0 {
+		return cur, nil, err
+	}
+	return rs.release(ctx, cur, o)
+}
+
+// planRelease is the planFunc of a release.
+func (o *ReleaseOptions) planRelease(ctx context.Context, u *sharedUpdate, rs *receiptSet, held []record.OffsetRange) (_ record.AckUpdate, err error) {
+	update, claim := rs.newUpdate(), u.cur.Claims[rs.claim]
+	if !o.deadLetters(rs.sub, claim) {
+		update.Release = rs.withJitter(held, rs.retryFor(claim, o), o, maxJitterDelays)
+		return update, nil
+	}
+	if u.view == nil {
+		u.view = rs.s.Views.NewView(rs.m, rs.seg, rs.s.Clock.Millis())
+	}
+	var msgs []move.Message
+	if room := move.MaxMessages - len(u.deadLetters); room > 0 {
+		update.Done, msgs, err = rs.selectDeadLetters(ctx, u.view, claim, held, o, room)
+	}
+	update.All, u.deadLetters = true, append(u.deadLetters, msgs...)
+	return update, err
 }
 
 // release dead-letters a set's messages, or turns them into retries. cur is the record that the caller read. Its
@@ -85,11 +107,11 @@ func (rs *receiptSet) releaseForRetry(
 ) (*record.Cursor, []record.OffsetRange, error) {
 	retry, held := rs.retryFor(cur.Claims[rs.claim], opts), cursors.HeldBy(cur, rs.claim)
 	update := rs.newUpdate()
-	update.Release = rs.withJitter(retry, opts, maxJitterDelays)
+	update.Release = rs.withJitter(rs.ranges, retry, opts, maxJitterDelays)
 	before, unknown, err := rs.writeSettle(ctx, update)
 	if !unknown && queue.Is(err, queue.KindTooLarge) && (retry.Reason != "" || len(update.Release) > len(rs.ranges)) {
 		retry.Reason = "" // the reason or the separate delays do not fit into the record, and the release matters more
-		update.Release = rs.withJitter(retry, opts, 1)
+		update.Release = rs.withJitter(rs.ranges, retry, opts, 1)
 		before, unknown, err = rs.writeSettle(ctx, update)
 	}
 	if err != nil {
@@ -158,41 +180,24 @@ func newerIfSplit(found, newer *record.Cursor) *record.Cursor {
 func (rs *receiptSet) releaseToDeadLetter(
 	ctx context.Context, cur *record.Cursor, opts *ReleaseOptions,
 ) (*record.Cursor, []record.OffsetRange, error) {
-	reason := cmp.Or(opts.reasonFor(cur.Claims[rs.claim]), move.ReasonMaxDeliveries)
-	if opts.DeadLetter {
-		reason = cmp.Or(opts.Reason, move.ReasonRejected)
-	}
-	trace := rs.s.storableStackTrace(ctx, opts.StackTrace)
-	v := rs.s.Views.NewView(rs.m, rs.seg, rs.s.Clock.Millis())
-	from := move.Source{Map: rs.m, Subscription: rs.sub, Segment: rs.seg, Cursor: rs.key(), View: v}
+	from := rs.moveSource(cur, rs.s.Views.NewView(rs.m, rs.seg, rs.s.Clock.Millis()))
 	u := rs.newUpdate()
-	plan := func(cur *record.Cursor, limit int) (meta.Op, []move.Message, error) {
-		sel := &cursors.Selection{Limit: limit}
-		sc := cursors.NewScanner(v, v.Now, cursors.Budget{MessagesLeft: limit})
-		for _, r := range rangeset.Intersect(cursors.HeldBy(cur, rs.claim), rs.ranges) {
-			if _, err := sc.ScanRange(ctx, sel, r); err != nil {
-				return nil, nil, err
-			}
-		}
-		if len(sc.Selections) == 0 {
-			return nil, nil, nil
-		}
-		u.Done, u.All = sel.Consumed(), true
-		msgs := move.Selected(sel, cur.Claims[rs.claim].Attempt, reason)
-		for i := range msgs {
-			msgs[i].StackTrace = trace
+	u.All = true
+	plan := func(cur *record.Cursor, limit int) (_ meta.Op, msgs []move.Message, err error) {
+		held := rangeset.Intersect(cursors.HeldBy(cur, rs.claim), rs.ranges)
+		if u.Done, msgs, err = rs.selectDeadLetters(ctx, from.View, cur.Claims[rs.claim], held, opts, limit); len(u.Done) == 0 {
+			return nil, nil, err
 		}
 		return u, msgs, nil
 	}
 	commit := func(cur *record.Cursor, markDone meta.Op, msgs []move.Message) (*record.Cursor, error) {
-		var settled cursors.Settled
-		if st := (cursors.Settlement{Update: markDone, Read: cur}); len(msgs) == 0 {
-			settled = rs.s.Cursors.Settle(ctx, rs.sub, st)
-		} else {
-			settled = rs.s.Mover.SettleDeadLetters(ctx, from, st, msgs)
+		st := cursors.Settlement{Update: markDone, Read: cur}
+		if len(msgs) > 0 {
+			st.Commit = rs.s.Mover.DeadLetterCommit(ctx, from, msgs)
 		}
+		settled := rs.settleOnce(ctx, st)
 		if settled.Err == nil {
-			rs.released, rs.indexed = append(rs.released, u.Done...), true
+			rs.released = append(rs.released, u.Done...)
 		}
 		return settled.After, settled.Err
 	}
@@ -201,6 +206,34 @@ func (rs *receiptSet) releaseToDeadLetter(
 		return cur, nil, err
 	}
 	return newerIfSplit(cur, after), rangeset.Intersect(cursors.HeldBy(cur, rs.claim), cursors.DoneIn(after)), nil
+}
+
+// selectDeadLetters returns up to limit of the messages that a claim holds, as dead letters, and the offsets that are done once
+// those are moved. These also include messages that have expired.
+func (rs *receiptSet) selectDeadLetters(
+	ctx context.Context, v *logview.View, claim record.Claim, held []record.OffsetRange, opts *ReleaseOptions, limit int,
+) (done []record.OffsetRange, msgs []move.Message, _ error) {
+	sel := &cursors.Selection{Limit: limit}
+	sc := cursors.NewScanner(v, v.Now, cursors.Budget{MessagesLeft: limit})
+	for _, r := range held {
+		if _, err := sc.ScanRange(ctx, sel, r); err != nil {
+			return nil, nil, err
+		}
+	}
+	reason := cmp.Or(opts.reasonFor(claim), move.ReasonMaxDeliveries)
+	if opts.DeadLetter {
+		reason = cmp.Or(opts.Reason, move.ReasonRejected)
+	}
+	msgs, trace := move.Selected(sel, claim.Attempt, reason), rs.s.storableStackTrace(ctx, opts.StackTrace)
+	for i := range msgs {
+		msgs[i].StackTrace = trace
+	}
+	return sel.Consumed(), msgs, nil
+}
+
+// moveSource names a record of the set's cursor as the origin of dead letters.
+func (rs *receiptSet) moveSource(cur *record.Cursor, v *logview.View) move.Source {
+	return move.Source{Map: rs.m, Subscription: rs.sub, Segment: rs.seg, Cursor: cur.Key(), View: v}
 }
 
 // storableStackTrace returns trace if the format level allows it, and otherwise "". Older programs would leave the trace on

@@ -35,7 +35,7 @@ func TestAckReportsAResultPerReceipt(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
-	teststore.WantOps(t, "ack", s, "settle 3")
+	teststore.WantOps(t, "ack", s, "get cursor 1, settle 3")
 	want := []queue.Code{queue.CodeClaimLost, "", queue.CodeClaimLost, "", queue.CodeInvalidArgument, "", queue.CodeClaimLost, ""}
 	for i, err := range errs {
 		if (err == nil) != (want[i] == "") || err != nil && queue.CodeOf(err) != want[i] {
@@ -47,7 +47,7 @@ func TestAckReportsAResultPerReceipt(t *testing.T) {
 	}
 }
 
-func TestAckMakesOneUpdatePerClaim(t *testing.T) {
+func TestAckMakesOneUpdatePerRecord(t *testing.T) {
 	f := consumetest.New(t, consumetest.Options{})
 	m := f.CreateTopic("a", 1, nil)
 	f.Add(m.Open[0], false, consumetest.Numbered(100)...)
@@ -55,7 +55,7 @@ func TestAckMakesOneUpdatePerClaim(t *testing.T) {
 	for range 10 {
 		got = append(got, f.Claim("a", 10)...)
 	}
-	teststore.WantOps(t, "ack", f.Count(func() { f.Ack("a", got) }), "settle 10")
+	teststore.WantOps(t, "ack", f.Count(func() { f.Ack("a", got) }), "get cursor 1, take 1")
 	if cur := f.Cursor(m, m.Open[0]); cur.Committed != 100 || len(cur.Done) != 0 {
 		t.Errorf("cursor = %+v, want Committed = 100, len(Done) = 0", cur)
 	}

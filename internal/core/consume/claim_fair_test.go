@@ -141,7 +141,7 @@ func TestFairnessCostsNothingWithoutAFlood(t *testing.T) {
 func TestFloodCost(t *testing.T) {
 	for kind, want := range map[string]string{
 		"unordered": "get cursor 10, get head 10, settle 10, take 10",
-		"ordered":   "delete due 20, get cursor 20, get head 10, put due 20, query cursor 20, query due 10, take 30, transact 20",
+		"ordered":   "delete due 20, get cursor 20, get head 10, put due 20, query cursor 20, query due 10, settle 10, take 20, transact 20",
 	} {
 		f, m := consumetest.NewWithConfig(t, consumetest.FairKinds()[kind])
 		f.Flood(m, "noisy", 1000)

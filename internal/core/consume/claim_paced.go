@@ -93,7 +93,7 @@ func (a *pacer) ack(ctx context.Context, sets []*receiptSet, errs []error) {
 		w := &pacedWaiter{acks: newPiggybackedAcks(mergedReceipts(sets)), set: sets[0]}
 		if len(sets) == 1 {
 			w.ackAlone = func() {
-				ackCoalesced(ctx, sets, errs)
+				settleAll(ctx, sets, errs, ackAction())
 				sets = nil
 			}
 		}
@@ -109,7 +109,7 @@ func (a *pacer) ack(ctx context.Context, sets []*receiptSet, errs []error) {
 			}
 			done = done[len(rs.ranges):]
 		}
-		ackCoalesced(ctx, rest, errs)
+		settleAll(ctx, rest, errs, ackAction())
 	})
 }
 

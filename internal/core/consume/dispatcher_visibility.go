@@ -17,19 +17,20 @@ import (
 // A handler's expiry that equals one of the dispatcher's to the millisecond is not recognized.
 
 // ExtendUnlessChanged makes claimed messages expire at until, if their current expiry is one of own. Results are as for
-// Extend. The cost is one read and at most one update per claim.
+// Extend. The cost is one read and at most one update per cursor record.
 func (s *TriggerService) ExtendUnlessChanged(
 	ctx context.Context, topic, subscription string, receipts []queue.Receipt, until queue.Millis, own []queue.Millis,
 ) ([]error, error) {
-	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
-		before, _, err := rs.swapClaim(ctx, func(u *record.AckUpdate, _ record.Claim, p record.Part) {
-			if slices.Contains(own, p.Expires) && p.Expires < until {
-				u.Extend, u.Until = append(u.Extend, p.OffsetRange), until
-				u.ExtendedAt = s.Clock.Millis()
-			}
-		})
+	extend := func(_ *receiptSet, u *record.AckUpdate, _ record.Claim, p record.Part) {
+		if slices.Contains(own, p.Expires) && p.Expires < until {
+			u.Extend, u.Until = append(u.Extend, p.OffsetRange), until
+			u.ExtendedAt = s.Clock.Millis()
+		}
+	}
+	return s.settle(ctx, topic, subscription, receipts, swapAction(extend, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+		before, _, err := rs.swapClaim(ctx, extend)
 		return before, rs.notTruncated(cursors.HeldBy(before, rs.claim)), err
-	})
+	}))
 }
 
 // ReleaseKeepingChanges is like Release, except that a message whose expiry is not one of own stays hidden until exactly
@@ -38,17 +39,18 @@ func (s *TriggerService) ExtendUnlessChanged(
 func (s *TriggerService) ReleaseKeepingChanges(
 	ctx context.Context, topic, subscription string, receipts []queue.Receipt, opts ReleaseOptions, own []queue.Millis,
 ) ([]error, error) {
-	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
-		before, after, err := rs.swapClaim(ctx, func(u *record.AckUpdate, claim record.Claim, p record.Part) {
-			retry := rs.retryFor(claim, &opts)
-			retry.OffsetRange = p.OffsetRange
-			if !slices.Contains(own, p.Expires) {
-				retry.NotBefore = p.Expires
-			} else if opts.deadLetters(rs.sub, claim) {
-				return // moved below
-			}
-			u.Release = append(u.Release, retry)
-		})
+	release := func(rs *receiptSet, u *record.AckUpdate, claim record.Claim, p record.Part) {
+		retry := rs.retryFor(claim, &opts)
+		retry.OffsetRange = p.OffsetRange
+		if !slices.Contains(own, p.Expires) {
+			retry.NotBefore = p.Expires
+		} else if opts.deadLetters(rs.sub, claim) {
+			return // moved below
+		}
+		u.Release = append(u.Release, retry)
+	}
+	return s.settle(ctx, topic, subscription, receipts, swapAction(release, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+		before, after, err := rs.swapClaim(ctx, release)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -58,14 +60,34 @@ func (s *TriggerService) ReleaseKeepingChanges(
 			return before, nil, nil
 		}
 		return rs.release(ctx, after, &opts)
-	})
+	}))
+}
+
+// partPlanner adds to an update what should happen to one range of a claim's messages.
+type partPlanner func(*receiptSet, *record.AckUpdate, record.Claim, record.Part)
+
+// swapAction returns the action whose shared updates do what swapClaim does with plan.
+func swapAction(plan partPlanner, alone settleFunc) *action {
+	shared := func(_ context.Context, u *sharedUpdate, rs *receiptSet, held []record.OffsetRange) (record.AckUpdate, error) {
+		return rs.planParts(u.cur.Claims[rs.claim], rs.notTruncated(held), plan), nil
+	}
+	return &action{alone: alone, plan: shared, conditional: true}
+}
+
+// planParts returns the update of a claim for its messages in the given ranges.
+func (rs *receiptSet) planParts(claim record.Claim, ranges []record.OffsetRange, plan partPlanner) record.AckUpdate {
+	u := rs.newUpdate()
+	for _, p := range claim.Parts {
+		for _, r := range rangeset.Intersect([]record.OffsetRange{p.OffsetRange}, ranges) {
+			plan(rs, &u, claim, record.Part{OffsetRange: r, Expires: p.Expires})
+		}
+	}
+	return u
 }
 
 // swapClaim updates the set's claim on the condition that nobody else changes it meanwhile, and returns the cursor
-// record before and after. plan adds to the update what should happen to one range of the set's messages.
-func (rs *receiptSet) swapClaim(
-	ctx context.Context, plan func(*record.AckUpdate, record.Claim, record.Part),
-) (before, after *record.Cursor, err error) {
+// record before and after.
+func (rs *receiptSet) swapClaim(ctx context.Context, plan partPlanner) (before, after *record.Cursor, err error) {
 	cur, err := rs.s.Cursors.ReadWithRetry(ctx, rs.key())
 	if err != nil {
 		return nil, nil, err
@@ -76,12 +98,7 @@ func (rs *receiptSet) swapClaim(
 		if cur == nil {
 			return nil, nil, nil
 		}
-		u, claim := rs.newUpdate(), cur.Claims[rs.claim]
-		for _, p := range claim.Parts {
-			for _, r := range rangeset.Intersect([]record.OffsetRange{p.OffsetRange}, rs.ranges) {
-				plan(&u, claim, record.Part{OffsetRange: r, Expires: p.Expires})
-			}
-		}
+		u := rs.planParts(cur.Claims[rs.claim], rs.ranges, plan)
 		if len(u.Extend) == 0 && len(u.Release) == 0 {
 			return cur, cur, nil
 		}

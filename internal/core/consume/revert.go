@@ -258,7 +258,7 @@ func (r *receiptRevert) attempt(ctx context.Context, s *Service) (pending bool, 
 	if r.expiries == nil {
 		errs, err = s.Release(ctx, r.topic, r.subscription, r.receipts, *uncountedRelease())
 	} else {
-		errs, err = s.settle(ctx, r.topic, r.subscription, r.receipts, r.releaseUnlessExtended)
+		errs, err = s.settle(ctx, r.topic, r.subscription, r.receipts, swapAction(r.planUnlessExtended, r.releaseUnlessExtended))
 	}
 	if err != nil {
 		return false, err
@@ -281,14 +281,16 @@ func (r *receiptRevert) attempt(ctx context.Context, s *Service) (pending bool, 
 
 // releaseUnlessExtended is a settleFunc. Of this release and a concurrent extension, only one succeeds.
 func (r *receiptRevert) releaseUnlessExtended(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
-	before, _, err := rs.swapClaim(ctx, func(u *record.AckUpdate, claim record.Claim, p record.Part) {
-		if slices.Contains(r.expiries, p.Expires) {
-			retry := rs.retryFor(claim, uncountedRelease())
-			retry.OffsetRange = p.OffsetRange
-			u.Release = append(u.Release, retry)
-		}
-	})
+	before, _, err := rs.swapClaim(ctx, r.planUnlessExtended)
 	return before, cursors.HeldBy(before, rs.claim), err
+}
+
+func (r *receiptRevert) planUnlessExtended(rs *receiptSet, u *record.AckUpdate, claim record.Claim, p record.Part) {
+	if slices.Contains(r.expiries, p.Expires) {
+		retry := rs.retryFor(claim, uncountedRelease())
+		retry.OffsetRange = p.OffsetRange
+		u.Release = append(u.Release, retry)
+	}
 }
 
 func uncountedRelease() *ReleaseOptions { return &ReleaseOptions{HasDelay: true, Uncounted: true} }

@@ -28,14 +28,13 @@ func (s *Mover) ReportDeadLetters(sub *record.Subscription, n int) {
 	}
 }
 
-// SettleDeadLetters is cursors.Store.Settle for an update that marks messages as done, with CommitDeadLetters as its Commit. Only
-// a claim calls CommitDeadLetters directly, because it maintains the index of the leaves itself.
-func (s *Mover) SettleDeadLetters(ctx context.Context, from Source, st cursors.Settlement, msgs []Message) cursors.Settled {
-	st.Commit = func(ops []meta.Op) (meta.Result, error) {
+// DeadLetterCommit returns CommitDeadLetters as the Commit of a cursors.Settlement. Only a claim calls CommitDeadLetters
+// directly, because it maintains the index of the leaves itself.
+func (s *Mover) DeadLetterCommit(ctx context.Context, from Source, msgs []Message) func([]meta.Op) (meta.Result, error) {
+	return func(ops []meta.Op) (meta.Result, error) {
 		after, err := s.CommitDeadLetters(ctx, from, ops[0], msgs, ops[1:]...)
 		return meta.Result{Item: meta.Item{Record: after}}, err
 	}
-	return s.Cursors.Settle(ctx, from.Subscription, st)
 }
 
 // CommitDeadLetters appends messages to the dead-letter topic and applies markDone in one transaction, together with
