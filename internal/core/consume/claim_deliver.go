@@ -182,19 +182,19 @@ func (c *claimPass) releaseUndelivered(ctx context.Context, fetches []claimFetch
 		}
 		switch {
 		case errors.Is(f.Err, detached.ErrPending), queue.Is(f.Err, queue.KindFull):
-			retry := pc.revertTo
-			retry.OffsetRange, retry.NotBefore = f.Run.OffsetRange, c.s.Clock.Millis().Add(copyRetryDelay)
-			pc.undelivered = append(pc.undelivered, retry)
-			c.noteDue(retry.NotBefore)
+			retryAt := c.s.Clock.Millis().Add(copyRetryDelay)
+			for _, retry := range pc.retriesFor(f.Run.OffsetRange) {
+				retry.NotBefore = retryAt
+				pc.undelivered = append(pc.undelivered, retry)
+			}
+			c.noteDue(retryAt)
 		case f.Err != nil:
 			f.withheld = append(f.withheld, f.Run.OffsetRange)
 		case f.Omitted.Len() > 0:
 			f.withheld = append(f.withheld, f.Omitted)
 		}
 		for _, r := range f.withheld {
-			retry := pc.revertTo
-			retry.OffsetRange = r
-			pc.undelivered = append(pc.undelivered, retry)
+			pc.undelivered = append(pc.undelivered, pc.retriesFor(r)...)
 		}
 	}
 	if !slices.ContainsFunc(c.claims, func(pc plannedClaim) bool { return len(pc.undelivered) > 0 }) {

@@ -168,9 +168,12 @@ func (p *plan) countDistributed() (n int) {
 	}
 	for _, member := range p.members {
 		for i := range member.claims {
-			if pc := &member.claims[i]; p.cur.Leaves.Distribution.Marks(pc.revertTo) {
-				for j := range pc.runs {
-					n += pc.runs[j].Len()
+			pc := &member.claims[i]
+			for j := range pc.runs {
+				for _, retry := range pc.retriesFor(pc.runs[j].OffsetRange) {
+					if p.cur.Leaves.Distribution.Marks(retry) {
+						n += retry.Len()
+					}
 				}
 			}
 		}

@@ -274,10 +274,7 @@ func (p *plan) asDistribution() cursors.DistributionPlan {
 	for i := range p.claims {
 		pc := &p.claims[i]
 		d.Update.Add = slices.DeleteFunc(d.Update.Add, func(c record.Claim) bool { return c.ID == pc.claim.ID })
-		for _, part := range pc.claim.Parts {
-			pc.revertTo.OffsetRange = part.OffsetRange
-			d.Messages = append(d.Messages, pc.revertTo)
-		}
+		d.Messages = append(d.Messages, pc.previousState()...)
 	}
 	return d
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
@@ -67,8 +68,10 @@ type plannedClaim struct {
 	seg   *record.Segment
 	claim record.Claim
 	runs  []logview.Run
-	// revertTo is the retry that the messages become if the delivery is undone. Its range is filled in when it is used.
-	revertTo record.Retry
+	// revertTo is the retry that the messages become if the delivery is undone, apart from its range. Some messages of a merged
+	// claim may become one of revertExceptions instead. retriesFor applies both.
+	revertTo         record.Retry
+	revertExceptions []record.Retry
 	// undelivered are retries for the messages that could not be delivered.
 	undelivered []record.Retry
 	// shareable is set if each of the claim's messages goes to a different response; see shareClaim.
@@ -270,10 +273,8 @@ func (p *plan) adopt(sc *cursors.Scanner) {
 	for _, sel := range sc.Selections {
 		sel.AddTo(&p.update)
 	}
-	for _, sel := range p.mergeFirstDeliveries(sc.Selections) {
-		if sel.Count > 0 {
-			p.addClaim(sel)
-		}
+	for _, sels := range p.mergeFirstDeliveries(sc.Selections) {
+		p.addClaim(sels)
 	}
 	if len(cursors.UnreachedRetries(p.cur)) > 0 {
 		p.skipsUnreached = cursors.MarkReached(&p.update, p.cur, sc.ReachedTo())
@@ -290,32 +291,41 @@ func (p *plan) adopt(sc *cursors.Scanner) {
 	}
 }
 
-// mergeFirstDeliveries joins the selections of the messages that are new or were only skipped. Each skipped run is a retry of its
-// own, and separate claims would enlarge the cursor, and each take an update to acknowledge.
-func (p *plan) mergeFirstDeliveries(all []*cursors.Selection) (out []*cursors.Selection) {
-	if len(all) < 2 {
-		return all
+// inFlightPrecision is how much of a message's earlier time in flight the diagnosis may lose when its claim is merged.
+const inFlightPrecision = 10 * time.Second
+
+// mergeFirstDeliveries groups the selections that have messages into claims. Messages without a counted delivery share a claim,
+// whether they are new, were skipped, or were given back. Each such run is a retry of its own, and separate claims would enlarge
+// the cursor. They stay apart only if users would see the difference: a claim has one reason, and one time of first delivery.
+func (p *plan) mergeFirstDeliveries(all []*cursors.Selection) (claims [][]*cursors.Selection) {
+	type visible struct {
+		reason string
+		age    time.Duration
 	}
-	var notBefore queue.Millis
-	if p.cur.Leaf != "" {
-		notBefore = p.cur.Leaves.Distribution.At
-	}
-	var merged *cursors.Selection
+	merged := make(map[visible]int) // indexes in claims
 	for _, sel := range all {
-		switch revertTo := p.revertTo(sel); {
-		case revertTo != record.Retry{OffsetRange: revertTo.OffsetRange, NotBefore: notBefore}:
-			out = append(out, sel)
-		case merged == nil:
-			merged = &cursors.Selection{Due: sel.Due, Runs: slices.Clone(sel.Runs), Count: sel.Count}
-			out = append(out, merged)
-		default:
-			merged.Runs, merged.Count = append(merged.Runs, sel.Runs...), merged.Count+sel.Count
+		if sel.Count == 0 {
+			continue
 		}
+		if from := p.revertTo(sel); from.Attempts == 0 && len(all) > 1 {
+			key := visible{cursors.RetryReason(&from), p.pass.now.Sub(cmp.Or(p.firstDelivered(&from), p.pass.now))}
+			if !p.sub.KeepFirstDelivery {
+				key.age = key.age.Truncate(inFlightPrecision)
+			}
+			if i, ok := merged[key]; ok {
+				claims[i] = append(claims[i], sel)
+				continue
+			}
+			merged[key] = len(claims)
+		}
+		claims = append(claims, []*cursors.Selection{sel})
 	}
-	if merged != nil {
-		slices.SortFunc(merged.Runs, func(a, b logview.Run) int { return cmp.Compare(a.Lo, b.Lo) })
-	}
-	return out
+	return claims
+}
+
+// firstDelivered returns the FirstDelivered of a claim that replaces a retry.
+func (p *plan) firstDelivered(from *record.Retry) queue.Millis {
+	return p.sub.FirstDeliveredOfClaim(from, p.pass.req.visibilityTimeout(p.sub), p.pass.now)
 }
 
 // revertTo returns the retry that a selection's messages become if their delivery is undone.
@@ -330,29 +340,32 @@ func (p *plan) revertTo(sel *cursors.Selection) record.Retry {
 	return r
 }
 
-// addClaim adds a new claim for the messages of a selection.
-func (p *plan) addClaim(sel *cursors.Selection) {
-	c := p.pass
-	pc := plannedClaim{m: c.m, sub: p.sub, seg: p.seg, claim: record.Claim{ID: c.req.consumer.Mark(c.s.IDs.Claim()), Attempt: 1}, runs: sel.Runs}
+// addClaim adds a new claim for the messages of a group from mergeFirstDeliveries.
+func (p *plan) addClaim(sels []*cursors.Selection) {
+	c, first := p.pass, sels[0]
+	pc := plannedClaim{m: c.m, sub: p.sub, seg: p.seg, claim: record.Claim{ID: c.req.consumer.Mark(c.s.IDs.Claim())}, runs: first.Runs}
 	copy(pc.claim.ID[:claimTagBytes], c.req.tag)
-	pc.revertTo = p.revertTo(sel)
-	if sel.Due != nil {
-		pc.claim.Attempt = sel.Due.Attempts + 1
+	pc.revertTo = p.revertTo(first)
+	pc.claim.Attempt, pc.claim.FirstDelivered = pc.revertTo.Attempts+1, p.firstDelivered(&pc.revertTo)
+	if first.Due != nil {
+		reason := first.Due.FailureReason()
 		// If the claim replaces a whole retry, the reason only moves within the record.
-		reason := sel.Due.FailureReason()
-		moves := sel.Due.Retry != nil && sel.Due.Retry.Reason == reason && sel.Count == sel.Due.Count
+		moves := slices.ContainsFunc(sels, func(sel *cursors.Selection) bool {
+			return sel.Due != nil && sel.Due.Retry != nil && sel.Due.Retry.Reason == reason && sel.Count == sel.Due.Count
+		})
 		if reason != "" && (moves || p.reasonBytes()+len(reason) <= maxClaimReasonBytes) {
 			pc.claim.Reason = reason
 		}
 	}
-	visibility := c.req.visibilityTimeout(p.sub)
-	pc.claim.FirstDelivered = p.sub.FirstDeliveredOfClaim(&pc.revertTo, visibility, c.now)
+	if len(sels) > 1 {
+		p.mergeInto(&pc, sels[1:])
+	}
 	if pc.claim.FirstDelivered == 0 && p.s.Cursors.WaitsForActiveKeys(p.sub) {
 		pc.claim.FirstDelivered = c.now // for cursors.IsRecent
 	}
-	expires := c.now.Add(visibility)
-	for i := range sel.Runs {
-		r := sel.Runs[i].OffsetRange
+	expires := c.now.Add(c.req.visibilityTimeout(p.sub))
+	for i := range pc.runs {
+		r := pc.runs[i].OffsetRange
 		if n := len(pc.claim.Parts); n > 0 && pc.claim.Parts[n-1].Hi == r.Lo {
 			pc.claim.Parts[n-1].Hi = r.Hi
 			continue
@@ -361,6 +374,29 @@ func (p *plan) addClaim(sel *cursors.Selection) {
 	}
 	p.update.Add = append(p.update.Add, pc.claim)
 	p.claims = append(p.claims, pc)
+}
+
+// mergeInto adds the messages of further selections to a claim that has no parts yet.
+func (p *plan) mergeInto(pc *plannedClaim, sels []*cursors.Selection) {
+	pc.runs = slices.Clone(pc.runs)
+	for _, sel := range sels {
+		from := p.revertTo(sel)
+		// The time in flight is a lower bound, so the claim gets the shortest. 0 stands for none.
+		if since := p.firstDelivered(&from); pc.claim.FirstDelivered != 0 && (since == 0 || since > pc.claim.FirstDelivered) {
+			pc.claim.FirstDelivered = since
+		}
+		pc.runs = append(pc.runs, sel.Runs...)
+		from.OffsetRange = pc.revertTo.OffsetRange
+		if from == pc.revertTo {
+			continue
+		}
+		for i := range sel.Runs {
+			from.OffsetRange = sel.Runs[i].OffsetRange
+			pc.revertExceptions = append(pc.revertExceptions, from)
+		}
+	}
+	slices.SortFunc(pc.runs, func(a, b logview.Run) int { return cmp.Compare(a.Lo, b.Lo) })
+	pc.revertExceptions = cursors.MergeRetries(pc.revertExceptions)
 }
 
 // maxClaimReasonBytes limits the failure reasons that claims copy into one record. They serve only diagnosis, and must

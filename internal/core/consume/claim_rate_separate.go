@@ -120,9 +120,7 @@ func (s *Service) revertPart(ctx context.Context, pc *plannedClaim, ranges []rec
 			kept = append(kept, part)
 		}
 		for _, r := range rangeset.Intersect(whole, ranges) {
-			retry := pc.revertTo
-			retry.OffsetRange = r
-			retries = append(retries, retry)
+			retries = append(retries, pc.retriesFor(r)...)
 			pc.claim, _ = pc.claim.Without(r)
 		}
 	}

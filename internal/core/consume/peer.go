@@ -62,7 +62,9 @@ func (p *longPoll) runAtOwner(ctx context.Context) (_ Claimed, done bool, err er
 	case len(reply.Claims) > 0:
 		pass := p.newPass()
 		for _, c := range reply.Claims {
-			pass.claims = append(pass.claims, plannedClaim{m: p.m, sub: p.sub, seg: c.Segment, claim: c.Claim, runs: c.Runs, revertTo: c.RevertTo})
+			pass.claims = append(pass.claims, plannedClaim{
+				m: p.m, sub: p.sub, seg: c.Segment, claim: c.Claim, runs: c.Runs, revertTo: c.RevertTo, revertExceptions: c.RevertExceptions,
+			})
 		}
 		result.More = false
 		result.Deliveries, err = pass.deliver(ctx)

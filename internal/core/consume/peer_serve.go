@@ -67,6 +67,8 @@ type peerClaim struct {
 	Claim    record.Claim    `json:"claim"`
 	Runs     []logview.Run   `json:"runs"`
 	RevertTo record.Retry    `json:"revert_to,omitzero"`
+	// An older server ignores RevertExceptions. Its revert then keeps each message's count and reason, and leaves it due.
+	RevertExceptions []record.Retry `json:"revert_exceptions,omitempty"`
 }
 
 // peerPoll is the additional state of a longPoll that serves another server. The poll ends if its names no longer lead to
@@ -154,7 +156,9 @@ func (s *Service) encodeClaims(reply *claimReply, claims []plannedClaim) ([]byte
 	var batches [][]byte
 	attached, bytesLeft := make(map[logview.BatchLocation]bool), int64(maxAttachedBytes)
 	for _, pc := range claims {
-		reply.Claims = append(reply.Claims, peerClaim{Segment: pc.seg, Claim: pc.claim, Runs: pc.runs, RevertTo: pc.revertTo})
+		reply.Claims = append(reply.Claims, peerClaim{
+			Segment: pc.seg, Claim: pc.claim, Runs: pc.runs, RevertTo: pc.revertTo, RevertExceptions: pc.revertExceptions,
+		})
 		for _, run := range pc.runs {
 			ref, limit := run.Loc.Ref, min(bytesLeft, max(smallBatchBytes, maxAttachedRatio*run.Bytes))
 			data, cached := s.Log.Cached(ref)

@@ -124,10 +124,25 @@ func newClaimRevert(pc *plannedClaim, retries []record.Retry) *claimRevert {
 // previousState returns the retries that undo the whole claim.
 func (pc *plannedClaim) previousState() (retries []record.Retry) {
 	for _, part := range pc.claim.Parts {
-		retry := pc.revertTo
-		retry.OffsetRange = part.OffsetRange
-		retries = append(retries, retry)
+		retries = append(retries, pc.retriesFor(part.OffsetRange)...)
 	}
+	return retries
+}
+
+// retriesFor returns the retries that a range of the claim's messages were before the claim, in offset order.
+func (pc *plannedClaim) retriesFor(r record.OffsetRange) (retries []record.Retry) {
+	add := func(retry record.Retry, end queue.Offset) {
+		end = min(end, r.Hi)
+		if r.Lo < end {
+			retry.OffsetRange = record.OffsetRange{Lo: r.Lo, Hi: end}
+			retries, r.Lo = append(retries, retry), end
+		}
+	}
+	for _, exception := range pc.revertExceptions { // they are ascending
+		add(pc.revertTo, exception.Lo)
+		add(exception, exception.Hi)
+	}
+	add(pc.revertTo, r.Hi)
 	return retries
 }
 
