@@ -28,7 +28,7 @@
 //     (revert.go). In doubt, a claim expires.
 //
 // Costs, which the tests assert: a claim makes at most two reads and one update of metadata per segment that yields
-// messages, an ack makes one update per claim, and an empty poll makes no update. Concurrent requests for one cursor
+// messages, an ack makes one update per record, and an empty poll makes no update. Concurrent requests for one cursor
 // are coalesced into one update, acks that are piggybacked on a claim share its update, and only one of a
 // subscription's long polls reads the store. A claim that is behind the tail reads each page that it needs and, every
 // few seconds, the head, because only the head shows a truncation.
