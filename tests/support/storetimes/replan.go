@@ -39,7 +39,8 @@ func needsRecord(op meta.Op) bool {
 		return op.All || len(op.Release) > 0 || len(record.JoinRanges(op.Done)) > maxBlindEdits
 	case record.ClaimUpdate:
 		edits := max(len(op.Add)+len(op.Drop), len(op.AddRetries)+len(op.DropRetries), len(record.JoinRanges(op.Done)))
-		return op.Create == nil && (edits > maxBlindEdits || slices.ContainsFunc(op.Drop, func(c record.Claim) bool { return len(c.Parts) > 1 }))
+		return op.Create == nil && (edits > maxBlindEdits || op.SettlesSeveralClaims() ||
+			slices.ContainsFunc(op.Drop, func(c record.Claim) bool { return len(c.Parts) > 1 }))
 	}
 	return false
 }

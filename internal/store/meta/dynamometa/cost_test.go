@@ -47,6 +47,10 @@ func TestRequestsPerOp(t *testing.T) {
 		Subscription: subID, Segment: segID, Drop: []record.Claim{leftover},
 		Done: []record.OffsetRange{{Lo: 0, Hi: 2}, {Lo: 5, Hi: 10}},
 	}
+	ackOfTwo := record.ClaimUpdate{
+		Subscription: subID, Segment: segID, Drop: []record.Claim{claimOf(1, 0, 10), claimMore.Add[0]},
+		Done: []record.OffsetRange{{Lo: 0, Hi: claimMore.To}},
+	}
 	single := func(op meta.Op) []meta.Op { return []meta.Op{op} }
 	for _, tc := range []struct {
 		name   string
@@ -65,6 +69,7 @@ func TestRequestsPerOp(t *testing.T) {
 		{"claim", nil, claimMore, []string{update}},
 		{"takeover", nil, claimOver, []string{update}},
 		{"takeover of a partly acked claim", single(ackSome), claimRest, []string{get, update}},
+		{"ack of two claims", single(claimMore), ackOfTwo, []string{get, update}},
 		{"ack of all", nil, ackAll, []string{update}},
 		{"ack of a part", nil, ackSome, []string{update}},
 		{"extension of all", nil, extend, []string{update}},

@@ -103,6 +103,8 @@ func planClaim(t record.ClaimUpdate, cur *stored) *expr {
 	var raw attrs
 	if cur != nil {
 		raw = cur.raw
+	} else if t.SettlesSeveralClaims() {
+		return nil // one of them has probably had acks, and a wrong guess costs a write
 	}
 	d := &edits{done: doneEdits(t.Done)}
 	claims := objectOf(raw, curClaims)

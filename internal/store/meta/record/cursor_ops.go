@@ -98,6 +98,14 @@ func (u ClaimUpdate) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
 	return next, meta.Result{Item: *next, Before: c}, nil
 }
 
+// SettlesSeveralClaims reports whether u replaces several claims without claiming anything, as the acks of one request do.
+func (u ClaimUpdate) SettlesSeveralClaims() bool {
+	isNew := func(added Claim) bool {
+		return !slices.ContainsFunc(u.Drop, func(dropped Claim) bool { return dropped.ID == added.ID })
+	}
+	return len(u.Drop) > 1 && u.From == u.To && !slices.ContainsFunc(u.Add, isNew)
+}
+
 // Append adds the changes of messages in next, which was planned from the result of u. Entries that u adds and next drops cancel
 // out, and never reach the store.
 func (u *ClaimUpdate) Append(next *ClaimUpdate) {
