@@ -110,11 +110,11 @@ func TestChainsSaveWriteUnits(t *testing.T) {
 		"rate": {
 			"delete due 20, get all 5, get cursor 1, get format 1, get head 1, get payload 1, put due 20, put rate_buckets 20, " +
 				"query cursor 20, query due 1, take 21, transact 2",
-			"get cursor 1, query cursor 20, take 20",
+			"get cursor 1, query cursor 20, settle 20",
 		},
 		"one in flight": {
 			"delete due 20, get cursor 1, get head 1, get payload 1, put due 20, query cursor 20, query due 1, take 21",
-			"get cursor 1, put due 20, query cursor 20, take 20",
+			"get cursor 1, put due 20, query cursor 20, settle 20",
 		},
 	} {
 		simulateRate(t, 1, oneOfEachKey()[kind], func(f *rateFixture) {
