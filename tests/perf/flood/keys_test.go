@@ -38,6 +38,37 @@ func TestFloodWithFailingHandlers(t *testing.T) {
 	})
 }
 
+// Each function learns the keys of single messages from their refs, and reads the payload records only of those that it delivers.
+func TestKeysOfSingleMessagesAreCheap(t *testing.T) {
+	const backlog = "-rate 0 -backlog 4545 -batch 1 -size 1000 -work 1s -workers 100 -calm 0s -duration 10s"
+	eachVariant(t, func(t *testing.T, v variant) {
+		plain := v.simulate(t, "%s -api sqs %s", newTable, backlog)
+		grouped := v.simulate(t, "%s -api sqs %s -keys 1000 -zipf 1.1", newTable, backlog)
+		wantAllDelivered(t, grouped)
+		if got, want := grouped.BacklogRate(), 0.8*plain.BacklogRate(); got < want {
+			t.Errorf("with message groups, the workers finish %.0f jobs a second, want at least %.0f", got, want)
+		}
+		// Each of 500 groups has one message in flight at a time, which allows 386 jobs a second.
+		fifo := v.simulate(t, "%s -api sqs %s -ordered -keys 500", newTable, backlog)
+		wantAllDelivered(t, fifo)
+		if got := fifo.BacklogRate(); got < 193 {
+			t.Errorf("a FIFO queue's workers finish %.0f jobs a second, want at least 193", got)
+		}
+	})
+}
+
+// Every waiting worker scans the messages in flight, so small batches must not cost each of them a read.
+func TestIdleWorkersKeepUpWithSmallOrderedBatches(t *testing.T) {
+	const load = "-ordered -keys 20000 -rate 200 -batch 2 -delay 3s -work 2s -handlers 32 -workers 300 -calm 2s -ramp 1s -duration 10s"
+	eachVariant(t, func(t *testing.T, v variant) {
+		r := v.simulate(t, load)
+		wantAllDelivered(t, r)
+		if got := r.Between(r.Load.Delay, r.Load.Delay+r.Load.Duration).Delivered / 10; got < 120 {
+			t.Errorf("the workers finish %d jobs a second during the flood, want at least 120", got)
+		}
+	})
+}
+
 // A backlog stays in its segment, so one cursor has to serve all receivers.
 const backlogInOneSegment = `-api sqs -rate 0 -backlog 20000 -batch 10 -size 20 -calm 0s -drain 0s -quota 3000 -topic {"scaling":{"max_segments":1}}`
 
