@@ -236,7 +236,8 @@ func (s *Service) mergeAndExport(ctx context.Context, work *record.Work, state *
 // dropMessages does the part of processSegment that applies retention, and TTLs if expire is set.
 func (s *Service) dropMessages(ctx context.Context, work *record.Work, expire bool, state *runState) (report Report, err error) {
 	if expire {
-		if report, err = s.dropExpired(ctx, work.Topic, work.Segment); ignoreRescheduled(err) != nil {
+		report, err = s.dropExpired(ctx, work.Topic, work.Segment)
+		if ignoreRescheduled(err) != nil {
 			return report, err
 		}
 	}
