@@ -88,7 +88,8 @@ func checkDrop(f *droppedFixture) {
 	var got []string
 	if f.state == inLiveClaim && f.drop != bySubscriptionPurge { // that purge also ends the claims
 		var end bool
-		if got, end = f.drain(); end {
+		got, end = f.drain()
+		if end {
 			f.t.Error("the subscription has reached its end while a message is in flight")
 		}
 		f.wantUnfinished(1)
