@@ -185,7 +185,8 @@ func (rs *receiptSet) releaseToDeadLetter(
 	u.All = true
 	plan := func(cur *record.Cursor, limit int) (_ meta.Op, msgs []move.Message, err error) {
 		held := rangeset.Intersect(cursors.HeldBy(cur, rs.claim), rs.ranges)
-		if u.Done, msgs, err = rs.selectDeadLetters(ctx, from.View, cur.Claims[rs.claim], held, opts, limit); len(u.Done) == 0 {
+		u.Done, msgs, err = rs.selectDeadLetters(ctx, from.View, cur.Claims[rs.claim], held, opts, limit)
+		if err != nil || len(u.Done) == 0 {
 			return nil, nil, err
 		}
 		return u, msgs, nil

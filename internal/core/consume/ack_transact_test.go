@@ -29,7 +29,7 @@ func TestAckInTransactionInEachLayout(t *testing.T) {
 			err := f.ackInTransaction(f.process(plan), f.held[:1], consume.Undelivered{})
 			f.Ack("a", f.held[1:])
 			fired := plan.Fired()
-			if len(fired) > 0 {
+			if queue.Is(err, queue.KindUnavailable) {
 				f.Advance(time.Minute)
 			}
 			switch {

@@ -210,9 +210,6 @@ func TestSettleInEachLayoutDespiteFailures(t *testing.T) {
 					if c.redelivers {
 						f.wantDrained("a0 a1 b0 b1 c1")
 					} else {
-						if !clean {
-							f.Advance(time.Minute) // the key's next message may have to wait for the claim's expiry time
-						}
 						f.wantDrained("a1 b1 c1")
 					}
 					f.Advance(time.Hour)
