@@ -97,7 +97,8 @@ func (sc *Scanner) keysOf(
 	}
 	results, errs := make([][]logview.KeyHash, len(wave)), make([]error, len(wave))
 	parallel.ForAtMost(sc.parallelReads(wave, withIndex), len(wave), func(i int) {
-		if results[i], errs[i] = v.ReadKeys(ctx, wave[i]); errs[i] == nil && needsIndex(wave[i]) {
+		results[i], errs[i] = v.ReadKeys(ctx, wave[i])
+		if errs[i] == nil && needsIndex(wave[i]) {
 			errs[i] = v.CacheIndex(ctx, wave[i])
 		}
 	})
