@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
@@ -46,6 +47,9 @@ type chainBatch struct {
 	// visits are the chains whose index entries have yet to move. Those from settled on depend on the staged plans.
 	visits  []*chainVisit
 	settled int
+	// backlogged is set if more entries are due than the page that is being visited holds. moves counts the calls of moveChain.
+	backlogged bool
+	moves      int
 }
 
 // stagedPlan is the plan of a leaf, with the leaf as the plan leaves it.
@@ -124,6 +128,38 @@ func (b *chainBatch) claimChain(ctx context.Context, d *dueLeaf) error {
 		turn.emptyLeaves += cursors.MaxDueLeaves / maxServedByOthers
 		g.noteDue(g.s.Clock.Millis() + 1) // the search may end before chains that are due
 	}
+	return b.endVisit(ctx, v)
+}
+
+// dueAfterEntries returns when a chain became due if its entries are left over from before its last turn and the index has a backlog, or else 0.
+//
+// Each turn writes two entries: the claim's for its expiry, and the release's. If both gave the chain another turn, the index would
+// grow for as long as it has a backlog. So a leftover only moves to the chain's due time, where all of them merge.
+func (b *chainBatch) dueAfterEntries(d *dueLeaf) queue.Millis {
+	const (
+		minAge          = 10 * time.Second // an entry may be a little early anyway, and moving it takes two writes
+		movesPerMessage = 8                // after a pause all entries may be early, which must not delay the response
+	)
+	g := b.g
+	if !b.backlogged || d.chain() == "" || d.leaf == nil || b.moves >= movesPerMessage*g.MessagesLeft {
+		return 0
+	}
+	latest, _ := d.items[len(d.items)-1].Record.(*record.LeafDue)
+	if due := d.leaf.Due(g.sub); due <= g.now && due.Sub(max(latest.At, d.nextAt)) >= minAge {
+		return due
+	}
+	return 0
+}
+
+// moveChain replaces a chain's entries by one at the time when it became due, without claiming from it.
+func (b *chainBatch) moveChain(ctx context.Context, d *dueLeaf, due queue.Millis) error {
+	b.moves++
+	b.g.leaveUnfinished() // the chain has messages, even if those behind it yield none
+	return b.endVisit(ctx, &chainVisit{ChainUpdate: cursors.ChainUpdate{Chain: d.chain(), DueAt: due, Replaces: d.items}})
+}
+
+// endVisit adds a visit to the batch, and writes the batch if it is complete.
+func (b *chainBatch) endVisit(ctx context.Context, v *chainVisit) error {
 	b.visits = append(b.visits, v)
 	switch {
 	case b.shufflesChains() && len(b.visits) < parallel.Limit: // their index entries move concurrently

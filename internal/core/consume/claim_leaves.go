@@ -196,7 +196,8 @@ func (g *claimGroup) visitDueLeaves(ctx context.Context, turn *segmentTurn, q me
 			return err
 		}
 		due, sawFuture := g.dueLeavesIn(page.Items)
-		if last := len(due) - 1; last >= 0 && page.More && !sawFuture {
+		b.backlogged = page.More && !sawFuture
+		if last := len(due) - 1; last >= 0 && b.backlogged {
 			due[last].nextAt = due[last].first.At // the next page may have a leaf that has been due for as long
 		}
 		if g.needsRefill(ctx, turn, due) {
@@ -275,6 +276,9 @@ func (g *claimGroup) dueLeavesIn(items []meta.Item) (due []*dueLeaf, sawFuture b
 // other leaves have then been due for longer.
 func (g *claimGroup) claimDueLeaf(ctx context.Context, turn *segmentTurn, d *dueLeaf, b *chainBatch) error {
 	// claimChain also checks the ancestors, and indexes what piggybacked acks unblock.
+	if due := b.dueAfterEntries(d); due != 0 {
+		return b.moveChain(ctx, d, due)
+	}
 	if d.chain() != "" && (cursors.RoundRobin(g.sub) || g.openedEarly(turn.seg) || d.leaf != nil && g.hasAcksFor(d.leaf)) {
 		return b.claimChain(ctx, d)
 	}
