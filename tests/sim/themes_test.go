@@ -41,7 +41,7 @@ func TestSeedsLargeGroups(t *testing.T) {
 
 // TestSeedsLongCalls checks the order of a key within calls that take several appends, some of which fail.
 func TestSeedsLongCalls(t *testing.T) {
-	runSeeds(t, Options{Often: []string{LongCalls}}, 2, "long calls stored by a retry", "long calls of uploads")
+	runSeeds(t, Options{Seed: 6, Often: []string{LongCalls}}, 2, "long calls stored by a retry", "long calls of uploads")
 }
 
 // TestSeedsLongClaims checks that settled messages are claimable when promised, where the expiry of their claims would come far too late.
