@@ -24,7 +24,14 @@ func hasActiveConsumers(cur *record.Cursor, now queue.Millis) bool {
 // splitsAfterClaim reports whether the group splits the first record only after it has written a claim. Otherwise all processes
 // that see a large record would attempt the same transaction, and each attempt blocks the claims and acks of the others.
 func (g *claimGroup) splitsAfterClaim(turn *segmentTurn) bool {
-	return (g.s.Cursors.WaitsForActiveKeys(g.sub) || g.s.TuneForDynamoDB && !g.sub.TracksKeys()) && !turn.scanIncomplete && hasActiveConsumers(turn.first, g.now)
+	switch {
+	case turn.scanIncomplete:
+		return false
+	case g.s.Cursors.WaitsForActiveKeys(g.sub):
+		// While the cursor is throttled, no claim is recent. If new messages then had to wait for a split, none would follow.
+		return hasActiveConsumers(turn.first, g.now) || maxNewMessages(turn.view, turn.first) > 0
+	}
+	return g.s.TuneForDynamoDB && !g.sub.TracksKeys() && hasActiveConsumers(turn.first, g.now)
 }
 
 // maxActiveRuns returns admission.KeyState.MaxActiveRuns. A request with acks, whose consumer is already active, may scan further.

@@ -2,12 +2,14 @@ package consume_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
+	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
@@ -95,6 +97,29 @@ func TestOnlyKeysThatStayBlockedGetChains(t *testing.T) {
 			}
 			f.WantValidCursors(m)
 		})
+	}
+}
+
+// A split takes many write units at once, so it is the last write that a throttled cursor admits.
+func TestNewMessagesDoNotWaitForAThrottledSplit(t *testing.T) {
+	f := consumetest.New(t, consumetest.Options{Change: onDynamoDB})
+	_, seg := f.CreateOrdered(nil)
+	f.AddKeys(seg, true, eachKey(400, "#failed #other"))
+	var failed, others []consumetest.Received
+	for pair := range slices.Chunk(f.Claim("a", 800), 2) {
+		failed, others = append(failed, pair[0]), append(others, pair[1])
+	}
+	f.Ack("a", others)
+	f.Release("a", failed, consumetest.FailFor(time.Hour, ""))
+	f.Advance(time.Second)
+	f.AddKeys(seg, true, "new")
+
+	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "put chain", Fault: fault.Throttle})
+	deps := f.DepsOn(f.Faulty(plan))
+	onDynamoDB(&deps)
+	got, err := consume.New(deps).Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", FreeSlots: new(1)})
+	if err != nil || consumetest.InOrder(t, got.Deliveries) != "new" {
+		t.Errorf("claim = %+v, %v; want the new message", got, err)
 	}
 }
 
