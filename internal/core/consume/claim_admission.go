@@ -111,7 +111,7 @@ func (p *plan) admitsEntry(i int, o scanOptions) bool {
 	if i >= len(p.due)-o.yielding && d.IsRedelivery() {
 		return false
 	}
-	return !p.sub.Exhausted(d.Attempts) && (!o.skipFailing || d.Attempts < cursors.FailingAttempts) && p.pass.req.selector.admits(d)
+	return !p.sub.Exhausted(d.Attempts) && (!o.skipFailing || !d.KeepsReturning()) && p.pass.req.selector.admits(d)
 }
 
 // arrangeForRules prepares the ranges of the due entries for a sequential scan: it adds the messages that are not due yet,

@@ -34,7 +34,7 @@ const (
 type fifoOptions struct {
 	// quota, if set, lists the only groups to select from.
 	quota *admission.MessageGroupQuota
-	// skipFailing leaves out messages that were delivered cursors.FailingAttempts times or more.
+	// skipFailing leaves out messages that keep returning; see cursors.DueEntry.KeepsReturning.
 	skipFailing bool
 }
 

@@ -92,11 +92,13 @@ func (g *claimGroup) claimLeavesBeforeFirstRecord(ctx context.Context, turn *seg
 	}
 	shares := hasNew || entitled > 0
 	if shares && g.fifo() {
-		// Half a response each would break up groups. The first record goes first, unless it filled this process's last response.
-		if !g.s.cache.leavesFirst.Remove(cursorID{g.sub.ID, turn.seg.ID}) && !g.members[0].reorders(choiceLeavesFirst, turn.seg.ID) {
-			return true, nil
+		// Half a response each would break up groups. The first record goes first, unless it kept the leaves out of this process's
+		// last response. A function may not have seen that one.
+		leavesFirst := g.s.cache.leavesFirst.Remove(cursorID{g.sub.ID, turn.seg.ID})
+		if leavesFirst || g.s.TuneForDynamoDB && g.members[0].reorders(choiceLeavesFirst, turn.seg.ID) {
+			return false, g.claimDueLeaves(ctx, turn)
 		}
-		return false, g.claimDueLeaves(ctx, turn)
+		return true, nil
 	}
 	if hasNew && g.leavesYieldToNew(ctx, turn) {
 		return true, nil
@@ -132,8 +134,13 @@ func (g *claimGroup) returnToLeaves(ctx context.Context, turn *segmentTurn, leav
 			return true, err
 		}
 	}
-	if g.fifo() && leavesHaveMore && g.Satisfied() { // the leaves got nothing this time, and must not starve
-		g.s.cache.leavesFirst.Add(cursorID{g.sub.ID, turn.seg.ID}, struct{}{})
+	if g.fifo() && leavesHaveMore {
+		full := g.Satisfied()
+		defer func() {
+			if full || turn.emptyLeaves > 0 { // the leaves got nothing, or had a message that did not fit, and must not starve
+				g.s.cache.leavesFirst.Add(cursorID{g.sub.ID, turn.seg.ID}, struct{}{})
+			}
+		}()
 	}
 	if movedGroups := g.fifo() && turn.scanTruncated; !leavesHaveMore && !movedGroups || g.Satisfied() {
 		return false, nil

@@ -48,7 +48,7 @@ func selectsRedeliveries(sel *cursors.Selection) bool {
 }
 
 func selectsFailing(sel *cursors.Selection) bool {
-	return sel.Count > 0 && sel.Attempts() >= cursors.FailingAttempts
+	return sel.Count > 0 && sel.Due != nil && sel.Due.KeepsReturning()
 }
 
 // crowdsOutFirstDeliveries reports whether messages that are new or were only skipped may have lost their share to redeliveries.

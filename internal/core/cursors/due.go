@@ -39,7 +39,8 @@ const ReasonClaimExpired = "the claim expired"
 const dueGranularity = 10_000
 
 // DueEntries lists the entries of cur that are due at now, oldest first. Within a window of dueGranularity, entries
-// that failed more often come later, so that they do not hold up others. nextDue is when more will be due, or 0.
+// that failed more often come later, so that they do not hold up others. Postponed ones come last, and oldest first, because no count
+// makes them take turns. nextDue is when more will be due, or 0.
 func DueEntries(sub *record.Subscription, cur *record.Cursor, now queue.Millis) (due []DueEntry, nextDue queue.Millis) {
 	for _, claim := range cur.Claims {
 		d := DueEntry{Claim: &claim, Attempts: claim.Attempt, KeepWhole: sub.NoIsolation}
@@ -71,6 +72,7 @@ func DueEntries(sub *record.Subscription, cur *record.Cursor, now queue.Millis) 
 	slices.SortFunc(due, func(a, b DueEntry) int {
 		return cmp.Or(
 			cmp.Compare(b.windowsWaited(now), a.windowsWaited(now)),
+			cmp.Compare(a.postponedUntil(), b.postponedUntil()),
 			cmp.Compare(a.Attempts, b.Attempts),
 			cmp.Compare(a.Ranges[0].Lo, b.Ranges[0].Lo),
 		)
@@ -90,6 +92,19 @@ func (d *DueEntry) windowsWaited(now queue.Millis) queue.Millis {
 		return math.MaxInt64
 	}
 	return (now - d.since) / dueGranularity
+}
+
+// postponedUntil returns when d became due if a handler has postponed its messages, and otherwise 0.
+func (d *DueEntry) postponedUntil() queue.Millis {
+	if d.Retry == nil || d.Retry.Reason != queue.ReasonPostponed {
+		return 0
+	}
+	return d.since
+}
+
+// KeepsReturning reports whether d's messages have failed FailingAttempts times, or were postponed.
+func (d *DueEntry) KeepsReturning() bool {
+	return d.Attempts >= FailingAttempts || d.postponedUntil() != 0
 }
 
 // FailingAttempts is the number of deliveries after which a message is assumed to keep failing, and loses its precedence.
