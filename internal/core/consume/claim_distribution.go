@@ -49,8 +49,9 @@ const (
 	// maxOrderedMessages limits one distribution, and maxOrderedLeaves the unfinished leaves of all.
 	maxOrderedMessages = 2048
 	maxOrderedLeaves   = 12 * cursors.DistributedLeaves
-	// maxDistributionSkips limits the blocked messages that a distribution passes, because they stay in the first record.
-	maxDistributionSkips = 640
+	// maxDistributionSkips limits the blocked messages that a distribution passes, because they stay in the first record. With a lower
+	// limit, the messages of stuck keys could use it up before they are enough to be moved to chains.
+	maxDistributionSkips = cursors.MaxWaiting
 	// With manyKeys in those leaves, even a small distribution is cheaper than such claims.
 	manyKeys = 64
 )
