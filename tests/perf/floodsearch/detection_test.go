@@ -79,3 +79,12 @@ func TestOnlyRepeatedFailuresCount(t *testing.T) {
 		}
 	}
 }
+
+func TestRepetitionDrawsOtherFailuresOnlyForAHotOrderedKey(t *testing.T) {
+	for flags, want := range map[string]uint64{"-ordered -hot-key 0.2 -fail 0.05": 8, "-ordered -fail 0.05": 7, "-ordered -hot-key 0.2": 7} {
+		s := scenario{fixed: flags + " -keys 9 -seed 7", seed: 7, workers: 1, rate: 1}
+		if got := parse(t, s.repetition().flags()).Seed; got != want {
+			t.Errorf("%s: got the seed %d, want %d", flags, got, want)
+		}
+	}
+}

@@ -48,12 +48,12 @@ func examine(s scenario, simulate func(scenario) *lambdasim.Result) error {
 		if len(failed) == 0 {
 			continue
 		}
-		commands := command + variant.flags()
+		commands := command + variant.repetition().flags()
 		if failed["scaling"] != nil {
-			base = simulate(s) // its first run may have been the outlier
-			commands += "\ncompared with: " + command + s.flags()
+			base = simulate(s.repetition()) // its first run may have been the outlier
+			commands += "\ncompared with: " + command + s.repetition().flags()
 		}
-		r = simulate(variant)
+		r = simulate(variant.repetition())
 		repeated := runChecks(base, r)
 		var confirmed []error
 		for _, name := range slices.Sorted(maps.Keys(failed)) {
