@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -433,4 +434,37 @@ func TestKeysStayOrderedIfTheSearchForAMovedBatchFails(t *testing.T) {
 	}
 	f.WantClaim("after the failure", 1, "a1")
 	f.WantClaim("while the key is in flight", 1, "")
+}
+
+// delayedGets takes 10 ms for each read of an object.
+type delayedGets struct{ blob.Store }
+
+func (s delayedGets) Get(ctx context.Context, key string, span blob.Span, dst []byte) ([]byte, error) {
+	time.Sleep(10 * time.Millisecond)
+	return s.Store.Get(ctx, key, span, dst)
+}
+
+// A process keeps the keys of a batch for longer than the batch, whose index has the sizes.
+func TestIndexesOfAKeysBacklogAreReadInParallel(t *testing.T) {
+	const batches, size = 18, 50_000
+	consumetest.InBubble(t, func(t *testing.T, f *consumetest.Fixture) {
+		f.Deps.Log = segment.New(segment.Deps{Meta: f.Meta, Blob: delayedGets{f.Blob}, IDs: f.IDs, Clock: f.Now, CacheBytes: 9 * size})
+		f.Service = consume.New(f.Deps)
+		_, seg := f.CreateOrdered(nil)
+		f.AddKeys(seg, false, "a0")
+		first := f.WantClaim("the first", 1, "a0")
+		for i := range 2 * batches { // the later half displaces the earlier from the cache
+			key := []byte{"ac"[i/batches]}
+			f.AddRecords(seg, true, []batch.Record{{Key: key, Body: key}, {Key: []byte("b"), Body: make([]byte, size)}})
+			f.Ack("a", f.Claim("a", 2))
+		}
+		f.Ack("a", first)
+
+		began := time.Now()
+		wantCount(t, "the backlog", f.ClaimWith(consume.ClaimRequest{Topic: "a", MaxMessages: batches, MaxBytes: size / 2}), batches)
+		// Four rounds read 3, 7, 7 and 1 indexes. Up to three more read the bodies, which the cache has lost meanwhile.
+		if took := time.Since(began); took > 70*time.Millisecond {
+			t.Errorf("the claim took %v, want at most seven rounds of reads", took)
+		}
+	})
 }

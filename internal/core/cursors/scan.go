@@ -120,6 +120,8 @@ type Scanner struct {
 	Urgent bool
 	// readAhead is how many refs to read at once for their keys.
 	readAhead int
+	// indexesAhead is how many further indexes readUpcomingIndexes has read at most.
+	indexesAhead int
 	// indexWave has the offsets of the refs that KeysWithIndex read last.
 	indexWave record.OffsetRange
 
@@ -235,6 +237,7 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 	var entries []logview.IndexEntry
 	perMessage := filtering || loc.Ref.Count > 1 && (loc.Ref.PartlyExpired(sc.Now) || sc.LimitsBytes && loc.Ref.Bytes > sc.bytesFor(sel))
 	if perMessage {
+		sc.readUpcomingIndexes(ctx, loc)
 		if entries, err = sc.View.IndexEntries(ctx, loc, inRef); err != nil {
 			return r.Lo, err
 		}

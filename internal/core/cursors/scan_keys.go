@@ -114,6 +114,30 @@ func (sc *Scanner) keysOf(
 	return results[0][r.Lo-loc.Offset : r.Hi-loc.Offset], nil
 }
 
+// maxIndexesAhead is low because a batch of up to 1 MiB is read whole, and a function's cache holds fewer than eight of those.
+const maxIndexesAhead = 6
+
+// readUpcomingIndexes caches the index of loc together with those of the next upcoming messages. A key's messages may be spread over
+// many batches whose keys are cached, but not their sizes. It reads further ahead each time, so a scan that ends soon reads little.
+// IndexEntries reports any errors.
+func (sc *Scanner) readUpcomingIndexes(ctx context.Context, loc segment.Located) {
+	v := sc.View
+	if !overlaps(sc.Upcoming, record.OffsetRange{Lo: loc.End(), Hi: queue.MaxOffset}) || len(sc.Filter) > 0 || v.HasIndex(loc.Ref) {
+		return
+	}
+	sc.indexesAhead = min(2*sc.indexesAhead+2, maxIndexesAhead)
+	wave := []segment.Located{loc}
+	for _, next := range v.RefsAhead(ctx, loc.End()) {
+		isUpcoming := overlaps(sc.Upcoming, record.OffsetRange{Lo: next.Offset, Hi: next.End()})
+		if len(wave) <= sc.indexesAhead && isUpcoming && next.Ref.Count > 1 && !v.Unavailable(next.Ref, sc.Now) && !v.HasIndex(next.Ref) {
+			wave = append(wave, next)
+		}
+	}
+	if len(wave) > 1 {
+		parallel.For(len(wave), func(i int) { _ = v.CacheIndex(ctx, wave[i]) })
+	}
+}
+
 // parallelReads returns how many refs of a wave to read at once.
 func (sc *Scanner) parallelReads(wave []segment.Located, withIndex bool) int {
 	switch {
