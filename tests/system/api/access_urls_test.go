@@ -158,7 +158,10 @@ func TestURLsOfSharedBatchesShowOnlyTheirMessage(t *testing.T) {
 
 func TestLongInheritedRunIsDeliveredInlineInParts(t *testing.T) {
 	runURLCase(t, "a fork", func(fx *accessFixture) {
-		messages := slices.Repeat([]map[string]string{{"key": "k", "body": randomText(fx.T, inlineLimit*2/5)}}, 5)
+		var messages []map[string]string // equal bodies would compress into a payload record, which has no URL
+		for body := range slices.Chunk([]byte(randomText(fx.T, 2*inlineLimit)[:inlineLimit*2/5*5]), inlineLimit*2/5) {
+			messages = append(messages, map[string]string{"key": "k", "body": string(body)})
+		}
 		list, err := json.Marshal(messages)
 		fx.Must(err)
 		fx.tenant.must(`POST /v1/topics/shop-a/messages {"messages":%s}`, list)

@@ -192,8 +192,7 @@ func TestDamagedPageBlocksNoLaterMessage(t *testing.T) {
 			f := newDamageFixture(t, config)
 			f.send("orders", 100, 0)
 			key, segment := f.keys(meta.KindPage)[1], f.Topic("orders").Open[0].ID
-			page, _, err := meta.Fetch[*record.RefPage](t.Context(), f.Records, key) // its length depends on early rolls
-			f.Must(err)
+			page := f.page(key)
 			lost := len(page.Refs)
 			f.damage(key)
 			f.wantDrained("orders", "billing", 100-lost)
@@ -211,6 +210,13 @@ func TestDamagedPageBlocksNoLaterMessage(t *testing.T) {
 	}
 }
 
+// page reads a page, whose length depends on whether the profile rolls heads early.
+func (f *damageFixture) page(key meta.Key) *record.RefPage {
+	page, _, err := meta.Fetch[*record.RefPage](f.t.Context(), f.Records, key)
+	f.Must(err)
+	return page
+}
+
 func TestMessagesOfMissingPageCanBeSkippedOrDeadLettered(t *testing.T) {
 	faketime.Test(t, testMissingPage)
 }
@@ -219,14 +225,16 @@ func testMissingPage(t *testing.T) {
 	for _, action := range []backlog.PendingAction{backlog.ActionSkip, backlog.ActionDeadLetter} {
 		f := newDamageFixture(t, topics.SubscriptionConfig{MaxDeliveries: 5, DeadLetterTopic: "dead"})
 		f.send("orders", 70, 0)
-		f.Must(f.Records.Apply(t.Context(), meta.Delete{Key: f.keys(meta.KindPage)[0]}))
+		key := f.keys(meta.KindPage)[0]
+		lost := len(f.page(key).Refs)
+		f.Must(f.Records.Apply(t.Context(), meta.Delete{Key: key}))
 		f.Restart()
-		f.wantDrained("orders", "billing", 38)
+		f.wantDrained("orders", "billing", 70-lost)
 		f.Must(f.Backlog.ChangePending(t.Context(), backlog.PendingChange{Topic: "orders", Subscription: "billing", Action: action, All: true}))
 		if st, err := f.Backlog.Status(t.Context(), "orders", "billing"); err != nil || st.Ready+st.Delayed != 0 {
 			t.Errorf("%v: messages are left: %+v, %v", action, st, err)
 		}
-		if n := f.Status("dead").Messages; (n == 32) != (action == backlog.ActionDeadLetter) {
+		if n := f.Status("dead").Messages; (int(n) == lost) != (action == backlog.ActionDeadLetter) {
 			t.Errorf("%v: there are %d dead letters", action, n)
 		}
 	}
@@ -384,7 +392,7 @@ func TestDamageToEachKindOfRecordStaysLocal_Slow(t *testing.T) {
 	// missed is how many messages billing and audit do not get. They get all if the kind is not listed.
 	missed := map[meta.Kind][2]int{
 		meta.KindName: {all, all}, meta.KindTopic: {all, all}, meta.KindSegment: {all, all}, meta.KindHead: {all, all},
-		meta.KindSubscription: {all, 0}, meta.KindCursor: {all, 0}, meta.KindPage: {32, 32},
+		meta.KindSubscription: {all, 0}, meta.KindCursor: {all, 0},
 		meta.KindPayload: {1, 1}, meta.KindDelayed: {1, 1}, meta.KindSchedule: {1, 1}, meta.KindOccurrence: {1, 1},
 	}
 	unrepairable := []meta.Kind{
@@ -404,6 +412,10 @@ func TestDamageToEachKindOfRecordStaysLocal_Slow(t *testing.T) {
 				t.Fatal("the fixture has no record of this kind")
 			}
 			key := keys[i]
+			if kind == meta.KindPage {
+				lost := len(f.page(key).Refs)
+				missed[kind] = [2]int{lost, lost}
+			}
 			f.damage(key)
 			f.Advance(61 * time.Minute)
 			if err := f.runJobs(); err != nil && !strings.Contains(err.Error(), key.String()) {
