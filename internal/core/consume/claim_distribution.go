@@ -49,9 +49,9 @@ const (
 	// maxOrderedMessages limits one distribution, and maxOrderedLeaves the unfinished leaves of all.
 	maxOrderedMessages = 2048
 	maxOrderedLeaves   = 12 * cursors.DistributedLeaves
-	// maxDistributionSkips limits the blocked messages that a distribution passes, because they stay in the first record. With a lower
-	// limit, the messages of stuck keys could use it up before they are enough to be moved to chains.
-	maxDistributionSkips = cursors.MaxWaiting
+	// maxDistributionSkips limits the blocked messages that a distribution passes, because they stay in the first record. It leaves
+	// room for the messages of stuck keys, but stays below cursors.MaxWaiting, which would move healthy keys to chains.
+	maxDistributionSkips = 860
 	// With manyKeys in those leaves, even a small distribution is cheaper than such claims.
 	manyKeys = 64
 )
