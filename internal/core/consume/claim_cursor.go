@@ -152,7 +152,7 @@ func (g *claimGroup) claimRecords(ctx context.Context, turn *segmentTurn) error 
 		}
 
 		turn.scanTruncated = false
-		if err := g.claimFirstRecord(ctx, turn, turn.attemptOnFirstRecord()); err != nil {
+		if err := g.claimShareOfFirstRecord(ctx, turn); err != nil {
 			return err
 		}
 

@@ -39,6 +39,8 @@ type leafSearch struct {
 	// claimLeavesBeforeFirstRecord sets these for its search: firstRecordWaits if that record has a share of the response, and
 	// firstRecordCompetes if it has messages that need more than a share. yieldToFirstRecord clears the latter.
 	firstRecordWaits, firstRecordCompetes bool
+	// leavesWait is set there if due leaves have yielded to the first record. claimShareOfFirstRecord clears it.
+	leavesWait bool
 	// searchStopped is set by searchTimer if that search runs out of time.
 	searchStopped bool
 	// retriesOnly is set by claimDueLeaves while it searches only the leaves that have redeliveries.
@@ -115,9 +117,19 @@ func (g *claimGroup) claimLeavesBeforeFirstRecord(ctx context.Context, turn *seg
 	err = g.claimDueLeaves(ctx, turn)
 	turn.firstRecordWaits, turn.firstRecordCompetes = false, false
 	if errors.Is(err, errLeavesYield) {
+		turn.leavesWait = !g.fifo()
 		return true, nil
 	}
 	return shares && (g.Satisfied() || turn.searchStopped), err
+}
+
+// claimShareOfFirstRecord claims from the first record. Leaves that have yielded their place to it keep their half of the response.
+func (g *claimGroup) claimShareOfFirstRecord(ctx context.Context, turn *segmentTurn) error {
+	if turn.leavesWait {
+		turn.leavesWait = false
+		defer g.unreserve(g.reserve(g.MessagesLeft / 2))
+	}
+	return g.claimFirstRecord(ctx, turn, turn.attemptOnFirstRecord())
 }
 
 // returnToLeaves follows the claim from the cursor's first record. It claims from the leaves again if the first record did not
@@ -156,7 +168,16 @@ func (g *claimGroup) returnToLeaves(ctx context.Context, turn *segmentTurn, leav
 func (g *claimGroup) claimDueLeaves(ctx context.Context, turn *segmentTurn) error {
 	q := record.LeavesDue(g.sub.ID, turn.seg.ID)
 	q.Limit = cursors.MaxDueLeaves
-	if cursors.FairWithoutChains(g.sub) && !g.members[0].reorders(choiceFloodsFirst, turn.seg.ID) { // redeliveries go before deferred floods
+	if cursors.FairWithoutChains(g.sub) { // redeliveries go before deferred floods, except that those sometimes get half
+		if g.members[0].reorders(choiceFloodsFirst, turn.seg.ID) {
+			floods, reserved := q, g.reserve(g.MessagesLeft/2)
+			floods.To = afterDeferredLeaves()
+			err := g.searchLeafIndex(ctx, turn, floods)
+			g.unreserve(reserved)
+			if err != nil || g.Satisfied() {
+				return err
+			}
+		}
 		redeliveries := q
 		redeliveries.From, turn.retriesOnly = afterDeferredLeaves(), true
 		err := g.searchLeafIndex(ctx, turn, redeliveries)
@@ -210,7 +231,7 @@ func (g *claimGroup) visitDueLeaves(ctx context.Context, turn *segmentTurn, q me
 		if g.needsRefill(ctx, turn, due) {
 			return errDistribute
 		}
-		if len(due) == 0 && q.From == record.LeavesDue(g.sub.ID, turn.seg.ID).From {
+		if all := record.LeavesDue(g.sub.ID, turn.seg.ID); len(due) == 0 && q.From == all.From && q.To == all.To {
 			return g.pruneLeafIndex(ctx, turn, page.Items)
 		}
 		if len(due) > 0 {
@@ -293,9 +314,12 @@ func (g *claimGroup) claimDueLeaf(ctx context.Context, turn *segmentTurn, d *due
 		return err
 	}
 	s, wanted, threshold := g.s, g.MessagesLeft, g.renewalThreshold(turn, d)
-	r, err := g.claimFromLeafWith(ctx, turn, d.leaf, 0, g.claimRecord)
-	if err != nil {
-		return err
+	r := attemptResult{cur: d.leaf}
+	if !turn.retriesOnly || d.leaf == nil || g.hasDueRedeliveries(d.leaf) { // a stale entry must not let a flood overtake later redeliveries
+		var err error
+		if r, err = g.claimFromLeafWith(ctx, turn, d.leaf, 0, g.claimRecord); err != nil {
+			return err
+		}
 	}
 	leaf := r.cur
 	if leaf == nil || leaf.Due(g.sub) == 0 {
