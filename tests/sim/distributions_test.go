@@ -18,7 +18,7 @@ func TestSeedsDistributions(t *testing.T) {
 func TestEachKindOfDistribution(t *testing.T) {
 	const fromLeaf, ofFailed = "distributions from a leaf", "distributions of failed messages"
 	for wanted, seed := range map[string]uint64{
-		"unordered distributions": 4, "ordered distributions": 1, "fair distributions": 2, "FIFO distributions": 3, fromLeaf: 6, ofFailed: 1,
+		"unordered distributions": 4, "ordered distributions": 1, "fair distributions": 2, "FIFO distributions": 3, fromLeaf: 10, ofFailed: 1,
 	} {
 		t.Run(wanted, func(t *testing.T) {
 			res := simulate(t, Options{Seed: seed, Times: TimesCoarse, Often: []string{Distributions}, Without: []string{"skew"}, script: func(w *world) {
