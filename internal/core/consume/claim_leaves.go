@@ -303,10 +303,10 @@ func (g *claimGroup) dueLeavesIn(items []meta.Item) (due []*dueLeaf, sawFuture b
 // claimDueLeaf claims from a leaf. It replaces the LeafDue records that led there if nothing in it is due afterwards, or if
 // other leaves have then been due for longer.
 func (g *claimGroup) claimDueLeaf(ctx context.Context, turn *segmentTurn, d *dueLeaf, b *chainBatch) error {
-	// claimChain also checks the ancestors, and indexes what piggybacked acks unblock.
 	if due := b.dueAfterEntries(d); due != 0 {
 		return b.moveChain(ctx, d, due)
 	}
+	// claimChain also checks the ancestors, and indexes what piggybacked acks unblock.
 	if d.chain() != "" && (cursors.RoundRobin(g.sub) || g.openedEarly(turn.seg) || d.leaf != nil && g.hasAcksFor(d.leaf)) {
 		return b.claimChain(ctx, d)
 	}

@@ -11,15 +11,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// This file keeps messages that always fail from starving others (docs/internals/retries.md#redeliveries).
+// This file keeps messages that always fail from starving others (docs/internals/retries.md#starvation).
 //
-// Whatever is scanned first can take all of something that the others need: the messages or bytes of a response, its one place for a
-// large or isolated message, the in-flight limit, or a key's tokens. So at each level, what usually comes second sometimes comes first.
+// The messages that are scanned first can exhaust a shared limit: the size of the response, its one slot for a large or isolated
+// message, the in-flight limit, or a key's tokens. So each level of a claim reverses its scan order with a fixed probability.
 
-// reorderOneIn is how rarely a claim departs from its usual order of records.
+// One in reorderOneIn claims changes the order in which it visits records.
 const reorderOneIn = 4
 
-// reorders makes the choice to depart from the usual order.
+// reorders reports whether this claim is one of those.
 func (c *claimPass) reorders(what choice, seg queue.SegmentID) bool {
 	return c.choose(what, seg, reorderOneIn) == reorderOneIn-1
 }

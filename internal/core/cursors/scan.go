@@ -120,7 +120,7 @@ type Scanner struct {
 	Urgent bool
 	// readAhead is how many refs to read at once for their keys.
 	readAhead int
-	// indexesAhead is how many further indexes readUpcomingIndexes has read at most.
+	// indexesAhead is the current read-ahead of readUpcomingIndexes, in batches.
 	indexesAhead int
 	// indexWave has the offsets of the refs that KeysWithIndex read last.
 	indexWave record.OffsetRange
