@@ -10,3 +10,6 @@ func (h *Host) Lead(ctx context.Context) error {
 	return err
 }
 func (h *Host) Maintain(ctx context.Context) error { return h.maintain(ctx) }
+
+// CacheBytes returns the size of the function's cache of pages and batches.
+func (c Config) CacheBytes() int64 { return c.cacheBytes() }

@@ -121,9 +121,6 @@ type Host struct {
 	claim func(context.Context) error
 }
 
-// CacheBytes bounds the cache of pages and batches: a function has little memory.
-const CacheBytes = 8 << 20
-
 // Open returns a host on the deployment's stores. It makes no store call.
 func Open(c Config, out io.Writer) (*Host, error) {
 	stores, err := cloud.New(c.AWS, c.Config)
@@ -133,7 +130,7 @@ func Open(c Config, out io.Writer) (*Host, error) {
 	c.limitMemory()
 	counts := meter.New()
 	owner := stores.BucketOwner().With(counts.Meta(stores.Meta), counts.Blob(stores.Blob))
-	h := New(c, system.Deps{Meta: owner.Meta, Blob: owner.Blob, Gate: owner.Gate(), Presigner: stores.Blob, CacheBytes: CacheBytes}, out)
+	h := New(c, system.Deps{Meta: owner.Meta, Blob: owner.Blob, Gate: owner.Gate(), Presigner: stores.Blob}, out)
 	h.storageFlags = owner.CommandFlags()
 	h.claim = owner.Claim
 	return h, nil
@@ -150,6 +147,7 @@ func New(c Config, d system.Deps, out io.Writer) *Host {
 	if c.retentionErr != nil {
 		h.Logger.Error("defaultRetention is invalid, so new topics keep everything", "error", c.retentionErr)
 	}
+	d.CacheBytes = c.cacheBytes()
 	d.MaxInlineBytes, d.Files, d.Retention = maxInlineBytes, c.Files, c.Retention
 	d.HiddenScopes = true // an IAM policy may allow only the routes of one topic
 	d.Compact = c.Compact.ForMemory(int64(c.MemoryMiB) << 20)

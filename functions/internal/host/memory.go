@@ -15,6 +15,20 @@ func (c Config) limitMemory() {
 	}
 }
 
+// cacheBytes returns the size of the cache of pages and batches. The functions that claim get more where their memory allows,
+// because the claims of different keys read the same batches.
+func (c Config) cacheBytes() int64 {
+	const (
+		minBytes, maxBytes = 8 << 20, 64 << 20
+		// Requests and dispatchers can use all of requiredMiB, and most of what lies above it.
+		requiredMiB, share = 256, 6
+	)
+	if c.Function != "consume" && c.Function != "sqs" {
+		return minBytes
+	}
+	return min(minBytes+int64(max(c.MemoryMiB-requiredMiB, 0))<<20/share, maxBytes)
+}
+
 // maxHeldBytes returns trigger.Hooks.MaxHeldBytes for the function's memory size. It reaches the default at 512 MiB.
 func (c Config) maxHeldBytes() int64 {
 	const (

@@ -117,7 +117,7 @@ const (
 	maxWork   = 4_000_000
 	claimWork = 300
 	callWork  = 200
-	// cacheBytes is the size of a function's cache, as in functions/internal/host.
+	// cacheBytes is the size of the smallest cache that functions/internal/host gives a function.
 	cacheBytes = 8 << 20
 	// maxGap bounds the simulated time between two produce calls. No cache entry or delay in a run lasts longer.
 	maxGap = 2 * delayTime
