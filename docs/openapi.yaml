@@ -1134,7 +1134,7 @@ paths:
       tags: [consume]
       summary: Extend the visibility timeout of messages.
       description: |
-        With `references`, it also renews the URLs of their bodies.
+        With `references`, it also renews the URLs of their bodies. With `start`, it starts the jobs of an asynchronous trigger, each at most once for its claim.
       requestBody:
         required: true
         content:
@@ -3137,9 +3137,11 @@ components:
         forward: { $ref: "#/components/schemas/ForwardConfig" }
         batch_size: { type: integer, minimum: 0, maximum: 10000, description: "Maximum messages per call. Defaults to 10 for a function, to 1000 for a forward, and otherwise to 1." }
         window: { type: number, format: double, minimum: 0, maximum: 300, description: Seconds that a partial batch waits for more messages. }
-        concurrency: { type: integer, minimum: 0, maximum: 1000, description: "Maximum concurrent calls. Defaults to 1 for a forward, and otherwise to 10." }
+        concurrency: { type: integer, minimum: 0, maximum: 20000, description: "Maximum concurrent calls, up to 1000, or in the mode `async` the maximum number of unsettled jobs. Defaults to 1 for a forward, and otherwise to 10." }
         timeout: { type: number, format: double, minimum: 0, maximum: 840, description: "Seconds that one call may take, at least 1; 30 by default." }
         max_hops: { type: integer, minimum: 0, maximum: 1000, description: "Maximum length of a chain of triggers that starts from one message, to stop loops. Defaults to 16." }
+        mode: { type: string, enum: [sync, async], description: "`sync`, the default, waits for each call. `async` hands each message to a function or webhook as a job, which is settled by its receipt. `timeout` then limits only that request, and a batch has one message." }
+        job_timeout: { type: number, format: double, minimum: 0, maximum: 43200, description: "Seconds after which an unsettled job is retried, at least 5. The mode `async` requires it, and `sync` refuses it." }
     WebhookConfig:
       type: object
       required: [url]
@@ -3182,6 +3184,8 @@ components:
         concurrency: { type: integer, format: int64 }
         timeout: { type: number, format: double }
         max_hops: { type: integer, format: int64 }
+        mode: { type: string, x-extensible-enum: [async], description: Absent for a synchronous trigger. }
+        job_timeout: { type: number, format: double }
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
         sns: { $ref: "#/components/schemas/SnsSubscriber" }
@@ -3478,6 +3482,7 @@ components:
         receipts: { $ref: "#/components/schemas/Receipts" }
         visibility_timeout: { type: number, format: double, minimum: 1, maximum: 43200, description: "Seconds from now. It is required unless `references` is set. Without it, the claims stay as they are." }
         references: { type: boolean, description: "Return a fresh URL for the body of each message whose claim is live. There may then be at most 100 receipts, and each must name one message. A body in the metadata store has no URL." }
+        start: { type: string, maxLength: 128, description: "A random token that starts jobs, and needs `visibility_timeout`. Each receipt must name one message. It fails with `claim_lost` unless its claim is live and nobody has started it with another token. Otherwise the result has the receipt that replaces it. Repeating the request with the same token is safe." }
     PollId: { type: string, pattern: "^[A-Za-z0-9_-]{1,64}$", examples: [5f1c9a7e03b2d864] }
     EndPollResult:
       type: object
@@ -3500,6 +3505,7 @@ components:
         ok: { type: boolean, description: "`true`, or absent if there is an error." }
         error: { $ref: "#/components/schemas/Error" }
         reference: { $ref: "#/components/schemas/Reference" }
+        receipt: { type: string, description: "With `start`, the receipt that settles or extends the message from now on." }
     DelayedPatch:
       type: object
       description: Omitted fields are left unchanged; at least one is required.

@@ -24,6 +24,12 @@ type (
 	TriggerHealth = wire.TriggerHealth
 )
 
+// The modes of a trigger.
+const (
+	TriggerSync  = queue.TriggerSync
+	TriggerAsync = queue.TriggerAsync
+)
+
 // HeaderHops is the name of the header, and of the attribute in a trigger's event, that holds the hop count. The count
 // bounds loops of triggers.
 const HeaderHops = queue.HeaderHops

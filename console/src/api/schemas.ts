@@ -439,6 +439,8 @@ export type Trigger = {
     concurrency: number;
     timeout: number;
     max_hops: number;
+    mode?: "async";
+    job_timeout?: number;
     created_at: string;
     modified_at: string;
     sns?: SnsSubscriber;

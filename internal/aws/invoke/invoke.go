@@ -28,8 +28,12 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/partition"
 )
 
-// MaxBytes is Lambda's size limit for the event of a Call, and approximately the limit for its response.
-const MaxBytes = 6 << 20
+const (
+	// MaxBytes is Lambda's size limit for the event of a Call, and approximately the limit for its response.
+	MaxBytes = 6 << 20
+	// MaxSendBytes is the size limit for the event of a Send.
+	MaxSendBytes = 1_000_000
+)
 
 // Client calls functions. Safe for concurrent use.
 type Client struct {

@@ -18,7 +18,7 @@ import (
 type Trigger struct {
 	client.TriggerConfig
 	webhook, forward, secretFile, secretEnv string
-	window, timeout                         units.Duration
+	window, timeout, jobTimeout             units.Duration
 	concurrencyFlag                         *pflag.Flag
 }
 
@@ -32,16 +32,18 @@ func (f *Trigger) Register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.secretEnv, "secret-env", "", "environment `variable` with the secret that signs a webhook's requests")
 	fs.IntVar(&f.BatchSize, "batch", 0, "maximum number of messages per call (default 10 for a function, 1000 with --forward, otherwise 1)")
 	fs.Var(&f.window, "window", "how long to wait for a batch to fill (default 0s)")
-	fs.IntVar(&f.Concurrency, "concurrency", 0, "maximum number of concurrent calls (default 1 with --forward, otherwise 10)")
+	fs.IntVar(&f.Concurrency, "concurrency", 0, "maximum number of concurrent calls, or of unsettled jobs with --mode async (default 1 with --forward, otherwise 10)")
 	f.concurrencyFlag = fs.Lookup("concurrency")
 	fs.Var(&f.timeout, "call-timeout", "timeout of each call to the target (default 30s)")
+	fs.StringVar((*string)(&f.Mode), "mode", "", "`mode` of the trigger: sync waits for each call, and async hands over jobs that the target settles (default sync)")
+	fs.Var(&f.jobTimeout, "job-timeout", "time after which an unsettled job is retried, up to 12h; required with --mode async")
 	fs.IntVar(&f.MaxHops, "max-hops", 0, "maximum length of a chain of triggers that one message starts, to stop loops (default 16)")
 }
 
 // Config returns the trigger's config, including the secret of a webhook.
 func (f *Trigger) Config(env Environment) (c client.TriggerConfig, err error) {
 	c = f.TriggerConfig
-	c.Window, c.Timeout = f.window.D.Seconds(), f.timeout.D.Seconds()
+	c.Window, c.Timeout, c.JobTimeout = f.window.D.Seconds(), f.timeout.D.Seconds(), f.jobTimeout.D.Seconds()
 	switch all := f.Lambda + f.webhook + f.Command + f.forward; {
 	case all == "" || all != f.Lambda && all != f.webhook && all != f.Command && all != f.forward:
 		return c, needsOneTarget()
@@ -108,7 +110,7 @@ func (f *Trigger) FlagError(err error) error {
 	flag := map[string]string{
 		"lambda": "function", "function": "function", "url": "webhook", "secret": "secret-file", "command": "command", "max_hops": "max-hops",
 		"batch_size": "batch", "window": "window", "batch_window": "window", "concurrency": "concurrency", "timeout": "call-timeout",
-		"forward": "forward", "forward.topic": "forward",
+		"forward": "forward", "forward.topic": "forward", "mode": "mode", "job_timeout": "job-timeout",
 	}[strings.TrimPrefix(e.Field, "webhook.")]
 	if flag == "" {
 		return err

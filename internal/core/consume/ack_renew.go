@@ -2,6 +2,7 @@ package consume
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/logview"
@@ -9,8 +10,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Renewed is the result of Renew for one receipt.
+// Renewed is the result of Renew or Start for one receipt.
 type Renewed struct {
+	// Receipt is the message's receipt afterwards.
+	Receipt queue.Receipt
 	// Delivery is the message, by reference. It is nil after an error, and if the body is in the metadata store.
 	Delivery *logview.Delivery
 	Err      error
@@ -23,51 +26,84 @@ type Renewed struct {
 // the message, and with Corrupt if the body is missing or damaged. The errors of the whole request are those of Ack, but the
 // limit is queue.MaxReferences receipts.
 func (s *Service) Renew(ctx context.Context, topic, subscription string, receipts []queue.Receipt, visibility time.Duration) ([]Renewed, error) {
-	if n := len(receipts); n < 1 || n > queue.MaxReferences {
-		return nil, queue.Invalid("receipts", queue.MaxReferences, "must be 1 to %d with references, not %d", queue.MaxReferences, n)
+	results, err := singleMessages(receipts, "references")
+	if err == nil {
+		err = applyToValid(results, func(valid []queue.Receipt) ([]error, error) {
+			return s.confirmClaims(ctx, topic, subscription, valid, visibility)
+		})
 	}
-	results := make([]Renewed, len(receipts))
-	var single []queue.Receipt
-	var positions []int
-	for i, r := range receipts {
-		if r.Hi != r.Lo+1 {
-			results[i].Err = queue.Invalid("receipts", nil, "must each name one message, because references is set")
-			continue
-		}
-		single, positions = append(single, r), append(positions, i)
+	if err == nil {
+		err = s.addReferences(ctx, topic, subscription, results)
 	}
-	if len(single) == 0 {
-		return results, nil
-	}
-	errs, err := s.confirmClaims(ctx, topic, subscription, single, visibility)
 	if err != nil {
 		return nil, err
+	}
+	return results, nil
+}
+
+// singleMessages returns a result for each receipt, with an error unless it names one message. field is the part of the request
+// that requires this.
+func singleMessages(receipts []queue.Receipt, field string) ([]Renewed, error) {
+	if n := len(receipts); n < 1 || n > queue.MaxReferences {
+		return nil, queue.Invalid("receipts", queue.MaxReferences, "must be 1 to %d with %s, not %d", queue.MaxReferences, field, n)
+	}
+	results := make([]Renewed, len(receipts))
+	for i, r := range receipts {
+		results[i].Receipt = r
+		if r.Hi != r.Lo+1 {
+			results[i].Err = queue.Invalid("receipts", nil, "must each name one message, because %s is set", field)
+		}
+	}
+	return results, nil
+}
+
+// applyToValid calls request with the receipts of the results that have no error, unless there are none, and stores its errors.
+func applyToValid(results []Renewed, request func([]queue.Receipt) ([]error, error)) error {
+	var valid []queue.Receipt
+	var positions []int
+	for i := range results {
+		if results[i].Err == nil {
+			valid, positions = append(valid, results[i].Receipt), append(positions, i)
+		}
+	}
+	if len(valid) == 0 {
+		return nil
+	}
+	errs, err := request(valid)
+	for n := range errs {
+		results[positions[n]].Err = errs[n]
+	}
+	return err
+}
+
+// addReferences issues a URL for each result that has no error.
+func (s *Service) addReferences(ctx context.Context, topic, subscription string, results []Renewed) error {
+	if !slices.ContainsFunc(results, func(r Renewed) bool { return r.Err == nil }) {
+		return nil
 	}
 	m, sub, err := s.Views.OpenSubscription(ctx, topic, subscription)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if m, _, err = m.ViewFor(ctx, sub); err != nil {
-		return nil, err
+		return err
 	}
-
-	locator, runs := s.Views.NewLocator(m), make([]*logview.Run, len(receipts))
-	for n, i := range positions {
-		r, err := &receipts[i], errs[n]
-		if err == nil {
-			runs[i], err = locator.Find(ctx, queue.MessageID{Segment: r.Segment, Offset: r.Lo})
+	locator, runs := s.Views.NewLocator(m), make([]*logview.Run, len(results))
+	for i := range results {
+		r := &results[i]
+		if r.Err == nil {
+			runs[i], r.Err = locator.Find(ctx, queue.MessageID{Segment: r.Receipt.Segment, Offset: r.Receipt.Lo})
 		}
-		if err == nil && runs[i] == nil {
-			err = claimLost(r)
+		if r.Err == nil && runs[i] == nil {
+			r.Err = claimLost(&r.Receipt)
 		}
-		results[i].Err = err
 	}
 	parallel.For(len(runs), func(i int) {
 		if run := runs[i]; run != nil && !run.Loc.Ref.Inline {
 			results[i].Delivery, results[i].Err = s.Views.Presign(ctx, run, sub.Trigger != nil)
 		}
 	})
-	return results, nil
+	return nil
 }
 
 // confirmClaims returns an error for each receipt whose claim is not live. An extension revives a claim that has expired, unless

@@ -64,7 +64,7 @@ func (c *caller) startCalls(ctx context.Context, now queue.Millis, calls, size i
 func (c *caller) startCall(ctx context.Context, j *job) {
 	b := Batch{
 		Topic: c.view.m.Name, TopicID: c.view.m.ID(), Subscription: c.view.sub.Name, Ordered: c.view.sub.OrderedByKey(),
-		Messages: c.suspects.nextBatch(j), SubscriptionID: c.view.sub.ID,
+		Messages: c.suspects.nextBatch(j), SubscriptionID: c.view.sub.ID, JobTimeout: c.view.config.JobTimeout,
 	}
 	b.Stale = c.staleCheck(b.Messages)
 	b.forwarder = &Forwarder{Source: c.view.m, service: c.service, consumer: c.view.consumer, sub: c.view.sub}
@@ -87,6 +87,7 @@ func (c *caller) startCall(ctx context.Context, j *job) {
 			r = deliver(callCtx, target, b)
 		}
 		o, took := outcomeOf(r, len(b.Messages)), c.service.Clock().Sub(started)
+		o.Acked = o.Acked || b.JobTimeout != 0
 		stopped := r.Err != nil && errors.Is(callCtx.Err(), context.Canceled)
 		if c.service.OnCall != nil && !stopped {
 			c.service.OnCall(Call{Topic: b.Topic, Subscription: b.Subscription, Messages: len(b.Messages), Failed: o.failed, Duration: took})

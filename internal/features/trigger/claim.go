@@ -274,7 +274,9 @@ func (c *claimer) addDeliveries(ctx context.Context, j *job, deliveries []logvie
 		c.view.noteExpiry(j, deliveries[i].ClaimExpires)
 		j.expires = queue.Earlier(j.expires, deliveries[i].ClaimExpires)
 		j.heldUntil = j.expires
-		j.extendAt = j.expires.Add(-c.view.claimDuration() * 2 / 3)
+		if !c.view.async() { // the claim of a job lasts for the job timeout
+			j.extendAt = j.expires.Add(-c.view.claimDuration() * 2 / 3)
+		}
 	}
 	c.settler.release(ctx, j, &toRelease)
 	c.suspects.sortJob(j)

@@ -73,6 +73,9 @@ type Batch struct {
 	SubscriptionID queue.SubscriptionID
 	// Started is when the call began.
 	Started queue.Millis
+	// JobTimeout is 0 unless the trigger is asynchronous. The batch then has one message, which the target hands over instead of
+	// handling it.
+	JobTimeout time.Duration
 	// Ordered is set if the subscription keeps the messages of each key in order.
 	Ordered bool
 	// Hops is the highest Hops of the Messages.
@@ -109,7 +112,7 @@ type Message struct {
 	memo *sync.Map
 }
 
-// Result is the outcome of delivering a batch. The zero value acknowledges all messages.
+// Result is the outcome of delivering a batch. The zero value acknowledges all messages, or says that a job was accepted.
 type Result struct {
 	// Err fails all messages. Its text appears in the health and in dead letters, so it must contain no secret or
 	// payload. The trace of a queue.StackTraceError may quote a payload, and appears only in dead letters.
@@ -205,6 +208,12 @@ func Normalize(c Config) (Config, error) {
 		return c, queue.Invalid("target", maxTargetBytes, "is longer than %d bytes", maxTargetBytes)
 	case c.Secret != "" && c.URL == "":
 		return c, queue.Invalid("secret", nil, "is only for webhooks")
+	case c.Mode == queue.TriggerAsync:
+		return normalizeAsync(c)
+	case c.Mode != "" && c.Mode != queue.TriggerSync:
+		return c, queue.Invalid("mode", nil, "must be sync or async")
+	case c.JobTimeout != 0:
+		return c, queue.Invalid("job_timeout", nil, "is only for the mode async")
 	case c.Function != "":
 		c.BatchSize = cmp.Or(c.BatchSize, 10)
 	case appendsToTopic(&c):
@@ -212,13 +221,33 @@ func Normalize(c Config) (Config, error) {
 	case c.SNS.Endpoint != "" && c.BatchSize > 1:
 		return c, queue.Invalid("batch_size", 1, "must be 1 for the URL or function of an SNS subscription")
 	}
-	c.SNS.Lambda = c.SNS.Protocol == "lambda"
+	c.Mode, c.SNS.Lambda = "", c.SNS.Protocol == "lambda"
+	return normalizeLimits(c, MaxConcurrency)
+}
+
+func normalizeAsync(c Config) (Config, error) {
+	c.JobTimeout = c.JobTimeout.Round(time.Millisecond)
+	switch {
+	case c.Function == "" && c.URL == "":
+		return c, queue.Invalid("mode", nil, "async needs a function or a webhook as the target")
+	case c.JobTimeout == 0:
+		return c, queue.Invalid("job_timeout", nil, "is required in the mode async: it is the time after which an unsettled job is retried")
+	case c.BatchSize > 1:
+		return c, queue.Invalid("batch_size", 1, "must be 1 in the mode async, because each message is a job of its own")
+	case c.BatchWindow != 0:
+		return c, queue.Invalid("batch_window", 0, "must be 0 in the mode async, because each message is a job of its own")
+	}
+	c, err := normalizeLimits(c, queue.MaxRunningJobs)
+	return c, cmp.Or(queue.Within("job_timeout", c.JobTimeout, queue.MinJobTimeout, queue.MaxJobTimeout), err)
+}
+
+func normalizeLimits(c Config, maxConcurrency int) (Config, error) {
 	c.BatchSize, c.Concurrency, c.MaxHops = cmp.Or(c.BatchSize, 1), cmp.Or(c.Concurrency, 10), cmp.Or(c.MaxHops, 16)
 	c.BatchWindow, c.Timeout = c.BatchWindow.Round(time.Millisecond), cmp.Or(c.Timeout, 30*time.Second).Round(time.Millisecond)
 	return c, cmp.Or(
 		queue.Whole("batch_size", c.BatchSize, 1, queue.MaxClaimMessages),
 		queue.Within("batch_window", c.BatchWindow, 0, MaxBatchWindow),
-		queue.Whole("concurrency", c.Concurrency, 1, MaxConcurrency),
+		queue.Whole("concurrency", c.Concurrency, 1, maxConcurrency),
 		queue.Within("timeout", c.Timeout, time.Second, MaxTimeout),
 		queue.Whole("max_hops", c.MaxHops, 1, MaxMaxHops),
 	)

@@ -62,12 +62,19 @@ func (v *triggerView) load(ctx context.Context) (triggerChanges, error) {
 	if changes.reconfigured {
 		v.config = sub.Trigger.TriggerConfig
 		// The claims of a queue are updated by compare-and-swap, so calls that shared one would conflict.
-		v.consumer = consume.NewTriggerService(v.consume, v.topic.pinned, v.config.BatchSize > 1 || v.servesQueue())
+		// The same holds for the starts of jobs.
+		v.consumer = consume.NewTriggerService(v.consume, v.topic.pinned, v.config.BatchSize > 1 || v.servesQueue() || v.async())
+		if v.async() {
+			v.consumer.Views.MaxInlineBytes = min(v.consumer.Views.MaxInlineBytes, queue.MaxInlineJobBytes)
+		}
 	}
 	v.config.BatchSize = batchSize(sub)
 	v.config.Concurrency = concurrency(m, sub.Trigger)
 	return changes, nil
 }
+
+// async reports whether the trigger hands its messages over as jobs.
+func (v *triggerView) async() bool { return v.config.Mode == queue.TriggerAsync }
 
 // recreated reports whether the subscription is known to have another trigger by now.
 func (v *triggerView) recreated() bool {
@@ -78,6 +85,9 @@ func (v *triggerView) recreated() bool {
 // claimDuration returns the visibility timeout for claims and extensions. A timeout much longer than the target's would
 // only delay redelivery when a dispatcher dies.
 func (v *triggerView) claimDuration() time.Duration {
+	if v.async() {
+		return v.config.JobTimeout
+	}
 	if appendsToTopic(&v.config) { // a claim that expires early causes no duplicate
 		return minClaimDuration
 	}

@@ -212,12 +212,15 @@ func (s *server) release(c *requestContext, in *wire.ReleaseRequest) error {
 }
 
 func (s *server) extend(c *requestContext, in *wire.ExtendRequest) error {
-	if in.VisibilityTimeout == nil && !in.References {
+	if in.VisibilityTimeout == nil && (!in.References || in.Start != "") {
 		return queue.Invalid("visibility_timeout", nil, "is required")
 	}
 	visibility, err := seconds("visibility_timeout", in.VisibilityTimeout, queue.MinVisibilityTimeout, queue.MaxVisibilityTimeout)
 	if err != nil {
 		return err
+	}
+	if in.Start != "" {
+		return s.start(c, in, *visibility)
 	}
 	if in.References {
 		return s.renew(c, in.Receipts, deref(visibility))
@@ -231,15 +234,37 @@ func (s *server) extend(c *requestContext, in *wire.ExtendRequest) error {
 func (s *server) renew(c *requestContext, texts []string, visibility time.Duration) error {
 	return s.respondPerReceipt(c, texts, queue.MaxReferences, func(r *receiptList) ([]error, error) {
 		renewed, err := s.sys.Consume.Renew(c.Context(), c.topic, c.subscription, r.valid, visibility)
-		errs := make([]error, len(renewed))
-		for i, result := range renewed {
-			errs[i] = result.Err
-			if result.Delivery != nil {
-				r.results[r.indexes[i]].Reference, errs[i] = framing.OnlyReference(s.frameOf(c.Request, result.Delivery))
+		return s.setReferences(c, r, renewed), err
+	})
+}
+
+// start responds with the receipt of each job that it has started, and on request with a new reference to its body.
+func (s *server) start(c *requestContext, in *wire.ExtendRequest, visibility time.Duration) error {
+	return s.respondPerReceipt(c, in.Receipts, queue.MaxReferences, func(r *receiptList) ([]error, error) {
+		req := consume.StartRequest{
+			Topic: c.topic, Subscription: c.subscription, Receipts: r.valid, Token: in.Start, Visibility: visibility, References: in.References,
+		}
+		started, err := s.sys.Consume.Start(c.Context(), req)
+		errs := s.setReferences(c, r, started)
+		for i := range errs {
+			if errs[i] == nil {
+				r.results[r.indexes[i]].Receipt = started[i].Receipt.String()
 			}
 		}
 		return errs, err
 	})
+}
+
+// setReferences adds the references to the results of the valid receipts, and returns an error, or nil, for each.
+func (s *server) setReferences(c *requestContext, r *receiptList, renewed []consume.Renewed) []error {
+	errs := make([]error, len(renewed))
+	for i, result := range renewed {
+		errs[i] = result.Err
+		if result.Delivery != nil {
+			r.results[r.indexes[i]].Reference, errs[i] = framing.OnlyReference(s.frameOf(c.Request, result.Delivery))
+		}
+	}
+	return errs
 }
 
 // settle applies do to the valid receipts and responds with a result for each receipt. An invalid receipt does not

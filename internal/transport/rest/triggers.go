@@ -14,7 +14,7 @@ import (
 func TriggerConfig(in *wire.TriggerConfig) trigger.Config {
 	return trigger.Config{
 		Function: in.Lambda, URL: deref(in.Webhook).URL, Secret: deref(in.Webhook).Secret, Command: in.Command,
-		Topic: deref(in.Forward).Topic, MaxHops: in.MaxHops,
+		Topic: deref(in.Forward).Topic, MaxHops: in.MaxHops, Mode: in.Mode, JobTimeout: amount.FromSeconds(in.JobTimeout),
 		BatchSize: in.BatchSize, BatchWindow: amount.FromSeconds(in.Window), Concurrency: in.Concurrency, Timeout: amount.FromSeconds(in.Timeout),
 	}
 }
@@ -81,7 +81,7 @@ func triggerOf(c *requestContext, t trigger.Trigger) wire.Trigger {
 		ModifiedAt: wire.Time(t.Modified), Paused: t.Paused, Suspended: t.Suspended, SNS: c.snsSubscriber(c.topic, &t.SNS, t.PendingConfirmation),
 		TriggerConfig: wire.TriggerConfig{
 			Lambda: t.Function, Command: t.Command, BatchSize: t.BatchSize, Window: t.BatchWindow.Seconds(),
-			Concurrency: t.Concurrency, Timeout: t.Timeout.Seconds(), MaxHops: t.MaxHops,
+			Concurrency: t.Concurrency, Timeout: t.Timeout.Seconds(), MaxHops: t.MaxHops, Mode: t.Mode, JobTimeout: t.JobTimeout.Seconds(),
 		},
 		Health: wire.TriggerHealth{
 			LastSuccessAt: wire.Time(h.LastSuccess), LastErrorAt: wire.Time(h.LastFailure), LastError: h.LastError,

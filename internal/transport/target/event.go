@@ -44,6 +44,8 @@ type systemAttributes struct {
 	Subscription string `json:"SpillwaySubscription"`
 	KeyEncoding  string `json:"SpillwayKeyEncoding,omitempty"`
 	BodyEncoding string `json:"SpillwayBodyEncoding,omitempty"`
+	// JobTimeout, in seconds, is present only in the event of an asynchronous job.
+	JobTimeout float64 `json:"SpillwayJobTimeout,string,omitempty"`
 }
 
 type attribute struct {
@@ -72,7 +74,10 @@ type event struct {
 
 // event renders as many messages as fit into one call, and at least one, starting with b.Messages[from].
 func (o *Options) event(b *trigger.Batch, from int) event {
-	e := event{json: []byte(eventStart)}
+	e, maxBytes := event{json: []byte(eventStart)}, invoke.MaxBytes
+	if b.JobTimeout != 0 {
+		maxBytes = invoke.MaxSendBytes
+	}
 	for i := from; i < len(b.Messages); i++ {
 		m := &b.Messages[i]
 		attributes, body := sqsmsg.Decode(m.Headers, m.Body)
@@ -86,11 +91,11 @@ func (o *Options) event(b *trigger.Batch, from int) event {
 			text, encoding = string(o.reference(m)), "reference"
 		}
 		encoded := r.encodeWithBody(text, encoding)
-		if len(eventStart)+len(encoded)+len(eventEnd) > invoke.MaxBytes { // JSON takes six bytes for a control character
+		if len(eventStart)+len(encoded)+len(eventEnd) > maxBytes { // JSON takes six bytes for a control character
 			encoded = r.encodeWithBody(inBase64(body))
 		}
 		if i > from {
-			if len(e.json)+1+len(encoded)+len(eventEnd) > invoke.MaxBytes {
+			if len(e.json)+1+len(encoded)+len(eventEnd) > maxBytes {
 				break
 			}
 			e.json = append(e.json, ',')
@@ -111,7 +116,7 @@ func (o *Options) record(b *trigger.Batch, m *trigger.Message) *eventRecord {
 		EventSource: "aws:sqs", EventSourceARN: arnPrefix + b.Topic, Region: region,
 		Attributes: systemAttributes{
 			Attempt: int64(m.Attempt), Sent: int64(m.Created), Sender: cmp.Or(sender, account), FirstReceive: int64(cmp.Or(m.FirstDelivered, m.Visible)),
-			DedupID: string(m.DedupID), Subscription: b.Subscription,
+			DedupID: string(m.DedupID), Subscription: b.Subscription, JobTimeout: b.JobTimeout.Seconds(),
 		},
 	}
 	r.Attributes.Key, r.Attributes.KeyEncoding = asText(m.Key)

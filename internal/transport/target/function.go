@@ -66,7 +66,13 @@ func (t *Targets) openFunction(name string) (*function, error) {
 // Deliver implements trigger.Target.
 func (f *function) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 	return deliverEvents(&b, f.o.eventByLineage, func(e event) trigger.Result {
-		response, err := f.lambda.CallTraced(ctx, f.name, e.json, longestLineage(e.messages))
+		var response []byte
+		var err error
+		if b.JobTimeout != 0 {
+			err = f.lambda.SendTraced(ctx, f.name, e.json, longestLineage(e.messages))
+		} else {
+			response, err = f.lambda.CallTraced(ctx, f.name, e.json, longestLineage(e.messages))
+		}
 		if err == nil {
 			return e.parseResponse(response)
 		}

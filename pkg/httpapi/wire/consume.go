@@ -130,6 +130,9 @@ type ExtendRequest struct {
 	// References requests a fresh URL for the body of each message. There may then be at most queue.MaxReferences
 	// receipts, and each must name one message.
 	References bool `json:"references,omitempty"`
+	// Start, unless empty, is a random token of the caller that starts jobs. Each receipt must name one message, and succeeds only if
+	// its claim is live and nobody has started it with another token. It is then replaced by ReceiptResult.Receipt.
+	Start string `json:"start,omitempty"`
 }
 
 // EndPollResult is the response to DELETE polls/{poll}.
@@ -179,6 +182,8 @@ type ReceiptResult struct {
 	Error *Error `json:"error,omitempty"`
 	// Reference is the response to ExtendRequest.References. It is absent for a body in the metadata store, which has no URL.
 	Reference *Reference `json:"reference,omitempty"`
+	// Receipt is the response to ExtendRequest.Start. From now on, only this receipt settles or extends the message.
+	Receipt string `json:"receipt,omitempty"`
 }
 
 // RecordList is a part of a segment, read as a log.

@@ -1,5 +1,7 @@
 package wire
 
+import "github.com/spillway-mq/spillway/pkg/queue"
+
 // TriggerConfig is the body of PUT of a trigger. It has one of Lambda, Webhook, Command and Forward; other fields that
 // are zero take their defaults. For an SNS subscription, it has only Concurrency.
 type TriggerConfig struct {
@@ -18,6 +20,11 @@ type TriggerConfig struct {
 	Timeout     float64 `json:"timeout,omitempty"`
 	// MaxHops limits the length of a chain of triggers that starts from one message.
 	MaxHops int `json:"max_hops,omitempty"`
+	// Mode is empty in the status of a synchronous trigger. An asynchronous one needs a function or a webhook, and a JobTimeout: the
+	// seconds after which an unsettled job is retried. Its Concurrency limits the unsettled jobs, and its Timeout only the request
+	// that hands a job over.
+	Mode       queue.TriggerMode `json:"mode,omitempty"`
+	JobTimeout float64           `json:"job_timeout,omitempty"`
 }
 
 // Webhook is a URL that messages are posted to.

@@ -389,6 +389,8 @@ export type TriggerConfig = {
     concurrency?: number;
     timeout?: number;
     max_hops?: number;
+    mode?: "sync" | "async";
+    job_timeout?: number;
 };
 
 export type WebhookConfig = {
@@ -420,6 +422,8 @@ export type Trigger = {
     concurrency: number;
     timeout: number;
     max_hops: number;
+    mode?: string;
+    job_timeout?: number;
     created_at: string;
     modified_at: string;
     sns?: SnsSubscriber;

@@ -29,6 +29,9 @@ func (t *Trigger) PendingConfirmation() bool {
 	return t != nil && !t.Confirmed && t.SNS.IsHTTP()
 }
 
+// IsAsync reports whether the trigger hands its messages over as jobs, which others settle. t may be nil.
+func (t *Trigger) IsAsync() bool { return t != nil && t.Mode == queue.TriggerAsync }
+
 // TriggerConfig has the settings of a trigger. Package trigger validates them.
 type TriggerConfig struct {
 	// Exactly one of these is the target: a Lambda function's name or ARN, a webhook's URL, the name of a server's
@@ -47,6 +50,10 @@ type TriggerConfig struct {
 	// Concurrency is the maximum number of invocations in flight, and Timeout limits each of them.
 	Concurrency int           `json:"concurrency"`
 	Timeout     time.Duration `json:"timeout"`
+	// Mode is queue.TriggerAsync or empty. JobTimeout is the length of an asynchronous trigger's claims, and its Concurrency limits
+	// those claims.
+	Mode       queue.TriggerMode `json:"mode,omitempty" format:"10"`
+	JobTimeout time.Duration     `json:"job_timeout,omitempty" format:"10"`
 	// MaxHops limits the length of a chain of triggers that starts from one message.
 	MaxHops int `json:"max_hops"`
 	// Declared means that the leader of an earlier version applied the trigger for its stack.

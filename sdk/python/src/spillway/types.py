@@ -466,6 +466,8 @@ TriggerConfig = TypedDict(
         "concurrency": NotRequired[int],
         "timeout": NotRequired[float | timedelta],
         "max_hops": NotRequired[int],
+        "mode": NotRequired[Literal["sync", "async"]],
+        "job_timeout": NotRequired[float | timedelta],
     },
 )
 
@@ -484,6 +486,8 @@ Trigger = TypedDict(
         "concurrency": int,
         "timeout": float,
         "max_hops": int,
+        "mode": NotRequired[str],
+        "job_timeout": NotRequired[float],
         "created_at": str,
         "modified_at": str,
         "sns": NotRequired[SnsSubscriber],
