@@ -59,13 +59,15 @@ type ledger struct {
 	bystander                 Latencies
 	bystanderFailed           int
 	sendErr, violation        error
+	jobs                      jobLedger
 }
 
 // sequence identifies the messages of a key in a queue: those of one Producer, or all for noProducer.
 type sequence struct{ queue, topic, key, producer int32 }
 
 func newLedger(l Load, start time.Time) *ledger {
-	return &ledger{load: l, start: start, latest: make(map[sequence]int)}
+	jobs := jobLedger{attempted: make(map[int]bool), slots: make(map[slotOwner]*slots)}
+	return &ledger{load: l, start: start, latest: make(map[sequence]int), jobs: jobs}
 }
 
 // setStart moves the beginning of the flood. No message may have been delivered yet.
@@ -222,10 +224,11 @@ func (l *ledger) allSent() bool {
 	return l.sending == 0
 }
 
+// allDelivered reports whether no delivery is missing, and no job is unsettled.
 func (l *ledger) allDelivered() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.owed <= 0
+	return l.owed <= 0 && l.jobs.unsettled == 0
 }
 
 // report fills in the result, and returns the first violation of a guarantee.
@@ -235,6 +238,7 @@ func (l *ledger) report(r *Result) error {
 	r.Offered, r.Unfinished, r.Undelivered, r.Duplicates, r.SendError = len(l.messages), l.sending, l.owed, l.duplicates, l.sendErr
 	r.Bystander, r.BystanderFailed = slices.Clone(l.bystander), l.bystanderFailed
 	r.BacklogDone = slices.Clone(l.backlogDone)
+	r.Jobs = l.jobs.report()
 	end := time.Duration(len(r.Samples)) * time.Second
 	var outside Sample
 	sample := func(at time.Duration) *Sample {

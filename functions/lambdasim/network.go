@@ -104,7 +104,7 @@ func (a *Account) serveFunction(f *function) http.HandlerFunc {
 			a.reject(w, "gateway", http.StatusRequestEntityTooLarge)
 			return
 		}
-		invoked := a.invoke(f, func(ctx context.Context, in *instance) error {
+		invoked, _ := a.invoke(f, func(ctx context.Context, in *instance) error {
 			response, err := in.HTTP(ctx, request)
 			in.cpu.run(lambdacpu.Transfer(len(request.Body) + len(response.Body)))
 			a.countStatus(f.name, response.StatusCode)

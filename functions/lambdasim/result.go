@@ -16,6 +16,9 @@ type Result struct {
 	Load Load
 	// Usage covers the flood and the drain.
 	Usage
+	// IdleBill is the bill for idleBillTime before any message was sent: the fixed costs.
+	IdleBill map[string]float64
+	Jobs     JobResult
 	// Samples has an entry for each second.
 	Samples []Sample
 	// Offered counts all messages, including the backlog and those before the flood. The sends of Failed ones returned an
@@ -41,8 +44,8 @@ type Sample struct {
 	Sends, Deliveries Latencies
 	// Acknowledged, Failed and Delivered count the messages to which that happened in the period.
 	Acknowledged, Failed, Delivered int
-	// Segments, Functions and Leaders are the highest numbers at the end of a second.
-	Segments, Functions, Leaders int
+	// Segments, Functions, Leaders and running Jobs are the highest numbers at the end of a second.
+	Segments, Functions, Leaders, Jobs int
 	// Unforwarded is the highest number of SNS messages that a queue had yet to get at the end of a second.
 	Unforwarded int
 	Table       storetimes.Counts
@@ -80,6 +83,7 @@ func (r *Result) Between(from, to time.Duration) (sum Sample) {
 		sum.Failed += s.Failed
 		sum.Delivered += s.Delivered
 		sum.Segments, sum.Functions, sum.Leaders = max(sum.Segments, s.Segments), max(sum.Functions, s.Functions), max(sum.Leaders, s.Leaders)
+		sum.Jobs = max(sum.Jobs, s.Jobs)
 		sum.Unforwarded = max(sum.Unforwarded, s.Unforwarded)
 		sum.Table = sum.Table.Add(s.Table)
 	}
@@ -110,9 +114,16 @@ func (r *Result) String() string { return r.Timeline(5*time.Second) + r.Summary(
 // messages, unless the number of segments has changed.
 func (r *Result) Timeline(step time.Duration) string {
 	var b strings.Builder
-	const row = "%7v %9v %8v %8v %11v %8v %8v %12v %8v %9v %7v %7v %7v %11v\n"
+	const row = "%7v %9v %8v %8v %11v %8v %8v %12v %8v %9v %7v %7v %7v %11v"
+	endRow := func(jobs any) {
+		if r.Load.isAsync() {
+			fmt.Fprintf(&b, " %6v", jobs)
+		}
+		b.WriteByte('\n')
+	}
 	fmt.Fprintf(&b, row, "until", "offered/s", "acked/s", "failed/s", "delivered/s", "send p50", "send p99", "delivery p99",
 		"segments", "functions", "leaders", "WCU/s", "RCU/s", "throttled/s")
+	endRow("jobs")
 	segments := 0
 	for from := time.Duration(0); from < r.Elapsed(); from += step {
 		to := min(from+step, r.Elapsed())
@@ -125,6 +136,7 @@ func (r *Result) Timeline(step time.Duration) string {
 		fmt.Fprintf(&b, row, to, rate(len(s.Sends)), rate(s.Acknowledged), rate(s.Failed), rate(s.Delivered),
 			s.Sends.format(50), s.Sends.format(99), s.Deliveries.format(99),
 			s.Segments, s.Functions, s.Leaders, rate(int(s.Table.Units)), rate(int(s.Table.ReadUnits)), rate(s.Table.Throttles))
+		endRow(s.Jobs)
 	}
 	return b.String()
 }
@@ -141,6 +153,15 @@ func (r *Result) Summary() string {
 	if r.BacklogJobs > 0 {
 		done, elapsed := r.backlogProgress()
 		fmt.Fprintf(&b, "backlog: %.0f jobs a second; %d of %d done after %v\n", r.BacklogRate(), done, r.BacklogJobs, elapsed.Round(100*time.Millisecond))
+	}
+	if j := r.Jobs; r.Load.isAsync() {
+		fmt.Fprintf(&b, "jobs: %d started, %d outlived their claim; at most %d running, %.0f on average, and at most %d of one key\n",
+			j.Started, j.Expired, j.Peak, j.Mean, j.PeakPerKey)
+		fmt.Fprintf(&b, "from a settle to the start of a waiting job: p50 %v, p99 %v\n", j.Refill.format(50), j.Refill.format(99))
+	}
+	if e := r.Events; e != (EventUsage{Accepted: e.Accepted}) {
+		fmt.Fprintf(&b, "Lambda's queue: %d events, %d duplicated, %d dropped, %d late, %d too old; %d throttled attempts, %d retries after errors\n",
+			e.Accepted, e.Duplicated, e.Dropped, e.Late, e.Expired, e.Throttled, e.Retried)
 	}
 	if len(r.Bystander) > 0 {
 		fmt.Fprintf(&b, "other topic: %d of %d sends failed; p99 %v\n", r.BystanderFailed, len(r.Bystander), r.Bystander.Percentile(99))
@@ -164,14 +185,39 @@ func (r *Result) Summary() string {
 	if r.Parameters.Calls > 0 {
 		fmt.Fprintf(&b, "Parameter Store: %d calls, %d throttled\n", r.Parameters.Calls, r.Parameters.Throttled)
 	}
-	if messages := max(all.Acknowledged, all.Delivered/r.Load.Queues); messages > 0 {
-		scale, items := 1e6/float64(messages), make(map[string]float64)
-		for item, dollars := range r.Bill {
-			items[item] = dollars * scale
+	if r.messages() > 0 {
+		price, items := r.pricePerMillion(nil)
+		fmt.Fprintf(&b, "a million messages cost $%.3g (%s)\n", price, largest(items, "$%.3g"))
+		if r.Load.Trigger != nil {
+			price, items = r.pricePerMillion(r.IdleBill)
+			fmt.Fprintf(&b, "without fixed costs: $%.2f (%s)\n", price, largest(items, "$%.2f"))
 		}
-		fmt.Fprintf(&b, "a million messages cost $%.3g (%s)\n", r.Dollars()*scale, largest(items, "$%.3g"))
 	}
 	return b.String()
+}
+
+// MarginalPrice returns the dollars for a million messages, without what the idle stack would have cost in the same time.
+// It includes the sends, except those of the backlog.
+func (r *Result) MarginalPrice() float64 {
+	price, _ := r.pricePerMillion(r.IdleBill)
+	return price
+}
+
+// pricePerMillion scales the bill, less an idle one, to a million messages.
+func (r *Result) pricePerMillion(idle map[string]float64) (total float64, items map[string]float64) {
+	scale, idlePeriods := 1e6/float64(r.messages()), float64(r.Elapsed()-r.Load.Idle)/float64(idleBillTime)
+	items = make(map[string]float64)
+	for item, dollars := range r.Bill {
+		items[item] = (dollars - idle[item]*idlePeriods) * scale
+		total += items[item]
+	}
+	return total, items
+}
+
+// messages returns the number of messages that the bill is for.
+func (r *Result) messages() int {
+	all := r.From(0)
+	return max(all.Acknowledged, all.Delivered/r.Load.Queues)
 }
 
 // largest lists the five largest positive values.

@@ -23,6 +23,7 @@ type Usage struct {
 	PeakFunctions int
 	Table         storetimes.Counts
 	Parameters    ParameterUsage
+	Events        EventUsage
 	// ErrorResponses counts responses by their source and status, as in "produce 429" or "quota 503".
 	ErrorResponses map[string]int
 	// Bill has the dollars for each item. It leaves out storage, metrics, alarms and the dashboard.
@@ -56,6 +57,7 @@ type usage struct {
 	peak, gatewayUnits, logBytes int
 	presigned                    meter.Row
 	parameters                   ParameterUsage
+	events                       EventUsage
 	errorResponses               map[string]int
 }
 
@@ -77,7 +79,7 @@ func (a *Account) Usage() Usage {
 	defer a.mu.Unlock()
 	u := Usage{
 		Functions: make(map[string]FunctionUsage), PeakFunctions: a.usage.peak, Table: table.Sub(a.usage.tableBefore),
-		ErrorResponses: maps.Clone(a.usage.errorResponses), Parameters: a.usage.parameters,
+		ErrorResponses: maps.Clone(a.usage.errorResponses), Parameters: a.usage.parameters, Events: a.usage.events,
 		Bill: map[string]float64{
 			"gateway": float64(a.usage.gatewayUnits) * gatewayUnitPrice, "logs": float64(a.usage.logBytes) * logBytePrice,
 			"presigned S3": a.usage.presigned.Cost(prices).Total,

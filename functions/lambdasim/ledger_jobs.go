@@ -1,0 +1,144 @@
+package lambdasim
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+)
+
+// always is the time since which a slot that was never used has been free.
+const always = time.Duration(math.MinInt64)
+
+// JobResult describes the jobs of asynchronous triggers. A job runs from the start of its handler until that returns or
+// loses its claim.
+type JobResult struct {
+	// Started counts the handlers, and Expired those that outlived their claim.
+	Started, Expired int
+	// Peak is the highest number of running jobs, and PeakPerKey that of one key of a topic.
+	Peak, PeakPerKey int
+	// Mean is the mean number of running jobs from the beginning of the flood until the last message had its first start.
+	Mean float64
+	// Refill has the times from a handler's return, and so from before its settle, to the start of a job that was waiting
+	// for it: for the trigger's concurrency, or for the limit of its key.
+	Refill Latencies
+}
+
+// jobLedger is the ledger's record of the jobs. ledger.mu guards it.
+type jobLedger struct {
+	result JobResult
+	// concurrency is that of each trigger.
+	concurrency int
+	// unsettled also counts the jobs whose settle is on its way.
+	running, unsettled int
+	// jobSeconds is the integral of running up to the time changed.
+	jobSeconds float64
+	changed    time.Duration
+	attempted  map[int]bool
+	slots      map[slotOwner]*slots
+}
+
+// slotOwner is a key of a topic, or with allKeys its trigger.
+type slotOwner struct{ topic, key int32 }
+
+const allKeys = -1
+
+// slots are the places under a limit. A job takes the one that has been free for longest.
+type slots struct {
+	running int
+	// freed has the times at which the free slots that have been used became free, in ascending order.
+	freed []time.Duration
+}
+
+// take returns the time since which the job's slot has been free. A limit of 0 is none.
+func (s *slots) take(limit int) time.Duration {
+	s.running++
+	if limit == 0 || s.running+len(s.freed) <= limit || len(s.freed) == 0 {
+		return always
+	}
+	since := s.freed[0]
+	s.freed = s.freed[1:]
+	return since
+}
+
+func (s *slots) free(now time.Duration) {
+	s.running--
+	s.freed = append(s.freed, now)
+}
+
+func (j *jobLedger) slotsOf(owner slotOwner) *slots {
+	j.slots[owner] = cmp.Or(j.slots[owner], &slots{})
+	return j.slots[owner]
+}
+
+func (j *jobLedger) addRunning(now time.Duration, n int) {
+	now = max(now, 0)
+	j.jobSeconds += float64(j.running) * (now - j.changed).Seconds()
+	j.changed = now
+	j.running += n
+}
+
+func (l *ledger) setConcurrency(n int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.jobs.concurrency = n
+}
+
+// startJob records that a handler has started. The caller calls finish when the handler ends, and then settleJob.
+func (l *ledger) startJob(body []byte) (finish func(claimIsLive bool)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	j := &l.jobs
+	j.unsettled++
+	number, ok := l.numberOf(body)
+	if !ok {
+		l.violate("received a body that was not sent: %.40q", body)
+		return func(bool) {}
+	}
+	m, now := &l.messages[number], time.Since(l.start)
+	ofTrigger, ofKey := j.slotsOf(slotOwner{m.topic, allKeys}), j.slotsOf(slotOwner{m.topic, m.key})
+	freed := max(ofTrigger.take(j.concurrency), ofKey.take(l.load.jobsPerKey()))
+	j.addRunning(now, 1)
+	j.result.Started++
+	j.result.Peak = max(j.result.Peak, j.running)
+	if l.load.Keys > 0 {
+		j.result.PeakPerKey = max(j.result.PeakPerKey, ofKey.running)
+	}
+	if !j.attempted[number] { // a retry waits for its backoff instead
+		j.attempted[number] = true
+		j.result.Mean = j.jobSeconds / max(now, time.Millisecond).Seconds()
+		if freed > max(m.due, m.finished) {
+			j.result.Refill = append(j.result.Refill, now-freed)
+		}
+	}
+	return func(claimIsLive bool) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		now := time.Since(l.start)
+		j.addRunning(now, -1)
+		ofTrigger.free(now)
+		ofKey.free(now)
+		if !claimIsLive {
+			j.result.Expired++
+		}
+	}
+}
+
+// settleJob records that a job will make no further request.
+func (l *ledger) settleJob() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.jobs.unsettled--
+}
+
+func (l *ledger) runningJobs() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.jobs.running
+}
+
+func (j *jobLedger) report() JobResult {
+	result := j.result
+	result.Refill = slices.Clone(result.Refill)
+	return result
+}
