@@ -9,7 +9,9 @@
 //
 // The model has:
 //
-//   - the account's quota of concurrent functions, cold starts, timeouts, and the queue of asynchronous invocations;
+//   - the account's quota of concurrent functions, cold starts and timeouts;
+//   - the queue of asynchronous invocations, with its size limit, retries, backoff and [EventFaults];
+//   - a trigger's function, which in asynchronous mode hands jobs of over 14.5 minutes to containers outside the quota;
 //   - API Gateway's rate limit for each route;
 //   - Parameter Store's default quota and page size, for the functions' reads of the grant records;
 //   - CPU in proportion to a function's memory, with fixed costs for each kind of work (internal/aws/lambdacpu);
@@ -17,8 +19,8 @@
 //   - outages of the handlers, and brownouts in which a store throttles nearly all writes;
 //   - a bill for requests, function time and logs, which includes canceled transactions.
 //
-// It leaves out memory limits, S3's limits, IAM, other store failures (see tests/sim), DynamoDB's burst capacity, and that DynamoDB
-// splits busy partitions after a while. It also omits the driver's retries when it replaces a whole map of a
-// cursor, or evicts a producer that has just appended. A seed fixes the load and the random streams, but not the order of
-// goroutines, so two runs with one seed can differ.
+// It leaves out memory limits, S3's limits, IAM, other store failures (see tests/sim), how fast Lambda adds instances, that it reads a
+// long queue of events more slowly, DynamoDB's burst capacity, and that DynamoDB splits busy partitions after a while.
+// It also omits the driver's retries when it replaces a whole map of a cursor, or evicts a producer that has just appended.
+// A seed fixes the load and the random streams, but not the order of goroutines, so two runs with one seed can differ.
 package lambdasim

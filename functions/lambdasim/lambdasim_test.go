@@ -114,19 +114,21 @@ func TestLedgerFindsViolations(t *testing.T) {
 
 func TestInvalidLoadsAreRefused(t *testing.T) {
 	for flags, want := range map[string]string{
-		"-api kafka":           "-api must be",
-		"-rate -1":             "negative",
-		"-workers 1 -fail 5":   "below 1",
-		"-down tabel":          "-down must be",
-		"-zipf 1 -keys 5":      "above 1",
-		"-partitions -4":       "negative",
-		"-replay":              "needs -backlog",
-		"-backlog-producer":    "needs -backlog",
-		"-poison 0.1":          "needs -workers",
-		"-ordered":             "need -keys",
-		"-api sqs -batch 11":   "at most 10",
-		`-topic {"delais":1}`:  "unknown field",
-		"-rate 5 producers 50": "unexpected argument",
+		"-api kafka":             "-api must be",
+		"-rate -1":               "negative",
+		"-workers 1 -fail 5":     "below 1",
+		"-down tabel":            "-down must be",
+		"-zipf 1 -keys 5":        "above 1",
+		"-partitions -4":         "negative",
+		"-replay":                "needs -backlog",
+		"-backlog-producer":      "needs -backlog",
+		"-poison 0.1":            "needs -workers",
+		"-event-drops 5":         "from 0 to 1",
+		"-trigger {} -extend 1m": "asynchronous -trigger",
+		"-ordered":               "need -keys",
+		"-api sqs -batch 11":     "at most 10",
+		`-topic {"delais":1}`:    "unknown field",
+		"-rate 5 producers 50":   "unexpected argument",
 	} {
 		if _, err := ParseLoad(flags); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", flags, err, want)
