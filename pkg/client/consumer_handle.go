@@ -35,7 +35,7 @@ func (r *consumerRun) work(s *slot) {
 			r.vacate(s, false)
 			continue
 		}
-		err := r.callHandler(ctx, d.message)
+		err := r.client.callHandler(ctx, r.handler, d.message, r.options.FetchBelow)
 		lost, abandoned := r.leases.stop(d)
 		switch {
 		case abandoned:
@@ -70,24 +70,9 @@ func (r *consumerRun) releaseFailed(d *delivery, err error) {
 		r.release(d, releaseWithoutFailure(d, stop.Error()))
 		return
 	}
-	o := releaseOptionsFor(err)
-	if !r.options.NoStackTraces {
-		o.StackTrace = failureStackTrace(err)
-	}
+	interrupted := r.handlers.Err() != nil // by DrainTimeout
+	o := releaseAfterFailure(d, err, !r.options.NoStackTraces, interrupted)
 	o.Delay = r.limitDelay(o.Delay)
-	if isTransientFetchError(err) {
-		// The object store failed, not the message, so this delivery must not count towards dead-lettering.
-		o.Uncounted = true
-		if !o.HasDelay {
-			o.Delay, o.HasDelay = fetchRetry, true
-		}
-	}
-	if r.handlers.Err() != nil { // DrainTimeout interrupted the handler
-		o.Uncounted = true
-		if !o.DeadLetter {
-			o.Reason = releaseWithoutFailure(d, o.Reason).Reason
-		}
-	}
 	if !o.Uncounted {
 		r.applyDefaultBackoff(d, &o)
 		r.markFailed(d, o.Reason)
@@ -96,11 +81,38 @@ func (r *consumerRun) releaseFailed(d *delivery, err error) {
 	r.release(d, o)
 }
 
-// limitDelay reduces a handler's delay to what the server accepts.
+// releaseAfterFailure returns the options for releasing a message whose handler returned err, before the default backoff.
+// interrupted means that a shutdown has canceled the handler.
+func releaseAfterFailure(d *delivery, err error, stackTrace, interrupted bool) ReleaseOptions {
+	o := releaseOptionsFor(err)
+	if stackTrace {
+		o.StackTrace = failureStackTrace(err)
+	}
+	if isTransientFetchError(err) {
+		// The object store failed, not the message, so this delivery must not count towards dead-lettering.
+		o.Uncounted = true
+		if !o.HasDelay {
+			o.Delay, o.HasDelay = fetchRetry, true
+		}
+	}
+	if interrupted {
+		o.Uncounted = true
+		if !o.DeadLetter {
+			o.Reason = releaseWithoutFailure(d, o.Reason).Reason
+		}
+	}
+	return o
+}
+
 func (r *consumerRun) limitDelay(delay time.Duration) time.Duration {
+	return r.client.limitDelay(delay, &r.longRetryWarning)
+}
+
+// limitDelay reduces a handler's delay to what the server accepts.
+func (c *Client) limitDelay(delay time.Duration, warning *sync.Once) time.Duration {
 	if delay > queue.MaxVisibilityTimeout {
-		r.longRetryWarning.Do(func() {
-			r.client.onWarning(fmt.Sprintf("the retry delay of %v exceeds the limit, and is reduced to %v", delay, queue.MaxVisibilityTimeout))
+		warning.Do(func() {
+			c.onWarning(fmt.Sprintf("the retry delay of %v exceeds the limit, and is reduced to %v", delay, queue.MaxVisibilityTimeout))
 		})
 	}
 	return min(delay, queue.MaxVisibilityTimeout)
@@ -133,11 +145,11 @@ func isTransientFetchError(err error) bool {
 }
 
 // callHandler fetches the body if it is small enough, and calls the handler.
-func (r *consumerRun) callHandler(ctx context.Context, m *Received) error {
+func (c *Client) callHandler(ctx context.Context, handler Handler, m *Received, fetchBelow int64) error {
 	if m.Err != nil {
 		return m.Err
 	}
-	if m.ByReference() && m.Size >= 0 && m.Size <= r.options.FetchBelow {
+	if m.ByReference() && m.Size >= 0 && m.Size <= fetchBelow {
 		body, err := m.Bytes(ctx)
 		if err != nil {
 			return err
@@ -147,8 +159,8 @@ func (r *consumerRun) callHandler(ctx context.Context, m *Received) error {
 			m.Body = []byte{} // nil would mean that the body has not been fetched
 		}
 	}
-	defer r.client.removeFileOf(m)
-	return r.handler(withHandledTrace(ctx, m), m)
+	defer c.removeFileOf(m)
+	return handler(withHandledTrace(ctx, m), m)
 }
 
 // tryOnceState implements ConsumerOptions.TryOnce: it remembers the messages that have failed during a run.

@@ -20,17 +20,25 @@ var ErrHandlerTimeout = errors.New("handler timed out")
 // wrapHandler adds the timeout, the middleware and the tracer to a handler. The timeout is innermost and every layer
 // recovers its own panics, so that the layers around it see both as ordinary errors.
 func (c *Consumer) wrapHandler(h Handler) Handler {
+	return c.client.withTracer(c.topic, c.subscription, withMiddleware(h, c.options.HandlerTimeout, c.options.Middleware))
+}
+
+func withMiddleware(h Handler, timeout time.Duration, middleware []Middleware) Handler {
 	h = recoverPanics(h)
-	if c.options.HandlerTimeout > 0 {
-		h = withTimeout(h, c.options.HandlerTimeout)
+	if timeout > 0 {
+		h = withTimeout(h, timeout)
 	}
-	for _, middleware := range slices.Backward(c.options.Middleware) {
-		h = recoverPanics(middleware(h))
-	}
-	if tracer := c.client.tracer; tracer != nil {
-		h = recoverPanics(tracer.TraceHandler(c.topic, c.subscription, h))
+	for _, wrap := range slices.Backward(middleware) {
+		h = recoverPanics(wrap(h))
 	}
 	return h
+}
+
+func (c *Client) withTracer(topic, subscription string, h Handler) Handler {
+	if c.tracer == nil {
+		return h
+	}
+	return recoverPanics(c.tracer.TraceHandler(topic, subscription, h))
 }
 
 // recoverPanics converts a panic of next to a *PanicError.

@@ -24,6 +24,8 @@ type origin struct {
 	topic  string
 	// subscription is empty unless the message was claimed.
 	subscription string
+	// job is nil unless the message is the job of an asynchronous trigger.
+	job *runningJob
 }
 
 // download is one attempt of the application to read a body that was delivered by reference. A renewal may move the body
@@ -303,6 +305,9 @@ func (d *download) renew(ctx context.Context, stale *location) error {
 // RetryPolicy.Attempts unless it is 0.
 func (m *Received) renewReference(ctx context.Context, attempts int) (*Received, error) {
 	o := m.origin
+	if o == nil {
+		return nil, fmt.Errorf("renew the URL of the body: %w", ErrNoClient)
+	}
 	if o.subscription != "" {
 		reference, err := o.referenceOfClaimed(ctx, m.Receipt, attempts)
 		switch {

@@ -1,0 +1,199 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// ErrNotAJob is the error of Received.HandOff and Received.ExtendJob for a message of a Consumer or a synchronous trigger.
+var ErrNotAJob = errors.New("the message is not a job: that needs a trigger with the mode async")
+
+// HandOff returns a reference with which another process settles the job. The handler should pass it on and return nil, and the job
+// then stays unsettled. If the handler fails instead, the job is released as usual, and the reference becomes invalid.
+func (m *Received) HandOff() (Job, error) {
+	if m.origin == nil || m.origin.job == nil {
+		return Job{}, ErrNotAJob
+	}
+	m.origin.job.handedOff.Store(true)
+	return m.reference(), nil
+}
+
+// ExtendJob makes the job time out after the given time from now, as Client.ExtendJob does, and moves the end of the handler's context
+// with it. It cannot extend the timeout of a Lambda function. If the claim is lost, the handler's context ends.
+func (m *Received) ExtendJob(ctx context.Context, timeout time.Duration) error {
+	if m.origin == nil || m.origin.job == nil {
+		return ErrNotAJob
+	}
+	return m.origin.job.extend(ctx, timeout)
+}
+
+// runningJob is the job of an asynchronous trigger, from its start until it is settled.
+type runningJob struct {
+	*target
+	message   *Received
+	handedOff atomic.Bool
+	// claim ends, with ErrClaimLost as its cause, when the job times out.
+	claim     context.Context
+	loseClaim context.CancelCauseFunc
+	// done is closed when the handler has returned result.
+	done   chan struct{}
+	result error
+
+	mu     sync.Mutex // held during an extension, so that expiry follows the last one; guards expiry
+	expiry *time.Timer
+}
+
+// start starts the job of an event. It returns nil without an error if the event is a duplicate or came late. The caller must run
+// the job.
+func (t *target) start(ctx context.Context, m eventMessage) (*runningJob, error) {
+	if !t.connected {
+		return nil, fmt.Errorf("start the job of an asynchronous trigger: %w", ErrNoClient)
+	}
+	started, err := t.client.startJob(ctx, m.reference(), m.jobTimeout, m.needsReference)
+	if claimLost(err) {
+		t.client.logger.Info("spillway: ignored a duplicate or late event", "topic", m.Topic, "subscription", m.Subscription, "message", m.ID.String())
+		return nil, nil //nolint:nilnil // there is no job to run
+	}
+	if err != nil {
+		return nil, err
+	}
+	m.Receipt, m.ClaimExpires, m.Err = started.receipt, started.until.UTC().Truncate(time.Millisecond), started.bodyErr
+	if m.needsReference && m.Err == nil {
+		if started.reference == nil {
+			m.Err = malformed(opStartJob, errors.New("no reference to the body"))
+		} else if err := m.setReference(t.client, started.reference); err != nil {
+			m.Err = malformed(opStartJob, err)
+		}
+	}
+	j := &runningJob{target: t, message: m.Received, done: make(chan struct{})}
+	j.claim, j.loseClaim = context.WithCancelCause(context.Background())
+	j.expiry = time.AfterFunc(time.Until(started.until), func() { j.loseClaim(ErrClaimLost) })
+	m.origin.job = j
+	return j, nil
+}
+
+func (j *runningJob) extend(ctx context.Context, timeout time.Duration) error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.claim.Err() != nil { // the server might revive the claim, but the handler is canceled already
+		return ErrClaimLost
+	}
+	until := time.Now().Add(timeout)
+	err := j.client.ExtendJob(ctx, j.message.reference(), timeout)
+	switch {
+	case err == nil:
+		j.expiry.Reset(time.Until(until))
+	case claimLost(err):
+		j.loseClaim(ErrClaimLost)
+	}
+	return err
+}
+
+// run calls the handler and settles the job. ctx limits the settlement. When interrupt ends, the handler is canceled, and after grace
+// the job is released even if the handler still runs. run returns an error if the job remains unsettled against its will.
+func (j *runningJob) run(ctx, interrupt context.Context, grace time.Duration) error {
+	defer j.finish()
+	handlerCtx, cancel := context.WithCancelCause(interrupt)
+	defer cancel(nil)
+	defer context.AfterFunc(j.claim, func() { cancel(ErrClaimLost) })()
+	go func() {
+		defer close(j.done)
+		j.result = errors.New("the handler called runtime.Goexit")
+		j.result = j.call(handlerCtx, j.message)
+	}()
+	err := j.awaitHandler(interrupt, grace)
+	if err == nil && j.handedOff.Load() {
+		return nil
+	}
+	if j.claim.Err() != nil {
+		j.reportError(j.message, fmt.Errorf("the job timed out or lost its claim before the handler returned: %w", ErrClaimLost))
+		return nil
+	}
+	err = timeoutOr(interrupt, err)
+	j.reportResult(j.message, err)
+	err = j.settle(ctx, err, interrupt.Err() != nil && !errors.Is(context.Cause(interrupt), ErrHandlerTimeout))
+	j.reportError(j.message, err)
+	if claimLost(err) {
+		return nil
+	}
+	return err
+}
+
+// awaitHandler returns the handler's result, or the cause of interrupt if the handler ignores that for too long.
+func (j *runningJob) awaitHandler(interrupt context.Context, grace time.Duration) error {
+	select {
+	case <-j.done:
+		return j.result
+	case <-interrupt.Done():
+	}
+	select {
+	case <-j.done:
+		return j.result
+	case <-time.After(grace):
+		return context.Cause(interrupt)
+	}
+}
+
+func (j *runningJob) finish() {
+	j.loseClaim(ErrClaimLost)
+	j.expiry.Stop()
+}
+
+// settle acknowledges or releases the job, according to the handler's result. shutdown means that a shutdown canceled the handler.
+func (j *runningJob) settle(ctx context.Context, result error, shutdown bool) error {
+	job := j.message.reference()
+	if result == nil {
+		return j.retryWhileClaimed(ctx, func(ctx context.Context) error { return j.client.AckJob(ctx, job) })
+	}
+	o := j.releaseOptions(j.message, result, shutdown)
+	release := func(ctx context.Context) error { return j.client.RetryJob(ctx, job, o) }
+	if o.DeadLetter {
+		err := j.retryWhileClaimed(ctx, release)
+		if !isRejection(err) {
+			return err
+		}
+		j.reportError(j.message, fmt.Errorf("%w: %w", errDeadLetterRejected, err))
+		o.DeadLetter = false
+	}
+	switch {
+	case o.HasDelay:
+	case o.Uncounted:
+		o.HasDelay = true
+	default:
+		j.applyDefaultBackoff(ctx, &o)
+	}
+	return j.retryWhileClaimed(ctx, release)
+}
+
+// applyDefaultBackoff sets the delay of a failed job, unless the subscription has a backoff.
+func (j *runningJob) applyDefaultBackoff(ctx context.Context, o *ReleaseOptions) {
+	limit := minSettleTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)/2) // the release matters more than its delay
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	s, _, err := j.client.readSettings(ctx, j.message.Topic, j.message.Subscription)
+	if err != nil || !hasBackoff(s) {
+		o.Delay, o.HasDelay = withJitter(defaultBackoff(j.message.Attempt), s.Config.BackoffJitter), true
+	}
+}
+
+// retryWhileClaimed retries a settlement until the job times out, because a brief outage must not repeat hours of work.
+func (j *runningJob) retryWhileClaimed(ctx context.Context, send func(context.Context) error) error {
+	retry := func(err error) bool { return isTransientOrTimeout(err) && j.claim.Err() == nil }
+	_, err := j.client.retryIf(ctx, 0, retry, func() error {
+		limit := j.client.retry.AttemptTimeout
+		if deadline, ok := ctx.Deadline(); ok { // a request that hangs must leave time for another
+			limit = min(limit, max(time.Until(deadline)/4, minSettleTimeout))
+		}
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		return send(ctx)
+	})
+	return err
+}

@@ -1,0 +1,230 @@
+package client
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"io"
+	"math"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// signatureTolerance is how far a request's timestamp may be from the local time. It limits replays.
+	signatureTolerance = 5 * time.Minute
+	// maxEventBytes is above the 6 MiB at which a trigger splits a batch.
+	maxEventBytes = 8 << 20
+	// minSecretBytes and maxSecretBytes are the key lengths that the Standard Webhooks specification allows.
+	minSecretBytes, maxSecretBytes = 24, 64
+)
+
+var (
+	errSignature    = errors.New("the signature is missing or does not match the secret")
+	errTimestamp    = errors.New("the timestamp is missing or more than 5 minutes off")
+	errTooManyJobs  = errors.New("the webhook is running its maximum number of jobs")
+	errShuttingDown = errors.New("the webhook is shutting down")
+)
+
+// WebhookOptions are the arguments of NewWebhookHandler.
+type WebhookOptions struct {
+	// Secrets holds the trigger's secret, such as "whsec_…", and is required. To rotate the secret, list both while you change the trigger.
+	Secrets []string
+	// MaxJobs limits the jobs of asynchronous triggers that run in this process. Further ones are refused with status 429, which does not
+	// count as a delivery. Default: no limit.
+	MaxJobs int
+	TargetOptions
+}
+
+// WebhookHandler is an http.Handler that runs a Handler as the webhook of a trigger, in either mode. It is safe for concurrent use.
+type WebhookHandler struct {
+	target  *target
+	keys    [][]byte
+	maxJobs int
+	// Shutdown ends handlers to cancel the jobs, and later settlements to give up on them.
+	handlers, settlements         context.Context
+	stopHandlers, stopSettlements context.CancelFunc
+
+	jobs    sync.WaitGroup // the jobs that are not settled yet
+	mu      sync.Mutex     // guards the fields below, and additions to jobs
+	running int
+	closed  bool
+}
+
+// NewWebhookHandler returns a webhook that verifies the signature of each request, and passes its messages to handler. c and handler
+// are as for NewLambdaHandler. The error is of KindInvalid.
+//
+// For an asynchronous trigger the webhook starts the job, responds with 202, and runs the handler in the background. Call Shutdown
+// before the process exits.
+func NewWebhookHandler(c *Client, handler Handler, o WebhookOptions) (*WebhookHandler, error) {
+	t, err := newTarget(c, handler, o.TargetOptions)
+	if err != nil {
+		return nil, err
+	}
+	if err := queue.Whole("max_jobs", o.MaxJobs, 0, math.MaxInt32); err != nil {
+		return nil, err
+	}
+	if len(o.Secrets) == 0 {
+		return nil, queue.Invalid("secrets", nil, "must have the secret of the trigger")
+	}
+	h := &WebhookHandler{target: t, maxJobs: o.MaxJobs}
+	for _, secret := range o.Secrets {
+		key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(strings.TrimSpace(secret), "whsec_"), "="))
+		if err != nil || len(key) < minSecretBytes || len(key) > maxSecretBytes {
+			return nil, queue.Invalid("secrets", nil, "must each be whsec_ and %d to %d bytes in base64", minSecretBytes, maxSecretBytes)
+		}
+		h.keys = append(h.keys, key)
+	}
+	h.handlers, h.stopHandlers = context.WithCancel(context.Background())
+	h.settlements, h.stopSettlements = context.WithCancel(context.Background())
+	return h, nil
+}
+
+// ServeHTTP implements http.Handler. It responds with 401 to a request that is not signed with one of the secrets, and with 503 if it
+// cannot start a job.
+func (h *WebhookHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.Method != http.MethodPost {
+		w.Header().Set("Allow", http.MethodPost)
+		http.Error(w, "a webhook accepts only POST", http.StatusMethodNotAllowed)
+		return
+	}
+	event, err := h.readSigned(w, r)
+	if err != nil {
+		status := http.StatusUnauthorized
+		if hasType[*http.MaxBytesError](err) {
+			status = http.StatusRequestEntityTooLarge
+		}
+		http.Error(w, err.Error(), status)
+		return
+	}
+	messages, err := h.target.decodeEvent(event)
+	if err != nil {
+		h.fail(w, http.StatusBadRequest, err)
+		return
+	}
+	if messages[0].jobTimeout != 0 {
+		h.acceptJob(r.Context(), w, messages[0])
+		return
+	}
+	response, err := h.target.runBatch(r.Context(), r.Context(), messages)
+	if err != nil {
+		h.fail(w, http.StatusInternalServerError, err)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_, _ = w.Write(response) // without a response, the trigger retries the batch
+}
+
+func (h *WebhookHandler) fail(w http.ResponseWriter, status int, err error) {
+	h.target.report(err)
+	http.Error(w, err.Error(), status)
+}
+
+// readSigned returns the body of a request that has a valid Standard Webhooks signature.
+func (h *WebhookHandler) readSigned(w http.ResponseWriter, r *http.Request) ([]byte, error) {
+	timestamp := r.Header.Get("Webhook-Timestamp")
+	sent, err := strconv.ParseInt(timestamp, 10, 64)
+	if now, tolerance := h.target.client.clock().Unix(), int64(signatureTolerance/time.Second); err != nil || sent < now-tolerance || sent > now+tolerance {
+		return nil, errTimestamp
+	}
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxEventBytes))
+	if err != nil {
+		return nil, err
+	}
+	for _, key := range h.keys {
+		mac := hmac.New(sha256.New, key)
+		mac.Write([]byte(r.Header.Get("Webhook-Id") + "." + timestamp + "."))
+		mac.Write(body)
+		want := []byte("v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil)))
+		for signature := range strings.FieldsSeq(r.Header.Get("Webhook-Signature")) {
+			if hmac.Equal([]byte(signature), want) {
+				return body, nil
+			}
+		}
+	}
+	return nil, errSignature
+}
+
+// acceptJob starts a job and runs it in the background.
+func (h *WebhookHandler) acceptJob(request context.Context, w http.ResponseWriter, m eventMessage) {
+	if err := h.admit(); err != nil {
+		http.Error(w, err.Error(), http.StatusTooManyRequests) // unlike 503, this does not count as a delivery
+		return
+	}
+	// A job outlives its request. So does the start, because the trigger cannot take back a job that has started.
+	handlerCtx, cancel := context.WithCancelCause(context.WithoutCancel(request))
+	unlink := context.AfterFunc(h.handlers, func() { cancel(errShuttingDown) })
+	leave := func() {
+		unlink()
+		cancel(nil)
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.running--
+	}
+	job, err := h.target.start(h.settlements, m)
+	if job == nil {
+		leave()
+		h.jobs.Done()
+	} else {
+		go func() {
+			_ = job.run(h.settlements, handlerCtx, cancelGrace) // run has reported the error
+			h.jobs.Done()
+			<-job.done
+			leave()
+		}()
+	}
+	if err != nil {
+		h.fail(w, http.StatusServiceUnavailable, err)
+		return
+	}
+	w.WriteHeader(http.StatusAccepted)
+}
+
+// admit counts a new job, unless it must be refused.
+func (h *WebhookHandler) admit() error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch {
+	case h.closed:
+		return errShuttingDown
+	case h.maxJobs > 0 && h.running >= h.maxJobs:
+		return errTooManyJobs
+	}
+	h.running++
+	h.jobs.Add(1)
+	return nil
+}
+
+// Shutdown refuses new jobs, and waits until the running ones are settled. If ctx ends first, it cancels their handlers, releases the
+// jobs without counting the delivery, and returns the error of ctx. That takes at most 15 s more. The calls of a synchronous trigger are
+// requests, for which http.Server.Shutdown waits.
+func (h *WebhookHandler) Shutdown(ctx context.Context) error {
+	h.mu.Lock()
+	h.closed = true
+	idle := h.running == 0
+	h.mu.Unlock()
+	if idle {
+		return nil
+	}
+	settled := make(chan struct{})
+	go func() {
+		h.jobs.Wait()
+		close(settled)
+	}()
+	select {
+	case <-settled:
+		return nil
+	case <-ctx.Done():
+	}
+	h.stopHandlers()
+	defer time.AfterFunc(cancelGrace+settleGrace, h.stopSettlements).Stop()
+	<-settled
+	return ctx.Err()
+}
