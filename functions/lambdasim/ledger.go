@@ -224,11 +224,11 @@ func (l *ledger) allSent() bool {
 	return l.sending == 0
 }
 
-// allDelivered reports whether no delivery is missing, and no job is unsettled.
+// allDelivered reports whether no delivery is missing, and no function or container is busy with a job.
 func (l *ledger) allDelivered() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.owed <= 0 && l.jobs.unsettled == 0
+	return l.owed <= 0 && l.jobs.processes == 0
 }
 
 // report fills in the result, and returns the first violation of a guarantee.

@@ -29,8 +29,8 @@ type jobLedger struct {
 	result JobResult
 	// concurrency is that of each trigger.
 	concurrency int
-	// unsettled also counts the jobs whose settle is on its way.
-	running, unsettled int
+	// running counts the handlers. processes counts the functions and containers, which also start and settle the jobs.
+	running, processes int
 	// jobSeconds is the integral of running up to the time changed.
 	jobSeconds float64
 	changed    time.Duration
@@ -84,12 +84,11 @@ func (l *ledger) setConcurrency(n int) {
 	l.jobs.concurrency = n
 }
 
-// startJob records that a handler has started. The caller calls finish when the handler ends, and then settleJob.
+// startJob records that a handler has started. The caller calls finish when the handler ends.
 func (l *ledger) startJob(body []byte) (finish func(claimIsLive bool)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	j := &l.jobs
-	j.unsettled++
 	number, ok := l.numberOf(body)
 	if !ok {
 		l.violate("received a body that was not sent: %.40q", body)
@@ -124,11 +123,10 @@ func (l *ledger) startJob(body []byte) (finish func(claimIsLive bool)) {
 	}
 }
 
-// settleJob records that a job will make no further request.
-func (l *ledger) settleJob() {
+func (l *ledger) addProcesses(n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.jobs.unsettled--
+	l.jobs.processes += n
 }
 
 func (l *ledger) runningJobs() int {
