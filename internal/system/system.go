@@ -281,6 +281,9 @@ func New(d Deps) *System {
 		Dropped: d.Dropped, Locker: d.Locker, RecordCache: d.RecordCache, SaveRoundTrips: d.Profile.SaveRoundTrips,
 		TuneForDynamoDB: d.Profile.TuneForDynamoDB, SeparateTokenWrites: d.Profile.ProcessPerRequest, MinCompetitors: d.MinCompetitors,
 		Handoff: d.Profile.Handoff, Router: d.Router, Presence: s.Presence, Reverts: d.Reverts, Repeatable: d.Repeatable,
+		JobsEnded: func(ctx context.Context, m *catalog.Map, sub *record.Subscription, retried bool) {
+			s.Triggers.OnSettled(ctx, m, sub, retried)
+		},
 	})
 	views, cursors, mover := s.Consume.Views, s.Consume.Cursors, s.Consume.Mover
 	s.LogRead = logread.New(logread.Deps{

@@ -53,6 +53,8 @@ type action struct {
 	conditional bool
 	// isAck is set for an ack, which the topic's owner or a paced update may write.
 	isAck bool
+	// endsClaims is set if the messages stop being in flight, at once or within JobEndWait.
+	endsClaims bool
 }
 
 func ackAction() *action {
@@ -61,7 +63,7 @@ func ackAction() *action {
 		u.Done = held
 		return u, nil
 	}
-	return &action{alone: ackSet, plan: plan, isAck: true}
+	return &action{alone: ackSet, plan: plan, isAck: true, endsClaims: true}
 }
 
 // settleFunc acknowledges, releases or extends a set's messages in one cursor record. It returns the record as it was
@@ -95,6 +97,9 @@ func (s *Service) settle(ctx context.Context, topic, subscription string, receip
 	missing := slices.DeleteFunc(sets, func(rs *receiptSet) bool { return !rs.claimMissing })
 	if len(missing) > 0 && s.retarget(ctx, topic, subscription, missing, errs) {
 		settleAll(ctx, missing, errs, a)
+	}
+	if a.endsClaims {
+		s.reportJobsEnded(ctx, m, sub, errs, !a.isAck)
 	}
 	return errs, nil
 }

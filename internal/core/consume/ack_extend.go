@@ -44,6 +44,7 @@ func (s *Service) setExpiry(ctx context.Context, topic, subscription string, rec
 		plan: func(_ context.Context, _ *sharedUpdate, rs *receiptSet, held []record.OffsetRange) (record.AckUpdate, error) {
 			return extend(rs, rs.notTruncated(held)), nil
 		},
+		endsClaims: until.Sub(s.Clock.Millis()) <= JobEndWait,
 	})
 }
 

@@ -29,7 +29,7 @@ func (s *Service) Release(ctx context.Context, topic, subscription string, recei
 	if err := opts.validate(sub); err != nil {
 		return nil, err
 	}
-	return s.settle(ctx, topic, subscription, receipts, &action{alone: opts.releaseAlone, plan: opts.planRelease})
+	return s.settle(ctx, topic, subscription, receipts, &action{alone: opts.releaseAlone, plan: opts.planRelease, endsClaims: true})
 }
 
 // releaseAlone is the settleFunc of a release.
@@ -129,7 +129,11 @@ func (rs *receiptSet) releaseForRetry(
 // retryFor returns the retry that a claim's messages become when they are released. The caller sets its range.
 func (rs *receiptSet) retryFor(claim record.Claim, opts *ReleaseOptions) record.Retry {
 	delay := opts.Delay
-	if !opts.HasDelay {
+	switch {
+	case opts.HasDelay:
+	case rs.sub.Trigger.IsAsync() && len(rs.sub.Backoff) == 0: // the trigger would start the job again at once
+		delay = record.DefaultTriggerBackoff(claim.Attempt)
+	default:
 		delay = rs.sub.RetryDelay(claim.Attempt)
 	}
 	now := rs.s.Clock.Millis()

@@ -34,6 +34,9 @@ func (s *Service) Claim(ctx context.Context, in ClaimRequest) (Claimed, error) {
 		return Claimed{}, err
 	}
 	result, err := poll.run(ctx)
+	if len(result.Acked) > 0 && poll.sub != nil {
+		s.reportJobsEnded(ctx, poll.m, poll.sub, result.Acked, false)
+	}
 
 	// Ownership: the request counts towards the load of its topic.
 	if s.router != nil && len(result.Deliveries) > 0 {

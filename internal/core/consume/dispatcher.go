@@ -5,10 +5,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -22,7 +20,7 @@ type TriggerService struct{ Service }
 func NewTriggerService(s *Service, t Catalog, separateClaims bool) *TriggerService {
 	return &TriggerService{Service{
 		process: s.process, Catalog: t, Views: s.Views.ForDispatcher(t), Mover: s.newMover(t), separateClaims: separateClaims,
-		consumers: noopPresence{},
+		consumers: noopPresence{}, forDispatcher: true,
 	}}
 }
 
@@ -102,46 +100,4 @@ func (s *TriggerService) ClaimIfQuiet(ctx context.Context, in ClaimRequest, admi
 // record.
 func onlyLiveClaims(cur *record.Cursor, now queue.Millis) bool {
 	return cur.Leaves.End == 0 && len(cur.Retries) == 0 && cursors.CountLive(cur, now) == cur.InFlight()
-}
-
-// LiveClaims returns the number of messages in each live claim of a subscription. It reads all records of its cursors.
-func (s *TriggerService) LiveClaims(ctx context.Context, m *catalog.Map, sub *record.Subscription) (map[queue.ClaimID]int, error) {
-	m, sub, err := m.ViewFor(ctx, sub)
-	if err != nil {
-		return nil, err
-	}
-	now, live := s.Clock.Millis(), make(map[queue.ClaimID]int)
-	count := func(cur *record.Cursor) {
-		for id, claim := range cur.Claims {
-			for _, p := range claim.Parts {
-				if p.Expires > now {
-					live[id] += p.Len()
-				}
-			}
-		}
-	}
-	for segs := range slices.Chunk(s.Cursors.UndrainedSegments(m, sub), meta.MaxGetKeys) {
-		keys := make([]meta.Key, len(segs))
-		for i, seg := range segs {
-			keys[i] = record.CursorKey(sub.ID, seg.ID)
-		}
-		items, err := s.Meta.GetAll(ctx, keys)
-		if err != nil {
-			return nil, err
-		}
-		for _, item := range items {
-			cur, ok := item.Record.(*record.Cursor)
-			if !ok {
-				continue
-			}
-			count(cur)
-			for leaf, err := range s.Cursors.AllLeaves(ctx, cur) {
-				if err != nil {
-					return nil, err
-				}
-				count(leaf)
-			}
-		}
-	}
-	return live, nil
 }

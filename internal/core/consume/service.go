@@ -82,6 +82,9 @@ type Deps struct {
 	// Finished, unless nil, is called with the numbers of messages that a subscription has acknowledged and
 	// dead-lettered. Each message is reported at most once.
 	Finished func(sub *record.Subscription, acknowledged, dead int)
+	// JobsEnded, unless nil, is called when a request has ended claims of a subscription with an asynchronous trigger, after all of
+	// the request's writes. retried says that their messages will be delivered again.
+	JobsEnded func(ctx context.Context, m *catalog.Map, sub *record.Subscription, retried bool)
 	// Deduplicated, unless nil, counts the forwarded messages that their destination has suppressed as duplicates.
 	Deduplicated func(sub *record.Subscription, messages int)
 	// MaxInlineBytes limits the bodies in one response, for transports with a size limit (6 MB on Lambda). A larger
@@ -148,6 +151,8 @@ type Service struct {
 	consumers presenceRecorder
 	// separateClaims keeps coalesced requests from sharing a claim.
 	separateClaims bool
+	// forDispatcher is set in a TriggerService, whose dispatcher knows which claims it ends.
+	forDispatcher bool
 }
 
 // presenceRecorder records the requests of consumers for a subscription's status.

@@ -27,6 +27,8 @@ type caller struct {
 	suspects *suspects
 	prober   *prober
 	handBack *handBack
+	running  *runningJobs
+	refusals *refusalLimit
 
 	// target was created for the config with the time targetModified.
 	target         Target
@@ -87,14 +89,17 @@ func (c *caller) startCall(ctx context.Context, j *job) {
 			r = deliver(callCtx, target, b)
 		}
 		o, took := outcomeOf(r, len(b.Messages)), c.service.Clock().Sub(started)
-		o.Acked = o.Acked || b.JobTimeout != 0
 		stopped := r.Err != nil && errors.Is(callCtx.Err(), context.Canceled)
 		if c.service.OnCall != nil && !stopped {
 			c.service.OnCall(Call{Topic: b.Topic, Subscription: b.Subscription, Messages: len(b.Messages), Failed: o.failed, Duration: took})
 		}
 		return func() {
 			c.jobs.endCall(j)
-			c.health.lastCallQuick = took < quickCall
+			c.health.lastCallQuick, c.health.hadSlowCall = took < quickCall, c.health.hadSlowCall || took >= quickCall
+			if b.JobTimeout != 0 && !o.Throttled {
+				c.running.add(j, o.failed > 0)
+				o.handedOver = o.failed == 0
+			}
 			if stopped {
 				c.jobs.remove(j)
 				c.settler.settle(ctx, settlement{receipts: receiptsOf(j.messages), opts: undoClaim(), own: j.ownExpiries, expires: j.heldUntil})
@@ -124,12 +129,15 @@ func (c *caller) finishCall(ctx context.Context, j *job, o *outcome) {
 	c.handBack.recordCall(o, now)
 	if j.configModified == c.view.sub.Trigger.Modified { // otherwise the call says nothing about the current target
 		c.suspects.recordCall(j, o, now)
-		c.prober.recordCall(j, o, now)
+		c.recordHealth(j, o, now)
 	}
 	cleared := c.suspects.updateProbation(j, o, now)
-	if c.shouldSplit(o, now) {
+	switch {
+	case o.handedOver:
+		c.jobs.remove(j)
+	case c.shouldSplit(o, now):
 		j.split(len(o.fails))
-	} else {
+	default:
 		c.settler.settleCall(ctx, j, o, c.heads.lingerUntil())
 	}
 	c.suspects.sortJob(j)
@@ -138,6 +146,22 @@ func (c *caller) finishCall(ctx context.Context, j *job, o *outcome) {
 	}
 	if c.view.sub.Fair && o.Err != nil && !c.health.lastCallQuick {
 		c.suspects.findNew()
+	}
+}
+
+// recordHealth records what a call shows about the target. If the target refuses it while it is working on others, it is busy
+// rather than down.
+func (c *caller) recordHealth(j *job, o *outcome, now queue.Millis) {
+	refused := o.Throttled && c.life.host == nil && !c.health.inCooldown()
+	if refused {
+		c.refusals.recordRefusal(c.jobs.running+c.foreign.calls(), now)
+	}
+	admitted := c.foreign.calls() + c.jobs.count(func(j *job) bool { return j.cancel != nil && now.Sub(j.started) >= quickCall })
+	if !refused || o.Overloaded || admitted == 0 {
+		c.prober.recordCall(j, o, now)
+	}
+	if c.health.inCooldown() { // a target that recovers from an outage gets its whole concurrency
+		c.refusals.clear()
 	}
 }
 
@@ -164,6 +188,8 @@ type outcome struct {
 	// uncounted is set if the delivery does not count towards max_deliveries, and noDelay if its messages are claimable
 	// again at once.
 	uncounted, noDelay bool
+	// handedOver is set if the target has accepted a job, and so will settle it.
+	handedOver bool
 }
 
 func outcomeOf(r Result, messages int) *outcome {

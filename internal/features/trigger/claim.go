@@ -22,6 +22,9 @@ const (
 	quickCall = time.Second
 	// minClaimDuration is the shortest visibility timeout that a dispatcher claims with.
 	minClaimDuration = 10 * time.Second
+	// unwatchedClaimDuration is the shortest one in a function whose calls may be long. A claim is extended after a third of it, so its
+	// expiry stays beyond the horizon, and no tick starts a second dispatcher to wait for that.
+	unwatchedClaimDuration = 2 * time.Minute
 )
 
 // claimer decides how many messages to claim, and turns them into jobs.
@@ -89,6 +92,10 @@ func (c *claimer) startClaims(ctx context.Context, now queue.Millis, calls, size
 // jobLimit returns how many jobs the dispatcher may have.
 func (c *claimer) jobLimit(calls, size, extraJobs int) int {
 	switch {
+	case c.view.async() && c.foreign.counted(): // a claim's time runs from now, so none is made before there is room for its job
+		return min(calls, maxHandOvers)
+	case c.view.async():
+		return 0
 	case c.foreign.counted() && c.prefetches(size):
 		return 2*calls + extraJobs
 	case c.foreign.counted():

@@ -83,7 +83,10 @@ type dispatcher struct {
 	jobs        *jobList
 	backlog     *backlogEstimate
 	storeErrors *storeErrors
+	running     *runningJobs
 	foreign     *foreignClaims
+	settled     *settleWatcher
+	refusals    *refusalLimit
 	rate        *rateWaiter
 	health      *targetHealth
 	settler     *settler
@@ -104,7 +107,8 @@ func (s *Service) newDispatcher(view *triggerView, life lifetime, self *particip
 		d.heads.markID = ""
 		d.heads.read = life.host.heads.recent
 	}
-	d.foreign = &foreignClaims{clock: s.Clock, view: view, lease: d.lease}
+	d.running, d.settled, d.refusals = &runningJobs{clock: s.Clock, view: view}, &settleWatcher{}, &refusalLimit{}
+	d.foreign = &foreignClaims{clock: s.Clock, view: view, lease: d.lease, running: d.running}
 	d.rate = &rateWaiter{service: s, view: view, billed: life.billed()}
 	d.health = &targetHealth{clock: s.Clock, logger: s.Logger, view: view, lease: d.lease}
 	neighbors := &neighborhood{}
@@ -128,6 +132,7 @@ func (s *Service) newDispatcher(view *triggerView, life lifetime, self *particip
 	d.caller = &caller{
 		service: s, life: life, view: view, heads: d.heads, tasks: d.tasks, jobs: d.jobs, backlog: d.backlog,
 		foreign: d.foreign, settler: d.settler, health: d.health, suspects: suspects, prober: d.prober, handBack: d.handBack,
+		running: d.running, refusals: d.refusals,
 	}
 	return d
 }
@@ -166,7 +171,7 @@ func (s *Service) dispatch(ctx context.Context, e Event, life lifetime) (due que
 }
 
 func (s *Service) dispatchWith(ctx context.Context, e Event, topic *topicView, life lifetime) (due queue.Millis, err error) {
-	view := &triggerView{event: e, topic: topic, consume: s.Consume}
+	view := &triggerView{event: e, topic: topic, consume: s.Consume, billed: life.billed()}
 	if _, err := view.load(ctx); err != nil || !view.active {
 		return 0, err
 	}
@@ -228,7 +233,7 @@ func (d *dispatcher) requestSuccessor() {
 // dispatchWithoutLease starts the few calls that a quiet topic needs. It skips the lease and the marks, which would
 // cost more than the messages. It reports whether there is more to do.
 func (d *dispatcher) dispatchWithoutLease(ctx context.Context) (more bool) {
-	if !d.life.billed() || d.hosted() || d.view.config.BatchWindow > 0 {
+	if !d.life.billed() || d.hosted() || d.view.config.BatchWindow > 0 || d.view.async() {
 		return true
 	}
 	for range maxLeaselessCalls {
@@ -273,17 +278,23 @@ func (d *dispatcher) runTerm(ctx context.Context) (more bool, _ error) {
 	if d.backlog.due != 0 {
 		return false, d.renewMarks(ctx)
 	}
-	if err := d.lease.acquire(ctx, d.health.mergeInto); err != nil {
+	if err := d.acquire(ctx); err != nil {
 		return false, err
 	}
 	err := d.lead(ctx)
 	now := d.service.Clock.Millis()
 	if until := d.lease.heldByOtherUntil(now); until != 0 {
 		d.backlog.due = until
+		if d.view.async() { // the event may stand for jobs that have ended, as after an operator's change
+			d.service.OnSettled(ctx, d.view.m, d.view.sub, false)
+		}
 		return false, nil
 	}
 	d.settler.releaseWaiting(ctx)
-	err = cmp.Or(err, d.leaveMarks(ctx, now), d.lease.release(ctx, d.health.mergeInto))
+	saturated := d.saturated(now)
+	err = cmp.Or(err, d.leaveMarks(ctx, now, saturated))
+	settled, releaseErr := d.release(ctx)
+	err = cmp.Or(err, releaseErr)
 	if signaled(d.life.stop) {
 		d.service.Waker.Enqueue(eventOf(d.view.m, d.view.sub)) // another process can take the lease now, while the last calls finish
 		return false, err
@@ -291,8 +302,11 @@ func (d *dispatcher) runTerm(ctx context.Context) (more bool, _ error) {
 	if err != nil {
 		return false, err
 	}
-	if d.outOfTime(now) {
+	if d.outOfTime(now) || settled && d.view.active {
 		return true, nil
+	}
+	if saturated && d.view.active { // a commit would find no room either
+		return false, nil
 	}
 	if !d.hosted() {
 		return d.finalPoll(ctx)
@@ -304,10 +318,14 @@ func (d *dispatcher) runTerm(ctx context.Context) (more bool, _ error) {
 }
 
 // leaveMarks removes the awake marks at the end of a term, or prolongs them if no message can be delivered for some time.
-func (d *dispatcher) leaveMarks(ctx context.Context, now queue.Millis) error {
+func (d *dispatcher) leaveMarks(ctx context.Context, now queue.Millis, saturated bool) error {
 	if down := d.blockedUntil(now); d.view.active && down != 0 {
 		d.backlog.due = down
 		return d.heads.markAll(ctx, min(down, now.Add(maxMarkDuration)))
+	}
+	if saturated && d.view.active {
+		d.backlog.due = d.roomDue()
+		return d.heads.markBusy(ctx, now.Add(maxMarkDuration))
 	}
 	d.backlog.due = cmp.Or(d.prober.probeWait(now), d.backlog.due)
 	return d.heads.unmark(ctx)
@@ -368,6 +386,7 @@ func (d *dispatcher) drain(ctx context.Context, untilSplit bool) bool {
 		}
 		d.settler.extend(ctx, now)
 		d.settler.publishExpiry()
+		d.reportSlowCalls(ctx)
 		if d.tasks.pending == 0 {
 			return false
 		}

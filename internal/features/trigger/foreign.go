@@ -7,6 +7,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
+// foreignWait is how long a dispatcher in a function waits for the calls of others. It covers any call shorter than quickCall.
+const foreignWait = 2 * quickCall
+
 // foreignClaims tracks the claims of dispatchers that have handed over, have died or work without the lease. Their calls
 // count towards the concurrency, so the lease holder starts no call until it has counted them. After its own first claim
 // their number can only decrease.
@@ -14,17 +17,32 @@ type foreignClaims struct {
 	clock queue.Clock
 	view  *triggerView
 	lease *lease
+	// running takes the place of the fields below for an asynchronous trigger.
+	running *runningJobs
 
 	// live holds the number of messages in each claim, as of countedAt in the lease term countedIn.
 	live      map[queue.ClaimID]int
 	countedAt queue.Millis
 	countedIn int
-	// firstCountedAt is the time of the first count in that term.
-	firstCountedAt queue.Millis
+	// firstCountedAt is the time of the first count in that term. None of the claims expires before firstExpiry.
+	firstCountedAt, firstExpiry queue.Millis
 }
 
 // counted reports whether the claims have been counted since the lease was taken.
-func (f *foreignClaims) counted() bool { return f.live != nil && f.countedIn == f.lease.term }
+func (f *foreignClaims) counted() bool {
+	if f.view.async() {
+		return f.running.known
+	}
+	return f.live != nil && f.countedIn == f.lease.term
+}
+
+// forget discards the counts, because the trigger has changed its mode.
+func (f *foreignClaims) forget() { f.live, f.running.known = nil, false }
+
+// slow reports whether the claims have lasted so long that their dispatchers will report their end.
+func (f *foreignClaims) slow(now queue.Millis) bool {
+	return f.counted() && len(f.live) > 0 && elapsed(f.firstCountedAt, foreignWait, now)
+}
 
 func (f *foreignClaims) recountDue(now queue.Millis) bool {
 	return f.counted() && len(f.live) > 0 && elapsed(f.countedAt, maxPollInterval, now)
@@ -32,7 +50,7 @@ func (f *foreignClaims) recountDue(now queue.Millis) bool {
 
 // count reads the live claims other than those of own, and reports whether there are fewer than before.
 func (f *foreignClaims) count(ctx context.Context, own *jobList) (fewer bool, _ error) {
-	live, err := f.view.consumer.LiveClaims(ctx, f.view.m, f.view.sub)
+	live, firstExpiry, err := f.view.consumer.LiveClaims(ctx, f.view.m, f.view.sub)
 	if err != nil {
 		return false, err
 	}
@@ -51,7 +69,7 @@ func (f *foreignClaims) count(ctx context.Context, own *jobList) (fewer bool, _ 
 		}
 	}
 	fewer = len(live) < len(f.live)
-	f.live = live
+	f.live, f.firstExpiry = live, firstExpiry
 	f.countedAt, f.countedIn = now, f.lease.term
 	return fewer, nil
 }
@@ -60,6 +78,9 @@ func (f *foreignClaims) count(ctx context.Context, own *jobList) (fewer bool, _ 
 func (f *foreignClaims) calls() (n int) {
 	if !f.counted() {
 		return 0
+	}
+	if f.view.async() {
+		return f.running.atMost
 	}
 	size := f.view.config.BatchSize
 	for _, messages := range f.live {

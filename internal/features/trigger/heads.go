@@ -116,6 +116,15 @@ func (w *headWatcher) markAll(ctx context.Context, until queue.Millis) error {
 	return w.mark(ctx, slices.Sorted(maps.Keys(w.bySegment)), until)
 }
 
+// markBusy marks the heads that have had a recent commit, unless their mark lasts for half of the time anyway.
+func (w *headWatcher) markBusy(ctx context.Context, until queue.Millis) error {
+	quiet := func(id queue.SegmentID) bool {
+		h := w.bySegment[id]
+		return w.polledAt.Sub(h.LastAppend) > leaseDuration || unexpired(h.AwakeUntil[w.markID], w.polledAt.Add(until.Sub(w.polledAt)/2))
+	}
+	return w.mark(ctx, slices.DeleteFunc(slices.Sorted(maps.Keys(w.bySegment)), quiet), until)
+}
+
 // unmark removes the marks that the watcher has written or seen.
 func (w *headWatcher) unmark(ctx context.Context) error {
 	return w.mark(ctx, slices.Sorted(maps.Keys(w.marked)), 0)

@@ -41,6 +41,8 @@ type targetHealth struct {
 	recorded bool
 	// lastCallQuick is set if the last call was shorter than quickCall.
 	lastCallQuick bool
+	// hadSlowCall is set once a call has taken longer.
+	hadSlowCall bool
 }
 
 // recovered returns the health after a successful call. A Retry-After still applies, because the call may have started

@@ -20,8 +20,8 @@ const (
 
 // lead is the lease holder's main loop. It returns when there is no more work, the time is up or the lease is lost.
 func (d *dispatcher) lead(ctx context.Context) error {
-	// With several segments even a single message leads here, and is no reason to linger.
-	if !d.life.billed() || len(d.view.m.Open) == 1 || d.heads.bySegment != nil {
+	// With several segments or asynchronous jobs even a single message leads here, and is no reason to linger.
+	if !d.life.billed() || !d.view.async() && (len(d.view.m.Open) == 1 || d.heads.bySegment != nil) {
 		d.heads.expectCommits()
 	}
 	d.heads.expire()
@@ -67,6 +67,7 @@ func (d *dispatcher) lead(ctx context.Context) error {
 		case <-signal:
 		case <-d.life.woken: // possibly a pause, which does not wait for caches to expire in a single process
 			d.view.topic.expire()
+			d.running.exact = false
 		case <-d.life.stop:
 		}
 	}
@@ -83,12 +84,16 @@ func (d *dispatcher) subscribe() (signal <-chan struct{}, unsubscribe func()) {
 
 // startWork starts the calls and claims for which there is capacity.
 func (d *dispatcher) startWork(ctx context.Context, now queue.Millis) {
-	calls, size := d.health.limits(now)
-	calls -= d.foreign.calls()
+	d.refusals.raise(d.view.config.Concurrency, now)
+	calls := d.room(now)
+	_, size := d.health.limits(now)
 	if d.handBack.active {
 		d.jobs.closeWindows()
 	}
 	d.caller.startCalls(ctx, now, calls, size)
+	if d.view.async() && len(d.jobs.all) > calls || d.saturated(now) { // room may be hours away
+		d.settler.releaseWaiting(ctx)
+	}
 	if size == 0 || d.handBack.active {
 		return
 	}
@@ -100,16 +105,48 @@ func (d *dispatcher) startWork(ctx context.Context, now queue.Millis) {
 	}
 }
 
+// room returns how many calls this dispatcher may have in flight. It can be negative.
+func (d *dispatcher) room(now queue.Millis) int {
+	calls, _ := d.health.limits(now)
+	return d.refusals.apply(calls) - d.foreign.calls()
+}
+
+// saturated reports whether the claims of others use up the concurrency, and those who end them will report that.
+func (d *dispatcher) saturated(now queue.Millis) bool {
+	if d.view.async() {
+		return d.running.current(now) && d.running.atMost > 0 && d.room(now) <= 0
+	}
+	return d.leavesForeignClaims(now) && d.room(now) <= 0
+}
+
+// leavesForeignClaims reports whether the dispatcher has waited long enough for the calls of others.
+func (d *dispatcher) leavesForeignClaims(now queue.Millis) bool {
+	return d.life.billed() && !d.hosted() && d.foreign.slow(now)
+}
+
+// roomDue returns when a saturated trigger gets room even if nothing is settled.
+func (d *dispatcher) roomDue() queue.Millis {
+	expiry := d.foreign.firstExpiry
+	if d.view.async() {
+		expiry = d.running.firstExpiry
+	}
+	if d.health.deferred(d.service.Clock.Millis()) {
+		return d.health.DeferredUntil
+	}
+	return queue.Earlier(expiry, d.refusals.RaiseAt)
+}
+
 // refresh renews the lease, reloads the topic, polls the heads, counts the foreign claims and considers a hand-back, each
 // when it is due.
 func (d *dispatcher) refresh(ctx context.Context) error {
 	now := d.service.Clock.Millis()
 	if d.lease.renewalDue(now) || elapsed(d.lease.savedAt, recheckInterval, now) && d.health.changed() {
-		if err := d.lease.acquire(ctx, d.health.mergeInto); err != nil || !d.lease.held() {
+		if err := d.acquire(ctx); err != nil || !d.lease.held() {
 			return err
 		}
 	}
 	if woken := signaled(d.life.woken); woken || d.view.topic.reloadDue(now) {
+		d.running.exact = d.running.exact && !woken
 		if err := d.load(ctx); err != nil {
 			return err
 		}
@@ -126,6 +163,9 @@ func (d *dispatcher) refresh(ctx context.Context) error {
 	}
 	if d.life.run != nil && d.self.claimsAtRisk(d.service.Clock.Millis()) { // a count would miss the calls whose claims have expired
 		return nil
+	}
+	if d.view.async() {
+		return d.refreshJobs(ctx, now)
 	}
 	if d.foreign.recountDue(now) || !d.foreign.counted() && d.backlog.claimed && d.claimer.claiming == 0 {
 		fewer, err := d.foreign.count(ctx, d.jobs)
@@ -145,6 +185,13 @@ func (d *dispatcher) load(ctx context.Context) error {
 	}
 	if changes.reconfigured {
 		d.health.reconfigure()
+		d.refusals.clear()
+	}
+	if changes.switchedMode {
+		d.foreign.forget()
+	}
+	if changes.purged {
+		d.running.exact = false
 	}
 	if changes != (triggerChanges{}) {
 		d.backlog.invalidate()
@@ -182,12 +229,33 @@ func (d *dispatcher) poll(ctx context.Context) (unmarked []queue.SegmentID, _ er
 
 // done reports whether the dispatcher has nothing left to wait for.
 func (d *dispatcher) done(now queue.Millis) bool {
-	waits := beforeNextTick(d.backlog.due, now)
+	switch {
+	case !d.settler.idle():
+		return false
+	case !d.view.active, d.handBack.active:
+		return true
+	case d.saturated(now):
+		return !unexpired(d.heads.lingerUntil(), now) && !d.worthWaitingFor(d.roomDue(), now)
+	}
+	return (d.drained(now) || d.blockedUntil(now) != 0) && !d.prober.sweeping(now)
+}
+
+// drained reports whether no message can be claimed now or soon.
+func (d *dispatcher) drained(now queue.Millis) bool {
+	waits := d.worthWaitingFor(d.backlog.due, now) || d.view.async() && unexpired(d.backlog.nextDelayed, now)
 	if d.backlog.emptyScope != noScope { // retries may be due, but wait for the end of the cooldown
 		waits = d.prober.probeWait(now) == 0 || unexpired(d.backlog.nextDelayed, now)
 	}
-	drained := d.backlog.empty && !d.backlog.atInFlightLimit && !unexpired(d.heads.lingerUntil(), now) && !waits && len(d.foreign.live) == 0
-	return d.settler.idle() && (!d.view.active || d.handBack.active || (drained || d.blockedUntil(now) != 0) && !d.prober.sweeping(now))
+	if !d.view.async() && !d.leavesForeignClaims(now) {
+		waits = waits || d.backlog.atInFlightLimit || len(d.foreign.live) > 0
+	}
+	return d.backlog.empty && !unexpired(d.heads.lingerUntil(), now) && !waits
+}
+
+// worthWaitingFor reports whether the dispatcher should stay for work that is due at the given time. With an asynchronous trigger, that
+// time is mostly the deadline of a job that will end sooner, or has ended already.
+func (d *dispatcher) worthWaitingFor(at, now queue.Millis) bool {
+	return at != 0 && at <= now.Add(lookaheadOf(d.view.sub))
 }
 
 // nextWakeup returns when the loop next has timed work to do.
@@ -195,7 +263,11 @@ func (d *dispatcher) nextWakeup(now queue.Millis) queue.Millis {
 	h := d.health
 	times := []queue.Millis{
 		max(d.nextPoll(), now.Add(pollIntervalPerHead)), d.backlog.due, d.settler.ackBy, d.heads.lingerUntil(),
-		h.RetryAt, h.ProbeAt, h.DeferredUntil, d.prober.sweep.nextAt,
+		h.RetryAt, h.ProbeAt, h.DeferredUntil, d.prober.sweep.nextAt, d.refusals.RaiseAt,
+	}
+	if d.view.async() {
+		interval := d.running.interval()
+		times = append(times, d.settled.polledAt.Add(interval), d.running.countedAt.Add(interval))
 	}
 	if !d.view.active || d.storeErrors.last != nil {
 		times[0] = 0

@@ -7,16 +7,15 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
 	// ackWait is how long acks wait for a claim to piggyback on.
 	ackWait = 200 * time.Millisecond
-	// If the subscription has no backoff, a failed message waits minRetryDelay, doubled with each delivery up to
-	// maxRetryDelay.
-	minRetryDelay = time.Second
-	maxRetryDelay = 10 * time.Minute
+	// throttledDelay is how long a message waits after the target has refused its call.
+	throttledDelay = time.Second
 )
 
 // settler acknowledges, releases and extends a dispatcher's claims in the background.
@@ -39,6 +38,8 @@ type settler struct {
 	// undoing counts the releases in flight that undo a claim. released is set when messages have been released.
 	undoing  int
 	released bool
+	// endedClaims is set when a settlement has finished.
+	endedClaims bool
 }
 
 // idle reports whether all claims, calls and settlements have finished.
@@ -115,7 +116,7 @@ func (s *settler) retryOptions(m *Message, o *outcome) consume.ReleaseOptions {
 	wait := s.view.sub.RetryDelay(m.Attempt)
 	switch {
 	case o.Throttled:
-		wait = minRetryDelay
+		wait = throttledDelay
 	case s.view.servesQueue():
 		if len(s.view.sub.Backoff) == 0 {
 			wait = s.view.sub.VisibilityTimeout
@@ -123,7 +124,7 @@ func (s *settler) retryOptions(m *Message, o *outcome) consume.ReleaseOptions {
 	case o.noDelay, o.OwnBackoff:
 		wait = 0
 	case len(s.view.sub.Backoff) == 0:
-		wait = min(minRetryDelay<<min(m.Attempt-1, 16), maxRetryDelay)
+		wait = record.DefaultTriggerBackoff(m.Attempt)
 	}
 	return consume.ReleaseOptions{
 		Reason: o.reason, StackTrace: o.stackTrace, Uncounted: o.uncounted,
@@ -282,6 +283,7 @@ func (s *settler) settle(ctx context.Context, what settlement) {
 			if undoes {
 				s.undoing--
 			}
+			s.endedClaims = true
 			s.unblock(opts == nil || undoes)
 			if opts != nil {
 				s.released = true

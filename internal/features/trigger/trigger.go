@@ -178,6 +178,7 @@ const (
 	MaxBatchWindow = 5 * time.Minute
 	MaxConcurrency = 1000
 	MaxMaxHops     = 1000
+	defaultTimeout = 30 * time.Second
 	// maxTargetBytes bounds target and secret together. It is small because every process that uses the topic reads
 	// them.
 	maxTargetBytes = 4096
@@ -243,7 +244,7 @@ func normalizeAsync(c Config) (Config, error) {
 
 func normalizeLimits(c Config, maxConcurrency int) (Config, error) {
 	c.BatchSize, c.Concurrency, c.MaxHops = cmp.Or(c.BatchSize, 1), cmp.Or(c.Concurrency, 10), cmp.Or(c.MaxHops, 16)
-	c.BatchWindow, c.Timeout = c.BatchWindow.Round(time.Millisecond), cmp.Or(c.Timeout, 30*time.Second).Round(time.Millisecond)
+	c.BatchWindow, c.Timeout = c.BatchWindow.Round(time.Millisecond), cmp.Or(c.Timeout, defaultTimeout).Round(time.Millisecond)
 	return c, cmp.Or(
 		queue.Whole("batch_size", c.BatchSize, 1, queue.MaxClaimMessages),
 		queue.Within("batch_window", c.BatchWindow, 0, MaxBatchWindow),

@@ -16,6 +16,8 @@ type triggerView struct {
 	event   Event
 	topic   *topicView
 	consume *consume.Service
+	// billed is set in a function, which pays for the time that it waits.
+	billed bool
 
 	// These fields keep their last values when the trigger is gone, so that its messages can still be settled.
 	m        *catalog.Map
@@ -32,6 +34,8 @@ type triggerChanges struct {
 	purged, reconfigured bool
 	// unblocked is set if a pause or a rate limit may no longer hold messages back.
 	unblocked bool
+	// switchedMode is set if the trigger has become asynchronous or synchronous.
+	switchedMode bool
 }
 
 // load reads the topic, and finds the subscription and its trigger in it.
@@ -55,6 +59,7 @@ func (v *triggerView) load(ctx context.Context) (triggerChanges, error) {
 			purged:       old.ID != sub.ID || !reflect.DeepEqual(v.m.Topic.Start, m.Topic.Start),
 			reconfigured: old.Trigger.Modified != sub.Trigger.Modified,
 			unblocked:    !v.active || old.RateLimit != sub.RateLimit || old.RateLimitPerKey != sub.RateLimitPerKey,
+			switchedMode: old.Trigger.Mode != sub.Trigger.Mode,
 		}
 	}
 	v.m, v.sub = m, sub
@@ -85,13 +90,17 @@ func (v *triggerView) recreated() bool {
 // claimDuration returns the visibility timeout for claims and extensions. A timeout much longer than the target's would
 // only delay redelivery when a dispatcher dies.
 func (v *triggerView) claimDuration() time.Duration {
-	if v.async() {
+	switch {
+	case v.async():
 		return v.config.JobTimeout
-	}
-	if appendsToTopic(&v.config) { // a claim that expires early causes no duplicate
+	case appendsToTopic(&v.config): // a claim that expires early causes no duplicate
 		return minClaimDuration
 	}
-	return min(max(v.sub.VisibilityTimeout, minClaimDuration), v.config.Timeout+minClaimDuration)
+	duration := min(max(v.sub.VisibilityTimeout, minClaimDuration), v.config.Timeout+minClaimDuration)
+	if v.billed && v.config.Timeout > defaultTimeout {
+		return max(duration, unwatchedClaimDuration)
+	}
+	return duration
 }
 
 func (v *triggerView) claimRequest(messages int) consume.ClaimRequest {

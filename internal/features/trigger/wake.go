@@ -241,6 +241,14 @@ const Lookahead = horizon
 // beforeNextTick reports whether at is set and comes before the next tick.
 func beforeNextTick(at, now queue.Millis) bool { return at != 0 && at <= now.Add(horizon) }
 
+// lookaheadOf returns how long a subscription's dispatcher waits for a retry, or for a claim to expire.
+func lookaheadOf(sub *record.Subscription) time.Duration {
+	if sub.Trigger.IsAsync() && !sub.HasRateLimit() { // the tokens of a rate limit would be wasted without a dispatcher
+		return consume.JobEndWait
+	}
+	return horizon
+}
+
 // unexpired reports whether a mark, lease or cooldown is still in effect. One that ends beyond the horizon was set by a
 // process with a wrong clock, and is ignored.
 func unexpired(until, now queue.Millis) bool { return now < until && beforeNextTick(until, now) }
@@ -257,9 +265,13 @@ func (s *Service) WakeWaiting(ctx context.Context, m *catalog.Map, nextDelayed q
 			continue
 		}
 		if !beforeNextTick(nextDelayed, now) {
-			f, readErr := s.forecast(ctx, m, sub, now)
+			soon := now.Add(horizon)
+			if s.Wake != nil { // in Run, a dispatcher sets a timer instead of waiting
+				soon = now.Add(lookaheadOf(sub))
+			}
+			f, readErr := s.forecast(ctx, m, sub, now, soon)
 			err = cmp.Or(err, readErr)
-			if readErr == nil && !beforeNextTick(f.Due, now) {
+			if readErr == nil && (f.Due == 0 || f.Due > soon) {
 				if f.Due != 0 {
 					next = queue.Earlier(next, queue.Earlier(f.Due.Add(-Lookahead), f.RecheckAt))
 				}
@@ -273,9 +285,9 @@ func (s *Service) WakeWaiting(ctx context.Context, m *catalog.Map, nextDelayed q
 }
 
 // forecast returns when a trigger has work. During a Retry-After it has none, whatever is waiting.
-func (s *Service) forecast(ctx context.Context, m *catalog.Map, sub *record.Subscription, now queue.Millis) (consume.Forecast, error) {
-	f, err := s.Consume.Forecast(ctx, m, sub, now.Add(horizon))
-	if err != nil || !beforeNextTick(f.Due, now) {
+func (s *Service) forecast(ctx context.Context, m *catalog.Map, sub *record.Subscription, now, soon queue.Millis) (consume.Forecast, error) {
+	f, err := s.Consume.Forecast(ctx, m, sub, soon)
+	if err != nil || f.Due == 0 || f.Due > soon {
 		return f, err
 	}
 	st, err := s.readState(ctx, sub.Trigger.ID)

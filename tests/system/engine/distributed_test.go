@@ -259,7 +259,7 @@ func TestDistributedMessagesCountAsInFlight(t *testing.T) {
 		if n, err := f.drain("orders", "billing"); n != 0 || err == nil || !strings.Contains(err.Error(), "max_in_flight") {
 			t.Errorf("got %d messages and error %v, want the error of the limit", n, err)
 		}
-		live, err := consume.NewTriggerService(f.Consume, f.Catalog, false).LiveClaims(t.Context(), f.Topic("orders"), f.sub)
+		live, _, err := consume.NewTriggerService(f.Consume, f.Catalog, false).LiveClaims(t.Context(), f.Topic("orders"), f.sub)
 		if live[held[0].Claim] != 1 || err != nil {
 			t.Errorf("got the live claims %v and error %v, want one message", live, err)
 		}

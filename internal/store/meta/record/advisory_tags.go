@@ -36,6 +36,7 @@ const (
 const (
 	duplicatesTag  AdvisoryTag = 1
 	ReplayPointTag AdvisoryTag = 2
+	settleNoteTag  AdvisoryTag = 3
 )
 
 // TagDedupHash is the only entry of a Delayed: the Dedup.Hash of an uploaded body. A batch contains the dedup IDs of its

@@ -32,6 +32,12 @@ func (t *Trigger) PendingConfirmation() bool {
 // IsAsync reports whether the trigger hands its messages over as jobs, which others settle. t may be nil.
 func (t *Trigger) IsAsync() bool { return t != nil && t.Mode == queue.TriggerAsync }
 
+// DefaultTriggerBackoff returns how long a trigger's message waits after the given attempt has failed, if the subscription has no
+// backoff: a second, doubled with each attempt, up to ten minutes.
+func DefaultTriggerBackoff(attempt uint32) time.Duration {
+	return min(time.Second<<min(attempt-1, 16), 10*time.Minute)
+}
+
 // TriggerConfig has the settings of a trigger. Package trigger validates them.
 type TriggerConfig struct {
 	// Exactly one of these is the target: a Lambda function's name or ARN, a webhook's URL, the name of a server's
@@ -73,8 +79,46 @@ type TriggerState struct {
 	Drops       TriggerDrops `json:"drops,omitzero"`
 	DeadLetters TriggerDrops `json:"dead_letters,omitzero"`
 	Expires     queue.Millis `json:"expires"`
+	// Jobs is what the last holder of an asynchronous trigger's lease has left for the next one. It is empty while the lease is held.
+	Jobs TriggerJobs `json:"jobs,omitzero" format:"10"`
 
 	Advisory Advisory `json:"-"`
+}
+
+// TriggerJobs describes the running jobs of an asynchronous trigger.
+type TriggerJobs struct {
+	// AtMost is an upper bound of the running jobs, provided that Counted is set.
+	Counted bool `json:"counted,omitempty"`
+	AtMost  int  `json:"at_most,omitempty"`
+	RefusalLimit
+}
+
+// RefusalLimit is a concurrency below the trigger's own, which applies because the target has refused calls.
+type RefusalLimit struct {
+	// Limit is 0 if none applies. It is raised at RaiseAt.
+	Limit   int          `json:"limit,omitempty"`
+	RaiseAt queue.Millis `json:"raise_at,omitempty"`
+	// RaisedFrom is the limit before the last raise, or 0 if a refusal has followed that. Pause is the last wait after a refusal.
+	RaisedFrom int           `json:"raised_from,omitempty"`
+	Pause      time.Duration `json:"pause,omitempty"`
+}
+
+// SettleNote passes between a trigger's dispatchers and the processes that settle its messages without holding its lease.
+type SettleNote string
+
+const (
+	// NoteAwaited is left with the released lease if messages may wait for live claims to end.
+	NoteAwaited SettleNote = "awaited"
+	// NoteSettled tells the holder of the lease that a claim has ended.
+	NoteSettled SettleNote = "settled"
+)
+
+// SettleNote returns the state's note, or "".
+func (s *TriggerState) SettleNote() SettleNote { return SettleNote(s.Advisory.Get(settleNoteTag)) }
+
+// SetSettleNote replaces the note, unless the format level is too low or the advisory section is full.
+func (s *TriggerState) SetSettleNote(level FormatLevel, note SettleNote) {
+	s.Advisory, _ = s.Advisory.With(level, settleNoteTag, string(note))
 }
 
 // Duplicates returns the number of forwarded messages that their destination has suppressed as duplicates.

@@ -1,0 +1,92 @@
+package consume
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Live claims count towards a trigger's concurrency. This file lets a dispatcher count them, and tells it when they end.
+
+// JobEndWait is how long the dispatcher of an asynchronous trigger waits for a claim to expire, or for a retry to become due.
+const JobEndWait = 5 * time.Second
+
+// LiveClaims returns the number of messages in each live claim of a subscription, and when the first of them expires. It reads all
+// records of its cursors.
+func (s *TriggerService) LiveClaims(ctx context.Context, m *catalog.Map, sub *record.Subscription) (_ map[queue.ClaimID]int, firstExpiry queue.Millis, _ error) {
+	live := make(map[queue.ClaimID]int)
+	err := s.eachLivePart(ctx, m, sub, func(_ queue.SegmentID, id queue.ClaimID, p record.Part) {
+		live[id] += p.Len()
+		firstExpiry = queue.Earlier(firstExpiry, p.Expires)
+	})
+	return live, firstExpiry, err
+}
+
+// LiveMessages returns when the claim on each message in flight expires. It reads what LiveClaims does, but its result does not
+// depend on claim IDs, which change when a job is started.
+func (s *TriggerService) LiveMessages(ctx context.Context, m *catalog.Map, sub *record.Subscription) (map[queue.MessageID]queue.Millis, error) {
+	live := make(map[queue.MessageID]queue.Millis)
+	err := s.eachLivePart(ctx, m, sub, func(seg queue.SegmentID, _ queue.ClaimID, p record.Part) {
+		for off := p.Lo; off < p.Hi; off++ {
+			live[queue.MessageID{Segment: seg, Offset: off}] = p.Expires
+		}
+	})
+	return live, err
+}
+
+// eachLivePart visits the parts of claims that have not expired. It may visit one twice if a split moves it meanwhile.
+func (s *TriggerService) eachLivePart(
+	ctx context.Context, m *catalog.Map, sub *record.Subscription, visit func(queue.SegmentID, queue.ClaimID, record.Part),
+) error {
+	m, sub, err := m.ViewFor(ctx, sub)
+	if err != nil {
+		return err
+	}
+	now := s.Clock.Millis()
+	visitRecord := func(cur *record.Cursor) {
+		for id, claim := range cur.Claims {
+			for _, p := range claim.Parts {
+				if p.Expires > now {
+					visit(cur.Segment, id, p)
+				}
+			}
+		}
+	}
+	for segs := range slices.Chunk(s.Cursors.UndrainedSegments(m, sub), meta.MaxGetKeys) {
+		keys := make([]meta.Key, len(segs))
+		for i, seg := range segs {
+			keys[i] = record.CursorKey(sub.ID, seg.ID)
+		}
+		items, err := s.Meta.GetAll(ctx, keys)
+		if err != nil {
+			return err
+		}
+		for _, item := range items {
+			cur, ok := item.Record.(*record.Cursor)
+			if !ok {
+				continue
+			}
+			visitRecord(cur)
+			for leaf, err := range s.Cursors.AllLeaves(ctx, cur) {
+				if err != nil {
+					return err
+				}
+				visitRecord(leaf)
+			}
+		}
+	}
+	return nil
+}
+
+// reportJobsEnded calls Deps.JobsEnded if one of a request's results may have ended a job.
+func (s *Service) reportJobsEnded(ctx context.Context, m *catalog.Map, sub *record.Subscription, results []error, retried bool) {
+	mayHaveEnded := func(err error) bool { return err == nil || queue.Is(err, queue.KindOutcomeUnknown) }
+	if sub.Trigger.IsAsync() && !s.forDispatcher && s.JobsEnded != nil && slices.ContainsFunc(results, mayHaveEnded) {
+		s.JobsEnded(ctx, m, sub, retried)
+	}
+}

@@ -1,0 +1,89 @@
+package trigger
+
+import (
+	"context"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// maxHandOvers bounds the jobs that the dispatcher of an asynchronous trigger is claiming or handing over at one time.
+	maxHandOvers = 100
+	// A count reads every claim, so the pause between two counts grows with their number, from minCountInterval to recheckInterval.
+	minCountInterval    = 50 * time.Millisecond
+	countIntervalPerJob = 250 * time.Microsecond
+)
+
+// runningJobs tracks the jobs that an asynchronous trigger has handed over. Their live claims count towards its concurrency.
+//
+// Only the holder of the lease adds jobs. So an upper bound stays valid from one dispatcher to the next, and the claims have to be
+// counted only when the bound leaves no room (docs/internals/triggers.md#counting-jobs).
+type runningJobs struct {
+	clock queue.Clock
+	view  *triggerView
+
+	// atMost is the bound, provided that known is set. It leaves out the jobs that the dispatcher still holds.
+	atMost int
+	known  bool
+	// exact is set if no job is known to have ended since countedAt. firstExpiry is when the first of the counted claims expires.
+	exact                  bool
+	countedAt, firstExpiry queue.Millis
+}
+
+// adopt takes over the bound of the lease's last holder.
+func (r *runningJobs) adopt(stored record.TriggerJobs) {
+	r.atMost, r.known, r.exact = stored.AtMost, stored.Counted, false
+}
+
+// add records a call after which a job may be running. If the call has failed, the job may also have been released.
+func (r *runningJobs) add(j *job, failed bool) {
+	r.atMost++
+	r.exact = r.exact && !failed
+	r.firstExpiry = queue.Earlier(r.firstExpiry, j.expires)
+}
+
+// current reports whether a count would find no fewer jobs.
+func (r *runningJobs) current(now queue.Millis) bool {
+	return r.known && r.exact && (r.firstExpiry == 0 || now < r.firstExpiry)
+}
+
+// interval returns the pause between two counts, and between two looks for a note.
+func (r *runningJobs) interval() time.Duration {
+	return min(max(time.Duration(r.atMost)*countIntervalPerJob, minCountInterval), recheckInterval)
+}
+
+// count reads the live claims other than those of own, which must have no claim in flight.
+func (r *runningJobs) count(ctx context.Context, own *jobList) error {
+	began := r.clock.Millis()
+	live, err := r.view.consumer.LiveMessages(ctx, r.view.m, r.view.sub)
+	if err != nil {
+		return err
+	}
+	for _, j := range own.all {
+		for i := range j.messages {
+			delete(live, j.messages[i].ID)
+		}
+	}
+	r.atMost, r.known, r.countedAt, r.firstExpiry = len(live), true, began, 0
+	r.exact = len(own.all) == 0 // a job can end before the response to its call arrives
+	for _, expires := range live {
+		r.firstExpiry = queue.Earlier(r.firstExpiry, expires)
+	}
+	return nil
+}
+
+// refreshJobs is the part of a refresh that concerns an asynchronous trigger. It looks for a note, and counts the running jobs if
+// messages wait for room.
+func (d *dispatcher) refreshJobs(ctx context.Context, now queue.Millis) error {
+	if err := d.pollNote(ctx, now); err != nil || !d.lease.held() {
+		return err
+	}
+	r := d.running
+	needed := !r.known || !d.backlog.empty && d.room(now) <= len(d.jobs.all) && !r.current(now) && elapsed(r.countedAt, r.interval(), now)
+	if !needed || d.claimer.claiming > 0 {
+		return nil
+	}
+	return r.count(ctx, d.jobs)
+}
