@@ -34,7 +34,7 @@ type Redelivery struct {
 // of the first delivery instead of their own. It returns that result while its claim lasts. Otherwise it returns the claim
 // that may have lasted longest, or zero if none can have lasted for HeldAfter.
 func (e *Examination) TrackRedelivery(earlier Redelivery) (tracked Redelivery) {
-	if !e.sub.KeepFirstDelivery {
+	if !e.sub.KeepFirstDelivery || e.sub.Trigger.IsAsync() {
 		return Redelivery{}
 	}
 	oldest := e.Now.Add(-HeldAfter)

@@ -13,6 +13,8 @@ import (
 // may last long: when it is extended, or if its visibility timeout exceeds the subscription's max_latency. A release that is
 // not a failure keeps the elapsed time in the retry's FirstDelivered, as a duration, and the next claim continues from it.
 // So neither failed deliveries nor the wait between two claims count.
+//
+// Each claim of an asynchronous trigger is a new job, and stores when it began, even with KeepFirstDelivery.
 
 // maxCarriedInFlight separates the durations in Retry.FirstDelivered from times, which failed deliveries and older
 // programs copy there. It is about two years.
@@ -21,7 +23,7 @@ const maxCarriedInFlight queue.Millis = 1 << 36
 // InFlightFor returns a lower bound of how long the messages of one of the record's claims have been in flight at now.
 func (c *Cursor) InFlightFor(sub *Subscription, claim *Claim, now queue.Millis) time.Duration {
 	since := cmp.Or(claim.FirstDelivered, now)
-	if sub.KeepFirstDelivery && (claim.Attempt > 1 || claim.Reason == queue.ReasonPostponed) {
+	if sub.KeepFirstDelivery && !sub.Trigger.IsAsync() && (claim.Attempt > 1 || claim.Reason == queue.ReasonPostponed) {
 		since = now // the time is that of a delivery that has failed or was postponed
 	}
 	return max(0, now.Sub(min(since, cmp.Or(c.LastClaim, now)))) // no claim is younger than the last one
@@ -31,6 +33,8 @@ func (c *Cursor) InFlightFor(sub *Subscription, claim *Claim, now queue.Millis) 
 func (s *Subscription) FirstDeliveredOfClaim(from *Retry, visibility time.Duration, now queue.Millis) queue.Millis {
 	carriesDuration := from.FirstDelivered > 0 && from.FirstDelivered < min(now, maxCarriedInFlight)
 	switch {
+	case s.Trigger.IsAsync():
+		return now
 	case carriesDuration:
 		return now - from.FirstDelivered
 	case s.KeepFirstDelivery:
