@@ -88,9 +88,17 @@ func planExhausted(ctx context.Context, from move.Source, cur *record.Cursor, no
 		for i := range sel.Runs {
 			u.Done = append(u.Done, sel.Runs[i].OffsetRange)
 		}
-		msgs = append(msgs, move.Selected(sel, sel.Due.Attempts, cmp.Or(sel.Due.AsRetry().Reason, move.ReasonMaxDeliveries))...)
+		msgs = append(msgs, move.Selected(sel, sel.Due.Attempts, exhaustedReason(from.Subscription, sel.Due))...)
 	}
 	return u, msgs, nil
+}
+
+// exhaustedReason returns the reason of the dead letters that an exhausted entry becomes.
+func exhaustedReason(sub *record.Subscription, d *cursors.DueEntry) string {
+	if sub.Trigger.IsAsync() && d.FailureReason() == cursors.ReasonClaimExpired {
+		return move.ReasonJobTimeout
+	}
+	return cmp.Or(d.AsRetry().Reason, move.ReasonMaxDeliveries)
 }
 
 // postponeExhausted hides exhausted messages that cannot be moved, so that not every claim attempts the move again.

@@ -16,6 +16,7 @@ import (
 // The reasons of dead letters for which the consumer gave none.
 const (
 	ReasonMaxDeliveries = "max_deliveries"
+	ReasonJobTimeout    = "job_timeout"
 	ReasonRejected      = "rejected"
 	ReasonOperator      = "operator"
 )
