@@ -3208,7 +3208,7 @@ components:
         dead_letter_queue: { type: string }
     TriggerHealth:
       type: object
-      description: "`last_success_at` may be a minute behind. `retry_at` is when a target that keeps failing is called again."
+      description: "`last_success_at` may be a minute behind, and for an asynchronous trigger is when a job was last accepted. `retry_at` is when a target that keeps failing is called again."
       required: [failures, lag]
       properties:
         last_success_at: { $ref: "#/components/schemas/Time" }
@@ -3223,6 +3223,15 @@ components:
         destination_error: { type: string, description: Why a forward's destination or an SNS subscriber's queue accepts no messages now. }
         dead_letter_queue_error: { type: string, description: Why the queue of an SNS subscriber's RedrivePolicy accepts no messages now. }
         lag: { type: number, format: double, description: "Age of the oldest deliverable message, in seconds." }
+        jobs: { $ref: "#/components/schemas/TriggerJobs" }
+    TriggerJobs:
+      type: object
+      description: The jobs of an asynchronous trigger. Absent for other triggers, and in the response to a PUT of the trigger.
+      required: [running, concurrency, job_timeout]
+      properties:
+        running: { type: integer, format: int64, description: "Jobs that are neither settled nor timed out. The list of pending messages shows each one's age and deadline." }
+        concurrency: { type: integer, format: int64, description: The trigger's limit on running jobs. }
+        job_timeout: { type: number, format: double, description: Seconds after which an unsettled job is retried. }
     TriggerList:
       type: object
       examples:
@@ -3787,7 +3796,7 @@ components:
           type: string
           description: |
             One of `paused`, `no_consumer`, `in_flight_limit`, `key_blocked`, `backoff`, `dead_letter_unusable`,
-            `trigger_failing`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind`, `unconfirmed`, `consumer_silent`,
+            `trigger_failing`, `jobs_timing_out`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind`, `unconfirmed`, `consumer_silent`,
             `backlog_full`, `backlog_nearly_full`, `rate_limited`, `cursor_ahead`, `retention_held`, `key_held` and `message_held`.
             In the overview, the row of a topic can also have `group_behind`, `group_dropped` and `schedule_failing`. Later versions may add others.
         severity: { type: string, x-extensible-enum: [error, warning, info], description: "`error` if messages are lost, or late until somebody acts; `warning` if they are dead-lettered, at risk, or late for now; `info` for an explanation that does no harm by itself." }

@@ -22,6 +22,8 @@ type (
 	Trigger = wire.Trigger
 	// TriggerHealth summarizes the invocations of a trigger's target.
 	TriggerHealth = wire.TriggerHealth
+	// TriggerJobs counts the jobs of an asynchronous trigger.
+	TriggerJobs = wire.TriggerJobs
 )
 
 // The modes of a trigger.

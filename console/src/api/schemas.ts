@@ -472,6 +472,13 @@ export type TriggerHealth = {
     destination_error?: string;
     dead_letter_queue_error?: string;
     lag: number;
+    jobs?: TriggerJobs;
+};
+
+export type TriggerJobs = {
+    running: number;
+    concurrency: number;
+    job_timeout: number;
 };
 
 export type TopicChange = {

@@ -18,6 +18,7 @@ const titles: Record<string, string> = {
   backoff: "In backoff",
   dead_letter_unusable: "Cannot dead-letter",
   trigger_failing: "Trigger failing",
+  jobs_timing_out: "Jobs timing out",
   unreadable: "Unreadable data",
   retention: "Expiring unread",
   wrong_clock: "Wrong clock",

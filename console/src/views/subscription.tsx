@@ -4,7 +4,7 @@ import { SendButton } from "../actions/messages";
 import { PendingButtons } from "../actions/pending";
 import * as api from "../api/routes";
 import type { OverviewRow, Subscription } from "../api/types";
-import { duration, plural } from "../lib/format";
+import { count, duration, plural } from "../lib/format";
 import { track, trackRow } from "../lib/history";
 import { usePolling } from "../lib/polling";
 import { subscriptionHref, topicHref, useRoute } from "../lib/router";
@@ -89,6 +89,7 @@ function NoDeadLetterQueue() {
 function Status({ subscription, row }: { subscription: Subscription; row?: OverviewRow }) {
   const { topic, name, status } = subscription;
   const history = (field: "ready" | "in_flight" | "delayed") => track(`${topic}/${name}/status/${field}`, status, status[field]);
+  const jobs = status.trigger?.jobs;
   const lastClaim = status.last_claim_at ? (
     <span>
       Last claim <Time value={status.last_claim_at} />
@@ -108,7 +109,11 @@ function Status({ subscription, row }: { subscription: Subscription; row?: Overv
         <Stat label="Ready" history={history("ready")}>
           <Count value={status.ready} atMost={status.ready_is_upper_bound} />
         </Stat>
-        <Stat label="In flight" history={history("in_flight")}>
+        <Stat
+          label={jobs ? "Running jobs" : "In flight"}
+          history={history("in_flight")}
+          note={jobs && `Async trigger: at most ${count(jobs.concurrency)}, job timeout ${duration(jobs.job_timeout)}`}
+        >
           <Count value={status.in_flight} />
         </Stat>
         <Stat label="Waiting for retry" history={history("delayed")}>
@@ -136,6 +141,7 @@ const maxEmptyPages = 4;
 
 function Pending({ subscription }: { subscription: Subscription }) {
   const { topic, name } = subscription;
+  const hasJobs = Boolean(subscription.status.trigger?.jobs);
   const { query } = useRoute();
   const state = query.state === "in_flight" || query.state === "waiting" ? query.state : undefined;
   const loaded = usePolling([topic, name, state, query.cursor], async () => {
@@ -175,12 +181,16 @@ function Pending({ subscription }: { subscription: Subscription }) {
                     cell: (message) => <Code value={message.consumer} />,
                   },
                   messages.some(timeInFlight) && {
-                    label: "In flight for",
+                    label: hasJobs ? "Job age" : "In flight for",
                     kind: "number",
                     cell: (message) => timeInFlight(message) ?? <None />,
                   },
                   { label: "Attempts", kind: "number", cell: (message) => message.attempts },
-                  { label: "Next attempt", cell: (message) => <NextAttempt message={message} /> },
+                  hasJobs && { label: "Deadline", cell: (message) => <Time value={message.claim_expires_at} /> },
+                  {
+                    label: "Next attempt",
+                    cell: (message) => (hasJobs && message.state === "in_flight" ? <None /> : <NextAttempt message={message} />),
+                  },
                   can("getMessage", topic) && { label: "Last failure", kind: "main", cell: (message) => <Code value={message.reason} /> },
                   can("changePending", topic) && {
                     label: "Actions",

@@ -21,10 +21,21 @@ function TriggerStatus({ trigger }: { trigger: Trigger }) {
   const { dropped, last_drop_at } = trigger.health;
   if (dropped && last_drop_at && now() - Date.parse(last_drop_at) < day) return <Badge tone="warning">{count(dropped)} dropped</Badge>;
   if (trigger.health.destination_error && !trigger.health.failures) return <Badge tone="error">{trigger.health.destination_error}</Badge>;
-  return trigger.health.failures ? (
-    <Badge tone="error">{plural(trigger.health.failures, "failure")}</Badge>
-  ) : (
-    <Badge tone="ok">Healthy</Badge>
+  if (trigger.health.failures) return <Badge tone="error">{plural(trigger.health.failures, "failure")}</Badge>;
+  // The health of an asynchronous trigger does not show whether its jobs are settled. Its subscription's diagnosis does.
+  return <Badge tone="ok">{isAsync(trigger) ? "Accepting jobs" : "Healthy"}</Badge>;
+}
+
+const isAsync = (trigger: Trigger) => trigger.mode === "async";
+
+const modeOf = (trigger: Trigger) => (isAsync(trigger) ? `Async, job timeout ${duration(trigger.job_timeout ?? 0)}` : "Sync");
+
+function RunningJobs({ trigger: { topic, subscription, health } }: { trigger: Trigger }) {
+  if (!health.jobs) return <None />;
+  return (
+    <a href={subscriptionHref(topic, subscription)}>
+      {count(health.jobs.running)} of {count(health.jobs.concurrency)}
+    </a>
   );
 }
 
@@ -62,6 +73,8 @@ export function Triggers({ topic }: { topic: string }) {
                   kind: "main",
                   cell: (trigger) => <TriggerTarget trigger={trigger} />,
                 },
+                triggers.some(isAsync) && { label: "Mode", cell: modeOf },
+                triggers.some(isAsync) && { label: "Running jobs", kind: "number", cell: (trigger) => <RunningJobs trigger={trigger} /> },
                 { label: "Last success", cell: ({ health }) => <Time value={health.last_success_at} /> },
                 { label: "Next call", cell: ({ health }) => <Time value={health.retry_at} /> },
                 { label: "Last error", kind: "main", cell: ({ health }) => <Code value={health.last_error} /> },

@@ -39,6 +39,8 @@ type DeadLetter struct {
 
 	// end is the offset after the message or batch.
 	end queue.Offset
+	// source is the ID that the message had in its source topic, or zero.
+	source queue.MessageID
 }
 
 // RecentDeadLetters returns the messages that sub, a subscription of source, has moved to the topic dead after a given time.
@@ -111,9 +113,11 @@ func (sc *deadLetterScan) collect(v *logview.View, refs []segment.Located) bool 
 		headers := batch.Headers(loc.Ref.Headers)
 		reason, _ := headers.Get(queue.HeaderDeadReason)
 		if loc.Offset < v.Head.Next && reason != move.ReasonOperator && sc.isFromSource(headers) {
+			sourceID, _ := headers.Get(queue.HeaderDeadSourceID)
+			source, _ := queue.ParseMessageID(sourceID)
 			sc.found = append(sc.found, DeadLetter{
 				ID: queue.MessageID{Segment: v.ID, Offset: loc.Offset}, MovedAt: loc.Ref.VisibleAt(), Reason: reason,
-				Finished: v.Unavailable(loc.Ref, v.Now), end: loc.End(),
+				Finished: v.Unavailable(loc.Ref, v.Now), end: loc.End(), source: source,
 			})
 		}
 	}

@@ -17,6 +17,9 @@ import (
 // flight again. A single failure is normal.
 const RepeatedFailures = 2
 
+// PersistentFailures is the number of failures from which those of one message are not transient.
+const PersistentFailures = 3
+
 // Examination is a Status with the facts that explain it. It is not safe for concurrent use.
 type Examination struct {
 	// Now is when the subscription was read.
@@ -55,6 +58,9 @@ type Progress struct {
 	DeadLetters    bool
 	// OldestClaimable is when the oldest message that a claim could take became visible, even if it has been delivered since.
 	OldestClaimable queue.Millis
+	// OldestWaiting is the same for all messages that are not in flight, and OldestPersistentFailure for those that have failed
+	// PersistentFailures times, in any state.
+	OldestWaiting, OldestPersistentFailure queue.Millis
 	// FinishedAfterOldest counts the messages that are finished or skipped, after the first unfinished one of their segment.
 	FinishedAfterOldest uint64
 	// RetryDueSince is since when a failed message has been due.
@@ -194,6 +200,9 @@ func (e *Examination) examineFailures(r *unfinishedRange) {
 			p.Expired += r.existing
 		}
 	}
+	if r.firstRef != nil && r.failures() >= PersistentFailures {
+		p.OldestPersistentFailure = queue.Earlier(p.OldestPersistentFailure, r.firstRef.VisibleAt())
+	}
 	switch {
 	case e.isExhausted(r):
 		p.Exhausted += r.existing
@@ -217,6 +226,7 @@ func (e *Examination) examineWaiting(r *unfinishedRange, retention record.Retent
 	if r.entry.until <= e.Now {
 		p.OldestClaimable = queue.Earlier(p.OldestClaimable, ref.VisibleAt())
 	}
+	p.OldestWaiting = queue.Earlier(p.OldestWaiting, ref.VisibleAt())
 	p.AgeDeadline = queue.Earlier(p.AgeDeadline, retention.ExpiresAt(ref))
 	if ref.MinExpires > e.Now {
 		p.TTLDeadline = queue.Earlier(p.TTLDeadline, ref.MinExpires)

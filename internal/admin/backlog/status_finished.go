@@ -67,18 +67,9 @@ func (a *arrivals) add(ctx context.Context, e *Examination, c *segmentCount, loc
 	if c.view.Unavailable(loc.Ref, e.Now) && !c.view.ExpiredForReader(loc.Ref) {
 		return nil
 	}
-	matching := []record.OffsetRange{whole}
-	if filter := e.sub.Filter.Headers; len(filter) > 0 {
-		entries, err := c.view.IndexEntries(ctx, loc, whole)
-		if err != nil {
-			return err
-		}
-		matching = nil
-		for i, offset := 0, whole.Lo; i < len(entries); i, offset = i+1, offset+1 {
-			if logview.Matches(filter, loc.Ref, &entries[i]) {
-				matching = rangeset.Append(matching, record.OffsetRange{Lo: offset, Hi: offset + 1})
-			}
-		}
+	matching, err := e.matchingOffsets(ctx, c, loc, whole)
+	if err != nil {
+		return err
 	}
 	waiting := uint64(rangeset.Len(rangeset.Intersect(matching, unfinished)))
 	a.finished += uint64(rangeset.Len(matching)) - waiting
@@ -86,6 +77,26 @@ func (a *arrivals) add(ctx context.Context, e *Examination, c *segmentCount, loc
 		a.unfinished += waiting
 	}
 	return nil
+}
+
+// matchingOffsets returns the messages of a run within one ref that match the filter. With a filter, it reads the ref's index.
+func (e *Examination) matchingOffsets(
+	ctx context.Context, c *segmentCount, loc segment.Located, run record.OffsetRange,
+) (matching []record.OffsetRange, _ error) {
+	filter := e.sub.Filter.Headers
+	if len(filter) == 0 {
+		return []record.OffsetRange{run}, nil
+	}
+	entries, err := c.view.IndexEntries(ctx, loc, run)
+	if err != nil {
+		return nil, err
+	}
+	for i, offset := 0, run.Lo; i < len(entries); i, offset = i+1, offset+1 {
+		if logview.Matches(filter, loc.Ref, &entries[i]) {
+			matching = rangeset.Append(matching, record.OffsetRange{Lo: offset, Hi: offset + 1})
+		}
+	}
+	return matching, nil
 }
 
 // unfinishedOffsets returns the offsets that the cursor does not mark as done.

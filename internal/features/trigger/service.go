@@ -231,11 +231,26 @@ func (s *Service) describeWithDestinations(ctx context.Context, m *catalog.Map, 
 	if err != nil {
 		return t, err
 	}
+	if sub.Trigger.IsAsync() {
+		st, err := s.Backlog.StatusOf(ctx, m, sub, backlog.StatusReads)
+		if err != nil {
+			return t, err
+		}
+		t.CountJobs(&st)
+	}
 	_, _, err = s.CheckDestinations(ctx, sub, &t)
 	return t, err
 }
 
-// Describe is like Get, for a subscription that has already been read and has a trigger. It does not check the destinations.
+// CountJobs sets Health.RunningJobs from the status of the trigger's subscription, if the trigger is asynchronous.
+func (t *Trigger) CountJobs(st *backlog.Status) {
+	if t.Mode == queue.TriggerAsync {
+		t.Health.RunningJobs = new(st.InFlight)
+	}
+}
+
+// Describe is like Get, for a subscription that has already been read and has a trigger. It neither checks the destinations
+// nor counts jobs.
 func (s *Service) Describe(ctx context.Context, m *catalog.Map, sub *record.Subscription) (Trigger, error) {
 	st, err := s.readState(ctx, sub.Trigger.ID)
 	if err != nil {

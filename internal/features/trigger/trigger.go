@@ -47,6 +47,8 @@ type Health struct {
 	DestinationError, DeadLetterQueueError string
 	// Duplicates counts the forwarded messages that their destination has suppressed.
 	Duplicates uint64
+	// RunningJobs is nil unless the trigger is asynchronous, and its jobs were counted.
+	RunningJobs *uint64
 }
 
 // Event requests a dispatcher for a trigger. It may be lost or duplicated.

@@ -39,9 +39,16 @@ func (f Flow) drains() bool {
 	return float64(f.Finished) > float64(f.Arrived)*(1+minDrainShare) && f.MoreFailing*minorShare <= f.Finished
 }
 
+// grows reports whether clearly more has arrived than was finished. Long jobs finish in waves, so a small difference is noise.
+func (f Flow) grows() bool { return f.Arrived > f.Finished+f.Finished/4+1 }
+
 // trendWindow returns the time over which the trend of the backlog is measured.
 func (d diagnosis) trendWindow() time.Duration {
-	return max(minRateWindow, min(d.maxLatency(), maxTrendWindow))
+	window := max(minRateWindow, min(d.baseLatency(), maxTrendWindow))
+	if job := d.jobDuration(); job > 0 { // the window must include the end of a job, which may have run on after the last check
+		return max(window, job+jobWaitMemory)
+	}
+	return window
 }
 
 // usableSamples omits the samples of an earlier backlog, and those from before a seek, a pause or a truncation.
@@ -107,7 +114,7 @@ func (d diagnosis) lag() time.Duration {
 func (d diagnosis) needsSamples() bool {
 	limit := d.maxLatency()
 	behind := (d.Ready >= minBacklog || d.Subscription.TracksKeys() && d.InFlight > 0) && d.lag() >= behindAfter-minRateWindow
-	nearlyLate := d.longestWait() >= limit/3 || d.maxInFlightTime()-d.LongestInFlight <= limit*2/3
+	nearlyLate := d.longestWait() >= d.baseLatency()/3 || d.maxInFlightTime()-d.LongestInFlight <= limit*2/3
 	claiming := d.Now.Sub(d.LastClaim) <= limit
 	return !d.isPaused() && (behind || d.mayAllFail() || claiming && (nearlyLate || d.expired().Messages > 0))
 }
@@ -116,7 +123,7 @@ func (d diagnosis) fallingBehind() *wire.Problem {
 	if d.Ready < minBacklog || d.lag() < behindAfter || d.explainsBacklog(d.Inspection.Keys) || d.explainsBacklog(d.Inspection.Held) {
 		return nil
 	}
-	if d.trend() == "" || d.rateLimited() != nil {
+	if d.trend() == "" || d.rateLimited() != nil || d.isQueuedBehindJobs() && !d.Trend.grows() {
 		return nil
 	}
 	return d.slowConsumers()
@@ -137,6 +144,9 @@ func (d diagnosis) slowConsumers() *wire.Problem {
 		p.Action = "Raise the trigger's concurrency or batch size, or make its target faster."
 		if d.Trigger.Config.Topic != "" {
 			p.Action = "Raise the trigger's concurrency or batch size."
+		}
+		if d.isAsync() {
+			p.Action = "Raise the trigger's concurrency, or make its jobs faster. If this wait is acceptable, set --max-latency to allow for it."
 		}
 		p.Command = d.command("trigger show")
 		if d.Trigger.SNS.Protocol != "" {
@@ -201,7 +211,7 @@ func (d diagnosis) trend() string {
 // keyHeld reports messages that wait for one of their key which has not failed, but has been in flight for long.
 func (d diagnosis) keyHeld() *wire.Problem {
 	held := d.Inspection.Held
-	if held == nil || held.Holder == nil || d.isPaused() {
+	if held == nil || held.Holder == nil || d.isPaused() || d.isQueuedBehindJobs() {
 		return nil
 	}
 	blocked := count(held.Blocked, "later message")
@@ -226,13 +236,19 @@ func (d diagnosis) keyHeld() *wire.Problem {
 		Code: wire.ProblemKeyHeld, Severity: wire.SeverityInfo, Messages: held.Blocked,
 		Cause: fmt.Sprintf("Message %s has been in flight for at least %s, and its claim expires in %s. %s",
 			held.Holder.ID, FormatDuration(max(backlog.HeldAfter, held.Holder.InFlightFor, d.sinceLastClaim())), FormatDuration(held.Holder.ClaimExpires.Sub(d.Now)), effect),
-		Action:  heldAdvice,
+		Action:  d.heldAdvice(),
 		Command: commandLine("pending show", []string{d.topic, d.Subscription.Name, held.Holder.ID.String()}),
 	}
 }
 
-const heldAdvice = "If the handler hangs, restart its consumer and give the handler a timeout. Releasing the message is not enough, " +
-	"because the same consumer may claim it again. If the work takes this long, set --max-latency to allow for it."
+func (d diagnosis) heldAdvice() string {
+	if d.isAsync() {
+		return `If the job hangs, stop it. Then run it again with "pending release", or end it with "pending dead-letter" or "pending skip". ` +
+			"If jobs take this long, set --max-latency to allow for it."
+	}
+	return "If the handler hangs, restart its consumer and give the handler a timeout. Releasing the message is not enough, " +
+		"because the same consumer may claim it again. If the work takes this long, set --max-latency to allow for it."
+}
 
 // messageHeld reports a message that has been in flight for too long, even if no ready message waits for it.
 func (d diagnosis) messageHeld() *wire.Problem {
@@ -242,7 +258,7 @@ func (d diagnosis) messageHeld() *wire.Problem {
 	p := &wire.Problem{
 		Code: wire.ProblemMessageHeld, Severity: wire.SeverityInfo, Messages: 1, Since: wire.Time(d.Now.Add(-d.LongestInFlight)),
 		Cause:  fmt.Sprintf("A message has been in flight for at least %s.", FormatDuration(d.LongestInFlight)),
-		Action: heldAdvice, Command: d.command("pending list", "--state", "in-flight"),
+		Action: d.heldAdvice(), Command: d.command("pending list", "--state", "in-flight"),
 	}
 	held := d.Inspection.InFlight
 	if held == nil {

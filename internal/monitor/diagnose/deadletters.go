@@ -3,8 +3,10 @@ package diagnose
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/pattern"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -35,27 +37,26 @@ type DeadLettered struct {
 	Reason string
 }
 
-// findDeadLetters sets f.DeadLettered. It reads the dead-letter topic, so it finds the moves of all processes.
-func (s *Service) findDeadLetters(ctx context.Context, m *catalog.Map, f *Facts, dismissed queue.Millis) error {
+// findDeadLetters sets f.DeadLettered, and returns the dead letters that it counts. It reads the dead-letter topic, so it finds the moves
+// of all processes.
+func (s *Service) findDeadLetters(ctx context.Context, m *catalog.Map, f *Facts, dismissed queue.Millis) ([]backlog.DeadLetter, error) {
 	if !f.Subscription.DeadLetters() || f.DeadLetterBlock != "" {
-		return nil
+		return nil, nil
 	}
 	dead, err := s.Catalog.DeadLetterTopic(ctx, m, f.Subscription)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	after := max(f.Now.Add(-reportFor), f.Subscription.Created-1, diagnosis{Facts: f}.unlessFuture(dismissed))
 	letters, partial, err := s.Backlog.RecentDeadLetters(ctx, m, f.Subscription, dead, after)
 	if err != nil {
-		return err
+		return nil, err
 	}
+	letters = slices.DeleteFunc(letters, func(l backlog.DeadLetter) bool { return l.Finished && f.Now.Sub(l.MovedAt) >= reportFinishedFor })
 	sum := DeadLettered{Partial: partial, First: f.Now, FirstRecent: f.Now}
 	window := diagnosis{Facts: f}.trendWindow()
 	byReason, most := make(map[string]int), 0
 	for _, letter := range letters {
-		if letter.Finished && f.Now.Sub(letter.MovedAt) >= reportFinishedFor {
-			continue
-		}
 		sum.Messages++
 		if f.Now.Sub(letter.MovedAt) < f.Flow.Window {
 			sum.DuringFlow++
@@ -82,7 +83,7 @@ func (s *Service) findDeadLetters(ctx context.Context, m *catalog.Map, f *Facts,
 		f.DeadLettered = sum
 		f.DeadLetterName = dead.Name
 	}
-	return nil
+	return letters, nil
 }
 
 func (d diagnosis) deadLetters() *wire.Problem {

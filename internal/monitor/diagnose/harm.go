@@ -3,6 +3,7 @@ package diagnose
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -19,7 +20,7 @@ import (
 
 const (
 	// persistentFailures is the number of failures from which those of one message are not transient.
-	persistentFailures = 3
+	persistentFailures = backlog.PersistentFailures
 	// Late, expired and dead-lettered messages are only a warning while they are at most 1/minorShare of the finished messages.
 	minorShare = 10
 	// sustainedFor is how long messages must keep being lost before that is more than one interruption.
@@ -38,9 +39,9 @@ type harm struct {
 }
 
 var (
-	failureCodes = []string{wire.ProblemTriggerFailing, wire.ProblemKeyBlocked, wire.ProblemBackoff}
+	failureCodes = []string{wire.ProblemJobsTimingOut, wire.ProblemTriggerFailing, wire.ProblemKeyBlocked, wire.ProblemBackoff}
 	delayCodes   = []string{
-		wire.ProblemPaused, wire.ProblemUnreadable, wire.ProblemWrongClock, wire.ProblemTriggerFailing, wire.ProblemInFlightLimit,
+		wire.ProblemPaused, wire.ProblemUnreadable, wire.ProblemWrongClock, wire.ProblemJobsTimingOut, wire.ProblemTriggerFailing, wire.ProblemInFlightLimit,
 		wire.ProblemNoConsumer, wire.ProblemRateLimited, wire.ProblemFallingBehind, wire.ProblemKeyBlocked, wire.ProblemKeyHeld,
 		wire.ProblemConsumerSilent, wire.ProblemMessageHeld, wire.ProblemDeadLetterUnusable, wire.ProblemBackoff,
 	}
@@ -81,13 +82,19 @@ func (d diagnosis) applyHarm(problems []wire.Problem) []wire.Problem {
 }
 
 // maxLatency returns how long the subscription's messages may take.
-func (d diagnosis) maxLatency() time.Duration {
+func (d diagnosis) maxLatency() time.Duration { return d.baseLatency() + d.jobAllowance() }
+
+// baseLatency returns the declared or the default max_latency.
+func (d diagnosis) baseLatency() time.Duration {
 	return cmp.Or(d.Subscription.MaxLatency, d.DefaultMaxLatency, queue.DefaultMaxLatency)
 }
 
 // maxInFlightTime returns how long one delivery may take. Unless the subscription has a max_latency, a long visibility timeout
 // declares that. Extensions of a claim do not, because SDKs also extend the claims of a handler that hangs.
 func (d diagnosis) maxInFlightTime() time.Duration {
+	if d.allowsForJobs() { // a job is extended only on purpose, so its deadline is the limit
+		return math.MaxInt64
+	}
 	return cmp.Or(d.Subscription.MaxLatency, max(d.maxLatency(), d.Subscription.VisibilityTimeout))
 }
 
@@ -104,12 +111,19 @@ func (d diagnosis) accepted() string {
 	if d.Subscription.MaxLatency != 0 {
 		return "the max_latency of " + FormatDuration(d.maxLatency())
 	}
-	return "the default max_latency of " + FormatDuration(d.maxLatency())
+	text := "the default max_latency of " + FormatDuration(d.baseLatency())
+	if allowance := d.jobAllowance(); allowance > 0 {
+		text += " plus " + FormatDuration(allowance) + " for the jobs before it"
+	}
+	return text
 }
 
 // longestWait returns the age of the oldest unfinished message, which only the subscription's creation and a seek restart.
 // It omits excusedInFlight. Dead letters wait for an operator, and their source reports them.
 func (d diagnosis) longestWait() time.Duration {
+	if d.allowsForJobs() {
+		return d.longestWaitForJob()
+	}
 	if d.DeadLetters && d.Trigger == nil && d.InFlight == 0 && d.Now.Sub(d.LastClaim) >= IdleAfter {
 		return 0
 	}

@@ -37,6 +37,7 @@ type history struct {
 	DeadLettersDismissed queue.Millis       `json:"dead_letters_dismissed,omitempty"`
 	Success              Success            `json:"success,omitzero"`
 	Redelivery           backlog.Redelivery `json:"redelivery,omitzero"`
+	JobWait              JobWait            `json:"job_wait,omitzero"`
 	// Samples has a few samples of a subscription with a backlog, newest first.
 	Samples []backlog.Sample `json:"samples,omitempty"`
 	// SkippedExpired has record.SkippedExpiry.Messages at the time of each sample, unless it was 0.
@@ -72,10 +73,12 @@ func (h history) storeIn(a record.Advisory) (record.Advisory, error) {
 // updateHistory stores the loss and the current sample, if they are due. Errors are ignored: the diagnosis must also work
 // while the store rejects writes, and the next one tries again.
 func (s *Service) updateHistory(ctx context.Context, m *catalog.Map, f *Facts, h history, current backlog.Sample) {
-	sampleDue := diagnosis{Facts: f}.needsSamples() && (len(h.Samples) == 0 || f.Now.Sub(h.Samples[0].At) >= historyInterval)
+	d := diagnosis{Facts: f}
+	jobWaitDue := d.needsSamples() && d.waitsForJobs() && f.Now.Sub(h.JobWait.At).Abs() >= historyInterval
+	sampleDue := d.needsSamples() && (len(h.Samples) == 0 || f.Now.Sub(h.Samples[0].At) >= historyInterval)
 	lossDue := f.Loss.isDue(h.Loss, f.Now) || f.TriggerLoss.isDue(h.TriggerLoss, f.Now) || f.TriggerDeadLetters.isDue(h.TriggerDeadLetters, f.Now)
 	redeliveryDue := f.redelivery.Claim != "" && f.redelivery != h.Redelivery && f.Now.Sub(h.Redelivery.Since).Abs() >= historyInterval
-	if f.DamagedSegments > 0 || !sampleDue && !lossDue && !redeliveryDue {
+	if f.DamagedSegments > 0 || !sampleDue && !lossDue && !redeliveryDue && !jobWaitDue {
 		return
 	}
 	ctx, cancel := context.WithTimeout(audit.Exempt(ctx), historyTimeout)
@@ -92,9 +95,10 @@ func (s *Service) updateHistory(ctx context.Context, m *catalog.Map, f *Facts, h
 	h.TriggerLoss = f.TriggerLoss
 	h.TriggerDeadLetters = f.TriggerDeadLetters
 	h.Redelivery = f.redelivery
+	h.JobWait = d.nextJobWait()
 	if sampleDue {
 		h.Success.NoneSince = f.Success.NoneSince
-		h.Samples = withSample(h.Samples, current, diagnosis{Facts: f}.trendWindow())
+		h.Samples = withSample(h.Samples, current, d.trendWindow())
 		skipped := map[queue.Millis]uint64{current.At: f.Subscription.SkippedExpiry(f.Now).Messages}
 		maps.Copy(skipped, h.SkippedExpired)
 		h.SkippedExpired = skipped

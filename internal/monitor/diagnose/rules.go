@@ -45,7 +45,7 @@ func Problems(f *Facts, topicName string, scope record.Scope) []wire.Problem {
 	var problems []wire.Problem
 	for _, p := range []*wire.Problem{
 		d.paused(), d.unconfirmed(), d.unreadable(), d.wrongClock(), combine(d.deadLetterQueueUnusable(), d.deadLetterUnusable()),
-		cmp.Or(d.destinationUnusable(), d.triggerFailing()), d.noConsumer(), d.stalledConsumer(),
+		cmp.Or(d.destinationUnusable(), d.triggerFailing()), d.jobsTimingOut(), d.noConsumer(), d.stalledConsumer(),
 		d.silentConsumer(), d.keyBlocked(), cmp.Or(d.keyHeld(), d.messageHeld()), d.inFlightLimit(), d.backoff(), d.deadLetters(), d.rateLimited(),
 		d.fallingBehind(), d.backlogFull(), d.retention(), d.retentionHeld(), d.dropped(), d.cursorAhead(),
 	} {
@@ -176,7 +176,7 @@ func (d diagnosis) triggerFailing() *wire.Problem {
 	case h.RetryAt > d.Now && relevant:
 		p.Cause = fmt.Sprintf("The trigger's target is overloaded. The next call is in %s.", FormatDuration(h.RetryAt.Sub(d.Now)))
 		p.Action = "Give the target more capacity, or lower the trigger's concurrency."
-	case idle != 0 && d.InFlight == 0:
+	case idle != 0 && (d.InFlight == 0 || d.isAsync() && d.hasUnusedConcurrency()) && !d.recentlyWaitedForJobs():
 		p.Since = wire.Time(idle)
 		p.Cause = fmt.Sprintf("The trigger has not called its target for %s, with %s ready.",
 			FormatDuration(d.Now.Sub(idle)), d.readyCount())
@@ -190,10 +190,7 @@ func (d diagnosis) triggerFailing() *wire.Problem {
 // idleSince returns since when messages have been claimable without anybody claiming them, if that is at least the given
 // time ago. Otherwise it returns 0.
 func (d diagnosis) idleSince(threshold time.Duration) queue.Millis {
-	claimable := d.ClaimableSince
-	if keys := cmp.Or(d.Inspection.Keys, d.Inspection.Held); keys != nil {
-		claimable = keys.ClaimableSince
-	}
+	claimable := d.claimableByKey()
 	if claimable == 0 || d.isPaused() || d.RetryDueSince != 0 && d.Now.Sub(d.RetryDueSince) < retryGrace {
 		return 0
 	}
@@ -205,6 +202,14 @@ func (d diagnosis) idleSince(threshold time.Duration) queue.Millis {
 		return 0
 	}
 	return since
+}
+
+// claimableByKey is ClaimableSince without the messages that are known to wait for others of their key.
+func (d diagnosis) claimableByKey() queue.Millis {
+	if keys := cmp.Or(d.Inspection.Keys, d.Inspection.Held); keys != nil {
+		return keys.ClaimableSince
+	}
+	return d.ClaimableSince
 }
 
 func (d diagnosis) noConsumer() *wire.Problem {
@@ -315,7 +320,7 @@ func (d diagnosis) inFlightLimit() *wire.Problem {
 		Action:  "If the consumers have stopped, release their messages. If they are working, raise max_in_flight.",
 		Command: d.command("pending list", "--state", "in-flight"),
 	}
-	if idle := d.Now.Sub(d.LastClaim); d.LastClaim != 0 && idle >= IdleAfter {
+	if idle := d.Now.Sub(d.LastClaim); d.LastClaim != 0 && idle >= IdleAfter && !d.isAsync() {
 		p.Since, p.Command = wire.Time(d.LastClaim), d.command("pending release", "--all")
 		p.Cause += fmt.Sprintf(" The last claim was %s ago.", FormatDuration(idle))
 	}

@@ -87,8 +87,11 @@ type Facts struct {
 	DefaultMaxLatency time.Duration
 	// Success says whether deliveries succeed. It comes from the history.
 	Success Success
-	// expiryDismissed comes from the history.
+	// Timeouts is zero unless the trigger is asynchronous.
+	Timeouts backlog.Timeouts
+	// expiryDismissed and jobWait come from the history.
 	expiryDismissed queue.Millis
+	jobWait         JobWait
 	// expiredBeforeTrend is how many expired messages claims had skipped when the window of Trend began.
 	expiredBeforeTrend uint64
 	// finishedEver counts the offsets that the subscription has finished or skipped.
@@ -138,6 +141,7 @@ func (s *Service) Subscription(ctx context.Context, m *catalog.Map, sub *record.
 		if _, damaged := meta.AsDamaged(err); err != nil && !damaged && (f.DamagedSegments == 0 || !queue.Is(err, queue.KindCorrupt)) { // Describe reads the cursors too
 			return Report{}, err
 		}
+		t.CountJobs(&e.Status)
 		f.Trigger = &t
 		if f.Destination, f.DeadLetterQueue, err = s.Triggers.CheckDestinations(ctx, sub, f.Trigger); err != nil {
 			return Report{}, err
@@ -152,6 +156,7 @@ func (s *Service) Subscription(ctx context.Context, m *catalog.Map, sub *record.
 	h, current := historyOf[history](sub.Advisory, record.SubscriptionHistoryTag), e.Sample()
 	f.redelivery = e.TrackRedelivery(h.Redelivery)
 	f.LongestInFlight = e.Progress.LongestInFlight
+	f.jobWait = h.JobWait
 	h.Samples = usableSamples(&f, e, h.Samples)
 	var earlier, trendStart backlog.Sample
 	f.Flow, earlier = flowSince(h.Samples, current, minRateWindow)
@@ -165,13 +170,14 @@ func (s *Service) Subscription(ctx context.Context, m *catalog.Map, sub *record.
 		f.TriggerDeadLetters = h.TriggerDeadLetters.advanceTrigger(f.Trigger.Health.DeadLetters, f.Now)
 	}
 	// A dead-letter topic that is damaged, or was just deleted, must not hide the subscription's status.
-	err = s.findDeadLetters(ctx, m, &f, h.DeadLettersDismissed)
+	letters, err := s.findDeadLetters(ctx, m, &f, h.DeadLettersDismissed)
 	if err == nil {
 		err = s.readDeadLetterQueue(ctx, m, &f)
 	}
 	if err != nil && !queue.Is(err, queue.KindCorrupt) && !queue.Is(err, queue.KindNotFound) {
 		return Report{}, err
 	}
+	f.Timeouts = findTimeouts(ctx, e, sub, letters)
 	s.findSuccess(ctx, e, &f, earlier)
 	if err := s.readRateUsage(ctx, e, &f); err != nil && !queue.Is(err, queue.KindCorrupt) {
 		return Report{}, err
@@ -203,6 +209,16 @@ func claimableSince(ctx context.Context, e *backlog.Examination) queue.Millis {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 	return e.ClaimableSinceUnlessPostponed(ctx)
+}
+
+// findTimeouts examines the jobs of an asynchronous trigger. letters are the dead letters that the diagnosis reports.
+func findTimeouts(ctx context.Context, e *backlog.Examination, sub *record.Subscription, letters []backlog.DeadLetter) backlog.Timeouts {
+	if !sub.Trigger.IsAsync() {
+		return backlog.Timeouts{}
+	}
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	return e.Timeouts(ctx, letters)
 }
 
 // MessageOf returns the message that causes the problem with the given code, or the oldest of several. It returns nil if

@@ -74,6 +74,8 @@ func (d diagnosis) totalFailure() *harm {
 		return nil
 	case d.MostFailures < backlog.RepeatedFailures && d.InFlight > d.Failing && d.Trigger == nil: // most may be long jobs
 		return nil
+	case d.isAsync() && d.InFlight > d.Failing: // the first success may be hours away
+		return nil
 	}
 	return &harm{severity: wire.SeverityWarning, text: "Every recent delivery has failed.", explainedBy: failureCodes}
 }

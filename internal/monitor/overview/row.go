@@ -68,7 +68,7 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 			continue
 		}
 		switch p.Code { // a rank of their own would change the cursors that other versions have issued
-		case wire.ProblemUnconfirmed, wire.ProblemBacklogFull, wire.ProblemScheduleFailing:
+		case wire.ProblemUnconfirmed, wire.ProblemBacklogFull, wire.ProblemScheduleFailing, wire.ProblemJobsTimingOut:
 			p.Code = wire.ProblemTriggerFailing
 		case wire.ProblemCursorAhead, wire.ProblemGroupDropped:
 			p.Code = wire.ProblemDropped

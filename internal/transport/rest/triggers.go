@@ -90,6 +90,9 @@ func triggerOf(c *requestContext, t trigger.Trigger) wire.Trigger {
 			Duplicates: h.Duplicates, DestinationError: h.DestinationError, DeadLetterQueueError: h.DeadLetterQueueError,
 		},
 	}
+	if h.RunningJobs != nil {
+		out.Health.Jobs = &wire.TriggerJobs{Running: *h.RunningJobs, Concurrency: t.Concurrency, JobTimeout: t.JobTimeout.Seconds()}
+	}
 	if t.Config.Topic != "" {
 		out.Forward = &wire.Forward{Topic: c.visible().Redact(t.Config.Topic)}
 	}

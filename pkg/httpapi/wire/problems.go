@@ -57,6 +57,8 @@ const (
 	ProblemDeadLetterUnusable = "dead_letter_unusable"
 	// ProblemTriggerFailing means that the calls of the subscription's trigger fail.
 	ProblemTriggerFailing = "trigger_failing"
+	// ProblemJobsTimingOut means that the target of an asynchronous trigger accepts jobs, but does not settle them within the job timeout.
+	ProblemJobsTimingOut = "jobs_timing_out"
 	// ProblemUnreadable means that the stored data of messages, or of the subscription, is missing or damaged.
 	ProblemUnreadable = "unreadable"
 	// ProblemRetention means that retention is about to drop messages that the subscription has not finished.

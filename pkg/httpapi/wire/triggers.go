@@ -72,7 +72,7 @@ type SNSSubscriber struct {
 
 // TriggerHealth summarizes the invocations of a trigger's target.
 type TriggerHealth struct {
-	// LastSuccessAt may be a minute behind.
+	// LastSuccessAt may be a minute behind. For an asynchronous trigger, it is when the target last accepted a job.
 	LastSuccessAt Time   `json:"last_success_at,omitempty"`
 	LastErrorAt   Time   `json:"last_error_at,omitempty"`
 	LastError     string `json:"last_error,omitempty"`
@@ -92,6 +92,17 @@ type TriggerHealth struct {
 	DestinationError string `json:"destination_error,omitempty"`
 	// DeadLetterQueueError is the same for the queue of an SNS subscriber's RedrivePolicy.
 	DeadLetterQueueError string `json:"dead_letter_queue_error,omitempty"`
+	// Jobs is set if the trigger is asynchronous, except in the response to a PUT of the trigger.
+	Jobs *TriggerJobs `json:"jobs,omitempty"`
+}
+
+// TriggerJobs counts the jobs of an asynchronous trigger.
+type TriggerJobs struct {
+	// Running counts the jobs that are neither settled nor timed out. They are the subscription's messages in flight.
+	Running uint64 `json:"running"`
+	// Concurrency and JobTimeout are as in TriggerConfig.
+	Concurrency int     `json:"concurrency"`
+	JobTimeout  float64 `json:"job_timeout"`
 }
 
 // TriggerList is a page of a topic's triggers, by subscription.

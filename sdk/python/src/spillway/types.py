@@ -289,19 +289,10 @@ class SnsSubscriber(TypedDict):
     dead_letter_queue: NotRequired[str]
 
 
-class TriggerHealth(TypedDict):
-    last_success_at: NotRequired[str]
-    last_error_at: NotRequired[str]
-    last_error: NotRequired[str]
-    failures: int
-    retry_at: NotRequired[str]
-    dropped: NotRequired[int]
-    last_drop_at: NotRequired[str]
-    last_drop_reason: NotRequired[str]
-    duplicates: NotRequired[int]
-    destination_error: NotRequired[str]
-    dead_letter_queue_error: NotRequired[str]
-    lag: float
+class TriggerJobs(TypedDict):
+    running: int
+    concurrency: int
+    job_timeout: float
 
 
 class ScheduledMessageIn(TypedDict):
@@ -472,30 +463,20 @@ TriggerConfig = TypedDict(
 )
 
 
-Trigger = TypedDict(
-    "Trigger",
-    {
-        "topic": str,
-        "subscription": str,
-        "lambda": NotRequired[str],
-        "webhook": NotRequired[Webhook],
-        "command": NotRequired[str],
-        "forward": NotRequired[Forward],
-        "batch_size": int,
-        "window": NotRequired[float],
-        "concurrency": int,
-        "timeout": float,
-        "max_hops": int,
-        "mode": NotRequired[str],
-        "job_timeout": NotRequired[float],
-        "created_at": str,
-        "modified_at": str,
-        "sns": NotRequired[SnsSubscriber],
-        "paused": NotRequired[bool],
-        "suspended": NotRequired[bool],
-        "health": TriggerHealth,
-    },
-)
+class TriggerHealth(TypedDict):
+    last_success_at: NotRequired[str]
+    last_error_at: NotRequired[str]
+    last_error: NotRequired[str]
+    failures: int
+    retry_at: NotRequired[str]
+    dropped: NotRequired[int]
+    last_drop_at: NotRequired[str]
+    last_drop_reason: NotRequired[str]
+    duplicates: NotRequired[int]
+    destination_error: NotRequired[str]
+    dead_letter_queue_error: NotRequired[str]
+    lag: float
+    jobs: NotRequired[TriggerJobs]
 
 
 class ScheduleConfig(TypedDict):
@@ -619,6 +600,32 @@ class SubscriptionStatus(TypedDict):
     paused: NotRequired[bool]
     status: SubscriptionCounts
     dismissed: NotRequired[bool]
+
+
+Trigger = TypedDict(
+    "Trigger",
+    {
+        "topic": str,
+        "subscription": str,
+        "lambda": NotRequired[str],
+        "webhook": NotRequired[Webhook],
+        "command": NotRequired[str],
+        "forward": NotRequired[Forward],
+        "batch_size": int,
+        "window": NotRequired[float],
+        "concurrency": int,
+        "timeout": float,
+        "max_hops": int,
+        "mode": NotRequired[str],
+        "job_timeout": NotRequired[float],
+        "created_at": str,
+        "modified_at": str,
+        "sns": NotRequired[SnsSubscriber],
+        "paused": NotRequired[bool],
+        "suspended": NotRequired[bool],
+        "health": TriggerHealth,
+    },
+)
 
 
 class Overview(TypedDict):

@@ -37,7 +37,7 @@ func PendingCommand(env *app.Env) *cobra.Command {
 	for _, action := range []pendingAction{{
 		name: "release", action: wire.ActionRelease, done: "released",
 		short: "End the claims on messages in flight, so that they can be claimed at once",
-		long:  "Use it when a consumer has died. If the consumer is still running, the messages may be processed twice.",
+		long:  "Use it when a consumer has died, or to run a stuck job of an asynchronous trigger again.\nIf the consumer or job is still running, the messages may be processed twice.",
 	}, {
 		name: "retry", action: wire.ActionRetry, done: "retried",
 		short: "End the backoff of messages that wait for a retry",
@@ -116,7 +116,8 @@ func pendingList(env *app.Env) *cobra.Command {
 		})
 	c.Long = c.Short + ".\n\nUNTIL is when the claim on a message in flight expires, or when a waiting message can be claimed again.\n" +
 		"From then on a failed message is shown as ready, but --state waiting still selects it.\n" +
-		"IN FLIGHT is how long consumers have held the message at least, not counting failed deliveries."
+		"IN FLIGHT is how long consumers have held the message at least, not counting failed deliveries.\n" +
+		"For the jobs of an asynchronous trigger, IN FLIGHT is the job's age, and UNTIL is its deadline."
 	c.Example = "  spillway pending list orders billing --state waiting"
 	c.Flags().StringVar(&stateFlag, "state", "", stateUsage)
 	c.Flags().IntVar(&limit, "max", limit, "maximum number of messages to show")

@@ -134,6 +134,9 @@ func progressRows(sub *client.Subscription) [][2]any {
 	if st.Unreadable > 0 {
 		rows = append(rows, [2]any{"unreadable", units.Group(st.Unreadable) + render.UnreadableHint})
 	}
+	if st.Trigger != nil && st.Trigger.Jobs != nil {
+		rows = append(rows, asyncRows(st.Trigger.Jobs.JobTimeout)...)
+	}
 	return append(rows, healthRows(st.Trigger, pausedText(sub) != "", false)...)
 }
 

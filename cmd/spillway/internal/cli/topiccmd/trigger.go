@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/resourceflag"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // TriggerCommand returns `spillway trigger`.
@@ -175,17 +177,31 @@ func printTrigger(s *app.Connection, t *client.Trigger) error {
 		{"call timeout", render.Seconds(&t.Timeout)},
 		{"max hops", t.MaxHops},
 	}
+	if t.Mode == queue.TriggerAsync {
+		rows = append(rows, asyncRows(t.JobTimeout)...)
+	}
 	if t.SNS != nil {
 		rows = append(rows, [2]any{"dead letter queue", t.SNS.DeadLetterQueue})
 	}
 	return s.Print(t, append(rows, healthRows(&t.Health, t.Paused, t.Suspended)...))
 }
 
+func asyncRows(jobTimeout float64) [][2]any {
+	return [][2]any{{"mode", string(queue.TriggerAsync)}, {"job timeout", render.Seconds(&jobTimeout)}}
+}
+
 func healthRows(h *client.TriggerHealth, paused, suspended bool) [][2]any {
 	if h == nil {
 		return nil
 	}
-	rows := [][2]any{{"trigger", triggerState(h, paused, suspended)}, {"lag", render.Seconds(&h.Lag)}, {"last success", h.LastSuccessAt}}
+	rows := [][2]any{{"trigger", triggerState(h, paused, suspended)}, {"lag", render.Seconds(&h.Lag)}}
+	if jobs := h.Jobs; jobs != nil {
+		rows = append(rows, [][2]any{
+			{"running jobs", fmt.Sprintf("%d of at most %d", jobs.Running, jobs.Concurrency)}, {"last accepted job", h.LastSuccessAt},
+		}...)
+	} else {
+		rows = append(rows, [2]any{"last success", h.LastSuccessAt})
+	}
 	if text := destinationErrors(h); text != "" {
 		rows = append(rows, [2]any{"error", text})
 	}
