@@ -3138,7 +3138,7 @@ components:
         batch_size: { type: integer, minimum: 0, maximum: 10000, description: "Maximum messages per call. Defaults to 10 for a function, to 1000 for a forward, and otherwise to 1." }
         window: { type: number, format: double, minimum: 0, maximum: 300, description: Seconds that a partial batch waits for more messages. }
         concurrency: { type: integer, minimum: 0, maximum: 20000, description: "Maximum concurrent calls, up to 1000, or in the mode `async` the maximum number of unsettled jobs. Defaults to 1 for a forward, and otherwise to 10." }
-        timeout: { type: number, format: double, minimum: 0, maximum: 840, description: "Seconds that one call may take, at least 1; 30 by default." }
+        timeout: { type: number, format: double, minimum: 0, maximum: 840, description: "Seconds that one call may take, at least 1. The default is 30, or in the mode `sync` a function's own timeout plus 10 if that is longer. The header `Spillway-Warning` says if the trigger may give up before its function." }
         max_hops: { type: integer, minimum: 0, maximum: 1000, description: "Maximum length of a chain of triggers that starts from one message, to stop loops. Defaults to 16." }
         mode: { type: string, enum: [sync, async], description: "`sync`, the default, waits for each call. `async` hands each message to a function or webhook as a job, which is settled by its receipt. `timeout` then limits only that request, and a batch has one message." }
         job_timeout: { type: number, format: double, minimum: 0, maximum: 43200, description: "Seconds after which an unsettled job is retried, at least 5. The mode `async` requires it, and `sync` refuses it." }

@@ -22,10 +22,14 @@ func targets(ts *testscript.TestScript, _ bool, args []string) {
 		body, _ := io.ReadAll(r.Body)
 		name := strings.TrimSuffix(strings.TrimPrefix(r.URL.Path, "/2015-03-31/functions/"), "/invocations")
 		switch {
-		case name == "denied":
+		case name == "denied", name == "unreadable/configuration":
 			http.Error(w, `{"Message":"User: arn:aws:sts::123456789012:assumed-role/Consume/session is not authorized"}`, http.StatusForbidden)
 		case name == "absent":
 			http.Error(w, `{"Message":"Function not found"}`, http.StatusNotFound)
+		case name == "slow/configuration":
+			_, _ = io.WriteString(w, `{"Timeout":120}`)
+		case r.Method == http.MethodGet:
+			_, _ = io.WriteString(w, `{"Timeout":3}`)
 		case r.Header.Get("X-Amz-Invocation-Type") == "DryRun":
 			w.WriteHeader(http.StatusNoContent)
 		case name == "/hook/failing":

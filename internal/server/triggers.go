@@ -50,7 +50,10 @@ func newTriggerCalls() *prometheus.HistogramVec {
 }
 
 func (runner *triggerRunner) hooks() trigger.Hooks {
-	return trigger.Hooks{Check: runner.targets.Check, OnCall: runner.observeCall, Target: runner.targets.Target, StopGrace: runner.grace}
+	return trigger.Hooks{
+		Check: runner.targets.Check, ReadTimeout: runner.targets.ReadTimeout, Target: runner.targets.Target,
+		OnCall: runner.observeCall, StopGrace: runner.grace,
+	}
 }
 
 func (runner *triggerRunner) observeCall(c trigger.Call) {

@@ -50,6 +50,8 @@ type Config struct {
 	MaxBacklogBytes int64
 	// ProducerLinger is announced to producers, and PollPause and PollPauseAfter to consumers. See rest.Deps.
 	ProducerLinger, PollPause, PollPauseAfter time.Duration
+	// LongestCall is the longest timeout of a trigger that fits into the dispatching function's own. 0 means trigger.MaxTimeout.
+	LongestCall time.Duration
 	// Leader names the leader function, if this function wakes it. LambdaURL optionally overrides Lambda's endpoint.
 	Leader, LambdaURL string
 	// Dispatcher is the name of the function that dispatches for triggers, or empty.

@@ -102,12 +102,15 @@ func (a *account) config(function string) host.Config {
 	return c
 }
 
-// Do is Lambda's Invoke.
+// Do is Lambda's API.
 func (a *account) Do(r *http.Request) (*http.Response, error) {
 	var e struct {
 		stack.Dispatch
 		stack.DryRun
 		events.SQSEvent
+	}
+	if r.Method == http.MethodGet { // GetFunctionConfiguration
+		return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(`{"Timeout":3}`))}, nil
 	}
 	if err := json.NewDecoder(r.Body).Decode(&e); err != nil || r.Header.Get("X-Amzn-Trace-Id") != "" {
 		a.t.Errorf("a call with %v: %v", r.Header, err)

@@ -2,6 +2,7 @@ package provider_test
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -17,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/event"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
 	"github.com/spillway-mq/spillway/internal/config/stacks"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
@@ -41,6 +43,8 @@ type deployment struct {
 	log lockedBuffer
 	// allowedAt is when the dispatcher gets the right to invoke the function "late". It may never invoke "denied".
 	allowedAt time.Time
+	// timeouts are those of the functions, which default to 3 s.
+	timeouts map[string]trigger.FunctionTimeout
 }
 
 type lockedBuffer struct {
@@ -89,6 +93,13 @@ func (d *deployment) Do(r *http.Request) (*http.Response, error) {
 	result := event.DryRunResult{Allowed: true}
 	if strings.HasSuffix(e.Function, "denied") || e.Function == "late" && time.Now().Before(d.allowedAt) {
 		result = event.DryRunResult{Rejection: "function: the server may not invoke it"}
+	}
+	if e.ReadTimeout {
+		timeout := cmp.Or(d.timeouts[e.Function], trigger.FunctionTimeout{Timeout: 3 * time.Second})
+		if !result.Allowed {
+			timeout = trigger.FunctionTimeout{Failure: "the server may not read its configuration", Denied: true}
+		}
+		result = event.DryRunResult{Timeout: &timeout}
 	}
 	body, _ := json.Marshal(result)
 	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(body))}, nil

@@ -15,6 +15,7 @@ import (
 func New(c host.Config, open func(host.Config) (*host.Host, error)) (*stacks.Provider, error) {
 	c.Targets = targethost.Hooks(c, slog.New(slog.DiscardHandler)) // consume reports an invalid webhookAllow
 	c.Targets.Check = stacks.AwaitingPermission(c.Targets.Check)
+	c.Targets.ReadTimeout = stacks.AwaitingReadPermission(c.Targets.ReadTimeout)
 	h, err := open(c)
 	if err != nil {
 		return nil, err

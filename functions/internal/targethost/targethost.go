@@ -35,18 +35,22 @@ func Hooks(c host.Config, logger *slog.Logger) trigger.Hooks {
 		}
 		return targets.Check(ctx, config)
 	}
-	return trigger.Hooks{Target: targets.Target, Check: check}
+	readTimeout := func(ctx context.Context, function string, needed bool) (result trigger.FunctionTimeout) {
+		if c.Function == "consume" {
+			result = targets.ReadTimeout(ctx, function, needed)
+		} else {
+			result = requestTimeout(ctx, lambda, c.Dispatcher, function)
+		}
+		result.LongestCall = c.LongestCall
+		return result
+	}
+	return trigger.Hooks{Target: targets.Target, Check: check, ReadTimeout: readTimeout}
 }
 
 // requestDryRun has the dispatching function validate a target function. The functions that serve Subscribe and
 // declarations have other roles, which need no right to invoke targets.
 func requestDryRun(ctx context.Context, lambda *invoke.Client, dispatcher, function string) error {
-	request, _ := json.Marshal(event.DryRun{Function: function}) // a string always encodes
-	var result event.DryRunResult
-	response, err := lambda.Call(ctx, dispatcher, request)
-	if err == nil {
-		err = json.Unmarshal(response, &result)
-	}
+	result, err := callDispatcher(ctx, lambda, dispatcher, event.DryRun{Function: function})
 	switch {
 	case result.Allowed:
 		return nil
@@ -56,8 +60,32 @@ func requestDryRun(ctx context.Context, lambda *invoke.Client, dispatcher, funct
 	return &queue.Error{Kind: queue.KindUnavailable, Message: "the dry run of the function could not be made", Err: err}
 }
 
-// DryRun handles the event of requestDryRun.
+// requestTimeout has the dispatching function read a function's timeout, so that only its role needs that right too.
+func requestTimeout(ctx context.Context, lambda *invoke.Client, dispatcher, function string) trigger.FunctionTimeout {
+	result, err := callDispatcher(ctx, lambda, dispatcher, event.DryRun{Function: function, ReadTimeout: true})
+	switch {
+	case err != nil:
+		return trigger.FunctionTimeout{Failure: "the request to the function consume failed: " + err.Error()}
+	case result.Timeout == nil:
+		return trigger.FunctionTimeout{Failure: "the function consume has not been updated yet"}
+	}
+	return *result.Timeout
+}
+
+func callDispatcher(ctx context.Context, lambda *invoke.Client, dispatcher string, e event.DryRun) (result event.DryRunResult, _ error) {
+	request, _ := json.Marshal(e) // its types always encode
+	response, err := lambda.Call(ctx, dispatcher, request)
+	if err == nil {
+		err = json.Unmarshal(response, &result)
+	}
+	return result, err
+}
+
+// DryRun handles the events of requestDryRun and requestTimeout.
 func DryRun(ctx context.Context, h *host.Host, e event.DryRun) (event.DryRunResult, error) {
+	if e.ReadTimeout {
+		return event.DryRunResult{Timeout: new(h.System.Triggers.ReadTimeout(ctx, e.Function, true))}, nil
+	}
 	err := h.System.Triggers.Check(ctx, trigger.Config{Function: e.Function})
 	if rejection, ok := errors.AsType[*queue.Error](err); ok && rejection.Kind == queue.KindInvalid {
 		return event.DryRunResult{Rejection: rejection.Message}, nil

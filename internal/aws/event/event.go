@@ -49,11 +49,15 @@ type Takeover struct {
 // DryRun is the event that asks the dispatching function whether its role may invoke a function.
 type DryRun struct {
 	Function string `json:"spillway.dry_run,omitempty"`
+	// ReadTimeout asks for the function's timeout instead.
+	ReadTimeout bool `json:"spillway.read_timeout,omitempty"`
 }
 
-// DryRunResult is the response to a DryRun. If neither field is set, the dry run could not be made.
+// DryRunResult is the response to a DryRun. If no field is set, the dry run could not be made.
 type DryRunResult struct {
 	Allowed bool `json:"allowed,omitempty"`
 	// Rejection says why the function cannot be a target.
 	Rejection string `json:"rejection,omitempty"`
+	// Timeout is the response to ReadTimeout.
+	Timeout *trigger.FunctionTimeout `json:"timeout,omitempty"`
 }

@@ -125,6 +125,26 @@ func (c *Client) DryRun(ctx context.Context, function string) error {
 	return err
 }
 
+// Timeout returns how long a function may run. It needs the permission lambda:GetFunctionConfiguration.
+func (c *Client) Timeout(ctx context.Context, function string) (time.Duration, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.urlOf(function)+"/configuration", nil)
+	if err == nil {
+		err = c.sign(req, function, nil)
+	}
+	if err != nil {
+		return 0, err
+	}
+	body, err := c.send(req)
+	if err != nil {
+		return 0, err
+	}
+	var configuration struct{ Timeout int32 }
+	if json.Unmarshal(body, &configuration) != nil || configuration.Timeout <= 0 {
+		return 0, errors.New("the response has no timeout") // a decoding error could quote the function's environment
+	}
+	return time.Duration(configuration.Timeout) * time.Second, nil
+}
+
 // arnRegion is strict, since the region becomes part of a host name.
 var arnRegion = regexp.MustCompile(`^arn:[a-z-]+:lambda:([a-z]+(?:-[a-z]+)+-\d+):`)
 
@@ -136,21 +156,27 @@ func (c *Client) Region(function string) string {
 	return c.config.Region
 }
 
+func (c *Client) urlOf(function string) string {
+	return cmp.Or(c.endpoint, partition.URL("lambda", c.Region(function))) + "/2015-03-31/functions/" + url.QueryEscape(function)
+}
+
+func (c *Client) sign(req *http.Request, function string, body []byte) error {
+	credentials, err := c.config.Credentials.Retrieve(req.Context())
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrNoCredentials, err)
+	}
+	sum := sha256.Sum256(body)
+	return c.signer.SignHTTP(req.Context(), credentials, req, hex.EncodeToString(sum[:]), "lambda", c.Region(function), time.Now())
+}
+
 func (c *Client) request(ctx context.Context, kind, function string, event []byte) (*http.Request, error) {
-	region := c.Region(function)
-	to := cmp.Or(c.endpoint, partition.URL("lambda", region)) + "/2015-03-31/functions/" + url.QueryEscape(function) + "/invocations"
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to, bytes.NewReader(event))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.urlOf(function)+"/invocations", bytes.NewReader(event))
 	if err != nil {
 		return nil, err
 	}
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("X-Amz-Invocation-Type", kind)
-	credentials, err := c.config.Credentials.Retrieve(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrNoCredentials, err)
-	}
-	sum := sha256.Sum256(event)
-	return req, c.signer.SignHTTP(ctx, credentials, req, hex.EncodeToString(sum[:]), "lambda", region, time.Now())
+	return req, c.sign(req, function, event)
 }
 
 func (c *Client) do(ctx context.Context, kind, function string, event []byte, trace string) ([]byte, error) {
@@ -161,6 +187,10 @@ func (c *Client) do(ctx context.Context, kind, function string, event []byte, tr
 	if trace != "" { // not signed, because proxies may change it
 		req.Header.Set("X-Amzn-Trace-Id", trace)
 	}
+	return c.send(req)
+}
+
+func (c *Client) send(req *http.Request) ([]byte, error) {
 	resp, err := c.config.HTTPClient.Do(req)
 	if err != nil {
 		return nil, err

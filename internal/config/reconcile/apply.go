@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"path"
 	"strings"
 	"time"
 
@@ -39,7 +40,7 @@ const Concurrency = 16
 // Lambda a change of a trigger or subscription takes as long as the functions cache a topic.
 func (d Declarations) ApplyTracked(ctx context.Context, api http.Handler, logger *slog.Logger, tracker Tracker) error {
 	options := logChanges(ctx, logger)
-	options.tracker = tracker
+	options.tracker, options.warn = tracker, tracker.Warn
 	for rest := d; len(rest) > 0; {
 		var chains [][]*resource
 		chains, rest = rest.nextIndependent()
@@ -83,8 +84,11 @@ type apiClient struct {
 // NewClient returns a client that calls api in-process.
 func NewClient(api http.Handler) *client.Client { return newAPIClient(api).Client }
 
-func newAPIClient(api http.Handler) apiClient {
-	c, _ := client.New(inProcessEndpoint, client.Options{HTTPClient: &http.Client{Transport: inProcess{api}}}) // these options are always valid
+func newAPIClient(api http.Handler) apiClient { return newAPIClientWith(api, client.Options{}) }
+
+func newAPIClientWith(api http.Handler, o client.Options) apiClient {
+	o.HTTPClient = &http.Client{Transport: inProcess{api}}
+	c, _ := client.New(inProcessEndpoint, o) // these options are always valid
 	return apiClient{c, api}
 }
 
@@ -96,6 +100,8 @@ type appliedChange struct {
 	action string
 	// consequences describe what the change has ended, broken or left behind.
 	consequences []string
+	// warnings are those of the API's responses.
+	warnings []string
 }
 
 // describe returns a summary such as "changes topic orders (retention-age: 60d -> 30d) at spillway.yaml:4".
@@ -110,6 +116,8 @@ func (a appliedChange) describe() string {
 type applyOptions struct {
 	// report, if not nil, is called after each change.
 	report func(appliedChange)
+	// warn, if not nil, is called for each warning of the API, also if nothing has changed.
+	warn func(Item, string)
 	// consequences enables appliedChange.consequences, which requires a scan of all topics.
 	consequences bool
 	// tracker may be nil.
@@ -118,7 +126,10 @@ type applyOptions struct {
 
 // logChanges returns the options for a start or reload.
 func logChanges(ctx context.Context, logger *slog.Logger) applyOptions {
-	return applyOptions{consequences: true, report: func(a appliedChange) {
+	warn := func(item Item, warning string) {
+		logger.Warn(warning, string(item.Kind), path.Join(item.Name, item.Part))
+	}
+	return applyOptions{consequences: true, warn: warn, report: func(a appliedChange) {
 		var details []any
 		switch {
 		case a.action == "deleted":
@@ -137,7 +148,8 @@ func logChanges(ctx context.Context, logger *slog.Logger) applyOptions {
 // applyAll applies the resources through the API, so that the file is validated exactly like requests. It does not
 // modify the resources, so concurrent calls may share them.
 func applyAll(ctx context.Context, api http.Handler, all []*resource, o applyOptions) error {
-	c := newAPIClient(api)
+	var warnings []string
+	c := newAPIClientWith(api, client.Options{OnWarning: func(text string) { warnings = append(warnings, text) }})
 	for _, r := range all {
 		change, err := r.apply(ctx, c, o)
 		if queue.Is(err, queue.KindExists) || queue.Is(err, queue.KindNotFound) {
@@ -146,8 +158,14 @@ func applyAll(ctx context.Context, api http.Handler, all []*resource, o applyOpt
 		if err != nil {
 			return r.locate(err)
 		}
+		change.warnings, warnings = warnings, nil
 		if change.action != "" && o.report != nil {
 			o.report(change)
+		}
+		for _, warning := range change.warnings {
+			if o.warn != nil {
+				o.warn(r.item(), warning)
+			}
 		}
 	}
 	return nil

@@ -64,6 +64,8 @@ type Tracker interface {
 	Before(ctx context.Context, e Entry, creates bool) error
 	// After is called once the item is as declared.
 	After(ctx context.Context, e Entry) error
+	// Warn is called for each warning of the API about the item.
+	Warn(item Item, warning string)
 }
 
 // Entries returns what the declarations create, keep or refer to.

@@ -76,6 +76,9 @@ func (a appliedItems) After(_ context.Context, e Entry) error {
 	return nil
 }
 
+// Warn implements Tracker.
+func (appliedItems) Warn(Item, string) {}
+
 // record updates the records of the applied items and, if all were applied, of those that the file no longer has.
 func (d Declarations) record(ctx context.Context, records meta.Store, o Options, applied appliedItems, complete bool) ([]Leftover, error) {
 	// Writers go in the opposite order, so a setting that another server is moving between the two is not missed.

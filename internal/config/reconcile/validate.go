@@ -35,10 +35,11 @@ var ErrAppliesOnce = errors.New("the file can be applied once, but this error wo
 func (d Declarations) DryRun(ctx context.Context, records dryrun.Records, o Options, report func(summary string, consequences []string)) error {
 	targets := target.New(o.Triggers)
 	defer targets.Close()
+	options := dryrun.Options{Retention: o.Retention, CheckTrigger: o.CheckTrigger}
 	if o.CheckTrigger == nil {
-		o.CheckTrigger = targets.Check
+		options.CheckTrigger, options.ReadTimeout = targets.Check, targets.ReadTimeout
 	}
-	api := dryrun.New(records, dryrun.Options{Retention: o.Retention, CheckTrigger: o.CheckTrigger})
+	api := dryrun.New(records, options)
 	var changed bool
 	var refused error
 	err := applyAll(ctx, api, d, applyOptions{consequences: report != nil, report: func(change appliedChange) {
@@ -49,7 +50,7 @@ func (d Declarations) DryRun(ctx context.Context, records dryrun.Records, o Opti
 			}
 		}
 		if report != nil {
-			report(change.describe(), change.consequences)
+			report(change.describe(), slices.Concat(change.consequences, change.warnings))
 		}
 	}})
 	if err != nil || refused != nil || !changed {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
@@ -19,7 +20,9 @@ func (op *operation) apply(ctx context.Context, v version) error {
 	if err != nil {
 		return err
 	}
-	ctx = context.WithValue(ctx, requestKey{}, request{caller: requestOf(ctx).caller, skipFunctionCheck: wanted.skipFunctionCheck})
+	ctx = context.WithValue(ctx, requestKey{}, request{
+		caller: requestOf(ctx).caller, skipFunctionCheck: wanted.skipFunctionCheck, permittedAt: time.Now().Add(permissionDelay),
+	})
 	declared, err := op.readDeclarations(ctx, v, wanted.declarations)
 	if err != nil {
 		return err

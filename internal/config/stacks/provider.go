@@ -40,6 +40,8 @@ const (
 	maxAttempts = 6
 	// permissionDelay is how long IAM may take to apply the permission that the same deployment has given for a function.
 	permissionDelay = 20 * time.Second
+	// permissionPause separates the attempts during that time.
+	permissionPause = 2 * time.Second
 )
 
 // Deps are the dependencies and settings of a Provider.
@@ -74,6 +76,8 @@ type request struct {
 	// caller identifies the resource in the audit trail.
 	caller            string
 	skipFunctionCheck bool
+	// permittedAt is when the permissions that the same deployment has given are in effect.
+	permittedAt time.Time
 	// restoring is set while a trigger gets back a target that it had before, which needs no validation.
 	restoring bool
 }
@@ -89,7 +93,7 @@ func requestOf(ctx context.Context) request {
 type Result struct {
 	// Version is the resource's physical ID from now on.
 	Version string
-	// Notices name what was kept, deferred or not restored.
+	// Notices name what was kept, deferred or not restored, and include the warnings of the API.
 	Notices []string
 }
 
@@ -130,14 +134,36 @@ func AwaitingPermission(check func(context.Context, trigger.Config) error) func(
 		if requestOf(ctx).skipFunctionCheck {
 			return nil
 		}
-		const pause = 2 * time.Second
-		for waited := time.Duration(0); ; waited += pause {
+		for waited := time.Duration(0); ; waited += permissionPause {
 			err := check(ctx, c)
 			if !queue.Is(err, queue.KindInvalid) || waited >= permissionDelay {
 				return err
 			}
-			if err := backoff.Sleep(ctx, pause); err != nil {
+			if err := backoff.Sleep(ctx, permissionPause); err != nil {
 				return fmt.Errorf("wait for the permission to invoke a function: %w", err)
+			}
+		}
+	}
+}
+
+// ReadTimeoutFunc is the type of trigger.Hooks.ReadTimeout.
+type ReadTimeoutFunc = func(ctx context.Context, function string, needed bool) trigger.FunctionTimeout
+
+// AwaitingReadPermission wraps the reading of a function's timeout. It repeats a denied read for a while, if a trigger needs the result.
+func AwaitingReadPermission(read ReadTimeoutFunc) ReadTimeoutFunc {
+	return func(ctx context.Context, function string, needed bool) trigger.FunctionTimeout {
+		r := requestOf(ctx)
+		if r.restoring {
+			return trigger.FunctionTimeout{}
+		}
+		for {
+			result := read(ctx, function, needed)
+			result.AssumeLongest = r.skipFunctionCheck // the function may be created later, and nothing reads its timeout then
+			if !needed || !result.Denied || !time.Now().Before(r.permittedAt) {
+				return result
+			}
+			if err := backoff.Sleep(ctx, permissionPause); err != nil {
+				return result
 			}
 		}
 	}

@@ -84,6 +84,9 @@ func (t *tracker) After(ctx context.Context, e reconcile.Entry) error {
 	})
 }
 
+// Warn implements reconcile.Tracker.
+func (t *tracker) Warn(item reconcile.Item, warning string) { t.noticef("%s: %s", item, warning) }
+
 // resetLeftover gives leftover settings their previous values. The entry has already reset those that could contradict it,
 // but it knows neither labels nor the deployment's defaults.
 func (t *tracker) resetLeftover(ctx context.Context, c *claim) (settings.Values, error) {

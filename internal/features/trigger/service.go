@@ -103,7 +103,7 @@ func managedBySNS() error {
 
 // Put creates a subscription's trigger or replaces its config, which ends a cooldown. An empty Secret keeps the stored
 // secret if the URL is unchanged. The returned Trigger has no Health. For an SNS subscription, the config must have only a
-// Concurrency.
+// Concurrency. A synchronous trigger without a Timeout takes its function's.
 //
 // Errors: KindNotFound for the topic or subscription, KindInvalid, and those of topics.CheckScope, Hooks.Check and the
 // store.
@@ -112,6 +112,7 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 		t, err := s.setSNSConcurrency(ctx, topic, subscription, c.Concurrency)
 		return t, false, err
 	}
+	requestedTimeout := c.Timeout
 	c, err := Normalize(c)
 	if err != nil {
 		return Trigger{}, false, err
@@ -127,10 +128,11 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 	if current != nil && c.Secret == "" && c.URL == current.URL {
 		c.Secret = current.Secret
 	}
+	c, warning := s.fitToFunction(ctx, c, requestedTimeout, current)
 	scope := topics.SendingScopeOf(ctx)
 	if current != nil && current.TriggerConfig == c && !scope.TakesOver(current.Scope, m.Name) {
 		s.Waker.OnChanged(m, sub) // the request that stored the config may have stopped before it sent the event
-		return toTrigger(m, sub), false, nil
+		return toTrigger(m, sub).withWarning(warning), false, nil
 	}
 	if err := topics.CheckScope(ctx, "a trigger", m); err != nil {
 		return Trigger{}, false, err
@@ -151,7 +153,7 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 	if err != nil {
 		return Trigger{}, false, err
 	}
-	return toTrigger(m, sub), current == nil, nil
+	return toTrigger(m, sub).withWarning(warning), current == nil, nil
 }
 
 // Prepare validates the config of an SNS subscriber, and returns the trigger for a topics.NewSubscription.

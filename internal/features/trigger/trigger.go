@@ -29,6 +29,8 @@ type Trigger struct {
 	PendingConfirmation bool
 	// ThrottleRate is the maxReceivesPerSecond of an HTTP subscriber of an SNS topic, or 0.
 	ThrottleRate int
+	// Warning is set only by Put, if the trigger may give up before its function does.
+	Warning string
 }
 
 // Health describes a trigger's recent calls. LastSuccess may be a minute out of date, and the other fields a few
@@ -160,6 +162,8 @@ type Hooks struct {
 	Target func(Config) (Target, error)
 	// Check lets Put reject a config. The config already has its defaults and its secret.
 	Check func(context.Context, Config) error
+	// ReadTimeout returns a function's timeout for Put. needed is false if the result can only cause a warning.
+	ReadTimeout func(ctx context.Context, function string, needed bool) FunctionTimeout
 	// Wake arranges for some process to call Dispatch. It is called during commits, so it should defer the work until
 	// the response has been sent. If Wake is nil, events go to Run.
 	Wake func(Event)

@@ -58,6 +58,8 @@ type Options struct {
 	MaxBacklogBytes int64
 	// CheckTrigger validates the target of a trigger. Nil accepts every target.
 	CheckTrigger func(context.Context, trigger.Config) error
+	// ReadTimeout is as in trigger.Hooks. Without it, a trigger that has taken its function's timeout keeps it.
+	ReadTimeout func(ctx context.Context, function string, needed bool) trigger.FunctionTimeout
 }
 
 // New returns the HTTP and SQS API, without authentication. Later requests see the changes of earlier ones.
@@ -70,7 +72,7 @@ func On(throwaway meta.Store, o Options) http.Handler { return API(System(throwa
 func System(throwaway meta.Store, o Options) *system.System {
 	return system.New(system.Deps{
 		Meta: throwaway, Blob: memblob.New(nil, time.Now, memblob.Options{}),
-		Retention: o.Retention, MaxBacklogBytes: o.MaxBacklogBytes, Triggers: trigger.Hooks{Check: o.CheckTrigger},
+		Retention: o.Retention, MaxBacklogBytes: o.MaxBacklogBytes, Triggers: trigger.Hooks{Check: o.CheckTrigger, ReadTimeout: o.ReadTimeout},
 	})
 }
 

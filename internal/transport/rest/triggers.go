@@ -40,6 +40,7 @@ func (s *server) setTrigger(c *requestContext, in *wire.TriggerConfig) error {
 		}
 		return err
 	}
+	AddWarning(c.w, t.Warning)
 	return s.writeJSON(c.w, statusOf(created), triggerOf(c, t))
 }
 

@@ -18,7 +18,11 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const dryRunTimeout = 10 * time.Second
+const (
+	dryRunTimeout = 10 * time.Second
+	// configurationTimeout is shorter, because a server's start waits for the read and succeeds without it.
+	configurationTimeout = 5 * time.Second
+)
 
 var (
 	functionName = regexp.MustCompile(`^((arn:aws[a-z-]*:lambda:[a-z0-9-]+:)?\d{12}:function:)?[\w-]+(:[\w$.-]+)?$`)
@@ -113,9 +117,9 @@ func (f *function) dryRun(ctx context.Context) error {
 	if err == nil || status == http.StatusTooManyRequests || status == http.StatusConflict { // busy, or still being created
 		return nil
 	}
-	if match := callerARN.FindStringSubmatch(err.Error()); match != nil && status == http.StatusForbidden {
-		principal := "arn:" + match[1] + ":iam::" + match[2] + ":" + strings.TrimPrefix(match[3], "assumed-")
-		return queue.Invalid("function", nil, "the server may not invoke it. Grant the permission and try again: %s", f.grantCommand(principal))
+	if principal := deniedPrincipal(err); principal != "" {
+		return queue.Invalid("function", nil, "the server may not invoke it. Grant the permission and try again: %s",
+			f.grantCommand(principal, "spillway", "InvokeFunction"))
 	}
 	if status/100 == 4 || errors.Is(err, invoke.ErrNoCredentials) && !errors.Is(err, transient.ErrCredentials) {
 		return queue.Invalid("function", nil, "the dry run failed: %v", err)
@@ -123,10 +127,32 @@ func (f *function) dryRun(ctx context.Context) error {
 	return &queue.Error{Kind: queue.KindUnavailable, Message: fmt.Sprintf("the dry run of the function failed: %v", sanitize(ctx, err))}
 }
 
-// grantCommand returns the command that lets principal invoke the function. It changes the function's policy rather
+func (f *function) readTimeout(ctx context.Context) trigger.FunctionTimeout {
+	ctx, cancel := context.WithTimeout(ctx, configurationTimeout)
+	defer cancel()
+	timeout, err := f.lambda.Timeout(ctx, f.name)
+	if err == nil {
+		return trigger.FunctionTimeout{Timeout: timeout}
+	}
+	failure := sanitize(ctx, err).Error()
+	if principal := deniedPrincipal(err); principal != "" {
+		failure = "the server may not read its configuration. Grant that with: " + f.grantCommand(principal, "spillway-read", "GetFunctionConfiguration")
+	}
+	return trigger.FunctionTimeout{Failure: failure, Denied: statusOf(err) == http.StatusForbidden}
+}
+
+// deniedPrincipal returns the ARN of the role or user to which Lambda has denied a request, or "".
+func deniedPrincipal(err error) string {
+	match := callerARN.FindStringSubmatch(err.Error())
+	if match == nil || statusOf(err) != http.StatusForbidden {
+		return ""
+	}
+	return "arn:" + match[1] + ":iam::" + match[2] + ":" + strings.TrimPrefix(match[3], "assumed-")
+}
+
+// grantCommand returns the command that allows principal an action on the function. It changes the function's policy rather
 // than the role, which a stack manages.
-func (f *function) grantCommand(principal string) string {
-	return fmt.Sprintf("aws lambda add-permission --region %s --function-name '%s' --statement-id spillway-%08x "+
-		"--action lambda:InvokeFunction --principal %s",
-		f.lambda.Region(f.name), f.name, crc32.ChecksumIEEE([]byte(principal)), principal)
+func (f *function) grantCommand(principal, statement, action string) string {
+	return fmt.Sprintf("aws lambda add-permission --region %s --function-name '%s' --statement-id %s-%08x --action lambda:%s --principal %s",
+		f.lambda.Region(f.name), f.name, statement, crc32.ChecksumIEEE([]byte(principal)), action, principal)
 }

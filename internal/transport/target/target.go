@@ -84,6 +84,15 @@ func (t *Targets) Check(ctx context.Context, c trigger.Config) error {
 	return err
 }
 
+// ReadTimeout implements trigger.Hooks.ReadTimeout.
+func (t *Targets) ReadTimeout(ctx context.Context, function string, _ bool) trigger.FunctionTimeout {
+	f, err := t.openFunction(function)
+	if err != nil {
+		return trigger.FunctionTimeout{Failure: err.Error()}
+	}
+	return f.readTimeout(ctx)
+}
+
 // Close closes idle connections.
 func (t *Targets) Close() {
 	for _, transport := range t.transports {
