@@ -284,12 +284,12 @@ func TestArguments(t *testing.T) {
 	}
 }
 
-// TestTriggerTimeouts: the app does not know how long an imported function may run, so it waits as long as it can by default.
+// TestTriggerTimeouts: the app does not know how long an imported function may run, so the deployment reads that by default.
 func TestTriggerTimeouts(t *testing.T) {
 	text := fmt.Sprint(template(t, "Spillway", map[string]any{"triggers": "orders/billing=bill:live@90s, orders/audit=audit"}))
-	for _, timeout := range []time.Duration{90 * time.Second, 14 * time.Minute} {
-		if want := fmt.Sprintf(`"call-timeout":"%v"`, timeout); strings.Count(text, want) != 1 {
-			t.Errorf("no trigger has the timeout %v", timeout)
+	for _, want := range []string{`"call-timeout"`, fmt.Sprintf(`"call-timeout":"%v"`, 90*time.Second), "lambda:GetFunctionConfiguration"} {
+		if n := strings.Count(text, want); n != 1 {
+			t.Errorf("the template has %s %d times, want once", want, n)
 		}
 	}
 }

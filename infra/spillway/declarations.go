@@ -134,9 +134,7 @@ type Subscription struct {
 
 // Trigger invokes fn with the subscription's messages, in the SQS event format, and lets the deployment do so. props may be nil.
 func (s *Subscription) Trigger(fn awslambda.IFunction, props *TriggerProps) {
-	if s.setTrigger(s.in.deployment.functionTrigger(fn, props)) {
-		s.in.allow(fn)
-	}
+	s.setFunctionTrigger(fn, props)
 }
 
 // Forward appends each message to the destination topic exactly once, in order for its key. The destination must be declared
@@ -159,7 +157,7 @@ func (t *SNSTopic) Subscribe(endpoint string, props *SNSSubscriptionProps) {
 // SubscribeFunction invokes fn with the topic's messages, in the SNS event format, and lets the deployment do so. props may be nil.
 func (t *SNSTopic) SubscribeFunction(fn awslambda.IFunction, props *SNSSubscriptionProps) {
 	t.Subscribe(*fn.FunctionArn(), props)
-	t.in.allow(fn)
+	t.in.allow(fn, invokeOnly)
 }
 
 // set adds the settings of props to the entry at path, and returns the path.
@@ -174,9 +172,11 @@ func (d *Declarations) text() string {
 	return mustEncodeJSON(d.document)
 }
 
-func (d *Declarations) allow(fn awslambda.IFunction) {
+func (d *Declarations) allow(fn awslambda.IFunction, access targetRights) {
 	d.functions = append(d.functions, *fn.FunctionArn())
-	d.Resource.Node().AddDependency(d.deployment.allowTarget(awscdk.Stack_Of(d.Resource), fn))
+	for _, permission := range d.deployment.allowTarget(awscdk.Stack_Of(d.Resource), fn, access) {
+		d.Resource.Node().AddDependency(permission)
+	}
 }
 
 // validation implements constructs.IValidation.

@@ -64,11 +64,11 @@ func TestTypedDeclarations(t *testing.T) {
 		"topics": {
 			"failed": {"retention-age": "0", "max-backlog-bytes": 0, "retention-bytes": 5000000000},
 			"orders": {"existing": true, "subscriptions": {"billing": {"max-deliveries": 3, "dead-letter-topic": "failed", "backoff": ["1s", "1h0m0s"],
-				"backoff-jitter": 0.5, "filter": ["kind=new"], "trigger": {"function": "BILL"}}}},
+				"backoff-jitter": 0.5, "filter": ["kind=new"], "trigger": {"function": "BILL", "call-timeout": "30s"}}}},
 			"reports": {"retention-age": "48h0m0s", "attribute": {"team": "<a & b>"},
 				"schedules": {"nightly": {"cron": "0 3 * * *", "body": "{\"a\": \"${b}\"}"}},
 				"subscriptions": {"copy": {"ordering": "key", "trigger": {"forward": "failed"}}}},
-			"jobs": {"subscriptions": {"sqs": {"trigger": {"function": "BILL"}}}}},
+			"jobs": {"subscriptions": {"sqs": {"trigger": {"function": "BILL", "call-timeout": "30s"}}}}},
 		"links": {"current": {"target": "reports"}},
 		"queues": {"dead": {}, "jobs": {"VisibilityTimeout": "120", "RedrivePolicy": {"deadLetterTargetArn": "dead", "maxReceiveCount": 5}}},
 		"sns-topics": {

@@ -13,6 +13,7 @@ import (
 	"github.com/aws/jsii-runtime-go"
 
 	"github.com/spillway-mq/spillway/internal/aws/grant"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 )
 
 // descriptions are shown in the console.
@@ -151,6 +152,9 @@ func (s *Spillway) environment(f Function) *map[string]*string {
 	}
 	if f == Consume || f == SQS || f == Provider { // a trigger's event must have the ARN that the SQS API reports
 		env["SPILLWAY_ACCOUNT"] = s.stack.Account()
+	}
+	if longest := s.props.longestCall(); (f == Consume || f == Provider) && longest > 0 && longest < trigger.MaxTimeout {
+		env["SPILLWAY_LONGEST_CALL"] = jsii.String(longest.String())
 	}
 	if f == Consume {
 		env["SPILLWAY_FORWARD_ADMINS"] = joinAdmins(s.props.ForwardAdmins)

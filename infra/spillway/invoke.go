@@ -8,45 +8,91 @@ import (
 	"github.com/aws/jsii-runtime-go"
 )
 
-// targetsPerPolicy is the number of statements per policy. At up to 240 characters each, they fit both the
+// targetsPerPolicy is the number of ARNs per policy. At up to 240 characters each, they fit both the
 // 6,144-character limit of a managed policy and the 10,240-character limit that a role's inline policies share.
 const targetsPerPolicy = 25
 
-// targetPolicy is a policy that lets the dispatcher invoke the functions of triggers.
-type targetPolicy interface {
-	constructs.IConstruct
-	AddStatements(...awsiam.PolicyStatement)
+const (
+	invokeAction = "lambda:InvokeFunction"
+	// readAction shows a function's timeout, but also its environment. So only a trigger that needs the timeout gets it.
+	readAction = "lambda:GetFunctionConfiguration"
+)
+
+// targetRights says what the dispatcher may do with a function.
+type targetRights int
+
+const (
+	invokeOnly targetRights = iota
+	invokeAndRead
+)
+
+// targetAccess identifies the rights on one function.
+type targetAccess struct {
+	arn    string
+	rights targetRights
 }
 
-// allowTarget lets the dispatcher invoke fn, and returns the resource of stack that does so. Spillway's own stack extends
+// targetPolicy is a policy that lets the dispatcher use the functions of triggers.
+type targetPolicy struct {
+	resource interface {
+		constructs.IConstruct
+		AddStatements(...awsiam.PolicyStatement)
+	}
+	// readable is the statement of all functions with invokeAndRead, or nil. One for each would not fit.
+	readable awsiam.PolicyStatement
+}
+
+func (p *targetPolicy) add(arn *string, rights targetRights) {
+	switch {
+	case rights == invokeOnly:
+		p.resource.AddStatements(allow([]string{invokeAction}, arn))
+	case p.readable == nil:
+		p.readable = allow([]string{invokeAction, readAction}, arn)
+		p.resource.AddStatements(p.readable)
+	default:
+		p.readable.AddResources(arn)
+	}
+}
+
+// allowTarget gives the dispatcher rights on fn, and returns the resources of stack that do so. Spillway's own stack extends
 // the dispatcher's role. Any other stack extends the function's policy instead, which changes nothing of Spillway's.
-func (d *Deployment) allowTarget(stack awscdk.Stack, fn awslambda.IFunction) constructs.IConstruct {
+func (d *Deployment) allowTarget(stack awscdk.Stack, fn awslambda.IFunction, rights targetRights) []constructs.IConstruct {
 	permissions, arn := d.stateOf(stack).permissions, fn.FunctionArn()
-	if permissions[*arn] != nil {
-		return permissions[*arn]
-	}
 	if s := d.ownIn(stack); s != nil {
-		policy := s.targetPolicy(len(permissions))
-		policy.AddStatements(allow([]string{"lambda:InvokeFunction"}, arn))
-		permissions[*arn] = policy
-	} else {
-		permissions[*arn] = awslambda.NewCfnPermission(stack, jsii.String(d.uniqueID("Invoke")+(*fn.Node().Addr())[:18]), &awslambda.CfnPermissionProps{
-			Action: jsii.String("lambda:InvokeFunction"), FunctionName: arn, Principal: d.dispatcherRoleARN,
-		})
+		key := targetAccess{*arn, rights}
+		if permissions[key] == nil {
+			policy := s.targetPolicy(len(permissions))
+			policy.add(arn, rights)
+			permissions[key] = policy.resource
+		}
+		return []constructs.IConstruct{permissions[key]}
 	}
-	return permissions[*arn]
+	permit := func(rights targetRights, id, action string) constructs.IConstruct { // a permission has one action
+		key := targetAccess{*arn, rights}
+		if permissions[key] == nil {
+			permissions[key] = awslambda.NewCfnPermission(stack, jsii.String(d.uniqueID(id)+(*fn.Node().Addr())[:18]), &awslambda.CfnPermissionProps{
+				Action: &action, FunctionName: arn, Principal: d.dispatcherRoleARN,
+			})
+		}
+		return permissions[key]
+	}
+	resources := []constructs.IConstruct{permit(invokeOnly, "Invoke", invokeAction)}
+	if rights == invokeAndRead {
+		resources = append(resources, permit(invokeAndRead, "Read", readAction))
+	}
+	return resources
 }
 
 // targetPolicy returns the policy for the target that follows n others. The first targets are in an inline policy, the
 // others in managed ones.
-func (s *Spillway) targetPolicy(n int) targetPolicy {
+func (s *Spillway) targetPolicy(n int) *targetPolicy {
 	role := s.Functions[Consume].Role()
 	if n == 0 {
-		s.targets = s.independentPolicy("Targets", role)
+		s.targets = &targetPolicy{resource: s.independentPolicy("Targets", role)}
 	} else if n%targetsPerPolicy == 0 {
-		s.targets = awsiam.NewManagedPolicy(s.Construct, jsii.Sprintf("Targets%d", n/targetsPerPolicy), &awsiam.ManagedPolicyProps{
+		s.targets = &targetPolicy{resource: awsiam.NewManagedPolicy(s.Construct, jsii.Sprintf("Targets%d", n/targetsPerPolicy), &awsiam.ManagedPolicyProps{
 			Roles: &[]awsiam.IRole{role},
-		})
+		})}
 	}
 	return s.targets
 }

@@ -44,7 +44,7 @@ func Rights(f Function) []Right {
 	read := []string{"s3:GetObject"}
 	upload := Right{"uploads/*", []string{"s3:GetObject", "s3:PutObject", "s3:ListMultipartUploadParts", "s3:AbortMultipartUpload"}}
 	wake := Right{"leader", []string{"lambda:InvokeFunction"}} // to have a topic's load evaluated
-	dispatch := Right{"consume", wake.Actions}                 // for triggers
+	dispatch := Right{"consume", wake.Actions}                 // for triggers, also after a job is settled
 	switch f {
 	case Produce:
 		return []Right{

@@ -41,7 +41,7 @@ type Spillway struct {
 	// tick is the leader's schedule.
 	tick awsscheduler.CfnSchedule
 	// targets is the newest of the policies that allow invoking the triggers' functions.
-	targets targetPolicy
+	targets *targetPolicy
 	// sourceFunctions is keyed by topic, and sourceARNs lists the queues that those functions read.
 	sourceFunctions map[string]awslambda.Function
 	sourceARNs      []string

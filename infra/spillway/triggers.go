@@ -22,11 +22,19 @@ type TriggerProps struct {
 	// more.
 	BatchSize   int
 	BatchWindow time.Duration
-	// Concurrency is the maximum number of concurrent invocations.
+	// Concurrency is the maximum number of concurrent invocations, or of unsettled jobs in the mode queue.TriggerAsync.
 	Concurrency int
-	// Timeout bounds one invocation, to at most 14 minutes. The default is derived from the function's timeout. If that
-	// is unknown, as for an imported function, the default is the longest that Consume.Timeout allows.
+	// Timeout bounds one invocation, to at most 14 minutes. The default is derived from the function's timeout. The
+	// deployment reads that of an imported function, and if it cannot, takes the longest that Consume.Timeout allows. In the
+	// mode queue.TriggerAsync, Timeout bounds only the request that hands a job over.
 	Timeout time.Duration
+	// Mode is queue.TriggerSync by default. queue.TriggerAsync hands each message over as a job, and needs JobTimeout: the time,
+	// up to 12 hours, after which an unsettled job is retried.
+	Mode       queue.TriggerMode
+	JobTimeout time.Duration
+	// GrantSettle gives the function Deployment.GrantSettle for its subscription, and the API's URL in SPILLWAY_ENDPOINT unless it has
+	// that variable. The mode queue.TriggerAsync implies it. A synchronous handler needs it to choose a delay or a dead letter.
+	GrantSettle bool
 	// MaxHops is the maximum length of a chain of triggers that starts from one message.
 	MaxHops int
 	// Ordered keeps the messages of each key in order. An existing subscription must have been created with ordering.
@@ -34,10 +42,10 @@ type TriggerProps struct {
 }
 
 const (
-	// coldStart is how long Lambda lets a function start before its timeout begins.
-	coldStart = 10 * time.Second
 	// dispatcherReserve is the time that a dispatcher needs in addition to the target's timeout.
 	dispatcherReserve = maxTimeout - trigger.MaxTimeout
+	// lambdaDefaultTimeout applies to a function that sets none.
+	lambdaDefaultTimeout = 3 * time.Second
 )
 
 // OnMessages invokes fn with the messages of a subscription, in the SQS event format. props may be nil. The deployment
@@ -63,21 +71,23 @@ func (d *Deployment) Forward(topic, subscription, destination string, props *Tri
 
 // AllowSubscriber lets the deployment invoke fn, so that Subscribe of the SNS API accepts it with the protocol "lambda". The
 // permission belongs to the same stack as with OnMessages.
-func (d *Deployment) AllowSubscriber(fn awslambda.IFunction) { d.allowTarget(d.homeOf(fn), fn) }
+func (d *Deployment) AllowSubscriber(fn awslambda.IFunction) {
+	d.allowTarget(d.homeOf(fn), fn, invokeOnly)
+}
 
 // stackState is what a Deployment has added to one stack.
 type stackState struct {
 	declarations []*Declarations
 	// triggers holds those of OnMessages and Forward.
 	triggers *Declarations
-	// permissions has what lets the deployment invoke a function, by the function's ARN.
-	permissions map[string]constructs.IConstruct
+	// permissions has the resources that let the deployment use functions.
+	permissions map[targetAccess]constructs.IConstruct
 }
 
 func (d *Deployment) stateOf(stack awscdk.Stack) *stackState {
 	addr := *stack.Node().Addr()
 	if d.stacks[addr] == nil {
-		d.stacks[addr] = &stackState{permissions: make(map[string]constructs.IConstruct)}
+		d.stacks[addr] = &stackState{permissions: make(map[targetAccess]constructs.IConstruct)}
 	}
 	return d.stacks[addr]
 }
@@ -125,27 +135,67 @@ func (d *Deployment) homeOf(fn awslambda.IFunction) awscdk.Stack {
 
 // triggerSettings is the entry of a trigger in the declarations.
 type triggerSettings struct {
-	Function    string        `key:"function"`
-	Forward     string        `key:"forward"`
-	BatchSize   int           `key:"batch"`
-	BatchWindow time.Duration `key:"window"`
-	Concurrency int           `key:"concurrency"`
-	Timeout     time.Duration `key:"call-timeout"`
-	MaxHops     int           `key:"max-hops"`
+	Function    string            `key:"function"`
+	Forward     string            `key:"forward"`
+	BatchSize   int               `key:"batch"`
+	BatchWindow time.Duration     `key:"window"`
+	Concurrency int               `key:"concurrency"`
+	Timeout     time.Duration     `key:"call-timeout"`
+	MaxHops     int               `key:"max-hops"`
+	Mode        queue.TriggerMode `key:"mode"`
+	JobTimeout  time.Duration     `key:"job-timeout"`
 	Ordered     bool
+}
+
+func (t triggerSettings) normalize() (trigger.Config, error) {
+	return trigger.Normalize(trigger.Config{
+		Function: t.Function, Topic: t.Forward, Mode: t.Mode, JobTimeout: t.JobTimeout,
+		BatchSize: t.BatchSize, BatchWindow: t.BatchWindow, Concurrency: t.Concurrency, Timeout: t.Timeout, MaxHops: t.MaxHops,
+	})
 }
 
 func settingsOf(props *TriggerProps) triggerSettings {
 	p := cmp.Or(props, new(TriggerProps))
 	return triggerSettings{
 		BatchSize: p.BatchSize, BatchWindow: p.BatchWindow, Concurrency: p.Concurrency, Timeout: p.Timeout, MaxHops: p.MaxHops, Ordered: p.Ordered,
+		Mode: p.Mode, JobTimeout: p.JobTimeout,
 	}
 }
 
-func (d *Deployment) functionTrigger(fn awslambda.IFunction, props *TriggerProps) triggerSettings {
-	t := settingsOf(props)
-	t.Function, t.Timeout = *fn.FunctionArn(), cmp.Or(t.Timeout, d.defaultTimeout(fn))
-	return t
+// setFunctionTrigger declares the trigger, and gives the deployment and the function the rights that it needs.
+func (s *Subscription) setFunctionTrigger(fn awslambda.IFunction, props *TriggerProps) {
+	t, timeout := settingsOf(props), timeoutOf(fn)
+	t.Function = *fn.FunctionArn()
+	async, access, longest := t.Mode == queue.TriggerAsync, invokeOnly, s.in.deployment.longestCall()
+	switch {
+	case async, t.Timeout != 0:
+	case timeout == 0:
+		access = invokeAndRead
+	default:
+		// In the declarations, the timeout makes CloudFormation apply them again when the function's changes.
+		t.Timeout = min(trigger.TimeoutFor(timeout), max(longest, timeout))
+	}
+	if !s.setTrigger(t) {
+		return
+	}
+	s.in.allow(fn, access)
+	config, _ := t.normalize() // setTrigger has validated it
+	if warning := trigger.TimeoutWarning(config, timeout, longest); warning != "" {
+		s.warn("functionTimeout", warning)
+	}
+	if async || props != nil && props.GrantSettle {
+		if err := s.letSettle(fn); err != nil {
+			s.fail(err)
+		}
+	}
+}
+
+func (s *Subscription) warn(id, warning string) {
+	awscdk.Annotations_Of(s.in.deployment.scope).AddWarningV2(jsii.String("spillway:"+id), jsii.Sprintf("trigger of %s/%s: %s", s.path[1], s.path[3], warning), nil)
+}
+
+func (s *Subscription) fail(err error) {
+	awscdk.Annotations_Of(s.in.deployment.scope).AddError(jsii.Sprintf("trigger of %s/%s: %v", s.path[1], s.path[3], err))
 }
 
 func forwardTrigger(destination string, props *TriggerProps) triggerSettings {
@@ -158,7 +208,7 @@ func forwardTrigger(destination string, props *TriggerProps) triggerSettings {
 func (s *Subscription) setTrigger(t triggerSettings) bool {
 	d, topic, name := s.in.deployment, s.path[1], s.path[3]
 	if err := d.validateTrigger(topic, name, t); err != nil {
-		awscdk.Annotations_Of(d.scope).AddError(jsii.Sprintf("trigger of %s/%s: %v", topic, name, err))
+		s.fail(err)
 		return false
 	}
 	d.triggered = append(d.triggered, topic+"/"+name)
@@ -170,16 +220,13 @@ func (s *Subscription) setTrigger(t triggerSettings) bool {
 }
 
 func (d *Deployment) validateTrigger(topic, subscription string, t triggerSettings) error {
-	config, err := trigger.Normalize(trigger.Config{
-		Function: t.Function, Topic: t.Forward,
-		BatchSize: t.BatchSize, BatchWindow: t.BatchWindow, Concurrency: t.Concurrency, Timeout: t.Timeout, MaxHops: t.MaxHops,
-	})
-	if err := cmp.Or(validateName(queue.ValidateTopicName, "topic", topic), validateName(queue.ValidateSubscriptionName, "subscription", subscription), err); err != nil {
+	config, err := t.normalize()
+	if err := cmp.Or(validateNames(topic, subscription), err); err != nil {
 		return err
 	}
-	switch need := config.Timeout + dispatcherReserve; {
-	case d.dispatcherTimeout() < need:
-		return fmt.Errorf("its calls need a Consume.Timeout of at least %v", need)
+	switch {
+	case config.Timeout > d.longestCall():
+		return fmt.Errorf("its calls need a Consume.Timeout of at least %v", config.Timeout+dispatcherReserve)
 	case slices.Contains(d.triggered, topic+"/"+subscription):
 		return errors.New("a subscription has at most one trigger")
 	case t.Forward == topic:
@@ -198,26 +245,28 @@ func validateName(validate func(field, name string) error, field, name string) e
 	return validate(field, name)
 }
 
-// dispatcherTimeout assumes the default for an imported deployment.
-func (d *Deployment) dispatcherTimeout() time.Duration {
+// longestCall returns the longest timeout of a trigger. It assumes the default Consume.Timeout for an imported deployment.
+func (d *Deployment) longestCall() time.Duration {
 	if d.own == nil {
-		return Consume.defaults().Timeout
+		return trigger.MaxTimeout
 	}
-	return d.own.props.function(Consume).Timeout
+	return d.own.props.longestCall()
 }
 
-// defaultTimeout returns a trigger timeout that is long enough for fn. Lambda does not stop a function when its caller
-// times out, so a shorter timeout would redeliver messages that were handled successfully. 0 selects the trigger
-// default.
-func (d *Deployment) defaultTimeout(fn awslambda.IFunction) time.Duration {
-	if own, ok := fn.(awslambda.Function); ok {
-		timeout := own.Timeout()
-		if timeout == nil {
-			return 0 // Lambda's default is three seconds
-		}
-		if !*timeout.IsUnresolved() {
-			return min(time.Duration(*timeout.ToSeconds(nil))*time.Second+coldStart, trigger.MaxTimeout)
-		}
+func (p *Props) longestCall() time.Duration { return p.function(Consume).Timeout - dispatcherReserve }
+
+// timeoutOf returns the timeout of fn, or 0 if only the deployment can tell.
+func timeoutOf(fn awslambda.IFunction) time.Duration {
+	function, defined := definitionOf(fn)
+	if !defined {
+		return 0
 	}
-	return max(d.dispatcherTimeout()-dispatcherReserve, 0)
+	switch timeout := function.Timeout(); {
+	case timeout == nil:
+		return lambdaDefaultTimeout
+	case *timeout.IsUnresolved():
+		return 0
+	default:
+		return time.Duration(*timeout.ToSeconds(nil)) * time.Second
+	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spillway-mq/spillway/infra/spillway"
 	"github.com/spillway-mq/spillway/internal/aws/event"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // input is the event of a schedule, with the ids of resources for the references to them.
@@ -91,9 +92,19 @@ func TestOnMessages(t *testing.T) {
 	want(t, tpl.one(t, "AWS::IAM::Policy", "Targets"), map[string]any{
 		"Roles.0.Ref": role, "PolicyDocument.Statement.0.Resource.Fn::GetAtt.0": handler, "PolicyDocument.Statement.1.Resource": other,
 	})
+	// The deployment may read only the function whose timeout the app does not know, and takes no more of it than a dispatcher has.
+	for i, actions := range [][]string{{"lambda:InvokeFunction"}, {"lambda:GetFunctionConfiguration", "lambda:InvokeFunction"}} {
+		got := texts(tpl.one(t, "AWS::IAM::Policy", "Targets").at(fmt.Sprintf("PolicyDocument.Statement.%d.Action", i)))
+		if !slices.Equal(slices.Sorted(slices.Values(got)), actions) {
+			t.Errorf("statement %d allows %v, want %v", i, got, actions)
+		}
+	}
+	for _, f := range []spillway.Function{spillway.Consume, spillway.Provider} {
+		want(t, function(t, tpl, f), map[string]any{"Environment.Variables.SPILLWAY_LONGEST_CALL": "9m0s"})
+	}
 	triggers := tpl.one(t, declarationsType, "Triggers")
 	wantDeclared(t, triggers, `{"topics":{"orders":{"subscriptions":{
-		"audit":{"trigger":{"call-timeout":"9m0s","function":"`+other+`"}},
+		"audit":{"trigger":{"function":"`+other+`"}},
 		"billing":{"ordering":"key","trigger":{"batch":100,"call-timeout":"2m10s","concurrency":3,"function":"`+handler+`","max-hops":4,"window":"1s"}}}}}}`)
 	want(t, triggers, map[string]any{
 		"ServiceToken.Fn::GetAtt.0": function(t, tpl, spillway.Provider).ID, "SkipFunctionCheck": true, "DeleteData": nil,
@@ -111,6 +122,9 @@ func TestOnMessages(t *testing.T) {
 	}{
 		"billing": {want: "at most one trigger"}, "a b": {want: "subscription"},
 		"large": {spillway.TriggerProps{BatchSize: 1e6}, "batch_size"}, "slow": {spillway.TriggerProps{Timeout: 10 * time.Minute}, "Consume.Timeout"},
+		"endless": {spillway.TriggerProps{Mode: queue.TriggerAsync}, "job_timeout"},
+		"waiting": {spillway.TriggerProps{JobTimeout: time.Hour}, "only for the mode async"},
+		"batched": {spillway.TriggerProps{Mode: queue.TriggerAsync, JobTimeout: time.Hour, BatchSize: 2}, "batch_size"},
 	} {
 		s.OnMessages("orders", subscription, fn, &c.props)
 		notes := *s.Construct.Node().Metadata()
@@ -149,7 +163,11 @@ func TestManyTargets(t *testing.T) {
 	const targets = 100
 	for i := range targets {
 		arn := fmt.Sprintf("arn:aws-us-gov:lambda:us-gov-west-1:123456789012:function:%064d:production", i)
-		s.OnMessages("orders", fmt.Sprint("s", i), awslambda.Function_FromFunctionArn(stack, jsii.Sprintf("F%d", i), &arn), nil)
+		props := &spillway.TriggerProps{}
+		if i%25 != 0 && i < 75 { // the policies are largest if one of their functions is also read
+			props.Timeout = time.Minute
+		}
+		s.OnMessages("orders", fmt.Sprint("s", i), awslambda.Function_FromFunctionArn(stack, jsii.Sprintf("F%d", i), &arn), props)
 	}
 	tpl := parse(t, app, "A")
 	role, _ := target(t, function(t, tpl, spillway.Consume).at("Role"))

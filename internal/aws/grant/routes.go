@@ -87,6 +87,15 @@ func Consume() Grant {
 	return forRight(httpapi.RightConsume).only("getTopic", "getSubscription", "claim", "ack", "release", "extend")
 }
 
+// Settle allows settling and extending the messages of one subscription, but not claiming them.
+func Settle(subscription string) Grant {
+	g := Consume().only("getSubscription", "ack", "release", "extend") // the SDKs read its backoff
+	for i := range g.routes {
+		g.routes[i].Pattern = strings.Replace(g.routes[i].Pattern, "{subscription}", subscription, 1)
+	}
+	return g
+}
+
 // Read allows reading a topic as a log.
 func Read() Grant {
 	return forRight(httpapi.RightConsume).only("getTopic", "readRecords", "follow", "pollSegments",
