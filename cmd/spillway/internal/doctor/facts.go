@@ -129,6 +129,7 @@ type Facts struct {
 	// Sources holds the stack's SQS sources, and SourceAlarms their alarms.
 	Sources      []Fact[Source]
 	SourceAlarms []Alarm
+	Triggers     Fact[Triggers]
 
 	// Refused lists the permissions that each function lacks.
 	Refused map[Function]Fact[[]Permission]

@@ -100,7 +100,7 @@ func Survey(ctx context.Context, cfg aws.Config, p Place, o Options) *doctor.Fac
 	s.stack(ctx)
 	var lookups sync.WaitGroup
 	for _, part := range []func(context.Context){
-		s.api, s.functionURLs, s.table, s.bucket, s.bucketOwnership, s.formatLevel, s.gate, s.functions, s.schedules, s.alarms, s.sources,
+		s.api, s.functionURLs, s.table, s.bucket, s.bucketOwnership, s.formatLevel, s.gate, s.functions, s.schedules, s.alarms, s.sources, s.triggers,
 	} {
 		lookups.Go(func() { part(ctx) })
 	}
@@ -113,7 +113,7 @@ func (s *surveyor) skipRemaining() {
 	t := notLookedUp("see caller")
 	f := s.facts
 	f.Skew.Failure, f.Stack.Failure, f.API.Same.Failure, f.Table.Failure, f.Bucket.Failure = t, t, t, t, t
-	f.API.Setup.Failure, f.API.Topics.Failure = t, t
+	f.API.Setup.Failure, f.API.Topics.Failure, f.Triggers.Failure = t, t, t
 	f.LeaderRan.Failure, f.Alarms.Failure, f.Invoke.Failure, f.Concurrency.Failure, f.Reserved.Failure = t, t, t, t, t
 	f.API.Probes = each(doctor.Probed(), doctor.Fact[string]{Failure: t})
 	f.Functions = each(doctor.All(), doctor.Fact[doctor.Lambda]{Failure: t})
