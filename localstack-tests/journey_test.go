@@ -67,6 +67,7 @@ func TestDeployed(t *testing.T) {
 // testAPI runs the subtests that hold for every deployment.
 func testAPI(t *testing.T, w *deployer, d *deployment) {
 	t.Run("triggers", func(t *testing.T) { triggers(t, w, d) })
+	t.Run("asynchronous triggers", func(t *testing.T) { asyncTrigger(t, w, d) })
 	t.Run("large bodies", func(t *testing.T) { largeBodies(t, w, d) })
 	for name, part := range map[string]func(*testing.T, *deployment){
 		"journey":           journey,

@@ -40,26 +40,19 @@ func triggers(t *testing.T, w *deployer, d *deployment) {
 	s, c, ctx := newResourceEditor(t, d), sdkClient(t, d), t.Context()
 	defer c.Close()
 	goHandler, pythonHandler := handlersOf(d.stack)
-	built := filepath.Join(w.dir, "handler") // shared, so that the handler is linked only once
-	w.command(t, 5*time.Minute, "env", "CGO_ENABLED=0", "go", "build", "-trimpath", "-tags=localstack,lambda.norpc", "-ldflags=-s",
-		"-o", filepath.Join(built, "bootstrap"), "./localstack-tests/handlers/go")
-	s.addHandler(t, goHandler, lambdatypes.RuntimeProvidedal2023, built)
-	s.addHandler(t, pythonHandler, lambdatypes.RuntimePython313, "handlers/python")
+	s.addHandler(t, goHandler, lambdatypes.RuntimeProvidedal2023, w.buildHandler(t, "go"), nil)
+	s.addHandler(t, pythonHandler, lambdatypes.RuntimePython313, "handlers/python", nil)
 	s.tick(t)
 
 	d.topic(t, "added", object{}, object{})
-	_, err := c.SetTrigger(ctx, "added", "s", client.TriggerConfig{Lambda: pythonHandler})
-	// An emulator that does not enforce permissions accepts the trigger.
-	if grant := regexp.MustCompile(`add-permission .*--statement-id (\S+) --action (\S+) --principal (\S+)`).FindStringSubmatch(fmt.Sprint(err)); grant != nil {
-		t.Log(err)
-		done[*lambda.AddPermissionOutput](t)(s.lambda.AddPermission(ctx, &lambda.AddPermissionInput{
-			FunctionName: aws.String(pythonHandler), StatementId: &grant[1], Action: &grant[2], Principal: &grant[3],
-		}))
-		_, err = c.SetTrigger(ctx, "added", "s", client.TriggerConfig{Lambda: pythonHandler})
+	s.setPermittedTrigger(t, c, "added", client.TriggerConfig{Lambda: pythonHandler})
+
+	// The stack may read the timeout of the function that it declares.
+	d.topic(t, "timed", object{}, object{})
+	if got := s.setPermittedTrigger(t, c, "timed", client.TriggerConfig{Lambda: goHandler}); got.Timeout != handlerTimeout+10 {
+		t.Errorf("the trigger's timeout is %v s, want 10 more than the function's %d", got.Timeout, handlerTimeout)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	done[any](t)(nil, c.DeleteTrigger(ctx, "timed", "s"))
 
 	// One message of each batch fails twice and is dead-lettered.
 	handlers, kind := map[string]string{"declared": goHandler, "added": pythonHandler}, map[string]string{"kind": "test"}
@@ -126,7 +119,37 @@ func (s *resourceEditor) checkIdleLatency(t *testing.T, goHandler string, header
 	}
 }
 
-func (s *resourceEditor) addHandler(t *testing.T, name string, runtime lambdatypes.Runtime, dir string) {
+// setPermittedTrigger sets the trigger of a topic's subscription "s", after giving the permission that a rejection asks for.
+func (s *resourceEditor) setPermittedTrigger(t *testing.T, c *client.Client, topic string, config client.TriggerConfig) *client.Trigger {
+	t.Helper()
+	got, err := c.SetTrigger(t.Context(), topic, "s", config)
+	// An emulator that does not enforce permissions accepts the trigger.
+	if grant := regexp.MustCompile(`add-permission .*--statement-id (\S+) --action (\S+) --principal (\S+)`).FindStringSubmatch(fmt.Sprint(err)); grant != nil {
+		t.Log(err)
+		done[*lambda.AddPermissionOutput](t)(s.lambda.AddPermission(t.Context(), &lambda.AddPermissionInput{
+			FunctionName: &config.Lambda, StatementId: &grant[1], Action: &grant[2], Principal: &grant[3],
+		}))
+		got, err = c.SetTrigger(t.Context(), topic, "s", config)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return got
+}
+
+// buildHandler builds a program in handlers, and returns its folder. The deployments share that, so it is linked only once.
+func (w *deployer) buildHandler(t *testing.T, name string) string {
+	t.Helper()
+	dir := filepath.Join(w.dir, "handler-"+name)
+	w.command(t, buildTimeout, "env", "CGO_ENABLED=0", "go", "build", "-trimpath", "-tags=localstack,lambda.norpc", "-ldflags=-s",
+		"-o", filepath.Join(dir, "bootstrap"), "./localstack-tests/handlers/"+name)
+	return dir
+}
+
+// handlerTimeout is that of the functions of addHandler, in seconds.
+const handlerTimeout = 25
+
+func (s *resourceEditor) addHandler(t *testing.T, name string, runtime lambdatypes.Runtime, dir string, environment map[string]string) {
 	t.Helper()
 	var code bytes.Buffer
 	archive := zip.NewWriter(&code)
@@ -136,7 +159,8 @@ func (s *resourceEditor) addHandler(t *testing.T, name string, runtime lambdatyp
 		`{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":{"Service":"lambda.amazonaws.com"},"Action":"sts:AssumeRole"}]}`)})
 	done[any](t)(nil, err)
 	done[*lambda.CreateFunctionOutput](t)(s.lambda.CreateFunction(t.Context(), &lambda.CreateFunctionInput{
-		FunctionName: &name, Runtime: runtime, Handler: aws.String("handler.handle"), Role: role.Role.Arn, Timeout: aws.Int32(25),
+		FunctionName: &name, Runtime: runtime, Handler: aws.String("handler.handle"), Role: role.Role.Arn, Timeout: aws.Int32(handlerTimeout),
+		Environment:   &lambdatypes.Environment{Variables: environment},
 		Code:          &lambdatypes.FunctionCode{ZipFile: code.Bytes()},
 		LoggingConfig: &lambdatypes.LoggingConfig{LogGroup: aws.String(s.stack + "-" + name + "Logs")},
 	}))
