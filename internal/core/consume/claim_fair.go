@@ -152,6 +152,9 @@ func (l *lookahead) classify(ctx context.Context, keys []logview.KeyHash) (map[l
 		return s.excludedKeys(), nil
 	}
 	counts, largest := countKeys(keys)
+	if !l.sub.TracksKeys() && isEvenLoad(counts, largest, len(keys)) {
+		return nil, nil
+	}
 	noisy := make(map[logview.KeyHash]bool)
 	for key, n := range counts {
 		switch {
@@ -169,6 +172,18 @@ func (l *lookahead) classify(ctx context.Context, keys []logview.KeyHash) (map[l
 	}
 	maps.Copy(l.flooding, noisy)
 	return noisy, nil
+}
+
+// isEvenLoad reports whether a quarter of a window belongs to keys that do not flood, but have more than half as many messages as the
+// largest. Chance then decides which keys pass the threshold. Deferring those would gain little, and scatter all claims over many batches.
+func isEvenLoad(counts map[logview.KeyHash]int, largest, window int) bool {
+	similar := 0
+	for _, n := range counts {
+		if n < window/20 && 2*n > largest {
+			similar += n
+		}
+	}
+	return 4*similar >= window
 }
 
 // deferNoisy defers the messages of noisy keys. keys belong to consecutive messages, starting at first.

@@ -68,6 +68,27 @@ func TestQuietKeyDoesNotWait(t *testing.T) {
 	}
 }
 
+// The largest key has just over a twentieth of the window, and all others have less.
+func TestKeysWithAnEvenLoadAreNotDeferred(t *testing.T) {
+	for name, c := range map[string]struct {
+		others   string
+		deferred bool
+	}{
+		"twenty similar keys":    {strings.Repeat(eachKey(20, "#key"), 48), false},
+		"one key above the rest": {strings.Repeat(eachKey(38, "#key"), 25), true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f, m := consumetest.NewWithConfig(t, record.SubscriptionConfig{Fair: true})
+			f.Flood(m, "largest", 55)
+			f.Send(m, c.others)
+			got := f.Claim("a", 10)
+			if deferred := !slices.Equal(consumetest.Offsets(got), consumetest.Span(0, 10)); deferred != c.deferred {
+				t.Errorf("claimed the offsets %v, want deferred %t", consumetest.Offsets(got), c.deferred)
+			}
+		})
+	}
+}
+
 // The flood spans many leaves, and the messages that fail are in late ones.
 func TestRetriesOvertakeFloodsInLeaves(t *testing.T) {
 	f, m := consumetest.NewWithConfig(t, record.SubscriptionConfig{Fair: true})
