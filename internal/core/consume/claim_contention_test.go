@@ -96,6 +96,28 @@ func TestInFlightLimitCountsTheMessagesOfAClaimThatYields(t *testing.T) {
 	}
 }
 
+// While a claim plans, another process claims and then splits the first record. The next plan must count what has moved to leaves.
+func TestInFlightLimitCountsTheClaimsOfAConcurrentSplit(t *testing.T) {
+	const limit = 10
+	f := consumetest.New(t, consumetest.Options{Change: func(d *consume.Deps) { d.MaxCursorBytes = 1 }})
+	m := f.CreateTopic("a", 1, func(_ *record.Topic, s *record.Subscription) { s.MaxInFlight = limit })
+	f.Add(m.Open[0], false, consumetest.Numbered(3*limit)...)
+	f.Ack("a", f.Claim("a", 1)) // creates the cursor
+
+	var others []consumetest.Received
+	deps := f.DepsOn(consumetest.RacedStore{Store: f.Meta, Before: func() {
+		for len(others) < 6 {
+			others = append(others, f.Claim("a", 2)...)
+		}
+	}}, f.Blob)
+	got, err := consume.New(deps).Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: limit})
+	f.Must(err)
+	if f.CountLeaves(m, m.Open[0]) == 0 {
+		t.Fatal("the first record was not split")
+	}
+	wantCount(t, "after the split", consumetest.Messages(t, got.Deliveries), limit-len(others))
+}
+
 // throttledStore throttles all single writes until a given time.
 type throttledStore struct {
 	meta.Store

@@ -172,7 +172,7 @@ func (g *claimGroup) claimRecords(ctx context.Context, turn *segmentTurn) error 
 // claimFirstRecord makes an attempt on the cursor's first record, and adds its result to the turn.
 func (g *claimGroup) claimFirstRecord(ctx context.Context, turn *segmentTurn, a *recordAttempt) error {
 	r, err := g.claimRecord(ctx, a)
-	turn.first, turn.expired = r.cur, append(turn.expired, r.expired...)
+	turn.first, turn.inFlightElsewhere, turn.expired = r.cur, a.inFlightOutside(r.cur), append(turn.expired, r.expired...)
 	turn.fullOfRetries, turn.progressed = turn.fullOfRetries || r.fullOfRetries, turn.progressed || r.progressed
 	if r.scanned {
 		turn.scanIncomplete = r.scanIncomplete

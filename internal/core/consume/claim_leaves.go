@@ -29,7 +29,8 @@ const (
 // leafSearch is the part of a segmentTurn that concerns the cursor's leaves. Only the functions that visit leaves write it. If a
 // chainBatch is discarded, it restores the three counts.
 type leafSearch struct {
-	// inFlightElsewhere counts the messages in flight in the leaves. inFlightInLeaves provides it, and claimFromLeafWith adds to it.
+	// inFlightElsewhere counts the messages in flight in the leaves. inFlightInLeaves provides it, and claimFromLeafWith and
+	// claimFirstRecord add to it.
 	inFlightElsewhere int
 	// leafClaims counts the messages claimed from leaves that the first record's LeafClaims does not include yet. claimFromLeafWith
 	// adds to it, and an update of the first record clears it.

@@ -177,7 +177,7 @@ func (p *plan) scan(ctx context.Context, o scanOptions) (*cursors.Scanner, error
 	now := p.pass.now
 	sc := cursors.NewScanner(p.view, now, p.Budget)
 	sc.ReservedMessages, sc.ReservedBytes = o.reservedMessages, o.reservedBytes
-	sc.Capacity = p.sub.MaxInFlight - cursors.CountAgainstLimit(p.sub, p.cur, now) - p.attempt.inFlightElsewhere
+	sc.Capacity = p.sub.MaxInFlight - cursors.CountAgainstLimit(p.sub, p.cur, now) - p.attempt.inFlightOutside(p.cur)
 	sc.TakeoverCapacity = sc.Capacity
 	if p.pass.distributes {
 		sc.Urgent, sc.RefsLeft = true, maxDistributedRefs

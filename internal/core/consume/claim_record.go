@@ -21,7 +21,7 @@ type recordAttempt struct {
 	cur *record.Cursor
 	// allowance is nil unless the subscription has a rate limit.
 	allowance *ratelimit.Allowance
-	// inFlightElsewhere counts the messages in flight in the cursor's other records.
+	// inFlightElsewhere counts the messages in flight in the cursor's other records, as of cur.
 	inFlightElsewhere int
 	// ahead counts the unfinished messages of a chain's key that precede the record.
 	ahead int
@@ -61,6 +61,22 @@ type attemptResult struct {
 }
 
 func (a *recordAttempt) isLeaf() bool { return a.cur != nil && a.cur.Leaf != "" }
+
+// inFlightOutside returns inFlightElsewhere for cur, which may be a later state of the record than a.cur. Meanwhile, other processes may
+// have moved claims from a first record to leaves, or claimed from leaves. Both raise its LeafClaims.
+func (a *recordAttempt) inFlightOutside(cur *record.Cursor) int {
+	if cur == nil || a.isLeaf() {
+		return a.inFlightElsewhere
+	}
+	counted := leafCount{messages: a.inFlightElsewhere}
+	if a.cur != nil {
+		counted.leafClaims = a.cur.LeafClaims
+	}
+	if a.result.wrote {
+		counted.leafClaims += a.leafClaims
+	}
+	return counted.bound(cur)
+}
 
 // end returns the result of an attempt that leaves its record as cur.
 func (a *recordAttempt) end(cur *record.Cursor) attemptResult {

@@ -120,17 +120,32 @@ func (r *pathRun) checkResponseLimits(resp *seenResponse) {
 	if !r.limitsInFlight() {
 		return
 	}
-	inFlight := make(map[queue.SegmentID]int)
+	inFlight := make(map[queue.SegmentID][]*seenDelivery)
 	for _, m := range r.seen {
 		for _, d := range m.deliveries {
-			inFlight[d.Segment] += countIf(d.heldAt(resp.end))
+			if d.heldAt(resp.end) {
+				inFlight[d.Segment] = append(inFlight[d.Segment], d)
+			}
 		}
 	}
-	for _, n := range inFlight {
-		if n > r.subscription.MaxInFlight {
-			r.t.Errorf("%d messages of a segment are in flight after %v, but the limit is %d", n, resp, r.subscription.MaxInFlight)
+	for _, held := range inFlight {
+		if limit, excess := r.subscription.MaxInFlight, r.allowedExcess(held); len(held) > limit+excess {
+			r.t.Errorf("%d messages of a segment are in flight after %v, but the limit is %d, and %d more are allowed", len(held), resp, limit, excess)
 		}
 	}
+}
+
+// allowedExcess returns by how much a segment's messages in flight may exceed max_in_flight. A claim from a leaf reaches the first record
+// only with a later update, so the limit does not cover what overlapping requests of several processes have last claimed from leaves.
+func (r *pathRun) allowedExcess(held []*seenDelivery) (n int) {
+	if !r.path.lambda {
+		return 0 // one process makes all claims
+	}
+	last := slices.MaxFunc(held, func(a, b *seenDelivery) int { return cmp.Compare(a.response.round, b.response.round) })
+	for _, d := range held {
+		n += countIf(d.response.round == last.response.round && r.evidence.claims[d.Claim].inLeaf)
+	}
+	return n
 }
 
 // checkKeyRules checks the order by key and max_in_flight_per_key.
