@@ -25,23 +25,16 @@ func defaultBackoff(attempt uint32) time.Duration {
 	return min(minRetryDelay<<min(max(attempt, 1)-1, 16), maxRetryDelay)
 }
 
-// withJitter shortens a delay by a random part of a subscription's backoff jitter, which may be nil.
-func withJitter(delay time.Duration, jitter *float64) time.Duration {
-	if jitter == nil {
-		return delay
-	}
-	step := rand.IntN(jitterSteps) //nolint:gosec // jitter need not be unpredictable
-	return delay - time.Duration(float64(delay)**jitter*float64(step)/jitterSteps)
-}
-
-func hasBackoff(s *Subscription) bool { return s.Config.Backoff != nil && len(*s.Config.Backoff) > 0 }
-
 // applyDefaultBackoff sets the delay of a failed message, unless the handler or the subscription has chosen one.
 func (r *consumerRun) applyDefaultBackoff(d *delivery, o *ReleaseOptions) {
 	if !r.useDefaultBackoff || o.HasDelay || o.DeadLetter {
 		return
 	}
-	o.Delay, o.HasDelay = withJitter(defaultBackoff(d.message.Attempt), r.backoffJitter), true
+	o.Delay, o.HasDelay = defaultBackoff(d.message.Attempt), true
+	if r.backoffJitter != nil {
+		step := rand.IntN(jitterSteps) //nolint:gosec // jitter need not be unpredictable
+		o.Delay -= time.Duration(float64(o.Delay) * *r.backoffJitter * float64(step) / jitterSteps)
+	}
 	lastAttempt := r.maxDeliveries > 0 && int64(d.message.Attempt) >= r.maxDeliveries
 	if !lastAttempt && !r.options.TryOnce {
 		d.retryAfter = o.Delay

@@ -91,7 +91,7 @@ func newConsumerRun(ctx context.Context, c *Consumer, handler Handler, s *Subscr
 		slots: make([]slot, c.options.Parallelism), sizer: newClaimSizer(c.options.Parallelism, visibility),
 		ordered: s.Config.Ordering != nil && *s.Config.Ordering == OrderingKey, remaining: c.options.Limit,
 		leases: &leases{c: c, health: health, visibility: visibility}, began: time.Now(), changed: make(chan struct{}, 1),
-		useDefaultBackoff: !c.options.NoDefaultBackoff && !hasBackoff(s),
+		useDefaultBackoff: !c.options.NoDefaultBackoff && (s.Config.Backoff == nil || len(*s.Config.Backoff) == 0),
 		backoffJitter:     s.Config.BackoffJitter,
 	}
 	if s.Config.MaxDeliveries != nil {

@@ -33,8 +33,8 @@ func (c *Client) AckJob(ctx context.Context, job Job) error {
 	})
 }
 
-// RetryJob releases a job that has failed. Unless o has a delay, the message waits for the subscription's backoff, or for the
-// default backoff of a Consumer. With o.Uncounted the job is postponed. Errors are as for AckJob.
+// RetryJob releases a job that has failed. Unless o has a delay, the message waits for the subscription's backoff, which by
+// default is 1 s, doubled with each attempt. With o.Uncounted the job is postponed. Errors are as for AckJob.
 func (c *Client) RetryJob(ctx context.Context, job Job, o ReleaseOptions) error {
 	return c.onJob(ctx, job, func(receipts []Receipt) ([]error, error) {
 		return c.Release(ctx, job.Topic, job.Subscription, receipts, o)

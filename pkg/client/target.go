@@ -134,7 +134,7 @@ func timeoutOr(ctx context.Context, err error) error {
 	return err
 }
 
-// releaseOptions returns the options for releasing a message whose handler returned err, before the default backoff.
+// releaseOptions returns the options for releasing a message whose handler returned err.
 func (t *target) releaseOptions(m *Received, err error, interrupted bool) (o ReleaseOptions) {
 	d := &delivery{message: m}
 	switch stop, isStop := errors.AsType[*StopError](err); {

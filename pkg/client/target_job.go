@@ -42,6 +42,8 @@ type runningJob struct {
 	// done is closed when the handler has returned result.
 	done   chan struct{}
 	result error
+	// onReturn, unless nil, is called before done is closed.
+	onReturn func()
 
 	mu     sync.Mutex // held during an extension, so that expiry follows the last one; guards expiry
 	expiry *time.Timer
@@ -102,6 +104,9 @@ func (j *runningJob) run(ctx, interrupt context.Context, grace time.Duration) er
 	defer context.AfterFunc(j.claim, func() { cancel(ErrClaimLost) })()
 	go func() {
 		defer close(j.done)
+		if j.onReturn != nil {
+			defer j.onReturn()
+		}
 		j.result = errors.New("the handler called runtime.Goexit")
 		j.result = j.call(handlerCtx, j.message)
 	}()
@@ -159,28 +164,8 @@ func (j *runningJob) settle(ctx context.Context, result error, shutdown bool) er
 		j.reportError(j.message, fmt.Errorf("%w: %w", errDeadLetterRejected, err))
 		o.DeadLetter = false
 	}
-	switch {
-	case o.HasDelay:
-	case o.Uncounted:
-		o.HasDelay = true
-	default:
-		j.applyDefaultBackoff(ctx, &o)
-	}
+	o.HasDelay = o.HasDelay || o.Uncounted // a stopped job returns at once, and the server applies the backoff to a failed one
 	return j.retryWhileClaimed(ctx, release)
-}
-
-// applyDefaultBackoff sets the delay of a failed job, unless the subscription has a backoff.
-func (j *runningJob) applyDefaultBackoff(ctx context.Context, o *ReleaseOptions) {
-	limit := minSettleTimeout
-	if deadline, ok := ctx.Deadline(); ok {
-		limit = min(limit, time.Until(deadline)/2) // the release matters more than its delay
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	s, _, err := j.client.readSettings(ctx, j.message.Topic, j.message.Subscription)
-	if err != nil || !hasBackoff(s) {
-		o.Delay, o.HasDelay = withJitter(defaultBackoff(j.message.Attempt), s.Config.BackoffJitter), true
-	}
 }
 
 // retryWhileClaimed retries a settlement until the job times out, because a brief outage must not repeat hours of work.

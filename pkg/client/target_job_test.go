@@ -143,10 +143,9 @@ func TestJobIsReleasedAsByAConsumer(t *testing.T) {
 		result error
 		want   []wire.ReleaseRequest
 	}{
-		"default backoff": {result: broken, want: []wire.ReleaseRequest{{Reason: "broken", Delay: new(1.0)}}},
-		"own backoff":     {client.SubscriptionConfig{Backoff: &[]float64{60}}, broken, []wire.ReleaseRequest{{Reason: "broken"}}},
-		"retry after":     {result: client.RetryAfter(time.Minute, broken), want: []wire.ReleaseRequest{{Reason: "broken", Delay: new(60.0)}}},
-		"too long":        {result: client.RetryAfter(99*time.Hour, broken), want: []wire.ReleaseRequest{{Reason: "broken", Delay: new(43200.0)}}},
+		"failure":     {result: broken, want: []wire.ReleaseRequest{{Reason: "broken"}}},
+		"retry after": {result: client.RetryAfter(time.Minute, broken), want: []wire.ReleaseRequest{{Reason: "broken", Delay: new(60.0)}}},
+		"too long":    {result: client.RetryAfter(99*time.Hour, broken), want: []wire.ReleaseRequest{{Reason: "broken", Delay: new(43200.0)}}},
 		"postpone": {
 			result: client.Postpone(time.Minute),
 			want:   []wire.ReleaseRequest{{Reason: queue.ReasonPostponed, Delay: new(60.0), CountDelivery: new(false)}},
@@ -155,7 +154,7 @@ func TestJobIsReleasedAsByAConsumer(t *testing.T) {
 		"dead letter": {result: client.DeadLetter(broken), want: []wire.ReleaseRequest{{Reason: "broken", DeadLetter: true}}},
 		"no dead-letter topic": {
 			client.SubscriptionConfig{DeadLetterTopic: new("")}, client.DeadLetter(broken),
-			[]wire.ReleaseRequest{{Reason: "broken", DeadLetter: true}, {Reason: "broken", Delay: new(1.0)}},
+			[]wire.ReleaseRequest{{Reason: "broken", DeadLetter: true}, {Reason: "broken"}},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -54,7 +54,7 @@ type WebhookHandler struct {
 
 	jobs    sync.WaitGroup // the jobs that are not settled yet
 	mu      sync.Mutex     // guards the fields below, and additions to jobs
-	running int
+	running int            // the jobs whose handlers have not returned
 	closed  bool
 }
 
@@ -158,33 +158,35 @@ func (h *WebhookHandler) acceptJob(request context.Context, w http.ResponseWrite
 		http.Error(w, err.Error(), http.StatusTooManyRequests) // unlike 503, this does not count as a delivery
 		return
 	}
-	// A job outlives its request. So does the start, because the trigger cannot take back a job that has started.
-	handlerCtx, cancel := context.WithCancelCause(context.WithoutCancel(request))
-	unlink := context.AfterFunc(h.handlers, func() { cancel(errShuttingDown) })
-	leave := func() {
-		unlink()
-		cancel(nil)
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		h.running--
-	}
+	// The start outlives the request, because the trigger cannot take back a job that has started.
 	job, err := h.target.start(h.settlements, m)
-	if job == nil {
-		leave()
-		h.jobs.Done()
+	if job != nil {
+		go h.runJob(context.WithoutCancel(request), job)
 	} else {
-		go func() {
-			_ = job.run(h.settlements, handlerCtx, cancelGrace) // run has reported the error
-			h.jobs.Done()
-			<-job.done
-			leave()
-		}()
+		h.vacate()
+		h.jobs.Done()
 	}
 	if err != nil {
 		h.fail(w, http.StatusServiceUnavailable, err)
 		return
 	}
 	w.WriteHeader(http.StatusAccepted)
+}
+
+func (h *WebhookHandler) runJob(ctx context.Context, job *runningJob) {
+	defer h.jobs.Done()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(h.handlers, func() { cancel(errShuttingDown) })()
+	// Settling a job starts the next one, for which there must be room by then.
+	job.onReturn = h.vacate
+	_ = job.run(h.settlements, ctx, cancelGrace) // run has reported the error
+}
+
+func (h *WebhookHandler) vacate() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.running--
 }
 
 // admit counts a new job, unless it must be refused.
@@ -208,11 +210,7 @@ func (h *WebhookHandler) admit() error {
 func (h *WebhookHandler) Shutdown(ctx context.Context) error {
 	h.mu.Lock()
 	h.closed = true
-	idle := h.running == 0
 	h.mu.Unlock()
-	if idle {
-		return nil
-	}
 	settled := make(chan struct{})
 	go func() {
 		h.jobs.Wait()

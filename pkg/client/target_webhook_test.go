@@ -148,3 +148,22 @@ func TestWebhookIsUnavailableWithoutTheServer(t *testing.T) {
 	}
 	wantSame(t, "reported", f.reported(client.ErrUnavailable), true)
 }
+
+func TestWebhookHasRoomWhenItsJobIsSettled(t *testing.T) {
+	t.Parallel()
+	f, event := oneJob(t, client.SubscriptionConfig{}, time.Hour)
+	acking, proceed := make(chan struct{}, 1), make(chan struct{})
+	c := f.clientVia(func(r *http.Request) (*http.Response, error) {
+		if strings.HasSuffix(r.URL.Path, "/ack") {
+			acking <- struct{}{}
+			<-proceed
+		}
+		return http.DefaultTransport.RoundTrip(r)
+	})
+	h := must(client.NewWebhookHandler(c, counting(new(atomic.Int64)), client.WebhookOptions{Secrets: []string{webhookSecret}, MaxJobs: 1}))(t)
+	wantSame(t, "first event", postEvent(t, h, event), http.StatusAccepted)
+	wait.Receive(t, "the ack", acking)
+	wantSame(t, "event during the ack", postEvent(t, h, event), http.StatusAccepted)
+	close(proceed)
+	noError(t, h.Shutdown(wait.Context(t)))
+}
