@@ -147,6 +147,19 @@ func otherLimits() []limit {
 	}
 }
 
+func jobLimits() []limit {
+	const async = `{"lambda":"f","mode":"async","job_timeout":%v,"concurrency":%d}`
+	receipt := queue.Receipt{Segment: "0123456789abcdef", Hi: 1}
+	return []limit{
+		newLimit("`job_timeout` of an asynchronous trigger", asSpan, queue.MaxJobTimeout).exceededBy(
+			put(billingPath+"/trigger", async, queue.MaxJobTimeout.Seconds()+1, 1), "Extend the job while it runs."),
+		newLimit("`concurrency` of an asynchronous trigger: its unsettled jobs", asCount, queue.MaxRunningJobs).exceededBy(
+			put(billingPath+"/trigger", async, 60, queue.MaxRunningJobs+1), "Use several topics."),
+		newLimit("token that starts a job", asSize, queue.MaxStartTokenBytes).exceededBy(
+			post(billingPath+"/extend", `{"receipts":["%s"],"visibility_timeout":60,"start":"%s"}`, receipt, letters(queue.MaxStartTokenBytes+1)), shorter),
+	}
+}
+
 func diagnosisLimits() []limit {
 	const id = `"0123456789abcdef-0"`
 	return []limit{
@@ -207,6 +220,7 @@ func expiryLimits() []limit {
 			"Give up earlier, or use a producer's sequence."),
 		after(newLimit("retry of a producer that has stored nothing since", asSpan, queue.ProducerWindow), "later ones are stored again",
 			"Give up earlier."),
+		after(newLimit("body in the event of a job", asSize, queue.MaxInlineJobBytes), "larger ones are passed by reference", "Use an SDK, which fetches them."),
 		after(newLimit("presigned URL", asSpan, queue.PresignTTL), "400 or 403 of the object store", "Request a new one."),
 	}
 }

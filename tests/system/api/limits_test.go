@@ -91,7 +91,7 @@ func TestLimitsTable(t *testing.T) {
 			}
 		}
 		rows := [][]string{{"what", "limit", "error", "what to do"}}
-		for _, l := range slices.Concat(messageLimits(), otherLimits(), diagnosisLimits(), streamLimits()) {
+		for _, l := range slices.Concat(messageLimits(), otherLimits(), jobLimits(), diagnosisLimits(), streamLimits()) {
 			got, status := sendLimitRequest(t, handler, l.over)
 			if got == nil {
 				t.Errorf("%s: exceeding the limit caused no error", l.name)
