@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"regexp"
 	"strings"
 	"sync/atomic"
 
@@ -52,4 +53,13 @@ func targets(ts *testscript.TestScript, _ bool, args []string) {
 	} {
 		ts.Setenv(name, value)
 	}
+}
+
+// eventReceipt implements "event-receipt FILE VARIABLE". It sets the variable to the receipt of the last call that targets has recorded.
+func eventReceipt(ts *testscript.TestScript, _ bool, args []string) {
+	receipts := regexp.MustCompile(`"receiptHandle":"([^"]+)"`).FindAllStringSubmatch(ts.ReadFile(args[0]), -1)
+	if len(receipts) == 0 {
+		ts.Fatalf("%s has no event", args[0])
+	}
+	ts.Setenv(args[1], receipts[len(receipts)-1][1])
 }

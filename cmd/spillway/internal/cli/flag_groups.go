@@ -46,6 +46,11 @@ func flagGroups() map[string][]flagGroup {
 			{title: "Several subscriptions", flags: []string{"weights", "max-workers"}},
 			{title: "Reporting", flags: []string{"name", "quiet", "checksum"}},
 		},
+		"spillway trigger add": {
+			{title: "Target", flags: []string{"function", "webhook", "secret-file", "secret-env", "command", "forward"}},
+			{title: "Calls", flags: []string{"batch", "window", "concurrency", "call-timeout", "max-hops"}},
+			{title: "Long jobs", flags: []string{"mode", "job-timeout"}},
+		},
 		"spillway import": {
 			{title: "Common flags", flags: []string{"create", "format", "fail-fast", "skip-duplicates"}},
 			{title: "Reading files", flags: []string{"delimiter", "header-line", "encoding", "timezone", "max-record", "no-precheck"}},

@@ -158,6 +158,7 @@ func commandGroups(env *app.Env, p Program) []commandGroup {
 		}, topiccmd.QueueCommands(env, "TOPIC [SUBSCRIPTION]", "a topic or subscription")...)},
 		{"Move messages in and out", []*cobra.Command{
 			topiccmd.TriggerCommand(env),
+			messagecmd.JobCommand(env),
 			topiccmd.ScheduleCommand(env),
 			outboxcmd.OutboxCommand(env),
 			messagecmd.ImportCommand(env),

@@ -27,13 +27,14 @@ func triggerAdd(env *app.Env) *cobra.Command {
 	var f resourceflag.Trigger
 	c := env.APICommand("add TOPIC SUBSCRIPTION", "Add a trigger to a subscription, or replace its trigger",
 		func(ctx context.Context, s *app.Connection, args []string) error {
-			if f.OnlyConcurrency() {
+			if f.OnlyConcurrency() && asyncTrigger(ctx, s.Client, args) == nil {
 				return setSNSConcurrency(ctx, s, args, &f)
 			}
 			config, err := f.Config(env.FlagEnvironment())
 			if err != nil {
 				return err
 			}
+			previous := asyncTrigger(ctx, s.Client, args)
 			t, err := s.Client.SetTrigger(ctx, args[0], args[1], config)
 			if config.Forward != nil && errors.Is(err, client.ErrSubscriptionNotFound) {
 				t, err = subscribeAndForward(ctx, env, s.Client, args[0], args[1], config)
@@ -41,9 +42,16 @@ func triggerAdd(env *app.Env) *cobra.Command {
 			if err != nil {
 				return f.FlagError(err)
 			}
+			if previous != nil && config.Mode == "" {
+				env.Warn("the trigger was asynchronous, and now waits for each call, because this command replaces all of its settings; " +
+					"to undo that, repeat it with --mode async --job-timeout " + render.Seconds(&previous.JobTimeout))
+			}
 			verb := "calls"
-			if t.Forward != nil {
+			switch {
+			case t.Forward != nil:
 				verb = "forwards to"
+			case t.Mode == client.TriggerAsync:
+				verb = "hands jobs of up to " + render.Seconds(&t.JobTimeout) + " to"
 			}
 			return s.PrintLine(t, "the trigger of %s %s %s, and is %s",
 				render.Subject(args...), verb, render.Printable(triggerTarget(t)), triggerState(&t.Health, t.Paused, t.Suspended))
@@ -54,12 +62,16 @@ func triggerAdd(env *app.Env) *cobra.Command {
 Retries, dead letters, ordering, filter and pause are settings of the subscription. If the server is not allowed to
 invoke the function, the error shows the command that grants the permission.
 
+With --mode async, the trigger hands each message over as a job and does not wait for it. The target must settle the job
+within --job-timeout, as the SDKs' handlers and "spillway job" do. --concurrency then limits the unsettled jobs.
+
 --forward needs a subscription that is ordered by key, and creates it if it does not exist. The new subscription starts
 at the earliest message. To forward only new messages, create it first with --ordering key --start latest.
 
 For an SNS subscription, pass only --concurrency. Its other settings stay the same.`
 	c.Example = `  spillway trigger add orders billing --function my-fn --batch 100
   spillway trigger add orders mail --webhook https://example.com/hook --secret-file hook.secret
+  spillway trigger add videos encode --function encode --mode async --job-timeout 2h --concurrency 500
   spillway trigger add orders copy --forward archive`
 	f.Register(c.Flags())
 	c.PreRun = func(c *cobra.Command, _ []string) {
@@ -68,6 +80,15 @@ For an SNS subscription, pass only --concurrency. Its other settings stay the sa
 		}
 	}
 	return c
+}
+
+// asyncTrigger returns the subscription's trigger if it is asynchronous, and otherwise nil. The request that changes the trigger
+// reports any error that matters.
+func asyncTrigger(ctx context.Context, c *client.Client, args []string) *client.Trigger {
+	if t, err := c.GetTrigger(ctx, args[0], args[1]); err == nil && t.Mode == client.TriggerAsync {
+		return t
+	}
+	return nil
 }
 
 func setSNSConcurrency(ctx context.Context, s *app.Connection, args []string, f *resourceflag.Trigger) error {
@@ -116,7 +137,11 @@ func triggerList(env *app.Env) *cobra.Command {
 			defer notifyOfHealth(env, all)
 		}
 		return app.PrintList(s, all, []string{"TOPIC", "SUBSCRIPTION", "TARGET", "STATE", "LAG", "LAST SUCCESS"}, func(t *client.Trigger) []any {
-			return []any{t.Topic, t.Subscription, triggerTarget(t), triggerState(&t.Health, t.Paused, t.Suspended), render.Seconds(&t.Health.Lag), t.Health.LastSuccessAt}
+			target := triggerTarget(t)
+			if t.Mode == client.TriggerAsync { // scripts depend on the columns
+				target += " (async, job timeout " + render.Seconds(&t.JobTimeout) + ")"
+			}
+			return []any{t.Topic, t.Subscription, target, triggerState(&t.Health, t.Paused, t.Suspended), render.Seconds(&t.Health.Lag), t.Health.LastSuccessAt}
 		})
 	})
 }
