@@ -109,12 +109,9 @@ function Status({ subscription, row }: { subscription: Subscription; row?: Overv
         <Stat label="Ready" history={history("ready")}>
           <Count value={status.ready} atMost={status.ready_is_upper_bound} />
         </Stat>
-        <Stat
-          label={jobs ? "Running jobs" : "In flight"}
-          history={history("in_flight")}
-          note={jobs && `Async trigger: at most ${count(jobs.concurrency)}, job timeout ${duration(jobs.job_timeout)}`}
-        >
+        <Stat label={jobs ? "Running jobs" : "In flight"} history={history("in_flight")}>
           <Count value={status.in_flight} />
+          {jobs && <small> of {count(jobs.concurrency)}</small>}
         </Stat>
         <Stat label="Waiting for retry" history={history("delayed")}>
           <Count value={status.delayed} />
@@ -124,6 +121,7 @@ function Status({ subscription, row }: { subscription: Subscription; row?: Overv
         </Stat>
       </dl>
       <Diagnosis subscription={subscription} />
+      {jobs && <p class="muted">The trigger is asynchronous, with a job timeout of {duration(jobs.job_timeout)}.</p>}
       {status.dropped_unread && (
         <p class="muted">In total, this subscription has lost {plural(status.dropped_unread, "message")} to retention.</p>
       )}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -259,6 +260,51 @@ func TestTargetThatAcceptsNoJob(t *testing.T) {
 			t.Errorf("got %+v, want the error trigger_failing", p)
 		}
 	})
+}
+
+// hourlyTarget runs each job for an hour, and refuses jobs while all of its slots are taken.
+type hourlyTarget struct {
+	accepted chan queue.Receipt
+}
+
+func (h hourlyTarget) Deliver(_ context.Context, b trigger.Batch) trigger.Result {
+	select {
+	case h.accepted <- b.Messages[0].Receipt:
+		return trigger.Result{}
+	default:
+		return trigger.Result{Err: errors.New("status 429"), Throttled: true}
+	}
+}
+
+func TestDispatcherOfLongJobsRaisesNothing(t *testing.T) {
+	for name, slots := range map[string]int{"at the trigger's concurrency": 10, "at the target's own limit": 2} {
+		t.Run(name, func(t *testing.T) {
+			target, s := hourlyTarget{make(chan queue.Receipt, slots)}, setup{}
+			s.deps.Triggers.Target = func(trigger.Config) (trigger.Target, error) { return target, nil }
+			s.runJobs(t, 10, 2*time.Hour, func(j *jobs) {
+				j.sendMany(2 * slots)
+				ctx, cancel := context.WithCancel(j.T.Context())
+				var dispatcher sync.WaitGroup
+				dispatcher.Go(func() { j.Triggers.Run(ctx) })
+				defer dispatcher.Wait()
+				defer cancel()
+				for range 2 {
+					for range 120 {
+						j.Advance(30 * time.Second)
+						j.want()
+					}
+					if running := j.report(j.Process).Trigger.Health.RunningJobs; running == nil || int(*running) != slots {
+						t.Fatalf("got %v running jobs, want %d", running, slots)
+					}
+					var finished []queue.Receipt
+					for range slots {
+						finished = append(finished, <-target.accepted)
+					}
+					j.Ack("orders", "worker", finished...)
+				}
+			})
+		})
+	}
 }
 
 func TestJobThatKeepsFailingIsLate(t *testing.T) {

@@ -20,7 +20,8 @@ test("jobs: a running job is counted, listed and can be skipped", async (t, open
   const page = await open(view(server, "topics/videos/triggers"));
   await shows(table(page, "Triggers"), "Async, job timeout 2");
   await link(table(page, "Triggers"), "1 of 5").click();
-  await shows(page, "Async trigger: at most 5, job timeout 2");
+  await shows(page, "The trigger is asynchronous, with a job timeout of 2");
+  await shows(page.locator(".stat").filter({ hasText: "Running jobs" }), "1 of 5");
   const pending = table(page, "Pending messages");
   await shows(pending, "Job age");
   const headers = await pending.getByRole("columnheader").allTextContents();
