@@ -185,7 +185,7 @@ func TestPanicOfAJobReachesItsDeadLetter(t *testing.T) {
 	}
 }
 
-func TestJobFailsBeforeTheFunctionsDeadline(t *testing.T) {
+func TestJobFailsBeforeTheFunctionsDeadline_Slow(t *testing.T) {
 	t.Parallel()
 	for _, ignoresContext := range []bool{false, true} {
 		f, event := oneJob(t, client.SubscriptionConfig{MaxDeliveries: new(1)}, time.Hour)

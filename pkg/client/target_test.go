@@ -47,13 +47,13 @@ func TestTargetReceivesTheMessageAsItWasSent(t *testing.T) {
 			"binary": {Key: []byte{0xff, 0}, Body: []byte{0xfe, 1}},
 			"large":  {Body: bytes.Repeat([]byte("0123456789"), 450_000)},
 		} {
-			began := time.Now().Truncate(time.Millisecond)
-			id := f.send(sent)[0].ID
+			result := f.send(sent)[0]
+			id := result.ID
 			got := wait.Receive(t, name, received)
 			headers := sent.WithHops(new("1")).Headers
 			wantSame(t, name, []any{got.ID, got.Topic, got.Subscription, got.Attempt, got.Key, got.DedupID, got.Size, got.Headers()},
 				[]any{id, "videos", "encode", uint32(1), sent.Key, sent.DedupID, int64(len(sent.Body)), headers})
-			if !bytes.Equal(got.Body, sent.Body) || got.Created.Before(began) || got.Created.After(time.Now()) {
+			if !bytes.Equal(got.Body, sent.Body) || !got.Created.Equal(result.Created) {
 				t.Errorf("%s: %d bytes, created at %v", name, len(got.Body), got.Created)
 			}
 			source, _ := f.deadLetter().Header(queue.HeaderDeadSourceID)
