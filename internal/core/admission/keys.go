@@ -8,7 +8,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/core/ratelimit"
-	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -16,7 +15,6 @@ import (
 
 // KeyState says where the unfinished messages are that precede those of a scan.
 type KeyState struct {
-	Store        *cursors.Store
 	Subscription *record.Subscription
 	// Record is the cursor record that is being scanned.
 	Record *record.Cursor
@@ -28,8 +26,8 @@ type KeyState struct {
 	Distributed map[queue.Offset]logview.KeyHash
 	// FirstOfKey selects at most one message of each key.
 	FirstOfKey bool
-	// WithLeaves are the segments whose leaves have to be searched for each key.
-	WithLeaves []queue.SegmentID
+	// WithLeaves has a finder for each segment whose leaves have to be searched for each key.
+	WithLeaves []*cursors.ChainFinder
 	// FIFO lets a message in flight block only the messages after it.
 	FIFO bool
 	// MaxActiveRuns, unless 0, ends the scan once it has skipped that many runs of messages whose keys are only active.
@@ -55,9 +53,7 @@ type KeyRule struct {
 	isolatesRetries, isRetry bool
 	// searched holds the keys whose messages in leaves have been counted.
 	searched map[logview.KeyHash]bool
-	// finders has an entry for each segment of KeyState.WithLeaves.
-	finders []*cursors.ChainFinder
-	active  activeKeys
+	active   activeKeys
 	// hasTokens, unless nil, blocks a key that has no rate limit tokens, so that its leaves need not be searched.
 	hasTokens func(ctx context.Context, key logview.KeyHash, off queue.Offset) (bool, error)
 	// firstInFlight is each key's lowest offset in flight. Only a FIFO claim has it.
@@ -92,9 +88,6 @@ func LimitKeys(ctx context.Context, sc *cursors.Scanner, state KeyState) (*KeyRu
 	}
 	if len(state.WithLeaves) > 0 {
 		r.searched = make(map[logview.KeyHash]bool)
-	}
-	for _, seg := range state.WithLeaves {
-		r.finders = append(r.finders, state.Store.NewChainFinder(sub.ID, seg))
 	}
 	if state.FIFO {
 		r.firstInFlight = make(map[logview.KeyHash]queue.Offset)
@@ -205,12 +198,12 @@ func (r *KeyRule) searchLeaves(ctx context.Context, m cursors.Message) error {
 	if len(lookup) == 0 {
 		return nil
 	}
-	for i, seg := range r.state.WithLeaves {
-		chains, err := r.finders[i].Existing(ctx, lookup)
+	for _, finder := range r.state.WithLeaves {
+		chains, err := finder.Existing(ctx, lookup)
 		if err != nil {
 			return err
 		}
-		if err := r.countChains(ctx, seg, chains); err != nil {
+		if err := r.countChains(ctx, finder, chains); err != nil {
 			return err
 		}
 	}
@@ -223,16 +216,14 @@ func (r *KeyRule) needsSearch(key logview.KeyHash) bool {
 }
 
 // countChains counts the messages in chains of one segment's cursor.
-func (r *KeyRule) countChains(ctx context.Context, seg queue.SegmentID, chains []record.Chain) error {
-	store, sub := r.state.Store, r.state.Subscription
-	counts, errs := make([]int, len(chains)), make([]error, len(chains))
-	if !sub.OrderedByKey() { // with ordering by key, the mark alone blocks the key
-		parallel.For(len(chains), func(i int) { counts[i], errs[i] = store.CountInChain(ctx, sub, seg, chains[i]) })
+func (r *KeyRule) countChains(ctx context.Context, finder *cursors.ChainFinder, chains []record.Chain) (err error) {
+	counts := make([]int, len(chains))
+	if sub := r.state.Subscription; !sub.OrderedByKey() { // with ordering by key, the mark alone blocks the key
+		if counts, err = finder.Count(ctx, sub, chains); err != nil {
+			return err
+		}
 	}
 	for i, chain := range chains {
-		if errs[i] != nil {
-			return errs[i]
-		}
 		r.countUnfinished(logview.KeyHash(chain.Number()), counts[i])
 	}
 	return nil

@@ -88,20 +88,23 @@ func (p *plan) takesAnyKey() bool {
 
 func (p *plan) keyState(ctx context.Context, o scanOptions) (admission.KeyState, error) {
 	state := admission.KeyState{
-		Store: p.s.Cursors, Subscription: p.sub, Record: p.cur,
+		Subscription: p.sub, Record: p.cur,
 		Ahead: p.attempt.ahead, InAncestors: p.attempt.ancestors.keys, FIFO: p.pass.req.isFIFO(p.sub), FirstOfKey: p.pass.distributes,
 	}
 	if o.quota != nil {
 		return state, nil // the groups of a quota are known to have nothing in leaves that blocks them
 	}
 	state.MaxActiveRuns = p.maxActiveRuns()
+	withLeaves := p.attempt.ancestors.withLeaves
 	if p.cur.Leaf == "" && p.cur.Leaves.End != 0 {
 		if err := p.attempt.distributed.read(ctx, p.s, p.sub, p.view, p.cur); err != nil {
 			return state, err
 		}
-		state.WithLeaves, state.Distributed = []queue.SegmentID{p.seg.ID}, p.attempt.distributed.Keys
+		withLeaves, state.Distributed = append([]queue.SegmentID{p.seg.ID}, withLeaves...), p.attempt.distributed.Keys
 	}
-	state.WithLeaves = append(state.WithLeaves, p.attempt.ancestors.withLeaves...)
+	for _, seg := range withLeaves {
+		state.WithLeaves = append(state.WithLeaves, p.attempt.finders.For(p.s.Cursors, p.sub, p.cur, seg))
+	}
 	return state, nil
 }
 
@@ -138,7 +141,7 @@ func (p *plan) arrangeForRules(sc *cursors.Scanner, ranges []cursors.SourceRange
 // are too many to skip again in time, or if the segment's successors wait for the cursor to reach the end. A scan with a quota
 // never moves it, because it also skips messages that are not blocked.
 func (p *plan) movesPastBlocked(sc *cursors.Scanner, o scanOptions) bool {
-	tooManyBlocked := (sc.SkipsLeft <= 0 || sc.TimedOut) && p.sub.TracksKeys() && !p.pass.distributes
+	tooManyBlocked := (sc.SkipsLeft <= 0 || sc.TimedOut || cursors.BlocksForJobs(p.sub, sc.Skips())) && p.sub.TracksKeys() && !p.pass.distributes
 	successorsWait := p.s.Cursors.OpensByKey(p.sub) && p.view.Head != nil && p.view.Head.Sealed
 	return o.quota == nil && (tooManyBlocked || successorsWait)
 }

@@ -34,6 +34,8 @@ type recordAttempt struct {
 	distributed *distributedKeys
 	// continuation is set if a FIFO claim follows one key from its leaves into the first record.
 	continuation *continuation
+	// finders keeps what the attempt's scans have read of the chains.
+	finders cursors.ChainFinders
 
 	result attemptResult
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -28,13 +29,15 @@ type ChainFinder struct {
 	// marks has the sort keys of all marks before the range unlisted.
 	marks    map[string]bool
 	unlisted meta.Range
+	// counts has the results of CountInChain.
+	counts map[record.Chain]int
 }
 
 // NewChainFinder returns a ChainFinder that has read nothing yet.
 func (s *Store) NewChainFinder(sub queue.SubscriptionID, seg queue.SegmentID) *ChainFinder {
 	first, last := record.ChainMarkKey(sub, seg, record.ChainOf(0)), record.ChainMarkKey(sub, seg, record.ChainOf(^uint64(0)))
 	return &ChainFinder{
-		store: s, sub: sub, seg: seg, marks: make(map[string]bool),
+		store: s, sub: sub, seg: seg, marks: make(map[string]bool), counts: make(map[record.Chain]int),
 		unlisted: meta.Range{PK: first.PK, From: first.SK, To: meta.After(last.SK), IncludeDamaged: true},
 	}
 }
@@ -83,4 +86,44 @@ func (f *ChainFinder) list(ctx context.Context, limit int) error {
 		f.unlisted.From = f.unlisted.To
 	}
 	return nil
+}
+
+// Count returns the result of CountInChain for each of the given chains.
+func (f *ChainFinder) Count(ctx context.Context, sub *record.Subscription, chains []record.Chain) ([]int, error) {
+	counts, err := parallel.Map(chains, func(chain record.Chain) (int, error) {
+		if n, ok := f.counts[chain]; ok {
+			return n, nil
+		}
+		return f.store.CountInChain(ctx, sub, f.seg, chain)
+	})
+	if err != nil {
+		return nil, err
+	}
+	for i, chain := range chains {
+		f.counts[chain] = counts[i]
+	}
+	return counts, nil
+}
+
+// ChainFinders lets the scans of one attempt on a first record share their ChainFinders. The zero value is ready for use.
+//
+// That is safe only without ordering, where nothing but a split of the first record adds to a chain. Whatever else has happened to a
+// chain since it was counted has left it with fewer unfinished messages.
+type ChainFinders struct {
+	leaves    record.Leaves
+	bySegment map[queue.SegmentID]*ChainFinder
+}
+
+// For returns the finder for a scan of the given state of the first record. seg is that record's segment, or one of its ancestors.
+func (all *ChainFinders) For(s *Store, sub *record.Subscription, first *record.Cursor, seg queue.SegmentID) *ChainFinder {
+	if sub.OrderedByKey() {
+		return s.NewChainFinder(sub.ID, seg)
+	}
+	if all.bySegment == nil || all.leaves != first.Leaves {
+		all.leaves, all.bySegment = first.Leaves, make(map[queue.SegmentID]*ChainFinder)
+	}
+	if all.bySegment[seg] == nil {
+		all.bySegment[seg] = s.NewChainFinder(sub.ID, seg)
+	}
+	return all.bySegment[seg]
 }

@@ -25,6 +25,9 @@ const (
 	unitsPerNewChain = 6
 	// MaxWaiting limits the blocked messages that stay in the first record, because every claim scans them.
 	MaxWaiting = MaxScanSkips / 10
+	// maxWaitingForJobs replaces it if the subscription has an asynchronous trigger. A key then stays blocked for a whole job, and each
+	// job has a claim request of its own, which would look up the chains of all those keys.
+	maxWaitingForJobs = 16
 	// keyedSizeFactor is how many times larger a record may grow if the subscription tracks keys. Moving a key costs
 	// several writes, and a leaf's messages may take as many responses as there are messages.
 	keyedSizeFactor = 4
@@ -66,7 +69,7 @@ func (s *Store) SplitFirstRecord(
 	for range MaxAttempts {
 		before, reached := first, reachedPart(first)
 		waiting, blocked := countWaiting(reached)
-		if blocked > MaxWaiting && o.BacklogDeadline.Passed() && MayHoldBacklog(first) {
+		if blocked > MaxWaiting && o.BacklogDeadline.Passed() && MayHoldBacklog(first) && !sub.Trigger.IsAsync() {
 			break
 		}
 		sc := NewScanner(v, now, Budget{MessagesLeft: queue.MaxClaimMessages})
@@ -76,7 +79,7 @@ func (s *Store) SplitFirstRecord(
 		if (sub.Fair || DistributionOf(first, now) == record.DistributionBegun) && waiting >= MinFlood {
 			keys, err = s.keysToMove(ctx, sc, reached, MinFlood, false)
 		}
-		if err == nil && len(keys) == 0 && (reached.EstimatedSize() > maxBytes || waiting > MaxWaiting) {
+		if err == nil && len(keys) == 0 && (reached.EstimatedSize() > maxBytes || waiting > MaxWaiting || BlocksForJobs(sub, blocked)) {
 			keys, err = s.keysToMove(ctx, sc, reached, 1, o.KeepsActiveKeys && reached.EstimatedSize() <= activeSizeFactor*maxBytes)
 		}
 		if err == nil && len(keys) > 0 {
@@ -102,6 +105,11 @@ func (s *Store) SplitFirstRecord(
 		}
 	}
 	return first, now, nil
+}
+
+// BlocksForJobs reports whether so many blocked messages wait for asynchronous jobs that they should move to chains now.
+func BlocksForJobs(sub *record.Subscription, blocked int) bool {
+	return sub.Trigger.IsAsync() && sub.TracksKeys() && blocked > maxWaitingForJobs
 }
 
 // countWaiting counts the messages in a record's retries, and those of them that were only skipped.

@@ -180,10 +180,19 @@ func (c *claimer) endClaim(ctx context.Context, j *job, req consume.ClaimRequest
 	}
 }
 
+// isQuiet reports whether an empty claim that starts now will show that no message is left. Handing a job over frees no message, unless
+// it fails, and then a settlement follows.
+func (c *claimer) isQuiet() bool {
+	if c.view.async() {
+		return c.claiming == 0 && len(c.settler.settling) == 0
+	}
+	return c.settler.idle()
+}
+
 // claimFor starts a claim for a job, and updates the backlog estimate with the result.
 func (c *claimer) claimFor(ctx context.Context, j *job, size int, searches []search) {
 	b, consumer := c.backlog, c.view.consumer
-	expected, changes, arrivals, idle := min(b.ready, size), b.changes, b.arrivals, c.settler.idle()
+	expected, changes, arrivals, idle := min(b.ready, size), b.changes, b.arrivals, c.isQuiet()
 	req := c.beginClaim(j, size)
 	b.ready, b.empty = b.ready-expected, false
 	c.tasks.spawn(func() func() {
@@ -201,7 +210,7 @@ func (c *claimer) claimFor(ctx context.Context, j *job, size int, searches []sea
 			had := len(j.messages)
 			c.addDeliveries(ctx, j, got.Deliveries)
 			switch found := len(got.Deliveries) > 0; {
-			case found && b.unbounded && len(j.messages)-had == size:
+			case found && b.unbounded && len(j.messages)-had == size && (!c.view.async() || len(c.jobs.all) > 1): // a settle usually frees one job
 				b.add(2 * size)
 			case found && b.unbounded, got.More:
 				b.add(max(1, expected))
