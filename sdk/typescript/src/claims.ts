@@ -115,6 +115,12 @@ export class Claims {
     this.#acksDueAt = Math.min(this.#acksDueAt, dueAt);
   }
 
+  /** Acknowledges a message at once, and returns the error if that has not succeeded. */
+  tryAck(claim: Claim): Promise<unknown> {
+    this.#held.delete(claim);
+    return this.#settle("ack", [claim.entry.receipt]);
+  }
+
   /** Takes the queued acks for a claim request. If they are too many, it sends them separately instead. */
   piggybackAcks(): PiggybackedAcks | undefined {
     if (this.#acks.length > MAX_PIGGYBACKED_ACKS) this.#flushAcks();
@@ -140,13 +146,15 @@ export class Claims {
   /**
    * Releases a postponed message. It usually only queues the release, so that the next handlers can start and share the request.
    * It waits for the request if the message is due at once, or if later messages of its key must be released after it.
+   * It then returns the error if the request has failed.
    */
-  async postpone(claim: Claim, delay: number, hasFollowers: boolean): Promise<void> {
+  async postpone(claim: Claim, delay: number, hasFollowers: boolean): Promise<unknown> {
     this.#held.delete(claim);
-    if (delay === 0 || hasFollowers) return void (await this.#sendPostponements([claim.entry.receipt], delay));
+    if (delay === 0 || hasFollowers) return this.#sendPostponements([claim.entry.receipt], delay);
     this.#postponements.push({ receipt: claim.entry.receipt, delay });
     this.#postponementsDueAt = Math.min(this.#postponementsDueAt, performance.now() + POSTPONE_LINGER);
     this.#postponeTimer ??= setTimeout(() => this.#flushPostponements(), POSTPONE_LINGER);
+    return undefined;
   }
 
   /** Releases a message that has failed, and returns the error if that has not succeeded. */
@@ -155,11 +163,11 @@ export class Claims {
     return this.#settle("release", [claim.entry.receipt], fields);
   }
 
-  /** Releases messages without counting a delivery. */
-  async releaseUnhandled(claims: Claim[], delay = 0): Promise<void> {
+  /** Releases messages without counting a delivery, and returns the first error if there is one. */
+  releaseUnhandled(claims: Claim[], delay = 0): Promise<unknown> {
     const held = claims.filter((claim) => this.holds(claim));
     for (const claim of held) this.#held.delete(claim);
-    await this.#settle("release", held.map(receiptOf), { delay, count_delivery: false });
+    return this.#settle("release", held.map(receiptOf), { delay, count_delivery: false });
   }
 
   /** Sends the acks, postponements and extensions that are due, and cancels the handlers of expired claims. */

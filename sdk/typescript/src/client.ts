@@ -3,9 +3,11 @@ import { change, isFixed, remove } from "./changes.js";
 import { type ClientOptions, Connection, withoutUserInfo } from "./connection.js";
 import { callNamed, cancel, edit, replaceNamed, toDelayedMessage } from "./delayed.js";
 import type { DelayedEdit, DelayedEntry, DelayedMessage, EditResult, ReplaceOptions } from "./delayed.js";
+import { type Results, toError, unexpectedResponse } from "./errors.js";
 import { TIMEOUT } from "./http.js";
 import { type Entry, type Message, toMessage } from "./messages.js";
 import { type Sent, validateOptions } from "./outgoing.js";
+import { truncateReason } from "./outcomes.js";
 import { type PeekOptions, peekQuery } from "./peek.js";
 import type { Json, Strings } from "./platform.js";
 import { retry, retryBatch } from "./retry.js";
@@ -13,7 +15,7 @@ import type * as api from "./schemas.js";
 import { type ReferenceOptions, submitReference, type UploadedObject } from "./sending.js";
 import { type Body, toSource } from "./sources.js";
 import { type PresignedUpload, UPLOAD_OPTIONS, UPLOAD_REQUEST, Uploader, type UploadOptions, type UploadRequest } from "./upload.js";
-import { BOOLEAN, encodeRequest, NAME, optional, type Rule, STRING, validate } from "./validate.js";
+import { BOOLEAN, encodeRequest, NAME, NUMBER, optional, type Rule, STRING, validate } from "./validate.js";
 
 function pathPart(field: string, value: string): string {
   validate({ [field]: value }, { [field]: NAME });
@@ -34,6 +36,9 @@ function namedRoute(topic: string, name: string): string {
 
 export const CLIENT: Rule = ["a Client", (value) => value instanceof Client];
 const ENDPOINT: Rule = ["a string or an array of strings", (value) => [value].flat().every((url) => typeof url === "string")];
+
+/** Identifies a job of an asynchronous trigger, as `handOff` returns it. It can be passed to another process as JSON. */
+export type JobReference = { topic: string; subscription: string; receipt: string };
 
 /** Settings with any values, such as parsed JSON. The compiler still rejects a misspelled name in an object literal. */
 type Untyped<Config> = { [Name in keyof Config]?: unknown };
@@ -314,7 +319,10 @@ export class Client {
     return cancel(this.#connection, delayedRoute(topic, id));
   }
 
-  /** Creates or replaces a subscription's trigger, which pushes its messages to a target. `forward` needs the ordering "key". */
+  /**
+   * Creates or replaces a subscription's trigger, which pushes its messages to a target. `forward` needs the ordering "key".
+   * With the `mode` "async", each message is a job that its target must settle within `job_timeout` seconds.
+   */
   async setTrigger(topic: string, subscription: string, config: api.TriggerConfig): Promise<api.Trigger> {
     return this.call("PUT", `${subscriptionRoute(topic, subscription)}/trigger`, config);
   }
@@ -329,6 +337,29 @@ export class Client {
 
   listTriggers(topic: string): AsyncGenerator<api.Trigger, void> {
     return this.#list(`${route(topic)}/triggers`, "triggers");
+  }
+
+  /** Completes a job that a handler has handed off. */
+  async ackJob(job: JobReference): Promise<void> {
+    await this.#updateJob(job, "ack", {});
+  }
+
+  /** Fails a job's attempt. The job is retried after `delay` seconds, by default after the subscription's backoff. */
+  async retryJob(job: JobReference, options: { delay?: number; reason?: string } = {}): Promise<void> {
+    validateOptions("retryJob", options, { delay: optional(NUMBER), reason: optional(STRING) });
+    await this.#updateJob(job, "release", { delay: options.delay, reason: truncateReason(options.reason ?? "") });
+  }
+
+  /** Moves a job's message to the dead-letter topic. If there is none, it throws and the job keeps running. */
+  async deadLetterJob(job: JobReference, options: { reason?: string } = {}): Promise<void> {
+    validateOptions("deadLetterJob", options, { reason: optional(STRING) });
+    await this.#updateJob(job, "release", { dead_letter: true, reason: truncateReason(options.reason ?? "") });
+  }
+
+  /** Makes a job time out in `seconds` from now, 1 to 43,200. Throws a ClaimLostError if the job's claim has ended. */
+  async extendJob(job: JobReference, seconds: number): Promise<void> {
+    validate({ seconds }, { seconds: NUMBER });
+    await this.#updateJob(job, "extend", { visibility_timeout: seconds });
   }
 
   /** Creates or replaces a schedule, which appends a message at recurring times. */
@@ -399,6 +430,14 @@ export class Client {
   /** Calls `attempt`, and retries its retryable errors with backoff for up to `retry_for` seconds, or until `signal` aborts. */
   async retry<T>(attempt: () => Promise<T>, signal?: AbortSignal): Promise<T> {
     return retry(this.#connection.retryFor, () => attempt(), signal);
+  }
+
+  async #updateJob(job: JobReference, action: "ack" | "release" | "extend", fields: Json): Promise<void> {
+    validate({ job }, { job: ["an object with a topic, subscription and receipt", () => typeof job?.receipt === "string"] });
+    const path = `${subscriptionRoute(job.topic, job.subscription)}/${action}`;
+    const { results } = await this.call<Partial<Results>>("POST", path, { receipts: [job.receipt], ...fields });
+    if (!results?.[0]) throw unexpectedResponse(`POST ${path}`);
+    if (results[0].error) throw toError(results[0].error);
   }
 
   async #receive<T>(topic: string, entry: Entry, { download = true }: PeekOptions): Promise<Message<T>> {

@@ -3,6 +3,7 @@ import type { Message } from "./messages.js";
 import type { Middleware } from "./middleware.js";
 import type { FailedAttempt } from "./report.js";
 import { ANY, FUNCTION, NUMBER, optional, type Rule } from "./validate.js";
+import { MAX_TIMER } from "./waiting.js";
 
 export interface ConsumerOptions<T = unknown> {
   handler: (message: Message<T>) => unknown;
@@ -42,8 +43,12 @@ export const OPTIONS: Record<keyof ConsumerOptions, Rule> = {
   on_failure: optional(FUNCTION),
   middleware: optional(["an array of functions", (value) => Array.isArray(value) && value.every(FUNCTION[1])]),
   drain_timeout: optional(["a number of at least 0", (value) => typeof value === "number" && value >= 0]),
-  timeout: ANY, // the constructor throws a RangeError
+  timeout: ANY, // see validateTimeout
   default_backoff: ANY,
   stack_traces: ANY,
   download: ANY,
 };
+
+export function validateTimeout({ timeout = 1 }: { timeout?: number }): void {
+  if (!(timeout > 0 && timeout <= MAX_TIMER)) throw new RangeError(`timeout must be above 0 and at most ${MAX_TIMER} seconds`);
+}

@@ -1,12 +1,11 @@
 // Consuming a subscription with a handler: the life cycle and the health of a consumer.
 import { type Client, CLIENT, connection } from "./client.js";
-import { type ConsumerOptions, OPTIONS } from "./consumer-options.js";
+import { type ConsumerOptions, OPTIONS, validateTimeout } from "./consumer-options.js";
 import { Dispatcher } from "./dispatcher.js";
 import { callHook, defaultWarn } from "./report.js";
 import type { Share } from "./slots.js";
 import { Subscription } from "./subscription.js";
 import { validate } from "./validate.js";
-import { MAX_TIMER } from "./waiting.js";
 
 /** The consumers that belong to a PriorityConsumer, with their shares of its slots. The package does not export it. */
 export const poolShares = new WeakMap<object, Share>();
@@ -41,8 +40,7 @@ export class Consumer<T = unknown> {
   constructor(readonly client: Client, topic: string, subscription: string, readonly options: ConsumerOptions<T>) {
     validate({ client }, { client: CLIENT });
     validate(options ?? {}, OPTIONS);
-    const { timeout = 1 } = options;
-    if (!(timeout > 0 && timeout <= MAX_TIMER)) throw new RangeError(`timeout must be above 0 and at most ${MAX_TIMER} seconds`);
+    validateTimeout(options);
     client[connection].warnOfUnknownOptions("Consumer", options, Object.keys(OPTIONS));
     const warn = options.warn ?? defaultWarn(topic, subscription);
     this.#subscription = new Subscription(client, topic, subscription, (error) => callHook("warn", () => warn(error)));

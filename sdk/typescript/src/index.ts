@@ -1,5 +1,5 @@
 /** The TypeScript client for Spillway. Durations are in seconds, and fields are named as in the HTTP API. */
-export { Client } from "./client.js";
+export { Client, type JobReference } from "./client.js";
 export type { ClientOptions } from "./connection.js";
 export { Consumer, type ConsumerHealth } from "./consumer.js";
 export type { ConsumerOptions } from "./consumer-options.js";
@@ -18,6 +18,8 @@ export {
   UnavailableError,
   WrongDeploymentError,
 } from "./errors.js";
+export { extendClaim, handOff } from "./job.js";
+export { type LambdaContext, lambdaHandler } from "./lambda.js";
 export type { Message } from "./messages.js";
 export { type Middleware, SKIP } from "./middleware.js";
 export { DeadLetter, Postpone, Retry } from "./outcomes.js";
@@ -32,4 +34,7 @@ export type { ReferenceOptions, UploadedObject } from "./sending.js";
 export { type Credentials, type Signer, sigV4, type SigV4Options } from "./sigv4.js";
 export { type Body, type Digest, digest, type FileBody, openFile } from "./sources.js";
 export { useOpenTelemetry } from "./telemetry.js";
+export type { TriggerOptions } from "./trigger.js";
+export type { BatchResponse } from "./trigger-batch.js";
 export type { PresignedUpload, UploadOptions, UploadRequest } from "./upload.js";
+export { type WebhookContext, WebhookHandler, type WebhookOptions } from "./webhook.js";

@@ -9,7 +9,7 @@ import { STRING, validate } from "./validate.js";
 /** A received message. `T` is the type of its JSON body. */
 export interface Message<T = unknown> {
   id: string;
-  /** Where a consumer has claimed the message. A message from `read` has neither field. */
+  /** Where a consumer or trigger has claimed the message. A message from `read` has neither field. */
   topic?: string;
   subscription?: string;
   key: Bytes;
@@ -23,7 +23,7 @@ export interface Message<T = unknown> {
   readonly size: number;
   /** The header `content-type`, which the sender's Blob or option `content_type` has set. */
   readonly content_type?: string;
-  /** Aborts when the consumer's `timeout` or `drain_timeout` passes, or the claim is lost. */
+  /** Aborts when the consumer's `timeout` or `drain_timeout` passes, the claim is lost, or a Lambda function is about to time out. */
   readonly signal: AbortSignal;
   /** Parses the body as JSON. It does not validate the value against `T`. */
   json(): T;

@@ -29,6 +29,8 @@ export class Postpone extends Error {
 /** A handler throws this to move the message to the dead-letter topic immediately. Without such a topic, it is retried. */
 export class DeadLetter extends Error {}
 
+export type Backoff = Pick<SubscriptionSettings, "backoff" | "backoff_jitter">;
+
 /** How a consumer releases a message. */
 export interface Decision {
   action: "retry" | "postpone" | "dead_letter";
@@ -42,20 +44,15 @@ export interface Decision {
 
 export const isDecision = (error: unknown): error is Retry | DeadLetter => error instanceof Retry || error instanceof DeadLetter;
 
-/** Decides what happens to a message whose handler has thrown. */
-export function decide(
-  error: unknown,
-  attempt: number,
-  settings: Pick<SubscriptionSettings, "backoff" | "backoff_jitter">,
-  options: { default_backoff?: boolean },
-): Decision {
+/** Decides what happens to a message whose handler has thrown. Without the subscription's `settings`, there is no default backoff. */
+export function decide(error: unknown, attempt: number, settings: Backoff | undefined, options: { default_backoff?: boolean }): Decision {
   if (error instanceof Postpone) {
     const delay = Math.min(Math.max(error.after, 0), MAX_DELAY); // a due time may just have passed
     return { action: "postpone", reason: REASON_POSTPONED, requestedDelay: error.after, delay };
   }
-  const reason = failureReason(error);
-  const useDefault = settings.backoff.length === 0 && (options.default_backoff ?? true);
-  const reduction = ((settings.backoff_jitter ?? 0) * Math.floor(Math.random() * JITTER_STEPS)) / JITTER_STEPS;
+  const reason = truncateReason(isDecision(error) ? error.message : describeError(error));
+  const useDefault = settings?.backoff.length === 0 && (options.default_backoff ?? true);
+  const reduction = ((settings?.backoff_jitter ?? 0) * Math.floor(Math.random() * JITTER_STEPS)) / JITTER_STEPS;
   const backoff = useDefault ? Math.min(2 ** (attempt - 1), MAX_BACKOFF) * (1 - reduction) : undefined;
   if (error instanceof Retry && !Number.isNaN(Number(error.after))) {
     return { action: "retry", reason, requestedDelay: error.after, delay: Math.min(error.after, MAX_DELAY), backoff };
@@ -63,8 +60,8 @@ export function decide(
   return { action: error instanceof DeadLetter ? "dead_letter" : "retry", reason, backoff };
 }
 
-function failureReason(error: unknown): string {
-  const reason = isDecision(error) ? error.message : describeError(error);
+/** Shortens a reason to the server's limit. */
+export function truncateReason(reason: string): string {
   // In streaming mode, the decoder omits a character that is cut off.
   return new TextDecoder().decode(platform.fromText(reason).subarray(0, MAX_REASON_BYTES), { stream: true });
 }

@@ -103,6 +103,9 @@ export const platform: Platform = {
   },
 };
 
+/** Reads an environment variable, in runtimes that have them. */
+export const variable = (name: string): string | undefined => (globalThis as { process?: { env: Partial<Strings> } }).process?.env[name];
+
 /** Returns the file system, for the function `caller`. */
 export function requireFiles(caller: string): Files {
   if (!platform.files) throw new TypeError(`${caller} needs Node.js`);

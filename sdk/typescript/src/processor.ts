@@ -4,9 +4,8 @@ import type { ConsumerOptions } from "./consumer-options.js";
 import { InvalidArgumentError, isRetryable, toError } from "./errors.js";
 import { type Message, toMessage } from "./messages.js";
 import { GENERATOR_ERROR, runHandlerChain } from "./middleware.js";
-import { DeadLetter, decide, isDecision, MAX_DELAY } from "./outcomes.js";
+import { type Backoff, DeadLetter, decide, isDecision, MAX_DELAY } from "./outcomes.js";
 import { callHook, type FailedAttempt, logFailure } from "./report.js";
-import type { SubscriptionSettings } from "./schemas.js";
 import { stackTraceOf } from "./stack-trace.js";
 import type { Subscription } from "./subscription.js";
 import { traceProcess } from "./tracing.js";
@@ -27,7 +26,7 @@ export class Processor<T> {
   constructor(
     readonly subscription: Subscription,
     readonly claims: Claims,
-    readonly settings: SubscriptionSettings,
+    readonly settings: Backoff | undefined,
     readonly options: ConsumerOptions<T>,
     readonly abort: (error: unknown) => void,
   ) {}
@@ -54,15 +53,18 @@ export class Processor<T> {
     }
   }
 
-  /** Releases a message whose handler has thrown, and reports the attempt unless the handler has postponed the message. */
-  async fail(claim: Claim, error: unknown, hasFollowers = false): Promise<void> {
+  /**
+   * Releases a message whose handler has thrown, and reports the attempt unless the handler has postponed the message.
+   * It returns the error of a release that has failed.
+   */
+  async fail(claim: Claim, error: unknown, hasFollowers = false): Promise<unknown> {
     if (error instanceof DownloadUnavailableError) {
       this.subscription.warn(error.cause);
       return this.claims.releaseUnhandled([claim], DOWNLOAD_RETRY_DELAY); // an outage must not dead-letter a good message
     }
     const decision = decide(error, claim.entry.attempt, this.settings, this.options);
-    if (decision.action !== "postpone") this.#reportFailure(claim, error);
-    if (!this.claims.holds(claim)) return;
+    if (decision.action !== "postpone") this.reportFailure(claim, error);
+    if (!this.claims.holds(claim)) return undefined;
     if (decision.requestedDelay !== undefined && decision.requestedDelay > MAX_DELAY) {
       this.#warnAbout(claim, "retry_delay_clamped", `will be retried after the limit of ${MAX_DELAY} s, not ${decision.requestedDelay} s`);
     }
@@ -71,13 +73,23 @@ export class Processor<T> {
     const stack_trace = (this.options.stack_traces ?? true) ? stackTraceOf(error) : undefined;
     if (action === "dead_letter") {
       const failure = await this.claims.tryRelease(claim, { reason, stack_trace, dead_letter: true });
-      if (!failure) return;
+      if (!failure) return undefined;
       this.#warnAbout(claim, "dead_letter_unusable", "could not be moved to a dead-letter topic, so it will be retried");
     } else if (delay !== undefined) {
       const failure = await this.claims.tryRelease(claim, { reason, stack_trace, delay });
-      if (!(failure instanceof InvalidArgumentError)) return; // if the server rejects the delay, the backoff applies
+      if (!(failure instanceof InvalidArgumentError)) return failure; // if the server rejects the delay, the backoff applies
     }
-    await this.claims.tryRelease(claim, { reason, stack_trace, delay: backoff });
+    return this.claims.tryRelease(claim, { reason, stack_trace, delay: backoff });
+  }
+
+  /** Passes a failed attempt to the application's hook, or logs it. */
+  reportFailure({ entry: { id, attempt }, cancellation }: Claim, error: unknown): void {
+    const action = error instanceof DeadLetter ? "dead_letter" : "retry";
+    const failed: FailedAttempt = { topic: this.subscription.topic, subscription: this.subscription.name, id, attempt, action };
+    if (this.options.on_failure) return callHook("on_failure", () => this.options.on_failure?.(error, failed));
+    if (cancellation.reason) return; // a cancellation has been reported already
+    if (this.options.warn) this.subscription.warn(error);
+    else logFailure(failed, isDecision(error) ? error.message : error);
   }
 
   /** Cancels the downloads for handlers that have not started. */
@@ -117,15 +129,6 @@ export class Processor<T> {
       cancellation.cancel(error);
       this.subscription.warn(error); // now, because the handler may never return
     }, 1000 * timeout);
-  }
-
-  #reportFailure({ entry: { id, attempt }, cancellation }: Claim, error: unknown): void {
-    const action = error instanceof DeadLetter ? "dead_letter" : "retry";
-    const failed: FailedAttempt = { topic: this.subscription.topic, subscription: this.subscription.name, id, attempt, action };
-    if (this.options.on_failure) return callHook("on_failure", () => this.options.on_failure?.(error, failed));
-    if (cancellation.reason) return; // a cancellation has been reported already
-    if (this.options.warn) this.subscription.warn(error);
-    else logFailure(failed, isDecision(error) ? error.message : error);
   }
 
   /** An expired message is released rather than acknowledged, so that it is not lost if the server considers it valid. */

@@ -39,7 +39,7 @@ export function defaultWarn(topic: string, subscription: string): (error: unknow
       if (performance.now() < quietUntil) return;
       quietUntil = performance.now() + 1000 * OUTAGE_LOG_INTERVAL;
     }
-    const which = error instanceof HandlerTimeoutError ? `, message ${error.details.id}` : "";
+    const which = error instanceof HandlerTimeoutError && error.details.id ? `, message ${error.details.id}` : "";
     console.warn(`spillway: topic ${topic}, subscription ${subscription}${which}:`, error instanceof SpillwayError ? String(error) : error);
   };
 }

@@ -1,9 +1,9 @@
 // AWS Signature Version 4, for a deployment behind API Gateway or a function URL. It uses only web APIs.
+import { type Strings, variable } from "./platform.js";
 
 /** AWS credentials. The fields have the same names as in the AWS SDK for JavaScript. */
 export type Credentials = { accessKeyId: string; secretAccessKey: string; sessionToken?: string; expiration?: Date };
 export type Service = "execute-api" | "lambda";
-type Strings = Record<string, string>;
 /** A function from a request to the headers that sign it. `now` is the time, corrected for the skew of the local clock. */
 export type Signer = (method: string, url: string, headers: Strings, body?: string, now?: Date) => Promise<Strings>;
 
@@ -65,9 +65,6 @@ export function sigV4(options: SigV4Options = {}): Signer {
     return { ...added, authorization: `${ALGORITHM} ${fields}` };
   };
 }
-
-/** Reads an environment variable, in runtimes that have them. */
-const variable = (name: string): string | undefined => (globalThis as { process?: { env: Partial<Strings> } }).process?.env[name];
 
 function environmentCredentials(): Credentials {
   const [accessKeyId, secretAccessKey] = [variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY")];

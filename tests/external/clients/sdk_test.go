@@ -277,7 +277,7 @@ func serveWith(t *testing.T, flag, secrets string, more ...string) *process.Serv
 func sdkServer(t *testing.T) []string {
 	t.Helper()
 	token := strings.Repeat("t", 32)
-	server := serveWith(t, "--token-file", token)
+	server := serveWith(t, "--token-file", token, "--webhook-allow", "127.0.0.1")
 	proxy := httptest.NewServer(faulty(httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: server.Addr})))
 	t.Cleanup(proxy.Close)
 	iam := httptest.NewServer(requireIAM(token, proxy.Config.Handler))

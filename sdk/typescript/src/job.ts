@@ -1,0 +1,175 @@
+// A job of an asynchronous trigger: starting it at most once for its claim, running its handler, and settling it.
+import { type JobReference, subscriptionRoute } from "./client.js";
+import { ClaimLostError, type Failure, type Results, toError, unexpectedResponse } from "./errors.js";
+import type { Message } from "./messages.js";
+import type { Json } from "./platform.js";
+import { retryBatch } from "./retry.js";
+import type { Reference } from "./stored-body.js";
+import type { ClaimedEntry, Subscription } from "./subscription.js";
+import { Attempt, type Cutoff, NO_ADDRESS, type Target } from "./trigger.js";
+import type { JobRecord } from "./trigger-event.js";
+import { NUMBER, validate } from "./validate.js";
+
+/** The seconds of an attempt to start a job. They leave time for another, because a lost response would leave the job to its timeout. */
+const START_TIMEOUT = 8;
+
+/** The reason with which a webhook cancels its handlers when it stops. It is not a failure of their messages. */
+export class StoppedError extends Error {}
+
+type JobControl = Pick<Job<unknown>, "extend" | "handOff">;
+
+/** The jobs by the signal of their message, which middleware cannot replace. */
+const jobs = new WeakMap<AbortSignal, JobControl>();
+
+/**
+ * Makes the job of an asynchronous trigger time out in `seconds` from now, 1 to 43,200. If its claim has ended, this throws a
+ * ClaimLostError and the message's signal aborts.
+ */
+export async function extendClaim(message: Message, seconds: number): Promise<void> {
+  validate({ seconds }, { seconds: NUMBER });
+  await jobOf("extendClaim", message).extend(seconds);
+}
+
+/**
+ * Leaves the job of an asynchronous trigger unsettled when its handler returns. Whoever gets the reference must pass it to a client's
+ * `ackJob`, `retryJob` or `deadLetterJob` before the job times out. If the handler throws afterwards, the job fails as usual.
+ */
+export function handOff(message: Message): JobReference {
+  return jobOf("handOff", message).handOff();
+}
+
+function jobOf(caller: string, message: Message): JobControl {
+  const job = jobs.get(message?.signal);
+  if (!job) throw new TypeError(`${caller} needs the message of a trigger with the mode "async"`);
+  return job;
+}
+
+/**
+ * Moves the event's message into a claim of its own, and retries that for up to `period` seconds.
+ * It returns undefined if the event is a duplicate or late, or its message was purged.
+ */
+export async function startJob<T>(target: Target<T>, record: JobRecord, period: number): Promise<Job<T> | undefined> {
+  if (!target.hasAddress) throw toError({ code: "no_endpoint", message: `an asynchronous job cannot start, because ${NO_ADDRESS}` });
+  const { entry, jobTimeout } = record;
+  const subscription = target.subscriptionOf(record);
+  const token = crypto.randomUUID();
+  const start = (references: boolean, seconds: number): Promise<StartResult> =>
+    sendStart(subscription, { receipts: [entry.receipt], start: token, visibility_timeout: jobTimeout, references }, seconds);
+  let result = await start(entry.reference !== undefined, period);
+  // If only the body is unreadable, the claim has moved already. The job needs its new receipt to be released.
+  if (entry.reference && result.error && result.error.code !== "claim_lost") result = await start(false, 0);
+  const { error, receipt, sentAt } = result;
+  if (error?.code === "claim_lost") return undefined;
+  if (error) throw toError(error);
+  // The event's own URL is never used, because whoever can invoke a function can choose it. A download renews an expired reference.
+  const reference = entry.reference && (result.reference ?? { ...entry.reference, url: "", expires_at: new Date(0).toISOString() });
+  return new Job(target, subscription, { ...entry, receipt: receipt!, reference }, jobTimeout, sentAt);
+}
+
+/** `sentAt` is the `performance.now()` of the last attempt. */
+type StartResult = { receipt?: string; reference?: Reference; error?: Failure; sentAt: number };
+
+/** All attempts have the same token, so one that follows a lost response succeeds too. */
+async function sendStart({ connection, topic, name }: Subscription, request: Json, period: number): Promise<StartResult> {
+  const path = `${subscriptionRoute(topic, name)}/extend`;
+  let sentAt = 0;
+  const attempt = async (timeout: number): Promise<Partial<Results<Partial<StartResult>>>> => {
+    sentAt = performance.now();
+    return (await connection.send("POST", path, JSON.stringify(request), { timeout: Math.min(timeout, START_TIMEOUT) })).json;
+  };
+  const { results } = await retryBatch(Math.min(period, connection.retryFor), attempt);
+  const result = results?.[0];
+  if (!result?.receipt && !result?.error) throw unexpectedResponse(`POST ${path}`);
+  return { ...result, sentAt };
+}
+
+/** A started job. Its claim is extended only when the handler asks for that. */
+export class Job<T> {
+  readonly #attempt: Attempt<T>;
+  readonly #reference: JobReference;
+  /** The `performance.now()` at which the claim ends. It counts from a request's start, so the server's deadline is later. */
+  #expiresAt: number;
+  #expiry?: ReturnType<typeof setTimeout>;
+  #extending: Promise<unknown> = Promise.resolve();
+  #isClaimLost = false;
+  #isHandedOff = false;
+  #hasEnded = false;
+
+  constructor(readonly target: Target<T>, readonly subscription: Subscription, entry: ClaimedEntry, timeout: number, startedAt: number) {
+    this.#attempt = new Attempt(subscription, entry, target.options, timeout);
+    this.#reference = { topic: subscription.topic, subscription: subscription.name, receipt: entry.receipt };
+    this.#expiresAt = startedAt + 1000 * timeout;
+    jobs.set(this.#attempt.claim.cancellation.signal, this);
+  }
+
+  /** Runs the handler and settles the job. If Spillway could not be told the outcome, it reports and returns that error. */
+  async run(cutoff: Cutoff): Promise<unknown> {
+    this.#watchExpiry();
+    const failure = await this.#attempt.run(cutoff);
+    this.#hasEnded = true;
+    clearTimeout(this.#expiry);
+    const error = await (failure ? this.#fail(failure.error) : this.#succeed());
+    return error instanceof ClaimLostError ? undefined : error; // the message is somebody else's by now
+  }
+
+  handOff(): JobReference {
+    this.#requireRunning("handOff");
+    this.#isHandedOff = true;
+    return { ...this.#reference };
+  }
+
+  /** Extensions take turns, so that the last one decides both here and on the server. */
+  extend(seconds: number): Promise<void> {
+    const extended = this.#extending.then(() => this.#extend(seconds));
+    this.#extending = extended.catch(() => {});
+    return extended;
+  }
+
+  /** Cancels the requests that settle the job, which then waits for its timeout. */
+  abandon(): void {
+    this.#attempt.claims.abort();
+  }
+
+  async #succeed(): Promise<unknown> {
+    return this.#isHandedOff ? undefined : this.#attempt.claims.tryAck(this.#attempt.claim);
+  }
+
+  async #fail(error: unknown): Promise<unknown> {
+    if (this.#isClaimLost) return this.#attempt.report(error);
+    if (error instanceof StoppedError) return this.#attempt.claims.releaseUnhandled([this.#attempt.claim]);
+    return this.#attempt.release(error);
+  }
+
+  async #extend(seconds: number): Promise<void> {
+    this.#requireRunning("extendClaim");
+    const sentAt = performance.now();
+    try {
+      await this.target.client.extendJob(this.#reference, seconds);
+    } catch (error) {
+      if (error instanceof ClaimLostError && !this.#hasEnded) this.#loseClaim(error);
+      throw error;
+    }
+    this.#expiresAt = sentAt + 1000 * seconds;
+    if (!this.#hasEnded) this.#watchExpiry();
+  }
+
+  #watchExpiry(): void {
+    const { id } = this.#attempt.claim.entry;
+    const expire = (): void => {
+      const message = `the job of message ${id} has timed out; raise the trigger's job_timeout, or call extendClaim`;
+      this.#loseClaim(toError({ code: "claim_lost", message, details: { id } }));
+    };
+    clearTimeout(this.#expiry);
+    this.#expiry = setTimeout(expire, Math.max(this.#expiresAt - performance.now(), 0));
+  }
+
+  #loseClaim(error: Error): void {
+    this.#isClaimLost = true;
+    this.#attempt.cancel(error);
+  }
+
+  #requireRunning(caller: string): void {
+    this.#attempt.claim.cancellation.signal.throwIfAborted();
+    if (this.#hasEnded) throw new TypeError(`${caller} works only while the handler runs`);
+  }
+}

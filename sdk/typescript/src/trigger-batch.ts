@@ -1,0 +1,63 @@
+// Handling the event of a synchronous trigger, whose response tells the dispatcher which messages have failed.
+import { toError } from "./errors.js";
+import { isDecision, Postpone } from "./outcomes.js";
+import { Attempt, type Cutoff, NO_ADDRESS, type Target } from "./trigger.js";
+import type { TriggerRecord } from "./trigger-event.js";
+
+/** How many seconds the releases of a batch may delay its response. A message whose release is missing has simply failed. */
+const RELEASE_PERIOD = 5;
+
+/** The response to a synchronous trigger. The messages that it does not list are acknowledged. */
+export type BatchResponse = { batchItemFailures: { itemIdentifier: string }[] };
+
+/** A handler has thrown Retry, Postpone or DeadLetter, which a response cannot express. */
+type Release<T> = { attempt: Attempt<T>; error: unknown };
+
+/** Handles the records one after another. */
+export async function handleBatch<T>(target: Target<T>, batch: TriggerRecord[], cutoff: Cutoff): Promise<BatchResponse> {
+  const failed: string[] = [];
+  const failedKeys = new Set<string>();
+  const releases: Release<T>[] = [];
+  for (const record of batch) {
+    const { entry, orderingKey } = record;
+    if (cutoff.signal.aborted || (orderingKey && failedKeys.has(orderingKey))) {
+      failed.push(entry.id);
+      continue;
+    }
+    const attempt = new Attempt(target.subscriptionOf(record), entry, target.options, RELEASE_PERIOD);
+    const failure = await attempt.run(cutoff);
+    if (!failure) continue;
+    failed.push(entry.id);
+    if (orderingKey) failedKeys.add(orderingKey);
+    const { error } = failure;
+    if (isDecision(error) || error instanceof Postpone) releases.push({ attempt, error });
+    else attempt.report(error);
+  }
+  // The dispatcher extends the batch's claim as a whole, so no message may leave the claim while handlers run.
+  if (releases.length > 0) await release(target, releases, cutoff);
+  return { batchItemFailures: failed.map((itemIdentifier) => ({ itemIdentifier })) };
+}
+
+async function release<T>(target: Target<T>, releases: Release<T>[], { signal, grace }: Cutoff): Promise<void> {
+  if (!target.hasAddress) {
+    target.warnOnce(toError({ code: "no_endpoint", message: `Retry, Postpone and DeadLetter act as plain failures, because ${NO_ADDRESS}` }));
+    for (const { attempt, error } of releases) attempt.report(error);
+    return;
+  }
+  const giveUp = (): void => {
+    const message = "not all delays and dead letters of a batch could be stored in time; those messages are retried as plain failures";
+    target.warn(toError({ code: "unsettled", message }));
+    for (const { attempt } of releases) attempt.claims.abort();
+  };
+  let timer = setTimeout(giveUp, 1000 * RELEASE_PERIOD);
+  const hurry = (): void => {
+    clearTimeout(timer);
+    timer = setTimeout(giveUp, 1000 * grace);
+  };
+  if (signal.aborted) hurry();
+  signal.addEventListener("abort", hurry);
+  // In turn, because the releases of one claim would conflict with each other in the store.
+  for (const { attempt, error } of releases) await attempt.release(error);
+  signal.removeEventListener("abort", hurry);
+  clearTimeout(timer);
+}

@@ -1,0 +1,139 @@
+// What Lambda functions and webhooks share: their options, their client, and one attempt to handle a record of an event.
+import { type Claim, Claims } from "./claims.js";
+import { Client, CLIENT, connection } from "./client.js";
+import { type ConsumerOptions, OPTIONS, validateTimeout } from "./consumer-options.js";
+import { type SpillwayError, toError } from "./errors.js";
+import { GENERATOR_ERROR } from "./middleware.js";
+import { sleep, variable } from "./platform.js";
+import { Processor } from "./processor.js";
+import { callHook, defaultWarn } from "./report.js";
+import { Subscription } from "./subscription.js";
+import type { TriggerRecord } from "./trigger-event.js";
+import { FUNCTION, optional, type Rule, validate } from "./validate.js";
+
+/** The seconds that a cancelled handler has to return, as in a consumer. */
+const CANCEL_GRACE = 5;
+
+type SharedOption = "handler" | "middleware" | "timeout" | "download" | "stack_traces" | "warn" | "on_failure";
+
+/** The options of `lambdaHandler` and `WebhookHandler`. All but `client` are those of a consumer. */
+export interface TriggerOptions<T = unknown> extends Pick<ConsumerOptions<T>, SharedOption> {
+  /** Starts and settles jobs. By default it is made from the variables SPILLWAY_ENDPOINT and SPILLWAY_TOKEN. */
+  client?: Client;
+}
+
+export const TRIGGER_OPTIONS: Record<keyof TriggerOptions, Rule> = {
+  handler: ["a function in the options, as in { handler }", FUNCTION[1]],
+  client: optional(CLIENT),
+  middleware: OPTIONS.middleware,
+  timeout: OPTIONS.timeout,
+  download: OPTIONS.download,
+  stack_traces: OPTIONS.stack_traces,
+  warn: OPTIONS.warn,
+  on_failure: OPTIONS.on_failure,
+};
+
+/** Ends the handling of an event. When `signal` aborts, the handler is cancelled with its reason and has `grace` seconds to return. */
+export type Cutoff = { signal: AbortSignal; grace: number };
+
+export const NO_ADDRESS = "Spillway's address is not configured: set SPILLWAY_ENDPOINT, or pass the option client";
+
+/** The configuration of a function or webhook. */
+export class Target<T> {
+  readonly client: Client;
+  readonly hasAddress: boolean;
+  readonly #warned = new Set<string>();
+
+  constructor(owner: string, readonly options: TriggerOptions<T>, rules: Record<string, Rule>) {
+    validate(options ?? {}, rules);
+    validateTimeout(options);
+    const endpoint = variable("SPILLWAY_ENDPOINT");
+    this.hasAddress = Boolean(options.client ?? endpoint);
+    this.client = options.client ?? (endpoint ? new Client(endpoint, { token: variable("SPILLWAY_TOKEN") || undefined }) : downloadOnlyClient());
+    this.client[connection].warnOfUnknownOptions(owner, options, Object.keys(rules));
+  }
+
+  subscriptionOf({ topic, subscription }: TriggerRecord): Subscription {
+    const warn = this.options.warn ?? defaultWarn(topic, subscription);
+    return new Subscription(this.client, topic, subscription, (error) => callHook("warn", () => warn(error)));
+  }
+
+  /** Reports an error that concerns no particular message. */
+  warn(error: unknown): void {
+    if (this.options.warn) callHook("warn", () => this.options.warn?.(error));
+    else console.warn(`spillway: ${error}`);
+  }
+
+  warnOnce(error: SpillwayError): void {
+    if (this.#warned.has(error.message)) return;
+    this.#warned.add(error.message);
+    this.warn(error);
+  }
+}
+
+/** Returns a client that can download from the URL in an event, and whose API requests fail before they are sent. */
+function downloadOnlyClient(): Client {
+  return new Client("http://unconfigured.invalid", { sign: () => Promise.reject(toError({ code: "no_endpoint", message: NO_ADDRESS })) });
+}
+
+/** One attempt to handle a claimed message, with the same middleware, downloads and releases as in a consumer. */
+export class Attempt<T> {
+  readonly claims: Claims;
+  readonly claim: Claim;
+  readonly #processor: Processor<T>;
+
+  /** `claimSeconds` is how long the message's ack or release is worth retrying. */
+  constructor(readonly subscription: Subscription, entry: TriggerRecord["entry"], options: TriggerOptions<T>, claimSeconds: number) {
+    this.claims = new Claims(subscription, claimSeconds);
+    this.claim = this.claims.add([entry], Infinity)[0]!;
+    // It needs no settings, because the server chooses a trigger's backoff. `run` turns its only fatal error into a failure.
+    this.#processor = new Processor(subscription, this.claims, undefined, options, () => {});
+  }
+
+  /** Runs the handler, and returns its failure. It stops waiting for a handler that ignores its cancellation. */
+  async run(cutoff: Cutoff): Promise<{ error: unknown } | undefined> {
+    const { cancellation } = this.claim;
+    if (cutoff.signal.aborted) {
+      this.cancel(cutoff.signal.reason);
+      return { error: cancellation.reason };
+    }
+    const ended = new AbortController();
+    const abandoned = new Promise<"abandoned">((resolve) => {
+      const abandonAfter = async (seconds: number): Promise<void> => {
+        if (await sleep(seconds, ended.signal)) resolve("abandoned");
+      };
+      cancellation.signal.addEventListener("abort", () => abandonAfter(CANCEL_GRACE), { signal: ended.signal });
+      const cutOff = (): void => {
+        this.cancel(cutoff.signal.reason);
+        void abandonAfter(cutoff.grace);
+      };
+      cutoff.signal.addEventListener("abort", cutOff, { signal: ended.signal });
+    });
+    const outcome = await Promise.race([this.#processor.attempt(this.claim), abandoned]);
+    ended.abort();
+    if (outcome === "handled") return undefined;
+    if (typeof outcome === "object") return outcome;
+    // The message has no expiry and its processor is never stopped, so only a generator is skipped.
+    if (outcome !== "abandoned") return { error: new TypeError(GENERATOR_ERROR) };
+    const { id } = this.claim.entry;
+    const message = `the handler of message ${id} is still running after its cancellation; pass message.signal to slow calls`;
+    this.subscription.warn(toError({ code: "handler_abandoned", message, details: { id } }));
+    return { error: cancellation.reason };
+  }
+
+  /** Aborts the message's signal, and reports why. */
+  cancel(reason: Error): void {
+    if (this.claim.cancellation.reason) return;
+    this.claim.cancellation.cancel(reason);
+    this.subscription.warn(reason);
+  }
+
+  report(error: unknown): void {
+    this.#processor.reportFailure(this.claim, error);
+  }
+
+  /** Reports the failure and releases the message. It returns the error of a release that has failed. */
+  release(error: unknown): Promise<unknown> {
+    return this.#processor.fail(this.claim, error, true); // no other postponement could share the request
+  }
+}
