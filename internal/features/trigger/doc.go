@@ -9,10 +9,12 @@
 // A dispatcher (dispatch.go, and its loop in lead.go) coordinates parts that each own their state:
 //   - Lease and wake-up: topicView, lease, headWatcher and taskRunner, none of which needs a subscription.
 //   - The claim loop: claimer turns messages into jobs, caller delivers them, and settler acknowledges or releases them.
+//   - The claims of others: foreignClaims and, for an asynchronous trigger, runningJobs count them towards the concurrency. settled.go
+//     says how a dispatcher learns that they have ended.
 //   - Outages of the store: participant and the rest of outage.go keep running calls from being delivered again.
 //   - Failures: targetHealth puts a target that keeps failing into a cooldown, in which prober chooses its messages
-//     (probe.go, sweep.go and neighbors.go). suspects and split.go keep bad messages from delaying good ones. All of these
-//     decide only which messages go first, and how many, so skip them on a first reading.
+//     (probe.go, sweep.go and neighbors.go). suspects and split.go keep bad messages from delaying good ones, and refusalLimit
+//     follows a target that admits only some calls. All of these decide only which messages go first, and how many, so skip them on a first reading.
 //     docs/internals/triggers.md#bad-messages-and-outages says why each exists.
 //
 // To follow exactly-once forwarding, read topic_target.go, forwarder.go and forwarder_step.go. They use none of these parts.
@@ -30,7 +32,7 @@
 //     (fanout_pending.go).
 //   - Before it exits, a dispatcher removes its marks, releases its lease and polls once more, in that order. So a
 //     commit either wakes a dispatcher that can get the lease, or is seen by that last poll.
-//   - The number of calls with live claims never exceeds the trigger's concurrency, provided that clocks agree within a
+//   - The number of calls and jobs with live claims never exceeds the trigger's concurrency, provided that clocks agree within a
 //     few seconds.
 //   - No call starts with a message that has expired, or that this process has purged, truncated, paused or deleted
 //     (stale.go).

@@ -151,6 +151,11 @@ func Decode(headers batch.Headers, stored []byte) (attributes []Attribute, body 
 	return attributes, body
 }
 
+// HasAttributesInBody reports whether Decode needs the stored body to find all attributes.
+func HasAttributesInBody(headers batch.Headers) bool {
+	return len(queryHeader(headers, headerSizes)) > 0
+}
+
 func queryHeader(headers batch.Headers, name string) url.Values {
 	text, ok := headers.Get(name)
 	if !ok {

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/features/trigger"
+	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 )
 
 var (
@@ -16,6 +17,7 @@ var (
 	mentionsFailures = regexp.MustCompile(`(?i)batch[_-]?item[_-]?failure`)
 
 	errResponseTooLarge = errors.New("the response is larger than 6 MiB, so it cannot be checked for batchItemFailures")
+	errAttributesInBody = errors.New("the SQS message cannot be an asynchronous job, because it has over 512 KiB, and its attributes over 16 KiB")
 )
 
 // deliver sends a batch as one event, or as several if it is too large, and combines the results of the calls.
@@ -25,6 +27,9 @@ func (o *Options) deliver(b *trigger.Batch, call func(event) trigger.Result) tri
 
 // deliverEvents is deliver with a function that renders the event starting at a given message.
 func deliverEvents(b *trigger.Batch, render func(*trigger.Batch, int) event, call func(event) trigger.Result) trigger.Result {
+	if b.JobTimeout != 0 && b.Messages[0].Reference != nil && sqsmsg.HasAttributesInBody(b.Messages[0].Headers) {
+		return trigger.Result{Err: errAttributesInBody, Rejected: true} // the handler would take them for a part of the body
+	}
 	var all trigger.Result
 	next := 0
 	for stop := false; !stop && next < len(b.Messages); {

@@ -187,11 +187,15 @@ const maxHashedBody = 1 << 20
 
 // webhookID identifies the messages of one request. Receivers drop IDs that they have seen, so a retry must have the
 // same ID, and any other message, or the same message in another subscription or fork, a different one. The topic's
-// name is left out because it can change between two attempts.
+// name is left out because it can change between two attempts. The retry of an asynchronous job has a new ID, because the receiver
+// has accepted the earlier attempt, and must run the job again.
 func webhookID(b *trigger.Batch, messages []trigger.Message) string {
 	digests := make([]string, len(messages))
 	for i := range messages {
 		digests[i] = messageDigest(&messages[i])
+		if b.JobTimeout != 0 {
+			digests[i] += messages[i].Receipt.String()
+		}
 	}
 	slices.Sort(digests) // a retry may have the messages in another order
 	return fmt.Sprintf("msg_%.16x", sha256.Sum256(fmt.Appendln(nil, b.TopicID, b.Subscription, digests)))
