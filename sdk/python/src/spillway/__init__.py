@@ -16,7 +16,10 @@ from .errors import (
     UnavailableError,
     WrongDeploymentError,
 )
+from .events import InvalidEventError
 from .health import Health
+from .jobs import JobReference
+from .lambda_handler import LambdaHandler
 from .messages import DroppedError, RewoundError, aread, read
 from .outcomes import DeadLetter, Postpone, Retry
 from .priority import AsyncPriorityConsumer, PriorityConsumer, Source, SourceError
@@ -26,6 +29,8 @@ from .sending import PresignedUpload
 from .sigv4 import Credentials, SigV4
 from .streams import AsyncReader
 from .uploads import UploadedObject
+from .web import WebhookResponse
+from .webhook import Webhook
 
 __all__ = [
     "AsyncClient",
@@ -48,6 +53,9 @@ __all__ = [
     "Handler",
     "Health",
     "InvalidArgumentError",
+    "InvalidEventError",
+    "JobReference",
+    "LambdaHandler",
     "Message",
     "Middleware",
     "NotFoundError",
@@ -66,6 +74,8 @@ __all__ = [
     "TooLargeError",
     "UnavailableError",
     "UploadedObject",
+    "Webhook",
+    "WebhookResponse",
     "WrongDeploymentError",
     "aread",
     "read",

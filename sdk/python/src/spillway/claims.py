@@ -18,7 +18,7 @@ from .errors import SpillwayError, api_error, as_spillway_error, is_permanent
 from .health import RequestStatus
 from .outcomes import UNHANDLED, Release
 from .poll_schedule import MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, MAX_POLL_PAUSE_AFTER, parse_seconds
-from .runtime import Wakeup, run_blocking, start_thread
+from .runtime import Wakeup, run_blocking, start_or_call
 from .times import to_seconds, unix_time
 from .tracing import Telemetry
 from .types import Json
@@ -32,6 +32,7 @@ PARALLEL_RELEASES = 8
 # A postponement may be lengthened by this fraction of its delay, up to these seconds, so that it can share a request.
 POSTPONE_SLACK, MAX_POSTPONE_SLACK = 0.05, 1
 MAX_EXTEND_TICK = 5
+MIN_TIMEOUT = 0.25  # of a request that has almost no time left
 END_POLL_DELAYS, END_POLL_TIMEOUT = (0, 0.05, 0.1, 0.2, 0.4), 5
 Errors = dict[Delivery, SpillwayError]
 
@@ -54,7 +55,102 @@ class Poll(NamedTuple):
     free_slots: int  # how many messages could start at once
 
 
-class Claims:
+class Settler:
+    """Acknowledges and releases the claims of one subscription. Its methods block, and log the errors that they return.
+
+    A request is retried for the client's `retry_for` or the visibility timeout, whichever is longer, but not beyond the
+    monotonic time `cutoff`.
+    """
+
+    def __init__(
+        self,
+        client: ThreadedView,
+        path: str,
+        visibility_timeout: float,
+        status: RequestStatus,
+        telemetry: Telemetry,
+        cutoff: float = math.inf,
+    ) -> None:
+        self._client, self._path, self._status, self._telemetry = client, path, status, telemetry
+        self.visibility_timeout, self._cutoff = visibility_timeout, cutoff
+        self._closed = Event()
+
+    def send_acks(self, deliveries: list[Delivery]) -> Errors:
+        errors = self._settle("ack", deliveries, {})
+        log_failures("ack", errors.values())
+        return errors
+
+    def send_releases(self, entries: list[tuple[Delivery, Release]]) -> Errors:
+        """Coalesces releases into one request for each reason and delay."""
+        groups = group_releases(entries)
+        unhandled = groups.pop(UNHANDLED, [])
+        errors: Errors = {}
+        for chunk in chunks(list(groups.items()), PARALLEL_RELEASES):
+            requests = [start_or_call(partial(self._send_release, *group)) for group in chunk]
+            for request in requests:
+                errors |= request.result()
+        # These come last, because they may follow a failed message of their key.
+        return errors | self._send_release(UNHANDLED, unhandled)
+
+    def _send_release(self, release: Release, deliveries: list[Delivery]) -> Errors:
+        errors = self._settle("release", deliveries, release.fields())
+        if release.dead_letter:
+            refused = [d for d, error in errors.items() if is_permanent(error) and error.code not in LOST_CODES]
+            for delivery in refused:
+                error = errors.pop(delivery)
+                text = "message %s is retried after the backoff, because DeadLetter was refused: %s"
+                log.error(text, delivery.entry["id"], error)
+            errors |= self._settle("release", refused, release._replace(dead_letter=False).fields())
+        log_failures("release", errors.values())
+        return errors
+
+    def _settle(self, action: str, deliveries: list[Delivery], fields: Json) -> Errors:
+        """Acks or releases claims with retries, and returns the errors that remain."""
+        if not deliveries or self._closed.is_set():
+            return {}
+        started = time.monotonic()
+        deadline = started + max(to_seconds(self._client.retry_for), self.visibility_timeout)
+        rejected: Errors = {}
+        pending = deliveries
+        for attempt, delay in enumerate(backoff_delays()):
+            timeout = clamp(self._cutoff - time.monotonic(), MIN_TIMEOUT, clamp(self.visibility_timeout / 4, 2, 30))
+            errors = self._request(action, pending, fields, timeout)
+            rejected |= {delivery: error for delivery, error in errors.items() if is_permanent(error)}
+            pending = [delivery for delivery in errors if delivery not in rejected]
+            if not pending or self._closed.is_set() or time.monotonic() > deadline:
+                break
+            error = errors[pending[0]]
+            if time.monotonic() + error.retry_after + delay > self._cutoff:
+                break
+            self._status.fail(action, error)
+            if attempt == 0:
+                self._client._log_retry(action, error)
+            if self._closed.wait(error.retry_after + delay):
+                break
+        self._status.clear(action)
+        errors |= rejected
+        self._telemetry.settled(action, deliveries, time.monotonic() - started, next(iter(errors.values()), None))
+        return {} if self._closed.is_set() else errors  # the stop has already reported these messages
+
+    def _request(self, action: str, deliveries: list[Delivery], fields: Json, timeout: float) -> Errors:
+        """Acks, extends or releases claims in a single attempt, and returns the errors."""
+        errors: Errors = {}
+        for chunk in chunks(deliveries, MAX_RECEIPTS):
+            call = Call("POST", f"{self._path}/{action}", {"receipts": receipts_of(chunk)} | fields, timeout=timeout)
+            try:
+                response, _ = run_blocking(self._client._attempt(call))
+                errors |= errors_of(chunk, response["results"])
+            except Exception as error:
+                failure = as_spillway_error(error)
+                if "stack_trace" in fields and failure.details.get("field") == "stack_trace":  # an older server
+                    supported = {name: value for name, value in fields.items() if name != "stack_trace"}
+                    errors |= self._request(action, chunk, supported, timeout)
+                else:
+                    errors |= dict.fromkeys(chunk, failure)
+        return errors
+
+
+class Claims(Settler):
     """Tracks the claims of one consumer. Each of its loops runs in a thread, so no request delays another kind.
 
     Threads share this object without a lock, because each change of a set or a deque is a single atomic operation.
@@ -69,10 +165,9 @@ class Claims:
         telemetry: Telemetry,
         on_settled: Callable[[], None],
     ) -> None:
-        self._client, self._path, self._status, self._telemetry = client, path, status, telemetry
+        super().__init__(client, path, config["visibility_timeout"], status, telemetry)
         self._on_settled = on_settled
         self._is_ordered = config["ordering"] == "key"
-        self.visibility_timeout: float = config["visibility_timeout"]
         self.announced_pause = self.pause_after = 0.0
         self.is_metered = False  # as the consumer's PollSchedule
         self.delivery_interval = 0.0  # between two deliveries under a rate limit, as the last response announced it
@@ -87,7 +182,6 @@ class Claims:
         self._is_sending_releases = False
         self._ack_loop_is_idle = False
         self._ack_wakeup, self._release_wakeup = Wakeup(), Wakeup()
-        self._closed = Event()
 
     def begin_claim(self, wait: float, free_slots: int) -> Poll:
         """Registers the next claim, so that a stop can end it."""
@@ -230,37 +324,24 @@ class Claims:
                 self._ack_wakeup.wait(remaining)
                 continue
             acks = take(self._urgent_acks, len(self._urgent_acks)) + take(self.acks, len(self.acks))
-            log_failures("ack", self._settle("ack", acks, {}).values())
+            self.send_acks(acks)
             self.held.difference_update(acks)
             self._on_settled()
             since = None
 
     def release_loop(self) -> None:
-        """Coalesces the queued releases into one request for each reason and delay."""
+        """Sends the queued releases."""
         while not self._closed.is_set():
             self._release_wakeup.wait()
             self._is_sending_releases = True
-            groups = group_releases(take(self.releases, len(self.releases)))
-            unhandled = groups.pop(UNHANDLED, [])
-            for chunk in chunks(list(groups.items()), PARALLEL_RELEASES):
-                requests = [start_thread(partial(self._send_release, *group)) for group in chunk]
-                for request in requests:
-                    request.result()
-            self._send_release(UNHANDLED, unhandled)  # last, because they may follow a failed message of their key
+            self.send_releases(take(self.releases, len(self.releases)))
             self._is_sending_releases = False
             self._on_settled()
 
-    def _send_release(self, release: Release, deliveries: list[Delivery]) -> None:
-        errors = self._settle("release", deliveries, release.fields())
-        if release.dead_letter:
-            refused = [d for d, error in errors.items() if is_permanent(error) and error.code not in LOST_CODES]
-            for delivery in refused:
-                error = errors.pop(delivery)
-                text = "message %s is retried after the backoff, because DeadLetter was refused: %s"
-                log.error(text, delivery.entry["id"], error)
-            errors |= self._settle("release", refused, release._replace(dead_letter=False).fields())
-        log_failures("release", errors.values())
+    def _send_release(self, release: Release, deliveries: list[Delivery]) -> Errors:
+        errors = super()._send_release(release, deliveries)
         self.held.difference_update(deliveries)
+        return errors
 
     def extend_loop(self) -> None:
         """Extends claims once a third of their time has passed. An extension that fails is retried at the next tick."""
@@ -278,7 +359,7 @@ class Claims:
 
     def _extend(self, deliveries: list[Delivery], remaining: float) -> list[SpillwayError]:
         claim_ends = time.monotonic() + self.visibility_timeout
-        timeout = clamp(remaining / 2, 0.25, 30)  # a request that hangs must leave time for another
+        timeout = clamp(remaining / 2, MIN_TIMEOUT, 30)  # a request that hangs must leave time for another
         errors = self._request("extend", deliveries, {"visibility_timeout": self.visibility_timeout}, timeout)
         for delivery in deliveries:
             if delivery not in errors:
@@ -286,48 +367,6 @@ class Claims:
             elif errors[delivery].code in LOST_CODES:
                 self.lose(delivery)
         return [error for error in errors.values() if error.code not in LOST_CODES]
-
-    def _settle(self, action: str, deliveries: list[Delivery], fields: Json) -> Errors:
-        """Acks or releases claims with retries, and returns the errors that remain."""
-        if not deliveries or self._closed.is_set():
-            return {}
-        started = time.monotonic()
-        deadline = started + max(to_seconds(self._client.retry_for), self.visibility_timeout)
-        rejected: Errors = {}
-        pending = deliveries
-        for attempt, delay in enumerate(backoff_delays()):
-            errors = self._request(action, pending, fields, clamp(self.visibility_timeout / 4, 2, 30))
-            rejected |= {delivery: error for delivery, error in errors.items() if is_permanent(error)}
-            pending = [delivery for delivery in errors if delivery not in rejected]
-            if not pending or self._closed.is_set() or time.monotonic() > deadline:
-                break
-            error = errors[pending[0]]
-            self._status.fail(action, error)
-            if attempt == 0:
-                self._client._log_retry(action, error)
-            if self._closed.wait(error.retry_after + delay):
-                break
-        self._status.clear(action)
-        errors |= rejected
-        self._telemetry.settled(action, deliveries, time.monotonic() - started, next(iter(errors.values()), None))
-        return {} if self._closed.is_set() else errors  # the stop has already reported these messages
-
-    def _request(self, action: str, deliveries: list[Delivery], fields: Json, timeout: float) -> Errors:
-        """Acks, extends or releases claims in a single attempt, and returns the errors."""
-        errors: Errors = {}
-        for chunk in chunks(deliveries, MAX_RECEIPTS):
-            call = Call("POST", f"{self._path}/{action}", {"receipts": receipts_of(chunk)} | fields, timeout=timeout)
-            try:
-                response, _ = run_blocking(self._client._attempt(call))
-                errors |= errors_of(chunk, response["results"])
-            except Exception as error:
-                failure = as_spillway_error(error)
-                if "stack_trace" in fields and failure.details.get("field") == "stack_trace":  # an older server
-                    supported = {name: value for name, value in fields.items() if name != "stack_trace"}
-                    errors |= self._request(action, chunk, supported, timeout)
-                else:
-                    errors |= dict.fromkeys(chunk, failure)
-        return errors
 
 
 def group_releases(entries: list[tuple[Delivery, Release]]) -> dict[Release, list[Delivery]]:

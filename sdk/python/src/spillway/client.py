@@ -20,7 +20,10 @@ from .delayed import (
     replace_named,
 )
 from .downloads import Origin
+from .encoding import validate_seconds
 from .errors import SpillwayError
+from .jobs import JobReference, job_request
+from .outcomes import Release, truncate_reason
 from .peek import PeekOptions, peek_query
 from .received import Message, receive
 from .runtime import Asyncio, Threads, Work, run_blocking
@@ -322,6 +325,7 @@ class AsyncClient(BaseClient):
         """Creates or replaces a subscription's trigger, which pushes its messages to a target.
 
         `forward={"topic": name}` needs a subscription with `ordering="key"`. Pass a function as `**{"lambda": name}`.
+        `mode="async"` needs a `job_timeout`, and a target such as a LambdaHandler or a Webhook that settles its jobs.
         """
         path = f"{subscription_route(topic, subscription)}/trigger"
         return cast(Trigger, await self._call("PUT", path, dict(config)))
@@ -337,6 +341,27 @@ class AsyncClient(BaseClient):
     async def list_triggers(self, topic: str) -> list[Trigger]:
         """Returns all triggers of a topic."""
         return cast(list[Trigger], (await self._list(f"{route(topic)}/triggers", "triggers"))["triggers"])
+
+    async def ack_job(self, job: JobReference) -> None:
+        """Finishes a job that a handler has handed off.
+
+        Like the other calls for jobs, it raises ConflictError with the code `claim_lost` if the message has been
+        delivered again since.
+        """
+        await job_request(self, job, "ack", {})
+
+    async def retry_job(self, job: JobReference, *, delay: float | timedelta | None = None, reason: str = "") -> None:
+        """Fails a job's attempt. It is retried after `delay`, or by default after the subscription's backoff."""
+        seconds = None if delay is None else validate_seconds("delay", delay)
+        await job_request(self, job, "release", Release(seconds, truncate_reason(reason)).fields())
+
+    async def dead_letter_job(self, job: JobReference, reason: str = "") -> None:
+        """Moves a job's message to the dead-letter topic."""
+        await job_request(self, job, "release", Release(None, truncate_reason(reason), dead_letter=True).fields())
+
+    async def extend_job(self, job: JobReference, seconds: float | timedelta) -> None:
+        """Makes a job's claim end this long from now, up to 12 hours."""
+        await job_request(self, job, "extend", {"visibility_timeout": validate_seconds("seconds", seconds)})
 
     async def set_schedule(self, topic: str, schedule: str, **config: Unpack[ScheduleConfig]) -> Schedule:
         """Creates or replaces a schedule, which appends a message at recurring times."""
@@ -469,6 +494,10 @@ class Client(BaseClient):
     get_trigger = blocking(AsyncClient.get_trigger)
     delete_trigger = blocking(AsyncClient.delete_trigger)
     list_triggers = blocking(AsyncClient.list_triggers)
+    ack_job = blocking(AsyncClient.ack_job)
+    retry_job = blocking(AsyncClient.retry_job)
+    dead_letter_job = blocking(AsyncClient.dead_letter_job)
+    extend_job = blocking(AsyncClient.extend_job)
     set_schedule = blocking(AsyncClient.set_schedule)
     get_schedule = blocking(AsyncClient.get_schedule)
     delete_schedule = blocking(AsyncClient.delete_schedule)

@@ -8,9 +8,10 @@ from dataclasses import KW_ONLY, dataclass, fields
 from datetime import timedelta
 from typing import Any
 
+from .attempts import Invoke
 from .claim_size import DEFAULT_MAX_MESSAGES
 from .client import AsyncClient, Client, require
-from .dispatch import Invoke, Settings
+from .dispatch import Settings
 from .encoding import validate_seconds, wrong_type
 from .health import Health
 from .middleware import AsyncChain, AsyncHandler, AsyncMiddleware, Chain, Handler, Middleware

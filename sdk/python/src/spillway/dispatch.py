@@ -3,10 +3,11 @@
 import asyncio
 import math
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import dataclass
 from threading import Lock
 
+from .attempts import Backoff, Invoke, call_handler, report_failure
 from .base import BaseClient, ThreadedView, log, names_in, subscription_route
 from .claim_size import ClaimSizer
 from .claims import MAX_RECEIPTS, Claimed, Claims, Poll
@@ -15,19 +16,7 @@ from .downloads import Origin
 from .errors import SpillwayError, as_spillway_error, is_permanent
 from .give_back import CHECKS_PER_HORIZON, stale_after, starves_other_keys
 from .health import RequestStatus
-from .outcomes import (
-    NOT_DOWNLOADED,
-    UNHANDLED,
-    DeadLetter,
-    DownloadUnavailableError,
-    NotRunError,
-    Release,
-    Retry,
-    completed,
-    release_for,
-    stack_trace_of,
-    unwrap,
-)
+from .outcomes import UNHANDLED, DownloadUnavailableError, NotRunError, Release
 from .poll_schedule import PollSchedule
 from .received import Message, receive, receive_inline, remote_body
 from .runtime import Wakeup
@@ -41,7 +30,6 @@ MAX_CHECK_INTERVAL = 0.25
 # deployment announces that requests cost money.
 CLAIM_LINGER, CLAIM_LINGER_METERED = 0.005, 0.1
 OVERDUE_GRACE = 5  # how long a handler that has timed out may take to return, before its message fails without it
-Invoke = Callable[[Message], Awaitable[object]]  # calls the middleware and the handler
 
 
 @dataclass
@@ -76,8 +64,7 @@ class Dispatcher:
         self._status, self._supervisor = status, supervisor
         self._path = subscription_route(settings.topic, settings.subscription)
         self._origin = Origin(client, settings.topic, settings.subscription)
-        self._uses_default_backoff = settings.default_backoff and not config["backoff"]
-        self._backoff_jitter: float = config.get("backoff_jitter", 0)
+        self._backoff = Backoff.of(config) if settings.default_backoff else Backoff()
         self._telemetry = Telemetry(client, settings.topic, settings.subscription)
         self.claims = Claims(view, self._path, config, status, self._telemetry, self._on_settled)
         self.stopping = False  # no further claim or handler starts
@@ -311,25 +298,8 @@ class Dispatcher:
             return StoppedError()
         message.topic, message.subscription = self._settings.topic, self._settings.subscription
         delivery.started_at = time.monotonic()
-        delivery.message = message
-        try:
-            if scope := self._telemetry.processing(message):
-                with scope:
-                    await self._attempt(delivery, message)
-            else:
-                await self._attempt(delivery, message)
-        except BaseException as error:
-            if delivery.task and not isinstance(error, Exception | asyncio.CancelledError | SystemExit):
-                raise  # in an event loop, a KeyboardInterrupt is not the handler's failure, and ends the run
-            if message._remote and unwrap(error) is message._remote.outage:
-                return DownloadUnavailableError(message._remote.outage)
+        if (error := await call_handler(delivery, message, self._invoke, self._telemetry)) is not None:
             return error
-        finally:
-            delivery.message = None
-            if message._remote or message._path:
-                message._end_handler()
-            if delivery.task:
-                delivery.task.uncancel()  # the worker continues with the next message
         # A cancelled handler may have returned without doing its work.
         return None if delivery.cancelled_at is None and not self.aborted else asyncio.CancelledError()
 
@@ -352,45 +322,17 @@ class Dispatcher:
             remote.cancel_transfers()
             raise
 
-    async def _attempt(self, delivery: Delivery, message: Message) -> None:
-        """Raises TimeoutError if the handler has exceeded the timeout, whatever it has returned or raised."""
-        try:
-            if (result := await self._invoke(message)) is not None:
-                await completed(result)
-        finally:
-            if delivery.timeout_error:
-                raise delivery.timeout_error
-
     def _release_after(self, delivery: Delivery, error: BaseException) -> Release:
         """Reports why a message is not acknowledged, and returns how to release it."""
-        message_id, attempt = delivery.entry["id"], delivery.entry["attempt"]
         if isinstance(error, NotRunError):  # every message would fail the same way
             self.fail(error)
             return UNHANDLED
         if isinstance(error, StoppedError) or self.aborted or delivery.settled:
             return UNHANDLED
         if delivery.lost:
-            log.warning("message %s was abandoned, because its claim was lost", message_id)
+            log.warning("message %s was abandoned, because its claim was lost", delivery.entry["id"])
             return UNHANDLED
-        if isinstance(error, DownloadUnavailableError):  # an outage must not dead-letter a good message
-            log.warning("message %s could not be downloaded, and will be redelivered: %s", message_id, error)
-            return NOT_DOWNLOADED
-        release = release_for(error, attempt, self._uses_default_backoff, self._backoff_jitter)
-        if release.postponed:
-            log.debug("message %s (%s) is postponed by %g s", message_id, names_in(self._path), release.delay)
-            return release
-        if self._settings.stack_traces:
-            release = release._replace(stack_trace=stack_trace_of(error))
-        log.warning(
-            "message %s (%s) failed in attempt %d: %s; %s",
-            message_id,
-            names_in(self._path),
-            attempt,
-            release.reason,
-            release.describe(),
-            exc_info=None if isinstance(error, Retry | DeadLetter) else error,
-        )
-        return release
+        return report_failure(delivery, error, self._path, self._backoff, self._settings.stack_traces)
 
     # Supervising
 

@@ -129,7 +129,7 @@ def reject_unfinished(result: object) -> None:
             result.close()
         raise NotRunError(
             f"the handler returned a {type(result).__name__} object instead of doing its work: "
-            "use AsyncConsumer for async code, and do not yield"
+            "use AsyncConsumer for async code, or async def for the handler of a trigger, and do not yield"
         )
 
 
@@ -158,13 +158,18 @@ def is_failure(error: BaseException) -> bool:
 
 
 def reason_of(error: BaseException) -> str:
-    """Returns the reason for a release, within the server's limit of 256 bytes."""
+    """Returns the reason for a release."""
     try:
         text = str(error)
     except Exception:
         text = ""
     if not (text and isinstance(error, DeadLetter)):
         text = f"{type(error).__name__}: {text}" if text else type(error).__name__
+    return truncate_reason(text)
+
+
+def truncate_reason(text: str) -> str:
+    """Returns a reason within the server's limit of 256 bytes."""
     return text.encode(errors="replace")[:256].decode(errors="ignore")
 
 

@@ -5,10 +5,11 @@ from concurrent.futures import wait
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 
+from .attempts import Invoke
 from .base import BaseClient, subscription_route
 from .client import AsyncClient, Client
 from .consumer import AsyncHandler, AsyncMiddleware, BaseAsyncConsumer, BaseThreadedConsumer, Handler, Middleware
-from .dispatch import Dispatcher, Invoke, Settings
+from .dispatch import Dispatcher, Settings
 from .encoding import wrong_type
 from .health import Health
 from .pool import Pool, PooledDispatcher

@@ -6,7 +6,7 @@ import mimetypes
 import os
 import shutil
 from collections.abc import Callable
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import cached_property, partial
 from pathlib import Path
 from threading import Event, Lock
@@ -26,14 +26,15 @@ from .bodies import (
 from .downloads import Origin, RemoteBody
 from .encoding import CONTENT_TYPE, bytes_of
 from .errors import api_error, new_error
-from .runtime import Wait, run_blocking, start_thread, wait_blocking, wait_in_loop
+from .jobs import Job, JobReference
+from .runtime import Wait, in_thread, run_blocking, start_thread, wait_blocking, wait_in_loop
 from .streams import AsyncReader, Stream, StreamReader
 from .transfers import Transfer
 from .types import Json
 
 T = TypeVar("T")
 Content = bytes | Spool | RemoteBody  # the last has not been downloaded
-PROCESS_LOCAL = ("_cancelled", "_origin", "_receipt", "_remote", "_path", "_path_lock", "_remove_path")
+PROCESS_LOCAL = ("_cancelled", "_job", "_origin", "_receipt", "_remote", "_path", "_path_lock", "_remove_path")
 
 
 class Message:
@@ -48,6 +49,7 @@ class Message:
     subscription: str = ""
     """Where a consumer has claimed the message. Both are empty for a message from `read`."""
     _timeout_error: TimeoutError | None = None  # set when the handler has exceeded its timeout
+    _job: Job | None = None  # set in the handler of an asynchronous trigger
     _origin: Origin | None = None
     _remote: RemoteBody | None = None  # for a body that was delivered inline, only once its URL is needed
     _path: Path | None = None
@@ -211,6 +213,31 @@ class Message:
         event: Event = vars(self).get("_cancelled") or vars(self).setdefault("_cancelled", Event())
         return event
 
+    def extend(self, seconds: float | timedelta) -> None:
+        """Makes the claim of an asynchronous trigger's job end this long from now, up to 12 hours.
+
+        If the claim has been lost, it raises ConflictError, and the handler is cancelled.
+        """
+        self._require_job("extend").extend(seconds)
+
+    async def aextend(self, seconds: float | timedelta) -> None:
+        """Works like `extend`, without blocking the event loop."""
+        await in_thread(partial(self.extend, seconds))
+
+    def hand_off(self) -> JobReference:
+        """Returns a reference with which another process extends and settles the job of an asynchronous trigger.
+
+        The job is then not acknowledged when the handler returns. It is still released if the handler raises.
+        """
+        job = self._require_job("hand_off")
+        job.handed_off = True
+        return job.reference
+
+    def _require_job(self, method: str) -> Job:
+        if not self._job:
+            raise new_error("unsupported", f'{method} works only in the handler of a trigger with mode="async"')
+        return self._job
+
     def __getstate__(self) -> Json:
         """Leaves out files, connections and the event, so that a handler can pass the message to another process."""
         body = self.body
@@ -237,8 +264,11 @@ def receive_inline(origin: Origin, entry: Json) -> Message | None:
     return message
 
 
-async def receive(origin: Origin, entry: Json, remote: RemoteBody | None = None, *, lazy: bool = False) -> Message:
+async def receive(
+    origin: Origin, entry: Json, remote: RemoteBody | None = None, *, lazy: bool = False, wait_for: Wait | None = None
+) -> Message:
     """Constructs a Message without blocking an event loop. A caller that passes `remote` can cancel the download."""
     message = Message.__new__(Message)
-    await message._receive(origin, entry, remote or remote_body(origin, entry), origin.client._runtime.wait, lazy=lazy)
+    wait_for = wait_for or origin.client._runtime.wait
+    await message._receive(origin, entry, remote or remote_body(origin, entry), wait_for, lazy=lazy)
     return message

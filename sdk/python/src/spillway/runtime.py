@@ -249,6 +249,13 @@ def start_or_call(function: Callable[[], T]) -> Future[T]:
     return outcome
 
 
+async def in_thread(function: Callable[[], T]) -> T:
+    """Calls a function in a thread, where it continues if the caller is cancelled."""
+    outcome = start_thread(function)
+    await wait_in_loop(outcome, None)
+    return outcome.result()
+
+
 class Threads:
     """The Runtime of Client, and of the uploads and downloads of both clients."""
 

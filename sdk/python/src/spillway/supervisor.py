@@ -10,8 +10,9 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Protocol
 
+from .attempts import Invoke
 from .base import BaseClient, ThreadedView, log, names_in, subscription_route
-from .dispatch import Dispatcher, Invoke, Settings
+from .dispatch import Dispatcher, Settings
 from .errors import SpillwayError, new_error
 from .health import Health, RequestStatus, State
 from .runtime import Wakeup, run_blocking, start_thread

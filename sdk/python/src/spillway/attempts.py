@@ -1,0 +1,97 @@
+"""Calling a handler and reporting its failure, in a consumer or in the target of a trigger."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple, Self
+
+from .base import log, names_in
+from .deliveries import Delivery
+from .outcomes import (
+    NOT_DOWNLOADED,
+    DeadLetter,
+    DownloadUnavailableError,
+    Release,
+    Retry,
+    completed,
+    release_for,
+    stack_trace_of,
+    unwrap,
+)
+from .received import Message
+from .tracing import Telemetry
+from .types import Json
+
+Invoke = Callable[[Message], Awaitable[object]]  # calls the middleware and the handler
+
+
+class Backoff(NamedTuple):
+    """Whether the SDK's default backoff applies to a failed message, instead of the subscription's."""
+
+    is_default: bool = False
+    jitter: float = 0
+
+    @classmethod
+    def of(cls, subscription_config: Json) -> Self:
+        return cls(not subscription_config["backoff"], subscription_config.get("backoff_jitter", 0))
+
+
+async def call_handler(
+    delivery: Delivery, message: Message, invoke: Invoke, telemetry: Telemetry
+) -> BaseException | None:
+    """Runs the handler, which `delivery.cancel` can cancel meanwhile, and returns what it has raised."""
+    delivery.message = message
+    try:
+        if scope := telemetry.processing(message):
+            with scope:
+                await invoke_in_time(delivery, message, invoke)
+        else:
+            await invoke_in_time(delivery, message, invoke)
+    except BaseException as error:
+        if delivery.task and not isinstance(error, Exception | asyncio.CancelledError | SystemExit):
+            raise  # in an event loop, a KeyboardInterrupt is not the handler's failure, and ends the run
+        if message._remote and unwrap(error) is message._remote.outage:
+            return DownloadUnavailableError(message._remote.outage)
+        return error
+    finally:
+        delivery.message = None
+        if message._remote or message._path:
+            message._end_handler()
+        if delivery.task:
+            delivery.task.uncancel()  # the task continues with the next message
+    return None
+
+
+async def invoke_in_time(delivery: Delivery, message: Message, invoke: Invoke) -> None:
+    """Raises TimeoutError if the handler has exceeded its timeout, whatever it has returned or raised."""
+    try:
+        if (result := await invoke(message)) is not None:
+            await completed(result)
+    finally:
+        if delivery.timeout_error:
+            raise delivery.timeout_error
+
+
+def report_failure(
+    delivery: Delivery, error: BaseException, path: str, backoff: Backoff, stack_traces: bool
+) -> Release:
+    """Logs why a message of the subscription at `path` is not acknowledged, and returns how to release it."""
+    message_id, attempt = delivery.entry["id"], delivery.entry["attempt"]
+    if isinstance(error, DownloadUnavailableError):  # an outage must not dead-letter a good message
+        log.warning("message %s could not be downloaded, and will be redelivered: %s", message_id, error)
+        return NOT_DOWNLOADED
+    release = release_for(error, attempt, backoff.is_default, backoff.jitter)
+    if release.postponed:
+        log.debug("message %s (%s) is postponed by %g s", message_id, names_in(path), release.delay)
+        return release
+    if stack_traces:
+        release = release._replace(stack_trace=stack_trace_of(error))
+    log.warning(
+        "message %s (%s) failed in attempt %d: %s; %s",
+        message_id,
+        names_in(path),
+        attempt,
+        release.reason,
+        release.describe(),
+        exc_info=None if isinstance(error, Retry | DeadLetter) else error,
+    )
+    return release

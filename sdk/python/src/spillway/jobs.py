@@ -1,0 +1,121 @@
+"""The jobs of asynchronous triggers: starting one, and extending or settling it by its reference."""
+
+import json
+import time
+from dataclasses import asdict, dataclass, field
+from datetime import timedelta
+from typing import Self
+from uuid import uuid4
+
+from .base import BaseClient, Call, ThreadedView, subscription_route
+from .encoding import validate_seconds
+from .errors import SpillwayError, api_error, new_error
+from .runtime import run_blocking
+from .types import Json
+
+START_TIMEOUT = 5  # of each attempt; short, because a connection may have died while Lambda had frozen the process
+
+
+@dataclass(frozen=True)
+class JobReference:
+    """Identifies a running job, so that another process can extend or settle it. Keep the receipt out of logs."""
+
+    topic: str
+    subscription: str
+    receipt: str = field(repr=False)
+
+    def to_json(self) -> str:
+        """Returns a JSON object with the three fields, as the other SDKs read it."""
+        return json.dumps(asdict(self))
+
+    @classmethod
+    def from_json(cls, text: str | bytes) -> Self:
+        """Reverses `to_json`. Raises ValueError if the text is not a job reference."""
+        match json.loads(text):
+            case {"topic": str(topic), "subscription": str(subscription), "receipt": str(receipt)}:
+                return cls(topic, subscription, receipt)
+        raise ValueError("a job reference is a JSON object with the strings topic, subscription and receipt")
+
+
+@dataclass
+class Job:
+    """A job that this process has started."""
+
+    client: ThreadedView
+    reference: JobReference
+    claim_ends: float  # monotonic
+    handed_off: bool = False
+    lost: bool = False
+
+    def extend(self, seconds: float | timedelta) -> None:
+        seconds, sent_at = validate_seconds("seconds", seconds), time.monotonic()
+        try:
+            run_blocking(job_request(self.client, self.reference, "extend", {"visibility_timeout": seconds}))
+        except SpillwayError as error:
+            self.lost = self.lost or error.code == "claim_lost"
+            raise
+        self.claim_ends = sent_at + seconds
+
+
+def start_job(
+    client: ThreadedView, offered: JobReference, job_timeout: float, by_reference: bool, deadline: float
+) -> tuple[Job, Json] | None:
+    """Starts the job of an event, and returns it with the fields that replace those of the event's message.
+
+    These are the `receipt` and, with `by_reference`, a fresh `reference` to the body or the `error` that prevents one.
+    Returns None for a duplicate, late or purged event. The request is not retried beyond the monotonic `deadline`.
+    """
+    path = f"{subscription_route(offered.topic, offered.subscription)}/extend"
+    # All attempts have the same token, so that a lost response does not make the event look like a duplicate.
+    request = {
+        "receipts": [offered.receipt],
+        "start": uuid4().hex,
+        "visibility_timeout": job_timeout,
+        "references": by_reference,
+    }
+    fields: Json = {}
+
+    async def attempt() -> tuple[Job, Json]:
+        sent_at = time.monotonic()
+        response, _ = await client._attempt(Call("POST", path, request, START_TIMEOUT))
+        try:
+            result = only_result(response)
+        except SpillwayError as error:
+            if error.code != "corrupt" or not request["references"]:
+                raise
+            # The job has started although its body is damaged. Failing it needs its receipt.
+            request["references"], fields["error"] = False, error.args[0]
+            return await attempt()
+        for name in ("receipt", "reference") if request["references"] else ("receipt",):
+            if name not in result:
+                raise new_error("http_error", f"the response to the start of a job has no {name}")
+            fields[name] = result[name]
+        reference = JobReference(offered.topic, offered.subscription, result["receipt"])
+        return Job(client, reference, sent_at + job_timeout), fields
+
+    def before_retry(error: SpillwayError) -> None:
+        if time.monotonic() + error.retry_after >= deadline:
+            raise error
+
+    try:
+        return run_blocking(client._retry(attempt, before_retry))
+    except SpillwayError as error:
+        if error.code != "claim_lost":
+            raise
+    return None
+
+
+async def job_request(client: BaseClient, job: JobReference, action: str, fields: Json) -> None:
+    """Acks, releases or extends a job, with the client's retries."""
+    path = f"{subscription_route(job.topic, job.subscription)}/{action}"
+    only_result(await client._call("POST", path, {"receipts": [job.receipt]} | fields))
+
+
+def only_result(response: Json) -> Json:
+    """Returns the result of a request with one receipt, or raises its error."""
+    match response:
+        case {"results": [{"error": dict(error)}]}:
+            raise api_error(error)
+        case {"results": [dict(result)]}:
+            return result
+    raise new_error("http_error", "the response has no result for the job's receipt")
