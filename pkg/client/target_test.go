@@ -71,7 +71,7 @@ func TestTargetServesAnSQSQueue(t *testing.T) {
 			r.Header = http.Header{"X-Amz-Target": {"AmazonSQS." + action}, "Content-Type": {"application/x-amz-json-1.0"}}
 			resp, err := http.DefaultClient.Do(r)
 			noError(t, err)
-			defer resp.Body.Close()
+			defer func() { _ = resp.Body.Close() }()
 			if text, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusOK {
 				t.Fatalf("%s: %s", action, text)
 			}

@@ -82,8 +82,8 @@ func NewWebhookHandler(c *Client, handler Handler, o WebhookOptions) (*WebhookHa
 		}
 		h.keys = append(h.keys, key)
 	}
-	h.handlers, h.stopHandlers = context.WithCancel(context.Background())
-	h.settlements, h.stopSettlements = context.WithCancel(context.Background())
+	h.handlers, h.stopHandlers = context.WithCancel(context.Background())       // #nosec G118 -- Shutdown calls it
+	h.settlements, h.stopSettlements = context.WithCancel(context.Background()) // #nosec G118 -- Shutdown calls it
 	return h, nil
 }
 
