@@ -55,7 +55,7 @@ type ConsumerOptions struct {
 	//
 	// A deployment that pays for waiting can announce a poll pause. Unless Wait or StopWhenEmpty is set, the Consumer then
 	// sends short polls while it is idle, with pauses that grow to the announced one. The deployment also says when a Consumer
-	// counts as idle: on the standard stack, a minute after its start or its last message.
+	// counts as idle: on a new stack, after two seconds without messages.
 	Wait time.Duration
 	// VisibilityTimeout is how long a claim lasts unless it is extended, queue.MinVisibilityTimeout to
 	// queue.MaxVisibilityTimeout. Default: the subscription's.

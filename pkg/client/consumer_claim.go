@@ -112,7 +112,7 @@ func (r *consumerRun) claimDelay(p *claimPacing) time.Duration {
 	if !r.metered.Load() || p.backlog && (r.options.Claims > 1 || !r.adaptivePrefetch) {
 		return 0
 	}
-	if p.schedule.quietPause > 0 && p.pauseProgress == r.progress.Load() {
+	if p.schedule.pause > 0 && p.pauseProgress == r.progress.Load() {
 		return time.Until(p.pauseEnd)
 	}
 	r.mu.Lock()

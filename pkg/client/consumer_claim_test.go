@@ -184,6 +184,26 @@ func TestPollPause(t *testing.T) {
 	}
 }
 
+func TestSingleMessageCostsAnIdleConsumerOneMoreRequest(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		s, began := newFake(t), time.Now()
+		s.pollPause = "5"
+		r := consume(t, s, ConsumerOptions{Parallelism: 8}, func(ctx context.Context, _ *Received) error { return wait(ctx, 10*time.Millisecond) })
+		time.Sleep(15 * time.Second)
+		before := s.count("claims")
+		s.publish(1)
+		time.Sleep(10 * time.Second)
+		r.mustStop()
+		var got []string
+		for _, c := range s.claimLog[before:] {
+			got = append(got, fmt.Sprint(c.at.Sub(began), "+", c.wait))
+		}
+		if want := []string{"17.75s+0s", "17.76s+0s", "22.76s+0s"}; !slices.Equal(got, want) || len(s.done) != 1 || s.count("ack") != 0 {
+			t.Errorf("got the claims %v, want %v, of which the second carries the ack", got, want)
+		}
+	})
+}
+
 func TestPollPauseDoesNotDelayAcks(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s, began := newFake(t), time.Now()

@@ -26,7 +26,7 @@ type pollSchedule struct {
 	connected  bool          // the latest claim succeeded
 	activeAt   time.Time     // of the first response, or the latest one with messages
 	maxPause   time.Duration // the announced pause if it applied at the latest response, or 0
-	quietPause time.Duration // the latest pause since a response had messages, or 0
+	quietPause time.Duration // the latest pause, shortened by the messages since; 0 while claims are long polls
 }
 
 // isMetered reports whether the deployment has announced a pause that applies now.
@@ -59,9 +59,15 @@ func (s *pollSchedule) recordResponse(messages int, more bool, announced announc
 		s.maxPause = 0
 	}
 	s.pause = 0
-	if messages > 0 || !s.isMetered() || s.explicitWait != nil {
+	switch {
+	case !s.isMetered() || s.explicitWait != nil:
 		s.quietPause = 0
-	} else if !more {
+	case messages > 0:
+		s.quietPause >>= messages // each message halves it
+		if s.quietPause < firstPollPause {
+			s.quietPause = 0
+		}
+	case !more:
 		s.quietPause = min(max(firstPollPause, 2*s.quietPause), s.maxPause)
 		s.pause = s.quietPause
 	}

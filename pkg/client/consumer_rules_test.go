@@ -77,6 +77,7 @@ func TestPollScheduleRules(t *testing.T) {
 	type row struct {
 		Response, Header string
 		AfterHeader      string `json:"after_header"`
+		Count            int
 		Elapsed, Pause   millis
 		Wait             *millis
 	}
@@ -94,7 +95,7 @@ func TestPollScheduleRules(t *testing.T) {
 			case "failure":
 				s.recordFailure()
 			case "messages":
-				s.recordResponse(1, false, announced, now)
+				s.recordResponse(max(step.Count, 1), false, announced, now)
 			default:
 				s.recordResponse(0, step.Response == "more", announced, now)
 			}

@@ -46,7 +46,8 @@ class SharedRulesTest(unittest.TestCase):
             else:
                 announced = parse_seconds(step["header"], MAX_POLL_PAUSE)
                 after = parse_seconds(step.get("after_header", ""), MAX_POLL_PAUSE_AFTER)
-                messages, more = int(step["response"] == "messages"), step["response"] == "more"
+                messages = step.get("count", 1) if step["response"] == "messages" else 0
+                more = step["response"] == "more"
                 for each in (schedule, explicit):
                     each.record_response(messages, more, announced, after, now)
                 self.assertEqual((1000 * schedule.pause, explicit.pause), (step["pause"], 0), step)

@@ -19,7 +19,7 @@ export class PollSchedule {
   #activeAt?: number;
   /** The announced pause, if it applied at the latest response. */
   #maxPause = 0;
-  /** The latest pause since a response had messages. */
+  /** The latest pause, shortened by the messages since. It is 0 while claims are long polls. */
   #quietPause = 0;
   /** The latest pause since a claim succeeded, without its jitter. */
   #retryPause = 0;
@@ -48,8 +48,11 @@ export class PollSchedule {
     this.#maxPause = now - this.#activeAt < pauseAfter ? 0 : announcedPause;
     this.#retryPause = 0;
     this.pause = 0;
-    if (messages > 0 || !this.isMetered || this.explicitWait !== undefined) {
+    if (!this.isMetered || this.explicitWait !== undefined) {
       this.#quietPause = 0;
+    } else if (messages > 0) {
+      const shortened = this.#quietPause * 0.5 ** messages;
+      this.#quietPause = shortened >= FIRST_POLL_PAUSE ? shortened : 0;
     } else if (!more) {
       this.#quietPause = Math.min(Math.max(FIRST_POLL_PAUSE, 2 * this.#quietPause), this.#maxPause);
       this.pause = this.#quietPause;

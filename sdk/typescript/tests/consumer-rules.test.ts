@@ -40,14 +40,14 @@ test("poll schedule", () => {
   const [schedule, explicit] = [new PollSchedule(), new PollSchedule(7)];
   assert.deepEqual([schedule.wait, explicit.wait], [0, 7]);
   let now = 0;
-  for (const [step, { response, header, after_header = "", elapsed = 0, pause, wait = 5000 }] of cases.polls.entries()) {
+  for (const [step, { response, count = 1, header, after_header = "", elapsed = 0, pause, wait = 5000 }] of cases.polls.entries()) {
     now += elapsed / 1000;
     if (response === "failure") {
       for (const each of [schedule, explicit]) each.recordFailure(0);
     } else {
       const announced = parseSeconds(header, MAX_POLL_PAUSE);
       const after = parseSeconds(after_header, MAX_POLL_PAUSE_AFTER);
-      for (const each of [schedule, explicit]) each.recordResponse(response === "messages" ? 1 : 0, response === "more", announced, after, now);
+      for (const each of [schedule, explicit]) each.recordResponse(response === "messages" ? count : 0, response === "more", announced, after, now);
       assert.deepEqual([step, 1000 * schedule.pause, explicit.pause], [step, pause, 0]);
     }
     assert.deepEqual([step, 1000 * schedule.wait, explicit.wait], [step, wait, 7]);

@@ -27,7 +27,7 @@ func (d *deployment) startPausingGateway() *gateway {
 	return g
 }
 
-// pollPause follows a consumer with default settings through a quiet period, a message, and the end of the announcement.
+// pollPause follows a consumer with default settings through a quiet period, messages, and the end of the announcement.
 func pollPause(t *testing.T, f *fixture) {
 	f.create(workerTopic, longClaims())
 	g := f.startPausingGateway()
@@ -46,9 +46,10 @@ func pollPause(t *testing.T, f *fixture) {
 	}
 
 	before = len(g.received(isLongPoll))
-	f.expectWorking(consumer)
+	f.send("a first", "b second") // each message halves the pause, and two end it
+	f.handle(consumer, 2)
 	if got := g.await(consumer, before+1, isLongPoll)[before].claim.Wait; got != announcedPause.Seconds() {
-		t.Errorf("the poll after a message has wait=%v, want %v", got, announcedPause.Seconds())
+		t.Errorf("the poll after two messages has wait=%v, want %v", got, announcedPause.Seconds())
 	}
 
 	g.setRule(nil)

@@ -24,7 +24,7 @@ class PollSchedule:
         self._connected = False  # the latest claim succeeded
         self._active_at: float | None = None  # of the first response, or the latest one with messages
         self._max_pause = 0.0  # the announced pause, if it applied at the latest response
-        self._quiet_pause = 0.0  # the latest pause since a response had messages
+        self._quiet_pause = 0.0  # the latest pause, shortened by the messages since; 0 while claims are long polls
         self._retry_pause = 0.0  # the latest pause since a claim succeeded, without its jitter
 
     @property
@@ -52,8 +52,11 @@ class PollSchedule:
             self._active_at = now
         self._max_pause = 0 if now - self._active_at < pause_after else max_pause
         self.pause = self._retry_pause = 0
-        if messages or not self.is_metered or self._explicit_wait is not None:
+        if not self.is_metered or self._explicit_wait is not None:
             self._quiet_pause = 0
+        elif messages:
+            shortened = self._quiet_pause * 0.5**messages
+            self._quiet_pause = shortened if shortened >= FIRST_POLL_PAUSE else 0
         elif not more:
             self.pause = self._quiet_pause = min(max(FIRST_POLL_PAUSE, 2 * self._quiet_pause), self._max_pause)
 

@@ -16,8 +16,8 @@ const (
 	defaultMaxMessages = 1000
 	// defaultWait is the long poll of the Python and TypeScript SDKs if no pause is announced. Go's is longer, and costs slightly less.
 	defaultWait = 5 * time.Second
-	// If a pause applies at once, a claim with messages is followed by a long poll of meteredWait. After an empty claim, the
-	// pauses between short polls double from firstPollPause.
+	// If a pause applies at once, a busy worker uses long polls of meteredWait. After an empty claim, the pauses between short
+	// polls double from firstPollPause, and each message halves them.
 	meteredWait    = 2 * time.Second
 	firstPollPause = 250 * time.Millisecond
 )
@@ -45,7 +45,8 @@ func (a arrivals) after(t time.Duration) (at time.Duration, number int) {
 }
 
 // simulatePolling lets the workers of one subscription compete for batches. It models only the timing, so it needs no stores.
-func simulatePolling(w Workload, batches arrivals) polling {
+// batchMessages is the average size of a batch.
+func simulatePolling(w Workload, batches arrivals, batchMessages float64) polling {
 	var waits Waits
 	workers := make([]*worker, w.pollingWorkers())
 	for i := range workers {
@@ -65,9 +66,10 @@ func simulatePolling(w Workload, batches arrivals) polling {
 				worker.pollUntil(nextBatch)
 			}
 			first := slices.MinFunc(workers, func(a, b *worker) int { return cmp.Compare(a.nextCheck, b.nextCheck) })
+			oldest := nextNumber
 			nextBatch, nextNumber = batches.after(first.nextCheck)
 			written := first.nextCheck + window
-			first.receive()
+			first.receive(float64(nextNumber-oldest) * batchMessages)
 			for _, worker := range workers {
 				if worker.nextCheck < written {
 					waits.Conflicts++
@@ -124,14 +126,14 @@ type worker struct {
 	nextCheck time.Duration
 	// wait is the current claim's wait, of which it has used waited. interval is its next sleep.
 	wait, waited, interval time.Duration
-	// pause follows the next empty claim.
+	// pause is the latest pause, shortened by the messages since. It is 0 while the worker uses long polls.
 	pause       time.Duration
 	carriesAcks bool
 }
 
 func newWorker(w Workload, waits *Waits) *worker {
 	k := &worker{
-		longPoll: defaultWait, piggybackAcks: w.PiggybackAcks, waits: waits, pause: firstPollPause, cycle: w.claimCycle(),
+		longPoll: defaultWait, piggybackAcks: w.PiggybackAcks, waits: waits, cycle: w.claimCycle(),
 		maxInterval: min(time.Duration(w.Segments)*longpoll.PollIntervalPerSegment, longpoll.MaxPollInterval),
 	}
 	if w.API == SQS {
@@ -141,9 +143,10 @@ func newWorker(w Workload, waits *Waits) *worker {
 		k.pauseAfter = w.Stack.PollPauseAfter
 		if k.pauseAfter == 0 {
 			k.longPoll = min(meteredWait, w.Stack.PollPause)
+			k.pause = k.announcedPause // a light load would keep a worker in long polls, but does not get it there
 		}
 	}
-	k.startClaim(k.longPoll)
+	k.startClaim()
 	return k
 }
 
@@ -165,17 +168,23 @@ func (w *Workload) claimCycle() time.Duration {
 	return cycle
 }
 
-func (k *worker) startClaim(wait time.Duration) {
-	k.wait, k.waited, k.interval = wait, 0, longpoll.FirstPollInterval
+func (k *worker) startClaim() {
+	k.wait, k.waited, k.interval = k.longPoll, 0, longpoll.FirstPollInterval
+	if k.pause > 0 {
+		k.wait = 0
+	}
 }
 
 // receive ends the current claim with messages, and starts the next one.
-func (k *worker) receive() {
+func (k *worker) receive(messages float64) {
 	k.activeAt = k.nextCheck
 	k.nextCheck += k.cycle
-	k.pause = firstPollPause
+	k.pause = time.Duration(float64(k.pause) * math.Pow(0.5, messages))
+	if k.pause < firstPollPause || k.pauseAfter > 0 {
+		k.pause = 0
+	}
 	k.carriesAcks = k.piggybackAcks
-	k.startClaim(k.longPoll)
+	k.startClaim()
 }
 
 // pollUntil performs the checks before the given time, none of which finds a message.
@@ -206,12 +215,9 @@ func (k *worker) sleep() {
 
 func (k *worker) endEmptyClaim() {
 	k.waits.EmptyClaims++
-	if k.announcedPause == 0 || k.nextCheck-k.activeAt < k.pauseAfter {
-		k.startClaim(k.longPoll)
-		return
+	if k.announcedPause > 0 && k.nextCheck-k.activeAt >= k.pauseAfter {
+		k.pause = min(max(firstPollPause, 2*k.pause), k.announcedPause)
+		k.nextCheck += k.pause
 	}
-	pause := min(k.pause, k.announcedPause)
-	k.nextCheck += pause
-	k.pause = 2 * pause
-	k.startClaim(0)
+	k.startClaim()
 }

@@ -58,13 +58,14 @@ func waitingOf(ctx context.Context, w Workload, prices Waits, gaps []float64) (_
 	}
 	// Workers are idle for the part of a gap that exceeds the settling time, so that part needs no simulation.
 	together := max(1, w.batchesPerStep)
-	meanGap := max(together*float64(w.callMessages()), float64(w.claimMessages())) / w.Rate
+	batchMessages := max(together*float64(w.callMessages()), float64(w.claimMessages()))
+	meanGap := batchMessages / w.Rate
 	batches, simulated := make(arrivals, len(gaps)), 0.0
 	for i, gap := range gaps {
 		simulated += min(gap*meanGap, w.settlingTime().Seconds())
 		batches[i] = time.Duration(simulated * float64(time.Second))
 	}
-	active, activeShare := simulatePolling(w, batches), simulated/(meanGap*float64(len(gaps)))
+	active, activeShare := simulatePolling(w, batches, batchMessages), simulated/(meanGap*float64(len(gaps)))
 	out.Monthly = float64(w.Groups*w.consumedTopics()) * (activeShare*active.monthly(prices) + float64(w.Workers)*((1-activeShare)*idle+list))
 	out.Monthly *= float64(w.topics())
 	out.PerMillion = out.Monthly / w.totalMillions()
