@@ -22,10 +22,11 @@ var (
 
 // propsFields has the Go form of each setting of a new stack.
 var propsFields = map[string]string{
-	"recoveryDays=3":  `RecoveryDays: +3\b`,
-	"pollPause=5s":    `PollPause: +5 \* time\.Second`,
-	"metrics=bulk":    `Metrics: +spillway\.MetricsBulk`,
-	"dashboard=false": `Dashboard: +(jsii\.Bool|new)\(false\)`,
+	"recoveryDays=3":    `RecoveryDays: +3\b`,
+	"pollPause=5s":      `PollPause: +5 \* time\.Second`,
+	"pollPauseAfter=0s": `PollPauseAfter: +spillway\.PollPauseAtOnce`,
+	"metrics=bulk":      `Metrics: +spillway\.MetricsBulk`,
+	"dashboard=false":   `Dashboard: +(jsii\.Bool|new)\(false\)`,
 }
 
 // The published prices assume the settings of a new stack. The deploy commands add them, but an example that uses the

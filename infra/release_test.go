@@ -67,7 +67,7 @@ func TestReleaseTemplateMatchesConstruct(t *testing.T) {
 		{"preset": "lean", "dashboard": "true", "alarms": "all", "apiConcurrency": "0", "tableCapacity": "on-demand", "warmWriteUnits": "4000"},
 		{"preset": "lean", "alarms": "all", "metrics": "all", "functionUrls": "false", "maxMemory": "3008"},
 		{"preset": "lean", "dashboard": "true", "metrics": "all", "pollPause": "0s", "maxMemory": "2048", "fanOutMemory": "1500"},
-		{"recoveryDays": "3", "dashboard": "false", "metrics": "bulk", "pollPause": "5s"}, // a new stack
+		{"recoveryDays": "3", "dashboard": "false", "metrics": "bulk", "pollPause": "5s", "pollPauseAfter": "0s"}, // a new stack
 	}
 	for choice := range 1 << len(parts) {
 		settings := maps.Clone(costs[choice])

@@ -20,7 +20,7 @@ func TestDeployed(t *testing.T) {
 	w := newDeployer(t)
 	keys := w.sqsKeys(t)
 	one := w.validating().deploy(t, "SpillwayOne", fastCompaction, declaredTrigger("SpillwayOne"), "forwardAdmins=*", keys,
-		"recoveryDays=", "dashboard=", "metrics=", "pollPause=")
+		"recoveryDays=", "dashboard=", "metrics=", "pollPause=", "pollPauseAfter=")
 	granted := grantedRights{}
 	granted.add(t, one)
 	one.speedUpSchedule(t, one.stack, "Leader", "rate(1 minute)")

@@ -18,8 +18,8 @@ func newStack(t *testing.T, d *deployment) {
 	}
 	d.topic(t, "new-stack", object{}, object{})
 	header := d.call(t, "POST", "/v1/topics/new-stack/subscriptions/s/claims", object{}).header
-	if pause, after := header.Get(wire.HeaderPollPause), header.Get(wire.HeaderPollPauseAfter); pause != "5" || after != "60" {
-		t.Errorf("the stack announces a pause of %q after %q, want 5 after 60", pause, after)
+	if pause, after := header.Get(wire.HeaderPollPause), header.Get(wire.HeaderPollPauseAfter); pause != "5" || after != "" {
+		t.Errorf("the stack announces a pause of %q after %q, want 5 at once", pause, after)
 	}
 	eventually(t, "the log records the creation of the topic", func() bool {
 		return slices.ContainsFunc(d.logs(t, d.stack, "Leader"), func(line string) bool {
@@ -30,7 +30,7 @@ func newStack(t *testing.T, d *deployment) {
 
 // savings checks the doctor's advice for a stack without the cheaper settings.
 func savings(t *testing.T, p *program, d *deployment) {
-	want := "make deploy CONTEXT='-c dashboard=false -c metrics=bulk -c pollPause=5s -c recoveryDays=3 -c stack=" + d.stack + "'"
+	want := "make deploy CONTEXT='-c dashboard=false -c metrics=bulk -c pollPause=5s -c pollPauseAfter=0s -c recoveryDays=3 -c stack=" + d.stack + "'"
 	if out, _ := p.run(t, 0, "", "doctor", "--stack", d.stack); !strings.Contains(out, want) {
 		t.Errorf("want %s in:\n%s", want, out)
 	}

@@ -132,7 +132,7 @@ func TestCreationRecordsCheaperSettings(t *testing.T) {
 	if err := w.run(t, false, nil, "dashboard=true"); err != nil {
 		t.Fatal(err)
 	}
-	if want := "tools/cdk deploy -c dashboard=true -c metrics=bulk -c pollPause=5s -c recoveryDays=3 --force"; !slices.Contains(w.ran, want) {
+	if want := "tools/cdk deploy -c dashboard=true -c metrics=bulk -c pollPause=5s -c pollPauseAfter=0s -c recoveryDays=3 --force"; !slices.Contains(w.ran, want) {
 		t.Errorf("ran %q, want %q", w.ran, want)
 	}
 	if text := w.output.String(); !strings.Contains(text, "recoveryDays=3: lost data can be restored for 3 days (recoveryDays=35)") ||

@@ -6,7 +6,8 @@
 //
 //	queue, err := spillway.New(stack, "Queue", &spillway.Props{
 //		CodeDir:      "build",
-//		RecoveryDays: 3, PollPause: 5 * time.Second, Metrics: spillway.MetricsBulk, Dashboard: jsii.Bool(false),
+//		RecoveryDays: 3, Metrics: spillway.MetricsBulk, Dashboard: jsii.Bool(false),
+//		PollPause: 5 * time.Second, PollPauseAfter: spillway.PollPauseAtOnce,
 //	})
 //
 // Tests check these properties on the template. Each role allows exactly what docs/reference/aws.md lists. Every route

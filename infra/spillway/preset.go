@@ -56,6 +56,9 @@ const NoRecovery = -1
 // NoPollPause is the value of Props.PollPause with which consumers always wait in long polls.
 const NoPollPause time.Duration = -1
 
+// PollPauseAtOnce is the value of Props.PollPauseAfter with which PollPause applies as soon as a consumer finds no messages.
+const PollPauseAtOnce time.Duration = -1
+
 // applyPreset fills in the unset fields whose defaults depend on the preset.
 func (p *Props) applyPreset() {
 	p.Preset = cmp.Or(p.Preset, PresetStandard)

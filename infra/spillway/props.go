@@ -152,8 +152,8 @@ type Props struct {
 	// is at most 1 minute. The default is NoPollPause, or 5 seconds with PresetLean.
 	PollPause time.Duration
 	// PollPauseAfter is how long a consumer keeps using long polls after its start and after each message, before PollPause
-	// applies. It is at most 1 hour. The default is 1 minute. With a negative value, the default of PresetLean, the pause
-	// applies at once.
+	// applies. It is at most 1 hour. The default is 1 minute, or PollPauseAtOnce with PresetLean. Any negative value
+	// means PollPauseAtOnce.
 	PollPauseAfter time.Duration
 	// WebhookAllow lists networks, such as "10.0.0.0/8", that webhooks may reach even if they are private or without
 	// TLS.

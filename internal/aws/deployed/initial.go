@@ -45,10 +45,11 @@ func InitialNotice(initial map[string]string) []string {
 	}
 	defaults := preset.Defaults(preset.Standard).Values()
 	effects := map[string]string{
-		"recoveryDays": "lost data can be restored for " + initial["recoveryDays"] + " days",
-		"dashboard":    "there is no CloudWatch dashboard",
-		"metrics":      "successful requests are summed, and have no metrics line of their own",
-		"pollPause":    "an idle worker takes up to " + initial["pollPause"] + " to notice a message",
+		"recoveryDays":   "lost data can be restored for " + initial["recoveryDays"] + " days",
+		"dashboard":      "there is no CloudWatch dashboard",
+		"metrics":        "successful requests are summed, and have no metrics line of their own",
+		"pollPause":      "an idle worker takes up to " + initial["pollPause"] + " to notice a message",
+		"pollPauseAfter": "a worker counts as idle a few seconds after its last message; a trigger has no such delay",
 	}
 	lines := []string{"To lower its cost, the stack records these settings, which updates keep. The setting in parentheses undoes each."}
 	for _, key := range slices.Sorted(maps.Keys(initial)) {

@@ -9,7 +9,7 @@ import (
 
 func TestInitialSettings(t *testing.T) {
 	const (
-		withoutWindow = "dashboard=false metrics=bulk pollPause=5s"
+		withoutWindow = "dashboard=false metrics=bulk pollPause=5s pollPauseAfter=0s"
 		cheaper       = withoutWindow + " recoveryDays=3"
 	)
 	for name, tc := range map[string]struct {
@@ -19,24 +19,25 @@ func TestInitialSettings(t *testing.T) {
 		notices    int
 		endsWindow bool
 	}{
-		"a new stack":              {create: true, want: cheaper, notices: 4},
-		"given settings win":       {create: true, given: "recoveryDays=14 dashboard=true", want: "dashboard=true metrics=bulk pollPause=5s recoveryDays=14", notices: 2},
-		"an empty value wins":      {create: true, given: "recoveryDays=", want: withoutWindow, notices: 3},
-		"a new lean stack":         {create: true, given: "preset=lean", want: "preset=lean"},
-		"an adopted store":         {create: true, given: "bucket=b table=t", want: "bucket=b " + withoutWindow + " table=t", notices: 3},
-		"an older stack":           {given: "logLevel=warn", want: "logLevel=warn"},
-		"an older stack by preset": {given: "preset=standard", want: "preset=standard"},
-		"an update":                {now: cheaper, want: cheaper},
-		"back to a default":        {now: cheaper, given: "recoveryDays=", want: withoutWindow},
-		"to lean":                  {now: cheaper, given: "preset=lean", want: "preset=lean", endsWindow: true},
-		"to lean with the window":  {now: cheaper, given: "preset=lean recoveryDays=3", want: "preset=lean recoveryDays=3"},
+		"a new stack":                 {create: true, want: cheaper, notices: 5},
+		"given settings win":          {create: true, given: "recoveryDays=14 dashboard=true", want: "dashboard=true metrics=bulk pollPause=5s pollPauseAfter=0s recoveryDays=14", notices: 3},
+		"an empty value wins":         {create: true, given: "recoveryDays=", want: withoutWindow, notices: 4},
+		"a new lean stack":            {create: true, given: "preset=lean", want: "preset=lean"},
+		"an adopted store":            {create: true, given: "bucket=b table=t", want: "bucket=b " + withoutWindow + " table=t", notices: 4},
+		"an older stack":              {given: "logLevel=warn", want: "logLevel=warn"},
+		"an older stack by preset":    {given: "preset=standard", want: "preset=standard"},
+		"an older stack with a pause": {now: "pollPause=5s", given: "logLevel=warn", want: "logLevel=warn pollPause=5s"},
+		"an update":                   {now: cheaper, want: cheaper},
+		"back to a default":           {now: cheaper, given: "recoveryDays=", want: withoutWindow},
+		"to lean":                     {now: cheaper, given: "preset=lean", want: "preset=lean", endsWindow: true},
+		"to lean with the window":     {now: cheaper, given: "preset=lean recoveryDays=3", want: "preset=lean recoveryDays=3"},
 		"to lean with other values": {
 			now: "dashboard=true metrics=bulk recoveryDays=7", given: "preset=lean", want: "dashboard=true preset=lean recoveryDays=7",
 		},
 		"lean again":              {now: "preset=lean recoveryDays=3", given: "preset=lean", want: "preset=lean recoveryDays=3"},
 		"an update of lean":       {now: "preset=lean", want: "preset=lean"},
-		"from lean":               {now: "preset=lean", given: "preset=", want: cheaper, notices: 4},
-		"from lean with a window": {now: "preset=lean recoveryDays=30", given: "preset=", want: withoutWindow + " recoveryDays=30", notices: 3},
+		"from lean":               {now: "preset=lean", given: "preset=", want: cheaper, notices: 5},
+		"from lean with a window": {now: "preset=lean recoveryDays=30", given: "preset=", want: withoutWindow + " recoveryDays=30", notices: 4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &deployed.Stack{Name: "S", Settings: parse(tc.now)}

@@ -64,7 +64,8 @@ func Defaults(name string) Settings {
 func NewStack(name string) Settings {
 	s := Defaults(name)
 	if name != Lean {
-		s.RecoveryDays, s.Dashboard, s.Metrics, s.PollPause = 3, false, MetricsBulk, 5*time.Second
+		s.RecoveryDays, s.Dashboard, s.Metrics = 3, false, MetricsBulk
+		s.PollPause, s.PollPauseAfter = 5*time.Second, 0
 	}
 	return s
 }

@@ -34,6 +34,7 @@ func TestStandardDefaultsStay(t *testing.T) {
 		t.Errorf("got the defaults %v, want %v", got, want)
 	}
 	want["recoveryDays"], want["dashboard"], want["metrics"], want["pollPause"] = "3", "false", "bulk", "5s"
+	want["pollPauseAfter"] = "0s"
 	if got := preset.NewStack(preset.Standard).Values(); !maps.Equal(got, want) {
 		t.Errorf("a new stack has %v, want %v", got, want)
 	}
@@ -59,8 +60,8 @@ func TestExamplesSetTheSettingsOfANewStack(t *testing.T) {
 	if templates < 4 {
 		t.Errorf("found %d examples with the template, want those of the AWS CLI, the CDK, Terraform and SAM", templates)
 	}
-	props := fmt.Sprintf("RecoveryDays: %d, PollPause: %g * time.Second, Metrics: spillway.MetricsBulk, Dashboard: jsii.Bool(%t)",
-		s.RecoveryDays, s.PollPause.Seconds(), s.Dashboard)
+	props := fmt.Sprintf("RecoveryDays: %d, Metrics: spillway.MetricsBulk, Dashboard: jsii.Bool(%t),\n"+
+		"\t\tPollPause: %g * time.Second, PollPauseAfter: spillway.PollPauseAtOnce,", s.RecoveryDays, s.Dashboard, s.PollPause.Seconds())
 	if !strings.Contains(string(guide), props) {
 		t.Errorf("the example of the construct lacks %s", props)
 	}

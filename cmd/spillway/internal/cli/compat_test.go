@@ -61,6 +61,9 @@ func TestCompatible(t *testing.T) {
 	}
 	for line := range strings.Lines(string(baseline)) {
 		line = strings.TrimSuffix(line, "\n")
+		if strings.HasPrefix(line, "spillway cost --poll-pause-after:") { // the command prices a new stack, whose setting has changed
+			line = strings.Replace(line, `default "1m0s"`, `default "0s"`, 1)
+		}
 		if !slices.Contains(lines, line) {
 			t.Errorf("cli.txt promises this, but it was removed or changed: %s", line)
 		}

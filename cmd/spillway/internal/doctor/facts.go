@@ -232,6 +232,8 @@ type Lambda struct {
 	ServesURL bool
 	// BulkMetrics reports that the function logs nothing for a scheduled run without work.
 	BulkMetrics bool
+	// PollPause and PollPauseAfter are the values that the function announces to consumers.
+	PollPause, PollPauseAfter time.Duration
 }
 
 // Schedule describes an EventBridge schedule.

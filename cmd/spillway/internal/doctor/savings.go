@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/aws/preset"
@@ -12,9 +13,10 @@ import (
 
 // savings describes each setting of preset.NewStackValues. A test compares the figures with the cost model.
 var savings = map[string]string{
-	"dashboard": "$3.00 a month without the dashboard",
-	"metrics":   "$2.42 a month or more with bulk metrics",
-	"pollPause": "$19 a month for each idle worker, which then takes up to 5 seconds to notice a message",
+	"dashboard":      "$3.00 a month without the dashboard",
+	"metrics":        "$2.42 a month or more with bulk metrics",
+	"pollPause":      "$19 a month for each idle worker, which then takes up to 5 seconds to notice a message",
+	"pollPauseAfter": "$19 a month for each worker that gets a message a minute, which then counts as idle between its messages",
 	"recoveryDays": "91% of the cost of deleted objects with a restore window of 3 days instead of 35 " +
 		"(this permanently expires the older restore history)",
 }
@@ -30,6 +32,9 @@ func checkSavings(f *Facts) []Finding {
 	maps.DeleteFunc(cheaper, func(name, _ string) bool {
 		return settings[name] != "" || name == "recoveryDays" && settings["table"] != "" // an adopted table keeps its window
 	})
+	if pause, err := time.ParseDuration(settings["pollPause"]); err == nil && pause == 0 {
+		delete(cheaper, "pollPauseAfter") // it has no effect on a stack that has chosen long polls
+	}
 	if len(cheaper) == 0 {
 		return nil
 	}

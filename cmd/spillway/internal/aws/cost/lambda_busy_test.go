@@ -60,6 +60,7 @@ func TestOnlyWorkersWithFreeHandlersPayForWaiting(t *testing.T) {
 		t.Run(fmt.Sprint("handlers of ", handlerTime), func(t *testing.T) {
 			w := withPreset(lean(1, 1000), preset.Standard)
 			w.Rate, w.Workers, w.Claim, w.HandlerTime = 200, 300, 1, handlerTime
+			w.Stack.PollPause = 0 // a free worker then always waits in a long poll
 			waiting := estimator.Waiting(t, w)
 			// Checks of the table and conflicts add to the time of the long polls.
 			longPolls := free * secondsPerMonth * waiting.Prices.Seconds

@@ -117,6 +117,12 @@ func TestTableIdle(t *testing.T) {
 		return estimator.Waiting(t, w).Monthly
 	}
 	add("Or for a worker that waits for one message a minute", busyWorker, onLean.Idle.SQSWaiter)
+	sqsLoop := func(b *cost.Bill) float64 {
+		w := b.Workload
+		w.API = cost.SQS
+		return estimator.Waiting(t, w).IdleWorker
+	}
+	add("Extra for each idle receive loop of an SQS client", sqsLoop, onLean.Idle.SQSWaiter)
 	add("Extra while old dead letters are kept", func(b *cost.Bill) float64 { return b.Idle.DeadLetters }, 0)
 	add("Extra with any traffic, mostly for more metrics", func(b *cost.Bill) float64 { return b.InUse }, 0)
 	doctable.Check(t, guide, "idle", doctable.Render(rows), *update)

@@ -61,6 +61,7 @@ func TestWaitingBetweenBatchesMatchesHandCalculation(t *testing.T) {
 
 func TestWorkerUsesLongPollsUntilThePauseApplies(t *testing.T) {
 	w := withPreset(lean(1, 1000), preset.Standard)
+	w.Stack.PollPauseAfter = time.Minute
 	always := w
 	always.Stack.PollPause = 0
 	monthly := func(w cost.Workload, gap float64) float64 {

@@ -125,8 +125,8 @@ func TestRedeployKeepsSettingsAndStore(t *testing.T) {
 // Only the deployment that creates a stack records the cheaper settings, and it says so.
 func TestCreationRecordsCheaperSettings(t *testing.T) {
 	t.Parallel()
-	const cheaper = "dashboard=false metrics=bulk pollPause=5s recoveryDays=3"
-	r := release(t, "one", "dashboard", "metrics", "pollPause")
+	const cheaper = "dashboard=false metrics=bulk pollPause=5s pollPauseAfter=0s recoveryDays=3"
+	r := release(t, "one", "dashboard", "metrics", "pollPause", "pollPauseAfter")
 	expect := func(w *fakeAWS, o deploy.Options, want string, wantNotice bool) {
 		t.Helper()
 		var reported []string
@@ -146,7 +146,7 @@ func TestCreationRecordsCheaperSettings(t *testing.T) {
 	expect(w, options("logLevel=warn"), cheaper, false)
 
 	older := newFakeAWS()
-	expect(older, options("dashboard=", "metrics=", "pollPause=", "recoveryDays="), "", false)
+	expect(older, options("dashboard=", "metrics=", "pollPause=", "pollPauseAfter=", "recoveryDays="), "", false)
 	expect(older, options("logLevel=warn"), "", false)
 }
 

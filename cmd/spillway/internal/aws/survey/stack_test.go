@@ -84,7 +84,9 @@ func fakeOutput(input any) any {
 	case *cloudformation.ListStackResourcesInput:
 		return listResources(*in.StackName)
 	case *lambda.GetFunctionConfigurationInput:
-		variables := map[string]string{"SPILLWAY_METRICS": "bulk", "SPILLWAY_FUNCTION_URL": "true"}
+		variables := map[string]string{
+			"SPILLWAY_METRICS": "bulk", "SPILLWAY_FUNCTION_URL": "true", "SPILLWAY_POLL_PAUSE": "5s", "SPILLWAY_POLL_PAUSE_AFTER": "1m0s",
+		}
 		return &lambda.GetFunctionConfigurationOutput{Role: in.FunctionName, Environment: &lambdatypes.EnvironmentResponse{Variables: variables}}
 	case *lambda.GetFunctionUrlConfigInput:
 		return &lambda.GetFunctionUrlConfigOutput{AuthType: map[string]lambdatypes.FunctionUrlAuthType{"Consume": "AWS_IAM", "Sqs": "NONE"}[*in.FunctionName]}
@@ -214,6 +216,9 @@ func TestFactsOfLeanStack(t *testing.T) {
 	want := &doctor.FunctionURLs{
 		AuthTypes: map[doctor.Function]doctor.Fact[string]{doctor.Consume: {Value: "AWS_IAM"}, doctor.SQS: {Value: "NONE"}},
 		Refused:   doctor.Fact[[]string]{Value: []string{"lambda:InvokeFunctionUrl"}},
+	}
+	if consume := f.Functions[doctor.Consume].Value; consume.PollPause != 5*time.Second || consume.PollPauseAfter != time.Minute {
+		t.Errorf("got a poll pause of %v after %v, want 5s after 1m", consume.PollPause, consume.PollPauseAfter)
 	}
 	if !reflect.DeepEqual(f.URLs, want) || f.API.URL != leanURL || !f.Functions[doctor.Consume].Value.ServesURL {
 		t.Errorf("got %+v at %s, want %+v at %s, served by consume", f.URLs, f.API.URL, want, leanURL)

@@ -93,6 +93,9 @@ func lambdaOf(out *lambda.GetFunctionConfigurationOutput) doctor.Lambda {
 		l.Table, l.Bucket = e.Variables["SPILLWAY_TABLE"], e.Variables["SPILLWAY_BUCKET"]
 		l.FanOut = e.Variables["SPILLWAY_FAN_OUT"]
 		l.ServesURL, l.BulkMetrics = e.Variables["SPILLWAY_FUNCTION_URL"] == "true", e.Variables["SPILLWAY_METRICS"] == "bulk"
+		// A missing value means 0. With an invalid one, the function does not start, which its probe reports.
+		l.PollPause, _ = time.ParseDuration(e.Variables["SPILLWAY_POLL_PAUSE"])
+		l.PollPauseAfter, _ = time.ParseDuration(e.Variables["SPILLWAY_POLL_PAUSE_AFTER"])
 	}
 	return l
 }
