@@ -67,9 +67,19 @@ func waitingOf(ctx context.Context, w Workload, prices Waits, gaps []float64) (_
 	}
 	active, activeShare := simulatePolling(w, batches, batchMessages), simulated/(meanGap*float64(len(gaps)))
 	out.Monthly = float64(w.Groups*w.consumedTopics()) * (activeShare*active.monthly(prices) + float64(w.Workers)*((1-activeShare)*idle+list))
+	out.Monthly += float64(w.Groups*w.consumedTopics()) * w.claimsAfterHandlers() * (prices.EmptyClaims + prices.AckWrites) * hoursPerMonth * 3600
 	out.Monthly *= float64(w.topics())
 	out.PerMillion = out.Monthly / w.totalMillions()
 	return out, together * active.batchesPerClaim, nil
+}
+
+// claimsAfterHandlers returns how many further claims a second the workers of a subscription send because a slow handler has
+// returned, which ends a pause. Handlers that return during a claim share the next one.
+func (w *Workload) claimsAfterHandlers() float64 {
+	if w.API == SQS || w.Stack.PollPause == 0 || w.Stack.PollPauseAfter > 0 || w.HandlerTime <= meteredAckLinger {
+		return 0
+	}
+	return w.Rate / (1 + w.Rate/float64(w.Workers)*w.claimCycle().Seconds())
 }
 
 func (p polling) monthly(prices Waits) float64 {
