@@ -52,6 +52,9 @@ func TestPythonSDK(t *testing.T) {
 		write(t, dir+"/worker.py", w.prepare(t, "python"))
 		runUntilOutput(t, []string{python + "/python", "-S", dir + "/worker.py"}, []string{"PYTHONPATH=" + dir + "/git"}, w.want)
 	}
+	webhook, runWebhook := manualWebhook(t, "python")
+	write(t, dir+"/encoder.py", webhook)
+	runWebhook([]string{python + "/python", "-S", dir + "/encoder.py"}, "PYTHONPATH="+dir+"/git")
 	run(t, source+"/tests", []string{python + "/python", "-m", "unittest", "discover"}, append(env, "PYTHONPATH="+dir+"/wheel")...)
 }
 
@@ -79,7 +82,10 @@ func TestTypeScriptSDK(t *testing.T) {
 	for _, w := range manualWorkers() {
 		write(t, examples+"/"+w.topic+"-worker.ts", w.prepare(t, "ts"))
 	}
+	webhook, runWebhook := manualWebhook(t, "ts")
+	write(t, examples+"/encoder.ts", webhook)
 	compile(t, examples)
+	runWebhook([]string{"node", examples + "/encoder.js"})
 	for _, w := range manualWorkers() {
 		runUntilOutput(t, []string{"node", examples + "/" + w.topic + "-worker.js"}, nil, w.want)
 	}
