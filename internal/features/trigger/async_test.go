@@ -210,20 +210,23 @@ func TestJobsHoldTheLimitOfTheirKey(t *testing.T) {
 
 // Blocked messages that stayed in the cursor's first record would make each claim count the chains of all keys.
 func TestNextJobOfAKeyDoesNotReadTheOtherKeys(t *testing.T) {
-	const keys = 60
+	const keys = 100
 	simulate(t, setup{trigger: asyncTrigger(1000), sub: topics.SubscriptionConfig{MaxInFlightPerKey: 2}}, func(f *fixture) {
 		j := f.acceptJobs()
-		var messages []produce.Message
-		for i := range keys * 10 {
-			messages = append(messages, produce.Message{Key: []byte(strconv.Itoa(i % keys)), Body: []byte("job")})
+		for range 10 { // after the first rounds, every key has a chain and is at its limit
+			var messages []produce.Message
+			for i := range keys {
+				messages = append(messages, produce.Message{Key: []byte(strconv.Itoa(i)), Body: []byte("job")})
+			}
+			f.produce(messages...)
+			time.Sleep(5 * sec)
 		}
-		f.produce(messages...)
 		j.wantOpen("jobs", 5*sec, 2*keys)
 		for range 10 {
 			before := f.dispatchers.Snapshot()
 			j.ack(j.take(0).Receipt)
 			j.wantOpen("after an ack", sec, 2*keys)
-			wantBetween(f, "queries of leaves", int(f.dispatchers.Snapshot().Sub(before).Row("query cursor").Ops), 0, keys/2)
+			wantBetween(f, "queries of leaves", int(f.dispatchers.Snapshot().Sub(before).Row("query cursor").Ops), 0, 20)
 		}
 	})
 }
