@@ -35,6 +35,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/repacktest"
 )
@@ -51,6 +52,7 @@ type node struct {
 	dir     string
 	table   *dynamotest.Server  // nil if the records are in meta.db
 	owner   *bucketowner.Stores // likewise
+	jobs    jobTarget
 	close   func()
 
 	// newAdvisory is added to new records, and lostAdvisory describes a put that did not preserve a record's section.
@@ -102,10 +104,16 @@ func (n *node) serve(records meta.Store, objects blob.Store, key [signedurl.KeyB
 	if n.table != nil {
 		profile = system.Lambda()
 	}
+	targets := target.New(target.Options{})
 	n.system = system.New(system.Deps{
 		Meta: records, Blob: objects, Presigner: signer, Clock: n.now, Profile: profile, Compact: compact.Tuning{TargetBytes: 1 << 10},
-		Files:    func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
-		Triggers: trigger.Hooks{Target: target.New(target.Options{}).Target},
+		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
+		Triggers: trigger.Hooks{Target: func(c trigger.Config) (trigger.Target, error) {
+			if c.Mode == queue.TriggerAsync {
+				return &n.jobs, nil
+			}
+			return targets.Target(c)
+		}},
 	})
 	sqs := snsapi.ForSystem(n.system, sqsapi.Deps{Authenticate: sqsapi.Anyone})
 	sqs.NoDispatchers = true
@@ -156,7 +164,7 @@ func (n *node) advance(d time.Duration) { n.clock.Add(int64(d)) }
 type step struct {
 	// After is the number of seconds by which the clock advances before the step.
 	After float64 `json:"after,omitempty"`
-	// Do is an HTTP method and a path, "drain" and the path of a subscription, "dispatch" and "topic[/subscription]",
+	// Do is an HTTP method and a path, "drain" and the path of a subscription, "dispatch" or "trigger-state" and "topic[/subscription]",
 	// "checkpoint" and the ID of an outbox, "gate" or "maintain-gate" and a run of the store, "losses", "activity", "scan-overdue",
 	// or the job "work", "redrive" or "sweep".
 	Do       string            `json:"do"`
@@ -186,6 +194,10 @@ func (n *node) do(t *testing.T, c step) step {
 		return c
 	case "dispatch":
 		n.dispatch(t, path)
+		c.Response = n.jobs.takeBodies()
+		return c
+	case "trigger-state":
+		c.Response = n.readTriggerState(t, path)
 		return c
 	case "checkpoint":
 		c.Response = n.readCheckpoint(t, path)

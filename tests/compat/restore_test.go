@@ -2,6 +2,7 @@ package compat
 
 import (
 	"bytes"
+	"fmt"
 	"path/filepath"
 	"testing"
 	"time"
@@ -52,4 +53,26 @@ func (r harmReporter) Found(finding *local.Finding) error {
 		return nil
 	}
 	return r.fsckReporter.Found(finding)
+}
+
+func TestRestoredJobsCountTowardsTheConcurrency(t *testing.T) {
+	original := openNode(t, t.TempDir(), nil, time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))
+	receipts := (&scenario{node: original, t: t}).runningJobs()
+	original.close()
+	_, archive := backUpSnapshot(t, original.snapshot(t))
+	dir := t.TempDir()
+	_, err := local.Restorer{}.Restore(t.Context(), archive, dir)
+	must(t, err)
+
+	n := openNode(t, dir, nil, original.now())
+	defer n.close()
+	n.dispatch(t, "jobs/encode")
+	if got := len(n.jobs.take()); got != 0 {
+		t.Errorf("got %d further jobs while two are running, want none", got)
+	}
+	n.mustDo(t, nil, "POST "+jobsTopic+"/subscriptions/encode/ack", fmt.Sprintf(`{"receipts":[%q]}`, receipts[0]))
+	n.dispatch(t, "jobs/encode")
+	if got := len(n.jobs.take()); got != 1 {
+		t.Errorf("got %d further jobs after an ack, want 1", got)
+	}
 }

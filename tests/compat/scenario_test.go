@@ -33,6 +33,7 @@ type scenario struct {
 type response struct {
 	Results []struct {
 		DelayedID string `json:"delayed_id"`
+		Receipt   string
 	}
 	Messages []struct{ ID, Receipt string }
 	Segments []struct{ ID string }
@@ -126,6 +127,7 @@ func (s *scenario) run() []step {
 	s.distributions()
 	s.activityIndex()
 	s.keyHashes()
+	s.asyncTriggers()
 	s.doAndRecord("POST /v1/topics/orders/messages", `{"messages":[{"key":"again","body":"once"}]}`, "Idempotency-Key", "key-1")
 	s.record(step{Do: "POST /v1/topics/orders/messages", Body: `{"messages":[{"key":"again","body":"other"}]}`, Headers: map[string]string{"Idempotency-Key": "key-1"}})
 	return slices.Concat([]step{{Do: "activity"}}, s.readSteps(), s.recorded, s.finalSteps(), afterRefill, []step{{Do: "scan-overdue"}})

@@ -2,13 +2,16 @@ package trigger_test
 
 import (
 	"context"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
@@ -71,5 +74,20 @@ func TestDamagedLevelDoesNotStopAForwardAtADuplicateOrDrop(t *testing.T) {
 		f.send(1)
 		f.runMinutes(2)
 		f.want("messages left after a drop", f.remaining("t"), 0)
+	})
+}
+
+func TestAsynchronousModeNeedsLevel10(t *testing.T) {
+	simulate(t, setup{level: record.FormatDistribution, callTime: 5 * sec}, func(f *fixture) {
+		async := trigger.Config{Function: "f", Mode: queue.TriggerAsync, JobTimeout: time.Hour}
+		_, _, err := f.Triggers.Put(f.ctx, "t", "s", async)
+		if !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), "format-level --raise 10") {
+			t.Errorf("Put at level 9: got %v, want an error that says how to raise the level", err)
+		}
+		f.send(200) // enough for a lease, whose release must store nothing of level 10
+		f.wantIdle(time.Minute, 200)
+
+		f.Must(record.RaiseFormatLevel(f.ctx, f.Records, f.IDs, record.FormatLatest))
+		f.Must(f.Triggers.Put(f.ctx, "t", "s", async))
 	})
 }
