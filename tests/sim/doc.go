@@ -27,6 +27,8 @@
 //
 // The activity workload (activity*.go) checks that the activity index covers all background work.
 //
+// The jobs workload (jobs*.go) starts and settles the jobs of asynchronous triggers.
+//
 // The starvation workload (starvation*.go) never drains, and checks that every claimable message is delivered in time.
 //
 // The failover workload (failover*.go) runs the queue model on a primary with a standby. It keeps a model for each copy of the

@@ -115,6 +115,9 @@ func (w *world) drawProfile() {
 	if w.opts.Workload == starvationWorkload {
 		w.drawStarvationProfile(&s)
 	}
+	if w.opts.Workload == jobsWorkload {
+		w.drawJobsProfile(&s)
+	}
 	for k, name := range faultNames {
 		if w.frequent(name) {
 			s.faults[k] = 15
@@ -172,7 +175,8 @@ func (w *world) drawFault(r *request) faultKind {
 		return none
 	}
 	// These writes are too few to meet the profile's faults often.
-	rare := w.isOperatorWrite(r) || r.forwardStep || r.distributes || w.activities != nil && isEntryWrite(r) || r.claims && w.frequent(Reverts)
+	rare := w.isOperatorWrite(r) || r.forwardStep || r.distributes || w.activities != nil && isEntryWrite(r) || r.claims && w.frequent(Reverts) ||
+		r.write && w.jobs.isStart(r.label)
 	if rare && w.rng.IntN(3) == 0 {
 		if k := []faultKind{lost, late, doubled, echoed, slow}[w.rng.IntN(5)]; !w.disabled(faultNames[k]) {
 			return k

@@ -49,6 +49,8 @@ type cursorChange struct {
 	record        map[queue.Offset]*record.Cursor
 	// createsLeaves is set if the request is a split or a distribution.
 	createsLeaves bool
+	// startsJob is set if the request moves a message into another claim, instead of claiming it.
+	startsJob bool
 }
 
 // checkCursors checks the changes of all cursors, each together with its leaves.
@@ -61,7 +63,7 @@ func (t *txn) checkCursors() {
 			i = len(all)
 			all = append(all, &cursorChange{
 				sub: rec.Subscription, seg: rec.Segment, before: make(map[queue.Offset]offsetState), after: make(map[queue.Offset]offsetState),
-				record: make(map[queue.Offset]*record.Cursor),
+				record: make(map[queue.Offset]*record.Cursor), startsJob: t.m.w.jobs.isStart(t.m.cause.label),
 			})
 		}
 		t.gather(all[i], c)
@@ -128,7 +130,7 @@ func (t *txn) checkCursor(c *cursorChange) {
 	}
 	for _, off := range sortedKeys(c.after) {
 		h, was := c.after[off], c.before[off]
-		if h.claim != nil && (was.claim == nil || was.claim.ID != h.claim.ID) {
+		if c.claimedNow(off) {
 			t.checkClaim(c.record[off], off, was, h)
 		}
 		distributed := h.retry != nil && h.retry.Attempts == 0 && was == offsetState{} && c.distributes()
@@ -141,7 +143,10 @@ func (t *txn) checkCursor(c *cursorChange) {
 	}
 	t.checkKeyOrder(c)
 	t.checkRates(c)
-	if t.m.w.frequent(Floods) || t.m.w.opts.Workload == starvationWorkload || t.m.w.distributes() && len(t.m.ancestry(c.seg)) > 1 {
+	if j := t.m.w.jobs; j != nil {
+		j.checkCursor(t, c)
+	}
+	if t.m.w.frequent(Floods) || t.m.w.opts.Workload == starvationWorkload || t.m.w.jobs != nil || t.m.w.distributes() && len(t.m.ancestry(c.seg)) > 1 {
 		t.checkSelection(c)
 	}
 	if t.m.w.distributes() {
@@ -175,7 +180,7 @@ func (t *txn) checkCursor(c *cursorChange) {
 // claimedNow reports whether this change claimed the offset.
 func (c *cursorChange) claimedNow(off queue.Offset) bool {
 	is, was := c.after[off].claim, c.before[off].claim
-	return is != nil && (was == nil || was.ID != is.ID)
+	return is != nil && (was == nil || was.ID != is.ID && !c.startsJob)
 }
 
 // claimedByOp is a message that the op with the label has claimed.

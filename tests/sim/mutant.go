@@ -54,6 +54,8 @@ type Mutation struct {
 	revertBug revertBug
 	// gateBug breaks the deletion gate of each process of the copies workload.
 	gateBug gateBug
+	// startIgnoresExpiry lets the handlers of the jobs workload start claims that have expired.
+	startIgnoresExpiry bool
 }
 
 func (m Mutation) withPaidCompactor() Mutation {

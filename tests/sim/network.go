@@ -59,6 +59,8 @@ type request struct {
 	claims bool
 	// leafDue means that the request only puts an entry of a leaf index.
 	leafDue bool
+	// releasesLease means that the request frees the lease of a trigger.
+	releasesLease bool
 	// distributes is the result of movesDistributedMessages.
 	distributes bool
 	// server is set once the request has been sent to a database that can fail over.
@@ -380,7 +382,7 @@ func (m *metaNet) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	r := &request{
 		inst: m.inst, name: op.Name(), key: op.Target().String(), detail: opDetail(op), write: true, noResend: meta.NoResend(op),
 		kinds: storetimes.OfApply(op), append: asAppend(op), claims: isClaim(op), hotKey: hotKeyOf(op),
-		leafDue: putsLeafDue(op),
+		leafDue: putsLeafDue(op), releasesLease: releasedState(op) != nil,
 	}
 	return send(ctx, m.net, r, func(late bool) (meta.Result, error) {
 		m.net.world.model.cause = cause{label: r.label, inst: m.inst, sent: r.issued, late: late, op: op}

@@ -104,13 +104,22 @@ func (t *triggers) next() {
 	}
 }
 
-// add creates a trigger with its topics and subscription, and resumes the subscription.
-func (t *triggers) add(s *subSpec) {
+// config returns the config of a subscription's trigger.
+func (t *triggers) config(s *subSpec) trigger.Config {
 	n := hash(fmt.Sprint(t.w.opts.Seed), s.topic.name, s.name)
 	c := trigger.Config{
 		Function: "f", BatchSize: []int{1, 5, 50}[n%3], Concurrency: []int{1, 2, 3, 8}[n/3%4], Timeout: 10 * time.Second,
 		BatchWindow: []time.Duration{0, 0, 0, time.Second}[n/12%4],
 	}
+	if j := t.w.jobs; j != nil {
+		j.makeAsync(&c, n)
+	}
+	return c
+}
+
+// add creates a trigger with its topics and subscription, and resumes the subscription.
+func (t *triggers) add(s *subSpec) {
+	c := t.config(s)
 	t.call("add-trigger "+s.topic.name+"/"+s.name, func(ctx context.Context, sys *system.System) error {
 		for _, topic := range []*topicSpec{t.topics[len(t.topics)-1], s.topic} {
 			if _, _, err := sys.Topics.Create(ctx, topic.name, topic.config); err != nil {
@@ -183,7 +192,7 @@ func (t *target) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 	t.inst.awaitResume()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.calls, res.Err = slices.DeleteFunc(t.calls, func(o *targetCall) bool { return o == c }), err
+	t.calls, res.Err = slices.DeleteFunc(t.calls, func(o *targetCall) bool { return o == c }), cmp.Or(err, res.Err)
 	return res
 }
 
@@ -197,8 +206,11 @@ func (t *target) handle(c *targetCall, b trigger.Batch) (res trigger.Result) {
 	} else if c.ends.Before(t.slowUntil) {
 		c.ends = c.ends.Add(8 * time.Second)
 	}
+	if w.jobs != nil {
+		return w.jobs.accept(b, t.config.Concurrency)
+	}
 	if n := t.enter(c); n > t.config.Concurrency && (!w.profile.skew || !t.slowUntil.IsZero()) || len(b.Messages) > t.config.BatchSize {
-		w.violation("concurrency", "%s/%s has %d calls in progress, the last with %d messages: %+v",
+		w.violation(ruleConcurrency, "%s/%s has %d calls in progress, the last with %d messages: %+v",
 			b.Topic, b.Subscription, n, len(b.Messages), t.config)
 	}
 	failed := make(map[string]bool)
@@ -311,7 +323,7 @@ func (t *triggers) drain() {
 		t.runDispatchers(1 + round%2)
 		w.promoteAll()
 		if t.waiting() != "" {
-			w.violation("asleep", "no dispatcher runs, but messages of %s are waiting", t.waiting())
+			w.violation(ruleAsleep, "no dispatcher runs, but messages of %s are waiting", t.waiting())
 		}
 	}
 	w.checkNoneLost()

@@ -60,7 +60,7 @@ func newWorkload(w *world) *workload {
 	for i := range 1 + w.rng.IntN(3) {
 		l.topics = append(l.topics, l.newTopic(fmt.Sprintf("t%d", i)))
 	}
-	if w.frequent(Rates) {
+	if w.frequent(Rates) || w.opts.Workload == jobsWorkload {
 		l.topics = l.topics[:1] // so that a subscription gets enough claims to reach its limits
 	}
 	if w.distributes() {

@@ -68,6 +68,12 @@ func TestSeedsTriggers(t *testing.T) {
 	runSeeds(t, Options{Workload: "triggers", Steps: scenarioSteps}, 2, "calls of targets", "kills", "freezes", "lost events", "doubled events")
 }
 
+func TestSeedsJobs(t *testing.T) {
+	runSeeds(t, Options{Workload: jobsWorkload}, 2,
+		"jobs started", "jobs dropped", "jobs duplicated", "jobs refused", "jobs at the concurrency", "starts resumed", "starts of expired claims",
+		"starts of running jobs", "jobs waiting for room", "jobs waiting for their key", "releases of a lease overtaken", "kills", "freezes")
+}
+
 func TestSeedsForwards(t *testing.T) {
 	runSeeds(t, Options{Workload: forwardWorkload}, 4,
 		"forwards to plain", "forwards to delayed", "forwards to dedup", "forwards to delayed-dedup", "direct sends", "duplicates omitted",

@@ -168,6 +168,7 @@ type world struct {
 	streams  *streams  // nil unless Options.Streams
 	scenario scenario  // nil unless Options.Workload
 	triggers *triggers // nil unless the scenario runs dispatchers
+	jobs     *jobs     // nil unless it is the scenario
 	peers    *peers    // nil unless segments have owners
 	signals  *signals  // nil unless polls rely on signals
 	rec      *recording
@@ -715,6 +716,7 @@ func scenarios() map[string]func(*world) scenario {
 		failoverWorkload:   newFailovers,
 		fanOutWorkload:     newFanOuts,
 		forwardWorkload:    newForwards,
+		jobsWorkload:       newJobs,
 		namedWorkload:      newNamedJobs,
 		"redrive":          newRedrives,
 		starvationWorkload: newStarvation,
