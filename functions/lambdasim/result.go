@@ -107,8 +107,11 @@ func (r *Result) backlogProgress() (done int, elapsed time.Duration) {
 	return min(target, len(r.BacklogDone)), r.Elapsed() - r.Load.Idle // consumers stop before the idle time
 }
 
-// String returns the timeline in steps of five seconds, and the summary.
-func (r *Result) String() string { return r.Timeline(5*time.Second) + r.Summary() }
+// String returns the timeline and the summary. The steps are five seconds, or a multiple that keeps a long run within 100 rows.
+func (r *Result) String() string {
+	const step = 5 * time.Second
+	return r.Timeline((r.Elapsed()/(100*step)+1)*step) + r.Summary()
+}
 
 // Timeline returns a table with a row for each step, which is a whole number of seconds. It omits the rows without
 // messages, unless the number of segments has changed.
