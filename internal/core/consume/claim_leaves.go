@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -380,6 +381,11 @@ func (g *claimGroup) claimFromLeafWith(
 		return attemptResult{}, err
 	}
 	claimed := wanted - g.MessagesLeft
+	if g.sub.Trigger.IsAsync() && g.sub.TracksKeys() && (r.cur == nil || unfinishedIn(r.cur) < unfinishedIn(leaf)) {
+		// Expired messages or dead letters have left the leaf. They may have blocked their key in the scan of the first record, and the
+		// dispatcher would not claim again before the next tick.
+		g.leaveUnfinished()
+	}
 	turn.inFlightElsewhere += claimed
 	turn.leafClaims += uint64(g.leafClaimsToAdd(turn, claimed, r.countedClaims))
 	leaf = r.cur
@@ -391,6 +397,8 @@ func (g *claimGroup) claimFromLeafWith(
 	}
 	return r, nil
 }
+
+func unfinishedIn(leaf *record.Cursor) int { return rangeset.Len(cursors.UnfinishedIn(leaf)) }
 
 // flushLeafClaims adds the messages claimed from leaves to the first record's LeafClaims, when no other update will.
 func (s *Service) flushLeafClaims(ctx context.Context, turn *segmentTurn) error {

@@ -231,6 +231,35 @@ func TestNextJobOfAKeyDoesNotReadTheOtherKeys(t *testing.T) {
 	})
 }
 
+// The claim that drops the expired message from its chain may have scanned the first record already, and found the key blocked.
+func TestNextJobOfAKeyStartsBehindAnExpiredMessage(t *testing.T) {
+	const keys, laterKeys = 30, 15
+	simulate(t, setup{trigger: asyncTrigger(100), sub: topics.SubscriptionConfig{Ordering: record.OrderingKey}}, func(f *fixture) {
+		j := f.acceptJobs()
+		round := func(keys int, ttl time.Duration) {
+			var messages []produce.Message
+			for i := range keys {
+				messages = append(messages, produce.Message{Key: []byte(strconv.Itoa(i)), Body: []byte("job"), TTL: ttl})
+			}
+			f.produce(messages...)
+			time.Sleep(5 * sec)
+		}
+		round(keys, 0)
+		round(keys, time.Minute) // enough to move to chains
+		round(laterKeys, 0)      // few enough to stay in the first record
+		time.Sleep(time.Minute)
+		open := keys
+		for range keys {
+			done := j.take(0)
+			if key, _ := strconv.Atoi(string(done.Key)); key >= laterKeys {
+				open--
+			}
+			j.ack(done.Receipt)
+			j.wantOpen("after an ack of key "+string(done.Key), 2*sec, open)
+		}
+	})
+}
+
 func TestUnsettledJobIsRetriedAndThenDeadLettered(t *testing.T) {
 	s := setup{trigger: asyncTrigger(1), sub: topics.SubscriptionConfig{MaxDeliveries: 2, DeadLetterTopic: "dead"}}
 	s.trigger.JobTimeout = 10 * time.Minute
