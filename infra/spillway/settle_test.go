@@ -45,7 +45,8 @@ func wantRoutes(t *testing.T, tpl *template, prefix, subscription string) {
 			wanted = append(wanted, "POST/v1/topics/videos/subscriptions/"+subscription+"/"+route)
 		}
 	}
-	if slices.Sort(got); !slices.Equal(got, wanted) {
+	slices.Sort(got)
+	if !slices.Equal(got, wanted) {
 		t.Errorf("%s may call %v, want %v", prefix, got, wanted)
 	}
 }

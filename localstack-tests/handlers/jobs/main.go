@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log"
 	"log/slog"
 	"os"
 	"time"
@@ -24,15 +23,15 @@ func main() {
 	role := credentials.NewStaticCredentialsProvider(os.Getenv("AWS_ACCESS_KEY_ID"), os.Getenv("AWS_SECRET_ACCESS_KEY"), os.Getenv("AWS_SESSION_TOKEN"))
 	signer, err := sigv4.New(role, sigv4.Options{Region: os.Getenv("AWS_REGION")})
 	if err != nil {
-		log.Fatal(err)
+		panic(err)
 	}
 	c, err := client.New(os.Getenv("SPILLWAY_ENDPOINT"), client.Options{Signer: signer})
 	if err != nil {
-		log.Fatal(err)
+		panic(err)
 	}
 	handler, err := client.NewLambdaHandler(c, func(ctx context.Context, m *client.Received) error { return handle(ctx, c, m) }, client.TargetOptions{})
 	if err != nil {
-		log.Fatal(err)
+		panic(err)
 	}
 	lambda.Start(handler)
 }

@@ -88,7 +88,7 @@ func (s *surveyor) describeTargets(ctx context.Context, triggers []doctor.Trigge
 	var local []string
 	for i := range triggers {
 		m := functionParts.FindStringSubmatch(triggers[i].Function)
-		if m != nil && cmp.Or(m[1], s.cfg.Region) == s.cfg.Region && cmp.Or(m[2], account) == account {
+		if len(m) > 0 && cmp.Or(m[1], s.cfg.Region) == s.cfg.Region && cmp.Or(m[2], account) == account {
 			local = append(local, triggers[i].Function)
 		}
 	}

@@ -76,7 +76,8 @@ func TestFactsOfTriggers(t *testing.T) {
 		got = append(got, line)
 	}
 	want := []string{"jobs/account", "jobs/alias reserved=true", "jobs/name reserved=false", "jobs/region", "jobs/webhook"}
-	if slices.Sort(got); !slices.Equal(got, want) || found.Value.FanOuts != 1 || found.Failure != nil {
+	slices.Sort(got)
+	if !slices.Equal(got, want) || found.Value.FanOuts != 1 || found.Failure != nil {
 		t.Errorf("got %q with %d fan-outs (%v), want %q with one", got, found.Value.FanOuts, found.Failure, want)
 	}
 }
