@@ -222,11 +222,13 @@ func TestNextJobOfAKeyDoesNotReadTheOtherKeys(t *testing.T) {
 			time.Sleep(5 * sec)
 		}
 		j.wantOpen("jobs", 5*sec, 2*keys)
+		j.ack(j.take(0).Receipt) // its claim may be the one that moves the last round, and visits those chains once
+		j.wantOpen("after the first ack", sec, 2*keys)
 		for range 10 {
 			before := f.dispatchers.Snapshot()
 			j.ack(j.take(0).Receipt)
 			j.wantOpen("after an ack", sec, 2*keys)
-			wantBetween(f, "queries of leaves", int(f.dispatchers.Snapshot().Sub(before).Row("query cursor").Ops), 0, 20)
+			wantBetween(f, "queries of leaves", int(f.dispatchers.Snapshot().Sub(before).Row("query cursor").Ops), 0, keys/2)
 		}
 	})
 }

@@ -293,7 +293,7 @@ func (d *dispatcher) runTerm(ctx context.Context) (more bool, _ error) {
 	d.settler.releaseWaiting(ctx)
 	saturated := d.saturated(now)
 	err = cmp.Or(err, d.leaveMarks(ctx, now, saturated))
-	settled, releaseErr := d.release(ctx)
+	settled, releaseErr := d.release(ctx, saturated)
 	err = cmp.Or(err, releaseErr)
 	if signaled(d.life.stop) {
 		d.service.Waker.Enqueue(eventOf(d.view.m, d.view.sub)) // another process can take the lease now, while the last calls finish

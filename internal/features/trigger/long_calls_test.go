@@ -39,3 +39,15 @@ func TestMessageBehindALongCallWaitsWithoutADispatcher(t *testing.T) {
 		})
 	}
 }
+
+// A repeated event starts a dispatcher that finds no message and no room. It leaves awake marks, so the next commit starts none.
+func TestMessageArrivesAfterADispatcherFoundNoRoom(t *testing.T) {
+	simulate(t, setup{callTime: 40 * sec, trigger: trigger.Config{Concurrency: 1, Timeout: 8 * time.Minute}}, func(f *fixture) {
+		f.send(1)
+		time.Sleep(3 * sec)
+		f.wake(trigger.Event{TopicID: f.Topic("t").ID(), Topic: "t", Subscription: "s"})
+		f.want("dispatchers", f.after(5*sec).awake, 1)
+		f.send(1)
+		f.wantIdle(2*time.Minute, 2) // without a tick
+	})
+}

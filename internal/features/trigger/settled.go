@@ -96,9 +96,9 @@ func (d *dispatcher) acquire(ctx context.Context) error {
 
 // release frees the lease, and leaves what the next dispatcher and those who settle need to know. It reports whether a claim has
 // ended since the loop last looked.
-func (d *dispatcher) release(ctx context.Context) (settled bool, err error) {
+func (d *dispatcher) release(ctx context.Context, saturated bool) (settled bool, err error) {
 	var level record.FormatLevel
-	awaits := d.awaitsOthers()
+	awaits := saturated || d.awaitsOthers() // even without a backlog, because the marks keep commits from sending events
 	if awaits {
 		level = d.service.noteLevel(ctx)
 	}
