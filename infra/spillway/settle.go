@@ -16,9 +16,9 @@ import (
 // endpointVariable is where the SDKs and the command line look for the API's URL.
 const endpointVariable = "SPILLWAY_ENDPOINT"
 
-// GrantSettle lets grantee start, extend, acknowledge and release the messages of one subscription by their receipts, renew
-// their URLs, and read that subscription. It cannot claim messages. Use it for the role of a container to which a function hands
-// its jobs. topic is the topic's own name, which a trigger's events have, and not that of a link.
+// GrantSettle lets grantee start, extend, acknowledge and release the messages of one subscription by their receipts, and renew
+// their URLs. It cannot claim messages. Use it for the role of a container to which a function hands its jobs. topic is the
+// topic's own name, which a trigger's events have, and not that of a link.
 func (d *Deployment) GrantSettle(grantee awsiam.IGrantable, topic, subscription string) {
 	if err := validateNames(topic, subscription); err != nil {
 		d.grantError("GrantSettle: " + err.Error())

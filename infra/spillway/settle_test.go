@@ -40,7 +40,6 @@ func wantRoutes(t *testing.T, tpl *template, prefix, subscription string) {
 		}
 	}
 	if subscription != "" {
-		wanted = []string{"GET/v1/topics/videos/subscriptions/" + subscription}
 		for _, route := range []string{"ack", "extend", "release"} {
 			wanted = append(wanted, "POST/v1/topics/videos/subscriptions/"+subscription+"/"+route)
 		}

@@ -89,7 +89,7 @@ func Consume() Grant {
 
 // Settle allows settling and extending the messages of one subscription, but not claiming them.
 func Settle(subscription string) Grant {
-	g := Consume().only("getSubscription", "ack", "release", "extend") // the SDKs read its backoff
+	g := Consume().only("ack", "release", "extend")
 	for i := range g.routes {
 		g.routes[i].Pattern = strings.Replace(g.routes[i].Pattern, "{subscription}", subscription, 1)
 	}
