@@ -94,12 +94,15 @@ func (s *Service) settle(ctx context.Context, topic, subscription string, receip
 		s.ackHere(ctx, s.ackAtOwner(ctx, sets), errs)
 	}
 
-	missing := slices.DeleteFunc(sets, func(rs *receiptSet) bool { return !rs.claimMissing })
+	missing := slices.DeleteFunc(slices.Clone(sets), func(rs *receiptSet) bool { return !rs.claimMissing })
 	if len(missing) > 0 && s.retarget(ctx, topic, subscription, missing, errs) {
 		settleAll(ctx, missing, errs, a)
 	}
 	if a.endsClaims {
 		s.reportJobsEnded(ctx, m, sub, errs, !a.isAck)
+	}
+	if !a.isAck && sub.Trigger.IsAsync() {
+		s.finishDroppedJobs(ctx, topic, subscription, truncatedJobs(sets, errs))
 	}
 	return errs, nil
 }

@@ -131,8 +131,8 @@ func (rs *receiptSet) retryFor(claim record.Claim, opts *ReleaseOptions) record.
 	delay := opts.Delay
 	switch {
 	case opts.HasDelay:
-	case rs.sub.Trigger.IsAsync() && len(rs.sub.Backoff) == 0: // the trigger would start the job again at once
-		delay = record.DefaultTriggerBackoff(claim.Attempt)
+	case rs.sub.Trigger.IsAsync():
+		delay = rs.sub.TriggerRetryDelay(claim.Attempt)
 	default:
 		delay = rs.sub.RetryDelay(claim.Attempt)
 	}

@@ -89,14 +89,18 @@ func (s *Service) addReferences(ctx context.Context, topic, subscription string,
 		return err
 	}
 	locator, runs := s.Views.NewLocator(m), make([]*logview.Run, len(results))
+	var dropped []queue.Receipt
 	for i := range results {
 		r := &results[i]
 		if r.Err == nil {
 			runs[i], r.Err = locator.Find(ctx, queue.MessageID{Segment: r.Receipt.Segment, Offset: r.Receipt.Lo})
 		}
 		if r.Err == nil && runs[i] == nil {
-			r.Err = claimLost(&r.Receipt)
+			r.Err, dropped = claimLost(&r.Receipt), append(dropped, r.Receipt)
 		}
+	}
+	if sub.Trigger.IsAsync() {
+		s.finishDroppedJobs(ctx, topic, subscription, dropped)
 	}
 	parallel.For(len(runs), func(i int) {
 		if run := runs[i]; run != nil && !run.Loc.Ref.Inline {

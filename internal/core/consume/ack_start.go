@@ -133,3 +133,23 @@ func (rs *receiptSet) planMove(cur *record.Cursor, to queue.ClaimID, visibility 
 	}
 	return u, moved
 }
+
+// finishDroppedJobs acknowledges jobs whose messages are gone, and whose handlers have just been told that their claims are lost. Those
+// will not settle them, so the claims would hold their keys and the trigger's concurrency until the job timeout, as they do if this fails.
+func (s *Service) finishDroppedJobs(ctx context.Context, topic, subscription string, receipts []queue.Receipt) {
+	if len(receipts) > 0 {
+		_, _ = s.Ack(ctx, topic, subscription, receipts)
+	}
+}
+
+// truncatedJobs returns the receipts that have failed because a truncation or purge has dropped their messages.
+func truncatedJobs(sets []*receiptSet, errs []error) (receipts []queue.Receipt) {
+	for _, rs := range sets {
+		for i, r := range rs.receipts {
+			if queue.CodeOf(errs[rs.positions[i]]) == queue.CodeClaimLost && len(rs.notTruncated([]record.OffsetRange{{Lo: r.Lo, Hi: r.Hi}})) == 0 {
+				receipts = append(receipts, r)
+			}
+		}
+	}
+	return receipts
+}

@@ -411,3 +411,42 @@ func TestAsyncConfigIsValidated(t *testing.T) {
 		}
 	}
 }
+
+// A handler that is told to stop does not settle its job.
+func TestPurgedJobEndsWhenItsHandlerIsTold(t *testing.T) {
+	for name, request := range map[string]func(*jobTarget, queue.Receipt) error{
+		"start": func(j *jobTarget, r queue.Receipt) error { return j.start(r, "token").Err },
+		"extend": func(j *jobTarget, r queue.Receipt) error {
+			errs, err := j.Consume.Extend(j.ctx, "t", "s", []queue.Receipt{r}, time.Hour)
+			j.Must(err)
+			return errs[0]
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, setup{trigger: asyncTrigger(1)}, func(f *fixture) {
+				j := f.acceptJobs()
+				f.send(1)
+				j.wantOpen("the job", sec, 1)
+				f.Must(f.Delay.Purge(f.ctx, "t"))
+				f.send(1)
+				j.wantOpen("while the purged job runs", 10*sec, 1)
+				f.want("the request", queue.CodeOf(request(j, j.take(0).Receipt)), queue.CodeClaimLost)
+				j.wantOpen("the next job", sec, 1)
+			})
+		})
+	}
+}
+
+func TestReleasedJobOfAQueueWaitsForTheVisibilityTimeout(t *testing.T) {
+	simulate(t, setup{trigger: asyncTrigger(1)}, func(f *fixture) {
+		j := f.acceptJobs()
+		f.Must(f.Triggers.Delete(f.ctx, "t", "s"))
+		f.Subscribe("t", record.SQSSubscription, topics.SubscriptionConfig{VisibilityTimeout: 4 * sec})
+		f.Must(f.Triggers.Put(f.ctx, "t", record.SQSSubscription, f.trigger))
+		f.send(1)
+		j.wantOpen("the job", sec, 1)
+		f.Must(f.Consume.Release(f.ctx, "t", record.SQSSubscription, []queue.Receipt{j.take(0).Receipt}, consume.ReleaseOptions{}))
+		f.want("calls within the timeout", len(f.after(4*sec-ms).calls), 1)
+		j.wantOpen("after the timeout", sec, 1)
+	})
+}

@@ -112,7 +112,7 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 		t, err := s.setSNSConcurrency(ctx, topic, subscription, c.Concurrency)
 		return t, false, err
 	}
-	requestedTimeout := c.Timeout
+	requestedTimeout, requestedMode := c.Timeout, c.Mode
 	c, err := Normalize(c)
 	if err != nil {
 		return Trigger{}, false, err
@@ -129,6 +129,9 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 		c.Secret = current.Secret
 	}
 	c, warning := s.fitToFunction(ctx, c, requestedTimeout, current)
+	if current.IsAsync() && requestedMode == "" && c.URL != "" {
+		warning = "the trigger was asynchronous, and now waits for each call, so the webhook's status 202 acknowledges a message"
+	}
 	scope := topics.SendingScopeOf(ctx)
 	if current != nil && current.TriggerConfig == c && !scope.TakesOver(current.Scope, m.Name) {
 		s.Waker.OnChanged(m, sub) // the request that stored the config may have stopped before it sent the event

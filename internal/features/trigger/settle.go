@@ -7,7 +7,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -113,18 +112,13 @@ func (s *settler) release(ctx context.Context, j *job, r *releases) {
 
 // retryOptions returns the options for releasing a message that has failed.
 func (s *settler) retryOptions(m *Message, o *outcome) consume.ReleaseOptions {
-	wait := s.view.sub.RetryDelay(m.Attempt)
+	wait := s.view.sub.TriggerRetryDelay(m.Attempt)
 	switch {
 	case o.Throttled:
 		wait = throttledDelay
 	case s.view.servesQueue():
-		if len(s.view.sub.Backoff) == 0 {
-			wait = s.view.sub.VisibilityTimeout
-		}
 	case o.noDelay, o.OwnBackoff:
 		wait = 0
-	case len(s.view.sub.Backoff) == 0:
-		wait = record.DefaultTriggerBackoff(m.Attempt)
 	}
 	return consume.ReleaseOptions{
 		Reason: o.reason, StackTrace: o.stackTrace, Uncounted: o.uncounted,

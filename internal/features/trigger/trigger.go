@@ -3,6 +3,7 @@ package trigger
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -229,7 +230,12 @@ func Normalize(c Config) (Config, error) {
 		return c, queue.Invalid("batch_size", 1, "must be 1 for the URL or function of an SNS subscription")
 	}
 	c.Mode, c.SNS.Lambda = "", c.SNS.Protocol == "lambda"
-	return normalizeLimits(c, MaxConcurrency)
+	c, err := normalizeLimits(c, MaxConcurrency)
+	tooHigh := c.Timeout > MaxTimeout || c.Concurrency > MaxConcurrency
+	if e, ok := errors.AsType[*queue.Error](err); ok && tooHigh && c.Function+c.URL != "" {
+		e.Message += "; the mode async allows longer jobs, and more of them"
+	}
+	return c, err
 }
 
 func normalizeAsync(c Config) (Config, error) {

@@ -124,7 +124,7 @@ func (d diagnosis) jobsTimingOut() *wire.Problem {
 	}
 	timeout := d.Subscription.Trigger.JobTimeout
 	p := &wire.Problem{
-		Code: wire.ProblemJobsTimingOut, Severity: wire.SeverityWarning, Messages: t.Messages, Command: d.command("trigger show"),
+		Code: wire.ProblemJobsTimingOut, Severity: wire.SeverityWarning, Messages: t.Messages, Command: d.command("pending list"),
 		Cause: fmt.Sprintf("The trigger's target accepts jobs, but does not settle them within the job timeout of %s. "+
 			"At least %s timed out, most recently %s ago, and no later job has been settled.",
 			FormatDuration(timeout), count(t.Messages, "job"), FormatDuration(d.Now.Sub(t.Last))),

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -57,5 +58,17 @@ func TestJobWithAttributesBehindItsReferenceIsRejected(t *testing.T) {
 	job.Messages[0].Headers, _ = batch.MakeHeaders(map[string]string{"sqs:sizes": "large=50000"})
 	if got := post("", job); !errors.Is(got.Err, errAttributesInBody) || !got.Rejected {
 		t.Errorf("got %+v, want a rejection that names the attributes", got)
+	}
+}
+
+func TestJobThatReachesNoWebhookUsesNoDelivery(t *testing.T) {
+	server := httptest.NewServer(http.NotFoundHandler())
+	server.Close()
+	targets, config := New(Options{Allow: prefixes("127.0.0.1/32")}), trigger.Config{URL: server.URL, Secret: secret}
+	if got := deliverTo(t, targets, config, jobOf("a")); got.Err == nil || got.Unsent != 1 || got.Throttled {
+		t.Errorf("a job got %+v, want a failure that is not counted, and is no refusal", got)
+	}
+	if got := deliverTo(t, targets, config, batchOf("a")); got.Err == nil || got.Unsent != 0 {
+		t.Errorf("a synchronous call got %+v, want a failure that is counted", got)
 	}
 }

@@ -96,9 +96,13 @@ func invokeFailure(ctx context.Context, err error) trigger.Result {
 	if failure, ok := errors.AsType[*invoke.FunctionError](err); ok {
 		err = &queue.StackTraceError{Err: err, StackTrace: failure.StackTrace}
 	}
+	return trigger.Result{Err: sanitize(ctx, err), Throttled: isDialError(err) || errors.Is(err, invoke.ErrNoCredentials)}
+}
+
+// isDialError reports whether a request has failed before any of it was sent.
+func isDialError(err error) bool {
 	network, ok := errors.AsType[*net.OpError](err)
-	notSent := ok && network.Op == "dial" || errors.Is(err, invoke.ErrNoCredentials)
-	return trigger.Result{Err: sanitize(ctx, err), Throttled: notSent}
+	return ok && network.Op == "dial"
 }
 
 // statusOf returns the HTTP status with which Lambda rejected a request, or 0 for other errors.

@@ -42,7 +42,7 @@ func deliverEvents(b *trigger.Batch, render func(*trigger.Batch, int) event, cal
 			}
 			next += len(e.ids)
 		case next == 0:
-			result.Unsent = len(b.Messages) - len(e.ids)
+			result.Unsent += len(b.Messages) - len(e.ids)
 			return result
 		case !result.Throttled:
 			all.Reason = result.Err.Error()

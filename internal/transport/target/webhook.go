@@ -72,7 +72,11 @@ func (w *webhook) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 	return w.o.deliver(&b, func(e event) trigger.Result {
 		resp, err := w.post(ctx, &b, e)
 		if err != nil {
-			return trigger.Result{Err: sanitize(ctx, err), Throttled: errors.Is(err, errNotAllowed)}
+			result := trigger.Result{Err: sanitize(ctx, err), Throttled: errors.Is(err, errNotAllowed)}
+			if b.JobTimeout != 0 && isDialError(err) { // a restart of the webhook must not use up the attempts of the jobs that it has given back
+				result.Unsent, result.RetryAfter = 1, time.Second
+			}
+			return result
 		}
 		defer func() { _ = resp.Body.Close() }()
 		response, err := io.ReadAll(io.LimitReader(resp.Body, invoke.MaxBytes+1))

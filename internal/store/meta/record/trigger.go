@@ -32,9 +32,15 @@ func (t *Trigger) PendingConfirmation() bool {
 // IsAsync reports whether the trigger hands its messages over as jobs, which others settle. t may be nil.
 func (t *Trigger) IsAsync() bool { return t != nil && t.Mode == queue.TriggerAsync }
 
-// DefaultTriggerBackoff returns how long a trigger's message waits after the given attempt has failed, if the subscription has no
-// backoff: a second, doubled with each attempt, up to ten minutes.
-func DefaultTriggerBackoff(attempt uint32) time.Duration {
+// TriggerRetryDelay is RetryDelay for a message that a trigger has delivered, and would otherwise deliver again at once. Without a
+// backoff, it is the visibility timeout of an SQS queue, or else a second, doubled with each attempt up to ten minutes.
+func (s *Subscription) TriggerRetryDelay(attempt uint32) time.Duration {
+	switch {
+	case len(s.Backoff) > 0:
+		return s.RetryDelay(attempt)
+	case s.Name == SQSSubscription && s.Trigger.Topic == "" && s.Trigger.SNS.Protocol != "sqs":
+		return s.VisibilityTimeout
+	}
 	return min(time.Second<<min(attempt-1, 16), 10*time.Minute)
 }
 

@@ -2,6 +2,7 @@ package messagecmd
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -22,9 +23,9 @@ const (
 	// maxReceiptInput is far above the length of a receipt.
 	maxReceiptInput = 4 << 10
 
-	receiptHelp = `Without RECEIPT, it is read from ` + envReceipt + `, and with "-" from standard input.
+	receiptHelp = `Without RECEIPT, it is read from ` + envReceipt + `, and with "-" from standard input. It may also be a job reference in JSON.
 The exit code is 4 if the receipt no longer holds the job.`
-	jobIsGone = "the job is no longer yours, so stop working on it: it has timed out, was settled, or was started with this receipt, which a new one then replaced"
+	jobIsGone = "the job is no longer yours, so stop working on it: it has timed out, was settled, or was started with this receipt, which a new one then replaced (or the receipt is another subscription's)"
 )
 
 // JobCommand returns `spillway job`.
@@ -42,6 +43,7 @@ func jobAck(env *app.Env) *cobra.Command {
 	c := jobCommand(env, "ack", "Acknowledge a job that has succeeded", jobIsGone, func(ctx context.Context, s *app.Connection, job client.Job) error {
 		return env.NotifyOnSuccess(s.Client.AckJob(ctx, job), "acknowledged the job")
 	})
+	c.Long += "\nSo that it can be repeated, it also succeeds if the message has already left the subscription, even as a dead letter."
 	c.Example = `  spillway job ack videos encode   # with the receipt in SPILLWAY_RECEIPT
   echo "$RECEIPT" | spillway job ack videos encode -`
 	return c
@@ -54,6 +56,7 @@ func jobRetry(env *app.Env) *cobra.Command {
 		func(ctx context.Context, s *app.Connection, job client.Job) error {
 			return env.NotifyOnSuccess(s.Client.RetryJob(ctx, job, o), "released the job")
 		})
+	c.Aliases = []string{"nack", "release"} // otherwise "ack" would be suggested for the first
 	c.Long += "\nA job that fails on its last delivery becomes a dead letter."
 	c.Example = `  spillway job retry videos encode --reason "out of memory" --delay 5m`
 	c.Flags().Var(&delay, "delay", "how long the message waits, up to 12h (default: the backoff)")
@@ -161,6 +164,10 @@ func readReceipt(env *app.Env, args []string) (string, error) {
 		text, source = args[0], "argument RECEIPT"
 	}
 	text = strings.TrimSpace(text)
+	var reference client.Job
+	if json.Unmarshal([]byte(text), &reference) == nil { // as an SDK hands it off
+		text = reference.Receipt
+	}
 	if _, err := queue.ParseReceipt(text); err != nil {
 		return "", exit.Usagef("%s is not a receipt", source)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/resourceflag"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -34,17 +35,17 @@ func triggerAdd(env *app.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			previous := asyncTrigger(ctx, s.Client, args)
+			// A webhook's 202 would then acknowledge the backlog unprocessed.
+			if previous := asyncTrigger(ctx, s.Client, args); previous != nil && config.Mode == "" {
+				return exit.Usagef("the trigger is asynchronous, and this command replaces all of its settings; "+
+					"add --mode async --job-timeout %s to keep that, or --mode sync to change it", render.Seconds(&previous.JobTimeout))
+			}
 			t, err := s.Client.SetTrigger(ctx, args[0], args[1], config)
 			if config.Forward != nil && errors.Is(err, client.ErrSubscriptionNotFound) {
 				t, err = subscribeAndForward(ctx, env, s.Client, args[0], args[1], config)
 			}
 			if err != nil {
 				return f.FlagError(err)
-			}
-			if previous != nil && config.Mode == "" {
-				env.Warn("the trigger was asynchronous, and now waits for each call, because this command replaces all of its settings; " +
-					"to undo that, repeat it with --mode async --job-timeout " + render.Seconds(&previous.JobTimeout))
 			}
 			verb := "calls"
 			switch {
