@@ -71,10 +71,11 @@ func TestReachedRateLimitIsUsed(t *testing.T) {
 func TestRateLimitCeilings(t *testing.T) {
 	eachVariant(t, func(t *testing.T, v variant) {
 		for flags, ceiling := range map[string]float64{
-			"-workers 150 -handlers 1 -segments 8" + totalLimit(1000): 100,
-			"-workers 600 -handlers 1 -segments 8" + totalLimit(1000): 100,
-			"-workers 50" + limitPerKey(100, 100):                     200,
-			"-workers 50 -keys 100" + limitPerKey(1, 3):               80,
+			"-workers 150 -handlers 1 -segments 8" + totalLimit(1000):  100,
+			"-workers 600 -handlers 1 -segments 8" + totalLimit(1000):  100,
+			"-workers 50" + limitPerKey(100, 100):                      160,
+			"-workers 50 -poll-pause-after 1m" + limitPerKey(100, 100): 200,
+			"-workers 50 -keys 100" + limitPerKey(1, 3):                80,
 		} {
 			if got := v.jobsPerSecond(t, flags); got < 0.85*ceiling {
 				t.Errorf("%s: %.0f jobs a second, want about %.0f", flags, got, ceiling)
