@@ -143,6 +143,7 @@ func flagGroups() map[string][]flagGroup {
 			{title: "Consumers", flags: []string{
 				"groups", "workers", "handler-time", "claim", "piggyback-acks", "poll-pause", "poll-pause-after", "replays", "forwards", "envelopes",
 			}},
+			{title: "Asynchronous triggers", flags: []string{"trigger-mode", "running-jobs", "extensions"}},
 			{title: "Settings of the stack", flags: []string{
 				"function-urls", "function-memory", "fan-out-memory", "table-capacity", "recovery-days", "metrics", "alarms", "dashboard", "access-log",
 			}},

@@ -36,6 +36,8 @@ type Advice struct {
 	Stack                Stack   `json:"stack"`
 	RecoveryDays         int     `json:"recovery_days"`
 	CommitIntervalMillis float64 `json:"commit_interval_ms"`
+	// Async means that an asynchronous trigger replaces the workers.
+	Async bool `json:"async,omitempty"`
 	// Spillway lists Functions, FunctionsWithLongPolls and OneProcess.
 	Spillway []Option `json:"spillway"`
 	// Others lists SQS (FIFO for a FIFO queue), SNS with SQS, and Kinesis in its cheaper mode.
@@ -61,7 +63,7 @@ func (e *Estimator) Advise(ctx context.Context, w Workload) (*Advice, error) {
 		return nil, err
 	}
 	a := &Advice{
-		Stack: w.Stack, RecoveryDays: w.RecoveryDays, CommitIntervalMillis: millis(w.CommitInterval),
+		Stack: w.Stack, RecoveryDays: w.RecoveryDays, CommitIntervalMillis: millis(w.CommitInterval), Async: w.Async,
 		Spillway: []Option{functions, longPolls, process}, Others: otherOptions(w),
 	}
 	a.CheapestSpillway, a.CheapestOther = cheapest(a.Spillway), cheapest(a.Others)
@@ -93,6 +95,9 @@ func (e *Estimator) processOption(ctx context.Context, w Workload) (Option, erro
 	}
 	if w.Forwards > 0 {
 		return Option{Name: OneProcess, Unavailable: "not priced with forwards"}, nil
+	}
+	if w.Async {
+		return Option{Name: OneProcess, Unavailable: "not priced with asynchronous jobs"}, nil
 	}
 	if w.Topics > 1 {
 		return Option{Name: OneProcess, Unavailable: "not priced with several topics"}, nil

@@ -104,7 +104,7 @@ type Bill struct {
 	ActiveLeader float64 `json:"active_leader_usd_per_month"`
 	// Compactor is the monthly cost of the compactor for all topics. It is included in Parts.
 	Compactor float64 `json:"compactor_usd_per_month"`
-	// Triggered is the cost of consuming with a trigger instead of a consumer. It is not included in PerMillion.
+	// Triggered is the cost of consuming with a synchronous trigger instead of a consumer. It is not included in PerMillion.
 	Triggered Triggered `json:"triggered"`
 	// WriteUnitsPerCommit counts only the update of the head.
 	WriteUnitsPerCommit float64     `json:"head_write_units_per_commit"`
@@ -150,9 +150,12 @@ func (e *Estimator) functionsBill(ctx context.Context, w Workload) (*Bill, error
 	}
 	var u *Usage
 	var waiting Waiting
-	if w.Forwards > 0 {
+	switch {
+	case w.Forwards > 0:
 		u, waiting, err = e.fanOutUsage(ctx, w, idle.waitPrices)
-	} else {
+	case w.Async:
+		u, err = e.usageWithJobs(ctx, w)
+	default:
 		u, waiting, err = e.consumedUsage(ctx, w, idle.waitPrices, evenGaps())
 	}
 	if err != nil {
@@ -190,15 +193,20 @@ func (e *Estimator) functionsBill(ctx context.Context, w Workload) (*Bill, error
 func functionParts(w Workload, u *Usage) []Part {
 	runs := u.topicRuns(w)
 	parts := runs[0].parts()
-	if u.forwarded == nil {
-		return parts
+	for r := range runs[1:] {
+		for i, p := range runs[r+1].parts() {
+			parts[i].Consume += p.Consume
+			parts[i].Compact += p.Compact
+			parts[i].Total += p.Total
+		}
 	}
-	for i, p := range runs[1].parts() {
-		parts[i].Consume += p.Consume
-		parts[i].Compact += p.Compact
-		parts[i].Total += p.Total
+	switch {
+	case u.forwarded != nil:
+		return append(parts, u.forwarded.part(w))
+	case u.jobs != nil:
+		return append(parts, u.jobs.part(w))
 	}
-	return append(parts, u.forwarded.part(w))
+	return parts
 }
 
 func (r *topicRun) parts() (parts []Part) {

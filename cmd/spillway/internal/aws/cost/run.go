@@ -53,6 +53,8 @@ type Usage struct {
 	// Dispatching is the average step of the dispatcher, and Destination the usage of one destination.
 	Dispatching Dispatching `json:"dispatching,omitzero"`
 	Destination *Usage      `json:"destination,omitempty"`
+	// Jobs is the number of jobs that Consume is for, if the workload has an asynchronous trigger.
+	Jobs int64 `json:"jobs,omitempty"`
 	// ObjectByteHours and TableByteHours sum the size of each object and record times the hours until its deletion or expiry.
 	ObjectByteHours float64 `json:"object_byte_hours"`
 	TableByteHours  float64 `json:"table_byte_hours"`
@@ -69,6 +71,8 @@ type Usage struct {
 	// With forwards, destination is the workload of Destination, and forwarded the dispatcher's run.
 	destination Workload
 	forwarded   *forwardUsage
+	// jobs is the run of an asynchronous trigger.
+	jobs *jobUsage
 }
 
 // topicRun is a run of one topic, and the number of topics that are produced to, consumed and stored like it.
@@ -80,6 +84,9 @@ type topicRun struct {
 
 // topicRuns returns the runs that add up to the workload, apart from its dispatcher.
 func (u *Usage) topicRuns(w Workload) []topicRun {
+	if u.jobs != nil {
+		return append([]topicRun{{workload: w, usage: u, produced: 1, stored: 1}}, u.jobs.runs(w, u)...)
+	}
 	if u.Destination == nil {
 		return []topicRun{{workload: w, usage: u, produced: 1, consumed: 1, stored: 1}}
 	}

@@ -19,6 +19,9 @@ type Triggered struct {
 	Requests float64 `json:"requests_usd_per_million_messages"`
 	// Time is the dispatcher's run time, including its wait for the handler.
 	Time []DispatcherTime `json:"dispatcher_time"`
+	// SlowHandlers is the price of that wait for the workload's handlers, if each message has its own call and no calls overlap.
+	// It is 0 for handlers that are too fast for the asynchronous mode to pay.
+	SlowHandlers float64 `json:"slow_handlers_usd_per_million_messages,omitempty"`
 }
 
 // DispatcherTime is a dispatcher's run time and cost for one batch, given the handler's run time.
@@ -27,6 +30,9 @@ type DispatcherTime struct {
 	Millis        float64 `json:"ms"`
 	PerMillion    float64 `json:"usd_per_million_messages"`
 }
+
+// slowHandler is about the time from which a dispatcher's wait costs more than the further requests of an asynchronous job.
+const slowHandler = 2 * time.Second
 
 // handler is a target that accepts every message.
 type handler struct{ calls, messages int64 }
@@ -82,6 +88,9 @@ func triggered(ctx context.Context, w Workload) (Triggered, error) {
 	for _, ms := range []float64{10, 100, 1000} {
 		seconds := a.seconds(&u) + float64(target.calls)*(ms+a.InvokeMillis)/1000
 		out.Time = append(out.Time, DispatcherTime{ms, 1000 * seconds / float64(u.Calls), per * seconds * a.APIGB * lambdaGBs})
+	}
+	if w.HandlerTime >= slowHandler {
+		out.SlowHandlers = million * w.HandlerTime.Seconds() * a.APIGB * lambdaGBs
 	}
 	return out, nil
 }

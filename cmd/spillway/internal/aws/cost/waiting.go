@@ -93,7 +93,7 @@ func (p polling) monthly(prices Waits) float64 {
 // TestBusyWorkersMatchEstimate_Slow has such loads.
 func underestimate(w Workload) string {
 	switch {
-	case w.Groups == 0:
+	case w.Groups == 0 || w.Async:
 		return ""
 	case w.Claim > 0 && w.Workers > 0 && w.Rate*w.HandlerTime.Seconds() > float64(w.Workers*w.Claim):
 		return "these workers cannot keep up with the rate: it needs more --workers, or a larger --claim"

@@ -39,6 +39,13 @@ type Workload struct {
 	Workers int `json:"workers"`
 	// HandlerTime is the mean time that a handler takes. A worker handles the messages of a claim concurrently.
 	HandlerTime time.Duration `json:"-"`
+	// Async replaces the workers of each subscription with an asynchronous trigger. Its jobs take HandlerTime, and each extends
+	// its claim Extensions times.
+	Async      bool `json:"async,omitempty"`
+	Extensions int  `json:"extensions,omitempty"`
+	// RunningJobs, if not 0, is the trigger's concurrency, which a backlog keeps in use. Rate must then be RunningJobs divided
+	// by HandlerTime. With 0, each job starts when its message arrives.
+	RunningJobs int `json:"running_jobs,omitempty"`
 	// Producers is the number of producers with an ID and a sequence; 0 means that calls carry neither.
 	Producers int `json:"producers"`
 	// Delayed is the share of messages, 0 to 1, that are delayed by a minute.
@@ -92,6 +99,8 @@ const (
 	maxForwards    = 1000
 	maxWorkers     = 1000
 	maxHandlerTime = time.Hour
+	maxJobTime     = 7 * 24 * time.Hour
+	maxExtensions  = 10_000
 	maxProducers   = 256
 	minRate        = 0.00001
 	maxRate        = 1e7
@@ -117,6 +126,8 @@ func (w *Workload) Check() error {
 		{"--forwards", w.Forwards, 0, maxForwards},
 		{"--claim", w.Claim, 0, queue.MaxClaimMessages},
 		{"--workers", w.Workers, 0, maxWorkers},
+		{"--running-jobs", w.RunningJobs, 0, queue.MaxRunningJobs},
+		{"--extensions", w.Extensions, 0, maxExtensions},
 		{"--producers", w.Producers, 0, maxProducers},
 		{"--processes", w.processes(), 1, maxProcesses},
 		{"--recovery-days", w.RecoveryDays, 0, preset.MaxRecoveryDays},
@@ -131,8 +142,9 @@ func (w *Workload) Check() error {
 		return fmt.Errorf("--delayed: must be 0 to 1, not %g", w.Delayed)
 	case !(w.Rate >= minRate && w.Rate <= maxRate):
 		return fmt.Errorf("--rate: must be 0.00001 to %d messages a second, not %g", int(maxRate), w.Rate)
-	case w.HandlerTime < 0 || w.HandlerTime > maxHandlerTime:
-		return fmt.Errorf("--handler-time: must be 0 to %s, not %s", amount.Text(maxHandlerTime), amount.Text(w.HandlerTime))
+	case w.HandlerTime < 0 || w.HandlerTime > maxHandlerTime && !w.Async || w.HandlerTime > maxJobTime:
+		return fmt.Errorf("--handler-time: must be 0 to %s, not %s; with --trigger-mode async, up to %s",
+			amount.Text(maxHandlerTime), amount.Text(w.HandlerTime), amount.Text(maxJobTime))
 	case w.API != "" && w.API != Native && w.API != SQS:
 		return fmt.Errorf("--api: must be %s or %s, not %q", Native, SQS, w.API)
 	case w.API == SQS && w.Size > queue.DefaultMaxMessageBytes:
@@ -153,7 +165,7 @@ func (w *Workload) Check() error {
 	case w.Server && w.Rate/float64(w.callMessages()) > maxServerCalls:
 		return fmt.Errorf("--rate: with --server, must be at most %d produce requests a second; raise --batch", maxServerCalls)
 	}
-	if err := cmp.Or(w.checkRetention(), w.checkForwards()); err != nil {
+	if err := cmp.Or(w.checkRetention(), w.checkForwards(), w.checkJobs()); err != nil {
 		return err
 	}
 	if commits, _ := w.perRoll(); commits*w.work() > maxWork {

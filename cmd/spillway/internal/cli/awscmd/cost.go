@@ -22,6 +22,7 @@ type costFlags struct {
 	size                               units.Size
 	keep, keepConsumed, commitInterval units.Duration
 	handlerTime                        units.Duration
+	triggerMode                        string
 	stack                              costStackFlags
 	w                                  cost.Workload
 }
@@ -51,6 +52,10 @@ arrived, up to 1,000, and send acks with the next claim. Lambda bills the time t
 set --workers. For slow handlers, set --handler-time. If a worker has only one handler, or always has a backlog,
 also set --claim to its concurrency. If the estimate may be more than 25% too low, the output says so.
 
+With --trigger-mode async, an asynchronous trigger replaces the workers, and each message is a job that takes
+--handler-time. Jobs start as they arrive, at --rate. For a backlog that keeps the trigger's concurrency in use,
+give --running-jobs instead. The price leaves out your own function or webhook.
+
 With --forwards, each destination has the subscriptions, the workers and its own copy of the messages. The
 messages that arrive together are forwarded together, so the cost per message falls as --rate rises. An SNS
 topic is priced with raw delivery unless you pass --envelopes. If one topic cannot forward that much, the
@@ -68,6 +73,7 @@ on other services. The advice always uses the lean preset, except for the settin
   spillway cost --batch 1 --size 10MB --recovery-days 1
   spillway cost --batch 1 --api sqs
   spillway cost --batch 1 --api sqs --topics 1000 --rate 0.00056 --workers 0
+  spillway cost --batch 1 --trigger-mode async --handler-time 6h --running-jobs 1000 --extensions 5
   spillway cost --batch 10 --api sqs --forwards 3
   spillway cost --batch 1 --rate 1000 --server --commit-interval 100ms
   spillway cost --batch 1 --size 200 --producers 32 --output json`,
@@ -98,6 +104,9 @@ on other services. The advice always uses the lean preset, except for the settin
 			if (f.w.Server || f.w.API == cost.SQS) && !c.Flags().Changed("piggyback-acks") {
 				f.w.PiggybackAcks = false
 			}
+			if err := f.applyTriggerMode(c); err != nil {
+				return err
+			}
 			return runCost(c.Context(), env, &f)
 		},
 	}
@@ -114,6 +123,9 @@ on other services. The advice always uses the lean preset, except for the settin
 		"messages per claim (default: those that have arrived, up to 1,000, or 10 with --api sqs; one batch with --server)")
 	fs.IntVar(&f.w.Workers, "workers", 1, "number of worker processes of each subscription; 0 leaves out the cost of waiting")
 	fs.Var(&f.handlerTime, "handler-time", "mean time that a handler takes for a message; does not affect a server's price (default: none)")
+	fs.StringVar(&f.triggerMode, "trigger-mode", "sync", "sync prices workers, and a synchronous trigger beside them; async prices an asynchronous trigger")
+	fs.IntVar(&f.w.RunningJobs, "running-jobs", 0, "concurrency of an asynchronous trigger with a backlog; replaces --rate (default: no backlog)")
+	fs.IntVar(&f.w.Extensions, "extensions", 0, "how many times each asynchronous job extends its claim")
 	fs.IntVar(&f.w.Producers, "producers", 1,
 		"number of idempotent producers; 0 = requests without a producer ID. With --server it is 0, and no other value is allowed")
 	fs.Float64Var(&f.w.Delayed, "delayed", 0, "`fraction` of messages that are delayed, 0 to 1")
@@ -132,7 +144,28 @@ on other services. The advice always uses the lean preset, except for the settin
 	f.stack.register(fs)
 	fs.Lookup("processes").DefValue = ""
 	fs.Lookup("claim").DefValue = ""
+	fs.Lookup("running-jobs").DefValue = ""
 	return c
+}
+
+// applyTriggerMode replaces the workload's workers with an asynchronous trigger, if the flags ask for one.
+func (f *costFlags) applyTriggerMode(c *cobra.Command) error {
+	if f.triggerMode == "sync" {
+		return nil
+	}
+	switch {
+	case f.triggerMode != string(queue.TriggerAsync):
+		return exit.Usagef("--trigger-mode: must be sync or async, not %q", f.triggerMode)
+	case c.Flags().Changed("workers"):
+		return exit.Usagef("--workers: cannot be used with --trigger-mode async, because the trigger replaces the workers")
+	case f.w.RunningJobs > 0 && c.Flags().Changed("rate"):
+		return exit.Usagef("--rate: cannot be used with --running-jobs, because that and --handler-time determine the rate")
+	}
+	f.w.Async, f.w.Workers = true, 0
+	if f.w.RunningJobs > 0 && f.handlerTime.D > 0 {
+		f.w.Rate = float64(f.w.RunningJobs) / f.handlerTime.D.Seconds()
+	}
+	return nil
 }
 
 func runCost(ctx context.Context, env *app.Env, f *costFlags) error {

@@ -3,6 +3,7 @@ package awscmd
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,14 +22,23 @@ func billText(b *cost.Bill) string {
 	}
 	out.Add("all", "", "", "", usd(b.PerMillion))
 	total := b.TotalPerMillion()
-	out.Add("waiting workers", "", usd(b.Waiting.PerMillion), "", usd(b.Waiting.PerMillion))
-	out.Add("all, with waiting", "", "", "", usd(b.PerMillionWithWaiting()))
+	if !b.Workload.Async {
+		out.Add("waiting workers", "", usd(b.Waiting.PerMillion), "", usd(b.Waiting.PerMillion))
+		out.Add("all, with waiting", "", "", "", usd(b.PerMillionWithWaiting()))
+	}
 	out.Add("fixed costs", "", "", "", usd(total-b.PerMillionWithWaiting()))
 	out.Add("total", "", "", "", usd(total))
 	rivals := render.NewTable("COMPARED WITH", "US$ PER MILLION", "US$ PER GB", "FIXED, PER MONTH")
 	rivals.Add("Spillway", usd(total), usd(b.PerGB*total/b.PerMillion), fmt.Sprintf("%.2f (idle %.2f)", b.FixedMonthly(), b.Idle.Total))
 	rivals.Add("an S3 put and a table write per request", usd(b.Floor), "", "")
 	addRivals(rivals, b.Rivals)
+	if w := b.Workload; w.Async {
+		return fmt.Sprintf("%s\n%s\n%s\n"+
+			"The prices of Spillway and of the other services include their fixed costs, but not your own function or webhook.\n"+
+			"Each message is an asynchronous job of %s with --extensions %d, and each subscription runs %.0f jobs at once.\n"+
+			"The prices of the other services include no extensions.\n",
+			out, rivals, billConditions(w, b.CallMessages), amount.Text(w.HandlerTime), w.Extensions, max(1, w.Rate*w.HandlerTime.Seconds()))
+	}
 	triggered := render.NewTable("CONSUMED BY A TRIGGER, WOKEN FOR EACH REQUEST", "US$ PER MILLION")
 	triggered.Add("store requests and invocations", usd(b.Triggered.Requests))
 	for _, t := range b.Triggered.Time {
@@ -38,9 +48,19 @@ func billText(b *cost.Bill) string {
 		"The prices of Spillway and of the other services include their fixed costs.\n"+
 		"At this rate, waiting costs %.2f per month with --workers %d. An idle worker costs %.2f per month, on SQS %.2f.\n"+
 		"Background work for this load costs %.2f per month in the compactor, and %.2f in the leader.\n"+
-		"A trigger waits for free; its rows are for one subscription and one segment, without delays.\n",
+		"A trigger waits for free; its rows are for one subscription and one segment, without delays.\n%s",
 		out, triggered, rivals, billConditions(b.Workload, b.CallMessages),
-		b.Waiting.Monthly, b.Workload.Workers, b.Waiting.IdleWorker, b.Idle.SQSWaiter, b.Compactor, b.ActiveLeader)
+		b.Waiting.Monthly, b.Workload.Workers, b.Waiting.IdleWorker, b.Idle.SQSWaiter, b.Compactor, b.ActiveLeader, slowTriggerText(b))
+}
+
+// slowTriggerText points from a synchronous trigger with slow handlers to the asynchronous mode.
+func slowTriggerText(b *cost.Bill) string {
+	if b.Triggered.SlowHandlers == 0 {
+		return "Its dispatcher is billed while your handler runs. For handlers that take seconds or more, see --trigger-mode async.\n"
+	}
+	return fmt.Sprintf("Its dispatcher is billed while your handler runs: up to %.2f per million calls of %s, and less if calls overlap.\n"+
+		"An asynchronous trigger does not wait for the handler. To price one, add --trigger-mode async.\n",
+		b.Triggered.SlowHandlers, amount.Text(b.Workload.HandlerTime))
 }
 
 // accuracyText says what may make the real bill much higher than b.
@@ -130,7 +150,7 @@ func billConditions(w cost.Workload, callMessages int) string {
 		limit += fmt.Sprintf(".\nPrices are per message sent, with --forwards %d and requests that arrive at random times", w.Forwards)
 	}
 	return fmt.Sprintf("%s, prices of %s, without free tiers; %s messages per second, %s%s.",
-		cost.Region, cost.Date, strconv.FormatFloat(w.Rate, 'f', -1, 64), kept, limit)
+		cost.Region, cost.Date, strconv.FormatFloat(math.Round(w.Rate*1e8)/1e8, 'f', -1, 64), kept, limit)
 }
 
 // adviceText formats the advice. deployCommand deploys the stack whose functions the advice prices.
@@ -166,10 +186,8 @@ func recommendation(a *cost.Advice, deployCommand string) string {
 		addIf(a.Stack.ReadCapacity > 0, "It includes the provisioned capacity of --table-capacity, which a process may not need.")
 		addIf(a.RecoveryDays > 0, "It includes point-in-time restore.")
 	default:
-		lines = []string{
-			cheapest + "the functions: " + deployCommand + ".",
-			"That price includes the waiting of the workers; --workers sets their number.",
-		}
+		lines = []string{cheapest + "the functions: " + deployCommand + "."}
+		addIf(!a.Async, "That price includes the waiting of the workers; --workers sets their number.")
 		addIf(best.Name == cost.FunctionsWithLongPolls, "It needs the setting pollPause=0s.")
 		addIf(a.Stack.FunctionURLs, "It applies to clients that call the function URL, not API Gateway.")
 	}
