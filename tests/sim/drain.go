@@ -41,6 +41,9 @@ func (w *world) drain() {
 	if f, ok := w.scenario.(*fanOuts); ok {
 		f.heal()
 	}
+	if w.jobs != nil {
+		w.jobs.heal()
+	}
 	w.runUntilIdle()
 	for w.result.Finding == nil && w.deliverLate() {
 		w.runUntilIdle()

@@ -24,7 +24,7 @@ type jobs struct {
 	// queued holds the events that no handler has received yet, and the starts that are to be repeated.
 	queued []*jobHandler
 	tokens int
-	// withoutTicks is set for the drain, in which a settlement must start the next job.
+	// withoutTicks is set once the faults have stopped. From then on, a settlement must start the next job.
 	withoutTicks bool
 	// lateClock is the process for the mutation startIgnoresExpiry, or nil.
 	lateClock *instance
@@ -60,7 +60,7 @@ func newJobs(w *world) scenario {
 // drawJobsProfile lets most clocks agree, which the check of the concurrency needs, and lets most jobs end before their claims.
 func (w *world) drawJobsProfile(s *profile) {
 	s.skew, s.veryLongPauses = s.skew && w.rng.IntN(3) == 0, false
-	s.serveChance = max(s.serveChance, 85)
+	s.serveChance, s.bursts = max(s.serveChance, 85), false
 	s.processFaults /= 3 // a frozen process keeps its ops for long
 }
 
@@ -226,10 +226,18 @@ func (j *jobs) runJobs(settles int) {
 	}
 }
 
+// heal begins to give the triggers their long job timeout. No handler runs before the drain, so a dispatcher would otherwise spend all
+// its time on jobs that expire.
+func (j *jobs) heal() {
+	j.withoutTicks = true
+	for _, s := range j.specs {
+		j.add(s)
+	}
+}
+
 // drain checks that ticks recover from all faults, and that no tick is needed when there are no faults.
 func (j *jobs) drain() {
 	w := j.w
-	j.withoutTicks = true
 	j.addAll()
 	j.events = nil
 	for minute := 0; minute == 0 || minute < 15 && j.waiting() != ""; minute++ {
