@@ -37,6 +37,7 @@ type claimer struct {
 	backlog     *backlogEstimate
 	foreign     *foreignClaims
 	rate        *rateWaiter
+	pace        *jobPace
 	settler     *settler
 	health      *targetHealth
 	suspects    *suspects
@@ -82,7 +83,7 @@ func (c *claimer) startClaims(ctx context.Context, now queue.Millis, calls, size
 		c.claimNeighbors(ctx, size)
 	}
 	maxClaiming := max(1, int(c.heldBytesLimit()/bytesPerClaim))
-	for c.backlog.ready > 0 && len(searches) > 0 && c.claiming < maxClaiming && c.hasRoom(maxJobs) {
+	for c.backlog.ready > 0 && len(searches) > 0 && c.claiming < maxClaiming && c.hasRoom(maxJobs) && c.pace.take(now) {
 		j := &job{}
 		c.claimFor(ctx, j, size, searches)
 		c.jobs.add(j)

@@ -117,7 +117,7 @@ func (s *Service) newDispatcher(view *triggerView, life lifetime, self *particip
 		service: s, life: life, self: self, view: view, tasks: d.tasks, jobs: d.jobs, backlog: d.backlog, onUndo: neighbors.restore,
 	}
 	d.claimer = &claimer{
-		clock: s.Clock, view: view, tasks: d.tasks, jobs: d.jobs, backlog: d.backlog, foreign: d.foreign, rate: d.rate,
+		clock: s.Clock, view: view, tasks: d.tasks, jobs: d.jobs, backlog: d.backlog, foreign: d.foreign, rate: d.rate, pace: &jobPace{view: view},
 		settler: d.settler, health: d.health, suspects: suspects, neighbors: neighbors, storeErrors: d.storeErrors,
 		self: self, host: life.host, maxHeldBytes: cmp.Or(s.MaxHeldBytes, DefaultMaxHeldBytes),
 	}

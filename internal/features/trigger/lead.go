@@ -267,7 +267,7 @@ func (d *dispatcher) nextWakeup(now queue.Millis) queue.Millis {
 	}
 	if d.view.async() {
 		interval := d.running.interval()
-		times = append(times, d.settled.polledAt.Add(interval), d.running.countedAt.Add(interval))
+		times = append(times, d.settled.polledAt.Add(interval), d.running.countedAt.Add(interval), d.claimer.pace.resumesAt())
 	}
 	if !d.view.active || d.storeErrors.last != nil {
 		times[0] = 0

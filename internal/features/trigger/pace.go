@@ -1,0 +1,55 @@
+package trigger
+
+import (
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// The claim, start and ack of a job all write to its cursor's partition key, for which DynamoDB allows 1,000 write units a second. Beyond
+// that, new claims would take the units that running jobs need to start and end.
+const (
+	// jobsPerSecond is the rate for each segment. A job takes about 3.5 units, or up to 17 if it moves to the chain of its key.
+	jobsPerSecond      = 250
+	keyedJobsPerSecond = 50
+	// paceBurst is the time for which jobs may be claimed at once.
+	paceBurst = 250 * time.Millisecond
+)
+
+// jobPace limits the rate of an asynchronous trigger's claims on DynamoDB.
+type jobPace struct {
+	view *triggerView
+	// paidUntil is when the claims so far will have used up their time.
+	paidUntil time.Time
+}
+
+// interval returns the time that one job uses up, or 0 if there is no limit.
+func (p *jobPace) interval() time.Duration {
+	v := p.view
+	if !v.async() || !v.consume.TuneForDynamoDB {
+		return 0
+	}
+	rate := jobsPerSecond
+	if v.sub.TracksKeys() {
+		rate = keyedJobsPerSecond
+	}
+	return time.Second / time.Duration(rate*max(1, len(v.m.Open)))
+}
+
+// take reports whether another claim may start, and then counts it.
+func (p *jobPace) take(now queue.Millis) bool {
+	interval, ahead := p.interval(), p.paidUntil.Sub(now.Time())
+	switch {
+	case interval == 0:
+		return true
+	case ahead < 0 || ahead > horizon: // the clock may have been set back
+		p.paidUntil = now.Time()
+	case ahead >= paceBurst:
+		return false
+	}
+	p.paidUntil = p.paidUntil.Add(interval)
+	return true
+}
+
+// resumesAt returns when half of a burst is available again, so that its claims share an update.
+func (p *jobPace) resumesAt() queue.Millis { return queue.MillisOf(p.paidUntil.Add(-paceBurst / 2)) }
