@@ -108,8 +108,8 @@ func TestShortAsyncJobsLevelOff_Slow(t *testing.T) {
 		flags string
 		least int
 	}{
-		// The dispatcher keeps claiming while the cursor's key is throttled, so this rate varies from about 110 to 320.
-		"a backlog in one segment":    {"-rate 0 -batch 100 -backlog 5000" + asyncTrigger(1000, time.Second), 80},
+		"a backlog in one segment":    {"-rate 0 -batch 100 -backlog 5000" + asyncTrigger(1000, time.Second), 230},
+		"an ordered backlog":          {"-rate 0 -batch 100 -backlog 1000 -ordered -keys 1000" + asyncTrigger(1000, time.Second), 40},
 		"a backlog in eight segments": {"-rate 0 -batch 100 -backlog 8000 -segments 8" + asyncTrigger(1000, time.Second), 400},
 		"single sends":                {"-rate 1000 -duration 8s" + asyncTrigger(2000, time.Second), 280},
 	} {
@@ -126,6 +126,9 @@ func TestShortAsyncJobsLevelOff_Slow(t *testing.T) {
 				t.Logf("%d jobs a second", rate)
 				if rate < row.least {
 					t.Errorf("%d jobs a second, want at least %d", rate, row.least)
+				}
+				if r.Events.Retried > 0 {
+					t.Errorf("%d jobs failed to start, and waited for Lambda's retry", r.Events.Retried)
 				}
 			})
 		})
