@@ -20,8 +20,6 @@ const (
 	// polls double from firstPollPause, and each message halves them.
 	meteredWait    = 2 * time.Second
 	firstPollPause = 250 * time.Millisecond
-	// meteredAckLinger is how long the next claim of a Go worker waits for running handlers, to carry their acks.
-	meteredAckLinger = 300 * time.Millisecond
 )
 
 // A simulation of polling measures at least measuredClaims claims with messages, after warmupClaims in which spare workers back off.

@@ -73,6 +73,9 @@ func waitingOf(ctx context.Context, w Workload, prices Waits, gaps []float64) (_
 	return out, together * active.batchesPerClaim, nil
 }
 
+// meteredAckLinger is how long the next claim of a Go worker waits for running handlers, to carry their acks.
+const meteredAckLinger = 300 * time.Millisecond
+
 // claimsAfterHandlers returns how many further claims a second the workers of a subscription send because a slow handler has
 // returned, which ends a pause. Handlers that return during a claim share the next one.
 func (w *Workload) claimsAfterHandlers() float64 {

@@ -53,6 +53,7 @@ func (f *costStackFlags) register(fs *pflag.FlagSet) {
 	fs.IntVar(&f.fanOutMemory, "fan-out-memory", preset.FanOutMemoryMiB, "`MiB` of memory of the function that forwards for busy topics")
 	fs.Var(&f.pollPause, "poll-pause", usage("longest pause between the polls of an idle worker; 0 = long polls", lean.PollPause))
 	fs.Var(&f.pollPauseAfter, "poll-pause-after", usage("how long a worker keeps using long polls after a message", lean.PollPauseAfter))
+	fs.Lookup("poll-pause-after").DefValue = standard.PollPauseAfter.String() // the flag's type shows no default for 0
 	fs.StringVar(&f.capacity, "table-capacity", onDemand, "on-demand, or the table's provisioned units as READ/WRITE, as in 200/100")
 }
 
