@@ -204,9 +204,10 @@ func newJobRun(ctx context.Context, w Workload, maxInterval time.Duration) (*job
 		return nil, err
 	}
 	r.consume.Triggers.Target = func(trigger.Config) (trigger.Target, error) { return r, nil }
-	return r, r.addTrigger(ctx, r.topic.Subscriptions[groupName(0)], trigger.Config{
+	err := r.addTrigger(ctx, r.topic.Subscriptions[groupName(0)], trigger.Config{
 		Function: "handler", Mode: queue.TriggerAsync, JobTimeout: queue.MaxJobTimeout, Concurrency: cmp.Or(w.RunningJobs, queue.MaxRunningJobs),
 	})
+	return r, err
 }
 
 // runUntil takes steps of stepJobs jobs on average, until the given number of jobs have started.
