@@ -8,9 +8,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -85,6 +87,8 @@ func (j *jobs) next() {
 	case n < 50 && j.deliverEvent():
 	case n < 70 && j.settleRandom():
 	case n < 85 && j.dispatch():
+	case n == 99 && j.w.rng.IntN(8) == 0:
+		j.truncate()
 	case n >= 90 || n < 40 && j.unfinished() < enoughWaiting:
 		j.triggers.next()
 	default:
@@ -156,7 +160,7 @@ func (j *jobs) start(h *jobHandler) {
 	}
 	req := consume.StartRequest{
 		Topic: h.sub.topic.name, Subscription: h.sub.name, Receipts: []queue.Receipt{h.receipt}, Token: h.token,
-		Visibility: j.config(h.sub).JobTimeout,
+		Visibility: j.config(h.sub).JobTimeout, References: w.rng.IntN(4) == 0,
 	}
 	inst = j.mutateStart(inst, &req)
 	attempt := &startAttempt{handler: h, began: inst.now(), repeats: h.claim != queue.ClaimID{}}
@@ -198,6 +202,15 @@ func (j *jobs) finish() bool {
 		j.ack(h)
 	}
 	return true
+}
+
+// truncate drops all messages of the first topic.
+func (j *jobs) truncate() bool {
+	name := j.topics[0].name
+	return j.call("truncate "+name, func(ctx context.Context, s *system.System) error {
+		_, err := s.Topics.Truncate(ctx, name, topics.Start{Kind: topics.StartLatest})
+		return err
+	}, nil)
 }
 
 // runJobs runs the scheduler until all events are delivered and all ops have ended. Meanwhile it settles up to the given number of jobs:
@@ -264,6 +277,9 @@ func (j *jobs) drainWithoutTicks() {
 		}
 		j.produce()
 		j.runJobs(0)
+		if round == 2 && len(j.claimed) > 0 {
+			j.await(j.truncate()) // the running jobs hold their room until their handlers settle them
+		}
 		j.produce() // the trigger may be saturated by now
 		j.runJobs(0)
 		w.promoteAll()

@@ -71,7 +71,7 @@ func TestSeedsTriggers(t *testing.T) {
 func TestSeedsJobs(t *testing.T) {
 	runSeeds(t, Options{Workload: jobsWorkload}, 2,
 		"jobs started", "jobs dropped", "jobs duplicated", "jobs refused", "jobs at the concurrency", "starts resumed", "starts of expired claims",
-		"starts of running jobs", "jobs waiting for room", "jobs waiting for their key", "releases of a lease overtaken", "kills", "freezes")
+		"starts of running jobs", "jobs waiting for room", "jobs waiting for their key", "releases of a lease overtaken", "truncate", "kills", "freezes")
 }
 
 func TestSeedsForwards(t *testing.T) {
