@@ -37,7 +37,7 @@ func (s *Service) Start(ctx context.Context, req StartRequest) ([]Renewed, error
 		return nil, queue.Invalid("start", queue.MaxStartTokenBytes, "must be 1 to %d bytes, not %d", queue.MaxStartTokenBytes, n)
 	}
 	results, err := singleMessages(req.Receipts, "start")
-	if err = cmp.Or(err, validateVisibility(req.Visibility)); err != nil {
+	if err := cmp.Or(err, validateVisibility(req.Visibility)); err != nil {
 		return nil, err
 	}
 	move := func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
