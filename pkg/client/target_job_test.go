@@ -153,7 +153,8 @@ func TestJobIsReleasedAsByAConsumer(t *testing.T) {
 		"stop":        {result: client.Stop(broken), want: []wire.ReleaseRequest{{Reason: "stop: broken", Delay: new(1.0), CountDelivery: new(false)}}},
 		"dead letter": {result: client.DeadLetter(broken), want: []wire.ReleaseRequest{{Reason: "broken", DeadLetter: true}}},
 		"no dead-letter topic": {
-			client.SubscriptionConfig{DeadLetterTopic: new("")}, client.DeadLetter(broken),
+			client.SubscriptionConfig{DeadLetterTopic: new("")},
+			client.DeadLetter(broken),
 			[]wire.ReleaseRequest{{Reason: "broken", DeadLetter: true}, {Reason: "broken"}},
 		},
 	} {
