@@ -1,6 +1,7 @@
 package consume_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/features/logread"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -67,14 +69,27 @@ func drainTopic(f *consumetest.Fixture) (delivered, dead []string) {
 	return delivered, dead
 }
 
-// nextDue returns when the next message in the cursors of a topic can be claimed again, or 0 if all are done.
+// nextDue returns when the next message in the cursors of a topic can be claimed again, or 0 if all are done. A message that was
+// skipped for its key waits for the others.
 func nextDue(f *consumetest.Fixture, m *catalog.Map) (at queue.Millis) {
+	sub := m.Subscriptions["sub"]
+	var skipped queue.Millis
 	for _, seg := range m.Open {
-		if cur := f.Cursor(m, seg); cur != nil {
-			at = queue.Earlier(at, cur.Due(m.Subscriptions["sub"]))
+		first := f.Cursor(m, seg)
+		if first == nil {
+			continue
 		}
+		for leaf, err := range f.Service.Cursors.AllLeaves(f.T.Context(), first) {
+			f.Must(err)
+			at = queue.Earlier(at, leaf.Due(sub))
+		}
+		delivered := *first
+		if sub.OrderedByKey() {
+			delivered.Retries = slices.DeleteFunc(slices.Clone(first.Retries), cursors.IsDeferred)
+		}
+		at, skipped = queue.Earlier(at, delivered.Due(sub)), queue.Earlier(skipped, first.Due(sub))
 	}
-	return at
+	return cmp.Or(at, skipped)
 }
 
 // wantAllAccountedFor checks that each of n messages left the subscription exactly once: it is in acked, is delivered
