@@ -289,6 +289,7 @@ func (c *claimer) addDeliveries(ctx context.Context, j *job, deliveries []logvie
 			}
 		})
 		c.view.noteExpiry(j, deliveries[i].ClaimExpires)
+		c.pace.note(deliveries[i].Segment, now)
 		j.expires = queue.Earlier(j.expires, deliveries[i].ClaimExpires)
 		j.heldUntil = j.expires
 		if !c.view.async() { // the claim of a job lasts for the job timeout

@@ -116,8 +116,9 @@ func (s *Service) newDispatcher(view *triggerView, life lifetime, self *particip
 	d.settler = &settler{
 		service: s, life: life, self: self, view: view, tasks: d.tasks, jobs: d.jobs, backlog: d.backlog, onUndo: neighbors.restore,
 	}
+	pace := &jobPace{view: view, disabled: s.NoJobPace, claimedAt: make(map[queue.SegmentID]queue.Millis)}
 	d.claimer = &claimer{
-		clock: s.Clock, view: view, tasks: d.tasks, jobs: d.jobs, backlog: d.backlog, foreign: d.foreign, rate: d.rate, pace: &jobPace{view: view},
+		clock: s.Clock, view: view, tasks: d.tasks, jobs: d.jobs, backlog: d.backlog, foreign: d.foreign, rate: d.rate, pace: pace,
 		settler: d.settler, health: d.health, suspects: suspects, neighbors: neighbors, storeErrors: d.storeErrors,
 		self: self, host: life.host, maxHeldBytes: cmp.Or(s.MaxHeldBytes, DefaultMaxHeldBytes),
 	}

@@ -1,6 +1,7 @@
 package trigger
 
 import (
+	"maps"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -14,31 +15,49 @@ const (
 	keyedJobsPerSecond = 50
 	// paceBurst is the time for which jobs may be claimed at once.
 	paceBurst = 250 * time.Millisecond
+	// segmentMemory is how long a segment counts after its last job. A backlog may be in only some of the segments.
+	segmentMemory = 500 * time.Millisecond
 )
 
 // jobPace limits the rate of an asynchronous trigger's claims on DynamoDB.
 type jobPace struct {
 	view *triggerView
+	// disabled is Hooks.NoJobPace.
+	disabled bool
+	// claimedAt has the time of the last job of each segment.
+	claimedAt map[queue.SegmentID]queue.Millis
 	// paidUntil is when the claims so far will have used up their time.
 	paidUntil time.Time
 }
 
+// applies reports whether there is a limit.
+func (p *jobPace) applies() bool {
+	return p.view.async() && p.view.consume.TuneForDynamoDB && !p.disabled
+}
+
+// note records that a segment has yielded a job.
+func (p *jobPace) note(seg queue.SegmentID, now queue.Millis) {
+	if p.applies() {
+		p.claimedAt[seg] = now
+	}
+}
+
 // interval returns the time that one job uses up, or 0 if there is no limit.
-func (p *jobPace) interval() time.Duration {
-	v := p.view
-	if !v.async() || !v.consume.TuneForDynamoDB {
+func (p *jobPace) interval(now queue.Millis) time.Duration {
+	if !p.applies() {
 		return 0
 	}
+	maps.DeleteFunc(p.claimedAt, func(_ queue.SegmentID, at queue.Millis) bool { return elapsed(at, segmentMemory, now) })
 	rate := jobsPerSecond
-	if v.sub.TracksKeys() {
+	if p.view.sub.TracksKeys() {
 		rate = keyedJobsPerSecond
 	}
-	return time.Second / time.Duration(rate*max(1, len(v.m.Open)))
+	return time.Second / time.Duration(rate*max(1, len(p.claimedAt)))
 }
 
 // take reports whether another claim may start, and then counts it.
 func (p *jobPace) take(now queue.Millis) bool {
-	interval, ahead := p.interval(), p.paidUntil.Sub(now.Time())
+	interval, ahead := p.interval(now), p.paidUntil.Sub(now.Time())
 	switch {
 	case interval == 0:
 		return true

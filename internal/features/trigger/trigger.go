@@ -176,6 +176,8 @@ type Hooks struct {
 	// MaxHeldBytes bounds the bodies that a dispatcher holds or is claiming. Targets copy them, so the dispatcher needs
 	// several times as much memory. 0 means DefaultMaxHeldBytes.
 	MaxHeldBytes int64
+	// NoJobPace lets asynchronous jobs be claimed at any rate. It is for a cost estimate, whose clock stands still during a dispatch.
+	NoJobPace bool
 }
 
 // Limits of a Config.

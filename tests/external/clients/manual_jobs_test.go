@@ -14,10 +14,13 @@ import (
 
 // serveWSGI stands for the application server that the guide's Python webhook needs.
 const serveWSGI = `
-import signal, sys, wsgiref.simple_server
+import signal, sys, threading, wsgiref.simple_server
 
 signal.signal(signal.SIGTERM, lambda *_: (webhook.stop(), sys.exit()))
-wsgiref.simple_server.make_server("127.0.0.1", 8081, webhook.wsgi).serve_forever()
+server = wsgiref.simple_server.make_server("127.0.0.1", 8081, webhook.wsgi)
+threading.Thread(target=server.serve_forever, daemon=True).start()  # during a request, wsgiref would catch SystemExit
+while True:
+    threading.Event().wait(0.1)
 `
 
 // manualWebhook returns the webhook of the guide to long jobs in the given language. run starts it with a command, and sends it a job.

@@ -204,6 +204,7 @@ func newJobRun(ctx context.Context, w Workload, maxInterval time.Duration) (*job
 		return nil, err
 	}
 	r.consume.Triggers.Target = func(trigger.Config) (trigger.Target, error) { return r, nil }
+	r.consume.Triggers.NoJobPace = true
 	err := r.addTrigger(ctx, r.topic.Subscriptions[groupName(0)], trigger.Config{
 		Function: "handler", Mode: queue.TriggerAsync, JobTimeout: queue.MaxJobTimeout, Concurrency: cmp.Or(w.RunningJobs, queue.MaxRunningJobs),
 	})
