@@ -13,7 +13,7 @@ const (
 	// jobsPerSecond is the rate for each segment. A job takes about 3.5 units, or up to 17 if it moves to the chain of its key.
 	jobsPerSecond      = 250
 	keyedJobsPerSecond = 50
-	// paceBurst is the time for which jobs may be claimed at once.
+	// paceBurst sets the size of a burst: the claims that the rate allows in this time may start together.
 	paceBurst = 250 * time.Millisecond
 	// segmentMemory is how long a segment counts after its last job. A backlog may be in only some of the segments.
 	segmentMemory = 500 * time.Millisecond
@@ -26,7 +26,7 @@ type jobPace struct {
 	disabled bool
 	// claimedAt has the time of the last job of each segment.
 	claimedAt map[queue.SegmentID]queue.Millis
-	// paidUntil is when the claims so far will have used up their time.
+	// paidUntil advances by one interval with each claim. No claim starts while it is paceBurst or more ahead of the clock.
 	paidUntil time.Time
 }
 
@@ -42,7 +42,7 @@ func (p *jobPace) note(seg queue.SegmentID, now queue.Millis) {
 	}
 }
 
-// interval returns the time that one job uses up, or 0 if there is no limit.
+// interval returns the average time between two claims, or 0 if there is no limit.
 func (p *jobPace) interval(now queue.Millis) time.Duration {
 	if !p.applies() {
 		return 0

@@ -44,12 +44,12 @@ func (r *runningJobs) add(j *job, failed bool) {
 	r.firstExpiry = queue.Earlier(r.firstExpiry, j.expires)
 }
 
-// current reports whether a count would find no fewer jobs.
+// current reports whether the last count is still accurate: no job is known to have ended or expired since.
 func (r *runningJobs) current(now queue.Millis) bool {
 	return r.known && r.exact && (r.firstExpiry == 0 || now < r.firstExpiry)
 }
 
-// interval returns the pause between two counts, and between two looks for a note.
+// interval returns the pause between two counts, and between two polls for a note.
 func (r *runningJobs) interval() time.Duration {
 	return min(max(time.Duration(r.atMost)*countIntervalPerJob, minCountInterval), recheckInterval)
 }

@@ -19,7 +19,7 @@ const noteTimeout = 2 * time.Second
 
 // OnSettled makes a dispatcher notice that claims of a subscription with a trigger have ended. Unless always is set, it starts
 // none if the last one has left no message waiting. It costs one read, and one write for the first settlement since the holder of
-// the lease last looked. If it fails to, the next tick makes up for that.
+// the lease last polled. If the note or the event is lost, the next tick starts a dispatcher.
 func (s *Service) OnSettled(ctx context.Context, m *catalog.Map, sub *record.Subscription, always bool) {
 	if paused(m, sub) {
 		return
@@ -72,7 +72,7 @@ type settleWatcher struct {
 func (w *settleWatcher) takeNote(next *record.TriggerState) {
 	if note := next.SettleNote(); note != "" {
 		w.noted = w.noted || note == record.NoteSettled
-		next.SetSettleNote(record.FormatAdvisory, "") // a level that had no notes would have stored none
+		next.SetSettleNote(record.FormatAdvisory, "") // the record has a note, so the level is at least this high
 	}
 }
 
@@ -148,8 +148,8 @@ func (d *dispatcher) applyNote() bool {
 	return true
 }
 
-// reportSlowCalls follows the settlements of a dispatcher that does not hold the lease. Other dispatchers in functions have stopped
-// waiting for its slow calls.
+// reportSlowCalls calls OnSettled after this dispatcher has settled a slow call without holding the lease. Other dispatchers in
+// functions have stopped waiting for that call, so nobody else would notice its end.
 func (d *dispatcher) reportSlowCalls(ctx context.Context) {
 	if d.settler.endedClaims && d.health.hadSlowCall && d.life.billed() && !d.hosted() && !d.view.gone {
 		d.service.OnSettled(ctx, d.view.m, d.view.sub, false)
