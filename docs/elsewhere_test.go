@@ -32,6 +32,7 @@ var elsewhere = map[string]struct{ by, why string }{
 	"testing.md: go run ./cmd/spillway-sim": {"./cmd/spillway-sim", minutes},
 	"testing.md: go test ./tests/sim":       {"./tests/sim", minutes},
 	"testing.md: make model":                {"./tests/system/engine", minutes},
+	"testing.md: SPILLWAY_TEST_PROFILE=":    {"./tests/system/faultsweep", minutes},
 	"aws.md: spillway policy":               {"./cmd/spillway", account},
 	"aws.md: make deploy ":                  {"make test-aws", account},
 	"aws.md: eval":                          {"make test-aws", account},
