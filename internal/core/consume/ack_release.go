@@ -229,9 +229,9 @@ func (rs *receiptSet) selectDeadLetters(
 	if opts.DeadLetter {
 		reason = cmp.Or(opts.Reason, move.ReasonRejected)
 	}
-	msgs, trace := move.Selected(sel, claim.Attempt, reason), rs.s.storableStackTrace(ctx, opts.StackTrace)
+	msgs = move.Selected(sel, claim.Attempt, reason)
 	for i := range msgs {
-		msgs[i].StackTrace = trace
+		msgs[i].StackTrace = opts.StackTrace
 	}
 	return sel.Consumed(), msgs, nil
 }
@@ -239,16 +239,4 @@ func (rs *receiptSet) selectDeadLetters(
 // moveSource names a record of the set's cursor as the origin of dead letters.
 func (rs *receiptSet) moveSource(cur *record.Cursor, v *logview.View) move.Source {
 	return move.Source{Map: rs.m, Subscription: rs.sub, Segment: rs.seg, Cursor: cur.Key(), View: v}
-}
-
-// storableStackTrace returns trace if the format level allows it, and otherwise "". Older programs would leave the trace on
-// a message that they redrive. If the level cannot be read, the release matters more than its trace.
-func (s *Service) storableStackTrace(ctx context.Context, trace string) string {
-	if trace == "" {
-		return ""
-	}
-	if allowed, err := s.Format.AllowsCached(ctx, record.FormatConsumers); err != nil || !allowed {
-		return ""
-	}
-	return trace
 }

@@ -7,34 +7,27 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
 func TestStackTraceOfTheLastFailure(t *testing.T) {
-	for level, want := range map[record.FormatLevel]string{record.FormatDiagnostics: "", record.FormatConsumers: "last"} {
-		t.Run(fmt.Sprint("format level ", level), func(t *testing.T) {
-			f := consumetest.New(t, consumetest.Options{})
-			f.Put(&record.Format{Level: level})
-			m, _ := f.CreateWithDeadLetters(2, 1)
-			f.Add(m.Open[0], false, consumetest.Numbered(3)...)
-			release := func(ms []consumetest.Received, trace, ops string) {
-				t.Helper()
-				calls := f.Count(func() { f.Release("a", ms, consume.ReleaseOptions{StackTrace: trace}) })
-				teststore.WantOps(t, "release with the trace "+trace, calls, ops)
-			}
-			release(f.Claim("a", 3), "first", "get cursor 1, settle 1")
-			const moveOps = "get head 1, put hold 1, settle 1, transact 1, trim 1"
-			release(f.Claim("a", 1), "", "append 1, get cursor 1, "+moveOps)
-			release(f.Claim("a", 1), "last", "append 1, get cursor 1, get format 1, "+moveOps)
-			release(f.Claim("a", 1), "last", "append 1, get cursor 1, "+moveOps)
-			letters := f.DeadLetters()
-			for i, trace := range []string{"", want, want} {
-				wantDeadLetter(t, letters[i], fmt.Sprint("m", i), map[string]string{queue.HeaderDeadStackTrace: trace})
-			}
-		})
+	f := consumetest.New(t, consumetest.Options{})
+	m, _ := f.CreateWithDeadLetters(2, 1)
+	f.Add(m.Open[0], false, consumetest.Numbered(2)...)
+	release := func(ms []consumetest.Received, trace, ops string) {
+		t.Helper()
+		calls := f.Count(func() { f.Release("a", ms, consume.ReleaseOptions{StackTrace: trace}) })
+		teststore.WantOps(t, "release with the trace "+trace, calls, ops)
+	}
+	release(f.Claim("a", 2), "first", "get cursor 1, settle 1")
+	const moveOps = "get head 1, put hold 1, settle 1, transact 1, trim 1"
+	release(f.Claim("a", 1), "", "append 1, get cursor 1, "+moveOps)
+	release(f.Claim("a", 1), "last", "append 1, get cursor 1, "+moveOps)
+	letters := f.DeadLetters()
+	for i, trace := range []string{"", "last"} {
+		wantDeadLetter(t, letters[i], fmt.Sprint("m", i), map[string]string{queue.HeaderDeadStackTrace: trace})
 	}
 }
 
