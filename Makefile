@@ -46,7 +46,7 @@ REPETITIVE := (Each|Every)Step|^TestSnapshotIsDueOnlyIfItShortensARestore$$|^Tes
 # measure simulated time, or run programs that are built without it.
 NEVER_RACE := /tests/(compat|perf/(flood|floodsearch|latency|leader|compactor)|crash/soak|platform)$$|/(cost|lineage)$$|/tools/|/docs$$
 # The packages of `make test-like-macos`: those with code for each system, and those that test a data folder through them.
-PLATFORM_PACKAGES := /(osfile|boltmeta|fileblob|diskspace|bucketbackup|store/postgres|pkg/local|cli/app|servercmd|cmd/spillway|system/api)$$
+PLATFORM_PACKAGES := /(osfile|boltmeta|fileblob|diskspace|bucketbackup|store/postgres|pkg/local|cli/app|servercmd|backupcmd|cmd/spillway|system/api)$$
 # How many packages, and parallel tests of a package, run at once: twice the cores, because many tests wait for disks and processes.
 TEST_PARALLEL ?= $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 

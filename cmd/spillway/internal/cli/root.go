@@ -25,10 +25,14 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/awscmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/backfillcmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/backlogcmd"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/backupcmd"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/democmd"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/doctorcmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/messagecmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/outboxcmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/servercmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/statuscmd"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/storagecmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/topiccmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/watchdog"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
@@ -132,10 +136,10 @@ PostgreSQL or as one binary. This program is both that server and its client.`,
 // command gets only those that it uses.
 func commandGroups(env *app.Env, p Program) []commandGroup {
 	topic := topiccmd.TopicCommand(env)
-	topic.AddCommand(servercmd.TopicFilesCommand(env)) // it opens the storage, unlike the other subcommands
+	topic.AddCommand(storagecmd.TopicFilesCommand(env)) // it opens the storage, unlike the other subcommands
 	return []commandGroup{
 		{"Start here", []*cobra.Command{
-			servercmd.DemoCommand(env, p.Start),
+			democmd.DemoCommand(env, p.Start),
 			servercmd.ServeCommand(env, p.Start, p.ReadRecords),
 			messagecmd.ProduceCommand(env),
 			messagecmd.ConsumeCommand(env),
@@ -175,17 +179,17 @@ func commandGroups(env *app.Env, p Program) []commandGroup {
 			statuscmd.EventsCommand(env),
 		}},
 		{"Operate servers", []*cobra.Command{
-			servercmd.DoctorCommand(env),
+			doctorcmd.DoctorCommand(env),
 			awscmd.SelftestCommand(env),
-			servercmd.HealthCommand(env),
+			doctorcmd.HealthCommand(env),
 			statuscmd.ServersCommand(env),
 			statuscmd.WhoamiCommand(env),
-			servercmd.BackupCommand(env),
-			servercmd.RestoreCommand(env, p.Check),
-			servercmd.FsckCommand(env, p.Check),
-			servercmd.TakeoverCommand(env),
-			servercmd.FormatLevelCommand(env, p.ReadRecords),
-			servercmd.BenchCommand(env, p.Start),
+			backupcmd.BackupCommand(env),
+			backupcmd.RestoreCommand(env, p.Check),
+			storagecmd.FsckCommand(env, p.Check),
+			storagecmd.TakeoverCommand(env),
+			storagecmd.FormatLevelCommand(env, p.ReadRecords),
+			democmd.BenchCommand(env, p.Start),
 			servercmd.ResetCommand(env),
 		}},
 		{"Run on AWS Lambda", []*cobra.Command{

@@ -99,3 +99,13 @@ func (env *Env) FlagEnvironment() resourceflag.Environment {
 
 // IfModifiedAt is a precondition flag, so it does not count as a change.
 const IfModifiedAt = "if-modified-at"
+
+// RejectFlags returns a usage error for the first of the flags that is set.
+func RejectFlags(fs *pflag.FlagSet, reason string, names ...string) error {
+	for _, name := range names {
+		if fs.Changed(name) {
+			return exit.Usagef("--%s: %s", name, reason)
+		}
+	}
+	return nil
+}

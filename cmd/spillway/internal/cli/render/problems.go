@@ -117,3 +117,12 @@ func PendingKey(m *wire.PendingMessage) string {
 
 // UnreadableHint is printed after the number of messages whose data is missing or damaged.
 const UnreadableHint = ", as their stored data is missing or damaged; see spillway fsck"
+
+// Unrenewed reports a topic that is too damaged to get new segments. topic is empty if the damage hides the names of topics.
+func Unrenewed(topic, reason string) string {
+	subject := "some topics"
+	if topic != "" {
+		subject = "topic " + topic
+	}
+	return Printable("no new segments for " + subject + ": " + reason)
+}

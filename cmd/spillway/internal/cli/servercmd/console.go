@@ -38,7 +38,7 @@ changes with each start. Anyone on this machine who knows it can use your rights
 			return serveConsole(c.Context(), env, listen, readOnly)
 		},
 	}
-	c.Flags().StringVar(&listen, "listen", anyPort, "loopback `address` to listen on; port 0 picks a free port")
+	c.Flags().StringVar(&listen, "listen", AnyPort, "loopback `address` to listen on; port 0 picks a free port")
 	c.Flags().BoolVar(&readOnly, "read-only", false, "reject every request that changes something, and show no actions")
 	return c
 }

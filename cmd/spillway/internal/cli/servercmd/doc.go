@@ -1,5 +1,6 @@
-// Package servercmd implements the commands that run a server (serve, demo, bench and console), and those that can open
-// its storage directly (backup, restore, fsck, takeover, format-level, doctor and topic files).
+// Package servercmd implements the commands that run a server or its console (serve and console), and reset, which empties a
+// server in test mode.
 //
-// storage.go has the flags that select the storage. A database URL may contain a password, so errors must not quote it.
+// The commands of other packages use it to read a server's configuration (AddConfigFlag), and to describe the storage that
+// they start a server on or open (ServerOptions).
 package servercmd

@@ -18,10 +18,12 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/storageflags"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/setting"
 	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/internal/console"
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/internal/transport/accessaudit"
@@ -49,12 +51,19 @@ func (o *ServerOptions) Config() server.Config {
 	return config
 }
 
-func (o *ServerOptions) usesPostgres() bool { return o.Shared != nil && o.Shared.Postgres != "" }
+// UsesPostgres reports whether the data is in a PostgreSQL database.
+func (o *ServerOptions) UsesPostgres() bool { return o.Shared != nil && o.Shared.Postgres != "" }
 
 // StartFunc starts a server.
 type StartFunc func(context.Context, ServerOptions) (*server.Server, error)
 
+// CheckFunc checks the storage that o.Dir or o.Shared names directly, without a server. It calls notify with notices for
+// the user before the check starts.
+type CheckFunc func(ctx context.Context, o ServerOptions, options fsck.Options, notify func(string), sink fsck.Sink) (*fsck.Summary, error)
+
 const (
+	// AnyPort lets the system choose a free port on the loopback interface.
+	AnyPort = "127.0.0.1:0"
 	// serveName is the name of the serve command.
 	serveName = "serve"
 	// drainTimeout is how long in-flight requests may take after the server stops listening. It allows for the slowest
@@ -69,7 +78,7 @@ const (
 
 type serveFlags struct {
 	listen, data, addressFile, logFormat, logLevel string
-	storage                                        storageFlags
+	storage                                        storageflags.Flags
 	awsAccount, awsRegion                          string
 	awsStrictAccount                               bool
 	insecure, check, sqsNoCooldown, console, pprof bool
@@ -155,8 +164,8 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.listen, "listen", app.DefaultListen, "`address` to listen on; port 0 picks a free port")
 	fs.StringVar(&f.data, "data", "./spillway-data", "data `folder`")
 	fs.StringVar(&f.addressFile, "address-file", "", "`file` to write the server's URL to once it is listening")
-	f.storage.registerPostgres(fs)
-	f.storage.registerAWS(fs, "store the data in DynamoDB and S3 instead of a folder")
+	f.storage.RegisterPostgres(fs)
+	f.storage.RegisterAWS(fs, "store the data in DynamoDB and S3 instead of a folder")
 	fs.StringVar(&f.advertiseURL, "advertise-url", "",
 		"`URL`, or only the host name or IP address, at which the other servers on the same PostgreSQL or AWS storage reach this one "+
 			"(default: the listen address, if it is specific)")
@@ -232,7 +241,7 @@ func serve(
 	// A signal lets a start complete and then shuts the server down gracefully, unless the start may be waiting for
 	// shared storage, or for the bucket of an empty folder's backup.
 	startCtx := context.WithoutCancel(ctx)
-	if o.Shared != nil || o.Backup.Bucket != nil && !hasRecords(o.Dir) {
+	if o.Shared != nil || o.Backup.Bucket != nil && !storageflags.HasRecords(o.Dir) {
 		startCtx = ctx
 	}
 	if s.Server, err = startServer(startCtx, o); err != nil {
@@ -259,7 +268,7 @@ func serve(
 			err, running = s.Err(), false
 		}
 	}
-	closeErr := closeServer(ctx, s.Server, o.DrainDelay)
+	closeErr := CloseServer(ctx, s.Server, o.DrainDelay)
 	if closeErr != nil && o.Backup.Bucket != nil { // "interrupted" would hide that the backup lacks changes
 		closeErr = &exit.ShutdownError{Err: closeErr}
 	}
@@ -272,7 +281,7 @@ func serve(
 	return err
 }
 
-func closeServer(ctx context.Context, s *server.Server, drainDelay time.Duration) error {
+func CloseServer(ctx context.Context, s *server.Server, drainDelay time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainDelay+drainTimeout)
 	defer cancel()
 	return s.Close(ctx)
@@ -280,7 +289,7 @@ func closeServer(ctx context.Context, s *server.Server, drainDelay time.Duration
 
 // announce prints the server's address and some commands to try, and writes the address file.
 func announce(env *app.Env, f serveFlags, o ServerOptions, s *server.Server, dataWarning string) error {
-	self := selfCommand(env)
+	self := SelfCommand(env)
 	flags := ""
 	if s.URL() != app.DefaultEndpoint {
 		flags += " --endpoint " + render.ShellQuote(s.URL())
@@ -300,7 +309,7 @@ func announce(env *app.Env, f serveFlags, o ServerOptions, s *server.Server, dat
 Reset it between tests with a POST request to %[4]s, or with:
   %[1]s reset%[2]s`, self, flags, render.ShellQuote(s.URL()), s.URL()+rest.PathReset)
 	}
-	places := "Data is in " + o.where()
+	places := "Data is in " + o.Where()
 	if dataWarning != "" {
 		places += "\nWARNING: " + dataWarning
 	}
@@ -315,7 +324,7 @@ Reset it between tests with a POST request to %[4]s, or with:
 	if o.Token == "" && len(o.Tokens) == 0 && len(o.Keys) > 0 && !o.Insecure {
 		try = "It has no token, so only SQS and SNS clients may call. Try, with one of its keys:\n  aws sqs list-queues --endpoint-url " + render.ShellQuote(s.URL())
 	} else if o.Console {
-		places += "\nThe console is at " + consoleURL(s.URL())
+		places += "\nThe console is at " + ConsoleURL(s.URL())
 	}
 	_, err := fmt.Fprintf(env.Stdout, "Spillway %s listens on %s\n%s\n\n%s\n\n", env.Version, s.URL(), places, try)
 	if err != nil || f.addressFile == "" {
@@ -325,14 +334,14 @@ Reset it between tests with a POST request to %[4]s, or with:
 	return app.WriteFile("--address-file", f.addressFile, func(w io.Writer) error { _, err := fmt.Fprintln(w, s.URL()); return err })
 }
 
-// consoleURL returns the address at which a browser on this machine finds the console. Browsers refuse the unspecified
+// ConsoleURL returns the address at which a browser on this machine finds the console. Browsers refuse the unspecified
 // address, which a server reports if it listens on all interfaces.
-func consoleURL(serverURL string) string {
+func ConsoleURL(serverURL string) string {
 	return strings.NewReplacer("//0.0.0.0:", "//localhost:", "//[::]:", "//localhost:").Replace(serverURL) + console.Path
 }
 
-// where describes the location of the data.
-func (o *ServerOptions) where() string {
+// Where describes the location of the data.
+func (o *ServerOptions) Where() string {
 	if o.TestMode {
 		return "memory (test mode: nothing is durable)"
 	}
@@ -346,8 +355,8 @@ func (o *ServerOptions) where() string {
 	return dir
 }
 
-// selfCommand returns the command that runs this program again from the same folder.
-func selfCommand(env *app.Env) string {
+// SelfCommand returns the command that runs this program again from the same folder.
+func SelfCommand(env *app.Env) string {
 	path, err := os.Executable()
 	if err != nil {
 		return render.ShellQuote(env.Name)

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/storageflags"
 	"github.com/spillway-mq/spillway/internal/aws/backupbucket"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/setting"
@@ -34,12 +35,12 @@ func (f *backupFlags) register(fs *pflag.FlagSet) {
 
 // validate rejects the flags on other storage than a data folder. It comes before the checks of that storage, whose
 // errors would mislead.
-func (f *backupFlags) validate(s storageSelection, testMode bool) error {
+func (f *backupFlags) validate(s storageflags.Selection, testMode bool) error {
 	var other string
-	switch _, set := s.lookup(setting.Variable("backup-to")); {
-	case f.to == "" && (set || s.has("backup-to")): // an unset shell variable must not turn the backup off
+	switch _, set := s.LookupEnv(setting.Variable("backup-to")); {
+	case f.to == "" && (set || s.Has("backup-to")): // an unset shell variable must not turn the backup off
 		return exit.Usagef("--backup-to: is empty; specify a URL, or omit the setting and %s", setting.Variable("backup-to"))
-	case f.to == "" && s.has("backup-history"):
+	case f.to == "" && s.Has("backup-history"):
 		return exit.Usagef("--backup-history: only with --backup-to")
 	case f.to == "" && f.takeOver:
 		return exit.Usagef("--backup-take-over: only with --backup-to")
@@ -49,9 +50,9 @@ func (f *backupFlags) validate(s storageSelection, testMode bool) error {
 		return exit.Usagef("--backup-history: must be at least 1h, not %s", f.history.D.Round(time.Millisecond))
 	case testMode:
 		other = "--test-mode, which keeps all data in memory"
-	case s.has("postgres"):
+	case s.Has("postgres"):
 		other = "--postgres or its variable; use the database's own backups, or spillway backup"
-	case s.aws:
+	case s.AWS:
 		other = "--aws; use the point-in-time recovery of the table and the versions in the bucket"
 	default:
 		return nil
@@ -60,11 +61,11 @@ func (f *backupFlags) validate(s storageSelection, testMode bool) error {
 }
 
 // options returns the backup that the flags describe, without looking up credentials or contacting the bucket.
-func (f *backupFlags) options(s storageSelection) (local.ContinuousBackup, error) {
+func (f *backupFlags) options(s storageflags.Selection) (local.ContinuousBackup, error) {
 	if f.to == "" {
 		return local.ContinuousBackup{}, nil
 	}
-	bucket, err := backupbucket.OpenLazily(f.to, s.backupStore(s.fs))
+	bucket, err := backupbucket.OpenLazily(f.to, s.BackupStore(s.FlagSet))
 	if err != nil {
 		return local.ContinuousBackup{}, exit.Usagef("--backup-to: %v", err)
 	}
@@ -88,7 +89,7 @@ func checkBackup(ctx context.Context, env *app.Env, cfg *serverConfig, hasData b
 		env.Notify("%s has a backup, so a server starts only on the folder that it belongs to; to check that, name the folder with --data", to)
 	case !hasData && queue.CodeOf(err) == queue.CodeUnauthorized: // as in CI
 		env.Notify("%s was not checked, because this machine has neither the data nor credentials: %v", to, err)
-	case err != nil && hasData && !hasRecords(o.Dir) && !queue.Is(err, queue.KindExists):
+	case err != nil && hasData && !storageflags.HasRecords(o.Dir) && !queue.Is(err, queue.KindExists):
 		return fmt.Errorf("the backup would not work, and a server on an empty folder does not start until it can read the bucket: %w", err)
 	case err != nil:
 		return fmt.Errorf("the backup would not work: %w", err)

@@ -80,7 +80,7 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 		if err == nil && cfg.flags.config != "" {
 			err = reportLeftovers(ctx, env, records, o, cfg.declared)
 		}
-		return env.NotifyOnSuccess(err, "the configuration is valid for the data in %s", o.where())
+		return env.NotifyOnSuccess(err, "the configuration is valid for the data in %s", o.Where())
 	}
 	if o.TestMode {
 		if err := cmp.Or(server.RejectDataFolder(o.Dir), cfg.declared.ValidateAsNew()); err != nil {
@@ -99,11 +99,11 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 		if err := cfg.declared.ValidateAsNew(); err != nil { // its errors are more specific
 			return err
 		}
-		env.Notify("there is no data in %s yet, so the server would start empty", o.where())
+		env.Notify("there is no data in %s yet, so the server would start empty", o.Where())
 		return compare(dryrun.NoRecords(ctx))
 	}
 	if noData {
-		return checkWithoutData(ctx, env, cfg, "there is none in "+o.where()+" yet")
+		return checkWithoutData(ctx, env, cfg, "there is none in "+o.Where()+" yet")
 	}
 	return checkWithoutData(ctx, env, cfg, exit.Line(err, ""))
 }
@@ -123,7 +123,7 @@ func checkWithoutData(ctx context.Context, env *app.Env, cfg *serverConfig, reas
 		return nil
 	}
 	flag := "--data FOLDER"
-	if o.usesPostgres() {
+	if o.UsesPostgres() {
 		flag = "--postgres URL"
 	} else if o.Shared != nil {
 		flag = "--aws"
@@ -163,7 +163,7 @@ func validateBeforeRaise(ctx context.Context, env *app.Env, readRecords ReadReco
 
 // afterStart returns a view of the records with the format level that a start would give them.
 func afterStart(ctx context.Context, records dryrun.Records, o *ServerOptions) (dryrun.Records, error) {
-	if o.Shared != nil && !o.usesPostgres() {
+	if o.Shared != nil && !o.UsesPostgres() {
 		// A new DynamoDB table has no level until its first server claims the bucket.
 		overlay := overlaymeta.New(records)
 		if err := bucketowner.InitFormatBeforeClaim(ctx, overlay, time.Now, queue.NewIDs(nil)); err != nil {

@@ -141,12 +141,12 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 	if o.MaxBacklogBytes, err = topics.ParseMaxBacklog(f.maxBacklog); err != nil {
 		return exit.Usagef("--default-max-backlog-bytes: %v", err)
 	}
-	f.storage.usesBackup = f.backup.to != ""
-	storage := storageSelection{&f.storage, c.Flags(), cfg.sources, env.LookupEnv}
+	f.storage.UsesBackup = f.backup.to != ""
+	storage := f.storage.Select(c.Flags(), cfg.sources, env.LookupEnv)
 	if err := f.backup.validate(storage, f.testMode); err != nil {
 		return err
 	}
-	if o.Shared, err = storage.resolve(); err != nil {
+	if o.Shared, err = storage.Resolve(); err != nil {
 		return err
 	}
 	if o.Backup, err = f.backup.options(storage); err != nil {
@@ -226,7 +226,7 @@ func readKeys(file string) (keys sqsauth.Keys, _ error) {
 // usually a developer's, and stops at once.
 func (o *ServerOptions) defaultDrainDelay() time.Duration {
 	host, _, _ := net.SplitHostPort(o.Listen) // validate reports a malformed address
-	if o.Shared == nil || o.usesPostgres() && server.IsLoopback(host) {
+	if o.Shared == nil || o.UsesPostgres() && server.IsLoopback(host) {
 		return 0
 	}
 	return SharedDrainDelay
@@ -301,7 +301,7 @@ func (f *targetFlags) options(ctx context.Context, env *app.Env, serving *Server
 		return o, err
 	}
 	o.BaseURL, o.Commands = f.referenceURL, make(map[string]target.Command)
-	environ := withoutDatabaseSecrets(os.Environ(), serving.usesPostgres() || len(serving.Outboxes.URLs) > 0)
+	environ := withoutDatabaseSecrets(os.Environ(), serving.UsesPostgres() || len(serving.Outboxes.URLs) > 0)
 	var all []*command.Command
 	for name, line := range lines {
 		if queue.ValidateSubscriptionName("", name) != nil || strings.TrimSpace(line) == "" { // an empty command succeeds, and would acknowledge every message

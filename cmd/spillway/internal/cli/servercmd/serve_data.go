@@ -28,7 +28,7 @@ func (cfg *serverConfig) dataFolderWarning() string {
 		effect = "starts EMPTY with the new data folder"
 	}
 	return fmt.Sprintf("the server %s %s in the working directory, although there is one next to the configuration file; "+
-		"to use that one, start it with --data %s, or set data in the file", effect, o.where(), render.ShellQuote(other))
+		"to use that one, start it with --data %s, or set data in the file", effect, o.Where(), render.ShellQuote(other))
 }
 
 // startError turns a start that lacks access to its data folder into a usage error. A retry cannot succeed, and the systemd
@@ -39,7 +39,7 @@ func (o *ServerOptions) startError(err error) error {
 	case !ok || o.Shared != nil || o.TestMode || exit.CodeOf(err) == exit.Usage:
 		return err
 	case errors.Is(denied, fs.ErrPermission):
-		return exit.Usagef("%w; give the server's user access to the data folder, as in: chown -R USER %s", err, render.ShellQuote(o.where()))
+		return exit.Usagef("%w; give the server's user access to the data folder, as in: chown -R USER %s", err, render.ShellQuote(o.Where()))
 	case errors.Is(denied, syscall.EROFS):
 		return exit.Usagef("%w; the data folder must be writable: check its mount, or ReadWritePaths in a systemd unit", err)
 	}

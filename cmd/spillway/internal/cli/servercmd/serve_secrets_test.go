@@ -55,7 +55,7 @@ func newSecretsFixture(t *testing.T) *secretsFixture {
 	}
 	started, err := local.Start(t.Context(), cfg.options.Options)
 	f.must(err)
-	t.Cleanup(func() { f.must(closeServer(t.Context(), started.Server, 0)) })
+	t.Cleanup(func() { f.must(CloseServer(t.Context(), started.Server, 0)) })
 	f.Server = started.Server
 	return f
 }

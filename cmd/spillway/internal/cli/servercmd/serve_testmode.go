@@ -16,7 +16,7 @@ func (o *ServerOptions) validateTestMode() error {
 	switch {
 	case !o.TestMode:
 		return nil
-	case o.usesPostgres():
+	case o.UsesPostgres():
 		other = "--postgres or its variable"
 	case o.Shared != nil:
 		other = "--aws"

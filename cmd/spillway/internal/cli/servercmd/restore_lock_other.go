@@ -1,6 +1,0 @@
-//go:build !unix
-
-package servercmd
-
-// withFolderLock takes no lock, because this system cannot lock a folder.
-func withFolderLock(_ string, restore func(locked bool) error) error { return restore(false) }
