@@ -34,9 +34,9 @@ import (
 	"github.com/spillway-mq/spillway/internal/features/named"
 	"github.com/spillway-mq/spillway/internal/features/readers"
 	"github.com/spillway-mq/spillway/internal/features/redrive"
+	"github.com/spillway-mq/spillway/internal/features/reroute"
 	"github.com/spillway-mq/spillway/internal/features/result"
 	"github.com/spillway-mq/spillway/internal/features/schedule"
-	"github.com/spillway-mq/spillway/internal/features/transfer"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
@@ -314,7 +314,7 @@ func New(d Deps) *System {
 	s.Lookup = lookup.New(lookup.Deps{
 		Meta: d.Meta, Catalog: s.Catalog, Views: views, LogRead: s.LogRead, Backlog: s.Backlog, Delay: s.Delay, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock,
 	})
-	transfers := transfer.New(transfer.Deps{
+	rerouter := reroute.New(reroute.Deps{
 		Meta: d.Meta, Log: log, Views: views, Cursors: cursors, Mover: mover, Clock: d.Clock,
 		Finished: s.Consume.Finished,
 	})
@@ -351,7 +351,7 @@ func New(d Deps) *System {
 		d.WakeRedrive = d.Wake
 	}
 	s.Redrive = redrive.New(redrive.Deps{
-		Meta: d.Meta, Format: d.format, Catalog: s.Catalog, Topics: s.Topics, LogRead: s.LogRead, Backlog: s.Backlog, Transfer: transfers,
+		Meta: d.Meta, Format: d.format, Catalog: s.Catalog, Topics: s.Topics, LogRead: s.LogRead, Backlog: s.Backlog, Reroute: rerouter,
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Wake: d.WakeRedrive,
 	})
 	s.Compact = compact.New(compact.Deps{

@@ -9,7 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/features/logread"
-	"github.com/spillway-mq/spillway/internal/features/transfer"
+	"github.com/spillway-mq/spillway/internal/features/reroute"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -36,7 +36,7 @@ func addKinds(f *consumetest.Fixture, seg *record.Segment, kinds string) {
 	f.AddRecords(seg, false, recs)
 }
 
-func TestFilterAppliesToClaimsPeeksStatusAndTransfers(t *testing.T) {
+func TestFilterAppliesToClaimsPeeksStatusAndRedrives(t *testing.T) {
 	for _, ordering := range []record.Ordering{record.OrderingNone, record.OrderingKey} {
 		f, m := consumetest.NewWithConfig(t, record.SubscriptionConfig{Filter: kindIs("y"), Ordering: ordering})
 		seg, sub := m.Open[0], m.Subscriptions["sub"]
@@ -54,13 +54,13 @@ func TestFilterAppliesToClaimsPeeksStatusAndTransfers(t *testing.T) {
 		seen, err := f.LogRead().Peek(t.Context(), logread.PeekRequest{Topic: "a", Subscription: "sub"})
 		f.WantNoErrors("peek", nil, err)
 		consumetest.WantOffsets(t, "peek", consumetest.Messages(t, seen.Deliveries), 3, 5, 6)
-		redrive, err := f.Transfer().PlanTransfer(t.Context(), transfer.TransferRequest{
+		redrive, err := f.Reroute().Plan(t.Context(), reroute.Request{
 			Topic: m, Subscription: sub, Segment: seg, Range: record.OffsetRange{Hi: 9}, Limit: 9,
-			Route: func(context.Context, *transfer.TransferCandidate) (transfer.Destination, error) {
-				return transfer.Destination{Topic: m}, nil
+			Route: func(context.Context, *reroute.Candidate) (reroute.Destination, error) {
+				return reroute.Destination{Topic: m}, nil
 			},
 		})
-		f.WantNoErrors("transfer", nil, err)
+		f.WantNoErrors("redrive", nil, err)
 		if redrive.Moved != 3 {
 			t.Errorf("a redrive would move %d messages, want 3", redrive.Moved)
 		}

@@ -1,5 +1,5 @@
 // Package consume delivers messages to subscriptions: claim, ack, release, extend and dead-lettering.
-// Package logread reads without claiming, backlog reports and edits unfinished messages, and transfer moves them for
+// Package logread reads without claiming, backlog reports and edits unfinished messages, and reroute moves them for
 // redrives.
 //
 // A subscription has one cursor per segment, which records the messages that are done, in flight, or waiting for a
@@ -23,7 +23,7 @@
 //   - No message is in two live claims of one subscription.
 //   - No message is delivered before its visible time or after its expiry.
 //   - A message leaves a subscription only by an ack, expiry, truncation, a filter that does not match it, or a move to
-//     another topic (dead-lettering or a transfer).
+//     another topic (dead-lettering or a redrive).
 //   - While a server lives, a claim that it provably never handed to a client is reverted, uncounted, once the store works
 //     (revert.go). In doubt, a claim expires.
 //

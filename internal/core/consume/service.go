@@ -172,7 +172,7 @@ type presenceRecorder interface {
 type process struct {
 	Deps
 
-	// New creates these lower layers, and Service.Views and Service.Mover. Packages logread, backlog and transfer use the same
+	// New creates these lower layers, and Service.Views and Service.Mover. Packages logread, backlog and reroute use the same
 	// ones, to share their caches.
 	Cursors  *cursors.Store
 	Rates    *ratelimit.Limiter

@@ -16,7 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// This file builds the ops that move messages to another topic, for dead-lettering and for transfers. The new refs
+// This file builds the ops that move messages to another topic, for dead-lettering and for redrives. The new refs
 // point to the same bytes as the old ones, unless those bytes are due to expire with their source.
 
 // MaxMessages limits the messages that one transaction moves. All of them may go to one segment, and a tail that
@@ -43,7 +43,7 @@ type Message struct {
 	StackTrace string
 	// copied is set if the message's new ref has its own copy of the bytes.
 	copied bool
-	// Redriven is set if the message is moved by a transfer. TargetSubscription, unless empty, is then its only receiver.
+	// Redriven is set if the message is moved by a redrive. TargetSubscription, unless empty, is then its only receiver.
 	Redriven           bool
 	TargetSubscription string
 }

@@ -1,4 +1,4 @@
-// Package move moves messages from a subscription to another topic, for dead-lettering and for transfers.
+// Package move moves messages from a subscription to another topic, for dead-lettering and for redrives.
 //
 // Invariant: one transaction appends the messages to their new topic and marks them as done in their cursor, so a
 // message is neither lost nor moved twice.

@@ -14,8 +14,8 @@ import (
 // Prepared is an encoded batch that is appended in one transaction with the ops of its caller. It is not safe for
 // concurrent use.
 type Prepared struct {
-	// Transfer says that the messages are copies of stored ones, which may use a part of the disk's reserve.
-	Transfer bool
+	// Copies says that the messages are copies of stored ones, which may use a part of the disk's reserve.
+	Copies bool
 	// DeadLetters says that the messages are dead letters or results, which the topic's backlog limit does not refuse.
 	DeadLetters bool
 

@@ -58,10 +58,10 @@ func (t *transaction) run(ctx context.Context) ([]meta.Result, error) {
 	}
 	t.decideKeyHashes(ctx)
 	var size int64
-	acquire := t.Disk.AcquireForTransfer
+	acquire := t.Disk.AcquireForCopy
 	for _, b := range t.batches {
 		size += int64(b.Size())
-		if !b.Transfer {
+		if !b.Copies {
 			acquire = t.Disk.Acquire
 		}
 	}

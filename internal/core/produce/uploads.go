@@ -113,7 +113,7 @@ func (u Uploader) Put(ctx context.Context, body io.Reader, expected blob.Expecte
 	if err := u.checkQuota(ctx, u.topic); err != nil {
 		return "", err
 	}
-	if err := s.Disk.AcquireForTransfer(expected.Size); err != nil {
+	if err := s.Disk.AcquireForCopy(expected.Size); err != nil {
 		return "", err
 	}
 	defer s.Disk.Release(expected.Size)

@@ -119,7 +119,7 @@ func (l *Log) storeCopy(ctx context.Context, c *messageCopy) error {
 		Size:   int64(len(c.prefix)) + c.entry.BodyLen,
 		CRC32C: blob.CombineCRC32C(blob.CRC32C(c.prefix), c.entry.BodyCRC, c.entry.BodyLen), HasCRC32C: true,
 	}
-	if err := l.disk.AcquireForTransfer(expected.Size); err != nil {
+	if err := l.disk.AcquireForCopy(expected.Size); err != nil {
 		return err
 	}
 	defer l.disk.Release(expected.Size)

@@ -104,7 +104,7 @@ func (s *Service) attempt(ctx context.Context, m *catalog.Map, ended *record.Sub
 	if err != nil {
 		return none, blockedIfRefused(err)
 	}
-	prepared.Transfer, prepared.DeadLetters = true, true // nobody could retry it, so it passes the limits as a dead letter does
+	prepared.Copies, prepared.DeadLetters = true, true // nobody could retry it, so it passes the limits as a dead letter does
 	defer s.Catalog.Invalidate(m.Name)
 	if _, err := prepared.Commit(ctx, meta.Put{Record: &next, If: meta.At(version), Version: meta.NewVersion(s.IDs)}); err != nil {
 		return none, blockedIfRefused(err)

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/features/transfer"
+	"github.com/spillway-mq/spillway/internal/features/reroute"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -36,7 +36,7 @@ func (s *Service) DryRun(ctx context.Context, topic string, cfg record.RedriveCo
 	}
 	j := &job{Service: s, request: r.Request(), record: r, dryRun: true}
 	for {
-		more, err := j.moveFrom(ctx, r, transfer.TransferRequest{Topic: m, Subscription: sub})
+		more, err := j.moveFrom(ctx, r, reroute.Request{Topic: m, Subscription: sub})
 		if cause, ok := errors.AsType[*permanentError](err); ok { // the destination has just changed
 			return nil, "", queue.Invalid("to", nil, "%s", r.Scope.RedactText(cause.text))
 		}

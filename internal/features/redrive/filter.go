@@ -6,7 +6,7 @@ import (
 	"context"
 	"unicode/utf8"
 
-	"github.com/spillway-mq/spillway/internal/features/transfer"
+	"github.com/spillway-mq/spillway/internal/features/reroute"
 	"github.com/spillway-mq/spillway/internal/lib/pattern"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -14,7 +14,7 @@ import (
 )
 
 // matches reports whether a redrive's filter selects a message. The search comes last, because it may read the body.
-func (s *Service) matches(ctx context.Context, f *record.RedriveFilter, msg *transfer.TransferCandidate) (bool, error) {
+func (s *Service) matches(ctx context.Context, f *record.RedriveFilter, msg *reroute.Candidate) (bool, error) {
 	matched := msg.Visible >= f.From && (f.Until == 0 || msg.Visible < f.Until) &&
 		(f.Reason == "" || f.Reason == reasonOf(msg.Labels)) &&
 		hasPattern(msg.Labels, f.Pattern) &&
@@ -27,7 +27,7 @@ func (s *Service) matches(ctx context.Context, f *record.RedriveFilter, msg *tra
 }
 
 // lacksSelectedSource reports whether a filter selects by source, and the message has none.
-func lacksSelectedSource(f *record.RedriveFilter, msg *transfer.TransferCandidate) bool {
+func lacksSelectedSource(f *record.RedriveFilter, msg *reroute.Candidate) bool {
 	_, hasSource := msg.Labels.Get(queue.HeaderDeadSourceTopic)
 	return !hasSource && (f.Headers[queue.HeaderDeadSourceTopic] != nil || f.Headers[queue.HeaderDeadSubscription] != nil)
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
-	"github.com/spillway-mq/spillway/internal/features/transfer"
+	"github.com/spillway-mq/spillway/internal/features/reroute"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -51,7 +51,7 @@ func sortIDs(ctx context.Context, m *catalog.Map, texts []string) ([]string, err
 }
 
 // moveByID is move for a redrive with IDs. req has the topic and the subscription.
-func (j *job) moveByID(ctx context.Context, next *record.Redrive, req transfer.TransferRequest) (more bool, _ error) {
+func (j *job) moveByID(ctx context.Context, next *record.Redrive, req reroute.Request) (more bool, _ error) {
 	position := next.Examined()
 	if position >= uint64(len(next.Filter.IDs)) {
 		return false, nil
@@ -64,10 +64,10 @@ func (j *job) moveByID(ctx context.Context, next *record.Redrive, req transfer.T
 		return false, err
 	}
 	skipped, reason := next.Skipped, fmt.Sprintf("the topic has no message %s", id)
-	var t *transfer.Transfer
+	var t *reroute.Step
 	if req.Segment != nil {
 		req.Range = record.OffsetRange{Lo: id.Offset, Hi: id.Offset + 1}
-		if t, err = j.planTransfer(ctx, next, req); err != nil {
+		if t, err = j.planStep(ctx, next, req); err != nil {
 			return false, err
 		}
 		if id.Offset < t.SegmentEnd {

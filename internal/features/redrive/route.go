@@ -9,7 +9,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/move"
-	"github.com/spillway-mq/spillway/internal/features/transfer"
+	"github.com/spillway-mq/spillway/internal/features/reroute"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -37,7 +37,7 @@ const mapTTLMillis = 2000
 
 // route returns the destination of a message. If the message is not to be moved, it returns the zero Destination and
 // counts the message in r.
-func (j *job) route(ctx context.Context, r *record.Redrive, msg *transfer.TransferCandidate) (to transfer.Destination, err error) {
+func (j *job) route(ctx context.Context, r *record.Redrive, msg *reroute.Candidate) (to reroute.Destination, err error) {
 	matched, err := j.matches(ctx, &r.Filter, msg)
 	switch {
 	case err != nil:
@@ -66,14 +66,14 @@ func (j *job) route(ctx context.Context, r *record.Redrive, msg *transfer.Transf
 	}
 	if cause, skipped := errors.AsType[*permanentError](err); skipped {
 		r.Skipped, r.Cause, r.Reason = r.Skipped+1, cause.code, cause.text
-		return transfer.Destination{}, nil
+		return reroute.Destination{}, nil
 	}
 	return to, err
 }
 
 // routeToOrigin returns the subscription in which a message failed, or an error that explains why the message cannot go
 // back there.
-func (j *job) routeToOrigin(ctx context.Context, msg *transfer.TransferCandidate) (to transfer.Destination, err error) {
+func (j *job) routeToOrigin(ctx context.Context, msg *reroute.Candidate) (to reroute.Destination, err error) {
 	var from origin
 	from.topic, _ = msg.Labels.Get(queue.HeaderDeadSourceTopic)
 	from.subscription, _ = msg.Labels.Get(queue.HeaderDeadSubscription)
@@ -168,7 +168,7 @@ func sealedMessage(m *catalog.Map) string {
 // checkRecipients returns a permanentError if the filters of all subscriptions at the destination would skip the
 // message. Moving it would remove the dead letter although nobody would receive it. A topic without subscriptions is
 // read as a log, so it accepts every message.
-func checkRecipients(ctx context.Context, msg *transfer.TransferCandidate, to transfer.Destination) error {
+func checkRecipients(ctx context.Context, msg *reroute.Candidate, to reroute.Destination) error {
 	recipients := slices.Collect(maps.Keys(to.Topic.Subscriptions))
 	if to.Subscription != "" {
 		recipients = []string{to.Subscription}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/spillway-mq/spillway/internal/features/transfer"
+	"github.com/spillway-mq/spillway/internal/features/reroute"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -14,7 +14,7 @@ import (
 const oldSNSDeadLetters = "SNS dead letters from older versions have no source: move them to the subscriber's queue, or receive them with an SQS client"
 
 // routeToSubscriber is routeToOrigin for a dead letter that an SNS subscriber of the given topic has written.
-func (j *job) routeToSubscriber(ctx context.Context, topic queue.TopicID, from origin) (to transfer.Destination, err error) {
+func (j *job) routeToSubscriber(ctx context.Context, topic queue.TopicID, from origin) (to reroute.Destination, err error) {
 	if to.Topic, err = j.openDestination(ctx, from.topic, topic); err != nil {
 		return to, err
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
-	"github.com/spillway-mq/spillway/internal/features/transfer"
+	"github.com/spillway-mq/spillway/internal/features/reroute"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -196,7 +196,7 @@ func (j *job) step(ctx context.Context) (more bool, err error) {
 	return false, nil
 }
 
-// move plans and commits the next transfer. more is false if nothing is left to move.
+// move plans and commits the next step. more is false if nothing is left to move.
 func (j *job) move(ctx context.Context) (more bool, _ error) {
 	next := *j.record
 	next.Modified = j.Clock.Millis()
@@ -208,14 +208,14 @@ func (j *job) move(ctx context.Context) (more bool, _ error) {
 }
 
 // moveFrom is move for the topic and subscription in req. It advances the record next.
-func (j *job) moveFrom(ctx context.Context, next *record.Redrive, req transfer.TransferRequest) (more bool, err error) {
+func (j *job) moveFrom(ctx context.Context, next *record.Redrive, req reroute.Request) (more bool, err error) {
 	if len(next.Filter.IDs) > 0 {
 		return j.moveByID(ctx, next, req)
 	}
 	if req, err = position(ctx, next, req); err != nil || req.Segment == nil {
 		return false, err
 	}
-	t, err := j.planTransfer(ctx, next, req)
+	t, err := j.planStep(ctx, next, req)
 	if err != nil {
 		return false, err
 	}
@@ -227,16 +227,16 @@ func (j *job) moveFrom(ctx context.Context, next *record.Redrive, req transfer.T
 	return true, j.commit(ctx, next, t)
 }
 
-// planTransfer plans a transfer from the segment and range of req, and counts its messages in next.
-func (j *job) planTransfer(ctx context.Context, next *record.Redrive, req transfer.TransferRequest) (*transfer.Transfer, error) {
+// planStep plans a step from the segment and range of req, and counts its messages in next.
+func (j *job) planStep(ctx context.Context, next *record.Redrive, req reroute.Request) (*reroute.Step, error) {
 	j.fromFork = req.Topic.Topic.Depth > 0
 	j.fromQueue = req.Subscription.Name == record.SQSSubscription
 	j.hasDeadLetterTopic = hasDeadLetterTopic(req.Topic)
 	req.Indexed = len(next.Filter.Key)+len(next.Filter.Headers)+len(next.Filter.Search) > 0
-	req.Route = func(ctx context.Context, msg *transfer.TransferCandidate) (transfer.Destination, error) {
+	req.Route = func(ctx context.Context, msg *reroute.Candidate) (reroute.Destination, error) {
 		return j.route(ctx, next, msg)
 	}
-	req.Limit = transfer.MaxTransfer
+	req.Limit = reroute.MaxMessages
 	req.DryRun = j.dryRun
 	switch {
 	case j.dryRun:
@@ -246,7 +246,7 @@ func (j *job) planTransfer(ctx context.Context, next *record.Redrive, req transf
 	case next.Rate > 0:
 		req.Limit = min(req.Limit, next.Rate)
 	}
-	t, err := j.Transfer.PlanTransfer(ctx, req)
+	t, err := j.Reroute.Plan(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -262,7 +262,7 @@ func (j *job) planTransfer(ctx context.Context, next *record.Redrive, req transf
 }
 
 // commit writes the redrive's next state, in one transaction with t unless that is nil.
-func (j *job) commit(ctx context.Context, next *record.Redrive, t *transfer.Transfer) (err error) {
+func (j *job) commit(ctx context.Context, next *record.Redrive, t *reroute.Step) (err error) {
 	if j.dryRun {
 		return nil
 	}
@@ -280,7 +280,7 @@ func (j *job) commit(ctx context.Context, next *record.Redrive, t *transfer.Tran
 
 // openSource returns a request with the redrive's topic and subscription. The topic is reloaded for each step, so that
 // no step begins after a purge.
-func (j *job) openSource(ctx context.Context, r *record.Redrive) (req transfer.TransferRequest, err error) {
+func (j *job) openSource(ctx context.Context, r *record.Redrive) (req reroute.Request, err error) {
 	if req.Topic, err = j.Catalog.OpenID(ctx, r.Name, r.Topic); queue.Is(err, queue.KindNotFound) {
 		return req, topicDeleted(r.Name)
 	} else if err != nil {
@@ -300,8 +300,8 @@ func (j *job) openSource(ctx context.Context, r *record.Redrive) (req transfer.T
 	return req, nil
 }
 
-// position adds the segment and range of the next transfer to req. Its Segment stays nil if the redrive is complete.
-func position(ctx context.Context, r *record.Redrive, req transfer.TransferRequest) (transfer.TransferRequest, error) {
+// position adds the segment and range of the next step to req. Its Segment stays nil if the redrive is complete.
+func position(ctx context.Context, r *record.Redrive, req reroute.Request) (reroute.Request, error) {
 	for limit := 1; ; limit = meta.MaxQueryLimit {
 		segs, err := req.Topic.List(ctx, r.After, limit, false)
 		if err != nil || len(segs) == 0 {

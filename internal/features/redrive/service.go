@@ -30,7 +30,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/features/logread"
-	"github.com/spillway-mq/spillway/internal/features/transfer"
+	"github.com/spillway-mq/spillway/internal/features/reroute"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -42,16 +42,16 @@ const DefaultSubscription = "redrive"
 
 // Deps are the dependencies of a Service. All except Wake are required.
 type Deps struct {
-	Meta     meta.Store
-	Format   *record.FormatGate
-	Catalog  *catalog.Service
-	Topics   *topics.Service
-	LogRead  *logread.Service
-	Backlog  *backlog.Service
-	Transfer *transfer.Service
-	IDs      *queue.IDs
-	Clock    queue.Clock
-	Logger   *slog.Logger
+	Meta    meta.Store
+	Format  *record.FormatGate
+	Catalog *catalog.Service
+	Topics  *topics.Service
+	LogRead *logread.Service
+	Backlog *backlog.Service
+	Reroute *reroute.Service
+	IDs     *queue.IDs
+	Clock   queue.Clock
+	Logger  *slog.Logger
 	// Wake wakes the leader after a redrive has been started.
 	Wake func()
 }

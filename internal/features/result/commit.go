@@ -97,7 +97,7 @@ func (c *committer) batchOf(ctx context.Context, target *catalog.Map, ack consum
 		return nil, err
 	}
 	// The work is done already, and the ack frees the job's space.
-	prepared.Transfer, prepared.DeadLetters = true, true
+	prepared.Copies, prepared.DeadLetters = true, true
 	prepared.IndexResults(ack.Subscription, ack.Segment, ack.Offsets)
 	return &resultBatch{entries: entries, prepared: prepared}, nil
 }

@@ -265,6 +265,6 @@ func (c *cursorGroupCommit) prepare(ctx context.Context, sub *subscriber, messag
 	if prepared.Duplicates() > 0 { // they are counted in the trigger's state
 		return nil, errNotShared
 	}
-	prepared.Transfer = true
+	prepared.Copies = true
 	return prepared, nil
 }

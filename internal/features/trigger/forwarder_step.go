@@ -135,7 +135,7 @@ func (f *Forwarder) commitStep(ctx context.Context, s *step) error {
 		if prepared == nil {
 			return f.service.Meta.Transact(ctx, ops)
 		}
-		prepared.Transfer = true
+		prepared.Copies = true
 		prepared.DeadLetters = s.undelivered.DeadLettered == len(s.messages)
 		results, err := prepared.Commit(ctx, ops...)
 		s.to.Topic = prepared.Topic()

@@ -77,9 +77,9 @@ func New(dir string, o Options) *Volume {
 // Errors: Full if the write would use the reserve.
 func (v *Volume) Acquire(size int64) error { return v.acquire(size, 1) }
 
-// AcquireForTransfer is Acquire for copies of stored messages, which may use half of the reserve. A backlog that has filled
+// AcquireForCopy is Acquire for copies of stored messages, which may use half of the reserve. A backlog that has filled
 // the volume could otherwise never reach its consumers.
-func (v *Volume) AcquireForTransfer(size int64) error { return v.acquire(size, 2) }
+func (v *Volume) AcquireForCopy(size int64) error { return v.acquire(size, 2) }
 
 func (v *Volume) acquire(size, divisor int64) error {
 	if v == nil {

@@ -58,11 +58,11 @@ func TestWritesInProgressCountAgainstTheReserve(t *testing.T) {
 		t.Errorf("got %v, want a counted, retryable refusal", err)
 	}
 	v.Release(3 * mb)
-	if err := errors.Join(v.Acquire(3*mb), v.AcquireForTransfer(11*mb)); err != nil {
+	if err := errors.Join(v.Acquire(3*mb), v.AcquireForCopy(11*mb)); err != nil {
 		t.Error(err)
 	}
-	if v.AcquireForTransfer(mb) == nil {
-		t.Error("a transfer may use more than half of the reserve")
+	if v.AcquireForCopy(mb) == nil {
+		t.Error("a copy may use more than half of the reserve")
 	}
 }
 

@@ -1,5 +1,5 @@
 // Package consumetest is the fixture for the tests of consume and of the packages that share its cursors: backlog,
-// logread, move and transfer.
+// logread, move and reroute.
 //
 // Invariant: messages and topics are set up on the bare stores, so faults and counts apply only to the services.
 //
@@ -27,7 +27,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/features/history"
 	"github.com/spillway-mq/spillway/internal/features/logread"
-	"github.com/spillway-mq/spillway/internal/features/transfer"
+	"github.com/spillway-mq/spillway/internal/features/reroute"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -544,10 +544,10 @@ func (f *Fixture) Backlog() *backlog.Service {
 	})
 }
 
-// Transfer returns the transfer.Service of the current process.
-func (f *Fixture) Transfer() *transfer.Service {
+// Reroute returns the reroute.Service of the current process.
+func (f *Fixture) Reroute() *reroute.Service {
 	s := f.Service
-	return transfer.New(transfer.Deps{
+	return reroute.New(reroute.Deps{
 		Meta: s.Meta, Log: s.Log, Views: s.Views, Cursors: s.Cursors, Mover: s.Mover, Clock: s.Clock,
 		Finished: s.Finished,
 	})

@@ -15,7 +15,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/transfer"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/export"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/internal/lib/osfile"
@@ -55,7 +55,7 @@ are not visible yet, and messages that a purge, a truncation or retention remove
   spillway export orders --from yesterday --to today -o orders.csv
   spillway export orders -o s3://backups/orders.jsonl.gz
   spillway export orders | jq -r .key | sort | uniq -c`,
-		RunE: func(c *cobra.Command, args []string) error { return export(c.Context(), env, args[0], f) },
+		RunE: func(c *cobra.Command, args []string) error { return exportTopic(c.Context(), env, args[0], f) },
 	}
 	fs := c.Flags()
 	fs.StringVar(&f.from, "from", f.from, "start at this `time` (when messages became visible), this long ago, or at this message ID")
@@ -70,10 +70,10 @@ are not visible yet, and messages that a purge, a truncation or retention remove
 	return c
 }
 
-func export(ctx context.Context, env *app.Env, topic string, f exportFlags) error {
-	e := &transfer.Export{Topic: topic, FailFast: f.failFast}
+func exportTopic(ctx context.Context, env *app.Env, topic string, f exportFlags) error {
+	e := &export.Export{Topic: topic, FailFast: f.failFast}
 	var err error
-	if e.Form, err = transfer.FormOf(strings.TrimPrefix(f.output, "-"), f.format); err != nil {
+	if e.Form, err = export.FormOf(strings.TrimPrefix(f.output, "-"), f.format); err != nil {
 		return exit.Usagef("%w", err)
 	}
 	if e.From, err = parseBound(env, "--from", f.from); err != nil {
@@ -105,7 +105,7 @@ func export(ctx context.Context, env *app.Env, topic string, f exportFlags) erro
 		ctx, end = env.CancelOnReaderExit(ctx)
 		defer end()
 		app.CatchBrokenPipe()
-		e.Target = &transfer.Stream{W: env.Stdout}
+		e.Target = &export.Stream{W: env.Stdout}
 	} else if e.Target, err = exportTarget(ctx, env, f); err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func export(ctx context.Context, env *app.Env, topic string, f exportFlags) erro
 }
 
 // parseBound parses --from or --to.
-func parseBound(env *app.Env, flag, text string) (b transfer.Bound, err error) {
+func parseBound(env *app.Env, flag, text string) (b export.Bound, err error) {
 	if text == "" {
 		return b, nil
 	}
@@ -163,7 +163,7 @@ func parseBound(env *app.Env, flag, text string) (b transfer.Bound, err error) {
 }
 
 // exportTarget returns the destination that --output names.
-func exportTarget(ctx context.Context, env *app.Env, f exportFlags) (transfer.Target, error) {
+func exportTarget(ctx context.Context, env *app.Env, f exportFlags) (export.Target, error) {
 	if strings.HasPrefix(f.output, s3Scheme) {
 		o, err := s3Object(ctx, env, f.output)
 		o.Overwrite = f.overwrite
@@ -175,14 +175,14 @@ func exportTarget(ctx context.Context, env *app.Env, f exportFlags) (transfer.Ta
 	}
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() && !info.IsDir() { // such as /dev/null
 		out, err := os.OpenFile(path, os.O_WRONLY, 0)
-		return &transfer.Stream{W: out}, err // closed when the process exits
+		return &export.Stream{W: out}, err // closed when the process exits
 	}
-	return &transfer.File{Path: path, Overwrite: f.overwrite}, nil
+	return &export.File{Path: path, Overwrite: f.overwrite}, nil
 }
 
 // s3Object returns the S3 object at url, with credentials and region from the default AWS configuration.
-func s3Object(ctx context.Context, env *app.Env, url string) (transfer.Object, error) {
-	o, err := transfer.ParseURL(url)
+func s3Object(ctx context.Context, env *app.Env, url string) (export.Object, error) {
+	o, err := export.ParseURL(url)
 	if err != nil {
 		return o, exit.Usagef("%w", err)
 	}
@@ -204,7 +204,7 @@ func s3Object(ctx context.Context, env *app.Env, url string) (transfer.Object, e
 }
 
 // runExport runs the export with a progress bar, and prints its summary.
-func runExport(ctx context.Context, env *app.Env, e *transfer.Export, f exportFlags) (transfer.Counts, error) {
+func runExport(ctx context.Context, env *app.Env, e *export.Export, f exportFlags) (export.Counts, error) {
 	start := time.Now()
 	var bar *app.Progress
 	if f.Shown(env, f.output == "-") {
@@ -243,7 +243,7 @@ func runExport(ctx context.Context, env *app.Env, e *transfer.Export, f exportFl
 
 // reportOmitted reports what an import of the output will not restore. The returned error counts the messages that are
 // missing although they can still be consumed, or could when the export began.
-func reportOmitted(env *app.Env, t *client.Topic, c transfer.Counts, f exportFlags) error {
+func reportOmitted(env *app.Env, t *client.Topic, c export.Counts, f exportFlags) error {
 	if c.Redriven > 0 {
 		env.Notify("the export has %s redriven to one subscription; after an import, every subscription gets them", render.MessageCount(c.Redriven))
 	}

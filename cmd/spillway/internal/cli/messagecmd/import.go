@@ -16,7 +16,6 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/load"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/sqsdrain"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/transfer"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -123,7 +122,7 @@ func (f *importFlags) settings(name string) (produceSettings, error) {
 		}
 	}
 	if name != "" || f.state != "" {
-		set.journal = func(src *source, t *client.Topic, beginning fingerprintFunc) (*transfer.Journal, bool, error) {
+		set.journal = func(src *source, t *client.Topic, beginning fingerprintFunc) (*load.Journal, bool, error) {
 			if src.version == "" && f.state == "" {
 				return nil, false, nil // a pipe may have different content next time
 			}
@@ -169,15 +168,15 @@ func defaultStatePath(name, topic string) string {
 	return name + ".import-" + topic + ".json"
 }
 
-// openJournal opens the state file of an interrupted import, or starts a new one. See transfer.OpenJournal for
+// openJournal opens the state file of an interrupted import, or starts a new one. See load.OpenJournal for
 // mayDuplicate.
-func openJournal(src *source, t *client.Topic, file string, restart bool, beginning fingerprintFunc) (_ *transfer.Journal, mayDuplicate bool, _ error) {
+func openJournal(src *source, t *client.Topic, file string, restart bool, beginning fingerprintFunc) (_ *load.Journal, mayDuplicate bool, _ error) {
 	if restart {
 		if err := os.Remove(file); err != nil && !os.IsNotExist(err) {
 			return nil, false, err
 		}
 	}
-	return transfer.OpenJournal(file, fmt.Sprintf("%s to topic %s (%s)", src.version, t.Name, t.ID), beginning)
+	return load.OpenJournal(file, fmt.Sprintf("%s to topic %s (%s)", src.version, t.Name, t.ID), beginning)
 }
 
 // resume verifies that the topic still contains what earlier runs imported, and reports where this run continues.

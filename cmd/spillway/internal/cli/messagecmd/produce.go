@@ -16,7 +16,6 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/command"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/load"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/transfer"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/setting"
 	"github.com/spillway-mq/spillway/internal/config/units"
@@ -194,7 +193,7 @@ type produceSettings struct {
 	// expected is nil unless the input is sent as one conditional request.
 	expected client.Offsets
 	// journal, if not nil, opens the state file that lets a later run resume this one.
-	journal func(*source, *client.Topic, fingerprintFunc) (_ *transfer.Journal, mayDuplicate bool, _ error)
+	journal func(*source, *client.Topic, fingerprintFunc) (_ *load.Journal, mayDuplicate bool, _ error)
 	// folder lists the input files if the input is a folder.
 	folder []input.File
 	// isImport is set for import: the input may be an export, and every message in it must be stored.

@@ -15,7 +15,6 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/digest"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/load"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/transfer"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -36,7 +35,7 @@ type produceJob struct {
 	counts load.Counts
 	report *app.Reporter // reports failed lines or files
 
-	journal     *transfer.Journal // nil if the run cannot be resumed
+	journal     *load.Journal // nil if the run cannot be resumed
 	fingerprint fingerprintFunc
 	// before is the progress of earlier runs.
 	before load.Progress

@@ -96,7 +96,7 @@ func Rate(n uint64, d time.Duration) string {
 	return units.FormatCount(float64(n) / d.Seconds())
 }
 
-// MessagesText formats the progress of a transfer that has run for d.
+// MessagesText formats the progress of a command that has run for d.
 func MessagesText(sent, failed uint64, d time.Duration) string {
 	s := fmt.Sprintf("%s, %s/s", MessageCount(sent), Rate(sent, d))
 	if failed > 0 {

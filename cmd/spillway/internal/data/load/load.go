@@ -1,4 +1,5 @@
-// Package load sends the records of an input as messages. It is the main loop of `spillway produce`.
+// Package load sends the records of an input as messages. It is the main loop of `spillway produce` and `spillway import`,
+// whose progress a Journal stores.
 //
 // The Sender bounds memory use, regardless of the size of the input. Every record is counted as either sent or failed,
 // and Run returns only when all records have a result.

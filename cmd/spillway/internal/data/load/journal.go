@@ -1,4 +1,4 @@
-package transfer
+package load
 
 import (
 	"encoding/json"
@@ -7,7 +7,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/load"
+	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -22,7 +22,7 @@ type Journal struct {
 	Beginning string `json:"beginning,omitempty"`
 	// Began is when the first run started. For a journal from an earlier version, it is the start of this run.
 	Began time.Time `json:"began"`
-	load.Progress
+	Progress
 	// Continued means that an earlier run wrote the journal, and may have sent more than the journal records.
 	Continued bool `json:"-"`
 
@@ -72,7 +72,7 @@ func OpenJournal(path, identity string, beginning func(records uint64) (string, 
 }
 
 // Save records the progress of the import.
-func (j *Journal) Save(p load.Progress) error {
+func (j *Journal) Save(p Progress) error {
 	j.Progress, j.Beginning = p, ""
 	return j.write()
 }
@@ -84,7 +84,11 @@ func (j *Journal) Stop(beginning string) error {
 }
 
 func (j *Journal) write() error {
-	if err := writeState(j.path, j); err != nil {
+	text, err := json.Marshal(j)
+	if err == nil {
+		err = osfile.WriteFile(j.path, text, 0o666)
+	}
+	if err != nil {
 		return fmt.Errorf("save the import state (use --state to choose another path): %w", err)
 	}
 	return nil

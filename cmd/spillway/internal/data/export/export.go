@@ -1,4 +1,4 @@
-// Package transfer exports the messages of a topic to files and S3 objects, and tracks the progress of imports.
+// Package export writes the messages of a topic to a file, an S3 object or a stream, and reads such an object for an import.
 //
 // An export writes its output in parts, and keeps a state file next to the output until it is complete. It guarantees:
 //   - Each message in the range that existed when the export began appears once, in order per key.
@@ -7,7 +7,7 @@
 //   - Memory use is bounded by a few parts plus the largest message.
 //
 // Delayed messages are in no segment and are only counted. Subscriptions and topic settings are not exported.
-package transfer
+package export
 
 import (
 	"cmp"

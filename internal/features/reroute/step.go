@@ -1,4 +1,4 @@
-package transfer
+package reroute
 
 import (
 	"cmp"
@@ -19,27 +19,27 @@ import (
 )
 
 const (
-	// MaxTransfer limits the messages that one Transfer moves.
-	MaxTransfer = move.MaxMessages
-	// maxExamined limits the messages that one Transfer examines, and the leaves that it looks up.
+	// MaxMessages limits the messages that one Step moves.
+	MaxMessages = move.MaxMessages
+	// maxExamined limits the messages that one Step examines, and the leaves that it looks up.
 	maxExamined = 256
 )
 
-// TransferRequest asks to move messages that a subscription could claim to other topics. Redrives use it.
-type TransferRequest struct {
+// Request asks to move messages that a subscription could claim to other topics. Redrives use it.
+type Request struct {
 	Topic        *catalog.Map
 	Subscription *record.Subscription
 	Segment      *record.Segment
-	// Range is the offsets to examine, and Limit the most messages to move, 1 to MaxTransfer.
+	// Range is the offsets to examine, and Limit the most messages to move, 1 to MaxMessages.
 	Range record.OffsetRange
 	Limit int
 	// Indexed must be set if Route needs keys or the producers' headers, which are read from batch indexes.
 	Indexed bool
-	// DryRun plans a transfer that will not be committed. Planning then writes nothing, and Limit may exceed MaxTransfer.
+	// DryRun plans a step that will not be committed. Planning then writes nothing, and Limit may exceed MaxMessages.
 	DryRun bool
 	// Route is called for each message, in offset order. If it returns the zero Destination the message stays, and no
 	// delivery is counted.
-	Route func(context.Context, *TransferCandidate) (Destination, error)
+	Route func(context.Context, *Candidate) (Destination, error)
 }
 
 // Destination is where a message goes. Topic must not be the message's own. Subscription is the only subscription that
@@ -51,8 +51,8 @@ type Destination struct {
 	Discard bool
 }
 
-// TransferCandidate is a message that a Transfer could move.
-type TransferCandidate struct {
+// Candidate is a message that a Step could move.
+type Candidate struct {
 	Visible queue.Millis
 	// Labels are the headers of the message's ref, which include those of a dead letter.
 	Labels batch.Headers
@@ -61,22 +61,22 @@ type TransferCandidate struct {
 	Headers    batch.Headers
 	Unreadable bool
 
-	transfer *Transfer
-	msg      *move.Message
+	step *Step
+	msg  *move.Message
 }
 
 // Run returns the location of the message. Its size is the average of its ref.
-func (c *TransferCandidate) Run() logview.Run {
+func (c *Candidate) Run() logview.Run {
 	loc, offset := c.msg.Loc, c.msg.Offset
 	return logview.Run{
-		Segment: c.transfer.view.ID, Loc: loc, OffsetRange: record.OffsetRange{Lo: offset, Hi: offset + 1}, Bytes: loc.Ref.Bytes / int64(loc.Ref.Count),
+		Segment: c.step.view.ID, Loc: loc, OffsetRange: record.OffsetRange{Lo: offset, Hi: offset + 1}, Bytes: loc.Ref.Bytes / int64(loc.Ref.Count),
 	}
 }
 
 // HeadersAt returns the headers that the message would have at a destination, as the filters there would see them. It
 // reads the index of the message's batch; readable is false if that is missing or damaged.
-func (c *TransferCandidate) HeadersAt(ctx context.Context, to Destination) (_ batch.Headers, readable bool, _ error) {
-	t, msg := c.transfer, *c.msg
+func (c *Candidate) HeadersAt(ctx context.Context, to Destination) (_ batch.Headers, readable bool, _ error) {
+	t, msg := c.step, *c.msg
 	entries, err := t.view.IndexEntries(ctx, msg.Loc, record.OffsetRange{Lo: msg.Offset, Hi: msg.Offset + 1})
 	if entries == nil {
 		return nil, false, err
@@ -86,11 +86,11 @@ func (c *TransferCandidate) HeadersAt(ctx context.Context, to Destination) (_ ba
 	return entries[0].Headers.Merge(labels.Map()), true, nil
 }
 
-// Transfer is one transaction that appends messages to other topics and marks them as done in one cursor record. It
+// Step is one transaction that appends messages to other topics and marks them as done in one cursor record. It
 // takes no claim, so nothing is left to expire if its process stops.
-type Transfer struct {
-	// Next is where the following transfer begins. End is true if the range has no more messages. If the cursor has
-	// too many unreached ranges, a transfer may only work towards the range, and Next is then below it.
+type Step struct {
+	// Next is where the following step begins. End is true if the range has no more messages. If the cursor has
+	// too many unreached ranges, a step may only work towards the range, and Next is then below it.
 	Next queue.Offset
 	End  bool
 	// SegmentEnd is the offset after the segment's last message.
@@ -100,17 +100,17 @@ type Transfer struct {
 	Moved, Busy int
 
 	s    *Service
-	req  TransferRequest
+	req  Request
 	view *logview.View
 	// cur is the record that update changes.
 	cur      *record.Cursor
 	update   record.ClaimUpdate
 	byTopic  []*topicMessages
 	examined int
-	// gradual is set if the cursor has no capacity for more unreached ranges. The transfer then starts at the first
+	// gradual is set if the cursor has no capacity for more unreached ranges. The step then starts at the first
 	// unreached message, and the messages that stay count as blocked, so that splits move them to chains.
 	gradual bool
-	// full is set once the transfer has reached one of its limits.
+	// full is set once the step has reached one of its limits.
 	full bool
 }
 
@@ -120,9 +120,9 @@ type topicMessages struct {
 	msgs []move.Message
 }
 
-// PlanTransfer selects the first messages of a range to move. Errors: Route's; the stores'.
-func (s *Service) PlanTransfer(ctx context.Context, req TransferRequest) (*Transfer, error) {
-	t := &Transfer{s: s, req: req, view: s.Views.NewView(req.Topic, req.Segment, s.Clock.Millis()).ForReader(req.Subscription.Name)}
+// Plan selects the first messages of a range to move. Errors: Route's; the stores'.
+func (s *Service) Plan(ctx context.Context, req Request) (*Step, error) {
+	t := &Step{s: s, req: req, view: s.Views.NewView(req.Topic, req.Segment, s.Clock.Millis()).ForReader(req.Subscription.Name)}
 	if err := t.readFirstRecord(ctx); err != nil {
 		return nil, err
 	}
@@ -146,7 +146,7 @@ func (s *Service) PlanTransfer(ctx context.Context, req TransferRequest) (*Trans
 
 // readFirstRecord reads the cursor's first record and the head. It splits the record as a claim would, because the
 // messages that stay make it grow.
-func (t *Transfer) readFirstRecord(ctx context.Context) (err error) {
+func (t *Step) readFirstRecord(ctx context.Context) (err error) {
 	sub, seg := t.req.Subscription, t.req.Segment
 	if t.cur, err = t.s.Cursors.Read(ctx, record.CursorKey(sub.ID, seg.ID)); err != nil {
 		return err
@@ -163,7 +163,7 @@ func (t *Transfer) readFirstRecord(ctx context.Context) (err error) {
 		return nil
 	}
 	now := t.view.Now
-	for range 2 { // one round moves fewer keys than a transfer may leave behind
+	for range 2 { // one round moves fewer keys than a step may leave behind
 		t.cur, now, err = t.s.Cursors.SplitFirstRecord(ctx, sub, t.view, t.cur, now, cursors.SplitOptions{})
 		if err != nil {
 			return err
@@ -174,7 +174,7 @@ func (t *Transfer) readFirstRecord(ctx context.Context) (err error) {
 
 // chooseRecord advances t.Next past messages that are done, and sets t.cur to the record that has all unfinished
 // messages from there up to upTo.
-func (t *Transfer) chooseRecord(ctx context.Context, end queue.Offset) (upTo queue.Offset, _ error) {
+func (t *Step) chooseRecord(ctx context.Context, end queue.Offset) (upTo queue.Offset, _ error) {
 	g := cursors.LeafSearch{Map: t.req.Topic, Subscription: t.req.Subscription, Segment: t.req.Segment}
 	leafEnd := t.cur.Leaves.End
 	for lookups := 0; t.Next < min(end, leafEnd); lookups++ {
@@ -206,9 +206,9 @@ func nextDone(cur *record.Cursor, from, end queue.Offset) queue.Offset {
 	return rangeset.Subtract([]record.OffsetRange{{Lo: from, Hi: end}}, cur.Done)[0].Hi
 }
 
-// scanRecord routes the claimable messages of t.cur from t.Next up to upTo, until the transfer is full, and builds the
+// scanRecord routes the claimable messages of t.cur from t.Next up to upTo, until the step is full, and builds the
 // update.
-func (t *Transfer) scanRecord(ctx context.Context, upTo queue.Offset) error {
+func (t *Step) scanRecord(ctx context.Context, upTo queue.Offset) error {
 	cur, u, from := t.cur, &t.update, t.Next
 	u.Subscription, u.Segment, u.Leaf, u.From, u.To = cur.Subscription, cur.Segment, cur.Leaf, cur.Next, cur.Next
 	u.Wake = t.req.Subscription.WakeScope(t.req.Topic.Topic)
@@ -253,7 +253,7 @@ func (t *Transfer) scanRecord(ctx context.Context, upTo queue.Offset) error {
 
 // routeRange routes the messages of r, adds those that move to sel, and advances t.Next past the last one that it
 // handled.
-func (t *Transfer) routeRange(ctx context.Context, sel *cursors.Selection, r record.OffsetRange) (err error) {
+func (t *Step) routeRange(ctx context.Context, sel *cursors.Selection, r record.OffsetRange) (err error) {
 	found := &cursors.Selection{Limit: maxExamined - t.examined}
 	sc := cursors.NewScanner(t.view, t.view.Now, cursors.Budget{MessagesLeft: found.Limit})
 	sc.Filter = t.req.Subscription.Filter.Headers
@@ -289,12 +289,12 @@ func (t *Transfer) routeRange(ctx context.Context, sel *cursors.Selection, r rec
 }
 
 // route asks the request's Route where a message goes.
-func (t *Transfer) route(ctx context.Context, msg *move.Message) (Destination, error) {
+func (t *Step) route(ctx context.Context, msg *move.Message) (Destination, error) {
 	if msg.Offset < t.req.Range.Lo {
 		return Destination{}, nil
 	}
 	ref := msg.Loc.Ref
-	c := &TransferCandidate{Visible: ref.VisibleAt(), Labels: ref.Headers, Key: ref.Key, Headers: ref.Headers, transfer: t, msg: msg}
+	c := &Candidate{Visible: ref.VisibleAt(), Labels: ref.Headers, Key: ref.Key, Headers: ref.Headers, step: t, msg: msg}
 	if t.req.Indexed && ref.Kind == record.RefBatch {
 		index, loc, _, err := t.s.Views.ReadIndex(ctx, msg.Loc)
 		if err != nil {
@@ -310,7 +310,7 @@ func (t *Transfer) route(ctx context.Context, msg *move.Message) (Destination, e
 	return t.req.Route(ctx, c)
 }
 
-func (t *Transfer) add(msg move.Message, to Destination) {
+func (t *Step) add(msg move.Message, to Destination) {
 	i := slices.IndexFunc(t.byTopic, func(group *topicMessages) bool { return group.to.ID() == to.Topic.ID() })
 	if i < 0 {
 		i, t.byTopic = len(t.byTopic), append(t.byTopic, &topicMessages{to: to.Topic})
@@ -321,7 +321,7 @@ func (t *Transfer) add(msg move.Message, to Destination) {
 
 // prefetch reads the messages' batch indexes into the cache, in parallel. It ignores errors, which recur when an index
 // is needed.
-func (t *Transfer) prefetch(ctx context.Context, msgs []move.Message) {
+func (t *Step) prefetch(ctx context.Context, msgs []move.Message) {
 	var refs []*record.Ref
 	for _, msg := range msgs {
 		ref := msg.Loc.Ref
@@ -334,9 +334,9 @@ func (t *Transfer) prefetch(ctx context.Context, msgs []move.Message) {
 	parallel.For(len(refs), func(i int) { _, _, _ = t.s.Log.Index(ctx, refs[i]) })
 }
 
-// Commit writes the transfer and guard in one transaction. It makes one attempt. After any error, including an unknown
+// Commit writes the step and guard in one transaction. It makes one attempt. After any error, including an unknown
 // outcome, the caller must plan again, and must learn from guard's record whether this attempt took effect.
-func (t *Transfer) Commit(ctx context.Context, guard meta.Op) error {
+func (t *Step) Commit(ctx context.Context, guard meta.Op) error {
 	s, u := t.s, t.update
 	if u.From == u.To && len(u.Drop)+len(u.DropRetries) == 0 {
 		_, err := s.Meta.Apply(ctx, guard)

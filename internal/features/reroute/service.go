@@ -1,11 +1,11 @@
-// Package transfer moves messages that a subscription could claim to other topics, one transaction at a time. Redrives
+// Package reroute moves messages that a subscription could claim to other topics, in steps of one transaction. Redrives
 // are built on it.
 //
-// Invariant: a transfer takes no claim and counts no delivery, and it skips messages that are in flight.
+// Invariant: a step takes no claim and counts no delivery, and it skips messages that are in flight.
 //
-// Pitfall: Commit makes one attempt. After an error, only the record of the caller's guard shows whether the transfer
+// Pitfall: Commit makes one attempt. After an error, only the record of the caller's guard shows whether the step
 // took effect.
-package transfer
+package reroute
 
 import (
 	"github.com/spillway-mq/spillway/internal/core/cursors"
@@ -30,7 +30,7 @@ type Deps struct {
 	Finished func(sub *record.Subscription, acknowledged, dead int)
 }
 
-// Service plans transfers. It is safe for concurrent use.
+// Service plans steps. It is safe for concurrent use.
 type Service struct{ Deps }
 
 // New returns a Service.

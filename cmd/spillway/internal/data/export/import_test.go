@@ -1,4 +1,4 @@
-package transfer
+package export
 
 import (
 	"bytes"
@@ -57,7 +57,7 @@ func TestKilledImportResumes_Slow(t *testing.T) {
 	}
 	// Runs an import until it finishes or crashes. An interrupted import also reads less of the input.
 	copyTo := func(c *client.Client, to, journal string, read int, timeout time.Duration) error {
-		j, _, err := OpenJournal(journal, "test", nil)
+		j, _, err := load.OpenJournal(journal, "test", nil)
 		if err != nil {
 			t.Fatal(err)
 		}

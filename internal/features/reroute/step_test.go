@@ -1,27 +1,27 @@
-package transfer_test
+package reroute_test
 
 import (
 	"context"
 	"testing"
 
-	"github.com/spillway-mq/spillway/internal/features/transfer"
+	"github.com/spillway-mq/spillway/internal/features/reroute"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
 )
 
-func TestTransferMovesClaimableMessagesOnlyIfItsGuardHolds(t *testing.T) {
+func TestStepMovesClaimableMessagesOnlyIfItsGuardHolds(t *testing.T) {
 	f := consumetest.New(t, consumetest.Options{})
 	source, target := f.CreateTopic("a", 1, nil), f.CreateTopic("b", 1, nil)
 	seg := source.Open[0]
 	f.Add(seg, false, consumetest.Numbered(5)...)
 	held := f.Claim("a", 2)
 	commit := func(guard meta.Op) error {
-		planned, err := f.Transfer().PlanTransfer(t.Context(), transfer.TransferRequest{
+		planned, err := f.Reroute().Plan(t.Context(), reroute.Request{
 			Topic: source, Subscription: source.Subscriptions["sub"], Segment: seg, Range: record.OffsetRange{Hi: 5}, Limit: 2,
-			Route: func(context.Context, *transfer.TransferCandidate) (transfer.Destination, error) {
-				return transfer.Destination{Topic: target}, nil
+			Route: func(context.Context, *reroute.Candidate) (reroute.Destination, error) {
+				return reroute.Destination{Topic: target}, nil
 			},
 		})
 		f.Must(err)
