@@ -266,7 +266,6 @@ compat: tools-oasdiff need-node ## check the APIs, SDKs, command line, settings,
 	@tools/clients compat
 	@go test -tags clients -count=1 $(TESTFLAGS) ./tests/compat
 	@go test -count=1 $(TESTFLAGS) -run '^TestCompatible' ./cmd/spillway/internal/cli
-	@tests/compat/openapi
 
 .PHONY: vet
 vet: ## run go vet

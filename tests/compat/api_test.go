@@ -43,16 +43,12 @@ func apiPackages() []apiPackage {
 func TestGoAPI(t *testing.T) {
 	l := newLoader(t)
 	current := flatten(t, l)
-	const file = "testdata/api.go.txt"
+	const name = "api.go.txt"
 	if *update {
-		write(t, file, current)
+		write(t, "testdata/"+name, current)
 	}
-	exceptions := splitLines(read(t, "testdata/api-exceptions.txt"))
-	for _, change := range breakingChanges(l, read(t, file), current) {
-		if !slices.Contains(exceptions, change) {
-			t.Errorf("incompatible change of the Go API: %s", change)
-		}
-	}
+	b := load(t, name)
+	must(t, b.Verify(breakingChanges(l, b.Text, current)))
 }
 
 // TestGoAPIDetectsBreakingChanges edits the flattened API and verifies what the comparison reports.

@@ -5,11 +5,11 @@ package compat
 import (
 	"flag"
 	"os"
-	"os/exec"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/spillway-mq/spillway/tests/support/baseline"
 )
 
 // root is the root of the repository.
@@ -21,35 +21,22 @@ var (
 	logLines = flag.Int("lines", 40, "number of messages in the log topic of TestStored; 300 are enough to trigger compaction")
 )
 
-// TestExceptionsAreTested verifies that each exception to the HTTP API's baseline names a test that exists.
-func TestExceptionsAreTested(t *testing.T) {
-	for line := range strings.Lines(string(read(t, "README.md"))) {
-		if !strings.HasPrefix(line, "- ") {
-			continue
-		}
-		name := regexp.MustCompile(`\bTest\w+`).FindString(line)
-		grep := exec.CommandContext(t.Context(), "grep", "-rqE", "--include=*_test.go", "^func "+name+`\(`, root)
-		if err := grep.Run(); name == "" || err != nil {
-			t.Errorf("test %q does not exist, but this exception relies on it: %s", name, line)
-		}
-	}
-}
-
-// checkBaseline fails the test for each line of the baseline file that current lacks. Additional lines are compatible.
+// checkBaseline compares current with a baseline that has one promise on each line. Additional lines are compatible.
 // With -update, it first replaces the baseline with current.
-func checkBaseline(t *testing.T, file string, current []string) {
+func checkBaseline(t *testing.T, name string, current []string) {
 	t.Helper()
 	if *update {
-		write(t, file, []byte(strings.Join(slices.Compact(slices.Sorted(slices.Values(current))), "\n")+"\n"))
+		write(t, "testdata/"+name, []byte(strings.Join(slices.Compact(slices.Sorted(slices.Values(current))), "\n")+"\n"))
 	}
-	for _, line := range missingLines(t, file, current) {
-		t.Errorf("%s promises this, but it was removed or changed: %s", file, line)
-	}
+	b := load(t, name)
+	must(t, b.Verify(b.Missing(current)))
 }
 
-func missingLines(t *testing.T, file string, current []string) []string {
+func load(t *testing.T, name string) baseline.Baseline {
 	t.Helper()
-	return slices.DeleteFunc(splitLines(read(t, file)), func(line string) bool { return slices.Contains(current, line) })
+	b, err := baseline.Load(os.DirFS(root), name)
+	must(t, err)
+	return b
 }
 
 func splitLines(text []byte) []string { return strings.Split(strings.TrimSpace(string(text)), "\n") }

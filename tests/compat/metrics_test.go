@@ -32,18 +32,19 @@ func TestMetrics(t *testing.T) {
 	send(t, http.MethodPut, topic+"/subscriptions/hook/trigger",
 		fmt.Sprintf(`{"webhook":{"url":%q,"secret":"whsec_testtesttesttesttesttesttesttest"}}`, webhook.URL))
 	send(t, http.MethodPost, topic+"/messages", `{"messages":[{"body":"one"}]}`)
+	send(t, http.MethodGet, server.URL()+"/metrics", "") // a scrape appears only in the next one
 
 	// The trigger and the leader's jobs run in the background, so their metrics appear a little later.
-	const file = "testdata/metrics.txt"
+	b := load(t, "metrics.txt")
 	var series []string
 	if *update {
 		time.Sleep(30 * time.Second) // no baseline says which new metrics to wait for
 	}
 	wait.Until(func() bool {
 		series = describeMetrics(send(t, http.MethodGet, server.URL()+"/metrics", ""))
-		return *update || len(missingLines(t, file, series)) == 0
+		return *update || b.Verify(b.Missing(series)) == nil
 	})
-	checkBaseline(t, file, series)
+	checkBaseline(t, b.Name, series)
 }
 
 // describeMetrics lists the types of Spillway's own metrics, their series without values, and the values of the labels

@@ -46,5 +46,5 @@ func TestNames(t *testing.T) {
 			return nil
 		}))
 	}
-	checkBaseline(t, "testdata/names.txt", names)
+	checkBaseline(t, "names.txt", names)
 }

@@ -20,7 +20,7 @@ func TestSDKs(t *testing.T) {
 			list.Stderr = os.Stderr
 			out, err := list.Output()
 			must(t, err)
-			checkBaseline(t, "testdata/sdk-"+language+".txt", splitLines(out))
+			checkBaseline(t, "sdk-"+language+".txt", splitLines(out))
 		})
 	}
 }

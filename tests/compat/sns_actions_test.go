@@ -90,7 +90,7 @@ func TestSNSActions(t *testing.T) {
 	call("Unsubscribe", subscription)
 	receive("UnsubscribeConfirmation")
 	call("DeleteTopic", topic)
-	checkBaseline(t, "testdata/sns.txt", fields)
+	checkBaseline(t, "sns.txt", fields)
 }
 
 // flatten stores the text of each leaf under its path. An entry of a map appears in the path with its key.

@@ -66,7 +66,7 @@ func TestSQSActions(t *testing.T) {
 
 	call("PurgeQueue", `{%s}`, jobs)
 	call("DeleteQueue", `{%s}`, jobs)
-	checkBaseline(t, "testdata/sqs.txt", fields)
+	checkBaseline(t, "sqs.txt", fields)
 }
 
 // describeFields returns a line with the path and the type of each scalar in a decoded JSON value.

@@ -107,7 +107,6 @@ func TestUnusableResultTopicKeepsJobsInTheirClaims(t *testing.T) {
 	})
 }
 
-// Clients from before results do not know the error codes of results (tests/compat/openapi).
 func TestRequestsWithoutResultsIgnoreAnUnusableResultTopic(t *testing.T) {
 	run(t, setup{sub: topics.SubscriptionConfig{VisibilityTimeout: time.Hour}}, func(f *fixture) {
 		f.send("a", "b", "c")

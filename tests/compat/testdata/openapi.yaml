@@ -87,8 +87,8 @@ paths:
       tags: [topics]
       summary: Create a topic.
       description: |
-        Idempotent. Fails with `topic_exists` if the topic exists with a different configuration. Omitted fields take
-        their defaults.
+        Idempotent. Omitted fields take their defaults in a new topic. An existing topic is not changed, and the request
+        fails with `topic_exists` only if the topic differs in a setting that the request names.
       requestBody:
         content:
           application/json:
@@ -101,7 +101,7 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/TopicStatus" }
         "200":
-          description: It already exists with the same configuration.
+          description: It already exists, and has the settings that the request names.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
           content:
             application/json:
@@ -614,6 +614,30 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/Message" }
         default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/results/{id}:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - { name: id, in: path, required: true, description: "The message ID or delayed ID that the job's send returned.", schema: { type: string, examples: [6e28wxk4rbtbah1z-0] } }
+    get:
+      operationId: getResult
+      tags: [read]
+      summary: Look up or wait for the result of a job.
+      description: |
+        The path names the result topic, and the right to read it suffices. The error is `result_lookup_disabled` unless the
+        subscription exists, has a `result_lookup` and sends its results there.
+      parameters:
+        - { name: topic, in: query, required: true, description: The job's topic., schema: { $ref: "#/components/schemas/Name" } }
+        - { name: subscription, in: query, required: true, description: The subscription that runs the job., schema: { $ref: "#/components/schemas/Name" } }
+        - { name: wait, in: query, description: "How long to wait while the job is pending, in seconds.", schema: { type: number, format: double, minimum: 0, maximum: 20, default: 0 } }
+        - $ref: "#/components/parameters/BodyBytes"
+      responses:
+        "200":
+          description: The state of the job.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/JobResult" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/raw:
     parameters:
       - $ref: "#/components/parameters/TopicPath"
@@ -669,7 +693,10 @@ paths:
       tags: [produce]
       summary: Get presigned URLs for uploading large payloads.
       description: |
-        Each URL is valid only for the stated size and checksum.
+        `objects` requests URLs that upload an object in one PUT each. The other fields are the steps of a multipart upload:
+        `start` it, `sign` its parts and PUT them in any order, and `complete` or `abort` it. Then submit the object as a reference.
+
+        Each URL is valid only for the stated size and checksum. Status 409 or 412 in response to a PUT means that an earlier attempt has stored it.
       requestBody:
         required: true
         content:
@@ -946,6 +973,9 @@ paths:
       operationId: createSubscription
       tags: [consume]
       summary: Create a subscription.
+      description: |
+        Idempotent. An existing subscription is not changed, and the request fails with `subscription_exists` only if
+        it differs in a setting that the request names. An omitted `ordering` or `filter` counts as named, with its default.
       requestBody:
         content:
           application/json:
@@ -958,7 +988,7 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/SubscriptionStatus" }
         "200":
-          description: It already exists with the same configuration.
+          description: It already exists, and has the settings that the request names.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
           content:
             application/json:
@@ -1130,6 +1160,8 @@ paths:
       operationId: extend
       tags: [consume]
       summary: Extend the visibility timeout of messages.
+      description: |
+        With `references`, it also renews the URLs of their bodies. With `start`, it starts the jobs of an asynchronous trigger, each at most once for its claim.
       requestBody:
         required: true
         content:
@@ -1629,6 +1661,9 @@ paths:
         it again with the last `cursor` and those segments as `finished`. A segment is returned only after its
         predecessors are finished. After a failover, the response lacks the segments that were lost, and may have finished
         ones again.
+
+        A cursor does not expire. To resume reading after a restart, store it with your offset and `history` in each
+        returned segment. A `start` that is a message ID gets a `Spillway-Warning` unless the message's segment has all slots.
       requestBody:
         content:
           application/json:
@@ -2108,7 +2143,8 @@ components:
       description: |
         A sequence of frames. A frame is: length of its header (u32), header, length of its payload (u64), payload;
         numbers are little-endian. The header is: version u8 (1), kind u8 (1 batch, 2 payload), flags u16 (1 by
-        reference, 2 claimed, 4 has a CRC, 8 one expiry), segment id (16 characters), offset u64, count u32, first
+        reference, 2 claimed, 4 has a CRC, 8 one expiry; in a claim whose Accept header has the parameter
+        `flags=attempt`, also 16 last attempt and 32 run alone), segment id (16 characters), offset u64, count u32, first
         record u32, claim id (12 bytes), attempt u32; claim expiry, commit time, visible time (0: at once), expiry and
         default ttl (i64, milliseconds); slot u16, CRC32C of a payload u32; key and headers (as in a batch), each
         prefixed with its length (uvarint); by reference also URL and its headers, each prefixed with its length, then
@@ -2175,6 +2211,8 @@ components:
         - segment_sealed # 409: The segment has been split or merged; its successors take its messages.
         - segment_bounds # 409: The topic would have fewer segments than its minimum or more than its maximum.
         - claim_lost # 409: The claim behind the receipt has ended: the message was claimed again, released or dead-lettered.
+        - no_result_topic # 409: The subscription has no result_topic, so the job was not acknowledged.
+        - result_lookup_disabled # 409: The subscription has no result_lookup, or sends its results to another topic.
         - already_promoted # 409: The delayed message is already visible and can no longer be changed.
         - sequence_out_of_order # 409: The producer's sequence number is below the last one, and no longer remembered.
         - idempotency_in_progress # 409, retryable: A request with the same Idempotency-Key has not finished yet.
@@ -2192,6 +2230,7 @@ components:
         - internal # 500: Internal server error; the server log has the request id.
         - corrupt # 500: Stored data is missing or damaged.
         - unavailable # 503, retryable: A store did not respond in time; nothing was changed.
+        - result_topic_unavailable # 503, retryable: The result topic accepts no messages now; keep the claim, and repeat the ack.
         - outcome_unknown # 503, retryable: A store did not confirm the write, which may have taken effect; a retry with the same producer sequence or Idempotency-Key is safe.
         - storage_full # 507, retryable: The storage is full; nothing was changed.
 
@@ -2797,11 +2836,64 @@ components:
       properties:
         size: { type: integer, format: int64, minimum: 0, maximum: 5368709120 }
         checksum: { $ref: "#/components/schemas/Checksum" }
+        md5: { $ref: "#/components/schemas/Md5" }
+    Md5: { type: string, pattern: "^[A-Za-z0-9+/]{22}==$", description: "An MD5 digest in base64. It is used only if the response has `md5_required`." }
+    MultipartStart:
+      type: object
+      required: [size]
+      additionalProperties: false
+      properties:
+        size: { type: integer, format: int64, minimum: 1, maximum: 5368709120 }
+        content_type: { type: string, maxLength: 255, description: "Becomes the header `content-type` of the message, unless its reference has that header." }
+    PartIn:
+      type: object
+      required: [number, checksum]
+      additionalProperties: false
+      properties:
+        number: { type: integer, format: int64, minimum: 1 }
+        checksum: { $ref: "#/components/schemas/Checksum" }
+        md5: { $ref: "#/components/schemas/Md5" }
+    MultipartSign:
+      type: object
+      description: Requests URLs for parts. It may be repeated, for example after a URL has expired.
+      required: [object, parts]
+      additionalProperties: false
+      properties:
+        object: { type: string, minLength: 1, maxLength: 256 }
+        parts:
+          type: array
+          minItems: 1
+          maxItems: 100
+          items: { $ref: "#/components/schemas/PartIn" }
+    MultipartComplete:
+      type: object
+      description: >-
+        Turns the parts into an object, given the checksum of all of its bytes. It may be repeated. It fails with `object_invalid` if a part is
+        missing or the checksum differs, and with `object_not_found` if the upload was aborted.
+      required: [object, checksum]
+      additionalProperties: false
+      properties:
+        object: { type: string, minLength: 1, maxLength: 256 }
+        checksum: { $ref: "#/components/schemas/Checksum" }
+    MultipartAbort:
+      type: object
+      description: Frees the parts of an upload that will not be completed. It may be repeated.
+      required: [object]
+      additionalProperties: false
+      properties:
+        object: { type: string, minLength: 1, maxLength: 256 }
+    Multipart:
+      type: object
+      required: [object, part_size, parts]
+      properties:
+        object: { type: string, description: The name to use in the other steps and in the reference. }
+        part_size: { type: integer, format: int64, minimum: 1, description: The size of every part but the last. }
+        parts: { type: integer, format: int64, minimum: 1, description: The number of parts. }
     UploadsRequest:
       type: object
+      description: Exactly one field is required.
       examples:
         - {objects: [{size: 5242880, checksum: 'crc32c:0000abcd'}]}
-      required: [objects]
       additionalProperties: false
       properties:
         objects:
@@ -2809,6 +2901,10 @@ components:
           minItems: 1
           maxItems: 100
           items: { $ref: "#/components/schemas/ObjectIn" }
+        start: { $ref: "#/components/schemas/MultipartStart" }
+        sign: { $ref: "#/components/schemas/MultipartSign" }
+        complete: { $ref: "#/components/schemas/MultipartComplete" }
+        abort: { $ref: "#/components/schemas/MultipartAbort" }
     Upload:
       type: object
       properties:
@@ -2827,7 +2923,10 @@ components:
       properties:
         uploads:
           type: array
+          description: One for each requested object or part, in order.
           items: { $ref: "#/components/schemas/Upload" }
+        multipart: { $ref: "#/components/schemas/Multipart" }
+        md5_required: { type: boolean, description: "The object store may ignore `checksum`. Request URLs with `md5` too, so that it rejects damaged bytes." }
     ReferenceIn:
       type: object
       required: [object, format]
@@ -2888,10 +2987,13 @@ components:
         max_latency: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds that a message may take from becoming due until it is finished, at least 5; 0 means the default of 900, with which a longer visibility_timeout excuses time in flight. The diagnosis judges delays by it, and delivery does not depend on it. If it is omitted, an existing subscription matches whatever its value. Needs format level 2." }
         rate_limit: { $ref: "#/components/schemas/RateLimit" }
         rate_limit_per_key: { $ref: "#/components/schemas/RateLimit" }
+        result_topic: { type: [string, "null"], description: "Receives the results of the jobs; see docs/reference/results.md. It needs format level 10, and the rights of a forward to that topic." }
+        result_lookup: { type: [number, "null"], format: double, minimum: 0, maximum: 2592000, description: "Seconds for which a result can be looked up by its job's ID, at least 60; 0 means no lookups. It needs `result_topic`." }
+        completion_topic: { type: [string, "null"], description: "Receives one `Completion` when the topic is sealed and all its jobs are finished. It needs what `result_topic` needs, and cannot be changed later." }
         start: { $ref: "#/components/schemas/Position" }
     SubscriptionPatch:
       type: object
-      description: Omitted fields are left unchanged; ordering and start cannot be changed.
+      description: Omitted fields are left unchanged; ordering, start and completion_topic cannot be changed.
       examples:
         - {visibility_timeout: 120}
       additionalProperties: false
@@ -2908,6 +3010,9 @@ components:
         max_latency: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400 }
         rate_limit: { $ref: "#/components/schemas/RateLimit" }
         rate_limit_per_key: { $ref: "#/components/schemas/RateLimit" }
+        result_topic: { type: [string, "null"] }
+        result_lookup: { type: [number, "null"], format: double, minimum: 0, maximum: 2592000 }
+        completion_topic: { type: [string, "null"], description: "Must lead to the current completion topic. Repeating it resumes a setting that a rename has suspended." }
     RateLimit:
       type: [object, "null"]
       description: >-
@@ -2963,6 +3068,9 @@ components:
         max_latency: { type: number, format: double, description: "Absent unless set; the default is 900." }
         rate_limit: { $ref: "#/components/schemas/RateLimitSettings" }
         rate_limit_per_key: { $ref: "#/components/schemas/RateLimitSettings" }
+        result_topic: { type: string, description: "This field, `result_lookup` and `completion_topic` are absent unless set." }
+        result_lookup: { type: number, format: double }
+        completion_topic: { type: string }
         start: { type: string, description: "`earliest`, `latest` or a time; absent if the subscription started from offsets." }
     SubscriptionEntry:
       type: object
@@ -2986,6 +3094,25 @@ components:
         ready: { type: integer, format: int64 }
         in_flight: { type: integer, format: int64 }
         delayed: { type: integer, format: int64 }
+    Totals:
+      type: object
+      description: The finished jobs of the current round of a subscription with a `completion_topic`.
+      required: [succeeded, dead_lettered, removed]
+      properties:
+        succeeded: { type: integer, format: int64, description: "Jobs that a worker or a trigger has acknowledged, with or without a result." }
+        dead_lettered: { type: integer, format: int64 }
+        removed: { type: integer, format: int64, description: "Jobs that have expired, or were filtered, dropped, purged, skipped or moved by a redrive." }
+    Completion:
+      type: object
+      description: The end of a round. It is the body of the message in the completion topic, and part of the status from then on.
+      required: [topic, subscription, round, jobs, totals, announced_at]
+      properties:
+        topic: { $ref: "#/components/schemas/Name" }
+        subscription: { $ref: "#/components/schemas/Name" }
+        round: { type: integer, format: int64, description: "1 at first. Each seek starts a new round." }
+        jobs: { type: integer, format: int64, description: The sum of the totals. }
+        totals: { $ref: "#/components/schemas/Totals" }
+        announced_at: { $ref: "#/components/schemas/Time" }
     SubscriptionCounts:
       type: object
       description: |
@@ -3008,6 +3135,9 @@ components:
             `sealed`, `fenced` or `deleted` while the dead-letter topic accepts no messages; `suspended` while one of
             the two topics has a name outside the prefixes of the token that configured dead-lettering. Messages that
             have exhausted their deliveries then stay in `delayed`, and with `ordering: key` they block their keys.
+        result_blocked: { type: string, description: "`full` while the result topic is at its backlog limit, or a value of `dead_letter_blocked` for the result topic. Claims then return nothing." }
+        totals: { $ref: "#/components/schemas/Totals" }
+        completion: { $ref: "#/components/schemas/Completion" }
         topic_paused: { type: boolean, description: "The topic is paused, so claims return nothing even if the subscription itself is not paused." }
         problems: { type: array, items: { $ref: "#/components/schemas/Problem" }, description: "What keeps the subscription from delivering messages, worst first." }
         notices: { type: array, items: { $ref: "#/components/schemas/Notice" }, description: "About the attributes of the SQS queue, or of the subscription's SNS topic." }
@@ -3072,9 +3202,12 @@ components:
         forward: { $ref: "#/components/schemas/ForwardConfig" }
         batch_size: { type: integer, minimum: 0, maximum: 10000, description: "Maximum messages per call. Defaults to 10 for a function, to 1000 for a forward, and otherwise to 1." }
         window: { type: number, format: double, minimum: 0, maximum: 300, description: Seconds that a partial batch waits for more messages. }
-        concurrency: { type: integer, minimum: 0, maximum: 1000, description: "Maximum concurrent calls. Defaults to 1 for a forward, and otherwise to 10." }
-        timeout: { type: number, format: double, minimum: 0, maximum: 840, description: "Seconds that one call may take, at least 1; 30 by default." }
+        concurrency: { type: integer, minimum: 0, maximum: 20000, description: "Maximum concurrent calls, up to 1000, or in the mode `async` the maximum number of unsettled jobs. Defaults to 1 for a forward, and otherwise to 10." }
+        timeout: { type: number, format: double, minimum: 0, maximum: 840, description: "Seconds that one call may take, at least 1. The default is 30, or in the mode `sync` a function's own timeout plus 10 if that is longer. The header `Spillway-Warning` says if the trigger may give up before its function." }
         max_hops: { type: integer, minimum: 0, maximum: 1000, description: "Maximum length of a chain of triggers that starts from one message, to stop loops. Defaults to 16." }
+        mode: { type: string, enum: [sync, async], description: "`sync`, the default, waits for each call. `async` hands each message to a function or webhook as a job, which is settled by its receipt. `timeout` then limits only that request, and a batch has one message." }
+        job_timeout: { type: number, format: double, minimum: 0, maximum: 43200, description: "Seconds after which an unsettled job is retried, at least 5. The mode `async` requires it, and `sync` refuses it." }
+        result: { type: boolean, description: "With a `command` and a `batch_size` of 1, its standard output is the result of the message." }
     WebhookConfig:
       type: object
       required: [url]
@@ -3117,6 +3250,9 @@ components:
         concurrency: { type: integer, format: int64 }
         timeout: { type: number, format: double }
         max_hops: { type: integer, format: int64 }
+        mode: { type: string, x-extensible-enum: [async], description: Absent for a synchronous trigger. }
+        job_timeout: { type: number, format: double }
+        result: { type: boolean }
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
         sns: { $ref: "#/components/schemas/SnsSubscriber" }
@@ -3139,7 +3275,7 @@ components:
         dead_letter_queue: { type: string }
     TriggerHealth:
       type: object
-      description: "`last_success_at` may be a minute behind. `retry_at` is when a target that keeps failing is called again."
+      description: "`last_success_at` may be a minute behind, and for an asynchronous trigger is when a job was last accepted. `retry_at` is when a target that keeps failing is called again."
       required: [failures, lag]
       properties:
         last_success_at: { $ref: "#/components/schemas/Time" }
@@ -3154,6 +3290,15 @@ components:
         destination_error: { type: string, description: Why a forward's destination or an SNS subscriber's queue accepts no messages now. }
         dead_letter_queue_error: { type: string, description: Why the queue of an SNS subscriber's RedrivePolicy accepts no messages now. }
         lag: { type: number, format: double, description: "Age of the oldest deliverable message, in seconds." }
+        jobs: { $ref: "#/components/schemas/TriggerJobs" }
+    TriggerJobs:
+      type: object
+      description: The jobs of an asynchronous trigger. Absent for other triggers, and in the response to a PUT of the trigger.
+      required: [running, concurrency, job_timeout]
+      properties:
+        running: { type: integer, format: int64, description: "Jobs that are neither settled nor timed out. The list of pending messages shows each one's age and deadline." }
+        concurrency: { type: integer, format: int64, description: The trigger's limit on running jobs. }
+        job_timeout: { type: number, format: double, description: Seconds after which an unsettled job is retried. }
     TriggerList:
       type: object
       examples:
@@ -3221,10 +3366,10 @@ components:
         - {kind: dead_letter_source, topic: orders, name: billing}
       required: [kind, name]
       properties:
-        kind: { type: string, description: "`link`, `schedule`, `subscription`, `trigger` or `reader_group`; for a subscription of another topic, `dead_letter_source`, `forward` or `sns_subscription`. More may be added." }
+        kind: { type: string, description: "`link`, `schedule`, `subscription`, `trigger` or `reader_group`; for a subscription of another topic, `dead_letter_source`, `result_source`, `completion_source`, `forward` or `sns_subscription`. More may be added." }
         name: { type: string, description: A trigger has the name of its subscription. }
         topic: { type: string, description: The topic of a subscription that sends messages to this one. }
-        suspended: { type: boolean, description: "It was set by a token whose prefixes no longer cover a topic's name. For a subscription, this refers to its dead-letter setting." }
+        suspended: { type: boolean, description: "It was set by a token whose prefixes no longer cover a topic's name. For a subscription, this refers to its dead-letter, result or completion topic." }
     DependentList:
       type: object
       examples:
@@ -3338,6 +3483,8 @@ components:
         dedup_id: { $ref: "#/components/schemas/DedupId" }
         named: { type: boolean, description: "The `dedup_id` is the name of a replacement, so no forward drops the message as a duplicate." }
         attempt: { type: integer, format: int64, minimum: 1, description: Only in claims. }
+        last_attempt: { type: boolean, description: Only in claims. }
+        run_alone: { type: boolean, description: Only in claims. }
         receipt: { type: string, description: Only in claims. }
         created_at: { $ref: "#/components/schemas/Time" }
         visible_at: { $ref: "#/components/schemas/Time" }
@@ -3359,6 +3506,8 @@ components:
         dedup_id: { $ref: "#/components/schemas/DedupId" }
         named: { type: boolean, description: "The `dedup_id` is the name of a replacement, so no forward drops the message as a duplicate." }
         attempt: { type: integer, format: int64, minimum: 1, description: "Number of this delivery, from 1." }
+        last_attempt: { type: boolean, description: "This is the last delivery that `max_deliveries` allows. If it fails, the message is dead-lettered." }
+        run_alone: { type: boolean, description: "This last delivery follows an expired claim, so the message may have crashed a worker. Run it with no other job in the process, and first release the messages that have not started, without counting their delivery." }
         receipt: { type: string, description: "Acknowledges, releases or extends the message." }
         created_at: { $ref: "#/components/schemas/Time" }
         visible_at: { $ref: "#/components/schemas/Time" }
@@ -3383,7 +3532,25 @@ components:
         - {receipts: [AXjpV3apBdb8dyPFts1SNVzfw63cnsIAAQ]}
       required: [receipts]
       additionalProperties: false
-      properties: { receipts: { $ref: "#/components/schemas/Receipts" } }
+      properties:
+        receipts: { $ref: "#/components/schemas/Receipts" }
+        results:
+          type: array
+          items: { $ref: "#/components/schemas/ResultIn" }
+          description: Each result is appended to the subscription's result topic in the transaction that acknowledges its job.
+    ResultIn:
+      type: object
+      description: "The result of a job, with at most one of `body`, `body_base64` and `object`."
+      required: [receipt]
+      additionalProperties: false
+      properties:
+        receipt: { type: string, description: "One of the request's receipts. It must name one message." }
+        body: { type: string }
+        body_base64: { type: string }
+        object: { type: string, description: "An object that was uploaded through `extend`." }
+        size: { type: integer, format: int64, description: "If set, it must match the object, as must `checksum`." }
+        checksum: { type: string }
+        headers: { type: object, additionalProperties: { type: string } }
     Receipts: { type: array, minItems: 1, maxItems: 10000, items: { type: string } }
     ReleaseRequest:
       type: object
@@ -3405,13 +3572,17 @@ components:
             in the header `spillway-dead-letter-stack-trace`. It is not stored with messages that will be retried.
     ExtendRequest:
       type: object
+      description: "With `upload`, the request is a step of the upload of a large result. It needs one receipt, whose claim is live."
       examples:
         - {receipts: [AXjpV3apBdb8dyPFts1SNVzfw63cnsIAAQ], visibility_timeout: 60}
-      required: [receipts, visibility_timeout]
+      required: [receipts]
       additionalProperties: false
       properties:
         receipts: { $ref: "#/components/schemas/Receipts" }
-        visibility_timeout: { type: number, format: double, minimum: 1, maximum: 43200, description: "Seconds from now." }
+        visibility_timeout: { type: number, format: double, minimum: 1, maximum: 43200, description: "Seconds from now. It is required unless `references` or `upload` is set. Without it, the claims stay as they are." }
+        references: { type: boolean, description: "Return a fresh URL for the body of each message whose claim is live. There may then be at most 100 receipts, and each must name one message. A body in the metadata store has no URL." }
+        start: { type: string, maxLength: 128, description: "A random token that starts jobs, and needs `visibility_timeout`. Each receipt must name one message. It fails with `claim_lost` unless its claim is live and nobody has started it with another token. Otherwise the result has the receipt that replaces it. Repeating the request with the same token is safe." }
+        upload: { $ref: "#/components/schemas/UploadsRequest" }
     PollId: { type: string, pattern: "^[A-Za-z0-9_-]{1,64}$", examples: [5f1c9a7e03b2d864] }
     EndPollResult:
       type: object
@@ -3428,11 +3599,14 @@ components:
       required: [results]
       properties:
         results: { type: array, items: { $ref: "#/components/schemas/ReceiptResult" } }
+        upload: { $ref: "#/components/schemas/UploadsAnswer" }
     ReceiptResult:
       type: object
       properties:
         ok: { type: boolean, description: "`true`, or absent if there is an error." }
         error: { $ref: "#/components/schemas/Error" }
+        reference: { $ref: "#/components/schemas/Reference" }
+        receipt: { type: string, description: "With `start`, the receipt that settles or extends the message from now on." }
     DelayedPatch:
       type: object
       description: Omitted fields are left unchanged; at least one is required.
@@ -3713,8 +3887,8 @@ components:
         code:
           type: string
           description: |
-            One of `paused`, `no_consumer`, `in_flight_limit`, `key_blocked`, `backoff`, `dead_letter_unusable`,
-            `trigger_failing`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind`, `unconfirmed`, `consumer_silent`,
+            One of `paused`, `no_consumer`, `in_flight_limit`, `key_blocked`, `backoff`, `dead_letter_unusable`, `result_topic_unusable`, `completion_topic_unusable`,
+            `trigger_failing`, `jobs_timing_out`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind`, `unconfirmed`, `consumer_silent`,
             `backlog_full`, `backlog_nearly_full`, `rate_limited`, `cursor_ahead`, `retention_held`, `key_held` and `message_held`.
             In the overview, the row of a topic can also have `group_behind`, `group_dropped` and `schedule_failing`. Later versions may add others.
         severity: { type: string, x-extensible-enum: [error, warning, info], description: "`error` if messages are lost, or late until somebody acts; `warning` if they are dead-lettered, at risk, or late for now; `info` for an explanation that does no harm by itself." }
@@ -3755,6 +3929,20 @@ components:
         in_flight: { type: integer, format: int64, description: "The messages that it holds. Single messages that several consumers claimed in one write count for none of them." }
         expired: { type: integer, format: int64, description: "The messages whose claim it let expire, until they are claimed again." }
         silent: { type: boolean, description: "It holds messages, but has sent no request for minutes." }
+    JobResult:
+      type: object
+      examples:
+        - {state: pending}
+      required: [state]
+      properties:
+        state:
+          type: string
+          description: |
+            `pending` while the job is delayed, waiting or running; `succeeded` with a `result`; `dead_lettered`; or `finished` if the
+            job has ended and no result can be found.
+        job_id: { type: string, description: "The job's ID in its topic. A delayed job has none until it is due." }
+        result: { $ref: "#/components/schemas/Message" }
+        detail: { type: string, description: Why a finished job has no result. The wording may change. }
     MessageStatus:
       type: object
       description: Where one message stands in a subscription.
@@ -3918,12 +4106,12 @@ components:
           type: array
           items: { $ref: "#/components/schemas/Problem" }
           description: |
-            The problems that belong to no subscription: `certificate_invalid`, `certificate_expiring`, `disk_full`, `disk_nearly_full`, `work_overdue`, `reload_failed`, `leftover_settings`, `failover_loss` for each topic, those of
+            The problems that belong to no subscription: `certificate_invalid`, `certificate_expiring`, `disk_full`, `disk_nearly_full`, `work_overdue`, `gate_closed`, `gate_waiting`, `reload_failed`, `leftover_settings`, `failover_loss` for each topic, those of
             the continuous backup: `backup_behind`, `backup_foreign`, `backup_conflict`, `backup_incomplete` and `backup_cleanup_failing`, and those of
             the outboxes: `outbox_unavailable`, `outbox_stopped`, `outbox_stalled`, `outbox_rejected`, `outbox_repeats` and `outbox_outdated`.
-            Only the first page has them, whatever `search` and `filter` select. With `topic`, it has only that topic's `leftover_settings`.
-            A token with prefixes sees only the sizes and losses of
-            its topics. It sees the problems of the outboxes only if those may send to its topics, and then without the database's name, `messages` and `detail`.
+            Only the first page has them, whatever `search` and `filter` select. With `topic`, it has only `gate_closed`, `gate_waiting` and that topic's `leftover_settings`.
+            A token with prefixes sees only the sizes, losses and triggers of
+            its topics, and no names of the storage. It sees the problems of the outboxes only if those may send to its topics, and then without the database's name, `messages` and `detail`.
         next_cursor: { type: string }
     OverviewRow:
       type: object
@@ -3982,6 +4170,11 @@ components:
         ownership: { $ref: "#/components/schemas/Ownership" }
         servers: { type: array, items: { $ref: "#/components/schemas/Server" } }
         format_level: { $ref: "#/components/schemas/FormatLevel" }
+        deletion_gate:
+          type: string
+          description: |
+            The state of the gate that guards deletions from the bucket: `open`, `waiting`, `closed` or `unprotected`. It is absent for
+            storage without a bucket, if the state cannot be read, and for older servers.
         setup: { $ref: "#/components/schemas/Setup" }
         topic_check: { $ref: "#/components/schemas/TopicCheck" }
     Setup:

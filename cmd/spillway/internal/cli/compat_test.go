@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -20,12 +21,13 @@ import (
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/baseline"
 )
 
 var update = flag.Bool("update", false, "rewrite the baseline of commands and flags from the current code")
 
-// baselines is the directory of the compatibility baselines; see tests/compat/README.md.
-const baselines = "../../../../tests/compat/testdata/"
+// repository is the root of the repository. tests/compat/README.md describes its baselines.
+const repository = "../../../../"
 
 // TestCompatible verifies that every command, flag and exit code in the baseline still exists unchanged.
 func TestCompatible(t *testing.T) {
@@ -49,32 +51,64 @@ func TestCompatible(t *testing.T) {
 	} {
 		lines = append(lines, fmt.Sprintf("after %s: exit code %d", e.name, exit.CodeOf(e.err)))
 	}
-	const file = baselines + "cli.txt"
+	const name = "cli.txt"
 	if *update {
-		if err := os.WriteFile(file, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
+		if err := os.WriteFile(repository+baseline.Dir+name, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	baseline, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(baseline)) {
-		line = strings.TrimSuffix(line, "\n")
-		if strings.HasPrefix(line, "spillway cost --poll-pause-after:") { // the command prices a new stack, whose setting has changed
-			line = strings.Replace(line, `default "1m0s"`, `default "0s"`, 1)
-		}
-		if !slices.Contains(lines, line) {
-			t.Errorf("cli.txt promises this, but it was removed or changed: %s", line)
-		}
+	b := loadBaseline(t, name)
+	if err := b.Verify(b.Missing(lines)); err != nil {
+		t.Error(err)
 	}
 }
 
-// TestCompatibleConfigFile verifies that serve still accepts a configuration file with the settings of the baseline.
+// TestCompatibleConfigFile verifies that serve still accepts a configuration file with the settings of the baseline. A
+// break is a line of that file, without its indentation.
 func TestCompatibleConfigFile(t *testing.T) {
+	b := loadBaseline(t, "config/spillway.yaml")
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS(repository+baseline.Dir+"config")); err != nil {
+		t.Fatal(err)
+	}
+	checkWithout := func(omitted []string) error {
+		lines := slices.DeleteFunc(slices.Collect(strings.Lines(string(b.Text))), func(line string) bool {
+			return slices.Contains(omitted, strings.TrimSpace(line))
+		})
+		file := filepath.Join(dir, "spillway.yaml")
+		if err := os.WriteFile(file, []byte(strings.Join(lines, "")), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return checkConfigFile(file)
+	}
+	if err := checkWithout(b.Exceptions); err != nil {
+		t.Fatal(err)
+	}
+	var breaks []string
+	for i, line := range b.Exceptions {
+		if others := slices.Delete(slices.Clone(b.Exceptions), i, i+1); checkWithout(others) != nil {
+			breaks = append(breaks, line)
+		}
+	}
+	if err := b.Verify(breaks); err != nil {
+		t.Error(err)
+	}
+}
+
+func loadBaseline(t *testing.T, name string) baseline.Baseline {
+	t.Helper()
+	b, err := baseline.Load(os.DirFS(repository), name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// checkConfigFile runs serve --check.
+func checkConfigFile(file string) error {
 	var output bytes.Buffer
 	code := Main(Program{
-		Name: "spillway", Args: []string{"serve", "--check", "--config", baselines + "config/spillway.yaml"},
+		Name: "spillway", Args: []string{"serve", "--check", "--config", file},
 		Stdin: strings.NewReader(""), Stdout: &output, Stderr: &output,
 		ReadRecords: func(context.Context, servercmd.ServerOptions, func(dryrun.Records) error) error {
 			return errors.New("no data")
@@ -85,8 +119,9 @@ func TestCompatibleConfigFile(t *testing.T) {
 		},
 	})
 	if code != 0 {
-		t.Errorf("got exit code %d, want 0: %s", code, &output)
+		return fmt.Errorf("got exit code %d, want 0: %s", code, &output)
 	}
+	return nil
 }
 
 // describeCommand returns a line for each accepted number of arguments, each alias and each flag of a command and its

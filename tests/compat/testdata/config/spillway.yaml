@@ -91,6 +91,14 @@ topics:
         trigger: {command: discard}
       copy:
         trigger: {forward: shop.stock}
+      encode:
+        completion-topic: shop.done
+        result-lookup: 1d
+        result-topic: shop.results
+        trigger: {webhook: "http://127.0.0.1:9/encode", secret-env: HOOK_SECRET, mode: async, job-timeout: 2h}
+      measure:
+        result-topic: shop.results
+        trigger: {command: discard, result: true}
       manual:
         trigger: {delete: true}
       old: {delete: true}
@@ -101,6 +109,8 @@ topics:
     segments: 2
     tombstone-grace: 2h
   shop.dead: {}
+  shop.done: {}
+  shop.results: {}
   shop.shared: {existing: true}
   shop.old: {delete: true}
 
