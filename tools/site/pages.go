@@ -41,7 +41,6 @@ func collect(repository fs.FS, ref string, generated ...*site) (*site, error) {
 	}
 	// The last section of the index is for contributors: it is not searched, and stays last.
 	s.excludeFromSearch(navigation[len(navigation)-1])
-	s.excludeFromSearch(&entry{target: sitePath(unreleasedNotes)})
 	for _, part := range generated {
 		maps.Copy(s.files, part.files)
 		s.navigation = slices.Insert(s.navigation, len(s.navigation)-1, part.navigation...)

@@ -2,12 +2,8 @@ package main
 
 import "strings"
 
-const (
-	// unreleasedNotes mentions most features, but concerns only those who run an unreleased build.
-	unreleasedNotes = "docs/guides/upgrading-unreleased.md"
-	// notSearchable is the front matter that keeps a page out of Zensical's search index.
-	notSearchable = "---\nsearch:\n  exclude: true\n---\n\n"
-)
+// notSearchable is the front matter that keeps a page out of Zensical's search index.
+const notSearchable = "---\nsearch:\n  exclude: true\n---\n\n"
 
 // excludeFromSearch keeps the pages at and below e out of the search, which cannot give them a lower rank.
 func (s *site) excludeFromSearch(e *entry) {

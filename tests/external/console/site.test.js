@@ -76,17 +76,15 @@ test("site: a result's page highlights the words of the query", async (t, open) 
   await eventually(async () => assert.deepEqual(await marks.allTextContents(), ["restor", "delet", "topic"]));
 });
 
-test("site: the internals and the unreleased notes are in the navigation, but not in the search", async (t, open) => {
+test("site: the internals are in the navigation, but not in the search", async (t, open) => {
   const url = await serve(t);
   const { items } = JSON.parse(await readFile(new URL("search.json", site), "utf8"));
   const searched = (path) => items.some(({ location }) => location.startsWith(path));
   assert.ok(searched("guides/upgrading/"));
-  for (const path of ["internals/", "contributing/", "guides/upgrading-unreleased/"]) assert.ok(!searched(path), `${path} is searched`);
+  for (const path of ["internals/", "contributing/"]) assert.ok(!searched(path), `${path} is searched`);
 
   const page = await open(`${url}guides/upgrading/`);
   const navigation = page.getByRole("navigation");
-  await navigation.getByRole("link", { name: "Upgrading from an unreleased build" }).first().click();
-  await page.waitForURL(`${url}guides/upgrading-unreleased/`);
   await navigation.getByRole("link", { name: "Internals" }).first().click();
   await page.waitForURL(`${url}internals/architecture/`);
 });
