@@ -107,33 +107,18 @@ func jsonText(value any) string {
 	return string(text)
 }
 
-func TestPropsHaveEveryFlag(t *testing.T) {
-	for props, register := range map[reflect.Type]func(*pflag.FlagSet){
-		reflect.TypeFor[spillway.TopicProps](): func(fs *pflag.FlagSet) { new(resourceflag.Topic).Register(fs, true) },
-		reflect.TypeFor[spillway.SubscriptionProps](): func(fs *pflag.FlagSet) {
-			new(resourceflag.Subscription).Register(fs)
-			new(resourceflag.Subscription).RegisterFixed(fs)
-		},
-		reflect.TypeFor[spillway.ScheduleProps](): func(fs *pflag.FlagSet) {
-			new(resourceflag.Schedule).Register(fs)
-			fs.String("cron", "", "")
-		},
-	} {
-		var keys, flags []string
-		for field := range props.Fields() {
-			keys = append(keys, field.Tag.Get("key"))
-		}
-		fs := pflag.NewFlagSet("", pflag.ContinueOnError)
-		register(fs)
-		fs.VisitAll(func(f *pflag.Flag) {
-			if f.Name != "segments" { // an alias
-				flags = append(flags, f.Name)
-			}
-		})
-		slices.Sort(keys)
-		if !slices.Equal(keys, flags) {
-			t.Errorf("%v has %v, want %v", props, keys, flags)
-		}
+func TestSchedulePropsHaveEveryFlag(t *testing.T) {
+	var keys, flags []string
+	for field := range reflect.TypeFor[spillway.ScheduleProps]().Fields() {
+		keys = append(keys, field.Tag.Get("key"))
+	}
+	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
+	new(resourceflag.Schedule).Register(fs)
+	fs.String("cron", "", "")
+	fs.VisitAll(func(f *pflag.Flag) { flags = append(flags, f.Name) })
+	slices.Sort(keys)
+	if !slices.Equal(keys, flags) {
+		t.Errorf("ScheduleProps has %v, want %v", keys, flags)
 	}
 }
 

@@ -1,5 +1,6 @@
-// Command cdktypes writes the generated sources of the jsii library in sdk/cdk/library: the types of the settings, and the
-// routes and limits of grants and triggers. It does not import the CDK, whose Go bindings take minutes to compile.
+// Command cdktypes generates the settings of the Go construct in infra/spillway from the flags of the command line. For the
+// jsii library in sdk/cdk/library, it generates the same settings, and the routes and limits of grants and triggers. It does
+// not import the CDK, whose Go bindings take minutes to compile.
 package main
 
 import (
@@ -33,8 +34,16 @@ func generate(root string) error {
 	if err != nil {
 		return err
 	}
-	write := func(name, text string) error {
-		return os.WriteFile(filepath.Join(root, "sdk", "cdk", "library", "src", name), []byte(header+text), 0o644) //nolint:gosec // source code
+	props, err := propsSource(groups[0], groups[1])
+	if err != nil {
+		return err
 	}
-	return errors.Join(write("settings.generated.ts", typesSource(groups)), write("private/tables.generated.ts", tables))
+	write := func(path, text string) error {
+		return os.WriteFile(filepath.Join(root, path), []byte(header+text), 0o644) //nolint:gosec // source code
+	}
+	return errors.Join(
+		write("infra/spillway/settings_generated.go", props),
+		write("sdk/cdk/library/src/settings.generated.ts", typesSource(groups)),
+		write("sdk/cdk/library/src/private/tables.generated.ts", tables),
+	)
 }

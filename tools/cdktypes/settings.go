@@ -24,10 +24,10 @@ type group struct {
 	settings []setting
 }
 
-// setting has the name and type of a field of the Go construct, and the description of the flag that the field's tag names.
+// setting is a field of the Go construct, with the flag that its tag names.
 type setting struct {
-	name, key, goType string
-	flag              *pflag.Flag
+	field, key, goType string
+	flag               *pflag.Flag
 }
 
 // enum lists the values of a setting that is a string in Go.
@@ -47,44 +47,66 @@ func enums() map[string]enum {
 	}
 }
 
-// readGroups reads the settings from the source of the Go construct in dir.
-func readGroups(dir string) (groups []group, _ error) {
-	for _, source := range []struct {
-		kind, file, structName string
-		register               func(*pflag.FlagSet)
-	}{
-		{"Topic", "declaration_props.go", "TopicProps", func(fs *pflag.FlagSet) { new(resourceflag.Topic).Register(fs, true) }},
-		{"Subscription", "declaration_props.go", "SubscriptionProps", func(fs *pflag.FlagSet) {
-			f := new(resourceflag.Subscription)
-			f.Register(fs)
-			f.RegisterFixed(fs)
-		}},
-		{"Trigger", "triggers.go", "triggerSettings", new(resourceflag.Trigger).Register},
-	} {
-		fields, err := readFields(filepath.Join(dir, source.file), source.structName)
-		if err != nil {
-			return nil, err
+// readGroups returns the settings of topics, subscriptions and triggers. dir has the source of the Go construct.
+func readGroups(dir string) ([]group, error) {
+	topic, subscription := pflag.NewFlagSet("Topic", pflag.ContinueOnError), pflag.NewFlagSet("Subscription", pflag.ContinueOnError)
+	new(resourceflag.Topic).Register(topic, true)
+	new(resourceflag.Subscription).Register(subscription)
+	new(resourceflag.Subscription).RegisterFixed(subscription)
+	trigger, err := readTrigger(dir)
+	groups := []group{groupOfFlags(topic), groupOfFlags(subscription), trigger}
+	for _, g := range groups {
+		for _, s := range g.settings {
+			if tsType, _ := s.typeScript(); tsType == "" || s.goType == "" {
+				return nil, fmt.Errorf("%s: the type of --%s has no counterpart in Go or TypeScript", g.kind, s.key)
+			}
 		}
-		flags := pflag.NewFlagSet(source.kind, pflag.ContinueOnError)
-		source.register(flags)
-		g := group{kind: source.kind}
-		for _, field := range fields {
-			s := settingOf(field)
-			if s.key == "" || s.key == "function" || s.key == "forward" { // a trigger's target is no option
-				continue
-			}
-			s.flag = flags.Lookup(s.key)
-			if s.flag == nil {
-				return nil, fmt.Errorf("%s: %s is not a flag", source.structName, s.key)
-			}
-			if tsType, _ := s.typeScript(); tsType == "" {
-				return nil, fmt.Errorf("%s: %s has the type %s, which has no counterpart in TypeScript", source.structName, s.key, s.goType)
-			}
-			g.settings = append(g.settings, s)
-		}
-		groups = append(groups, g)
 	}
-	return groups, nil
+	return groups, err
+}
+
+// groupOfFlags returns a setting for each flag, in the order of their definition.
+func groupOfFlags(flags *pflag.FlagSet) group {
+	g := group{kind: flags.Name()}
+	flags.SortFlags = false
+	flags.VisitAll(func(flag *pflag.Flag) {
+		s := setting{key: flag.Name, flag: flag, goType: map[string]string{
+			"bool": "bool", "int": "int", "int64": "int64", "size": "int64", "float64": "float64",
+			"duration": "time.Duration", "string": "string", "stringArray": "[]string",
+		}[flag.Value.Type()]}
+		for word := range strings.SplitSeq(strings.Replace(flag.Name, "ttl", "TTL", 1), "-") {
+			s.field += capitalize(word)
+		}
+		switch flag.Name {
+		case "segments": // an alias
+			return
+		case "attribute":
+			s.field, s.goType = "Attributes", "map[string]string"
+		case "backoff":
+			s.goType = "[]time.Duration"
+		}
+		g.settings = append(g.settings, s)
+	})
+	return g
+}
+
+// readTrigger reads the settings of a trigger from the construct's source, because their names differ from those of the flags.
+func readTrigger(dir string) (group, error) {
+	g, flags := group{kind: "Trigger"}, pflag.NewFlagSet("", pflag.ContinueOnError)
+	new(resourceflag.Trigger).Register(flags)
+	fields, err := readFields(filepath.Join(dir, "triggers.go"), "triggerSettings")
+	for _, field := range fields {
+		s := settingOf(field)
+		if s.key == "" || s.key == "function" || s.key == "forward" { // a trigger's target is no option
+			continue
+		}
+		s.flag = flags.Lookup(s.key)
+		if s.flag == nil {
+			return g, fmt.Errorf("triggerSettings: %s is not a flag", s.key)
+		}
+		g.settings = append(g.settings, s)
+	}
+	return g, err
 }
 
 func readFields(path, structName string) ([]*ast.Field, error) {
@@ -107,12 +129,14 @@ func settingOf(field *ast.Field) setting {
 		return setting{}
 	}
 	key := reflect.StructTag(strings.Trim(field.Tag.Value, "`")).Get("key")
-	return setting{name: lowerCamel(field.Names[0].Name), key: key, goType: types.ExprString(field.Type)}
+	return setting{field: field.Names[0].Name, key: key, goType: types.ExprString(field.Type)}
 }
 
-// lowerCamel turns DefaultTTL into defaultTtl, as the CDK writes abbreviations.
-func lowerCamel(name string) string {
-	letters, afterUpper := []rune(name), true
+func capitalize(text string) string { return strings.ToUpper(text[:1]) + text[1:] }
+
+// property returns the setting's name in the library. It turns DefaultTTL into defaultTtl, as the CDK writes abbreviations.
+func (s setting) property() string {
+	letters, afterUpper := []rune(s.field), true
 	for i, letter := range letters {
 		if afterUpper {
 			letters[i] = unicode.ToLower(letter)

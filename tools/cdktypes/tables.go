@@ -31,7 +31,7 @@ func tablesSource(groups []group) (string, error) {
 		fmt.Fprintf(&b, "\nexport const %s_SETTINGS: Record<keyof %sOptions, Setting> = {\n", strings.ToUpper(g.kind), g.kind)
 		for _, s := range g.settings {
 			_, kind := s.typeScript()
-			fmt.Fprintf(&b, "  %s: { key: '%s', kind: '%s' },\n", s.name, s.key, kind)
+			fmt.Fprintf(&b, "  %s: { key: '%s', kind: '%s' },\n", s.property(), s.key, kind)
 		}
 		b.WriteString("};\n")
 	}

@@ -15,12 +15,12 @@ func typesSource(groups []group) string {
 		fmt.Fprintf(&b, "\n/** The settings of a %s. */\nexport interface %sOptions {\n", strings.ToLower(g.kind), g.kind)
 		for _, s := range g.settings {
 			tsType, _ := s.typeScript()
-			fmt.Fprintf(&b, "  /**\n   * %s\n   *\n   * @default - %s\n   */\n  readonly %s?: %s;\n", g.description(s), g.defaultOf(s), s.name, tsType)
+			fmt.Fprintf(&b, "  /**\n   * %s\n   *\n   * @default - %s\n   */\n  readonly %s?: %s;\n", g.description(s), g.defaultOf(s), s.property(), tsType)
 		}
 		b.WriteString("}\n")
 		for _, s := range g.settings {
 			if e, ok := enums()[s.key]; ok {
-				fmt.Fprintf(&b, "\n/** The values of `%sOptions.%s`. */\nexport enum %s {\n", g.kind, s.name, e.name)
+				fmt.Fprintf(&b, "\n/** The values of `%sOptions.%s`. */\nexport enum %s {\n", g.kind, s.property(), e.name)
 				for _, value := range e.values {
 					fmt.Fprintf(&b, "  %s = '%s',\n", strings.ToUpper(value), value)
 				}
@@ -43,7 +43,7 @@ func (g group) description(s setting) string {
 		syntax += `|, as in [^;]*`
 	}
 	text = g.withPropertyNames(regexp.MustCompile(syntax).ReplaceAllString(text, ""))
-	return strings.ToUpper(text[:1]) + text[1:] + "."
+	return capitalize(text) + "."
 }
 
 func (g group) defaultOf(s setting) string {
@@ -62,7 +62,7 @@ func (g group) withPropertyNames(text string) string {
 	return regexp.MustCompile(`--[a-z-]+`).ReplaceAllStringFunc(text, func(flag string) string {
 		for _, s := range g.settings {
 			if "--"+s.key == flag {
-				return "`" + s.name + "`"
+				return "`" + s.property() + "`"
 			}
 		}
 		return flag

@@ -36,6 +36,12 @@ export interface TopicOptions {
    */
   readonly maxMessageBytes?: Size;
   /**
+   * Rule that derives a key for messages without one: $.path into a JSON body, or header:name.
+   *
+   * @default - not declared
+   */
+  readonly partitionKey?: string;
+  /**
    * Mode for per-message delays while `defaultDelay` is 0: allowed or ignored.
    *
    * @default - ignored
@@ -66,11 +72,29 @@ export interface TopicOptions {
    */
   readonly dedupWindow?: Duration;
   /**
-   * Rule that derives a key for messages without one: $.path into a JSON body, or header:name.
+   * Compaction mode: latest_per_key keeps only the newest message of each key; none keeps all.
    *
-   * @default - not declared
+   * @default - none
    */
-  readonly partitionKey?: string;
+  readonly compaction?: Compaction;
+  /**
+   * With latest_per_key: how long a tombstone (an empty message, which deletes its key) stays readable.
+   *
+   * @default - 24h
+   */
+  readonly tombstoneGrace?: Duration;
+  /**
+   * With latest_per_key: also drop older messages that a subscription has not finished.
+   *
+   * @default - false
+   */
+  readonly compactUnread?: boolean;
+  /**
+   * Also write the topic's history as files in this format: parquet or none.
+   *
+   * @default - none
+   */
+  readonly files?: FileFormat;
   /**
    * Minimum number of open segments; a new topic starts with this many.
    *
@@ -96,30 +120,6 @@ export interface TopicOptions {
    */
   readonly targetBytes?: Size;
   /**
-   * Also write the topic's history as files in this format: parquet or none.
-   *
-   * @default - none
-   */
-  readonly files?: FileFormat;
-  /**
-   * Compaction mode: latest_per_key keeps only the newest message of each key; none keeps all.
-   *
-   * @default - none
-   */
-  readonly compaction?: Compaction;
-  /**
-   * With latest_per_key: how long a tombstone (an empty message, which deletes its key) stays readable.
-   *
-   * @default - 24h
-   */
-  readonly tombstoneGrace?: Duration;
-  /**
-   * With latest_per_key: also drop older messages that a subscription has not finished.
-   *
-   * @default - false
-   */
-  readonly compactUnread?: boolean;
-  /**
    * Custom attribute (label).
    *
    * @default - not declared
@@ -133,20 +133,26 @@ export enum Delays {
   ALLOWED = 'allowed',
 }
 
-/** The values of `TopicOptions.files`. */
-export enum FileFormat {
-  NONE = 'none',
-  PARQUET = 'parquet',
-}
-
 /** The values of `TopicOptions.compaction`. */
 export enum Compaction {
   NONE = 'none',
   LATEST_PER_KEY = 'latest_per_key',
 }
 
+/** The values of `TopicOptions.files`. */
+export enum FileFormat {
+  NONE = 'none',
+  PARQUET = 'parquet',
+}
+
 /** The settings of a subscription. */
 export interface SubscriptionOptions {
+  /**
+   * How long claimed messages are hidden from other consumers.
+   *
+   * @default - 30s
+   */
+  readonly visibilityTimeout?: Duration;
   /**
    * Number of deliveries after which a message moves to `deadLetterTopic`; 0 = no limit.
    *
@@ -160,12 +166,6 @@ export interface SubscriptionOptions {
    */
   readonly deadLetterTopic?: ITopic;
   /**
-   * How long claimed messages are hidden from other consumers.
-   *
-   * @default - 30s
-   */
-  readonly visibilityTimeout?: Duration;
-  /**
    * Retry delays after the first, second, … failed delivery.
    *
    * @default - not declared
@@ -178,18 +178,6 @@ export interface SubscriptionOptions {
    */
   readonly backoffJitter?: number;
   /**
-   * How long a message may take from becoming due until it is finished, before the status reports an error; 0 = the default (15m).
-   *
-   * @default - not declared
-   */
-  readonly maxLatency?: Duration;
-  /**
-   * Deliver only messages whose headers match this term: kind=new, kind!=old, kind^=re, size=1..5, kind, !kind, or JSON.
-   *
-   * @default - not declared
-   */
-  readonly filter?: string[];
-  /**
    * Topic that receives the results of the jobs.
    *
    * @default - not declared
@@ -201,30 +189,6 @@ export interface SubscriptionOptions {
    * @default - not declared
    */
   readonly resultLookup?: Duration;
-  /**
-   * Where to start: earliest, latest, a time or how long ago.
-   *
-   * @default - earliest
-   */
-  readonly start?: string;
-  /**
-   * Delivery order: none, or key for in-order delivery within each key.
-   *
-   * @default - none
-   */
-  readonly ordering?: Ordering;
-  /**
-   * Topic that receives an announcement when the topic is sealed and all its jobs are finished.
-   *
-   * @default - not declared
-   */
-  readonly completionTopic?: ITopic;
-  /**
-   * Keep a key with a large backlog from delaying other keys.
-   *
-   * @default - false
-   */
-  readonly fair?: boolean;
   /**
    * Maximum number of messages claimed at once, per segment.
    *
@@ -261,6 +225,42 @@ export interface SubscriptionOptions {
    * @default - one second's worth
    */
   readonly rateBurstPerKey?: number;
+  /**
+   * Keep a key with a large backlog from delaying other keys.
+   *
+   * @default - false
+   */
+  readonly fair?: boolean;
+  /**
+   * Deliver only messages whose headers match this term: kind=new, kind!=old, kind^=re, size=1..5, kind, !kind, or JSON.
+   *
+   * @default - not declared
+   */
+  readonly filter?: string[];
+  /**
+   * How long a message may take from becoming due until it is finished, before the status reports an error; 0 = the default (15m).
+   *
+   * @default - not declared
+   */
+  readonly maxLatency?: Duration;
+  /**
+   * Where to start: earliest, latest, a time or how long ago.
+   *
+   * @default - earliest
+   */
+  readonly start?: string;
+  /**
+   * Delivery order: none, or key for in-order delivery within each key.
+   *
+   * @default - none
+   */
+  readonly ordering?: Ordering;
+  /**
+   * Topic that receives an announcement when the topic is sealed and all its jobs are finished.
+   *
+   * @default - not declared
+   */
+  readonly completionTopic?: ITopic;
 }
 
 /** The values of `SubscriptionOptions.ordering`. */
