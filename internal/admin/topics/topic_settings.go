@@ -2,6 +2,7 @@ package topics
 
 import (
 	"cmp"
+	"reflect"
 
 	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -84,10 +85,11 @@ func ExportConfig(c *Config) wire.TopicConfig {
 
 // ConfigOfPatch converts between the two API types of a topic's settings, which differ in the type of the attributes.
 func ConfigOfPatch(p *wire.TopicPatch, attributes map[string]string) wire.TopicConfig {
-	return wire.TopicConfig{
-		Delays: p.Delays, DefaultDelay: p.DefaultDelay, MaxDelay: p.MaxDelay, DefaultTTL: p.DefaultTTL, DedupWindow: p.DedupWindow,
-		MaxMessageBytes: p.MaxMessageBytes, MaxBacklogBytes: p.MaxBacklogBytes, PartitionKey: p.PartitionKey, Scaling: p.Scaling,
-		Retention: p.Retention, Files: p.Files, Compaction: p.Compaction, TombstoneGrace: p.TombstoneGrace, CompactUnread: p.CompactUnread,
-		Attributes: attributes,
+	c := wire.TopicConfig{Attributes: attributes}
+	for field, value := range reflect.ValueOf(&c).Elem().Fields() {
+		if field.Name != "Attributes" {
+			value.Set(reflect.ValueOf(p).Elem().FieldByName(field.Name))
+		}
 	}
+	return c
 }
