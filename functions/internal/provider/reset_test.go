@@ -17,16 +17,10 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/tests/support/settingsample"
 )
 
 const (
-	topicSettings = `delays: allowed, default-delay: 1s, max-delay: 1d, dedup-window: 1m, default-ttl: 2d, max-message-bytes: 2MiB,
-    max-backlog-bytes: 1GB, partition-key: "header:k", min-segments: 2, max-segments: 8, target-messages: 500, target-bytes: 1MB,
-    retention-age: 3d, retention-bytes: 1GB, retention-consumed: 1h, files: parquet`
-	compactionSettings   = "compaction: latest_per_key, tombstone-grace: 2h, compact-unread: true, segments: 2"
-	subscriptionSettings = `visibility-timeout: 1m, max-deliveries: 2, dead-letter-topic: dead, max-in-flight: 5, backoff: "1s,2s", backoff-jitter: 0.5,
-    filter: kind=new, fair: true, max-in-flight-per-key: 2, max-latency: 1h, rate-limit: 5/s, rate-burst: 9, rate-limit-per-key: 2/s, rate-burst-per-key: 3,
-    result-topic: dead, result-lookup: 1h`
 	queueSettings = `DelaySeconds: 5, MaximumMessageSize: 2048, ReceiveMessageWaitTimeSeconds: 5, VisibilityTimeout: 5, ContentBasedDeduplication: true,
     DeduplicationScope: messageGroup, FifoThroughputLimit: perMessageGroupId, RedriveAllowPolicy: {redrivePermission: denyAll}, KmsMasterKeyId: k,
     Policy: {Version: "2012-10-17", Statement: []}, RedrivePolicy: {deadLetterTargetArn: dead.fifo, maxReceiveCount: 2}`
@@ -35,6 +29,23 @@ const (
 	snsSubscriptionSettings = `RawMessageDelivery: true, FilterPolicy: {a: {b: [1]}}, FilterPolicyScope: MessageBody, MaxConcurrency: 2,
     RedrivePolicy: {deadLetterTargetArn: dead.fifo}`
 )
+
+// topicSettings leaves out key compaction, which conflicts with a retention, and the attributes.
+func topicSettings() string {
+	return settingsample.Topic().Where(func(s settingsample.Sample) bool { return !isCompaction(s) && s.Name != "attributes" }).YAML()
+}
+
+func compactionSettings() string {
+	return settingsample.Topic().Where(isCompaction).YAML() + ", segments: 2"
+}
+
+func isCompaction(s settingsample.Sample) bool {
+	return s.Name == "compaction" || s.Needs == "compaction"
+}
+
+func subscriptionSettings() string {
+	return settingsample.Subscription().Where(func(s settingsample.Sample) bool { return !s.Fixed }).YAML()
+}
 
 func withSettings(s ...any) string {
 	return fmt.Sprintf(`{topics: {dead: {}, orders: {%s}, state: {%s}, in: {subscriptions: {s: {%s}}}},
@@ -81,7 +92,7 @@ func TestDroppedSettingsReturnToTheirDefaults(t *testing.T) {
 		r, plain := d.resource("Shop", "Topics"), withSettings("", "", "", "", "", "")
 		r.apply(plain)
 		defaults := d.settings()
-		r.apply(withSettings(topicSettings, compactionSettings, subscriptionSettings, queueSettings, snsTopicSettings, snsSubscriptionSettings))
+		r.apply(withSettings(topicSettings(), compactionSettings(), subscriptionSettings(), queueSettings, snsTopicSettings, snsSubscriptionSettings))
 		r.apply(plain)
 		after := d.settings()
 		for _, line := range slices.Concat(defaults, after) {
@@ -108,12 +119,12 @@ func TestCompletionTopicIsFixed(t *testing.T) {
 	})
 }
 
-// A new flag must be added to the test above, which then demands its value in Setting.Reset.
+// A new flag needs a sample, and TestDroppedSettingsReturnToTheirDefaults then demands its value in Setting.Reset.
 func TestEveryFlagIsTested(t *testing.T) {
 	topic, subscription := pflag.NewFlagSet("", pflag.ContinueOnError), pflag.NewFlagSet("", pflag.ContinueOnError)
 	new(resourceflag.Topic).Register(topic, true)
 	new(resourceflag.Subscription).Register(subscription)
-	for flags, tested := range map[*pflag.FlagSet]string{topic: topicSettings + " " + compactionSettings, subscription: subscriptionSettings} {
+	for flags, tested := range map[*pflag.FlagSet]string{topic: topicSettings() + " " + compactionSettings(), subscription: subscriptionSettings()} {
 		flags.VisitAll(func(f *pflag.Flag) {
 			if f.Name != "attribute" && !strings.Contains(" "+tested, " "+f.Name+":") {
 				t.Errorf("%s is not tested", f.Name)

@@ -14,7 +14,7 @@ import (
 )
 
 func allSettings() string {
-	return withSettings(topicSettings+", attribute: team=red", compactionSettings, subscriptionSettings,
+	return withSettings(topicSettings()+", attribute: team=red", compactionSettings(), subscriptionSettings(),
 		queueSettings+`, MessageRetentionPeriod: 600, tags: {empty: ""}`, snsTopicSettings+", tags: {team: red}", snsSubscriptionSettings)
 }
 

@@ -9,57 +9,13 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/settingsample"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
-// settingSample has two values of a setting in JSON. tuned is not the default. base is a request with the settings that both
-// values depend on.
-type settingSample struct{ tuned, other, base string }
-
-func settingSamples() map[string]settingSample {
-	const compacted, deadLetters = `{"compaction":"latest_per_key"}`, `{"max_deliveries":3,"dead_letter_topic":"dead"}`
-	return map[string]settingSample{
-		"retention.age":         {tuned: "86400", other: "0"},
-		"retention.bytes":       {tuned: "1000000000", other: "0"},
-		"retention.consumed":    {tuned: "3600", other: "0"},
-		"max_backlog_bytes":     {tuned: "1000000000", other: "0"},
-		"max_message_bytes":     {tuned: "1000", other: "1048576"},
-		"partition_key":         {tuned: `"$.id"`, other: `""`},
-		"delays":                {tuned: `"allowed"`, other: `"ignored"`},
-		"default_delay":         {tuned: "5", other: "0"},
-		"max_delay":             {tuned: "60", other: "900"},
-		"default_ttl":           {tuned: "60", other: "0"},
-		"dedup_window":          {tuned: "60", other: "0"},
-		"compaction":            {tuned: `"latest_per_key"`, other: `"none"`},
-		"tombstone_grace":       {tuned: "60", other: "86400", base: compacted},
-		"compact_unread":        {tuned: "true", other: "false", base: compacted},
-		"files":                 {tuned: `"parquet"`, other: `"none"`},
-		"min_segments":          {tuned: "2", other: "1"},
-		"max_segments":          {tuned: "8", other: "0"},
-		"target_messages":       {tuned: "100", other: "0"},
-		"target_bytes":          {tuned: "100000", other: "0"},
-		"visibility_timeout":    {tuned: "120", other: "30"},
-		"max_deliveries":        {tuned: "9", other: "3", base: deadLetters},
-		"dead_letter_topic":     {tuned: `"other"`, other: `"dead"`, base: deadLetters},
-		"result_topic":          {tuned: `"other"`, other: `"dead"`},
-		"result_lookup":         {tuned: "600", other: "60", base: `{"result_topic":"other"}`},
-		"backoff":               {tuned: "[1,10]", other: "[]"},
-		"backoff_jitter":        {tuned: "0.5", other: "0.25"},
-		"max_in_flight":         {tuned: "5", other: "20000"},
-		"max_in_flight_per_key": {tuned: "5", other: "0"},
-		"rate_limit":            {tuned: `{"deliveries":10,"period":1,"burst":10}`, other: "{}"},
-		"rate_limit_per_key":    {tuned: `{"deliveries":10,"period":1,"burst":10}`, other: "{}"},
-		"fair":                  {tuned: "true", other: "false"},
-		"filter":                {tuned: `{"headers":{"kind":["new"]}}`, other: "{}"},
-		"max_latency":           {tuned: "60", other: "900"},
-	}
-}
-
 // creationTarget creates and updates one topic or subscription with requests in JSON.
 type creationTarget struct {
-	code queue.Code
-	// request returns base with the setting in the given row of the table set to value.
-	request        func(base string, row int, value string) string
+	code           queue.Code
 	create, update func(request string) error
 	// stored returns the stored record as text.
 	stored func() string
@@ -93,14 +49,6 @@ func newCreationTarget(t *testing.T, kind string) creationTarget {
 	if kind == "topic" {
 		return creationTarget{
 			code: queue.CodeTopicExists,
-			request: func(base string, row int, value string) string {
-				request := decode[wire.TopicPatch](t, base)
-				succeeds(t, TopicSettings(new(Config), &request)[row].Field.SetJSON(value))
-				if *request.Retention == (wire.Retention{}) {
-					request.Retention = nil
-				}
-				return encode(t, request)
-			},
 			create: func(request string) error {
 				_, _, err := f.CreateFromRequest(ctx, "a", decode[wire.TopicPatch](t, request))
 				return err
@@ -121,11 +69,6 @@ func newCreationTarget(t *testing.T, kind string) creationTarget {
 	}
 	return creationTarget{
 		code: queue.CodeSubscriptionExists,
-		request: func(base string, row int, value string) string {
-			request := decode[wire.SubscriptionConfig](t, base)
-			succeeds(t, SubscriptionSettings(new(SubscriptionConfig), &request)[row].Field.SetJSON(value))
-			return encode(t, request)
-		},
 		create: func(text string) error {
 			request := decode[wire.SubscriptionConfig](t, text)
 			config, err := NewSubscriptionConfig(request)
@@ -150,15 +93,17 @@ func newCreationTarget(t *testing.T, kind string) creationTarget {
 }
 
 func TestEverySettingIsComparedOnlyIfNamed(t *testing.T) {
-	for _, kind := range []string{"topic", "subscription"} {
-		for row, setting := range SettingsOf(kind) {
+	for kind, samples := range map[string]settingsample.Samples{"topic": settingsample.Topic(), "subscription": settingsample.Subscription()} {
+		for _, setting := range SettingsOf(kind) {
 			t.Run(setting.Name, func(t *testing.T) {
-				sample, ok := settingSamples()[setting.Name]
-				if !ok {
-					t.Fatal("add the setting to settingSamples")
+				named := samples.Named(setting.Name)
+				if len(named) == 0 {
+					t.Fatal("add the setting to tests/support/settingsample")
 				}
+				sample, changed := named[0], named[0]
+				changed.JSON = sample.Other
+				tuned, other := append(samples.Named(sample.Needs), sample).Request(), append(samples.Named(sample.Needs), changed).Request()
 				target := newCreationTarget(t, kind)
-				tuned, other := target.request(sample.base, row, sample.tuned), target.request(sample.base, row, sample.other)
 				succeeds(t, target.create(other))
 				succeeds(t, target.create(other))
 				succeeds(t, target.update(tuned))
@@ -167,9 +112,9 @@ func TestEverySettingIsComparedOnlyIfNamed(t *testing.T) {
 				succeeds(t, target.create(tuned))
 				err := target.create(other)
 				teststore.WantCode(t, err, target.code)
-				wantText(t, err, fmt.Sprintf("(%s: %s, not %s)", setting.Name, sample.tuned, sample.other))
+				wantText(t, err, fmt.Sprintf("(%s: %s, not %s)", setting.Name, sample.JSON, sample.Other))
 				if err := target.create(`{}`); setting.Name == "filter" {
-					wantText(t, err, "(filter: "+sample.tuned+", not {}, the default, which applies because the request omits it)")
+					wantText(t, err, "(filter: "+sample.JSON+", not {}, the default, which applies because the request omits it)")
 				} else {
 					succeeds(t, err)
 				}

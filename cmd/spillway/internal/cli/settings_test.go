@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -31,114 +32,23 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/settingsample"
 )
-
-// settingCase gives some settings in each of their forms. All other settings must keep their defaults.
-type settingCase struct {
-	flags      string // the configuration file has the same names and values
-	api        string // the JSON of a request, and of the config in its response
-	stored     fieldValues
-	omitted    string // a setting that these settings remove from the response
-	createOnly bool
-}
-
-func topicSettingCases() []settingCase {
-	return []settingCase{
-		{flags: "--delays allowed", api: `{"delays": "allowed"}`, stored: fieldValues{"Delays": "allowed"}},
-		{
-			flags:   "--default-delay 2s --max-delay 3s --default-ttl 4s --dedup-window 5s",
-			api:     `{"default_delay": 2, "max_delay": 3, "default_ttl": 4, "dedup_window": 5}`,
-			omitted: "delays",
-			stored:  fieldValues{"DefaultDelay": 2 * time.Second, "MaxDelay": 3 * time.Second, "DefaultTTL": 4 * time.Second, "DedupWindow": 5 * time.Second},
-		},
-		{
-			flags:  "--max-message-bytes 100 --partition-key $.id --attribute team=shop",
-			api:    `{"max_message_bytes": 100, "partition_key": "$.id", "attributes": {"team": "shop"}}`,
-			stored: fieldValues{"MaxMessageBytes": int64(100), "PartitionKey": "$.id", "Attributes": map[string]string{"team": "shop"}},
-		},
-		{
-			flags:  "--min-segments 2 --max-segments 3 --target-messages 4 --target-bytes 5",
-			api:    `{"scaling": {"min_segments": 2, "max_segments": 3, "target_messages_per_second": 4, "target_bytes_per_second": 5}}`,
-			stored: fieldValues{"MinSegments": 2, "MaxSegments": 3, "TargetMessages": int64(4), "TargetBytes": int64(5)},
-		},
-		{
-			flags:  "--retention-age 2h --retention-bytes 1GB --retention-consumed 1h",
-			api:    `{"retention": {"age": 7200, "bytes": 1000000000, "consumed": 3600}}`,
-			stored: fieldValues{"Retention.Age": 2 * time.Hour, "Retention.Bytes": int64(1e9), "Retention.Consumed": time.Hour},
-		},
-		{flags: "--files parquet", api: `{"files": "parquet"}`, stored: fieldValues{"Files": "parquet"}},
-		{flags: "--max-backlog-bytes 1MB", api: `{"max_backlog_bytes": 1000000}`, stored: fieldValues{"MaxBacklogBytes": int64(1e6)}},
-		{
-			flags:  "--compaction latest_per_key --tombstone-grace 1m --compact-unread",
-			api:    `{"compaction": "latest_per_key", "tombstone_grace": 60, "compact_unread": true}`,
-			stored: fieldValues{"Compaction": "latest_per_key", "TombstoneGrace": time.Minute, "CompactUnread": true},
-		},
-	}
-}
-
-func subscriptionSettingCases(t *testing.T) []settingCase {
-	t.Helper()
-	filter, err := queue.ParseFilter([]string{"kind=new"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return []settingCase{
-		{
-			flags:  "--visibility-timeout 1m --max-in-flight 7 --backoff 1s,2s",
-			api:    `{"visibility_timeout": 60, "max_in_flight": 7, "backoff": [1, 2]}`,
-			stored: fieldValues{"VisibilityTimeout": time.Minute, "MaxInFlight": 7, "Backoff": []time.Duration{time.Second, 2 * time.Second}},
-		},
-		{
-			flags:  "--max-deliveries 3 --dead-letter-topic dead",
-			api:    `{"max_deliveries": 3, "dead_letter_topic": "dead"}`,
-			stored: fieldValues{"MaxDeliveries": 3, "DeadLetterTopic": "dead"},
-		},
-		{
-			flags:  "--filter kind=new --fair",
-			api:    `{"filter": {"headers": {"kind": ["new"]}}, "fair": true}`,
-			stored: fieldValues{"Filter": filter, "Fair": true},
-		},
-		{
-			flags:  "--result-topic dead --result-lookup 1h",
-			api:    `{"result_topic": "dead", "result_lookup": 3600}`,
-			stored: fieldValues{"ResultTopic": "dead", "ResultLookup": time.Hour},
-		},
-		{flags: "--completion-topic dead", createOnly: true, api: `{"completion_topic": "dead"}`, stored: fieldValues{"CompletionTopic": "dead"}},
-		{flags: "--max-in-flight-per-key 2", api: `{"max_in_flight_per_key": 2}`, stored: fieldValues{"MaxInFlightPerKey": 2}},
-		{flags: "--backoff-jitter 0.25", api: `{"backoff_jitter": 0.25}`, stored: fieldValues{"AdvisorySettings.BackoffJitter": 0.25}},
-		{flags: "--max-latency 1d", api: `{"max_latency": 86400}`, stored: fieldValues{"AdvisorySettings.MaxLatency": 24 * time.Hour}},
-		{
-			flags:  "--rate-limit 100/min --rate-burst 7",
-			api:    `{"rate_limit": {"deliveries": 100, "period": 60, "burst": 7}}`,
-			stored: fieldValues{"RateLimit.Deliveries": 100, "RateLimit.Period": time.Minute, "RateLimit.Burst": 7},
-		},
-		{
-			flags:  "--rate-limit-per-key 5/10s --rate-burst-per-key 3",
-			api:    `{"rate_limit_per_key": {"deliveries": 5, "period": 10, "burst": 3}}`,
-			stored: fieldValues{"RateLimitPerKey.Deliveries": 5, "RateLimitPerKey.Period": 10 * time.Second, "RateLimitPerKey.Burst": 3},
-		},
-		{
-			flags: "--ordering none --start latest", createOnly: true,
-			api:    `{"ordering": "none", "start": "latest"}`,
-			stored: fieldValues{"Ordering": record.OrderingNone, "Start": "latest"},
-		},
-	}
-}
 
 // settingKind describes how to configure topics, or subscriptions.
 type settingKind struct {
 	schema    string // the prefix of its schemas in openapi.yaml
-	cases     []settingCase
-	base      settingCase // what each resource is created with, unless the case overrides it
-	command   string      // a format for the verb and the name
-	file      string      // a format for the name and the settings
+	samples   settingsample.Samples
+	base      settingsample.Samples // what a resource is created with, unless the test is about a fixed setting
+	command   string                // a format for the verb and the name
+	file      string                // a format for the name and the settings
 	path      string
 	wireTypes []any
 	stored    func(t *testing.T, sys *system.System, name string) fieldValues
 }
 
 // TestEverySetting sets each setting of topics and subscriptions by flag, by configuration file and by API request, and
-// checks the response and the stored record. It fails if openapi.yaml, a wire type or a record has a setting without a case.
+// checks the response and the stored record. It fails if openapi.yaml, a wire type or a record has a setting without a sample.
 func TestEverySetting(t *testing.T) {
 	spec, err := openapi3.NewLoader().LoadFromData(docs.OpenAPI)
 	if err != nil {
@@ -147,8 +57,7 @@ func TestEverySetting(t *testing.T) {
 	kinds := []settingKind{
 		{
 			schema:    "Topic",
-			cases:     topicSettingCases(),
-			base:      settingCase{api: `{}`},
+			samples:   settingsample.Topic(),
 			command:   "topic %s %s",
 			file:      "topics: {%s: {%s}}",
 			path:      "/v1/topics/",
@@ -156,10 +65,10 @@ func TestEverySetting(t *testing.T) {
 			stored:    storedTopicSettings,
 		},
 		{
-			schema: "Subscription",
-			cases:  subscriptionSettingCases(t),
+			schema:  "Subscription",
+			samples: settingsample.Subscription(),
 			// Without ordering, an update cannot add a limit per key.
-			base:      settingCase{flags: "--ordering key", api: `{"ordering": "key"}`},
+			base:      settingsample.Subscription().Named("ordering"),
 			command:   "subscription %s t %s",
 			file:      "topics: {t: {subscriptions: {%s: {%s}}}}",
 			path:      "/v1/topics/t/subscriptions/",
@@ -175,22 +84,16 @@ func TestEverySetting(t *testing.T) {
 	}
 }
 
-// checkSpecifiedSettings verifies that the schemas and the wire types have exactly the settings of the cases.
+// checkSpecifiedSettings verifies that the schemas and the wire types have exactly the settings of the samples.
 func checkSpecifiedSettings(t *testing.T, kind settingKind, schemas openapi3.Schemas) {
 	t.Helper()
-	all, updatable := fieldValues{}, fieldValues{}
-	for _, c := range kind.cases {
-		settings := flattenJSON(decodeSettings(t, c.api))
-		maps.Copy(all, settings)
-		if !c.createOnly {
-			maps.Copy(updatable, settings)
-		}
-	}
+	all := flattenJSON(decodeSettings(t, kind.samples.Request()))
+	updatable := flattenJSON(decodeSettings(t, kind.samples.Where(func(s settingsample.Sample) bool { return !s.Fixed }).Request()))
 	compare := func(name string, declared, tested fieldValues) {
 		delete(declared, "if_modified_at") // a precondition, not a setting
 		for path := range declared {
 			if tested[path] == nil {
-				t.Errorf("%s has the setting %s, but no case sets it", name, path)
+				t.Errorf("%s has the setting %s, but tests/support/settingsample lacks it", name, path)
 			}
 		}
 		for path := range tested {
@@ -213,60 +116,52 @@ func checkSpecifiedSettings(t *testing.T, kind settingKind, schemas openapi3.Sch
 }
 
 // settingMethod creates or updates the named resource, and returns the JSON of its status.
-type settingMethod func(s *settingsServer, verb, name string, c settingCase) string
+type settingMethod func(s *settingsServer, verb, name string, samples settingsample.Samples) string
 
-// checkSettings runs each case as a creation and as an update.
+// checkSettings sets each sample in a creation and in an update. All other settings must keep their defaults.
 func checkSettings(t *testing.T, kind settingKind, method settingMethod) {
 	t.Helper()
 	server := startSettingsServer(t, kind)
-	set := func(verb, name string, c settingCase) (api, stored fieldValues) {
-		if verb == "create" {
-			c = c.withBase(t, kind.base)
-		}
-		config, _ := decodeSettings(t, method(server, verb, name, c))["config"].(map[string]any)
+	set := func(verb, name string, samples settingsample.Samples) (api, stored fieldValues) {
+		config, _ := decodeSettings(t, method(server, verb, name, samples))["config"].(map[string]any)
 		return flattenJSON(config), kind.stored(t, server.sys, name)
 	}
-	defaultAPI, defaultStored := set("create", "defaults", kind.base)
-	for i, c := range kind.cases {
-		wantAPI := flattenJSON(decodeSettings(t, c.api))
-		if c.omitted != "" {
-			wantAPI[c.omitted] = nil
+	var defaultAPI, defaultStored fieldValues
+	for i, sample := range kind.samples {
+		needed := cmp.Or(sample.Needs, sample.Name)
+		samples := kind.samples.Where(func(s settingsample.Sample) bool { return s.Name == needed || s.Needs == needed })
+		wantAPI, wantStored := flattenJSON(decodeSettings(t, samples.Request())), fieldValues{}
+		for _, s := range samples {
+			wantStored[s.Name] = s.Stored
 		}
-		check := func(verb, name string) {
-			api, stored := set(verb, name, c)
+		if sample.Omits != "" {
+			wantAPI[sample.Omits] = nil
+		}
+		check := func(verb, name string, samples settingsample.Samples) {
+			api, stored := set(verb, name, samples)
 			if got := api.changedFrom(defaultAPI); !reflect.DeepEqual(got, wantAPI) {
-				t.Errorf("%s %s: the response changed in %v, want %v", verb, c.flags, got, wantAPI)
+				t.Errorf("%s %s: the response changed in %v, want %v", verb, samples.Flags(), got, wantAPI)
 			}
-			if got := stored.changedFrom(defaultStored); !reflect.DeepEqual(got, c.stored) {
-				t.Errorf("%s %s: the record changed in %v, want %v", verb, c.flags, got, c.stored)
+			if got := stored.changedFrom(defaultStored); !reflect.DeepEqual(got, wantStored) {
+				t.Errorf("%s %s: the record changed in %v, want %v", verb, samples.Flags(), got, wantStored)
 			}
 		}
-		check("create", fmt.Sprint("created-", i))
-		if !c.createOnly {
-			name := fmt.Sprint("updated-", i)
-			set("create", name, kind.base)
-			check("update", name)
+		base := kind.base
+		if sample.Fixed {
+			base = nil
+		}
+		updated := fmt.Sprint("updated-", i)
+		defaultAPI, defaultStored = set("create", updated, base)
+		check("create", fmt.Sprint("created-", i), slices.Concat(base, samples))
+		if !sample.Fixed {
+			check("update", updated, samples)
 		}
 	}
 	for field := range defaultStored {
-		if !slices.ContainsFunc(kind.cases, func(c settingCase) bool { return c.stored[field] != nil }) {
-			t.Errorf("no case sets the stored field %s: add an API field and a flag for it, and add it here", field)
+		if len(kind.samples.Named(field)) == 0 {
+			t.Errorf("the stored field %s needs an API field, a flag, and a sample in tests/support/settingsample", field)
 		}
 	}
-}
-
-// withBase adds the settings of base that c does not have.
-func (c settingCase) withBase(t *testing.T, base settingCase) settingCase {
-	t.Helper()
-	settings := decodeSettings(t, base.api)
-	maps.Copy(settings, decodeSettings(t, c.api))
-	body, err := json.Marshal(settings)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.api = string(body)
-	c.flags = base.flags + " " + c.flags
-	return c
 }
 
 // settingsServer serves the API over memory stores.
@@ -294,8 +189,8 @@ func startSettingsServer(t *testing.T, kind settingKind) *settingsServer {
 	return s
 }
 
-func (s *settingsServer) setByFlags(verb, name string, c settingCase) string {
-	command := fmt.Sprintf(s.kind.command, verb, name) + " " + c.flags
+func (s *settingsServer) setByFlags(verb, name string, samples settingsample.Samples) string {
+	command := fmt.Sprintf(s.kind.command, verb, name) + " " + samples.Flags()
 	var stdout, stderr bytes.Buffer
 	code := Main(Program{
 		Args:   append(strings.Fields(command), "--output", "json", "--endpoint", s.url),
@@ -308,8 +203,8 @@ func (s *settingsServer) setByFlags(verb, name string, c settingCase) string {
 }
 
 // setByFile runs "serve --config" until it has applied the file's declarations.
-func (s *settingsServer) setByFile(_, name string, c settingCase) string {
-	text := fmt.Sprintf(s.kind.file, name, flagsAsYAML(c.flags))
+func (s *settingsServer) setByFile(_, name string, samples settingsample.Samples) string {
+	text := fmt.Sprintf(s.kind.file, name, samples.YAML())
 	file := filepath.Join(s.t.TempDir(), "spillway.yaml")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		s.t.Fatal(err)
@@ -336,27 +231,11 @@ func (s *settingsServer) setByFile(_, name string, c settingCase) string {
 	return s.request(http.MethodGet, s.kind.path+name, "")
 }
 
-// flagsAsYAML converts "--backoff 1s,2s --fair" to "backoff: [1s,2s], fair: true". The last of repeated flags wins.
-func flagsAsYAML(flags string) string {
-	entries := map[string]string{}
-	for _, flag := range strings.Split(flags, "--")[1:] {
-		name, value, hasValue := strings.Cut(strings.TrimSpace(flag), " ")
-		switch {
-		case !hasValue:
-			value = "true"
-		case strings.Contains(value, ","):
-			value = "[" + value + "]"
-		}
-		entries[name] = name + ": " + value
-	}
-	return strings.Join(slices.Sorted(maps.Values(entries)), ", ")
-}
-
-func (s *settingsServer) setByRequest(verb, name string, c settingCase) string {
+func (s *settingsServer) setByRequest(verb, name string, samples settingsample.Samples) string {
 	if verb == "create" {
-		return s.request(http.MethodPut, s.kind.path+name, c.api)
+		return s.request(http.MethodPut, s.kind.path+name, samples.Request())
 	}
-	return s.request(http.MethodPatch, s.kind.path+name, c.api)
+	return s.request(http.MethodPatch, s.kind.path+name, samples.Request())
 }
 
 func (s *settingsServer) request(method, path, body string) string {
@@ -377,7 +256,7 @@ func storedTopicSettings(t *testing.T, sys *system.System, name string) fieldVal
 		t.Fatal(err)
 	}
 	stored := flatten(m.Topic.Config)
-	delete(stored, "SNS") // only the SNS API sets it
+	delete(stored, "sns") // only the SNS API sets it
 	return stored
 }
 
@@ -388,15 +267,15 @@ func storedSubscriptionSettings(t *testing.T, sys *system.System, name string) f
 		t.Fatal(err)
 	}
 	stored := flatten(sub.SubscriptionConfig)
-	stored["Start"] = sub.Start
-	delete(stored, "ChainsFrom") // the server derives it from the rate limit per key
-	for _, sqsOnly := range []string{"SQS", "KeepFirstDelivery", "NoIsolation"} {
+	stored["start"] = sub.Start
+	delete(stored, "chains_from") // the server derives it from the rate limit per key
+	for _, sqsOnly := range []string{"sqs", "keep_first_delivery", "no_isolation"} {
 		delete(stored, sqsOnly)
 	}
 	return stored
 }
 
-// fieldValues maps the path of a field, such as "Retention.Age", to its value. A nil pointer is nil.
+// fieldValues maps the path of a field, such as "retention.age", to its value. A nil pointer is nil.
 type fieldValues map[string]any
 
 func (f fieldValues) changedFrom(defaults fieldValues) fieldValues {
@@ -410,27 +289,32 @@ func (f fieldValues) changedFrom(defaults fieldValues) fieldValues {
 	return changed
 }
 
-// flatten returns all fields of a config struct. It follows pointers and descends into groups of settings.
+// flatten returns all fields of a config struct by their stored names. It follows pointers and descends into groups of settings.
 func flatten(config any) fieldValues {
-	singleSettings := []reflect.Type{reflect.TypeFor[queue.Filter](), reflect.TypeFor[record.SQSQueue](), reflect.TypeFor[record.SNSTopic]()}
+	singleSettings := []reflect.Type{
+		reflect.TypeFor[queue.Filter](), reflect.TypeFor[record.RateLimit](), reflect.TypeFor[record.SQSQueue](), reflect.TypeFor[record.SNSTopic](),
+	}
 	out := make(fieldValues)
 	for field, value := range reflect.ValueOf(config).Fields() {
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 		typ := field.Type
 		if typ.Kind() == reflect.Pointer {
 			typ, value = typ.Elem(), value.Elem()
 		}
 		switch {
+		case field.Anonymous:
+			maps.Copy(out, flatten(value.Interface()))
 		case typ.Kind() == reflect.Struct && !slices.Contains(singleSettings, typ):
 			if !value.IsValid() {
 				value = reflect.Zero(typ)
 			}
 			for path, v := range flatten(value.Interface()) {
-				out[field.Name+"."+path] = v
+				out[name+"."+path] = v
 			}
 		case value.IsValid():
-			out[field.Name] = value.Interface()
+			out[name] = value.Interface()
 		default:
-			out[field.Name] = nil
+			out[name] = nil
 		}
 	}
 	return out
