@@ -4169,7 +4169,6 @@ components:
       properties:
         ownership: { $ref: "#/components/schemas/Ownership" }
         servers: { type: array, items: { $ref: "#/components/schemas/Server" } }
-        format_level: { $ref: "#/components/schemas/FormatLevel" }
         deletion_gate:
           type: string
           description: |
@@ -4214,14 +4213,6 @@ components:
       properties:
         count: { type: integer, format: int64, description: The number of topics or subscriptions that lack the setting. }
         examples: { type: array, items: { type: string }, description: "The first ten, as `TOPIC` or `TOPIC/SUBSCRIPTION`." }
-    FormatLevel:
-      type: object
-      description: The format level of shared storage. An embedded server omits it, because it raises its level by itself.
-      required: [level, supported]
-      properties:
-        level: { type: integer, format: int64, description: The level of the storage. }
-        supported: { type: integer, format: int64, description: The highest level of the responding server. }
-        message: { type: string, description: "The step that is left while `level` is below `supported`." }
     Ownership:
       type: object
       required: [state]
@@ -4230,7 +4221,7 @@ components:
           type: string
           description: |
             `on` if the server takes part in topic ownership. Otherwise the reason why it does not: `embedded`, `lambda`,
-            `format_level`, `disabled`, `no_address`, or `unreachable` from the responding server, which includes being too slow.
+            `disabled`, `no_address`, or `unreachable` from the responding server, which includes being too slow.
         message: { type: string, description: Explains any state but `on` to a person. }
     Server:
       type: object

@@ -66,7 +66,7 @@ func scriptParams(folder string) testscript.Params {
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"exits": exits, "certificate": certificate, "endpoint": endpoint, "httpget": httpGet, "samechecksum": sameChecksum,
 			"run-suggested": runSuggested, "stanzas": stanzas, "await-not-ready": awaitNotReady,
-			"await": await, "stall": stall, "targets": targets, "event-receipt": eventReceipt, "randomfile": randomFile, "remove-format-level": removeFormatLevel,
+			"await": await, "stall": stall, "targets": targets, "event-receipt": eventReceipt, "randomfile": randomFile, "stored-format": storedFormat,
 			"sizelimit": sizeLimit, "stored-backup": storedBackup, "memory-bucket": memoryBucket,
 		},
 	}

@@ -16,7 +16,7 @@ func TestPostgresScripts(t *testing.T) {
 	server := servers.Postgres(t)
 	server.Exec(`CREATE ROLE app LOGIN PASSWORD 'right-s3cr3t'`)
 	for _, name := range []string{
-		"serve", "schema", "password", "format_level", "selftest", "restore_readers", "doctor", "backup_config", "takeover", "takeover_copy",
+		"serve", "schema", "password", "selftest", "restore_readers", "doctor", "backup_config", "takeover", "takeover_copy",
 		"restore_topic", "restore_topic_copy", "old_entries",
 	} {
 		server.Exec(`CREATE DATABASE ` + name + ` OWNER app`)

@@ -167,6 +167,9 @@ type Options struct {
 	Intercept func(api http.Handler) http.Handler
 	// Listener, if not nil, is used instead of a socket on Listen. Tests set it to serve on in-memory connections.
 	Listener net.Listener
+	// Listening, if not nil, is called once the address is bound, and before the server uses the stores. It makes the changes that a
+	// start must not make if it fails earlier, such as stamping the format.
+	Listening func(context.Context) error
 	// CloseStores, if not nil, is called with the context of Close after the last request has finished.
 	CloseStores func(context.Context) error
 }

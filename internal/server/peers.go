@@ -54,7 +54,7 @@ func (s *Server) newPeers(set, previous *serviceSet, ids *queue.IDs) *peers {
 		rollCall = func() { relay.Publish(notify.Hint{Kind: notify.KindRollCall}) }
 	}
 	p.member = cluster.New(cluster.Deps{
-		Meta: set.format, IDs: ids, Clock: time.Now, Logger: o.Logger, Transport: p,
+		Meta: set.records, IDs: ids, Clock: time.Now, Logger: o.Logger, Transport: p, OnNewerFormat: s.fail,
 		Address: address, Version: o.Version, CommitInterval: o.CommitInterval, Disabled: disabled,
 		Replaces: replaces, Leading: func() bool { return set.worker.Leading() }, RollCall: rollCall,
 		CPU: new(cputime.Meter).Share, Bucket: o.Objects == nil, MaxWaiting: min(maxConnections()/4, maxPeerPolls),

@@ -76,13 +76,16 @@ type Server struct {
 	tasks      tasks.Group
 	done       chan struct{}
 	serveErr   error // set before done is closed
-	closing    sync.Once
-	closeErr   error
+	// fail ends failed, which stops the server at once and makes the cause its error.
+	failed   context.Context //nolint:containedctx // a signal, not the context of a call
+	fail     context.CancelCauseFunc
+	closing  sync.Once
+	closeErr error
 }
 
 // Start listens and serves until Close. ctx bounds only the start. If Start fails, the stores are left open.
 //
-// Errors are *queue.Error: Invalid for invalid options, Unavailable if the address is in use.
+// Errors are *queue.Error: Invalid for invalid options, Unavailable if the address is in use, and those of Options.Listening.
 func Start(ctx context.Context, o Options) (*Server, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -107,13 +110,20 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	if err != nil {
 		return nil, &queue.Error{Op: "listen", Subject: o.Listen, Kind: queue.KindUnavailable, Message: "cannot listen on this address", Err: err}
 	}
+	if o.Listening != nil {
+		if err := o.Listening(ctx); err != nil {
+			_ = listener.Close()
+			return nil, err
+		}
+	}
 	s := &Server{options: o, reloaded: o, url: "http://" + listener.Addr().String(), cert: cert, meter: meter.New(), done: make(chan struct{})}
 	if cert != nil {
 		s.url = "https://" + listener.Addr().String()
 	}
-	s.lifetime, s.stop = context.WithCancel(context.Background())
+	s.failed, s.fail = context.WithCancelCause(context.Background())
+	s.lifetime, s.stop = context.WithCancel(s.failed)
 	s.reverts = consume.NewRevertQueue()
-	s.dispatching, s.stopDispatching = context.WithCancel(context.Background())
+	s.dispatching, s.stopDispatching = context.WithCancel(s.failed)
 	s.leaseOwner = queue.NewIDs(nil).ID()
 	s.losses = lossreport.New(queue.NewIDs(nil), time.Now, o.Logger)
 	s.metrics = newMetrics(o.StoreMetrics, o.Version)
@@ -195,9 +205,12 @@ func (s *Server) serve(first *serviceSet, listener net.Listener) {
 		// Calls bypass limitKeepAlive, because a draining server serves them until it has handed over.
 		s.http.Handler = s.withPeerCalls(s.http.Handler)
 	}
+	context.AfterFunc(s.failed, func() { _ = s.http.Close() })
 	go func() {
 		defer close(s.done)
-		if err := s.http.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+		if err := s.http.Serve(listener); errors.Is(err, http.ErrServerClosed) {
+			s.serveErr = context.Cause(s.failed)
+		} else {
 			s.serveErr = fmt.Errorf("serve %s: %w", listener.Addr(), err)
 		}
 	}()

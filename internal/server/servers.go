@@ -9,18 +9,16 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // clusterView implements rest.Cluster.
 type clusterView struct {
-	postgres bool
-	member   *cluster.Member
-	records  *record.FormatGate
-	catalog  *catalog.Service
-	address  string
+	member  *cluster.Member
+	records meta.Store
+	catalog *catalog.Service
+	address string
 }
 
 func (v clusterView) ID() string {
@@ -33,11 +31,7 @@ func (v clusterView) ID() string {
 
 func (v clusterView) SoleOwner(m *catalog.Map) string { return v.member.SoleOwner(m.ID()) }
 
-func (v clusterView) List(ctx context.Context, storageFlags string) (list wire.ServerList, _ error) {
-	level, err := v.records.ReadLevel(ctx)
-	if err != nil {
-		return list, err
-	}
+func (v clusterView) List(ctx context.Context) (list wire.ServerList, _ error) {
 	servers, err := v.member.List(ctx)
 	if err != nil {
 		return list, err
@@ -47,13 +41,11 @@ func (v clusterView) List(ctx context.Context, storageFlags string) (list wire.S
 		return list, err
 	}
 	self := servers[slices.IndexFunc(servers, func(s cluster.ServerStatus) bool { return s.ID == v.member.ID() })]
-	list.FormatLevel = rest.DescribeFormatLevel(level, v.postgres, storageFlags)
-	list.Ownership.State = ownershipState(level, &self)
+	list.Ownership.State = ownershipState(&self)
 	for _, s := range servers {
-		version, _ := s.Program()
 		entry := wire.Server{
-			ID: s.ID, Version: version, Address: s.Address, Load: float64(s.Load), Leader: s.Leader, Self: s.ID == self.ID,
-			Ownership: wire.Ownership{State: ownershipState(level, &s)}, Segments: segments[s.ID],
+			ID: s.ID, Version: s.Version, Address: s.Address, Load: float64(s.Load), Leader: s.Leader, Self: s.ID == self.ID,
+			Ownership: wire.Ownership{State: ownershipState(&s)}, Segments: segments[s.ID],
 		}
 		if list.Ownership.State == wire.OwnershipNoAddress && entry.Ownership.State == wire.OwnershipOn {
 			list.Ownership.State = wire.OwnershipOn // a server without an address still forwards to those that have one
@@ -64,12 +56,10 @@ func (v clusterView) List(ctx context.Context, storageFlags string) (list wire.S
 }
 
 // ownershipState returns the state of a server, as this one sees it.
-func ownershipState(level record.FormatLevel, s *cluster.ServerStatus) string {
+func ownershipState(s *cluster.ServerStatus) string {
 	switch {
 	case s.Disabled:
 		return wire.OwnershipDisabled
-	case level < record.FormatOwnership:
-		return wire.OwnershipFormatLevel
 	case s.Address == "":
 		return wire.OwnershipNoAddress
 	case s.Failing, s.Slow:

@@ -142,13 +142,9 @@ func (s *Server) apiDeps(set *serviceSet) rest.Deps {
 		Metrics:        s.metrics.handler(&topicGatherer{cache: set.sys.Overview, traffic: s.metrics.traffic, logger: o.Logger, serverProblems: s.scrapedProblems}),
 		ProducerLinger: o.ProducerLinger, Deployment: o.Deployment, Problems: s.problems, Gate: set.gateMonitor,
 	}
-	if owner := set.stores.Owner; owner != nil {
-		deps.StorageFlags = owner.CommandFlags()
-	}
 	if set.peers != nil {
 		deps.Cluster = clusterView{
-			member: set.peers.member, records: set.format, catalog: set.sys.Catalog,
-			address: advertisedURL(o.AdvertiseURL, s.url), postgres: set.stores.Primary != nil,
+			member: set.peers.member, records: set.records, catalog: set.sys.Catalog, address: advertisedURL(o.AdvertiseURL, s.url),
 		}
 	}
 	if o.TestMode {

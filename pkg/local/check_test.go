@@ -116,9 +116,6 @@ func TestDiscardedCommitIsReported(t *testing.T) {
 	data[4096+32] ^= 1 // in the second header page
 	succeeds(t, os.WriteFile(path, data, 0o600))
 
-	if err := local.RaiseFormatLevel(t.Context(), dir, 2); !queue.Is(err, queue.KindCorrupt) {
-		t.Errorf("raising the format level: got %v, want KindCorrupt", err)
-	}
 	var found findings
 	sum, err := local.Check(t.Context(), dir, local.CheckOptions{}, &found)
 	succeeds(t, err)

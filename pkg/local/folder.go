@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/internal/store/primary"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -111,8 +112,8 @@ func (s *stores) open(dir string, readOnly bool) (err error) {
 	if err != nil {
 		return err
 	}
-	if readOnly {
-		return nil
+	if err := storeformat.Check(context.Background(), s.meta); err != nil || readOnly {
+		return err
 	}
 	s.key, err = signedurl.LoadOrCreateKey(at.key, rand.Reader)
 	return err

@@ -154,11 +154,11 @@ func (s *Server) Dir() string {
 	return s.stores.paths.dir
 }
 
-// Start opens the data folder and serves until Close. ctx bounds only the start. It raises the folder to the latest
-// format level, after which older versions must not use it.
+// Start opens the data folder and serves until Close. ctx bounds only the start. It stamps the folder with this
+// version's format, after which older versions refuse it.
 //
-// Errors are *queue.Error: Invalid for invalid options; Unavailable if another process uses the folder or the address;
-// Denied, Full or Corrupt if the folder cannot be opened; Exists if the bucket of Options.Backup has another folder's backup,
+// Errors are *queue.Error: Invalid for invalid options or a newer format; Unavailable if another process uses the folder or the
+// address; Denied, Full or Corrupt if the folder cannot be opened; Exists if the bucket of Options.Backup has another folder's backup,
 // or newer changes. With an empty folder, Start waits until that bucket can be read.
 func Start(ctx context.Context, o Options) (*Server, error) { return start(ctx, o, nil) }
 
@@ -202,12 +202,6 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 	}
 	osfile.WarnIfExposed(o.Logger, opened.paths.key)
 	osfile.WarnIfExposed(o.Logger, opened.paths.meta) // it has the secrets of webhooks
-	if err := record.InitFormatLevelIfEmpty(ctx, opened.meta, opened.meta, queue.NewIDs(nil)); err != nil {
-		return nil, errors.Join(err, opened.close())
-	}
-	if err := planFormatUpgrade(ctx, opened.meta, &config); err != nil {
-		return nil, errors.Join(err, opened.close())
-	}
 	swept, err := record.FindSweptUntil(ctx, opened.meta, queue.MillisOf(time.Now()))
 	if err != nil {
 		return nil, errors.Join(err, opened.close())
@@ -219,6 +213,9 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 		Listener: listener, Disk: opened.disk, Deployment: server.DeploymentID(opened.key[:]),
 		Objects:     func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
 		Maintenance: &server.Maintenance{Records: opened.meta, Folder: absolute(o.Dir), File: objectPaths(o.Dir), Backup: opened.backup},
+	}
+	options.Listening = func(ctx context.Context) error {
+		return server.StampFormat(ctx, opened.meta, cmp.Or(o.Logger, slog.New(slog.DiscardHandler)))
 	}
 	if shipping != nil {
 		options.StoreProblems, options.ContinuousBackup = shipping.problems, true

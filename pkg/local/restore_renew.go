@@ -4,9 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Renewal selects the topics that continue in new segments after a restore. In any other topic, new messages get the IDs of
@@ -24,18 +22,10 @@ const (
 	RenewNone Renewal = 2
 )
 
-// apply renews the segments in a staged folder. It leaves the format level alone, so that the version that made the backup can
-// still serve the folder.
+// apply renews the segments in a staged folder.
 func (r Renewal) apply(ctx context.Context, opened *stores) (report RenewReport, err error) {
 	if r == RenewNone {
 		return report, nil
-	}
-	level, err := record.ReadFormatLevel(ctx, opened.meta)
-	if err == nil {
-		err = level.CheckSupported()
-	}
-	if err != nil && !queue.Is(err, queue.KindCorrupt) { // damage must not prevent a restore
-		return report, err
 	}
 	sys := system.New(system.Deps{Meta: opened.meta, Blob: opened.files, Profile: system.Embedded()})
 	if report, err = sys.RenewSegments(ctx, r == RenewAll); err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -208,13 +209,13 @@ func TestRenewalReachesTheBackupWithoutASnapshot(t *testing.T) {
 	})
 }
 
-func TestRenewalLeavesTheFormatLevel(t *testing.T) {
-	for level, accepted := range map[record.FormatLevel]bool{record.FormatBase: true, record.FormatLatest + 1: false} {
+func TestRestoreRefusesANewerFormatAndStampsNoOlderOne(t *testing.T) {
+	for number, accepted := range map[record.FormatNumber]bool{1: true, storeformat.Reads + 1: false} {
 		faketime.Test(t, func(t *testing.T) {
 			s, dir := startInMemory(t, local.Options{}), t.TempDir()
 			callAWS(t, s, "CreateQueue", "", "QueueName", "queue")
 			records, _ := s.Stores()
-			_, err := records.Apply(t.Context(), meta.Put{Record: &record.Format{Level: level}, Version: 1})
+			_, err := records.Apply(t.Context(), meta.Put{Record: &record.Format{Level: number}, Version: 1})
 			succeeds(t, err)
 			var file bytes.Buffer
 			succeeds(t, s.Backup(t.Context(), &file))
@@ -226,9 +227,9 @@ func TestRenewalLeavesTheFormatLevel(t *testing.T) {
 			succeeds(t, err)
 			restored, err := boltmeta.Open(filepath.Join(dir, "meta.db"), boltmeta.Options{ReadOnly: true})
 			succeeds(t, err)
-			got, err := record.ReadFormatLevel(t.Context(), restored)
-			if err := errors.Join(err, restored.Close()); err != nil || got != level {
-				t.Errorf("got the level %d and %v, want %d", got, err, level)
+			got, err := storeformat.Read(t.Context(), restored)
+			if err := errors.Join(err, restored.Close()); err != nil || got != number {
+				t.Errorf("got format %d and %v, want %d", got, err, number)
 			}
 		})
 	}

@@ -89,7 +89,7 @@ func TestEveryInternalTypeInTheAPIHasAnAlias(t *testing.T) {
 	functions := map[string]any{
 		"Start": local.Start, "Check": local.Check, "Backup": local.Backup, "Restore": local.Restore, "RestoreFromBucket": local.RestoreFromBucket,
 		"RestoreFromBucketWithOptions": local.RestoreFromBucketWithOptions,
-		"ReadRecords":                  local.ReadRecords, "NewLambdaClient": local.NewLambdaClient, "RaiseFormatLevel": local.RaiseFormatLevel,
+		"ReadRecords":                  local.ReadRecords, "NewLambdaClient": local.NewLambdaClient,
 	}
 	// What these types contain is the stored schema, which users need not construct.
 	opaque := []reflect.Type{reflect.TypeFor[local.RecordStore](), reflect.TypeFor[local.RecordItem](), reflect.TypeFor[local.Segment]()}

@@ -50,9 +50,6 @@ func TestStoredBucketBackups(t *testing.T) {
 		t.Run(commit, func(t *testing.T) {
 			bucket, _ := storedBackup(t, commit)
 			dir := restoreBucket(t, bucket, "")
-			if err := local.RaiseFormatLevel(t.Context(), dir, 7); !queue.Is(err, queue.KindInvalid) {
-				t.Errorf("got %v, want a level above 7, because a39f6180 cannot read imported packs", err)
-			}
 			packs, err := filepath.Glob(filepath.Join(dir, "objects", "packs", "*"))
 			must(t, err)
 			if len(packs) != 2 || slices.ContainsFunc(packs, func(pack string) bool { return strings.Contains(string(read(t, pack)), "doomed") }) {

@@ -790,7 +790,6 @@ export type OverviewTotals = {
 export type ServerList = {
     ownership: Ownership;
     servers: Server[];
-    format_level?: FormatLevel;
     deletion_gate?: string;
     setup?: Setup;
     topic_check?: TopicCheck;
@@ -821,12 +820,6 @@ export type TopicCheck = {
 export type MissingSetting = {
     count: number;
     examples?: string[];
-};
-
-export type FormatLevel = {
-    level: number;
-    supported: number;
-    message?: string;
 };
 
 export type Ownership = {

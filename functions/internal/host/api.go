@@ -45,7 +45,7 @@ func (h *Host) restDeps(sqs rest.SQS) rest.Deps {
 		ProducerLinger: h.linger, PollPause: h.pollPause, PollPauseAfter: h.pollPauseAfter,
 		IAM: true, Identify: identify, AuthorizeDestination: h.authorizeDestination, Caller: loggedCaller,
 		Problems: func(ctx context.Context, _ record.Scope) []wire.Problem { return h.System.Maintenance.Problems(ctx) },
-		Gate:     diagnose.NewGateMonitor(h.System.Diagnose, h.clock, nil), StorageFlags: h.storageFlags,
+		Gate:     diagnose.NewGateMonitor(h.System.Diagnose, h.clock, nil),
 	}
 }
 

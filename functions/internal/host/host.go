@@ -28,6 +28,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -117,8 +118,6 @@ type Host struct {
 	compactor      compactorWatch
 	// undeclaredDeleted is set once trigger.Service.DeleteUndeclared is done.
 	undeclaredDeleted atomic.Bool
-	// storageFlags name the table and the bucket on the command line.
-	storageFlags string
 	// claim verifies that the bucket belongs to the table. It is nil when a test supplies the stores.
 	claim func(context.Context) error
 }
@@ -131,9 +130,8 @@ func Open(c Config, out io.Writer) (*Host, error) {
 	}
 	c.limitMemory()
 	counts := meter.New()
-	owner := stores.BucketOwner().With(counts.Meta(stores.Meta), counts.Blob(stores.Blob))
+	owner := stores.BucketOwner().With(storeformat.Guard(counts.Meta(stores.Meta), wallClock), counts.Blob(stores.Blob))
 	h := New(c, system.Deps{Meta: owner.Meta, Blob: owner.Blob, Gate: owner.Gate(), Presigner: stores.Blob}, out)
-	h.storageFlags = owner.CommandFlags()
 	h.claim = owner.Claim
 	return h, nil
 }
@@ -214,10 +212,20 @@ func (h *Host) compact(ctx context.Context) error {
 			return h.recordRun(ctx, emf.Run{What: emf.Deleted}, err)
 		}
 	}
-	gateErr := h.maintainGate(ctx)
+	stampErr, gateErr := h.stampFormat(ctx), h.maintainGate(ctx)
 	report, err := h.runCompactor(ctx)
 	swept, serr := h.System.Compact.Sweep(ctx)
-	return h.recordRun(ctx, emf.Run{What: emf.Deleted, Done: report.Deleted + swept}, errors.Join(gateErr, err, serr))
+	return h.recordRun(ctx, emf.Run{What: emf.Deleted, Done: report.Deleted + swept}, errors.Join(stampErr, gateErr, err, serr))
+}
+
+// stampFormat stamps an older table once a rollback of the stack is no longer expected.
+func (h *Host) stampFormat(ctx context.Context) error {
+	records, ids, _, _ := h.System.Shared()
+	stamped, err := storeformat.StampAfterRollbackWindow(ctx, records, ids, h.clock())
+	if stamped {
+		h.Logger.InfoContext(auditlog.Mark(ctx), "the table now has this version's format, which older versions refuse", "format", int(storeformat.Writes))
+	}
+	return err
 }
 
 // maintainGate returns an error while the deletion gate is closed, so that the run raises an alarm.

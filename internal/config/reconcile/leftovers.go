@@ -187,7 +187,7 @@ func (s *newServer) fingerprints(ctx context.Context, item Item) fingerprints {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.client == nil {
-		api := dryrun.New(dryrun.NoRecords(ctx), dryrun.Options{Retention: s.options.Retention, MaxBacklogBytes: s.options.MaxBacklogBytes})
+		api := dryrun.New(dryrun.NoRecords(), dryrun.Options{Retention: s.options.Retention, MaxBacklogBytes: s.options.MaxBacklogBytes})
 		c := newAPIClient(api)
 		_, _ = rejectedEntries(ctx, api, s.declared) // an entry that depends on the data gets the defaults below
 		s.client = &c

@@ -22,7 +22,7 @@ type fleet struct {
 }
 
 func newFleet(t *testing.T) *fleet {
-	return &fleet{t, overlaymeta.New(dryrun.NoRecords(t.Context())), Options{Retention: topics.Retention{Age: 72 * time.Hour}, MaxBacklogBytes: 1e9}}
+	return &fleet{t, overlaymeta.New(dryrun.NoRecords()), Options{Retention: topics.Retention{Age: 72 * time.Hour}, MaxBacklogBytes: 1e9}}
 }
 
 func (f *fleet) must(err error) {

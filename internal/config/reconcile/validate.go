@@ -101,7 +101,7 @@ func (d Declarations) ValidateWithoutData(ctx context.Context, o Options, logger
 		return false, err
 	}
 	applied := map[string]bool{}
-	api := dryrun.New(dryrun.NoRecords(ctx), dryrun.Options{Retention: o.Retention})
+	api := dryrun.New(dryrun.NoRecords(), dryrun.Options{Retention: o.Retention})
 	for _, r := range d {
 		selfContained := r.dependsOnlyOn(applied)
 		err := applyAll(ctx, api, []*resource{r}, applyOptions{})
@@ -141,7 +141,7 @@ func (r *resource) dependsOnlyOn(applied map[string]bool) bool {
 // as an update is accepted if its resource exists.
 func (d Declarations) ValidateEntries(ctx context.Context, records dryrun.Records, o Options) error {
 	options := dryrun.Options{Retention: o.Retention}
-	withoutData, err := rejectedEntries(ctx, dryrun.New(dryrun.NoRecords(ctx), options), d)
+	withoutData, err := rejectedEntries(ctx, dryrun.New(dryrun.NoRecords(), options), d)
 	if err != nil {
 		return err
 	}

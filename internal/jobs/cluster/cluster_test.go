@@ -11,8 +11,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/ownership"
 	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
@@ -36,7 +36,7 @@ func TestIdleServersAgreeOnOwners(t *testing.T) {
 				f.run(c.within)
 				f.quietOwners(3)
 				f.run(30)
-				f.WantOps("an idle minute", "put server 9, query peer secret 9", func() { f.run(60) })
+				f.WantOps("an idle minute", "get 9, put server 9, query peer secret 9", func() { f.run(60) })
 				f.quietOwners(3)
 			})
 		})
@@ -45,10 +45,10 @@ func TestIdleServersAgreeOnOwners(t *testing.T) {
 
 func TestStoreCallsOfASingleServer(t *testing.T) {
 	withCluster(t, 1, 0, func(_ *testing.T, f *fixture) {
-		f.WantOps("an idle minute", "put server 3, query peer secret 3", func() { f.run(60) })
+		f.WantOps("an idle minute", "get 3, put server 3, query peer secret 3", func() { f.run(60) })
 	})
 	withCluster(t, 1, 1, func(_ *testing.T, f *fixture) {
-		f.WantOps("a busy minute", "put server 3, query peer secret 21", func() { f.run(60) })
+		f.WantOps("a busy minute", "get 3, put server 3, query peer secret 21", func() { f.run(60) })
 	})
 }
 
@@ -144,20 +144,6 @@ func TestServerWithoutItsStoreLosesItsTopics(t *testing.T) {
 	})
 }
 
-func TestServerOfTheFirstProtocolIsLeftAlone(t *testing.T) {
-	withCluster(t, 1, 1, func(t *testing.T, f *fixture) {
-		for range 5 {
-			f.PutRecord(&record.Server{ID: "old", Address: "old", Version: "v1", Interval: time.Second})
-			f.run(1)
-		}
-		item, err := f.Records.Get(t.Context(), record.ServerKey(f.servers[0].ID()))
-		f.Must(err)
-		if own := item.Record.(*record.Server); f.sent.Load() != 0 || own.Interval != cluster.HeartbeatInterval || own.Busiest != nil {
-			t.Errorf("made %d calls and registered as %+v, want no call and an idle server's record", f.sent.Load(), own)
-		}
-	})
-}
-
 func TestTimeoutEndsAllCalls(t *testing.T) {
 	withCluster(t, 2, 1, func(t *testing.T, f *fixture) {
 		owner := f.owner()
@@ -231,7 +217,6 @@ func TestCopyOfTheStoreDoesNotReachTheOriginal(t *testing.T) {
 	withCluster(t, 2, 2, func(t *testing.T, f *fixture) {
 		copied := newFixture(t)
 		copied.IDs, copied.topics, copied.rollCalls = f.IDs, f.topics, true
-		copied.PutRecord(&record.Format{Level: record.FormatOwnership})
 		for _, item := range f.QueryAll(record.ClusterPK) {
 			copied.PutRecord(item.Record)
 		}
@@ -243,17 +228,20 @@ func TestCopyOfTheStoreDoesNotReachTheOriginal(t *testing.T) {
 	})
 }
 
-func TestNothingIsWrittenUntilTheLevelIsRaised(t *testing.T) {
-	faketime.Test(t, func(t *testing.T) {
-		f := newFixture(t)
-		s := f.add(nil)
-		f.WantOps("a minute at level 1", "get 3", func() { f.run(60) })
-		if got := s.logged("format-level --raise 3"); got != 1 {
-			t.Errorf("the log has %d hints, want 1", got)
+func TestNewerFormatIsReportedAtTheNextHeartbeat(t *testing.T) {
+	withCluster(t, 0, 0, func(t *testing.T, f *fixture) {
+		var reported atomic.Bool
+		f.add(func(d *cluster.Deps) { d.OnNewerFormat = func(error) { reported.Store(true) } })
+		f.run(30)
+		if err := storeformat.RequireSupport(t.Context(), f.Records, f.Now()); err != nil || reported.Load() {
+			t.Fatalf("got %v and the report %t, want a server that reads the current format", err, reported.Load())
 		}
-		f.Must(record.RaiseFormatLevel(t.Context(), f.Records, f.IDs, record.FormatOwnership))
+		f.PutRecord(&record.Format{Level: storeformat.Reads + 1})
 		f.run(20)
-		f.Must(f.Records.Get(t.Context(), record.ServerKey(s.ID())))
+		if !reported.Load() {
+			t.Error("the newer format was not reported")
+		}
+		f.WantOps("a tick on the newer format", "get format 1, query peer secret 1", func() { f.run(1) })
 	})
 }
 
@@ -262,7 +250,7 @@ func TestClusterRecoversFromEachFailedStoreCall(t *testing.T) {
 		withCluster(t, 0, 2, func(t *testing.T, f *fixture) {
 			for range 2 {
 				records, _ := f.Faulty(plan)
-				f.add(func(d *cluster.Deps) { d.Meta = record.EnforceFormatLevel(records, f.Now) })
+				f.add(func(d *cluster.Deps) { d.Meta = records })
 			}
 			f.run(2)
 			plan.Heal()

@@ -87,7 +87,6 @@ func newFixture(t *testing.T) *fixture {
 func withCluster(t *testing.T, servers, topics int, test func(*testing.T, *fixture)) {
 	faketime.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		f.Must(record.RaiseFormatLevel(t.Context(), f.Records, f.IDs, record.FormatOwnership))
 		for range topics {
 			f.topics = append(f.topics, &record.Segment{Topic: f.IDs.Topic(), ID: f.IDs.Segment(), Range: queue.Ring()})
 		}
@@ -102,7 +101,7 @@ func withCluster(t *testing.T, servers, topics int, test func(*testing.T, *fixtu
 func (f *fixture) add(change func(*cluster.Deps)) *server {
 	s := &server{load: 40}
 	d := cluster.Deps{
-		Meta: record.EnforceFormatLevel(serverStore{f.Meta, s}, f.Now), IDs: f.IDs, Clock: f.Now, Transport: f,
+		Meta: serverStore{f.Meta, s}, IDs: f.IDs, Clock: f.Now, Transport: f,
 		Address: f.IDs.ID(), Logger: slog.New(slog.NewTextHandler(s, nil)),
 		CPU: func() float64 { return float64(s.cpuPercent.Load()) / 100 }, MaxWaiting: 100,
 	}

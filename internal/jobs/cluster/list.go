@@ -29,15 +29,10 @@ type ServerStatus struct {
 	Topics []queue.TopicID
 
 	plan *plan
-	// assigned has the segments of a server of the first protocol.
-	assigned []queue.SegmentID
 }
 
 // Serves reports whether a segment belongs to a busy topic, and the server owns or prefers it.
 func (s *ServerStatus) Serves(seg *record.Segment) bool {
-	if len(s.assigned) > 0 {
-		return slices.Contains(s.assigned, seg.ID)
-	}
 	return slices.Contains(s.Topics, seg.Topic) && (s.plan.Topics[seg.Topic] != spread || s.plan.prefers(s.ID, seg))
 }
 
@@ -71,12 +66,6 @@ func (m *Member) List(ctx context.Context) ([]ServerStatus, error) {
 				s.Topics = append(s.Topics, topic)
 			}
 		}
-		for _, a := range state.assignments {
-			if a.Owner == s.ID {
-				s.Topics = append(s.Topics, a.Topic)
-				s.assigned = append(s.assigned, a.Segment)
-			}
-		}
 	}
 	return list, nil
 }
@@ -100,7 +89,7 @@ func (m *Member) reload(ctx context.Context) (*registry, error) {
 // callRoll asks for heartbeats if some servers have not responded to a ping, and marks those as absent that write none.
 func (m *Member) callRoll(ctx context.Context, before *registry, responses map[ownership.ServerID]*report) error {
 	silent := func(p *peer) bool {
-		return sameProtocol(p.server) && responses[p.server.ID] == nil && p.version == before.versions[p.server.ID] && p.version != p.absentAt
+		return responses[p.server.ID] == nil && p.version == before.versions[p.server.ID] && p.version != p.absentAt
 	}
 	complete := func() bool {
 		m.mu.Lock()

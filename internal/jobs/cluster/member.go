@@ -3,12 +3,10 @@
 // topics (plan.go). docs/internals/ownership.md describes the design.
 //
 // Invariants:
-//   - Nothing is written below record.FormatOwnership.
+//   - A heartbeat is written only after a check of the store's format.
 //   - A registration is removed once it has stayed unchanged for too long by the observer's clock.
 //   - A server is called only after this one has seen it write a heartbeat. So a server on a copy of the store never
 //     calls the servers of the original. Nor does a call cross a failover, after which each server has a new Member.
-//   - A registration always announces HeartbeatInterval and no busy segments. Servers of the first protocol take that for
-//     an idle server, which they neither call nor assign segments to.
 //
 // Pitfall: servers may disagree about an owner, and about the coordinator.
 package cluster
@@ -32,10 +30,8 @@ import (
 const (
 	// TickInterval is how often Tick must be called.
 	TickInterval = time.Second
-	// HeartbeatInterval is the longest time between heartbeats. A heartbeat costs one query and one write.
+	// HeartbeatInterval is the longest time between heartbeats. A heartbeat costs one query, one read and one write.
 	HeartbeatInterval = 20 * time.Second
-	// LeaseName is the lease under which servers of the first protocol assign segments.
-	LeaseName = "ownership"
 
 	// storeTimeout bounds the store calls of a tick.
 	storeTimeout = 5 * time.Second
@@ -51,7 +47,7 @@ type Transport interface {
 
 // Deps are the dependencies and settings of a Member.
 type Deps struct {
-	Meta      *record.FormatGate
+	Meta      meta.Store
 	IDs       *queue.IDs
 	Clock     queue.Clock
 	Logger    *slog.Logger
@@ -76,6 +72,8 @@ type Deps struct {
 	Bucket bool
 	// RollCall, if not nil, asks all other servers of the store to call RequestHeartbeat. It must not block.
 	RollCall func()
+	// OnNewerFormat, if not nil, is called when this server can no longer read the store. It must not block.
+	OnNewerFormat func(error)
 	// MaxWaiting, unless 0, bounds the calls that wait for messages, each of which needs a connection.
 	MaxWaiting int
 }
@@ -92,10 +90,8 @@ type Member struct {
 	readWanted, heartbeatWanted atomic.Bool
 	wake                        chan struct{}
 
-	// turn is a lock that is held across store calls. It guards the next three fields, and is taken before mu.
+	// turn is a lock that is held across store calls. It guards the next two fields, and is taken before mu.
 	turn chan struct{}
-	// loggedLowLevel means that the operator has been told that the format level does not allow ownership.
-	loggedLowLevel bool
 	// lastSync is when the last exchange with the store began.
 	lastSync time.Time
 	// written is the last heartbeat that succeeded.

@@ -94,7 +94,7 @@ func (p *peer) reporting(now time.Time) bool {
 }
 
 func (m *Member) canPing(p *peer) bool {
-	return !m.deps.Disabled && p.confirmed && p.server.Address != "" && !p.server.Disabled && sameProtocol(p.server)
+	return !m.deps.Disabled && p.confirmed && p.server.Address != "" && !p.server.Disabled
 }
 
 // exchange is the part of a tick that needs no store.

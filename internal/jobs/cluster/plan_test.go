@@ -29,10 +29,10 @@ func TestNewServerTakesItsShare(t *testing.T) {
 				}
 			}
 		}
-		f.WantOps("a busy minute", "put server 9, query peer secret 63", func() { f.run(60) })
+		f.WantOps("a busy minute", "get 9, put server 9, query peer secret 63", func() { f.run(60) })
 		f.setLoad(0, 0)
 		f.run(40)
-		f.WantOps("an idle minute", "put server 9, query peer secret 9", func() { f.run(60) })
+		f.WantOps("an idle minute", "get 9, put server 9, query peer secret 9", func() { f.run(60) })
 	})
 }
 

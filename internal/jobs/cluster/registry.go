@@ -3,7 +3,7 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"fmt"
+	"errors"
 	"math"
 	"slices"
 	"time"
@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/ownership"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 )
 
 const (
@@ -26,8 +27,6 @@ type registry struct {
 	servers  []*record.Server
 	versions map[ownership.ServerID]meta.Version
 	secret   []byte
-	// assignments are those of the servers of the first protocol.
-	assignments []record.Assignment
 }
 
 // readRegistry skips damaged records. The conditions of later writes keep them for fsck.
@@ -41,8 +40,6 @@ func readRegistry(ctx context.Context, records meta.Store) (*registry, error) {
 		case *record.Server:
 			state.servers = append(state.servers, r)
 			state.versions[r.ID] = item.Version
-		case *record.Assignments:
-			state.assignments = r.Segments
 		case *record.PeerSecret:
 			state.secret = r.Secret
 		}
@@ -79,7 +76,7 @@ func (m *Member) syncDue(now time.Time) bool {
 	interval := HeartbeatInterval
 	switch {
 	case m.deps.Disabled:
-	case m.deps.Meta.Known() >= record.FormatOwnership && !elapsed(m.started.Time(), now, startupPeriod):
+	case !elapsed(m.started.Time(), now, startupPeriod):
 		interval = TickInterval
 	case m.loads.busy || len(m.plan.Topics) > 0:
 		interval = busyInterval
@@ -89,9 +86,6 @@ func (m *Member) syncDue(now time.Time) bool {
 
 // sync reads the registry, writes a heartbeat if one is due, and removes expired registrations.
 func (m *Member) sync(ctx context.Context) error {
-	if allowed, err := m.checkLevel(ctx); err != nil || !allowed {
-		return err
-	}
 	readStart := m.deps.Clock()
 	state, err := readRegistry(ctx, m.deps.Meta)
 	if err != nil {
@@ -119,13 +113,19 @@ func (m *Member) sync(ctx context.Context) error {
 }
 
 func (m *Member) heartbeatDue() bool {
-	return m.deps.Meta.Known() >= record.FormatOwnership && (m.heartbeatWanted.Load() || m.leading() != m.written.Leader ||
-		elapsed(m.written.Heartbeat.Time(), m.deps.Clock(), HeartbeatInterval))
+	return m.heartbeatWanted.Load() || m.leading() != m.written.Leader || elapsed(m.written.Heartbeat.Time(), m.deps.Clock(), HeartbeatInterval)
 }
 
 func (m *Member) leading() bool { return m.deps.Leading != nil && m.deps.Leading() }
 
 func (m *Member) writeHeartbeat(ctx context.Context) error {
+	// A newer server may have stamped the store while this one was frozen or cut off, and so not seen to run.
+	if err := storeformat.Check(ctx, m.deps.Meta); err != nil {
+		if errors.Is(err, storeformat.ErrNewer) && m.deps.OnNewerFormat != nil {
+			m.deps.OnNewerFormat(err)
+		}
+		return err
+	}
 	m.heartbeatWanted.Store(false)
 	self, began := m.describe(), m.deps.Clock()
 	if _, err := m.deps.Meta.Apply(ctx, meta.Put{Record: self, Version: meta.NewVersion(m.deps.IDs)}); err != nil {
@@ -151,7 +151,7 @@ func (m *Member) describe() *record.Server {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return &record.Server{
-		ID: m.id, Address: m.deps.Address, Version: record.ServerVersion(m.deps.Version), Started: m.started, Heartbeat: now,
+		ID: m.id, Address: m.deps.Address, Version: m.deps.Version, Reads: storeformat.Reads, Started: m.started, Heartbeat: now,
 		Interval: HeartbeatInterval, Leader: m.leading(), Disabled: m.deps.Disabled, Load: int(math.Round(m.loads.total)),
 	}
 }
@@ -161,9 +161,6 @@ func (m *Member) unregister(ctx context.Context) error {
 		return err
 	}
 	defer m.unlock()
-	if m.deps.Meta.Known() < record.FormatOwnership {
-		return nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	return meta.Commit(ctx, m.deps.Meta, meta.Delete{Key: record.ServerKey(m.id), Kind: meta.KindServer})
@@ -219,23 +216,6 @@ func (m *Member) refresh(state *registry, readStart time.Time) (expired []owners
 
 // lifetime returns how long a registration lasts without a heartbeat.
 func lifetime(s *record.Server) time.Duration { return 2*s.Interval + heartbeatGrace }
-
-// sameProtocol reports whether a server speaks this server's protocol, which came with format level 7.
-func sameProtocol(s *record.Server) bool {
-	_, supported := s.Program()
-	return supported > record.FormatRateLimits
-}
-
-// checkLevel reports whether the format level allows ownership. It logs once that it does not.
-func (m *Member) checkLevel(ctx context.Context) (bool, error) {
-	level, err := m.deps.Meta.Level(ctx, record.FormatOwnership)
-	if err == nil && level < record.FormatOwnership && !m.loggedLowLevel && !m.deps.Disabled {
-		m.deps.Logger.Info(fmt.Sprintf("topic ownership and the list of servers are off at format level %d; "+
-			"when all servers are upgraded, run spillway format-level --raise %d", level, record.FormatOwnership))
-		m.loggedLowLevel = true
-	}
-	return level >= record.FormatOwnership, err
-}
 
 // createSecret stores a new secret, or returns the one that another server has just stored.
 func (m *Member) createSecret(ctx context.Context) ([]byte, error) {

@@ -17,8 +17,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/lib/manual"
-	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -51,7 +51,7 @@ func Plan(ctx context.Context, account *deployed.Account, current *deployed.Stac
 	switch kind := queue.KindOf(err); {
 	case err == nil:
 	case unchanged && kind != queue.KindConflict && kind != queue.KindInvalid && ctx.Err() == nil:
-		s.noticef("could not verify that bucket %s belongs to table %s, or the table's format level; the stack already uses both: %v", s.bucket, s.table, err)
+		s.noticef("could not verify that bucket %s belongs to table %s, or the table's format; the stack already uses both: %v", s.bucket, s.table, err)
 		return s, nil
 	case kind == queue.KindDenied:
 		return nil, fmt.Errorf("nothing was changed, because table %s and bucket %s could not be verified, which needs %s: %w",
@@ -88,7 +88,7 @@ func Validate(ctx context.Context, stores *cloud.Stores) (bucketowner.Status, er
 	if err := owner.Check(ctx); err != nil {
 		return bucketowner.Status{}, err
 	}
-	if _, err := dryrun.AfterStart(ctx, stores.Meta, true); err != nil {
+	if err := storeformat.Check(ctx, stores.Meta); err != nil {
 		return bucketowner.Status{}, err
 	}
 	return owner.Gate().Check(ctx)

@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 	"github.com/spillway-mq/spillway/tests/support/fakestores"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
@@ -52,7 +53,7 @@ func TestPlanValidatesTheStores(t *testing.T) {
 		return func(a *fakestores.Account) { a.Describe("copy", description) }
 	}
 	newerLevel := func(a *fakestores.Account) {
-		put := meta.Put{Record: &record.Format{Level: record.FormatLatest + 1}, Version: meta.NewVersion(seed.IDs(t))}
+		put := meta.Put{Record: &record.Format{Level: storeformat.Reads + 1}, Version: meta.NewVersion(seed.IDs(t))}
 		_, err := a.Open("copy", "live").Meta.Apply(t.Context(), put)
 		must(t, err)
 	}
@@ -68,7 +69,7 @@ func TestPlanValidatesTheStores(t *testing.T) {
 		"an archived table":             {prepare: describe(`{"TableStatus":"ARCHIVED"}`), refusal: "its status is ARCHIVED"},
 		"a table that is being updated": {prepare: describe(`{"TableStatus":"UPDATING"}`)},
 		"another table's bucket":        {prepare: func(*fakestores.Account) {}, bucket: "other", refusal: "are in another bucket"},
-		"a newer format level":          {prepare: newerLevel, refusal: "supports only levels up to"},
+		"a newer format level":          {prepare: newerLevel, refusal: "reads only formats up to"},
 		"no right to read the table": {
 			prepare: func(a *fakestores.Account) { a.Deny("Query", "GetItem") }, refusal: "needs dynamodb:Query", notice: "could not verify",
 		},

@@ -16,39 +16,16 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Records reads the records of a server. Every meta.Store implements it.
 type Records = overlaymeta.Base
 
-// NoRecords returns the records of a server that has never started. Such a server begins at the latest format level.
-func NoRecords(ctx context.Context) Records {
-	records := memmeta.New(nil)
-	_ = record.InitFormatLevel(context.WithoutCancel(ctx), records, queue.NewIDs(nil)) // a write to an empty memory store cannot fail
-	return records
-}
-
-// AfterStart returns the records as a starting server would leave them: at the latest format level, unless the storage is
-// shared. It fails if the server would refuse their level.
-func AfterStart(ctx context.Context, records Records, shared bool) (Records, error) {
-	overlay := overlaymeta.New(records)
-	level, err := record.ReadFormatLevel(ctx, overlay)
-	if queue.Is(err, queue.KindCorrupt) {
-		return records, nil // a server starts despite a damaged level
-	}
-	if err != nil {
-		return nil, err
-	}
-	if shared || level >= record.FormatLatest {
-		return records, level.CheckSupported()
-	}
-	return overlay, record.RaiseFormatLevel(ctx, overlay, queue.NewIDs(nil), record.FormatLatest)
-}
+// NoRecords returns the records of a server that has never started.
+func NoRecords() Records { return memmeta.New(nil) }
 
 // Options are the settings of the server that decide whether a management request succeeds.
 type Options struct {

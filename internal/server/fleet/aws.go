@@ -32,18 +32,18 @@ func openAWS(ctx context.Context, stores *cloud.Stores, o OpenOptions) (*Stores,
 	if err := stores.Check(ctx); err != nil {
 		return nil, err
 	}
-	if err := verifyOwner(ctx, stores.BucketOwner(), o.Mode); err != nil {
-		return nil, err
-	}
 	s := &Stores{
 		Meta: stores.Meta, Blob: stores.Blob, Owner: stores.BucketOwner(), options: server.Options{Presigner: stores.Blob, Profile: system.AWSProcess()},
 		estimateCost: func(ctx context.Context, options fsck.Options) string { return estimateCost(ctx, stores, options) },
 	}
+	if err := s.checkFormat(ctx, o.Mode); err != nil {
+		return nil, err
+	}
+	if err := verifyOwner(ctx, s.Owner, o.Mode); err != nil {
+		return nil, err
+	}
 	if o.Mode != ModeServe {
 		return s, nil
-	}
-	if err := s.adoptFormatLevel(ctx, o.Logger); err != nil {
-		return nil, err
 	}
 	id, err := stores.BucketOwner().ID(ctx)
 	if err != nil {

@@ -19,7 +19,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/internal/jobs"
-	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/lib/backup"
@@ -203,7 +202,7 @@ func (a *archiver) convertRecords(ctx context.Context, spoolPath, metaPath strin
 		if slices.Contains(bucketRecordKeys(), item.Record.Key()) {
 			continue // the restored data has another bucket, or none
 		}
-		if item.Record.Key().PK == record.ClusterPK || item.Record.Key() == record.LeaseKey(cluster.LeaseName) {
+		if item.Record.Key().PK == record.ClusterPK {
 			continue // the restored data has other servers, which must not know the secret of these
 		}
 		if held, ok := item.Record.(*record.Lease); ok && held.Name == jobs.LeaseName {

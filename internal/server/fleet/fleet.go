@@ -15,7 +15,6 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
@@ -43,14 +42,6 @@ func Start(ctx context.Context, storage Storage, config server.Config) (*server.
 	if err != nil {
 		return nil, err
 	}
-	err = await(ctx, storage, o, func() error { return topics.CheckDefaultMaxBacklog(ctx, stores.Meta, config.MaxBacklogBytes) })
-	if err != nil {
-		stores.Close()
-		return nil, err
-	}
-	if stores.needsRenewal() { // otherwise a long renewal would make Prepare fail at every start
-		stores.renewLoadedDump(ctx, o.Logger)
-	}
 	if prepare := config.Prepare; prepare != nil {
 		config.Prepare = func(api http.Handler) error { return await(ctx, storage, o, func() error { return prepare(api) }) }
 	}
@@ -59,7 +50,16 @@ func Start(ctx context.Context, storage Storage, config server.Config) (*server.
 	if options.Bind == nil {
 		options.Meta, options.Blob, options.Owner = stores.Meta, stores.Blob, stores.Owner
 	}
-	stores.startGate(ctx, o.Logger)
+	options.Listening = func(ctx context.Context) error {
+		if err := await(ctx, storage, o, func() error { return stores.stampFormat(ctx, o.Logger) }); err != nil {
+			return err
+		}
+		if stores.needsRenewal() { // otherwise a long renewal would make Prepare fail at every start
+			stores.renewLoadedDump(ctx, o.Logger)
+		}
+		stores.startGate(ctx, o.Logger)
+		return nil
+	}
 	options.CloseStores = func(context.Context) error { stores.Close(); return nil }
 	running, err := server.Start(ctx, options)
 	if err != nil {

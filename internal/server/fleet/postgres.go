@@ -85,6 +85,9 @@ func (s *Stores) openPostgres(ctx context.Context, storage Storage, o OpenOption
 	s.bound = s.DB.Bind()
 	records := pgmeta.New(s.bound, pgmeta.Options{Logger: o.Logger, SweepEvery: o.sweepInterval()})
 	s.Meta, s.closers = records, append(s.closers, records.Close)
+	if err := s.checkFormat(ctx, o.Mode); err != nil {
+		return err
+	}
 	if storage.Bucket.Name != "" {
 		s.options.Profile.LocalBodies = false
 		err = s.useBucket(ctx, storage, o)
@@ -94,12 +97,6 @@ func (s *Stores) openPostgres(ctx context.Context, storage Storage, o OpenOption
 	if err == nil {
 		// A restore may have begun before the place of the bodies was recorded. None can begin after that.
 		err = s.refuseUnfinishedRestore(ctx, o.Mode)
-	}
-	if err == nil && o.Mode == ModeServe {
-		err = record.InitFormatLevelIfEmpty(ctx, records, records, queue.NewIDs(nil))
-	}
-	if err == nil && o.Mode == ModeServe {
-		err = s.adoptFormatLevel(ctx, o.Logger)
 	}
 	if err == nil {
 		// A restore can bring data from a version that deleted expired payload records.

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -204,9 +203,6 @@ func (c *copier) run(ctx context.Context, dir string, storage Storage, again boo
 	}
 	if err == nil {
 		err = c.copyRecords(ctx, dir, to.Meta.(*pgmeta.Store))
-	}
-	if err == nil {
-		err = to.adoptFormatLevel(ctx, slog.New(slog.DiscardHandler))
 	}
 	if err == nil && to.Owner != nil {
 		err = to.chooseRestored(ctx)

@@ -158,8 +158,9 @@ type Stores struct {
 
 // Open opens the stores and verifies that they are usable and belong together. ctx bounds only the opening.
 //
-// Errors are *queue.Error: those of postgres.Open, cloud.Stores.Check and s3blob.Store.Probe; Conflict if the bodies are
-// elsewhere, the bucket belongs to another deployment, or a restore is unfinished; and NotFound with ErrNoData if the
+// Errors are *queue.Error: those of postgres.Open, cloud.Stores.Check and s3blob.Store.Probe; Invalid for a newer format; Conflict if
+// the bodies are elsewhere, the bucket belongs to another deployment, a restore is unfinished, or a server would start beside an older one;
+// and NotFound with ErrNoData if the
 // mode does not set up an empty database.
 func Open(ctx context.Context, storage Storage, o OpenOptions) (*Stores, error) {
 	if o.Logger == nil {

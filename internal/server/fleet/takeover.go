@@ -7,7 +7,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -34,8 +33,7 @@ type Takeover struct {
 	// Store names the table or database, as in "table orders".
 	Store string
 	// Gate is the state of the store's deletion gate. It is nil without a bucket.
-	Gate  *bucketowner.Status
-	Level record.FormatLevel
+	Gate *bucketowner.Status
 	// PreviousBucket is set if the database changes from that bucket to a copy of it, which lacks the bodies of MissingMessages.
 	PreviousBucket  string
 	MissingMessages uint64
@@ -117,10 +115,6 @@ func prepareTakeover(ctx context.Context, storage Storage, o TakeoverOptions) (_
 	t := &Takeover{Store: "table " + storage.Table, PreviousBucket: stores.previousBucket}
 	if stores.DB != nil {
 		t.Store = "database " + stores.DB.String()
-	}
-	// Damage must not prevent a takeover, because a repair needs an open gate.
-	if t.Level, err = record.ReadFormatLevel(ctx, stores.Meta); err != nil && !queue.Is(err, queue.KindCorrupt) {
-		return nil, false, err
 	}
 	if stores.Owner != nil {
 		status, err := stores.gateAt(o.Clock).Check(ctx)

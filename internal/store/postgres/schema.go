@@ -15,9 +15,9 @@ import (
 const (
 	// InitialSchemaVersion is the version of a schema that has just been created. It may yet receive an older version's backup.
 	InitialSchemaVersion = 1
-	// SchemaVersion is the highest version that this program understands. Version 2 has the tables of version 1, and only
-	// locks out the programs that do not support format level 7.
-	SchemaVersion = 2
+	// SchemaVersion is the highest version that this program understands. Versions 2 and 3 have the tables of version 1,
+	// and only lock out programs that do not check the stored format number.
+	SchemaVersion = 3
 )
 
 // schema creates the tables, which docs/internals/formats.md describes. The large ones are vacuumed without pauses, because

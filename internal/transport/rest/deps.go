@@ -58,8 +58,6 @@ type Deps struct {
 	Observe func(Observation)
 	// Ready returns an error while the server is not ready; nil means that it always is.
 	Ready func(ctx context.Context) error
-	// StorageFlags name the table or database and its bucket in the commands that the API suggests. They may be empty.
-	StorageFlags string
 	// Problems, if not nil, returns wire.Overview.Problems for a caller with the given scope.
 	Problems func(context.Context, record.Scope) []wire.Problem
 	// Gate adds the deletion gate to the problems and to the list of servers. It is nil for storage without a bucket.

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
@@ -17,9 +16,8 @@ type Cluster interface {
 	ID() string
 	// SoleOwner returns the ID of the server that owns a topic, or "".
 	SoleOwner(m *catalog.Map) string
-	// List returns the servers with the segments of all busy topics. The caller adds the messages of the states. storageFlags is for
-	// DescribeFormatLevel.
-	List(ctx context.Context, storageFlags string) (wire.ServerList, error)
+	// List returns the servers with the segments of all busy topics. The caller adds the messages of the states.
+	List(ctx context.Context) (wire.ServerList, error)
 }
 
 func (s *server) listServers(c *requestContext) error {
@@ -27,27 +25,18 @@ func (s *server) listServers(c *requestContext) error {
 	if err != nil {
 		return err
 	}
-	flags := s.StorageFlags
-	if c.scope() != "" { // such a caller must not learn the names of the stores
-		flags = ""
-	}
 	var list wire.ServerList
 	switch {
 	case s.Cluster != nil:
-		if list, err = s.Cluster.List(c.Context(), flags); err != nil {
+		if list, err = s.Cluster.List(c.Context()); err != nil {
 			return err
 		}
 	case s.IAM:
-		level, err := s.sys.Format.ReadLevel(c.Context())
-		if err != nil {
-			return err
-		}
-		list.FormatLevel = DescribeFormatLevel(level, false, flags)
 		list.Ownership.State = wire.OwnershipLambda
 	default:
 		list.Ownership.State = wire.OwnershipEmbedded
 	}
-	out := wire.ServerList{Ownership: explainOwnership(list.Ownership.State), Servers: []wire.Server{}, FormatLevel: list.FormatLevel}
+	out := wire.ServerList{Ownership: explainOwnership(list.Ownership.State), Servers: []wire.Server{}}
 	for _, member := range list.Servers {
 		visible := []wire.OwnedSegment{}
 		for _, segment := range member.Segments {
@@ -73,25 +62,6 @@ func (s *server) listServers(c *requestContext) error {
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
-// DescribeFormatLevel returns the API's description of shared storage that has a level, on PostgreSQL or else on AWS. flags name
-// the storage in the command that raises the level. If they are empty, the command has placeholders.
-func DescribeFormatLevel(level record.FormatLevel, postgres bool, flags string) wire.FormatLevel {
-	message := level.RemainingStep() // ends with the command
-	switch {
-	case message == "":
-	case flags != "":
-		message += " " + flags
-	case postgres:
-		message += " --postgres URL"
-	default:
-		message += " --aws --table NAME --bucket NAME"
-	}
-	if postgres && level < record.FormatFailover {
-		message = "readers can skip messages after a failover to an asynchronous standby: " + message
-	}
-	return wire.FormatLevel{Level: int(level), Supported: int(record.FormatLatest), Message: message}
-}
-
 func explainOwnership(state string) wire.Ownership {
 	o := wire.Ownership{State: state}
 	switch state {
@@ -99,8 +69,6 @@ func explainOwnership(state string) wire.Ownership {
 		o.Message = "an embedded server is the only server of its data, so segments need no owner"
 	case wire.OwnershipLambda:
 		o.Message = "Lambda functions have no address, so they cannot own segments"
-	case wire.OwnershipFormatLevel:
-		o.Message = "the storage is below format level 3; upgrade all servers, and then run spillway format-level --raise 3"
 	case wire.OwnershipDisabled:
 		o.Message = "the server was started with --ownership=false"
 	case wire.OwnershipNoAddress:

@@ -2,7 +2,6 @@ package rest_test
 
 import (
 	"context"
-	"strings"
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
@@ -23,10 +22,10 @@ func (twoServers) SoleOwner(m *catalog.Map) string {
 	return "b"
 }
 
-func (twoServers) List(_ context.Context, flags string) (wire.ServerList, error) {
+func (twoServers) List(context.Context) (wire.ServerList, error) {
 	on := wire.Ownership{State: wire.OwnershipOn}
 	owned := []wire.OwnedSegment{{Topic: "bank.orders", ID: "1"}, {Topic: "shop.orders", ID: "2"}}
-	return wire.ServerList{Ownership: on, FormatLevel: rest.DescribeFormatLevel(7, true, flags), Servers: []wire.Server{
+	return wire.ServerList{Ownership: on, Servers: []wire.Server{
 		{ID: "a", Ownership: on},
 		{ID: "b", Ownership: wire.Ownership{State: wire.OwnershipUnreachable}, Segments: owned},
 	}}, nil
@@ -37,26 +36,6 @@ func TestServersSaysWhyOwnershipIsOff(t *testing.T) {
 		got := get[wire.ServerList](t, newSystem(t, func(d *rest.Deps) { d.IAM = iam }), "/v1/servers")
 		if got.Ownership.State != state || got.Ownership.Message == "" {
 			t.Errorf("got %+v, want the state %s with a message", got.Ownership, state)
-		}
-		if shared := got.FormatLevel.Level > 0; shared != iam {
-			t.Errorf("%s: got %+v, want a format level only for shared storage", state, got.FormatLevel)
-		}
-	}
-}
-
-func TestRaiseCommandNamesTheStorageOnlyWithoutPrefixes(t *testing.T) {
-	a := newSystem(t, func(d *rest.Deps) {
-		d.Cluster, d.StorageFlags = twoServers{}, "--postgres db --bucket bodies"
-		d.Tokens = []rest.Token{
-			{Name: "all", Secret: "all", Rights: []rest.Right{rest.RightRead}},
-			{Name: "shop", Secret: "shop", Rights: []rest.Right{rest.RightRead}, Prefixes: []string{"shop."}},
-		}
-	})
-	for token, flags := range map[string]string{"all": "--postgres db --bucket bodies", "shop": "--postgres URL"} {
-		var list wire.ServerList
-		a.ok(t, &list, "GET", "/v1/servers", "", "Authorization", "Bearer "+token)
-		if !strings.HasSuffix(list.FormatLevel.Message, " "+flags) {
-			t.Errorf("%s: got %q, want it to end with %q", token, list.FormatLevel.Message, flags)
 		}
 	}
 }

@@ -1,13 +1,13 @@
 package wire
 
-import "github.com/spillway-mq/spillway/pkg/queue"
+import (
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
 
 // ServerList describes the servers of a deployment, as the responding server sees them.
 type ServerList struct {
 	Ownership Ownership `json:"ownership"`
 	Servers   []Server  `json:"servers"`
-	// FormatLevel is zero for an embedded server, which raises its level by itself, and for older servers.
-	FormatLevel FormatLevel `json:"format_level,omitzero"`
 	// DeletionGate is "open", "waiting", "closed" or "unprotected". It is empty for storage without a bucket, if the state cannot be
 	// read, and for older servers.
 	DeletionGate string `json:"deletion_gate,omitempty"`
@@ -15,15 +15,6 @@ type ServerList struct {
 	Setup *Setup `json:"setup,omitempty"`
 	// TopicCheck is nil unless the request has check_topics=true.
 	TopicCheck *TopicCheck `json:"topic_check,omitempty"`
-}
-
-// FormatLevel says which formats may be written to shared storage.
-type FormatLevel struct {
-	// Level is the level of the storage, and Supported is the highest level of the responding server.
-	Level     int `json:"level"`
-	Supported int `json:"supported"`
-	// Message names the step that is left while Level is below Supported.
-	Message string `json:"message,omitempty"`
 }
 
 // Ownership says whether a server takes part in topic ownership.
@@ -39,7 +30,6 @@ const (
 	OwnershipOn          = "on"
 	OwnershipEmbedded    = "embedded"
 	OwnershipLambda      = "lambda"
-	OwnershipFormatLevel = "format_level"
 	OwnershipDisabled    = "disabled"
 	OwnershipNoAddress   = "no_address"
 	OwnershipUnreachable = "unreachable"

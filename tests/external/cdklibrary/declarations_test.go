@@ -19,7 +19,7 @@ func apply(t *testing.T, text string) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return declared.Preview(t.Context(), dryrun.NoRecords(t.Context()), reconcile.Options{})
+	return declared.Preview(t.Context(), dryrun.NoRecords(), reconcile.Options{})
 }
 
 // TestEverySettingTakesEffect compares the library's declarations with the same in the notation of the manual.

@@ -145,12 +145,6 @@ func flagGroups() map[string][]flagGroup {
 			{title: "Storage in DynamoDB", flags: []string{"aws", "table"}},
 			bucket,
 		},
-		"spillway format-level": {
-			{title: "Common flags", flags: []string{"raise", "yes", "data"}},
-			postgres,
-			{title: "Storage in DynamoDB", flags: []string{"aws", "table"}},
-			bucket,
-		},
 		"spillway cost": {
 			{title: "Common flags", flags: []string{"rate", "size", "batch", "keep", "preset", "api"}},
 			{title: "Producers and topic", flags: []string{

@@ -188,7 +188,6 @@ func commandGroups(env *app.Env, p Program) []commandGroup {
 			backupcmd.RestoreCommand(env, p.Check),
 			storagecmd.FsckCommand(env, p.Check),
 			storagecmd.TakeoverCommand(env),
-			storagecmd.FormatLevelCommand(env, p.ReadRecords),
 			democmd.BenchCommand(env, p.Start),
 			servercmd.ResetCommand(env),
 		}},

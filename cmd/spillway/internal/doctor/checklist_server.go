@@ -30,27 +30,17 @@ func ExamineServer(l *Checklist) []Finding {
 }
 
 // ExamineFleet checks the servers that share the endpoint's storage. An embedded server has no such findings.
-// withFormatLevel is false if the level is read from the storage instead.
-func ExamineFleet(l *Checklist, withFormatLevel bool) []Finding {
+func ExamineFleet(l *Checklist) []Finding {
 	if l.Servers.Failure == nil && !l.sharesStorage() {
 		return nil
 	}
-	out := []Finding{examineReported(serverAdvice(), check{"servers.count", ""}, l.Servers, func(c check, list wire.ServerList) Finding {
+	return []Finding{examineReported(serverAdvice(), check{"servers.count", ""}, l.Servers, func(c check, list wire.ServerList) Finding {
 		if len(list.Servers) < 2 {
 			return c.bad(Warn, "start a second server with the same configuration, behind a load balancer ("+manual.Link("docs/guides/high-availability.md")+")",
 				"only one server is running, so nothing is served while it restarts")
 		}
 		return c.ok("%d servers are running", len(list.Servers))
 	})}
-	c := check{"format_level", ""}
-	switch level := l.Servers.Value.FormatLevel; {
-	case !withFormatLevel || level.Level == 0:
-		return out
-	case level.Level < level.Supported:
-		return append(out, c.bad(Warn, level.Message, "level %d of %d, so %s", level.Level, level.Supported, featuresOff))
-	default:
-		return append(out, c.ok("level %d", level.Level))
-	}
 }
 
 func (l *Checklist) sharesStorage() bool {

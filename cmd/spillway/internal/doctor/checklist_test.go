@@ -78,7 +78,7 @@ func TestOlderServerIsUnknown(t *testing.T) {
 	}
 	defer api.Close()
 	l := doctor.ReadChecklist(t.Context(), api, server.URL)
-	for _, f := range slices.Concat(doctor.ExamineServer(l), doctor.ExamineFleet(l, true), doctor.ExamineTopics(l.ReadTopics(t.Context(), api))) {
+	for _, f := range slices.Concat(doctor.ExamineServer(l), doctor.ExamineFleet(l), doctor.ExamineTopics(l.ReadTopics(t.Context(), api))) {
 		needsUpgrade := f.Status == doctor.Unknown && strings.Contains(f.Fix, "upgrade")
 		if needsUpgrade == (f.Check == "server.auth") {
 			t.Errorf("finding = %+v, want all but server.auth to be unknown until an upgrade", f)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
@@ -35,7 +35,7 @@ func healthy() *doctor.Facts {
 		API: doctor.API{URL: "https://x.example", Same: fact(true), Probes: map[doctor.Function]doctor.Fact[string]{}},
 
 		TableName: "table", Table: fact(doctor.Table{Keys: "pk:S HASH, sk:S RANGE", Status: "ACTIVE", OnDemand: true, DeletionProtection: true}),
-		TTL: fact("ttl"), RecoveryDays: fact(7), FormatLevel: fact(record.FormatLatest),
+		TTL: fact("ttl"), RecoveryDays: fact(7), Format: fact(storeformat.Writes),
 		BucketName: "bucket", Bucket: fact(struct{}{}), Blocked: fact(true), Encryption: fact("AES256"), Policy: fact(policy), Versions: fact(true),
 		Lifecycle: fact([]doctor.Rule{{ID: "abort", Enabled: true, AbortDays: 1}}),
 		Gate:      fact(doctor.Gate{State: bucketowner.StateOpen}), Kept: kept(7, 7),
@@ -205,7 +205,7 @@ func TestMisconfigurationsAreReported(t *testing.T) {
 		"other table":       {func(f *doctor.Facts) { f.Table.Value.Keys = "id:S HASH" }, "fail table.keys", "id:S HASH"},
 		"provisioned":       {func(f *doctor.Facts) { f.Table.Value.OnDemand = false }, "warn table.billing", "PAY_PER_REQUEST"},
 		"not protected":     {func(f *doctor.Facts) { f.Table.Value.DeletionProtection = false }, "warn table.protection", "--deletion-protection-enabled"},
-		"old format level":  {func(f *doctor.Facts) { f.FormatLevel.Value = 6 }, "warn format_level", "format-level --raise 10 --aws"},
+		"newer format":      {func(f *doctor.Facts) { f.Format.Value++ }, "fail format", "upgrade Spillway"},
 		"TTL off":           {func(f *doctor.Facts) { f.TTL = fact("") }, "fail table.ttl", "update-time-to-live --table-name table"},
 		"TTL elsewhere":     {func(f *doctor.Facts) { f.TTL = fact("expires") }, "fail table.ttl", `"expires"`},
 		"TTL in secret":     {func(f *doctor.Facts) { f.TTL = trouble[string](doctor.Denied, "") }, "unknown table.ttl", "dynamodb:DescribeTimeToLive"},

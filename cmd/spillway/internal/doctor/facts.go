@@ -94,7 +94,7 @@ type Facts struct {
 	TTL Fact[string]
 	// RecoveryDays is the period of point-in-time recovery, or 0 if that is off.
 	RecoveryDays Fact[int]
-	FormatLevel  Fact[record.FormatLevel]
+	Format       Fact[record.FormatNumber]
 	// WriteLoad is looked up only if the table is Warmable.
 	WriteLoad Fact[WriteLoad]
 

@@ -1,40 +1,24 @@
 package doctor
 
 import (
-	"cmp"
-
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 )
 
-// checkFormatLevel takes the flags that select the storage, and the effect of a level below the latest.
-func checkFormatLevel(c check, level record.FormatLevel, flags, effect string) Finding {
+func checkFormat(c check, number record.FormatNumber) Finding {
 	switch {
-	case level > record.FormatLatest:
-		return c.bad(Fail, "upgrade Spillway", "level %d is newer than this program's level %d", level, record.FormatLatest)
-	case level < record.FormatLatest:
-		return c.bad(Warn, record.FormatLatest.RaiseAdvice()+" "+flags, "level %d of %d, so %s", level, record.FormatLatest, effect)
+	case number > storeformat.Reads:
+		return c.bad(Fail, "upgrade Spillway", "the data has format %d, and this program reads only formats up to %d", number, storeformat.Reads)
+	case number < storeformat.Writes:
+		return c.ok("not yet stamped with format %d, which a starting server does, or a stack's compactor after a day", storeformat.Writes)
 	}
-	return c.ok("level %d", level)
+	return c.ok("format %d", number)
 }
 
-const featuresOff = "the features of the higher levels are off"
-
-func (f *PostgresFacts) checkFormatLevel(c check, level record.FormatLevel) Finding {
-	effect := featuresOff
-	if level < record.FormatFailover {
-		effect += ", and readers can skip messages after a failover to an asynchronous standby"
+func checkTableFormat(f *Facts) Finding {
+	c := check{"format", f.TableName}
+	if failure := f.Format.Failure; failure != nil {
+		return c.unchecked(failure, "dynamodb:GetItem", "")
 	}
-	flags := "--postgres URL"
-	if f.Gate != nil {
-		flags = cmp.Or(f.Gate.Value.Flags, flags+" --bucket "+f.Bodies.Value.Bucket)
-	}
-	return checkFormatLevel(c, level, flags, effect)
-}
-
-func checkTableFormatLevel(f *Facts) Finding {
-	c := check{"format_level", f.TableName}
-	if failure := f.FormatLevel.Failure; failure != nil {
-		return c.unchecked(failure, "dynamodb:GetItem and dynamodb:Query", "")
-	}
-	return checkFormatLevel(c, f.FormatLevel.Value, cmp.Or(f.Gate.Value.Flags, "--aws --table NAME --bucket NAME"), featuresOff)
+	return checkFormat(c, f.Format.Value)
 }

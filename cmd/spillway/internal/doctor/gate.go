@@ -3,7 +3,6 @@ package doctor
 import (
 	"cmp"
 	"context"
-	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
@@ -86,12 +85,10 @@ func checkTableGate(f *Facts) []Finding {
 func ExamineReportedGate(l *Checklist, problem *wire.Problem) []Finding {
 	list := l.Servers.Value
 	g := Gate{State: bucketowner.State(list.DeletionGate), Problem: problem}
-	_, flags, _ := strings.Cut(list.FormatLevel.Message, record.FormatLatest.RaiseAdvice()+" ")
-	g.Flags = cmp.Or(flags, "with the storage flags of the servers")
 	switch {
 	case g.State == "" && problem == nil:
 		return nil
-	case g.State == bucketowner.StateUnprotected && list.FormatLevel.Level >= int(record.FormatDeletionGate):
+	case g.State == bucketowner.StateUnprotected:
 		g.State, g.Reason = bucketowner.StateWaiting, "the leader has not recorded its state yet"
 	}
 	return []Finding{checkGate(check{gateCheck, ""}, g)}

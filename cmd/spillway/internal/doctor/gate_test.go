@@ -85,12 +85,11 @@ func TestGateAsAServerReportsIt(t *testing.T) {
 		"waiting for too long":  {"waiting", 10, &wire.Problem{Severity: wire.SeverityWarning, Cause: "C", Action: "A"}, doctor.Warn, "C fix: A"},
 		"closed":                {"closed", 10, &wire.Problem{Severity: wire.SeverityError, Action: "A", Command: "X"}, doctor.Fail, "A Command: X"},
 		"closed, problem later": {"closed", 10, nil, doctor.Fail, "spillway status"},
-		"unprotected":           {"unprotected", 9, nil, doctor.Warn, "--raise 10"},
 		"a new deployment":      {"unprotected", 10, nil, doctor.OK, "not recorded"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			list := &doctor.Checklist{Servers: fact(wire.ServerList{DeletionGate: c.state, FormatLevel: wire.FormatLevel{Level: c.level}})}
+			list := &doctor.Checklist{Servers: fact(wire.ServerList{DeletionGate: c.state})}
 			wantGate(t, doctor.ExamineReportedGate(list, c.problem), c.status, c.text)
 		})
 	}

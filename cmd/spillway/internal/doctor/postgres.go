@@ -42,10 +42,10 @@ type PostgresFacts struct {
 	// program knows that version.
 	Schema Fact[int]
 	// Restoring reports whether a restore is unfinished.
-	Restoring   Fact[bool]
-	Bodies      Fact[Bodies]
-	Leader      Fact[LeaderState]
-	FormatLevel Fact[record.FormatLevel]
+	Restoring Fact[bool]
+	Bodies    Fact[Bodies]
+	Leader    Fact[LeaderState]
+	Format    Fact[record.FormatNumber]
 	// Deployment is the ID that the servers of this database report. It is empty if none has run yet.
 	Deployment Fact[string]
 	// Gate is nil unless the bodies are in a bucket, and that can be used.
@@ -127,7 +127,7 @@ func ExaminePostgres(f *PostgresFacts) []Finding {
 		if f.KnownSchema() {
 			out = append(out,
 				examine(check{"schema.restore", ""}, f.Restoring, checkRestore),
-				examine(check{"format_level", ""}, f.FormatLevel, f.checkFormatLevel),
+				examine(check{"format", ""}, f.Format, checkFormat),
 				examine(check{"bodies", ""}, f.Bodies, checkBodies),
 				examine(check{"leader", ""}, f.Leader, checkLeader),
 			)

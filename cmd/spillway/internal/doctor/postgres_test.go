@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 )
 
 func healthyPostgres() *doctor.PostgresFacts {
@@ -23,7 +23,7 @@ func healthyPostgres() *doctor.PostgresFacts {
 	f.ConnectionLimits.Value = []doctor.ConnectionLimit{{Name: "max_connections", Used: 20, Limit: 97}}
 	f.Hosts.Value.Primaries, f.Autovacuum.Value.TrackCounts, f.Notifications.Value = []string{"db:5432"}, true, true
 	f.Schema.Value, f.Leader.Value = postgres.SchemaVersion, doctor.LeaderAlive
-	f.FormatLevel.Value = record.FormatLatest
+	f.Format.Value = storeformat.Writes
 	return f
 }
 
@@ -45,8 +45,8 @@ func TestPostgresFindings(t *testing.T) {
 	}{
 		"healthy":           {func(*facts) {}, nil},
 		"old version":       {func(f *facts) { f.Status.Value.VersionNumber = 140012 }, problems{"postgres.version": doctor.Warn}},
-		"old level":         {func(f *facts) { f.FormatLevel.Value-- }, problems{"format_level": doctor.Warn}},
-		"newer level":       {func(f *facts) { f.FormatLevel.Value++ }, problems{"format_level": doctor.Fail}},
+		"older format":      {func(f *facts) { f.Format.Value-- }, problems{}},
+		"newer format":      {func(f *facts) { f.Format.Value++ }, problems{"format": doctor.Fail}},
 		"fsync off":         {func(f *facts) { f.Status.Value.Fsync = false }, problems{"postgres.fsync": doctor.Fail}},
 		"Neon":              {func(f *facts) { f.Status.Value.Fsync, f.Status.Value.Durable = false, true }, nil},
 		"fsync off by flag": {func(f *facts) { f.Status.Value.Fsync, f.AllowFsyncOff = false, true }, problems{"postgres.fsync": doctor.Warn}},

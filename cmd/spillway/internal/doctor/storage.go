@@ -29,7 +29,7 @@ func checkTable(f *Facts) []Finding {
 		checkKey(f, check{"table.encryption", name}, t.KMSKey, "a key that DynamoDB owns"),
 		checkTTL(f),
 		checkRecovery(f),
-		checkTableFormatLevel(f),
+		checkTableFormat(f),
 	}
 }
 

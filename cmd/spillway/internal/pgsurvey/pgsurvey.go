@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
 	"github.com/spillway-mq/spillway/internal/store/postgres/pgnotify"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 )
 
 // connectionsOutsidePool are those of a server's health check and listener.
@@ -59,7 +60,7 @@ func Survey(ctx context.Context, storage fleet.Storage) *doctor.PostgresFacts {
 	}
 	f.Deployment = doctor.FactOf(deploymentID(ctx, db))
 	f.Restoring = doctor.FactOf(fleet.Restoring(ctx, db))
-	f.FormatLevel = doctor.FactOf(formatLevel(ctx, db))
+	f.Format = doctor.FactOf(formatNumber(ctx, db))
 	surveyBodies(ctx, storage, f)
 	f.Leader = doctor.FactOf(watchLeader(ctx, db))
 	return f
@@ -74,10 +75,10 @@ func measureSkew(ctx context.Context, conn *pgx.Conn) (doctor.Skew, error) {
 	return doctor.Skew{Offset: database.Sub(sent.Add(half)), Error: half}, err
 }
 
-func formatLevel(ctx context.Context, db *postgres.DB) (record.FormatLevel, error) {
+func formatNumber(ctx context.Context, db *postgres.DB) (record.FormatNumber, error) {
 	records := pgmeta.New(db.Bind(), pgmeta.Options{SweepEvery: -1})
 	defer records.Close()
-	return record.ReadFormatLevel(ctx, records)
+	return storeformat.Read(ctx, records)
 }
 
 func deploymentID(ctx context.Context, db *postgres.DB) (string, error) {

@@ -194,7 +194,7 @@ func Defaults(ctx context.Context, item reconcile.Item, o dryrun.Options) (Value
 		name += ".fifo"
 	}
 	item.Name = name
-	sys := dryrun.System(overlaymeta.New(dryrun.NoRecords(ctx)), o)
+	sys := dryrun.System(overlaymeta.New(dryrun.NoRecords()), o)
 	if err := reconcile.CreateWithDefaults(ctx, dryrun.API(sys), item); err != nil {
 		return nil, err
 	}

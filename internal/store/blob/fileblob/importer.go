@@ -229,9 +229,6 @@ func (im *Importer) reclaimPack(p *pack) error {
 	return nil
 }
 
-// HasPacks reports whether the folder has imported packs, which need format level 8.
-func (im *Importer) HasPacks() bool { return im.liveBytes > 0 }
-
 // Close erases the removed objects, and completes the folder.
 func (im *Importer) Close() error { return errors.Join(im.reclaim(true), im.s.Close()) }
 

@@ -14,6 +14,9 @@ import (
 // them. A feature asks the gate for the level only to work without its record (docs/internals/formats.md#format-levels).
 type FormatLevel int
 
+// FormatNumber identifies a stored format.
+type FormatNumber = FormatLevel
+
 // The format levels. Each one includes those below it. The numbers are stored.
 const (
 	// FormatBase allows what needs no other level. It is the level of a store without a Format record.

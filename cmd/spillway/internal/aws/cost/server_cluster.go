@@ -36,7 +36,7 @@ func heartbeatsPerSecond(ctx context.Context, w Workload, requestsPerSecond floa
 	network := make(pingNetwork)
 	for i := range members {
 		members[i] = cluster.New(cluster.Deps{
-			Meta: record.EnforceFormatLevel(f.meter.Meta(f.table), v.clock), IDs: v.ids, Clock: v.clock, Logger: slog.New(slog.DiscardHandler),
+			Meta: f.meter.Meta(f.table), IDs: v.ids, Clock: v.clock, Logger: slog.New(slog.DiscardHandler),
 			Transport: network, Address: fmt.Sprintf("http://process-%d.invalid", i),
 		})
 		network[members[i].ID()] = members[i]

@@ -1,6 +1,8 @@
 package restore
 
-import "context"
+import (
+	"context"
+)
 
 // Cancel gives up the unfinished restore of a stack that still uses its old table, and lets that table delete again. It keeps
 // the new table. It uses only Stack, DryRun and Confirm of o, and can be repeated.
@@ -29,7 +31,7 @@ func (r *Restorer) Cancel(ctx context.Context, o Options) (*Result, error) {
 	if err := o.Confirm(ctx, effect); err != nil {
 		return nil, err
 	}
-	stores, err := r.openStores(j.OldTable, j.Bucket)
+	stores, err := r.openReadable(ctx, j.OldTable, j.Bucket)
 	if err != nil {
 		return nil, err
 	}

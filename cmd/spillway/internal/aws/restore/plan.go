@@ -3,7 +3,6 @@ package restore
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -11,10 +10,9 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/aws/warming"
-	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/server/adoption"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -157,15 +155,11 @@ func (r *Restorer) checkSwitchable(ctx context.Context, s *stack) error {
 	case table == nil:
 		return conflict(s.name, "its table %s no longer exists; restore that table's backup in DynamoDB, and deploy with the result and --replace-store %[1]s", s.table)
 	}
-	stores, err := r.openStores(s.table, s.bucket)
+	stores, err := r.openReadable(ctx, s.table, s.bucket)
 	if err != nil {
 		return err
 	}
-	err = cluster.RequireSupport(ctx, stores.Meta, record.FormatDeletionGate, r.Clock())
-	if e, ok := errors.AsType[*queue.Error](err); ok && e.Kind == queue.KindConflict {
-		return conflict(s.name, "older servers would delete the restored bodies again: %s", e.Message)
-	}
-	return err
+	return storeformat.RequireSupport(ctx, stores.Meta, r.Clock())
 }
 
 // checkChosen fails if the bucket belongs to neither the stack's table nor to target, which may be empty. The stack may then run on a

@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -100,7 +101,7 @@ func TestRefusals(t *testing.T) {
 		"a deleted table":   {func(a *account, _ *restore.Options) { delete(a.tables, oldTable) }, queue.KindConflict, "no longer exists"},
 		"an old server": {func(a *account, _ *restore.Options) {
 			a.open(oldTable).putRecord(&record.Server{ID: "s1", Version: "v0", Heartbeat: queue.MillisOf(a.now())})
-		}, queue.KindConflict, "older servers"},
+		}, queue.KindConflict, "these running servers cannot read"},
 		"a stack on a copy of the original": {func(a *account, _ *restore.Options) {
 			a.createTable("Original")
 			a.tables["Original"] = &fakeTable{}
@@ -359,9 +360,8 @@ func TestReport(t *testing.T) {
 	must(t, p.Topics.Delete(t.Context(), "replaced"))
 	p.create("replaced", topics.Config{})
 	p.send("replaced", small(5)...)
-	version := record.ServerVersion("test")
-	p.putRecord(&record.Server{ID: "running", Address: "http://running", Version: version, Heartbeat: queue.MillisOf(a.now())})
-	p.putRecord(&record.Server{ID: "stopped", Version: version, Heartbeat: queue.MillisOf(at)})
+	p.putRecord(&record.Server{ID: "running", Address: "http://running", Reads: storeformat.Reads, Heartbeat: queue.MillisOf(a.now())})
+	p.putRecord(&record.Server{ID: "stopped", Reads: storeformat.Reads, Heartbeat: queue.MillisOf(at)})
 
 	result := a.mustRestore(restore.Options{Time: at})
 	wantEqual(t, "losses", result.Topics, []restore.TopicLoss{

@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/aws/transient"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -71,6 +72,15 @@ func New(c Config) *Restorer {
 // an outage to end.
 func (r *Restorer) openStores(table, bucket string) (*cloud.Stores, error) {
 	return cloud.New(r.AWS, cloud.Config{Table: table, Bucket: bucket, Attempts: storeAttempts})
+}
+
+// openReadable is openStores for a table that exists. It refuses one of a newer format.
+func (r *Restorer) openReadable(ctx context.Context, table, bucket string) (*cloud.Stores, error) {
+	stores, err := r.openStores(table, bucket)
+	if err != nil {
+		return nil, err
+	}
+	return stores, storeformat.Check(ctx, stores.Meta)
 }
 
 // poll calls done until it returns true or an error. It has no time limit, and reports what it waits for.

@@ -23,6 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -179,22 +180,18 @@ func (s *surveyor) bucketOwnership(ctx context.Context) {
 	f.Pair = factOf(why, err, func(why string) string { return why })
 }
 
-func (s *surveyor) formatLevel(ctx context.Context) {
+func (s *surveyor) format(ctx context.Context) {
 	f := s.facts
 	if f.TableName == "" || f.BucketName == "" {
-		f.FormatLevel.Failure = notLookedUp("name both with --table and --bucket, or the stack with --stack")
+		f.Format.Failure = notLookedUp("name both with --table and --bucket, or the stack with --stack")
 		return
 	}
-	level, err := s.readFormatLevel(ctx)
-	f.FormatLevel = factOf(level, err, func(level record.FormatLevel) record.FormatLevel { return level })
-}
-
-func (s *surveyor) readFormatLevel(ctx context.Context) (record.FormatLevel, error) {
-	stores, err := s.initializedStores(ctx)
-	if err != nil {
-		return 0, err
+	var number record.FormatNumber
+	stores, err := cloud.New(s.cfg, cloud.Config{Table: f.TableName, Bucket: f.BucketName})
+	if err == nil {
+		number, err = storeformat.Read(ctx, stores.Meta)
 	}
-	return record.ReadFormatLevel(ctx, stores.Meta)
+	f.Format = factOf(number, err, func(number record.FormatNumber) record.FormatNumber { return number })
 }
 
 func (s *surveyor) gate(ctx context.Context) {

@@ -100,7 +100,7 @@ func Survey(ctx context.Context, cfg aws.Config, p Place, o Options) *doctor.Fac
 	s.stack(ctx)
 	var lookups sync.WaitGroup
 	for _, part := range []func(context.Context){
-		s.api, s.functionURLs, s.table, s.bucket, s.bucketOwnership, s.formatLevel, s.gate, s.functions, s.schedules, s.alarms, s.sources, s.triggers,
+		s.api, s.functionURLs, s.table, s.bucket, s.bucketOwnership, s.format, s.gate, s.functions, s.schedules, s.alarms, s.sources, s.triggers,
 	} {
 		lookups.Go(func() { part(ctx) })
 	}

@@ -152,7 +152,7 @@ func doctorPostgres(ctx context.Context, env *app.Env, c app.Config, storage fle
 	if facts.Gate == nil {
 		findings = append(findings, list.gateFindings()...)
 	}
-	findings = append(findings, list.sharedFindings(false)...)
+	findings = append(findings, list.sharedFindings()...)
 	return printDiagnosis(env, c, diagnosis{
 		Region: storage.Bucket.Region, Database: facts.Database, Bucket: storage.Bucket.Name, Endpoint: endpoint,
 		Findings: findings,

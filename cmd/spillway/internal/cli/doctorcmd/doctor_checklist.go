@@ -46,12 +46,12 @@ func (l *checklist) serverFindings(ctx context.Context, endpoint string) []docto
 }
 
 // sharedFindings returns the findings that are the same for all servers. It follows the calls of serverFindings.
-func (l *checklist) sharedFindings(withFormatLevel bool) []doctor.Finding {
+func (l *checklist) sharedFindings() []doctor.Finding {
 	if l.source == nil {
 		return []doctor.Finding{uncheckedChecklist("authentication, TLS, retention, backlog limits and dead-letter topics",
 			"name a running server with --endpoint, and use a token with the right monitor")}
 	}
-	return append(doctor.ExamineFleet(l.source, withFormatLevel), doctor.ExamineTopics(l.topics)...)
+	return append(doctor.ExamineFleet(l.source), doctor.ExamineTopics(l.topics)...)
 }
 
 // gateFindings returns what the servers report about the deletion gate. It follows the calls of serverFindings.

@@ -51,7 +51,7 @@ func doctorServers(ctx context.Context, env *app.Env, c app.Config) error {
 		}
 	}
 	d.Findings = append(d.Findings, list.gateFindings()...)
-	d.Findings = append(d.Findings, list.sharedFindings(true)...)
+	d.Findings = append(d.Findings, list.sharedFindings()...)
 	env.Notify("the storage is not checked: add --postgres URL or --stack NAME, or run spillway fsck; " +
 		"for late or failing messages, run spillway status")
 	return printDiagnosis(env, c, d)

@@ -225,9 +225,6 @@ func serve(
 	if dataWarning != "" {
 		logger.Warn(dataWarning)
 	}
-	if err := validateBeforeRaise(context.WithoutCancel(ctx), env, readRecords, cfg); err != nil {
-		return o.startError(err)
-	}
 	s := newRunningServer(cfg)
 	o.Prepare = func(api http.Handler) error {
 		if s.api != nil { // a reset, which would log the same lines after every test
@@ -243,6 +240,9 @@ func serve(
 	startCtx := context.WithoutCancel(ctx)
 	if o.Shared != nil || o.Backup.Bucket != nil && !storageflags.HasRecords(o.Dir) {
 		startCtx = ctx
+	}
+	if err := validateBeforeStamp(startCtx, readRecords, cfg); err != nil {
+		return o.startError(err)
 	}
 	if s.Server, err = startServer(startCtx, o); err != nil {
 		return o.startError(err)

@@ -7,19 +7,16 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/topiccmd"
-	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
-	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -52,26 +49,18 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 		env.Warn(warning)
 	}
 	cfg.declared.LogNotices(o.Logger)
-	compared := false
+	compared, empty := false, o.TestMode
 	compare := func(records dryrun.Records) error {
 		compared = true
 		if err := checkBackup(ctx, env, cfg, true); err != nil {
 			return err
 		}
-		if o.Shared == nil && belowLatestFormat(ctx, records) {
-			env.Notify("a start permanently raises the format level of the data folder to %d; make a backup first if you may roll back",
-				record.FormatLatest)
-		}
-		records, err := afterStart(ctx, records, o)
-		if err != nil {
-			return err
-		}
-		if err := topics.CheckDefaultMaxBacklog(ctx, overlaymeta.New(records), o.MaxBacklogBytes); err != nil {
-			return err
+		if !empty && needsStamp(ctx, records) {
+			env.Notify("a start changes the data to format %d, which older versions refuse; make a backup first if you may roll back", storeformat.Writes)
 		}
 		options := o.reconcileOptions()
 		options.Warn = func(_ reconcile.Item, warning string) { env.Warn(warning) }
-		err = cfg.declared.DryRun(ctx, records, options, func(summary string, consequences []string) {
+		err := cfg.declared.DryRun(ctx, records, options, func(summary string, consequences []string) {
 			printPlanned(env, summary, consequences)
 		})
 		if err == nil {
@@ -86,7 +75,7 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 		if err := cmp.Or(server.RejectDataFolder(o.Dir), cfg.declared.ValidateAsNew()); err != nil {
 			return err
 		}
-		return compare(dryrun.NoRecords(ctx))
+		return compare(dryrun.NoRecords())
 	}
 	err := readRecords(ctx, *o, compare)
 	noData := o.Shared == nil && queue.Is(err, queue.KindNotFound) && errors.Is(err, os.ErrNotExist) || errors.Is(err, fleet.ErrNoData)
@@ -100,7 +89,8 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 			return err
 		}
 		env.Notify("there is no data in %s yet, so the server would start empty", o.Where())
-		return compare(dryrun.NoRecords(ctx))
+		empty = true
+		return compare(dryrun.NoRecords())
 	}
 	if noData {
 		return checkWithoutData(ctx, env, cfg, "there is none in "+o.Where()+" yet")
@@ -133,50 +123,34 @@ func checkWithoutData(ctx context.Context, env *app.Env, cfg *serverConfig, reas
 	return nil
 }
 
-// validateBeforeRaise finds the mistakes that would otherwise fail a start only after it has permanently raised the format
-// level of the data folder.
-func validateBeforeRaise(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc, cfg *serverConfig) error {
+// validateBeforeStamp finds the mistakes that would otherwise fail a start only after it has stamped the storage, which the
+// previous version then refuses.
+func validateBeforeStamp(ctx context.Context, readRecords ReadRecordsFunc, cfg *serverConfig) error {
 	o, addressDir := &cfg.options, filepath.Dir(cfg.flags.addressFile)
-	if o.Shared != nil || o.TestMode || len(cfg.declared) == 0 && isFolder(addressDir) {
+	if o.TestMode || len(cfg.declared) == 0 && isFolder(addressDir) {
 		return nil
 	}
-	raises := false
-	err := readRecords(ctx, *o, func(records dryrun.Records) error {
-		raises = belowLatestFormat(ctx, records)
-		if !raises {
-			return nil
+	var mistake error
+	// The start itself sets up missing storage, waits for unavailable storage, and reports any other error.
+	_ = readRecords(ctx, *o, func(records dryrun.Records) error {
+		switch {
+		case !needsStamp(ctx, records):
+		case !isFolder(addressDir):
+			mistake = exit.Usagef("--address-file: the folder %s does not exist", addressDir)
+		default:
+			mistake = cfg.declared.DryRun(ctx, records, o.reconcileOptions(), nil)
 		}
-		if !isFolder(addressDir) {
-			return exit.Usagef("--address-file: the folder %s does not exist", addressDir)
-		}
-		records, err := afterStart(ctx, records, o)
-		if err != nil {
-			return err
-		}
-		return cfg.declared.DryRun(ctx, records, o.reconcileOptions(), nil)
+		return nil
 	})
-	if raises && !errors.Is(err, reconcile.ErrAppliesOnce) {
-		return err
+	if errors.Is(mistake, reconcile.ErrAppliesOnce) || queue.Is(mistake, queue.KindUnavailable) || queue.Is(mistake, queue.KindThrottled) {
+		return nil
 	}
-	return nil // the start itself creates a missing folder, and reports an unreadable one
+	return mistake
 }
 
-// afterStart returns a view of the records with the format level that a start would give them.
-func afterStart(ctx context.Context, records dryrun.Records, o *ServerOptions) (dryrun.Records, error) {
-	if o.Shared != nil && !o.UsesPostgres() {
-		// A new DynamoDB table has no level until its first server claims the bucket.
-		overlay := overlaymeta.New(records)
-		if err := bucketowner.InitFormatBeforeClaim(ctx, overlay, time.Now, queue.NewIDs(nil)); err != nil {
-			return nil, err
-		}
-		records = overlay
-	}
-	return dryrun.AfterStart(ctx, records, o.Shared != nil)
-}
-
-func belowLatestFormat(ctx context.Context, records dryrun.Records) bool {
-	level, err := record.ReadFormatLevel(ctx, overlaymeta.New(records))
-	return err == nil && level < record.FormatLatest
+func needsStamp(ctx context.Context, records dryrun.Records) bool {
+	needed, _ := storeformat.NeedsStamp(ctx, overlaymeta.New(records))
+	return needed
 }
 
 func isFolder(path string) bool {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -56,8 +55,7 @@ func StatusCommand(env *app.Env) *cobra.Command {
 	c.Long = `Without arguments, list all subscriptions with their problems, worst first. WAITING counts the messages that wait for a
 retry. The rows come from the server's cache, and CHECKED gives their age. With --output json, the result is the list of
 topics by name, and each topic that the server has checked has its rows in "subscriptions". Problems of the server
-follow on standard error: its certificate, a full disk, outboxes, messages lost in a failover, a closed deletion gate,
-and a format level that has yet to be raised.
+follow on standard error: its certificate, a full disk, outboxes, messages lost in a failover, and a closed deletion gate.
 
 With a topic or an SQS queue, show the problems of its subscriptions and what to do about them, then each subscription's
 message counts, then a summary of the topic. With a subscription too, show that subscription's problems, oldest unfinished
@@ -91,7 +89,6 @@ func showOverview(
 	}
 	check.addOverview(overview)
 	if err == nil {
-		defer notifyOfFormatLevel(ctx, env, s)
 		defer notifyOfServerProblems(env, overview.Problems)
 	}
 	if err == nil && !s.JSON {
@@ -315,16 +312,4 @@ func withSubscriptions(topics []*client.TopicEntry, rows []wire.OverviewRow) []t
 		list[i] = topicStatus{t, byTopic[t.Name]}
 	}
 	return list
-}
-
-// formatLevelTimeout limits how long the notice about the format level may delay status.
-const formatLevelTimeout = 2 * time.Second
-
-// notifyOfFormatLevel names the step that is left of an upgrade. A failure to find out is no reason to fail the command.
-func notifyOfFormatLevel(ctx context.Context, env *app.Env, s *app.Connection) {
-	ctx, cancel := context.WithTimeout(ctx, formatLevelTimeout)
-	defer cancel()
-	if list, err := s.Client.Servers(ctx); err == nil && list.FormatLevel.Message != "" {
-		env.Notify("%s", render.Printable(list.FormatLevel.Message))
-	}
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 )
 
@@ -174,10 +173,6 @@ func takeoverNotices(t *fleet.Takeover, bucket string) []string {
 	}
 	lines = append(lines, "any other store that uses the bucket will lose the bodies of its newer messages, so stop its servers",
 		"if this store was restored, spillway fsck shows whether the bucket still has all that it needs")
-	if t.Level < record.FormatDeletionGate {
-		lines = append(lines, fmt.Sprintf("format level %d admits older versions of Spillway, which ignore the gate and delete on any copy; level %d locks them out",
-			t.Level, record.FormatDeletionGate))
-	}
 	return lines
 }
 
