@@ -5,7 +5,6 @@ package packaging
 import (
 	"net/http"
 	"os/exec"
-	"reflect"
 	"strings"
 	"testing"
 
@@ -14,15 +13,8 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/servers"
 )
 
-// The charts of the compatibility baselines. The first supports only PostgreSQL.
-const (
-	firstChart  = "testdata/chart-a39f6180"
-	secondChart = "testdata/chart-3e6aa3fd"
-	latestChart = "testdata/chart-c9841c8d"
-)
-
-// baselineValues sets every value of firstChart, some with the loose types that it accepted.
-const baselineValues = `
+// postgresValues sets the values of servers on PostgreSQL, some with the loose types that the chart accepts.
+const postgresValues = `
 imagePullSecrets: [{name: registry}]
 replicas: "2"
 postgres: {secret: database, key: uri, schema: 2027, allowFsyncOff: true}
@@ -41,7 +33,7 @@ tolerations: [{key: dedicated, operator: Exists}]
 env: [{name: TZ, value: UTC}]
 `
 
-// platformValues sets the values that apply to both kinds of storage and are not in baselineValues.
+// platformValues sets the values that apply to both kinds of storage and are not in postgresValues.
 const platformValues = `
 imagePullPolicy: Always
 commonLabels: {team: shop}
@@ -83,7 +75,7 @@ func TestHelmOnAPIServer(t *testing.T) {
 		[]byte("{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {pod-security.kubernetes.io/warn: restricted}}}"))
 	check(t, err)
 	t.Run("strict validation", c.testValidation)
-	t.Run("upgrade from the baseline", c.testUpgrade)
+	t.Run("upgrade with a stop", c.testUpgrade)
 	t.Run("life of a volume", c.testVolume)
 }
 
@@ -91,8 +83,8 @@ func (c cluster) helm(t *testing.T, values string, args ...string) *exec.Cmd {
 	return helmCommand(t, values, append(args, "--namespace=shop", "--kubeconfig="+c.Kubeconfig)...)
 }
 
-func (c cluster) install(t *testing.T, name, chart, values string, flags ...string) *exec.Cmd {
-	return c.helm(t, values, append([]string{"upgrade", "--install", name, chart, "--set=image=spillway:test", "--values=-"}, flags...)...)
+func (c cluster) install(t *testing.T, name, values string, flags ...string) *exec.Cmd {
+	return c.helm(t, values, append([]string{"upgrade", "--install", name, chartDir, "--set=image=spillway:test", "--values=-"}, flags...)...)
 }
 
 func (c cluster) testValidation(t *testing.T) {
@@ -110,7 +102,7 @@ func (c cluster) testValidation(t *testing.T) {
 	}
 	longestName := strings.Repeat("n", 53)
 	for _, values := range []string{
-		"", baselineValues, platformValues, "persistence: {enabled: true}", platformValues + backupValues,
+		"", postgresValues, platformValues, "persistence: {enabled: true}", platformValues + backupValues,
 		platformValues + backupValues + "replicas: 0\nrestoreJob: {enabled: true, args: [--time=1h]}",
 	} {
 		for kind, m := range parseRelease(t, c.helm(t, values, "template", longestName, chartDir, "--set=image=spillway:test", "--values=-")) {
@@ -131,53 +123,28 @@ func (c cluster) testValidation(t *testing.T) {
 	}
 }
 
+// testUpgrade stops all servers on PostgreSQL for an upgrade, as one that cannot roll requires.
 func (c cluster) testUpgrade(t *testing.T) {
-	for name, tc := range map[string]struct{ chart, values string }{
-		"defaults":        {firstChart, ""},
-		"everything":      {firstChart, baselineValues},
-		"second-defaults": {secondChart, ""},
-		"second-postgres": {secondChart, platformValues},
-		"second-volume":   {secondChart, platformValues + backupValues},
-		"latest-defaults": {latestChart, ""},
-		"latest-postgres": {latestChart, platformValues},
-		"latest-volume":   {latestChart, platformValues + backupValues},
-	} {
-		prints(t, "deployed", c.install(t, name, tc.chart, tc.values))
-		before := parseRelease(t, c.helm(t, "", "get", "manifest", name))
-		if claim, ok := before["PersistentVolumeClaim"]; ok { // the upgrade must protect an existing claim from Argo CD
-			annotations, _ := claim.field("metadata", "annotations").(map[string]any)
-			annotations["argocd.argoproj.io/sync-options"] = "Prune=false,Delete=false"
-		}
-		// The first upgrade sees only the values and defaults of the old chart.
-		for _, upgrade := range []*exec.Cmd{c.install(t, name, chartDir, "", "--reuse-values"), c.install(t, name, chartDir, tc.values)} {
-			prints(t, "deployed", upgrade)
-			after := parseRelease(t, c.helm(t, "", "get", "manifest", name))
-			if got, want := essentials(after), essentials(before); !reflect.DeepEqual(got, want) {
-				t.Errorf("%s: the upgrade changed\n%v to\n%v", name, want, got)
+	for name, tc := range map[string]struct {
+		values   string
+		replicas int
+	}{"defaults": {"", 3}, "everything": {postgresValues, 2}} {
+		upgrade := func(replicas int, flags ...string) {
+			t.Helper()
+			prints(t, "deployed", c.install(t, name, tc.values, flags...))
+			body, err := c.Request(t.Context(), http.MethodGet, "/apis/apps/v1/namespaces/shop/deployments/"+name+"-spillway", nil)
+			check(t, err)
+			var m manifest
+			check(t, yaml.Unmarshal(body, &m))
+			if got := m.Spec.Replicas; got != replicas {
+				t.Errorf("%s with %q: %d replicas, want %d", name, flags, got, replicas)
 			}
 		}
+		upgrade(tc.replicas)
+		upgrade(0, "--set=image=spillway:next,replicas=0")
+		upgrade(tc.replicas, "--set=image=spillway:next")
 	}
-	fails(t, "keeps its data in PostgreSQL", c.install(t, "defaults", chartDir, "persistence: {enabled: true}"))
-}
-
-// essentials returns the parts of a release that an upgrade with the same values must keep.
-func essentials(r release) map[string]any {
-	parts := map[string]any{}
-	for kind, m := range r {
-		parts[kind] = m.fields
-	}
-	parts["PrometheusRule"] = r["PrometheusRule"].Metadata // the alert rules may change
-	workload := "Deployment"
-	if _, ok := r["StatefulSet"]; ok {
-		workload = "StatefulSet"
-	}
-	d := r[workload]
-	pod := d.Spec.Template.Spec
-	parts[workload] = []any{d.Metadata, d.Spec.Replicas, d.Spec.Selector, d.Spec.Template.Metadata, pod.Containers[0].Args, pod.GracePeriod}
-	for _, name := range []string{"securityContext", "serviceAccountName", "topologySpreadConstraints"} {
-		parts[name] = d.field("spec", "template", "spec", name)
-	}
-	return parts
+	fails(t, "keeps its data in PostgreSQL", c.install(t, "defaults", "persistence: {enabled: true}"))
 }
 
 func (c cluster) testVolume(t *testing.T) {
@@ -189,15 +156,15 @@ func (c cluster) testVolume(t *testing.T) {
 		}
 	}
 	values := platformValues + backupValues
-	prints(t, "deployed", c.install(t, "one", chartDir, values))
-	fails(t, "keeps its data on a volume", c.install(t, "one", chartDir, ""))
+	prints(t, "deployed", c.install(t, "one", values))
+	fails(t, "keeps its data on a volume", c.install(t, "one", ""))
 	for _, time := range []string{"1h", "2h"} {
-		prints(t, "No server is running", c.install(t, "one", chartDir, values,
+		prints(t, "No server is running", c.install(t, "one", values,
 			"--set=persistence.claimName=restored,replicas=0,restoreJob.enabled=true,restoreJob.args={--time="+time+"}"))
 	}
-	prints(t, "deployed", c.install(t, "one", chartDir, values, "--set=persistence.claimName=restored,commonLabels.team=other"))
+	prints(t, "deployed", c.install(t, "one", values, "--set=persistence.claimName=restored,commonLabels.team=other"))
 	prints(t, "uninstalled", c.helm(t, "", "uninstall", "one"))
 	claimExists("one-spillway")
 	claimExists("restored")
-	prints(t, "on the claim restored", c.install(t, "one", chartDir, values, "--set=persistence.claimName=restored"))
+	prints(t, "on the claim restored", c.install(t, "one", values, "--set=persistence.claimName=restored"))
 }

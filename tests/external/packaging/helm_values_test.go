@@ -54,6 +54,39 @@ func TestHelmRefusesValues(t *testing.T) {
 	}
 }
 
+// Kubernetes refuses to change a workload's selector, and Helm replaces a renamed resource. A renamed claim would be empty.
+func TestHelmKeepsNamesAndSelectors(t *testing.T) {
+	const selector = "map[matchLabels:map[app.kubernetes.io/instance:%s app.kubernetes.io/name:spillway]]"
+	longest := strings.Repeat("n", 53)
+	for _, tc := range []struct{ release, name, statefulSet string }{
+		{"shop", "shop-spillway", "shop-spillway"},
+		{"spillway", "spillway", "spillway"},
+		{longest, longest + "-spillway", longest[:52]},
+	} {
+		for workload, values := range map[string]string{
+			"Deployment":  platformValues + "networkPolicy: {allowPeers: true}",
+			"StatefulSet": platformValues + backupValues,
+		} {
+			r := parseRelease(t, helmCommand(t, values, "template", tc.release, chartDir, "--set=image=spillway:test", "--values=-"))
+			for kind, m := range r {
+				want := tc.name
+				if kind == "StatefulSet" {
+					want = tc.statefulSet
+				}
+				if m.Metadata.Name != want {
+					t.Errorf("the %s of the release %s is named %s, want %s", kind, tc.release, m.Metadata.Name, want)
+				}
+			}
+			if got, want := fmt.Sprint(r[workload].Spec.Selector), fmt.Sprintf(selector, tc.release); got != want {
+				t.Errorf("the %s has the selector %s, want %s", workload, got, want)
+			}
+			if set, ok := r["StatefulSet"]; ok && (set.field("spec", "serviceName") != tc.name || set.field("spec", "podManagementPolicy") != "Parallel") {
+				t.Errorf("the StatefulSet of the release %s has changed an immutable field: %v", tc.release, set.field("spec"))
+			}
+		}
+	}
+}
+
 func TestHelmImage(t *testing.T) {
 	fails(t, "set image", helmCommand(t, "", "template", "shop", chartDir))
 	dir := t.TempDir()
