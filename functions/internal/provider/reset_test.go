@@ -227,11 +227,34 @@ func TestStoredClaims(t *testing.T) {
 		if got := d.snapshot()["topic orders"]; strings.Contains(got, "dedup_window") {
 			t.Errorf("the dropped setting was not reset: %s", got)
 		}
-		// Earlier programs read these fields.
-		contains(t, d.claims(), `"declarers":{"111122223333/Shop/Topics":null},`+owned)
+		claims := d.claims()
+		contains(t, claims, `"layers":[{"owner":"111122223333/Shop/Topics"`, `"topic_id":"`+string(topic.ID)+`","created":true,"creator":true`)
+		if slices.ContainsFunc(claims, func(claim string) bool { return strings.Contains(claim, `"declarers"`) }) {
+			t.Errorf("the claims still have the former fields: %q", claims)
+		}
 		r.remove()
 		d.has("")
 	})
+}
+
+// A declarer whose update was pending has a suffix, and may be listed without it too.
+func TestStoredUpdatingDeclarer(t *testing.T) {
+	for _, declarers := range []string{
+		`"111122223333/Shop/Topics#updating":["dedup-window"]`,
+		`"111122223333/Shop/Topics":null,"111122223333/Shop/Topics#updating":["dedup-window"]`,
+	} {
+		inDeployment(t, func(t *testing.T, d *deployment) {
+			d.byHand("topics: {orders: {dedup-window: 1m}}")
+			stored := &record.Progress{Name: "declared/topic/orders/", After: `{"kind":"topic","name":"orders","declarers":{` + declarers + `}}`}
+			d.must(errorOf(d.deps.Meta.Apply(t.Context(), meta.Put{Record: stored, Version: meta.NewVersion(d.deps.IDs)})))
+			r := d.resource("Shop", "Topics")
+			r.resources["Topics"] = instance{"111122223333/Shop/Topics", declaring("topics: {orders: {dedup-window: 1m}}")}
+			r.apply("topics: {orders: {}}")
+			if got := d.snapshot()["topic orders"]; strings.Contains(got, "dedup_window") {
+				t.Errorf("with %s, the dropped setting was not reset: %s", declarers, got)
+			}
+		})
+	}
 }
 
 func TestStoredRetentionBefore(t *testing.T) {

@@ -139,6 +139,31 @@ func TestLateDuplicatesAreNoRestore(t *testing.T) {
 	})
 }
 
+// Older data has no record of retired versions.
+func TestDuplicateCleanupWithoutRetiredVersions(t *testing.T) {
+	inDeployment(t, func(t *testing.T, d *deployment) {
+		r := d.resource("Shop", "Topics")
+		r.apply(service("orders", "e"))
+		r.apply(service("orders", "f"))
+		replaced := r.resources[r.id]
+		r.apply(service("orders", "g"))
+		deleted := 0
+		for claim, err := range meta.Records[*record.Progress](t.Context(), d.deps.Meta, record.DeclarationsRange()) {
+			d.must(err)
+			if strings.Contains(claim.After, `"retired":`) {
+				d.must(errorOf(d.deps.Meta.Apply(t.Context(), meta.Delete{Key: claim.Key()})))
+				deleted++
+			}
+		}
+		if deleted != 1 {
+			t.Fatalf("found %d records of retired versions, want 1", deleted)
+		}
+		before := d.snapshot()
+		r.mustDeliver("Delete", r.id, replaced, nil)
+		d.isAsBefore(before)
+	})
+}
+
 func TestRetiredVersionsAreForgotten(t *testing.T) {
 	inDeployment(t, func(t *testing.T, d *deployment) {
 		for _, name := range []string{"First", "Second"} {

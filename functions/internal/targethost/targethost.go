@@ -67,7 +67,7 @@ func requestTimeout(ctx context.Context, lambda *invoke.Client, dispatcher, func
 	case err != nil:
 		return trigger.FunctionTimeout{Failure: "the request to the function consume failed: " + err.Error()}
 	case result.Timeout == nil:
-		return trigger.FunctionTimeout{Failure: "the function consume did not report it, and may be of an older version"}
+		return trigger.FunctionTimeout{Failure: "the function consume did not report it"}
 	}
 	return *result.Timeout
 }

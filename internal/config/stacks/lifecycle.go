@@ -15,8 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// appliedUpdate is the kind of a claim that marks a pending update as completely applied. It is a claim so that an earlier program
-// deletes it when it handles that update's rollback.
+// appliedUpdate is the kind of a claim that marks a pending update as completely applied.
 const appliedUpdate reconcile.Kind = "update"
 
 // operation handles one event.
@@ -110,7 +109,7 @@ func (op *operation) update(ctx context.Context) (id string, _ error) {
 		return previous, nil
 	}
 	if err := op.apply(ctx, next); err != nil {
-		// Do not wait for the rollback, which goes to the earlier program after a failed upgrade.
+		// Do not wait for the rollback, which another version of the provider handles after a failed upgrade.
 		if op.applied().ID != next.ID && exit.CodeOf(err) != exit.Unavailable {
 			err = errors.Join(err, op.rollBack(ctx, version.isPending))
 		}

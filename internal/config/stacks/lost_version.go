@@ -12,7 +12,7 @@ import (
 // A table that is restored without CarryOver has lost the versions since the restored time. An event with such a version looks like the
 // duplicate of a Delete whose version is already released, so the provider remembers the versions that it has retired.
 
-// retiredVersions is the kind of the claim with a resource's retired versions. It has no layers, so earlier programs ignore it.
+// retiredVersions is the kind of the claim with a resource's retired versions. It has no layers.
 const retiredVersions reconcile.Kind = "retired"
 
 // maxRetired is more than the deployments of a resource during the six hours in which Lambda repeats an event.
@@ -56,7 +56,7 @@ func (op *operation) pruneRetired(ctx context.Context) {
 
 // isLost reports whether the provider has given out a physical ID of which the table has no trace.
 func (op *operation) isLost(id string) bool {
-	// Earlier programs retired no versions, but an ID shows which version it has replaced.
+	// Older data has no retired versions, but an ID shows which version it has replaced.
 	known := op.versions(func(v version) bool {
 		return v.ID == id || !v.isPending() && strings.HasPrefix(v.ID, op.event.successorPrefix(id))
 	})

@@ -10,12 +10,6 @@ import (
 // that commit in its history.
 func BuildCommit(t *testing.T, commit string) string {
 	t.Helper()
-	return BuildProgramOfCommit(t, commit, "./cmd/spillway")
-}
-
-// BuildProgramOfCommit is BuildCommit for any main package.
-func BuildProgramOfCommit(t *testing.T, commit, program string) string {
-	t.Helper()
 	dir := t.TempDir()
 	binary := filepath.Join(dir, "spillway")
 	// The sources always go to the same path, because the build cache knows packages by their folders. The name of the
@@ -26,8 +20,8 @@ func BuildProgramOfCommit(t *testing.T, commit, program string) string {
 			git archive --output "$2/source.tar" "$1"
 			mkdir -p "$source.$$" && tar -xf "$2/source.tar" -C "$source.$$" && mv "$source.$$" "$source"
 		fi
-		cd "$source" && go build -buildvcs=false -o "$2/spillway" "$3"`
-	build := exec.CommandContext(t.Context(), "sh", "-e", "-c", script, "sh", commit, dir, program) // #nosec G204 -- the test's own
+		cd "$source" && go build -buildvcs=false -o "$2/spillway" ./cmd/spillway`
+	build := exec.CommandContext(t.Context(), "sh", "-e", "-c", script, "sh", commit, dir) // #nosec G204 -- the test's own
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build commit %s (in a shallow clone, first run git fetch --unshallow): %v\n%s", commit, err, out)
 	}

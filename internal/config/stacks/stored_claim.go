@@ -14,7 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// storedClaim adds the fields that programs without layers read and write. Such a program drops the layers when it writes a claim.
+// storedClaim adds the fields of the claims in older data, which have no layers. They are read, but never written.
 type storedClaim struct {
 	claim
 	Declarers       map[owner][]string `json:"declarers,omitempty"`
@@ -23,26 +23,11 @@ type storedClaim struct {
 	RetentionBefore *record.Retention  `json:"retention_before,omitempty"`
 }
 
-// updatingSuffix hides a resource's claims from such a program during an update. It ignores physical IDs, so after a failed
-// upgrade it would take the cleanup's Delete for the removal of the resource.
+// updatingSuffix marks, in older data, a declarer whose update was pending.
 const updatingSuffix = versionSeparator + "updating"
 
 func (c *claim) encode() string {
-	stored := storedClaim{claim: *c, Declarers: make(map[owner][]string)}
-	for _, l := range filter(c.Layers, (*layer).usesItem) {
-		name := l.Owner
-		if c.Kind != appliedUpdate && slices.ContainsFunc(c.Layers, func(other *layer) bool { return other.Owner == l.Owner && other.isPending() }) {
-			name += updatingSuffix
-		}
-		stored.Declarers[name] = sortedSet(slices.Concat(stored.Declarers[name], l.Keys))
-		if stored.Creator == "" {
-			stored.TopicID = l.TopicID
-		}
-		if l.Creator {
-			stored.Creator = l.Owner
-		}
-	}
-	text, _ := json.Marshal(stored) // its types always encode
+	text, _ := json.Marshal(c) // its types always encode
 	return string(text)
 }
 
@@ -69,7 +54,7 @@ func decodeClaim(text string) *claim {
 		if stored.RetentionBefore != nil {
 			l.Found = settings.OfRetention(*stored.RetentionBefore)
 		}
-		// Those programs do not record "existing: true". Without that role, the creator's removal would reset its settings.
+		// These claims do not record "existing: true". Without that role, the creator's removal would reset its settings.
 		if len(keys) == 0 && !l.Creator && (c.Kind == reconcile.Topic || c.Kind == reconcile.SNSTopic) {
 			l.Role = refers
 		}
