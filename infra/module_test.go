@@ -11,8 +11,6 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-
-	"github.com/spillway-mq/spillway/internal/aws/preset"
 )
 
 const guide = "../docs/guides/aws.md"
@@ -51,11 +49,7 @@ func TestOtherModule(t *testing.T) {
 			t.Fatalf("go %s: %v\n%s", strings.Join(args, " "), err, text)
 		}
 	}
-	settings := map[string]any{}
-	for name, value := range preset.NewStackValues() {
-		settings[name] = value
-	}
-	want := costFactors(template(t, "Spillway", settings))
+	want := costFactors(template(t, "Spillway", map[string]any{}))
 	if got := costFactors(readTemplate(t, filepath.Join(out, "Shop.template.json"))); !maps.Equal(got, want) {
 		t.Errorf("the stack has\n%v\nbut the published prices assume\n%v", got, want)
 	}

@@ -98,7 +98,7 @@ func parameters() []parameter {
 			pattern:    "(" + originPattern + "(," + originPattern + ")*)?",
 			constraint: "must be * or origins such as https://app.example, without a path or a final slash",
 		},
-		{name: "sqsKeys", about: "Complete ARN of a secret with the keys that may call the SQS and SNS APIs", pattern: "(" + spillway.SecretPattern + ")?"},
+		{name: "sqsKeys", about: "Complete ARN of a secret with the keys that may call the SQS and SNS APIs", pattern: "(" + awsarn.SecretPattern + ")?"},
 		{
 			name: "strictAccount", about: "Whether the SQS and SNS APIs refuse the URLs and ARNs of other accounts", def: "false",
 			allowed: []string{"true", "false"}, given: "true", leaf: "refuse", value: when("StrictAccount", "refuse", "warn"),
@@ -137,7 +137,10 @@ func parameters() []parameter {
 func costParameters() []parameter {
 	standard, lean := preset.Defaults(preset.Standard), preset.Defaults(preset.Lean)
 	withDefaults := func(p parameter) parameter {
-		p.about += fmt.Sprintf(". Default: %s; lean: %s", standard.Values()[p.name], lean.Values()[p.name])
+		p.about += ". Default: " + standard.Values()[p.name]
+		if value := lean.Values()[p.name]; value != standard.Values()[p.name] {
+			p.about += "; lean: " + value
+		}
 		return p
 	}
 	oneOf := func(name, about, a, b string) parameter {
@@ -166,13 +169,13 @@ func costParameters() []parameter {
 			name: "pollPause", about: "Longest pause between the polls of an idle worker. With 0s, workers wait in long polls, which Lambda bills",
 			pattern: `(0|[0-9]{1,4}ms|[1-5]?[0-9](\.[0-9]{1,9})?s|60s|1m(0s)?)?`, constraint: "must be a duration from 0s to 60s",
 			given: "1.7130011s", leaf: "1.7130011s",
-			value: when("HasPollPause", ref("pollPause"), when("Lean", lean.PollPause.String(), standard.PollPause.String())),
+			value: when("HasPollPause", ref("pollPause"), standard.PollPause.String()),
 		}),
 		withDefaults(parameter{
 			name: "pollPauseAfter", about: "How long a worker keeps using long polls after a message, before pollPause applies",
 			pattern: `(0|[0-9]{1,3}s|[1-5]?[0-9]m([1-5]?[0-9]s)?|60m|1h(0m0s)?)?`, constraint: "must be a duration from 0s to 1h, such as 30s or 5m",
 			given: "1.7130013s", leaf: "1.7130013s",
-			value: when("HasPollPauseAfter", ref("pollPauseAfter"), when("Lean", lean.PollPauseAfter.String(), standard.PollPauseAfter.String())),
+			value: when("HasPollPauseAfter", ref("pollPauseAfter"), standard.PollPauseAfter.String()),
 		}),
 		{
 			name: "fanOutMemory", about: fmt.Sprint("MiB of memory of the function that serves the forwards and SNS subscribers of busy topics. Default: ", preset.FanOutMemoryMiB),
@@ -233,13 +236,16 @@ func conditions() object {
 
 func warmsTable() object { return and(isSet("warmWriteUnits"), not(equals("warmWriteUnits", "0"))) }
 
-// resolvesTo returns the condition that a parameter has a value other than the standard one: because the value is
-// given, or because the parameter is empty and the value is the lean preset's default.
+// resolvesTo returns the condition that a parameter has a value: because the value is given, or because the parameter is
+// empty and the value is the default of the stack's preset. A default of the standard preset must also be the lean one's.
 func resolvesTo(parameter, value string) object {
-	if preset.Defaults(preset.Lean).Values()[parameter] != value {
-		return equals(parameter, value)
+	switch value {
+	case preset.Defaults(preset.Standard).Values()[parameter]:
+		return or(equals(parameter, value), equals(parameter, ""))
+	case preset.Defaults(preset.Lean).Values()[parameter]:
+		return or(equals(parameter, value), and(equals(parameter, ""), holds("Lean")))
 	}
-	return or(equals(parameter, value), and(equals(parameter, ""), holds("Lean")))
+	return equals(parameter, value)
 }
 
 func equals(parameter, value string) object {

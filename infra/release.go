@@ -138,7 +138,8 @@ func mergedTemplate(given map[string]any, w io.Writer) (object, error) {
 			return nil, err
 		}
 	}
-	settings := map[string]any{"code": code, "alarmTopic": *awscdk.Fn_Ref(jsii.String("alarmTopic"))}
+	// The base has all monitoring, and variants reduce it.
+	settings := map[string]any{"code": code, "alarmTopic": *awscdk.Fn_Ref(jsii.String("alarmTopic")), "dashboard": "true", "metrics": "all"}
 	for _, p := range parameters() {
 		if p.given != "" {
 			settings[p.name] = p.given

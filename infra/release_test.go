@@ -55,6 +55,7 @@ func TestReleaseTemplateMatchesConstruct(t *testing.T) {
 		t.Error("the template contains a CDK reference or a placeholder")
 	}
 	t.Run("included in a CDK app", func(t *testing.T) { checkIncludedPassesCDKNag(t, tpl) })
+	t.Run("restore window and retentions", func(t *testing.T) { checkRetentions(t, tpl) })
 	parts := []map[string]any{
 		{"alarmTopic": "arn:aws:sns:us-east-1:000000000000:ops", "logLevel": "warn", "forwardAdmins": "*", "producerLinger": "0s", "strictAccount": "true", "sqsKeys": "arn:aws:secretsmanager:us-east-1:000000000000:secret:keys-Ab12Cd"},
 		{"auth": "jwt", "jwtIssuer": "https://issuer.example", "jwtAudience": "a,b", "arch": "amd64", "logRetentionDays": "0", "permissionsBoundary": "arn:aws:iam::000000000000:policy/Boundary"},
@@ -65,12 +66,11 @@ func TestReleaseTemplateMatchesConstruct(t *testing.T) {
 		{},
 		{"preset": "lean", "warmWriteUnits": "12000", "maxMemory": "512"},
 		{"preset": "lean", "dashboard": "true", "accessLog": "true", "recoveryDays": "1", "functionMemory": "1024", "fanOutMemory": "4096", "tableCapacity": "5/10"},
-		{"preset": "standard", "functionUrls": "true", "accessLog": "false", "recoveryDays": "0", "tableCapacity": "25/20", "apiConcurrency": "7", "warmWriteUnits": "0"},
-		{"alarms": "essential", "metrics": "bulk", "accessLog": "false", "tableCapacity": "5/10", "pollPause": "20s", "pollPauseAfter": "5m0s", "maxMemory": "1024"},
+		{"preset": "standard", "dashboard": "true", "metrics": "all", "functionUrls": "true", "accessLog": "false", "recoveryDays": "0", "tableCapacity": "25/20", "apiConcurrency": "7", "warmWriteUnits": "0"},
+		{"alarms": "essential", "dashboard": "false", "metrics": "bulk", "accessLog": "false", "tableCapacity": "5/10", "pollPause": "20s", "pollPauseAfter": "5m0s", "maxMemory": "1024"},
 		{"preset": "lean", "dashboard": "true", "alarms": "all", "apiConcurrency": "0", "tableCapacity": "on-demand", "warmWriteUnits": "4000"},
 		{"preset": "lean", "alarms": "all", "metrics": "all", "functionUrls": "false", "maxMemory": "3008"},
 		{"preset": "lean", "dashboard": "true", "metrics": "all", "pollPause": "0s", "maxMemory": "2048", "fanOutMemory": "1500"},
-		{"recoveryDays": "3", "dashboard": "false", "metrics": "bulk", "pollPause": "5s", "pollPauseAfter": "0s"}, // a new stack
 	}
 	// Each choice of keys meets both new and existing storage.
 	keys := []map[string]any{
@@ -88,13 +88,7 @@ func TestReleaseTemplateMatchesConstruct(t *testing.T) {
 			}
 		}
 		t.Run(fmt.Sprint(settings), func(t *testing.T) {
-			values := object{codeBucket: "code"}
-			for name, p := range section(tpl, "Parameters") {
-				if def, ok := p.(object)["Default"]; ok {
-					values[name] = def
-				}
-			}
-			maps.Copy(values, settings)
+			values := parameterValues(tpl, settings)
 			got := evaluation{tpl, values}.all()
 			checkWithoutFunctionURLs(t, tpl, values)
 
@@ -112,6 +106,55 @@ func TestReleaseTemplateMatchesConstruct(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// parameterValues returns the template's defaults, overridden by the given values.
+func parameterValues(tpl, given object) object {
+	values := object{codeBucket: "code"}
+	for name, p := range section(tpl, "Parameters") {
+		if def, ok := p.(object)["Default"]; ok {
+			values[name] = def
+		}
+	}
+	maps.Copy(values, given)
+	return values
+}
+
+// checkRetentions checks what an existing stack keeps when it gets this template. With no parameter set, it must keep at
+// least what every earlier template kept.
+func checkRetentions(t *testing.T, tpl object) {
+	for days, given := range map[string]object{
+		"35": {},
+		"3":  {"recoveryDays": "3", "dashboard": "false", "metrics": "bulk", "pollPause": "5s", "pollPauseAfter": "0s"},
+	} {
+		got := map[string]bool{}
+		for _, entry := range (evaluation{tpl, parameterValues(tpl, given)}).all() {
+			r, _ := entry.(object)
+			switch r["Type"] {
+			case "AWS::DynamoDB::Table":
+				got[fmt.Sprint("table ", section(r, "Properties", "PointInTimeRecoverySpecification")["RecoveryPeriodInDays"])] = true
+			case "AWS::S3::Bucket":
+				for _, rule := range section(r, "Properties", "LifecycleConfiguration")["Rules"].([]any) {
+					for _, expiry := range []string{"NoncurrentVersionExpiration", "ExpirationInDays"} {
+						if value := rule.(object)[expiry]; value != nil {
+							got[fmt.Sprint("bucket ", value)] = true
+						}
+					}
+				}
+			case "AWS::Logs::LogGroup":
+				got[fmt.Sprint("logs ", section(r, "Properties")["RetentionInDays"])] = true
+			case "AWS::Lambda::Function":
+				environment, _ := section(r, "Properties")["Environment"].(object)
+				if variables, _ := environment["Variables"].(object); variables["SPILLWAY_DEFAULT_RETENTION"] != nil {
+					got[fmt.Sprint("topics ", variables["SPILLWAY_DEFAULT_RETENTION"])] = true
+				}
+			}
+		}
+		want := []string{"bucket map[NoncurrentDays:" + days + "]", "logs 30", "table " + days, "topics forever"}
+		if kept := slices.Sorted(maps.Keys(got)); !slices.Equal(kept, want) {
+			t.Errorf("with %v the stack keeps %q, want %q", given, kept, want)
+		}
 	}
 }
 

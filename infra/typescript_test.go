@@ -115,11 +115,11 @@ func inferTSType(p parameter) tsSetting {
 	}
 }
 
-// defaultText describes the value that a new stack gets if the setting is left out.
+// defaultText describes the value that a stack gets if the setting is left out.
 func (s tsSetting) defaultText() string {
 	p := s.parameter
-	if standard, ok := preset.NewStack(preset.Standard).Values()[p.name]; ok {
-		if lean := preset.NewStack(preset.Lean).Values()[p.name]; lean != standard {
+	if standard, ok := preset.Defaults(preset.Standard).Values()[p.name]; ok {
+		if lean := preset.Defaults(preset.Lean).Values()[p.name]; lean != standard {
 			return standard + ", or " + lean + " with the lean preset"
 		}
 		return standard
@@ -158,14 +158,9 @@ func tsConversion(all []tsSetting) string {
 	for _, s := range all {
 		fmt.Fprintf(&conversions, "    %s: format.optional(format.%s, '%[3]s', settings.%[3]s),\n", s.parameter.name, s.format, s.name)
 	}
-	// Maps and lists of strings always marshal.
-	newStack, _ := json.Marshal(preset.NewStackValues())
-	withoutURLs, _ := json.Marshal(regions.WithoutFunctionURLs())
+	withoutURLs, _ := json.Marshal(regions.WithoutFunctionURLs()) // a list of strings always marshals
 	return fmt.Sprintf(`import * as format from './format';
 import { SpillwaySettings } from './settings.generated';
-
-/** The cheaper settings of a new stack with the standard preset. */
-export const NEW_STACK_DEFAULTS: Record<string, string> = %s;
 
 export const REGIONS_WITHOUT_FUNCTION_URLS: string[] = %s;
 
@@ -177,5 +172,5 @@ export function toParameters(settings: SpillwaySettings): Record<string, string 
   return {
 %s  };
 }
-`, newStack, withoutURLs, regions.SkipVariable, &conversions)
+`, withoutURLs, regions.SkipVariable, &conversions)
 }

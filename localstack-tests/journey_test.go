@@ -14,13 +14,13 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/targets"
 )
 
-// TestDeployed is a single test because its subtests share two deployments, which are slow to create. The first has the
-// defaults of the construct, as an older stack does, and the second the lean preset. At the end each is switched to the other form.
+// TestDeployed is a single test because its subtests share two deployments, which are slow to create. The first has all
+// monitoring and long polls, and the second the lean preset. At the end each is switched to the other form.
 func TestDeployed(t *testing.T) {
 	w := newDeployer(t)
 	keys := w.sqsKeys(t)
 	one := w.validating().deploy(t, "SpillwayOne", fastCompaction, declaredTrigger("SpillwayOne"), "forwardAdmins=*", keys,
-		"recoveryDays=", "dashboard=", "metrics=", "pollPause=", "pollPauseAfter=")
+		"dashboard=true", "metrics=all", "pollPause=0s")
 	granted := grantedRights{}
 	granted.add(t, one)
 	one.speedUpSchedule(t, one.stack, "Leader", "rate(1 minute)")
@@ -47,7 +47,6 @@ func TestDeployed(t *testing.T) {
 		p.run(t, 0, "", "fsck", "--aws", "--table", one.TableName, "--bucket", one.BucketName, "--bodies")
 	})
 	t.Run("the doctor", func(t *testing.T) { doctor(t, p, one) })
-	t.Run("what it could save", func(t *testing.T) { savings(t, p, one) })
 	t.Run("a checked configuration", func(t *testing.T) { checkedConfiguration(t, p, one) })
 	// These follow the doctor, because their failures can raise alarms.
 	t.Run("a failed multipart forward", func(t *testing.T) { failedMultipartForward(t, editor) })

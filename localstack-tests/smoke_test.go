@@ -13,7 +13,7 @@ func TestDeployed_Smoke(t *testing.T) {
 	w.buildWithDefaultFlags(t)
 	w.bootstrap(t, "--app", "") // without an app, the CDK does not synthesize the stack first
 	d := w.deploy(t, "SpillwaySmoke", fastCompaction)
-	t.Run("the settings of a new stack", func(t *testing.T) { newStack(t, d) })
+	t.Run("the default settings", func(t *testing.T) { defaultSettings(t, d) })
 	t.Run("journey", func(t *testing.T) { journey(t, d) })
 	t.Run("compacted", func(t *testing.T) { compacted(t, d) })
 	t.Run("upload", func(t *testing.T) { upload(t, d) })

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// switchedToLean switches a deployment with the default settings to the lean preset, which needs confirmation. The same
+// switchedToLean switches a deployment with the standard preset to the lean preset, which needs confirmation. The same
 // update changes the log level and removes the declared trigger.
 func switchedToLean(t *testing.T, w *deployer, old *deployment) {
 	text, err := w.attempt(t, deployTimeout, "go", w.deployArguments(old.stack, "preset=lean")...)
@@ -34,14 +34,14 @@ func switchedToLean(t *testing.T, w *deployer, old *deployment) {
 	})
 }
 
-// switchedToStandard switches a lean deployment to the settings of a new standard stack.
+// switchedToStandard switches a lean deployment to the standard preset.
 func switchedToStandard(t *testing.T, w *deployer, old *deployment) *deployment {
 	d := redeployed(t, w, old, "preset=standard")
 	s := newResourceEditor(t, d)
 	if alarms, versioned := len(s.listAlarms(t)), s.versioned(t); d.FunctionUrl != "" || alarms <= 3 || !versioned {
 		t.Errorf("got the function URL %q, %d alarms and versioning %v", d.FunctionUrl, alarms, versioned)
 	}
-	newStack(t, d)
+	defaultSettings(t, d)
 	if a := old.call(t, "GET", "/v1/topics", nil); a.status < 400 {
 		t.Errorf("the function URL is still there: %v", a)
 	}

@@ -64,7 +64,6 @@ func (d *deployment) deploy(ctx context.Context) error {
 	d.printLines(storeSwitch.Notices)
 	d.printLines(keys.Notices)
 	d.printLines(warmingNotice)
-	d.printLines(deployed.InitialNotice(d.stack.Initial(d.given)))
 	d.printLines(deployed.Tradeoffs(settings))
 	if d.stack.CDKRoleArguments(d.cdkArgs) != nil {
 		d.printf("the stack keeps its service role %s, so the CDK's deployment role needs iam:PassRole for it; CDK_ARGS='--role-arn ARN' selects another", d.stack.Role)

@@ -172,17 +172,19 @@ func TestWarmThroughputIsNeverLowered(t *testing.T) {
 	}
 }
 
-func TestCreationRecordsCheaperSettings(t *testing.T) {
-	w := new(fakeAccount)
-	if err := w.run(t, false, nil, "dashboard=true"); err != nil {
-		t.Fatal(err)
-	}
-	if want := "tools/cdk deploy -c dashboard=true -c metrics=bulk -c pollPause=5s -c pollPauseAfter=0s -c recoveryDays=3 --force"; !slices.Contains(w.ran, want) {
-		t.Errorf("ran %q, want %q", w.ran, want)
-	}
-	if text := w.output.String(); !strings.Contains(text, "recoveryDays=3: lost data can be restored for 3 days (recoveryDays=35)") ||
-		strings.Contains(text, "dashboard=false") {
-		t.Errorf("the output does not explain exactly the recorded settings: %s", text)
+func TestOnlyGivenAndRecordedSettingsReachTheCDK(t *testing.T) {
+	for recorded, want := range map[string]string{
+		"":   "tools/cdk deploy -c dashboard=true --force", // no stack yet
+		"{}": "tools/cdk deploy -c dashboard=true --force",
+		`{"recoveryDays":"3","logRetentionDays":"400"}`: "tools/cdk deploy -c dashboard=true -c logRetentionDays=400 -c recoveryDays=3 --force",
+	} {
+		w := &fakeAccount{settings: recorded}
+		if err := w.run(t, false, nil, "dashboard=true"); err != nil {
+			t.Fatal(err)
+		}
+		if !slices.Contains(w.ran, want) {
+			t.Errorf("with the settings %q: ran %q, want %q", recorded, w.ran, want)
+		}
 	}
 }
 

@@ -1,14 +1,8 @@
 // Package spillway deploys Spillway on AWS as one CDK construct: a bucket, a table, Lambda functions behind an HTTP
-// API and optional function URLs, two schedules, alarms and a dashboard. PresetLean lowers the cost and gives up
+// API and optional function URLs, two schedules, alarms and an optional dashboard. PresetLean lowers the cost and gives up
 // point-in-time restore.
 //
-// The published prices of the standard stack assume these settings, which cost less than the defaults:
-//
-//	queue, err := spillway.New(stack, "Queue", &spillway.Props{
-//		CodeDir:      "build",
-//		RecoveryDays: 3, Metrics: spillway.MetricsBulk, Dashboard: jsii.Bool(false),
-//		PollPause: 5 * time.Second, PollPauseAfter: spillway.PollPauseAtOnce,
-//	})
+//	queue, err := spillway.New(stack, "Queue", &spillway.Props{CodeDir: "build"})
 //
 // Tests check these properties on the template. Each role allows exactly what docs/reference/aws.md lists. Every route
 // requires credentials, which API Gateway or Lambda checks for the native API and the sqs function for the SQS API. No

@@ -52,9 +52,9 @@ func (p *Props) validateKeys() error {
 // All keys have the same rights, because the bucket still uses a previous key during a switch and after its rollback, and
 // so do the multipart uploads that began earlier. There is no condition on the encryption context, which depends on whether
 // an object has a Bucket Key. The role's other rights already limit it to this table, bucket and log.
-func (s *Spillway) keyStatements(rights []Right) []awsiam.PolicyStatement {
+func (s *Spillway) keyStatements(rights []resourceRights) []awsiam.PolicyStatement {
 	may := func(prefix string) bool {
-		return slices.ContainsFunc(rights, func(r Right) bool {
+		return slices.ContainsFunc(rights, func(r resourceRights) bool {
 			return slices.ContainsFunc(r.Actions, func(action string) bool { return strings.HasPrefix(action, prefix) })
 		})
 	}

@@ -32,7 +32,7 @@ func (f Function) id() string { return strings.ToUpper(string(f[:1])) + string(f
 func (s *Spillway) addFunction(f Function) awslambda.Function {
 	return s.newFunction(f, functionSpec{
 		id: f.id(), name: string(f), description: descriptions[f],
-		settings: s.props.function(f), rights: Rights(f), environment: s.environment(f),
+		settings: s.props.function(f), rights: rightsOf(f), environment: s.environment(f),
 	})
 }
 
@@ -41,7 +41,7 @@ type functionSpec struct {
 	// id is the construct ID, and name identifies the function in its role's description.
 	id, name, description string
 	settings              FunctionProps
-	rights                []Right
+	rights                []resourceRights
 	environment           *map[string]*string
 }
 
@@ -188,9 +188,7 @@ func joinAdmins(admins []string) *string {
 }
 
 func (s *Spillway) addMonitoringEnvironment(f Function, env map[string]*string) {
-	if s.props.Metrics == MetricsBulk {
-		env["SPILLWAY_METRICS"] = jsii.String(string(MetricsBulk))
-	}
+	env["SPILLWAY_METRICS"] = jsii.String(string(s.props.Metrics))
 	if s.props.Alarms == AlarmsEssential {
 		env["SPILLWAY_PROBLEM_METRIC"] = jsii.String("true")
 	}

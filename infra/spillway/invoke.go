@@ -100,7 +100,7 @@ func (s *Spillway) targetPolicy(n int) *targetPolicy {
 // allowDispatch grants the rights to invoke the consume function, which does not exist yet when the roles are created.
 func (s *Spillway) allowDispatch() {
 	for _, f := range Functions() {
-		for _, r := range Rights(f) {
+		for _, r := range rightsOf(f) {
 			if r.On == string(Consume) {
 				s.independentPolicy(f.id()+"Dispatch", s.Functions[f].Role()).AddStatements(allow(r.Actions, s.Functions[Consume].FunctionArn()))
 			}

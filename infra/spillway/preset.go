@@ -16,12 +16,12 @@ type Preset string
 
 // The presets.
 const (
-	// PresetStandard has point-in-time recovery, a dashboard, an access log, and all alarms and metrics.
+	// PresetStandard has point-in-time recovery, an access log and all alarms.
 	PresetStandard Preset = preset.Standard
 	// PresetLean has the lowest cost. It gives up point-in-time restore: deleted data cannot be recovered, and deploying
-	// it over an existing stack ends that stack's restore window for good. It also has no dashboard and no access log,
-	// keeps only AlarmsEssential and MetricsBulk, and halves the memory of the functions that serve requests. It adds
-	// function URLs, which have no charge per request and no rate limit, and lets idle consumers pause between polls.
+	// it over an existing stack ends that stack's restore window for good. It also has no access log,
+	// keeps only AlarmsEssential, and halves the memory of the functions that serve requests. It adds function URLs,
+	// which have no charge per request and no rate limit.
 	PresetLean Preset = preset.Lean
 )
 
@@ -59,12 +59,12 @@ const NoPollPause time.Duration = -1
 // PollPauseAtOnce is the value of Props.PollPauseAfter with which PollPause applies as soon as a consumer finds no messages.
 const PollPauseAtOnce time.Duration = -1
 
-// applyPreset fills in the unset fields whose defaults depend on the preset.
+// applyPreset fills in the unset fields with the preset's defaults.
 func (p *Props) applyPreset() {
 	p.Preset = cmp.Or(p.Preset, PresetStandard)
 	defaults := preset.Defaults(string(p.Preset))
 	p.RecoveryDays = cmp.Or(p.RecoveryDays, defaults.RecoveryDays, NoRecovery)
-	p.Dashboard = cmp.Or(p.Dashboard, new(defaults.Dashboard && !p.NoDashboard))
+	p.Dashboard = cmp.Or(p.Dashboard, new(defaults.Dashboard))
 	p.AccessLog = cmp.Or(p.AccessLog, new(defaults.AccessLog))
 	p.FunctionURLs = cmp.Or(p.FunctionURLs, new(defaults.FunctionURLs))
 	p.Alarms = cmp.Or(p.Alarms, AlarmSet(defaults.Alarms))
@@ -89,12 +89,9 @@ func (s *Spillway) addTradeOffNotice() {
 	add(p.RecoveryDays == NoRecovery && p.Existing == nil,
 		"Point-in-time restore: deleted data cannot be recovered. If the stack has a restore window, deploying ends it for good.")
 	if p.Preset == PresetLean {
-		add(!*p.Dashboard, "The dashboard.")
 		add(!*p.AccessLog, "The access log.")
 		add(p.Alarms == AlarmsEssential, "An alarm for each kind of failure: three alarms remain, and the log says what is wrong.")
-		add(p.Metrics == MetricsBulk, "A log line and exact metrics for every request.")
 		add(*p.FunctionURLs, "Rate limits, for callers of the function URLs. Reserved concurrency can bound their cost.")
-		add(p.PollPause > 0, "Immediate delivery to idle workers: a message can wait up to "+p.PollPause.String()+" for the next poll.")
 	}
 	if len(lines) > 0 {
 		awscdk.Annotations_Of(s.Construct).AddInfoV2(jsii.String("spillway:tradeOffs"),

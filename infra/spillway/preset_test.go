@@ -29,7 +29,7 @@ type presetStacks struct {
 	lean, clients *template
 	// restored has the same settings, except that they override every part of the preset.
 	restored *template
-	// mixed has the standard preset with function URLs, bulk metrics, provisioned capacity, tokens and a grantee.
+	// mixed has the standard preset with function URLs, a dashboard, provisioned capacity, tokens and a grantee.
 	mixed *template
 	// messages holds the annotations of each stack, as "LEVEL: text".
 	messages map[string][]string
@@ -80,7 +80,7 @@ func synthPresets(t *testing.T) *presetStacks {
 	stacks.restored = parse(t, deployment("restored", props, nil), "Queue")
 
 	app = deployment("mixed", spillway.Props{
-		FunctionURLs: new(true), Metrics: spillway.MetricsBulk, TableCapacity: &spillway.TableCapacity{Read: 20, Write: 25},
+		FunctionURLs: new(true), Dashboard: new(true), TableCapacity: &spillway.TableCapacity{Read: 20, Write: 25},
 		JWT: &spillway.JWT{Issuer: "https://issuer.example", Audience: []string{"spillway"}},
 	}, func(_ awscdk.App, stack awscdk.Stack, s *spillway.Spillway) {
 		s.GrantProduce(newRole(stack, "Worker"), "orders")
@@ -110,10 +110,10 @@ func TestPresets(t *testing.T) {
 }
 
 func testPollPause(t *testing.T, s *presetStacks) {
-	for tpl, pause := range map[*template]string{s.lean: "5s", s.restored: "0s", s.mixed: "0s"} {
+	for tpl, pause := range map[*template]string{s.lean: "5s", s.restored: "0s", s.mixed: "5s"} {
 		want(t, function(t, tpl, spillway.Consume), map[string]any{"Environment.Variables.SPILLWAY_POLL_PAUSE": pause})
 	}
-	for tpl, after := range map[*template]string{s.lean: "0s", s.restored: "1m0s", s.mixed: "1m0s"} {
+	for tpl, after := range map[*template]string{s.lean: "0s", s.restored: "1m0s", s.mixed: "0s"} {
 		want(t, function(t, tpl, spillway.Consume), map[string]any{"Environment.Variables.SPILLWAY_POLL_PAUSE_AFTER": after})
 	}
 }
@@ -187,7 +187,7 @@ func testTradeOffNotice(t *testing.T, s *presetStacks) {
 	if len(lean) != 1 || !strings.HasPrefix(lean[0], "INFO: ") {
 		t.Fatalf("the lean stack has the annotations %q, want one notice", lean)
 	}
-	for _, part := range []string{"Point-in-time restore", "dashboard", "access log", "three alarms", "metrics", "Rate limits"} {
+	for _, part := range []string{"Point-in-time restore", "access log", "three alarms", "Rate limits"} {
 		if !strings.Contains(lean[0], part) {
 			t.Errorf("the notice does not mention %q: %s", part, lean[0])
 		}
@@ -211,8 +211,8 @@ func testPresetOverrides(t *testing.T, s *presetStacks) {
 		}
 	}
 	consume := function(t, tpl, spillway.Consume)
-	want(t, consume, map[string]any{"MemorySize": 512})
-	for _, name := range []string{"METRICS", "PROBLEM_METRIC", "FUNCTION_URL", "URL_ADMINS"} {
+	want(t, consume, map[string]any{"MemorySize": 512, "Environment.Variables.SPILLWAY_METRICS": "all"})
+	for _, name := range []string{"PROBLEM_METRIC", "FUNCTION_URL", "URL_ADMINS"} {
 		want(t, consume, map[string]any{"Environment.Variables.SPILLWAY_" + name: nil})
 	}
 }

@@ -53,17 +53,15 @@ const (
 	AMD64 Architecture = "amd64"
 )
 
-// Props are the settings of a deployment. Only CodeDir is required, but the defaults cost more than the published prices,
-// which assume the settings of the example in the package documentation.
+// Props are the settings of a deployment. Only CodeDir is required.
 type Props struct {
 	// CodeDir is the directory with NAME/bootstrap of each function, as built into "build" by
 	// `go run github.com/spillway-mq/spillway/tools/functions`.
 	CodeDir string
 	// Architecture is the architecture that the functions were built for. The default is ARM64.
 	Architecture Architecture
-	// Preset selects the defaults of RecoveryDays, FunctionURLs, AccessLog, Alarms, Metrics, Dashboard, PollPause,
-	// PollPauseAfter and the functions' memory. The default is PresetStandard. PresetLean costs less and gives up
-	// point-in-time restore.
+	// Preset selects the defaults of RecoveryDays, FunctionURLs, AccessLog, Alarms and the functions' memory. The
+	// default is PresetStandard. PresetLean costs less and gives up point-in-time restore.
 	Preset Preset
 
 	// Existing, if set, names the bucket and table of an earlier deployment to use instead of
@@ -158,11 +156,10 @@ type Props struct {
 	ProducerLinger time.Duration
 	// PollPause asks consumers with default options to use short polls on a quiet subscription, at most this far apart,
 	// because Lambda bills the time that a long poll waits. The first message after a quiet period can wait this long. It
-	// is at most 1 minute. The default is NoPollPause, or 5 seconds with PresetLean.
+	// is at most 1 minute. The default is 5 seconds, and NoPollPause turns the pauses off.
 	PollPause time.Duration
 	// PollPauseAfter is how long a consumer keeps using long polls after its start and after each message, before PollPause
-	// applies. It is at most 1 hour. The default is 1 minute, or PollPauseAtOnce with PresetLean. Any negative value
-	// means PollPauseAtOnce.
+	// applies. It is at most 1 hour. The default, and any negative value, means PollPauseAtOnce.
 	PollPauseAfter time.Duration
 	// WebhookAllow lists networks, such as "10.0.0.0/8", that webhooks may reach even if they are private or without
 	// TLS.
@@ -185,13 +182,10 @@ type Props struct {
 	// Alarms selects the alarms, besides those of SubscriptionAges. The default is AlarmsAll, or AlarmsEssential with
 	// PresetLean.
 	Alarms AlarmSet
-	// Metrics selects how the functions write metrics. The default is MetricsAll, or MetricsBulk with PresetLean.
+	// Metrics selects how the functions write metrics. The default is MetricsBulk.
 	Metrics MetricsMode
-	// Dashboard adds a dashboard: each one beyond the third of an account costs $3 a month. The default is true, or false
-	// with PresetLean.
+	// Dashboard adds a dashboard: each one beyond the third of an account costs $3 a month. The default is false.
 	Dashboard *bool
-	// NoDashboard is the same as setting Dashboard to false.
-	NoDashboard bool
 }
 
 // TableCapacity is the provisioned throughput of the table. It does not scale: DynamoDB bills it whether or not it is
@@ -367,7 +361,6 @@ func (p *Props) validateCostSettings(want func(ok bool, format string, args ...a
 	want(p.Preset == PresetStandard || p.Preset == PresetLean, "Preset must be %s or %s, not %q", PresetStandard, PresetLean, p.Preset)
 	want(p.Alarms == AlarmsAll || p.Alarms == AlarmsEssential, "Alarms must be %s or %s, not %q", AlarmsAll, AlarmsEssential, p.Alarms)
 	want(p.Metrics == MetricsAll || p.Metrics == MetricsBulk, "Metrics must be %s or %s, not %q", MetricsAll, MetricsBulk, p.Metrics)
-	want(!p.NoDashboard || !*p.Dashboard, "NoDashboard contradicts Dashboard")
 	want(p.RecoveryDays == NoRecovery || p.RecoveryDays >= 1 && p.RecoveryDays <= preset.MaxRecoveryDays,
 		"RecoveryDays must be 1 to %d, not %d", preset.MaxRecoveryDays, p.RecoveryDays)
 	want(p.PollPause <= wire.MaxPollPause, "PollPause must be at most %v, not %v", wire.MaxPollPause, p.PollPause)

@@ -10,15 +10,15 @@ import (
 	"github.com/cdklabs/cdk-nag-go/cdknag/v2"
 )
 
-// Right lists the actions that a function may perform on one resource.
-type Right struct {
+// resourceRights lists the actions that a function may perform on one resource.
+type resourceRights struct {
 	// On is "table", "bucket", a function, or a prefix of the bucket's objects: "batches/*".
 	On string
 	// Actions are IAM actions.
 	Actions []string
 }
 
-// Rights lists what f may do, besides writing its own log and, for Consume, invoking Spillway.FanOut.
+// rightsOf lists what f may do, besides writing its own log and, for Consume, invoking Spillway.FanOut.
 // docs/reference/aws.md lists the same; a test compares both with the template.
 //
 // IAM has no TransactWriteItems: a transaction needs the right for each of its operations. Submitting an
@@ -37,18 +37,18 @@ type Right struct {
 //
 // All functions that read objects need ListBucket: without it S3 returns 403 instead of 404 for a missing object, and a
 // replaced batch would look like a missing permission. It has no condition on the prefix, which S3 would ignore.
-func Rights(f Function) []Right {
+func rightsOf(f Function) []resourceRights {
 	write := []string{"dynamodb:GetItem", "dynamodb:Query", "dynamodb:PutItem", "dynamodb:UpdateItem"}
 	all := slices.Concat(write, []string{"dynamodb:DeleteItem"})
 	check, batchGet := "dynamodb:ConditionCheckItem", "dynamodb:BatchGetItem"
-	list := Right{"bucket", []string{"s3:ListBucket"}}
+	list := resourceRights{"bucket", []string{"s3:ListBucket"}}
 	read := []string{"s3:GetObject"}
-	upload := Right{"uploads/*", []string{"s3:GetObject", "s3:PutObject", "s3:ListMultipartUploadParts", "s3:AbortMultipartUpload"}}
-	wake := Right{"leader", []string{"lambda:InvokeFunction"}} // to have a topic's load evaluated
-	dispatch := Right{"consume", wake.Actions}                 // for triggers, also after a job is settled
+	upload := resourceRights{"uploads/*", []string{"s3:GetObject", "s3:PutObject", "s3:ListMultipartUploadParts", "s3:AbortMultipartUpload"}}
+	wake := resourceRights{"leader", []string{"lambda:InvokeFunction"}} // to have a topic's load evaluated
+	dispatch := resourceRights{"consume", wake.Actions}                 // for triggers, also after a job is settled
 	switch f {
 	case Produce:
-		return []Right{
+		return []resourceRights{
 			{"table", append(write, check, batchGet)},
 			list,
 			{"batches/*", []string{"s3:GetObject", "s3:PutObject"}},
@@ -57,7 +57,7 @@ func Rights(f Function) []Right {
 			dispatch,
 		}
 	case Consume:
-		return []Right{
+		return []resourceRights{
 			{"table", append(all, check, batchGet)},
 			list,
 			{"batches/*", []string{"s3:GetObject", "s3:PutObject"}},
@@ -67,15 +67,15 @@ func Rights(f Function) []Right {
 			dispatch,
 		}
 	case SQS:
-		return []Right{{"table", append(all, check, batchGet)}, list, {"batches/*", []string{"s3:GetObject", "s3:PutObject"}}, {"uploads/*", read}, {"segments/*", read}, wake, dispatch}
+		return []resourceRights{{"table", append(all, check, batchGet)}, list, {"batches/*", []string{"s3:GetObject", "s3:PutObject"}}, {"uploads/*", read}, {"segments/*", read}, wake, dispatch}
 	case Leader:
-		return []Right{{"table", append(all, check, batchGet)}, list, {"batches/*", read}, {"uploads/*", read}, {"segments/*", read}, dispatch}
+		return []resourceRights{{"table", append(all, check, batchGet)}, list, {"batches/*", read}, {"uploads/*", read}, {"segments/*", read}, dispatch}
 	case Provider:
-		return []Right{{"table", append(all, check, batchGet)}, list, {"batches/*", read}, {"uploads/*", read}, {"segments/*", read}, wake, dispatch}
+		return []resourceRights{{"table", append(all, check, batchGet)}, list, {"batches/*", read}, {"uploads/*", read}, {"segments/*", read}, wake, dispatch}
 	case Compactor:
 		collect := []string{"s3:GetObject", "s3:DeleteObject"}
 		write := slices.Concat(collect, []string{"s3:PutObject", "s3:AbortMultipartUpload"})
-		return []Right{
+		return []resourceRights{
 			{"table", append(all, check, batchGet)},
 			list,
 			{"batches/*", collect},
@@ -89,8 +89,8 @@ func Rights(f Function) []Right {
 
 // sourceRights lists what the function of an SQS source may do. It runs Produce's code, but handles no uploads, conditional
 // appends or edits of delayed messages, which are Produce's only uses of ConditionCheckItem.
-func sourceRights() []Right {
-	rights := slices.DeleteFunc(Rights(Produce), func(r Right) bool { return r.On == "uploads/*" })
+func sourceRights() []resourceRights {
+	rights := slices.DeleteFunc(rightsOf(Produce), func(r resourceRights) bool { return r.On == "uploads/*" })
 	for i, r := range rights {
 		rights[i].Actions = slices.DeleteFunc(r.Actions, func(action string) bool { return action == "dynamodb:ConditionCheckItem" })
 	}
@@ -98,7 +98,7 @@ func sourceRights() []Right {
 }
 
 // statements returns the IAM statements for rights in this deployment.
-func (s *Spillway) statements(rights []Right) []awsiam.PolicyStatement {
+func (s *Spillway) statements(rights []resourceRights) []awsiam.PolicyStatement {
 	var out []awsiam.PolicyStatement
 	for _, r := range rights {
 		resource := s.Table.TableArn()
@@ -118,7 +118,7 @@ func (s *Spillway) statements(rights []Right) []awsiam.PolicyStatement {
 }
 
 // acceptObjectWildcards suppresses the findings about the object prefixes that rights name.
-func (s *Spillway) acceptObjectWildcards(on constructs.IConstruct, rights []Right) {
+func (s *Spillway) acceptObjectWildcards(on constructs.IConstruct, rights []resourceRights) {
 	for _, r := range rights {
 		if prefix, ok := strings.CutSuffix(r.On, "/*"); ok {
 			s.accept(on, finding{

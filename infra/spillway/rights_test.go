@@ -178,11 +178,11 @@ func TestRightsNameOnlyKnownResources(t *testing.T) {
 	known := map[string]bool{"table": true, "bucket": true, "leader": true, "consume": true, "batches/*": true, "uploads/*": true, "segments/*": true, "files/*": true}
 	for _, f := range spillway.Functions() {
 		seen := make(map[string]bool)
-		for _, r := range spillway.Rights(f) {
-			if !known[r.On] || seen[r.On] {
-				t.Errorf("%s: %q is unknown, or there twice; known: %v", f, r.On, slices.Sorted(maps.Keys(known)))
+		for _, on := range spillway.ResourcesOf(f) {
+			if !known[on] || seen[on] {
+				t.Errorf("%s: %q is unknown, or there twice; known: %v", f, on, slices.Sorted(maps.Keys(known)))
 			}
-			seen[r.On] = true
+			seen[on] = true
 		}
 	}
 }

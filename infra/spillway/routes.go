@@ -15,9 +15,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// Routes returns the routes that f handles. There is no catch-all route: API Gateway rejects everything else without
+// routesOf returns the routes that f handles. There is no catch-all route: API Gateway rejects everything else without
 // invoking a function.
-func Routes(f Function) []httpapi.Route {
+func routesOf(f Function) []httpapi.Route {
 	return slices.DeleteFunc(httpapi.Routes(), func(r httpapi.Route) bool { return r.Function != string(f) })
 }
 
@@ -51,7 +51,7 @@ func (s *Spillway) addAPI() {
 	}
 	s.API = awsapigatewayv2.NewHttpApi(s.Construct, jsii.String("Api"), props)
 	for _, f := range Functions() {
-		routes := Routes(f)
+		routes := routesOf(f)
 		if len(routes) == 0 {
 			continue
 		}

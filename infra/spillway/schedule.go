@@ -10,9 +10,9 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/event"
 )
 
-// ScheduleInput is the event of a scheduled invocation. The leader's event has the same source and names the
+// scheduleInput is the event of a scheduled invocation. The leader's event has the same source and names the
 // dispatcher.
-const ScheduleInput = `{"source":"aws.scheduler","detail-type":"Scheduled Event","time":"<aws.scheduler.scheduled-time>"}`
+const scheduleInput = `{"source":"aws.scheduler","detail-type":"Scheduled Event","time":"<aws.scheduler.scheduled-time>"}`
 
 func (s *Spillway) addSchedules() {
 	role := awsiam.NewRole(s.Construct, jsii.String("ScheduleRole"), &awsiam.RoleProps{
@@ -30,7 +30,7 @@ func (s *Spillway) addSchedules() {
 		},
 	})
 	s.tick = s.addSchedule(Leader, "rate(1 minute)", s.tickInput(), role)
-	s.addSchedule(Compactor, "rate(5 minutes)", ScheduleInput, role)
+	s.addSchedule(Compactor, "rate(5 minutes)", scheduleInput, role)
 }
 
 func (s *Spillway) addSchedule(f Function, rate, input string, role awsiam.Role) awsscheduler.CfnSchedule {

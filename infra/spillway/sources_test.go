@@ -17,7 +17,7 @@ import (
 func TestAddSQSSource(t *testing.T) {
 	app := awscdk.NewApp(&awscdk.AppProps{Outdir: jsii.String(t.TempDir()), BuiltinCloudFormationValidation: jsii.Bool(false)})
 	stack := awscdk.NewStack(app, jsii.String("A"), nil)
-	s, err := spillway.New(stack, "Spillway", &spillway.Props{CodeDir: codeDir(t), Produce: spillway.FunctionProps{Concurrency: 1}})
+	s, err := spillway.New(stack, "Spillway", &spillway.Props{CodeDir: codeDir(t), Dashboard: new(true), Produce: spillway.FunctionProps{Concurrency: 1}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -26,7 +26,8 @@ func function(t *testing.T, tpl *template, f spillway.Function) *resource {
 	return tpl.one(t, "AWS::Lambda::Function", strings.ToUpper(name[:1])+name[1:])
 }
 
-// TestTemplate checks the template for the default settings.
+// TestTemplate checks the template for the default settings. An app that sets nothing gets them with its next update, so no
+// restore window or retention in them may become shorter.
 func TestTemplate(t *testing.T) {
 	tpl := synth(t, spillway.Props{})[0]
 	for name, test := range map[string]func(*testing.T, *template){
@@ -38,11 +39,27 @@ func TestTemplate(t *testing.T) {
 		"routes":    testRoutes,
 		"stage":     testStage,
 		"schedules": testSchedules,
-		"alarms":    testAlarms,
-		"metrics":   testMetrics,
+		"cost":      testCheapDefaults,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, tpl) })
 	}
+}
+
+func testCheapDefaults(t *testing.T, tpl *template) {
+	want(t, function(t, tpl, spillway.Consume), map[string]any{
+		"Environment.Variables.SPILLWAY_METRICS":          "bulk",
+		"Environment.Variables.SPILLWAY_POLL_PAUSE":       "5s",
+		"Environment.Variables.SPILLWAY_POLL_PAUSE_AFTER": "0s",
+	})
+	if dashboards, alarms := len(tpl.all("AWS::CloudWatch::Dashboard")), len(tpl.all("AWS::CloudWatch::Alarm")); dashboards != 0 || alarms != 17 {
+		t.Errorf("%d dashboards and %d alarms, want none and 17", dashboards, alarms)
+	}
+}
+
+func TestAllMonitoring(t *testing.T) {
+	tpl := synth(t, spillway.Props{Metrics: spillway.MetricsAll, Dashboard: new(true)})[0]
+	testAlarms(t, tpl)
+	testMetrics(t, tpl)
 }
 
 func testBucket(t *testing.T, tpl *template) {
@@ -318,7 +335,7 @@ func TestOptions(t *testing.T) {
 		CORSOrigins: []string{"https://app.example"}, RateLimit: 10, BurstLimit: 20,
 		Leader:    spillway.FunctionProps{MemoryMiB: 300, Timeout: 50 * time.Second, Concurrency: 1},
 		Compactor: spillway.FunctionProps{Concurrency: 2},
-		LogLevel:  "debug", Tracing: true, OldestMessageAge: time.Hour, NoDashboard: true,
+		LogLevel:  "debug", Tracing: true, OldestMessageAge: time.Hour,
 		SubscriptionAges: map[string]time.Duration{"orders/billing": 5 * time.Minute, "orders/audit": time.Hour},
 	})[0]
 	bucket, table := tpl.one(t, "AWS::S3::Bucket", ""), tpl.one(t, "AWS::DynamoDB::Table", "")
@@ -354,9 +371,6 @@ func TestOptions(t *testing.T) {
 	want(t, tpl.one(t, "AWS::CloudWatch::Alarm", "TooOldordersbilling"), map[string]any{
 		"Threshold": 300, "MetricName": emf.OldestMessageAge, "Dimensions.0.Name": emf.Subscription, "Dimensions.0.Value": "orders/billing",
 	})
-	if n := len(tpl.all("AWS::CloudWatch::Dashboard")); n != 0 {
-		t.Errorf("%d dashboards, want none", n)
-	}
 }
 
 // TestGrants: a role may make the calls that producers, or consumers, of its topics make, and no others.
@@ -479,10 +493,10 @@ func TestNewRejectsInvalidProps(t *testing.T) {
 		"recovery":     {&spillway.Props{CodeDir: dir, RecoveryDays: 36}, []string{"RecoveryDays must be 1 to 35"}},
 		"cost settings": {
 			&spillway.Props{
-				CodeDir: dir, Preset: "cheap", Alarms: "some", Metrics: "none", RecoveryDays: -2, Dashboard: new(true), NoDashboard: true,
+				CodeDir: dir, Preset: "cheap", Alarms: "some", Metrics: "none", RecoveryDays: -2,
 				TableCapacity: &spillway.TableCapacity{Read: 5}, FunctionURLAdmins: []string{"arn:aws:iam::123456789012:group/Ops"},
 			},
-			[]string{"Preset", "Alarms", "Metrics", "RecoveryDays", "NoDashboard", "TableCapacity", "FunctionURLAdmins"},
+			[]string{"Preset", "Alarms", "Metrics", "RecoveryDays", "TableCapacity", "FunctionURLAdmins"},
 		},
 		"warming": {
 			&spillway.Props{CodeDir: dir, WarmWriteUnits: 3999, TableCapacity: &spillway.TableCapacity{Read: 5, Write: 5}},

@@ -1,20 +1,18 @@
 package spillway
 
 import (
-	"regexp"
 	"strings"
 
 	"github.com/aws/aws-cdk-go/awscdk/v2"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awsapigatewayv2"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awsiam"
 	"github.com/aws/jsii-runtime-go"
+
+	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 )
 
-// SecretPattern matches the complete ARN of a secret. A partial ARN would not match in the function's IAM policy.
-const SecretPattern = `arn:[a-z-]+:secretsmanager:[a-z0-9-]+:[0-9]{12}:secret:[A-Za-z0-9/_+=.@-]+-[A-Za-z0-9]{6}` // #nosec G101 -- a pattern
-
 func isSecret(arn string) bool {
-	return regexp.MustCompile("^"+SecretPattern+"$").MatchString(arn) || *awscdk.Token_IsUnresolved(arn)
+	return awsarn.IsSecret(arn) || *awscdk.Token_IsUnresolved(arn)
 }
 
 // addSQS adds the routes of the SQS and SNS APIs. They have no authorizer, because the IAM authorizer requires signatures for

@@ -13,12 +13,12 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/preset"
 )
 
-// inNewStack runs test with the metrics of a new standard stack, which has all alarms and no metric Problems. The leader
+// inStandardStack runs test with the metrics of a standard stack, which has all alarms and no metric Problems. The leader
 // and consume write to log.
-func inNewStack(t *testing.T, test func(t *testing.T, a *account, log *bytes.Buffer)) {
+func inStandardStack(t *testing.T, test func(t *testing.T, a *account, log *bytes.Buffer)) {
 	inAccount(t, func(t *testing.T, a *account) {
 		a.env = map[string]string{
-			"SPILLWAY_METRICS": preset.NewStack(preset.Standard).Metrics, "SPILLWAY_OLDEST_MESSAGE_AGE": "150s", "SPILLWAY_AGES": "orders/s",
+			"SPILLWAY_METRICS": preset.Defaults(preset.Standard).Metrics, "SPILLWAY_OLDEST_MESSAGE_AGE": "150s", "SPILLWAY_AGES": "orders/s",
 		}
 		var log bytes.Buffer
 		a.leader, a.consume = a.start("leader", &log), a.start("consume", &log)
@@ -57,7 +57,7 @@ func breachingMinutes(t *testing.T, log *bytes.Buffer, metric, dimension, value 
 
 // OldestMessageTooOld and the alarms of subscriptionAges need a value in five consecutive minutes, even without any traffic.
 func TestBulkMetricsReportALateMessageEveryMinute(t *testing.T) {
-	inNewStack(t, func(t *testing.T, a *account, log *bytes.Buffer) {
+	inStandardStack(t, func(t *testing.T, a *account, log *bytes.Buffer) {
 		a.want(a.consume, "PUT /subscriptions/s", "{}", "201 ")
 		a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`)
 		a.settle(nil)
@@ -75,7 +75,7 @@ func TestBulkMetricsReportALateMessageEveryMinute(t *testing.T) {
 }
 
 func TestBulkMetricsReportDeadLettersAtOnce(t *testing.T) {
-	inNewStack(t, func(t *testing.T, a *account, log *bytes.Buffer) {
+	inStandardStack(t, func(t *testing.T, a *account, log *bytes.Buffer) {
 		call(t, a.consume, event("PUT", "/v1/topics/dead", "{}", nil))
 		a.want(a.consume, "PUT /subscriptions/s", `{"max_deliveries":1,"dead_letter_topic":"dead"}`, "201 ")
 		a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`)
@@ -90,7 +90,7 @@ func TestBulkMetricsReportDeadLettersAtOnce(t *testing.T) {
 
 // Wake-ups keep LeaderNotRun quiet, so they must raise LeaderErrors if the schedule has stopped.
 func TestWakeUpFailsIfTicksHaveStopped(t *testing.T) {
-	inNewStack(t, func(t *testing.T, a *account, _ *bytes.Buffer) {
+	inStandardStack(t, func(t *testing.T, a *account, _ *bytes.Buffer) {
 		wake := func() error { return a.leader.Run(t.Context(), stack.Leader{Source: stack.Wake, ScaleOnly: true}) }
 		a.settle(nil)
 		a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`)
@@ -109,7 +109,7 @@ func TestWakeUpFailsIfTicksHaveStopped(t *testing.T) {
 }
 
 func TestBulkMetricsKeepTheAuditTrail(t *testing.T) {
-	inNewStack(t, func(t *testing.T, a *account, log *bytes.Buffer) {
+	inStandardStack(t, func(t *testing.T, a *account, log *bytes.Buffer) {
 		log.Reset()
 		a.want(a.consume, "PATCH ", `{"max_delay":60}`, "200 ")
 		a.want(a.consume, "PUT /subscriptions/s", "{}", "201 ")

@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
+	"github.com/spillway-mq/spillway/internal/aws/preset"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/lib/cputime"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -28,7 +29,7 @@ import (
 // info), SPILLWAY_AGES (TOPIC/SUBSCRIPTION,…), SPILLWAY_DEFAULT_RETENTION (see topics.ParseRetention), SPILLWAY_LEADER,
 // SPILLWAY_DISPATCHER, SPILLWAY_FAN_OUT, SPILLWAY_ACCOUNT, SPILLWAY_WEBHOOK_ALLOW, SPILLWAY_SQS_KEYS, SPILLWAY_GRANTS,
 // SPILLWAY_DEFAULT_MAX_BACKLOG_BYTES (see topics.ParseMaxBacklog), SPILLWAY_OTHER_ACCOUNTS (warn or refuse),
-// SPILLWAY_LONGEST_CALL (up to 14m), SPILLWAY_PRODUCER_LINGER (0s to 1s; default 5ms), SPILLWAY_POLL_PAUSE (0s to 1m; default 0s) and
+// SPILLWAY_LONGEST_CALL (up to 14m), SPILLWAY_PRODUCER_LINGER (0s to 1s; default 5ms), SPILLWAY_POLL_PAUSE (0s to 1m; default 5s) and
 // SPILLWAY_POLL_PAUSE_AFTER (0s to 1h; default 0s) are optional. The standard AWS variables supply the credentials, CA
 // bundle, endpoints, memory size and Lambda runtime API.
 //
@@ -51,10 +52,11 @@ func FromEnvironment(function string, getenv func(string) string) (Config, error
 	if c.ProducerLinger, err = readDuration(getenv, "SPILLWAY_PRODUCER_LINGER", "5ms", wire.MaxLinger); err != nil {
 		return c, err
 	}
-	if c.PollPause, err = readDuration(getenv, "SPILLWAY_POLL_PAUSE", "0s", wire.MaxPollPause); err != nil {
+	defaults := preset.Defaults(preset.Standard)
+	if c.PollPause, err = readDuration(getenv, "SPILLWAY_POLL_PAUSE", defaults.PollPause.String(), wire.MaxPollPause); err != nil {
 		return c, err
 	}
-	if c.PollPauseAfter, err = readDuration(getenv, "SPILLWAY_POLL_PAUSE_AFTER", "0s", wire.MaxPollPauseAfter); err != nil {
+	if c.PollPauseAfter, err = readDuration(getenv, "SPILLWAY_POLL_PAUSE_AFTER", defaults.PollPauseAfter.String(), wire.MaxPollPauseAfter); err != nil {
 		return c, err
 	}
 	if c.LongestCall, err = readDuration(getenv, "SPILLWAY_LONGEST_CALL", "0s", trigger.MaxTimeout); err != nil {

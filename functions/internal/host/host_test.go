@@ -361,7 +361,7 @@ func TestPollPauseIsAnnounced(t *testing.T) {
 			env["SPILLWAY_POLL_PAUSE"] = pause
 			return host.FromEnvironment("consume", func(k string) string { return env[k] })
 		}
-		for pause, want := range map[string]string{"": "", "0s": "", "5s": "5", "1m0s": "60"} {
+		for pause, want := range map[string]string{"": "5", "0s": "", "2s": "2", "1m0s": "60"} {
 			c, err := configure(pause)
 			if err != nil {
 				t.Fatal(err)

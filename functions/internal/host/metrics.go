@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/emf"
+	"github.com/spillway-mq/spillway/internal/aws/preset"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -20,12 +21,13 @@ type MetricsConfig struct {
 	OldestMessageAge time.Duration
 }
 
-// readMetricsConfig reads SPILLWAY_METRICS (all or bulk), SPILLWAY_PROBLEM_METRIC (true or false) and
+// readMetricsConfig reads SPILLWAY_METRICS (all or bulk; default bulk), SPILLWAY_PROBLEM_METRIC (true or false) and
 // SPILLWAY_OLDEST_MESSAGE_AGE (a duration), which are all optional.
 func readMetricsConfig(getenv func(string) string) (MetricsConfig, error) {
-	mode, problems := getenv("SPILLWAY_METRICS"), getenv("SPILLWAY_PROBLEM_METRIC")
-	c := MetricsConfig{Bulk: mode == "bulk", Problems: problems == "true"}
-	if !c.Bulk && mode != "" && mode != "all" {
+	mode := cmp.Or(getenv("SPILLWAY_METRICS"), preset.Defaults(preset.Standard).Metrics)
+	problems := getenv("SPILLWAY_PROBLEM_METRIC")
+	c := MetricsConfig{Bulk: mode == preset.MetricsBulk, Problems: problems == "true"}
+	if !c.Bulk && mode != preset.MetricsAll {
 		return c, queue.Invalid("SPILLWAY_METRICS", nil, "must be all or bulk")
 	}
 	if !c.Problems && problems != "" && problems != "false" {

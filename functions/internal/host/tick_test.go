@@ -293,11 +293,11 @@ func TestFailedTickDoesNotMakeTheLeaderIdle(t *testing.T) {
 	}
 }
 
-// The alarms of the standard stack expect the same metrics from every tick.
+// With metrics=all, the alarms expect the same metrics from every tick.
 func TestIdleTickWritesTheMetricsOfABusyOne(t *testing.T) {
 	inAccount(t, func(t *testing.T, a *account) {
 		var log bytes.Buffer
-		a.env = map[string]string{"SPILLWAY_AGES": "orders/billing"}
+		a.env = map[string]string{"SPILLWAY_METRICS": "all", "SPILLWAY_AGES": "orders/billing"}
 		a.leader = a.start("leader", &log)
 		a.want(a.consume, "PUT ", "{}", "201 ")
 		time.Sleep(time.Hour)

@@ -16,8 +16,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go"
-
-	"github.com/spillway-mq/spillway/internal/aws/preset"
 )
 
 // Output is the name of the stack output that holds the settings as a JSON object.
@@ -127,19 +125,12 @@ func completed(status types.StackStatus) bool {
 }
 
 // Next returns the settings for the next deployment: the stack's, overridden by given, where an empty value restores
-// the default. A stack that becomes a standard one also gets the settings of Initial. The store may change only if
-// replace names the table in use.
+// the default. The store may change only if replace names the table in use.
 func (s *Stack) Next(given map[string]string, replace string) (map[string]string, error) {
 	next := maps.Clone(s.Settings)
 	if auth, ok := given["auth"]; ok && auth != "jwt" {
 		maps.DeleteFunc(next, func(key, _ string) bool { return strings.HasPrefix(key, "jwt") })
 	}
-	if s.switchesToLean(given) {
-		// These values would override the preset. Losing the restore window needs a confirmation, which says how to keep it.
-		recorded := preset.NewStackValues()
-		maps.DeleteFunc(next, func(key, value string) bool { return recorded[key] == value })
-	}
-	maps.Copy(next, s.Initial(given))
 	maps.Copy(next, given)
 	if s.Settings["table"] == "" && next["bucket"] == s.Bucket && next["table"] == s.Table {
 		next["bucket"], next["table"] = "", "" // the stack keeps its own store instead of adopting it

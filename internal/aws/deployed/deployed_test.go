@@ -95,7 +95,7 @@ func TestRead(t *testing.T) {
 		"earlier, all changed": {
 			response: stack("CREATE_COMPLETE", names()), template: "changed.json",
 			want: "alarmTopic=arn:aws:sns:us-east-1:000000000000:ops arch=amd64 auth=jwt burstLimit=6 compact=age=1m compactorConcurrency=2 " +
-				"corsOrigins=https://app.example,https://b.example dashboard=false data=destroy jwtAudience=a,b jwtIssuer=https://issuer.example " +
+				"corsOrigins=https://app.example,https://b.example data=destroy jwtAudience=a,b jwtIssuer=https://issuer.example " +
 				"jwtScopes=queue leaderConcurrency=1 logLevel=debug logRetentionDays=0 oldestMessageAge=3600s rateLimit=5.5 tracing=true uploadExpiryDays=400",
 		},
 	} {

@@ -29,12 +29,11 @@ var settingPaths = []struct{ key, typ, part, path, byDefault string }{
 	{"tracing", "AWS::Lambda::Function", "Leader", "Properties.TracingConfig.Mode", ""},
 	{"alarmTopic", "AWS::CloudWatch::Alarm", "LeaderNotRun", "Properties.AlarmActions.0", ""},
 	{"oldestMessageAge", "AWS::CloudWatch::Alarm", "OldestMessageTooOld", "Properties.Threshold", "900"},
-	{"dashboard", "AWS::CloudWatch::Dashboard", "", "Type", "AWS::CloudWatch::Dashboard"},
 }
 
 // settingValues translates "KEY TEMPLATE-VALUE" to the setting's value where the two differ. An absent value is "".
 var settingValues = map[string]string{
-	"arch x86_64": "amd64", "data Delete": "destroy", "auth JWT": "jwt", "tracing Active": "true", "logRetentionDays ": "0", "dashboard ": "false",
+	"arch x86_64": "amd64", "data Delete": "destroy", "auth JWT": "jwt", "tracing Active": "true", "logRetentionDays ": "0",
 }
 
 // infer extracts the settings from the template of a version that had no settings output.

@@ -50,12 +50,9 @@ func Tradeoffs(settings map[string]string) []string {
 	}
 	standard := preset.Defaults(preset.Standard).Values()
 	for _, part := range []struct{ key, what string }{
-		{"dashboard", "the CloudWatch dashboard"},
 		{"accessLog", "the access log"},
 		{"alarms", "all but three alarms"},
-		{"metrics", "a log line and exact metrics for every request"},
 		{"functionUrls", "rate limits and the access log for requests to the function URLs"},
-		{"pollPause", "immediate delivery to idle workers, which pause between polls"},
 	} {
 		if settings[part.key] != standard[part.key] {
 			lines = append(lines, fmt.Sprintf("  - %s (%s=%s)", part.what, part.key, standard[part.key]))

@@ -48,8 +48,8 @@ func TestRestoreLoss(t *testing.T) {
 func TestTradeoffs(t *testing.T) {
 	for _, tc := range []struct{ settings, says, omits string }{
 		{"preset=lean", "point-in-time restore", "still billed"},
-		{"preset=lean recoveryDays=1", "dashboard", "point-in-time restore"},
-		{"preset=lean dashboard=true", "three alarms", "dashboard"},
+		{"preset=lean recoveryDays=1", "accessLog=true", "point-in-time restore"},
+		{"preset=lean accessLog=true", "three alarms", "accessLog"},
 		{"preset=lean bucket=b table=t", "still billed", "point-in-time restore"},
 		{"recoveryDays=0", "point-in-time restore", "lean"},
 	} {

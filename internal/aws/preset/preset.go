@@ -1,11 +1,10 @@
-// Package preset defines the defaults of the standard and the lean deployment on AWS, and the settings of a new stack.
+// Package preset defines the defaults of the standard and the lean deployment on AWS.
 //
-// The CDK construct, the release template, the deploy commands and the cost model all read them from here. The package
+// The CDK construct, the release template, the deploy commands, the functions and the cost model all read them from here. The package
 // imports nothing from the CDK or the AWS SDK, so that any program can use it.
 package preset
 
 import (
-	"maps"
 	"strconv"
 	"time"
 )
@@ -34,7 +33,7 @@ const FanOutMemoryMiB = 3008
 // tested at this size.
 const LowestMaxMemoryMiB = 512
 
-// Settings holds the settings whose defaults depend on the preset.
+// Settings holds the settings that trade features for cost.
 type Settings struct {
 	// RecoveryDays is the length of the restore window. 0 turns point-in-time restore off.
 	RecoveryDays                       int
@@ -49,32 +48,21 @@ type Settings struct {
 }
 
 // Defaults returns the settings of the named preset. Any name but Lean, including the empty one, selects Standard.
+//
+// The standard restore window must never become shorter. Neither the construct nor the template can tell an update from a
+// new stack, so every stack that sets no window would lose its older history.
 func Defaults(name string) Settings {
+	s := Settings{
+		RecoveryDays: MaxRecoveryDays, AccessLog: true, Alarms: AlarmsAll, Metrics: MetricsBulk, FunctionMemoryMiB: 512, PollPause: 5 * time.Second,
+	}
 	if name == Lean {
-		return Settings{FunctionURLs: true, Alarms: AlarmsEssential, Metrics: MetricsBulk, FunctionMemoryMiB: 256, PollPause: 5 * time.Second}
-	}
-	return Settings{
-		RecoveryDays: MaxRecoveryDays, Dashboard: true, AccessLog: true, Alarms: AlarmsAll, Metrics: MetricsAll, FunctionMemoryMiB: 512,
-		PollPauseAfter: time.Minute,
-	}
-}
-
-// NewStack returns the settings with which the deploy commands create a stack of the named preset. For Standard they cost
-// less than Defaults, which cannot change: an update would then shorten the restore window of an existing stack.
-func NewStack(name string) Settings {
-	s := Defaults(name)
-	if name != Lean {
-		s.RecoveryDays, s.Dashboard, s.Metrics = 3, false, MetricsBulk
-		s.PollPause, s.PollPauseAfter = 5*time.Second, 0
+		s.RecoveryDays = 0
+		s.AccessLog = false
+		s.Alarms = AlarmsEssential
+		s.FunctionURLs = true
+		s.FunctionMemoryMiB = 256
 	}
 	return s
-}
-
-// NewStackValues returns the settings that a new standard stack records, because they differ from the defaults.
-func NewStackValues() map[string]string {
-	values, defaults := NewStack(Standard).Values(), Defaults(Standard).Values()
-	maps.DeleteFunc(values, func(name, value string) bool { return value == defaults[name] })
-	return values
 }
 
 // Values returns the settings as the deploy commands take them, keyed by name.

@@ -41,7 +41,7 @@ func Examine(f *Facts) []Finding {
 	return slices.Concat(
 		checkCaller(f), checkClock(f), checkStack(f), checkAPI(f), checkURLs(f), checkVersion(f),
 		checkTable(f), checkWarming(f), checkBucket(f), checkFunctions(f), checkSchedules(f), checkLeaderRan(f), checkAlarms(f),
-		checkStackChecklist(f), checkSources(f), checkTriggers(f), checkRights(f), checkSavings(f), checkLatency(f),
+		checkStackChecklist(f), checkSources(f), checkTriggers(f), checkRights(f), checkLatency(f),
 	)
 }
 

@@ -71,7 +71,7 @@ func checkWindows(f *Facts) Finding {
 }
 
 // intendedDays returns the length to propose for a half of the restore window that is off. That is the length of the other half,
-// or else the one that the stack's settings ask for.
+// or else the one that the stack's settings ask for, or else the default.
 func intendedDays(f *Facts) int {
 	if table := f.RecoveryDays.Value; table > 0 {
 		return table
@@ -85,10 +85,8 @@ func intendedDays(f *Facts) int {
 		if given, err := strconv.Atoi(settings["recoveryDays"]); err == nil {
 			return given
 		}
-		return preset.Defaults(settings["preset"]).RecoveryDays
 	}
-	ofNewStack, _ := strconv.Atoi(preset.NewStackValues()["recoveryDays"])
-	return ofNewStack
+	return preset.Defaults(preset.Standard).RecoveryDays
 }
 
 // setRecovery returns the command that turns point-in-time recovery on. Without a period, DynamoDB would choose 35 days.

@@ -66,9 +66,9 @@ func TestFixesProposeMatchingWindows(t *testing.T) {
 		"the table's":                   {14, false, kept(1, 1), `{"recoveryDays":"9"}`, "14"},
 		"the stack's":                   {0, false, kept(1, 1), `{"recoveryDays":"9"}`, "9"},
 		"the stack's default":           {0, true, unreadable, `{}`, "35"},
-		"adopted storage":               {0, true, unreadable, `{"table":"t"}`, "3"},
-		"a lean stack":                  {0, true, unreadable, `{"preset":"lean"}`, "3"},
-		"nothing to go by":              {0, true, kept(forever, forever), "", "3"},
+		"adopted storage":               {0, true, unreadable, `{"table":"t","recoveryDays":"9"}`, "35"},
+		"a lean stack":                  {0, true, unreadable, `{"preset":"lean"}`, "35"},
+		"nothing to go by":              {0, true, kept(forever, forever), "", "35"},
 	} {
 		f := healthy()
 		f.RecoveryDays, f.Versions, f.Kept, f.Outputs = fact(c.table), fact(c.versioned), c.bucket, map[string]string{deployed.Output: c.settings}

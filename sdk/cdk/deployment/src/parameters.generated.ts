@@ -2,9 +2,6 @@
 import * as format from './format';
 import { SpillwaySettings } from './settings.generated';
 
-/** The cheaper settings of a new stack with the standard preset. */
-export const NEW_STACK_DEFAULTS: Record<string, string> = {"dashboard":"false","metrics":"bulk","pollPause":"5s","pollPauseAfter":"0s","recoveryDays":"3"};
-
 export const REGIONS_WITHOUT_FUNCTION_URLS: string[] = ["ap-east-2","ap-south-2","ap-southeast-4","ap-southeast-5","ap-southeast-6","ap-southeast-7","ca-west-1","cn-northwest-1","eu-central-2","il-central-1","me-central-1","mx-central-1","us-gov-east-1","us-gov-west-1"];
 
 /** The environment variable that turns off the check of the region. */

@@ -1,6 +1,6 @@
 // Chooses and validates the values of the template's parameters. CloudFormation never sees their constraints.
 import { Token } from 'aws-cdk-lib';
-import { NEW_STACK_DEFAULTS, REGIONS_WITHOUT_FUNCTION_URLS, SKIP_REGION_CHECK, toParameters } from './parameters.generated';
+import { REGIONS_WITHOUT_FUNCTION_URLS, SKIP_REGION_CHECK, toParameters } from './parameters.generated';
 import { SpillwaySettings } from './settings.generated';
 import { Evaluator, Parameter, Template } from './template';
 
@@ -10,7 +10,7 @@ export function parameterValues(template: Template, settings: SpillwaySettings):
   const values: Record<string, string> = {};
   const problems: string[] = [];
   for (const [name, parameter] of Object.entries(template.Parameters)) {
-    const value = given[name] ?? (given.preset === 'lean' ? undefined : NEW_STACK_DEFAULTS[name]) ?? parameter.Default;
+    const value = given[name] ?? parameter.Default;
     if (value === undefined) {
       continue;
     }

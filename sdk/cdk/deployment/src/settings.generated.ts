@@ -231,7 +231,7 @@ export interface SpillwaySettings {
   /**
    * Days that the table and bucket can be restored. 0 ends the restore window.
    *
-   * @default - 3, or 0 with the lean preset
+   * @default - 35, or 0 with the lean preset
    */
   readonly recoveryDays?: number;
   /**

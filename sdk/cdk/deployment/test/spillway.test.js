@@ -24,9 +24,9 @@ const consume = (template) => find(template, 'Lambda::Function', 'Consume')[0];
 const recovery = (template) => find(template, 'DynamoDB::Table')[0].PointInTimeRecoverySpecification;
 const parameter = (stack, type) => new cdk.CfnParameter(stack, 'Given', { type });
 
-test('a deployment has the settings of a new stack, and no parameter or condition', () => {
+test('a deployment has the template's defaults, and no parameter or condition', () => {
   const { template } = deploy();
-  assert.equal(recovery(template).RecoveryPeriodInDays, 3);
+  assert.equal(recovery(template).RecoveryPeriodInDays, 35); // a shorter default would expire the history of existing stacks
   assert.equal(consume(template).Environment.Variables.SPILLWAY_METRICS, 'bulk');
   assert.equal(consume(template).Environment.Variables.SPILLWAY_POLL_PAUSE, '5s');
   assert.deepEqual(find(template, 'CloudWatch::Dashboard'), []);
@@ -46,7 +46,7 @@ test('typed settings reach the resources', () => {
   const { template } = deploy((stack) => ({
     ...JWT,
     dashboard: true,
-    recoveryDays: 35,
+    recoveryDays: 3,
     pollPause: Duration.millis(1500),
     pollPauseAfter: Duration.hours(1),
     producerLinger: Duration.millis(20),
@@ -62,7 +62,7 @@ test('typed settings reach the resources', () => {
   for (const [name, value] of Object.entries(want)) {
     assert.equal(environments[`SPILLWAY_${name}`], value, name);
   }
-  assert.equal(recovery(template).RecoveryPeriodInDays, 35);
+  assert.equal(recovery(template).RecoveryPeriodInDays, 3);
   assert.equal(find(template, 'CloudWatch::Dashboard').length, 1);
   assert.deepEqual(find(template, 'DynamoDB::Table')[0].ProvisionedThroughput, { ReadCapacityUnits: 20, WriteCapacityUnits: 30 });
   assert.deepEqual(new Set(find(template, 'Logs::LogGroup').map((group) => group.RetentionInDays)), new Set([90]));

@@ -24,7 +24,7 @@ func TestGateAddsLittleToAnIdleMonthOnLambda(t *testing.T) {
 	for _, name := range []string{preset.Standard, preset.Lean} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			stack := StackOf(preset.NewStack(name))
+			stack := StackOf(preset.Defaults(name))
 			dollars := measureGate(t, compactorEvery, stack.assumptions().CompactorGB, compactorRuns, func(v *simulation, f *function) error {
 				return v.compactorRun(t.Context(), f, newRunLog("compactor", stack))
 			})

@@ -73,11 +73,13 @@ func TestIdleLeanStackMeetsItsTarget(t *testing.T) {
 	}
 }
 
-// Old dead letters cost a read in each tick and their share of the rare passes. The lean stack also writes their age.
+// Old dead letters cost a read in each tick and their share of the rare passes. With bulk metrics, their age is an extra metric.
 func TestIdleBillPricesOldDeadLetters(t *testing.T) {
 	const reads = 730 * 60 * 0.125 / 1e6
-	for name, metrics := range map[string]float64{preset.Standard: 0, preset.Lean: 0.30} {
-		idle, err := cost.IdleOf(t.Context(), cost.StackOf(preset.Defaults(name)))
+	for name, metrics := range map[string]float64{preset.MetricsAll: 0, preset.MetricsBulk: 0.30} {
+		settings := preset.Defaults(preset.Standard)
+		settings.Metrics = name
+		idle, err := cost.IdleOf(t.Context(), cost.StackOf(settings))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -84,7 +84,7 @@ func mean(values []time.Duration) (sum time.Duration) {
 
 func TestPollPauseAfterKeepsARecentlyActiveWorkerFast(t *testing.T) {
 	gaps := evenGaps(100, 59900*time.Millisecond, 10*time.Millisecond) // the first follows the worker's start
-	before := simulateWorker(t, lambdasim.Config{PresetDefaults: true}, 0, gaps, 0).latencies
+	before := simulateWorker(t, lambdasim.Config{LongPolls: true}, 0, gaps, 0).latencies
 	after := simulateWorker(t, lambdasim.Config{PollPauseAfter: time.Minute}, 0, gaps, 0).latencies
 	t.Logf("mean %v and longest %v; without a pause %v and %v", mean(after), slices.Max(after), mean(before), slices.Max(before))
 	if mean(after) > mean(before)*5/4 || slices.Max(after) > time.Second {

@@ -6,8 +6,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/preset"
 )
 
-// Stack holds the settings of a deployment that change its price but not the store requests of a call. The zero value is
-// the standard preset with its defaults.
+// Stack holds the settings of a deployment that change its price but not the store requests of a call. The zero value has
+// all monitoring and long polls. StackOf returns the stack of a preset.
 type Stack struct {
 	// FunctionURLs means that clients call function URLs, which are free, instead of API Gateway.
 	FunctionURLs    bool `json:"function_urls"`

@@ -49,8 +49,9 @@ func describe(w cost.Workload) string {
 
 // comparison is the price of one workload on both presets and on the AWS service that it would replace, for a million messages.
 type comparison struct {
-	name                 string
-	standard, lean, peer float64
+	name string
+	// shortWindow is the price on a standard stack that can restore three days.
+	standard, shortWindow, lean, peer float64
 }
 
 // comparisons prices the workloads of the guide and the README, so that the two cannot disagree.
@@ -59,7 +60,10 @@ func comparisons(t *testing.T) (out []comparison) {
 	add := func(name string, w cost.Workload, peer string) {
 		onLean := bill(t, w)
 		rival := onLean.Rivals[slices.IndexFunc(onLean.Rivals, func(r cost.Rival) bool { return r.Name == peer })]
-		out = append(out, comparison{name, bill(t, withPreset(w, preset.Standard)).TotalPerMillion(), onLean.TotalPerMillion(), rival.PerMillion})
+		out = append(out, comparison{
+			name: name, standard: bill(t, withPreset(w, preset.Standard)).TotalPerMillion(), shortWindow: bill(t, withShortWindow(w)).TotalPerMillion(),
+			lean: onLean.TotalPerMillion(), peer: rival.PerMillion,
+		})
 	}
 	fanOut := lean(100, 1000)
 	fanOut.Groups = 10
@@ -85,9 +89,9 @@ func presetBills(t *testing.T) (onStandard, onLean *cost.Bill) {
 
 // TestTablePresets checks the guide's prices of the two presets.
 func TestTablePresets(t *testing.T) {
-	rows := [][]string{{"US dollars for a million messages", "Standard stack", "Lean preset", "SQS"}}
+	rows := [][]string{{"US dollars for a million messages", "Standard stack", "With `recoveryDays=3`", "Lean preset", "SQS"}}
 	for _, c := range comparisons(t) {
-		rows = append(rows, []string{c.name, usd(c.standard), usd(c.lean), usd(c.peer)})
+		rows = append(rows, []string{c.name, usd(c.standard), usd(c.shortWindow), usd(c.lean), usd(c.peer)})
 	}
 	doctable.Check(t, guide, "presets", doctable.Render(rows), *update)
 }
@@ -140,18 +144,19 @@ func ratio(price, peer float64) string {
 
 // TestTableReadme checks the README's prices, which are some of those of the guide, as ratios to SQS.
 func TestTableReadme(t *testing.T) {
-	rows := [][]string{{"Modelled bill on Lambda, at 100 messages a second unless stated, relative to SQS (below 1× is cheaper)", "Standard stack", "[Lean preset](docs/guides/lean.md)"}}
+	rows := [][]string{{"Modelled bill on Lambda, at 100 messages a second unless stated, relative to SQS (below 1× is cheaper)", "Standard stack", "With `recoveryDays=3`", "[Lean preset](docs/guides/lean.md)"}}
 	all := comparisons(t)
 	for _, name := range []string{"1 KB, 1 per request", "1 KB, 100 per request", "100 KB, 10 per request", "1 KB, 1000 per request, at 10,000 a second"} {
 		c := all[slices.IndexFunc(all, func(c comparison) bool { return c.name == name })]
-		rows = append(rows, []string{c.name, ratio(c.standard, c.peer), ratio(c.lean, c.peer)})
+		rows = append(rows, []string{c.name, ratio(c.standard, c.peer), ratio(c.shortWindow, c.peer), ratio(c.lean, c.peer)})
 	}
 	onStandard, onLean := presetBills(t)
-	sqsWorker := onLean.Idle.SQSWaiter
-	rows = append(rows,
-		[]string{"No messages and no worker (free on SQS)", "$" + usd(onStandard.Idle.Total) + " a month", "$" + usd(onLean.Idle.Total) + " a month"},
-		[]string{"Each idle worker", ratio(onStandard.Waiting.IdleWorker, sqsWorker), ratio(onLean.Waiting.IdleWorker, sqsWorker)})
-	doctable.Check(t, readme, "prices", doctable.Render(rows), *update)
+	idle, worker := []string{"No messages and no worker (free on SQS)"}, []string{"Each idle worker"}
+	for _, b := range []*cost.Bill{onStandard, bill(t, withShortWindow(lean(100, 1000))), onLean} {
+		idle = append(idle, "$"+usd(b.Idle.Total)+" a month")
+		worker = append(worker, ratio(b.Waiting.IdleWorker, onLean.Idle.SQSWaiter))
+	}
+	doctable.Check(t, readme, "prices", doctable.Render(append(rows, idle, worker)), *update)
 }
 
 // TestTableDeployments_Slow checks the comparison of the functions, SQS and one process for a steady load.

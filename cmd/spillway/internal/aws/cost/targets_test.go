@@ -22,9 +22,9 @@ func lean(batch, size int) cost.Workload {
 	return withPreset(w, preset.Lean)
 }
 
-// withPreset returns the same load on a new stack of the named preset.
+// withPreset returns the same load on a stack with the defaults of the named preset.
 func withPreset(w cost.Workload, name string) cost.Workload {
-	settings := preset.NewStack(name)
+	settings := preset.Defaults(name)
 	w.Stack, w.RecoveryDays = cost.StackOf(settings), settings.RecoveryDays
 	return w
 }
@@ -69,9 +69,16 @@ func stream() cost.Workload {
 	return w
 }
 
+// withShortWindow returns the same load on a standard stack that can restore three days.
+func withShortWindow(w cost.Workload) cost.Workload {
+	w = withPreset(w, preset.Standard)
+	w.RecoveryDays = 3
+	return w
+}
+
 // The prices of messages are whole bills, with waiting and fixed costs.
-func TestNewStandardStackMeetsTargets(t *testing.T) {
-	standard := func(w cost.Workload) *cost.Bill { return bill(t, withPreset(w, preset.Standard)) }
+func TestStandardStackWithShortWindowMeetsTargets(t *testing.T) {
+	standard := func(w cost.Workload) *cost.Bill { return bill(t, withShortWindow(w)) }
 	large, streamed := standard(lean(10, 100_000)), standard(stream())
 	for _, target := range []struct {
 		name      string

@@ -29,7 +29,7 @@ func simulatedBackground(t *testing.T, n int, gap time.Duration) map[string]floa
 	const measured = 30 * time.Hour
 	monthly := make(map[string]float64)
 	faketime.Test(t, func(t *testing.T) {
-		a, ctx := lambdasim.New(t, lambdasim.Config{Seed: 1, PresetDefaults: true}), t.Context()
+		a, ctx := lambdasim.New(t, lambdasim.Config{Seed: 1}), t.Context()
 		client := a.Admin().SQS()
 		must := func(_ any, err error) {
 			if err != nil && ctx.Err() == nil {

@@ -129,7 +129,6 @@ func (d *Deployer) Deploy(ctx context.Context, r *Release, o Options) (*Outcome,
 			return nil, err
 		}
 	}
-	o.Set = r.clearUnsupported(o.Set, current.Initial(o.Set))
 	settings, err := current.Next(o.Set, o.ReplaceStore)
 	if err != nil {
 		return nil, conflict(o.Stack, "%v", err)
@@ -251,7 +250,7 @@ func (d *Deployer) apply(ctx context.Context, u *update, settings map[string]str
 
 // confirmTradeoffs reports what the settings give up, and asks for confirmation if they end the stack's restore window.
 func (d *Deployer) confirmTradeoffs(ctx context.Context, current *deployed.Stack, settings map[string]string, o Options) error {
-	for _, line := range slices.Concat(deployed.InitialNotice(current.Initial(o.Set)), deployed.Tradeoffs(settings)) {
+	for _, line := range deployed.Tradeoffs(settings) {
 		d.progress(line)
 	}
 	return d.confirmLoss(ctx, o, current.RestoreLoss(settings), o.ConfirmRestoreLoss)

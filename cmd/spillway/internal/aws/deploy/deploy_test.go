@@ -3,7 +3,6 @@ package deploy_test
 import (
 	"context"
 	"fmt"
-	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
-	"github.com/spillway-mq/spillway/internal/aws/preset"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 )
 
@@ -27,7 +25,7 @@ func release(t *testing.T, content string, more ...string) *deploy.Release {
 		`"recoveryDays":{"Type":"String","Default":"","AllowedPattern":"[0-9]?","ConstraintDescription":"must be 0 to 9"}`
 	parameters += `,"maxMemory":{"Type":"String","Default":"","AllowedValues":["","512","1024","3008"],"ConstraintDescription":"must be a listed size"}`
 	for _, name := range more {
-		if preset.NewStackValues()[name] != "" || slices.Contains([]string{"warmWriteUnits", "kmsKey", "previousKmsKeys", "corsOrigins"}, name) {
+		if slices.Contains([]string{"warmWriteUnits", "kmsKey", "previousKmsKeys", "corsOrigins"}, name) {
 			parameters += fmt.Sprintf(`,%q:{"Type":"String","Default":""}`, name)
 		} else {
 			parameters += fmt.Sprintf(`,%q:{"Type":"Number","Default":"1"}`, name)
@@ -111,7 +109,7 @@ func TestRedeployKeepsSettingsAndStore(t *testing.T) {
 	if err != nil || w.stack != nil || done.ByMake {
 		t.Errorf("Remove = %+v, %v; want the stack removed and ByMake false", done, err)
 	}
-	if want := "age=900 bucket=bucket-of-" + table + " logLevel=info recoveryDays=3 table=" + table; deployed.Text(done.Settings) != want {
+	if want := "age=900 bucket=bucket-of-" + table + " logLevel=info table=" + table; deployed.Text(done.Settings) != want {
 		t.Errorf("settings for redeploying = %v, want %s", done.Settings, want)
 	}
 	if got := w.mustDeploy(t, first, deploy.Options{Stack: "Spillway", Set: done.Settings}); got != table {
@@ -122,32 +120,17 @@ func TestRedeployKeepsSettingsAndStore(t *testing.T) {
 	}
 }
 
-// Only the deployment that creates a stack records the cheaper settings, and it says so.
-func TestCreationRecordsCheaperSettings(t *testing.T) {
+// An upgrade leaves the restore window as it is, whether the stack has the template's default or a window of its own.
+func TestUpgradeKeepsTheRestoreWindow(t *testing.T) {
 	t.Parallel()
-	const cheaper = "dashboard=false metrics=bulk pollPause=5s pollPauseAfter=0s recoveryDays=3"
-	r := release(t, "one", "dashboard", "metrics", "pollPause", "pollPauseAfter")
-	expect := func(w *fakeAWS, o deploy.Options, want string, wantNotice bool) {
-		t.Helper()
-		var reported []string
-		if _, err := w.deployer(t, func(line string) { reported = append(reported, line) }).Deploy(t.Context(), r, o); err != nil {
-			t.Fatal(err)
-		}
-		got := maps.Clone(w.stack.parameters)
-		maps.DeleteFunc(got, func(name, value string) bool { return value == "" || preset.NewStackValues()[name] == "" })
-		if notice := strings.Contains(strings.Join(reported, "\n"), "recoveryDays=3"); deployed.Text(got) != want || notice != wantNotice {
-			t.Errorf("%v: got the parameters %v and the output %q, want %q", o.Set, got, reported, want)
+	for want, created := range map[string]deploy.Options{"": options(), "3": options("recoveryDays=3")} {
+		w := newFakeAWS()
+		w.mustDeploy(t, release(t, "one"), created)
+		w.mustDeploy(t, release(t, "two"), options())
+		if got := w.stack.parameters["recoveryDays"]; got != want {
+			t.Errorf("created with %v: recoveryDays = %q after the upgrade, want %q", created.Set, got, want)
 		}
 	}
-	w := newFakeAWS()
-	w.fail = "table limit exceeded"
-	w.mustFail(t, r, options(), exit.Conflict, "ROLLBACK_COMPLETE")
-	expect(w, options(), cheaper, true)
-	expect(w, options("logLevel=warn"), cheaper, false)
-
-	older := newFakeAWS()
-	expect(older, options("dashboard=", "metrics=", "pollPause=", "pollPauseAfter=", "recoveryDays="), "", false)
-	expect(older, options("logLevel=warn"), "", false)
 }
 
 // A deployment that ends the restore window calls nothing that changes the account until the user confirms it.

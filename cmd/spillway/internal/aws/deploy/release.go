@@ -143,19 +143,6 @@ func (r *Release) checkSupportsKeys(stack string, settings map[string]string) er
 		"messages that are encrypted with %s: deploy a later release", strings.Join(keys, " or "))
 }
 
-// clearUnsupported returns a copy of set with an empty value for each initial setting that the release lacks, so that an
-// earlier release can still create a stack.
-func (r *Release) clearUnsupported(set, initial map[string]string) map[string]string {
-	cleared := make(map[string]string)
-	for name := range initial {
-		if _, ok := r.Parameters[name]; !ok {
-			cleared[name] = ""
-		}
-	}
-	maps.Copy(cleared, set)
-	return cleared
-}
-
 // settings returns the names of the release's settings in alphabetical order.
 func (r *Release) settings() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.Parameters)), func(name string) bool { return name == codeBucket })

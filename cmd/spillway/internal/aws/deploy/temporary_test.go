@@ -216,14 +216,3 @@ func TestTemporaryRolesHaveThePermissionsBoundary(t *testing.T) {
 		}
 	}
 }
-
-func TestTemporaryStackHasTheSettingsOfANewStack(t *testing.T) {
-	t.Parallel()
-	f := newFakeTemporary(t)
-	if err := f.Deploy(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if got := f.main.stack.parameters["recoveryDays"]; got != "3" {
-		t.Errorf("recoveryDays = %q, want 3", got)
-	}
-}

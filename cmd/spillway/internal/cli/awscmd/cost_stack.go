@@ -34,7 +34,7 @@ type costStackFlags struct {
 
 func (f *costStackFlags) register(fs *pflag.FlagSet) {
 	f.fs = fs
-	standard, lean := preset.NewStack(preset.Standard), preset.NewStack(preset.Lean)
+	standard, lean := preset.Defaults(preset.Standard), preset.Defaults(preset.Lean)
 	f.pollPause, f.pollPauseAfter = units.NewDuration(standard.PollPause), units.NewDuration(standard.PollPauseAfter)
 	usage := func(text string, leanValue any) string {
 		return fmt.Sprintf("%s; %v in the lean preset", text, leanValue)
@@ -45,14 +45,14 @@ func (f *costStackFlags) register(fs *pflag.FlagSet) {
 	fs.BoolVar(&f.values.FunctionURLs, "function-urls", standard.FunctionURLs,
 		usage("clients call function URLs instead of API Gateway", lean.FunctionURLs))
 	fs.BoolVar(&f.values.AccessLog, "access-log", standard.AccessLog, usage("API Gateway writes an access log", lean.AccessLog))
-	fs.BoolVar(&f.values.Dashboard, "dashboard", standard.Dashboard, usage("the stack has a dashboard", lean.Dashboard))
+	fs.BoolVar(&f.values.Dashboard, "dashboard", standard.Dashboard, "the stack has a dashboard")
 	fs.StringVar(&f.values.Alarms, "alarms", standard.Alarms, usage("alarms of the stack: all or essential", lean.Alarms))
-	fs.StringVar(&f.values.Metrics, "metrics", standard.Metrics, usage("how functions write metrics: all or bulk", lean.Metrics))
+	fs.StringVar(&f.values.Metrics, "metrics", standard.Metrics, "how functions write metrics: all or bulk")
 	fs.IntVar(&f.values.FunctionMemoryMiB, "function-memory", standard.FunctionMemoryMiB,
 		usage("`MiB` of memory of the functions that serve requests", lean.FunctionMemoryMiB))
 	fs.IntVar(&f.fanOutMemory, "fan-out-memory", preset.FanOutMemoryMiB, "`MiB` of memory of the function that forwards for busy topics")
-	fs.Var(&f.pollPause, "poll-pause", usage("longest pause between the polls of an idle worker; 0 = long polls", lean.PollPause))
-	fs.Var(&f.pollPauseAfter, "poll-pause-after", usage("how long a worker keeps using long polls after a message", lean.PollPauseAfter))
+	fs.Var(&f.pollPause, "poll-pause", "longest pause between the polls of an idle worker; 0 = long polls")
+	fs.Var(&f.pollPauseAfter, "poll-pause-after", "how long a worker keeps using long polls after a message")
 	fs.Lookup("poll-pause-after").DefValue = standard.PollPauseAfter.String() // the flag's type shows no default for 0
 	fs.StringVar(&f.capacity, "table-capacity", onDemand, "on-demand, or the table's provisioned units as READ/WRITE, as in 200/100")
 }
@@ -95,9 +95,9 @@ func (f *costStackFlags) capacityUnits() (read, write int) {
 	return read, write
 }
 
-// settings returns the settings of a new stack with the named preset, overridden by the flags that were given.
+// settings returns the defaults of the named preset, overridden by the flags that were given.
 func (f *costStackFlags) settings(name string) preset.Settings {
-	s := preset.NewStack(name)
+	s := preset.Defaults(name)
 	f.fs.Visit(func(flag *pflag.Flag) {
 		switch flag.Name {
 		case "recovery-days":

@@ -19,7 +19,6 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
-	"github.com/spillway-mq/spillway/internal/aws/preset"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/setting"
 	"github.com/spillway-mq/spillway/internal/lib/manual"
@@ -78,10 +77,7 @@ for confirmation, or needs --drop-kms-keys.
 
 Some new AWS accounts refuse functions with more than 512 MiB of memory. Use --set maxMemory=512 there.
 
-A new standard stack gets these cheaper settings, unless you give others. An update keeps the settings it finds.
-  ` + deployed.Text(preset.NewStackValues()) + `
-
---preset lean deploys at the lowest cost, and gives up point-in-time restore and most monitoring
+--preset lean deploys at the lowest cost, and gives up point-in-time restore, the access log and most alarms
 (` + manual.Link("docs/guides/lean.md") + `).
 Its clients should use the output FunctionUrl, because API Gateway bills every request to ApiUrl.
 "spillway cost" prices both presets for your workload.

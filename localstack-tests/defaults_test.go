@@ -10,8 +10,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// newStack checks what a standard stack with the cheaper settings announces, and what it keeps.
-func newStack(t *testing.T, d *deployment) {
+// defaultSettings checks what a standard stack with the default settings announces, and what it keeps.
+func defaultSettings(t *testing.T, d *deployment) {
 	s := newResourceEditor(t, d)
 	if alarms, versioned := len(s.listAlarms(t)), s.versioned(t); alarms != 17 || !versioned {
 		t.Errorf("got %d alarms and versioning %v, want 17 and versioning", alarms, versioned)
@@ -26,12 +26,4 @@ func newStack(t *testing.T, d *deployment) {
 			return strings.Contains(line, `"operation":"createTopic"`) && strings.Contains(line, `"new-stack"`)
 		})
 	})
-}
-
-// savings checks the doctor's advice for a stack without the cheaper settings.
-func savings(t *testing.T, p *program, d *deployment) {
-	want := "make deploy CONTEXT='-c dashboard=false -c metrics=bulk -c pollPause=5s -c pollPauseAfter=0s -c recoveryDays=3 -c stack=" + d.stack + "'"
-	if out, _ := p.run(t, 0, "", "doctor", "--stack", d.stack); !strings.Contains(out, want) {
-		t.Errorf("want %s in:\n%s", want, out)
-	}
 }
