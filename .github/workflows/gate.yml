@@ -50,7 +50,6 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-          fetch-depth: 0 # the test of rolling upgrades builds an earlier commit
       - uses: actions/setup-go@v6
         with:
           go-version: "1.26"
