@@ -124,9 +124,6 @@ func newFleet(t *testing.T, n int) []*process {
 func startFleet(t *testing.T, n int, freeReads bool) []*process {
 	t.Helper()
 	records, objects := memmeta.New(t), memblob.New(t, time.Now, memblob.Options{IDs: seed.IDs(t)})
-	if err := record.InitFormatLevel(t.Context(), records, seed.IDs(t)); err != nil {
-		t.Fatal(err)
-	}
 	var fleet []*process
 	for range n {
 		p := &process{meter: meter.New(), connection: &connection{Store: records}, log: new(lockedBuffer)}

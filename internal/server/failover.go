@@ -115,7 +115,7 @@ func (s *Server) activate(set *serviceSet) {
 	s.services.Store(set)
 	if set.journal != nil {
 		set.jobs.Go(func() {
-			s.losses.Run(set.lifetime, set.journal, lossreport.Stores{Meta: set.format, Blob: set.objects})
+			s.losses.Run(set.lifetime, set.journal, lossreport.Stores{Meta: set.records, Blob: set.objects})
 		})
 	}
 	set.startJobs()

@@ -164,7 +164,7 @@ func TestStoredExpiryOfAReaderGroup(t *testing.T) {
 		w.ok(err)
 		history := fmt.Sprintf(`{"expiry":{"loss":{"total":7,"at":%d,"dismissed":4},"counted":0,"waiting_since":%d,"position":0}}`, now-600_000, now-1_000_000)
 		w.ok(sys.Readers.UpdateAdvisory(w.t.Context(), m, "g", func(g *record.ReaderGroup) (err error) {
-			g.Advisory, err = g.Advisory.With(record.FormatAdvisory, 1, history)
+			g.Advisory, err = g.Advisory.With(1, history)
 			return err
 		}))
 		w.wantGroupProblems("error group_dropped 4")

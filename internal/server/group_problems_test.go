@@ -197,7 +197,7 @@ func TestStoredSamplesOfAReaderGroup(t *testing.T) {
 				t.Error("the history of an unchanged group was rewritten")
 			}
 			history := fmt.Sprintf(`{"samples":[{"at":%d,"unread":3,"appended":2,"epoch":%d}]}`, time.Now().UnixMilli()-60_000, m.Topic.Epoch)
-			g.Advisory, err = g.Advisory.With(record.FormatAdvisory, 1, history)
+			g.Advisory, err = g.Advisory.With(1, history)
 			return err
 		}))
 		w.wantGroupProblems("warning group_behind 2")
@@ -351,7 +351,7 @@ func TestStoredLossOfAReaderGroup(t *testing.T) {
 		store := func(history string) {
 			w.ok(sys.Readers.UpdateAdvisory(w.t.Context(), m, "g", func(g *record.ReaderGroup) (err error) {
 				g.DroppedUnread = 7
-				g.Advisory, err = g.Advisory.With(record.FormatAdvisory, 1, history)
+				g.Advisory, err = g.Advisory.With(1, history)
 				return err
 			}))
 		}

@@ -23,7 +23,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
@@ -37,8 +36,6 @@ type serviceSet struct {
 	// records and objects are the metered stores.
 	records meta.Store
 	objects blob.Store
-	// format wraps records. Like the caches, it must not outlive a failover.
-	format *record.FormatGate
 
 	sys         *system.System
 	worker      *jobs.Worker
@@ -73,7 +70,6 @@ func (s *Server) newServiceSet(previous *serviceSet) *serviceSet {
 		set.journal = s.losses.NewJournal(primaryID)
 		set.records, acknowledged = meta.Observe(set.records, set.journal.Listener()), set.journal.Acknowledged
 	}
-	set.format = record.EnforceFormatLevel(set.records, time.Now)
 
 	ids := queue.NewIDs(nil)
 	timers, scaleRequests := new(activity.Timers), make(chan struct{}, 1)
@@ -97,7 +93,7 @@ func (s *Server) newServiceSet(previous *serviceSet) *serviceSet {
 		logger = slog.New(quietAfter{logger.Handler(), set.lifetime.Done()})
 	}
 	sys := system.New(system.Deps{
-		Meta: set.format, Locker: set.stores.Locker, RecordCache: set.stores.Cache, Partitions: set.stores.Partitions, Reverts: s.reverts,
+		Meta: set.records, Locker: set.stores.Locker, RecordCache: set.stores.Cache, Partitions: set.stores.Partitions, Reverts: s.reverts,
 		Blob: set.objects, Gate: gate, Primary: primaryID, IntactPrimaries: o.IntactPrimaries, Presigner: o.Presigner, IDs: ids, Logger: logger,
 		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, MaxBacklogBytes: o.MaxBacklogBytes, Router: router, Disk: o.Disk,
 		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: set.stores.Relay,
@@ -122,7 +118,7 @@ func (s *Server) newServiceSet(previous *serviceSet) *serviceSet {
 	var handover *jobs.Handover
 	if o.Profile.Shared && !o.Profile.SaveMonitorCalls {
 		handover = &jobs.Handover{
-			Meta: set.format, IDs: ids, Hub: sys.Hub, Waker: sys.Triggers.Waker, Timers: timers, Announced: handovers,
+			Meta: set.records, IDs: ids, Hub: sys.Hub, Waker: sys.Triggers.Waker, Timers: timers, Announced: handovers,
 		}
 	}
 	set.worker = jobs.New(jobs.Deps{

@@ -23,7 +23,7 @@ func PostgreSQL() Profile {
 // It makes no handoffs, because DynamoDB charges twice as much for a transaction.
 func AWSProcess() Profile {
 	p := Lambda()
-	p.CacheWrites, p.ServesBeforeSetup, p.ProcessPerRequest = true, false, false
+	p.CacheWrites, p.ProcessPerRequest = true, false
 	return p
 }
 
@@ -37,7 +37,6 @@ func Lambda() Profile {
 		SaveCompactorCalls: true,
 		SaveMonitorCalls:   true,
 		ActivityIndex:      true,
-		ServesBeforeSetup:  true,
 		ProcessPerRequest:  true,
 	}
 }
@@ -88,13 +87,11 @@ type Profile struct {
 	// SaveCompactorCalls leaves topics of up to 14 days unmerged, and payload records to expire (see compact.Deps.PaidCalls).
 	SaveCompactorCalls bool
 	// SaveMonitorCalls makes the overview, and a server's metrics and background jobs, poll the stores less often.
-	// The lists of consumers are also updated less often, and without rosters (see presence.Deps.PaidCalls).
+	// The lists of consumers are also updated less often (see presence.Deps.PaidCalls).
 	SaveMonitorCalls bool
-	// ActivityIndex maintains and uses the activity index, if the format level allows it. All processes that send messages or
+	// ActivityIndex maintains and uses the activity index. All processes that send messages or
 	// change topics must set it, or none.
 	ActivityIndex bool
-	// ServesBeforeSetup means that a new table may have no format level yet, because the compactor's first run sets it.
-	ServesBeforeSetup bool
 	// ProcessPerRequest means that requests cannot coordinate in memory. They use the store to take turns at promoting due
 	// messages, measuring a backlog, replacing a named message and joining a reader group.
 	// Claims write the tokens of rate limits outside transactions.

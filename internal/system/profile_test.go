@@ -28,7 +28,6 @@ func TestEffectsOfEachProfile(t *testing.T) {
 	}
 	testsys.EachProfile(t, func(t *testing.T) {
 		testsys.Simulate(t, system.Deps{Profile: testsys.Profile(t)}, func(s *testsys.System) {
-			s.Must(record.InitFormatLevel(s.T.Context(), s.Records, s.IDs))
 			objects := fault.NewPlan(fault.Options{})
 			s.Restart(func(d *system.Deps) { d.Blob = fault.Blob(d.Blob, objects) })
 			s.CreateTopic("orders", topics.Config{})

@@ -60,7 +60,6 @@ import (
 // Deps are the dependencies and settings of a system. Meta and Blob are required. Presigner is required for uploads and
 // for delivery by reference.
 type Deps struct {
-	// Meta may be a record.FormatGate that no other system uses. New wraps any other store in one.
 	Meta      meta.Store
 	Blob      blob.Store
 	Presigner blob.Presigner
@@ -145,8 +144,7 @@ type Deps struct {
 	Compact compact.Tuning
 	Files   func(io.Writer) compact.FileWriter
 
-	// damage, presence and format are set for the overview's system, which shares them with the rest of its process.
-	format   *record.FormatGate
+	// damage and presence are set for the overview's system, which shares them with the rest of its process.
 	damage   *damage.Tracker
 	presence *presence.Tracker
 }
@@ -155,8 +153,6 @@ type Deps struct {
 type System struct {
 	// Audit records what a request changes.
 	Audit *audit.Store
-	// Format is the source of the format level.
-	Format *record.FormatGate
 	// Gate is Deps.Gate.
 	Gate *bucketowner.Gate
 
@@ -221,27 +217,22 @@ func New(d Deps) *System {
 	if d.damage == nil {
 		d.damage = damage.NewTracker(d.Meta, d.Clock, d.Logger)
 	}
-	if d.format == nil {
-		d.format = enforceFormatLevel(&d)
-		d.Meta = d.format
-	}
 	if d.presence == nil {
 		d.presence = presence.New(presence.Deps{
-			Meta: d.format, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Background: d.Background, PaidCalls: d.Profile.SaveMonitorCalls,
-			Shared: d.Profile.Shared,
+			Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Background: d.Background, PaidCalls: d.Profile.SaveMonitorCalls,
 		})
 	}
 	s := &System{
-		Format: d.format, Gate: d.Gate, Hub: notify.NewHub(), Damage: d.damage, Presence: d.presence, ids: d.IDs, clock: d.Clock, logger: d.Logger,
+		Gate: d.Gate, Hub: notify.NewHub(), Damage: d.damage, Presence: d.presence, ids: d.IDs, clock: d.Clock, logger: d.Logger,
 	}
 	index := activity.Deps{IDs: d.IDs, Clock: d.Clock, NameOf: func(id queue.TopicID) string { return s.Catalog.NameOf(id) }}
 	if d.Profile.ActivityIndex {
-		index.Meta = d.format
+		index.Meta = d.Meta
 	}
 	s.Activity = activity.New(index)
 	s.Overview = newOverview(&d, s.Activity)
 	waker := trigger.NewWaker(d.Triggers.Wake, d.Clock)
-	histories := history.New(d.Meta, d.Primary, d.IntactPrimaries, d.format)
+	histories := history.New(d.Meta, d.Primary, d.IntactPrimaries)
 	d.Meta = histories.RecordPrimary()
 	s.Audit = audit.NewStore(meta.Observe(d.Meta, s.listeners(&d, waker)...))
 	groups := cursorgroup.New(s.Audit, d.IDs)
@@ -258,7 +249,7 @@ func New(d Deps) *System {
 		Loaded: waker.OnLoaded, AlwaysInvalidated: d.OnlyProcess,
 	})
 	s.Topics = topics.New(topics.Deps{
-		Catalog: s.Catalog, Meta: d.Meta, Format: d.format, IDs: d.IDs, Clock: d.Clock, Retention: d.Retention, Wake: d.Wake,
+		Catalog: s.Catalog, Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Retention: d.Retention, Wake: d.Wake,
 		WaitForCaches: d.Profile.Shared, Changed: waker.OnChanged, Payloads: payloads,
 		Delivered: delivered, After: d.After, MaxBacklogBytes: d.MaxBacklogBytes,
 	})
@@ -275,14 +266,14 @@ func New(d Deps) *System {
 		Log: log,
 	})
 	delayDeps := delay.Deps{
-		Meta: d.Meta, Format: d.format, Blob: d.Blob, Log: log, Catalog: s.Catalog, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Held: d.PromotionHeld, Repeatable: d.Repeatable,
+		Meta: d.Meta, Blob: d.Blob, Log: log, Catalog: s.Catalog, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Held: d.PromotionHeld, Repeatable: d.Repeatable,
 	}
 	if d.Profile.ProcessPerRequest {
 		delayDeps.LeaseBacklog, delayDeps.Background = true, d.Background
 	}
 	s.Delay = delay.New(delayDeps)
 	s.Consume = consume.New(consume.Deps{
-		Meta: d.Meta, Format: d.format, Presigner: d.Presigner, Log: log, Catalog: s.Catalog, Repairer: s.Topics, Delay: s.Delay, Hub: s.Hub, Finished: d.Finished, Payloads: payloads,
+		Meta: d.Meta, Presigner: d.Presigner, Log: log, Catalog: s.Catalog, Repairer: s.Topics, Delay: s.Delay, Hub: s.Hub, Finished: d.Finished, Payloads: payloads,
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered, Deduplicated: d.Deduplicated,
 		MaxInlineBytes: d.MaxInlineBytes, HiddenScopes: d.HiddenScopes, MaxCursorBytes: d.MaxCursorBytes, CommitInterval: d.Profile.commitInterval,
 		Dropped: d.Dropped, Locker: d.Locker, RecordCache: d.RecordCache, SaveRoundTrips: d.Profile.SaveRoundTrips,
@@ -326,12 +317,11 @@ func New(d Deps) *System {
 		ReaderGroupPositions: s.Readers.Positions, Share: d.Profile.ProcessPerRequest,
 	})
 	s.Produce = produce.New(produce.Deps{
-		Meta: d.Meta, Format: d.format, Blob: clientAborts{d.Blob, unguarded}, Presigner: d.Presigner, Log: log, Catalog: s.Catalog, Hub: s.Hub,
+		Meta: d.Meta, Blob: clientAborts{d.Blob, unguarded}, Presigner: d.Presigner, Log: log, Catalog: s.Catalog, Hub: s.Hub,
 		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced, Acknowledged: d.Acknowledged, Disk: d.Disk, Payloads: payloads, Logger: d.Logger,
 		CommitInterval: d.Profile.commitInterval, NoGroupCommit: d.Profile.noGroupCommit, GroupPayload: d.Profile.GroupPayload,
 		TuneForDynamoDB: d.Profile.TuneForDynamoDB, CacheWrites: d.Profile.CacheWrites, Router: d.Router, Quota: s.Quota,
-		Repeatable:         d.Repeatable,
-		RefreshFormatLevel: d.Profile.ActivityIndex, // the index needs the level before the first append anyway
+		Repeatable: d.Repeatable,
 	})
 	if s.Consume.Handoff {
 		s.Produce.Handoff, s.Produce.HandoffInTransaction = s.Consume.Handoffs.ApplyAppend, s.Consume.Handoffs.TransactAppends
@@ -351,11 +341,11 @@ func New(d Deps) *System {
 		d.WakeRedrive = d.Wake
 	}
 	s.Redrive = redrive.New(redrive.Deps{
-		Meta: d.Meta, Format: d.format, Catalog: s.Catalog, Topics: s.Topics, LogRead: s.LogRead, Backlog: s.Backlog, Reroute: rerouter,
+		Meta: d.Meta, Catalog: s.Catalog, Topics: s.Topics, LogRead: s.LogRead, Backlog: s.Backlog, Reroute: rerouter,
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Wake: d.WakeRedrive,
 	})
 	s.Compact = compact.New(compact.Deps{
-		Meta: d.Meta, Format: d.format, Blob: d.Blob, Gate: d.Gate, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
+		Meta: d.Meta, Blob: d.Blob, Gate: d.Gate, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
 		Log:    segment.New(segment.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: compactCacheBytes, TopicOf: s.Catalog.TopicOf}),
 		OnDrop: d.Dropped, NewFileWriter: d.Files, Tuning: d.Compact, PaidCalls: d.Profile.SaveCompactorCalls, Payloads: payloads,
 		Disk: d.Disk, InUse: s.InUse, RemovePurged: s.Delay.RemovePurged, Activity: s.Activity, Partitions: d.Partitions,
@@ -366,11 +356,11 @@ func New(d Deps) *System {
 		Catalog: s.Catalog, Topics: s.Topics, Gate: d.Gate,
 	}
 	s.Triggers = trigger.New(trigger.Deps{
-		Meta: d.Meta, Format: d.format, Catalog: s.Catalog, Topics: s.Topics, Consume: s.Consume, Waker: waker, IDs: d.IDs, Clock: d.Clock,
+		Meta: d.Meta, Catalog: s.Catalog, Topics: s.Topics, Consume: s.Consume, Waker: waker, IDs: d.IDs, Clock: d.Clock,
 		Produce: s.Produce, Delay: s.Delay, Backlog: s.Backlog, Results: s.Results, CursorGroups: groups, Logger: d.Logger, Hooks: d.Triggers,
 	})
 	s.Diagnose = diagnose.New(diagnose.Deps{
-		Meta: d.Meta, Format: d.format, Damage: s.Damage, Catalog: s.Catalog, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,
+		Meta: d.Meta, Damage: s.Damage, Catalog: s.Catalog, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,
 		Rates: s.Consume.Rates, Quota: s.Quota, Readers: s.Readers, Results: s.Results,
 	})
 	s.Diagnose.DefaultMaxLatency = d.DefaultMaxLatency

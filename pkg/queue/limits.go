@@ -137,9 +137,6 @@ const (
 	// MinRetentionBytes and MaxRetentionBytes bound a topic's retention by size.
 	MinRetentionBytes = 1_000_000
 	MaxRetentionBytes = 1 << 60
-	// MaxRetentionSubscriptions is the largest number of subscriptions for which a topic still drops the messages that
-	// all of them have finished, while its storage is below format level 7. From that level on there is no such limit.
-	MaxRetentionSubscriptions = 80
 	// DefaultTombstoneGrace is how long a tombstone, a message that deletes its key, stays readable by default.
 	DefaultTombstoneGrace = 24 * time.Hour
 

@@ -21,22 +21,13 @@ const backloggedTopic, backloggedForward = "forwarding", "copy"
 // TestWorkSurvivesUpgrade checks that ticks alone find the work of versions without the activity index: the delayed messages of
 // "later", the schedule "interval", and the backlog of a forward.
 func TestWorkSurvivesUpgrade(t *testing.T) {
-	for name, c := range map[string]struct {
-		commit string
-		level  record.FormatLevel
-	}{
-		"below the level of the index": {"db5ab73", record.FormatActivityIndex - 1},
-		"after the raise":              {"db5ab73", record.FormatActivityIndex},
-		"raised before the upgrade":    {"32e5521", record.FormatActivityIndex},
-	} {
-		t.Run(name, func(t *testing.T) {
+	for _, commit := range []string{"db5ab73", "32e5521"} {
+		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
-			file := "testdata/stored/" + c.commit + "/folder"
+			file := "testdata/stored/" + commit + "/folder"
 			dir, _ := restore(t, read(t, file+".txt"))
 			s := &scenario{t: t, node: openNode(t, dir, nil, readTranscript(t, file+".jsonl").At)}
 			defer s.close()
-			must(t, record.RaiseFormatLevel(t.Context(), s.records, queue.NewIDs(nil), c.level))
-			indexed := c.level == record.FormatActivityIndex
 
 			if !s.hasBacklog(backloggedTopic, backloggedForward) {
 				t.Fatal("the data has no backlog of a forward")
@@ -48,8 +39,8 @@ func TestWorkSurvivesUpgrade(t *testing.T) {
 			if s.hasBacklog(backloggedTopic, backloggedForward) {
 				t.Error("the forward still has its backlog")
 			}
-			if entries := s.readActivity(t); indexed != (len(entries) > 0) {
-				t.Errorf("got %d entries at level %d", len(entries), c.level)
+			if len(s.readActivity(t)) == 0 {
+				t.Error("the index has no entries")
 			}
 
 			before := s.countStored("later")

@@ -12,14 +12,10 @@ import (
 // futureTag is a tag that no version of Spillway understands.
 const futureTag = 65535
 
-// useAdvisoryData raises the format level. From then on the node acts like a later version, which adds advisory data to
-// every record that it creates.
+// useAdvisoryData makes the node act like a later version, which adds advisory data to every record that it creates.
 func (s *scenario) useAdvisoryData() {
-	ctx := s.t.Context()
-	must(s.t, record.RaiseFormatLevel(ctx, s.records, queue.NewIDs(nil), record.FormatAdvisory))
-	level, err := record.ReadFormatLevel(ctx, s.records)
-	must(s.t, err)
-	s.newAdvisory, err = record.Advisory{}.With(level, futureTag, "future")
+	var err error
+	s.newAdvisory, err = record.Advisory{}.With(futureTag, "future")
 	must(s.t, err)
 }
 

@@ -5,13 +5,11 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // registerServer stores what a killed server leaves behind. The fsck at the end of each replay must accept it.
 func (s *scenario) registerServer() {
 	ctx := s.t.Context()
-	must(s.t, record.RaiseFormatLevel(ctx, s.records, queue.NewIDs(nil), record.FormatOwnership))
 	for _, r := range []meta.Record{
 		&record.Server{ID: "a", Address: "http://127.0.0.1:1", Interval: time.Second},
 		&record.Assignments{Segments: []record.Assignment{{Topic: "t", Segment: "s", Owner: "a"}}},

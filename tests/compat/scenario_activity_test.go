@@ -26,7 +26,6 @@ func (s *scenario) activityIndex() {
 		must(s.t, err)
 	}
 	s.do("PUT /v1/topics/active", "")
-	// The node may not have noticed the format level yet.
 	writer := system.New(system.Deps{Meta: s.records, Blob: s.objects, Clock: s.now, Profile: system.Profile{ActivityIndex: true}})
 	_, err := writer.Produce.Produce(s.t.Context(), produce.Request{Topic: "active", Messages: []produce.Message{{Body: []byte("recorded")}}})
 	must(s.t, err)

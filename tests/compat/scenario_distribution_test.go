@@ -18,7 +18,6 @@ func (s *scenario) distributions() {
 		start = record.ShardStripe - 4 // the messages before it only fill the first shard's offsets
 	)
 	ctx, store := s.t.Context(), s.system.Consume.Cursors
-	must(s.t, record.RaiseFormatLevel(ctx, s.records, queue.NewIDs(nil), record.FormatDistribution))
 	span := func(lo, hi queue.Offset) record.OffsetRange {
 		return record.OffsetRange{Lo: start + lo, Hi: start + hi}
 	}

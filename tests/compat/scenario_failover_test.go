@@ -17,7 +17,6 @@ import (
 // primaries stores a head that two primaries have appended to. A data folder gets such heads from a backup of PostgreSQL.
 func (s *scenario) primaries() {
 	ctx := s.t.Context()
-	must(s.t, record.RaiseFormatLevel(ctx, s.records, queue.NewIDs(nil), record.FormatFailover))
 	if s.table != nil {
 		return // DynamoDB has no primaries
 	}

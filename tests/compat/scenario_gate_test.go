@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -16,7 +15,6 @@ func (s *scenario) deletionGate() []step {
 	// Advancing the node's clock would age the other data.
 	earlier := func() time.Time { return s.now().Add(-6 * time.Minute) }
 	must(s.t, s.gate("first", earlier).TakeOver(ctx))
-	must(s.t, record.RaiseFormatLevel(ctx, s.records, queue.NewIDs(nil), record.FormatDeletionGate))
 	for _, clock := range []queue.Clock{earlier, s.now} {
 		_, err := s.gate("second", clock).Maintain(ctx)
 		must(s.t, err)

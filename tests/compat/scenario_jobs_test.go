@@ -45,7 +45,6 @@ func (s *scenario) asyncTriggers() {
 
 // runningJobs creates the trigger of jobs/encode, which hands over two of four messages. It returns their receipts.
 func (s *scenario) runningJobs() (receipts []string) {
-	must(s.t, record.RaiseFormatLevel(s.t.Context(), s.records, queue.NewIDs(nil), record.FormatLatest))
 	s.do("PUT "+jobsTopic, "")
 	s.do("PUT "+jobsTopic+"/subscriptions/encode", "")
 	s.do("PUT "+jobsTopic+"/subscriptions/encode/trigger", asyncTrigger)
@@ -70,7 +69,7 @@ func (s *scenario) refusedJobs() {
 	state := &record.TriggerState{Trigger: s.triggerID(s.t, "jobs/refused"), Expires: now.Add(trigger.StateTTL)}
 	state.Jobs.RefusalLimit = record.RefusalLimit{Limit: 2, RaiseAt: now.Add(time.Second), RaisedFrom: 1, Pause: 4 * time.Second}
 	s.addAdvisory(state)
-	state.SetSettleNote(record.FormatLatest, record.NoteSettled)
+	state.SetSettleNote(record.NoteSettled)
 	_, err := s.records.Apply(s.t.Context(), meta.Put{Record: state, If: meta.Absent(), Version: meta.NewVersion(queue.NewIDs(nil))})
 	must(s.t, err)
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -13,10 +12,6 @@ import (
 // only by their stored hashes, so it must compute the same hash.
 func (s *scenario) keyHashes() {
 	const topic, sub = "/v1/topics/hashed", "/v1/topics/hashed/subscriptions/ordered"
-	ctx := s.t.Context()
-	must(s.t, record.RaiseFormatLevel(ctx, s.records, queue.NewIDs(nil), record.FormatKeyHashes))
-	_, err := s.system.Format.ReadLevel(ctx)
-	must(s.t, err)
 	s.do("PUT "+topic+"-dead", "")
 	s.do("PUT "+topic+"-dead/subscriptions/ordered", `{"ordering":"key"}`)
 	s.do("PUT "+topic, `{"delays":"allowed"}`)

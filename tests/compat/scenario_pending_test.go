@@ -13,7 +13,6 @@ import (
 func (s *scenario) pendingAppends() {
 	const source = " /v1/topics/announcing"
 	ctx, names := s.t.Context(), []string{"appended", "not-appended"}
-	must(s.t, record.RaiseFormatLevel(ctx, s.records, queue.NewIDs(nil), record.FormatPendingAppends))
 	s.do("PUT"+source, "")
 	for _, name := range names {
 		s.do("PUT /v1/topics/"+name, "")

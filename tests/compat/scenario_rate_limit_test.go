@@ -7,7 +7,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // rateLimits stores used buckets of both limits, and chains of keys that wait for a token. A later version must deliver only
@@ -18,7 +17,6 @@ func (s *scenario) rateLimits() (drains []step) {
 	// Fairness moves a busy key to a chain after fewer messages.
 	const perKey = `"fair":true,"rate_limit_per_key":{"deliveries":1,"period":400000,"burst":2}`
 	ctx := s.t.Context()
-	must(s.t, record.RaiseFormatLevel(ctx, s.records, queue.NewIDs(nil), record.FormatRateLimits))
 	s.do("PUT "+topic, "")
 	s.do("PUT "+topic+"/subscriptions/both", `{"ordering":"key","rate_limit":{"deliveries":2,"period":400000,"burst":4},`+perKey+"}")
 	s.do("PUT "+topic+"/subscriptions/added", "")

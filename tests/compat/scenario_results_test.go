@@ -3,9 +3,6 @@ package compat
 import (
 	"fmt"
 	"time"
-
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // results stores two subscriptions with results and totals, whose result topic has been renamed. The round of "announced" has
@@ -13,10 +10,6 @@ import (
 // also that of a delayed job, continue the totals, and announce each round once.
 func (s *scenario) results() {
 	const topic, running, announced = "/v1/topics/batch", "/v1/topics/batch/subscriptions/running", "/v1/topics/batch/subscriptions/announced"
-	ctx := s.t.Context()
-	must(s.t, record.RaiseFormatLevel(ctx, s.records, queue.NewIDs(nil), record.FormatResults))
-	_, err := s.system.Format.ReadLevel(ctx)
-	must(s.t, err)
 	s.do("PUT "+topic, `{"delays":"allowed"}`)
 	for _, suffix := range []string{"-out", "-ends", "-dead"} {
 		s.do("PUT "+topic+suffix, "")

@@ -78,7 +78,6 @@ func (s *scenario) record(steps ...step) { s.recorded = append(s.recorded, steps
 func (s *scenario) run() []step {
 	s.useAdvisoryData()
 	s.registerServer()
-	must(s.t, record.RaiseFormatLevel(s.t.Context(), s.records, queue.NewIDs(nil), record.FormatConsumers))
 	s.forksAndLinks()
 	s.compactedAndFileTopics()
 	s.retention()
@@ -122,7 +121,6 @@ func (s *scenario) run() []step {
 	s.cursorGroup()
 	s.pendingAppends()
 	s.functionSubscriber()
-	s.rosters()
 	s.backlogLimit()
 	s.namedMessages()
 	s.freedSpace()

@@ -22,43 +22,36 @@ import (
 //	failing   has messages that wait for a retry; the forward's queue is still fenced
 //	claimed   has messages in a claim
 func TestSubscribersSurviveUpgrade(t *testing.T) {
-	for name, raiseAt := range map[string]int{"level raised at once": 6, "level raised after the backlog": 7} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			dir, _ := restore(t, read(t, "testdata/subscribers-7b4953e.txt"))
-			s := &scenario{t: t, node: openNode(t, dir, nil, time.Date(2026, 12, 30, 12, 0, 0, 0, time.UTC))}
-			defer s.close()
-			s.wantUnsettledCursors()
-			sources := map[string]string{"forward": "source", "sns": "source.fifo.sns"}
-			s.do("PUT /v1/topics/forward-failing/fence", `{"token":""}`)
-			for _, source := range sources {
-				m, err := s.system.Catalog.Reload(t.Context(), source)
-				must(t, err)
-				for name := range m.Subscriptions {
-					s.do("POST "+path.Join("/v1/topics", source, "subscriptions", name, "resume"), "")
-				}
-			}
-			for n := 6; n < 9; n++ {
-				if n == raiseAt {
-					must(t, record.RaiseFormatLevel(t.Context(), s.records, queue.NewIDs(nil), record.FormatFailover))
-				}
-				s.sendNumber(n)
-				for _, source := range sources {
-					s.dispatch(t, source)
-					if got := s.countMembers(source); n < raiseAt && got != 0 || n == 8 && got != 5 {
-						t.Errorf("%s: the cursor group has %d members after message %d", source, got, n)
-					}
-				}
-			}
-			for kind := range sources {
-				for _, name := range []string{"current", "paused", "failing", "claimed"} {
-					s.wantBodies(kind+"-"+name, "0", "1", "2", "3", "4", "5", "6", "7", "8")
-				}
-				s.wantBodies(kind+"-filtered", "0", "2", "4", "6", "8")
-			}
-			s.fsck(t)
-		})
+	t.Parallel()
+	dir, _ := restore(t, read(t, "testdata/subscribers-7b4953e.txt"))
+	s := &scenario{t: t, node: openNode(t, dir, nil, time.Date(2026, 12, 30, 12, 0, 0, 0, time.UTC))}
+	defer s.close()
+	s.wantUnsettledCursors()
+	sources := map[string]string{"forward": "source", "sns": "source.fifo.sns"}
+	s.do("PUT /v1/topics/forward-failing/fence", `{"token":""}`)
+	for _, source := range sources {
+		m, err := s.system.Catalog.Reload(t.Context(), source)
+		must(t, err)
+		for name := range m.Subscriptions {
+			s.do("POST "+path.Join("/v1/topics", source, "subscriptions", name, "resume"), "")
+		}
 	}
+	for n := 6; n < 9; n++ {
+		s.sendNumber(n)
+		for _, source := range sources {
+			s.dispatch(t, source)
+			if got := s.countMembers(source); n == 8 && got != 5 {
+				t.Errorf("%s: the cursor group has %d members after message %d", source, got, n)
+			}
+		}
+	}
+	for kind := range sources {
+		for _, name := range []string{"current", "paused", "failing", "claimed"} {
+			s.wantBodies(kind+"-"+name, "0", "1", "2", "3", "4", "5", "6", "7", "8")
+		}
+		s.wantBodies(kind+"-filtered", "0", "2", "4", "6", "8")
+	}
+	s.fsck(t)
 }
 
 // wantUnsettledCursors checks that the data has the claims and retries that the test is about.

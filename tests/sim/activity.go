@@ -37,17 +37,15 @@ const (
 type activities struct {
 	*triggers
 	indexModel
-	// raiseAt is the step from which the format level may be raised, or 0 if it has been raised.
-	raiseAt int
+	// upgradeAt is the step from which new processes maintain the index, or 0 if they do. Until then, the run builds up older data.
+	upgradeAt int
 }
 
 func newActivities(w *world) scenario {
 	a := &activities{triggers: &triggers{workload: &workload{w: w}}, indexModel: newIndexModel()}
-	level := record.FormatLatest
 	if w.opts.Seed%3 == 0 {
-		level, a.raiseAt = record.FormatActivityIndex-1, 1+w.opts.Steps/4
+		a.upgradeAt = 1 + w.opts.Steps/4
 	}
-	a.raise(level)
 	for _, name := range []string{deadLetterTopic, pulledTopic, sealedTopic, "pushed"} {
 		a.topics = append(a.topics, &topicSpec{name: name, config: topics.Config{Delays: record.DelaysAllowed, MaxDelay: maxActivityDelay}})
 	}
@@ -73,22 +71,13 @@ func newActivities(w *world) scenario {
 	return a
 }
 
-func (a *activities) raise(level record.FormatLevel) {
-	w := a.w
-	w.logf("the format level becomes %d", level)
-	if err := record.RaiseFormatLevel(w.background(), w.rawMeta, w.ids.ids(), level); err != nil {
-		w.violation("errors", "raise the format level: %v", err)
-	}
-}
-
 func (a *activities) next() {
 	w := a.w
 	switch n := w.rng.IntN(12); {
 	case w.opCount == 0:
 		a.setUp()
-	case a.raiseAt != 0 && w.step >= a.raiseAt:
-		a.raiseAt = 0
-		a.raiseAheadOfWriter()
+	case a.upgradeAt != 0 && w.step >= a.upgradeAt:
+		a.upgrade()
 	case n < 2 && a.crashAtEntry():
 	case n < 8 && a.overtakeLeader():
 	case n < 6 && a.dispatch():
@@ -98,15 +87,20 @@ func (a *activities) next() {
 	}
 }
 
-// raiseAheadOfWriter raises the format level. Then the processes with the slowest and the fastest clock lead, before one that has
-// just read the old level sends a message.
-func (a *activities) raiseAheadOfWriter() {
+// upgrade replaces all processes by ones that maintain the index. Those with the slowest and the fastest clock lead, before the
+// last request of an old process sends a message.
+func (a *activities) upgrade() {
 	w := a.w
 	a.resumeAll()
 	a.finishOps()
-	time.Sleep(time.Minute) // so that the leaders read the level again
-	leaders := slices.SortedFunc(slices.Values(w.instances), func(i, j *instance) int { return cmp.Compare(i.skew, j.skew) })
 	writer := w.newInstance()
+	w.logf("the processes begin to maintain the index")
+	a.upgradeAt = 0
+	for _, i := range w.instances {
+		w.replace(i)
+		w.quiesce()
+	}
+	leaders := slices.SortedFunc(slices.Values(w.instances), func(i, j *instance) int { return cmp.Compare(i.skew, j.skew) })
 	w.instances = append(w.instances, writer)
 	runOn := func(inst *instance, begin func() bool) {
 		a.pinned = inst
@@ -114,12 +108,11 @@ func (a *activities) raiseAheadOfWriter() {
 		a.pinned = nil
 		a.finishOps()
 	}
-	runOn(writer, func() bool { return a.send(pulledTopic) })
-	a.raise(record.FormatActivityIndex)
 	for _, leader := range []*instance{leaders[0], leaders[len(leaders)-1]} {
 		runOn(leader, func() bool { return a.tick(0) })
 	}
 	runOn(writer, func() bool { return a.send(a.randomTopic()) })
+	w.replace(writer)
 }
 
 // setUp creates the topics without faults. In a new deployment, the first tick has completed the scan before that.
@@ -386,8 +379,8 @@ func (a *activities) drain() {
 	if w.opCount == 0 {
 		return
 	}
-	if a.raiseAt != 0 {
-		a.raise(record.FormatActivityIndex)
+	if a.upgradeAt != 0 {
+		a.upgrade()
 	}
 	a.loseEvents()
 	a.tickUntil(10*time.Minute, ruleIndexCovers, func() string {

@@ -204,7 +204,7 @@ func (a *activities) excuse(subject queue.TopicID, why string) {
 	w := a.w
 	w.count(why)
 	index := activity.New(activity.Deps{
-		Meta: record.EnforceFormatLevel(w.rawMeta, time.Now), IDs: w.ids.ids(), Clock: time.Now, NameOf: func(queue.TopicID) string { return "" },
+		Meta: w.rawMeta, IDs: w.ids.ids(), Clock: time.Now, NameOf: func(queue.TopicID) string { return "" },
 	})
 	if err := index.Touch(w.background(), subject); err != nil {
 		w.violation("errors", "repair the entry of %s: %v", subject, err)

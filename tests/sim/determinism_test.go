@@ -84,7 +84,7 @@ func TestOpsRunOnlyDuringQuiesce(t *testing.T) {
 		}
 		w.begin(w.clients, "probe", func(ctx context.Context) error {
 			continued.Store(true)
-			_, _ = (&metaNet{w.net, w.clients}).Get(ctx, record.FormatKey()) // any response will do
+			_, _ = (&metaNet{w.net, w.clients}).Get(ctx, record.NameKey("any")) // any response will do
 			continued.Store(true)
 			time.Sleep(time.Second)
 			w.awaitToken()

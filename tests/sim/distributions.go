@@ -22,8 +22,6 @@ const (
 	competingInstances = 10
 	// conflictRounds is how many conflicts make a claim attempt a distribution.
 	conflictRounds = 3
-	// latestUpgrade is the step from which the format level is raised even if clients hold few receipts.
-	latestUpgrade = 800
 	// Producers pause at maxBacklog unfinished messages, because the model visits each of them at every write.
 	maxBacklog = 300
 )
@@ -55,11 +53,11 @@ func (w *world) backlogKind() backlogKind {
 // distributions is the state of the theme.
 type distributions struct {
 	keys int
-	// allowed is set once the format level allows distributions. oldClaims are the claims from before that.
-	allowed   bool
+	// willHold is set until clients put receipts aside, which they then keep in held until the first distribution.
+	willHold bool
+	held     []*heldClaim
+	// oldClaims are the claims from before that.
 	oldClaims map[queue.ClaimID]bool
-	// held are the receipts from before the upgrade, which clients keep until the first distribution.
-	held []*heldClaim
 	// firstClaims holds the first claims of distributed messages.
 	firstClaims map[claimedMessage]firstClaim
 }
@@ -87,7 +85,7 @@ func (w *world) minCompetitors() *int {
 	return new(w.profile.cursorBytes / twoClaimsBytes)
 }
 
-// setUpDistributions replaces the topics by one with a single subscription, and sets the format level.
+// setUpDistributions replaces the topics by one with a single subscription.
 func (l *workload) setUpDistributions() {
 	w := l.w
 	t := &topicSpec{name: "t0", config: topics.Config{MinSegments: 1}}
@@ -106,19 +104,7 @@ func (l *workload) setUpDistributions() {
 
 	l.distributions = &distributions{
 		keys: pick(l, []int{100, 200, 400}), oldClaims: make(map[queue.ClaimID]bool), firstClaims: make(map[claimedMessage]firstClaim),
-	}
-	l.raiseFormatLevel(record.FormatDistribution - record.FormatLevel(w.rng.IntN(2)))
-}
-
-func (l *workload) raiseFormatLevel(level record.FormatLevel) {
-	w := l.w
-	w.logf("the format level becomes %d", level)
-	if err := record.RaiseFormatLevel(w.background(), w.rawMeta, w.ids.ids(), level); err != nil {
-		w.violation("simulator", "raise the format level: %v", err)
-	}
-	l.distributions.allowed = level >= record.FormatDistribution
-	for id := range w.model.claims {
-		l.distributions.oldClaims[id] = true
+		willHold: w.rng.IntN(2) == 1,
 	}
 }
 
@@ -132,7 +118,7 @@ func (l *workload) distributionActions() []action {
 		{"claim", 60, false, (*workload).claimFromBacklog},
 		{"competing-claims", 6, false, (*workload).competingClaims},
 		{"settle", settles, false, (*workload).settleBacklog},
-		{"upgrade", 10, false, (*workload).upgrade},
+		{"hold-receipts", 10, false, (*workload).holdReceipts},
 		{"status", 1, true, (*workload).status},
 		{"compact", 1, true, (*workload).compact},
 		{"split", 10, l.w.backlogKind() != orderedBacklog, (*workload).splitDistributed},
@@ -197,8 +183,8 @@ func (l *workload) smallClaim() bool {
 	req := consume.ClaimRequest{
 		Topic: s.topic.name, Subscription: s.name, MaxMessages: 1 + l.w.rng.IntN(2), FIFO: l.w.claimsAsFIFO(s.name),
 	}
-	if !l.distributions.allowed {
-		req.Visibility = 2 * time.Minute // so that the claim outlasts the upgrade
+	if l.distributions.willHold && !l.w.hasShards {
+		req.Visibility = 2 * time.Minute // so that the claim lasts until a distribution
 	}
 	return l.beginClaim(s, req)
 }
@@ -236,7 +222,7 @@ func (w *world) serveInRounds(first int) {
 	}
 }
 
-// settleBacklog is settleRandom, and includes the receipts from before the upgrade once their claims may have moved to shards.
+// settleBacklog is settleRandom, and includes the held receipts once their claims may have moved to shards.
 func (l *workload) settleBacklog() bool {
 	if l.w.hasShards {
 		l.claimed, l.distributions.held = append(l.claimed, l.distributions.held...), nil
@@ -244,17 +230,17 @@ func (l *workload) settleBacklog() bool {
 	return l.settleRandom()
 }
 
-// upgrade raises the format level while clients hold receipts. It replaces most processes, because the others cache the old level.
-func (l *workload) upgrade() bool {
-	if l.distributions.allowed || len(l.claimed) < 3 && l.w.step < latestUpgrade {
+// holdReceipts puts the clients' receipts aside before the first distribution, and lets claims compete for one.
+func (l *workload) holdReceipts() bool {
+	d := l.distributions
+	if !d.willHold || l.w.hasShards || len(l.claimed) < 3 {
 		return false
 	}
-	l.raiseFormatLevel(record.FormatDistribution)
-	for _, i := range l.w.instances[:competingInstances-2] {
-		l.w.replace(i)
-		l.w.quiesce()
+	d.willHold = false
+	for id := range l.w.model.claims {
+		d.oldClaims[id] = true
 	}
-	l.distributions.held, l.claimed = l.claimed, nil
+	d.held, l.claimed = l.claimed, nil
 	return l.competingClaims()
 }
 

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
 // A process reuses a count of the leaves that was slow. Claims of distributed messages do not raise LeafClaims, so such a count must
@@ -14,7 +13,7 @@ func TestInFlightLimitAfterSlowCountOfDistributedLeaves(t *testing.T) {
 	res := simulate(t, Options{Seed: 4, Times: TimesCoarse, Often: []string{Distributions}, Without: []string{"skew"}, script: func(w *world) {
 		l, s := w.load, w.load.topics[0].subs[0]
 		w.healed.Store(true)
-		l.raiseFormatLevel(record.FormatDistribution)
+		l.distributions.willHold = false
 		s.config.MaxInFlight, s.config.VisibilityTimeout = 128, time.Hour
 		for l.produceBacklog() {
 			w.runUntilIdle()

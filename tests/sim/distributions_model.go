@@ -174,7 +174,7 @@ func (t *txn) countDistributedChanges(c *cursorChange) {
 	for off, was := range c.before {
 		_, unfinished := c.after[off]
 		if w.hasShards && !unfinished && was.claim != nil && w.load.distributions.oldClaims[was.claim.ID] && t.m.acked[was.claim.ID][off] {
-			w.count("receipts from before the upgrade acked after a distribution")
+			w.count("held receipts acked after a distribution")
 		}
 	}
 	if t.m.subs[c.sub].OrderedByKey() && w.opKinds[t.m.cause.label] == "claim" {
@@ -201,9 +201,6 @@ func (t *txn) checkDistribution(c *cursorChange) {
 		return
 	}
 	if c.distributes() {
-		if !t.m.w.load.distributions.allowed {
-			t.violation("format level", "%s is distributed before the format level allows it", c.root.key)
-		}
 		t.countDistribution(c)
 	}
 	t.checkDistributedKeys(c)

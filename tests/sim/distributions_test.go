@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
 // TestSeedsDistributions checks distributions under faults.
@@ -24,7 +23,7 @@ func TestEachKindOfDistribution(t *testing.T) {
 			res := simulate(t, Options{Seed: seed, Times: TimesCoarse, Often: []string{Distributions}, Without: []string{"skew"}, script: func(w *world) {
 				l := w.load
 				w.healed.Store(true)
-				l.raiseFormatLevel(record.FormatDistribution)
+				l.distributions.willHold = false
 				l.topics[0].subs[0].config.VisibilityTimeout = time.Minute
 				if wanted == ofFailed {
 					l.topics[0].subs[0].config.MaxDeliveries, l.topics[0].subs[0].config.DeadLetterTopic = 0, ""
@@ -67,7 +66,7 @@ func TestRareDistributions_Slow(t *testing.T) {
 		"unordered refills", "ordered refills", "fair refills", "FIFO refills",
 		"distributions of failed messages", "distributions with overlapping leaves", "distributed claims moved to a chain",
 		"distributions in a successor", "ordered claims behind a distributed predecessor",
-		"receipts from before the upgrade acked after a distribution",
+		"held receipts acked after a distribution",
 		"distributed messages expired", "distributed messages dead-lettered",
 		"moves of distributed messages with fault lost", "moves of distributed messages with fault doubled", "distributions that arrive late",
 		"kills", "freezes",

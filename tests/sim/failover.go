@@ -54,9 +54,6 @@ func withFailoverDefaults(opts Options) Options {
 
 func newFailovers(w *world) scenario {
 	f := &failovers{triggers: &triggers{workload: newWorkload(w)}, drains: make(map[*instance]*outboxNet)}
-	if err := record.RaiseFormatLevel(w.background(), w.rawMeta, w.ids.ids(), record.FormatLatest); err != nil {
-		w.violation("simulator", "raise the format level: %v", err)
-	}
 	f.source = f.topics[0]
 	if c := &f.source.config; c.DefaultDelay > 0 { // most messages must reach the log before the next failover
 		c.DefaultDelay, c.Delays = 0, record.DelaysAllowed

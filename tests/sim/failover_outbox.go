@@ -55,7 +55,7 @@ func (f *failovers) drainOutbox() {
 		s := inst.system
 		store, ids, clock, _ := s.Shared()
 		n = &outboxNet{outboxTable: &f.outbox, w: f.w, inst: inst}
-		n.drain = outbox.New(outbox.Deps{Meta: store, Format: s.Format, Catalog: s.Catalog, Produce: s.Produce, Named: s.Named, IDs: ids, Clock: clock}, n, "")
+		n.drain = outbox.New(outbox.Deps{Meta: store, Catalog: s.Catalog, Produce: s.Produce, Named: s.Named, IDs: ids, Clock: clock}, n, "")
 		f.drains[inst] = n
 	}
 	if n.stop != nil {

@@ -10,7 +10,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -18,7 +17,7 @@ import (
 
 const fanOutWorkload = "fanout"
 
-// fanOuts is the forward workload with more subscribers, at a format level that lets them share cursor groups. Clients keep
+// fanOuts is the forward workload with more subscribers, which share cursor groups. Clients keep
 // disturbing the subscribers, which then leave their groups and rejoin them.
 type fanOuts struct {
 	*forwards
@@ -70,12 +69,6 @@ func newFanOuts(w *world) scenario {
 		action{name: "disturb", weight: 25, begin: func(*workload) bool { return f.disturb() }},
 		action{name: "split", weight: 2, begin: func(l *workload) bool { return l.splitIn(f.source) }},
 	)
-	if w.opts.Seed%4 != 3 {
-		f.raiseFormatLevel(record.FormatLatest)
-		return f
-	}
-	f.raiseFormatLevel(record.FormatRateLimits) // the last level without groups
-	f.addActions(action{name: "upgrade", weight: 6, begin: func(*workload) bool { f.raiseFormatLevel(record.FormatLatest); return true }})
 	return f
 }
 
@@ -85,12 +78,6 @@ func (w *world) maxHeldBytes() int64 {
 		return 24 << 10
 	}
 	return 0
-}
-
-func (f *fanOuts) raiseFormatLevel(level record.FormatLevel) {
-	if err := record.RaiseFormatLevel(f.w.background(), f.w.rawMeta, f.w.ids.ids(), level); err != nil {
-		f.w.violation("simulator", "raise the format level: %v", err)
-	}
 }
 
 func (f *fanOuts) next() {
@@ -239,7 +226,6 @@ func (f *fanOuts) drain() {
 	if f.w.opCount == 0 {
 		return
 	}
-	f.raiseFormatLevel(record.FormatLatest)
 	// A trigger needs a destination that accepts messages, and the last two need their subscriptions.
 	for _, cause := range []string{causeFence, causeFull, causeDeletion, causePause, causeRate} {
 		for _, d := range f.begun {

@@ -28,15 +28,17 @@ const (
 	forwardMessageBytes = 10_000
 )
 
-// forwards is the workload in which triggers forward one topic to two others, which clients also produce to. Its
-// format level has no cursor groups, so every message is claimed.
+// forwards is the workload in which triggers forward one topic to two others, which clients also produce to. A batch
+// window keeps them out of cursor groups, so every message is claimed.
 type forwards struct {
 	*triggers
 	forwardModel
+	batchWindow time.Duration
 }
 
 func newForwards(w *world) scenario {
 	f := newForwardSource(w)
+	f.batchWindow = time.Millisecond
 	names := []string{"plain", "delayed", "dedup", "delayed-dedup"}
 	order := w.rng.Perm(len(names))
 	f.addDestinations([]string{names[order[0]], names[order[1]]})
@@ -137,6 +139,7 @@ func (f *forwards) setUp() {
 func (f *forwards) drawTrigger(s *subSpec) clientCall {
 	c := trigger.Config{
 		Topic: s.name, BatchSize: pick(f.workload, []int{3, 20, 1000}), Concurrency: pick(f.workload, []int{1, 4, 8}), Timeout: 10 * time.Second,
+		BatchWindow: f.batchWindow,
 	}
 	if s.name == dropper {
 		c.Topic, c.Function = "", dropper

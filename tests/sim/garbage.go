@@ -72,7 +72,7 @@ func (w *world) compactor(i *instance, clock queue.Clock) *compact.Service {
 	paid := w.profile.paidCompactor && i.number%3 != 2 || w.opts.Mutation != nil && w.opts.Mutation.paidCompactor
 	return compact.New(compact.Deps{
 		Meta: cursorgroup.New(store, ids), Blob: objects, IDs: ids, Clock: clock, Lease: lease.New(store, ids, clock),
-		Logger: slog.New(slog.DiscardHandler), Log: i.log, Tuning: tuning, PaidCalls: paid, Format: record.EnforceFormatLevel(store, clock),
+		Logger: slog.New(slog.DiscardHandler), Log: i.log, Tuning: tuning, PaidCalls: paid,
 	})
 }
 

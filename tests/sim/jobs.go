@@ -52,9 +52,6 @@ func newJobs(w *world) scenario {
 			s.config.MaxInFlightPerKey, s.config.Fair = 1+w.rng.IntN(3), w.rng.IntN(2) == 0
 		}
 	}
-	if err := record.RaiseFormatLevel(w.background(), w.rawMeta, w.ids.ids(), record.FormatLatest); err != nil {
-		w.violation("errors", "raise the format level: %v", err)
-	}
 	w.jobs = j
 	return j
 }

@@ -15,7 +15,7 @@ func jobMutations() []Mutation {
 		{Name: "jobs: the release of a lease ignores a settle's note", Rule: ruleAsleep, Records: overwritesNotes},
 		onPuts("jobs: the release of a lease leaves no note", func(s *record.TriggerState) {
 			if s.SettleNote() == record.NoteAwaited {
-				s.SetSettleNote(record.FormatAdvisory, "")
+				s.SetSettleNote("")
 			}
 		}).detectedBy(ruleAsleep),
 		{Name: "jobs: the stored bound leaves out the dispatcher's own jobs", Rule: ruleConcurrency, Records: neverRaisesBounds},

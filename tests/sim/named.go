@@ -35,9 +35,6 @@ type namedJobs struct {
 
 func newNamedJobs(w *world) scenario {
 	n := &namedJobs{workload: &workload{w: w}, namedModel: newNamedModel()}
-	if err := record.RaiseFormatLevel(w.background(), w.rawMeta, w.ids.ids(), record.FormatLatest); err != nil {
-		w.violation("errors", "raise the format level: %v", err)
-	}
 	n.window = []time.Duration{0, topics.MaxDedupWindow, shortWindow}[w.opts.Seed%3]
 	n.topics = []*topicSpec{{name: jobsTopic, config: topics.Config{
 		MinSegments: 1 + w.rng.IntN(2), Delays: record.DelaysAllowed, MaxDelay: maxJobDelay, DedupWindow: n.window,

@@ -74,8 +74,6 @@ type request struct {
 	// parked means that the caller is still waiting for the response.
 	parked bool
 	since  time.Time
-	// issued is when the engine made the call. It is before since if the format level had to be read first.
-	issued time.Time
 
 	// kinds are the DynamoDB or S3 requests that a driver would make for this call. With published times, due is the
 	// time of the next event: first the arrival at the store, then responseDue.
@@ -119,8 +117,6 @@ type network struct {
 	// late holds requests that nobody waits for any more but that may still arrive.
 	late   []*request
 	counts map[string]int
-	// levelReads holds, by goroutine, when its last request was issued, if that request read the format level.
-	levelReads map[int64]time.Time
 	// signed holds the URLs that ops have signed, until the scheduler passes them to the model.
 	signed []signedURL
 	closed bool
@@ -217,12 +213,6 @@ func (n *network) park(ctx context.Context, r *request) error {
 	n.counts[id]++
 	r.nth = n.counts[id]
 	r.reply, r.parked, r.since = make(chan struct{}), true, time.Now()
-	r.issued = cmp.Or(n.levelReads[r.goroutine], r.since)
-	if r.key == record.FormatKey().String() {
-		n.levelReads[r.goroutine] = r.issued
-	} else {
-		delete(n.levelReads, r.goroutine)
-	}
 	n.world.timing.send(r)
 	n.parked = append(n.parked, r)
 	return nil
@@ -385,7 +375,7 @@ func (m *metaNet) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 		leafDue: putsLeafDue(op), releasesLease: releasedState(op) != nil,
 	}
 	return send(ctx, m.net, r, func(late bool) (meta.Result, error) {
-		m.net.world.model.cause = cause{label: r.label, inst: m.inst, sent: r.issued, late: late, op: op}
+		m.net.world.model.cause = cause{label: r.label, inst: m.inst, sent: r.since, late: late, op: op}
 		res, err := m.net.world.records.Apply(context.Background(), op)
 		m.net.world.countOutcome(r, late, err)
 		return res, err
@@ -455,7 +445,7 @@ func (m *metaNet) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, e
 	r.forwardStep = slices.Contains([]string{forwardWorkload, fanOutWorkload}, m.net.world.opts.Workload) && isForwardStep(ops)
 	r.groupStep = isGroupStep(ops)
 	return send(ctx, m.net, r, func(late bool) ([]meta.Result, error) {
-		m.net.world.model.cause = cause{label: r.label, inst: m.inst, sent: r.issued, late: late}
+		m.net.world.model.cause = cause{label: r.label, inst: m.inst, sent: r.since, late: late}
 		res, err := m.net.world.records.Transact(context.Background(), ops)
 		if r.append != nil && err == nil {
 			m.net.world.count("handoffs")

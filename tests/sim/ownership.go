@@ -47,9 +47,6 @@ func newPeers(w *world) *peers {
 	if !w.frequent(Ownership) && !w.frequent(Cluster) {
 		return nil
 	}
-	if err := record.RaiseFormatLevel(w.background(), w.rawMeta, w.ids.ids(), record.FormatLatest); err != nil {
-		w.violation("simulator", "raise the format level: %v", err)
-	}
 	faultChance := []int{5, 20, 50}[w.rng.IntN(3)]
 	if w.frequent(Cluster) {
 		faultChance /= 3 // a member stops calling an owner that keeps failing

@@ -35,7 +35,7 @@ type member struct {
 func (p *peers) newMember(i *instance) ownership.Router {
 	w := p.w
 	deps := cluster.Deps{
-		Meta: record.EnforceFormatLevel(&metaNet{w.net, i}, w.clock(i.skew)), IDs: w.ids.ids(), Clock: w.clock(i.skew), Transport: peerNet{p, i},
+		Meta: &metaNet{w.net, i}, IDs: w.ids.ids(), Clock: w.clock(i.skew), Transport: peerNet{p, i},
 		Address: fmt.Sprintf("http://i%d.invalid", i.number), CommitInterval: w.profile.commitInterval,
 	}
 	for _, previous := range w.instances {

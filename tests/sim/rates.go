@@ -20,12 +20,8 @@ const Rates = "rates"
 // longRatePeriod is longer than a drain waits, so messages behind such a limit arrive only if a change of the limit wakes them.
 const longRatePeriod = 24 * time.Hour
 
-// addRates prepares the store and the actions for a run with rate limits.
+// addRates adds the actions for a run with rate limits.
 func (l *workload) addRates() {
-	w := l.w
-	if err := record.RaiseFormatLevel(w.background(), w.rawMeta, w.ids.ids(), record.FormatLatest); err != nil {
-		w.violation("store rules", "raising the format level: %v", err)
-	}
 	l.actions = slices.Concat(l.actions, []action{{"change-rate", 10, false, (*workload).changeRate}})
 }
 

@@ -167,9 +167,6 @@ func newStarvation(w *world) scenario {
 	s.drawSubscription()
 	s.drawWorkers()
 	s.drawEvents()
-	if err := record.RaiseFormatLevel(w.background(), w.rawMeta, w.ids.ids(), record.FormatLatest); err != nil {
-		w.violation("simulator", "raise the format level: %v", err)
-	}
 	w.logf("%s", s)
 	return s
 }

@@ -57,11 +57,6 @@ const deadLetterTopic = "dead"
 
 func newWorkload(w *world) *workload {
 	l := &workload{w: w, cancels: make(map[string]int), delayChanged: make(map[string]bool)}
-	if w.opts.totals {
-		if err := record.RaiseFormatLevel(w.background(), w.rawMeta, w.ids.ids(), record.FormatResults); err != nil {
-			panic(err)
-		}
-	}
 	for i := range 1 + w.rng.IntN(3) {
 		l.topics = append(l.topics, l.newTopic(fmt.Sprintf("t%d", i)))
 	}

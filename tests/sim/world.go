@@ -224,7 +224,7 @@ func Run(opts Options) *Result {
 	w.logf("seed %d, %s", opts.Seed, w.timing.text)
 	w.ids = newIDSource(opts.Seed, w.token)
 	w.ids.register(scheduler)
-	w.net = &network{world: w, counts: make(map[string]int), levelReads: make(map[int64]time.Time)}
+	w.net = &network{world: w, counts: make(map[string]int)}
 	m := newModel(w)
 	w.replica = newReplica(m, memmeta.New(m), memblob.New(m, time.Now, memblob.Options{IDs: w.ids.ids()}))
 	w.drawProfile()
@@ -335,6 +335,7 @@ func (w *world) systemProfile(i *instance, shared bool) system.Profile {
 		p = system.Embedded()
 	}
 	p.PayloadTTL = true
+	p.ActivityIndex = w.activities == nil || w.activities.upgradeAt == 0
 	p.ProcessPerRequest = w.isFunction(i) // without the write cache, this turns AWSProcess into system.Lambda
 	p.HeadProducers = w.profile.producers
 	if !w.profile.cacheWrites {

@@ -27,7 +27,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -71,9 +70,6 @@ func newAccount(t *testing.T) *account {
 	a := &account{t: t, counts: meter.New()}
 	a.deps = system.Deps{
 		Meta: a.counts.Meta(memmeta.New(t)), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: presigner{}, IDs: seed.IDs(t),
-	}
-	if err := record.InitFormatLevel(t.Context(), a.deps.Meta, a.deps.IDs); err != nil {
-		t.Fatal(err)
 	}
 	a.produce, a.consume, a.leader = a.start("produce", io.Discard), a.start("consume", io.Discard), a.start("leader", io.Discard)
 	return a

@@ -66,7 +66,6 @@ func inDeployment(t *testing.T, test func(*testing.T, *deployment)) {
 
 func newDeployment(t *testing.T, store meta.Store) *deployment {
 	d := &deployment{t: t, deps: system.Deps{Meta: store, Blob: memblob.New(t, time.Now, memblob.Options{}), IDs: seed.IDs(t)}}
-	d.must(record.InitFormatLevel(t.Context(), d.deps.Meta, d.deps.IDs))
 	d.connect()
 	return d
 }

@@ -9,9 +9,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/functions/internal/cloudtest"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -397,14 +395,5 @@ func TestMissingTable(t *testing.T) {
 		s, r := d.stack("Spillway"), instance{properties: declaring(shop)}
 		contains(t, errorOf(d.start(table).Handle(t.Context(), s.event("Create", "Triggers", r))), "the table is missing")
 		d.must(errorOf(d.start(table).Handle(t.Context(), s.event("Delete", "Triggers", r))))
-	})
-}
-
-// In a new stack, the provider runs before any other function has given the table its format level.
-func TestNewTable(t *testing.T) {
-	inDeployment(t, func(t *testing.T, d *deployment) {
-		d.must(errorOf(d.deps.Meta.Apply(t.Context(), meta.Delete{Key: record.FormatKey(), Kind: meta.KindFormat})))
-		d.resource("Spillway", "Topics").apply("topics: {a: {max-backlog-bytes: 1GB, subscriptions: {s: {rate-limit: 5/s}}}}\nsns-topics: {events: {}}")
-		d.has("a a/s events.sns")
 	})
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/consume"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -27,7 +26,6 @@ func TestJitterSpreadsTheMessagesOfOneRelease(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, topics.Config{}, topics.SubscriptionConfig{Backoff: []time.Duration{backoff}}, func(f examined) {
 				ctx := f.T.Context()
-				f.Must(record.RaiseFormatLevel(ctx, f.Records, f.IDs, record.FormatAdvisory))
 				f.Must(f.Topics.UpdateSubscription(ctx, "t", "s", wire.SubscriptionConfig{BackoffJitter: &tc.jitter}))
 				f.send(slices.Repeat([]string{"k"}, messages)...)
 				f.Must(f.Consume.Release(ctx, "t", "s", f.claim(messages), tc.opts))

@@ -24,7 +24,6 @@ const mixedMessages = 240
 func withMixedLeaves(t *testing.T, test func(s *testsys.System, seg queue.SegmentID)) {
 	testsys.Simulate(t, system.Deps{}, func(s *testsys.System) {
 		ctx := s.T.Context()
-		s.Must(record.RaiseFormatLevel(ctx, s.Records, s.IDs, record.FormatLatest))
 		s.CreateTopic("dead", topics.Config{})
 		s.CreateTopic("t", topics.Config{})
 		s.Subscribe("t", "s", topics.SubscriptionConfig{MaxDeliveries: 5, DeadLetterTopic: "dead"})

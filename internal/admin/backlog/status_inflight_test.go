@@ -115,7 +115,6 @@ func TestTimeInFlightOfAnSQSQueueIgnoresFailedDeliveries(t *testing.T) {
 
 func TestClaimStoresItsTimeOnlyIfItCanExceedMaxLatency(t *testing.T) {
 	simulate(t, topics.Config{}, topics.SubscriptionConfig{}, func(f examined) {
-		f.Must(record.RaiseFormatLevel(f.T.Context(), f.Records, f.IDs, record.FormatAdvisory))
 		for maxLatency, want := range map[float64]time.Duration{30: 0, 10: 20 * time.Second} {
 			f.Must(f.Topics.UpdateSubscription(f.T.Context(), "t", "s", wire.SubscriptionConfig{MaxLatency: &maxLatency}))
 			f.send("a")

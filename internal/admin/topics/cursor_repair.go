@@ -184,10 +184,6 @@ func (s *Service) findRewind(ctx context.Context, m *catalog.Map, sub *record.Su
 
 // commitRepair writes a plan and its report. It returns errConcurrentSeek if the subscription's ID has changed.
 func (s *Service) commitRepair(ctx context.Context, m *catalog.Map, old *record.Subscription, plan *repairPlan) error {
-	level, err := s.format.Level(ctx, record.FormatAdvisory)
-	if err != nil {
-		return err
-	}
 	report := record.CursorRepair{CursorRewind: plan.rewinds[0], At: s.clock.Millis(), Segments: len(plan.rewinds)}
 	for _, r := range plan.rewinds {
 		report.Messages += uint64(r.End - r.From)
@@ -208,7 +204,7 @@ func (s *Service) commitRepair(ctx context.Context, m *catalog.Map, old *record.
 		maps.Copy(cut, sub.Cut)
 		maps.Copy(cut, plan.cut)
 		sub.ID, sub.Cut, sub.Drained = id, cut, nil
-		sub.Advisory = report.StoreIn(sub.Advisory, level)
+		sub.Advisory = report.StoreIn(sub.Advisory)
 		return nil
 	}, ops...)
 	if err == nil {

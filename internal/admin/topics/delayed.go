@@ -43,17 +43,13 @@ func (s *Service) NoteExpiredDelayed(ctx context.Context, m *catalog.Map, messag
 	if isRecent(m.Topic) {
 		return nil
 	}
-	allowed, err := s.format.AllowsCached(ctx, record.FormatAdvisory)
-	if err != nil || !allowed {
-		return err
-	}
 	defer s.catalog.Invalidate(m.Name)
-	_, err = meta.Update(ctx, s.meta, s.ids, record.TopicKey(m.ID()), func(old *record.Topic) (*record.Topic, error) {
+	_, err := meta.Update(ctx, s.meta, s.ids, record.TopicKey(m.ID()), func(old *record.Topic) (*record.Topic, error) {
 		if old.State == record.TopicDeleting || isRecent(old) {
 			return old, nil
 		}
 		topic := *old // Modified stays, because no setting changes
-		return &topic, topic.AddExpiredDelayed(record.FormatAdvisory, messages, now)
+		return &topic, topic.AddExpiredDelayed(messages, now)
 	})
 	return err
 }

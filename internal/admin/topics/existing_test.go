@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/settingsample"
@@ -45,7 +44,6 @@ func succeeds(t *testing.T, err error) {
 
 func newCreationTarget(t *testing.T, kind string) creationTarget {
 	f, ctx := newFixture(t), t.Context()
-	succeeds(t, record.InitFormatLevelIfEmpty(ctx, f.Records, f.Records, f.IDs))
 	if kind == "topic" {
 		return creationTarget{
 			code: queue.CodeTopicExists,

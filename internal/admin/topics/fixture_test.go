@@ -32,7 +32,6 @@ func newFixture(t *testing.T) *fixture {
 // newService is New with a catalog of its own.
 func newService(d Deps) *Service {
 	d.Catalog = catalog.New(catalog.Deps{Meta: d.Meta, IDs: d.IDs, Clock: d.Clock})
-	d.Format = record.EnforceFormatLevel(d.Meta, d.Clock)
 	return New(d)
 }
 

@@ -37,24 +37,6 @@ func ParseMaxBacklog(text string) (int64, error) {
 	return bytes, ValidateMaxBacklog(bytes)
 }
 
-// CheckDefaultMaxBacklog returns an Invalid error if the store's format level is too low for a default backlog limit, which
-// would make every creation of a topic fail. Other errors are the store's.
-func CheckDefaultMaxBacklog(ctx context.Context, store meta.Store, bytes int64) error {
-	if bytes == 0 {
-		return nil
-	}
-	const need = record.FormatBacklogLimits
-	level, err := record.ReadFormatLevel(ctx, store)
-	if queue.Is(err, queue.KindCorrupt) {
-		return nil // damage must not keep a server from starting
-	}
-	if err != nil || level >= need {
-		return err
-	}
-	return queue.Invalid("default-max-backlog-bytes", nil, "needs format level %d, but the data has level %d; start without it, and %s",
-		need, level, need.RaiseAdvice())
-}
-
 // explainDefaultMaxBacklog adds the origin of the limit to an error that rejects it. It is for requests that named no limit.
 func explainDefaultMaxBacklog(err error) error {
 	e, ok := errors.AsType[*queue.Error](err)

@@ -13,17 +13,13 @@ import (
 // NoteMonitored records that a topic has reader groups or failing schedules. It writes the topic's record even if that says so
 // already, because the write makes the monitor check a quiet topic again.
 func (s *Service) NoteMonitored(ctx context.Context, m *catalog.Map, kind record.Monitored) error {
-	allowed, err := s.format.AllowsCached(ctx, record.FormatAdvisory)
-	if err != nil || !allowed {
-		return err
-	}
 	return s.commit(ctx, m.Name, func() ([]meta.Op, error) {
 		stored, version, err := meta.Fetch[*record.Topic](ctx, s.meta, record.TopicKey(m.ID()))
 		if err != nil || stored.State == record.TopicDeleting {
 			return nil, err
 		}
 		topic := *stored // Modified stays, because no setting changes
-		err = topic.NoteMonitored(record.FormatAdvisory, kind)
+		err = topic.NoteMonitored(kind)
 		return []meta.Op{s.putAt(&topic, version)}, err
 	})
 }

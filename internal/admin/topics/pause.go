@@ -21,11 +21,7 @@ func (s *Service) Pause(ctx context.Context, name string, paused bool) (Status, 
 		topic := m.Topic.Revised(s.clock.Millis())
 		topic.Paused = paused
 		if !paused {
-			level, err := s.format.Level(ctx, record.FormatAdvisory)
-			if err != nil {
-				return nil, err
-			}
-			topic.NoteResumed(level)
+			topic.NoteResumed()
 		}
 		return []meta.Op{s.putAt(topic, m.Version)}, nil
 	})

@@ -18,11 +18,10 @@ const (
 	maxConcurrency = 16
 )
 
-// Deps are the dependencies of a Service. Catalog, Meta, Format, IDs and Clock are required.
+// Deps are the dependencies of a Service. Catalog, Meta, IDs and Clock are required.
 type Deps struct {
 	Catalog *catalog.Service
 	Meta    meta.Store
-	Format  *record.FormatGate
 	IDs     *queue.IDs
 	Clock   queue.Clock
 	// Retention is the default for new topics; the zero value keeps everything.
@@ -49,7 +48,6 @@ type Deps struct {
 type Service struct {
 	catalog *catalog.Service
 	meta    meta.Store
-	format  *record.FormatGate
 	ids     *queue.IDs
 	clock   queue.Clock
 	// commits serializes this process's calls of commit by topic name.
@@ -78,7 +76,7 @@ func New(d Deps) *Service {
 		d.Changed = func(*catalog.Map, ...*record.Subscription) {}
 	}
 	return &Service{
-		catalog: d.Catalog, meta: d.Meta, format: d.Format, ids: d.IDs, clock: d.Clock,
+		catalog: d.Catalog, meta: d.Meta, ids: d.IDs, clock: d.Clock,
 		commits: keylock.New[string](), creating: keylock.New[struct{}](),
 		retention: d.Retention, maxBacklog: d.MaxBacklogBytes, payloads: d.Payloads,
 		waitForCaches: d.WaitForCaches, after: d.After, delivered: d.Delivered, wake: d.Wake, changed: d.Changed,

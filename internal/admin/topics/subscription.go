@@ -76,9 +76,6 @@ func (s *Service) CreateSubscriptionWith(
 	if err != nil {
 		return nil, false, err
 	}
-	if err := s.requireAdvisoryLevel(ctx, cfg); err != nil {
-		return nil, false, err
-	}
 	s.trackKeys(&cfg, nil)
 	attempts := 0
 	err = s.commit(ctx, topic, func() ([]meta.Op, error) {
@@ -124,7 +121,7 @@ func (s *Service) CreateSubscriptionWith(
 		}
 		// Give the topic record a new version. Otherwise a store call that arrives late could restore a subscription
 		// that has been deleted in the meantime. This also makes the limits on subscriptions exact.
-		return []meta.Op{s.putNew(sub), s.putUsage(ctx, m, usage)}, err
+		return []meta.Op{s.putNew(sub), s.putUsage(m, usage)}, err
 	})
 	if err != nil {
 		return nil, false, err
@@ -188,9 +185,6 @@ func (s *Service) UpdateSubscriptionWith(
 		}
 		config, err := normalizeSubscription(config)
 		if err != nil {
-			return err
-		}
-		if err := s.requireAdvisoryLevel(ctx, requested); err != nil {
 			return err
 		}
 		s.trackKeys(&config, &sub.SubscriptionConfig)
@@ -347,9 +341,7 @@ func (s *Service) changeSubscriptionOf(
 		if err := change(&next); err != nil {
 			return nil, nil, err
 		}
-		if err := s.recordStarted(ctx, old, &next); err != nil {
-			return nil, nil, err
-		}
+		recordStarted(old, &next)
 		if growth := next.Trigger.FilterBytes() - old.Trigger.FilterBytes(); growth > 0 {
 			putTopic, err := s.reserveFilterBytes(ctx, m, call.name, growth)
 			return &next, append(slices.Clip(extra), putTopic), err

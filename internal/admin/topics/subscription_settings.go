@@ -2,8 +2,6 @@ package topics
 
 import (
 	"cmp"
-	"context"
-	"slices"
 	"strconv"
 	"time"
 
@@ -179,27 +177,8 @@ func normalizeResults(c *SubscriptionConfig) error {
 	return nil
 }
 
-// StorableMaxLatency validates a reader group's max_latency in seconds, and checks that the format level allows it.
-func (s *Service) StorableMaxLatency(ctx context.Context, seconds float64) (time.Duration, error) {
+// ParseMaxLatency validates a reader group's max_latency in seconds, by the rules for that of a subscription.
+func ParseMaxLatency(seconds float64) (time.Duration, error) {
 	c, err := NewSubscriptionConfig(wire.SubscriptionConfig{MaxLatency: &seconds})
-	if err != nil {
-		return 0, err
-	}
-	return c.MaxLatency, s.requireAdvisoryLevel(ctx, c)
-}
-
-// requireAdvisoryLevel rejects a config with an advisory setting if the format level does not allow that. The format gate
-// does this for the settings in the body of a record.
-func (s *Service) requireAdvisoryLevel(ctx context.Context, c SubscriptionConfig) error {
-	settings := SubscriptionSettings(&c, new(wire.SubscriptionConfig))
-	i := slices.IndexFunc(settings, func(s Setting) bool { return s.Advisory && !s.Field.isZero() })
-	if i < 0 {
-		return nil
-	}
-	level, err := s.format.LevelForWrite(ctx, record.FormatAdvisory)
-	if err == nil && level < record.FormatAdvisory {
-		err = queue.Invalid(settings[i].Name, nil, "needs format level %d, but the storage is at level %d; see: spillway help format-level",
-			record.FormatAdvisory, level)
-	}
-	return err
+	return c.MaxLatency, err
 }

@@ -63,16 +63,13 @@ func (s *Service) knownUsage(m *catalog.Map) (u catalog.Usage, ok bool) {
 }
 
 // putUsage returns the put of the topic's record that must accompany an increase of its usage.
-func (s *Service) putUsage(ctx context.Context, m *catalog.Map, u catalog.Usage) meta.Put {
+func (s *Service) putUsage(m *catalog.Map, u catalog.Usage) meta.Put {
 	topic := *m.Topic
 	put := s.putAt(&topic, m.Version)
 	u.Version = put.Version
 	s.catalog.CacheUsage(m.Name, u) // if the put fails, the record never has this version
-	if !u.Large() {
-		return put
-	}
-	if allowed, _ := s.format.Allows(ctx, record.FormatAdvisory); allowed { // without the entry, other processes count again
-		topic.Advisory, _ = topic.Advisory.With(record.FormatAdvisory, record.SubscriptionUsageTag, fmt.Sprintf(usageFormat, u.Version, u.Subscriptions, u.FilterBytes))
+	if u.Large() {                  // if the section is full, other processes count again
+		topic.Advisory, _ = topic.Advisory.With(record.SubscriptionUsageTag, fmt.Sprintf(usageFormat, u.Version, u.Subscriptions, u.FilterBytes))
 	}
 	return put
 }
@@ -87,5 +84,5 @@ func (s *Service) reserveFilterBytes(ctx context.Context, m *catalog.Map, subscr
 	if err != nil {
 		return meta.Put{}, err
 	}
-	return s.putUsage(ctx, m, usage), nil
+	return s.putUsage(m, usage), nil
 }

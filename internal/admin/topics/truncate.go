@@ -199,9 +199,7 @@ func (s *Service) planRestart(ctx context.Context, m *catalog.Map, restart Resta
 	sub := *old
 	sub.Modified = s.clock.Millis()
 	s.reposition(&sub, cut, behind)
-	if err := s.recordStarted(ctx, old, &sub); err != nil {
-		return nil, nil, err
-	}
+	recordStarted(old, &sub)
 	if err := runHook(restart.Edit, &sub.SubscriptionConfig); err != nil {
 		return nil, nil, err
 	}

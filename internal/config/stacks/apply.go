@@ -10,7 +10,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
 	"github.com/spillway-mq/spillway/internal/config/stacks/settings"
-	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -27,13 +26,6 @@ func (op *operation) apply(ctx context.Context, v version) error {
 	declared, err := op.readDeclarations(ctx, v, wanted.declarations)
 	if err != nil {
 		return err
-	}
-	if len(declared) > 0 {
-		// The dry run needs the format level, which nothing has set yet in a new stack.
-		_, _, clock, _ := op.sys.Shared()
-		if err := bucketowner.InitFormatBeforeClaim(ctx, op.claims.store, clock, op.claims.ids); err != nil {
-			return err
-		}
 	}
 	// Drop the ignored deletions now, but store the new bindings only if the declarations are valid.
 	if declared, err = declared.BindDeletions(ctx, overlaymeta.New(op.claims.store), op.warn); err != nil {

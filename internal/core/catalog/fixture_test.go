@@ -5,7 +5,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
@@ -21,8 +20,7 @@ type process struct {
 
 func newProcess(d catalog.Deps) process {
 	c := catalog.New(d)
-	format := record.EnforceFormatLevel(d.Meta, d.Clock)
-	return process{c, topics.New(topics.Deps{Catalog: c, Meta: d.Meta, Format: format, IDs: d.IDs, Clock: d.Clock, Wake: d.Wake})}
+	return process{c, topics.New(topics.Deps{Catalog: c, Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Wake: d.Wake})}
 }
 
 // fixture is a process on memory stores, with a clock that only Advance moves.

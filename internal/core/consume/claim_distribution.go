@@ -117,9 +117,6 @@ func (g *claimGroup) isDistributable(ctx context.Context, v *logview.View, cur *
 	if cur == nil || !g.supportsDistribution() || g.claimSize() > maxClaimSize || g.sub.MaxInFlight < 2*g.minBacklog() {
 		return false
 	}
-	if allowed, _ := g.s.Format.AllowsCached(ctx, record.FormatDistribution); !allowed { // after an error, claims work without it
-		return false
-	}
 	backlog := 0
 	for _, r := range cur.Retries {
 		if cursors.IsDeferred(r) || cur.Leaf == "" && r.NotBefore <= g.now {

@@ -30,7 +30,6 @@ func orderByKey(s *record.Subscription) { s.Ordering = record.OrderingKey }
 
 func newContendedBacklog(t *testing.T, plan *fault.Plan, change func(*record.Subscription), bodies string) *contendedBacklog {
 	b := &contendedBacklog{Fixture: consumetest.New(t, consumetest.Options{Plan: plan, RealTime: true, Change: onDynamoDB})}
-	b.Put(&record.Format{Level: record.FormatDistribution})
 	b.m = b.CreateTopic("a", 1, func(_ *record.Topic, s *record.Subscription) {
 		if change != nil {
 			change(s)
@@ -136,20 +135,17 @@ func TestContentionDistributesOnlyWhereItHelps(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*record.Subscription)
 		bodies string
-		level  record.FormatLevel
 		want   record.DistributionState
 	}{
-		"level 8":               {nil, eachKey(500, "-#"), 8, 0},
-		"a short backlog":       {nil, eachKey(71, "-#"), 9, 0},
-		"just long enough":      {nil, eachKey(72, "-#"), 9, record.DistributionWritten},
-		"a low in-flight limit": {func(s *record.Subscription) { s.MaxInFlight = 100 }, eachKey(500, "-#"), 9, 0},
-		"a limit per key":       {func(s *record.Subscription) { s.MaxInFlightPerKey = 2 }, eachKey(500, "#key"), 9, 0},
-		"few keys":              {orderByKey, strings.Repeat(eachKey(10, "#key"), 50), 9, record.DistributionAbandoned},
+		"a short backlog":       {nil, eachKey(71, "-#"), 0},
+		"just long enough":      {nil, eachKey(72, "-#"), record.DistributionWritten},
+		"a low in-flight limit": {func(s *record.Subscription) { s.MaxInFlight = 100 }, eachKey(500, "-#"), 0},
+		"a limit per key":       {func(s *record.Subscription) { s.MaxInFlightPerKey = 2 }, eachKey(500, "#key"), 0},
+		"few keys":              {orderByKey, strings.Repeat(eachKey(10, "#key"), 50), record.DistributionAbandoned},
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
 				b := newContendedBacklog(t, nil, c.change, c.bodies)
-				b.Put(&record.Format{Level: c.level})
 				b.Must(b.contend())
 				wantCount(t, "both processes", b.held, 9)
 				if got := b.state(); got != c.want {

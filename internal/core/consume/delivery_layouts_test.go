@@ -133,7 +133,6 @@ func (rule *deliveryRule) run(t *testing.T, l ruleLayout) {
 	f.cursorFixture = newCursorFixtureWith(t, consumetest.Options{RealTime: true, Change: func(d *consume.Deps) {
 		d.TuneForDynamoDB, d.SeparateTokenWrites = l.dynamoDB, l.dynamoDB
 	}})
-	f.Put(&record.Format{Level: record.FormatLatest})
 	l.configure(f.sub)
 	if l.perKey > 0 {
 		f.sub.MaxInFlightPerKey = 100 // rules that want to reach the limit lower it

@@ -55,11 +55,6 @@ func (s *Service) storeExpired(ctx context.Context, sub *record.Subscription, v 
 	isDue := due(sub.SkippedExpiry(v.Now))
 	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
 	defer cancel()
-	if isDue {
-		if allowed, err := s.Format.AllowsCached(ctx, record.FormatDiagnostics); err != nil || !allowed {
-			return
-		}
-	}
 	if len(expired) > 0 && (isDue || len(sub.Filter.Headers) == 0) { // applying a filter takes reads
 		if skipped, err := s.summarizeExpired(ctx, sub, v, expired); err == nil {
 			s.unstoredExpiry.add(sub, skipped, v.Now)
@@ -82,7 +77,7 @@ func (s *Service) storeExpired(ctx context.Context, sub *record.Subscription, v 
 		}
 		sum := addExpiry(stored, skipped)
 		sum.At, sum.Since = v.Now, record.EpisodeStart(stored.Since, stored.Last, sum.Last)
-		return sum.StoreIn(a, record.FormatDiagnostics)
+		return sum.StoreIn(a)
 	})
 	if err == nil && !isDue {
 		s.unstoredExpiry.add(sub, skipped, v.Now)

@@ -57,7 +57,6 @@ type Promoter interface {
 // Deps are the dependencies and settings of a Service. The fields before Logger are required.
 type Deps struct {
 	Meta      meta.Store
-	Format    *record.FormatGate
 	Presigner blob.Presigner
 	Log       *segment.Log
 	Catalog   Catalog

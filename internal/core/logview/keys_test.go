@@ -23,24 +23,44 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
-// levelWithoutHashes is the last format level at which refs have no key hashes.
-const levelWithoutHashes = record.FormatKeyHashes - 1
-
 type fixture struct{ *testsys.System }
 
-// onLambda runs test in simulated time, with the profile of a function, on stores that have the given format level.
-func onLambda(t *testing.T, level record.FormatLevel, test func(f fixture)) {
+// onLambda runs test in simulated time, with the profile of a function.
+func onLambda(t *testing.T, test func(f fixture)) {
 	t.Helper()
-	testsys.Simulate(t, system.Deps{Profile: system.Lambda()}, func(s *testsys.System) {
-		f := fixture{s}
-		f.raise(level)
-		test(f)
-	})
+	testsys.Simulate(t, system.Deps{Profile: system.Lambda()}, func(s *testsys.System) { test(fixture{s}) })
 }
 
-func (f fixture) raise(level record.FormatLevel) {
+// hashlessStore writes what older data has: refs and attempt records without key hashes.
+type hashlessStore struct{ meta.Store }
+
+func (s hashlessStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+	switch o := op.(type) {
+	case record.Append:
+		o.Refs = slices.Clone(o.Refs)
+		for i := range o.Refs {
+			o.Refs[i].KeyHashes = nil
+		}
+		op = o
+	case meta.Put:
+		if attempt, ok := o.Record.(*record.Attempt); ok {
+			old := *attempt
+			old.KeyHashes = false
+			o.Record = &old
+			op = o
+		}
+	}
+	return s.Store.Apply(ctx, op)
+}
+
+func withoutHashes(d *system.Deps) { d.Meta = hashlessStore{d.Meta} }
+
+// sendWithoutHashes is sendSingly for older data.
+func (f fixture) sendWithoutHashes(topic string, messages []produce.Message) {
 	f.T.Helper()
-	f.Must(record.RaiseFormatLevel(f.T.Context(), f.Records, f.IDs, level))
+	f.Restart(withoutHashes)
+	f.sendSingly(topic, messages)
+	f.Restart(testsys.WithMeta(f.Meta))
 }
 
 // keyed returns n messages, each with a key of its own.
@@ -212,13 +232,11 @@ func TestRefsOfFewMessagesHaveKeyHashes(t *testing.T) {
 		}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for level, want := range map[record.FormatLevel][2]int{record.FormatKeyHashes: {tc.small, 0}, levelWithoutHashes: {0, tc.small}} {
-				onLambda(t, level, func(f fixture) {
-					f.CreateTopic("t", tc.config)
-					tc.write(f)
-					f.wantKeyHashes(want[0], want[1])
-				})
-			}
+			onLambda(t, func(f fixture) {
+				f.CreateTopic("t", tc.config)
+				tc.write(f)
+				f.wantKeyHashes(tc.small, 0)
+			})
 		})
 	}
 }
@@ -230,13 +248,13 @@ func TestColdClaimStoreCalls(t *testing.T) {
 	const (
 		twoPages   = "get cursor 1, get head 1, get payload 10, query page 2, take 1"
 		threePages = "get cursor 1, get head 1, get payload 10, query page 3, take 1"
-		withTokens = "get all 1, get cursor 1, get format 1, get head 1, get payload 10, put rate_buckets 10, query page 3, take 1"
+		withTokens = "get all 1, get cursor 1, get head 1, get payload 10, put rate_buckets 10, query page 3, take 1"
 	)
 	for name, tc := range map[string]struct {
 		config   topics.SubscriptionConfig
 		messages []produce.Message
 		want     string
-		// payloadsWithoutHashes is the number of payload records that the claim reads at the level before.
+		// payloadsWithoutHashes is the number of payload records that the claim reads in older data.
 		payloadsWithoutHashes int
 	}{
 		"plain":                 {topics.SubscriptionConfig{}, keyed(200), twoPages, 10},
@@ -247,11 +265,15 @@ func TestColdClaimStoreCalls(t *testing.T) {
 		"fair":                  {topics.SubscriptionConfig{Fair: true}, keyed(200), twoPages, 100},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for level, wantPayloads := range map[record.FormatLevel]int{record.FormatKeyHashes: 10, levelWithoutHashes: tc.payloadsWithoutHashes} {
-				onLambda(t, level, func(f fixture) {
+			for hashes, wantPayloads := range map[bool]int{true: 10, false: tc.payloadsWithoutHashes} {
+				onLambda(t, func(f fixture) {
 					f.CreateTopic("t", topics.Config{})
 					f.Subscribe("t", "s", tc.config)
-					f.sendSingly("t", tc.messages)
+					if hashes {
+						f.sendSingly("t", tc.messages)
+					} else {
+						f.sendWithoutHashes("t", tc.messages)
+					}
 					if n := len(f.Claim("t", "s", 100).Deliveries); n != 100 {
 						t.Fatalf("the first claim got %d messages, want 100", n)
 					}
@@ -264,9 +286,9 @@ func TestColdClaimStoreCalls(t *testing.T) {
 						}
 					})
 					if n := int(reads.n.Load()); n != wantPayloads {
-						t.Errorf("level %d: the claim read %d payload records, want %d", level, n, wantPayloads)
+						t.Errorf("with hashes: %t: the claim read %d payload records, want %d", hashes, n, wantPayloads)
 					}
-					if level == record.FormatKeyHashes {
+					if hashes {
 						teststore.WantOps(t, "the claim", used, tc.want)
 					}
 				})
@@ -277,7 +299,7 @@ func TestColdClaimStoreCalls(t *testing.T) {
 
 // The runs of a larger batch would enlarge the heads of a busy topic, although they share one read of the index.
 func TestRunsOfALargerBatchHaveNoKeyHashes(t *testing.T) {
-	onLambda(t, record.FormatKeyHashes, func(f fixture) {
+	onLambda(t, func(f fixture) {
 		f.CreateTopic("t", topics.Config{MinSegments: 4})
 		each := f.keysOfEachSegment("t")
 		f.Send("t", slices.Concat(each, each[1:])...)
@@ -295,7 +317,7 @@ func TestFilterReadsIndexesInParallel(t *testing.T) {
 		"fair":    {Filter: filter, Fair: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			onLambda(t, record.FormatKeyHashes, func(f fixture) {
+			onLambda(t, func(f fixture) {
 				const count = 100
 				f.CreateTopic("t", topics.Config{})
 				f.Subscribe("t", "s", config)
@@ -325,14 +347,11 @@ func TestFilterReadsIndexesInParallel(t *testing.T) {
 	}
 }
 
-// A key keeps its order across messages with and without hashes.
-func TestSenderNoticesARaise(t *testing.T) {
-	onLambda(t, levelWithoutHashes, func(f fixture) {
+func TestKeyKeepsItsOrderAcrossRefsWithAndWithoutHashes(t *testing.T) {
+	onLambda(t, func(f fixture) {
 		f.CreateTopic("t", topics.Config{})
 		f.Subscribe("t", "s", topics.SubscriptionConfig{Ordering: record.OrderingKey})
-		f.sendSingly("t", keyed(1))
-		f.raise(record.FormatKeyHashes)
-		f.Advance(20 * time.Second)
+		f.sendWithoutHashes("t", keyed(1))
 		f.sendSingly("t", keyed(2))
 		f.wantKeyHashes(2, 1)
 		for _, want := range []queue.Offset{0, 2} {
@@ -344,42 +363,27 @@ func TestSenderNoticesARaise(t *testing.T) {
 }
 
 // DynamoDB recognizes the append of an earlier attempt by the bytes of its refs.
-func TestRetryAcrossARaiseAppendsTheSameBytes(t *testing.T) {
-	for name, firstHasHash := range map[string]bool{"the first attempt precedes the raise": false, "the retry has not seen the raise": true} {
+func TestRetryAppendsTheSameBytes(t *testing.T) {
+	for name, firstHasHash := range map[string]bool{"an older attempt record": false, "a current one": true} {
 		t.Run(name, func(t *testing.T) {
-			onLambda(t, levelWithoutHashes, func(f fixture) {
+			onLambda(t, func(f fixture) {
 				f.CreateTopic("t", topics.Config{})
 				req := produce.Request{Topic: "t", Messages: keyed(1), Idempotency: produce.Idempotency{IdempotencyKey: "k", BodyHash: "h"}}
-				retrying := f.NewProcess()
-				if firstHasHash {
-					f.Must(retrying.Format.ReadLevel(f.T.Context()))
-					f.raise(record.FormatKeyHashes)
-				}
 				plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Fault: fault.FailBefore})
-				if _, err := f.NewProcess(testsys.WithFaults(plan)).TrySend(req); err == nil {
+				first := []testsys.Option{testsys.WithFaults(plan)}
+				if !firstHasHash {
+					first = append(first, withoutHashes)
+				}
+				if _, err := f.NewProcess(first...).TrySend(req); err == nil {
 					t.Fatal("the first attempt has succeeded")
 				}
-				f.raise(record.FormatKeyHashes)
-				f.Must(retrying.TrySend(req))
+				f.Must(f.TrySend(req))
 				if with, without := f.checkKeyHashes(); with+without != 1 || (with == 1) != firstHasHash {
 					t.Errorf("%d refs have a key hash and %d have none; the first attempt had one: %t", with, without, firstHasHash)
 				}
 			})
 		})
 	}
-}
-
-// A repair deletes a damaged record of the level. A new process must still roll the refs that have hashes.
-func TestRefsWithHashesAreRolledWithoutTheLevel(t *testing.T) {
-	onLambda(t, record.FormatKeyHashes, func(f fixture) {
-		f.CreateTopic("t", topics.Config{})
-		f.sendSingly("t", keyed(5))
-		f.Advance(time.Hour) // otherwise a function takes the table for a new one, and sets the level again
-		f.Must(f.Records.Apply(f.T.Context(), meta.Delete{Key: record.FormatKey(), Kind: meta.KindFormat}))
-		f.Restart()
-		f.sendSingly("t", keyed(queue.RollRefs))
-		f.wantKeyHashes(0, 5+queue.RollRefs)
-	})
 }
 
 // slowStore takes a millisecond for each single write, so that concurrent sends overlap.

@@ -57,33 +57,13 @@ func (t *Tracker) List(ctx context.Context, store meta.Store, m *catalog.Map, su
 }
 
 func (t *Tracker) read(ctx context.Context, store meta.Store, sub queue.SubscriptionID) (_ []record.Consumer, unavailable string) {
-	const unreadable = "The list of consumers could not be read."
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	allowed, err := t.deps.Meta.AllowsCached(ctx, record.FormatConsumers)
-	if err != nil {
-		return nil, unreadable
-	}
-	if !allowed {
-		return nil, "Listing consumers needs format level 5; see: spillway help format-level"
-	}
-	hasRosters, err := t.hasRosters(ctx)
-	if err != nil {
-		return nil, unreadable
-	}
-	// A concurrent flush moves entries from memory to the rosters, and on to the record. Reading in that order misses none.
+	// A concurrent flush moves entries from memory to the record. Reading in that order misses none.
 	recent := t.unsaved(sub)
-	if hasRosters {
-		own := t.own.consumersOf(sub)
-		others, err := t.stored.consumersOf(ctx, store, t.deps.Clock, sub)
-		if err != nil {
-			return nil, unreadable
-		}
-		recent = slices.Concat(recent, own, others)
-	}
 	stored, _, err := meta.Fetch[*record.Consumers](ctx, store, record.ConsumersKey(sub))
 	if err != nil && !queue.Is(err, queue.KindNotFound) {
-		return nil, unreadable
+		return nil, "The list of consumers could not be read."
 	}
 	return merge(stored, recent, t.deps.Clock.Millis()), ""
 }

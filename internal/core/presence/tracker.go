@@ -1,13 +1,9 @@
 // Package presence tracks which consumers have recently used each subscription.
 //
 // A request only updates the memory of its process. At most once per interval, and only after such a request, the process
-// stores that memory. No request waits for it or sees its errors. There are two places for it (docs/internals/diagnosis.md#rosters):
+// merges that memory into the subscription's record.Consumers. No request waits for that or sees its errors.
 //
-//   - A server writes the consumers of all subscriptions to rosters of its own, in one transaction.
-//   - Each subscription has a record.Consumers, for the consumers that have left the rosters. On AWS, and below
-//     record.FormatRosters, there are no rosters, and processes merge all activity into that record.
-//
-// A reader merges both with its own memory. Merging keeps the latest times, so it is idempotent and its order does not matter.
+// A reader merges the record with its own memory. Merging keeps the latest times, so it is idempotent and its order does not matter.
 //
 // A process that crashes, or a Lambda instance that is not invoked again, loses up to one interval of activity.
 package presence
@@ -21,7 +17,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -48,29 +43,22 @@ const (
 
 // Deps are the dependencies of a Tracker. The fields before Background are required.
 type Deps struct {
-	Meta   *record.FormatGate
+	Meta   meta.Store
 	IDs    *queue.IDs
 	Clock  queue.Clock
 	Logger *slog.Logger
 	// Background, unless nil, lets a request start a Flush that is due. A Lambda function needs it, because it cannot call Run.
 	// It is used only with PaidCalls.
 	Background func(work func())
-	// PaidCalls makes updates rare and turns rosters off, for stores that charge for each call. Either all processes on a store
+	// PaidCalls makes updates rare, for stores that charge for each call. Either all processes on a store
 	// must set it, or none.
 	PaidCalls bool
-	// Shared means that other processes use the store at the same time.
-	Shared bool
 }
 
 // Tracker records the activity of consumers. It is safe for concurrent use.
 type Tracker struct {
 	deps     Deps
 	interval time.Duration
-	stored   rosterCache
-
-	flushMu         sync.Mutex // serializes flushRosters, which alone changes the fields below
-	own             rosterWriter
-	flushed, pruned queue.Millis
 
 	mu   sync.Mutex // guards subs and its entries
 	subs map[queue.SubscriptionID]*activity
@@ -86,14 +74,7 @@ type activity struct {
 
 // New returns a Tracker.
 func New(d Deps) *Tracker {
-	t := &Tracker{
-		deps: d, interval: defaultInterval, subs: make(map[queue.SubscriptionID]*activity),
-		own:    rosterWriter{bySub: make(map[queue.SubscriptionID][]*member)},
-		stored: rosterCache{maxAge: exclusiveCacheAge, lock: keylock.New[struct{}]()},
-	}
-	if d.Shared {
-		t.stored.maxAge = sharedCacheAge
-	}
+	t := &Tracker{deps: d, interval: defaultInterval, subs: make(map[queue.SubscriptionID]*activity)}
 	if d.PaidCalls {
 		t.interval = savingInterval
 	}
@@ -149,89 +130,15 @@ func (t *Tracker) Run(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
-	t.flush(ctx, true)
+	t.flush(ctx, 0)
 }
 
 // Flush stores the activity whose interval has passed. A failed update is repeated by a later call.
-func (t *Tracker) Flush(ctx context.Context) { t.flush(ctx, false) }
+func (t *Tracker) Flush(ctx context.Context) { t.flush(ctx, t.interval) }
 
-// flush ignores the intervals if it is the final one.
-func (t *Tracker) flush(ctx context.Context, final bool) {
-	useRosters, err := t.writesRosters(ctx)
-	switch {
-	case err != nil:
-	case useRosters:
-		err = t.flushRosters(ctx, final)
-	case final:
-		t.flushSubscriptions(ctx, t.takeDue(0))
-	default:
-		t.flushSubscriptions(ctx, t.takeDue(t.interval))
-	}
-	if err != nil {
-		t.deps.Logger.LogAttrs(ctx, slog.LevelDebug, "the rosters of consumers were not updated", slog.Any("error", err))
-	}
-}
-
-// hasRosters reports whether the deployment uses rosters.
-func (t *Tracker) hasRosters(ctx context.Context) (bool, error) {
-	if t.deps.PaidCalls {
-		return false, nil
-	}
-	return t.deps.Meta.AllowsCached(ctx, record.FormatRosters)
-}
-
-// writesRosters reports whether this process stores its activity in rosters. It makes no store call while there is no activity.
-func (t *Tracker) writesRosters(ctx context.Context) (bool, error) {
-	if !t.hasUnsaved() {
-		return !t.deps.PaidCalls && t.deps.Meta.Known() >= record.FormatRosters, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
-	defer cancel()
-	return t.hasRosters(ctx)
-}
-
-func (t *Tracker) flushRosters(ctx context.Context, final bool) error {
-	t.flushMu.Lock()
-	defer t.flushMu.Unlock()
-	now := t.deps.Clock.Millis()
-	if !final && now.Sub(t.flushed).Abs() < rosterInterval || !t.hasUnsaved() && len(t.own.dirty()) == 0 {
-		return nil
-	}
-	t.flushed = now
-	overflow := t.moveToRosters()
-	err := t.own.write(ctx, t.deps.Meta, t.deps.IDs, now)
-	if _, failed := meta.AsConditionFailed(err); failed {
-		err = t.own.write(ctx, t.deps.Meta, t.deps.IDs, now)
-	}
-	t.flushSubscriptions(ctx, overflow)
-	if err != nil || final || now.Sub(t.pruned).Abs() < pruneInterval {
-		return err
-	}
-	t.pruned = now
-	return t.prune(ctx, now)
-}
-
-// moveToRosters moves the unsaved activity into the rosters, and returns the subscriptions with consumers that did not fit.
-// It locks for one subscription at a time, so as not to delay requests.
-func (t *Tracker) moveToRosters() (overflow []queue.SubscriptionID) {
-	for _, sub := range t.takeDue(0) {
-		var moved []record.Consumer
-		unsaved := t.unsaved(sub)
-		for _, c := range unsaved {
-			if ok := t.own.update(t.deps.IDs, entry{Consumer: c, sub: sub}); ok {
-				moved = append(moved, c)
-			}
-		}
-		t.forget(sub, moved)
-		if len(moved) < len(unsaved) {
-			overflow = append(overflow, sub)
-		}
-	}
-	return overflow
-}
-
-// flushSubscriptions merges the unsaved activity of subscriptions into their records.
-func (t *Tracker) flushSubscriptions(ctx context.Context, due []queue.SubscriptionID) {
+// flush merges the unsaved activity into the records whose last update is at least interval ago.
+func (t *Tracker) flush(ctx context.Context, interval time.Duration) {
+	due := t.takeDue(interval)
 	parallel.For(len(due), func(i int) {
 		sub := due[i]
 		unsaved := t.unsaved(sub)
@@ -276,17 +183,6 @@ func (t *Tracker) takeDue(interval time.Duration) (due []queue.SubscriptionID) {
 	return due
 }
 
-func (t *Tracker) hasUnsaved() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, a := range t.subs {
-		if len(a.unsaved) > 0 {
-			return true
-		}
-	}
-	return false
-}
-
 func (t *Tracker) unsaved(sub queue.SubscriptionID) []record.Consumer {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -305,17 +201,13 @@ func (t *Tracker) forget(sub queue.SubscriptionID, saved []record.Consumer) {
 	}
 }
 
-// save merges entries into a subscription's record, if the format level allows one.
+// save merges entries into a subscription's record.
 func (t *Tracker) save(ctx context.Context, sub queue.SubscriptionID, entries []record.Consumer) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	now := t.deps.Clock.Millis()
-	allowed, err := t.deps.Meta.AllowsCached(ctx, record.FormatConsumers)
-	if err != nil || !allowed {
-		return err
-	}
 	attempts := 0
-	_, err = meta.UpdateWith(ctx, t.deps.Meta, t.deps.IDs, record.ConsumersKey(sub), func(old *record.Consumers) (*record.Consumers, []meta.Op, error) {
+	_, err := meta.UpdateWith(ctx, t.deps.Meta, t.deps.IDs, record.ConsumersKey(sub), func(old *record.Consumers) (*record.Consumers, []meta.Op, error) {
 		attempts++
 		if attempts > maxAttempts {
 			return nil, nil, &queue.Error{Op: "update consumers", Kind: queue.KindConflict, Message: "other processes keep changing the list"}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -20,13 +21,12 @@ type fixture struct {
 	sub queue.SubscriptionID
 }
 
-func run(t *testing.T, level record.FormatLevel, test func(f *fixture)) {
-	runOn(t, system.Embedded(), level, test)
+func run(t *testing.T, test func(f *fixture)) {
+	runOn(t, system.Embedded(), test)
 }
 
-func runOn(t *testing.T, profile system.Profile, level record.FormatLevel, test func(f *fixture)) {
+func runOn(t *testing.T, profile system.Profile, test func(f *fixture)) {
 	testsys.Simulate(t, system.Deps{Profile: profile}, func(s *testsys.System) {
-		s.Must(record.RaiseFormatLevel(s.T.Context(), s.Records, s.IDs, level))
 		s.CreateTopic("orders", topics.Config{})
 		s.Subscribe("orders", "worker", topics.SubscriptionConfig{})
 		test(&fixture{s, s.Topic("orders").Subscriptions["worker"].ID})
@@ -52,7 +52,7 @@ func (f *fixture) wantStored(want string) {
 }
 
 func TestThousandsOfConsumersCostOneWritePerInterval(t *testing.T) {
-	run(t, record.FormatConsumers, func(f *fixture) {
+	run(t, func(f *fixture) {
 		f.Presence.NoteRequest(f.sub, "first")
 		f.flush()
 		f.Advance(14 * time.Second)
@@ -73,7 +73,7 @@ func TestThousandsOfConsumersCostOneWritePerInterval(t *testing.T) {
 }
 
 func TestFunctionFlushesInTheBackground(t *testing.T) {
-	run(t, record.FormatConsumers, func(f *fixture) {
+	run(t, func(f *fixture) {
 		var tasks []func()
 		f.Restart(func(d *system.Deps) {
 			d.Profile = system.Lambda()
@@ -97,7 +97,7 @@ func TestFunctionFlushesInTheBackground(t *testing.T) {
 
 func TestProcessesMergeTheirNamesDespiteFaults(t *testing.T) {
 	for _, kind := range []fault.Fault{fault.FailBefore, fault.FailAfter} {
-		run(t, record.FormatConsumers, func(f *fixture) {
+		run(t, func(f *fixture) {
 			f.Presence.NoteRequest(f.sub, "a")
 			f.flush()
 			f.Advance(time.Second)
@@ -112,7 +112,7 @@ func TestProcessesMergeTheirNamesDespiteFaults(t *testing.T) {
 }
 
 func TestContendedUpdateIsPostponed(t *testing.T) {
-	runOn(t, system.Lambda(), record.FormatConsumers, func(f *fixture) {
+	runOn(t, system.Lambda(), func(f *fixture) {
 		writes := 0
 		compete := func(ctx context.Context) {
 			writes++
@@ -135,16 +135,8 @@ func TestContendedUpdateIsPostponed(t *testing.T) {
 	})
 }
 
-func TestNothingIsStoredBelowTheFormatLevel(t *testing.T) {
-	run(t, record.FormatDiagnostics, func(f *fixture) {
-		f.Presence.NoteRequest(f.sub, "a")
-		f.flush()
-		f.wantStored("")
-	})
-}
-
 func TestRecordIsRemovedWithItsSubscription(t *testing.T) {
-	run(t, record.FormatConsumers, func(f *fixture) {
+	run(t, func(f *fixture) {
 		f.Presence.NoteRequest(f.sub, "a")
 		f.flush()
 		f.wantStored("a")
@@ -155,5 +147,81 @@ func TestRecordIsRemovedWithItsSubscription(t *testing.T) {
 		f.Advance(queue.GracePeriod + time.Minute)
 		f.Must(f.Compact.Run(f.T.Context()))
 		f.wantStored("")
+	})
+}
+
+// request notes a request on a server, and flushes it.
+func (f *fixture) request(p *testsys.Process, name string) {
+	p.Presence.NoteRequest(f.sub, name)
+	p.Presence.Flush(f.T.Context())
+}
+
+// wantListed compares the names that a server lists, each with the time since it was seen.
+func (f *fixture) wantListed(p *testsys.Process, want string) {
+	f.T.Helper()
+	list := p.Presence.List(f.T.Context(), f.Meta, &catalog.Map{}, &record.Subscription{ID: f.sub})
+	var consumers []string
+	for _, c := range list.Consumers {
+		consumers = append(consumers, fmt.Sprint(c.Name, " ", f.Millis().Sub(c.Seen)))
+	}
+	if got := strings.Join(consumers, ", ") + list.Unavailable; got != want {
+		f.T.Errorf("got the consumers %q, want %q", got, want)
+	}
+}
+
+func TestServersSeeEachOthersConsumersWithinTheInterval(t *testing.T) {
+	runOn(t, system.PostgreSQL(), func(f *fixture) {
+		other := f.NewProcess()
+		f.request(other, "both")
+		f.request(f.Process, "a")
+		f.Advance(12 * time.Second)
+		f.request(f.Process, "both")
+		f.wantListed(f.Process, "both 0s, a 12s")
+		f.wantListed(other, "a 12s, both 12s")
+		f.Advance(3 * time.Second)
+		f.flush()
+		f.WantOps("a list", "get consumers 1", func() { f.wantListed(other, "both 3s, a 15s") })
+	})
+}
+
+func TestNewNamesDisplaceTheOldest(t *testing.T) {
+	run(t, func(f *fixture) {
+		var want []string
+		for i := range 120 {
+			f.request(f.Process, fmt.Sprint(i))
+			f.Advance(f.Presence.Interval())
+			want = append(want, fmt.Sprint(119-i, " ", time.Duration(i+1)*f.Presence.Interval()))
+		}
+		f.wantListed(f.NewProcess(), strings.Join(want[:queue.MaxListedConsumers], ", "))
+	})
+}
+
+func TestRequestDuringAWriteWaitsForTheNextOne(t *testing.T) {
+	run(t, func(f *fixture) {
+		during := func(context.Context) { f.Presence.NoteRequest(f.sub, "during") }
+		f.Restart(testsys.WithFaults(fault.NewPlan(fault.Options{Before: during}, fault.Rule{Op: "put consumers", Nth: 1, Fault: fault.Delay})))
+		f.request(f.Process, "a")
+		f.wantStored("a")
+		f.Advance(f.Presence.Interval())
+		f.flush()
+		f.wantStored("a during")
+	})
+}
+
+func TestRostersOfOlderDataAreIgnoredUntilTheyExpire(t *testing.T) {
+	run(t, func(f *fixture) {
+		now, expires := f.Millis(), f.Millis().Add(24*time.Hour)
+		members := []record.RosterMember{{Subscription: f.sub, Name: "old"}, {Subscription: f.IDs.Subscription(), Name: "deleted"}}
+		f.PutRecord(&record.Roster{ID: "id", Expires: expires, Members: members})
+		f.PutRecord(&record.RosterTimes{ID: "id", Written: now, Expires: expires, Times: []record.MemberTimes{{Seen: now}, {Seen: now}}})
+		f.request(f.Process, "new")
+		f.wantListed(f.Process, "new 0s")
+		if found := f.Fsck(); len(found) > 0 {
+			f.T.Errorf("fsck found %q", found)
+		}
+		f.Records.Sweep(expires + 1)
+		if left := f.QueryAll(record.RostersPK); len(left) > 0 {
+			f.T.Errorf("%d records of the roster have outlived their expiry", len(left))
+		}
 	})
 }

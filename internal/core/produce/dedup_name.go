@@ -146,14 +146,14 @@ func (d *deduplicator) stillNamed(pos int) []record.Named {
 	})
 }
 
-// mayShareNames reports whether the next round leaves several messages with one name, and the format level can store that.
-func (d *deduplicator) mayShareNames(ctx context.Context) (bool, error) {
+// sharesNames reports whether the next round leaves several messages with one name.
+func (d *deduplicator) sharesNames() bool {
 	for pos, hash := range d.hashes {
 		if d.pending[pos] && hash != "" && (d.plan.hasDelays && d.firstWith[hash] != pos || len(d.stillNamed(pos)) > 0) {
-			return d.Format.AllowsCached(ctx, record.FormatSharedNames)
+			return true
 		}
 	}
-	return false, nil
+	return false
 }
 
 // withSharedName returns latest, the new record of an ID, with all other messages of that name. positions are those of the
@@ -171,14 +171,6 @@ func (r *dedupRound) withSharedName(latest *record.Dedup, positions []int) *reco
 	shared := *latest
 	shared.Waiting = named[max(0, len(named)-record.MaxNamed+1):]
 	return &shared
-}
-
-// readLevelForUploads updates the known format level if a delayed entry needs record.TagDedupHash.
-func (w delayedWriter) readLevelForUploads(ctx context.Context) (err error) {
-	if slices.ContainsFunc(w.plan.delayed, func(p part) bool { return w.uploadedDedupHash(p) != "" }) {
-		_, err = w.Format.AllowsCached(ctx, record.FormatAdvisory)
-	}
-	return err
 }
 
 // uploadedDedupHash returns the value of record.TagDedupHash for a delayed part, or "" if it needs none.

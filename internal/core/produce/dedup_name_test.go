@@ -19,8 +19,6 @@ func eachNamedTopic(t *testing.T, test func(*testing.T, *fixture)) {
 	for name, paidRequests := range map[string]bool{"server": false, "lambda": true} {
 		simulate(t, name, func(t *testing.T) {
 			f := newBilledFixture(t, paidRequests)
-			f.raiseFormatLevel()
-			f.Restart()
 			f.createTopic("q", topics.Config{DefaultDelay: time.Hour, MaxDelay: time.Hour, DedupWindow: time.Minute})
 			test(t, f)
 		})

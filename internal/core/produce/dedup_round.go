@@ -42,18 +42,13 @@ type dedupRound struct {
 
 // newRound plans the n-th round.
 func (d *deduplicator) newRound(ctx context.Context, n int) (*dedupRound, error) {
-	sharesNames, err := d.mayShareNames(ctx)
-	if err != nil {
-		return nil, err
-	}
-	round := &dedupRound{attempt: d.attempt, dedup: d, number: n, records: make(map[int]*record.Dedup), sharesNames: sharesNames}
+	round := &dedupRound{attempt: d.attempt, dedup: d, number: n, records: make(map[int]*record.Dedup), sharesNames: d.sharesNames()}
 	whole := d.plan
 	if n == 0 && !whole.idempotent && !slices.Contains(d.pending, false) {
 		// All messages are to be stored, so they need not be encoded again.
 		round.plan = &plan{
 			planParams: whole.planParams, batches: whole.batches, object: whole.object, immediate: whole.immediate, delayed: whole.delayed,
 			results: slices.Clone(whole.results), hasDelays: whole.hasDelays, hasFixedTimes: whole.hasFixedTimes, hasDedupIDs: true,
-			orderedEntries: whole.orderedEntries,
 		}
 		return round, nil
 	}

@@ -41,9 +41,6 @@ func (w delayedWriter) announce(ctx context.Context) error {
 	if w.Repeatable {
 		time.Sleep(time.Millisecond) // the IDs of the next request's entries must have a later time
 	}
-	if err := w.readLevelForUploads(ctx); err != nil {
-		return err
-	}
 	var last queue.Millis
 	for _, p := range w.plan.delayed {
 		last = max(last, p.messages()[0].visible)
@@ -111,12 +108,12 @@ func (w delayedWriter) writeOnce(ctx context.Context, entries []meta.Op) (err er
 // become visible in between. A request is no more atomic here than it is across segments.
 func (w delayedWriter) putTracked(ctx context.Context, tracker *attemptRecord, expires queue.Millis) error {
 	parts := w.plan.delayed
-	progress := delayedProgress{Of: len(parts), Digest: delayedDigest(w.plan), Ordered: w.plan.orderedEntries && len(parts) > 1}
+	progress := delayedProgress{Of: len(parts), Digest: delayedDigest(w.plan), Ordered: len(parts) > 1}
 	if last := tracker.current; last != nil && len(last.Delayed) > 0 && !progress.resume(last.Delayed, parts) {
 		w.plan.fail(parts, w.preferAdmissionErr(errSequenceReused(w.topic.Name)))
 		return nil
 	}
-	w.plan.orderedEntries = progress.Ordered // the format level may have been raised since the first attempt
+	w.plan.unorderedEntries = !progress.Ordered
 	if progress.Put > 0 {
 		w.foundStored.Store(true)
 	}
@@ -166,7 +163,7 @@ func (w delayedWriter) newEntries(from, to int) []meta.Op {
 		entry.Shard = record.DelayShard(entry.ID, w.topic.Topic.DelayShards)
 		entry.Ref.Visible = entry.Visible
 		if hash := w.uploadedDedupHash(p); hash != "" {
-			entry.Advisory, _ = entry.Advisory.With(w.Format.Known(), record.TagDedupHash, hash) // a hash always fits
+			entry.Advisory, _ = entry.Advisory.With(record.TagDedupHash, hash) // a hash always fits
 		}
 		for i, m := range messages {
 			entry.Slots[i], entry.Sizes[i] = m.slot, uint32(min(m.size, math.MaxUint32))
@@ -265,7 +262,7 @@ type delayedProgress struct {
 	Of  int `json:"of"`
 	// Digest distinguishes the request from another one with the same sequence.
 	Digest string `json:"digest"`
-	// Ordered says that the entries have ascending IDs.
+	// Ordered says that the entries have ascending IDs. Older records lack it, and their retries must derive the same IDs.
 	Ordered bool `json:"ordered,omitempty"`
 }
 

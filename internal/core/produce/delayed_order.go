@@ -70,20 +70,11 @@ func (k batchKey) compare(other batchKey) int {
 	return cmp.Or(cmp.Compare(k.visible, other.visible), cmp.Compare(k.round, other.round), cmp.Compare(k.expires, other.expires))
 }
 
-// hasEntriesDueTogether reports whether two delayed parts have the same visible time.
-func (p *plan) hasEntriesDueTogether() bool {
-	seen := make(map[queue.Millis]bool, len(p.delayed))
-	for _, pt := range p.delayed {
-		seen[pt.messages()[0].visible] = true
-	}
-	return len(seen) < len(p.delayed)
-}
-
 // entryID returns the ID of the n-th entry. It is derived from the nonce if it must ascend with n, or if other attempts or dedup
 // records refer to it. Otherwise it is random.
 func (w delayedWriter) entryID(n int) queue.EntryID {
 	p := w.plan
-	id, ascends := p.refID(n), p.orderedEntries && len(p.delayed) > 1
+	id, ascends := p.refID(n), !p.unorderedEntries && len(p.delayed) > 1
 	switch {
 	case w.Repeatable:
 		return record.SequentialEntryID(p.created, n, id)

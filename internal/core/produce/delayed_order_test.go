@@ -1,6 +1,7 @@
 package produce_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"math"
 	"slices"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -102,7 +104,6 @@ func TestDelayedMessagesThatAreDueTogetherKeepTheirOrder(t *testing.T) {
 			simulate(t, name+"/"+protocol, func(t *testing.T) {
 				f := newFixture(t)
 				f.createTopic("t", topics.Config{Delays: record.DelaysAllowed, MaxDelay: time.Hour, DedupWindow: time.Hour})
-				f.raiseFormatLevel()
 				bodies, send := request(f)
 				f.Must(send(f.newProducer(), idem))
 				f.wantPromotedInOrder(bodies)
@@ -111,26 +112,27 @@ func TestDelayedMessagesThatAreDueTogetherKeepTheirOrder(t *testing.T) {
 	}
 }
 
-// The first attempt writes one of two transactions of entries. Its retry must give the same IDs to those entries, whatever the
-// format level is by then.
+// The first attempt writes one of two transactions of entries. Its retry must give the same IDs to those entries, also if
+// the attempt record is an older one, whose entries do not ascend.
 func TestRetryKeepsTheIDsOfTiedEntries(t *testing.T) {
-	for _, raise := range []string{"before", "between", "never"} {
-		simulate(t, "the level is raised "+raise, func(t *testing.T) {
+	for name, ordered := range map[string]bool{"a current attempt record": true, "an older one": false} {
+		simulate(t, name, func(t *testing.T) {
 			f := newFixture(t)
 			f.createTopic("t", topics.Config{Delays: record.DelaysAllowed, MaxDelay: time.Hour})
-			if raise == "before" {
-				f.raiseFormatLevel()
-			}
 			bodies, send := tiedInBatch(f)
 			idem := produce.Idempotency{ProducerID: "p", Sequence: 1}
-			if _, err := send(f.newProducer(withRules(fault.Rule{Op: "transact", Nth: 2, Times: 100, Fault: fault.Throttle})), idem); err == nil {
-				t.Fatal("the first attempt has succeeded")
+			sendPartly := func() {
+				if _, err := send(f.newProducer(withRules(fault.Rule{Op: "transact", Nth: 2, Times: 100, Fault: fault.Throttle})), idem); err == nil {
+					t.Fatal("the attempt has succeeded")
+				}
+			}
+			sendPartly()
+			if !ordered {
+				f.restartUnordered()
+				sendPartly()
 			}
 			if n := len(f.entries("t")); n == 0 || n == len(bodies) {
 				t.Fatalf("the first attempt has written %d of %d entries", n, len(bodies))
-			}
-			if raise == "between" {
-				f.raiseFormatLevel()
 			}
 			result, err := send(f.newProducer(), idem)
 			f.Must(err)
@@ -146,9 +148,29 @@ func TestRetryKeepsTheIDsOfTiedEntries(t *testing.T) {
 			if !slices.Equal(slices.Sorted(slices.Values(reported)), stored) {
 				t.Errorf("the retry reports the entries %v, but the index has %v", reported, stored)
 			}
-			if got, want := slices.IsSorted(reported), raise == "before"; got != want {
-				t.Errorf("the IDs ascend: %t, want %t", got, want)
+			if got := slices.IsSorted(reported); got != ordered {
+				t.Errorf("the IDs ascend: %t, want %t", got, ordered)
 			}
 		})
+	}
+}
+
+// restartUnordered removes the delayed entries, and turns the attempt record into an older one that has written none yet.
+func (f *fixture) restartUnordered() {
+	for _, item := range f.Records.All() {
+		switch r := item.Record.(type) {
+		case *record.Delayed:
+			f.Must(f.Records.Apply(f.t.Context(), meta.Delete{Key: r.Key(), Kind: r.Kind()}))
+		case *record.Attempt:
+			var progress map[string]any
+			f.Must(json.Unmarshal(r.Delayed, &progress))
+			delete(progress, "ordered")
+			progress["put"] = 0
+			encoded, err := json.Marshal(progress)
+			f.Must(err)
+			old := *r
+			old.Delayed = encoded
+			f.PutRecord(&old)
+		}
 	}
 }

@@ -197,7 +197,7 @@ func TestGroupStoreCalls(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			withGroups(t, c.deps, topics.Config{MinSegments: c.segments}, func(f *groupFixture) {
-				f.together() // on AWS, the process's first append also reads the format level
+				f.together() // the first append also writes the activity index
 				requests := c.shape.requests("m", c.count)
 				var outcomes []outcome
 				f.WantOps("the group", c.calls, func() { outcomes = f.together(requests...) })

@@ -42,11 +42,10 @@ func (k *idempotencyKey) mayBeRetry(ctx context.Context) (bool, error) {
 
 func (k *idempotencyKey) begin(ctx context.Context, params planParams) (planParams, *Result, error) {
 	params.idempotent, params.sharedObject = true, true
-	params.omitKeyHashes = !k.a.allowsKeyHashes()
 	now := params.created
 	next := &record.Attempt{
 		Topic: k.a.topic.ID(), Token: k.token(), Hash: k.bodyHash, Nonce: params.nonce, Created: now, Times: params.times,
-		Deadline: now.Add(queue.CommitTimeout), Expires: now.Add(queue.IdempotencyWindow), KeyHashes: !params.omitKeyHashes,
+		Deadline: now.Add(queue.CommitTimeout), Expires: now.Add(queue.IdempotencyWindow), KeyHashes: true,
 	}
 	// Writing without a read saves a call for a new key. For a used one, the failed condition returns the record.
 	err := k.write(ctx, k.a, next)
@@ -81,7 +80,7 @@ func (k *idempotencyKey) begin(ctx context.Context, params planParams) (planPara
 		next = &resumed
 		k.resumed = true
 		params.nonce, params.created, params.times, params.resumed = earlier.Nonce, earlier.Created, earlier.Times, true
-		params.omitKeyHashes = !earlier.KeyHashes // if they are set, the write below makes the format gate read the level
+		params.omitKeyHashes = !earlier.KeyHashes
 	}
 	k.version = exists.Current.Version
 	err = k.write(ctx, k.a, next)

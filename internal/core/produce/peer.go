@@ -61,18 +61,12 @@ func newPeerSender(commitInterval time.Duration) *peerSender {
 
 // chooseOwner returns the server to which a request is forwarded, or "" if this process is to commit it. If an owner could
 // commit the request, it counts towards the topic's load.
-func chooseOwner(ctx context.Context, a *attempt, p *plan, idem idempotency) ownership.ServerID {
+func chooseOwner(a *attempt, p *plan, idem idempotency) ownership.ServerID {
 	if a.Router == nil || a.req.peer != nil || !canSendToOwner(a, p, idem) {
 		return ""
 	}
 	a.Router.Observe(a.topic.Open[0])
-	owner := a.Router.Owner(a.topic.ID())
-	if owner != "" && p.hasDedupIDs {
-		if allowed, err := a.Format.AllowsCached(ctx, record.FormatForwardedDedup); err != nil || !allowed {
-			return "" // record.Dedup.RequestID cannot be stored
-		}
-	}
-	return owner
+	return a.Router.Owner(a.topic.ID())
 }
 
 func canSendToOwner(a *attempt, p *plan, idem idempotency) bool {

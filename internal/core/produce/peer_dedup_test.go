@@ -11,15 +11,10 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
-
-func (f *fixture) raiseFormatLevel() {
-	f.Must(record.RaiseFormatLevel(f.t.Context(), f.Records, f.IDs, record.FormatLatest))
-}
 
 // partlyDeduplicated returns requests with several keys in which the second message has no dedup ID.
 func partlyDeduplicated() []produce.Request {
@@ -55,7 +50,6 @@ func TestForwardedDedupRequestsAreStoredOnce(t *testing.T) {
 			var counted atomic.Int64
 			deps := system.Deps{Produced: func(_ queue.TopicID, n int) { counted.Add(int64(n)) }}
 			withGroups(t, deps, topics.Config{MinSegments: 2, DedupWindow: time.Second}, func(f *groupFixture) {
-				f.raiseFormatLevel()
 				slow := func(d *system.Deps) { d.Meta = slowReads{d.Meta} }
 				owner := f.newProducer(slow)
 				calls := make(chan []byte, 5)
@@ -96,7 +90,6 @@ func TestForwardedDedupRequestsAreStoredOnce(t *testing.T) {
 func TestOnlyOneOfConcurrentForwardedDuplicatesIsTheOriginal(t *testing.T) {
 	for _, callErr := range []error{nil, errNoResponse} {
 		withGroups(t, system.Deps{}, topics.Config{DedupWindow: time.Minute}, func(f *groupFixture) {
-			f.raiseFormatLevel()
 			sender := f.newSender(&fixedRouter{serve: func(ctx context.Context, request []byte) ([]byte, error) {
 				response, err := f.Produce.ServeAppend(ctx, request)
 				f.Must(err)
@@ -124,7 +117,6 @@ func TestForwardingAcrossAChangeOfTheDedupWindow(t *testing.T) {
 	for _, before := range []time.Duration{0, time.Minute} {
 		for _, senderKnows := range []bool{false, true} {
 			withGroups(t, system.Deps{}, topics.Config{DedupWindow: before}, func(f *groupFixture) {
-				f.raiseFormatLevel()
 				owner, storedByOwner := f.Produce, 0
 				router := &fixedRouter{serve: func(ctx context.Context, request []byte) ([]byte, error) {
 					stored := len(f.bodies("t"))
@@ -145,15 +137,4 @@ func TestForwardingAcrossAChangeOfTheDedupWindow(t *testing.T) {
 			})
 		}
 	}
-}
-
-func TestDedupRequestsAreNotForwardedBelowTheirFormatLevel(t *testing.T) {
-	withGroups(t, system.Deps{}, topics.Config{DedupWindow: time.Minute}, func(f *groupFixture) {
-		router := &fixedRouter{serve: f.Produce.ServeAppend}
-		requests := partlyDeduplicated()
-		f.wantStored(requests, f.sendAll(f.newSender(router), requests))
-		if n := router.calls.Load(); n != 0 {
-			f.t.Errorf("the sender made %d calls, want 0", n)
-		}
-	})
 }

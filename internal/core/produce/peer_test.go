@@ -232,7 +232,6 @@ func TestHeadsRememberOneProducerForEachSender(t *testing.T) {
 
 func TestSenderEnforcesTheBacklogLimit(t *testing.T) {
 	withGroups(t, system.Deps{}, topics.Config{}, func(f *groupFixture) {
-		f.raiseFormatLevel()
 		f.Must(f.Topics.Update(f.t.Context(), "t", wire.TopicPatch{MaxBacklogBytes: new(int64(1 << 20))}))
 		sender := f.newSender(&fixedRouter{serve: f.Produce.ServeAppend})
 		f.sendAll(sender, requestShape{bytes: 30_000}.requests("fill", 40))

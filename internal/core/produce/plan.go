@@ -24,7 +24,7 @@ type planParams struct {
 	sharedObject bool
 	// resumed says that this attempt took over from an unfinished one, which may have committed some messages.
 	resumed bool
-	// omitKeyHashes keeps key hashes out of the refs even if the format level allows them (see record.Attempt.KeyHashes).
+	// omitKeyHashes keeps key hashes out of the refs (see record.Attempt.KeyHashes).
 	omitKeyHashes bool
 }
 
@@ -42,9 +42,8 @@ type plan struct {
 	// results has one entry for each message, in request order.
 	results []messageResult
 
-	// orderedEntries says that delayed entries which are due together are promoted in the order of the request, for each key
-	// (see delayed_order.go).
-	orderedEntries bool
+	// unorderedEntries says that the IDs of the delayed entries do not ascend (see delayedProgress.Ordered).
+	unorderedEntries bool
 	// hasFixedTimes is the result of request.hasFixedTimes.
 	hasFixedTimes bool
 	// hasDelays says that some message has a delay. Rejected messages count, because attempts may differ in what they
@@ -66,8 +65,8 @@ type encodedBatch struct {
 	ref record.Ref
 	// uploaded says that the client has uploaded the bytes. Otherwise they are in plan.object.
 	uploaded bool
-	// keyHashes says that refs may have key hashes.
-	keyHashes bool
+	// omitKeyHashes is that of the plan.
+	omitKeyHashes bool
 	// messages are in the order of the batch, which is by slot.
 	messages []plannedMessage
 }
@@ -228,4 +227,17 @@ func (p *plan) firstError() error {
 		}
 	}
 	return nil
+}
+
+// keyHashes returns the hashes for a part's ref, or nil (docs/internals/ordering.md#key-hashes-in-refs). The parts of a larger batch
+// share one read of its index, and would enlarge the heads of a busy topic, so they get a hash only for a single message.
+func (p part) keyHashes() []record.KeyHash {
+	if p.batch.omitKeyHashes || p.count > 1 && len(p.batch.messages) > record.MaxKeyHashes {
+		return nil
+	}
+	keys := make([]record.KeyHash, p.count)
+	for i, m := range p.messages() {
+		keys[i] = m.key
+	}
+	return keys
 }

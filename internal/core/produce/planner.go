@@ -14,25 +14,11 @@ import (
 )
 
 // buildPlan validates and encodes the request. An invalid message gets an error in the plan's results and does not fail
-// the others. It writes nothing, and reads only the sizes and indexes of uploads and, rarely, the format level.
+// the others. It writes nothing, and reads only the sizes and indexes of uploads.
 //
 // If only is not nil, it selects the messages to encode. Uploads are always planned whole.
 func buildPlan(ctx context.Context, a *attempt, params planParams, only []bool) (*plan, error) {
-	// The attempts of an idempotent request must agree on its entries, and a program from before this level does not order them.
-	ordered := !params.idempotent || a.Format.Known() >= record.FormatOrderedEntries
-	p, err := planRequest(ctx, a, &plan{planParams: params, orderedEntries: ordered}, only)
-	if err != nil || ordered || p.hasDedupIDs || !p.hasEntriesDueTogether() {
-		return p, err
-	}
-	if allowed, err := a.Format.Allows(ctx, record.FormatOrderedEntries); err != nil || !allowed {
-		return p, err
-	}
-	return planRequest(ctx, a, &plan{planParams: params, orderedEntries: true}, only)
-}
-
-// planRequest adds the messages of the request to an empty plan.
-func planRequest(ctx context.Context, a *attempt, empty *plan, only []bool) (*plan, error) {
-	p := planner{attempt: a, plan: empty, only: only}
+	p := planner{attempt: a, plan: &plan{planParams: params}, only: only}
 	p.hasFixedTimes = a.req.hasFixedTimes()
 	var err error
 	switch {
@@ -101,7 +87,7 @@ func (p planner) addMessages(messages []Message) error {
 		if t.visible == 0 {
 			t.expires = 0 // messages that are not delayed share a batch whatever their expiry
 		}
-		keepsOrder := p.orderedEntries && t.visible != 0 && (len(rec.Key) > 0 || m.hasSlot)
+		keepsOrder := t.visible != 0 && (len(rec.Key) > 0 || m.hasSlot)
 		batches.add(i, rec.Slot, t, keepsOrder)
 	}
 
@@ -288,7 +274,7 @@ func (p planner) addEncoded(header batch.Header, start int64, messages []planned
 		Prefix: uint32(header.PrefixLen()), CRC: header.CRC, HasCRC: true,
 		Created: p.created, DefaultTTL: p.times.DefaultTTL.Milliseconds(),
 	}}
-	b.keyHashes = !p.omitKeyHashes && p.allowsKeyHashes()
+	b.omitKeyHashes = p.omitKeyHashes
 	p.batches = append(p.batches, b)
 	return b
 }

@@ -121,8 +121,8 @@ func TestCostOfCommitsToTenQueues(t *testing.T) {
 			f.Must(f.Produce.CommitAll(t.Context(), batches))
 		}
 	})
-	teststore.WantOps(t, "52 messages", used, "append 520, get 1, put page 40, put payload 52, transact 92, trim 40") // with the format level
-	if got, want := used.Total().WriteUnits, int64(1252); got != want {
+	teststore.WantOps(t, "52 messages", used, "append 520, get 10, put activity 10, put page 40, put payload 52, transact 92, trim 40")
+	if got, want := used.Total().WriteUnits, int64(1262); got != want {
 		t.Errorf("got %d write units, want %d", got, want)
 	}
 }

@@ -56,7 +56,6 @@ func (t *transaction) run(ctx context.Context) ([]meta.Result, error) {
 	if err := t.eachBatch(ctx, func(i int) error { return t.batches[i].checkQuota(ctx) }); err != nil {
 		return nil, err
 	}
-	t.decideKeyHashes(ctx)
 	var size int64
 	acquire := t.Disk.AcquireForCopy
 	for _, b := range t.batches {

@@ -29,7 +29,7 @@ func TestPreparedBatchIsHandedToALongPollOnlyIfItsGuardHolds(t *testing.T) {
 		s.Subscribe("t", "s", topics.SubscriptionConfig{})
 		s.Send("t", produce.Message{}) // a handoff needs a stored cursor
 		s.Ack("t", "s", testsys.Receipts(s.Claim("t", "s", 1))...)
-		guard := meta.Put{Record: &record.Format{Level: record.FormatBase}, If: meta.Absent(), Version: meta.NewVersion(s.IDs)}
+		guard := meta.Put{Record: &record.Progress{Name: "guard"}, If: meta.Absent(), Version: meta.NewVersion(s.IDs)}
 		commitDuringPoll := func() (deliveries int, _ error) {
 			polled := make(chan int)
 			go func() {
@@ -86,7 +86,7 @@ func TestCommitAllHandsEachBatchToItsLongPoll(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond)
 		writes = nil
-		guard := meta.Put{Record: &record.Format{Level: record.FormatBase}, If: meta.Absent(), Version: meta.NewVersion(s.IDs)}
+		guard := meta.Put{Record: &record.Progress{Name: "guard"}, If: meta.Absent(), Version: meta.NewVersion(s.IDs)}
 		s.Must(s.Produce.CommitAll(s.T.Context(), batches, guard))
 		polls.Wait()
 		if want := []string{guard.Name(), "append", "append", "append", "take", "take"}; len(writes) != 1 || !slices.Equal(writes[0], want) {

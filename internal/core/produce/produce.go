@@ -66,9 +66,8 @@ const (
 
 // Deps are the dependencies of a Service. All but Presigner, Produced and Logger are required.
 type Deps struct {
-	Meta   meta.Store
-	Format *record.FormatGate
-	Blob   blob.Store
+	Meta meta.Store
+	Blob blob.Store
 	// Presigner signs upload URLs. Without it, Uploads fails.
 	Presigner blob.Presigner
 	Log       *segment.Log
@@ -89,9 +88,6 @@ type Deps struct {
 	Quota *quota.Service
 	// Payloads says whether the store deletes expired payload records by itself.
 	Payloads record.PayloadExpiry
-	// RefreshFormatLevel makes sends read the format level, as FormatGate.AllowsCached does, until it allows key hashes. Otherwise
-	// they rely on the level that other work of the process has read.
-	RefreshFormatLevel bool
 	// CommitInterval is the shortest time between two group commits of a topic while three or more requests overlap.
 	CommitInterval time.Duration
 	// TuneForDynamoDB is the field of system.Profile, which lists its effects.
@@ -216,7 +212,6 @@ func canMoveTo(ended, next *catalog.Map) bool {
 // produceTo makes one attempt on one topic: it checks the limits and the fencing token, begins the idempotency
 // protocol, writes the messages and finishes the protocol.
 func (s *Service) produceTo(ctx context.Context, topic *catalog.Map, req *request) (Result, error) {
-	s.refreshFormatLevel(ctx)
 	began := s.Clock.Millis()
 	params := planParams{nonce: s.IDs.Nonce(), created: began, times: topic.Topic.Config.Times()}
 	a := &attempt{Service: s, req: *req, topic: topic}
@@ -315,7 +310,7 @@ func (a *attempt) write(ctx context.Context, idem idempotency, params planParams
 		}
 
 		// Ownership: if another server owns the topic, it runs the remaining steps.
-		if owner := chooseOwner(ctx, a, p, idem); owner != "" {
+		if owner := chooseOwner(a, p, idem); owner != "" {
 			return p, commitAtOwner(ctx, a, p, idem, owner)
 		}
 

@@ -77,7 +77,6 @@ func TestMessagesWithOneDeliverAtKeepTheOrderOfTheirProducer(t *testing.T) {
 
 func TestForwardedRequestWithAPastDeliverAtIsStoredOnce(t *testing.T) {
 	withGroups(t, system.Deps{}, topics.Config{Delays: "allowed", DedupWindow: time.Hour}, func(f *groupFixture) {
-		f.raiseFormatLevel()
 		owner, calls := f.newProducer(), 0
 		sender := f.newSender(&fixedRouter{serve: func(ctx context.Context, request []byte) ([]byte, error) {
 			calls++

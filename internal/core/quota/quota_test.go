@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"math/rand/v2"
-	"strings"
 	"testing"
 	"time"
 
@@ -31,7 +30,6 @@ type fixture struct {
 
 func simulate(t *testing.T, config topics.Config, test func(context.Context, fixture)) {
 	testsys.Simulate(t, system.Deps{Profile: testsys.Profile(t)}, func(s *testsys.System) {
-		s.PutRecord(&record.Format{Level: record.FormatLatest})
 		s.CreateTopic("t", config)
 		test(s.T.Context(), fixture{s})
 	})
@@ -97,24 +95,6 @@ func TestBacklogIsThatOfTheSlowestSubscription(t *testing.T) {
 			f.Must(f.Delay.Purge(ctx, "t"))
 			f.wantBacklog(0)
 		})
-	})
-}
-
-func TestDefaultLimitBelowItsFormatLevel(t *testing.T) {
-	testsys.Simulate(t, system.Deps{MaxBacklogBytes: 1000}, func(s *testsys.System) {
-		ctx := s.T.Context()
-		s.PutRecord(&record.Format{Level: record.FormatFailover - 1})
-		s.CreateTopic("t", topics.Config{MaxBacklogBytes: topics.NoBacklogLimit})
-		_, _, create := s.Topics.Create(ctx, "new", topics.Config{})
-		_, _, fork := s.Topics.Fork(ctx, "t", "new", topics.Start{})
-		_, _, explicit := s.Topics.Create(ctx, "new", topics.Config{MaxBacklogBytes: 1000})
-		start := topics.CheckDefaultMaxBacklog(ctx, s.Records, 1000)
-		for name, err := range map[string]error{"create": create, "fork": fork, "explicit": explicit, "start": start} {
-			want := name != "explicit"
-			if !queue.Is(err, queue.KindInvalid) || strings.Contains(err.Error(), "default-max-backlog-bytes") != want {
-				s.T.Errorf("%s: got %v, want KindInvalid; naming the default: %t", name, err, want)
-			}
-		}
 	})
 }
 

@@ -32,7 +32,6 @@ func simulate(t *testing.T, test func(f *fixture)) {
 	t.Helper()
 	testsys.Simulate(t, system.Deps{Profile: system.Profile{ActivityIndex: true}}, func(s *testsys.System) {
 		f := &fixture{s, s.T.Context()}
-		f.Must(record.InitFormatLevel(f.ctx, f.Records, f.IDs))
 		f.CreateTopic("t", topics.Config{Delays: record.DelaysAllowed})
 		f.CreateTopic("dead", topics.Config{})
 		f.Subscribe("t", "s", topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"})
@@ -263,19 +262,5 @@ func TestWriteMakesAPostponedEntryDue(t *testing.T) {
 		if _, err := f.Activity.Reschedule(f.ctx, id, "t", postponed, 0); !meta.IsConditionFailed(err, meta.ReasonVersion) {
 			t.Errorf("a leader that has missed the write could delete the entry: %v", err)
 		}
-	})
-}
-
-func TestNothingIsRecordedUntilTheLevelIsRaised(t *testing.T) {
-	testsys.Simulate(t, system.Deps{Profile: system.Profile{ActivityIndex: true}}, func(s *testsys.System) {
-		f := &fixture{s, s.T.Context()}
-		f.Must(record.RaiseFormatLevel(f.ctx, f.Records, f.IDs, record.FormatFailover))
-		f.CreateTopic("t", topics.Config{})
-		f.Send("t", produce.Message{})
-		f.wantEntries("")
-		f.Must(record.RaiseFormatLevel(f.ctx, f.Records, f.IDs, record.FormatActivityIndex))
-		f.Advance(20 * time.Second)
-		f.Send("t", produce.Message{})
-		f.wantEntries("t")
 	})
 }

@@ -15,7 +15,7 @@
 // Pitfalls:
 //   - Claims and acks are not recorded. A topic with unfinished messages keeps its entry instead.
 //   - The index can miss a write: see Index.record. The repair scan of package maintenance finds those.
-//   - Below record.FormatActivityIndex nothing is recorded, and readers must examine every topic.
+//   - Older data has work without entries, until the first pass of that scan has added them.
 package activity
 
 import (
@@ -57,8 +57,8 @@ const (
 
 // Deps are the dependencies of an Index.
 type Deps struct {
-	// Meta is the store that is observed, not the one that meta.Observe returns. If it is nil, the index is never enabled.
-	Meta  *record.FormatGate
+	// Meta is the store that is observed, not the one that meta.Observe returns. If it is nil, the index is disabled.
+	Meta  meta.Store
 	IDs   *queue.IDs
 	Clock queue.Clock
 	// NameOf is catalog.Service.NameOf.
@@ -79,17 +79,8 @@ func New(d Deps) *Index {
 	return &Index{Deps: d, covered: lru.New[queue.TopicID, coverage](lru.FleetSize), recording: keylock.New[queue.TopicID]()}
 }
 
-// Enabled reports whether all writers maintain the index. Once that is so, it makes no more store calls.
-func (x *Index) Enabled(ctx context.Context) (bool, error) {
-	if x.Meta == nil {
-		return false, nil
-	}
-	enabled, err := x.Meta.AllowsCached(ctx, record.FormatActivityIndex)
-	if queue.Is(err, queue.KindCorrupt) {
-		return false, nil // package damage reports the record
-	}
-	return enabled, err
-}
+// Enabled reports whether the writers maintain the index. Otherwise readers must examine every topic.
+func (x *Index) Enabled() bool { return x.Meta != nil }
 
 // Entry is an entry as it was read. The zero value stands for an absent one.
 type Entry struct {

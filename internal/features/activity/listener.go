@@ -130,10 +130,10 @@ func (x *Index) isCovered(c change) bool {
 }
 
 func (x *Index) recordAll(ctx context.Context, changes []change) error {
-	enabled, err := x.Enabled(ctx)
-	if enabled {
-		err = parallel.Try(len(changes), func(i int) error { return x.record(ctx, changes[i]) })
+	if !x.Enabled() {
+		return nil
 	}
+	err := parallel.Try(len(changes), func(i int) error { return x.record(ctx, changes[i]) })
 	switch {
 	case err == nil:
 		return nil

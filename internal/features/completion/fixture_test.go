@@ -39,7 +39,6 @@ func simulate(t *testing.T, s setup, test func(f *fixture)) {
 	}
 	testsys.Simulate(t, s.deps, func(sys *testsys.System) {
 		f := &fixture{System: sys, t: sys.T.(*testing.T)}
-		f.Must(record.InitFormatLevel(f.t.Context(), f.Records, f.IDs))
 		f.CreateTopic("jobs", s.topic)
 		for _, name := range []string{"dead", "results", "done"} {
 			f.CreateTopic(name, topics.Config{})

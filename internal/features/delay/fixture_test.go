@@ -57,12 +57,11 @@ func delayedTopic(segments int) topics.Config {
 func (f *fixture) serviceOn(m meta.Store, b blob.Store) *Service {
 	ids := f.stores.IDs
 	c := catalog.New(catalog.Deps{Meta: m, IDs: ids, Clock: f.stores.Now})
-	format := record.EnforceFormatLevel(m, f.stores.Now)
 	return New(Deps{
-		Meta: m, Format: format, Blob: b, IDs: ids, Clock: f.stores.Now,
+		Meta: m, Blob: b, IDs: ids, Clock: f.stores.Now,
 		Log:     segment.New(segment.Deps{Meta: m, Blob: b, IDs: ids, Clock: f.stores.Now}),
 		Catalog: c,
-		Topics:  topics.New(topics.Deps{Catalog: c, Meta: m, Format: format, IDs: ids, Clock: f.stores.Now}),
+		Topics:  topics.New(topics.Deps{Catalog: c, Meta: m, IDs: ids, Clock: f.stores.Now}),
 	})
 }
 

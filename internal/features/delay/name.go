@@ -79,8 +79,5 @@ func (s *Service) extendName(ctx context.Context, id queue.DelayedID, loc Locati
 	if postponed == nil {
 		return nil, nil
 	}
-	if allowed, err := s.Format.AllowsCached(ctx, record.FormatSharedNames); err != nil || !allowed {
-		return nil, err
-	}
 	return []meta.Op{meta.Put{Record: postponed, If: meta.At(version), Version: meta.NewVersion(s.IDs)}}, nil
 }

@@ -488,7 +488,6 @@ func TestPromoteReadsPastUnreadableEntries(t *testing.T) {
 func TestPromoteCountsExpiredMessages(t *testing.T) {
 	for purges, want := range []uint64{2, 0} {
 		f := newFixture(t, delayedTopic(1))
-		f.stores.Must(record.RaiseFormatLevel(t.Context(), f.stores.Records, f.IDs, record.FormatLatest))
 		ids := f.put(t, entrySpec{visible: f.in(1), expires: f.in(2), slots: spread(3), name: "expired"})
 		f.put(t, entrySpec{visible: f.in(1), name: "live"})
 		f.stores.Must(f.Cancel(t.Context(), topicName, ids[1], ""))

@@ -44,7 +44,6 @@ const (
 // Deps are the dependencies of a Service. Those before LeaseBacklog are required.
 type Deps struct {
 	Meta    meta.Store
-	Format  *record.FormatGate
 	Blob    blob.Store
 	Log     *segment.Log
 	Catalog *catalog.Service

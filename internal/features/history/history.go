@@ -4,7 +4,7 @@
 //
 // Invariants:
 //   - A reader moves only past messages that a synchronous standby has (AwaitDurable). That protects bare offsets.
-//   - An asynchronous standby or a restore can still lose them. So from record.FormatFailover on, every append records its
+//   - An asynchronous standby or a restore can still lose them. So every append records its
 //     primary in the head (RecordPrimary), and every position comes with a Token. An offset with the token of another primary
 //     is used only as far as both primaries have the same messages.
 //
@@ -15,12 +15,9 @@
 package history
 
 import (
-	"context"
-
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/primary"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -33,7 +30,6 @@ type Service struct {
 	meta    meta.Store
 	primary primary.ID
 	intact  primary.Set
-	format  *record.FormatGate
 	// durable has, for each segment, an offset below which all messages are known to be replicated.
 	durable lru.Cache[queue.SegmentID, queue.Offset]
 	// waits lets the readers that one commit has woken share one barrier.
@@ -42,9 +38,9 @@ type Service struct {
 
 // New returns a Service for a store that is bound to the given primary. The ID is zero if the store has none. intact has
 // the earlier primaries of which the store is known to have every write, and may be nil.
-func New(store meta.Store, id primary.ID, intact primary.Set, format *record.FormatGate) *Service {
+func New(store meta.Store, id primary.ID, intact primary.Set) *Service {
 	durable := lru.New[queue.SegmentID, queue.Offset](maxCachedSegments)
-	return &Service{meta: store, primary: id, intact: intact, format: format, durable: durable, waits: keylock.New[queue.SegmentID]()}
+	return &Service{meta: store, primary: id, intact: intact, durable: durable, waits: keylock.New[queue.SegmentID]()}
 }
 
 // CanFailOver reports whether the store has a primary that another one can replace, in a failover or a restore.
@@ -53,17 +49,3 @@ func (s *Service) CanFailOver() bool { return s.primary != primary.ID{} }
 // MayHaveFailedOver reports whether the primary can be a promoted standby. A database is on timeline 1 until its first
 // promotion, and a hidden timeline rules nothing out.
 func (s *Service) MayHaveFailedOver() bool { return s.CanFailOver() && s.primary.Timeline != 1 }
-
-// Enabled reports whether heads record their primaries and readers get tokens. Below record.FormatFailover, older servers
-// may be running, which would reject both. presented is the request's token, if any. It shows that the level was raised,
-// which this process may not have noticed yet.
-func (s *Service) Enabled(ctx context.Context, presented Token) (bool, error) {
-	if !s.CanFailOver() || presented != "" {
-		return s.CanFailOver(), nil
-	}
-	enabled, err := s.format.AllowsCached(ctx, record.FormatFailover)
-	if queue.Is(err, queue.KindCorrupt) {
-		return false, nil // one damaged record must not stop all appends and reads
-	}
-	return enabled, err
-}

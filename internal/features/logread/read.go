@@ -275,11 +275,7 @@ func (s *Service) readRecords(ctx context.Context, m *catalog.Map, req *RecordsR
 	if err != nil {
 		return Records{}, err
 	}
-	withToken, err := s.History.Enabled(ctx, req.History)
-	if err != nil {
-		return Records{}, err
-	}
-	if withToken {
+	if s.History.CanFailOver() {
 		page.History = s.History.TokenOf(v.Head)
 	}
 	return page, nil

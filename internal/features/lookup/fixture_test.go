@@ -58,7 +58,6 @@ func runWith(t *testing.T, deps system.Deps, test func(*fixture)) {
 	t.Helper()
 	testsys.Simulate(t, deps, func(s *testsys.System) {
 		f := &fixture{s, s.T.(*testing.T), "jobs", "results"}
-		f.Must(record.RaiseFormatLevel(f.t.Context(), f.Records, f.Stores.IDs, record.FormatResults))
 		f.CreateTopic(f.jobs, jobsConfig())
 		f.CreateTopic(f.results, topics.Config{})
 		f.CreateTopic("failed", topics.Config{})

@@ -5,14 +5,13 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/features/delay"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
 func TestStoreCalls(t *testing.T) {
-	runOn(t, system.Embedded(), record.FormatLatest, withWindow(time.Hour), func(f *fixture) {
+	runOn(t, system.Embedded(), withWindow(time.Hour), func(f *fixture) {
 		ctx := f.t.Context()
 		other := job("announces the delay", 2*time.Hour)
 		other.DedupID = ""
@@ -52,7 +51,7 @@ func TestStoreCalls(t *testing.T) {
 
 // On DynamoDB, a record that all replacements had in their transactions would make them cancel each other.
 func TestStoreCallsOnLambda(t *testing.T) {
-	runOn(t, system.Lambda(), record.FormatLatest, withWindow(0), func(f *fixture) {
+	runOn(t, system.Lambda(), withWindow(0), func(f *fixture) {
 		f.replace(job("a", time.Hour), false)
 		f.Advance(time.Second)
 		f.Topic(topic)

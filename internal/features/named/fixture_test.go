@@ -35,14 +35,13 @@ func withWindow(window time.Duration) topics.Config {
 
 func run(t *testing.T, cfg topics.Config, test func(*fixture)) {
 	t.Helper()
-	runOn(t, testsys.Profile(t), record.FormatLatest, cfg, test)
+	runOn(t, testsys.Profile(t), cfg, test)
 }
 
-func runOn(t *testing.T, profile system.Profile, level record.FormatLevel, cfg topics.Config, test func(*fixture)) {
+func runOn(t *testing.T, profile system.Profile, cfg topics.Config, test func(*fixture)) {
 	t.Helper()
 	testsys.Simulate(t, system.Deps{Profile: profile}, func(s *testsys.System) {
 		f := &fixture{s, s.T.(*testing.T)}
-		f.Must(record.RaiseFormatLevel(f.t.Context(), f.Records, f.Stores.IDs, level))
 		f.CreateTopic(topic, cfg)
 		f.Subscribe(topic, "worker", topics.SubscriptionConfig{})
 		test(f)

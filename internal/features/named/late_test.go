@@ -40,7 +40,7 @@ func TestReplacementOvertakenByASeal(t *testing.T) {
 }
 
 func TestSealFindsAMessageThatMovesBehindItsScan(t *testing.T) {
-	runOn(t, system.Lambda(), record.FormatLatest, withWindow(0), func(f *fixture) {
+	runOn(t, system.Lambda(), withWindow(0), func(f *fixture) {
 		ctx := f.t.Context()
 		f.replace(job("old", time.Hour), false)
 		late := fault.NewPlan(fault.Options{},

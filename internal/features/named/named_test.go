@@ -167,19 +167,6 @@ func TestOnlyTheNewestSendsKeepTheName(t *testing.T) {
 	})
 }
 
-// TestBelowTheFormatLevel checks that nothing is written that older programs cannot read. The store would refuse it.
-func TestBelowTheFormatLevel(t *testing.T) {
-	runOn(t, testsys.Profile(t), record.FormatRateLimits, withWindow(time.Second), func(f *fixture) {
-		f.send(job("first", 9*day))
-		f.wait(day)
-		second := f.send(job("second", day))
-		f.Must(f.Delay.Edit(f.t.Context(), topic, *second.Delayed, delay.Edit{Delay: new(2 * day)}))
-		f.replace(job("third", day), true)
-		f.Must(f.cancel())
-		f.wantDelivered("first")
-	})
-}
-
 func TestSendWithoutAWindowHasNoName(t *testing.T) {
 	run(t, withWindow(0), func(f *fixture) {
 		if sent := f.send(job("body", time.Hour)); !slices.Equal(sent.Warnings, []produce.Warning{produce.WarnDedupIgnored}) {

@@ -45,7 +45,6 @@ var errNoLease = errors.New("another process drains the outbox")
 // Deps are the services that a Drain uses.
 type Deps struct {
 	Meta    meta.Store
-	Format  *record.FormatGate
 	Catalog *catalog.Service
 	Produce *produce.Service
 	Named   *named.Service

@@ -358,7 +358,6 @@ func TestServerWithOtherStorageCannotStopAnIdleOutbox(t *testing.T) {
 		_, stop := f.start(f.db)
 		f.send(numbered(0, 1, "a")...)
 		other := &fixture{System: testsys.New(teststore.New(f.t, teststore.Options{RealTime: true}), system.Deps{}), t: f.t}
-		other.PutRecord(&record.Format{Level: record.FormatLatest})
 		stray, _ := other.start(f.db)
 		for range 60 {
 			f.send()
@@ -369,19 +368,5 @@ func TestServerWithOtherStorageCannotStopAnIdleOutbox(t *testing.T) {
 		stop()
 		time.Sleep(outboxdb.HeartbeatTTL)
 		f.want("cause", f.status(stray).Stopped.Cause, outbox.StorageBehind)
-	})
-}
-
-func TestDrainWaitsForTheFormatLevel(t *testing.T) {
-	simulate(t, func(f *fixture) {
-		f.PutRecord(&record.Format{Level: record.FormatConsumers})
-		d, _ := f.start(f.db)
-		f.send(numbered(0, 1, "a")...)
-		_, err := d.Status(f.t.Context())
-		f.want("names the fix", strings.Contains(fmt.Sprint(err), "format-level --raise 6"), true)
-		f.wantReceived("a", 0)
-		f.PutRecord(&record.Format{Level: record.FormatRateLimits})
-		f.send()
-		f.wantReceived("a", 1)
 	})
 }

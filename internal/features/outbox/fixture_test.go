@@ -38,7 +38,6 @@ func simulate(t *testing.T, test func(*fixture)) {
 		f := &fixture{System: s, t: s.T.(*testing.T), db: &memorySource{ids: s.IDs, batchRows: 1000}}
 		f.logger = slog.New(slog.NewTextHandler(&f.log, nil))
 		f.db.resume()
-		f.PutRecord(&record.Format{Level: record.FormatLatest})
 		f.create("a", topics.Config{MinSegments: 2})
 		f.create("b", topics.Config{})
 		test(f)
@@ -67,7 +66,7 @@ func (f *fixture) takeOver(plan *fault.Plan) {
 func (f *fixture) start(source outboxdb.Source, options ...testsys.Option) (_ *outbox.Drain, stop func()) {
 	deps := outbox.Deps{IDs: f.IDs, Clock: time.Now, Logger: f.logger, AllowRepeats: f.allowRepeats}
 	p := f.NewProcess(append(options, func(d *system.Deps) { deps.Meta = d.Meta })...)
-	deps.Format, deps.Catalog, deps.Produce, deps.Named = p.Format, p.Catalog, p.Produce, p.Named
+	deps.Catalog, deps.Produce, deps.Named = p.Catalog, p.Produce, p.Named
 	d, done := outbox.New(deps, source, f.scope), make(chan struct{})
 	ctx, cancel := context.WithCancel(f.t.Context())
 	go func() { d.Run(ctx); close(done) }()

@@ -82,14 +82,13 @@ func (d *Drain) readPosition(ctx context.Context, state outboxdb.State) (*positi
 	initial := record.OutboxCheckpoint{Outbox: state.ID, Database: state.Database, Token: state.ID, Closed: true}
 	p := &position{state: state, checkpoint: initial, unchanged: meta.Absent()}
 	stored, version, err := meta.Fetch[*record.OutboxCheckpoint](ctx, d.deps.Meta, initial.Key())
-	switch {
-	case err == nil:
+	if err == nil {
 		p.checkpoint, p.unchanged = *stored, meta.At(version)
-	case queue.Is(err, queue.KindNotFound):
-		err = d.deps.Format.Check(ctx, meta.Put{Record: &initial}) // before a batch is numbered in the application's database
-	}
-	if err != nil || p.mismatch() == nil {
+	} else if !queue.Is(err, queue.KindNotFound) {
 		return p, err
+	}
+	if p.mismatch() == nil {
+		return p, nil
 	}
 	again, err := d.source.State(ctx)
 	if err == nil && (again.Token != state.Token || again.Pending != state.Pending) {

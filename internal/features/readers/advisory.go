@@ -3,6 +3,7 @@ package readers
 import (
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -11,9 +12,9 @@ import (
 
 // SetMaxLatency declares a group's max_latency in seconds. 0 restores the default.
 //
-// Errors: Invalid, also if the format level is too low; those of Status.
+// Errors: Invalid; those of Status.
 func (s *Service) SetMaxLatency(ctx context.Context, topic, name string, seconds float64) error {
-	d, err := s.Topics.StorableMaxLatency(ctx, seconds)
+	d, err := topics.ParseMaxLatency(seconds)
 	if err != nil {
 		return err
 	}
@@ -29,7 +30,7 @@ func (s *Service) SetMaxLatency(ctx context.Context, topic, name string, seconds
 }
 
 // UpdateAdvisory changes the advisory section of a group by compare-and-swap. change gets a copy of the record, and may be called
-// more than once. The caller must have checked that the format level is at least record.FormatAdvisory.
+// more than once.
 //
 // Errors: NotFound with CodeGroupNotFound; those of change; store errors.
 func (s *Service) UpdateAdvisory(ctx context.Context, m *catalog.Map, name string, change func(*record.ReaderGroup) error) error {

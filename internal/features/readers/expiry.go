@@ -68,11 +68,9 @@ func (p *progress) removedByExpiry(ctx context.Context, h *record.Head, r record
 
 // beginReading records when a member without leases gets one.
 func (g *group) beginReading(self *Member) {
-	if g.m.Topic.IsMonitored(record.MonitoredGroups) { // implies that the format level allows advisory data
-		x := record.PassedExpiryOf(self.Advisory)
-		x.GroupCreated, x.ReadingSince = g.Created, g.s.Clock.Millis()
-		self.Advisory = x.StoreIn(self.Advisory)
-	}
+	x := record.PassedExpiryOf(self.Advisory)
+	x.GroupCreated, x.ReadingSince = g.Created, g.s.Clock.Millis()
+	self.Advisory = x.StoreIn(self.Advisory)
 }
 
 // countExpired adds the unread expired messages in moved, the range that a checkpoint advances over, to the member's count. It

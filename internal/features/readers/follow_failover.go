@@ -42,8 +42,8 @@ func (s snapshot) valid() bool {
 // takeSnapshot returns the snapshot for the next cursor. Positions that the previous snapshot has keep their tokens, so
 // that the first read of such a segment validates its offset.
 func (p *progress) takeSnapshot(ctx context.Context, previous snapshot) (snapshot, error) {
-	if enabled, err := p.s.History.Enabled(ctx, previous.Issuer); !enabled {
-		return snapshot{}, err
+	if !p.s.History.CanFailOver() {
+		return snapshot{}, nil
 	}
 	segments := make(map[queue.SegmentID]seenSegment)
 	for _, seg := range p.m.Segments {

@@ -174,10 +174,10 @@ func (g *group) assign(ctx context.Context, self *Member) (Assignment, error) {
 	return out, nil
 }
 
-// addTokens sets the tokens of an assignment, if history is enabled. It reads the heads of the segments that have checkpoints.
+// addTokens sets the tokens of an assignment, if the store can fail over. It reads the heads of the segments that have checkpoints.
 func (g *group) addTokens(ctx context.Context, a *Assignment) error {
-	if enabled, err := g.s.History.Enabled(ctx, ""); !enabled {
-		return err
+	if !g.s.History.CanFailOver() {
+		return nil
 	}
 	var begun []queue.SegmentID
 	for _, grant := range a.Segments {

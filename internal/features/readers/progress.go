@@ -222,9 +222,6 @@ func (p *progress) truncatedIn(h *record.Head, r record.OffsetRange) uint64 {
 // addDropped counts messages that a checkpoint has passed. truncated is a part of them.
 func (p *progress) addDropped(messages, truncated uint64) {
 	p.DroppedUnread, p.changed = p.DroppedUnread+messages, true
-	if !p.m.Topic.IsMonitored(record.MonitoredGroups) { // otherwise the format level is known to allow advisory data
-		return
-	}
 	if truncated > 0 {
 		p.AddTruncated(truncated)
 	}

@@ -70,7 +70,7 @@ func TestRedriveByIDCostIsIndependentOfTheBacklog(t *testing.T) {
 		cfg.To = "orders"
 		f.Restart()
 		calls := f.Count(func() { f.redrive(cfg, "done, moved 1, skipped 0") })
-		teststore.WantOps(f.T, "redrive", calls, "append 1, check page 1, delete redrive request 1, get 2, get head 1, get name 2, "+
+		teststore.WantOps(f.T, "redrive", calls, "append 1, check page 1, delete redrive request 1, get 1, get head 1, get name 2, "+
 			"get payload 1, get redrive 2, put hold 1, put redrive 3, put redrive request 1, query page 1, query redrive request 2, "+
 			"query topic 5, take 1, transact 3")
 		f.wantMessages("orders", "worker", "5000")

@@ -28,8 +28,6 @@ type routeCache struct {
 	// fails its condition.
 	topics map[queue.TopicID]*catalog.Map
 	readAt queue.Millis
-	// levelRefused keeps a job from reading a format level that is too low again for every message.
-	levelRefused bool
 }
 
 // mapTTLMillis is how long the deletion of a subscription may go unnoticed. It is the same as for producers.

@@ -6,7 +6,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/features/reroute"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -37,7 +36,7 @@ func (j *job) routeToSubscriber(ctx context.Context, topic queue.TopicID, from o
 	if !feeds {
 		return to, skip(queue.CodeSubscriptionNotFound, "does not send its dead letters here; set its RedrivePolicy, or name a queue to move the message to")
 	}
-	return to, j.checkFormatLevel(ctx)
+	return to, nil
 }
 
 // isRedriveTopic reports whether a name, which may be empty, leads to the topic that has the dead letters.
@@ -50,18 +49,6 @@ func (j *job) isRedriveTopic(ctx context.Context, name string) (bool, error) {
 		return false, nil
 	}
 	return err == nil && m.ID() == j.request.Topic, err
-}
-
-// checkFormatLevel returns a permanentError while older servers may run. They would take a dead letter for a new message,
-// and filter it out or put its envelope into another.
-func (j *job) checkFormatLevel(ctx context.Context) error {
-	if !j.routes.levelRefused {
-		if allowed, err := j.Format.Allows(ctx, record.FormatSNSRedrive); err != nil || allowed {
-			return err
-		}
-		j.routes.levelRefused = true
-	}
-	return &permanentError{queue.CodeConflict, "returning a dead letter to an SNS subscriber needs format level 7; see: spillway help format-level"}
 }
 
 func validTopicName(name string) bool { return queue.ValidateTopicName("", name) == nil }

@@ -43,7 +43,6 @@ const DefaultSubscription = "redrive"
 // Deps are the dependencies of a Service. All except Wake are required.
 type Deps struct {
 	Meta    meta.Store
-	Format  *record.FormatGate
 	Catalog *catalog.Service
 	Topics  *topics.Service
 	LogRead *logread.Service

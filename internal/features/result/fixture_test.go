@@ -12,7 +12,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/features/framing"
 	"github.com/spillway-mq/spillway/internal/features/result"
 	"github.com/spillway-mq/spillway/internal/store/blob"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -45,7 +44,6 @@ func run(t *testing.T, s setup, test func(*fixture)) {
 	s.deps.Profile = testsys.Profile(t)
 	faketime.Test(t, func(t *testing.T) {
 		stores := teststore.New(t, teststore.Options{RealTime: true})
-		stores.Must(record.RaiseFormatLevel(t.Context(), stores.Records, stores.IDs, record.FormatResults))
 		f := &fixture{System: testsys.New(stores, s.deps), t: t}
 		f.createResultTopic(s.results)
 		f.CreateTopic(dead, topics.Config{})

@@ -128,7 +128,7 @@ func TestStoreCallsOfAJob(t *testing.T) {
 		f.want("a dispatcher after an ack", opsDuring(f.dispatchers, func() {
 			j.ack(j.take(0).Receipt)
 			j.wantOpen("the next job", sec, 2)
-		}), "get all cursor 1, get all head 1, get cursor 1, get format 1, get head 1, get payload 1, get trigger state 1, put trigger state 2, query topic 1, take 1")
+		}), "get all cursor 1, get all head 1, get cursor 1, get head 1, get payload 1, get trigger state 1, put trigger state 2, query topic 1, take 1")
 	})
 }
 

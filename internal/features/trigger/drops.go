@@ -62,7 +62,7 @@ type dropNotice struct {
 
 // recordDrops updates the replay point in next, the state that counts a step's drops. It returns the notice to log, or nil.
 // That decision rests on the stored state, so that it also limits the log of dispatchers in short-lived processes.
-func (f *Forwarder) recordDrops(ctx context.Context, s *step, before record.TriggerDrops, next *record.TriggerState) (*dropNotice, error) {
+func (f *Forwarder) recordDrops(ctx context.Context, s *step, before record.TriggerDrops, next *record.TriggerState) *dropNotice {
 	stored, now := replayPointOf(next, f.sub), next.Drops.Last
 	// Drops that retention has removed would only make the replay longer.
 	kept := cmp.Or(f.Source.Topic.Config.Retention.Consumed, 24*time.Hour)
@@ -75,17 +75,13 @@ func (f *Forwarder) recordDrops(ctx context.Context, s *step, before record.Trig
 		point.from = min(point.from, item.source.Visible)
 	}
 	if encoded := fmt.Sprintf("%s %d", point.subscription, point.from); encoded != next.Advisory.Get(record.ReplayPointTag) {
-		level, err := f.service.formatLevel(ctx, record.FormatAdvisory)
-		if err != nil {
-			return nil, err
-		}
 		// If the section is full, replayPointOf has a fallback.
-		next.Advisory, _ = next.Advisory.With(level, record.ReplayPointTag, encoded)
+		next.Advisory, _ = next.Advisory.With(record.ReplayPointTag, encoded)
 	}
 	if !newSeries && !now.Time().Truncate(dropLogInterval).After(before.Last.Time()) {
-		return nil, nil
+		return nil
 	}
-	return &dropNotice{next.Drops, point.from}, nil
+	return &dropNotice{next.Drops, point.from}
 }
 
 // oldestUnfinished returns when the subscription's oldest unfinished message became visible, or the subscription's

@@ -207,11 +207,7 @@ func (f *fanOut) load(ctx context.Context) error {
 	}
 	set := &subscriberSet{}
 	if f.topic.m != nil {
-		var err error
-		if set, err = f.service.subscribersOf(ctx, f.topic.m); err != nil {
-			f.topic.expire()
-			return err
-		}
+		set = f.service.subscribersOf(ctx, f.topic.m)
 	}
 	if !set.equal(f.groups.set) {
 		f.groups.recheck()

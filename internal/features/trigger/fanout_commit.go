@@ -73,7 +73,7 @@ type memberCopy struct {
 // run delivers the batch. It takes the members in their order, and only as many at a time as fit into memory.
 func (c *cursorGroupCommit) run(ctx context.Context) error {
 	c.batchNonce = c.service.IDs.Nonce()
-	c.defers = c.service.defersAppends(ctx)
+	c.defers = c.service.defersAppends()
 	var copies []*memberCopy
 	var bytes int64
 	before := c.group

@@ -23,8 +23,8 @@ import (
 // eachCommitMode runs a test with the appends of a cursor group inside its transactions, and after them.
 func eachCommitMode(t *testing.T, test func(*testing.T, setup)) {
 	t.Helper()
-	t.Run("transactions", func(t *testing.T) { test(t, setup{level: record.FormatFailover}) })
-	t.Run("pending appends", func(t *testing.T) { test(t, setup{level: record.FormatLatest}) })
+	t.Run("transactions", func(t *testing.T) { test(t, setup{transactions: true}) })
+	t.Run("pending appends", func(t *testing.T) { test(t, setup{}) })
 }
 
 // inGroupOrder sorts subscriptions in the order in which their group advances them.
@@ -53,7 +53,7 @@ func (f *fixture) interpose(rule fault.Rule, before func()) *fault.Plan {
 
 func TestFanOutIsExactlyOnceAcrossASplitWithAFaultAtEachStep(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		simulateFanOut(t, setup{level: record.FormatFailover}, 2, false, func(f *fixture, names []string) {
+		simulateFanOut(t, setup{transactions: true}, 2, false, func(f *fixture, names []string) {
 			f.setEventCopies(0)
 			f.send(7)
 			f.Must(f.Scale.Split(f.ctx, scale.SplitRequest{Topic: "t", Segment: f.Topic("t").Open[0].ID, Into: 2}))
@@ -239,16 +239,16 @@ func TestPauseStopsADispatcherThatStallsBeforeItsBatch(t *testing.T) {
 
 func TestSegmentsAreServedConcurrentlyOnlyWithPendingAppends(t *testing.T) {
 	for name, c := range map[string]struct {
-		level     record.FormatLevel
-		heldBytes int64
-		want      int
+		transactions bool
+		heldBytes    int64
+		want         int
 	}{
-		"transactions":    {level: record.FormatFailover, want: 1},
+		"transactions":    {transactions: true, want: 1},
 		"pending appends": {want: 3},
 		"memory for two":  {heldBytes: 16 << 20, want: 2},
 		"little memory":   {heldBytes: 1 << 20, want: 1},
 	} {
-		s := setup{level: c.level, topic: topics.Config{MinSegments: 3}, configure: func(d *system.Deps) { d.Triggers.MaxHeldBytes = c.heldBytes }}
+		s := setup{transactions: c.transactions, topic: topics.Config{MinSegments: 3}, configure: func(d *system.Deps) { d.Triggers.MaxHeldBytes = c.heldBytes }}
 		simulateFanOut(t, s, 1, false, func(f *fixture, names []string) {
 			plan := f.interpose(fault.Rule{Op: "get", Key: "p/"}, func() { time.Sleep(100 * ms) })
 			f.setEventCopies(0)
@@ -289,12 +289,14 @@ func TestDispatcherWaitsBrieflyForThePendingAppendsOfAnother(t *testing.T) {
 
 // A backlog that has filled the disk could otherwise never reach its consumers.
 func TestForwardMayUseTheDiskReserve(t *testing.T) {
-	for level, acks := range map[record.FormatLevel]int{record.FormatRateLimits: 1, record.FormatFailover: 0} {
+	for window, acks := range map[time.Duration]int{ms: 1, 0: 0} { // a batch window keeps a forward out of cursor groups
 		const reserve = 1 << 20
 		var free atomic.Int64
 		free.Store(2 * reserve)
 		disk := diskspace.New("", diskspace.Options{Reserve: reserve, Measure: func(string) (int64, int64, error) { return 1 << 30, free.Load(), nil }})
-		simulateFanOut(t, setup{level: level, configure: func(d *system.Deps) { d.Disk = disk }}, 1, false, func(f *fixture, names []string) {
+		simulateFanOut(t, setup{transactions: true, configure: func(d *system.Deps) { d.Disk = disk }}, 1, false, func(f *fixture, names []string) {
+			f.Must(f.Triggers.Put(f.ctx, "t", names[0], trigger.Config{Topic: names[0], BatchWindow: window}))
+			f.after(5 * sec)
 			f.send(3)
 			free.Store(reserve - 1)
 			f.after(5 * sec)

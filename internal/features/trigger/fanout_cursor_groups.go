@@ -70,7 +70,7 @@ func (s *cursorGroupServer) serve(ctx context.Context, heads map[queue.SegmentID
 	for _, sub := range s.set.inArchive {
 		s.hosted.request(ctx, sub)
 	}
-	segments, width := s.set.m.Segments, s.concurrentSegments(ctx)
+	segments, width := s.set.m.Segments, s.concurrentSegments()
 	for left := len(segments); left > 0; {
 		if s.stale() {
 			s.hasWork = true
@@ -93,9 +93,9 @@ func (s *cursorGroupServer) serve(ctx context.Context, heads map[queue.SegmentID
 
 // concurrentSegments returns how many segments deliver their batches at once, so that one uses the CPU while the others wait
 // for the stores. That would gain nothing if their transactions locked the same heads.
-func (s *cursorGroupServer) concurrentSegments(ctx context.Context) int {
+func (s *cursorGroupServer) concurrentSegments() int {
 	const heldBytesPerSegment = 8 << 20
-	if !s.service.defersAppends(ctx) {
+	if !s.service.defersAppends() {
 		return 1
 	}
 	return min(max(int(cmp.Or(s.service.MaxHeldBytes, DefaultMaxHeldBytes)/heldBytesPerSegment), 1), parallel.Limit)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -51,12 +50,9 @@ type hostedState struct {
 }
 
 func (s *Service) newHostedDispatchers(e Event, topic *pinnedTopic, life lifetime, lease *lease, tasks *taskRunner) *hostedDispatchers {
-	mayRejoin := func(sub *record.Subscription) bool {
-		return s.Format.Known() >= record.FormatCursorGroups && canShare(sub)
-	}
 	return &hostedDispatchers{
 		service: s, event: e, billed: life.billed(), lease: lease, tasks: tasks, byTrigger: make(map[string]*hostedState),
-		host: s.newHost(topic, life, mayRejoin),
+		host: s.newHost(topic, life, canShare),
 	}
 }
 

@@ -22,14 +22,8 @@ const (
 	pendingPollInterval = 20 * time.Millisecond
 )
 
-// defersAppends reports whether the store needs pending appends, and every program that may use it understands them.
-func (s *Service) defersAppends(ctx context.Context) bool {
-	if !s.Produce.TuneForDynamoDB {
-		return false
-	}
-	allowed, err := s.Format.AllowsCached(ctx, record.FormatPendingAppends)
-	return err == nil && allowed // a transaction works at any level
-}
+// defersAppends reports whether the store needs pending appends.
+func (s *Service) defersAppends() bool { return s.Produce.TuneForDynamoDB }
 
 // deferAppends takes as many appends as possible out of the copies' transaction.
 func (c *cursorGroupCommit) deferAppends(copies []*memberCopy, sequence record.Sequence) (pending []record.PendingAppend) {

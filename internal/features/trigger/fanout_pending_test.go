@@ -131,8 +131,8 @@ func (s lockedHeads) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result
 }
 
 func TestFanOutLocksOnlyTheHeadsThatNeedATransaction(t *testing.T) {
-	for level, want := range map[record.FormatLevel]int{record.FormatFailover: 4, record.FormatPendingAppends: 2} {
-		simulateFanOut(t, setup{level: level}, 1, false, func(f *fixture, names []string) {
+	for transactions, want := range map[bool]int{true: 4, false: 2} {
+		simulateFanOut(t, setup{transactions: transactions}, 1, false, func(f *fixture, names []string) {
 			for name, config := range map[string]topics.Config{"split": {MinSegments: 2}, "dedup": destinations["dedup"], "delay": destinations["delay"]} {
 				f.CreateTopic(name, config)
 				f.Subscribe(name, "s", byKey)
@@ -147,7 +147,7 @@ func TestFanOutLocksOnlyTheHeadsThatNeedATransaction(t *testing.T) {
 			}
 			f.produce(messages...)
 			f.after(15 * sec)
-			f.want(fmt.Sprint("heads in transactions at level ", level), locked, want)
+			f.want(fmt.Sprint("locked heads, without pending appends: ", transactions), locked, want)
 			f.wantFannedOut(20, names...)
 		})
 	}

@@ -82,10 +82,8 @@ func (s *subscriber) isReading(m *catalog.Map, seg *record.Segment) bool {
 
 // subscriberSet indexes the subscribers of one Map that are not paused. It is immutable.
 type subscriberSet struct {
-	m *catalog.Map
-	// groupsAllowed is false below the format level of cursor groups.
-	groupsAllowed bool
-	byID          map[queue.SubscriptionID]*subscriber
+	m    *catalog.Map
+	byID map[queue.SubscriptionID]*subscriber
 	// reading has the subscribers of each segment (see isReading), and inArchive those that need segments outside the Map.
 	reading   map[queue.SegmentID][]*subscriber
 	inArchive []*subscriber
@@ -131,18 +129,13 @@ func (c *subscriberCache) put(set *subscriberSet) {
 }
 
 // subscribersOf returns the subscribers of a Map.
-func (s *Service) subscribersOf(ctx context.Context, m *catalog.Map) (*subscriberSet, error) {
-	level, err := s.formatLevel(ctx, record.FormatCursorGroups)
-	if err != nil {
-		return nil, err
-	}
-	allowed := level >= record.FormatCursorGroups
+func (s *Service) subscribersOf(ctx context.Context, m *catalog.Map) *subscriberSet {
 	previous := s.subscribers.get(m.ID())
-	if previous.m == m && previous.groupsAllowed == allowed {
-		return previous, nil
+	if previous.m == m {
+		return previous
 	}
 	set := &subscriberSet{
-		m: m, groupsAllowed: allowed, byID: make(map[queue.SubscriptionID]*subscriber), reading: make(map[queue.SegmentID][]*subscriber),
+		m: m, byID: make(map[queue.SubscriptionID]*subscriber), reading: make(map[queue.SegmentID][]*subscriber),
 	}
 	for _, stored := range m.Triggered() {
 		if !isSubscriber(stored) || paused(m, stored) {
@@ -157,7 +150,7 @@ func (s *Service) subscribersOf(ctx context.Context, m *catalog.Map) (*subscribe
 			set.inArchive = append(set.inArchive, sub)
 			continue
 		}
-		if allowed && canShare(stored) {
+		if canShare(stored) {
 			sub.shared = s.sharedTargetOf(sub.Trigger, previous.byID[sub.ID])
 		}
 		for _, seg := range m.Segments {
@@ -167,7 +160,7 @@ func (s *Service) subscribersOf(ctx context.Context, m *catalog.Map) (*subscribe
 		}
 	}
 	s.subscribers.put(set)
-	return set, nil
+	return set
 }
 
 // sharedTargetOf returns nil if the target cannot be created, which the subscriber's own dispatcher then reports.

@@ -88,7 +88,7 @@ func TestFanOutStoreCallsDoNotDependOnRejectingSubscribers(t *testing.T) {
 			}
 			sendAndWait()
 			f.want("calls of a new process", opsDuring(f.dispatchers, sendAndWait),
-				"append 1, get activity 1, get all head 2, get format 1, get group members 1, get group position 1, get name 1, get payload 1, get trigger state 2, "+
+				"append 1, get activity 1, get all head 2, get group members 1, get group position 1, get name 1, get payload 1, get trigger state 2, "+
 					"put group position 2, put payload 1, put trigger state 2, query topic 3")
 			f.want("events, messages in q0 and q1", []int{f.after(0).events, f.remaining("q0"), f.remaining("q1")}, "[2 0 2]")
 			f.wantFannedOut(0, "q0")
@@ -263,31 +263,6 @@ func TestMemberCanBeClaimedFromAndMoved(t *testing.T) {
 			f.want("messages in "+names[i], f.remaining(names[i]), want)
 		}
 		f.wantMembers("at the end", 3)
-	})
-}
-
-func TestFanOutCreatesNoGroupThatAnOlderVersionWouldRead(t *testing.T) {
-	simulateFanOut(t, setup{level: record.FormatRateLimits}, 2, false, func(f *fixture, names []string) {
-		f.send(5)
-		f.want("events", f.after(5*sec).events, 1)
-		f.wantMembers("below the level", 0)
-		f.Must(record.RaiseFormatLevel(f.ctx, f.Records, f.IDs, record.FormatFailover))
-		f.send(5)
-		time.Sleep(sec)
-		f.wantMembers("at the level", 2)
-		f.wantFannedOut(10, names...)
-	})
-}
-
-// fsck --repair deletes a damaged level.
-func TestMembersLeaveIfTheFormatLevelIsLost(t *testing.T) {
-	simulateFanOut(t, setup{}, 2, false, func(f *fixture, names []string) {
-		f.send(1)
-		time.Sleep(sec)
-		f.Must(f.Records.Apply(f.ctx, meta.Delete{Key: record.FormatKey()}))
-		f.send(1)
-		time.Sleep(sec)
-		f.wantFannedOut(2, names...)
 	})
 }
 

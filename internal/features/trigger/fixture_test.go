@@ -1,7 +1,6 @@
 package trigger_test
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,7 +16,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -45,8 +43,8 @@ type setup struct {
 	callTime, timeLimit time.Duration
 	// awsLatency gives the stores their published latencies on AWS.
 	awsLatency bool
-	// level is the format level, by default the latest.
-	level record.FormatLevel
+	// transactions makes fan-outs append within their transactions, as they do on stores other than DynamoDB.
+	transactions bool
 	// configure, if set, changes the dependencies of all processes.
 	configure testsys.Option
 }
@@ -112,11 +110,11 @@ func simulate(t *testing.T, s setup, test func(*fixture)) {
 			Meta: stores.Meter.Meta(f.records), Blob: stores.Meter.Blob(f.objects), Profile: system.Lambda(),
 			Triggers: trigger.Hooks{Wake: f.wake, Target: func(trigger.Config) (trigger.Target, error) { return f, nil }},
 		}
+		deps.Profile.TuneForDynamoDB = !s.transactions
 		if s.configure != nil {
 			s.configure(&deps)
 		}
 		f.System = testsys.New(stores, deps)
-		f.PutRecord(&record.Format{Level: cmp.Or(s.level, record.FormatLatest)})
 		f.CreateTopic("dead", topics.Config{})
 		f.Subscribe("dead", "s", topics.SubscriptionConfig{})
 		f.CreateTopic("t", s.topic)

@@ -33,17 +33,15 @@ func (f *fixture) publishRepeatsWhilePaused(topic string, n int) {
 
 func TestLateForwardSuppressesAndCountsOnlyTrueDuplicates(t *testing.T) {
 	for name, delay := range map[string]time.Duration{"immediate": 0, "delayed": sec} {
-		for level, counted := range map[record.FormatLevel]int{record.FormatBase: 0, record.FormatAdvisory: 150, record.FormatLatest: 150} {
-			t.Run(name+"/level "+strconv.Itoa(int(level)), func(t *testing.T) {
-				simulateForward(t, setup{level: level}, topics.Config{DedupWindow: shortWindow, DefaultDelay: delay}, func(f *fixture) {
-					f.publishRepeatsWhilePaused("t", 150)
-					f.runMinutes(2)
-					f.wantForwarded(150)
-					f.want("duplicates", f.health().Duplicates, counted)
-					f.sweepAndAudit()
-				})
+		t.Run(name, func(t *testing.T) {
+			simulateForward(t, setup{}, topics.Config{DedupWindow: shortWindow, DefaultDelay: delay}, func(f *fixture) {
+				f.publishRepeatsWhilePaused("t", 150)
+				f.runMinutes(2)
+				f.wantForwarded(150)
+				f.want("duplicates", f.health().Duplicates, 150)
+				f.sweepAndAudit()
 			})
-		}
+		})
 	}
 }
 

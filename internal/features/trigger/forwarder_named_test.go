@@ -57,7 +57,7 @@ func TestForwardedReplacementsAreNoDuplicates(t *testing.T) {
 }
 
 func TestForwardedReplacementsKeepTheirNameWhileTheyAreDelayed(t *testing.T) {
-	simulateForward(t, setup{level: record.FormatLatest}, destinations["dedup and delay"], func(f *fixture) {
+	simulateForward(t, setup{}, destinations["dedup and delay"], func(f *fixture) {
 		for n := range 2 {
 			f.replace("t", n, nil)
 			time.Sleep(sec)

@@ -180,16 +180,10 @@ func (f *Forwarder) countUndelivered(ctx context.Context, s *step) ([]meta.Op, e
 		}
 	}
 	if s.undelivered.Dropped > 0 {
-		if s.dropNotice, err = f.recordDrops(ctx, s, st.Drops, &next); err != nil {
-			return nil, err
-		}
+		s.dropNotice = f.recordDrops(ctx, s, st.Drops, &next)
 	}
 	if s.undelivered.Duplicates > 0 {
-		level, err := f.service.formatLevel(ctx, record.FormatAdvisory)
-		if err != nil {
-			return nil, err
-		}
-		next.AddDuplicates(level, uint64(s.undelivered.Duplicates))
+		next.AddDuplicates(uint64(s.undelivered.Duplicates))
 	}
 	return []meta.Op{st.replaceBy(&next, f.service.IDs)}, nil
 }

@@ -204,7 +204,7 @@ func TestForwardStoreCalls(t *testing.T) {
 		sendAndWait := func() { f.send(100); f.after(5 * sec) }
 		sendAndWait()
 		f.want("calls of a new process", opsDuring(f.dispatchers, sendAndWait),
-			"append 1, get 1, get activity 1, get all head 1, get format 1, get group members 1, get group position 1, get name 1, get payload 1, "+
+			"append 1, get 1, get activity 1, get all head 1, get group members 1, get group position 1, get name 1, get payload 1, "+
 				"get trigger state 1, put group position 2, put payload 1, query topic 2")
 	})
 }

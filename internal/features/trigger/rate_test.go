@@ -9,12 +9,10 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 func (f *fixture) setRateLimit(perKey bool, limit wire.RateLimit) {
-	f.Must(record.RaiseFormatLevel(f.ctx, f.Records, f.IDs, record.FormatLatest))
 	patch := wire.SubscriptionConfig{RateLimit: &limit}
 	if perKey {
 		patch = wire.SubscriptionConfig{RateLimitPerKey: &limit}

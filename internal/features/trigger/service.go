@@ -24,7 +24,6 @@ import (
 // Deps are the dependencies of a Service. All but Hooks are required.
 type Deps struct {
 	Meta         meta.Store
-	Format       *record.FormatGate
 	CursorGroups *cursorgroup.Store
 	Catalog      *catalog.Service
 	Topics       *topics.Service
@@ -356,13 +355,4 @@ func (s *Service) triggeredTopics(ctx context.Context, topic string) (found []*c
 		}
 	}
 	return found, nil
-}
-
-// formatLevel is Format.Level, but returns the last known level if the record is damaged, because that must not stop deliveries.
-func (s *Service) formatLevel(ctx context.Context, need record.FormatLevel) (record.FormatLevel, error) {
-	level, err := s.Format.Level(ctx, need)
-	if queue.Is(err, queue.KindCorrupt) {
-		return s.Format.Known(), nil
-	}
-	return level, err
 }

@@ -44,7 +44,7 @@ func (s *Service) needsDispatcher(ctx context.Context, trigger string, always bo
 			return false
 		}
 		next := st.TriggerState
-		next.SetSettleNote(s.noteLevel(ctx), record.NoteSettled)
+		next.SetSettleNote(record.NoteSettled)
 		_, err = s.Meta.Apply(ctx, st.replaceBy(&next, s.IDs))
 		failed, conflict := meta.AsConditionFailed(err)
 		if !conflict {
@@ -53,12 +53,6 @@ func (s *Service) needsDispatcher(ctx context.Context, trigger string, always bo
 		st, err = stateOf(failed.Current), nil
 	}
 	return true
-}
-
-// noteLevel returns the format level for writing a note. If it is unknown or too low, waiting messages are left to the tick.
-func (s *Service) noteLevel(ctx context.Context) record.FormatLevel {
-	level, _ := s.formatLevel(ctx, record.FormatAdvisory)
-	return level
 }
 
 // settleWatcher is the lease holder's side of the notes.
@@ -72,7 +66,7 @@ type settleWatcher struct {
 func (w *settleWatcher) takeNote(next *record.TriggerState) {
 	if note := next.SettleNote(); note != "" {
 		w.noted = w.noted || note == record.NoteSettled
-		next.SetSettleNote(record.FormatAdvisory, "") // the record has a note, so the level is at least this high
+		next.SetSettleNote("")
 	}
 }
 
@@ -97,11 +91,7 @@ func (d *dispatcher) acquire(ctx context.Context) error {
 // release frees the lease, and leaves what the next dispatcher and those who settle need to know. It reports whether a claim has
 // ended since the loop last looked.
 func (d *dispatcher) release(ctx context.Context, saturated bool) (settled bool, err error) {
-	var level record.FormatLevel
 	awaits := saturated || d.awaitsOthers() // even without a backlog, because the marks keep commits from sending events
-	if awaits {
-		level = d.service.noteLevel(ctx)
-	}
 	err = d.lease.release(ctx, func(next *record.TriggerState, heldByOther bool) {
 		d.health.mergeInto(next, heldByOther)
 		if next.Owner != d.lease.owner {
@@ -109,7 +99,7 @@ func (d *dispatcher) release(ctx context.Context, saturated bool) (settled bool,
 		}
 		d.settled.takeNote(next)
 		if awaits {
-			next.SetSettleNote(level, record.NoteAwaited)
+			next.SetSettleNote(record.NoteAwaited)
 		}
 		if d.view.async() {
 			next.Jobs = record.TriggerJobs{Counted: d.running.known, AtMost: d.running.atMost + len(d.jobs.all), RefusalLimit: d.refusals.RefusalLimit}

@@ -44,7 +44,7 @@ type Health struct {
 	// ReplayFrom is the time to seek to in order to recover the recent drops. It is 0 if there are none, or after a seek.
 	ReplayFrom queue.Millis
 	// MaybeReplayed is set if the subscription has changed since the last drop, and it is unknown whether by a seek. Older
-	// versions and low format levels do not record that.
+	// data does not record that.
 	MaybeReplayed bool
 	// DestinationError and DeadLetterQueueError say why those accept no messages now. CheckDestinations sets them.
 	DestinationError, DeadLetterQueueError string

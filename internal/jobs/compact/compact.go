@@ -92,14 +92,13 @@ const (
 
 // Deps are the dependencies of a Service. Meta, Blob, Log, Lease, IDs, Clock and Logger are required.
 type Deps struct {
-	Meta   meta.Store
-	Format *record.FormatGate
-	Blob   blob.Store
+	Meta meta.Store
+	Blob blob.Store
 	// Gate is the deletion gate that guards Blob, or nil if there is none.
 	Gate *bucketowner.Gate
 	// Partitions reads the partitions of Meta in batches, or is nil if the store cannot.
 	Partitions meta.PartitionReader
-	// Activity defaults to an index that is never enabled.
+	// Activity defaults to an index that is disabled.
 	Activity *activity.Index
 	// Log reads the batches to merge. Each is read only once, so Log should have its own cache that keeps nothing.
 	Log    *segment.Log

@@ -194,7 +194,7 @@ func newExpiryModel(t *testing.T) *expiryModel {
 			a.NewProcess(func(d *system.Deps) { d.Clock, d.Logger = clock, logger }),
 			compact.New(compact.Deps{
 				Meta: a.Records, Blob: a.Objects, Lease: lock, Log: log, IDs: a.IDs, Clock: clock, Logger: logger,
-				PaidCalls: i > 0, Tuning: compact.Tuning{TargetBytes: 200}, Format: record.EnforceFormatLevel(a.Records, clock),
+				PaidCalls: i > 0, Tuning: compact.Tuning{TargetBytes: 200},
 			}),
 		})
 	}

@@ -62,10 +62,9 @@ func newFixtureOn(t *testing.T, stores *teststore.Stores) *fixture {
 	return &fixture{System: testsys.New(stores, deps), targetBytes: 60_000}
 }
 
-// newIndexedFixture returns a fixture at the latest format level, where the leader visits only what the activity index names.
+// newIndexedFixture returns a fixture in which the leader visits only what the activity index names.
 func newIndexedFixture(t *testing.T, profile system.Profile) *fixture {
 	stores := teststore.New(t, teststore.Options{Tick: true})
-	stores.Must(record.InitFormatLevel(t.Context(), stores.Records, stores.IDs))
 	return &fixture{System: testsys.New(stores, system.Deps{Profile: profile}), targetBytes: 60_000, paidCalls: profile.SaveCompactorCalls}
 }
 
@@ -111,7 +110,7 @@ func (f *fixture) tunedCompactor(m meta.Store, b blob.Store, tuning compact.Tuni
 		Logger:        slog.New(slog.DiscardHandler),
 		Log:           segment.New(segment.Deps{Meta: m, Blob: b, IDs: f.IDs, Clock: f.Now, CacheBytes: 1 << 20}),
 		NewFileWriter: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
-		Tuning:        tuning, PaidCalls: f.paidCalls, LocalBodies: f.localBodies, Activity: f.Activity, Format: record.EnforceFormatLevel(m, f.Now),
+		Tuning:        tuning, PaidCalls: f.paidCalls, LocalBodies: f.localBodies, Activity: f.Activity,
 	})
 }
 

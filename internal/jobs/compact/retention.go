@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"log/slog"
 	"math"
 	"slices"
 	"time"
@@ -28,8 +27,6 @@ type retentionPass struct {
 	forks       descendants
 	subs        []*record.Subscription
 	subVersions map[string]meta.Version
-	// seekChangesTopic is a property of the format level. It is false unless canDetectSeeks needs it.
-	seekChangesTopic bool
 	// retained counts the messages that retention has dropped so far. retainedUnchanged is the condition that this
 	// record is unchanged.
 	retained          record.Retained
@@ -178,16 +175,6 @@ func (rp *retentionPass) load(ctx context.Context, id queue.TopicID) (segments [
 			rp.subs, rp.subVersions[r.Name] = append(rp.subs, r), item.Version
 		case *record.Segment:
 			segments = append(segments, &segmentCut{Segment: r, version: item.Version})
-		}
-	}
-	if rp.hasLimits() && rp.topic.Config.Retention.Consumed > 0 && len(rp.subs) > queue.MaxRetentionSubscriptions {
-		if rp.seekChangesTopic, err = rp.Format.Allows(ctx, record.FormatSeekChangesTopic); err != nil {
-			return nil, err
-		}
-		if !rp.canDetectSeeks() {
-			rp.Logger.LogAttrs(ctx, slog.LevelWarn, "retention.consumed drops nothing, because the topic has too many subscriptions for the format level",
-				slog.String("topic_id", string(id)), slog.Int("subscriptions", len(rp.subs)), slog.Int("limit", queue.MaxRetentionSubscriptions),
-				slog.String("remedy", record.FormatSeekChangesTopic.RaiseAdvice()))
 		}
 	}
 	return segments, rp.loadRetained(ctx, id)

@@ -3,7 +3,6 @@ package compact_test
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -96,9 +95,8 @@ func TestRetentionWaitsForBlockedKey(t *testing.T) {
 }
 
 // consumedByMany returns a fixture whose topic has one message, which the given number of subscriptions have finished.
-func consumedByMany(t *testing.T, subscriptions int, level record.FormatLevel) *fixture {
+func consumedByMany(t *testing.T, subscriptions int) *fixture {
 	f := newFixture(t)
-	f.PutRecord(&record.Format{Level: level})
 	f.CreateTopic("one", withRetention(topics.Retention{Consumed: time.Minute}))
 	f.Send("one", produce.Message{Body: []byte("x")})
 	for i := range subscriptions {
@@ -108,7 +106,7 @@ func consumedByMany(t *testing.T, subscriptions int, level record.FormatLevel) *
 }
 
 func TestRetentionDropsConsumedWithMostSubscriptions(t *testing.T) {
-	f := consumedByMany(t, queue.MaxSubscriptions-1, record.FormatLatest)
+	f := consumedByMany(t, queue.MaxSubscriptions-1)
 	f.Subscribe("one", "a-slow-one", topics.SubscriptionConfig{})
 	for _, want := range []uint64{1, 0} {
 		f.Advance(time.Hour)
@@ -120,13 +118,13 @@ func TestRetentionDropsConsumedWithMostSubscriptions(t *testing.T) {
 	}
 }
 
-func TestRetentionWithManySubscriptionsYieldsToNewReaders(t *testing.T) {
+func TestRetentionYieldsToNewReaders(t *testing.T) {
 	for name, change := range map[string]func(*fixture){
 		"seek":             func(f *fixture) { f.Must(f.Topics.Seek(f.T.Context(), "one", "s7", topics.Start{})) },
 		"new subscription": func(f *fixture) { f.Subscribe("one", "new", topics.SubscriptionConfig{}) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := consumedByMany(t, 2*queue.MaxRetentionSubscriptions, record.FormatLatest)
+			f := consumedByMany(t, 10)
 			f.Advance(time.Hour)
 			store := &stallingStore{Store: f.Records, match: record.Truncate{}.Name(), meanwhile: func() { change(f) }}
 			f.Must(f.compactor(store, f.Objects).Run(t.Context()))
@@ -135,32 +133,6 @@ func TestRetentionWithManySubscriptionsYieldsToNewReaders(t *testing.T) {
 				t.Errorf("%d messages are left, want 1; a drop was attempted: %t", left, store.stalled)
 			}
 		})
-	}
-}
-
-// The seek of an older program does not change the topic's version, so a drop could not detect it.
-func TestRetentionWithManySubscriptionsWaitsForFormatLevel(t *testing.T) {
-	f := consumedByMany(t, queue.MaxRetentionSubscriptions+1, record.FormatFailover-1)
-	for _, want := range []int{1, 0} {
-		f.runForHours(1)
-		if left := len(f.read("one")); left != want {
-			t.Errorf("%d messages are left, want %d", left, want)
-		}
-		f.Must(record.RaiseFormatLevel(t.Context(), f.Records, f.IDs, record.FormatFailover))
-	}
-}
-
-func TestRetentionWarnsWhileItWaitsForFormatLevel(t *testing.T) {
-	for level, want := range map[record.FormatLevel]bool{record.FormatFailover - 1: true, record.FormatFailover: false} {
-		f := consumedByMany(t, queue.MaxRetentionSubscriptions+1, level)
-		f.Advance(time.Hour)
-		var log strings.Builder
-		compactor := f.compactor(f.Records, f.Objects)
-		compactor.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		f.Must(compactor.Run(t.Context()))
-		if got := strings.Contains(log.String(), "format-level --raise 7"); got != want {
-			t.Errorf("at level %d the log has the warning: %t, want %t\n%s", level, got, want, &log)
-		}
 	}
 }
 

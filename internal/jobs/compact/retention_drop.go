@@ -108,8 +108,7 @@ func (rp *retentionPass) truncate(ctx context.Context, commit commitFunc, sc *se
 	return err
 }
 
-// commitCounted calls commit with the ops that count the messages dropped from the segments. If any are dropped because
-// they were consumed, the ops also check that the subscriptions are unchanged.
+// commitCounted calls commit with the ops that count the messages dropped from the segments.
 func (rp *retentionPass) commitCounted(ctx context.Context, segments []*segmentCut, commit commitFunc) error {
 	unread, err := rp.countUnread(ctx, segments)
 	if err != nil {
@@ -169,13 +168,7 @@ func (rp *retentionPass) commitCounts(ctx context.Context, segments []*segmentCu
 		}
 	}
 	put := meta.Put{Record: &retained, If: rp.retainedUnchanged, Version: meta.NewVersion(rp.IDs)}
-	ops := []meta.Op{put}
-	if added.Dropped[record.DropConsumed].Messages > 0 && len(rp.subs) <= queue.MaxRetentionSubscriptions { // see canDetectSeeks
-		for _, sub := range rp.subs {
-			ops = append(ops, meta.Check{Key: sub.Key(), If: meta.At(rp.subVersions[sub.Name]), Kind: meta.KindSubscription})
-		}
-	}
-	if err := commit(ctx, ops); err != nil {
+	if err := commit(ctx, []meta.Op{put}); err != nil {
 		return err
 	}
 	rp.retained, rp.retainedUnchanged = retained, meta.At(put.Version)
@@ -266,13 +259,10 @@ func (s *Service) committed(ctx context.Context, sub *record.Subscription, seg *
 }
 
 // consumedOffset returns the offset below which all subscriptions have finished everything in a segment. It returns the
-// segment's start if there is no subscription, or if a seek could go unnoticed.
+// segment's start if there is no subscription. A seek after that changes the topic's version, which every drop checks.
 func (rp *retentionPass) consumedOffset(ctx context.Context, sc *segmentCut) (queue.Offset, error) {
 	// An SNS subscription starts at the end, so nobody will read the messages of an SNS topic without subscriptions.
 	if len(rp.subs) == 0 && !rp.topic.ServesSNS() {
-		return sc.head.Start, nil
-	}
-	if !rp.canDetectSeeks() {
 		return sc.head.Start, nil
 	}
 	first := sc.head.Next
@@ -282,18 +272,11 @@ func (rp *retentionPass) consumedOffset(ctx context.Context, sc *segmentCut) (qu
 			return 0, err
 		}
 		first = min(first, at)
-		if first <= sc.cut && len(rp.subs) > queue.MaxRetentionSubscriptions {
+		if first <= sc.cut {
 			break // nothing can be dropped, and the other cursors would take many reads
 		}
 	}
 	return first, nil
-}
-
-// canDetectSeeks reports whether a drop fails if a subscription has moved back since the pass read it. Every drop checks the
-// topic's version, which such a move changes. Programs from before record.FormatSeekChangesTopic change only the subscription, so
-// while they may run, all subscriptions must fit into the transaction.
-func (rp *retentionPass) canDetectSeeks() bool {
-	return len(rp.subs) <= queue.MaxRetentionSubscriptions || rp.seekChangesTopic
 }
 
 // countUnread counts the unfinished messages that each subscription loses, by subscription name.
@@ -425,13 +408,7 @@ func (rp *retentionPass) removeSegment(ctx context.Context, sc *segmentCut) erro
 	}
 	totals := *sum
 	totals.Segments -= min(totals.Segments, 1)
-	counted, err := rp.Format.AllowsCached(ctx, record.FormatResults)
-	if err != nil {
-		return err
-	}
-	if counted || slices.ContainsFunc(rp.subs, (*record.Subscription).CountsJobs) { // the cached level may be too low
-		totals.Removed += uint64(sc.head.Next)
-	}
+	totals.Removed += uint64(sc.head.Next)
 	_, err = rp.Meta.Transact(ctx, []meta.Op{
 		meta.Delete{
 			Key: meta.Key{PK: record.ArchivePK(rp.topic.ID), SK: record.ArchiveSK(sc.Epoch, sc.ID)},

@@ -35,11 +35,6 @@ func (s *Service) DryRunRetention(ctx context.Context, topic *record.Topic, limi
 	}
 	rp.topic = new(*topic)
 	rp.topic.Config.Retention = limits
-	if !rp.canDetectSeeks() { // load reads the level only if the current limits need it
-		if rp.seekChangesTopic, err = rp.Format.Allows(ctx, record.FormatSeekChangesTopic); err != nil {
-			return Loss{}, err
-		}
-	}
 	if all, err = rp.loadSegments(ctx, all); err != nil {
 		return Loss{}, err
 	}

@@ -111,7 +111,7 @@ func (rp *retentionPass) nextDue(ctx context.Context) queue.Millis {
 	case len(rp.left.firstVisible) > 0:
 		rp.scheduleDrop()
 	default:
-		rp.scheduleEmpty(ctx)
+		rp.scheduleEmpty()
 	}
 	return rp.nextPass
 }
@@ -148,18 +148,13 @@ func (rp *retentionPass) scheduleDrop() {
 }
 
 // scheduleEmpty schedules the next pass over a topic without messages. It usually needs none, because Visit schedules one for
-// its next message. But without the activity index, an earlier version may take over. And Reclaim finds topics by their work
-// records, which a full disk may have no room for.
-func (rp *retentionPass) scheduleEmpty(ctx context.Context) {
-	indexed, _ := rp.Activity.Enabled(ctx) // after an error, the topic gets another pass
-	if indexed && rp.Disk == nil && !rp.left.hasSealed && rp.topic.AgeRaised == 0 {
+// its next message. But Reclaim finds topics by their work records, which a full disk may have no room for.
+func (rp *retentionPass) scheduleEmpty() {
+	if rp.Disk == nil && !rp.left.hasSealed && rp.topic.AgeRaised == 0 {
 		return
 	}
 	limits, wait := rp.topic.Config.Retention, maxInterval
-	switch {
-	case limits.Age > 0 && !rp.PaidCalls && !indexed: // an earlier version requests no pass for the next message
-		wait = min(wait, max(limits.Age+queue.ClockSlack, maxDropDelay))
-	case limits.Bytes == 0 && limits.Consumed == 0:
+	if limits.Bytes == 0 && limits.Consumed == 0 {
 		wait = max(wait, limits.Age)
 	}
 	rp.requestPass(rp.now.Add(wait))

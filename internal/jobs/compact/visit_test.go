@@ -228,7 +228,7 @@ func TestDropMakesTopicActiveWhereCallsAreFree(t *testing.T) {
 			deps := f.Compact.Deps
 			if tc.broken {
 				index := f.Activity.Deps
-				index.Meta = record.EnforceFormatLevel(unwritableStore{f.Records}, f.Now)
+				index.Meta = unwritableStore{f.Records}
 				deps.Activity = activity.New(index)
 			}
 			f.Must(compact.New(deps).Run(t.Context()))

@@ -31,26 +31,28 @@ type fixture struct {
 	woken map[string]bool
 }
 
-// simulate runs a test on a store with the given format level, whose leader has run once.
-func simulate(t *testing.T, level record.FormatLevel, test func(f *fixture)) {
+// simulate runs a test on a store whose leader has run once.
+func simulate(t *testing.T, test func(f *fixture), options ...testsys.Option) {
 	t.Helper()
 	deps := system.Deps{Profile: system.Lambda(), Triggers: trigger.Hooks{Wake: func(trigger.Event) {}}}
+	for _, option := range options {
+		option(&deps)
+	}
 	testsys.Simulate(t, deps, func(s *testsys.System) {
 		f := &fixture{System: s, t: s.T.(*testing.T), ctx: s.T.Context(), woken: make(map[string]bool)}
-		f.Must(record.RaiseFormatLevel(f.ctx, f.Records, f.IDs, level))
 		f.newLeader()
 		f.tick()
 		test(f)
 	})
 }
 
-// atEachLevel runs a test with the activity index, and with the scan in its place.
-func atEachLevel(t *testing.T, test func(f *fixture)) {
+// simulateOlderData is simulate with processes that do not maintain the index, unless they are started with withIndex.
+func simulateOlderData(t *testing.T, test func(f *fixture)) {
 	t.Helper()
-	for _, level := range []record.FormatLevel{record.FormatFailover, record.FormatActivityIndex} {
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) { simulate(t, level, test) })
-	}
+	simulate(t, test, func(d *system.Deps) { d.Profile.ActivityIndex = false })
 }
+
+func withIndex(d *system.Deps) { d.Profile.ActivityIndex = true }
 
 func (f *fixture) newLeader(options ...testsys.Option) {
 	f.leader = f.NewProcess(append(options, func(d *system.Deps) {
@@ -128,7 +130,7 @@ func (f *fixture) drain(topic string) {
 
 func (f *fixture) index() activity.Snapshot {
 	f.t.Helper()
-	index, err := f.Activity.Read(f.ctx)
+	index, err := f.NewProcess(withIndex).Activity.Read(f.ctx)
 	f.Must(err)
 	return index
 }

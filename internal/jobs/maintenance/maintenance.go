@@ -138,8 +138,6 @@ type run struct {
 	*Service
 	Options
 	began queue.Millis
-	// indexed is set if the format level allows the index.
-	indexed bool
 
 	mu     sync.Mutex // guards the fields below
 	report Report
@@ -196,14 +194,11 @@ func (s *Service) forget() {
 
 // load merges the index into the known subjects.
 func (r *run) load(ctx context.Context) (err error) {
-	if r.indexed, err = r.Activity.Enabled(ctx); err != nil {
-		return err
-	}
 	if err := r.loadScan(ctx); err != nil {
 		return err
 	}
 	var index activity.Snapshot
-	if r.indexed {
+	if r.Activity.Enabled() {
 		if index, err = r.Activity.Read(ctx); err != nil {
 			return err
 		}
@@ -331,7 +326,7 @@ func (r *run) store(ctx context.Context, sub *subject, began queue.Millis) error
 		closeEnough = old.Due != 0 && old.Due <= began && due.Sub(old.Due).Abs() < maxDueLag
 		due = min(due, began) // a new process then visits the subject at once, and so reports its errors without a gap
 	}
-	if !r.indexed || closeEnough && !old.Invalid {
+	if !r.Activity.Enabled() || closeEnough && !old.Invalid {
 		return nil
 	}
 	entry, err := r.Activity.Reschedule(ctx, sub.id, sub.name, old, due)

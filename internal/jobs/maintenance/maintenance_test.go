@@ -25,7 +25,7 @@ func TestStoreCallsDoNotDependOnQuietTopics_Slow(t *testing.T) { testStoreCalls(
 
 func testStoreCalls(t *testing.T, sizes ...int) {
 	for _, n := range sizes {
-		simulate(t, record.FormatActivityIndex, func(f *fixture) {
+		simulate(t, func(f *fixture) {
 			f.create(numbered(n)...)
 			f.create("z")
 			f.WantOps("an idle tick", "query 1", func() { f.tick() })
@@ -64,7 +64,7 @@ func TestWorkIsDoneOnTime(t *testing.T) {
 	} {
 		for _, restarts := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, ", new leaders: ", restarts), func(t *testing.T) {
-				atEachLevel(t, func(f *fixture) {
+				simulate(t, func(f *fixture) {
 					f.create(append(numbered(3), "z")...)
 					f.addTrigger("z")
 					f.ticks(5)
@@ -83,7 +83,7 @@ func TestWorkIsDoneOnTime(t *testing.T) {
 }
 
 func TestWaitingDelayedMessageCostsNoVisit(t *testing.T) {
-	simulate(t, record.FormatActivityIndex, func(f *fixture) {
+	simulate(t, func(f *fixture) {
 		f.create("a")
 		f.sendIn("a", 24*time.Hour)
 		f.ticks(5)
@@ -93,7 +93,7 @@ func TestWaitingDelayedMessageCostsNoVisit(t *testing.T) {
 }
 
 func TestAgesFollowMessagesUntilTheyAreAcknowledged(t *testing.T) {
-	atEachLevel(t, func(f *fixture) {
+	simulate(t, func(f *fixture) {
 		want := func(ages string) {
 			f.t.Helper()
 			f.tick()
@@ -122,7 +122,7 @@ func TestAgesFollowMessagesUntilTheyAreAcknowledged(t *testing.T) {
 
 // Each leader has time for a few dozen of the active topics, and remembers nothing.
 func TestRunsThatAreOutOfTimeReachEveryTopic(t *testing.T) {
-	atEachLevel(t, func(f *fixture) {
+	simulate(t, func(f *fixture) {
 		names := numbered(100)
 		f.create(names...)
 		for _, name := range names {
@@ -139,7 +139,7 @@ func TestRunsThatAreOutOfTimeReachEveryTopic(t *testing.T) {
 }
 
 func TestRunPromotesABacklogInSeveralTurns(t *testing.T) {
-	atEachLevel(t, func(f *fixture) {
+	simulate(t, func(f *fixture) {
 		f.create("a")
 		for range 1000 {
 			f.sendIn("a", time.Second)
@@ -152,7 +152,7 @@ func TestRunPromotesABacklogInSeveralTurns(t *testing.T) {
 // A leader fails at any step of five ticks. Another one finishes its work without the repair scan, and empties the index.
 func TestWorkSurvivesEveryFaultOfTheLeader(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		simulate(t, record.FormatActivityIndex, func(f *fixture) {
+		simulate(t, func(f *fixture) {
 			f.create("a", "b")
 			f.sendIn("a", 20*time.Minute)
 			f.Send("b", produce.Message{})
@@ -187,7 +187,7 @@ func (s *beforeDelete) Apply(ctx context.Context, op meta.Op) (meta.Result, erro
 }
 
 func TestMessageDuringTheLastVisitKeepsTheEntry(t *testing.T) {
-	simulate(t, record.FormatActivityIndex, func(f *fixture) {
+	simulate(t, func(f *fixture) {
 		f.create("a")
 		f.addTrigger("a")
 		f.newLeader(testsys.WithMeta(&beforeDelete{f.Meta, func() { f.Send("a", produce.Message{}) }}))
@@ -196,7 +196,7 @@ func TestMessageDuringTheLastVisitKeepsTheEntry(t *testing.T) {
 }
 
 func TestTopicIsFoundWithoutItsName(t *testing.T) {
-	simulate(t, record.FormatActivityIndex, func(f *fixture) {
+	simulate(t, func(f *fixture) {
 		f.create("a", "b")
 		f.Send("b", produce.Message{})
 		f.clearIndex()
@@ -207,7 +207,7 @@ func TestTopicIsFoundWithoutItsName(t *testing.T) {
 }
 
 func TestJobsRunWhenTheyAreDue(t *testing.T) {
-	simulate(t, record.FormatActivityIndex, func(f *fixture) {
+	simulate(t, func(f *fixture) {
 		var minutes []time.Duration
 		start := time.Now()
 		f.options.Jobs = map[queue.TopicID]maintenance.Job{activity.Schedules: func(ctx context.Context) (queue.Millis, error) {
@@ -225,7 +225,7 @@ func TestJobsRunWhenTheyAreDue(t *testing.T) {
 }
 
 func TestLeaderWhoseClockWasAheadResumes(t *testing.T) {
-	atEachLevel(t, func(f *fixture) {
+	simulate(t, func(f *fixture) {
 		ahead := 1000 * time.Hour
 		f.newLeader(func(d *system.Deps) { d.Clock = func() time.Time { return f.Now().Add(ahead) } })
 		f.create("a")
@@ -252,7 +252,7 @@ func TestOverdueWorkIsReported(t *testing.T) {
 		},
 	} {
 		t.Run(want, func(t *testing.T) {
-			simulate(t, record.FormatActivityIndex, func(f *fixture) {
+			simulate(t, func(f *fixture) {
 				f.create("a")
 				cause(f)
 				for minute := 1; minute <= 180; minute++ {
@@ -269,7 +269,7 @@ func TestOverdueWorkIsReported(t *testing.T) {
 }
 
 func TestMissingLeaderIsReported(t *testing.T) {
-	simulate(t, record.FormatActivityIndex, func(f *fixture) {
+	simulate(t, func(f *fixture) {
 		f.create("a")
 		f.sendIn("a", time.Minute)
 		f.Advance(3 * time.Hour)

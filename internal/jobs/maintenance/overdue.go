@@ -56,13 +56,12 @@ func (s *Service) Overdue(ctx context.Context) (kinds []string, _ error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, overdueTimeout)
 	defer cancel()
-	indexed, err := s.Activity.Enabled(ctx)
 	var index activity.Snapshot
-	if indexed {
-		index, err = s.Activity.Read(ctx)
-	}
-	if err != nil {
-		return nil, err
+	if s.Activity.Enabled() {
+		var err error
+		if index, err = s.Activity.Read(ctx); err != nil {
+			return nil, err
+		}
 	}
 	pos, again, err := readPosition(ctx, s.Meta, now)
 	if err != nil {

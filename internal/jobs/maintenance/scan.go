@@ -24,9 +24,9 @@ const (
 	// A fast pass has the monitor check a quiet topic once in checkIntervalPerTopic for all of them, or in maxFastCheckInterval.
 	checkIntervalPerTopic = 200 * time.Millisecond
 	maxFastCheckInterval  = 5 * time.Minute
-	// raiseTime is how long after the format level was raised a write without an entry may still take effect. It covers the age of a
-	// cached level, the duration of the write, and the difference between the clocks of two leaders.
-	raiseTime = 90*time.Second + queue.ClockSlack
+	// settleTime is how long after the scan has first found the index enabled a write without an entry may still take effect. It
+	// covers the requests that were running during an upgrade, and the difference between the clocks of two leaders.
+	settleTime = 90*time.Second + queue.ClockSlack
 	// progressName names the scan's progress record.
 	progressName = "topics"
 )
@@ -54,7 +54,7 @@ type scanState struct {
 }
 
 // isComplete reports whether all work is in the index.
-func (r *run) isComplete() bool { return r.indexed && r.scan.Complete }
+func (r *run) isComplete() bool { return r.Activity.Enabled() && r.scan.Complete }
 
 // loadScan reads the scan's position if a step is due, because another process may have taken it.
 func (r *run) loadScan(ctx context.Context) error {
@@ -62,9 +62,6 @@ func (r *run) loadScan(ctx context.Context) error {
 		return nil
 	}
 	stored, again, err := readPosition(ctx, r.Meta, r.began)
-	if stored.Complete && !r.indexed { // a repair has deleted the format level
-		again = 0
-	}
 	if err == nil && (stored != r.scan.stored || stored.Complete) {
 		r.scan = scanState{position: stored, again: again, stored: stored}
 	}
@@ -106,10 +103,8 @@ func (r *run) advanceScan(ctx context.Context) error {
 // step visits the next topics, and stores the new position.
 func (r *run) step(ctx context.Context) error {
 	pos, slow := r.scan.position, r.isComplete()
-	if r.indexed {
+	if r.Activity.Enabled() {
 		pos.IndexedSince = cmp.Or(pos.IndexedSince, r.began)
-	} else {
-		pos.IndexedSince, pos.Complete = 0, false
 	}
 	var subjects []*subject
 	if pos.After == "" {
@@ -211,7 +206,7 @@ func (r *run) scanned(name *record.Name) *subject {
 
 // endPass completes a pass, and returns when the next one is due.
 func (r *run) endPass(pos *position) (again queue.Millis) {
-	pos.Complete = r.indexed && (pos.Complete || pos.Visited == 0 || pos.Began >= pos.IndexedSince.Add(raiseTime))
+	pos.Complete = r.Activity.Enabled() && (pos.Complete || pos.Visited == 0 || pos.Began >= pos.IndexedSince.Add(settleTime))
 	again = pos.Began.Add(minPassInterval)
 	if !pos.Complete {
 		again = pos.Began.Add(stretch(r.ScanInterval, pos.Visited))

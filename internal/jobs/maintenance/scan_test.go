@@ -8,7 +8,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/activity"
 	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -23,7 +22,7 @@ func (f *fixture) missWork() {
 
 // Every tick has a new leader. The next pass begins an hour after the fixture's first, and takes 25 topics in five minutes.
 func TestScanRepairsTheIndex(t *testing.T) {
-	simulate(t, record.FormatActivityIndex, func(f *fixture) {
+	simulate(t, func(f *fixture) {
 		f.create(numbered(100)...)
 		f.missWork()
 		wantEqual(f.t, "ticks", f.ticksUntil(200, func() bool { f.newLeader(); return f.woken["z"] }), 60+4*5)
@@ -32,7 +31,7 @@ func TestScanRepairsTheIndex(t *testing.T) {
 }
 
 func TestScanOfManyTopicsEndsInTime_Slow(t *testing.T) {
-	simulate(t, record.FormatActivityIndex, func(f *fixture) {
+	simulate(t, func(f *fixture) {
 		f.create(numbered(20_000)...)
 		f.missWork()
 		f.Advance(time.Hour)
@@ -40,20 +39,19 @@ func TestScanOfManyTopicsEndsInTime_Slow(t *testing.T) {
 	})
 }
 
-// The leader fails at any step of the passes after the raise. Once they are complete, only the index can find the message.
-func TestRaisePutsExistingWorkIntoTheIndex(t *testing.T) {
+// The leader fails at any step of the passes after the upgrade. Once they are complete, only the index can find the message.
+func TestUpgradePutsExistingWorkIntoTheIndex(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		simulate(t, record.FormatFailover, func(f *fixture) {
+		simulateOlderData(t, func(f *fixture) {
 			f.create("a", "b")
 			f.sendIn("b", 30*time.Minute)
-			f.Must(record.RaiseFormatLevel(f.ctx, f.Records, f.IDs, record.FormatActivityIndex))
-			f.newLeader(testsys.WithFaults(plan))
+			f.newLeader(withIndex, testsys.WithFaults(plan))
 			for range 2 {
 				_, _ = f.tryTick()
 			}
-			f.newLeader()
+			f.newLeader(withIndex)
 			f.ticks(3)
-			f.newLeader()
+			f.newLeader(withIndex)
 			f.tick()
 			f.WantOps("a tick", "query activity 1", func() { f.tick() })
 			wantEqual(f.t, "ticks", f.ticksUntil(30, func() bool { return f.Status("b").Messages == 1 }), 23)
@@ -61,14 +59,14 @@ func TestRaisePutsExistingWorkIntoTheIndex(t *testing.T) {
 	})
 }
 
-// A process notices the raise only after some seconds.
-func TestWriteJustAfterTheRaiseIsFound(t *testing.T) {
-	simulate(t, record.FormatFailover, func(f *fixture) {
+// A request that was running during the upgrade writes no entry.
+func TestWriteJustAfterTheUpgradeIsFound(t *testing.T) {
+	simulateOlderData(t, func(f *fixture) {
 		f.create("a")
 		f.Advance(55 * time.Second)
 		f.Send("a", produce.Message{})
 		f.drain("a")
-		f.Must(record.RaiseFormatLevel(f.ctx, f.Records, f.IDs, record.FormatActivityIndex))
+		f.newLeader(withIndex)
 		f.tick()
 		f.sendIn("a", 10*time.Minute)
 		wantEqual(f.t, "entries", len(f.index()), 0)
@@ -76,24 +74,24 @@ func TestWriteJustAfterTheRaiseIsFound(t *testing.T) {
 	})
 }
 
-func TestScanThatStandsInForTheIndexReportsThatItIsTooSlow(t *testing.T) {
-	simulate(t, record.FormatFailover, func(f *fixture) {
+func TestScanThatFillsTheIndexReportsThatItIsTooSlow(t *testing.T) {
+	simulateOlderData(t, func(f *fixture) {
 		f.create(numbered(200)...)
 		f.options.Budget = 1500 * time.Millisecond
-		f.newLeader(testsys.WithMeta(slowStore{f.Meta, time.Second}))
+		f.newLeader(withIndex, testsys.WithMeta(slowStore{f.Meta, time.Second}))
 		f.ticks(15)
 		wantEqual(f.t, "overdue", fmt.Sprint(f.tick().Overdue), "[repair_scan]")
 	})
 }
 
 // With many topics, the fast passes have the monitor check each one only every few minutes.
-func TestBacklogJustAfterTheRaiseGetsAnEntry(t *testing.T) {
-	simulate(t, record.FormatFailover, func(f *fixture) {
+func TestBacklogJustAfterTheUpgradeGetsAnEntry(t *testing.T) {
+	simulateOlderData(t, func(f *fixture) {
 		f.create(append(numbered(1000), "a")...)
 		f.Advance(time.Until(time.Now().Truncate(time.Minute).Add(115 * time.Second)))
 		f.Send("a", produce.Message{})
 		f.drain("a")
-		f.Must(record.RaiseFormatLevel(f.ctx, f.Records, f.IDs, record.FormatActivityIndex))
+		f.newLeader(withIndex)
 		f.tick()
 		f.Send("a", produce.Message{})
 		wantEqual(f.t, "entries from the writer", len(f.index()), 0)
@@ -104,7 +102,7 @@ func TestBacklogJustAfterTheRaiseGetsAnEntry(t *testing.T) {
 
 // On Lambda, several processes take turns at leading, and each remembers which topics it has found idle.
 func TestEntryFromTheScanOfAnotherLeaderIsKept(t *testing.T) {
-	simulate(t, record.FormatActivityIndex, func(f *fixture) {
+	simulate(t, func(f *fixture) {
 		f.create("a")
 		f.Send("a", produce.Message{})
 		f.drain("a")

@@ -7,7 +7,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
@@ -21,7 +20,7 @@ func (s slowQueries) Query(ctx context.Context, q meta.Range) (meta.Page, error)
 
 func TestVisitsAreSpreadOnRequest(t *testing.T) {
 	for spread, want := range map[time.Duration]time.Duration{0: 0, 300 * time.Millisecond: 300 * time.Millisecond, time.Minute: 500 * time.Millisecond} {
-		simulate(t, record.FormatActivityIndex, func(f *fixture) {
+		simulate(t, func(f *fixture) {
 			names := numbered(200)
 			f.create(names...)
 			for _, name := range names {

@@ -63,7 +63,7 @@ func (r *run) promoteSubject(ctx context.Context, sub *subject, m *catalog.Map) 
 // check has the monitor check a topic if that is due, passes the result to the compactor, and returns when the next check is due.
 func (r *run) check(ctx context.Context, sub *subject, m *catalog.Map) (next queue.Millis, _ error) {
 	now := r.Clock.Millis()
-	if settled := r.scan.IndexedSince.Add(raiseTime); r.indexed && !r.scan.Complete && settled <= r.began {
+	if settled := r.scan.IndexedSince.Add(settleTime); r.Activity.Enabled() && !r.scan.Complete && settled <= r.began {
 		sub.changedUntil = max(sub.changedUntil, settled) // the pass that completes the index must see every write without an entry
 	}
 	next = sub.nextCheck(r.CheckInterval)

@@ -75,7 +75,7 @@ func (s *Service) Renew(ctx context.Context, all bool) (report RenewReport, _ er
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
-			case queue.Is(err, queue.KindCorrupt), queue.Is(err, queue.KindInvalid): // Invalid: the format level's record is lost
+			case queue.Is(err, queue.KindCorrupt):
 				report.Damaged = append(report.Damaged, DamagedTopic{name.Name, err.Error()})
 			case err != nil:
 				return err

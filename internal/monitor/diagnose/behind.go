@@ -184,8 +184,6 @@ func (d diagnosis) trend() string {
 	switch {
 	case flow.Window == 0 && d.Now.Sub(d.LastAppend) >= minRateWindow:
 		return ""
-	case flow.Window == 0 && d.NoHistory:
-		return "More are arriving. Measuring the rates needs format level 4."
 	case flow.Window == 0:
 		return fmt.Sprintf("More are arriving. The rates are being measured, which takes %s.", FormatDuration(minRateWindow))
 	case flow.Arrived == 0 && flow.Finished == 0:

@@ -32,7 +32,7 @@ func (f *fixture) wantCommand(problem, command string) {
 func TestMessagesStoredWithClockBehindCountAsDropped(t *testing.T) {
 	for name, commits := range map[string]uint64{"in the head": 3, "in a page": 20} {
 		t.Run(name, func(t *testing.T) {
-			setup{topic: topics.Config{Retention: topics.Retention{Age: 7 * day}}}.runWithHistory(t, func(f *fixture) {
+			setup{topic: topics.Config{Retention: topics.Retention{Age: 7 * day}}}.run(t, func(f *fixture) {
 				f.Advance(2 * day)
 				behind := f.withClockOff(-30 * day)
 				f.send("before")

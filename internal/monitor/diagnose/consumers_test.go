@@ -7,17 +7,9 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
-
-func (s setup) runWithConsumers(t *testing.T, test func(f *fixture)) {
-	s.run(t, func(f *fixture) {
-		f.Must(record.RaiseFormatLevel(f.T.Context(), f.Records, f.IDs, record.FormatConsumers))
-		test(f)
-	})
-}
 
 // claimAs claims in a process of its own, which then stores the name.
 func (f *fixture) claimAs(name string, n int, visibility time.Duration) {
@@ -29,7 +21,7 @@ func (f *fixture) claimAs(name string, n int, visibility time.Duration) {
 }
 
 func TestExpiredClaimsNameTheirConsumer(t *testing.T) {
-	setup{}.runWithConsumers(t, func(f *fixture) {
+	setup{}.run(t, func(f *fixture) {
 		f.send("a", "b")
 		f.claimAs("crashed", 2, 30*time.Second)
 		f.Advance(time.Second)
@@ -41,7 +33,7 @@ func TestExpiredClaimsNameTheirConsumer(t *testing.T) {
 
 func TestSilentConsumer(t *testing.T) {
 	for after, profile := range map[time.Duration]system.Profile{135 * time.Second: system.Embedded(), 7 * time.Minute: system.Lambda()} {
-		setup{deps: system.Deps{Profile: profile}}.runWithConsumers(t, func(f *fixture) {
+		setup{deps: system.Deps{Profile: profile}}.run(t, func(f *fixture) {
 			f.send("a", "b", "c")
 			f.claimAs("crashed", 2, time.Hour)
 			f.claimAs("alive", 1, time.Hour)
@@ -62,7 +54,7 @@ func TestSilentConsumer(t *testing.T) {
 }
 
 func TestHeldKeyNamesAConsumerThatPolls(t *testing.T) {
-	setup{sub: ordered()}.runWithConsumers(t, func(f *fixture) {
+	setup{sub: ordered()}.run(t, func(f *fixture) {
 		f.send("a", "a", "a")
 		f.claimAs("polls", 1, time.Hour)
 		f.Advance(10 * time.Minute)
@@ -72,7 +64,7 @@ func TestHeldKeyNamesAConsumerThatPolls(t *testing.T) {
 }
 
 func TestEmptyPollIsASignOfLife(t *testing.T) {
-	setup{}.runWithConsumers(t, func(f *fixture) {
+	setup{}.run(t, func(f *fixture) {
 		f.claimAs("polls", 1, 0)
 		f.send("a")
 		f.Advance(31 * time.Second)
@@ -86,7 +78,7 @@ func TestEmptyPollIsASignOfLife(t *testing.T) {
 }
 
 func TestHandoffNamesItsConsumer(t *testing.T) {
-	setup{deps: system.Deps{Profile: system.Embedded()}}.runWithConsumers(t, func(f *fixture) {
+	setup{deps: system.Deps{Profile: system.Embedded()}}.run(t, func(f *fixture) {
 		f.send("a")
 		f.Ack(f.topic, "worker", f.claim(1)...)
 		claimed := make(chan error)
@@ -108,7 +100,6 @@ func TestHandoffNamesItsConsumer(t *testing.T) {
 // A long poll is noted only when it begins and ends, and here on another server.
 func TestWaitingConsumerNeverLooksAbsent(t *testing.T) {
 	setup{deps: system.Deps{Profile: system.PostgreSQL()}}.run(t, func(f *fixture) {
-		f.Must(record.RaiseFormatLevel(f.T.Context(), f.Records, f.IDs, record.FormatLatest))
 		f.send("a", "b")
 		f.claimAs("waits", 1, time.Hour)
 		other := f.NewProcess().Presence

@@ -15,7 +15,7 @@ func TestCursorAheadIsReportedBeforeAndAfterItsRepair(t *testing.T) {
 	}
 	for name, end := range map[string]func(*fixture){"dismissed": dismiss, "after a day": func(f *fixture) { f.Advance(day) }} {
 		t.Run(name, func(t *testing.T) {
-			setup{}.runWithHistory(t, func(f *fixture) {
+			setup{}.run(t, func(f *fixture) {
 				f.send("old")
 				f.Advance(time.Hour)
 				m, claimed := f.Topic(f.topic), f.Millis()

@@ -15,7 +15,6 @@ import (
 
 func withDeadLetters(t *testing.T, n int, trace string, test func(f *fixture)) {
 	setup{sub: topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}}.run(t, func(f *fixture) {
-		f.Must(record.RaiseFormatLevel(f.T.Context(), f.Records, f.IDs, record.FormatConsumers))
 		for range n {
 			f.send("a")
 			f.Must(f.Consume.Release(f.T.Context(), "orders", "worker", f.claim(1), consume.ReleaseOptions{Reason: "declined", StackTrace: trace}))
@@ -38,7 +37,7 @@ func TestDeadLetterCountAndItsCost(t *testing.T) {
 			withDeadLetters(t, tc.failed, tc.trace, func(f *fixture) {
 				f.Advance(time.Minute)
 				f.report(f.NewProcess()) // stores a sample, which is due once a minute
-				reads := fmt.Sprintf("get 1, get cursor 1, get format 1, get head 2, get name 2, query page %d, query topic 2", tc.queries)
+				reads := fmt.Sprintf("get 1, get cursor 1, get head 2, get name 2, query page %d, query topic 2", tc.queries)
 				f.WantOps("diagnosis", reads, func() { f.wantCause(fmt.Sprint("warning dead_letters ", tc.counted), tc.cause) })
 			})
 		})

@@ -107,14 +107,6 @@ func (d diagnosis) droppedByRetention() *wire.Problem {
 	if command != "" {
 		p.Action, p.Command = action, command
 	}
-	if !d.NoHistory {
-		p.Action += " This problem is shown for a day, or until you dismiss it."
-		return p
-	}
-	p.Action += " Below format level 4, the count includes old losses and cannot be dismissed."
-	if command == "" {
-		p.Severity = wire.SeverityWarning
-		p.Command = "spillway help format-level"
-	}
+	p.Action += " This problem is shown for a day, or until you dismiss it."
 	return p
 }

@@ -24,7 +24,6 @@ type gateFixture struct{ *testsys.System }
 
 func newGateFixture(t *testing.T) *gateFixture {
 	stores := teststore.New(t, teststore.Options{})
-	stores.Must(record.InitFormatLevel(t.Context(), stores.Meta, stores.IDs))
 	f := &gateFixture{testsys.New(stores, system.Deps{})}
 	f.runAs("live", "")
 	return f

@@ -8,13 +8,11 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 func (f *fixture) acceptLatency(d time.Duration) {
-	f.Must(record.RaiseFormatLevel(f.T.Context(), f.Records, f.IDs, record.FormatDiagnostics))
 	f.Must(f.Topics.UpdateSubscription(f.T.Context(), f.topic, "worker", wire.SubscriptionConfig{MaxLatency: new(d.Seconds())}))
 }
 
@@ -55,8 +53,8 @@ func (f *fixture) failAll() {
 
 // withDefaultAndDeclaredLatency runs a test with the default max_latency, and with a declared one of the same length.
 func withDefaultAndDeclaredLatency(t *testing.T, s setup, test func(*fixture)) {
-	s.runWithHistory(t, test)
-	s.runWithHistory(t, func(f *fixture) {
+	s.run(t, test)
+	s.run(t, func(f *fixture) {
 		f.acceptLatency(queue.DefaultMaxLatency)
 		test(f)
 	})
@@ -85,7 +83,7 @@ func TestStragglerIsAWarning(t *testing.T) {
 }
 
 func TestStragglerOfABatchIsAWarningDuringALongBackoff(t *testing.T) {
-	setup{sub: topics.SubscriptionConfig{Backoff: []time.Duration{time.Hour}}}.runWithHistory(t, func(f *fixture) {
+	setup{sub: topics.SubscriptionConfig{Backoff: []time.Duration{time.Hour}}}.run(t, func(f *fixture) {
 		f.sendMany(11)
 		f.failFirstAndFinishRest()
 		f.wantHarm(f.watch(59*time.Minute, func() {}), "warning backoff")
@@ -95,7 +93,7 @@ func TestStragglerOfABatchIsAWarningDuringALongBackoff(t *testing.T) {
 }
 
 func TestSparseDeadLettersStayAnError(t *testing.T) {
-	setup{sub: topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}}.runWithHistory(t, func(f *fixture) {
+	setup{sub: topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}}.run(t, func(f *fixture) {
 		step := 0
 		halfFailEverySixMinutes := func() {
 			step++
@@ -111,7 +109,7 @@ func TestSparseDeadLettersStayAnError(t *testing.T) {
 }
 
 func TestExpiryOfMessagesFromBeforeTheSubscriptionIsNotItsLoss(t *testing.T) {
-	setup{topic: topics.Config{DefaultTTL: time.Minute}}.runWithHistory(t, func(f *fixture) {
+	setup{topic: topics.Config{DefaultTTL: time.Minute}}.run(t, func(f *fixture) {
 		f.send("a")
 		f.Send(f.topic, produce.Message{Body: []byte("short")}, produce.Message{Body: []byte("long"), TTL: 2 * time.Minute})
 		f.Advance(time.Second)
@@ -125,7 +123,7 @@ func TestExpiryOfMessagesFromBeforeTheSubscriptionIsNotItsLoss(t *testing.T) {
 }
 
 func TestDeadLettersAreAnErrorWhileTheirShareIsLarge(t *testing.T) {
-	setup{sub: topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}}.runWithHistory(t, func(f *fixture) {
+	setup{sub: topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}}.run(t, func(f *fixture) {
 		failing := func(n int) func() { return func() { f.sendMany(40); f.finish(40 - n); f.failAll() } }
 		f.wantHarm(f.watch(20*time.Minute, failing(2)), "warning dead_letters")
 		f.watch(2*time.Minute, failing(38))
@@ -181,7 +179,7 @@ func TestScheduledConsumerIsLateOnlyAfterItsDeclaredTime(t *testing.T) {
 
 func TestHungHandlerIsReportedWithOrWithoutAKey(t *testing.T) {
 	for want, sub := range map[string]topics.SubscriptionConfig{"error message_held 1": {}, "error message_held 3": ordered()} {
-		setup{sub: sub}.runWithHistory(t, func(f *fixture) {
+		setup{sub: sub}.run(t, func(f *fixture) {
 			f.send("a", "a", "a")
 			held := f.claim(3)
 			extend := func() {
@@ -208,7 +206,7 @@ func TestMessagesThatExpireUnreadAreAnErrorWithoutAHistory(t *testing.T) {
 }
 
 func TestSkippedExpiredMessagesAreRemembered(t *testing.T) {
-	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.run(t, func(f *fixture) {
 		for range 3 {
 			f.send("a", "b")
 			f.Advance(2 * time.Minute)
@@ -223,7 +221,7 @@ func TestSkippedExpiredMessagesAreRemembered(t *testing.T) {
 }
 
 func TestExpiredMessagesAreCountedOnceAndUntilASeek(t *testing.T) {
-	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.run(t, func(f *fixture) {
 		f.wantHarm(f.watch(5*time.Minute, func() { f.send("a") }), "error no_consumer")
 		f.wantCause("error no_consumer 1", "at least 9 messages ended unread")
 		f.finish(10)
@@ -235,7 +233,7 @@ func TestExpiredMessagesAreCountedOnceAndUntilASeek(t *testing.T) {
 }
 
 func TestExpiryIsDismissedUntilTheNextOne(t *testing.T) {
-	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.run(t, func(f *fixture) {
 		for range 2 {
 			f.send("a")
 			f.Advance(time.Minute)
@@ -249,14 +247,14 @@ func TestExpiryIsDismissedUntilTheNextOne(t *testing.T) {
 func TestBackoffExplainsOnlyTheExpiryOfFailedMessages(t *testing.T) {
 	backoff := setup{sub: topics.SubscriptionConfig{Backoff: []time.Duration{10 * time.Minute}}}
 	shortLived := produce.Message{Body: []byte("code"), TTL: 5 * time.Second}
-	backoff.runWithHistory(t, func(f *fixture) {
+	backoff.run(t, func(f *fixture) {
 		f.send("a")
 		f.failAll()
 		f.Send(f.topic, shortLived)
 		f.Advance(10 * time.Second)
 		f.want("error falling_behind 0", "info backoff 1")
 	})
-	backoff.runWithHistory(t, func(f *fixture) {
+	backoff.run(t, func(f *fixture) {
 		f.send("a")
 		f.Send(f.topic, shortLived)
 		f.failAll()
@@ -269,7 +267,7 @@ func TestBackoffExplainsOnlyTheExpiryOfFailedMessages(t *testing.T) {
 }
 
 func TestClaimsStoreSkippedMessagesOnceAMinute(t *testing.T) {
-	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.run(t, func(f *fixture) {
 		for _, want := range []uint64{1, 1, 3, 3} {
 			f.send("a")
 			f.Advance(30 * time.Second)
@@ -282,7 +280,7 @@ func TestClaimsStoreSkippedMessagesOnceAMinute(t *testing.T) {
 }
 
 func TestProcessKeepsItsCountOfSkippedMessagesIfAnotherStoresFirst(t *testing.T) {
-	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.run(t, func(f *fixture) {
 		f.send("a")
 		f.Advance(time.Second)
 		f.send("b", "c")
@@ -306,7 +304,7 @@ func TestProcessKeepsItsCountOfSkippedMessagesIfAnotherStoresFirst(t *testing.T)
 func TestSkippedMessagesCountOnlyIfTheyMatchTheFilter(t *testing.T) {
 	var sub topics.SubscriptionConfig
 	sub.Filter, _ = queue.ParseFilter([]string{"key=a"})
-	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}, sub: sub}.runWithHistory(t, func(f *fixture) {
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}, sub: sub}.run(t, func(f *fixture) {
 		f.send("b")
 		f.Advance(time.Minute)
 		f.claim(1)
@@ -337,7 +335,7 @@ func TestLongVisibilityTimeoutExcusesOnlyTimeInFlight(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			sub := ordered(time.Hour)
 			sub.VisibilityTimeout = time.Hour
-			setup{sub: sub}.runWithHistory(t, func(f *fixture) {
+			setup{sub: sub}.run(t, func(f *fixture) {
 				f.send("a")
 				f.Advance(10 * time.Minute)
 				job := f.claim(1)
@@ -351,7 +349,7 @@ func TestLongVisibilityTimeoutExcusesOnlyTimeInFlight(t *testing.T) {
 }
 
 func TestExpiryIsAnErrorWhileItsShareIsLarge(t *testing.T) {
-	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.run(t, func(f *fixture) {
 		losing := func(n int) func() { return func() { f.sendMany(20); f.finish(20 - n) } }
 		for range 10 { // the first check has no sample
 			f.Advance(30 * time.Second)
@@ -367,7 +365,7 @@ func TestExpiryIsAnErrorWhileItsShareIsLarge(t *testing.T) {
 
 // Each claim skips one message.
 func TestLargeExpiryOfABusyConsumerIsAnError(t *testing.T) {
-	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.run(t, func(f *fixture) {
 		for minute := range 6 {
 			for range 30 {
 				f.Advance(2 * time.Second)
@@ -383,7 +381,7 @@ func TestLargeExpiryOfABusyConsumerIsAnError(t *testing.T) {
 
 // No check sees a waiting message, and the first claim of a burst skips only one.
 func TestLargeExpiryInShortBurstsIsAnError(t *testing.T) {
-	setup{topic: topics.Config{DefaultTTL: time.Second}}.runWithHistory(t, func(f *fixture) {
+	setup{topic: topics.Config{DefaultTTL: time.Second}}.run(t, func(f *fixture) {
 		for range 4 {
 			for range 20 {
 				f.sendMany(2)

@@ -3,7 +3,6 @@ package diagnose
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -53,7 +52,7 @@ func historyOf[H history | readerGroupHistory](a record.Advisory, tag record.Adv
 	return h
 }
 
-// storeIn returns a with this history. The caller has checked the format level.
+// storeIn returns a with this history.
 func (h history) storeIn(a record.Advisory) (record.Advisory, error) {
 	h.SkippedExpired = maps.Clone(h.SkippedExpired)
 	maps.DeleteFunc(h.SkippedExpired, func(at queue.Millis, n uint64) bool {
@@ -67,7 +66,7 @@ func (h history) storeIn(a record.Advisory) (record.Advisory, error) {
 		h.Samples = h.Samples[:len(h.Samples)-1] // a shorter trend is better than none
 		return h.storeIn(a)
 	}
-	return a.With(record.FormatDiagnostics, record.SubscriptionHistoryTag, string(encoded))
+	return a.With(record.SubscriptionHistoryTag, string(encoded))
 }
 
 // updateHistory stores the loss and the current sample, if they are due. Errors are ignored: the diagnosis must also work
@@ -83,14 +82,6 @@ func (s *Service) updateHistory(ctx context.Context, m *catalog.Map, f *Facts, h
 	}
 	ctx, cancel := context.WithTimeout(audit.Exempt(ctx), historyTimeout)
 	defer cancel()
-	allowed, err := s.Format.AllowsCached(ctx, record.FormatDiagnostics)
-	if err != nil {
-		return
-	}
-	if !allowed {
-		f.NoHistory = true
-		return
-	}
 	h.Loss = f.Loss
 	h.TriggerLoss = f.TriggerLoss
 	h.TriggerDeadLetters = f.TriggerDeadLetters
@@ -115,7 +106,7 @@ func (s *Service) updateHistory(ctx context.Context, m *catalog.Map, f *Facts, h
 // The first also covers messages whose time to live has ended.
 // For wire.ProblemCursorAhead, it removes the report of the last repair. If there is nothing to dismiss, it changes nothing.
 //
-// Errors: Invalid for another code; Conflict below record.FormatDiagnostics; those of backlog.Service.Status.
+// Errors: Invalid for another code; those of backlog.Service.Status.
 func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string) (dismissed bool, _ error) {
 	if code != wire.ProblemDropped && code != wire.ProblemDeadLetters && code != wire.ProblemCursorAhead {
 		return false, queue.Invalid("code", nil, "must be %s, %s or %s; other problems end with their cause",
@@ -123,9 +114,6 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 	}
 	m, sub, err := s.Backlog.Views.ReloadSubscription(ctx, topic, subscription)
 	if err != nil {
-		return false, err
-	}
-	if err := s.checkDismissalLevel(ctx, subscription, "a problem", record.FormatDiagnostics); err != nil {
 		return false, err
 	}
 	r, err := s.Subscription(ctx, m, sub, topic)
@@ -138,7 +126,7 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 	}
 	err = s.Catalog.UpdateAdvisory(ctx, m, sub, func(stored record.Advisory) (record.Advisory, error) {
 		if code == wire.ProblemCursorAhead {
-			return stored.With(record.FormatDiagnostics, record.CursorRepairTag, "")
+			return stored.With(record.CursorRepairTag, "")
 		}
 		h := historyOf[history](stored, record.SubscriptionHistoryTag)
 		if code == wire.ProblemDropped {
@@ -152,17 +140,6 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 		return h.storeIn(stored)
 	})
 	return err == nil, err
-}
-
-// checkDismissalLevel returns Conflict if the format level is too low to store a dismissal. what names the problem in the error.
-func (s *Service) checkDismissalLevel(ctx context.Context, subject, what string, level record.FormatLevel) error {
-	if allowed, err := s.Format.Allows(ctx, level); err != nil || allowed {
-		return err
-	}
-	return &queue.Error{
-		Op: "dismiss problem", Subject: subject, Kind: queue.KindConflict,
-		Message: fmt.Sprintf("dismissing %s needs format level %d; see: spillway help format-level", what, level),
-	}
 }
 
 // canDismiss reports whether a dismissal of the code would end something that the report shows.

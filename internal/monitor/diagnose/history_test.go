@@ -12,19 +12,10 @@ import (
 	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
-
-// runWithHistory is like run, at a format level that allows a history.
-func (s setup) runWithHistory(t *testing.T, test func(f *fixture)) {
-	s.run(t, func(f *fixture) {
-		f.Must(record.RaiseFormatLevel(f.T.Context(), f.Records, f.IDs, record.FormatDiagnostics))
-		test(f)
-	})
-}
 
 // traffic produces and finishes the given numbers of messages every 10 seconds, each time in a new process.
 func (f *fixture) traffic(d time.Duration, produced, finished int) {
@@ -51,7 +42,7 @@ func (f *fixture) dismiss(code string) error {
 }
 
 func TestFallingBehind(t *testing.T) {
-	setup{}.runWithHistory(t, func(f *fixture) {
+	setup{}.run(t, func(f *fixture) {
 		f.traffic(2*time.Minute, 100, 10)
 		f.wantCause("info falling_behind 1080", "being measured")
 		f.traffic(30*time.Second, 100, 10)
@@ -67,7 +58,7 @@ func TestFallingBehind(t *testing.T) {
 }
 
 func TestDrainingBurstIsHealthy(t *testing.T) {
-	setup{}.runWithHistory(t, func(f *fixture) {
+	setup{}.run(t, func(f *fixture) {
 		f.traffic(10*time.Second, 500, 10)
 		for range 4 {
 			f.traffic(70*time.Second, 0, 10)
@@ -77,7 +68,7 @@ func TestDrainingBurstIsHealthy(t *testing.T) {
 }
 
 func TestHistoryIsWrittenOnceAMinute(t *testing.T) {
-	setup{}.runWithHistory(t, func(f *fixture) {
+	setup{}.run(t, func(f *fixture) {
 		modified := f.want().Subscription.Modified
 		var writes []int
 		for seconds := 10; seconds <= 180; seconds += 10 {
@@ -93,7 +84,7 @@ func TestHistoryIsWrittenOnceAMinute(t *testing.T) {
 }
 
 func TestDiagnosisSurvivesAFailedWrite(t *testing.T) {
-	setup{}.runWithHistory(t, func(f *fixture) {
+	setup{}.run(t, func(f *fixture) {
 		f.traffic(2*time.Minute, 100, 10)
 		plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "put subscription", Fault: fault.FailBefore})
 		if got := f.report(f.NewProcess(testsys.WithFaults(plan))).Problems; len(got) != 1 {
@@ -104,21 +95,8 @@ func TestDiagnosisSurvivesAFailedWrite(t *testing.T) {
 	})
 }
 
-func TestNoHistoryBelowItsFormatLevel(t *testing.T) {
-	setup{}.run(t, func(f *fixture) {
-		f.traffic(2*time.Minute, 100, 10)
-		f.wantCause("info falling_behind 1080", "format level 4")
-		if err := f.dismiss(wire.ProblemDropped); !queue.Is(err, queue.KindConflict) {
-			t.Errorf("Dismiss returned %v, want a conflict", err)
-		}
-		if !f.report(f.NewProcess()).Subscription.Advisory.IsZero() {
-			t.Error("the subscription has an advisory section, which older servers cannot read")
-		}
-	})
-}
-
 func TestDropped(t *testing.T) {
-	setup{topic: topics.Config{Retention: record.Retention{Age: time.Hour}}}.runWithHistory(t, func(f *fixture) {
+	setup{topic: topics.Config{Retention: record.Retention{Age: time.Hour}}}.run(t, func(f *fixture) {
 		lose := func(n int) {
 			f.send(slices.Repeat([]string{"a"}, n)...)
 			f.Advance(time.Hour)
@@ -153,7 +131,7 @@ func TestDropped(t *testing.T) {
 }
 
 func TestMessagesFromBeforeASubscriptionAreNotItsLoss(t *testing.T) {
-	setup{topic: topics.Config{Retention: record.Retention{Age: 10 * time.Minute}}}.runWithHistory(t, func(f *fixture) {
+	setup{topic: topics.Config{Retention: record.Retention{Age: 10 * time.Minute}}}.run(t, func(f *fixture) {
 		f.send("a", "b")
 		f.Advance(9*time.Minute + 50*time.Second)
 		f.Must(f.Topics.DeleteSubscription(f.T.Context(), "orders", "worker"))
@@ -170,7 +148,7 @@ func TestMessagesFromBeforeASubscriptionAreNotItsLoss(t *testing.T) {
 }
 
 func TestLongerRetentionRecoversDroppedMessages(t *testing.T) {
-	setup{topic: topics.Config{Retention: record.Retention{Age: time.Hour}}}.runWithHistory(t, func(f *fixture) {
+	setup{topic: topics.Config{Retention: record.Retention{Age: time.Hour}}}.run(t, func(f *fixture) {
 		f.send("a", "b")
 		f.Advance(time.Hour)
 		f.want("error dropped 2")
@@ -186,7 +164,7 @@ func TestLongerRetentionRecoversDroppedMessages(t *testing.T) {
 
 func TestDeadLettersOnTheirSource(t *testing.T) {
 	sub := topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}
-	setup{sub: sub}.runWithHistory(t, func(f *fixture) {
+	setup{sub: sub}.run(t, func(f *fixture) {
 		failAll := func(f *fixture, reasons ...string) {
 			f.Advance(time.Second)
 			for _, reason := range reasons {
@@ -238,7 +216,7 @@ func TestKeyHeld(t *testing.T) {
 		})
 	})
 	t.Run("while other messages flow", func(t *testing.T) {
-		held.runWithHistory(t, func(f *fixture) {
+		held.run(t, func(f *fixture) {
 			f.send("group", "group", "group")
 			first := f.claim(1)
 			f.traffic(30*time.Second, 1, 1)

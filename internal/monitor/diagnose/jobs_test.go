@@ -38,7 +38,6 @@ type runningJob struct {
 
 func (s setup) runJobs(t *testing.T, concurrency int, timeout time.Duration, test func(j *jobs)) {
 	s.run(t, func(f *fixture) {
-		f.Must(record.RaiseFormatLevel(f.T.Context(), f.Records, f.IDs, record.FormatDeletionGate))
 		j := &jobs{fixture: f, config: trigger.Config{Function: "handler", Mode: queue.TriggerAsync, JobTimeout: timeout, Concurrency: concurrency}}
 		f.Must(f.Triggers.Put(f.T.Context(), "orders", "worker", j.config))
 		test(j)

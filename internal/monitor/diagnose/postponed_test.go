@@ -15,7 +15,7 @@ func (f *fixture) postpone(delay time.Duration) {
 }
 
 func TestPostponedMessageAndItsFollowersAreNoProblem(t *testing.T) {
-	setup{sub: ordered()}.runWithHistory(t, func(f *fixture) {
+	setup{sub: ordered()}.run(t, func(f *fixture) {
 		f.acceptLatency(70 * time.Minute)
 		f.send("a", "a", "a")
 		f.fail("once")
@@ -32,7 +32,7 @@ func TestPostponedMessageAndItsFollowersAreNoProblem(t *testing.T) {
 
 func TestPostponedMessageIsNotHeld(t *testing.T) {
 	for _, keepFirst := range []bool{false, true} {
-		setup{sub: topics.SubscriptionConfig{VisibilityTimeout: time.Hour, KeepFirstDelivery: keepFirst}}.runWithHistory(t, func(f *fixture) {
+		setup{sub: topics.SubscriptionConfig{VisibilityTimeout: time.Hour, KeepFirstDelivery: keepFirst}}.run(t, func(f *fixture) {
 			f.send("a")
 			f.postpone(time.Hour)
 			f.Advance(time.Hour)

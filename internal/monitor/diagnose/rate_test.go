@@ -13,7 +13,6 @@ import (
 )
 
 func (f *fixture) limitRate(total, perKey *wire.RateLimit) {
-	f.Must(record.RaiseFormatLevel(f.T.Context(), f.Records, f.IDs, record.FormatLatest))
 	f.Must(f.Topics.UpdateSubscription(f.T.Context(), f.topic, "worker", wire.SubscriptionConfig{RateLimit: total, RateLimitPerKey: perKey}))
 	f.Advance(10 * time.Second)
 }

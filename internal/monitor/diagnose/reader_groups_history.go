@@ -24,12 +24,12 @@ type readerGroupHistory struct {
 func (h readerGroupHistory) storeIn(g *record.ReaderGroup) error {
 	encoded, err := json.Marshal(h)
 	if err == nil {
-		g.Advisory, err = g.Advisory.With(record.FormatAdvisory, record.GroupHistoryTag, string(encoded))
+		g.Advisory, err = g.Advisory.With(record.GroupHistoryTag, string(encoded))
 	}
 	return err
 }
 
-// updateReaderGroupHistory is like updateHistory. Groups are monitored only from record.FormatAdvisory, so it need not read the level.
+// updateReaderGroupHistory is like updateHistory.
 func (s *Service) updateReaderGroupHistory(ctx context.Context, m *catalog.Map, f *ReaderGroupFacts, h readerGroupHistory) {
 	sampleDue := f.isSampleDue(h.Samples)
 	if !f.Loss.isDue(h.Loss, f.Now) && !sampleDue && f.Truncated == h.Truncated && !f.expiry.isDue(h.Expiry, f.Now) {
@@ -56,7 +56,7 @@ func (s *Service) updateReaderGroupHistory(ctx context.Context, m *catalog.Map, 
 
 // DismissGroupProblem ends the problem wire.ProblemGroupDropped for the messages that the group has lost so far.
 //
-// Errors: Invalid for another code; Conflict below record.FormatAdvisory; those of readers.Service.Status.
+// Errors: Invalid for another code; those of readers.Service.Status.
 func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code string) (dismissed bool, _ error) {
 	if code != wire.ProblemGroupDropped {
 		return false, queue.Invalid("code", nil, "must be %s; other problems end with their cause", wire.ProblemGroupDropped)
@@ -67,9 +67,6 @@ func (s *Service) DismissGroupProblem(ctx context.Context, topic, group, code st
 	}
 	lag, err := s.Readers.Lag(ctx, m, group)
 	if err != nil {
-		return false, err
-	}
-	if err := s.checkDismissalLevel(ctx, group, "a reader group's problem", record.FormatAdvisory); err != nil {
 		return false, err
 	}
 	now := s.Readers.Clock.Millis()

@@ -12,7 +12,6 @@ import (
 // withResultTopics gives the subscription a config that may name the topic "out".
 func withResultTopics(t *testing.T, config topics.SubscriptionConfig, test func(f *fixture)) {
 	setup{}.run(t, func(f *fixture) {
-		f.Must(record.RaiseFormatLevel(f.T.Context(), f.Records, f.IDs, record.FormatResults))
 		f.CreateTopic("out", topics.Config{})
 		f.Must(f.Topics.DeleteSubscription(f.T.Context(), "orders", "worker"))
 		f.Subscribe("orders", "worker", config)

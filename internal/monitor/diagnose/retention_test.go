@@ -18,7 +18,7 @@ func (f *fixture) setRetentionAge(age time.Duration) {
 }
 
 func TestUnconsumedShortRetentionHasOneAdvice(t *testing.T) {
-	setup{topic: topics.Config{Retention: record.Retention{Age: time.Minute}}}.runWithHistory(t, func(f *fixture) {
+	setup{topic: topics.Config{Retention: record.Retention{Age: time.Minute}}}.run(t, func(f *fixture) {
 		wantAdvice := func(problems ...string) {
 			t.Helper()
 			advice := slices.DeleteFunc(f.want(problems...).Problems, func(p wire.Problem) bool { return p.Command == "" })
@@ -64,7 +64,6 @@ func TestRetentionAdvice(t *testing.T) {
 		"paused":           {[]func(*facts){full, func(f *facts) { f.TopicPaused = true }}, "end the pause", "--retention-bytes 2000"},
 		"trigger":          {[]func(*facts){full, withTrigger(record.TriggerHealth{})}, "trigger's target", "--retention-bytes 2000"},
 		"dead letters":     {[]func(*facts){full, idle, func(f *facts) { f.DeadLetters = true }}, "redrive", "--retention-bytes 2000"},
-		"no history":       {[]func(*facts){full, lost, func(f *facts) { f.NoHistory = true }}, "add more", "--retention-bytes 2000"},
 	} {
 		f := facts{Now: now, Topic: &record.Topic{}, Subscription: &record.Subscription{Name: "s"}}
 		f.LastClaim = now
@@ -80,7 +79,7 @@ func TestRetentionAdvice(t *testing.T) {
 }
 
 func TestOnlyAResumeExcusesAMissingConsumer(t *testing.T) {
-	setup{topic: topics.Config{Retention: record.Retention{Age: time.Hour}}}.runWithHistory(t, func(f *fixture) {
+	setup{topic: topics.Config{Retention: record.Retention{Age: time.Hour}}}.run(t, func(f *fixture) {
 		f.acceptLatency(time.Minute)
 		f.send("a", "b")
 		f.Advance(70 * time.Minute)

@@ -198,7 +198,7 @@ func (d diagnosis) idleSince(threshold time.Duration) queue.Millis {
 	if claimable == 0 || d.isStopped() || d.RetryDueSince != 0 && d.Now.Sub(d.RetryDueSince) < retryGrace {
 		return 0
 	}
-	since := max(claimable, d.Rate.AllowedAt, d.unlessFuture(d.LastClaim), d.started(), d.topicResumed())
+	since := max(claimable, d.Rate.AllowedAt, d.unlessFuture(d.LastClaim), d.started(), d.unlessFuture(d.Topic.Resumed()))
 	if !d.isLate() { // the last change may have been a resume, after which the consumers need time to claim
 		since = max(since, d.unlessFuture(d.Subscription.Modified))
 	}

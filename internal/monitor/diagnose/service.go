@@ -38,7 +38,6 @@ const inspectTimeout = 3 * time.Second
 // Deps are the dependencies of a Service. All are required.
 type Deps struct {
 	Meta     meta.Store
-	Format   *record.FormatGate
 	Damage   *damage.Tracker
 	Catalog  *catalog.Service
 	Topics   *topics.Service
@@ -104,14 +103,11 @@ type Facts struct {
 	// redelivery is the claim whose duration the history measures.
 	redelivery backlog.Redelivery
 	// Loss, Flow and Trend compare the subscription with its history: Flow covers about a minute, and Trend up to
-	// maxTrendWindow. NoHistory is set if the format level is too low to store a history.
+	// maxTrendWindow.
 	Loss        Loss
 	Flow, Trend Flow
-	NoHistory   bool
 	// TriggerLoss and TriggerDeadLetters are like Loss, for the messages that an SNS subscriber has dropped or dead-lettered.
 	TriggerLoss, TriggerDeadLetters Loss
-	// resumesRecorded is set if Topic.Resumed is known to be maintained.
-	resumesRecorded bool
 	// queued is what the DeadLetterQueue holds.
 	queued queueContents
 	// Claimed counts the messages in claims by their consumer.
@@ -140,7 +136,6 @@ func (s *Service) Subscription(ctx context.Context, m *catalog.Map, sub *record.
 	f := Facts{Now: e.Now, Topic: m.Topic, Subscription: sub, Status: e.Status, Progress: e.Progress, Claimed: e.Claimed}
 	f.DefaultMaxLatency = s.DefaultMaxLatency
 	f.ClaimableSince = claimableSince(ctx, e)
-	f.resumesRecorded = s.recordsResumes(ctx, &f)
 	if sub.Trigger != nil {
 		t, err := s.Triggers.Describe(ctx, m, sub)
 		if _, damaged := meta.AsDamaged(err); err != nil && !damaged && (f.DamagedSegments == 0 || !queue.Is(err, queue.KindCorrupt)) { // Describe reads the cursors too

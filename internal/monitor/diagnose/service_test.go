@@ -124,7 +124,7 @@ func TestHealthySubscriptionCostsOnlyItsStatus(t *testing.T) {
 }
 
 func TestPaused(t *testing.T) {
-	setup{}.runWithHistory(t, func(f *fixture) {
+	setup{}.run(t, func(f *fixture) {
 		f.send("a", "b")
 		for _, pause := range []func(bool){
 			func(paused bool) { f.Must(f.Topics.PauseSubscription(f.T.Context(), "orders", "worker", paused)) },

@@ -82,12 +82,7 @@ func (d diagnosis) replayAdvice() string {
 
 // withDismissal adds how the problem ends.
 func (d diagnosis) withDismissal(p *wire.Problem) *wire.Problem {
-	p.Action += " This problem is shown for a day"
-	if d.NoHistory {
-		p.Action += ". Below format level 4, it cannot be dismissed."
-		return p
-	}
-	p.Action += ", or until you dismiss it."
+	p.Action += " This problem is shown for a day, or until you dismiss it."
 	p.Command = commandLine("subscription dismiss", []string{d.topic, d.Subscription.Name, p.Code})
 	return p
 }

@@ -20,7 +20,7 @@ func (f *fixture) subscribeSNS(protocol, endpoint string) *record.Trigger {
 }
 
 func TestDroppedByTrigger(t *testing.T) {
-	setup{topic: topics.Config{Retention: record.Retention{Age: time.Hour}}}.runWithHistory(t, func(f *fixture) {
+	setup{topic: topics.Config{Retention: record.Retention{Age: time.Hour}}}.run(t, func(f *fixture) {
 		f.CreateTopic("jobs", topics.Config{})
 		f.Subscribe("jobs", record.SQSSubscription, topics.SubscriptionConfig{})
 		id := f.subscribeSNS("sqs", "arn:aws:sqs:us-east-1:000000000000:jobs").ID
@@ -55,7 +55,7 @@ func TestDroppedByTrigger(t *testing.T) {
 }
 
 func TestProblemsOfASubscriberNameNoQueueOutsideTheScope(t *testing.T) {
-	setup{}.runWithHistory(t, func(f *fixture) {
+	setup{}.run(t, func(f *fixture) {
 		const arn = "arn:aws:sqs:us-east-1:000000000000:secret"
 		f.Must(f.Triggers.Put(f.T.Context(), f.topic, "worker", trigger.Config{SNS: record.SNSSubscription{
 			Protocol: "sqs", Endpoint: arn, RedrivePolicy: `{"deadLetterTargetArn":"` + arn + `-dead"}`,
@@ -96,7 +96,7 @@ func TestUnconfirmed(t *testing.T) {
 }
 
 func TestSlowSNSSubscriberGetsAdviceThatItCanFollow(t *testing.T) {
-	setup{}.runWithHistory(t, func(f *fixture) {
+	setup{}.run(t, func(f *fixture) {
 		f.Must(f.Topics.ConfirmTrigger(f.T.Context(), f.topic, "worker", f.subscribeSNS("http", "http://127.0.0.1/")))
 		f.traffic(2*time.Minute, 100, 10)
 		f.wantCommand(wire.ProblemFallingBehind, "spillway trigger set "+f.topic+" worker --concurrency 200")

@@ -27,7 +27,7 @@ func TestSkippedMessagesAreNotSuccesses(t *testing.T) {
 		"expired":  {setup{sub: quickRetries()}, func(f *fixture) { f.Send(f.topic, produce.Message{Body: []byte("a"), TTL: 4 * time.Minute}) }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			tc.runWithHistory(t, func(f *fixture) {
+			tc.run(t, func(f *fixture) {
 				f.watch(8*time.Minute, func() { tc.send(f); f.failAll() })
 				if f.report(f.NewProcess()).Success.NoneSince == 0 {
 					t.Error("got a success while messages are only skipped")
@@ -57,7 +57,7 @@ func TestTotalFailureIsAWarningWithin90Seconds(t *testing.T) {
 		"one ordered key": {ordered(time.Second), func(f *fixture) { f.send("a"); f.fail("bug") }, "warning key_blocked"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			setup{sub: tc.sub}.runWithHistory(t, func(f *fixture) {
+			setup{sub: tc.sub}.run(t, func(f *fixture) {
 				f.send("a")
 				f.finish(1)
 				tc.step(f)
@@ -68,7 +68,7 @@ func TestTotalFailureIsAWarningWithin90Seconds(t *testing.T) {
 }
 
 func TestFirstStatusShowsTotalFailureUntilASuccess(t *testing.T) {
-	setup{sub: quickRetries()}.runWithHistory(t, func(f *fixture) {
+	setup{sub: quickRetries()}.run(t, func(f *fixture) {
 		f.sendMany(10)
 		f.failAll()
 		f.Advance(time.Minute)
@@ -79,7 +79,7 @@ func TestFirstStatusShowsTotalFailureUntilASuccess(t *testing.T) {
 }
 
 func TestStragglersOfABatchAreNotATotalFailure(t *testing.T) {
-	setup{sub: quickRetries()}.runWithHistory(t, func(f *fixture) {
+	setup{sub: quickRetries()}.run(t, func(f *fixture) {
 		f.sendMany(3)
 		f.failAll()
 		f.sendMany(30)

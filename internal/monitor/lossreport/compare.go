@@ -44,8 +44,7 @@ func (c *comparison) checkSegments(ctx context.Context, segments []segmentSends)
 	return nil
 }
 
-// survivingEnd returns an offset from which on the segment has no message of the former primary. Below
-// record.FormatFailover heads have no primaries, so appends since the failover hide as many lost messages.
+// survivingEnd returns an offset from which on the segment has no message of the former primary.
 func (c *comparison) survivingEnd(head *record.Head) queue.Offset {
 	for i, entry := range head.Primaries {
 		if slices.Contains(c.later, entry.Primary) || i > 0 && head.Primaries[i-1].Primary == c.former {

@@ -36,7 +36,7 @@ const (
 
 // Stores are the stores on the current primary.
 type Stores struct {
-	Meta *record.FormatGate
+	Meta meta.Store
 	Blob blob.Store
 }
 
@@ -161,23 +161,14 @@ func (r *Reporter) add(former primary.ID, lost []record.LostRange) {
 	}
 }
 
-// save stores the reports that are not in saved, and adds them to it. Below record.FormatFailover they stay in memory.
-func (r *Reporter) save(ctx context.Context, store *record.FormatGate, saved map[string]bool) error {
+// save stores the reports that are not in saved, and adds them to it.
+func (r *Reporter) save(ctx context.Context, store meta.Store, saved map[string]bool) error {
 	r.mu.Lock()
 	unsaved := slices.DeleteFunc(slices.Clone(r.found), func(report *record.LossReport) bool { return saved[report.ID] })
 	r.mu.Unlock()
-	if len(unsaved) == 0 {
-		return nil
-	}
-	storable, err := store.Allows(ctx, record.FormatFailover)
-	if err != nil {
-		return err
-	}
 	for _, report := range unsaved {
-		if storable {
-			if _, err := store.Apply(ctx, meta.Put{Record: report, If: meta.Any(), Version: meta.NewVersion(r.ids)}); err != nil {
-				return err
-			}
+		if _, err := store.Apply(ctx, meta.Put{Record: report, If: meta.Any(), Version: meta.NewVersion(r.ids)}); err != nil {
+			return err
 		}
 		saved[report.ID] = true
 	}

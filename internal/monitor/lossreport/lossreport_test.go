@@ -40,7 +40,7 @@ type deployment struct {
 	}
 }
 
-func deploy(t *testing.T, level record.FormatLevel, names ...string) *deployment {
+func deploy(t *testing.T, names ...string) *deployment {
 	t.Helper()
 	d := &deployment{t: t, ids: seed.IDs(t)}
 	d.objects = memblob.New(t, time.Now, memblob.Options{IDs: d.ids})
@@ -48,7 +48,6 @@ func deploy(t *testing.T, level record.FormatLevel, names ...string) *deployment
 		d.servers[i].reporter = lossreport.New(d.ids, time.Now, slog.New(slog.DiscardHandler))
 	}
 	d.promote(memmeta.New(t))
-	d.must(record.RaiseFormatLevel(t.Context(), d.records, d.ids, level))
 	for _, name := range names {
 		d.create(name)
 	}
@@ -95,7 +94,7 @@ func (d *deployment) send(server int, topic string, messages ...produce.Message)
 func (d *deployment) check(records meta.Store) {
 	for _, s := range d.servers {
 		ctx, cancel := context.WithTimeout(d.t.Context(), 5*time.Second)
-		s.reporter.Run(ctx, s.journal, lossreport.Stores{Meta: record.EnforceFormatLevel(records, time.Now), Blob: d.objects})
+		s.reporter.Run(ctx, s.journal, lossreport.Stores{Meta: records, Blob: d.objects})
 		cancel()
 	}
 }
@@ -119,7 +118,7 @@ var plain = produce.Message{Body: []byte("x")}
 
 func TestEveryServerReportsTheLostIDsAndTimes(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		d := deploy(t, record.FormatFailover, "orders", "intact")
+		d := deploy(t, "orders", "intact")
 		d.send(0, "intact", plain)
 		for i := range 100 {
 			d.send(i%2, "orders", plain)
@@ -156,7 +155,7 @@ func TestEveryServerReportsTheLostIDsAndTimes(t *testing.T) {
 
 func TestLostDelayedMessagesAreToldFromFinishedOnes(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		d := deploy(t, record.FormatFailover, "jobs", "large", "orders")
+		d := deploy(t, "jobs", "large", "orders")
 		delayed := func(size int, delay time.Duration) produce.Message {
 			return produce.Message{Body: make([]byte, size), Delay: delay, HasDelay: true}
 		}
@@ -185,7 +184,7 @@ func TestLostDelayedMessagesAreToldFromFinishedOnes(t *testing.T) {
 
 func TestTwoFailoversLoseTheSameIDAndTheFirstReport(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		d := deploy(t, record.FormatFailover, "orders")
+		d := deploy(t, "orders")
 		var lost produce.Run
 		for _, standby := range []*memmeta.Store{d.records.Clone(), d.records.Clone()} {
 			lost = d.send(0, "orders", plain)
@@ -201,7 +200,7 @@ func TestTwoFailoversLoseTheSameIDAndTheFirstReport(t *testing.T) {
 
 func TestDeletedTopicsAndDamagedHeadsAreNoLoss(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		d := deploy(t, record.FormatFailover, "deleted", "damaged", "orders")
+		d := deploy(t, "deleted", "damaged", "orders")
 		deleted := d.send(0, "deleted", plain)
 		time.Sleep(queue.GracePeriod)
 		_, err := d.records.Apply(t.Context(), meta.Delete{Key: record.HeadKey(deleted.ID.Segment), If: meta.Any()})
@@ -216,21 +215,9 @@ func TestDeletedTopicsAndDamagedHeadsAreNoLoss(t *testing.T) {
 	})
 }
 
-func TestBelowLevel7EachServerKeepsItsOwnReport(t *testing.T) {
-	faketime.Test(t, func(t *testing.T) {
-		d := deploy(t, record.FormatRateLimits, "orders")
-		standby := d.records.Clone()
-		d.send(0, "orders", plain)
-		d.promote(standby)
-		d.check(d.records)
-		d.wantLosses(0, "", "orders=1")
-		d.wantLosses(1, "", "")
-	})
-}
-
 func TestManyTopicsAreSummarized(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		d := deploy(t, record.FormatFailover)
+		d := deploy(t)
 		standby := d.records.Clone()
 		for i := range 250 {
 			name := fmt.Sprint("topic-", i)
@@ -248,7 +235,7 @@ func TestManyTopicsAreSummarized(t *testing.T) {
 func TestReportSurvivesAFaultAtEachCall(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		faketime.Test(t, func(t *testing.T) {
-			d := deploy(t, record.FormatFailover, "orders")
+			d := deploy(t, "orders")
 			standby := d.records.Clone()
 			d.send(0, "orders", plain)
 			d.send(0, "orders", produce.Message{Body: []byte("x"), Delay: time.Minute, HasDelay: true})
@@ -262,12 +249,12 @@ func TestReportSurvivesAFaultAtEachCall(t *testing.T) {
 // After two failovers in a row, the run of the newest primary may start first. The one before it must still stop in time.
 func TestWaitingRunEndsWithItsContext(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		d := deploy(t, record.FormatFailover)
+		d := deploy(t)
 		d.promote(d.records)
 		replaced := d.servers[0].journal
 		d.promote(d.records)
 		s := d.servers[0]
-		stores := lossreport.Stores{Meta: record.EnforceFormatLevel(d.records, time.Now), Blob: d.objects}
+		stores := lossreport.Stores{Meta: d.records, Blob: d.objects}
 		go s.reporter.Run(t.Context(), s.journal, stores)
 		time.Sleep(time.Second)
 

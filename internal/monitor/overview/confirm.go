@@ -22,8 +22,7 @@ func (r *checker) isConfirmable(ctx context.Context, t *Topic, st *topics.Status
 	if t.Stored > 0 && mayDrop || t.retained > 0 && config.Retention.Age > 0 {
 		return false
 	}
-	enabled, _ := r.Activity.Enabled(ctx) // after an error, the topic gets another check
-	return enabled && t.AttemptedAt.After(st.Topic.Created.Add(activity.NewTopicTime).Time())
+	return r.Activity.Enabled() && t.AttemptedAt.After(st.Topic.Created.Add(activity.NewTopicTime).Time())
 }
 
 // needsCheck reports whether only a check can renew a topic's values. After a long pause, an entry of the index may have come

@@ -300,7 +300,7 @@ func TestPaidScrapesConfirmQuietTopics(t *testing.T) {
 
 // Where calls are paid and there is no index, more quiet topics are checked less often instead of costing more.
 func TestPaidScrapesCheckAThousandQuietTopicsAMinute_Slow(t *testing.T) {
-	simulate(t, system.Deps{Profile: system.AWSProcess()}, func(f *fixture) {
+	simulate(t, system.Deps{Profile: system.Profile{SaveMonitorCalls: true}}, func(f *fixture) {
 		f.create(numbered("t", 2_000)...)
 		twoMinutes := func() {
 			for range 12 {
@@ -309,7 +309,7 @@ func TestPaidScrapesCheckAThousandQuietTopicsAMinute_Slow(t *testing.T) {
 			}
 		}
 		twoMinutes()
-		wantEqual(f.t, "calls", f.Count(twoMinutes).Calls(), 2_000*5+12*2+3) // with the names, and the format level
+		wantEqual(f.t, "calls", f.Count(twoMinutes).Calls(), 2_000*5+12*2) // with the names
 		f.send("t1999", 1)
 		twoMinutes()
 		wantEqual(f.t, "the last topic", series(f.scrape(), "t1999"), "s=1 no_consumer")

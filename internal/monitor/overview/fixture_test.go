@@ -9,7 +9,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/monitor/overview"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -32,17 +31,14 @@ func simulate(t *testing.T, deps system.Deps, test func(f *fixture)) {
 func simulateIndexed(t *testing.T, profile system.Profile, test func(f *fixture)) {
 	t.Helper()
 	profile.ActivityIndex = true
-	simulate(t, system.Deps{Profile: profile}, func(f *fixture) {
-		f.Must(record.InitFormatLevel(t.Context(), f.Records, f.IDs))
-		test(f)
-	})
+	simulate(t, system.Deps{Profile: profile}, test)
 }
 
-// withAndWithoutIndex runs a test with the activity index, and at a format level that does not allow it.
+// withAndWithoutIndex runs a test with the activity index, and without it.
 func withAndWithoutIndex(t *testing.T, test func(f *fixture)) {
 	t.Helper()
 	t.Run("indexed", func(t *testing.T) { simulateIndexed(t, system.Profile{}, test) })
-	t.Run("not indexed", func(t *testing.T) { simulate(t, system.Deps{Profile: system.Profile{ActivityIndex: true}}, test) })
+	t.Run("not indexed", func(t *testing.T) { simulate(t, system.Deps{}, test) })
 }
 
 // settle lets the setup of the topics pass, and has them checked.

@@ -101,7 +101,7 @@ func (s *Set) Start(sys *system.System) (stop func()) {
 	for i, db := range s.databases {
 		logger := logger.With("outbox", db.Name())
 		drain := outbox.New(outbox.Deps{
-			Meta: records, Format: sys.Format, Catalog: sys.Catalog, Produce: sys.Produce, Named: sys.Named, IDs: ids, Clock: clock,
+			Meta: records, Catalog: sys.Catalog, Produce: sys.Produce, Named: sys.Named, IDs: ids, Clock: clock,
 			Logger: logger, AllowRepeats: s.allowRepeats, LeaseOwner: s.id + "-" + strconv.Itoa(i),
 		}, db, scope)
 		s.checkers = append(s.checkers, checker{db.Name(), drain.Status})

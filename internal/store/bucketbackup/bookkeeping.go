@@ -23,7 +23,7 @@ func (b *Bookkeeping) Matches(entryKey string, value []byte) bool {
 	switch {
 	case !isRecord: // an index changes only together with a record, which decides
 		return true
-	case key.PK == record.ProgressPK, key.PK == record.RostersPK, key.PK == record.WorkPK(0):
+	case key.PK == record.ProgressPK, key.PK == record.WorkPK(0):
 		return true
 	case key.PK == record.ActivityPK: // an entry is shipped with the write that it covers
 		return true

@@ -29,7 +29,6 @@ func TestBookkeepingIsShippedOnlyWithOtherChanges(t *testing.T) {
 				put(&record.Lease{Name: "a-x"})
 				put(&record.Progress{Name: "orphans", Again: now()})
 				put(&record.Activity{Subject: "t", Due: now()})
-				put(&record.Roster{ID: "r", Expires: now().Add(time.Hour)})
 				put(&record.Consumers{Subscription: "s", Expires: now().Add(time.Hour)})
 				time.Sleep(12 * time.Hour)
 			}

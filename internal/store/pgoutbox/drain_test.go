@@ -10,7 +10,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/features/outbox"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/tests/support/servers"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -20,13 +19,12 @@ import (
 
 func newSystem(t *testing.T) *testsys.System {
 	s := testsys.New(teststore.New(t, teststore.Options{RealTime: true}), system.Deps{})
-	s.PutRecord(&record.Format{Level: record.FormatLatest})
 	s.CreateTopic("t", topics.Config{})
 	return s
 }
 
 func (f *fixture) newDrain(s *testsys.System) *outbox.Drain {
-	return outbox.New(outbox.Deps{Meta: s.Records, Format: s.Format, Catalog: s.Catalog, Produce: s.Produce, Named: s.Named, IDs: s.IDs, Clock: s.Now}, f.DB, "")
+	return outbox.New(outbox.Deps{Meta: s.Records, Catalog: s.Catalog, Produce: s.Produce, Named: s.Named, IDs: s.IDs, Clock: s.Now}, f.DB, "")
 }
 
 // runUntil drains the outbox until its status satisfies done.

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -167,7 +166,6 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 					t.Fatal("the route needs a case in this test")
 				}
 				system := newPopulatedAPI(t)
-				system.Must(record.RaiseFormatLevel(t.Context(), system.Records, system.IDs, record.FormatLatest))
 				a := newLoggedAPI(system.NewProcess())
 				if parts := strings.SplitN(c.before, " ", 3); len(parts) == 3 {
 					a.do(parts[0], parts[1], parts[2])
@@ -268,7 +266,6 @@ func TestRejectedCredentialsAreLoggedAtBoundedRate(t *testing.T) {
 func TestUpdateThatChangesNothingIsNotLogged(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		system := newPopulatedAPI(t)
-		system.Must(record.RaiseFormatLevel(t.Context(), system.Records, system.IDs, record.FormatLatest))
 		a := newLoggedAPI(system.NewProcess())
 		for range 2 {
 			system.Advance(5 * time.Minute)

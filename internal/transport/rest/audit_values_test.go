@@ -9,14 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestLoggedValuesReadAsUsersTypeThem(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		system := newAPI(t)
-		system.Must(record.RaiseFormatLevel(t.Context(), system.Records, system.IDs, record.FormatLatest))
 		a := newLoggedAPI(system.NewProcess())
 		for _, tt := range []struct{ path, body, key, old, next string }{
 			{orders, `{"retention":{"age":604800}}`, "topic.retention.age", "forever", "7d"},

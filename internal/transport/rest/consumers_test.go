@@ -18,7 +18,6 @@ import (
 
 func newAPIWithConsumers(t *testing.T) *api {
 	a := newAPI(t)
-	a.Must(record.RaiseFormatLevel(t.Context(), a.Records, a.IDs, record.FormatConsumers))
 	a.produce(t, `{"body":"x"}`)
 	return a
 }
@@ -70,12 +69,6 @@ func TestConsumerNamesAreHiddenThroughALink(t *testing.T) {
 		a.ok(t, &pending, "GET", linked+"/pending", "", "Authorization", "Bearer "+token)
 		inCause := strings.Split(sub.Status.Problems[0].Cause, `"`)[1]
 		wantEqual(t, token, []string{sub.Status.Consumers[0].Name, inCause, pending.Messages[0].Consumer}, []string{want, want, want})
-	}
-}
-
-func TestStatusSaysThatConsumersNeedAFormatLevel(t *testing.T) {
-	if got := get[wire.Subscription](t, newAPI(t), billing).Status.ConsumersUnavailable; !strings.Contains(got, "format level 5") {
-		t.Errorf("got %q, want the required level", got)
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -107,7 +106,6 @@ func TestClaimAnnouncesTheIntervalOfARateLimitThatRefillsSlowly(t *testing.T) {
 		`{"rate_limit":{"deliveries":1,"period":2},"rate_limit_per_key":{"deliveries":1,"period":60}}`: "60",
 	} {
 		a := newAPI(t)
-		a.PutRecord(&record.Format{Level: record.FormatLatest})
 		a.ok(t, nil, "PATCH", billing, config)
 		wantEqual(t, "the interval with "+config, a.do(t, "POST", billing+"/claims", `{}`).Header.Get(wire.HeaderDeliveryInterval), want)
 	}
@@ -115,7 +113,6 @@ func TestClaimAnnouncesTheIntervalOfARateLimitThatRefillsSlowly(t *testing.T) {
 
 func TestClaimWithFreeSlotsAnnouncesTheLimitPerKeySeparately(t *testing.T) {
 	a := newAPI(t)
-	a.PutRecord(&record.Format{Level: record.FormatLatest})
 	a.ok(t, nil, "PATCH", billing, `{"rate_limit":{"deliveries":1,"period":2},"rate_limit_per_key":{"deliveries":1,"period":60}}`)
 	header := a.do(t, "POST", billing+"/claims", `{}`, wire.HeaderFreeSlots, "0").Header
 	wantEqual(t, "the total interval", header.Get(wire.HeaderDeliveryInterval), "2")

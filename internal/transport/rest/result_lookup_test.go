@@ -3,7 +3,6 @@ package rest_test
 import (
 	"testing"
 
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -11,7 +10,6 @@ import (
 // enableLookups gives the subscription with a path a result topic and lookups.
 func (a *api) enableLookups(t *testing.T, subscription, resultTopic string) {
 	t.Helper()
-	a.Must(record.RaiseFormatLevel(t.Context(), a.Records, a.IDs, record.FormatResults))
 	a.ok(t, nil, "PATCH", subscription, `{"result_topic":"`+resultTopic+`","result_lookup":3600}`)
 }
 

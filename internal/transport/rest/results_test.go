@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -18,7 +17,6 @@ import (
 func newResultAPI(t *testing.T, messages string) (*api, []wire.Message) {
 	t.Helper()
 	a := newAPIOn(teststore.New(t, teststore.Options{}))
-	a.Must(record.RaiseFormatLevel(t.Context(), a.Records, a.IDs, record.FormatResults))
 	a.CreateTopic("orders", topics.Config{})
 	a.CreateTopic("results", topics.Config{})
 	a.Subscribe("results", "reader", topics.SubscriptionConfig{})

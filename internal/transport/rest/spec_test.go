@@ -308,9 +308,6 @@ func (a *api) prepareExample(t *testing.T, operation string) {
 		a.ok(t, nil, "DELETE", orders, "")
 	case "createSubscription":
 		a.ok(t, nil, "DELETE", billing, "")
-	case "dismissProblem", "dismissGroupProblem", "updateReaderGroup":
-		a.Must(record.RaiseFormatLevel(t.Context(), a.Records, a.IDs, record.FormatDiagnostics))
-		a.Advance(time.Minute) // the level is cached
 	case "setTrigger":
 		a.CreateTopic("archive", topics.Config{})
 		a.ok(t, nil, "DELETE", billing, "")

@@ -11,7 +11,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -53,7 +52,6 @@ func (f *fixture) counted(c *costCounter) *fixture {
 
 // largeTopic creates the topic "t" with n subscribers that have filter policies.
 func (f *fixture) largeTopic(n int) string {
-	f.raiseFormatLevel()
 	topic := f.topic("t")
 	f.subscribe(topic, "first", "FilterPolicy", policyOf(20))
 	first := f.Topic("t.sns").Triggered()[0]
@@ -67,10 +65,6 @@ func (f *fixture) largeTopic(n int) string {
 	}
 	f.Topic("t.sns")
 	return topic
-}
-
-func (f *fixture) raiseFormatLevel() {
-	f.shared.Must(record.RaiseFormatLevel(f.Context(), f.shared.Meta, f.shared.IDs, record.FormatLatest))
 }
 
 func policyOf(bytes int) string {

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -145,7 +144,6 @@ func TestRequestsCanBeRetriedAfterAnyStoreFailure(t *testing.T) {
 
 func TestMaxConcurrency(t *testing.T) {
 	simulate(t, func(f *fixture) {
-		f.raiseFormatLevel()
 		topic := f.topic("t")
 		sub := f.subscribe(topic, "q", "MaxConcurrency", "2")
 		get := func() string { return f.call("GetSubscriptionAttributes", sub).attributes()["MaxConcurrency"] }
@@ -162,11 +160,8 @@ func TestMaxConcurrency(t *testing.T) {
 func TestSubscribeFunction(t *testing.T) {
 	const to = "Protocol=lambda&Endpoint=" + functionARNs
 	simulate(t, func(f *fixture) {
-		f.shared.PutRecord(&record.Format{Level: record.FormatRateLimits})
 		admin := f.withKey(rest.RightAdmin)
 		topic := admin.topic("a-t")
-		admin.wantError(badParameter+"lambda: needs format level 7", "Subscribe", topic, to+"allowed")
-		f.raiseFormatLevel()
 		admin.wantError("403 AuthorizationError", "Subscribe", topic, to+"other")
 		f.wantError(badParameter+"Lambda endpoint ARN", "Subscribe", topic, "Protocol=lambda&Endpoint=allowed")
 		f.wantError(badParameter+"Invalid protocol type", "Subscribe", f.topic("t.fifo", "FifoTopic", "true"), to+"allowed")

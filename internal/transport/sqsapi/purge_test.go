@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
@@ -19,7 +18,6 @@ func TestPurgeKeepsMessagesThatItMadeRoomFor(t *testing.T) {
 	}{"stored": {}, "delayed": {delay: 30}, "subscription": {nativeTopic: true}} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(f *fixture) {
-				f.shared.PutRecord(&record.Format{Level: record.FormatLatest})
 				if c.nativeTopic {
 					f.native("PUT", "q", `{}`)
 				}

@@ -5,9 +5,6 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
-
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 func TestReceiveObeysRateLimits(t *testing.T) {
@@ -26,7 +23,6 @@ func TestReceiveObeysRateLimits(t *testing.T) {
 		for _, queueName := range []string{"q", "q.fifo"} {
 			t.Run(name+"/"+queueName, func(t *testing.T) {
 				simulate(t, func(f *fixture) {
-					f.wantEqual(record.RaiseFormatLevel(f.Context(), f.records, seed.IDs(f), record.FormatLatest), nil)
 					q := f.create(queueName)
 					f.native("PATCH", queueName+"/subscriptions/sqs", "{"+row.limits+"}")
 					// These actions must keep the limits.

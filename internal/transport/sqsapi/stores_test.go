@@ -64,8 +64,7 @@ func TestStoreCalls(t *testing.T) {
 		wantCalls(call("ListQueues"), "1 get all subscription, 1 get all topic, 1 query name")
 		wantCalls(call("ListDeadLetterSourceQueues"), "1 get all subscription, 1 get all topic, 1 get name, 1 query name, 1 query topic")
 		wantCalls(call("ListQueueTags"), "1 get name, 1 query topic")
-		// The first change reads the format level, to see whether it can record when the subscription started.
-		wantCalls(call("TagQueue"), "1 get, 1 get name, 1 get subscription, 1 put subscription, 1 query topic")
+		wantCalls(call("TagQueue"), "1 get name, 1 get subscription, 1 put subscription, 1 query topic")
 		wantCalls(call("UntagQueue"), "2 get name, 1 get subscription, 1 put subscription, 2 query topic")
 		wantCalls(call("AddPermission"), "2 get name, 1 get subscription, 1 put subscription, 2 query topic")
 		wantCalls(call("RemovePermission"), "2 get name, 1 get subscription, 1 put subscription, 2 query topic")

@@ -32,7 +32,6 @@ func benchmarkFanOut(b *testing.B, raw bool, queues, size int) {
 	f := &snsFixture{ctx: b.Context(), System: testsys.New(teststore.New(b, teststore.Options{RealTime: true}), system.Deps{
 		Profile: system.Lambda(), Triggers: trigger.Hooks{Wake: func(trigger.Event) {}, Target: targets.Target},
 	})}
-	f.PutRecord(&record.Format{Level: record.FormatLatest})
 	f.CreateTopic(snsTopic, topics.Config{})
 	for i := range queues {
 		f.createQueue(fmt.Sprint("q", i), topics.Config{Retention: record.Retention{Age: time.Hour}})

@@ -32,7 +32,6 @@ func TestSNSConcurrencyFollowsTheBacklog(t *testing.T) {
 				e.latency = time.Second
 				f.Must(f.confirm(f.Process))
 				if c.set != 0 {
-					f.Must(record.RaiseFormatLevel(f.ctx, f.Meta, f.IDs, record.FormatLatest))
 					f.Must(f.Triggers.Put(f.ctx, snsTopic, "h", trigger.Config{Concurrency: c.set}))
 				}
 				f.want("concurrency for older programs", f.Topic(snsTopic).Subscriptions["h"].Trigger.Concurrency, 10)

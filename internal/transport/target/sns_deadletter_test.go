@@ -199,7 +199,6 @@ func TestSNSDeadLettersOfOneBatchKeepTheirReasons(t *testing.T) {
 
 func TestSNSRedriveSaysWhyADeadLetterStays(t *testing.T) {
 	for want, change := range map[string]func(f *snsFixture){
-		"needs format level 7":                func(*snsFixture) {},
 		"outside the prefixes":                func(f *snsFixture) { f.ctx = catalog.WithScope(f.ctx, "dead q") },
 		"no longer exists":                    func(f *snsFixture) { f.Must(f.Topics.DeleteSubscription(f.ctx, snsTopic, "q")) },
 		"does not send its dead letters here": func(f *snsFixture) { f.subscribe("q", record.SNSSubscription{}) },
@@ -212,7 +211,7 @@ func TestSNSRedriveSaysWhyADeadLetterStays(t *testing.T) {
 		},
 	} {
 		t.Run(want, func(t *testing.T) {
-			simulateSNSAt(t, record.FormatBase, func(f *snsFixture) {
+			simulateSNS(t, func(f *snsFixture) {
 				f.createQueue("dead", topics.Config{})
 				f.subscribe("q", record.SNSSubscription{RedrivePolicy: toDeadJSON})
 				f.publish("a")

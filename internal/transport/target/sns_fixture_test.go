@@ -53,11 +53,6 @@ type snsMetrics struct{ acknowledged, finishedDead, deadLettered, dropped atomic
 
 func simulateSNS(t *testing.T, test func(*snsFixture)) {
 	t.Helper()
-	simulateSNSAt(t, record.FormatLatest, test)
-}
-
-func simulateSNSAt(t *testing.T, level record.FormatLevel, test func(*snsFixture)) {
-	t.Helper()
 	sharedKey.Do(func() {
 		s := teststore.New(t, teststore.Options{})
 		s.Must(new(snsmsg.Keyring).LoadOrCreate(t.Context(), s.Meta, s.IDs))
@@ -76,7 +71,6 @@ func simulateSNSAt(t *testing.T, level record.FormatLevel, test func(*snsFixture
 		},
 	}
 	testsys.Simulate(t, deps, func(s *testsys.System) {
-		s.PutRecord(&record.Format{Level: level})
 		s.PutRecord(sharedKey.SigningKey)
 		s.CreateTopic(snsTopic, topics.Config{})
 		test(&snsFixture{System: s, t: t, ctx: context.Background(), targets: targets, metrics: metrics})

@@ -53,7 +53,6 @@ func (f *snsFixture) subscribeFunction(filter string) *asyncLambda {
 	l := &asyncLambda{}
 	client := invoke.New(aws.Config{HTTPClient: l, Credentials: credentials.NewStaticCredentialsProvider("test", "test", "")}, "http://127.0.0.1")
 	f.targets.o.Lambda = func() (*invoke.Client, error) { return client, nil }
-	f.Must(record.RaiseFormatLevel(f.ctx, f.Meta, f.IDs, record.FormatLatest))
 	f.createQueue("dead", topics.Config{})
 	f.subscribe("fn", record.SNSSubscription{Protocol: "lambda", Endpoint: subscriberARN, FilterPolicy: filter, RedrivePolicy: toDeadJSON})
 	return l

@@ -16,12 +16,10 @@ import (
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
-	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 const (
@@ -74,9 +72,6 @@ type observation struct {
 func simulate(t *testing.T, workloads []workload) (observations []observation) {
 	faketime.Test(t, func(t *testing.T) {
 		store, listener := memmeta.New(t), memnet.Listen()
-		if err := record.InitFormatLevel(t.Context(), store, seed.IDs(t)); err != nil {
-			t.Fatal(err)
-		}
 		s, err := server.Start(t.Context(), server.Options{
 			Meta: store, Blob: memblob.New(t, time.Now, memblob.Options{}), Listener: listener,
 			Config: server.Config{Access: server.Access{Listen: "127.0.0.1:0"}},

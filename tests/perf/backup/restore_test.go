@@ -21,7 +21,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
 	"github.com/spillway-mq/spillway/internal/store/bucketbackup"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/tests/support/fakes3"
@@ -101,7 +100,6 @@ func shipTraffic(t *testing.T, dir string, bucket bucketbackup.Bucket, duration 
 	must(t, err)
 	defer func() { check(records.Close()) }()
 	s := system.New(system.Deps{Meta: records, Blob: tracker.Objects(objects), Presigner: teststore.Presigner{}, Profile: system.Embedded()})
-	check(record.InitFormatLevel(ctx, records, s.Compact.IDs))
 	shipper, err := bucketbackup.Start(bucketbackup.Options{
 		Bucket: bucket, Records: records, Objects: objects, Tracker: tracker, Dir: dir, IDs: seed.IDs(t), Logger: slog.New(slog.DiscardHandler),
 	})

@@ -13,7 +13,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
@@ -68,7 +67,6 @@ func openFolder(t *testing.T) *folder {
 	// The volume is never short, whatever the real one has left.
 	disk := diskspace.New(f.dir, diskspace.Options{Measure: func(string) (total, free int64, _ error) { return 1 << 40, 1 << 40, nil }})
 	f.mix = newMix(t, system.Deps{Meta: f.records, Blob: f.objects, Disk: disk, Profile: system.Embedded()}, time.Sleep)
-	f.must(record.InitFormatLevel(t.Context(), f.records, f.Compact.IDs))
 	return f
 }
 

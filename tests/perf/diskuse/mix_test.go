@@ -40,7 +40,7 @@ const (
 	// backlogTime is how long the consumers of a backlog are away.
 	backlogTime = 6 * time.Hour
 	backlogDay  = 28
-	subscribers = queue.MaxRetentionSubscriptions + 20
+	subscribers = 100
 	workers     = "workers"
 )
 

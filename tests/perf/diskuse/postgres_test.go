@@ -14,7 +14,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/pgblob"
 	"github.com/spillway-mq/spillway/internal/store/meta/pgmeta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -43,7 +42,6 @@ func TestMixOnPostgreSQL(t *testing.T) {
 	t.Cleanup(objects.Close)
 	deps := system.Deps{Meta: records, Blob: objects, Clock: now, Profile: system.PostgreSQL()}
 	m := newMix(t, deps, func(d time.Duration) { shift.Add(int64(d)) })
-	m.must(record.InitFormatLevel(t.Context(), records, m.Compact.IDs))
 	conn, err := pgx.Connect(t.Context(), url)
 	m.must(err)
 	defer func() { _ = conn.Close(t.Context()) }()

@@ -16,7 +16,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
@@ -69,7 +68,6 @@ func simulate(t *testing.T, d deployment, l latencies, test func(*testing.T, *fi
 	t.Helper()
 	faketime.Test(t, func(t *testing.T) {
 		stores := teststore.New(t, teststore.Options{RealTime: true})
-		stores.Must(record.InitFormatLevel(t.Context(), stores.Records, stores.IDs))
 		deps := system.Deps{Meta: stores.Records, Blob: stores.Objects, Profile: d.profile}
 		deps.Triggers.Target = target.New(target.Options{}).Target
 		if d == folder {

@@ -117,7 +117,7 @@ func (f *Fixture) newLog(records meta.Store, objects blob.Store) *segment.Log {
 func (f *Fixture) DepsOn(records meta.Store, objects blob.Store) consume.Deps {
 	records = meta.Observe(records, longpoll.Listener(f.Hub, f.Now))
 	return consume.Deps{
-		Meta: records, Format: record.EnforceFormatLevel(records, f.Now), Log: f.newLog(records, objects), Presigner: teststore.Presigner{},
+		Meta: records, Log: f.newLog(records, objects), Presigner: teststore.Presigner{},
 		Catalog: f.Registry, Repairer: f.Registry, Delay: f.Delay, Hub: f.Hub, IDs: f.IDs, Clock: f.Now,
 	}
 }
@@ -530,7 +530,7 @@ func (f *Fixture) AddRef(seg *record.Segment, ref record.Ref) {
 func (f *Fixture) LogRead() *logread.Service {
 	s := f.Service
 	return logread.New(logread.Deps{
-		History: history.New(s.Meta, primary.ID{}, nil, s.Format),
+		History: history.New(s.Meta, primary.ID{}, nil),
 		Log:     s.Log, Catalog: s.Catalog, Views: s.Views, Cursors: s.Cursors, Hub: s.Hub, Clock: s.Clock, Logger: s.Logger,
 	})
 }

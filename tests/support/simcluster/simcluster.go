@@ -62,14 +62,6 @@ func Start(t testing.TB, o Options) *Cluster {
 	if c.onTransfer == nil {
 		c.onTransfer = func(int, int) {}
 	}
-	store := o.Deps(0).Meta
-	level, err := record.ReadFormatLevel(t.Context(), store)
-	if err == nil && level < record.FormatOwnership {
-		err = record.RaiseFormatLevel(t.Context(), store, queue.NewIDs(nil), record.FormatOwnership)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
 	ctx, cancel := context.WithCancel(t.Context())
 	c.cancel = cancel
 	for i := range o.Servers {
@@ -80,12 +72,11 @@ func Start(t testing.TB, o Options) *Cluster {
 		if o.CPU != nil {
 			cpu = func() float64 { return o.CPU(i) }
 		}
-		records := record.EnforceFormatLevel(d.Meta, time.Now)
 		member := cluster.New(cluster.Deps{
-			Meta: records, IDs: queue.NewIDs(nil), Clock: time.Now, Logger: slog.New(slog.DiscardHandler), Transport: link{c, i},
+			Meta: d.Meta, IDs: queue.NewIDs(nil), Clock: time.Now, Logger: slog.New(slog.DiscardHandler), Transport: link{c, i},
 			Address: address, CommitInterval: o.CommitInterval, Disabled: o.NoOwnership, CPU: cpu, Bucket: true,
 		})
-		d.Meta, d.Clock = records, time.Now
+		d.Clock = time.Now
 		d.Router = member
 		d.Background = c.running.Go
 		d.Profile = d.Profile.WithCommitInterval(o.CommitInterval)

@@ -176,7 +176,7 @@ func (fx *accessFixture) checkReader(topics ...string) {
 	for _, route := range httpapi.Routes() {
 		reads := route.Method == http.MethodGet || route.Operation == "follow" || route.Operation == "pollSegments" ||
 			strings.HasSuffix(route.Pattern, "/dry-run")
-		// getResult needs a higher format level than this fixture has, so access_lookup_test.go checks its rights.
+		// getResult needs lookups, which this fixture lacks, so access_lookup_test.go checks its rights.
 		if want := reads && route.Operation != "metrics" && route.Operation != "getResult"; succeeded[route.Operation] != want && route.Operation != "openapi" {
 			fx.T.Errorf("%s as the reader: got success %t, want %t", route.Operation, !want, want)
 		}

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/features/trigger"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
@@ -187,11 +186,6 @@ func (fx *accessFixture) link(name, target string) {
 
 func (fx *accessFixture) rename(name, to string) {
 	fx.operator.must(`POST /v1/topics/%s/rename {"to":%q}`, name, to)
-}
-
-// allowResults raises the format level to that of result and completion topics.
-func (fx *accessFixture) allowResults() {
-	fx.Must(record.RaiseFormatLevel(fx.T.Context(), fx.Records, fx.Stores.IDs, record.FormatResults))
 }
 
 func (fx *accessFixture) marker() string { return fmt.Sprintf("marker-%d.", fx.markers) }

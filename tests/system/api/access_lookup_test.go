@@ -11,7 +11,6 @@ import (
 // A lookup names a topic on which its caller needs no right, so it must not reveal what exists there.
 func TestLookupShowsOnlyTheSubscriptionsOfItsResultTopic(t *testing.T) {
 	runAccessCase(t, "a hidden job topic", func(fx *accessFixture) {
-		fx.allowResults()
 		const jobs = "/v1/topics/payroll-a"
 		must := fx.operator.must
 		must("PUT /v1/topics/payroll-results {}")

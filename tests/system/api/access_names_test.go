@@ -77,7 +77,6 @@ func (fx *accessFixture) entangle() []string {
 		setDeadLetterTopic("PATCH", "sqs")(fx.operator, e)
 		fx.deadLetter(e[fromEnd], "sqs")
 	}
-	fx.allowResults()
 	fx.operator.must(`PUT /v1/topics/shop-b/subscriptions/results {"result_topic":"payroll-gone","completion_topic":"payroll-sealed"}`)
 	fx.operator.must(`PATCH /v1/topics/shop-a/subscriptions/sqs {"result_topic":"payroll-dead"}`)
 	fx.operator.forward("shop-fork", "payroll-gone")

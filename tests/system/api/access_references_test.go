@@ -143,7 +143,6 @@ func setTopicSetting(method, subscription, setting string) func(caller, ends) re
 }
 
 func resultReferences() []reference {
-	allow := func(fx *accessFixture, _ ends) { fx.allowResults() }
 	storesResults := func(subscription string) func(*accessFixture, ends) bool {
 		return func(fx *accessFixture, e ends) bool {
 			fx.produce(e[fromEnd])
@@ -152,14 +151,14 @@ func resultReferences() []reference {
 		}
 	}
 	return []reference{{
-		name: "result topic of a new subscription", prepare: allow, namesSource: true, topics: []int{fromEnd, toEnd}, fields: []string{"SubscriptionConfig.result_topic"},
+		name: "result topic of a new subscription", namesSource: true, topics: []int{fromEnd, toEnd}, fields: []string{"SubscriptionConfig.result_topic"},
 		set: setTopicSetting("PUT", "new", "result_topic"), takeOver: setTopicSetting("PATCH", "new", "result_topic"), works: storesResults("new"),
 	}, {
-		name: "result topic of an existing subscription", prepare: allow, namesSource: true, topics: []int{fromEnd, toEnd},
+		name: "result topic of an existing subscription", namesSource: true, topics: []int{fromEnd, toEnd},
 		routes: []string{"POST " + subscriptionPath + "/ack", "POST " + subscriptionPath + "/extend"}, fields: []string{"SubscriptionPatch.result_topic"},
 		set: setTopicSetting("PATCH", "sqs", "result_topic"), works: storesResults("sqs"),
 	}, {
-		name: "completion topic", prepare: allow, namesSource: true, topics: []int{fromEnd, toEnd},
+		name: "completion topic", namesSource: true, topics: []int{fromEnd, toEnd},
 		fields: []string{"SubscriptionConfig.completion_topic", "SubscriptionPatch.completion_topic"},
 		set:    setTopicSetting("PUT", "new", "completion_topic"), takeOver: setTopicSetting("PATCH", "new", "completion_topic"),
 		works: func(fx *accessFixture, e ends) bool {
@@ -438,11 +437,6 @@ func TestResultAndCompletionTopicsNeedTheRightToSend(t *testing.T) {
 					fx.T.Errorf("%s: got %v, want status %d", c.secret, got, want)
 				}
 			}
-			want := setting + ": needs format level 10"
-			if got := setTopicSetting("PUT", "new", setting)(worker, ends{"shop-a", "shop-b"}); !strings.Contains(got.body, want) {
-				fx.T.Errorf("below the format level: got %v, want %q", got, want)
-			}
-			fx.allowResults()
 			create(consumer, http.StatusForbidden)
 			create(worker, http.StatusCreated)
 			create(worker, http.StatusOK)

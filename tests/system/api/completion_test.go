@@ -15,7 +15,6 @@ const backfillSubscription = "/v1/topics/shop-jobs/subscriptions/work"
 // runCompletionCase runs a test in which shop-jobs has three jobs, and a subscription that announces its end in shop-done. No leader runs.
 func runCompletionCase(t *testing.T, name string, test func(*accessFixture)) {
 	runAccessCase(t, name, func(fx *accessFixture) {
-		fx.allowResults()
 		for _, topic := range []string{"shop-jobs", "shop-done", "shop-dead", "shop-copies"} {
 			fx.tenant.must("PUT /v1/topics/%s {}", topic)
 		}

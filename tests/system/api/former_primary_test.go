@@ -5,7 +5,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/features/logread"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -14,7 +13,7 @@ import (
 
 // A process can still read from a primary whose synchronous standby was promoted. Its errors must let clients retry elsewhere.
 func TestFormerPrimaryDoesNotRejectWhatItsSuccessorIssued(t *testing.T) {
-	withFailovers(t, 1, record.FormatBase, func(t *testing.T, fx *failoverFixture) {
+	withFailovers(t, 1, func(t *testing.T, fx *failoverFixture) {
 		fx.Subscribe(ordersTopic, "s", topics.SubscriptionConfig{})
 		store := fault.NewReplicated(fx.database.Clone(), fx.database.Clone())
 		store.DisconnectAfter(0)

@@ -62,9 +62,8 @@ const (
 	readHeads = "get all s; "
 	putMember = "put reader member rg; "
 	transact  = "transact rg; "
-	// A process reads the format level, and caches it, while the topic's record does not say that it has groups. The fixture's
-	// level is too low to say so.
-	readLevel = "get format; "
+	// noteGroups records in the topic that it has groups.
+	noteGroups = "get t; transact t; "
 )
 
 // underLease marks the calls that hold the membership lease, in the profiles that use it.
@@ -76,24 +75,24 @@ var groupOperations = []struct {
 	name, cost, after string
 	prepare           func(*groupFixture) groupOperation
 }{
-	{"first join", readMap + underLease("get rg; "+transact) + readLevel, "1: a@0", func(fx *groupFixture) groupOperation { return fx.joinOp("a") }},
-	{"first join at latest", readMap + underLease("get rg; query t; "+readHeads+transact) + readLevel, "1: a@5", func(fx *groupFixture) groupOperation {
+	{"first join", readMap + underLease("get rg; "+transact) + noteGroups, "1: a@0", func(fx *groupFixture) groupOperation { return fx.joinOp("a") }},
+	{"first join at latest", readMap + underLease("get rg; query t; "+readHeads+transact) + noteGroups, "1: a@5", func(fx *groupFixture) groupOperation {
 		req := joinRequest("a")
 		req.Start.Kind = topics.StartLatest
 		return func(s *readers.Service) error { return errOf(s.Join(fx.ctx, req)) }
 	}},
-	{"join", readMap + underLease(readGroup+transact) + readLevel, "2: a@0", func(fx *groupFixture) groupOperation { fx.join("a"); return fx.joinOp("b") }},
-	{"idle heartbeat", readGroup + putMember + readLevel, "1: a@0", func(fx *groupFixture) groupOperation { return fx.heartbeatOp(fx.join("a").report()) }},
-	{"heartbeat with a position", readGroup + readHeads + putMember + readLevel, "1: a@3", func(fx *groupFixture) groupOperation {
+	{"join", readMap + underLease(readGroup+transact), "2: a@0", func(fx *groupFixture) groupOperation { fx.join("a"); return fx.joinOp("b") }},
+	{"idle heartbeat", readGroup + putMember, "1: a@0", func(fx *groupFixture) groupOperation { return fx.heartbeatOp(fx.join("a").report()) }},
+	{"heartbeat with a position", readGroup + readHeads + putMember, "1: a@3", func(fx *groupFixture) groupOperation {
 		a := fx.join("a")
 		return fx.heartbeatOp(a.report(a.at(0, 3)))
 	}},
-	{"heartbeat that finishes", readGroup + readHeads + transact + readLevel, "1: a@0 a@0", func(fx *groupFixture) groupOperation {
+	{"heartbeat that finishes", readGroup + readHeads + transact, "1: a@0 a@0", func(fx *groupFixture) groupOperation {
 		a := fx.join("a")
 		fx.split(0)
 		return fx.heartbeatOp(a.releasing(a.at(0, 5)))
 	}},
-	{"heartbeat that takes over", readGroup + transact + readLevel, "1: b@3", func(fx *groupFixture) groupOperation {
+	{"heartbeat that takes over", readGroup + transact, "1: b@3", func(fx *groupFixture) groupOperation {
 		a := fx.join("a")
 		a.heartbeat(a.report(a.at(0, 3)))
 		return fx.heartbeatOp(fx.join("b").accusing())
@@ -122,7 +121,7 @@ var groupOperations = []struct {
 		fx.joinMembers(100)
 		return func(s *readers.Service) error { return s.Delete(fx.ctx, ordersTopic, groupName) }
 	}},
-	{"join after half a delete", readMap + underLease(readGroup+transact+transact) + readLevel, "1: a@0", func(fx *groupFixture) groupOperation {
+	{"join after half a delete", readMap + underLease(readGroup+transact+transact) + noteGroups, "1: a@0", func(fx *groupFixture) groupOperation {
 		fx.joinMembers(100)
 		plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "transact", Nth: 2, Fault: fault.FailBefore})
 		teststore.WantCode(fx.T, fx.NewProcess(testsys.WithMeta(fault.Meta(fx.Records, plan))).Readers.Delete(fx.ctx, ordersTopic, groupName),
@@ -163,7 +162,9 @@ func (fx *groupFixture) storeCalls(do groupOperation) string {
 func TestGroupsAreNotedInTheTopic(t *testing.T) {
 	withGroupFixture(t, 1, func(t *testing.T, fx *groupFixture) {
 		heartbeat := fx.heartbeatOp(fx.join("a").report())
-		fx.Must(record.RaiseFormatLevel(fx.ctx, fx.Records, fx.IDs, record.FormatAdvisory))
+		older := *fx.Topic(ordersTopic).Topic
+		older.Advisory = record.Advisory{}
+		fx.PutRecord(&older)
 		if got := fx.storeCalls(heartbeat); !strings.HasSuffix(got, "transact t; ") {
 			t.Errorf("got store calls %q for the first heartbeat, want a write of the topic", got)
 		}

@@ -13,7 +13,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/features/readers"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/primary"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
@@ -35,11 +34,10 @@ type failoverFixture struct {
 	reports []error
 }
 
-func withFailovers(t *testing.T, segments int, level record.FormatLevel, test func(*testing.T, *failoverFixture)) {
+func withFailovers(t *testing.T, segments int, test func(*testing.T, *failoverFixture)) {
 	t.Helper()
 	withGroupFixture(t, segments, func(t *testing.T, base *groupFixture) {
 		fx := &failoverFixture{groupFixture: base, handled: make(map[string]int)}
-		fx.PutRecord(&record.Format{Level: level})
 		fx.promote(fx.Records)
 		test(t, fx)
 	})
@@ -133,7 +131,7 @@ func TestReadersSkipNothingInAFailover(t *testing.T) {
 				continue
 			}
 			t.Run(tc.name+"/group="+group, func(t *testing.T) {
-				withFailovers(t, 1, record.FormatFailover, func(t *testing.T, fx *failoverFixture) {
+				withFailovers(t, 1, func(t *testing.T, fx *failoverFixture) {
 					fx.sendUnique(8)
 					fx.split(0)
 					fx.sendUnique(8)
@@ -163,7 +161,7 @@ func TestReadersSkipNothingInAFailover(t *testing.T) {
 // The reader starts after lost messages without having read any. The failover also loses its group.
 func TestReaderFromLatestSkipsNothingInAFailover(t *testing.T) {
 	for _, group := range []string{groupName, ""} {
-		withFailovers(t, 2, record.FormatFailover, func(t *testing.T, fx *failoverFixture) {
+		withFailovers(t, 2, func(t *testing.T, fx *failoverFixture) {
 			fx.send(8)
 			advance(time.Minute)
 			standby := fx.database.Clone()
@@ -189,7 +187,7 @@ func TestFencedMemberReportsWhatAFailoverDid(t *testing.T) {
 		"another member recreates the group": {messagesLost: true, groupLost: true, otherMember: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withFailovers(t, 1, record.FormatFailover, func(t *testing.T, fx *failoverFixture) {
+			withFailovers(t, 1, func(t *testing.T, fx *failoverFixture) {
 				o := client.ReaderOptions{Group: groupName, Start: client.Position{Word: client.Latest}}
 				id := fx.Topic(ordersTopic).Open[0].ID
 				fx.send(1)
@@ -238,7 +236,7 @@ func TestFencedMemberReportsWhatAFailoverDid(t *testing.T) {
 // The reader learns from the old primary that the segment has ended, and tells the new one.
 func TestLostSealDoesNotFinishASegment(t *testing.T) {
 	for _, group := range []string{groupName, ""} {
-		withFailovers(t, 1, record.FormatFailover, func(_ *testing.T, fx *failoverFixture) {
+		withFailovers(t, 1, func(_ *testing.T, fx *failoverFixture) {
 			promoted := make(chan struct{})
 			reader := fx.startReader(client.ReaderOptions{Group: group, Flush: func() error { <-promoted; return nil }})
 			reader.cutOff.Store(true)
@@ -257,7 +255,7 @@ func TestLostSealDoesNotFinishASegment(t *testing.T) {
 }
 
 func TestLostSealOfATopicReopensFinishedSegments(t *testing.T) {
-	withFailovers(t, 2, record.FormatFailover, func(t *testing.T, fx *failoverFixture) {
+	withFailovers(t, 2, func(t *testing.T, fx *failoverFixture) {
 		fx.sendUnique(8)
 		standby := fx.database.Clone()
 		fx.Must(fx.sdk.SealTopic(fx.ctx, ordersTopic, client.SealOptions{}))
@@ -281,7 +279,7 @@ func TestLostSealOfATopicReopensFinishedSegments(t *testing.T) {
 }
 
 func TestCheckpointPastTheEndIsInvalidBeforeAnyFailover(t *testing.T) {
-	withFailovers(t, 1, record.FormatFailover, func(t *testing.T, fx *failoverFixture) {
+	withFailovers(t, 1, func(t *testing.T, fx *failoverFixture) {
 		fx.sendUnique(3)
 		member := fx.join("a")
 		teststore.WantCode(t, fx.Readers.Checkpoint(fx.ctx, member.report(member.at(0, 4))), queue.CodeInvalidArgument)
@@ -289,7 +287,7 @@ func TestCheckpointPastTheEndIsInvalidBeforeAnyFailover(t *testing.T) {
 }
 
 func TestCheckpointOfAnotherPrimaryIsStoredUpToTheCommonPoint(t *testing.T) {
-	withFailovers(t, 1, record.FormatFailover, func(t *testing.T, fx *failoverFixture) {
+	withFailovers(t, 1, func(t *testing.T, fx *failoverFixture) {
 		fx.sendUnique(3)
 		member := fx.join("a")
 		standby := fx.database.Clone()
@@ -315,7 +313,7 @@ func TestCheckpointOfAnotherPrimaryIsStoredUpToTheCommonPoint(t *testing.T) {
 }
 
 func TestStoredPositionIsTranslatedInJSONAndFrames(t *testing.T) {
-	withFailovers(t, 1, record.FormatFailover, func(t *testing.T, fx *failoverFixture) {
+	withFailovers(t, 1, func(t *testing.T, fx *failoverFixture) {
 		fx.sendUnique(3)
 		for _, bodyBytes := range []*int{nil, new(10)} {
 			standby := fx.database.Clone()
@@ -334,26 +332,8 @@ func TestStoredPositionIsTranslatedInJSONAndFrames(t *testing.T) {
 	})
 }
 
-// Older servers would reject such a head, and a request with a token.
-func TestNoHistoryBelowItsFormatLevel(t *testing.T) {
-	withFailovers(t, 1, record.FormatFailover-1, func(t *testing.T, fx *failoverFixture) {
-		fx.sendUnique(1)
-		member := fx.join("a")
-		id := member.Segments[0].Segment
-		page, err := fx.LogRead.Records(fx.ctx, logread.RecordsRequest{Topic: ordersTopic, Segment: id})
-		fx.Must(err)
-		plan, err := fx.Readers.Follow(fx.ctx, readers.FollowRequest{Topic: ordersTopic})
-		fx.Must(err)
-		head, _, err := meta.Fetch[*record.Head](fx.ctx, fx.database, record.HeadKey(id))
-		fx.Must(err)
-		if tokens := page.History + member.History + member.Segments[0].History + plan.Segments[0].History; tokens != "" || head.Primaries != nil {
-			t.Errorf("got tokens %q and primaries %v, want none", tokens, head.Primaries)
-		}
-	})
-}
-
 func TestReadersSeeOnlyWhatTheSynchronousStandbyHas(t *testing.T) {
-	withFailovers(t, 1, record.FormatBase, func(t *testing.T, fx *failoverFixture) {
+	withFailovers(t, 1, func(t *testing.T, fx *failoverFixture) {
 		id := fx.Topic(ordersTopic).Open[0].ID
 		store := fault.NewReplicated(fx.database, fx.database.Clone())
 		writer, other := fx.NewProcess(fx.onPrimary(store)), fx.NewProcess(fx.onPrimary(store))

@@ -259,7 +259,7 @@ func TestGroupReadsThroughLongHistory_Slow(t *testing.T) {
 				t.Fatalf("got a group record of %d bytes, %v; want at most 10 KiB", item.Size, err)
 			}
 		}
-		if got := fx.storeCalls(fx.heartbeatOp(a.report())); got != readGroup+putMember+readLevel || fx.state() != "1:"+strings.Repeat(" a@0", wide) {
+		if got := fx.storeCalls(fx.heartbeatOp(a.report())); got != readGroup+putMember || fx.state() != "1:"+strings.Repeat(" a@0", wide) {
 			t.Errorf("at the end a heartbeat costs %q, and the group is %q", got, fx.state())
 		}
 	})

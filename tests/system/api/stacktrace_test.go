@@ -15,7 +15,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/produce"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -33,7 +32,6 @@ type stackTraceFixture struct {
 // newStackTraceFixture starts a server. If older is set, the server does not know the field stack_trace.
 func newStackTraceFixture(t *testing.T, older bool) *stackTraceFixture {
 	s := testsys.New(teststore.New(t, teststore.Options{}), system.Deps{MaxInlineBytes: 1 << 20})
-	s.Must(record.RaiseFormatLevel(t.Context(), s.Records, s.Stores.IDs, record.FormatConsumers))
 	handler := rest.New(s.System, rest.Deps{MaxResponseBytes: 2 << 20})
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)

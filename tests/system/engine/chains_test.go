@@ -108,7 +108,7 @@ func TestChainsShareCommits(t *testing.T) {
 func TestChainsSaveWriteUnits(t *testing.T) {
 	for kind, want := range map[string][2]string{
 		"rate": {
-			"delete due 20, get all 5, get cursor 1, get format 1, get head 1, get payload 1, put due 20, put rate_buckets 20, " +
+			"delete due 20, get all 5, get cursor 1, get head 1, get payload 1, put due 20, put rate_buckets 20, " +
 				"query cursor 20, query due 1, take 21, transact 2",
 			"get cursor 1, query cursor 20, settle 20",
 		},

@@ -25,7 +25,6 @@ type groupFixture struct {
 
 func newGroupFixture(t *testing.T) *groupFixture {
 	f := &groupFixture{damageFixture: newDamageFixture(t, topics.SubscriptionConfig{})}
-	f.Must(record.RaiseFormatLevel(t.Context(), f.Records, f.IDs, record.FormatLatest))
 	f.Subscribe("orders", "audit", topics.SubscriptionConfig{})
 	f.send("orders", 10, 0)
 	m := f.Topic("orders")

@@ -98,7 +98,6 @@ func newPathRun(t *testing.T, w *pathWorkload, path requestPath) *pathRun {
 	r.sys = testsys.New(teststore.New(t, teststore.Options{RealTime: true}), system.Deps{
 		Profile: path.profile(), MaxCursorBytes: w.cursorBytes, Repeatable: path.testMode, OnlyProcess: path.testMode,
 	})
-	r.sys.Must(record.RaiseFormatLevel(t.Context(), r.sys.Records, r.sys.Stores.IDs, record.FormatLatest))
 	r.sys.CreateTopic(deadLetterTopic, topics.Config{})
 	r.sys.Subscribe(deadLetterTopic, pathSubscription, topics.SubscriptionConfig{})
 	r.sys.CreateTopic(pathTopic, w.topic)

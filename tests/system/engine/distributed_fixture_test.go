@@ -42,7 +42,6 @@ type distributedFixture struct {
 func newDistributedFixture(t *testing.T, config topics.SubscriptionConfig) *distributedFixture {
 	stores := teststore.New(t, teststore.Options{RealTime: true})
 	f := &distributedFixture{damageFixture: &damageFixture{t: t, System: testsys.New(stores, system.Deps{Profile: system.Lambda()})}}
-	f.Must(record.RaiseFormatLevel(t.Context(), f.Records, f.IDs, record.FormatLatest))
 	f.CreateTopic("dead", topics.Config{})
 	f.CreateTopic("orders", topics.Config{MaxBacklogBytes: 1 << 30, Retention: record.Retention{Consumed: time.Minute}})
 	config.MaxDeliveries, config.DeadLetterTopic, config.NoIsolation = 2, "dead", true

@@ -132,7 +132,6 @@ func (c dropCase) run(t *testing.T, test func(f *droppedFixture)) {
 func (f *droppedFixture) blocksKey() bool { return f.setting.config.TracksKeys() }
 
 func (f *droppedFixture) create() {
-	f.Must(record.RaiseFormatLevel(f.t.Context(), f.Records, f.IDs, record.FormatLatest))
 	f.CreateTopic("t", map[dropWay]topics.Config{
 		byAge:        {Retention: record.Retention{Age: victimLife}},
 		bySize:       {Retention: record.Retention{Bytes: 1_000_000}},

@@ -7,7 +7,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/produce"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -16,7 +15,6 @@ import (
 
 func TestDelayedMessagesThatExpireAreReportedAsDropped(t *testing.T) {
 	f, ctx := testsys.New(teststore.New(t, teststore.Options{}), system.Deps{}), t.Context()
-	f.Must(record.RaiseFormatLevel(ctx, f.Records, f.IDs, record.FormatLatest))
 	f.CreateTopic("mail", topics.Config{DefaultDelay: time.Minute})
 	f.Subscribe("mail", "w", topics.SubscriptionConfig{})
 	sendAndPromote := func(messages int) {

@@ -39,8 +39,6 @@ func TestMaxLatency(t *testing.T) {
 			}
 		}
 
-		wantError(create(time.Hour), queue.KindInvalid, "needs format level 2")
-		s.Must(record.RaiseFormatLevel(ctx, s.Records, s.IDs, record.FormatAdvisory))
 		s.Must(create(time.Hour))
 		s.Must(create(time.Hour))
 		s.Must(create(0))
@@ -62,29 +60,12 @@ func TestMaxLatency(t *testing.T) {
 	})
 }
 
-func TestAdvisorySettingsNeedTheirFormatLevelUnlessZero(t *testing.T) {
-	testsys.Simulate(t, system.Deps{}, func(s *testsys.System) {
-		ctx := s.T.Context()
-		s.CreateTopic("t", topics.Config{})
-		s.Subscribe("t", "s", topics.SubscriptionConfig{})
-		s.Must(s.Topics.UpdateSubscription(ctx, "t", "s", wire.SubscriptionConfig{MaxLatency: new(0.0), BackoffJitter: new(0.0)}))
-		for name, patch := range map[string]wire.SubscriptionConfig{"max_latency": {MaxLatency: new(60.0)}, "backoff_jitter": {BackoffJitter: new(0.5)}} {
-			_, err := s.Topics.UpdateSubscription(ctx, "t", "s", patch)
-			if !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), name) || !strings.Contains(err.Error(), "needs format level 2") {
-				t.Errorf("%s: got the error %v, want one about the format level", name, err)
-			}
-		}
-	})
-}
-
-func TestMaxLatencyKeepsTheStartRightAfterTheLevelWasRaised(t *testing.T) {
+func TestMaxLatencyKeepsTheStart(t *testing.T) {
 	testsys.Simulate(t, system.Deps{}, func(s *testsys.System) {
 		ctx := s.T.Context()
 		s.CreateTopic("t", topics.Config{})
 		s.Must(s.Topics.CreateSubscriptionWith(ctx, "t", topics.NewSubscription{Name: "s"}, nil))
-		before, err := s.Topics.UpdateSubscription(ctx, "t", "s", wire.SubscriptionConfig{}) // caches the level 1
-		s.Must(err)
-		s.Must(record.RaiseFormatLevel(ctx, s.Records, s.IDs, record.FormatAdvisory))
+		before := s.Topic("t").Subscriptions["s"]
 		s.Advance(time.Second)
 		after, err := s.Topics.UpdateSubscription(ctx, "t", "s", wire.SubscriptionConfig{MaxLatency: new(60.0)})
 		s.Must(err)

@@ -43,7 +43,6 @@ func simulateBothWrites(t *testing.T, segments int, cfg topics.SubscriptionConfi
 
 func simulateRateOn(t *testing.T, profile system.Profile, segments int, cfg topics.SubscriptionConfig, test func(f *rateFixture)) {
 	testsys.Simulate(t, system.Deps{Profile: profile}, func(s *testsys.System) {
-		s.Must(record.RaiseFormatLevel(s.T.Context(), s.Records, s.Stores.IDs, record.FormatLatest))
 		s.CreateTopic("jobs", topics.Config{MinSegments: segments})
 		s.Subscribe("jobs", "workers", cfg)
 		test(&rateFixture{System: s, t: t, deliveries: make(map[string][]time.Time)})

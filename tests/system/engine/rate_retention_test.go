@@ -30,7 +30,6 @@ func (s slowRecord) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, e
 // A claim that drops aged messages reads between its plan and its write. That time must not refill the bucket.
 func TestRateLimitHoldsWhileAClaimDropsAgedMessages(t *testing.T) {
 	testsys.Simulate(t, system.Deps{}, func(s *testsys.System) {
-		s.Must(record.RaiseFormatLevel(s.T.Context(), s.Records, s.Stores.IDs, record.FormatLatest))
 		s.CreateTopic("jobs", topics.Config{MinSegments: 1, Retention: record.Retention{Age: time.Hour}})
 		s.Subscribe("jobs", "workers", topics.SubscriptionConfig{RateLimit: perSecond(1, 3)})
 		f := &rateFixture{System: s, t: t}

@@ -170,41 +170,15 @@ func TestRateLimitPerKeyIsAddedToACursorWithLeaves(t *testing.T) {
 	})
 }
 
-func TestSettingSetsTheFormatLevelOfANewTableOnly(t *testing.T) {
-	for name, makeOld := range map[string]func(*testsys.System){
-		"new":            nil,
-		"old topic":      func(*testsys.System) { time.Sleep(time.Hour) },
-		"claimed bucket": func(s *testsys.System) { s.PutRecord(new(record.BucketOwnership{ID: "id"}).Record()) },
-	} {
-		for _, config := range []topics.SubscriptionConfig{
-			{RateLimit: perHour(1, 1)},
-			{AdvisorySettings: record.AdvisorySettings{MaxLatency: time.Hour}},
-		} {
-			testsys.Simulate(t, system.Deps{Profile: system.Lambda()}, func(s *testsys.System) {
-				s.CreateTopic("jobs", topics.Config{})
-				if makeOld != nil {
-					makeOld(s)
-				}
-				_, _, err := s.Topics.CreateSubscription(s.T.Context(), "jobs", "workers", config, topics.Start{})
-				if (err == nil) != (makeOld == nil) {
-					t.Errorf("%s, %+v: got error %v", name, config, err)
-				}
-			})
-		}
-	}
-}
-
 func TestInvalidRateLimits(t *testing.T) {
 	testsys.Simulate(t, system.Deps{}, func(s *testsys.System) {
 		s.CreateTopic("jobs", topics.Config{})
 		s.Subscribe("jobs", "workers", topics.SubscriptionConfig{})
-		time.Sleep(time.Hour) // on Lambda, a younger table would count as new
 		for want, limit := range map[string]wire.RateLimit{
-			"rate_limit.deliveries":  {Burst: 5},
-			"rate_limit.period":      {Deliveries: 1, Period: -1},
-			"rate_limit.burst":       {Deliveries: 1, Burst: -1},
-			"must be at least 10,":   {Deliveries: 1000, Burst: 9},
-			"format-level --raise 6": {Deliveries: 1},
+			"rate_limit.deliveries": {Burst: 5},
+			"rate_limit.period":     {Deliveries: 1, Period: -1},
+			"rate_limit.burst":      {Deliveries: 1, Burst: -1},
+			"must be at least 10,":  {Deliveries: 1000, Burst: 9},
 		} {
 			_, err := s.Topics.UpdateSubscription(s.T.Context(), "jobs", "workers", wire.SubscriptionConfig{RateLimit: &limit})
 			if !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), want) {

@@ -12,7 +12,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
@@ -122,7 +121,6 @@ func (sc *scenario) prepared(t *testing.T) (start snapshot) {
 		r := sc.resume(t, snapshot{time.Now(), stores.Records, stores.Objects, newClient(), newBodyLedger()}, fault.NewPlan(fault.Options{}), 0)
 		defer r.close()
 		r.endFaults()
-		r.Must(record.InitFormatLevel(t.Context(), r.Records, r.IDs))
 		sc.prepare(r)
 		start = snapshot{time.Now(), r.Records, r.Objects, r.client, r.bodies}
 	})

@@ -15,7 +15,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/tests/support/fault"
@@ -69,7 +68,6 @@ type process struct {
 // newDeployment must be called in a bubble. Its processes have no faults until setFaulty is called.
 func newDeployment(t *testing.T) *deployment {
 	stores, profile := teststore.New(t, teststore.Options{RealTime: true}), testsys.Profile(t)
-	stores.Must(record.InitFormatLevel(t.Context(), stores.Records, stores.IDs))
 	d := &deployment{
 		System: testsys.New(stores, system.Deps{Profile: profile, OnlyProcess: !profile.Shared}),
 		ctx:    t.Context(), profile: profile, records: stores.Records, random: seed.Rand(t),

@@ -43,7 +43,6 @@ func newFixture(t *testing.T, prepare func(*fixture)) *fixture {
 	stores := teststore.New(t, teststore.Options{RealTime: true})
 	f := &fixture{t: t, standby: memmeta.New(t)}
 	f.store = fault.NewReplicated(stores.Records, f.standby)
-	stores.Must(record.RaiseFormatLevel(t.Context(), f.store, stores.IDs, record.FormatLatest))
 	f.System = testsys.New(stores, system.Deps{
 		Meta: f.store, Profile: system.PostgreSQL(), Triggers: trigger.Hooks{Target: target.New(target.Options{}).Target},
 	})

@@ -6,8 +6,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // unknownAdvisory returns a section of the maximum size, with a tag that no program uses.
@@ -15,7 +13,7 @@ func unknownAdvisory(t *testing.T) record.Advisory {
 	t.Helper()
 	const tagAndLengthBytes = 5
 	value := strings.Repeat("\xff", record.MaxAdvisoryBytes-tagAndLengthBytes)
-	advisory, err := record.Advisory{}.With(record.FormatAdvisory, 65535, value)
+	advisory, err := record.Advisory{}.With(65535, value)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,27 +93,4 @@ func testOpsPreserveAdvisory(t *testing.T, h Harness) {
 			s.hasAdvisory("after "+op.Name(), s.find(op.Target()).Record, want)
 		}
 	})
-}
-
-// testFormatLevel checks that the level only rises, and that the base level stores nothing that f69a18fd would reject.
-func testFormatLevel(t *testing.T, h Harness) {
-	s := open(t, h)
-	for _, step := range []struct{ raise, want record.FormatLevel }{
-		{record.FormatBase, record.FormatBase},
-		{record.FormatLatest + 1, record.FormatBase},
-		{record.FormatAdvisory, record.FormatAdvisory},
-		{record.FormatAdvisory, record.FormatAdvisory},
-		{record.FormatBase, record.FormatAdvisory},
-	} {
-		err := record.RaiseFormatLevel(t.Context(), s.Store, seed.IDs(t), step.raise)
-		if valid := step.raise == step.want; valid && err != nil || !valid && !queue.Is(err, queue.KindInvalid) {
-			t.Errorf("raise to %d: got error %v", step.raise, err)
-		}
-		if got, err := record.ReadFormatLevel(t.Context(), s.Store); err != nil || got != step.want {
-			t.Errorf("raise to %d: got level %d, %v; want %d", step.raise, got, err, step.want)
-		}
-		if step.want == record.FormatBase && s.find(record.FormatKey()) != nil {
-			t.Errorf("raise to %d: a record was stored for the base level", step.raise)
-		}
-	}
 }

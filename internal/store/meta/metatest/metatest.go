@@ -73,7 +73,6 @@ func Run(t *testing.T, h Harness) {
 		{"RecordsRoundTrip", testRecordsRoundTrip},
 		{"AdvisoryRoundTrip", testAdvisoryRoundTrip},
 		{"OpsPreserveAdvisory", testOpsPreserveAdvisory},
-		{"FormatLevel", testFormatLevel},
 		{"InvalidInput", testInvalidInput},
 		{"TooLarge", testTooLarge},
 		{"LongestKeys", testLongestKeys},

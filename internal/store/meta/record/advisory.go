@@ -91,13 +91,8 @@ func (a Advisory) Get(tag AdvisoryTag) string {
 }
 
 // With returns the section with one entry set to value, which may hold any bytes. An empty value removes the entry.
-//
-// level is the result of ReadFormatLevel. Below FormatAdvisory, With returns the section unchanged, because a running
-// server may be unable to read it. With also returns it unchanged, with KindTooLarge, if the entry does not fit.
-func (a Advisory) With(level FormatLevel, tag AdvisoryTag, value string) (Advisory, error) {
-	if level < FormatAdvisory {
-		return a, nil
-	}
+// If the entry does not fit, With returns the section unchanged, with KindTooLarge.
+func (a Advisory) With(tag AdvisoryTag, value string) (Advisory, error) {
 	entries := a.entries()
 	entries[tag] = value
 	var c coder

@@ -6,7 +6,7 @@ import (
 )
 
 // AdvisorySettings are the settings of a subscription that a program may safely ignore. The codec stores them in the
-// advisory section instead of the body, so any value but zero needs FormatAdvisory.
+// advisory section instead of the body.
 type AdvisorySettings struct {
 	// BackoffJitter is the largest fraction by which the backoff of a failed message is randomly shortened, 0 to 1.
 	BackoffJitter float64 `json:"backoff_jitter"`
@@ -37,7 +37,7 @@ func (a Advisory) withNumber(tag AdvisoryTag, number string) (Advisory, error) {
 	if number == "0" || number == "-0" {
 		number = ""
 	}
-	return a.With(FormatAdvisory, tag, number)
+	return a.With(tag, number)
 }
 
 func (a Advisory) withDuration(tag AdvisoryTag, d time.Duration) (Advisory, error) {

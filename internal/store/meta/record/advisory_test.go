@@ -28,7 +28,7 @@ func advisoryFrame(kind meta.Kind, key meta.Key, section, body string) []byte {
 
 func withEntry(t *testing.T, a record.Advisory, tag record.AdvisoryTag, value string) record.Advisory {
 	t.Helper()
-	a, err := a.With(record.FormatAdvisory, tag, value)
+	a, err := a.With(tag, value)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,22 +88,16 @@ func TestAdvisorySettingsAreStoredAsEntries(t *testing.T) {
 func TestAdvisorySettingsTakePrecedenceOverTheStartedTime(t *testing.T) {
 	sub := &record.Subscription{Advisory: withEntry(t, record.Advisory{}, 1, strings.Repeat("x", record.MaxAdvisoryBytes-20))}
 	sub.MaxLatency = time.Minute
-	sub.SetStarted(record.FormatAdvisory, 1767398400000) // there is room for only one of the two
+	sub.SetStarted(1767398400000) // there is room for only one of the two
 	if _, err := record.Encode(nil, &meta.Item{Record: sub}); err != nil {
 		t.Error(err)
-	}
-}
-
-func TestAdvisoryIsNotSetBelowItsFormatLevel(t *testing.T) {
-	if got, err := (record.Advisory{}).With(record.FormatBase, 1, "a"); err != nil || !got.IsZero() {
-		t.Errorf("got %q, %v; want an empty section", got.Bytes(), err)
 	}
 }
 
 func TestAdvisoryIsBounded(t *testing.T) {
 	longest := strings.Repeat("x", record.MaxAdvisoryBytes-3) // the tag and the length take 3 bytes
 	full := withEntry(t, record.Advisory{}, 1, longest)
-	if got, err := full.With(record.FormatAdvisory, 1, longest+"x"); !queue.Is(err, queue.KindTooLarge) || got != full {
+	if got, err := full.With(1, longest+"x"); !queue.Is(err, queue.KindTooLarge) || got != full {
 		t.Errorf("got %d bytes, %v; want the unchanged section and KindTooLarge", len(got.Bytes()), err)
 	}
 }
@@ -150,7 +144,7 @@ func FuzzAdvisory(f *testing.F) {
 			t.Fatalf("written back as %q, %v; want %q", again, err, frame)
 		}
 		before := record.AdvisoryOf(item.Record)
-		after, err := before.With(record.FormatAdvisory, record.AdvisoryTag(set), value)
+		after, err := before.With(record.AdvisoryTag(set), value)
 		if got := after.Get(record.AdvisoryTag(set)); err == nil && got != value {
 			t.Errorf("entry %d is %q, want %q", set, got, value)
 		}

@@ -67,7 +67,7 @@ type Append struct {
 	// offset. The tail must be empty, and the offset must be the head's next one.
 	Rolled *queue.Offset
 	// Primary, unless it is zero, is recorded in the head's Primaries. Only package history sets it.
-	Primary primary.ID `format:"7"`
+	Primary primary.ID
 }
 
 // Sequence is an idempotent producer's ID and sequence number.

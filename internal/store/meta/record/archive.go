@@ -42,8 +42,9 @@ type Archive struct {
 	Segments int           `json:"segments"`
 	Messages uint64        `json:"messages"`
 	Bytes    uint64        `json:"bytes"`
-	// Removed counts the offsets of the segments that have been removed since the data reached FormatResults.
-	Removed uint64 `json:"removed,omitempty" format:"10"`
+	// Removed counts the offsets of the segments that have been removed. In older data, it may lack those that
+	// were removed before any subscription counted its jobs.
+	Removed uint64 `json:"removed,omitempty"`
 
 	Advisory Advisory `json:"-"`
 }

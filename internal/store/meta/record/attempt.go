@@ -25,9 +25,9 @@ type Attempt struct {
 	// Times is the topic's config at the first attempt. A retry uses it too, because under a newer config it would
 	// search for the first attempt's messages in the wrong places.
 	Times MessageTimes `json:"times,omitzero"`
-	// KeyHashes says that the first attempt's refs have key hashes. Those of a retry must be the same bytes, even if the
-	// format level has been raised since, because DynamoDB recognizes a duplicate ref by its bytes.
-	KeyHashes bool `json:"key_hashes,omitempty" format:"10"`
+	// KeyHashes says that the first attempt's refs have key hashes, which older records lack. Those of a retry must be the
+	// same bytes, because DynamoDB recognizes a duplicate ref by its bytes.
+	KeyHashes bool `json:"key_hashes,omitempty"`
 	// Delayed is the result for the request's delayed messages, and is set in the transaction that writes their
 	// entries. If the entries need several transactions, it records the progress.
 	Delayed []byte `json:"delayed,omitempty"`

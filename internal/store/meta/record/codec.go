@@ -82,7 +82,7 @@ func storedAdvisory(r meta.Record) (Advisory, error) {
 }
 
 func encodeBody(dst []byte, r meta.Record, tails Tails) ([]byte, error) {
-	if specOf(r.Kind()).construct == nil {
+	if constructorOf(r.Kind()) == nil {
 		return dst, &queue.Error{Op: "encode record", Kind: queue.KindInvalid, Message: fmt.Sprintf("%T is not a record of this store", r)}
 	}
 	if r, ok := r.(binaryRecord); ok {
@@ -198,7 +198,7 @@ func decodeAdvisoryAndBody(kind meta.Kind, key meta.Key, data []byte) (meta.Reco
 }
 
 func decodeBody(kind meta.Kind, key meta.Key, body []byte) (meta.Record, error) {
-	construct := specOf(kind).construct
+	construct := constructorOf(kind)
 	if construct == nil {
 		return nil, fmt.Errorf("unknown record kind %d", uint8(kind))
 	}
@@ -227,72 +227,65 @@ func decodeJSON(r meta.Record, body []byte) error {
 	return nil
 }
 
-// kindSpec describes a kind of record.
-type kindSpec struct {
-	// construct returns an empty record to decode into.
-	construct func() meta.Record
-	// level is the lowest format level at which the kind may be written. A later field has its own: see formatTag.
-	level FormatLevel
-}
-
-var kinds = [...]kindSpec{
-	meta.KindName:             {newRecord[Name], FormatBase},
-	meta.KindTopic:            {newRecord[Topic], FormatBase},
-	meta.KindSegment:          {newRecord[Segment], FormatBase},
-	meta.KindHead:             {newRecord[Head], FormatBase},
-	meta.KindPage:             {newRecord[RefPage], FormatBase},
-	meta.KindPayload:          {newRecord[Payload], FormatBase},
-	meta.KindSubscription:     {newRecord[Subscription], FormatBase},
-	meta.KindCursor:           {newRecord[Cursor], FormatBase},
-	meta.KindDelayed:          {newRecord[Delayed], FormatBase},
-	meta.KindRedirect:         {newRecord[Redirect], FormatBase},
-	meta.KindAttempt:          {newRecord[Attempt], FormatBase},
-	meta.KindLease:            {newRecord[Lease], FormatBase},
-	meta.KindWork:             {newRecord[Work], FormatBase},
-	meta.KindGarbage:          {newRecord[Garbage], FormatBase},
-	meta.KindObjectReference:  {newRecord[ObjectReference], FormatBase},
-	meta.KindObjectRelease:    {newRecord[ObjectRelease], FormatBase},
-	meta.KindTombstone:        {newRecord[Tombstone], FormatBase},
-	meta.KindProgress:         {newRecord[Progress], FormatBase},
-	meta.KindRemoval:          {newRecord[Removal], FormatBase},
-	meta.KindRebalanceRequest: {newRecord[RebalanceRequest], FormatBase},
-	meta.KindLoadSample:       {newRecord[LoadSample], FormatBase},
-	meta.KindEvent:            {newRecord[Event], FormatBase},
-	meta.KindLeafDue:          {newRecord[LeafDue], FormatBase},
-	meta.KindChainMark:        {newRecord[ChainMark], FormatBase},
-	meta.KindProducer:         {newRecord[ProducerRecord], FormatBase},
-	meta.KindRetentionWork:    {newRecord[RetentionWork], FormatBase},
-	meta.KindRetained:         {newRecord[Retained], FormatBase},
-	meta.KindFiles:            {newRecord[FilesCheckpoint], FormatBase},
-	meta.KindCleaner:          {newRecord[CleanerCheckpoint], FormatBase},
-	meta.KindArchivedSegment:  {newRecord[ArchivedSegment], FormatBase},
-	meta.KindArchive:          {newRecord[Archive], FormatBase},
-	meta.KindFork:             {newRecord[Fork], FormatBase},
-	meta.KindReaderGroup:      {newRecord[ReaderGroup], FormatBase},
-	meta.KindReaderMember:     {newRecord[ReaderMember], FormatBase},
-	meta.KindTriggerState:     {newRecord[TriggerState], FormatBase},
-	meta.KindConsumers:        {newRecord[Consumers], FormatConsumers},
-	meta.KindRateBuckets:      {newRecord[RateBuckets], FormatRateLimits},
-	meta.KindDedup:            {newRecord[Dedup], FormatBase},
-	meta.KindDedupOutcome:     {newRecord[DedupOutcome], FormatBase},
-	meta.KindJobIndex:         {newRecord[JobIndex], FormatResults},
-	meta.KindSchedule:         {newRecord[Schedule], FormatBase},
-	meta.KindOccurrence:       {newRecord[Occurrence], FormatBase},
-	meta.KindRedrive:          {newRecord[Redrive], FormatBase},
-	meta.KindRedriveRequest:   {newRecord[RedriveRequest], FormatBase},
-	meta.KindFormat:           {newRecord[Format], FormatBase},
-	meta.KindServer:           {newRecord[Server], FormatOwnership},
-	meta.KindAssignments:      {newRecord[Assignments], FormatOwnership},
-	meta.KindPeerSecret:       {newRecord[PeerSecret], FormatOwnership},
-	meta.KindSigningKey:       {newRecord[SigningKey], FormatBase},
-	meta.KindOutboxCheckpoint: {newRecord[OutboxCheckpoint], FormatRateLimits},
-	meta.KindLossReport:       {newRecord[LossReport], FormatFailover},
-	meta.KindRoster:           {newRecord[Roster], FormatRosters},
-	meta.KindRosterTimes:      {newRecord[RosterTimes], FormatRosters},
-	meta.KindGroupPosition:    {newRecord[GroupPosition], FormatCursorGroups},
-	meta.KindGroupMembers:     {newRecord[GroupMembers], FormatCursorGroups},
-	meta.KindActivity:         {newRecord[Activity], FormatActivityIndex},
-	meta.KindJobCounter:       {newRecord[JobCounter], FormatResults},
+// kinds has the constructor of each kind of record, which returns an empty one to decode into.
+var kinds = [...]func() meta.Record{
+	meta.KindName:             newRecord[Name],
+	meta.KindTopic:            newRecord[Topic],
+	meta.KindSegment:          newRecord[Segment],
+	meta.KindHead:             newRecord[Head],
+	meta.KindPage:             newRecord[RefPage],
+	meta.KindPayload:          newRecord[Payload],
+	meta.KindSubscription:     newRecord[Subscription],
+	meta.KindCursor:           newRecord[Cursor],
+	meta.KindDelayed:          newRecord[Delayed],
+	meta.KindRedirect:         newRecord[Redirect],
+	meta.KindAttempt:          newRecord[Attempt],
+	meta.KindLease:            newRecord[Lease],
+	meta.KindWork:             newRecord[Work],
+	meta.KindGarbage:          newRecord[Garbage],
+	meta.KindObjectReference:  newRecord[ObjectReference],
+	meta.KindObjectRelease:    newRecord[ObjectRelease],
+	meta.KindTombstone:        newRecord[Tombstone],
+	meta.KindProgress:         newRecord[Progress],
+	meta.KindRemoval:          newRecord[Removal],
+	meta.KindRebalanceRequest: newRecord[RebalanceRequest],
+	meta.KindLoadSample:       newRecord[LoadSample],
+	meta.KindEvent:            newRecord[Event],
+	meta.KindLeafDue:          newRecord[LeafDue],
+	meta.KindChainMark:        newRecord[ChainMark],
+	meta.KindProducer:         newRecord[ProducerRecord],
+	meta.KindRetentionWork:    newRecord[RetentionWork],
+	meta.KindRetained:         newRecord[Retained],
+	meta.KindFiles:            newRecord[FilesCheckpoint],
+	meta.KindCleaner:          newRecord[CleanerCheckpoint],
+	meta.KindArchivedSegment:  newRecord[ArchivedSegment],
+	meta.KindArchive:          newRecord[Archive],
+	meta.KindFork:             newRecord[Fork],
+	meta.KindReaderGroup:      newRecord[ReaderGroup],
+	meta.KindReaderMember:     newRecord[ReaderMember],
+	meta.KindTriggerState:     newRecord[TriggerState],
+	meta.KindConsumers:        newRecord[Consumers],
+	meta.KindRateBuckets:      newRecord[RateBuckets],
+	meta.KindDedup:            newRecord[Dedup],
+	meta.KindDedupOutcome:     newRecord[DedupOutcome],
+	meta.KindJobIndex:         newRecord[JobIndex],
+	meta.KindSchedule:         newRecord[Schedule],
+	meta.KindOccurrence:       newRecord[Occurrence],
+	meta.KindRedrive:          newRecord[Redrive],
+	meta.KindRedriveRequest:   newRecord[RedriveRequest],
+	meta.KindFormat:           newRecord[Format],
+	meta.KindServer:           newRecord[Server],
+	meta.KindAssignments:      newRecord[Assignments],
+	meta.KindPeerSecret:       newRecord[PeerSecret],
+	meta.KindSigningKey:       newRecord[SigningKey],
+	meta.KindOutboxCheckpoint: newRecord[OutboxCheckpoint],
+	meta.KindLossReport:       newRecord[LossReport],
+	meta.KindRoster:           newRecord[Roster],
+	meta.KindRosterTimes:      newRecord[RosterTimes],
+	meta.KindGroupPosition:    newRecord[GroupPosition],
+	meta.KindGroupMembers:     newRecord[GroupMembers],
+	meta.KindActivity:         newRecord[Activity],
+	meta.KindJobCounter:       newRecord[JobCounter],
 }
 
 func newRecord[T any, P interface {
@@ -302,10 +295,10 @@ func newRecord[T any, P interface {
 	return P(new(T))
 }
 
-// specOf returns the zero value for an unknown kind.
-func specOf(k meta.Kind) kindSpec {
+// constructorOf returns nil for an unknown kind.
+func constructorOf(k meta.Kind) func() meta.Record {
 	if int(k) < len(kinds) {
 		return kinds[k]
 	}
-	return kindSpec{}
+	return nil
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Consumers lists the recent consumers of a subscription. It needs FormatConsumers. Delivery does not depend on it.
+// Consumers lists the recent consumers of a subscription. Delivery does not depend on it.
 type Consumers struct {
 	Subscription queue.SubscriptionID `json:"subscription"`
 	// Recent has at most queue.MaxListedConsumers entries, most recently seen first.

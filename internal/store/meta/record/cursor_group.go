@@ -29,9 +29,9 @@ type GroupPosition struct {
 	// Advanced is when the position last moved forward.
 	Advanced queue.Millis `json:"advanced,omitempty"`
 	// Pending has the exceptions to Through: each of these members has reached End only if its append has succeeded.
-	Pending []PendingAppend `json:"pending,omitempty" format:"8"`
+	Pending []PendingAppend `json:"pending,omitempty"`
 	// Sequence is the producer sequence of the latest pending appends.
-	Sequence uint64 `json:"sequence,omitempty" format:"8"`
+	Sequence uint64 `json:"sequence,omitempty"`
 }
 
 // PendingAppend is an append of a member's messages to a Segment of its destination, whose outcome the group has yet to store.

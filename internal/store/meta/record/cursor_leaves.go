@@ -21,7 +21,7 @@ type Leaves struct {
 	// Next.
 	End queue.Offset
 	// Distribution is the latest one in the root record. In a leaf, it is the one that created the leaf, if any did.
-	Distribution Distribution `format:"9"`
+	Distribution Distribution
 }
 
 // Sort keys of the other records in a cursor's partition.

@@ -41,11 +41,10 @@ func (s *Subscription) LastCursorRepair() (r CursorRepair, ok bool) {
 	return r, err == nil
 }
 
-// StoreIn returns a with this report. It returns a unchanged if the level is too low or the section is full, neither of
-// which must prevent a repair.
-func (r CursorRepair) StoreIn(a Advisory, level FormatLevel) Advisory {
+// StoreIn returns a with this report. It returns a unchanged if the section is full, which must not prevent a repair.
+func (r CursorRepair) StoreIn(a Advisory) Advisory {
 	encoded, _ := json.Marshal(r) // strings and numbers always encode
-	a, _ = a.With(level, CursorRepairTag, string(encoded))
+	a, _ = a.With(CursorRepairTag, string(encoded))
 	return a
 }
 

@@ -32,17 +32,16 @@ type Dedup struct {
 	Visible, Expires queue.Millis
 	// RequestID, unless 0, identifies the request that another server forwarded the message in. If that server gets no response
 	// and repeats the request, it can tell its own message from a duplicate.
-	RequestID uint64 `format:"7"`
+	RequestID uint64
 	// Waiting lists the delayed messages with this ID that the fields above do not describe: those of earlier windows, and the
 	// record's own if an edit has postponed it. See Named.
-	Waiting []Named `format:"7"`
+	Waiting []Named
 }
 
 // SetPublished makes the message's dedup window begin at the given time instead of at its commit. This gives a delayed
 // message another Commit, whose outcome the caller must write.
 //
-// The time has no field of its own, so that it can be stored at every format level. It cannot move Commit.Until either,
-// because older programs fail if records with the same outcome differ in their Commit.
+// The time has no field of its own. It cannot move Commit.Until, because records with the same outcome must have the same Commit.
 func (d *Dedup) SetPublished(at queue.Millis) {
 	if d.Entry == "" {
 		d.Visible = at

@@ -15,13 +15,10 @@ func FixChecksum(key meta.Key, frame []byte) {
 
 // OneOfEachKind returns an empty record of every kind that the codec knows.
 func OneOfEachKind() (records []meta.Record) {
-	for _, spec := range kinds {
-		if spec.construct != nil {
-			records = append(records, spec.construct())
+	for _, construct := range kinds {
+		if construct != nil {
+			records = append(records, construct())
 		}
 	}
 	return records
 }
-
-// LevelOfKind returns the format level that a kind of record needs.
-func LevelOfKind(k meta.Kind) FormatLevel { return specOf(k).level }

@@ -37,7 +37,7 @@ type Head struct {
 	// AwakeUntil has the awake mark of each trigger: until that time, a commit need not wake the trigger's dispatcher.
 	AwakeUntil map[string]queue.Millis
 	// Primaries is empty on a store without a primary.ID, such as DynamoDB.
-	Primaries Primaries `format:"7"`
+	Primaries Primaries
 
 	Advisory Advisory
 }

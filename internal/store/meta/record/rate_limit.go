@@ -10,8 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// RateLimit allows Deliveries in each Period, and Burst at once. The zero value is no limit. Any other value needs
-// FormatRateLimits.
+// RateLimit allows Deliveries in each Period, and Burst at once. The zero value is no limit.
 type RateLimit struct {
 	Deliveries int           `json:"deliveries"`
 	Period     time.Duration `json:"period"`

@@ -16,9 +16,9 @@ func (g *ReaderGroup) GapPassed() queue.Millis {
 	return queue.Millis(ms)
 }
 
-// SetGapPassed sets GapPassed. The caller must have checked that the format level is at least FormatAdvisory.
+// SetGapPassed sets GapPassed.
 func (g *ReaderGroup) SetGapPassed(at queue.Millis) {
-	g.Advisory, _ = g.Advisory.With(FormatAdvisory, groupGapPassedTag, strconv.FormatInt(int64(at), 10)) // a full section must not fail a checkpoint
+	g.Advisory, _ = g.Advisory.With(groupGapPassedTag, strconv.FormatInt(int64(at), 10)) // a full section must not fail a checkpoint
 }
 
 // Truncated returns the part of DroppedUnread that is known to be due to a truncation or a purge.
@@ -30,9 +30,9 @@ func (g *ReaderGroup) Truncated() uint64 {
 	return messages
 }
 
-// AddTruncated adds to Truncated. The caller must have checked the format level, as for SetGapPassed.
+// AddTruncated adds to Truncated.
 func (g *ReaderGroup) AddTruncated(messages uint64) {
-	g.Advisory, _ = g.Advisory.With(FormatAdvisory, groupTruncatedTag, strconv.FormatUint(g.Truncated()+messages, 10))
+	g.Advisory, _ = g.Advisory.With(groupTruncatedTag, strconv.FormatUint(g.Truncated()+messages, 10))
 }
 
 // MaxLatency is like AdvisorySettings.MaxLatency. A message is finished when a checkpoint has passed it.
@@ -40,7 +40,7 @@ func (g *ReaderGroup) MaxLatency() time.Duration {
 	return g.Advisory.duration(groupMaxLatencyTag)
 }
 
-// SetMaxLatency sets MaxLatency. The caller must have checked the format level, as for SetGapPassed.
+// SetMaxLatency sets MaxLatency.
 func (g *ReaderGroup) SetMaxLatency(d time.Duration) (err error) {
 	g.Advisory, err = g.Advisory.withDuration(groupMaxLatencyTag, d)
 	return err

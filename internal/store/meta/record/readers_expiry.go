@@ -33,14 +33,13 @@ func (x *PassedExpiry) Add(messages uint64, last queue.Millis) {
 	x.Last = max(x.Last, last)
 }
 
-// StoreIn returns a with this value, or unchanged if it is full, which must not fail a checkpoint. The caller must have checked that
-// the format level is at least FormatAdvisory.
+// StoreIn returns a with this value, or unchanged if it is full, which must not fail a checkpoint.
 func (x *PassedExpiry) StoreIn(a Advisory) Advisory {
 	encoded, err := json.Marshal(x)
 	if err != nil {
 		return a
 	}
-	next, err := a.With(FormatAdvisory, passedExpiryTag, string(encoded))
+	next, err := a.With(passedExpiryTag, string(encoded))
 	if err != nil {
 		return a
 	}

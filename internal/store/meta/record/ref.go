@@ -67,7 +67,7 @@ type Ref struct {
 	Headers []byte     `json:"headers,omitempty"`
 	// KeyHashes has the key of each message of a small RefBatch, so that a scan need not read the index. A ref is complete
 	// without it. Use Keys and SetKeyHashes.
-	KeyHashes []KeyHash `json:"key_hashes,omitempty" format:"10"`
+	KeyHashes []KeyHash `json:"key_hashes,omitempty"`
 }
 
 // VisibleAt returns when the messages become visible.

@@ -4,8 +4,6 @@ import (
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
-
-	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
 // KeyHash identifies a message's key. Two keys with the same hash wait for each other, and both keep their order. The
@@ -60,66 +58,4 @@ func (r *Ref) Cut(first, count uint32) {
 	r.First += first
 	r.Count = count
 	r.SetKeyHashes(keys...)
-}
-
-// withoutKeyHashes returns a copy of op whose refs have no key hashes, or nil if they have none to begin with.
-func withoutKeyHashes(op meta.Op) meta.Op {
-	switch op := op.(type) {
-	case Append:
-		if refs := refsWithoutKeyHashes(op.Refs); refs != nil {
-			op.Refs = refs
-			return op
-		}
-	case Trim: // it writes no ref, but the gate inspects the whole op
-		if op.Seen == nil {
-			return nil
-		}
-		if head, ok := recordWithoutKeyHashes(op.Seen).(*Head); ok {
-			op.Seen = head
-			return op
-		}
-	case meta.Put:
-		if r := recordWithoutKeyHashes(op.Record); r != nil {
-			op.Record = r
-			return op
-		}
-	}
-	return nil
-}
-
-// recordWithoutKeyHashes is withoutKeyHashes for a record.
-func recordWithoutKeyHashes(r meta.Record) meta.Record {
-	switch r := r.(type) {
-	case *Head:
-		if refs := refsWithoutKeyHashes(r.Tail); refs != nil {
-			head := *r
-			head.Tail = refs
-			return &head
-		}
-	case *RefPage:
-		if refs := refsWithoutKeyHashes(r.Refs); refs != nil {
-			page := *r
-			page.Refs = refs
-			return &page
-		}
-	case *Delayed:
-		if len(r.Ref.KeyHashes) > 0 {
-			entry := *r
-			entry.Ref.KeyHashes = nil
-			return &entry
-		}
-	}
-	return nil
-}
-
-// refsWithoutKeyHashes is withoutKeyHashes for a list of refs.
-func refsWithoutKeyHashes(refs []Ref) []Ref {
-	if !slices.ContainsFunc(refs, func(r Ref) bool { return len(r.KeyHashes) > 0 }) {
-		return nil
-	}
-	refs = slices.Clone(refs)
-	for i := range refs {
-		refs[i].KeyHashes = nil
-	}
-	return refs
 }

@@ -2,14 +2,11 @@ package record_test
 
 import (
 	"bytes"
-	"context"
 	"encoding/binary"
 	"reflect"
 	"slices"
 	"testing"
-	"time"
 
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -99,59 +96,6 @@ func TestDecodeRejectsMissingKeyHashes(t *testing.T) {
 		damaged := slices.Concat(data[:count], binary.AppendUvarint(nil, wrong), data[count+1:])
 		if _, err := record.DecodeRef(damaged); !queue.Is(err, queue.KindCorrupt) {
 			t.Errorf("a count of %d: got %v, want KindCorrupt", wrong, err)
-		}
-	}
-}
-
-// opStore remembers the last op that was written.
-type opStore struct {
-	levelStore
-	last meta.Op
-}
-
-func (s *opStore) Apply(_ context.Context, op meta.Op) (meta.Result, error) {
-	s.last = op
-	return meta.Result{}, nil
-}
-
-func (s *opStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	_, err := s.Apply(ctx, ops[0])
-	return nil, err
-}
-
-func TestGateOmitsKeyHashesThatTheLevelDoesNotAllow(t *testing.T) {
-	writes := map[string]func(ref record.Ref) meta.Op{
-		"append":  func(ref record.Ref) meta.Op { return record.Append{Refs: []record.Ref{inlineRef(), ref}} },
-		"trim":    func(ref record.Ref) meta.Op { return record.Trim{Seen: &record.Head{Tail: []record.Ref{ref}}} },
-		"head":    func(ref record.Ref) meta.Op { return meta.Put{Record: &record.Head{Tail: []record.Ref{ref}}} },
-		"page":    func(ref record.Ref) meta.Op { return meta.Put{Record: &record.RefPage{Refs: []record.Ref{ref}}} },
-		"delayed": func(ref record.Ref) meta.Op { return meta.Put{Record: &record.Delayed{Ref: ref}} },
-	}
-	ref := refOfKeys("key")
-	for name, tc := range map[string]struct {
-		store levelStore
-		want  record.Ref
-	}{
-		"allowed":         {levelStore{level: record.FormatKeyHashes}, ref},
-		"a lower level":   {levelStore{level: record.FormatKeyHashes - 1}, withoutKeyHash(ref)},
-		"a damaged level": {levelStore{readErr: &queue.Error{Kind: queue.KindCorrupt}}, withoutKeyHash(ref)},
-	} {
-		for write, opWith := range writes {
-			t.Run(name+"/"+write, func(t *testing.T) {
-				store, op := &opStore{levelStore: tc.store}, opWith(ref)
-				gate := record.EnforceFormatLevel(store, func() time.Time { return time.Unix(1, 0) })
-				if _, err := gate.Apply(t.Context(), op); err != nil || !reflect.DeepEqual(store.last, opWith(tc.want)) {
-					t.Errorf("Apply wrote %+v with the error %v", store.last, err)
-				}
-				store.last = nil
-				ops := []meta.Op{op}
-				if _, err := gate.Transact(t.Context(), ops); err != nil || !reflect.DeepEqual(store.last, opWith(tc.want)) {
-					t.Errorf("Transact wrote %+v with the error %v", store.last, err)
-				}
-				if !reflect.DeepEqual(ops[0], opWith(ref)) {
-					t.Error("the caller's op was modified")
-				}
-			})
 		}
 	}
 }

@@ -11,13 +11,12 @@ const (
 	// RostersPK is the partition of every Roster and RosterTimes.
 	RostersPK = "rosters"
 
-	// The ID comes first in the sort key, so that a query returns the times directly after their roster.
 	rosterSuffix      = "/names"
 	rosterTimesSuffix = "/times"
 )
 
-// Roster lists consumers that one server has seen, of any subscriptions. Their times change far more often than the list, so
-// they are in a RosterTimes. Both need FormatRosters. Delivery depends on neither.
+// Roster lists consumers that one server has seen, and a RosterTimes has their times. Only older data has these records. They
+// are decoded so that scans, backups and restores accept them until they expire, and nothing uses their contents.
 type Roster struct {
 	ID string
 	// Revision increases with each write.
@@ -79,11 +78,6 @@ func (r *RosterTimes) Kind() meta.Kind { return meta.KindRosterTimes }
 
 // ExpiresAt implements meta.Expiring.
 func (r *RosterTimes) ExpiresAt() queue.Millis { return r.Expires }
-
-// Matches reports whether the times belong to a roster, which may be nil.
-func (r *RosterTimes) Matches(roster *Roster) bool {
-	return roster != nil && roster.ID == r.ID && roster.Revision == r.Revision && len(roster.Members) == len(r.Times)
-}
 
 func (r *RosterTimes) setKey(key meta.Key) (ok bool) {
 	r.ID, ok = strings.CutSuffix(key.SK, rosterTimesSuffix)

@@ -98,7 +98,7 @@ func FetchJobCounters(ctx context.Context, store meta.Store, round queue.Subscri
 // AddJobs is the op that adds to a JobCounter, which it creates if necessary. It has no condition, so it belongs in a transaction
 // with an op that can take effect only once. There, a driver may leave its result empty.
 type AddJobs struct {
-	Round queue.SubscriptionID `format:"10"`
+	Round queue.SubscriptionID
 	Shard int
 	JobCounts
 }

@@ -51,11 +51,11 @@ func EpisodeStart(since, last, next queue.Millis) queue.Millis {
 	return cmp.Or(since, last)
 }
 
-// StoreIn returns a with this value. level is as for Advisory.With.
-func (x SkippedExpiry) StoreIn(a Advisory, level FormatLevel) (Advisory, error) {
+// StoreIn returns a with this value.
+func (x SkippedExpiry) StoreIn(a Advisory) (Advisory, error) {
 	encoded, err := json.Marshal(x)
 	if err != nil {
 		return a, err
 	}
-	return a.With(level, skippedExpiryTag, string(encoded))
+	return a.With(skippedExpiryTag, string(encoded))
 }

@@ -46,10 +46,9 @@ type SNSSubscription struct {
 	RedrivePolicy      string `json:"redrive_policy,omitempty"`
 	DeliveryPolicy     string `json:"delivery_policy,omitempty"`
 	// MaxConcurrency is 0 unless it was set. TriggerConfig.Concurrency cannot tell, because it is stored with its default.
-	MaxConcurrency int `json:"max_concurrency,omitempty" format:"7"`
-	// Lambda is set for the protocol "lambda", so that it needs a format level. An older program would take the lease of
-	// such a subscription and deliver nothing.
-	Lambda bool `json:"lambda,omitempty" format:"7"`
+	MaxConcurrency int `json:"max_concurrency,omitempty"`
+	// Lambda is set for the protocol "lambda".
+	Lambda bool `json:"lambda,omitempty"`
 }
 
 // IsHTTP reports whether the endpoint is a URL.

@@ -19,10 +19,10 @@ type Subscription struct {
 	// DeadLetterScope is the scope of the token that set DeadLetterTopic.
 	DeadLetterScope Scope `json:"dead_letter_scope,omitempty"`
 	// ResultBinding belongs to ResultTopic, and CompletionBinding to CompletionTopic.
-	ResultBinding     Binding `json:"result_binding,omitzero" format:"10"`
-	CompletionBinding Binding `json:"completion_binding,omitzero" format:"10"`
+	ResultBinding     Binding `json:"result_binding,omitzero"`
+	CompletionBinding Binding `json:"completion_binding,omitzero"`
 	// Round is zero unless the subscription has a CompletionTopic.
-	Round Round `json:"round,omitzero" format:"10"`
+	Round Round `json:"round,omitzero"`
 	// Start is the start position that the subscription was created with, in canonical text form. It distinguishes a
 	// repeated create request from a conflicting one.
 	Start string `json:"start,omitempty"`
@@ -74,17 +74,17 @@ type SubscriptionConfig struct {
 	// NoIsolation redelivers an expired claim as a whole, instead of in ever smaller runs.
 	NoIsolation bool `json:"no_isolation,omitempty"`
 	// RateLimit limits the deliveries of the subscription, and RateLimitPerKey those of each key.
-	RateLimit       RateLimit `json:"rate_limit,omitzero" format:"6"`
-	RateLimitPerKey RateLimit `json:"rate_limit_per_key,omitzero" format:"6"`
+	RateLimit       RateLimit `json:"rate_limit,omitzero"`
+	RateLimitPerKey RateLimit `json:"rate_limit_per_key,omitzero"`
 	// ChainsFrom is set when an unordered subscription first gets a RateLimitPerKey, or an update adds or removes its
 	// MaxInFlightPerKey. It stays set. The subscription then tracks keys, and its cursors may create chains from this time on.
 	// By then, the cached settings of all processes have expired.
-	ChainsFrom queue.Millis `json:"chains_from,omitempty" format:"6"`
+	ChainsFrom queue.Millis `json:"chains_from,omitempty"`
 	// ResultTopic receives the results of the jobs. ResultLookup is how long they can be looked up by a job's ID.
-	ResultTopic  string        `json:"result_topic,omitempty" format:"10"`
-	ResultLookup time.Duration `json:"result_lookup,omitempty" format:"10"`
+	ResultTopic  string        `json:"result_topic,omitempty"`
+	ResultLookup time.Duration `json:"result_lookup,omitempty"`
 	// CompletionTopic receives the announcement of the end, and makes the subscription count its jobs. It cannot be changed later.
-	CompletionTopic string `json:"completion_topic,omitempty" format:"10"`
+	CompletionTopic string `json:"completion_topic,omitempty"`
 
 	AdvisorySettings `json:"-"`
 }

@@ -19,17 +19,17 @@ func (s *Subscription) Started() queue.Millis {
 // RecordsStarted reports whether the Started time is stored, rather than derived from Modified.
 func (s *Subscription) RecordsStarted() bool { return s.Advisory.Get(startedTag) != "" }
 
-// SetStarted stores the Started time. It does nothing below FormatAdvisory.
-func (s *Subscription) SetStarted(level FormatLevel, at queue.Millis) {
+// SetStarted stores the Started time.
+func (s *Subscription) SetStarted(at queue.Millis) {
 	// A full section stays unchanged, which only delays the report of late messages. New settings take precedence.
 	if stored, err := storedAdvisory(s); err == nil {
-		s.Advisory, _ = stored.With(level, startedTag, strconv.FormatInt(int64(at), 10))
+		s.Advisory, _ = stored.With(startedTag, strconv.FormatInt(int64(at), 10))
 	}
 }
 
 // WithoutStarted returns a copy without the stored Started time, for comparisons.
 func (s *Subscription) WithoutStarted() *Subscription {
 	c := *s
-	c.Advisory, _ = s.Advisory.With(FormatAdvisory, startedTag, "") // a removal cannot exceed the size limit
+	c.Advisory, _ = s.Advisory.With(startedTag, "") // a removal cannot exceed the size limit
 	return &c
 }

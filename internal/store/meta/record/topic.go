@@ -103,7 +103,7 @@ type TopicConfig struct {
 	// MaxMessageBytes is the maximum size of a message body.
 	MaxMessageBytes int64 `json:"max_message_bytes"`
 	// MaxBacklogBytes is the backlog at which sends are refused; 0 means no limit.
-	MaxBacklogBytes int64 `json:"max_backlog_bytes,omitempty" format:"7"`
+	MaxBacklogBytes int64 `json:"max_backlog_bytes,omitempty"`
 	// PartitionKey is a rule in the syntax of catalog.ParseRule, or empty.
 	PartitionKey string `json:"partition_key,omitempty"`
 	// MinSegments is the initial number of segments. Merges never go below it.

@@ -32,13 +32,13 @@ func (t *Topic) ExpiredDelayed(now queue.Millis) (x ExpiredDelayed) {
 	return x
 }
 
-// AddExpiredDelayed adds messages that were dropped at now. It does nothing below FormatAdvisory.
-func (t *Topic) AddExpiredDelayed(level FormatLevel, messages uint64, now queue.Millis) error {
+// AddExpiredDelayed adds messages that were dropped at now.
+func (t *Topic) AddExpiredDelayed(messages uint64, now queue.Millis) error {
 	x := t.ExpiredDelayed(now)
 	encoded, err := json.Marshal(ExpiredDelayed{Messages: x.Messages + messages, Last: now, Since: EpisodeStart(x.Since, x.Last, now)})
 	if err != nil {
 		return err
 	}
-	t.Advisory, err = t.Advisory.With(level, expiredDelayedTag, string(encoded))
+	t.Advisory, err = t.Advisory.With(expiredDelayedTag, string(encoded))
 	return err
 }

@@ -4,9 +4,9 @@ package record
 // the monitor and the backlog limit need no query for other topics. The value is the tag of the entry.
 type Monitored AdvisoryTag
 
-// NoteMonitored records that the topic has records of a kind. It does nothing below FormatAdvisory.
-func (t *Topic) NoteMonitored(level FormatLevel, kind Monitored) (err error) {
-	t.Advisory, err = t.Advisory.With(level, AdvisoryTag(kind), "1")
+// NoteMonitored records that the topic has records of a kind.
+func (t *Topic) NoteMonitored(kind Monitored) (err error) {
+	t.Advisory, err = t.Advisory.With(AdvisoryTag(kind), "1")
 	return err
 }
 

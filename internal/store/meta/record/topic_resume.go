@@ -6,10 +6,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// NoteResumed records that the change at t.Modified has resumed the topic. It does nothing below FormatAdvisory.
-func (t *Topic) NoteResumed(level FormatLevel) {
+// NoteResumed records that the change at t.Modified has resumed the topic.
+func (t *Topic) NoteResumed() {
 	// A full section stays unchanged, which only makes a diagnosis less patient with the consumers.
-	t.Advisory, _ = t.Advisory.With(level, resumedTag, strconv.FormatInt(int64(t.Modified), 10))
+	t.Advisory, _ = t.Advisory.With(resumedTag, strconv.FormatInt(int64(t.Modified), 10))
 }
 
 // Resumed returns when the topic was last resumed, or 0 if no resume was recorded.

@@ -64,10 +64,10 @@ type TriggerConfig struct {
 	Timeout     time.Duration `json:"timeout"`
 	// Mode is queue.TriggerAsync or empty. JobTimeout is the length of an asynchronous trigger's claims, and its Concurrency limits
 	// those claims.
-	Mode       queue.TriggerMode `json:"mode,omitempty" format:"10"`
-	JobTimeout time.Duration     `json:"job_timeout,omitempty" format:"10"`
+	Mode       queue.TriggerMode `json:"mode,omitempty"`
+	JobTimeout time.Duration     `json:"job_timeout,omitempty"`
 	// Result makes the standard output of a Command the result of its message.
-	Result bool `json:"result,omitempty" format:"10"`
+	Result bool `json:"result,omitempty"`
 	// MaxHops limits the length of a chain of triggers that starts from one message.
 	MaxHops int `json:"max_hops"`
 	// Declared means that the leader of an earlier version applied the trigger for its stack.
@@ -88,7 +88,7 @@ type TriggerState struct {
 	DeadLetters TriggerDrops `json:"dead_letters,omitzero"`
 	Expires     queue.Millis `json:"expires"`
 	// Jobs is what the last holder of an asynchronous trigger's lease has left for the next one. It is empty while the lease is held.
-	Jobs TriggerJobs `json:"jobs,omitzero" format:"10"`
+	Jobs TriggerJobs `json:"jobs,omitzero"`
 
 	Advisory Advisory `json:"-"`
 }
@@ -124,9 +124,9 @@ const (
 // SettleNote returns the state's note, or "".
 func (s *TriggerState) SettleNote() SettleNote { return SettleNote(s.Advisory.Get(settleNoteTag)) }
 
-// SetSettleNote replaces the note, unless the format level is too low or the advisory section is full.
-func (s *TriggerState) SetSettleNote(level FormatLevel, note SettleNote) {
-	s.Advisory, _ = s.Advisory.With(level, settleNoteTag, string(note))
+// SetSettleNote replaces the note, unless the advisory section is full.
+func (s *TriggerState) SetSettleNote(note SettleNote) {
+	s.Advisory, _ = s.Advisory.With(settleNoteTag, string(note))
 }
 
 // Duplicates returns the number of forwarded messages that their destination has suppressed as duplicates.
@@ -135,9 +135,9 @@ func (s *TriggerState) Duplicates() uint64 {
 	return n
 }
 
-// AddDuplicates increases Duplicates, unless the format level is too low or the advisory section is full.
-func (s *TriggerState) AddDuplicates(level FormatLevel, n uint64) {
-	s.Advisory, _ = s.Advisory.With(level, duplicatesTag, strconv.FormatUint(s.Duplicates()+n, 10))
+// AddDuplicates increases Duplicates, unless the advisory section is full.
+func (s *TriggerState) AddDuplicates(n uint64) {
+	s.Advisory, _ = s.Advisory.With(duplicatesTag, strconv.FormatUint(s.Duplicates()+n, 10))
 }
 
 // TriggerDrops counts undeliverable messages that a trigger's target has dropped, or moved to its own dead-letter queue.

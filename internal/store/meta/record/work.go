@@ -48,9 +48,9 @@ type Removal struct {
 	Name         string               `json:"name,omitempty"`
 	Subscription queue.SubscriptionID `json:"subscription,omitempty"`
 	// ResultIndex is the ResultIndexOwner of a deleted subscription with lookups, whose records are removed too.
-	ResultIndex string `json:"result_index,omitempty" format:"10"`
+	ResultIndex string `json:"result_index,omitempty"`
 	// Round is set if a Round has ended with the subscription ID, so that its counters are removed too.
-	Round queue.SubscriptionID `json:"round,omitempty" format:"10"`
+	Round queue.SubscriptionID `json:"round,omitempty"`
 	// Pending means that the topic is about to be created; see Garbage.Pending.
 	Pending bool `json:"intent,omitempty"`
 	// Dead means that the compactor has sealed all heads of the topic and freed its name.

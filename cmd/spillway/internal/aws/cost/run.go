@@ -219,7 +219,6 @@ func newSimulation(w Workload) *simulation {
 		ready: make([]int, w.Groups), unacked: make([][]queue.Receipt, w.Groups), onClaim: func(int) {},
 	}
 	v.started, v.records, v.storedRecords = v.now, v.memory, newLedger[meta.Key](v.clock)
-	_ = record.InitFormatLevel(context.Background(), v.records, v.ids) // as in a new stack; a memory store does not fail
 	v.objects = &objects{
 		Store: memblob.New(nil, v.clock, memblob.Options{IDs: v.ids}), uploadBytes: int64(w.Size),
 		stored: newLedger[string](v.clock), listed: newLedger[string](v.clock),
