@@ -4172,8 +4172,8 @@ components:
         deletion_gate:
           type: string
           description: |
-            The state of the gate that guards deletions from the bucket: `open`, `waiting`, `closed` or `unprotected`. It is absent for
-            storage without a bucket, if the state cannot be read, and for older servers.
+            The state of the gate that guards deletions from the bucket: `open`, `waiting` or `closed`. It is absent for
+            storage without a bucket, if the state cannot be read, and on Lambda until the compactor's first run.
         setup: { $ref: "#/components/schemas/Setup" }
         topic_check: { $ref: "#/components/schemas/TopicCheck" }
     Setup:

@@ -311,6 +311,14 @@ func adoptStorage(tpl object) {
 			adopt(id, "bucket", ":s3:::")
 		case "AWS::S3::BucketPolicy":
 			r["Condition"] = "CreatesStorage"
+		case "AWS::Lambda::Function":
+			const created = "SPILLWAY_CREATED_STORES"
+			if environment, ok := section(r, "Properties")["Environment"].(object); ok {
+				if variables := section(environment, "Variables"); variables[created] != nil {
+					variables[created] = when("CreatesStorage", variables[created], noValue())
+				}
+			}
+			users = append(users, r)
 		default:
 			users = append(users, r)
 		}

@@ -16,7 +16,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/tests/support/fakestores"
 )
 
@@ -286,7 +285,7 @@ func TestRegionWithoutFunctionURLs(t *testing.T) {
 
 func TestSwitchToARestoredTable(t *testing.T) {
 	w := &fakeAccount{settings: "{}", table: "live", bucket: "bucket", stores: fakestores.New(t), replace: "live"}
-	w.stores.Deploy("live", "bucket", record.FormatLatest)
+	w.stores.Deploy("live", "bucket")
 	w.stores.Copy("live", "restored")
 	epoch := w.stores.Epoch("restored", "bucket")
 

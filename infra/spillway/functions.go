@@ -132,6 +132,9 @@ func (s *Spillway) environment(f Function) *map[string]*string {
 	if f == Compactor { // only `spillway restore --stack` reads it; a rollback to an older template removes it
 		env["SPILLWAY_HONORS_DELETION_GATE"] = jsii.String("true")
 	}
+	if f == Compactor && s.props.Existing == nil { // such a table is no copy, so it needs no takeover to open the deletion gate
+		env["SPILLWAY_CREATED_STORES"] = jsii.String("true")
+	}
 	if f == Compactor && s.props.Compact != "" {
 		env["SPILLWAY_COMPACT"] = jsii.String(s.props.Compact)
 	}

@@ -355,7 +355,7 @@ func TestOptions(t *testing.T) {
 		"MemorySize": 300, "Timeout": 50, "ReservedConcurrentExecutions": 1, "Architectures": []any{"x86_64"}, "TracingConfig.Mode": "Active",
 		"Environment.Variables.SPILLWAY_LOG_LEVEL": "debug",
 	})
-	want(t, function(t, tpl, spillway.Compactor), map[string]any{"ReservedConcurrentExecutions": 2})
+	want(t, function(t, tpl, spillway.Compactor), map[string]any{"ReservedConcurrentExecutions": 2, "Environment.Variables.SPILLWAY_CREATED_STORES": "true"})
 	authorizer := tpl.one(t, "AWS::ApiGatewayV2::Authorizer", "")
 	want(t, authorizer, map[string]any{
 		"AuthorizerType": "JWT", "JwtConfiguration.Issuer": "https://issuer.example", "JwtConfiguration.Audience": []any{"spillway"},
@@ -471,6 +471,7 @@ func TestExistingDataAndAlarmTopic(t *testing.T) {
 			t.Errorf("%d of type %s, want none", n, typ)
 		}
 	}
+	want(t, function(t, tpl, spillway.Compactor), map[string]any{"Environment.Variables.SPILLWAY_CREATED_STORES": nil})
 	for _, alarm := range tpl.all("AWS::CloudWatch::Alarm") {
 		topic := []any{"arn:aws:sns:us-east-1:000000000000:ops"}
 		want(t, alarm, map[string]any{"AlarmActions": topic, "OKActions": topic})

@@ -11,7 +11,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 )
 
@@ -39,8 +38,8 @@ type copies struct {
 	storeCount, runCount int
 	// eventDeck draws the events that the run has.
 	eventDeck *workload
-	// belowLevel means that the deployment is older than the gate, and that its format level has not been raised yet.
-	belowLevel bool
+	// upgraded means that the deployment is older than the gate, so that only an operator may choose its first store.
+	upgraded bool
 	// tookOverLast means that the last store has taken over after the others were stopped.
 	tookOverLast bool
 }
@@ -53,7 +52,7 @@ func withCopiesDefaults(opts Options) Options {
 }
 
 func newCopies(w *world) scenario {
-	c := &copies{workload: &workload{w: w}, eventDeck: &workload{w: w}, belowLevel: w.rng.IntN(4) == 0}
+	c := &copies{workload: &workload{w: w}, eventDeck: &workload{w: w}, upgraded: w.rng.IntN(4) == 0 || w.frequent("upgrade")}
 	c.opStarts, c.deletedByOthers = make(map[string]opStart), make(map[string]bool)
 	c.bucket = newSharedBucket(c)
 	w.rawBlobs = c.bucket.raw
@@ -71,14 +70,8 @@ func newCopies(w *world) scenario {
 	}
 	c.addActions(c.eventDeck, events)
 
-	level := record.FormatLatest
-	if c.belowLevel {
-		level = record.FormatDeletionGate - 1
-	}
 	c.chosen = c.addStore(memmeta.New(w.model), bucketowner.Identity{Name: "store0", Run: c.newRun()})
-	if err := record.RaiseFormatLevel(w.background(), c.chosen.rawMeta, w.ids.ids(), level); err != nil {
-		w.violation("simulator", "raise the format level: %v", err)
-	}
+	c.chosen.claim()
 	w.load, w.instances = c.workload, nil
 	c.chosen.start()
 	return c
@@ -110,7 +103,8 @@ func (c *copies) events() []action {
 		event("overtake-deletion", 4, true, c.overtakeDeletion),
 		event("suspend", 1, true, c.suspend),
 		event("undelete", 8, true, c.undelete),
-		event("raise", 6, false, c.raise),
+		event("take-over-first", 4, false, c.takeOverFirst),
+		event("stamp", 6, false, func() bool { return c.instance().store.stamp() }),
 		event("restart", 3, false, func() bool { return c.instance().store.restart() }),
 		event("stall-standby", 8, false, func() bool { return c.instance().store.stallStandby() }),
 		event("outage", 3, false, c.beginOutage),
@@ -322,7 +316,7 @@ func (c *copies) startCopy() bool {
 
 func (c *copies) dropCopy() bool {
 	s := pick(c.workload, c.stores)
-	if s == c.chosen || s.mayTakeOver() {
+	if s == c.chosen || s.mayTakeOver() || len(s.processes()) == len(c.w.instances) {
 		return false
 	}
 	c.w.logf("%s is dropped", s)
@@ -331,13 +325,13 @@ func (c *copies) dropCopy() bool {
 	return true
 }
 
-// isTakeOver reports whether ops of a kind choose their store.
-func isTakeOver(kind string) bool { return kind == "take-over" || kind == "raise" }
+// takeOverOp is the kind of the ops that choose their store.
+const takeOverOp = "take-over"
 
 func (c *copies) takeOver(i *instance) bool {
 	s, began := i.store, c.moment()
 	s.wantsBucket = true
-	return c.callOn(i, "take-over", func(ctx context.Context, sys *system.System) error { return sys.Gate.TakeOver(ctx) }, func(o *op) {
+	return c.callOn(i, takeOverOp, func(ctx context.Context, sys *system.System) error { return sys.Gate.TakeOver(ctx) }, func(o *op) {
 		if o.ok() && s.chosenAt < began {
 			c.w.violation(ruleOperator, "%s has succeeded, but %s was not chosen", o.label, s)
 		}
@@ -347,7 +341,7 @@ func (c *copies) takeOver(i *instance) bool {
 // overtakeDeletion holds back a deletion of the chosen store, while another store takes over and compacts.
 func (c *copies) overtakeDeletion() bool {
 	w, successor := c.w, c.instance()
-	if successor.store == c.chosen || successor.frozen {
+	if successor.store == c.chosen || successor.frozen || !c.chosen.started {
 		return false
 	}
 	c.compactOn(pick(c.workload, c.chosen.processes()), false, nil)
@@ -375,18 +369,29 @@ func (c *copies) overtakeDeletion() bool {
 	return true
 }
 
-// raise does what `spillway format-level` does.
-func (c *copies) raise() bool {
-	if !c.belowLevel {
+// upgrade stops the original, which stands for a store of a version without tokens. It takes some copies of that state, and starts
+// any of the stores first.
+func (c *copies) upgrade() {
+	w, original := c.w, c.chosen
+	w.logf("%s stops for its upgrade", original)
+	original.stop()
+	original.started = false
+	for range w.rng.IntN(maxStores) {
+		c.takeCopy(original, pick(c.workload, []copyKind{dump, snapshot, twin}))
+	}
+	if len(w.instances) == 0 {
+		pick(c.workload, c.stores).start()
+	}
+}
+
+// takeOverFirst does what `spillway takeover` does after an upgrade.
+func (c *copies) takeOverFirst() bool {
+	if c.latestToken != "" {
 		return false
 	}
-	i := pick(c.workload, c.chosen.processes())
-	return c.callOn(i, "raise", func(ctx context.Context, s *system.System) error {
-		if status, err := s.Gate.Protect(ctx); err != nil || status.State == bucketowner.StateClosed {
-			return err
-		}
-		return record.RaiseFormatLevel(ctx, &metaNet{c.w.net, i}, c.w.ids.ids(), record.FormatDeletionGate)
-	}, func(o *op) { c.belowLevel = c.belowLevel && !o.ok() })
+	i := c.instance()
+	i.store.wantsBucket = true
+	return c.callOn(i, takeOverOp, func(ctx context.Context, sys *system.System) error { return sys.Gate.TakeOverFirst(ctx) }, nil)
 }
 
 func (c *copies) suspend() bool {

@@ -90,13 +90,18 @@ func (c *copies) callOn(i *instance, what string, do clientCall, then func(*op))
 func (c *copies) setUp() {
 	c.withoutFaults(func() {
 		i := c.instance()
-		c.maintain(i)
-		c.w.runUntilIdle()
+		if !c.upgraded {
+			c.maintain(i)
+			c.w.runUntilIdle()
+		}
 		for _, t := range c.topics {
 			c.await(c.callOn(i, "create-topic "+t.name, func(ctx context.Context, _ *system.System) error { return createWithSubscription(ctx, i, t) }, nil))
 		}
 		c.await(c.compactOn(i, true, nil))
 	})
+	if c.upgraded {
+		c.upgrade()
+	}
 }
 
 func createWithSubscription(ctx context.Context, i *instance, t *topicSpec) error {

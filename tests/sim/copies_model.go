@@ -14,6 +14,7 @@ import (
 
 const (
 	ruleNotChosen    = "gate: deletion by a store that is not chosen"
+	ruleSelfChosen   = "gate: an upgraded store chooses itself"
 	ruleOverlap      = "gate: two stores delete"
 	ruleTwoOpen      = "gate: open for a store that is not chosen"
 	ruleFile         = "gate: file of a store that is not chosen"
@@ -49,7 +50,7 @@ type gateModel struct {
 	contested bool
 	// hasDeleted means that the chosen store has deleted an object since the last takeover.
 	hasDeleted bool
-	// latestToken is empty while the deployment is unprotected, and tokenBy is the identity of its publisher.
+	// latestToken is empty until a store is chosen, and tokenBy is the identity of its publisher.
 	latestToken string
 	tokenBy     bucketowner.Identity
 	// lastMaintained is when the chosen store's gate was last maintained.
@@ -165,7 +166,9 @@ func (c *copies) checkToken(key string) {
 		return
 	}
 	switch kind := w.opKinds[c.request.label]; {
-	case isTakeOver(kind) || kind == "maintain" && c.latestToken == "":
+	case kind == "maintain" && c.latestToken == "" && c.upgraded:
+		w.violation(ruleSelfChosen, "%s publishes the first token for %s", c.request, s)
+	case kind == takeOverOp || kind == "maintain" && c.latestToken == "":
 		c.choose(s)
 	case kind == "suspend":
 		c.dismissAll()
@@ -191,7 +194,7 @@ func (c *copies) dismissAll() {
 	hasTwins := slices.ContainsFunc(c.stores, func(s *metadataStore) bool { return s.rival != nil && s.rival.twin })
 	for _, s := range c.stores {
 		if c.mayOpen(s, bucketowner.DrainTime) {
-			s.drainedAt, s.mayOverlap = time.Now().Add(bucketowner.DrainTime), c.latestToken == "" || hasTwins || c.contested
+			s.drainedAt, s.mayOverlap = time.Now().Add(bucketowner.DrainTime), hasTwins || c.contested
 		}
 		s.rival, s.wantsBucket = nil, s.mayTakeOver() && s != c.request.inst.store
 	}
@@ -199,8 +202,8 @@ func (c *copies) dismissAll() {
 
 func (c *copies) choose(s *metadataStore) {
 	switch {
-	case c.latestToken == "" && c.belowLevel:
-		c.w.count("takeovers of an unprotected bucket")
+	case c.latestToken == "" && c.upgraded:
+		c.w.count("takeovers after an upgrade")
 	case s.number > c.chosen.number:
 		c.w.count("takeovers by a newer store")
 	case s.number < c.chosen.number:
@@ -233,7 +236,7 @@ func (c *copies) mayOpen(s *metadataStore, ago time.Duration) bool {
 	r := s.rival
 	switch {
 	case c.latestToken == "":
-		return true
+		return false
 	case r == nil:
 		return s == c.chosen && !c.suspended
 	case r.twin:
@@ -317,7 +320,7 @@ func (c *copies) checkSettled() {
 		want, rule := bucketowner.StateClosed, ruleStaysOpen
 		switch {
 		case c.latestToken == "":
-			want, rule = bucketowner.StateUnprotected, ruleStaysShut
+			w.count("gates closed by an upgrade")
 		case s.rival != nil && s.rival.twin && !s.rival.ofOpenGate && got == bucketowner.StateOpen:
 			want = got // the original has restarted, and now looks like an old snapshot of its twin
 		case s != c.chosen || c.suspended:

@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/storeformat"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -68,6 +69,49 @@ func (c *copies) newRun() string {
 	return fmt.Sprint("run", c.runCount)
 }
 
+// claim sets up the original and its bucket, as the first start of the deployment's version has done.
+func (s *metadataStore) claim() {
+	w, ctx := s.copies.w, s.copies.w.background()
+	err := s.gateStores(s.rawMeta, s.rawBlobs, time.Now).Claim(ctx)
+	if err == nil && s.copies.upgraded {
+		// The last of those versions stored a status, and the earlier ones no ledger.
+		var old meta.Op = meta.Delete{Key: record.DeletionGateKey()}
+		if w.rng.IntN(2) == 0 {
+			ledger := fmt.Sprintf(`{"status":{"state":"unprotected"},"checked_at":%d,"checked_by":{"name":%q,"run":%q}}`,
+				time.Now().UnixMilli(), s.identity.Name, s.identity.Run)
+			old = meta.Put{Record: record.DeletionGateRecord(ledger), Version: meta.NewVersion(w.ids.ids())}
+		}
+		_, err = s.rawMeta.Apply(ctx, old)
+	}
+	if err != nil {
+		w.violation("simulator", "set up %s: %v", s, err)
+	}
+	if !s.copies.upgraded {
+		s.stamp()
+	}
+}
+
+// stamp gives the store the current format number, as a starting server or the compactor function does.
+func (s *metadataStore) stamp() bool {
+	w := s.copies.w
+	if isStamped(w.background(), s.rawMeta) {
+		return false
+	}
+	if _, err := storeformat.Stamp(w.background(), s.rawMeta, w.ids.ids()); err != nil {
+		w.violation("simulator", "stamp %s: %v", s, err)
+	}
+	w.logf("%s is stamped", s)
+	if s.copies.upgraded && s.copies.latestToken == "" {
+		w.count("stamps before the first takeover")
+	}
+	return true
+}
+
+func isStamped(ctx context.Context, records meta.Store) bool {
+	number, err := storeformat.Read(ctx, records)
+	return err == nil && number == storeformat.Writes
+}
+
 func (s *metadataStore) newProcess() *instance {
 	w := s.copies.w
 	i := w.buildInstance(w.drawSkew(), binding{store: s, identity: s.identity})
@@ -103,6 +147,14 @@ func (s *metadataStore) start() {
 	if !s.started && s.isOld {
 		w.count("old snapshots started")
 	}
+	if c := s.copies; c.upgraded && w.opCount > 0 && !s.started {
+		if !c.chosen.started && s != c.chosen {
+			w.count("copies started before their upgraded original")
+		}
+		if w.rng.IntN(2) == 0 {
+			s.stamp()
+		}
+	}
 	s.started = true
 	for range 1 + w.rng.IntN(2) {
 		i := s.newProcess()
@@ -125,8 +177,8 @@ func (s *metadataStore) mayTakeOver() bool {
 	w := s.copies.w
 	w.net.mu.Lock()
 	defer w.net.mu.Unlock()
-	return slices.ContainsFunc(w.ops, func(o *op) bool { return o.inst.store == s && isTakeOver(o.kind()) }) ||
-		slices.ContainsFunc(w.net.late, func(r *request) bool { return r.inst.store == s && isTakeOver(w.opKinds[r.label]) })
+	return slices.ContainsFunc(w.ops, func(o *op) bool { return o.inst.store == s && o.kind() == takeOverOp }) ||
+		slices.ContainsFunc(w.net.late, func(r *request) bool { return r.inst.store == s && w.opKinds[r.label] == takeOverOp })
 }
 
 // restart begins a new run. The processes build new services. Their old ones lose the metadata store, but not the bucket.

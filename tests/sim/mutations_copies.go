@@ -43,6 +43,9 @@ func gateMutations() []Mutation {
 		ofStores("a suspension closes no gate", ruleTwoOpen, suspendsNothing, "suspend"),
 		ofStores("tokens are published as soon as they are committed", ruleStaysShut, ledgerWithout("committed_at"), "stall-standby", "settle"),
 		ofStores("the status is not stored", ruleReported, ledgerWithout("status")),
+		ofStores("a stamped store without a token counts as new", ruleSelfChosen, func(s *bucketowner.Stores) {
+			s.Meta = newOnceStamped{s.Meta, s.Identity.Name}
+		}, "upgrade"),
 		ofStores("a rotation deletes its own token", ruleTokenDeleted, deletesOwnToken),
 
 		ofCompactor("deletions are not guarded", ruleNotChosen, func(c *compact.Service, s bucketowner.Stores) { c.Blob = s.Blob }),
@@ -174,6 +177,21 @@ func deletesOwnToken(s *bucketowner.Stores) {
 		}
 		return bucket.Delete(ctx, page.Keys()...)
 	}}
+}
+
+// newOnceStamped shows the ledger of a store that has the current format number with the mark of a new store.
+type newOnceStamped struct {
+	meta.Store
+	name string
+}
+
+// Get implements meta.Store.
+func (s newOnceStamped) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
+	item, err := s.Store.Get(ctx, key)
+	if ledger, ok := item.Record.(*record.Progress); ok && key == record.DeletionGateKey() && isStamped(ctx, s.Store) {
+		item.Record = record.DeletionGateRecord(`{"new":"` + s.name + `",` + ledger.DeletionGate()[1:])
+	}
+	return item, err
 }
 
 // ledgerWithout removes a field from the gate's record.

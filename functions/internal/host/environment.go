@@ -35,6 +35,7 @@ import (
 //
 // SPILLWAY_FUNCTION_URL=true lets the consume and sqs functions serve their URLs, and SPILLWAY_URL_ADMINS lists who
 // needs no grant there. SPILLWAY_FORWARD_ADMINS lists who needs none for the destination of a forward.
+// SPILLWAY_CREATED_STORES=true tells the compactor that its stack has created the table and the bucket.
 func FromEnvironment(function string, getenv func(string) string) (Config, error) {
 	c := Config{Function: function}
 	for name, field := range map[string]*string{"SPILLWAY_TABLE": &c.Table, "SPILLWAY_BUCKET": &c.Bucket, "AWS_REGION": &c.AWS.Region} {
@@ -88,6 +89,7 @@ func FromEnvironment(function string, getenv func(string) string) (Config, error
 	c.Account, c.WebhookAllow = getenv("SPILLWAY_ACCOUNT"), strings.Split(getenv("SPILLWAY_WEBHOOK_ALLOW"), ",")
 	c.StrictAccount = getenv("SPILLWAY_OTHER_ACCOUNTS") == "refuse"
 	c.FunctionURL = getenv("SPILLWAY_FUNCTION_URL") == "true" && (function == "consume" || function == "sqs")
+	c.CreatedStores = getenv("SPILLWAY_CREATED_STORES") == "true"
 	c.URLAdmins = getenv("SPILLWAY_URL_ADMINS")
 	c.ForwardAdmins = getenv("SPILLWAY_FORWARD_ADMINS")
 	c.RuntimeAPI = getenv("AWS_LAMBDA_RUNTIME_API")

@@ -397,6 +397,21 @@ func (r *fixture) newerLayout() {
 }
 
 // TestBucketOfAnotherTable: the compactor fails, which an alarm counts, says why, and deletes nothing.
+// The table's topic is too old for a new deployment, and its bucket has no token.
+func TestOldTableChoosesItselfOnlyIfItsStackHasCreatedIt(t *testing.T) {
+	simulated(t, func(r *fixture) {
+		time.Sleep(time.Hour)
+		const command = "run once: spillway takeover --aws --table " + cloudtest.Table
+		if err := r.Compact(r.t.Context()); err == nil || !strings.Contains(err.Error(), command) {
+			r.t.Errorf("got %v, want %q", err, command)
+		}
+		created := r.another(cloudtest.Table, cloudtest.Bucket, func(c *host.Config) { c.CreatedStores = true })
+		if err := created.Compact(r.t.Context()); err != nil {
+			r.t.Error(err)
+		}
+	})
+}
+
 func TestBucketOfAnotherTable(t *testing.T) {
 	simulated(t, func(r *fixture) {
 		ctx := r.t.Context()

@@ -44,6 +44,8 @@ type Config struct {
 	// Compact and Files are used only by the compactor. See compact.Deps.
 	Compact compact.Tuning
 	Files   func(io.Writer) compact.FileWriter
+	// CreatedStores means that the function's stack has created its table and its bucket. See bucketowner.Stores.CreatedByStack.
+	CreatedStores bool
 	// Retention is the default for new topics. See topics.Deps.
 	Retention    topics.Retention
 	retentionErr error
@@ -131,6 +133,7 @@ func Open(c Config, out io.Writer) (*Host, error) {
 	c.limitMemory()
 	counts := meter.New()
 	owner := stores.BucketOwner().With(storeformat.Guard(counts.Meta(stores.Meta), wallClock), counts.Blob(stores.Blob))
+	owner.CreatedByStack = c.CreatedStores
 	h := New(c, system.Deps{Meta: owner.Meta, Blob: owner.Blob, Gate: owner.Gate(), Presigner: stores.Blob}, out)
 	h.claim = owner.Claim
 	return h, nil

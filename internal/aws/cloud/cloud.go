@@ -93,7 +93,7 @@ func New(cfg aws.Config, c Config) (*Stores, error) {
 // before it deletes objects.
 func (s *Stores) BucketOwner() *bucketowner.Stores {
 	return &bucketowner.Stores{
-		Meta: s.Meta, Blob: s.Blob, Table: s.config.Table, Bucket: s.config.Bucket, InitFormat: true,
+		Meta: s.Meta, Blob: s.Blob, Table: s.config.Table, Bucket: s.config.Bucket,
 		Flags: "--aws --table " + s.config.Table + " --bucket " + s.config.Bucket + " --region " + s.config.Region,
 		// The monotonic clock stops while Lambda freezes a process.
 		Clock:    func() time.Time { return time.Now().Round(0) },

@@ -71,14 +71,15 @@ func checkActive(name string, t *dynamodbtypes.TableDescription) error {
 	return refusal
 }
 
-// CheckBucketDeletable fails unless the deletion gate lets a table delete its whole bucket. A copy of the table may have taken the
-// bucket over, and its servers need not belong to any stack.
+// CheckBucketDeletable fails unless the deletion gate lets a table delete its whole bucket. One stack must have created both. A copy of
+// the table may have taken the bucket over, and its servers need not belong to any stack.
 func (a *Account) CheckBucketDeletable(ctx context.Context, table, bucket string) error {
 	stores, err := a.Stores(table, bucket)
 	if err != nil {
 		return err
 	}
 	owner := stores.BucketOwner()
+	owner.CreatedByStack = true
 	gate, err := owner.Gate().Check(ctx)
 	tableGone := IsMissingTable(err)
 	if tableGone { // an interrupted removal has deleted it, or it was lost and a copy has replaced it

@@ -36,6 +36,11 @@ type GateFacts struct {
 	HasOutboxes bool
 }
 
+// NeedsTriggers reports whether the gate's problem names the triggers, because the store is probably a copy.
+func (f *GateFacts) NeedsTriggers() bool {
+	return f.State == bucketowner.StateClosed && !f.Suspended && !f.NeverChosen
+}
+
 // Problem returns the gate's problem for a caller with a scope, or nil. Only a caller without a scope learns the names of the
 // table, database or bucket.
 func (f *GateFacts) Problem(scope record.Scope) *wire.Problem {
@@ -51,6 +56,11 @@ func (f *GateFacts) Problem(scope record.Scope) *wire.Problem {
 		p.Cause = effect + "is closed" + reason + "."
 		p.Action = "If the restore is still running, wait: it opens the gate when it finishes. If it has stopped, resume it, " +
 			"or give it up with --cancel in place of --time or --table. Do not take over the bucket, which could delete objects that the restore needs."
+	case f.State == bucketowner.StateClosed && f.NeverChosen:
+		p.Code, p.Severity = wire.ProblemGateClosed, wire.SeverityError
+		p.Cause = effect + "is closed" + reason + "."
+		p.Action = "If this is the deployment that you use, take over once with the command as shown; its servers can keep running. " +
+			"If it is a copy, do not take over this bucket: that would delete messages of the original."
 	case f.State == bucketowner.StateClosed:
 		p.Code, p.Severity = wire.ProblemGateClosed, wire.SeverityError
 		p.Cause = effect + "is closed" + reason + "." + f.Triggers.describe()
@@ -169,7 +179,7 @@ func (m *GateMonitor) problems(ctx context.Context, scope record.Scope, withTrig
 		return nil
 	}
 	f := GateFacts{Status: m.Status(ctx), Now: m.clock.Millis(), HasOutboxes: m.hasOutboxes != nil && m.hasOutboxes()}
-	if withTriggers && f.State == bucketowner.StateClosed && !f.Suspended {
+	if withTriggers && f.NeedsTriggers() {
 		f.Triggers = m.externalTriggers(ctx, scope, f.Now)
 	}
 	if p := f.Problem(scope); p != nil {

@@ -83,6 +83,20 @@ func TestSuspendedGateShowsTheCommandThatResumes(t *testing.T) {
 	wantHidden(t, wantProblem(t, f.monitor().Problems(t.Context(), "ours."), wire.ProblemGateClosed), "stack S")
 }
 
+func TestUpgradedStoreIsToldToTakeOver(t *testing.T) {
+	f := &gateFixture{testsys.New(teststore.New(t, teststore.Options{}), system.Deps{})}
+	f.addTrigger("orders", "billing", record.TriggerConfig{Function: "bill"})
+	f.Advance(time.Hour)
+	if problems := f.monitor().Problems(t.Context(), ""); len(problems) > 0 {
+		t.Errorf("got %+v before the first check, want no problem", problems)
+	}
+	f.runAs("live", "")
+	text := wantProblem(t, f.monitor().Problems(t.Context(), ""), wire.ProblemGateClosed,
+		"error: ", "no store has been chosen", "take over once", "$ spillway takeover --aws --table live --bucket bodies")
+	wantHidden(t, text, "billing")
+	wantHidden(t, wantProblem(t, f.monitor().Problems(t.Context(), "ours."), wire.ProblemGateClosed, "Tell the operator"), "bodies")
+}
+
 func TestClosedGateNamesTheTriggersThatCallOutside(t *testing.T) {
 	f := newGateFixture(t)
 	f.addTrigger("orders", "billing", record.TriggerConfig{Function: "bill"})

@@ -64,13 +64,8 @@ func Plan(ctx context.Context, account *deployed.Account, current *deployed.Stac
 			return nil, err
 		}
 	}
-	switch {
-	case s.takesOver:
-	case gate.State == bucketowner.StateClosed:
+	if !s.takesOver && gate.State == bucketowner.StateClosed {
 		s.noticef("table %s takes nothing over, so the stack deletes no objects: %s", s.table, gate.Advice())
-	case gate.State == bucketowner.StateUnprotected && !unchanged:
-		s.noticef("no table has taken over bucket %[1]s, so table %[2]s and any copy or original of it delete each other's messages; "+
-			"if another one is in use, first run for the one that you keep: spillway takeover --aws --table TABLE --bucket %[1]s", s.bucket, s.table)
 	}
 	return s, nil
 }

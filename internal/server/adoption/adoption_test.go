@@ -16,11 +16,18 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
+// Whether a deployment's bucket has a chosen store.
+const withToken, withoutToken = true, false
+
 // newAccount has the deployments "live" and "other", whose buckets have the same names, and two copies of the table "live".
-func newAccount(t *testing.T, level record.FormatLevel) *fakestores.Account {
+func newAccount(t *testing.T, hasToken bool) *fakestores.Account {
 	a := fakestores.New(t)
-	a.Deploy("live", "live", level)
-	a.Deploy("other", "other", level)
+	if hasToken {
+		a.Deploy("live", "live")
+	} else {
+		a.DeployWithoutToken("live", "live")
+	}
+	a.Deploy("other", "other")
 	a.Copy("live", "copy")
 	a.Copy("live", "second-copy")
 	return a
@@ -79,7 +86,7 @@ func TestPlanValidatesTheStores(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			a, bucket := newAccount(t, record.FormatLatest), tc.bucket
+			a, bucket := newAccount(t, withToken), tc.bucket
 			if bucket == "" {
 				bucket = "live"
 			}
@@ -104,27 +111,27 @@ func TestPlanValidatesTheStores(t *testing.T) {
 
 func TestSwitchToACopy(t *testing.T) {
 	t.Parallel()
-	const protected, unprotected = record.FormatDeletionGate, record.FormatDeletionGate - 1
 	const closed = "takes nothing over, so the stack deletes no objects: the deletion gate is closed"
 	for name, tc := range map[string]struct {
-		level          record.FormatLevel
+		hasToken       bool
 		current        *deployed.Stack
 		renews         bool
 		chosen, notice string
 	}{
-		"a restore":                          {protected, creatorOf("live", "live"), true, "table copy", "table copy takes over bucket live"},
-		"a restore of an adopted table":      {protected, adopterOf("live", "live"), true, "table copy", "table copy takes over bucket live"},
-		"a restore of an unprotected table":  {unprotected, creatorOf("live", "live"), true, "table copy", "spillway restore --stack Spillway"},
-		"a second stack":                     {protected, &deployed.Stack{}, false, "table live", closed},
-		"a second stack that had its store":  {protected, creatorOf("other", "other"), false, "table live", closed},
-		"a second stack on the next copy":    {protected, adopterOf("second-copy", "live"), true, "table live", closed},
-		"an upgrade of a second stack":       {protected, adopterOf("copy", "live"), false, "table live", closed},
-		"an unprotected second stack":        {unprotected, &deployed.Stack{}, false, "", "delete each other's messages"},
-		"an unprotected one on another copy": {unprotected, adopterOf("second-copy", "live"), true, "", "delete each other's messages"},
+		"a restore":                         {withToken, creatorOf("live", "live"), true, "table copy", "table copy takes over bucket live"},
+		"a restore of an adopted table":     {withToken, adopterOf("live", "live"), true, "table copy", "table copy takes over bucket live"},
+		"a restore without a token":         {withoutToken, creatorOf("live", "live"), true, "table copy", "spillway restore --stack Spillway"},
+		"a second stack":                    {withToken, &deployed.Stack{}, false, "table live", closed},
+		"a second stack that had its store": {withToken, creatorOf("other", "other"), false, "table live", closed},
+		"a second stack on the next copy":   {withToken, adopterOf("second-copy", "live"), true, "table live", closed},
+		"an upgrade of a second stack":      {withToken, adopterOf("copy", "live"), false, "table live", closed},
+		"a second stack without a token":    {withoutToken, &deployed.Stack{}, false, "", closed},
+		"an upgrade without a token":        {withoutToken, adopterOf("copy", "live"), false, "", "run once: spillway takeover --aws --table copy --bucket live"},
+		"the next copy without a token":     {withoutToken, adopterOf("second-copy", "live"), true, "", closed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			a := newAccount(t, tc.level)
+			a := newAccount(t, tc.hasToken)
 			epoch, chosen := a.Epoch("live", "live"), a.Chosen("live", "live")
 			s, err := plan(t, a, tc.current, "copy", "live")
 			must(t, err)
@@ -150,7 +157,7 @@ func TestSwitchToACopy(t *testing.T) {
 
 func TestSwitchToCopiesOfBoth(t *testing.T) {
 	t.Parallel()
-	a := newAccount(t, record.FormatLatest)
+	a := newAccount(t, withToken)
 	from, to := a.Open("live", "live").Blob, a.Open("copy", "backups").Blob
 	for o, err := range blob.Objects(t.Context(), from, blob.PrefixSegments) {
 		must(t, err)
@@ -169,7 +176,7 @@ func TestSwitchToCopiesOfBoth(t *testing.T) {
 
 func TestRestoreOfADeletedTable(t *testing.T) {
 	t.Parallel()
-	a := newAccount(t, record.FormatLatest)
+	a := newAccount(t, withToken)
 	_, err := dynamodb.NewFromConfig(a.Config).DeleteTable(t.Context(), &dynamodb.DeleteTableInput{TableName: new("live")})
 	must(t, err)
 	account := deployed.In(a.Config)
@@ -183,9 +190,19 @@ func TestRestoreOfADeletedTable(t *testing.T) {
 	}
 }
 
+func TestStackMayDeleteTheBucketThatItCreatedWithoutATakeover(t *testing.T) {
+	t.Parallel()
+	a := newAccount(t, withoutToken)
+	account := deployed.In(a.Config)
+	must(t, account.CheckBucketDeletable(t.Context(), "live", "live"))
+	if err := account.CheckBucketDeletable(t.Context(), "copy", "live"); err == nil || !strings.Contains(err.Error(), "no store has been chosen") {
+		t.Errorf("deleting a bucket that another table has claimed gives %v", err)
+	}
+}
+
 func TestFailedStepsSayWhatIsLeft(t *testing.T) {
 	t.Parallel()
-	a := newAccount(t, record.FormatLatest)
+	a := newAccount(t, withToken)
 	s, err := plan(t, a, creatorOf("live", "live"), "copy", "live")
 	must(t, err)
 	a.Deny("PutItem", "UpdateItem", "TransactWriteItems")

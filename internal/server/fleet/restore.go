@@ -18,7 +18,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
-	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/pgmeta"
@@ -119,7 +118,7 @@ func checkBucketUnused(ctx context.Context, storage Storage, again bool) error {
 // has the marker's ID too. But a bucket gets its first token at the end of a restore, and the copy does not know that one.
 func (s *Stores) requireRestorableBucket(ctx context.Context) error {
 	status, err := s.gate().Check(ctx)
-	if err != nil || status.Deletes() || status.State == bucketowner.StateWaiting && status.Chosen == "" {
+	if err != nil || status.Deletes() || status.NeverChosen {
 		return err
 	}
 	return &queue.Error{
@@ -129,7 +128,7 @@ func (s *Stores) requireRestorableBucket(ctx context.Context) error {
 	}
 }
 
-// chooseRestored makes the restored database the chosen store of its bucket, whatever the backup's format level.
+// chooseRestored makes the restored database the chosen store of its bucket.
 func (s *Stores) chooseRestored(ctx context.Context) error {
 	if err := s.requireRestorableBucket(ctx); err != nil {
 		return err
@@ -195,7 +194,7 @@ func (c *copier) run(ctx context.Context, dir string, storage Storage, again boo
 	case storage.Bucket.Name == "":
 		err = copyURLKey(ctx, dir, to)
 	case again:
-		guarded := to.gate().Guard(to.Blob)
+		guarded := to.gate().GuardRestore(to.Blob)
 		err = eachPage(ctx, to.Blob, func(keys []string) error { return guarded.Delete(ctx, slices.DeleteFunc(keys, blob.IsOwnerKey)...) })
 	}
 	if err == nil {

@@ -34,6 +34,8 @@ type Takeover struct {
 	Store string
 	// Gate is the state of the store's deletion gate. It is nil without a bucket.
 	Gate *bucketowner.Status
+	// SignOfCopy is that of bucketowner.Gate. It is read only if no store was ever chosen.
+	SignOfCopy string
 	// PreviousBucket is set if the database changes from that bucket to a copy of it, which lacks the bodies of MissingMessages.
 	PreviousBucket  string
 	MissingMessages uint64
@@ -41,8 +43,15 @@ type Takeover struct {
 	Renewed system.RenewReport
 }
 
+// CompletesUpgrade reports whether this is the one takeover that a store in use needs after its upgrade from a version without
+// tokens. Such a store has lost no messages, so it needs no new segments.
+func (t *Takeover) CompletesUpgrade() bool {
+	return t.Gate != nil && t.Gate.NeverChosen && t.SignOfCopy == "" && t.PreviousBucket == ""
+}
+
 // TakeOver makes the storage's table or database the one that deletes from its bucket, and returns when its deletion gate is
-// open. First it opens new segments, which is all that it does without a bucket. It can be repeated after an interruption.
+// open. First it opens new segments, which is all that it does without a bucket. If it completes an upgrade, it opens them only
+// with o.AllTopics. It can be repeated after an interruption.
 //
 // Servers may be running, unless the bucket is not the one that the database has recorded. It must then be a copy of that
 // bucket, and replaces it. The recorded bucket is not used.
@@ -66,8 +75,10 @@ func TakeOver(ctx context.Context, storage Storage, o TakeoverOptions) (*Takeove
 	}
 	defer stores.Close()
 	// An open gate shows that a takeover is complete, so the segments come first.
-	if t.Renewed, err = stores.RenewSegments(ctx, o.AllTopics); err != nil {
-		return nil, unfinishedTakeover(err)
+	if o.AllTopics || !t.CompletesUpgrade() {
+		if t.Renewed, err = stores.RenewSegments(ctx, o.AllTopics); err != nil {
+			return nil, unfinishedTakeover(err)
+		}
 	}
 	if t.Gate == nil {
 		return t, nil
@@ -75,7 +86,10 @@ func TakeOver(ctx context.Context, storage Storage, o TakeoverOptions) (*Takeove
 	// A store that is already chosen takes over too. The new token excludes the snapshots that were taken until now.
 	gate := stores.gateAt(o.Clock)
 	takeOver := gate.TakeOverUnlessSuspended // a restore may have begun since the approval was requested
-	if o.IgnoreRestore {
+	switch {
+	case t.CompletesUpgrade():
+		takeOver = gate.TakeOverFirst
+	case o.IgnoreRestore:
 		takeOver = gate.TakeOver
 	}
 	if err := takeOver(ctx); err != nil {
@@ -117,7 +131,11 @@ func prepareTakeover(ctx context.Context, storage Storage, o TakeoverOptions) (_
 		t.Store = "database " + stores.DB.String()
 	}
 	if stores.Owner != nil {
-		status, err := stores.gateAt(o.Clock).Check(ctx)
+		gate := stores.gateAt(o.Clock)
+		status, err := gate.Check(ctx)
+		if err == nil && status.NeverChosen {
+			t.SignOfCopy, err = gate.SignOfCopy(ctx)
+		}
 		if err != nil {
 			return nil, false, err
 		}

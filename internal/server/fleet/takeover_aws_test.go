@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
@@ -14,11 +15,11 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The original is at format level 1, as a deployment is that has not been raised.
-func TestTakeoverProtectsATableAndHandsItsBucketToACopy(t *testing.T) {
+func TestTakeoverChoosesAnOldTableAndHandsItsBucketToACopy(t *testing.T) {
 	original := onAWS(fakeAWS(t))
 	restored := original
 	restored.Table = "restored"
@@ -32,7 +33,7 @@ func TestTakeoverProtectsATableAndHandsItsBucketToACopy(t *testing.T) {
 	from, err := fleet.Open(t.Context(), original, fleet.OpenOptions{Mode: fleet.ModeRepair})
 	must(err)
 	defer from.Close()
-	_, err = from.Meta.Apply(t.Context(), meta.Delete{Key: record.FormatKey()})
+	_, err = from.Meta.Apply(t.Context(), meta.Delete{Key: record.DeletionGateKey()})
 	must(err)
 
 	var waited time.Duration
@@ -42,8 +43,8 @@ func TestTakeoverProtectsATableAndHandsItsBucketToACopy(t *testing.T) {
 	}
 	got, err := fleet.TakeOver(t.Context(), original, o)
 	must(err)
-	if got.Gate.State != bucketowner.StateUnprotected || waited != 0 {
-		t.Errorf("got %+v with the gate %+v after %v, want an unprotected table at the base level, and no wait", got, got.Gate, waited)
+	if got.Gate.State != bucketowner.StateClosed || !got.Gate.NeverChosen || waited != 0 {
+		t.Errorf("got %+v with the gate %+v after %v, want a closed gate without a chosen store, and no wait", got, got.Gate, waited)
 	}
 
 	to, err := cloud.Open(t.Context(), cloud.Config{Table: restored.Table, Bucket: restored.Bucket.Name, Region: restored.Bucket.Region})
@@ -75,6 +76,56 @@ func TestTakeoverProtectsATableAndHandsItsBucketToACopy(t *testing.T) {
 	must(err)
 	if len(found) != 1 || found[0].Repaired || !strings.Contains(notices, "the deletion gate is closed") {
 		t.Errorf("the repair of the old table finds %+v, and says: %s", found, notices)
+	}
+}
+
+func TestOnlyTheTakeoverAfterAnUpgradeKeepsTheSegments(t *testing.T) {
+	for name, c := range map[string]struct {
+		// checkedBy is the table for which the gate was last maintained, or empty.
+		checkedBy          string
+		allTopics, upgrade bool
+		renewed            int
+	}{
+		"in use":                    {checkedBy: "table", upgrade: true},
+		"in use, with new segments": {checkedBy: "table", allTopics: true, upgrade: true, renewed: 1},
+		"restored":                  {checkedBy: "original", renewed: 1},
+		"restored from older data":  {renewed: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			must := func(err error) {
+				t.Helper()
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			ctx, storage := t.Context(), onAWS(fakeAWS(t))
+			stores, err := fleet.Open(ctx, storage, fleet.OpenOptions{Mode: fleet.ModeRepair})
+			must(err)
+			defer stores.Close()
+			must(meta.Commit(ctx, stores.Meta, meta.Delete{Key: record.DeletionGateKey()}))
+			sys := system.New(system.Deps{Meta: stores.Meta, Blob: stores.Blob})
+			_, _, err = sys.Topics.Create(ctx, "jobs", topics.Defaults())
+			must(err)
+			_, _, err = sys.Topics.CreateSubscription(ctx, "jobs", record.SQSSubscription, topics.SubscriptionDefaults(), topics.Start{})
+			must(err)
+			if c.checkedBy != "" {
+				owner := *stores.Owner
+				owner.Identity.Name = "table " + c.checkedBy + " in " + storage.Bucket.Region
+				_, err = owner.Gate().Maintain(ctx)
+				must(err)
+			}
+
+			got, err := fleet.TakeOver(ctx, storage, fleet.TakeoverOptions{AllTopics: c.allTopics})
+			must(err)
+			gate := stores.Owner.Gate()
+			takenOverAt, err := gate.TakenOverAt(ctx)
+			must(err)
+			isOpen, err := gate.IsOpen(ctx)
+			must(err)
+			if !isOpen || got.CompletesUpgrade() != c.upgrade || (takenOverAt == 0) != c.upgrade || got.Renewed.Topics != c.renewed {
+				t.Errorf("got %+v, taken over at %d, open: %t; want an open gate after %+v", got, takenOverAt, isOpen, c)
+			}
+		})
 	}
 }
 

@@ -48,14 +48,14 @@ type Stores struct {
 	Clock queue.Clock
 	// Table or Database, and Bucket, are the names that appear in errors.
 	Table, Database, Bucket string
-	// InitFormat makes the first claim give a new table the latest format level. On AWS no other step sets up the table.
-	InitFormat bool
 
 	// The other fields are for the Gate, and optional for a table.
 	Identity Identity
 	// Flags are those that name both stores on the command line, without secrets.
 	Flags string
 	IDs   *queue.IDs
+	// CreatedByStack means that one stack has created both the table and the bucket, so the table is not a copy.
+	CreatedByStack bool
 }
 
 // With returns the same table and bucket behind other drivers, such as metered ones.
@@ -83,9 +83,10 @@ type state struct {
 	markerTime          queue.Millis
 }
 
-func (s *state) owned() bool {
-	return s.marker != "" && s.marker == s.ownership.ID && s.ownership.ClaimStarted == 0
-}
+// hasClaimed reports whether the table has completed the claim of this bucket or of another one.
+func (s *state) hasClaimed() bool { return s.version != 0 && s.ownership.ClaimStarted == 0 }
+
+func (s *state) owned() bool { return s.hasClaimed() && s.marker != "" && s.marker == s.ownership.ID }
 
 // Check verifies that the table owns the bucket or could claim it, and writes nothing. It costs two reads if the table
 // owns the bucket.
@@ -140,17 +141,18 @@ func mayHaveAdvanced(err error) bool {
 //  1. Put the record with a new ID and the current time. Objects that the deployment writes from then on are not
 //     evidence.
 //  2. Put the marker. The ID is in the table first, because a crash could otherwise leave a marker that no table knows.
+//     For the same reason, a new table is first marked as new for its Gate.
 //  3. Complete the record with the marker's ID.
 func (p *Stores) step(ctx context.Context, s *state, ids *queue.IDs) error {
 	next, cond := record.BucketOwnership{ID: s.marker}, meta.At(s.version)
 	if s.version == 0 {
-		if err := p.initFormat(ctx, s, ids); err != nil {
-			return err
-		}
 		next.ID, next.ClaimStarted, cond = ids.ID(), p.Clock.Millis(), meta.Absent()
 	} else if err := p.validate(ctx, s); err != nil {
 		return err
 	} else if s.marker == "" {
+		if err := p.markIfNew(ctx, s); err != nil {
+			return err
+		}
 		text := s.ownership.ID + " " + p.Table
 		if p.Database != "" {
 			text = s.ownership.ID + " database " + p.Database
@@ -160,29 +162,6 @@ func (p *Stores) step(ctx context.Context, s *state, ids *queue.IDs) error {
 	}
 	_, err := p.Meta.Apply(ctx, meta.Put{Record: next.Record(), If: cond, Version: meta.NewVersion(ids)})
 	return err
-}
-
-// initFormat sets the format level of a table that has never claimed a bucket, unless the marker or the age of a topic
-// shows that the deployment is not new.
-func (p *Stores) initFormat(ctx context.Context, s *state, ids *queue.IDs) error {
-	if !p.InitFormat || s.marker != "" {
-		return nil
-	}
-	for name, err := range meta.Records[*record.Name](ctx, p.Meta, meta.Range{PK: record.NamespacePK, IncludeDamaged: true}) {
-		if err != nil || p.Clock.Millis().Sub(name.Created) > writesBeforeClaim {
-			return err
-		}
-	}
-	return record.InitFormatLevel(ctx, p.Meta, ids)
-}
-
-// InitFormatBeforeClaim gives a new table its format level ahead of its first claim, for a request that needs the level.
-// It does not use the bucket, and changes nothing once a claim has begun.
-func InitFormatBeforeClaim(ctx context.Context, table meta.Store, clock queue.Clock, ids *queue.IDs) error {
-	if _, err := table.Get(ctx, record.BucketOwnershipKey()); !queue.Is(err, queue.KindNotFound) {
-		return err
-	}
-	return (&Stores{Meta: table, Clock: clock, InitFormat: true}).initFormat(ctx, &state{}, ids)
 }
 
 // readState reads the record and the marker.
@@ -212,9 +191,18 @@ func (p *Stores) validate(ctx context.Context, s *state) error {
 	switch {
 	case s.marker != "" && s.marker == s.ownership.ID:
 		return nil
-	case s.version != 0 && s.ownership.ClaimStarted == 0:
+	case s.hasClaimed():
 		return p.conflict(s, "the messages of "+kind+" "+name+" are in another bucket: use that one")
 	}
+	ours, empty, err := p.findEvidence(ctx, p.evidenceCutoff(s))
+	if err == nil && !ours && (s.marker != "" || !empty) {
+		err = p.conflict(s, fmt.Sprintf("it has messages of a %[1]s other than %[2]s: use that %[1]s, or an empty bucket", kind, name))
+	}
+	return err
+}
+
+// evidenceCutoff returns the time from which data may have been written by a deployment that has yet to claim its bucket.
+func (p *Stores) evidenceCutoff(s *state) queue.Millis {
 	before := p.Clock.Millis()
 	if s.version != 0 {
 		before = s.ownership.ClaimStarted
@@ -223,11 +211,7 @@ func (p *Stores) validate(ctx context.Context, s *state) error {
 	if s.marker != "" {
 		before = min(before, s.markerTime)
 	}
-	ours, empty, err := p.findEvidence(ctx, before)
-	if err == nil && !ours && (s.marker != "" || !empty) {
-		err = p.conflict(s, fmt.Sprintf("it has messages of a %[1]s other than %[2]s: use that %[1]s, or an empty bucket", kind, name))
-	}
-	return err
+	return before
 }
 
 func (p *Stores) conflict(s *state, message string) error {

@@ -306,28 +306,3 @@ func TestLostWritesNeverClaimAForeignBucket(t *testing.T) {
 		}
 	}
 }
-
-func TestOnlyANewTableStartsAtTheLatestFormatLevel(t *testing.T) {
-	for name, tc := range map[string]struct {
-		age     time.Duration
-		claimed bool
-		want    record.FormatLevel
-	}{
-		"a recent topic":              {age: time.Minute, want: record.FormatLatest},
-		"an old topic":                {age: time.Hour, want: record.FormatBase},
-		"claimed by an older version": {claimed: true, want: record.FormatBase},
-	} {
-		f := newFixture(t)
-		p := f.stores(memmeta.New(t), f.bucket())
-		f.send(p.Meta, p.Blob)
-		f.Advance(tc.age)
-		if tc.claimed {
-			f.mustClaim(p)
-		}
-		p.InitFormat = true
-		f.mustClaim(p)
-		if got, err := record.ReadFormatLevel(t.Context(), p.Meta); err != nil || got != tc.want {
-			t.Errorf("%s: got level %d, %v; want %d", name, got, err, tc.want)
-		}
-	}
-}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -27,7 +26,8 @@ type Identity struct {
 //
 // Invariants:
 //   - The gate is open only for a store that knows the bucket's latest token, and that has the token's identity.
-//   - A token is committed to the store before it is published. Only TakeOver and a new deployment publish it at once.
+//   - A token is committed to the store before it is published. Only a takeover and a store that chooses itself publish it at once.
+//   - Without a token, no store deletes. Only a new store, or the table that a stack has created with its bucket, chooses itself.
 //   - Each generation is published once, with a conditional write. Only TakeOver opens a gate after a closing token.
 //   - A store with another name than the chosen one writes no token, unless an operator asks for it.
 type Gate struct {
@@ -51,8 +51,6 @@ type State string
 
 // The states of a gate.
 const (
-	// StateUnprotected means that no store has been chosen, so the store and all its copies delete.
-	StateUnprotected State = "unprotected"
 	// StateOpen means that this store is the chosen one, and deletes.
 	StateOpen State = "open"
 	// StateWaiting means that the gate will open by itself, unless a copy turns out to be in use.
@@ -68,6 +66,9 @@ type Status struct {
 	Reason string `json:"reason,omitempty"`
 	// Chosen names the chosen store, as in "table orders". It is empty if there is none.
 	Chosen string `json:"chosen,omitempty"`
+	// NeverChosen means that the bucket has no token, and that the store knows of no earlier one. With StateClosed, the store was
+	// upgraded from a version without tokens, or is a copy of such a store.
+	NeverChosen bool `json:"never_chosen,omitempty"`
 	// Since is when the store first saw this state. Until is when StateWaiting ends, or 0 if that is not known yet.
 	Since queue.Millis `json:"since,omitempty"`
 	Until queue.Millis `json:"until,omitempty"`
@@ -79,7 +80,7 @@ type Status struct {
 }
 
 // Deletes reports whether the store may delete objects and write Parquet files.
-func (s *Status) Deletes() bool { return s.State == StateOpen || s.State == StateUnprotected }
+func (s *Status) Deletes() bool { return s.State == StateOpen }
 
 // IsChosenTable reports whether the bucket's chosen store is a table of this name.
 func (s *Status) IsChosenTable(name string) bool {
@@ -94,12 +95,14 @@ func (s *Status) Advice() string {
 	case s.Suspended:
 		return fmt.Sprintf("the deletion gate is closed, because %s; it opens when the restore finishes; "+
 			"if the restore has stopped, give it up with --cancel in place of --time or --table, or resume it: %s", s.Reason, s.Command)
+	case s.NeverChosen:
+		return fmt.Sprintf("the deletion gate is closed, because %s; if this is the store that you use, and not a copy, run once: %s", s.Reason, s.Command)
 	}
 	return fmt.Sprintf("the deletion gate is closed, because %s; a copy must not take over this bucket, and needs its own if it is to last; "+
 		"only if this store is the original or replaces it, run: %s", s.Reason, s.Command)
 }
 
-// Log writes the status to a log, unless it is StateUnprotected, which the advice to raise the format level covers.
+// Log writes the status to a log.
 func (s *Status) Log(ctx context.Context, logger *slog.Logger) {
 	switch s.State {
 	case StateOpen:
@@ -108,21 +111,20 @@ func (s *Status) Log(ctx context.Context, logger *slog.Logger) {
 		logger.InfoContext(ctx, s.Advice())
 	case StateClosed:
 		logger.ErrorContext(ctx, s.Advice())
-	case StateUnprotected:
 	}
 }
 
-// ReadStatus returns the status that Gate.Maintain has stored, with one read. That is up to RotationInterval old. A store
-// without one has StateUnprotected.
+// ReadStatus returns the status that Gate.Maintain has stored, with one read. That is up to RotationInterval old. It is the
+// zero value until the first call of Maintain.
 func ReadStatus(ctx context.Context, store meta.Store) (Status, error) {
 	l, err := readLedger(ctx, store)
 	if err != nil {
 		return Status{}, err
 	}
-	return cmp.Or(l.Status, Status{State: StateUnprotected}), nil
+	return l.Status, nil
 }
 
-// Check returns the current status. It writes nothing, and costs a listing and two reads.
+// Check returns the current status. It writes nothing, and costs a listing and two reads if the bucket has a token.
 func (g *Gate) Check(ctx context.Context) (Status, error) {
 	v, err := g.check(ctx)
 	if err != nil {
@@ -156,33 +158,41 @@ func (g *Gate) check(ctx context.Context) (*verdict, error) {
 type view struct {
 	// began is when the reading began. The process may stall at any time after that.
 	began queue.Millis
-	// latest is nil if the bucket has no token. Only then is level read.
+	// latest is nil if the bucket has no token.
 	latest *token
-	level  record.FormatLevel
 	// listed has the keys of the newest tokens.
 	listed []string
 	ledger *ledger
+	// isOriginal means that the store is known not to be a copy. It is determined only if no store was ever chosen.
+	isOriginal bool
 }
 
-// read reads the bucket first. A ledger that is read later has every token that this store has published until then.
-func (g *Gate) read(ctx context.Context) (v *view, err error) {
-	v = &view{began: g.stores.Clock.Millis()}
-	if v.latest, v.listed, err = readLatestToken(ctx, g.stores.Blob); err != nil {
-		return nil, err
+func (g *Gate) read(ctx context.Context) (*view, error) {
+	v, err := g.readTokens(ctx)
+	if err == nil && v.latest == nil && !v.neverChosen() {
+		// Another process may have published the first token, and stored that, between the listing and the read of the ledger.
+		v, err = g.readTokens(ctx)
 	}
-	if v.ledger, err = readLedger(ctx, g.stores.Meta); err != nil {
-		return nil, err
-	}
-	if v.latest == nil {
-		v.level, err = record.ReadFormatLevel(ctx, g.stores.Meta)
+	if err == nil && v.neverChosen() {
+		v.isOriginal, err = g.isOriginal(ctx, v.ledger)
 	}
 	return v, err
 }
 
-// isNew reports whether the store belongs to a new deployment, which chooses it without an operator.
-func (v *view) isNew() bool {
-	return v.latest == nil && v.level >= record.FormatDeletionGate && v.ledger.Choice == ""
+// readTokens reads the bucket first. A ledger that is read later has every token that this store has published until then.
+func (g *Gate) readTokens(ctx context.Context) (v *view, err error) {
+	v = &view{began: g.stores.Clock.Millis()}
+	if v.latest, v.listed, err = readLatestToken(ctx, g.stores.Blob); err != nil {
+		return nil, err
+	}
+	v.ledger, err = readLedger(ctx, g.stores.Meta)
+	return v, err
 }
+
+func (v *view) neverChosen() bool { return v.latest == nil && v.ledger.Choice == "" }
+
+// choosesItself reports whether the store may publish the bucket's first token without an operator.
+func (v *view) choosesItself() bool { return v.neverChosen() && v.isOriginal }
 
 // isChosen reports whether the store is the chosen one, or may be its successor after a restart or a failover.
 func (g *Gate) isChosen(v *view) bool {
@@ -201,8 +211,9 @@ func (g *Gate) statusOf(v *view) Status {
 	if v.latest != nil && v.latest.Closed == "" && !g.isUnusedCopy(v) {
 		s.Chosen = v.latest.Store
 	}
+	s.NeverChosen = v.neverChosen()
 	if !s.Deletes() && !s.Suspended {
-		s.Command = "spillway takeover " + g.stores.CommandFlags()
+		s.Command = "spillway takeover " + g.stores.commandFlags()
 	}
 	s.Since = g.stores.Clock.Millis()
 	if stored := v.ledger.Status; stored.State == s.State {
@@ -217,10 +228,10 @@ func (g *Gate) judge(v *view) Status {
 		return Status{State: StateClosed, Reason: fmt.Sprintf(format, args...)}
 	}
 	switch {
-	case t == nil && v.level < record.FormatDeletionGate:
-		return Status{State: StateUnprotected}
-	case v.isNew():
-		return Status{State: StateWaiting, Reason: "no server or compactor has run on this new deployment yet"}
+	case v.choosesItself():
+		return Status{State: StateWaiting, Reason: "no server or compactor of this version has run on this deployment yet"}
+	case v.neverChosen():
+		return closed("no store has been chosen for bucket %s yet, and nothing shows whether %s is the original or a copy", p.Bucket, p.displayName())
 	case t == nil:
 		return closed("bucket %s has lost the object that names the chosen store", p.Bucket)
 	case t.Closed != "":
@@ -251,8 +262,8 @@ func (p *Stores) displayName() string {
 	return kind + " " + name
 }
 
-// CommandFlags returns the flags that name both stores on the command line.
-func (p *Stores) CommandFlags() string {
+// commandFlags returns the flags that name both stores on the command line.
+func (p *Stores) commandFlags() string {
 	return cmp.Or(p.Flags, "--aws --table "+p.Table+" --bucket "+p.Bucket)
 }
 

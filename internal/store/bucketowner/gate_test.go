@@ -23,10 +23,9 @@ import (
 )
 
 const (
-	open        = bucketowner.StateOpen
-	waiting     = bucketowner.StateWaiting
-	closed      = bucketowner.StateClosed
-	unprotected = bucketowner.StateUnprotected
+	open    = bucketowner.StateOpen
+	waiting = bucketowner.StateWaiting
+	closed  = bucketowner.StateClosed
 )
 
 // site is a metadata store with a process that keeps running.
@@ -37,19 +36,24 @@ type site struct {
 	gate    *bucketowner.Gate
 }
 
-// deploy returns a new deployment at the given level, on which no process has run yet.
-func (f *fixture) deploy(level record.FormatLevel) *site {
+// newSite returns empty stores.
+func (f *fixture) newSite() *site {
 	records := memmeta.New(f.T)
-	f.Must(record.RaiseFormatLevel(f.T.Context(), records, f.IDs, level))
 	owner := bucketowner.Stores{Meta: records, Blob: blobtest.Checked(f.T, f.bucket()), Clock: f.Now, Table: "live", Bucket: "shared"}
 	owner.Identity.Run = "first"
-	f.mustClaim(&owner)
 	return &site{fixture: f, records: records, owner: owner, gate: owner.Gate()}
 }
 
-// live returns a protected deployment that has been running for an hour.
+// deploy returns a new deployment that has claimed its bucket, and has not maintained its gate yet.
+func (f *fixture) deploy() *site {
+	s := f.newSite()
+	f.mustClaim(&s.owner)
+	return s
+}
+
+// live returns a deployment that has been running for an hour.
 func live(t *testing.T) *site {
-	s := newFixture(t).deploy(record.FormatDeletionGate)
+	s := newFixture(t).deploy()
 	s.runFor(time.Hour, s)
 	return s
 }
@@ -130,29 +134,17 @@ func wantMinutes(t *testing.T, got []int, want ...int) {
 	}
 }
 
-func TestNewDeploymentIsProtectedAtOnce(t *testing.T) {
-	s := newFixture(t).deploy(record.FormatDeletionGate)
+func TestNewDeploymentChoosesItself(t *testing.T) {
+	s := newFixture(t).deploy()
 	early := s.copyAs("copy", "first")
 	s.want(waiting)
+	wantMinutes(t, s.runFor(time.Hour, early), 0)
 	s.Must(s.gate.Maintain(t.Context()))
 	s.wantReported(open)
 	wantMinutes(t, s.runFor(24*time.Hour, s, early), 24*60, 0)
 	if keys := s.tokens(); len(keys) != 1 {
 		t.Errorf("the bucket has the tokens %v after a day, want only the latest", keys)
 	}
-}
-
-func TestEarlierLevelIsUnprotectedUntilChosen(t *testing.T) {
-	s := newFixture(t).deploy(record.FormatDeletionGate - 1)
-	c := s.copyAs("live", "first")
-	wantMinutes(t, s.runFor(time.Hour, s, c), 60, 60)
-	s.wantReported(unprotected)
-	if keys := s.tokens(); len(keys) != 0 {
-		t.Fatalf("the bucket has the tokens %v, which an earlier version would take for orphans", keys)
-	}
-	s.Must(s.gate.TakeOver(t.Context()))
-	wantMinutes(t, s.runFor(time.Hour, s, c), 60, 0)
-	c.wantReported(closed)
 }
 
 func TestCopyWithAnotherNameNeverDeletes(t *testing.T) {
@@ -317,7 +309,7 @@ func TestRepeatedTakeOverWaitsOnlyForTheRest(t *testing.T) {
 }
 
 func TestTakeOverOfACopiedBucketWaitsOnlyIfItIsInUse(t *testing.T) {
-	s := newFixture(t).deploy(record.FormatDeletionGate)
+	s := newFixture(t).newSite()
 	database := func(name, bucket string) *site {
 		c := s.copyAs("", "first")
 		c.owner.Database, c.owner.Bucket = name, bucket // the same objects under another name stand for a copy
@@ -341,22 +333,6 @@ func TestTakeOverOfACopiedBucketWaitsOnlyIfItIsInUse(t *testing.T) {
 	third := database("third", "other")
 	s.Must(third.gate.TakeOver(t.Context()))
 	third.want(waiting)
-}
-
-func TestSignOfCopy(t *testing.T) {
-	s := newFixture(t).deploy(record.FormatDeletionGate - 1)
-	want := func(s *site, part string) {
-		t.Helper()
-		if got, err := s.gate.SignOfCopy(t.Context()); err != nil || !strings.Contains(got, part) || (got == "") != (part == "") {
-			t.Errorf("got %q (error %v), want %q", got, err, part)
-		}
-	}
-	want(s, "of this version")
-	s.runFor(time.Hour, s)
-	want(s, "")
-	want(s.copyAs("staging", "first"), "restored or copied")
-	s.Advance(2 * bucketowner.RotationInterval)
-	want(s, "lately")
 }
 
 // watchedDeletes calls a function instead of deleting.
@@ -435,7 +411,7 @@ func TestDamageClosesTheGateUntilATakeover(t *testing.T) {
 func TestFaultsNeverCloseTheGate(t *testing.T) {
 	faults := append(fault.DefaultFaults(), fault.Late, fault.Repeat)
 	for name, prepare := range map[string]func(t *testing.T) *site{
-		"first start": func(t *testing.T) *site { return newFixture(t).deploy(record.FormatDeletionGate) },
+		"first start": func(t *testing.T) *site { return newFixture(t).deploy() },
 		"rotation":    live,
 		"failover":    func(t *testing.T) *site { return live(t).copyAs("live", "standby") },
 	} {

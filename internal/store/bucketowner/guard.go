@@ -64,9 +64,16 @@ func (g *Gate) Guard(bucket blob.Store) blob.Store {
 	return &guarded{Store: bucket, gate: g}
 }
 
+// GuardRestore is like Guard, but also passes calls while no store was ever chosen. It is only for an unfinished restore that has
+// begun with an empty bucket, and starts over. The bucket then gets its first token before any server can use it.
+func (g *Gate) GuardRestore(bucket blob.Store) blob.Store {
+	return &guarded{Store: bucket, gate: g, restoring: true}
+}
+
 type guarded struct {
 	blob.Store
-	gate *Gate
+	gate      *Gate
+	restoring bool
 }
 
 // Delete implements blob.Store.
@@ -107,8 +114,8 @@ func (s *guarded) whileOpen(ctx context.Context, remove func(context.Context) er
 
 func (s *guarded) pass(ctx context.Context) (*verdict, error) {
 	v, err := s.gate.recentVerdict(ctx)
-	if err == nil && !v.Deletes() {
-		err = &queue.Error{Op: "change bucket", Subject: s.gate.stores.Bucket, Kind: queue.KindFenced, Message: v.Advice(), Err: ErrGateClosed}
+	if err != nil || v.Deletes() || s.restoring && v.NeverChosen {
+		return v, err
 	}
-	return v, err
+	return nil, &queue.Error{Op: "change bucket", Subject: s.gate.stores.Bucket, Kind: queue.KindFenced, Message: v.Advice(), Err: ErrGateClosed}
 }

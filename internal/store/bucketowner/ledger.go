@@ -15,6 +15,8 @@ const maxCommitted = 8
 
 // ledger is the gate's record in the metadata store. It has the tokens that the store knows.
 type ledger struct {
+	// New is the name of the store if its first claim has found it new. It is removed once the store is chosen.
+	New string `json:"new,omitempty"`
 	// Current is the last token of this store that it has seen in the bucket, and Choice is that token's.
 	Current string `json:"current,omitempty"`
 	Choice  string `json:"choice,omitempty"`
@@ -48,6 +50,9 @@ func readLedger(ctx context.Context, store meta.Store) (*ledger, error) {
 	l := &ledger{}
 	if json.Unmarshal([]byte(stored.DeletionGate()), l) != nil {
 		l = &ledger{}
+	}
+	if l.Status.State == "unprotected" { // stored by versions that deleted without a token
+		l.Status = Status{}
 	}
 	l.cond = meta.At(version)
 	return l, nil

@@ -42,7 +42,9 @@ func (g *Gate) Maintain(ctx context.Context) (Status, error) {
 func (g *Gate) isDue(l *ledger) bool {
 	stored, seen := &l.Status, g.verdict.Load()
 	switch {
-	case l.CheckedBy != g.stores.Identity || g.elapsed(l.CheckedAt, rotateAfter):
+	case stored.State == "" || l.CheckedBy != g.stores.Identity || g.elapsed(l.CheckedAt, rotateAfter):
+		return true
+	case stored.NeverChosen && g.stores.CreatedByStack: // a server, which does not know that, may have stored the status
 		return true
 	case seen != nil && seen.at > l.CheckedAt && seen.State != stored.State:
 		return true
@@ -53,7 +55,7 @@ func (g *Gate) isDue(l *ledger) bool {
 // advance takes the step that is due without an operator.
 func (g *Gate) advance(ctx context.Context, v *view) error {
 	switch {
-	case v.isNew():
+	case v.choosesItself():
 		return g.choose(ctx, v, 0)
 	case g.isChosen(v):
 		return g.rotate(ctx, v)
@@ -127,7 +129,7 @@ func (g *Gate) update(ctx context.Context, step func(context.Context, *view) err
 func (g *Gate) saveStatus(ctx context.Context, v *view) (Status, error) {
 	l := v.ledger
 	if g.isChosen(v) {
-		l.Current, l.Choice = v.latest.ID, v.latest.Choice
+		l.Current, l.Choice, l.New = v.latest.ID, v.latest.Choice, ""
 	}
 	l.Status, l.CheckedAt, l.CheckedBy = g.statusOf(v), v.began, g.stores.Identity
 	g.verdict.Store(nil)

@@ -7,7 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TakeOver makes this store the chosen one, at any format level, and closes the gates of all others. It may be repeated.
+// TakeOver makes this store the chosen one, and closes the gates of all others. It may be repeated.
 //
 // It does not wait. If another store may still be deleting, the gate has StateWaiting for up to DrainTime.
 func (g *Gate) TakeOver(ctx context.Context) error {
@@ -63,11 +63,11 @@ func (g *Gate) replaceToken(ctx context.Context, step func(context.Context, *vie
 	}
 }
 
-// choose publishes a token that no other store knows. takenOverAt is 0 unless this is a takeover.
+// choose publishes a token that no other store knows. takenOverAt is 0 for the first choice of an original.
 func (g *Gate) choose(ctx context.Context, v *view, takenOverAt queue.Millis) error {
 	t := &token{Identity: g.stores.Identity, Store: g.stores.displayName(), TakenOverAt: takenOverAt, WaitMillis: g.drainTime(v).Milliseconds()}
 	l := v.ledger
-	if !v.isNew() || l.next() == "" { // the servers of a new deployment all publish the same token
+	if !v.choosesItself() || l.next() == "" { // the servers of a new deployment all publish the same token
 		g.addToken(l)
 		if err := g.save(ctx, l); err != nil {
 			return err

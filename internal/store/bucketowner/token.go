@@ -19,7 +19,7 @@ type token struct {
 	ID string `json:"id,omitempty"`
 	// Choice is the ID of the token that the last takeover published.
 	Choice string `json:"choice,omitempty"`
-	// TakenOverAt is the time of that takeover, or 0 if a new or unprotected deployment has chosen its own store.
+	// TakenOverAt is the time of that takeover, or 0 if it was the first choice of an original.
 	TakenOverAt queue.Millis `json:"taken_over_at,omitempty"`
 	// Identity is that of the publishing store, and Store is its name for users.
 	Identity Identity `json:"identity,omitzero"`

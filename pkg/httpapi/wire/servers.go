@@ -8,8 +8,8 @@ import (
 type ServerList struct {
 	Ownership Ownership `json:"ownership"`
 	Servers   []Server  `json:"servers"`
-	// DeletionGate is "open", "waiting", "closed" or "unprotected". It is empty for storage without a bucket, if the state cannot be
-	// read, and for older servers.
+	// DeletionGate is "open", "waiting" or "closed". It is empty for storage without a bucket, if the state cannot be read, and on
+	// Lambda until the compactor's first run.
 	DeletionGate string `json:"deletion_gate,omitempty"`
 	// Setup is nil for older servers.
 	Setup *Setup `json:"setup,omitempty"`

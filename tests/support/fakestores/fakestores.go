@@ -21,13 +21,13 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa/dynamotest"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fakes3"
-	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // Region is that of Account.Config.
@@ -113,19 +113,21 @@ func (a *Account) Open(table, bucket string) *cloud.Stores {
 	return stores
 }
 
-// Deploy creates a table that owns a new bucket and has the queue "jobs". From record.FormatDeletionGate on, it is the chosen table.
-func (a *Account) Deploy(table, bucket string, level record.FormatLevel) {
+// Deploy creates a table that has the queue "jobs", and is the chosen store of a new bucket.
+func (a *Account) Deploy(table, bucket string) {
+	a.t.Helper()
+	a.DeployWithoutToken(table, bucket)
+	a.must(a.Open(table, bucket).BucketOwner().Gate().TakeOver(a.t.Context()))
+}
+
+// DeployWithoutToken is like Deploy, but leaves the stores as a version without the deletion gate did: no store is chosen.
+func (a *Account) DeployWithoutToken(table, bucket string) {
 	a.t.Helper()
 	ctx, stores := a.t.Context(), a.Open(table, bucket)
 	a.must(dynamometa.CreateTable(ctx, dynamodb.NewFromConfig(a.Config), table))
 	a.must(a.buckets.CreateBucket(bucket))
-	a.must(record.RaiseFormatLevel(ctx, stores.Meta, seed.IDs(a.t), level))
-	owner := stores.BucketOwner()
-	owner.InitFormat = false
-	a.must(owner.Claim(ctx))
-	if level >= record.FormatDeletionGate {
-		a.must(owner.Gate().TakeOver(ctx))
-	}
+	a.must(stores.BucketOwner().Claim(ctx))
+	a.must(meta.Commit(ctx, stores.Meta, meta.Delete{Key: record.DeletionGateKey()}))
 	sys := system.New(system.Deps{Meta: stores.Meta, Blob: stores.Blob})
 	_, _, err := sys.Topics.Create(ctx, "jobs", topics.Defaults())
 	a.must(err)

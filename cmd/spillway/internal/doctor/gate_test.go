@@ -7,6 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -38,10 +39,8 @@ func TestGateIsCheckedAgainstTheBucket(t *testing.T) {
 		s.WantOps("the check", wantOps, func() { f.Gate = doctor.FactOf(doctor.ReadGate(t.Context(), storesOf(table))) })
 		return doctor.Examine(f)
 	}
-	wantGate(t, examine("live", "get 2, list objects 1"), doctor.Warn, "unprotected", "spillway format-level --raise 10 --aws --table live --bucket b")
-
-	s.Must(record.InitFormatLevel(t.Context(), s.Meta, s.IDs))
-	wantGate(t, examine("live", "get 1, get format 1, list objects 1"), doctor.OK, "opens by itself")
+	s.Must(storesOf("live").Claim(t.Context()))
+	wantGate(t, examine("live", "get progress 1, list objects 1"), doctor.OK, "opens by itself")
 
 	s.Must(storesOf("live").Gate().Maintain(t.Context()))
 	wantGate(t, examine("live", "get object 1, get progress 1, list objects 1"), doctor.OK, "is open")
@@ -54,6 +53,17 @@ func TestGateIsCheckedAgainstTheBucket(t *testing.T) {
 	}))
 	wantGate(t, examine("copy", "get object 1, get progress 1, list objects 1, query name 1, query topic 1"), doctor.Fail,
 		"orders/billing (function)", "fix: If this deployment is a copy, do not take over", "Command: spillway takeover --aws --table copy --bucket b")
+}
+
+func TestUpgradedStoreIsToldToTakeOver(t *testing.T) {
+	t.Parallel()
+	s := teststore.New(t, teststore.Options{})
+	stores := &bucketowner.Stores{Meta: s.Meta, Blob: s.Blob, Clock: s.Now, Table: "live", Bucket: "b"}
+	s.Must(stores.Claim(t.Context()))
+	s.Must(s.Meta.Apply(t.Context(), meta.Delete{Key: record.DeletionGateKey()}))
+	f := healthy()
+	f.Gate = doctor.FactOf(doctor.ReadGate(t.Context(), stores))
+	wantGate(t, doctor.Examine(f), doctor.Fail, "no store has been chosen", "take over once", "Command: spillway takeover --aws --table live --bucket b")
 }
 
 func TestUnreadableGateIsUnknown(t *testing.T) {
@@ -74,18 +84,16 @@ func TestGateAsAServerReportsIt(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		state   string
-		level   int
 		problem *wire.Problem
 		status  doctor.Status
 		text    string
 	}{
-		"no bucket":             {level: 9},
-		"open":                  {"open", 10, nil, doctor.OK, "is open"},
-		"waiting":               {"waiting", 10, nil, doctor.OK, "opens by itself"},
-		"waiting for too long":  {"waiting", 10, &wire.Problem{Severity: wire.SeverityWarning, Cause: "C", Action: "A"}, doctor.Warn, "C fix: A"},
-		"closed":                {"closed", 10, &wire.Problem{Severity: wire.SeverityError, Action: "A", Command: "X"}, doctor.Fail, "A Command: X"},
-		"closed, problem later": {"closed", 10, nil, doctor.Fail, "spillway status"},
-		"a new deployment":      {"unprotected", 10, nil, doctor.OK, "not recorded"},
+		"no bucket":             {},
+		"open":                  {"open", nil, doctor.OK, "is open"},
+		"waiting":               {"waiting", nil, doctor.OK, "opens by itself"},
+		"waiting for too long":  {"waiting", &wire.Problem{Severity: wire.SeverityWarning, Cause: "C", Action: "A"}, doctor.Warn, "C fix: A"},
+		"closed":                {"closed", &wire.Problem{Severity: wire.SeverityError, Action: "A", Command: "X"}, doctor.Fail, "A Command: X"},
+		"closed, problem later": {"closed", nil, doctor.Fail, "spillway status"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -5,14 +5,13 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/config/exit"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/tests/support/fakestores"
 )
 
 func TestSwitchToARestoredTable(t *testing.T) {
 	t.Parallel()
 	w, r, stores := newFakeAWS(), release(t, "one"), fakestores.New(t)
-	stores.Deploy("live", "bucket", record.FormatLatest)
+	stores.Deploy("live", "bucket")
 	stores.Copy("live", "restored")
 	w.stores, w.buckets["bucket"] = stores, "123456789012"
 	w.mustDeploy(t, r, options("table=live", "bucket=bucket"))
@@ -49,7 +48,7 @@ func TestSwitchToARestoredTable(t *testing.T) {
 func TestDestroySparesABucketThatACopyHasTakenOver(t *testing.T) {
 	t.Parallel()
 	f, stores := newFakeStore(), fakestores.New(t)
-	stores.Deploy("t", "b", record.FormatLatest)
+	stores.Deploy("t", "b")
 	stores.Copy("t", "copy")
 	if err := stores.Open("copy", "b").BucketOwner().Gate().TakeOver(t.Context()); err != nil {
 		t.Fatal(err)

@@ -18,6 +18,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
+	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/tests/support/fakestores"
 )
 
@@ -141,6 +142,8 @@ func (f *fakeStore) bucket(rw http.ResponseWriter, r *http.Request, body string)
 		respond(rw, r, "a bucket", "", &apiError{"NoSuchBucket", ""})
 	case query.Has("list-type"): // for the deletion gate
 		list()
+	case strings.HasSuffix(r.URL.Path, blob.OwnerMarkerKey):
+		http.Error(rw, "<Error><Code>NoSuchKey</Code></Error>", http.StatusNotFound)
 	case query.Has("uploads"):
 		list("Upload")
 	case query.Has("versions"):

@@ -56,6 +56,18 @@ func deploy(t *testing.T) (*account, *process) {
 	return a, p
 }
 
+// forgetChoice leaves the stores as a version without tokens did.
+func (p *process) forgetChoice() {
+	ctx := p.t.Context()
+	must(p.t, meta.Commit(ctx, p.stores.Meta, meta.Delete{Key: record.DeletionGateKey()}))
+	for o, err := range blob.Objects(ctx, p.stores.Blob, blob.PrefixSegments) {
+		must(p.t, err)
+		if strings.HasPrefix(o.Key, blob.OwnerTokenPrefix) {
+			must(p.t, p.stores.Blob.Delete(ctx, o.Key))
+		}
+	}
+}
+
 func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {

@@ -169,7 +169,9 @@ func (r *Restorer) checkChosen(ctx context.Context, s *stack, target string) err
 	if err != nil {
 		return err
 	}
-	gate, err := r.gateOf(stores).Check(ctx)
+	owner, settings := stores.BucketOwner(), s.settings()
+	owner.Clock, owner.CreatedByStack = r.Clock, settings != nil && settings["table"] == ""
+	gate, err := owner.Gate().Check(ctx)
 	if err != nil || gate.State != bucketowner.StateClosed || gate.IsChosenTable(target) {
 		return err
 	}

@@ -107,6 +107,10 @@ func TestRefusals(t *testing.T) {
 			a.tables["Original"] = &fakeTable{}
 			must(t, a.open("Original").Gate.TakeOver(t.Context()))
 		}, queue.KindConflict, "belongs to table Original"},
+		"an adopted table without a token": {func(a *account, _ *restore.Options) {
+			a.open(oldTable).forgetChoice()
+			a.stack.settings = `{"table":"` + oldTable + `"}`
+		}, queue.KindConflict, "run once: spillway takeover"},
 		"a table with the new name": {func(a *account, o *restore.Options) {
 			a.tables[stackName+"-restored-"+o.Time.Format("20060102T150405Z")] = &fakeTable{}
 		}, queue.KindConflict, "exists already"},
@@ -130,6 +134,12 @@ func TestRefusals(t *testing.T) {
 			wantError(t, err, tc.kind, tc.text)
 		})
 	}
+}
+
+func TestStackThatCreatedItsStoresIsRestoredWithoutATakeover(t *testing.T) {
+	in := newIncident(t)
+	in.old.forgetChoice()
+	in.wantRestored(in.mustRestore(restore.Options{Time: in.at}))
 }
 
 func TestMissingBodyStopsTheRestoreUntilItIsAllowed(t *testing.T) {

@@ -20,8 +20,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/aws/restorewindow"
-	"github.com/spillway-mq/spillway/internal/store/bucketowner"
-	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/storeformat"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -201,20 +199,11 @@ func (s *surveyor) gate(ctx context.Context) {
 		return
 	}
 	var gate doctor.Gate
-	stores, err := s.initializedStores(ctx)
+	stores, err := cloud.New(s.cfg, cloud.Config{Table: f.TableName, Bucket: f.BucketName})
 	if err == nil {
-		gate, err = doctor.ReadGate(ctx, stores)
+		owner, stack := stores.BucketOwner(), &f.Stack.Value
+		owner.CreatedByStack = stack.HasSettings && !stack.ReusesStore && f.TableName == f.Outputs["TableName"] && f.BucketName == f.Outputs["BucketName"]
+		gate, err = doctor.ReadGate(ctx, owner)
 	}
 	f.Gate = factOf(gate, err, func(gate doctor.Gate) doctor.Gate { return gate })
-}
-
-// initializedStores returns stores in which a new table has the format level that it is about to get. It writes only to an overlay.
-func (s *surveyor) initializedStores(ctx context.Context) (*bucketowner.Stores, error) {
-	opened, err := cloud.New(s.cfg, cloud.Config{Table: s.facts.TableName, Bucket: s.facts.BucketName})
-	if err != nil {
-		return nil, err
-	}
-	stores := opened.BucketOwner()
-	stores.Meta = overlaymeta.New(stores.Meta)
-	return stores, bucketowner.InitFormatBeforeClaim(ctx, stores.Meta, time.Now, queue.NewIDs(nil))
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/lambda"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
+	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
@@ -33,7 +34,7 @@ func (s *surveyor) triggers(ctx context.Context) {
 		return
 	}
 	var found doctor.Triggers
-	stores, err := s.initializedStores(ctx)
+	stores, err := cloud.New(s.cfg, cloud.Config{Table: f.TableName, Bucket: f.BucketName})
 	if err == nil {
 		found, err = readTriggers(ctx, stores.Meta)
 	}

@@ -40,7 +40,7 @@ func fakeTargets(ctx context.Context, in middleware.InitializeInput, next middle
 func TestFactsOfTriggers(t *testing.T) {
 	t.Parallel()
 	account := fakestores.New(t)
-	account.Deploy("table", "bucket", record.FormatLatest)
+	account.Deploy("table", "bucket")
 	stores := account.Open("table", "bucket")
 	sys := system.New(system.Deps{Meta: stores.Meta, Blob: stores.Blob})
 	for name, c := range map[string]trigger.Config{

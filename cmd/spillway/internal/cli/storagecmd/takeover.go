@@ -48,8 +48,9 @@ deletion gate. The chosen store deletes every object that only other stores refe
 staging system take over the bucket of a deployment that is in use.
 
 First, SQS queues and SNS topics continue in new segments, so that no new message gets the MessageId of a lost one.
---new-segments does the same for all topics. This happens in every run, also if the store is already the chosen one,
-and it is all that happens on PostgreSQL without a bucket.
+--new-segments does the same for all topics. This also happens if the store is already the chosen one, and it is all
+that happens on PostgreSQL without a bucket. The exception is a store that is in use and whose bucket has never had a
+chosen store, as after an upgrade: it gets new segments only with --new-segments.
 
 The command opens the storage directly, and servers can keep running. It can take a minute, and can be repeated if it
 is interrupted. It refuses while "spillway restore --stack" is unfinished: resume or cancel that instead.
@@ -171,9 +172,14 @@ func takeoverNotices(t *fleet.Takeover, bucket string) []string {
 	if t.Gate.Reason != "" {
 		lines = append(lines, fmt.Sprintf("the deletion gate of %s is %s: %s", t.Store, t.Gate.State, t.Gate.Reason))
 	}
-	lines = append(lines, "any other store that uses the bucket will lose the bodies of its newer messages, so stop its servers",
-		"if this store was restored, spillway fsck shows whether the bucket still has all that it needs")
-	return lines
+	if t.SignOfCopy != "" && t.Gate.State == bucketowner.StateClosed {
+		lines = append(lines, t.Store+" may be a copy: "+t.SignOfCopy)
+	}
+	lines = append(lines, "any other store that uses the bucket will lose the bodies of its newer messages, so stop its servers")
+	if t.CompletesUpgrade() {
+		lines = append(lines, "if this store was restored, add --new-segments, so that no new message gets the ID of a lost one")
+	}
+	return append(lines, "if this store was restored, spillway fsck shows whether the bucket still has all that it needs")
 }
 
 // takeoverEffect returns a clause that follows "This will" or "would".
@@ -189,7 +195,10 @@ func takeoverEffect(t *fleet.Takeover, bucket string, allTopics bool) string {
 	if t.PreviousBucket != "" {
 		effect += " in place of bucket " + t.PreviousBucket
 	}
-	return effect + ", " + segments + ", and have its servers delete every object in " + bucket + " that only other stores refer to"
+	if allTopics || !t.CompletesUpgrade() {
+		effect += ", " + segments
+	}
+	return effect + ", and have its servers delete every object in " + bucket + " that only other stores refer to"
 }
 
 func takeoverText(t *fleet.Takeover, bucket string) string {
