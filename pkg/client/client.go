@@ -16,7 +16,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/client/internal/direct"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -167,9 +166,6 @@ func New(endpoint string, o Options) (*Client, error) {
 	}
 	if o.HTTPClient == nil {
 		c.ownTransport = newTransport(o.TLS)
-		for _, e := range addresses.all {
-			e.direct = direct.New(e.url, c.ownTransport)
-		}
 		o.HTTPClient = &http.Client{Transport: c.ownTransport}
 	}
 	// Change a copy, because the caller may use its client for other requests.
@@ -187,11 +183,6 @@ func New(endpoint string, o Options) (*Client, error) {
 func (c *Client) Close() {
 	if c.ownTransport != nil {
 		c.ownTransport.CloseIdleConnections()
-	}
-	for _, e := range c.endpoints.all {
-		if e.direct != nil {
-			e.direct.CloseIdleConnections()
-		}
 	}
 }
 

@@ -13,7 +13,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/client/internal/direct"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -27,10 +26,9 @@ const (
 
 // endpoint is the address of one server.
 type endpoint struct {
-	url    *url.URL
-	base   string            // url without a trailing slash
-	direct *direct.Transport // sends small POST requests in place of Client.ownTransport; may be nil
-	next   *endpoint         // the endpoint to use when this one fails
+	url  *url.URL
+	base string    // url without a trailing slash
+	next *endpoint // the endpoint to use when this one fails
 }
 
 // deployment is the value of wire.HeaderDeployment, and the endpoint that first reported it.

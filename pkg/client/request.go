@@ -199,7 +199,7 @@ func (c *Client) send(ctx, parent context.Context, to *endpoint, r *request) (si
 	}
 	r.sends++
 	c.expect.apply(req)
-	resp, err := c.roundTrip(to, req) //nolint:bodyclose // drainAndClose closes it
+	resp, err := c.http.Do(req) //nolint:bodyclose // drainAndClose closes it
 	c.expect.observe(req, resp, err)
 	if err != nil {
 		return false, transportError(parent, r.op, err)
@@ -230,14 +230,6 @@ func (c *Client) send(ctx, parent context.Context, to *endpoint, r *request) (si
 		return false, decodeResponse(parent, r, resp)
 	}
 	return false, nil
-}
-
-// roundTrip sends an API request with the cheapest transport that supports it.
-func (c *Client) roundTrip(to *endpoint, req *http.Request) (*http.Response, error) {
-	if to.direct.Accepts(req) {
-		return to.direct.Do(req)
-	}
-	return c.http.Do(req)
 }
 
 // requestBody returns a reader of a type that net/http can rewind and whose length it knows.
