@@ -1000,8 +1000,7 @@ paths:
       summary: Get the configuration and status of a subscription.
       description: >-
         Counting a backlog can take hundreds of store reads. A worker that needs only the settings should send
-        `Accept: application/vnd.spillway.settings+json`, which omits `status`. Older servers respond with
-        `application/json` regardless.
+        `Accept: application/vnd.spillway.settings+json`, which omits `status`.
       responses:
         "200":
           description: Success.
@@ -2143,8 +2142,8 @@ components:
       description: |
         A sequence of frames. A frame is: length of its header (u32), header, length of its payload (u64), payload;
         numbers are little-endian. The header is: version u8 (1), kind u8 (1 batch, 2 payload), flags u16 (1 by
-        reference, 2 claimed, 4 has a CRC, 8 one expiry; in a claim whose Accept header has the parameter
-        `flags=attempt`, also 16 last attempt and 32 run alone), segment id (16 characters), offset u64, count u32, first
+        reference, 2 claimed, 4 has a CRC, 8 one expiry, 16 last attempt, 32 run alone),
+        segment id (16 characters), offset u64, count u32, first
         record u32, claim id (12 bytes), attempt u32; claim expiry, commit time, visible time (0: at once), expiry and
         default ttl (i64, milliseconds); slot u16, CRC32C of a payload u32; key and headers (as in a batch), each
         prefixed with its length (uvarint); by reference also URL and its headers, each prefixed with its length, then
@@ -2355,10 +2354,9 @@ components:
           description: "Open segments with most of their load on a single slot, which cannot be split. Only in the response to GET, if there are any."
     MessageCounts:
       type: object
-      required: [ready, delayed, bytes]
+      required: [stored, delayed, bytes]
       properties:
-        stored: { type: integer, format: int64, description: "Messages in segments, whether consumed or not." }
-        ready: { type: integer, format: int64, description: The same as `stored`. The backlog is in the status of each subscription. }
+        stored: { type: integer, format: int64, description: "Messages in segments, whether consumed or not. The backlog is in the status of each subscription." }
         delayed: { type: integer, format: int64, description: Messages that are not visible yet. }
         delayed_more: { type: boolean, description: "There are more delayed messages than were counted." }
         bytes: { type: integer, format: int64, description: Total size of the bodies in segments. }
@@ -2369,7 +2367,7 @@ components:
           config: {delays: allowed, default_delay: 0, max_delay: 900, default_ttl: 0, max_message_bytes: 1048576, partition_key: '',
             scaling: {min_segments: 1, max_segments: 0, target_messages_per_second: 0, target_bytes_per_second: 0},
             attributes: {team: shop}}, scaling: {min_segments: 1, max_segments: 256, target_messages_per_second: 200000,
-            target_bytes_per_second: 268435456}, segments: {open: 1, sealed: 0}, messages: {stored: 1, ready: 1, delayed: 1, bytes: 13}}
+            target_bytes_per_second: 268435456}, segments: {open: 1, sealed: 0}, messages: {stored: 1, delayed: 1, bytes: 13}}
       required: [name, id, state, created_at, modified_at, config, scaling, segments, messages]
       properties:
         name: { $ref: "#/components/schemas/Name" }
@@ -4179,7 +4177,7 @@ components:
     Setup:
       type: object
       description: |
-        The settings of the responding server that the production checklist asks about. Older servers omit it. For Lambda
+        The settings of the responding server that the production checklist asks about. For Lambda
         functions, only the two defaults apply.
       required: [test_mode, loopback, tls, limited_credentials, continuous_backup, default_retention, default_backlog_limit]
       properties:

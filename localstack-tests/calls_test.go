@@ -88,10 +88,10 @@ func schedules(t *testing.T, d *deployment) {
 	const patience = 150 * time.Second // more than two periods of the schedules
 	within(t, patience, "a delayed message is promoted", func() bool {
 		var status struct {
-			Messages struct{ Ready, Delayed int }
+			Messages struct{ Stored, Delayed int }
 		}
 		d.call(t, "GET", "/v1/topics/nobody", nil).into(t, &status)
-		return status.Messages.Ready == 1 && status.Messages.Delayed == 0
+		return status.Messages.Stored == 1 && status.Messages.Delayed == 0
 	})
 	for _, function := range []string{"Leader", "Compactor"} {
 		within(t, patience, "a run of "+function, func() bool {

@@ -76,9 +76,9 @@ func leanTick(t *testing.T, s *resourceEditor) {
 	s.produce(t, "nobody", object{"body": "promoted by the tick"})
 	eventually(t, "a delayed message is promoted", func() bool {
 		s.tick(t)
-		var status struct{ Messages struct{ Ready, Delayed int } }
+		var status struct{ Messages struct{ Stored, Delayed int } }
 		s.call(t, "GET", "/v1/topics/nobody", nil).into(t, &status)
-		return status.Messages.Ready == 1 && status.Messages.Delayed == 0
+		return status.Messages.Stored == 1 && status.Messages.Delayed == 0
 	})
 	s.awaitReportedPromotion(t)
 }

@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/http"
 	"slices"
 	"strconv"
@@ -109,7 +108,7 @@ func (c *Client) claim(ctx context.Context, topic, subscription string, o ClaimO
 	var readErr error
 	var acked string
 	err := c.onSubscription(ctx, topic, subscription, &request{
-		op: f.op, method: http.MethodPost, in: &req, accept: wire.MediaTypeBatchWithAttemptFlags, wait: o.Wait, pollID: o.PollID,
+		op: f.op, method: http.MethodPost, in: &req, accept: wire.MediaTypeBatch, wait: o.Wait, pollID: o.PollID,
 		consumes: true, attempts: retry.Attempts, timeout: retry.AttemptTimeout, freeSlots: o.FreeSlots,
 		// A read error must not cause a retry, which would claim different messages.
 		read: func(resp *http.Response) error {
@@ -158,7 +157,7 @@ func parseSeconds(value string, limit time.Duration) time.Duration {
 
 // EndPoll makes the claim with the given ClaimOptions.PollID stop waiting and return normally. Prefer that to canceling the
 // claim, which may continue behind a proxy and take messages. ended is false if the claim is not in progress in the process
-// that received this request. Older servers and deployments on Lambda return an error. EndPoll makes a single attempt.
+// that received this request. Deployments on Lambda return an error. EndPoll makes a single attempt.
 func (c *Client) EndPoll(ctx context.Context, topic, subscription, pollID string) (ended bool, err error) {
 	var response wire.EndPollResult
 	r := &request{op: "end poll", method: http.MethodDelete, out: &response, attempts: 1, noFailover: true, endsPoll: pollID}
@@ -228,7 +227,7 @@ type ReleaseOptions struct {
 	// DeadLetter moves the messages to the dead-letter topic immediately.
 	DeadLetter bool
 	// StackTrace becomes the header queue.HeaderDeadStackTrace of the messages that this release dead-letters. It is
-	// truncated to queue.MaxStackTraceBytes, and omitted if the server is too old to accept it.
+	// truncated to queue.MaxStackTraceBytes.
 	StackTrace string
 }
 
@@ -242,17 +241,10 @@ func (c *Client) Release(ctx context.Context, topic, subscription string, receip
 		req.CountDelivery = Of(false)
 	}
 	req.StackTrace = queue.TruncateStackTrace(o.StackTrace, queue.MaxStackTraceBytes)
-	release := settlement{"release", receipts, func(texts []string) any {
+	return c.settleTraced(ctx, topic, subscription, settlement{"release", receipts, func(texts []string) any {
 		req.Receipts = texts
 		return &req
-	}}
-	results, err := c.settleTraced(ctx, topic, subscription, release)
-	if e, ok := errors.AsType[*queue.Error](err); ok && e.Field == "stack_trace" {
-		// An older server rejects the field. The next release tries it again, because it may reach an upgraded server.
-		req.StackTrace = ""
-		return c.settleTraced(ctx, topic, subscription, release)
-	}
-	return results, err
+	}})
 }
 
 // Extend sets the visibility timeout of claimed messages, counted from now. Results are as for Ack.

@@ -13,7 +13,7 @@ import (
 
 func throttleAcks(completionTopic *string) func(*fakeServer, time.Time) {
 	return func(s *fakeServer, end time.Time) {
-		s.completionTopic, s.old = completionTopic, true // so that every ack is a request
+		s.completionTopic, s.throttlePiggybacked = completionTopic, true // so that every ack is a request
 		s.faults = func(verb string, _ int) fault {
 			if verb == "ack" && time.Now().Before(end) {
 				return fault{status: http.StatusTooManyRequests, code: queue.CodeThrottled}

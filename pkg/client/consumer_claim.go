@@ -255,10 +255,6 @@ func (r *consumerRun) claim(plan claimPlan) claimResult {
 		r.handlePiggybackResults(acks, o.Ack.Results)
 	default:
 		r.ackSeparately(acks)
-		if queue.CodeOf(err) == queue.CodeInvalidArgument && !isExternal(err) { // the server does not support acks in a claim
-			r.stopPiggybacking()
-			err, c.inconclusive = nil, true
-		}
 	}
 	c.full = len(messages) == plan.messages || 2*inlineBytes(messages) >= r.maxClaimBytes()
 	deliveries := r.parkFailed(r.leases.add(messages, r.leases.renewAfterLongPoll(ctx, messages, c.began)))

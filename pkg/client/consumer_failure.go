@@ -36,9 +36,7 @@ func (r *consumerRun) applyDefaultBackoff(d *delivery, o *ReleaseOptions) {
 		step := rand.IntN(jitterSteps) //nolint:gosec // jitter need not be unpredictable
 		o.Delay -= time.Duration(float64(o.Delay) * *r.backoffJitter * float64(step) / jitterSteps)
 	}
-	// Older servers do not set LastAttempt. A message beyond the limit shows that an operator has raised it.
-	lastAttempt := d.message.LastAttempt || int64(d.message.Attempt) == r.maxDeliveries
-	if !lastAttempt && !r.options.TryOnce {
+	if !d.message.LastAttempt && !r.options.TryOnce {
 		d.retryAfter = o.Delay
 	}
 }

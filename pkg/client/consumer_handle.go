@@ -85,7 +85,7 @@ func (r *consumerRun) recordFailure(d *delivery, err error) ReleaseOptions {
 	o.Delay = r.limitDelay(o.Delay)
 	if !o.Uncounted {
 		r.applyDefaultBackoff(d, &o)
-		r.markFailed(d, o.Reason)
+		r.markFailed(d)
 	}
 	r.reportFailure(d, err)
 	return o
@@ -184,9 +184,8 @@ func (c *Client) callHandler(ctx context.Context, handler Handler, m *Received, 
 
 // tryOnceState implements ConsumerOptions.TryOnce: it remembers the messages that have failed during a run.
 type tryOnceState struct {
-	mu sync.Mutex // guards the fields below
-	// failed has the reason of each failure. Later releases repeat it, because an older server would erase it.
-	failed map[MessageID]string
+	mu     sync.Mutex // guards the fields below
+	failed map[MessageID]bool
 	// parked are failed messages that were redelivered. If they were released at once, they would be redelivered in a
 	// loop.
 	parked []*delivery
@@ -199,16 +198,16 @@ func (r *consumerRun) freeInFlightCapacity() bool {
 }
 
 // markFailed records that the handler of a message failed. It must be called before the message is released.
-func (r *consumerRun) markFailed(d *delivery, reason string) {
+func (r *consumerRun) markFailed(d *delivery) {
 	if !r.options.TryOnce {
 		return
 	}
 	r.tryOnce.mu.Lock()
 	defer r.tryOnce.mu.Unlock()
 	if r.tryOnce.failed == nil {
-		r.tryOnce.failed = make(map[MessageID]string)
+		r.tryOnce.failed = make(map[MessageID]bool)
 	}
-	r.tryOnce.failed[d.message.ID] = reason
+	r.tryOnce.failed[d.message.ID] = true
 }
 
 // parkFailed parks the deliveries that have failed before, and returns the others. In an ordered run it also parks the
@@ -222,9 +221,8 @@ func (r *consumerRun) parkFailed(ds []*delivery) []*delivery {
 	out := ds[:0]
 	blocked := make(map[string]bool)
 	for _, d := range ds {
-		_, failed := r.tryOnce.failed[d.message.ID]
 		key := string(d.message.Key)
-		if !failed && !blocked[key] {
+		if !r.tryOnce.failed[d.message.ID] && !blocked[key] {
 			out = append(out, d)
 			continue
 		}
@@ -243,8 +241,8 @@ func (r *consumerRun) releaseParked(delay time.Duration) bool {
 	r.tryOnce.parked = nil
 	for _, d := range deliveries {
 		r.leases.unpark(d)
-		reason, failed := r.tryOnce.failed[d.message.ID]
-		if !failed {
+		var reason string // a failed message keeps the reason of its failure
+		if !r.tryOnce.failed[d.message.ID] {
 			reason = releaseWithoutFailure(d, reasonKeyFailed).Reason
 		}
 		r.release(d, ReleaseOptions{Delay: delay, HasDelay: true, Uncounted: true, Reason: reason})

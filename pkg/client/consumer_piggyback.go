@@ -18,7 +18,7 @@ type piggybackAcks struct {
 	pending []*delivery
 	since   time.Time   // when the oldest pending ack was added
 	timer   *time.Timer // calls lingerAcks; nil until the first ack
-	// disabled is set when the run is ending, or when the server does not support acks in a claim.
+	// disabled is set when the run is ending.
 	disabled bool
 	// flushing is open while flushPiggybacked queues acks, and nil otherwise.
 	flushing chan struct{}

@@ -22,7 +22,6 @@ type consumerRun struct {
 	// useDefaultBackoff means that the consumer chooses the delay of failed messages, because the subscription has none.
 	useDefaultBackoff bool
 	backoffJitter     *float64 // of the subscription; nil for none
-	maxDeliveries     int64    // of the subscription; 0 for no limit
 	leases            *leases
 	health            *runHealth
 	slots             []slot
@@ -111,9 +110,6 @@ func newConsumerRun(ctx context.Context, c *Consumer, handler Handler, s *Subscr
 		transactionalAcks: isSet(s.Config.ResultTopic) || isSet(s.Config.CompletionTopic),
 		backoffJitter:     s.Config.BackoffJitter,
 		isolationChanged:  make(chan struct{}, 1), polls: make(map[string]context.Context),
-	}
-	if s.Config.MaxDeliveries != nil {
-		r.maxDeliveries = int64(*s.Config.MaxDeliveries)
 	}
 	if r.remaining == 0 {
 		r.remaining = math.MaxInt64

@@ -415,11 +415,13 @@ func TestTryOnceHandlesFailedMessagesOnce(t *testing.T) {
 					}
 					uncounted := 0
 					for _, release := range s.releases {
+						want := "never"
 						if release.CountDelivery != nil {
 							uncounted += len(release.Receipts)
+							want = "" // the server keeps the handler's reason
 						}
-						if release.Reason != "never" {
-							t.Errorf("got a release with the reason %q, want the handler's", release.Reason)
+						if release.Reason != want {
+							t.Errorf("got a release with the reason %q, want %q", release.Reason, want)
 						}
 					}
 					if uncounted != 20-waiting {

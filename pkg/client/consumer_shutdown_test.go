@@ -70,7 +70,7 @@ func TestShutdownWithMoreAcksThanTheQueueHolds(t *testing.T) {
 		const messages, drain = 3 * maxSettle, 5 * time.Second
 		s := newFake(t)
 		s.visibility = time.Hour
-		s.old = true // so that no ack succeeds as part of a claim
+		s.throttlePiggybacked = true
 		s.fill(messages)
 		s.faults = func(op string, _ int) fault { return fault{lostBefore: op == "ack"} }
 		var handled atomic.Int64
@@ -142,7 +142,7 @@ func TestShutdownLeavesNoPollBehind(t *testing.T) {
 		"the server ends it":     {requests: 1},
 		"the poll is overtaken":  {faults: faultOf("claims", fault{delay: 1100 * time.Millisecond}), requests: 3},
 		"another process has it": {faults: faultOf("polls", fault{status: 200, noBody: true, text: `{"ended":false}`}), took: 19 * time.Second, requests: 5},
-		"older server":           {faults: faultOf("polls", fault{status: 404, noBody: true}), took: 19 * time.Second, requests: 1},
+		"Lambda":                 {faults: faultOf("polls", fault{status: 404, noBody: true}), took: 19 * time.Second, requests: 1},
 		"the request is lost":    {faults: faultOf("polls", fault{lostBefore: true}), took: 19 * time.Second, requests: 1},
 		"the request hangs":      {faults: faultOf("polls", fault{delay: time.Hour}), took: 19 * time.Second, requests: 1},
 		"the poll fails":         {faults: faultOf("claims", fault{lostAfter: true}), requests: 1},

@@ -12,10 +12,7 @@ import (
 )
 
 // pausedAtStart reports a paused topic only when the subscription is read.
-type pausedAtStart struct {
-	*fakeServer
-	olderServer bool
-}
+type pausedAtStart struct{ *fakeServer }
 
 func (s pausedAtStart) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Method != http.MethodGet {
@@ -24,33 +21,27 @@ func (s pausedAtStart) RoundTrip(req *http.Request) (*http.Response, error) {
 	if got := req.Header.Get("Accept"); got != wire.MediaTypeSettings {
 		s.t.Errorf("got Accept %q, want %q", got, wire.MediaTypeSettings)
 	}
-	w, sub := httptest.NewRecorder(), Subscription{CreatedAt: 1, ModifiedAt: 1}
-	if s.olderServer {
-		sub.Status = &wire.SubscriptionStatus{TopicPaused: true}
-	} else {
-		w.Header().Set(wire.HeaderPaused, "true")
-	}
-	writeFake(w, http.StatusOK, sub)
+	w := httptest.NewRecorder()
+	w.Header().Set(wire.HeaderPaused, "true")
+	writeFake(w, http.StatusOK, Subscription{CreatedAt: 1, ModifiedAt: 1})
 	return w.Result(), nil
 }
 
 func TestConsumerStartsWithSettingsAndPause(t *testing.T) {
-	for _, olderServer := range []bool{false, true} {
-		faketime.Test(t, func(t *testing.T) {
-			c, err := New("http://fake", Options{HTTPClient: &http.Client{Transport: pausedAtStart{newFake(t), olderServer}}})
-			if err != nil {
-				t.Fatal(err)
-			}
-			wasPaused := false
-			consumer, err := NewConsumer(c, "t", "s", ConsumerOptions{
-				StopWhenEmpty: true, VisibilityTimeout: time.Minute, OnPause: func(paused bool) { wasPaused = wasPaused || paused },
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := consumer.Run(t.Context(), func(context.Context, *Received) error { return nil }); err != nil || !wasPaused {
-				t.Errorf("older server: %t: got %v and paused: %t, want a pause", olderServer, err, wasPaused)
-			}
+	faketime.Test(t, func(t *testing.T) {
+		c, err := New("http://fake", Options{HTTPClient: &http.Client{Transport: pausedAtStart{newFake(t)}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		wasPaused := false
+		consumer, err := NewConsumer(c, "t", "s", ConsumerOptions{
+			StopWhenEmpty: true, VisibilityTimeout: time.Minute, OnPause: func(paused bool) { wasPaused = wasPaused || paused },
 		})
-	}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := consumer.Run(t.Context(), func(context.Context, *Received) error { return nil }); err != nil || !wasPaused {
+			t.Errorf("got %v and paused: %t, want a pause", err, wasPaused)
+		}
+	})
 }

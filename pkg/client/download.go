@@ -311,16 +311,16 @@ func (m *Received) renewReference(ctx context.Context, attempts int) (*Received,
 	if o.subscription != "" {
 		reference, err := o.referenceOfClaimed(ctx, m.Receipt, attempts)
 		switch {
+		case err != nil:
+			return nil, err
 		case reference != nil:
 			fresh := new(Received)
 			if err := fresh.setReference(o.client, reference); err != nil {
 				return nil, malformed(opFetch, err)
 			}
 			return fresh, nil
-		case err == nil && !m.ByReference():
+		case !m.ByReference():
 			return &Received{Body: m.Body}, nil
-		case err != nil && !isRejectedAsInvalid(err): // an older server rejects the field "references"
-			return nil, err
 		}
 	}
 	path := topicPath(o.topic, "messages", m.ID.String())

@@ -208,10 +208,9 @@ func TestDownloadRenewsItsURL(t *testing.T) {
 		extends, messages int
 		want              error
 	}{
-		"claimed":      {func(*fakeStore, *Received) {}, 1, 0, nil},
-		"older server": {func(s *fakeStore, _ *Received) { s.old = true }, 1, 1, nil},
-		"not claimed":  {func(_ *fakeStore, m *Received) { m.origin.subscription = "" }, 0, 1, nil},
-		"claim lost":   {func(s *fakeStore, _ *Received) { s.renewed = func() *wire.Reference { return nil } }, -1, 0, ErrClaimLost},
+		"claimed":     {func(*fakeStore, *Received) {}, 1, 0, nil},
+		"not claimed": {func(_ *fakeStore, m *Received) { m.origin.subscription = "" }, 0, 1, nil},
+		"claim lost":  {func(s *fakeStore, _ *Received) { s.renewed = func() *wire.Reference { return nil } }, -1, 0, ErrClaimLost},
 		"another body": {func(s *fakeStore, _ *Received) {
 			s.renewed = func() *wire.Reference { return referenceOf("/objects/body", 0, make([]byte, largeSize)) }
 		}, 1, 0, CodeError(queue.CodeCorrupt)},

@@ -24,8 +24,7 @@ type (
 	DependentList = wire.DependentList
 )
 
-// DryRunTopic validates a change and counts the messages that it would drop, without making it. A server that predates
-// dry runs responds with queue.CodeRouteNotFound, as it does to DryRunSubscription, DryRunRedrive and Dependents.
+// DryRunTopic validates a change and counts the messages that it would drop, without making it.
 func (c *Client) DryRunTopic(ctx context.Context, topic string, change TopicChange) (*TopicEffect, error) {
 	out := new(TopicEffect)
 	return out, c.onTopic(ctx, topic, &request{op: "dry run", method: http.MethodPost, path: topicPath(topic, "dry-run"), in: &change, out: out})

@@ -19,7 +19,7 @@ import (
 
 // These tests use scripted hosts and simulated time. internal/server has the tests against real servers.
 
-// scriptedHosts responds as each host's state says: "hang", "slow", "old" for a server without a deployment, or a status.
+// scriptedHosts responds as each host's state says: "hang", "slow", "anonymous" for a proxy that drops the deployment, or a status.
 // Any other host is healthy.
 type scriptedHosts struct {
 	mu       sync.Mutex // guards the fields below
@@ -50,7 +50,7 @@ func (s *scriptedHosts) RoundTrip(req *http.Request) (*http.Response, error) {
 		fallthrough
 	case "":
 		resp.Header.Set(wire.HeaderDeployment, "shop")
-	case "old":
+	case "anonymous":
 	default:
 		resp.StatusCode, _ = strconv.Atoi(state)
 		resp.Header.Set("Content-Range", "bytes 0-1/2")
@@ -79,17 +79,17 @@ func TestEndpointSelection(t *testing.T) {
 		requests         string
 		failed, warnings int
 	}{
-		"healthy":              {requests: "a shop,a shop"},
-		"away at first":        {atFirst: states{"a": "503"}, requests: "b shop,b shop"},
-		"hangs at first":       {atFirst: states{"a": "hang"}, requests: "b shop,b shop"},
-		"only a slow one":      {atFirst: states{"a": "hang", "b": "slow", "c": "502"}, requests: "b shop,b shop"},
-		"gateway errors":       {later: states{"a": "502", "b": "504"}, requests: "a shop,b shop,c shop,c shop"},
-		"hangs":                {later: states{"a": "hang"}, requests: "a shop,b shop,b shop"},
-		"outlasts the caller":  {later: states{"a": "hang"}, deadline: time.Second, requests: "a shop,b shop", failed: 1},
-		"refuses the request":  {later: states{"a": "404"}, requests: "a shop,a shop", failed: 2},
-		"back to the first":    {atFirst: states{"a": "503", "b": "503"}, later: states{"c": "503"}, requests: "c shop,a shop,a shop"},
-		"an older server":      {atFirst: states{"a": "old"}, later: states{"a": "old"}, requests: "a shop,a shop", warnings: 1},
-		"upgraded after start": {atFirst: states{"a": "old", "b": "old", "c": "old"}, requests: "a,a shop", warnings: 1},
+		"healthy":             {requests: "a shop,a shop"},
+		"away at first":       {atFirst: states{"a": "503"}, requests: "b shop,b shop"},
+		"hangs at first":      {atFirst: states{"a": "hang"}, requests: "b shop,b shop"},
+		"only a slow one":     {atFirst: states{"a": "hang", "b": "slow", "c": "502"}, requests: "b shop,b shop"},
+		"gateway errors":      {later: states{"a": "502", "b": "504"}, requests: "a shop,b shop,c shop,c shop"},
+		"hangs":               {later: states{"a": "hang"}, requests: "a shop,b shop,b shop"},
+		"outlasts the caller": {later: states{"a": "hang"}, deadline: time.Second, requests: "a shop,b shop", failed: 1},
+		"refuses the request": {later: states{"a": "404"}, requests: "a shop,a shop", failed: 2},
+		"back to the first":   {atFirst: states{"a": "503", "b": "503"}, later: states{"c": "503"}, requests: "c shop,a shop,a shop"},
+		"no deployment":       {atFirst: states{"a": "anonymous"}, later: states{"a": "anonymous"}, requests: "a shop,a shop", warnings: 1},
+		"reported later":      {atFirst: states{"a": "anonymous", "b": "anonymous", "c": "anonymous"}, requests: "a,a shop", warnings: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -119,7 +119,7 @@ func TestOneEndpointIsNotChecked(t *testing.T) {
 	t.Parallel()
 	hosts := new(scriptedHosts)
 	c := hosts.connect(t, "http://a")
-	for _, state := range []string{"", "old"} {
+	for _, state := range []string{"", "anonymous"} {
 		hosts.states = map[string]string{"a": state}
 		if _, err := c.GetTopic(t.Context(), "t"); err != nil {
 			t.Fatal(err)

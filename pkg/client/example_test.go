@@ -112,7 +112,7 @@ func ExampleProducer() {
 		fmt.Println(err)
 		return
 	}
-	fmt.Println(topic.Messages.Ready, "readings are stored")
+	fmt.Println(topic.Messages.Stored, "readings are stored")
 	// Output: 1000 readings are stored
 }
 

@@ -76,22 +76,23 @@ type fakeServer struct {
 	maxDeliveries int
 	interval      string // the value of wire.HeaderDeliveryInterval
 	byRef         bool
-	old           bool // emulates a server that does not support acks in a claim
-	maxClaim      int
-	pollPause     string          // the value of wire.HeaderPollPause
-	polls         map[string]bool // the IDs of the claims that are waiting
-	claimLog      []claimRequest
-	claimed       map[queue.Offset]*fakeClaim
-	next          queue.Offset
-	ready         []queue.Offset // released
-	done          map[queue.Offset]bool
-	acks          [][]string
-	releases      []wire.ReleaseRequest
-	inFlight      int
-	maxSeen       int
-	extended      int
-	corrupt       map[queue.Offset]bool
-	runAlone      map[queue.Offset]bool // the messages that are delivered with LastAttempt and RunAlone
+	// throttlePiggybacked fails every ack that is part of a claim.
+	throttlePiggybacked bool
+	maxClaim            int
+	pollPause           string          // the value of wire.HeaderPollPause
+	polls               map[string]bool // the IDs of the claims that are waiting
+	claimLog            []claimRequest
+	claimed             map[queue.Offset]*fakeClaim
+	next                queue.Offset
+	ready               []queue.Offset // released
+	done                map[queue.Offset]bool
+	acks                [][]string
+	releases            []wire.ReleaseRequest
+	inFlight            int
+	maxSeen             int
+	extended            int
+	corrupt             map[queue.Offset]bool
+	runAlone            map[queue.Offset]bool // the messages that are delivered with LastAttempt and RunAlone
 	// rejectReceipts fails every second receipt with a retryable error. receipts counts them.
 	rejectReceipts bool
 	receipts       int
@@ -469,11 +470,10 @@ func (s *fakeServer) claim(w http.ResponseWriter, r *http.Request, body []byte) 
 	if in.Wait != nil {
 		wait = time.Duration(*in.Wait * float64(time.Second))
 	}
-	if in.Ack != nil {
-		if s.old {
-			failFake(w, queue.CodeInvalidArgument, `unknown field "ack"`)
-			return
-		}
+	if in.Ack != nil && s.throttlePiggybacked {
+		throttled := []wire.ReceiptResult{{Error: &wire.Error{Code: queue.CodeThrottled}}}
+		w.Header().Set(wire.HeaderAcked, wire.FormatAcked(slices.Repeat(throttled, len(*in.Ack))))
+	} else if in.Ack != nil {
 		if len(*in.Ack) > queue.MaxClaimReceipts {
 			s.t.Errorf("a claim carries %d receipts", len(*in.Ack))
 		}
@@ -574,7 +574,7 @@ func (s *fakeServer) frames(w http.ResponseWriter, offsets []queue.Offset) {
 		f := wire.Frame{
 			Kind: wire.FrameBatch, Segment: s.segment, Offset: offsets[0], Count: n, Claimed: true, Claim: c.id,
 			Attempt: c.attempt, Created: 1_700_000_000_000, ClaimExpires: queue.MillisOf(c.until), Payload: data,
-			LastAttempt: s.runAlone[offsets[0]], RunAlone: s.runAlone[offsets[0]],
+			LastAttempt: s.runAlone[offsets[0]] || int(c.attempt) == s.maxDeliveries, RunAlone: s.runAlone[offsets[0]],
 		}
 		if s.corrupt[offsets[0]] {
 			data[len(data)-1] ^= 1

@@ -9,7 +9,6 @@ import (
 	"strconv"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // ReplaceResult is the result of ReplaceNamed. Err and Duplicate are never set.
@@ -44,7 +43,7 @@ func (c *Client) replaceNamed(ctx context.Context, topic, name string, m *Messag
 	r.in, r.out = &in, &response
 	r.guard = c.newIdempotencyKey() // without it, a retry would schedule the message again if the first attempt's has become due
 	if err := c.onTopic(ctx, topic, r); err != nil {
-		return ReplaceResult{}, explainMissingNamedRoute(err)
+		return ReplaceResult{}, err
 	}
 	c.warnOnce(ctx, topic, response.Warnings)
 	result, err := resultOf(r.op, &response.ProduceResult)
@@ -54,16 +53,14 @@ func (c *Client) replaceNamed(ctx context.Context, topic, name string, m *Messag
 // GetNamed returns the waiting delayed message whose DedupID is name. The error is ErrDelayedNotFound if there is none,
 // or ErrAlreadyPromoted if it has become visible.
 func (c *Client) GetNamed(ctx context.Context, topic, name string) (*Received, error) {
-	m, err := c.oneMessage(ctx, topic, namedRequest("get named", http.MethodGet, topic, name))
-	return m, explainMissingNamedRoute(err)
+	return c.oneMessage(ctx, topic, namedRequest("get named", http.MethodGet, topic, name))
 }
 
 // PreviewNamed is like GetNamed, but returns the body truncated to bodyBytes, 0 to wire.MaxBodyBytes.
 func (c *Client) PreviewNamed(ctx context.Context, topic, name string, bodyBytes int) (*Received, error) {
 	r := namedRequest("get named", http.MethodGet, topic, name)
 	r.query.Set("body_bytes", strconv.Itoa(bodyBytes))
-	m, err := c.oneMessage(ctx, topic, r)
-	return m, explainMissingNamedRoute(err)
+	return c.oneMessage(ctx, topic, r)
 }
 
 // CancelResult is the result of CancelNamed.
@@ -85,7 +82,7 @@ func (c *Client) CancelNamed(ctx context.Context, topic, name string) (CancelRes
 	case errors.Is(err, ErrDelayedNotFound), errors.Is(err, ErrAlreadyPromoted):
 		return CancelResult{Reason: err}, nil
 	default:
-		return CancelResult{}, explainMissingNamedRoute(err)
+		return CancelResult{}, err
 	}
 }
 
@@ -103,12 +100,4 @@ func (c *Client) newIdempotencyKey() Guard {
 
 func namedRequest(op, method, topic, name string) *request {
 	return &request{op: op, method: method, path: topicPath(topic, "named"), query: url.Values{"name": {name}}}
-}
-
-// explainMissingNamedRoute adds the likely cause to the error of a server or gateway that lacks the routes of named messages.
-func explainMissingNamedRoute(err error) error {
-	if e, ok := errors.AsType[*APIError](err); ok && e.Code == queue.CodeRouteNotFound {
-		e.Message += "; the server is too old for named messages, or the endpoint is wrong"
-	}
-	return err
 }

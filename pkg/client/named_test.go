@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -162,7 +163,7 @@ func TestRetriedCancellationTellsTheTruth(t *testing.T) {
 	}
 }
 
-func TestNamedMessagesNeedANewServer(t *testing.T) {
+func TestMissingRouteOfNamedMessagesIsAnError(t *testing.T) {
 	t.Parallel()
 	var failed sync.Once
 	c := clientOfHandler(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -174,8 +175,8 @@ func TestNamedMessagesNeedANewServer(t *testing.T) {
 	_, getErr := c.GetNamed(t.Context(), "t", "n")
 	_, replaceErr := c.ReplaceNamed(t.Context(), "t", "n", client.Message{})
 	for _, err := range []error{cancelErr, getErr, replaceErr} {
-		if err == nil || !strings.Contains(err.Error(), "the server is too old") {
-			t.Errorf("got %v, want an error that says that the server is too old", err)
+		if queue.CodeOf(err) != queue.CodeRouteNotFound {
+			t.Errorf("got %v, want route_not_found", err)
 		}
 	}
 }

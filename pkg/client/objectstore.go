@@ -156,9 +156,3 @@ func isNotFound(err error) bool {
 	api, ok := errors.AsType[*APIError](err)
 	return ok && (api.Status == http.StatusNotFound || api.Code == queue.CodeObjectNotFound)
 }
-
-// isRejectedAsInvalid reports whether the server has rejected a request as it rejects a field that it is too old to know.
-func isRejectedAsInvalid(err error) bool {
-	api, ok := errors.AsType[*APIError](err)
-	return ok && api.Code == queue.CodeInvalidArgument && !api.external
-}

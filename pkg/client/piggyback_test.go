@@ -12,12 +12,12 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
-// A consumer that claims one message at a time sends one request per message of a backlog. It sends two if the server
-// does not support acks in a claim.
+// A consumer that claims one message at a time sends one request per message of a backlog. It sends two if the acks
+// in its claims fail.
 func TestAcksPiggybackOnClaims(t *testing.T) {
 	for _, row := range []struct {
 		name         string
-		old          bool
+		throttled    bool
 		options      ConsumerOptions
 		claims, acks int // at most
 	}{
@@ -25,8 +25,7 @@ func TestAcksPiggybackOnClaims(t *testing.T) {
 		{"one worker", false, ConsumerOptions{Parallelism: 1, Prefetch: -1}, 100 + 1 + 1, 0},
 		// The last five acks go with claims that return nothing, and then each of the four claims finds it empty.
 		{"four workers", false, ConsumerOptions{Parallelism: 4, Claims: 4}, 100 + 5 + 4, 0},
-		// One claim is rejected because of its ack.
-		{"an old server", true, ConsumerOptions{Parallelism: 1, Prefetch: -1}, 100 + 1 + 1, 100},
+		{"throttled acks", true, ConsumerOptions{Parallelism: 1, Prefetch: -1}, 100 + 1 + 1, 100},
 		{"no acks", false, ConsumerOptions{Parallelism: 1, Prefetch: -1, NoAck: true}, 100 + 1, 0},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -34,7 +33,7 @@ func TestAcksPiggybackOnClaims(t *testing.T) {
 				const total = 100
 				s := newFake(t)
 				s.fill(total)
-				s.old = row.old
+				s.throttlePiggybacked = row.throttled
 				// Responses arrive and handlers finish at distinct instants, which fixes the order of events.
 				s.faults = func(_ string, n int) fault {
 					return fault{delay: 10*time.Millisecond + time.Duration(n)*time.Microsecond}
@@ -64,28 +63,6 @@ func TestAcksPiggybackOnClaims(t *testing.T) {
 			})
 		})
 	}
-}
-
-// StopWhenEmpty must not take a claim that the server has rejected because of its acks for an empty one.
-func TestClaimWithRejectedAcksIsInconclusive(t *testing.T) {
-	faketime.Test(t, func(t *testing.T) {
-		s := newFake(t)
-		s.fill(2)
-		s.old = true
-		c, err := NewConsumer(s.client(Options{}), "orders", "billing", ConsumerOptions{Wait: -1, StopWhenEmpty: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		r, err := newConsumerRun(t.Context(), c, nil, &Subscription{}, new(runHealth))
-		if err != nil {
-			t.Fatal(err)
-		}
-		r.claim(claimPlan{messages: 1})
-		r.acknowledge(r.dequeue(&r.slots[0]))
-		if result := r.claim(claimPlan{messages: 1}); result.err != nil || result.messages != 0 || !result.inconclusive {
-			t.Errorf("got %+v, want an inconclusive result without messages or an error", result)
-		}
-	})
 }
 
 // If no claim is due, an ack is sent separately, and its result does not wait for new messages.

@@ -50,7 +50,7 @@ type Received struct {
 	Receipt Receipt
 	// LastAttempt reports that the subscription's MaxDeliveries allows no further delivery, so a failure dead-letters the
 	// message. RunAlone reports that, in addition, the previous claim expired, so the message may have crashed a worker. A
-	// Consumer runs it with no other handler of its Client. Older servers set neither.
+	// Consumer runs it with no other handler of its Client.
 	LastAttempt, RunAlone bool
 	// Created is the commit time, and Visible is when the message became or becomes claimable. Expires is zero if the
 	// message never expires, and ClaimExpires is zero if it is not claimed. All are in UTC by the server's clock, with

@@ -65,8 +65,7 @@ func (c *Client) GetSubscription(ctx context.Context, topic, name string) (*Subs
 	})
 }
 
-// GetSubscriptionSettings is like GetSubscription, but does not count messages, so it is cheap for any backlog. Status is
-// nil, except from older servers.
+// GetSubscriptionSettings is like GetSubscription, but does not count messages, so it is cheap for any backlog. Status is nil.
 func (c *Client) GetSubscriptionSettings(ctx context.Context, topic, name string) (*Subscription, error) {
 	out, _, err := c.readSettings(ctx, topic, name)
 	return out, err
@@ -81,8 +80,7 @@ func (c *Client) readSettings(ctx context.Context, topic, name string) (out *Sub
 		return decodeResponse(ctx, r, resp)
 	}
 	err = c.onSubscription(ctx, topic, name, r)
-	// Older servers report pauses only in the body.
-	return out, paused || out.Paused || out.Status != nil && out.Status.TopicPaused, err
+	return out, paused, err
 }
 
 // DeleteSubscription deletes a subscription and its position. If a retry after a lost response finds no subscription,

@@ -347,7 +347,7 @@ func TestSystemRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	status, err := c.GetTopic(ctx, "orders")
-	if err != nil || status.Messages.Ready != total {
+	if err != nil || status.Messages.Stored != total {
 		t.Errorf("%+v, %v, want %d messages", status, err, total)
 	}
 	checkKeyOrder(t, c, total)

@@ -226,7 +226,7 @@ func (c *Client) ResumeSubscription(ctx context.Context, topic, name string) (*S
 // are dropped or become dead letters.
 //
 // It also ends wire.ProblemCursorAhead once the cursor has been repaired. The result's Dismissed is false if there was
-// nothing to dismiss, and nil if the server is too old to say. If the response is lost, the error is ErrOutcomeUnknown: a
+// nothing to dismiss. If the response is lost, the error is ErrOutcomeUnknown: a
 // retry would find nothing to dismiss, or dismiss a newer problem.
 func (c *Client) DismissProblem(ctx context.Context, topic, name, code string) (*Subscription, error) {
 	out := new(Subscription)

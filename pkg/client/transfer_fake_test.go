@@ -51,8 +51,8 @@ type fakeStore struct {
 	// link, if not nil, chooses the fault for a request, such as "put 3" for a part, "put 0" for a whole object or "get 0" for the
 	// range at byte 0. n counts the requests with that name from 0.
 	link func(name string, n int) linkFault
-	// old emulates a server without multipart uploads and renewals, and md5Only a store that ignores CRCs.
-	old, md5Only bool
+	// md5Only emulates a store that ignores CRCs.
+	md5Only bool
 	// renewed returns the reference for a renewal. The fakeServer's mutex is held.
 	renewed func() *wire.Reference
 
@@ -181,10 +181,6 @@ func (s *fakeStore) serveRenewal(w http.ResponseWriter, req *http.Request) {
 	s.record("extend")
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.old {
-		failFake(w, queue.CodeInvalidArgument, `unknown field "references"`)
-		return
-	}
 	result := wire.ReceiptResult{Error: &wire.Error{Code: queue.CodeClaimLost}}
 	if reference := s.renewed(); reference != nil {
 		result = wire.ReceiptResult{OK: true, Reference: reference}
@@ -204,9 +200,6 @@ func (s *fakeStore) serveUploads(w http.ResponseWriter, in *wire.UploadsRequest)
 	s.namesAssigned++
 	name := fmt.Sprint("/objects/", s.namesAssigned)
 	switch {
-	case s.old && (len(in.Objects) == 0 || in.Objects[0].MD5 != ""):
-		failFake(w, queue.CodeInvalidArgument, "unknown field")
-		return
 	case in.Objects != nil:
 		s.requests["objects"]++
 		sign(name, 0, in.Objects[0].Checksum, in.Objects[0].MD5)

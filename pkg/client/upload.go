@@ -172,7 +172,7 @@ func (u *upload) run(ctx context.Context) (Object, error) {
 	return object, nil
 }
 
-// send uploads the body in the way that its size and the server allow.
+// send uploads the body whole or in parts, depending on its size.
 func (u *upload) send(ctx context.Context) (Object, error) {
 	if u.source.size <= parallelAbove {
 		whole, err := u.source.piece(ctx, 0, u.source.size, func(size int64) []byte { return make([]byte, size) })
@@ -185,10 +185,6 @@ func (u *upload) send(ctx context.Context) (Object, error) {
 	if hasType[uploadGoneError](err) && u.source.rewind() {
 		u.progress.restart()
 		object, err = u.sendParts(ctx)
-	}
-	if isRejectedAsInvalid(err) && u.source.rewind() { // by an older server
-		u.progress.restart()
-		return u.sendWhole(ctx, u.source.unbuffered())
 	}
 	return object, err
 }
@@ -204,11 +200,7 @@ func (u *upload) sendWhole(ctx context.Context, p *piece) (Object, error) {
 			return err
 		}
 		object.Name = target.Object
-		err = u.put(ctx, retrier, p, target, u.contentType)
-		if err != nil && p.once {
-			return sourceError{err}
-		}
-		return err
+		return u.put(ctx, retrier, p, target, u.contentType)
 	})
 	object.CRC32C, object.HasCRC = p.crc, p.hasCRC
 	return object, err
@@ -231,10 +223,6 @@ func (u *upload) signWhole(ctx context.Context, p *piece) (*wire.Upload, error) 
 func (u *upload) requestURL(ctx context.Context, o Object, md5 string) (target *wire.Upload, md5Required bool, err error) {
 	request := &wire.UploadsRequest{Objects: []wire.ObjectIn{{Size: &o.Size, Checksum: o.checksum(), MD5: md5}}}
 	response, err := u.call(ctx, request, 1)
-	if md5 != "" && isRejectedAsInvalid(err) { // by an older server
-		request.Objects[0].MD5 = ""
-		response, err = u.call(ctx, request, 1)
-	}
 	if err != nil {
 		return nil, false, err
 	}

@@ -109,17 +109,6 @@ func (s *uploadSource) piece(ctx context.Context, pos, size int64, allocate func
 	return &piece{size: size, buffer: buffer, open: func() (io.Reader, error) { return bytes.NewReader(buffer), nil }}, nil
 }
 
-// unbuffered returns the whole body as one piece, without reading it into memory.
-func (s *uploadSource) unbuffered() *piece {
-	return &piece{size: s.size, once: s.seeker == nil, open: func() (io.Reader, error) {
-		if !s.rewind() {
-			return nil, errors.New("it cannot be read again")
-		}
-		s.consumed = true
-		return s.reader, nil
-	}}
-}
-
 // contextReader stops reading when its context has ended.
 type contextReader struct {
 	ctx    context.Context
@@ -138,8 +127,6 @@ type piece struct {
 	size   int64
 	open   func() (io.Reader, error)
 	buffer []byte // holds the piece of a stream
-	// once means that the piece can be read only once. Its checksum is then known only after it has been sent.
-	once bool
 
 	crc    uint32
 	hasCRC bool
@@ -153,7 +140,7 @@ type piece struct {
 
 // digest computes the checksums that the piece lacks.
 func (p *piece) digest(ctx context.Context, withMD5 bool) error {
-	if p.once || p.hasCRC && (!withMD5 || p.md5 != "") {
+	if p.hasCRC && (!withMD5 || p.md5 != "") {
 		return nil
 	}
 	content, err := p.open()
@@ -219,7 +206,7 @@ func (b *putBody) Read(buffer []byte) (int, error) {
 	_, _ = b.crc.Write(buffer[:n])
 	last := b.sent+int64(n) == p.size
 	switch {
-	case last && p.hasCRC && uint32(b.crc) != p.crc:
+	case last && uint32(b.crc) != p.crc:
 		// The last bytes are withheld, so that even a store that ignores checksums cannot keep the piece.
 		b.err = readError(errSourceChanged)
 	case !last && err != nil:
@@ -235,9 +222,6 @@ func (b *putBody) Read(buffer []byte) (int, error) {
 	if !last {
 		b.request.expectProgress()
 		return n, nil
-	}
-	if !p.hasCRC {
-		p.crc, p.hasCRC = uint32(b.crc), true
 	}
 	// Buffers on the way may still hold many bytes, whose progress cannot be seen.
 	stall := b.request.client.retry.StallTimeout

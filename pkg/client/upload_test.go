@@ -113,31 +113,6 @@ func TestRefusedPartGetsANewURL(t *testing.T) {
 	})
 }
 
-func TestUploadToOlderServer(t *testing.T) {
-	t.Parallel()
-	body := seed.Bytes(t, largeSize)
-	for kind, source := range sourceKinds {
-		t.Run(kind, func(t *testing.T) {
-			faketime.Test(t, func(t *testing.T) {
-				s := newFakeStore(t)
-				s.old = true
-				c := s.client(RetryPolicy{})
-				c.md5Required.Store(true) // learned before a rollback
-				expectUploaded(t, s, c, source(body), body)
-				s.link = firstTimes(2, "put 0", linkFault{after: 5})
-				if _, err := c.Upload(t.Context(), "orders", source(body), largeSize); (err == nil) != (kind != "stream") {
-					t.Errorf("after a break: %v", err)
-				}
-				s.old = false
-				expectUploaded(t, s, c, source(body), body)
-				if s.total("complete") != 1 {
-					t.Errorf("the upgraded server got the requests %v", s.requests)
-				}
-			})
-		})
-	}
-}
-
 func TestVanishedUploadStartsOnceMore(t *testing.T) {
 	t.Parallel()
 	body := seed.Bytes(t, largeSize)

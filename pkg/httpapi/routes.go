@@ -166,7 +166,7 @@ func Routes() []Route {
 		{"POST", subscription + "/purge", consume, nil, admins, "purgeSubscription"},
 		{"POST", subscription + "/dismiss", consume, nil, operators, "dismissProblem"},
 
-		// Dry runs have their own routes, so that neither an older server nor an IAM policy can mistake one for the change.
+		// Dry runs have their own routes, so that an IAM policy cannot mistake one for the change.
 		{"POST", topic + "/dry-run", consume, nil, clients, "dryRunTopic"},
 		{"POST", subscription + "/dry-run", consume, nil, observers, "dryRunSubscription"},
 		{"POST", topic + "/dead-letters/dry-run", consume, []string{"cursor"}, []Right{RightConsume, RightRead, RightOperate}, "dryRunRedrive"},

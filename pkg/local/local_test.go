@@ -306,7 +306,7 @@ func TestDelayedMessageIsPromotedWithoutConsumers(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		var st wire.Topic
 		call(t, s, "GET", "/v1/topics/t", nil, &st)
-		if st.Messages.Ready != 1 || st.Messages.Delayed != 0 {
+		if st.Messages.Stored != 1 || st.Messages.Delayed != 0 {
 			t.Errorf("got %+v, want 1 ready and none delayed", st.Messages)
 		}
 	})

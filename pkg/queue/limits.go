@@ -71,10 +71,6 @@ const (
 	MaxHeadProducers = 512
 	// ProducerWindow is how long a segment remembers an idle idempotent producer.
 	ProducerWindow = 15 * time.Minute
-	// MinProducerWindow is ProducerWindow.
-	//
-	// Deprecated: the number of producers does not shorten the window any more.
-	MinProducerWindow = ProducerWindow
 	// RateWindowCount is the number of windows that the leader keeps rates over (RateWindows).
 	RateWindowCount = 4
 	// MaxSplit bounds the segments that one split creates or one merge combines, because each is one transaction.
@@ -108,10 +104,6 @@ const (
 	// MinRatePeriod and MaxRatePeriod bound the period of a rate limit.
 	MinRatePeriod = 10 * time.Millisecond
 	MaxRatePeriod = 31 * 24 * time.Hour
-	// MaxCursorEntries was the limit on the entries of one cursor.
-	//
-	// Deprecated: there is no such limit any more.
-	MaxCursorEntries = 4096
 	// MaxDeliveries bounds a subscription's max_deliveries (as SQS's maxReceiveCount).
 	MaxDeliveries = 1000
 	// MaxBackoffSteps bounds a subscription's backoff list.

@@ -134,6 +134,10 @@ func normalize(response any) any {
 		for _, name := range []string{"message", "receipt", "url"} {
 			delete(v, name)
 		}
+		if counts, _ := v["messages"].(map[string]any); counts["ready"] != nil { // transcripts have a topic's "stored" under this name
+			counts["stored"] = counts["ready"]
+			delete(counts, "ready")
+		}
 		if v["attempts"] == nil { // the reason of a pending message is the consumer's stored text
 			delete(v, "reason")
 		}

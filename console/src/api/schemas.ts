@@ -116,7 +116,6 @@ export type SegmentCounts = {
 
 export type MessageCounts = {
     stored: number;
-    ready: number;
     delayed: number;
     delayed_more?: boolean;
     bytes: number;

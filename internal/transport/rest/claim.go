@@ -153,11 +153,6 @@ func (s *server) deliver(
 	send, list := s.sendMessages, envelope{field: "messages"}
 	if wantsFrames(c.Request) {
 		send = s.sendFrames
-		if !acceptsAttemptFlags(c.Request) {
-			for _, f := range frames {
-				f.LastAttempt, f.RunAlone = false, false
-			}
-		}
 		if len(acked) > 0 {
 			c.w.Header().Set(wire.HeaderAcked, wire.FormatAcked(acked))
 		}

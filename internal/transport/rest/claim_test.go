@@ -123,8 +123,7 @@ func TestJSONAndFramesAgree(t *testing.T) {
 	}
 }
 
-// Older Go clients reject a frame with a flag that they do not know.
-func TestAttemptFlagsAreInFramesOnlyOnRequest(t *testing.T) {
+func TestAttemptFlagsAreInJSONAndFrames(t *testing.T) {
 	d := deliver(encoded(t, batch.CodecNone, batch.Record{Body: []byte("one")}), 1)
 	d.LastAttempt, d.RunAlone = true, true
 	a := newAPI(t)
@@ -134,13 +133,9 @@ func TestAttemptFlagsAreInFramesOnlyOnRequest(t *testing.T) {
 	if m := list.Messages[0]; !m.LastAttempt || !m.RunAlone {
 		t.Errorf("got %+v in JSON, want last_attempt and run_alone", m)
 	}
-	for accept, want := range map[string]bool{
-		wire.MediaTypeBatch: false, wire.MediaTypeBatchWithAttemptFlags: true,
-		"application/json;q=0.5, " + wire.MediaTypeBatch + "; flags=attempt": true,
-	} {
-		f := frames(t, a.do(t, "POST", craftedClaims, "", "Accept", accept).body)[0]
-		if f.LastAttempt != want || f.RunAlone != want {
-			t.Errorf("%s: got LastAttempt %v and RunAlone %v, want %v", accept, f.LastAttempt, f.RunAlone, want)
+	for _, accept := range []string{wire.MediaTypeBatch, "application/json;q=0.5, " + wire.MediaTypeBatch + "; flags=attempt"} {
+		if f := frames(t, a.do(t, "POST", craftedClaims, "", "Accept", accept).body)[0]; !f.LastAttempt || !f.RunAlone {
+			t.Errorf("%s: got LastAttempt %v and RunAlone %v, want both", accept, f.LastAttempt, f.RunAlone)
 		}
 	}
 }

@@ -209,7 +209,7 @@ func TestDelayedMessageLifecycle(t *testing.T) {
 		}
 		var topic wire.Topic
 		a.ok(t, &topic, "GET", "/v1/topics/late", "")
-		if topic.Messages.Ready != 1 || topic.Messages.Delayed == 0 {
+		if topic.Messages.Stored != 1 || topic.Messages.Delayed == 0 {
 			t.Errorf("got %+v, want 1 ready and some delayed", topic.Messages)
 		}
 		var list wire.MessageList

@@ -68,7 +68,7 @@ func TestTopicStatusHasCountsAndEffectivePolicy(t *testing.T) {
 	a.produce(t, `{"body":"ab"},{"body":"cd"},{"body":"e"},{"delay":60},{"delay":60}`)
 	a.ok(t, nil, "POST", a.segmentPath()+"/split", "")
 	got := get[wire.Topic](t, a, orders)
-	wantEqual(t, "messages", got.Messages, wire.MessageCounts{Stored: 3, Ready: 3, Delayed: 2, Bytes: 5})
+	wantEqual(t, "messages", got.Messages, wire.MessageCounts{Stored: 3, Delayed: 2, Bytes: 5})
 	wantEqual(t, "segments", got.Segments, wire.SegmentCounts{Open: 2, Sealed: 1})
 	wantEqual(t, "policy", got.Scaling, wire.Policy{MinSegments: 1, MaxSegments: 256, TargetMessagesPerSecond: 100, TargetBytesPerSecond: 5 << 20})
 	wantEqual(t, "configured max_segments", *got.Config.Scaling.MaxSegments, 0)

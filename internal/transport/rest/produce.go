@@ -454,8 +454,6 @@ func convertReference(in *wire.ReferenceIn, out *produce.Reference) error {
 }
 
 // batchConditions reads the fencing token and expected offsets of a batch request, which the batch format cannot carry.
-// The offsets are a query parameter because older servers reject unknown parameters, but would ignore a header and
-// append anyway.
 func batchConditions(c *requestContext) (fence string, expected wire.Offsets, err error) {
 	if tokens := c.Header.Values(wire.HeaderFence); len(tokens) > 0 {
 		if fence, err = url.PathUnescape(tokens[0]); err != nil || len(tokens) > 1 {

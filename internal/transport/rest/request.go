@@ -184,23 +184,10 @@ func (c *countingBody) drain() {
 // wantsFrames reports whether the client prefers a stream of frames to JSON. Wildcards count as JSON, and JSON wins a
 // tie: a client that got frames by mistake could not read its messages, and they would stay claimed.
 func wantsFrames(r *http.Request) bool {
-	if accept := r.Header.Values("Accept"); len(accept) == 1 && accept[0] == wire.MediaTypeBatchWithAttemptFlags {
+	if accept := r.Header.Values("Accept"); len(accept) == 1 && accept[0] == wire.MediaTypeBatch {
 		return true // the Go SDK's header needs no parsing
 	}
 	return prefers(r, wire.MediaTypeBatch)
-}
-
-// acceptsAttemptFlags reports whether the client can read frames that have LastAttempt or RunAlone.
-func acceptsAttemptFlags(r *http.Request) bool {
-	for part := range strings.SplitSeq(strings.Join(r.Header.Values("Accept"), ","), ",") {
-		if part == wire.MediaTypeBatchWithAttemptFlags {
-			return true
-		}
-		if name, params, err := mime.ParseMediaType(part); err == nil && name == wire.MediaTypeBatch && params["flags"] == "attempt" {
-			return true
-		}
-	}
-	return false
 }
 
 // prefers reports whether the Accept header ranks a media type above plain JSON.

@@ -133,7 +133,7 @@ func subscriptionOf(c *requestContext, stored *record.Subscription) wire.Subscri
 }
 
 // positionOf parses the stored start of a subscription. It returns nil for a cut, of which only a hash is stored, and
-// for offsets and message IDs, which older clients cannot parse.
+// for offsets and message IDs, which the API does not report.
 func positionOf(text string) *wire.Position {
 	switch text {
 	case wire.Earliest, wire.Latest:

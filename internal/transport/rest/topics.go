@@ -105,7 +105,7 @@ func (s *server) writeTopic(c *requestContext, status int, st topics.Status) err
 			TargetMessagesPerSecond: st.Policy.Messages, TargetBytesPerSecond: st.Policy.Bytes,
 		},
 		Segments:  wire.SegmentCounts{Open: len(st.Open), Sealed: len(st.Segments) - len(st.Open) + st.Archived},
-		Messages:  wire.MessageCounts{Stored: st.Messages, Ready: st.Messages, Delayed: uint64(delayed), DelayedMore: more, Bytes: st.Bytes},
+		Messages:  wire.MessageCounts{Stored: st.Messages, Delayed: uint64(delayed), DelayedMore: more, Bytes: st.Bytes},
 		Unbounded: st.Unbounded(), Dropped: dropped(st.Retained), Paused: t.Paused,
 		Lost: lost(st.Lost), MovingPayloads: st.MovingPayloads, BacklogBytes: usage.Bytes,
 		Notices: diagnose.Notices(t, st.Subscriptions[record.SQSSubscription]),

@@ -8,46 +8,12 @@ import (
 	"testing"
 )
 
-// sendPointer sends a message with the attribute by which an Extended Client marks its pointers, and one of padding bytes.
-func (f *fixture) sendPointer(q *string, name string, padding int) {
-	f.wantEqual(f.errorCode("SendMessage", fields{"QueueUrl": q, "MessageBody": "a", "MessageAttributes": fields{
-		name:      fields{"DataType": "Number", "StringValue": "300000"},
-		"padding": fields{"DataType": "String", "StringValue": strings.Repeat("p", padding)},
-	}}), "")
-}
-
-func TestOnlyPointersOfExtendedClientsGetHandlesInStandardBase64(t *testing.T) {
-	for name, c := range map[string]struct {
-		attribute     string
-		padding       int
-		want, exclude string
-	}{
-		"current attribute":      {"ExtendedPayloadSize", 1, "+/", "-_"},
-		"legacy attribute":       {"SQSLargePayloadSize", 1, "+/", "-_"},
-		"attributes in the body": {"ExtendedPayloadSize", 20_000, "+/", "-_"},
-		"another attribute":      {"Size", 1, "-_", "+/"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, func(f *fixture) {
-				q, handles := f.create("q"), ""
-				for range 50 {
-					f.sendPointer(q, c.attribute, c.padding)
-					handles += *f.receive(q, 1)[0].ReceiptHandle + " "
-				}
-				if !strings.ContainsAny(handles, c.want) || strings.ContainsAny(handles, c.exclude) {
-					f.Errorf("got the handles %s, want some with one of %q and none with one of %q", handles, c.want, c.exclude)
-				}
-			})
-		})
-	}
-}
-
-// receiveHandleWithSymbols receives pointers until a handle has both characters in which the base64 alphabets differ.
+// receiveHandleWithSymbols receives messages until a handle has both characters in which the base64 alphabets differ.
 // It deletes the other messages.
 func (f *fixture) receiveHandleWithSymbols(q *string) string {
 	standard := regexp.MustCompile(`^[A-Za-z0-9+/]+\.[a-z0-9]+\.[0-9]+\.[0-9]+$`)
 	for range 2000 {
-		f.sendPointer(q, "ExtendedPayloadSize", 1)
+		f.wantEqual(f.errorCode("SendMessage", fields{"QueueUrl": q, "MessageBody": "a"}), "")
 		m := f.receive(q, 1)[0]
 		handle := *m.ReceiptHandle
 		if !standard.MatchString(handle) {
@@ -72,7 +38,7 @@ func TestEverySpellingOfAHandleDeletes(t *testing.T) {
 		},
 		"escaped in a form":   func(f *fixture, _ *string, handle string) { query(f, url.QueryEscape(handle)) },
 		"unescaped in a form": func(f *fixture, _ *string, handle string) { query(f, handle) },
-		"URL-safe, as earlier versions issued it": func(f *fixture, _ *string, handle string) {
+		"URL-safe": func(f *fixture, _ *string, handle string) {
 			query(f, strings.NewReplacer("+", "-", "/", "_").Replace(handle))
 		},
 		"native API": func(f *fixture, _ *string, handle string) {

@@ -7,7 +7,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/spillway-mq/spillway/internal/core/move"
-	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -17,31 +16,14 @@ import (
 func AppendHandle(dst []byte, m *wire.Delivered, topic queue.TopicID, received queue.Millis, number int64) []byte {
 	start := len(dst)
 	dst = m.Receipt.AppendTo(dst)
-	if isExtendedClientPointer(m.Headers) {
-		toStandardBase64(dst[start:])
-	}
+	toStandardBase64(dst[start:])
 	dst = append(append(dst, '.'), topic...)
 	dst = strconv.AppendInt(append(dst, '.'), int64(received), 10)
 	return strconv.AppendInt(append(dst, '.'), number, 10)
 }
 
-// isExtendedClientPointer reports whether one of AWS's Extended Clients has sent the message in place of a large body. The one for
-// Python then puts the body's location before the handle, and recovers the handle as the text after the last "-".
-//
-// Only these messages get a handle without "-", because earlier servers reject such handles during a rolling upgrade.
-func isExtendedClientPointer(headers batch.Headers) bool {
-	if len(headers) == 0 {
-		return false
-	}
-	inBody := queryHeader(headers, headerSizes)
-	for _, name := range [...]string{"ExtendedPayloadSize", "SQSLargePayloadSize"} {
-		if _, ok := headers.Get(name); ok || inBody.Has(name) {
-			return true
-		}
-	}
-	return false
-}
-
+// toStandardBase64 keeps "-" out of a handle. AWS's Extended Client for Python puts the location of a large body before the
+// handle, and recovers the handle as the text after the last "-".
 func toStandardBase64(text []byte) {
 	for i, c := range text {
 		switch c {

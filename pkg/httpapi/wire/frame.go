@@ -55,8 +55,7 @@ type Frame struct {
 	Payload []byte
 	// Opened optionally holds the index of the batch in Payload, which saves validating it again. It is not sent.
 	Opened *batch.Index
-	// LastAttempt and RunAlone are as in a Message. Older readers reject their flags, so a server sets them only for a
-	// request that accepts MediaTypeBatchWithAttemptFlags.
+	// LastAttempt and RunAlone are as in a Message.
 	LastAttempt, RunAlone bool
 }
 

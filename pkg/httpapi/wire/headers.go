@@ -21,11 +21,8 @@ const (
 	// MediaTypeBatch, as the Content-Type of a produce request, marks the body as one encoded batch (see
 	// docs/internals/formats.md). In the Accept header of a claim, it requests a stream of frames.
 	MediaTypeBatch = "application/vnd.spillway.batch"
-	// MediaTypeBatchWithAttemptFlags, in the Accept header of a claim, requests frames that have Frame.LastAttempt and
-	// Frame.RunAlone. Older servers ignore the parameter.
-	MediaTypeBatchWithAttemptFlags = MediaTypeBatch + ";flags=attempt"
 	// MediaTypeSettings, in the Accept header of a request to get a subscription, omits the status, which is expensive to
-	// count. Older servers ignore it, whereas they reject an unknown query parameter, and their CORS rules an unknown header.
+	// count.
 	MediaTypeSettings = "application/vnd.spillway.settings+json"
 
 	// HeaderRequestID is in every response; a request may set its own, 1 to 128 printable ASCII

@@ -17,7 +17,7 @@ type MessageStatus struct {
 	NextAttemptAt Time `json:"next_attempt_at,omitzero"`
 	// Consumer names the consumer that holds the message or let its claim expire, if that is known.
 	Consumer string `json:"consumer,omitempty"`
-	// Outcome says how the message was finished, if State is MessageFinished. An older server omits it.
+	// Outcome says how the message was finished, if State is MessageFinished.
 	Outcome string `json:"outcome,omitempty"`
 	// OutcomeDetail says why the outcome is OutcomeUnknown. It is text for people, and its wording may change.
 	OutcomeDetail string `json:"outcome_detail,omitempty"`

@@ -11,7 +11,7 @@ type ServerList struct {
 	// DeletionGate is "open", "waiting" or "closed". It is empty for storage without a bucket, if the state cannot be read, and on
 	// Lambda until the compactor's first run.
 	DeletionGate string `json:"deletion_gate,omitempty"`
-	// Setup is nil for older servers.
+	// Setup has the settings of the responding server.
 	Setup *Setup `json:"setup,omitempty"`
 	// TopicCheck is nil unless the request has check_topics=true.
 	TopicCheck *TopicCheck `json:"topic_check,omitempty"`

@@ -206,9 +206,7 @@ type SegmentCounts struct {
 // MessageCounts counts a topic's messages: Stored are in segments, whether consumed or not; Delayed are not visible
 // yet. Bytes is the total size of the bodies in segments.
 type MessageCounts struct {
-	Stored uint64 `json:"stored"`
-	// Ready is the former name of Stored. Older servers send only Ready.
-	Ready   uint64 `json:"ready"`
+	Stored  uint64 `json:"stored"`
 	Delayed uint64 `json:"delayed"`
 	// DelayedMore is set if there are more delayed messages than were counted.
 	DelayedMore bool   `json:"delayed_more,omitempty"`

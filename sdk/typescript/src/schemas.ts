@@ -108,8 +108,7 @@ export type SegmentCounts = {
 };
 
 export type MessageCounts = {
-    stored?: number;
-    ready: number;
+    stored: number;
     delayed: number;
     delayed_more?: boolean;
     bytes: number;

@@ -378,7 +378,7 @@ func (m *mix) topics(ctx context.Context, rng *rand.Rand) error {
 		if _, err := m.callWithRetry(ctx, http.MethodGet, path, nil, &st); err != nil {
 			return err
 		}
-		if ready := int(st.Messages.Ready); ready < ok || ready > 3 {
+		if ready := int(st.Messages.Stored); ready < ok || ready > 3 {
 			return fmt.Errorf("a new topic with %d to 3 messages has %d", ok, ready)
 		}
 		if maybeApplied, err := m.callWithRetry(ctx, http.MethodDelete, path, nil, nil); err != nil && (!maybeApplied || !is(err, http.StatusNotFound)) {

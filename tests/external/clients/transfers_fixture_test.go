@@ -16,7 +16,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -112,32 +111,6 @@ func (x *transfer) claimReferences() http.Handler {
 		fields["deliver"] = json.RawMessage(`"reference"`)
 		return nil
 	})
-}
-
-// rejectNewFields makes the gateway act like a server without multipart uploads and renewals. It counts the rejections.
-func (x *transfer) rejectNewFields() *atomic.Int64 {
-	var rejections atomic.Int64
-	reject := x.editRequest(func(fields map[string]json.RawMessage) http.Handler {
-		for _, name := range []string{"start", "sign", "complete", "abort", "references"} {
-			if _, ok := fields[name]; ok {
-				rejections.Add(1)
-				return page{http.StatusBadRequest, "application/json", fmt.Sprintf(
-					`{"error":{"code":"invalid_argument","message":"unknown field \"%[1]s\"","retryable":false,"details":{"field":%[1]q}}}`, name)}
-			}
-		}
-		return nil
-	})
-	x.gateway.setRule(func(r *request) http.Handler {
-		switch {
-		case isClaim(r):
-			return x.claimReferences()
-		case isExtension(r), strings.HasSuffix(r.path, "/uploads"):
-			return reject
-		default:
-			return nil
-		}
-	})
-	return &rejections
 }
 
 // keys returns the stored messages as "KEY SIZE", in the order of the log.

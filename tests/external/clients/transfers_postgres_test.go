@@ -85,7 +85,7 @@ func expectNoReadBack(t *testing.T, serverLink *faultylink.Link, ofClient faulty
 	expectValue(t, "bytes of the upload that the server read", traffic.Downloaded(), 0)
 }
 
-// uploadWithoutChecksum sends the body as a browser or an older SDK does.
+// uploadWithoutChecksum sends the body as a browser does.
 func (x *transfer) uploadWithoutChecksum() {
 	x.t.Helper()
 	var issued wire.UploadsAnswer

@@ -53,7 +53,7 @@ type transferScenario struct {
 
 func transferScenarios() []transferScenario {
 	stream, file, both := []string{"stream"}, []string{"file"}, []string{"stream", "file"}
-	single, parts := []int64{singleBytes}, []int64{partsBytes}
+	single := []int64{singleBytes}
 	breaks, silence := faultylink.Fault{Kind: faultylink.Break, At: faultAt}, faultylink.Fault{Kind: faultylink.Silence, At: faultAt}
 	return []transferScenario{
 		{name: "upload/clean", run: uploadCleanly},
@@ -65,7 +65,6 @@ func transferScenarios() []transferScenario {
 		{name: "upload/expired URL", run: uploadWithExpiredURL},
 		{name: "upload/outage", run: uploadInOutage},
 		{name: "upload/delays only its key", run: uploadDelaysOnlyItsKey, sizes: single},
-		{name: "upload/old server", run: uploadToOldServer, sizes: parts},
 
 		{name: "download/clean", run: downloadCleanly, modes: both},
 		{name: "download/break", run: downloadResumes(breaks, settings{}), modes: both, smoke: true},
@@ -78,7 +77,6 @@ func transferScenarios() []transferScenario {
 		{name: "download/outage", run: downloadInOutage, modes: both},
 		{name: "download/late reader", run: downloadResumes(breaks, pausing("read_delay")), modes: stream},
 		{name: "download/pausing reader", run: downloadResumes(breaks, pausing("read_pause")), modes: stream},
-		{name: "download/old server", run: downloadFromOldServer, sizes: []int64{neverInlineBytes}, modes: stream},
 		{name: "download/for curl", run: urlForCurl, sizes: single, modes: []string{"url"}},
 	}
 }
@@ -212,14 +210,6 @@ func uploadDelaysOnlyItsKey(t *testing.T, x *transfer) {
 	expectEqual(t, "stored afterwards", x.keys()[2:], []string{fmt.Sprint("held ", x.size), "held 5"})
 }
 
-func uploadToOldServer(t *testing.T, x *transfer) {
-	rejections := x.rejectNewFields()
-	traffic, message := x.expectUploaded(x.startUpload(settings{"content_type": "video/mp4"}))
-	expectValue(t, "rejected requests", rejections.Load(), 1)
-	expectValue(t, "requests", len(traffic), 1)
-	expectValue(t, "content type", message.Headers()["content-type"], "video/mp4")
-}
-
 func downloadCleanly(t *testing.T, x *transfer) {
 	x.store()
 	consumer := x.startDownload(settings{})
@@ -293,15 +283,6 @@ func downloadInOutage(t *testing.T, x *transfer) {
 	x.link.Inject()
 	consumer.expectExit(0)
 	expectEqual(t, "digests", consumer.linesAfter("sha256 "), []string{x.digest()})
-}
-
-// downloadFromOldServer expects a fresh URL from a server that cannot renew one for a receipt.
-func downloadFromOldServer(t *testing.T, x *transfer) {
-	x.store()
-	rejections := x.rejectNewFields()
-	x.link.Inject(faultylink.Fault{Kind: faultylink.Break, At: faultAt}, faultylink.Fault{Kind: faultylink.ExpireURL})
-	x.expectResumed(x.expectDownloaded(x.startDownload(settings{}), 0))
-	expectValue(t, "rejected requests", rejections.Load(), 1)
 }
 
 // urlForCurl lets the server deliver the body as it prefers, so the SDK may have to ask for the URL.

@@ -40,9 +40,9 @@ func TestStatusReadsFewArchivedSegments(t *testing.T) {
 		t.Helper()
 		fx.do("POST", ordersPath+path, body, &st)
 		if !st.OldestAt.Millis().Time().Equal(fx.times[from]) || !st.NewestAt.Millis().Time().Equal(fx.times[to-1]) ||
-			int(st.Messages.Ready) != to-from {
+			int(st.Messages.Stored) != to-from {
 			t.Errorf("%s %s: %d messages from %v to %v, want %d from %v to %v",
-				path, body, st.Messages.Ready, st.OldestAt, st.NewestAt, to-from, fx.times[from], fx.times[to-1])
+				path, body, st.Messages.Stored, st.OldestAt, st.NewestAt, to-from, fx.times[from], fx.times[to-1])
 		}
 		return st
 	}

@@ -142,7 +142,7 @@ func checkArchivedSegments(t *testing.T, changes int) {
 	}
 	var st wire.Topic
 	fx.do("GET", ordersPath, "", &st)
-	if st.Segments.Sealed < 2*changes || st.Messages.Ready != uint64(4*changes) {
+	if st.Segments.Sealed < 2*changes || st.Messages.Stored != uint64(4*changes) {
 		t.Errorf("got %+v and %+v, want at least %d sealed segments and %d ready messages", st.Segments, st.Messages, 2*changes, 4*changes)
 	}
 	segments := fx.listSegments()

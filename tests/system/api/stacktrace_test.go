@@ -1,12 +1,9 @@
 package api
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strings"
@@ -29,20 +26,10 @@ type stackTraceFixture struct {
 	client *client.Client
 }
 
-// newStackTraceFixture starts a server. If older is set, the server does not know the field stack_trace.
-func newStackTraceFixture(t *testing.T, older bool) *stackTraceFixture {
+// newStackTraceFixture starts a server.
+func newStackTraceFixture(t *testing.T) *stackTraceFixture {
 	s := testsys.New(teststore.New(t, teststore.Options{}), system.Deps{MaxInlineBytes: 1 << 20})
-	handler := rest.New(s.System, rest.Deps{MaxResponseBytes: 2 << 20})
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body)
-		r.Body = io.NopCloser(bytes.NewReader(body))
-		if older && bytes.Contains(body, []byte(`"stack_trace"`)) {
-			w.WriteHeader(http.StatusBadRequest)
-			_, _ = io.WriteString(w, `{"error":{"code":"invalid_argument","message":"unknown field","details":{"field":"stack_trace"}}}`)
-			return
-		}
-		handler.ServeHTTP(w, r)
-	}))
+	server := httptest.NewServer(rest.New(s.System, rest.Deps{MaxResponseBytes: 2 << 20}))
 	t.Cleanup(server.Close)
 	c, err := client.New(server.URL, client.Options{})
 	s.Must(err)
@@ -84,7 +71,7 @@ func (f *stackTraceFixture) headers(topic string, n int) (all []map[string]strin
 
 func TestStackTracesSurviveCompactionAndEndWithARedrive(t *testing.T) {
 	const n = 2000
-	f := newStackTraceFixture(t, false)
+	f := newStackTraceFixture(t)
 	for range n / 100 {
 		f.Send("jobs", slices.Repeat([]produce.Message{{Body: []byte("job")}}, 100)...)
 	}
@@ -113,7 +100,7 @@ func TestStackTracesSurviveCompactionAndEndWithARedrive(t *testing.T) {
 
 func TestStackTracesShortenAPageOfRecords(t *testing.T) {
 	const n = 600 // their traces exceed one response
-	f := newStackTraceFixture(t, false)
+	f := newStackTraceFixture(t)
 	f.Send("jobs", slices.Repeat([]produce.Message{{Body: []byte("job")}}, n)...)
 	f.failAll(strings.Repeat("x", queue.MaxStackTraceBytes))
 	_, err := f.client.SealTopic(t.Context(), "dead", client.SealOptions{})
@@ -147,7 +134,7 @@ func TestStackTraceStaysWithinTheHeaderLimits(t *testing.T) {
 		"an earlier trace is removed": {map[string]string{queue.HeaderDeadStackTrace: "earlier"}, "", false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newStackTraceFixture(t, false)
+			f := newStackTraceFixture(t)
 			f.Send("jobs", produce.Message{Body: []byte("job"), Headers: tc.own})
 			f.failAll(tc.trace)
 			headers := f.headers("dead", 1)[0]
@@ -166,11 +153,11 @@ func TestStackTraceStaysWithinTheHeaderLimits(t *testing.T) {
 func panickingHandler(context.Context, *client.Received) error { panic("no customer") }
 
 func TestStackTraceOfAPanic(t *testing.T) {
-	for name, tc := range map[string]struct{ older, off, kept bool }{
-		"by default": {kept: true}, "turned off": {off: true}, "older server": {older: true},
+	for name, tc := range map[string]struct{ off, kept bool }{
+		"by default": {kept: true}, "turned off": {off: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newStackTraceFixture(t, tc.older)
+			f := newStackTraceFixture(t)
 			f.Send("jobs", produce.Message{Body: []byte("job")})
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()

@@ -18,7 +18,7 @@ import (
 )
 
 // cannedServer responds to each "PATH" or "PATH?cursor=CURSOR" with its bodies in turn, and then repeats the last one.
-// Like an older server, it responds to other requests with route_not_found.
+// It responds to other requests with route_not_found.
 func cannedServer(t *testing.T, responses map[string][]string) string {
 	var mu sync.Mutex
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -172,7 +172,7 @@ func TestStatusJSONExtendsTheTopicList(t *testing.T) {
 	}
 }
 
-func TestStatusListsTheTopicsOfAnOlderServer(t *testing.T) {
+func TestStatusListsTheTopicsWithoutAnOverview(t *testing.T) {
 	endpoint := cannedServer(t, map[string][]string{"/v1/topics": {cannedTopics}})
 	for _, format := range []string{app.OutputTable, app.OutputJSON} {
 		want, _ := mustRun(t, endpoint, "topic list -o "+format)
@@ -180,7 +180,9 @@ func TestStatusListsTheTopicsOfAnOlderServer(t *testing.T) {
 		if got != want {
 			t.Errorf("got:\n%s\nwant:\n%s", got, want)
 		}
-		wantLines(t, stderr, "spillway: listing only the topics: this server is too old to list all subscriptions")
+		if !strings.Contains(stderr, "listing only the topics: ") || !strings.Contains(stderr, "no such route") {
+			t.Errorf("got %q, want the reason why only topics are listed", stderr)
+		}
 	}
 }
 

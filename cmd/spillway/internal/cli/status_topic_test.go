@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	cannedTopic = `{"name":"t","id":"0000000000000001","state":"open","messages":{"ready":7,"bytes":70},"segments":{"open":1},
+	cannedTopic = `{"name":"t","id":"0000000000000001","state":"open","messages":{"stored":7,"bytes":70},"segments":{"open":1},
 		"held_by":[{"reason":"no_retention"}],
 		"scaling":{"target_messages_per_second":200000},"config":{"default_ttl":60,"max_delay":900,"files":"none","compaction":"none"}}`
 	retryingSubscription = `{"name":"a","topic":"t","config":{"ordering":"none","visibility_timeout":30,"max_deliveries":5},

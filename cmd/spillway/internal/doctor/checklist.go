@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/lib/manual"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
@@ -27,11 +26,11 @@ func IsChecklistItem(name string) bool {
 }
 
 // advice has the fixes that differ between servers and AWS.
-type advice struct{ denied, upgrade, retention, backlogLimit string }
+type advice struct{ denied, retention, backlogLimit string }
 
 func serverAdvice() advice {
 	return advice{
-		denied: "use a token with the right monitor and no prefixes", upgrade: "upgrade the server to this program's version",
+		denied:       "use a token with the right monitor and no prefixes",
 		retention:    "add default-retention: 7d to the server's configuration, and restart it",
 		backlogLimit: "add default-max-backlog-bytes: 10GB to the server's configuration, and restart it",
 	}
@@ -39,7 +38,7 @@ func serverAdvice() advice {
 
 func checkStackChecklist(f *Facts) []Finding {
 	a := advice{
-		denied: "allow yourself " + f.API.permission() + ": GET /v1/servers", upgrade: "deploy this program's version",
+		denied:    "allow yourself " + f.API.permission() + ": GET /v1/servers",
 		retention: "deploy with the setting defaultRetention=7d", backlogLimit: "deploy with the setting defaultMaxBacklogBytes=10GB",
 	}
 	return append(a.checkDefaults("", f.API.Setup), a.checkTopics(f.API.Topics)...)
@@ -48,13 +47,11 @@ func checkStackChecklist(f *Facts) []Finding {
 // ExamineTopics checks the topics and subscriptions of a deployment of servers.
 func ExamineTopics(topics Fact[wire.TopicCheck]) []Finding { return serverAdvice().checkTopics(topics) }
 
-// examineReported judges a fact that the API reports, or says why it is missing. Absent means that the API is too old.
+// examineReported judges a fact that the API reports, or says why it is missing.
 func examineReported[T any](a advice, c check, fact Fact[T], judge func(check, T) Finding) Finding {
 	switch t := fact.Failure; {
 	case t == nil:
 		return judge(c, fact.Value)
-	case t.Kind == Absent:
-		return c.bad(Unknown, a.upgrade+", or check by hand: "+manual.Link("docs/guides/production.md"), "not checked: this version does not report it")
 	case t.Kind == Denied:
 		return c.bad(Unknown, a.denied, "not checked: permission denied")
 	case t.Kind == NotLookedUp:

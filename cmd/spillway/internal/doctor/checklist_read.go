@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"context"
-	"errors"
 
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -28,13 +27,13 @@ func (l *Checklist) ReadTopics(ctx context.Context, api *client.Client) Fact[wir
 	return reportedFact(api.CheckTopics(ctx))
 }
 
-// reportedFact returns the fact for a part of a response that older versions omit.
+// reportedFact returns the fact for a part of a response.
 func reportedFact[T any](value *T, err error) Fact[T] {
 	switch {
 	case err != nil:
 		return Fact[T]{Failure: lookupErrorOf(err)}
 	case value == nil:
-		return Fact[T]{Failure: &LookupError{Kind: Absent}}
+		return Fact[T]{Failure: &LookupError{Text: "the response is incomplete"}}
 	}
 	return Fact[T]{Value: *value}
 }
@@ -45,8 +44,6 @@ func lookupErrorOf(err error) *LookupError {
 		return nil
 	case queue.Is(err, queue.KindDenied):
 		return &LookupError{Kind: Denied, Text: OneLine(err)}
-	case errors.Is(err, client.CodeError(queue.CodeRouteNotFound)):
-		return &LookupError{Kind: Absent, Text: OneLine(err)}
 	}
 	return &LookupError{Text: OneLine(err)}
 }

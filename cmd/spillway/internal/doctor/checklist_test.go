@@ -1,15 +1,11 @@
 package doctor_test
 
 import (
-	"io"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
-	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
@@ -17,7 +13,7 @@ import (
 func TestTransportOfServer(t *testing.T) {
 	t.Parallel()
 	const local, backend, public = "http://127.0.0.1:8080", "http://10.0.0.5:8080", "https://queue.example.com"
-	old := trouble[wire.Setup](doctor.Absent, "")
+	denied := trouble[wire.Setup](doctor.Denied, "")
 	for name, c := range map[string]struct {
 		endpoint string
 		setup    doctor.Fact[wire.Setup]
@@ -29,9 +25,9 @@ func TestTransportOfServer(t *testing.T) {
 		"past the proxy":                {backend, fact(wire.Setup{PublicURL: public, BaseURL: public}), doctor.OK, doctor.OK},
 		"unknown proxy":                 {public, fact(wire.Setup{BaseURL: "http://queue.example.com"}), doctor.OK, doctor.Warn},
 		"unknown path prefix":           {public + "/mq", fact(wire.Setup{BaseURL: public}), doctor.OK, doctor.Warn},
-		"older server, called locally":  {local, old, doctor.Unknown, doctor.Unknown},
-		"older server with plain HTTP":  {backend, old, doctor.Warn, doctor.Unknown},
-		"older server with TLS":         {public, old, doctor.OK, doctor.Unknown},
+		"unknown setup, called locally": {local, denied, doctor.Unknown, doctor.Unknown},
+		"unknown setup with plain HTTP": {backend, denied, doctor.Warn, doctor.Unknown},
+		"unknown setup with TLS":        {public, denied, doctor.OK, doctor.Unknown},
 	} {
 		got := map[string]doctor.Status{}
 		for _, f := range doctor.ExamineServer(&doctor.Checklist{Endpoint: c.endpoint, Setup: c.setup}) {
@@ -56,32 +52,6 @@ func TestIncompleteCheckOfTopicsIsNeverOK(t *testing.T) {
 		}
 		if len(list) == 0 || slices.ContainsFunc(list, wrong) {
 			t.Errorf("findings = %+v, want only unknown ones with %q and a fix", list, text)
-		}
-	}
-}
-
-// An older server omits the setup, and would reject the request for a check of the topics.
-func TestOlderServerIsUnknown(t *testing.T) {
-	t.Parallel()
-	responses := map[string]string{"/v1/identity": `{"authentication":"token"}`, "/v1/servers": `{"ownership":{"state":"embedded"},"servers":[]}`}
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if responses[r.RequestURI] == "" {
-			t.Errorf("unexpected request %s", r.RequestURI)
-		}
-		w.Header().Set("Content-Type", wire.MediaTypeJSON)
-		_, _ = io.WriteString(w, responses[r.RequestURI])
-	}))
-	defer server.Close()
-	api, err := client.New(server.URL, client.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer api.Close()
-	l := doctor.ReadChecklist(t.Context(), api, server.URL)
-	for _, f := range slices.Concat(doctor.ExamineServer(l), doctor.ExamineFleet(l), doctor.ExamineTopics(l.ReadTopics(t.Context(), api))) {
-		needsUpgrade := f.Status == doctor.Unknown && strings.Contains(f.Fix, "upgrade")
-		if needsUpgrade == (f.Check == "server.auth") {
-			t.Errorf("finding = %+v, want all but server.auth to be unknown until an upgrade", f)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// listServers reads the servers that the endpoint knows. An older server has no such list, so an error is not a finding.
+// listServers reads the servers that the endpoint knows. The token may lack the right to list them, so an error is not a finding.
 func (e *endpointRun) listServers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, e.options.Timeout)
 	defer cancel()

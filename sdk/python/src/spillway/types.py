@@ -106,8 +106,7 @@ class SegmentCounts(TypedDict):
 
 
 class MessageCounts(TypedDict):
-    stored: NotRequired[int]
-    ready: int
+    stored: int
     delayed: int
     delayed_more: NotRequired[bool]
     bytes: int

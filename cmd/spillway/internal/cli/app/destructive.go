@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/spillway-mq/spillway/internal/config/exit"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Loss describes what a command would destroy. It is also the JSON output of --dry-run.
@@ -62,7 +61,7 @@ Producers and consumers keep running, so the count can change while the question
 		switch {
 		case err != nil && (dryRun || changeWouldFail(err) || ctx.Err() != nil):
 			return err
-		case err != nil: // a damaged topic must still be deletable, and an older server has no dry runs
+		case err != nil: // a damaged topic must still be deletable
 			env.Warn("could not count the messages: " + exit.Line(err, s.Endpoint))
 			err = env.Confirm(ctx, `run "`+c.CommandPath()+" "+strings.Join(args, " ")+`", and lose an unknown number of messages`)
 		case dryRun:
@@ -82,5 +81,5 @@ Producers and consumers keep running, so the count can change while the question
 // changeWouldFail reports whether the error of a dry run also applies to the change itself.
 func changeWouldFail(err error) bool {
 	code := exit.CodeOf(err)
-	return code == exit.Usage || code == exit.NotFound && queue.CodeOf(err) != queue.CodeRouteNotFound
+	return code == exit.Usage || code == exit.NotFound
 }

@@ -265,7 +265,7 @@ func (r *backupRun) create(ctx context.Context, w io.Writer) (from string, sum *
 
 // fetch downloads a backup from the server to w, and verifies it while copying.
 func (r *backupRun) fetch(ctx context.Context, query url.Values, w io.Writer) (*backup.Summary, error) {
-	unsupported := exit.Usagef("%s cannot create backups: for an older server on PostgreSQL, use --postgres; %s", r.Endpoint, backupsOnAWS())
+	unsupported := exit.Usagef("%s cannot create backups: %s", r.Endpoint, backupsOnAWS())
 	if r.Signs() {
 		return nil, unsupported
 	}

@@ -235,7 +235,7 @@ func runExport(ctx context.Context, env *app.Env, e *export.Export, f exportFlag
 	elapsed := time.Since(start)
 	_, err = fmt.Fprintf(w, "exported %s, %s in %s\n",
 		render.MessageCount(c.Messages), units.FormatBytes(float64(c.Bytes)), elapsed.Round(time.Millisecond))
-	if expired := c.Gone - c.MaybeRedriven - c.Removed; expired > 0 {
+	if expired := c.Gone - c.Removed; expired > 0 {
 		_, _ = fmt.Fprintf(w, "left out %s that had expired or were removed\n", render.MessageCount(expired))
 	}
 	return c, err
@@ -250,15 +250,11 @@ func reportOmitted(env *app.Env, t *client.Topic, c export.Counts, f exportFlags
 	if c.WithoutDedupID > 0 {
 		env.Notify("the dedup_id of %s is not in the export; .jsonl and .csv keep it", render.MessageCount(c.WithoutDedupID))
 	}
-	if c.MaybeRedriven > 0 {
-		env.Notify("not in the export: %s that had expired or were redriven; upgrade the server to export redriven messages",
-			render.MessageCount(c.MaybeRedriven))
-	}
 	if c.Removed > 0 {
 		env.Notify("not in the export: %s that a purge, a truncation or retention removed before the export could copy them",
 			render.MessageCount(c.Removed))
 	}
-	missing := c.Unreadable + c.MaybeRedriven + c.Removed
+	missing := c.Unreadable + c.Removed
 	if c.Delayed > 0 {
 		count, hint := render.MessageCount(c.Delayed), ""
 		if t.Messages.DelayedMore {

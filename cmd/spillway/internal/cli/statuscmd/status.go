@@ -103,7 +103,7 @@ func showOverview(
 		env.NotifyAll(overviewSummary(overview, selection))
 		return nil
 	}
-	// The topic list needs neither a recent server nor a further right, and is what scripts read from the JSON.
+	// The topic list needs no further right, and is what scripts read from the JSON.
 	var topics []*client.TopicEntry
 	listErr := env.Request(ctx, s, func(ctx context.Context) (err error) {
 		topics, err = app.Collect(s.Client.ListTopics(ctx, ""), 0)
@@ -113,11 +113,7 @@ func showOverview(
 		return listErr
 	}
 	if err != nil {
-		reason := exit.Line(err, s.Endpoint)
-		if queue.CodeOf(err) == queue.CodeRouteNotFound {
-			reason = "this server is too old to list all subscriptions"
-		}
-		env.Notify("listing only the topics: %s", reason)
+		env.Notify("listing only the topics: %s", exit.Line(err, s.Endpoint))
 		return topiccmd.PrintTopics(s, topics)
 	}
 	if hasSelection(selection) {

@@ -50,7 +50,7 @@ func checkDisk(ctx context.Context, env *app.Env, s *app.Connection, check *Heal
 	}
 	overview, err := s.Client.Overview(ctx, client.OverviewOptions{Limit: 1})
 	if err != nil {
-		return // the check must keep working with an older server, and with a token that may read only the topic
+		return // the check must keep working with a token that may read only the topic
 	}
 	problems := slices.DeleteFunc(overview.Problems, func(p wire.Problem) bool {
 		return p.Code != wire.ProblemDiskFull && p.Code != wire.ProblemDiskNearlyFull

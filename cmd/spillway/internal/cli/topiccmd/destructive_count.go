@@ -24,7 +24,7 @@ func topicLoss(ctx context.Context, s *app.Connection, verb, topic string) (app.
 	if err != nil {
 		return app.Loss{}, err
 	}
-	contents := contentsOf(ctx, s, topic, &wire.MessageCounts{Ready: e.Stored, Bytes: e.Bytes, Delayed: e.Delayed, DelayedMore: e.More})
+	contents := contentsOf(ctx, s, topic, &wire.MessageCounts{Stored: e.Stored, Bytes: e.Bytes, Delayed: e.Delayed, DelayedMore: e.More})
 	return app.Loss{Messages: e.Stored + e.Delayed, More: e.More, Effect: verb + " topic " + contents.text()}, nil
 }
 

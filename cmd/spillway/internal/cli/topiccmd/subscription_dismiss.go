@@ -19,7 +19,7 @@ func subscriptionDismiss(env *app.Env) *cobra.Command {
 			}
 			code, subject := args[2], render.Subject(args[:2]...)
 			switch {
-			case sub.Dismissed == nil || *sub.Dismissed: // an older server does not say
+			case sub.Dismissed != nil && *sub.Dismissed:
 				return s.PrintLine(sub, "dismissed the problem %s of %s", code, subject)
 			case code == wire.ProblemCursorAhead:
 				return s.PrintLine(sub, "nothing to dismiss: %s has no repaired cursor, and %s can be dismissed only after the repair", subject, code)

@@ -178,7 +178,7 @@ func (t deletedTopic) text() string {
 	if m == nil {
 		return t.Name
 	}
-	text := fmt.Sprintf("%s with %s (%s)", t.Name, render.MessageCount(m.Ready), units.FormatBytes(float64(m.Bytes)))
+	text := fmt.Sprintf("%s with %s (%s)", t.Name, render.MessageCount(m.Stored), units.FormatBytes(float64(m.Bytes)))
 	if m.DelayedMore {
 		text += " and at least " + units.Group(m.Delayed) + " delayed"
 	} else if m.Delayed > 0 {
@@ -206,7 +206,7 @@ func topicSeal(env *app.Env) *cobra.Command {
 			if t.Messages.Delayed > 0 {
 				rest = "; it ends after those that are still delayed: spillway delayed list " + t.Name
 			}
-			return s.PrintLine(t, "sealed topic %s with %s%s", t.Name, render.MessageCount(t.Messages.Ready), rest)
+			return s.PrintLine(t, "sealed topic %s with %s%s", t.Name, render.MessageCount(t.Messages.Stored), rest)
 		})
 	c.Flags().StringVar(&delayed, "delayed", wire.DelayedKeep,
 		"`mode` for delayed messages: keep delivers them when due, dead_letter moves them to each subscription's dead-letter topic")
@@ -233,7 +233,7 @@ func topicTruncate(env *app.Env) *cobra.Command {
 			dropped := truncated(t) - min(truncated(t), truncated(previous))
 			warnOfUnread(dropped)
 			return s.PrintLine(t, "truncated topic %s: %s dropped, %s left", t.Name, render.MessageCount(dropped),
-				render.MessageCount(t.Messages.Ready))
+				render.MessageCount(t.Messages.Stored))
 		})
 	c.Example = `  spillway topic truncate orders --before 30d
   spillway topic truncate orders --before f3mnexn90qbfrxs3-1700   # in this segment and its predecessors only
@@ -302,7 +302,7 @@ func topicFork(env *app.Env) *cobra.Command {
 			if getErr == nil {
 				env.Notify("the fork already exists and was not changed; to fork again, delete it first")
 			}
-			return s.PrintLine(t, "topic %s is a fork of %s with %s, created %s", t.Name, args[0], render.MessageCount(t.Messages.Ready), t.CreatedAt)
+			return s.PrintLine(t, "topic %s is a fork of %s with %s, created %s", t.Name, args[0], render.MessageCount(t.Messages.Stored), t.CreatedAt)
 		})
 	c.Example = "  spillway topic fork orders orders.try --at 2h"
 	c.Flags().StringVar(&at, "at", client.Latest, "include the messages before this `position`: "+app.PositionForms)

@@ -42,7 +42,7 @@ func describeTopic(t *client.Topic) *description {
 	} else {
 		d.addDetail("segments", segments)
 	}
-	d.add([2]any{"messages", fmt.Sprintf("%s stored, %s delayed, %s", units.Group(m.Ready), units.Group(m.Delayed), units.FormatBytes(float64(m.Bytes)))})
+	d.add([2]any{"messages", fmt.Sprintf("%s stored, %s delayed, %s", units.Group(m.Stored), units.Group(m.Delayed), units.FormatBytes(float64(m.Bytes)))})
 	d.addDetail("scaling", policyText(t.Scaling))
 	d.addDetail("delays", delays)
 	d.addSetting("default delay", render.Seconds(config.DefaultDelay), "")
@@ -128,7 +128,7 @@ func retentionText(t *client.Topic) string {
 	}
 	text := cmp.Or(strings.Join(limits, ", "), amount.Forever)
 	switch {
-	case !t.Unbounded || t.Messages.Ready == 0 || t.State == client.TopicSealed:
+	case !t.Unbounded || t.Messages.Stored == 0 || t.State == client.TopicSealed:
 	case len(limits) > 0:
 		text += "; there is no subscription, so it grows without bound"
 	default:

@@ -55,8 +55,6 @@ type Export struct {
 	Done atomic.Uint64
 
 	state *state
-	// oldServer is set if the server cannot return redriven messages.
-	oldServer atomic.Bool
 }
 
 // Counts are the statistics of an export.
@@ -74,8 +72,6 @@ type Counts struct {
 	Delayed uint64 `json:"delayed,omitempty"`
 	// Redriven is the subset of Messages that were redriven to a single subscription.
 	Redriven uint64 `json:"redriven,omitempty"`
-	// MaybeRedriven is the subset of Gone that an older server skipped. They may still be waiting for a subscription.
-	MaybeRedriven uint64 `json:"maybe_redriven,omitempty"`
 	// WithoutDedupID is the subset of Messages whose dedup ID the format cannot hold.
 	WithoutDedupID uint64 `json:"without_dedup_id,omitempty"`
 }
@@ -208,8 +204,6 @@ type writer struct {
 	spans  []span
 	at     queue.Offset
 	part   *part
-	// withoutRedriven is copied from the current page.
-	withoutRedriven bool
 	// removed is the number of the current page's removed messages that have not been counted yet.
 	removed uint64
 }
@@ -222,7 +216,8 @@ func (w *writer) page(ctx context.Context, p *page) error {
 	if len(w.spans) == 0 {
 		return errors.New("received messages from a segment that was not requested")
 	}
-	w.at, w.withoutRedriven, w.removed = max(w.at, w.spans[0].Lo), p.withoutRedriven, p.removed
+	w.at = max(w.at, w.spans[0].Lo)
+	w.removed = p.removed
 	for _, m := range p.messages {
 		w.skipTo(m.ID.Offset)
 		if err := w.message(ctx, m); err != nil {
@@ -243,9 +238,6 @@ func (w *writer) skipTo(next queue.Offset) {
 	w.removed -= removed
 	w.counts.Gone += gone
 	w.counts.Removed += removed
-	if w.withoutRedriven {
-		w.counts.MaybeRedriven += gone - removed
-	}
 	w.advance(next)
 }
 

@@ -4,42 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"net/http"
-	"net/http/httptest"
 	"path/filepath"
 	"testing"
 
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
-
-// earlierServer rejects include_redriven as servers of earlier versions do, and skips the message at offset 0 of each segment.
-type earlierServer struct{ http.RoundTripper }
-
-func (s earlierServer) RoundTrip(r *http.Request) (*http.Response, error) {
-	q := r.URL.Query()
-	if q.Has("include_redriven") {
-		w := httptest.NewRecorder()
-		w.Header().Set("Content-Type", "application/json")
-		w.WriteHeader(http.StatusBadRequest)
-		_, _ = w.WriteString(`{"error":{"code":"invalid_argument","details":{"field":"include_redriven"},"message":"unknown query parameter","retryable":false}}`)
-		return w.Result(), nil
-	}
-	if q.Get("offset") == "0" {
-		q.Set("offset", "1")
-		r = r.Clone(r.Context())
-		r.URL.RawQuery = q.Encode()
-	}
-	return s.RoundTripper.RoundTrip(r)
-}
-
-func TestExportFromEarlierServerCountsPossibleRedrives(t *testing.T) {
-	server, _ := serve(t, 100)
-	c := connect(t, server.URL(), earlierServer{http.DefaultTransport})
-	counts, err := run(t.Context(), newExport(c, &Stream{W: new(bytes.Buffer)}, Form{Format: JSONL}))
-	if err != nil || counts.Messages != 97 || counts.MaybeRedriven != 3 {
-		t.Errorf("%+v, %v", counts, err)
-	}
-}
 
 // Messages that became visible during the interruption are still missing from the output.
 func TestContinuedExportKeepsDelayedCount(t *testing.T) {

@@ -33,8 +33,6 @@ type page struct {
 	removed uint64
 	// err is why the message before next is unreadable. fatal is an error that stops the export.
 	err, fatal error
-	// withoutRedriven means that the server omitted messages that were redriven to a single subscription.
-	withoutRedriven bool
 }
 
 // read yields the pages of all spans in order. It reads several ranges of a segment concurrently.
@@ -85,7 +83,7 @@ func (e *Export) readSpan(ctx context.Context, s span, out chan<- *page) {
 
 // readPage reads the first messages of a span. The server returns an error if the first message is corrupt.
 func (e *Export) readPage(ctx context.Context, s span) *page {
-	got, withRedriven, err := e.readRecords(ctx, s)
+	got, err := e.readRecords(ctx, s)
 	var apiErr *client.APIError
 	switch {
 	case errors.As(err, &apiErr) && queue.Is(err, queue.KindCorrupt):
@@ -97,7 +95,7 @@ func (e *Export) readPage(ctx context.Context, s span) *page {
 	case got.NextOffset <= s.Lo:
 		return &page{fatal: fmt.Errorf("the server has no messages from %s on", queue.MessageID{Segment: s.Segment, Offset: s.Lo})}
 	}
-	p := &page{segment: s.Segment, next: min(got.NextOffset, s.Hi), removed: got.Dropped, withoutRedriven: !withRedriven}
+	p := &page{segment: s.Segment, next: min(got.NextOffset, s.Hi), removed: got.Dropped}
 	budget := int64(fetchBytes)
 	for _, m := range got.Messages {
 		if m.ID.Offset >= s.Hi {
@@ -114,21 +112,16 @@ func (e *Export) readPage(ctx context.Context, s span) *page {
 	return p
 }
 
-// readRecords requests a span, including its redriven messages. If an older server rejects that parameter, readRecords
-// retries without it.
-func (e *Export) readRecords(ctx context.Context, s span) (got *client.Records, withRedriven bool, err error) {
+// readRecords requests a span, including its redriven messages.
+func (e *Export) readRecords(ctx context.Context, s span) (got *client.Records, err error) {
 	o := client.RecordsOptions{
-		Segment: s.Segment, Offset: s.Lo, Limit: int(s.Hi - s.Lo), TopicID: e.TopicID, IncludeRedriven: !e.oldServer.Load(),
+		Segment: s.Segment, Offset: s.Lo, Limit: int(s.Hi - s.Lo), TopicID: e.TopicID, IncludeRedriven: true,
 	}
 	err = e.Persist(ctx, func() (err error) {
 		got, err = e.Client.ReadRecords(ctx, e.Topic, o)
 		return err
 	})
-	if rejected, ok := errors.AsType[*queue.Error](err); ok && o.IncludeRedriven && rejected.Field == "include_redriven" {
-		e.oldServer.Store(true)
-		return e.readRecords(ctx, s)
-	}
-	return got, o.IncludeRedriven, err
+	return got, err
 }
 
 // redriven reports whether a message was redriven to a single subscription. The presence of the headers is not enough,

@@ -93,7 +93,7 @@ func (j *Journal) verifySegments(ctx context.Context, c *client.Client, t *clien
 func (j *Journal) verifyCounts(t *client.Topic) (reason string) {
 	since := min(queue.MillisOf(j.Began), queue.MillisOf(j.saved))
 	imported := j.Read - j.Failed - j.Duplicates
-	held := max(t.Messages.Stored, t.Messages.Ready) + t.Messages.Delayed
+	held := t.Messages.Stored + t.Messages.Delayed
 	switch {
 	case truncatedSince(t, since) && held < max(imported, 1): // the first step may be stored although the journal says 0
 		return reasonTruncated
