@@ -89,7 +89,7 @@ and skipped, and the exit code is 6. It is also 6 if the topic drops messages as
 	}
 	fs := c.Flags()
 	fs.StringVar(&f.inputFormat, "format", "", "`format` of the input: jsonl, csv or parquet (default: from the file extension)")
-	fs.StringVar(&f.encoding, "encoding", "", "character `encoding` of the input, such as latin1; UTF-8 and UTF-16 are detected")
+	fs.StringVar(&f.encoding, "encoding", "", "character `encoding` of the input, such as latin1; a byte order mark overrides it")
 	fs.StringVar(&f.delimiter, "delimiter", "", "`character` that separates CSV columns (default: detected)")
 	fs.Var(&f.maxRecord, "max-record", "maximum size of one body")
 	fs.BoolVar(&f.create, "create", false, "create the topic if it does not exist")

@@ -107,7 +107,7 @@ An upload resumes after a broken connection, and may take any time while it make
 --body-column sends one column of a CSV or Parquet file instead of the whole row. Text and bytes are sent
 unchanged, structs and lists as JSON, and null as an empty body. A --key that starts with $ is a path into that body.
 
-Except with raw, input compressed with gzip, zstd or bzip2 is decompressed, and UTF-16 is converted.
+Except with raw, input compressed with gzip, zstd or bzip2 is decompressed, and UTF-16 with a byte order mark is converted.
 
 Messages are stored in input order: those without a key all in one segment, and those with a key in order
 within each key. --lanes 4 sends four batches at a time instead, which spreads messages without a key over the
@@ -179,7 +179,7 @@ func (f *produceFlags) registerFormat(fs *pflag.FlagSet) {
 	fs.StringVar(&f.format, "format", "", "`format` of the input: lines, jsonl, json, csv, parquet, deb822, raw, messages or auto (default lines)")
 	fs.StringVar(&f.key, "key", "", "source of the message key: a $.path, column or field, depending on the format")
 	fs.StringVar(&f.bodyColumn, "body-column", "", "send this `column` of a CSV or Parquet file as the body, instead of the whole row")
-	fs.StringVar(&f.encoding, "encoding", "", "character `encoding` of the input, such as latin1; UTF-8 and UTF-16 are detected")
+	fs.StringVar(&f.encoding, "encoding", "", "character `encoding` of the input, such as latin1; a byte order mark overrides it")
 	fs.StringVar(&f.delimiter, "delimiter", ",",
 		"`character` that separates CSV columns, \\t for a tab; if omitted, semicolons, tabs and | are detected")
 	fs.StringArrayVar(&f.headers, "header", nil, "header for every message, as `name=value`; may be repeated")

@@ -129,7 +129,7 @@ func (f *findings) examineText(ctx context.Context, file *File, content *io.Sect
 	if err != nil || anyBytes && !text.compressed {
 		return err
 	}
-	scan := &encodingScan{converted: text.converted()}
+	scan := &encodingScan{converted: text.converted}
 	text.Reader = bufio.NewReaderSize(io.TeeReader(text.Reader, scan), readBuffer)
 	r, err := newReader(text, o)
 	if err != nil {

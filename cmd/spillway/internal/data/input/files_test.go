@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
+	"encoding/binary"
 	"errors"
 	"io"
 	"slices"
@@ -76,8 +77,6 @@ func TestEncodingDoesNotChangeRecords(t *testing.T) {
 			"CR, with the mark": "\ufeff" + strings.ReplaceAll(c.text, "\n", "\r"),
 		}
 		if c.format != input.Lines { // Lines may contain arbitrary bytes
-			forms["UTF-16LE without mark"] = utf16Of(windows, 0, 1)
-			forms["UTF-16BE without mark"] = utf16Of(c.text, 1, 0)
 			forms["CR"] = strings.ReplaceAll(c.text, "\n", "\r")
 		}
 		for name, text := range forms {
@@ -114,8 +113,40 @@ func TestLatin1IsConvertedOnlyOnRequest(t *testing.T) {
 			t.Errorf("%s, converted: %q, %v; want %q", c.format, got, err, c.converted)
 		}
 	}
-	if got, err := readAll(t, "Zo\x89\n", input.Options{Encoding: "cp850"}); err != nil || !slices.Equal(got, []string{"1 |Zoë"}) {
-		t.Errorf("cp850: %q, %v", got, err)
+}
+
+// UTF-16 without a byte order mark is read with --encoding. Without that flag it is refused with the way forward, as is UTF-32.
+func TestWideEncodingsAreNeverMisread(t *testing.T) {
+	const text = "{\"n\":\"Zoë\"}\n{\"n\":\"Bob\"}\n"
+	utf32Of := func(order binary.AppendByteOrder, text string) string {
+		var out []byte
+		for _, c := range text {
+			out = order.AppendUint32(out, uint32(c))
+		}
+		return string(out)
+	}
+	for name, c := range map[string]struct{ data, encoding, want string }{
+		"UTF-16LE":              {utf16Of(text, 0, 1), "", "--encoding utf-16le or utf-16be"},
+		"UTF-16BE":              {utf16Of(text, 1, 0), "", "--encoding utf-16le or utf-16be"},
+		"UTF-32LE":              {utf32Of(binary.LittleEndian, text), "", "if it is UTF-16"},
+		"UTF-32LE with mark":    {utf32Of(binary.LittleEndian, "\ufeff"+text), "", "is UTF-32: convert it first"},
+		"UTF-32BE with mark":    {utf32Of(binary.BigEndian, "\ufeff"+text), "utf-16be", "is UTF-32: convert it first"},
+		"an unsupported option": {text, "cp850", "convert the input to UTF-8 with iconv"},
+	} {
+		for _, format := range []input.Format{"", input.Auto, input.JSONL, input.JSON, input.CSV, input.Deb822} {
+			_, err := input.New(t.Context(), strings.NewReader(c.data), input.Options{Format: format, Encoding: c.encoding})
+			if err == nil || !strings.Contains(err.Error(), c.want) {
+				t.Errorf("%s as %q: got %v, want an error with %q", name, format, err, c.want)
+			}
+		}
+	}
+	for encoding, data := range map[string]string{
+		"utf-16le": utf16Of(text, 0, 1), "utf-16be": utf16Of(text, 1, 0), "latin1": utf16Of("\ufeff"+text, 1, 0), "utf8": text,
+	} {
+		got, err := readAll(t, data, input.Options{Format: input.JSONL, Encoding: encoding})
+		if want := []string{`1 |{"n":"Zoë"}`, `2 |{"n":"Bob"}`}; err != nil || !slices.Equal(got, want) {
+			t.Errorf("--encoding %s: got %q, %v; want %q", encoding, got, err, want)
+		}
 	}
 }
 
@@ -164,7 +195,7 @@ func TestIrregularFilesAreReadOrReported(t *testing.T) {
 		"a comment before the stanzas":   {input.Deb822, "# mine\n\nA: 1\n", []string{"3 |A: 1"}, ""},
 		"stanzas that consume printed":   {input.Deb822, "A: 1\nB: 2\nA: 3\n", []string{"1 |A: 1\nB: 2", "3 |A: 3"}, ""},
 		"Latin-1 in printed stanzas":     {input.Deb822, "A: 1\nA: Zo\xeb\nA: 3\n", []string{"1 |A: 1", "2! is not UTF-8; if it is Latin-1 (Windows-1252), use --encoding latin1", "3 |A: 3"}, ""},
-		"UTF-16 seen late":               {input.CSV, "\u0418\n" + utf16Of("a", 0, 1) + "\n", []string{"2! has a NUL byte; if it is UTF-16, use --encoding utf-16le"}, ""},
+		"UTF-16 seen late":               {input.CSV, "\u0418\n" + utf16Of("a", 0, 1) + "\n", []string{"2! has a NUL byte; if it is UTF-16, use --encoding utf-16le or utf-16be"}, ""},
 		"a spreadsheet":                  {input.Lines, "PK\x03\x04\x14\x00", nil, "is a ZIP archive or a spreadsheet"},
 		"xz":                             {input.Deb822, "\xfd7zXZ\x00\x00", nil, "xz -dc"},
 		"gzip that is cut":               {input.Lines, "\x1f\x8b\x08", nil, "EOF"},

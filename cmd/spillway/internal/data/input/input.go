@@ -220,10 +220,14 @@ func prepareText(ctx context.Context, r io.Reader, o Options) (*text, Options, e
 	if o.Format == Auto {
 		o.Format = detect(o.Name, text.Reader)
 	}
-	if assumed && o.Format == Lines && text.encoding == "" {
-		if err := rejectBinary(text.Reader, o.ReadAhead); err != nil {
-			return nil, o, err
-		}
+	switch {
+	case o.Format != Lines:
+		err = rejectLeadingNUL(text.Reader)
+	case assumed && text.encoding == "":
+		err = rejectBinary(text.Reader, o.ReadAhead)
+	}
+	if err != nil {
+		return nil, o, err
 	}
 	if !given && o.Looks != nil {
 		if f := detect(o.Name, text.Reader); f != Lines && f != JSONL {

@@ -19,9 +19,7 @@ import (
 	"golang.org/x/text/encoding"
 	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/htmlindex"
-	"golang.org/x/text/encoding/ianaindex"
 	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/encoding/unicode/utf32"
 	"golang.org/x/text/transform"
 )
 
@@ -32,6 +30,8 @@ const (
 	// parquetMagic includes the first byte of the Thrift structure that follows, so that no text matches it.
 	parquetMagic = "PAR1\x15"
 )
+
+var errNUL = errors.New("has a NUL byte; if it is UTF-16, use --encoding utf-16le or utf-16be")
 
 // Interruptible returns a reader of r that fails when ctx is done, even while blocked on a terminal or an idle pipe.
 func Interruptible(ctx context.Context, r io.Reader) io.Reader {
@@ -49,15 +49,14 @@ type text struct {
 	*bufio.Reader
 	// encoding comes from a byte order mark or the options. If it is empty, the bytes are unchanged.
 	encoding string
+	// converted is set if the text comes from a decoder, which replaces invalid input with U+FFFD.
+	converted bool
 	// singleByte is set for encodings such as Windows-1252, in which almost any byte sequence is valid.
 	singleByte bool
 	compressed bool
 }
 
-// converted reports whether the text comes from a decoder.
-func (t *text) converted() bool { return t.encoding != "" && !strings.EqualFold(t.encoding, "utf-8") }
-
-// foreignFormat returns an error that names the format if r holds a binary format that users pass by mistake.
+// foreignFormat returns an error that names the format if r holds a format that users pass by mistake.
 func foreignFormat(r *bufio.Reader) error {
 	const orRaw = " (spillway produce --format raw sends it as it is)"
 	switch {
@@ -69,13 +68,15 @@ func foreignFormat(r *bufio.Reader) error {
 		return errors.New("is an Excel workbook or another Office file: save it as CSV" + orRaw)
 	case hasPrefix(r, parquetMagic):
 		return errors.New("is a Parquet file: pass it as an uncompressed file, not through a pipe, with --format parquet" + orRaw)
+	case hasPrefix(r, "\xff\xfe\x00\x00"), hasPrefix(r, "\x00\x00\xfe\xff"): // the first would pass for UTF-16
+		return errors.New("is UTF-32: convert it first, as in iconv -f utf-32 -t utf-8 FILE" + orRaw)
 	case hasPrefix(r, "ARROW1\x00"), hasPrefix(r, "Obj\x01"):
 		return errors.New("is an Arrow or Avro file: write it as Parquet, CSV or JSON lines" + orRaw)
 	}
 	return nil
 }
 
-// openText detects the compression and encoding of src. It reads no more than necessary, because the next byte of a
+// openText decompresses and decodes src. It reads no more than necessary, because the next byte of a
 // pipe may take hours to arrive.
 func openText(src io.Reader, o Options) (*text, error) {
 	r := bufio.NewReaderSize(src, readBuffer)
@@ -99,12 +100,32 @@ func openText(src io.Reader, o Options) (*text, error) {
 	if err := foreignFormat(r); err != nil {
 		return nil, err
 	}
-	name, from, err := encodingOf(r, o)
-	if from != nil {
-		r = bufio.NewReaderSize(transform.NewReader(r, from.NewDecoder()), readBuffer)
+	t := &text{Reader: r, encoding: o.Encoding, compressed: unpacked != nil}
+	return t, t.decode()
+}
+
+// decode makes t read UTF-8. A byte order mark overrides t.encoding. With neither, the bytes stay unchanged.
+func (t *text) decode() error {
+	switch { // the name serves the checks and their messages
+	case hasPrefix(t.Reader, "\ufeff"):
+		t.encoding = "UTF-8"
+	case hasPrefix(t.Reader, "\xff\xfe"), hasPrefix(t.Reader, "\xfe\xff"):
+		t.encoding = "UTF-16"
+	case t.encoding == "":
+		return nil
 	}
-	_, singleByte := from.(*charmap.Charmap)
-	return &text{Reader: r, encoding: name, singleByte: singleByte, compressed: unpacked != nil}, err
+	from, err := htmlindex.Get(t.encoding)
+	if err != nil {
+		return fmt.Errorf("--encoding: %q is unknown; use a name such as windows-1252, latin1 or utf-16le, "+
+			"or convert the input to UTF-8 with iconv", t.encoding)
+	}
+	if from == unicode.UTF8 {
+		from = encoding.Nop // the decoder would replace invalid bytes, which check must see
+	}
+	t.converted = from != encoding.Nop
+	_, t.singleByte = from.(*charmap.Charmap)
+	t.Reader = bufio.NewReaderSize(transform.NewReader(t.Reader, unicode.BOMOverride(from.NewDecoder())), readBuffer)
+	return nil
 }
 
 // gzipMembers reads a multi-member gzip stream. gzip's multistream mode would hold back the end of each member until the
@@ -133,60 +154,21 @@ func (m *gzipMembers) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// encodingOf returns the name of the text's encoding and, unless it is UTF-8, the encoding to decode from.
-func encodingOf(r *bufio.Reader, o Options) (name string, from encoding.Encoding, err error) {
-	switch {
-	case hasPrefix(r, "\ufeff"):
-		_, err = r.Discard(len("\ufeff"))
-		return "UTF-8", nil, err
-	case hasPrefix(r, "\xff\xfe\x00\x00"), hasPrefix(r, "\x00\x00\xfe\xff"):
-		return "UTF-32", utf32.UTF32(utf32.BigEndian, utf32.ExpectBOM), nil
-	case hasPrefix(r, "\xff\xfe"), hasPrefix(r, "\xfe\xff"):
-		return "UTF-16", unicode.UTF16(unicode.BigEndian, unicode.ExpectBOM), nil
-	case o.Encoding != "":
-		from, err = htmlindex.Get(o.Encoding)
-		if err != nil {
-			from, err = ianaindex.IANA.Encoding(o.Encoding) // includes DOS code pages such as cp850
-		}
-		if err != nil || from == nil {
-			err = fmt.Errorf("--encoding: %q is unknown; use a name such as windows-1252, latin1 or utf-16le", o.Encoding)
-		}
-		if from == unicode.UTF8 {
-			from = nil // the decoder would silently replace invalid bytes
-		}
-		return o.Encoding, from, err
-	case o.Format == Lines:
-		return "", nil, nil // Lines keeps bytes unchanged
-	}
-	if head, _ := r.Peek(r.Buffered()); hasBinarySignature(head) {
-		return "", nil, nil
-	}
-	// Text contains no NUL, so a NUL next to an ASCII character is half of a UTF-16 code unit.
-	switch head, _ := r.Peek(2); {
-	case len(head) < 2 || head[0] == 0 && head[1] == 0:
-	case head[0] == 0:
-		return "UTF-16", unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM), nil
-	case head[1] == 0:
-		return "UTF-16", unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM), nil
-	}
-	return "", nil, nil
-}
-
 // check rejects a line that is not entirely valid text. If one byte is wrong, the others may be too.
 func (t *text) check(line []byte) error {
 	switch {
+	case bytes.IndexByte(line, 0) >= 0:
+		return errNUL
 	case !utf8.Valid(line):
 		return t.encodingError()
-	case bytes.IndexByte(line, 0) >= 0:
-		return errors.New("has a NUL byte; if it is UTF-16, use --encoding utf-16le")
-	case t.converted() && bytes.Contains(line, []byte("\ufffd")): // the decoder's replacement for invalid input
+	case t.converted && bytes.Contains(line, []byte("\ufffd")): // the decoder's replacement for invalid input
 		return t.encodingError()
 	}
 	return nil
 }
 
 func (t *text) encodingError() error {
-	if t.converted() {
+	if t.converted {
 		return fmt.Errorf("has characters that are not %s", t.encoding)
 	}
 	return errors.New("is not UTF-8; if it is Latin-1 (Windows-1252), use --encoding latin1")
