@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/lib/backup"
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -176,7 +177,7 @@ func backUpWhileCompacting(t *testing.T, s *server, p *laggingProcess, meanwhile
 func restoreAndVerify(t *testing.T, s *server, file io.Reader) *server {
 	t.Helper()
 	dir := t.TempDir()
-	_, err := local.Restore(wait.Context(t), file, dir)
+	_, err := new(local.Restorer).Restore(wait.Context(t), file, dir)
 	succeeds(t, err)
 	return verifyRestored(t, s, dir, start)
 }
@@ -185,7 +186,7 @@ func restoreAndVerify(t *testing.T, s *server, file io.Reader) *server {
 func verifyRestored(t *testing.T, s *server, dir string, start func(*testing.T, local.Options) *server) *server {
 	t.Helper()
 	var found findings
-	_, err := local.Check(t.Context(), dir, local.CheckOptions{Data: true}, &found)
+	_, err := local.Check(t.Context(), dir, fsck.Options{Data: true}, &found)
 	succeeds(t, err)
 	if len(found) > 0 {
 		t.Fatalf("fsck has %d findings: %+v", len(found), found[0])
@@ -224,7 +225,7 @@ func TestBackupAfterCrash(t *testing.T) {
 		var file bytes.Buffer
 		_, err := local.Backup(t.Context(), crashed, &file)
 		succeeds(t, err)
-		_, err = local.Restore(t.Context(), &file, dir)
+		_, err = new(local.Restorer).Restore(t.Context(), &file, dir)
 		succeeds(t, err)
 		var list wire.MessageList
 		call(t, startInMemory(t, local.Options{Dir: dir}), "GET", "/v1/topics/t/messages?limit=1000", nil, &list)
@@ -292,7 +293,7 @@ func TestRejectedRestoreLeavesNothing(t *testing.T) {
 		_, err = w.Close()
 		succeeds(t, err)
 		parent := t.TempDir()
-		if _, err := local.Restore(t.Context(), &file, filepath.Join(parent, "a", "b")); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := new(local.Restorer).Restore(t.Context(), &file, filepath.Join(parent, "a", "b")); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", names, err, want)
 		}
 		if left, err := os.ReadDir(parent); err != nil || len(left) > 0 {
@@ -311,7 +312,7 @@ func TestRestoreInProgressBlocksTheFolder(t *testing.T) {
 	r, w := io.Pipe()
 	ended := make(chan error, 1)
 	go func() {
-		_, err := local.Restore(t.Context(), r, dir)
+		_, err := new(local.Restorer).Restore(t.Context(), r, dir)
 		r.CloseWithError(err)
 		ended <- err
 	}()
@@ -320,7 +321,7 @@ func TestRestoreInProgressBlocksTheFolder(t *testing.T) {
 	if _, err := local.Start(t.Context(), local.Options{Dir: dir, Listen: "127.0.0.1:0"}); !queue.Is(err, queue.KindCorrupt) {
 		t.Errorf("Start during a restore: got %v, want Corrupt", err)
 	}
-	if _, err := local.Restore(t.Context(), http.NoBody, dir); !queue.Is(err, queue.KindExists) {
+	if _, err := new(local.Restorer).Restore(t.Context(), http.NoBody, dir); !queue.Is(err, queue.KindExists) {
 		t.Errorf("a second restore: got %v, want Exists", err)
 	}
 	succeeds(t, w.Close())

@@ -18,7 +18,7 @@ import (
 //
 // Errors are NotFound if there is no data, Unavailable if a server is using the folder, and Corrupt if a server would
 // reject it.
-func Check(ctx context.Context, dir string, o CheckOptions, sink CheckSink) (sum *CheckSummary, err error) {
+func Check(ctx context.Context, dir string, o fsck.Options, sink fsck.Sink) (sum *fsck.Summary, err error) {
 	opened, err := openExisting(dir, !o.Repair)
 	if err != nil {
 		return nil, err
@@ -48,7 +48,7 @@ func Check(ctx context.Context, dir string, o CheckOptions, sink CheckSink) (sum
 const discardedEffect = "after a power failure they were probably never acknowledged, but otherwise acknowledged messages may be lost and their IDs reused"
 
 // reportRecovery reports what opening the store has discarded or repaired, and returns the number of findings that remain.
-func reportRecovery(r boltmeta.RecoveryReport, repair bool, sink CheckSink) (unrepaired uint64, _ error) {
+func reportRecovery(r boltmeta.RecoveryReport, repair bool, sink fsck.Sink) (unrepaired uint64, _ error) {
 	var findings []*fsck.Finding
 	for _, d := range r.Discarded {
 		f := &fsck.Finding{

@@ -17,14 +17,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// findings is a local.CheckSink.
-type findings []*local.Finding
+// findings is a fsck.Sink.
+type findings []*fsck.Finding
 
-func (f *findings) Found(one *local.Finding) error     { *f = append(*f, one); return nil }
-func (f *findings) Progress(*local.CheckSummary) error { return nil }
+func (f *findings) Found(one *fsck.Finding) error { *f = append(*f, one); return nil }
+func (f *findings) Progress(*fsck.Summary) error  { return nil }
 
 // checkOnline asks a running server to check its folder.
-func checkOnline(t *testing.T, s *server, query url.Values) (findings, *local.CheckSummary, error) {
+func checkOnline(t *testing.T, s *server, query url.Values) (findings, *fsck.Summary, error) {
 	t.Helper()
 	resp, err := http.Post(s.URL()+"/fsck?"+query.Encode(), "", nil)
 	if err != nil {
@@ -71,7 +71,7 @@ func TestCheckWorksOnlineAndOffline(t *testing.T) {
 		t.Errorf("another server's folder: got %v, want Conflict", err)
 	}
 	var found findings
-	if _, err := local.Check(t.Context(), dir, local.CheckOptions{}, &found); !queue.Is(err, queue.KindUnavailable) {
+	if _, err := local.Check(t.Context(), dir, fsck.Options{}, &found); !queue.Is(err, queue.KindUnavailable) {
 		t.Errorf("a folder in use: got %v, want Unavailable", err)
 	}
 	stop(t, s)
@@ -89,8 +89,8 @@ func TestCheckWorksOnlineAndOffline(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := folderHash(t, dir)
-	sum, err := local.Check(t.Context(), dir, local.CheckOptions{Data: true}, &found)
-	if err != nil || len(found) != 1 || found[0].Kind != local.FindingCorrupt || found[0].Messages != 1 || found[0].File != packs[0] || found[0].Topic != "t" || sum.Harm != 1 {
+	sum, err := local.Check(t.Context(), dir, fsck.Options{Data: true}, &found)
+	if err != nil || len(found) != 1 || found[0].Kind != fsck.Corrupt || found[0].Messages != 1 || found[0].File != packs[0] || found[0].Topic != "t" || sum.Harm != 1 {
 		t.Errorf("a flipped bit: got %+v, %+v, %v, want one corrupt message of t in that pack", found, sum, err)
 	}
 	if folderHash(t, dir) != before {
@@ -99,10 +99,10 @@ func TestCheckWorksOnlineAndOffline(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, "meta.db")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := local.Check(t.Context(), dir, local.CheckOptions{}, &found); !queue.Is(err, queue.KindCorrupt) {
+	if _, err := local.Check(t.Context(), dir, fsck.Options{}, &found); !queue.Is(err, queue.KindCorrupt) {
 		t.Errorf("a folder without meta.db: got %v, want Corrupt", err)
 	}
-	if _, err := local.Check(t.Context(), filepath.Join(dir, "none"), local.CheckOptions{}, &found); !queue.Is(err, queue.KindNotFound) {
+	if _, err := local.Check(t.Context(), filepath.Join(dir, "none"), fsck.Options{}, &found); !queue.Is(err, queue.KindNotFound) {
 		t.Errorf("no folder: got %v, want NotFound", err)
 	}
 }
@@ -117,7 +117,7 @@ func TestDiscardedCommitIsReported(t *testing.T) {
 	succeeds(t, os.WriteFile(path, data, 0o600))
 
 	var found findings
-	sum, err := local.Check(t.Context(), dir, local.CheckOptions{}, &found)
+	sum, err := local.Check(t.Context(), dir, fsck.Options{}, &found)
 	succeeds(t, err)
 	if sum.Harm != 1 || len(found) != 1 || found[0].File != path {
 		t.Errorf("got %+v with %d findings, want one about %s", sum, len(found), path)

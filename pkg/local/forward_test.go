@@ -39,7 +39,7 @@ func TestForwardContinuesAfterRestore(t *testing.T) {
 		var backup bytes.Buffer
 		succeeds(t, s.Backup(t.Context(), &backup))
 		dir := filepath.Join(t.TempDir(), "restored")
-		_, err := local.Restore(t.Context(), &backup, dir)
+		_, err := new(local.Restorer).Restore(t.Context(), &backup, dir)
 		succeeds(t, err)
 		s = startTriggered(t, dir, 0)
 		s.do("POST", subscription+"/resume", "{}")

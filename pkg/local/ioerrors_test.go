@@ -141,7 +141,7 @@ func TestRestoreReportsReadError(t *testing.T) {
 	for _, readable := range []int{0, 2000, len(file) / 2, len(file)} {
 		dir := t.TempDir()
 		in := io.MultiReader(bytes.NewReader(file[:readable]), iotest.ErrReader(errDisk))
-		if _, err := local.Restore(t.Context(), in, dir); !errors.Is(err, errDisk) {
+		if _, err := new(local.Restorer).Restore(t.Context(), in, dir); !errors.Is(err, errDisk) {
 			t.Errorf("a read error after %d of %d bytes: got %v, want that error", readable, len(file), err)
 		}
 		wantEmpty(t, dir)

@@ -123,9 +123,9 @@ type Options struct {
 }
 
 // Config returns the options that do not concern the data folder.
-func (o *Options) Config() Config {
-	return Config{
-		Access: Access{
+func (o *Options) Config() server.Config {
+	return server.Config{
+		Access: server.Access{
 			Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS,
 			Insecure: o.Insecure, Origins: o.Origins, Hosts: o.Hosts,
 		},

@@ -17,6 +17,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/driver"
+	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -62,7 +63,7 @@ type storedRecord struct {
 //
 // Errors are NotFound if there is no data; Unavailable if the folder is in use and no server responds; Corrupt if a
 // server would reject the folder; and those of read.
-func ReadRecords(ctx context.Context, dir string, read func(Records) error) error {
+func ReadRecords(ctx context.Context, dir string, read func(overlaymeta.Base) error) error {
 	opened, err := openExisting(dir, true)
 	if err == nil {
 		return errors.Join(read(opened.meta), opened.close())
@@ -90,13 +91,13 @@ func ReadRecords(ctx context.Context, dir string, read func(Records) error) erro
 	return read(&remote)
 }
 
-// remoteRecords implements Records with requests to a running server.
+// remoteRecords implements overlaymeta.Base with requests to a running server.
 type remoteRecords struct {
 	contact
 	transport *http.Transport
 }
 
-// GetAll implements Records.
+// GetAll implements overlaymeta.Base.
 func (r *remoteRecords) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
 	if err := driver.ValidateKeys(keys); err != nil {
 		return nil, err
@@ -105,7 +106,7 @@ func (r *remoteRecords) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Ite
 	return page.Items, err
 }
 
-// Query implements Records.
+// Query implements overlaymeta.Base.
 func (r *remoteRecords) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 	if err := driver.ValidateRange(q); err != nil {
 		return meta.Page{}, err

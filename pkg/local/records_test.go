@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -20,7 +21,7 @@ func TestSharedRecordsNeedTheFoldersSecret(t *testing.T) {
 		t.Fatal(status)
 	}
 	var items []meta.Item
-	read := func(records local.Records) (err error) {
+	read := func(records overlaymeta.Base) (err error) {
 		items, err = records.GetAll(t.Context(), []meta.Key{record.NameKey("absent"), record.NameKey("orders")})
 		return err
 	}

@@ -18,19 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Restore creates a data folder from a backup, durably. dir must be empty or absent, and is left that way after an
-// error. SQS queues and SNS topics continue in new segments: see Restorer.
-//
-// The files are staged in a folder inside dir, because dir may be a mount point. While the staging folder exists, even
-// after this process was killed, no server and no other restore can start on dir.
-//
-// Errors are Exists if dir is not empty; Corrupt if the backup is damaged or a server would reject its data; and those
-// of r and of the disk.
-func Restore(ctx context.Context, r io.Reader, dir string) (*BackupSummary, error) {
-	return Restorer{}.Restore(ctx, r, dir)
-}
-
-// Restorer has the options that apply to both kinds of backup. The functions Restore and RestoreFromBucket use its zero value.
+// Restorer restores both kinds of backup. With the zero value, SQS queues and SNS topics continue in new segments.
 type Restorer struct {
 	// Renew selects the topics that continue in new segments.
 	Renew Renewal
@@ -49,7 +37,14 @@ func (rs Restorer) sync(path string) error {
 	return osfile.Sync(path)
 }
 
-// Restore is the function Restore with the Restorer's options.
+// Restore creates a data folder from a backup, durably. dir must be empty or absent, and is left that way after an
+// error.
+//
+// The files are staged in a folder inside dir, because dir may be a mount point. While the staging folder exists, even
+// after this process was killed, no server and no other restore can start on dir.
+//
+// Errors are Exists if dir is not empty; Corrupt if the backup is damaged or a server would reject its data; and those
+// of r and of the disk.
 func (rs Restorer) Restore(ctx context.Context, r io.Reader, dir string) (sum *BackupSummary, err error) {
 	err = rs.create(ctx, dir, func(stage string) (err error) {
 		sum, err = unpack(ctx, r, stage)

@@ -11,7 +11,7 @@ type (
 	BackupBucket = bucketbackup.Bucket
 	// RestoreSelection chooses the time to which a continuous backup is restored. The zero value chooses the newest.
 	RestoreSelection = bucketbackup.Selection
-	// RestoreOptions configure RestoreFromBucketWithOptions.
+	// RestoreOptions configure Restorer.RestoreFromBucket.
 	RestoreOptions = bucketbackup.RestoreOptions
 	// Restored describes the state that RestoreFromBucket has restored.
 	Restored = bucketbackup.Restored
@@ -25,16 +25,6 @@ var ErrNoBackup = bucketbackup.ErrNoBackup
 //
 // Errors are Exists if dir is not empty; NotFound if the backup lacks the selected time; Conflict if the backup had
 // forked at that time; Corrupt if a file or a body is missing or damaged; and those of the bucket and of the disk.
-func RestoreFromBucket(ctx context.Context, bucket BackupBucket, want RestoreSelection, dir string) (Restored, error) {
-	return RestoreFromBucketWithOptions(ctx, bucket, RestoreOptions{Selection: want}, dir)
-}
-
-// RestoreFromBucketWithOptions is RestoreFromBucket with further options.
-func RestoreFromBucketWithOptions(ctx context.Context, bucket BackupBucket, o RestoreOptions, dir string) (Restored, error) {
-	return Restorer{}.RestoreFromBucket(ctx, bucket, o, dir)
-}
-
-// RestoreFromBucket is RestoreFromBucketWithOptions with the Restorer's options.
 func (rs Restorer) RestoreFromBucket(ctx context.Context, bucket BackupBucket, o RestoreOptions, dir string) (restored Restored, err error) {
 	err = rs.create(ctx, dir, func(stage string) (err error) {
 		restored, err = bucketbackup.Restore(ctx, bucket, o, stage)

@@ -38,7 +38,7 @@ func TestRestoreFromBucketBeforeAMistake(t *testing.T) {
 
 		for _, at := range []queue.Millis{inLog, inSnapshot} {
 			dir := t.TempDir()
-			restored, err := local.RestoreFromBucket(t.Context(), bucket, local.RestoreSelection{Time: at}, dir)
+			restored, err := new(local.Restorer).RestoreFromBucket(t.Context(), bucket, local.RestoreOptions{Selection: local.RestoreSelection{Time: at}}, dir)
 			if err != nil || restored.Time > at || restored.LastShipped <= inSnapshot {
 				t.Fatalf("got %+v and %v for the time %d", restored, err, at)
 			}

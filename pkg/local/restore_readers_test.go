@@ -274,7 +274,7 @@ func TestReadersSkipNothingAfterARestoreFromABucket(t *testing.T) {
 					bucket.mu.Unlock()
 					bucket.setFault(nil)
 					f.backup.Bucket = left
-					_, err := local.RestoreFromBucket(t.Context(), left, selection, dir)
+					_, err := new(local.Restorer).RestoreFromBucket(t.Context(), left, local.RestoreOptions{Selection: selection}, dir)
 					succeeds(t, err)
 					f.serve(dir)
 					f.send(40)

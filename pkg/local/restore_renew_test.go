@@ -219,7 +219,7 @@ func TestRestoreRefusesANewerFormatAndStampsNoOlderOne(t *testing.T) {
 			succeeds(t, err)
 			var file bytes.Buffer
 			succeeds(t, s.Backup(t.Context(), &file))
-			_, err = local.Restore(t.Context(), &file, dir)
+			_, err = new(local.Restorer).Restore(t.Context(), &file, dir)
 			if !accepted {
 				wantParts(t, fmt.Sprint(err), "upgrade Spillway")
 				return

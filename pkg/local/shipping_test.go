@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -123,10 +124,10 @@ func produceText(t *testing.T, s *server, topic, body string) {
 // wantRestorable restores the bucket into dir, and checks it and the number of messages of the topic "t".
 func wantRestorable(t *testing.T, b *fakeBucket, dir string, messages int) {
 	t.Helper()
-	_, err := local.RestoreFromBucket(t.Context(), b, local.RestoreSelection{}, dir)
+	_, err := new(local.Restorer).RestoreFromBucket(t.Context(), b, local.RestoreOptions{}, dir)
 	succeeds(t, err)
 	var found findings
-	_, err = local.Check(t.Context(), dir, local.CheckOptions{Data: true}, &found)
+	_, err = local.Check(t.Context(), dir, fsck.Options{Data: true}, &found)
 	succeeds(t, err)
 	restored := startInMemory(t, local.Options{Dir: dir})
 	defer stop(t, restored)
@@ -313,7 +314,7 @@ func TestMoveAndDrill(t *testing.T) {
 		run(old, strings.Repeat("in an object", 50_000))
 		b.takeRequests()
 		run(old, "after a restart")
-		_, err := local.RestoreFromBucket(t.Context(), b, local.RestoreSelection{}, moved)
+		_, err := new(local.Restorer).RestoreFromBucket(t.Context(), b, local.RestoreOptions{}, moved)
 		succeeds(t, err)
 		run(moved, "after a move")
 		for _, request := range b.takeWrites() {
@@ -324,7 +325,7 @@ func TestMoveAndDrill(t *testing.T) {
 		_, err = local.Start(t.Context(), b.options(old))
 		wantParts(t, fmt.Sprint(err), "newer changes than this data folder", "spillway restore", "--backup-take-over")
 
-		_, err = local.RestoreFromBucketWithOptions(t.Context(), b, local.RestoreOptions{Drill: true}, drill)
+		_, err = new(local.Restorer).RestoreFromBucket(t.Context(), b, local.RestoreOptions{Drill: true}, drill)
 		succeeds(t, err)
 		run(drill, "in a drill")
 		wantProblem(t, startInMemory(t, b.options(drill)), wire.ProblemBackupForeign, "for a drill", "Severity:warning")
@@ -339,7 +340,7 @@ func TestStopFailsIfAMoveHasLeftMessagesBehind(t *testing.T) {
 			b, moved := newFakeBucket(), t.TempDir()
 			old := startUnclean(t, b.options(t.TempDir()))
 			time.Sleep(2 * time.Second)
-			_, err := local.RestoreFromBucket(t.Context(), b, local.RestoreSelection{}, moved)
+			_, err := new(local.Restorer).RestoreFromBucket(t.Context(), b, local.RestoreOptions{}, moved)
 			succeeds(t, err)
 			startUnclean(t, b.options(moved))
 			time.Sleep(2 * time.Second)

@@ -5,28 +5,21 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
-	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/lib/backup"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
 	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 )
 
-// The types below are defined in internal packages, which other modules cannot import. These aliases name them.
+// Options and Restorer use the types below, which are defined in internal packages. These aliases name them for other modules.
 
 // Types for configuring a server.
 type (
-	// Config is the part of Options that does not concern the data folder.
-	Config = server.Config
-	// Access says where a server listens and who may call it. Server.Reload takes one.
-	Access = server.Access
 	// TLS names the PEM files of a certificate (Cert) and its key (Key). The zero value means plain HTTP.
 	TLS = server.TLS
 	// Token is a bearer token with a Name, a Secret and Rights, optionally limited to Prefixes of topic names. Its Grants
@@ -66,6 +59,8 @@ type (
 	Guard = server.Guard
 	// Proposal is a management request that has not been executed yet.
 	Proposal = rest.Proposal
+	// RecordStore is the metadata store that a Reviewer and a Guard receive. Its methods and records are not API.
+	RecordStore = meta.Store
 )
 
 // Types for triggers.
@@ -79,8 +74,6 @@ type (
 	TriggerBatch = trigger.Batch
 	// TriggerMessage is one message of a TriggerBatch.
 	TriggerMessage = trigger.Message
-	// Segment describes the segment from which a TriggerMessage was claimed.
-	Segment = record.Segment
 	// LambdaClient invokes Lambda functions for triggers.
 	LambdaClient = invoke.Client
 )
@@ -90,52 +83,12 @@ func NewLambdaClient(config aws.Config, endpoint string) *LambdaClient {
 	return invoke.New(config, endpoint)
 }
 
-// Types for Check, Backup, Restore and Server.Meter.
+// Types for Backup and Restorer.
 type (
-	// CheckOptions says whether Check reads all message bodies (Data) and repairs what it can (Repair).
-	CheckOptions = fsck.Options
-	// CheckSink receives the findings and the progress of Check.
-	CheckSink = fsck.Sink
-	// CheckSummary counts what Check has examined and found.
-	CheckSummary = fsck.Summary
-	// Finding is one problem that Check has found.
-	Finding = fsck.Finding
-	// FindingKind classifies a Finding.
-	FindingKind = fsck.Kind
 	// BackupSummary has the time and size of a backup.
 	BackupSummary = backup.Summary
 	// RenewReport counts the Topics that a restore has given new segments, and lists those that are too Damaged for that.
 	RenewReport = scale.RenewReport
 	// DamagedTopic names a Topic that a restore could not give new segments, and the Reason.
 	DamagedTopic = scale.DamagedTopic
-	// MeterSnapshot counts store operations.
-	MeterSnapshot = meter.Snapshot
-	// MeterRow counts the store operations of one kind.
-	MeterRow = meter.Row
-)
-
-// The kinds of a Finding.
-const (
-	FindingMissing      = fsck.Missing
-	FindingCorrupt      = fsck.Corrupt
-	FindingUnreferenced = fsck.Unreferenced
-	FindingInconsistent = fsck.Inconsistent
-)
-
-// Types for reading metadata records. The Go types of the records themselves are not API.
-type (
-	// Records reads the metadata records of a data folder.
-	Records = overlaymeta.Base
-	// RecordStore is a running server's metadata store. It implements Records. Callers must not write to it.
-	RecordStore = meta.Store
-	// RecordKey identifies a record by partition key and sort key.
-	RecordKey = meta.Key
-	// RecordRange selects records within one partition.
-	RecordRange = meta.Range
-	// KnownRecords are the results of an earlier query, which a store need not decode again. A store may ignore them.
-	KnownRecords = meta.KnownItems
-	// RecordPage is one page of the records in a RecordRange.
-	RecordPage = meta.Page
-	// RecordItem is a record with its version.
-	RecordItem = meta.Item
 )

@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"maps"
 	"path"
 	"path/filepath"
 	"reflect"
@@ -11,13 +12,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/local"
 )
 
 const module = "github.com/spillway-mq/spillway/"
 
-// exported returns the exported functions, types and constants that the Go files in dir declare.
-func exported(t *testing.T, dir string) (funcs []string, types []*ast.TypeSpec, consts []*ast.ValueSpec) {
+// exported returns the exported types and constants that the Go files in dir declare.
+func exported(t *testing.T, dir string) (types []*ast.TypeSpec, consts []*ast.ValueSpec) {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	succeeds(t, err)
@@ -27,10 +29,6 @@ func exported(t *testing.T, dir string) (funcs []string, types []*ast.TypeSpec, 
 		ast.FileExports(file)
 		for node := range ast.Preorder(file) {
 			switch node := node.(type) {
-			case *ast.FuncDecl:
-				if node.Recv == nil {
-					funcs = append(funcs, node.Name.Name)
-				}
 			case *ast.TypeSpec:
 				types = append(types, node)
 			case *ast.ValueSpec:
@@ -40,16 +38,17 @@ func exported(t *testing.T, dir string) (funcs []string, types []*ast.TypeSpec, 
 			}
 		}
 	}
-	return funcs, types, consts
+	return types, consts
 }
 
-// reachable adds to seen the types that a user of typ meets. It does not look inside the opaque types.
-func reachable(typ reflect.Type, opaque []reflect.Type, seen map[reflect.Type]bool) {
-	if seen[typ] || typ.PkgPath() != "" && !strings.HasPrefix(typ.PkgPath(), module) {
+// reachable adds to seen the types that a user of typ meets. It skips the stored schema of a segment, which users
+// need not name.
+func reachable(typ reflect.Type, seen map[reflect.Type]bool) {
+	if seen[typ] || typ == reflect.TypeFor[record.Segment]() || typ.PkgPath() != "" && !strings.HasPrefix(typ.PkgPath(), module) {
 		return
 	}
 	seen[typ] = true
-	if slices.Contains(opaque, typ) {
+	if typ == reflect.TypeFor[local.RecordStore]() { // its methods are not API
 		return
 	}
 	var next []reflect.Type
@@ -62,8 +61,7 @@ func reachable(typ reflect.Type, opaque []reflect.Type, seen map[reflect.Type]bo
 		next = slices.AppendSeq(slices.Collect(typ.Ins()), typ.Outs())
 	case reflect.Struct:
 		for field := range typ.Fields() {
-			// Server only promotes the methods of its embedded field.
-			if field.IsExported() && (!field.Anonymous || typ != reflect.TypeFor[local.Server]()) {
+			if field.IsExported() {
 				next = append(next, field.Type)
 			}
 		}
@@ -74,34 +72,25 @@ func reachable(typ reflect.Type, opaque []reflect.Type, seen map[reflect.Type]bo
 	}
 	if methods != typ || typ.Kind() == reflect.Interface {
 		for method := range methods.Methods() {
-			if method.Name != "Stores" { // from export_test.go
+			if method.Name != "Config" { // Options.Config serves the command line
 				next = append(next, method.Type)
 			}
 		}
 	}
 	for _, typ := range next {
-		reachable(typ, opaque, seen)
+		reachable(typ, seen)
 	}
 }
 
 // Other modules cannot import internal packages, so they can name such a type or constant only through this package.
-func TestEveryInternalTypeInTheAPIHasAnAlias(t *testing.T) {
-	functions := map[string]any{
-		"Start": local.Start, "Check": local.Check, "Backup": local.Backup, "Restore": local.Restore, "RestoreFromBucket": local.RestoreFromBucket,
-		"RestoreFromBucketWithOptions": local.RestoreFromBucketWithOptions,
-		"ReadRecords":                  local.ReadRecords, "NewLambdaClient": local.NewLambdaClient,
-	}
-	// What these types contain is the stored schema, which users need not construct.
-	opaque := []reflect.Type{reflect.TypeFor[local.RecordStore](), reflect.TypeFor[local.RecordItem](), reflect.TypeFor[local.Segment]()}
-
-	funcs, types, consts := exported(t, ".")
+func TestInternalTypesHaveAliasesExactlyIfTheAPIUsesThem(t *testing.T) {
+	// The server's other methods, Check and ReadRecords serve the command line.
+	api := []any{local.Options{}, local.Restorer{}, local.Backup, local.NewLambdaClient}
 	seen, named := make(map[reflect.Type]bool), make(map[string]bool)
-	for _, name := range funcs {
-		if functions[name] == nil {
-			t.Fatalf("add the function %s to this test", name)
-		}
-		reachable(reflect.TypeOf(functions[name]), opaque, seen)
+	for _, root := range api {
+		reachable(reflect.TypeOf(root), seen)
 	}
+	types, consts := exported(t, ".")
 	note := func(expr ast.Expr) {
 		if name, ok := expr.(*ast.SelectorExpr); ok {
 			named[name.X.(*ast.Ident).Name+"."+name.Sel.Name] = true
@@ -111,6 +100,13 @@ func TestEveryInternalTypeInTheAPIHasAnAlias(t *testing.T) {
 		if spec.Assign.IsValid() {
 			note(spec.Type)
 		}
+	}
+	aliases := maps.Clone(named)
+	for typ := range seen {
+		delete(aliases, typ.String())
+	}
+	for name := range aliases {
+		t.Errorf("the API does not use the alias of %s", name)
 	}
 	for _, spec := range consts {
 		note(spec.Values[0])
@@ -127,7 +123,7 @@ func TestEveryInternalTypeInTheAPIHasAnAlias(t *testing.T) {
 		if !named[typ.String()] {
 			t.Errorf("%v has no alias", typ)
 		}
-		_, _, consts := exported(t, "../../internal/"+dir)
+		_, consts := exported(t, "../../internal/"+dir)
 		for _, spec := range consts {
 			name := path.Base(dir) + "." + spec.Names[0].Name
 			if ident, _ := spec.Type.(*ast.Ident); ident != nil && ident.Name == typ.Name() && !named[name] {

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -96,7 +97,7 @@ func continueStoredBackup(t *testing.T, commit string) {
 func restoreBucket(t *testing.T, bucket local.BackupBucket, generation string) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
-	_, err := local.RestoreFromBucket(t.Context(), bucket, local.RestoreSelection{Generation: generation}, dir)
+	_, err := new(local.Restorer).RestoreFromBucket(t.Context(), bucket, local.RestoreOptions{Selection: local.RestoreSelection{Generation: generation}}, dir)
 	must(t, err)
 	return dir
 }
@@ -104,7 +105,7 @@ func restoreBucket(t *testing.T, bucket local.BackupBucket, generation string) (
 // wantOrders checks a data folder, and compares the bodies in its topic "orders".
 func wantOrders(t *testing.T, dir string, want []string) {
 	t.Helper()
-	_, err := local.Check(t.Context(), dir, local.CheckOptions{Data: true}, failOnFinding{t})
+	_, err := local.Check(t.Context(), dir, fsck.Options{Data: true}, failOnFinding{t})
 	must(t, err)
 	var list struct{ Messages []struct{ Body string } }
 	serveOneRequest(t, local.Options{Dir: dir}, "GET", "/v1/topics/orders/messages", "", &list)
@@ -138,12 +139,12 @@ func serveOneRequest(t *testing.T, options local.Options, method, path, body str
 
 type failOnFinding struct{ t *testing.T }
 
-func (f failOnFinding) Found(finding *local.Finding) error {
+func (f failOnFinding) Found(finding *fsck.Finding) error {
 	f.t.Errorf("fsck: %+v", finding)
 	return nil
 }
 
-func (failOnFinding) Progress(*local.CheckSummary) error { return nil }
+func (failOnFinding) Progress(*fsck.Summary) error { return nil }
 
 // memoryBucket has only the methods that local.BackupBucket had at a39f6180.
 type memoryBucket struct {

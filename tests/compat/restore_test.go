@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
 	"github.com/spillway-mq/spillway/pkg/local"
 )
@@ -39,7 +40,7 @@ func TestRestoreRenewsTheSegmentsOfEarlierVersions_Slow(t *testing.T) {
 			if report.Topics == 0 || report.Damaged != nil {
 				t.Errorf("got %+v", report)
 			}
-			_, err = local.Check(t.Context(), dir, local.CheckOptions{Data: true}, harmReporter{fsckReporter{t}})
+			_, err = local.Check(t.Context(), dir, fsck.Options{Data: true}, harmReporter{fsckReporter{t}})
 			must(t, err)
 		})
 	}
@@ -48,8 +49,8 @@ func TestRestoreRenewsTheSegmentsOfEarlierVersions_Slow(t *testing.T) {
 // harmReporter ignores wasted space. On the real clock, a snapshot's garbage is overdue.
 type harmReporter struct{ fsckReporter }
 
-func (r harmReporter) Found(finding *local.Finding) error {
-	if finding.Kind == local.FindingUnreferenced {
+func (r harmReporter) Found(finding *fsck.Finding) error {
+	if finding.Kind == fsck.Unreferenced {
 		return nil
 	}
 	return r.fsckReporter.Found(finding)

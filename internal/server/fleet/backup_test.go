@@ -87,7 +87,7 @@ func (s *backupSource) backUp(w io.Writer) error {
 // restore restores a backup into a data folder, and returns its records and the content of its objects.
 func (s *backupSource) restore(archive io.Reader) (meta.Store, map[string]string) {
 	dir := s.t.TempDir()
-	s.Must(local.Restore(s.t.Context(), archive, dir))
+	s.Must(new(local.Restorer).Restore(s.t.Context(), archive, dir))
 	records, err := boltmeta.Open(filepath.Join(dir, backup.MetaName), boltmeta.Options{})
 	s.Must(err)
 	s.t.Cleanup(func() { s.Must(records.Close()) })

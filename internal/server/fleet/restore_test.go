@@ -31,7 +31,7 @@ func TestUnpackExplainsFullFolder(t *testing.T) {
 	full := iotest.ErrReader(&fs.PathError{Op: "write", Path: backup.MetaName, Err: syscall.ENOSPC})
 	parent := t.TempDir()
 	_, err = Unpack(t.Context(), func(ctx context.Context, dir string) error {
-		_, err := local.Restore(ctx, io.MultiReader(io.LimitReader(&archive, size/2), full), dir)
+		_, err := new(local.Restorer).Restore(ctx, io.MultiReader(io.LimitReader(&archive, size/2), full), dir)
 		return err
 	}, parent)
 	if !queue.Is(err, queue.KindFull) || !strings.Contains(err.Error(), parent) || !strings.Contains(err.Error(), "--temp-dir") {

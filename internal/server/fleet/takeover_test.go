@@ -190,7 +190,7 @@ func TestRestoreStartsOverOnlyInABucketThatNoOtherStoreUses(t *testing.T) {
 	c.must(err)
 	restore := func(ctx context.Context, storage fleet.Storage, progress func(objects, records int)) error {
 		return fleet.Restore(ctx, func(ctx context.Context, dir string) error {
-			_, err := local.Restore(ctx, bytes.NewReader(archive.Bytes()), dir)
+			_, err := new(local.Restorer).Restore(ctx, bytes.NewReader(archive.Bytes()), dir)
 			return err
 		}, storage, fleet.RestoreOptions{TempDir: t.TempDir(), Progress: progress})
 	}

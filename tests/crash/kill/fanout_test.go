@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/local"
@@ -119,7 +120,7 @@ func (g *cursorGroups) allHave(id queue.SubscriptionID) bool {
 func (l *fanOutLoad) readGroups() *cursorGroups {
 	l.t.Helper()
 	ctx, g := l.t.Context(), &cursorGroups{ids: make(map[string]queue.SubscriptionID)}
-	err := local.ReadRecords(ctx, l.dir, func(records local.Records) error {
+	err := local.ReadRecords(ctx, l.dir, func(records overlaymeta.Base) error {
 		names, err := records.GetAll(ctx, []meta.Key{record.NameKey(l.Name)})
 		if err != nil {
 			return err

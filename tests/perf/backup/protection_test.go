@@ -170,7 +170,7 @@ func (e *experiment) measureLoss(after string) time.Duration {
 
 func (e *experiment) countRestored(bucket local.BackupBucket) int {
 	restored := &virtualServer{t: e.t, dir: memoryDir(e.t)}
-	_, err := local.RestoreFromBucket(e.t.Context(), bucket, local.RestoreSelection{}, restored.dir)
+	_, err := new(local.Restorer).RestoreFromBucket(e.t.Context(), bucket, local.RestoreOptions{}, restored.dir)
 	must(e.t, err)
 	restored.start()
 	defer restored.discard()

@@ -103,7 +103,7 @@ func TestPowerLossWithBackup(t *testing.T) {
 		data, restored := filepath.Join(dir, "data"), filepath.Join(dir, "restored")
 		noError(local.ContinuousBackup{Bucket: bucket}.CheckBucket(ctx, data))
 		serve(data, bucket, func(c *client.Client) { want = append(want, send(c, 3*queue.InlinePayloadBytes)) })
-		_, err := local.RestoreFromBucket(ctx, bucket, local.RestoreSelection{}, restored)
+		_, err := new(local.Restorer).RestoreFromBucket(ctx, bucket, local.RestoreOptions{}, restored)
 		noError(err)
 		serve(restored, nil, func(c *client.Client) {
 			for i, sent := range want {

@@ -96,7 +96,7 @@ func (d *deployment) restore() {
 	d.must(os.RemoveAll(d.dir))
 	file, err := os.Open(d.dir + ".tar")
 	d.must(err)
-	_, err = local.Restore(d.t.Context(), file, d.dir)
+	_, err = new(local.Restorer).Restore(d.t.Context(), file, d.dir)
 	d.must(errors.Join(err, file.Close()))
 	d.start()
 }
