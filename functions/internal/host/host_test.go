@@ -227,7 +227,7 @@ func TestScheduledRuns(t *testing.T) {
 				t.Errorf("no %s in\n%s", want, out)
 			}
 		}
-		if a := call(t, h, event("GET", "/v1/topics/t", "", nil)); !strings.Contains(a.Body, `"ready":1`) {
+		if a := call(t, h, event("GET", "/v1/topics/t", "", nil)); !strings.Contains(a.Body, `"stored":1`) {
 			t.Errorf("after the leader's run: %s", a.Body)
 		}
 	})
