@@ -74,7 +74,7 @@ func TestCommonSettingsPassCDKNag(t *testing.T) {
 		"everything on": {
 			"auth": "jwt", "jwtIssuer": "https://issuer.example", "jwtAudience": "a, b", "jwtScopes": "queue", "corsOrigins": "https://app.example",
 			"tracing": "true", "uploadExpiryDays": "400", "leaderConcurrency": "1", "arch": "amd64", "logRetentionDays": "0", "oldestMessageAge": "1h", "subscriptionAges": "orders/billing=5m, orders/audit=1h",
-			"alarmTopic": "arn:aws:sns:us-east-1:000000000000:ops", "dashboard": "false", "logLevel": "debug", "defaultRetention": "7d,100GB", "defaultMaxBacklogBytes": "2GB", "rateLimit": "5", "burstLimit": 6,
+			"alarmTopic": "arn:aws:sns:us-east-1:000000000000:ops", "dashboard": "true", "metrics": "all", "logLevel": "debug", "defaultRetention": "7d,100GB", "defaultMaxBacklogBytes": "2GB", "rateLimit": "5", "burstLimit": 6,
 		},
 		"data goes, too": {"data": "destroy", "compactorConcurrency": 1},
 		"existing data":  {"bucket": "old-bucket", "table": "old-table"},

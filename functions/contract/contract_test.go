@@ -125,7 +125,7 @@ func (b *fixture) start(t *testing.T, name, seconds string) *function {
 		"PATH=" + os.Getenv("PATH"), "AWS_LAMBDA_FUNCTION_NAME=" + name, "AWS_LAMBDA_FUNCTION_TIMEOUT=" + seconds, "AWS_LAMBDA_FUNCTION_MEMORY_SIZE=512",
 		"AWS_REGION=us-east-1", "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test", "AWS_ENDPOINT_URL_DYNAMODB=" + b.dynamo, "AWS_ENDPOINT_URL_S3=" + b.s3,
 		"SPILLWAY_TABLE=" + cloudtest.Table, "SPILLWAY_BUCKET=" + cloudtest.Bucket, "SPILLWAY_LOG_LEVEL=debug",
-		"SPILLWAY_SQS_KEYS=keys", "AWS_ENDPOINT_URL_SECRETS_MANAGER=" + b.secrets,
+		"SPILLWAY_METRICS=all", "SPILLWAY_SQS_KEYS=keys", "AWS_ENDPOINT_URL_SECRETS_MANAGER=" + b.secrets,
 	}
 	f.atURL = b.urls
 	if b.urls {

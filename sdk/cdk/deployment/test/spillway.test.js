@@ -24,7 +24,7 @@ const consume = (template) => find(template, 'Lambda::Function', 'Consume')[0];
 const recovery = (template) => find(template, 'DynamoDB::Table')[0].PointInTimeRecoverySpecification;
 const parameter = (stack, type) => new cdk.CfnParameter(stack, 'Given', { type });
 
-test('a deployment has the template's defaults, and no parameter or condition', () => {
+test('a deployment has the default settings, and no parameter or condition', () => {
   const { template } = deploy();
   assert.equal(recovery(template).RecoveryPeriodInDays, 35); // a shorter default would expire the history of existing stacks
   assert.equal(consume(template).Environment.Variables.SPILLWAY_METRICS, 'bulk');
