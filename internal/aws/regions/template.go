@@ -29,14 +29,10 @@ func RemoveFunctionURLs(template []byte) ([]byte, error) {
 		return nil, fmt.Errorf("parse the template: %w", err)
 	}
 	resources, _ := tpl["Resources"].(object)
-	count := len(resources)
 	maps.DeleteFunc(resources, func(_ string, value any) bool {
 		resource, _ := value.(object)
 		return resource["Type"] == FunctionURLType
 	})
-	if len(resources) == count {
-		return template, nil // an older release, which also lacks the parameters that the rule refers to
-	}
 	outputs, _ := tpl["Outputs"].(object)
 	delete(outputs, "FunctionUrl")
 	delete(outputs, "SqsFunctionUrl")

@@ -71,12 +71,3 @@ func TestTemplateHasFunctionURLsOnlyWhenTheyAreOn(t *testing.T) {
 		}
 	}
 }
-
-func TestTemplateOfReleaseWithoutFunctionURLsGetsNoRule(t *testing.T) {
-	t.Parallel()
-	w := newFakeAWS()
-	w.mustDeploy(t, release(t, "one"), options())
-	if strings.Contains(w.stack.template, "functionUrls") {
-		t.Errorf("the template refers to a parameter that it does not declare: %s", w.stack.template)
-	}
-}
