@@ -281,6 +281,7 @@ func serve(
 	return err
 }
 
+// CloseServer shuts s down gracefully, even if ctx is canceled.
 func CloseServer(ctx context.Context, s *server.Server, drainDelay time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainDelay+drainTimeout)
 	defer cancel()
