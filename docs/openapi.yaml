@@ -1381,7 +1381,7 @@ paths:
       summary: Dismiss the problem `dropped` or `dead_letters`, or `cursor_ahead` after its repair.
       description: |
         The problem returns when further messages are dropped or become dead letters. No message changes, and neither does
-        `dropped_unread`. If there is nothing to dismiss, the request succeeds with `dismissed: false`. Below format level 4, the request fails with `conflict`.
+        `dropped_unread`. If there is nothing to dismiss, the request succeeds with `dismissed: false`.
       requestBody:
         required: true
         content:
@@ -1768,7 +1768,6 @@ paths:
       summary: Dismiss the problem `group_dropped`.
       description: |
         The problem returns when the group loses further messages. No checkpoint changes, and neither does `dropped_unread`.
-        Below format level 2, the request fails with `conflict`.
       requestBody:
         required: true
         content:
@@ -2981,11 +2980,11 @@ components:
         filter: { $ref: "#/components/schemas/Filter" }
         fair: { type: [boolean, "null"], description: Let other keys overtake a key with a large backlog. }
         backoff_jitter: { type: [number, "null"], format: double, minimum: 0, maximum: 1, description: "The largest fraction by which each delay of the backoff is randomly shortened; 0 by default. The SDKs and triggers apply it to their default backoff too." }
-        max_in_flight_per_key: { type: [integer, "null"], minimum: 0, maximum: 1000, description: "Maximum number of messages of one key that are claimed or wait for a retry, in all segments; 0 means no limit. With ordering `none`, adding or removing it later needs format level 6, and a limit of 1000 remains after its removal." }
-        max_latency: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds that a message may take from becoming due until it is finished, at least 5; 0 means the default of 900, with which a longer visibility_timeout excuses time in flight. The diagnosis judges delays by it, and delivery does not depend on it. If it is omitted, an existing subscription matches whatever its value. Needs format level 2." }
+        max_in_flight_per_key: { type: [integer, "null"], minimum: 0, maximum: 1000, description: "Maximum number of messages of one key that are claimed or wait for a retry, in all segments; 0 means no limit. With ordering `none`, a limit of 1000 remains after its removal." }
+        max_latency: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds that a message may take from becoming due until it is finished, at least 5; 0 means the default of 900, with which a longer visibility_timeout excuses time in flight. The diagnosis judges delays by it, and delivery does not depend on it. If it is omitted, an existing subscription matches whatever its value." }
         rate_limit: { $ref: "#/components/schemas/RateLimit" }
         rate_limit_per_key: { $ref: "#/components/schemas/RateLimit" }
-        result_topic: { type: [string, "null"], description: "Receives the results of the jobs; see docs/reference/results.md. It needs format level 10, and the rights of a forward to that topic." }
+        result_topic: { type: [string, "null"], description: "Receives the results of the jobs; see docs/reference/results.md. It needs the rights of a forward to that topic." }
         result_lookup: { type: [number, "null"], format: double, minimum: 0, maximum: 2592000, description: "Seconds for which a result can be looked up by its job's ID, at least 60; 0 means no lookups. It needs `result_topic`." }
         completion_topic: { type: [string, "null"], description: "Receives one `Completion` when the topic is sealed and all its jobs are finished. It needs what `result_topic` needs, and cannot be changed later." }
         start: { $ref: "#/components/schemas/Position" }
@@ -3017,7 +3016,7 @@ components:
         `rate_limit` limits the deliveries to all consumers together, and `rate_limit_per_key` those of each key. Redeliveries count,
         and messages without a key count only towards `rate_limit`. An update replaces a limit as a whole, and `{}` removes it.
         Once a subscription with ordering `none` has had a `rate_limit_per_key`, at most 1000 messages of a key are claimed or wait
-        for a retry. Needs format level 6.
+        for a retry.
       examples:
         - {deliveries: 100, period: 60, burst: 10}
       additionalProperties: false
@@ -3146,7 +3145,7 @@ components:
           type: array
           items: { $ref: "#/components/schemas/ConsumerStatus" }
           description: Up to 100 consumers that have claims or were seen in the last hour, and the trigger. Only in the response to a GET.
-        consumers_unavailable: { type: string, description: "A sentence that says why the consumers are unknown, such as a format level below 5." }
+        consumers_unavailable: { type: string, description: "A sentence that says why the consumers are unknown." }
         segments:
           type: array
           items: { $ref: "#/components/schemas/SegmentCursor" }
@@ -3457,7 +3456,7 @@ components:
         end_of_segment: { type: boolean, description: "The end of a sealed segment was reached; continue with its successors." }
         successors: { type: array, items: { $ref: "#/components/schemas/Id" } }
         dropped: { type: integer, format: int64, description: "The number of messages, starting at the requested offset, that truncation, a purge or retention has dropped." }
-        history: { type: string, description: "An opaque value that identifies the messages before `next_offset`. Keep it with the offset, and send both, so that a restore or a failover is detected. On a data folder and on PostgreSQL, from format level 7 on." }
+        history: { type: string, description: "An opaque value that identifies the messages before `next_offset`. Keep it with the offset, and send both, so that a restore or a failover is detected. On a data folder and on PostgreSQL." }
         primary_changed: { type: boolean, description: "The storage was restored, has failed over or has restarted since the request's `history` was issued. There are no records. If `next_offset` is below the requested offset, the messages in between were lost, and their IDs are reused." }
     Message:
       type: object
@@ -3566,7 +3565,7 @@ components:
           type: string
           maxLength: 4096
           description: >-
-            At most 4,096 bytes. From format level 5, the messages that this release moves to the dead-letter topic keep it
+            At most 4,096 bytes. The messages that this release moves to the dead-letter topic keep it
             in the header `spillway-dead-letter-stack-trace`. It is not stored with messages that will be retried.
     ExtendRequest:
       type: object
@@ -3751,7 +3750,7 @@ components:
         share: { type: integer, format: int64, description: How many segments the member should hold. }
         members: { type: array, items: { $ref: "#/components/schemas/GroupMember" } }
         sealed: { type: boolean, description: "The topic is sealed, and all of it was read." }
-        history: { type: string, description: "An opaque value for the next heartbeat. On a data folder and on PostgreSQL, from format level 7 on." }
+        history: { type: string, description: "An opaque value for the next heartbeat. On a data folder and on PostgreSQL." }
     GroupSegment:
       type: object
       required: [segment, offset, end]
@@ -3788,7 +3787,7 @@ components:
       examples:
         - {max_latency: 93600}
       properties:
-        max_latency: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds that a message may take from becoming due until a checkpoint has passed it, at least 5; 0 means the default of 900. Only the diagnosis uses it. Needs format level 2." }
+        max_latency: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds that a message may take from becoming due until a checkpoint has passed it, at least 5; 0 means the default of 900. Only the diagnosis uses it." }
     ReaderGroupEntry:
       type: object
       required: [name, created_at]

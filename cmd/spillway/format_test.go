@@ -25,7 +25,7 @@ func storedFormat(ts *testscript.TestScript, neg bool, args []string) {
 	if len(args) == 2 {
 		number, err := strconv.Atoi(args[1])
 		ts.Check(err)
-		ts.Check(meta.Commit(context.Background(), records, meta.Put{Record: &record.Format{Level: record.FormatNumber(number)}, Version: 1}))
+		ts.Check(meta.Commit(context.Background(), records, meta.Put{Record: &record.Format{Number: record.FormatNumber(number)}, Version: 1}))
 		return
 	}
 	number, err := storeformat.Read(context.Background(), records)

@@ -30,7 +30,7 @@ func TestStampFormat(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := teststore.New(t, teststore.Options{})
-			s.PutRecord(&record.Format{Level: c.from})
+			s.PutRecord(&record.Format{Number: c.from})
 			failing := meta.Observe(s.Records, meta.Listener{BeforeWrite: func(context.Context, meta.Write) error { return c.writeErr }})
 			var log strings.Builder
 			if err := StampFormat(t.Context(), failing, slog.New(slog.NewTextHandler(&log, nil))); (err != nil) != c.fails {

@@ -32,7 +32,6 @@ func withCopy(t *testing.T, tokens []rest.Token, test func(w *fixture, gate *buc
 		owner := func(table string) *bucketowner.Stores {
 			return &bucketowner.Stores{Meta: stores.Meta, Blob: stores.Blob, Clock: time.Now, Table: table, Bucket: "bodies"}
 		}
-		stores.Must(record.InitFormatLevel(t.Context(), stores.Meta, stores.IDs))
 		stores.Must(owner("live").Gate().Maintain(t.Context()))
 		s, err := Start(t.Context(), Options{
 			Meta: stores.Meta, Blob: stores.Blob, Owner: owner("copy"), Profile: system.AWSProcess(), Listener: make(idleListener),

@@ -14,7 +14,7 @@ import (
 // withShortTTL runs a test on a topic t whose messages live for two seconds, and that has a group g. Its retention makes the
 // compactor visit it.
 func withShortTTL(t *testing.T, test func(*fixture)) {
-	withCurrentFormat(t, func(_ *testing.T, w *fixture) {
+	withServer(t, false, func(_ *testing.T, w *fixture) {
 		w.do("PUT", "/v1/topics/t", `{"default_ttl":2,"retention":{"bytes":1000000000}}`)
 		w.readUpTo("t", "g", 0)
 		test(w)
@@ -139,7 +139,7 @@ func TestCrashedMemberLosesExpiredMessages(t *testing.T) {
 }
 
 func TestExpiredMessagesFromBeforeAReaderGroupAreNotItsLoss(t *testing.T) {
-	withCurrentFormat(t, func(_ *testing.T, w *fixture) {
+	withServer(t, false, func(_ *testing.T, w *fixture) {
 		w.do("PUT", "/v1/topics/t", `{"default_ttl":60,"retention":{"bytes":1000000000}}`)
 		w.sendBodies("t", 1, 1)
 		time.Sleep(2 * time.Second)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/features/readers"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -37,14 +38,6 @@ func (w *fixture) readUpTo(topic, group string, offset queue.Offset) {
 	w.ok(w.current().sys.Readers.Leave(w.t.Context(), report))
 }
 
-func withCurrentFormat(t *testing.T, test func(*testing.T, *fixture)) {
-	withServer(t, false, func(t *testing.T, w *fixture) {
-		w.ok(record.RaiseFormatLevel(t.Context(), w.options.Meta, seed.IDs(t), record.FormatLatest))
-		time.Sleep(2 * time.Minute) // the server has cached the old level
-		test(t, w)
-	})
-}
-
 // wantAlarms expects these errors in the summary from which AWS raises its alarm.
 func (w *fixture) wantAlarms(topic string, want map[string]string) {
 	w.t.Helper()
@@ -58,7 +51,7 @@ func (w *fixture) wantAlarms(topic string, want map[string]string) {
 }
 
 func TestLateReaderGroups(t *testing.T) {
-	withCurrentFormat(t, func(t *testing.T, w *fixture) {
+	withServer(t, false, func(t *testing.T, w *fixture) {
 		w.do("PUT", "/v1/topics/t", `{}`)
 		w.do("PUT", "/v1/topics/t/subscriptions/s", `{"max_latency":86400,"start":"latest"}`)
 		w.sendBodies("t", 1)
@@ -113,7 +106,7 @@ func TestDeclaredMaxLatencyOfAReaderGroup(t *testing.T) {
 		`{"max_latency":60}`: time.Minute, `{"max_latency":93600}`: 26 * time.Hour,
 	} {
 		t.Run(patch, func(t *testing.T) {
-			withCurrentFormat(t, func(t *testing.T, w *fixture) {
+			withServer(t, false, func(t *testing.T, w *fixture) {
 				w.do("PUT", "/v1/topics/t", `{}`)
 				w.readUpTo("t", "g", 0)
 				w.do("PATCH", "/v1/topics/t/readers/g", `{"max_latency":7200}`)
@@ -146,7 +139,7 @@ func TestTrendOfALateReaderGroup(t *testing.T) {
 		"catching up in sessions": {arrive: 2, read: 4, leaves: true, want: "warning"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withCurrentFormat(t, func(_ *testing.T, w *fixture) {
+			withServer(t, false, func(_ *testing.T, w *fixture) {
 				w.do("PUT", "/v1/topics/t", `{}`)
 				w.readUpTo("t", "g", 0)
 				w.sendBodies("t", slices.Repeat([]int{1}, backlog)...)
@@ -179,7 +172,7 @@ func TestTrendOfALateReaderGroup(t *testing.T) {
 }
 
 func TestStoredSamplesOfAReaderGroup(t *testing.T) {
-	withCurrentFormat(t, func(t *testing.T, w *fixture) {
+	withServer(t, false, func(t *testing.T, w *fixture) {
 		w.do("PUT", "/v1/topics/t", `{}`)
 		w.readUpTo("t", "g", 0)
 		w.sendBodies("t", 1, 1)
@@ -205,7 +198,7 @@ func TestStoredSamplesOfAReaderGroup(t *testing.T) {
 }
 
 func TestExpiredMembersAreMarked(t *testing.T) {
-	withCurrentFormat(t, func(t *testing.T, w *fixture) {
+	withServer(t, false, func(t *testing.T, w *fixture) {
 		w.do("PUT", "/v1/topics/t", `{}`)
 		w.join("t", "g", time.Minute)
 		for _, want := range []bool{false, true} {
@@ -220,10 +213,15 @@ func TestExpiredMembersAreMarked(t *testing.T) {
 func TestReaderGroupThatWasDeadAtAnUpgrade(t *testing.T) {
 	withServer(t, false, func(t *testing.T, w *fixture) {
 		w.do("PUT", "/v1/topics/t", `{}`)
-		w.readUpTo("t", "g", 0) // the format level is too low to mark the topic
+		w.readUpTo("t", "g", 0)
+		old, err := w.current().sys.Catalog.Reload(t.Context(), "t")
+		w.ok(err)
+		unmarked := *old.Topic // older data does not say that a topic has groups
+		unmarked.Advisory = record.Advisory{}
+		w.ok(meta.Commit(t.Context(), w.options.Meta, meta.Put{Record: &unmarked, Version: meta.NewVersion(seed.IDs(t))}))
+		w.current().sys.Catalog.Invalidate("t")
 		w.sendBodies("t", 1)
 		time.Sleep(time.Hour)
-		w.ok(record.RaiseFormatLevel(t.Context(), w.options.Meta, seed.IDs(t), record.FormatLatest))
 		w.wantGroupProblems()
 
 		store, ids, clock, logger := w.current().sys.Shared()
@@ -238,7 +236,7 @@ func TestReaderGroupThatWasDeadAtAnUpgrade(t *testing.T) {
 
 // withShortRetention runs a test on a topic t that keeps messages for a minute, and has a group g.
 func withShortRetention(t *testing.T, test func(*fixture)) {
-	withCurrentFormat(t, func(_ *testing.T, w *fixture) {
+	withServer(t, false, func(_ *testing.T, w *fixture) {
 		w.do("PUT", "/v1/topics/t", `{"retention":{"age":60}}`)
 		w.readUpTo("t", "g", 0)
 		test(w)
@@ -296,7 +294,7 @@ func TestDismissingTheLossOfAReaderGroup(t *testing.T) {
 }
 
 func TestMessagesFromBeforeAReaderGroupAreNotItsLoss(t *testing.T) {
-	withCurrentFormat(t, func(_ *testing.T, w *fixture) {
+	withServer(t, false, func(_ *testing.T, w *fixture) {
 		w.do("PUT", "/v1/topics/t", `{"retention":{"age":600}}`)
 		w.sendBodies("t", 1)
 		time.Sleep(9 * time.Minute)
@@ -367,7 +365,7 @@ func TestStoredLossOfAReaderGroup(t *testing.T) {
 }
 
 func TestReaderGroupsCountForTheBacklogLimitOnlyWithoutSubscriptions(t *testing.T) {
-	withCurrentFormat(t, func(t *testing.T, w *fixture) {
+	withServer(t, false, func(t *testing.T, w *fixture) {
 		w.do("PUT", "/v1/topics/t", `{"max_backlog_bytes":1000000}`)
 		w.sendBodies("t", slices.Repeat([]int{200_000}, 5)...)
 		w.readUpTo("t", "fast", 5)
@@ -389,7 +387,7 @@ func TestReaderGroupsCountForTheBacklogLimitOnlyWithoutSubscriptions(t *testing.
 }
 
 func TestScheduleThatSkipsOccurrences(t *testing.T) {
-	withCurrentFormat(t, func(t *testing.T, w *fixture) {
+	withServer(t, false, func(t *testing.T, w *fixture) {
 		w.do("PUT", "/v1/topics/t", `{}`)
 		w.do("PUT", "/v1/topics/t/schedules/hourly", `{"interval":3600,"message":{"body":"`+strings.Repeat("x", 2000)+`"}}`)
 		w.do("PATCH", "/v1/topics/t", `{"max_message_bytes":1024}`)
@@ -404,7 +402,7 @@ func TestScheduleThatSkipsOccurrences(t *testing.T) {
 }
 
 func TestExpiredDelayedMessagesOfATopicWithoutSubscriptions(t *testing.T) {
-	withCurrentFormat(t, func(t *testing.T, w *fixture) {
+	withServer(t, false, func(t *testing.T, w *fixture) {
 		w.do("PUT", "/v1/topics/t", `{"default_delay":60,"default_ttl":30}`)
 		w.sendBodies("t", 1)
 		time.Sleep(15 * time.Minute)

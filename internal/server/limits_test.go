@@ -17,13 +17,11 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
-	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // tenantServer has a default backlog limit of 1000 bytes, and a tenant whose token and key may have two topics.
@@ -63,7 +61,6 @@ func withTenant(t *testing.T, test func(*testing.T, *tenantServer)) {
 			Listener: memory.listen(),
 			Disk:     diskspace.New(t.TempDir(), diskspace.Options{Measure: func(string) (int64, int64, error) { return 100e6, s.free.Load(), nil }}),
 		})
-		succeeds(t)(nil, record.RaiseFormatLevel(t.Context(), s.Records(), seed.IDs(t), record.FormatLatest))
 		s.operator, err = client.New(s.URL(), client.Options{HTTPClient: memory.client, Token: "operator"})
 		succeeds(t)(nil, err)
 		s.tenant, err = client.New(s.URL(), client.Options{HTTPClient: memory.client, Token: "shop"})

@@ -63,7 +63,6 @@ func newFleet(t *testing.T) *testFleet {
 		t: t, network: newNetwork(t), records: memmeta.New(t), objects: memblob.New(t, time.Now, memblob.Options{IDs: ids}),
 		calls: make(map[string][]time.Time),
 	}
-	succeeds(t)(nil, record.InitFormatLevel(t.Context(), f.records, ids))
 	return f
 }
 

@@ -9,7 +9,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // wantProblems expects exactly these label sets of spillway_problem.
@@ -37,7 +36,6 @@ func (w *fixture) sendBodies(topic string, sizes ...int) {
 
 func TestOneMetricHasEveryProblem(t *testing.T) {
 	withServer(t, false, func(t *testing.T, w *fixture) {
-		w.ok(record.RaiseFormatLevel(t.Context(), w.options.Meta, seed.IDs(t), 8))
 		w.wantProblems()
 		w.do("PUT", "/v1/topics/full", `{"max_backlog_bytes":1048576}`)
 		w.sendBodies("full", slices.Repeat([]int{1 << 17}, 8)...)
@@ -59,7 +57,6 @@ func TestOneMetricHasEveryProblem(t *testing.T) {
 
 func TestBacklogLimitWarnsBeforeItRefuses(t *testing.T) {
 	withServer(t, false, func(t *testing.T, w *fixture) {
-		w.ok(record.RaiseFormatLevel(t.Context(), w.options.Meta, seed.IDs(t), 8))
 		w.do("PUT", "/v1/topics/a", `{"max_backlog_bytes":2000000}`)
 		w.do("PUT", "/v1/topics/b", `{"max_backlog_bytes":2000000}`)
 		w.do("PUT", "/v1/topics/b/subscriptions/s", `{}`)

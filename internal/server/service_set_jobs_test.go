@@ -39,7 +39,6 @@ func withReplicatedServer(t *testing.T, test func(*testing.T, *replicatedServer)
 		s := &replicatedServer{process: process{client: memory.client}, t: t, records: memmeta.New(t)}
 		succeeds(t)(s.primaries.Observe(primary.ID{Timeline: 1}))
 		ids := seed.IDs(t)
-		succeeds(t)(nil, record.InitFormatLevel(t.Context(), s.records, ids))
 		objects := memblob.New(t, time.Now, memblob.Options{IDs: ids})
 		s.Server = start(t, server.Options{
 			Profile: system.PostgreSQL(), Listener: memory.listen(),

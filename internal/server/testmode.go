@@ -128,7 +128,6 @@ func TestModeTriggers(o target.Options) target.Options {
 func bindMemory() Binding {
 	records := memmeta.New(nil)
 	ctx, cancel := context.WithCancel(context.Background())
-	_ = record.InitFormatLevel(ctx, records, queue.NewIDs(nil)) // cannot fail on an empty store in memory
 	go tasks.Every(ctx, memorySweepInterval, func() { records.Sweep(queue.MillisOf(time.Now())) })
 	refuseBackup := func(context.Context, io.Writer) error {
 		return &queue.Error{Op: "back up", Kind: queue.KindConflict, Message: "a server in test mode has no durable data to back up"}

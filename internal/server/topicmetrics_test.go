@@ -25,7 +25,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
-	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // fixture is a whole server in a synctest bubble. topics belongs to another process on the same stores.
@@ -196,7 +195,6 @@ func TestOverdueWorkIsAProblemAndAMetric(t *testing.T) {
 // With 10,000 topics, series and store calls stay bounded, and every topic is watched.
 func TestScrapeCostIsBounded_Slow(t *testing.T) {
 	withServer(t, false, func(t *testing.T, w *fixture) {
-		w.ok(record.InitFormatLevel(t.Context(), w.current().records, seed.IDs(t)))
 		time.Sleep(2 * time.Second) // the leader finds the new deployment empty
 		for i := range 10_000 {
 			name := fmt.Sprintf("t%04d", i)
@@ -252,7 +250,6 @@ func TestNamedMetricsAreServed(t *testing.T) {
 		w.populate()
 		w.do("PUT", "/v1/topics/small", `{"max_message_bytes":1024}`)
 		w.sendBodies("small", 2000)
-		w.ok(record.RaiseFormatLevel(t.Context(), w.options.Meta, seed.IDs(t), 8))
 		time.Sleep(20 * time.Second) // until a running server has noticed the raise
 		w.join("small", "g", time.Minute)
 		text, _ := w.scrape()

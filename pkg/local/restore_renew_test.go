@@ -215,7 +215,7 @@ func TestRestoreRefusesANewerFormatAndStampsNoOlderOne(t *testing.T) {
 			s, dir := startInMemory(t, local.Options{}), t.TempDir()
 			callAWS(t, s, "CreateQueue", "", "QueueName", "queue")
 			records, _ := s.Stores()
-			_, err := records.Apply(t.Context(), meta.Put{Record: &record.Format{Level: number}, Version: 1})
+			_, err := records.Apply(t.Context(), meta.Put{Record: &record.Format{Number: number}, Version: 1})
 			succeeds(t, err)
 			var file bytes.Buffer
 			succeeds(t, s.Backup(t.Context(), &file))

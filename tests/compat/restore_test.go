@@ -26,7 +26,6 @@ func backUpSnapshot(t *testing.T, snapshot []byte) (dir string, archive *bytes.B
 	return dir, archive
 }
 
-// A backup is restored at its own format level, however old that is.
 func TestRestoreRenewsTheSegmentsOfEarlierVersions_Slow(t *testing.T) {
 	folders, err := filepath.Glob("testdata/stored/*/folder.txt")
 	must(t, err)

@@ -15,7 +15,7 @@ import (
 func (r *fixture) setFormat(number record.FormatNumber) {
 	r.t.Helper()
 	records, _, _, _ := r.System.Shared()
-	if err := meta.Commit(r.t.Context(), records, meta.Put{Record: &record.Format{Level: number}, Version: 1}); err != nil {
+	if err := meta.Commit(r.t.Context(), records, meta.Put{Record: &record.Format{Number: number}, Version: 1}); err != nil {
 		r.t.Fatal(err)
 	}
 }

@@ -61,7 +61,7 @@ func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status
 	})
 	s.catalog.Invalidate(to)
 	if err != nil {
-		return Status{}, false, explainDefaultMaxBacklog(err)
+		return Status{}, false, err
 	}
 	if _, err := s.bindDanglingLinks(ctx, to); err != nil {
 		return Status{}, false, queue.Unsure(err, true)

@@ -3,7 +3,6 @@ package topics
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
@@ -35,18 +34,6 @@ func ParseMaxBacklog(text string) (int64, error) {
 		return 0, queue.Invalid(catalog.FieldMaxBacklog, nil, "%v", err)
 	}
 	return bytes, ValidateMaxBacklog(bytes)
-}
-
-// explainDefaultMaxBacklog adds the origin of the limit to an error that rejects it. It is for requests that named no limit.
-func explainDefaultMaxBacklog(err error) error {
-	e, ok := errors.AsType[*queue.Error](err)
-	if !ok || e.Kind != queue.KindInvalid || e.Field != catalog.FieldMaxBacklog {
-		return err
-	}
-	explained := *e
-	explained.Message += "; or remove the deployment's default, which the limit comes from " +
-		"(a stack's defaultMaxBacklogBytes, or serve --default-max-backlog-bytes)"
-	return &explained
 }
 
 // initialMaxBacklog returns the backlog limit of a new topic.

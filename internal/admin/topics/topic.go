@@ -59,7 +59,6 @@ func (s *Service) createOrMatch(ctx context.Context, name string, cfg Config, na
 	} else {
 		cfg = s.withDefaultRetention(cfg)
 	}
-	defaultMaxBacklog := cfg.MaxBacklogBytes == 0
 	cfg.MaxBacklogBytes = s.initialMaxBacklog(cfg.MaxBacklogBytes)
 	config, err := completeConfig(cfg)
 	if err != nil {
@@ -89,9 +88,6 @@ func (s *Service) createOrMatch(ctx context.Context, name string, cfg Config, na
 			return status, false, err
 		}
 		status, retry, err := s.createOnce(ctx, name, config)
-		if defaultMaxBacklog {
-			err = explainDefaultMaxBacklog(err)
-		}
 		if !retry {
 			return status, err == nil, err
 		}

@@ -236,7 +236,7 @@ func TestNewerFormatIsReportedAtTheNextHeartbeat(t *testing.T) {
 		if err := storeformat.RequireSupport(t.Context(), f.Records, f.Now()); err != nil || reported.Load() {
 			t.Fatalf("got %v and the report %t, want a server that reads the current format", err, reported.Load())
 		}
-		f.PutRecord(&record.Format{Level: storeformat.Reads + 1})
+		f.PutRecord(&record.Format{Number: storeformat.Reads + 1})
 		f.run(20)
 		if !reported.Load() {
 			t.Error("the newer format was not reported")

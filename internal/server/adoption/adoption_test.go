@@ -59,8 +59,8 @@ func TestPlanValidatesTheStores(t *testing.T) {
 	describe := func(description string) func(*fakestores.Account) {
 		return func(a *fakestores.Account) { a.Describe("copy", description) }
 	}
-	newerLevel := func(a *fakestores.Account) {
-		put := meta.Put{Record: &record.Format{Level: storeformat.Reads + 1}, Version: meta.NewVersion(seed.IDs(t))}
+	newerFormat := func(a *fakestores.Account) {
+		put := meta.Put{Record: &record.Format{Number: storeformat.Reads + 1}, Version: meta.NewVersion(seed.IDs(t))}
 		_, err := a.Open("copy", "live").Meta.Apply(t.Context(), put)
 		must(t, err)
 	}
@@ -76,7 +76,7 @@ func TestPlanValidatesTheStores(t *testing.T) {
 		"an archived table":             {prepare: describe(`{"TableStatus":"ARCHIVED"}`), refusal: "its status is ARCHIVED"},
 		"a table that is being updated": {prepare: describe(`{"TableStatus":"UPDATING"}`)},
 		"another table's bucket":        {prepare: func(*fakestores.Account) {}, bucket: "other", refusal: "are in another bucket"},
-		"a newer format level":          {prepare: newerLevel, refusal: "reads only formats up to"},
+		"a newer format":                {prepare: newerFormat, refusal: "reads only formats up to"},
 		"no right to read the table": {
 			prepare: func(a *fakestores.Account) { a.Deny("Query", "GetItem") }, refusal: "needs dynamodb:Query", notice: "could not verify",
 		},

@@ -33,7 +33,7 @@ func newFormatFixture(t *testing.T) *formatFixture {
 		t.Fatal(err)
 	}
 	t.Cleanup(f.Close)
-	f.put(&record.Format{Level: 10})
+	f.put(&record.Format{Number: 10})
 	return f
 }
 
@@ -85,7 +85,7 @@ func TestEverythingRefusesANewerDatabase(t *testing.T) {
 	t.Parallel()
 	f := newFormatFixture(t)
 	running := startAtOnce(t, 1, f.storage)[0]
-	f.put(&record.Format{Level: storeformat.Reads + 1})
+	f.put(&record.Format{Number: storeformat.Reads + 1})
 	select {
 	case <-running.Done():
 	case <-time.After(time.Minute):

@@ -228,7 +228,7 @@ func TestRestoreStartsOverOnlyInABucketThatNoOtherStoreUses(t *testing.T) {
 	c.wantMessages(c.original, 1, 0)
 }
 
-// Such a backup has a format level below the gate's, and the gate's record, which that version does not know.
+// Such a backup has the gate's record, which that version does not know.
 func TestBackupOfAnOlderVersionIsRestoredAsTheChosenStore(t *testing.T) {
 	bucket, _ := minioBuckets(t)
 	c := &copies{t: t, original: fleet.Storage{Postgres: servers.Database(t), Bucket: bucket}}

@@ -43,7 +43,6 @@ func newFixture(t *testing.T, options ...testsys.Option) *fixture {
 		apply(&deps)
 	}
 	f := &fixture{System: testsys.New(stores, deps), t: t, deps: deps}
-	f.Must(record.RaiseFormatLevel(t.Context(), f.Records, f.IDs, record.FormatLatest))
 	return f
 }
 

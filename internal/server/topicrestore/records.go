@@ -75,10 +75,7 @@ func (w *recordWriter) addSegments(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	archive := &record.Archive{Topic: w.state.Topic}
-	if slices.ContainsFunc(slices.Collect(maps.Values(w.from.Subscriptions)), (*record.Subscription).CountsJobs) {
-		archive.Removed = original.Removed // only totals need it, and it needs their format level
-	}
+	archive := &record.Archive{Topic: w.state.Topic, Removed: original.Removed}
 	for i, original := range w.from.segments {
 		seg, head := w.renamer.segment(original), w.renamer.head(w.from.heads[i], w.clock.Millis())
 		var descriptor meta.Record = seg

@@ -48,7 +48,7 @@ func Read(ctx context.Context, s meta.Store) (record.FormatNumber, error) {
 	if err != nil {
 		return 0, err
 	}
-	return stored.Level, nil
+	return stored.Number, nil
 }
 
 // Check returns KindInvalid with the cause ErrNewer if this program cannot read the store. It makes one read.
@@ -78,7 +78,7 @@ func NeedsStamp(ctx context.Context, s meta.Store) (bool, error) {
 func Stamp(ctx context.Context, s meta.Store, ids *queue.IDs, also ...meta.Op) (previous record.FormatNumber, err error) {
 	_, err = meta.UpdateWith(ctx, s, ids, record.FormatKey(), func(old *record.Format) (*record.Format, []meta.Op, error) {
 		if old != nil {
-			previous = old.Level
+			previous = old.Number
 		}
 		switch {
 		case previous > Reads:
@@ -86,7 +86,7 @@ func Stamp(ctx context.Context, s meta.Store, ids *queue.IDs, also ...meta.Op) (
 		case previous >= Writes:
 			return old, nil, nil
 		}
-		return &record.Format{Level: Writes}, also, nil
+		return &record.Format{Number: Writes}, also, nil
 	})
 	return previous, err
 }

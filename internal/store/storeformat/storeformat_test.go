@@ -18,7 +18,7 @@ import (
 func storeAt(t *testing.T, number record.FormatNumber) *teststore.Stores {
 	s := teststore.New(t, teststore.Options{})
 	if number > 0 {
-		s.PutRecord(&record.Format{Level: number})
+		s.PutRecord(&record.Format{Number: number})
 	}
 	return s
 }
@@ -100,7 +100,7 @@ func TestGuard(t *testing.T) {
 	s.Advance(3 * time.Minute)
 	s.WantOps("a later call", "put lease 1", func() { s.Must(guard.Apply(ctx, put)) })
 
-	s.PutRecord(&record.Format{Level: storeformat.Reads + 1})
+	s.PutRecord(&record.Format{Number: storeformat.Reads + 1})
 	s.Advance(time.Minute)
 	for name, call := range map[string]func() error{
 		"get":      func() error { _, err := guard.Get(ctx, put.Target()); return err },

@@ -353,7 +353,7 @@ func (f *damageFixture) fillWithEveryKind() (ofOrders []meta.Key) {
 		&record.Consumers{Subscription: sub, Expires: far}, &record.JobCounter{Round: sub},
 		&record.Roster{ID: "id", Expires: far}, &record.RosterTimes{ID: "id", Expires: far}, &record.Activity{Subject: topic, Due: now},
 		&record.TriggerState{Trigger: "trigger", Expires: far}, &record.Redrive{Topic: topic, ID: "redrive", State: record.RedriveDone},
-		&record.RedriveRequest{Topic: topic, Subscription: "billing", ID: "redrive"}, &record.Format{Level: 10},
+		&record.RedriveRequest{Topic: topic, Subscription: "billing", ID: "redrive"}, &record.Format{Number: 10},
 		&record.Server{ID: "server"}, &record.Assignments{}, &record.PeerSecret{}, &record.SigningKey{},
 		&record.OutboxCheckpoint{Outbox: "outbox"}, &record.GroupPosition{Segment: segment, Members: 1}, &record.GroupMembers{Segment: segment},
 		&record.LossReport{ID: "id", Expires: 1 << 42},

@@ -13,7 +13,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -22,9 +21,6 @@ import (
 
 func TestBackfillWithoutWaitReportsCancellationWhileSending(t *testing.T) {
 	records := memmeta.New(t)
-	if err := record.InitFormatLevel(t.Context(), records, seed.IDs(t)); err != nil {
-		t.Fatal(err)
-	}
 	api := rest.New(system.New(system.Deps{
 		Meta: records, Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
 		IDs: seed.IDs(t),

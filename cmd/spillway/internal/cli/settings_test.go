@@ -176,9 +176,6 @@ type settingsServer struct {
 func startSettingsServer(t *testing.T, kind settingKind) *settingsServer {
 	t.Helper()
 	records := memmeta.New(t)
-	if err := record.InitFormatLevel(t.Context(), records, seed.IDs(t)); err != nil {
-		t.Fatal(err)
-	}
 	sys := system.New(system.Deps{Meta: records, Blob: memblob.New(t, time.Now, memblob.Options{}), IDs: seed.IDs(t)})
 	api := rest.New(sys, rest.Deps{})
 	server := httptest.NewServer(api)

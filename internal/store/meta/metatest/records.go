@@ -85,7 +85,7 @@ func everyKind() []meta.Record {
 		&record.Occurrence{At: 5000, Topic: topID, Name: "s"},
 		&record.Retained{Topic: topID, Due: 5000, Dropped: map[record.DropReason]record.Dropped{record.DropBytes: {Messages: 1}}, Unread: map[string]uint64{"s": 1}},
 		&record.Archive{Topic: topID, Segments: 1, Messages: 3, Bytes: 9},
-		&record.Format{Level: 2},
+		&record.Format{Number: 2},
 		&record.Server{ID: "a", Address: "http://127.0.0.1:1", Interval: time.Second},
 		&record.Assignments{Segments: []record.Assignment{{Topic: "t", Segment: "s", Owner: "a"}}},
 		&record.PeerSecret{Secret: []byte("example")},

@@ -221,7 +221,7 @@ func golden() map[string]meta.Item {
 			RedriveConfig: record.RedriveConfig{Subscription: "look", Filter: record.RedriveFilter{IDs: []string{string(segID) + "-1", string(segID) + "-7"}}},
 			State:         record.RedriveRunning, Total: 2, Skipped: 1, SkippedIDs: []string{string(segID) + "-1"},
 		}},
-		"format":          {Version: 61, Record: &record.Format{Level: 2}},
+		"format":          {Version: 61, Record: &record.Format{Number: 2}},
 		"redrive_request": {Version: 53, Record: &record.RedriveRequest{Topic: topID, Subscription: "look", ID: "19f9a0c1e00abcde"}},
 
 		"server": {Version: 62, Record: &record.Server{

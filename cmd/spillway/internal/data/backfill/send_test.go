@@ -13,7 +13,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/config/exit"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -107,7 +106,6 @@ func (f *fixture) sendSome(name string, jobs *Jobs, completes bool) {
 
 func TestSendResumesAWeekLaterDespiteTheServersDefaults(t *testing.T) {
 	stores := teststore.New(t, teststore.Options{Running: true})
-	stores.PutRecord(&record.Format{Level: record.FormatLatest})
 	start := func() *fixture {
 		sys := system.New(system.Deps{
 			Meta: stores.Meta, Blob: stores.Blob, IDs: stores.IDs, Clock: stores.Now, Retention: topics.Retention{Age: time.Hour}, MaxBacklogBytes: 1,
