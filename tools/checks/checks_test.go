@@ -24,6 +24,7 @@ func TestModule(t *testing.T) {
 	rules := map[string]func(*Source) []Problem{
 		"citations":     Citations,
 		"conditions":    Conditions,
+		"core policy":   CorePolicy,
 		"doc comments":  DocComments,
 		"package names": PackageNames,
 		"package state": PackageState,

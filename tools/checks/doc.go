@@ -5,6 +5,7 @@
 //   - no package variable is mutated (read-only tables are allowed);
 //   - no `if` or `switch` changes something in the statement before its condition;
 //   - the architecture page and .golangci.yml list exactly the packages of the core;
+//   - the core reads a subscription's record.Policy, and not its trigger or completion settings;
 //   - no tracked text file contains a machine-specific directory;
 //   - no two tracked files or folders have names that differ only in case;
 //   - the code and its tests use no name that exists on Linux but not on macOS;

@@ -99,7 +99,7 @@ func (u Usage) Large() bool { return u.Subscriptions > largeTopicSubscriptions }
 func (m *Map) Usage() Usage {
 	u := Usage{Version: m.Version, Subscriptions: len(m.Subscriptions)}
 	for _, sub := range m.Subscriptions {
-		u.FilterBytes += sub.Trigger.FilterBytes()
+		u.FilterBytes += sub.Policy().DispatcherFilterBytes
 	}
 	return u
 }

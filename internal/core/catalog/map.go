@@ -151,7 +151,7 @@ func (m *Map) tilesRing() bool {
 
 // Forwards reports whether the topic is an SNS topic, or has a trigger that forwards to another topic.
 func (m *Map) Forwards() bool {
-	return m.Topic.Config.SNS != nil || slices.ContainsFunc(m.Triggered(), func(sub *record.Subscription) bool { return sub.Trigger.Topic != "" })
+	return m.Topic.Config.SNS != nil || slices.ContainsFunc(m.Triggered(), func(sub *record.Subscription) bool { return sub.Policy().Forwards })
 }
 
 // DedupPerKey reports whether the topic is an SQS queue in which each message group has its own deduplication IDs.
@@ -163,7 +163,7 @@ func (m *Map) DedupPerKey() bool {
 // Triggered returns the subscriptions that have a trigger, ordered by name.
 func (m *Map) Triggered() (subs []*record.Subscription) {
 	for _, sub := range m.Subscriptions {
-		if sub.Trigger != nil {
+		if sub.Policy().Dispatched {
 			subs = append(subs, sub)
 		}
 	}

@@ -112,7 +112,7 @@ func (s *Service) settle(ctx context.Context, topic, subscription string, receip
 	if a.endsClaims {
 		s.reportJobsEnded(ctx, m, sub, errs, !a.isAck)
 	}
-	if !a.isAck && sub.Trigger.IsAsync() {
+	if !a.isAck && sub.Policy().LongClaims {
 		s.finishDroppedJobs(ctx, topic, sub, truncatedJobs(sets, errs))
 	}
 	return errs, nil
@@ -120,7 +120,7 @@ func (s *Service) settle(ctx context.Context, topic, subscription string, receip
 
 // ackHere acknowledges the sets of one request in this process, and puts the results into errs.
 func (s *Service) ackHere(ctx context.Context, sets []*receiptSet, errs []error) {
-	if s.pacer != nil && (len(sets) == 0 || !sets[0].sub.CountsJobs()) {
+	if s.pacer != nil && (len(sets) == 0 || !sets[0].sub.Policy().CountsOutcomes) {
 		s.pacer.ack(ctx, sets, errs)
 	} else {
 		settleAll(ctx, sets, errs, ackAction())
@@ -185,7 +185,7 @@ func ackSet(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.Offse
 		}
 		u.Done = rangeset.Union(u.Done)
 		write := rs.writeSettle
-		if rs.sub.CountsJobs() {
+		if rs.sub.Policy().CountsOutcomes {
 			write = rs.writeCountedAck
 		}
 		before, _, err := write(ctx, u)

@@ -44,7 +44,7 @@ func (rs *receiptSet) writeCountedAck(ctx context.Context, u record.AckUpdate) (
 // leavesRetryToClient reports whether a counted ack gives up after an error. DynamoDB's driver has already retried a throttled
 // transaction, and each further attempt locks records and uses up write units that other acks need.
 func (rs *receiptSet) leavesRetryToClient(err error) bool {
-	return rs.sub.CountsJobs() && rs.s.TuneForDynamoDB && queue.Is(err, queue.KindThrottled)
+	return rs.sub.Policy().CountsOutcomes && rs.s.TuneForDynamoDB && queue.Is(err, queue.KindThrottled)
 }
 
 func succeeded(acked []record.OffsetRange) record.JobCounts {
@@ -58,7 +58,7 @@ func (u Undelivered) jobs(acked []record.OffsetRange) record.JobCounts {
 
 // discardAction is an ack whose messages count as removed.
 func discardAction(sub *record.Subscription) *action {
-	if !sub.CountsJobs() {
+	if !sub.Policy().CountsOutcomes {
 		return ackAction()
 	}
 	discard := func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {

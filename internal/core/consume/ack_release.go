@@ -129,12 +129,8 @@ func (rs *receiptSet) releaseForRetry(
 // retryFor returns the retry that a claim's messages become when they are released. The caller sets its range.
 func (rs *receiptSet) retryFor(claim record.Claim, opts *ReleaseOptions) record.Retry {
 	delay := opts.Delay
-	switch {
-	case opts.HasDelay:
-	case rs.sub.Trigger.IsAsync():
-		delay = rs.sub.TriggerRetryDelay(claim.Attempt)
-	default:
-		delay = rs.sub.RetryDelay(claim.Attempt)
+	if !opts.HasDelay {
+		delay = rs.sub.ReleaseDelay(claim.Attempt)
 	}
 	now := rs.s.Clock.Millis()
 	retry := record.Retry{Attempts: claim.Attempt, Reason: opts.reasonFor(claim), NotBefore: now.Add(delay), FirstDelivered: claim.FirstDelivered}

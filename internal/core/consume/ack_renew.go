@@ -99,12 +99,12 @@ func (s *Service) addReferences(ctx context.Context, topic, subscription string,
 			r.Err, dropped = claimLost(&r.Receipt), append(dropped, r.Receipt)
 		}
 	}
-	if sub.Trigger.IsAsync() {
+	if sub.Policy().LongClaims {
 		s.finishDroppedJobs(ctx, topic, sub, dropped)
 	}
 	parallel.For(len(runs), func(i int) {
 		if run := runs[i]; run != nil && !run.Loc.Ref.Inline {
-			results[i].Delivery, results[i].Err = s.Views.Presign(ctx, run, sub.Trigger != nil)
+			results[i].Delivery, results[i].Err = s.Views.Presign(ctx, run, sub.Policy().Dispatched)
 		}
 	})
 	return nil

@@ -40,7 +40,7 @@ func (s *Service) Claim(ctx context.Context, in ClaimRequest) (Claimed, error) {
 	}
 
 	// Completion: the end is announced before the consumer learns of it, and stops.
-	if result.End && poll.sub.AwaitsAnnouncement() && s.Ended != nil {
+	if result.End && poll.sub.Policy().ReportsEnd && s.Ended != nil {
 		s.Ended(ctx, poll.m, poll.sub)
 	}
 
@@ -68,7 +68,7 @@ func (p *longPoll) run(ctx context.Context) (Claimed, error) {
 		}
 
 		// Completion: acks that are counted cannot share the claim's update. They go first, because they may unblock messages.
-		if p.sub.CountsJobs() {
+		if p.sub.Policy().CountsOutcomes {
 			if p.finishAcks(ctx) && slices.ContainsFunc(p.acked, isThrottled) {
 				// More messages would add to the overload, and a wait would keep the worker from repeating its acks.
 				return Claimed{Subscription: p.sub.ID, Acked: p.acked, More: true}, nil

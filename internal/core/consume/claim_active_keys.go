@@ -62,7 +62,7 @@ func (p *plan) noteActiveKeys(sc *cursors.Scanner) {
 // seconds. A few plans still take new messages, because a handler can postpone the same retries for ever.
 func (p *plan) waitForBriefFailures() {
 	const oneIn = 32
-	if p.hasNew && p.maxActiveRuns() > 0 && p.sub.Trigger == nil && cursors.CountBriefFailures(p.cur, p.pass.now) > maxBriefRetries {
+	if p.hasNew && p.maxActiveRuns() > 0 && !p.sub.Policy().Dispatched && cursors.CountBriefFailures(p.cur, p.pass.now) > maxBriefRetries {
 		p.hasNew, p.attempt.result.fullOfRetries = p.s.random(oneIn) == 0, true
 	}
 }

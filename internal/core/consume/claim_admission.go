@@ -83,7 +83,7 @@ func (p *plan) addRules(ctx context.Context, sc *cursors.Scanner, o scanOptions)
 
 // takesAnyKey reports whether the plan needs no keys, because its record has only the first unfinished message of each.
 func (p *plan) takesAnyKey() bool {
-	return p.sub.OrderedByKey() && p.cur.Leaf != "" && p.cur.Chain() == "" && p.attempt.allowance == nil && p.sub.Trigger == nil
+	return p.sub.OrderedByKey() && p.cur.Leaf != "" && p.cur.Chain() == "" && p.attempt.allowance == nil && !p.sub.Policy().Dispatched
 }
 
 func (p *plan) keyState(ctx context.Context, o scanOptions) (admission.KeyState, error) {

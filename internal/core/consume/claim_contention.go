@@ -233,7 +233,7 @@ func (c *claimPass) noteSegmentResult(err error) {
 // isSurplus reports whether the pass should end because there are more workers than messages. Its search of the other segments would cost reads,
 // and most likely lose again. A due time wakes all workers at once, however few they are.
 func (c *claimPass) isSurplus() bool {
-	return c.outpacedBy > 0 && c.s.TuneForDynamoDB && !c.sub.HasRateLimit() && c.sub.Trigger == nil && !c.awaitedDueTime &&
+	return c.outpacedBy > 0 && c.s.TuneForDynamoDB && !c.sub.HasRateLimit() && !c.sub.Policy().Dispatched && !c.awaitedDueTime &&
 		(c.mayWait || c.NonEmpty || c.acks != nil)
 }
 

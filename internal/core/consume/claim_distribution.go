@@ -83,7 +83,7 @@ type distributedKeys struct {
 // supportsDistribution excludes the claims that would gain nothing: a rate limit has a record of its own for which they compete, and
 // a trigger claims from one process. Limits by key without ordering need chains.
 func (g *claimGroup) supportsDistribution() bool {
-	return g.s.TuneForDynamoDB && !g.sub.HasRateLimit() && g.sub.Trigger == nil && g.firstRequest.selector == nil &&
+	return g.s.TuneForDynamoDB && !g.sub.HasRateLimit() && !g.sub.Policy().Dispatched && g.firstRequest.selector == nil &&
 		(g.sub.OrderedByKey() || !g.sub.TracksKeys())
 }
 

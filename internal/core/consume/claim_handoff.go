@@ -134,7 +134,7 @@ func (r *Handoffs) remove(p *idlePoll, takenFor *plan) bool {
 // acceptsHandoff reports whether the pass can select new messages from their refs and keys alone.
 func (c *claimPass) acceptsHandoff() bool {
 	sub := c.sub
-	if sub.Trigger != nil {
+	if sub.Policy().Dispatched {
 		return false // the dispatcher would take the claim for another dispatcher's, and not wait for it to expire
 	}
 	if sub.ResultTopic != "" {

@@ -381,7 +381,7 @@ func (g *claimGroup) claimFromLeafWith(
 		return attemptResult{}, err
 	}
 	claimed := wanted - g.MessagesLeft
-	if g.sub.Trigger.IsAsync() && g.sub.TracksKeys() && (r.cur == nil || unfinishedIn(r.cur) < unfinishedIn(leaf)) {
+	if g.sub.Policy().LongClaims && g.sub.TracksKeys() && (r.cur == nil || unfinishedIn(r.cur) < unfinishedIn(leaf)) {
 		// Expired messages or dead letters have left the leaf. They may have blocked their key in the scan of the first record, and the
 		// dispatcher would not claim again before the next tick.
 		g.leaveUnfinished()

@@ -34,7 +34,7 @@ func (rs *receiptSet) newAckPlan(cur *record.Cursor) *plan {
 
 // planAcks adds acks to the plan, for those receipts whose messages are in flight in the plan's record.
 func (p *plan) planAcks(all []*piggybackedAcks) {
-	if p.sub.CountsJobs() { // only an ordinary ack counts them
+	if p.sub.Policy().CountsOutcomes { // only an ordinary ack counts them
 		return
 	}
 	remaining := make(map[queue.ClaimID]record.Claim)

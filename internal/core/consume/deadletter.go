@@ -95,7 +95,7 @@ func planExhausted(ctx context.Context, from move.Source, cur *record.Cursor, no
 
 // exhaustedReason returns the reason of the dead letters that an exhausted entry becomes.
 func exhaustedReason(sub *record.Subscription, d *cursors.DueEntry) string {
-	if sub.Trigger.IsAsync() && d.FailureReason() == cursors.ReasonClaimExpired {
+	if sub.Policy().LongClaims && d.FailureReason() == cursors.ReasonClaimExpired {
 		return move.ReasonJobTimeout
 	}
 	return cmp.Or(d.AsRetry().Reason, move.ReasonMaxDeliveries)

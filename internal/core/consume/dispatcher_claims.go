@@ -86,7 +86,7 @@ func (s *TriggerService) eachLivePart(
 // reportJobsEnded calls Deps.JobsEnded if one of a request's results may have ended a job.
 func (s *Service) reportJobsEnded(ctx context.Context, m *catalog.Map, sub *record.Subscription, results []error, retried bool) {
 	mayHaveEnded := func(err error) bool { return err == nil || queue.Is(err, queue.KindOutcomeUnknown) }
-	if sub.Trigger.IsAsync() && !s.forDispatcher && s.JobsEnded != nil && slices.ContainsFunc(results, mayHaveEnded) {
+	if sub.Policy().LongClaims && !s.forDispatcher && s.JobsEnded != nil && slices.ContainsFunc(results, mayHaveEnded) {
 		s.JobsEnded(ctx, m, sub, retried)
 	}
 }

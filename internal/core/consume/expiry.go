@@ -47,8 +47,8 @@ func appendExpired(expired []logview.ExpiredRange, sub *record.Subscription, v *
 // storeExpired adds the messages from appendExpired to the subscription's record.SkippedExpiry. If no update is due, it
 // leaves their count to a later claim of this process. Errors are ignored: the claim has succeeded, and the count is a lower bound.
 func (s *Service) storeExpired(ctx context.Context, sub *record.Subscription, v *logview.View, expired []logview.ExpiredRange) {
-	hasFilterPolicy := sub.Trigger != nil && sub.Trigger.SNS.FilterPolicy != "" // only the trigger can apply it
-	if hasFilterPolicy || len(expired) == 0 && !s.unstoredExpiry.has(sub) {
+	mayBeFilteredOut := sub.Policy().DispatcherFilterBytes > 0
+	if mayBeFilteredOut || len(expired) == 0 && !s.unstoredExpiry.has(sub) {
 		return
 	}
 	due := func(stored record.SkippedExpiry) bool { return v.Now.Sub(stored.At) >= expiryInterval }

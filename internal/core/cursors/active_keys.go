@@ -29,7 +29,7 @@ const (
 // WaitsForActiveKeys reports whether a subscription treats active keys differently from blocked ones. With a rate limit for each key it
 // does not, because an ack brings the key no tokens.
 func (s *Store) WaitsForActiveKeys(sub *record.Subscription) bool {
-	return s.TuneForDynamoDB && sub.OrderedByKey() && !sub.RateLimitPerKey.IsSet() && !sub.Trigger.IsAsync() // a job is not expected to end soon
+	return s.TuneForDynamoDB && sub.OrderedByKey() && !sub.RateLimitPerKey.IsSet() && !sub.Policy().LongClaims // a job is not expected to end soon
 }
 
 // IsRecent reports whether a claim's keys are active. Those of a redelivery are not, because it will probably fail again. A time far

@@ -49,7 +49,7 @@ func RoundRobin(sub *record.Subscription) bool {
 // OpensByKey reports whether a segment can be claimed from before its ancestors are drained, for the keys that have nothing left
 // there. On DynamoDB every flood splits segments, so one stuck key would otherwise stop the workers of all keys.
 func (s *Store) OpensByKey(sub *record.Subscription) bool {
-	return RoundRobin(sub) || s.WaitsForActiveKeys(sub) && sub.Trigger == nil
+	return RoundRobin(sub) || s.WaitsForActiveKeys(sub) && !sub.Policy().Dispatched
 }
 
 // KeyWindow returns how many unfinished messages of a key block the later ones. The number of such messages only

@@ -95,7 +95,7 @@ type settlementWrite struct {
 // planSettlement chooses the LeafDue that is written together with the update.
 func (s *Store) planSettlement(sub *record.Subscription, st Settlement) settlementWrite {
 	w := settlementWrite{Settlement: st}
-	if sub.CountsJobs() {
+	if sub.Policy().CountsOutcomes {
 		w.counts = sub.CountJobs(st.Update.Target(), st.Jobs)
 		if ack, ok := st.Update.(record.AckUpdate); ok && len(w.counts) > 0 {
 			ack.All = true // otherwise messages that are done already would count again

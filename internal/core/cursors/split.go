@@ -69,7 +69,7 @@ func (s *Store) SplitFirstRecord(
 	for range MaxAttempts {
 		before, reached := first, reachedPart(first)
 		waiting, blocked := countWaiting(reached)
-		if blocked > MaxWaiting && o.BacklogDeadline.Passed() && MayHoldBacklog(first) && !sub.Trigger.IsAsync() {
+		if blocked > MaxWaiting && o.BacklogDeadline.Passed() && MayHoldBacklog(first) && !sub.Policy().LongClaims {
 			break
 		}
 		sc := NewScanner(v, now, Budget{MessagesLeft: queue.MaxClaimMessages})
@@ -109,7 +109,7 @@ func (s *Store) SplitFirstRecord(
 
 // BlocksForJobs reports whether so many blocked messages wait for asynchronous jobs that they should move to chains now.
 func BlocksForJobs(sub *record.Subscription, blocked int) bool {
-	return sub.Trigger.IsAsync() && sub.TracksKeys() && blocked > maxWaitingForJobs
+	return sub.Policy().LongClaims && sub.TracksKeys() && blocked > maxWaitingForJobs
 }
 
 // countWaiting counts the messages in a record's retries, and those of them that were only skipped.

@@ -41,8 +41,8 @@ func (l List) NameOf(hash record.ConsumerHash) string {
 // link, unless its prefixes cover the subscription's name.
 func (t *Tracker) List(ctx context.Context, store meta.Store, m *catalog.Map, sub *record.Subscription) List {
 	entries, unavailable := t.read(ctx, store, sub.ID)
-	if sub.Trigger != nil {
-		entries = append(entries, record.Consumer{Name: sub.Trigger.ConsumerName()})
+	if sub.Policy().Dispatched {
+		entries = append(entries, record.Consumer{Name: sub.Policy().DispatcherName()})
 	}
 	scope := catalog.ScopeOf(ctx)
 	list := List{Unavailable: unavailable}
