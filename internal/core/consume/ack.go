@@ -22,11 +22,11 @@ import (
 //	settleAll     settles the sets of each cursor
 //	settleSet     finds the cursor record that holds a set's claim
 //	ackSet        coalesces concurrent acks of one claim
-//	writeSettle   has cursors.Store.Settle write the update, and resends it if the response is lost
+//	write         writes the update, and handles conflicts and lost responses (ack_write.go)
 //
-// A release (ack_release.go) and an extension (ack_extend.go, ack_renew.go) enter this path at settle, with their own
-// action. Paced and piggybacked acks (see doc.go), and requests with several claims in one cursor (ack_shared.go), reach
-// settleSet only if a shared update has not covered them.
+// A release (ack_release.go), an extension (ack_extend.go, ack_renew.go) and an ack with further writes (ack_supplier.go) enter
+// this path at settle, with their own action. Paced and piggybacked acks (see doc.go), and requests with several claims in one
+// cursor (ack_shared.go), reach settleSet only if a shared update has not covered them.
 
 // maxCoalescedAcks limits the requests that share one ack update. DynamoDB can apply that many ranges without a read of
 // the cursor.
@@ -46,28 +46,35 @@ func (s *Service) Ack(ctx context.Context, topic, subscription string, receipts 
 
 // action is what a request does to the messages of its receipts.
 type action struct {
-	// alone settles one claim, and plan adds a claim to a shared update. Without plan, all claims are settled alone.
+	effect effect
+	// alone settles one claim, and plan adds a claim to an update. Without plan, all claims are settled alone.
 	alone settleFunc
 	plan  planFunc
-	// conditional is set if plan depends on the claim's expiries, so that its update must fail if they have changed.
-	conditional bool
-	// isAck is set for an ack, which the topic's owner or a paced update may write.
-	isAck bool
-	// endsClaims is set if the messages stop being in flight, at once or within JobEndWait.
-	endsClaims bool
-	// local is set for an ack that differs from an ordinary one, so that neither the owner nor a paced update may write it.
-	local bool
-	// commit, unless nil, writes the updates of an ack (ack_commit.go).
-	commit CommitFunc
+	// supplier, unless nil, adds further writes to each update.
+	supplier Supplier
 }
 
-func ackAction() *action {
-	plan := func(_ context.Context, _ *sharedUpdate, rs *receiptSet, held []record.OffsetRange) (record.AckUpdate, error) {
-		u := rs.newUpdate()
-		u.Done = held
-		return u, nil
-	}
-	return &action{alone: ackSet, plan: plan, isAck: true, endsClaims: true}
+// effect says whether messages are still in flight after an action.
+type effect int
+
+const (
+	// keeps leaves them in flight.
+	keeps effect = iota
+	// finishes acknowledges them.
+	finishes
+	// returns gives them up, at once or within JobEndWait.
+	returns
+)
+
+func ackAction() action { return action{effect: finishes, alone: ackSet, plan: planAck} }
+
+// isOrdinaryAck reports whether the action is that of Ack, which the topic's owner or a paced update may write.
+func (a action) isOrdinaryAck() bool { return a.effect == finishes && a.supplier == nil }
+
+func planAck(_ context.Context, _ *recordUpdate, rs *receiptSet, held []record.OffsetRange) (record.AckUpdate, error) {
+	u := rs.newUpdate()
+	u.Done = held
+	return u, nil
 }
 
 // settleFunc acknowledges, releases or extends a set's messages in one cursor record. It returns the record as it was
@@ -75,7 +82,7 @@ func ackAction() *action {
 type settleFunc func(ctx context.Context, rs *receiptSet) (before *record.Cursor, settled []record.OffsetRange, err error)
 
 // settle groups receipts by claim, applies an action to each set, and returns an error, or nil, for each receipt.
-func (s *Service) settle(ctx context.Context, topic, subscription string, receipts []queue.Receipt, a *action) ([]error, error) {
+func (s *Service) settle(ctx context.Context, topic, subscription string, receipts []queue.Receipt, a action) ([]error, error) {
 	if n := len(receipts); n < 1 || n > queue.MaxReceipts {
 		return nil, queue.Invalid("receipts", queue.MaxReceipts, "must be 1 to %d, not %d", queue.MaxReceipts, n)
 	}
@@ -92,7 +99,7 @@ func (s *Service) settle(ctx context.Context, topic, subscription string, receip
 		return nil, err
 	}
 	switch {
-	case a.local, !a.isAck, a.commit != nil:
+	case !a.isOrdinaryAck():
 		settleAll(ctx, sets, errs, a)
 	case s.router == nil || len(sets) == 0:
 		s.ackHere(ctx, sets, errs)
@@ -102,17 +109,22 @@ func (s *Service) settle(ctx context.Context, topic, subscription string, receip
 		s.ackHere(ctx, s.ackAtOwner(ctx, sets), errs)
 	}
 
-	missing := slices.DeleteFunc(slices.Clone(sets), func(rs *receiptSet) bool { return !rs.claimMissing })
+	var missing []*receiptSet
+	for _, rs := range sets {
+		if rs.claimMissing {
+			missing = append(missing, rs)
+		}
+	}
 	if len(missing) > 0 && s.retarget(ctx, topic, subscription, missing, errs) {
 		settleAll(ctx, missing, errs, a)
 	}
 	if sheddable {
 		s.observeOverload(m, errs)
 	}
-	if a.endsClaims {
-		s.reportJobsEnded(ctx, m, sub, errs, !a.isAck)
+	if a.effect != keeps {
+		s.reportJobsEnded(ctx, m, sub, errs, a.effect == returns)
 	}
-	if !a.isAck && sub.Policy().LongClaims {
+	if a.effect != finishes && sub.Policy().LongClaims {
 		s.finishDroppedJobs(ctx, topic, sub, truncatedJobs(sets, errs))
 	}
 	return errs, nil
@@ -128,7 +140,7 @@ func (s *Service) ackHere(ctx context.Context, sets []*receiptSet, errs []error)
 }
 
 // settleAll settles sets, and puts the results into errs.
-func settleAll(ctx context.Context, sets []*receiptSet, errs []error, a *action) {
+func settleAll(ctx context.Context, sets []*receiptSet, errs []error, a action) {
 	byCursor := groupByCursor(sets)
 	parallel.For(len(byCursor), func(i int) {
 		sets := byCursor[i]
@@ -179,20 +191,11 @@ func ackSet(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.Offse
 			ctx, cancel = context.WithTimeout(ctx, coalescedTimeout)
 			defer cancel()
 		}
-		u := rs.newUpdate()
+		var done []record.OffsetRange
 		for _, w := range waiters {
-			u.Done = append(u.Done, w.done...)
+			done = append(done, w.done...)
 		}
-		u.Done = rangeset.Union(u.Done)
-		write := rs.writeSettle
-		if rs.sub.Policy().CountsOutcomes {
-			write = rs.writeCountedAck
-		}
-		before, _, err := write(ctx, u)
-		s.reportContention(ctx, rs.m, rs.sub, 0, err)
-		if before != nil {
-			s.Finished(rs.sub, rangeset.CountOverlap(before.Claims[rs.claim].Parts, u.Done), 0)
-		}
+		before, _, err := rs.writeAlone(ctx, action{effect: finishes, plan: planAck}, rangeset.Union(done))
 		for _, w := range waiters {
 			w.before, w.indexed, w.err = before, rs.indexed, err
 		}
@@ -204,34 +207,15 @@ func ackSet(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.Offse
 		return nil, nil, waiter.err
 	}
 	rs.indexed = waiter.indexed
-	return waiter.before, append(cursors.HeldBy(waiter.before, rs.claim), cursors.DoneIn(waiter.before)...), nil
+	return waiter.before, rs.ackedIn(waiter.before), nil
 }
 
-// writeSettle writes an update of a claim, and returns the cursor record as it was before, or nil if there was none. It also
-// returns that record with an error, if the update has taken effect but the index of the leaves does not show it.
-//
-// If the response is lost, the update is sent again. That is safe: acks and extensions are idempotent, and a second
-// release finds nothing to release. unknown then reports that before may already show the effect of an earlier attempt.
-func (rs *receiptSet) writeSettle(ctx context.Context, u record.AckUpdate) (before *record.Cursor, unknown bool, err error) {
-	retry := cursors.NewRetry()
-	for range retry.Attempts(ctx) {
-		settled := rs.settleOnce(ctx, cursors.Settlement{Update: u, Read: rs.leaf})
-		err = settled.Err
-		if settled.After != nil {
-			return settled.Before, unknown, err
-		}
-		if failed, ok := meta.AsConditionFailed(err); ok {
-			return cursors.Current(failed), unknown, nil
-		}
-		unknown = unknown || queue.Is(err, queue.KindOutcomeUnknown)
-		if !queue.Retryable(err) || queue.Is(err, queue.KindCanceled) {
-			break
-		}
-	}
-	return nil, unknown, queue.Unsure(err, unknown)
+// ackedIn returns the offsets for which an ack of the set's claim has succeeded, given the record before it.
+func (rs *receiptSet) ackedIn(before *record.Cursor) []record.OffsetRange {
+	return append(cursors.HeldBy(before, rs.claim), cursors.DoneIn(before)...)
 }
 
-// settleOnce makes one attempt at an update of the set's record.
+// settleOnce makes one attempt at an update of the set's record, for a caller that swaps claims or moves dead letters.
 func (rs *receiptSet) settleOnce(ctx context.Context, st cursors.Settlement) cursors.Settled {
 	settled := rs.s.Cursors.Settle(ctx, rs.sub, st)
 	rs.indexed = settled.Err == nil

@@ -35,16 +35,20 @@ func (s *Service) setExpiry(ctx context.Context, topic, subscription string, rec
 		u.ExtendedAt = s.Clock.Millis()
 		return u
 	}
+	effect := keeps
+	if until.Sub(s.Clock.Millis()) <= JobEndWait {
+		effect = returns
+	}
 	// Reporting purged messages as lost tells the consumer to stop working on them.
-	return s.settle(ctx, topic, subscription, receipts, &action{
+	return s.settle(ctx, topic, subscription, receipts, action{
+		effect: effect,
 		alone: func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
-			before, _, err := rs.writeSettle(ctx, extend(rs, rs.ranges))
+			before, _, err := rs.writeUpdate(ctx, extend(rs, rs.ranges))
 			return before, rs.notTruncated(cursors.HeldBy(before, rs.claim)), err
 		},
-		plan: func(_ context.Context, _ *sharedUpdate, rs *receiptSet, held []record.OffsetRange) (record.AckUpdate, error) {
+		plan: func(_ context.Context, _ *recordUpdate, rs *receiptSet, held []record.OffsetRange) (record.AckUpdate, error) {
 			return extend(rs, rs.notTruncated(held)), nil
 		},
-		endsClaims: until.Sub(s.Clock.Millis()) <= JobEndWait,
 	})
 }
 
@@ -88,6 +92,6 @@ func (s *Service) readExpiries(ctx context.Context, topic, subscription string, 
 		}
 		return cur, cursors.HeldBy(cur, rs.claim), nil
 	}
-	errs, err := s.settle(ctx, topic, subscription, receipts, &action{alone: read})
+	errs, err := s.settle(ctx, topic, subscription, receipts, action{alone: read})
 	return expiries, errs, err
 }

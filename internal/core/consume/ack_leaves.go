@@ -8,7 +8,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/longpoll"
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // settleInLeaves applies f to the leaves that hold the set's messages below leaves.End. If f has been applied to the
@@ -31,9 +30,7 @@ func (rs *receiptSet) settleInLeaves(
 	var unindexed []record.Chain
 	for conflicts := 0; len(pending) > 0; found = nil {
 		if conflicts == cursors.MaxAttempts { // the claim may still hold the pending messages, so it must not be reported as lost
-			return before, settled, &queue.Error{
-				Op: "settle claim", Subject: string(rs.seg.ID), Kind: queue.KindThrottled, Message: "too many consumers at once",
-			}
+			return before, settled, rs.errContended()
 		}
 		leaf, covered := found, pending
 		var err error

@@ -25,15 +25,15 @@ type claimSearch struct {
 	byClaim map[queue.ClaimID]*receiptSet
 	// missing are the parts of the receipts that no record in found holds, by offset.
 	missing []queue.Receipt
-	found   []*sharedUpdate
+	found   []*recordUpdate
 }
 
 // leafLookup returns the leaf that may hold the first message of a receipt, or nil.
-type leafLookup func(context.Context, queue.Receipt) *sharedUpdate
+type leafLookup func(context.Context, queue.Receipt) *recordUpdate
 
 // locateClaims reads the records that hold the messages of one cursor's sets. It leaves out what it cannot read, because
 // settleSet tries again and reports the error.
-func locateClaims(ctx context.Context, sets []*receiptSet) []*sharedUpdate {
+func locateClaims(ctx context.Context, sets []*receiptSet) []*recordUpdate {
 	rs := sets[0]
 	c := &claimSearch{rs: rs, byClaim: make(map[queue.ClaimID]*receiptSet, len(sets))}
 	for _, rs := range sets {
@@ -50,14 +50,14 @@ func locateClaims(ctx context.Context, sets []*receiptSet) []*sharedUpdate {
 		if first == nil {
 			return c.found
 		}
-		c.add(&sharedUpdate{cur: first})
+		c.add(&recordUpdate{cur: first})
 		leaves = rs.s.cache.noteLeaves(cursorID{rs.sub.ID, rs.seg.ID}, first.Leaves)
 	}
 	choose := c.sample
 	if rs.sub.TracksKeys() && !leaves.Sharded() {
 		choose = c.onePerChain
 	}
-	c.searchLeaves(ctx, leaves.End, func(ctx context.Context, r queue.Receipt) *sharedUpdate { return c.findLeaf(ctx, r, leaves) }, choose)
+	c.searchLeaves(ctx, leaves.End, func(ctx context.Context, r queue.Receipt) *recordUpdate { return c.findLeaf(ctx, r, leaves) }, choose)
 	return c.found
 }
 
@@ -69,17 +69,17 @@ func (c *claimSearch) searchLeaves(
 	pending := slices.DeleteFunc(slices.Clone(c.missing), func(r queue.Receipt) bool { return r.Lo >= end })
 	for width := 1; len(pending) > 0; width = min(width*lookupGrowth, queue.MaxReceipts) {
 		chosen := choose(ctx, pending, width)
-		leaves := make([]*sharedUpdate, len(chosen))
+		leaves := make([]*recordUpdate, len(chosen))
 		parallel.For(len(chosen), func(i int) { leaves[i] = lookup(ctx, pending[chosen[i]]) })
-		var added []*sharedUpdate
+		var added []*recordUpdate
 		for i, leaf := range leaves {
 			r := &pending[chosen[i]]
 			holds := leaf != nil && leaf.cur.Claims[r.Claim].Holds(r.Lo)
-			if leaf != nil && !slices.ContainsFunc(c.found, func(u *sharedUpdate) bool { return u.cur.Leaf == leaf.cur.Leaf }) {
+			if leaf != nil && !slices.ContainsFunc(c.found, func(u *recordUpdate) bool { return u.cur.Leaf == leaf.cur.Leaf }) {
 				c.add(leaf)
 				added = append(added, leaf)
 			} else if holds { // the leaf has been added before, perhaps in another state
-				holds = slices.ContainsFunc(added, func(u *sharedUpdate) bool { return u.cur.Claims[r.Claim].Holds(r.Lo) })
+				holds = slices.ContainsFunc(added, func(u *recordUpdate) bool { return u.cur.Claims[r.Claim].Holds(r.Lo) })
 			}
 			if !holds {
 				r.Hi = r.Lo // the search gives up on this receipt
@@ -93,7 +93,7 @@ func (c *claimSearch) searchLeaves(
 }
 
 // add records a record that has been read, if it has any of the claims.
-func (c *claimSearch) add(u *sharedUpdate) {
+func (c *claimSearch) add(u *recordUpdate) {
 	for id := range u.cur.Claims {
 		if rs := c.byClaim[id]; rs != nil {
 			u.sets = append(u.sets, rs)
@@ -147,24 +147,24 @@ func (c *claimSearch) onePerChain(ctx context.Context, from []queue.Receipt, _ i
 	return chosen
 }
 
-func (c *claimSearch) guessLeaf(ctx context.Context, r queue.Receipt) *sharedUpdate {
+func (c *claimSearch) guessLeaf(ctx context.Context, r queue.Receipt) *recordUpdate {
 	if leaf, _ := c.rs.s.Cursors.GuessLeaf(ctx, c.rs.cursor(), r.Lo); leaf != nil {
-		return &sharedUpdate{cur: leaf}
+		return &recordUpdate{cur: leaf}
 	}
 	return nil
 }
 
-func (c *claimSearch) findLeaf(ctx context.Context, r queue.Receipt, leaves record.Leaves) *sharedUpdate {
+func (c *claimSearch) findLeaf(ctx context.Context, r queue.Receipt, leaves record.Leaves) *recordUpdate {
 	rs, store := c.byClaim[r.Claim], c.rs.s.Cursors
 	if rs.sub.TracksKeys() && !rs.sub.OrderedByKey() { // knowing that a leaf starts its chain saves a write; see cursors.Settlement
 		if chain, err := store.ChainAt(ctx, rs.cursor(), r.Lo); err == nil {
 			if first, _ := store.QueryLeaf(ctx, record.FirstLeaf(rs.sub.ID, rs.seg.ID, chain, 0)); first != nil && r.Lo < first.LeafRange().Hi {
-				return &sharedUpdate{cur: first, startsChain: true}
+				return &recordUpdate{cur: first, startsChain: true}
 			}
 		}
 	}
 	if leaf, _, _ := store.FindLeaf(ctx, rs.cursor(), record.OffsetRange{Lo: r.Lo, Hi: r.Lo + 1}, leaves); leaf != nil {
-		return &sharedUpdate{cur: leaf}
+		return &recordUpdate{cur: leaf}
 	}
 	return nil
 }

@@ -17,8 +17,8 @@ const overloadRetryAfter = time.Second
 
 // mayShed reports whether a request is a counted ack whose client retries it. The caller of AckWith does its own shedding, and the acks of
 // a dispatcher come from one process.
-func (s *Service) mayShed(sub *record.Subscription, a *action) bool {
-	return s.TuneForDynamoDB && s.ShedsTransactions != nil && sub.Policy().CountsOutcomes && a.isAck && a.commit == nil && !a.local && !s.forDispatcher
+func (s *Service) mayShed(sub *record.Subscription, a action) bool {
+	return s.TuneForDynamoDB && s.ShedsTransactions != nil && sub.Policy().CountsOutcomes && a.isOrdinaryAck() && !s.forDispatcher
 }
 
 // observeOverload records the outcome of an ack for the shedding of later ones, and adds the time to wait to its throttled results.

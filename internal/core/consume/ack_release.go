@@ -29,7 +29,7 @@ func (s *Service) Release(ctx context.Context, topic, subscription string, recei
 	if err := opts.validate(sub); err != nil {
 		return nil, err
 	}
-	return s.settle(ctx, topic, subscription, receipts, &action{alone: opts.releaseAlone, plan: opts.planRelease, endsClaims: true})
+	return s.settle(ctx, topic, subscription, receipts, action{effect: returns, alone: opts.releaseAlone, plan: opts.planRelease})
 }
 
 // releaseAlone is the settleFunc of a release.
@@ -42,7 +42,7 @@ func (o *ReleaseOptions) releaseAlone(ctx context.Context, rs *receiptSet) (*rec
 }
 
 // planRelease is the planFunc of a release.
-func (o *ReleaseOptions) planRelease(ctx context.Context, u *sharedUpdate, rs *receiptSet, held []record.OffsetRange) (_ record.AckUpdate, err error) {
+func (o *ReleaseOptions) planRelease(ctx context.Context, u *recordUpdate, rs *receiptSet, held []record.OffsetRange) (_ record.AckUpdate, err error) {
 	update, claim := rs.newUpdate(), u.cur.Claims[rs.claim]
 	if !o.deadLetters(rs.sub, claim) {
 		update.Release = rs.withJitter(held, rs.retryFor(claim, o), o, maxJitterDelays)
@@ -52,10 +52,10 @@ func (o *ReleaseOptions) planRelease(ctx context.Context, u *sharedUpdate, rs *r
 		u.view = rs.s.Views.NewView(rs.m, rs.seg, rs.s.Clock.Millis())
 	}
 	var msgs []move.Message
-	if room := move.MaxMessages - len(u.deadLetters); room > 0 {
+	if room := move.MaxMessages - len(u.last.deadLetters); room > 0 {
 		update.Done, msgs, err = rs.selectDeadLetters(ctx, u.view, claim, held, o, room)
 	}
-	update.All, u.deadLetters = true, append(u.deadLetters, msgs...)
+	update.All, u.last.deadLetters = true, append(u.last.deadLetters, msgs...)
 	return update, err
 }
 
@@ -108,11 +108,11 @@ func (rs *receiptSet) releaseForRetry(
 	retry, held := rs.retryFor(cur.Claims[rs.claim], opts), cursors.HeldBy(cur, rs.claim)
 	update := rs.newUpdate()
 	update.Release = rs.withJitter(rs.ranges, retry, opts, maxJitterDelays)
-	before, unknown, err := rs.writeSettle(ctx, update)
+	before, unknown, err := rs.writeUpdate(ctx, update)
 	if !unknown && queue.Is(err, queue.KindTooLarge) && (retry.Reason != "" || len(update.Release) > len(rs.ranges)) {
 		retry.Reason = "" // the reason or the separate delays do not fit into the record, and the release matters more
 		update.Release = rs.withJitter(rs.ranges, retry, opts, 1)
-		before, unknown, err = rs.writeSettle(ctx, update)
+		before, unknown, err = rs.writeUpdate(ctx, update)
 	}
 	if err != nil {
 		return cur, nil, err

@@ -44,7 +44,7 @@ func (s *Service) Start(ctx context.Context, req StartRequest) ([]Renewed, error
 		return rs.moveToClaim(ctx, startedClaim(rs.claim, req.Token), req.Visibility)
 	}
 	err = applyToValid(results, func(valid []queue.Receipt) ([]error, error) {
-		return s.settle(ctx, req.Topic, req.Subscription, valid, &action{alone: move})
+		return s.settle(ctx, req.Topic, req.Subscription, valid, action{alone: move})
 	})
 	if err != nil {
 		return nil, err
@@ -137,8 +137,12 @@ func (rs *receiptSet) planMove(cur *record.Cursor, to queue.ClaimID, visibility 
 // finishDroppedJobs acknowledges jobs whose messages are gone, and whose handlers have just been told that their claims are lost. Those
 // will not settle them, so the claims would hold their keys and the trigger's concurrency until the job timeout, as they do if this fails.
 func (s *Service) finishDroppedJobs(ctx context.Context, topic string, sub *record.Subscription, receipts []queue.Receipt) {
-	if len(receipts) > 0 {
-		_, _ = s.settle(ctx, topic, sub.Name, receipts, discardAction(sub))
+	switch {
+	case len(receipts) == 0:
+	case sub.Policy().CountsOutcomes:
+		_, _ = s.AckWith(ctx, topic, sub.Name, receipts, discard{})
+	default:
+		_, _ = s.Ack(ctx, topic, sub.Name, receipts)
 	}
 }
 

@@ -46,7 +46,9 @@ func (s *TriggerService) AckInTransaction(
 	for range cursors.MaxAttempts {
 		ack := rs.newUpdate()
 		ack.Done, ack.All = rs.ranges, true
-		settled := rs.settleOnce(ctx, cursors.Settlement{Update: ack, Read: rs.leaf, Commit: commit, Jobs: undelivered.jobs(rs.ranges)})
+		succeeded := rangeset.Len(rs.ranges) - undelivered.Dropped - undelivered.DeadLettered
+		counts := sub.CountJobs(ack.Target(), record.JobCounts{Succeeded: uint64(succeeded), DeadLettered: uint64(undelivered.DeadLettered)})
+		settled := rs.settleOnce(ctx, cursors.Settlement{Update: ack, Read: rs.leaf, Commit: commit, Ops: counts})
 		err := settled.Err
 		if settled.After != nil {
 			rs.onAcked(undelivered)

@@ -76,7 +76,9 @@ const emptyHintTime = 500 * time.Millisecond
 
 // defersEmptySegments reports whether the pass scans recently empty segments last. A trigger's dispatcher makes all claims of its
 // subscription. On AWS, reading the empty segments for each of them would use up its CPU.
-func (c *claimPass) defersEmptySegments() bool { return c.s.TuneForDynamoDB && c.sub.Policy().Dispatched }
+func (c *claimPass) defersEmptySegments() bool {
+	return c.s.TuneForDynamoDB && c.sub.Policy().Dispatched
+}
 
 // wasRecentlyEmpty reports whether the pass should scan the segment last.
 func (c *claimPass) wasRecentlyEmpty(seg *record.Segment) bool {

@@ -27,7 +27,7 @@ func (s *TriggerService) ExtendUnlessChanged(
 			u.ExtendedAt = s.Clock.Millis()
 		}
 	}
-	return s.settle(ctx, topic, subscription, receipts, swapAction(extend, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+	return s.settle(ctx, topic, subscription, receipts, swapAction(keeps, extend, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
 		before, _, err := rs.swapClaim(ctx, extend)
 		return before, rs.notTruncated(cursors.HeldBy(before, rs.claim)), err
 	}))
@@ -49,7 +49,7 @@ func (s *TriggerService) ReleaseKeepingChanges(
 		}
 		u.Release = append(u.Release, retry)
 	}
-	return s.settle(ctx, topic, subscription, receipts, swapAction(release, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+	return s.settle(ctx, topic, subscription, receipts, swapAction(returns, release, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
 		before, after, err := rs.swapClaim(ctx, release)
 		if err != nil {
 			return nil, nil, err
@@ -67,11 +67,12 @@ func (s *TriggerService) ReleaseKeepingChanges(
 type partPlanner func(*receiptSet, *record.AckUpdate, record.Claim, record.Part)
 
 // swapAction returns the action whose shared updates do what swapClaim does with plan.
-func swapAction(plan partPlanner, alone settleFunc) *action {
-	shared := func(_ context.Context, u *sharedUpdate, rs *receiptSet, held []record.OffsetRange) (record.AckUpdate, error) {
+func swapAction(e effect, plan partPlanner, alone settleFunc) action {
+	shared := func(_ context.Context, u *recordUpdate, rs *receiptSet, held []record.OffsetRange) (record.AckUpdate, error) {
+		u.last.exact = true // the plan depends on the claim's expiries
 		return rs.planParts(u.cur.Claims[rs.claim], rs.notTruncated(held), plan), nil
 	}
-	return &action{alone: alone, plan: shared, conditional: true}
+	return action{effect: e, alone: alone, plan: shared}
 }
 
 // planParts returns the update of a claim for its messages in the given ranges.

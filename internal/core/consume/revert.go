@@ -238,7 +238,7 @@ func (r *claimRevert) release(ctx context.Context, s *Service, m *catalog.Map, s
 	_, held, err := rs.settleSet(ctx, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
 		u := rs.newUpdate()
 		u.Release = r.retries
-		before, _, err := rs.writeSettle(ctx, u)
+		before, _, err := rs.writeUpdate(ctx, u)
 		return before, cursors.HeldBy(before, rs.claim), err
 	})
 	return len(held) > 0, err
@@ -273,7 +273,7 @@ func (r *receiptRevert) attempt(ctx context.Context, s *Service) (pending bool, 
 	if r.expiries == nil {
 		errs, err = s.Release(ctx, r.topic, r.subscription, r.receipts, *uncountedRelease())
 	} else {
-		errs, err = s.settle(ctx, r.topic, r.subscription, r.receipts, swapAction(r.planUnlessExtended, r.releaseUnlessExtended))
+		errs, err = s.settle(ctx, r.topic, r.subscription, r.receipts, swapAction(returns, r.planUnlessExtended, r.releaseUnlessExtended))
 	}
 	if err != nil {
 		return false, err

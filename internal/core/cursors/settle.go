@@ -24,12 +24,11 @@ type Settlement struct {
 	Update meta.Op
 	// Read is the record as the caller has read it, and may be stale. It is required for a leaf.
 	Read *record.Cursor
+	// Ops are further writes that take effect atomically with Update. They must be unconditional.
+	Ops []meta.Op
 	// Commit, unless nil, writes ops in one transaction with any of the caller's own, and returns the result of the first, which is
 	// Update. The others are unconditional. They leave nothing to repair, so use Commit if no repeat would call RepairChains.
 	Commit func(ops []meta.Op) (meta.Result, error)
-	// Jobs are the outcomes of the messages that Update finishes. If the subscription counts its jobs, they are added in the same
-	// transaction, and an AckUpdate becomes conditional on All. Package move counts its dead letters itself.
-	Jobs record.JobCounts
 
 	// StartsChain is set if Read is known to be the first leaf of its chain. That can save a write.
 	StartsChain bool
@@ -62,7 +61,7 @@ func (s *Store) SettleAll(ctx context.Context, sub *record.Subscription, all []S
 	var groups [][]meta.Op
 	for i, st := range all {
 		writes[i] = s.planSettlement(sub, st)
-		if w := &writes[i]; s.TuneForDynamoDB || w.Commit != nil || len(w.counts) > 0 {
+		if w := &writes[i]; s.TuneForDynamoDB || w.Commit != nil || len(w.Ops) > 0 {
 			alone = append(alone, w)
 		} else {
 			shared, groups = append(shared, w), append(groups, s.opsOf(w))
@@ -88,20 +87,11 @@ type settlementWrite struct {
 	Settled
 	// indexedAt, unless 0, is a time by which the update's own write leaves the record in the index.
 	indexedAt queue.Millis
-	// counts are the ops that add Jobs to the totals.
-	counts []meta.Op
 }
 
 // planSettlement chooses the LeafDue that is written together with the update.
 func (s *Store) planSettlement(sub *record.Subscription, st Settlement) settlementWrite {
 	w := settlementWrite{Settlement: st}
-	if sub.Policy().CountsOutcomes {
-		w.counts = sub.CountJobs(st.Update.Target(), st.Jobs)
-		if ack, ok := st.Update.(record.AckUpdate); ok && len(w.counts) > 0 {
-			ack.All = true // otherwise messages that are done already would count again
-			w.Update = ack
-		}
-	}
 	switch {
 	case st.Read == nil || st.Read.Leaf == "":
 	case st.Read.Chain() == "":
@@ -119,16 +109,16 @@ func (s *Store) planSettlement(sub *record.Subscription, st Settlement) settleme
 // opsOf returns the ops that have to be written atomically.
 func (s *Store) opsOf(w *settlementWrite) []meta.Op {
 	if w.indexedAt == 0 {
-		return append([]meta.Op{w.Update}, w.counts...)
+		return append([]meta.Op{w.Update}, w.Ops...)
 	}
-	return append([]meta.Op{w.Update, s.PutLeafDue(w.Read, w.indexedAt)}, w.counts...)
+	return append([]meta.Op{w.Update, s.PutLeafDue(w.Read, w.indexedAt)}, w.Ops...)
 }
 
 func (s *Store) writeAlone(ctx context.Context, sub *record.Subscription, w *settlementWrite) {
 	switch {
 	case w.Commit != nil:
 		w.setResult(w.Commit(s.opsOf(w)))
-	case len(w.counts) > 0:
+	case len(w.Ops) > 0:
 		w.setResult(s.WriteAtomically(ctx, s.opsOf(w)))
 	case w.indexedAt == 0:
 		w.setResult(s.Meta.Apply(ctx, w.Update))

@@ -207,7 +207,7 @@ func (a *ack) runStep(ctx context.Context, entries []*entry) {
 	for i, e := range entries {
 		receipts[i] = e.Receipt
 	}
-	errs, err := a.consumer.AckWith(ctx, a.topic, a.sub.Name, receipts, newCommitter(a.Service, entries).commit)
+	errs, err := a.consumer.AckWith(ctx, a.topic, a.sub.Name, receipts, newCommitter(a.Service, entries))
 	var tooLarge []*entry
 	for i, e := range entries {
 		if err != nil {

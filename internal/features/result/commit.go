@@ -39,14 +39,25 @@ func newCommitter(s *Service, entries []*entry) *committer {
 	return c
 }
 
-// commit implements consume.CommitFunc.
-func (c *committer) commit(ctx context.Context, ack consume.AckCommit) (results []meta.Result, _ error) {
-	target, err := c.open(ctx, ack.Topic, ack.Subscription)
+// Supply implements consume.Supplier.
+func (c *committer) Supply(ctx context.Context, t *consume.Transaction) error {
+	t.Commit = func(ack []meta.Op) ([]meta.Result, error) {
+		results, err := c.commit(ctx, t, ack)
+		if failed, ok := meta.AsConditionFailed(err); ok && failed.Key != t.Record { // the worker should repeat its ack
+			err = &queue.Error{Op: "store result", Subject: string(t.Segment), Kind: queue.KindThrottled, Message: "the transaction conflicted with another write"}
+		}
+		return results, err
+	}
+	return nil
+}
+
+func (c *committer) commit(ctx context.Context, t *consume.Transaction, ack []meta.Op) (results []meta.Result, _ error) {
+	target, err := c.open(ctx, t.Topic, t.Subscription)
 	if err != nil {
 		return nil, err
 	}
 	write := func() (err error) {
-		results, err = c.write(ctx, target, ack)
+		results, err = c.write(ctx, target, t, ack)
 		return err
 	}
 	if c.Produce.TuneForDynamoDB {
@@ -57,12 +68,14 @@ func (c *committer) commit(ctx context.Context, ack consume.AckCommit) (results 
 	return results, asUnavailable(err)
 }
 
-func (c *committer) write(ctx context.Context, target *catalog.Map, ack consume.AckCommit) ([]meta.Result, error) {
-	b, err := c.batchOf(ctx, target, ack)
+// write makes the one transaction that acknowledges jobs and stores all that belongs to their results. If the error is TooLarge, the
+// step continues with fewer jobs.
+func (c *committer) write(ctx context.Context, target *catalog.Map, t *consume.Transaction, ack []meta.Op) ([]meta.Result, error) {
+	b, err := c.batchOf(ctx, target, t)
 	if err != nil {
 		return nil, err
 	}
-	results, err := c.transact(ctx, ack, b)
+	results, err := b.prepared.Commit(ctx, ack...)
 	if err != nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -75,30 +88,24 @@ func (c *committer) write(ctx context.Context, target *catalog.Map, ack consume.
 	return results, nil
 }
 
-// transact makes the one transaction that acknowledges jobs and stores all that belongs to their results. ack.Ops must come
-// first. If the error is TooLarge, the step continues with fewer jobs.
-func (c *committer) transact(ctx context.Context, ack consume.AckCommit, b *resultBatch) ([]meta.Result, error) {
-	return b.prepared.Commit(ctx, ack.Ops...)
-}
-
-// batchOf returns the results of the jobs that ack acknowledges.
-func (c *committer) batchOf(ctx context.Context, target *catalog.Map, ack consume.AckCommit) (*resultBatch, error) {
+// batchOf returns the results of the jobs that t acknowledges.
+func (c *committer) batchOf(ctx context.Context, target *catalog.Map, t *consume.Transaction) (*resultBatch, error) {
 	var entries []*entry
-	for _, r := range ack.Offsets {
+	for _, r := range t.Offsets {
 		for offset := r.Lo; offset < r.Hi; offset++ {
-			entries = append(entries, c.byJob[queue.MessageID{Segment: ack.Segment, Offset: offset}])
+			entries = append(entries, c.byJob[queue.MessageID{Segment: t.Segment, Offset: offset}])
 		}
 	}
 	if b := c.takeUncommitted(target, entries); b != nil {
 		return b, nil
 	}
-	prepared, err := c.prepare(ctx, target, ack.Subscription, entries)
+	prepared, err := c.prepare(ctx, target, t.Subscription, entries)
 	if err != nil {
 		return nil, err
 	}
 	// The work is done already, and the ack frees the job's space.
 	prepared.Copies, prepared.DeadLetters = true, true
-	prepared.IndexResults(ack.Subscription, ack.Segment, ack.Offsets)
+	prepared.IndexResults(t.Subscription, t.Segment, t.Offsets)
 	return &resultBatch{entries: entries, prepared: prepared}, nil
 }
 

@@ -23,6 +23,14 @@ type commitLog struct {
 
 type ackKey struct{}
 
+// commitWith is a consume.Supplier that only sets Commit.
+type commitWith func(ctx context.Context, t *consume.Transaction, ops []meta.Op) ([]meta.Result, error)
+
+func (commit commitWith) Supply(ctx context.Context, t *consume.Transaction) error {
+	t.Commit = func(ops []meta.Op) ([]meta.Result, error) { return commit(ctx, t, ops) }
+	return nil
+}
+
 // loggedStore adds to a commitLog. It belongs below the faults.
 type loggedStore struct {
 	meta.Store
@@ -31,7 +39,7 @@ type loggedStore struct {
 
 func (s loggedStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
 	results, err := s.Store.Transact(ctx, ops)
-	if ack, ok := ctx.Value(ackKey{}).(consume.AckCommit); ok && err == nil {
+	if ack, ok := ctx.Value(ackKey{}).(*consume.Transaction); ok && err == nil {
 		s.log.mu.Lock()
 		defer s.log.mu.Unlock()
 		for _, r := range ack.Offsets {
@@ -46,9 +54,9 @@ func (s loggedStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result
 func (f *cursorFixture) ackWith(plan *fault.Plan, log *commitLog, ms []consumetest.Received) error {
 	store := fault.Meta(loggedStore{f.Meta, log}, plan)
 	errs, err := f.process(plan).AckWith(f.T.Context(), "a", "sub", consumetest.Receipts(ms),
-		func(ctx context.Context, ack consume.AckCommit) ([]meta.Result, error) {
-			return store.Transact(context.WithValue(ctx, ackKey{}, ack), ack.Ops)
-		})
+		commitWith(func(ctx context.Context, ack *consume.Transaction, ops []meta.Op) ([]meta.Result, error) {
+			return store.Transact(context.WithValue(ctx, ackKey{}, ack), ops)
+		}))
 	return errors.Join(append(errs, err)...)
 }
 
@@ -93,7 +101,7 @@ func TestAckWithReportsARefusalOnlyForHeldMessages(t *testing.T) {
 		f.Ack("a", f.held[:1])
 		for i, want := range []error{nil, refusal} {
 			errs, err := f.Service.AckWith(t.Context(), "a", "sub", consumetest.Receipts(f.held[i:i+1]),
-				func(context.Context, consume.AckCommit) ([]meta.Result, error) { return nil, refusal })
+				commitWith(func(context.Context, *consume.Transaction, []meta.Op) ([]meta.Result, error) { return nil, refusal }))
 			f.Must(err)
 			if !errors.Is(errs[0], want) {
 				t.Errorf("message %d: %v, want %v", i, errs[0], want)
@@ -107,10 +115,10 @@ func TestAckWithIsNotForwardedToTheOwner(t *testing.T) {
 	f := layout{}.build(t)
 	router, commits := useSender(f.Fixture), 0
 	errs, err := f.Service.AckWith(t.Context(), "a", "sub", consumetest.Receipts(f.held),
-		func(ctx context.Context, ack consume.AckCommit) ([]meta.Result, error) {
+		commitWith(func(ctx context.Context, _ *consume.Transaction, ops []meta.Op) ([]meta.Result, error) {
 			commits++
-			return f.Meta.Transact(ctx, ack.Ops)
-		})
+			return f.Meta.Transact(ctx, ops)
+		}))
 	f.Must(errors.Join(append(errs, err)...))
 	if commits != 1 || router.calls.Load() != 0 {
 		t.Errorf("%d commits and %d calls to the owner, want 1 and 0", commits, router.calls.Load())

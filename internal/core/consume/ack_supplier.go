@@ -1,0 +1,81 @@
+package consume
+
+import (
+	"context"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Supplier adds further writes to the updates that settle messages. Such an update fails unless its claims hold all of its messages,
+// so of all transactions that acknowledge a message, at most one takes effect.
+type Supplier interface {
+	// Supply completes t for one attempt, or refuses its messages with an error. It may be called concurrently for different
+	// messages, and several times for the same ones. After a conflict, t has only those that their claims still hold.
+	Supply(ctx context.Context, t *Transaction) error
+}
+
+// Transaction is an update of one cursor record, together with the writes of its suppliers.
+type Transaction struct {
+	Topic        *catalog.Map
+	Subscription *record.Subscription
+	Segment      queue.SegmentID
+	Record       meta.Key
+	// Offsets are the messages, in order.
+	Offsets []record.OffsetRange
+
+	// Suppliers set the remaining fields.
+
+	// Ops join the update. They must be unconditional.
+	Ops []meta.Op
+	// Commit, unless nil, writes ops as the first ops of a transaction of its own, such as one that appends messages, and returns
+	// their results. It makes its own retries, and is repeated only after a conflict of the update or an unknown outcome.
+	Commit func(ops []meta.Op) ([]meta.Result, error)
+	// Removed and DeadLettered count the acknowledged messages that have not succeeded.
+	Removed, DeadLettered int
+}
+
+// AckWith is like Ack, but each update also has the writes of a supplier. The claims of one cursor record share a transaction.
+//
+// A receipt whose messages are already done succeeds, even if its transaction can no longer be made. Otherwise it fails with the
+// error of Supply or of the Commit.
+func (s *Service) AckWith(ctx context.Context, topic, subscription string, receipts []queue.Receipt, with Supplier) ([]error, error) {
+	a := action{effect: finishes, plan: planAck, supplier: with}
+	a.alone = func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+		before, _, err := rs.writeAlone(ctx, a, rs.ranges)
+		return before, rs.ackedIn(before), err
+	}
+	return s.settle(ctx, topic, subscription, receipts, a)
+}
+
+// suppliers returns those of an action. The counter comes last, because it reads the outcomes that the others set.
+func (a action) suppliers(sub *record.Subscription) (all []Supplier) {
+	if a.supplier != nil {
+		all = append(all, a.supplier)
+	}
+	if a.effect == finishes && sub.Policy().CountsOutcomes {
+		all = append(all, counter{})
+	}
+	return all
+}
+
+// counter supplies the write that adds an ack to its subscription's totals (docs/internals/results.md#totals-and-the-announcement).
+type counter struct{}
+
+func (counter) Supply(_ context.Context, t *Transaction) error {
+	succeeded := rangeset.Len(t.Offsets) - t.Removed - t.DeadLettered
+	counts := record.JobCounts{Succeeded: uint64(succeeded), DeadLettered: uint64(t.DeadLettered)}
+	t.Ops = append(t.Ops, t.Subscription.CountJobs(t.Record, counts)...)
+	return nil
+}
+
+// discard makes the messages of an ack count as removed.
+type discard struct{}
+
+func (discard) Supply(_ context.Context, t *Transaction) error {
+	t.Removed = rangeset.Len(t.Offsets)
+	return nil
+}
