@@ -274,7 +274,7 @@ func New(d Deps) *System {
 	s.Delay = delay.New(delayDeps)
 	s.Consume = consume.New(consume.Deps{
 		Meta: d.Meta, Presigner: d.Presigner, Log: log, Catalog: s.Catalog, Repairer: s.Topics, Delay: s.Delay, Hub: s.Hub, Finished: d.Finished, Payloads: payloads,
-		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered, Deduplicated: d.Deduplicated,
+		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered,
 		MaxInlineBytes: d.MaxInlineBytes, HiddenScopes: d.HiddenScopes, MaxCursorBytes: d.MaxCursorBytes, CommitInterval: d.Profile.commitInterval,
 		Dropped: d.Dropped, Locker: d.Locker, RecordCache: d.RecordCache, SaveRoundTrips: d.Profile.SaveRoundTrips,
 		TuneForDynamoDB: d.Profile.TuneForDynamoDB, SeparateTokenWrites: d.Profile.ProcessPerRequest, MinCompetitors: d.MinCompetitors,
@@ -358,6 +358,7 @@ func New(d Deps) *System {
 	s.Triggers = trigger.New(trigger.Deps{
 		Meta: d.Meta, Catalog: s.Catalog, Topics: s.Topics, Consume: s.Consume, Waker: waker, IDs: d.IDs, Clock: d.Clock,
 		Produce: s.Produce, Delay: s.Delay, Backlog: s.Backlog, Results: s.Results, CursorGroups: groups, Logger: d.Logger, Hooks: d.Triggers,
+		Deduplicated: d.Deduplicated,
 	})
 	s.Diagnose = diagnose.New(diagnose.Deps{
 		Meta: d.Meta, Damage: s.Damage, Catalog: s.Catalog, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,

@@ -188,7 +188,7 @@ func TestShorteningAClaimInADistributedLeafWakesLongPolls(t *testing.T) {
 func TestTransactionsLeaveNothingToRepair(t *testing.T) {
 	for name, finish := range map[string]func(*cursorFixture, meta.Store) error{
 		"forwarder": func(f *cursorFixture, records meta.Store) error {
-			return f.ackInTransaction(f.processOn(records, true), f.held[:1], consume.Undelivered{})
+			return f.ackSupplied(f.processOn(records, true), f.held[:1], transactIn(records))
 		},
 		"operator": func(f *cursorFixture, records meta.Store) error {
 			f.Service = f.processOn(records, true)

@@ -336,9 +336,9 @@ func TestSettleReportsFailedLookups(t *testing.T) {
 	f.Registry.ReloadErr = &queue.Error{Op: "test", Kind: queue.KindUnavailable}
 	f.held[0].Segment = id.Segment
 	for name, err := range map[string]error{
-		"Ack":              teststore.LastError(f.Service.Ack(t.Context(), "a", "sub", consumetest.Receipts(f.held))),
-		"AckInTransaction": f.ackInTransaction(f.Service, f.held, consume.Undelivered{}),
-		"CurrentReceipt":   teststore.LastError(f.Service.CurrentReceipt(t.Context(), f.m, f.sub, id)),
+		"Ack":            teststore.LastError(f.Service.Ack(t.Context(), "a", "sub", consumetest.Receipts(f.held))),
+		"AckWith":        f.ackSupplied(f.Service, f.held, transactIn(f.Meta)),
+		"CurrentReceipt": teststore.LastError(f.Service.CurrentReceipt(t.Context(), f.m, f.sub, id)),
 	} {
 		if !queue.Is(err, queue.KindUnavailable) {
 			t.Errorf("%s: got %v, want the error of the reload", name, err)

@@ -499,9 +499,13 @@ type hotCursorStore struct {
 
 func (s *hotCursorStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	if op.Name() == s.op {
-		return meta.Result{}, &queue.Error{Op: "test", Kind: queue.KindThrottled, Err: &meta.HotPartition{PK: op.Target().PK}}
+		return meta.Result{}, errHot(op)
 	}
 	return s.Store.Apply(ctx, op)
+}
+
+func errHot(op meta.Op) error {
+	return &queue.Error{Op: "test", Kind: queue.KindThrottled, Err: &meta.HotPartition{PK: op.Target().PK}}
 }
 
 func TestThrottledCursorIsReportedIfItFillsItsPartition(t *testing.T) {
@@ -510,10 +514,11 @@ func TestThrottledCursorIsReportedIfItFillsItsPartition(t *testing.T) {
 		rate, claimSize int
 		want            int64
 	}{
-		"claims":       {"take", 200, 1, 1},
-		"acks":         {"settle", 200, 1, 1},
-		"few messages": {"take", 50, 1, 0},
-		"large claims": {"take", 200, 10, 0},
+		"claims":        {"take", 200, 1, 1},
+		"acks":          {"settle", 200, 1, 1},
+		"supplied acks": {"commit", 200, 1, 1},
+		"few messages":  {"take", 50, 1, 0},
+		"large claims":  {"take", 200, 10, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -526,9 +531,15 @@ func TestThrottledCursorIsReportedIfItFillsItsPartition(t *testing.T) {
 				for range 2 { // the first time only begins the measurement
 					f.Add(seg, false, consumetest.Numbered(row.rate)...)
 					f.Advance(time.Second)
-					if row.op == "take" {
+					switch row.op {
+					case "take":
 						_, _ = f.Service.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub"})
-					} else {
+					case "commit":
+						_, _ = f.Service.AckWith(t.Context(), "a", "sub", receipts,
+							commitWith(func(_ context.Context, _ *consume.Transaction, ops []meta.Op) ([]meta.Result, error) {
+								return nil, errHot(ops[0])
+							}))
+					default:
 						_, _ = f.Service.Ack(t.Context(), "a", "sub", receipts)
 					}
 				}

@@ -91,8 +91,6 @@ type Deps struct {
 	// ShedsTransactions and ObserveTransaction, unless nil, are those of produce.Service. They are called only for counted acks on DynamoDB.
 	ShedsTransactions  func(m *catalog.Map) bool
 	ObserveTransaction func(m *catalog.Map, err error) (overloaded bool)
-	// Deduplicated, unless nil, counts the forwarded messages that their destination has suppressed as duplicates.
-	Deduplicated func(sub *record.Subscription, messages int)
 	// MaxInlineBytes limits the bodies in one response, for transports with a size limit (6 MB on Lambda). A larger
 	// body is delivered by reference. 0 means queue.MaxClaimBytes.
 	MaxInlineBytes int64

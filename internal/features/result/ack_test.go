@@ -171,6 +171,23 @@ func (s *hookedStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Resul
 	return s.Store.Transact(ctx, ops)
 }
 
+// failingStore fails each transaction with the failed condition of another record than the cursor.
+type failingStore struct{ meta.Store }
+
+func (failingStore) Transact(_ context.Context, ops []meta.Op) ([]meta.Result, error) {
+	return nil, &meta.ConditionFailed{Op: "check", Key: meta.Key{PK: "other"}, Index: len(ops) - 1, Reason: meta.ReasonVersion}
+}
+
+func TestConflictOfAnotherRecordAsksForARepeat(t *testing.T) {
+	run(t, setup{}, func(f *fixture) {
+		f.send("a")
+		r := f.work(1)[0]
+		f.wantCode(f.ack(f.NewProcess(testsys.WithMeta(failingStore{f.Meta})), r), queue.CodeThrottled)
+		f.Must(f.ack(f.Process, r))
+		f.wantBodies(results, "a")
+	})
+}
+
 func TestExpiredClaimStoresAResultUntilItIsTakenOver(t *testing.T) {
 	run(t, setup{}, func(f *fixture) {
 		f.send("a", "b")

@@ -126,7 +126,7 @@ func (f *Forwarder) Forward(ctx context.Context, b *Batch, outputs []Output) Res
 		switch {
 		case err == nil:
 			done += len(s.items)
-			if len(s.messages) > s.undelivered.DeadLettered {
+			if len(s.messages) > s.undelivered.deadLettered {
 				result.NoneDelivered = false
 			}
 			limit = min(2*limit, len(todo))

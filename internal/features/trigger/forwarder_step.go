@@ -1,6 +1,7 @@
 package trigger
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -8,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/core/quota"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -32,13 +34,16 @@ type step struct {
 	to          *Destination
 	messages    []produce.Message
 	dedupIDs    int
-	undelivered consume.Undelivered
+	undelivered undelivered
 	failure     deliveryFailure
 	dropNotice  *dropNotice
 	// An upload has a step of its own. Its body is either the object of the ref at shared, or the copy named object.
 	shared *segment.Located
 	object string
 }
+
+// undelivered counts the messages of a step that are given up, or suppressed as duplicates.
+type undelivered struct{ dropped, deadLettered, duplicates int }
 
 // nextStep returns the longest step with which items begin.
 func nextStep(items []stepItem) *step {
@@ -60,10 +65,10 @@ func nextStep(items []stepItem) *step {
 				s.dedupIDs++
 			}
 			if item.DeadLetterReason != "" {
-				s.undelivered.DeadLettered++
+				s.undelivered.deadLettered++
 			}
 		case item.DropReason != "":
-			s.undelivered.Dropped++
+			s.undelivered.dropped++
 		}
 	}
 	return s
@@ -124,23 +129,66 @@ func (f *Forwarder) commitStep(ctx context.Context, s *step) error {
 		return err
 	}
 	if prepared != nil {
-		s.undelivered.Duplicates = prepared.Duplicates()
+		s.undelivered.duplicates = prepared.Duplicates()
 	}
 	counts, err := f.countUndelivered(ctx, s)
 	if err != nil {
 		return err
 	}
-	return f.consumer.AckInTransaction(ctx, f.Source, f.sub, s.receipts, s.undelivered, func(ack []meta.Op) ([]meta.Result, error) {
-		ops := slices.Concat(ack, counts)
-		if prepared == nil {
-			return f.service.Meta.Transact(ctx, ops)
+	writes := &stepWrites{forwarder: f, step: s, prepared: prepared, counts: counts}
+	errs, err := f.consumer.AckWith(ctx, f.Source.Name, f.sub.Name, s.receipts, writes)
+	return cmp.Or(err, cmp.Or(errs...))
+}
+
+// stepWrites is the consume.Supplier of a step. prepared is nil if the step appends nothing.
+type stepWrites struct {
+	forwarder *Forwarder
+	step      *step
+	prepared  *produce.Prepared
+	counts    []meta.Op
+}
+
+// Supply implements consume.Supplier. The batch has been encoded for the whole step, so a part of it is refused. Forward then continues
+// with fewer messages, until they are in one cursor record, done or lost.
+func (w *stepWrites) Supply(ctx context.Context, t *consume.Transaction) error {
+	s := w.step
+	if rangeset.Len(t.Offsets) < len(s.items) {
+		return &queue.Error{Op: "forward", Subject: string(t.Segment), Kind: queue.KindTooLarge, Message: "the claim has been split"}
+	}
+	t.Removed, t.DeadLettered = s.undelivered.dropped, s.undelivered.deadLettered
+	t.Commit = func(ack []meta.Op) ([]meta.Result, error) {
+		results, err := w.commit(ctx, slices.Concat(ack, w.counts))
+		if err == nil {
+			w.forwarder.reportUndelivered(s.undelivered)
 		}
-		prepared.Copies = true
-		prepared.DeadLetters = s.undelivered.DeadLettered == len(s.messages)
-		results, err := prepared.Commit(ctx, ops...)
-		s.to.Topic = prepared.Topic()
 		return results, err
-	})
+	}
+	return nil
+}
+
+func (w *stepWrites) commit(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+	s, prepared := w.step, w.prepared
+	if prepared == nil {
+		return w.forwarder.service.Meta.Transact(ctx, ops)
+	}
+	prepared.Copies = true
+	prepared.DeadLetters = s.undelivered.deadLettered == len(s.messages)
+	results, err := prepared.Commit(ctx, ops...)
+	s.to.Topic = prepared.Topic()
+	return results, err
+}
+
+// reportUndelivered adds a committed step to the metrics.
+func (f *Forwarder) reportUndelivered(u undelivered) {
+	if u.deadLettered > 0 && f.consumer.DeadLettered != nil {
+		f.consumer.DeadLettered(u.deadLettered)
+	}
+	if u.dropped > 0 && f.consumer.Dropped != nil {
+		f.consumer.Dropped(nil, uint64(u.dropped))
+	}
+	if u.duplicates > 0 && f.service.Deduplicated != nil {
+		f.service.Deduplicated(f.sub, u.duplicates)
+	}
 }
 
 // prepare encodes the messages of a step. It returns nil if there are none.
@@ -148,7 +196,7 @@ func (f *Forwarder) prepare(ctx context.Context, s *step) (*produce.Prepared, er
 	switch {
 	case s.to == nil:
 		return nil, nil
-	case s.undelivered.DeadLettered > 0:
+	case s.undelivered.deadLettered > 0:
 		return f.service.Produce.PrepareDeadLetters(ctx, s.to.Topic, s.messages, f.deadLetterHeaders(s.failure))
 	case s.shared != nil:
 		return f.service.Produce.PrepareShared(ctx, s.to.Topic, &s.messages[0], *s.shared)
@@ -162,7 +210,7 @@ func (f *Forwarder) prepare(ctx context.Context, s *step) (*produce.Prepared, er
 
 // countUndelivered returns the ops that add a step's drops, dead letters and duplicates to the trigger's state.
 func (f *Forwarder) countUndelivered(ctx context.Context, s *step) ([]meta.Op, error) {
-	if s.undelivered == (consume.Undelivered{}) {
+	if s.undelivered == (undelivered{}) {
 		return nil, nil
 	}
 	st, err := f.service.readState(ctx, f.sub.Trigger.ID)
@@ -179,11 +227,11 @@ func (f *Forwarder) countUndelivered(ctx context.Context, s *step) ([]meta.Op, e
 			next.DeadLetters.Add(truncateReason(item.DeadLetterReason), now)
 		}
 	}
-	if s.undelivered.Dropped > 0 {
+	if s.undelivered.dropped > 0 {
 		s.dropNotice = f.recordDrops(ctx, s, st.Drops, &next)
 	}
-	if s.undelivered.Duplicates > 0 {
-		next.AddDuplicates(uint64(s.undelivered.Duplicates))
+	if s.undelivered.duplicates > 0 {
+		next.AddDuplicates(uint64(s.undelivered.duplicates))
 	}
 	return []meta.Op{st.replaceBy(&next, f.service.IDs)}, nil
 }

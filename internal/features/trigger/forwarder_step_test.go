@@ -14,6 +14,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -175,6 +176,76 @@ func TestForwardCarriesOutEachOutputOrReportsIt(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestForwardReportsEachOutcomeOnce(t *testing.T) {
+	var calls []string
+	s := setup{configure: func(d *system.Deps) {
+		d.Finished = func(sub *record.Subscription, acked, dead int) {
+			if sub.Trigger != nil {
+				calls = append(calls, fmt.Sprintf("finished %d+%d", acked, dead))
+			}
+		}
+		d.DeadLettered = func(n int) { calls = append(calls, fmt.Sprint("dead ", n)) }
+		d.Dropped = func(_ map[record.DropReason]record.Dropped, n uint64) {
+			calls = append(calls, fmt.Sprint("dropped ", n))
+		}
+		d.Deduplicated = func(_ *record.Subscription, n int) { calls = append(calls, fmt.Sprint("duplicates ", n)) }
+	}}
+	simulateOutputs(t, s, destinations["dedup"], func(f *fixture) {
+		messages := numbered(0, 4)
+		for i := range messages {
+			messages[i].Key = nil
+		}
+		f.Send("b", messages[2])
+		f.firstCall(messages, func(forwarder *trigger.Forwarder, b *trigger.Batch) trigger.Result {
+			f.Must(forwarder.Forward(f.ctx, b, f.outputsFor(b, "Axbb")).Err)
+			return forwarder.Forward(f.ctx, b, f.outputsFor(b, "Axbb")) // the repeat reports nothing
+		})
+		f.want("reports", strings.Join(calls, ", "), "dead 1, dropped 1, finished 0+1, duplicates 1, finished 2+0")
+	})
+}
+
+// Each step is encoded for all of its messages, so none may be committed for only some of them.
+func TestForwardOfAClaimThatHasChanged(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(f *fixture, second queue.Receipt)
+		want   string
+		unsent int
+	}{
+		"a message is done": {func(f *fixture, r queue.Receipt) { f.Ack("t", "s", r) }, "023", 0},
+		"a message is lost": {func(f *fixture, r queue.Receipt) {
+			f.Must(f.Consume.Release(f.ctx, "t", "s", []queue.Receipt{r}, consume.ReleaseOptions{HasDelay: true, Delay: time.Hour}))
+		}, "0", 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateOutputs(t, setup{}, topics.Config{}, func(f *fixture) {
+				messages := numbered(0, 4)
+				for i := range messages {
+					messages[i].Key = nil
+				}
+				r := f.firstCall(messages, func(forwarder *trigger.Forwarder, b *trigger.Batch) trigger.Result {
+					c.change(f, b.Messages[1].Receipt)
+					return forwarder.Forward(f.ctx, b, f.outputsFor(b, "aaaa"))
+				})
+				f.want("forwarded, unsent", []any{f.receiveText("a"), r.Unsent}, []any{c.want, c.unsent})
+			})
+		})
+	}
+}
+
+func TestForwardFromLeavesIsExactlyOnceWithAFaultAtEachStep(t *testing.T) {
+	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+		s := setup{trigger: trigger.Config{BatchSize: 3}, configure: func(d *system.Deps) { d.MaxCursorBytes = 1 }}
+		simulateForward(t, s, topics.Config{}, func(f *fixture) {
+			f.injectFaults(plan)
+			f.produce(numbered(0, 9)...)
+			f.locked(func() { f.wrap = nil })
+			time.Sleep(45 * sec)
+			f.runMinutes(2)
+			f.wantForwarded(9)
+		})
+	}, fault.FailBefore, fault.FailAfter)
 }
 
 func TestForwardSplitsABatchOnlyForDedupIDsThatAreStored(t *testing.T) {

@@ -36,6 +36,8 @@ type Deps struct {
 	IDs          *queue.IDs
 	Clock        queue.Clock
 	Logger       *slog.Logger
+	// Deduplicated, unless nil, counts the forwarded messages that their destination has suppressed as duplicates.
+	Deduplicated func(sub *record.Subscription, messages int)
 	Hooks
 }
 
