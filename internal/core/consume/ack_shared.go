@@ -17,7 +17,7 @@ import (
 // rewrite the same record many times, and on DynamoDB the transactions among those updates would cancel each other.
 //
 // A shared update handles only messages that their claim holds. settleSet gets the others, and finds out what has become of them.
-// It also gets those whose shared update keeps conflicting, because an update of a single claim never conflicts.
+// It also gets those whose shared update keeps conflicting, because an update of a single claim conflicts only if the claim has lost messages.
 
 // sharesUpdates reports whether the sets of one cursor are worth the reads that settleShared makes.
 func sharesUpdates(sets []*receiptSet, a action) bool {

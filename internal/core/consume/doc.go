@@ -11,6 +11,10 @@
 // claim_*.go and ack_*.go files hold the steps and special cases of those paths. Both build on packages cursors
 // (cursor records and scans), logview (refs and bodies) and move (dead letters).
 //
+// One loop writes acks, releases and extensions, and handles their conflicts and unknown outcomes (ack_write.go). Whatever
+// must take effect together with an ack, such as a result, a count or a forwarded message, comes from a Supplier
+// (ack_supplier.go). The package knows a subscription's trigger and completion topic only as its record.Policy.
+//
 // An optional feature of a claim belongs to one of four questions:
 //   - Which messages may be delivered now? claim_admission.go adds rules to the scan, which knows only the interface
 //     cursors.Admission. A rate limit of the whole subscription just lowers the budget (claim_rate.go).
@@ -58,7 +62,8 @@
 // planned by planAcks. A receipt that a shared update does not cover becomes a coalesced ack, and after a failed
 // handoff the poll claims for itself. After a failed call to an owner, the request takes one of the other ways.
 //
-// The acks of a subscription with a completion topic are neither paced nor piggybacked (ack_counted.go).
+// An ack with further writes is neither paced nor piggybacked. One with its caller's Supplier is not forwarded either, and
+// leaves coalescing to that caller.
 //
 // Coalescing is not the same as pacing with an interval of zero. A coalesced ack changes one claim, so it needs no read
 // of the cursor and does not wait for claims. In the paced queue, acks that share an update need that read.
