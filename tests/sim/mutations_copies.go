@@ -36,7 +36,7 @@ func gateMutations() []Mutation {
 		ofStores("runs are ignored", ruleTwoOpen, func(s *bucketowner.Stores) { s.Identity.Run = "" }),
 		ofStores("a new run has no probation", ruleTwoOpen, tokensWithout("probation"), "snapshot"),
 		ofStores("a takeover does not wait", ruleOverlap, tokensWithout("wait_ms"), "take-over"),
-		ofStores("a restarted original does not object", ruleStaysOpen, tokensWithout("forks"), "snapshot", "restart", "settle"),
+		ofStores("a restarted original does not object", ruleTwoOpen, tokensWithout("forks"), "snapshot", "restart", "settle"),
 		ofStores("the previous store objects to a takeover", ruleDisturbed, tokensWithout("choice"), "take-over"),
 		ofStores("the original does not object", ruleTwoOpen, losesClosingTokens, "snapshot"),
 		ofStores("a twin closes only one gate", ruleStaysOpen, losesClosingTokens, "twin", "settle"),
@@ -204,10 +204,10 @@ type alteredLedger struct {
 	without string
 }
 
-// Apply implements meta.Store. The gate writes no other record than its own.
+// Apply implements meta.Store.
 func (l alteredLedger) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	if put, ok := op.(meta.Put); ok {
-		if ledger, ok := put.Record.(*record.Progress); ok {
+		if ledger, ok := put.Record.(*record.Progress); ok && ledger.Key() == record.DeletionGateKey() {
 			put.Record = record.DeletionGateRecord(string(withoutField([]byte(ledger.DeletionGate()), l.without)))
 			op = put
 		}
