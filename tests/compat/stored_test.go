@@ -98,9 +98,25 @@ func readTranscript(t *testing.T, file string) (r transcript) {
 	for lines.More() {
 		var c step
 		must(t, lines.Decode(&c))
+		respell(c.Response)
 		r.Steps = append(r.Steps, c)
 	}
 	return r
+}
+
+// respell writes the values of a recorded response as the API does today: a topic's "ready" messages are "stored", and an SQS
+// handle is in standard base64. The recorded requests keep their handles.
+func respell(response any) {
+	fields, _ := response.(map[string]any)
+	if counts, _ := fields["messages"].(map[string]any); counts["ready"] != nil {
+		counts["stored"] = counts["ready"]
+		delete(counts, "ready")
+	}
+	messages, _ := fields["Messages"].([]any)
+	for _, message := range messages {
+		message := message.(map[string]any)
+		message["ReceiptHandle"] = strings.NewReplacer("-", "+", "_", "/").Replace(message["ReceiptHandle"].(string))
+	}
 }
 
 // replay runs a transcript on a snapshot, and returns the steps with their normalized responses.
@@ -133,10 +149,6 @@ func normalize(response any) any {
 		}
 		for _, name := range []string{"message", "receipt", "url"} {
 			delete(v, name)
-		}
-		if counts, _ := v["messages"].(map[string]any); counts["ready"] != nil { // transcripts have a topic's "stored" under this name
-			counts["stored"] = counts["ready"]
-			delete(counts, "ready")
 		}
 		if v["attempts"] == nil { // the reason of a pending message is the consumer's stored text
 			delete(v, "reason")
