@@ -39,8 +39,8 @@ func newLoader(t *testing.T) *loader {
 	t.Helper()
 	l := &loader{t: t, fset: token.NewFileSet(), files: map[string][]*ast.File{}, packages: map[string]*types.Package{}}
 	external := map[string]bool{}
-	for _, p := range apiPackages() {
-		l.parse(module+p.dir, external)
+	for _, dir := range apiPackages() {
+		l.parse(module+dir, external)
 	}
 
 	args := append([]string{"list", "-export", "-deps", "-f", "{{.ImportPath}}={{.Export}}"}, slices.Sorted(maps.Keys(external))...)

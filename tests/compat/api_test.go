@@ -15,26 +15,20 @@ import (
 	"golang.org/x/exp/apidiff"
 )
 
-// apiPackage is a package that programs outside this module may import.
-type apiPackage struct {
-	dir string
-	// only limits the API to these names. If it is nil, every exported name is API.
-	only []string
+// apiPackages returns the folders of the packages that programs outside this module may import.
+func apiPackages() []string {
+	return []string{
+		"infra/spillway", "pkg/batch", "pkg/client", "pkg/client/oteltrace", "pkg/client/sigv4", "pkg/httpapi/wire", "pkg/local", "pkg/queue",
+		"pkg/spillwaytest",
+	}
 }
 
-func apiPackages() []apiPackage {
-	return []apiPackage{
-		{dir: "infra/spillway"},
-		{dir: "pkg/batch"},
-		{dir: "pkg/client"},
-		{dir: "pkg/client/oteltrace"},
-		{dir: "pkg/client/sigv4"},
-		{dir: "pkg/httpapi", only: []string{"Route"}}, // the result of infra/spillway.Routes
-		{dir: "pkg/httpapi/wire"},
-		{dir: "pkg/local"},
-		{dir: "pkg/queue"},
-		{dir: "pkg/spillwaytest"},
-	}
+// isAPI reports whether an object is API, given the name of its package or, for a method, its package and type. Some are
+// exported only for the command line.
+func isAPI(owner string, o types.Object) bool {
+	return o.Exported() && !slices.Contains([]string{
+		"local.Check", "local.ReadRecords", "local.Options.Config", "server.Server.Meter", "server.Server.Records", "server.Server.Reload",
+	}, owner+"."+o.Name())
 }
 
 // TestGoAPI compares the declarations of the API packages with the baseline. Both sides are flattened into a single
@@ -109,13 +103,11 @@ func flatten(t *testing.T, l *loader) []byte {
 		api: map[types.Object]bool{}, hasAPIMethods: map[types.Object]bool{},
 		packages: map[string]*types.Package{}, imports: map[string]bool{},
 	}
-	for _, p := range apiPackages() {
-		pkg, err := l.Import(module + p.dir)
+	for _, dir := range apiPackages() {
+		pkg, err := l.Import(module + dir)
 		must(t, err)
 		for _, name := range pkg.Scope().Names() {
-			if p.only == nil || slices.Contains(p.only, name) {
-				f.add(pkg.Scope().Lookup(name))
-			}
+			f.add(pkg.Scope().Lookup(name))
 		}
 	}
 
@@ -146,7 +138,7 @@ func flatten(t *testing.T, l *loader) []byte {
 
 // add records a package-level object of an API package.
 func (f *flattener) add(o types.Object) {
-	if o.Exported() {
+	if isAPI(o.Pkg().Name(), o) {
 		f.api[o] = true
 	}
 	if _, isType := o.(*types.TypeName); isType {
@@ -216,7 +208,7 @@ func (f *flattener) declaration(o types.Object) string {
 	named := o.Type().(*types.Named)
 	text := fmt.Sprintf("type %s %s", f.typeString(named), f.typeString(withoutPrivateFields(named.Underlying())))
 	for m := range named.Methods() {
-		if m.Exported() && f.hasAPIMethods[o] {
+		if f.hasAPIMethods[o] && isAPI(o.Pkg().Name()+"."+o.Name(), m) {
 			text += fmt.Sprintf("\nfunc (%s) %s%s", f.typeString(m.Signature().Recv().Type()), m.Name(), f.signatureAndBody(m))
 		}
 	}

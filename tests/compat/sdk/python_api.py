@@ -36,7 +36,8 @@ def describe_function(name: str, function: Callable[..., object]) -> Iterator[st
     if signature.return_annotation not in (None, Parameter.empty):
         yield from (f"{name}: returns {returned}" for returned in supertypes(signature.return_annotation))
     for position, p in enumerate(parameters):
-        default = "" if p.default is p.empty else f" = {p.default!r}"
+        # The repr of a sentinel has its address, which differs between runs.
+        default = "" if p.default is p.empty else re.sub(r" at 0x\w+", "", f" = {p.default!r}")
         if typing.get_origin(p.annotation) is typing.Unpack:
             for key, annotation in typing.get_type_hints(typing.get_args(p.annotation)[0]).items():
                 yield f"{name}: takes {key}: {type_name(annotation)}"
