@@ -88,6 +88,39 @@ func TestTakeoverWhileServersRunOnBothStores(t *testing.T) {
 	c.wantMessages(staging, 2, 0)
 }
 
+func TestUpgradedDatabaseDeletesNothingUntilItsTakeover(t *testing.T) {
+	c := newCopies(t)
+	// A version without the gate has left neither a ledger nor tokens.
+	stores := c.open(c.original)
+	defer stores.Close()
+	c.must(meta.Commit(t.Context(), stores.Meta, meta.Delete{Key: record.DeletionGateKey()}))
+	tokens := slices.DeleteFunc(c.keys(c.original.Bucket), func(key string) bool { return !strings.HasPrefix(key, blob.OwnerTokenPrefix) })
+	c.must(stores.Blob.Delete(t.Context(), tokens...))
+	c.dump()
+	dump, snapshot := c.load("staging"), c.snapshot()
+
+	for _, storage := range []fleet.Storage{snapshot, dump, c.original} {
+		sendThrough(t, startAtOnce(t, 1, storage)[0])
+		c.awaitStoredState(storage, closed)
+	}
+	for _, storage := range []fleet.Storage{snapshot, dump} {
+		c.collect(storage)
+	}
+	c.wantMessages(c.original, 1, 0)
+
+	got, err := c.tryTakeOver(c.original, fleet.TakeoverOptions{})
+	c.must(err)
+	if !got.CompletesUpgrade() {
+		t.Errorf("got %+v, want the takeover that completes an upgrade", got)
+	}
+	c.want(c.original, open)
+	c.want(dump, closed)
+	c.want(snapshot, closed)
+	c.collect(c.original)
+	c.wantMessages(c.original, 1, 0)
+	c.wantMessages(dump, 0, 1)
+}
+
 func TestTakeoverOfTheChosenStoreExcludesItsSnapshotsWithoutWaiting(t *testing.T) {
 	c := newCopies(t)
 	snapshot, ahead := c.snapshot(), c.ahead
