@@ -141,11 +141,6 @@ func TestChangeDuringAPassPreventsItsDrop(t *testing.T) {
 		"seek":             {func(f *fixture) { f.Must(f.Topics.Seek(f.T.Context(), "one", "sub", topics.Start{})) }, "one"},
 		"new subscription": {func(f *fixture) { f.Subscribe("one", "new", topics.SubscriptionConfig{}) }, "one"},
 		"fork":             {func(f *fixture) { f.forkTopic("one", "fork") }, "fork"},
-		"seek by a version that leaves the topic unchanged": {func(f *fixture) {
-			moved := *f.Topic("one").Subscriptions["sub"]
-			moved.ID = f.IDs.Subscription()
-			f.PutRecord(&moved)
-		}, "one"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)

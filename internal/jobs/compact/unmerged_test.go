@@ -259,20 +259,20 @@ func TestUnmergedRetentionStoreCalls(t *testing.T) {
 	}{
 		"payload records": {
 			20, smallBody,
-			"check head 1, check topic 2, delete page 20, delete retention work 1, get 2, get all head 1, put lease 4, " +
-				"put retained 2, put retention work 1, query page 4, query retention work 1, query topic 1, transact 3, truncate 1",
+			"check head 1, check topic 1, delete page 20, delete retention work 1, get 2, get all head 1, put lease 4, " +
+				"put retained 1, query page 4, query retention work 1, query topic 1, transact 3, truncate 1",
 			"query 1",
 		},
 		"objects": {
 			20, objectBody,
-			"check head 1, check topic 2, delete page 20, delete retention work 1, get 2, get all head 1, put drop 2, put lease 4, " +
-				"put object 1, put retained 2, put retention work 1, query page 4, query retention work 1, query topic 1, transact 3, truncate 1",
+			"check head 1, check topic 1, delete page 20, delete retention work 1, get 2, get all head 1, put drop 2, put lease 4, " +
+				"put object 1, put retained 1, query page 4, query retention work 1, query topic 1, transact 3, truncate 1",
 			"delete drop 1, delete objects 1, get object 1, query 81, query drop 1",
 		},
 		"few objects": {
 			2, objectBody,
-			"check head 1, check topic 2, delete page 2, delete retention work 1, get 2, get all head 1, put drop 1, put lease 4, " +
-				"put retained 2, put retention work 1, query page 2, query retention work 1, query topic 1, transact 4, truncate 1",
+			"check head 1, check topic 1, delete page 2, delete retention work 1, get 2, get all head 1, put drop 1, put lease 4, " +
+				"put retained 1, query page 2, query retention work 1, query topic 1, transact 4, truncate 1",
 			"delete drop 1, delete objects 1, query 8, query drop 1",
 		},
 	} {

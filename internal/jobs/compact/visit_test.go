@@ -66,7 +66,7 @@ func TestStoreCallsForOneMessageOfAQueue(t *testing.T) {
 	f.WantOps("the next visit", "", visit(f.Status("one")))
 	f.wantPasses("with a message", 3*time.Hour)
 	f.Advance(3 * time.Hour)
-	f.WantOps("the pass", "check head 1, check subscription 1, check topic 2, delete retention work 1, get 1, get all head 1, get cursor 1, "+
+	f.WantOps("the pass", "check head 1, check topic 2, delete retention work 1, get 1, get all head 1, get cursor 1, "+
 		"get retained 1, put lease 4, put retained 2, query 1, query retention work 1, query topic 1, transact 4, trim 1, truncate 1", run)
 	f.wantStored("after the pass", 0)
 	f.WantOps("a visit of the empty queue", "", visit(f.Status("one")))
@@ -172,21 +172,14 @@ func TestVisitIsRepeatedWhileAPassIsDue(t *testing.T) {
 	f.wantStored("after the next visit", 0)
 }
 
-func TestEmptyTopicKeepsDailyPassWhereVisitsDoNotSuffice(t *testing.T) {
-	t.Run("an earlier version may take over", func(t *testing.T) {
-		f := newFixture(t)
-		f.createQueue()
-		f.wantPasses("empty", 24*time.Hour)
-	})
-	t.Run("the disk may fill up", func(t *testing.T) {
-		f := newIndexedFixture(t, system.Embedded())
-		f.CreateTopic("one", withRetention(topics.Retention{Consumed: time.Minute}))
-		f.Advance(time.Hour)
-		deps := f.Compact.Deps
-		deps.Disk = diskspace.New(t.TempDir(), diskspace.Options{Measure: func(string) (int64, int64, error) { return 1 << 40, 1 << 39, nil }})
-		f.Must(compact.New(deps).Run(t.Context()))
-		f.wantPasses("empty", 24*time.Hour)
-	})
+func TestEmptyTopicKeepsDailyPassIfTheDiskMayFillUp(t *testing.T) {
+	f := newIndexedFixture(t, system.Embedded())
+	f.CreateTopic("one", withRetention(topics.Retention{Consumed: time.Minute}))
+	f.Advance(time.Hour)
+	deps := f.Compact.Deps
+	deps.Disk = diskspace.New(t.TempDir(), diskspace.Options{Measure: func(string) (int64, int64, error) { return 1 << 40, 1 << 39, nil }})
+	f.Must(compact.New(deps).Run(t.Context()))
+	f.wantPasses("empty", 24*time.Hour)
 }
 
 func TestVisitSchedulesPassDespiteFaults(t *testing.T) {
@@ -241,11 +234,14 @@ func TestDropMakesTopicActiveWhereCallsAreFree(t *testing.T) {
 	}
 }
 
-func TestOverdueAllowsForPassesOfEarlierVersions(t *testing.T) {
-	for want, f := range map[bool]*fixture{false: newFixture(t), true: newIndexedFixture(t, system.Lambda())} {
-		f.PutRecord(&record.RetentionWork{Due: f.Millis().Add(-time.Hour), Topic: f.IDs.Topic()})
-		if got, err := f.Compact.Overdue(t.Context(), 30*time.Minute); err != nil || got != want {
-			t.Errorf("overdue is %t, want %t: %v", got, want, err)
+func TestLatePassIsOverdue(t *testing.T) {
+	f := newIndexedFixture(t, system.Lambda())
+	f.PutRecord(&record.RetentionWork{Due: f.Millis().Add(-time.Hour), Topic: f.IDs.Topic()})
+	want := func(limit time.Duration, overdue bool) {
+		if got, err := f.Compact.Overdue(t.Context(), limit); err != nil || got != overdue {
+			t.Errorf("overdue by %v: got %t, %v; want %t", limit, got, err, overdue)
 		}
 	}
+	f.WantOps("with overdue work", "query retention work 1", func() { want(30*time.Minute, true) })
+	f.WantOps("without any", "query 1", func() { want(2*time.Hour, false) })
 }

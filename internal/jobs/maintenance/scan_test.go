@@ -77,7 +77,7 @@ func TestWriteJustAfterTheUpgradeIsFound(t *testing.T) {
 func TestScanThatFillsTheIndexReportsThatItIsTooSlow(t *testing.T) {
 	simulateOlderData(t, func(f *fixture) {
 		f.create(numbered(200)...)
-		f.options.Budget = 1500 * time.Millisecond
+		f.options.Budget = 2500 * time.Millisecond
 		f.newLeader(withIndex, testsys.WithMeta(slowStore{f.Meta, time.Second}))
 		f.ticks(15)
 		wantEqual(f.t, "overdue", fmt.Sprint(f.tick().Overdue), "[repair_scan]")

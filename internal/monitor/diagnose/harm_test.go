@@ -196,11 +196,13 @@ func TestHungHandlerIsReportedWithOrWithoutAKey(t *testing.T) {
 	}
 }
 
-func TestMessagesThatExpireUnreadAreAnErrorWithoutAHistory(t *testing.T) {
+func TestMessagesThatExpireUnreadAreAnError(t *testing.T) {
 	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.run(t, func(f *fixture) {
 		f.wantHarm(f.watch(2*time.Minute, func() { f.send("a") }), "error no_consumer")
 		f.wantCause("error no_consumer 1", "The time to live of at least 3 messages ended unread")
 		f.finish(10)
+		f.want("warning falling_behind 0")
+		f.Advance(15 * time.Minute)
 		f.want()
 	})
 }

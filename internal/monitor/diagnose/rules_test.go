@@ -85,7 +85,7 @@ func TestRulesForConsumers(t *testing.T) {
 		row("recent claim", "", idle, func(f *facts) { f.LastClaim = now - 29*second }),
 		row("new message", "", idle, func(f *facts) { f.ClaimableSince = now - 29*second }),
 		row("new or resumed subscription", "", idle, func(f *facts) { f.Subscription.Modified = now - second }),
-		row("resumed topic", "", idle, func(f *facts) { f.Topic.Modified = now - second }),
+		row("resumed topic", "", idle, func(f *facts) { f.Topic.Modified = now - second; f.Topic.NoteResumed() }),
 		row("busy", "", idle, func(f *facts) { f.InFlight, f.LastClaim = 1, now-119*second }),
 		row("stalled", "info no_consumer: No consumer has claimed for 5 minutes, with 5 messages ready and 1 still in flight."+
 			" $ spillway pending list shop.t s --state in-flight", idle, func(f *facts) { f.InFlight = 1 }),

@@ -59,7 +59,7 @@ func (f *fixture) poll(clients int, d time.Duration) int64 {
 func TestPaidRequestsHaveASmallBudget(t *testing.T) {
 	simulate(t, system.Deps{Profile: system.Lambda()}, func(f *fixture) {
 		f.create(numbered("t", 300)...)
-		wantEqual(f.t, "calls of the first request", f.Count(func() { f.page(all) }).Calls(), 502)
+		wantEqual(f.t, "calls of the first request", f.Count(func() { f.page(all) }).Calls(), 501)
 		wantEqual(f.t, "calls of ten clients in 20 seconds", f.poll(10, 20*time.Second), 496)
 	})
 }

@@ -37,7 +37,7 @@ func TestListPendingPagesAndRedacts(t *testing.T) {
 	}
 	inFlight := wire.PendingMessage{
 		ID: a.messageID(1), Key: "card", State: wire.PendingInFlight, Attempts: 1,
-		VisibleAt: wire.Time(now), ClaimExpiresAt: wire.Time(now + 30_000),
+		VisibleAt: wire.Time(now), ClaimExpiresAt: wire.Time(now + 30_000), Consumer: "192.0.2.1",
 	}
 	first := get[wire.PendingList](t, a, billing+"/pending?limit=1")
 	wantEqual(t, "first page", first.Messages, []wire.PendingMessage{waiting})

@@ -17,7 +17,7 @@ func TestStatusOfAHealthySubscriptionReadsNoKeys(t *testing.T) {
 	a := newAPI(t)
 	a.produce(t, `{"key":"a"},{"key":"b"}`)
 	a.Claim("orders", "billing", 1)
-	a.WantOps("GET", "get cursor 1, get head 1, get name 1, query topic 1", func() {
+	a.WantOps("GET", "get 1, get cursor 1, get head 1, get name 1, query topic 1", func() { // "get" is the absent list of consumers
 		status := get[wire.Subscription](t, a, billing).Status
 		if status.Problems != nil || status.Oldest != nil || status.LastClaimAt != wire.Time(now) {
 			t.Errorf("got %+v, want only the time of the last claim", status)

@@ -87,8 +87,8 @@ func TestCostDoesNotDependOnOtherSubscribers(t *testing.T) {
 				}
 				return r
 			}
-			sub := "SubscriptionArn=" + want(16, a, "Subscribe", topic, toQueue("plain")).text("SubscriptionArn")
-			want(16, b, "Subscribe", topic, toQueue("filtered"), attributes("FilterPolicy", policyOf(20)))
+			sub := "SubscriptionArn=" + want(15, a, "Subscribe", topic, toQueue("plain")).text("SubscriptionArn")
+			want(15, b, "Subscribe", topic, toQueue("filtered"), attributes("FilterPolicy", policyOf(20)))
 			want(12, a, "Subscribe", topic, toQueue("plain"))
 			want(22, a, "SetSubscriptionAttributes", sub, setting("FilterPolicy", policyOf(20)))
 			want(20, b, "SetSubscriptionAttributes", sub, setting("RawMessageDelivery", "true"))

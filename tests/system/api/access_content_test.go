@@ -109,6 +109,9 @@ func (fx *accessFixture) requestsFor(route httpapi.Route, topic string) []string
 func (c caller) survey(topics ...string) (responses map[string]string, succeeded map[string]bool) {
 	responses, succeeded = make(map[string]string), make(map[string]bool)
 	do := func(operation, line string) {
+		if operation == "getSubscription" || strings.HasPrefix(line, "GET /v1/overview") {
+			c.fx.operator.do("%s", line) // a diagnosis stores its sample of the backlog, whoever asks for it
+		}
 		synctest.Wait() // so that the writes of triggers are not counted
 		var got response
 		if cost := c.fx.Count(func() { got = c.do("%s", line) }).Total(); cost.WriteUnits > 0 || cost.Puts > 0 {

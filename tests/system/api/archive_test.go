@@ -257,6 +257,7 @@ func TestArchivedSegmentsAreRemoved(t *testing.T) {
 	for _, item := range fx.Records.All() {
 		switch item.Record.Kind() {
 		case meta.KindEvent, meta.KindLease, meta.KindTombstone, meta.KindRebalanceRequest:
+		case meta.KindActivity: // the leader removes these, and it does not run here
 		default:
 			t.Errorf("record %s was not removed", item.Record.Key())
 		}

@@ -363,8 +363,9 @@ func TestRedriveStoreCalls(t *testing.T) {
 		for _, c := range plan.Calls() {
 			calls[strings.Fields(c.Op)[0]]++
 		}
-		// Each of the ten steps reads the topic, the cursor, the head and a page, and a roll follows its transaction.
-		const want = "map[get:24 query:25 transact:21]"
+		// Each of the ten steps reads the topic, the cursor, the head and a page, and a roll follows its transaction. The
+		// entry of the activity index is read once.
+		const want = "map[get:25 query:25 transact:21]"
 		if got := fmt.Sprint(calls); got != want {
 			t.Errorf("got store calls %s, want %s\n%s", got, want, plan.Trace())
 		}
