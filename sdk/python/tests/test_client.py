@@ -248,13 +248,13 @@ class Requests:
             await Awaited(self.connect([proxy.url for proxy in proxies], retry_for=0)).delete_topic(self.topic)
         self.assertEqual([action for proxy in proxies for action, _, _ in proxy.seen], ["healthz"] * 2)
 
-    async def test_older_server_is_accepted_with_one_warning(self) -> None:
-        older, warnings = self.new_proxy(), []
-        older.intercept = lambda *_: (200, {}, b"{}")
-        admin = Awaited(self.connect([self.proxy.url, older.url], on_warning=warnings.append))
+    async def test_server_without_a_deployment_id_is_accepted_with_one_warning(self) -> None:
+        unnamed, warnings = self.new_proxy(), []
+        unnamed.intercept = lambda *_: (200, {}, b"{}")
+        admin = Awaited(self.connect([self.proxy.url, unnamed.url], on_warning=warnings.append))
         for _ in range(2):
             await admin.get_topic(self.topic)
-        self.assertEqual([warning.split()[0] for warning in warnings], [older.url])
+        self.assertEqual([warning.split()[0] for warning in warnings], [unnamed.url])
 
 
 ThreadedRequests, AsyncRequests = both_flavors(Requests)

@@ -251,14 +251,11 @@ class Downloading:
                 await self.handle(self.stream)
             self.assertEqual(self.renewals(), renewals)
 
-    async def test_expired_url_is_renewed_before_it_is_used_also_by_an_old_server(self) -> None:
+    async def test_expired_url_is_renewed_before_it_is_used(self) -> None:
         self.alter_references(expires_at="2000-01-01T00:00:00Z", url=f"{self.proxy.url}/expired")
         await self.store()
         self.assertTrue(await self.handle(self.stream) == BODY)
-        self.proxy.intercept = lambda action, _: api_failure(400, "invalid_argument") if action == "extend" else None
-        await self.store()
-        self.assertTrue(await self.handle(self.stream) == BODY)
-        self.assertEqual((self.renewals(), "/expired" in self.proxy.paths), (2, False))
+        self.assertEqual((self.renewals(), "/expired" in self.proxy.paths), (1, False))
 
     async def test_file_is_removed_when_the_handler_ends(self) -> None:
         async def use(message: Message) -> tuple[Message, Path]:

@@ -99,10 +99,10 @@ class NamedTest(unittest.TestCase):
         self.assertRaisesRegex(TypeError, "json.dumps", self.client.replace_named, self.topic, NAME, {})
         self.assertRaisesRegex(TypeError, "delay", self.client.replace_named, self.topic, NAME, "a", delay="1h")
 
-    def test_older_server(self) -> None:
-        old = replace(self.client, endpoint=f"{self.client.endpoint}/without/the/route")
+    def test_wrong_endpoint(self) -> None:
+        wrong = replace(self.client, endpoint=f"{self.client.endpoint}/without/the/route")
         self.faults = ["gateway"]  # the missing route must not look like the success of this attempt
-        self.assertRaisesRegex(NotFoundError, "too old", old.cancel_named, self.topic, NAME)
+        self.assertRaisesRegex(NotFoundError, "route_not_found", wrong.cancel_named, self.topic, NAME)
 
     def test_asyncio(self) -> None:
         async def run() -> None:

@@ -1,9 +1,7 @@
 """The stack traces that dead letters keep, in both flavors."""
 
-import json
-
 from spillway import DeadLetter, Message
-from support import Reply, both_flavors
+from support import both_flavors
 
 
 class StackTraces:
@@ -36,17 +34,6 @@ class StackTraces:
 
     async def test_turned_off(self) -> None:
         self.assertIsNone(await self.trace_after(ValueError(), stack_traces=False))
-
-    async def test_older_server(self) -> None:
-        def reject_field(action: str, body: bytes) -> Reply | None:
-            if action != "release" or "stack_trace" not in json.loads(body):
-                return None
-            error = {"code": "invalid_argument", "message": "unknown field", "details": {"field": "stack_trace"}}
-            return 400, {}, json.dumps({"error": error}).encode()
-
-        self.proxy.intercept = reject_field
-        self.assertIsNone(await self.trace_after(DeadLetter("hopeless")))
-        self.assertEqual([request["dead_letter"] for request in self.proxy.bodies("release")], [True, True])
 
 
 ThreadedStackTraces, AsyncStackTraces = both_flavors(StackTraces)

@@ -18,7 +18,7 @@ from unittest.mock import patch
 
 import httpx
 
-from spillway import Client, SpillwayError
+from spillway import Client, InvalidArgumentError, SpillwayError
 from spillway.crc32c import crc32c, format_checksum
 from spillway.errors import new_error
 from spillway.runtime import Request, start_thread
@@ -144,15 +144,11 @@ class Uploading:
         await Awaited(self.connect(self.proxy.url, stall_timeout=100)).upload(self.topic, "a")
         self.assertEqual(waits, [107, 2 * 107, 4 * 500])
 
-    async def test_old_server_gets_one_request(self) -> None:
-        self.proxy.intercept = lambda action, body: (
-            api_failure(400, "invalid_argument") if action == "uploads" and b'"objects"' not in body else None
-        )
-        await self.result(self.producer().send(BODY))
-        self.assertEqual((self.steps(), self.puts()), (["start", "objects"], [len(BODY)]))
-        self.proxy.intercept = lambda *_: None  # it has been upgraded
-        await self.admin.upload(self.topic, BODY)
-        self.assertEqual(self.steps()[-1], "complete")
+    async def test_rejected_start_is_not_repeated_in_another_form(self) -> None:
+        self.proxy.intercept = lambda action, _: api_failure(400, "invalid_argument") if action == "uploads" else None
+        with self.assertRaises(InvalidArgumentError):
+            await self.admin.upload(self.topic, BODY)
+        self.assertEqual((self.steps(), self.puts()), (["start"], []))
 
     async def test_md5_is_sent_once_the_server_requires_it(self) -> None:
         def require_md5(request: ProxyHandler, body: bytes) -> Reply:

@@ -1,7 +1,7 @@
 // The calls of the HTTP API, with retries.
 import { change, isFixed, remove } from "./changes.js";
 import { type ClientOptions, Connection, withoutUserInfo } from "./connection.js";
-import { callNamed, cancel, edit, replaceNamed, toDelayedMessage } from "./delayed.js";
+import { cancel, edit, replaceNamed, toDelayedMessage } from "./delayed.js";
 import type { DelayedEdit, DelayedEntry, DelayedMessage, EditResult, ReplaceOptions } from "./delayed.js";
 import { type Results, toError, unexpectedResponse } from "./errors.js";
 import { TIMEOUT } from "./http.js";
@@ -319,12 +319,12 @@ export class Client {
    * The name becomes the message's `dedup_id`, but the message is never dropped as a duplicate.
    */
   async replaceNamed(topic: string, name: string, body: string | Uint8Array, options: ReplaceOptions = {}): Promise<api.ReplaceResult> {
-    return callNamed(replaceNamed({ connection: this.#connection, topic }, namedRoute(topic, name), body, options));
+    return replaceNamed({ connection: this.#connection, topic }, namedRoute(topic, name), body, options);
   }
 
   /** Returns the waiting message of that name. Throws a NotFoundError, or a ConflictError if it has become due. */
   async getNamed<T = unknown>(topic: string, name: string): Promise<DelayedMessage<T>> {
-    return toDelayedMessage(await callNamed(this.call("GET", namedRoute(topic, name))));
+    return toDelayedMessage(await this.call("GET", namedRoute(topic, name)));
   }
 
   /**
@@ -333,7 +333,7 @@ export class Client {
    * the message may still be waiting.
    */
   async cancelNamed(topic: string, name: string): Promise<boolean> {
-    return callNamed(cancel(this.#connection, namedRoute(topic, name)));
+    return cancel(this.#connection, namedRoute(topic, name));
   }
 
   /** Works like `getNamed`, with the `delayed_id` that sending the message returned. */

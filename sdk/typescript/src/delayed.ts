@@ -120,15 +120,3 @@ export async function cancel(connection: Connection, path: string): Promise<bool
     throw error;
   }
 }
-
-/** Waits for a request for a named message, and explains the error of a server or gateway that lacks the route. */
-export async function callNamed<T>(request: Promise<T>): Promise<T> {
-  try {
-    return await request;
-  } catch (error) {
-    if (error instanceof SpillwayError && /^(route_not_found|http_error: status 404)\b/.test(error.message)) {
-      error.message += "; the server is too old for named messages, or the endpoint is wrong";
-    }
-    throw error;
-  }
-}

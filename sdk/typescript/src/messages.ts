@@ -20,7 +20,7 @@ export interface Message<T = unknown> {
   attempt: number;
   /**
    * Whether the message becomes a dead letter if this attempt fails, because it has reached `max_deliveries`.
-   * It is false with an older server, and absent in a message from `read`.
+   * It is absent in a message from `read`.
    */
   last_attempt?: boolean;
   created_at: Date;

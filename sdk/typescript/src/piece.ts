@@ -1,10 +1,9 @@
 // Sending one piece of an upload, which is a whole body or a part, to a presigned URL.
 import type { Connection } from "./connection.js";
-import { crc32c } from "./crc32c.js";
 import { SpillwayError } from "./errors.js";
 import { origin, throwNoResponse } from "./http.js";
 import { platform, type PutBody, type Strings } from "./platform.js";
-import { type Checksums, computeChecksums, isSeekable, readSource, type Source } from "./sources.js";
+import { type Checksums, computeChecksums, readSource, type Source } from "./sources.js";
 import { isUrlRejected, MAX_RENEWALS, secondsLeft, StallTimer, statusOf, storeError } from "./transfer.js";
 
 /** The speed that is assumed for a `fetch`, which does not say how much of a body it has sent. */
@@ -15,29 +14,27 @@ const DAMAGED_STORE_CODES = /^(BadDigest|XAmzContentChecksumMismatch)$/;
 
 export type PresignedPut = { object: string; url: string; method: string; headers?: Strings; expires_at?: string };
 
-/** A piece, and what its attempts have achieved so far. */
+/** A piece of a seekable source, and what its attempts have achieved so far. */
 export class Piece {
   /** Where the next attempt goes. Without it, that attempt asks for a URL. */
   target?: PresignedPut;
-  /** For a stream, they are computed while it is sent. */
   checksums?: Checksums;
   /** The most bytes that any attempt has sent. */
   #furthest = 0;
   #responseTimeouts = 0;
-  /** Set once another attempt cannot succeed. */
-  #final?: { error: unknown };
+  /** Set once reading the source has failed, after which no attempt can succeed. */
+  #sourceFailure?: { error: unknown };
 
   /** `onAdvance` receives the number of bytes by which an attempt has got further than all earlier ones. */
   constructor(readonly connection: Connection, readonly source: Source, readonly onAdvance: (bytes: number) => void) {}
 
-  /** Whether the source has failed, or is a stream that has been read. */
-  get isSpent(): boolean {
-    return this.#final !== undefined;
+  get hasSourceFailed(): boolean {
+    return this.#sourceFailure !== undefined;
   }
 
-  /** Computes the checksums that are still missing, unless the source is a stream. */
+  /** Computes the checksums that are still missing. */
   async prepare(withMd5: boolean, signal?: AbortSignal): Promise<void> {
-    if (!isSeekable(this.source) || (this.checksums && (this.checksums.md5 || !withMd5))) return;
+    if (this.checksums && (this.checksums.md5 || !withMd5)) return;
     this.checksums = await computeChecksums(readSource(this.source), withMd5, signal);
   }
 
@@ -49,7 +46,7 @@ export class Piece {
         await this.#put(this.target, signal, type);
         return this.#advanceTo(this.source.size);
       } catch (error) {
-        if (this.#final) throw this.#final.error;
+        if (this.#sourceFailure) throw this.#sourceFailure.error;
         if (isAlreadyStored(error)) return this.#advanceTo(this.source.size);
         if (isDamaged(error)) throw await this.#explainDamage(error, signal);
         if (!isUrlRejected(error) || renewals === MAX_RENEWALS) throw error;
@@ -64,7 +61,7 @@ export class Piece {
     const headers = type && !hasType ? { ...signed, "content-type": type } : signed;
     const target = connection.objectTarget(url);
     const timer = new StallTimer(signal);
-    const attempt = { isRead: false, awaitsResponse: false };
+    const attempt = { awaitsResponse: false };
     let isStored = false;
     try {
       timer.start(connection.stallTimeout);
@@ -79,8 +76,7 @@ export class Piece {
       isStored = true;
     } catch (error) {
       signal?.throwIfAborted();
-      if (!this.#final) target.failOverOnError(error); // a failure of the source says nothing about the server
-      if (attempt.isRead && !isSeekable(this.source)) this.#final ??= { error };
+      if (!this.#sourceFailure) target.failOverOnError(error); // a failure of the source says nothing about the server
       throw error;
     } finally {
       timer.close(isStored);
@@ -88,7 +84,7 @@ export class Piece {
   }
 
   /** Returns the body of one attempt, which restarts `timer` as its bytes move. */
-  #body(timer: StallTimer, attempt: { isRead: boolean; awaitsResponse: boolean }): PutBody {
+  #body(timer: StallTimer, attempt: { awaitsResponse: boolean }): PutBody {
     const { data, size } = this.source;
     const { stallTimeout } = this.connection;
     const startedAt = performance.now();
@@ -102,11 +98,8 @@ export class Piece {
     };
     return {
       size,
-      whole: data instanceof Uint8Array || (data instanceof Blob && isSeekable(this.source)) ? data : undefined,
-      read: () => {
-        attempt.isRead = true;
-        return this.#read(timer, restartTimer);
-      },
+      whole: data instanceof Uint8Array || data instanceof Blob ? data : undefined,
+      read: () => this.#read(timer, restartTimer),
       onSent: (sent) => {
         restartTimer(sent);
         this.#advanceTo(sent);
@@ -118,15 +111,13 @@ export class Piece {
   /** Yields the source's chunks, and keeps `timer` stopped while it waits for them. */
   async *#read(timer: StallTimer, restartTimer: (sent: number) => void): AsyncGenerator<Uint8Array, void> {
     const chunks = readSource(this.source);
-    const streamed = isSeekable(this.source) ? undefined : (this.checksums = { crc: 0 });
     try {
       for (let length = 0; ; ) {
         timer.stop();
         // Not for-await, which could not tell the errors of the source from those of the request.
-        const { done, value } = await chunks.next().catch((error: unknown) => Promise.reject((this.#final = { error }).error));
+        const { done, value } = await chunks.next().catch((error: unknown) => Promise.reject((this.#sourceFailure = { error }).error));
         restartTimer(length);
         if (done) return;
-        if (streamed) streamed.crc = crc32c(value, streamed.crc);
         length += value.length;
         yield value;
       }

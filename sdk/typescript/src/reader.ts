@@ -70,7 +70,7 @@ type Page = {
   primary_changed?: boolean;
 };
 
-/** Returns the `histories` of a follow request, or nothing if there are none, because older servers reject the field. */
+/** Returns the `histories` of a follow request, or nothing if there are none. */
 function historiesOf(positions: SegmentPosition[]): Record<string, string> | undefined {
   const entries = positions.flatMap(({ segment, history }) => (history ? [[segment, history] as const] : []));
   return entries.length > 0 ? Object.fromEntries(entries) : undefined;

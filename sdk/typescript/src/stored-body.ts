@@ -1,6 +1,6 @@
 // Where the body of a received message is stored, and the renewal of its URL.
 import type { Connection } from "./connection.js";
-import { type Failure, InvalidArgumentError, type Results, toError, unexpectedResponse } from "./errors.js";
+import { type Failure, type Results, toError, unexpectedResponse } from "./errors.js";
 import { abortable, platform, type Strings } from "./platform.js";
 import { retry } from "./retry.js";
 import { secondsLeft } from "./transfer.js";
@@ -61,7 +61,7 @@ export class StoredBody {
     const location = await retry(this.connection.retryFor, (timeout) => this.locate(timeout, signal, undefined, MIN_URL_SECONDS), signal);
     if (location instanceof Uint8Array) throw noUrl("the server returns it only inline");
     if (location.format !== "payload" || location.offset > 0) throw noUrl("it is only a part of an object");
-    if (Object.keys(location.headers ?? {}).length > 0) throw noUrl("this server's URLs need request headers");
+    if (Object.keys(location.headers ?? {}).length > 0) throw noUrl("the store's URLs need request headers");
     return this.connection.objectTarget(location.url).url;
   }
 
@@ -75,14 +75,8 @@ export class StoredBody {
   async #renewByReceipt({ subscriptionPath, receipt }: NonNullable<Origin["claim"]>, timeout: number): Promise<Location> {
     const path = `${subscriptionPath}/extend`;
     const request = JSON.stringify({ receipts: [receipt], references: true });
-    let results: Results<{ reference?: Reference }>["results"] | undefined;
-    try {
-      ({ results } = (await this.connection.send<Results<{ reference?: Reference }>>("POST", path, request, { timeout })).json);
-    } catch (error) {
-      if (!(error instanceof InvalidArgumentError)) throw error;
-      return this.#renewById(timeout); // an older server lacks the field
-    }
-    const result = results?.[0];
+    const { json } = await this.connection.send<Results<{ reference?: Reference }>>("POST", path, request, { timeout });
+    const result = json.results?.[0];
     if (!result) throw unexpectedResponse(`POST ${path}`);
     if (result.error) throw toError(result.error);
     if (!result.reference) throw noUrl("it is kept in the metadata store");

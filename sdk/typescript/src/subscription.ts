@@ -1,7 +1,7 @@
 // The requests that a consumer sends to its subscription.
 import { type Client, connection, route, subscriptionRoute, uploader } from "./client.js";
 import type { Connection, Reply, RequestOptions } from "./connection.js";
-import { asConsumerError, InvalidArgumentError, isRetryable, type Results, unexpectedResponse } from "./errors.js";
+import { asConsumerError, isRetryable, type Results, unexpectedResponse } from "./errors.js";
 import { SETTINGS_MEDIA_TYPE } from "./http.js";
 import type { Entry } from "./messages.js";
 import { type Json, sleep } from "./platform.js";
@@ -69,14 +69,8 @@ export class Subscription {
   /** Makes one attempt to acknowledge, release or extend claims. */
   async update(action: "ack" | "release" | "extend", receipts: string[], fields: Json, options: RequestOptions): Promise<Results> {
     const isValid = ({ results }: Results): boolean => Array.isArray(results) && results.length === receipts.length;
-    try {
-      const { json } = await this.#post(action, { receipts, ...fields }, options, isValid);
-      return json;
-    } catch (error) {
-      const isOlderServer = fields.stack_trace && error instanceof InvalidArgumentError && error.details.field === "stack_trace";
-      if (!isOlderServer) throw error;
-      return this.update(action, receipts, { ...fields, stack_trace: undefined }, options);
-    }
+    const { json } = await this.#post(action, { receipts, ...fields }, options, isValid);
+    return json;
   }
 
   /** Asks the server to respond to a long poll now. The request is repeated, because it can overtake the poll. */
@@ -89,7 +83,7 @@ export class Subscription {
         await sleep(END_POLL_DELAY * 2 ** i, signal);
       }
     } catch {
-      // An older server lacks the operation. The poll then ends when its wait has passed.
+      // A deployment on Lambda lacks the operation. The poll then ends when its wait has passed.
     }
   }
 

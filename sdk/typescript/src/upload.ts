@@ -1,7 +1,7 @@
 // Uploading a body to the object store, in one request or in parts.
 import type { Connection } from "./connection.js";
 import { combineCrc32c, formatChecksum } from "./crc32c.js";
-import { type Failure, InvalidArgumentError, SpillwayError, toError, unexpectedResponse } from "./errors.js";
+import { type Failure, SpillwayError, toError, unexpectedResponse } from "./errors.js";
 import { PartSlots } from "./part-slots.js";
 import { Piece, type PresignedPut } from "./piece.js";
 import { abortable, type Json, platform, type Strings } from "./platform.js";
@@ -76,7 +76,7 @@ export class Uploader {
     return { name: object, size, checksum, url, method, headers, expires_at: new Date(expires_at), md5_required: this.needsMd5 };
   }
 
-  /** Makes one attempt to get the URL for a whole body. An MD5 is sent only to a server that has asked for it. */
+  /** Makes one attempt to get the URL for a whole body. An MD5 is computed only once the server has asked for it. */
   async presign(
     route: UploadRoute,
     describe: (withMd5: boolean) => Promise<UploadRequest>,
@@ -85,15 +85,7 @@ export class Uploader {
   ): Promise<PresignedPut> {
     const request = async (object: UploadRequest): Promise<PresignedPut> =>
       (await this.request(route, { objects: [object] }, 1, timeout, signal)).uploads[0]!;
-    if (this.needsMd5) {
-      const object = await describe(true);
-      try {
-        return await request(object);
-      } catch (error) {
-        if (!object.md5 || !(error instanceof InvalidArgumentError)) throw error;
-        this.needsMd5 = false; // this may be an older server, which lacks the field
-      }
-    }
+    if (this.needsMd5) return request(await describe(true));
     const target = await request(await describe(false));
     const object = this.needsMd5 ? await describe(true) : undefined;
     return object?.md5 ? request(object) : target;
@@ -146,12 +138,12 @@ class Upload {
     const piece = this.#newPiece(source);
     const describe = async (withMd5: boolean): Promise<UploadRequest> => {
       await piece.prepare(withMd5, signal);
-      const { checksums } = piece;
-      return { size: source.size, checksum: checksums && formatChecksum(checksums.crc), md5: withMd5 ? checksums?.md5 : undefined };
+      const { crc, md5 } = piece.checksums!;
+      return { size: source.size, checksum: formatChecksum(crc), md5 };
     };
     const attempt = async (timeout: number): Promise<{ error: unknown } | void> => {
       const presign = (): Promise<PresignedPut> => this.uploader.presign(this.route, describe, timeout, signal);
-      return piece.send(presign, signal, this.#type).catch((error: unknown) => (piece.isSpent ? { error } : Promise.reject(error)));
+      return piece.send(presign, signal, this.#type).catch((error: unknown) => (piece.hasSourceFailed ? { error } : Promise.reject(error)));
     };
     const failure = await this.#retry(attempt, signal);
     if (failure) throw failure.error;
@@ -160,7 +152,6 @@ class Upload {
 
   async #sendLarge(canRestart: boolean): Promise<{ name: string; checksum: string }> {
     const multipart = await this.#start();
-    if (!multipart) return this.#sendWhole(this.source);
     const { object } = multipart;
     try {
       const checksum = formatChecksum(await this.#sendParts(multipart));
@@ -174,16 +165,10 @@ class Upload {
     }
   }
 
-  /** Starts a multipart upload, or returns nothing if the server is too old for that. */
-  async #start(): Promise<Multipart | undefined> {
-    try {
-      const { multipart } = await this.#request({ start: { size: this.source.size, content_type: this.#type } }, 0, this.options.signal);
-      if (!multipart || !(multipart.part_size > 0)) throw unexpectedResponse(`POST ${this.route.path}`);
-      return multipart;
-    } catch (error) {
-      if (error instanceof InvalidArgumentError) return undefined;
-      throw error;
-    }
+  async #start(): Promise<Multipart> {
+    const { multipart } = await this.#request({ start: { size: this.source.size, content_type: this.#type } }, 0, this.options.signal);
+    if (!multipart || !(multipart.part_size > 0)) throw unexpectedResponse(`POST ${this.route.path}`);
+    return multipart;
   }
 
   /** Stores all parts, and returns the CRC of the whole body. */

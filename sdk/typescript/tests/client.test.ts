@@ -272,9 +272,9 @@ test("no request is sent before an address has reported its deployment", async (
 test("a server that does not report its deployment is accepted with one warning", async (t) => {
   lengthenTimeouts(t);
   const { topic } = await setUp();
-  const old = await proxy(t, (_request, _response, forward) => forward(({ headers }) => delete headers["spillway-deployment"]));
+  const unnamed = await proxy(t, (_request, _response, forward) => forward(({ headers }) => delete headers["spillway-deployment"]));
   const warnings: string[] = [];
-  const client = new Client([old, endpoint], { token, on_warning: (warning) => warnings.push(warning) });
+  const client = new Client([unnamed, endpoint], { token, on_warning: (warning) => warnings.push(warning) });
   for (let i = 0; i < 2; i++) await client.getTopic(topic);
-  assert.deepEqual(warnings.map((warning) => warning.split(" ")[0]), [old]);
+  assert.deepEqual(warnings.map((warning) => warning.split(" ")[0]), [unnamed]);
 });

@@ -9,7 +9,7 @@ import { gzipSync } from "node:zlib";
 import { type Client, Consumer, type Message } from "spillway-mq";
 import { makeMessage, runHandler } from "spillway-mq/testing";
 import { collect, freezeClock, holdTimers, type Intercept, setUp, until } from "./support.js";
-import { editResponse, link, MIB, onePiece, s3Error, silence, tempFolder, threeParts, unknownField, web } from "./transfer-support.js";
+import { editResponse, link, MIB, onePiece, s3Error, silence, tempFolder, threeParts, web } from "./transfer-support.js";
 
 const WHOLE = `GET 0-${onePiece.length - 1}`;
 const RANGES = [`GET 0-${8 * MIB - 1}`, `GET ${16 * MIB}-${16 * MIB}`, `GET ${8 * MIB}-${16 * MIB - 1}`];
@@ -129,12 +129,6 @@ test("a response with another range is not accepted", async (t) => {
   const { client, transfers } = await link(t, (n) => n === 1 && shift);
   assert.ok(onePiece.equals(await handle(client, onePiece, readers.stream)));
   assert.deepEqual(transfers, [WHOLE, WHOLE]);
-});
-
-test("an older server renews a URL by the message's ID", async (t) => {
-  const { client, transfers } = await link(t, (n) => n === 1 && s3Error(400, "ExpiredToken"), { api: (call) => call.references === true && unknownField });
-  assert.ok(onePiece.equals(await handle(client, onePiece, readers.bytes)));
-  assert.equal(transfers[0], WHOLE);
 });
 
 test("a URL is renewed before its use if it is about to expire", async (t) => {

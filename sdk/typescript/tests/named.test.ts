@@ -86,7 +86,7 @@ test("invalid arguments", async () => {
   await assert.rejects(client.replaceNamed(topic, name, "a", { dealy: 1 } as never), /no option dealy; .* delay, deliver_at and ttl/);
 });
 
-test("an older server", async () => {
+test("a wrong endpoint", async () => {
   faults = ["gateway"]; // the missing route must not look like the success of this attempt
-  await assert.rejects(new Client(`${endpoint}/without/the/route`, options).cancelNamed(topic, name), /too old/);
+  await assert.rejects(new Client(`${endpoint}/without/the/route`, options).cancelNamed(topic, name), { code: "route_not_found" });
 });

@@ -1,16 +1,16 @@
 // The stack traces that dead letters keep.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Client, DeadLetter, read } from "spillway-mq";
-import { collect, proxy, setUp, token } from "./support.js";
+import { DeadLetter, read } from "spillway-mq";
+import { collect, setUp } from "./support.js";
 
 /** Fails the only delivery of a message, and returns the trace of its dead letter. */
-async function traceAfter(error: unknown, options = {}, through?: Client): Promise<string | undefined> {
+async function traceAfter(error: unknown, options = {}): Promise<string | undefined> {
   const dead = await setUp();
   const { producer, seal, consumer } = await setUp({ max_deliveries: 1, dead_letter_topic: dead.topic });
   producer.send("a");
   await seal();
-  await consumer({ handler: () => Promise.reject(error), ...options }, through).run();
+  await consumer({ handler: () => Promise.reject(error), ...options }).run();
   await dead.seal();
   const [letter] = await collect(read(dead.client, dead.topic));
   return letter.headers["spillway-dead-letter-stack-trace"];
@@ -31,15 +31,4 @@ test("a long trace keeps both ends", async () => {
 test("there is no trace if the option is off, or the thrown value has none", async () => {
   assert.equal(await traceAfter(new Error("x"), { stack_traces: false }), undefined);
   assert.equal(await traceAfter(null), undefined);
-});
-
-test("an older server gets the release without the trace", async (t) => {
-  let releases = 0;
-  const url = await proxy(t, (request, response, forward) => {
-    if (!request.url?.endsWith("/release") || releases++ > 0) return forward();
-    const error = { code: "invalid_argument", message: 'unknown field "stack_trace"', details: { field: "stack_trace" } };
-    return response.writeHead(400, { "Content-Type": "application/json" }).end(JSON.stringify({ error }));
-  });
-  assert.equal(await traceAfter(new Error("x"), {}, new Client(url, { token })), undefined);
-  assert.equal(releases, 2);
 });

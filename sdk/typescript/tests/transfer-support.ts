@@ -69,7 +69,3 @@ export async function link(
   };
   return { client: new Class(url, { token, sign, on_warning: () => {}, ...options }), transfers, calls };
 }
-
-/** Responds as a server does that does not know a field of the request. */
-export const unknownField: Intercept = (_request, response) =>
-  response.writeHead(400).end(JSON.stringify({ error: { code: "invalid_argument", message: "unknown field" } }));

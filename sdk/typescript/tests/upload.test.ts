@@ -8,7 +8,7 @@ import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Body, type Client, digest, openFile, Producer, read, type UploadedObject } from "spillway-mq";
 import { collect, freezeClock, holdTimers, type Intercept, setUp, until } from "./support.js";
-import { disconnect, editResponse, link, MIB, onePiece, s3Error, silence, tempFile, threeParts, unknownField, web } from "./transfer-support.js";
+import { disconnect, editResponse, link, MIB, onePiece, s3Error, silence, tempFile, threeParts, web } from "./transfer-support.js";
 
 const PART = `PUT ${8 * MIB}`;
 const WHOLE = `PUT ${onePiece.length}`;
@@ -152,21 +152,12 @@ test("a file of more than 4 GiB is never truncated", async (t) => {
   assert.deepEqual(new Set(calls.uploads.map(({ start }) => start.size)), new Set([size]));
 });
 
-test("a server without multipart uploads gets one request, and a stream is sent while it is read", async (t) => {
-  const { client: direct, topic } = await setUp();
-  let received = 0;
-  const count: Intercept = (request, _response, forward) => (forward(), request.on("data", (chunk: Buffer) => (received += chunk.length)));
-  async function* slowly(): AsyncGenerator<Buffer> {
-    yield threeParts.subarray(0, MIB);
-    await until(() => received === MIB);
-    yield threeParts.subarray(MIB);
-  }
-  const { client, transfers } = await link(t, (n) => (n === 2 || n === 3 ? s3Error(503, "SlowDown") : count), { api: (call) => call.start && unknownField });
-  const options = { size: threeParts.length };
-  await assertStored(direct, topic, await client.upload(topic, slowly(), options), threeParts);
-  await assert.rejects(client.upload(topic, Readable.from([threeParts]), options), /SlowDown/);
-  await assertStored(direct, topic, await client.upload(topic, threeParts), threeParts);
-  assert.deepEqual(transfers, Array(4).fill(`PUT ${threeParts.length}`));
+test("a rejected start is not repeated in another form", async (t) => {
+  const reject: Intercept = (_request, response) =>
+    response.writeHead(400).end(JSON.stringify({ error: { code: "invalid_argument", message: "bad size" } }));
+  const { client, calls, transfers } = await link(t, undefined, { api: () => reject });
+  await assert.rejects(client.upload("t", threeParts), { code: "invalid_argument" });
+  assert.deepEqual([kinds(calls), transfers], [["start"], []]);
 });
 
 test("an MD5 is sent once the server has asked for it", async (t) => {

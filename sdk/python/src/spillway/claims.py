@@ -170,9 +170,6 @@ class Settler:
             return errors_of(deliveries, response["results"])
         except Exception as error:
             failure = as_spillway_error(error)
-        if "stack_trace" in fields and failure.details.get("field") == "stack_trace":  # an older server
-            supported = {name: value for name, value in fields.items() if name != "stack_trace"}
-            return self._request(action, deliveries, supported, timeout)
         if "results" in request and len(deliveries) > 1 and isinstance(failure, TooLargeError | InvalidArgumentError):
             # Smaller requests pass a proxy's lower limit, and keep one invalid result from failing the others.
             if isinstance(failure, TooLargeError):

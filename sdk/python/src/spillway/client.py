@@ -15,7 +15,6 @@ from .delayed import (
     delayed_message,
     delayed_route,
     edit,
-    explain_missing_route,
     named_route,
     replace_named,
 )
@@ -319,8 +318,7 @@ class AsyncClient(BaseClient):
 
     async def get_named(self, topic: str, name: str) -> DelayedMessage:
         """Returns the waiting message of that name. Raises NotFoundError, or ConflictError if it has become due."""
-        with explain_missing_route():
-            return delayed_message(await self._call("GET", named_route(topic, name)))
+        return delayed_message(await self._call("GET", named_route(topic, name)))
 
     async def cancel_named(self, topic: str, name: str) -> bool:
         """Cancels the waiting message of that name, so that it is never delivered, and frees the name.
@@ -328,8 +326,7 @@ class AsyncClient(BaseClient):
         Returns False if there is none, or if it has become due. An exception, such as NotFoundError for a missing
         topic, means that the message may still be waiting.
         """
-        with explain_missing_route():
-            return await cancel(self, named_route(topic, name))
+        return await cancel(self, named_route(topic, name))
 
     async def get_delayed(self, topic: str, delayed_id: str) -> DelayedMessage:
         """Works like `get_named`, with the `delayed_id` that sending the message returned."""

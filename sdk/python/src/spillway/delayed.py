@@ -2,8 +2,6 @@
 
 import json
 from base64 import b64encode
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, cast
@@ -88,8 +86,7 @@ async def replace_named(
     async def request(fields: bytes) -> Json:
         # Without the key, a retry would schedule the message again if the first attempt's has become due.
         headers = {"Idempotency-Key": uuid4().hex}
-        with explain_missing_route():
-            return await client._call("PUT", named_route(topic, name), inline_entry(fields, content), headers=headers)
+        return await client._call("PUT", named_route(topic, name), inline_entry(fields, content), headers=headers)
 
     return cast(ReplaceResult, await send_one(client, topic, key, options, request))
 
@@ -111,14 +108,3 @@ async def cancel(client: BaseClient, path: str) -> bool:
             return False
         raise
     return True
-
-
-@contextmanager
-def explain_missing_route() -> Iterator[None]:
-    """Explains the error of a server or gateway that lacks the routes of named messages."""
-    try:
-        yield
-    except SpillwayError as error:
-        if str(error).startswith(("route_not_found", "http_error: status 404")):
-            error.args[0]["message"] += "; the server is too old for named messages, or the endpoint is wrong"
-        raise

@@ -13,7 +13,7 @@ from .base import BaseClient, escape, route, subscription_route
 from .batch_files import find_body
 from .crc32c import Crc32c, combine, format_checksum
 from .encoding import bytes_of
-from .errors import InvalidArgumentError, SpillwayError, api_error, new_error
+from .errors import SpillwayError, api_error, new_error
 from .runtime import Request, new_lock
 from .transfers import MAX_RENEWALS, SINGLE_REQUEST_BYTES, Piece, Transfer, is_expired
 from .types import Json
@@ -78,7 +78,7 @@ class RemoteBody:
         elif location["format"] != "payload" or location["offset"] or "record" in location:
             reason = "it is only a part of an object, as the bodies of a batch are"
         elif location.get("headers"):
-            reason = "this version of the server signs URLs that need headers"
+            reason = "the store's URLs need headers"
         else:
             return str(location["url"])
         raise new_error("unsupported", f"the body has no URL for tools, because {reason}: use a file or a stream")
@@ -172,13 +172,9 @@ class RemoteBody:
             raise api_error(result["error"])
         return result.get("reference") or bytes_of(result, "body")
 
-    def _renew_by_receipt(self, transfer: Transfer) -> Json | None:
-        """Returns None if the server is too old for that."""
+    def _renew_by_receipt(self, transfer: Transfer) -> Json:
         path = f"{subscription_route(self._origin.topic, self._origin.subscription)}/extend"
-        try:
-            result: Json = transfer.call("POST", path, {"receipts": [self._receipt], "references": True})["results"][0]
-        except InvalidArgumentError:
-            return None
+        result: Json = transfer.call("POST", path, {"receipts": [self._receipt], "references": True})["results"][0]
         return result
 
     def _unpacked(self, transfer: Transfer, location: Location) -> Location:

@@ -14,7 +14,6 @@ MAX_OFFSET = 2**53 - 1
 
 
 def segment_position(offset: int, history: str | None) -> Json:
-    """Omits a missing history, because older servers reject the field."""
     return {"offset": offset, "history": history} if history else {"offset": offset}
 
 

@@ -15,7 +15,7 @@ import httpx
 
 from .base import Call, log
 from .crc32c import Crc32c, combine, format_checksum
-from .errors import InvalidArgumentError, SpillwayError, api_error, new_error
+from .errors import SpillwayError, api_error, new_error
 from .runtime import Request, new_lock, run_blocking, start_or_call
 from .sources import Source
 from .transfers import MAX_RENEWALS, SINGLE_REQUEST_BYTES, Piece, Transfer, is_expired
@@ -123,8 +123,7 @@ class Upload:
     def run(self) -> UploadedObject:
         if self.progress:
             self.progress.start(self.source.size)
-        multipart = self._start() if self.source.size > SINGLE_REQUEST_BYTES else None
-        name, crc = self._send_parts(multipart) if multipart else self._send_whole()
+        name, crc = self._send_parts(self._start()) if self.source.size > SINGLE_REQUEST_BYTES else self._send_whole()
         uploaded: UploadedObject = {"name": name, "size": self.source.size, "checksum": format_checksum(crc)}
         if self.content_type:
             uploaded["content_type"] = self.content_type
@@ -154,13 +153,7 @@ class Upload:
         def sign() -> Json:
             return self._call({"objects": [{"size": whole.size} | whole.checksums()]})
 
-        try:
-            response = sign()
-        except InvalidArgumentError:
-            if not whole.md5:
-                raise
-            whole.md5, self.transfer.state.md5_required = None, False  # an older server does not know the field
-            response = sign()
+        response = sign()
         if response.get("md5_required") and not whole.md5:
             self._compute_checksums(whole)
             response = sign()
@@ -171,13 +164,9 @@ class Upload:
 
     # Parts
 
-    def _start(self) -> Json | None:
-        """Starts an upload in parts, or returns None if the server is too old for that."""
+    def _start(self) -> Json:
         request = {"size": self.source.size} | ({"content_type": self.content_type} if self.content_type else {})
-        try:
-            multipart: Json = self._call_with_retries({"start": request})["multipart"]
-        except InvalidArgumentError:
-            return None
+        multipart: Json = self._call_with_retries({"start": request})["multipart"]
         self.transfer.record_progress()
         return multipart
 
