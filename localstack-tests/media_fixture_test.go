@@ -57,6 +57,8 @@ func (w *deployer) deployMedia(t *testing.T, release string) *media {
 	t.Helper()
 	m := &media{deployer: w, project: filepath.Join(w.dir, "media")}
 	w.shell(t, w.root, `mkdir "$1"; cd examples/media; cp $(git ls-files) "$1"`, m.project)
+	// The emulator runs functions with this machine's Python, which cannot load the native wheels for Lambda's.
+	w.shell(t, m.project, `sed 's/ --platform [^ ]* --python-version [^ ]*//' package.json >edited.json; mv edited.json package.json`)
 	w.shell(t, m.project, `mkdir vendor
 		cp "$1"/spillway-mq-*.tgz "$1"/spillway-cdk-*.tgz "$1"/spillway_mq-*.whl vendor
 		npm install --no-audit --prefer-offline ./vendor/*.tgz`, release)

@@ -29,7 +29,7 @@ const jobs = recordings.addSubscription("analyze", {
 });
 
 const analyze = new Lambda(stack, "Analyze", {
-  runtime: Runtime.PYTHON_3_15, code: Code.fromAsset("dist/analyze"), handler: "analyze.handler",
+  runtime: Runtime.PYTHON_3_15, code: Code.fromAsset("dist/analyze"), handler: "analyze.handler", // package.json installs wheels for this runtime
   memorySize: 1769, timeout: Duration.minutes(10), logGroup, // this much memory comes with a whole CPU
 });
 analyze.addEventSource(SpillwayEventSource.fromSubscription(jobs, { mode: TriggerMode.ASYNC, jobTimeout: Duration.minutes(11) }));

@@ -19,12 +19,12 @@ from unittest.mock import patch
 
 import httpcore
 import httpx
+from google_crc32c import value as crc32c
 
 from spillway import Message, SpillwayError
-from spillway.crc32c import crc32c
 from spillway.runtime import RECEIVE_BYTES
 from spillway.testing import make_message, run_handler
-from support import ProxyHandler, Reply, api_failure, both_flavors, flip_bit, json_reply, s3_failure
+from support import ProxyHandler, Reply, both_flavors, flip_bit, json_reply, s3_failure
 
 RANGE = 100_000
 BODY = random.Random(0).randbytes(2 * RANGE + 50_000)

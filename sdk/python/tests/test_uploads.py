@@ -17,9 +17,10 @@ from types import SimpleNamespace
 from unittest.mock import patch
 
 import httpx
+from google_crc32c import value as crc32c
 
 from spillway import Client, InvalidArgumentError, SpillwayError
-from spillway.crc32c import crc32c, format_checksum
+from spillway.crc32c import format_checksum
 from spillway.errors import new_error
 from spillway.runtime import Request, start_thread
 from spillway.transfer_slots import MAX_PARALLEL, TransferSlots

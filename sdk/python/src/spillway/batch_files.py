@@ -8,7 +8,9 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import NamedTuple
 
-from .crc32c import crc32c, format_checksum
+import google_crc32c
+
+from .crc32c import format_checksum
 from .errors import SpillwayError, new_error
 from .types import Json
 
@@ -30,7 +32,7 @@ def find_body(reference: Json, read: Read) -> Json | bytes:
     """Returns a reference to the body if its block is stored as it is, and otherwise the decompressed body."""
     header = read(0, HEADER.size)
     magic, version, codec, _, records, index_length, blocks, prefix_crc, *_, header_crc = HEADER.unpack(header)
-    if magic != MAGIC or header_crc != crc32c(header[:-4]):
+    if magic != MAGIC or header_crc != google_crc32c.value(header[:-4]):
         raise damaged("header")
     if (version, codec) != (VERSION, CODEC_ZSTD):
         raise new_error("unsupported", f"the body is in a batch of version {version} with codec {codec}")
@@ -38,7 +40,7 @@ def find_body(reference: Json, read: Read) -> Json | bytes:
     if prefix_length > min(reference["length"], MAX_PREFIX_BYTES) or reference["record"] >= records:
         raise damaged("header")
     tables = read(HEADER.size, prefix_length - HEADER.size)
-    if crc32c(tables) != prefix_crc:
+    if google_crc32c.value(tables) != prefix_crc:
         raise damaged("index")
     entry = find_entry(tables[:index_length], reference["record"])
     if not entry.length:
@@ -56,10 +58,10 @@ def find_body(reference: Json, read: Read) -> Json | bytes:
         if max(stored_length, raw_length) > MAX_BLOCK_BYTES:
             break
         block = read(block_start, stored_length)
-        if crc32c(block) != block_crc:
+        if google_crc32c.value(block) != block_crc:
             raise damaged("block")
         body = decompress(block, raw_length)[skipped : skipped + entry.length]
-        if len(body) != entry.length or crc32c(body) != entry.crc:
+        if len(body) != entry.length or google_crc32c.value(body) != entry.crc:
             raise damaged("body")
         return body
     raise damaged("block table")

@@ -2,16 +2,17 @@
 
 import re
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple, TypeVar
 from weakref import WeakSet
 
+import google_crc32c
 import httpx
 
 from .base import BaseClient, escape, route, subscription_route
 from .batch_files import find_body
-from .crc32c import Crc32c, combine, format_checksum
+from .crc32c import combine, format_checksum
 from .encoding import bytes_of
 from .errors import SpillwayError, api_error, new_error
 from .runtime import Request, new_lock
@@ -35,8 +36,7 @@ class Origin(NamedTuple):
 
 @dataclass
 class Range(Piece):
-    checksum: Crc32c | None = field(default_factory=Crc32c)  # of the bytes so far; dropped when the range is complete
-    crc: int = 0
+    crc: int = 0  # of the bytes so far
 
 
 class RemoteBody:
@@ -102,16 +102,12 @@ class RemoteBody:
         finished: list[Range] = []
 
         def attempt(piece: Range) -> None:
-            checksum = piece.checksum
-            assert checksum
-
             def receive(position: int, data: bytes) -> None:
                 write(position, data)
                 if self._checksum:
-                    checksum.update(data)
+                    piece.crc = google_crc32c.extend(piece.crc, data)
 
             self._with_location(transfer, partial(self._read, transfer, piece, receive))
-            piece.crc, piece.checksum = checksum.value(), None
             finished.append(piece)
 
         try:

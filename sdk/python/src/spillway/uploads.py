@@ -11,10 +11,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NotRequired, TypedDict
 
+import google_crc32c
 import httpx
 
 from .base import Call, log
-from .crc32c import Crc32c, combine, format_checksum
+from .crc32c import combine, format_checksum
 from .errors import SpillwayError, api_error, new_error
 from .runtime import Request, new_lock, run_blocking, start_or_call
 from .sources import Source
@@ -230,17 +231,16 @@ class Upload:
 
     def _compute_checksums(self, part: Part) -> None:
         """Raises OSError if the part has had another checksum before."""
-        crc = Crc32c()
+        crc = 0
         md5 = hashlib.md5(usedforsecurity=False) if self.transfer.state.md5_required else None
         for chunk in self.source.chunks(part.start, part.end):
             self.transfer.raise_if_stopped()
-            crc.update(chunk)
+            crc = google_crc32c.extend(crc, chunk)
             if md5:
                 md5.update(chunk)
-        value = crc.value()
-        if part.crc not in (None, value):
+        if part.crc not in (None, crc):
             raise OSError("the file changed while it was being sent")
-        part.crc = value
+        part.crc = crc
         if md5:
             part.md5 = b64encode(md5.digest()).decode()
 
