@@ -62,7 +62,7 @@ export interface RequestOptions {
   endsPoll?: string;
 }
 
-export type Reply<T> = { json: T; headers: Headers };
+export type Reply<T> = { json: T; headers: ApiResponse["headers"] };
 
 export const withoutUserInfo = (url: string): string => url.replace(/\/\/[^/?#]*@/, "//");
 
@@ -97,7 +97,7 @@ function clockOffset(date: string | null): number {
 
 /** Detects the rejection of a signature whose time, which was corrected by `usedOffset`, is far from the server's. */
 function isSkewRejection({ status, headers }: ApiResponse, usedOffset: number): boolean {
-  return status === 403 && headers.has("Date") && Math.abs(clockOffset(headers.get("Date")) - usedOffset) > MAX_SKEW_MS;
+  return status === 403 && headers.get("Date") !== null && Math.abs(clockOffset(headers.get("Date")) - usedOffset) > MAX_SKEW_MS;
 }
 
 /** Sends requests to one of the addresses of a deployment, and moves to the next when that one is away. */

@@ -1,29 +1,29 @@
 // What Node.js can do beyond the web APIs.
 import { AsyncLocalStorage } from "node:async_hooks";
-import { createHash } from "node:crypto";
+import { createHash, getFips } from "node:crypto";
 import { readFileSync } from "node:fs";
 import http, { type ClientRequest, type IncomingMessage } from "node:http";
 import https from "node:https";
 import { createRequire } from "node:module";
 import { hostname } from "node:os";
 import tls from "node:tls";
-import { dispatch, plainDispatcher } from "./node-dispatch.js";
 import { nodeFiles } from "./node-files.js";
 import { type Authorities, type HttpRequest, platform, type PutBody, type Strings } from "./platform.js";
 
 /** A body of up to this size is written whole before a proxy can close the connection. */
-const SMALL_BODY_BYTES = 32 << 10;
+export const SMALL_BODY_BYTES = 32 << 10;
 /** How long to wait for the response to `Expect: 100-continue`, which not every server sends. */
 const CONTINUE_TIMEOUT_MS = 1000;
 /** The progress of an upload is known only when a write has finished, so a write must be quick even on a slow link. */
 const WRITE_BYTES = 64 << 10;
 const MAX_REDIRECTS = 5;
-/** fetch has rules of its own for these statuses. They mean that the request had no effect, so it is repeated with fetch. */
-const FETCH_STATUSES = [407, 421];
 // Compressed responses would double the CPU time of receiving, in the client and in the server.
-const IDENTITY = { "accept-encoding": "identity" };
+export const IDENTITY = { "accept-encoding": "identity" };
 
 const originalFetch = globalThis.fetch;
+
+/** Returns whether the application has replaced the global `fetch` since this module was loaded. */
+export const isFetchReplaced = (): boolean => globalThis.fetch !== originalFetch;
 
 /** Replaces the defaults of `platform`. Optional dependencies are resolved from the file `entryPoint`. */
 export function useNodePlatform(entryPoint: string): void {
@@ -40,14 +40,6 @@ export function useNodePlatform(entryPoint: string): void {
       if (request.fetch || (request.body?.length ?? 0) <= SMALL_BODY_BYTES || !isWriteFailure(error)) throw error;
       return nodeFetch(url, request, true);
     });
-  // Sends, claims and acks are frequent and mostly small, so the overhead of fetch matters for them.
-  platform.call = async (url, request) => {
-    const isSmallPost = request.method === "POST" && (request.body?.length ?? 0) <= SMALL_BODY_BYTES;
-    const dispatcher = isSmallPost && !request.fetch && !request.ca && plainDispatcher();
-    if (!dispatcher) return platform.fetch(url, request);
-    const response = await dispatch(dispatcher, url, { ...request, headers: { ...IDENTITY, ...request.headers } });
-    return FETCH_STATUSES.includes(response.status) ? platform.fetch(url, request) : response;
-  };
   // Transfers avoid fetch, which hides the progress of an upload, keeps a streamed body in memory, and decompresses downloads.
   const { put: webPut, get: webGet } = platform;
   platform.put = (url, request, body) =>
@@ -61,14 +53,7 @@ export function useNodePlatform(entryPoint: string): void {
   };
   platform.files = nodeFiles;
   platform.has32BitBlobs = true;
-  const webMd5 = platform.createMd5;
-  platform.createMd5 = () => {
-    try {
-      return createHash("md5");
-    } catch {
-      return webMd5(); // FIPS mode forbids it
-    }
-  };
+  if (!getFips()) platform.createMd5 = () => createHash("md5"); // FIPS mode forbids it
   platform.readAuthorities = (path) => readFileSync(path, "utf8");
   platform.allocate = (size) => Buffer.alloc(size);
   platform.fromText = (text) => Buffer.from(text);
@@ -88,11 +73,10 @@ export function useNodePlatform(entryPoint: string): void {
   };
 }
 
-/** Returns whether the application has its own fetch, or routes the global one through a proxy or a mock. Transfers then need it too. */
+/** Returns whether the application has its own fetch or dispatcher, such as a proxy or a mock. Transfers then need it too. */
 function usesFetch(request: HttpRequest): boolean {
   if (request.fetch || request.ca) return !request.ca;
-  const dispatcher = (globalThis as Record<symbol, object | undefined>)[Symbol.for("undici.globalDispatcher.1")];
-  return globalThis.fetch !== originalFetch || /Proxy|Mock/.test(dispatcher?.constructor.name ?? "");
+  return isFetchReplaced() || Boolean(platform.isDispatcherReplaced?.());
 }
 
 function isWriteFailure(error: unknown): boolean {

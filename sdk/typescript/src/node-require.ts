@@ -1,4 +1,4 @@
-// The entry point for `require` in Node.js.
+// The entry point for `require` in Jest, and in versions of Node.js without the export condition `module-sync`.
 /// <reference types="node" preserve="true" />
 import { useNodePlatform } from "./node-platform.js";
 

@@ -1,4 +1,4 @@
-// The entry point for bundlers that target Node.js. Node.js itself loads node-require.ts.
+// The entry point for bundlers that target Node.js. Node.js itself loads node-undici.ts.
 /// <reference types="node" preserve="true" />
 import { useNodePlatform } from "./node-platform.js";
 

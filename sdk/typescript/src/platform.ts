@@ -1,5 +1,5 @@
 // What differs between runtimes. The defaults use only web APIs; node-platform.ts replaces them.
-import { type Hash, Md5 } from "./md5.js";
+import { md5 } from "@noble/hashes/legacy.js"; // version 2 is faster, but only an ES module, which Jest cannot load
 import { canPutWithProgress, putWithProgress } from "./xhr.js";
 
 /** A Buffer in Node.js, and a Uint8Array elsewhere. */
@@ -12,7 +12,7 @@ export type Authorities = string | Uint8Array;
 export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
 
 /** What the SDK reads of the response to an API request. */
-export type ApiResponse = Pick<Response, "ok" | "status" | "type" | "headers" | "text">;
+export type ApiResponse = Pick<Response, "ok" | "status" | "type" | "text"> & { headers: Pick<Headers, "get"> };
 
 export interface HttpRequest {
   method?: string;
@@ -61,7 +61,9 @@ interface Platform {
   put(url: string, request: HttpRequest, body: PutBody): Promise<Response>;
   /** Downloads from a presigned URL. If there is a `body`, it replaces that of the response, which `fetch` may have decompressed. */
   get(url: string, request: HttpRequest): Promise<{ response: Response; body?: AsyncIterable<Uint8Array> }>;
-  createMd5(): Hash;
+  /** Returns whether the application has installed a global dispatcher of undici since the SDK was loaded. */
+  isDispatcherReplaced?(): boolean;
+  createMd5(): { update(bytes: Uint8Array): unknown; digest(): Uint8Array };
   files?: Files;
   /** Whether the size of a Blob, and the positions in it, are limited to 32 bits. */
   has32BitBlobs?: boolean;
@@ -95,7 +97,7 @@ export const platform: Platform = {
     return send(url, { ...init, body: whole } as RequestInit);
   },
   get: async (url, request) => ({ response: await platform.fetch(url, request) }), // a browser sets Accept-Encoding for a range itself
-  createMd5: () => new Md5(),
+  createMd5: () => md5.create(),
   allocate: (size) => new Uint8Array(size) as Bytes,
   fromText: (text) => new TextEncoder().encode(text) as Bytes,
   fromBase64(text) {

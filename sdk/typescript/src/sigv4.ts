@@ -23,9 +23,6 @@ export class CredentialsError extends Error {
   }
 }
 
-const ALGORITHM = "AWS4-HMAC-SHA256";
-// Proxies may change these headers, which would invalidate the signature.
-const UNSIGNED_HEADERS = ["authorization", "connection", "expect", "transfer-encoding", "user-agent", "x-amzn-trace-id"];
 const HOSTS: [Service, RegExp][] = [
   ["lambda", /^[a-z0-9]+\.lambda-url\.([a-z0-9-]+)\.on\.(?:aws|amazonwebservices\.com\.cn)$/],
   ["execute-api", /^[a-z0-9-]+\.execute-api\.([a-z0-9-]+)\.(?:amazonaws\.(?:com|com\.cn|eu)|api\.aws)$/],
@@ -52,17 +49,14 @@ export function sigV4(options: SigV4Options = {}): Signer {
     const region = shown.region || options.region || variable("AWS_REGION") || variable("AWS_DEFAULT_REGION");
     if (!region) throw new TypeError("the address does not show an AWS region: set AWS_REGION, or pass sigV4({ region })");
     const { accessKeyId, secretAccessKey, sessionToken } = await getCredentials();
-    const timestamp = now.toISOString().replace(/[-:]|\.\d+/g, "");
-    const added: Strings = { "x-amz-date": timestamp };
-    if (sessionToken) added["x-amz-security-token"] = sessionToken;
-    const { names, request } = await canonicalRequest(method, new URL(url), { ...headers, ...added }, body);
-
-    const scope = `${timestamp.slice(0, 8)}/${region}/${shown.service ?? options.service ?? "execute-api"}/aws4_request`;
-    let key: Bytes = utf8(`AWS4${secretAccessKey}`);
-    for (const part of scope.split("/")) key = await hmac(key, part);
-    const signature = hex(await hmac(key, [ALGORITHM, timestamp, scope, await sha256(request)].join("\n")));
-    const fields = `Credential=${accessKeyId}/${scope}, SignedHeaders=${names}, Signature=${signature}`;
-    return { ...added, authorization: `${ALGORITHM} ${fields}` };
+    // It is loaded on demand, so that the package also loads in jsdom, which lacks TextEncoder.
+    const { AwsV4Signer } = await import(/* webpackMode: "eager" */ "aws4fetch");
+    const service = shown.service ?? options.service ?? "execute-api";
+    const datetime = now.toISOString().replace(/[-:]|\.\d+/g, "");
+    const signer = new AwsV4Signer({ method, url, headers, body, accessKeyId, secretAccessKey, sessionToken, service, region, datetime });
+    const signed: Strings = { "x-amz-date": datetime, authorization: await signer.authHeader() };
+    if (sessionToken) signed["x-amz-security-token"] = sessionToken;
+    return signed;
   };
 }
 
@@ -94,36 +88,4 @@ function cached(provider: () => Credentials | Promise<Credentials>): () => Promi
     if (current && Date.now() < current.refreshAt) return current.credentials;
     return (pending ??= refresh().finally(() => (pending = undefined)));
   };
-}
-
-/** Returns the list of signed headers, and the form of the request that is signed. */
-async function canonicalRequest(method: string, url: URL, headers: Strings, body: string) {
-  // Headers iterates in the order of its lower-case names, with the values that fetch sends.
-  const signed = [...new Headers({ ...headers, host: url.host })].filter(([name]) => !UNSIGNED_HEADERS.includes(name));
-  const names = signed.map(([name]) => name).join(";");
-  // A space sorts before every encoded character, so the parameters are ordered by name and then by value.
-  const query = [...url.searchParams].map(([name, value]) => `${encode(name)} ${encode(value)}`).toSorted();
-  const lines = [
-    method,
-    url.pathname.split("/").map(encode).join("/"), // AWS encodes the already encoded path a second time
-    query.join("&").replaceAll(" ", "="),
-    signed.map(([name, value]) => `${name}:${value.replace(/\s+/g, " ")}\n`).join(""),
-    names,
-    await sha256(body),
-  ];
-  return { names, request: lines.join("\n") };
-}
-
-/** Percent-encodes everything but the unreserved characters of RFC 3986. */
-const encode = (text: string): string =>
-  encodeURIComponent(text).replace(/[!'()*]/g, (c) => `%${c.charCodeAt(0).toString(16).toUpperCase()}`);
-
-type Bytes = ArrayBuffer | Uint8Array<ArrayBuffer>;
-const utf8 = (text: string) => new TextEncoder().encode(text) as Uint8Array<ArrayBuffer>;
-const hex = (bytes: ArrayBuffer): string => [...new Uint8Array(bytes)].map((b) => b.toString(16).padStart(2, "0")).join("");
-const sha256 = async (text: string): Promise<string> => hex(await crypto.subtle.digest("SHA-256", utf8(text)));
-
-async function hmac(key: Bytes, text: string): Promise<ArrayBuffer> {
-  const imported = await crypto.subtle.importKey("raw", key, { name: "HMAC", hash: "SHA-256" }, false, ["sign"]);
-  return crypto.subtle.sign("HMAC", imported, utf8(text));
 }

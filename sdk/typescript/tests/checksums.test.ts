@@ -1,4 +1,4 @@
-// The SDK's own CRC32C and MD5.
+// The CRC32C and the MD5 of a body.
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { Readable } from "node:stream";

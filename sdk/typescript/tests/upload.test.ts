@@ -152,9 +152,10 @@ test("a file of more than 4 GiB is never truncated", async (t) => {
   assert.deepEqual(new Set(calls.uploads.map(({ start }) => start.size)), new Set([size]));
 });
 
+const reject: Intercept = (_request, response) =>
+  response.writeHead(400).end(JSON.stringify({ error: { code: "invalid_argument", message: "bad size" } }));
+
 test("a rejected start is not repeated in another form", async (t) => {
-  const reject: Intercept = (_request, response) =>
-    response.writeHead(400).end(JSON.stringify({ error: { code: "invalid_argument", message: "bad size" } }));
   const { client, calls, transfers } = await link(t, undefined, { api: () => reject });
   await assert.rejects(client.upload("t", threeParts), { code: "invalid_argument" });
   assert.deepEqual([kinds(calls), transfers], [["start"], []]);

@@ -97,12 +97,24 @@ func TestTypeScriptSDK(t *testing.T) {
 	run(t, tests, []string{"sh", "-c", link, node})
 	compile(t, tests)
 	run(t, tests, []string{"sh", "-c", "node --test *.test.js"}, append(env, consumerRules(t))...)
-	// With a wrapper around fetch, no request bypasses it. dispatch.test.js tests the bypass itself.
-	write(t, tests+"/wrap.cjs", "globalThis.fetch = new Proxy(fetch, {});")
-	run(t, tests, []string{"sh", "-c", "rm dispatch.test.js && node --require ./wrap.cjs --test *.test.js"}, append(env, consumerRules(t))...)
+	// Bundles and Jest get the entry point without undici, in which every API request goes through fetch.
+	write(t, tests+"/node_modules/spillway-mq/dist/cjs/node-import.mjs", `export * from "./node-require.js";`)
+	run(t, tests, []string{"sh", "-c", "rm undici.test.js && node --test *.test.js"}, append(env, consumerRules(t))...)
 
 	runCommonJS(t, built(t, source, "*.tgz"), env)
 	run(t, examples, []string{"node", "--input-type=commonjs", "--eval", `new (require("spillway-mq").Client)()`})
+	runBundles(t, examples, sdkServer(t))
+}
+
+// runBundles bundles the project's orders.js for Node.js, as an ES module without a shim for require, and runs it. It also bundles
+// the package for a browser, which fails if anything imports a module of Node.js.
+func runBundles(t *testing.T, project string, env []string) {
+	t.Helper()
+	tools, _, _ := installed(t)
+	esbuild, out := tools+"/media/node_modules/.bin/esbuild", t.TempDir()
+	run(t, project, []string{esbuild, "spillway-mq", "--bundle", "--platform=browser", "--outfile=" + out + "/page.js"})
+	run(t, project, []string{esbuild, "orders.js", "--bundle", "--platform=node", "--format=esm", "--outfile=" + out + "/orders.mjs"})
+	runExample(t, []string{"node", out + "/orders.mjs"}, env)
 }
 
 // nodeExampleHealth expects the example's health check to pass while its server runs, and to fail during an outage.

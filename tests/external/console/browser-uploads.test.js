@@ -9,6 +9,8 @@ import { listen, test } from "./support/browser.js";
 import { Server } from "./support/server.js";
 
 const esbuild = createRequire(new URL("../../../console/", import.meta.url))("esbuild");
+/** Where the SDK's dependencies are installed. */
+const nodePaths = [fileURLToPath(new URL("node_modules", import.meta.url))];
 const inRepository = (path) => fileURLToPath(new URL(`../../../${path}`, import.meta.url));
 
 const HTML = `<!doctype html><title>Upload</title><link rel="icon" href="data:,">
@@ -27,7 +29,8 @@ async function buildGuide(server) {
   const bundle = async (name, sdk, options) => {
     const outfile = join(server.folder, `${name}.mjs`);
     const alias = { "spillway-mq": inRepository(`sdk/typescript/src/${sdk}`) };
-    await esbuild.build({ entryPoints: [join(server.folder, `${name}.js`)], outfile, alias, bundle: true, format: "esm", ...options });
+    const entryPoints = [join(server.folder, `${name}.js`)];
+    await esbuild.build({ entryPoints, outfile, alias, nodePaths, bundle: true, format: "esm", ...options });
     return outfile;
   };
   const define = {

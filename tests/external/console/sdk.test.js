@@ -6,6 +6,8 @@ import { listen, test } from "./support/browser.js";
 import { Server } from "./support/server.js";
 
 const esbuild = createRequire(new URL("../../../console/", import.meta.url))("esbuild");
+/** Where the SDK's dependencies are installed. */
+const nodePaths = [fileURLToPath(new URL("node_modules", import.meta.url))];
 
 /** Runs in the page. The large body exceeds what a response holds, so it travels by reference in both directions. */
 async function produceAndConsume({ url, token }) {
@@ -39,7 +41,8 @@ async function produceAndConsume({ url, token }) {
 
 test("a bundle of the SDK produces and consumes from another origin", async (t, open) => {
   const entry = fileURLToPath(new URL("../../../sdk/typescript/src/index.ts", import.meta.url));
-  const { outputFiles } = await esbuild.build({ entryPoints: [entry], bundle: true, platform: "browser", format: "esm", write: false });
+  const options = { bundle: true, platform: "browser", format: "esm", write: false, nodePaths };
+  const { outputFiles } = await esbuild.build({ entryPoints: [entry], ...options });
   const port = await listen(t, (request, response) => {
     const isScript = request.url === "/sdk.js";
     response.setHeader("Content-Type", isScript ? "text/javascript" : "text/html");
