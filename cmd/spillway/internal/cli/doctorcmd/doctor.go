@@ -44,7 +44,7 @@ that server's clock and outboxes. The state of standbys is visible only to a use
 With only the --endpoint of a server, it checks that the server responds, and reports its problems, such as a full
 disk or an expiring certificate.
 
-If the bodies are in a bucket, it reports whether the deletion gate is open, waiting, closed or unprotected.
+If the bodies are in a bucket, it reports whether the deletion gate is open, waiting or closed.
 
 Wherever it reaches the API, it also checks the production checklist: retention, backlog limits and dead-letter topics,
 and for a server test mode, tokens, TLS, the public URL, the backup and the number of servers. These checks only warn,
