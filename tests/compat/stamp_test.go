@@ -42,8 +42,8 @@ func TestStampedDataTakesWritesAndACompaction(t *testing.T) {
 			must(t, err)
 
 			written := "log"
-			if table != nil && n.do(t, step{Do: "GET /v1/topics/log"}).Status == http.StatusNotFound {
-				written = "branch"
+			if n.do(t, step{Do: "GET /v1/topics/log"}).Status == http.StatusNotFound {
+				written = "lost" // some tables lack the log
 			}
 			subscription := "/v1/topics/" + written + "/subscriptions/after-the-stamp"
 			n.mustDo(t, nil, "PUT "+subscription, `{"start":"earliest"}`)
