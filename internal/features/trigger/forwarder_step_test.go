@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -234,16 +235,51 @@ func TestForwardOfAClaimThatHasChanged(t *testing.T) {
 	}
 }
 
+// splitClaim moves the first two and the last two messages of a batch of four to leaves, and reports whether they were still in the first record.
+func (f *fixture) splitClaim(b *trigger.Batch) bool {
+	receipt := b.Messages[0].Receipt
+	first, err := f.Consume.Cursors.Read(f.ctx, record.CursorKey(b.SubscriptionID, receipt.Segment))
+	f.Must(err)
+	if len(b.Messages) != 4 || !first.Claims[receipt.Claim].Holds(receipt.Lo) {
+		return false
+	}
+	update, leaves := first.SplitAt([]queue.Offset{2, 4}, 1<<20, 2)
+	f.want("leaves", len(leaves), 2)
+	f.Must(f.Meta.Apply(f.ctx, update))
+	for _, leaf := range leaves {
+		f.PutRecord(leaf)
+		f.PutRecord(record.NewLeafDue(leaf, leaf.Due(f.Topic("t").Subscriptions["s"])))
+	}
+	return true
+}
+
 func TestForwardFromLeavesIsExactlyOnceWithAFaultAtEachStep(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		s := setup{trigger: trigger.Config{BatchSize: 3}, configure: func(d *system.Deps) { d.MaxCursorBytes = 1 }}
-		simulateForward(t, s, topics.Config{}, func(f *fixture) {
+		simulateOutputs(t, setup{}, topics.Config{}, func(f *fixture) {
+			var split atomic.Bool
+			f.setHandler(func(b trigger.Batch) trigger.Result {
+				if !split.Load() {
+					split.Store(f.splitClaim(&b))
+				}
+				forwarder := trigger.ForwarderOf(&b)
+				to, err := forwarder.Open(f.ctx, "a")
+				if err != nil {
+					return trigger.CannotForward(err)
+				}
+				var outputs []trigger.Output
+				for _, m := range b.Messages {
+					outputs = append(outputs, trigger.Output{To: to, Message: produce.Message{Body: m.Body}})
+				}
+				return forwarder.Forward(f.ctx, &b, outputs)
+			})
 			f.injectFaults(plan)
-			f.produce(numbered(0, 9)...)
+			f.produce(numbered(0, 4)...)
 			f.locked(func() { f.wrap = nil })
 			time.Sleep(45 * sec)
 			f.runMinutes(2)
-			f.wantForwarded(9)
+			got := []byte(f.receiveText("a"))
+			slices.Sort(got)
+			f.want("split, forwarded, left", []any{split.Load(), string(got), f.remaining("t")}, []any{true, "0123", 0})
 		})
 	}, fault.FailBefore, fault.FailAfter)
 }
