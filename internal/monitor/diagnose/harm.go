@@ -185,7 +185,8 @@ func (d diagnosis) isStalled() bool {
 	if t := d.Trigger; t != nil && t.Health.Failures > 0 && d.Now.Sub(t.Health.LastSuccess) > d.maxLatency() {
 		return true
 	}
-	return d.isPaused() || d.Now.Sub(d.unlessFuture(d.LastClaim)) > d.maxLatency() && d.Now.Sub(d.unlessFuture(d.Topic.Resumed())) >= IdleAfter
+	opened := d.unlessFuture(max(d.Topic.Created, d.Topic.Resumed())) // consumers need time to claim after either
+	return d.isPaused() || d.Now.Sub(d.unlessFuture(d.LastClaim)) > d.maxLatency() && d.Now.Sub(opened) >= IdleAfter
 }
 
 // hasOnlyStragglers reports whether many more messages have succeeded than are unfinished, and new ones would succeed too.
