@@ -63,7 +63,6 @@ func (c *claimPass) planFetches(ctx context.Context) ([]claimFetch, []*logview.F
 		for j := range claims[i].runs {
 			f := &all[len(fetches)]
 			f.claim, f.Run = &claims[i], &claims[i].runs[j]
-			f.Run.Inherited = f.claim.m.Inherits(f.claim.seg.Epoch) // an owner of an earlier version does not set it
 			fetches = append(fetches, &f.Fetch)
 		}
 	}

@@ -63,12 +63,11 @@ type claimReply struct {
 
 // peerClaim is a plannedClaim that the owner has written.
 type peerClaim struct {
-	Segment  *record.Segment `json:"segment"`
-	Claim    record.Claim    `json:"claim"`
-	Runs     []logview.Run   `json:"runs"`
-	RevertTo record.Retry    `json:"revert_to,omitzero"`
-	// An older server ignores RevertExceptions. Its revert then keeps each message's count and reason, and leaves it due.
-	RevertExceptions []record.Retry `json:"revert_exceptions,omitempty"`
+	Segment          *record.Segment `json:"segment"`
+	Claim            record.Claim    `json:"claim"`
+	Runs             []logview.Run   `json:"runs"`
+	RevertTo         record.Retry    `json:"revert_to,omitzero"`
+	RevertExceptions []record.Retry  `json:"revert_exceptions,omitempty"`
 }
 
 // peerPoll is the additional state of a longPoll that serves another server. The poll ends if its names no longer lead to

@@ -34,7 +34,7 @@ type callGroup struct {
 	failed   bool
 }
 
-// groupMember identifies a call within its callGroup. It is zero in a local request, and in a call from an earlier version.
+// groupMember identifies a call within its callGroup. It is zero in a local request.
 type groupMember struct {
 	Tag    uint32 `json:"tag"`
 	Number uint16 `json:"number"`

@@ -84,9 +84,6 @@ func (s *Service) Put(
 		}
 		return nil, false, err
 	}
-	if _, err := s.Meta.Apply(ctx, meta.Put{Record: new(record.Occurrence), Version: meta.NewVersion(s.IDs)}); err != nil {
-		return nil, false, err
-	}
 	first := fresh.Next
 	put, err := s.change(ctx, fresh.Key(), func(old *record.Schedule) *record.Schedule {
 		if old == nil {

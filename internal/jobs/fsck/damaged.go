@@ -208,7 +208,7 @@ func (sc *scan) scheduleReplacement(key meta.Key) replacement {
 
 // occurrenceReplacement rebuilds an occurrence from its schedule, or deletes it if no schedule expects it.
 func (sc *scan) occurrenceReplacement(key meta.Key) replacement {
-	for _, o := range slices.Concat([]record.Occurrence{{}}, sc.schedules) { // the zero value is the marker
+	for _, o := range sc.schedules {
 		if o.Key() == key {
 			return replacement{rebuilt: &o}
 		}

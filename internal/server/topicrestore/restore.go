@@ -280,7 +280,7 @@ func (r *restore) scheduleOps(schedules []*record.Schedule) (ops []meta.Op) {
 			if len(r.from.Subscriptions) > 0 {
 				s.Error = schedule.HeldByRestore
 			}
-			ops = append(ops, r.putNew(s.Due()), r.put(new(record.Occurrence)))
+			ops = append(ops, r.putNew(s.Due()))
 		}
 		ops = append(ops, r.putNew(&s))
 	}

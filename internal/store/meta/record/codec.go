@@ -15,7 +15,7 @@ import (
 
 // codecVersion is the version of the frame and of the existing fields' encoding. Golden files in testdata pin it.
 //
-// A new field does not need a new version, but needs a formatTag and must be omitted while it is empty. Older programs
+// A new field does not need a new version, but must be omitted while it is empty. Older programs
 // then read every record that does not use the field, and reject the others instead of dropping the field.
 const codecVersion = 1
 

@@ -68,8 +68,7 @@ func (s *Schedule) Due() *Occurrence {
 
 // Occurrence is a schedule's entry in the index of due times. It is written in the same transaction as the schedule.
 //
-// The zero value is a marker that is stored with the rebalance requests. Without it, the leader function of an earlier version
-// runs no schedules.
+// Older data has the zero value as a marker among the rebalance requests. Nothing uses it.
 type Occurrence struct {
 	At        queue.Millis  `json:"at"`
 	Topic     queue.TopicID `json:"topic"`
