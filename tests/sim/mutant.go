@@ -111,6 +111,7 @@ func (m *mutant) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, er
 	for i := range out {
 		if out[i].Item.Record == nil {
 			out[i].Item.Record = m.find(ops[i].Target())
+			out[i].Before = out[i].Item.Record
 		}
 	}
 	return out, nil
