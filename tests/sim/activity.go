@@ -43,7 +43,7 @@ type activities struct {
 
 func newActivities(w *world) scenario {
 	a := &activities{triggers: &triggers{workload: &workload{w: w}}, indexModel: newIndexModel()}
-	if w.opts.Seed%3 == 0 {
+	if w.precedesIndex() {
 		a.upgradeAt = 1 + w.opts.Steps/4
 	}
 	for _, name := range []string{deadLetterTopic, pulledTopic, sealedTopic, "pushed"} {
@@ -69,6 +69,11 @@ func newActivities(w *world) scenario {
 	w.load, w.triggers, w.activities = a.workload, a.triggers, a
 	w.instances = append(w.instances, w.newInstance())
 	return a
+}
+
+// precedesIndex reports whether a new process does not maintain the index. The first processes start before the scenario exists.
+func (w *world) precedesIndex() bool {
+	return w.opts.Workload == activityWorkload && w.opts.Seed%3 == 0 && (w.activities == nil || w.activities.upgradeAt != 0)
 }
 
 func (a *activities) next() {

@@ -335,7 +335,7 @@ func (w *world) systemProfile(i *instance, shared bool) system.Profile {
 		p = system.Embedded()
 	}
 	p.PayloadTTL = true
-	p.ActivityIndex = w.activities == nil || w.activities.upgradeAt == 0
+	p.ActivityIndex = !w.precedesIndex()
 	p.ProcessPerRequest = w.isFunction(i) // without the write cache, this turns AWSProcess into system.Lambda
 	p.HeadProducers = w.profile.producers
 	if !w.profile.cacheWrites {
