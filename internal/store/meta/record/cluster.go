@@ -33,11 +33,10 @@ type Server struct {
 	Leader bool `json:"leader,omitempty"`
 	// Disabled is set if the server neither forwards requests nor owns topics.
 	Disabled bool `json:"disabled,omitempty"`
+	// Only old registrations have Leaving, Busiest and Unreachable, which nothing uses.
+	Leaving bool `json:"leaving,omitempty"`
 	// Load is the number of client requests per second.
-	Load int `json:"load,omitempty"`
-
-	// Only old registrations have these fields, which nothing uses.
-	Leaving     bool          `json:"leaving,omitempty"`
+	Load        int           `json:"load,omitempty"`
 	Busiest     []BusySegment `json:"busiest,omitempty"`
 	Unreachable []string      `json:"unreachable,omitempty"`
 }
