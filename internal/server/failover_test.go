@@ -182,6 +182,7 @@ func TestFailoverRepeatsAnUnguardedProduceOnlyIfItWasNotSent(t *testing.T) {
 	if err := all[1].Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+	c.Close() // until net/http has seen an idle connection end, it would send the request there, with an unknown outcome
 	if err := produceOne(t, c); err != nil {
 		t.Fatal(err)
 	}
