@@ -27,7 +27,7 @@ func importedBy() map[string]string {
 	// Package host builds a whole system and contains the native API. See TestLinkedCode_Slow for what remains of them.
 	add(all, "", "functions/internal/host internal/system internal/lib/ pkg/queue pkg/batch pkg/httpapi/ docs")
 	add(all, "internal/", "core/ admin/ features/ monitor/diagnose monitor/overview")
-	add(all, "internal/aws/", "cloud emf event grant invoke lambdacpu partition secret transient")
+	add(all, "internal/aws/", "cloud emf event grant invoke lambdacpu partition preset secret transient")
 	add(all, "internal/jobs/", "compact fsck maintenance scale")
 	add(all, "internal/store/", "blob blob/s3blob meta meta/driver meta/dynamometa meta/record")
 	add(all, "internal/store/", "bucketowner cursorgroup damage diskspace lease meter primary storeformat")
