@@ -34,7 +34,7 @@ func TestAnotherDatabaseIsRefused(t *testing.T) {
 			for _, c := range []struct{ change, undo, reason string }{
 				{set + `value = value || 'x' WHERE name = 'deployment'`, set + `value = btrim(value, 'x') WHERE name = 'deployment'`, "deployment"},
 				{set + `name = 'gone' WHERE name = 'deployment'`, set + `name = 'deployment' WHERE name = 'gone'`, "deployment"},
-				{set + `value = '3' WHERE name = 'schema_version'`, set + `value = '1' WHERE name = 'schema_version'`, "upgrade Spillway"},
+				{set + `value = '99' WHERE name = 'schema_version'`, set + `value = '1' WHERE name = 'schema_version'`, "upgrade Spillway"},
 				{`ALTER SCHEMA spillway RENAME TO gone`, `ALTER SCHEMA gone RENAME TO spillway`, "no longer has Spillway's data"},
 			} {
 				exec(t, admin, c.change)
