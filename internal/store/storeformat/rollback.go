@@ -31,11 +31,11 @@ func StampAfterRollbackWindow(ctx context.Context, s meta.Store, ids *queue.IDs,
 	}
 	name := fmt.Sprintf("format/%d", Writes)
 	counted, err := meta.UpdateWith(ctx, s, ids, record.LeaseKey(name), func(old *record.Lease) (*record.Lease, []meta.Op, error) {
-		next := &record.Lease{Name: name, Free: true, Value: uint64(queue.MillisOf(now))} //nolint:gosec // the time is after 1970
+		next := &record.Lease{Name: name, Free: true, Value: uint64(queue.MillisOf(now))}
 		if old == nil {
 			return next, nil, nil
 		}
-		if gap := now.Sub(queue.Millis(old.Value).Time()); gap.Abs() <= maxRunGap { //nolint:gosec // it was written above
+		if gap := now.Sub(queue.Millis(old.Value).Time()); gap.Abs() <= maxRunGap {
 			next.TTL = max(old.TTL+gap, 0)
 		}
 		return next, nil, nil

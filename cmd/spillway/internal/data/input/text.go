@@ -101,7 +101,10 @@ func openText(src io.Reader, o Options) (*text, error) {
 		return nil, err
 	}
 	t := &text{Reader: r, encoding: o.Encoding, compressed: unpacked != nil}
-	return t, t.decode()
+	if err := t.decode(); err != nil {
+		return nil, err
+	}
+	return t, nil
 }
 
 // decode makes t read UTF-8. A byte order mark overrides t.encoding. With neither, the bytes stay unchanged.
