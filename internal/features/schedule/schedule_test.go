@@ -393,7 +393,7 @@ func TestSuspendedPutDoesNotRewindSchedule(t *testing.T) {
 		f := newFixture(t)
 		f.put("s", hourly, "")
 		suspend := fault.Options{Before: func(context.Context) { f.runAfter(3 * time.Hour) }}
-		plan := fault.NewPlan(suspend, fault.Rule{Op: "get schedule", Nth: 1, Fault: fault.Delay})
+		plan := fault.NewPlan(suspend, fault.Rule{Op: "get", Key: record.ScheduleKey(f.Topic("t").ID(), "s").String(), Nth: 1, Fault: fault.Delay})
 		put, _, err := f.NewProcess(testsys.WithFaults(plan)).Schedules.Put(t.Context(), "t", "s", when, record.ScheduledMessage{})
 		f.Must(err)
 		if put.Last == 0 || put.Next <= put.Last {
