@@ -1161,6 +1161,7 @@ paths:
       summary: Extend the visibility timeout of messages.
       description: |
         With `references`, it also renews the URLs of their bodies. With `start`, it starts the jobs of an asynchronous trigger, each at most once for its claim.
+        With `message`, it returns the message of a receipt.
       requestBody:
         required: true
         content:
@@ -2210,6 +2211,7 @@ components:
         - segment_bounds # 409: The topic would have fewer segments than its minimum or more than its maximum.
         - claim_lost # 409: The claim behind the receipt has ended: the message was claimed again, released or dead-lettered.
         - no_result_topic # 409: The subscription has no result_topic, so the job was not acknowledged.
+        - result_unconfirmed # 409: The job has already ended, and the server cannot tell whether with this result.
         - result_lookup_disabled # 409: The subscription has no result_lookup, or sends its results to another topic.
         - already_promoted # 409: The delayed message is already visible and can no longer be changed.
         - sequence_out_of_order # 409: The producer's sequence number is below the last one, and no longer remembered.
@@ -3576,10 +3578,11 @@ components:
       additionalProperties: false
       properties:
         receipts: { $ref: "#/components/schemas/Receipts" }
-        visibility_timeout: { type: number, format: double, minimum: 1, maximum: 43200, description: "Seconds from now. It is required unless `references` or `upload` is set. Without it, the claims stay as they are." }
+        visibility_timeout: { type: number, format: double, minimum: 1, maximum: 43200, description: "Seconds from now. It is required unless `references`, `upload` or `message` is set. Without it, the claims stay as they are." }
         references: { type: boolean, description: "Return a fresh URL for the body of each message whose claim is live. There may then be at most 100 receipts, and each must name one message. A body in the metadata store has no URL." }
         start: { type: string, maxLength: 128, description: "A random token that starts jobs, and needs `visibility_timeout`. Each receipt must name one message. It fails with `claim_lost` unless its claim is live and nobody has started it with another token. Otherwise the result has the receipt that replaces it. Repeating the request with the same token is safe." }
         upload: { $ref: "#/components/schemas/UploadsRequest" }
+        message: { type: boolean, description: "Return the message itself, with its body or a reference to it. There must be one receipt, whose claim is live." }
     PollId: { type: string, pattern: "^[A-Za-z0-9_-]{1,64}$", examples: [5f1c9a7e03b2d864] }
     EndPollResult:
       type: object
@@ -3604,6 +3607,7 @@ components:
         error: { $ref: "#/components/schemas/Error" }
         reference: { $ref: "#/components/schemas/Reference" }
         receipt: { type: string, description: "With `start`, the receipt that settles or extends the message from now on." }
+        message: { $ref: "#/components/schemas/Message" }
     DelayedPatch:
       type: object
       description: Omitted fields are left unchanged; at least one is required.

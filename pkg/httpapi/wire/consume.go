@@ -143,6 +143,9 @@ type ExtendRequest struct {
 	// Upload is a step of the upload of a large result. There must be one receipt, whose claim is live. VisibilityTimeout may be
 	// omitted.
 	Upload *UploadsRequest `json:"upload,omitempty"`
+	// Message requests the message itself, in ReceiptResult.Message. There must be one receipt, whose claim is live.
+	// VisibilityTimeout may be omitted.
+	Message bool `json:"message,omitempty"`
 }
 
 // EndPollResult is the response to DELETE polls/{poll}.
@@ -196,6 +199,8 @@ type ReceiptResult struct {
 	Reference *Reference `json:"reference,omitempty"`
 	// Receipt is the response to ExtendRequest.Start. From now on, only this receipt settles or extends the message.
 	Receipt string `json:"receipt,omitempty"`
+	// Message is the response to ExtendRequest.Message. A large body comes by reference.
+	Message *Message `json:"message,omitempty"`
 }
 
 // RecordList is a part of a segment, read as a log.

@@ -60,7 +60,7 @@ const CLASSES: [typeof SpillwayError, RegExp][] = [
   [AuthError, /^(401|403|unauthorized|forbidden|no_credentials)$/],
   [NotFoundError, /^404$|not_found$/],
   [ClaimLostError, /^claim_lost$/],
-  [ConflictError, /^(409|412|conflict|fenced|offset_mismatch|sequence_out_of_order|no_result_topic|result_lookup_disabled)$|exists$|sealed$/],
+  [ConflictError, /^(409|412|conflict|fenced|offset_mismatch|sequence_out_of_order|no_result_topic|result_(unconfirmed|lookup_disabled))$|exists$|sealed$/],
   [TooLargeError, /^(413|too_large)$/],
   [ThrottledError, /^(429|throttled|too_many_in_flight)$/],
   [UnavailableError, /^(50[2347]|no_answer|unavailable|outcome_unknown|storage_full|result_topic_unavailable)$/],

@@ -8,7 +8,7 @@ import (
 // Progress is the position of a sweep that takes several runs.
 //
 // Four unrelated singleton records are stored in the same form, under reserved names: the rename marker, the creation
-// marker, the bucket ownership and the deletion gate. So are DanglingLinks, the CloudFormation provider's records, and a server's records of its configuration file.
+// marker, the bucket ownership and the deletion gate. So are DanglingLinks, FormerTopics, the CloudFormation provider's records, and a server's records of its configuration file.
 // Use their accessors below instead of the fields. The name "appended" must not be reused,
 // because earlier versions store a marker under it.
 type Progress struct {
