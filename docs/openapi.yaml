@@ -3256,7 +3256,7 @@ components:
         modified_at: { $ref: "#/components/schemas/Time" }
         sns: { $ref: "#/components/schemas/SnsSubscriber" }
         paused: { type: boolean, description: "The subscription or its topic is paused, or the trigger is suspended." }
-        suspended: { type: boolean, description: The topic was renamed out of the prefixes of the token that set the trigger. }
+        suspended: { type: boolean, description: "The topic was renamed out of the prefixes of the token that set the trigger, that token was revoked, or the storage is a copy." }
         health: { $ref: "#/components/schemas/TriggerHealth" }
     SnsSubscriber:
       type: object
@@ -4107,10 +4107,10 @@ components:
           type: array
           items: { $ref: "#/components/schemas/Problem" }
           description: |
-            The problems that belong to no subscription: `certificate_invalid`, `certificate_expiring`, `disk_full`, `disk_nearly_full`, `work_overdue`, `gate_closed`, `gate_waiting`, `reload_failed`, `leftover_settings`, `failover_loss` for each topic, those of
+            The problems that belong to no subscription: `certificate_invalid`, `certificate_expiring`, `disk_full`, `disk_nearly_full`, `work_overdue`, `gate_closed`, `gate_waiting`, `deliveries_held`, `reload_failed`, `leftover_settings`, `failover_loss` for each topic, those of
             the continuous backup: `backup_behind`, `backup_foreign`, `backup_conflict`, `backup_incomplete` and `backup_cleanup_failing`, and those of
             the outboxes: `outbox_unavailable`, `outbox_stopped`, `outbox_stalled`, `outbox_rejected`, `outbox_repeats` and `outbox_outdated`.
-            Only the first page has them, whatever `search` and `filter` select. With `topic`, it has only `gate_closed`, `gate_waiting` and that topic's `leftover_settings`.
+            Only the first page has them, whatever `search` and `filter` select. With `topic`, it has only `gate_closed`, `gate_waiting`, `deliveries_held` and that topic's `leftover_settings`.
             A token with prefixes sees only the sizes, losses and triggers of
             its topics, and no names of the storage. It sees the problems of the outboxes only if those may send to its topics, and then without the database's name, `messages` and `detail`.
         next_cursor: { type: string }

@@ -16,6 +16,8 @@ const (
 	ProblemCertificateInvalid = "certificate_invalid"
 	// ProblemCertificateExpiring means that the server's TLS certificate, or an issuer in its chain, is about to expire.
 	ProblemCertificateExpiring = "certificate_expiring"
+	// ProblemDeliveriesHeld means that the storage is a copy, which holds back its triggers, SNS deliveries and outboxes.
+	ProblemDeliveriesHeld = "deliveries_held"
 	// ProblemDiskFull means that the disk of a data folder has only its reserve left, so that sends are refused.
 	ProblemDiskFull = "disk_full"
 	// ProblemDiskNearlyFull means that the disk of a data folder has little space left above its reserve.

@@ -52,7 +52,8 @@ type Trigger struct {
 	// Paused is set if the subscription or its topic is paused, or if the trigger is Suspended.
 	Paused bool          `json:"paused,omitempty"`
 	Health TriggerHealth `json:"health"`
-	// Suspended is set if the topic was renamed to a name outside the prefixes of the token that set the trigger.
+	// Suspended is set if the topic was renamed to a name outside the prefixes of the token that set the trigger, if that token
+	// was revoked, or if the storage is a copy.
 	Suspended bool `json:"suspended,omitempty"`
 	// SNS is the target of a trigger that the SNS API has created. The native API can change only its concurrency.
 	SNS *SNSSubscriber `json:"sns,omitempty"`
