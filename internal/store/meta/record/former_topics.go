@@ -24,7 +24,9 @@ type FormerTopics []FormerTopic
 
 // FormerTopic is a topic whose receipts a name still settles.
 type FormerTopic struct {
-	ID    queue.TopicID
+	ID queue.TopicID
+	// Name is a name that the topic has had as its own.
+	Name  string
 	Until queue.Millis
 }
 
@@ -32,9 +34,9 @@ type FormerTopic struct {
 func FormerTopicsKey(name string) meta.Key { return ProgressKey(formerTopicsPrefix + name) }
 
 // With returns the list of a name that stops leading to a topic now.
-func (f FormerTopics) With(id queue.TopicID, now queue.Millis) FormerTopics {
+func (f FormerTopics) With(id queue.TopicID, name string, now queue.Millis) FormerTopics {
 	others := slices.DeleteFunc(slices.Clone(f), func(t FormerTopic) bool { return t.ID == id })
-	return append(FormerTopics{{id, now.Add(FormerTopicTTL)}}, others[:min(len(others), MaxFormerTopics-1)]...)
+	return append(FormerTopics{{id, name, now.Add(FormerTopicTTL)}}, others[:min(len(others), MaxFormerTopics-1)]...)
 }
 
 // Record returns the stored form of a name's list.
@@ -42,23 +44,23 @@ func (f FormerTopics) Record(name string) *Progress {
 	p := &Progress{Name: formerTopicsPrefix + name}
 	entries := make([]string, len(f))
 	for i, t := range f {
-		entries[i] = string(t.ID) + ":" + strconv.FormatInt(int64(t.Until), 10)
+		entries[i] = string(t.ID) + ":" + t.Name + ":" + strconv.FormatInt(int64(t.Until), 10)
 		p.Again = max(p.Again, t.Until)
 	}
 	p.After = strings.Join(entries, " ")
 	return p
 }
 
-// FormerTopicsIn returns the unexpired entries of the item under a FormerTopicsKey. One that is missing or damaged has none.
-func FormerTopicsIn(item meta.Item, now queue.Millis) (f FormerTopics) {
-	p, ok := item.Record.(*Progress)
-	if !ok {
+// FormerTopics returns the unexpired entries of the record under a FormerTopicsKey, which may be nil.
+func (p *Progress) FormerTopics(now queue.Millis) (f FormerTopics) {
+	if p == nil {
 		return nil
 	}
 	for entry := range strings.FieldsSeq(p.After) {
-		id, text, _ := strings.Cut(entry, ":")
+		id, rest, _ := strings.Cut(entry, ":")
+		name, text, _ := strings.Cut(rest, ":")
 		if until, err := strconv.ParseInt(text, 10, 64); err == nil && queue.Millis(until) > now {
-			f = append(f, FormerTopic{queue.TopicID(id), queue.Millis(until)})
+			f = append(f, FormerTopic{queue.TopicID(id), name, queue.Millis(until)})
 		}
 	}
 	return f
