@@ -1,14 +1,14 @@
 """The SDK together with gevent, process pools and Pydantic."""
 
-import json
 import pickle
+import traceback
 import unittest
 
 import pydantic
 from pydantic import BaseModel, ConfigDict, Field, PrivateAttr, SecretStr
 
 from programs import ProgramTest
-from spillway import DeadLetter, NotFoundError, Postpone, Retry, SourceError
+from spillway import DeadLetter, NotFoundError, Postpone, Result, Retry, SourceError
 from spillway.errors import new_error
 from spillway.testing import make_message
 from support import both_flavors
@@ -100,59 +100,91 @@ class ProcessPools(ProgramTest):
 
 
 class Models:
-    async def test_class_that_does_not_come_back_equal_is_reported_once(self) -> None:
+    async def test_model_arrives_equal_or_is_not_sent(self) -> None:
         class Required(BaseModel):
             order_id: str = Field(alias="orderId")
 
         class Optional(BaseModel):
             dry_run: bool = Field(False, alias="dryRun")
 
+        class Outer(BaseModel):
+            jobs: list[Optional]
+
         @pydantic.dataclasses.dataclass
         class Data:
             note: str = Field("", alias="Note")
 
-        warnings: list[str] = []
-        producer = self.producer(self.connect(self.proxy.url, on_warning=warnings.append))
-        values = [Required(orderId="secret"), Optional(), {"job": Optional(dryRun=True)}, Data(Note="secret")]
-        for value in values * 2:
-            await self.result(producer.send_json(value))
-        sent = [{"order_id": "secret"}, {"dry_run": False}, {"job": {"dry_run": True}}, {"note": "secret"}]
-        self.assertEqual([message.json() for message in await self.read_all()], sent * 2)
-        self.assertRegex(
-            json.dumps(warnings), "Required does .*ValidationError.*Optional does .*change: dry_run.*Data does .*: note"
-        )
-        self.assertEqual(len(warnings), 3)
-        self.assertNotIn("secret", str(warnings))
-
-
-class ModelsInTests(unittest.TestCase):
-    def test_models_that_come_back_equal_are_not_reported(self) -> None:
-        class ByName(BaseModel):
-            model_config = ConfigDict(populate_by_name=True)
-            order_id: int = Field(alias="orderId")
-            tags: frozenset[str] = frozenset("ab")
-            _cache: object = PrivateAttr(default_factory=object)
-
-        with self.assertNoLogs("spillway"):
-            make_message(json=ByName(orderId=1))
-
-    def test_masked_secret_is_named_as_the_cause(self) -> None:
         class Login(BaseModel):
             password: SecretStr
 
-        with self.assertLogs("spillway") as logs:
-            make_message(json=Login(password="hunter2"))
-        self.assertRegex(logs.output[0], r"asterisks in place of a secret \(password\)")
-        self.assertNotRegex(logs.output[0], "hunter2|aliases")
+        producer = self.producer()
+        for value in (
+            Required(orderId="7"),
+            Optional(),
+            {"job": Optional(dryRun=True)},
+            Outer(jobs=[{}]),
+            Data(Note="a"),
+        ):
+            await self.result(producer.send_json(value))
+            self.assertRaises(ValueError, producer.send_json, [value, Login(password="hunter2")])
+        await self.result(producer.send_json(Login(password="hunter2"), default=lambda _: "converted"))
+        sent = [{"orderId": "7"}, {"dryRun": False}, {"job": {"dryRun": True}}, {"jobs": [{"dryRun": False}]}]
+        self.assertEqual([message.json() for message in await self.read_all()], [*sent, {"Note": "a"}, "converted"])
 
-    def test_later_instances_are_sampled(self) -> None:
+
+class ModelsInTests(unittest.TestCase):
+    def test_field_names_are_kept_if_the_class_reads_them(self) -> None:
+        class ByName(BaseModel):
+            model_config = ConfigDict(populate_by_name=True)
+            order_id: int = Field(alias="orderId")
+            _cache: object = PrivateAttr(default_factory=object)
+
+        class Outer(BaseModel):
+            orders: dict[str, list[ByName]]
+
+        message = make_message(json=Outer(orders={"a": [ByName(orderId=1)]}))
+        self.assertEqual(message.json(), {"orders": {"a": [{"order_id": 1}]}})
+
+    def test_computed_field_is_omitted_only_if_the_class_refuses_it(self) -> None:
+        class Lenient(BaseModel):
+            side: int
+
+            @pydantic.computed_field
+            def area(self) -> int:
+                return self.side**2
+
+        class Strict(Lenient):
+            model_config = ConfigDict(extra="forbid")
+
+        message = make_message(json=[Lenient(side=2), Strict(side=2)])
+        self.assertEqual(message.json(), [{"side": 2, "area": 4}, {"side": 2}])
+
+    def test_error_names_the_cause_but_no_value(self) -> None:
+        class Login(BaseModel):
+            password: SecretStr
+
+        class Admin(Login):
+            role: str
+
         class Job(BaseModel):
-            dry_run: bool = Field(False, alias="dryRun")
+            model_config = ConfigDict(extra="allow")
+            login: Login | None = None
+            data: dict[str, object] = Field(default_factory=dict)
 
-        with self.assertNoLogs("spillway"):
-            make_message(json=[Job()] * 100 + [Job(dryRun=True)] * 99)
-        with self.assertLogs("spillway"):
-            make_message(json=Job(dryRun=True))
+        class Hidden(BaseModel):
+            token: str = Field(exclude=True)
+
+        for value, cause in [
+            (Job(login=Login(password="hunter2")), r"change: login\.password\. Pydantic writes asterisks"),
+            (Job(login=Admin(password="", role="hunter2")), r"change: login\. To send it anyway"),
+            (Job(data={"hunter2": (1, 2)}), r"change: data\. "),
+            (Job(hunter2=(1, 2)), r"change: model_extra\. "),
+            (Hidden(token="hunter2"), "validating it raises ValidationError"),
+        ]:
+            for encode in make_message, Result:
+                with self.subTest(cause), self.assertRaisesRegex(ValueError, cause) as raised:
+                    encode(json=[Job()] * 250 + [value])
+                self.assertNotIn("hunter2", "".join(traceback.format_exception(raised.exception)))
 
 
 ThreadedModels, AsyncModels = both_flavors(Models)

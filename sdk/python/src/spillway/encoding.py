@@ -9,11 +9,10 @@ from collections.abc import Callable, Sequence
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from functools import partial
 from typing import Any
 from uuid import UUID
 
-from .round_trip import check_round_trip
+from .pydantic_models import dump_model, is_model
 from .times import format_time, to_seconds
 from .types import Json
 
@@ -142,11 +141,10 @@ def wrong_type(name: str, expected: str, value: object) -> TypeError:
 
 def json_default(value: Any) -> object:  # noqa: ANN401
     """Converts the common types that the json module does not support."""
-    if not isinstance(value, type):
-        if hasattr(value, "model_dump"):  # a Pydantic model
-            return value.model_dump(mode="json")
-        if dataclasses.is_dataclass(value):
-            return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if is_model(value):
+        return dump_model(value)
+    if dataclasses.is_dataclass(value) and not isinstance(value, type):
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     if isinstance(value, date | time):
         return value.isoformat()
     if isinstance(value, UUID | Decimal):  # as a JSON number, a Decimal would lose precision in most consumers
@@ -158,21 +156,8 @@ def json_default(value: Any) -> object:  # noqa: ANN401
     raise TypeError(f"{type(value).__name__} is not JSON serializable: convert it with send_json's option default")
 
 
-def checked_json_default(warn: Callable[[str], object], value: object) -> object:
-    converted = json_default(value)
-    check_round_trip(value, partial(encode_json, converted), warn)
-    return converted
-
-
-def encode_json(
-    value: object, default: JsonDefault | None = None, warn: Callable[[str], object] | None = None
-) -> bytes:
-    """Rejects NaN and infinity, which consumers in other languages cannot parse.
-
-    `warn` is told about a Pydantic class that would not come back equal, unless `default` converts it.
-    """
-    if warn and not default:
-        default = partial(checked_json_default, warn)
+def encode_json(value: object, default: JsonDefault | None = None) -> bytes:
+    """Rejects NaN and infinity, which consumers in other languages cannot parse."""
     return json.dumps(value, separators=(",", ":"), allow_nan=False, default=default or json_default).encode()
 
 

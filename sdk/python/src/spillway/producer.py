@@ -17,7 +17,7 @@ from .base import BaseClient, log
 from .batches import Options, Outcome, Pending, Sent, encode
 from .client import AsyncClient, Client, require
 from .encoding import JsonDefault, encode_json
-from .errors import new_error
+from .errors import SpillwayError, new_error
 from .futures import AsyncSendFuture, SendFuture
 from .ledger import Ledger
 from .runtime import run_blocking
@@ -137,7 +137,7 @@ class Producer(BaseProducer):
         self, value: object, *, key: str | bytes = b"", default: JsonDefault | None = None, **options: Unpack[Options]
     ) -> Future[Sent]:
         """Sends a value encoded as JSON. `default` converts unsupported objects, as it does for `json.dumps`."""
-        return self.send(encode_json(value, default, self._client._warn), key=key, **options)
+        return self.send(encode_json(value, default), key=key, **options)
 
     def flush(self) -> None:
         """Waits for the messages that were sent before this call, and raises the first of their failures.
@@ -198,9 +198,10 @@ class AsyncProducer(BaseProducer):
             if loop is not self._loop:
                 self._move_to(loop)
             if not self._buffered:
+                draining = self._drain()
+                draining.send(None)  # a coroutine that has not started cannot catch its cancellation
                 # The task sends the messages of all callers, so it must not inherit this caller's trace context.
-                self._task = loop.create_task(self._drain(), context=contextvars.Context())
-                self._task.add_done_callback(self._fail_if_cancelled)
+                self._task = loop.create_task(draining, context=contextvars.Context())
             self._enqueue(pending)
         return future
 
@@ -208,7 +209,7 @@ class AsyncProducer(BaseProducer):
         self, value: object, *, key: str | bytes = b"", default: JsonDefault | None = None, **options: Unpack[Options]
     ) -> asyncio.Future[Sent]:
         """Sends a value encoded as JSON. `default` converts unsupported objects, as it does for `json.dumps`."""
-        return self.send(encode_json(value, default, self._client._warn), key=key, **options)
+        return self.send(encode_json(value, default), key=key, **options)
 
     async def ready(self) -> None:
         """Waits while the buffer is full. Await it in a loop that does not await each `send`, to bound its memory."""
@@ -243,13 +244,25 @@ class AsyncProducer(BaseProducer):
         self._loop = loop
 
     async def _drain(self) -> None:
-        await asyncio.sleep(0)  # an eager task factory starts this task before `send` has queued its message
-        buffered = self._buffered
-        while buffered:
-            batch, outcomes = await self._sender.send_next(buffered)
+        """Outlasts its cancellation, so that `asyncio.run` returns only when the messages are stored or have failed."""
+        sender, has_waited, is_cancelled = self._sender, False, False
+        while True:
+            try:
+                if not has_waited:
+                    await asyncio.sleep(0)  # ends the step that `send` runs
+                    await asyncio.sleep(0)  # an eager task factory runs the next before the message is queued
+                    has_waited = True
+                batch, outcomes = await sender.send_next(self._buffered, may_linger=not is_cancelled)
+            except asyncio.CancelledError:
+                self._task.uncancel()
+                is_cancelled = True
+                continue
             with self._lock:
                 self._finish(batch, outcomes)
-                buffered = self._buffered
+                if is_cancelled and outcomes and all(map(is_outage, outcomes)):
+                    self._fail_unsent()  # otherwise each further batch would delay the exit by `retry_for`
+                if not self._buffered:
+                    return
 
     def _finish(self, batch: list[Pending], outcomes: list[Outcome]) -> None:
         self._record_failures(batch, outcomes)
@@ -264,13 +277,12 @@ class AsyncProducer(BaseProducer):
             self._progress.set()
         self._progress = asyncio.Event()
 
-    def _fail_if_cancelled(self, task: asyncio.Task[None]) -> None:
-        if task.cancelled():
-            with self._lock:
-                self._fail_unsent()
-
     def _fail_unsent(self) -> None:
         unsent = self._sender.abandon()
         self._sender = Sender(self._client, self._topic, self._linger)
         reason = "the event loop stopped before the message was confirmed: await flush"
         self._finish(unsent, [new_error("canceled", reason, retryable=True)] * len(unsent))
+
+
+def is_outage(outcome: Outcome) -> bool:
+    return isinstance(outcome, SpillwayError) and outcome.retryable

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import IO, Any
 
-from .base import BaseClient, backoff_delays, log, subscription_route
+from .base import BaseClient, backoff_delays, subscription_route
 from .encoding import JsonDefault, encode_json, validate_body, validate_headers, with_content_type, wrong_type
 from .errors import RESULT_TOPIC_UNAVAILABLE, SpillwayError, api_error, new_error
 from .jobs import JobReference, job_request
@@ -47,7 +47,7 @@ class Result:
         if json is not NO_JSON:
             if body is not None:
                 raise TypeError("Result takes either body or json")
-            body = encode_json(json, default, log.warning)
+            body = encode_json(json, default)
         validate_headers({} if headers is None else headers)
         self.headers: dict[str, str] = dict(with_content_type(headers, content_type) or {})
         self.body: bytes | File = validate_result_body(body)

@@ -4,6 +4,7 @@ import json
 import time
 from binascii import a2b_base64
 from collections import deque
+from collections.abc import Callable
 from concurrent.futures import Future
 from datetime import timedelta
 from functools import partial
@@ -15,7 +16,7 @@ from .base import BaseClient, route
 from .batches import Large, Outcome, Pending, Sent, inline_entry, reference_fields, report_warnings
 from .encoding import encode_json
 from .errors import SpillwayError, TooLargeError, api_error
-from .runtime import new_lock, start_or_call, wake
+from .runtime import T, new_lock, start_or_call, wake
 from .sources import INLINE_BYTES, Source, known_size
 from .times import to_seconds
 from .transfers import Transfer
@@ -89,12 +90,14 @@ def set_inline(pending: Pending, source: Source) -> None:
     pending.set_entry(inline_entry(pending.entry[1:-1], source.read()))
 
 
-def read_small_file(pending: Pending, large: Large) -> bool:
-    """Puts a file into its message's entry, unless it has grown too large meanwhile. It blocks."""
-    with Source(large.body) as source:
-        if source.size <= INLINE_BYTES:
-            set_inline(pending, source)
-        return source.size <= INLINE_BYTES
+def read_small_file(pending: Pending) -> bool:
+    """Puts a file into its message's entry, unless it has grown too large meanwhile. It blocks, and may be repeated."""
+    if large := pending.large:
+        with Source(large.body) as source:
+            if source.size <= INLINE_BYTES:
+                set_inline(pending, source)
+                pending.large = None
+    return not pending.large
 
 
 class Sender:
@@ -112,6 +115,7 @@ class Sender:
         self._ready: deque[Pending] = deque()
         self._in_flight: list[Pending] = []  # stays set if the request is interrupted
         self._uploader = Uploader(client, self._path)
+        self._file_lock = new_lock()
         self._uploaded: deque[bytes | int] = deque()  # the keys in `_held` whose uploads have ended
         self._idle: Future[None] | None = None  # set while nothing can be sent
         self._id, self._sequence = uuid4().hex, 0
@@ -129,16 +133,22 @@ class Sender:
         held = [pending for line in self._held.values() for pending in line]
         return sorted([*self._in_flight, *self._ready, *held, *self._queue], key=lambda pending: pending.number)
 
-    async def send_next(self, buffered: int) -> tuple[list[Pending], list[Outcome]]:
-        """Sends a batch, possibly an empty one, out of the `buffered` bytes of unsent messages."""
-        await self._wait_until_ready()
-        first = self._ready[0]
-        linger = self._client._linger if self._linger is None else self._linger
-        remaining = first.queued_at + linger - time.monotonic()
-        if remaining > 0 and buffered < self._batch_bytes and not first.large and not first.is_reference:
-            await self._client._runtime.sleep(remaining)
-            await self._admit()
-        self._in_flight = batch = self._take()
+    async def send_next(self, buffered: int, *, may_linger: bool = True) -> tuple[list[Pending], list[Outcome]]:
+        """Sends a batch, possibly an empty one, out of the `buffered` bytes of unsent messages.
+
+        If the call is cancelled, the next one repeats its request, which adds no duplicates.
+        """
+        if not self._in_flight:
+            await self._wait_until_ready()
+            first = self._ready[0]
+            linger = self._client._linger if self._linger is None else self._linger
+            remaining = first.queued_at + linger - time.monotonic() if may_linger else 0
+            if remaining > 0 and buffered < self._batch_bytes and not first.large and not first.is_reference:
+                await self._client._runtime.sleep(remaining)
+                await self._admit()
+            self._in_flight = self._take()
+            self._sequence += 1
+        batch = self._in_flight
         started = time.monotonic()
         try:
             results = await self._send(batch)
@@ -202,8 +212,17 @@ class Sender:
     async def _needs_upload(self, large: Large) -> bool:
         if isinstance(large.body, bytes):
             return True
-        size = await self._client._runtime.offload(partial(known_size, large.body))
+        size = await self._use_file(partial(known_size, large.body))
         return size is None or size > INLINE_BYTES
+
+    async def _use_file(self, function: Callable[[], T]) -> T:
+        """Makes a repeated call wait for a cancelled one, whose thread may still move the file's position."""
+
+        def call() -> T:
+            with self._file_lock:
+                return function()
+
+        return await self._client._runtime.offload(call)
 
     def _start_upload(self, pending: Pending, large: Large) -> None:
         def on_done(_: object) -> None:
@@ -257,8 +276,7 @@ class Sender:
         if large := first.large:
             if large.upload:
                 large.upload.result()  # raises, because only a failed upload is still attached to its message
-            if await self._client._runtime.offload(partial(read_small_file, first, large)):
-                first.large = None
+            if await self._use_file(partial(read_small_file, first)):
                 self._ready.appendleft(first)
             else:
                 self._upload_instead(first, large)
@@ -290,7 +308,6 @@ class Sender:
         self._start_upload(pending, large)
 
     async def _produce(self, kind: str, entries: list[bytes]) -> list[Json]:
-        self._sequence += 1
         producer = encode_json({"id": self._id, "sequence": self._sequence})
         request = b'{"%b":[%b],"producer":%b}' % (kind.encode(), b",".join(entries), producer)
         results: list[Json] = (await self._client._call("POST", f"{self._path}/{kind}", request))["results"]

@@ -65,7 +65,7 @@ def make_message(
     if json is not NO_JSON:
         if body is not None:
             raise TypeError("make_message takes either body or json")
-        body = encode_json(json, warn=log.warning)
+        body = encode_json(json)
     if not isinstance(body, str | bytes | None):
         raise wrong_type("body", "a str or bytes (pass other values as json=)", body)
     if attempt < 1:
