@@ -136,6 +136,7 @@ export class Client {
   }
 
   listTopics(query: { prefix?: string } = {}): AsyncGenerator<api.TopicEntry, void> {
+    validateOptions("listTopics", query, { prefix: optional(STRING) });
     return this.#list("/v1/topics", "topics", query);
   }
 
@@ -287,6 +288,7 @@ export class Client {
 
   /** Returns one message without claiming it. Throws a NotFoundError if it was dropped or has expired. */
   async getMessage<T = unknown>(topic: string, id: string, options: Pick<PeekOptions, "download"> = {}): Promise<Message<T>> {
+    validateOptions("getMessage", options, { download: optional(BOOLEAN) });
     return this.#receive(topic, await this.call<Entry>("GET", `${route(topic)}/messages/${pathPart("id", id)}`), options);
   }
 
@@ -296,7 +298,7 @@ export class Client {
    */
   async upload(topic: string, body: Body, options: UploadOptions = {}): Promise<UploadedObject> {
     const source = toSource(body, options.size);
-    validate(options, UPLOAD_OPTIONS);
+    validateOptions("upload", options, UPLOAD_OPTIONS);
     return this.#uploader.upload(route(topic), source, options);
   }
 
@@ -447,6 +449,7 @@ export class Client {
   overview(
     query: { search?: string; topic?: string; filter?: "problems" | "errors"; sort?: string } = {},
   ): AsyncGenerator<api.OverviewRow, void> {
+    validateOptions("overview", query, { search: optional(STRING), topic: optional(STRING), filter: optional(STRING), sort: optional(STRING) });
     return this.#list("/v1/overview", "rows", query);
   }
 

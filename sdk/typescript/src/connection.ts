@@ -7,6 +7,7 @@ import { abortable, type ApiResponse, type Authorities, type Fetch, type HttpReq
 import { callHook } from "./report.js";
 import { CredentialsError, detect, type Signer, sigV4 } from "./sigv4.js";
 import { waitAtMost } from "./waiting.js";
+import { rejectUnknown } from "./validate.js";
 
 const DEPLOYMENT = "spillway-deployment";
 export const POLL_ID = "spillway-poll-id";
@@ -125,6 +126,7 @@ export class Connection {
   #probeTimeout = 2;
 
   constructor(urls: readonly string[], readonly options: ClientOptions) {
+    rejectUnknown("Client", options, OPTION_NAMES);
     if (urls.length === 0) throw new TypeError("the list of endpoints is empty");
     if (options.iam && options.token) throw new TypeError("iam cannot be combined with a token");
     if ((options.ca || options.ca_file) && !platform.readAuthorities) throw new TypeError("ca and ca_file need Node.js");
@@ -138,7 +140,6 @@ export class Connection {
     this.#affinity = new Affinity(this.#addresses, (address) => void this.#identify(address));
     // Signed requests go to a cloud gateway that charges for each, so batches wait until the server has said otherwise.
     this.linger = this.#addresses[0]?.signer ? 0.005 : 0;
-    this.warnOfUnknownOptions("Client", options, OPTION_NAMES);
   }
 
   get retryFor(): number {
@@ -222,14 +223,6 @@ export class Connection {
     if (this.#warned.has(text)) return;
     this.#warned.add(text);
     this.warn(text);
-  }
-
-  /** Warns instead of throwing, because a program may pass an object that also has settings of its own. */
-  warnOfUnknownOptions(owner: string, options: object, known: string[]): void {
-    for (const [name, value] of Object.entries(options)) {
-      if (value === undefined || known.includes(name)) continue;
-      this.warnOnce(`${owner} ignores the unknown option ${name}; it takes ${known.join(", ")}`);
-    }
   }
 
   /** Returns the address for an attempt, and a function that makes later attempts avoid it. */

@@ -1,11 +1,11 @@
 // Consuming a subscription with a handler: the life cycle and the health of a consumer.
-import { type Client, CLIENT, connection } from "./client.js";
+import { type Client, CLIENT } from "./client.js";
 import { type ConsumerOptions, OPTIONS, validateTimeout } from "./consumer-options.js";
 import { Dispatcher } from "./dispatcher.js";
 import { callHook, defaultWarn } from "./report.js";
 import type { Share } from "./slots.js";
 import { Subscription } from "./subscription.js";
-import { validate } from "./validate.js";
+import { rejectUnknown, validate } from "./validate.js";
 
 /** The consumers that belong to a PriorityConsumer, with their shares of its slots. The package does not export it. */
 export const poolShares = new WeakMap<object, Share>();
@@ -42,7 +42,7 @@ export class Consumer<T = unknown> {
     validate({ client }, { client: CLIENT });
     validate(options ?? {}, OPTIONS);
     validateTimeout(options);
-    client[connection].warnOfUnknownOptions("Consumer", options, Object.keys(OPTIONS));
+    rejectUnknown("Consumer", options, Object.keys(OPTIONS));
     const warn = options.warn ?? defaultWarn(topic, subscription);
     this.#subscription = new Subscription(client, topic, subscription, (error) => callHook("warn", () => warn(error)));
   }

@@ -1,7 +1,7 @@
 // What all calls that send a message share: its options, its trace headers, and the warnings of its result.
 import type { Connection } from "./connection.js";
 import { platform, type Strings } from "./platform.js";
-import { DATE, NUMBER, optional, type Rule, STRING, typeTag, validate } from "./validate.js";
+import { DATE, NUMBER, optional, rejectUnknown, type Rule, STRING, typeTag, validate } from "./validate.js";
 
 /** A larger body is uploaded. */
 export const INLINE_BYTES = 1 << 20;
@@ -34,11 +34,7 @@ export const MESSAGE_OPTIONS: Record<string, Rule> = {
 export function validateOptions(call: string, options: object, rules: Record<string, Rule>): void {
   if (typeTag(options) !== "Object") throw new TypeError(`the options of ${call} must be an object`);
   validate(options, rules);
-  for (const [name, value] of Object.entries(options)) {
-    if (value === undefined || Object.hasOwn(rules, name)) continue;
-    const known = Object.keys(rules).filter((option) => option !== "key_base64");
-    throw new TypeError(`${call} has no option ${name}; it takes ${known.join(", ").replace(/, (\w+)$/, " and $1")}`);
-  }
+  rejectUnknown(call, options, Object.keys(rules));
 }
 
 /** Adds the SDK's headers to the caller's, unless the server would then reject the message. */

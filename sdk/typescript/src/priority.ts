@@ -1,10 +1,10 @@
 // Consuming several subscriptions with one pool of handlers, in strict order or by weights.
-import { type Client, connection } from "./client.js";
+import { type Client } from "./client.js";
 import { Consumer, type ConsumerHealth, poolShares } from "./consumer.js";
 import type { ConsumerOptions } from "./consumer-options.js";
 import { describeError } from "./errors.js";
 import { SlotPool } from "./slots.js";
-import { NAME, optional, type Rule, validate } from "./validate.js";
+import { NAME, optional, rejectUnknown, type Rule, validate } from "./validate.js";
 
 /** One subscription of a PriorityConsumer. */
 export interface Source {
@@ -37,6 +37,7 @@ function validateSources(sources: readonly Source[]): void {
   const seen = new Set<string>();
   for (const source of sources) {
     validate(source ?? {}, SOURCE);
+    rejectUnknown("a source of PriorityConsumer", source, Object.keys(SOURCE));
     if (!source.weight !== !sources[0]?.weight) throw new TypeError("give every source a weight, or none for strict order");
     const name = `topic ${source.topic}, subscription ${source.subscription}`;
     if (seen.has(name)) throw new TypeError(`${name} is listed twice`);
@@ -61,7 +62,6 @@ export class PriorityConsumer<T = unknown> {
     validateSources(sources);
     this.#sources = [...sources];
     this.#run = this.#newRun();
-    for (const source of sources) client[connection].warnOfUnknownOptions("PriorityConsumer", source, Object.keys(SOURCE));
   }
 
   /**

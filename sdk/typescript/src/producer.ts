@@ -11,7 +11,7 @@ import { referenceFields } from "./sending.js";
 import { type Body, readAll, type Source, toSource } from "./sources.js";
 import { type SendSpan, traceSend } from "./tracing.js";
 import { BODY_OPTIONS } from "./upload.js";
-import { NAME, NUMBER, optional, STRING, validate } from "./validate.js";
+import { NAME, NUMBER, optional, rejectUnknown, STRING, validate } from "./validate.js";
 
 const BATCH_MESSAGES = 10_000;
 const BATCH_BYTES = 4 << 20; // a batch must fit into one Lambda request
@@ -91,7 +91,7 @@ export class Producer<T = unknown> {
   /** `linger` is how many seconds a batch waits for more messages. By default the server decides. */
   constructor(readonly client: Client, readonly topic: string, readonly options: { linger?: number } = {}) {
     validate({ client, topic, linger: options.linger }, { client: CLIENT, topic: NAME, linger: optional(NUMBER) });
-    client[connection].warnOfUnknownOptions("Producer", options, ["linger"]);
+    rejectUnknown("Producer", options, ["linger"]);
   }
 
   /** Queues a message, or throws a TypeError if it is malformed. Awaiting the result is optional, because `flush` also reports failures. */

@@ -5,7 +5,7 @@ import { Cancellation, type Entry, type Message, toMessage } from "./messages.js
 import type { Json } from "./platform.js";
 import { isSavedPosition, pagePositions, parsePosition, type SegmentPosition } from "./positions.js";
 import type { Position } from "./schemas.js";
-import { optional, type Rule, typeTag, validate } from "./validate.js";
+import { optional, rejectUnknown, type Rule, typeTag, validate } from "./validate.js";
 
 /** Truncation, a purge or retention dropped messages before `read` reached them. */
 export class DroppedError extends Error {
@@ -122,7 +122,7 @@ async function* untilExpired<T>(
 export async function* read<T = unknown>(client: Client, topic: string, options: ReadOptions = {}): AsyncGenerator<ReadMessage<T>, void> {
   validate({ client }, { client: CLIENT });
   validate(options, OPTIONS);
-  client[connection].warnOfUnknownOptions("read", options, ["start", "follow", "download", "signal", "on_dropped", "on_rewound"]);
+  rejectUnknown("read", options, ["start", "follow", "download", "signal", "on_dropped", "on_rewound"]);
   try {
     yield* readLog<T>(client, topic, options);
   } catch (error) {

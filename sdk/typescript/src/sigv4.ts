@@ -1,5 +1,6 @@
 // AWS Signature Version 4, for a deployment behind API Gateway or a function URL. It uses only web APIs.
 import { type Strings, variable } from "./platform.js";
+import { rejectUnknown } from "./validate.js";
 
 /** AWS credentials. The fields have the same names as in the AWS SDK for JavaScript. */
 export type Credentials = { accessKeyId: string; secretAccessKey: string; sessionToken?: string; expiration?: Date };
@@ -43,6 +44,7 @@ export function detect(url: string): { service?: Service; region?: string } {
 
 /** Returns a signer for the option `iam` of a Client. */
 export function sigV4(options: SigV4Options = {}): Signer {
+  rejectUnknown("sigV4", options, ["credentials", "region", "service"]);
   const getCredentials = options.credentials ? cached(options.credentials) : environmentCredentials;
   return async (method, url, headers, body = "", now = new Date()) => {
     const shown = detect(url);

@@ -1,7 +1,7 @@
 // The kinds of body that can be sent, and how their bytes are read.
 import { crc32c, formatChecksum } from "./crc32c.js";
 import { type Chunks, type OpenedFile, platform, requireFiles } from "./platform.js";
-import { NUMBER, optional, STRING, validate } from "./validate.js";
+import { NUMBER, optional, rejectUnknown, STRING, validate } from "./validate.js";
 
 /** Bounds the time for which computing a checksum blocks the event loop. */
 const CHUNK_BYTES = 512 << 10;
@@ -48,12 +48,14 @@ class LocalFile implements FileBody {
  */
 export async function openFile(path: string, options: { type?: string } = {}): Promise<FileBody> {
   validate({ path, type: options.type }, { path: STRING, type: optional(STRING) });
+  rejectUnknown("openFile", options, ["type"]);
   return new LocalFile(await requireFiles("openFile").open(path), options.type ?? "");
 }
 
 /** Reads a body, and returns its size and checksums. A stream needs its `size`. */
 export async function digest(body: Body, options: { size?: number } = {}): Promise<Digest> {
   validate(options, { size: optional(NUMBER) });
+  rejectUnknown("digest", options, ["size"]);
   const source = toSource(body, options.size);
   const { crc, md5 } = await computeChecksums(readSource(source), true);
   return { size: source.size, checksum: formatChecksum(crc), md5: md5! };

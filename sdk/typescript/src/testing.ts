@@ -3,9 +3,10 @@ import { OPTIONS } from "./consumer-options.js";
 import { Cancellation, type Message, toMessage } from "./messages.js";
 import { GENERATOR_ERROR, type Middleware, runHandlerChain } from "./middleware.js";
 import { decide } from "./outcomes.js";
+import { validateOptions } from "./outgoing.js";
 import { platform, type Strings } from "./platform.js";
 import type { Result } from "./result.js";
-import { ANY, NUMBER, optional, type Rule, STRING, typeTag, validate } from "./validate.js";
+import { ANY, NUMBER, optional, type Rule, STRING } from "./validate.js";
 
 /** The fields of a message. All are optional. */
 export interface MessageFields<T = unknown> {
@@ -81,7 +82,7 @@ const cancellations = new WeakMap<Message, Cancellation>();
 
 /** Returns a message as a consumer would pass it to a handler. */
 export function makeMessage<T = unknown>(fields: MessageFields<T> = {}): Message<T> {
-  validateStrictly("makeMessage", fields, MESSAGE_FIELDS);
+  validateOptions("makeMessage", fields, MESSAGE_FIELDS);
   const { json, key = "", headers, attempt = 1, id = "0000000000000000-0", dedup_id, created_at = new Date(), signal } = fields;
   if (json !== undefined && fields.body !== undefined) throw new TypeError("makeMessage takes either body or json");
   const body = json === undefined ? (fields.body ?? "") : JSON.stringify(json);
@@ -100,7 +101,7 @@ export function makeMessage<T = unknown>(fields: MessageFields<T> = {}): Message
 /** Passes a message to a handler once, and returns what a consumer would do with it. It rejects if the handler is a generator. */
 export async function runHandler<T>(handler: (message: Message<T>) => unknown, message: Message<T>, options: RunOptions<T> = {}): Promise<Outcome> {
   if (typeof handler !== "function") throw new TypeError("the handler must be a function");
-  validateStrictly("runHandler", options, RUN_OPTIONS);
+  validateOptions("runHandler", options, RUN_OPTIONS);
   const ack: Outcome = { action: "ack" };
   const onResult = (result: Result): void => void (ack.result = result);
   const attempt = { cancellation: cancellations.get(message) ?? new Cancellation(), warn: console.warn, onResult };
@@ -130,13 +131,4 @@ function outcomeOf<T>(error: unknown, attempt: number, isLastAttempt: boolean, o
 
 function toBase64(value: string | Uint8Array): string {
   return platform.toBase64(typeof value === "string" ? platform.fromText(value) : value);
-}
-
-/** Also rejects unknown fields, because a misspelled one would make a test pass for the wrong reason. */
-function validateStrictly(caller: string, values: object, rules: Record<string, Rule>): void {
-  const known = Object.keys(rules).join(", ");
-  if (typeTag(values) !== "Object") throw new TypeError(`${caller} takes an object with any of ${known}`);
-  const unknown = Object.keys(values).find((name) => !Object.hasOwn(rules, name));
-  if (unknown) throw new TypeError(`${caller} has no option ${unknown}; it takes ${known}`);
-  validate(values, rules);
 }

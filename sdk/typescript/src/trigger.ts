@@ -1,6 +1,6 @@
 // What Lambda functions and webhooks share: their options, their client, and one attempt to handle a record of an event.
 import { type Claim, Claims } from "./claims.js";
-import { Client, CLIENT, connection } from "./client.js";
+import { Client, CLIENT } from "./client.js";
 import { type ConsumerOptions, OPTIONS, validateTimeout } from "./consumer-options.js";
 import { type SpillwayError, toError } from "./errors.js";
 import { GENERATOR_ERROR } from "./middleware.js";
@@ -9,7 +9,7 @@ import { Processor, type ResultPolicy } from "./processor.js";
 import { callHook, defaultWarn } from "./report.js";
 import { Subscription } from "./subscription.js";
 import type { TriggerRecord } from "./trigger-event.js";
-import { FUNCTION, optional, type Rule, validate } from "./validate.js";
+import { FUNCTION, optional, rejectUnknown, type Rule, validate } from "./validate.js";
 
 /** The seconds that a cancelled handler has to return, as in a consumer. */
 const CANCEL_GRACE = 5;
@@ -47,10 +47,10 @@ export class Target<T> {
   constructor(owner: string, readonly options: TriggerOptions<T>, rules: Record<string, Rule>) {
     validate(options ?? {}, rules);
     validateTimeout(options);
+    rejectUnknown(owner, options, Object.keys(rules));
     const endpoint = variable("SPILLWAY_ENDPOINT");
     this.hasAddress = Boolean(options.client ?? endpoint);
     this.client = options.client ?? (endpoint ? new Client(endpoint, { token: variable("SPILLWAY_TOKEN") || undefined }) : downloadOnlyClient());
-    this.client[connection].warnOfUnknownOptions(owner, options, Object.keys(rules));
   }
 
   subscriptionOf({ topic, subscription }: TriggerRecord): Subscription {

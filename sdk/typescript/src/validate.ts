@@ -26,6 +26,15 @@ export function validate(values: object, rules: Record<string, Rule>): void {
   }
 }
 
+/** Throws a TypeError for an option that `call` does not know, because ignoring it would do something else than was asked. */
+export function rejectUnknown(call: string, options: object, known: readonly string[]): void {
+  for (const [name, value] of Object.entries(options)) {
+    if (value === undefined || known.includes(name)) continue;
+    const documented = known.filter((option) => option !== "key_base64");
+    throw new TypeError(`${call} has no option ${name}; it takes ${documented.join(", ").replace(/, (\w+)$/, " and $1")}`);
+  }
+}
+
 /** Encodes a request's body. `JSON.stringify` alone turns an invalid Date into null, which the server takes for an omitted field. */
 export function encodeRequest(body: object): string {
   return JSON.stringify(body, function (this: Record<string, unknown>, name, value: unknown) {

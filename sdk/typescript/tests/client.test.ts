@@ -10,6 +10,7 @@ import tls from "node:tls";
 import { inspect, promisify } from "node:util";
 import { AuthError, CertificateError, Client, ConflictError, DeadLetter, InvalidArgumentError, NotFoundError } from "spillway-mq";
 import { type Consumer, Producer, read, SpillwayError, ThrottledError, UnavailableError, WrongDeploymentError } from "spillway-mq";
+import { lambdaHandler, PriorityConsumer, sigV4 } from "spillway-mq";
 import { collect, endpoint, type Intercept, lengthenTimeouts, proxy, setUp, token, until } from "./support.js";
 
 const names = async (items: AsyncIterable<{ name: string }>): Promise<string[]> => (await collect(items)).map(({ name }) => name);
@@ -112,14 +113,26 @@ test("constructors say which argument is wrong", () => {
   assert.throws(() => new Producer(endpoint as never, "t"), /client must be a Client/);
 });
 
-test("an unknown option is reported", async () => {
-  const lines: string[] = [];
-  const { client, topic, consumer } = await setUp({}, { on_warning: (line: string) => lines.push(line), retryFor: 1 } as object);
-  consumer({ handler: assert.ifError, maxMessages: 1, absent: undefined, timeout: 1, download: true } as never);
-  await new Producer(client, topic, { lingerMs: 1 } as object).flush();
-  await collect(read(client, topic, { from: "latest" } as object));
-  const reported = lines.map((line) => line.replace(/ ignores the unknown option|;.*/g, ""));
-  assert.deepEqual(reported, ["Client retryFor", "Consumer maxMessages", "Producer lingerMs", "read from"]);
+test("an unknown option is refused", async () => {
+  const { client, topic, consumer } = await setUp();
+  const handler = assert.ifError;
+  const unknown = { absent: undefined, maxMessages: 1 };
+  const calls: Record<string, () => unknown> = {
+    Client: () => new Client(endpoint, unknown as object),
+    Consumer: () => consumer({ handler, timeout: 1, download: true, ...unknown }),
+    "a source of PriorityConsumer": () => new PriorityConsumer(client, [{ topic, subscription: "s", ...unknown }], { handler }),
+    Producer: () => new Producer(client, topic, unknown as object),
+    lambdaHandler: () => lambdaHandler({ handler, client, ...unknown }),
+    read: () => collect(read(client, topic, unknown as object)),
+    upload: () => client.upload(topic, "body", unknown as object),
+    getMessage: () => client.getMessage(topic, "0-0", unknown as object),
+    listTopics: () => client.listTopics(unknown as object),
+    overview: () => client.overview(unknown as object),
+    sigV4: () => sigV4(unknown as object),
+  };
+  for (const [name, call] of Object.entries(calls)) {
+    await assert.rejects(async () => call(), { name: "TypeError", message: new RegExp(`^${name} has no option maxMessages; it takes `) });
+  }
 });
 
 test("the compiler rejects a misspelled setting, and accepts untyped settings", async () => {
