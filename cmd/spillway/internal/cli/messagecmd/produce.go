@@ -82,7 +82,7 @@ func ProduceCommand(env *app.Env) *cobra.Command {
 		Long: `Send messages from a file or standard input, in constant memory, and wait until all are stored.
 
 Formats:
-  lines   one message per line; empty lines are skipped
+  lines   one message per line; blank lines are skipped
   jsonl   one JSON value per line; --key '$.customer.id' sets the message key
   json    JSON values in any layout; of an array, each element is one message
   csv     one message per row, as a JSON object; the first row below any title names the columns; --key COLUMN

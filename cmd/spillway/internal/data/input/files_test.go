@@ -74,10 +74,8 @@ func TestEncodingDoesNotChangeRecords(t *testing.T) {
 			"zstd":              compress(t, c.text, zst),
 			"gzip of UTF-16":    compress(t, utf16Of("\ufeff"+windows, 0, 1), gz),
 			"two gzip members":  compress(t, c.text[:9], gz) + compress(t, c.text[9:], gz),
+			"CR":                strings.ReplaceAll(c.text, "\n", "\r"),
 			"CR, with the mark": "\ufeff" + strings.ReplaceAll(c.text, "\n", "\r"),
-		}
-		if c.format != input.Lines { // Lines may contain arbitrary bytes
-			forms["CR"] = strings.ReplaceAll(c.text, "\n", "\r")
 		}
 		for name, text := range forms {
 			if name == "CR" && c.format == input.JSON || strings.HasPrefix(name, "CR,") && c.format == input.JSON {

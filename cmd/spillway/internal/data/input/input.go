@@ -32,7 +32,7 @@ type Format string
 const (
 	// Auto detects the format from the file name and the first bytes.
 	Auto Format = "auto"
-	// Lines reads one record per line, without the line ending. Empty lines are skipped.
+	// Lines reads one record per line, without the line ending. Blank lines are skipped.
 	Lines Format = "lines"
 	// JSONL reads one JSON value per line. Blank lines are skipped. Once a value spans several lines, the rest of the
 	// input is read as JSON.
@@ -248,6 +248,7 @@ func newReader(text *text, o Options) (Reader, error) {
 		if o.Key != "" {
 			return nil, errors.New("--key needs --format jsonl, json, csv, parquet or deb822: a plain line has no fields")
 		}
+		src.onlyLF = src.binary && !endsLinesWithCR(text.Reader)
 		return &lines{src: src}, nil
 	case JSONL, JSON:
 		rule, err := keyOfJSON(o.Key)

@@ -55,6 +55,14 @@ func TestReaders(t *testing.T) {
 	}{
 		{name: "lines", text: "a\r\n\nb c\nlast", want: []string{"1 |a", "3 |b c", "4 |last"}},
 		{name: "no lines"},
+		{name: "a line of spaces is empty", text: " a \n  \n\t \r\nb\n ", want: []string{"1 | a ", "4 |b"}},
+		{name: "only CR", text: "a\r \r\xffb\rc", want: []string{"1 |a", "3 |\xffb", "4 |c"}},
+		{name: "only CR, beyond the buffer", text: strings.Repeat("\r", 1<<20) + "a", want: []string{"1048577 |a"}},
+		{name: "a CR within lines that end with LF", text: "1%\r2%\nb\rc", want: []string{"1 |1%\r2%", "2 |b\rc"}},
+		{
+			name: "a line that is nested too deeply is skipped", options: input.Options{Format: input.JSONL},
+			text: strings.Repeat("[", 10_001) + "\n1\n", want: []string{"1! has JSON that is nested deeper than 10,000 levels", "2 |1"},
+		},
 		{
 			name: "a long line is skipped", text: "abcdef\nabcde\nx\n", options: input.Options{MaxRecordBytes: 5},
 			want: []string{"1! is longer than 5 bytes (--max-record)", "2 |abcde", "3 |x"},
@@ -277,4 +285,26 @@ func FuzzDeb822(f *testing.F) {
 			t.Fatalf("body %q", rec.Body)
 		}
 	})
+}
+
+// brackets is an endless stream of opening brackets.
+type brackets struct{}
+
+func (brackets) Read(p []byte) (int, error) { return copy(p, strings.Repeat("[", len(p))), nil }
+
+func TestDeepJSONIsRefusedAtOnce(t *testing.T) {
+	deepest := `{"a":` + strings.Repeat("[", 9_999) + strings.Repeat("]", 9_999) + "}"
+	for _, format := range []input.Format{input.JSON, input.JSONL} {
+		r, err := input.New(t.Context(), io.MultiReader(strings.NewReader(deepest+"\n[\n"), brackets{}), input.Options{Format: format})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var rec input.Record
+		if err := r.Next(&rec); err != nil || string(rec.Body) != deepest {
+			t.Errorf("%s: the deepest value allowed: %v", format, err)
+		}
+		if err := r.Next(&rec); err == nil || err.Error() != "line 3 has JSON that is nested deeper than 10,000 levels" {
+			t.Errorf("%s: endless nesting: %v", format, err)
+		}
+	}
 }

@@ -6,9 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 )
+
+// maxJSONDepth is the limit of encoding/json.
+const maxJSONDepth = 10_000
+
+var errTooDeep = errors.New("has JSON that is nested deeper than 10,000 levels")
 
 // keyOfJSON parses Options.Key for the JSON formats.
 func keyOfJSON(key string) (catalog.Rule, error) {
@@ -27,6 +33,9 @@ func jsonSyntaxError(text []byte) error {
 	var v json.RawMessage
 	err := json.Unmarshal(text, &v)
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		if strings.HasSuffix(syntax.Error(), "exceeded max depth") {
+			return errTooDeep
+		}
 		return fmt.Errorf("is not one JSON value: %w, at byte %d", err, syntax.Offset)
 	}
 	return errors.New("is not one JSON value")
@@ -112,6 +121,8 @@ func (r *jsonReader) Next(rec *Record) error {
 	switch {
 	case errors.Is(err, io.EOF):
 		return incomplete(skippedLines(start, r.line, "the JSON value that begins here is incomplete"))
+	case errors.Is(err, errTooDeep): // this ends the input, because finding the value's end takes unbounded memory
+		return fmt.Errorf("line %d %w", start, err)
 	case err != nil:
 		return err
 	case size > r.limit:
@@ -179,6 +190,9 @@ func (r *jsonReader) value(c byte) (size int, err error) {
 			r.newline = false
 			return size, r.src.UnreadByte()
 		case c == '{', c == '[':
+			if depth == maxJSONDepth {
+				return size, errTooDeep
+			}
 			r.open = append(r.open, c)
 		case depth > 0 && (c == '}' || c == ']'):
 			r.open = r.open[:depth-1]

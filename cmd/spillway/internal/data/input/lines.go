@@ -14,9 +14,9 @@ import (
 type lineReader struct {
 	src   *text
 	limit int
-	// binary is set if lines may contain arbitrary bytes. Only LF ends a line then.
-	binary bool
-	buf    []byte
+	// binary is set if lines may contain arbitrary bytes, and onlyLF if a CR alone does not end them.
+	binary, onlyLF bool
+	buf            []byte
 	// line is the 1-based number of the last line read. before is the line ending that preceded it.
 	line   int
 	before string
@@ -24,6 +24,22 @@ type lineReader struct {
 	cr bool
 	// unterminated is set if the last line reached the end of the input without a line ending.
 	unterminated bool
+}
+
+// endsLinesWithCR reports whether r has a CR but no LF, as far as its buffer can tell. It waits no longer for a pipe
+// than a reader of the first line would.
+func endsLinesWithCR(r *bufio.Reader) bool {
+	for searched := 0; ; {
+		_, err := r.Peek(searched + 1)
+		head, _ := r.Peek(r.Buffered())
+		if bytes.IndexByte(head[searched:], '\n') >= 0 {
+			return false
+		}
+		if err != nil {
+			return bytes.IndexByte(bytes.TrimSuffix(head, []byte("\r")), '\r') >= 0
+		}
+		searched = len(head)
+	}
 }
 
 // longLine is the number of bytes searched for a line ending at a time. Longer lines are assembled in a buffer.
@@ -69,7 +85,7 @@ func (l *lineReader) cut(part []byte) (line, end []byte) {
 	if at < 0 {
 		at = len(part)
 	}
-	if !l.binary {
+	if !l.onlyLF {
 		if cr := bytes.IndexByte(part[:at], '\r'); cr >= 0 {
 			at, l.cr = cr, true
 		}
@@ -108,7 +124,7 @@ func (r *lines) Next(rec *Record) error {
 		if r.json {
 			line = bytes.TrimSpace(line)
 		}
-		if bad == nil && len(line) == 0 {
+		if bad == nil && len(bytes.TrimSpace(line)) == 0 {
 			continue
 		}
 		if bad == nil && r.json && continues(line) {
