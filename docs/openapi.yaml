@@ -1066,6 +1066,7 @@ paths:
           description: >-
             How many messages the consumer can start at once, if it claims ahead of its handlers. Under `rate_limit_per_key`,
             the response has further messages only while releasing them would cost their keys few deliveries.
+            A response with a last attempt has only messages that can start at once: at most this many, and with ordering one of each key.
           schema: { type: integer, format: int64, minimum: 0 }
         - name: Spillway-Poll-Id
           in: header
@@ -1102,6 +1103,11 @@ paths:
             Spillway-Key-Interval:
               description: Like `Spillway-Delivery-Interval`, for `rate_limit_per_key`. Present only if the request has `Spillway-Free-Slots`.
               schema: { type: number, minimum: 0 }
+            Spillway-Needs-Slots:
+              description: >-
+                `true` if a last attempt has limited the response to `Spillway-Free-Slots`. Further messages may be waiting, so claim
+                again when a slot is free. Such a request does not wait, even if its response is empty.
+              schema: { type: string }
             Spillway-Acked: { description: "The value of `acked` when the response is a stream of frames: `ok` or an error code for each receipt, separated by commas.", schema: { type: string } }
           content:
             application/json:
@@ -3579,6 +3585,7 @@ components:
       properties:
         receipts: { $ref: "#/components/schemas/Receipts" }
         visibility_timeout: { type: number, format: double, minimum: 1, maximum: 43200, description: "Seconds from now. It is required unless `references`, `upload` or `message` is set. Without it, the claims stay as they are." }
+        count_delivery: { type: boolean, description: "Whether the expiry of these claims will count as a delivery. A worker that begins to stop sends `false` for its running jobs, so that being killed costs them no attempt. If it is omitted, the last choice stays. It cannot be combined with `message`, `references`, `start` or `upload`." }
         references: { type: boolean, description: "Return a fresh URL for the body of each message whose claim is live. There may then be at most 100 receipts, and each must name one message. A body in the metadata store has no URL." }
         start: { type: string, maxLength: 128, description: "A random token that starts jobs, and needs `visibility_timeout`. Each receipt must name one message. It fails with `claim_lost` unless its claim is live and nobody has started it with another token. Otherwise the result has the receipt that replaces it. Repeating the request with the same token is safe." }
         upload: { $ref: "#/components/schemas/UploadsRequest" }
@@ -3890,7 +3897,7 @@ components:
           description: |
             One of `paused`, `no_consumer`, `in_flight_limit`, `key_blocked`, `backoff`, `dead_letter_unusable`, `result_topic_unusable`, `completion_topic_unusable`,
             `trigger_failing`, `jobs_timing_out`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind`, `unconfirmed`, `consumer_silent`,
-            `backlog_full`, `backlog_nearly_full`, `rate_limited`, `cursor_ahead`, `retention_held`, `key_held` and `message_held`.
+            `backlog_full`, `backlog_nearly_full`, `rate_limited`, `cursor_ahead`, `retention_held`, `job_interrupted`, `key_held` and `message_held`.
             In the overview, the row of a topic can also have `group_behind`, `group_dropped` and `schedule_failing`. Later versions may add others.
         severity: { type: string, x-extensible-enum: [error, warning, info], description: "`error` if messages are lost, or late until somebody acts; `warning` if they are dead-lettered, at risk, or late for now; `info` for an explanation that does no harm by itself." }
         cause: { type: string, description: "What is wrong, as text for people. It never quotes a message." }

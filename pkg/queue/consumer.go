@@ -33,3 +33,7 @@ func SanitizeConsumerName(text string) string {
 // ReasonPostponed is the reason of a release with which a handler postpones a message. The diagnosis does not treat a
 // message with this reason as failing.
 const ReasonPostponed = "postponed by the handler"
+
+// ReasonInterrupted is the reason of an uncounted release of a message whose handler a stop has cut short. The server counts such
+// interruptions in the message's reason, and reports a message that keeps being interrupted.
+const ReasonInterrupted = "interrupted by a stop"

@@ -350,8 +350,17 @@ func (l *workload) releaseWith(h *heldClaim, how consume.ReleaseOptions) {
 	})
 }
 
+// extend extends a claim. Some of the extensions announce a stop.
 func (l *workload) extend(h *heldClaim) {
-	l.extendBy(h, time.Duration(1+l.w.rng.IntN(20))*time.Second)
+	seconds := 1 + l.w.rng.IntN(20)
+	d := time.Duration(seconds) * time.Second
+	if seconds%4 != 0 {
+		l.extendBy(h, d)
+		return
+	}
+	l.settle(h, history.Settle{Kind: history.Extend, For: d, Uncounted: true}, " by "+d.String()+", stopping", func(ctx context.Context, c *consume.Service) ([]error, error) {
+		return c.ExtendWithExcuse(ctx, h.sub.topic.name, h.sub.name, h.receipts, d, record.ExcuseStopped)
+	}, func(*op, *queue.Receipt, error) {})
 }
 
 func (l *workload) extendBy(h *heldClaim, d time.Duration) {

@@ -22,15 +22,18 @@ type unfinishedMessage struct {
 func (s offsetState) due(sub *record.Subscription) queue.Millis {
 	switch {
 	case s.claim != nil:
-		return sub.RedeliverAt(s.claim.Attempt, s.expires)
+		return sub.RedeliverAt(s.claim.Attempt, record.Part{Expires: s.expires, Excuse: s.excuse})
 	case s.retry != nil:
 		return s.retry.NotBefore
 	}
 	return 0
 }
 
+// deliveries returns how many deliveries count against the message if its claim, if any, expires.
 func (s offsetState) deliveries() uint32 {
 	switch {
+	case s.excuse != 0:
+		return s.claim.Attempt - 1
 	case s.claim != nil:
 		return s.claim.Attempt
 	case s.retry != nil:

@@ -17,6 +17,7 @@ func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps
 type offsetState struct {
 	claim   *record.Claim
 	expires queue.Millis
+	excuse  record.Excuse
 	retry   *record.Retry
 }
 
@@ -25,7 +26,7 @@ func offsetStates(c *record.Cursor) map[queue.Offset]offsetState {
 	for _, cl := range c.Claims {
 		for _, p := range cl.Parts {
 			for off := p.Lo; off < p.Hi; off++ {
-				out[off] = offsetState{claim: &cl, expires: p.Expires}
+				out[off] = offsetState{claim: &cl, expires: p.Expires, excuse: p.Excuse}
 			}
 		}
 	}
@@ -173,6 +174,7 @@ func (t *txn) checkCursor(c *cursorChange) {
 		if cl := c.before[off].claim; cl != nil {
 			f.claim = cl.ID
 		}
+		f.excused = c.before[off].excuse == record.ExcuseStopped
 		t.finished = append(t.finished, f)
 	}
 }
@@ -237,11 +239,11 @@ func (t *txn) checkClaim(c *record.Cursor, off queue.Offset, was, is offsetState
 	attempts := uint32(0)
 	switch {
 	case was.claim != nil:
-		attempts = was.claim.Attempt
+		attempts = was.deliveries()
 		if was.expires > t.now {
 			t.violation("two claims", "%s is claimed again %s before its claim expires", id, was.expires.Sub(t.now))
 		}
-		if sub := t.m.subs[c.Subscription]; sub != nil && sub.RedeliverAt(attempts, was.expires) > t.now {
+		if sub := t.m.subs[c.Subscription]; sub != nil && was.due(sub) > t.now {
 			t.violation("claim", "%s is claimed before the backoff ends", id)
 		}
 	case was.retry != nil:
@@ -272,7 +274,7 @@ func (t *txn) checkRetry(c *record.Cursor, off queue.Offset, was offsetState, is
 		// The message was skipped because of its key.
 	case was == offsetState{} && is.Attempts == 0 && t.m.operatorCalls[t.m.cause.label] != nil:
 		// An operator finished a later message.
-	case was.claim != nil && is.Attempts == was.claim.Attempt:
+	case was.claim != nil && (is.Attempts == was.claim.Attempt || is.Attempts == was.deliveries()):
 	case was.claim != nil && is.Attempts+1 == was.claim.Attempt:
 		t.m.w.noteUncountedRelease(claimedMessage{was.claim.ID, off})
 	default:

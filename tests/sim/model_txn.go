@@ -47,6 +47,8 @@ type finishedMsg struct {
 	claim  queue.ClaimID // zero if no claim held it
 	// expired means that the message may leave without an ack.
 	expired bool
+	// excused means that its consumer has announced a stop.
+	excused bool
 	// skipped means that an operator's skip finished the message.
 	skipped bool
 }
@@ -310,6 +312,9 @@ func (t *txn) checkDeadLetters(letters []appendedMsg) {
 		if a := moved[id]; a != nil {
 			if want := &t.m.logs[id.Segment].msgs[id.Offset]; !a.msg.sameBody(want) {
 				t.violation("dead letter", "%s moved with a wrong body of %s, and is %s", id, a.msg.uid, want.uid)
+			}
+			if kind := t.m.w.opKinds[t.m.cause.label]; f.excused && (kind == "claim" || kind == "serve-claim") {
+				t.violation("dead letter", "%s is dead-lettered because its claim expired after a stop", id)
 			}
 			delete(moved, id)
 			t.m.moveToDeadLetters(f.cursor.Key(), f.off)

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
+	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -109,8 +110,9 @@ func (m *model) possibleStates(p pendingMessage, from, to queue.Millis) (states 
 		span := m.expiries[claimedOffset{p.claim.ID, p.id.Offset}]
 		inFlight, waiting, ready = span.latest > from, span.earliest <= to, false
 	case p.retry != nil:
-		waiting = p.retry.Attempts > 0 || p.retry.NotBefore > from
-		ready = p.retry.Attempts == 0 && p.retry.NotBefore <= to
+		delivered := p.retry.Attempts > 0 || cursors.Interruptions(p.retry.Reason) > 0
+		waiting = delivered || p.retry.NotBefore > from
+		ready = !delivered && p.retry.NotBefore <= to
 	}
 	if inFlight {
 		states = append(states, backlog.PendingInFlight)
@@ -191,7 +193,7 @@ func attemptsAfter(action backlog.PendingAction, was offsetState) uint32 {
 	case action == backlog.ActionRelease:
 		return was.claim.Attempt - 1
 	}
-	return was.claim.Attempt
+	return was.deliveries()
 }
 
 // countOperatorChange counts the situations in which a call has changed a message.
@@ -263,7 +265,8 @@ func (m *model) mustChange(call *operatorCall, p pendingMessage, now queue.Milli
 	case p.retry != nil:
 		return p.retry.NotBefore > now // a retry leaves a message alone if it is already due
 	}
-	return call.sub.RedeliverAt(p.claim.Attempt, m.expiries[claimedOffset{p.claim.ID, p.id.Offset}].earliest) > now
+	first := offsetState{claim: p.claim, expires: m.expiries[claimedOffset{p.claim.ID, p.id.Offset}].earliest, excuse: p.excuse}
+	return first.due(call.sub) > now
 }
 
 // checkResultsByID checks that each ID of a request is correctly reported as changed or unchanged.

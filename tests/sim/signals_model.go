@@ -182,7 +182,7 @@ func (m *model) firstClaimableIn(sub *record.Subscription, log *segmentLog, now 
 func (s offsetState) deliverable(sub *record.Subscription, now queue.Millis) bool {
 	switch {
 	case s.claim != nil:
-		return sub.RedeliverAt(s.claim.Attempt, s.expires) <= now && !sub.Exhausted(s.claim.Attempt)
+		return s.due(sub) <= now && !sub.Exhausted(s.deliveries())
 	case s.retry != nil:
 		return s.retry.NotBefore <= now && !sub.Exhausted(s.retry.Attempts)
 	}

@@ -30,6 +30,7 @@ const titles: Record<string, string> = {
   falling_behind: "Falling behind",
   retention_held: "Retention held back",
   key_held: "Key held",
+  job_interrupted: "Job interrupted",
   message_held: "Message held",
   rate_limited: "Rate limited",
   backlog_full: "Backlog full",

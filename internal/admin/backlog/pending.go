@@ -77,7 +77,8 @@ func pendingRanges(sub *record.Subscription, cur *record.Cursor, now queue.Milli
 			r := pendingRange{OffsetRange: p.OffsetRange, state: PendingInFlight, attempts: claim.Attempt, reason: claim.Reason, until: p.Expires}
 			r.claim = &claim
 			if p.Expires <= now {
-				r.state, r.reason, r.until = PendingWaiting, cursors.ReasonClaimExpired, sub.RedeliverAt(claim.Attempt, p.Expires)
+				r.state, r.reason, r.until = PendingWaiting, cursors.ExpiryReason(&claim, p.Excuse), sub.RedeliverAt(claim.Attempt, p)
+				r.attempts = cursors.AttemptsAfterExpiry(&claim, p.Excuse)
 			} else {
 				r.inFlightFor = cur.InFlightFor(sub, &claim, now)
 			}
@@ -93,7 +94,7 @@ func pendingRanges(sub *record.Subscription, cur *record.Cursor, now queue.Milli
 		}
 		// Messages that were skipped behind their key or deferred by fairness are stored as retries too.
 		r.retry = &retry
-		if retry.Attempts == 0 && r.until <= now {
+		if retry.Attempts == 0 && r.until <= now && cursors.Interruptions(r.reason) == 0 {
 			r.state = PendingReady
 		}
 		out = append(out, r)

@@ -205,8 +205,12 @@ func (c *segmentChange) claimedUpdate(cur *record.Cursor, batch []pendingRange, 
 		retry.FirstDelivered = c.sub.FirstDeliveredOfRelease(claim, batch[0].inFlightFor)
 		u.Release = cursors.RetriesFor(ranges, retry)
 	case ActionRetry: // the claim has expired, so nobody knows which of its messages failed
-		retry.Isolate = !c.sub.NoIsolation
-		u.Release = cursors.RetriesFor(ranges, retry)
+		for i := range batch {
+			r := &batch[i]
+			retry.OffsetRange, retry.Attempts, retry.Reason = r.OffsetRange, r.attempts, r.reason
+			retry.Isolate = !c.sub.NoIsolation && r.reason == cursors.ReasonClaimExpired
+			u.Release = append(u.Release, retry)
+		}
 	case ActionSkip, ActionDeadLetter:
 		u.Done = ranges
 	}

@@ -20,6 +20,9 @@ const RepeatedFailures = 2
 // PersistentFailures is the number of failures from which those of one message are not transient.
 const PersistentFailures = 3
 
+// RepeatedInterruptions is the number of stops in a row from which a message makes no headway.
+const RepeatedInterruptions = 3
+
 // Examination is a Status with the facts that explain it. It is not safe for concurrent use.
 type Examination struct {
 	// Now is when the subscription was read.
@@ -84,6 +87,9 @@ type Progress struct {
 	MostFailures uint32
 	// Postponed counts the messages whose last delivery a handler has postponed. They are not failing.
 	Postponed uint64
+	// Interrupted counts the messages that stops have interrupted RepeatedInterruptions times, and MostInterruptions is the maximum.
+	Interrupted       uint64
+	MostInterruptions int
 	// Exhausted counts the messages that wait to be moved to the dead-letter topic.
 	Exhausted uint64
 
@@ -203,6 +209,10 @@ func (e *Examination) examineFailures(r *unfinishedRange) {
 	if r.firstRef != nil && r.failures() >= PersistentFailures {
 		p.OldestPersistentFailure = queue.Earlier(p.OldestPersistentFailure, r.firstRef.VisibleAt())
 	}
+	if r.keepsBeingInterrupted() {
+		p.Interrupted += r.existing
+		p.MostInterruptions = max(p.MostInterruptions, cursors.Interruptions(r.entry.reason))
+	}
 	switch {
 	case e.isExhausted(r):
 		p.Exhausted += r.existing
@@ -241,6 +251,10 @@ func (r *unfinishedRange) failing() bool {
 }
 
 func (r *unfinishedRange) postponed() bool { return r.entry.reason == queue.ReasonPostponed }
+
+func (r *unfinishedRange) keepsBeingInterrupted() bool {
+	return cursors.Interruptions(r.entry.reason) >= RepeatedInterruptions
+}
 
 func (e *Examination) isExhausted(r *unfinishedRange) bool {
 	return r.state == stateHidden && e.sub.Exhausted(r.entry.attempts)

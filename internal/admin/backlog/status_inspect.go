@@ -28,6 +28,8 @@ type Inspection struct {
 	// Oldest is the oldest unfinished message. Failing, Exhausted and Unreadable are the oldest of the messages that
 	// Progress.Failing, Progress.Exhausted and Status.Unreadable count.
 	Oldest, Failing, Exhausted, Unreadable *PendingMessage
+	// Interrupted is the oldest of the messages that Progress.Interrupted counts.
+	Interrupted *PendingMessage
 	// InFlight is the message of Progress.LongestInFlight.
 	InFlight *HeldMessage
 	// Keys is nil unless the subscription has rules by key, and failing messages.
@@ -57,11 +59,12 @@ type BlockedKeys struct {
 // keys may be blocked. If a read fails or ctx ends, the result lacks keys, and BlockedKeys is Partial.
 func (e *Examination) Inspect(ctx context.Context) Inspection {
 	in := Inspection{
-		Oldest:     e.oldestMessage(ctx, func(*unfinishedRange) bool { return true }),
-		Failing:    e.oldestMessage(ctx, func(r *unfinishedRange) bool { return r.failing() && !r.unreadable() && !e.isExhausted(r) }),
-		Exhausted:  e.oldestMessage(ctx, e.isExhausted),
-		Unreadable: e.oldestMessage(ctx, (*unfinishedRange).unreadable),
-		InFlight:   e.longestInFlight(ctx),
+		Oldest:      e.oldestMessage(ctx, func(*unfinishedRange) bool { return true }),
+		Failing:     e.oldestMessage(ctx, func(r *unfinishedRange) bool { return r.failing() && !r.unreadable() && !e.isExhausted(r) }),
+		Exhausted:   e.oldestMessage(ctx, e.isExhausted),
+		Unreadable:  e.oldestMessage(ctx, (*unfinishedRange).unreadable),
+		Interrupted: e.oldestMessage(ctx, (*unfinishedRange).keepsBeingInterrupted),
+		InFlight:    e.longestInFlight(ctx),
 	}
 	if e.sub.TracksKeys() && e.Progress.Failing+e.Progress.Exhausted+e.Status.Unreadable > 0 {
 		in.Keys = e.blockedKeys(ctx, (*unfinishedRange).failing)

@@ -19,20 +19,37 @@ func (s *Service) Extend(
 	if err := validateVisibility(visibility); err != nil {
 		return nil, err
 	}
-	return s.setExpiry(ctx, topic, subscription, receipts, s.Clock.Millis().Add(visibility))
+	return s.setExpiry(ctx, topic, subscription, receipts, s.Clock.Millis().Add(visibility), nil)
+}
+
+// ExtendWithExcuse is like Extend, and also replaces the excuse that the messages have if their claims expire. The cost is one more
+// read on DynamoDB.
+func (s *Service) ExtendWithExcuse(
+	ctx context.Context, topic, subscription string, receipts []queue.Receipt, visibility time.Duration, excuse record.Excuse,
+) ([]error, error) {
+	if err := validateVisibility(visibility); err != nil {
+		return nil, err
+	}
+	return s.setExpiry(ctx, topic, subscription, receipts, s.Clock.Millis().Add(visibility), &excuse)
 }
 
 // Expire makes claims expire now. Unlike after a release, their receipts stay valid until the messages are claimed
 // again. Results and errors are as for Extend.
 func (s *Service) Expire(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]error, error) {
-	return s.setExpiry(ctx, topic, subscription, receipts, s.Clock.Millis())
+	return s.setExpiry(ctx, topic, subscription, receipts, s.Clock.Millis(), nil)
 }
 
-func (s *Service) setExpiry(ctx context.Context, topic, subscription string, receipts []queue.Receipt, until queue.Millis) ([]error, error) {
+// setExpiry keeps the messages' excuses if excuse is nil.
+func (s *Service) setExpiry(
+	ctx context.Context, topic, subscription string, receipts []queue.Receipt, until queue.Millis, excuse *record.Excuse,
+) ([]error, error) {
 	extend := func(rs *receiptSet, ranges []record.OffsetRange) record.AckUpdate {
 		u := rs.newUpdate()
 		u.Extend, u.Until = ranges, until
 		u.ExtendedAt = s.Clock.Millis()
+		if excuse != nil {
+			u.SetExcuse, u.Excuse = true, *excuse
+		}
 		return u
 	}
 	effect := keeps

@@ -94,10 +94,18 @@ func (o *ReleaseOptions) validate(sub *record.Subscription) error {
 // reasonFor returns the reason to store for a claim's messages. A release without a reason keeps that of the previous
 // failure, unless that was an expiry or a postponement and the release is a failure of its own.
 func (o *ReleaseOptions) reasonFor(claim record.Claim) string {
-	if o.Reason != "" || !o.Uncounted && (claim.Reason == cursors.ReasonClaimExpired || claim.Reason == queue.ReasonPostponed) {
+	switch failure := cursors.LastFailure(claim.Reason); {
+	case o.Uncounted && o.Reason == queue.ReasonInterrupted:
+		return cursors.Interrupted(claim.Reason)
+	case o.Reason != "":
 		return o.Reason
+	case o.Uncounted:
+		return claim.Reason
+	case failure == cursors.ReasonClaimExpired, failure == queue.ReasonPostponed:
+		return ""
+	default:
+		return failure
 	}
-	return claim.Reason
 }
 
 // releaseForRetry turns a set's messages into retries. cur is the record that the caller read. Its results are those

@@ -131,7 +131,7 @@ func TestDispatcherWritesEachRecordOnce(t *testing.T) {
 	s, receipts := consume.NewTriggerService(f.Service, f.Registry, true), consumetest.Receipts(f.held)
 	own, until := []queue.Millis{f.Millis().Add(f.sub.VisibilityTimeout)}, f.Millis().Add(time.Hour)
 	f.WantOps("extend", "get cursor 1, take 1", func() {
-		errs, err := s.ExtendUnlessChanged(t.Context(), "a", "sub", receipts, until, own)
+		errs, err := s.ExtendUnlessChanged(t.Context(), "a", "sub", receipts, until, own, 0)
 		f.WantNoErrors("extend", errs, err)
 	})
 	f.WantOps("release", "get cursor 1, take 1", func() {

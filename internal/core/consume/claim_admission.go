@@ -20,6 +20,8 @@ type admissionState struct {
 	floods []record.OffsetRange
 	// probeFrom is the first offset that a probe may take.
 	probeFrom queue.Offset
+	// startsAtOnce excludes messages that would wait in the worker for an earlier one of their key.
+	startsAtOnce bool
 }
 
 // prepareAdmission looks for floods, unless the request has already decided which messages it wants.
@@ -89,7 +91,8 @@ func (p *plan) takesAnyKey() bool {
 func (p *plan) keyState(ctx context.Context, o scanOptions) (admission.KeyState, error) {
 	state := admission.KeyState{
 		Subscription: p.sub, Record: p.cur,
-		Ahead: p.attempt.ahead, InAncestors: p.attempt.ancestors.keys, FIFO: p.pass.req.isFIFO(p.sub), FirstOfKey: p.pass.distributes,
+		Ahead: p.attempt.ahead, InAncestors: p.attempt.ancestors.keys, FIFO: p.pass.req.isFIFO(p.sub),
+		FirstOfKey: p.pass.distributes || p.startsAtOnce && p.sub.OrderedByKey(),
 	}
 	if o.quota != nil {
 		return state, nil // the groups of a quota are known to have nothing in leaves that blocks them

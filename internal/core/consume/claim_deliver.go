@@ -83,7 +83,7 @@ func (c *claimPass) collectDeliveries(fetches []claimFetch) (_ []logview.Deliver
 			d.Segment, d.ClaimedFrom = f.claim.seg.ID, f.claim.seg
 			d.Claim, d.Attempt, d.ClaimExpires = claim.ID, claim.Attempt, claim.Parts[0].Expires
 			d.LastAttempt, d.RunAlone = f.claim.sub.Exhausted(claim.Attempt), f.claim.runsAlone()
-			d.PreviousFailure = cursors.RetryReason(&f.claim.revertTo)
+			d.PreviousFailure = f.claim.previousFailure()
 			if f.claim.sub.KeepFirstDelivery {
 				d.FirstDelivered = claim.FirstDelivered
 			}
@@ -110,7 +110,11 @@ func (c *claimPass) collectDeliveries(fetches []claimFetch) (_ []logview.Deliver
 // runsAlone reports whether the claim is a last delivery that follows an expired claim. Separate claims do not isolate a message
 // that crashes its worker, because a worker runs several claims at once.
 func (pc *plannedClaim) runsAlone() bool {
-	return pc.sub.Exhausted(pc.claim.Attempt) && !pc.sub.NoIsolation && cursors.RetryReason(&pc.revertTo) == cursors.ReasonClaimExpired
+	return pc.sub.Exhausted(pc.claim.Attempt) && !pc.sub.NoIsolation && pc.previousFailure() == cursors.ReasonClaimExpired
+}
+
+func (pc *plannedClaim) previousFailure() string {
+	return cursors.LastFailure(cursors.RetryReason(&pc.revertTo))
 }
 
 // segmentKey is a key within one segment.

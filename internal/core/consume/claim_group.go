@@ -137,7 +137,7 @@ func (g *claimGroup) plan(ctx context.Context, a *recordAttempt, cur *record.Cur
 		merged.merge(p.findings)
 		merged.scanTruncated = merged.scanTruncated || p.scanTruncated
 		if !p.hasChanges() {
-			if !member.NonEmpty && member.req.selector == nil {
+			if !member.NonEmpty && member.req.selector == nil && !member.needsSlots() {
 				break // there is nothing for the later members either
 			}
 			continue

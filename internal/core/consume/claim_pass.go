@@ -127,6 +127,8 @@ type claimPass struct {
 	promotionPending bool
 	// resultsBlocked is set if the pass delivers nothing for the sake of the result topic.
 	resultsBlocked bool
+	// metLastAttempt is set once a scan has found a last attempt for a request that protects those.
+	metLastAttempt bool
 	// distributes is set in the copy of a pass that selects the messages of a distribution.
 	distributes bool
 	contention

@@ -137,8 +137,8 @@ func maxNewMessages(v *logview.View, first *record.Cursor) int {
 
 // selectOldest completes the plan of a plain request.
 func (p *plan) selectOldest(ctx context.Context) error {
-	sc, err := p.scanWithReserve(ctx)
-	if err == nil && !p.yieldsToActiveConsumers(sc) {
+	sc, err := p.scanForFreeSlots(ctx)
+	if err == nil && sc != nil && !p.yieldsToActiveConsumers(sc) {
 		p.adopt(sc)
 	}
 	return err
@@ -356,8 +356,8 @@ func (p *plan) addClaim(sels []*cursors.Selection) {
 		moves := slices.ContainsFunc(sels, func(sel *cursors.Selection) bool {
 			return sel.Due != nil && sel.Due.Retry != nil && sel.Due.Retry.Reason == reason && sel.Count == sel.Due.Count
 		})
-		// A message that runs alone needs its reason, to be marked again after it was given back.
-		if reason != "" && (moves || pc.runsAlone() || p.reasonBytes()+len(reason) <= maxClaimReasonBytes) {
+		// A message that runs alone needs its reason, to be marked again after it was given back. An interrupted one has its count there.
+		if reason != "" && (moves || pc.runsAlone() || cursors.Interruptions(reason) > 0 || p.reasonBytes()+len(reason) <= maxClaimReasonBytes) {
 			pc.claim.Reason = reason
 		}
 	}

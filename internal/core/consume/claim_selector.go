@@ -60,7 +60,7 @@ func (s *Selector) admitsSegment(id queue.SegmentID) bool {
 
 // admits reports whether the messages of a due entry may be selected.
 func (s *Selector) admits(d *cursors.DueEntry) bool {
-	return !s.excludesFailed() || d.Retry != nil && d.Attempts == 0 && d.Retry.Reason == ""
+	return !s.excludesFailed() || d.Retry != nil && d.Attempts == 0 && cursors.LastFailure(d.Retry.Reason) == ""
 }
 
 // excludedKeys returns ExceptKeys as a set, or nil if there are none.

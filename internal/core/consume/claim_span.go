@@ -94,7 +94,7 @@ func (s *TriggerService) probeCandidatesIn(ctx context.Context, m *catalog.Map, 
 	for _, cur := range append(leaves, first) {
 		for _, r := range cur.Retries {
 			if r.Attempts == 0 && r.NotBefore <= v.Now {
-				add(r.OffsetRange, r.Reason != "")
+				add(r.OffsetRange, cursors.LastFailure(r.Reason) != "")
 			}
 		}
 	}
@@ -126,7 +126,7 @@ func keyCandidates(
 				blocked[chain] = true
 				return
 			}
-			c = ProbeCandidate{Span: Span{v.ID, record.OffsetRange{Lo: off, Hi: off + 1}}, Failed: retry.Reason != ""}
+			c = ProbeCandidate{Span: Span{v.ID, record.OffsetRange{Lo: off, Hi: off + 1}}, Failed: cursors.LastFailure(retry.Reason) != ""}
 		}
 		c.Weight += messages
 		byChain[chain] = c

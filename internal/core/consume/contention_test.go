@@ -127,7 +127,7 @@ func TestSlowProcessGetsItsTurnToSettle(t *testing.T) {
 		held = held[1:]
 	})
 	errs, err := consume.NewTriggerService(slow, slow.Catalog, false).ExtendUnlessChanged(
-		t.Context(), "a", "sub", consumetest.Receipts(held[39:]), f.Millis().Add(time.Hour), []queue.Millis{f.Millis().Add(time.Minute)})
+		t.Context(), "a", "sub", consumetest.Receipts(held[39:]), f.Millis().Add(time.Hour), []queue.Millis{f.Millis().Add(time.Minute)}, 0)
 	f.WantNoErrors("extend", errs, err)
 
 	f.Release("a", held, consume.ReleaseOptions{})

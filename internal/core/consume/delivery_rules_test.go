@@ -22,7 +22,8 @@ import (
 // cursor layout (delivery_layouts_test.go). In a body such as "a1", the letter is the key.
 
 func deliveryRules() []deliveryRule {
-	return slices.Concat(claimRules(), receiptRules(), retryRules(), deadLetterRules(), selectionRules(), keyRules(), limitRules(), wakeRules(), operatorRules())
+	return slices.Concat(claimRules(), receiptRules(), retryRules(), deadLetterRules(), stopRules(), lastAttemptRules(),
+		selectionRules(), keyRules(), limitRules(), wakeRules(), operatorRules())
 }
 
 func claimRules() []deliveryRule {

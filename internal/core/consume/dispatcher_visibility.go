@@ -16,14 +16,15 @@ import (
 // set or attempted to set, any other expiry counts as the handler's, and the claim is replaced by compare-and-swap.
 // A handler's expiry that equals one of the dispatcher's to the millisecond is not recognized.
 
-// ExtendUnlessChanged makes claimed messages expire at until, if their current expiry is one of own. Results are as for
-// Extend. The cost is one read and at most one update per cursor record.
+// ExtendUnlessChanged makes claimed messages expire at until, with the given excuse, if their current expiry is one of own. Results are
+// as for Extend. The cost is one read and at most one update per cursor record.
 func (s *TriggerService) ExtendUnlessChanged(
-	ctx context.Context, topic, subscription string, receipts []queue.Receipt, until queue.Millis, own []queue.Millis,
+	ctx context.Context, topic, subscription string, receipts []queue.Receipt, until queue.Millis, own []queue.Millis, excuse record.Excuse,
 ) ([]error, error) {
 	extend := func(_ *receiptSet, u *record.AckUpdate, _ record.Claim, p record.Part) {
-		if slices.Contains(own, p.Expires) && p.Expires < until {
+		if slices.Contains(own, p.Expires) && (p.Expires < until || p.Excuse != excuse) {
 			u.Extend, u.Until = append(u.Extend, p.OffsetRange), until
+			u.SetExcuse, u.Excuse = true, excuse
 			u.ExtendedAt = s.Clock.Millis()
 		}
 	}
@@ -80,7 +81,7 @@ func (rs *receiptSet) planParts(claim record.Claim, ranges []record.OffsetRange,
 	u := rs.newUpdate()
 	for _, p := range claim.Parts {
 		for _, r := range rangeset.Intersect([]record.OffsetRange{p.OffsetRange}, ranges) {
-			plan(rs, &u, claim, record.Part{OffsetRange: r, Expires: p.Expires})
+			plan(rs, &u, claim, p.WithRange(r))
 		}
 	}
 	return u

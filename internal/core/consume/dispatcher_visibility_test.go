@@ -47,7 +47,7 @@ func (d *dispatched) dispatcher(store meta.Store) *consume.TriggerService {
 
 // The results of extend and release are ignored, because the tests check when the messages return.
 func (d *dispatched) extend(store meta.Store) {
-	_, _ = d.dispatcher(store).ExtendUnlessChanged(d.T.Context(), "a", "sub", consumetest.Receipts(d.held), d.own[1], d.own)
+	_, _ = d.dispatcher(store).ExtendUnlessChanged(d.T.Context(), "a", "sub", consumetest.Receipts(d.held), d.own[1], d.own, 0)
 }
 
 func (d *dispatched) release(store meta.Store) {

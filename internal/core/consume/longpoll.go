@@ -129,6 +129,8 @@ func (p *longPoll) respondOrWait(ctx context.Context, pass *claimPass, deliverie
 		return p.response(pass, deliveries, false), true, err
 	case ackedAfterPass && pass.yields == 0:
 		return Claimed{}, false, nil // those messages may have been blocking others
+	case pass.needsSlots(): // the worker may get a slot while this request waits
+		return p.response(pass, nil, false), true, nil
 	case pass.superseded:
 		return Claimed{}, false, nil // the next attempt opens the subscription as it is now
 	case pass.awaitsPromotion() && !pass.hasMore() && !p.req.longPoll && p.promotionPauses < shortPollPauses:
@@ -171,8 +173,8 @@ func (p *longPoll) response(pass *claimPass, deliveries []logview.Delivery, end 
 	empty := len(deliveries) == 0
 	result := Claimed{
 		Deliveries: deliveries, Subscription: pass.sub.ID, Next: pass.nextDue, Acked: p.acked, End: end,
-		Paused: empty && pass.paused(),
-		More:   empty && !end && (pass.hasMore() || pass.awaitsPromotion() || p.req.selector != nil && pass.advanced),
+		Paused: empty && pass.paused(), NeedsSlots: pass.needsSlots(),
+		More: empty && !end && !pass.needsSlots() && (pass.hasMore() || pass.awaitsPromotion() || p.req.selector != nil && pass.advanced),
 	}
 	if sub := pass.sub; sub.HasRateLimit() {
 		result.DeliveryInterval, result.KeyInterval = ratelimit.Interval(sub.RateLimit), ratelimit.Interval(sub.RateLimitPerKey)

@@ -115,7 +115,7 @@ func (g *callGroup) undelivered(claim record.Claim) (parts []record.Part) {
 	accepted := rangeset.Union(slices.Clone(g.accepted[claim.ID]))
 	for _, part := range claim.Parts {
 		for _, r := range rangeset.Subtract([]record.OffsetRange{part.OffsetRange}, accepted) {
-			parts = append(parts, record.Part{OffsetRange: r, Expires: part.Expires})
+			parts = append(parts, part.WithRange(r))
 		}
 	}
 	return parts

@@ -15,7 +15,7 @@ type ClaimRequest struct {
 	// MaxMessages is 1 to queue.MaxClaimMessages; 0 means queue.DefaultClaimMessages.
 	MaxMessages int
 	// FreeSlots, unless nil, is how many messages the consumer can start at once. Further messages are its lookahead, which
-	// ratelimit.LookaheadPerKey limits.
+	// ratelimit.LookaheadPerKey limits. A response with a last attempt has no lookahead.
 	FreeSlots *int `json:",omitempty"`
 	// MaxBytes limits the total size of the bodies, 1 to queue.MaxClaimBytes. 0 means queue.DefaultClaimBytes, or no
 	// limit with ByReference. The first message is delivered even if it is larger, by reference if it exceeds
@@ -68,6 +68,8 @@ type Claimed struct {
 	// messages that it skips because of the filter, the Selector or their keys. The next claim continues from there.
 	// It is also true if delayed messages are due, and are still being promoted, or if the request's acks were throttled.
 	More bool
+	// NeedsSlots is true if the result has ended at the request's FreeSlots because of a last attempt. Such a request does not wait.
+	NeedsSlots bool `json:",omitempty"`
 	// Next is the earliest end of a delay, retry delay, claim or wait for a rate limit that the request saw; 0 if it saw
 	// none.
 	Next queue.Millis
@@ -88,7 +90,7 @@ type ReleaseOptions struct {
 	// Uncounted keeps this delivery from counting towards max_deliveries.
 	Uncounted bool
 	// Reason stays with the messages, and follows them to the dead-letter topic. It is at most 256 bytes of UTF-8. If
-	// it is empty, the messages keep the reason of their previous failure.
+	// it is empty, the messages keep the reason of their previous failure. With Uncounted, queue.ReasonInterrupted adds to that reason.
 	Reason string
 	// StackTrace is at most queue.MaxStackTraceBytes of UTF-8. It is stored only with the messages that this release moves
 	// to the dead-letter topic, so a cursor never holds one.

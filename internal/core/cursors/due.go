@@ -11,7 +11,7 @@ import (
 )
 
 // DueEntry is an entry of a cursor record whose messages can be claimed again now: a retry whose delay has passed, or
-// the expired parts of a claim.
+// the expired parts of a claim that have the same excuse.
 //
 // When a claim expires, nobody knows which of its messages failed. To isolate a poison message they are redelivered in
 // smaller and smaller runs: first at most half of the run, then one at a time. The last delivery before max_deliveries
@@ -21,13 +21,13 @@ type DueEntry struct {
 	since  queue.Millis
 	Ranges []record.OffsetRange
 	Count  int
-	// Attempts is how often the messages were delivered.
+	// Attempts is the number of counted deliveries of the messages.
 	Attempts uint32
-	// Exactly one of Claim and Retry is set. notDue are the claim's other parts.
+	// Exactly one of Claim and Retry is set. Excuse is that of the claim's expired parts.
 	Claim  *record.Claim
-	notDue []record.Part
+	Excuse record.Excuse
 	Retry  *record.Retry
-	// KeepWhole is set if the subscription does not split expired claims.
+	// KeepWhole is set if the subscription does not split expired claims, or the expiry has an excuse.
 	KeepWhole bool
 }
 
@@ -43,20 +43,24 @@ const dueGranularity = 10_000
 // makes them take turns. nextDue is when more will be due, or 0.
 func DueEntries(sub *record.Subscription, cur *record.Cursor, now queue.Millis) (due []DueEntry, nextDue queue.Millis) {
 	for _, claim := range cur.Claims {
-		d := DueEntry{Claim: &claim, Attempts: claim.Attempt, KeepWhole: sub.NoIsolation}
+		first := len(due)
 		for _, p := range claim.Parts {
-			at := sub.RedeliverAt(claim.Attempt, p.Expires)
+			at := sub.RedeliverAt(claim.Attempt, p)
 			if at > now {
 				nextDue = queue.Earlier(nextDue, at)
-				d.notDue = append(d.notDue, p)
 				continue
 			}
+			i := slices.IndexFunc(due[first:], func(d DueEntry) bool { return d.Excuse == p.Excuse })
+			if i < 0 {
+				i = len(due) - first
+				due = append(due, DueEntry{
+					Claim: &claim, Excuse: p.Excuse, Attempts: AttemptsAfterExpiry(&claim, p.Excuse), KeepWhole: sub.NoIsolation || p.Excuse != 0,
+				})
+			}
+			d := &due[first+i]
 			d.since = queue.Earlier(d.since, at)
 			d.Ranges = rangeset.Append(d.Ranges, p.OffsetRange)
 			d.Count += p.Len()
-		}
-		if d.Count > 0 {
-			due = append(due, d)
 		}
 	}
 	for i := range cur.Retries {
@@ -112,7 +116,7 @@ const FailingAttempts = 3
 
 // CountsAgainstLimit reports whether CountAgainstLimit includes d's messages. d may be nil.
 func (d *DueEntry) CountsAgainstLimit() bool {
-	return d != nil && d.Claim != nil && d.Attempts < FailingAttempts
+	return d != nil && d.Claim != nil && d.Claim.Attempt < FailingAttempts
 }
 
 // IsRedelivery reports whether d's messages have come back from a consumer, counted or not, as opposed to having been skipped.
@@ -146,15 +150,25 @@ func (d *DueEntry) MaxRunLength(sub *record.Subscription) int {
 	}
 }
 
-// RemoveIn makes u remove d from its record. The parts of a claim that are not due stay.
+// RemoveIn makes u remove d from its record. The other parts of a claim stay.
 func (d *DueEntry) RemoveIn(u *record.ClaimUpdate) {
 	if d.Retry != nil {
 		u.DropRetries = append(u.DropRetries, *d.Retry)
 		return
 	}
-	u.Drop = append(u.Drop, *d.Claim)
-	if len(d.notDue) > 0 {
-		u.Add = append(u.Add, d.Claim.WithParts(d.notDue))
+	rest, kept := *d.Claim, -1
+	if rest.HasExcuse() { // u may have removed another entry of the claim
+		kept = slices.IndexFunc(u.Add, func(c record.Claim) bool { return c.ID == rest.ID })
+	}
+	if kept < 0 {
+		u.Drop = append(u.Drop, rest)
+	} else {
+		rest = u.Add[kept]
+		u.Add = slices.Delete(u.Add, kept, kept+1)
+	}
+	rest.Parts = slices.DeleteFunc(slices.Clone(rest.Parts), func(p record.Part) bool { return rangeset.Covers(d.Ranges, p.OffsetRange) })
+	if len(rest.Parts) > 0 {
+		u.Add = append(u.Add, rest)
 	}
 }
 
@@ -163,13 +177,17 @@ func (d *DueEntry) AsRetry() record.Retry {
 	if d.Retry != nil {
 		return *d.Retry
 	}
-	return record.Retry{Attempts: d.Attempts, NotBefore: d.since, Isolate: !d.KeepWhole, FirstDelivered: d.Claim.FirstDelivered}
+	retry := record.Retry{Attempts: d.Attempts, NotBefore: d.since, Isolate: !d.KeepWhole, FirstDelivered: d.Claim.FirstDelivered}
+	if d.Excuse != 0 {
+		retry.Reason = ExpiryReason(d.Claim, d.Excuse)
+	}
+	return retry
 }
 
 // FailureReason returns why the last delivery of d's messages failed, if that is known.
 func (d *DueEntry) FailureReason() string {
 	if d.Retry == nil {
-		return ReasonClaimExpired
+		return ExpiryReason(d.Claim, d.Excuse)
 	}
 	return RetryReason(d.Retry)
 }

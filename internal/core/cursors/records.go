@@ -96,7 +96,7 @@ func DoneIn(cur *record.Cursor) []record.OffsetRange {
 func BackingOff(sub *record.Subscription, cur *record.Cursor, now queue.Millis) (waiting []record.OffsetRange) {
 	for _, claim := range cur.Claims {
 		for _, p := range claim.Parts {
-			if p.Expires <= now && sub.RedeliverAt(claim.Attempt, p.Expires) > now {
+			if p.Expires <= now && sub.RedeliverAt(claim.Attempt, p) > now {
 				waiting = append(waiting, p.OffsetRange)
 			}
 		}
@@ -121,7 +121,7 @@ func CountLive(cur *record.Cursor, now queue.Millis) (n int) {
 func CountAgainstLimit(sub *record.Subscription, cur *record.Cursor, now queue.Millis) (n int) {
 	for _, claim := range cur.Claims {
 		for _, p := range claim.Parts {
-			if p.Expires > now || claim.Attempt < FailingAttempts && sub.RedeliverAt(claim.Attempt, p.Expires) <= now {
+			if p.Expires > now || claim.Attempt < FailingAttempts && sub.RedeliverAt(claim.Attempt, p) <= now {
 				n += p.Len()
 			}
 		}

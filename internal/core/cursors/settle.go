@@ -216,7 +216,11 @@ func earlierDue(sub *record.Subscription, cur *record.Cursor, update meta.Op) (a
 		for i := range u.Release {
 			at = queue.Earlier(at, max(u.Release[i].NotBefore, 1))
 		}
-		if len(u.Extend) > 0 && slices.ContainsFunc(cur.Claims[u.Claim].Parts, func(p record.Part) bool { return p.Expires > u.Until }) {
+		claim := cur.Claims[u.Claim]
+		dueLater := func(p record.Part) bool { // an excuse lifts the backoff
+			return p.Expires > u.Until || u.SetExcuse && sub.RedeliverAt(claim.Attempt, p) > u.Until
+		}
+		if len(u.Extend) > 0 && slices.ContainsFunc(claim.Parts, dueLater) {
 			at = queue.Earlier(at, u.Until)
 		}
 	case record.ClaimUpdate:
@@ -230,7 +234,7 @@ func earlierDue(sub *record.Subscription, cur *record.Cursor, update meta.Op) (a
 		}
 		for _, claim := range u.Add {
 			for _, p := range claim.Parts {
-				note(p.OffsetRange, sub.RedeliverAt(claim.Attempt, p.Expires))
+				note(p.OffsetRange, sub.RedeliverAt(claim.Attempt, p))
 			}
 		}
 	}
@@ -241,7 +245,7 @@ func earlierDue(sub *record.Subscription, cur *record.Cursor, update meta.Op) (a
 func replacesLater(sub *record.Subscription, u *record.ClaimUpdate, offsets record.OffsetRange, due queue.Millis) bool {
 	for _, claim := range u.Drop {
 		for _, p := range claim.Parts {
-			if p.Overlaps(offsets) && sub.RedeliverAt(claim.Attempt, p.Expires) > due {
+			if p.Overlaps(offsets) && sub.RedeliverAt(claim.Attempt, p) > due {
 				return true
 			}
 		}

@@ -112,7 +112,11 @@ func (c *caller) startCall(ctx context.Context, j *job) {
 			}
 			if stopped {
 				c.jobs.remove(j)
-				c.settler.settle(ctx, settlement{receipts: receiptsOf(j.messages), opts: undoClaim(), own: j.ownExpiries, expires: j.heldUntil})
+				opts := undoClaim()
+				if c.life.shuttingDown() && b.JobTimeout == 0 {
+					opts.Reason = queue.ReasonInterrupted
+				}
+				c.settler.settle(ctx, settlement{receipts: receiptsOf(j.messages), opts: opts, own: j.ownExpiries, expires: j.heldUntil})
 				return
 			}
 			c.finishCall(ctx, j, o)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -17,6 +18,8 @@ type job struct {
 	windowEnd, expires queue.Millis
 	// extendAt is when to extend the job's claims. It is 0 during an extension, and after the claims are lost.
 	extendAt queue.Millis
+	// excuse is sent with the extensions.
+	excuse record.Excuse
 	// heldUntil is like expires, but ignores claims that are lost. acksExpire is the same for the acks that are piggybacked on the
 	// job's claim in flight. Both are 0 if there are none.
 	heldUntil, acksExpire queue.Millis

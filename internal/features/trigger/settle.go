@@ -7,6 +7,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -299,6 +300,10 @@ func (s *settler) settle(ctx context.Context, what settlement) {
 func (s *settler) extend(ctx context.Context, now queue.Millis) {
 	hold, consumer, e := s.view.claimDuration(), s.view.consumer, s.view.event
 	for _, j := range s.jobs.all {
+		if j.extendAt != 0 && j.excuse == 0 && s.life.shuttingDown() && !s.view.async() {
+			// The server may be killed before it has released the call's messages.
+			j.excuse, j.extendAt = record.ExcuseStopped, now
+		}
 		if j.extendAt == 0 || now < j.extendAt {
 			continue
 		}

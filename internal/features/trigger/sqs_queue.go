@@ -26,15 +26,19 @@ func (v *triggerView) noteExpiry(j *job, at queue.Millis) {
 	}
 }
 
-// extension returns a job's receipts and a function that extends them, which may run outside the dispatcher's loop.
+// extension returns a job's receipts and a function that extends them, which may run outside the dispatcher's loop. The messages get the
+// job's excuse, if it has one.
 func (v *triggerView) extension(j *job, now queue.Millis, hold time.Duration) ([]queue.Receipt, receiptRequest) {
-	e := v.event
+	e, excuse := v.event, j.excuse
 	if j.ownExpiries == nil {
 		receipts := receiptsOf(j.messages)
 		if v.sub.ResultTopic != "" { // some messages may be acknowledged while the results of others wait
 			receipts = separateReceipts(j.messages)
 		}
 		return receipts, func(ctx context.Context, consumer *consume.TriggerService) ([]error, error) {
+			if excuse != 0 {
+				return consumer.ExtendWithExcuse(ctx, e.Topic, e.Subscription, receipts, hold, excuse)
+			}
 			return consumer.Extend(ctx, e.Topic, e.Subscription, receipts, hold)
 		}
 	}
@@ -43,7 +47,7 @@ func (v *triggerView) extension(j *job, now queue.Millis, hold time.Duration) ([
 	j.ownExpiries = append(j.ownExpiries, until)
 	own := j.ownExpiries
 	return receipts, func(ctx context.Context, consumer *consume.TriggerService) ([]error, error) {
-		return consumer.ExtendUnlessChanged(ctx, e.Topic, e.Subscription, receipts, until, own)
+		return consumer.ExtendUnlessChanged(ctx, e.Topic, e.Subscription, receipts, until, own, excuse)
 	}
 }
 

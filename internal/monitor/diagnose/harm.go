@@ -44,7 +44,7 @@ var (
 		wire.ProblemPaused, wire.ProblemResultTopicUnusable,
 		wire.ProblemUnreadable, wire.ProblemWrongClock, wire.ProblemJobsTimingOut, wire.ProblemTriggerFailing, wire.ProblemInFlightLimit,
 		wire.ProblemNoConsumer, wire.ProblemRateLimited, wire.ProblemFallingBehind, wire.ProblemKeyBlocked, wire.ProblemKeyHeld,
-		wire.ProblemConsumerSilent, wire.ProblemMessageHeld, wire.ProblemDeadLetterUnusable, wire.ProblemBackoff,
+		wire.ProblemJobInterrupted, wire.ProblemConsumerSilent, wire.ProblemMessageHeld, wire.ProblemDeadLetterUnusable, wire.ProblemBackoff,
 	}
 	holdCodes = []string{wire.ProblemConsumerSilent, wire.ProblemKeyHeld, wire.ProblemMessageHeld}
 )

@@ -46,7 +46,7 @@ func Problems(f *Facts, topicName string, scope record.Scope) []wire.Problem {
 	for _, p := range []*wire.Problem{
 		d.paused(), d.unconfirmed(), d.unreadable(), d.wrongClock(), combine(d.deadLetterQueueUnusable(), d.deadLetterUnusable()),
 		d.resultTopicUnusable(), d.completionTopicUnusable(),
-		cmp.Or(d.destinationUnusable(), d.triggerFailing()), d.jobsTimingOut(), d.noConsumer(), d.stalledConsumer(),
+		cmp.Or(d.destinationUnusable(), d.triggerFailing()), d.jobsTimingOut(), d.jobInterrupted(), d.noConsumer(), d.stalledConsumer(),
 		d.silentConsumer(), d.keyBlocked(), cmp.Or(d.keyHeld(), d.messageHeld()), d.inFlightLimit(), d.backoff(), d.deadLetters(), d.rateLimited(),
 		d.fallingBehind(), d.backlogFull(), d.retention(), d.retentionHeld(), d.dropped(), d.cursorAhead(),
 	} {
@@ -334,6 +334,20 @@ func (d diagnosis) inFlightLimit() *wire.Problem {
 	}
 	p.Cause += fmt.Sprintf(" The claims expire in %s.", ends) + d.mainConsumer()
 	return p
+}
+
+// jobInterrupted is a warning by itself, because nothing else ends such a job: its deliveries do not count.
+func (d diagnosis) jobInterrupted() *wire.Problem {
+	if d.Interrupted == 0 {
+		return nil
+	}
+	return &wire.Problem{
+		Code: wire.ProblemJobInterrupted, Severity: wire.SeverityWarning, Messages: d.Interrupted, Command: d.command("pending list"),
+		Cause: fmt.Sprintf("Stops keep interrupting %s, up to %s in a row. That uses up no attempt, but the work starts again each time.",
+			count(d.Interrupted, "job"), count(d.MostInterruptions, "time")),
+		Action: "Give a stopping worker more time before it is killed, stop it less often, or split the jobs. " +
+			"If a trigger's calls outlast the restarts of the server, make the trigger asynchronous.",
+	}
 }
 
 func (d diagnosis) backoff() *wire.Problem {

@@ -232,6 +232,8 @@ func (f *Facts) MessageOf(code string) *backlog.PendingMessage {
 		return in.Keys.Holder
 	case code == wire.ProblemKeyHeld && in.Held != nil:
 		return in.Held.Holder
+	case code == wire.ProblemJobInterrupted:
+		return in.Interrupted
 	case code == wire.ProblemMessageHeld && in.InFlight != nil:
 		return &in.InFlight.PendingMessage
 	case code == wire.ProblemRateLimited:

@@ -74,7 +74,7 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 			p.Code = wire.ProblemDeadLetterUnusable
 		case wire.ProblemCursorAhead, wire.ProblemGroupDropped:
 			p.Code = wire.ProblemDropped
-		case wire.ProblemMessageHeld:
+		case wire.ProblemMessageHeld, wire.ProblemJobInterrupted:
 			p.Code = wire.ProblemKeyHeld
 		case wire.ProblemRateLimited, wire.ProblemBacklogNearlyFull, wire.ProblemGroupBehind:
 			p.Code = wire.ProblemFallingBehind

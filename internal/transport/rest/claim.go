@@ -11,6 +11,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/features/framing"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -64,6 +65,9 @@ func (s *server) claim(c *requestContext, in *wire.ClaimRequest) error {
 	}
 	if claimed.KeyInterval > 0 {
 		c.w.Header().Set(wire.HeaderKeyInterval, queue.Plain(claimed.KeyInterval.Seconds()))
+	}
+	if claimed.NeedsSlots {
+		c.w.Header().Set(wire.HeaderNeedsSlots, "true")
 	}
 	return s.sendClaimed(c, &claimed, acked)
 }
@@ -222,6 +226,9 @@ func (s *server) extend(c *requestContext, in *wire.ExtendRequest) error {
 	if err != nil {
 		return err
 	}
+	if in.CountDelivery != nil {
+		return s.setExcuse(c, in, deref(visibility))
+	}
 	if in.Upload != nil {
 		return s.uploadResult(c, in, deref(visibility))
 	}
@@ -233,6 +240,20 @@ func (s *server) extend(c *requestContext, in *wire.ExtendRequest) error {
 	}
 	return s.settle(c, in.Receipts, func(receipts []queue.Receipt) ([]error, error) {
 		return s.sys.Consume.Extend(c.Context(), c.topic, c.subscription, receipts, *visibility)
+	})
+}
+
+// setExcuse extends claims, and records whether their expiry counts.
+func (s *server) setExcuse(c *requestContext, in *wire.ExtendRequest, visibility time.Duration) error {
+	if in.Upload != nil || in.Start != "" || in.References || in.Message {
+		return queue.Invalid("count_delivery", nil, "cannot be combined with message, references, start or upload; send it in a request of its own")
+	}
+	excuse := record.ExcuseStopped
+	if *in.CountDelivery {
+		excuse = 0
+	}
+	return s.settle(c, in.Receipts, func(receipts []queue.Receipt) ([]error, error) {
+		return s.sys.Consume.ExtendWithExcuse(c.Context(), c.topic, c.subscription, receipts, visibility, excuse)
 	})
 }
 

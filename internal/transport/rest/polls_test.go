@@ -122,3 +122,29 @@ func TestClaimWithFreeSlotsAnnouncesTheLimitPerKeySeparately(t *testing.T) {
 		wantError(t, "claim", &got, queue.CodeInvalidArgument, wire.HeaderFreeSlots)
 	}
 }
+
+func TestStopAndLastAttempt(t *testing.T) {
+	a := newAPI(t)
+	a.ok(t, nil, "PUT", "/v1/topics/dead", `{}`)
+	a.ok(t, nil, "PATCH", billing, `{"max_deliveries":1,"dead_letter_topic":"dead"}`)
+	a.ok(t, nil, "POST", "/v1/topics/orders/messages", `{"messages":[{"body":"job"}]}`)
+	header := a.do(t, "POST", billing+"/claims", `{"wait":20}`, wire.HeaderFreeSlots, "0").Header
+	wantEqual(t, "needs slots", header.Get(wire.HeaderNeedsSlots), "true")
+
+	for _, counts := range []string{"false", "true"} {
+		var claimed wire.MessageList
+		a.ok(t, &claimed, "POST", billing+"/claims", `{}`)
+		wantEqual(t, "messages", len(claimed.Messages), 1)
+		extend := `{"receipts":["` + claimed.Messages[0].Receipt + `"],"visibility_timeout":1,"count_delivery":`
+		for _, other := range []string{`"references":true`, `"start":"token"`, `"upload":{}`} {
+			got := a.do(t, "POST", billing+"/extend", extend+counts+","+other+"}").apiError()
+			wantError(t, "extend", &got, queue.CodeInvalidArgument, "count_delivery")
+		}
+		a.ok(t, nil, "POST", billing+"/extend", extend+"false}")
+		a.ok(t, nil, "POST", billing+"/extend", extend+counts+"}")
+		a.Advance(time.Second)
+	}
+	var claimed wire.MessageList
+	a.ok(t, &claimed, "POST", billing+"/claims", `{}`)
+	wantEqual(t, "messages after an expiry that counts", len(claimed.Messages), 0)
+}

@@ -134,6 +134,9 @@ type ExtendRequest struct {
 	// VisibilityTimeout counts from now; queue.MinVisibilityTimeout to
 	// queue.MaxVisibilityTimeout, in seconds. It may be omitted if References is set, and the claims then stay as they are.
 	VisibilityTimeout *float64 `json:"visibility_timeout,omitempty"`
+	// CountDelivery says whether the expiry of the claims will count as a delivery. A consumer that begins to stop sets it to false
+	// for its running jobs. If it is omitted, the last choice stays. It cannot be combined with the fields below.
+	CountDelivery *bool `json:"count_delivery,omitempty"`
 	// References requests a fresh URL for the body of each message. There may then be at most queue.MaxReferences
 	// receipts, and each must name one message.
 	References bool `json:"references,omitempty"`

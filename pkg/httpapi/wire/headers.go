@@ -58,7 +58,10 @@ const (
 	// HeaderFreeSlots, in a claim request, is how many messages the consumer can start at once. Under a rate limit per key, the
 	// server then adds further messages only while giving them back would cost their keys little. It announces that limit in
 	// HeaderKeyInterval instead of HeaderDeliveryInterval, so that the consumer can keep claiming ahead of its handlers.
+	// A response with a last attempt has only messages that can start at once.
 	HeaderFreeSlots = "Spillway-Free-Slots"
+	// HeaderNeedsSlots is "true" if a last attempt has limited a response to HeaderFreeSlots, so that further messages may be waiting.
+	HeaderNeedsSlots = "Spillway-Needs-Slots"
 	// HeaderKeyInterval, in the response to a claim with HeaderFreeSlots, is like HeaderDeliveryInterval for the rate limit per key.
 	HeaderKeyInterval = "Spillway-Key-Interval"
 	// HeaderPollID, in a claim request, names the long poll, so that a consumer that stops can end its wait. The value is
@@ -116,6 +119,6 @@ func ResponseHeaders() []string {
 		"Retry-After", HeaderRequestID, HeaderReplayed, HeaderETag, HeaderNextOffset, HeaderEndOfSegment, HeaderSuccessors,
 		HeaderAcked, HeaderEndOfTopic, HeaderPaused, HeaderMore, HeaderDropped, HeaderWarning, HeaderLinger, HeaderDeployment,
 		HeaderHistory, HeaderPrimaryChanged,
-		HeaderPollPause, HeaderPollPauseAfter, HeaderDeliveryInterval, HeaderKeyInterval, HeaderServer, HeaderOwner,
+		HeaderPollPause, HeaderPollPauseAfter, HeaderDeliveryInterval, HeaderKeyInterval, HeaderNeedsSlots, HeaderServer, HeaderOwner,
 	}
 }

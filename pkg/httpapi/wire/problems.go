@@ -63,6 +63,8 @@ const (
 	ProblemTriggerFailing = "trigger_failing"
 	// ProblemJobsTimingOut means that the target of an asynchronous trigger accepts jobs, but does not settle them within the job timeout.
 	ProblemJobsTimingOut = "jobs_timing_out"
+	// ProblemJobInterrupted means that stops keep interrupting a message's handler. Such deliveries do not count, so it may never end.
+	ProblemJobInterrupted = "job_interrupted"
 	// ProblemUnreadable means that the stored data of messages, or of the subscription, is missing or damaged.
 	ProblemUnreadable = "unreadable"
 	// ProblemRetention means that retention is about to drop messages that the subscription has not finished.

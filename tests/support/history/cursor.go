@@ -37,6 +37,8 @@ type cursorState struct {
 	// claim is the current or last holder. attempt counts the deliveries.
 	claim   queue.ClaimID
 	attempt uint32
+	// excused means that the last delivery does not count if its claim expires.
+	excused bool
 	// ends is the earliest time at which the claim expires, or at which a released message can be claimed again.
 	ends time.Duration
 	// now is a lower bound on the time of the latest step.
@@ -160,6 +162,9 @@ func (t *cursorStep) deliver(s cursorState) []cursorState {
 	if s.phase == anything {
 		return []cursorState{{phase: held, claim: t.claim, attempt: t.attempt, ends: t.ends, now: s.now}}
 	}
+	if s.excused {
+		s.attempt--
+	}
 	if s.phase == done || t.attempt <= s.attempt {
 		return impossible()
 	}
@@ -185,9 +190,9 @@ func (t *cursorStep) effect(s cursorState) []cursorState {
 	case acked:
 		out.phase = done
 	case extended:
-		out.ends = t.Call + t.wait
+		out.ends, out.excused = t.Call+t.wait, s.excused || t.uncounted
 	case released:
-		out.phase, out.ends = free, t.Call+t.wait
+		out.phase, out.ends, out.excused = free, t.Call+t.wait, false
 		if t.uncounted {
 			out.attempt--
 		}

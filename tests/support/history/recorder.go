@@ -143,7 +143,7 @@ type Settle struct {
 	Kind                SettleKind
 	// For is the delay of a release, or the new visibility timeout of an extend.
 	For time.Duration
-	// Uncounted means that a released delivery does not count as an attempt.
+	// Uncounted means that a delivery does not count as an attempt: a released one, or an extended one if it expires.
 	Uncounted bool
 	Receipts  []Settled
 }

@@ -44,6 +44,7 @@ const (
 	claimParts   = "p"
 	claimFirst   = "t" // time of the first delivery, if it is kept
 	claimReason  = "y" // why the previous delivery failed, if that is known
+	claimExcuses = "e" // the ranges that have a record.Excuse, if any do
 	claimChanges = "s" // change counter, so that a claim never returns to an earlier state
 )
 
@@ -97,6 +98,9 @@ func claimAttr(c record.Claim, changes uint64) types.AttributeValue {
 	if c.Reason != "" {
 		m[claimReason] = binaryOf([]byte(c.Reason))
 	}
+	if c.HasExcuse() {
+		m[claimExcuses] = excusesAttr(c)
+	}
 	if len(c.Parts) == 1 {
 		p := c.Parts[0]
 		m[claimLo], m[claimHi], m[claimExpires] = number(p.Lo), number(p.Hi), number(p.Expires)
@@ -110,6 +114,20 @@ func claimAttr(c record.Claim, changes uint64) types.AttributeValue {
 	}
 	m[claimParts] = binaryOf(b)
 	return mapOf(m)
+}
+
+// excusesAttr encodes a claim's excuses apart from its parts, so that an extension keeps them without a read, and a program that
+// does not know them still reads the claim.
+func excusesAttr(c record.Claim) types.AttributeValue {
+	var b []byte
+	for _, p := range c.Parts {
+		if p.Excuse != 0 {
+			b = binary.AppendUvarint(b, uint64(p.Lo))
+			b = binary.AppendUvarint(b, uint64(p.Hi-p.Lo))
+			b = binary.AppendUvarint(b, uint64(p.Excuse))
+		}
+	}
+	return binaryOf(b)
 }
 
 // nextChange returns the change counter for a claim that replaces old, which is nil if there is no such claim.
@@ -223,6 +241,9 @@ func (f *fields) claims(c *record.Cursor) map[queue.ClaimID]record.Claim {
 				cl.Parts = append(cl.Parts, record.Part{OffsetRange: r, Expires: run.Expires})
 			}
 		}
+		if g.m[claimExcuses] != nil {
+			cl = g.withExcuses(cl)
+		}
 		if g.err != nil && f.err == nil {
 			f.err = g.err
 		}
@@ -292,6 +313,22 @@ func (f *fields) parts() []record.Part {
 		f.fail(claimParts)
 	}
 	return out
+}
+
+// withExcuses applies a claim's stored excuses to the messages that it still holds.
+func (f *fields) withExcuses(c record.Claim) record.Claim {
+	r := varints{b: f.bytes(claimExcuses)}
+	for len(r.b) > 0 {
+		lo := queue.Offset(readVarint(&r, binary.Uvarint))
+		hi := lo + queue.Offset(readVarint(&r, binary.Uvarint))
+		excuse := readVarint(&r, binary.Uvarint)
+		if r.bad || excuse > math.MaxUint8 {
+			f.fail(claimExcuses)
+			break
+		}
+		c = c.WithExcuse(span{Lo: lo, Hi: hi}, record.Excuse(excuse))
+	}
+	return c
 }
 
 func (f *fields) retries() []record.Retry {

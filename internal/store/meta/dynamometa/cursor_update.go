@@ -210,8 +210,8 @@ func planAck(s record.AckUpdate, cur *stored, next *record.Cursor) *expr {
 	d.done = doneEdits(done)
 	e := &expr{}
 	e.exists()
-	// A release, and an update with All, require that nothing was acked since the read.
-	if len(s.Release) > 0 || s.All || len(d.done) > maxPathEdits {
+	// A release, a change of excuses and an update with All require that nothing was acked since the read.
+	if len(s.Release) > 0 || s.SetExcuse || s.All || len(d.done) > maxPathEdits {
 		d.claims = []edit{change}
 		d.plan(e, cur.raw)
 		return e
@@ -245,7 +245,7 @@ func planAck(s record.AckUpdate, cur *stored, next *record.Cursor) *expr {
 //
 //   - Acks within a claim of one part. Some of the messages may be done already. That is harmless, because every
 //     message in the part is either held by the claim or done.
-//   - An extension that covers the whole part.
+//   - An extension that covers the whole part, and keeps its excuse.
 //
 // A claim that holds nothing any more may still be stored, so Store.result decides from the response whether the op's
 // condition held.
@@ -253,7 +253,7 @@ func planAckBlind(s record.AckUpdate) *expr {
 	done, extend := record.JoinRanges(s.Done), record.JoinRanges(s.Extend)
 	acks := len(extend) == 0 && len(done) > 0 && len(done) <= maxPathEdits
 	extends := len(extend) == 1 && len(done) == 0
-	if s.All || len(s.Release) > 0 || !acks && !extends {
+	if s.All || s.SetExcuse || len(s.Release) > 0 || !acks && !extends {
 		return nil
 	}
 	e := &expr{}
@@ -295,8 +295,8 @@ func (e *expr) ack(claim string, done []edit) {
 // joinClaimParts joins a claim's parts into one if they expire together and everything between them is done, as after a
 // partial ack and an extension. Acks of the claim then need no read.
 func joinClaimParts(claim record.Claim, c *record.Cursor) record.Claim {
-	run := record.Part{OffsetRange: span{Lo: claim.Parts[0].Lo, Hi: claim.Parts[len(claim.Parts)-1].Hi}, Expires: claim.Parts[0].Expires}
-	sameEnd := !slices.ContainsFunc(claim.Parts, func(p record.Part) bool { return p.Expires != run.Expires })
+	run := claim.Parts[0].WithRange(span{Lo: claim.Parts[0].Lo, Hi: claim.Parts[len(claim.Parts)-1].Hi})
+	sameEnd := !slices.ContainsFunc(claim.Parts, func(p record.Part) bool { return !p.ExpiresLike(run) })
 	if sameEnd && slices.Equal(rangesOf(claim), subtract(run.OffsetRange, c.Committed, c.Done)) {
 		claim.Parts = []record.Part{run}
 	}

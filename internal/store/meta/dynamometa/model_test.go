@@ -250,6 +250,7 @@ func claimIDs(c *record.Cursor) []queue.ClaimID {
 
 func (m *model) ackOp(c *record.Cursor) meta.Op {
 	s := record.AckUpdate{Subscription: subID, Segment: segID, Claim: queue.ClaimID{m.claim, 1}, Until: m.millis(), All: m.rand.IntN(6) == 0}
+	s.SetExcuse, s.Excuse = m.rand.IntN(4) == 0, record.Excuse(m.rand.IntN(2))
 	ids := claimIDs(c)
 	var parts []record.Part
 	if len(ids) > 0 && m.rand.IntN(8) != 0 {

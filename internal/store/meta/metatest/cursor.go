@@ -298,3 +298,43 @@ func testOnlyFirstExtensionIsStamped(t *testing.T, h Harness) {
 		}
 	}
 }
+
+// testExcuses changes the excuse of a whole claim and of a part of one, and then updates the claims in ways that must keep it.
+func testExcuses(t *testing.T, h Harness) {
+	s := open(t, h)
+	first := claimNew(1, 0, 10)
+	first.Create = &record.Cursor{Subscription: subID, Segment: segID}
+	s.must(first)
+	extend := func(r record.OffsetRange, until queue.Millis, excuse ...record.Excuse) {
+		update := ackOf(1)
+		update.Extend, update.Until = []record.OffsetRange{r}, until
+		if len(excuse) > 0 {
+			update.SetExcuse, update.Excuse = true, excuse[0]
+		}
+		s.must(update)
+	}
+	want := func(after string, parts ...record.Part) {
+		t.Helper()
+		if got := s.cursor().Claims[claimID(1)].Parts; !slices.Equal(got, parts) {
+			t.Errorf("after %s, the parts are %+v, want %+v", after, got, parts)
+		}
+	}
+	stopped := func(lo, hi, expires int) record.Part {
+		return record.Part{OffsetRange: span(queue.Offset(lo), queue.Offset(hi)), Expires: queue.Millis(expires), Excuse: record.ExcuseStopped}
+	}
+	extend(span(0, 10), 9100, record.ExcuseStopped)
+	extend(span(0, 10), 9200)
+	want("a plain extension", stopped(0, 10, 9200))
+	extend(span(6, 10), 9200, 0)
+	want("the withdrawal of a part", stopped(0, 6, 9200), record.Part{OffsetRange: span(6, 10), Expires: 9200})
+	ack := ackOf(1)
+	ack.Done = []record.OffsetRange{span(2, 3)}
+	s.must(ack)
+	extend(span(0, 10), 9300)
+	want("an ack and an extension", stopped(0, 2, 9300), stopped(3, 6, 9300), record.Part{OffsetRange: span(6, 10), Expires: 9300})
+
+	take := record.ClaimUpdate{Subscription: subID, Segment: segID, Drop: []record.Claim{s.cursor().Claims[claimID(1)]}}
+	take.Done = []record.OffsetRange{span(0, 2), span(3, 10)}
+	s.must(take)
+	want("a takeover")
+}

@@ -65,6 +65,7 @@ func Run(t *testing.T, h Harness) {
 		{"SequenceBarrier", testSequenceBarrier},
 		{"ClaimAndAck", testClaimAndAck},
 		{"OnlyFirstExtensionIsStamped", testOnlyFirstExtensionIsStamped},
+		{"Excuses", testExcuses},
 		{"AddJobs", testAddJobs},
 		{"JoinAndLeaveGroup", testJoinAndLeaveGroup},
 		{"Leaves", testLeaves},

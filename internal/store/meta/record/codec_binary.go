@@ -393,14 +393,15 @@ func (c *Cursor) code(w *coder) {
 func (c *Cursor) codeOptional(w *coder, claims []Claim) {
 	stamped := slices.ContainsFunc(claims, func(cl Claim) bool { return cl.FirstDelivered != 0 }) ||
 		slices.ContainsFunc(c.Retries, func(r Retry) bool { return r.FirstDelivered != 0 })
+	excused := slices.ContainsFunc(claims, Claim.HasExcuse)
 	// An older program rejects a cursor with leaves. Otherwise it would treat the messages in the leaves as done.
-	if w.reading && len(w.b) > 0 || c.Leaves != (Leaves{}) || stamped {
+	if w.reading && len(w.b) > 0 || c.Leaves != (Leaves{}) || stamped || excused {
 		number(w, &c.Leaves.Version)
 		number(w, &c.Leaves.End)
 		number(w, &c.LeafClaims)
 	}
 	distributed := c.Leaves.Distribution != (Distribution{})
-	if w.reading && len(w.b) > 0 || stamped || distributed {
+	if w.reading && len(w.b) > 0 || stamped || distributed || excused {
 		for i := range claims {
 			number(w, &claims[i].FirstDelivered)
 		}
@@ -409,12 +410,23 @@ func (c *Cursor) codeOptional(w *coder, claims []Claim) {
 		}
 	}
 	// An older program rejects these trailing bytes. Otherwise it could deliver the messages of a key out of order.
-	if w.reading && len(w.b) > 0 || distributed {
+	if w.reading && len(w.b) > 0 || distributed || excused {
 		d := &c.Leaves.Distribution
 		number(w, &d.State)
 		number(w, &d.At)
-		if w.reading && !d.State.Storable() {
+		excusesFollow := len(w.b) > 0 && *d == Distribution{}
+		if w.reading && !d.State.Storable() && !excusesFollow {
 			w.fail(errDistributionState)
+		}
+	}
+	if w.reading && len(w.b) > 0 || excused {
+		for i := range claims {
+			for j := range claims[i].Parts {
+				number(w, &claims[i].Parts[j].Excuse)
+			}
+		}
+		if w.reading && !slices.ContainsFunc(claims, Claim.HasExcuse) {
+			w.fail(errors.New("the cursor lists excuses, but has none"))
 		}
 	}
 }

@@ -70,7 +70,23 @@ type Claim struct {
 type Part struct {
 	OffsetRange
 	Expires queue.Millis
+	Excuse  Excuse
 }
+
+// Excuse says why the expiry of a Part will not count as a delivery. With the zero value it counts. The values are stored.
+type Excuse uint8
+
+// ExcuseStopped means that the consumer has announced its stop while it was working on the messages.
+const ExcuseStopped Excuse = 1
+
+// WithRange returns a copy of the part for other offsets.
+func (p Part) WithRange(r OffsetRange) Part {
+	p.OffsetRange = r
+	return p
+}
+
+// ExpiresLike reports whether two parts differ only in their offsets.
+func (p Part) ExpiresLike(other Part) bool { return p.WithRange(other.OffsetRange) == other }
 
 // Retry is a range of messages that wait to be claimed again. Either they were delivered and not acked, or they were
 // skipped because other messages with the same keys were in flight; in that case Attempts is 0.
@@ -169,6 +185,21 @@ func (c Claim) Without(r OffsetRange) (rest Claim, held bool) {
 		missing -= p.Len()
 	}
 	return c, missing == 0
+}
+
+// WithExcuse returns a copy of the claim in which the messages of r have the given excuse.
+func (c Claim) WithExcuse(r OffsetRange, excuse Excuse) Claim {
+	parts, cut := cutParts(c.Parts, r)
+	for _, p := range cut {
+		p.Excuse = excuse
+		parts = append(parts, p)
+	}
+	return c.WithParts(joinParts(parts))
+}
+
+// HasExcuse reports whether one of the claim's parts has an excuse.
+func (c Claim) HasExcuse() bool {
+	return slices.ContainsFunc(c.Parts, func(p Part) bool { return p.Excuse != 0 })
 }
 
 // WithParts returns a copy of the claim that holds only the given parts.

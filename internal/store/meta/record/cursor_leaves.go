@@ -176,7 +176,7 @@ func (c *Cursor) Due(sub *Subscription) (at queue.Millis) {
 	}
 	for _, cl := range c.Claims {
 		for _, p := range cl.Parts {
-			add(p.Lo, sub.RedeliverAt(cl.Attempt, p.Expires))
+			add(p.Lo, sub.RedeliverAt(cl.Attempt, p))
 			inFlight = max(inFlight, p.Expires)
 		}
 	}

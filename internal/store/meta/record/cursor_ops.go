@@ -218,6 +218,9 @@ type AckUpdate struct {
 	Until  queue.Millis
 	// ExtendedAt, unless 0, becomes the claim's FirstDelivered if it has none. It is ignored without Extend.
 	ExtendedAt queue.Millis
+	// SetExcuse gives the messages in Extend the Excuse. Otherwise they keep theirs.
+	SetExcuse bool
+	Excuse    Excuse
 	// All makes the condition fail with ReasonClaim unless the claim holds every offset in the update.
 	All  bool
 	Wake WakeScope
@@ -262,7 +265,11 @@ func (s AckUpdate) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
 	n.addRetries(retries)
 	for _, r := range s.Extend {
 		for _, p := range cut(r) {
-			parts = append(parts, Part{p.OffsetRange, s.Until})
+			p.Expires = s.Until
+			if s.SetExcuse {
+				p.Excuse = s.Excuse
+			}
+			parts = append(parts, p)
 		}
 	}
 	if len(s.Extend) > 0 {
@@ -318,23 +325,23 @@ func cutParts(parts []Part, r OffsetRange) (rest, cut []Part) {
 			rest = append(rest, p)
 			continue
 		}
-		cut = append(cut, Part{OffsetRange{lo, hi}, p.Expires})
+		cut = append(cut, p.WithRange(OffsetRange{lo, hi}))
 		if p.Lo < lo {
-			rest = append(rest, Part{OffsetRange{p.Lo, lo}, p.Expires})
+			rest = append(rest, p.WithRange(OffsetRange{p.Lo, lo}))
 		}
 		if hi < p.Hi {
-			rest = append(rest, Part{OffsetRange{hi, p.Hi}, p.Expires})
+			rest = append(rest, p.WithRange(OffsetRange{hi, p.Hi}))
 		}
 	}
 	return rest, cut
 }
 
-// joinParts sorts parts and joins adjacent ones with the same expiry.
+// joinParts sorts parts and joins adjacent ones with the same expiry and excuse.
 func joinParts(parts []Part) []Part {
 	slices.SortFunc(parts, func(a, b Part) int { return byStart(a.OffsetRange, b.OffsetRange) })
 	var out []Part
 	for _, p := range parts {
-		if n := len(out); n > 0 && out[n-1].Hi == p.Lo && out[n-1].Expires == p.Expires {
+		if n := len(out); n > 0 && out[n-1].Hi == p.Lo && out[n-1].ExpiresLike(p) {
 			out[n-1].Hi = p.Hi
 			continue
 		}

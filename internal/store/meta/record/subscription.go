@@ -120,14 +120,14 @@ func (c *SubscriptionConfig) RetryDelay(attempt uint32) time.Duration {
 	return c.Backoff[min(int(max(attempt, 1)), len(c.Backoff))-1]
 }
 
-// RedeliverAt returns when the messages of a claim that expires at the given time can be claimed again. After the first
-// delivery there is no delay, because the usual cause is a stopped consumer. Messages whose claims keep expiring may be
+// RedeliverAt returns when the messages in a part of a claim can be claimed again. After the first delivery there is no
+// delay, because the usual cause is a stopped consumer. Messages whose claims keep expiring without an excuse may be
 // what crashes the consumer, so they back off.
-func (c *SubscriptionConfig) RedeliverAt(attempt uint32, expires queue.Millis) queue.Millis {
-	if attempt <= 1 || c.Exhausted(attempt) {
-		return expires
+func (c *SubscriptionConfig) RedeliverAt(attempt uint32, p Part) queue.Millis {
+	if attempt <= 1 || p.Excuse != 0 || c.Exhausted(attempt) {
+		return p.Expires
 	}
-	return expires.Add(c.RetryDelay(attempt))
+	return p.Expires.Add(c.RetryDelay(attempt))
 }
 
 // StartsAfter reports whether a segment, and therefore all its predecessors, lies before the subscription's start.
