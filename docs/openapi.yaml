@@ -3877,7 +3877,7 @@ components:
         An attribute of an SQS queue or an SNS topic that is stored, but has no effect. Unlike a problem, a notice says nothing
         about the health of a subscription, and no metric counts it.
       examples:
-        - {code: policy_not_enforced, message: "The access policy is stored, but neither allows nor denies anything."}
+        - {code: policy_not_enforced, message: "The access policy is stored, but denies nothing."}
       required: [code, message]
       properties:
         code: { type: string, description: "One of `policy_not_enforced`, `not_encrypted` and `monitoring_ignored`. Later versions may add others." }

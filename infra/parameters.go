@@ -100,10 +100,6 @@ func parameters() []parameter {
 		},
 		{name: "sqsKeys", about: "Complete ARN of a secret with the keys that may call the SQS and SNS APIs", pattern: "(" + awsarn.SecretPattern + ")?"},
 		{
-			name: "strictAccount", about: "Whether the SQS and SNS APIs refuse the URLs and ARNs of other accounts", def: "false",
-			allowed: []string{"true", "false"}, given: "true", leaf: "refuse", value: when("StrictAccount", "refuse", "warn"),
-		},
-		{
 			name: "forwardAdmins", about: "ARNs of the roles and users that may forward to any topic, separated by commas without spaces, or *",
 			given: adminPlaceholder, leaf: adminPlaceholder, pattern: `(\*|arn:[^"\\\s]+)?`,
 		},
@@ -229,7 +225,6 @@ func conditions() object {
 		"HasBoundary":         isSet("permissionsBoundary"),
 		"UsesTokens":          equals("auth", "jwt"),
 		"ServesSqs":           isSet("sqsKeys"),
-		"StrictAccount":       equals("strictAccount", "true"),
 		"CreatesStorage":      equals("bucket", ""),
 	}
 }

@@ -87,10 +87,6 @@ func settings() []setting {
 		{"jwtAudience", func(c *config, v string) error { jwt(c).Audience = list(v); return nil }},
 		{"jwtScopes", func(c *config, v string) error { jwt(c).Scopes = list(v); return nil }},
 		{"sqsKeys", text(func(c *config) *string { return &c.props.SQSKeys })},
-		{"strictAccount", func(c *config, v string) (err error) {
-			c.props.StrictAccount, err = choice(v, "true", "false")
-			return err
-		}},
 		{"corsOrigins", func(c *config, v string) error { c.props.CORSOrigins = list(v); return nil }},
 		{"rateLimit", number(func(c *config) *float64 { return &c.props.RateLimit })},
 		{"burstLimit", number(func(c *config) *float64 { return &c.props.BurstLimit })},

@@ -191,7 +191,7 @@ func (v *validation) Validate() *[]*string {
 	if *awscdk.Token_IsUnresolved(text) {
 		return &[]*string{} // only the deployment can tell
 	}
-	declared, err := reconcile.ReadInline("Declarations", text, reconcile.Account{}, nil)
+	declared, err := reconcile.ReadInline("Declarations", text, reconcile.Account{NoGuards: true}, nil)
 	if err == nil {
 		_, err = declared.ValidateWithoutData(context.Background(), reconcile.Options{}, slog.New(slog.DiscardHandler))
 	}

@@ -93,6 +93,9 @@ const bucketEncryption = "BucketEncryption.ServerSideEncryptionConfiguration.0."
 
 func TestKeyEncryptsStoresAndLogs(t *testing.T) {
 	tpl := synthWithKeys(t, spillway.Props{}, currentKey, previousKey)
+	for _, f := range []spillway.Function{spillway.SQS, spillway.Provider} {
+		want(t, function(t, tpl, f), map[string]any{"Environment.Variables.SPILLWAY_HAS_KMS_KEY": "true"})
+	}
 	want(t, tpl.one(t, "AWS::S3::Bucket", ""), map[string]any{
 		bucketEncryption + "BucketKeyEnabled":                             true,
 		bucketEncryption + "ServerSideEncryptionByDefault.SSEAlgorithm":   "aws:kms",

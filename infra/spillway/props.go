@@ -98,9 +98,6 @@ type Props struct {
 	// SQSKeys is the complete ARN of a secret in the stack's region with the keys that may call the SQS API. Without it that API has
 	// no routes.
 	SQSKeys string
-	// StrictAccount makes the SQS and SNS APIs refuse the URLs and ARNs of other accounts. By default those reach the
-	// deployment's queue or topic of that name, and the function logs a warning.
-	StrictAccount bool
 	// CORSOrigins lists the origins that may call the API and use presigned URLs from a browser.
 	CORSOrigins []string
 	// RateLimit (requests a second, steady) and BurstLimit bound each route of the native API separately; 2000 and 1250 if 0.

@@ -75,10 +75,9 @@ type Config struct {
 	TestMode bool
 	// SQSNoCooldown is passed on as sqsapi.Deps.NoCooldown.
 	SQSNoCooldown bool
-	// AWSAccount is the account ID in the URLs and ARNs of the SQS and SNS APIs. The default is 000000000000.
+	// AWSAccount is the account ID in the URLs and ARNs of the SQS and SNS APIs, which then refuse those of other accounts
+	// outside test mode. The default is 000000000000, and refuses none.
 	AWSAccount string
-	// AWSStrictAccount refuses SQS and SNS requests that name another account. Otherwise they only log a warning.
-	AWSStrictAccount bool
 	// Triggers configures the targets that triggers may call.
 	Triggers target.Options
 	// Retention applies to topics that are created without one.

@@ -22,8 +22,7 @@ func (set *serviceSet) installAPI(o *Options, cert *certificate) {
 	d := set.apiDeps
 	d.Token, d.Tokens, d.Origins, d.CrossOrigin, d.AllowHost = o.Token, o.Tokens, o.Origins, o.crossOrigin(), o.hostCheck(cert)
 	sns := snsapi.ForSystem(set.sys, sqsapi.Deps{
-		Authenticate: o.sqsAuthenticator(), NoCooldown: o.SQSNoCooldown, Account: o.AWSAccount,
-		OtherAccounts: sqsapi.StrictAccount(o.AWSStrictAccount),
+		Authenticate: o.sqsAuthenticator(), NoCooldown: o.SQSNoCooldown, Account: o.AWSAccount, NoGuards: o.TestMode,
 	})
 	sns.AwaitQueues, sns.DispatchersStopped = o.TestMode, set.triggers.lifetime.Done()
 	sns.AcceptUndeliverable = o.TestMode

@@ -95,11 +95,9 @@ type Options struct {
 	// SQSNoCooldown lifts the 60 seconds that SQS requires between two purges, and between deleting and creating a
 	// queue.
 	SQSNoCooldown bool
-	// AWSAccount is the account ID in the URLs and ARNs of the SQS and SNS APIs. The default is 000000000000.
+	// AWSAccount is the account ID in the URLs and ARNs of the SQS and SNS APIs, which then refuse those of other accounts
+	// outside test mode. The default is 000000000000, and refuses none.
 	AWSAccount string
-	// AWSStrictAccount refuses SQS and SNS requests whose URLs or ARNs have another account. By default they use the
-	// local queue or topic of that name, and the server logs a warning.
-	AWSStrictAccount bool
 	// Triggers configures the targets that triggers may call.
 	Triggers TriggerOptions
 	// Retention applies to topics that are created without one. The zero value keeps all messages.
@@ -133,7 +131,7 @@ func (o *Options) Config() server.Config {
 		BaseURL: o.BaseURL, Prepare: o.Prepare, Review: o.Review, Guard: o.Guard, DrainDelay: o.DrainDelay, CommitInterval: o.CommitInterval,
 		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
 		ProducerLinger: o.ProducerLinger, Console: o.Console, AWSAccount: o.AWSAccount, MaxBacklogBytes: o.MaxBacklogBytes, Pprof: o.Pprof,
-		TestMode: o.TestMode, AWSStrictAccount: o.AWSStrictAccount, MemoryBudget: o.MemoryBudget,
+		TestMode: o.TestMode, MemoryBudget: o.MemoryBudget,
 	}
 }
 

@@ -68,8 +68,8 @@ type Config struct {
 	Targets      trigger.Hooks
 	Account      string
 	WebhookAllow []string
-	// StrictAccount makes the SQS and SNS APIs refuse the URLs and ARNs of other accounts.
-	StrictAccount bool
+	// HasKey says that the stack has a customer's KMS key.
+	HasKey bool
 	// Ages lists the subscriptions, as TOPIC/SUBSCRIPTION, that get their own metric for the oldest message's age.
 	Ages    []string
 	Metrics MetricsConfig

@@ -109,7 +109,7 @@ func TestSQSAtFunctionURL(t *testing.T) {
 			_, _ = io.WriteString(w, `{"SecretString":"[a]\naws_access_key_id=A\naws_secret_access_key=hush\nrights=admin"}`)
 		}))
 		start := func(settings map[string]string) *host.API {
-			return sqshost.API(newURLFunction(t, "sqs", settings).Host, host.Config{StrictAccount: true, SQSKeys: "arn", SecretsURL: secrets.URL, AWS: aws.Config{
+			return sqshost.API(newURLFunction(t, "sqs", settings).Host, host.Config{Account: "000000000000", SQSKeys: "arn", SecretsURL: secrets.URL, AWS: aws.Config{
 				Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""), HTTPClient: secrets.Client(),
 			}})
 		}

@@ -22,9 +22,9 @@ import (
 
 const (
 	queueSettings = `DelaySeconds: 5, MaximumMessageSize: 2048, ReceiveMessageWaitTimeSeconds: 5, VisibilityTimeout: 5, ContentBasedDeduplication: true,
-    DeduplicationScope: messageGroup, FifoThroughputLimit: perMessageGroupId, RedriveAllowPolicy: {redrivePermission: denyAll}, KmsMasterKeyId: k,
-    Policy: {Version: "2012-10-17", Statement: []}, RedrivePolicy: {deadLetterTargetArn: dead.fifo, maxReceiveCount: 2}`
-	snsTopicSettings = `DisplayName: E, KmsMasterKeyId: k, SignatureVersion: 2, ContentBasedDeduplication: true,
+    DeduplicationScope: messageGroup, FifoThroughputLimit: perMessageGroupId, RedriveAllowPolicy: {redrivePermission: denyAll},
+    KmsMasterKeyId: alias/aws/sqs, Policy: {Version: "2012-10-17", Statement: []}, RedrivePolicy: {deadLetterTargetArn: dead.fifo, maxReceiveCount: 2}`
+	snsTopicSettings = `DisplayName: E, KmsMasterKeyId: alias/aws/sns, SignatureVersion: 2, ContentBasedDeduplication: true,
     DeliveryPolicy: {http: {defaultHealthyRetryPolicy: {numRetries: 1, minDelayTarget: 1, maxDelayTarget: 1}}}`
 	snsSubscriptionSettings = `RawMessageDelivery: true, FilterPolicy: {a: {b: [1]}}, FilterPolicyScope: MessageBody, MaxConcurrency: 2,
     RedrivePolicy: {deadLetterTargetArn: dead.fifo}`

@@ -197,6 +197,28 @@ func TestRemovalDropsNoMessagesWithAnEarlierRetention(t *testing.T) {
 	}
 }
 
+func TestGuardsOfSQSRefuseAnUpdateButNoRollback(t *testing.T) {
+	const withKey = "queues: {q: {KmsMasterKeyId: k, VisibilityTimeout: %d}}"
+	inDeployment(t, func(t *testing.T, d *deployment) {
+		r := d.resource("Shop", "Queues")
+		for declared, advice := range map[string]string{
+			fmt.Sprintf(withKey, 5):                                "deploy the stack with kmsKey",
+			"queues: {q: {Policy: {Statement: [{Effect: Deny}]}}}": "deny nothing",
+			"{queues: {q: }, sns-topics: {n: {subscriptions: {'arn:aws:sqs:eu-west-1:222222222222:q': }}}}": "only the account 111122223333",
+		} {
+			_, err := r.try(declared)
+			contains(t, err, advice)
+		}
+		d.env = map[string]string{"SPILLWAY_HAS_KMS_KEY": "true"}
+		r.apply(fmt.Sprintf(withKey, 5))
+		d.env = nil
+		r.apply(fmt.Sprintf(withKey, 6))
+		before := d.snapshot()
+		r.fail("queues: {q: {KmsMasterKeyId: alias/aws/sqs}}")
+		d.isAsBefore(before)
+	})
+}
+
 func TestRollbackIsNeverRefused(t *testing.T) {
 	const declared = "topics: {orders: {existing: true, subscriptions: {s: {max-deliveries: %d, dead-letter-topic: %s, trigger: {forward: %[2]s}}}}}"
 	inDeployment(t, func(t *testing.T, d *deployment) {

@@ -88,6 +88,9 @@ func (s *Service) CreateSubscriptionWith(
 		if err != nil {
 			return nil, err
 		}
+		if err := catalog.CheckUse(ctx, m, name); err != nil {
+			return nil, err
+		}
 		now, have := s.clock.Millis(), m.Subscriptions[name]
 		sub = &record.Subscription{
 			Topic: m.ID(), Name: name, ID: s.ids.Subscription(), SubscriptionConfig: cfg, Start: start.text(), Created: now, Modified: now,

@@ -84,6 +84,7 @@ func (a *Account) Read(ctx context.Context, name string) (*Stack, error) {
 			return nil, fmt.Errorf("the output %s of the stack %s: %w", Output, name, err)
 		}
 		maps.DeleteFunc(s.Settings, isDefault)
+		delete(s.Settings, "strictAccount") // earlier versions recorded it, and no deployment accepts it
 		if NoRecovery(s.Settings) && outputs[RestoreOutput] == "" {
 			delete(s.Settings, "recoveryDays") // earlier versions took 0 for the default, so the stack has a restore window
 		}

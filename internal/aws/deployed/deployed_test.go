@@ -84,6 +84,7 @@ func TestRead(t *testing.T) {
 		"no restore window": {
 			response: stack("UPDATE_COMPLETE", names("Settings", `{"recoveryDays":"0"}`, deployed.RestoreOutput, "off")), want: "recoveryDays=0",
 		},
+		"a removed setting":  {response: stack("UPDATE_COMPLETE", names("Settings", `{"strictAccount":"true","auth":"jwt"}`)), want: "auth=jwt"},
 		"0 meant 35 days":    {response: stack("UPDATE_COMPLETE", names("Settings", `{"recoveryDays":"0"}`))},
 		"no stack":           {response: `400|<ErrorResponse><Error><Code>ValidationError</Code><Message>Stack with id S does not exist</Message></Error></ErrorResponse>`, absent: true},
 		"creation failed":    {response: stack("ROLLBACK_COMPLETE", nil), absent: true},

@@ -181,14 +181,18 @@ func (q *sqsQueue) compare(ctx context.Context, c apiClient) (state resourceStat
 }
 
 func (q *sqsQueue) createQueue(ctx context.Context, c apiClient) error {
-	return errorOf(q.call(ctx, c, "CreateQueue", sqsFields{"QueueName": q.name, "Attributes": q.attributes, "tags": q.tags}))
+	return q.guarded(ctx, c, func(ctx context.Context) error {
+		return errorOf(q.call(ctx, c, "CreateQueue", sqsFields{"QueueName": q.name, "Attributes": q.attributes, "tags": q.tags}))
+	})
 }
 
 func (q *sqsQueue) configure(ctx context.Context, c apiClient) (err error) {
 	attributes := maps.Clone(q.attributes)
 	delete(attributes, "FifoQueue")
 	if len(attributes) > 0 {
-		_, err = q.call(ctx, c, "SetQueueAttributes", sqsFields{"Attributes": attributes})
+		err = q.guarded(ctx, c, func(ctx context.Context) error {
+			return errorOf(q.call(ctx, c, "SetQueueAttributes", sqsFields{"Attributes": attributes}))
+		})
 	}
 	if err == nil && len(q.tags) > 0 {
 		_, err = q.call(ctx, c, "TagQueue", sqsFields{"Tags": q.tags})

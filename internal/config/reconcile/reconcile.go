@@ -22,6 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/resourceflag"
 	"github.com/spillway-mq/spillway/internal/config/setting"
+	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
@@ -89,9 +90,7 @@ func Read(env resourceflag.Environment, sections map[string][]setting.Entry, acc
 	early, late := splitAtLinks(parts, links)
 	var kept, deletions []*resource
 	for _, r := range slices.Concat(sns.topics, names, queues, early, links, late, sns.subscriptions) {
-		if err := r.checkAccounts(account); err != nil {
-			return nil, err
-		}
+		r.guards = account.guards()
 		if r.deleted {
 			r.deletes = new(r.item())
 			deletions = append(deletions, r)
@@ -188,14 +187,12 @@ type resource struct {
 	createConsequences []string
 	// topicConfig is the config with which a topic is created.
 	topicConfig client.TopicConfig
-	// attributes are those of an SQS or SNS resource, and endpoint is that of an SNS subscription.
+	// attributes are those of an SQS or SNS resource, and guards apply to its changes.
 	attributes map[string]string
-	endpoint   string
+	guards     sqsapi.Guards
 	// webhookSecret is set for a trigger with a secret-file.
 	webhookSecret *WebhookSecret
-	// warnings are logged whenever the file is applied or checked. So is the warning about a queue's retention, if
-	// checksRetention is set.
-	warnings        []string
+	// checksRetention has the warning about a queue's retention logged whenever the file is applied or checked.
 	checksRetention bool
 	// inspect compares the resource on the server with the declared settings. It returns a KindNotFound error if the
 	// resource does not exist.

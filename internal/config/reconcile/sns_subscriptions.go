@@ -46,7 +46,6 @@ func declaredSNSSubscription(t *snsTopic, e setting.Entry) (*resource, error) {
 		return nil, err
 	}
 	s.name = t.name + "/" + e.Key
-	s.endpoint = to.Endpoint
 	s.subscription = snsapi.SubscriptionName(to.Protocol, to.Endpoint)
 	s.topics = append(s.queues(), t.storedName())
 	s.inspect, s.create, s.replace = s.state, s.subscribe, s.resubscribe
@@ -144,7 +143,7 @@ func (s *snsSubscription) subscribe(ctx context.Context, c apiClient) error {
 	form := snsForm(s.attributes, nil)
 	form.Set("Protocol", s.to.Protocol)
 	form.Set("Endpoint", s.to.Endpoint)
-	return errorOf(s.topic.call(ctx, c, "Subscribe", form))
+	return s.guarded(ctx, c, func(ctx context.Context) error { return errorOf(s.topic.call(ctx, c, "Subscribe", form)) })
 }
 
 // resubscribe lets the server detect a change, because no response shows a URL's password.

@@ -36,9 +36,14 @@ func declaredSNS(entries []setting.Entry, defaultRegion string, earlier Settings
 			return all, err
 		}
 		t.topics = []string{t.storedName()}
-		t.inspect, t.update = t.compare, t.configure
+		t.inspect = t.compare
+		t.update = func(ctx context.Context, c apiClient) error {
+			return t.guarded(ctx, c, func(ctx context.Context) error { return t.configure(ctx, c) })
+		}
 		t.create = func(ctx context.Context, c apiClient) error {
-			return errorOf(t.call(ctx, c, "CreateTopic", snsForm(t.attributes, t.tags)))
+			return t.guarded(ctx, c, func(ctx context.Context) error {
+				return errorOf(t.call(ctx, c, "CreateTopic", snsForm(t.attributes, t.tags)))
+			})
 		}
 		t.remove = func(ctx context.Context, c apiClient) error {
 			return errorOf(t.call(ctx, c, "DeleteTopic", url.Values{}))
@@ -67,7 +72,7 @@ func declaredSNS(entries []setting.Entry, defaultRegion string, earlier Settings
 
 func (t *snsTopic) storedName() string { return snsapi.NativeName(t.name) }
 
-// arn addresses the topic. The server accepts any region and account.
+// arn addresses the topic. In a declaration, the server accepts any region and account.
 func (t *snsTopic) arn() string { return "arn:aws:sns:us-east-1:000000000000:" + t.name }
 
 func (t *snsTopic) parse() (subscriptions []setting.Entry, _ error) {

@@ -44,6 +44,22 @@ func CallerOf(ctx context.Context) Caller {
 // ScopeOf returns the caller's Scope.
 func ScopeOf(ctx context.Context) record.Scope { return CallerOf(ctx).Scope }
 
+// CheckUse returns a Denied error if the caller reaches a topic only through a link, and the name of a subscription or reader group
+// is outside its scope too. Those do not record their creator, so any other name may belong to the topic's owner.
+func CheckUse(ctx context.Context, m *Map, name string) error {
+	if m.Via == "" {
+		return nil
+	}
+	if scope := ScopeOf(ctx); scope.Covers(m.Name) || scope.Covers(name) {
+		return nil
+	}
+	return &queue.Error{
+		Op: "check scope", Subject: m.Via, Kind: queue.KindDenied, Code: queue.CodeForbidden,
+		Message: fmt.Sprintf("%q leads to a topic outside the token's prefixes, where the subscription or reader group %q may belong to "+
+			"someone else; use a name that begins with one of those prefixes, or a token that covers the topic's own name", m.Via, name),
+	}
+}
+
 // SuspensionMessage explains why something that a scoped token has set no longer works. what is its kind, such as
 // "trigger". The message names no topic.
 func SuspensionMessage(what string) string {

@@ -86,7 +86,7 @@ func (s *Service) settle(ctx context.Context, topic, subscription string, receip
 	if n := len(receipts); n < 1 || n > queue.MaxReceipts {
 		return nil, queue.Invalid("receipts", queue.MaxReceipts, "must be 1 to %d, not %d", queue.MaxReceipts, n)
 	}
-	m, sub, err := s.Views.OpenSubscription(ctx, topic, subscription)
+	m, sub, err := s.Views.OpenToConsume(ctx, topic, subscription)
 	if err != nil {
 		return nil, err
 	}

@@ -22,7 +22,7 @@ import (
 // DeadLetter if the subscription has no dead-letter topic. If the dead-letter topic is missing or sealed, receipts fail
 // with that error under DeadLetter; messages that are merely exhausted are kept, as they are when their claim expires.
 func (s *Service) Release(ctx context.Context, topic, subscription string, receipts []queue.Receipt, opts ReleaseOptions) ([]error, error) {
-	_, sub, err := s.Views.OpenSubscription(ctx, topic, subscription)
+	_, sub, err := s.Views.OpenToConsume(ctx, topic, subscription)
 	if err != nil {
 		return nil, err
 	}

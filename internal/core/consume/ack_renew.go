@@ -81,7 +81,7 @@ func (s *Service) addReferences(ctx context.Context, topic, subscription string,
 	if !slices.ContainsFunc(results, func(r Renewed) bool { return r.Err == nil }) {
 		return nil
 	}
-	m, sub, err := s.Views.OpenSubscription(ctx, topic, subscription)
+	m, sub, err := s.Views.OpenToConsume(ctx, topic, subscription)
 	if err != nil {
 		return err
 	}

@@ -265,7 +265,7 @@ func (poll *idlePoll) planHandoff(op *record.Append) *plan {
 		return nil // the handoff would replace the producer's own condition
 	}
 	// The subscription may have been changed, or paused by another process, while the poll slept.
-	m, sub, err := s.Views.OpenSubscription(poll.ctx, last.req.topic, last.req.subscription)
+	m, sub, err := s.Views.OpenToConsume(poll.ctx, last.req.topic, last.req.subscription)
 	if err != nil || sub.ID != last.sub.ID || sub.TracksKeys() != last.sub.TracksKeys() {
 		return nil
 	}

@@ -44,7 +44,7 @@ type claimRequest struct {
 // openFor opens a request's subscription for its next pass.
 func (s *Service) openFor(ctx context.Context, req *claimRequest) (*catalog.Map, *record.Subscription, error) {
 	req.opened = s.opens.Add(1)
-	return s.Views.OpenSubscription(ctx, req.topic, req.subscription)
+	return s.Views.OpenToConsume(ctx, req.topic, req.subscription)
 }
 
 func (s *Service) newClaimRequest(in *ClaimRequest) (claimRequest, error) {

@@ -39,6 +39,18 @@ func (s *Reader) OpenSubscription(ctx context.Context, topic, name string) (*cat
 	return nil, nil, MissingSubscription(m, name)
 }
 
+// OpenToConsume is OpenSubscription for a request that claims or settles messages, and applies catalog.CheckUse.
+func (s *Reader) OpenToConsume(ctx context.Context, topic, name string) (*catalog.Map, *record.Subscription, error) {
+	m, sub, err := s.OpenSubscription(ctx, topic, name)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := catalog.CheckUse(ctx, m, name); err != nil {
+		return nil, nil, err
+	}
+	return m, sub, nil
+}
+
 // MissingSubscription returns the error for a subscription that is not in m.Subscriptions.
 func MissingSubscription(m *catalog.Map, name string) error {
 	return cmp.Or(m.DamagedSubscriptions[name], subscriptionNotFound(name))

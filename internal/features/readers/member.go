@@ -84,6 +84,9 @@ func (s *Service) Join(ctx context.Context, req JoinRequest) (out Assignment, _ 
 	if err != nil {
 		return out, err
 	}
+	if err := catalog.CheckUse(ctx, m, req.Group); err != nil {
+		return out, err
+	}
 	out, created, err := s.join(ctx, m, &req)
 	if err == nil {
 		s.announce(ctx, m, created)
@@ -236,7 +239,10 @@ func (s *Service) Heartbeat(ctx context.Context, r Report) (out Assignment, _ er
 // Leave stores a member's final checkpoints and frees its segments. It does nothing if the caller is not a member.
 // Other errors are as for Heartbeat.
 func (s *Service) Leave(ctx context.Context, r Report) error {
-	if err := cmp.Or(r.validate(), s.CheckTopic(ctx, r.Topic)); err != nil {
+	if err := r.validate(); err != nil {
+		return err
+	}
+	if _, err := s.openReported(ctx, &r); err != nil {
 		return err
 	}
 	turn, err := s.awaitMembershipLease(ctx, r.Topic.ID, maxMembershipWait)
@@ -269,7 +275,7 @@ func (s *Service) asMember(ctx context.Context, r *Report, change func(g *group,
 	if err := r.validate(); err != nil {
 		return err
 	}
-	m, err := s.open(ctx, r.Topic)
+	m, err := s.openReported(ctx, r)
 	if err != nil {
 		return err
 	}
@@ -289,6 +295,15 @@ func (s *Service) asMember(ctx context.Context, r *Report, change func(g *group,
 	})
 }
 
+// openReported opens the topic of a report, if the caller may use its group.
+func (s *Service) openReported(ctx context.Context, r *Report) (*catalog.Map, error) {
+	m, err := s.open(ctx, r.Topic)
+	if err != nil {
+		return nil, err
+	}
+	return m, catalog.CheckUse(ctx, m, r.Group)
+}
+
 const noMember = "the group has no such member; join again"
 
 func fenced(r *Report, reason string) error {
@@ -304,7 +319,7 @@ func (s *Service) Checkpoint(ctx context.Context, r Report) error {
 	if err := r.validate(); err != nil {
 		return err
 	}
-	m, err := s.open(ctx, r.Topic)
+	m, err := s.openReported(ctx, &r)
 	if err != nil {
 		return err
 	}

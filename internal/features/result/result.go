@@ -98,12 +98,12 @@ func (r *Result) message(source *catalog.Map, sub *record.Subscription) produce.
 
 // openSubscription reloads a subscription that has no result topic, because another process may just have set one.
 func openSubscription(ctx context.Context, consumer *consume.Service, topic, name string) (*catalog.Map, *record.Subscription, error) {
-	m, sub, err := consumer.Views.OpenSubscription(ctx, topic, name)
+	m, sub, err := consumer.Views.OpenToConsume(ctx, topic, name)
 	if err != nil || sub.ResultTopic != "" {
 		return m, sub, err
 	}
 	if _, err := consumer.Catalog.Reload(ctx, topic); err != nil {
 		return nil, nil, err
 	}
-	return consumer.Views.OpenSubscription(ctx, topic, name)
+	return consumer.Views.OpenToConsume(ctx, topic, name)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/lib/awspolicy"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
@@ -29,14 +30,6 @@ func NoticesOfChange(previous, set map[string]string) []wire.Notice {
 	return appendNotices(nil, changed)
 }
 
-// PolicyNotice returns the notice about any access policy.
-func PolicyNotice() wire.Notice {
-	return wire.Notice{
-		Code:    wire.NoticePolicyNotEnforced,
-		Message: "The access policy is stored, but neither allows nor denies anything. Restrict access with the rights and prefixes of keys.",
-	}
-}
-
 // appendNotices adds the notices that are not in the list yet, and sorts it by code.
 func appendNotices(notices []wire.Notice, attributes map[string]string) []wire.Notice {
 	for name, value := range attributes {
@@ -52,8 +45,11 @@ func appendNotices(notices []wire.Notice, attributes map[string]string) []wire.N
 func noticeOf(name, value string) (_ wire.Notice, ok bool) {
 	switch {
 	case value == "":
-	case name == "Policy":
-		return PolicyNotice(), true
+	case name == "Policy" && len(awspolicy.Denials(value)) > 0:
+		return wire.Notice{
+			Code:    wire.NoticePolicyNotEnforced,
+			Message: "The access policy is stored, but denies nothing. Restrict access with the rights and prefixes of keys, and serve only HTTPS.",
+		}, true
 	case name == "KmsMasterKeyId", name == "SqsManagedSseEnabled" && strings.EqualFold(value, "true"):
 		return wire.Notice{
 			Code:    wire.NoticeNotEncrypted,

@@ -22,7 +22,7 @@ const (
 
 // address is the topic, and perhaps the subscription, that a request names.
 type address struct {
-	// arn is the topic's ARN. Any region and account lead to the same topic, and responses repeat those of the request.
+	// arn is the topic's ARN. Any region, and any account that the guards accept, leads to the same topic, and responses repeat those of the request.
 	arn, account string
 	// topic and subscription are the native names.
 	topic, subscription string

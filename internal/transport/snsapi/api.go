@@ -49,9 +49,9 @@ func ForSystem(s *system.System, d sqsapi.Deps) *API {
 }
 
 // ForConfiguration returns the APIs for applying a configuration file to a system that does not run yet. They accept
-// every request, and wait for no cooldown or delivery.
+// every request that brings no guards (see sqsapi.WithGuards), and wait for no cooldown or delivery.
 func ForConfiguration(s *system.System, account string) *API {
-	a := ForSystem(s, sqsapi.Deps{Authenticate: sqsapi.Anyone, NoCooldown: true, Account: account, OtherAccounts: sqsapi.IgnoreAccounts})
+	a := ForSystem(s, sqsapi.Deps{Authenticate: sqsapi.Anyone, NoCooldown: true, Account: account, NoGuards: true})
 	a.NoDispatchers = true
 	return a
 }
@@ -251,7 +251,7 @@ func (c *request) serve() error {
 	if err := c.decode(); err != nil {
 		return err
 	}
-	if err := c.checkAccounts(); err != nil {
+	if err := c.checkTopicAccount(); err != nil {
 		return err
 	}
 	c.beginAudit(c.action.audit)

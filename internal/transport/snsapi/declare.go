@@ -23,6 +23,8 @@ func Declaring(ctx context.Context, region string) context.Context {
 	return context.WithValue(ctx, declaringKey{}, region)
 }
 
+func (c *request) isDeclaration() bool { return c.ctx.Value(declaringKey{}) != nil }
+
 type discardKey struct{}
 
 // Removing returns a context for in-process removals. If a subscription still has undelivered messages after the usual wait,

@@ -5,10 +5,8 @@ import (
 	"encoding/json"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // SNS's limits on a topic's policy. Policies are stored and returned, but grant nothing.
@@ -58,16 +56,12 @@ func (c *request) addPermission() error {
 			return invalid("Policy statement action out of service scope!")
 		}
 	}
-	err := c.editPolicy(func(statements []any, labeled int) ([]any, error) {
+	return c.editPolicy(func(statements []any, labeled int) ([]any, error) {
 		if labeled >= 0 {
 			return nil, invalid("Statement already exists")
 		}
 		return append(statements, awsapi.Grant(c.in.Label, c.in.Accounts, actions, c.at.arn)), nil
 	})
-	if err == nil {
-		c.LogNotices(c.x, c.token, c.at.topic, []wire.Notice{diagnose.PolicyNotice()})
-	}
-	return err
 }
 
 func (c *request) removePermission() error {
@@ -99,7 +93,7 @@ func (c *request) editPolicy(edit func(statements []any, labeled int) ([]any, er
 		if err != nil {
 			return err
 		}
-		if sameValue(string(text), defaultPolicy(c.at)) { // a stored policy would keep its notice in the topic's status
+		if sameValue(string(text), defaultPolicy(c.at)) { // the default follows the ARN in each request
 			text = nil
 		}
 		return setTopicAttribute(t, attrPolicy, string(text))

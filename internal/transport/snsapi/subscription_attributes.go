@@ -88,6 +88,9 @@ func (c *request) setSubscriptionAttributes() error {
 	if err != nil {
 		return err
 	}
+	if err := c.checkQueueAccounts(sub); err != nil {
+		return err
+	}
 	if c.denied != nil {
 		return c.repeatSubscriptionAttribute(&sub.Trigger.SNS)
 	}

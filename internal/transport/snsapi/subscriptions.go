@@ -25,6 +25,9 @@ func (c *request) subscribe() error {
 	if err != nil {
 		return err
 	}
+	if err := c.checkQueueAccounts(m.Subscriptions[name]); err != nil {
+		return err
+	}
 	want := record.SNSSubscription{
 		Protocol: c.in.Protocol, Endpoint: c.in.Endpoint, TopicARN: c.at.arn, BaseURL: strings.TrimSuffix(c.x.URL("/"), "/"),
 	}

@@ -87,6 +87,9 @@ func (c *request) setTopicAttributes() error {
 	if c.denied != nil {
 		return c.repeatTopicAttribute(m, name, next.Attributes[name])
 	}
+	if err := c.checkTopicGuards(m.Topic.Config.SNS.Attributes, next.Attributes); err != nil {
+		return err
+	}
 	var affected []*record.Subscription
 	if name == attrSignatureVersion || name == attrDeliveryPolicy {
 		affected = subscribers(m)

@@ -88,7 +88,7 @@ func checkNewName(name string) error {
 
 // create creates the request's topic and returns it, or the topic that a concurrent request has created first.
 func (c *request) create(settings *record.SNSTopic) (*catalog.Map, error) {
-	if err := cmp.Or(c.token.Authorize(c.at.topic), checkNewName(c.in.Name)); err != nil {
+	if err := cmp.Or(c.token.Authorize(c.at.topic), checkNewName(c.in.Name), c.checkTopicGuards(nil, settings.Attributes)); err != nil {
 		return nil, err
 	}
 	if len(c.in.Name) > maxPlainNameBytes {

@@ -70,7 +70,7 @@ func (c *request) openAddressed() (err error) {
 	if err := c.token.Authorize(name, c.action.rights...); err != nil {
 		return err
 	}
-	if err := c.useAccount(account, name); err != nil {
+	if err := c.useAccount(account); err != nil {
 		return err
 	}
 	c.q, err = c.open(c.ctx, name, c.action.lookup)
@@ -78,9 +78,9 @@ func (c *request) openAddressed() (err error) {
 }
 
 // useAccount handles the account in which a request looks for its queue. The response repeats that account.
-func (c *request) useAccount(account, name string) error {
-	if c.refusesAccount(account, name) {
-		return errNoQueue.with("The specified queue does not exist or you do not have access to it.")
+func (c *request) useAccount(account string) error {
+	if g := c.guards(); g.RefusesAccount(account) {
+		return errNoQueue.with("The specified queue does not exist or you do not have access to it. %s.", g.AccountAdvice())
 	}
 	if awsapi.IsAccount(account) {
 		c.account = account

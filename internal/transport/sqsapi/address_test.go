@@ -2,21 +2,18 @@ package sqsapi_test
 
 import (
 	"bytes"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/spillway-mq/spillway/internal/transport/rest"
-	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 )
 
 func TestQueueURLsOfEmulators(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		q := f.create("q")
-		f.api.OtherAccounts = sqsapi.RefuseOtherAccounts
+		f.api.Guards.Account = "000000000000"
 		for name, url := range (texts{
 			"ElasticMQ":                   "localhost:9324/000000000000/q",
 			"early ElasticMQ":             "localhost:9324/queue/q",
@@ -71,60 +68,30 @@ func TestOtherAccounts(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(f *fixture) {
-				strict, log := f.logging()
-				strict.api.OtherAccounts = sqsapi.RefuseOtherAccounts
+				strict := f.newProcess()
+				strict.api.Guards.Account = "000000000000"
 				strict.create("dead")
 				q := strict.create("q", "RedrivePolicy", redriveTo("dead", 1))
 				before := strict.attributes(q)
-				f.wantEqual(log.String(), "")
 				f.wantEqual(strict.errorCode(c.action, c.in), c.refusal)
+				f.wantContains(strict.serve(jsonRequest(c.action, c.in)).Body.String(), "only the account 000000000000")
 				f.wantEqual(strict.attributes(q), before)
-				f.wantContains(log.String(), "level=WARN", "was refused", "account=222222222222", "action=sqs:"+c.action)
-
-				lenient, log := f.logging()
-				f.wantEqual(lenient.errorCode(c.action, c.in), "")
-				f.wantContains(log.String(), "level=WARN", "uses the local queue", "account=222222222222", "action=sqs:"+c.action)
+				f.wantEqual(f.errorCode(c.action, c.in), "") // no account is configured
 			})
 		})
 	}
 }
 
-func TestStrictAccountReturnsNoARNThatItRefuses(t *testing.T) {
+func TestStoredARNsOfOtherAccounts(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		f.create("dead")
 		earlier := strings.Replace(redriveTo("dead", 1), "000000000000", "222222222222", 1)
-		q := f.create("q", "RedrivePolicy", earlier)
+		const allow = `{"redrivePermission":"byQueue","sourceQueueArns":["arn:aws:sqs:us-east-1:222222222222:r"]}`
+		q := f.create("q", "RedrivePolicy", earlier, "RedriveAllowPolicy", allow)
 		f.wantEqual(f.attributes(q)["RedrivePolicy"], earlier)
-		f.api.OtherAccounts = sqsapi.RefuseOtherAccounts
-		f.wantEqual(f.attributes(q)["RedrivePolicy"], redriveTo("dead", 1))
-	})
-}
-
-func TestWarningsAboutOtherAccountsAreBounded(t *testing.T) {
-	simulate(t, func(f *fixture) {
-		f, log := f.logging()
-		f.create("q")
-		call := func(action string, account int) string {
-			return f.errorCode(action, fields{"QueueUrl": fmt.Sprintf("/%012d/q", account)})
-		}
-		wantLines := func(n int) {
-			f.Helper()
-			f.wantEqual(strings.Count(log.String(), "\n"), n)
-		}
-		for range 3 {
-			call("ListQueueTags", 1)
-		}
-		wantLines(1)
-		call("PurgeQueue", 1)
-		wantLines(2)
-		for account := range 30 {
-			call("ListQueueTags", account)
-		}
-		wantLines(20)
-		f.api.OtherAccounts = sqsapi.RefuseOtherAccounts
-		f.wantEqual(call("DeleteQueue", 99), noQueue) // even without a warning
-		time.Sleep(10 * time.Minute)
-		call("ListQueueTags", 1)
-		wantLines(21)
+		f.api.Guards.Account = "000000000000"
+		f.create("q", "RedrivePolicy", earlier, "RedriveAllowPolicy", allow)
+		f.wantEqual(f.setAttribute(q, "RedrivePolicy", earlier)+f.setAttribute(q, "RedriveAllowPolicy", allow), "")
+		f.wantEqual(f.attributes(q)["RedrivePolicy"], redriveTo("dead", 1)) // a move task would refuse the stored ARN
 	})
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/features/delay"
 	"github.com/spillway-mq/spillway/internal/features/logread"
 	"github.com/spillway-mq/spillway/internal/features/redrive"
-	"github.com/spillway-mq/spillway/internal/lib/loglimit"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -57,21 +56,21 @@ type Deps struct {
 	Authenticate Authenticator
 	// NoCooldown disables the 60-second wait between two purges, and between deleting and recreating a queue.
 	NoCooldown bool
-	// Account is the account ID in URLs and ARNs, unless a request names another. The default is awsapi.DefaultAccount.
+	// Account is the account ID in URLs and ARNs. If it is empty, they have awsapi.DefaultAccount, and a request may name any other.
 	Account string
-	// OtherAccounts says what happens to a request that names another account.
-	OtherAccounts AccountPolicy
+	// HasKey and NoGuards are Guards.HasKey and Guards.Off.
+	HasKey, NoGuards bool
 }
 
 // API implements rest.SQS. It is safe for concurrent use.
 type API struct {
 	Deps
+	Guards  Guards
 	json    *strictjson.Decoder
 	actions map[string]*action
 	// requests pools *request values, and bufferPool pools *requestBuffers values.
 	requests, bufferPool sync.Pool
 	quotas               *inFlightQuotas
-	accountWarnings      *loglimit.Limiter
 }
 
 // New returns an API.
@@ -79,13 +78,13 @@ func New(d Deps) *API {
 	if d.Logger == nil {
 		d.Logger = slog.New(slog.DiscardHandler)
 	}
+	guards := Guards{Account: d.Account, HasKey: d.HasKey, Off: d.NoGuards}
 	d.Account = cmp.Or(d.Account, awsapi.DefaultAccount)
 	a := &API{
-		Deps: d, actions: make(map[string]*action), requests: sync.Pool{New: func() any { return new(request) }},
-		bufferPool:      sync.Pool{New: func() any { return new(requestBuffers) }},
-		json:            strictjson.New(strictjson.Limits{Depth: queue.MaxJSONDepth, Items: awsapi.MaxParameters, SkipUnknown: true}),
-		quotas:          newInFlightQuotas(),
-		accountWarnings: loglimit.New(accountWarningPeriod, maxAccountWarnings, d.Clock),
+		Deps: d, Guards: guards, actions: make(map[string]*action), requests: sync.Pool{New: func() any { return new(request) }},
+		bufferPool: sync.Pool{New: func() any { return new(requestBuffers) }},
+		json:       strictjson.New(strictjson.Limits{Depth: queue.MaxJSONDepth, Items: awsapi.MaxParameters, SkipUnknown: true}),
+		quotas:     newInFlightQuotas(),
 	}
 	for _, act := range actions() {
 		a.actions[act.name] = &act
@@ -333,6 +332,9 @@ func (c *request) execute() (err error) {
 		}
 	}
 	if c.action.isConsuming() {
+		if err := catalog.CheckUse(c.ctx, c.q.m, Subscription); err != nil { // before the caller is listed as a consumer
+			return err
+		}
 		if c.consumer, err = rest.ConsumerName(c.x.Request, c.token); err != nil {
 			return err
 		}

@@ -142,7 +142,7 @@ func (c *request) setQueueAttributes() error {
 	}
 	set, err := checkAttributes(c.in.Attributes, c.q.fifo())
 	if err == nil {
-		err = c.checkAccounts(set)
+		err = c.checkGuards(c.q, set)
 	}
 	if err == nil && c.denied != nil {
 		return c.repeatAttributes(set)

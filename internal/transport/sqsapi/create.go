@@ -83,12 +83,9 @@ func (c *request) createQueue() error {
 	if err := cmp.Or(c.token.Authorize(name, c.action.rights...), err); err != nil {
 		return err
 	}
-	if err := c.checkAccounts(spec.set); err != nil {
-		return err
-	}
 	q, err := c.open(c.ctx, name, fresh)
 	if isNoQueue(err) {
-		if err := cmp.Or(c.token.Authorize(name), c.authorizeRedrive(spec.set)); err != nil {
+		if err := cmp.Or(c.token.Authorize(name), c.authorizeRedrive(spec.set), c.checkGuards(q, spec.set)); err != nil {
 			return err
 		}
 		if q.m != nil && spec.set.topicPatch(&q.m.Topic.Config, spec.fifo) != nil {

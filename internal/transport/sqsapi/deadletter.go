@@ -76,7 +76,7 @@ func (c *request) shownRedrive(q sqsQueue) (string, error) {
 	}
 	text := jsonText(awsarn.RedrivePolicy{Target: c.arn(c.token.Scope().Redact(name)), Count: json.Number(strconv.Itoa(q.sub.MaxDeliveries))})
 	given := q.attribute(attrRedrive)
-	if arn, _ := awsarn.Parse("sqs", awsarn.RedriveTarget(given)); c.OtherAccounts == RefuseOtherAccounts && c.isOtherAccount(arn.Account) {
+	if c.guards().RefusesQueue(awsarn.RedriveTarget(given)) {
 		return text, nil // clients pass the ARN on to move tasks, which would refuse it
 	}
 	if sameRedrive(given, text) {

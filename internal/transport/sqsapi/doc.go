@@ -14,6 +14,6 @@
 // Clients match on error texts as well as codes, so the texts copy SQS, including its odd wording. They quote the
 // caller's values, so only codes may be logged.
 //
-// The package does not evaluate policies, encrypt messages, or separate accounts and regions, but it logs a warning
-// when a request relies on a policy, on encryption or on another account. Deps.Authenticate verifies signatures.
+// The package does not evaluate policies, encrypt messages, or separate accounts and regions, so Guards refuse the
+// requests that rely on a policy, on encryption or on another account. Deps.Authenticate verifies signatures.
 package sqsapi

@@ -20,7 +20,7 @@ func (c *request) getQueueURL() error {
 	if err := c.token.Authorize(name, c.action.rights...); err != nil {
 		return err
 	}
-	if err := c.useAccount(c.in.QueueOwner, name); err != nil {
+	if err := c.useAccount(c.in.QueueOwner); err != nil {
 		return err
 	}
 	if _, err := c.open(c.ctx, name, cached); err != nil {

@@ -38,12 +38,12 @@ func (c *request) openARN(parameter, arn string, rights ...rest.Right) (q sqsQue
 	if err := c.token.Authorize(name, rights...); err != nil {
 		return q, err
 	}
-	notFound := errNoResource.with("The resource that you specified for the %s parameter doesn't exist.", parameter)
-	if c.refusesARN(arn) {
-		return q, notFound
+	const notFound = "The resource that you specified for the %s parameter doesn't exist."
+	if g := c.guards(); g.RefusesQueue(arn) {
+		return q, errNoResource.with(notFound+" %s.", parameter, g.AccountAdvice())
 	}
 	if q, err = c.open(c.ctx, name, fresh); isNoQueue(err) {
-		return q, notFound
+		return q, errNoResource.with(notFound, parameter)
 	}
 	return q, err
 }

@@ -6,10 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/monitor/diagnose"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // SQS's limits on a policy and on each statement.
@@ -99,7 +97,7 @@ func (c *request) addPermission() error {
 		}
 		actions = append(actions, "SQS:"+name)
 	}
-	err := c.editPolicy(func(statements []any, labeled int) ([]any, error) {
+	return c.editPolicy(func(statements []any, labeled int) ([]any, error) {
 		if labeled >= 0 {
 			return nil, invalid("Label", c.in.Label, "Already exists")
 		}
@@ -108,10 +106,6 @@ func (c *request) addPermission() error {
 		}
 		return append(statements, awsapi.Grant(c.in.Label, c.in.Accounts, actions, c.arn(c.q.name))), nil
 	})
-	if err == nil {
-		c.LogNotices(c.x, c.token, c.q.name, []wire.Notice{diagnose.PolicyNotice()})
-	}
-	return err
 }
 
 func (c *request) removePermission() error {

@@ -29,7 +29,7 @@ func TestQueueAttributes(t *testing.T) {
 		want["LastModifiedTimestamp"] = fmt.Sprint(time.Now().Unix())
 		for name, value := range (texts{
 			"DelaySeconds": "3", "VisibilityTimeout": "0", "MaximumMessageSize": "2048", "MessageRetentionPeriod": "120", "ReceiveMessageWaitTimeSeconds": "4",
-			"KmsMasterKeyId": "alias/k", "KmsDataKeyReusePeriodSeconds": "60", "Policy": `{"Statement":[]}`, "RedriveAllowPolicy": `{"redrivePermission":"denyAll"}`,
+			"KmsMasterKeyId": "alias/aws/sqs", "KmsDataKeyReusePeriodSeconds": "60", "Policy": `{"Statement":[]}`, "RedriveAllowPolicy": `{"redrivePermission":"denyAll"}`,
 			"RedrivePolicy": `{"deadLetterTargetArn":"arn:aws-cn:sqs:cn-north-1:123456789012:dead","maxReceiveCount":3}`,
 		}) {
 			again := fields{"QueueName": "q", "Attributes": texts{name: value}}
@@ -227,10 +227,10 @@ func TestCheckQueue(t *testing.T) {
 func TestKeyReusePeriodIsRemovedWithTheKey(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		const reuse = "KmsDataKeyReusePeriodSeconds"
-		q := f.create("q", "KmsMasterKeyId", "alias/k", reuse, "60")
-		f.wantEqual(f.setAttribute(q, "KmsMasterKeyId", "alias/other")+f.attributes(q)[reuse], "60")
+		q := f.create("q", "KmsMasterKeyId", "alias/aws/sqs", reuse, "60")
+		f.wantEqual(f.setAttribute(q, "KmsMasterKeyId", "alias/aws/other")+f.attributes(q)[reuse], "60")
 		f.wantEqual(f.setAttribute(q, "KmsMasterKeyId", "")+f.attributes(q)[reuse], "")
-		f.wantEqual(f.setAttribute(q, "KmsMasterKeyId", "alias/k")+f.attributes(q)[reuse], "300")
+		f.wantEqual(f.setAttribute(q, "KmsMasterKeyId", "alias/aws/sqs")+f.attributes(q)[reuse], "300")
 	})
 }
 

@@ -11,7 +11,7 @@ type Notice struct {
 
 // The values of Notice.Code.
 const (
-	// NoticePolicyNotEnforced means that there is an access policy, which neither allows nor denies anything.
+	// NoticePolicyNotEnforced means that an access policy has a Deny statement, which denies nothing.
 	NoticePolicyNotEnforced = "policy_not_enforced"
 	// NoticeNotEncrypted means that a KMS key or SQS's own encryption is set, but encrypts nothing.
 	NoticeNotEncrypted = "not_encrypted"

@@ -15,7 +15,7 @@ import (
 // apply applies declarations to an empty deployment in memory, as the provider does first.
 func apply(t *testing.T, text string) (*client.Client, error) {
 	t.Helper()
-	declared, err := reconcile.ReadInline("Declarations", text, reconcile.Account{}, nil)
+	declared, err := reconcile.ReadInline("Declarations", text, reconcile.Account{NoGuards: true}, nil)
 	if err != nil {
 		return nil, err
 	}

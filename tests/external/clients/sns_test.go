@@ -116,7 +116,7 @@ func restartTomodachi(t *testing.T, url string, env []string) {
 	snsClient, _ := goClients(url)
 	arn := topicARNPrefix + "paint"
 	_, err := snsClient.SetTopicAttributes(t.Context(), &sns.SetTopicAttributesInput{
-		TopicArn: &arn, AttributeName: new("KmsMasterKeyId"), AttributeValue: new("alias/paint"),
+		TopicArn: &arn, AttributeName: new("KmsMasterKeyId"), AttributeValue: new("alias/aws/sns"),
 	})
 	must(t, err)
 

@@ -393,13 +393,13 @@ func situations(ref reference, end int) map[string]func(trial) {
 func TestOperatorsLinkGrantsAccessWhileItExists(t *testing.T) {
 	runAccessCase(t, "produce and consume", func(fx *accessFixture) {
 		fx.link("shop-view", "payroll-a")
-		fx.tenant.must("PUT /v1/topics/shop-view/subscriptions/mine {}")
+		fx.tenant.must("PUT /v1/topics/shop-view/subscriptions/shop-mine {}")
 		fx.tenant.must(`POST /v1/topics/shop-view/messages {"messages":[{"body":"shared"}]}`)
-		if got := fx.tenant.must("POST /v1/topics/shop-view/subscriptions/mine/claims {}"); !strings.Contains(got, "shared") {
+		if got := fx.tenant.must("POST /v1/topics/shop-view/subscriptions/shop-mine/claims {}"); !strings.Contains(got, "shared") {
 			fx.T.Errorf("the claim through the link returned %s, want the shared message", got)
 		}
 		poll := make(chan response)
-		go func() { poll <- fx.tenant.do(`POST /v1/topics/shop-view/subscriptions/mine/claims {"wait":20}`) }()
+		go func() { poll <- fx.tenant.do(`POST /v1/topics/shop-view/subscriptions/shop-mine/claims {"wait":20}`) }()
 		fx.deliveries() // the poll is waiting by now
 		fx.operator.must("DELETE /v1/links/shop-view")
 		fx.produce("payroll-a")

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -14,7 +15,7 @@ import (
 
 // sharedRoutes are the routes, besides GET, that a token may call through a link to a topic outside its prefixes. It
 // may call ownedRoutes there only for a subscription or reader group whose name has one of its prefixes. All other
-// routes are forbidden.
+// routes are forbidden. The routes of consumers check those names only in a valid request; see TestConsumingThroughALink.
 const (
 	sharedRoutes = `
 		PUT:T POST:T/messages POST:T/raw POST:T/uploads POST:T/references PATCH:T/delayed/{id} DELETE:T/delayed/{id} PUT:T/named DELETE:T/named
@@ -56,7 +57,7 @@ func TestRoutesThroughALink(t *testing.T) {
 		fx.link("shop-view", "payroll-a")
 		handle := base64.StdEncoding.EncodeToString(fmt.Appendf(nil, `{"taskId":"x","sourceArn":%q}`, arn("shop-view")))
 		for action, permitted := range map[string]bool{
-			"SendMessage": true, "ReceiveMessage": true, "GetQueueAttributes": true, "ListQueueTags": true,
+			"SendMessage": true, "ReceiveMessage": false, "GetQueueAttributes": true, "ListQueueTags": true,
 			"SetQueueAttributes": false, "PurgeQueue": false, "DeleteQueue": false, "TagQueue": false, "UntagQueue": false,
 			"AddPermission": false, "RemovePermission": false, "CancelMessageMoveTask": false,
 		} {
@@ -65,6 +66,84 @@ func TestRoutesThroughALink(t *testing.T) {
 				fx.T.Errorf("%s: %v, want permitted: %t", action, got, permitted)
 			}
 		}
+	})
+}
+
+func TestConsumingThroughALink(t *testing.T) {
+	forbidden := func(fx *accessFixture, format string, args ...any) {
+		fx.T.Helper()
+		if got := fx.tenant.do(format, args...); got.status != http.StatusForbidden || !strings.Contains(got.body, "use a name that begins with") {
+			fx.T.Errorf("%s: got %v, want a refusal with advice", fmt.Sprintf(format, args...), got)
+		}
+	}
+	claim := func(c caller, path string) string {
+		c.fx.T.Helper()
+		messages := decode[wire.MessageList](c.fx.T, c.must("POST %s/claims {}", path)).Messages
+		if len(messages) != 1 {
+			c.fx.T.Fatalf("%s has %d messages, want 1", path, len(messages))
+		}
+		return messages[0].Receipt
+	}
+	runAccessCase(t, "subscriptions", func(fx *accessFixture) {
+		const theirs, view = "/v1/topics/payroll-a/subscriptions/worker", "/v1/topics/shop-view/subscriptions/"
+		fx.link("shop-view", "payroll-a")
+		fx.operator.must(`PUT %s {"result_topic":"shop-b"}`, theirs)
+		fx.produce("payroll-a")
+		forbidden(fx, "PUT %sworker {}", view)
+		forbidden(fx, "PUT %snew {}", view)
+		forbidden(fx, "POST %sworker/claims {}", view)
+		receipt := claim(fx.operator, theirs)
+		forbidden(fx, `POST %sworker/claims {"ack":[%q]}`, view, receipt)
+		forbidden(fx, `POST %sworker/ack {"receipts":[%q]}`, view, receipt)
+		forbidden(fx, `POST %sworker/ack {"receipts":[%q],"results":[{"receipt":%[2]q,"body":"x"}]}`, view, receipt)
+		forbidden(fx, `POST %sworker/release {"receipts":[%q]}`, view, receipt)
+		forbidden(fx, `POST %sworker/extend {"receipts":[%q],"visibility_timeout":5}`, view, receipt)
+		if st := decode[wire.Subscription](fx.T, fx.operator.must("GET %s", theirs)).Status; st.InFlight != 1 {
+			fx.T.Errorf("got %+v, want the owner's claim", st)
+		}
+
+		fx.tenant.must("PUT %sshop-mine {}", view)
+		fx.tenant.must(`POST %sshop-mine/ack {"receipts":[%q]}`, view, claim(fx.tenant, view+"shop-mine"))
+		fx.link("shop-alias", "shop-a")
+		fx.produce("shop-a")
+		claim(fx.tenant, "/v1/topics/shop-alias/subscriptions/sqs")
+		claim(fx.operator, view+"sqs")
+	})
+	runAccessCase(t, "a long poll does not follow a switch", func(fx *accessFixture) {
+		fx.link("shop-view", "shop-a")
+		fx.produce("payroll-a")
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			if got := fx.tenant.do(`POST /v1/topics/shop-view/subscriptions/sqs/claims {"wait":20}`); strings.Contains(got.body, "marker") {
+				fx.T.Errorf("got the owner's message: %v", got)
+			}
+		}()
+		fx.Advance(time.Second)
+		fx.link("shop-view", "payroll-a")
+		<-done
+		claim(fx.operator, "/v1/topics/payroll-a/subscriptions/sqs")
+	})
+	runAccessCase(t, "reader groups", func(fx *accessFixture) {
+		const view, join = "/v1/topics/shop-view/readers/", `{"member":"m"}`
+		fx.link("shop-view", "payroll-a")
+		a := decode[wire.Assignment](fx.T, fx.operator.must("POST %sworker/join %s", view, join))
+		forbidden(fx, "POST %sworker/join %s", view, join)
+		mine := decode[wire.Assignment](fx.T, fx.tenant.must("POST %sshop-mine/join %s", view, join))
+		for _, action := range []string{"heartbeat", "checkpoint", "leave"} {
+			const request = `POST %s/%s {"topic_id":%q,"member":"m","epoch":%d}`
+			forbidden(fx, request, view+"worker", action, a.TopicID, a.Epoch)
+			fx.tenant.must(request, view+"shop-mine", action, mine.TopicID, mine.Epoch)
+		}
+	})
+	runAccessCase(t, "SQS", func(fx *accessFixture) {
+		fx.link("shop-view", "payroll-a")
+		for _, action := range []string{"ReceiveMessage", "DeleteMessage", "DeleteMessageBatch", "ChangeMessageVisibility", "ChangeMessageVisibilityBatch"} {
+			forbidden(fx, `SQS %s {"QueueUrl":"/shop-view"}`, action)
+		}
+		fx.operator.must("PUT /v1/topics/payroll-log {}")
+		fx.link("shop-log", "payroll-log")
+		fx.tenant.mustNot(`SQS CreateQueue {"QueueName":"shop-log"}`)
 	})
 }
 

@@ -12,7 +12,7 @@ to confirm that a firewall or proxy restricts access.`,
 		},
 		{
 			title: "SQS and SNS",
-			flags: []string{"aws-keys", "aws-account", "aws-region", "aws-strict-account", "sqs-no-cooldown", "sns-certificate-url"},
+			flags: []string{"aws-keys", "aws-account", "aws-region", "sqs-no-cooldown", "sns-certificate-url"},
 			note: `SQS clients authenticate with the keys in --aws-keys; if there are neither keys nor tokens, they need no credentials.
 
 With --test-mode the server replaces an emulator of SQS and SNS in tests. Nothing is durable: all data is in

@@ -65,7 +65,7 @@ Omitted settings keep their values, and an empty value restores the default.
 arch, logLevel, defaultRetention, rateLimit, burstLimit, sqsRateLimit, sqsBurstLimit, oldestMessageAge, alarmTopic,
 auth, jwtIssuer, jwtAudience, sqsKeys, forwardAdmins, producerLinger, bucket, table, preset, recoveryDays,
 dashboard, accessLog, alarms, metrics, functionUrls, functionMemory, pollPause, pollPauseAfter, apiConcurrency,
-tableCapacity, warmWriteUnits, defaultMaxBacklogBytes, strictAccount, fanOutMemory, maxMemory, permissionsBoundary,
+tableCapacity, warmWriteUnits, defaultMaxBacklogBytes, fanOutMemory, maxMemory, permissionsBoundary,
 logRetentionDays, corsOrigins, kmsKey, previousKmsKeys.
 
 --tag tags the stack and its resources, and the bucket for releases if that is created. Omitted tags are kept, and

@@ -80,7 +80,6 @@ type serveFlags struct {
 	listen, data, addressFile, logFormat, logLevel string
 	storage                                        storageflags.Flags
 	awsAccount, awsRegion                          string
-	awsStrictAccount                               bool
 	insecure, check, sqsNoCooldown, console, pprof bool
 	origins, hosts                                 []string
 	producerLinger                                 units.Duration
@@ -153,11 +152,10 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.awsKeys, "aws-keys", "",
 		"`file` with the keys of SQS and SNS clients, in the format of ~/.aws/credentials, with a line such as \"rights = produce, "+
 			"consume\" in each profile")
-	fs.StringVar(&f.awsAccount, "aws-account", "", "account `ID` in the URLs and ARNs of SQS and SNS (default 000000000000)")
+	fs.StringVar(&f.awsAccount, "aws-account", "",
+		"account `ID` in the URLs and ARNs of SQS and SNS; if it is set, those of other accounts are refused (default 000000000000)")
 	fs.StringVar(&f.awsRegion, "aws-region", "",
 		"`region` in the ARNs that declared queues and SNS topics store, such as a notification's TopicArn; use that of your clients (default us-east-1)")
-	fs.BoolVar(&f.awsStrictAccount, "aws-strict-account", false,
-		"refuse the URLs and ARNs of other accounts, which otherwise reach the local queue or topic of that name with a warning")
 	fs.StringVar(&f.tls.Cert, "tls-cert", "",
 		"serve HTTPS with the certificate and chain in this PEM `file`; a renewed certificate is used without a restart")
 	fs.StringVar(&f.tls.Key, "tls-key", "", "PEM `file` with the certificate's private key")

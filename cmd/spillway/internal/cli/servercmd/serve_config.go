@@ -121,7 +121,6 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 		Dir: f.data, Listen: f.listen, Token: global.Token, TLS: f.tls, Insecure: f.insecure, Origins: f.origins, Hosts: f.hosts,
 		DrainDelay: f.drainDelay.D, Version: env.Version, SQSNoCooldown: f.sqsNoCooldown, ShareRecords: true,
 		ProducerLinger: f.producerLinger.D, CommitInterval: f.commitInterval.D, Console: f.console, AWSAccount: f.awsAccount,
-		AWSStrictAccount: f.awsStrictAccount,
 	}
 	o.TestMode = f.testMode
 	o.AdvertiseURL, o.NoOwnership = f.advertiseURL, !f.ownership
@@ -190,7 +189,7 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 	if o.Keys, err = readKeys(f.awsKeys); err != nil {
 		return err
 	}
-	account := reconcile.Account{ID: f.awsAccount, Region: f.awsRegion, Strict: f.awsStrictAccount}
+	account := reconcile.Account{ID: f.awsAccount, Region: f.awsRegion, NoGuards: f.testMode}
 	if cfg.declared, err = reconcile.Read(env.FlagEnvironment(), f.sections, account, nil); err != nil {
 		return err
 	}

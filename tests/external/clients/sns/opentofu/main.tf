@@ -33,7 +33,7 @@ provider "aws" {
 resource "aws_sns_topic" "orders" {
   name              = "orders"
   display_name      = var.customized ? "Orders" : null
-  kms_master_key_id = var.customized ? "alias/orders" : null
+  kms_master_key_id = var.customized ? "alias/aws/sns" : null
   signature_version = var.customized ? 2 : 1
   tracing_config    = "PassThrough"
   tags              = var.customized ? { team = "shop", tier = "1" } : { team = "billing" }

@@ -7,8 +7,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-
-	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 )
 
 func TestRepeatedSubscribeIgnoresTheAccountOfTheDeadLetterQueue(t *testing.T) {
@@ -43,20 +41,37 @@ func TestOtherAccounts(t *testing.T) {
 			{"Unsubscribe", other(sub), denied},
 			{"DeleteTopic", other(topic), denied},
 		} {
-			strict, log := f.logging()
-			strict.api.OtherAccounts = sqsapi.RefuseOtherAccounts
+			strict := f.process()
+			strict.api.Guards.Account = "000000000000"
 			strict.call("GetTopicAttributes", topic)
-			f.wantEqual(log.String(), "")
 			strict.wantError(c.refusal, c.action, c.parameters)
-			f.wantEqual(strings.Count(log.String(), "was refused"), 1)
-
-			lenient, log := f.logging()
-			lenient.call(c.action, c.parameters)
-			if !strings.Contains(log.String(), "account=222222222222 server_account=000000000000 action=sns:"+c.action) {
-				f.Errorf("%s %s logged %q", c.action, c.parameters, log)
+			f.call(c.action, c.parameters) // no account is configured
+			if c.action == "Subscribe" || c.action == "SetSubscriptionAttributes" {
+				strict.call(c.action, c.parameters) // the value is stored now
 			}
 		}
 	})
+}
+
+func TestDenialsAndKeys(t *testing.T) {
+	for name, value := range map[string]string{"Policy": `{"Statement":[{"Effect":"Deny"}]}`, "KmsMasterKeyId": "alias/orders"} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(f *fixture) {
+				refusal := "400 InvalidParameter: Invalid parameter: " + name + ": Spillway "
+				f.wantError(refusal, "CreateTopic", "Name=t"+attributes(name, value))
+				f.wantError("404 NotFound", "GetTopicAttributes", "TopicArn="+topicARNs+"t")
+				topic := f.topic("t")
+				f.wantError(refusal, "SetTopicAttributes", topic, setting(name, value))
+
+				f.api.Guards.Off = true
+				f.call("SetTopicAttributes", topic, setting(name, value))
+				f.api.Guards.Off = false
+				f.topic("t", name, value)
+				f.call("SetTopicAttributes", topic, setting(name, value))
+				f.call("SetTopicAttributes", topic, setting("DisplayName", "T"))
+			})
+		})
+	}
 }
 
 func TestAttributesWithoutEffectAreLoggedAndShown(t *testing.T) {
@@ -72,17 +87,17 @@ func TestAttributesWithoutEffectAreLoggedAndShown(t *testing.T) {
 			f.wantEqual([]string{codes(log.String()), codes(w.Body.String())}, []string{logged, shown})
 			log.Reset()
 		}
-		topic := f.topic("t", "KmsMasterKeyId", "alias/key")
+		topic := f.topic("t", "KmsMasterKeyId", "alias/aws/sns")
 		want("not_encrypted", "not_encrypted")
-		f.topic("t", "KmsMasterKeyId", "alias/key")
+		f.topic("t", "KmsMasterKeyId", "alias/aws/sns")
 		f.call("SetTopicAttributes", topic, setting("DisplayName", "T"))
 		want("", "not_encrypted")
 		f.call("SetTopicAttributes", topic, setting("KmsMasterKeyId", ""))
 		f.call("AddPermission", topic, "Label=l&AWSAccountId.member.1=123456789012&ActionName.member.1=Publish")
-		want("policy_not_enforced", "policy_not_enforced")
+		want("", "")
 		f.call("RemovePermission", topic, "Label=l")
 		want("", "")
-		f.call("SetTopicAttributes", topic, setting("Policy", `{"Statement":[{"Effect":"Deny"}]}`))
+		f.call("SetTopicAttributes", topic, setting("Policy", `{"Statement":[{"Effect":"Deny","Condition":{"Bool":{"aws:SecureTransport":false}}}]}`))
 		f.call("SetTopicAttributes", topic, setting("SQSFailureFeedbackRoleArn", "arn:aws:iam::000000000000:role/r"))
 		want("policy_not_enforced monitoring_ignored", "monitoring_ignored policy_not_enforced")
 	})
