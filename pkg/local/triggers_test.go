@@ -130,7 +130,7 @@ func TestTriggerCutOffByStopDoesNotCount(t *testing.T) {
 
 // sqs calls an action on the queue q.fifo.
 func (s *triggered) sqs(action, fields string) string {
-	return s.do("POST", "/", `{"QueueUrl":"`+s.URL()+`/000000000000/q.fifo",`+fields+`}`,
+	return s.do("POST", "/", `{"QueueUrl":"`+s.URL()+`/123456789012/q.fifo",`+fields+`}`,
 		"X-Amz-Target", "AmazonSQS."+action, "Content-Type", "application/x-amz-json-1.0")
 }
 

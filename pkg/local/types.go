@@ -68,7 +68,7 @@ type (
 	// TriggerOptions configures the Lambda functions, webhooks and commands that triggers may call.
 	TriggerOptions = target.Options
 	// TriggerCommand handles the messages of a trigger in this process. If its writer is nil, the batch has one
-	// message, and input is that message's body or reference. Otherwise input is an event with all messages.
+	// message, and input is that message's whole body. Otherwise input is an event with all messages.
 	TriggerCommand = target.Command
 	// TriggerBatch is the messages of one call of a TriggerCommand.
 	TriggerBatch = trigger.Batch

@@ -35,7 +35,8 @@ func (f *Trigger) Register(fs *pflag.FlagSet) {
 	fs.Var(&f.window, "window", "how long to wait for a batch to fill (default 0s)")
 	fs.IntVar(&f.Concurrency, "concurrency", 0, "maximum number of concurrent calls, or of unsettled jobs with --mode async (default 1 with --forward, otherwise 10)")
 	f.concurrencyFlag = fs.Lookup("concurrency")
-	fs.Var(&f.timeout, "call-timeout", "timeout of each call to the target (default: a synchronous function's timeout plus 10s, and at least 30s)")
+	fs.Var(&f.timeout, "call-timeout",
+		"timeout of each call to the target (default: 14m for a command, a synchronous function's timeout plus 10s, and at least 30s)")
 	fs.StringVar((*string)(&f.Mode), "mode", "", "`mode` of the trigger: sync waits for each call, and async hands over jobs that the target settles (default sync)")
 	fs.Var(&f.jobTimeout, "job-timeout", "time after which an unsettled job is retried, up to 12h; required with --mode async")
 	fs.IntVar(&f.MaxHops, "max-hops", 0, "maximum length of a chain of triggers that one message starts, to stop loops (default 16)")

@@ -124,10 +124,12 @@ func (c *caller) startCall(ctx context.Context, j *job) {
 	})
 }
 
-// deliver calls the target, with URLs that may leave the process. Forwards and SNS subscribers pass on no URLs.
+// deliver calls the target, with URLs that may leave the process. Forwards, SNS subscribers and commands for single
+// messages pass on no URLs.
 func deliver(ctx context.Context, target Target, b Batch) Result {
 	f := b.forwarder
-	if _, forwards := target.(topicTarget); !forwards && f.sub.Trigger.SNS.Protocol == "" {
+	streams := f.sub.Trigger.Command != "" && f.sub.Trigger.BatchSize == 1
+	if _, forwards := target.(topicTarget); !forwards && !streams && f.sub.Trigger.SNS.Protocol == "" {
 		var err error
 		if b.Messages, err = isolateReferences(ctx, f.consumer.Views, f.Source, b.Messages); err != nil {
 			return Result{Err: errors.New("cannot issue the URL of a body: " + withoutTopicNames(err)), Throttled: !logview.IsUnreadable(err)}

@@ -1,9 +1,7 @@
 package trigger
 
 import (
-	"bytes"
 	"context"
-	"io"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/produce"
@@ -11,7 +9,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/stall"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
 // This file forwards the bodies that the destination gets as objects. An object that is exactly one body is shared. Any other
@@ -49,7 +46,7 @@ func (f *Forwarder) relocateShared(ctx context.Context, s *step, failed *meta.Co
 func (f *Forwarder) copyBody(ctx context.Context, m Message, to *catalog.Map) (string, error) {
 	service := f.service
 	copyBody := func(ctx context.Context) (string, error) {
-		body, err := service.openBody(ctx, &m)
+		body, err := service.openBody(ctx, &m, 0)
 		if err != nil {
 			return "", err
 		}
@@ -60,16 +57,4 @@ func (f *Forwarder) copyBody(ctx context.Context, m Message, to *catalog.Map) (s
 		return copyBody(ctx)
 	}
 	return service.copies.Do(ctx, "copy a large body", m.ID.String()+" "+m.loc.Ref.ID.String()+" "+string(to.ID()), copyBody)
-}
-
-func (s *Service) openBody(ctx context.Context, m *Message) (io.ReadCloser, error) {
-	switch ref := m.loc.Ref; {
-	case m.Reference == nil:
-		return io.NopCloser(bytes.NewReader(m.Body)), nil
-	case ref.Kind == record.RefPayload:
-		body, _, err := s.Produce.Blob.Open(ctx, ref.Object, blob.Span{})
-		return body, err
-	default:
-		return s.Produce.Log.OpenBody(ctx, ref, m.Record)
-	}
 }

@@ -236,6 +236,8 @@ func Normalize(c Config) (Config, error) {
 		return c, queue.Invalid("job_timeout", nil, "is only for the mode async")
 	case c.Function != "":
 		c.BatchSize = cmp.Or(c.BatchSize, 10)
+	case c.Command != "": // as with consume --exec, a command is expected to take as long as its job
+		c.Timeout = cmp.Or(c.Timeout, MaxTimeout)
 	case appendsToTopic(&c):
 		c.BatchSize, c.Concurrency = cmp.Or(c.BatchSize, forwardBatchSize), cmp.Or(c.Concurrency, forwardConcurrency)
 	case c.SNS.Endpoint != "" && c.BatchSize > 1:

@@ -12,7 +12,7 @@ import (
 )
 
 // Command runs a program for a batch. If response is nil or b.OutputIsResult is set, the batch has one message, and input is its
-// body or its reference. Otherwise input is an SQS event. The program's output goes to response, unless that is nil.
+// whole body. Otherwise input is an SQS event. The program's output goes to response, unless that is nil.
 type Command func(ctx context.Context, b *trigger.Batch, input io.Reader, response io.Writer) error
 
 type command struct {
@@ -46,29 +46,30 @@ func (c *command) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 			return e.parseResponse(response.data)
 		})
 	}
-	m := &b.Messages[0]
-	input := m.Body
-	if m.Reference != nil {
-		input = c.o.reference(m)
+	body := b.OpenBody(ctx)
+	defer body.Close()
+	var result *spool.Buffer
+	var response io.Writer
+	if c.result {
+		result = &spool.Buffer{MemoryLimit: queue.DefaultMaxMessageBytes, Limit: queue.MaxUploadBytes}
+		response = result
+		b.OutputIsResult = true
+	}
+	err := c.run(ctx, &b, body, response)
+	failure := body.Failure()
+	switch {
+	case failure.Err != nil && ctx.Err() != nil:
+		failure = trigger.Result{Err: sanitize(ctx, ctx.Err())}
+	case failure.Err != nil:
+	case c.result && (err == nil || result.Err() != nil): // the command may have died of the broken pipe
+		return trigger.Result{Results: []trigger.MessageResult{{Output: result, Err: result.Err()}}}
+	case err != nil:
+		failure.Err = sanitize(ctx, err)
 	}
 	if c.result {
-		return c.runForResult(ctx, &b, input)
-	}
-	if err := c.run(ctx, &b, bytes.NewReader(input), nil); err != nil {
-		return trigger.Result{Err: sanitize(ctx, err)}
-	}
-	return trigger.Result{}
-}
-
-func (c *command) runForResult(ctx context.Context, b *trigger.Batch, input []byte) trigger.Result {
-	b.OutputIsResult = true
-	result := &spool.Buffer{MemoryLimit: queue.DefaultMaxMessageBytes, Limit: queue.MaxUploadBytes}
-	err := c.run(ctx, b, bytes.NewReader(input), result)
-	if err != nil && result.Err() == nil { // otherwise the command may have died of the broken pipe
 		result.Close()
-		return trigger.Result{Err: sanitize(ctx, err)}
 	}
-	return trigger.Result{Results: []trigger.MessageResult{{Output: result, Err: result.Err()}}}
+	return failure
 }
 
 // output collects a command's response, up to invoke.MaxBytes.

@@ -27,7 +27,7 @@ subscribed queues. The health and reset paths of LocalStack, ElasticMQ and moto 
 			note: `The server ships the changes of its folder to a bucket in S3 or a compatible store (--bucket-endpoint), and
 "spillway restore" recovers them after the disk is lost.`,
 		},
-		{title: "Triggers", flags: []string{"trigger-command", "webhook-allow", "reference-url"}},
+		{title: "Triggers", flags: []string{"trigger-command", "trigger-command-env", "webhook-allow", "reference-url"}},
 		{
 			title: "Storage in PostgreSQL",
 			flags: []string{"postgres", "postgres-password-file", "postgres-schema", "postgres-allow-fsync-off"},

@@ -27,7 +27,6 @@ export function toParameters(settings: SpillwaySettings): Record<string, string 
     jwtAudience: format.optional(format.list, 'jwtAudience', settings.jwtAudience),
     corsOrigins: format.optional(format.list, 'corsOrigins', settings.corsOrigins),
     sqsKeys: format.optional(format.secret, 'sqsKeys', settings.sqsKeys),
-    strictAccount: format.optional(format.text, 'strictAccount', settings.strictAccount),
     forwardAdmins: format.optional(format.list, 'forwardAdmins', settings.forwardAdmins),
     permissionsBoundary: format.optional(format.policy, 'permissionsBoundary', settings.permissionsBoundary),
     warmWriteUnits: format.optional(format.integer, 'warmWriteUnits', settings.warmWriteUnits),

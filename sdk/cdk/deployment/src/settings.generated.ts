@@ -145,12 +145,6 @@ export interface SpillwaySettings {
    */
   readonly sqsKeys?: secretsmanager.ISecret;
   /**
-   * Whether the SQS and SNS APIs refuse the URLs and ARNs of other accounts.
-   *
-   * @default - false
-   */
-  readonly strictAccount?: boolean;
-  /**
    * ARNs of the roles and users that may forward to any topic, or *.
    *
    * @default - none

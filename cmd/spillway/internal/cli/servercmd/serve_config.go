@@ -170,13 +170,13 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 	if err := o.validateTestMode(); err != nil {
 		return err
 	}
-	if o.Triggers, err = f.targets.options(c.Context(), env, o); err != nil {
-		return err
+	credentials := credentialVariables(o.UsesPostgres() || len(o.Outboxes.URLs) > 0)
+	fileEnv := env.FlagEnvironment()
+	fileEnv.LookupEnv = func(name string) (string, bool) { // the file takes only secrets from variables
+		credentials = append(credentials, name)
+		return env.LookupEnv(name)
 	}
-	if o.TestMode { // checks and reloads validate targets without the server
-		o.Triggers = server.TestModeTriggers(o.Triggers)
-	}
-	o.Tokens, cfg.tokenFiles, err = reconcile.ReadTokens(env.FlagEnvironment(), f.sections["tokens"], global.Token, "--token-file or "+app.EnvToken)
+	o.Tokens, cfg.tokenFiles, err = reconcile.ReadTokens(fileEnv, f.sections["tokens"], global.Token, "--token-file or "+app.EnvToken)
 	if err != nil {
 		return err
 	}
@@ -190,8 +190,14 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 		return err
 	}
 	account := reconcile.Account{ID: f.awsAccount, Region: f.awsRegion, NoGuards: f.testMode}
-	if cfg.declared, err = reconcile.Read(env.FlagEnvironment(), f.sections, account, nil); err != nil {
+	if cfg.declared, err = reconcile.Read(fileEnv, f.sections, account, nil); err != nil {
 		return err
+	}
+	if o.Triggers, err = f.targets.options(c.Context(), env, o, credentials); err != nil {
+		return err
+	}
+	if o.TestMode { // checks and reloads validate targets without the server
+		o.Triggers = server.TestModeTriggers(o.Triggers)
 	}
 	o.Review = cfg.declared.Reviewer(o.Retention)
 	o.Guard = cfg.declared.Guard(o.Retention)
@@ -265,14 +271,18 @@ func (o *ServerOptions) reconcileOptions() reconcile.Options {
 // targetFlags control which targets the triggers of a server may call.
 type targetFlags struct {
 	allow, commands []string
-	referenceURL    string
-	certificateURL  string
+	// passed are the variables with credentials that commands inherit.
+	passed         []string
+	referenceURL   string
+	certificateURL string
 }
 
 func (f *targetFlags) register(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&f.allow, "webhook-allow", nil,
 		"private `network` that webhooks may reach, including over plain HTTP: 10.0.0.0/8, an address, or localhost; may be repeated")
 	fs.StringArrayVar(&f.commands, "trigger-command", nil, "shell command that triggers may run by name, as `name=command`; may be repeated")
+	fs.StringSliceVar(&f.passed, "trigger-command-env", nil,
+		"`variable` with a credential of the server, such as AWS_SECRET_ACCESS_KEY, that trigger commands inherit nevertheless; may be repeated")
 	fs.StringVar(&f.referenceURL, "reference-url", "",
 		"`URL` at which trigger targets reach this server to fetch large bodies (default: --public-url, or else the listen address)")
 	fs.StringVar(&f.certificateURL, "sns-certificate-url", "",
@@ -287,7 +297,7 @@ func checkBaseURL(flag, value string) error {
 	return nil
 }
 
-func (f *targetFlags) options(ctx context.Context, env *app.Env, serving *ServerOptions) (o target.Options, err error) {
+func (f *targetFlags) options(ctx context.Context, env *app.Env, serving *ServerOptions, credentials []string) (o target.Options, err error) {
 	if o.Allow, err = target.ParseNetworks(f.allow); err != nil {
 		return o, exit.Usagef("--webhook-allow: %w", err)
 	}
@@ -300,7 +310,10 @@ func (f *targetFlags) options(ctx context.Context, env *app.Env, serving *Server
 		return o, err
 	}
 	o.BaseURL, o.Commands = f.referenceURL, make(map[string]target.Command)
-	environ := withoutDatabaseSecrets(os.Environ(), serving.UsesPostgres() || len(serving.Outboxes.URLs) > 0)
+	if slices.ContainsFunc(f.passed, func(name string) bool { return strings.Contains(name, "=") }) {
+		return o, exit.Usagef("--trigger-command-env: takes only the name of a variable; set its value in the server's environment")
+	}
+	environ := commandEnvironment(os.Environ(), credentials, f.passed)
 	var all []*command.Command
 	for name, line := range lines {
 		if queue.ValidateSubscriptionName("", name) != nil || strings.TrimSpace(line) == "" { // an empty command succeeds, and would acknowledge every message

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
 	"github.com/spillway-mq/spillway/internal/config/setting"
@@ -193,13 +192,4 @@ func tokenSecrets(access server.Access) map[string]string {
 
 func audited(access server.Access) accessaudit.Access {
 	return accessaudit.Access{Token: access.Token, Tokens: access.Tokens, Keys: access.Keys}
-}
-
-// withoutDatabaseSecrets removes the variables that may hold the database's password from an environment.
-func withoutDatabaseSecrets(environ []string, usesPostgres bool) []string {
-	return slices.DeleteFunc(environ, func(entry string) bool {
-		name, _, _ := strings.Cut(entry, "=")
-		// If the server uses no database, the variables of libpq can only be meant for the command.
-		return name == app.EnvPostgres || name == app.EnvOutbox || usesPostgres && (name == "PGPASSWORD" || name == "PGSSLPASSWORD")
-	})
 }

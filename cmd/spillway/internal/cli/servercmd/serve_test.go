@@ -44,7 +44,7 @@ func TestServePrecedence(t *testing.T) {
 }
 
 func TestTriggerCommandsKeepTheirOwnDatabasePasswordOnOtherStorage(t *testing.T) {
-	got := withoutDatabaseSecrets([]string{"SPILLWAY_POSTGRES=url", "PGPASSWORD=own", "HOME=home"}, false)
+	got := commandEnvironment([]string{"SPILLWAY_POSTGRES=url", "PGPASSWORD=own", "HOME=home"}, credentialVariables(false), nil)
 	if want := []string{"PGPASSWORD=own", "HOME=home"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}

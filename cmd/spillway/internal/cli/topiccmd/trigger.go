@@ -47,15 +47,17 @@ func triggerAdd(env *app.Env) *cobra.Command {
 			if err != nil {
 				return f.FlagError(err)
 			}
-			verb := "calls"
+			verb, limit := "calls", ""
 			switch {
 			case t.Forward != nil:
 				verb = "forwards to"
 			case t.Mode == client.TriggerAsync:
 				verb = "hands jobs of up to " + render.Seconds(&t.JobTimeout) + " to"
+			case t.Webhook != nil:
+				limit = ", repeats a call that takes longer than " + render.Seconds(&t.Timeout) + " (--call-timeout)"
 			}
-			return s.PrintLine(t, "the trigger of %s %s %s, and is %s",
-				render.Subject(args...), verb, render.Printable(triggerTarget(t)), triggerState(&t.Health, t.Paused, t.Suspended))
+			return s.PrintLine(t, "the trigger of %s %s %s%s, and is %s",
+				render.Subject(args...), verb, render.Printable(triggerTarget(t)), limit, triggerState(&t.Health, t.Paused, t.Suspended))
 		})
 	c.Aliases = []string{"create", "set"}
 	c.Long = c.Short + `.

@@ -83,7 +83,7 @@ func (c *Command) run(ctx context.Context, env []string, input io.Reader, stdout
 	cmd.Stdin, cmd.Stderr = in.file(), w
 	err = c.start(cmd)
 	_ = w.Close()
-	tail := &tailWriter{out: c.Stderr}
+	tail := &tailWriter{out: c.Stderr, masker: newMasker(c.Environ)}
 	stderrDone := make(chan struct{})
 	go func() {
 		defer close(stderrDone)
@@ -218,12 +218,13 @@ func variableName(header string) string {
 	}, header)
 }
 
-// tailWriter forwards all output and keeps the last bytes, which usually explain a failure. It ignores write errors, so
-// that a command does not fail just because nobody reads its output.
+// tailWriter forwards all output and keeps the last bytes, without credentials, because they usually explain a failure.
+// It ignores write errors, so that a command does not fail just because nobody reads its output.
 type tailWriter struct {
 	out io.Writer
 
-	mu     sync.Mutex // guards reason and tail
+	mu     sync.Mutex // guards the fields below
+	masker *masker
 	reason reasonFinder
 	tail   []byte
 }
@@ -232,18 +233,23 @@ type tailWriter struct {
 func (t *tailWriter) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.keep(t.masker.write(p))
+	_, _ = t.out.Write(p)
+	return len(p), nil
+}
+
+func (t *tailWriter) keep(p []byte) {
 	t.reason.write(p)
 	t.tail = append(t.tail, p...)
 	if over := len(t.tail) - queue.MaxStackTraceBytes; over > 0 {
 		t.tail = append(t.tail[:0], t.tail[over:]...)
 	}
-	_, _ = t.out.Write(p)
-	return len(p), nil
 }
 
 // failure returns the line that explains a failure, and the end of the output.
 func (t *tailWriter) failure() (reason, trace string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.keep(t.masker.flush())
 	return t.reason.finish(), strings.TrimSpace(pattern.StripColors(string(t.tail)))
 }

@@ -33,9 +33,6 @@ func (c *Command) Deliver(ctx context.Context, b *trigger.Batch, input io.Reader
 	if m := &b.Messages[0]; response == nil || b.OutputIsResult {
 		received := &client.Received{ID: m.ID, Key: m.Key, Attempt: m.Attempt, LastAttempt: m.LastAttempt, Created: m.Created.Time(), Size: m.BodyLen}
 		env = append(env, messageEnv(received, m.Headers.Map())...)
-		if m.Reference != nil {
-			env = append(env, "SPILLWAY_BODY_ENCODING=reference")
-		}
 	}
 	_, err := c.run(ctx, env, input, cmp.Or(response, c.Stdout))
 	return err
