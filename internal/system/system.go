@@ -330,7 +330,7 @@ func New(d Deps) *System {
 		Meta: d.Meta, Catalog: s.Catalog, Consume: s.Consume, Backlog: s.Backlog, Produce: s.Produce, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
 	})
 	s.Results = result.New(result.Deps{
-		Catalog: s.Catalog, Consume: s.Consume, Produce: s.Produce, Quota: s.Quota, SplitBusyHeads: d.Profile.ProcessPerRequest,
+		Backlog: s.Backlog, Catalog: s.Catalog, Consume: s.Consume, Produce: s.Produce, Quota: s.Quota, SplitBusyHeads: d.Profile.ProcessPerRequest,
 	})
 	s.Named = named.New(named.Deps{
 		Meta: d.Meta, Catalog: s.Catalog, Produce: s.Produce, Delay: s.Delay, IDs: d.IDs, Clock: d.Clock, Acknowledged: d.Acknowledged,

@@ -119,7 +119,7 @@ type deadLetterSearch struct {
 }
 
 func (q *deadLetterSearch) run(ctx context.Context, v *logview.View, seg *record.Segment, maxReads int) error {
-	partial, err := walkRefsBackwards(ctx, q.scan.log, v, maxReads, q.visit)
+	partial, err := WalkRefsBackwards(ctx, q.scan.log, v, maxReads, q.visit)
 	if err != nil {
 		return err
 	}

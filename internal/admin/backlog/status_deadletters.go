@@ -53,7 +53,7 @@ func (s *Service) RecentDeadLetters(
 	scans, err := parallel.Map(segments, func(seg *record.Segment) (scan deadLetterScan, err error) {
 		scan = deadLetterScan{log: s.Views.Log, source: source, subscription: sub.Name, after: after}
 		v := s.Views.NewView(dead, seg, s.Clock.Millis())
-		scan.partial, err = walkRefsBackwards(ctx, scan.log, v, max(1, deadLetterReads/len(segments)), scan.collect)
+		scan.partial, err = WalkRefsBackwards(ctx, scan.log, v, max(1, deadLetterReads/len(segments)), scan.collect)
 		return scan, err
 	})
 	for _, scan := range scans {
@@ -77,9 +77,9 @@ type deadLetterScan struct {
 	partial bool
 }
 
-// walkRefsBackwards passes a segment's refs to visit, the newest page first, until it returns false or the segment's start is
+// WalkRefsBackwards passes a segment's refs to visit, the newest page first, until it returns false or the segment's start is
 // reached. partial is set if the walk ended for another reason, such as maxReads.
-func walkRefsBackwards(
+func WalkRefsBackwards(
 	ctx context.Context, log *segment.Log, v *logview.View, maxReads int, visit func(*logview.View, []segment.Located) bool,
 ) (partial bool, _ error) {
 	if err := v.LoadHead(ctx); err != nil {

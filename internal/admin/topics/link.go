@@ -103,7 +103,7 @@ func withLink(t *record.Topic, name string) ([]string, error) {
 	return slices.Insert(slices.Clone(t.Links), i, name), nil
 }
 
-// detach returns the op that removes a link from its topic's record, or from the record.DanglingLinks of a deleted topic. link may
+// detach returns the ops that remove a link from its topic's record, or from the record.DanglingLinks of a deleted topic. link may
 // be nil.
 func (s *Service) detach(ctx context.Context, link *nameEntry) ([]meta.Op, error) {
 	if link == nil {
@@ -114,7 +114,8 @@ func (s *Service) detach(ctx context.Context, link *nameEntry) ([]meta.Op, error
 	}
 	topic := *link.topic
 	topic.Links = slices.DeleteFunc(slices.Clone(topic.Links), func(name string) bool { return name == link.Name.Name })
-	return []meta.Op{s.putAt(&topic, link.topicVersion)}, nil
+	former, err := s.recordFormerTopic(ctx, link.Name.Name, topic.ID, link.Link)
+	return []meta.Op{s.putAt(&topic, link.topicVersion), former}, err
 }
 
 // ReadLink returns where a link leads.

@@ -107,9 +107,13 @@ func (s *Service) planRename(ctx context.Context, name, to string, leaveLink boo
 		link := &record.Name{Name: name, Target: topic.ID, Link: to, Created: now, Scope: catalog.ScopeOf(ctx), Advisory: old.Advisory}
 		oldNameOp = s.putAt(link, old.version)
 	}
+	former, err := s.recordFormerTopic(ctx, name, topic.ID, name)
+	if err != nil {
+		return nil, nil, err
+	}
 	links, err := s.relink(ctx, old.topic.Links, to)
 	return old, append([]meta.Op{
-		s.putAt(topic, old.topicVersion), s.putNew(&moved), oldNameOp,
+		s.putAt(topic, old.topicVersion), s.putNew(&moved), oldNameOp, former,
 		meta.Put{Record: record.RenameMarker(), Version: meta.NewVersion(s.ids)},
 	}, links...), err
 }

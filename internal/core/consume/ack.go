@@ -52,6 +52,8 @@ type action struct {
 	plan  planFunc
 	// supplier, unless nil, adds further writes to each update.
 	supplier Supplier
+	// doubtsForks makes settle call doubtForks.
+	doubtsForks bool
 }
 
 // effect says whether messages are still in flight after an action.
@@ -117,6 +119,9 @@ func (s *Service) settle(ctx context.Context, topic, subscription string, receip
 	}
 	if len(missing) > 0 && s.retarget(ctx, topic, subscription, missing, errs) {
 		settleAll(ctx, missing, errs, a)
+	}
+	if a.doubtsForks {
+		doubtForks(missing, errs)
 	}
 	if sheddable {
 		s.observeOverload(m, errs)

@@ -130,7 +130,7 @@ func (p *longPoll) finishAcks(ctx context.Context) bool {
 	if len(rest) == 0 {
 		return false
 	}
-	results, err := p.s.Ack(ctx, p.req.topic, p.req.subscription, rest)
+	results, err := p.s.AckAtIssuers(ctx, p.req.topic, p.req.subscription, rest)
 	for i, pos := range positions {
 		errs[pos] = err
 		if err == nil {

@@ -83,3 +83,10 @@ func (s *Reader) ForDispatcher(t Catalog) *Reader {
 	d.MaxInlineBytes = min(d.MaxInlineBytes, queue.DefaultClaimBytes)
 	return &Reader{Deps: d, heads: s.heads, keys: s.keys, batchReads: keylock.New[record.RefID](), forDispatcher: true}
 }
+
+// WithCatalog returns a Reader with the same caches that looks up topics with t.
+func (s *Reader) WithCatalog(t Catalog) *Reader {
+	copied := *s
+	copied.Catalog = t
+	return &copied
+}

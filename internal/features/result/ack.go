@@ -18,6 +18,8 @@ import (
 //
 //	AckAs       builds a message for each result, coalesces the request with concurrent ones, and divides them into steps
 //	runStep     acknowledges the jobs of a step, with one transaction for each cursor record (commit.go)
+//
+// If a job turns out to have ended before, confirmEnded finds out whether it has that result (confirm.go).
 
 const (
 	// maxCoalescedResults and maxCoalescedBytes limit the requests that share transactions. A single request may exceed them.
@@ -30,7 +32,8 @@ const (
 )
 
 // Ack acknowledges jobs, and appends their results to the subscription's result topic. It returns an error, or nil, for each
-// result, in order. A job that is already done succeeds and gets no further result, so a call can be repeated.
+// result, in order. A job that is already done gets no further result. It succeeds if it has this one, so a call can be repeated.
+// Otherwise its error wraps consume.ErrAlreadyDone, and has CodeClaimLost, or CodeResultUnconfirmed if its result is unknown.
 //
 // Errors of one result, whose job then stays in its claim:
 //   - CodeClaimLost, as for consume.Service.Ack.
@@ -40,10 +43,23 @@ const (
 //
 // The errors of the whole request are those of consume.Service.Ack.
 func (s *Service) Ack(ctx context.Context, topic, subscription string, results []Result) ([]error, error) {
-	return s.AckAs(ctx, s.Consume, topic, subscription, results)
+	receipts := make([]queue.Receipt, len(results))
+	for i := range results {
+		receipts[i] = results[i].Receipt
+	}
+	return s.Consume.AtIssuers(ctx, topic, subscription, receipts, func(at *consume.Service, _ []queue.Receipt, positions []int) ([]error, error) {
+		part := results
+		if len(positions) < len(results) {
+			part = make([]Result, len(positions))
+			for i, pos := range positions {
+				part[i] = results[pos]
+			}
+		}
+		return s.AckAs(ctx, at, topic, subscription, part)
+	})
 }
 
-// AckAs is Ack through another consume.Service, such as the one in a dispatcher's consume.TriggerService.
+// AckAs is Ack at the one topic to which consumer leads the name, such as that of a dispatcher's consume.TriggerService.
 func (s *Service) AckAs(ctx context.Context, consumer *consume.Service, topic, subscription string, results []Result) ([]error, error) {
 	if n := len(results); n < 1 || n > queue.MaxBatchRecords {
 		return nil, queue.Invalid("results", queue.MaxBatchRecords, "must be 1 to %d, not %d", queue.MaxBatchRecords, n)
@@ -76,6 +92,7 @@ func (s *Service) AckAs(ctx context.Context, consumer *consume.Service, topic, s
 	if err != nil {
 		return nil, meta.Canceled(ctx, "ack")
 	}
+	a.confirmEnded(ctx, validEntries(req))
 	errs := make([]error, len(results))
 	for i := range errs {
 		errs[i] = req.entries[i].err
@@ -102,7 +119,9 @@ type entry struct {
 	Result
 	request *request
 	message produce.Message
-	err     error
+	// stored is set once a transaction of this request is known to have stored the result.
+	stored bool
+	err    error
 }
 
 func newRequest(results []Result) *request {

@@ -137,7 +137,7 @@ func TestJobHasAResultOrADeadLetter(t *testing.T) {
 		run(t, setup{}, func(f *fixture) {
 			f.send("a")
 			r := f.work(1)[0]
-			f.Must(f.ack(f.beforeTransaction(func() { deadLetter(f, f.Process, r) }), r))
+			f.wantNotStored(f.ack(f.beforeTransaction(func() { deadLetter(f, f.Process, r) }), r), "dead letter")
 			f.wantBodies(results)
 			f.wantBodies(dead, "a")
 

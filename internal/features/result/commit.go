@@ -82,6 +82,9 @@ func (c *committer) write(ctx context.Context, target *catalog.Map, t *consume.T
 		c.uncommitted = append(c.uncommitted, b)
 		return nil, err
 	}
+	for _, e := range b.entries {
+		e.stored = true
+	}
 	if c.SplitBusyHeads {
 		c.reportBusyHead(ctx, b)
 	}

@@ -95,7 +95,7 @@ func (f *fixture) work(limit int) (out []result.Result) {
 func (f *fixture) upload(r *result.Result) {
 	f.t.Helper()
 	ctx, expected := f.t.Context(), blob.Expected{Size: int64(len(r.Body))}
-	receiptErr, err := f.Results.Upload(ctx, jobs, sub, r.Receipt, 0, func(u produce.Uploader) error {
+	receiptErr, err := f.Results.Upload(ctx, f.Consume, jobs, sub, r.Receipt, 0, func(u produce.Uploader) error {
 		uploads, err := u.Uploads(ctx, []blob.Expected{expected})
 		if err == nil {
 			r.Object = uploads[0].Object

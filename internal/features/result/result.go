@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
@@ -29,6 +30,7 @@ const MaxHops = 1000
 
 // Deps are the dependencies of a Service. All services are required.
 type Deps struct {
+	Backlog *backlog.Service
 	Catalog *catalog.Service
 	Consume *consume.Service
 	Produce *produce.Service

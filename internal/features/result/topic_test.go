@@ -89,8 +89,12 @@ func TestUnusableResultTopicKeepsJobsInTheirClaims(t *testing.T) {
 					}
 					f.wantBlocked(reason)
 				}
-				f.Must(f.ack(f.Process, all[0])) // a repeat
-				receiptErr, err := f.Results.Upload(f.t.Context(), jobs, sub, all[1].Receipt, 0, nil)
+				if repeat := f.ack(f.Process, all[0]); reason == wire.DeadLetterDeleted {
+					f.wantCode(repeat, queue.CodeResultUnconfirmed)
+				} else {
+					f.Must(repeat)
+				}
+				receiptErr, err := f.Results.Upload(f.t.Context(), f.Consume, jobs, sub, all[1].Receipt, 0, nil)
 				f.Must(err)
 				f.wantCode(receiptErr, queue.CodeResultTopicUnavailable)
 

@@ -6,27 +6,29 @@ import (
 	"encoding/hex"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Upload calls step with an Uploader for the result of a receipt's job, if the claim is live. Unless visibility is 0, it first
-// extends the claim.
+// extends the claim. consumer is as for AckAs.
 //
 // receiptErr is CodeClaimLost, CodeNoResultTopic, CodeResultTopicUnavailable, Invalid or the store's. err is an error of step, or of
 // the whole request as for consume.Service.Extend.
 func (s *Service) Upload(
-	ctx context.Context, topic, subscription string, receipt queue.Receipt, visibility time.Duration, step func(produce.Uploader) error,
+	ctx context.Context, consumer *consume.Service, topic, subscription string, receipt queue.Receipt, visibility time.Duration,
+	step func(produce.Uploader) error,
 ) (receiptErr, err error) {
 	if receipt.Hi != receipt.Lo+1 {
 		return queue.Invalid("receipts", nil, "must name one message, because upload is set"), nil
 	}
-	m, sub, err := openSubscription(ctx, s.Consume, topic, subscription)
+	m, sub, err := openSubscription(ctx, consumer, topic, subscription)
 	if err != nil {
 		return nil, err
 	}
-	errs, err := s.Consume.ConfirmClaims(ctx, topic, subscription, []queue.Receipt{receipt}, visibility)
+	errs, err := consumer.ConfirmClaims(ctx, topic, subscription, []queue.Receipt{receipt}, visibility)
 	if err != nil {
 		return nil, err
 	}

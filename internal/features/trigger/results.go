@@ -29,8 +29,6 @@ const (
 	maxInlineOutputBytes = 256 << 10
 	// firstResultRetry and lastResultRetry bound the pause between attempts to store a result.
 	firstResultRetry, lastResultRetry = 100 * time.Millisecond, 5 * time.Second
-	// maxResultFailures limits the attempts that fail because of a store. They take about 10 seconds.
-	maxResultFailures = 8
 )
 
 // MessageResult is the job result that a target has returned for one message. At most one of Body, Object and Output is set.
@@ -48,7 +46,7 @@ type MessageResult struct {
 
 // resultOutcome says what has become of a message's result.
 type resultOutcome struct {
-	// stored is set if the message was acknowledged with its result.
+	// stored is set if the message was acknowledged with its result, or had already ended.
 	stored bool
 	// Otherwise reason says why the result was not stored. uncounted is set if that is not the fault of the message.
 	reason    string
@@ -173,7 +171,7 @@ func (w *resultWriter) nextStep(todo []*pendingResult) (step, rest []*pendingRes
 
 // storeStep repeats a step until each of its results is stored or refused, or the dispatcher must stop.
 func (w *resultWriter) storeStep(ctx context.Context, step []*pendingResult) {
-	blocked, failures := false, 0
+	blocked := false
 	defer func() {
 		if blocked {
 			w.blockedCalls.Add(-1)
@@ -182,21 +180,16 @@ func (w *resultWriter) storeStep(ctx context.Context, step []*pendingResult) {
 	for pause := firstResultRetry; ; pause = min(2*pause, lastResultRetry) {
 		var cause error
 		step, cause = w.attempt(ctx, step)
-		switch {
-		case len(step) == 0:
+		if len(step) == 0 {
 			return
-		case queue.CodeOf(cause) != queue.CodeResultTopicUnavailable:
-			if w.life.run == nil || !isOutage(cause) { // as for plain acks, a server waits for the end of an outage
-				failures++
-			}
-		case !blocked:
+		}
+		if !blocked && queue.CodeOf(cause) == queue.CodeResultTopicUnavailable {
 			blocked = true
 			w.noteBlocked(cause)
 		}
-		mustStop := w.life.pastDeadline(w.service.Clock.Millis(), pause)
-		if failures >= maxResultFailures || mustStop || backoff.Sleep(ctx, pause) != nil {
+		if w.life.pastDeadline(w.service.Clock.Millis(), pause) || backoff.Sleep(ctx, pause) != nil {
 			for _, p := range step {
-				w.fail(p.index, cause, failures < maxResultFailures)
+				w.fail(p.index, cause, true)
 			}
 			return
 		}
@@ -214,7 +207,7 @@ func (w *resultWriter) noteBlocked(cause error) {
 func (w *resultWriter) attempt(ctx context.Context, step []*pendingResult) (retry []*pendingResult, cause error) {
 	errs, requestErr := w.service.withConsumer(ctx, w.event, w.consumer, func(ctx context.Context, consumer *consume.TriggerService) ([]error, error) {
 		results := w.service.newest().Results
-		if err := w.uploadOutput(ctx, results, step[0]); err != nil {
+		if err := w.uploadOutput(ctx, results, &consumer.Service, step[0]); err != nil {
 			return nil, err
 		}
 		acks := make([]result.Result, len(step))
@@ -231,6 +224,10 @@ func (w *resultWriter) attempt(ctx context.Context, step []*pendingResult) (retr
 		switch {
 		case err == nil:
 			w.outcome.results[p.index] = resultOutcome{stored: true}
+		case errors.Is(err, consume.ErrAlreadyDone):
+			w.outcome.results[p.index] = resultOutcome{stored: true}
+			w.service.Logger.Warn("a trigger's job had ended before its result arrived",
+				"topic", w.event.Topic, "subscription", w.event.Subscription, "error", err)
 		case queue.Retryable(err), isOutage(err):
 			retry, cause = append(retry, p), err
 		default:
@@ -241,11 +238,11 @@ func (w *resultWriter) attempt(ctx context.Context, step []*pendingResult) (retr
 }
 
 // uploadOutput stores a command's large output as an object of the result topic, unless that is done or not needed.
-func (w *resultWriter) uploadOutput(ctx context.Context, results *result.Service, p *pendingResult) error {
+func (w *resultWriter) uploadOutput(ctx context.Context, results *result.Service, consumer *consume.Service, p *pendingResult) error {
 	if p.output == nil {
 		return nil
 	}
-	receiptErr, err := results.Upload(ctx, w.event.Topic, w.event.Subscription, p.ack.Receipt, 0, func(u produce.Uploader) error {
+	receiptErr, err := results.Upload(ctx, consumer, w.event.Topic, w.event.Subscription, p.ack.Receipt, 0, func(u produce.Uploader) error {
 		sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
 		size, err := io.Copy(sum, p.output.Content())
 		if err != nil {

@@ -256,10 +256,16 @@ func (s *settler) send(ctx context.Context, e Event, consumer *consume.TriggerSe
 				continue
 			}
 		}
-		if !retry.Next(ctx) {
+		if !retry.Next(ctx) && (!s.mayRepeatAck(what) || backoff.Sleep(ctx, outageRetryInterval) != nil) {
 			return false
 		}
 	}
+}
+
+// mayRepeatAck reports whether a settlement is an ack whose claims last, and for which the dispatcher has time.
+func (s *settler) mayRepeatAck(what settlement) bool {
+	now := s.service.Clock.Millis()
+	return what.opts == nil && now < what.expires && !s.life.shuttingDown() && !s.life.pastDeadline(now, outageRetryInterval)
 }
 
 // settle carries out a settlement in the background. If that keeps failing, the messages are redelivered when their claims

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/features/framing"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -194,8 +195,8 @@ func (s *server) ack(c *requestContext, in *wire.ReceiptsRequest) error {
 	if len(in.Results) > 0 {
 		return s.ackWithResults(c, in)
 	}
-	return s.settle(c, in.Receipts, func(receipts []queue.Receipt) ([]error, error) {
-		return s.sys.Consume.Ack(c.Context(), c.topic, c.subscription, receipts)
+	return s.respondPerReceipt(c, in.Receipts, queue.MaxReceipts, func(r *receiptList) ([]error, error) {
+		return s.sys.Consume.AckAtIssuers(c.Context(), c.topic, c.subscription, r.valid)
 	})
 }
 
@@ -213,13 +214,13 @@ func (s *server) release(c *requestContext, in *wire.ReleaseRequest) error {
 		Delay: deref(delay), HasDelay: delay != nil, Reason: in.Reason, StackTrace: in.StackTrace, DeadLetter: in.DeadLetter,
 		Uncounted: in.CountDelivery != nil && !*in.CountDelivery,
 	}
-	return s.settle(c, in.Receipts, func(receipts []queue.Receipt) ([]error, error) {
-		return s.sys.Consume.Release(c.Context(), c.topic, c.subscription, receipts, options)
+	return s.settle(c, in.Receipts, func(at *consume.Service, receipts []queue.Receipt) ([]error, error) {
+		return at.Release(c.Context(), c.topic, c.subscription, receipts, options)
 	})
 }
 
 func (s *server) extend(c *requestContext, in *wire.ExtendRequest) error {
-	if in.VisibilityTimeout == nil && in.Upload == nil && (!in.References || in.Start != "") {
+	if in.VisibilityTimeout == nil && in.Upload == nil && !in.Message && (!in.References || in.Start != "") {
 		return queue.Invalid("visibility_timeout", nil, "is required")
 	}
 	visibility, err := seconds("visibility_timeout", in.VisibilityTimeout, queue.MinVisibilityTimeout, queue.MaxVisibilityTimeout)
@@ -228,6 +229,9 @@ func (s *server) extend(c *requestContext, in *wire.ExtendRequest) error {
 	}
 	if in.CountDelivery != nil {
 		return s.setExcuse(c, in, deref(visibility))
+	}
+	if in.Message {
+		return s.readByReceipt(c, in, deref(visibility))
 	}
 	if in.Upload != nil {
 		return s.uploadResult(c, in, deref(visibility))
@@ -238,8 +242,8 @@ func (s *server) extend(c *requestContext, in *wire.ExtendRequest) error {
 	if in.References {
 		return s.renew(c, in.Receipts, deref(visibility))
 	}
-	return s.settle(c, in.Receipts, func(receipts []queue.Receipt) ([]error, error) {
-		return s.sys.Consume.Extend(c.Context(), c.topic, c.subscription, receipts, *visibility)
+	return s.settle(c, in.Receipts, func(at *consume.Service, receipts []queue.Receipt) ([]error, error) {
+		return at.Extend(c.Context(), c.topic, c.subscription, receipts, *visibility)
 	})
 }
 
@@ -252,55 +256,99 @@ func (s *server) setExcuse(c *requestContext, in *wire.ExtendRequest, visibility
 	if *in.CountDelivery {
 		excuse = 0
 	}
-	return s.settle(c, in.Receipts, func(receipts []queue.Receipt) ([]error, error) {
-		return s.sys.Consume.ExtendWithExcuse(c.Context(), c.topic, c.subscription, receipts, visibility, excuse)
+	return s.settle(c, in.Receipts, func(at *consume.Service, receipts []queue.Receipt) ([]error, error) {
+		return at.ExtendWithExcuse(c.Context(), c.topic, c.subscription, receipts, visibility, excuse)
 	})
 }
 
 // renew responds with a new reference to the body of each receipt's message.
 func (s *server) renew(c *requestContext, texts []string, visibility time.Duration) error {
-	return s.respondPerReceipt(c, texts, queue.MaxReferences, func(r *receiptList) ([]error, error) {
-		renewed, err := s.sys.Consume.Renew(c.Context(), c.topic, c.subscription, r.valid, visibility)
-		return s.setReferences(c, r, renewed), err
+	renew := func(at *consume.Service, receipts []queue.Receipt) ([]consume.Renewed, error) {
+		return at.Renew(c.Context(), c.topic, c.subscription, receipts, visibility)
+	}
+	return s.respondRenewed(c, texts, renew, func(out *wire.ReceiptResult, renewed *consume.Renewed) error {
+		return s.setReference(c, out, renewed)
 	})
 }
 
 // start responds with the receipt of each job that it has started, and on request with a new reference to its body.
 func (s *server) start(c *requestContext, in *wire.ExtendRequest, visibility time.Duration) error {
-	return s.respondPerReceipt(c, in.Receipts, queue.MaxReferences, func(r *receiptList) ([]error, error) {
-		req := consume.StartRequest{
-			Topic: c.topic, Subscription: c.subscription, Receipts: r.valid, Token: in.Start, Visibility: visibility, References: in.References,
+	start := func(at *consume.Service, receipts []queue.Receipt) ([]consume.Renewed, error) {
+		return at.Start(c.Context(), consume.StartRequest{
+			Topic: c.topic, Subscription: c.subscription, Receipts: receipts, Token: in.Start, Visibility: visibility, References: in.References,
+		})
+	}
+	return s.respondRenewed(c, in.Receipts, start, func(out *wire.ReceiptResult, started *consume.Renewed) error {
+		err := s.setReference(c, out, started)
+		if err == nil {
+			out.Receipt = started.Receipt.String()
 		}
-		started, err := s.sys.Consume.Start(c.Context(), req)
-		errs := s.setReferences(c, r, started)
-		for i := range errs {
-			if errs[i] == nil {
-				r.results[r.indexes[i]].Receipt = started[i].Receipt.String()
-			}
-		}
-		return errs, err
+		return err
 	})
 }
 
-// setReferences adds the references to the results of the valid receipts, and returns an error, or nil, for each.
-func (s *server) setReferences(c *requestContext, r *receiptList, renewed []consume.Renewed) []error {
-	errs := make([]error, len(renewed))
-	for i, result := range renewed {
-		errs[i] = result.Err
-		if result.Delivery != nil {
-			r.results[r.indexes[i]].Reference, errs[i] = framing.OnlyReference(s.frameOf(c.Request, result.Delivery))
-		}
+// readByReceipt responds with the message of a receipt.
+func (s *server) readByReceipt(c *requestContext, in *wire.ExtendRequest, visibility time.Duration) error {
+	switch {
+	case in.References || in.Start != "" || in.Upload != nil:
+		return queue.Invalid("message", nil, "cannot be combined with references, start or upload")
+	case len(in.Receipts) != 1:
+		return queue.Invalid("receipts", 1, "must have exactly one entry, because message is set")
 	}
-	return errs
+	read := func(at *consume.Service, receipts []queue.Receipt) ([]consume.Renewed, error) {
+		found, err := at.Read(c.readContext(), c.topic, c.subscription, receipts[0], visibility)
+		return []consume.Renewed{found}, err
+	}
+	return s.respondRenewed(c, in.Receipts, read, func(out *wire.ReceiptResult, found *consume.Renewed) error {
+		messages, _, err := s.convertPage(c, []logview.Delivery{*found.Delivery})
+		if err == nil {
+			out.Message = &messages[0]
+		}
+		return err
+	})
 }
 
-// settle applies do to the valid receipts and responds with a result for each receipt. An invalid receipt does not
-// affect the others.
-func (s *server) settle(c *requestContext, texts []string, do func([]queue.Receipt) ([]error, error)) error {
-	return s.respondPerReceipt(c, texts, queue.MaxReceipts, func(r *receiptList) ([]error, error) { return do(r.valid) })
+func (s *server) setReference(c *requestContext, out *wire.ReceiptResult, renewed *consume.Renewed) (err error) {
+	if renewed.Delivery != nil {
+		out.Reference, err = framing.OnlyReference(s.frameOf(c.Request, renewed.Delivery))
+	}
+	return err
 }
 
-// respondPerReceipt is settle for up to limit receipts, with a function that may add to their results.
+// respondRenewed is settle for a request that returns more than an error. render completes the result of a receipt that has succeeded.
+func (s *server) respondRenewed(
+	c *requestContext, texts []string,
+	do func(*consume.Service, []queue.Receipt) ([]consume.Renewed, error), render func(*wire.ReceiptResult, *consume.Renewed) error,
+) error {
+	return s.respondPerReceipt(c, texts, queue.MaxReferences, func(r *receiptList) ([]error, error) {
+		return s.sys.Consume.AtIssuers(c.Context(), c.topic, c.subscription, r.valid,
+			func(at *consume.Service, receipts []queue.Receipt, positions []int) ([]error, error) {
+				renewed, err := do(at, receipts)
+				if err != nil {
+					return nil, err
+				}
+				errs := make([]error, len(renewed))
+				for i := range renewed {
+					errs[i] = renewed[i].Err
+					if errs[i] == nil {
+						errs[i] = render(&r.results[r.indexes[positions[i]]], &renewed[i])
+					}
+				}
+				return errs, nil
+			})
+	})
+}
+
+// settle applies do to the valid receipts, at the topics that issued them, and responds with a result for each receipt. An invalid
+// receipt does not affect the others.
+func (s *server) settle(c *requestContext, texts []string, do func(*consume.Service, []queue.Receipt) ([]error, error)) error {
+	return s.respondPerReceipt(c, texts, queue.MaxReceipts, func(r *receiptList) ([]error, error) {
+		return s.sys.Consume.AtIssuers(c.Context(), c.topic, c.subscription, r.valid,
+			func(at *consume.Service, receipts []queue.Receipt, _ []int) ([]error, error) { return do(at, receipts) })
+	})
+}
+
+// respondPerReceipt calls do for the valid ones of up to limit receipts, and responds with a result for each. do may add to the results.
 func (s *server) respondPerReceipt(c *requestContext, texts []string, limit int, do func(*receiptList) ([]error, error)) error {
 	if err := validateCount("receipts", len(texts), limit); err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/result"
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -26,7 +27,8 @@ func (s *server) ackWithResults(c *requestContext, in *wire.ReceiptsRequest) err
 	if err != nil {
 		return err
 	}
-	return s.settle(c, in.Receipts, func(receipts []queue.Receipt) ([]error, error) {
+	return s.respondPerReceipt(c, in.Receipts, queue.MaxReceipts, func(list *receiptList) ([]error, error) {
+		receipts := list.valid
 		outcomes := make(map[queue.Receipt]error, len(receipts))
 		var valid []result.Result
 		for i := range results {
@@ -47,7 +49,7 @@ func (s *server) ackWithResults(c *requestContext, in *wire.ReceiptsRequest) err
 		}
 		plain := slices.DeleteFunc(slices.Clone(receipts), func(r queue.Receipt) bool { _, ok := outcomes[r]; return ok })
 		if len(plain) > 0 {
-			errs, err := s.sys.Consume.Ack(c.Context(), c.topic, c.subscription, plain)
+			errs, err := s.sys.Consume.AckAtIssuers(c.Context(), c.topic, c.subscription, plain)
 			if err != nil && len(valid) == 0 {
 				return nil, err
 			}
@@ -145,13 +147,18 @@ func (s *server) uploadResult(c *requestContext, in *wire.ExtendRequest, visibil
 	r := parseReceipts("receipts", in.Receipts)
 	out := wire.ReceiptsAnswer{Results: r.results}
 	if len(r.valid) > 0 {
-		receiptErr, err := s.sys.Results.Upload(c.Context(), c.topic, c.subscription, r.valid[0], visibility, func(u produce.Uploader) (err error) {
+		step := func(u produce.Uploader) (err error) {
 			out.Upload, err = s.uploadStep(c, u, in.Upload)
 			return err
-		})
+		}
+		errs, err := s.sys.Consume.AtIssuers(c.Context(), c.topic, c.subscription, r.valid,
+			func(at *consume.Service, receipts []queue.Receipt, _ []int) ([]error, error) {
+				receiptErr, err := s.sys.Results.Upload(c.Context(), at, c.topic, c.subscription, receipts[0], visibility, step)
+				return []error{receiptErr}, err
+			})
 		if err == nil {
 			s.noteConsumer(c, consumer)
-			err = r.setResults(c.w, []error{receiptErr})
+			err = r.setResults(c.w, errs)
 		}
 		if err != nil {
 			return err

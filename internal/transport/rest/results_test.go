@@ -2,8 +2,6 @@ package rest_test
 
 import (
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -93,12 +91,7 @@ func TestUploadOfAResultBelongsToItsJob(t *testing.T) {
 	a, jobs := newResultAPI(t, `{},{}`)
 	const sign = `{"receipts":[%q],"upload":{"objects":[{"size":5}]}}`
 	put := func(u wire.Upload) string {
-		r, w := httptest.NewRequest(u.Method, u.URL, strings.NewReader("large")), httptest.NewRecorder()
-		for name, value := range u.Headers {
-			r.Header.Set(name, value)
-		}
-		a.handler.ServeHTTP(w, r)
-		wantEqual(t, "status of the upload", w.Code, http.StatusCreated)
+		a.putUpload(t, u, "large")
 		return u.Object
 	}
 	own := put(a.settleAt(t, "extend", sign, jobs[0].Receipt).Upload.Uploads[0])
