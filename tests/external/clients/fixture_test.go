@@ -174,6 +174,11 @@ type fixture struct {
 
 func newFixture(t *testing.T, binary string, s sdk) *fixture {
 	t.Helper()
+	return newFixtureOn(t, startDeployment(t, binary), s)
+}
+
+func newFixtureOn(t *testing.T, d *deployment, s sdk) *fixture {
+	t.Helper()
 	deliveries := make(chan delivery, workerConcurrency)
 	handler := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // the scenario notices a truncated body
@@ -190,7 +195,7 @@ func newFixture(t *testing.T, binary string, s sdk) *fixture {
 		}
 	}))
 	t.Cleanup(handler.Close)
-	f := &fixture{deployment: startDeployment(t, binary), sdk: s, handlerURL: handler.URL, deliveries: deliveries}
+	f := &fixture{deployment: d, sdk: s, handlerURL: handler.URL, deliveries: deliveries}
 	f.worker = f.workerWith(settings{"concurrency": workerConcurrency, "wait": 1})
 	return f
 }

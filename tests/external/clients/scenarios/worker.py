@@ -11,7 +11,7 @@ from pathlib import Path
 import httpx
 import protocol
 
-from spillway import Client, Consumer, Message, Producer, SpillwayError
+from spillway import Client, Consumer, Message, Producer, Result, SpillwayError
 
 command, endpoint, *arguments = sys.argv[1:]
 http = httpx.Client(timeout=None, trust_env=False)
@@ -32,7 +32,7 @@ def flush(producer: Producer) -> None:
         producer.flush()
 
 
-def consume(client: Client, handler: Callable[[Message], None]) -> None:
+def consume(client: Client, handler: Callable[[Message], Result | None]) -> None:
     consumer = Consumer(client, "jobs", "worker", handler, **protocol.consumer_options())
 
     def stop(*_: object) -> None:
@@ -73,6 +73,12 @@ def report_digest(message: Message) -> None:
         while chunk := body.read(1 << 20):
             digest.update(chunk)
     report(message, digest.hexdigest())
+
+
+def echo(message: Message) -> Result:
+    body = message.path().read_bytes()
+    report(message, hashlib.sha256(body).hexdigest())
+    return Result(body)
 
 
 def upload(client: Client) -> None:
@@ -116,6 +122,8 @@ def main() -> None:
             upload(client)
         elif command == "download":
             download(client, arguments[0])
+        elif command == "echo":
+            consume(client, echo)
         elif command == "block":
             consume(client, protocol.block)
         elif command == "await-cancellation":

@@ -5,7 +5,7 @@ import { createReadStream, openAsBlob, readFileSync } from "node:fs";
 import { basename } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client, Consumer, DeadLetter, type Message, openFile, Postpone, Producer, Retry, SpillwayError } from "spillway-mq";
+import { Client, Consumer, DeadLetter, type Message, openFile, Postpone, Producer, Result, Retry, SpillwayError } from "spillway-mq";
 
 interface Settings {
   concurrency?: number;
@@ -132,6 +132,12 @@ async function reportDigest(message: Message) {
   await report(message, digest.digest("hex"));
 }
 
+async function echo(message: Message) {
+  const body = readFileSync(await message.file());
+  await report(message, createHash("sha256").update(body).digest("hex"));
+  return new Result(body);
+}
+
 /** Sends files, and prints the progress of all of them together. */
 async function upload(paths: string[]) {
   const producer = new Producer(client, "jobs");
@@ -189,6 +195,8 @@ try {
     await produce();
   } else if (command === "consume") {
     await consume((message) => report(message, message.body.toString()));
+  } else if (command === "echo") {
+    await consume(echo, { download: false });
   } else if (command === "block") {
     await consume(block);
   } else if (command === "await-cancellation") {

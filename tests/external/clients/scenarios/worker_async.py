@@ -10,7 +10,7 @@ from pathlib import Path
 import httpx
 import protocol
 
-from spillway import AsyncClient, AsyncConsumer, AsyncProducer, Message, SpillwayError
+from spillway import AsyncClient, AsyncConsumer, AsyncProducer, Message, Result, SpillwayError
 
 command, endpoint, *arguments = sys.argv[1:]
 http = httpx.AsyncClient(timeout=None, trust_env=False)
@@ -31,7 +31,7 @@ async def flush(producer: AsyncProducer) -> None:
         await producer.flush()
 
 
-async def consume(client: AsyncClient, handler: Callable[[Message], Awaitable[None]]) -> None:
+async def consume(client: AsyncClient, handler: Callable[[Message], Awaitable[Result | None]]) -> None:
     consumer = AsyncConsumer(client, "jobs", "worker", handler, **protocol.consumer_options())
 
     def stop() -> None:
@@ -73,6 +73,11 @@ async def report_digest(message: Message) -> None:
         while chunk := body.read(1 << 20):
             digest.update(chunk)
     await report(message, digest.hexdigest())
+
+
+async def echo(message: Message) -> Result:
+    await report(message, hashlib.sha256(message.body).hexdigest())
+    return Result(message.body)
 
 
 async def upload(client: AsyncClient) -> None:
@@ -124,6 +129,8 @@ async def main() -> None:
             await upload(client)
         elif command == "download":
             await download(client, arguments[0])
+        elif command == "echo":
+            await consume(client, echo)
         elif command == "block":
             await consume(client, block)
         elif command == "await-cancellation":

@@ -4,10 +4,14 @@ package main
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
+	"io"
 	"net/url"
 	"os"
 	"strconv"
+	"strings"
 	"syscall"
 )
 
@@ -40,14 +44,26 @@ func execCLI(ctx context.Context, s settings, binary, command, endpoint string, 
 			argv = append(argv, "--batch", strconv.Itoa(s.MaxMessages))
 		}
 	}
-	if command == "consume" {
+	switch command {
+	case "consume":
 		argv = append(argv, "--exec", fmt.Sprintf("exec %q report %q", os.Args[0], args[0]))
+	case "echo":
+		argv = append(argv, "--result", "--exec", fmt.Sprintf("exec %q echo-body %q", os.Args[0], args[0]))
 	}
 	return syscall.Exec(binary, argv, os.Environ()) // #nosec G204 G702 -- the test's own
 }
 
+// echoFromCLI is the handler that `spillway consume --result --exec` runs.
+func echoFromCLI(ctx context.Context, handlerURL string) error {
+	digest := sha256.New()
+	if _, err := io.Copy(io.MultiWriter(os.Stdout, digest), os.Stdin); err != nil {
+		return err
+	}
+	return reportFromCLI(ctx, handlerURL, strings.NewReader(hex.EncodeToString(digest.Sum(nil))))
+}
+
 // reportFromCLI is the handler that `spillway consume --exec` runs.
-func reportFromCLI(ctx context.Context, handlerURL string) error {
+func reportFromCLI(ctx context.Context, handlerURL string, body io.Reader) error {
 	query := url.Values{"id": {os.Getenv("SPILLWAY_ID")}, "key": {os.Getenv("SPILLWAY_KEY")}, "attempt": {os.Getenv("SPILLWAY_ATTEMPT")}}
-	return post(ctx, handlerURL, query, os.Stdin)
+	return post(ctx, handlerURL, query, body)
 }

@@ -42,8 +42,11 @@ func run(ctx context.Context, command, endpoint string, args []string) error {
 	if command == "traced" {
 		return forwardTraced(ctx, endpoint, args[0], args[1])
 	}
+	if command == "echo-body" {
+		return echoFromCLI(ctx, endpoint)
+	}
 	if command == "report" {
-		return reportFromCLI(ctx, endpoint)
+		return reportFromCLI(ctx, endpoint, os.Stdin)
 	}
 	var s settings
 	if err := json.Unmarshal([]byte(os.Getenv("WORKER_SETTINGS")), &s); err != nil {
@@ -69,6 +72,8 @@ func run(ctx context.Context, command, endpoint string, args []string) error {
 		return upload(ctx, c, s, args)
 	case "download":
 		return download(ctx, c, s, args[0])
+	case "echo":
+		return consume(ctx, c, s, func(ctx context.Context, m *client.Received) error { return echo(ctx, args[0], m) })
 	case "block":
 		return consume(ctx, c, s, block)
 	case "await-cancellation":
@@ -184,6 +189,15 @@ func reportDigest(ctx context.Context, handlerURL string, m *client.Received) er
 		return err
 	}
 	return report(ctx, handlerURL, m, fmt.Appendf(nil, "%x", digest.Sum(nil)))
+}
+
+func echo(ctx context.Context, handlerURL string, m *client.Received) error {
+	body, err := m.Bytes(ctx)
+	if err != nil {
+		return err
+	}
+	m.SetResult(body, nil)
+	return report(ctx, handlerURL, m, fmt.Appendf(nil, "%x", sha256.Sum256(body)))
 }
 
 func report(ctx context.Context, handlerURL string, m *client.Received, body []byte) error {
