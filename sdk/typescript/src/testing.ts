@@ -6,7 +6,7 @@ import { decide } from "./outcomes.js";
 import { validateOptions } from "./outgoing.js";
 import { platform, type Strings } from "./platform.js";
 import type { Result } from "./result.js";
-import { ANY, NUMBER, optional, type Rule, STRING } from "./validate.js";
+import { ANY, NUMBER, optional, type Rule, STRING, typeTag } from "./validate.js";
 
 /** The fields of a message. All are optional. */
 export interface MessageFields<T = unknown> {
