@@ -782,7 +782,7 @@ paths:
       description: |
         Fails with `already_promoted` once the message is visible. The response omits the key, headers and body unless
         the token has the `consume` or `read` right. An edit does not extend the time to live, so a time at which the message
-        has expired is `invalid_argument`.
+        has expired is `invalid_argument`. The message keeps its place in its key's order, unless its due time changes.
       requestBody:
         required: true
         content:
@@ -1544,7 +1544,8 @@ paths:
       summary: Count the messages that a redrive would move, discard or skip.
       description: |
         Changes nothing. Each request examines about 10,000 messages, or as many as it can in 5 seconds. Repeat it with
-        `next_cursor` and the same body, and add up the counts.
+        `next_cursor`, and with the response's `up_to` added to the body, and add up the counts. A redrive with that `up_to`
+        takes no dead letter that has arrived since the first request.
       parameters:
         - $ref: "#/components/parameters/Cursor"
       requestBody:
@@ -2225,7 +2226,7 @@ components:
         - fenced # 409: Another owner has taken over; the write had no effect.
         - offset_mismatch # 409: A segment does not end at the expected offset, or has been split or merged; nothing was appended.
         - conflict # 409, retryable: The resource was changed by a concurrent request.
-        - precondition_failed # 412: The configuration was changed since the version that If-Match names.
+        - precondition_failed # 412: The resource was changed since the state that If-Match, if_version or up_to names.
         - too_large # 413: The input exceeds a size limit; details name the field and its limit.
         - unsupported_media_type # 415: The route does not accept this Content-Type.
         - wrong_deployment # 421: The server belongs to another deployment than the one that Spillway-Deployment names; nothing was changed.
@@ -2488,6 +2489,7 @@ components:
         filter: { $ref: "#/components/schemas/RedriveSelection" }
         rate: { type: integer, minimum: 0, maximum: 1000000, description: Maximum messages per second; 0 means no limit. }
         discard: { type: boolean, description: "Acknowledge the messages instead of moving them. Not with `to`. Messages that were produced directly to the topic are skipped unless `filter.ids` names them." }
+        up_to: { type: string, minLength: 1, description: "The `up_to` of a dry run, which excludes the dead letters that have arrived since. Not with `filter.ids`. After a purge or seek of the subscription, it fails with `precondition_failed`." }
     RedriveSelection:
       type: object
       description: >-
@@ -3364,6 +3366,7 @@ components:
         unmatched: { type: integer, format: int64, description: Messages that the filter does not select. }
         skipped: { type: integer, format: int64, description: Messages that could not be moved or discarded. }
         reason: { type: string, description: Why the last of them would be skipped. }
+        up_to: { type: string, description: "Marks the end of what is counted, for the next pages and for the redrive. Absent with `filter.ids`." }
         next_cursor: { type: string }
     Dependent:
       type: object
@@ -3477,6 +3480,7 @@ components:
       properties:
         id: { $ref: "#/components/schemas/MessageId" }
         delayed_id: { $ref: "#/components/schemas/DelayedId" }
+        version: { type: string, description: "Identifies the state of a delayed message, for the `if_version` of an edit." }
         key: { $ref: "#/components/schemas/Key" }
         key_base64: { $ref: "#/components/schemas/KeyBase64" }
         body: { type: string }
@@ -3565,7 +3569,7 @@ components:
       additionalProperties: false
       properties:
         receipts: { $ref: "#/components/schemas/Receipts" }
-        delay: { type: [number, "null"], format: double, minimum: 0, maximum: 43200, description: "Defaults to the subscription's backoff." }
+        delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds, up to 366 days. Defaults to the subscription's backoff." }
         count_delivery: { type: [boolean, "null"], description: "Whether this delivery counts towards max_deliveries. Defaults to true. To postpone a message, send false with a `delay` and the reason `postponed by the handler`, which the diagnosis does not count as a failure." }
         reason: { type: string, maxLength: 256 }
         dead_letter: { type: boolean, description: Move the messages to the dead-letter topic now. }
@@ -3617,7 +3621,7 @@ components:
         message: { $ref: "#/components/schemas/Message" }
     DelayedPatch:
       type: object
-      description: Omitted fields are left unchanged; at least one is required.
+      description: Omitted fields are left unchanged; at least one change is required.
       examples:
         - {delay: 60}
       additionalProperties: false
@@ -3625,8 +3629,9 @@ components:
         body: { type: [string, "null"] }
         body_base64: { $ref: "#/components/schemas/BodyBase64" }
         headers: { $ref: "#/components/schemas/Headers" }
-        delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds from the message's creation, up to the topic's max_delay. It must end before the message expires." }
+        delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds from the message's creation, up to the topic's max_delay. 0 means now. Any other delay must end in the future, and before the message expires." }
         deliver_at: { $ref: "#/components/schemas/DeliverAt" }
+        if_version: { type: string, minLength: 1, description: "The `version` that was read. The edit fails with `precondition_failed` if the message has changed since." }
     FollowRequest:
       type: object
       examples:

@@ -81,3 +81,24 @@ func stall(ts *testscript.TestScript, neg bool, args []string) {
 	})
 	ts.Setenv("STALLING", proxy.URL)
 }
+
+// meanwhile implements "meanwhile SUFFIX PATH BODY". It sets $MEANWHILE to a proxy for the server that posts BODY to PATH
+// before it forwards a request whose path ends with SUFFIX.
+func meanwhile(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 3 {
+		ts.Fatalf("usage: meanwhile SUFFIX PATH BODY")
+	}
+	server, err := url.Parse(ts.Getenv("SPILLWAY_ENDPOINT"))
+	ts.Check(err)
+	pass := httputil.NewSingleHostReverseProxy(server)
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, args[0]) {
+			other := httptest.NewRequestWithContext(r.Context(), http.MethodPost, server.JoinPath(args[1]).String(), strings.NewReader(args[2]))
+			other.Header.Set("Content-Type", "application/json")
+			pass.ServeHTTP(httptest.NewRecorder(), other)
+		}
+		pass.ServeHTTP(w, r)
+	}))
+	ts.Defer(proxy.Close)
+	ts.Setenv("MEANWHILE", proxy.URL)
+}

@@ -67,7 +67,7 @@ func scriptParams(folder string) testscript.Params {
 			"exits": exits, "certificate": certificate, "endpoint": endpoint, "httpget": httpGet, "samechecksum": sameChecksum,
 			"run-suggested": runSuggested, "stanzas": stanzas, "await-not-ready": awaitNotReady,
 			"await": await, "stall": stall, "targets": targets, "event-receipt": eventReceipt, "randomfile": randomFile, "stored-format": storedFormat,
-			"sizelimit": sizeLimit, "stored-backup": storedBackup, "memory-bucket": memoryBucket,
+			"sizelimit": sizeLimit, "stored-backup": storedBackup, "memory-bucket": memoryBucket, "meanwhile": meanwhile,
 		},
 	}
 }

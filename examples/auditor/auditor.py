@@ -61,6 +61,8 @@ class Approvals:
 
 async def audit(client: AsyncClient, approvals: Approvals, message: DelayedMessage) -> str:
     """Reviews one message, applies the verdict, and returns the outcome."""
+    if message.error:  # the next pass reads it again
+        return "unreadable"
     if len(message.body) != message.size:  # the list omits large bodies
         return "skipped"
     body = await review(message)
@@ -71,8 +73,10 @@ async def audit(client: AsyncClient, approvals: Approvals, message: DelayedMessa
     if body == message.body:
         return "approved"
     try:
-        await client.edit_delayed(TOPIC, message.delayed_id, body=body)
+        await client.edit_delayed(TOPIC, message.delayed_id, body=body, if_version=message.version)
     except (ConflictError, NotFoundError) as error:
+        if error.code == "precondition_failed":
+            return "changed"  # the next pass reviews the new version
         if error.code not in ("already_promoted", "delayed_not_found"):
             raise
         return "gone"  # it is due, replaced or cancelled
@@ -85,7 +89,7 @@ async def run_passes(client: AsyncClient, approvals: Approvals, pause: float) ->
         # Always list from the start: a later send with a shorter delay would land behind a saved cursor.
         waiting = await client.list_delayed(TOPIC)
         for message in waiting:
-            if message in approvals:
+            if not message.error and message in approvals:
                 continue
             try:
                 log.info("%s %s", await audit(client, approvals, message), message.delayed_id)

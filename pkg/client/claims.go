@@ -215,7 +215,7 @@ func (c *Client) Ack(ctx context.Context, topic, subscription string, receipts [
 
 // ReleaseOptions are the optional arguments of Release.
 type ReleaseOptions struct {
-	// Delay is how long the messages stay hidden, 0 to queue.MaxVisibilityTimeout. It applies only if HasDelay is set;
+	// Delay is how long the messages stay hidden, 0 to queue.MaxReleaseDelay. It applies only if HasDelay is set;
 	// otherwise the subscription's backoff applies.
 	Delay    time.Duration
 	HasDelay bool

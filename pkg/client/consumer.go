@@ -354,14 +354,14 @@ func isPermanent(err error) bool {
 
 // RetryError is a handler error that sets the delay before redelivery. See RetryAfter.
 type RetryError struct {
-	// After is how long the message stays hidden, 0 to queue.MaxVisibilityTimeout.
+	// After is how long the message stays hidden, 0 to queue.MaxReleaseDelay.
 	After time.Duration
 	Err   error
 }
 
 // RetryAfter wraps a handler's error: the message is delivered again after d, instead of after the
-// subscription's backoff or the default one. d may be 0. A delay above queue.MaxVisibilityTimeout (12 hours) is reduced to
-// that limit, with one warning for each call of Run.
+// subscription's backoff or the default one. d may be 0. The server refuses a delay above queue.MaxReleaseDelay (366 days):
+// OnError receives that error, and the message's claim expires.
 func RetryAfter(d time.Duration, err error) error { return &RetryError{After: d, Err: err} }
 
 // Error implements error.

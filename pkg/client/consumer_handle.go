@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"sync"
 	"time"
@@ -82,7 +81,6 @@ func (r *consumerRun) releaseFailed(d *delivery, err error) {
 // recordFailure reports the failure of a message, and returns the options for its release.
 func (r *consumerRun) recordFailure(d *delivery, err error) ReleaseOptions {
 	o := releaseAfterFailure(d, err, !r.options.NoStackTraces, d.message.interrupted)
-	o.Delay = r.limitDelay(o.Delay)
 	if !o.Uncounted {
 		r.applyDefaultBackoff(d, &o)
 		r.markFailed(d)
@@ -112,20 +110,6 @@ func releaseAfterFailure(d *delivery, err error, stackTrace, interrupted bool) R
 		}
 	}
 	return o
-}
-
-func (r *consumerRun) limitDelay(delay time.Duration) time.Duration {
-	return r.client.limitDelay(delay, &r.longRetryWarning)
-}
-
-// limitDelay reduces a handler's delay to what the server accepts.
-func (c *Client) limitDelay(delay time.Duration, warning *sync.Once) time.Duration {
-	if delay > queue.MaxVisibilityTimeout {
-		warning.Do(func() {
-			c.onWarning(fmt.Sprintf("the retry delay of %v exceeds the limit, and is reduced to %v", delay, queue.MaxVisibilityTimeout))
-		})
-	}
-	return min(delay, queue.MaxVisibilityTimeout)
 }
 
 // releaseWithoutFailure returns the options for releasing a message that is not at fault. The note becomes the reason

@@ -18,7 +18,7 @@ const (
 
 // PostponeError is a handler's result for a message that should be handled later. See Postpone.
 type PostponeError struct {
-	// After is how long the message stays hidden, 0 to queue.MaxVisibilityTimeout.
+	// After is how long the message stays hidden, 0 to queue.MaxReleaseDelay.
 	After time.Duration
 }
 
@@ -45,7 +45,7 @@ func postponementIn(err error) *PostponeError {
 
 // postpone releases a message whose handler has postponed it with err, and the messages of its key that wait in the slot.
 func (r *consumerRun) postpone(s *slot, d *delivery, err error) {
-	delay := r.limitDelay(max(postponementIn(err).After, 0))
+	delay := max(postponementIn(err).After, 0)
 	r.options.OnResult(d.message, err)
 	r.release(d, postponeOptions(delay))
 	r.releaseFollowers(s, "")

@@ -22,7 +22,7 @@ func TestPostpone(t *testing.T) {
 		"plain":                     {err: Postpone(time.Minute), delay: 60},
 		"wrapped":                   {err: fmt.Errorf("throttled: %w", Postpone(time.Minute)), delay: 60},
 		"due time has passed":       {err: Postpone(-time.Second), delay: 0},
-		"above the limit":           {err: Postpone(24 * time.Hour), delay: 43200},
+		"a day":                     {err: Postpone(24 * time.Hour), delay: 86400},
 		"RetryAfter has precedence": {err: errors.Join(Postpone(time.Minute), RetryAfter(time.Second, errors.New("x"))), delay: 1, fails: true},
 	} {
 		t.Run(name, func(t *testing.T) {

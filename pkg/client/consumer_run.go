@@ -41,8 +41,7 @@ type consumerRun struct {
 	paused          bool // the last value passed to OnPause; set by claimLoop
 	began           time.Time
 
-	longRetryWarning sync.Once
-	lossExplainedAt  atomic.Pointer[time.Time]
+	lossExplainedAt atomic.Pointer[time.Time]
 	// background has the goroutines that last until the messages are settled.
 	background sync.WaitGroup
 	// isolationChanged is signaled when applyIsolation has work to do.

@@ -37,7 +37,7 @@ func (c *Client) DryRunSubscription(ctx context.Context, topic, name string, cha
 }
 
 // DryRunRedrive returns the counts with which StartRedrive would end, without moving a message. It adds up all pages, so
-// it makes one request for about 10,000 dead letters.
+// it makes one request for about 10,000 dead letters. To limit a redrive to the counted ones, pass the result's UpTo in its request.
 func (c *Client) DryRunRedrive(ctx context.Context, topic string, req RedriveRequest) (*RedriveEffect, error) {
 	total := new(RedriveEffect)
 	var query url.Values
@@ -49,6 +49,7 @@ func (c *Client) DryRunRedrive(ctx context.Context, topic string, req RedriveReq
 		if err != nil {
 			return nil, err
 		}
+		total.UpTo, req.UpTo = page.UpTo, page.UpTo
 		total.Messages += page.Messages
 		total.Unmatched += page.Unmatched
 		total.Skipped += page.Skipped

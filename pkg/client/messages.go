@@ -300,17 +300,21 @@ type DelayedEdit struct {
 	Body []byte
 	// Headers replace all headers if they are not nil.
 	Headers map[string]string
-	// Delay counts from the message's creation, 0 to the topic's max_delay.
+	// Delay counts from the message's creation, up to the topic's max_delay. 0 means now, and any other delay must not
+	// have passed.
 	Delay *time.Duration
 	// DeliverAt, unless zero, is the new visible time instead, at most the topic's max_delay from now. A time in the past
 	// means now. With either field, the edit is rejected if the message would expire first.
 	DeliverAt time.Time
+	// IfVersion, unless nil, is the Version of the message as it was read. If the message has changed since, the error is
+	// ErrPreconditionFailed.
+	IfVersion *string
 }
 
 // EditDelayed changes a message that is not visible yet, and returns it without its body. The error is
-// ErrAlreadyPromoted if the message is already visible.
+// ErrAlreadyPromoted if the message is already visible. The message keeps its place in its key's order, unless its time changes.
 func (c *Client) EditDelayed(ctx context.Context, topic, id string, edit DelayedEdit) (*Received, error) {
-	patch := wire.DelayedPatch{Headers: edit.Headers, DeliverAt: formatDeliverAt(edit.DeliverAt)}
+	patch := wire.DelayedPatch{Headers: edit.Headers, DeliverAt: formatDeliverAt(edit.DeliverAt), IfVersion: edit.IfVersion}
 	if edit.Body != nil {
 		patch.BodyBase64 = wire.Text(base64.StdEncoding.EncodeToString(edit.Body))
 	}

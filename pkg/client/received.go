@@ -31,6 +31,8 @@ type Received struct {
 	// ID is zero for a delayed message, which has a DelayedID.
 	ID        MessageID
 	DelayedID string
+	// Version identifies the state of a delayed message, for DelayedEdit.IfVersion.
+	Version string
 	// Topic and Subscription are the names under which the message was claimed. They are empty if it is not claimed.
 	Topic, Subscription string
 	// Key is nil if the message has none.
@@ -112,7 +114,7 @@ func (m *Received) setDelivered(d *wire.Delivered, src *bodySource) {
 // receivedOfJSON converts a message of a JSON response.
 func receivedOfJSON(c *Client, topic, op string, in *wire.Message) (*Received, error) {
 	m := &Received{
-		DelayedID: in.DelayedID, DedupID: in.DedupID, Named: in.Named, Attempt: in.Attempt, Truncated: in.Truncated,
+		DelayedID: in.DelayedID, Version: in.Version, DedupID: in.DedupID, Named: in.Named, Attempt: in.Attempt, Truncated: in.Truncated,
 		LastAttempt: in.LastAttempt, RunAlone: in.RunAlone, origin: &origin{client: c, topic: topic},
 		Created: in.CreatedAt.Millis().Time(), Visible: in.VisibleAt.Millis().Time(),
 		Expires: in.ExpiresAt.Millis().Time(), ClaimExpires: in.ClaimExpiresAt.Millis().Time(),

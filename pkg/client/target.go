@@ -37,7 +37,7 @@ type target struct {
 	handler   Handler
 	options   TargetOptions
 
-	noClientWarning, longRetryWarning sync.Once
+	noClientWarning sync.Once
 }
 
 func newTarget(c *Client, handler Handler, o TargetOptions) (*target, error) {
@@ -148,7 +148,6 @@ func (t *target) releaseOptions(m *Received, err error, interrupted bool) (o Rel
 	default:
 		o = releaseAfterFailure(d, err, !t.options.NoStackTraces, interrupted)
 	}
-	o.Delay = t.client.limitDelay(o.Delay, &t.longRetryWarning)
 	return o
 }
 

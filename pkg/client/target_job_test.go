@@ -145,7 +145,7 @@ func TestJobIsReleasedAsByAConsumer(t *testing.T) {
 	}{
 		"failure":     {result: broken, want: []wire.ReleaseRequest{{Reason: "broken"}}},
 		"retry after": {result: client.RetryAfter(time.Minute, broken), want: []wire.ReleaseRequest{{Reason: "broken", Delay: new(60.0)}}},
-		"too long":    {result: client.RetryAfter(99*time.Hour, broken), want: []wire.ReleaseRequest{{Reason: "broken", Delay: new(43200.0)}}},
+		"four days":   {result: client.RetryAfter(96*time.Hour, broken), want: []wire.ReleaseRequest{{Reason: "broken", Delay: new(345600.0)}}},
 		"postpone": {
 			result: client.Postpone(time.Minute),
 			want:   []wire.ReleaseRequest{{Reason: queue.ReasonPostponed, Delay: new(60.0), CountDelivery: new(false)}},

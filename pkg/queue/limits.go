@@ -121,6 +121,8 @@ const (
 	DefaultMaxDelay = 900 * time.Second
 	// MaxMaxDelay bounds a topic's max_delay.
 	MaxMaxDelay = 366 * 24 * time.Hour
+	// MaxReleaseDelay bounds the delay with which a claimed message is released.
+	MaxReleaseDelay = MaxMaxDelay
 	// MaxTTL bounds a message's ttl and a topic's default_ttl.
 	MaxTTL = 10 * 366 * 24 * time.Hour
 	// MinRetention is the minimum retention age; the maximum is MaxTTL. It catches a number without a unit that was

@@ -1,5 +1,6 @@
 // The dialogs that send a message, and that edit or cancel a delayed one.
 import { useMemo, useState } from "preact/hooks";
+import { ApiError } from "../api/request";
 import * as api from "../api/routes";
 import type { Message, NewMessage } from "../api/types";
 import { duration, relativeTime, zonedTime } from "../lib/format";
@@ -103,31 +104,30 @@ export function EditDelayed({ topic, id, message }: DelayedProps) {
   };
 
   async function perform() {
-    const edited = await api.editDelayed(topic, id, { ...patch, headers: editedRows && headersOf(editedRows) });
+    try {
+      await api.editDelayed(topic, id, { ...patch, headers: editedRows && headersOf(editedRows), if_version: message.version });
+    } catch (error) {
+      if (!(error instanceof ApiError && error.status === 412)) throw error;
+      throw new Error("Someone else has changed this message, so nothing was saved. Close this dialog, and edit the new version.");
+    }
     notify("Saved the delayed message.");
-    // The ID contains the time of delivery, so a new delay may change it.
-    navigate(withQuery({ id: edited.delayed_id }), true);
   }
 
   // No flag removes all headers.
   const expressible = !editedRows || (editedRows.length > 0 && namesFitFlag(editedRows));
-  const line = expressible
-    ? command("delayed edit", [topic, id], { delay: seconds(patch.delay), header: pairs(patch.headers), body: patch.body })
-    : "";
+  const flags = { delay: seconds(patch.delay), header: pairs(patch.headers), body: patch.body, "if-version": message.version };
+  const line = expressible ? command("delayed edit", [topic, id], flags) : "";
+  const visibleAt = createdAt + Number(delay) * 1000;
+  const delayHint =
+    Number(delay) === 0
+      ? "It becomes visible now."
+      : `Counted from when the message was sent. It becomes visible at ${zonedTime(visibleAt)}.`;
   const unchanged = Object.values(patch).every((value) => value === undefined);
   const bodyHint = "This body is binary, too large, or contains carriage returns. It stays as it is; replace it with --body-file.";
   return (
     <ActionDialog title="Edit the delayed message" confirm="Save" disabled={unchanged} command={line} perform={perform}>
       <Field label="Body" type="multiline" disabled={!editable} hint={editable ? undefined : bodyHint} {...bind("body")} />
-      <Field
-        label="Delay in seconds"
-        type="number"
-        min={0}
-        step="any"
-        required
-        hint={`Counted from when the message was sent. It becomes visible at ${zonedTime(createdAt + Number(delay) * 1000)}.`}
-        {...bind("delay")}
-      />
+      <Field label="Delay in seconds" type="number" min={0} step="any" required hint={delayHint} {...bind("delay")} />
       <HeaderFields rows={editedRows ?? Object.entries(message.headers ?? {})} onRows={setRows} />
     </ActionDialog>
   );

@@ -58,7 +58,7 @@ export function RedriveButtons({ name, inRow, primary, discardOnly, ...start }: 
 async function dryRun(topic: string, request: RedriveRequest) {
   let total = await api.dryRunRedrive(topic, request);
   while (total.messages === 0 && total.next_cursor) {
-    const page = await api.dryRunRedrive(topic, request, total.next_cursor);
+    const page = await api.dryRunRedrive(topic, { ...request, up_to: total.up_to }, total.next_cursor);
     total = { ...page, skipped: total.skipped + page.skipped, reason: page.reason ?? total.reason };
   }
   return total;
@@ -73,7 +73,7 @@ function StartRedrive({ topic, request }: StartProps) {
   const verb = discard ? "Discard" : "Redrive";
 
   async function perform() {
-    await api.startRedrive(topic, { ...request, rate });
+    await api.startRedrive(topic, { ...request, rate, up_to: counted.data?.up_to });
     notify(`Started the ${kindOf(request)}.`);
     navigate(withQuery({ id: undefined }), true);
   }
@@ -109,6 +109,7 @@ function StartRedrive({ topic, request }: StartProps) {
     >
       {counted.error && !counted.data && <p>The server could not count the messages. You can still {kindOf(request)} them.</p>}
       <Async of={counted}>{effect}</Async>
+      {!ids && Boolean(counted.data?.messages) && <p>Dead letters that have arrived since this count are left alone.</p>}
       {counted.data?.reason && (
         <p>
           It skips {plural(counted.data.skipped, "message")}: <Text value={counted.data.reason} />

@@ -73,7 +73,7 @@ export const produce = (topic: string, message: T.NewMessage, idempotencyKey: st
 
 export const listDelayed = (topic: string, cursor?: string) => get<T.MessageList>(at(topic, "delayed"), { ...preview, cursor });
 export const getDelayed = (topic: string, id: string, body_bytes: number) => get<T.Message>(at(topic, "delayed", id), { body_bytes });
-export const editDelayed = (topic: string, id: string, body: T.NewMessage) =>
+export const editDelayed = (topic: string, id: string, body: T.DelayedPatch) =>
   request<T.Message>("PATCH", at(topic, "delayed", id), { body });
 export const cancelDelayed = (topic: string, id: string) => request("DELETE", at(topic, "delayed", id));
 

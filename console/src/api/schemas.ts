@@ -182,6 +182,7 @@ export type RedriveRequest = {
     filter?: RedriveSelection;
     rate?: number;
     discard?: boolean;
+    up_to?: string;
 };
 
 export type RedriveSelection = {
@@ -541,6 +542,7 @@ export type RedriveEffect = {
     unmatched: number;
     skipped: number;
     reason?: string;
+    up_to?: string;
     next_cursor?: string;
 };
 
@@ -557,6 +559,7 @@ export type MessageList = {
 export type Message = {
     id?: string;
     delayed_id?: string;
+    version?: string;
     key?: string;
     key_base64?: string;
     body?: string;

@@ -7,6 +7,7 @@ export type Topic = api.TopicStatus;
 export type Subscription = api.SubscriptionStatus;
 export type SegmentEvent = api.Event;
 export type NewMessage = api.MessageIn;
+export type DelayedPatch = Pick<NewMessage, "body" | "headers" | "delay"> & { if_version?: string };
 export type PendingAction = api.PendingRequest["action"];
 export type PendingState = api.PendingMessage["state"];
 

@@ -60,6 +60,26 @@ export function Field({ label, hint, type = "text", options, onValue, ...rest }:
 
 export type HeaderRow = [name: string, value: string];
 
+const lineBreak = /\r\n?|\n/g;
+
+/** An input would drop line breaks. A text area turns them all into line feeds, so it can restore only one kind. */
+function HeaderValue({ label, value, onValue }: Binding & { label: string }) {
+  const lines = value.split(lineBreak);
+  const [kind = "\n", otherKind] = new Set(value.match(lineBreak));
+  return (
+    <textarea
+      aria-label={label}
+      placeholder="Value"
+      rows={Math.min(lines.length, 5)}
+      spellcheck={false}
+      readOnly={otherKind !== undefined}
+      title={otherKind && "This value mixes kinds of line breaks, so it can only be kept or removed."}
+      value={lines.join("\n")}
+      onInput={(event) => onValue(event.currentTarget.value.replaceAll("\n", kind))}
+    />
+  );
+}
+
 export function HeaderFields({ rows, onRows }: { rows: HeaderRow[]; onRows: (rows: HeaderRow[]) => void }) {
   return (
     <fieldset class="stack tight">
@@ -73,12 +93,7 @@ export function HeaderFields({ rows, onRows }: { rows: HeaderRow[]; onRows: (row
             value={name}
             onInput={(event) => onRows(rows.with(i, [event.currentTarget.value, value]))}
           />
-          <input
-            aria-label={`Value of header ${i + 1}`}
-            placeholder="Value"
-            value={value}
-            onInput={(event) => onRows(rows.with(i, [name, event.currentTarget.value]))}
-          />
+          <HeaderValue label={`Value of header ${i + 1}`} value={value} onValue={(edited) => onRows(rows.with(i, [name, edited]))} />
           <IconButton icon="close" label={`Remove header ${i + 1}`} onClick={() => onRows(rows.toSpliced(i, 1))} />
         </div>
       ))}

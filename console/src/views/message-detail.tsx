@@ -43,7 +43,7 @@ function Detail({ topic, id, actions, deadLetters }: Props & { id: string }) {
   const loaded = usePolling(
     [topic, id, bodyBytes],
     () => (delayed ? api.getDelayed : api.getMessage)(topic, id, bodyBytes),
-    interval.never,
+    delayed ? interval.slow : interval.never, // only a delayed message can change
   );
 
   const panel = useRef<HTMLElement>(null);

@@ -28,10 +28,13 @@ func (e *ClockErrors) examine(c *segmentCount, now queue.Millis) {
 	if head := c.view.Head; !head.Sealed && head.LastAppend > max(e.LastAppend, now.Add(maxHarmlessLead)) {
 		e.Segment, e.LastAppend = c.seg.ID, head.LastAppend
 	}
-	latest := now.Add(queue.MaxVisibilityTimeout + queue.ClockSlack)
 	for i := range c.ranges {
 		r := &c.ranges[i]
-		if r.entry.until <= latest || r.existing == 0 {
+		longest := queue.MaxReleaseDelay
+		if r.state == stateInFlight {
+			longest = queue.MaxVisibilityTimeout
+		}
+		if r.entry.until <= now.Add(longest+queue.ClockSlack) || r.existing == 0 {
 			continue
 		}
 		e.HiddenUntil = max(e.HiddenUntil, r.entry.until)

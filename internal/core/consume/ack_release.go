@@ -78,8 +78,8 @@ func (o *ReleaseOptions) deadLetters(sub *record.Subscription, claim record.Clai
 
 func (o *ReleaseOptions) validate(sub *record.Subscription) error {
 	switch {
-	case o.HasDelay && (o.Delay < 0 || o.Delay > queue.MaxVisibilityTimeout):
-		limit := queue.MaxVisibilityTimeout.Seconds()
+	case o.HasDelay && (o.Delay < 0 || o.Delay > queue.MaxReleaseDelay):
+		limit := queue.MaxReleaseDelay.Seconds()
 		return queue.Invalid("delay", limit, "must be 0 to %s seconds", queue.Plain(limit))
 	case o.DeadLetter && sub.DeadLetterTopic == "":
 		return queue.Invalid("dead_letter", nil, "the subscription has no dead-letter topic")

@@ -175,7 +175,7 @@ func TestReleaseAndAckRejectInvalidArguments(t *testing.T) {
 	f.Add(m.Open[0], false, consumetest.Numbered(1)...)
 	rs := consumetest.Receipts(f.Claim("a", 1))
 	for name, how := range map[string]consume.ReleaseOptions{
-		"delay":         {HasDelay: true, Delay: 13 * time.Hour},
+		"delay":         {HasDelay: true, Delay: queue.MaxReleaseDelay + time.Second},
 		"reason":        {Reason: strings.Repeat("x", 257)},
 		"reason's text": {Reason: "\xff"},
 	} {

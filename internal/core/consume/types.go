@@ -81,7 +81,7 @@ type Claimed struct {
 
 // ReleaseOptions control how messages are released.
 type ReleaseOptions struct {
-	// Delay is how long the messages stay hidden, 0 to queue.MaxVisibilityTimeout. Without HasDelay the subscription's
+	// Delay is how long the messages stay hidden, 0 to queue.MaxReleaseDelay. Without HasDelay the subscription's
 	// backoff applies, and without a backoff the messages are claimable at once.
 	Delay    time.Duration
 	HasDelay bool

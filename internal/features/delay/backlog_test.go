@@ -103,7 +103,7 @@ func TestChangesBetweenPromotions(t *testing.T) {
 		if err := f.Cancel(t.Context(), topicName, ids[last], ""); err != nil {
 			t.Error(err)
 		}
-		if _, err := f.Edit(t.Context(), topicName, ids[last-1], Edit{Delay: new(time.Hour - time.Second)}); err != nil {
+		if _, err := f.Edit(t.Context(), topicName, ids[last-1], Edit{Delay: new(time.Duration(0))}); err != nil {
 			t.Error(err)
 		}
 		f.stores.Advance(time.Millisecond) // segments are listed by their time

@@ -51,10 +51,11 @@ type chunk struct {
 	ops []meta.Op
 	// indexOps is the number of leading ops that write entries and redirects.
 	indexOps int
-	// entries is how many due entries the chunk takes. If only some messages of the last one fit, rest is what remains
-	// of it.
-	entries int
-	rest    *dueEntry
+	// parts is how many due parts the chunk takes whole.
+	parts int
+	// shortened is the entry of which the chunk takes only the runs in taken, if there is one. rest is what remains of it.
+	shortened, rest *dueEntry
+	taken           []run
 	// messages is the number of messages that are appended.
 	messages int
 	// dropped are the runs that have expired.
@@ -82,44 +83,22 @@ type run struct {
 	segment      *record.Segment
 }
 
-// newChunk returns a chunk with as many due entries as fit, and at least a part of the first. An entry that fits into
-// no chunk, for example because it spans more segments than a transaction can touch, is promoted in parts.
-func (p *promotion) newChunk(due []*dueEntry) *chunk {
+// newChunk returns a chunk with as many due parts as fit, and at least some runs of the first. A part that fits into
+// no chunk, for example because it spans more segments than a transaction can touch, is promoted in several.
+func (p *promotion) newChunk(due []duePart) *chunk {
 	c := &chunk{fenceEpoch: p.topic.Topic.HeadFenceEpoch(), appends: make(map[queue.SegmentID]*pendingAppend)}
 	c.jobIndexLifetime = indexLifetime(p.topic)
 	for i, w := range due {
 		// A scan is not a snapshot: it can find a message both before and after an edit has moved it. A transaction with
 		// both entries would be invalid. In separate chunks, the outdated entry fails its condition and causes a new scan.
-		if slices.ContainsFunc(due[:i], w.sharesMessage) {
+		if slices.ContainsFunc(due[:i], func(other duePart) bool { return other.dueEntry != w.dueEntry && w.sharesMessage(other.dueEntry) }) ||
+			!p.take(c, w) {
 			break
 		}
-		runs := runsOf(w.entry, p.topic)
-		expired := []run(nil)
-		if w.entry.Ref.Expired(p.now) || p.topic.Topic.Purged(w.entry) {
-			expired, runs = runs, nil
-		}
-		indexOps := 1
-		if w.entry.Home != nil {
-			indexOps = 2
-		}
-		fit := c.countFitting(w.entry, runs, indexOps)
-		if fit < len(runs) && c.entries > 0 || c.size()+indexOps > meta.MaxTransactOps {
-			break
-		}
-		for _, r := range runs[:fit] {
-			c.add(w.entry, r, p.now)
-		}
-		c.jobIndex = append(c.jobIndex, p.indexRuns(w.entry, runs[:fit], c.jobIndexLifetime, false)...)
-		c.entries++
-		if fit < len(runs) {
-			c.removeRuns(w, runs[:fit], p.service)
-			break
-		}
-		c.removeEntry(w, p)
-		for _, r := range expired[:min(len(expired), maxDropped-len(c.dropped))] {
-			ref := refOf(w.entry, r.first, r.count)
-			c.dropped = append(c.dropped, ref.Owned())
-		}
+		c.parts++
+	}
+	if c.shortened != nil {
+		c.removeRuns(c.shortened, c.taken, p.service)
 	}
 	c.indexOps = len(c.ops)
 	for _, d := range c.order {
@@ -133,6 +112,47 @@ func (p *promotion) newChunk(due []*dueEntry) *chunk {
 	return c
 }
 
+// drops reports whether the messages of a due entry are removed instead of appended.
+func (p *promotion) drops(e *record.Delayed) bool {
+	return e.Ref.Expired(p.now) || p.topic.Topic.Purged(e)
+}
+
+// take adds a part to a chunk, and reports whether all of it fits. Only the chunk's first part is added in part.
+func (p *promotion) take(c *chunk, w duePart) bool {
+	runs := runsOf(w, p.topic)
+	expired := []run(nil)
+	if p.drops(w.entry) {
+		expired, runs = runs, nil
+	}
+	indexOps := 1
+	if w.entry.Home != nil {
+		indexOps = 2
+	} else if c.shortened == w.dueEntry {
+		indexOps = 0
+	}
+	fit := c.countFitting(w.entry, runs, indexOps)
+	if fit < len(runs) && c.parts > 0 || c.size()+indexOps > meta.MaxTransactOps {
+		return false
+	}
+	for _, r := range runs[:fit] {
+		c.add(w.entry, r, p.now)
+	}
+	c.jobIndex = append(c.jobIndex, p.indexRuns(w.entry, runs[:fit], c.jobIndexLifetime, false)...)
+	if fit < len(runs) || !w.isLast() {
+		c.shortened, c.taken = w.dueEntry, append(c.taken, runs[:fit]...)
+		return fit == len(runs)
+	}
+	if c.shortened == w.dueEntry {
+		c.shortened, c.taken = nil, nil
+	}
+	c.removeEntry(w.dueEntry, p)
+	for _, r := range expired[:min(len(expired), maxDropped-len(c.dropped))] {
+		ref := refOf(w.entry, r.first, r.count)
+		c.dropped = append(c.dropped, ref.Owned())
+	}
+	return true
+}
+
 // rollLongAppends makes long appends put their refs straight into pages, which saves a roll transaction for each.
 func (c *chunk) rollLongAppends(ctx context.Context, log *segment.Log) {
 	for i := c.indexOps; i < c.indexOps+len(c.order) && len(c.ops)+segment.MaxRolled <= meta.MaxTransactOps; i++ {
@@ -143,8 +163,10 @@ func (c *chunk) rollLongAppends(ctx context.Context, log *segment.Log) {
 	}
 }
 
-// size returns the number of ops so far, including the appends and one for a garbage record.
-func (c *chunk) size() int { return len(c.ops) + len(c.order) + len(c.jobIndex) + 1 }
+// size returns the number of ops so far, including the appends, that for a shortened entry and one for a garbage record.
+func (c *chunk) size() int {
+	return len(c.ops) + len(c.order) + len(c.jobIndex) + min(1, len(c.taken)) + 1
+}
 
 // countFitting returns how many of an entry's runs fit into the chunk, if the entry takes indexOps ops.
 func (c *chunk) countFitting(e *record.Delayed, runs []run, indexOps int) int {
@@ -221,18 +243,20 @@ func retireRedirect(e *record.Delayed, now queue.Millis, s *Service) meta.Op {
 	return meta.Put{Record: f, Version: meta.NewVersion(s.IDs)}
 }
 
-// runsOf cuts an entry into runs, at removed messages and at segment boundaries. The slots are sorted, so a segment's
+// runsOf cuts a part into runs, at removed messages and at segment boundaries. The slots are sorted, so a segment's
 // messages are contiguous except for the removed ones.
-func runsOf(e *record.Delayed, m *catalog.Map) []run {
+func runsOf(part duePart, m *catalog.Map) []run {
 	var out []run
-	removed := e.Removed
-	for i := 0; i < len(e.Slots); {
+	e := part.entry
+	skipped, _ := slices.BinarySearch(e.Removed, uint32(part.first))
+	removed := e.Removed[skipped:]
+	for i := part.first; i < part.end; {
 		if len(removed) > 0 && int(removed[0]) == i {
 			removed = removed[1:]
 			i++
 			continue
 		}
-		end := len(e.Slots)
+		end := part.end
 		if len(removed) > 0 {
 			end = min(end, int(removed[0]))
 		}

@@ -4,7 +4,7 @@
 // An entry of the index holds messages of one produce request that have the same visible and expiry times. The id that
 // the producer received, the home id, names a message's first position. An edit moves the message to an entry of its
 // own, and a redirect record leads there from the home id. If the message is promoted before its original visible time,
-// the redirect stays as a tombstone until then.
+// the redirect stays as a tombstone until then. An edit that keeps the time also keeps the order (order.go).
 //
 // Claims promote on demand (Promote). The leader promotes where nobody claims (Maintain).
 // Promotions are coalesced within a process (coalesce.go). On Lambda, where each claim has its own process, a

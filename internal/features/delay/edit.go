@@ -2,6 +2,9 @@ package delay
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
 	"math"
 	"time"
 
@@ -20,21 +23,24 @@ type Edit struct {
 	Body *[]byte
 	// Headers replace all headers.
 	Headers *map[string]string
-	// Delay counts from the message's creation, and may be from 0 to the topic's max_delay. If the resulting time is in
-	// the past, the message becomes visible now.
+	// Delay counts from the message's creation, and may be up to the topic's max_delay. 0 means now, and any other delay
+	// must not have passed.
 	Delay *time.Duration
 	// DeliverAt, unless 0, is the new visible time instead, at most max_delay from now. A time in the past means now.
 	DeliverAt queue.Millis
+	// IfVersion, unless empty, must be the message's current Message.Version.
+	IfVersion string
 }
 
 // Edit changes a message that has not been promoted, and returns the changed message. Its id, key, slot and expiry stay
-// the same. The first edit moves the message to an entry of its own. New bytes are stored beforehand, or in the same
-// transaction if they are small.
+// the same, and so does its place in the order unless its visible time changes. The first edit moves the message to an
+// entry of its own. New bytes are stored beforehand, or in the same transaction if they are small.
 //
 // Errors:
 //   - Conflict with CodeAlreadyPromoted; NotFound with CodeDelayedNotFound or CodeTopicNotFound.
 //   - Invalid, TooLarge: the edit is not acceptable (fields "body", "headers", "delay", "deliver_at"), or the message would
 //     expire before its new visible time.
+//   - Conflict with CodePreconditionFailed: the message does not have the version IfVersion.
 //   - Conflict: other requests keep changing the entry.
 //   - OutcomeUnknown: the edit may have taken effect, but the message has been promoted since or the store has failed.
 func (s *Service) Edit(ctx context.Context, topic string, id queue.DelayedID, e Edit) (Message, error) {
@@ -110,6 +116,13 @@ func (e Edit) visibleTime(ref *record.Ref, now queue.Millis) (queue.Millis, erro
 	case due == 0:
 		return ref.Visible, nil
 	}
+	switch {
+	case due == ref.Visible: // even if that has passed, as it may have for a retry
+		return due, nil
+	case due < now && e.Delay != nil && *e.Delay > 0:
+		return 0, queue.Invalid(field, nil, "counts from the message's creation at %s, and has already passed; use deliver_at to "+
+			"choose a time, or a delay of 0 to deliver it now", ref.Created)
+	}
 	due = max(due, now)
 	if ref.Expired(due) {
 		return 0, queue.Invalid(field, nil, "the message would expire at %s, before it is due at %s; an edit does not extend its "+
@@ -125,7 +138,7 @@ func isTransient(err error) bool {
 	}
 	switch queue.KindOf(err) {
 	case queue.KindThrottled, queue.KindUnavailable, queue.KindConflict:
-		return true
+		return queue.CodeOf(err) != queue.CodePreconditionFailed
 	default:
 		return false
 	}
@@ -133,6 +146,12 @@ func isTransient(err error) bool {
 
 // applyEdit makes one attempt to edit the message at loc.
 func (s *Service) applyEdit(ctx context.Context, m *catalog.Map, id queue.DelayedID, loc Location, e Edit) (*record.Delayed, error) {
+	if e.IfVersion != "" && e.IfVersion != versionOf(id, loc.entry) {
+		return nil, &queue.Error{
+			Op: "edit delayed message", Subject: id.String(), Kind: queue.KindConflict, Code: queue.CodePreconditionFailed, Field: "if_version",
+			Message: "the message was changed since it was read; read it again, and apply the edit to the new version",
+		}
+	}
 	next, payload, err := s.editedEntry(ctx, m, id, loc, e)
 	if err == nil {
 		err = s.Catalog.ExpectDelayed(ctx, m, next.Visible)
@@ -151,7 +170,6 @@ func (s *Service) applyEdit(ctx context.Context, m *catalog.Map, id queue.Delaye
 	case loc.entry.Home == nil:
 		ops = append(ops, s.markRemoved(loc), put, meta.Put{Record: redirect, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
 	case next.Visible == loc.entry.Visible:
-		next.ID, next.Shard = loc.entry.ID, loc.entry.Shard
 		put.If = meta.At(loc.version)
 		ops = append(ops, put)
 	default:
@@ -173,6 +191,13 @@ func (s *Service) applyEdit(ctx context.Context, m *catalog.Map, id queue.Delaye
 		return nil, err
 	}
 	return next, nil
+}
+
+// versionOf returns the version of the message id, which is in entry d. Unlike the entry's version, it is not affected by
+// the entry's other messages or by the compactor. An edit that rewrites the message gives it another ref ID.
+func versionOf(id queue.DelayedID, d *record.Delayed) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %s %x", id, int64(d.Visible), d.Ref.ID, []byte(d.Ref.Headers)))
+	return hex.EncodeToString(sum[:8])
 }
 
 // markRemoved returns the op that marks a message as removed from its entry. An emptied entry stays until it is due and
@@ -206,16 +231,22 @@ func (s *Service) editedEntry(
 ) (*record.Delayed, *record.Payload, error) {
 	i := int(loc.index)
 	next := &record.Delayed{
-		Topic: loc.entry.Topic, Visible: loc.entry.Visible, ID: s.editedEntryID(),
+		Topic: loc.entry.Topic, Shard: loc.entry.Shard, ID: loc.entry.ID,
 		Ref: refOf(loc.entry, i, 1), Slots: []queue.Slot{loc.entry.Slots[i]}, Home: &id, Purges: loc.entry.Purges,
 		Advisory: loc.entry.Advisory,
 	}
-	next.Shard = record.DelayShard(next.ID, m.Topic.DelayShards)
 	var err error
 	if next.Visible, err = e.visibleTime(&next.Ref, s.Clock.Millis()); err != nil {
 		return nil, nil, err
 	}
 	next.Ref.Visible = next.Visible
+	switch {
+	case next.Visible != loc.entry.Visible:
+		next.ID = s.editedEntryID()
+		next.Shard = record.DelayShard(next.ID, m.Topic.DelayShards)
+	case loc.entry.Home == nil:
+		next.ID = annexID(id)
+	}
 	var payload *record.Payload
 	switch {
 	case e.Body == nil && e.Headers == nil:

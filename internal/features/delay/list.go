@@ -15,7 +15,9 @@ import (
 // Message describes a delayed message.
 type Message struct {
 	// ID is the id that the producer received. It stays the same after edits.
-	ID      queue.DelayedID
+	ID queue.DelayedID
+	// Version changes whenever an edit changes the message. It is empty if the entry is damaged.
+	Version string
 	Slot    queue.Slot
 	Key     []byte
 	Headers map[string]string
@@ -52,7 +54,7 @@ type ListOptions struct {
 	MaxBytes int64
 }
 
-// List returns a page of waiting messages in order of visible time, and the cursor of the next page, or "" after the
+// List returns a page of waiting messages in the order of their promotion, and the cursor of the next page, or "" after the
 // last. It includes messages that are due but not yet promoted. A topic that was never delayed costs no store call.
 //
 // Errors: NotFound with CodeTopicNotFound; Invalid for the options; those of the store.
@@ -72,8 +74,9 @@ func (s *Service) List(ctx context.Context, topic string, opts ListOptions) ([]M
 		return nil, "", err
 	}
 	q := meta.Range{To: record.DelayedEnd, Limit: min(opts.Limit, scanSize)}
+	var unlisted string // the first key of an annex that the previous page may not have reached
 	if opts.Cursor != "" {
-		q.From = record.DelayedSK(after.Visible, after.Entry)
+		q.From, unlisted = record.DelayedSK(after.Visible, after.Entry), record.DelayedSK(after.Visible, annexPrefix(after))
 	}
 	page := pageBuilder{service: s, ListOptions: opts, after: after}
 	for {
@@ -82,20 +85,17 @@ func (s *Service) List(ctx context.Context, topic string, opts ListOptions) ([]M
 			return nil, "", err
 		}
 		for _, item := range items.Items {
-			q.From = meta.After(item.Record.Key().SK)
-			fits := true
-			switch r := item.Record.(type) {
-			case *record.Delayed:
-				fits = m.Topic.Purged(r) || page.add(ctx, r)
-			case *meta.Damaged:
-				fits = page.addDamaged(r)
-			}
-			if !fits {
+			q.From = max(meta.After(item.Record.Key().SK), unlisted)
+			if !page.add(ctx, m, item.Record) {
 				return page.out, page.last.String(), nil
 			}
 		}
-		if !items.More {
+		switch {
+		case items.More:
+		case page.finishHome(ctx):
 			return page.out, "", nil
+		default:
+			return page.out, page.last.String(), nil
 		}
 	}
 }
@@ -105,31 +105,83 @@ type pageBuilder struct {
 	ListOptions
 	service *Service
 	// after is where the previous page ended, and last is where this one ends. They are positions in the index, which
-	// for an edited message differ from its id.
+	// differ from the id of a message whose time was edited.
 	after, last queue.DelayedID
 	out         []Message
 	bytes       int64
+	// home, unless nil, is an entry that annexes may follow, and whose remaining messages wait for them.
+	home *listedEntry
 }
 
-// add adds the messages of an entry. It returns false if the page is full before all are added.
-func (l *pageBuilder) add(ctx context.Context, d *record.Delayed) bool {
-	if l.Unexpired && d.Ref.Expired(l.service.Clock.Millis()) { // all messages of an entry expire together
+// listedEntry is an entry whose messages before next have been listed. idx is its batch's index, once that has been read.
+type listedEntry struct {
+	*record.Delayed
+	next int
+	idx  *batch.Index
+}
+
+// add adds the messages of the index's next record. Like the other methods, it returns false if the page is full before
+// all are added.
+func (l *pageBuilder) add(ctx context.Context, m *catalog.Map, r meta.Record) bool {
+	visible, id, ok := record.SplitTimedSK(r.Key().SK)
+	if !ok {
 		return true
 	}
-	var idx *batch.Index
-	for i := range d.Slots {
-		at := queue.DelayedID{Visible: d.Visible, Entry: d.ID, Index: uint32(i)}
-		if isRemoved(d, at.Index) || l.after.Entry == at.Entry && l.after.Visible == at.Visible && at.Index <= l.after.Index {
+	if l.home != nil {
+		index, isAnnex := annexIndex(l.home.Delayed, visible, queue.EntryID(id))
+		if isAnnex && !l.addUpTo(ctx, l.home, index) || !isAnnex && !l.finishHome(ctx) {
+			return false
+		}
+	}
+	switch r := r.(type) {
+	case *meta.Damaged:
+		at, _ := placeOf(visible, queue.EntryID(id))
+		return l.addDamaged(r, at)
+	case *record.Delayed:
+		if m.Topic.Purged(r) || l.Unexpired && r.Ref.Expired(l.service.Clock.Millis()) { // all messages of an entry expire together
+			return true
+		}
+		if len(r.Removed) == 0 {
+			return l.addUpTo(ctx, &listedEntry{Delayed: r}, len(r.Slots))
+		}
+		if hasWaiting(r, 0, len(r.Slots)) {
+			l.home = &listedEntry{Delayed: r}
+			return l.addUpTo(ctx, l.home, int(r.Removed[0]))
+		}
+	}
+	return true
+}
+
+// finishHome adds the messages that have waited for annexes.
+func (l *pageBuilder) finishHome(ctx context.Context) bool {
+	home := l.home
+	l.home = nil
+	return home == nil || l.addUpTo(ctx, home, len(home.Slots))
+}
+
+// isListed reports whether an earlier page has reached a position.
+func (l *pageBuilder) isListed(at queue.DelayedID) bool {
+	return l.after.Entry == at.Entry && l.after.Visible == at.Visible && at.Index <= l.after.Index
+}
+
+// addUpTo adds an entry's next messages, up to the index end.
+func (l *pageBuilder) addUpTo(ctx context.Context, e *listedEntry, end int) bool {
+	d := e.Delayed
+	place, _ := placeOf(d.Visible, d.ID)
+	for ; e.next < end; e.next++ {
+		i, at := uint32(e.next), place
+		at.Index += i
+		if isRemoved(d, i) || l.isListed(at) {
 			continue
 		}
 		if len(l.out) >= l.Limit || l.bytes >= queue.DefaultClaimBytes {
 			return false
 		}
-		if idx == nil && d.Ref.Kind == record.RefBatch {
+		if e.idx == nil && d.Ref.Kind == record.RefBatch {
 			// Read the index once for the whole entry. If that fails, each message reports the error.
-			idx, _ = l.service.readIndex(ctx, &d.Ref, l.BodyBytes)
+			e.idx, _ = l.service.readIndex(ctx, &d.Ref, l.BodyBytes)
 		}
-		msg := l.service.readMessage(ctx, d, at.Index, idx, l.Bodies, l.BodyBytes)
+		msg := l.service.readMessage(ctx, d, i, e.idx, l.Bodies, l.BodyBytes)
 		size := int64(len(msg.Body))
 		if l.Size != nil {
 			size = l.Size(&msg)
@@ -145,17 +197,15 @@ func (l *pageBuilder) add(ctx context.Context, d *record.Delayed) bool {
 	return true
 }
 
-// addDamaged adds an entry that cannot be decoded as one unreadable message. It returns false if the page is full.
-func (l *pageBuilder) addDamaged(d *meta.Damaged) bool {
-	visible, entry, ok := record.SplitTimedSK(d.At.SK)
-	at := queue.DelayedID{Visible: visible, Entry: queue.EntryID(entry)}
-	if !ok || l.after.Entry == at.Entry && l.after.Visible == at.Visible {
+// addDamaged adds an entry that cannot be decoded as one unreadable message.
+func (l *pageBuilder) addDamaged(d *meta.Damaged, at queue.DelayedID) bool {
+	if l.isListed(at) {
 		return true
 	}
 	if len(l.out) >= l.Limit {
 		return false
 	}
-	l.out, l.last = append(l.out, Message{ID: at, Visible: visible, Err: d.Corrupt()}), at
+	l.out, l.last = append(l.out, Message{ID: at, Visible: at.Visible, Err: d.Corrupt()}), at
 	return true
 }
 
@@ -210,6 +260,7 @@ func (s *Service) readMessage(ctx context.Context, d *record.Delayed, index uint
 	if d.Home != nil {
 		msg.ID = *d.Home
 	}
+	msg.Version = versionOf(msg.ID, d)
 	rec, err := s.readRecord(ctx, &ref, idx, body && bodyBytes == nil && ref.Bytes <= queue.MaxInlineMessageBytes)
 	if rec != nil {
 		msg.Key, msg.Headers, msg.Body = rec.Key, rec.Headers.Map(), rec.Body

@@ -82,10 +82,14 @@ func (m *model) edit(t *rapid.T) {
 		return
 	}
 	if e.Delay != nil {
-		visible := max(msg.created.Add(delay), m.stores.Millis())
-		if msg.expires != 0 && msg.expires <= visible {
+		visible := msg.created.Add(delay)
+		passed := visible != msg.visible && visible < m.stores.Millis()
+		if passed {
+			visible = m.stores.Millis()
+		}
+		if passed && delay > 0 || visible != msg.visible && msg.expires != 0 && msg.expires <= visible {
 			if !queue.Is(err, queue.KindInvalid) {
-				t.Errorf("an edit of %+v beyond its expiry: got %v, want Invalid", msg, err)
+				t.Errorf("an edit of %+v into the past or beyond its expiry: got %v, want Invalid", msg, err)
 			}
 			return
 		}

@@ -100,9 +100,13 @@ func (p *promotion) run(ctx context.Context) error {
 			p.next = p.service.Clock.Millis().Add(heldRetryDelay)
 			return nil
 		}
+		parts, unfinished := p.inOrder(found.due, found.cutOff)
+		if unfinished != nil {
+			found.end = unfinished.entry.Key().SK
+		}
 		p.recordExpired(ctx, found.due)
 		before := p.promoted
-		switch err := p.promoteEntries(ctx, found.due); {
+		switch err := p.promoteParts(ctx, parts); {
 		case errors.Is(err, errReread):
 			// Read from the same position. The entries that were promoted are no longer there.
 			rereads++
@@ -135,6 +139,8 @@ type scanResult struct {
 	due  []*dueEntry
 	end  string
 	next queue.Millis
+	// cutOff says that the last due entry is the last that was read, and that more may follow.
+	cutOff bool
 }
 
 // scan reads due entries. With probe it reads only a few at first, because usually none is due. If all of those are due
@@ -164,9 +170,10 @@ func (p *promotion) scan(ctx context.Context, from string, probe bool) (scanResu
 			// Start over under the lease. Its last holder may have promoted these entries, which would cancel a large transaction.
 			return p.scan(ctx, from, false)
 		}
-		found.end = meta.After(page.Items[len(page.Items)-1].Record.Key().SK)
+		last := page.Items[len(page.Items)-1].Record.Key()
+		found.end = meta.After(last.SK)
 		if !probe {
-			found.next = p.now
+			found.next, found.cutOff = p.now, len(due) > 0 && due[len(due)-1].entry.Key() == last
 			return found, nil
 		}
 		probe = false
@@ -240,8 +247,8 @@ func (p *promotion) recordExpired(ctx context.Context, due []*dueEntry) {
 	}
 }
 
-// promoteEntries promotes due entries, one chunk at a time.
-func (p *promotion) promoteEntries(ctx context.Context, due []*dueEntry) error {
+// promoteParts promotes the parts of due entries, one chunk at a time.
+func (p *promotion) promoteParts(ctx context.Context, due []duePart) error {
 	retry := p.service.newRetry()
 	retry.Immediate = 1
 	intoPages := true // until a head rejects that
@@ -263,7 +270,7 @@ func (p *promotion) promoteEntries(ctx context.Context, due []*dueEntry) error {
 		if retry.IsLast() {
 			return errContention("promote", p.topic.Name, err)
 		}
-		if err := p.recoverFrom(ctx, c, due[0], outcome, err); err != nil {
+		if err := p.recoverFrom(ctx, c, due[0].dueEntry, outcome, err); err != nil {
 			return err
 		}
 		if !retry.Next(ctx) {
@@ -296,8 +303,8 @@ func (p *promotion) transact(ctx context.Context, ops []meta.Op) ([]meta.Result,
 	return results, outcome, err
 }
 
-// onCommitted handles a committed chunk and returns the entries that remain.
-func (p *promotion) onCommitted(ctx context.Context, c *chunk, results []meta.Result, due []*dueEntry) []*dueEntry {
+// onCommitted handles a committed chunk and returns the parts that remain.
+func (p *promotion) onCommitted(ctx context.Context, c *chunk, results []meta.Result, due []duePart) []duePart {
 	p.promoted += c.messages
 	p.service.Log.LocateJobs(ctx, c.ops, results)
 	for i := range results {
@@ -305,11 +312,10 @@ func (p *promotion) onCommitted(ctx context.Context, c *chunk, results []meta.Re
 			p.service.Catalog.ObserveCommit(ctx, p.topic, head)
 		}
 	}
-	due = due[c.entries:]
 	if c.rest != nil {
-		due = append([]*dueEntry{c.rest}, due...)
+		*c.shortened = *c.rest // for its remaining parts
 	}
-	return due
+	return due[c.parts:]
 }
 
 // recoverFrom prepares the next attempt after a chunk that begins with the entry first has failed. It returns nil to

@@ -67,7 +67,8 @@ func (s *Service) RemovePurged(ctx context.Context, id queue.TopicID, checkTime 
 			d, ok := item.Record.(*record.Delayed)
 			return !ok || !m.Topic.Purged(d)
 		}))
-		switch err := p.promoteEntries(ctx, purged); {
+		parts, _ := p.inOrder(purged, false)
+		switch err := p.promoteParts(ctx, parts); {
 		case errors.Is(err, errReread):
 			rereads++
 		case err != nil || !page.More:

@@ -23,7 +23,7 @@ func TestPromoteEditCancelAndSplitRace(t *testing.T) {
 	for i := range groups {
 		ids = append(ids, f.put(t, entrySpec{visible: f.in(i + 1), slots: spread(size), name: fmt.Sprintf("g%02d", i)})...)
 	}
-	stop := make(chan struct{})
+	start, stop := f.stores.Millis(), make(chan struct{})
 	var promoters, changers sync.WaitGroup
 	for range 2 {
 		s := f.newService()
@@ -62,7 +62,7 @@ func TestPromoteEditCancelAndSplitRace(t *testing.T) {
 	}
 	body := func(i int) string { return fmt.Sprintf("g%02d-%d", i/size, i%size) }
 	change(func(s *Service, i int) error {
-		_, err := s.Edit(t.Context(), topicName, ids[i], Edit{Delay: new(time.Duration(i%20) * time.Second)})
+		_, err := s.Edit(t.Context(), topicName, ids[i], Edit{DeliverAt: start.Add(time.Duration(i%20) * time.Second)})
 		return err
 	})
 	change(func(s *Service, i int) error {

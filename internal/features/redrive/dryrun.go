@@ -17,19 +17,34 @@ const (
 	dryRunTime     = 5 * time.Second
 )
 
-// DryRun runs the steps of a redrive without committing them. It returns a record with the counts of one page, and the
-// cursor of the next page, or "" after the last. Errors are as for Start, but a running redrive is no conflict.
-func (s *Service) DryRun(ctx context.Context, topic string, cfg record.RedriveConfig, cursor string) (_ *record.Redrive, next string, _ error) {
+// Effect is one page of a dry run. The record has its counts.
+type Effect struct {
+	*record.Redrive
+	// Next is the cursor of the next page, or "" after the last.
+	Next string
+	// UpTo is the end of what is counted, for the next pages and for StartUpTo. It is empty for a filter with IDs.
+	UpTo string
+}
+
+// DryRun runs the steps of a redrive without committing them. upTo and cursor are those of the previous page, if there is
+// one. Errors are as for StartUpTo, but a running redrive is no conflict.
+func (s *Service) DryRun(ctx context.Context, topic string, cfg record.RedriveConfig, upTo, cursor string) (Effect, error) {
 	m, r, err := s.newRecord(ctx, topic, cfg)
 	if err != nil {
-		return nil, "", err
+		return Effect{}, err
 	}
 	if err := resumeAt(r, cursor); err != nil {
-		return nil, "", err
+		return Effect{}, err
 	}
 	sub, err := chooseSource(m, cfg.Subscription)
+	if err == nil && upTo == "" && r.Filter.IDs == nil {
+		upTo, err = s.currentLimit(ctx, m, sub)
+	}
+	if err == nil && upTo != "" {
+		err = applyLimit(r, sub, upTo)
+	}
 	if err != nil {
-		return nil, "", err
+		return Effect{}, err
 	}
 	if sub == nil { // Start would create it
 		sub = &record.Subscription{Topic: m.ID(), ID: s.IDs.Subscription(), Name: DefaultSubscription}
@@ -38,14 +53,14 @@ func (s *Service) DryRun(ctx context.Context, topic string, cfg record.RedriveCo
 	for {
 		more, err := j.moveFrom(ctx, r, reroute.Request{Topic: m, Subscription: sub})
 		if cause, ok := errors.AsType[*permanentError](err); ok { // the destination has just changed
-			return nil, "", queue.Invalid("to", nil, "%s", r.Scope.RedactText(cause.text))
+			return Effect{}, queue.Invalid("to", nil, "%s", r.Scope.RedactText(cause.text))
 		}
 		if err != nil || !more {
-			return r, "", err
+			return Effect{r, "", upTo}, err
 		}
 		pageFull := r.Examined() >= dryRunMessages || s.Clock.Millis().Sub(r.Created) >= dryRunTime
 		if pageFull && r.Filter.IDs == nil { // a list of IDs is short
-			return r, queue.MessageID{Segment: r.Segment, Offset: r.Offset}.String() + ":" + r.After, nil
+			return Effect{r, queue.MessageID{Segment: r.Segment, Offset: r.Offset}.String() + ":" + r.After, upTo}, nil
 		}
 	}
 }

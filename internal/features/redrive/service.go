@@ -2,7 +2,7 @@
 // A redrive with Discard only acknowledges them.
 //
 // A redrive makes one pass over the messages that a subscription of the dead-letter topic had not finished when the
-// redrive started. It works segment by segment, predecessors first, in steps of one transaction each. A redrive with IDs
+// redrive started, or when a dry run counted them (limit.go). It works segment by segment, predecessors first, in steps of one transaction each. A redrive with IDs
 // visits only those messages. The package also lists the dead letters that a redrive would examine.
 //
 // Invariants:
@@ -70,13 +70,20 @@ func New(d Deps) *Service { return &Service{d, make(chan struct{}, 1)} }
 // Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; Invalid; Denied as for topics.CheckScope;
 // Conflict with CodeRedriveRunning; store errors.
 func (s *Service) Start(ctx context.Context, topic string, cfg record.RedriveConfig) (r *record.Redrive, created bool, err error) {
-	if r, err = s.plan(ctx, topic, cfg); err != nil {
+	return s.StartUpTo(ctx, topic, cfg, "")
+}
+
+// StartUpTo is like Start. Unless upTo is empty, the redrive ends where the dry run ended that returned it.
+//
+// Errors: as for Start; Conflict with CodePreconditionFailed if the dry run counted other messages.
+func (s *Service) StartUpTo(ctx context.Context, topic string, cfg record.RedriveConfig, upTo string) (r *record.Redrive, created bool, err error) {
+	if r, err = s.plan(ctx, topic, cfg, upTo); err != nil {
 		return nil, false, err
 	}
 	err = s.create(ctx, r)
 	if failed, ok := meta.AsConditionFailed(err); ok && failed.Current != nil {
 		if running, ok := failed.Current.Record.(*record.RedriveRequest); ok {
-			r, err = s.matchRunning(ctx, running, r)
+			r, err = s.matchRunning(ctx, running, r, upTo != "")
 			return r, false, err
 		}
 	}
@@ -101,14 +108,15 @@ func (s *Service) create(ctx context.Context, r *record.Redrive) error {
 }
 
 // matchRunning returns the running redrive if it has the requested settings, and a Conflict error otherwise.
-func (s *Service) matchRunning(ctx context.Context, running *record.RedriveRequest, want *record.Redrive) (*record.Redrive, error) {
+func (s *Service) matchRunning(ctx context.Context, running *record.RedriveRequest, want *record.Redrive, limited bool) (*record.Redrive, error) {
 	have, _, err := s.fetch(ctx, running.Topic, running.ID)
 	if err != nil {
 		return nil, err
 	}
 	a, errA := json.Marshal(have.RedriveConfig)
 	b, errB := json.Marshal(want.RedriveConfig)
-	if err := cmp.Or(errA, errB); err != nil || bytes.Equal(a, b) && have.SubscriptionID == want.SubscriptionID && have.Scope == want.Scope {
+	same := bytes.Equal(a, b) && have.SubscriptionID == want.SubscriptionID && have.Scope == want.Scope && (!limited || endsAlike(have, want))
+	if err := cmp.Or(errA, errB); err != nil || same {
 		return have, err
 	}
 	return nil, &queue.Error{
@@ -119,12 +127,19 @@ func (s *Service) matchRunning(ctx context.Context, running *record.RedriveReque
 }
 
 // plan validates the config and returns the record of a new redrive.
-func (s *Service) plan(ctx context.Context, topic string, cfg record.RedriveConfig) (*record.Redrive, error) {
+func (s *Service) plan(ctx context.Context, topic string, cfg record.RedriveConfig, upTo string) (*record.Redrive, error) {
 	m, r, err := s.newRecord(ctx, topic, cfg)
 	if err != nil {
 		return nil, err
 	}
-	sub, err := s.source(ctx, m, cfg.Subscription)
+	sub, err := chooseSource(m, cfg.Subscription)
+	if err == nil && upTo != "" {
+		err = applyLimit(r, sub, upTo)
+	}
+	if err == nil && sub == nil {
+		start := topics.Start{Kind: topics.StartEarliest}
+		sub, _, err = s.Topics.CreateSubscription(ctx, m.Name, DefaultSubscription, topics.SubscriptionConfig{}, start)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -139,7 +154,11 @@ func (s *Service) plan(ctx context.Context, topic string, cfg record.RedriveConf
 	}
 	r.Total = st.Ready + st.InFlight + st.Delayed
 	for _, status := range st.Segments {
-		if seg := m.Segment(status.Segment); seg != nil && seg.Sealed == 0 {
+		end, limited := r.Ends[status.Segment]
+		switch seg := m.Segment(status.Segment); {
+		case limited || seg != nil && seg.Epoch > r.Epoch: // the messages beyond the limit are not part of the redrive
+			r.Total -= min(r.Total, status.Ready, uint64(status.End-min(end, status.End)))
+		case seg != nil && seg.Sealed == 0:
 			r.Ends[seg.ID] = status.End
 		}
 	}
@@ -198,16 +217,6 @@ func (s *Service) bindTarget(ctx context.Context, r *record.Redrive) error {
 	}
 	r.ToID = to.ID()
 	return nil
-}
-
-// source returns the subscription to take messages from, and creates DefaultSubscription if the topic has none.
-func (s *Service) source(ctx context.Context, m *catalog.Map, name string) (*record.Subscription, error) {
-	sub, err := chooseSource(m, name)
-	if sub == nil && err == nil {
-		start := topics.Start{Kind: topics.StartEarliest}
-		sub, _, err = s.Topics.CreateSubscription(ctx, m.Name, DefaultSubscription, topics.SubscriptionConfig{}, start)
-	}
-	return sub, err
 }
 
 // chooseSource returns the subscription with the given name or, without a name, the topic's only subscription. It

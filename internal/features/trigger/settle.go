@@ -127,7 +127,7 @@ func (s *settler) retryOptions(m *Message, o *outcome) consume.ReleaseOptions {
 	}
 	return consume.ReleaseOptions{
 		Reason: reason, StackTrace: o.stackTrace, Uncounted: o.uncounted,
-		HasDelay: true, Delay: min(max(wait, o.RetryAfter), queue.MaxVisibilityTimeout),
+		HasDelay: true, Delay: max(wait, o.RetryAfter),
 		Jitter: o.RetryAfter == 0 && !o.Throttled, // a target that has asked for a delay must get all of it
 	}
 }

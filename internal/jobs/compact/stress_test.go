@@ -341,8 +341,10 @@ func (f *fixture) editDelayed(rng *rand.Rand, id queue.DelayedID) {
 	}
 	before, _ := f.Delay.Get(f.T.Context(), "late", id) // the edit fails likewise
 	expiresFirst := e.Delay != nil && before.Expires != 0 && before.Expires <= before.Created.Add(wait)
+	due := before.Created.Add(wait)
+	refused := expiresFirst || e.Delay != nil && before.Created != 0 && wait > 0 && due < f.Millis() && due != before.Visible
 	_, err := f.Delay.Edit(f.T.Context(), "late", id, e)
-	if expiresFirst != queue.Is(err, queue.KindInvalid) || err != nil && !expiresFirst && queue.CodeOf(err) != queue.CodeAlreadyPromoted {
+	if refused != queue.Is(err, queue.KindInvalid) || err != nil && !refused && queue.CodeOf(err) != queue.CodeAlreadyPromoted {
 		f.T.Fatal(err)
 	}
 }

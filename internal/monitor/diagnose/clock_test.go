@@ -54,11 +54,11 @@ func TestMessagesStoredWithClockBehindCountAsDropped(t *testing.T) {
 func TestClaimsAndRetriesOfClockAheadAreReported(t *testing.T) {
 	setup{}.run(t, func(f *fixture) {
 		f.send("a", "b", "c")
-		longest := consume.ReleaseOptions{HasDelay: true, Delay: queue.MaxVisibilityTimeout}
+		longest := consume.ReleaseOptions{HasDelay: true, Delay: queue.MaxReleaseDelay}
 		f.Must(f.Consume.Release(f.T.Context(), f.topic, "worker", f.claim(1), longest))
 		f.want("info backoff 1")
 
-		ahead := f.withClockOff(365 * day)
+		ahead := f.withClockOff(400 * day)
 		receipts := testsys.Receipts(ahead.Claim(f.topic, "worker", 3))
 		f.want("error wrong_clock 3")
 		f.wantCommand("wrong_clock", "spillway pending release orders worker --all")

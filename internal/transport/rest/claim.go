@@ -201,7 +201,7 @@ func (s *server) ack(c *requestContext, in *wire.ReceiptsRequest) error {
 }
 
 func (s *server) release(c *requestContext, in *wire.ReleaseRequest) error {
-	delay, err := seconds("delay", in.Delay, 0, queue.MaxVisibilityTimeout)
+	delay, err := seconds("delay", in.Delay, 0, queue.MaxReleaseDelay)
 	switch {
 	case err != nil:
 		return err

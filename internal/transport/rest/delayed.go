@@ -61,6 +61,9 @@ func (s *server) editDelayed(c *requestContext, in *wire.DelayedPatch) (err erro
 	if edit == (delay.Edit{}) {
 		return queue.Invalid("request", nil, "nothing to change: set body, headers, delay or deliver_at")
 	}
+	if edit.IfVersion = deref(in.IfVersion); in.IfVersion != nil && edit.IfVersion == "" {
+		return queue.Invalid("if_version", nil, "is empty; pass the version of the message that was read, or omit it")
+	}
 	AddAuditDetails(c.w, "body_replaced", edit.Body != nil, "headers_replaced", edit.Headers != nil)
 	if edit.Delay != nil {
 		AddAuditDetails(c.w, "delay", amount.Text(*edit.Delay))
@@ -89,7 +92,7 @@ func (s *server) cancelDelayed(c *requestContext) error {
 
 func delayedMessage(m *delay.Message, body bool) wire.Message {
 	out := wire.Message{
-		DelayedID: m.ID.String(), Headers: m.Headers, DedupID: m.DedupID, CreatedAt: wire.Time(m.Created),
+		DelayedID: m.ID.String(), Version: m.Version, Headers: m.Headers, DedupID: m.DedupID, CreatedAt: wire.Time(m.Created),
 		VisibleAt: wire.Time(m.Visible), ExpiresAt: wire.Time(m.Expires), Size: wire.Of(m.Size),
 	}
 	markNamed(&out)

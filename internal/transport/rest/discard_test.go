@@ -119,3 +119,14 @@ func TestEmptySelectorsDoNotDiscardEverything(t *testing.T) {
 	wantEqual(t, "redriven", len(a.claim(t, "")), 1)
 	a.ok(t, nil, "POST", dead+"/redrive", `{"discard":true,"filter":{}}`) // the console's "Discard all"
 }
+
+func TestDiscardUpToADryRun(t *testing.T) {
+	a := newDeadLetterAPI(t)
+	a.fail(t, "declined", "counted")
+	var counted wire.RedriveEffect
+	a.ok(t, &counted, "POST", dead+"/dead-letters/dry-run", `{"discard":true}`)
+	a.fail(t, "declined", "later")
+	a.wantFailure(t, "POST", dead+"/redrive", `{"discard":true,"up_to":""}`, queue.CodeInvalidArgument, "up_to")
+	r := a.runRedrive(t, wire.RedriveRequest{Discard: true, UpTo: counted.UpTo})
+	wantEqual(t, "counted and discarded", []uint64{counted.Messages, r.Discarded}, []uint64{1, 1})
+}

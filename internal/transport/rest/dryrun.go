@@ -87,16 +87,17 @@ func (s *server) dryRunSubscription(c *requestContext, in *wire.SubscriptionChan
 }
 
 func (s *server) dryRunRedrive(c *requestContext) error {
-	cfg, err := s.readRedriveConfig(c, true)
+	cfg, upTo, err := s.readRedriveConfig(c, true)
 	if err != nil {
 		return err
 	}
-	r, next, err := s.sys.Redrive.DryRun(c.Context(), c.topic, cfg, c.cursor)
+	r, err := s.sys.Redrive.DryRun(c.Context(), c.topic, cfg, upTo, c.cursor)
 	if err != nil {
 		return err
 	}
 	return s.writeJSON(c.w, http.StatusOK, wire.RedriveEffect{
-		Messages: r.Moved, Unmatched: r.Unmatched, Skipped: r.Skipped, Reason: c.redactRedrive(r).Reason, NextCursor: encodeCursor(next),
+		Messages: r.Moved, Unmatched: r.Unmatched, Skipped: r.Skipped, Reason: c.redactRedrive(r.Redrive).Reason,
+		NextCursor: encodeCursor(r.Next), UpTo: r.UpTo,
 	})
 }
 

@@ -51,7 +51,7 @@ func TestPagesOfARedriveDryRunAddUp(t *testing.T) {
 	var first, last wire.RedriveEffect
 	a.ok(t, &first, "POST", orders+"/dead-letters/dry-run", `{"to":"other"}`)
 	a.ok(t, &last, "POST", orders+"/dead-letters/dry-run?cursor="+first.NextCursor, `{"to":"other"}`)
-	wantEqual(t, "last page", last, wire.RedriveEffect{Messages: 12_000 - first.Messages})
+	wantEqual(t, "last page", last, wire.RedriveEffect{Messages: 12_000 - first.Messages, UpTo: first.UpTo})
 }
 
 func dependentsOf(t *testing.T, a *api, topic string, headers ...string) string {

@@ -257,7 +257,7 @@ func TestInvalidFieldsAreRejected(t *testing.T) {
 		{"POST " + sub + "/claims", `{"deliver":"pigeon"}`, "deliver", nil},
 		{"POST " + sub + "/ack", `{}`, "receipts", 1.0},
 		{"POST " + sub + "/ack", `{"receipts":[` + many(`""`, 10_001) + `]}`, "receipts", 10_000.0},
-		{"POST " + sub + "/release", `{"receipts":["x"],"delay":43201}`, "delay", 43200.0},
+		{"POST " + sub + "/release", `{"receipts":["x"],"delay":31622401}`, "delay", 31622400.0},
 		{"POST " + sub + "/release", `{"receipts":["x"],"reason":"` + strings.Repeat("x", 257) + `"}`, "reason", 256.0},
 		{"POST " + sub + "/release", `{"receipts":["x"],"delay":1,"dead_letter":true}`, "delay", nil},
 		{"POST " + sub + "/extend", `{"receipts":["x"]}`, "visibility_timeout", nil},

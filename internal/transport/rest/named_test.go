@@ -52,6 +52,7 @@ func TestNamedMessageIsReplacedCancelledAndScheduledAgain(t *testing.T) {
 	wantEqual(t, "replaced", []bool{first.Replaced, second.Replaced}, []bool{false, true})
 	wantEqual(t, "due time", second.VisibleAt, first.VisibleAt+60_000)
 	wantEqual(t, "by name", get[wire.Message](t, a, reminder), wire.Message{
+		Version:   get[wire.Message](t, a, orders+"/delayed/"+second.DelayedID).Version,
 		DelayedID: second.DelayedID, DedupID: "reminder", Named: true, Body: new("second"), Size: new(int64(6)), CreatedAt: second.CreatedAt, VisibleAt: second.VisibleAt,
 	})
 	wantEqual(t, "preview", *get[wire.Message](t, a, reminder+"&body_bytes=3").Body, "sec")

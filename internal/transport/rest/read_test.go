@@ -97,11 +97,14 @@ func TestDelayedMessageCanBeReadEditedAndCanceled(t *testing.T) {
 	id := a.produce(t, `{"key":"c42","body":"{}","headers":{"kind":"new"},"delay":30,"ttl":90}`)[0].DelayedID
 	got := get[wire.Message](t, a, orders+"/delayed/"+id)
 	wantEqual(t, "message", got, wire.Message{
-		DelayedID: id, Key: "c42", Body: new("{}"), Headers: map[string]string{"kind": "new"}, Size: new(int64(2)),
+		DelayedID: id, Version: got.Version, Key: "c42", Body: new("{}"), Headers: map[string]string{"kind": "new"}, Size: new(int64(2)),
 		CreatedAt: wire.Time(now), VisibleAt: wire.Time(now + 30_000), ExpiresAt: wire.Time(now + 90_000),
 	})
 	var edited wire.Message
-	a.ok(t, &edited, "PATCH", orders+"/delayed/"+id, `{"body":"new","headers":{},"delay":5}`)
+	patch := `{"body":"new","headers":{},"delay":5,"if_version":"` + got.Version + `"}`
+	a.ok(t, &edited, "PATCH", orders+"/delayed/"+id, patch)
+	a.wantFailure(t, "PATCH", orders+"/delayed/"+id, patch, queue.CodePreconditionFailed, "if_version")
+	a.wantFailure(t, "PATCH", orders+"/delayed/"+id, `{"body":"x","if_version":""}`, queue.CodeInvalidArgument, "if_version")
 	path := orders + "/delayed/" + edited.DelayedID
 	got = get[wire.Message](t, a, path)
 	if *got.Body != "new" || len(got.Headers) != 0 || got.VisibleAt != wire.Time(now+5000) {

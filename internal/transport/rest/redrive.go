@@ -13,11 +13,11 @@ import (
 )
 
 func (s *server) startRedrive(c *requestContext) error {
-	cfg, err := s.readRedriveConfig(c, false)
+	cfg, upTo, err := s.readRedriveConfig(c, false)
 	if err != nil {
 		return err
 	}
-	r, created, err := s.sys.Redrive.Start(c.Context(), c.topic, cfg)
+	r, created, err := s.sys.Redrive.StartUpTo(c.Context(), c.topic, cfg, upTo)
 	if err != nil {
 		return err
 	}
@@ -30,21 +30,21 @@ func (s *server) startRedrive(c *requestContext) error {
 	return s.writeJSON(c.w, statusOf(created), redriveOf(c, r))
 }
 
-func (s *server) readRedriveConfig(c *requestContext, dryRun bool) (cfg record.RedriveConfig, _ error) {
+func (s *server) readRedriveConfig(c *requestContext, dryRun bool) (cfg record.RedriveConfig, upTo string, _ error) {
 	in, err := s.readRedriveRequest(c, dryRun)
 	if err != nil {
-		return cfg, err
+		return cfg, "", err
 	}
 	if err := queue.ValidateTopicName("to", in.To); err != nil && in.To != "" {
-		return cfg, err
+		return cfg, "", err
 	}
 	if err := queue.ValidateSubscriptionName("subscription", in.Subscription); err != nil && in.Subscription != "" {
-		return cfg, err
+		return cfg, "", err
 	}
 	f := &in.Filter
 	key, err := keyOf(f.Key, f.KeyBase64)
 	if err != nil {
-		return cfg, err
+		return cfg, "", err
 	}
 	return record.RedriveConfig{
 		Subscription: in.Subscription, To: in.To, Rate: in.Rate, Discard: in.Discard,
@@ -52,7 +52,7 @@ func (s *server) readRedriveConfig(c *requestContext, dryRun bool) (cfg record.R
 			From: f.From.Millis(), Until: f.Until.Millis(), Reason: f.Reason, Key: key, Headers: f.Headers, IDs: f.IDs,
 			Pattern: f.Pattern, Search: f.Search,
 		},
-	}, nil
+	}, in.UpTo, nil
 }
 
 // readRedriveRequest decodes and authorizes the request. It decodes the body twice, because wire.RedriveFilter does not
@@ -68,9 +68,13 @@ func (s *server) readRedriveRequest(c *requestContext, dryRun bool) (*wire.Redri
 	}
 	var sent struct {
 		Filter map[string]json.RawMessage `json:"filter"`
+		UpTo   json.RawMessage            `json:"up_to"`
 	}
 	if err := decodeJSON(c.Request, body.Bytes(), &sent, json.Unmarshal); err != nil {
 		return nil, err
+	}
+	if sent.UpTo != nil && in.UpTo == "" {
+		return nil, queue.Invalid("up_to", nil, "is empty, and would limit nothing; pass the value from a dry run, or omit it")
 	}
 	return in, cmp.Or(s.authorizeRedrive(c, in, dryRun), rejectEmptySelectors(in, sent.Filter))
 }

@@ -97,7 +97,7 @@ func TestSpecLimitsMatchTheCode(t *testing.T) {
 		{"ClaimRequest", "max_messages", 1, queue.MaxClaimMessages},
 		{"ClaimRequest", "max_bytes", 1, queue.MaxClaimBytes},
 		{"ClaimRequest", "wait", 0, queue.MaxWait.Seconds()},
-		{"ReleaseRequest", "delay", 0, queue.MaxVisibilityTimeout.Seconds()},
+		{"ReleaseRequest", "delay", 0, queue.MaxReleaseDelay.Seconds()},
 		{"ExtendRequest", "visibility_timeout", queue.MinVisibilityTimeout.Seconds(), queue.MaxVisibilityTimeout.Seconds()},
 		{"DelayedPatch", "delay", 0, queue.MaxMaxDelay.Seconds()},
 		{"Producer", "sequence", 1, float64(queue.MaxOffset)},

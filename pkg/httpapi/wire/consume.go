@@ -52,8 +52,10 @@ type MessageList struct {
 // for bytes that are not UTF-8. Attempt, Receipt and ClaimExpiresAt are set if the message is claimed.
 type Message struct {
 	// ID is empty for a delayed message, which has a DelayedID.
-	ID         string     `json:"id,omitempty"`
-	DelayedID  string     `json:"delayed_id,omitempty"`
+	ID        string `json:"id,omitempty"`
+	DelayedID string `json:"delayed_id,omitempty"`
+	// Version identifies the state of a delayed message, for DelayedPatch.IfVersion.
+	Version    string     `json:"version,omitempty"`
 	Key        string     `json:"key,omitempty"`
 	KeyBase64  string     `json:"key_base64,omitempty"`
 	Body       *string    `json:"body,omitempty"`
@@ -113,7 +115,7 @@ type ReceiptsRequest struct {
 // ReleaseRequest is the body of POST release.
 type ReleaseRequest struct {
 	Receipts []string `json:"receipts"`
-	// Delay is 0 to queue.MaxVisibilityTimeout, in seconds; it defaults to the subscription's backoff.
+	// Delay is 0 to queue.MaxReleaseDelay, in seconds; it defaults to the subscription's backoff.
 	Delay *float64 `json:"delay,omitempty"`
 	// CountDelivery defaults to true.
 	CountDelivery *bool `json:"count_delivery,omitempty"`
@@ -237,8 +239,11 @@ type DelayedPatch struct {
 	BodyBase64 Text `json:"body_base64,omitzero"`
 	// Headers replace all headers of the message.
 	Headers map[string]string `json:"headers,omitempty"`
-	// Delay counts from the message's creation, in seconds, 0 to the topic's max_delay.
+	// Delay counts from the message's creation, in seconds, up to the topic's max_delay. 0 means now, and any other delay
+	// must not have passed.
 	Delay *float64 `json:"delay,omitempty"`
 	// DeliverAt is as in MessageIn.
 	DeliverAt *string `json:"deliver_at,omitempty"`
+	// IfVersion makes the edit fail with queue.CodePreconditionFailed unless it is the message's current Version.
+	IfVersion *string `json:"if_version,omitempty"`
 }

@@ -50,4 +50,7 @@ type RedriveEffect struct {
 	Skipped    uint64 `json:"skipped"`
 	Reason     string `json:"reason,omitempty"`
 	NextCursor string `json:"next_cursor,omitempty"`
+	// UpTo marks the end of what is counted. Pass it as RedriveRequest.UpTo for the next pages and for the redrive. It is
+	// empty if the filter has IDs.
+	UpTo string `json:"up_to,omitempty"`
 }

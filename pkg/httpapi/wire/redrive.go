@@ -15,6 +15,8 @@ type RedriveRequest struct {
 	// Discard acknowledges the messages instead of moving them, and cannot be combined with To. Messages that were
 	// produced to the topic directly are skipped, unless Filter.IDs names them.
 	Discard bool `json:"discard,omitempty"`
+	// UpTo is the value from a RedriveEffect. It excludes the dead letters that have arrived since that dry run.
+	UpTo string `json:"up_to,omitempty"`
 }
 
 // RedriveFilter selects the messages that match every field that is set.

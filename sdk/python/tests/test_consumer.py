@@ -60,11 +60,11 @@ class Consuming:
         doubled = [("OSError: x", delay) for delay in [8, 16, 32, 64, 128, 256, 512, 600]]
         self.assertEqual(self.releases(), [("KeyError: 'email'", 1), ("ValueError", 2), ("Retry: 0", 0), *doubled])
 
-    async def test_retry_takes_a_timedelta_and_is_limited_to_twelve_hours(self) -> None:
+    async def test_retry_takes_a_timedelta_and_needs_a_finite_number(self) -> None:
         await self.fill("a")
-        await self.fail_with([Retry(86400), Retry(timedelta(hours=1)), Retry(float("nan")), Retry("soon")])
-        self.assertEqual([delay for _, delay in self.releases()], [43200, 3600, 4, 8])
-        self.assertIn("reduced to the server's limit", self.logs.output[0])
+        invalid = [Retry(float("nan")), Retry("soon"), Retry(float("inf"))]
+        await self.fail_with([Retry(86400), Retry(timedelta(hours=1)), *invalid])
+        self.assertEqual([delay for _, delay in self.releases()], [86400, 3600, 4, 8, 16])
 
     async def test_backoff_of_the_subscription_wins(self) -> None:
         await self.fill("a", backoff=[5])
@@ -414,7 +414,7 @@ class Consuming:
             },
         )
 
-    async def test_postpone_is_limited_to_twelve_hours(self) -> None:
+    async def test_postpone_lasts_longer_than_a_claim_can(self) -> None:
         await self.fill("a")
         errors = [Postpone(timedelta(days=1))]
 
@@ -423,10 +423,9 @@ class Consuming:
                 raise errors.pop()
 
         self.skip_delays()
-        with self.assertLogs("spillway") as logs:
+        with self.assertNoLogs("spillway", "WARNING"):
             await self.consume(handle)
-        self.assertEqual(self.releases(), [("postponed by the handler", 43200)])
-        self.assertIn("reduced to the server's limit", logs.output[0])
+        self.assertEqual(self.releases(), [("postponed by the handler", 86400)])
 
     async def test_spans(self) -> None:
         exporter, provider = InMemorySpanExporter(), TracerProvider(shutdown_on_exit=False)

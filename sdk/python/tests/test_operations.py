@@ -71,6 +71,25 @@ class Operations:
         with self.assertRaisesRegex(InvalidArgumentError, "nothing to change"):
             await admin.edit_delayed(topic, ids[0])
 
+    async def test_conditional_edit_and_passed_delay(self) -> None:
+        admin, topic = self.admin, self.topic
+        read = await admin.get_delayed(topic, (await self.send("a", delay=600))["delayed_id"])
+        await admin.edit_delayed(topic, read.delayed_id, body="b", if_version=read.version)
+        with self.assertRaisesRegex(ConflictError, "changed since it was read"):
+            await admin.edit_delayed(topic, read.delayed_id, body="c", if_version=read.version)
+        with self.assertRaisesRegex(InvalidArgumentError, "already passed"):
+            await admin.edit_delayed(topic, read.delayed_id, delay=0.001)
+        self.assertEqual((await admin.get_delayed(topic, read.delayed_id)).body, b"b")
+
+    async def test_damaged_entry_is_listed_with_its_error(self) -> None:
+        entry = {"delayed_id": "id", "visible_at": "2031-02-03T10:00:00.000Z", "size": 0}
+        messages = [entry | {"error": {"code": "corrupt", "message": "damaged"}}, entry | {"body": "a"}]
+        self.proxy.intercept = lambda *_: (200, {}, json.dumps({"messages": messages}).encode())
+        damaged, intact = await self.admin.list_delayed(self.topic)
+        self.assertEqual((damaged.error and damaged.error.code, intact.error, intact.body), ("corrupt", None, b"a"))
+        with self.assertRaisesRegex(SpillwayError, "damaged"):
+            damaged.json()
+
     async def test_deliver_at_is_sent_as_a_time(self) -> None:
         admin, topic = self.admin, self.topic
         upload, delayed_id = await admin.upload(topic, "a"), (await self.send("b", delay=600))["delayed_id"]

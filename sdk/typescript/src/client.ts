@@ -343,7 +343,7 @@ export class Client {
     return toDelayedMessage(await this.call("GET", delayedRoute(topic, id)));
   }
 
-  /** Yields the messages that are not due yet, earliest first. */
+  /** Yields the messages that are not due yet, earliest first. One that cannot be read has an `error`. */
   async *listDelayed<T = unknown>(topic: string): AsyncGenerator<DelayedMessage<T>, void> {
     for await (const entry of this.#list<DelayedEntry>(`${route(topic)}/delayed`, "messages")) yield toDelayedMessage(entry);
   }

@@ -8,7 +8,7 @@ import { retry } from "./retry.js";
 import type { ReplaceResult } from "./schemas.js";
 import { sendOne } from "./sending.js";
 import type { Destination } from "./telemetry.js";
-import { ANY, DATE, NUMBER, optional, typeTag } from "./validate.js";
+import { ANY, DATE, NUMBER, optional, STRING, typeTag } from "./validate.js";
 
 /** A message that is not due yet. `T` is the type of its JSON body. */
 export interface DelayedMessage<T = unknown> {
@@ -16,7 +16,7 @@ export interface DelayedMessage<T = unknown> {
   /** The message's `dedup_id`. */
   name?: string;
   key: Bytes;
-  /** It is empty if the body is larger than 8 MiB. */
+  /** It is empty if the body is larger than 8 MiB, or if `error` is set. */
   body: Bytes;
   size: number;
   headers: Strings;
@@ -24,7 +24,11 @@ export interface DelayedMessage<T = unknown> {
   /** When the message becomes due. */
   visible_at: Date;
   expires_at?: Date;
-  /** Parses the body as JSON. It does not validate the value against `T`. */
+  /** Identifies the message's state, for the `if_version` of an edit. */
+  version: string;
+  /** Why a listed message could not be read. Only `delayed_id` and `visible_at` are then reliable. */
+  error?: SpillwayError;
+  /** Parses the body as JSON, or throws `error` if that is set. It does not validate the value against `T`. */
   json(): T;
 }
 
@@ -46,16 +50,24 @@ export type DelayedEdit = {
   /** Seconds from the message's creation. Use `deliver_at` to choose a time from now. */
   delay?: number;
   deliver_at?: Date;
+  /** The `version` that was read. If the message has changed since, the edit throws a ConflictError with the code `precondition_failed`. */
+  if_version?: string;
 };
 
 /** The times of a delayed message after an edit. Its ID stays the same. */
 export type EditResult = Pick<DelayedMessage, "created_at" | "visible_at" | "expires_at">;
 
-const EDIT_OPTIONS = { body: ANY, headers: MESSAGE_OPTIONS.headers!, delay: optional(NUMBER), deliver_at: optional(DATE) };
+const EDIT_OPTIONS = {
+  body: ANY,
+  headers: MESSAGE_OPTIONS.headers!,
+  delay: optional(NUMBER),
+  deliver_at: optional(DATE),
+  if_version: optional(STRING),
+};
 
-type Texts = Partial<Record<"key" | "key_base64" | "body" | "body_base64" | "dedup_id" | "expires_at", string>>;
+type Texts = Partial<Record<"key" | "key_base64" | "body" | "body_base64" | "dedup_id" | "created_at" | "expires_at" | "version", string>>;
 type Optional = Texts & { headers?: Strings; error?: Failure };
-export type DelayedEntry = Optional & { delayed_id: string; created_at: string; visible_at: string; size: number };
+export type DelayedEntry = Optional & { delayed_id: string; visible_at: string; size: number };
 
 const decode = (text = "", base64?: string): Bytes => (base64 ? platform.fromBase64(base64) : platform.fromText(text));
 
@@ -66,12 +78,13 @@ function encodeBody(call: string, body: string | Uint8Array): string {
   return toBase64(body);
 }
 
-function timesOf({ created_at, visible_at, expires_at }: DelayedEntry): EditResult {
+// A damaged entry has no time of creation.
+function timesOf({ visible_at, created_at = visible_at, expires_at }: DelayedEntry): EditResult {
   return { created_at: new Date(created_at), visible_at: new Date(visible_at), expires_at: expires_at ? new Date(expires_at) : undefined };
 }
 
 export function toDelayedMessage<T>(entry: DelayedEntry): DelayedMessage<T> {
-  if (entry.error) throw toError(entry.error);
+  const error = entry.error && toError(entry.error);
   const body = decode(entry.body, entry.body_base64);
   return {
     delayed_id: entry.delayed_id,
@@ -81,7 +94,12 @@ export function toDelayedMessage<T>(entry: DelayedEntry): DelayedMessage<T> {
     size: entry.size,
     headers: entry.headers ?? {},
     ...timesOf(entry),
-    json: () => JSON.parse(new TextDecoder().decode(body)) as T,
+    version: entry.version ?? "",
+    ...(error && { error }),
+    json() {
+      if (error) throw error;
+      return JSON.parse(new TextDecoder().decode(body)) as T;
+    },
   };
 }
 

@@ -3,7 +3,6 @@ import { describeError, SpillwayError } from "./errors.js";
 import { platform } from "./platform.js";
 import type { SubscriptionSettings } from "./schemas.js";
 
-export const MAX_DELAY = 43_200;
 const MAX_BACKOFF = 600;
 /** The number of delays among which jitter chooses, as in the other SDKs. */
 const JITTER_STEPS = 16;
@@ -11,14 +10,14 @@ const MAX_REASON_BYTES = 256;
 /** Tells the server's diagnosis that the message has not failed. */
 export const REASON_POSTPONED = "postponed by the handler";
 
-/** A handler throws this to have the message redelivered in `after` seconds, overriding the backoff. The limit is 12 hours. */
+/** A handler throws this to have the message redelivered in `after` seconds, overriding the backoff. The limit is 366 days. */
 export class Retry extends Error {
   constructor(readonly after: number) {
     super(`retry after ${after} s`);
   }
 }
 
-/** A handler throws this to have the message redelivered in `after` seconds, without using up an attempt. The limit is 12 hours. */
+/** A handler throws this to have the message redelivered in `after` seconds, without using up an attempt. The limit is 366 days. */
 export class Postpone extends Error {
   constructor(readonly after: number) {
     super(`postponed by ${after} s`);
@@ -38,8 +37,7 @@ export type Backoff = Pick<SubscriptionSettings, "backoff" | "backoff_jitter">;
 export interface Decision {
   action: "retry" | "postpone" | "dead_letter";
   reason: string;
-  /** The delay that the handler has asked for, and the same delay within the server's limits. */
-  requestedDelay?: number;
+  /** The delay that the handler has asked for. */
   delay?: number;
   /** The delay if the handler has chosen none, or the server refuses its choice. Without it, the subscription's backoff applies. */
   backoff?: number;
@@ -56,15 +54,15 @@ export function becomesDeadLetter(error: unknown, isLastAttempt = false): boolea
 /** Decides what happens to a message whose handler has thrown. Without the subscription's `settings`, there is no default backoff. */
 export function decide(error: unknown, attempt: number, settings: Backoff | undefined, options: { default_backoff?: boolean }): Decision {
   if (error instanceof Postpone) {
-    const delay = Math.min(Math.max(error.after, 0), MAX_DELAY); // a due time may just have passed
-    return { action: "postpone", reason: REASON_POSTPONED, requestedDelay: error.after, delay };
+    return { action: "postpone", reason: REASON_POSTPONED, delay: Math.max(error.after, 0) }; // a due time may just have passed
   }
   const reason = truncateReason(isDecision(error) ? error.message : describeError(error));
   const useDefault = settings?.backoff.length === 0 && (options.default_backoff ?? true);
   const reduction = ((settings?.backoff_jitter ?? 0) * Math.floor(Math.random() * JITTER_STEPS)) / JITTER_STEPS;
   const backoff = useDefault ? Math.min(2 ** (attempt - 1), MAX_BACKOFF) * (1 - reduction) : undefined;
   if (error instanceof Retry && !Number.isNaN(Number(error.after))) {
-    return { action: "retry", reason, requestedDelay: error.after, delay: Math.min(error.after, MAX_DELAY), backoff };
+    // JSON would turn Infinity into null, which the server would accept as no delay.
+    return { action: "retry", reason, delay: Math.min(error.after, Number.MAX_VALUE), backoff };
   }
   return { action: error instanceof DeadLetter ? "dead_letter" : "retry", reason, backoff };
 }

@@ -4,7 +4,7 @@ import type { ConsumerOptions } from "./consumer-options.js";
 import { InvalidArgumentError, isRetryable, type SpillwayError, toError } from "./errors.js";
 import { type Message, toMessage } from "./messages.js";
 import { GENERATOR_ERROR, runHandlerChain } from "./middleware.js";
-import { type Backoff, becomesDeadLetter, DeadLetter, decide, isDecision, MAX_DELAY } from "./outcomes.js";
+import { type Backoff, becomesDeadLetter, DeadLetter, decide, isDecision } from "./outcomes.js";
 import { callHook, type FailedAttempt, logFailure } from "./report.js";
 import { type EncodeOptions, type Result } from "./result.js";
 import { stackTraceOf } from "./stack-trace.js";
@@ -79,9 +79,6 @@ export class Processor<T> {
     const decision = decide(error, claim.entry.attempt, this.settings, this.options);
     if (decision.action !== "postpone") this.reportFailure(claim, error);
     if (!this.claims.holds(claim)) return undefined;
-    if (decision.requestedDelay !== undefined && decision.requestedDelay > MAX_DELAY) {
-      this.#warnAbout(claim, "retry_delay_clamped", `will be retried after the limit of ${MAX_DELAY} s, not ${decision.requestedDelay} s`);
-    }
     const { action, reason, delay, backoff } = decision;
     if (action === "postpone") return this.claims.postpone(claim, delay ?? 0, hasFollowers);
     const stack_trace = (this.options.stack_traces ?? true) ? stackTraceOf(error) : undefined;

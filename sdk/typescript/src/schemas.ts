@@ -180,6 +180,7 @@ export type RedriveRequest = {
     filter?: RedriveSelection;
     rate?: number;
     discard?: boolean;
+    up_to?: string;
 };
 
 export type RedriveSelection = {
@@ -495,6 +496,7 @@ export type TriggerJobs = {
 export type Message = {
     id?: string;
     delayed_id?: string;
+    version?: string;
     key?: string;
     key_base64?: string;
     body?: string;

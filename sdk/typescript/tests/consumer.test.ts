@@ -48,10 +48,10 @@ test("a Retry with an invalid delay falls back to the backoff", async () => {
   assert.equal(warnings[1].code, "invalid_argument");
 });
 
-test("a Retry above the server's limit waits as long as possible, with a warning", async () => {
-  const { releases, warnings } = await releasesAfter([new Retry(86_400), new Retry(Infinity), new Retry(43_200)]);
-  assert.deepEqual(releases.map(([, delay]) => delay), [43_200, 43_200, 43_200]);
-  assert.deepEqual(warnings.flatMap((error) => error.code ?? []), ["retry_delay_clamped", "retry_delay_clamped"]);
+test("a Retry keeps a long delay, and one above the server's limit is reported", async () => {
+  const { releases, warnings } = await releasesAfter([new Retry(86_400), new Retry(Infinity)]);
+  assert.deepEqual(releases.map(([, delay]) => delay), [86_400, Number.MAX_VALUE, 2]);
+  assert.deepEqual(warnings.flatMap((error) => error.code ?? []), ["invalid_argument"]);
 });
 
 test("a hook that throws or rejects is logged, and the consumer continues", async (t) => {

@@ -64,6 +64,22 @@ test("list, edit and cancel delayed messages", async () => {
   await assert.rejects(client.editDelayed(topic, first, { body: {} as never }), /JSON.stringify/);
 });
 
+test("an edit is refused if the message has changed, or if its delay has passed", async () => {
+  const { delayed_id, version } = await client.getDelayed(topic, await schedule(0));
+  await client.editDelayed(topic, delayed_id, { body: "b", if_version: version });
+  await assert.rejects(client.editDelayed(topic, delayed_id, { body: "c", if_version: version }), { code: "precondition_failed" });
+  await assert.rejects(client.editDelayed(topic, delayed_id, { delay: 0.001 }), /already passed/);
+  assert.equal(`${(await client.getDelayed(topic, delayed_id)).body}`, "b");
+});
+
+test("a damaged entry is listed with its error", async () => {
+  const entry = { delayed_id: "id", visible_at: "2031-02-03T10:00:00.000Z", size: 0 };
+  const messages = [{ ...entry, error: { code: "corrupt", message: "damaged" } }, { ...entry, body: "a" }];
+  const listed = await collect(new Client(endpoint, { fetch: async () => Response.json({ messages }) }).listDelayed(topic));
+  assert.deepEqual(listed.map((m) => [m.error?.code, `${m.body}`]), [["corrupt", ""], [undefined, "a"]]);
+  assert.throws(() => listed[0]!.json(), /damaged/);
+});
+
 test("deliver_at is sent as a time", async () => {
   let sent = "";
   const fetch = async (_url: unknown, init: { body?: unknown }) => {

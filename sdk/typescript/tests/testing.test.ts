@@ -36,7 +36,7 @@ test("runHandler returns the outcome of a third attempt", async () => {
     [new DeadLetter("bad"), { has_dead_letter_topic: false }, { action: "retry", delay: 4, reason: "bad" }],
     [new Postpone(60), { max_deliveries: 3 }, { action: "postpone", delay: 60 }],
     [new Postpone(-1), {}, { action: "postpone", delay: 0 }],
-    [new Postpone(86_400), {}, { action: "postpone", delay: 43_200 }],
+    [new Postpone(86_400), {}, { action: "postpone", delay: 86_400 }],
   ];
   for (const [error, options, expected] of cases) {
     const throwing = (): never => {

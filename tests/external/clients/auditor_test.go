@@ -3,6 +3,7 @@
 package clients
 
 import (
+	"io"
 	"net/http"
 	"path"
 	"path/filepath"
@@ -30,6 +31,8 @@ func TestAuditor(t *testing.T) {
 	for name, scenario := range map[string]func(*auditFixture){
 		"shorter delay behind the cursor": auditBehindCursor,
 		"replaced and edited messages":    auditChanges,
+		"edit during a review":            auditConcurrentEdit,
+		"unreadable message":              auditUnreadable,
 		"restart":                         auditRestart,
 		"too late":                        auditTooLate,
 		"large bodies":                    auditLargeBodies,
@@ -117,7 +120,7 @@ func (f *auditFixture) awaitPasses() {
 func (f *auditFixture) expectOutcomes(want map[string][]string) {
 	f.t.Helper()
 	f.awaitPasses()
-	for _, outcome := range []string{"approved", "edited", "cancelled", "gone", "skipped", "failed"} {
+	for _, outcome := range []string{"approved", "edited", "cancelled", "gone", "changed", "skipped", "failed"} {
 		expectEqual(f.t, outcome, sorted(f.auditor.linesAfter(outcome+" ")), sorted(want[outcome]))
 	}
 }
@@ -206,6 +209,31 @@ func auditChanges(f *auditFixture) {
 		f.edit(id, dueNow())
 	}
 	f.expectDelivered([]string{"new " + maskedBody, maskedBody, "named"}, nil)
+}
+
+// auditConcurrentEdit expects the auditor to keep an edit that arrives between its listing and its own edit.
+func auditConcurrentEdit(f *auditFixture) {
+	resume := f.holdNext(isEdit)
+	ids := f.sendDelayed(auditedTopic, time.Hour, cardBody)
+	f.startAuditor()
+	resume(func() { f.edit(ids[0], client.DelayedEdit{Body: []byte("corrected " + cardBody)}) })
+	f.expectOutcomes(map[string][]string{"changed": ids, "edited": ids})
+	f.edit(ids[0], dueNow())
+	f.expectDelivered([]string{"corrected " + maskedBody}, nil)
+}
+
+// auditUnreadable expects a pass to continue after a damaged entry.
+func auditUnreadable(f *auditFixture) {
+	const damaged = "1-0123456789abcdef-0"
+	ids := f.sendDelayed(auditedTopic, time.Hour, forbiddenBody)
+	isList := func(r *request) bool { return path.Base(r.path) == "delayed" }
+	f.gateway.interceptOnce(isList, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, `{"messages":[{"delayed_id":"`+damaged+`","visible_at":"2027-01-01T00:00:00.000Z","size":0,`+
+			`"error":{"code":"corrupt","message":"damaged"}}]}`)
+	}))
+	f.startAuditor()
+	f.expectOutcomes(map[string][]string{"cancelled": ids})
+	expectEqual(f.t, "unreadable", f.auditor.linesAfter("unreadable "), []string{damaged})
 }
 
 // auditRestart stops the auditor, and then kills it between an approval and its edit.

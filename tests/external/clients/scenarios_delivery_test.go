@@ -13,7 +13,6 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -24,7 +23,6 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -189,7 +187,7 @@ func stopAndMeasure(t *testing.T, p *program) int64 {
 	return kibibytes << 10
 }
 
-// longRetry has a handler ask for a longer delay than the server allows. The message must wait as long as possible.
+// longRetry has a handler ask for a longer delay than a claim can last.
 func longRetry(t *testing.T, f *fixture) {
 	f.create(workerTopic, longClaims())
 	f.send("a tomorrow")
@@ -202,13 +200,10 @@ func longRetry(t *testing.T, f *fixture) {
 		waiting = f.pending(wire.PendingWaiting)
 		return len(waiting) == 1
 	})
-	if delay := waiting[0].NextAttemptAt.Millis().Time().Sub(start); delay < queue.MaxVisibilityTimeout-time.Second {
-		t.Fatalf("the message waits for %v, want %v", delay, queue.MaxVisibilityTimeout)
+	if delay := waiting[0].NextAttemptAt.Millis().Time().Sub(start); delay < 24*time.Hour-time.Second {
+		t.Fatalf("the message waits for %v, want a day", delay)
 	}
 	f.stopConsumer(consumer)
-	if !regexp.MustCompile(`12 ?h|43200`).MatchString(consumer.output()) {
-		t.Error("no warning names the limit of 12 hours")
-	}
 }
 
 // throwingHooks triggers hooks that throw, with a server's warning, a failed handler and a proxy's error page.

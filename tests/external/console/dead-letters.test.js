@@ -72,3 +72,18 @@ test("dead letters: a selection that has become empty cannot be confirmed", asyn
   await shows(page.getByRole("dialog"), "No dead letter matches any more");
   assert.ok(await button(page.getByRole("dialog"), "Discard").isDisabled());
 });
+
+for (const verb of ["Discard", "Redrive"]) {
+  test(`dead letters: ${verb} all takes only those that it has counted`, async (t, open) => {
+    const server = await start(t);
+    await server.produce("orders", ["late"]);
+    const page = await open(view(server, tab));
+    await button(page, `${verb} all`).click();
+    await shows(page.getByRole("dialog"), "13 dead letters");
+    await server.fail("orders", 1, { dead_letter: true, reason: "later" });
+    await confirm(page, verb);
+    await shows(page, /13 (discarded|moved)/);
+    await hasRows(page, "Messages", 1);
+    await shows(rows(page, "Messages"), "later");
+  });
+}

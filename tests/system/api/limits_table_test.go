@@ -112,6 +112,8 @@ func otherLimits() []limit {
 			post(billingPath+"/claims", `{"wait":%v}`, queue.MaxWait.Seconds()+1), "Claim again."),
 		newLimit("visibility timeout", asSpan, queue.MaxVisibilityTimeout).exceededBy(
 			post(billingPath+"/claims", `{"visibility_timeout":%v}`, queue.MaxVisibilityTimeout.Seconds()+1), "Extend the claim."),
+		newLimit("`delay` of a release, a retry or a postponement", asSpan, queue.MaxReleaseDelay).exceededBy(
+			post(billingPath+"/release", `{"receipts":[""],"delay":%v}`, queue.MaxReleaseDelay.Seconds()+1), "Postpone the message again when it returns."),
 		newLimit("receipts of a request", asCount, queue.MaxReceipts).exceededBy(
 			post(billingPath+"/ack", `{"receipts":[%s]}`, entries(queue.MaxReceipts+1, `""`)), splitRequest),
 		newLimit("receipts of a claim", asCount, queue.MaxClaimReceipts).exceededBy(

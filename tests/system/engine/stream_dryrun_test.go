@@ -8,6 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/produce"
+	"github.com/spillway-mq/spillway/internal/features/redrive"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -160,9 +161,9 @@ func TestDryRunOfRedrive(t *testing.T) {
 			if i == 3 {
 				fx.Claim("dead", "redrive", 1)
 			}
-			var want *record.Redrive
+			var want redrive.Effect
 			fx.wantNoWrites(func() (err error) {
-				want, _, err = fx.Redrive.DryRun(fx.T.Context(), "dead", cfg, "")
+				want, err = fx.Redrive.DryRun(fx.T.Context(), "dead", cfg, "", "")
 				return err
 			})
 			if want.Moved == 0 {

@@ -333,7 +333,10 @@ class AsyncClient(BaseClient):
         return delayed_message(await self._call("GET", delayed_route(topic, delayed_id)))
 
     async def list_delayed(self, topic: str, *, limit: int | None = None) -> list[DelayedMessage]:
-        """Returns the messages that are not due yet, earliest first: all of them, or up to `limit`."""
+        """Returns the messages that are not due yet, earliest first: all of them, or up to `limit`.
+
+        A message that cannot be read is returned with its `error`.
+        """
         page = await self._list(f"{route(topic)}/delayed", "messages", limit)
         return [delayed_message(entry) for entry in page["messages"]]
 
@@ -346,14 +349,16 @@ class AsyncClient(BaseClient):
         headers: dict[str, str] | None = None,
         delay: float | timedelta | None = None,
         deliver_at: datetime | None = None,
+        if_version: str | None = None,
     ) -> EditResult:
         """Changes the given fields of a waiting message. Raises ConflictError if it has become due.
 
         `headers` replace all headers. `delay` counts from the message's creation, so use `deliver_at` to choose a
-        time from now.
+        time from now. With `if_version`, the `version` that was read, it raises a ConflictError with the code
+        `precondition_failed` if the message has changed since.
         """
         options = {"headers": headers, "delay": delay, "deliver_at": deliver_at}
-        return await edit(self, delayed_route(topic, delayed_id), body, options)
+        return await edit(self, delayed_route(topic, delayed_id), body, options, if_version)
 
     async def cancel_delayed(self, topic: str, delayed_id: str) -> bool:
         """Works like `cancel_named`, with the `delayed_id` that sending the message returned."""

@@ -26,16 +26,22 @@ class DelayedMessage:
     """The message's `dedup_id`."""
     key: bytes = field(repr=False)
     body: bytes = field(repr=False)
-    """It is empty if the body is larger than 8 MiB."""
+    """It is empty if the body is larger than 8 MiB, or if `error` is set."""
     size: int
     headers: dict[str, str] = field(repr=False)
     created_at: datetime
     visible_at: datetime
     """When the message becomes due."""
     expires_at: datetime | None
+    version: str = ""
+    """Identifies the message's state, for the `if_version` of an edit."""
+    error: SpillwayError | None = field(default=None, compare=False)
+    """Why a listed message could not be read. Only `delayed_id` and `visible_at` are then reliable."""
 
     def json(self) -> Any:  # noqa: ANN401
-        """Decodes the body as JSON. Raises ValueError if it is not."""
+        """Decodes the body as JSON. Raises ValueError if it is not, and `error` if that is set."""
+        if self.error:
+            raise self.error
         return json.loads(self.body)
 
 
@@ -56,8 +62,7 @@ def times_of(entry: Json) -> Json:
 
 
 def delayed_message(entry: Json) -> DelayedMessage:
-    if "error" in entry:
-        raise api_error(entry["error"])
+    entry = {"created_at": entry["visible_at"]} | entry  # a damaged entry has no time of creation
     return DelayedMessage(
         delayed_id=entry["delayed_id"],
         name=entry.get("dedup_id"),
@@ -65,6 +70,8 @@ def delayed_message(entry: Json) -> DelayedMessage:
         body=bytes_of(entry, "body"),
         size=entry["size"],
         headers=entry.get("headers", {}),
+        version=entry.get("version", ""),
+        error=api_error(entry["error"]) if "error" in entry else None,
         **times_of(entry),
     )
 
@@ -91,8 +98,12 @@ async def replace_named(
     return cast(ReplaceResult, await send_one(client, topic, key, options, request))
 
 
-async def edit(client: BaseClient, path: str, body: str | bytes | None, options: Json) -> EditResult:
+async def edit(
+    client: BaseClient, path: str, body: str | bytes | None, options: Json, if_version: str | None
+) -> EditResult:
     patch = encode_options(options)
+    if if_version is not None:
+        patch["if_version"] = if_version
     if body is not None:
         patch["body_base64"] = b64encode(validate_body(body)).decode()
     return EditResult(**times_of(await change(client, "PATCH", path, patch)))

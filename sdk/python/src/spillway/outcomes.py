@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 import random
+import sys
 import traceback
 from concurrent.futures import Future
 from dataclasses import dataclass
@@ -17,7 +18,6 @@ from .types import Json
 
 FIRST_BACKOFF, MAX_BACKOFF = 1, 600
 JITTER_STEPS = 16  # few, because messages with the same delay share a release request
-MAX_DELAY = 12 * 3600  # the server's limit
 MAX_STACK_TRACE_BYTES = 4096
 REASON_POSTPONED = "postponed by the handler"  # tells the server's diagnosis that the message has not failed
 LAST_ATTEMPT = "that was the last attempt, moving it to the dead-letter topic"
@@ -28,7 +28,7 @@ CALLING_MODULES = (f"{__package__}.", "asyncio.", "concurrent.futures.")
 class Retry(Exception):
     """A handler raises this to have the message redelivered in `after` seconds, overriding the backoff.
 
-    The longest delay is 12 hours. A longer one is reduced to that, with a warning.
+    The server refuses a delay of more than 366 days.
     """
 
     after: float
@@ -42,7 +42,7 @@ class Retry(Exception):
 class Postpone(Exception):
     """A handler raises this to have the message redelivered in `after` seconds, without using up an attempt.
 
-    It is not a failure. The longest delay is 12 hours. A longer one is reduced to that, with a warning.
+    It is not a failure. The server refuses a delay of more than 366 days.
     """
 
     after: float
@@ -99,7 +99,7 @@ def release_for(raised: BaseException, attempt: int, default_backoff: bool, jitt
     """Returns the release of a message whose handler has raised an exception."""
     error = unwrap(raised)
     if isinstance(error, Postpone):
-        return Release(limit_delay("Postpone", error.after), postponed=True)
+        return Release(error.after, postponed=True)
     backoff = default_delay(attempt, jitter) if default_backoff else None
     delay = retry_delay(error.after, backoff) if isinstance(error, Retry) else backoff
     return Release(delay, reason_of(error), isinstance(error, DeadLetter))
@@ -112,17 +112,11 @@ def default_delay(attempt: int, jitter: float) -> float:
 
 
 def retry_delay(after: object, backoff: float | None) -> float | None:
-    """Returns a delay that the server accepts."""
-    if isinstance(after, bool) or not isinstance(after, int | float) or not after >= 0:
-        log.error("the backoff applies, because the delay of Retry is not a number of seconds of at least 0")
+    """Returns the delay of a Retry, or the backoff if that is not valid."""
+    if isinstance(after, bool) or not isinstance(after, int | float) or not 0 <= after <= sys.float_info.max:
+        log.error("the backoff applies, because the delay of Retry is not a finite number of seconds of at least 0")
         return backoff
-    return limit_delay("Retry", after)
-
-
-def limit_delay(exception: str, after: float) -> float:
-    if after > MAX_DELAY:
-        log.warning("the delay of %s(%s) is reduced to the server's limit of %d s", exception, after, MAX_DELAY)
-    return min(after, MAX_DELAY)
+    return after
 
 
 def reject_unfinished(result: object) -> None:

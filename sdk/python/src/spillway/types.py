@@ -422,6 +422,7 @@ class RedriveRequest(TypedDict):
     filter: NotRequired[RedriveSelection]
     rate: NotRequired[int]
     discard: NotRequired[bool]
+    up_to: NotRequired[str]
 
 
 class Lost(TypedDict):
@@ -517,6 +518,7 @@ class TriggerHealth(TypedDict):
 class Message(TypedDict):
     id: NotRequired[str]
     delayed_id: NotRequired[str]
+    version: NotRequired[str]
     key: NotRequired[str]
     key_base64: NotRequired[str]
     body: NotRequired[str]

@@ -67,7 +67,7 @@ func printMessage(ctx context.Context, s *app.Connection, m *client.Received) er
 }
 
 func delayedEdit(env *app.Env) *cobra.Command {
-	var name string
+	var name, ifVersion string
 	var content contentFlags
 	var delay units.Duration
 	var deliverAt app.DeliverAt
@@ -88,6 +88,9 @@ func delayedEdit(env *app.Env) *cobra.Command {
 				edit.Delay = &delay.D
 			}
 			edit.DeliverAt = deliverAt.Time
+			if c.Flags().Changed("if-version") {
+				edit.IfVersion = &ifVersion
+			}
 			id, err := selectedID(ctx, s, args, name)
 			if err != nil {
 				return err
@@ -102,9 +105,10 @@ func delayedEdit(env *app.Env) *cobra.Command {
 	c.Example = "  spillway delayed edit orders 1767225600000-0123456789abcdef-0 --delay 5m --body '{\"n\":2}'"
 	fs := c.Flags()
 	content.register(fs, "header as `name=value`; may be repeated; replaces all existing headers")
-	fs.Var(&delay, "delay", "new delay, counted from when the message was produced")
+	fs.Var(&delay, "delay", "new delay, counted from when the message was produced; 0s delivers it now")
+	fs.StringVar(&ifVersion, "if-version", "", "fail unless the message still has this `version`, as delayed show --json prints it")
 	deliverAt.Register(fs, "the message")
-	return app.AsUpdate(addNameFlag(c, &name), "name")
+	return app.AsUpdate(addNameFlag(c, &name), "name", "if-version")
 }
 
 // contentFlags are the flags that give a delayed message its body and headers.

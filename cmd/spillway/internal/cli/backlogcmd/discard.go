@@ -20,6 +20,7 @@ func DiscardCommand(env *app.Env) *cobra.Command {
 They stay stored until retention drops them. Messages that were sent to the topic directly are only discarded by --id.
 
 A discard is a redrive without a destination: "spillway redrive list" shows it, and "spillway redrive cancel" stops it.
+If the command asks, it discards only the dead letters that had arrived when it counted them.
 The command exits with 3 if its selection matches nothing.`,
 		Example: `  spillway discard shop.failed --pattern 'Timeout: order *' --dry-run
   spillway discard shop.failed --search test-customer --until 7d`,
@@ -29,6 +30,7 @@ The command exits with 3 if its selection matches nothing.`,
 		if err != nil {
 			return app.Loss{}, err
 		}
+		f.req.UpTo = e.UpTo
 		effect := fmt.Sprintf("discard %s from the dead letters in %s%s", render.MessageCount(e.Messages), args[0], skippedNote(e))
 		return app.Loss{Messages: e.Messages, Effect: effect}, nil
 	})

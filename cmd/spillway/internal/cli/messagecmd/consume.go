@@ -145,8 +145,8 @@ func (f *consumeFlags) check() error {
 		return exit.Usagef("--result needs --exec, whose standard output is the result")
 	case f.waitFirst.D > queue.MaxWait:
 		return exit.Usagef("--wait: must be at most %v", queue.MaxWait)
-	case f.retryDelay.D > queue.MaxVisibilityTimeout:
-		return exit.Usagef("--retry-delay: must be at most %v", queue.MaxVisibilityTimeout)
+	case f.retryDelay.D > queue.MaxReleaseDelay:
+		return exit.Usagef("--retry-delay: must be at most %dd", queue.MaxReleaseDelay/(24*time.Hour))
 	}
 	return cmp.Or(app.CheckRange("--workers", f.workers, 1, 1000), app.CheckRange("--batch", f.batch, 1, queue.MaxClaimMessages))
 }

@@ -71,16 +71,10 @@ func jobRetry(env *app.Env) *cobra.Command {
 	c.Aliases = []string{"nack", "release"} // otherwise "ack" would be suggested for the first
 	c.Long += "\nA job that fails on its last delivery becomes a dead letter."
 	c.Example = `  spillway job retry videos encode --reason "out of memory" --delay 5m`
-	c.Flags().Var(&delay, "delay", "how long the message waits, up to 12h (default: the backoff)")
+	c.Flags().Var(&delay, "delay", "how long the message waits, up to 366d (default: the backoff)")
 	c.Flags().StringVar(&o.Reason, "reason", "", "`text` that says why the job has failed")
 	c.Flags().BoolVar(&o.Uncounted, "uncounted", false, "do not count this delivery, for example because the machine is shutting down")
-	c.PreRunE = func(c *cobra.Command, _ []string) error {
-		o.Delay, o.HasDelay = delay.D, c.Flags().Changed("delay")
-		if o.Delay < 0 || o.Delay > queue.MaxVisibilityTimeout {
-			return exit.Usagef("--delay: must be 0 to 12h, not %s", &delay)
-		}
-		return nil
-	}
+	c.PreRun = func(c *cobra.Command, _ []string) { o.Delay, o.HasDelay = delay.D, c.Flags().Changed("delay") }
 	return c
 }
 

@@ -56,7 +56,7 @@ func NewMessage(m *client.Received, body []byte, now time.Time) *Message {
 		return client.Of(max(t.Sub(now).Round(time.Millisecond), minimum).Seconds())
 	}
 	out := &Message{Message: wire.Message{
-		DelayedID: m.DelayedID, Headers: m.Headers(), DedupID: m.DedupID, Attempt: m.Attempt,
+		DelayedID: m.DelayedID, Version: m.Version, Headers: m.Headers(), DedupID: m.DedupID, Attempt: m.Attempt,
 		CreatedAt: timeOf(m.Created), VisibleAt: timeOf(m.Visible), ExpiresAt: timeOf(m.Expires), ClaimExpiresAt: timeOf(m.ClaimExpires),
 	}, Delay: left(m.Visible, 0)}
 	if m.Named { // as a header, it fits every format, and older versions accept it
@@ -159,6 +159,9 @@ func (r *messages) parse(line []byte) error {
 	if _, claimed := r.fields["receipt"]; claimed { // in other lines, these fields would be a user's data
 		delete(r.fields, "topic")
 		delete(r.fields, "subscription")
+	}
+	if _, delayed := r.fields["delayed_id"]; delayed { // likewise
+		delete(r.fields, "version")
 	}
 	if position := string(r.fields["position"]); position == "null" || strings.Contains(position, wire.SavedPositionSeparator) {
 		delete(r.fields, "position") // from read --show-position; any other value would be a user's data
