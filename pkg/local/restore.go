@@ -18,9 +18,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Restorer restores both kinds of backup. With the zero value, SQS queues and SNS topics continue in new segments.
+// Restorer restores both kinds of backup. With the zero value, all topics continue in new segments.
 type Restorer struct {
-	// Renew selects the topics that continue in new segments.
+	// Renew says whether the topics continue in new segments.
 	Renew Renewal
 	// OnRenewed, unless nil, receives the result of that step, after which the restore can still fail. A damaged topic does
 	// not fail the restore, and is reported only here.

@@ -75,12 +75,14 @@ func (f *restoreFixture) newClient(via *http.Client) *client.Client {
 	return c
 }
 
-// restoredCopy returns a folder with the present state, which is restored from a backup of the running server.
-func (f *restoreFixture) restoredCopy() string { return f.restoredBy(local.Restorer{}) }
+// restoredCopy returns a folder with the present state and its segments, like one that is copied back by other means than a restore.
+func (f *restoreFixture) restoredCopy() string {
+	return f.restoredBy(local.Restorer{Renew: local.RenewNone})
+}
 
 // renewedCopy is like restoredCopy, but the topic continues in a new segment.
 func (f *restoreFixture) renewedCopy() string {
-	return f.restoredBy(local.Restorer{Renew: local.RenewAll})
+	return f.restoredBy(local.Restorer{})
 }
 
 func (f *restoreFixture) restoredBy(restorer local.Restorer) string {

@@ -158,7 +158,7 @@ func TestWorkerThatSkipsKnownMessageIDsLosesNothing(t *testing.T) {
 	}
 }
 
-func TestRenewalSelectsTopics(t *testing.T) {
+func TestRestoreReusesNoID(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := startInMemory(t, local.Options{})
 		callAWS(t, s, "CreateQueue", "", "QueueName", "queue")
@@ -171,15 +171,14 @@ func TestRenewalSelectsTopics(t *testing.T) {
 			return answer.Results[0].ID
 		}
 		lost := map[string]string{"queue": nextID(s, "queue"), "native": nextID(s, "native")}
-		for renewal, reusing := range map[local.Renewal][]string{
-			local.RenewSQSAndSNS: {"native"}, local.RenewAll: {}, local.RenewNone: {"native", "queue"},
-		} {
+		var byDefault local.Renewal
+		for renewal, reuses := range map[local.Renewal]bool{byDefault: false, local.RenewNone: true} {
 			dir := t.TempDir()
 			_, err := local.Restorer{Renew: renewal}.Restore(t.Context(), bytes.NewReader(file.Bytes()), dir)
 			succeeds(t, err)
 			restored := startInMemory(t, local.Options{Dir: dir})
 			for _, topic := range slices.Sorted(maps.Keys(lost)) {
-				if id := nextID(restored, topic); (id == lost[topic]) != slices.Contains(reusing, topic) {
+				if id := nextID(restored, topic); (id == lost[topic]) != reuses {
 					t.Errorf("renewal %d: %s gives the ID %s, and has lost %s", renewal, topic, id, lost[topic])
 				}
 			}
@@ -194,7 +193,7 @@ func TestRenewalReachesTheBackupWithoutASnapshot(t *testing.T) {
 		s := startInMemory(t, b.options(t.TempDir()))
 		produceText(t, s, "t", "before the restore")
 		stop(t, s)
-		_, err := local.Restorer{Renew: local.RenewAll}.RestoreFromBucket(t.Context(), b, local.RestoreOptions{}, dir)
+		_, err := local.Restorer{}.RestoreFromBucket(t.Context(), b, local.RestoreOptions{}, dir)
 		succeeds(t, err)
 		b.takeRequests()
 		s = startInMemory(t, b.options(dir))

@@ -34,7 +34,7 @@ func TestRestoreRenewsTheSegmentsOfEarlierVersions_Slow(t *testing.T) {
 			_, archive := backUpSnapshot(t, read(t, folder))
 			var report local.RenewReport
 			dir := t.TempDir()
-			_, err := local.Restorer{Renew: local.RenewAll, OnRenewed: func(r local.RenewReport) { report = r }}.Restore(t.Context(), archive, dir)
+			_, err := local.Restorer{OnRenewed: func(r local.RenewReport) { report = r }}.Restore(t.Context(), archive, dir)
 			must(t, err)
 			if report.Topics == 0 || report.Damaged != nil {
 				t.Errorf("got %+v", report)

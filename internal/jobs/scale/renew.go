@@ -2,7 +2,6 @@ package scale
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -41,11 +40,11 @@ type DamagedTopic struct {
 // Renew gives each open segment one successor with the same range. A restored segment would otherwise give new messages the
 // offsets, and so the IDs, of those that the restore has lost. Stored messages keep their IDs.
 //
-// Without all, it renews only the topics from whose IDs SQS or SNS derives a MessageId. It leaves sealed topics alone, which
-// accept no sends. It is safe while servers run. Each call renews again, so after an error it can simply be repeated.
+// It leaves sealed topics alone, which accept no sends. It is safe while servers run. Each call renews again, so after an error
+// it can simply be repeated.
 //
 // Errors: Conflict if a topic keeps changing; store errors. A damaged topic is no error: see RenewReport.Damaged.
-func (s *Service) Renew(ctx context.Context, all bool) (report RenewReport, _ error) {
+func (s *Service) Renew(ctx context.Context) (report RenewReport, _ error) {
 	// The names are listed first, so that a topic that is renamed during the work is neither missed nor renewed twice.
 	var names []*record.Name
 	for item, err := range meta.Items(ctx, s.Meta, meta.Range{PK: record.NamespacePK, IncludeDamaged: true}) {
@@ -71,7 +70,7 @@ func (s *Service) Renew(ctx context.Context, all bool) (report RenewReport, _ er
 	group.SetLimit(parallel.Limit)
 	for _, name := range names {
 		group.Go(func() error {
-			renewed, err := s.renewTopic(ctx, name, all)
+			renewed, err := s.renewTopic(ctx, name)
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
@@ -94,13 +93,10 @@ func (s *Service) Renew(ctx context.Context, all bool) (report RenewReport, _ er
 //
 // It reads unchecked Maps, because a checked read reports a gap in the ring as a transient error, which would stop the
 // renewal of all other topics. A torn read is harmless, because a change is conditional on the topic's version.
-func (s *Service) renewTopic(ctx context.Context, name *record.Name, all bool) (bool, error) {
+func (s *Service) renewTopic(ctx context.Context, name *record.Name) (bool, error) {
 	m, err := s.Catalog.OpenUnchecked(ctx, name.Name, name.Topic)
 	if err != nil || !acceptsSends(m) {
 		return false, err
-	}
-	if !all && !s.yieldsMessageIDs(ctx, m) {
-		return false, nil
 	}
 	through := m.Topic.Epoch // the segments of a concurrent split or merge are new too
 	for acceptsSends(m) && len(openThrough(m, through)) > 0 {
@@ -150,37 +146,4 @@ func acceptsSends(m *catalog.Map) bool { return m.Topic != nil && m.Topic.State 
 // openThrough returns the open segments up to an epoch, ordered by range.
 func openThrough(m *catalog.Map, epoch queue.Epoch) []*record.Segment {
 	return slices.DeleteFunc(slices.Clone(m.Open), func(seg *record.Segment) bool { return seg.Epoch > epoch })
-}
-
-// yieldsMessageIDs reports whether SQS or SNS derives a MessageId from the IDs of a topic's messages. Besides queues and SNS
-// topics, that holds for a topic whose dead letters reach one, because a dead letter keeps the MessageId of its source.
-func (s *Service) yieldsMessageIDs(ctx context.Context, m *catalog.Map) bool {
-	if servesSQSOrSNS(m) {
-		return true
-	}
-	visited := make(map[queue.TopicID]bool)
-	// A topic that cannot be read may be a queue, and a needless renewal does no harm.
-	var reachesSQSOrSNS func(*catalog.Map, error) bool
-	reachesSQSOrSNS = func(to *catalog.Map, err error) bool {
-		if err != nil {
-			return !queue.Is(err, queue.KindNotFound)
-		}
-		if visited[to.ID()] {
-			return false
-		}
-		visited[to.ID()] = true
-		return servesSQSOrSNS(to) || slices.ContainsFunc(to.Triggered(), func(sub *record.Subscription) bool {
-			return sub.Trigger.Topic != "" && reachesSQSOrSNS(s.Catalog.Open(ctx, sub.Trigger.Topic)) // a forward keeps the source's ID too
-		})
-	}
-	for _, name := range slices.Sorted(maps.Keys(m.Subscriptions)) {
-		if sub := m.Subscriptions[name]; sub.DeadLetterTopic != "" && reachesSQSOrSNS(s.Catalog.OpenReferenceUnscoped(ctx, sub, record.RoleDeadLetter)) {
-			return true
-		}
-	}
-	return false
-}
-
-func servesSQSOrSNS(m *catalog.Map) bool {
-	return m.Topic.Config.SNS != nil || m.Subscriptions[record.SQSSubscription] != nil || m.DamagedSubscriptions[record.SQSSubscription] != nil
 }

@@ -2,7 +2,6 @@ package scale_test
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"testing"
@@ -24,19 +23,9 @@ func (f *fixture) createQueue(name string, cfg topics.Config) {
 	f.Subscribe(name, record.SQSSubscription, topics.SubscriptionConfig{})
 }
 
-// forward stores a trigger without the checks that would reject a cycle.
-func (f *fixture) forward(from, to string) {
+func (f *fixture) renew() scale.RenewReport {
 	f.T.Helper()
-	f.Subscribe(from, "forward", topics.SubscriptionConfig{})
-	sub := *f.Topic(from).Subscriptions["forward"]
-	sub.Trigger = &record.Trigger{ID: f.Stores.IDs.ID(), TriggerConfig: record.TriggerConfig{Topic: to}}
-	f.PutRecord(&sub)
-	f.Catalog.Invalidate(from)
-}
-
-func (f *fixture) renew(all bool) scale.RenewReport {
-	f.T.Helper()
-	report, err := f.Scale.Renew(f.T.Context(), all)
+	report, err := f.Scale.Renew(f.T.Context())
 	f.Must(err)
 	return report
 }
@@ -53,69 +42,49 @@ func (f *fixture) wantRenewed(topic string, before []*record.Segment) {
 	}
 }
 
-func TestRenewSelectsTopics(t *testing.T) {
-	withMessageIDs := []string{"events.sns", "fenced", "fork", "renamed", "single", "to-queue", "to-relay"}
-	native := []string{"native", "native-fork", "relay", "to-deleted", "to-native"}
-	for all, want := range map[bool][]string{false: withMessageIDs, true: slices.Concat(withMessageIDs, native)} {
-		t.Run(fmt.Sprint("all=", all), func(t *testing.T) {
-			f, ctx := newFixture(t), t.Context()
-			f.CreateTopic("events.sns", topics.Config{SNS: &record.SNSTopic{}})
-			f.CreateTopic("native", topics.Config{})
-			f.CreateTopic("deleted", topics.Config{})
-			f.createQueue("single", topics.Config{MaxSegments: 1})
-			for _, name := range []string{"fenced", "sealed", "old-name"} {
-				f.createQueue(name, topics.Config{})
-				f.send(name, produce.Idempotency{}, "k")
-			}
-			f.CreateTopic("relay", topics.Config{})
-			f.forward("relay", "single")
-			f.forward("native", "native") // a cycle
-			for source, dead := range map[string]string{"to-queue": "old-name", "to-native": "native", "to-deleted": "deleted", "to-relay": "relay"} {
-				f.CreateTopic(source, topics.Config{})
-				f.Subscribe(source, "work", topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: dead})
-			}
-			f.Must(f.Topics.Delete(ctx, "deleted"))
-			f.Must(f.Topics.Rename(ctx, "old-name", "renamed", true))
-			f.Must(f.Topics.Fork(ctx, "renamed", "native-fork", topics.Start{Kind: topics.StartLatest}))
-			f.Must(f.Topics.Fork(ctx, "renamed", "fork", topics.Start{Kind: topics.StartLatest}))
-			f.Subscribe("fork", record.SQSSubscription, topics.SubscriptionConfig{})
-			f.Must(f.Topics.Fence(ctx, "fenced", "writer", nil))
-			f.Must(f.Delay.Seal(ctx, "sealed", false))
-			epochs := make(map[string]queue.Epoch)
-			for _, name := range slices.Concat(withMessageIDs, native, []string{"sealed"}) {
-				epochs[name] = f.Topic(name).Topic.Epoch
-			}
+func TestRenewCoversAllTopicsThatAcceptSends(t *testing.T) {
+	f, ctx := newFixture(t), t.Context()
+	f.CreateTopic("events.sns", topics.Config{SNS: &record.SNSTopic{}})
+	f.CreateTopic("native", topics.Config{})
+	f.createQueue("single", topics.Config{MaxSegments: 1})
+	for _, name := range []string{"fenced", "sealed", "old-name"} {
+		f.CreateTopic(name, topics.Config{})
+		f.send(name, produce.Idempotency{}, "k")
+	}
+	f.Must(f.Topics.Rename(ctx, "old-name", "renamed", true))
+	f.Must(f.Topics.Fork(ctx, "renamed", "fork", topics.Start{Kind: topics.StartLatest}))
+	f.Must(f.Topics.Fence(ctx, "fenced", "writer", nil))
+	f.Must(f.Delay.Seal(ctx, "sealed", false))
+	renewed := []string{"events.sns", "fenced", "fork", "native", "renamed", "single"}
+	want := map[string]queue.Epoch{"sealed": f.Topic("sealed").Topic.Epoch}
+	for _, name := range renewed {
+		want[name] = f.Topic(name).Topic.Epoch + 1
+	}
 
-			if report := f.renew(all); report.Topics != len(want) || report.Damaged != nil {
-				t.Errorf("got %+v, want %d topics", report, len(want))
-			}
-			for name, epoch := range epochs {
-				if slices.Contains(want, name) {
-					epoch++
-				}
-				if got := f.Topic(name).Topic.Epoch; got != epoch {
-					t.Errorf("%s has the epoch %d, want %d", name, got, epoch)
-				}
-			}
-			request := produce.Request{Topic: "fenced", Messages: []produce.Message{{Body: []byte("x")}}}
-			_, err := f.TrySend(request)
-			teststore.WantCode(t, err, queue.CodeFenced)
-			request.Fence = "writer"
-			f.Must(f.TrySend(request))
-			if findings := f.Fsck(); len(findings) > 0 {
-				t.Errorf("fsck finds %q", findings)
-			}
-		})
+	if report := f.renew(); report.Topics != len(renewed) || report.Damaged != nil {
+		t.Errorf("got %+v, want %d topics", report, len(renewed))
+	}
+	for name, epoch := range want {
+		if got := f.Topic(name).Topic.Epoch; got != epoch {
+			t.Errorf("%s has the epoch %d, want %d", name, got, epoch)
+		}
+	}
+	request := produce.Request{Topic: "fenced", Messages: []produce.Message{{Body: []byte("x")}}}
+	_, err := f.TrySend(request)
+	teststore.WantCode(t, err, queue.CodeFenced)
+	request.Fence = "writer"
+	f.Must(f.TrySend(request))
+	if findings := f.Fsck(); len(findings) > 0 {
+		t.Errorf("fsck finds %q", findings)
 	}
 }
 
 func TestRenewGivesEachSegmentOneSuccessor(t *testing.T) {
 	f := newFixture(t)
 	f.createQueue("q", topics.Config{MinSegments: 50, MaxSegments: 50})
-	f.CreateTopic("native", topics.Config{})
 	before := f.Topic("q").Open
 	f.Restart()
-	f.WantOps("a renewal of 50 segments", "put head 50, put segment 100, put topic 3, query name 1, query topic 2, seal 50, transact 3", func() { f.renew(false) })
+	f.WantOps("a renewal of 50 segments", "put head 50, put segment 100, put topic 3, query name 1, query topic 1, seal 50, transact 3", func() { f.renew() })
 	m := f.Topic("q")
 	for i, old := range before {
 		next := m.Open[i]
@@ -124,7 +93,7 @@ func TestRenewGivesEachSegmentOneSuccessor(t *testing.T) {
 			t.Errorf("%+v is followed by %+v", m.Segment(old.ID), next)
 		}
 	}
-	f.renew(false)
+	f.renew()
 	f.wantRenewed("q", m.Open)
 }
 
@@ -139,7 +108,7 @@ func TestRenewKeepsOrderAndRecognizesRetries(t *testing.T) {
 			f.Subscribe("q", record.SQSSubscription, topics.SubscriptionConfig{Ordering: record.OrderingKey})
 			first := f.send("q", idem, "k")[0]
 			inFlight := f.Claim("q", record.SQSSubscription, 10)
-			f.Must(f.NewProcess().Scale.Renew(t.Context(), false))
+			f.Must(f.NewProcess().Scale.Renew(t.Context()))
 
 			if again := f.send("q", idem, "k")[0]; again != first {
 				t.Errorf("the retry of %v got the ID %v", first, again)
@@ -185,7 +154,7 @@ func TestRenewContinuesAfterDamagedTopics(t *testing.T) {
 			}
 			tc.damage(f, before["b"][0])
 			f.Restart()
-			report := f.renew(false)
+			report := f.renew()
 			if tc.skipped && (report.Topics != 2 || len(report.Damaged) != 1 || report.Damaged[0].Topic != "b") ||
 				!tc.skipped && (report.Topics != 3 || report.Damaged != nil) {
 				t.Errorf("got %+v; whether b must be skipped is %t", report, tc.skipped)
@@ -231,7 +200,7 @@ func TestRenewDuringOtherChanges(t *testing.T) {
 			before := f.Topic("q").Open
 			var changeErr error
 			race := sync.OnceFunc(func() { changeErr = tc.change(f, before) })
-			report, err := f.NewProcess(testsys.WithMeta(racingStore{f.Records, race})).Scale.Renew(t.Context(), false)
+			report, err := f.NewProcess(testsys.WithMeta(racingStore{f.Records, race})).Scale.Renew(t.Context())
 			f.Must(changeErr)
 			if err != nil || report.Damaged != nil || (report.Topics == 1) != (tc.topic != "") {
 				t.Fatalf("got %+v and %v", report, err)
@@ -256,11 +225,11 @@ func TestRenewAtEachFault(t *testing.T) {
 		f.Subscribe("t", "work", topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"})
 		f.send("t", produce.Idempotency{}, keys("k", 60)...)
 		before, deadBefore := f.Topic("t").Open, f.Topic("dead").Open
-		report, err := f.NewProcess(testsys.WithFaults(plan)).Scale.Renew(t.Context(), false)
+		report, err := f.NewProcess(testsys.WithFaults(plan)).Scale.Renew(t.Context())
 		plan.Release()
 		f.checkTiling("t")
 		if err != nil {
-			report = f.renew(false)
+			report = f.renew()
 		}
 		if report.Topics != 2 || report.Damaged != nil {
 			t.Errorf("got %+v, want 2 topics", report)

@@ -94,7 +94,7 @@ func (s *Switch) planRestore(ctx context.Context, account *deployed.Account, cur
 	if s.restores, err = s.isCopyOf(ctx, account, current); err != nil || !s.restores {
 		return err
 	}
-	s.noticef("table %s is a copy of table %s, so this is a restore: before the switch, its SQS queues and SNS topics continue in new segments",
+	s.noticef("table %s is a copy of table %s, so this is a restore: before the switch, its topics continue in new segments",
 		s.table, current.Table)
 	// While no table is chosen, only a stack that has created its store is known not to be a second one beside the original.
 	s.takesOver = gate.IsChosenTable(current.Table) || gate.Chosen == "" && current.Settings["table"] == ""
@@ -132,13 +132,13 @@ func (s *Switch) Prepare(ctx context.Context, progress func(string)) error {
 	if !s.restores {
 		return nil
 	}
-	report, err := system.New(system.Deps{Meta: s.stores.Meta, Blob: s.stores.Blob, Profile: system.AWSProcess()}).RenewSegments(ctx, false)
+	report, err := system.New(system.Deps{Meta: s.stores.Meta, Blob: s.stores.Blob, Profile: system.AWSProcess()}).RenewSegments(ctx)
 	if err != nil {
 		return fmt.Errorf("the stack was not changed, because table %s did not get new segments: %w", s.table, err)
 	}
-	progress(fmt.Sprintf("SQS queues and SNS topics that continue in new segments of table %s: %d", s.table, report.Topics))
+	progress(fmt.Sprintf("topics that continue in new segments of table %s: %d", s.table, report.Topics))
 	for _, topic := range report.Damaged {
-		progress(fmt.Sprintf("no new segments for %s, so a MessageId may be used twice; repair it with spillway fsck: %s",
+		progress(fmt.Sprintf("no new segments for %s, so a message ID may be used twice; repair it with spillway fsck: %s",
 			cmp.Or(topic.Topic, "some topics"), topic.Reason))
 	}
 	return nil

@@ -221,7 +221,7 @@ func (c *copies) tryTakeOver(storage fleet.Storage, o fleet.TakeoverOptions) (*f
 
 func (c *copies) takeOver(storage fleet.Storage) *fleet.Takeover {
 	c.t.Helper()
-	t, err := c.tryTakeOver(storage, fleet.TakeoverOptions{AllTopics: true})
+	t, err := c.tryTakeOver(storage, fleet.TakeoverOptions{})
 	c.must(err)
 	c.want(storage, open)
 	return t

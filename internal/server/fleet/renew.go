@@ -21,9 +21,9 @@ const (
 
 // RenewSegments is system.System.RenewSegments on the stores, which may be in use. A database remembers the success, so that
 // its servers do not renew them again.
-func (s *Stores) RenewSegments(ctx context.Context, all bool) (system.RenewReport, error) {
+func (s *Stores) RenewSegments(ctx context.Context) (system.RenewReport, error) {
 	sys := system.New(system.Deps{Meta: s.Meta, Blob: s.Blob, PayloadsSweptUntil: s.options.PayloadsSweptUntil, Profile: s.options.Profile})
-	report, err := sys.RenewSegments(ctx, all)
+	report, err := sys.RenewSegments(ctx)
 	if err == nil && s.bound != nil {
 		err = s.bound.MarkRenewed(ctx)
 	}
@@ -43,7 +43,7 @@ func (s *Stores) renewLoadedDump(ctx context.Context, logger *slog.Logger) {
 		outage := isTransient(err)
 		if err == nil {
 			var report system.RenewReport
-			if report, err = s.RenewSegments(ctx, false); err == nil {
+			if report, err = s.RenewSegments(ctx); err == nil {
 				logRenewal(logger, report)
 				return
 			}
@@ -55,7 +55,7 @@ func (s *Stores) renewLoadedDump(ctx context.Context, logger *slog.Logger) {
 			return // the renewal remains due
 		}
 		if failures == renewalAttempts {
-			logger.Error(`cannot open new segments in the loaded dump, so SQS and SNS may reuse MessageIds: fix the cause, and run "spillway takeover"`,
+			logger.Error(`cannot open new segments in the loaded dump, so message IDs may be reused: fix the cause, and run "spillway takeover"`,
 				"error", err)
 			return
 		}
@@ -63,7 +63,7 @@ func (s *Stores) renewLoadedDump(ctx context.Context, logger *slog.Logger) {
 }
 
 func logRenewal(logger *slog.Logger, report system.RenewReport) {
-	const message = "the database is a loaded dump; opened new segments for SQS queues and SNS topics"
+	const message = "the database is a loaded dump; opened new segments"
 	if len(report.Damaged) == 0 {
 		logger.Info(message, "topics", report.Topics)
 		return

@@ -13,8 +13,6 @@ import (
 
 // TakeoverOptions configure TakeOver. The zero value is ready to use.
 type TakeoverOptions struct {
-	// AllTopics gives every topic new segments, and not only SQS queues and SNS topics.
-	AllTopics bool
 	// AllowMissing accepts a copy of the bucket that lacks the bodies of some messages.
 	AllowMissing bool
 	// IgnoreRestore takes over although the restore of a stack has suspended deletions.
@@ -50,8 +48,8 @@ func (t *Takeover) CompletesUpgrade() bool {
 }
 
 // TakeOver makes the storage's table or database the one that deletes from its bucket, and returns when its deletion gate is
-// open. First it opens new segments, which is all that it does without a bucket. If it completes an upgrade, it opens them only
-// with o.AllTopics. It can be repeated after an interruption.
+// open. First it opens new segments, unless it completes an upgrade. That is all that it does without a bucket.
+// It can be repeated after an interruption.
 //
 // Servers may be running, unless the bucket is not the one that the database has recorded. It must then be a copy of that
 // bucket, and replaces it. The recorded bucket is not used.
@@ -75,8 +73,8 @@ func TakeOver(ctx context.Context, storage Storage, o TakeoverOptions) (*Takeove
 	}
 	defer stores.Close()
 	// An open gate shows that a takeover is complete, so the segments come first.
-	if o.AllTopics || !t.CompletesUpgrade() {
-		if t.Renewed, err = stores.RenewSegments(ctx, o.AllTopics); err != nil {
+	if !t.CompletesUpgrade() {
+		if t.Renewed, err = stores.RenewSegments(ctx); err != nil {
 			return nil, unfinishedTakeover(err)
 		}
 	}

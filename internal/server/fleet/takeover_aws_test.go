@@ -82,14 +82,13 @@ func TestTakeoverChoosesAnOldTableAndHandsItsBucketToACopy(t *testing.T) {
 func TestOnlyTheTakeoverAfterAnUpgradeKeepsTheSegments(t *testing.T) {
 	for name, c := range map[string]struct {
 		// checkedBy is the table for which the gate was last maintained, or empty.
-		checkedBy          string
-		allTopics, upgrade bool
-		renewed            int
+		checkedBy string
+		upgrade   bool
+		renewed   int
 	}{
-		"in use":                    {checkedBy: "table", upgrade: true},
-		"in use, with new segments": {checkedBy: "table", allTopics: true, upgrade: true, renewed: 1},
-		"restored":                  {checkedBy: "original", renewed: 1},
-		"restored from older data":  {renewed: 1},
+		"in use":                   {checkedBy: "table", upgrade: true},
+		"restored":                 {checkedBy: "original", renewed: 1},
+		"restored from older data": {renewed: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			must := func(err error) {
@@ -106,8 +105,6 @@ func TestOnlyTheTakeoverAfterAnUpgradeKeepsTheSegments(t *testing.T) {
 			sys := system.New(system.Deps{Meta: stores.Meta, Blob: stores.Blob})
 			_, _, err = sys.Topics.Create(ctx, "jobs", topics.Defaults())
 			must(err)
-			_, _, err = sys.Topics.CreateSubscription(ctx, "jobs", record.SQSSubscription, topics.SubscriptionDefaults(), topics.Start{})
-			must(err)
 			if c.checkedBy != "" {
 				owner := *stores.Owner
 				owner.Identity.Name = "table " + c.checkedBy + " in " + storage.Bucket.Region
@@ -115,7 +112,7 @@ func TestOnlyTheTakeoverAfterAnUpgradeKeepsTheSegments(t *testing.T) {
 				must(err)
 			}
 
-			got, err := fleet.TakeOver(ctx, storage, fleet.TakeoverOptions{AllTopics: c.allTopics})
+			got, err := fleet.TakeOver(ctx, storage, fleet.TakeoverOptions{})
 			must(err)
 			gate := stores.Owner.Gate()
 			takenOverAt, err := gate.TakenOverAt(ctx)
@@ -124,6 +121,9 @@ func TestOnlyTheTakeoverAfterAnUpgradeKeepsTheSegments(t *testing.T) {
 			must(err)
 			if !isOpen || got.CompletesUpgrade() != c.upgrade || (takenOverAt == 0) != c.upgrade || got.Renewed.Topics != c.renewed {
 				t.Errorf("got %+v, taken over at %d, open: %t; want an open gate after %+v", got, takenOverAt, isOpen, c)
+			}
+			if again, err := fleet.TakeOver(ctx, storage, fleet.TakeoverOptions{}); err != nil || again.Renewed.Topics != 1 {
+				t.Errorf("a second takeover returns %+v, %v; want new segments for the topic", again, err)
 			}
 		})
 	}

@@ -123,7 +123,7 @@ func flagGroups() map[string][]flagGroup {
 			progress,
 		},
 		"spillway restore": {
-			{title: "Common flags", flags: []string{"data", "config", "new-segments", "temp-dir"}},
+			{title: "Common flags", flags: []string{"data", "config", "temp-dir"}},
 			{title: "Continuous backup", flags: []string{"time", "generation", "drill", "allow-missing", "if-needed"}},
 			{title: "Stack on AWS", flags: []string{"stack", "table", "cancel", "dry-run", "yes"}},
 			{title: "One topic", flags: []string{"topic", "as", "from-postgres"}},
@@ -140,7 +140,7 @@ func flagGroups() map[string][]flagGroup {
 			progress,
 		},
 		"spillway takeover": {
-			{title: "Common flags", flags: []string{"config", "new-segments", "allow-missing", "ignore-restore", "dry-run", "yes"}},
+			{title: "Common flags", flags: []string{"config", "allow-missing", "ignore-restore", "dry-run", "yes"}},
 			postgres,
 			{title: "Storage in DynamoDB", flags: []string{"aws", "table"}},
 			bucket,

@@ -23,8 +23,7 @@ const journalKey = "restores/latest.json"
 type journal struct {
 	// Result is the report so far. Its State is StateUnfinished until the restore has finished or is canceled.
 	Result
-	Started     time.Time `json:"started"`
-	AllSegments bool      `json:"all_segments,omitempty"`
+	Started time.Time `json:"started"`
 	// Prepared is when the new table was ready for the switch, and Snapshot is what it held then. It has deleted nothing earlier.
 	Prepared time.Time `json:"prepared,omitzero"`
 	Snapshot snapshot  `json:"snapshot,omitzero"`

@@ -24,8 +24,6 @@ type Options struct {
 	Table string
 	// AllowMissing continues although messages are missing or damaged.
 	AllowMissing bool
-	// NewSegments renews the segments of all topics. A resumed restore remembers it.
-	NewSegments bool
 	// DryRun only checks that the restore can start or continue.
 	DryRun bool
 	// Confirm is called before the first change, with a phrase that follows "this will". An error ends the restore.
@@ -53,7 +51,6 @@ func (r *Restorer) Restore(ctx context.Context, o Options) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	j.AllSegments = j.AllSegments || o.NewSegments
 	if o.DryRun {
 		j.Steps, j.Commands = steps, Commands{Resume: r.resumeCommand(j, o.AllowMissing)}
 		return &j.Result, nil
@@ -188,7 +185,7 @@ func (r *run) adapt(ctx context.Context) (err error) {
 		}
 	}
 	r.Progress("opening new segments")
-	j.NewSegments, err = sys.RenewSegments(ctx, j.AllSegments)
+	j.NewSegments, err = sys.RenewSegments(ctx)
 	return err
 }
 

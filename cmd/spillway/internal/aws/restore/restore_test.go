@@ -286,7 +286,7 @@ func TestGoingBack(t *testing.T) {
 	}
 }
 
-func TestNewSegmentsIsRememberedByAResumedRestore(t *testing.T) {
+func TestResumedRestoreRenewsAllTopics(t *testing.T) {
 	in := newIncident(t)
 	_, before := in.old.openSegment("jobs")
 	_, err := in.restorer(func(c call) *httptest.ResponseRecorder {
@@ -294,7 +294,7 @@ func TestNewSegmentsIsRememberedByAResumedRestore(t *testing.T) {
 			return c.fail(http.StatusBadRequest, "Broken")
 		}
 		return c.apply()
-	}).Restore(t.Context(), confirmed(restore.Options{Time: in.at, NewSegments: true}))
+	}).Restore(t.Context(), confirmed(restore.Options{Time: in.at}))
 	wantError(t, err, queue.KindConflict, "Broken")
 	result := in.mustRestore(restore.Options{Time: in.at})
 	if _, after := in.open(in.newTable()).openSegment("jobs"); after == before || result.NewSegments.Topics != 3 {
@@ -401,8 +401,8 @@ func TestStackThatIsSwitchedTooEarlyIsStillPrepared(t *testing.T) {
 	}
 	in.stack.table = in.newTable()
 	result := in.mustRestore(restore.Options{Time: in.at})
-	if result.Undeleted != 1 || result.NewSegments.Topics != 1 || len(result.Declarations) != 1 || !strings.Contains(result.Declarations[0], "Revision") {
-		t.Errorf("got %+v, want an undeleted object, a renewed queue, and the advice to deploy the services", result)
+	if result.Undeleted != 1 || result.NewSegments.Topics != 3 || len(result.Declarations) != 1 || !strings.Contains(result.Declarations[0], "Revision") {
+		t.Errorf("got %+v, want an undeleted object, renewed topics, and the advice to deploy the services", result)
 	}
 }
 

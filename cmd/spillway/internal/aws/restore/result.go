@@ -78,7 +78,7 @@ func (r *Restorer) resumeCommand(j *journal, allowMissing bool) string {
 	if j.Time.IsZero() {
 		flags = "--table " + j.NewTable
 	}
-	return r.command(j.Stack, flags+flagIf(j.AllSegments, "--new-segments")+flagIf(allowMissing, "--allow-missing"))
+	return r.command(j.Stack, flags+flagIf(allowMissing, "--allow-missing"))
 }
 
 // flagIf returns a flag with a leading space, or "" if it is not set.

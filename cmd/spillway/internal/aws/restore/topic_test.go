@@ -125,16 +125,16 @@ func TestPrintedCommandsKeepTheFlags(t *testing.T) {
 	must(t, err)
 	wantEqual(t, "the command for a topic", topic.Command, at+" --allow-missing --topic orders --as again")
 
-	planned, err := in.restore(restore.Options{Time: in.at, NewSegments: true, AllowMissing: true, DryRun: true})
+	planned, err := in.restore(restore.Options{Time: in.at, AllowMissing: true, DryRun: true})
 	must(t, err)
-	wantEqual(t, "the command of a dry run", planned.Commands.Resume, at+" --new-segments --allow-missing")
+	wantEqual(t, "the command of a dry run", planned.Commands.Resume, at+" --allow-missing")
 
 	in.objects.Expire(bucket, in.needed)
-	unfinished, err := in.restore(restore.Options{Time: in.at, NewSegments: true})
+	unfinished, err := in.restore(restore.Options{Time: in.at})
 	wantError(t, err, queue.KindCorrupt, "missing")
-	wantEqual(t, "the command that resumes", unfinished.Commands.Resume, at+" --new-segments")
+	wantEqual(t, "the command that resumes", unfinished.Commands.Resume, at)
 	_, err = in.restoreTopic(in.readOnly(), orders)
-	wantError(t, err, queue.KindConflict, "resume it with: "+at+" --new-segments;")
+	wantError(t, err, queue.KindConflict, "resume it with: "+at+";")
 }
 
 func TestTopicWithAnExpiredBody(t *testing.T) {

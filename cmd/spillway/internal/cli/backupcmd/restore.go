@@ -28,8 +28,7 @@ func RestoreCommand(env *app.Env, checkStorage servercmd.CheckFunc) *cobra.Comma
 		Long: `Restore BACKUP, which is a file, - for standard input, or the s3://BUCKET/PREFIX of a continuous backup. A
 truncated or damaged backup is rejected, and none of it is restored.
 
-SQS queues and SNS topics continue in new segments, so that no MessageId is used twice. In other topics, new
-messages get the IDs of those that were lost, unless you use --new-segments.
+All topics continue in new segments, so that no new message gets the ID of a lost one.
 
 A continuous backup is restored to the last time that was shipped, or to --time. Its bucket is only read. The
 credentials come from the AWS configuration, and --bucket-endpoint names an S3-compatible store.
@@ -128,13 +127,11 @@ type restoreMode struct {
 	// These apply only to a restore from a bucket into a data folder.
 	drill, allowMissing, ifNeeded bool
 
-	newSegments bool
 	// verifyOnly leaves the records as they are in the backup.
 	verifyOnly bool
 }
 
 func (m *restoreMode) register(fs *pflag.FlagSet) {
-	fs.BoolVar(&m.newSegments, "new-segments", false, "continue all topics in new segments, not only SQS queues and SNS topics, so that no message ID is reused")
 	fs.BoolVar(&m.drill, "drill", false, "restore a copy that never ships to this backup, even with the same --backup-to")
 	fs.BoolVar(&m.allowMissing, "allow-missing", false, "if message bodies are missing or damaged, restore the rest and list the affected messages")
 	fs.BoolVar(&m.ifNeeded, "if-needed", false, "succeed without restoring if the folder has a server's data, or if there is no backup yet")

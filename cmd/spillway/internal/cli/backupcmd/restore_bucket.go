@@ -81,14 +81,7 @@ func (s *bucketSource) printRestored(w io.Writer, to string) error {
 		Time: formatRestoreTime(s.stateTime()), LastShipped: formatRestoreTime(s.restored.LastShipped.Time()),
 		NewSegments: s.renewed,
 	}
-	reuse := ", and their IDs will be reused"
-	switch {
-	case s.mode.newSegments && len(s.renewed.Damaged) == 0:
-		reuse = ""
-	case s.renewed.Topics > 0:
-		reuse += " except in topics with new segments"
-	}
-	r.Warning = "messages produced after " + r.Time + " are lost" + reuse + "; messages acknowledged after that time are delivered again"
+	r.Warning = "messages produced after " + r.Time + " are lost; messages acknowledged after that time are delivered again"
 	return s.run.PrintResult(w, r, func() string {
 		var b strings.Builder
 		for _, name := range r.Missing {

@@ -11,11 +11,8 @@ import (
 // restorer returns the options of a restore that stores the result of its renewal in report.
 func (m *restoreMode) restorer(report *local.RenewReport) local.Restorer {
 	rs := local.Restorer{OnRenewed: func(r local.RenewReport) { *report = r }}
-	switch {
-	case m.verifyOnly:
+	if m.verifyOnly {
 		rs.Renew = local.RenewNone
-	case m.newSegments:
-		rs.Renew = local.RenewAll
 	}
 	return rs
 }

@@ -28,7 +28,7 @@ type stackRestore struct {
 // stackOnlyFlags need --stack, and sharedRestoreFlags apply to a stack and to a backup.
 var (
 	stackOnlyFlags     = []string{"table", "cancel", "dry-run", "yes"}
-	sharedRestoreFlags = []string{"time", "region", "allow-missing", "new-segments", "progress", "no-progress"}
+	sharedRestoreFlags = []string{"time", "region", "allow-missing", "progress", "no-progress"}
 )
 
 // withStackRestore makes c restore a stack instead of a backup if --stack is given.
@@ -82,7 +82,7 @@ func (s *stackRestore) validate(c *cobra.Command, args []string) (err error) {
 func (s *stackRestore) validateTarget() error {
 	switch {
 	case s.cancel:
-		return app.RejectFlags(s.fs, "cannot be used with --cancel", "time", "table", "allow-missing", "new-segments")
+		return app.RejectFlags(s.fs, "cannot be used with --cancel", "time", "table", "allow-missing")
 	case s.fs.Changed("table") && s.fs.Changed("time"):
 		return exit.Usagef("--table: cannot be used with --time")
 	case !s.fs.Changed("table") && !s.fs.Changed("time"):
@@ -109,7 +109,7 @@ func (s *stackRestore) run(ctx context.Context) error {
 		do = restorer.Cancel
 	}
 	result, err := do(ctx, restore.Options{
-		Stack: s.stack, Time: at, Table: s.table, AllowMissing: s.isSet("allow-missing"), NewSegments: s.isSet("new-segments"),
+		Stack: s.stack, Time: at, Table: s.table, AllowMissing: s.isSet("allow-missing"),
 		DryRun: s.dryRun, Confirm: s.confirm,
 	})
 	if result == nil {

@@ -47,10 +47,9 @@ objects there. Run this after a restore with the tools of PostgreSQL or DynamoDB
 deletion gate. The chosen store deletes every object that only other stores refer to, so never let a rehearsal or a
 staging system take over the bucket of a deployment that is in use.
 
-First, SQS queues and SNS topics continue in new segments, so that no new message gets the MessageId of a lost one.
---new-segments does the same for all topics. This also happens if the store is already the chosen one, and it is all
-that happens on PostgreSQL without a bucket. The exception is a store that is in use and whose bucket has never had a
-chosen store, as after an upgrade: it gets new segments only with --new-segments.
+First, all topics continue in new segments, so that no new message gets the ID of a lost one. This also happens if the
+store is already the chosen one, and it is all that happens on PostgreSQL without a bucket. The exception is the first
+takeover of a store that is in use and whose bucket has never had a chosen store, as after an upgrade.
 
 The command opens the storage directly, and servers can keep running. It can take a minute, and can be repeated if it
 is interrupted. It refuses while "spillway restore --stack" is unfinished: resume or cancel that instead.
@@ -79,7 +78,6 @@ The exit code is 6 if a damaged topic could not be given new segments.`,
 		},
 	}
 	fs := c.Flags()
-	fs.BoolVar(&f.options.AllTopics, "new-segments", false, "let all topics continue in new segments, and not only SQS queues and SNS topics")
 	fs.BoolVar(&f.options.AllowMissing, "allow-missing", false, "accept a copy of the bucket that lacks the bodies of some messages")
 	fs.BoolVar(&f.options.IgnoreRestore, "ignore-restore", false, "take over despite an unfinished restore of a stack; only if that stack no longer exists")
 	fs.BoolVar(&f.dryRun, "dry-run", false, "print what would happen, and change nothing")
@@ -106,7 +104,7 @@ func takeOver(ctx context.Context, env *app.Env, storage fleet.Storage, f *takeo
 		}
 		// New segments alone lose nothing.
 		if !f.dryRun && !f.yes && changesChoice(t) {
-			if err := env.Confirm(ctx, takeoverEffect(t, bucket, o.AllTopics)); err != nil {
+			if err := env.Confirm(ctx, takeoverEffect(t, bucket)); err != nil {
 				return false, err
 			}
 		}
@@ -126,7 +124,7 @@ func takeOver(ctx context.Context, env *app.Env, storage fleet.Storage, f *takeo
 		out.PreviousGate, out.PreviousChosen = t.Gate.State, t.Gate.Chosen
 	}
 	if f.dryRun {
-		return c.PrintResult(env.Stdout, out, func() string { return "would " + takeoverEffect(t, bucket, o.AllTopics) + "\n" })
+		return c.PrintResult(env.Stdout, out, func() string { return "would " + takeoverEffect(t, bucket) + "\n" })
 	}
 	out.NewSegments = &t.Renewed
 	if err := c.PrintResult(env.Stdout, out, func() string { return takeoverText(t, bucket) }); err != nil {
@@ -177,17 +175,14 @@ func takeoverNotices(t *fleet.Takeover, bucket string) []string {
 	}
 	lines = append(lines, "any other store that uses the bucket will lose the bodies of its newer messages, so stop its servers")
 	if t.CompletesUpgrade() {
-		lines = append(lines, "if this store was restored, add --new-segments, so that no new message gets the ID of a lost one")
+		lines = append(lines, "if this store was restored, run this command a second time, so that no new message gets the ID of a lost one")
 	}
 	return append(lines, "if this store was restored, spillway fsck shows whether the bucket still has all that it needs")
 }
 
 // takeoverEffect returns a clause that follows "This will" or "would".
-func takeoverEffect(t *fleet.Takeover, bucket string, allTopics bool) string {
-	segments := "open new segments for its SQS queues and SNS topics"
-	if allTopics {
-		segments = "open new segments for all its topics"
-	}
+func takeoverEffect(t *fleet.Takeover, bucket string) string {
+	const segments = "open new segments for all its topics"
 	if !changesChoice(t) {
 		return "keep the data of " + t.Store + " as it is, and " + segments
 	}
@@ -195,7 +190,7 @@ func takeoverEffect(t *fleet.Takeover, bucket string, allTopics bool) string {
 	if t.PreviousBucket != "" {
 		effect += " in place of bucket " + t.PreviousBucket
 	}
-	if allTopics || !t.CompletesUpgrade() {
+	if !t.CompletesUpgrade() {
 		effect += ", " + segments
 	}
 	return effect + ", and have its servers delete every object in " + bucket + " that only other stores refer to"

@@ -11,11 +11,10 @@ import (
 func TestFirstTakeoverSaysWhetherItOpensSegments(t *testing.T) {
 	for name, c := range map[string]struct {
 		signOfCopy, notice string
-		allTopics, opens   bool
+		opens              bool
 	}{
-		"in use":              {notice: "add --new-segments"},
-		"with --new-segments": {notice: "has no chosen store", allTopics: true, opens: true},
-		"restored":            {signOfCopy: "it was restored", notice: "table t may be a copy: it was restored", opens: true},
+		"in use":   {notice: "run this command a second time"},
+		"restored": {signOfCopy: "it was restored", notice: "table t may be a copy: it was restored", opens: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			gate := &bucketowner.Status{State: bucketowner.StateClosed, NeverChosen: true}
@@ -23,7 +22,7 @@ func TestFirstTakeoverSaysWhetherItOpensSegments(t *testing.T) {
 			if notices := strings.Join(takeoverNotices(takeover, "b"), "\n"); !strings.Contains(notices, c.notice) {
 				t.Errorf("got the notices %q, want %q", notices, c.notice)
 			}
-			if effect := takeoverEffect(takeover, "b", c.allTopics); strings.Contains(effect, "open new segments") != c.opens {
+			if effect := takeoverEffect(takeover, "b"); strings.Contains(effect, "open new segments") != c.opens {
 				t.Errorf("got the effect %q, want new segments: %t", effect, c.opens)
 			}
 		})
