@@ -1432,6 +1432,7 @@ paths:
       description: |
         A function is checked with a dry run. If the server may not invoke it, the request fails with
         `invalid_argument`, and the error message contains the command that grants the permission.
+        Replacing an asynchronous trigger without a `mode` fails with `invalid_argument` too.
       requestBody:
         required: true
         content:

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -20,6 +21,9 @@ func (r *resource) keepsAsync(stored *client.Trigger, declared client.TriggerCon
 // can, so that a rollback of the file or a manual change does not stop the next start.
 func (r *resource) withStoredMode(stored *client.Trigger, declared client.TriggerConfig) (client.TriggerConfig, error) {
 	if !r.keepsAsync(stored, declared) {
+		if stored.Mode == client.TriggerAsync { // the server changes the mode only on request
+			declared.Mode = cmp.Or(declared.Mode, client.TriggerSync)
+		}
 		return declared, nil
 	}
 	if declared.BatchSize > 1 || declared.Window > 0 {

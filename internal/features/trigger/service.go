@@ -106,7 +106,7 @@ func managedBySNS() error {
 
 // Put creates a subscription's trigger or replaces its config, which ends a cooldown. An empty Secret keeps the stored
 // secret if the URL is unchanged. The returned Trigger has no Health. For an SNS subscription, the config must have only a
-// Concurrency. A synchronous trigger without a Timeout takes its function's.
+// Concurrency. A synchronous trigger without a Timeout takes its function's. Replacing an asynchronous trigger needs a Mode.
 //
 // Errors: KindNotFound for the topic or subscription, KindInvalid, and those of topics.CheckScope, Hooks.Check and the
 // store.
@@ -132,9 +132,6 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 		c.Secret = current.Secret
 	}
 	c, warning := s.fitToFunction(ctx, c, requestedTimeout, current)
-	if current.IsAsync() && requestedMode == "" && c.URL != "" {
-		warning = "the trigger was asynchronous, and now waits for each call, so the webhook's status 202 acknowledges a message"
-	}
 	scope := topics.SendingScopeOf(ctx)
 	if current != nil && current.TriggerConfig == c && !scope.TakesOver(current.Scope, m.Name) {
 		s.Waker.OnChanged(m, sub) // the request that stored the config may have stopped before it sent the event
@@ -146,7 +143,11 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 	if err := s.checkTarget(ctx, m, sub, c); err != nil {
 		return Trigger{}, false, err
 	}
+	var refusal error
 	sub, err = s.Topics.SetTrigger(ctx, m, subscription, func(old *record.Trigger) *record.Trigger {
+		if refusal = checkMode(old, requestedMode); refusal != nil {
+			return old
+		}
 		now := s.Clock.Millis()
 		if old == nil {
 			return &record.Trigger{ID: s.IDs.ID(), TriggerConfig: c, Created: now, Modified: now, Scope: scope}
@@ -156,10 +157,19 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 			Confirmed: old.Confirmed && old.SNS.Endpoint == c.SNS.Endpoint,
 		}
 	})
-	if err != nil {
+	if err := cmp.Or(err, refusal); err != nil {
 		return Trigger{}, false, err
 	}
 	return toTrigger(m, sub).withWarning(warning), current == nil, nil
+}
+
+// checkMode refuses to make a trigger synchronous by default, because a webhook's 202 would then acknowledge jobs that have not run.
+func checkMode(old *record.Trigger, requested queue.TriggerMode) error {
+	if !old.IsAsync() || requested != "" {
+		return nil
+	}
+	return queue.Invalid("mode", nil, "is required, because the trigger is asynchronous and all of its settings are replaced; "+
+		"pass async with a job timeout of %v to keep that, or sync to change it", old.JobTimeout)
 }
 
 // Prepare validates the config of an SNS subscriber, and returns the trigger for a topics.NewSubscription.

@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Write sets some values of an item, which Read has found in the given state. It creates a missing trigger, schedule or link.
@@ -132,6 +133,7 @@ func writeTrigger(ctx context.Context, sys *system.System, topic, name, value st
 	if err := json.Unmarshal([]byte(value), &t); err != nil {
 		return err
 	}
+	t.Mode = cmp.Or(t.Mode, queue.TriggerSync) // a synchronous trigger is stored without its mode
 	_, _, err := sys.Triggers.Put(catalog.WithScope(ctx, t.Scope), topic, name, t.TriggerConfig)
 	return err
 }

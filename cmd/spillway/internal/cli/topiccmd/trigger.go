@@ -10,7 +10,6 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
-	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/resourceflag"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -28,17 +27,12 @@ func triggerAdd(env *app.Env) *cobra.Command {
 	var f resourceflag.Trigger
 	c := env.APICommand("add TOPIC SUBSCRIPTION", "Add a trigger to a subscription, or replace its trigger",
 		func(ctx context.Context, s *app.Connection, args []string) error {
-			if f.OnlyConcurrency() && asyncTrigger(ctx, s.Client, args) == nil {
+			if f.OnlyConcurrency() {
 				return setSNSConcurrency(ctx, s, args, &f)
 			}
 			config, err := f.Config(env.FlagEnvironment())
 			if err != nil {
 				return err
-			}
-			// A webhook's 202 would then acknowledge the backlog unprocessed.
-			if previous := asyncTrigger(ctx, s.Client, args); previous != nil && config.Mode == "" {
-				return exit.Usagef("the trigger is asynchronous, and this command replaces all of its settings; "+
-					"add --mode async --job-timeout %s to keep that, or --mode sync to change it", render.Seconds(&previous.JobTimeout))
 			}
 			t, err := s.Client.SetTrigger(ctx, args[0], args[1], config)
 			if config.Forward != nil && errors.Is(err, client.ErrSubscriptionNotFound) {
@@ -83,15 +77,6 @@ For an SNS subscription, pass only --concurrency. Its other settings stay the sa
 		}
 	}
 	return c
-}
-
-// asyncTrigger returns the subscription's trigger if it is asynchronous, and otherwise nil. The request that changes the trigger
-// reports any error that matters.
-func asyncTrigger(ctx context.Context, c *client.Client, args []string) *client.Trigger {
-	if t, err := c.GetTrigger(ctx, args[0], args[1]); err == nil && t.Mode == client.TriggerAsync {
-		return t
-	}
-	return nil
 }
 
 func setSNSConcurrency(ctx context.Context, s *app.Connection, args []string, f *resourceflag.Trigger) error {
