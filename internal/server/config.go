@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
+	"github.com/spillway-mq/spillway/internal/store/copyhold"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -131,6 +132,8 @@ type Options struct {
 	Presigner blob.Presigner
 	// Owner is Binding.Owner.
 	Owner *bucketowner.Stores
+	// Hold is system.Deps.Hold, for storage without a bucket. It may be nil.
+	Hold *copyhold.Hold
 	// Deployment identifies the stores to clients; see DeploymentID. It may be empty.
 	Deployment string
 	// Incarnation lets readers notice that the stores were restored from a backup. It may be zero.

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -15,7 +16,7 @@ type ProblemSource func(context.Context, record.Scope) []wire.Problem
 func ReportProblems(s *Server, source ProblemSource) { s.configProblems.Store(&source) }
 
 // problems returns the problems that belong to no row of the overview, as far as a caller with the given scope may see them.
-// The API adds that of the deletion gate.
+// The API adds those of the deletion gate and of a copy.
 func (s *Server) problems(ctx context.Context, scope record.Scope) []wire.Problem {
 	set := s.current()
 	all := append(s.cert.problems(), diskProblems(s.options.Disk, set.sys.Overview, scope)...)
@@ -30,11 +31,16 @@ func (s *Server) problems(ctx context.Context, scope record.Scope) []wire.Proble
 		all = append(all, s.losses.Problems(ctx, set.records, scope)...)
 	}
 	all = append(all, set.sys.Maintenance.Problems(ctx)...)
+	if len(set.sys.Diagnose.HoldProblems(ctx, scope)) > 0 { // the outboxes are the original's, which the advice would make a copy take over
+		return all
+	}
 	return append(all, s.outboxProblems(scope)...)
 }
 
 // scrapedProblems returns the problems that belong to no row of the overview, for the metrics.
 func (s *Server) scrapedProblems(ctx context.Context) []wire.Problem {
-	gate := s.current().gateMonitor.BriefProblems(ctx) // first, because a slow outbox can use up the scrape's time
-	return append(s.problems(ctx, ""), gate...)
+	set := s.current()
+	gate := set.gateMonitor.BriefProblems(ctx) // first, because a slow outbox can use up the scrape's time
+	hold := set.sys.Diagnose.HoldProblems(ctx, "")
+	return slices.Concat(s.problems(ctx, ""), hold, gate)
 }

@@ -38,6 +38,7 @@ func (set *serviceSet) installAPI(o *Options, cert *certificate) {
 	if previous := set.api.Load(); previous != nil {
 		d.Replaces = *previous
 	}
+	set.triggers.managed.Store(new(o.managedScope())) // first, so that no new token finds its triggers suspended
 	set.api.Store(new(rest.New(set.sys, d)))
 }
 

@@ -99,7 +99,7 @@ func (s *Server) newServiceSet(previous *serviceSet) *serviceSet {
 		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: set.stores.Relay,
 		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished, Acknowledged: acknowledged,
 		Deduplicated: s.metrics.traffic.deduplicated, Dropped: s.metrics.drops.dropped,
-		Triggers: set.triggers.hooks(), Timers: timers, Background: rollInBackground,
+		Triggers: set.triggers.hooks(), Hold: o.Hold, Timers: timers, Background: rollInBackground,
 		OnlyProcess: !o.Profile.Shared, Repeatable: o.TestMode, OnRollCall: onRollCall, Handovers: handovers,
 		PromotionHeld: func(m *catalog.Map) bool { return s.outboxesHold(set.sys, m) },
 		Files:         func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },

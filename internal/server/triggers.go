@@ -3,11 +3,13 @@ package server
 import (
 	"cmp"
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/spillway-mq/spillway/internal/features/trigger"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/target"
 )
 
@@ -20,6 +22,8 @@ type triggerRunner struct {
 	targets *target.Targets
 	calls   *prometheus.HistogramVec
 	grace   time.Duration
+	// managed is Access.managedScope of the current settings. It is nil until the API is installed.
+	managed atomic.Pointer[record.Scope]
 	// stop ends lifetime, after which running calls have only the grace period. A failover does not end it.
 	lifetime context.Context //nolint:containedctx // the lifetime of the calls
 	stop     context.CancelFunc
@@ -52,8 +56,15 @@ func newTriggerCalls() *prometheus.HistogramVec {
 func (runner *triggerRunner) hooks() trigger.Hooks {
 	return trigger.Hooks{
 		Check: runner.targets.Check, ReadTimeout: runner.targets.ReadTimeout, Target: runner.targets.Target,
-		OnCall: runner.observeCall, StopGrace: runner.grace,
+		OnCall: runner.observeCall, StopGrace: runner.grace, ManagedScope: runner.managedScope,
 	}
+}
+
+func (runner *triggerRunner) managedScope() record.Scope {
+	if scope := runner.managed.Load(); scope != nil {
+		return *scope
+	}
+	return ""
 }
 
 func (runner *triggerRunner) observeCall(c trigger.Call) {

@@ -2,6 +2,7 @@ package system
 
 import (
 	"github.com/spillway-mq/spillway/internal/features/activity"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/monitor/overview"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 )
@@ -16,6 +17,7 @@ func newOverview(d *Deps, index *activity.Index) *overview.Cache {
 		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, CacheBytes: overviewCacheBytes, Targets: d.Targets,
 		Profile: Profile{Shared: d.Profile.Shared, PayloadTTL: d.Profile.PayloadTTL}, PayloadsSweptUntil: d.PayloadsSweptUntil,
 		DefaultMaxLatency: d.DefaultMaxLatency, damage: d.damage, presence: d.presence,
+		Hold: d.Hold, Triggers: trigger.Hooks{ManagedScope: d.Triggers.ManagedScope},
 	}
 	return overview.New(overview.Deps{Clock: d.Clock, PaidCalls: d.Profile.SaveMonitorCalls, Open: func() overview.Services {
 		calls := meter.New()

@@ -47,6 +47,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/monitor/overview"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
+	"github.com/spillway-mq/spillway/internal/store/copyhold"
 	"github.com/spillway-mq/spillway/internal/store/cursorgroup"
 	"github.com/spillway-mq/spillway/internal/store/damage"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
@@ -65,6 +66,8 @@ type Deps struct {
 	Presigner blob.Presigner
 	// Gate guards the deletions from Blob. It is required if that is a bucket, which a copy of Meta may share, and nil otherwise.
 	Gate *bucketowner.Gate
+	// Hold says whether the store is a copy that holds back its deliveries. It defaults to that of Gate, if there is one.
+	Hold *copyhold.Hold
 	// PromotionHeld is delay.Deps.Held.
 	PromotionHeld func(*catalog.Map) bool
 	// Primary identifies the database server that the stores are bound to and the incarnation of their data, or is zero. A
@@ -155,6 +158,8 @@ type System struct {
 	Audit *audit.Store
 	// Gate is Deps.Gate.
 	Gate *bucketowner.Gate
+	// Hold is Deps.Hold.
+	Hold *copyhold.Hold
 
 	// Catalog resolves topic names for all other services, and Topics manages topics and subscriptions.
 	Catalog   *catalog.Service
@@ -212,6 +217,9 @@ func New(d Deps) *System {
 	if d.Logger == nil {
 		d.Logger = slog.New(slog.DiscardHandler)
 	}
+	if d.Hold == nil && d.Gate != nil {
+		d.Hold = copyhold.New(d.Gate.CheckHold, d.Clock)
+	}
 	unguarded := d.Blob
 	d.Blob = d.Gate.Guard(d.Blob)
 	if d.damage == nil {
@@ -223,7 +231,7 @@ func New(d Deps) *System {
 		})
 	}
 	s := &System{
-		Gate: d.Gate, Hub: notify.NewHub(), Damage: d.damage, Presence: d.presence, ids: d.IDs, clock: d.Clock, logger: d.Logger,
+		Gate: d.Gate, Hold: d.Hold, Hub: notify.NewHub(), Damage: d.damage, Presence: d.presence, ids: d.IDs, clock: d.Clock, logger: d.Logger,
 	}
 	index := activity.Deps{IDs: d.IDs, Clock: d.Clock, NameOf: func(id queue.TopicID) string { return s.Catalog.NameOf(id) }}
 	if d.Profile.ActivityIndex {
@@ -358,7 +366,7 @@ func New(d Deps) *System {
 	s.Triggers = trigger.New(trigger.Deps{
 		Meta: d.Meta, Catalog: s.Catalog, Topics: s.Topics, Consume: s.Consume, Waker: waker, IDs: d.IDs, Clock: d.Clock,
 		Produce: s.Produce, Delay: s.Delay, Backlog: s.Backlog, Results: s.Results, CursorGroups: groups, Logger: d.Logger, Hooks: d.Triggers,
-		Deduplicated: d.Deduplicated,
+		Deduplicated: d.Deduplicated, Hold: d.Hold,
 	})
 	s.Diagnose = diagnose.New(diagnose.Deps{
 		Meta: d.Meta, Damage: s.Damage, Catalog: s.Catalog, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,

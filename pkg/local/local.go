@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
+	"github.com/spillway-mq/spillway/internal/store/copyhold"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/primary"
@@ -204,11 +205,15 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 	if err != nil {
 		return nil, errors.Join(err, opened.close())
 	}
+	hold := copyhold.New(copyhold.CheckFolder(absolute(o.Dir)), time.Now)
+	if verdict, _ := hold.Verdict(ctx); verdict.Holds() && o.Logger != nil { // the dispatchers log an error
+		o.Logger.Warn("triggers, SNS deliveries and outboxes are held back, because "+verdict.Reason, "resume_with", verdict.Command)
+	}
 	signer := signedurl.NewSigner(opened.key)
 	options := server.Options{
 		Config: config, Meta: opened.meta, Blob: opened.objects(), Presigner: signer, Targets: catalog.LocalTargets(), PayloadsSweptUntil: swept,
 		Ready: opened.ready, StoreMetrics: promexport.CollectorFunc(opened.collect), CloseStores: opened.shutDown,
-		Listener: listener, Disk: opened.disk, Deployment: server.DeploymentID(opened.key[:]),
+		Hold: hold, Listener: listener, Disk: opened.disk, Deployment: server.DeploymentID(opened.key[:]),
 		Objects:     func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
 		Maintenance: &server.Maintenance{Records: opened.meta, Folder: absolute(o.Dir), File: objectPaths(o.Dir), Backup: opened.backup},
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/backup"
 	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/internal/store/bucketbackup"
+	"github.com/spillway-mq/spillway/internal/store/copyhold"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -199,8 +200,8 @@ func (rs Restorer) moveUp(stage, dir string) (moved []string, _ error) {
 		return nil, err
 	}
 	parts := []string{objectsName, keyName, metaName}
-	// The write-ahead log remains if the disk was too full to checkpoint it. Only a restore from a bucket has the other two.
-	for _, name := range []string{walName, bucketbackup.StateName, bucketbackup.JournalName} {
+	// The write-ahead log remains if the disk was too full to checkpoint it. Only a restore from a bucket has the others.
+	for _, name := range []string{walName, bucketbackup.StateName, bucketbackup.JournalName, copyhold.MarkerName} {
 		if _, err := os.Stat(filepath.Join(stage, name)); err == nil {
 			parts = append(parts, name)
 		}

@@ -30,7 +30,7 @@ func importedBy() map[string]string {
 	add(all, "internal/aws/", "cloud emf event grant invoke lambdacpu partition preset secret transient")
 	add(all, "internal/jobs/", "compact fsck maintenance scale")
 	add(all, "internal/store/", "blob blob/s3blob meta meta/driver meta/dynamometa meta/record")
-	add(all, "internal/store/", "bucketowner cursorgroup damage diskspace lease meter primary storeformat")
+	add(all, "internal/store/", "bucketowner copyhold cursorgroup damage diskspace lease meter primary storeformat")
 	add(all, "internal/transport/", "forwarded rest sqsmsg sqsqueue strictjson")
 	add(none, "internal/features/", "outbox")
 

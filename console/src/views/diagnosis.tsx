@@ -53,6 +53,7 @@ const titles: Record<string, string> = {
   reload_failed: "Reload failed",
   leftover_settings: "Leftover settings",
   work_overdue: "Overdue background work",
+  deliveries_held: "Deliveries held back",
   gate_closed: "Deletion gate closed",
   gate_waiting: "Deletion gate waiting",
   outbox_stalled: "Outbox stalled",

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/features/trigger"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 func renderedBy(trigger string) string {
@@ -61,4 +62,27 @@ func TestUnreadableTimeoutIsReported(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestStackChangesTheModeOfATriggerAndRollsThatBack(t *testing.T) {
+	inDeployment(t, func(t *testing.T, d *deployment) {
+		wantMode := func(when string, want queue.TriggerMode) {
+			t.Helper()
+			got, err := d.GetTrigger(t.Context(), "orders", "render")
+			d.must(err)
+			if got.Mode != want {
+				t.Errorf("%s: the trigger has the mode %q, want %q", when, got.Mode, want)
+			}
+		}
+		sync, async := renderedBy("function: f"), renderedBy("function: f, mode: async, job-timeout: 1h")
+		r := d.resource("Shop", "Topics", "SkipFunctionCheck")
+		r.apply(sync)
+		r.fail(async)
+		wantMode("after a rollback", "")
+		r.apply(async)
+		r.fail(sync)
+		wantMode("after the reverse rollback", queue.TriggerAsync)
+		r.apply(sync)
+		wantMode("without the setting", "")
+	})
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/named"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
+	"github.com/spillway-mq/spillway/internal/store/copyhold"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -40,7 +41,10 @@ const (
 	maxAttempts    = 5
 )
 
-var errNoLease = errors.New("another process drains the outbox")
+var (
+	errNoLease = errors.New("another process drains the outbox")
+	errHeld    = errors.New("the store is a copy")
+)
 
 // Deps are the services that a Drain uses.
 type Deps struct {
@@ -51,6 +55,8 @@ type Deps struct {
 	IDs     *queue.IDs
 	Clock   queue.Clock
 	Logger  *slog.Logger
+	// Hold, unless nil, keeps a copy of the store from taking the rows of its original.
+	Hold *copyhold.Hold
 	// AllowRepeats lets the drain continue after the application's database has lost writes, instead of stopping.
 	AllowRepeats bool
 	// LeaseOwner, unless empty, lets the drain take over at once from an earlier one with the same value, which must have stopped.
@@ -106,7 +112,7 @@ func (d *Drain) Run(ctx context.Context) {
 			continue
 		}
 		d.release(ctx) // another process may be able to reach what this one cannot
-		if _, conflict := meta.AsConditionFailed(err); conflict || errors.Is(err, errNoLease) || errors.Is(err, outboxdb.ErrStale) {
+		if _, conflict := meta.AsConditionFailed(err); conflict || errors.Is(err, errNoLease) || errors.Is(err, errHeld) || errors.Is(err, outboxdb.ErrStale) {
 			err = nil
 		}
 		if ctx.Err() == nil {
@@ -119,6 +125,9 @@ func (d *Drain) Run(ctx context.Context) {
 
 // drain verifies the checkpoint, and then sends batches for one verifyInterval.
 func (d *Drain) drain(ctx context.Context) error {
+	if held, err := d.deps.Hold.Holds(ctx); held || err != nil {
+		return cmp.Or(err, errHeld)
+	}
 	p, err := d.begin(ctx)
 	if err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/features/outbox"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
+	"github.com/spillway-mq/spillway/internal/store/copyhold"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
@@ -368,5 +369,24 @@ func TestServerWithOtherStorageCannotStopAnIdleOutbox(t *testing.T) {
 		stop()
 		time.Sleep(outboxdb.HeartbeatTTL)
 		f.want("cause", f.status(stray).Stopped.Cause, outbox.StorageBehind)
+	})
+}
+
+func TestCopyLeavesTheRowsUntilItIsResumed(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		dir := f.t.TempDir()
+		f.Must(copyhold.MarkFolder(dir))
+		f.hold = copyhold.New(copyhold.CheckFolder(dir), time.Now)
+		f.db.enqueue(numbered(0, 10, "a")...)
+		before := f.db.backup()
+		d, _ := f.start(f.db)
+		time.Sleep(time.Minute)
+		f.wantReceived("a", 0)
+		f.want("the outbox", f.db.backup(), before)
+		f.want("the last error", f.status(d).LastError, "")
+
+		f.Must(copyhold.ResumeFolder(dir))
+		time.Sleep(copyhold.RecheckInterval + time.Second)
+		f.wantReceived("a", 10)
 	})
 }

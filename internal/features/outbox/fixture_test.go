@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/features/framing"
 	"github.com/spillway-mq/spillway/internal/features/outbox"
+	"github.com/spillway-mq/spillway/internal/store/copyhold"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -28,6 +29,7 @@ type fixture struct {
 	db           *memorySource
 	scope        record.Scope
 	allowRepeats bool
+	hold         *copyhold.Hold
 	logger       *slog.Logger
 	// log has the output of all drains. Read it only after they have stopped.
 	log strings.Builder
@@ -64,7 +66,7 @@ func (f *fixture) takeOver(plan *fault.Plan) {
 
 // start runs a drain in a new process.
 func (f *fixture) start(source outboxdb.Source, options ...testsys.Option) (_ *outbox.Drain, stop func()) {
-	deps := outbox.Deps{IDs: f.IDs, Clock: time.Now, Logger: f.logger, AllowRepeats: f.allowRepeats}
+	deps := outbox.Deps{IDs: f.IDs, Clock: time.Now, Logger: f.logger, AllowRepeats: f.allowRepeats, Hold: f.hold}
 	p := f.NewProcess(append(options, func(d *system.Deps) { deps.Meta = d.Meta })...)
 	deps.Catalog, deps.Produce, deps.Named = p.Catalog, p.Produce, p.Named
 	d, done := outbox.New(deps, source, f.scope), make(chan struct{})

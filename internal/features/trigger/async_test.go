@@ -377,7 +377,13 @@ func TestTriggerChangesItsModeWhileJobsRun(t *testing.T) {
 		j.wantOpen("jobs", 5*sec, 3)
 		set(asyncTrigger(5))
 		j.wantOpen("a higher concurrency", 5*sec, 5)
-		set(trigger.Config{Concurrency: 5, BatchSize: 1})
+		for _, c := range []trigger.Config{{Function: "f"}, {URL: "https://hook.invalid"}, {Command: "run"}} {
+			_, _, err := j.Triggers.Put(j.ctx, "t", "s", c)
+			j.want("refused without a mode", queue.Is(err, queue.KindInvalid) && strings.Contains(err.Error(), "the trigger is asynchronous"), true)
+		}
+		kept, err := j.Triggers.Get(j.ctx, "t", "s")
+		j.want("after the refusals", []any{kept.Mode, kept.Function, kept.Concurrency, err}, []any{queue.TriggerAsync, "f", 5, nil})
+		set(trigger.Config{Mode: queue.TriggerSync, Concurrency: 5, BatchSize: 1})
 		j.want("synchronous calls while the jobs hold the concurrency", len(j.after(10*sec).calls), 5)
 		set(asyncTrigger(2))
 		for range 3 {

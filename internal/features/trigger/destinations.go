@@ -26,7 +26,7 @@ type DestinationState struct {
 // RedrivePolicy. It adds their rejections to the health of t, which describes sub's trigger. It uses the cache of topics.
 func (s *Service) CheckDestinations(ctx context.Context, sub *record.Subscription, t *Trigger) (to, dead DestinationState, err error) {
 	// A suspended trigger delivers nothing, and its destinations may belong to another tenant than its topic.
-	if t.Suspended {
+	if t.Suspended() {
 		return to, dead, nil
 	}
 	name, subject := sub.Trigger.Topic, "the destination "

@@ -207,7 +207,7 @@ func (f *fanOut) load(ctx context.Context) error {
 	}
 	set := &subscriberSet{}
 	if f.topic.m != nil {
-		set = f.service.subscribersOf(ctx, f.topic.m)
+		set = f.service.subscribersOf(ctx, f.topic.m, f.topic.holds)
 	}
 	if !set.equal(f.groups.set) {
 		f.groups.recheck()

@@ -80,10 +80,11 @@ func (s *subscriber) isReading(m *catalog.Map, seg *record.Segment) bool {
 	})
 }
 
-// subscriberSet indexes the subscribers of one Map that are not paused. It is immutable.
+// subscriberSet indexes the subscribers of one Map that are not paused or suspended. It is immutable.
 type subscriberSet struct {
-	m    *catalog.Map
-	byID map[queue.SubscriptionID]*subscriber
+	m     *catalog.Map
+	holds holds
+	byID  map[queue.SubscriptionID]*subscriber
 	// reading has the subscribers of each segment (see isReading), and inArchive those that need segments outside the Map.
 	reading   map[queue.SegmentID][]*subscriber
 	inArchive []*subscriber
@@ -97,9 +98,10 @@ func (s *subscriberSet) gainsFromGroup(sub *subscriber, now queue.Millis) bool {
 	return sub.shared != nil && (sub.shared.planner != nil || sub.Trigger.SNS.FilterPolicy != "" || !elapsed(s.lastUnconfirmed, horizon, now))
 }
 
-// equal reports whether two reads of a topic have found the same records.
+// equal reports whether two reads of a topic have found the same records and holds.
 func (s *subscriberSet) equal(other *subscriberSet) bool {
-	return s.m != nil && other.m != nil && s.m.Version == other.m.Version && reflect.DeepEqual(s.m.Subscriptions, other.m.Subscriptions)
+	return s.m != nil && other.m != nil && s.m.Version == other.m.Version && s.holds == other.holds &&
+		reflect.DeepEqual(s.m.Subscriptions, other.m.Subscriptions)
 }
 
 // subscriberCache keeps the last subscriberSet of each topic, so that a new dispatcher parses no filter policy again.
@@ -129,16 +131,16 @@ func (c *subscriberCache) put(set *subscriberSet) {
 }
 
 // subscribersOf returns the subscribers of a Map.
-func (s *Service) subscribersOf(ctx context.Context, m *catalog.Map) *subscriberSet {
+func (s *Service) subscribersOf(ctx context.Context, m *catalog.Map, held holds) *subscriberSet {
 	previous := s.subscribers.get(m.ID())
-	if previous.m == m {
+	if previous.m == m && previous.holds == held {
 		return previous
 	}
 	set := &subscriberSet{
-		m: m, byID: make(map[queue.SubscriptionID]*subscriber), reading: make(map[queue.SegmentID][]*subscriber),
+		m: m, holds: held, byID: make(map[queue.SubscriptionID]*subscriber), reading: make(map[queue.SegmentID][]*subscriber),
 	}
 	for _, stored := range m.Triggered() {
-		if !isSubscriber(stored) || paused(m, stored) {
+		if !isSubscriber(stored) || held.stop(m, stored) {
 			continue
 		}
 		sub := &subscriber{Subscription: stored}

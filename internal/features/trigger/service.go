@@ -15,13 +15,14 @@ import (
 	"github.com/spillway-mq/spillway/internal/features/delay"
 	"github.com/spillway-mq/spillway/internal/features/result"
 	"github.com/spillway-mq/spillway/internal/lib/detached"
+	"github.com/spillway-mq/spillway/internal/store/copyhold"
 	"github.com/spillway-mq/spillway/internal/store/cursorgroup"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Deps are the dependencies of a Service. All but Hooks are required.
+// Deps are the dependencies of a Service. All but Hold and Hooks are required.
 type Deps struct {
 	Meta         meta.Store
 	CursorGroups *cursorgroup.Store
@@ -36,6 +37,8 @@ type Deps struct {
 	IDs          *queue.IDs
 	Clock        queue.Clock
 	Logger       *slog.Logger
+	// Hold suspends all triggers of a copy.
+	Hold *copyhold.Hold
 	// Deduplicated, unless nil, counts the forwarded messages that their destination has suppressed as duplicates.
 	Deduplicated func(sub *record.Subscription, messages int)
 	Hooks
@@ -135,7 +138,7 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 	scope := topics.SendingScopeOf(ctx)
 	if current != nil && current.TriggerConfig == c && !scope.TakesOver(current.Scope, m.Name) {
 		s.Waker.OnChanged(m, sub) // the request that stored the config may have stopped before it sent the event
-		return toTrigger(m, sub).withWarning(warning), false, nil
+		return s.toTrigger(ctx, m, sub).withWarning(warning), false, nil
 	}
 	if err := topics.CheckScope(ctx, "a trigger", m); err != nil {
 		return Trigger{}, false, err
@@ -160,7 +163,7 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 	if err := cmp.Or(err, refusal); err != nil {
 		return Trigger{}, false, err
 	}
-	return toTrigger(m, sub).withWarning(warning), current == nil, nil
+	return s.toTrigger(ctx, m, sub).withWarning(warning), current == nil, nil
 }
 
 // checkMode refuses to make a trigger synchronous by default, because a webhook's 202 would then acknowledge jobs that have not run.
@@ -222,11 +225,12 @@ func suspended(m *catalog.Map, sub *record.Subscription) bool {
 	return !sub.Trigger.Scope.Covers(m.Name)
 }
 
-func toTrigger(m *catalog.Map, sub *record.Subscription) Trigger {
+func (s *Service) toTrigger(ctx context.Context, m *catalog.Map, sub *record.Subscription) Trigger {
 	t := sub.Trigger
+	h, _ := s.currentHolds(ctx) // a description must not fail the change that it confirms
 	out := Trigger{
-		Topic: m.Name, Subscription: sub.Name, Config: t.TriggerConfig, HasSecret: t.Secret != "", Paused: paused(m, sub),
-		Suspended: suspended(m, sub), Created: t.Created, Modified: t.Modified, PendingConfirmation: t.PendingConfirmation(),
+		Topic: m.Name, Subscription: sub.Name, Config: t.TriggerConfig, HasSecret: t.Secret != "", Paused: h.stop(m, sub),
+		Suspension: h.suspensionOf(m, sub), Created: t.Created, Modified: t.Modified, PendingConfirmation: t.PendingConfirmation(),
 	}
 	out.Secret = ""
 	out.Concurrency = concurrency(m, t)
@@ -276,7 +280,7 @@ func (s *Service) Describe(ctx context.Context, m *catalog.Map, sub *record.Subs
 	if err != nil {
 		return Trigger{}, err
 	}
-	out := toTrigger(m, sub)
+	out := s.toTrigger(ctx, m, sub)
 	h := st.healthOf(sub.Trigger)
 	h.Failures += h.Rejections
 	if retryAfterActive(&h, s.Clock.Millis()) {
@@ -284,8 +288,8 @@ func (s *Service) Describe(ctx context.Context, m *catalog.Map, sub *record.Subs
 	}
 	out.Health = Health{TriggerHealth: h, Drops: st.Drops, DeadLetters: st.DeadLetters, Duplicates: st.Duplicates()}
 	out.Health.ReplayFrom, out.Health.MaybeReplayed = replayFrom(&st.TriggerState, sub)
-	if suspended(m, sub) {
-		out.Health.LastFailure, out.Health.LastError = m.Topic.Modified, catalog.SuspensionMessage("trigger")
+	if out.Suspended() {
+		out.Health.LastFailure, out.Health.LastError = m.Topic.Modified, out.Suspension.message()
 	}
 	b, err := s.Backlog.TotalBacklog(ctx, m, sub)
 	if b.Oldest != 0 {

@@ -76,7 +76,7 @@ func (s *Service) setSNSConcurrency(ctx context.Context, topic, subscription str
 		return Trigger{}, err
 	}
 	s.WakeSubscriber(ctx, m, sub)
-	return toTrigger(m, sub), nil
+	return s.toTrigger(ctx, m, sub), nil
 }
 
 // WakeSubscriber wakes the dispatcher of an SNS subscription after its creation or change has reached all processes. The

@@ -29,7 +29,8 @@ type topicView struct {
 // topicSnapshot is one read of a topic.
 type topicSnapshot struct {
 	// m is nil if the topic does not exist.
-	m *catalog.Map
+	m     *catalog.Map
+	holds holds
 	// loadedAt and changesSeen are the time and the count of the topic's changes just before the read.
 	loadedAt    queue.Millis
 	changesSeen uint64
@@ -70,6 +71,7 @@ type pinnedTopic struct {
 	name    string
 	changes *changeCounter
 	reads   *readCoalescer
+	holds   func(context.Context) (holds, error)
 
 	mu sync.Mutex // guards last and found
 	// last is the newest read, and found the newest map, which outlasts the topic's deletion.
@@ -80,7 +82,9 @@ type pinnedTopic struct {
 // pinTopic pins the topic of an event, and counts its changes until unpin is called. It reads nothing.
 func (s *Service) pinTopic(e Event) (_ *pinnedTopic, unpin func()) {
 	changes, unpin := s.Waker.changes.watch(e.TopicID)
-	return &pinnedTopic{Service: s.Catalog, clock: s.Clock, id: e.TopicID, name: e.Topic, changes: changes, reads: newReadCoalescer()}, unpin
+	return &pinnedTopic{
+		Service: s.Catalog, clock: s.Clock, id: e.TopicID, name: e.Topic, changes: changes, reads: newReadCoalescer(), holds: s.currentHolds,
+	}, unpin
 }
 
 // newView returns a view that has not been loaded yet.
@@ -131,8 +135,12 @@ func (p *pinnedTopic) readUnless(ctx context.Context, satisfied func() bool) (*c
 }
 
 // read reads the topic. It must run in p.reads, so that a slow read cannot bring back the map from before a purge.
-func (p *pinnedTopic) read(ctx context.Context) (err error) {
-	snapshot := topicSnapshot{loadedAt: p.clock.Millis(), changesSeen: p.changes.Load()}
+func (p *pinnedTopic) read(ctx context.Context) error {
+	held, err := p.holds(ctx)
+	if err != nil {
+		return err
+	}
+	snapshot := topicSnapshot{holds: held, loadedAt: p.clock.Millis(), changesSeen: p.changes.Load()}
 	snapshot.m, err = p.Current(ctx, p.name, p.id, p.lastMap())
 	if err != nil && !queue.Is(err, queue.KindNotFound) {
 		return err

@@ -21,9 +21,9 @@ type Trigger struct {
 	Topic, Subscription string
 	Config
 	HasSecret bool
-	// Paused is set if the subscription or its topic is paused, or the trigger is Suspended. Suspended is set if the
-	// topic was renamed out of the scope of the token that set the trigger.
-	Paused, Suspended bool
+	// Paused is set if the subscription or its topic is paused, or the trigger has a Suspension.
+	Paused            bool
+	Suspension        Suspension
 	Created, Modified queue.Millis
 	Health            Health
 	// PendingConfirmation is as in record.Trigger.
@@ -33,6 +33,9 @@ type Trigger struct {
 	// Warning is set only by Put, if the trigger may give up before its function does.
 	Warning string
 }
+
+// Suspended reports whether the trigger has a Suspension.
+func (t *Trigger) Suspended() bool { return t.Suspension != NotSuspended }
 
 // Health describes a trigger's recent calls. LastSuccess may be a minute out of date, and the other fields a few
 // seconds. Failures includes rejections, and RetryAt includes a Retry-After.
@@ -174,6 +177,9 @@ type Hooks struct {
 	// Wake arranges for some process to call Dispatch. It is called during commits, so it should defer the work until
 	// the response has been sent. If Wake is nil, events go to Run.
 	Wake func(Event)
+	// ManagedScope returns the topics that tokens with a scope can currently manage. The triggers that such tokens have set on other
+	// topics are suspended.
+	ManagedScope func() record.Scope
 	// OnCall is called after each call to a target.
 	OnCall func(Call)
 	// StopGrace is how long calls may continue after Run's context ends. The default is 3 s. Run then allows the same

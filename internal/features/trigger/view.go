@@ -63,7 +63,7 @@ func (v *triggerView) load(ctx context.Context) (triggerChanges, error) {
 		}
 	}
 	v.m, v.sub = m, sub
-	v.active = !paused(m, sub)
+	v.active = !v.topic.holds.stop(m, sub)
 	if changes.reconfigured {
 		v.config = sub.Trigger.TriggerConfig
 		// The claims of a queue are updated by compare-and-swap, so calls that shared one would conflict.

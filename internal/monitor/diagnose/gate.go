@@ -36,9 +36,9 @@ type GateFacts struct {
 	HasOutboxes bool
 }
 
-// NeedsTriggers reports whether the gate's problem names the triggers, because the store is probably a copy.
+// NeedsTriggers reports whether the gate's problem names the triggers, because the store is probably a copy, and delivers.
 func (f *GateFacts) NeedsTriggers() bool {
-	return f.State == bucketowner.StateClosed && !f.Suspended && !f.NeverChosen
+	return f.State == bucketowner.StateClosed && !f.Suspended && !f.NeverChosen && !f.HoldsDeliveries
 }
 
 // Problem returns the gate's problem for a caller with a scope, or nil. Only a caller without a scope learns the names of the
@@ -64,6 +64,9 @@ func (f *GateFacts) Problem(scope record.Scope) *wire.Problem {
 	case f.State == bucketowner.StateClosed:
 		p.Code, p.Severity = wire.ProblemGateClosed, wire.SeverityError
 		p.Cause = effect + "is closed" + reason + "." + f.Triggers.describe()
+		if f.HoldsDeliveries {
+			p.Cause += " Its triggers, SNS deliveries and outboxes are held back."
+		}
 		p.Action = "If this deployment is a copy, do not take over this bucket: that would delete messages of the original. " + f.isolationAdvice() +
 			"Give a lasting copy its own bucket: stop it, copy all objects into a new bucket, run spillway takeover with --bucket NEW, and start it with that bucket. " +
 			"Only if it is the original or replaces it, stop every other deployment that has this bucket, and take over with the command as shown."
@@ -90,7 +93,7 @@ func (f *GateFacts) isolationAdvice() (advice string) {
 	if len(f.Triggers.First) > 0 {
 		advice = fmt.Sprintf("Pause each trigger that must not fire, as in: %s. ", f.Triggers.First[0].pauseCommand())
 	}
-	if f.HasOutboxes {
+	if f.HasOutboxes && !f.HoldsDeliveries {
 		advice += "Make sure that this server does not drain an outbox of the original, which would never get those messages. "
 	}
 	return advice
@@ -179,6 +182,9 @@ func (m *GateMonitor) problems(ctx context.Context, scope record.Scope, withTrig
 		return nil
 	}
 	f := GateFacts{Status: m.Status(ctx), Now: m.clock.Millis(), HasOutboxes: m.hasOutboxes != nil && m.hasOutboxes()}
+	if f.State == bucketowner.StateClosed { // the stored status lags behind
+		f.HoldsDeliveries = len(m.service.HoldProblems(ctx, scope)) > 0
+	}
 	if withTriggers && f.NeedsTriggers() {
 		f.Triggers = m.externalTriggers(ctx, scope, f.Now)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -164,7 +165,14 @@ func (d diagnosis) triggerFailing() *wire.Problem {
 	}
 	relevant := d.unfinished() > 0 || d.Now.Sub(h.LastFailure) < triggerFailureTTL
 	switch idle := d.idleSince(TriggerIdleAfter + d.Trigger.BatchWindow); {
-	case d.Trigger.Suspended:
+	case d.Trigger.Suspension == trigger.SuspendedInCopy:
+		p.Cause = "The trigger is suspended, because this deployment is a copy."
+		p.Action, p.Command = "Its messages wait. The status of the deployment shows how to resume it.", "spillway status"
+	case d.Trigger.Suspension == trigger.SuspendedByRevocation:
+		p.Severity = wire.SeverityError
+		p.Cause = "The trigger is suspended, because the token that set it was revoked, or no longer covers the topic."
+		p.Action = "Check its target. Then add the trigger again, or remove it."
+	case d.Trigger.Suspension == trigger.SuspendedByRename:
 		p.Severity = wire.SeverityError // it never resumes by itself
 		p.Cause = "The trigger is suspended, because its topic was renamed out of the prefixes of the token that set it."
 		p.Action = "Add the trigger again, with a token that covers the topic's name."

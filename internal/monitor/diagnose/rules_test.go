@@ -150,7 +150,7 @@ func TestRulesForTriggers(t *testing.T) {
 		row("not running", "info trigger_failing: The trigger has not called its target for 5 minutes, with 5 messages ready."+show, idle, healthy),
 		row("within its batch window", "", idle, healthy, func(f *facts) { f.Trigger.BatchWindow = 5 * time.Minute }),
 		row("suspended", "error trigger_failing: The trigger is suspended, because its topic was renamed out of the prefixes of the token "+
-			"that set it."+show, healthy, func(f *facts) { f.Trigger.Suspended = true }),
+			"that set it."+show, healthy, func(f *facts) { f.Trigger.Suspension = trigger.SuspendedByRename }),
 	)
 }
 

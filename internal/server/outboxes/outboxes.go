@@ -102,7 +102,7 @@ func (s *Set) Start(sys *system.System) (stop func()) {
 		logger := logger.With("outbox", db.Name())
 		drain := outbox.New(outbox.Deps{
 			Meta: records, Catalog: sys.Catalog, Produce: sys.Produce, Named: sys.Named, IDs: ids, Clock: clock,
-			Logger: logger, AllowRepeats: s.allowRepeats, LeaseOwner: s.id + "-" + strconv.Itoa(i),
+			Hold: sys.Hold, Logger: logger, AllowRepeats: s.allowRepeats, LeaseOwner: s.id + "-" + strconv.Itoa(i),
 		}, db, scope)
 		s.checkers = append(s.checkers, checker{db.Name(), drain.Status})
 		running.Go(func() { drain.Run(ctx) })

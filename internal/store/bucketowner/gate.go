@@ -34,6 +34,8 @@ type Gate struct {
 	stores Stores
 	// verdict is the result of the last check.
 	verdict atomic.Pointer[verdict]
+	// foundCopy is set once CheckHold has found a copy, which the ledger may not say until the next Maintain.
+	foundCopy atomic.Bool
 }
 
 // Gate returns a new gate of the stores.
@@ -69,6 +71,9 @@ type Status struct {
 	// NeverChosen means that the bucket has no token, and that the store knows of no earlier one. With StateClosed, the store was
 	// upgraded from a version without tokens, or is a copy of such a store.
 	NeverChosen bool `json:"never_chosen,omitempty"`
+	// Copy means that the store is certainly a copy, and HoldsDeliveries that nobody has resumed its deliveries.
+	Copy            bool `json:"copy,omitempty"`
+	HoldsDeliveries bool `json:"holds_deliveries,omitempty"`
 	// Since is when the store first saw this state. Until is when StateWaiting ends, or 0 if that is not known yet.
 	Since queue.Millis `json:"since,omitempty"`
 	Until queue.Millis `json:"until,omitempty"`
@@ -98,8 +103,12 @@ func (s *Status) Advice() string {
 	case s.NeverChosen:
 		return fmt.Sprintf("the deletion gate is closed, because %s; if this is the store that you use, and not a copy, run once: %s", s.Reason, s.Command)
 	}
-	return fmt.Sprintf("the deletion gate is closed, because %s; a copy must not take over this bucket, and needs its own if it is to last; "+
-		"only if this store is the original or replaces it, run: %s", s.Reason, s.Command)
+	held := ""
+	if s.HoldsDeliveries {
+		held = "triggers, SNS deliveries and outboxes are held back until a takeover or spillway resume-copy; "
+	}
+	return fmt.Sprintf("the deletion gate is closed, because %s; %sa copy must not take over this bucket, and needs its own if it is to last; "+
+		"only if this store is the original or replaces it, run: %s", s.Reason, held, s.Command)
 }
 
 // Log writes the status to a log.
@@ -211,7 +220,8 @@ func (g *Gate) statusOf(v *view) Status {
 	if v.latest != nil && v.latest.Closed == "" && !g.isUnusedCopy(v) {
 		s.Chosen = v.latest.Store
 	}
-	s.NeverChosen = v.neverChosen()
+	s.NeverChosen, s.Copy = v.neverChosen(), g.isCopy(v)
+	s.HoldsDeliveries = s.Copy && !g.isResumed(v.ledger)
 	if !s.Deletes() && !s.Suspended {
 		s.Command = "spillway takeover " + g.stores.commandFlags()
 	}

@@ -26,6 +26,8 @@ type ledger struct {
 	// CommittedAt and CommittedBy are the time and the store's identity when the newest was committed.
 	CommittedAt queue.Millis `json:"committed_at,omitempty"`
 	CommittedBy Identity     `json:"committed_by,omitzero"`
+	// Resumed is the name of the store if an operator has let it deliver although it is a copy. It is removed once the store is chosen.
+	Resumed string `json:"resumed,omitempty"`
 	// Status is what the store had at CheckedAt, under the identity CheckedBy.
 	Status    Status       `json:"status,omitzero"`
 	CheckedAt queue.Millis `json:"checked_at,omitempty"`

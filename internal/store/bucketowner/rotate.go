@@ -129,7 +129,8 @@ func (g *Gate) update(ctx context.Context, step func(context.Context, *view) err
 func (g *Gate) saveStatus(ctx context.Context, v *view) (Status, error) {
 	l := v.ledger
 	if g.isChosen(v) {
-		l.Current, l.Choice, l.New = v.latest.ID, v.latest.Choice, ""
+		l.Current, l.Choice = v.latest.ID, v.latest.Choice
+		l.New, l.Resumed = "", ""
 	}
 	l.Status, l.CheckedAt, l.CheckedBy = g.statusOf(v), v.began, g.stores.Identity
 	g.verdict.Store(nil)

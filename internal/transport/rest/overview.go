@@ -26,7 +26,8 @@ func (s *server) getOverview(c *requestContext) error {
 	if s.Problems != nil && q.Cursor == "" {
 		page.Problems = append(page.Problems, s.serverProblems(c, q.Scope, q.Topic)...)
 	}
-	if q.Cursor == "" { // the gate concerns every topic
+	if q.Cursor == "" { // these concern every topic
+		page.Problems = append(page.Problems, s.sys.Diagnose.HoldProblems(c.Context(), q.Scope)...)
 		page.Problems = append(page.Problems, s.Gate.Problems(c.Context(), q.Scope)...)
 	}
 	for i := range page.Rows {

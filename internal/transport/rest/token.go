@@ -197,6 +197,9 @@ func (t *Token) mayReadMessages(topic string) bool { return t.has(topic, readerR
 // unlimited.
 func (t *Token) Scope() record.Scope { return t.scopeOf(TopicRights()...) }
 
+// ManagedScope returns the names on which a token has RightAdmin. It is not a method, which pkg/local would export.
+func ManagedScope(t *Token) record.Scope { return t.scopeOf() }
+
 // scopeOf returns the names for which has reports true. Equal sets of names have equal scopes.
 func (t *Token) scopeOf(oneOf ...Right) record.Scope {
 	if t.has(allTopics, oneOf...) {

@@ -79,7 +79,7 @@ func triggerOf(c *requestContext, t trigger.Trigger) wire.Trigger {
 	}
 	out := wire.Trigger{
 		Topic: c.topicName(t.Topic), Subscription: t.Subscription, CreatedAt: wire.Time(t.Created),
-		ModifiedAt: wire.Time(t.Modified), Paused: t.Paused, Suspended: t.Suspended, SNS: c.snsSubscriber(c.topic, &t.SNS, t.PendingConfirmation),
+		ModifiedAt: wire.Time(t.Modified), Paused: t.Paused, Suspended: t.Suspended(), SNS: c.snsSubscriber(c.topic, &t.SNS, t.PendingConfirmation),
 		TriggerConfig: wire.TriggerConfig{
 			Lambda: t.Function, Command: t.Command, BatchSize: t.BatchSize, Window: t.BatchWindow.Seconds(),
 			Concurrency: t.Concurrency, Timeout: t.Timeout.Seconds(), MaxHops: t.MaxHops, Mode: t.Mode, JobTimeout: t.JobTimeout.Seconds(),

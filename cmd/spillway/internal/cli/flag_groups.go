@@ -145,6 +145,12 @@ func flagGroups() map[string][]flagGroup {
 			{title: "Storage in DynamoDB", flags: []string{"aws", "table"}},
 			bucket,
 		},
+		"spillway resume-copy": {
+			{title: "Common flags", flags: []string{"data", "config"}},
+			postgres,
+			{title: "Storage in DynamoDB", flags: []string{"aws", "table"}},
+			bucket,
+		},
 		"spillway cost": {
 			{title: "Common flags", flags: []string{"rate", "size", "batch", "keep", "preset", "api"}},
 			{title: "Producers and topic", flags: []string{

@@ -188,6 +188,7 @@ func commandGroups(env *app.Env, p Program) []commandGroup {
 			backupcmd.RestoreCommand(env, p.Check),
 			storagecmd.FsckCommand(env, p.Check),
 			storagecmd.TakeoverCommand(env),
+			storagecmd.ResumeCopyCommand(env),
 			democmd.BenchCommand(env, p.Start),
 			servercmd.ResetCommand(env),
 		}},

@@ -33,8 +33,9 @@ All topics continue in new segments, so that no new message gets the ID of a los
 A continuous backup is restored to the last time that was shipped, or to --time. Its bucket is only read. The
 credentials come from the AWS configuration, and --bucket-endpoint names an S3-compatible store.
 
-Use --drill to practice: a server on that folder never ships to BACKUP. If message bodies are missing from the
-bucket, --allow-missing restores the rest, and lists the affected messages.
+Use --drill to practice: a server on that folder never ships to BACKUP, and holds back its triggers, SNS deliveries and
+outboxes until "spillway resume-copy". If message bodies are missing from the bucket, --allow-missing restores the
+rest, and lists the affected messages.
 
 --if-needed is for an init container. It succeeds without restoring if the folder already has a server's data, or
 if the bucket has no backup yet, and fails if it cannot tell. It also recovers from a restore that was killed.
@@ -132,7 +133,7 @@ type restoreMode struct {
 }
 
 func (m *restoreMode) register(fs *pflag.FlagSet) {
-	fs.BoolVar(&m.drill, "drill", false, "restore a copy that never ships to this backup, even with the same --backup-to")
+	fs.BoolVar(&m.drill, "drill", false, "restore a copy that runs no triggers and never ships to this backup, even with the same --backup-to")
 	fs.BoolVar(&m.allowMissing, "allow-missing", false, "if message bodies are missing or damaged, restore the rest and list the affected messages")
 	fs.BoolVar(&m.ifNeeded, "if-needed", false, "succeed without restoring if the folder has a server's data, or if there is no backup yet")
 }

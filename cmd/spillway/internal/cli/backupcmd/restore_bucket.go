@@ -92,6 +92,7 @@ func (s *bucketSource) printRestored(w io.Writer, to string) error {
 		b.WriteString(describeRenewal(s.renewed))
 		if r.Drill {
 			fmt.Fprintf(&b, "this is a drill: a server on %s never ships to %s\n", r.To, r.From)
+			b.WriteString("it holds back its triggers, SNS deliveries and outboxes until you run spillway resume-copy\n")
 		}
 		return b.String()
 	})

@@ -47,6 +47,9 @@ objects there. Run this after a restore with the tools of PostgreSQL or DynamoDB
 deletion gate. The chosen store deletes every object that only other stores refer to, so never let a rehearsal or a
 staging system take over the bucket of a deployment that is in use.
 
+A takeover also resumes the triggers, SNS deliveries and outboxes that a copy holds back. "spillway resume-copy" does
+only that.
+
 First, all topics continue in new segments, so that no new message gets the ID of a lost one. This also happens if the
 store is already the chosen one, and it is all that happens on PostgreSQL without a bucket. The exception is the first
 takeover of a store that is in use and whose bucket has never had a chosen store, as after an upgrade.
@@ -172,6 +175,9 @@ func takeoverNotices(t *fleet.Takeover, bucket string) []string {
 	}
 	if t.SignOfCopy != "" && t.Gate.State == bucketowner.StateClosed {
 		lines = append(lines, t.Store+" may be a copy: "+t.SignOfCopy)
+	}
+	if t.Gate.HoldsDeliveries {
+		lines = append(lines, t.Store+" holds back its triggers, SNS deliveries and outboxes, which the takeover resumes; spillway resume-copy does only that")
 	}
 	lines = append(lines, "any other store that uses the bucket will lose the bodies of its newer messages, so stop its servers")
 	if t.CompletesUpgrade() {

@@ -1,0 +1,70 @@
+package trigger
+
+import (
+	"context"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+)
+
+// Suspension is the reason why a trigger delivers nothing although nobody has paused it. Its messages wait as in a pause.
+type Suspension int
+
+// The values of Suspension.
+const (
+	NotSuspended Suspension = iota
+	// SuspendedByRename means that the topic was renamed out of the scope of the token that set the trigger.
+	SuspendedByRename
+	// SuspendedByRevocation means that a token with a scope has set the trigger, and that no such token manages the topic any more.
+	SuspendedByRevocation
+	// SuspendedInCopy means that the store is a copy: see package copyhold.
+	SuspendedInCopy
+)
+
+// holds are the causes of suspensions that are not in a topic's records. So no write announces their end: commits and ticks keep
+// waking the triggers that they suspend, whose dispatchers return at once.
+type holds struct {
+	copy bool
+	// managed is the result of Hooks.ManagedScope.
+	managed record.Scope
+}
+
+// currentHolds returns the error of copyhold.Hold.Verdict, along with the other holds.
+func (s *Service) currentHolds(ctx context.Context) (h holds, err error) {
+	if s.ManagedScope != nil {
+		h.managed = s.ManagedScope()
+	}
+	h.copy, err = s.Hold.Holds(ctx)
+	return h, err
+}
+
+func (h holds) suspensionOf(m *catalog.Map, sub *record.Subscription) Suspension {
+	switch {
+	case suspended(m, sub):
+		return SuspendedByRename
+	case sub.Trigger.Scope.Sources() != "" && !h.managed.Covers(m.Name):
+		return SuspendedByRevocation
+	case h.copy:
+		return SuspendedInCopy
+	}
+	return NotSuspended
+}
+
+// stop reports whether a subscription's trigger is paused or suspended.
+func (h holds) stop(m *catalog.Map, sub *record.Subscription) bool {
+	return paused(m, sub) || h.suspensionOf(m, sub) != NotSuspended
+}
+
+// message returns what the trigger's health shows in place of an error.
+func (s Suspension) message() string {
+	switch s {
+	case SuspendedByRename:
+		return catalog.SuspensionMessage("trigger")
+	case SuspendedByRevocation:
+		return "the trigger is suspended: it was set by a token with prefixes, and no such token manages its topic any more; set it again to resume it"
+	case SuspendedInCopy:
+		return "the trigger is suspended, because this deployment is a copy; spillway status shows how to resume it"
+	case NotSuspended:
+	}
+	return ""
+}
