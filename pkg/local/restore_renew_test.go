@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/store/copyhold"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -150,6 +151,14 @@ func TestWorkerThatSkipsKnownMessageIDsLosesNothing(t *testing.T) {
 					}
 					if got := send(body); got <= keptSequence {
 						t.Errorf("the SequenceNumber %s follows %s", got, keptSequence)
+					}
+					if kind == "drill" {
+						if got := worker.drain(t, s, "subscriber"); len(got) > 0 {
+							t.Errorf("the drill has delivered %q to an SNS subscriber", got)
+						}
+						_, err := copyhold.ResumeFolder(dir)
+						succeeds(t, err)
+						time.Sleep(copyhold.RecheckInterval + time.Minute)
 					}
 					wantHandled(body) // "kept" is delivered again, with the ID that the worker knows
 				}

@@ -71,8 +71,11 @@ func (f *Trigger) OnlyConcurrency() bool {
 	return given && *f == Trigger{TriggerConfig: client.TriggerConfig{Concurrency: f.Concurrency}, concurrencyFlag: f.concurrencyFlag}
 }
 
-// ValidateConcurrency validates the flag if it is the only one. The server cannot, because a request omits a 0.
+// ValidateConcurrency refuses a 0 if the flag is the only one. The server cannot, because a request omits it.
 func (f *Trigger) ValidateConcurrency() error {
+	if f.Concurrency != 0 {
+		return nil
+	}
 	return f.FlagError(queue.Whole("concurrency", f.Concurrency, 1, trigger.MaxConcurrency))
 }
 

@@ -55,9 +55,12 @@ func throttleRate(m *catalog.Map, s *record.SNSSubscription) int {
 // setSNSConcurrency implements Put for a config that has only a concurrency. The trigger keeps its scope, because the
 // caller has not been authorized for its endpoint.
 func (s *Service) setSNSConcurrency(ctx context.Context, topic, subscription string, limit int) (Trigger, error) {
-	m, _, err := s.find(ctx, topic, subscription)
+	m, found, err := s.find(ctx, topic, subscription)
 	if err != nil {
 		return Trigger{}, err
+	}
+	if found.Trigger.IsAsync() { // the limit below is not that of its mode
+		return Trigger{}, needsOneTarget()
 	}
 	if err := cmp.Or(queue.Whole("concurrency", limit, 1, MaxConcurrency), topics.CheckScope(ctx, "a trigger", m)); err != nil {
 		return Trigger{}, err

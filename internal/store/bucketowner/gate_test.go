@@ -156,6 +156,7 @@ func TestCopyWithAnotherNameNeverDeletes(t *testing.T) {
 		wantMinutes(t, s.runFor(2*time.Hour, c, s), 0, 120)
 		status := c.wantReported(closed)
 		const want = "the deletion gate is closed, because bucket shared belongs to table live, not to table staging; " +
+			"triggers, SNS deliveries and outboxes are held back until a takeover or spillway resume-copy; " +
 			"a copy must not take over this bucket, and needs its own if it is to last; " +
 			"only if this store is the original or replaces it, run: spillway takeover --aws --table staging --bucket shared"
 		if status.Advice() != want || status.Chosen != "table live" {

@@ -401,7 +401,7 @@ func TestStackThatIsSwitchedTooEarlyIsStillPrepared(t *testing.T) {
 	}
 	in.stack.table = in.newTable()
 	result := in.mustRestore(restore.Options{Time: in.at})
-	if result.Undeleted != 1 || result.NewSegments.Topics != 3 || len(result.Declarations) != 1 || !strings.Contains(result.Declarations[0], "Revision") {
+	if result.Undeleted != 1 || result.NewSegments.Topics != 2 || len(result.Declarations) != 1 || !strings.Contains(result.Declarations[0], "Revision") {
 		t.Errorf("got %+v, want an undeleted object, renewed topics, and the advice to deploy the services", result)
 	}
 }
