@@ -532,6 +532,7 @@ paths:
         - $ref: "#/components/parameters/ProducerSequence"
         - $ref: "#/components/parameters/FenceHeader"
         - $ref: "#/components/parameters/ExpectedOffsetQuery"
+        - $ref: "#/components/parameters/Copies"
       requestBody:
         required: true
         content:
@@ -720,7 +721,11 @@ paths:
       description: |
         Returns one result per message: an accepted batch file has one for each of its records, in order, a
         rejected one has a single result.
+
+        The server reads no uploaded body. So a message without a key is `invalid_argument` if the topic's `partition_key` would take one from
+        its body or, in a batch file, from its headers, unless the reference has `key_derived`.
       parameters:
+        - $ref: "#/components/parameters/Copies"
         - $ref: "#/components/parameters/IdempotencyKey"
       requestBody:
         required: true
@@ -2103,6 +2108,7 @@ components:
         Send the same header with acks, releases and extensions, for example as a default header of your client.
       schema: { type: string, pattern: "^[!-~]{1,128}$" }
     FenceHeader: { name: Spillway-Fence, in: header, description: "The `fence` field for an encoded batch, percent-encoded.", schema: { type: string } }
+    Copies: { name: copies, in: query, description: "The messages are copies of existing ones, as in an import. They keep their `dedup_id` in a topic without a `dedup_window`.", schema: { type: boolean } }
     ExpectedOffsetQuery: { name: expected_offset, in: query, description: "The `expected_offset` field for an encoded batch: a comma-separated list of `<segment id>-<offset>`.", schema: { type: string } }
     ProducerId: { name: Spillway-Producer-Id, in: header, description: The `producer.id` field for an encoded batch., schema: { type: string, minLength: 1, maxLength: 128 } }
     ProducerSequence: { name: Spillway-Producer-Sequence, in: header, description: The `producer.sequence` field for an encoded batch., schema: { type: integer, format: int64, minimum: 1, maximum: 9007199254740991 } }
@@ -2133,7 +2139,7 @@ components:
     Key: { type: string, description: The partition key; at most 1024 bytes. }
     KeyBase64: { type: string, contentEncoding: base64, description: "Used instead of key if the bytes are not UTF-8." }
     BodyBase64: { type: string, contentEncoding: base64, description: "Used instead of body if the bytes are not UTF-8." }
-    Delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds from commit to visibility, up to the topic's max_delay. Ignored, with the warning `delay_ignored`, on a topic whose default_delay is 0 unless its `delays` are `allowed`." }
+    Delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds from commit to visibility, up to the topic's max_delay. It is rejected if the topic's default_ttl would end first. A topic whose `delays` are `ignored` ignores it, with the warning `delay_ignored`." }
     DeliverAt:
       type: [string, "null"]
       format: date-time
@@ -2142,7 +2148,7 @@ components:
         means now. A future time is rejected if the topic ignores delays, or if the message would expire first. So is a Unix time
         in seconds of the years 2000 to 2049 that was taken for milliseconds, which gives 11 to 30 January 1970.
     Ttl: { type: [number, "null"], format: double, minimum: 0.001, maximum: 316224000, description: "Seconds from commit to expiry; defaults to the topic's default_ttl." }
-    DedupId: { type: string, maxLength: 128 }
+    DedupId: { type: string, maxLength: 128, description: "In a send, it is rejected unless the topic has a dedup_window." }
     Batch: { type: string, format: binary, description: "An encoded batch; see docs/internals/formats.md." }
     Frames:
       type: string
@@ -2273,10 +2279,10 @@ components:
     TopicConfig:
       type: object
       examples:
-        - {delays: allowed, scaling: {min_segments: 2}, attributes: {team: shop}}
+        - {max_delay: 86400, scaling: {min_segments: 2}, attributes: {team: shop}}
       additionalProperties: false
       properties:
-        delays: { type: [string, "null"], enum: [ignored, allowed, null], description: Whether per-message delays apply while default_delay is 0. Defaults to `ignored`. They always apply if default_delay is above 0. A status omits this field if default_delay is above 0 and the field is not `allowed`. }
+        delays: { type: [string, "null"], enum: [ignored, allowed, null], description: Whether per-message delays apply while default_delay is 0. Defaults to `allowed`. A FIFO queue shows `ignored` by default and rejects them. They always apply if default_delay is above 0. A status then omits `ignored`. }
         default_delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Delay of messages that set none, in seconds, up to max_delay. Defaults to 0." }
         max_delay: { type: [number, "null"], format: double, minimum: 0.001, maximum: 31622400, description: "The longest allowed delay, in seconds. Defaults to 900." }
         default_ttl: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Time to live of messages that set none, in seconds; 0, the default, means no expiry." }
@@ -2298,7 +2304,7 @@ components:
       additionalProperties: false
       properties:
         if_modified_at: { type: [string, "null"], format: date-time, description: "The modified_at that you last read. If it has changed, the request fails with `conflict` and names this field in its details. Read the topic again before retrying." }
-        delays: { type: [string, "null"], enum: [ignored, allowed, null], description: Whether per-message delays apply while default_delay is 0. Defaults to `ignored`. They always apply if default_delay is above 0. A status omits this field if default_delay is above 0 and the field is not `allowed`. }
+        delays: { type: [string, "null"], enum: [ignored, allowed, null], description: Whether per-message delays apply while default_delay is 0. Defaults to `allowed`. A FIFO queue shows `ignored` by default and rejects them. They always apply if default_delay is above 0. A status then omits `ignored`. }
         default_delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Delay of messages that set none, in seconds, up to max_delay." }
         max_delay: { type: [number, "null"], format: double, minimum: 0.001, maximum: 31622400 }
         default_ttl: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Time to live of messages that set none, in seconds; 0 means no expiry." }
@@ -2770,7 +2776,7 @@ components:
         dedup_id: { $ref: "#/components/schemas/DedupId" }
     Warnings:
       type: array
-      items: { type: string, enum: [delay_ignored, expires_before_visible, dedup_ignored] }
+      items: { type: string, enum: [delay_ignored, expires_before_visible] }
     ProduceAnswer:
       type: object
       examples:
@@ -2897,9 +2903,22 @@ components:
         object: { type: string, description: The name to use in the other steps and in the reference. }
         part_size: { type: integer, format: int64, minimum: 1, description: The size of every part but the last. }
         parts: { type: integer, format: int64, minimum: 1, description: The number of parts. }
+    UploadMessage:
+      type: object
+      description: The message whose body is to be uploaded. If the topic would reject it, the request fails, so that no byte is uploaded in vain.
+      additionalProperties: false
+      properties:
+        key: { $ref: "#/components/schemas/Key" }
+        key_base64: { $ref: "#/components/schemas/KeyBase64" }
+        headers: { $ref: "#/components/schemas/Headers" }
+        delay: { $ref: "#/components/schemas/Delay" }
+        deliver_at: { $ref: "#/components/schemas/DeliverAt" }
+        ttl: { $ref: "#/components/schemas/Ttl" }
+        dedup_id: { $ref: "#/components/schemas/DedupId" }
+        key_derived: { type: boolean, description: "The sender will apply the `partition_key` of the response." }
     UploadsRequest:
       type: object
-      description: Exactly one field is required.
+      description: Exactly one field besides `message` is required.
       examples:
         - {objects: [{size: 5242880, checksum: 'crc32c:0000abcd'}]}
       additionalProperties: false
@@ -2913,6 +2932,7 @@ components:
         sign: { $ref: "#/components/schemas/MultipartSign" }
         complete: { $ref: "#/components/schemas/MultipartComplete" }
         abort: { $ref: "#/components/schemas/MultipartAbort" }
+        message: { $ref: "#/components/schemas/UploadMessage" }
     Upload:
       type: object
       properties:
@@ -2935,6 +2955,7 @@ components:
           items: { $ref: "#/components/schemas/Upload" }
         multipart: { $ref: "#/components/schemas/Multipart" }
         md5_required: { type: boolean, description: "The object store may ignore `checksum`. Request URLs with `md5` too, so that it rejects damaged bytes." }
+        partition_key: { type: string, description: "The topic's rule for keys, if it has one. The sender has to apply it, because the server reads no upload." }
     ReferenceIn:
       type: object
       required: [object, format]
@@ -2949,6 +2970,7 @@ components:
         deliver_at: { $ref: "#/components/schemas/DeliverAt" }
         ttl: { $ref: "#/components/schemas/Ttl" }
         dedup_id: { $ref: "#/components/schemas/DedupId" }
+        key_derived: { type: boolean, description: "The sender has applied the topic's `partition_key`, so a message without a key has none. Also for the format `batch`." }
         size: { type: [integer, "null"], format: int64, minimum: 0, maximum: 5368709120, description: Must match the size of the object. }
         checksum: { $ref: "#/components/schemas/Checksum" }
     ReferencesRequest:

@@ -94,13 +94,13 @@ func TestExportAndImport(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	spillway(nil, "topic", "create", "first", "--delays", "allowed", "--max-delay", "1h")
-	spillway(nil, "topic", "create", "second", "--delays", "allowed", "--default-delay", "20m", "--segments", "3", "--max-delay", "1h")
+	spillway(nil, "topic", "create", "first", "--max-delay", "1h")
+	spillway(nil, "topic", "create", "second", "--default-delay", "20m", "--segments", "3", "--max-delay", "1h")
 	list := make([]client.Message, 500)
 	for i := range list {
 		list[i] = randomMessage(r)
 	}
-	results, err := c.Produce(t.Context(), "first", list, client.Guard{})
+	results, err := c.Produce(t.Context(), "first", list, client.Guard{Copies: true})
 	if err != nil {
 		t.Fatal(err)
 	}

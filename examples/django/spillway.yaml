@@ -2,7 +2,6 @@ outbox-prefix: shop.
 topics:
   shop.mail.dead: {}
   shop.mail:
-    delays: allowed
     max-delay: 90d # the default is 15 minutes
     subscriptions:
       send:

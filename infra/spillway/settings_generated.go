@@ -20,7 +20,7 @@ type TopicProps struct {
 	MaxMessageBytes int64 `key:"max-message-bytes"`
 	// Rule that derives a key for messages without one: $.path into a JSON body, or header:name.
 	PartitionKey string `key:"partition-key"`
-	// Mode for per-message delays while DefaultDelay is 0: allowed or ignored. Default: ignored.
+	// Mode for per-message delays while DefaultDelay is 0: allowed or ignored. Default: allowed.
 	Delays string `key:"delays"`
 	// Delay for messages that have none; if above 0, per-message delays are always allowed.
 	DefaultDelay time.Duration `key:"default-delay"`

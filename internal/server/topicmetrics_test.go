@@ -330,7 +330,7 @@ func TestSuppressedDuplicatesOfAForwardAreCounted(t *testing.T) {
 		w.do("PUT", "/v1/topics/t/subscriptions/s", `{"ordering":"key"}`)
 		w.do("PUT", "/v1/topics/t/subscriptions/s/trigger", `{"forward":{"topic":"to"}}`)
 		for range 3 {
-			w.do("POST", "/v1/topics/t/messages", `{"messages":[{"body":"x","dedup_id":"d"}]}`)
+			w.do("POST", "/v1/topics/t/messages?copies=true", `{"messages":[{"body":"x","dedup_id":"d"}]}`)
 		}
 		time.Sleep(9 * time.Second)
 		w.scrape(`trigger_duplicate_messages_total{subscription="s",topic="t"} 2`, `topic_stored_messages{topic="to"} 1`)

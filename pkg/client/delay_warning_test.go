@@ -46,10 +46,10 @@ func TestResultWarningsReachOnWarning(t *testing.T) {
 	var got []string
 	c := newFake(t).client(Options{OnWarning: func(text string) { got = append(got, text) }})
 	for _, topic := range []string{"a", "a", "b"} {
-		c.reportWarnings(t.Context(), topic, &wire.RunsAnswer{Runs: []wire.Run{{}, {Warnings: []string{delayIgnored}}}})
+		c.reportWarnings(t.Context(), topic, &wire.RunsAnswer{Runs: []wire.Run{{}, {Warnings: []string{"delay_ignored"}}}})
 	}
-	c.reportWarnings(t.Context(), "a", &wire.ProduceAnswer{Results: []wire.ProduceResult{{Warnings: []string{delayIgnored, "dedup_ignored"}}}})
-	want := []string{"topic a: delay_ignored: ", "topic b: delay_ignored: ", "topic a: dedup_ignored: "}
+	c.reportWarnings(t.Context(), "a", &wire.ProduceAnswer{Results: []wire.ProduceResult{{Warnings: []string{"delay_ignored", "expires_before_visible"}}}})
+	want := []string{"topic a: delay_ignored: ", "topic b: delay_ignored: ", "topic a: expires_before_visible: "}
 	if !slices.EqualFunc(got, want, strings.HasPrefix) {
 		t.Errorf("got %q, want the prefixes %q", got, want)
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -26,9 +27,8 @@ type Message struct {
 	// Options.Tracer, or else from the message whose handler's context is used to send this one. They are not added if
 	// "traceparent" is set, if there is no room, or if a Guard or ProducerOptions.ID needs the message to be repeatable.
 	Headers map[string]string
-	// Delay is how long the message stays invisible, 0 to the topic's max_delay. Nil takes the topic's default. A topic
-	// without a default delay ignores Delay unless its config allows delays, and the result then has the warning
-	// "delay_ignored".
+	// Delay is how long the message stays invisible, 0 to the topic's max_delay. Nil takes the topic's default. It is
+	// rejected if the topic's default_ttl would end first. A topic with DelaysIgnored gives the warning "delay_ignored".
 	Delay *time.Duration
 	// DeliverAt, unless zero, is when the message becomes visible by the server's clock, at most the topic's max_delay
 	// ahead. It excludes Delay, and a time in the past means now. A future time is rejected if the topic ignores delays,
@@ -37,9 +37,11 @@ type Message struct {
 	// TTL is the message's time to live from its creation, with millisecond precision, up to queue.MaxTTL. Zero takes
 	// the topic's default.
 	TTL time.Duration
-	// DedupID, if set, suppresses later messages with the same DedupID for the topic's dedup_window. It is also the name
-	// of a delayed message, for GetNamed, ReplaceNamed and CancelNamed.
+	// DedupID, if set, suppresses later messages with the same DedupID for the topic's dedup_window. A topic without one
+	// rejects the message. It is also the name of a delayed message, for GetNamed, ReplaceNamed and CancelNamed.
 	DedupID string
+	// Copy makes a Producer send the message with Guard.Copies. The methods of a Client take that from their Guard.
+	Copy bool
 }
 
 // Result is the outcome of producing one message.
@@ -74,6 +76,17 @@ type Guard struct {
 	// list every segment that the messages go to. Produce sends messages without a key to the listed segment with the
 	// lowest id. The field is a pointer so that Guard is comparable.
 	ExpectedOffset *Offsets
+	// Copies says that the messages are copies of existing ones, as in an import. They keep their DedupID in a topic without a
+	// dedup_window.
+	Copies bool
+}
+
+// query returns the query parameters that all kinds of produce request share, or nil.
+func (g Guard) query() url.Values {
+	if !g.Copies {
+		return nil
+	}
+	return url.Values{wire.QueryCopies: {"true"}}
 }
 
 func (g Guard) idempotent() bool { return g.ProducerID != "" || g.IdempotencyKey != "" }
@@ -226,10 +239,11 @@ func (c *Client) produceBatch(ctx context.Context, topic string, encoded []byte,
 func batchRequest(topic string, encoded []byte, guard Guard) *request {
 	r := &request{
 		op: opProduce, method: http.MethodPost, path: topicPath(topic, "messages"), body: encoded, mediaType: wire.MediaTypeBatch,
-		guard: guard, idempotent: guard.idempotent(),
+		guard: guard, idempotent: guard.idempotent(), query: guard.query(),
 	}
 	if guard.ExpectedOffset != nil {
 		r.query = url.Values{wire.QueryExpectedOffset: {guard.ExpectedOffset.String()}}
+		maps.Copy(r.query, guard.query())
 	}
 	return r
 }

@@ -218,7 +218,7 @@ func (p *Producer) enqueue(ctx context.Context, m *Message, f *Future) (err erro
 	if f.record, err = recordOf(m, 0); err != nil {
 		return err
 	}
-	f.deliverAt = m.DeliverAt
+	f.deliverAt, f.isCopy = m.DeliverAt, m.Copy
 	size := int64(len(m.Body) + len(m.Key) + len(f.record.Headers) + messageOverhead)
 	f.cost = min(size, p.options.MaxInFlightBytes)
 	if err := p.reserve(ctx, f.cost); err != nil {

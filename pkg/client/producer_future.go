@@ -14,6 +14,8 @@ type Future struct {
 	record batch.Record
 	// deliverAt is Message.DeliverAt, which a record cannot hold.
 	deliverAt time.Time
+	// isCopy is Message.Copy.
+	isCopy bool
 	// upload is set if the body is uploaded on its own, and ticket if the message was held for an upload.
 	upload *bodyUpload
 	ticket *list.Element

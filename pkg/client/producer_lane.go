@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"container/list"
 	"context"
+	"errors"
 	"runtime"
 	"slices"
 	"sync"
@@ -37,6 +38,10 @@ type lane struct {
 	results  []Result        // the results of group
 	tickets  []*list.Element // the tickets of the messages of group that were held
 	added    []int           // the positions in group of the messages in encoder
+	// keyRule is the topic's partition_key as of the last upload of a batch. appliedRule is the one with which the batch in
+	// encoder got its keys, and needsKeys says that it had messages without one.
+	keyRule, appliedRule string
+	needsKeys            bool
 
 	// busy is set while a request is in flight, and queued is the size of the pending messages in bytes. Both are hints
 	// for routing messages without a key, and may be stale.
@@ -238,7 +243,7 @@ const jsonGuardBytes = 2048
 
 // takeGroup moves the oldest pending messages to l.group. A group has either small messages, which form a batch, or
 // large ones, which are sent by reference (as a batch, if the producer is ordered and has them in memory). Not mixing
-// them preserves the order. Messages with a DeliverAt form groups of their own too. The caller holds l.mu.
+// them preserves the order. Messages with a DeliverAt, and copies, form groups of their own too. The caller holds l.mu.
 func (l *lane) takeGroup() {
 	o := &l.p.options
 	l.group, l.cost = l.group[:0], 0
@@ -250,7 +255,8 @@ func (l *lane) takeGroup() {
 		if large {
 			limit = queue.MaxReferences
 		}
-		if len(l.group) == limit || l.large(f) != large || f.timed() != timed || (f.upload == nil) != (first.upload == nil) {
+		if len(l.group) == limit || l.large(f) != large || f.timed() != timed || (f.upload == nil) != (first.upload == nil) ||
+			f.isCopy != first.isCopy {
 			break
 		}
 		if (!large || o.Ordered) && len(l.group) > 0 && size+f.size() > o.MaxBatchBytes {
@@ -336,6 +342,25 @@ func (l *lane) deliver(ctx context.Context) {
 // sendPart sends a part of l.group as one batch, and sets its results. It returns an error only if the batch is
 // refused as too large.
 func (l *lane) sendPart(ctx context.Context, p part) error {
+	rule := "" // the server applies it to a batch that it gets inline
+	if l.large(l.group[0]) || l.p.options.ByReference {
+		rule = l.keyRule
+	}
+	for {
+		if err := l.sendPartWithRule(ctx, p, rule); !errors.Is(err, errOtherKeyRule) {
+			return err
+		}
+		rule = l.keyRule
+	}
+}
+
+// errOtherKeyRule ends the upload of a batch before it sends a byte, because the batch has to be encoded with other keys.
+var errOtherKeyRule = errors.New("the topic has another partition_key")
+
+// sendPartWithRule implements sendPart. It gives keys by a rule to the messages that have none.
+func (l *lane) sendPartWithRule(ctx context.Context, p part, ruleText string) error {
+	rule := parseKeyRule(ruleText)
+	l.appliedRule, l.needsKeys = ruleText, false
 	l.encoder.Reset()
 	defer l.encoder.Reset() // drops the references to the callers' bytes
 	slot := l.slot
@@ -347,6 +372,10 @@ func (l *lane) sendPart(ctx context.Context, p part) error {
 		record := &l.group[i].record
 		if len(record.Key) == 0 {
 			record.Slot = slot
+			l.needsKeys = true
+			if rule.IsSet() {
+				record = withDerivedKey(*record, rule)
+			}
 		}
 		if err := l.encoder.Add(record); err != nil {
 			l.results[i] = Result{Err: err}
@@ -368,7 +397,7 @@ func (l *lane) sendPart(ctx context.Context, p part) error {
 		for pos, n := range l.encoder.Order() {
 			l.results[l.added[n]] = results[pos]
 		}
-	case isRefusedAsTooLarge(err):
+	case isRefusedAsTooLarge(err), errors.Is(err, errOtherKeyRule):
 		return err
 	default:
 		for _, i := range l.added {
@@ -376,6 +405,13 @@ func (l *lane) sendPart(ctx context.Context, p part) error {
 		}
 	}
 	return nil
+}
+
+func withDerivedKey(record batch.Record, rule queue.KeyRule) *batch.Record {
+	if key, ok := rule.Key(record.Body, record.Headers.Map()); ok {
+		record.Key, record.Slot = key, queue.SlotOf(key)
+	}
+	return &record
 }
 
 // sendBatch sends the encoded part p and returns the results of its records. An ordered producer's large bodies are
@@ -418,12 +454,22 @@ func (l *lane) sendByReference(ctx context.Context, p part, data []byte) ([]Resu
 	if err := limit.check(len(data)); err != nil && p.len() > 1 {
 		return nil, err
 	}
-	object, err := l.p.upload(ctx, bytes.NewReader(data), int64(len(data)), UploadOptions{})
+	hooks := uploadHooks{onKeyRule: func(rule string) error {
+		l.keyRule = rule
+		if l.needsKeys && rule != l.appliedRule {
+			return errOtherKeyRule
+		}
+		return nil
+	}}
+	if p.len() == 1 { // a refusal must not fail other messages
+		hooks.message = l.p.announcement(l.group[p.from], true)
+	}
+	object, err := l.p.upload(ctx, bytes.NewReader(data), int64(len(data)), UploadOptions{}, hooks)
 	limit.observe(len(data), err)
 	if err != nil {
 		return nil, err
 	}
-	results, err := l.reference(ctx, p, []Reference{{Object: object, Batch: true}})
+	results, err := l.reference(ctx, p, []Reference{{Object: object, Batch: true, KeyDerived: parseKeyRule(l.appliedRule).IsSet()}})
 	switch {
 	case err != nil:
 		return nil, err
@@ -483,7 +529,7 @@ func (l *lane) sendLarge(ctx context.Context, whole part) {
 		l.results[i].Err = f.upload.err
 		if f.upload.err == nil {
 			l.added = append(l.added, i)
-			uploaded = append(uploaded, Reference{Object: f.upload.object, Message: messageOf(f)})
+			uploaded = append(uploaded, uploadedReference(f))
 		}
 	}
 	if len(uploaded) == 0 {
@@ -537,7 +583,7 @@ func (l *lane) sendGuarded(ctx context.Context, p part, attempt func(context.Con
 	ctx, cancel := context.WithTimeout(ctx, l.p.options.DeliveryTimeout)
 	defer cancel()
 	guard := l.guard(p)
-	guard.Fence = l.p.options.Fence
+	guard.Fence, guard.Copies = l.p.options.Fence, l.group[0].isCopy
 	var results []Result // merged from all responses
 	responded := false   // whether the last attempt got results
 	maybeApplied, err := l.withRetries(ctx, func() error {

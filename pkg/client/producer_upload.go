@@ -9,6 +9,7 @@ import (
 	"os"
 	"sync"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -22,7 +23,8 @@ const maxUploads = 4
 // body is uploaded as by Client.UploadWith and submitted by reference, however small it is. It does not count towards
 // MaxInFlightBytes, and the Producer uses body until the Future is done.
 //
-// An Ordered Producer needs a key for such a message, because it could not keep its order otherwise.
+// Such a message needs a key if the topic's partition_key is a path into the body, and in an Ordered Producer, which could not
+// keep its order otherwise.
 func (p *Producer) SendReader(ctx context.Context, m Message, body io.Reader, size int64, o UploadOptions) (*Future, error) {
 	return p.sendUpload(ctx, &m, &bodyUpload{reader: body, size: size, options: o})
 }
@@ -63,6 +65,10 @@ type bodyUpload struct {
 	path    string
 	size    int64
 	options UploadOptions
+	// inMemory says that the body is that of the message's record.
+	inMemory bool
+	// keyRule is the topic's partition_key when the upload began.
+	keyRule string
 
 	// object and err are the outcome, once ended is set. The lane's mutex guards ended while the message is held.
 	ended  bool
@@ -72,7 +78,7 @@ type bodyUpload struct {
 
 // uploadOf returns the upload of a message's body from memory.
 func uploadOf(f *Future) *bodyUpload {
-	return &bodyUpload{reader: bytes.NewReader(f.record.Body), size: int64(len(f.record.Body))}
+	return &bodyUpload{reader: bytes.NewReader(f.record.Body), size: int64(len(f.record.Body)), inMemory: true}
 }
 
 // uploadBody uploads the body of a message, and sets the outcome in f.upload.
@@ -96,15 +102,48 @@ func (p *Producer) uploadBody(ctx context.Context, f *Future) {
 	if header, ok := contentTypeOf(f.record.Headers.Map()); ok && validContentType(header) {
 		options.ContentType = header
 	}
-	u.object, u.err = p.upload(ctx, reader, u.size, options)
+	hooks := uploadHooks{message: p.announcement(f, u.inMemory), onKeyRule: func(rule string) error {
+		u.keyRule = rule
+		return nil
+	}}
+	u.object, u.err = p.upload(ctx, reader, u.size, options, hooks)
+}
+
+// announcement returns uploadHooks.message for a message.
+func (p *Producer) announcement(f *Future, keyDerived bool) *wire.UploadMessage {
+	if p.options.ID != "" {
+		return nil // an earlier process may have stored the message, which only its submission shows
+	}
+	m := messageOf(f)
+	if f.isCopy {
+		m.DedupID = ""
+	}
+	return uploadMessage(m, keyDerived)
+}
+
+// uploadedReference returns the reference to a message's uploaded body.
+func uploadedReference(f *Future) Reference {
+	ref := Reference{Object: f.upload.object, Message: messageOf(f)}
+	if rule := parseKeyRule(f.upload.keyRule); f.upload.inMemory && len(f.record.Key) == 0 && rule.NeedsBody() {
+		ref.Message.Key, _ = rule.Key(f.record.Body, nil)
+		ref.KeyDerived = true
+	}
+	return ref
+}
+
+// parseKeyRule returns the zero rule for one that this version does not know. The server then refuses messages without a key.
+func parseKeyRule(text string) queue.KeyRule {
+	rule, _ := queue.ParseKeyRule("partition_key", text)
+	return rule
 }
 
 // upload uploads one object. It gives up after DeliveryTimeout without progress.
-func (p *Producer) upload(ctx context.Context, r io.Reader, size int64, o UploadOptions) (Object, error) {
+func (p *Producer) upload(ctx context.Context, r io.Reader, size int64, o UploadOptions, hooks uploadHooks) (Object, error) {
 	if err := o.validate(size); err != nil {
 		return Object{}, err
 	}
 	u := p.client.newUpload(p.topic, r, size, o)
+	u.uploadHooks = hooks
 	u.period, u.onRetry = p.options.DeliveryTimeout, p.onRetry
 	return u.run(ctx)
 }

@@ -15,6 +15,9 @@ type Reference struct {
 	Object  Object
 	Batch   bool
 	Message Message
+	// KeyDerived says that the caller has applied the topic's partition_key (see queue.KeyRule), so a message without a key has
+	// none. The server reads no upload, and otherwise rejects such a message if the rule may give it a key.
+	KeyDerived bool
 }
 
 // ReferenceResult is the outcome of one reference. Results has one entry for a body. For a batch it has one entry per
@@ -81,7 +84,7 @@ func (c *Client) submit(ctx context.Context, topic string, references []Referenc
 // produceJSON sends a produce request whose response has one result per message.
 func (c *Client) produceJSON(ctx context.Context, topic string, r *request) ([]Result, error) {
 	var response wire.ProduceAnswer
-	r.out = &response
+	r.out, r.query = &response, r.guard.query()
 	if err := c.onProduce(ctx, topic, r); err != nil {
 		return nil, err
 	}
@@ -97,7 +100,7 @@ func (c *Client) produceJSON(ctx context.Context, topic string, r *request) ([]R
 
 func referenceIn(r *Reference) wire.ReferenceIn {
 	in := wire.ReferenceIn{
-		Object: r.Object.Name, Format: wire.FormatBatch, Size: &r.Object.Size, Checksum: r.Object.checksum(),
+		Object: r.Object.Name, Format: wire.FormatBatch, Size: &r.Object.Size, Checksum: r.Object.checksum(), KeyDerived: r.KeyDerived,
 	}
 	if r.Batch {
 		return in
@@ -118,4 +121,13 @@ func referenceIn(r *Reference) wire.ReferenceIn {
 		in.TTL = Seconds(m.TTL)
 	}
 	return in
+}
+
+// uploadMessage describes m for the request that begins the upload of its body.
+func uploadMessage(m Message, keyDerived bool) *wire.UploadMessage {
+	in := referenceIn(&Reference{Message: m})
+	return &wire.UploadMessage{
+		KeyBase64: in.KeyBase64, Headers: in.Headers, Delay: in.Delay, DeliverAt: in.DeliverAt, TTL: in.TTL, DedupID: in.DedupID,
+		KeyDerived: keyDerived,
+	}
 }

@@ -43,7 +43,7 @@ func TestTargetReceivesTheMessageAsItWasSent(t *testing.T) {
 		}, 0))
 		for name, sent := range map[string]client.Message{
 			"empty":  {},
-			"text":   {Key: []byte("c42"), Body: []byte("é<\n"), DedupID: "d1", Headers: map[string]string{"kind": "paid", "control": "a\x01b"}},
+			"text":   {Key: []byte("c42"), Body: []byte("é<\n"), DedupID: "d1", Copy: true, Headers: map[string]string{"kind": "paid", "control": "a\x01b"}},
 			"binary": {Key: []byte{0xff, 0}, Body: []byte{0xfe, 1}},
 			"large":  {Body: bytes.Repeat([]byte("0123456789"), 450_000)},
 		} {

@@ -151,6 +151,15 @@ type upload struct {
 	contentType string
 	source      *uploadSource
 	progress    *uploadProgress
+	uploadHooks
+}
+
+// uploadHooks apply to the request that begins an upload, so before any byte is sent.
+type uploadHooks struct {
+	// message, unless nil, lets the server refuse the message that the body belongs to.
+	message *wire.UploadMessage
+	// onKeyRule, unless nil, gets the topic's partition_key. Its error ends the upload.
+	onKeyRule func(rule string) error
 }
 
 func (c *Client) newUpload(topic string, r io.Reader, size int64, o UploadOptions) *upload {
@@ -232,7 +241,14 @@ func (u *upload) requestURL(ctx context.Context, o Object, md5 string) (target *
 
 // call makes one attempt of POST uploads, whose response must have this many URLs.
 func (u *upload) call(ctx context.Context, in *wire.UploadsRequest, urls int) (*wire.UploadsAnswer, error) {
+	begins := in.Objects != nil || in.Start != nil
+	if begins {
+		in.Message = u.message
+	}
 	response, err := u.sendStep(ctx, in)
+	if err == nil && begins && u.onKeyRule != nil {
+		err = u.onKeyRule(response.PartitionKey)
+	}
 	if err != nil {
 		return nil, err
 	}

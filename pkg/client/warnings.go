@@ -8,9 +8,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// delayIgnored is the warning for a message whose delay the topic ignored.
-const delayIgnored = "delay_ignored"
-
 // resultWarnings reports the warnings of produce results, once per topic and warning.
 type resultWarnings struct {
 	onWarning func(string) // Options.OnWarning; may be nil
@@ -48,10 +45,8 @@ func (c *Client) warnOnce(ctx context.Context, topic string, codes []string) {
 
 func explainWarning(code string) string {
 	switch code {
-	case delayIgnored:
-		return `the topic ignored the delay of messages; to allow delays, set "delays": "allowed" (spillway topic update TOPIC --delays allowed)`
-	case "dedup_ignored":
-		return "the topic ignored the dedup ID of messages, because it has no dedup_window"
+	case "delay_ignored":
+		return `the topic is set to ignore the delay of messages; to allow delays, set "delays": "allowed" (spillway topic update TOPIC --delays allowed)`
 	case "expires_before_visible":
 		return "messages expire before their delay ends, and will never be delivered"
 	default:

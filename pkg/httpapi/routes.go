@@ -119,13 +119,13 @@ func Routes() []Route {
 		{"GET", link, leader, nil, clients, "getLink"},
 		{"DELETE", link, leader, nil, admins, "deleteLink"},
 
-		{"POST", topic + "/messages", produce, []string{wire.QueryExpectedOffset}, senders, "produce"},
+		{"POST", topic + "/messages", produce, []string{wire.QueryExpectedOffset, wire.QueryCopies}, senders, "produce"},
 		{"GET", topic + "/messages", consume, peekQuery, readers, "peek"},
 		{"GET", topic + "/messages/{id}", consume, messageQuery, readers, "getMessage"},
 		{"GET", topic + "/results/{id}", consume, resultQuery, readers, "getResult"},
 		{"POST", topic + "/raw", produce, rawQuery, senders, "produceRaw"},
 		{"POST", topic + "/uploads", produce, nil, senders, "createUploads"},
-		{"POST", topic + "/references", produce, nil, senders, "submitReferences"},
+		{"POST", topic + "/references", produce, []string{wire.QueryCopies}, senders, "submitReferences"},
 
 		{"GET", topic + "/delayed", consume, paged("body_bytes"), readers, "listDelayed"},
 		{"GET", delayed, consume, messageQuery, readers, "getDelayed"},

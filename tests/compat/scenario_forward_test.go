@@ -23,9 +23,9 @@ func (s *scenario) forwards() {
 	s.do("PUT"+destination+"/subscriptions/read", `{"ordering":"key"}`)
 	s.do("PUT"+sub, `{"ordering":"key"}`)
 	s.do("PUT"+sub+"/trigger", `{"forward":{"topic":"forwarded"}}`)
-	s.do("POST"+source+"/messages", `{"messages":[{"key":"a","body":"first","headers":{"a":"b"},"dedup_id":"1"}]}`)
+	s.do("POST"+source+"/messages?copies=true", `{"messages":[{"key":"a","body":"first","headers":{"a":"b"},"dedup_id":"1"}]}`)
 	s.dispatch(s.t, "forwarding/copy")
-	s.do("POST"+source+"/messages", `{"messages":[{"key":"a","body":"duplicate","dedup_id":"1"},{"key":"a","body":"second"}]}`)
+	s.do("POST"+source+"/messages?copies=true", `{"messages":[{"key":"a","body":"duplicate","dedup_id":"1"},{"key":"a","body":"second"}]}`)
 	s.record(step{Do: "GET" + sub + "/trigger"}, step{Do: "dispatch forwarding/copy"}, step{Do: "drain" + destination + "/subscriptions/read"})
 }
 

@@ -147,7 +147,7 @@ func (s *scenario) orders() {
 	s.do("PUT /v1/topics/lost/subscriptions/look", "")
 	s.do("PUT /v1/topics/orders/subscriptions/done", "")
 	s.do(messages, `{"messages":[{"key":"c1","body":"expired","ttl":0.5}]}`)
-	s.doAndRecord(messages, `{"messages":[{"key":"c1","body":"one","headers":{"a":"1","b":"ü"},"ttl":3600000,"dedup_id":"d1"},{"body":"{\"user\":\"u7\"}"},
+	s.doAndRecord(messages+"?copies=true", `{"messages":[{"key":"c1","body":"one","headers":{"a":"1","b":"ü"},"ttl":3600000,"dedup_id":"d1"},{"body":"{\"user\":\"u7\"}"},
 		{"key_base64":"/wA=","body_base64":"AP/+"},{},{"key":"c2","body":"two"}],"producer":{"id":"p1","sequence":1}}`)
 	s.do(messages, fmt.Sprintf(`{"messages":[{"key":"c1","body":%q},{"key":"c3","body":"short, beside a long one"}]}`, strings.Repeat("long ", 2000)))
 	first := s.do("GET /v1/topics/orders/segments", "").Segments[0].ID

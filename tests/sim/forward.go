@@ -184,7 +184,7 @@ func (f *forwards) write(t *topicSpec) bool {
 	if f.w.rng.IntN(12) == 0 {
 		return f.upload(t)
 	}
-	req := produce.Request{Topic: t.name}
+	req := produce.Request{Topic: t.name, Copies: true} // the source passes dedup IDs on without a window
 	for i := range pick(f.workload, []int{1, 1, 2, 3, 5, 12}) {
 		req.Messages = append(req.Messages, f.drawMessage(t, i, 9000*(f.w.rng.IntN(20)/19), f.w.rng.IntN(2) == 0))
 	}
@@ -207,7 +207,7 @@ func (f *forwards) upload(t *topicSpec) bool {
 			return err
 		}
 		_, err = s.Produce.References(ctx, produce.ReferencesRequest{
-			Topic: t.name, References: []produce.Reference{{Object: object, Key: m.Key, Headers: m.Headers, TTL: m.TTL, DedupID: m.DedupID}},
+			Topic: t.name, Copies: true, References: []produce.Reference{{Object: object, Key: m.Key, Headers: m.Headers, TTL: m.TTL, DedupID: m.DedupID}},
 		})
 		return err
 	}, nil)

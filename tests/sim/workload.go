@@ -150,7 +150,7 @@ func newWorkload(w *world) *workload {
 
 func (l *workload) newTopic(name string) *topicSpec {
 	rng := l.w.rng
-	t := &topicSpec{name: name, config: topics.Config{MinSegments: []int{1, 1, 1, 2, 3, 8}[rng.IntN(6)]}}
+	t := &topicSpec{name: name, config: topics.Config{MinSegments: []int{1, 1, 1, 2, 3, 8}[rng.IntN(6)], Delays: record.DelaysIgnored}}
 	if rng.IntN(2) == 0 && !l.w.disabled("delayed topics") {
 		t.config.DefaultDelay = time.Duration(1+rng.IntN(20)) * time.Second
 		t.config.MaxDelay = time.Minute

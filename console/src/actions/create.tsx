@@ -48,8 +48,8 @@ function notifyCreation(resource: string, created: boolean) {
 }
 
 export function CreateTopic() {
-  const [{ name, days, delays }, bind] = useFields({ name: "", days: "", delays: "" });
-  const config: TopicConfig = { delays: delays ? "allowed" : undefined, retention: days ? { age: Number(days) * day } : undefined };
+  const [{ name, days }, bind] = useFields({ name: "", days: "" });
+  const config: TopicConfig = { retention: days ? { age: Number(days) * day } : undefined };
 
   async function perform() {
     notifyCreation(`topic ${name}`, await api.createTopic(name, config));
@@ -61,7 +61,6 @@ export function CreateTopic() {
       <Field label="Name" required pattern={namePattern} placeholder="shop.orders" hint={nameHint} {...bind("name")} />
       <div class="field-row">
         <Field label="Retention in days" type="number" min={1} placeholder="Server default" {...bind("days")} />
-        <Field label="Delays of messages" options={{ Ignored: "", Allowed: "allowed" }} {...bind("delays")} />
       </div>
     </ActionDialog>
   );

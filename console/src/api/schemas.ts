@@ -305,7 +305,7 @@ export type ProduceResult = {
     created_at?: string;
     visible_at?: string;
     expires_at?: string;
-    warnings?: ("delay_ignored" | "expires_before_visible" | "dedup_ignored")[];
+    warnings?: ("delay_ignored" | "expires_before_visible")[];
     duplicate?: boolean;
     error?: Error;
 };

@@ -44,7 +44,7 @@ func synth() error {
 		return err
 	}
 	// Without DeleteData, the topic and its messages outlive this stack.
-	queue.Declare(stack, "Topics", nil).Topic("orders", &spillway.TopicProps{RetentionAge: retention, Delays: "allowed", MaxDelay: 24 * time.Hour})
+	queue.Declare(stack, "Topics", nil).Topic("orders", &spillway.TopicProps{RetentionAge: retention, MaxDelay: 24 * time.Hour})
 
 	code, err := os.MkdirTemp("", "checkout-")
 	if err != nil {

@@ -96,7 +96,7 @@ func groupOf(m events.SQSMessage) string {
 
 // store produces messages in one request, and returns those that failed. It logs each distinct error once.
 func (s Source) store(ctx context.Context, messages []events.SQSMessage) (failed []events.SQSMessage) {
-	request := produce.Request{Topic: s.Topic}
+	request := produce.Request{Topic: s.Topic, Copies: true}
 	for _, m := range messages {
 		request.Messages = append(request.Messages, convert(m))
 	}
@@ -145,7 +145,7 @@ func convert(m events.SQSMessage) produce.Message {
 	converted := sqsimport.Convert(m.Body, attributes, m.Attributes)
 	return produce.Message{
 		Key: converted.Key, Body: converted.Body, Headers: converted.Headers,
-		DedupID:  m.MessageId, // ignored by a topic without a dedup window
+		DedupID:  m.MessageId, // a topic without a dedup window only keeps it
 		HasDelay: true,        // overrides the topic's default delay, because the message has already waited in SQS
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -47,7 +46,7 @@ func normalizeConfig(c Config) (Config, error) {
 		c.Attributes = nil
 	}
 	c, storageErr := normalizeStorage(c)
-	_, keyErr := catalog.ParseRule("partition_key", c.PartitionKey)
+	_, keyErr := queue.ParseKeyRule("partition_key", c.PartitionKey)
 	err := cmp.Or(
 		queue.Within("max_delay", c.MaxDelay, time.Millisecond, queue.MaxMaxDelay),
 		queue.Within("default_ttl", c.DefaultTTL, 0, queue.MaxTTL),
@@ -64,16 +63,12 @@ func normalizeConfig(c Config) (Config, error) {
 		return c, err
 	case c.Delays != "" && c.Delays != record.DelaysIgnored && c.Delays != record.DelaysAllowed:
 		return c, queue.Invalid("delays", nil, "must be %s or %s", record.DelaysIgnored, record.DelaysAllowed)
-	case c.Delays == record.DelaysIgnored && c.DefaultDelay > 0:
-		return c, queue.Invalid("delays", nil, "cannot be %s while default_delay is above 0; set that to 0 as well", record.DelaysIgnored)
 	case c.DefaultDelay < 0 || c.DefaultDelay > c.MaxDelay:
 		return c, queue.Invalid("default_delay", queue.Bound(c.DefaultDelay, 0, c.MaxDelay).Seconds(),
 			"must be 0 to the topic's max_delay of %s seconds", queue.Plain(c.MaxDelay.Seconds()))
 	case c.MaxSegments != 0 && (c.MaxSegments < c.MinSegments || c.MaxSegments > queue.MaxSegments):
 		return c, queue.Invalid("scaling.max_segments", queue.Bound(c.MaxSegments, c.MinSegments, queue.MaxSegments),
 			"must be min_segments (%d) to %d, or 0 for the default, not %d", c.MinSegments, queue.MaxSegments, c.MaxSegments)
-	case c.Delays == record.DelaysIgnored:
-		c.Delays = "" // stored as unset, so that a later default_delay above 0 is accepted
 	}
 	return c, nil
 }
@@ -96,6 +91,10 @@ func PatchConfig(c Config, p wire.TopicPatch) (Config, error) {
 		c.TombstoneGrace, c.CompactUnread = 0, false
 	}
 	applySettings(TopicSettings(&c, &p))
+	// A later default_delay is accepted, and suspends the setting.
+	if p.Delays != nil && c.Delays == record.DelaysIgnored && c.DefaultDelay > 0 {
+		return c, queue.Invalid("delays", nil, "cannot be %s while default_delay is above 0; set that to 0 as well", record.DelaysIgnored)
+	}
 	attributes := make(map[string]string, len(c.Attributes)+len(p.Attributes))
 	maps.Copy(attributes, c.Attributes)
 	for name, value := range p.Attributes {

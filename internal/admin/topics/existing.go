@@ -22,6 +22,9 @@ import (
 // matchExistingTopic returns an Exists error if the existing config have differs from the request. Each attribute counts as
 // a setting of its own.
 func matchExistingTopic(name string, have, want Config, named wire.TopicPatch) error {
+	if have.Delays == "" {
+		have.Delays = want.Delays // see matchUnsetDelays
+	}
 	diffs := differences(TopicSettings(&have, new(wire.TopicPatch)), TopicSettings(&want, &named))
 	for _, key := range slices.Sorted(maps.Keys(want.Attributes)) {
 		stored, requested := "unset", strconv.Quote(want.Attributes[key])
@@ -39,6 +42,20 @@ func matchExistingTopic(name string, have, want Config, named wire.TopicPatch) e
 		Op: "create topic", Subject: name, Kind: queue.KindExists, Code: queue.CodeTopicExists,
 		Message: "the topic already exists with a different configuration (" + strings.Join(diffs, "; ") + "); use PATCH to change it",
 	}
+}
+
+// matchUnsetDelays completes matchExistingTopic for a request that names delays. A topic that was created with
+// record.DelaysIgnored may have stored no value (docs/internals/formats.md#older-data), and its application must still start. So
+// the request stores that value.
+func (s *Service) matchUnsetDelays(ctx context.Context, name string, existing Status, want string) (Status, error) {
+	have := existing.ShownConfig()
+	switch {
+	case have.Delays != "":
+		return existing, matchExistingTopic(name, have, Config{Delays: want}, wire.TopicPatch{Delays: &want})
+	case want == record.DelaysIgnored && have.DefaultDelay == 0:
+		return s.Update(ctx, name, wire.TopicPatch{Delays: &want})
+	}
+	return existing, nil
 }
 
 // matchExistingSubscription returns the stored subscription if it matches the request, and an Exists error otherwise. The

@@ -85,6 +85,9 @@ func (s *Service) createOrMatch(ctx context.Context, name string, cfg Config, na
 			if queue.Is(err, queue.KindNotFound) {
 				continue // deleted concurrently
 			}
+			if err == nil && named.Delays != nil {
+				status, err = s.matchUnsetDelays(ctx, name, status, config.Delays)
+			}
 			return status, false, err
 		}
 		status, retry, err := s.createOnce(ctx, name, config)
@@ -238,7 +241,7 @@ func (s *Service) UpdateIf(ctx context.Context, name string, patch wire.TopicPat
 		if err := check(old); err != nil {
 			return nil, err
 		}
-		return s.patched(ctx, old, &patch)
+		return s.patched(ctx, m, old, &patch)
 	}, s.compactorWork(m, &patch)...)
 	s.catalog.Invalidate(m.Name)
 	if err != nil {
@@ -269,7 +272,7 @@ func checkModifiedAt(t *record.Topic, at wire.Time) error {
 }
 
 // patched returns a copy of the topic record with the patch applied.
-func (s *Service) patched(ctx context.Context, old *record.Topic, patch *wire.TopicPatch) (*record.Topic, error) {
+func (s *Service) patched(ctx context.Context, m *catalog.Map, old *record.Topic, patch *wire.TopicPatch) (*record.Topic, error) {
 	config, err := PatchConfig(old.Config, *patch)
 	if err != nil {
 		return nil, err
@@ -283,7 +286,7 @@ func (s *Service) patched(ctx context.Context, old *record.Topic, patch *wire.To
 	if s.raisesAge(old, patch) {
 		topic.AgeRaised = topic.Modified
 	}
-	before, after := old.Config.Times(), config.Times()
+	before, after := m.TimesWith(&old.Config), m.TimesWith(&config)
 	if before.AllowsDelay() != after.AllowsDelay() || (before.DefaultDelay > 0) != (after.DefaultDelay > 0) ||
 		(before.DedupWindow > 0) != (after.DedupWindow > 0) {
 		topic.TimesChanged = now

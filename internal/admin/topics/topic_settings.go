@@ -32,7 +32,7 @@ func TopicSettings(c *Config, api *wire.TopicPatch) []Setting {
 		Name: "partition_key", Field: plain(&c.PartitionKey, &api.PartitionKey),
 		Group: GroupMessages, Usage: "`rule` that derives a key for messages without one: $.path into a JSON body, or header:name",
 	}, {
-		Name: "delays", Field: choice(&c.Delays, &api.Delays, wire.DelaysIgnored), ZeroMeans: wire.DelaysIgnored, Reset: wire.DelaysIgnored,
+		Name: "delays", Field: choice(&c.Delays, &api.Delays, wire.DelaysAllowed), ZeroMeans: wire.DelaysAllowed, Reset: wire.DelaysAllowed,
 		Group: GroupMessages, Usage: "`mode` for per-message delays while --default-delay is 0: allowed or ignored",
 	}, {
 		Name: "default_delay", Field: seconds(&c.DefaultDelay, &api.DefaultDelay), Reset: "0",
@@ -77,7 +77,7 @@ func TopicSettings(c *Config, api *wire.TopicPatch) []Setting {
 func ExportConfig(c *Config) wire.TopicConfig {
 	var p wire.TopicPatch
 	exportSettings(TopicSettings(c, &p))
-	if c.Delays == "" && c.DefaultDelay > 0 { // delays are then allowed regardless of the setting
+	if c.Delays == wire.DelaysIgnored && c.DefaultDelay > 0 { // delays are then allowed regardless of the setting
 		p.Delays = nil
 	}
 	return ConfigOfPatch(&p, c.Attributes)

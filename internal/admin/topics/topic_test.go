@@ -158,10 +158,12 @@ func TestMessageDelaysFollowTheConfig(t *testing.T) {
 		patch wire.TopicPatch
 		count bool
 	}{
-		{wire.TopicPatch{}, false},
+		{wire.TopicPatch{}, true},
+		{wire.TopicPatch{DefaultDelay: new(second.Seconds())}, true},
+		{wire.TopicPatch{DefaultDelay: new(zero.Seconds())}, true},
+		{wire.TopicPatch{Delays: &ignored}, false},
 		{wire.TopicPatch{DefaultDelay: new(second.Seconds())}, true},
 		{wire.TopicPatch{DefaultDelay: new(zero.Seconds())}, false},
-		{wire.TopicPatch{Delays: &ignored}, false},
 		{wire.TopicPatch{DefaultDelay: new(second.Seconds())}, true},
 		{wire.TopicPatch{Delays: &allowed}, true},
 		{wire.TopicPatch{DefaultDelay: new(zero.Seconds())}, true},

@@ -169,7 +169,7 @@ func (m *Map) index() (*Map, error) {
 	if m.Topic == nil {
 		return m, nil
 	}
-	rule, err := ParseRule("partition_key", m.Topic.Config.PartitionKey)
+	rule, err := queue.ParseKeyRule("partition_key", m.Topic.Config.PartitionKey)
 	if err != nil {
 		return nil, &queue.Error{Op: "open topic", Subject: m.Name, Kind: queue.KindCorrupt, Err: err}
 	}

@@ -31,8 +31,8 @@ type Map struct {
 	// DamagedSubscriptions has the error of each subscription whose record cannot be decoded, by name. These are not in
 	// Subscriptions, so code that needs all subscriptions must check both.
 	DamagedSubscriptions map[string]error
-	// Rule is the topic's partition_key rule, parsed; the zero Rule if it has none.
-	Rule Rule
+	// Rule is the topic's partition_key rule, parsed; the zero rule if it has none.
+	Rule queue.KeyRule
 	// Lineage describes what a fork inherits. Inherited segments are looked up like archived ones.
 	record.Lineage
 
@@ -152,6 +152,35 @@ func (m *Map) tilesRing() bool {
 // Forwards reports whether the topic is an SNS topic, or has a trigger that forwards to another topic.
 func (m *Map) Forwards() bool {
 	return m.Topic.Config.SNS != nil || slices.ContainsFunc(m.Triggered(), func(sub *record.Subscription) bool { return sub.Policy().Forwards })
+}
+
+// IsFIFOQueue reports whether the topic is an SQS queue that keeps the order of each message group.
+func (m *Map) IsFIFOQueue() bool {
+	sub := m.Subscriptions[record.SQSSubscription]
+	return sub != nil && sub.OrderedByKey()
+}
+
+// Times returns the rules for the times of new messages. As in SQS, a FIFO queue refuses the delay of a single message, unless
+// its config says otherwise. One such message would put all later ones on the slower path of delayed messages.
+func (m *Map) Times() record.MessageTimes { return m.TimesWith(&m.Topic.Config) }
+
+// TimesWith is Times for another config of the topic.
+func (m *Map) TimesWith(c *record.TopicConfig) record.MessageTimes {
+	t := c.Times()
+	if c.Delays == "" && m.IsFIFOQueue() {
+		t.Delays = record.DelaysRefused
+	}
+	return t
+}
+
+// ShownConfig returns the topic's config as users see it. The API has no word for the default of a FIFO queue's delays, and
+// shows the nearest.
+func (m *Map) ShownConfig() record.TopicConfig {
+	c := m.Topic.Config
+	if m.Times().Delays == record.DelaysRefused {
+		c.Delays = record.DelaysIgnored
+	}
+	return c
 }
 
 // DedupPerKey reports whether the topic is an SQS queue in which each message group has its own deduplication IDs.

@@ -77,7 +77,8 @@ func TestNothingDelayedCostsNothing(t *testing.T) {
 		config topics.Config
 		delay  time.Duration
 	}{
-		"ignored": {config: topics.Config{}, delay: time.Minute},
+		"default": {},
+		"ignored": {config: topics.Config{Delays: "ignored"}, delay: time.Minute},
 		"allowed": {config: topics.Config{Delays: record.DelaysAllowed}, delay: 0},
 	} {
 		for _, producer := range []string{"", "p"} {

@@ -50,8 +50,8 @@ func TestPayloadExpires(t *testing.T) {
 	kept := topics.Config{Retention: record.Retention{Age: week}}
 	latest := kept
 	latest.Compaction = record.LatestPerKey
-	delays := kept
-	delays.Delays = record.DelaysAllowed
+	ignores := kept
+	ignores.Delays = record.DelaysIgnored
 	later := produce.Message{Body: []byte("later"), Delay: time.Minute, HasDelay: true}
 	for _, tc := range []struct {
 		name    string
@@ -63,9 +63,9 @@ func TestPayloadExpires(t *testing.T) {
 		{"kept by size", topics.Config{Retention: record.Retention{Bytes: 1 << 20}}, nil, false},
 		{"kept for a week", kept, nil, true},
 		{"kept for a week, the newest of each key", latest, nil, false},
-		{"a delay that is ignored", kept, []produce.Message{later}, true},
-		{"delays allowed, none used", delays, nil, true},
-		{"one of several is delayed", delays, []produce.Message{later}, false},
+		{"a delay that is ignored", ignores, []produce.Message{later}, true},
+		{"delays allowed, none used", kept, nil, true},
+		{"one of several is delayed", kept, []produce.Message{later}, false},
 	} {
 		for kind, idem := range map[string]produce.Idempotency{
 			"": {}, "producer": {ProducerID: "p", Sequence: 3}, "idempotency key": {IdempotencyKey: "k", BodyHash: "h"},

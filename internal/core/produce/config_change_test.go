@@ -31,7 +31,7 @@ type changedTopic struct {
 func newChangedTopic(t *testing.T, from, to time.Duration, segments int, stale, current *fault.Plan) *changedTopic {
 	t.Helper()
 	s := &changedTopic{fixture: newFixture(t)}
-	s.createTopic("t", topics.Config{MinSegments: segments, DefaultDelay: from})
+	s.createTopic("t", topics.Config{MinSegments: segments, Delays: "ignored", DefaultDelay: from})
 	load := func(plan *fault.Plan) *produce.Service {
 		if plan == nil {
 			plan = fault.NewPlan(fault.Options{})

@@ -209,6 +209,7 @@ func TestDedupCostInSteps(t *testing.T) {
 		}},
 	} {
 		req, before := requestOf(c.words), c.f.Meter.Snapshot()
+		req.Copies = c.f == off
 		if c.sequence > 0 {
 			req.Idempotency = produce.Idempotency{ProducerID: "p", Sequence: c.sequence}
 		}
@@ -270,18 +271,22 @@ func checkDedupUnderFaults(t *testing.T, faults ...fault.Fault) {
 				faketime.Test(t, func(t *testing.T) {
 					l := &ledger{fixture: newDedupFixture(t, c.window), idOf: make(map[string]string)}
 					req := requestOf(c.first)
+					second := requestOf(c.second)
 					req.Idempotency = c.idem
+					// Only copies are accepted both with and without a window.
+					req.Copies = strings.HasPrefix(name, "turned")
+					second.Copies = req.Copies
 					l.send(l.newProducer(testsys.WithFaults(plan)), req)
 					c.between(l.fixture)
 					l.Advance(queue.CommitTimeout)
 					// A second request without overlap recovers nothing, and outside a window it cannot be repeated.
 					overlaps := strings.HasPrefix(c.second, "a1")
-					if !overlaps && !l.send(l.Produce, requestOf(c.second)) {
+					if !overlaps && !l.send(l.Produce, second) {
 						t.Error("a request without injected faults failed")
 					}
 					l.Must(plan.Recover(func(plan *fault.Plan) error {
 						next := l.newProducer(testsys.WithFaults(plan))
-						sent := (!overlaps || l.send(next, requestOf(c.second))) && l.send(next, req)
+						sent := (!overlaps || l.send(next, second)) && l.send(next, req)
 						l.Advance(queue.CommitTimeout) // a process that has failed holds the idempotency key until then
 						if !sent {
 							return errors.New("a request failed")

@@ -90,8 +90,19 @@ func (k *idempotencyKey) begin(ctx context.Context, params planParams) (planPara
 	return params, nil, err
 }
 
-// pinConfig has nothing to do, because begin has recorded the config.
-func (k *idempotencyKey) pinConfig(context.Context, *plan) (*planParams, error) { return nil, nil }
+// pinConfig has nothing to do unless reconsider has found a newer config than begin has recorded.
+func (k *idempotencyKey) pinConfig(ctx context.Context, p *plan) (*planParams, error) {
+	if p.times == k.current.Times {
+		return nil, nil
+	}
+	next := *k.current
+	next.Times = p.times
+	err := k.write(ctx, k.a, &next)
+	if _, lostRace := meta.AsConditionFailed(err); lostRace {
+		err = k.errInProgress(time.Second)
+	}
+	return nil, err
+}
 
 func (k *idempotencyKey) putDelayed(ctx context.Context, p *plan) error {
 	return delayedWriter{k.a, p}.putTracked(ctx, &k.attemptRecord, k.current.Expires)
@@ -142,10 +153,11 @@ func (k *idempotencyKey) sequence(*plan, int) *record.Sequence { return nil }
 func (k *idempotencyKey) finish(ctx context.Context, result Result, err error) {
 	next := *k.current
 	worthRetrying := func(run Run) bool { return queue.Retryable(run.Err) || queue.Is(run.Err, queue.KindFenced) }
-	if err != nil || slices.ContainsFunc(result.Runs, worthRetrying) {
+	refused := !k.resumed && k.a.refusedAll // the same request must succeed once the topic's config allows it
+	if err != nil || refused || slices.ContainsFunc(result.Runs, worthRetrying) {
 		next.Deadline = 0
 		// A submission may have written object references. Its retry must get the same IDs, or they would keep the uploads.
-		if !k.resumed && queue.Is(err, queue.KindThrottled) && len(k.a.req.references) == 0 {
+		if refused || !k.resumed && queue.Is(err, queue.KindThrottled) && len(k.a.req.references) == 0 {
 			// Nothing was stored, so the key expires, by any clock, and the retry is a new request. A resumed one would leave a
 			// retry marker in the head, which makes each append dearer just when the store is overloaded.
 			next.Expires = next.Created.Add(-queue.IdempotencyWindow)

@@ -138,6 +138,9 @@ func (s *producerSequence) finish(context.Context, Result, error) {}
 //
 // With a DeliverAt, the passing of time changes which messages are delayed or rejected. Every attempt of such a request
 // follows the first rule, so that all use the time of the first one, and none needs a barrier.
+//
+// So does an attempt that stores some messages and refuses others. A head that knows the sequence of a request without a record
+// therefore shows that nothing was refused (see appendedEarlier).
 
 // configChangeWindow is how long after a config change an attempt that does not know of it can take effect. The change
 // itself may have been in flight for one producer window, and a client retries for another.
@@ -159,7 +162,7 @@ func (s *producerSequence) pinConfig(ctx context.Context, p *plan) (*planParams,
 	}
 	changed := s.sawBarrier.Load() || s.a.timesChangedRecently()
 	bypassesHeads := len(p.delayed) > 0 || p.hasDedupIDs
-	if !bypassesHeads && !changed && !p.hasFixedTimes {
+	if !bypassesHeads && !changed && !p.hasFixedTimes && !p.hasRefusals {
 		return nil, nil
 	}
 
@@ -171,7 +174,7 @@ func (s *producerSequence) pinConfig(ctx context.Context, p *plan) (*planParams,
 			return nil, errSequenceReused(s.a.topic.Name) // the barrier is so old that its attempt record is gone
 		}
 		// Delayed entries pin the time as they are written, which is before anything is appended.
-		if changed || p.hasDedupIDs || p.hasFixedTimes && len(p.delayed) == 0 {
+		if (changed || p.hasDedupIDs || (p.hasFixedTimes || p.hasRefusals) && len(p.delayed) == 0) && !s.a.refusedAll {
 			if lostRace, err := s.recordConfig(ctx, p, p.times, nil); err != nil || lostRace {
 				return new(p.planParams), err
 			}
@@ -184,6 +187,31 @@ func (s *producerSequence) pinConfig(ctx context.Context, p *plan) (*planParams,
 	}
 	return nil, s.checkDedupDigest(p)
 }
+
+// appendedEarlier reports whether an earlier attempt has appended messages without pinning its config. It writes nothing.
+func appendedEarlier(ctx context.Context, a *attempt, params planParams) (bool, error) {
+	probe := &attempt{Service: a.Service, req: a.req, topic: a.topic, capacityErr: errProbeOnly}
+	probe.req.accepted = true
+	params.times = params.times.Plain()
+	p, err := buildPlan(ctx, probe, params, nil)
+	if err != nil {
+		return false, err
+	}
+	s := &producerSequence{a: probe, id: a.req.idempotency.ProducerID, number: a.req.idempotency.Sequence}
+	s.skipCommitted(ctx, p, p.immediate)
+	if err := p.firstErrorIn(p.immediate); queue.Retryable(err) && !s.sawBarrier.Load() {
+		return false, err
+	}
+	if !probe.foundStored.Load() {
+		return false, nil
+	}
+	// An attempt writes its record before it appends, so the record is read last.
+	pinned, err := s.readRecord(ctx, params)
+	return pinned == nil && err == nil, err
+}
+
+// errProbeOnly keeps an attempt from appending, so that it searches the open segments too.
+var errProbeOnly = queue.Invalid("producer", nil, "is only looked up")
 
 // readRecord reads the producer's attempt record. If an earlier attempt of this request wrote it, readRecord returns
 // params with the time and config of that attempt. Otherwise it prepares a new record and returns nil.
@@ -286,7 +314,7 @@ func (s *producerSequence) onBarrier(p *plan) error {
 // planAsRecorded plans a request that is not admitted (see replayStored). It uses the config that an earlier attempt
 // has pinned, if any, and writes nothing.
 func (s *producerSequence) planAsRecorded(ctx context.Context, params planParams) (*plan, error) {
-	if s.current == nil && (s.a.topic.Topic.EverDelayed() || params.times.DedupWindow > 0 || s.a.req.hasFixedTimes()) {
+	if s.current == nil && (s.a.topic.Topic.EverDelayed() || params.times.DedupWindow > 0 || s.a.req.hasFixedTimes() || s.a.timesChangedRecently()) {
 		recorded, err := s.readRecord(ctx, params)
 		if err != nil {
 			return nil, s.a.preferAdmissionErr(err)

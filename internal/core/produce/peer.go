@@ -72,11 +72,11 @@ func chooseOwner(a *attempt, p *plan, idem idempotency) ownership.ServerID {
 func canSendToOwner(a *attempt, p *plan, idem idempotency) bool {
 	if p.hasDedupIDs {
 		// The owner plans all of the messages again, with the topic's config instead of one that an earlier attempt has pinned.
-		return isSmallAppend(a, p) && p.firstError() == nil && p.times == a.topic.Topic.Config.Times()
+		return isSmallAppend(a, p) && p.firstError() == nil && p.times == a.topic.Times()
 	}
 	// Another attempt of a client's producer may pin a config under which an ignored delay or dedup ID applies.
 	hasWarning := func(r messageResult) bool { return len(r.warnings) > 0 }
-	return canJoinGroup(a, p, idem) && (!p.idempotent || !slices.ContainsFunc(p.results, hasWarning))
+	return canJoinGroup(a, p, idem) && (!p.idempotent || !p.ignoresDedupIDs && !slices.ContainsFunc(p.results, hasWarning))
 }
 
 // commitAtOwner is like commitInGroup, but another server commits the group.

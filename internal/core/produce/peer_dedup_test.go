@@ -130,6 +130,9 @@ func TestForwardingAcrossAChangeOfTheDedupWindow(t *testing.T) {
 					owner, sender, want = f.grouping.Produce, f.newSender(router), 9
 				}
 				requests := partlyDeduplicated()[:3]
+				for i := range requests {
+					requests[i].Copies = true // they are accepted without a window too
+				}
 				f.wantStored(requests, f.sendAll(sender, requests))
 				if storedByOwner != want {
 					f.t.Errorf("window %v, sender knows %t: the owner stored %d messages, want %d", before, senderKnows, storedByOwner, want)

@@ -109,7 +109,7 @@ func (c *appendCall) request(i int) *request {
 	f := c.Requests[i]
 	f.sent = c.Sent
 	req := &request{
-		topic: c.Topic, fencingToken: c.Fence, batch: f.batch, peer: &f,
+		topic: c.Topic, fencingToken: c.Fence, batch: f.batch, peer: &f, accepted: true,
 		idempotency: Idempotency{ProducerID: f.Producer.ID, Sequence: f.Producer.Number},
 	}
 	if d := f.Dedup; d != nil {

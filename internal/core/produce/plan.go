@@ -51,6 +51,10 @@ type plan struct {
 	hasDelays bool
 	// hasDedupIDs says that some message is to be deduplicated.
 	hasDedupIDs bool
+	// ignoresDedupIDs says that some message keeps a dedup ID that has no effect.
+	ignoresDedupIDs bool
+	// hasRefusals says that some message is rejected because of the topic's config (see refusal.go).
+	hasRefusals bool
 	// barrierOnly says that the appends carry no refs, and only set sequence barriers (see
 	// producerSequence.setBarriers).
 	barrierOnly bool

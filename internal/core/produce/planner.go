@@ -106,7 +106,7 @@ func (p planner) addMessages(messages []Message) error {
 func (p planner) validateMessage(m *Message, rec *batch.Record) (timing, []Warning, error) {
 	limit := p.topic.Topic.Config.MaxMessageBytes
 	if n := int64(len(m.Body) - m.Overhead); n > limit {
-		return timing{}, nil, queue.TooLarge("body", limit, n)
+		return timing{}, nil, p.refuse(queue.TooLarge("body", limit, n))
 	}
 	key := m.Key
 	if len(key) == 0 {
@@ -132,7 +132,7 @@ func (p planner) validateMessage(m *Message, rec *batch.Record) (timing, []Warni
 	delay, hasDelay := m.Delay, m.HasDelay
 	if m.DeliverAt != 0 {
 		if delay, err = p.delayUntil(m); err != nil {
-			return timing{}, nil, err
+			return timing{}, nil, p.refuse(err)
 		}
 		hasDelay = true
 	}
@@ -140,8 +140,14 @@ func (p planner) validateMessage(m *Message, rec *batch.Record) (timing, []Warni
 		return timing{}, nil, errOutOfRange("delay", queue.MaxMaxDelay)
 	}
 	t, warnings, err := p.resolveTiming(delay, hasDelay, m.TTL)
+	switch {
+	case m.MustWait && slices.Contains(warnings, WarnDelayIgnored):
+		err = p.errNoDelays(fieldDelay)
+	case m.MustArrive && slices.Contains(warnings, WarnExpiresBeforeVisible):
+		err = p.errExpiresFirst(fieldDelay, hasDelay, m.TTL)
+	}
 	if err != nil {
-		return timing{}, nil, err
+		return timing{}, nil, p.refuse(err)
 	}
 	*rec = batch.Record{
 		Slot: p.keylessSlot(), Key: key, Headers: headers, Body: m.Body,
@@ -153,7 +159,7 @@ func (p planner) validateMessage(m *Message, rec *batch.Record) (timing, []Warni
 	case m.hasSlot:
 		rec.Slot = m.slot
 	}
-	return t, warnings, nil
+	return t, warnings, p.checkDedupID(rec)
 }
 
 // warnAboutTTL logs, once per topic, that a message of a compacted topic has a TTL of its own. The warnings of a result
@@ -221,7 +227,7 @@ func (p planner) setDedupID(pos int, rec *batch.Record, scope []byte) {
 		// The copy of a replacement needs a record only to be found by its name, if a forward delays it again. A direct send
 		// cannot have one, because its retries would not recognize a record that never makes them duplicates.
 	case p.times.DedupWindow == 0 && p.req.replacements == nil:
-		r.warnings = append(r.warnings, WarnDedupIgnored)
+		p.ignoresDedupIDs = true
 	case p.req.conditional():
 		r.err = queue.Invalid("dedup_id", nil, "cannot be combined with %s on a topic with a dedup_window", fieldExpectedOffset)
 	default:
@@ -302,7 +308,7 @@ func (p planner) addBatch(data []byte) error {
 	}
 	p.results = make([]messageResult, index.Count())
 	p.object = data
-	p.addEncoded(index.Header(), 0, p.validateIndex(index, 0, maxBodyBytes))
+	p.addEncoded(index.Header(), 0, p.validateIndex(index, 0, maxBodyBytes, nil))
 	return nil
 }
 
@@ -320,8 +326,8 @@ func verifyBatch(data []byte) (*batch.Index, error) {
 }
 
 // validateIndex validates the records of a batch from its index alone. firstPos is the position of the batch's first
-// record among the request's messages.
-func (p planner) validateIndex(index *batch.Index, firstPos int, maxBodyBytes int64) []plannedMessage {
+// record among the request's messages. upload is nil unless the batch was uploaded.
+func (p planner) validateIndex(index *batch.Index, firstPos int, maxBodyBytes int64, upload *Reference) []plannedMessage {
 	messages := make([]plannedMessage, index.Count())
 	for i, e := range index.Entries() {
 		pos := firstPos + i
@@ -329,12 +335,17 @@ func (p planner) validateIndex(index *batch.Index, firstPos int, maxBodyBytes in
 		t, warnings, err := p.resolveTiming(e.Delay, e.HasDelay, e.TTL)
 		switch {
 		case err != nil:
+			err = p.refuse(err)
 		case e.BodyLen > maxBodyBytes:
-			err = queue.TooLarge("body", maxBodyBytes, e.BodyLen)
+			err = p.refuse(queue.TooLarge("body", maxBodyBytes, e.BodyLen))
 		case len(e.Key) > 0 && e.Slot != queue.SlotOf(e.Key):
 			err = queue.Invalid("slot", nil, "is not the hash of the record's key")
 		case e.CreatedDelta != 0:
 			err = queue.Invalid("created_delta", 0, "may be set by the compactor only")
+		case upload != nil:
+			err = cmp.Or(p.checkDedupID(&e.Record), p.checkUploadedKey(upload, &e.Record))
+		default:
+			err = p.checkDedupID(&e.Record)
 		}
 		if err != nil {
 			p.results[pos].err = withIndex("messages", i, err)

@@ -56,7 +56,7 @@ func (s *Service) Prepare(topic *catalog.Map, messages ...Message) (*Prepared, e
 	if slices.ContainsFunc(messages, func(m Message) bool { return m.Delay != 0 || m.DeliverAt != 0 || m.DedupID != "" }) {
 		return nil, queue.Invalid("messages", nil, "cannot be delayed or deduplicated in a transaction")
 	}
-	params := planParams{nonce: s.IDs.Nonce(), created: s.Clock.Millis(), times: topic.Topic.Config.Times().Plain()}
+	params := planParams{nonce: s.IDs.Nonce(), created: s.Clock.Millis(), times: topic.Times().Plain()}
 	a := &attempt{Service: s, topic: topic}
 	if err := a.admissionErr(); err != nil {
 		return nil, err

@@ -88,12 +88,14 @@ func (s *Service) PrepareReference(ctx context.Context, topic *catalog.Map, ref 
 }
 
 func (s *Service) prepare(ctx context.Context, topic *catalog.Map, req request) (*Prepared, error) {
+	// The messages exist elsewhere, or have passed ValidateSend. Refusing them now would leave them stuck.
+	req.accepted = true
 	now := s.Clock.Millis()
 	a := &attempt{Service: s, req: req, topic: topic, deadline: now.Add(queue.CommitTimeout)}
 	if err := a.admissionErr(); err != nil {
 		return nil, err
 	}
-	times := topic.Topic.Config.Times()
+	times := topic.Times()
 	if req.plain {
 		times = times.Plain()
 	}

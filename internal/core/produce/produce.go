@@ -5,7 +5,7 @@
 // append.go. The optional protocols are in idempotency*.go, dedup*.go, fencing.go and conditional.go, and
 // docs/internals/idempotency.md and docs/internals/topics.md#seals-and-fences explain them. prepare*.go appends batches
 // in a caller's transaction, and peer*.go lets the owner of a topic commit the requests of other servers.
-// overload*.go refuses requests while the stores are throttled.
+// overload*.go refuses requests while the stores are throttled, and refusal.go refuses messages that cannot work as asked.
 //
 // Invariants:
 //   - A message that is reported without an error is durable.
@@ -140,7 +140,7 @@ func (s *Service) Produce(ctx context.Context, req Request) (Result, error) {
 	}
 	return s.produce(ctx, &request{
 		topic: req.Topic, idempotency: req.Idempotency, fencingToken: req.Fence, expectedOffsets: req.ExpectedOffset,
-		messages: req.Messages, entryErrors: req.Errors, dedupSince: req.DedupSince, dedupBothScopes: req.DedupBothScopes,
+		messages: req.Messages, entryErrors: req.Errors, copies: req.Copies, dedupSince: req.DedupSince, dedupBothScopes: req.DedupBothScopes,
 	})
 }
 
@@ -149,7 +149,7 @@ func (s *Service) Produce(ctx context.Context, req Request) (Result, error) {
 func (s *Service) ProduceBatch(ctx context.Context, req BatchRequest) (Result, error) {
 	return s.produce(ctx, &request{
 		topic: req.Topic, idempotency: req.Idempotency, fencingToken: req.Fence, expectedOffsets: req.ExpectedOffset,
-		batch: req.Data,
+		batch: req.Data, copies: req.Copies,
 	})
 }
 
@@ -162,7 +162,7 @@ func (s *Service) References(ctx context.Context, req ReferencesRequest) (Result
 	}
 	return s.produce(ctx, &request{
 		topic: req.Topic, idempotency: req.Idempotency, fencingToken: req.Fence, expectedOffsets: req.ExpectedOffset,
-		references: req.References, clientUploads: true, entryErrors: req.Errors,
+		references: req.References, clientUploads: true, entryErrors: req.Errors, copies: req.Copies,
 	})
 }
 
@@ -213,7 +213,7 @@ func canMoveTo(ended, next *catalog.Map) bool {
 // protocol, writes the messages and finishes the protocol.
 func (s *Service) produceTo(ctx context.Context, topic *catalog.Map, req *request) (Result, error) {
 	began := s.Clock.Millis()
-	params := planParams{nonce: s.IDs.Nonce(), created: began, times: topic.Topic.Config.Times()}
+	params := planParams{nonce: s.IDs.Nonce(), created: began, times: topic.Times()}
 	a := &attempt{Service: s, req: *req, topic: topic}
 	barrier := s.Meta.Barrier() // covers every read that can set a.foundStored
 	idem := newIdempotency(a)
@@ -290,8 +290,16 @@ func (a *attempt) write(ctx context.Context, idem idempotency, params planParams
 
 		// Plan: validate and encode the messages, and decide which of them are delayed.
 		p, err := buildPlan(ctx, a, params, nil)
-		if err != nil || a.req.conditional() && p.firstError() != nil {
-			return p, err
+		if err == nil && n == 0 && p.hasRefusals {
+			p, err = a.reconsider(ctx, p)
+		}
+		if err != nil {
+			return nil, err
+		}
+		params = p.planParams
+		a.refusedAll = p.hasRefusals && (a.req.conditional() || len(p.immediate)+len(p.delayed) == 0)
+		if a.req.conditional() && p.firstError() != nil {
+			return p, nil
 		}
 
 		// Overload: a request for a throttled segment may be refused, before it has stored anything.
@@ -381,6 +389,8 @@ type attempt struct {
 	// capacityErr is set if the topic's backlog limit or the disk's reserve does not admit new messages, or if the
 	// backlog could not be measured. It is not returned at once, because a retry must still learn what it has stored.
 	capacityErr error
+	// refusedAll says that the plan has refusals, and stores nothing.
+	refusedAll bool
 	// foundStored is set once a read has shown that a message is stored. That does not prove it durable.
 	foundStored atomic.Bool
 }

@@ -121,9 +121,9 @@ func TestInvalidMessagesDoNotFailOthers(t *testing.T) {
 	}
 }
 
-func TestDelayIsIgnoredOnNormalTopic(t *testing.T) {
+func TestDelayIsIgnoredIfTheTopicSaysSo(t *testing.T) {
 	f := newFixture(t)
-	f.createTopic("t", topics.Config{})
+	f.createTopic("t", topics.Config{Delays: record.DelaysIgnored})
 	cost := func(m produce.Message) (meter.Snapshot, produce.Result) {
 		before := f.Meter.Snapshot()
 		a := f.mustProduce(produce.Request{Topic: "t", Messages: []produce.Message{m}})
@@ -136,15 +136,6 @@ func TestDelayIsIgnoredOnNormalTopic(t *testing.T) {
 	}
 	if plain.Total().Ops != 2 || delayed.Total().Ops != 2 {
 		t.Errorf("%d and %d store calls, want one put and one append for each", plain.Total().Ops, delayed.Total().Ops)
-	}
-}
-
-func TestDedupIDIsNotSilentlyIgnored(t *testing.T) {
-	f := newFixture(t)
-	f.createTopic("t", topics.Config{})
-	a := f.mustProduce(produce.Request{Topic: "t", Messages: []produce.Message{{Body: []byte("x"), DedupID: "d"}, {Body: []byte("y")}}})
-	if len(a.Runs) != 2 || !slices.Equal(a.Runs[0].Warnings, []produce.Warning{produce.WarnDedupIgnored}) || a.Runs[1].Warnings != nil {
-		t.Errorf("got %+v, want a warning for the first message only", a.Runs)
 	}
 }
 

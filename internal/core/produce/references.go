@@ -95,20 +95,27 @@ func hasContentType(headers map[string]string) bool {
 // addReference adds one object and the results of its messages. It adds nothing if it returns an error.
 func (p planner) addReference(ctx context.Context, ref *Reference, info blob.Info) error {
 	if ref.Batch {
-		return p.addUploadedBatch(ctx, info)
+		return p.addUploadedBatch(ctx, ref, info)
 	}
 	return p.addUploadedBody(ref, info)
 }
 
-// addUploadedBody adds an object as the body of one message. The body is not read, so a partition_key rule that takes
-// the key from the body finds none.
-func (p planner) addUploadedBody(ref *Reference, info blob.Info) error {
-	m := &Message{
-		Key: ref.Key, Headers: withContentType(ref.Headers, info.ContentType),
+// validateUpload is validateMessage for an uploaded body.
+func (p planner) validateUpload(ref *Reference, contentType string, rec *batch.Record) (timing, []Warning, error) {
+	t, warnings, err := p.validateMessage(&Message{
+		Key: ref.Key, Headers: withContentType(ref.Headers, contentType),
 		Delay: ref.Delay, HasDelay: ref.HasDelay, DeliverAt: ref.DeliverAt, TTL: ref.TTL, DedupID: ref.DedupID,
+	}, rec)
+	if err == nil {
+		err = p.checkUploadedKey(ref, rec)
 	}
+	return t, warnings, err
+}
+
+// addUploadedBody adds an object as the body of one message.
+func (p planner) addUploadedBody(ref *Reference, info blob.Info) error {
 	var rec batch.Record
-	t, warnings, err := p.validateMessage(m, &rec)
+	t, warnings, err := p.validateUpload(ref, info.ContentType, &rec)
 	if err != nil {
 		return err
 	}
@@ -141,7 +148,7 @@ func withContentType(headers map[string]string, contentType string) map[string]s
 }
 
 // addUploadedBatch adds a batch file. It reads the header and the index, but no bodies.
-func (p planner) addUploadedBatch(ctx context.Context, info blob.Info) error {
+func (p planner) addUploadedBatch(ctx context.Context, ref *Reference, info blob.Info) error {
 	if info.Size < batch.HeaderSize {
 		return errObjectInvalid(info.Key, "object", "is too small for a batch")
 	}
@@ -165,7 +172,7 @@ func (p planner) addUploadedBatch(ctx context.Context, info blob.Info) error {
 	}
 	pos := len(p.results)
 	p.results = append(p.results, make([]messageResult, index.Count())...)
-	b := p.addEncoded(header, 0, p.validateIndex(index, pos, batch.MaxBodyBytes))
+	b := p.addEncoded(header, 0, p.validateIndex(index, pos, batch.MaxBodyBytes, ref))
 	b.uploaded, b.ref.Object = true, info.Key
 	return nil
 }

@@ -21,6 +21,9 @@ type Request struct {
 	// is open and has the given next offset (otherwise CodeOffsetMismatch). It must name every segment that a message
 	// goes to. Messages without a key or slot go to the segment with the lowest id. No message may be delayed.
 	ExpectedOffset map[queue.SegmentID]queue.Offset
+	// Copies says that the messages are copies of existing ones, so a topic without a dedup window keeps their dedup ids. It
+	// would otherwise reject them.
+	Copies bool
 	// DedupSince, unless 0, makes the request ignore dedup ids that were used before that time.
 	DedupSince queue.Millis
 	// DedupBothScopes also finds duplicates that were produced with the opposite DedupPerKey. It costs one more read
@@ -51,6 +54,9 @@ type Message struct {
 	// OrderOverdue sends a message whose DeliverAt has passed through the delayed index too, if the topic allows delays.
 	// Otherwise it may overtake those that are due but not yet promoted.
 	OrderOverdue bool
+	// MustWait makes WarnDelayIgnored an error, and MustArrive makes WarnExpiresBeforeVisible one. They are for senders that
+	// cannot see a warning, or could not undo its cause.
+	MustWait, MustArrive bool
 	// TTL is the message's lifetime from its creation. 0 means the topic's default_ttl.
 	TTL time.Duration
 	// DedupID makes later messages with the same id duplicates for the topic's dedup_window. With DedupPerKey, this
@@ -87,9 +93,10 @@ type BatchRequest struct {
 	// Data is the batch. The service does not keep it after it returns.
 	Data        []byte
 	Idempotency Idempotency
-	// Fence and ExpectedOffset have the same meaning as in Request.
+	// Fence, ExpectedOffset and Copies have the same meaning as in Request.
 	Fence          string
 	ExpectedOffset map[queue.SegmentID]queue.Offset
+	Copies         bool
 }
 
 // ReferencesRequest submits uploaded objects.
@@ -97,9 +104,10 @@ type ReferencesRequest struct {
 	Topic       string
 	References  []Reference
 	Idempotency Idempotency
-	// Fence, ExpectedOffset and Errors have the same meaning as in Request.
+	// Fence, ExpectedOffset, Copies and Errors have the same meaning as in Request.
 	Fence          string
 	ExpectedOffset map[queue.SegmentID]queue.Offset
+	Copies         bool
 	Errors         []error
 }
 
@@ -117,6 +125,8 @@ type Reference struct {
 	DeliverAt queue.Millis
 	TTL       time.Duration
 	DedupID   string
+	// KeyDerived says that the client has applied the topic's partition_key rule, so a message without a key has none.
+	KeyDerived bool
 	// Expected has the size and checksum that the client expects. They are compared with the object's if Checked is
 	// set.
 	Expected blob.Expected
@@ -126,15 +136,18 @@ type Reference struct {
 	dedupPerKey bool
 }
 
-// request is the common form of the three kinds of request. It is never modified.
+// request is the common form of the three kinds of request. Each attempt has its own copy.
 type request struct {
 	// topic is the name of a topic or of a link.
 	topic           string
 	idempotency     Idempotency
 	fencingToken    string
 	expectedOffsets map[queue.SegmentID]queue.Offset
-	dedupSince      queue.Millis
-	dedupBothScopes bool
+	// copies is Request.Copies. accepted says that the messages were accepted before, so neither their dedup ids nor their
+	// missing keys are refused.
+	copies, accepted bool
+	dedupSince       queue.Millis
+	dedupBothScopes  bool
 	// dedupRequestID is record.Dedup.RequestID.
 	dedupRequestID uint64
 	batchNonce     [16]byte

@@ -43,13 +43,10 @@ type Warning string
 
 // The warnings.
 const (
-	// WarnDelayIgnored means that the topic does not allow delays, so the message is visible at once.
+	// WarnDelayIgnored means that the topic is set to ignore delays, so the message is visible at once.
 	WarnDelayIgnored Warning = "delay_ignored"
-	// WarnExpiresBeforeVisible means that the message's TTL ends before its delay, so it can never be claimed.
+	// WarnExpiresBeforeVisible means that the message's own TTL ends before its delay, so it can never be claimed.
 	WarnExpiresBeforeVisible Warning = "expires_before_visible"
-	// WarnDedupIgnored means that the topic has no dedup_window. The dedup id is stored and delivered with the message,
-	// but nothing is deduplicated by it.
-	WarnDedupIgnored Warning = "dedup_ignored"
 )
 
 // messageResult is the result of one message. Planning sets its times or a validation error. The commit adds its id or

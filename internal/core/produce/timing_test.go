@@ -27,8 +27,8 @@ func TestRetryWithDeliverAtGetsTheFirstResult(t *testing.T) {
 		"passes, with a dedup ID":   {allowed, 10 * time.Second, "d", 2},
 		"has passed":                {allowed, -time.Hour, "", 2},
 		"comes within max_delay":    {allowed, 40 * time.Second, "", 1},
-		"passes on a plain topic":   {topics.Config{}, 10 * time.Second, "", 1},
-		"has passed on plain topic": {topics.Config{}, -time.Hour, "", 2},
+		"passes on a plain topic":   {topics.Config{Delays: "ignored"}, 10 * time.Second, "", 1},
+		"has passed on plain topic": {topics.Config{Delays: "ignored"}, -time.Hour, "", 2},
 	} {
 		for _, idempotency := range []produce.Idempotency{{ProducerID: "p", Sequence: 1}, {IdempotencyKey: "k", BodyHash: "00"}} {
 			t.Run(name+"/"+idempotency.ProducerID+idempotency.IdempotencyKey, func(t *testing.T) {

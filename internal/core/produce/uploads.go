@@ -76,6 +76,14 @@ func (u Uploader) Uploads(ctx context.Context, objects []blob.Expected) ([]Uploa
 // RequiresMD5 reports whether the object store verifies an upload only if its URL was signed with an MD5 digest.
 func (s *Service) RequiresMD5() bool { return s.Presigner != nil && s.Presigner.RequiresMD5() }
 
+// Open returns an Uploader whose steps all use one map of the topic, and the partition_key rule that its client has to apply.
+func (u Uploader) Open(ctx context.Context) (_ Uploader, rule string, err error) {
+	if u.topic, err = u.open(ctx); err != nil || u.owner != "" {
+		return u, "", err
+	}
+	return u, u.topic.Topic.Config.PartitionKey, nil
+}
+
 func (u Uploader) checkQuota(ctx context.Context, m *catalog.Map) error {
 	if u.owner != "" {
 		return nil

@@ -3,7 +3,6 @@ package named_test
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -167,11 +166,9 @@ func TestOnlyTheNewestSendsKeepTheName(t *testing.T) {
 	})
 }
 
-func TestSendWithoutAWindowHasNoName(t *testing.T) {
+func TestCopyWithoutAWindowHasNoName(t *testing.T) {
 	run(t, withWindow(0), func(f *fixture) {
-		if sent := f.send(job("body", time.Hour)); !slices.Equal(sent.Warnings, []produce.Warning{produce.WarnDedupIgnored}) {
-			f.t.Errorf("the warnings are %v", sent.Warnings)
-		}
+		f.Send(topic, job("body", time.Hour))
 		if err := f.cancel(); err == nil || !strings.Contains(err.Error(), "no dedup_window") || strings.Contains(err.Error(), name) {
 			f.t.Errorf("Cancel: %v; want the cause, but not the name", err)
 		}

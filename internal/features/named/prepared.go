@@ -90,7 +90,9 @@ func (s *Service) prepare(ctx context.Context, m *catalog.Map, changes ...change
 // Validate returns the error with which a topic rejects msg as a replacement, whether or not a message is waiting. A message
 // that would be delivered early or never is an error, because a warning would come after the removal of the waiting one.
 func (s *Service) Validate(m *catalog.Map, msg *produce.Message) error {
-	return s.Produce.ValidateStrictly(m, msg, produce.WarnDedupIgnored) // a name needs no dedup window
+	strict := *msg
+	strict.MustWait, strict.MustArrive = true, true
+	return s.Produce.Validate(m, &strict)
 }
 
 // prepareReplace completes r, and locates the messages that it removes.

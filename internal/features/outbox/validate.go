@@ -136,7 +136,8 @@ func (s *sender) validate(topic *catalog.Map, row *outboxdb.Row) error {
 	if row.Action == outboxdb.Replace {
 		return s.deps.Named.Validate(topic, &m)
 	}
-	err := s.deps.Produce.ValidateStrictly(topic, &m)
+	m.MustWait, m.MustArrive = true, true
+	err := s.deps.Produce.ValidateSend(topic, &m)
 	if invalid, ok := errors.AsType[*queue.Error](err); ok && invalid.Field == "dedup_id" && topic.Topic.Config.DedupWindow == 0 {
 		invalid.Message += "; to name a message without deduplication, call spillway.replace instead"
 	}

@@ -230,7 +230,7 @@ func (f *fixture) Deliver(ctx context.Context, b trigger.Batch) (res trigger.Res
 }
 
 func (f *fixture) produce(messages ...produce.Message) {
-	if _, err := f.TrySend(produce.Request{Topic: "t", Messages: messages}); err != nil {
+	if _, err := f.TrySend(produce.Request{Topic: "t", Messages: messages, Copies: true}); err != nil {
 		f.t.Error(err)
 	}
 }

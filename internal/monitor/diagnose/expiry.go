@@ -101,38 +101,31 @@ func (d diagnosis) droppedWhileDelayed() *wire.Problem {
 	if x.Messages == 0 {
 		return nil
 	}
-	p := describeExpiredDelayed(x, d.Topic, d.topic, d.Now)
+	p := describeExpiredDelayed(x, d.Now)
 	p.Severity = d.lossSeverity(x.Since, x.Last, d.LastClaim)
 	p.Action += " This problem is shown for a day, or until you dismiss it."
-	if p.Command == "" {
-		p.Command = commandLine("subscription dismiss", []string{d.topic, d.Subscription.Name, wire.ProblemDropped})
-	}
+	p.Command = commandLine("subscription dismiss", []string{d.topic, d.Subscription.Name, wire.ProblemDropped})
 	return p
 }
 
 // ExpiredDelayedProblem returns the problem of a topic without subscriptions whose delayed messages have recently expired, or nil.
 // A topic's problem cannot be dismissed, so it ends sooner than a subscription's.
-func ExpiredDelayedProblem(t *record.Topic, topicName string, now queue.Millis) *wire.Problem {
+func ExpiredDelayedProblem(t *record.Topic, now queue.Millis) *wire.Problem {
 	x := t.ExpiredDelayed(now)
 	if x.Messages == 0 || now.Sub(x.Last) >= record.RememberExpiryFor {
 		return nil
 	}
-	p := describeExpiredDelayed(x, t, topicName, now)
+	p := describeExpiredDelayed(x, now)
 	p.Action += fmt.Sprintf(" This problem ends by itself %s after the last loss.", FormatDuration(record.RememberExpiryFor))
 	return p
 }
 
-func describeExpiredDelayed(x record.ExpiredDelayed, t *record.Topic, topicName string, now queue.Millis) *wire.Problem {
-	p := &wire.Problem{
+func describeExpiredDelayed(x record.ExpiredDelayed, now queue.Millis) *wire.Problem {
+	return &wire.Problem{
 		Code: wire.ProblemDropped, Severity: wire.SeverityWarning, Messages: x.Messages,
 		Cause: fmt.Sprintf("The topic has dropped at least %s that expired before becoming visible, most recently %s ago.",
 			count(x.Messages, "delayed message"), FormatDuration(max(0, now.Sub(x.Last)))),
-		Action: "A time to live counts from the send, so make the ttl, or the topic's default_ttl, longer than the delay. " +
+		Action: "A time to live counts from the send, so make the ttl longer than the delay. " +
 			"Send the messages again if you need them.",
 	}
-	if c := t.Config; c.DefaultTTL > 0 && c.DefaultTTL <= c.DefaultDelay {
-		p.Cause += fmt.Sprintf(" Its default_ttl of %s ends before its default_delay of %s.", FormatDuration(c.DefaultTTL), FormatDuration(c.DefaultDelay))
-		p.Command = commandLine("topic show", []string{topicName})
-	}
-	return p
 }

@@ -37,7 +37,7 @@ func (r *checker) checkOwnProblems(ctx context.Context, m *catalog.Map, groups [
 		return nil, err
 	}
 	problems := withSubject(Subject{}, diagnose.WithoutSubscriptions(m.Topic, usage, len(groups) > 0))
-	if p := diagnose.ExpiredDelayedProblem(m.Topic, m.Name, r.cache.clock.Millis()); p != nil && len(m.Subscriptions) == 0 {
+	if p := diagnose.ExpiredDelayedProblem(m.Topic, r.cache.clock.Millis()); p != nil && len(m.Subscriptions) == 0 {
 		problems = append(problems, topicProblem{Subject{}, *p})
 	}
 	for i := range groups {

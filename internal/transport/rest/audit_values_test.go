@@ -26,7 +26,7 @@ func TestLoggedValuesReadAsUsersTypeThem(t *testing.T) {
 			{orders, `{"dedup_window":300}`, "topic.dedup_window", "off", "5m"},
 			{orders, `{"scaling":{"max_segments":8}}`, "topic.max_segments", "default", "8"},
 			{orders, `{"files":"parquet"}`, "topic.files", "none", "parquet"},
-			{orders, `{"delays":"allowed"}`, "topic.delays", "ignored", "allowed"},
+			{orders, `{"delays":"ignored"}`, "topic.delays", "allowed", "ignored"},
 			{billing, `{"max_latency":900}`, "subscription.max_latency", "default", "15m"},
 			{billing, `{"backoff":[1,60]}`, "subscription.backoff", "none", "1s,1m"},
 			{billing, `{"rate_limit":{"deliveries":100,"period":60,"burst":5}}`, "subscription.rate_limit", "off", "100/1m"},

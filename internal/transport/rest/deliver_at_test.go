@@ -88,6 +88,7 @@ func TestInvalidDeliverAtNamesTheCause(t *testing.T) {
 
 func TestOnlyAPastDeliverAtIsAcceptedWhereNothingCanBeDelayed(t *testing.T) {
 	a := newAPI(t)
+	a.ok(t, nil, "PATCH", orders, `{"delays":"ignored"}`)
 	future := `{"deliver_at":"` + a.Millis().Add(time.Minute).String() + `"}`
 	if e := a.produce(t, future)[0].Error; e == nil || e.Details.Field != "deliver_at" || !strings.Contains(e.Message, "--delays allowed") {
 		t.Errorf("on a topic that ignores delays: got %+v, want an error of deliver_at", e)

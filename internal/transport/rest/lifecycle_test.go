@@ -21,7 +21,7 @@ func TestMessageLifecycle(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		var topic wire.Topic
-		a.ok(t, &topic, "PUT", "/v1/topics/orders", `{"attributes":{"team":"a"}}`)
+		a.ok(t, &topic, "PUT", "/v1/topics/orders", `{"delays":"ignored","attributes":{"team":"a"}}`)
 		a.ok(t, nil, "PUT", "/v1/topics/orders", `{"attributes":{"team":"a"}}`)
 		if got := a.do(t, "PUT", "/v1/topics/orders", `{"max_delay":5}`); got.apiError().Code != queue.CodeTopicExists {
 			t.Errorf("another config: got %s, want topic_exists", got.body)

@@ -28,6 +28,12 @@ func (s *server) createUploads(c *requestContext, in *wire.UploadsRequest) error
 func (s *server) uploadStep(c *requestContext, u produce.Uploader, in *wire.UploadsRequest) (*wire.UploadsAnswer, error) {
 	out := &wire.UploadsAnswer{Uploads: []wire.Upload{}, MD5Required: s.sys.Produce.RequiresMD5()}
 	var err error
+	if u, out.PartitionKey, err = u.Open(c.Context()); err != nil {
+		return nil, err
+	}
+	if err := validateUploadMessage(c, u, in.Message); err != nil {
+		return nil, err
+	}
 	switch {
 	case in.Start != nil:
 		out.Multipart, err = s.startMultipart(c, u, in.Start)
@@ -44,6 +50,17 @@ func (s *server) uploadStep(c *requestContext, u produce.Uploader, in *wire.Uplo
 		return nil, err
 	}
 	return out, nil
+}
+
+func validateUploadMessage(c *requestContext, u produce.Uploader, in *wire.UploadMessage) error {
+	if in == nil {
+		return nil
+	}
+	var ref produce.Reference
+	if err := convertUploadMessage(in, &ref); err != nil {
+		return err
+	}
+	return u.Validate(c.Context(), &ref)
 }
 
 func validateOneStep(in *wire.UploadsRequest) error {

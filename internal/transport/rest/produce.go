@@ -28,8 +28,12 @@ func (s *server) produce(c *requestContext) error {
 		return err
 	}
 	defer s.bodies.put(buf)
+	copies, err := c.query.flag(wire.QueryCopies)
+	if err != nil {
+		return err
+	}
 	if media == wire.MediaTypeBatch {
-		return s.produceBatch(c, buf)
+		return s.produceBatch(c, buf, copies)
 	}
 	var in wire.ProduceRequest
 	if err := decodeJSON(c.Request, buf.Bytes(), &in, s.json.DecodeShared); err != nil {
@@ -41,7 +45,7 @@ func (s *server) produce(c *requestContext) error {
 	if err := validateJSONConditions(c, in.ExpectedOffset); err != nil {
 		return err
 	}
-	req := produce.Request{Topic: c.topic, Fence: in.Fence, ExpectedOffset: in.ExpectedOffset}
+	req := produce.Request{Topic: c.topic, Fence: in.Fence, ExpectedOffset: in.ExpectedOffset, Copies: copies}
 	if req.Idempotency, err = jsonIdempotency(c.Request, in.Producer, buf.Bytes()); err != nil {
 		return err
 	}
@@ -58,7 +62,7 @@ func (s *server) produce(c *requestContext) error {
 }
 
 // produceBatch handles an encoded batch, which is stored as it is.
-func (s *server) produceBatch(c *requestContext, body *bytes.Buffer) error {
+func (s *server) produceBatch(c *requestContext, body *bytes.Buffer, copies bool) error {
 	producer, err := headerProducer(c.Request)
 	if err != nil {
 		return err
@@ -67,7 +71,7 @@ func (s *server) produceBatch(c *requestContext, body *bytes.Buffer) error {
 	if err != nil {
 		return withHeaderNames(err)
 	}
-	req := produce.BatchRequest{Topic: c.topic, Data: body.Bytes(), Idempotency: idempotency}
+	req := produce.BatchRequest{Topic: c.topic, Data: body.Bytes(), Idempotency: idempotency, Copies: copies}
 	if req.Fence, req.ExpectedOffset, err = batchConditions(c); err != nil {
 		return err
 	}
@@ -400,6 +404,9 @@ func (s *server) submitReferences(c *requestContext) error {
 		return err
 	}
 	req := produce.ReferencesRequest{Topic: c.topic, Fence: in.Fence, ExpectedOffset: in.ExpectedOffset}
+	if req.Copies, err = c.query.flag(wire.QueryCopies); err != nil {
+		return err
+	}
 	if req.Idempotency, err = jsonIdempotency(c.Request, in.Producer, buf.Bytes()); err != nil {
 		return err
 	}
@@ -428,7 +435,7 @@ func convertReference(in *wire.ReferenceIn, out *produce.Reference) error {
 	if in.Checksum != "" && in.Size == nil {
 		return queue.Invalid("size", nil, "is required with a checksum")
 	}
-	out.Checked = in.Size != nil
+	out.Checked, out.KeyDerived = in.Size != nil, in.KeyDerived
 	switch in.Format {
 	case wire.FormatBatch:
 		out.Batch = true
@@ -440,6 +447,15 @@ func convertReference(in *wire.ReferenceIn, out *produce.Reference) error {
 	default:
 		return queue.Invalid("format", nil, `must be "payload" or "batch"`)
 	}
+	return convertUploadMessage(&wire.UploadMessage{
+		Key: in.Key, KeyBase64: in.KeyBase64, Headers: in.Headers, Delay: in.Delay, DeliverAt: in.DeliverAt, TTL: in.TTL, DedupID: in.DedupID,
+		KeyDerived: in.KeyDerived,
+	}, out)
+}
+
+// convertUploadMessage converts the fields that describe the message of an uploaded body.
+func convertUploadMessage(in *wire.UploadMessage, out *produce.Reference) (err error) {
+	out.KeyDerived = in.KeyDerived
 	if out.Key, err = keyOf(in.Key, in.KeyBase64); err != nil {
 		return err
 	}

@@ -72,7 +72,7 @@ func TestOneBadEntryDoesNotFailTheOthers(t *testing.T) {
 
 func TestProduceStoresEveryFieldAndReportsEachMessage(t *testing.T) {
 	a := newAPI(t)
-	a.ok(t, nil, "PATCH", orders, `{"max_message_bytes":1024}`)
+	a.ok(t, nil, "PATCH", orders, `{"max_message_bytes":1024,"delays":"ignored","dedup_window":60}`)
 	body := `{"messages":[
 		{"key":"c42","body":"{…}","headers":{"kind":"new"},"delay":30,"ttl":3600,"dedup_id":"…"},
 		{"body_base64":"/w=="},{"body":"` + strings.Repeat("x", 1025) + `"},{"delay":0},{"body":""}],
@@ -84,7 +84,7 @@ func TestProduceStoresEveryFieldAndReportsEachMessage(t *testing.T) {
 		t.Fatalf("got %+v, want 5 results", results)
 	}
 	wantEqual(t, "first result", results[0], wire.ProduceResult{
-		ID: results[0].ID, CreatedAt: at, VisibleAt: at, ExpiresAt: expires, Warnings: []string{"delay_ignored", "dedup_ignored"},
+		ID: results[0].ID, CreatedAt: at, VisibleAt: at, ExpiresAt: expires, Warnings: []string{"delay_ignored"},
 	})
 	wantEqual(t, "second result", results[1], wire.ProduceResult{ID: results[1].ID, CreatedAt: at, VisibleAt: at})
 	wantError(t, "large message", results[2].Error, queue.CodeTooLarge, "body")

@@ -38,7 +38,7 @@ func (s *server) produceRaw(c *requestContext) error {
 	if req.Idempotency, req.Fence, err = rawConditions(c, m.Body); err != nil {
 		return withHeaderNames(err)
 	}
-	topic, err := s.openValidTopic(c, &m)
+	topic, err := s.sys.Catalog.Open(c.Context(), c.topic)
 	if err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func (s *server) produceRaw(c *requestContext) error {
 	if run.Err != nil {
 		return withHeaderNames(trimEntryPrefix(run.Err, "messages"))
 	}
-	if run.Delayed != nil && isFIFOQueue(topic) {
+	if run.Delayed != nil && topic.IsFIFOQueue() {
 		time.Sleep(time.Millisecond) // delayed messages are ordered by time, so the sender's next one must be later
 	}
 	s.recordProduceResult(c.w, result)
@@ -70,7 +70,7 @@ func rawMessage(c *requestContext) (m produce.Message, err error) {
 	if err != nil {
 		return m, err
 	}
-	m.Key = []byte(key)
+	m.Key, m.MustWait = []byte(key), true
 	if m.DedupID, err = queryOrHeader(c, "dedup_id", "dedup_id_header", queue.MaxDedupIDBytes); err != nil {
 		return m, err
 	}
@@ -190,36 +190,6 @@ func rawConditions(c *requestContext, body []byte) (idempotency produce.Idempote
 	return idempotency, fence, err
 }
 
-// openValidTopic returns the topic of a request, or the error with which that topic rejects the raw message.
-func (s *server) openValidTopic(c *requestContext, m *produce.Message) (*catalog.Map, error) {
-	topic, err := s.sys.Catalog.Open(c.Context(), c.topic)
-	if err == nil && s.validateRawOptions(topic, m) != nil { // a rejection must not rest on a cached map
-		topic, err = s.sys.Catalog.Reload(c.Context(), c.topic)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return topic, s.validateRawOptions(topic, m)
-}
-
-// validateRawOptions rejects a message with an option that the topic would ignore. It accepts a delay that outlasts the time to
-// live, as earlier versions did. The diagnosis reports that loss.
-func (s *server) validateRawOptions(topic *catalog.Map, m *produce.Message) error {
-	const noDelays = "a FIFO queue has no delays for single messages; set the queue's DelaySeconds"
-	switch {
-	case m.Delay > 0 && isFIFOQueue(topic):
-		return queue.Invalid("delay", nil, noDelays)
-	case m.DeliverAt > s.clock.Millis() && isFIFOQueue(topic):
-		return queue.Invalid("deliver_at", nil, noDelays)
-	}
-	return s.sys.Produce.ValidateStrictly(topic, m, produce.WarnExpiresBeforeVisible)
-}
-
-func isFIFOQueue(topic *catalog.Map) bool {
-	sub := topic.Subscriptions[record.SQSSubscription]
-	return sub != nil && sub.OrderedByKey()
-}
-
 // applyAWSRules completes a raw message as Publish does if the topic is an SNS topic, and as SendMessage does if it is
 // an SQS queue.
 func (s *server) applyAWSRules(c *requestContext, topic *catalog.Map, req *produce.Request) error {
@@ -237,6 +207,12 @@ func (s *server) applyAWSRules(c *requestContext, topic *catalog.Map, req *produ
 // applyQueueRules gives a raw message the deduplication and the delay of an SQS queue.
 func (s *server) applyQueueRules(c *requestContext, q sqsqueue.Queue, req *produce.Request) (err error) {
 	m := &req.Messages[0]
+	switch {
+	case q.FIFO() && m.Delay > 0:
+		return queue.Invalid("delay", nil, produce.NoDelaysInFIFO)
+	case q.FIFO() && m.DeliverAt > s.clock.Millis():
+		return queue.Invalid("deliver_at", nil, produce.NoDelaysInFIFO)
+	}
 	if q.FIFO() && q.Subscription.SQS != nil {
 		m.DedupID = cmp.Or(m.DedupID, contentDedupID(q.Subscription.SQS.Attributes, m.Body))
 		m.DedupPerKey = q.DedupPerKey()

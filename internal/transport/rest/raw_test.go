@@ -115,6 +115,7 @@ func TestRawQueryDescribesTheMessage(t *testing.T) {
 
 func TestRawFailuresHaveAFailingStatus(t *testing.T) {
 	a := newAPI(t)
+	a.ok(t, nil, "PATCH", orders, `{"delays":"ignored"}`)
 	long := strings.Repeat("x", queue.MaxHeadersBytes)
 	headers := []string{"X-Long", long, "X-Latin", "caf\xe9", "X-Id", "1", "Authorization", "Bearer secret", "Cookie", "secret"}
 	for query, field := range map[string]string{

@@ -99,7 +99,7 @@ func (s *server) writeTopic(c *requestContext, status int, st topics.Status) err
 	t := st.Topic
 	out := wire.Topic{
 		Name: st.Name, ID: t.ID, State: string(t.State), CreatedAt: wire.Time(t.Created),
-		ModifiedAt: wire.Time(t.Modified), Config: topics.ExportConfig(&t.Config), SNSTopic: t.Config.SNS != nil,
+		ModifiedAt: wire.Time(t.Modified), Config: topics.ExportConfig(new(st.ShownConfig())), SNSTopic: t.Config.SNS != nil,
 		Scaling: wire.Policy{
 			MinSegments: st.Policy.Min, MaxSegments: st.Policy.Max,
 			TargetMessagesPerSecond: st.Policy.Messages, TargetBytesPerSecond: st.Policy.Bytes,

@@ -142,7 +142,7 @@ func (c *request) checkEntry(position int, e *entry) error {
 		return invalid("DelaySeconds", delay, notForThisType)
 	case e.DedupID != nil && !c.q.fifo():
 		return invalid("MessageDeduplicationId", string(e.DedupID), notForThisType)
-	case delay > 0 && !c.q.m.Topic.Config.Times().AllowsDelay():
+	case delay > 0 && !c.q.m.Times().AllowsDelay():
 		return errUnsupported.with("The queue's topic ignores delays; set its delays to allowed.")
 	}
 	return cmp.Or(

@@ -89,7 +89,7 @@ func (q Queue) DedupBothScopes(now queue.Millis) bool {
 // delayed ones. If new messages were appended at once, they would overtake those and get lower sequence numbers.
 func (q Queue) Delay(ctx context.Context, delayed *delay.Service, clock queue.Clock) (time.Duration, error) {
 	topic := q.Map.Topic
-	if !q.FIFO() || !topic.EverDelayed() || !topic.Config.Times().AllowsDelay() {
+	if !q.FIFO() || !topic.EverDelayed() || !q.Map.Times().AllowsDelay() {
 		return topic.Config.DefaultDelay, nil
 	}
 	now, wait := clock.Millis(), max(topic.Config.DefaultDelay, time.Millisecond)

@@ -101,6 +101,9 @@ const (
 	// and "expected_offset" when the body is an encoded batch.
 	HeaderFence         = "Spillway-Fence"
 	QueryExpectedOffset = "expected_offset"
+	// QueryCopies marks the messages of a send as copies of existing ones, which keep their dedup IDs in a topic without a
+	// dedup window.
+	QueryCopies = "copies"
 )
 
 // RequestHeaders lists the headers that a client may send. A gateway in front of the API must allow them for browsers

@@ -133,6 +133,9 @@ type ReferenceIn struct {
 	DeliverAt *string           `json:"deliver_at,omitempty"`
 	TTL       *float64          `json:"ttl,omitempty"`
 	DedupID   string            `json:"dedup_id,omitempty"`
+	// KeyDerived says that the sender has applied the topic's partition_key, so a message without a key has none. It belongs
+	// to both formats.
+	KeyDerived bool `json:"key_derived,omitempty"`
 	// Size and Checksum, if set, must match the object.
 	Size     *int64 `json:"size,omitempty"`
 	Checksum string `json:"checksum,omitempty"`

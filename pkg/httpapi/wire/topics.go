@@ -5,9 +5,9 @@ import "github.com/spillway-mq/spillway/pkg/queue"
 // TopicConfig is the body of PUT of a topic, in which omitted fields take their defaults, and "config" of
 // its status.
 type TopicConfig struct {
-	// Delays is DelaysIgnored, the default, or DelaysAllowed. It decides whether a message's own delay applies while
-	// DefaultDelay is 0; with a larger DefaultDelay it always applies. A status omits Delays unless it was set to
-	// DelaysAllowed.
+	// Delays is DelaysAllowed or DelaysIgnored. The default is DelaysAllowed, except for a FIFO queue. It decides whether a
+	// message's own delay applies while DefaultDelay is 0. With a larger DefaultDelay that always applies, and a status omits
+	// DelaysIgnored.
 	Delays *string `json:"delays,omitempty"`
 	// DefaultDelay is 0 to MaxDelay seconds, for messages without a delay of their own.
 	DefaultDelay *float64 `json:"default_delay,omitempty"`

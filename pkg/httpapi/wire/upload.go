@@ -1,7 +1,7 @@
 package wire
 
-// UploadsRequest is the body of POST uploads. Exactly one field is set. Objects requests URLs that upload an object in one
-// PUT each, and the others are the steps of a multipart upload.
+// UploadsRequest is the body of POST uploads. Exactly one field besides Message is set. Objects requests URLs that upload an
+// object in one PUT each, and the others are the steps of a multipart upload.
 type UploadsRequest struct {
 	// Objects are 1 to queue.MaxReferences.
 	Objects  []ObjectIn         `json:"objects,omitzero"`
@@ -9,6 +9,21 @@ type UploadsRequest struct {
 	Sign     *MultipartSign     `json:"sign,omitempty"`
 	Complete *MultipartComplete `json:"complete,omitempty"`
 	Abort    *MultipartAbort    `json:"abort,omitempty"`
+	// Message, if set, makes the request fail if the topic would refuse that message, before any byte is uploaded.
+	Message *UploadMessage `json:"message,omitempty"`
+}
+
+// UploadMessage describes the message whose body is to be uploaded. Its fields are those of ReferenceIn.
+type UploadMessage struct {
+	Key       string            `json:"key,omitempty"`
+	KeyBase64 string            `json:"key_base64,omitempty"`
+	Headers   map[string]string `json:"headers,omitempty"`
+	Delay     *float64          `json:"delay,omitempty"`
+	DeliverAt *string           `json:"deliver_at,omitempty"`
+	TTL       *float64          `json:"ttl,omitempty"`
+	DedupID   string            `json:"dedup_id,omitempty"`
+	// KeyDerived says that the sender will apply UploadsAnswer.PartitionKey.
+	KeyDerived bool `json:"key_derived,omitempty"`
 }
 
 // ObjectIn describes one object to upload.
@@ -65,6 +80,8 @@ type UploadsAnswer struct {
 	Multipart *Multipart `json:"multipart,omitempty"`
 	// MD5Required says that the object store may ignore the checksum of an object or part, and verifies only its MD5.
 	MD5Required bool `json:"md5_required,omitempty"`
+	// PartitionKey is the topic's rule, which the sender has to apply to an upload. See queue.KeyRule.
+	PartitionKey string `json:"partition_key,omitempty"`
 }
 
 // Multipart is a multipart upload in progress.

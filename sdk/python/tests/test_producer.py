@@ -179,6 +179,7 @@ class Producing:
         self.assertEqual([entry["body"] for entry in entries if "body" in entry], ["", *plain])
 
     async def test_ignored_delay_is_reported_once(self) -> None:
+        await self.admin.update_topic(self.topic, delays="ignored")
         warnings = []
         producer = self.producer(self.connect(ENDPOINT, on_warning=warnings.append))
         for _ in range(2):

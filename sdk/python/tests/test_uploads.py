@@ -38,7 +38,7 @@ class Uploading:
         return sorted(len(body) for action, body, _ in self.proxy.seen if action == "object" and body)
 
     def steps(self) -> list[str]:
-        return [step for request in self.proxy.bodies("uploads") for step in request]
+        return [step for request in self.proxy.bodies("uploads") for step in request if step != "message"]
 
     def fail_puts(self, size: int, *replies: Reply) -> None:
         remaining = iter(replies)

@@ -12,7 +12,6 @@ export type Sent = { id?: string; delayed_id?: string; duplicate?: boolean; warn
 
 const WARNINGS: Strings = {
   delay_ignored: 'the message was delivered at once; to allow delays, call updateTopic(topic, { delays: "allowed" })',
-  dedup_ignored: "the dedup_id has no effect, because the topic has no dedup_window",
   expires_before_visible: "the message will never be delivered, because its ttl ends before its delay",
 };
 

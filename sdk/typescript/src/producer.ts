@@ -2,10 +2,11 @@
 import { type Client, CLIENT, connection, Encoded, route, uploader } from "./client.js";
 import { describeError, type Results, toError, TooLargeError, unexpectedResponse } from "./errors.js";
 import { FlushTracker, type Generation } from "./flush.js";
+import { keyInBody } from "./key-rule.js";
 import { ObservedPromise } from "./observed-promise.js";
 import { encodedLength, encodeJson, INLINE_BYTES } from "./outgoing.js";
 import { mergeHeaders, MESSAGE_OPTIONS, randomId, reportWarnings, type Sent, toBase64, validateOptions, withContentType } from "./outgoing.js";
-import { platform, sleep, type Strings } from "./platform.js";
+import { type Json, platform, sleep, type Strings } from "./platform.js";
 import { callHook } from "./report.js";
 import { referenceFields } from "./sending.js";
 import { type Body, readAll, type Source, toSource } from "./sources.js";
@@ -197,9 +198,13 @@ export class Producer<T = unknown> {
     message.base64 = undefined;
     message.source = undefined;
     try {
+      const bytes = source.data instanceof Uint8Array ? source.data : undefined;
+      const announced = JSON.parse(`{${fields}"key_derived":${Boolean(bytes)}}`) as Json;
       // The content type is among the message's headers already, if they have room for it.
-      const uploaded = await this.client[uploader].upload(route(this.topic), { ...source, type: undefined }, { on_progress });
-      message.reference = JSON.stringify(referenceFields(uploaded)).slice(1, -1);
+      const untyped = { ...source, type: undefined };
+      const [uploaded, keyRule] = await this.client[uploader].uploadMessage(route(this.topic), announced, untyped, { on_progress });
+      const derived = bytes && !message.key && keyRule.startsWith("$") && { key_derived: true, key_base64: toBase64(keyInBody(keyRule, bytes)) };
+      message.reference = JSON.stringify({ ...derived, ...referenceFields(uploaded) }).slice(1, -1);
       message.size = encodedLength(fields + message.reference);
       return true;
     } catch (error) {

@@ -47,7 +47,7 @@ export const UPLOAD_OPTIONS = { ...BODY_OPTIONS, signal: optional(["an AbortSign
 export const UPLOAD_REQUEST = { size: NUMBER, checksum: optional(STRING), md5: optional(STRING) };
 
 type Multipart = { object: string; part_size: number; parts: number };
-export type UploadsResponse = { uploads: (PresignedPut & { error?: Failure })[]; multipart?: Multipart; md5_required?: boolean };
+export type UploadsResponse = { uploads: (PresignedPut & { error?: Failure })[]; multipart?: Multipart; md5_required?: boolean; partition_key?: string };
 type Part = { number: number; piece: Piece; onEnd?: () => void };
 
 /** Where the steps of an upload go. `send` makes one attempt of a step. */
@@ -63,6 +63,20 @@ export class Uploader {
 
   upload(topicPath: string, source: Source, options: UploadOptions): Promise<UploadedObject> {
     return this.uploadTo(this.#topicRoute(topicPath), source, options);
+  }
+
+  /** Lets the server refuse `message` before its body is uploaded. Also returns the topic's `partition_key`, or an empty string. */
+  async uploadMessage(topicPath: string, message: Json, source: Source, options: UploadOptions): Promise<[UploadedObject, string]> {
+    const { path, send } = this.#topicRoute(topicPath);
+    let keyRule = "";
+    const sendWithMessage: UploadRoute["send"] = async (step, attempt) => {
+      if (!step.objects && !step.start) return send(step, attempt);
+      const response = await send({ ...step, message }, attempt);
+      keyRule = response.partition_key ?? "";
+      return response;
+    };
+    const uploaded = await this.uploadTo({ path, send: sendWithMessage }, source, options);
+    return [uploaded, keyRule];
   }
 
   uploadTo(route: UploadRoute, source: Source, options: UploadOptions): Promise<UploadedObject> {

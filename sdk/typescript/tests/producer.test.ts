@@ -42,6 +42,7 @@ test("a linger that the server announces or the user sets is honoured", async (t
 test("an ignored delay is reported once for each topic", async () => {
   const warnings: string[] = [];
   const { client, topic } = await setUp({}, { on_warning: (text) => warnings.push(text) });
+  await client.updateTopic(topic, { delays: "ignored" });
   for (let i = 0; i < 2; i++) await new Producer(client, topic).send("a", { delay: 60 });
   assert.equal(warnings.length, 1);
   assert.match(warnings[0], new RegExp(`${topic}: delay_ignored`));

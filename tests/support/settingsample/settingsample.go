@@ -27,8 +27,6 @@ type Sample struct {
 	Other string
 	// Needs names a setting whose sample must be set together with this one.
 	Needs string
-	// Omits names a setting that this value removes from responses.
-	Omits string
 	// Fixed marks a setting that can be set only at creation.
 	Fixed bool
 }
@@ -45,8 +43,8 @@ func Topic() Samples {
 		{Name: "max_backlog_bytes", Flags: "--max-backlog-bytes 3GB", JSON: "3000000000", Stored: int64(3e9), Other: "0"},
 		{Name: "max_message_bytes", Flags: "--max-message-bytes 2MiB", JSON: "2097152", Stored: int64(2 << 20), Other: "1048576"},
 		{Name: "partition_key", Flags: "--partition-key $.id", JSON: `"$.id"`, Stored: "$.id", Other: `""`},
-		{Name: "delays", Flags: "--delays allowed", JSON: `"allowed"`, Stored: "allowed", Other: `"ignored"`},
-		{Name: "default_delay", Flags: "--default-delay 1500ms", JSON: "1.5", Stored: 1500 * time.Millisecond, Other: "0", Omits: "delays"},
+		{Name: "delays", Flags: "--delays ignored", JSON: `"ignored"`, Stored: "ignored", Other: `"allowed"`},
+		{Name: "default_delay", Flags: "--default-delay 1500ms", JSON: "1.5", Stored: 1500 * time.Millisecond, Other: "0"},
 		{Name: "max_delay", Flags: "--max-delay 2h", JSON: "7200", Stored: 2 * time.Hour, Other: "900"},
 		{Name: "default_ttl", Flags: "--default-ttl 2d", JSON: "172800", Stored: 48 * time.Hour, Other: "0"},
 		{Name: "dedup_window", Flags: "--dedup-window 1m", JSON: "60", Stored: time.Minute, Other: "0"},

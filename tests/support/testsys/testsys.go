@@ -117,10 +117,10 @@ func (p *Process) Status(topic string) topics.Status {
 	return status
 }
 
-// Send produces messages in one request. All of them must be stored.
+// Send produces messages in one request. All of them must be stored. They are copies, so their dedup IDs need no window.
 func (p *Process) Send(topic string, messages ...produce.Message) produce.Result {
 	p.stores.T.Helper()
-	result, err := p.TrySend(produce.Request{Topic: topic, Messages: messages})
+	result, err := p.TrySend(produce.Request{Topic: topic, Messages: messages, Copies: true})
 	p.stores.Must(err)
 	return result
 }

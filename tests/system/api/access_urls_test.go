@@ -132,7 +132,7 @@ func TestURLsOfSharedBatchesShowOnlyTheirMessage(t *testing.T) {
 		for _, behindGateway := range []bool{false, true} {
 			runURLCase(t, fmt.Sprint(name, ", behind a gateway: ", behindGateway), func(fx *accessFixture) {
 				want := randomText(fx.T, 2*inlineLimit)
-				fx.operator.must(`POST /v1/topics/payroll-a/messages {"messages":[{"key":"k","dedup_id":"id","headers":{"own":"header"},"body":%q},`+
+				fx.operator.must(`POST /v1/topics/payroll-a/messages?copies=true {"messages":[{"key":"k","dedup_id":"id","headers":{"own":"header"},"body":%q},`+
 					`{"key":"k","headers":{"neighbor":"1"},"body":"neighbor"}]}`, want)
 				reader := fx.tenant
 				if behindGateway {

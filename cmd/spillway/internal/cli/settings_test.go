@@ -134,9 +134,6 @@ func checkSettings(t *testing.T, kind settingKind, method settingMethod) {
 		for _, s := range samples {
 			wantStored[s.Name] = s.Stored
 		}
-		if sample.Omits != "" {
-			wantAPI[sample.Omits] = nil
-		}
 		check := func(verb, name string, samples settingsample.Samples) {
 			api, stored := set(verb, name, samples)
 			if got := api.changedFrom(defaultAPI); !reflect.DeepEqual(got, wantAPI) {

@@ -179,7 +179,7 @@ func TestEachCheckNoticesItsFault(t *testing.T) {
 		{"retry", faults{`/release `: rewrite(`{`, `{"count_delivery":false,`)}, Fail, "attempt 1"},
 		{"dead letter", faults{`max_deliveries`: rewrite(`"max_deliveries":1`, `"max_deliveries":2`)}, Fail, "delivered again"},
 		{"dead letter", faults{`/release `: ignored, `/claims `: failAfter(3)}, Fail, "waiting for a message in t-target"},
-		{"delay", faults{`"delays"`: rewrite("allowed", "ignored")}, Fail, "ignored the delay"},
+		{"delay", faults{`^PUT /v1/topics/[^/ ]+ `: rewrite(`{`, `{"delays":"ignored"`)}, Fail, "ignored the delay"},
 		{"upload", faults{`^PUT \S*uploads/`: respond(403, `<Error><Code>AccessDenied</Code></Error>`)}, Fail, "presigned URL was rejected"},
 		{"split", faults{`/split `: respond(200, `{}`)}, Fail, "still accepts messages"},
 		{"forward", faults{`/trigger `: respond(200, `{}`), `/claims `: failAfter(1)}, Fail, "waiting for a message in t-target"},

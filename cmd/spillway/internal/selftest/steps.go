@@ -40,7 +40,7 @@ func ignoreMissing(err error) error {
 // createTopic creates a temporary topic with its subscription.
 func (p *probe) createTopic(ctx context.Context, name string, config client.SubscriptionConfig) error {
 	err := p.create(ctx, name, func(ctx context.Context) error {
-		_, err := p.Client.CreateTopic(ctx, name, client.TopicConfig{Delays: new(client.DelaysAllowed)})
+		_, err := p.Client.CreateTopic(ctx, name, client.TopicConfig{})
 		return err
 	}, func(ctx context.Context) error { return p.deleteTopic(ctx, name) })
 	if err != nil {

@@ -121,7 +121,7 @@ func (s *State) read(ctx context.Context, sys *system.System, item reconcile.Ite
 		return err
 	}
 	s.Topic = m
-	config := m.Topic.Config
+	config := m.ShownConfig()
 	switch item.Kind {
 	case reconcile.Topic:
 		s.Values.addTable(topics.TopicSettings(&config, new(wire.TopicPatch)))

@@ -90,7 +90,7 @@ func (t *Topic) EverDelayed() bool { return t.Config.DefaultDelay > 0 || t.Delay
 
 // TopicConfig has the settings of a topic. Package topics validates them. Durations are stored in nanoseconds.
 type TopicConfig struct {
-	// Delays is DelaysAllowed if a message's own delay applies although DefaultDelay is 0, and empty otherwise.
+	// Delays is DelaysAllowed or DelaysIgnored. Empty means DelaysAllowed, except in a FIFO queue: see catalog.Map.Times.
 	Delays string `json:"delays,omitempty"`
 	// DefaultDelay is the time from commit to visibility for messages without their own delay.
 	DefaultDelay time.Duration `json:"default_delay,omitempty"`
@@ -104,7 +104,7 @@ type TopicConfig struct {
 	MaxMessageBytes int64 `json:"max_message_bytes"`
 	// MaxBacklogBytes is the backlog at which sends are refused; 0 means no limit.
 	MaxBacklogBytes int64 `json:"max_backlog_bytes,omitempty"`
-	// PartitionKey is a rule in the syntax of catalog.ParseRule, or empty.
+	// PartitionKey is a rule in the syntax of queue.ParseKeyRule, or empty.
 	PartitionKey string `json:"partition_key,omitempty"`
 	// MinSegments is the initial number of segments. Merges never go below it.
 	MinSegments int `json:"min_segments"`
@@ -156,11 +156,14 @@ const (
 const (
 	DelaysIgnored = "ignored"
 	DelaysAllowed = "allowed"
+	// DelaysRefused occurs only in MessageTimes.
+	DelaysRefused = "refused"
 )
 
 // MessageTimes is the part of a config that decides when a message becomes visible and expires, and how long it is
 // kept.
 type MessageTimes struct {
+	// Delays is DelaysAllowed, DelaysRefused, or empty if they are ignored.
 	Delays       string        `json:"delays,omitempty"`
 	DefaultDelay time.Duration `json:"default_delay,omitempty"`
 	MaxDelay     time.Duration `json:"max_delay,omitempty"`
@@ -171,11 +174,13 @@ type MessageTimes struct {
 	Age time.Duration `json:"age,omitempty"`
 }
 
-// Times returns the config's MessageTimes.
+// Times returns the config's MessageTimes. Only those of catalog.Map.Times have the right Delays for a FIFO queue.
 func (c TopicConfig) Times() MessageTimes {
 	t := MessageTimes{
-		Delays: c.Delays, DefaultDelay: c.DefaultDelay, MaxDelay: c.MaxDelay, DefaultTTL: c.DefaultTTL, Age: c.Retention.Age,
-		DedupWindow: c.DedupWindow,
+		DefaultDelay: c.DefaultDelay, MaxDelay: c.MaxDelay, DefaultTTL: c.DefaultTTL, Age: c.Retention.Age, DedupWindow: c.DedupWindow,
+	}
+	if c.Delays != DelaysIgnored {
+		t.Delays = DelaysAllowed
 	}
 	if c.Compaction == LatestPerKey {
 		t.Age = 0

@@ -44,7 +44,7 @@ export interface TopicOptions {
   /**
    * Mode for per-message delays while `defaultDelay` is 0: allowed or ignored.
    *
-   * @default - ignored
+   * @default - allowed
    */
   readonly delays?: Delays;
   /**

@@ -23,7 +23,6 @@ MAX_HEADERS, MAX_HEADERS_BYTES = 64, 16 << 10
 UNESCAPED = bytes(set(range(32, 127)) - set(b'"\\<>&'))  # a gateway's JSON encoder may also escape <, > and &
 WARNINGS = {
     "delay_ignored": 'the message is delivered at once; to allow delays, call update_topic(topic, delays="allowed")',
-    "dedup_ignored": "dedup_id has no effect, because the topic has no dedup_window",
     "expires_before_visible": "the message is never delivered, because its ttl ends before its delay",
 }
 

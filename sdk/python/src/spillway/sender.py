@@ -2,10 +2,11 @@
 
 import json
 import time
-from binascii import a2b_base64
+from binascii import a2b_base64, b2a_base64
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
+from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
 from typing import Any
@@ -16,6 +17,7 @@ from .base import BaseClient, route
 from .batches import Large, Outcome, Pending, Sent, inline_entry, reference_fields, report_warnings
 from .encoding import encode_json
 from .errors import SpillwayError, TooLargeError, api_error
+from .key_rule import key_in_body
 from .runtime import T, new_lock, start_or_call, wake
 from .sources import INLINE_BYTES, Source, known_size
 from .times import to_seconds
@@ -29,11 +31,26 @@ PARALLEL_UPLOADS = 4
 ANY_KEY = b""  # stands for the key of every message while the topic may derive keys
 
 
+@dataclass
+class MessageRoute(UploadRoute):
+    """Lets the server refuse a message before its body is uploaded, and learns the topic's `partition_key`."""
+
+    message: Json
+    key_rule: str = ""
+
+    def call(self, transfer: Transfer, step: Json) -> Json:
+        if "objects" not in step and "start" not in step:
+            return super().call(transfer, step)
+        response = super().call(transfer, step | {"message": self.message})
+        self.key_rule = response.get("partition_key", "")
+        return response
+
+
 class Uploader:
     """Uploads the bodies of a producer in threads, a few at a time, and starts them in order."""
 
     def __init__(self, client: BaseClient, topic_path: str) -> None:
-        self._client, self._route = client, UploadRoute(f"{topic_path}/uploads")
+        self._client, self._path = client, f"{topic_path}/uploads"
         self._lock = new_lock()  # guards the fields below
         self._waiting: deque[tuple[Pending, Large, Future[None]]] = deque()
         self._running: set[Transfer] = set()
@@ -75,12 +92,17 @@ class Uploader:
                 self._running.remove(transfer)
 
     def _upload(self, transfer: Transfer, pending: Pending, large: Large) -> None:
+        uploads = MessageRoute(self._path, json.loads(pending.entry) | {"key_derived": isinstance(large.body, bytes)})
         with Source(large.body, transfer) as source:
             if not isinstance(large.body, bytes) and source.size <= INLINE_BYTES:  # a stream that turned out short
                 set_inline(pending, source)
                 return
-            uploaded = upload(transfer, self._route, source, large.content_type, pending.progress)
-        fields = filter(None, [pending.entry[1:-1], reference_fields(uploaded)])
+            uploaded = upload(transfer, uploads, source, large.content_type, pending.progress)
+        derived = b""
+        if isinstance(large.body, bytes) and not pending.key and uploads.key_rule.startswith("$"):
+            key = key_in_body(uploads.key_rule, large.body)
+            derived = b'"key_derived":true,"key_base64":"%b"' % b2a_base64(key, newline=False)
+        fields = filter(None, [pending.entry[1:-1], derived, reference_fields(uploaded)])
         pending.set_entry(b"{%b}" % b",".join(fields), is_reference=True)
 
 

@@ -282,11 +282,7 @@ func (c *Config) NewClient(ctx context.Context, version string) (*client.Client,
 		return nil, err
 	}
 	if c.warnings != nil {
-		o.OnWarning = func(text string) {
-			if !strings.Contains(text, ": delay_ignored: ") { // produce reports that in its summary, with a count
-				c.warnings.Warn(text)
-			}
-		}
+		o.OnWarning = c.warnings.Warn
 	}
 	o.HTTPClient = c.httpClient
 	o.ConsumerName = c.consumerName

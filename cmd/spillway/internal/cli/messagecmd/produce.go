@@ -155,7 +155,7 @@ func (f *produceFlags) registerFlags(c *cobra.Command) {
 	fs.StringVar(&f.body, "body", "", "send one message with this `text` instead of reading input")
 	fs.StringVar(&f.dedupID, "dedup-id", "",
 		"deduplication `id` for the single message of --body or --format raw; it is stored once within the topic's --dedup-window")
-	fs.Var(&f.delay, "delay", "delay of every message; the topic must allow delays (spillway topic update --delays allowed)")
+	fs.Var(&f.delay, "delay", "delay of every message, up to the topic's --max-delay")
 	f.deliverAt.Register(fs, "every message")
 	fs.Var(&f.ttl, "ttl", "time to live of every message")
 	fs.IntVar(&f.batch, "batch", 0, "maximum number of messages per request (default 5000, or 500 with several lanes)")

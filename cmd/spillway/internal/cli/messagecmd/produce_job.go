@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"slices"
 	"strconv"
 	"time"
 
@@ -138,10 +139,8 @@ func (j *produceJob) openTopic(ctx context.Context, f *produceFlags) error {
 		return err
 	}
 	deduplicates := t.Config.DedupWindow != nil && *t.Config.DedupWindow > 0
-	if f.dedupID != "" && !deduplicates {
-		return exit.Usagef("--dedup-id requires a deduplication window; set one with: spillway topic update %s --dedup-window 5m", j.topic)
-	}
 	j.load.NoDelays, j.load.Copy = !t.Config.DelaysCount(), j.isImport && deduplicates
+	j.load.Import = j.isImport
 	if j.produceSettings.journal == nil {
 		return nil
 	}
@@ -261,7 +260,7 @@ func inputError(src *source, err error) error {
 }
 
 // topicFor returns the topic, creating it if --create is set, and verifies that it allows --delay or --deliver-at. This
-// runs before any input is sent. A new topic allows delays if the messages can have them.
+// runs before any input is sent. A new topic allows the longest delay if the messages can have one.
 func (f *produceFlags) topicFor(ctx context.Context, env *app.Env, s *app.Connection, topic string) (*client.Topic, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
@@ -269,7 +268,7 @@ func (f *produceFlags) topicFor(ctx context.Context, env *app.Env, s *app.Connec
 	if f.create && errors.Is(err, client.ErrTopicNotFound) {
 		var config client.TopicConfig
 		if f.delay.D > 0 || !f.deliverAt.Time.IsZero() || f.format == string(input.Messages) {
-			config.Delays, config.MaxDelay = client.Of(client.DelaysAllowed), client.Of(queue.MaxMaxDelay.Seconds())
+			config.MaxDelay = client.Of(queue.MaxMaxDelay.Seconds())
 		}
 		t, err = s.Client.CreateTopic(ctx, topic, config)
 		err = env.NotifyOnSuccess(err, "created topic %s", topic)
@@ -346,6 +345,7 @@ func (j *produceJob) sendConditional(ctx context.Context) (digest.Sum, error) {
 		return sum, fmt.Errorf("contains no messages, and %s requires at least one", expectedFlag)
 	}
 	guard := client.Guard{IdempotencyKey: "cli-" + queue.NewIDs(nil).ID(), Fence: j.sender.Fence, ExpectedOffset: &j.expected}
+	guard.Copies = !slices.ContainsFunc(all.messages, func(m client.Message) bool { return m.DedupID != "" && !m.Copy })
 	var results []client.Result
 	err = j.RetryUnavailable(ctx, j.s, false, func() error {
 		return j.s.WithTimeout(ctx, func(ctx context.Context) (err error) {
@@ -368,7 +368,6 @@ func (j *produceJob) sendConditional(ctx context.Context) (digest.Sum, error) {
 		}
 		next[results[i].ID.Segment]++
 		j.counts.IDs.Set(uint64(i), &results[i])
-		j.counts.AddWarnings(&results[i])
 	}
 	j.Notify("the next offsets are %s", app.FormatCut(next))
 	j.counts.Read.Store(read.Read.Load())
@@ -403,7 +402,6 @@ type produceSummary struct {
 	Bytes         uint64  `json:"bytes"`
 	Failed        uint64  `json:"failed"`
 	WithoutKey    uint64  `json:"without_key"`
-	DelayIgnored  uint64  `json:"delay_ignored"`
 	Duplicates    uint64  `json:"duplicates,omitempty"`
 	Seconds       float64 `json:"seconds"`
 	PerSecond     float64 `json:"messages_per_second"`
@@ -425,7 +423,7 @@ func printProduced(env *app.Env, s *app.Connection, c *load.Counts, sum digest.S
 	sent := c.Sent.Load()
 	out := produceSummary{
 		Messages: sent, Bytes: c.Bytes.Load(), Failed: c.Failed.Load(), WithoutKey: c.Keyless.Load(), Duplicates: c.Duplicates.Load(),
-		DelayIgnored: c.Ignored.Load(), Seconds: elapsed.Seconds(), PerSecond: float64(sent) / max(elapsed.Seconds(), 1e-9),
+		Seconds: elapsed.Seconds(), PerSecond: float64(sent) / max(elapsed.Seconds(), 1e-9),
 	}
 	if read := c.Read.Load(); f.ids > 0 {
 		out.IDs, out.MoreIDs = c.IDs.First(min(read, f.ids)), read > f.ids
@@ -435,10 +433,6 @@ func printProduced(env *app.Env, s *app.Connection, c *load.Counts, sum digest.S
 	}
 	if !s.JSON {
 		notifyOfMissingKeys(env, c, f.key)
-	}
-	if out.DelayIgnored > 0 && !s.JSON {
-		env.Notify("the delay of %s was ignored: the topic does not allow delays (spillway topic update TOPIC --delays allowed)",
-			render.MessageCount(out.DelayIgnored))
 	}
 	return s.PrintResult(env.Stdout, out, func() string {
 		text := fmt.Sprintf("%s %s, %s in %s\n", f.verb, render.MessagesText(sent, out.Failed, elapsed),

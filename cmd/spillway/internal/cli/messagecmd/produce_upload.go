@@ -249,5 +249,4 @@ func (j *produceJob) countUpload(u *pendingUpload, result *client.Result) {
 		j.counts.AddDuplicate(&u.message)
 	}
 	j.counts.Bytes.Add(uint64(u.size))
-	j.counts.AddWarnings(result)
 }

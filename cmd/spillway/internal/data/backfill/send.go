@@ -128,6 +128,7 @@ func (s *Sender) sendLarge(ctx context.Context, at *position, next *job) error {
 	}
 	reference := client.Reference{
 		Object: object, Message: client.Message{Key: next.Key, Headers: next.Headers.Map(), TTL: next.TTL, DedupID: string(next.DedupID)},
+		KeyDerived: true, // a job has the key of its input, or none
 	}
 	return s.commit(ctx, at, func(ctx context.Context, guard client.Guard) ([]client.Result, error) {
 		results, err := s.backfill.client.Reference(ctx, s.backfill.Name, []client.Reference{reference}, guard)
@@ -162,7 +163,7 @@ func (s *Sender) upload(ctx context.Context, next *job) (client.Object, error) {
 // commit makes one conditional request, and advances at by its jobs.
 func (s *Sender) commit(ctx context.Context, at *position, request func(context.Context, client.Guard) ([]client.Result, error)) error {
 	return s.withTimeout(ctx, func(ctx context.Context) error {
-		results, err := request(ctx, client.Guard{Fence: s.backfill.fenceToken(), ExpectedOffset: &at.offsets})
+		results, err := request(ctx, client.Guard{Fence: s.backfill.fenceToken(), ExpectedOffset: &at.offsets, Copies: true})
 		if err != nil {
 			return err
 		}

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // cell is a value from any input format, represented as in internal/lib/parquet. Every CSV cell is of kind Text.
@@ -90,7 +90,7 @@ type selection struct {
 	// body and key are column indexes, or -1.
 	body, key int
 	// keyPath, if not nil, extracts the key from the body.
-	keyPath *catalog.Rule
+	keyPath *queue.KeyRule
 }
 
 func selectColumns(names []string, o Options) (s selection, err error) {
@@ -103,7 +103,7 @@ func selectColumns(names []string, o Options) (s selection, err error) {
 	isFlat := o.Format == CSV && s.body < 0 // a path can then only name a column
 	switch {
 	case strings.HasPrefix(o.Key, "$") && !isFlat && !slices.Contains(names, o.Key):
-		s.keyPath = new(catalog.Rule)
+		s.keyPath = new(queue.KeyRule)
 		*s.keyPath, err = keyOfJSON(o.Key)
 	case o.Key != "":
 		s.key, err = findColumn(names, "--key", o.Key)

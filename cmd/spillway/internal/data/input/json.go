@@ -8,7 +8,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // maxJSONDepth is the limit of encoding/json.
@@ -17,8 +17,8 @@ const maxJSONDepth = 10_000
 var errTooDeep = errors.New("has JSON that is nested deeper than 10,000 levels")
 
 // keyOfJSON parses Options.Key for the JSON formats.
-func keyOfJSON(key string) (catalog.Rule, error) {
-	rule, err := catalog.ParseRule("--key", key)
+func keyOfJSON(key string) (queue.KeyRule, error) {
+	rule, err := queue.ParseKeyRule("--key", key)
 	if err == nil && key != "" && !rule.NeedsBody() {
 		err = errors.New(`--key must be a path into the JSON, as in $.customer.id`)
 	}
@@ -86,7 +86,7 @@ func continues(line []byte) bool {
 type jsonReader struct {
 	src   *text
 	limit int
-	rule  catalog.Rule
+	rule  queue.KeyRule
 	// line is the line of the last byte read. array is the line on which the top-level array started, or 0 outside one.
 	line, array int
 	newline     bool   // the last byte read was a newline

@@ -7,7 +7,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // lineReader reads lines of any length and keeps at most limit bytes of each.
@@ -110,8 +110,8 @@ func (l *lineReader) check(line []byte) ([]byte, error, error) {
 type lines struct {
 	src  *lineReader
 	json bool
-	rule catalog.Rule // extracts the key from JSON
-	rest *jsonReader  // takes over at the first value that spans several lines
+	rule queue.KeyRule // extracts the key from JSON
+	rest *jsonReader   // takes over at the first value that spans several lines
 }
 
 // Next implements Reader.

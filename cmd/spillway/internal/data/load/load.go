@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,6 +48,8 @@ type Options struct {
 	DeliverAt time.Time
 	// NoDelays means that the topic ignores delays, so records with a delay are rejected.
 	NoDelays bool
+	// Import sends every record as a client.Message.Copy. Otherwise only those are copies that name their source message.
+	Import bool
 	// Copy preserves distinct exported messages that share a dedup ID (see dedupIDs). It uses memory for each ID.
 	Copy bool
 	// Began is when the first run for this input started. It defaults to the start of Run.
@@ -66,8 +67,8 @@ type Counts struct {
 	// Read counts records, including bad ones and lines that could not be split into records. Sent, Bytes (of bodies)
 	// and Failed count messages that have a result.
 	Read, Sent, Bytes, Failed atomic.Uint64
-	// Keyless counts messages without a key. Ignored counts messages whose delay the topic ignored.
-	Keyless, Ignored atomic.Uint64
+	// Keyless counts messages without a key.
+	Keyless atomic.Uint64
 	// Duplicates counts the sent messages that the topic already had.
 	Duplicates atomic.Uint64
 	// DelayedDuplicate is set if one of them had a delay, and so may have been meant to replace the earlier message.
@@ -86,13 +87,6 @@ func (c *Counts) AddDuplicate(m *client.Message) {
 	c.Duplicates.Add(1)
 	if m.Delay != nil && *m.Delay > 0 || !m.DeliverAt.IsZero() {
 		c.DelayedDuplicate.Store(true)
-	}
-}
-
-// AddWarnings counts a stored message whose delay was ignored. The client reports the other warnings itself.
-func (c *Counts) AddWarnings(r *client.Result) {
-	if slices.Contains(r.Warnings, "delay_ignored") {
-		c.Ignored.Add(1)
 	}
 }
 
@@ -253,6 +247,7 @@ func (l *run) message(rec *input.Record) (client.Message, error) {
 	m := client.Message{
 		Key: l.keep(rec.Key), Body: l.keep(rec.Body), Headers: l.options.Headers, DedupID: cmp.Or(l.options.DedupID, rec.DedupID),
 		Delay: cmp.Or(l.options.Delay, rec.Delay), TTL: cmp.Or(l.options.TTL, rec.TTL),
+		Copy: l.options.DedupID == "" && (l.options.Import || rec.Source.Segment != "" || rec.Scheduled),
 	}
 	if rec.Headers != nil {
 		m.Headers = rec.Headers
@@ -316,7 +311,6 @@ func (l *run) send(ctx context.Context, s Sender, rec *input.Record, use dedupUs
 			l.counts.IDs.Set(record, &result)
 		}
 		l.counts.Bytes.Add(uint64(len(m.Body)))
-		l.counts.AddWarnings(&result)
 		if l.options.Checksum {
 			l.sum.Add(m.Body)
 		}

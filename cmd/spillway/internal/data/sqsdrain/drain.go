@@ -151,7 +151,7 @@ func (d *drain) runReceiver(ctx context.Context) error {
 	defer cancelReceive()
 	moving, cancelMove := withGrace(ctx, d.Grace)
 	defer cancelMove()
-	guard := client.Guard{ProducerID: "import-" + queue.NewIDs(nil).ID()}
+	guard := client.Guard{ProducerID: "import-" + queue.NewIDs(nil).ID(), Copies: true}
 	for ctx.Err() == nil {
 		storedBefore := d.counts.Stored.Load()
 		var messages []types.Message

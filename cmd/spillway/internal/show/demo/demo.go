@@ -103,7 +103,7 @@ func Run(ctx context.Context, c *client.Client, o Options) (Result, error) {
 	d := &demo{client: c, options: o, started: time.Now(), ledger: newLedger(o.Producers + 1)}
 	d.left.Store(o.Messages)
 	_, err := c.CreateTopic(ctx, topic, client.TopicConfig{
-		Delays: client.Of(client.DelaysAllowed), Scaling: &client.Scaling{MinSegments: client.Of(segments)},
+		Scaling: &client.Scaling{MinSegments: client.Of(segments)},
 	})
 	if err == nil {
 		_, err = c.CreateSubscription(ctx, topic, subscription, client.SubscriptionConfig{})

@@ -1,12 +1,10 @@
-package catalog
+package queue
 
 import (
 	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
-
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
@@ -14,9 +12,9 @@ const (
 	headerRule   = "header:"
 )
 
-// Rule is a topic's partition_key rule, which derives a key for messages that have none. The zero Rule derives no key.
-// A Rule is immutable.
-type Rule struct {
+// KeyRule is a topic's partition_key rule, which derives a key for messages that have none. The zero KeyRule derives no key.
+// A KeyRule is immutable.
+type KeyRule struct {
 	header string
 	path   []pathStep
 }
@@ -28,31 +26,31 @@ type pathStep struct {
 	isIndex bool
 }
 
-// ParseRule parses a rule: either "header:" followed by a header name, or a path into a JSON body such as
+// ParseKeyRule parses a rule: either "header:" followed by a header name, or a path into a JSON body such as
 // $.customer.ids[0].value. A path consists of names (letters, digits, _ and -) after dots and of zero-based indexes in
-// brackets. A rule has at most 512 bytes and queue.MaxJSONDepth steps. "" is the zero Rule. The error is Invalid and
+// brackets. A rule has at most 512 bytes and MaxJSONDepth steps. "" is the zero KeyRule. The error is Invalid and
 // names field.
-func ParseRule(field, rule string) (Rule, error) {
+func ParseKeyRule(field, rule string) (KeyRule, error) {
 	switch {
 	case rule == "":
-		return Rule{}, nil
+		return KeyRule{}, nil
 	case len(rule) > maxRuleBytes:
-		return Rule{}, queue.Invalid(field, maxRuleBytes, "is longer than %d bytes", maxRuleBytes)
+		return KeyRule{}, Invalid(field, maxRuleBytes, "is longer than %d bytes", maxRuleBytes)
 	case strings.HasPrefix(rule, headerRule):
 		name := rule[len(headerRule):]
-		if err := queue.ValidateToken(field, name, queue.MaxHeaderNameBytes); err != nil {
-			return Rule{}, err
+		if err := ValidateToken(field, name, MaxHeaderNameBytes); err != nil {
+			return KeyRule{}, err
 		}
-		return Rule{header: name}, nil
+		return KeyRule{header: name}, nil
 	}
 	path, ok := parsePath(rule)
 	if !ok {
-		return Rule{}, queue.Invalid(field, nil, "must be header:name or a path as in $.customer.ids[0]")
+		return KeyRule{}, Invalid(field, nil, "must be header:name or a path as in $.customer.ids[0]")
 	}
-	if len(path) > queue.MaxJSONDepth {
-		return Rule{}, queue.Invalid(field, queue.MaxJSONDepth, "has more than %d steps", queue.MaxJSONDepth)
+	if len(path) > MaxJSONDepth {
+		return KeyRule{}, Invalid(field, MaxJSONDepth, "has more than %d steps", MaxJSONDepth)
 	}
-	return Rule{path: path}, nil
+	return KeyRule{path: path}, nil
 }
 
 func parsePath(rule string) ([]pathStep, bool) {
@@ -91,20 +89,20 @@ func parsePath(rule string) ([]pathStep, bool) {
 	return path, true
 }
 
-// IsSet reports whether r is not the zero Rule.
-func (r Rule) IsSet() bool { return r.header != "" || len(r.path) > 0 }
+// IsSet reports whether r is not the zero KeyRule.
+func (r KeyRule) IsSet() bool { return r.header != "" || len(r.path) > 0 }
 
 // NeedsBody reports whether Key reads the message's body.
-func (r Rule) NeedsBody() bool { return len(r.path) > 0 }
+func (r KeyRule) NeedsBody() bool { return len(r.path) > 0 }
 
 // Key extracts the partition key of a message. It returns false if there is none: the header or path does not exist,
-// the value is null, an object, an array, empty or longer than queue.MaxKeyBytes, or the body up to there is not JSON,
-// or is nested deeper than queue.MaxJSONDepth.
+// the value is null, an object, an array, empty or longer than MaxKeyBytes, or the body up to there is not JSON,
+// or is nested deeper than MaxJSONDepth.
 //
 // Equal values give equal keys, however they are written: strings are their text, true and false their names, and
 // numbers their shortest decimal form, so that 1, 1.0 and 1e0 are the same key. Of duplicate names in an object the
 // first counts.
-func (r Rule) Key(body []byte, headers map[string]string) ([]byte, bool) {
+func (r KeyRule) Key(body []byte, headers map[string]string) ([]byte, bool) {
 	var key []byte
 	switch {
 	case r.header != "":
@@ -113,7 +111,7 @@ func (r Rule) Key(body []byte, headers map[string]string) ([]byte, bool) {
 		s := jsonScanner{b: body}
 		key = s.find(r.path)
 	}
-	if len(key) == 0 || len(key) > queue.MaxKeyBytes {
+	if len(key) == 0 || len(key) > MaxKeyBytes {
 		return nil, false
 	}
 	return key, true

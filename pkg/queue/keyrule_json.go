@@ -1,4 +1,4 @@
-package catalog
+package queue
 
 import (
 	"bytes"
@@ -6,14 +6,13 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
-
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // jsonScanner finds one value in JSON text without decoding the rest, and stops reading after that value. It validates
 // only as much as it must: a partition key only has to be the same for the same bytes.
 //
-// Its result determines a key's slot, so its behavior is part of the stored format and must not change.
+// Its result determines a key's slot, so its behavior is part of the stored format and must not change. The Python and
+// TypeScript SDKs have ports of it, which sdk/testdata/partition-keys.json checks.
 type jsonScanner struct {
 	b   []byte
 	off int
@@ -55,7 +54,7 @@ func (s *jsonScanner) accept(c byte) bool {
 // enter moves to the element st of the next value.
 func (s *jsonScanner) enter(st pathStep) bool {
 	s.depth++
-	if s.depth > queue.MaxJSONDepth {
+	if s.depth > MaxJSONDepth {
 		return false
 	}
 	if st.isIndex {
@@ -138,7 +137,7 @@ func (s *jsonScanner) skip() bool {
 			}
 		case '{', '[':
 			open++
-			if s.depth+open > queue.MaxJSONDepth {
+			if s.depth+open > MaxJSONDepth {
 				return false
 			}
 			s.off++
