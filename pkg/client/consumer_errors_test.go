@@ -131,15 +131,15 @@ func TestHandlerIsCanceledOnTimeWhileExtensionsHang(t *testing.T) {
 	})
 }
 
-func TestLongRetryIsClamped(t *testing.T) {
+func TestLongRetryKeepsItsDelay(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(2)
 		var warnings atomic.Int32
 		o := Options{OnWarning: func(string) { warnings.Add(1) }}
 		r := consumeWith(t, s, o, ConsumerOptions{Limit: 2}, func(context.Context, *Received) error { return RetryAfter(24*time.Hour, errLost) })
-		if err := <-r.done; err != nil || !slices.Equal(s.releaseDelays(), []float64{12 * 3600}) || warnings.Load() != 1 {
-			t.Errorf("got %v, the delays %v and %d warnings, want 12 hours and one warning", err, s.releaseDelays(), warnings.Load())
+		if err := <-r.done; err != nil || !slices.Equal(s.releaseDelays(), []float64{24 * 3600}) || warnings.Load() != 0 {
+			t.Errorf("got %v, the delays %v and %d warnings, want a day and no warning", err, s.releaseDelays(), warnings.Load())
 		}
 	})
 }
