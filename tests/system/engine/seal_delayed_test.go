@@ -38,7 +38,7 @@ func TestHeadsCloseAfterTheLastDelayedMessage(t *testing.T) {
 					fx.wantCode(p.Delay.Cancel(ctx, "t", id, ""), "")
 					fx.wantSealed(0)
 				case "edited":
-					must(p.Delay.Edit(ctx, "t", id, delay.Edit{Delay: new(time.Second)}))
+					must(p.Delay.Edit(ctx, "t", id, delay.Edit{Delay: new(time.Duration(0))}))
 				default:
 					time.Sleep(time.Minute)
 				}
