@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
+	"github.com/spillway-mq/spillway/internal/store/copyhold"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -244,6 +245,7 @@ func (v *simulation) function() *function {
 	}
 	deps := v.deps(f.meter.Meta(f.table), f.meter.Blob(f.bucket))
 	deps.Gate = v.gate(f)
+	deps.Hold = copyhold.New(v.owner.Gate().CheckHold, v.clock) // unmetered: a short sample would overstate one read in the life of an instance
 	f.System = system.New(deps)
 	if v.API == SQS {
 		f.sqs = rest.New(f.System, rest.Deps{SQS: sqsapi.ForSystem(f.System, sqsapi.Deps{Authenticate: sqsapi.Anyone})})
