@@ -1216,7 +1216,8 @@ paths:
       tags: [consume]
       summary: Move a subscription to another position, to replay or skip messages.
       description: |
-        Earlier claims become invalid.
+        Earlier claims become invalid. A seek that would pass unfinished messages fails with `unfinished_messages`, unless it goes to `latest` or has `skip_unfinished`.
+        While jobs of an asynchronous trigger are running, every seek fails with `jobs_running`.
       requestBody:
         required: true
         content:
@@ -1676,7 +1677,7 @@ paths:
         ones again.
 
         A cursor does not expire. To resume reading after a restart, store it with your offset and `history` in each
-        returned segment. A `start` that is a message ID gets a `Spillway-Warning` unless the message's segment has all slots.
+        returned segment. A `start` that is a message ID fails with `invalid_argument` unless the message's segment has all slots.
       requestBody:
         content:
           application/json:
@@ -2221,6 +2222,8 @@ components:
         - trigger_not_found # 404: The subscription has no trigger.
         - topic_not_empty # 409: The topic has stored or delayed messages, and was not deleted.
         - redrive_running # 409: A redrive with other settings is taking messages from the subscription.
+        - unfinished_messages # 409: The seek would skip unfinished messages, and lacks skip_unfinished; nothing was changed.
+        - jobs_running # 409: Asynchronous jobs of the subscription are running, so it was not moved.
         - segment_sealed # 409: The segment has been split or merged; its successors take its messages.
         - segment_bounds # 409: The topic would have fewer segments than its minimum or more than its maximum.
         - claim_lost # 409: The claim behind the receipt has ended: the message was claimed again, released or dead-lettered.
@@ -2267,7 +2270,7 @@ components:
       properties:
         age: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Drop messages this many seconds after they became visible, read or not; at least 60, or 0." }
         bytes: { type: [integer, "null"], format: int64, minimum: 0, maximum: 1152921504606846976, description: "Drop the oldest messages, read or not, while the bodies exceed this many bytes; at least 1000000, or 0." }
-        consumed: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Drop messages that every subscription has finished, this many seconds after they became visible; at least 60 and less than age, or 0. A topic without subscriptions keeps them." }
+        consumed: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Drop messages that every subscription and reader group has finished, this many seconds after they became visible; at least 60 and less than age, or 0. A topic without subscriptions keeps them." }
     RetentionSettings:
       type: object
       description: The topic's retention limits; 0 means no limit.
@@ -2401,6 +2404,7 @@ components:
         unbounded: { type: boolean, description: "The topic grows without bound, because it has no effective retention and is not compacted." }
         dropped: { type: array, description: "What retention has dropped, by reason.", items: { $ref: "#/components/schemas/Dropped" } }
         lost: { $ref: "#/components/schemas/Lost" }
+        pending_retention: { $ref: "#/components/schemas/RetentionSettings", description: "The lower limits that a configuration file or stack declares, and that were not applied because they would have dropped unfinished messages. The others are 0." }
         moving_payloads: { type: boolean, description: "True after `retention.age` was raised, until the compactor has moved the small messages that would expire by the former age. Never true on the embedded store." }
         held_by: { type: array, description: What keeps old messages in storage., items: { $ref: "#/components/schemas/Hold" } }
         start: { type: object, additionalProperties: { $ref: "#/components/schemas/Offset" }, description: "The cut at which the messages begin; absent if none were dropped." }
@@ -3359,6 +3363,7 @@ components:
         more: { type: boolean, description: There were too many messages to count them all. }
         compacts: { type: boolean, description: "The update starts or extends compaction by key, so `stored` and `bytes` are upper bounds." }
         unread: { type: object, additionalProperties: { type: integer, format: int64 }, description: "By subscription, the unfinished messages that a new retention would drop. Those that its filter excludes do not count." }
+        unfinished: { type: boolean, description: "A new retention would drop messages that a subscription or reader group has not finished, or any message of a topic that has neither." }
     SubscriptionChange:
       type: object
       description: Exactly one property must be given.
@@ -3428,11 +3433,12 @@ components:
     SeekRequest:
       type: object
       examples:
-        - {to: '2026-12-21T12:00:00.000Z'}
+        - {to: '2026-12-21T12:00:00.000Z', skip_unfinished: true}
       required: [to]
       additionalProperties: false
       properties:
         to: { $ref: "#/components/schemas/Position" }
+        skip_unfinished: { type: boolean, description: Give up the unfinished messages before the position. A dry run counts them with or without it. }
     ClaimRequest:
       type: object
       examples:
@@ -3926,7 +3932,7 @@ components:
             One of `paused`, `no_consumer`, `in_flight_limit`, `key_blocked`, `backoff`, `dead_letter_unusable`, `result_topic_unusable`, `completion_topic_unusable`,
             `trigger_failing`, `jobs_timing_out`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind`, `unconfirmed`, `consumer_silent`,
             `backlog_full`, `backlog_nearly_full`, `rate_limited`, `cursor_ahead`, `retention_held`, `job_interrupted`, `key_held` and `message_held`.
-            In the overview, the row of a topic can also have `group_behind`, `group_dropped` and `schedule_failing`. Later versions may add others.
+            In the overview, the row of a topic can also have `group_behind`, `group_dropped`, `retention_kept` and `schedule_failing`. Later versions may add others.
         severity: { type: string, x-extensible-enum: [error, warning, info], description: "`error` if messages are lost, or late until somebody acts; `warning` if they are dead-lettered, at risk, or late for now; `info` for an explanation that does no harm by itself." }
         cause: { type: string, description: "What is wrong, as text for people. It never quotes a message." }
         action: { type: string, description: "What to do about it, as text for people." }
@@ -4142,10 +4148,10 @@ components:
           type: array
           items: { $ref: "#/components/schemas/Problem" }
           description: |
-            The problems that belong to no subscription: `certificate_invalid`, `certificate_expiring`, `disk_full`, `disk_nearly_full`, `work_overdue`, `gate_closed`, `gate_waiting`, `deliveries_held`, `reload_failed`, `leftover_settings`, `failover_loss` for each topic, those of
+            The problems that belong to no subscription: `certificate_invalid`, `certificate_expiring`, `disk_full`, `disk_nearly_full`, `work_overdue`, `gate_closed`, `gate_waiting`, `deliveries_held`, `reload_failed`, `failover_loss` for each topic, those of
             the continuous backup: `backup_behind`, `backup_foreign`, `backup_conflict`, `backup_incomplete` and `backup_cleanup_failing`, and those of
             the outboxes: `outbox_unavailable`, `outbox_stopped`, `outbox_stalled`, `outbox_rejected`, `outbox_repeats` and `outbox_outdated`.
-            Only the first page has them, whatever `search` and `filter` select. With `topic`, it has only `gate_closed`, `gate_waiting`, `deliveries_held` and that topic's `leftover_settings`.
+            Only the first page has them, whatever `search` and `filter` select. With `topic`, it has only `gate_closed`, `gate_waiting` and `deliveries_held`.
             A token with prefixes sees only the sizes, losses and triggers of
             its topics, and no names of the storage. It sees the problems of the outboxes only if those may send to its topics, and then without the database's name, `messages` and `detail`.
         next_cursor: { type: string }

@@ -95,12 +95,22 @@ func (c *Client) ListSubscriptions(ctx context.Context, topic string) iter.Seq2[
 		func(page *wire.SubscriptionList) ([]Subscription, string) { return page.Subscriptions, page.NextCursor })
 }
 
-// Seek moves a subscription back, to read messages again, or ahead, to skip some. With Latest, or a time that may not
-// have passed yet, a lost response is ErrOutcomeUnknown: a retry would also skip messages produced in the meantime.
+// Seek moves a subscription back, to read messages again, or to Latest, to skip them all. Any other position fails with
+// ErrUnfinishedMessages if unfinished messages lie before it. While asynchronous jobs run, a seek fails with ErrJobsRunning.
+//
+// With Latest, or a time that may not have passed yet, a lost response is ErrOutcomeUnknown: a retry would also skip messages
+// produced in the meantime.
 func (c *Client) Seek(ctx context.Context, topic, name string, to Position) error {
-	return c.changeSubscription(ctx, topic, name, &request{
-		op: "seek", method: http.MethodPost, in: &wire.SeekRequest{To: &to}, idempotent: c.isFixed(to),
-	}, "seek")
+	return c.seek(ctx, topic, name, &wire.SeekRequest{To: &to})
+}
+
+// SeekSkippingUnfinished is like Seek, but gives up the unfinished messages before the position.
+func (c *Client) SeekSkippingUnfinished(ctx context.Context, topic, name string, to Position) error {
+	return c.seek(ctx, topic, name, &wire.SeekRequest{To: &to, SkipUnfinished: true})
+}
+
+func (c *Client) seek(ctx context.Context, topic, name string, in *wire.SeekRequest) error {
+	return c.changeSubscription(ctx, topic, name, &request{op: "seek", method: http.MethodPost, in: in, idempotent: c.isFixed(*in.To)}, "seek")
 }
 
 // changeSubscription is change for an action of a subscription.

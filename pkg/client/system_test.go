@@ -17,6 +17,7 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	testprocess "github.com/spillway-mq/spillway/tests/support/process"
@@ -281,6 +282,13 @@ func TestSystemLowLevelRequests(t *testing.T) {
 	}
 	if again, err := c.Claim(ctx, "orders", "billing", client.ClaimOptions{MaxMessages: 10, Wait: time.Second}); err != nil || len(again) != 4 {
 		t.Errorf("after the seek: %v, %v", again, err)
+	}
+	future := client.Position{Time: wire.Time(queue.MillisOf(time.Now().Add(time.Hour)))}
+	if err := c.Seek(ctx, "orders", "billing", future); !errors.Is(err, client.ErrUnfinishedMessages) {
+		t.Errorf("a seek past the claimed messages: got %v", err)
+	}
+	if err := c.SeekSkippingUnfinished(ctx, "orders", "billing", future); err != nil {
+		t.Error(err)
 	}
 }
 

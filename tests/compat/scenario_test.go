@@ -421,6 +421,7 @@ func (s *scenario) claimsInFlight() {
 	segment := s.do("GET /v1/topics/log/segments", "").Segments[0].ID
 	s.do("PUT /v1/topics/log/subscriptions/part", fmt.Sprintf(`{"start":{%q:30}}`, segment))
 	s.do("PUT /v1/topics/log/subscriptions/since", "")
+	s.do("POST /v1/topics/log/subscriptions/since/seek", `{"to":"latest"}`) // the next seek must pass no unfinished message
 	s.do("POST /v1/topics/log/subscriptions/since/seek", fmt.Sprintf(`{"to":%q}`, s.logMidpoint.Format(time.RFC3339)))
 	strict := "POST /v1/topics/orders/subscriptions/strict"
 	m := s.do(strict+"/claims", `{"max_messages":3}`).Messages

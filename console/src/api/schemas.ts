@@ -138,6 +138,7 @@ export type TopicStatus = {
     unbounded?: boolean;
     dropped?: Dropped[];
     lost?: Lost;
+    pending_retention?: RetentionSettings;
     moving_payloads?: boolean;
     held_by?: Hold[];
     start?: Record<string, number>;
@@ -522,6 +523,7 @@ export type TopicEffect = {
     more?: boolean;
     compacts?: boolean;
     unread?: Record<string, number>;
+    unfinished?: boolean;
 };
 
 export type SubscriptionChange = {
@@ -548,6 +550,7 @@ export type RedriveEffect = {
 
 export type SeekRequest = {
     to: string | Record<string, number> | number;
+    skip_unfinished?: boolean;
 };
 
 export type MessageList = {

@@ -219,6 +219,42 @@ func TestGuardsOfSQSRefuseAnUpdateButNoRollback(t *testing.T) {
 	})
 }
 
+func TestLowerRetentionWaitsForUnfinishedMessages(t *testing.T) {
+	const command = "to apply it anyway: spillway topic update orders --retention-age 1h"
+	for long, short := range map[string]string{
+		"topics: {orders: {retention-age: 7d, subscriptions: {s: }}}": "topics: {orders: {retention-age: 1h, subscriptions: {s: }}}",
+		"queues: {orders: {MessageRetentionPeriod: 604800}}":          "queues: {orders: {MessageRetentionPeriod: 3600}}",
+	} {
+		inDeployment(t, func(t *testing.T, d *deployment) {
+			want := func(when string, pending bool) {
+				t.Helper()
+				topic, err := d.GetTopic(t.Context(), "orders")
+				d.must(err)
+				if age := *topic.Config.Retention.Age; age != 604800 || (topic.PendingRetention != nil) != pending {
+					t.Errorf("after %s, the age is %v with %v pending", when, age, topic.PendingRetention)
+				}
+			}
+			d.byHand(long)
+			d.send("orders")
+			time.Sleep(2 * time.Hour)
+			r := d.resource("Shop", "Topics")
+			contains(t, r.apply(short), command)
+			want("a creation", true)
+			r.remove()
+			want("its rollback", false)
+
+			r = d.resource("Other", "Topics")
+			r.apply(long)
+			r.fail(short)
+			want("a failed update", false)
+			contains(t, r.apply(short), command)
+			want("an update", true)
+			r.apply(long)
+			want("an update to the stored value", false)
+		})
+	}
+}
+
 func TestRollbackIsNeverRefused(t *testing.T) {
 	const declared = "topics: {orders: {existing: true, subscriptions: {s: {max-deliveries: %d, dead-letter-topic: %s, trigger: {forward: %[2]s}}}}}"
 	inDeployment(t, func(t *testing.T, d *deployment) {

@@ -208,17 +208,20 @@ func (s *Service) UpdateSubscriptionWith(
 //
 // The position stays valid if the topic changes meanwhile. Segments created concurrently are read from their first
 // message and hold no earlier ones, and sealing a segment does not change its offsets.
-func (s *Service) Seek(ctx context.Context, topic, name string, start Start) (*record.Subscription, error) {
-	sub, err := s.seek(ctx, topic, name, start, newRound, nil)
+func (s *Service) Seek(ctx context.Context, topic, name string, start Start, checks ...SeekCheck) (*record.Subscription, error) {
+	sub, err := s.seek(ctx, topic, name, start, newRound, nil, checks...)
 	if err == nil {
 		s.awaitInvalidation(ctx)
 	}
 	return sub, err
 }
 
+// SeekCheck is a precondition of a seek, whose error is returned unchanged. Its arguments are like the results of DryRunSeek.
+type SeekCheck = func(ctx context.Context, m *catalog.Map, moved *record.Subscription) error
+
 // seek implements Seek, with an optional edit of the subscription.
 func (s *Service) seek(
-	ctx context.Context, topic, name string, start Start, round roundChange, edit func(*record.Subscription) error,
+	ctx context.Context, topic, name string, start Start, round roundChange, edit func(*record.Subscription) error, checks ...SeekCheck,
 ) (*record.Subscription, error) {
 	for range maxAttempts {
 		m, err := s.catalog.ReloadFor(ctx, topic, name)
@@ -242,6 +245,11 @@ func (s *Service) seek(
 		}
 		if err != nil {
 			return nil, err
+		}
+		for _, check := range checks {
+			if err := check(ctx, m, &moved); err != nil {
+				return nil, err
+			}
 		}
 		// The same transaction makes the compactor remove the cursors of the old id.
 		call := subscriptionCall{op: "seek subscription", topic: topic, name: name, rewinds: start.Kind != StartLatest}

@@ -283,6 +283,7 @@ func (s *Service) patched(ctx context.Context, m *catalog.Map, old *record.Topic
 	now := s.clock.Millis()
 	topic := old.Revised(now)
 	topic.Config = config
+	guardRetention(ctx, old, topic, patch.Retention)
 	if s.raisesAge(old, patch) {
 		topic.AgeRaised = topic.Modified
 	}

@@ -21,7 +21,7 @@ func TopicSettings(c *Config, api *wire.TopicPatch) []Setting {
 		Group: GroupRetention, Usage: "drop the oldest messages beyond this size, even unread ones, as in 100GB; 0 = no limit",
 	}, {
 		Name: "retention.consumed", Field: seconds(&c.Retention.Consumed, &api.Retention.Consumed), ZeroMeans: amount.Forever, Reset: amount.Forever,
-		Group: GroupRetention, Usage: "drop messages that every subscription has finished, this long after they became visible; 0 or forever = no limit",
+		Group: GroupRetention, Usage: "drop messages that every subscription and reader group has finished, this long after they became visible; 0 or forever = no limit",
 	}, {
 		Name: "max_backlog_bytes", Field: plain(&c.MaxBacklogBytes, &api.MaxBacklogBytes), Optional: true, ZeroMeans: "unlimited", Reset: "0",
 		Group: GroupRetention, Usage: "refuse sends while the unfinished messages have this size, as in 10GB; 0 = no limit",

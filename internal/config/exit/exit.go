@@ -302,6 +302,10 @@ func hintOf(c queue.Code) string {
 		return "list them with: spillway trigger list"
 	case queue.CodeRedriveNotFound, queue.CodeRedriveRunning:
 		return "list them with: spillway redrive list TOPIC"
+	case queue.CodeUnfinishedMessages:
+		return "the flag for that is --skip-unfinished"
+	case queue.CodeJobsRunning:
+		return "list them with: spillway pending list TOPIC SUBSCRIPTION"
 	case queue.CodeLinkNotFound:
 		return "list them with: spillway link list"
 	case queue.CodeTopicExists:

@@ -34,6 +34,11 @@ func (d Declarations) Apply(ctx context.Context, api http.Handler, logger *slog.
 	return nil
 }
 
+// Simulate is like Apply for the API of a dry run. It reports nothing, and applies every declared retention.
+func (d Declarations) Simulate(ctx context.Context, api http.Handler) error {
+	return applyAll(ctx, api, d, applyOptions{})
+}
+
 // Concurrency limits the entries that ApplyTracked applies at once.
 const Concurrency = 16
 
@@ -41,7 +46,7 @@ const Concurrency = 16
 // Lambda a change of a trigger or subscription takes as long as the functions cache a topic.
 func (d Declarations) ApplyTracked(ctx context.Context, api http.Handler, logger *slog.Logger, tracker Tracker) error {
 	options := logChanges(ctx, logger)
-	options.tracker, options.warn = tracker, tracker.Warn
+	options.tracker, options.warn, options.kept = tracker, tracker.Warn, tracker.Warn
 	for rest := d; len(rest) > 0; {
 		var chains [][]*resource
 		chains, rest = rest.nextIndependent()
@@ -121,6 +126,8 @@ type applyOptions struct {
 	warn func(Item, string)
 	// caution, if not nil, is called for each ignored deletion, and with the results of resource.cautions.
 	caution func(Item, string)
+	// kept, if not nil, enables KeepUnfinished, and is called for each entry whose retention stays pending.
+	kept func(Item, string)
 	// consequences enables appliedChange.consequences, which requires a scan of all topics.
 	consequences bool
 	// tracker may be nil.
@@ -132,7 +139,7 @@ func logChanges(ctx context.Context, logger *slog.Logger) applyOptions {
 	warn := func(item Item, warning string) {
 		logger.Warn(warning, string(item.Kind), path.Join(item.Name, item.Part))
 	}
-	return applyOptions{consequences: true, warn: warn, caution: warn, report: func(a appliedChange) {
+	return applyOptions{consequences: true, warn: warn, caution: warn, kept: warn, report: func(a appliedChange) {
 		var details []any
 		switch {
 		case a.action == "deleted":
@@ -210,7 +217,8 @@ func (r *resource) apply(ctx context.Context, c apiClient, o applyOptions) (appl
 	case notFound && r.deleted:
 		return change, nil
 	case notFound:
-		change.action, err = "created", r.create(ctx, c)
+		change.action = "created"
+		err = change.applyGuarded(ctx, c, r.create, o.kept) // a new queue may get an existing topic
 	case err != nil:
 	case r.deleted:
 		change.action, err = "deleted", r.remove(ctx, c)
@@ -224,7 +232,10 @@ func (r *resource) apply(ctx context.Context, c apiClient, o applyOptions) (appl
 			change.action = "changed"
 		}
 	case len(current.changes) > 0:
-		change.action, err = "changed", r.update(ctx, c)
+		change.action = "changed"
+		err = change.applyGuarded(ctx, c, r.update, o.kept)
+	case o.kept != nil && r.namesRetention(): // an earlier declaration may have had a lower one
+		err = endPending(ctx, c, r.name, r.namesLimit)
 	}
 	if tracked && err == nil {
 		err = o.tracker.After(ctx, r.entry())

@@ -73,7 +73,7 @@ func (f *fleet) deletedItem(c deletionCase) Item {
 func (f *fleet) wantExists(c deletionCase, want bool) {
 	f.t.Helper()
 	item := f.deletedItem(c)
-	_, err := readFingerprints(f.t.Context(), f.server(), item)
+	_, err := readSettings(f.t.Context(), f.server(), item)
 	if item.Kind == Link {
 		_, err = f.server().GetLink(f.t.Context(), item.Name)
 	}
@@ -152,7 +152,7 @@ func TestInterruptedDeletionIsResumedButNotRepeated(t *testing.T) {
 					f := newFleet(t)
 					f.start(c.create)
 					_ = f.with(plan).apply(c.remove) // it may fail at any step
-					if _, err := readFingerprints(t.Context(), f.server(), f.deletedItem(c)); err == nil {
+					if _, err := readSettings(t.Context(), f.server(), f.deletedItem(c)); err == nil {
 						f.start(c.remove)
 					}
 					f.wantExists(c, false)

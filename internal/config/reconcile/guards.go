@@ -47,12 +47,12 @@ func (r *resource) changedByHand(ctx context.Context, c apiClient) bool {
 	if err != nil {
 		return false
 	}
-	current, err := readFingerprints(ctx, c, r.item())
+	current, err := readSettings(ctx, c, r.item())
 	if err != nil && !queue.Is(err, queue.KindNotFound) {
 		return false
 	}
 	for key, applied := range configured[r.item()].Values {
-		if applied != current[key] {
+		if applied != current.fingerprint(key) {
 			return true
 		}
 	}

@@ -52,7 +52,8 @@ func declaredQueues(entries, topics []setting.Entry, account Account, earlier Se
 		}
 		q.topics, q.subscription = []string{q.name, q.deadLetter}, sqsapi.Subscription
 		q.resetAttributes(earlier)
-		q.inspect, q.create, q.update, q.cautions = q.compare, q.createQueue, q.configure, q.retentionLoss
+		q.inspect, q.create, q.update = q.compare, q.createQueue, q.configure
+		q.namesLimit = func(key string) bool { return key == "retention-age" && q.attributes["MessageRetentionPeriod"] != "" }
 		q.remove = func(ctx context.Context, c apiClient) error {
 			return errorOf(q.call(ctx, c, "DeleteQueue", sqsFields{}))
 		}

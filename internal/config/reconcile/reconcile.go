@@ -7,8 +7,10 @@
 //
 // An entry with "delete: true" deletes only the instance that had its name when it was first applied (deletions.go).
 //
-// A server only reports the settings that its file no longer declares (leftovers.go). The CloudFormation provider, which
-// applies the same entries on Lambda, undoes them (reset.go) and removes the items (items.go) that are no longer declared.
+// A lower retention waits while it would drop unfinished messages (retention.go).
+//
+// A server resets the settings that its file no longer declares (removed.go). The CloudFormation provider, which applies the
+// same entries on Lambda, resets them as a part of each entry (reset.go), and removes the items that are no longer declared (items.go).
 package reconcile
 
 import (
@@ -202,6 +204,8 @@ type resource struct {
 	replace func(context.Context, apiClient) (changed bool, err error)
 	// cautions, if not nil, returns warnings about the pending creation or update, such as that it will drop messages.
 	cautions func(ctx context.Context, c apiClient, creates bool) ([]string, error)
+	// namesLimit is set for a topic or queue. It reports whether the entry sets retention-age or retention-bytes, by that key.
+	namesLimit func(key string) bool
 	// omitRetention is set for a topic or queue. See Declarations.OmitRetention.
 	omitRetention func()
 	// allowed, if not nil, performs the validation that depends on the server's flags.

@@ -61,6 +61,10 @@ func declaredTopic(e setting.Entry, earlier Settings) (*resource, map[string][]s
 		return r.topicLosses(t.Config, config), nil
 	}
 	r.topicConfig = config
+	r.namesLimit = func(key string) bool {
+		limits := cmp.Or(patch.Retention, &client.Retention{})
+		return key == "retention-age" && limits.Age != nil || key == "retention-bytes" && limits.Bytes != nil
+	}
 	r.omitRetention = func() {
 		config.Retention, config.Compaction, config.TombstoneGrace, config.CompactUnread = nil, nil, nil, nil
 		patch.Retention, patch.Compaction, patch.TombstoneGrace, patch.CompactUnread = nil, nil, nil, nil

@@ -10,14 +10,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// settingsRecord is the stored form of an item's configured or leftover settings; see docs/internals/formats.md.
+// settingsRecord is the stored form of an item's configured settings; see docs/internals/formats.md.
 type settingsRecord struct {
 	Item
-	Values  fingerprints `json:"values"`
-	version meta.Version
+	Values fingerprints `json:"values"`
 }
 
-// loadSettings skips the records that it cannot decode. They only feed a warning, and the next write replaces them.
+// loadSettings skips the records that it cannot decode. Their settings are then not reset, and the next write replaces them.
 func loadSettings(ctx context.Context, records meta.Store, prefix record.SettingsPrefix) (map[Item]settingsRecord, error) {
 	all, q := make(map[Item]settingsRecord), prefix.Range()
 	q.IncludeDamaged = true
@@ -25,7 +24,7 @@ func loadSettings(ctx context.Context, records meta.Store, prefix record.Setting
 		if err != nil {
 			return nil, err
 		}
-		s := settingsRecord{version: item.Version}
+		var s settingsRecord
 		if stored, ok := item.Record.(*record.Progress); ok && json.Unmarshal([]byte(stored.After), &s) == nil {
 			all[s.Item] = s
 		}
@@ -34,17 +33,15 @@ func loadSettings(ctx context.Context, records meta.Store, prefix record.Setting
 }
 
 // replace stores values unless s, which is zero if there is no record, already has them. No values means no record.
-func (s settingsRecord) replace(
-	ctx context.Context, records meta.Store, prefix record.SettingsPrefix, item Item, values fingerprints, condition meta.Condition,
-) error {
+func (s settingsRecord) replace(ctx context.Context, records meta.Store, prefix record.SettingsPrefix, item Item, values fingerprints) error {
 	if maps.Equal(s.Values, values) {
 		return nil
 	}
 	key := prefix.Key(string(item.Kind), item.Name, item.Part)
 	if len(values) == 0 {
-		return errorOf(records.Apply(ctx, meta.Delete{Key: key, If: condition, Kind: meta.KindProgress}))
+		return errorOf(records.Apply(ctx, meta.Delete{Key: key, If: meta.Any(), Kind: meta.KindProgress}))
 	}
 	text, _ := json.Marshal(settingsRecord{Item: item, Values: values}) // strings always encode
 	next := &record.Progress{Name: key.SK, After: string(text)}
-	return errorOf(records.Apply(ctx, meta.Put{Record: next, If: condition, Version: meta.NewVersion(queue.NewIDs(nil))}))
+	return errorOf(records.Apply(ctx, meta.Put{Record: next, If: meta.Any(), Version: meta.NewVersion(queue.NewIDs(nil))}))
 }

@@ -44,7 +44,11 @@ func (d Declarations) DryRun(ctx context.Context, records dryrun.Records, o Opti
 	api := dryrun.New(records, options)
 	var changed bool
 	var refused error
-	err := applyAll(ctx, api, d, applyOptions{consequences: report != nil, caution: o.Warn, report: func(change appliedChange) {
+	var kept func(Item, string)
+	if report != nil { // otherwise CheckChange would not see a retention that stays pending
+		kept = o.Warn
+	}
+	err := applyAll(ctx, api, d, applyOptions{consequences: report != nil, caution: o.Warn, kept: kept, report: func(change appliedChange) {
 		changed = true
 		for _, difference := range change.changes {
 			if key, _, _ := strings.Cut(difference, ":"); o.CheckChange != nil && refused == nil {

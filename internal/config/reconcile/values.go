@@ -14,41 +14,53 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
-// fingerprints maps the keys of an item's settings to hashes of their values. A setting without a value is absent or "".
-// The keys are those of the file, except for "attribute NAME" and "tag NAME". A trigger or schedule is replaced as a whole,
-// so it has one key: its kind.
+// settingValues has the values of an item's settings, as generic JSON. The keys are those of the file, except for "attribute NAME"
+// and "tag NAME". A trigger or schedule is replaced as a whole, so it has one key: its kind.
+type settingValues map[string]any
+
+const (
+	attributePrefix = "attribute "
+	tagPrefix       = "tag "
+)
+
+// fingerprints maps the keys of settingValues to results of fingerprint.
 type fingerprints map[string]string
 
-func (f fingerprints) add(key string, value any) {
+// fingerprint returns a hash of a setting's value, or "" if it has none.
+func (v settingValues) fingerprint(key string) string {
+	value, ok := v[key]
+	if !ok {
+		return ""
+	}
 	text, _ := json.Marshal(value) // it was decoded from JSON or XML
 	sum := sha256.Sum256(text)
-	f[key] = hex.EncodeToString(sum[:8])
+	return hex.EncodeToString(sum[:8])
 }
 
 // addConfig adds the settings under a field of a topic's or subscription's config.
-func (f fingerprints) addConfig(field string, value any) {
+func (v settingValues) addConfig(field string, value any) {
 	fields, isObject := value.(map[string]any)
 	switch {
 	case field == "attributes":
 		for name, value := range fields {
-			f.add("attribute "+name, value)
+			v[attributePrefix+name] = value
 		}
 	case isObject && (field == "" || field == "retention" || field == "scaling"):
 		for name, value := range fields {
-			f.addConfig(strings.TrimPrefix(field+"."+name, "."), value)
+			v.addConfig(strings.TrimPrefix(field+"."+name, "."), value)
 		}
 	default:
-		f.add(setting.Key(field), value)
+		v[setting.Key(field)] = value
 	}
 }
 
-func (f fingerprints) addAll(prefix string, values map[string]string) {
+func (v settingValues) addAll(prefix string, values map[string]string) {
 	for name, value := range values {
-		f.add(prefix+name, value)
+		v[prefix+name] = value
 	}
 }
 
-// settingKeys returns the keys of fingerprints that the entry declares.
+// settingKeys returns the keys of settingValues that the entry declares.
 func (r *resource) settingKeys() (keys []string) {
 	switch Kind(r.kind) {
 	case Trigger, Schedule:
@@ -63,13 +75,13 @@ func (r *resource) settingKeys() (keys []string) {
 			keys = append(keys, "min-segments")
 		case key == "attribute":
 			for name := range r.topicConfig.Attributes {
-				keys = append(keys, "attribute "+name)
+				keys = append(keys, attributePrefix+name)
 			}
 		case strings.EqualFold(key, "tags"):
 			section, _ := r.Child(key)
 			tags, _ := section.Entries() // Read has validated them
 			for _, tag := range tags {
-				keys = append(keys, "tag "+tag.Key)
+				keys = append(keys, tagPrefix+tag.Key)
 			}
 		default:
 			keys = append(keys, key)
@@ -78,9 +90,9 @@ func (r *resource) settingKeys() (keys []string) {
 	return keys
 }
 
-// readFingerprints returns the settings that are in force. The error is of KindNotFound if there is no such item.
-func readFingerprints(ctx context.Context, c apiClient, item Item) (fingerprints, error) {
-	f, named := fingerprints{}, awsResource{resource: resource{name: item.Name}}
+// readSettings returns the settings that are in force. The error is of KindNotFound if there is no such item.
+func readSettings(ctx context.Context, c apiClient, item Item) (settingValues, error) {
+	f, named := settingValues{}, awsResource{resource: resource{name: item.Name}}
 	switch item.Kind {
 	case Topic:
 		t, err := c.GetTopic(ctx, item.Name)
@@ -99,13 +111,13 @@ func readFingerprints(ctx context.Context, c apiClient, item Item) (fingerprints
 		if err != nil {
 			return nil, err
 		}
-		f.add(string(Trigger), asJSON(t.TriggerConfig))
+		f[string(Trigger)] = asJSON(t.TriggerConfig)
 	case Schedule:
 		s, err := c.GetSchedule(ctx, item.Name, item.Part)
 		if err != nil {
 			return nil, err
 		}
-		f.add(string(Schedule), asJSON(s.ScheduleConfig))
+		f[string(Schedule)] = asJSON(s.ScheduleConfig)
 	case Queue:
 		q := &sqsQueue{awsResource: named}
 		have, err := q.call(ctx, c, "GetQueueAttributes", sqsFields{"AttributeNames": []string{"All"}})
@@ -114,7 +126,7 @@ func readFingerprints(ctx context.Context, c apiClient, item Item) (fingerprints
 		}
 		f.addAll("", have.Attributes)
 		have, err = q.call(ctx, c, "ListQueueTags", sqsFields{})
-		f.addAll("tag ", have.Tags)
+		f.addAll(tagPrefix, have.Tags)
 		return f, err
 	case SNSTopic:
 		t := &snsTopic{awsResource: named}
@@ -124,7 +136,7 @@ func readFingerprints(ctx context.Context, c apiClient, item Item) (fingerprints
 		}
 		f.addAll("", have)
 		have, err = t.call(ctx, c, "ListTagsForResource", url.Values{"ResourceArn": {t.arn()}})
-		f.addAll("tag ", have)
+		f.addAll(tagPrefix, have)
 		return f, err
 	case SNSSubscription:
 		t := &snsTopic{awsResource: named}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"log/slog"
 	"maps"
 
 	"github.com/spillway-mq/spillway/internal/config/dependents"
@@ -18,7 +17,7 @@ import (
 // and returns it.
 func (op *operation) deferRetention(ctx context.Context, declared reconcile.Declarations) (map[reconcile.Item]settings.Values, error) {
 	preview := dryrun.System(overlaymeta.New(op.claims.store), op.dryRunOptions())
-	if err := declared.Apply(ctx, dryrun.API(preview), slog.New(slog.DiscardHandler)); err != nil {
+	if err := declared.Simulate(ctx, dryrun.API(preview)); err != nil {
 		return nil, err
 	}
 	deferred := make(map[reconcile.Item]settings.Values)

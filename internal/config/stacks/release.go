@@ -83,6 +83,9 @@ func (op *operation) tryRelease(ctx context.Context, id string, o releaseOptions
 		return err
 	}
 	return forEach(all, func(r *releasedLayer) error {
+		if err := op.endPendingRetention(ctx, r); err != nil {
+			return err
+		}
 		return op.claims.update(ctx, r.Item, func(c *claim) error {
 			if c.encode() != r.stored {
 				return errClaimChanged

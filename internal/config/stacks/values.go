@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
 	"github.com/spillway-mq/spillway/internal/config/stacks/settings"
@@ -37,8 +38,18 @@ func (op *operation) write(ctx context.Context, item reconcile.Item, now setting
 	}
 	r := requestOf(ctx)
 	r.restoring = true
-	if err := settings.Write(context.WithValue(ctx, requestKey{}, r), op.sys, item, now, values); err != nil {
+	restoring := context.WithValue(ctx, requestKey{}, r)
+	lowersRetention := now.Topic != nil && len(now.Values.Shortened(values)) > 0
+	if lowersRetention {
+		restoring = reconcile.KeepUnfinished(restoring, op.client, now.Topic.Name)
+	}
+	if err := settings.Write(restoring, op.sys, item, now, values); err != nil {
 		return err
+	}
+	if lowersRetention {
+		if err := op.omitKept(ctx, item, now, values); err != nil || len(values) == 0 {
+			return err
+		}
 	}
 	action := "changed"
 	if settings.IsSingleValue(item.Kind) && values[string(item.Kind)] == "" {
@@ -46,6 +57,40 @@ func (op *operation) write(ctx context.Context, item reconcile.Item, now setting
 	}
 	op.logger.InfoContext(auditlog.Mark(ctx), "configuration: "+action, string(item.Kind), path.Join(item.Name, item.Part),
 		"settings", strings.Join(slices.Sorted(maps.Keys(values)), ", "), "caller", r.caller)
+	return nil
+}
+
+// omitKept reports a retention that a write has left pending, and removes it from the written values.
+func (op *operation) omitKept(ctx context.Context, item reconcile.Item, before settings.State, values settings.Values) error {
+	after, err := op.read(ctx, item, before.TopicID())
+	if err != nil || after.Topic == nil {
+		return err
+	}
+	if pending := topics.ExportLimits(after.Topic.Topic.PendingRetention()); pending != nil {
+		op.noticef("%s", reconcile.KeptRetentionWarning(after.Topic.Name, pending))
+		maps.DeleteFunc(values, func(name, _ string) bool { return after.Values[name] == before.Values[name] })
+	}
+	return nil
+}
+
+// endPendingRetention withdraws a topic's pending retention when the last layer that declares a retention is released.
+func (op *operation) endPendingRetention(ctx context.Context, r *releasedLayer) error {
+	declares := func(l *layer) bool { return slices.ContainsFunc(l.Declared, settings.IsRetention) }
+	if !declares(r.removed) || slices.ContainsFunc(r.Layers, declares) ||
+		slices.ContainsFunc(op.claims.overlapping(r.Item, r.removed.TopicID), func(c *claim) bool {
+			return slices.ContainsFunc(c.Layers, func(l *layer) bool { return l.ID != r.removed.ID && declares(l) })
+		}) {
+		return nil
+	}
+	now, err := op.read(ctx, r.Item, r.removed.TopicID)
+	if err != nil || now.Topic == nil || now.Topic.Topic.PendingRetention() == (topics.Retention{}) {
+		return err
+	}
+	stored := now.Topic.Topic.Config.Retention
+	patch := client.TopicPatch{Retention: &client.Retention{Age: new(stored.Age.Seconds()), Bytes: &stored.Bytes}}
+	if _, err := op.sys.Topics.Update(reconcile.KeepUnfinished(ctx, op.client, now.Topic.Name), now.Topic.Name, patch); !isRefusal(err) {
+		return err
+	}
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/longpoll"
 	"github.com/spillway-mq/spillway/internal/features/history"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -35,8 +36,6 @@ type FollowResult struct {
 	Topic    queue.TopicID
 	Segments []Grant
 	Cursor   string
-	// InexactStart is set if the start was a message, and other segments had to be positioned by its time.
-	InexactStart bool
 }
 
 // Follow guides a reader through a topic's segments. It writes nothing: the cursor encodes the record that a group
@@ -76,14 +75,6 @@ func (s *Service) Follow(ctx context.Context, req FollowRequest) (FollowResult, 
 			History:      cmp.Or(seen.Segments[seg.ID].History, seen.Issuer),
 		})
 	}
-	if req.Cursor == "" && req.Start.Kind == topics.StartMessage {
-		seg, err := p.m.Find(ctx, req.Start.Message.Segment)
-		if err != nil {
-			return FollowResult{}, err
-		}
-		// Every other segment precedes or succeeds one that has all slots.
-		out.InexactStart = seg == nil || seg.Range != queue.Ring()
-	}
 	out.Cursor, err = formatCursor(&p.ReaderGroup, seen)
 	return out, err
 }
@@ -95,7 +86,9 @@ func (s *Service) resume(ctx context.Context, req *FollowRequest) (*progress, sn
 			return nil, snapshot{}, err
 		}
 		p := s.newProgress(req.Topic, m, &record.ReaderGroup{Topic: m.ID()})
-		err = p.begin(ctx, req.Start)
+		if err = p.begin(ctx, req.Start); err == nil && req.Start.Kind == topics.StartMessage {
+			err = requireExactStart(ctx, p.m, req.Start.Message)
+		}
 		return p, snapshot{}, err
 	}
 	stored, seen := parseCursor(req.Cursor)
@@ -113,6 +106,17 @@ func (s *Service) resume(ctx context.Context, req *FollowRequest) (*progress, sn
 		err = p.catchUp(ctx)
 	}
 	return p, seen, err
+}
+
+// requireExactStart fails unless a message's ID determines a position in all segments. That holds if its segment has all slots,
+// because every other segment then precedes or succeeds it.
+func requireExactStart(ctx context.Context, m *catalog.Map, id queue.MessageID) error {
+	seg, err := m.Find(ctx, id.Segment)
+	if err != nil || seg != nil && seg.Range == queue.Ring() {
+		return err
+	}
+	return queue.Invalid("start", nil, "is a message ID, which does not say how far the topic's other segments were read, so the read "+
+		"could skip messages; to resume, start at the position of the last message, or else at a time")
 }
 
 // formatCursor joins the topic's ID, the group's record and the snapshot, if there is one, with dots. Applications

@@ -195,7 +195,7 @@ func (p *progress) readRetained(ctx context.Context, m *catalog.Map) (*record.Re
 	return p.retained, nil
 }
 
-// A group does not hold back deletion, so truncation, a purge or retention can overtake its checkpoint. The messages
+// Truncation, a purge or a retention by age or size can overtake a group's checkpoint. The messages
 // that it has missed are counted in the transaction that moves the checkpoint past them, so a retried request does not
 // count them twice.
 

@@ -27,6 +27,8 @@ type retentionPass struct {
 	forks       descendants
 	subs        []*record.Subscription
 	subVersions map[string]meta.Version
+	// groups is nil until readerGroups has read them.
+	groups map[string]*groupProgress
 	// retained counts the messages that retention has dropped so far. retainedUnchanged is the condition that this
 	// record is unchanged.
 	retained          record.Retained
@@ -221,7 +223,7 @@ type segmentCut struct {
 	dropped                   map[record.DropReason]record.Dropped
 	// lost are the ranges that are dropped whether or not subscriptions have finished them.
 	lost []record.OffsetRange
-	// consumed caches the offset below which all subscriptions have finished everything.
+	// consumed caches the offset below which all subscriptions and reader groups have finished everything.
 	consumed *queue.Offset
 	// cleaned caches the result of cleanedUpTo.
 	cleaned *queue.Offset

@@ -84,9 +84,6 @@ func (rp *retentionPass) withLease(ctx context.Context, id queue.SegmentID, work
 func (rp *retentionPass) truncate(ctx context.Context, commit commitFunc, sc *segmentCut) error {
 	// Bytes that an interrupted cleaner has already counted are counted again, hence the cap.
 	cut := record.Truncate{Segment: sc.ID, Start: sc.cut, Dropped: min(sc.bytesBelowStart+sc.cutBytes, sc.head.Bytes)}
-	if !rp.hasLimits() && sc.bytesBelowStart == 0 {
-		cut.Dropped = 0 // topics without a retention store nothing that earlier versions do not know
-	}
 	guards, err := rp.truncationGuards(ctx, sc)
 	if err != nil {
 		return err
@@ -258,8 +255,8 @@ func (s *Service) committed(ctx context.Context, sub *record.Subscription, seg *
 	return first, err
 }
 
-// consumedOffset returns the offset below which all subscriptions have finished everything in a segment. It returns the
-// segment's start if there is no subscription. A seek after that changes the topic's version, which every drop checks.
+// consumedOffset returns the offset below which all subscriptions and reader groups have finished everything in a segment. It
+// returns the segment's start if there is no subscription. A seek after that changes the topic's version, which every drop checks.
 func (rp *retentionPass) consumedOffset(ctx context.Context, sc *segmentCut) (queue.Offset, error) {
 	// An SNS subscription starts at the end, so nobody will read the messages of an SNS topic without subscriptions.
 	if len(rp.subs) == 0 && !rp.topic.ServesSNS() {
@@ -273,10 +270,11 @@ func (rp *retentionPass) consumedOffset(ctx context.Context, sc *segmentCut) (qu
 		}
 		first = min(first, at)
 		if first <= sc.cut {
-			break // nothing can be dropped, and the other cursors would take many reads
+			return first, nil // nothing can be dropped, and the other cursors would take many reads
 		}
 	}
-	return first, nil
+	read, err := rp.readByGroups(ctx, sc)
+	return min(first, read), err
 }
 
 // countUnread counts the unfinished messages that each subscription loses, by subscription name.

@@ -16,6 +16,8 @@ type Loss struct {
 	Messages, Bytes uint64
 	// Unread counts the unfinished ones among these messages, by subscription.
 	Unread map[string]uint64
+	// Unfinished means that a subscription or reader group has not finished one of them, or that the topic has neither.
+	Unfinished bool
 	// More means that the counts are lower bounds, because not all refs were read.
 	More bool
 }
@@ -81,8 +83,19 @@ func (rp *retentionPass) moveCuts(ctx context.Context, all []*segmentCut, limits
 
 func (rp *retentionPass) loss(ctx context.Context, all []*segmentCut) (Loss, error) {
 	unread, err := rp.countUnread(ctx, all)
-	loss := Loss{Unread: unread, More: rp.hasBacklog || rp.busy}
+	if err != nil {
+		return Loss{}, err
+	}
+	loss := Loss{Unread: unread, Unfinished: len(unread) > 0, More: rp.hasBacklog || rp.busy}
 	for _, sc := range all {
+		if n := len(sc.lost); n > 0 && !loss.Unfinished {
+			read, err := rp.readByGroups(ctx, sc)
+			if err != nil {
+				return Loss{}, err
+			}
+			// A later subscription starts at the earliest message, except that of an SNS topic.
+			loss.Unfinished = read < sc.lost[n-1].Hi || len(rp.subs)+len(rp.groups) == 0 && !rp.topic.ServesSNS()
+		}
 		for reason, dropped := range sc.dropped {
 			if reason != record.DropExpired {
 				loss.Messages += dropped.Messages
@@ -90,7 +103,7 @@ func (rp *retentionPass) loss(ctx context.Context, all []*segmentCut) (Loss, err
 			}
 		}
 	}
-	return loss, err
+	return loss, nil
 }
 
 // CompactsMore reports whether a new config turns on compaction by key, or extends it to unread messages.

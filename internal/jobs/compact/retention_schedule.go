@@ -137,6 +137,8 @@ func (rp *retentionPass) scheduleDrop() {
 		switch {
 		case due > rp.now || rp.dropped[record.DropConsumed]: // in the second case, a subscription is catching up
 			rp.requestPass(max(due, soon))
+		case len(rp.groups) > 0: // Visit does not see checkpoints
+			rp.requestPass(rp.now.Add(backoffInterval))
 		case len(rp.subs) == 0, rp.left.segments == 1: // Visit notices when the message is finished
 			rp.requestPass(rp.now.Add(min(max(rp.now.Sub(due), backoffInterval), maxInterval)))
 		case rp.PaidCalls: // Visit sees only the oldest unfinished message, and not the progress in other segments

@@ -67,7 +67,7 @@ func TestStoreCallsForOneMessageOfAQueue(t *testing.T) {
 	f.wantPasses("with a message", 3*time.Hour)
 	f.Advance(3 * time.Hour)
 	f.WantOps("the pass", "check head 1, check topic 2, delete retention work 1, get 1, get all head 1, get cursor 1, "+
-		"get retained 1, put lease 4, put retained 2, query 1, query retention work 1, query topic 1, transact 4, trim 1, truncate 1", run)
+		"get retained 1, put lease 4, put retained 2, query 2, query retention work 1, query topic 1, transact 4, trim 1, truncate 1", run)
 	f.wantStored("after the pass", 0)
 	f.WantOps("a visit of the empty queue", "", visit(f.Status("one")))
 	f.wantPasses("empty again")

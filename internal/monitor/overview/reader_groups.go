@@ -40,6 +40,9 @@ func (r *checker) checkOwnProblems(ctx context.Context, m *catalog.Map, groups [
 	if p := diagnose.ExpiredDelayedProblem(m.Topic, r.cache.clock.Millis()); p != nil && len(m.Subscriptions) == 0 {
 		problems = append(problems, topicProblem{Subject{}, *p})
 	}
+	if pending := topics.ExportLimits(m.Topic.PendingRetention()); pending != nil {
+		problems = append(problems, topicProblem{Subject{}, diagnose.RetentionKeptProblem(m.Name, pending)})
+	}
 	for i := range groups {
 		problems = append(problems, withSubject(Subject{KindReaderGroup, groups[i].Group}, groups[i].Problems(m.Name))...)
 	}

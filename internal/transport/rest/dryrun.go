@@ -18,7 +18,7 @@ func (s *server) dryRunTopic(c *requestContext, in *wire.TopicChange) error {
 		return err
 	}
 	if !c.token().has(c.topic, RightConsume, RightRead, RightMonitor, RightOperate) {
-		out.Unread = nil // a producer may see the size of a topic, but not the progress of its consumers
+		out.Unread, out.Unfinished = nil, false // a producer may see the size of a topic, but not the progress of its consumers
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
@@ -49,11 +49,11 @@ func (s *server) updateEffect(ctx context.Context, topic string, patch *wire.Top
 		return wire.TopicEffect{}, err
 	}
 	if !compact.CompactsMore(&m.Topic.Config, &updated.Config) {
-		return wire.TopicEffect{Stored: loss.Messages, Bytes: loss.Bytes, More: loss.More, Unread: loss.Unread}, nil
+		return wire.TopicEffect{Stored: loss.Messages, Bytes: loss.Bytes, More: loss.More, Unread: loss.Unread, Unfinished: loss.Unfinished}, nil
 	}
 	// An exact count would have to read every key.
 	st, err := s.sys.Topics.Status(ctx, topic)
-	return wire.TopicEffect{Stored: st.Messages, Bytes: st.Bytes, Compacts: true, Unread: loss.Unread}, err
+	return wire.TopicEffect{Stored: st.Messages, Bytes: st.Bytes, Compacts: true, Unread: loss.Unread, Unfinished: loss.Unfinished}, err
 }
 
 func (s *server) dryRunSubscription(c *requestContext, in *wire.SubscriptionChange) error {

@@ -421,7 +421,7 @@ func TestTopicLifecycle(t *testing.T) {
 			{"POST topics/a/truncate", `{"before":"SEG-2"}`, 200, `"reason":"truncated","messages":2`},
 			{"POST topics/a/truncate", `{"before":{"SEG":1}}`, 200, `"start":{"SEG":2}`},
 			{"PUT topics/a/subscriptions/s", `{"start":"SEG-3"}`, 201, `"ready":2`},
-			{"POST topics/a/subscriptions/s/seek", `{"to":5}`, 200, `"ready":0`},
+			{"POST topics/a/subscriptions/s/seek", `{"to":5,"skip_unfinished":true}`, 200, `"ready":0`},
 
 			{"POST topics/a/rename", `{"to":"f"}`, 409, `topic_exists`},
 			{"POST topics/a/rename", `{"to":"b","leave_link":true}`, 200, `"links":["a"],"forks":["f"],"fence":{"epoch":2,"active":false}`},

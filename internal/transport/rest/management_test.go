@@ -114,7 +114,7 @@ func TestSeekAcceptsEveryKindOfPosition(t *testing.T) {
 		`"earliest"`: 3, `"latest"`: 0, `"` + zoned + `"`: 1, `{}`: 3, `{"` + string(a.segment()) + `":1.0}`: 2,
 	} {
 		var sub wire.Subscription
-		a.ok(t, &sub, "POST", billing+"/seek", `{"to":`+to+`}`)
+		a.ok(t, &sub, "POST", billing+"/seek", `{"skip_unfinished":true,"to":`+to+`}`)
 		wantEqual(t, "ready messages after a seek to "+to, sub.Status.Ready, ready)
 	}
 	// The service calls the position "start".

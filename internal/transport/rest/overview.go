@@ -23,8 +23,8 @@ func (s *server) getOverview(c *requestContext) error {
 	if err != nil {
 		return err
 	}
-	if s.Problems != nil && q.Cursor == "" {
-		page.Problems = append(page.Problems, s.serverProblems(c, q.Scope, q.Topic)...)
+	if s.Problems != nil && q.Cursor == "" && q.Topic == "" {
+		page.Problems = append(page.Problems, s.serverProblems(c, q.Scope)...)
 	}
 	if q.Cursor == "" { // these concern every topic
 		page.Problems = append(page.Problems, s.sys.Diagnose.HoldProblems(c.Context(), q.Scope)...)
@@ -37,22 +37,14 @@ func (s *server) getOverview(c *requestContext) error {
 	return s.writeJSON(c.w, http.StatusOK, page)
 }
 
-// serverProblems returns the problems that belong to no row. If topic is set, that is only the topic's leftover settings.
-func (s *server) serverProblems(c *requestContext, scope record.Scope, topic string) (problems []wire.Problem) {
+// serverProblems returns the problems that belong to no row.
+func (s *server) serverProblems(c *requestContext, scope record.Scope) (problems []wire.Problem) {
 	readsAll := c.token().scopeOf(readerRights()...) == scope
-	if topic != "" {
-		if !scope.Covers(topic) {
-			return nil
-		}
-		scope = record.NewScope([]string{record.ExactPattern(topic)})
-	}
 	for _, p := range s.Problems(c.Context(), scope) {
 		if !readsAll { // the reason of a rejected row can quote its headers
 			p.Detail = ""
 		}
-		if topic == "" || p.Code == wire.ProblemLeftoverSettings {
-			problems = append(problems, p)
-		}
+		problems = append(problems, p)
 	}
 	return problems
 }

@@ -49,14 +49,14 @@ func TestOverviewSelectsTheServersProblems(t *testing.T) {
 			problems := []wire.Problem{{Code: wire.ProblemReloadFailed, Cause: "reload"}}
 			for _, topic := range []string{"bank.orders", "shop.order", "shop.orders"} {
 				if scope.Covers(topic) {
-					problems = append(problems, wire.Problem{Code: wire.ProblemLeftoverSettings, Cause: topic})
+					problems = append(problems, wire.Problem{Code: wire.ProblemFailoverLoss, Cause: topic})
 				}
 			}
 			return problems
 		},
 	})
 	for query, want := range map[string][]string{
-		"search=nothing": {"reload", "shop.order", "shop.orders"}, "topic=shop.order": {"shop.order"}, "topic=bank.orders": nil,
+		"search=nothing": {"reload", "shop.order", "shop.orders"}, "topic=shop.order": nil, "topic=bank.orders": nil,
 	} {
 		r, w := httptest.NewRequestWithContext(t.Context(), "GET", "/v1/overview?"+query, nil), httptest.NewRecorder()
 		r.Header.Set("Authorization", "Bearer s3cret")

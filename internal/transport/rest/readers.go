@@ -218,10 +218,6 @@ func (s *server) follow(c *requestContext, in *wire.FollowRequest) error {
 	if err != nil {
 		return err
 	}
-	if f.InexactStart {
-		AddWarning(c.w, "a read of topic "+c.topic+" starts at a message ID, which positions the other segments only by time, "+
-			"so it can skip or repeat messages; to resume reading, start at the position of the last message instead")
-	}
 	return s.writeJSON(c.w, http.StatusOK, wire.FollowAnswer{
 		TopicID: f.Topic, Segments: grants(f.Segments), Cursor: f.Cursor, Sealed: len(f.Segments) == 0,
 	})

@@ -109,8 +109,13 @@ func (s *server) seek(c *requestContext, in *wire.SeekRequest) error {
 		return queue.Invalid("to", nil, "is required")
 	}
 	AddAuditDetails(c.w, "to", audit.Text(in.To))
+	if in.SkipUnfinished {
+		AddAuditDetails(c.w, "skip_unfinished", true)
+	}
 	s.auditPosition(c)
-	sub, err := s.sys.Topics.Seek(c.Context(), c.topic, c.subscription, startOf(*in.To))
+	to := startOf(*in.To)
+	check := s.sys.Backlog.SeekCheck(in.SkipUnfinished || to.Kind == topics.StartLatest || to.Kind == topics.StartEarliest) // the last skips nothing
+	sub, err := s.sys.Topics.Seek(c.Context(), c.topic, c.subscription, to, check)
 	if err != nil {
 		return renameField(err, "start", "to")
 	}

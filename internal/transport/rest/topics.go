@@ -285,6 +285,7 @@ func (s *server) addDetails(c *requestContext, st topics.Status, out *wire.Topic
 		return afterChange(c, err)
 	}
 	out.Links, out.Start, out.OldestAt, out.NewestAt = st.Topic.Links, d.Start, wire.Time(d.Oldest), wire.Time(d.Newest)
+	out.PendingRetention = topics.ExportLimits(st.Topic.PendingRetention())
 	if st.Via != "" {
 		out.Link = &wire.LinkMark{Name: st.Via, Target: st.Name}
 	}

@@ -20,6 +20,9 @@ type TopicEffect struct {
 	Compacts bool `json:"compacts,omitempty"`
 	// Unread counts, by subscription, the unfinished messages that a new retention would drop.
 	Unread map[string]uint64 `json:"unread,omitempty"`
+	// Unfinished means that a new retention would drop messages that a subscription or reader group has not finished, or any
+	// message of a topic that has neither.
+	Unfinished bool `json:"unfinished,omitempty"`
 }
 
 // SubscriptionChange is the request for a dry run on a subscription. Exactly one field must be set.

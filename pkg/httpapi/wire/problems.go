@@ -84,6 +84,9 @@ const (
 	ProblemFallingBehind = "falling_behind"
 	// ProblemRateLimited means that messages wait because the consumers take all that a rate limit allows.
 	ProblemRateLimited = "rate_limited"
+	// ProblemRetentionKept means that a topic keeps a higher retention than a configuration file or stack declares, because the
+	// lower one would have dropped unfinished messages.
+	ProblemRetentionKept = "retention_kept"
 	// ProblemBacklogFull means that the topic refuses sends, because the backlog has reached its max_backlog_bytes.
 	ProblemBacklogFull = "backlog_full"
 	// ProblemBacklogNearlyFull means that the backlog has reached 80% of the topic's max_backlog_bytes.

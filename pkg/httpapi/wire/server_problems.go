@@ -29,8 +29,6 @@ const (
 	ProblemGateClosed = "gate_closed"
 	// ProblemGateWaiting means that nothing has been deleted from the bucket for hours, because the database keeps restarting.
 	ProblemGateWaiting = "gate_waiting"
-	// ProblemLeftoverSettings means that the configuration file no longer declares settings that are still in force.
-	ProblemLeftoverSettings = "leftover_settings"
 	// ProblemReloadFailed means that the server could not apply its configuration file, or a secret or certificate file.
 	ProblemReloadFailed = "reload_failed"
 	// ProblemWorkOverdue means that background work, such as delayed messages, schedules or compaction, is long past its time.

@@ -257,6 +257,8 @@ type SubscriptionList struct {
 // SeekRequest is the body of POST seek.
 type SeekRequest struct {
 	To *Position `json:"to"`
+	// SkipUnfinished allows the seek to give up the unfinished messages before To. A seek to Latest needs no permission.
+	SkipUnfinished bool `json:"skip_unfinished,omitempty"`
 }
 
 // The values of SubscriptionStatus.DeadLetterBlocked.

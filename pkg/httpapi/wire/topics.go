@@ -140,6 +140,9 @@ type Topic struct {
 	// Lost are messages that a raised retention age cannot save; absent if there are none. Messages does not count
 	// them.
 	Lost *Lost `json:"lost,omitempty"`
+	// PendingRetention has the lower limits that a configuration file or stack declares, and that were not applied because they
+	// would have dropped unfinished messages.
+	PendingRetention *Retention `json:"pending_retention,omitempty"`
 	// MovingPayloads is true after the retention age was raised, until the compactor has moved the small messages that
 	// would expire by the former age. It is never true on the embedded store.
 	MovingPayloads bool `json:"moving_payloads,omitempty"`

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta, timezone
 from typing import get_args, get_type_hints, is_typeddict
 
 import spillway
-from spillway import Message, aread, read, testing
+from spillway import ConflictError, Message, aread, read, testing
 from spillway.futures import SendFuture
 from support import Awaited, both_flavors
 
@@ -80,12 +80,18 @@ class Times:
         now = datetime.now(timezone(timedelta(hours=5)))
         for at, count in [(now - 60 * MINUTE, 1), (now + 60 * MINUTE, 0)]:
             created = await self.admin.create_subscription(self.topic, f"s{count}", start=at)
-            moved = await self.admin.seek(self.topic, "s", at)
+            moved = await self.admin.seek(self.topic, "s", at, skip_unfinished=True)
             if self.threaded:
                 messages = list(read(self.client, self.topic, at))
             else:
                 messages = [message async for message in aread(self.client, self.topic, at)]
             self.assertEqual([created["status"]["ready"], moved["status"]["ready"], len(messages)], [count] * 3)
+
+    async def test_a_seek_keeps_unfinished_messages(self) -> None:
+        await self.fill("a")
+        with self.assertRaisesRegex(ConflictError, "skip_unfinished") as refused:
+            await self.admin.seek(self.topic, "s", 1)
+        self.assertEqual(refused.exception.code, "unfinished_messages")
 
     async def test_a_naive_time_is_rejected(self) -> None:
         with self.assertRaisesRegex(ValueError, "time zone"):

@@ -254,11 +254,13 @@ export class Client {
 
   /**
    * Moves a subscription to a position, to replay or skip messages.
+   * Throws `unfinished_messages` if some lie before a position other than "latest", unless `skip_unfinished` is set.
    * With "latest" or a future time, a lost response throws `outcome_unknown`: a retry could skip newer messages.
    */
-  async seek(topic: string, subscription: string, to: api.Position): Promise<Json> {
+  async seek(topic: string, subscription: string, to: api.Position, options: { skip_unfinished?: boolean } = {}): Promise<Json> {
+    validateOptions("seek", options, { skip_unfinished: optional(BOOLEAN) });
     const path = `${subscriptionRoute(topic, subscription)}/seek`;
-    return change(this.#connection, "POST", path, { to }, { idempotent: isFixed(this.#connection, to) });
+    return change(this.#connection, "POST", path, { to, ...options }, { idempotent: isFixed(this.#connection, to) });
   }
 
   /** Stops deliveries to a subscription. Claimed messages can still be acknowledged, released and extended. */

@@ -131,6 +131,7 @@ export type TopicStatus = {
     unbounded?: boolean;
     dropped?: Dropped[];
     lost?: Lost;
+    pending_retention?: RetentionSettings;
     moving_payloads?: boolean;
     held_by?: Hold[];
     start?: Record<string, number>;

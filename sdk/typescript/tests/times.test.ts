@@ -29,6 +29,16 @@ const calls: Record<string, (topic: string, time: Date) => Promise<unknown>> = {
   "send deliver_at": async (topic, deliver_at) => new Producer(client, topic).send("a", { deliver_at }),
 };
 
+test("a seek passes unfinished messages only with skip_unfinished", async () => {
+  const topic = crypto.randomUUID();
+  await client.createTopic(topic);
+  await client.createSubscription(topic, "s");
+  await new Producer(client, topic).send("a");
+  await assert.rejects(client.seek(topic, "s", 1), { code: "unfinished_messages" });
+  await client.seek(topic, "s", 1, { skip_unfinished: true });
+  assert.equal((await client.getSubscription(topic, "s")).status?.ready, 0);
+});
+
 for (const [name, call] of Object.entries(calls)) {
   test(`${name} takes a Date, unless it is invalid`, async () => {
     const topic = crypto.randomUUID();

@@ -161,14 +161,14 @@ test("problems: a topic's own problems have a row, and are explained on its page
   await eventually(async () => assert.equal(await page.getByText("Reader group lost messages").count(), 0));
 });
 
-test("problems: those of the configuration stay during a search, and a topic shows its leftovers", async (t, open) => {
-  const topics = { orders: { "retention-age": "7d" }, mail: { "retention-age": "1d" } };
-  const server = await Server.start(t, { settings: { topics } });
+test("problems: those of the configuration stay during a search, and a topic shows a retention that it has kept", async (t, open) => {
+  const server = await Server.start(t, { settings: { topics: { orders: {} } } });
+  await server.produce("orders", ["a".repeat(600_000), "b".repeat(600_000)]);
   const file = join(server.folder, "spillway.yaml");
-  const config = { ...JSON.parse(await readFile(file, "utf8")), topics: { orders: {}, mail: {} } };
+  const config = { ...JSON.parse(await readFile(file, "utf8")), topics: { orders: { "retention-bytes": "1MiB" } } };
   const page = await open(view(server), {});
   for (const [extra, title] of [
-    [{}, "Leftover settings"],
+    [{}, "Retention not lowered"],
     [{ "log-levle": "info" }, "Reload failed"],
   ]) {
     await writeFile(file, JSON.stringify({ ...config, ...extra }));
@@ -178,6 +178,6 @@ test("problems: those of the configuration stay during a search, and a topic sho
   await screenshots(page, "configuration overview");
   await visit(page, "?search=nothing", "Nothing matches");
   await shows(page, "Reload failed");
-  await visit(page, "topics/orders", "still in force: topic orders (retention-age).");
+  await visit(page, "topics/orders", "spillway topic update orders --retention-bytes 1048576");
   await screenshots(page, "configuration topic");
 });

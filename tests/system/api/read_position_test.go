@@ -119,28 +119,23 @@ func TestSavedPositionIsRefusedElsewhere(t *testing.T) {
 	})
 }
 
-func TestReadFromAnIDWarnsUnlessItIsExact(t *testing.T) {
+func TestReadFromAnIDIsRefusedUnlessItIsExact(t *testing.T) {
 	withGroupFixture(t, 1, func(t *testing.T, fx *groupFixture) {
-		warnings := func(segment queue.SegmentID) (texts []string) {
-			c, err := client.New("http://127.0.0.1:1", client.Options{
-				HTTPClient: &http.Client{Transport: &runningReader{fx: fx}}, OnWarning: func(text string) { texts = append(texts, text) },
-			})
+		read := func(segment queue.SegmentID) error {
+			c, err := client.New("http://127.0.0.1:1", client.Options{HTTPClient: &http.Client{Transport: &runningReader{fx: fx}}})
 			fx.Must(err)
 			start := client.Position{Message: queue.MessageID{Segment: segment}}
 			reader, err := client.NewReader(c, ordersTopic, client.ReaderOptions{Start: start, StopAtEnd: true})
 			fx.Must(err)
-			fx.Must(reader.Run(fx.ctx, func(context.Context, *client.Received) error { return nil }))
-			return texts
+			return reader.Run(fx.ctx, func(context.Context, *client.Received) error { return nil })
 		}
 		whole := fx.Topic(ordersTopic).Open[0].ID
 		fx.send(20)
 		fx.split(0)
 		fx.send(20)
-		if got := warnings(whole); len(got) > 0 {
-			t.Errorf("a message of a segment without siblings: got the warnings %q", got)
-		}
-		if got := warnings(fx.Topic(ordersTopic).Open[0].ID); len(got) != 1 || !strings.Contains(got[0], "can skip or repeat") {
-			t.Errorf("a message of a segment with a sibling: got the warnings %q", got)
+		fx.Must(read(whole))
+		if err := read(fx.Topic(ordersTopic).Open[0].ID); !errors.Is(err, client.ErrInvalidArgument) || !strings.Contains(err.Error(), "position") {
+			t.Errorf("a message of a segment with a sibling: got %v, want a refusal that names positions", err)
 		}
 	})
 }

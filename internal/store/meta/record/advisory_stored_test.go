@@ -37,6 +37,10 @@ func TestStoredAdvisoryEntries(t *testing.T) {
 	if got := lossy.ExpiredDelayed(1767398600000); got != (record.ExpiredDelayed{Messages: 3, Last: 1767398500000, Since: 1767398400000}) {
 		t.Errorf("the topic's expired delayed messages are %+v", got)
 	}
+	lowered := record.Topic{Advisory: decode("\x06\x1d" + `{"age":60000000000,"bytes":5}`)}
+	if got := lowered.PendingRetention(); got != (record.Retention{Age: time.Minute, Bytes: 5}) {
+		t.Errorf("the topic's pending retention is %+v", got)
+	}
 	for stored, want := range map[string][2]bool{"\x03\x011": {true, false}, "\x04\x011": {false, true}} {
 		topic := record.Topic{Advisory: decode(stored)}
 		if got := [2]bool{topic.IsMonitored(record.MonitoredGroups), topic.IsMonitored(record.MonitoredSchedules)}; got != want {

@@ -11,6 +11,7 @@ const (
 	MonitoredGroups      Monitored   = 3
 	MonitoredSchedules   Monitored   = 4
 	expiredDelayedTag    AdvisoryTag = 5
+	pendingRetentionTag  AdvisoryTag = 6
 )
 
 // The entries of a Subscription.

@@ -108,7 +108,7 @@ type SettingsPrefix string
 const (
 	// ConfiguredSettings are those that the file declared when it was last applied.
 	ConfiguredSettings SettingsPrefix = "configured/"
-	// LeftoverSettings are those that it no longer declares, but that are still in force.
+	// LeftoverSettings are those that it no longer declares. Only earlier programs wrote them, which did not reset such settings.
 	LeftoverSettings SettingsPrefix = "leftover/"
 )
 

@@ -141,7 +141,7 @@ type Retention struct {
 	// Both apply to unread messages too.
 	Age   time.Duration `json:"age,omitempty"`
 	Bytes int64         `json:"bytes,omitempty"`
-	// Consumed is how long messages that all subscriptions have finished are kept after they became visible. It does
+	// Consumed is how long messages that all subscriptions and reader groups have finished are kept after they became visible. It does
 	// not apply to a topic without subscriptions, except for an SNS topic.
 	Consumed time.Duration `json:"consumed,omitempty"`
 }

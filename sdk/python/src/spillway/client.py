@@ -226,13 +226,17 @@ class AsyncClient(BaseClient):
             (await self._list(f"{route(topic)}/subscriptions", "subscriptions"))["subscriptions"],
         )
 
-    async def seek(self, topic: str, subscription: str, to: Position) -> SubscriptionStatus:
+    async def seek(
+        self, topic: str, subscription: str, to: Position, *, skip_unfinished: bool = False
+    ) -> SubscriptionStatus:
         """Moves a subscription to a position, to replay or skip messages.
 
+        Raises `unfinished_messages` if some lie before a position other than "latest", unless `skip_unfinished` is set.
         With "latest" or a future time, a lost response raises `outcome_unknown`: a retry could skip newer messages.
         """
         path = f"{subscription_route(topic, subscription)}/seek"
-        return cast(SubscriptionStatus, await change(self, "POST", path, {"to": to}, idempotent=is_fixed(self, to)))
+        body = {"to": to, "skip_unfinished": skip_unfinished}
+        return cast(SubscriptionStatus, await change(self, "POST", path, body, idempotent=is_fixed(self, to)))
 
     async def pause_subscription(self, topic: str, subscription: str) -> SubscriptionStatus:
         """Stops deliveries to a subscription. Claimed messages can still be acknowledged, released and extended."""

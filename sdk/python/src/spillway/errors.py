@@ -74,7 +74,7 @@ CODES: dict[type[SpillwayError], str] = {
     ConflictError: (
         ".*exists|.*_sealed|topic_replaced|topic_not_empty|redrive_running|segment_bounds|claim_lost|already_promoted"
         "|sequence_out_of_order|idempotency_in_progress|fenced|offset_mismatch|conflict|precondition_failed"
-        "|no_result_topic|result_unconfirmed|result_lookup_disabled"
+        "|unfinished_messages|jobs_running|no_result_topic|result_unconfirmed|result_lookup_disabled"
     ),
     ThrottledError: "throttled|too_many_in_flight",
     UnavailableError: "no_answer|unavailable|outcome_unknown|storage_full|result_topic_unavailable",

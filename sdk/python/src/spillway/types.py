@@ -624,6 +624,7 @@ class TopicStatus(TypedDict):
     unbounded: NotRequired[bool]
     dropped: NotRequired[list[Dropped]]
     lost: NotRequired[Lost]
+    pending_retention: NotRequired[RetentionSettings]
     moving_payloads: NotRequired[bool]
     held_by: NotRequired[list[Hold]]
     start: NotRequired[dict[str, int]]

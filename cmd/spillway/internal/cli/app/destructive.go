@@ -19,6 +19,8 @@ type Loss struct {
 	More bool `json:"more,omitempty"`
 	// Effect follows the words "This will" or "would".
 	Effect string `json:"effect"`
+	// Refused means that the server will refuse the command as it is given, so there is nothing to confirm.
+	Refused bool `json:"-"`
 	// Consequences, unless nil, describes what else the command would affect. It is called only if they are shown.
 	Consequences func(context.Context) []string `json:"-"`
 }
@@ -52,7 +54,7 @@ Producers and consumers keep running, so the count can change while the question
 			l, err = count(ctx, s, args)
 			return err
 		})
-		asks := l.Messages > 0 || l.More
+		asks := (l.Messages > 0 || l.More) && !l.Refused
 		if err == nil && l.Consequences != nil && (dryRun || asks) {
 			for _, line := range l.Consequences(ctx) {
 				env.Notify("if you go ahead, %s", line)

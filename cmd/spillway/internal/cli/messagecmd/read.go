@@ -40,7 +40,7 @@ func ReadCommand(env *app.Env) *cobra.Command {
 Messages with the same key are printed in order. Nothing is claimed.
 
 To resume reading after a restart, use --position-file or --group. Without them, a read that is interrupted or
-fails prints a position for --start. A message ID is not exact as a start if the topic has several segments.
+fails prints a position for --start. A message ID is refused as a start if the topic had several segments at that point.
 
 With --group, all members of the group share the topic's segments and continue from the group's checkpoints;
 --start applies only to a new group. A member that is killed is replaced within twice its --lease, and the

@@ -67,7 +67,7 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 			err = reportResult(ctx, env, records, o, cfg.declared)
 		}
 		if err == nil && cfg.flags.config != "" {
-			err = reportLeftovers(ctx, env, records, o, cfg.declared)
+			err = reportRemoved(ctx, env, records, o, cfg.declared)
 		}
 		return env.NotifyOnSuccess(err, "the configuration is valid for the data in %s", o.Where())
 	}
@@ -185,11 +185,16 @@ func reportResult(
 	return err
 }
 
-// reportLeftovers warns about the settings that would stay in force although the file no longer declares them.
-func reportLeftovers(ctx context.Context, env *app.Env, records dryrun.Records, o *ServerOptions, declared reconcile.Declarations) error {
-	leftovers, err := declared.PreviewLeftovers(ctx, records, o.reconcileOptions())
-	for _, l := range leftovers {
-		env.Warn("no longer in the file, but still in force after a start or reload: " + l.String())
+// reportRemoved reports what becomes of the settings that the file no longer declares.
+func reportRemoved(ctx context.Context, env *app.Env, records dryrun.Records, o *ServerOptions, declared reconcile.Declarations) error {
+	removed, err := declared.PreviewRemoved(ctx, records, o.reconcileOptions())
+	for _, r := range removed {
+		if summary := r.Summary(); summary != "" {
+			printPlanned(env, summary+", which the file no longer declares", nil)
+		}
+		for _, line := range r.Warnings() {
+			env.Warn(line)
+		}
 	}
 	return err
 }

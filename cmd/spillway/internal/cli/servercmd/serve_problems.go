@@ -13,11 +13,10 @@ import (
 )
 
 // problems returns the ways in which the server differs from its configuration.
-func (s *runningServer) problems(ctx context.Context, scope record.Scope) []wire.Problem {
+func (s *runningServer) problems(_ context.Context, scope record.Scope) []wire.Problem {
 	return slices.Concat(
 		s.configFailure.problems(scope, `Correct the error, check the file with "spillway serve --check", and send SIGHUP again.`),
 		s.secretFailure.problems(scope, "Correct or restore the file. The server reads it again within seconds."),
-		leftoverProblems(s.leftovers.get(ctx, s.Records()), scope),
 	)
 }
 

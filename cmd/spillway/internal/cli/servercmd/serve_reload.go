@@ -44,7 +44,6 @@ type runningServer struct {
 	secrets []*secretFile
 	// The two kinds of reload fail separately, so that a new token does not hide an invalid configuration file.
 	configFailure, secretFailure reloadFailure
-	leftovers                    leftoverCache
 	// api is the server's API without authentication.
 	api http.Handler
 	// declared has the declarations of the last valid file, which a reset applies.
@@ -100,7 +99,6 @@ func reload(ctx context.Context, env *app.Env, s *runningServer) {
 // apply applies declarations through the handler of Prepare. A server without a configuration file leaves the record of the
 // declared settings to the servers that have one.
 func (s *runningServer) apply(ctx context.Context, declared reconcile.Declarations, api http.Handler, logger *slog.Logger) error {
-	defer s.leftovers.expire()
 	stored, hasRecords := api.(server.ConfigAPI)
 	if !hasRecords || s.started.flags.config == "" {
 		return declared.Apply(ctx, api, logger)

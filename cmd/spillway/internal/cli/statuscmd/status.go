@@ -64,8 +64,8 @@ message, counts, main settings and consumers. "topic show" and "subscription sho
 
 The exit code is 0 even if there are problems. With --fail-on, it is 7 if there is a problem of at least that severity,
 and otherwise 5 if some subscriptions could not be checked. Rows that --filter or --search omit do not count.
-Problems of the server count whatever those flags select. With a topic, only those of the disk, the deletion gate and the
-topic's leftover settings do; with a subscription, only those of the disk.
+Problems of the server count whatever those flags select. With a topic, only those of the disk and the deletion gate
+do; with a subscription, only those of the disk.
 Notices, which name the attributes of SQS queues and SNS topics that have no effect, never count.
 Nor do explanations, such as a backoff or a pause: they have the severity info
 until messages take longer than the subscription's --max-latency.`

@@ -61,7 +61,7 @@ func showTopicStatus(ctx context.Context, env *app.Env, s *app.Connection, topic
 }
 
 // ownProblems returns the problems in the topic's own row of the overview, such as those of reader groups and schedules,
-// its leftover settings, and the deletion gate. It omits backlog_full, for which t is more recent.
+// and the deletion gate. It omits backlog_full, for which t is more recent.
 func ownProblems(ctx context.Context, s *app.Connection, t *client.Topic) []wire.Problem {
 	overview, err := s.Client.Overview(ctx, client.OverviewOptions{Topic: t.Name, Sort: "name", Limit: 1})
 	if err != nil {

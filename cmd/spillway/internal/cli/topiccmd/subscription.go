@@ -219,16 +219,22 @@ func subscriptionDelete(env *app.Env) *cobra.Command {
 
 func subscriptionSeek(env *app.Env) *cobra.Command {
 	var to string
+	var skipUnfinished bool
 	var position client.Position
 	c := env.APICommand("seek TOPIC SUBSCRIPTION --to POSITION", "Move a subscription back to replay messages, or forward to skip them",
 		func(ctx context.Context, s *app.Connection, args []string) error {
 			outcome := seekOutcome(ctx, s, args[0], args[1], position)
-			return env.NotifyOnSuccess(s.Client.Seek(ctx, args[0], args[1], position), "moved subscription %s of topic %s%s", args[1], args[0], outcome)
+			seek := s.Client.Seek
+			if skipUnfinished {
+				seek = s.Client.SeekSkippingUnfinished
+			}
+			return env.NotifyOnSuccess(seek(ctx, args[0], args[1], position), "moved subscription %s of topic %s%s", args[1], args[0], outcome)
 		})
 	c.Example = `  spillway subscription seek orders billing --to earliest
   spillway subscription seek orders billing --to 2h
-  spillway subscription seek orders billing --to 2026-01-31T12:00:00Z`
+  spillway subscription seek orders billing --to 2026-01-31T12:00:00Z --skip-unfinished`
 	c.Flags().StringVar(&to, "to", "", "`position` to move to: "+app.PositionForms)
+	c.Flags().BoolVar(&skipUnfinished, "skip-unfinished", false, "give up the unfinished messages before the position; --to latest implies it")
 	c.PreRunE = func(*cobra.Command, []string) (err error) {
 		if to == "" {
 			return exit.Usagef("--to is required: specify earliest, latest, a time or how long ago")
@@ -237,6 +243,11 @@ func subscriptionSeek(env *app.Env) *cobra.Command {
 		return err
 	}
 	return env.Destructive(c, func(ctx context.Context, s *app.Connection, args []string) (app.Loss, error) {
-		return seekLoss(ctx, s, args[0], args[1], position)
+		loss, err := seekLoss(ctx, s, args[0], args[1], position)
+		if loss.Messages > 0 && !skipUnfinished && position.Word != client.Latest {
+			loss.Refused = true
+			loss.Effect += ", but only with --skip-unfinished"
+		}
+		return loss, err
 	})
 }

@@ -2,6 +2,8 @@ package reconcile
 
 import (
 	"log/slog"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -48,26 +50,52 @@ func (f *fleet) apply(file string) error {
 	return f.read(file).ApplyAndRecord(f.t.Context(), f.server().handler, f.records, f.options, slog.New(slog.DiscardHandler))
 }
 
-func describe(leftovers []Leftover) string {
+func describe(removed []Removed) string {
 	var lines []string
-	for _, l := range leftovers {
-		if l.Kind == SNSSubscription {
-			l.Part = "" // a hash
+	for _, r := range removed {
+		if r.Kind == SNSSubscription {
+			r.Part = "" // a hash
 		}
-		lines = append(lines, l.String())
+		if summary := r.Summary(); summary != "" {
+			lines = append(lines, summary)
+		}
+		for _, key := range slices.Sorted(maps.Keys(r.Kept)) {
+			lines = append(lines, "keeps "+key)
+		}
 	}
 	return strings.Join(lines, "; ")
 }
 
-func (f *fleet) want(want string) {
+// reload applies a file, which must reset what want describes, and only once.
+func (f *fleet) reload(file, want string) {
 	f.t.Helper()
-	got, err := Leftovers(f.t.Context(), f.records)
-	if err != nil || describe(got) != want {
-		f.t.Errorf("got the leftovers %q (%v), want %q", describe(got), err, want)
+	for _, want := range []string{want, ""} {
+		preview, err := f.read(file).PreviewRemoved(f.t.Context(), f.records, f.options)
+		if err != nil || describe(preview) != want {
+			f.t.Errorf("the preview is %q (%v), want %q", describe(preview), err, want)
+		}
+		f.must(f.apply(file))
+		for _, r := range preview {
+			f.wantAsOnANewServer(file, r)
+		}
 	}
 }
 
-func TestLeftovers(t *testing.T) {
+func (f *fleet) wantAsOnANewServer(file string, r Removed) {
+	f.t.Helper()
+	got, err := readSettings(f.t.Context(), f.server(), r.Item)
+	if !r.isWhole() {
+		f.must(err)
+	}
+	want := (&newServer{declared: f.read(file), options: f.options}).settings(f.t.Context(), r.Item)
+	for _, key := range r.Keys {
+		if got.fingerprint(key) != want.fingerprint(key) {
+			f.t.Errorf("the %s has the %s %v, want %v", r.Item, key, got[key], want[key])
+		}
+	}
+}
+
+func TestRemovedSettingsAreReset(t *testing.T) {
 	const (
 		topic        = "topics: {t: {%}}"
 		subscription = "topics: {dead: , t: {subscriptions: {s: {%}}}}"
@@ -78,58 +106,55 @@ func TestLeftovers(t *testing.T) {
 	for _, c := range []struct{ file, before, after, want string }{
 		{
 			topic, "default-delay: 5s, max-delay: 1h, dedup-window: 1m, default-ttl: 1d, max-message-bytes: 4KiB, partition-key: $.id, files: parquet", "",
-			"topic t (dedup-window, default-delay, default-ttl, files, max-delay, max-message-bytes, partition-key)",
+			"resets topic t (dedup-window, default-delay, default-ttl, files, max-delay, max-message-bytes, partition-key)",
 		},
 		{
 			topic, "segments: 2, max-segments: 9, target-messages: 50, target-bytes: 1MB, retention-bytes: 1GB, retention-consumed: 1h", "",
-			"topic t (max-segments, min-segments, retention-bytes, retention-consumed, target-bytes, target-messages)",
+			"resets topic t (max-segments, min-segments, retention-bytes, retention-consumed, target-bytes, target-messages)",
 		},
 		{
 			topic, "compaction: latest_per_key, tombstone-grace: 2h, compact-unread: true", "compaction: latest_per_key",
-			"topic t (compact-unread, tombstone-grace)",
+			"resets topic t (compact-unread, tombstone-grace)",
 		},
-		{topic, "attribute: {team: shop, tier: one}", "attribute: {team: shop}", "topic t (attribute tier)"},
-		{topic, "retention-age: forever, max-backlog-bytes: 0", "", "topic t (max-backlog-bytes, retention-age)"},
+		{topic, "attribute: {team: shop, tier: one}", "attribute: {team: shop}", "resets topic t (attribute tier)"},
+		{topic, "retention-age: forever, max-backlog-bytes: 0", "", "resets topic t (max-backlog-bytes); keeps retention-age"},
+		{topic, "retention-age: 1d", "", "resets topic t (retention-age)"},
+		{topic, "compaction: latest_per_key, tombstone-grace: 7d", "compaction: latest_per_key", "keeps tombstone-grace"},
+		{topic, "compaction: latest_per_key, tombstone-grace: 7d, compact-unread: true", "", "resets topic t (compact-unread, compaction)"},
 		{topic, "retention-age: 3d, max-backlog-bytes: 1GB, max-delay: 15m", "", ""}, // the defaults
 		{topic, "segments: 2", "min-segments: 2", ""},
 		{topic, "retention-age: 9d", "existing: true", ""},
 		{topic, "retention-age: 9d, subscriptions: {s: {fair: true}}", "delete: true", ""},
-		{topic, "subscriptions: {s: {fair: true, visibility-timeout: 30s}, plain: }", "", "subscription t/s (fair)"},
-		{topic, "schedules: {daily: {interval: 1d, body: x}}", "", "schedule t/daily"},
+		{topic, "subscriptions: {s: {fair: true, visibility-timeout: 30s}, plain: }", "", "resets subscription t/s (fair)"},
+		{topic, "schedules: {daily: {interval: 1d, body: x}}", "", "deletes schedule t/daily"},
 		{
 			subscription, "visibility-timeout: 1m, max-deliveries: 3, dead-letter-topic: dead, max-in-flight: 5, backoff: 1s, backoff-jitter: 0.5", "",
-			"subscription t/s (backoff, backoff-jitter, dead-letter-topic, max-deliveries, max-in-flight, visibility-timeout)",
+			"resets subscription t/s (backoff, backoff-jitter, dead-letter-topic, max-deliveries, max-in-flight, visibility-timeout)",
 		},
 		{
 			subscription, "filter: [a=b], max-in-flight-per-key: 2, max-latency: 1h, rate-limit: 5/s, rate-limit-per-key: 1/s, start: latest", "",
-			"subscription t/s (filter, max-in-flight-per-key, max-latency, rate-limit, rate-limit-per-key)",
+			"resets subscription t/s (filter, max-in-flight-per-key, max-latency, rate-limit, rate-limit-per-key)",
 		},
 		{subscription, "rate-limit: 5/s, rate-burst: 2", "rate-limit: 5/s", ""}, // the reload resets it
-		{subscription, "trigger: {forward: dead}", "", "trigger t/s"},
+		{subscription, "trigger: {forward: dead}", "", "deletes trigger t/s"},
 		{subscription, "trigger: {forward: dead}", "trigger: {delete: true}", ""},
 		{subscription, "ordering: key, trigger: {forward: dead, batch: 5}", "trigger: {forward: dead}", ""},
-		{sqs, "VisibilityTimeout: 99, DelaySeconds: 0, tags: {a: b, c: d}", "tags: {a: b}", "queue q (VisibilityTimeout, tag c)"},
-		{sqs, "RedrivePolicy: {deadLetterTargetArn: dead, maxReceiveCount: 3}", "", "queue q (RedrivePolicy)"},
-		{"queues: {%}", "q.fifo: {VisibilityTimeout: 30, DelaySeconds: 5}", "", "queue q.fifo (DelaySeconds)"},
-		{sns, "DisplayName: News, tags: {a: b}", "", "sns-topic n (DisplayName, tag a)"},
-		{endpoint, "RawMessageDelivery: false, FilterPolicy: {kind: [new]}", "", "sns-subscription n (FilterPolicy)"},
+		{subscription, "ordering: key", "", "keeps ordering"},
+		{sqs, "MessageRetentionPeriod: 60", "", "resets queue q (MessageRetentionPeriod)"},
+		{sqs, "MessageRetentionPeriod: 1209600", "", "keeps MessageRetentionPeriod"},
+		{sqs, "VisibilityTimeout: 99, DelaySeconds: 0, tags: {a: b, c: d}", "tags: {a: b}", "resets queue q (VisibilityTimeout, tag c)"},
+		{sqs, "RedrivePolicy: {deadLetterTargetArn: dead, maxReceiveCount: 3}", "", "resets queue q (RedrivePolicy)"},
+		{"queues: {%}", "q.fifo: {VisibilityTimeout: 30, DelaySeconds: 5}", "", "resets queue q.fifo (DelaySeconds)"},
+		{sns, "DisplayName: News, tags: {a: b}", "", "resets sns-topic n (DisplayName, tag a)"},
+		{endpoint, "RawMessageDelivery: false, FilterPolicy: {kind: [new]}", "", "resets sns-subscription n (FilterPolicy)"},
 		{"sns-topics: {n: {subscriptions: {%}}}\nqueues: {q: }", "q: {RawMessageDelivery: false}", "", ""},
 	} {
 		t.Run(c.before, func(t *testing.T) {
 			f := newFleet(t)
 			before, after := strings.Replace(c.file, "%", c.before, 1), strings.Replace(c.file, "%", c.after, 1)
 			f.must(f.apply(before))
-			preview, err := f.read(after).PreviewLeftovers(t.Context(), f.records, f.options)
-			if err != nil || describe(preview) != c.want {
-				t.Errorf("the preview is %q (%v), want %q", describe(preview), err, c.want)
-			}
-			f.want("")
-			for range 2 { // a restart does not forget it
-				f.must(f.apply(after))
-				f.want(c.want)
-			}
-			f.must(f.apply(before))
-			f.want("")
+			f.reload(after, c.want)
+			f.reload(before, "")
 		})
 	}
 }
@@ -139,37 +164,35 @@ const (
 	withoutSettings = "topics: {t: {subscriptions: {s: }}}"
 )
 
-func TestManualChangeEndsALeftover(t *testing.T) {
+func TestManualChangeIsNotReset(t *testing.T) {
 	f := newFleet(t)
-	setLimit := func(n int) {
-		f.must(errorOf(f.server().UpdateSubscription(t.Context(), "t", "s", client.SubscriptionConfig{MaxInFlight: &n})))
+	f.must(f.apply(withSettings))
+	f.must(errorOf(f.server().UpdateSubscription(t.Context(), "t", "s", client.SubscriptionConfig{MaxInFlight: new(7)})))
+	f.reload(withoutSettings, "resets subscription t/s (fair)")
+	sub, err := f.server().GetSubscription(t.Context(), "t", "s")
+	if err != nil || *sub.Config.MaxInFlight != 7 {
+		t.Errorf("got %+v, %v; want the limit 7", sub, err)
 	}
 	f.must(f.apply(withSettings))
-	f.must(f.apply(withoutSettings))
-	setLimit(6)
-	f.want("subscription t/s (fair)")
-	setLimit(5) // now it is a manual setting
-	f.must(f.apply(withoutSettings))
-	f.want("subscription t/s (fair)")
-
-	f.must(f.apply(withSettings))
-	setLimit(7) // before the removal
-	f.must(f.apply(withoutSettings))
-	f.want("subscription t/s (fair)")
 	f.must(f.server().DeleteTopic(t.Context(), "t"))
-	f.want("")
+	f.reload("topics: {other: }", "")
 }
 
-func TestRollbackOfAFailedStartLeavesLeftovers(t *testing.T) {
+func TestRefusedResetDoesNotStopAStart(t *testing.T) {
+	f := newFleet(t)
+	f.must(f.apply("topics: {dead: , t: {subscriptions: {s: {fair: true, max-deliveries: 3, dead-letter-topic: dead}}}}"))
+	f.must(errorOf(f.server().UpdateSubscription(t.Context(), "t", "s", client.SubscriptionConfig{MaxDeliveries: new(9)})))
+	f.reload(withoutSettings, "resets subscription t/s (fair); keeps dead-letter-topic")
+}
+
+func TestRollbackOfAFailedStartResetsItsSettings(t *testing.T) {
 	f := newFleet(t)
 	const other = "links: {l: {target: t}}\nsns-topics: {n: {subscriptions: {q: {RawMessageDelivery: true}}}}\nqueues: {q: }\n"
 	f.must(f.apply(other + withoutSettings))
 	if f.apply(strings.Replace(other, "target: t", "target: missing", 1)+withSettings) == nil {
 		t.Fatal("a link to a missing topic was applied")
 	}
-	f.want("") // the entries that were not reached are still declared
-	f.must(f.apply(other + withoutSettings))
-	f.want("subscription t/s (fair, max-in-flight)")
+	f.reload(other+withoutSettings, "resets subscription t/s (fair, max-in-flight)") // not the entries that were not reached
 }
 
 // These records are in users' data, so every later version must read them.
@@ -183,16 +206,5 @@ func TestStoredSettings(t *testing.T) {
 	} {
 		f.must(errorOf(f.records.Apply(t.Context(), meta.Put{Record: &record.Progress{Name: name, After: after}, Version: 1})))
 	}
-	f.want("subscription t/s (fair)")
-	f.must(f.apply(withoutSettings))
-	f.want("subscription t/s (fair, max-in-flight)")
-}
-
-// The troubleshooting page recommends these steps.
-func TestResetSettingCanBeRemoved(t *testing.T) {
-	f := newFleet(t)
-	for _, settings := range []string{`filter: [a=b], backoff: 1s, rate-limit: 5/s`, ``, `filter: "", backoff: "", rate-limit: "off"`, ``} {
-		f.must(f.apply("topics: {t: {subscriptions: {s: {" + settings + "}}}}"))
-	}
-	f.want("")
+	f.reload(withoutSettings, "resets subscription t/s (fair, max-in-flight)")
 }
