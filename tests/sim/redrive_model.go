@@ -98,7 +98,7 @@ func (r *redrives) changed(all []change) {
 			}
 		case *record.Subscription:
 			if was, ok := c.before.(*record.Subscription); ok {
-				r.note(scope{r.nameOf(rec.Topic), rec.Name}, was.Paused && !rec.Paused, was.ID != rec.ID)
+				r.note(scope{r.nameOf(rec.Topic), rec.Name}, was.Paused && !rec.Paused, rec.MovedSince(was))
 			}
 		case *record.Head:
 			if was, ok := c.before.(*record.Head); ok {

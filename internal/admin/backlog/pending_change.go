@@ -223,7 +223,7 @@ type segmentChange struct {
 // in returns the request's progress in a segment.
 func (c *pendingChanger) in(seg *record.Segment) *segmentChange {
 	if c.segments[seg.ID] == nil {
-		view := c.s.Views.NewView(c.m, seg, c.s.Clock.Millis()).ForReader(c.sub.Name)
+		view := c.s.Views.NewView(c.m, seg, c.s.Clock.Millis()).ForSubscription(c.sub)
 		c.segments[seg.ID] = &segmentChange{pendingChanger: c, seg: seg, view: view, reasons: make(map[queue.Offset]string)}
 	}
 	return c.segments[seg.ID]

@@ -70,7 +70,7 @@ func (s *Service) ListPending(ctx context.Context, q PendingQuery) (PendingPage,
 		return PendingPage{}, err
 	}
 	for _, seg := range segs {
-		described, err := describeAll(ctx, s.Views.NewView(m, seg, w.now).ForReader(sub.Name), found[seg.ID])
+		described, err := describeAll(ctx, s.Views.NewView(m, seg, w.now).ForSubscription(sub), found[seg.ID])
 		if err != nil {
 			return PendingPage{}, err
 		}

@@ -32,8 +32,9 @@ type Catalog interface {
 
 // Topics is the part of *topics.Service that a Service uses.
 type Topics interface {
-	// SkipAll moves a subscription to the end of its topic.
-	SkipAll(ctx context.Context, m *catalog.Map, subscription string) error
+	// SkipAllAndEdit moves a subscription to the end of its topic, and SkipAllKeepingClaims does so without replacing its cursors.
+	SkipAllAndEdit(ctx context.Context, m *catalog.Map, subscription string, edit func(*record.SubscriptionConfig) error) error
+	SkipAllKeepingClaims(ctx context.Context, m *catalog.Map, subscription string, edit func(*record.SubscriptionConfig) error) error
 }
 
 // Deps are the dependencies of a Service. All are required, unless their comment allows nil.

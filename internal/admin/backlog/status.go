@@ -59,7 +59,7 @@ func (s *Service) count(ctx context.Context, m *catalog.Map, sub *record.Subscri
 	limits := &statusLimits{reads: readLimit{limit: reads}, leaves: readLimit{limit: reads * leavesPerRead}}
 	e := &Examination{Now: now, sub: sub, opensByKey: s.Cursors.OpensByKey(sub), segments: make([]*segmentCount, len(m.Segments))}
 	parallel.For(len(e.segments), func(i int) {
-		c := &segmentCount{seg: m.Segments[i], view: s.Views.NewView(m, m.Segments[i], now).ForReader(sub.Name)}
+		c := &segmentCount{seg: m.Segments[i], view: s.Views.NewView(m, m.Segments[i], now).ForSubscription(sub)}
 		e.segments[i], c.err = c, s.countSegment(ctx, sub, c, limits)
 	})
 
@@ -185,26 +185,13 @@ func (s *Service) countSegment(ctx context.Context, sub *record.Subscription, c 
 			st.Committed = min(st.Committed, leaf.Committed)
 		}
 	}
-	// The cursor catches up with a truncation only at the next claim.
-	st.Committed, st.Next = max(st.Committed, v.Head.Start), max(st.Next, v.Head.Start)
+	// The cursor catches up with a truncation or purge only at the next claim.
+	start := min(c.firstStored, v.Head.Next)
+	st.Committed, st.Next = max(st.Committed, start), max(st.Next, start)
 	counter := backlogCounter{view: v, reads: &limits.reads, filter: sub.Filter.Headers, expiry: newExpiryCount(sub, v.Now)}
 	err = counter.count(ctx, ranges)
 	st.Ready, st.InFlight, st.Delayed = counter.byState[stateClaimable], counter.byState[stateInFlight], counter.byState[stateHidden]
 	st.unreadable, st.upperBound = counter.unreadable, st.upperBound || counter.upperBound
 	c.status, c.ranges, c.counter, c.lastClaim = st, ranges, counter, cur.LastClaim
 	return err
-}
-
-// Purge makes a subscription skip all of its unfinished messages, and ends its claims. It returns how many messages
-// Status counted just before. Errors are as for Status.
-func (s *Service) Purge(ctx context.Context, topic, subscription string) (uint64, error) {
-	m, sub, err := s.Views.ReloadSubscription(ctx, topic, subscription)
-	if err != nil {
-		return 0, err
-	}
-	st, err := s.StatusOf(ctx, m, sub, StatusReads)
-	if err != nil {
-		return 0, err
-	}
-	return st.Ready + st.InFlight + st.Delayed, s.Topics.SkipAll(ctx, m, subscription)
 }

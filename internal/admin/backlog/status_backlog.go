@@ -42,7 +42,7 @@ func (s *Service) Backlog(
 	ctx context.Context, m *catalog.Map, sub *record.Subscription, seg *record.Segment, settled queue.Offset,
 ) (Backlog, error) {
 	now := s.Clock.Millis()
-	v := s.Views.NewView(m, seg, now).ForReader(sub.Name)
+	v := s.Views.NewView(m, seg, now).ForSubscription(sub)
 	if err := v.LoadHead(ctx); err != nil {
 		return Backlog{}, err
 	}

@@ -124,7 +124,7 @@ func countOvertaken(sub *record.Subscription, c *segmentCount, cur *record.Curso
 	from, hasStart := sub.Cut[c.seg.ID]
 	switch {
 	case cur != nil:
-		from = cur.Next
+		from = max(from, cur.Next)
 	case sub.StartsAfter(c.seg), !hasStart && sub.Started() > c.seg.Created.Add(queue.ClockSlack):
 		return 0 // the messages may have been gone before the subscription started
 	}

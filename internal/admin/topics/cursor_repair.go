@@ -91,7 +91,7 @@ func (s *Service) readCursorState(ctx context.Context, m *catalog.Map, sub *reco
 		start := sub.StartOffset(seg, visible)
 		cur = &record.Cursor{Subscription: sub.ID, Segment: seg.ID, Committed: start, Next: start}
 	}
-	return cursorState{seg: seg, cur: cur, end: visible.Next, ahead: cur.Next > m.CursorLimit(head)}, nil
+	return cursorState{seg: seg, cur: cur, end: visible.Next, ahead: max(cur.Next, sub.Cut[seg.ID]) > m.CursorLimit(head)}, nil
 }
 
 // repairPlan is the position that a subscription gets with its new ID.
@@ -137,6 +137,7 @@ func (s *Service) planCursor(ctx context.Context, plan *repairPlan, m *catalog.M
 		if err != nil {
 			return err
 		}
+		rewind.From = min(rewind.From, cur.Next) // after a purge, only the position may be ahead
 		plan.rewinds = append(plan.rewinds, rewind)
 		plan.cut[id] = min(sub.Cut[id], rewind.From) // the entry also reopens a segment that the subscription has passed
 		cur = cur.Rewound(rewind.From, s.ids)

@@ -1,11 +1,15 @@
 package topics
 
 import (
+	"cmp"
 	"context"
+	"maps"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Pause pauses or resumes all subscriptions of a topic; while paused, their claims return nothing. Every claim that
@@ -59,17 +63,87 @@ func (s *Service) PauseSubscription(ctx context.Context, topic, name string, pau
 	return sub, s.propagate(ctx, m)
 }
 
-// SkipAll seeks a subscription to the end. Once it has returned, no process starts to claim an earlier message.
-func (s *Service) SkipAll(ctx context.Context, m *catalog.Map, subscription string) error {
-	return s.SkipAllAndEdit(ctx, m, subscription, nil)
-}
-
-// SkipAllAndEdit is like SkipAll, and edits the subscription's config in the same write. edit may be nil and may be
-// called more than once. Its result is not validated, so it is meant only for the state that the SQS API keeps there.
+// SkipAllAndEdit seeks a subscription to the end. Once it has returned, no process starts to claim an earlier message.
+//
+// It edits the subscription's config in the same write. edit may be nil and may be called more than once. Its result is not
+// validated, so it is meant only for the state that the SQS API keeps there.
 func (s *Service) SkipAllAndEdit(ctx context.Context, m *catalog.Map, subscription string, edit func(*SubscriptionConfig) error) error {
 	editConfig := func(sub *record.Subscription) error { return runHook(edit, &sub.SubscriptionConfig) }
 	if _, err := s.seek(ctx, m.Name, subscription, Start{Kind: StartLatest}, sameRound, editConfig); err != nil {
 		return err
 	}
 	return s.propagate(ctx, m)
+}
+
+// SkipAllKeepingClaims is like SkipAllAndEdit, but the subscription keeps its ID, and with it its cursors and receipts. Only its Cut
+// rises, and claims discard what lies before that as they do after a truncation.
+//
+// It fails with CodeJobsRunning if the subscription is so many archived segments behind that its Cut cannot name them all.
+func (s *Service) SkipAllKeepingClaims(ctx context.Context, m *catalog.Map, subscription string, edit func(*SubscriptionConfig) error) error {
+	var ends map[queue.SegmentID]queue.Offset
+	err := meta.Retry(ctx, s.ids, subscription, maxAttempts, func() (err error) {
+		if m, err = s.catalog.ReloadFor(ctx, m.Name, subscription); err == nil {
+			ends, err = s.unpassedEnds(ctx, m, subscription)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	call := subscriptionCall{op: "purge subscription", topic: m.Name, name: subscription}
+	sub, err := s.changeSubscriptionOf(ctx, m, call, func(sub *record.Subscription) error {
+		if sub.ID != m.Subscriptions[subscription].ID {
+			return catalog.ContentionError(call.op, subscription)
+		}
+		cut := make(map[queue.SegmentID]queue.Offset, len(sub.Cut)+len(ends))
+		maps.Copy(cut, sub.Cut)
+		for id, end := range ends {
+			cut[id] = max(cut[id], end)
+		}
+		sub.Cut = cut
+		return runHook(edit, &sub.SubscriptionConfig)
+	})
+	if err != nil {
+		return err
+	}
+	defer s.changed(m, sub) // a claim has to mark the skipped messages as done
+	return s.propagate(ctx, m)
+}
+
+// unpassedEnds returns the ends of the segments in which a subscription may have messages. It may return errTornRead.
+func (s *Service) unpassedEnds(ctx context.Context, m *catalog.Map, name string) (map[queue.SegmentID]queue.Offset, error) {
+	const op = "purge subscription"
+	if m.Subscriptions[name] == nil {
+		return nil, cmp.Or(m.DamagedSubscriptions[name], catalog.NoSubscriptionError(op, name))
+	}
+	if err := s.checkComplete(ctx, m); err != nil {
+		return nil, err
+	}
+	view, sub, err := m.ViewFor(ctx, m.Subscriptions[name])
+	if err != nil {
+		return nil, err
+	}
+	switch beyond, err := view.MessagesBeyondView(ctx); {
+	case err != nil:
+		return nil, err
+	case beyond > 0:
+		return nil, &queue.Error{
+			Op: op, Subject: name, Kind: queue.KindConflict, Code: queue.CodeJobsRunning,
+			Message: "the subscription is too many segments behind for a purge to keep its live claims; pause it, and purge it when no message is in flight",
+		}
+	}
+	segs := slices.DeleteFunc(slices.Clone(view.Segments), func(seg *record.Segment) bool {
+		return sub.StartsAfter(seg) || slices.Contains(sub.Drained, seg.ID)
+	})
+	heads, err := s.catalog.Heads(ctx, view, segs)
+	if err != nil {
+		return nil, err
+	}
+	ends := make(map[queue.SegmentID]queue.Offset)
+	for i, head := range heads {
+		if head.Next > 0 {
+			ends[segs[i].ID] = head.Next
+		}
+	}
+	return ends, nil
 }

@@ -144,6 +144,8 @@ func (s *Service) BeginPurge(ctx context.Context, name string) (m *catalog.Map, 
 // seek would skip the messages that arrive in between, such as those that were waiting for room under a backlog limit.
 type Restart struct {
 	Subscription string
+	// KeepsClaims leaves the subscription where it is, so that only Edit applies.
+	KeepsClaims bool
 	// Edit is as for SkipAllAndEdit.
 	Edit func(*SubscriptionConfig) error
 }
@@ -183,6 +185,22 @@ func (s *Service) CommitPurge(ctx context.Context, begun *catalog.Map, waiting b
 	return stored, s.propagate(ctx, begun)
 }
 
+// CommitDelayedPurge is CommitPurge for the delayed messages alone. BeginPurge must have found some.
+func (s *Service) CommitDelayedPurge(ctx context.Context, begun *catalog.Map) error {
+	err := s.commit(ctx, begun.Name, func() ([]meta.Op, error) {
+		m, err := s.catalog.OpenID(ctx, begun.Name, begun.ID())
+		if err != nil {
+			return nil, err
+		}
+		ops, _, err := s.planTruncation(ctx, m, Start{Kind: StartEarliest}, true)
+		return ops, err
+	})
+	if err != nil {
+		return err
+	}
+	return s.propagate(ctx, begun)
+}
+
 // planRestart returns a subscription as a restart leaves it, and the ops that store it.
 func (s *Service) planRestart(ctx context.Context, m *catalog.Map, restart Restart) (*record.Subscription, []meta.Op, error) {
 	old, version, err := meta.Fetch[*record.Subscription](ctx, s.meta, record.SubscriptionKey(m.ID(), restart.Subscription))
@@ -192,16 +210,20 @@ func (s *Service) planRestart(ctx context.Context, m *catalog.Map, restart Resta
 	if err != nil {
 		return nil, nil, err
 	}
-	cut, behind, err := s.resolveStart(ctx, m, Start{Kind: StartLatest})
-	if err != nil {
-		return nil, nil, err
-	}
 	sub := *old
 	sub.Modified = s.clock.Millis()
-	s.reposition(&sub, cut, behind)
+	var removal []meta.Op
+	if !restart.KeepsClaims {
+		cut, behind, err := s.resolveStart(ctx, m, Start{Kind: StartLatest})
+		if err != nil {
+			return nil, nil, err
+		}
+		s.reposition(&sub, cut, behind)
+		removal = []meta.Op{s.removeCursorsOp(m.ID(), old.ID)}
+	}
 	recordStarted(old, &sub)
 	if err := runHook(restart.Edit, &sub.SubscriptionConfig); err != nil {
 		return nil, nil, err
 	}
-	return &sub, []meta.Op{s.putAt(&sub, version), s.removeCursorsOp(m.ID(), old.ID)}, nil
+	return &sub, append([]meta.Op{s.putAt(&sub, version)}, removal...), nil
 }

@@ -69,10 +69,9 @@ func (s *Service) setExpiry(
 	})
 }
 
-// notTruncated returns the part of ranges, in the set's segment, that no truncation or purge of the topic has
-// dropped.
+// notTruncated returns the part of ranges, in the set's segment, that no truncation or purge has dropped.
 func (rs *receiptSet) notTruncated(ranges []record.OffsetRange) []record.OffsetRange {
-	start := rs.m.Topic.Start.At(rs.seg.ID, rs.seg.Epoch).Offset
+	start := max(rs.m.Topic.Start.At(rs.seg.ID, rs.seg.Epoch).Offset, rs.sub.Cut[rs.seg.ID])
 	if start == 0 {
 		return ranges
 	}

@@ -49,7 +49,7 @@ func (o *ReleaseOptions) planRelease(ctx context.Context, u *recordUpdate, rs *r
 		return update, nil
 	}
 	if u.view == nil {
-		u.view = rs.s.Views.NewView(rs.m, rs.seg, rs.s.Clock.Millis())
+		u.view = rs.s.Views.NewView(rs.m, rs.seg, rs.s.Clock.Millis()).ForSubscription(rs.sub)
 	}
 	var msgs []move.Message
 	if room := move.MaxMessages - len(u.last.deadLetters); room > 0 {
@@ -188,7 +188,7 @@ func newerIfSplit(found, newer *record.Cursor) *record.Cursor {
 func (rs *receiptSet) releaseToDeadLetter(
 	ctx context.Context, cur *record.Cursor, opts *ReleaseOptions,
 ) (*record.Cursor, []record.OffsetRange, error) {
-	from := rs.moveSource(cur, rs.s.Views.NewView(rs.m, rs.seg, rs.s.Clock.Millis()))
+	from := rs.moveSource(cur, rs.s.Views.NewView(rs.m, rs.seg, rs.s.Clock.Millis()).ForSubscription(rs.sub))
 	u := rs.newUpdate()
 	u.All = true
 	plan := func(cur *record.Cursor, limit int) (_ meta.Op, msgs []move.Message, err error) {

@@ -281,7 +281,7 @@ func (poll *idlePoll) planHandoff(op *record.Append) *plan {
 		}
 	}
 
-	turn := &segmentTurn{seg: end.seg, first: end.cur, view: s.Views.NewView(m, end.seg, pass.now).ForReader(sub.Name)}
+	turn := &segmentTurn{seg: end.seg, first: end.cur, view: s.Views.NewView(m, end.seg, pass.now).ForSubscription(sub)}
 	turn.view.AssumeAppend(end.head, op.Refs)
 	p, err := pass.plan(poll.ctx, turn.attemptOnFirstRecord(), end.cur, pass.Budget)
 	if err != nil || len(p.claims) == 0 || len(p.update.Done) > 0 {

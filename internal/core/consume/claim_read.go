@@ -37,7 +37,7 @@ func (pr *progress) load(ctx context.Context, turn *segmentTurn) error {
 		return turn.read(ctx, pr.s, pr.m, pr.sub, pr.now)
 	}
 	turn.first, turn.cached = cur, true
-	turn.view = pr.s.Views.NewView(pr.m, turn.seg, pr.now).ForReader(pr.sub.Name)
+	turn.view = pr.s.Views.NewView(pr.m, turn.seg, pr.now).ForSubscription(pr.sub)
 	turn.view.SetHead(head)
 	return nil
 }
@@ -45,7 +45,7 @@ func (pr *progress) load(ctx context.Context, turn *segmentTurn) error {
 // read reads the first record of the segment's cursor, and the refs at which a claim would start. The cursor comes first,
 // because it says whether those refs are in the head or in a page, and because a head that is read later cannot be behind it.
 func (turn *segmentTurn) read(ctx context.Context, s *Service, m *catalog.Map, sub *record.Subscription, now queue.Millis) (err error) {
-	view := s.Views.NewView(m, turn.seg, now).ForReader(sub.Name)
+	view := s.Views.NewView(m, turn.seg, now).ForSubscription(sub)
 	if turn.first, err = s.readCursor(ctx, record.CursorKey(sub.ID, turn.seg.ID), view); err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func (turn *segmentTurn) read(ctx context.Context, s *Service, m *catalog.Map, s
 		return err
 	}
 	_, _, err = turn.view.RefAt(ctx, max(turn.first.Next, turn.view.Start))
-	turn.beyondHead = turn.view.IsBeyondHead(turn.first.Next)
+	turn.beyondHead = turn.view.IsBeyondHead(max(turn.first.Next, sub.Cut[turn.seg.ID]))
 	if queue.Is(err, queue.KindCorrupt) {
 		return nil // a page is missing, which the scan handles
 	}

@@ -84,7 +84,7 @@ func (s *Service) Forecast(ctx context.Context, m *catalog.Map, sub *record.Subs
 
 // readUnfinished reads a segment's cursor and head. It returns nil if the subscription has finished all messages there.
 func (c *claimPass) readUnfinished(ctx context.Context, seg *record.Segment) (_ *segmentTurn, err error) {
-	v := c.s.Views.NewView(c.m, seg, c.now).ForReader(c.sub.Name)
+	v := c.s.Views.NewView(c.m, seg, c.now).ForSubscription(c.sub)
 	if !c.s.SaveRoundTrips { // a segment that has no messages for the subscription then costs only one read
 		if err := v.LoadHead(ctx); err != nil || c.sub.StartOffset(seg, v.Head) == v.Head.Next {
 			return nil, err

@@ -26,7 +26,8 @@ func (sc *Scanner) ResetReads() {
 	sc.RefsLeft, sc.readAhead, sc.reads, sc.TimedOut = MaxScanRefs, 1, 0, false
 }
 
-// EachKey calls yield with the keys of all messages in ranges, a run at a time. It leaves out truncated messages.
+// EachKey calls yield with the keys of all messages in ranges, a run at a time. It leaves out truncated messages, but not those
+// that the subscription has purged, because their live claims still hold their keys.
 func (sc *Scanner) EachKey(ctx context.Context, ranges []record.OffsetRange, yield func(first queue.Offset, keys []logview.KeyHash)) error {
 	return sc.EachKeyWhile(ctx, ranges, func(first queue.Offset, keys []logview.KeyHash) bool {
 		yield(first, keys)
@@ -44,9 +45,9 @@ func (sc *Scanner) EachKeyWhile(
 		for r.Lo < r.Hi {
 			keys := sc.View.CachedKeys(nil, r)
 			if len(keys) == 0 {
-				loc, ok, truncated, err := sc.View.Locate(ctx, r.Lo)
-				if truncated {
-					r.Lo = min(r.Hi, sc.View.Start)
+				loc, ok, next, err := sc.View.LocateStored(ctx, r.Lo)
+				if next > r.Lo {
+					r.Lo = min(r.Hi, next)
 					continue
 				}
 				if err != nil || !ok {

@@ -44,8 +44,8 @@ type View struct {
 	NeedsHead bool
 	// refs are the refs of the tail or page that was used last.
 	refs []segment.Located
-	// Start is the first offset that is not known to be truncated.
-	Start queue.Offset
+	// Start is the first offset that is not known to be truncated, or purged from the view's subscription. stored disregards the latter.
+	Start, stored queue.Offset
 	// inherited is set if the segment belongs to another topic, of which this one is a fork.
 	inherited bool
 	// assumed is set if Head includes an append that has not been committed.
@@ -60,6 +60,7 @@ func (s *Reader) NewView(m *catalog.Map, seg *record.Segment, now queue.Millis) 
 	v.NeedsHead = start == queue.MaxOffset || v.inherited
 	if !v.NeedsHead {
 		v.Start = max(start, s.head(seg.ID).start)
+		v.stored = v.Start
 	}
 	return v
 }
@@ -74,6 +75,13 @@ func (v *View) RunAt(loc segment.Located, off queue.Offset) Run {
 func (v *View) ForReader(subscription string) *View {
 	v.reader, v.hasReader = subscription, true
 	return v
+}
+
+// ForSubscription is ForReader for the subscription's cursor. The messages before its position then count as truncated, because a
+// purge can move that position past messages that the cursor still has.
+func (v *View) ForSubscription(sub *record.Subscription) *View {
+	v.Start = max(v.Start, sub.Cut[v.ID])
+	return v.ForReader(sub.Name)
 }
 
 // Unavailable reports whether none of a ref's messages can be delivered: they have expired, or are meant for another
@@ -110,6 +118,7 @@ func (v *View) SetHead(h *record.Head) {
 	v.Head = v.Map.VisibleHead(h)
 	v.cursorLimit = v.Map.CursorLimit(h)
 	v.Start = max(v.Start, v.Head.Start)
+	v.stored = max(v.stored, v.Head.Start)
 }
 
 // AssumeAppend gives the view the head that would result from appending refs to head. Other messages may get those offsets
@@ -176,6 +185,17 @@ func (v *View) Locate(ctx context.Context, off queue.Offset) (loc segment.Locate
 		return segment.Located{}, false, true, nil
 	}
 	return loc, ok, false, err
+}
+
+// LocateStored is like Locate, but also finds a message that only the view's subscription has purged. next is off, unless the message
+// is truncated. It is then the first offset that may not be.
+func (v *View) LocateStored(ctx context.Context, off queue.Offset) (loc segment.Located, ok bool, next queue.Offset, err error) {
+	if purged := v.Start; v.hasReader && off < purged {
+		v.Start = v.stored
+		defer func() { v.Start = max(v.Start, purged) }()
+	}
+	loc, ok, _, err = v.Locate(ctx, off)
+	return loc, ok, max(off, v.Start), err
 }
 
 // writtenByNewerVersion reports whether err is about an intact record that this version cannot decode. Another process

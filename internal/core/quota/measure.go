@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -139,7 +140,7 @@ func (m *measurement) unfinishedBytes(ctx context.Context) (map[string]uint64, e
 		if !ok {
 			cur = cursors.Initial(at.sub, at.seg, m.views[at.seg.ID].Head)
 		}
-		bytes, err := m.bytesLeftIn(ctx, cur)
+		bytes, err := m.bytesLeftIn(ctx, cur, at.sub.Cut[at.seg.ID])
 		if err != nil {
 			return nil, err
 		}
@@ -148,8 +149,8 @@ func (m *measurement) unfinishedBytes(ctx context.Context) (map[string]uint64, e
 	return totals, nil
 }
 
-// bytesLeftIn returns the size of the messages that a cursor has not finished.
-func (m *measurement) bytesLeftIn(ctx context.Context, cur *record.Cursor) (uint64, error) {
+// bytesLeftIn returns the size of the messages that a cursor has not finished, from an offset on.
+func (m *measurement) bytesLeftIn(ctx context.Context, cur *record.Cursor, from queue.Offset) (uint64, error) {
 	ranges := append(cursors.UnfinishedIn(cur), record.OffsetRange{Lo: cur.Next, Hi: queue.MaxOffset})
 	for leaf, err := range m.Cursors.AllLeaves(ctx, cur) {
 		if err != nil {
@@ -158,7 +159,7 @@ func (m *measurement) bytesLeftIn(ctx context.Context, cur *record.Cursor) (uint
 		m.records++
 		ranges = append(ranges, cursors.UnfinishedIn(leaf)...)
 	}
-	return m.bytesIn(ctx, cur.Segment, record.JoinRanges(ranges))
+	return m.bytesIn(ctx, cur.Segment, rangeset.Subtract(record.JoinRanges(ranges), []record.OffsetRange{{Hi: from}}))
 }
 
 // readHeads sets the views of the segments and updates their size indexes. It discards the indexes of other segments.

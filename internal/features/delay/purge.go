@@ -39,6 +39,15 @@ func (s *Service) Purge(ctx context.Context, name string, restarts ...topics.Res
 	return stored + uint64(delayed), more, nil
 }
 
+// PurgeDelayed is like Purge, but keeps the appended messages.
+func (s *Service) PurgeDelayed(ctx context.Context, name string) error {
+	m, waiting, err := s.Topics.BeginPurge(ctx, name)
+	if err != nil || !waiting {
+		return err
+	}
+	return s.Topics.CommitDelayedPurge(ctx, m)
+}
+
 // DryRunPurge returns the stored and the delayed messages that Purge would drop. Errors are as for Purge.
 func (s *Service) DryRunPurge(ctx context.Context, name string) (stored record.Dropped, delayed int, more bool, err error) {
 	stored, err = s.Topics.DryRunTruncate(ctx, name, topics.Start{Kind: topics.StartLatest})

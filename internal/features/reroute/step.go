@@ -122,7 +122,7 @@ type topicMessages struct {
 
 // Plan selects the first messages of a range to move. Errors: Route's; the stores'.
 func (s *Service) Plan(ctx context.Context, req Request) (*Step, error) {
-	t := &Step{s: s, req: req, view: s.Views.NewView(req.Topic, req.Segment, s.Clock.Millis()).ForReader(req.Subscription.Name)}
+	t := &Step{s: s, req: req, view: s.Views.NewView(req.Topic, req.Segment, s.Clock.Millis()).ForSubscription(req.Subscription)}
 	if err := t.readFirstRecord(ctx); err != nil {
 		return nil, err
 	}

@@ -27,9 +27,10 @@ type outsider struct {
 	stored bool
 }
 
-// settledWithin reports whether the cursor has no claims or retries, and is not beyond the head, which a claim would repair.
+// settledWithin reports whether the cursor has no claims or retries, and is neither behind a purge nor beyond the head. Only a claim
+// can correct those.
 func (o *outsider) settledWithin(head *record.Head) bool {
-	return o.cursor != nil && o.cursor.Settled() && o.cursor.Next <= head.Next
+	return o.cursor != nil && o.cursor.Settled() && o.Cut[head.Segment] <= o.cursor.Next && o.cursor.Next <= head.Next
 }
 
 // updateMembers adds and removes members of a segment's group, and starts dispatchers for the other subscribers that have

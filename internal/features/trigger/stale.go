@@ -92,9 +92,9 @@ func (w *Waker) OnRemoteChange(topic queue.TopicID) {
 	}
 }
 
-// isGone reports whether a message has expired or was truncated since it was claimed.
+// isGone reports whether a message has expired, or was truncated or purged since it was claimed.
 func (c *caller) isGone(m *Message, now queue.Millis) bool {
-	start := c.view.m.Topic.Start.At(m.ID.Segment, m.ClaimedFrom.Epoch).Offset
+	start := max(c.view.m.Topic.Start.At(m.ID.Segment, m.ClaimedFrom.Epoch).Offset, c.view.sub.Cut[m.ID.Segment])
 	if head := c.heads.bySegment[m.ID.Segment]; head != nil { // retention by size raises only the head's start
 		start = max(start, head.Start)
 	}

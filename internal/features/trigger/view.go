@@ -56,7 +56,7 @@ func (v *triggerView) load(ctx context.Context) (triggerChanges, error) {
 	changes := triggerChanges{reconfigured: true}
 	if old != nil {
 		changes = triggerChanges{
-			purged:       old.ID != sub.ID || !reflect.DeepEqual(v.m.Topic.Start, m.Topic.Start),
+			purged:       sub.MovedSince(old) || !reflect.DeepEqual(v.m.Topic.Start, m.Topic.Start),
 			reconfigured: old.Trigger.Modified != sub.Trigger.Modified,
 			unblocked:    !v.active || old.RateLimit != sub.RateLimit || old.RateLimitPerKey != sub.RateLimitPerKey,
 			switchedMode: old.Trigger.Mode != sub.Trigger.Mode,

@@ -210,6 +210,16 @@ func (s *Service) unfinished(
 	if sub.StartsAfter(seg) {
 		return nil, nil
 	}
+	ranges, err := s.unfinishedInCursor(ctx, sub, seg, head)
+	for i, r := range ranges { // a purge leaves the cursor behind until the next claim
+		ranges[i].Lo = min(max(r.Lo, sub.Cut[seg.ID]), r.Hi)
+	}
+	return ranges, err
+}
+
+func (s *Service) unfinishedInCursor(
+	ctx context.Context, sub *record.Subscription, seg *record.Segment, head *record.Head,
+) ([]record.OffsetRange, error) {
 	cur, _, err := meta.Fetch[*record.Cursor](ctx, s.Meta, record.CursorKey(sub.ID, seg.ID))
 	if queue.Is(err, queue.KindNotFound) {
 		return []record.OffsetRange{{Lo: sub.StartOffset(seg, head), Hi: head.Next}}, nil

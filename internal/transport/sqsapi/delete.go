@@ -63,9 +63,20 @@ func (c *request) purgeQueue() error {
 	if err == nil && c.q.fifo() {
 		edit = c.forgetDedupIDs()
 	}
-	if err == nil && c.q.ownsTopic() { // delayed messages belong to the topic
-		_, _, err = c.Delay.Purge(c.ctx, c.q.m.Name, topics.Restart{Subscription: Subscription, Edit: edit})
-	} else if err == nil {
+	// On SQS a purge also deletes the messages in flight, which frees their groups at once. The claims stay only for what SQS
+	// does not have: the jobs of a trigger, and a limit per key.
+	keepsClaims := c.q.sub.Trigger != nil || c.q.sub.MaxInFlightPerKey > 0
+	switch {
+	case err != nil:
+	case c.q.ownsTopic() && keepsClaims && c.q.sub.TracksKeys(): // a message must stay stored for its claim to hold its key
+		if err = c.Delay.PurgeDelayed(c.ctx, c.q.m.Name); err == nil {
+			_, err = c.Backlog.PurgeAndEdit(c.ctx, c.q.m.Name, Subscription, edit)
+		}
+	case c.q.ownsTopic(): // delayed messages belong to the topic
+		_, _, err = c.Delay.Purge(c.ctx, c.q.m.Name, topics.Restart{Subscription: Subscription, KeepsClaims: keepsClaims, Edit: edit})
+	case keepsClaims:
+		_, err = c.Backlog.PurgeAndEdit(c.ctx, c.q.m.Name, Subscription, edit)
+	default:
 		err = c.Topics.SkipAllAndEdit(c.ctx, c.q.m, Subscription, edit)
 	}
 	if err == nil {

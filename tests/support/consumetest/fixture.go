@@ -216,8 +216,15 @@ func (r *registry) ReloadFor(ctx context.Context, name, _ string) (*catalog.Map,
 	return r.Reload(ctx, name)
 }
 
-// SkipAll is not supported. tests/system/engine tests purges with the real topics service.
-func (*registry) SkipAll(context.Context, *catalog.Map, string) error { return errors.ErrUnsupported }
+// SkipAllAndEdit is not supported. tests/system/engine tests purges with the real topics service.
+func (*registry) SkipAllAndEdit(context.Context, *catalog.Map, string, func(*record.SubscriptionConfig) error) error {
+	return errors.ErrUnsupported
+}
+
+// SkipAllKeepingClaims is not supported either.
+func (*registry) SkipAllKeepingClaims(context.Context, *catalog.Map, string, func(*record.SubscriptionConfig) error) error {
+	return errors.ErrUnsupported
+}
 
 func (r *registry) Drop(name string) {
 	r.Mu.Lock()

@@ -28,7 +28,7 @@ type Subscription struct {
 	Start string `json:"start,omitempty"`
 	// Cut has the first offset that the subscription reads in each segment. A segment that is not in Cut is skipped if
 	// its epoch is at most Behind, and read from its first message otherwise. The record therefore does not grow with
-	// the topic's history.
+	// the topic's history. A purge can raise the offsets past the cursors, whose earlier messages then count as truncated.
 	Cut    map[queue.SegmentID]queue.Offset `json:"cut,omitempty"`
 	Behind queue.Epoch                      `json:"behind,omitempty"`
 	// Drained lists sealed segments that the subscription has fully consumed, so that new processes can skip them. It
@@ -145,6 +145,16 @@ func (s *Subscription) StartOffset(seg *Segment, h *Head) queue.Offset {
 		return h.Next
 	}
 	return max(s.Cut[seg.ID], h.Start)
+}
+
+// MovedSince reports whether a seek or a purge has moved the subscription since an earlier state.
+func (s *Subscription) MovedSince(old *Subscription) bool {
+	for id, offset := range s.Cut {
+		if offset > old.Cut[id] {
+			return true
+		}
+	}
+	return s.ID != old.ID
 }
 
 // MaxDrained is the maximum length of Subscription.Drained.

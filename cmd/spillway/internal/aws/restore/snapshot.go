@@ -198,5 +198,5 @@ func (l *logState) unfinished(sub *record.Subscription, segment *record.Segment,
 	if next < head.Next {
 		ranges = append(ranges, record.OffsetRange{Lo: next, Hi: head.Next})
 	}
-	return rangeset.Union(ranges)
+	return rangeset.Subtract(rangeset.Union(ranges), []record.OffsetRange{{Hi: sub.Cut[segment.ID]}})
 }

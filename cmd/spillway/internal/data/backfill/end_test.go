@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -39,6 +40,20 @@ func TestCancelResumesAfterAKillInEachRequest(t *testing.T) {
 		f.wantJobs(name, messages[:2])
 		f.wantAnnouncements(name, 1)
 	})
+}
+
+func TestCancelDoesNotWaitForRunningJobs(t *testing.T) {
+	f := newFixture(t)
+	f.must(send(t.Context(), f.client, "jobs", f.jobs(numberedJobs(5)...), Options{}))
+	if running, err := f.client.Claim(t.Context(), "jobs", Subscription, client.ClaimOptions{MaxMessages: 2, VisibilityTimeout: time.Hour}); len(running) != 2 {
+		t.Fatalf("claimed %v, %v", running, err)
+	}
+	b, err := Open(t.Context(), f.client, "jobs")
+	f.must(err)
+	f.must(b.Cancel(t.Context()))
+	if got := f.waitForEnd("jobs"); got.State != StateCanceled || got.Totals != (wire.Totals{Removed: 5}) {
+		t.Errorf("got %+v, want a canceled backfill with 5 jobs removed", got)
+	}
 }
 
 func TestCancelAnnouncesTheEndOfAnIncompleteSetup(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // Cancel ends the backfill early. The unfinished jobs count as removed, and the server announces the end as usual.
@@ -24,7 +25,11 @@ func (b *Backfill) Cancel(ctx context.Context) error {
 	if err := current.seal(ctx); err != nil {
 		return err
 	}
-	_, err = b.client.PurgeSubscription(ctx, b.Name, Subscription)
+	if _, err := b.client.PurgeSubscription(ctx, b.Name, Subscription); err != nil {
+		return err
+	}
+	// The purge keeps live claims, and the end would wait for them. No job can start beside them any more.
+	_, err = b.client.ChangePending(ctx, b.Name, Subscription, client.PendingRequest{Action: wire.ActionRelease, All: true})
 	return err
 }
 
