@@ -128,7 +128,8 @@ linters:
           files: ["${config-path}/pkg/queue/**", "${config-path}/pkg/batch/**", "${config-path}/pkg/httpapi/**", "${config-path}/pkg/client/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "these packages are linked into users' programs, so they import nothing internal"}]
           allow: [&queue github.com/spillway-mq/spillway/pkg/queue, &batch github.com/spillway-mq/spillway/pkg/batch,
-            &api github.com/spillway-mq/spillway/pkg/httpapi, github.com/spillway-mq/spillway/pkg/client]
+            &api github.com/spillway-mq/spillway/pkg/httpapi, github.com/spillway-mq/spillway/pkg/client,
+            github.com/spillway-mq/spillway/internal/lib/tempbody] # shared with the command line, and imports only the standard library
         lib:
           list-mode: lax
           files: ["${config-path}/internal/lib/**", "!$test"]

@@ -49,7 +49,10 @@ type ClaimOptions struct {
 	DeliveryInterval *time.Duration
 	// FreeSlots, if not nil, is how many messages the caller can start at once. Under a rate limit per key, the server adds further
 	// messages only while releasing them would cost their keys little. DeliveryInterval then ignores that limit.
+	// A response with a last attempt has only messages that can start at once.
 	FreeSlots *int
+	// NeedsSlots, if not nil, is set to whether a last attempt has limited the response to FreeSlots. Such a claim does not wait.
+	NeedsSlots *bool
 	// KeyInterval is like DeliveryInterval, for the rate limit per key. It is set to 0 without FreeSlots.
 	KeyInterval *time.Duration
 	// PollID, if set, names the request for EndPoll. It must be random, and consist of 1 to wire.MaxPollIDBytes letters,
@@ -127,6 +130,9 @@ func (c *Client) claim(ctx context.Context, topic, subscription string, o ClaimO
 			}
 			if o.DeliveryInterval != nil {
 				*o.DeliveryInterval = parseSeconds(resp.Header.Get(wire.HeaderDeliveryInterval), queue.MaxRatePeriod)
+			}
+			if o.NeedsSlots != nil {
+				*o.NeedsSlots = resp.Header.Get(wire.HeaderNeedsSlots) == "true"
 			}
 			if o.KeyInterval != nil {
 				*o.KeyInterval = parseSeconds(resp.Header.Get(wire.HeaderKeyInterval), queue.MaxRatePeriod)

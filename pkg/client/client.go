@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/tempbody"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -86,6 +87,7 @@ type Client struct {
 	maxBody   int64 // limit on the body of one request, in bytes
 	// blockedResults has each "topic/subscription" whose result topic was reported as unavailable.
 	blockedResults sync.Map
+	tempBodies     tempbody.Namer
 	userAgent      string
 	consumerName   string
 	retry          RetryPolicy

@@ -14,12 +14,11 @@ import (
 )
 
 const (
-	defaultParallelism  = 8
-	maxParallelism      = 10_000
-	fixedClaimSize      = 100 // the default of MaxMessages if Prefetch is set
-	defaultFetchBelow   = 1 << 20
-	defaultDrainTimeout = 30 * time.Second
-	defaultAckLinger    = 5 * time.Millisecond
+	defaultParallelism = 8
+	maxParallelism     = 10_000
+	fixedClaimSize     = 100 // the default of MaxMessages if Prefetch is set
+	defaultFetchBelow  = 1 << 20
+	defaultAckLinger   = 5 * time.Millisecond
 	// busyAckLinger is how long the acks of a busy consumer wait for its next claim by default. Claims are about half
 	// of maxHorizon apart.
 	busyAckLinger = 300 * time.Millisecond
@@ -49,7 +48,7 @@ type ConsumerOptions struct {
 	//
 	// By default the Consumer measures its handlers, and claims ahead what they can start within half a second, or an eighth
 	// of the visibility timeout if that is shorter. When handlers turn slow, it releases the messages that have waited twice
-	// as long, without counting the delivery.
+	// as long, without counting the delivery. A message's last attempt is never claimed ahead.
 	Prefetch int
 	// Claims is the number of parallel claim requests, 1 to 10,000. Default: 1. A higher value increases throughput
 	// when the latency to the server is high. Unless Prefetch is set, requests overlap only while there is a backlog.
@@ -87,7 +86,8 @@ type ConsumerOptions struct {
 	// NoStackTraces keeps the stack of a panic, and the trace of a queue.StackTraceError, out of dead letters.
 	NoStackTraces bool
 	// DrainTimeout is how long handlers may continue after Run's context has ended, before their own context
-	// ends. Run waits another 5 s for them to return; see ErrHandlerAbandoned. Default: 30 s.
+	// ends. Run waits another 5 s for them to return; see ErrHandlerAbandoned. Neither costs a message an attempt.
+	// Default: no limit.
 	DrainTimeout time.Duration
 	// AckLinger is how long an ack waits to share a request with the next claim or with other acks, up to 1 s. Default:
 	// 5 ms, and up to 300 ms while the Consumer is so busy that another claim will follow.
@@ -140,7 +140,6 @@ func (o ConsumerOptions) withDefaults() (ConsumerOptions, error) {
 	o.Prefetch = max(cmp.Or(o.Prefetch, maxLookahead), 0)
 	o.Wait = max(cmp.Or(o.Wait, defaultWait), 0)
 	o.FetchBelow = cmp.Or(o.FetchBelow, defaultFetchBelow)
-	o.DrainTimeout = cmp.Or(o.DrainTimeout, defaultDrainTimeout)
 	o.AckLinger = cmp.Or(o.AckLinger, defaultAckLinger)
 	if slices.ContainsFunc(o.Middleware, func(m Middleware) bool { return m == nil }) {
 		return o, queue.Invalid("middleware", nil, "must not contain nil")
@@ -247,8 +246,9 @@ func isUnstoredResult(err error) bool {
 }
 
 // Run claims messages and passes them to handler until ctx ends. Then it shuts down gracefully: it stops claiming,
-// releases messages whose handlers have not started without counting the delivery, waits up to DrainTimeout for running
-// handlers, and settles their messages. A long poll is ended with Client.EndPoll, or awaited if the server cannot end it.
+// releases messages whose handlers have not started without counting the delivery, waits for running handlers, and settles
+// their messages. If the process is killed meanwhile, their deliveries do not count either.
+// A long poll is ended with Client.EndPoll, or awaited if the server cannot end it.
 //
 // While the server is unavailable Run keeps retrying, even at startup. Once it has read the subscription, it also retries
 // after any response that is not from Spillway, such as a proxy's error page, and after errors of the Signer. See Health.

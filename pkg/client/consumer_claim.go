@@ -38,6 +38,7 @@ type claimResult struct {
 	// rejected, the messages were parked, the poll was ended early, or the server has more messages to skip.
 	inconclusive bool
 	paused       bool
+	needsSlots   bool // as in ClaimOptions
 	pollPause    announcedPause
 	// deliveryInterval and keyInterval are as in ClaimOptions.
 	deliveryInterval, keyInterval time.Duration
@@ -54,6 +55,8 @@ type claimPacing struct {
 	shortPolls int
 	// backlog means that the last claim probably left messages behind.
 	backlog bool
+	// needsSlots means that the server has last attempts, which it gives only to free slots.
+	needsSlots bool
 	// The current pause lasts until pauseEnd, or until consumerRun.progress differs from pauseProgress.
 	pauseEnd      time.Time
 	pauseProgress int64
@@ -151,9 +154,9 @@ func (r *consumerRun) planClaim(p *claimPacing) claimPlan {
 	} else {
 		plan = r.planUnpooledClaim(p)
 	}
-	plan.freeSlots = plan.messages // a fixed Prefetch is not given back
-	if r.adaptivePrefetch {
-		plan.freeSlots = max(0, r.freeSlots()-len(r.ready)-r.requested)
+	plan.freeSlots = max(0, r.freeSlots()-len(r.ready)-r.requested)
+	if p.needsSlots && plan.freeSlots == 0 {
+		return claimPlan{}
 	}
 	r.requested += plan.messages
 	r.remaining -= int64(plan.messages)
@@ -227,7 +230,7 @@ func (r *consumerRun) claim(plan claimPlan) claimResult {
 		MaxMessages: plan.messages, MaxBytes: r.options.MaxBytes, VisibilityTimeout: r.leases.visibility,
 		ByReference: r.options.ByReference, Paused: &c.paused, More: &c.inconclusive,
 		PollPause: &c.pollPause.longest, PollPauseAfter: &c.pollPause.after,
-		DeliveryInterval: &c.deliveryInterval, KeyInterval: &c.keyInterval, FreeSlots: &plan.freeSlots,
+		DeliveryInterval: &c.deliveryInterval, KeyInterval: &c.keyInterval, FreeSlots: &plan.freeSlots, NeedsSlots: &c.needsSlots,
 	}
 	acks := r.takePiggybacked()
 	if len(acks) > 0 {
@@ -259,7 +262,7 @@ func (r *consumerRun) claim(plan claimPlan) claimResult {
 	c.full = len(messages) == plan.messages || 2*inlineBytes(messages) >= r.maxClaimBytes()
 	deliveries := r.parkFailed(r.leases.add(messages, r.leases.renewAfterLongPoll(ctx, messages, c.began)))
 	c.messages, c.err, c.took = len(deliveries), err, time.Since(c.began)
-	c.inconclusive = c.inconclusive || len(deliveries) < len(messages)
+	c.inconclusive = c.inconclusive || c.needsSlots || len(deliveries) < len(messages)
 	r.giveBack("", r.enqueue(deliveries, &c)...)
 	return c
 }
@@ -308,6 +311,7 @@ func (r *consumerRun) handleClaimResult(p *claimPacing, c claimResult) {
 	// The server may return part of a backlog. Where requests are free, any sizable response justifies another claim,
 	// unless the server may have ended it to bound a key's share of the lookahead.
 	p.backlog = c.full || !r.metered.Load() && c.keyInterval == 0 && c.messages > len(r.slots)
+	p.needsSlots = c.needsSlots
 	switch {
 	case c.messages > 0:
 		p.shortPolls, p.done, r.endOfTopic = 0, false, false

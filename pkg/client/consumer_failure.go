@@ -68,6 +68,8 @@ func (m *Received) DeadLetters(err error) bool {
 		return false
 	case errors.Is(err, ErrClaimLost): // the handler's result is ignored
 		return m.LastAttempt
+	case errors.Is(err, ErrHandlerAbandoned):
+		return m.LastAttempt && errors.Is(err, ErrHandlerTimeout)
 	case IsPostponed(err), hasType[*StopError](err):
 		return false
 	}

@@ -20,7 +20,7 @@ const reasonKeyFailed = "an earlier message with the same key failed"
 func (r *consumerRun) work(s *slot) {
 	defer s.exit()
 	// With a parent of its own, a slot does not contend with the others for the lock of r.handlers.
-	parent, cancel := context.WithCancel(context.WithValue(r.handlers, slotKey{}, s))
+	parent, cancel := context.WithCancel(context.WithValue(withDeadlineOf(r.handlers, &s.deadline), slotKey{}, s))
 	defer cancel()
 	for d := r.dequeue(s); d != nil; d = r.dequeue(s) {
 		if r.skipExpired(d) {
@@ -39,7 +39,7 @@ func (r *consumerRun) work(s *slot) {
 		d.message.result = &d.result
 		err := r.client.callHandler(ctx, r.handler, d.message, r.options.FetchBelow)
 		completed := s.completed.Swap(nil) == d.message
-		lost, abandoned := r.leases.stop(d)
+		lost, abandoned := r.leases.stop(d, err)
 		switch {
 		case abandoned:
 			return // Run may have returned
@@ -74,13 +74,13 @@ func (r *consumerRun) releaseFailed(d *delivery, err error) {
 		r.release(d, releaseWithoutFailure(d, stop.Error()))
 		return
 	}
-	d.message.interrupted = r.handlers.Err() != nil // by DrainTimeout
+	d.message.interrupted = r.handlers.Err() != nil && !d.timedOut.Load() && !errors.Is(err, ErrHandlerTimeout)
 	r.release(d, r.recordFailure(d, err))
 }
 
 // recordFailure reports the failure of a message, and returns the options for its release.
 func (r *consumerRun) recordFailure(d *delivery, err error) ReleaseOptions {
-	o := releaseAfterFailure(d, err, !r.options.NoStackTraces, d.message.interrupted)
+	o := releaseAfterFailure(err, !r.options.NoStackTraces, d.message.interrupted)
 	if !o.Uncounted {
 		r.applyDefaultBackoff(d, &o)
 		r.markFailed(d)
@@ -91,7 +91,7 @@ func (r *consumerRun) recordFailure(d *delivery, err error) ReleaseOptions {
 
 // releaseAfterFailure returns the options for releasing a message whose handler returned err, before the default backoff.
 // interrupted means that a shutdown has canceled the handler.
-func releaseAfterFailure(d *delivery, err error, stackTrace, interrupted bool) ReleaseOptions {
+func releaseAfterFailure(err error, stackTrace, interrupted bool) ReleaseOptions {
 	o := releaseOptionsFor(err)
 	if stackTrace {
 		o.StackTrace = failureStackTrace(err)
@@ -106,7 +106,7 @@ func releaseAfterFailure(d *delivery, err error, stackTrace, interrupted bool) R
 	if interrupted {
 		o.Uncounted = true
 		if !o.DeadLetter {
-			o.Reason = releaseWithoutFailure(d, o.Reason).Reason
+			o.Reason = queue.ReasonInterrupted
 		}
 	}
 	return o

@@ -127,14 +127,27 @@ func (i *isolation) supervise() {
 	defer limit.Stop()
 
 	// A handler that ignores its cancellation may never return, so it gets only cancelGrace.
-	lastActive := time.Now()
+	began, lastActive := time.Now(), time.Now()
+	state := notExcused
+	setExcuse := func(want excuseState) bool {
+		state = maybeExcused
+		if r.leases.sendExcuse(r.ctx, []*delivery{i.delivery}, want) {
+			state = want
+		}
+		return state == want
+	}
 	i.pollUntil(func() bool {
 		active, overdue := i.otherWork()
 		if active {
 			lastActive = time.Now()
 		}
-		return !active && (!overdue || time.Since(lastActive) >= cancelGrace)
+		alone := !active && (!overdue || time.Since(lastActive) >= cancelGrace)
+		if !alone && state != excused && time.Since(began) >= excuseInterval {
+			setExcuse(excused)
+		}
+		return alone
 	})
+	i.pollUntil(func() bool { return state == notExcused || r.ctx.Err() != nil || setExcuse(notExcused) })
 	i.admit()
 	i.pollUntil(func() bool {
 		r.mu.Lock()

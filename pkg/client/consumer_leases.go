@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -22,6 +23,8 @@ type delivery struct {
 	// retryAfter is the default backoff with which the message is released, if the run expects to get it again.
 	retryAfter time.Duration
 	result     resultHolder
+	// timedOut means that the handler has exceeded HandlerTimeout before DrainTimeout canceled it.
+	timedOut atomic.Bool
 	// Guarded by leases.mu:
 	until     time.Time               // earliest local time at which the claim can end
 	finished  bool                    // settled or lost
@@ -35,6 +38,9 @@ type delivery struct {
 	extensionFailed bool
 	// awaitsIsolation means that the message waits to run alone. Its claim is extended even with NoAutoExtend.
 	awaitsIsolation bool
+	// succeeded and failed are set when the handler has returned.
+	succeeded, failed bool
+	excuse            excuseState
 }
 
 // leases tracks the unsettled messages of a run. It extends their claims while they wait or are being handled, and
@@ -58,6 +64,13 @@ func (l *leases) hasUnsettled() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.open > l.parked
+}
+
+// hasFinishedWork reports whether a message whose handler has succeeded still waits for its ack.
+func (l *leases) hasFinishedWork() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.ContainsFunc(l.held, func(d *delivery) bool { return d.succeeded && !d.finished })
 }
 
 // park holds a message until the run ends. It keeps only the id and the receipt, to free the body.
@@ -162,10 +175,11 @@ func (l *leases) start(parent context.Context, d *delivery, now time.Time) (cont
 	return ctx, true
 }
 
-// stop cancels the handler's context, and reports whether the claim was lost or the handler was abandoned.
-func (l *leases) stop(d *delivery) (lost, abandoned bool) {
+// stop cancels the context of a handler that has returned err, and reports whether the claim was lost or the handler was abandoned.
+func (l *leases) stop(d *delivery, err error) (lost, abandoned bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	d.succeeded, d.failed = err == nil, err != nil
 	d.cancel(context.Canceled)
 	d.cancel = nil
 	return d.lost, d.abandoned

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime/debug"
 	"slices"
+	"sync/atomic"
 	"time"
 )
 
@@ -56,6 +57,21 @@ func recoverPanics(next Handler) Handler {
 	}
 }
 
+// handlerDeadline shows when a running handler exceeds HandlerTimeout.
+type handlerDeadline struct{ at atomic.Pointer[time.Time] }
+
+type deadlineKey struct{}
+
+// withDeadlineOf returns a context whose handlers publish their deadline in d.
+func withDeadlineOf(ctx context.Context, d *handlerDeadline) context.Context {
+	return context.WithValue(ctx, deadlineKey{}, d)
+}
+
+func (d *handlerDeadline) hasPassed() bool {
+	at := d.at.Load()
+	return at != nil && time.Now().After(*at)
+}
+
 // withTimeout cancels next after the timeout. It still waits for next to return, because the following message with the
 // same key must not start earlier.
 func withTimeout(next Handler, timeout time.Duration) Handler {
@@ -64,9 +80,9 @@ func withTimeout(next Handler, timeout time.Duration) Handler {
 		ctx, cancel := context.WithTimeoutCause(ctx, timeout, timedOut)
 		defer cancel()
 		deadline := time.Now().Add(timeout)
-		if s, ok := ctx.Value(slotKey{}).(*slot); ok {
-			s.deadline.Store(&deadline)
-			defer s.deadline.Store(nil)
+		if d, ok := ctx.Value(deadlineKey{}).(*handlerDeadline); ok {
+			d.at.Store(&deadline)
+			defer d.at.Store(nil)
 		}
 		err := next(ctx, m)
 		cause := context.Cause(ctx)

@@ -303,7 +303,7 @@ func (m *poolMember) recordClaim(c *claimResult) {
 	hidden := m.backlog && m.run.ordered && c.plan.ahead && c.err == nil
 	// Under a rate limit per key, the server may end a response as soon as it fills the free slots.
 	filledSlots := c.keyInterval > 0 && c.messages >= max(1, c.plan.freeSlots)
-	m.setBacklog(c.full || hidden || filledSlots)
+	m.setBacklog(c.full || hidden || filledSlots || c.needsSlots)
 }
 
 // removeStale removes and returns the chains that have waited too long for a slot.

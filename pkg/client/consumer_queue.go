@@ -9,9 +9,8 @@ import (
 // slot is the state of one of the Parallelism goroutines that call the handler.
 type slot struct {
 	// exit tells the run not to wait for the goroutine any longer. It may be called repeatedly.
-	exit func()
-	// deadline is when the running handler exceeds HandlerTimeout, or nil.
-	deadline atomic.Pointer[time.Time]
+	exit     func()
+	deadline handlerDeadline
 	// completed is the message whose handler has just returned nil without reading its cancellation, or nil.
 	completed atomic.Pointer[Received]
 
@@ -167,8 +166,7 @@ func (r *consumerRun) overdue(s *slot) bool {
 	if s.current == nil {
 		return false
 	}
-	deadline := s.deadline.Load()
-	return deadline != nil && time.Now().After(*deadline) || r.leases.isLost(s.current)
+	return s.deadline.hasPassed() || r.leases.isLost(s.current)
 }
 
 // stalled reports whether all slots are overdue. The caller holds r.mu.

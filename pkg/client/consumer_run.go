@@ -118,7 +118,7 @@ func newConsumerRun(ctx context.Context, c *Consumer, handler Handler, s *Subscr
 	r.toAckWithResult = make(chan resultItem, maxSettle)
 	r.ctx, r.stop = context.WithCancel(ctx)
 	r.shutdownOverdue = make(chan struct{})
-	// Running handlers must outlive ctx, so that they can finish within DrainTimeout.
+	// Running handlers must outlive ctx, so that they can finish.
 	r.handlers, r.cancelHandlers = context.WithCancel(context.WithoutCancel(ctx))
 	return r, nil
 }
@@ -146,6 +146,7 @@ func (r *consumerRun) run() error {
 	}
 	claiming, stopClaiming := context.WithCancel(r.ctx)
 	workers.Go(func() { r.giveBackLoop(claiming) })
+	r.background.Go(func() { r.announceStop(lifetime) })
 	r.background.Go(func() { r.enforceShutdownTimeouts(lifetime) })
 
 	claimsStopped := r.claimLoop()

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 )
 
@@ -22,7 +23,8 @@ const (
 )
 
 // ErrHandlerAbandoned is the result of a message whose handler was still running 5 s after ConsumerOptions.DrainTimeout.
-// Run does not wait for that handler, and the message is redelivered when its claim expires.
+// Run does not wait for that handler, and the message's claim expires. That counts as a delivery only if the error
+// also wraps ErrHandlerTimeout.
 var ErrHandlerAbandoned = errors.New("the consumer stopped before the handler returned")
 
 // claimContext returns the context for a claim request, and a function to call when the request has ended.
@@ -66,6 +68,9 @@ func (r *consumerRun) endPoll(ctx context.Context, id string) {
 // enforceShutdownTimeouts waits until r.ctx ends. It cancels the handlers after DrainTimeout, and counted from then,
 // abandons them after cancelGrace and closes shutdownOverdue after settleGrace. It returns when lifetime ends.
 func (r *consumerRun) enforceShutdownTimeouts(lifetime context.Context) {
+	if r.options.DrainTimeout == 0 {
+		return
+	}
 	select {
 	case <-r.ctx.Done():
 	case <-lifetime.Done():
@@ -74,6 +79,7 @@ func (r *consumerRun) enforceShutdownTimeouts(lifetime context.Context) {
 	if !sleepUntilDone(lifetime, r.options.DrainTimeout) {
 		return
 	}
+	r.noteTimeouts()
 	r.cancelHandlers()
 	if !sleepUntilDone(lifetime, cancelGrace) {
 		return
@@ -96,23 +102,35 @@ func (r *consumerRun) abandonHandlers() {
 			continue
 		}
 		if running := r.leases.abandon(d); running {
-			r.reportFailure(d, ErrHandlerAbandoned)
+			err := ErrHandlerAbandoned
+			if d.timedOut.Load() {
+				err = fmt.Errorf("%w: %w", err, ErrHandlerTimeout)
+			}
+			r.reportFailure(d, err)
 			s.exit()
 		}
 	}
 }
 
 // awaitSettled waits for the last acks and releases, and abandons them if they delay a shutdown for too long.
-// claimsStopped is when the run stopped sending claims.
+// Without a DrainTimeout, it waits for the acks of finished jobs as long as their claims last. claimsStopped is when the run stopped sending claims.
 func (r *consumerRun) awaitSettled(settled <-chan struct{}, claimsStopped time.Time) {
 	r.mu.Lock()
 	waited := min(time.Since(claimsStopped), time.Since(r.sizer.lastSampleAt))
 	r.mu.Unlock()
 	select {
 	case <-settled:
+		return
 	case <-r.ctx.Done():
-		giveUp := time.AfterFunc(max(settleGrace-waited, minSettleGrace), r.abandon)
-		defer giveUp.Stop()
-		<-settled
+	}
+	for wait := max(settleGrace-waited, minSettleGrace); ; wait = time.Second {
+		select {
+		case <-settled:
+			return
+		case <-time.After(wait):
+		}
+		if r.options.DrainTimeout != 0 || !r.leases.hasFinishedWork() {
+			r.abandon()
+		}
 	}
 }

@@ -28,7 +28,7 @@ func TestShutdownDuringStartupReturnsAtOnce(t *testing.T) {
 	})
 }
 
-// The acks and releases of a shutdown share one deadline, and each message that will be redelivered is reported.
+// With a DrainTimeout, the acks and releases of a shutdown share one deadline, and each message that remains is reported.
 func TestShutdownWhileTheServerIsAway(t *testing.T) {
 	t.Parallel()
 	for name, outage := range map[string]fault{"reset": {lostBefore: true}, "no response": {delay: time.Hour}} {
@@ -45,7 +45,7 @@ func TestShutdownWhileTheServerIsAway(t *testing.T) {
 					}
 					return fault{}
 				}
-				r := consume(t, s, ConsumerOptions{Prefetch: 100, Parallelism: 2}, func(context.Context, *Received) error {
+				r := consume(t, s, ConsumerOptions{Prefetch: 100, Parallelism: 2, DrainTimeout: time.Minute}, func(context.Context, *Received) error {
 					away.Store(true)
 					time.Sleep(21 * time.Second)
 					return nil
@@ -173,14 +173,14 @@ func TestShutdownAbandonsAHungHandler(t *testing.T) {
 		s := newFake(t)
 		s.ordering = Of(OrderingKey)
 		s.fill(3)
-		r := consume(t, s, ConsumerOptions{}, func(context.Context, *Received) error {
+		r := consume(t, s, ConsumerOptions{DrainTimeout: time.Minute}, func(context.Context, *Received) error {
 			time.Sleep(time.Hour)
 			return nil
 		})
 		time.Sleep(time.Second)
 		began := time.Now()
 		r.mustStop()
-		if took, want := time.Since(began), defaultDrainTimeout+cancelGrace; took != want {
+		if took, want := time.Since(began), time.Minute+cancelGrace; took != want {
 			t.Errorf("stopped after %v, want %v", took, want)
 		}
 		time.Sleep(time.Hour) // the handler's late return must have no effect

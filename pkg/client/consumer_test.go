@@ -476,8 +476,8 @@ func TestConsumerStopKeepsFailureReasons(t *testing.T) {
 				continue
 			}
 			uncounted++
-			if release.Reason != "" {
-				t.Errorf("the stop released a message with the reason %q, want none", release.Reason)
+			if release.Reason != "" && release.Reason != queue.ReasonInterrupted {
+				t.Errorf("the stop released a message with the reason %q, want one that keeps the last failure", release.Reason)
 			}
 		}
 		if uncounted == 0 {

@@ -91,6 +91,7 @@ type fakeServer struct {
 	inFlight            int
 	maxSeen             int
 	extended            int
+	countsExpiry        []bool // the count_delivery of each extension that has one
 	corrupt             map[queue.Offset]bool
 	runAlone            map[queue.Offset]bool // the messages that are delivered with LastAttempt and RunAlone
 	// rejectReceipts fails every second receipt with a retryable error. receipts counts them.
@@ -666,6 +667,9 @@ func (s *fakeServer) extend(w http.ResponseWriter, body []byte) {
 		return
 	}
 	s.extended++
+	if in.CountDelivery != nil {
+		s.countsExpiry = append(s.countsExpiry, *in.CountDelivery)
+	}
 	until := time.Now().Add(time.Duration(*in.VisibilityTimeout * float64(time.Second)))
 	var response wire.ReceiptsAnswer
 	for _, text := range in.Receipts {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/tempbody"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -65,8 +66,8 @@ type Received struct {
 	headers batch.Headers
 	source  *bodySource // location of the body; nil if it was inline
 	origin  *origin
-	file    string // the path that File has returned
-	record  int    // index of the message in the source's batch
+	file    *tempbody.Reservation // set by File
+	record  int                   // index of the message in the source's batch
 	crc     uint32
 	hasCRC  bool
 

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/tempbody"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -114,31 +115,42 @@ func (m *Received) Save(ctx context.Context, path string) error {
 // Further calls return the same path. File must not be called concurrently for one message.
 //
 // A Consumer or Reader removes the file when the message's handler returns. For a message from elsewhere, such as
-// Client.Claim, call RemoveFile.
+// Client.Claim, call RemoveFile. If the process is killed first, a later call of File in another process removes it.
 func (m *Received) File(ctx context.Context) (path string, err error) {
-	if m.file != "" {
-		return m.file, nil
+	if m.file != nil {
+		return m.file.Path, nil
 	}
-	file, err := os.CreateTemp("", "spillway-body-*")
+	namer := new(tempbody.Namer)
+	if m.origin != nil && m.origin.client != nil {
+		namer = &m.origin.client.tempBodies
+	}
+	reserved, err := namer.Reserve()
 	if err != nil {
 		return "", fmt.Errorf("save the body: %w", err)
 	}
-	if err := m.fill(ctx, file); err != nil {
+	file, err := os.OpenFile(reserved.Path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		err = fmt.Errorf("save the body: %w", err)
+	} else {
+		err = m.fill(ctx, file)
+	}
+	if err != nil {
+		_ = reserved.Remove()
 		return "", err
 	}
-	m.file = file.Name()
-	return m.file, nil
+	m.file = reserved
+	return reserved.Path, nil
 }
 
-// RemoveFile removes the file that File has created. It does nothing if there is none, or if it was moved.
+// RemoveFile removes the file that File has created. It succeeds if there is none, or if it was moved.
 func (m *Received) RemoveFile() error {
-	if m.file == "" {
+	if m.file == nil {
 		return nil
 	}
-	if err := os.Remove(m.file); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := m.file.Remove(); err != nil {
 		return fmt.Errorf("remove the body's file: %w", err)
 	}
-	m.file = ""
+	m.file = nil
 	return nil
 }
 

@@ -146,7 +146,7 @@ func (t *target) releaseOptions(m *Received, err error, interrupted bool) (o Rel
 	case IsPostponed(err):
 		o = postponeOptions(max(postponementIn(err).After, 0))
 	default:
-		o = releaseAfterFailure(d, err, !t.options.NoStackTraces, interrupted)
+		o = releaseAfterFailure(err, !t.options.NoStackTraces, interrupted)
 	}
 	return o
 }

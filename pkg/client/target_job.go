@@ -47,7 +47,12 @@ type runningJob struct {
 	// interrupted is closed by a shutdown, or shortly before a function's deadline; set by run.
 	interrupted <-chan struct{}
 
-	mu     sync.Mutex // held during an extension, so that expiry follows the last one; guards expiry and until
+	deadline handlerDeadline
+	// timedOut means that the handler has exceeded HandlerTimeout before it was canceled.
+	timedOut, canceled atomic.Bool
+
+	mu     sync.Mutex // held during an extension, so that expiry follows the last one; guards the fields below
+	excuse excuseState
 	expiry *time.Timer
 	until  time.Time
 }
@@ -105,7 +110,7 @@ func (j *runningJob) extend(ctx context.Context, timeout time.Duration) error {
 func (j *runningJob) run(ctx, interrupt context.Context, grace time.Duration) error {
 	defer j.finish()
 	j.interrupted = interrupt.Done()
-	handlerCtx, cancel := context.WithCancelCause(interrupt)
+	handlerCtx, cancel := context.WithCancelCause(withDeadlineOf(interrupt, &j.deadline))
 	defer cancel(nil)
 	defer context.AfterFunc(j.claim, func() { cancel(ErrClaimLost) })()
 	go func() {
@@ -125,7 +130,8 @@ func (j *runningJob) run(ctx, interrupt context.Context, grace time.Duration) er
 		return nil
 	}
 	err = timeoutOr(interrupt, err)
-	shutdown := interrupt.Err() != nil && !errors.Is(context.Cause(interrupt), ErrHandlerTimeout)
+	timedOut := errors.Is(context.Cause(interrupt), ErrHandlerTimeout) || errors.Is(err, ErrHandlerTimeout) || j.timedOut.Load()
+	shutdown := interrupt.Err() != nil && !timedOut
 	j.message.interrupted = shutdown
 	j.reportResult(j.message, err)
 	err = j.settle(ctx, err, shutdown)
@@ -143,6 +149,8 @@ func (j *runningJob) awaitHandler(interrupt context.Context, grace time.Duration
 		return j.result
 	case <-interrupt.Done():
 	}
+	j.timedOut.Store(j.deadline.hasPassed())
+	j.canceled.Store(true)
 	select {
 	case <-j.done:
 		return j.result

@@ -49,14 +49,13 @@ type WebhookHandler struct {
 	target  *target
 	keys    [][]byte
 	maxJobs int
-	// Shutdown ends handlers to cancel the jobs, and later settlements to give up on them.
-	handlers, settlements         context.Context
-	stopHandlers, stopSettlements context.CancelFunc
+	// Shutdown ends accepting at once, then handlers to cancel the jobs, and later settlements to give up on them.
+	accepting, handlers, settlements             context.Context
+	stopAccepting, stopHandlers, stopSettlements context.CancelFunc
 
 	jobs    sync.WaitGroup // the jobs that are not settled yet
 	mu      sync.Mutex     // guards the fields below, and additions to jobs
 	running int            // the jobs whose handlers have not returned
-	closed  bool
 	// unsettled counts jobs, and alone is set while one of them has RunAlone.
 	unsettled int
 	alone     bool
@@ -86,6 +85,7 @@ func NewWebhookHandler(c *Client, handler Handler, o WebhookOptions) (*WebhookHa
 		}
 		h.keys = append(h.keys, key)
 	}
+	h.accepting, h.stopAccepting = context.WithCancel(context.Background())     // #nosec G118 -- Shutdown calls it
 	h.handlers, h.stopHandlers = context.WithCancel(context.Background())       // #nosec G118 -- Shutdown calls it
 	h.settlements, h.stopSettlements = context.WithCancel(context.Background()) // #nosec G118 -- Shutdown calls it
 	return h, nil
@@ -194,6 +194,11 @@ func (h *WebhookHandler) runJob(ctx context.Context, job *runningJob, timeout ti
 			return
 		}
 	}
+	var announcing sync.WaitGroup
+	ended := make(chan struct{})
+	announcing.Go(func() { job.announceStop(h.settlements, h.accepting, ended) })
+	defer announcing.Wait()
+	defer close(ended)
 	// Settling a job starts the next one, for which there must be room by then.
 	job.onReturn = h.vacate
 	_ = job.run(h.settlements, ctx, cancelGrace) // run has reported the error
@@ -218,6 +223,10 @@ func (h *WebhookHandler) awaitOtherJobs(ctx context.Context, job *runningJob, ti
 			job.reportError(job.message, job.extend(ctx, timeout))
 			extended = time.Now()
 		}
+		if !ready && time.Since(began) >= excuseInterval {
+			job.setExcuse(ctx, excused)
+		}
+		ready = ready && job.setExcuse(ctx, notExcused)
 		if ready || job.claim.Err() != nil || !sleepUntilDone(ctx, maxIsolationPoll) {
 			return ready && job.claim.Err() == nil
 		}
@@ -242,7 +251,7 @@ func (h *WebhookHandler) admit(alone bool) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
-	case h.closed:
+	case h.accepting.Err() != nil:
 		return errShuttingDown
 	case h.alone:
 		return errRunningAlone
@@ -256,12 +265,13 @@ func (h *WebhookHandler) admit(alone bool) error {
 	return nil
 }
 
-// Shutdown refuses new jobs, and waits until the running ones are settled. If ctx ends first, it cancels their handlers, releases the
+// Shutdown refuses new jobs, and waits until the running ones are settled. If the process is killed meanwhile, their deliveries do
+// not count. If ctx ends first, it cancels their handlers, releases the
 // jobs without counting the delivery, and returns the error of ctx. That takes at most 15 s more. The calls of a synchronous trigger are
 // requests, for which http.Server.Shutdown waits.
 func (h *WebhookHandler) Shutdown(ctx context.Context) error {
 	h.mu.Lock()
-	h.closed = true
+	h.stopAccepting()
 	h.mu.Unlock()
 	settled := make(chan struct{})
 	go func() {

@@ -210,6 +210,9 @@ class Flavor(unittest.IsolatedAsyncioTestCase):
         self.enterContext(patch.object(Request, "build", record))
         return timeouts
 
+    def plain_extensions(self) -> list[Any]:
+        return [request for request in self.proxy.bodies("extend") if not {"start", "count_delivery"} & request.keys()]
+
     def hanging_handler(self) -> HangingHandler:
         handler = HangingHandler()
         self.addCleanup(handler.resume.set)

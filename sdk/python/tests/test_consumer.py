@@ -90,7 +90,7 @@ class Consuming:
         self.assertEqual(
             [record.getMessage().split(" ", 2)[2] for record in self.logs.records],
             [
-                f"{where} failed in attempt 1: Retry: 3; retrying in 3 s",
+                f"{where} failed in attempt 1: Retry: 3; releasing it for a retry in 3 s",
                 f"{where} failed in attempt 2: bad input; moving it to the dead-letter topic",
             ],
         )

@@ -306,14 +306,14 @@ class RunningAlone:
             seen.append(message.body)
             await self.until(lambda: logs.output)
             advance(250)
-            await self.until(lambda: self.proxy.bodies("extend"))
+            await self.until(self.plain_extensions)
             consumer.stop()
             await self.until(lambda: self.proxy.bodies("release"))
 
         consumer = self.consumer(handle, concurrency=2, max_messages=1)
         with self.assertLogs("spillway") as logs:
             await Awaited(consumer).run()
-        self.assertEqual((seen, len(self.proxy.bodies("extend")[0]["receipts"])), ([b"k1"], 2))
+        self.assertEqual((seen, len(self.plain_extensions()[0]["receipts"])), ([b"k1"], 2))
         self.assertEqual([release["count_delivery"] for release in self.proxy.bodies("release")], [False])
 
     async def test_hung_handlers_do_not_stop_the_process(self) -> None:
@@ -408,8 +408,7 @@ class LastAttempts(TriggerSupport):
 
     async def test_webhook_runs_a_job_alone(self) -> None:
         await self.check_webhook(as_batches=False)
-        extensions = [request for request in self.proxy.bodies("extend") if "start" not in request]
-        self.assertEqual([request["visibility_timeout"] for request in extensions], [600])
+        self.assertEqual([request["visibility_timeout"] for request in self.plain_extensions()], [600])
 
     async def test_webhook_runs_a_batch_alone(self) -> None:
         await self.check_webhook(as_batches=True)

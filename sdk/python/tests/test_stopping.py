@@ -66,9 +66,11 @@ class Stopping:
         await self.fill("a", "b")
         self.enterContext(patch("spillway.supervisor.STOP_TIMEOUT", 0.05))
         with self.assertLogs("spillway") as logs:
-            async with self.running(lambda _: asyncio.sleep(0, self.break_server("claims", "ack", hang=True))):
+            async with self.running(
+                lambda _: asyncio.sleep(0, self.break_server("claims", "ack", hang=True)), drain_timeout=30
+            ):
                 await self.until(lambda: self.count("claims") == 2)
-        self.assertIn("1 messages will be redelivered", logs.output[0])
+        self.assertIn("the claims of 1 messages are left to expire", logs.output[0])
 
     async def stop_during_a_poll(self, replies: list[Reply]) -> None:
         """The poll returns a message only after the requests to end it have got all of the replies."""
@@ -108,7 +110,8 @@ class Stopping:
         consumer = self.consumer(handle, drain_timeout=0)
         with self.assertLogs("spillway"):
             await Awaited(consumer).run()
-        self.assertEqual([request["count_delivery"] for request in self.proxy.bodies("release")], [False])
+        [release] = self.proxy.bodies("release")
+        self.assertEqual((release["count_delivery"], release["reason"]), (False, "interrupted by a stop"))
 
     async def test_stop_leaves_a_hung_handler_behind(self) -> None:
         await self.fill("a")
@@ -153,10 +156,10 @@ class Stopping:
                 consumer.stop()
                 raise ValueError
 
-        consumer = self.consumer(handle)
+        consumer = self.consumer(handle, drain_timeout=30)
         with self.assertLogs("spillway") as logs:
             await asyncio.wait_for(Awaited(consumer).run(), 30)
-        self.assertEqual(sum("4 messages will be redelivered" in line for line in logs.output), 1)
+        self.assertEqual(sum("of 4 messages are left to expire" in line for line in logs.output), 1)
 
     async def test_failing_acks_and_releases_end_at_the_deadline(self) -> None:
         await self.give_up(hang=False)
@@ -173,7 +176,7 @@ class Stopping:
         async def handle(_: Message) -> None:
             consumer.stop()
             await self.until(lambda: clock.monotonic.call_count > 2)
-            skipped.append(20)  # more than the deadline, and less than drain_timeout
+            skipped.append(20)  # more than the deadline
 
         consumer = self.consumer(handle)
         await Awaited(consumer).run()

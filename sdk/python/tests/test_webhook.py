@@ -249,6 +249,21 @@ class Webhooks(TriggerSupport):
         await stopping
         self.assertEqual(await self.state(), "finished")
 
+    async def test_stop_excuses_its_jobs_at_once(self) -> None:
+        event, handler = await self.job_event(), self.hanging_handler()
+        webhook = self.webhook(handler, drain_timeout=None)
+        await self.post(webhook, event)
+        stopping = asyncio.ensure_future(webhook.astop())
+        await self.until(lambda: all(job._call.job.excused for job in webhook._jobs))
+        start, excuse = self.proxy.bodies("extend")
+        self.assertAlmostEqual(excuse["visibility_timeout"], start["visibility_timeout"], delta=30)
+        expiry = {"receipts": excuse["receipts"], "visibility_timeout": 1}
+        await self.admin.call("POST", f"/v1/topics/{self.topic}/subscriptions/s/extend", expiry)
+        self.assertEqual(attempt_of(await self.next_event()), 1)
+        with self.assertLogs("spillway"):
+            handler.resume.set()
+            await stopping
+
     async def test_shutdown_of_asgi_cancels_jobs_and_releases_them_uncounted(self) -> None:
         event, events = await self.job_event(), []
 

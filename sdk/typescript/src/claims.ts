@@ -1,7 +1,7 @@
 // The claims that a consumer holds, and the requests that extend and settle them.
-import { isRetryable, type Results, type SpillwayError, toError, TooLargeError } from "./errors.js";
+import { isRetryable, type Results, SpillwayError, toError, TooLargeError } from "./errors.js";
 import { Cancellation } from "./messages.js";
-import { REASON_POSTPONED } from "./outcomes.js";
+import { REASON_INTERRUPTED, REASON_POSTPONED } from "./outcomes.js";
 import type { Json } from "./platform.js";
 import { type EncodedResult, isResultBlocked } from "./result.js";
 import { isRefusal, ResultAcks } from "./result-acks.js";
@@ -22,6 +22,8 @@ const MAX_POSTPONE_SLACK = 1;
 const MIN_EXTEND_TIMEOUT = 0.25;
 const MIN_SETTLE_TIMEOUT = 1;
 const MAX_TIMEOUT = 8;
+/** The seconds that a message waits to run alone before it is excused, and between two attempts to change an excuse. */
+export const EXCUSE_INTERVAL = 0.25;
 
 /** For how many visibility timeouts a late ack is remembered. A redelivery whose response is lost returns after one. */
 const LATE_ACK_MEMORY = 2;
@@ -45,7 +47,12 @@ export type Claim = {
   result?: EncodedResult;
   /** Whether its ack follows the end of a claim, so that the server may deliver the message again at any moment. */
   isLate?: boolean;
+  /** Whether the server would not count its expiry. It is undefined after a request has failed. */
+  isExcused: boolean | undefined;
 };
+
+/** Returns whether a handler has exceeded the option `timeout` before anything else cancelled it. */
+export const hasTimedOut = ({ cancellation: { reason } }: Claim): boolean => reason instanceof SpillwayError && reason.code === "handler_timeout";
 
 /** How the ack of a result has ended. It has an `error` if Spillway could not be told an outcome. */
 export type Stored = { isStored: boolean; error?: unknown };
@@ -118,6 +125,8 @@ export class Claims {
   /** Each ack or release has its own controller, because Node.js warns about a signal with more than ten listeners. */
   readonly #settling = new Map<AbortController, Promise<unknown>>();
   #extending?: Promise<void>;
+  #isExcusing = false;
+  #acksInFlight = 0;
   #isStopping = false;
   /** The receipts whose ack or release has failed since the stop. */
   readonly #unsettled = new Set<string>();
@@ -133,7 +142,7 @@ export class Claims {
     const extendAt = Math.min(now, waitEndsAt) + (1000 * this.visibilityTimeout) / 3;
     return entries.map((entry) => {
       const ttlEndsAt = now + remainingTtl(entry, this.visibilityTimeout);
-      const claim = { entry, cancellation: new Cancellation(), ttlEndsAt, extendAt, expiresAt };
+      const claim = { entry, cancellation: new Cancellation(), ttlEndsAt, extendAt, expiresAt, isExcused: false };
       this.#held.add(claim);
       return claim;
     });
@@ -238,6 +247,39 @@ export class Claims {
     return this.#settle("release", held.map(receiptOf), { delay, count_delivery: false });
   }
 
+  /** Releases a message whose handler a stop has cancelled, without counting the delivery. */
+  async releaseInterrupted(claim: Claim): Promise<unknown> {
+    return this.holds(claim) ? this.tryRelease(claim, { reason: REASON_INTERRUPTED, delay: 0, count_delivery: false }) : undefined;
+  }
+
+  /** Excuses the claims, so that a kill costs no attempt unless a handler has timed out. A stop calls it repeatedly. */
+  async announceStop(): Promise<void> {
+    if (this.#isExcusing) return;
+    this.#isExcusing = true;
+    await this.setExcuse([...this.#held].filter((claim) => !hasTimedOut(claim)), true);
+    await this.setExcuse([...this.#held].filter(hasTimedOut), false);
+    this.#isExcusing = false;
+  }
+
+  /** Makes one attempt. It leaves lost claims to the next extension, because they may just have been settled. */
+  async setExcuse(claims: Claim[], isExcused: boolean, seconds = this.visibilityTimeout): Promise<void> {
+    const fields = { visibility_timeout: seconds, count_delivery: !isExcused };
+    for (const batch of batches(claims.filter((claim) => claim.isExcused !== isExcused))) {
+      for (const claim of batch) claim.isExcused = undefined;
+      try {
+        const { results } = await this.subscription.update("extend", batch.map(receiptOf), fields, { signal: this.#aborted.signal, timeout: MAX_TIMEOUT });
+        for (const [i, claim] of batch.entries()) if (!results[i]!.error?.retryable) claim.isExcused = isExcused;
+      } catch (error) {
+        if (!isRetryable(error)) for (const claim of batch) claim.isExcused = isExcused; // repeating it cannot help
+      }
+    }
+  }
+
+  /** Whether a handler has succeeded, and its ack is still being sent. */
+  get hasFinishedWork(): boolean {
+    return this.#acksInFlight + this.#storing.size > 0;
+  }
+
   /** Sends the acks, postponements and extensions that are due, and cancels the handlers of expired claims. */
   maintain(now: number): void {
     if (now >= this.#acksDueAt) this.#flushAcks();
@@ -287,7 +329,7 @@ export class Claims {
     const count = this.#unsettled.size + this.#held.size;
     this.#held.clear();
     if (count === 0) return;
-    const message = `the consumer stopped before it could acknowledge or release ${count} message(s), which will be redelivered`;
+    const message = `the consumer stopped before it could acknowledge or release ${count} message(s), whose claims are left to expire`;
     this.subscription.warn(toError({ code: "unsettled", message, details: { count } }));
   }
 
@@ -370,12 +412,14 @@ export class Claims {
   async #settleBatch(action: "ack" | "release", receipts: string[], fields: Json, signal: AbortSignal): Promise<unknown> {
     const endSpan = traceSettle(this.subscription, action, receipts.length);
     let errors: unknown[];
+    if (action === "ack") this.#acksInFlight++;
     try {
       const { results } = await this.#sendWithRetries(action, receipts, fields, signal);
       errors = results.map(({ error }) => error && toError(error));
     } catch (error) {
       errors = receipts.map(() => error);
     }
+    if (action === "ack") this.#acksInFlight--;
     if (this.#isStopping) {
       for (const [i, receipt] of receipts.entries()) {
         if (errors[i]) this.#unsettled.add(receipt);

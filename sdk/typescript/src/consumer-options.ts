@@ -20,7 +20,7 @@ export interface ConsumerOptions<T = unknown> {
   /** Seconds after which `message.signal` aborts and the attempt fails. The handler keeps its slot and key until it returns. */
   timeout?: number;
   /**
-   * Seconds for which a stop waits for running handlers before it cancels them; 30 by default. It may be Infinity.
+   * Seconds for which a stop waits for running handlers before it cancels them; no limit by default.
    * If a handler then returns within a second, its message is released without counting the delivery.
    */
   drain_timeout?: number;

@@ -1,7 +1,7 @@
 // One run of a consumer: claiming messages, assigning them to slots, giving back what cannot start soon, and stopping.
 import { Backlog, type Group } from "./backlog.js";
 import { ClaimSizer, DEFAULT_MAX_MESSAGES } from "./claim-size.js";
-import { type Claim, Claims, type Stored } from "./claims.js";
+import { type Claim, Claims, EXCUSE_INTERVAL, hasTimedOut, type Stored } from "./claims.js";
 import type { ConsumerOptions } from "./consumer-options.js";
 import { toError } from "./errors.js";
 import { CHECKS_PER_HORIZON, needsFreeSlot, staleAfter, starvesOtherKeys } from "./give-back.js";
@@ -18,7 +18,6 @@ import { Condition, waitAtMost } from "./waiting.js";
 const SERVER_MAX_MESSAGES = 10_000;
 
 // These durations are in seconds.
-const DEFAULT_DRAIN_TIMEOUT = 30;
 /** How long a claim request waits for fast handlers, so that it can carry their acks. */
 const CLAIM_LINGER = 0.02;
 /** The bounds of the time that requests get between two handlers that block the event loop. */
@@ -139,6 +138,7 @@ export class Dispatcher<T> implements PoolMember, Participant {
     this.#processor.stop();
     void this.#poller.stop();
     void this.#claims.releaseUnhandled(this.#backlog.removeAll());
+    void this.#claims.announceStop();
     for (const { turn } of this.#jobsAwaitingTurn()) turn?.end();
     this.#changed.notify();
   }
@@ -203,13 +203,14 @@ export class Dispatcher<T> implements PoolMember, Participant {
       const isLongPoll = wait > 0;
       const freeSlots = this.#freeSlots();
       this.#isClaiming = true;
-      const { claims, more, end, hasFailed, intervals } = await this.#poller.poll(size, wait, freeSlots);
+      const { claims, more, end, hasFailed, intervals, needsSlots } = await this.#poller.poll(size, wait, freeSlots);
       this.#isClaiming = false;
       Object.assign(this.#sizer, intervals);
       const now = performance.now();
       // Under a rate limit per key, the server may end a response as soon as it fills the free slots.
       const enough = this.#sizer.keyInterval > 0 ? Math.min(size, Math.max(freeSlots, 1)) : size;
       this.share?.recordClaim(claims, enough, isLongPoll ? 0 : now - sentAt, now);
+      if (needsSlots) this.share?.assumeBacklogBy(now);
       if (end) this.stop();
       if (this.#isStopping) {
         void this.#claims.releaseUnhandled(claims);
@@ -305,8 +306,10 @@ export class Dispatcher<T> implements PoolMember, Participant {
     } else {
       job.failedAt = performance.now();
       this.#changed.notify(); // the deadline of a stop starts now, and covers the release
-      if (outcome === "skipped" || this.#hasDrainTimedOut) {
-        await this.#claims.releaseUnhandled([claim]); // the message is not at fault, so a deployment must not dead-letter it
+      if (outcome === "skipped") {
+        await this.#claims.releaseUnhandled([claim]);
+      } else if (this.#hasDrainTimedOut && !hasTimedOut(claim)) {
+        await this.#claims.releaseInterrupted(claim); // the message is not at fault, so a deployment must not dead-letter it
       } else if (typeof outcome === "object" && !job.isAbandoned) {
         await this.#processor.fail(claim, outcome.error, group.claims.length > 0);
       }
@@ -359,14 +362,26 @@ export class Dispatcher<T> implements PoolMember, Participant {
   async #waitForTurn(job: Job): Promise<boolean> {
     if (this.#isStopping) return false;
     job.turn = new Turn(this);
-    const result = await job.turn.wait();
+    const waiting = job.turn.wait();
+    // A crash during the wait must not use up the last attempt, but one after the start must.
+    await waitAtMost(EXCUSE_INTERVAL, waiting);
+    while (job.turn.isWaiting && !job.claim.isExcused) {
+      await this.#claims.setExcuse([job.claim], true);
+      if (!job.claim.isExcused) await waitAtMost(EXCUSE_INTERVAL, waiting);
+    }
+    const result = await waiting;
+    if (result === "ended") return false;
+    while (job.claim.isExcused !== false && !this.#isStopping && this.#claims.holds(job.claim)) {
+      await this.#claims.setExcuse([job.claim], false);
+      if (job.claim.isExcused === undefined) await sleep(EXCUSE_INTERVAL);
+    }
     job.startedAt = performance.now();
     if (result === "crowded") {
       const { id } = job.claim.entry;
       const message = `message ${id} may have crashed a worker, but cannot run alone: other consumers are still busy after ${UNRELATED_LIMIT} s`;
       this.subscription.warn(toError({ code: "not_isolated", message, details: { id } }));
     }
-    return result !== "ended" && !this.#isStopping;
+    return !this.#isStopping;
   }
 
   /** Returns the job that is still running an earlier attempt of the message, and may yet succeed. */
@@ -409,6 +424,7 @@ export class Dispatcher<T> implements PoolMember, Participant {
     const stale = this.#removeStale(now);
     if (stale.length > 0) void this.#giveBack(stale);
     this.#claims.maintain(now);
+    if (this.#isStopping) void this.#claims.announceStop();
     if (this.share) this.#maintainPool(this.share, now);
     this.#changed.notify(); // a handler may have been cancelled, or count as hung by now
   }
@@ -462,7 +478,7 @@ export class Dispatcher<T> implements PoolMember, Participant {
 
   /** Waits for the running handlers, and cancels those that exceed `drain_timeout`. */
   async #drainHandlers(): Promise<void> {
-    const timeout = this.options.drain_timeout ?? DEFAULT_DRAIN_TIMEOUT;
+    const timeout = this.options.drain_timeout ?? Infinity;
     await this.#changed.until(() => this.active === 0, timeout);
     const count = this.active;
     if (count === 0) return;
@@ -474,13 +490,16 @@ export class Dispatcher<T> implements PoolMember, Participant {
     await this.#changed.until(() => this.active === 0, DRAIN_GRACE);
   }
 
-  /** Waits for the last claim request and for all acks and releases, which share one deadline. */
+  /** Waits for the last claim request and for all acks and releases, which share one deadline. Without a `drain_timeout`, acks have none. */
   async #settleRemaining(claiming: Promise<void>): Promise<void> {
     const finished = new AbortController();
     const afterHandlers = sleep(SETTLE_AFTER_HANDLERS, finished.signal);
     await claiming;
     const afterClaim = sleep(SETTLE_AFTER_CLAIM, finished.signal);
-    void Promise.all([afterHandlers, afterClaim]).then(() => this.#claims.abort());
+    void Promise.all([afterHandlers, afterClaim]).then(async () => {
+      if ((this.options.drain_timeout ?? Infinity) === Infinity) await this.#changed.until(() => this.#hasEnded || !this.#claims.hasFinishedWork);
+      this.#claims.abort();
+    });
     await this.#changed.until(() => [...this.#jobs].every((job) => !job.hasReturned));
     await this.#claims.close();
     finished.abort();

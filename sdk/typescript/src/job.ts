@@ -1,4 +1,5 @@
 // A job of an asynchronous trigger: starting it at most once for its claim, running its handler, and settling it.
+import { hasTimedOut } from "./claims.js";
 import { type JobReference, subscriptionRoute } from "./client.js";
 import { ClaimLostError, type Failure, type Results, toError, unexpectedResponse } from "./errors.js";
 import type { Message } from "./messages.js";
@@ -16,6 +17,10 @@ const START_TIMEOUT = 8;
 
 /** The shortest extension of a job whose result waits for the result topic. It is well above the longest backoff. */
 const MIN_BLOCKED_CLAIM = 30;
+
+/** The seconds by which an excused claim outlasts its job's timeout, so that the excuse can still be withdrawn. */
+const WITHDRAWAL_TIME = 5;
+const MAX_JOB_TIMEOUT = 43_200;
 
 type JobControl = Pick<Job<unknown>, "extend" | "handOff">;
 
@@ -92,6 +97,7 @@ export class Job<T> {
   #expiresAt: number;
   #expiry?: ReturnType<typeof setTimeout>;
   #extending: Promise<unknown> = Promise.resolve();
+  #isExcusing = false;
   #isClaimLost = false;
   #isHandedOff = false;
   #hasEnded = false;
@@ -127,9 +133,23 @@ export class Job<T> {
     return extended;
   }
 
+  /** Excuses the job unless it has timed out, so that a kill costs it no attempt. A stop calls it repeatedly. */
+  announceStop(): void {
+    if (this.#isExcusing || this.#isHandedOff) return;
+    this.#isExcusing = true;
+    this.#extending = this.#extending.then(() => this.#updateExcuse()).finally(() => (this.#isExcusing = false));
+  }
+
   /** Cancels the requests that settle the job, which then waits for its timeout. */
   abandon(): void {
     this.#attempt.claims.abort();
+  }
+
+  #updateExcuse(): Promise<void> {
+    const { claim, claims } = this.#attempt;
+    const isExcused = !this.#isClaimLost && !hasTimedOut(claim);
+    const left = (this.#expiresAt - performance.now()) / 1000 + (isExcused ? WITHDRAWAL_TIME : 0);
+    return claims.setExcuse([claim], isExcused, Math.min(Math.max(left, 1), MAX_JOB_TIMEOUT));
   }
 
   async #succeed(cutoff: Cutoff): Promise<unknown> {
@@ -155,8 +175,11 @@ export class Job<T> {
   }
 
   async #fail(error: unknown): Promise<unknown> {
-    if (this.#isClaimLost) return this.#attempt.report(error);
-    if (error instanceof StoppedError) return this.#attempt.claims.releaseUnhandled([this.#attempt.claim]);
+    if (this.#isClaimLost) {
+      this.#attempt.report(error);
+      return this.#extending.then(() => this.#updateExcuse());
+    }
+    if (error instanceof StoppedError) return this.#attempt.claims.releaseInterrupted(this.#attempt.claim);
     return this.#attempt.release(error);
   }
 

@@ -1,9 +1,9 @@
 // Reading bodies from files, and writing them to files, in Node.js.
 import { randomBytes } from "node:crypto";
 import { rmSync, type Stats } from "node:fs";
-import { type FileHandle, mkdtemp, open, rename, rm, stat } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { type FileHandle, open, rename, rm, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
+import { createFolder } from "./node-temporary.js";
 import { type Files, type Fill, type OpenedFile, platform, type TemporaryFile } from "./platform.js";
 
 const READ_BYTES = 512 << 10;
@@ -54,8 +54,9 @@ async function save(path: string, fill: Fill): Promise<void> {
 }
 
 async function saveTemporary(fill: Fill): Promise<TemporaryFile> {
-  const folder = await mkdtemp(join(tmpdir(), "spillway-")); // only its owner can read it
-  const file = { path: join(folder, "body"), remove: removeLater(folder) };
+  const { folder, close } = await createFolder();
+  const remove = removeLater(folder);
+  const file = { path: join(folder, "body"), remove: () => remove().finally(close) };
   try {
     await write(file.path, fill);
     return file;

@@ -9,6 +9,8 @@ const JITTER_STEPS = 16;
 const MAX_REASON_BYTES = 256;
 /** Tells the server's diagnosis that the message has not failed. */
 export const REASON_POSTPONED = "postponed by the handler";
+/** The server reports a message that keeps being released with this reason. */
+export const REASON_INTERRUPTED = "interrupted by a stop";
 
 /** A handler throws this to have the message redelivered in `after` seconds, overriding the backoff. The limit is 366 days. */
 export class Retry extends Error {

@@ -12,8 +12,11 @@ const MAX_MARGIN = 20;
 
 /** `waitEndsAt` is a `performance.now()`. `request` aborts when the request has ended or is abandoned. */
 type OpenPoll = { id?: string; waitEndsAt: number; request: AbortController; isEnding?: boolean };
-/** `end` means that a sealed topic is drained. `more` is as in PollSchedule, and `intervals` as in ClaimSizer. */
-type PollResult = { claims: Claim[]; more?: boolean; end?: boolean; hasFailed?: boolean; intervals?: Intervals };
+/**
+ * `end` means that a sealed topic is drained. `more` is as in PollSchedule, and `intervals` as in ClaimSizer.
+ * `needsSlots` means that a last attempt has limited the response to the free slots.
+ */
+type PollResult = { claims: Claim[]; more?: boolean; needsSlots?: boolean; end?: boolean; hasFailed?: boolean; intervals?: Intervals };
 type Intervals = { deliveryInterval: number; keyInterval: number };
 
 /** Sends one claim request at a time. */
@@ -44,10 +47,12 @@ export class Poller {
       acks?.finish(json.acked);
       const announcedPause = parseSeconds(headers.get("Spillway-Poll-Pause"), MAX_POLL_PAUSE);
       const pauseAfter = parseSeconds(headers.get("Spillway-Poll-Pause-After"), MAX_POLL_PAUSE_AFTER);
-      this.schedule.recordResponse(json.messages.length, json.more ?? false, announcedPause, pauseAfter, performance.now() / 1000);
+      const needsSlots = headers.get("Spillway-Needs-Slots") === "true";
+      const more = json.more || needsSlots;
+      this.schedule.recordResponse(json.messages.length, more, announcedPause, pauseAfter, performance.now() / 1000);
       const interval = (header: string): number => 1000 * parseSeconds(headers.get(header), MAX_DELIVERY_INTERVAL);
       const intervals = { deliveryInterval: interval("Spillway-Delivery-Interval"), keyInterval: interval("Spillway-Key-Interval") };
-      return { claims: this.claims.add(json.messages, poll.waitEndsAt), more: json.more, end: json.end, intervals };
+      return { claims: this.claims.add(json.messages, poll.waitEndsAt), more, needsSlots, end: json.end, intervals };
     } catch (error) {
       acks?.finish(undefined, error);
       if (signal.aborted) return { claims: [] };

@@ -1,7 +1,7 @@
 // One attempt to handle a message, and the release of the message if the attempt fails.
 import type { Claim, Claims, Stored } from "./claims.js";
 import type { ConsumerOptions } from "./consumer-options.js";
-import { InvalidArgumentError, isRetryable, type SpillwayError, toError } from "./errors.js";
+import { ClaimLostError, InvalidArgumentError, isRetryable, type SpillwayError, toError } from "./errors.js";
 import { type Message, toMessage } from "./messages.js";
 import { GENERATOR_ERROR, runHandlerChain } from "./middleware.js";
 import { type Backoff, becomesDeadLetter, DeadLetter, decide, isDecision } from "./outcomes.js";
@@ -85,7 +85,8 @@ export class Processor<T> {
     if (action === "dead_letter") {
       const failure = await this.claims.tryRelease(claim, { reason, stack_trace, dead_letter: true });
       if (!failure) return undefined;
-      this.#warnAbout(claim, "dead_letter_unusable", "could not be moved to a dead-letter topic, so it will be retried");
+      if (failure instanceof ClaimLostError) return failure;
+      this.#warnAbout(claim, "dead_letter_unusable", "could not be moved to a dead-letter topic, so it is released as a failure");
     } else if (delay !== undefined) {
       const failure = await this.claims.tryRelease(claim, { reason, stack_trace, delay });
       if (!(failure instanceof InvalidArgumentError)) return failure; // if the server rejects the delay, the backoff applies

@@ -1,4 +1,5 @@
 // A handler as a webhook.
+import { EXCUSE_INTERVAL } from "./claims.js";
 import { OPTIONS } from "./consumer-options.js";
 import { InvalidArgumentError, SpillwayError, toError } from "./errors.js";
 import { parseObject } from "./http.js";
@@ -16,7 +17,6 @@ import { parseSecret, parseSignatureHeaders, verify } from "./webhook-signature.
 // These durations are in seconds.
 /** How long the start of a job is retried. It is below a trigger's default timeout, so that the dispatcher gets the response. */
 const START_PERIOD = 15;
-const DEFAULT_DRAIN_TIMEOUT = 30;
 /** How long a cancelled handler has to return, and how long a stop then waits for releases. */
 const DRAIN_GRACE = 1;
 const SETTLE_AFTER_DRAIN = 10;
@@ -26,7 +26,7 @@ export interface WebhookOptions<T = unknown> extends TriggerOptions<T> {
   secret: string | readonly string[];
   /** The limit of asynchronous jobs that run in this process; none by default. Further events get the status 429. */
   max_jobs?: number;
-  /** Seconds for which `stop` waits for running handlers before it cancels them; 30 by default. It may be Infinity. */
+  /** Seconds for which `stop` waits for running handlers before it cancels them; no limit by default. */
   drain_timeout?: number;
 }
 
@@ -70,7 +70,7 @@ export class WebhookHandler<T = unknown> {
     this.#target = new Target("WebhookHandler", options, WEBHOOK_OPTIONS);
     this.#keys = [options.secret].flat().map(parseSecret);
     this.#maxJobs = options.max_jobs ?? Infinity;
-    this.#drainTimeout = options.drain_timeout ?? DEFAULT_DRAIN_TIMEOUT;
+    this.#drainTimeout = options.drain_timeout ?? Infinity;
   }
 
   /** Responds to a request of the Fetch API. A second argument without `waitUntil`, as some frameworks pass it, is ignored. */
@@ -97,8 +97,8 @@ export class WebhookHandler<T = unknown> {
   }
 
   /**
-   * Refuses new events with the status 429, and waits up to `drain_timeout` for the running handlers. It then cancels them, and
-   * releases their jobs without counting the delivery. A stop is final.
+   * Refuses new events with the status 429, and waits for the running handlers, whose jobs lose no attempt if the process is killed
+   * meanwhile. After a `drain_timeout` it cancels them, and releases their jobs without counting the delivery. A stop is final.
    */
   stop(): Promise<void> {
     return (this.#stopped ??= this.#drain());
@@ -195,13 +195,17 @@ export class WebhookHandler<T = unknown> {
 
   async #drain(): Promise<void> {
     const isIdle = (): boolean => this.#tasks.size === 0;
+    const announce = (): void => this.#tasks.forEach(({ job }) => job?.announceStop());
+    announce();
+    const announcing = setInterval(announce, 1000 * EXCUSE_INTERVAL);
     await this.#changed.until(isIdle, this.#drainTimeout);
+    clearInterval(announcing);
     for (const { cancel } of this.#tasks) cancel.abort(new StoppedError("the webhook has stopped"));
     await this.#changed.until(isIdle, DRAIN_GRACE + SETTLE_AFTER_DRAIN);
     if (isIdle()) return;
     const count = this.#tasks.size;
     for (const { job } of this.#tasks) job?.abandon();
-    const message = `the webhook stopped before it could settle ${count} job(s), which will be retried after their timeout`;
+    const message = `the webhook stopped before it could settle ${count} job(s), which are left to their timeout`;
     this.#target.warn(toError({ code: "unsettled", message, details: { count } }));
   }
 }

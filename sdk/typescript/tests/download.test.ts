@@ -11,6 +11,9 @@ import { makeMessage, runHandler } from "spillway-mq/testing";
 import { collect, freezeClock, holdTimers, type Intercept, setUp, until } from "./support.js";
 import { editResponse, link, MIB, onePiece, s3Error, silence, tempFolder, threeParts, web } from "./transfer-support.js";
 
+/** The other extensions announce the stop. */
+const isRenewal = (extension: object): boolean => !("count_delivery" in extension);
+
 const WHOLE = `GET 0-${onePiece.length - 1}`;
 const RANGES = [`GET 0-${8 * MIB - 1}`, `GET ${16 * MIB}-${16 * MIB}`, `GET ${8 * MIB}-${16 * MIB - 1}`];
 
@@ -49,7 +52,7 @@ for (const [name, readBody] of Object.entries(readers)) {
     const { client, transfers, calls } = await link(t, (n, { headers }) => (encodings.add(headers["accept-encoding"]), n <= 3 && rejectTogether));
     assert.ok(threeParts.equals(await handle(client, threeParts, readBody)));
     assert.deepEqual([transfers.slice(3).toSorted(), [...encodings]], [RANGES, ["identity"]]);
-    assert.deepEqual(calls.extend.map(({ references, visibility_timeout }) => [references, visibility_timeout]), [[true, undefined]]);
+    assert.deepEqual(calls.extend.filter(isRenewal).map(({ references, visibility_timeout }) => [references, visibility_timeout]), [[true, undefined]]);
   });
 
   test(`${name}: a proxy that ignores ranges still delivers a large body`, async (t) => {
@@ -137,7 +140,7 @@ test("a URL is renewed before its use if it is about to expire", async (t) => {
     const age = editResponse((body) => JSON.stringify(JSON.parse(`${body}`), (name, value) => (name === "reference" ? { ...value, expires_at } : value)));
     const { client, calls } = await link(t, undefined, { api: (call) => !call.receipts && age });
     await handle<unknown>(client, onePiece, (message) => message[use]());
-    assert.equal(calls.extend.length, renewals);
+    assert.equal(calls.extend.filter(isRenewal).length, renewals);
   }
 });
 

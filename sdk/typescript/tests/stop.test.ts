@@ -81,7 +81,7 @@ test("drain_timeout releases the message of a cancelled handler uncounted, and l
   await until(() => requests.release.length > 0);
   advance(6); // while the consumer runs, this would fail the attempt of a cancelled handler
   await running;
-  assert.deepEqual(requests.release.map(({ receipts, ...fields }) => [receipts.length, fields]), [[1, { delay: 0, count_delivery: false }]]);
+  assert.deepEqual(requests.release.map(({ receipts, ...fields }) => [receipts.length, fields]), [[1, { reason: "interrupted by a stop", delay: 0, count_delivery: false }]]);
   assert.deepEqual(warnings.map(({ code, details }) => [code, details.count]), [["drain_timeout", 2], ["unsettled", 1]]);
   assert.deepEqual([failures, requests.ack, worker.health().state], [[], [], "stopped"]);
 });
@@ -101,7 +101,7 @@ test("a stop ends the startup, whose first failure is reported with the address"
   }
 });
 
-test("acks and releases share one deadline, which starts when the handlers have finished", limit, async (t) => {
+test("with a drain_timeout, acks and releases share one deadline, which starts when the handlers have finished", limit, async (t) => {
   freezeClock(t);
   const timers = holdStopTimers(t);
   for (const outage of [disconnect, hang]) {
@@ -126,7 +126,7 @@ test("acks and releases share one deadline, which starts when the handlers have 
     timers.clear();
     const failures: unknown[] = [];
     const on_failure = (error: unknown): unknown => failures.push(`${error}`);
-    const worker: Consumer = consumer({ handler, concurrency: 2, on_failure }, new Client(url, patient));
+    const worker: Consumer = consumer({ handler, concurrency: 2, on_failure, drain_timeout: 600 }, new Client(url, patient));
     const running = worker.run();
     await until(() => timers.has(10));
     timers.get(10)!();

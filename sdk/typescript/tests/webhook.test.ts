@@ -86,6 +86,25 @@ test("a stop waits for running jobs, and refuses new events", async (t) => {
   assert.equal(await stopped, 1);
 });
 
+test("a stop excuses its jobs at once, so that a kill costs no attempt", async (t) => {
+  const { client, topic, producer, queueEvents, options, requests } = await setUpTrigger(t, { max_deliveries: 1 });
+  producer.send("a");
+  const next = await queueEvents();
+  let mayReturn = false;
+  const webhook = new WebhookHandler({ ...options, secret: SECRET, handler: () => until(() => mayReturn) });
+  await webhook.fetch(post(signed(await next())));
+  const stopped = webhook.stop();
+  await until(() => requests.extend.length === 2);
+  const { receipts, count_delivery } = requests.extend[1];
+  assert.equal(count_delivery, false);
+  // The excuse may overtake one of these requests, which stand in for the rest of the job's timeout.
+  const expiring = setInterval(() => client.call("POST", `/v1/topics/${topic}/subscriptions/s/extend`, { receipts, visibility_timeout: 1 }), 1500);
+  assert.equal((await next()).Records[0].attributes.ApproximateReceiveCount, "1");
+  clearInterval(expiring);
+  mayReturn = true;
+  await stopped;
+});
+
 test("after drain_timeout, jobs are released without counting the delivery", async (t) => {
   for (const work of [untilCancelled, () => new Promise(() => {})]) {
     const { producer, queueEvents, options, failures } = await setUpTrigger(t, { max_deliveries: 1 });

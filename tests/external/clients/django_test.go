@@ -184,7 +184,7 @@ func TestDjangoExample(t *testing.T) {
 	}
 	s.awaitMails("joe@example.com", confirmation, reminder, confirmation, confirmation, confirmation)
 
-	// A worker that waits for the database stops long before its drain_timeout of 30 seconds.
+	// A worker that waits for the database stops at once.
 	s.deliverDuringOutage(func() { s.post("/bookings", "sam@example.com", tomorrow, http.StatusCreated) })
 	began := time.Now()
 	s.worker.stop()

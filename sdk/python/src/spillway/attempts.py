@@ -92,7 +92,7 @@ def report_failure(
     """Logs why a message of the subscription at `path` is not acknowledged, and returns how to release it."""
     message_id, attempt = delivery.entry["id"], delivery.entry["attempt"]
     if isinstance(error, DownloadUnavailableError):  # an outage must not dead-letter a good message
-        log.warning("message %s could not be downloaded, and will be redelivered: %s", message_id, error)
+        log.warning("message %s could not be downloaded, and is released uncounted: %s", message_id, error)
         return NOT_DOWNLOADED
     release = release_for(error, attempt, backoff.is_default, backoff.jitter)
     if release.postponed:

@@ -2,10 +2,9 @@
 
 import io
 import os
-import shutil
 import tempfile
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -127,17 +126,6 @@ def anonymous_file() -> BinaryIO:
         flags: int = getattr(os, "O_TMPFILE")  # noqa: B009 - other systems lack it
         return open(os.open(tempfile.gettempdir(), flags | os.O_RDWR, 0o600), "r+b")
     return tempfile.TemporaryFile()
-
-
-def temporary_folder(owner: object) -> tuple[Path, Callable[[], object]]:
-    """Returns a private folder, and a function that removes it. It is also removed when `owner` is gone."""
-    folder, process = tempfile.mkdtemp(prefix="spillway-"), os.getpid()
-
-    def remove() -> None:
-        if os.getpid() == process:  # a forked process leaves the folder to its parent
-            shutil.rmtree(folder, ignore_errors=True)
-
-    return Path(folder), weakref.finalize(owner, remove)
 
 
 @contextmanager

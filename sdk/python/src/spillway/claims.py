@@ -42,6 +42,8 @@ PARALLEL_RELEASES = 8
 POSTPONE_SLACK, MAX_POSTPONE_SLACK = 0.05, 1
 MAX_EXTEND_TICK = 5
 MIN_TIMEOUT = 0.25  # of a request that has almost no time left
+# How long a message waits to run alone before it is excused, and how often excuses are checked and repeated.
+EXCUSE_INTERVAL, EXCUSE_TIMEOUT = 0.25, 5
 END_POLL_DELAYS, END_POLL_TIMEOUT = (0, 0.05, 0.1, 0.2, 0.4), 5
 STALLED = (
     "%s: %d claims have expired although no request failed, because no extension could be sent for %.1f s. Likely "
@@ -57,6 +59,7 @@ class Claimed(NamedTuple):
     more: bool
     end: bool
     was_long_poll: bool = False
+    needs_slots: bool = False  # a last attempt has limited it to the free slots
 
 
 class Poll(NamedTuple):
@@ -255,7 +258,8 @@ class Claims(Settler):
         if self._closed.is_set():  # the stop has given up on this request, and the release loop has ended
             self._request("release", deliveries, UNHANDLED.fields(), END_POLL_TIMEOUT)
             deliveries = []
-        return Claimed(deliveries, response.get("more", False), response.get("end", False), poll.wait > 0)
+        needs_slots = headers.get("Spillway-Needs-Slots") == "true"
+        return Claimed(deliveries, response.get("more", False), response.get("end", False), poll.wait > 0, needs_slots)
 
     def _deliveries(self, entries: list[Json]) -> list[Delivery]:
         now, timeout = time.monotonic(), self.visibility_timeout
@@ -296,7 +300,7 @@ class Claims(Settler):
 
     def ack(self, delivery: Delivery, stored: Future[bool] | None = None) -> None:
         """Queues an ack. For one with a result, `stored` is as in `ResultAcks.add`."""
-        delivery.settled = True
+        delivery.settled = delivery.succeeded = True
         if delivery.lost:  # the server accepts a late ack while nobody else has the message, so a stop waits for it
             self.held.add(delivery)
         if delivery.result:
@@ -310,7 +314,7 @@ class Claims(Settler):
     def _finish_result(self, delivery: Delivery, error: SpillwayError | None) -> None:
         release: Release | None
         if error and error.code == RESULT_TOPIC_UNAVAILABLE:  # the consumer stops, through no fault of the message
-            log.warning("message %s will be redelivered, because of a stop: %s", delivery.entry["id"], error)
+            log.warning("message %s is released because of a stop: %s", delivery.entry["id"], error)
             release = UNHANDLED
         else:
             release = self._on_refused(delivery, error) if error and is_refusal(error) else None
@@ -318,6 +322,7 @@ class Claims(Settler):
         if release is None:
             self.held.discard(delivery)
         else:  # also if the claim seems lost: it is still held, and the server may accept the release
+            delivery.succeeded = False
             self.releases.append((delivery, release))
             self._release_wakeup.set()
 
@@ -420,6 +425,27 @@ class Claims(Settler):
                 log_failures("extend", failures)
             else:
                 self._status.clear("extend")
+
+    def excuse_loop(self) -> None:
+        """Keeps the claims excused from a stop on, so that a kill costs no attempt unless a handler has timed out."""
+        while True:
+            held = [d for d in self.held.copy() if not d.lost and (d.succeeded or not d.settled)]
+            self.set_excuse([d for d in held if not d.timeout_error], excused=True)
+            self.set_excuse([d for d in held if d.timeout_error], excused=False)
+            if self._closed.wait(EXCUSE_INTERVAL):
+                return
+
+    def set_excuse(self, deliveries: list[Delivery], *, excused: bool) -> None:
+        """Makes one attempt. It leaves lost claims to the next extension, because they may just have been settled."""
+        changing = [delivery for delivery in deliveries if delivery.excused is not excused]
+        fields = {"visibility_timeout": self.visibility_timeout, "count_delivery": not excused}
+        errors = self._request("extend", changing, fields, EXCUSE_TIMEOUT)
+        for delivery in changing:
+            delivery.excused = excused if delivery not in errors or is_permanent(errors[delivery]) else None
+
+    def has_finished_work(self) -> bool:
+        """Returns whether a handler has succeeded, and its live claim still waits for the ack."""
+        return any(delivery.succeeded and not delivery.lost for delivery in self.held.copy())
 
     def _extend(self, deliveries: list[Delivery], remaining: float) -> list[SpillwayError]:
         claim_ends = time.monotonic() + self.visibility_timeout

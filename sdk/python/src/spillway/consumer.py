@@ -48,7 +48,7 @@ class BaseConsumer:
     """The duration of a long poll, up to 20 seconds. The default is 5, or short polls if the deployment asks for it."""
     timeout: float | timedelta | None = None
     """After this many seconds a handler is cancelled, and its attempt fails."""
-    drain_timeout: float | timedelta | None = 30
+    drain_timeout: float | timedelta | None = None
     """How many seconds the running handlers may continue after a stop, before they are cancelled. None is no limit."""
     default_backoff: bool = True
     """If the subscription has no backoff, a failed message waits 1 s, doubled with each attempt up to 10 minutes."""
@@ -77,8 +77,9 @@ class BaseConsumer:
     def stop(self) -> None:
         """Tells `run` to wait for the running handlers, release the other claimed messages, and return.
 
-        Any thread or signal handler may call it. Handlers are cancelled after `drain_timeout`. If the server is away,
-        `run` gives up on acks and releases 10 seconds after the last handler has returned.
+        Any thread or signal handler may call it. The running jobs lose no attempt if the process is killed afterwards.
+        If the server is away, `run` gives up on releases 10 seconds after the last handler has returned, and on acks
+        when their claims end or, with a `drain_timeout`, at the same time.
         """
         self._stopped = True
         if self._supervisor:

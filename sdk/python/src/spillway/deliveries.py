@@ -28,6 +28,8 @@ class Delivery:
     lost: bool = False
     extension_failed: bool = False  # the latest extension has failed while the claim was still valid
     settled: bool = False  # its ack or release has been queued
+    succeeded: bool = False  # that was an ack
+    excused: bool | None = False  # whether the server would not count its expiry; None after a request has failed
     started_at: float = 0  # when the handler started
     cancelled_at: float | None = None
     cancellation: Cancellation | None = None  # set when the handler is cancelled

@@ -6,11 +6,12 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
+from functools import partial
 
 from .attempts import Backoff, Invoke, call_handler, report_failure
 from .base import BaseClient, ThreadedView, log, names_in, subscription_route
 from .claim_size import ClaimSizer
-from .claims import MAX_RECEIPTS, Claimed, Claims, Poll
+from .claims import EXCUSE_INTERVAL, MAX_RECEIPTS, Claimed, Claims, Poll
 from .deliveries import OVERDUE_GRACE, Delivery, WaitingQueue
 from .downloads import Origin
 from .errors import SpillwayError, as_spillway_error, is_permanent
@@ -18,11 +19,11 @@ from .give_back import CHECKS_PER_HORIZON, stale_after, starves_other_keys
 from .health import RequestStatus
 from .isolation import RUNS_ALONE, Member, isolation, wait_a_tick
 from .jobs import JobReference
-from .outcomes import UNHANDLED, DownloadUnavailableError, NotRunError, Release
+from .outcomes import INTERRUPTED, UNHANDLED, DownloadUnavailableError, NotRunError, Release
 from .poll_schedule import PollSchedule
 from .received import Message, receive, receive_inline, remote_body
 from .results import ResultEncoder
-from .runtime import Wakeup, new_lock, start_thread, wait_blocking, wait_in_loop
+from .runtime import Wakeup, new_lock, start_or_call, start_thread, wait_blocking, wait_in_loop
 from .tracing import Telemetry
 from .types import Json
 from .workers import StoppedError, Workers
@@ -125,12 +126,13 @@ class Dispatcher:
             self._linger()
             claimed = self._claim(schedule)
             pause, pause_after = self.claims.announced_pause, self.claims.pause_after
-            schedule.record_response(len(claimed.deliveries), claimed.more, pause, pause_after, time.monotonic())
+            more = claimed.more or claimed.needs_slots
+            schedule.record_response(len(claimed.deliveries), more, pause, pause_after, time.monotonic())
             self.claims.is_metered = schedule.is_metered
             self._enqueue(claimed.deliveries)
             if claimed.end:
                 self.stop()
-            if claimed.was_long_poll and not claimed.deliveries and not claimed.more and not schedule.is_metered:
+            if claimed.was_long_poll and not claimed.deliveries and not more and not schedule.is_metered:
                 # The jobs after a quiet period may be slow, so measure again unless requests must be saved.
                 with self._lock:
                     self._sizer.reset()
@@ -406,8 +408,10 @@ class Dispatcher:
         if isinstance(error, NotRunError):  # every message would fail the same way
             self.fail(error)
             return UNHANDLED
-        if isinstance(error, StoppedError) or self.aborted or delivery.settled:
+        if isinstance(error, StoppedError) or delivery.settled:
             return UNHANDLED
+        if self.aborted and not delivery.timeout_error:
+            return INTERRUPTED if delivery.started_at else UNHANDLED
         if delivery.lost:
             log.warning("message %s was abandoned, because its claim was lost", delivery.entry["id"])
             return UNHANDLED
@@ -425,11 +429,19 @@ class Dispatcher:
     async def _wait_until_alone(self, delivery: Delivery) -> bool:
         """Returns False if the message must not start any more. Its claim is extended meanwhile."""
         log.warning(RUNS_ALONE, delivery.entry["id"], names_in(self._path))
-        while not isolation.try_start(delivery, self._client._warn):
+        excuse_at, is_alone = time.monotonic() + EXCUSE_INTERVAL, False
+        while True:
+            is_alone = is_alone or isolation.try_start(delivery, self._client._warn)
+            # A crash during the wait must not use up its last attempt, but one after its start must.
+            excused = not is_alone and time.monotonic() >= excuse_at
+            if delivery.excused is not excused:
+                sending = start_or_call(partial(self.claims.set_excuse, [delivery], excused=excused))
+                await (wait_in_loop if delivery.task else wait_blocking)(sending, None)
+            if is_alone and delivery.excused is False:
+                return True
             await wait_a_tick(in_loop=delivery.task is not None)
             if not isolation.has_turn(delivery) or not self._may_start(delivery):
                 return False
-        return True
 
     def _make_way(self, holder: Delivery) -> bool:
         """Also waits for open claims, acks and releases, because a crash would cost their messages a delivery."""
@@ -473,7 +485,7 @@ class Dispatcher:
         interval = min(self._sizer.horizon / CHECKS_PER_HORIZON, self._settings.timeout or math.inf, MAX_CHECK_INTERVAL)
         for delivery in self._active.copy():
             # The timeout does not limit the upload of a result.
-            if self._settings.timeout and delivery.message and not delivery.encoder:
+            if self._settings.timeout and delivery.message and not delivery.encoder and not self.aborted:
                 remaining = delivery.started_at + self._settings.timeout - now
                 if remaining > 0:
                     interval = min(interval, remaining)

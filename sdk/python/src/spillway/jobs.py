@@ -9,11 +9,13 @@ from uuid import uuid4
 
 from .base import BaseClient, Call, ThreadedView, subscription_route
 from .encoding import validate_seconds
-from .errors import SpillwayError, api_error, new_error
-from .runtime import run_blocking
+from .errors import SpillwayError, api_error, as_spillway_error, is_permanent, new_error
+from .runtime import new_lock, run_blocking
 from .types import Json
 
 START_TIMEOUT = 5  # of each attempt; short, because a connection may have died while Lambda had frozen the process
+WITHDRAWAL_TIME = 5  # how long an excused claim outlasts its job's timeout, so that the excuse can still be withdrawn
+MAX_JOB_TIMEOUT = 12 * 3600
 
 
 @dataclass(frozen=True)
@@ -46,15 +48,39 @@ class Job:
     claim_ends: float  # monotonic
     handed_off: bool = False
     lost: bool = False
+    excused: bool | None = False  # as in Delivery
+
+    def __post_init__(self) -> None:
+        self._lock = new_lock()  # extensions take turns, so that an excuse does not undo the handler's
 
     def extend(self, seconds: float | timedelta) -> None:
-        seconds, sent_at = validate_seconds("seconds", seconds), time.monotonic()
-        try:
-            run_blocking(job_request(self.client, self.reference, "extend", {"visibility_timeout": seconds}))
-        except SpillwayError as error:
-            self.lost = self.lost or error.code == "claim_lost"
-            raise
-        self.claim_ends = sent_at + seconds
+        seconds = validate_seconds("seconds", seconds)
+        with self._lock:
+            sent_at = time.monotonic()
+            try:
+                run_blocking(job_request(self.client, self.reference, "extend", {"visibility_timeout": seconds}))
+            except SpillwayError as error:
+                self.lost = self.lost or error.code == "claim_lost"
+                raise
+            self.claim_ends = sent_at + seconds
+
+    def set_excuse(self, excused: bool) -> None:
+        """Makes one attempt to tell the server whether the claim's expiry counts. The job keeps its timeout."""
+        with self._lock:
+            if self.excused is excused:
+                return
+            left = self.claim_ends - time.monotonic() + (WITHDRAWAL_TIME if excused else 0)
+            request = {
+                "receipts": [self.reference.receipt],
+                "visibility_timeout": min(max(left, 1), MAX_JOB_TIMEOUT),
+                "count_delivery": not excused,
+            }
+            path = f"{subscription_route(self.reference.topic, self.reference.subscription)}/extend"
+            try:
+                only_result(run_blocking(self.client._attempt(Call("POST", path, request, WITHDRAWAL_TIME)))[0])
+                self.excused = excused
+            except Exception as error:
+                self.excused = excused if is_permanent(as_spillway_error(error)) else None
 
 
 def start_job(

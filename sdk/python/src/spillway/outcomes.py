@@ -20,6 +20,7 @@ FIRST_BACKOFF, MAX_BACKOFF = 1, 600
 JITTER_STEPS = 16  # few, because messages with the same delay share a release request
 MAX_STACK_TRACE_BYTES = 4096
 REASON_POSTPONED = "postponed by the handler"  # tells the server's diagnosis that the message has not failed
+REASON_INTERRUPTED = "interrupted by a stop"  # the server reports a message that keeps getting it
 LAST_ATTEMPT = "that was the last attempt, moving it to the dead-letter topic"
 CALLING_MODULES = (f"{__package__}.", "asyncio.", "concurrent.futures.")
 
@@ -72,10 +73,13 @@ class Release(NamedTuple):
     dead_letter: bool = False  # `delay` then applies only if the server refuses the move
     stack_trace: str | None = None
     postponed: bool = False
+    interrupted: bool = False
 
     def fields(self) -> Json:
         if self.postponed:
             return {"delay": self.delay, "count_delivery": False, "reason": REASON_POSTPONED}
+        if self.interrupted:
+            return {"delay": self.delay, "count_delivery": False, "reason": REASON_INTERRUPTED}
         if self.reason is None:
             return {"delay": self.delay, "count_delivery": False}
         delay = None if self.dead_letter else self.delay
@@ -89,10 +93,11 @@ class Release(NamedTuple):
             return LAST_ATTEMPT
         if self.dead_letter:
             return "moving it to the dead-letter topic"
-        return "retrying after the subscription's backoff" if self.delay is None else f"retrying in {self.delay:g} s"
+        when = "after the subscription's backoff" if self.delay is None else f"in {self.delay:g} s"
+        return f"releasing it for a retry {when}"
 
 
-UNHANDLED, NOT_DOWNLOADED = Release(delay=0), Release(delay=1)
+UNHANDLED, NOT_DOWNLOADED, INTERRUPTED = Release(delay=0), Release(delay=1), Release(delay=0, interrupted=True)
 
 
 def release_for(raised: BaseException, attempt: int, default_backoff: bool, jitter: float = 0) -> Release:

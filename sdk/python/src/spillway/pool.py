@@ -68,7 +68,7 @@ class PooledDispatcher(Dispatcher):
     """A dispatcher whose slots and workers belong to a Pool."""
 
     # These describe the latest successful claim.
-    _was_full = False
+    _was_full = _needs_slots = False
     _claim_duration = 0.0
 
     def join(self, pool: Pool, share: Share, on_failure: Callable[[BaseException], None]) -> None:
@@ -156,13 +156,15 @@ class PooledDispatcher(Dispatcher):
         # Under a rate limit per key, the server may end a response as soon as it fills the free slots.
         enough = min(size, max(poll.free_slots, 1)) if self.claims.key_interval else size
         self._was_full = len(claimed.deliveries) >= enough or body_bytes(claimed.deliveries) >= LARGE_RESPONSE
+        self._needs_slots = claimed.needs_slots
         self._claim_duration = 0 if poll.wait else time.monotonic() - sent_at
         return claimed
 
     def _add_waiting(self, deliveries: list[Delivery]) -> None:
         """Ends the reservation together with the arrival of its messages, so that no other message starts between."""
-        if deliveries:
-            self._share.record_claim(time.monotonic(), is_full=self._was_full, duration=self._claim_duration)
+        if deliveries or self._needs_slots:
+            is_full = self._was_full or self._needs_slots
+            self._share.record_claim(time.monotonic(), is_full=is_full, duration=self._claim_duration)
         else:
             self._share.clear_backlog()
         self._waiting.add(deliveries)

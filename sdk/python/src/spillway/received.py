@@ -20,7 +20,6 @@ from .bodies import (
     download_to_memory,
     download_to_spool,
     replacing,
-    temporary_folder,
     writer,
 )
 from .downloads import Origin, RemoteBody
@@ -30,6 +29,7 @@ from .jobs import Job, JobReference
 from .positions import PagePositions
 from .runtime import Wait, in_thread, new_lock, run_blocking, start_thread, wait_blocking, wait_in_loop
 from .streams import AsyncReader, Stream, StreamReader
+from .temporary import temporary_folders
 from .transfers import Transfer
 from .types import Json
 
@@ -207,7 +207,7 @@ class Message:
         with vars(self).setdefault("_path_lock", new_lock()):
             if self._path:
                 return self._path
-            folder, remove = temporary_folder(self)
+            folder, remove = temporary_folders.create(self)
             media_type = (self.content_type or "").partition(";")[0].strip()
             path = folder / f"body{mimetypes.guess_extension(media_type) or ''}"  # some tools go by the extension
             try:

@@ -38,7 +38,7 @@ class Share:
         self.reserved_until = now + max(MIN_RESERVATION, min(2 * self._claim_duration, MAX_RESERVATION))
 
     def record_claim(self, now: float, *, is_full: bool, duration: float) -> None:
-        """Records a claim that has returned messages. `duration` is 0 for a long poll."""
+        """Records a claim that has found messages. `duration` is 0 for a long poll."""
         self.backlog_from = now if is_full else now + PARTIAL_CLAIM_VALIDITY
         self.reserved_until, self._claim_duration = None, duration
 

@@ -1,4 +1,4 @@
-"""The life of a consumer: starting, watching the handlers, and stopping in bounded time.
+"""The life of a consumer: starting, watching the handlers, and stopping.
 
 Everything except the handlers runs in daemon threads, also with asyncio. A handler that blocks the event loop therefore
 delays no ack, extension or release, and a stop can leave a hung request behind.
@@ -21,7 +21,7 @@ from .workers import StoppedError, Workers
 
 STOP_TIMEOUT = 10  # how long a consumer that stops keeps trying to acknowledge and release its messages
 CANCEL_GRACE = 2  # how long a stop waits for the handlers that it has cancelled
-STOP_TICK = 0.01
+STOP_TICK, MAX_STOP_TICK = 0.01, 0.1  # the tick grows, because a stop may take hours
 
 
 class Run(Protocol):
@@ -143,6 +143,7 @@ class Supervisor:
                 next_check = dispatcher.check()
                 self._wakeup.wait(next_check)
             dispatcher.release_waiting()
+            start_loop(dispatcher, claims.excuse_loop)
             claims.results.stop()
             start_thread(claims.end_poll)
             self._stop_workers()
@@ -176,17 +177,21 @@ class Supervisor:
             deadline = max(deadline, poll.ends + STOP_TIMEOUT / 2)
         claims.flush_acks()
         self._wait_until(dispatcher, lambda: claiming.done() and not claims.held, deadline)
+        if self._settings.drain_timeout is None:
+            self._wait_until(dispatcher, lambda: dispatcher.aborted or not claims.has_finished_work(), math.inf)
         if claims.held:
-            text = "%s: stopped without a response from the server: %d messages will be redelivered"
+            text = "%s: stopped without a response from the server: the claims of %d messages are left to expire"
             log.warning(text, names_in(self._path), len(claims.held))
         elif claiming.done():
             claims.close()
             run_blocking(self._view._runtime.close())
 
     def _wait_until(self, dispatcher: Dispatcher, condition: Callable[[], bool], deadline: float) -> None:
+        tick = STOP_TICK
         while not condition() and not self._abandoned and time.monotonic() < deadline:
             dispatcher.check()
-            self._wakeup.wait(STOP_TICK)
+            self._wakeup.wait(tick)
+            tick = min(tick * 1.01, MAX_STOP_TICK)
 
 
 def start_loop(dispatcher: Dispatcher, loop: Callable[[], None]) -> Future[None]:

@@ -5,6 +5,7 @@ import math
 import os
 import time
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from threading import Event
@@ -12,7 +13,7 @@ from typing import Any
 
 from .attempts import Backoff, Invoke, NewEncoder, report_failure
 from .base import ThreadedView, backoff_delays, log, names_in, subscription_route
-from .claims import Settler
+from .claims import EXCUSE_INTERVAL, Settler
 from .client import AsyncClient, Client
 from .deliveries import Delivery
 from .downloads import Origin
@@ -24,7 +25,7 @@ from .health import RequestStatus
 from .isolation import ISOLATION_TICK, RUNS_ALONE, isolation, wait_a_tick
 from .jobs import Job, JobReference, start_job
 from .middleware import AsyncChain, AsyncMiddleware, Chain, Handler, Middleware
-from .outcomes import LAST_ATTEMPT, UNHANDLED, DeadLetter, Postpone, Release, Retry, reason_of, unwrap
+from .outcomes import INTERRUPTED, LAST_ATTEMPT, UNHANDLED, DeadLetter, Postpone, Release, Retry, reason_of, unwrap
 from .result_acks import REQUEST_BYTES, is_refusal, result_size, warn_blocked
 from .results import EncodedResult, ResultEncoder
 from .runtime import new_lock, start_or_call, wait_blocking, wait_in_loop
@@ -196,6 +197,8 @@ class JobRun:
         self._call.on_overdue = self.abandon
         self.deliveries = [self._call.delivery]
         self._stopped = Event()
+        self._announcing: Future[None] = Future()
+        self._announcing.set_result(None)
         self._report_blocked = blocked_reporter(record)
         self._lock = new_lock()  # guards the fields below, and is held during the settle, so that `finish` waits for it
         self._is_finished = False
@@ -233,9 +236,24 @@ class JobRun:
             if time.monotonic() - extended_at >= timeout / 3:
                 extended_at = time.monotonic()
                 await self._extend(job, timeout)
+            if not job.excused and time.monotonic() - started >= EXCUSE_INTERVAL:
+                await self._set_excuse(job, True)  # a crash during the wait must not use up its last attempt
             await wait_a_tick(in_loop=self._target._is_async)
         if time.monotonic() - started >= ISOLATION_TICK:  # the handler gets its whole time
             await self._extend(job, timeout)
+        while job.excused is not False and time.monotonic() < job.claim_ends and not is_stopping():
+            await self._set_excuse(job, False)
+            await wait_a_tick(in_loop=self._target._is_async)
+
+    async def _set_excuse(self, job: Job, excused: bool) -> None:
+        sending = start_or_call(partial(job.set_excuse, excused))
+        await (wait_in_loop if self._target._is_async else wait_blocking)(sending, None)
+
+    def announce_stop(self) -> None:
+        """Excuses the job unless it has timed out, so that a kill costs it no attempt. Call it repeatedly."""
+        job, excused = self._call.job, not self._call.delivery.timeout_error
+        if job and not job.handed_off and job.excused is not excused and self._announcing.done():
+            self._announcing = start_or_call(partial(job.set_excuse, excused))
 
     async def _extend(self, job: Job, seconds: float) -> None:
         extending = start_or_call(partial(job.extend, seconds))
@@ -275,7 +293,7 @@ class JobRun:
         """Releases the job of a cancelled handler that has not returned, because the process is about to end."""
         if self._call.delivery.message:
             log.warning("the handler of message %s has not returned, and is left running", self._record.entry["id"])
-        self.finish(error)
+        self.finish(self._call.delivery.timeout_error or error)
 
     def finish(self, error: BaseException | None) -> SpillwayError | None:
         """Settles a started job, at most once, and returns the error if Spillway could not be told. It blocks."""
@@ -311,7 +329,7 @@ class JobRun:
             self._keep_claim(error)
             delay = error.retry_after + next(delays)
             if time.monotonic() + delay >= self._deadline.cancel_at or self._stopped.wait(delay):
-                log.warning("message %s will be redelivered: %s", delivery.entry["id"], error)
+                log.warning("message %s is released without using up an attempt: %s", delivery.entry["id"], error)
                 return settler.send_releases([(delivery, UNHANDLED)]).get(delivery)
         if error and is_refusal(error):
             release = report_failure(delivery, error, path_of(self._record), Backoff(), stack_traces=False)
@@ -320,7 +338,7 @@ class JobRun:
 
     def _release_after(self, error: BaseException) -> Release:
         if isinstance(error, StoppedError):
-            return UNHANDLED
+            return UNHANDLED if self._call.delivery.cancelled_at is None else INTERRUPTED
         return self._target._report_failure(self._call, error)
 
 

@@ -3,6 +3,7 @@
 import asyncio
 import atexit
 import json
+import math
 import os
 import time
 from collections.abc import Iterable, Sequence
@@ -15,6 +16,7 @@ from threading import Condition, RLock
 from typing import Protocol, TypeVar
 
 from .base import log
+from .claims import EXCUSE_INTERVAL
 from .deliveries import Delivery
 from .encoding import wrong_type
 from .errors import as_spillway_error
@@ -63,7 +65,7 @@ class Webhook(Target):
     """The trigger's secret, or several while it is being replaced."""
     max_jobs: int | None = None
     """How many jobs may run in this process. Further ones are refused with status 429, and the trigger retries them."""
-    drain_timeout: float | timedelta | None = 30
+    drain_timeout: float | timedelta | None = None
     """How many seconds the running jobs may continue after a stop, before they are cancelled. None is no limit."""
 
     def __post_init__(self) -> None:
@@ -136,8 +138,9 @@ class Webhook(Target):
     def stop(self) -> None:
         """Refuses further requests, and waits for the running jobs. Call it when the process is about to end.
 
-        After `drain_timeout` it cancels them, and releases them without counting the delivery. A handler that has not
-        returned 2 seconds later is left running, and its job is released too.
+        They lose no attempt if the process is killed meanwhile. After a `drain_timeout` it cancels them, and releases
+        them without counting the delivery. A handler that has not returned 2 seconds later is left running, and its job
+        is released too.
         """
         self._stop(self.drain_timeout)
 
@@ -148,9 +151,16 @@ class Webhook(Target):
     def _stop(self, drain_timeout: float | timedelta | None) -> None:
         with self._changed:
             self._is_stopping = True
-            if self.join(drain_timeout):
+        cancel_at = time.monotonic() + (math.inf if drain_timeout is None else to_seconds(drain_timeout))
+        while True:
+            with self._changed:
+                jobs = list(self._jobs)
+            for job in jobs:
+                job.announce_stop()
+            if self.join(min(EXCUSE_INTERVAL, max(cancel_at - time.monotonic(), 0))):
                 return
-            jobs = list(self._jobs)
+            if time.monotonic() >= cancel_at:
+                break
         log.warning("the webhook is stopping: cancelling %d jobs that are still running", len(jobs))
         for job in jobs:
             job.stop()

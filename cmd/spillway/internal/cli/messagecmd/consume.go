@@ -190,10 +190,8 @@ func runConsume(ctx context.Context, env *app.Env, args []string, f consumeFlags
 	o := client.ConsumerOptions{
 		Parallelism: f.workers, Claims: f.workers, MaxMessages: f.batch, Prefetch: f.prefetch(),
 		Wait: f.waitFirst.D, VisibilityTimeout: f.visibility.D, FetchBelow: queue.MaxInlineMessageBytes,
-		// Wait for running commands to finish, unless a second signal arrives.
-		DrainTimeout: queue.MaxVisibilityTimeout,
-		Limit:        int64(min(f.max, math.MaxInt64)),
-		NoAck:        f.noAck, StopWhenEmpty: !f.follow, TryOnce: !f.follow, OutageTimeout: s.Timeout,
+		Limit: int64(min(f.max, math.MaxInt64)),
+		NoAck: f.noAck, StopWhenEmpty: !f.follow, TryOnce: !f.follow, OutageTimeout: s.Timeout,
 		NoDefaultBackoff: true, // --retry-delay sets the delay
 		AckLate:          true, // a command that was stopped fails, whatever its exit code
 	}
@@ -465,10 +463,8 @@ func (s *consumeStats) onResult(m *client.Received, err error) {
 		var retry *client.RetryError
 		deadLettered := m.DeadLetters(err)
 		switch {
-		case errors.Is(err, client.ErrClaimLost) && deadLettered:
-			err = errLastClaimLost
 		case errors.Is(err, client.ErrClaimLost):
-			err = errClaimLost
+			err, deadLettered = errClaimLost, false
 		case exited != nil:
 			err = exited // without the reason, which the command has already printed
 		case errors.As(err, &retry):
@@ -518,10 +514,8 @@ func (s *consumeStats) failed() uint64 {
 	return s.evicted + uint64(len(s.failing))
 }
 
-var (
-	errLastClaimLost = errors.New("its claim ended before it was acknowledged")
-	errClaimLost     = fmt.Errorf("%w, so it will be delivered again", errLastClaimLost)
-)
+// errClaimLost does not say what becomes of the message, because an operator may have skipped or dead-lettered it.
+var errClaimLost = errors.New("its claim ended before it was acknowledged")
 
 // onError reports failed requests that the consumer retries, and counts expired messages.
 func (s *consumeStats) onError(err error) {

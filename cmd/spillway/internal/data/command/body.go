@@ -12,6 +12,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/lib/osfile"
 	"github.com/spillway-mq/spillway/internal/lib/spool"
+	"github.com/spillway-mq/spillway/internal/lib/tempbody"
 	"github.com/spillway-mq/spillway/internal/lib/tracecontext"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -33,7 +34,7 @@ func (c *Command) HandleFile(ctx context.Context, m *client.Received) error {
 		return fmt.Errorf("create a file in the temporary folder (%s): %w", osfile.TempDirVariable, err)
 	}
 	defer c.removeTempDir(dir)
-	path := filepath.Join(dir, "body")
+	path := filepath.Join(dir.Path, "body")
 	if err := m.Save(ctx, path); err != nil {
 		return FetchError(err)
 	}
@@ -99,28 +100,29 @@ func hideSignature(text string, env []string) string {
 }
 
 // createTempDir creates a directory that only this user can read, and that Terminate removes.
-func (c *Command) createTempDir() (string, error) {
+func (c *Command) createTempDir() (*tempbody.Reservation, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.terminated {
-		return "", context.Canceled
+		return nil, context.Canceled
 	}
-	parent, err := filepath.Abs(os.TempDir()) // the command may change its working directory
+	dir, err := c.tempNames.Reserve()
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	dir, err := os.MkdirTemp(parent, "spillway-body-")
-	if err == nil {
-		c.tempDirs = append(c.tempDirs, dir)
+	if err := os.Mkdir(dir.Path, 0o700); err != nil {
+		_ = dir.Remove()
+		return nil, err
 	}
-	return dir, err
+	c.tempDirs = append(c.tempDirs, dir)
+	return dir, nil
 }
 
-func (c *Command) removeTempDir(dir string) {
-	if err := os.RemoveAll(dir); err != nil { // the command has done its work, so its message must not fail
+func (c *Command) removeTempDir(dir *tempbody.Reservation) {
+	if err := dir.Remove(); err != nil { // the command has done its work, so its message must not fail
 		_, _ = fmt.Fprintln(c.Stderr, "spillway: a temporary file remains:", err)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.tempDirs = slices.DeleteFunc(c.tempDirs, func(d string) bool { return d == dir })
+	c.tempDirs = slices.DeleteFunc(c.tempDirs, func(d *tempbody.Reservation) bool { return d == dir })
 }

@@ -22,6 +22,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/watchdog"
 	"github.com/spillway-mq/spillway/internal/lib/pattern"
+	"github.com/spillway-mq/spillway/internal/lib/tempbody"
 	"github.com/spillway-mq/spillway/internal/lib/tracecontext"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -47,8 +48,9 @@ type Command struct {
 
 	mu         sync.Mutex // guards the fields below
 	running    map[*os.Process]struct{}
-	tempDirs   []string // hold the files of HandleFile
-	terminated bool     // set by Terminate; no new command may start
+	tempNames  tempbody.Namer
+	tempDirs   []*tempbody.Reservation // hold the files of HandleFile
+	terminated bool                    // set by Terminate; no new command may start
 }
 
 const (
@@ -168,7 +170,7 @@ func (c *Command) Terminate() {
 		_ = terminate(p)
 	}
 	for _, dir := range c.tempDirs {
-		_ = os.RemoveAll(dir)
+		_ = dir.Remove()
 	}
 }
 

@@ -1,0 +1,109 @@
+package client
+
+// This file implements "Excuses" of docs/internals/consumers.md.
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// excuseInterval is how often a stop looks for handlers that have timed out, and repeats an excuse that has failed.
+const excuseInterval = 250 * time.Millisecond
+
+// excuseState is what the server knows of a claim.
+type excuseState int8
+
+const (
+	notExcused excuseState = iota
+	excused
+	// maybeExcused follows a request that has failed.
+	maybeExcused
+)
+
+// setExcuse extends claims, and tells the server whether their expiry is excused. Results are as for Extend.
+func (c *Client) setExcuse(
+	ctx context.Context, topic, subscription string, receipts []Receipt, visibility time.Duration, want excuseState,
+) ([]error, error) {
+	return c.settle(ctx, topic, subscription, settlement{verb: "extend", receipts: receipts, body: func(texts []string) any {
+		return &wire.ExtendRequest{Receipts: texts, VisibilityTimeout: Seconds(visibility), CountDelivery: new(want == notExcused)}
+	}})
+}
+
+// excuseAfter returns the state of the ith message of a call of setExcuse. A final error counts as success, because repeating cannot help.
+func excuseAfter(want excuseState, results []error, i int, err error) excuseState {
+	if err == nil {
+		err = results[i]
+	}
+	if err == nil || claimLost(err) || isPermanent(err) {
+		return want
+	}
+	return maybeExcused
+}
+
+// announceStop waits until r.ctx ends, and then keeps the claims excused, so that a kill costs them no attempt. It returns when
+// lifetime ends.
+func (r *consumerRun) announceStop(lifetime context.Context) {
+	select {
+	case <-r.ctx.Done():
+	case <-lifetime.Done():
+		return
+	}
+	for {
+		r.noteTimeouts()
+		toExcuse, toWithdraw := r.leases.excusesOfStop()
+		r.leases.sendExcuse(lifetime, toExcuse, excused)
+		r.leases.sendExcuse(lifetime, toWithdraw, notExcused)
+		if !sleepUntilDone(lifetime, excuseInterval) {
+			return
+		}
+	}
+}
+
+// noteTimeouts marks the messages of the handlers that have exceeded HandlerTimeout, unless DrainTimeout has canceled them first.
+func (r *consumerRun) noteTimeouts() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i := range r.slots {
+		if s := &r.slots[i]; s.current != nil && s.deadline.hasPassed() && r.handlers.Err() == nil {
+			s.current.timedOut.Store(true)
+		}
+	}
+}
+
+// excusesOfStop returns the messages whose excuse a stop has to change. Those whose handlers have failed are about to be released.
+func (l *leases) excusesOfStop() (toExcuse, toWithdraw []*delivery) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, d := range l.held {
+		switch timedOut := d.timedOut.Load(); {
+		case d.finished, d.failed:
+		case timedOut && d.excuse != notExcused:
+			toWithdraw = append(toWithdraw, d)
+		case !timedOut && d.excuse != excused:
+			toExcuse = append(toExcuse, d)
+		}
+	}
+	return toExcuse, toWithdraw
+}
+
+// sendExcuse reports whether the server has the wanted state for all messages that it still holds. It leaves lost claims to the next
+// extension, because a message may just have been settled.
+func (l *leases) sendExcuse(ctx context.Context, ds []*delivery, want excuseState) (stored bool) {
+	stored = true
+	for chunk := range slices.Chunk(ds, queue.MaxReceipts) {
+		attemptCtx, cancel := context.WithTimeout(ctx, min(max(l.visibility/4, minSettleTimeout), settleGrace/2))
+		results, err := l.c.client.setExcuse(attemptCtx, l.c.topic, l.c.subscription, receiptsOf(chunk), l.visibility, want)
+		cancel()
+		l.mu.Lock()
+		for i, d := range chunk {
+			d.excuse = excuseAfter(want, results, i, err)
+			stored = stored && d.excuse == want
+		}
+		l.mu.Unlock()
+	}
+	return stored
+}
