@@ -212,6 +212,29 @@ func TestJobFailsBeforeTheFunctionsDeadline_Slow(t *testing.T) {
 	}
 }
 
+func TestInvocationOutlastsItsHandlerIfTheJobCannotBeReleased_Slow(t *testing.T) {
+	t.Parallel()
+	f, event := oneJob(t, client.SubscriptionConfig{}, time.Hour)
+	c := f.clientVia(func(r *http.Request) (*http.Response, error) {
+		if path.Base(r.URL.Path) == "release" {
+			return htmlPage(http.StatusForbidden, ""), nil
+		}
+		return http.DefaultTransport.RoundTrip(r)
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+	var returned atomic.Bool
+	_, err := f.lambda(c, func(context.Context, *client.Received) error {
+		<-ctx.Done()
+		time.Sleep(100 * time.Millisecond)
+		returned.Store(true)
+		return nil
+	}).Invoke(ctx, event)
+	if err == nil || !returned.Load() {
+		t.Errorf("got the error %v; the handler has returned: %v", err, returned.Load())
+	}
+}
+
 func TestExtendJobMovesTheEndOfTheHandler(t *testing.T) {
 	t.Parallel()
 	f, event := oneJob(t, client.SubscriptionConfig{}, time.Hour)

@@ -59,13 +59,12 @@ func (h *LambdaHandler) Invoke(ctx context.Context, event []byte) ([]byte, error
 		return nil, err
 	}
 	if job != nil {
-		if err := job.run(ctx, handlers, margin/4); err != nil {
-			return nil, err
-		}
+		err := job.run(ctx, handlers, margin/4)
 		// A handler that ignores its context would resume during the next invocation. If it lasts, Lambda ends the process instead.
-		select {
-		case <-job.done:
-		case <-ctx.Done():
+		// That may be a little after the deadline of ctx.
+		<-job.done
+		if err != nil {
+			return nil, err
 		}
 	}
 	return []byte("null"), nil

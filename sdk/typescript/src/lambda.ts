@@ -1,7 +1,7 @@
 // A handler as a Lambda function.
 import { toError } from "./errors.js";
 import { startJob } from "./job.js";
-import { Target, TRIGGER_OPTIONS, type TriggerOptions } from "./trigger.js";
+import { type Cutoff, Target, TRIGGER_OPTIONS, type TriggerOptions } from "./trigger.js";
 import { type BatchResponse, handleBatch } from "./trigger-batch.js";
 import { parseEvent } from "./trigger-event.js";
 import { MAX_TIMER } from "./waiting.js";
@@ -16,6 +16,7 @@ export type LambdaContext = { getRemainingTimeInMillis(): number };
 /**
  * Returns the handler of a Lambda function for a trigger of either mode. `T` is the type of `message.json()`.
  * An invocation fails only if its event is not from Spillway, or if a job could not be started or settled.
+ * It lasts as long as its handlers, so one that ignores `message.signal` ends with the function's timeout.
  */
 export function lambdaHandler<T = unknown>(options: TriggerOptions<T>): (event: unknown, context?: LambdaContext) => Promise<BatchResponse> {
   const target = new Target("lambdaHandler", options, TRIGGER_OPTIONS);
@@ -27,7 +28,8 @@ export function lambdaHandler<T = unknown>(options: TriggerOptions<T>): (event: 
     const deadline = new AbortController();
     const timedOut = (): void => deadline.abort(toError({ code: "handler_timeout", message: "the function was about to exceed its timeout" }));
     const timer = remaining <= MAX_TIMER ? setTimeout(timedOut, 1000 * (remaining - reserve)) : undefined;
-    const cutoff = { signal: deadline.signal, grace: reserve / 4 };
+    const abandoned: Promise<unknown>[] = [];
+    const cutoff: Cutoff = { signal: deadline.signal, grace: reserve / 4, onAbandoned: (ended) => abandoned.push(ended) };
     try {
       if ("batch" in parsed) return await handleBatch(target, parsed.batch, cutoff);
       const job = await startJob(target, parsed.job, remaining - reserve);
@@ -36,6 +38,8 @@ export function lambdaHandler<T = unknown>(options: TriggerOptions<T>): (event: 
       return { batchItemFailures: [] };
     } finally {
       clearTimeout(timer);
+      // Lambda would resume these handlers during the next invocation. If they last until the timeout, it ends the process instead.
+      await Promise.allSettled(abandoned);
     }
   };
 }

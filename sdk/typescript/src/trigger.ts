@@ -34,7 +34,12 @@ export const TRIGGER_OPTIONS: Record<keyof TriggerOptions, Rule> = {
 };
 
 /** Ends the handling of an event. When `signal` aborts, the handler is cancelled with its reason and has `grace` seconds to return. */
-export type Cutoff = { signal: AbortSignal; grace: number };
+export type Cutoff = {
+  signal: AbortSignal;
+  grace: number;
+  /** Receives the end of a handler that has not returned within that time. */
+  onAbandoned?: (ended: Promise<unknown>) => void;
+};
 
 export const NO_ADDRESS = "Spillway's address is not configured: set SPILLWAY_ENDPOINT, or pass the option client";
 
@@ -115,7 +120,8 @@ export class Attempt<T> {
       };
       cutoff.signal.addEventListener("abort", cutOff, { signal: ended.signal });
     });
-    const outcome = await Promise.race([this.#processor.attempt(this.claim), abandoned]);
+    const attempt = this.#processor.attempt(this.claim);
+    const outcome = await Promise.race([attempt, abandoned]);
     ended.abort();
     if (outcome === "handled") return undefined;
     if (typeof outcome === "object") return outcome;
@@ -124,6 +130,7 @@ export class Attempt<T> {
     const { id } = this.claim.entry;
     const message = `the handler of message ${id} is still running after its cancellation; pass message.signal to slow calls`;
     this.subscription.warn(toError({ code: "handler_abandoned", message, details: { id } }));
+    cutoff.onAbandoned?.(attempt);
     return { error: cancellation.reason };
   }
 

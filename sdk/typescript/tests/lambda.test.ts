@@ -122,22 +122,38 @@ test("a failed job is released as a consumer would release it, and its invocatio
   }
 });
 
-test("a job is released shortly before the function's deadline, also if its handler ignores that", async (t) => {
+test("a job is released shortly before the function's deadline", async (t) => {
   const heldTimers = holdTimers(t, 800);
-  for (const [work, codes] of [
-    [untilCancelled, ["handler_timeout"]],
-    [() => new Promise(() => {}), ["handler_timeout", "handler_abandoned"]],
-  ] as const) {
-    const { producer, queueEvents, options, warnings, failures, deadLetter } = await setUpTrigger(t, { max_deliveries: 1 });
-    producer.send("a");
-    const next = await queueEvents();
-    const handler = (message: Message): unknown => (heldTimers()[0].fire(), work(message));
-    await lambdaHandler({ ...options, handler })(await next(), remaining(900));
-    assert.ok(failures[0] instanceof HandlerTimeoutError);
-    assert.deepEqual(warnings.map(({ code }) => code), codes);
-    assert.match(JSON.stringify((await deadLetter()).headers), /about to exceed its timeout/);
-  }
+  const { producer, queueEvents, options, warnings, failures, deadLetter } = await setUpTrigger(t, { max_deliveries: 1 });
+  producer.send("a");
+  const next = await queueEvents();
+  const handler = (message: Message): unknown => (heldTimers()[0].fire(), untilCancelled(message));
+  await lambdaHandler({ ...options, handler })(await next(), remaining(900));
+  assert.ok(failures[0] instanceof HandlerTimeoutError);
+  assert.deepEqual(warnings.map(({ code }) => code), ["handler_timeout"]);
+  assert.match(JSON.stringify((await deadLetter()).headers), /about to exceed its timeout/);
 });
+
+for (const mode of ["async", "sync"]) {
+  test(`an invocation in the mode ${mode} reports a handler that ignores the deadline, and lasts as long as it`, async (t) => {
+    const heldTimers = holdTimers(t, 800);
+    const { producer, queueEvents, options, warnings, deadLetter } = await setUpTrigger(t, { max_deliveries: 1 });
+    producer.send("a");
+    const event = mode === "async" ? await (await queueEvents())() : eventOf({});
+    let finish = (): void => {};
+    let report = (_error: unknown): void => {};
+    const reported = new Promise((resolve) => (report = resolve));
+    const handler = (): Promise<void> => (heldTimers()[0].fire(), new Promise((resolve) => (finish = resolve)));
+    const invocation = lambdaHandler({ ...options, handler, on_failure: (...details) => report(details) })(event, remaining(900));
+
+    await reported;
+    if (mode === "async") assert.match(JSON.stringify((await deadLetter()).headers), /about to exceed its timeout/);
+    assert.deepEqual(warnings.map(({ code }) => code), ["handler_timeout", "handler_abandoned"]);
+    assert.equal(await Promise.race([invocation, new Promise((resolve) => setTimeout(resolve, 100, "running"))]), "running");
+    finish();
+    assert.equal((await invocation).batchItemFailures.length, mode === "async" ? 0 : 1);
+  });
+}
 
 test("a handler is cancelled 1 to 5 seconds before the deadline", async (t) => {
   const timer = t.mock.method(globalThis, "setTimeout");
