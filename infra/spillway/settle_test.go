@@ -120,6 +120,32 @@ func TestAsyncFunctionsOfOtherStacks(t *testing.T) {
 	wantNote(t, s.Construct, "error", "GrantSettle: ")
 }
 
+func TestTriggerIsComparedWithTheReservedConcurrency(t *testing.T) {
+	app := awscdk.NewApp(&awscdk.AppProps{Outdir: jsii.String(t.TempDir()), BuiltinCloudFormationValidation: jsii.Bool(false)})
+	stack := awscdk.NewStack(app, jsii.String("A"), nil)
+	s, err := spillway.New(stack, "Spillway", &spillway.Props{CodeDir: codeDir(t)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	parameter := awscdk.NewCfnParameter(stack, jsii.String("Reserved"), &awscdk.CfnParameterProps{Type: jsii.String("Number")})
+	for name, reserved := range map[string]*float64{"none": nil, "enough": jsii.Number(10), "unknown": parameter.ValueAsNumber(), "low": jsii.Number(2)} {
+		fn := newSlowHandler(stack, name)
+		if resource, ok := fn.Node().DefaultChild().(awslambda.CfnFunction); ok && reserved != nil {
+			resource.SetReservedConcurrentExecutions(reserved)
+		}
+		s.OnMessages("videos", name, fn.AddAlias(jsii.String("live"), nil), &spillway.TriggerProps{Mode: queue.TriggerAsync, JobTimeout: time.Hour})
+	}
+	var warnings []string
+	for _, note := range *s.Construct.Node().Metadata() {
+		if text := fmt.Sprint(note.Data); strings.Contains(text, "reserved concurrency") {
+			warnings = append(warnings, text)
+		}
+	}
+	if len(warnings) != 1 || !strings.Contains(warnings[0], "videos/low: the trigger's concurrency is 10, but the function's reserved concurrency is only 2") {
+		t.Errorf("got the warnings %q", warnings)
+	}
+}
+
 func TestTriggersOfAnImportedDeployment(t *testing.T) {
 	app, stack, deployment := serviceApp(t)
 	videos := deployment.Declare(stack, "Topics", nil).Topic("videos", nil)

@@ -183,6 +183,11 @@ func (s *Subscription) setFunctionTrigger(fn awslambda.IFunction, props *Trigger
 	if warning := trigger.TimeoutWarning(config, timeout, longest); warning != "" {
 		s.warn("functionTimeout", warning)
 	}
+	if reserved, known := reservedConcurrencyOf(fn); known {
+		if problem, fix := trigger.CompareConcurrency(config, reserved); problem != "" {
+			s.warn("functionConcurrency", problem+"; "+fix)
+		}
+	}
 	if async || props != nil && props.GrantSettle {
 		if err := s.letSettle(fn); err != nil {
 			s.fail(err)
@@ -269,4 +274,21 @@ func timeoutOf(fn awslambda.IFunction) time.Duration {
 	default:
 		return time.Duration(*timeout.ToSeconds(nil)) * time.Second
 	}
+}
+
+// reservedConcurrencyOf reports false if fn has no reserved concurrency, or only the deployment can tell.
+func reservedConcurrencyOf(fn awslambda.IFunction) (reserved int, known bool) {
+	function, defined := definitionOf(fn)
+	if !defined {
+		return 0, false
+	}
+	resource, ok := function.Node().DefaultChild().(awslambda.CfnFunction)
+	if !ok {
+		return 0, false
+	}
+	value := resource.ReservedConcurrentExecutions()
+	if value == nil || *awscdk.Token_IsUnresolved(value) {
+		return 0, false
+	}
+	return int(*value), true
 }

@@ -65,18 +65,19 @@ func tablesSource(groups []group) (string, error) {
 
 func limits() map[string]float64 {
 	return map[string]float64{
-		"nameLength":     queue.MaxNameBytes,
-		"recordSize":     grant.MaxRecordBytes,
-		"batchSize":      queue.MaxClaimMessages,
-		"batchWindow":    trigger.MaxBatchWindow.Seconds(),
-		"concurrency":    trigger.MaxConcurrency,
-		"runningJobs":    queue.MaxRunningJobs,
-		"maxHops":        trigger.MaxMaxHops,
-		"timeout":        trigger.MaxTimeout.Seconds(),
-		"defaultTimeout": trigger.TimeoutFor(0).Seconds(),
-		"coldStart":      (trigger.TimeoutFor(time.Minute) - time.Minute).Seconds(),
-		"minJobTimeout":  queue.MinJobTimeout.Seconds(),
-		"jobTimeout":     queue.MaxJobTimeout.Seconds(),
+		"nameLength":         queue.MaxNameBytes,
+		"recordSize":         grant.MaxRecordBytes,
+		"batchSize":          queue.MaxClaimMessages,
+		"batchWindow":        trigger.MaxBatchWindow.Seconds(),
+		"concurrency":        trigger.MaxConcurrency,
+		"defaultConcurrency": trigger.DefaultConcurrency,
+		"runningJobs":        queue.MaxRunningJobs,
+		"maxHops":            trigger.MaxMaxHops,
+		"timeout":            trigger.MaxTimeout.Seconds(),
+		"defaultTimeout":     trigger.TimeoutFor(0).Seconds(),
+		"coldStart":          (trigger.TimeoutFor(time.Minute) - time.Minute).Seconds(),
+		"minJobTimeout":      queue.MinJobTimeout.Seconds(),
+		"jobTimeout":         queue.MaxJobTimeout.Seconds(),
 	}
 }
 

@@ -205,6 +205,9 @@ const (
 	maxTargetBytes = 4096
 )
 
+// DefaultConcurrency is that of a function, webhook or command.
+const DefaultConcurrency = 10
+
 // MaxRetryAfter bounds Result.RetryAfter.
 const MaxRetryAfter = time.Hour
 
@@ -275,7 +278,7 @@ func normalizeAsync(c Config) (Config, error) {
 }
 
 func normalizeLimits(c Config, maxConcurrency int) (Config, error) {
-	c.BatchSize, c.Concurrency, c.MaxHops = cmp.Or(c.BatchSize, 1), cmp.Or(c.Concurrency, 10), cmp.Or(c.MaxHops, 16)
+	c.BatchSize, c.Concurrency, c.MaxHops = cmp.Or(c.BatchSize, 1), cmp.Or(c.Concurrency, DefaultConcurrency), cmp.Or(c.MaxHops, 16)
 	c.BatchWindow, c.Timeout = c.BatchWindow.Round(time.Millisecond), cmp.Or(c.Timeout, defaultTimeout).Round(time.Millisecond)
 	return c, cmp.Or(
 		queue.Whole("batch_size", c.BatchSize, 1, queue.MaxClaimMessages),

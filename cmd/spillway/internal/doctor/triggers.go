@@ -28,8 +28,8 @@ type Trigger struct {
 
 // TargetFunction describes the function of a trigger.
 type TargetFunction struct {
-	// Reserved reports whether it has a reserved concurrency, which is no part of Facts.Concurrency.
-	Reserved Fact[bool]
+	// Reserved is its reserved concurrency, which is no part of Facts.Concurrency, or nil if it has none.
+	Reserved Fact[*int]
 	Timeout  Fact[time.Duration]
 }
 
@@ -41,7 +41,8 @@ func checkTriggers(f *Facts) []Finding {
 	case len(f.Triggers.Value.Calling)+f.Triggers.Value.FanOuts == 0:
 		return nil
 	}
-	return append([]Finding{checkTriggerConcurrency(f)}, checkTriggerTimeouts(f.Triggers.Value.Calling)...)
+	calling := f.Triggers.Value.Calling
+	return slices.Concat([]Finding{checkTriggerConcurrency(f)}, checkReservedConcurrency(calling), checkTriggerTimeouts(calling))
 }
 
 // triggerDemand is the number of functions that run at once when every trigger has a backlog.
@@ -58,7 +59,7 @@ func demandOf(f *Facts) triggerDemand {
 	d := triggerDemand{dispatchers: f.Triggers.Value.FanOuts}
 	for _, t := range f.Triggers.Value.Calling {
 		d.dispatchers += dispatchersOf(&t.Config, max(f.Functions[Consume].Value.Timeout, t.Timeout+time.Minute))
-		if t.Local == nil || t.Local.Reserved.Value {
+		if t.Local == nil || t.Local.Reserved.Value != nil {
 			continue
 		}
 		d.targets += t.Concurrency
@@ -106,12 +107,30 @@ func checkTriggerConcurrency(f *Facts) Finding {
 	case !exposed:
 		return c.ok("%s, but sends have a reserved concurrency", usage)
 	}
-	fix := `raise "Concurrent executions" of AWS Lambda in Service Quotas, lower the triggers' concurrency, or give their functions a reserved concurrency`
+	fix := `raise "Concurrent executions" of AWS Lambda in Service Quotas, or lower the triggers' concurrency`
 	if demand.uncertain {
-		fix += "; allow yourself lambda:GetFunctionConcurrency if they have one already"
+		fix += "; allow yourself lambda:GetFunctionConcurrency if their functions have a reserved concurrency"
 	}
 	c.subject = demand.largest.Name
 	return c.bad(Warn, fix, "%s, so sends can fail while they have a backlog", usage)
+}
+
+// checkReservedConcurrency finds the triggers that ask more of their function than Lambda admits.
+func checkReservedConcurrency(triggers []Trigger) (findings []Finding) {
+	var compared bool
+	for _, t := range triggers {
+		if t.Local == nil || t.Local.Reserved.Value == nil {
+			continue
+		}
+		compared = true
+		if problem, fix := trigger.CompareConcurrency(t.Config, *t.Local.Reserved.Value); problem != "" {
+			findings = append(findings, check{"triggers.reserved", t.Name}.bad(Warn, fix, "%s", problem))
+		}
+	}
+	if compared && len(findings) == 0 {
+		return []Finding{check{"triggers.reserved", ""}.ok("no trigger exceeds its function's reserved concurrency")}
+	}
+	return findings
 }
 
 // checkTriggerTimeouts finds the functions that have been given more time since their trigger was set. It leaves out jobs, which can be extended.

@@ -22,6 +22,7 @@ func TestTriggersLeaveRoomForSends(t *testing.T) {
 		t.Mode = queue.TriggerAsync
 		return t
 	}
+	reserving := func(n int) *doctor.TargetFunction { return &doctor.TargetFunction{Reserved: fact(&n)} }
 	standard := sync("orders/billing", 10, 30*time.Second, local)
 	type triggers = []doctor.Trigger
 	type reserved = map[doctor.Function]int
@@ -34,12 +35,15 @@ func TestTriggersLeaveRoomForSends(t *testing.T) {
 		want string
 	}{
 		"a default trigger":        {triggers: triggers{standard}, quota: 1000, want: "ok triggers.concurrency|11 of the account's 1000|ok triggers.timeout"},
-		"a new account":            {triggers: triggers{standard}, quota: 10, want: "warn triggers.concurrency orders/billing|11 of the account's 10"},
+		"a new account":            {triggers: triggers{standard}, quota: 10, want: "warn triggers.concurrency orders/billing|11 of the account's 10|or lower the triggers' concurrency\n"},
 		"nine tenths":              {triggers: triggers{standard, async(886, local)}, fanOuts: 2, quota: 1000, want: "ok triggers.concurrency|900 of"},
 		"more than nine tenths":    {triggers: triggers{standard, async(887, local)}, fanOuts: 2, quota: 1000, want: "warn triggers.concurrency videos/encode"},
 		"a webhook":                {triggers: triggers{async(20_000, nil)}, quota: 10, want: "ok triggers.concurrency|occupy 1 of"},
 		"long calls":               {triggers: triggers{sync("a/b", 100, 14*time.Minute, nil)}, quota: 10, want: "warn triggers.concurrency|occupy 15 of"},
-		"a reserved target":        {triggers: triggers{async(5000, &doctor.TargetFunction{Reserved: fact(true)})}, quota: 100, want: "ok triggers.concurrency|occupy 1 of"},
+		"a reserved target":        {triggers: triggers{async(5000, reserving(5000))}, quota: 100, want: "ok triggers.concurrency|occupy 1 of|ok triggers.reserved"},
+		"throttled jobs":           {triggers: triggers{async(10, reserving(2))}, quota: 100, want: "warn triggers.reserved videos/encode|concurrency is 10|only 2|Lambda's queue|concurrency to 2"},
+		"throttled calls":          {triggers: triggers{sync("a/b", 3, time.Minute, reserving(2))}, quota: 100, want: "warn triggers.reserved a/b|throttles"},
+		"a stopped function":       {triggers: triggers{async(1, reserving(0))}, quota: 100, want: "warn triggers.reserved videos/encode|runs nothing|pause"},
 		"reserved sends":           {triggers: triggers{async(5000, local)}, quota: 1000, reserved: reserved{doctor.Produce: 50}, want: "ok triggers.concurrency|sends have"},
 		"sends at the URL":         {triggers: triggers{async(5000, local)}, quota: 1000, reserved: reserved{doctor.Produce: 50}, functionURL: true, want: "warn triggers.concurrency"},
 		"reserved dispatchers":     {fanOuts: 200, quota: 100, reserved: reserved{doctor.Consume: 200}, want: "ok triggers.concurrency|occupy 0 of"},
@@ -49,7 +53,7 @@ func TestTriggersLeaveRoomForSends(t *testing.T) {
 		},
 		"an unreadable function": {
 			triggers: triggers{sync("a/b", 100, time.Minute, &doctor.TargetFunction{
-				Reserved: trouble[bool](doctor.Denied, ""), Timeout: trouble[time.Duration](doctor.Denied, ""),
+				Reserved: trouble[*int](doctor.Denied, ""), Timeout: trouble[time.Duration](doctor.Denied, ""),
 			})},
 			quota: 100, want: "warn triggers.concurrency|lambda:GetFunctionConcurrency|unknown triggers.timeout",
 		},

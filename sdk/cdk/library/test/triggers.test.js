@@ -47,6 +47,24 @@ for (const [seconds, options, expected, warning] of [
   });
 }
 
+for (const [reserved, options, warning] of [
+  [undefined, { concurrency: 1000 }],
+  [10, ASYNC],
+  [2, { concurrency: 2 }],
+  [2, ASYNC, /concurrency is 10, .* only 2, so jobs wait in Lambda's queue.*lower the trigger's concurrency to 2/],
+  [2, { concurrency: 3 }, /concurrency is 3, .* only 2, so Lambda throttles its calls/],
+  [0, ASYNC, /runs nothing/],
+  ['a parameter', ASYNC],
+]) {
+  test(`a reserved concurrency of ${reserved} is compared with the options [${Object.keys(options).join()}]`, () => {
+    const { stack, orders } = newOrders();
+    const value = typeof reserved === 'string' ? new CfnParameter(stack, 'R', { type: 'Number' }).valueAsNumber : reserved;
+    const alias = newFunction(stack, 'Bill', { reservedConcurrentExecutions: value }).addAlias('live');
+    alias.addEventSource(new SpillwayEventSource(orders, 'billing', options));
+    assert.match(warningsOf(alias).join(), warning ?? /^$/);
+  });
+}
+
 for (const [kind, make] of Object.entries({
   imported: (stack) => lambda.Function.fromFunctionName(stack, 'Bill', 'bill'),
   parameterized: (stack) => newFunction(stack, 'Bill', { timeout: Duration.seconds(new CfnParameter(stack, 'T', { type: 'Number' }).valueAsNumber) }),

@@ -98,7 +98,12 @@ func (s *surveyor) describeTargets(ctx context.Context, triggers []doctor.Trigge
 	parallel.ForAtMost(concurrentFunctions, len(local), func(i int) {
 		unqualified := functionParts.FindStringSubmatch(local[i])[3]
 		out, err := s.lambda.GetFunctionConcurrency(ctx, &lambda.GetFunctionConcurrencyInput{FunctionName: &unqualified})
-		targets[i].Reserved = factOf(out, err, func(out *lambda.GetFunctionConcurrencyOutput) bool { return out.ReservedConcurrentExecutions != nil })
+		targets[i].Reserved = factOf(out, err, func(out *lambda.GetFunctionConcurrencyOutput) *int {
+			if out.ReservedConcurrentExecutions == nil {
+				return nil
+			}
+			return new(int(*out.ReservedConcurrentExecutions))
+		})
 		function := s.function(ctx, local[i])
 		targets[i].Timeout = doctor.Fact[time.Duration]{Value: function.Value.Timeout, Failure: function.Failure}
 	})

@@ -1,6 +1,7 @@
 package survey_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -71,11 +72,11 @@ func TestFactsOfTriggers(t *testing.T) {
 	for _, tr := range found.Value.Calling {
 		line := tr.Name + tr.URL + tr.Secret
 		if tr.Local != nil && tr.Local.Timeout.Value == 45*time.Second {
-			line += fmt.Sprint(" reserved=", tr.Local.Reserved.Value)
+			line += fmt.Sprint(" reserved=", *cmp.Or(tr.Local.Reserved.Value, new(-1)))
 		}
 		got = append(got, line)
 	}
-	want := []string{"jobs/account", "jobs/alias reserved=true", "jobs/name reserved=false", "jobs/region", "jobs/webhook"}
+	want := []string{"jobs/account", "jobs/alias reserved=5", "jobs/name reserved=-1", "jobs/region", "jobs/webhook"}
 	slices.Sort(got)
 	if !slices.Equal(got, want) || found.Value.FanOuts != 1 || found.Failure != nil {
 		t.Errorf("got %q with %d fan-outs (%v), want %q with one", got, found.Value.FanOuts, found.Failure, want)

@@ -66,6 +66,7 @@ export const LIMITS = {
   "batchWindow": 300,
   "coldStart": 10,
   "concurrency": 1000,
+  "defaultConcurrency": 10,
   "defaultTimeout": 30,
   "jobTimeout": 43200,
   "maxHops": 1000,

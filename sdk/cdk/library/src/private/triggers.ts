@@ -1,5 +1,5 @@
 import { Annotations, Duration, Stack, Token } from 'aws-cdk-lib';
-import { IFunction } from 'aws-cdk-lib/aws-lambda';
+import { CfnFunction, IFunction } from 'aws-cdk-lib/aws-lambda';
 import type { SpillwayEventSourceOptions } from '../event-source';
 import { TriggerMode, TriggerOptions } from '../settings.generated';
 import type { Subscription } from '../subscription';
@@ -41,6 +41,11 @@ export function addTrigger(subscription: Subscription, target: IFunction, option
   const allowed = secondsOf(isAsync ? options.jobTimeout : timeout);
   if (functionTimeout && allowed && allowed < functionTimeout) {
     warn('functionTimeout', timeoutWarning(isAsync, functionTimeout, allowed));
+  }
+  const reserved = (definition?.node.defaultChild as CfnFunction | undefined)?.reservedConcurrentExecutions;
+  const concurrency = options.concurrency ?? LIMITS.defaultConcurrency;
+  if (reserved !== undefined && !Token.isUnresolved(reserved) && !Token.isUnresolved(concurrency) && concurrency > reserved) {
+    warn('functionConcurrency', concurrencyWarning(isAsync, concurrency, reserved));
   }
 
   if (options.grantSettle ?? isAsync) {
@@ -110,4 +115,15 @@ function timeoutWarning(isAsync: boolean, functionTimeout: number, allowed: numb
       ? `a call can take at most ${LIMITS.timeout} seconds, so use the mode ASYNC for longer jobs`
       : "raise the trigger's timeout, or omit it to take the function's";
   return `${start} the trigger gives up on a call after ${allowed}, and then repeats it; ${advice}`;
+}
+
+function concurrencyWarning(isAsync: boolean, concurrency: number, reserved: number): string {
+  if (reserved === 0) {
+    return 'the function has a reserved concurrency of 0, so it runs nothing; raise that, or pause the subscription';
+  }
+  const effect = isAsync ? "jobs wait in Lambda's queue, unless the function hands them off" : 'Lambda throttles its calls';
+  return (
+    `the trigger's concurrency is ${concurrency}, but the function's reserved concurrency is only ${reserved}, so ${effect}; ` +
+    `lower the trigger's concurrency to ${reserved}, or raise the function's`
+  );
 }
