@@ -11,7 +11,8 @@
 //
 //   - the account's quota of concurrent functions, cold starts and timeouts;
 //   - the queue of asynchronous invocations, with its size limit, retries, backoff and [EventFaults];
-//   - a trigger's function, which in asynchronous mode hands jobs of over 14.5 minutes to containers outside the quota;
+//   - a trigger's function, which in asynchronous mode hands jobs of over 14.5 minutes to containers outside the quota, and whose
+//     reserved concurrency can fall to 0;
 //   - API Gateway's rate limit for each route;
 //   - Parameter Store's default quota and page size, for the functions' reads of the grant records;
 //   - CPU in proportion to a function's memory, with fixed costs for each kind of work (internal/aws/lambdacpu);

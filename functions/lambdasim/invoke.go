@@ -1,6 +1,7 @@
 package lambdasim
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"io"
@@ -65,14 +66,15 @@ func (a *Account) callHandler(w http.ResponseWriter, payload []byte) {
 		_, _ = io.WriteString(w, `{"errorType":"Error"}`)
 		return
 	}
-	a.config.Handler(payload)
-	_, _ = io.WriteString(w, "null") // a recorder cannot fail
+	_, _ = io.WriteString(w, cmp.Or(string(a.config.Handler(payload)), "null")) // a recorder cannot fail
 }
 
 // runAsyncHandler is the eventAttempt of the user's function.
 func (a *Account) runAsyncHandler(payload []byte) (admitted bool, err error) {
-	if !a.acquireHandler() {
-		return false, nil
+	var stopped bool
+	a.locked(func() { stopped = a.handlerStopped })
+	if stopped || !a.acquireHandler() {
+		return stopped, nil // the event of a stopped function is not retried
 	}
 	defer a.releaseHandler()
 	ctx, cancel := context.WithTimeout(a.ctx, handlerTimeout)
@@ -80,11 +82,15 @@ func (a *Account) runAsyncHandler(payload []byte) (admitted bool, err error) {
 	return true, a.config.AsyncHandler(ctx, payload)
 }
 
+// StopHandler sets the reserved concurrency of the user's function to 0, or restores it. Running invocations continue. Lambda throttles
+// all further calls, and discards all events.
+func (a *Account) StopHandler(stopped bool) { a.locked(func() { a.handlerStopped = stopped }) }
+
 // acquireHandler counts a further invocation of the user's function, unless Lambda throttles it.
 func (a *Account) acquireHandler() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if limit := a.config.HandlerConcurrency; limit > 0 && a.handlers >= limit || !a.takeQuota() {
+	if limit := a.config.HandlerConcurrency; a.handlerStopped || limit > 0 && a.handlers >= limit || !a.takeQuota() {
 		return false
 	}
 	a.handlers++

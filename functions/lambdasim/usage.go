@@ -24,6 +24,8 @@ type Usage struct {
 	Table         storetimes.Counts
 	Parameters    ParameterUsage
 	Events        EventUsage
+	// Alarms counts the runs of the leader that have reported a subscription with an error to CloudWatch.
+	Alarms int
 	// ErrorResponses counts responses by their source and status, as in "produce 429" or "quota 503".
 	ErrorResponses map[string]int
 	// Bill has the dollars for each item. It leaves out storage, metrics, alarms and the dashboard.
@@ -55,6 +57,7 @@ type usage struct {
 	since                        time.Time
 	tableBefore                  storetimes.Counts
 	peak, gatewayUnits, logBytes int
+	alarms                       int
 	presigned                    meter.Row
 	parameters                   ParameterUsage
 	events                       EventUsage
@@ -79,7 +82,7 @@ func (a *Account) Usage() Usage {
 	defer a.mu.Unlock()
 	u := Usage{
 		Functions: make(map[string]FunctionUsage), PeakFunctions: a.usage.peak, Table: table.Sub(a.usage.tableBefore),
-		ErrorResponses: maps.Clone(a.usage.errorResponses), Parameters: a.usage.parameters, Events: a.usage.events,
+		ErrorResponses: maps.Clone(a.usage.errorResponses), Parameters: a.usage.parameters, Events: a.usage.events, Alarms: a.usage.alarms,
 		Bill: map[string]float64{
 			"gateway": float64(a.usage.gatewayUnits) * gatewayUnitPrice, "logs": float64(a.usage.logBytes) * logBytePrice,
 			"presigned S3": a.usage.presigned.Cost(prices).Total,

@@ -296,6 +296,14 @@ func New(d Deps) *System {
 		JobsEnded: func(ctx context.Context, m *catalog.Map, sub *record.Subscription, retried bool) {
 			s.Triggers.OnSettled(ctx, m, sub, retried)
 		},
+		Starts: consume.StartWatcher{
+			OnStarted: func(ctx context.Context, sub *record.Subscription, handedOver queue.Millis) {
+				s.Triggers.OnStarted(ctx, sub, handedOver)
+			},
+			JudgeUnstarted: func(ctx context.Context, sub *record.Subscription, claims []record.Claim, now queue.Millis) ([]*record.Retry, error) {
+				return s.Triggers.JudgeUnstarted(ctx, sub, claims, now)
+			},
+		},
 	})
 	views, cursors, mover := s.Consume.Views, s.Consume.Cursors, s.Consume.Mover
 	s.LogRead = logread.New(logread.Deps{

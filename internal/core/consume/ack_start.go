@@ -31,7 +31,7 @@ type StartRequest struct {
 
 // Start moves each receipt's message from its live claim into a new one, with the same delivery count. The old receipt is then
 // invalid. A receipt fails with CodeClaimLost if its claim has expired or ended, or was started with another token. The other errors
-// are those of Renew. The cost is one read and one update for each claim.
+// are those of Renew. The cost is one read and one update for each claim, and that of StartWatcher.OnStarted for a watched job.
 func (s *Service) Start(ctx context.Context, req StartRequest) ([]Renewed, error) {
 	if n := len(req.Token); n < 1 || n > queue.MaxStartTokenBytes {
 		return nil, queue.Invalid("start", queue.MaxStartTokenBytes, "must be 1 to %d bytes, not %d", queue.MaxStartTokenBytes, n)
@@ -101,11 +101,20 @@ func (rs *receiptSet) moveToClaim(ctx context.Context, to queue.ClaimID, visibil
 		err = rs.settleOnce(attemptCtx, cursors.Settlement{Update: u, Read: cur}).Err
 		failed, conflict := meta.AsConditionFailed(err)
 		if !conflict {
+			contender.Reset()                         // the report must not hold the cursor's row lock
+			rs.reportStart(ctx, cur.Claims[rs.claim]) // even after an error, because a repeat would not find that claim
 			return cur, moved, err
 		}
 		attemptCtx, cur, err = contender.AwaitRecord(ctx, cursors.Current(failed), rs.key())
 	}
 	return nil, nil, err
+}
+
+// reportStart tells the trigger that the job of a claim has started, if its dispatcher has asked for that.
+func (rs *receiptSet) reportStart(ctx context.Context, from record.Claim) {
+	if excuse := from.Parts[0].Excuse; excuse.IsUnstarted() && excuse != record.ExcuseUnstarted && rs.sub.Policy().LongClaims {
+		rs.s.Starts.OnStarted(ctx, rs.sub, from.FirstDelivered)
+	}
 }
 
 // planMove returns the update for moveToClaim, and the offsets that it moves. Its condition fails unless the set's claim is still as
@@ -120,6 +129,9 @@ func (rs *receiptSet) planMove(cur *record.Cursor, to queue.ClaimID, visibility 
 	u = cursors.EmptyUpdate(cur)
 	u.Drop, u.Wake = []record.Claim{from}, rs.wakeScope()
 	started := record.Claim{ID: to, Attempt: from.Attempt, FirstDelivered: cmp.Or(from.FirstDelivered, now), Reason: from.Reason}
+	if cursors.IsNotStarted(started.Reason) {
+		started.Reason = ""
+	}
 	if earlier, ok := cur.Claims[to]; ok { // the handler has started other messages of a shared claim with the same token
 		u.Drop, started = append(u.Drop, earlier), earlier
 	}

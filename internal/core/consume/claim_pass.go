@@ -28,6 +28,7 @@ type claimRequest struct {
 	byReference bool
 	longPoll    bool
 	selector    *Selector
+	handOver    *HandOver
 	freeSlots   *int
 	consumer    record.ConsumerHash
 	// tag is set in a request of another server. The IDs of its claims begin with tag, so that the sender can find them if the
@@ -74,7 +75,7 @@ func (s *Service) newClaimRequest(in *ClaimRequest) (claimRequest, error) {
 		// Bodies that are not part of the response are limited only if the caller asks for that.
 		limits:     cursors.Budget{MessagesLeft: messages, BytesLeft: bytes, LimitsBytes: !in.ByReference || in.MaxBytes != 0},
 		visibility: in.Visibility, stayVisible: in.StayVisible, fifo: in.FIFO, byReference: in.ByReference, selector: in.Selector,
-		longPoll: in.Wait > 0, consumer: record.HashConsumer(in.Consumer), freeSlots: in.FreeSlots,
+		longPoll: in.Wait > 0, consumer: record.HashConsumer(in.Consumer), freeSlots: in.FreeSlots, handOver: in.HandOver,
 	}, nil
 }
 

@@ -374,7 +374,7 @@ func (p *plan) addClaim(sels []*cursors.Selection) {
 			pc.claim.Parts[n-1].Hi = r.Hi
 			continue
 		}
-		pc.claim.Parts = append(pc.claim.Parts, record.Part{OffsetRange: r, Expires: expires})
+		pc.claim.Parts = append(pc.claim.Parts, record.Part{OffsetRange: r, Expires: expires, Excuse: c.req.handOver.excuse(pc.revertTo.Reason)})
 	}
 	p.update.Add = append(p.update.Add, pc.claim)
 	p.claims = append(p.claims, pc)

@@ -28,12 +28,13 @@ const (
 // deadLetterExhausted moves the due messages of a record whose deliveries are exhausted to the dead-letter topic. It
 // returns the latest known state of the record, even with an error.
 func (g *claimGroup) deadLetterExhausted(ctx context.Context, a *recordAttempt, cur *record.Cursor) (*record.Cursor, error) {
-	if cur == nil || !g.sub.DeadLetters() {
-		return cur, nil
+	cur, err := g.judgeUnstarted(ctx, cur) // which may use up a delivery
+	if err != nil || cur == nil || !g.sub.DeadLetters() {
+		return cur, err
 	}
 	from := move.Source{Map: g.m, Subscription: g.sub, Segment: a.seg, Cursor: cur.Key(), View: a.view}
 	moves := 0
-	cur, err := g.s.deadLetter(from, cur, func(cur *record.Cursor, limit int) (meta.Op, []move.Message, error) {
+	cur, err = g.s.deadLetter(from, cur, func(cur *record.Cursor, limit int) (meta.Op, []move.Message, error) {
 		moves++
 		if moves > maxMovesPerClaim {
 			g.incomplete, g.movesLeft = true, true
@@ -95,7 +96,7 @@ func planExhausted(ctx context.Context, from move.Source, cur *record.Cursor, no
 
 // exhaustedReason returns the reason of the dead letters that an exhausted entry becomes.
 func exhaustedReason(sub *record.Subscription, d *cursors.DueEntry) string {
-	if sub.Policy().LongClaims && d.FailureReason() == cursors.ReasonClaimExpired {
+	if reason := d.FailureReason(); sub.Policy().LongClaims && (reason == cursors.ReasonClaimExpired || cursors.IsNotStarted(reason)) {
 		return move.ReasonJobTimeout
 	}
 	return cmp.Or(d.AsRetry().Reason, move.ReasonMaxDeliveries)

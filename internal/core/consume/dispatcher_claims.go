@@ -19,41 +19,64 @@ const JobEndWait = 5 * time.Second
 // LiveClaims returns the number of messages in each live claim of a subscription, and when the first of them expires. It reads all
 // records of its cursors.
 func (s *TriggerService) LiveClaims(ctx context.Context, m *catalog.Map, sub *record.Subscription) (_ map[queue.ClaimID]int, firstExpiry queue.Millis, _ error) {
-	live := make(map[queue.ClaimID]int)
-	err := s.eachLivePart(ctx, m, sub, func(_ queue.SegmentID, id queue.ClaimID, p record.Part) {
-		live[id] += p.Len()
-		firstExpiry = queue.Earlier(firstExpiry, p.Expires)
+	live, now := make(map[queue.ClaimID]int), s.Clock.Millis()
+	err := s.eachPart(ctx, m, sub, func(_ queue.SegmentID, claim *record.Claim, p record.Part) {
+		if p.Expires > now {
+			live[claim.ID] += p.Len()
+			firstExpiry = queue.Earlier(firstExpiry, p.Expires)
+		}
 	})
 	return live, firstExpiry, err
 }
 
-// LiveMessages returns when the claim on each message in flight expires. It reads what LiveClaims does, but its result does not
-// depend on claim IDs, which change when a job is started.
-func (s *TriggerService) LiveMessages(ctx context.Context, m *catalog.Map, sub *record.Subscription) (map[queue.MessageID]queue.Millis, error) {
-	live := make(map[queue.MessageID]queue.Millis)
-	err := s.eachLivePart(ctx, m, sub, func(seg queue.SegmentID, _ queue.ClaimID, p record.Part) {
-		for off := p.Lo; off < p.Hi; off++ {
-			live[queue.MessageID{Segment: seg, Offset: off}] = p.Expires
-		}
-	})
-	return live, err
+// JobClaim describes the claim of a job.
+type JobClaim struct {
+	HandedOver, Expires queue.Millis
+	Unstarted           bool
 }
 
-// eachLivePart visits the parts of claims that have not expired. It may visit one twice if a split moves it meanwhile.
-func (s *TriggerService) eachLivePart(
-	ctx context.Context, m *catalog.Map, sub *record.Subscription, visit func(queue.SegmentID, queue.ClaimID, record.Part),
+// MissedJobs describes the claims that have expired before their start.
+type MissedJobs struct {
+	// HandedOver is that of the latest, or 0 if there are none.
+	HandedOver queue.Millis
+	// InDoubt is set if IsInDoubt holds for one.
+	InDoubt bool
+}
+
+// LiveJobs returns the live claim of each message in flight.
+// It reads what LiveClaims does, but its result does not depend on claim IDs, which change when a job is started.
+func (s *TriggerService) LiveJobs(
+	ctx context.Context, m *catalog.Map, sub *record.Subscription,
+) (live map[queue.MessageID]JobClaim, missed MissedJobs, err error) {
+	live = make(map[queue.MessageID]JobClaim)
+	now := s.Clock.Millis()
+	err = s.eachPart(ctx, m, sub, func(seg queue.SegmentID, claim *record.Claim, p record.Part) {
+		job := JobClaim{HandedOver: claim.FirstDelivered, Expires: p.Expires, Unstarted: p.Excuse.IsUnstarted()}
+		switch {
+		case p.Expires > now:
+			for off := p.Lo; off < p.Hi; off++ {
+				live[queue.MessageID{Segment: seg, Offset: off}] = job
+			}
+		case job.Unstarted:
+			missed.HandedOver = max(missed.HandedOver, job.HandedOver)
+			missed.InDoubt = missed.InDoubt || IsInDoubt(claim)
+		}
+	})
+	return live, missed, err
+}
+
+// eachPart visits the parts of all claims. It may visit one twice if a split moves it meanwhile.
+func (s *TriggerService) eachPart(
+	ctx context.Context, m *catalog.Map, sub *record.Subscription, visit func(queue.SegmentID, *record.Claim, record.Part),
 ) error {
 	m, sub, err := m.ViewFor(ctx, sub)
 	if err != nil {
 		return err
 	}
-	now := s.Clock.Millis()
 	visitRecord := func(cur *record.Cursor) {
-		for id, claim := range cur.Claims {
+		for _, claim := range cur.Claims {
 			for _, p := range claim.Parts {
-				if p.Expires > now {
-					visit(cur.Segment, id, p)
-				}
+				visit(cur.Segment, &claim, p)
 			}
 		}
 	}

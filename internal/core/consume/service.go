@@ -84,6 +84,8 @@ type Deps struct {
 	// JobsEnded, unless nil, is called when a request has ended claims of a subscription with an asynchronous trigger, after all of
 	// the request's writes. retried says that their messages will be delivered again.
 	JobsEnded func(ctx context.Context, m *catalog.Map, sub *record.Subscription, retried bool)
+	// Starts is required if any claim has a HandOver.
+	Starts StartWatcher
 	// Ended, unless nil, is called when a claim has reached the end of a sealed topic, and that has not been announced yet.
 	Ended func(ctx context.Context, m *catalog.Map, sub *record.Subscription)
 	// CheckResultTopic, unless nil, is result.Service.Check. It is called only for a subscription with a result topic.

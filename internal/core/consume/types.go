@@ -44,6 +44,8 @@ type ClaimRequest struct {
 	ByReference bool
 	// Selector, unless nil, restricts the claim to some messages.
 	Selector *Selector `json:"-"`
+	// HandOver is set by the dispatcher of an asynchronous trigger, which claims one job at a time.
+	HandOver *HandOver `json:"-"`
 	// Ack lists receipts to acknowledge first, at most queue.MaxClaimReceipts. Receipts of a segment that the request
 	// claims from are acknowledged in the same update.
 	Ack []queue.Receipt

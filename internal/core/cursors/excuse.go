@@ -23,6 +23,9 @@ func ExpiryReason(claim *record.Claim, excuse record.Excuse) string {
 	if excuse == record.ExcuseStopped {
 		return Interrupted(claim.Reason)
 	}
+	if excuse.IsUnstarted() {
+		return NotStarted(Strikes(claim.Reason))
+	}
 	return ReasonClaimExpired
 }
 

@@ -110,17 +110,19 @@ func TestJobsHoldTheConcurrencyAndASettleStartsTheNext(t *testing.T) {
 func TestStoreCallsOfAJob(t *testing.T) {
 	simulate(t, setup{trigger: asyncTrigger(2)}, func(f *fixture) {
 		j := f.acceptJobs()
-		f.send(1)
-		j.wantOpen("the first job", sec, 1)
-		var started queue.Receipt
-		f.want("a start", opsDuring(f.Meter, func() {
-			req := consume.StartRequest{Topic: "t", Subscription: "s", Receipts: []queue.Receipt{j.take(0).Receipt}, Token: "a", Visibility: time.Hour}
-			results, err := f.Consume.Start(f.ctx, req)
-			f.Must(err)
-			started = results[0].Receipt
-		}), "get cursor 1, take 1")
-		f.want("an ack", opsDuring(f.Meter, func() { j.ack(started) }), "get trigger state 1, settle 1")
-		f.want("events, although nothing waits", f.after(sec).events, 1)
+		for i, ops := range []string{"get cursor 1, get trigger state 1, put trigger state 1, take 1", "get cursor 1, take 1"} {
+			f.send(1)
+			j.wantOpen("a job", sec, 1)
+			var started queue.Receipt
+			f.want(fmt.Sprint("start ", i), opsDuring(f.Meter, func() {
+				req := consume.StartRequest{Topic: "t", Subscription: "s", Receipts: []queue.Receipt{j.take(0).Receipt}, Token: "a", Visibility: time.Hour}
+				results, err := f.Consume.Start(f.ctx, req)
+				f.Must(err)
+				started = results[0].Receipt
+			}), ops)
+			f.want("an ack", opsDuring(f.Meter, func() { j.ack(started) }), "get trigger state 1, settle 1")
+			f.want("events, although nothing waits", f.after(sec).events, i+1)
+		}
 
 		f.send(10)
 		j.wantOpen("a backlog", 5*sec, 2)

@@ -155,6 +155,9 @@ func claimFirst(
 // beginClaim marks a job as claiming, and returns a request on which the pending acks are piggybacked.
 func (c *claimer) beginClaim(j *job, size int) consume.ClaimRequest {
 	req := c.view.claimRequest(size)
+	if c.view.async() {
+		req.HandOver = c.foreign.running.handOver(c.jobs.count(func(other *job) bool { return other != j }))
+	}
 	req.Ack, j.acksExpire = c.settler.takeAcks()
 	req.MaxBytes = c.view.consumer.MaxInlineBytes - j.bytes
 	if c.host != nil {

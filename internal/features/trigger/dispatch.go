@@ -107,7 +107,7 @@ func (s *Service) newDispatcher(view *triggerView, life lifetime, self *particip
 		d.heads.markID = ""
 		d.heads.read = life.host.heads.recent
 	}
-	d.running, d.settled, d.refusals = &runningJobs{clock: s.Clock, view: view}, &settleWatcher{}, &refusalLimit{}
+	d.running, d.settled, d.refusals = &runningJobs{clock: s.Clock, view: view, limit: &startLimit{view: view}}, &settleWatcher{}, &refusalLimit{}
 	d.foreign = &foreignClaims{clock: s.Clock, view: view, lease: d.lease, running: d.running}
 	d.rate = &rateWaiter{service: s, view: view, billed: life.billed()}
 	d.health = &targetHealth{clock: s.Clock, logger: s.Logger, view: view, lease: d.lease}
@@ -306,7 +306,7 @@ func (d *dispatcher) runTerm(ctx context.Context) (more bool, _ error) {
 	if err != nil {
 		return false, err
 	}
-	if d.outOfTime(now) || settled && d.view.active {
+	if d.outOfTime(now) || (settled || d.missedRefusal()) && d.view.active {
 		return true, nil
 	}
 	if saturated && d.view.active { // a commit would find no room either

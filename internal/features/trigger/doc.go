@@ -10,7 +10,7 @@
 //   - Lease and wake-up: topicView, lease, headWatcher and taskRunner, none of which needs a subscription.
 //   - The claim loop: claimer turns messages into jobs, caller delivers them, and settler acknowledges or releases them.
 //   - The claims of others: foreignClaims and, for an asynchronous trigger, runningJobs count them towards the concurrency. settled.go
-//     says how a dispatcher learns that they have ended.
+//     says how a dispatcher learns that they have ended. starts.go and start_limit.go handle a target that leaves its jobs unstarted.
 //   - Outages of the store: participant and the rest of outage.go keep running calls from being delivered again.
 //   - Failures: targetHealth puts a target that keeps failing into a cooldown, in which prober chooses its messages
 //     (probe.go, sweep.go and neighbors.go). suspects and split.go keep bad messages from delaying good ones, and refusalLimit

@@ -40,6 +40,15 @@ func (h *targetHealth) adoptDeferral() {
 	}
 }
 
+// adoptRecovery ends the cooldown if another dispatcher has stored a newer success. A probe that takes minutes outlasts its dispatcher's
+// term, so the holder of the lease would never see one succeed.
+func (h *targetHealth) adoptRecovery() {
+	if stored := h.lease.state.healthOf(h.view.sub.Trigger); h.inCooldown() && stored.Cooldown == 0 && stored.LastSuccess > h.LastSuccess {
+		h.TriggerHealth = recovered(h.TriggerHealth)
+		h.LastSuccess = stored.LastSuccess
+	}
+}
+
 // changed reports whether the health has changed enough to justify a write.
 func (h *targetHealth) changed() bool {
 	stored := &h.lease.state.TriggerHealth
@@ -53,9 +62,13 @@ func (h *targetHealth) deferralUnsaved() bool {
 }
 
 // mergeInto is the stateEdit that stores the health. While another dispatcher holds the lease, it adds only the last
-// success, the last failure and a Retry-After.
+// success, which ends a cooldown, the last failure and a Retry-After.
 func (h *targetHealth) mergeInto(next *record.TriggerState, heldByOther bool) {
 	modified := h.view.sub.Trigger.Modified
+	h.adoptRecovery()
+	if heldByOther && next.Modified == modified && h.Failures == 0 && h.LastSuccess > next.LastSuccess {
+		next.TriggerHealth = recovered(next.TriggerHealth)
+	}
 	next.LastSuccess = max(next.LastSuccess, h.LastSuccess)
 	if h.LastFailure > next.LastFailure {
 		next.LastFailure, next.LastError = h.LastFailure, h.LastError

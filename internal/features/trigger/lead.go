@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -112,7 +113,7 @@ func (d *dispatcher) startWork(ctx context.Context, now queue.Millis) {
 // room returns how many calls this dispatcher may have in flight. It can be negative.
 func (d *dispatcher) room(now queue.Millis) int {
 	calls, _ := d.health.limits(now)
-	return d.refusals.apply(calls) - d.foreign.calls()
+	return d.running.limit.apply(d.refusals.apply(calls)) - d.foreign.calls()
 }
 
 // saturated reports whether the claims of others use up the concurrency, and those who end them will report that.
@@ -132,7 +133,7 @@ func (d *dispatcher) leavesForeignClaims(now queue.Millis) bool {
 func (d *dispatcher) roomDue() queue.Millis {
 	expiry := d.foreign.firstExpiry
 	if d.view.async() {
-		expiry = d.running.firstExpiry
+		expiry = queue.Earlier(d.running.firstExpiry, d.running.limit.CheckAt)
 	}
 	if d.health.deferred(d.service.Clock.Millis()) {
 		return d.health.DeferredUntil
@@ -190,6 +191,7 @@ func (d *dispatcher) load(ctx context.Context) error {
 	if changes.reconfigured {
 		d.health.reconfigure()
 		d.refusals.clear()
+		d.running.limit.StartLimit = record.StartLimit{}
 	}
 	if changes.switchedMode {
 		d.foreign.forget()
@@ -271,7 +273,7 @@ func (d *dispatcher) nextWakeup(now queue.Millis) queue.Millis {
 	}
 	if d.view.async() {
 		interval := d.running.interval()
-		times = append(times, d.settled.polledAt.Add(interval), d.running.countedAt.Add(interval), d.claimer.pace.resumesAt())
+		times = append(times, d.settled.polledAt.Add(interval), d.running.countedAt.Add(interval), d.claimer.pace.resumesAt(), d.running.limit.CheckAt)
 	}
 	if !d.view.active || d.storeErrors.last != nil {
 		times[0] = 0

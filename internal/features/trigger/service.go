@@ -287,6 +287,7 @@ func (s *Service) Describe(ctx context.Context, m *catalog.Map, sub *record.Subs
 		h.RetryAt = max(h.RetryAt, h.DeferredUntil)
 	}
 	out.Health = Health{TriggerHealth: h, Drops: st.Drops, DeadLetters: st.DeadLetters, Duplicates: st.Duplicates()}
+	out.Health.Starts = startHealthOf(&st.TriggerState, sub.Trigger, s.Clock.Millis())
 	out.Health.ReplayFrom, out.Health.MaybeReplayed = replayFrom(&st.TriggerState, sub)
 	if out.Suspended() {
 		out.Health.LastFailure, out.Health.LastError = m.Topic.Modified, out.Suspension.message()

@@ -78,10 +78,12 @@ func (d *dispatcher) acquire(ctx context.Context) error {
 		if next.Owner != d.lease.owner {
 			d.settled.polledAt = d.service.Clock.Millis()
 			d.running.adopt(next.Jobs)
+			d.running.limit.StartLimit = next.StartLimit(d.view.sub.Trigger)
 			if d.view.async() && next.Modified == d.lease.state.Modified { // otherwise the limit was that of another config
 				d.refusals.RefusalLimit = next.Jobs.RefusalLimit
 			}
 		}
+		next.SetStartLimit(d.running.limit.StartLimit)
 		next.Jobs = record.TriggerJobs{} // if this dispatcher dies, the next one has to count
 	})
 	d.applyNote()
@@ -101,6 +103,7 @@ func (d *dispatcher) release(ctx context.Context, saturated bool) (settled bool,
 		if awaits {
 			next.SetSettleNote(record.NoteAwaited)
 		}
+		next.SetStartLimit(d.running.limit.StartLimit)
 		if d.view.async() {
 			next.Jobs = record.TriggerJobs{Counted: d.running.known, AtMost: d.running.atMost + len(d.jobs.all), RefusalLimit: d.refusals.RefusalLimit}
 		}

@@ -55,6 +55,7 @@ type Health struct {
 	Duplicates uint64
 	// RunningJobs is nil unless the trigger is asynchronous, and its jobs were counted.
 	RunningJobs *uint64
+	Starts      StartHealth
 }
 
 // Event requests a dispatcher for a trigger. It may be lost or duplicated.

@@ -19,6 +19,8 @@ const (
 	queuedJobsIfGrowing = 2
 	// jobWaitMemory is how long a JobWait is valid. It exceeds the interval at which a topic is checked for alarms.
 	jobWaitMemory = 5 * time.Minute
+	// notStartingFor is how long a target may start no job after a timeout. The retry of a job whose event was lost starts sooner.
+	notStartingFor = 10 * time.Minute
 )
 
 // JobWait is what the history remembers of messages that wait for running jobs. The records do not show how long the finished jobs
@@ -40,10 +42,18 @@ func (d diagnosis) targetRefuses() bool {
 	return d.Trigger != nil && d.Trigger.Health.Failures >= persistentFailures
 }
 
+// jobConcurrency returns the trigger's concurrency, which is lower while its target leaves jobs unstarted.
+func (d diagnosis) jobConcurrency() int {
+	if d.Trigger != nil && d.Trigger.Health.Starts.Limit != 0 {
+		return d.Trigger.Health.Starts.Limit
+	}
+	return d.Subscription.Trigger.Concurrency
+}
+
 // hasUnusedConcurrency reports whether the trigger could have started another job for some time, but has not.
 func (d diagnosis) hasUnusedConcurrency() bool {
 	claimable := d.claimableByKey()
-	if claimable == 0 || d.InFlight >= uint64(d.Subscription.Trigger.Concurrency) || d.HeldByLimit > 0 { // #nosec G115 -- it is positive
+	if claimable == 0 || d.InFlight >= uint64(d.jobConcurrency()) || d.HeldByLimit > 0 { // #nosec G115 -- it is positive
 		return false
 	}
 	return d.Now.Sub(max(claimable, d.Rate.AllowedAt, d.unlessFuture(d.LastClaim))) >= TriggerIdleAfter
@@ -112,6 +122,29 @@ func (d diagnosis) longestWaitForJob() time.Duration {
 	return d.Now.Sub(max(cmp.Or(since, d.Now), d.started()))
 }
 
+// jobsNotStarting reports a target that has started jobs before, but no longer does. Their timeouts do not count, so no dead letter shows it.
+func (d diagnosis) jobsNotStarting() *wire.Problem {
+	if d.Trigger == nil || d.Trigger.Health.Starts.NoneSince == 0 || d.unfinished() == 0 || d.isStopped() {
+		return nil
+	}
+	starts := d.Trigger.Health.Starts
+	p := &wire.Problem{
+		Code: wire.ProblemJobsTimingOut, Severity: wire.SeverityWarning, Messages: d.unfinished(), Since: wire.Time(starts.NoneSince),
+		Command: d.command("pending list"),
+		Cause: fmt.Sprintf("The trigger's target accepts jobs, but has started none for at least %s. They time out, and keep their attempts.",
+			FormatDuration(d.Now.Sub(starts.NoneSince)+d.Subscription.Trigger.JobTimeout)),
+		Action: "Read the target's log. Check that it has Spillway's address and the right to consume, and does not crash before it starts a job. ",
+	}
+	if d.Subscription.Trigger.Function != "" {
+		p.Action += "Check the function's reserved concurrency and the account's quota. "
+	}
+	p.Action += "The trigger recovers by itself."
+	if starts.Repeatedly || d.Now.Sub(starts.NoneSince) >= notStartingFor {
+		p.Severity = wire.SeverityError
+	}
+	return p
+}
+
 // jobsTimingOut reports a target that accepts jobs, but settles none of them in time. The trigger's health cannot show that, because
 // its calls succeed.
 func (d diagnosis) jobsTimingOut() *wire.Problem {
@@ -132,7 +165,7 @@ func (d diagnosis) jobsTimingOut() *wire.Problem {
 			"that it has Spillway's address and the right to consume, and that it does not crash. ",
 	}
 	if d.Subscription.Trigger.Function != "" {
-		p.Action += "If Lambda throttles the function, events wait in Lambda's queue: lower the trigger's concurrency, or raise the function's. "
+		p.Action += "If Lambda throttles the function, events wait in Lambda's queue: raise its concurrency. "
 	}
 	p.Action += "If jobs need more time, raise the trigger's --job-timeout, or extend them."
 	continues := d.Now.Sub(t.Last) <= timeout+d.baseLatency()

@@ -67,7 +67,10 @@ func simulate(t *testing.T, queues int) (r result) {
 			}
 		}
 		seen := &sightings{first: make(map[string]time.Time)}
-		a := lambdasim.New(t, lambdasim.Config{Seed: 1, Log: seen, Handler: func(event []byte) { _, _ = seen.Write(event) }})
+		a := lambdasim.New(t, lambdasim.Config{Seed: 1, Log: seen, Handler: func(event []byte) []byte {
+			_, _ = seen.Write(event)
+			return nil
+		}})
 		ctx, admin, native := t.Context(), a.Admin().SQS(), a.Admin().Native()
 		time.Sleep(2 * time.Minute)
 		url := func(i int) *string { return lambdasim.QueueURL(fmt.Sprintf("q%06d", i)) }

@@ -38,6 +38,8 @@ const (
 	duplicatesTag  AdvisoryTag = 1
 	ReplayPointTag AdvisoryTag = 2
 	settleNoteTag  AdvisoryTag = 3
+	startsTag      AdvisoryTag = 4
+	startLimitTag  AdvisoryTag = 5
 )
 
 // TagDedupHash is the only entry of a Delayed: the Dedup.Hash of an uploaded body. A batch contains the dedup IDs of its

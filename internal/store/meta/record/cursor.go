@@ -79,6 +79,18 @@ type Excuse uint8
 // ExcuseStopped means that the consumer has announced its stop while it was working on the messages.
 const ExcuseStopped Excuse = 1
 
+// These excuses mean that the job of an asynchronous trigger has not started (docs/internals/triggers.md#jobs-that-do-not-start).
+const (
+	ExcuseUnstarted Excuse = 2
+	// ExcuseUnstartedWatched also asks the job's start to tell the trigger.
+	ExcuseUnstartedWatched Excuse = 3
+	// ExcuseUnstartedWithRoom does too, for a job that was refused before, and for which the target is known to have room now.
+	ExcuseUnstartedWithRoom Excuse = 4
+)
+
+// IsUnstarted reports whether e is the excuse of a job that has not started.
+func (e Excuse) IsUnstarted() bool { return e >= ExcuseUnstarted && e <= ExcuseUnstartedWithRoom }
+
 // WithRange returns a copy of the part for other offsets.
 func (p Part) WithRange(r OffsetRange) Part {
 	p.OffsetRange = r
