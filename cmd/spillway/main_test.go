@@ -110,7 +110,7 @@ func scriptCommand(ts *testscript.TestScript, name string, args ...string) *exec
 	cmd := exec.Command(path, args...)
 	cmd.Dir = ts.MkAbs(".")
 	for _, name := range []string{
-		"PATH", "WORK", "HOME", "TMPDIR", "GORACE", "GOGC", "SPILLWAY_ENDPOINT", "SPILLWAY_TOKEN",
+		"PATH", "WORK", "HOME", "TMPDIR", "GORACE", "GOGC", "SPILLWAY_ENDPOINT", "SPILLWAY_TOKEN", "SPILLWAY_JOB",
 		"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_EC2_METADATA_DISABLED", "AWS_ENDPOINT_URL",
 		"SPILLWAY_SQS_ACCESS_KEY_ID", "SPILLWAY_SQS_SECRET_ACCESS_KEY",
 	} {

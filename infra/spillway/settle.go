@@ -16,8 +16,8 @@ import (
 // endpointVariable is where the SDKs and the command line look for the API's URL.
 const endpointVariable = "SPILLWAY_ENDPOINT"
 
-// GrantSettle lets grantee start, extend, acknowledge and release the messages of one subscription by their receipts, and renew
-// their URLs. It cannot claim messages. Use it for the role of a container to which a function hands its jobs. topic is the
+// GrantSettle lets grantee start, read, extend, acknowledge and release the messages of one subscription by their receipts, and store
+// their results. It cannot claim messages. Use it for the role of a container to which a function hands its jobs. topic is the
 // topic's own name, which a trigger's events have, and not that of a link.
 func (d *Deployment) GrantSettle(grantee awsiam.IGrantable, topic, subscription string) {
 	if err := validateNames(topic, subscription); err != nil {

@@ -25,7 +25,7 @@ func (h *claimHold) release() {
 	}
 }
 
-// outlastsThrottling reports whether an ack is repeated although its time for retries has ended with err. The server sheds transactional
+// outlastsThrottling reports whether an ack is repeated although its claim has expired. The server sheds transactional
 // acks at random, so a few of very many are refused for that long, and giving up would run their jobs again.
 func (r *consumerRun) outlastsThrottling(d *delivery, err error) bool {
 	return r.transactionalAcks && errors.Is(err, ErrThrottled) && r.ctx.Err() == nil && !r.leases.isRevoked(d)

@@ -216,6 +216,16 @@ func (l *leases) lossOf(d *delivery) (expired, extensionFailed bool) {
 	return d.expired, d.extensionFailed
 }
 
+// claimEnd returns the earliest time at which a message's claim can end, or zero if it is settled or lost.
+func (l *leases) claimEnd(d *delivery) time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if d.finished {
+		return time.Time{}
+	}
+	return d.until
+}
+
 func (l *leases) isFinished(d *delivery) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -25,7 +25,16 @@ type resultItem struct {
 func (r *consumerRun) keepClaim(_ context.Context, m *Received) { m.result.keepsClaim.Store(true) }
 
 // stopping implements claimOwner.
-func (r *consumerRun) stopping() <-chan struct{} { return r.ctx.Done() }
+func (r *consumerRun) stopping() <-chan struct{} { return r.resultWait().Done() }
+
+// resultWait returns a context that ends when finished jobs must no longer wait for the result topic. Only a stop with a DrainTimeout
+// ends it.
+func (r *consumerRun) resultWait() context.Context {
+	if r.options.DrainTimeout == 0 {
+		return context.WithoutCancel(r.ctx)
+	}
+	return r.ctx
+}
 
 // ackWithResult queues the ack of a message that has a result. If messages of its key follow, it waits for the ack, because they must
 // overtake neither the result nor, if that is refused, the message's retry.
@@ -97,7 +106,7 @@ func (r *consumerRun) moreResultsFollow() bool {
 	return r.adaptiveAcks && r.metered.Load() && !r.ordered && len(r.ready) > 0
 }
 
-// storeResults acknowledges messages with their results. While the result topic is unavailable it keeps retrying, until the run stops.
+// storeResults acknowledges messages with their results. While the result topic is unavailable it keeps retrying; see resultWait.
 func (r *consumerRun) storeResults(ctx context.Context, items []resultItem) {
 	if !r.beforeAck() {
 		r.giveUpResults(ctx, items, "the consumer could not write it")
@@ -106,7 +115,7 @@ func (r *consumerRun) storeResults(ctx context.Context, items []resultItem) {
 	hold := claimHold{run: r}
 	defer hold.release()
 	for failed := 1; ; failed++ {
-		lastAttempt := r.ctx.Err() != nil
+		lastAttempt := r.resultWait().Err() != nil || ctx.Err() != nil
 		blocked, err := r.attemptResults(ctx, items)
 		if len(blocked) == 0 {
 			return
@@ -119,7 +128,7 @@ func (r *consumerRun) storeResults(ctx context.Context, items []resultItem) {
 			return
 		}
 		hold.acquire()
-		sleepUntilDone(r.ctx, r.client.retryDelay(failed, err))
+		sleepUntilDone(r.resultWait(), r.client.retryDelay(failed, err))
 		items = blocked
 	}
 }
@@ -157,7 +166,7 @@ func (r *consumerRun) attemptResults(ctx context.Context, items []resultItem) (b
 	}
 	var refused []resultItem
 	releases := make(map[ReleaseOptions][]*delivery)
-	r.settle(ctx, ds, send, func(d *delivery, err error) {
+	r.settleAcks(ctx, ds, send, func(d *delivery, err error) {
 		item := byReceipt[d.message.Receipt]
 		blockage, isBlocked := err.(blockedResultError) //nolint:errorlint // send does not wrap it
 		switch {

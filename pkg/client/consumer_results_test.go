@@ -144,6 +144,63 @@ func TestShutdownReleasesJobsThatWaitForTheResultTopic(t *testing.T) {
 	}
 }
 
+func TestShutdownWithoutADrainTimeoutWaitsForTheResultTopic(t *testing.T) {
+	t.Parallel()
+	for name, body := range resultSizes() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			faketime.Test(t, func(t *testing.T) {
+				s := newFake(t)
+				s.fill(1)
+				s.refuseResult = unavailableUntil(time.Now().Add(5 * time.Minute))
+				r := consumeWith(t, s, Options{OnWarning: func(string) {}}, ConsumerOptions{}, returns(body))
+				time.Sleep(time.Minute)
+				if err := r.stop(); err != nil || !slices.Equal(s.results, []string{body}) || len(s.releases) > 0 {
+					t.Errorf("got %v, %d results and the releases %+v", err, len(s.results), s.releases)
+				}
+			})
+		})
+	}
+}
+
+func TestFinishedJobsAreRetriedWhileTheirClaimsLast(t *testing.T) {
+	t.Parallel()
+	for name, body := range resultSizes() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			faketime.Test(t, func(t *testing.T) {
+				s := newFake(t)
+				s.fill(1)
+				end := time.Now().Add(10 * s.visibility)
+				s.refuseResult = func(queue.Offset) queue.Code {
+					return map[bool]queue.Code{true: queue.CodeUnavailable}[time.Now().Before(end)]
+				}
+				o := ConsumerOptions{Limit: 1, OutageTimeout: time.Second}
+				consumeWith(t, s, Options{OnWarning: func(string) {}}, o, returns(body)).finish()
+				if !slices.Equal(s.results, []string{body}) || len(s.releases) > 0 {
+					t.Errorf("got %d results and the releases %+v", len(s.results), s.releases)
+				}
+			})
+		})
+	}
+}
+
+func TestResultOfAnEndedJobIsReportedAndNotReleased(t *testing.T) {
+	t.Parallel()
+	for _, code := range []queue.Code{queue.CodeClaimLost, queue.CodeResultUnconfirmed} {
+		faketime.Test(t, func(t *testing.T) {
+			s := newFake(t)
+			s.fill(1)
+			s.refuseResult = func(queue.Offset) queue.Code { return code }
+			r := consume(t, s, ConsumerOptions{Limit: 1}, returns("done"))
+			r.finish()
+			if len(s.releases) > 0 || !errors.Is(errors.Join(r.errors()...), CodeError(code)) {
+				t.Errorf("%s: got the releases %+v and the errors %v", code, s.releases, r.errors())
+			}
+		})
+	}
+}
+
 func TestRefusedResultFailsOnlyItsMessage(t *testing.T) {
 	t.Parallel()
 	for _, code := range []queue.Code{queue.CodeNoResultTopic, queue.CodeTooLarge} {

@@ -481,7 +481,9 @@ func TestOnResultReportsEveryKindOfFailure(t *testing.T) {
 		"claim lost before": {handle: func(ctx context.Context, s *fakeServer) error { steal(s); return wait(ctx, time.Hour) }, want: ErrClaimLost},
 		"claim lost after":  {handle: func(_ context.Context, s *fakeServer) error { steal(s); return nil }, want: ErrClaimLost},
 		"no ack gets there": {server: func(s *fakeServer) {
-			s.faults = func(verb string, n int) fault { return fault{lostBefore: verb == "ack" || verb == "claims" && n > 0} }
+			s.faults = func(verb string, n int) fault {
+				return fault{lostBefore: verb == "ack" || verb == "extend" || verb == "claims" && n > 0}
+			}
 		}},
 		"ack is rejected": {server: func(s *fakeServer) {
 			s.faults = func(verb string, n int) fault {

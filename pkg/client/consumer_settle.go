@@ -139,7 +139,7 @@ func (r *consumerRun) releaseAll(ctx context.Context, released map[ReleaseOption
 
 // isRejection reports whether the server has permanently refused a release, and the message is still claimed.
 func isRejection(err error) bool {
-	return err != nil && !claimLost(err) && !isTransientOrTimeout(err) && !errors.Is(err, context.Canceled)
+	return err != nil && !jobEnded(err) && !isTransientOrTimeout(err) && !errors.Is(err, context.Canceled)
 }
 
 func (r *consumerRun) ack(ctx context.Context, ds []*delivery) {
@@ -149,16 +149,39 @@ func (r *consumerRun) ack(ctx context.Context, ds []*delivery) {
 		}
 		return r.client.Ack(ctx, r.topic, r.subscription, receipts)
 	}
-	for len(ds) > 0 {
-		var throttled []*delivery
-		r.settle(ctx, ds, send, func(d *delivery, err error) {
-			if r.outlastsThrottling(d, err) {
-				throttled = append(throttled, d)
-			} else {
-				r.finishAck(d, err)
+	r.settleAcks(ctx, ds, send, r.finishAck)
+}
+
+// settleAcks is settle for finished jobs, which it repeats for as long as their claims last.
+func (r *consumerRun) settleAcks(
+	ctx context.Context, ds []*delivery, send func(context.Context, []Receipt) ([]error, error), outcome func(*delivery, error),
+) {
+	var claimsEnd time.Time // zero in the first round, which also serves late acks
+	for round := 1; ; round++ {
+		roundCtx, cancel := ctx, func() {}
+		if claimsEnd.After(time.Now()) {
+			roundCtx, cancel = context.WithDeadline(ctx, claimsEnd)
+		}
+		var again []*delivery
+		var cause error
+		r.settle(roundCtx, ds, send, func(d *delivery, err error) {
+			end := r.leases.claimEnd(d)
+			claimed := isTransientOrTimeout(err) && time.Until(end) > 2*r.client.retry.MinDelay
+			if err == nil || ctx.Err() != nil || !claimed && !r.outlastsThrottling(d, err) {
+				outcome(d, err)
+				return
+			}
+			again, cause = append(again, d), err
+			if end.After(claimsEnd) {
+				claimsEnd = end
 			}
 		})
-		ds = throttled
+		cancel()
+		if len(again) == 0 {
+			return
+		}
+		sleepUntilDone(ctx, min(r.client.retryDelay(round, cause), max(time.Until(claimsEnd)/2, r.client.retry.MinDelay)))
+		ds = again
 	}
 }
 
@@ -175,8 +198,7 @@ func (r *consumerRun) finishAck(d *delivery, err error) {
 
 // settle retries send until each message has a final result, which it passes to outcome. Retrying keeps a brief outage
 // from causing the redelivery of every message handled during it. Meanwhile r.toSettle fills up and blocks its senders.
-// settle stops after the visibility timeout, or OutageTimeout if that is shorter; messages that are still unsettled are
-// redelivered when their claims expire.
+// settle stops after the visibility timeout, or OutageTimeout if that is shorter, and passes the last error to outcome.
 func (r *consumerRun) settle(
 	ctx context.Context, ds []*delivery, send func(context.Context, []Receipt) ([]error, error), outcome func(*delivery, error),
 ) {

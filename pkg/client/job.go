@@ -13,24 +13,82 @@ import (
 
 const (
 	opStartJob = "start job"
+	opReadJob  = "read job"
 	// startTimeout limits all attempts to start a job. It is below a trigger's default timeout, within which a webhook must respond.
 	startTimeout = 25 * time.Second
 )
 
-// Job refers to the job of an asynchronous trigger. Any process that may consume from the subscription can settle or extend the
-// job with it. Pass it on as JSON, or as the arguments of "spillway job". See Received.HandOff.
+// Job refers to the job of an asynchronous trigger. Any process that may settle the subscription's messages can read, extend and
+// settle the job with it. Pass it on as JSON, which "spillway job" reads too. See Received.HandOff.
 type Job struct {
 	Topic        string `json:"topic"`
 	Subscription string `json:"subscription"`
 	Receipt      string `json:"receipt"`
 }
 
+// ReadJob returns the message of a job, whose body it does not fetch if that is large; see Received.Open, Received.Save and Received.URL.
+// Those renew the body's URL while the job's claim is live. Errors are as for AckJob.
+func (c *Client) ReadJob(ctx context.Context, job Job) (*Received, error) {
+	var message *wire.Message
+	err := c.onJob(ctx, job, func([]Receipt) ([]error, error) {
+		var response wire.ReceiptsAnswer
+		in := &wire.ExtendRequest{Receipts: []string{job.Receipt}, Message: true}
+		r := &request{op: opReadJob, method: http.MethodPost, in: in, out: &response, consumes: true}
+		if err := c.onSubscription(ctx, job.Topic, job.Subscription, r, "extend"); err != nil {
+			return nil, err
+		}
+		if len(response.Results) != 1 {
+			return nil, malformed(opReadJob, errCount(len(response.Results), 1))
+		}
+		message = response.Results[0].Message
+		return []error{apiError(opReadJob, response.Results[0].Error)}, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	if message == nil {
+		return nil, malformed(opReadJob, errors.New("no message"))
+	}
+	m, err := receivedOfJSON(c, job.Topic, opReadJob, message)
+	if err != nil {
+		return nil, err
+	}
+	m.Topic, m.Subscription, m.origin.subscription = job.Topic, job.Subscription, job.Subscription
+	return m, m.Err
+}
+
 // AckJob acknowledges a job that has succeeded. The error is ErrClaimLost if the job no longer holds its message, for example
 // because it has timed out and was retried.
+//
+// So that an outage does not repeat the job, temporary failures are retried until ctx ends or for queue.MaxJobTimeout, unless
+// RetryPolicy.Attempts is 1.
 func (c *Client) AckJob(ctx context.Context, job Job) error {
+	return c.retryFinishedJob(ctx, func() error { return c.ackJob(ctx, job) })
+}
+
+// ackJob is AckJob with the retries of an ordinary request.
+func (c *Client) ackJob(ctx context.Context, job Job) error {
 	return c.onJob(ctx, job, func(receipts []Receipt) ([]error, error) {
 		return c.Ack(ctx, job.Topic, job.Subscription, receipts)
 	})
+}
+
+// retryFinishedJob repeats an ack for as long as a claim can last. The holder of a reference does not know when its own ends.
+func (c *Client) retryFinishedJob(ctx context.Context, ack func() error) error {
+	began, warn := time.Now(), c.outageWarning()
+	_, err := c.retryIf(ctx, 0, func(err error) bool {
+		retry := c.retry.Attempts > 1 && retryable(err, true) && time.Since(began) < queue.MaxJobTimeout
+		if retry {
+			warn(err)
+		}
+		return retry
+	}, ack)
+	return err
+}
+
+// jobEnded reports whether the error of an ack means that the receipt has nothing left to settle.
+func jobEnded(err error) bool {
+	return claimLost(err) || queue.CodeOf(err) == queue.CodeResultUnconfirmed
 }
 
 // RetryJob releases a job that has failed. Unless o has a delay, the message waits for the subscription's backoff, which by

@@ -29,6 +29,8 @@ type ResultAck struct {
 //
 // A message whose result is refused stays claimed. After ErrResultTopicUnavailable, extend its claim and repeat the ack. After
 // ErrNoResultTopic, ErrTooLarge or ErrInvalidArgument, release it. Once a request has succeeded, errors are reported per message.
+//
+// If a job has already ended otherwise than with this result, its error is ErrClaimLost, or ErrResultUnconfirmed if the server cannot tell.
 func (c *Client) AckWithResults(ctx context.Context, topic, subscription string, acks []ResultAck) ([]error, error) {
 	if n := len(acks); n == 0 || n > queue.MaxReceipts {
 		return nil, queue.Invalid("acks", queue.MaxReceipts, "must be 1 to %d, not %d", queue.MaxReceipts, n)
@@ -119,8 +121,8 @@ func (c *Client) sendResults(ctx context.Context, topic, subscription string, ac
 	return nil
 }
 
-// AckJobWithResult is AckJob with a result. It uploads a Body above 256 KiB first. If the result is refused, the job stays unsettled;
-// see AckWithResults for the errors.
+// AckJobWithResult is AckJob with a result. It uploads a Body above 256 KiB first, and waits while the result topic is unavailable.
+// If the result is refused, the job stays unsettled; see AckWithResults for the errors.
 func (c *Client) AckJobWithResult(ctx context.Context, job Job, result JobResult) error {
 	if size := int64(len(result.Body)); size > c.inlineResultLimit() && result.Object.Name == "" {
 		var err error
@@ -128,6 +130,11 @@ func (c *Client) AckJobWithResult(ctx context.Context, job Job, result JobResult
 			return err
 		}
 	}
+	return c.retryFinishedJob(ctx, func() error { return c.ackJobWithResult(ctx, job, result) })
+}
+
+// ackJobWithResult sends a result that needs no upload, with the retries of an ordinary request.
+func (c *Client) ackJobWithResult(ctx context.Context, job Job, result JobResult) error {
 	return c.onJob(ctx, job, func(receipts []Receipt) ([]error, error) {
 		return c.AckWithResults(ctx, job.Topic, job.Subscription, []ResultAck{{receipts[0], result}})
 	})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -12,7 +13,7 @@ import (
 )
 
 // PrepareResult makes a job's result of the next size bytes of r, 0 to queue.MaxUploadBytes. It reads up to 256 KiB into Body, and
-// uploads anything larger as Upload does, for which the job's claim must stay live. It needs only the right to consume.
+// uploads anything larger as Upload does, for which the job's claim must stay live. It is retried as AckJob is, and needs only the right to consume.
 func (c *Client) PrepareResult(ctx context.Context, job Job, r io.Reader, size int64, headers map[string]string) (JobResult, error) {
 	if _, err := job.parseReceipt(); err != nil {
 		return JobResult{}, err
@@ -62,6 +63,13 @@ func (c *Client) uploadResult(ctx context.Context, to *resultUpload, r io.Reader
 	}
 	u := c.newUpload(to.job.Topic, r, size, o)
 	u.result = to
+	// The context of a handler ends with its claim.
+	if to.message != nil && to.message.result != nil && to.message.result.owner != nil || c.retry.Attempts > 1 {
+		u.period, u.onOutage = queue.MaxJobTimeout, c.outageWarning()
+	}
+	if to.message != nil {
+		u.isFinal = resultTopicUnavailable // awaitResultTopic has waited as long as it may
+	}
 	var err error
 	result.Object, err = u.run(ctx)
 	return result, err
@@ -116,6 +124,16 @@ func (c *Client) awaitResultTopic(ctx context.Context, m *Received, attempt func
 		case <-ctx.Done():
 			return err
 		}
+	}
+}
+
+// outageWarning returns a function that warns once that a finished job waits for the server.
+func (c *Client) outageWarning() func(error) {
+	var once sync.Once
+	return func(err error) {
+		once.Do(func() {
+			c.onWarning("a finished job is not acknowledged yet, and is retried while its claim can last: " + err.Error())
+		})
 	}
 }
 

@@ -136,7 +136,7 @@ func (j *runningJob) run(ctx, interrupt context.Context, grace time.Duration) er
 	j.reportResult(j.message, err)
 	err = j.settle(ctx, err, shutdown)
 	j.reportError(j.message, err)
-	if claimLost(err) {
+	if jobEnded(err) {
 		return nil
 	}
 	return err
@@ -175,7 +175,7 @@ func (j *runningJob) settle(ctx context.Context, result error, shutdown bool) er
 		j.reportResult(j.message, result)
 	}
 	if result == nil {
-		return j.retryWhileClaimed(ctx, func(ctx context.Context) error { return j.client.AckJob(ctx, job) })
+		return j.retryWhileClaimed(ctx, func(ctx context.Context) error { return j.client.ackJob(ctx, job) })
 	}
 	o := j.releaseOptions(j.message, result, shutdown)
 	release := func(ctx context.Context) error { return j.client.RetryJob(ctx, job, o) }

@@ -61,7 +61,7 @@ func (j *runningJob) ackWithResult(ctx context.Context, result *JobResult) error
 	err := j.client.awaitResultTopic(ctx, j.message, func() error {
 		var blockage error
 		err := j.retryWhileClaimed(ctx, func(ctx context.Context) error {
-			err := j.client.AckJobWithResult(ctx, j.message.reference(), *result)
+			err := j.client.ackJobWithResult(ctx, j.message.reference(), *result)
 			if resultTopicUnavailable(err) {
 				blockage, err = err, nil
 			}

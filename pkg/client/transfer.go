@@ -30,6 +30,10 @@ type transfer struct {
 	// period, if set, limits retries by time instead of by RetryPolicy.Attempts.
 	period  time.Duration
 	onRetry func(error) // may be nil
+	// onOutage, unless nil, is called when a piece has used up RetryPolicy.Attempts, and is retried nevertheless.
+	onOutage func(error)
+	// isFinal, unless nil, reports whether an error ends the transfer although it is retryable.
+	isFinal func(error) bool
 	// advances counts the events that restart the retry limit of every piece.
 	advances atomic.Uint64
 }
@@ -56,7 +60,7 @@ func (r *retrier) restart() {
 func (r *retrier) run(ctx context.Context, op string, attempt func() error) error {
 	for {
 		err := attempt()
-		if err == nil || !retryable(err, true) || hasType[sourceError](err) {
+		if err == nil || !retryable(err, true) || hasType[sourceError](err) || r.isFinal != nil && r.isFinal(err) {
 			return err
 		}
 		if err := r.backOff(ctx, op, err); err != nil {
@@ -86,6 +90,9 @@ func (r *retrier) backOff(ctx context.Context, op string, cause error) error {
 	}
 	if r.onRetry != nil {
 		r.onRetry(cause)
+	}
+	if r.onOutage != nil && r.failed == r.client.retry.Attempts {
+		r.onOutage(cause)
 	}
 	switch {
 	case sleep(ctx, delay):

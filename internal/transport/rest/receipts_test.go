@@ -193,7 +193,7 @@ func TestReceiptGrantsNothing(t *testing.T) {
 	a.Must(a.Topics.Rename(t.Context(), "shop.linked", "vault.linked", true))
 	a.Must(a.Topics.Rename(t.Context(), "shop.target", "vault.target", false))
 
-	for _, topic := range []string{"hr.pay", "hr.old", "shop.jobs", "shop.linked", "shop.never"} {
+	for _, topic := range []string{"hr.pay", "hr.old", "shop.jobs", "shop.linked", "shop.never", "shop.staff"} {
 		wantEqual(t, "another team's receipt at "+topic, succeeds("s3cret", topic, theirs), false)
 	}
 	wantEqual(t, "no token", succeeds("", "shop.jobs", ours), false)

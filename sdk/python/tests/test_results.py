@@ -267,9 +267,28 @@ class ConsumerResults(ResultSupport, TriggerSupport):
             return Result(bytes(size))
 
         with self.assertLogs("spillway") as logs:
-            async with self.running(handle, drain_timeout=None):
+            async with self.running(handle, drain_timeout=600):
                 await self.until(lambda: logs.output)
         self.assertEqual([release["count_delivery"] for release in self.proxy.bodies("release")], [False])
+
+    async def test_stop_without_a_drain_timeout_waits_for_the_topic(self) -> None:
+        await self.jobs("a", "b")
+        started: list[Message] = []
+
+        async def handle(message: Message) -> Result:
+            started.append(message)
+            await self.until(lambda: len(started) == 2)
+            self.seal_results()
+            return Result(bytes(1 if message.body == b"a" else 2 * MIB))
+
+        with self.assertLogs("spillway"):
+            async with self.running(handle, concurrency=2) as consumer:
+                await self.until(lambda: self.proxy.bodies("ack"))
+                consumer.stop()
+                attempts = len(self.proxy.bodies("ack"))
+                await self.until(lambda: len(self.proxy.bodies("ack")) > attempts + 1)
+                await self.unblock()
+        self.assertEqual((len(await self.stored()), self.proxy.bodies("release")), (2, []))
 
     async def test_stop_gives_back_a_job_whose_ack_waits(self) -> None:
         await self.stop_while_blocked(1)

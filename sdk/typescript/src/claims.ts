@@ -2,10 +2,10 @@
 import { isRetryable, type Results, SpillwayError, toError, TooLargeError } from "./errors.js";
 import { Cancellation } from "./messages.js";
 import { REASON_INTERRUPTED, REASON_POSTPONED } from "./outcomes.js";
-import type { Json } from "./platform.js";
+import { type Json, sleep } from "./platform.js";
 import { type EncodedResult, isResultBlocked } from "./result.js";
 import { isRefusal, ResultAcks } from "./result-acks.js";
-import { retryBatch } from "./retry.js";
+import { backoffDelay, retryBatch } from "./retry.js";
 import type { ClaimedEntry, Subscription } from "./subscription.js";
 import { traceSettle } from "./tracing.js";
 
@@ -195,7 +195,7 @@ export class Claims {
   /** Acknowledges a message at once, and returns the error if that has not succeeded. */
   tryAck(claim: Claim): Promise<unknown> {
     this.#held.delete(claim);
-    return this.#settle("ack", [claim.entry.receipt]);
+    return this.#track((signal) => this.#settleBatch("ack", [receiptOf(claim)], {}, signal, [claim]));
   }
 
   /** Takes the queued acks for a claim request. If they are too many, it sends them separately instead. */
@@ -309,9 +309,9 @@ export class Claims {
   }
 
   /** Starts to count the messages that cannot be settled, for the report of `close`. */
-  stop(): void {
+  stop(awaitsResultTopic = false): void {
     this.#isStopping = true;
-    this.results.stop();
+    if (!awaitsResultTopic) this.results.stop();
   }
 
   /** Cancels all current and future requests. */
@@ -383,7 +383,7 @@ export class Claims {
     return this.#track(async (signal) => {
       const endSpan = traceSettle(this.subscription, "ack", claims.length);
       try {
-        const response = await this.#sendWithRetries("ack", claims.map(receiptOf), { results }, signal);
+        const response = await this.#sendWithRetries("ack", claims.map(receiptOf), { results }, signal, claims);
         const errors = response.results.map(({ error }) => error && toError(error));
         endSpan?.(errors.find(Boolean));
         return errors;
@@ -409,12 +409,12 @@ export class Claims {
     return { isStored: !error, error };
   }
 
-  async #settleBatch(action: "ack" | "release", receipts: string[], fields: Json, signal: AbortSignal): Promise<unknown> {
+  async #settleBatch(action: "ack" | "release", receipts: string[], fields: Json, signal: AbortSignal, claims: Claim[] = []): Promise<unknown> {
     const endSpan = traceSettle(this.subscription, action, receipts.length);
     let errors: unknown[];
     if (action === "ack") this.#acksInFlight++;
     try {
-      const { results } = await this.#sendWithRetries(action, receipts, fields, signal);
+      const { results } = await this.#sendWithRetries(action, receipts, fields, signal, claims);
       errors = results.map(({ error }) => error && toError(error));
     } catch (error) {
       errors = receipts.map(() => error);
@@ -432,8 +432,8 @@ export class Claims {
     return distinct[0];
   }
 
-  /** Retries for as long as the claims may last, even if the client's `retry_for` is shorter. */
-  #sendWithRetries(action: "ack" | "release", receipts: string[], fields: Json, signal: AbortSignal): Promise<Results> {
+  /** Retries for as long as the claims may last, even if the client's `retry_for` is shorter. `extended` are those that may outlast a visibility timeout. */
+  async #sendWithRetries(action: "ack" | "release", receipts: string[], fields: Json, signal: AbortSignal, extended: Claim[]): Promise<Results> {
     // The first timeout leaves time for a retry within the claim. Later ones are longer, in case the server is only slow.
     const firstTimeout = Math.min(Math.max(this.visibilityTimeout / 4, MIN_SETTLE_TIMEOUT), MAX_TIMEOUT);
     let failures = 0;
@@ -449,7 +449,16 @@ export class Claims {
         throw error;
       }
     };
-    return retryBatch(Math.max(this.subscription.connection.retryFor, this.visibilityTimeout), attempt, signal);
+    const mayRepeat = (): boolean => !signal.aborted && extended.some((claim) => performance.now() < claim.expiresAt);
+    for (let rounds = 0; ; rounds++) {
+      try {
+        const response = await retryBatch(Math.max(this.subscription.connection.retryFor, this.visibilityTimeout), attempt, signal);
+        if (!response.results.some(({ error }) => error?.retryable) || !mayRepeat()) return response;
+      } catch (error) {
+        if (!isRetryable(error) || !mayRepeat()) throw error;
+      }
+      await sleep(backoffDelay(rounds), signal);
+    }
   }
 
   async #extendAll(): Promise<void> {

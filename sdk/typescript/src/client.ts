@@ -3,7 +3,7 @@ import { change, isFixed, remove } from "./changes.js";
 import { type ClientOptions, Connection, withoutUserInfo } from "./connection.js";
 import { cancel, edit, replaceNamed, toDelayedMessage } from "./delayed.js";
 import type { DelayedEdit, DelayedEntry, DelayedMessage, EditResult, ReplaceOptions } from "./delayed.js";
-import { type Results, toError, unexpectedResponse } from "./errors.js";
+import { isRetryable, type Results, toError, unexpectedResponse } from "./errors.js";
 import { TIMEOUT } from "./http.js";
 import { type Found, type JobQuery, type JobResult, LOOKUP_OPTIONS, type LookupOptions, Lookups } from "./lookup.js";
 import { WAIT_OPTIONS, waitForEnd, type WaitOptions } from "./lookup.js";
@@ -12,7 +12,7 @@ import { type Sent, validateOptions } from "./outgoing.js";
 import { truncateReason } from "./outcomes.js";
 import { type PeekOptions, peekQuery } from "./peek.js";
 import type { Json, Strings } from "./platform.js";
-import { encodeResult, Result } from "./result.js";
+import { encodeResult, finishedJobPeriod, Result } from "./result.js";
 import { retry, retryBatch } from "./retry.js";
 import type * as api from "./schemas.js";
 import { type ReferenceOptions, submitReference, type UploadedObject } from "./sending.js";
@@ -381,14 +381,42 @@ export class Client {
   }
 
   /**
+   * Returns the message of a job that a handler has handed off. A large body is downloaded only when it is read, as with a consumer's
+   * option `download: false`. Its URL is renewed while the job's claim is live.
+   */
+  async readJob<T = unknown>(job: JobReference): Promise<Message<T>> {
+    const subscriptionPath = jobPath(job);
+    const { message: entry } = await this.#updateJob(job, "extend", { message: true });
+    if (!entry) throw unexpectedResponse(`POST ${subscriptionPath}/extend`);
+    const origin = { connection: this.#connection, topicPath: route(job.topic), claim: { subscriptionPath, receipt: job.receipt }, hasNoHandler: true };
+    return Object.assign(toMessage<T>(origin, entry), { topic: job.topic, subscription: job.subscription, last_attempt: entry.last_attempt ?? false });
+  }
+
+  /**
    * Completes a job that a handler has handed off, and stores its result in the same transaction.
-   * If the result topic stays unavailable for `retry_for`, it throws an UnavailableError and the job keeps running: extend it, and try again.
+   * While Spillway or the result topic is unavailable, it retries for up to 12 hours, unless `retry_for` is 0.
+   * If the job has ended otherwise than with this result, it throws a ClaimLostError, or the code `result_unconfirmed` if the server cannot tell.
    */
   async ackJob(job: JobReference, result?: Result): Promise<void> {
-    if (result === undefined) return this.#updateJob(job, "ack", {});
-    validate({ result }, { result: ["a Result", (value) => value instanceof Result] });
-    const { fields } = await encodeResult(result, { uploader: this.#uploader, subscriptionPath: jobPath(job), receipt: job.receipt });
-    await this.#updateJob(job, "ack", { results: [{ receipt: job.receipt, ...fields }] });
+    const subscriptionPath = jobPath(job);
+    const request: Json = { receipts: [job.receipt] };
+    if (result !== undefined) {
+      validate({ result }, { result: ["a Result", (value) => value instanceof Result] });
+      const { fields } = await encodeResult(result, { uploader: this.#uploader, subscriptionPath, receipt: job.receipt });
+      request.results = [{ receipt: job.receipt, ...fields }];
+    }
+    const path = `${subscriptionPath}/ack`;
+    const period = finishedJobPeriod(this.#connection);
+    let hasWarned = false;
+    await retry(period, async () => {
+      try {
+        onlyResult(path, await this.callOnce("POST", path, request));
+      } catch (error) {
+        if (period > 0 && isRetryable(error) && !hasWarned) this.#connection.warn(`the ack of a finished job has failed, and is being retried: ${error}`);
+        hasWarned = true;
+        throw error;
+      }
+    });
   }
 
   /** Fails a job's attempt. The job is retried after `delay` seconds, by default after the subscription's backoff. */
@@ -480,11 +508,9 @@ export class Client {
     return retry(this.#connection.retryFor, () => attempt(), signal);
   }
 
-  async #updateJob(job: JobReference, action: "ack" | "release" | "extend", fields: Json): Promise<void> {
+  async #updateJob(job: JobReference, action: "release" | "extend", fields: Json): Promise<ReceiptResult> {
     const path = `${jobPath(job)}/${action}`;
-    const { results } = await this.call<Partial<Results>>("POST", path, { receipts: [job.receipt], ...fields });
-    if (!results?.[0]) throw unexpectedResponse(`POST ${path}`);
-    if (results[0].error) throw toError(results[0].error);
+    return onlyResult(path, await this.call("POST", path, { receipts: [job.receipt], ...fields }));
   }
 
   async #receive<T>(topic: string, entry: Entry, { download = true }: PeekOptions): Promise<Message<T>> {
@@ -507,4 +533,13 @@ export class Client {
       cursor = page.next_cursor as string | undefined;
     } while (cursor);
   }
+}
+
+type ReceiptResult = { message?: Entry & { last_attempt?: boolean } };
+
+/** Returns the result of a request with one receipt, or throws its error. */
+function onlyResult(path: string, { results }: Partial<Results<ReceiptResult>>): ReceiptResult {
+  if (!results?.[0]) throw unexpectedResponse(`POST ${path}`);
+  if (results[0].error) throw toError(results[0].error);
+  return results[0];
 }

@@ -134,8 +134,9 @@ export class Dispatcher<T> implements PoolMember, Participant {
   stop(): void {
     if (this.#isStopping) return;
     this.#isStopping = true;
-    this.#claims.stop();
-    this.#processor.stop();
+    const awaitsResultTopic = (this.options.drain_timeout ?? Infinity) === Infinity;
+    this.#claims.stop(awaitsResultTopic);
+    this.#processor.stop(awaitsResultTopic);
     void this.#poller.stop();
     void this.#claims.releaseUnhandled(this.#backlog.removeAll());
     void this.#claims.announceStop();

@@ -1,7 +1,7 @@
 // A job of an asynchronous trigger: starting it at most once for its claim, running its handler, and settling it.
 import { hasTimedOut } from "./claims.js";
 import { type JobReference, subscriptionRoute } from "./client.js";
-import { ClaimLostError, type Failure, type Results, toError, unexpectedResponse } from "./errors.js";
+import { ClaimLostError, type Failure, type Results, SpillwayError, toError, unexpectedResponse } from "./errors.js";
 import type { Message } from "./messages.js";
 import { StoppedError } from "./outcomes.js";
 import type { Json } from "./platform.js";
@@ -37,8 +37,8 @@ export async function extendClaim(message: Message, seconds: number): Promise<vo
 }
 
 /**
- * Leaves the job of an asynchronous trigger unsettled when its handler returns. Whoever gets the reference must pass it to a client's
- * `ackJob`, `retryJob` or `deadLetterJob` before the job times out. If the handler throws afterwards, the job fails as usual.
+ * Leaves the job of an asynchronous trigger unsettled when its handler returns. Whoever gets the reference can pass it to a client's
+ * `readJob`, and must call `ackJob`, `retryJob` or `deadLetterJob` before the job times out. If the handler throws afterwards, the job fails as usual.
  */
 export function handOff(message: Message): JobReference {
   return jobOf("handOff", message).handOff();
@@ -117,7 +117,8 @@ export class Job<T> {
     this.#hasEnded = true;
     clearTimeout(this.#expiry);
     const error = await (failure ? this.#fail(failure.error) : this.#succeed(cutoff));
-    return error instanceof ClaimLostError ? undefined : error; // the message is somebody else's by now
+    const hasEnded = error instanceof ClaimLostError || (error instanceof SpillwayError && error.code === "result_unconfirmed");
+    return hasEnded ? undefined : error; // the receipt has nothing left to settle
   }
 
   handOff(): JobReference {
@@ -197,6 +198,7 @@ export class Job<T> {
       throw error;
     }
     this.#expiresAt = sentAt + 1000 * seconds;
+    this.#attempt.claim.expiresAt = this.#expiresAt; // the ack is retried until then
     if (!this.#hasEnded) this.#watchExpiry();
   }
 

@@ -188,7 +188,7 @@ function stream(this: Internal): ReadableStream<Uint8Array> {
 async function file(this: Internal): Promise<string> {
   const context = this[CONTEXT];
   const files = requireFiles("message.file");
-  if (context.isHandled || (context.origin && !context.origin.claim)) {
+  if (context.isHandled || (context.origin && (!context.origin.claim || context.origin.hasNoHandler))) {
     throw new TypeError("message.file works only while a handler runs; use message.save(path) elsewhere");
   }
   return cancellable(context, async (signal) => {

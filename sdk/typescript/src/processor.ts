@@ -29,6 +29,7 @@ export type ResultPolicy = Pick<EncodeOptions, "inlineBytes" | "uploadRefusal"> 
 export class Processor<T> {
   readonly #downloading = new Set<Claim>();
   #isStopping = false;
+  #awaitsResultTopic = true;
 
   constructor(
     readonly subscription: Subscription,
@@ -111,8 +112,9 @@ export class Processor<T> {
   }
 
   /** Cancels the downloads for handlers that have not started. */
-  stop(): void {
+  stop(awaitsResultTopic: boolean): void {
     this.#isStopping = true;
+    this.#awaitsResultTopic = awaitsResultTopic;
     for (const { cancellation } of this.#downloading) cancellation.cancel(new Error("the consumer has stopped"));
   }
 
@@ -133,7 +135,7 @@ export class Processor<T> {
     if (this.resultPolicy.isIgnored?.()) return;
     const { entry, cancellation } = claim;
     const onBlocked = (error: SpillwayError): void => {
-      if (this.#isStopping) throw new UploadStoppedError();
+      if (!this.#awaitsResultTopic) throw new UploadStoppedError();
       this.claims.results.reportBlocked(error);
     };
     claim.result = await this.subscription.encodeResult(entry, result, { ...this.resultPolicy, cancellation, onBlocked });

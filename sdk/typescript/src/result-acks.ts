@@ -10,7 +10,7 @@ const MAX_UPLOADED_RESULTS = 100;
 // A consumer claims no messages while this many results, or this many bytes, are not yet stored.
 const MAX_UNSENT = 2000;
 const MAX_UNSENT_BYTES = 16 << 20;
-const LOST_CODES = ["claim_lost", "message_not_found", "segment_not_found", "subscription_not_found", "topic_not_found"];
+const LOST_CODES = ["claim_lost", "result_unconfirmed", "message_not_found", "segment_not_found", "subscription_not_found", "topic_not_found"];
 
 /** The fields of a claim that its ack depends on. */
 type WithResult = { result?: EncodedResult; isLate?: boolean };

@@ -67,6 +67,12 @@ export interface EncodeOptions {
   cancellation?: { signal: AbortSignal };
 }
 
+/** The seconds of the longest claim. */
+const MAX_CLAIM = 12 * 3600;
+
+/** Returns how long a finished job is retried by the holder of its reference, who cannot know when its claim ends. */
+export const finishedJobPeriod = ({ retryFor }: { retryFor: number }): number => (retryFor > 0 ? MAX_CLAIM : 0);
+
 export const isResultBlocked = (error: unknown): error is SpillwayError => error instanceof SpillwayError && error.code === "result_topic_unavailable";
 
 export async function encodeResult(result: Result, job: ClaimedJob, options: EncodeOptions = {}): Promise<EncodedResult> {
@@ -85,7 +91,7 @@ export async function encodeResult(result: Result, job: ClaimedJob, options: Enc
 }
 
 /** The steps of a result's upload go through `extend`, which needs only the right to consume. */
-function resultRoute({ uploader, subscriptionPath, receipt }: ClaimedJob, { onBlocked }: EncodeOptions): UploadRoute {
+function resultRoute({ uploader, subscriptionPath, receipt }: ClaimedJob, { onBlocked, cancellation }: EncodeOptions): UploadRoute {
   const path = `${subscriptionPath}/extend`;
   const attempt: UploadRoute["send"] = async (step, options) => {
     const request = JSON.stringify({ receipts: [receipt], upload: step });
@@ -105,5 +111,6 @@ function resultRoute({ uploader, subscriptionPath, receipt }: ClaimedJob, { onBl
       }
     }
   };
-  return { path, send };
+  // The upload of a handler's result is cancelled when its claim ends.
+  return { path, send, retryFor: cancellation ? MAX_CLAIM : finishedJobPeriod(uploader.connection) };
 }

@@ -21,8 +21,8 @@ export type Reference = {
 /** The members of a message in a response that hold or locate its body. */
 type BodyFields = { body?: string; body_base64?: string; reference?: Reference; error?: Failure };
 
-/** Where a message has come from. A claimed message also has its subscription and receipt. */
-export type Origin = { connection: Connection; topicPath: string; claim?: { subscriptionPath: string; receipt: string } };
+/** Where a message has come from. A claimed message also has its subscription and receipt, and a handler unless `readJob` has returned it. */
+export type Origin = { connection: Connection; topicPath: string; claim?: { subscriptionPath: string; receipt: string }; hasNoHandler?: boolean };
 
 /** A range of an object, or the bytes themselves if the server has returned them in place of a reference. */
 export type Location = Reference | Uint8Array;

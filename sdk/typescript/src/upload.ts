@@ -50,8 +50,12 @@ type Multipart = { object: string; part_size: number; parts: number };
 export type UploadsResponse = { uploads: (PresignedPut & { error?: Failure })[]; multipart?: Multipart; md5_required?: boolean; partition_key?: string };
 type Part = { number: number; piece: Piece; onEnd?: () => void };
 
-/** Where the steps of an upload go. `send` makes one attempt of a step. */
-export type UploadRoute = { path: string; send(step: Json, options: { timeout: number; signal?: AbortSignal }): Promise<UploadsResponse> };
+/** Where the steps of an upload go. `send` makes one attempt of a step. `retryFor` replaces the client's `retry_for`. */
+export type UploadRoute = {
+  path: string;
+  retryFor?: number;
+  send(step: Json, options: { timeout: number; signal?: AbortSignal }): Promise<UploadsResponse>;
+};
 
 /** What the uploads of one client share. */
 export class Uploader {
@@ -276,7 +280,7 @@ class Upload {
   }
 
   #retry<T>(attempt: (timeout: number) => Promise<T>, signal?: AbortSignal): Promise<T> {
-    return retry(this.uploader.connection.retryFor, attempt, signal, this.#progress);
+    return retry(this.route.retryFor ?? this.uploader.connection.retryFor, attempt, signal, this.#progress);
   }
 
   #newPiece(source: Source): Piece {

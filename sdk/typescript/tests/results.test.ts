@@ -182,9 +182,23 @@ test("an upload waits for the result topic beyond retry_for", LIMIT, async (t) =
 });
 
 for (const [step, size] of [["ack", 1], ["upload", 2 * MIB]] as const) {
+  test(`a stop without a drain_timeout keeps a job whose ${step} waits for the result topic`, LIMIT, async () => {
+    const { consumer, topic, results, requests, warnings } = await setUpJobs(["a"]);
+    const worker = consumer({ handler: () => results.block().then(() => new Result(new Uint8Array(size))) });
+    const running = worker.run();
+    await until(() => warnings.length > 0);
+    worker.stop();
+    const attempts = (): number => requests.ack.length + requests.extend.filter(({ upload }) => upload).length;
+    const before = attempts();
+    await until(() => attempts() > before + 1);
+    await results.unblock(topic);
+    await running;
+    assert.deepEqual([(await results.messages()).map((message) => message.size), requests.release], [[size], []]);
+  });
+
   test(`a stop gives back a job whose ${step} waits for the result topic`, LIMIT, async () => {
     const { consumer, results, requests, warnings } = await setUpJobs(["a"]);
-    const worker = consumer({ handler: () => results.block().then(() => new Result(new Uint8Array(size))), drain_timeout: Infinity });
+    const worker = consumer({ handler: () => results.block().then(() => new Result(new Uint8Array(size))), drain_timeout: 600 });
     const running = worker.run();
     await until(() => warnings.length > 0);
     worker.stop();

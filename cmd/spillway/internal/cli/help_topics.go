@@ -23,6 +23,7 @@ const environmentHelp = `Environment:
   SPILLWAY_AUTH           the authentication method, as in --auth
   SPILLWAY_CA_FILE        the file with a private certificate authority, as in --ca-file
   SPILLWAY_STALL_TIMEOUT  how long an upload or download may stand still, as in --stall-timeout
+  SPILLWAY_JOB            the job reference for "spillway job", instead of its arguments
   SPILLWAY_RECEIPT        the receipt for "spillway job", instead of its last argument
 
 A flag overrides its variable. The flags of serve have variables too, such as SPILLWAY_TABLE for --table.

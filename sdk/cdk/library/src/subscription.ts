@@ -68,7 +68,7 @@ export class Subscription extends Construct {
   }
 
   /**
-   * Allows starting, extending, acknowledging and releasing messages by their receipts, and storing their results, but not claiming.
+   * Allows starting, reading, extending, acknowledging and releasing messages by their receipts, and storing their results, but not claiming.
    *
    * The function of an asynchronous trigger gets this by itself. Use it for a container to which that function hands its jobs.
    */

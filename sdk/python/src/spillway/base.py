@@ -323,8 +323,11 @@ class BaseClient:
                 raise
         return response
 
-    async def _retry(self, attempt: Callable[[], Awaitable[T]], before_retry: RetryHook | None = None) -> T:
-        deadline, delays = time.monotonic() + to_seconds(self.retry_for), backoff_delays()
+    async def _retry(
+        self, attempt: Callable[[], Awaitable[T]], before_retry: RetryHook | None = None, period: float | None = None
+    ) -> T:
+        deadline = time.monotonic() + (to_seconds(self.retry_for) if period is None else period)
+        delays = backoff_delays()
         while True:
             try:
                 return await attempt()

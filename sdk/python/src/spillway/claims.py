@@ -74,8 +74,8 @@ class Poll(NamedTuple):
 class Settler:
     """Acknowledges and releases the claims of one subscription. Its methods block, and log the errors that they return.
 
-    A request is retried for the client's `retry_for` or the visibility timeout, whichever is longer, but not beyond the
-    monotonic time `cutoff`.
+    A request is retried for the client's `retry_for` or the visibility timeout, whichever is longer, and an ack also
+    while its claim lasts. Nothing is retried beyond the monotonic time `cutoff`.
     """
 
     def __init__(
@@ -140,7 +140,9 @@ class Settler:
             errors = self._request(action, pending, fields, timeout)
             rejected |= {delivery: error for delivery, error in errors.items() if ends_retries(delivery, error)}
             pending = [delivery for delivery in errors if delivery not in rejected]
-            if not pending or self._closed.is_set() or time.monotonic() > deadline:
+            now = time.monotonic()
+            is_claimed = action == "ack" and any(not d.lost and d.claim_ends > now for d in pending)
+            if not pending or self._closed.is_set() or (now > deadline and not is_claimed):
                 break
             error = errors[pending[0]]
             if time.monotonic() + error.retry_after + delay > self._cutoff:

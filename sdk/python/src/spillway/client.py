@@ -20,8 +20,8 @@ from .delayed import (
 )
 from .downloads import Origin
 from .encoding import validate_seconds
-from .errors import SpillwayError
-from .jobs import JobReference, job_request
+from .errors import SpillwayError, new_error
+from .jobs import JobReference, job_request, send_ack
 from .outcomes import Release, truncate_reason
 from .peek import PeekOptions, peek_query
 from .received import Message, receive
@@ -389,14 +389,28 @@ class AsyncClient(BaseClient):
         """Returns all triggers of a topic."""
         return cast(list[Trigger], (await self._list(f"{route(topic)}/triggers", "triggers"))["triggers"])
 
+    async def read_job(self, job: JobReference) -> Message:
+        """Returns the message of a job that a handler has handed off.
+
+        A large body is downloaded only when it is read, as with a consumer's option `download=False`. Its URL is
+        renewed while the job's claim is live.
+        """
+        result = await job_request(self, job, "extend", {"message": True})
+        if "message" not in result:
+            raise new_error("http_error", "the response has no message for the job's receipt")
+        message = await receive(Origin(self, job.topic, job.subscription), result["message"], lazy=True)
+        message.topic, message.subscription = job.topic, job.subscription
+        return message
+
     async def ack_job(self, job: JobReference, result: Result | None = None) -> None:
         """Finishes a job that a handler has handed off, and stores its result in the same transaction.
 
+        While Spillway or the result topic is unavailable, it retries for up to 12 hours, unless `retry_for` is 0.
         Like the other calls for jobs, it raises ConflictError with the code `claim_lost` if the message has been
-        delivered again since. If the result topic stays unavailable for `retry_for`, it raises UnavailableError, and
-        the job keeps running: extend it, and try again.
+        delivered again since. It also does if the job has ended otherwise than with this result, or with the code
+        `result_unconfirmed` if the server cannot tell.
         """
-        await (job_request(self, job, "ack", {}) if result is None else ack_with_result(self, job, result))
+        await (send_ack(self, job, {}) if result is None else ack_with_result(self, job, result))
 
     async def retry_job(self, job: JobReference, *, delay: float | timedelta | None = None, reason: str = "") -> None:
         """Fails a job's attempt. It is retried after `delay`, or by default after the subscription's backoff."""
@@ -545,6 +559,7 @@ class Client(BaseClient):
     get_trigger = blocking(AsyncClient.get_trigger)
     delete_trigger = blocking(AsyncClient.delete_trigger)
     list_triggers = blocking(AsyncClient.list_triggers)
+    read_job = blocking(AsyncClient.read_job)
     ack_job = blocking(AsyncClient.ack_job)
     retry_job = blocking(AsyncClient.retry_job)
     dead_letter_job = blocking(AsyncClient.dead_letter_job)

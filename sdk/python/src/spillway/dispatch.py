@@ -380,7 +380,7 @@ class Dispatcher:
         return ResultEncoder(self._client, job, on_blocked=self._on_upload_blocked)
 
     def _on_upload_blocked(self, error: SpillwayError) -> None:
-        if self.stopping:  # a stop does not wait for the result topic
+        if self.stopping and self._settings.drain_timeout is not None:  # such a stop does not wait for the result topic
             raise StoppedError
         self.claims.results.report_blocked(error)
 

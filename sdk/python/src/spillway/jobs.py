@@ -1,4 +1,4 @@
-"""The jobs of asynchronous triggers: starting one, and extending or settling it by its reference."""
+"""The jobs of asynchronous triggers: starting one, and reading, extending or settling it by its reference."""
 
 import json
 import time
@@ -13,6 +13,7 @@ from .errors import SpillwayError, api_error, as_spillway_error, is_permanent, n
 from .runtime import new_lock, run_blocking
 from .types import Json
 
+MAX_CLAIM = 12 * 3600
 START_TIMEOUT = 5  # of each attempt; short, because a connection may have died while Lambda had frozen the process
 WITHDRAWAL_TIME = 5  # how long an excused claim outlasts its job's timeout, so that the excuse can still be withdrawn
 MAX_JOB_TIMEOUT = 12 * 3600
@@ -20,7 +21,7 @@ MAX_JOB_TIMEOUT = 12 * 3600
 
 @dataclass(frozen=True)
 class JobReference:
-    """Identifies a running job, so that another process can extend or settle it. Keep the receipt out of logs."""
+    """Identifies a running job, so that another process can read, extend or settle it. Keep it out of logs."""
 
     topic: str
     subscription: str
@@ -131,10 +132,32 @@ def start_job(
     return None
 
 
-async def job_request(client: BaseClient, job: JobReference, action: str, fields: Json) -> None:
-    """Acks, releases or extends a job, with the client's retries."""
+async def job_request(client: BaseClient, job: JobReference, action: str, fields: Json) -> Json:
+    """Releases or extends a job, with the client's retries."""
     path = f"{subscription_route(job.topic, job.subscription)}/{action}"
-    only_result(await client._call("POST", path, {"receipts": [job.receipt]} | fields))
+    return only_result(await client._call("POST", path, {"receipts": [job.receipt]} | fields))
+
+
+def finished_job_period(client: BaseClient) -> float:
+    """Returns how long a finished job is retried by the holder of its reference, who cannot know its claim's end."""
+    return MAX_CLAIM if client.retry_for else 0
+
+
+async def send_ack(client: BaseClient, job: JobReference, fields: Json) -> None:
+    """Acknowledges a job, and retries that for as long as a claim can last."""
+    path = f"{subscription_route(job.topic, job.subscription)}/ack"
+    has_warned = False
+
+    async def attempt() -> None:
+        only_result(await client._call_once("POST", path, {"receipts": [job.receipt]} | fields))
+
+    def warn_once(error: SpillwayError) -> None:
+        nonlocal has_warned
+        if not has_warned:
+            has_warned = True
+            client._log_retry("ack", error)
+
+    await client._retry(attempt, warn_once, finished_job_period(client))
 
 
 def only_result(response: Json) -> Json:

@@ -11,7 +11,8 @@ from .errors import RESULT_TOPIC_UNAVAILABLE, SpillwayError, TooLargeError, is_p
 from .health import RequestStatus
 from .runtime import Wakeup, new_lock
 
-LOST_CODES = ("claim_lost", "message_not_found", "segment_not_found", "subscription_not_found", "topic_not_found")
+ENDED_CODES = ("claim_lost", "result_unconfirmed")
+LOST_CODES = (*ENDED_CODES, "message_not_found", "segment_not_found", "subscription_not_found", "topic_not_found")
 REQUEST_BYTES = 4 << 20  # a request, or the response to a trigger, must fit into Lambda's limit
 MAX_UPLOADED_RESULTS = 100  # in one request
 # A consumer claims no messages while this many results, or this many bytes, are not yet stored.

@@ -13,7 +13,7 @@ from typing import IO, Any
 from .base import BaseClient, backoff_delays, subscription_route
 from .encoding import JsonDefault, encode_json, validate_body, validate_headers, with_content_type, wrong_type
 from .errors import RESULT_TOPIC_UNAVAILABLE, SpillwayError, api_error, new_error
-from .jobs import JobReference, job_request
+from .jobs import MAX_CLAIM, JobReference, finished_job_period, send_ack
 from .runtime import Wait
 from .sources import INLINE_BYTES, Body, File, Source, validate_file
 from .transfers import Transfer
@@ -123,7 +123,9 @@ class ResultEncoder:
     async def encode(self, result: Result, wait_for: Wait) -> EncodedResult:
         if isinstance(result.body, bytes) and len(result.body) <= self.inline_bytes:
             return encode_inline(result, result.body)
-        self.transfer = transfer = Transfer(self.client)
+        # The upload of a handler's result is cancelled when its claim ends.
+        period = MAX_CLAIM if self.on_blocked else finished_job_period(self.client)
+        self.transfer = transfer = Transfer(self.client, period)
         return await transfer.perform(partial(self._read_or_upload, result, transfer), wait_for)
 
     def cancel(self) -> None:
@@ -183,4 +185,4 @@ async def ack_with_result(client: BaseClient, job: JobReference, result: Result)
     if not isinstance(result, Result):
         raise wrong_type("result", "a Result", result)
     encoded = await ResultEncoder(client, job).encode(result, client._runtime.wait)
-    await job_request(client, job, "ack", {"results": [{"receipt": job.receipt} | encoded.fields]})
+    await send_ack(client, job, {"results": [{"receipt": job.receipt} | encoded.fields]})

@@ -144,7 +144,8 @@ class Supervisor:
                 self._wakeup.wait(next_check)
             dispatcher.release_waiting()
             start_loop(dispatcher, claims.excuse_loop)
-            claims.results.stop()
+            if self._settings.drain_timeout is not None:
+                claims.results.stop()
             start_thread(claims.end_poll)
             self._stop_workers()
             self._drain(dispatcher)

@@ -26,7 +26,7 @@ from .isolation import ISOLATION_TICK, RUNS_ALONE, isolation, wait_a_tick
 from .jobs import Job, JobReference, start_job
 from .middleware import AsyncChain, AsyncMiddleware, Chain, Handler, Middleware
 from .outcomes import INTERRUPTED, LAST_ATTEMPT, UNHANDLED, DeadLetter, Postpone, Release, Retry, reason_of, unwrap
-from .result_acks import REQUEST_BYTES, is_refusal, result_size, warn_blocked
+from .result_acks import ENDED_CODES, REQUEST_BYTES, is_refusal, result_size, warn_blocked
 from .results import EncodedResult, ResultEncoder
 from .runtime import new_lock, start_or_call, wait_blocking, wait_in_loop
 from .sources import INLINE_BYTES
@@ -283,6 +283,7 @@ class JobRun:
                 job.extend(seconds)
             except SpillwayError as failure:
                 log.warning("extend failed: %s", failure)
+        self._call.delivery.claim_ends = job.claim_ends
 
     def stop(self) -> None:
         """Cancels the handler, so that the job is released without counting the delivery."""
@@ -311,7 +312,7 @@ class JobRun:
             return None
         if error is None and job.handed_off:
             return None
-        cutoff = self._deadline.ends
+        cutoff, delivery.claim_ends = self._deadline.ends, job.claim_ends
         retry_period = job.claim_ends - time.monotonic() if cutoff == math.inf else FUNCTION_RETRY_PERIOD
         settler = self._target._settler(self._record, retry_period, cutoff)
         if error is None and delivery.result:
@@ -320,7 +321,7 @@ class JobRun:
             failure = settler.send_acks([delivery]).get(delivery)
         else:
             failure = settler.send_releases([(delivery, self._release_after(error))]).get(delivery)
-        return None if failure and failure.code == "claim_lost" else failure
+        return None if failure and failure.code in ENDED_CODES else failure
 
     def _send_result(self, settler: Settler) -> SpillwayError | None:
         """Waits for an unavailable result topic until a stop, or until the function's time ends."""

@@ -46,7 +46,8 @@ class Piece:
 class Transfer:
     """One upload or download. Its methods block, except for `perform`, `stop` and `cancel`."""
 
-    def __init__(self, client: BaseClient) -> None:
+    def __init__(self, client: BaseClient, retry_for: float | None = None) -> None:
+        self._retry_for = to_seconds(client.retry_for) if retry_for is None else retry_for
         self.client = ThreadedView(client, client._transfer_runtime)
         self.state = client._transfer_state()
         self.stall_timeout: float = to_seconds(client.stall_timeout)
@@ -78,7 +79,7 @@ class Transfer:
 
     def child(self) -> "Transfer":
         """Returns a transfer that stops with this one, but can fail without it."""
-        child = Transfer(self.client)
+        child = Transfer(self.client, self._retry_for)
         self.stopped.add_done_callback(lambda stopped: child.stop(stopped.result()))
         return child
 
@@ -102,7 +103,7 @@ class Transfer:
                     delays = backoff_delays()
                 now, delay = time.monotonic(), error.retry_after + next(delays)
                 since = self._failing_since = self._failing_since or now
-                if not error.retryable or now + delay > since + to_seconds(self.client.retry_for):
+                if not error.retryable or now + delay > since + self._retry_for:
                     raise
             self.wait_for_any([], delay)
 

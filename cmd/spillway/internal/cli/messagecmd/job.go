@@ -19,45 +19,53 @@ import (
 )
 
 const (
+	envJob     = "SPILLWAY_JOB"
 	envReceipt = "SPILLWAY_RECEIPT"
-	// maxReceiptInput is far above the length of a receipt.
+	// maxReceiptInput is far above the length of a job reference.
 	maxReceiptInput = 4 << 10
 
-	receiptHelp = `Without RECEIPT, it is read from ` + envReceipt + `, and with "-" from standard input. It may also be a job reference in JSON.
+	receiptHelp = `Without arguments, the job is the reference in ` + envJob + `: the JSON that an SDK hands off. One argument, JOB, is such a reference,
+or "-" to read it from standard input. After TOPIC and SUBSCRIPTION, RECEIPT defaults to ` + envReceipt + `, and may also be "-".
 The exit code is 4 if the receipt no longer holds the job.`
 	jobIsGone = "the job is no longer yours, so stop working on it: it has timed out, was settled, or was started with this receipt, which a new one then replaced (or the receipt is another subscription's)"
 )
 
 // JobCommand returns `spillway job`.
 func JobCommand(env *app.Env) *cobra.Command {
-	c := app.AsGroup(&cobra.Command{Use: "job", Aliases: []string{"jobs"}, Short: "Settle or extend the job of an asynchronous trigger by its receipt"})
+	c := app.AsGroup(&cobra.Command{Use: "job", Aliases: []string{"jobs"}, Short: "Read, extend or settle the job of an asynchronous trigger by its reference"})
 	c.Long = c.Short + `.
 
-A handler can hand its job to another process, such as a container, which reports the result with these commands.
-They need the right to consume. To list the running jobs, use: spillway pending list TOPIC SUBSCRIPTION`
-	c.AddCommand(jobAck(env), jobRetry(env), jobDeadLetter(env), jobExtend(env), jobStart(env))
+A handler can hand its job to another process, such as a container, which reads it and reports the result with these commands.
+They need the right to consume, or under IAM to settle. To list the running jobs, use: spillway pending list TOPIC SUBSCRIPTION`
+	c.AddCommand(jobBody(env), jobURL(env), jobAck(env), jobRetry(env), jobDeadLetter(env), jobExtend(env), jobStart(env))
 	return c
 }
 
 func jobAck(env *app.Env) *cobra.Command {
 	var f resultFlags
-	c := untimedJobCommand(env, "ack", "Acknowledge a job that has succeeded", jobIsGone, func(ctx context.Context, s *app.Connection, job client.Job) error {
-		ack := func(ctx context.Context) error { return s.Client.AckJob(ctx, job) }
+	var c *cobra.Command
+	c = untimedJobCommand(env, "ack", "Acknowledge a job that has succeeded", "", func(ctx context.Context, s *app.Connection, job client.Job) error {
+		ack := func(ctx context.Context) error { return explainLoss(s.Client.AckJob(ctx, job), jobIsGone) }
 		if f.given {
 			result, err := f.prepare(ctx, env, s, job) // --timeout does not limit an upload
 			if err != nil {
-				return err
+				return explainLoss(err, "the result was not uploaded, because "+jobIsGone)
 			}
 			ack = func(ctx context.Context) error { return s.Client.AckJobWithResult(ctx, job, result) }
 		}
-		return env.NotifyOnSuccess(env.Request(ctx, s, ack), "acknowledged the job")
+		if c.Flags().Changed("timeout") {
+			return env.NotifyOnSuccess(s.WithTimeout(ctx, ack), "acknowledged the job")
+		}
+		return env.NotifyOnSuccess(ack(ctx), "acknowledged the job")
 	})
 	f.register(c)
-	c.Long += "\nSo that it can be repeated, it also succeeds if the message has already left the subscription, even as a dead letter."
-	c.Long += "\nIf a result cannot be stored, the job stays unsettled. After exit code 5, extend the job and repeat the ack."
-	c.Example = `  spillway job ack videos encode   # with the receipt in SPILLWAY_RECEIPT
+	c.Long += `
+
+While the server or the result topic is unavailable, the ack is retried for up to 12 hours, or for an explicit --timeout.
+It can be repeated. If the job has already ended, an ack without a result succeeds, and one with a result only if the job has that result.`
+	c.Example = `  spillway job ack   # with the reference in SPILLWAY_JOB
   echo "$RECEIPT" | spillway job ack videos encode -
-  spillway job ack videos encode --result-file out.mp4 --result-header content-type=video/mp4`
+  spillway job ack --result-file out.mp4 --result-header content-type=video/mp4`
 	return c
 }
 
@@ -70,7 +78,7 @@ func jobRetry(env *app.Env) *cobra.Command {
 		})
 	c.Aliases = []string{"nack", "release"} // otherwise "ack" would be suggested for the first
 	c.Long += "\nA job that fails on its last delivery becomes a dead letter."
-	c.Example = `  spillway job retry videos encode --reason "out of memory" --delay 5m`
+	c.Example = `  spillway job retry --reason "out of memory" --delay 5m`
 	c.Flags().Var(&delay, "delay", "how long the message waits, up to 366d (default: the backoff)")
 	c.Flags().StringVar(&o.Reason, "reason", "", "`text` that says why the job has failed")
 	c.Flags().BoolVar(&o.Uncounted, "uncounted", false, "do not count this delivery, for example because the machine is shutting down")
@@ -85,7 +93,7 @@ func jobDeadLetter(env *app.Env) *cobra.Command {
 			return env.NotifyOnSuccess(s.Client.DeadLetterJob(ctx, job, reason), "moved the job to the dead-letter topic")
 		})
 	c.Long += "\nIf the subscription has no dead-letter topic, the command fails and the job stays unsettled."
-	c.Example = `  spillway job dead-letter videos encode --reason "not a video"`
+	c.Example = `  spillway job dead-letter --reason "not a video"`
 	c.Flags().StringVar(&reason, "reason", "", "`text` that says why the job has failed")
 	return c
 }
@@ -95,7 +103,7 @@ func jobExtend(env *app.Env) *cobra.Command {
 	c := jobCommand(env, "extend", "Give a job more time", jobIsGone, func(ctx context.Context, s *app.Connection, job client.Job) error {
 		return env.NotifyOnSuccess(s.Client.ExtendJob(ctx, job, timeout.D), "the job now times out in %s", &timeout)
 	})
-	c.Example = `  spillway job extend videos encode --job-timeout 2h`
+	c.Example = `  spillway job extend --job-timeout 2h`
 	addJobTimeout(c, &timeout)
 	return c
 }
@@ -139,50 +147,74 @@ func jobCommand(env *app.Env, name, short, lost string, do func(context.Context,
 	})
 }
 
-// untimedJobCommand is jobCommand without a deadline or retries.
+// untimedJobCommand is jobCommand without a deadline or retries. If lost is empty, the server's message stays.
 func untimedJobCommand(env *app.Env, name, short, lost string, do func(context.Context, *app.Connection, client.Job) error) *cobra.Command {
-	c := env.ConnectedCommand(name+" TOPIC SUBSCRIPTION [RECEIPT]", short, func(ctx context.Context, s *app.Connection, args []string) error {
-		receipt, err := readReceipt(env, args[2:])
+	c := env.ConnectedCommand(name+" [TOPIC] [SUBSCRIPTION] [RECEIPT]", short, func(ctx context.Context, s *app.Connection, args []string) error {
+		job, err := readJob(env, args)
 		if err != nil {
 			return err
 		}
-		job := client.Job{Topic: args[0], Subscription: args[1], Receipt: receipt}
-		err = do(ctx, s, job)
-		if api, ok := errors.AsType[*client.APIError](err); ok && api.Code == queue.CodeClaimLost {
-			api.Message = lost
-		}
-		return err
+		return explainLoss(do(ctx, s, job), lost)
 	})
 	c.Long = short + ".\n\n" + receiptHelp
 	return c
 }
 
-// readReceipt returns the receipt that the optional argument selects. Its errors do not quote it.
-func readReceipt(env *app.Env, args []string) (string, error) {
-	var text, source string
+// explainLoss replaces the message of an error that says that a receipt no longer holds its job, unless lost is empty.
+func explainLoss(err error, lost string) error {
+	if api, ok := errors.AsType[*client.APIError](err); ok && api.Code == queue.CodeClaimLost && lost != "" {
+		api.Message = lost
+	}
+	return err
+}
+
+// readJob returns the job that the arguments select. Its errors do not quote a receipt.
+func readJob(env *app.Env, args []string) (job client.Job, _ error) {
+	if len(args) >= 2 {
+		text, source, err := readArgument(env, args[2:], "RECEIPT", envReceipt)
+		if err != nil {
+			return job, err
+		}
+		if json.Unmarshal([]byte(text), &job) != nil { // it may be a reference, as an SDK hands it off
+			job.Receipt = text
+		}
+		job.Topic, job.Subscription = args[0], args[1]
+		if _, err := queue.ParseReceipt(job.Receipt); err != nil {
+			return job, exit.Usagef("%s is not a receipt", source)
+		}
+		return job, nil
+	}
+	if len(args) == 1 && args[0] != "-" && !strings.HasPrefix(strings.TrimSpace(args[0]), "{") {
+		return job, exit.Usagef("missing argument SUBSCRIPTION; a single argument must be a job reference in JSON")
+	}
+	text, source, err := readArgument(env, args, "JOB", envJob)
+	if err != nil {
+		return job, err
+	}
+	err = json.Unmarshal([]byte(text), &job)
+	if _, receiptErr := queue.ParseReceipt(job.Receipt); err != nil || receiptErr != nil || job.Topic == "" || job.Subscription == "" {
+		return job, exit.Usagef("%s is not a job reference: a JSON object with topic, subscription and receipt", source)
+	}
+	return job, nil
+}
+
+// readArgument returns an optional argument, standard input if that is "-", or else an environment variable. source says which.
+func readArgument(env *app.Env, args []string, name, variable string) (text, source string, _ error) {
 	switch {
 	case len(args) == 0:
-		text, _ = env.LookupEnv(envReceipt)
+		text, _ = env.LookupEnv(variable)
 		if text == "" {
-			return "", exit.Usagef("missing argument RECEIPT, and %s is not set", envReceipt)
+			return "", "", exit.Usagef("missing argument %s, and %s is not set", name, variable)
 		}
-		source = envReceipt
+		source = variable
 	case args[0] == "-":
 		input, err := io.ReadAll(io.LimitReader(env.Stdin, maxReceiptInput))
 		if err != nil {
-			return "", fmt.Errorf("read the receipt: %w", err)
+			return "", "", fmt.Errorf("read the receipt: %w", err)
 		}
 		text, source = string(input), "standard input"
 	default:
-		text, source = args[0], "argument RECEIPT"
+		text, source = args[0], "argument "+name
 	}
-	text = strings.TrimSpace(text)
-	var reference client.Job
-	if json.Unmarshal([]byte(text), &reference) == nil { // as an SDK hands it off
-		text = reference.Receipt
-	}
-	if _, err := queue.ParseReceipt(text); err != nil {
-		return "", exit.Usagef("%s is not a receipt", source)
-	}
-	return text, nil
+	return strings.TrimSpace(text), source, nil
 }

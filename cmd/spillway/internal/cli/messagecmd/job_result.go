@@ -43,7 +43,7 @@ func (f *resultFlags) parse(c *cobra.Command, args []string) (err error) {
 		return exit.Usagef("--result cannot be used with --result-file")
 	case len(f.pairs) > 0 && !f.given:
 		return exit.Usagef("--result-header needs --result or --result-file")
-	case f.file == "-" && len(args) > 2 && args[2] == "-":
+	case f.file == "-" && len(args) > 0 && args[len(args)-1] == "-":
 		return exit.Usagef("the receipt and the result cannot both come from standard input")
 	}
 	f.headers, err = setting.Pairs("--result-header", f.pairs)
