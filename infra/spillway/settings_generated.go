@@ -12,7 +12,7 @@ type TopicProps struct {
 	RetentionAge time.Duration `key:"retention-age"`
 	// Drop the oldest messages beyond this size, even unread ones; Unlimited = no limit.
 	RetentionBytes int64 `key:"retention-bytes"`
-	// Drop messages that every subscription has finished, this long after they became visible; Unlimited = no limit.
+	// Drop messages that every subscription and reader group has finished, this long after they became visible; Unlimited = no limit.
 	RetentionConsumed time.Duration `key:"retention-consumed"`
 	// Refuse sends while the unfinished messages have this size; Unlimited = no limit.
 	MaxBacklogBytes int64 `key:"max-backlog-bytes"`

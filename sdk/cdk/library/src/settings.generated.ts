@@ -18,7 +18,7 @@ export interface TopicOptions {
    */
   readonly retentionBytes?: Size;
   /**
-   * Drop messages that every subscription has finished, this long after they became visible; 0 = no limit.
+   * Drop messages that every subscription and reader group has finished, this long after they became visible; 0 = no limit.
    *
    * @default - not declared
    */
@@ -292,7 +292,7 @@ export interface TriggerOptions {
   /**
    * Timeout of each call to the target.
    *
-   * @default - a synchronous function's timeout plus 10s, and at least 30s
+   * @default - 14m for a command, a synchronous function's timeout plus 10s, and at least 30s
    */
   readonly timeout?: Duration;
   /**
