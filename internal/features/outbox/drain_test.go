@@ -182,7 +182,7 @@ func TestRejections(t *testing.T) {
 			{Topic: "a", Key: "k", Body: large},
 			{Topic: "a", Key: "k"},
 			{Topic: "a", Key: "l", Held: true},
-			{Topic: "a", Delay: new(time.Second)},
+			{Topic: "a", Delay: new(time.Hour)},
 			{Topic: "a", DedupID: "d"},
 			{Topic: "a", Headers: map[string]string{"": ""}},
 			{Topic: "a", Body: []byte("1")},

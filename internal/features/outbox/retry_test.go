@@ -186,8 +186,9 @@ func TestRowsWithUnixSecondsTakenForMillisecondsAreRejected(t *testing.T) {
 
 func TestReasonsNameTheCommandThatFixesThem(t *testing.T) {
 	simulate(t, func(f *fixture) {
+		f.create("now", topics.Config{Delays: "ignored"})
 		f.start(f.db)
-		f.send(outboxdb.Row{Topic: "b", DedupID: "d"}, outboxdb.Row{Topic: "b", Delay: new(time.Minute)})
+		f.send(outboxdb.Row{Topic: "b", DedupID: "d"}, outboxdb.Row{Topic: "now", Delay: new(time.Minute)})
 		f.wantReason(0, "spillway topic update TOPIC --dedup-window DURATION")
 		f.wantReason(0, "spillway.replace")
 		f.wantReason(1, "spillway topic update TOPIC --delays allowed")

@@ -24,7 +24,7 @@ test("a large body gets its key from the topic's rule", async () => {
   producer.sendJson({ document: large, customer: 7 }, { key: "own" });
   producer.sendJson({ document: large });
   await producer.flush();
-  assert.deepEqual((await collect(read(client, topic))).map(({ key }) => `${key ?? ""}`).sort(), ["", "7", "7", "own"]);
+  assert.deepEqual((await collect(read(client, topic))).map(({ key }) => `${key ?? ""}`).toSorted(), ["", "7", "7", "own"]);
 });
 
 test("a refusal comes before the upload", async () => {
