@@ -30,17 +30,17 @@ const (
     RedrivePolicy: {deadLetterTargetArn: dead.fifo}`
 )
 
-// topicSettings leaves out key compaction, which conflicts with a retention, and the attributes.
+// topicSettings leaves out the attributes, and the settings that conflict with a retention or a default delay.
 func topicSettings() string {
-	return settingsample.Topic().Where(func(s settingsample.Sample) bool { return !isCompaction(s) && s.Name != "attributes" }).YAML()
+	return settingsample.Topic().Where(func(s settingsample.Sample) bool { return !isConflicting(s) && s.Name != "attributes" }).YAML()
 }
 
 func compactionSettings() string {
-	return settingsample.Topic().Where(isCompaction).YAML() + ", segments: 2"
+	return settingsample.Topic().Where(isConflicting).YAML() + ", segments: 2"
 }
 
-func isCompaction(s settingsample.Sample) bool {
-	return s.Name == "compaction" || s.Needs == "compaction"
+func isConflicting(s settingsample.Sample) bool {
+	return s.Name == "compaction" || s.Needs == "compaction" || s.Name == "delays"
 }
 
 func subscriptionSettings() string {
@@ -99,6 +99,20 @@ func TestDroppedSettingsReturnToTheirDefaults(t *testing.T) {
 			if !slices.Contains(defaults, line) || !slices.Contains(after, line) {
 				t.Errorf("only before (%t) or after the settings were declared: %s", slices.Contains(defaults, line), line)
 			}
+		}
+	})
+}
+
+func TestDroppingDelaysNeverMakesATopicIgnoreThem(t *testing.T) {
+	inDeployment(t, func(t *testing.T, d *deployment) {
+		d.byHand("topics: {jobs: {delays: ignored}}")
+		r := d.resource("Shop", "Topics")
+		r.apply("topics: {jobs: {delays: allowed}}")
+		r.apply("topics: {jobs: {}}")
+		topic, err := d.GetTopic(t.Context(), "jobs")
+		d.must(err)
+		if !topic.Config.DelaysCount() {
+			t.Error("the topic ignores delays")
 		}
 	})
 }

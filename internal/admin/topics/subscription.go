@@ -119,7 +119,7 @@ func (s *Service) CreateSubscriptionWith(
 			patch = patchOf(m)
 		}
 		if patch != nil && err == nil {
-			next, err := s.patched(ctx, m, m.Topic, patch)
+			next, err := s.patched(ctx, m, m.Topic, patch, nil)
 			return append([]meta.Op{s.putNew(sub), s.putAt(next, m.Version)}, s.compactorWork(m, patch)...), err
 		}
 		// Give the topic record a new version. Otherwise a store call that arrives late could restore a subscription

@@ -212,6 +212,19 @@ func (s *Service) Update(ctx context.Context, name string, patch wire.TopicPatch
 
 // UpdateIf is Update with an optional precondition on the current topic record. Its error is returned unchanged.
 func (s *Service) UpdateIf(ctx context.Context, name string, patch wire.TopicPatch, precondition func(*record.Topic) error) (Status, error) {
+	return s.update(ctx, name, patch, precondition, nil)
+}
+
+// UpdateWithDelays is Update that also restores an earlier Config.Delays. A patch can neither unset that, nor set it to
+// record.DelaysIgnored beside a default delay.
+func (s *Service) UpdateWithDelays(ctx context.Context, name string, patch wire.TopicPatch, delays string) (Status, error) {
+	patch.Delays = nil
+	return s.update(ctx, name, patch, nil, &delays)
+}
+
+func (s *Service) update(
+	ctx context.Context, name string, patch wire.TopicPatch, precondition func(*record.Topic) error, delays *string,
+) (Status, error) {
 	check := func(t *record.Topic) error {
 		if err := checkModifiedAt(t, patch.IfModifiedAt); err != nil {
 			return err
@@ -241,7 +254,7 @@ func (s *Service) UpdateIf(ctx context.Context, name string, patch wire.TopicPat
 		if err := check(old); err != nil {
 			return nil, err
 		}
-		return s.patched(ctx, m, old, &patch)
+		return s.patched(ctx, m, old, &patch, delays)
 	}, s.compactorWork(m, &patch)...)
 	s.catalog.Invalidate(m.Name)
 	if err != nil {
@@ -271,9 +284,11 @@ func checkModifiedAt(t *record.Topic, at wire.Time) error {
 	}
 }
 
-// patched returns a copy of the topic record with the patch applied.
-func (s *Service) patched(ctx context.Context, m *catalog.Map, old *record.Topic, patch *wire.TopicPatch) (*record.Topic, error) {
-	config, err := PatchConfig(old.Config, *patch)
+// patched returns a copy of the topic record with the patch applied. delays is nil, or as for UpdateWithDelays.
+func (s *Service) patched(ctx context.Context, m *catalog.Map, old *record.Topic, patch *wire.TopicPatch, delays *string) (*record.Topic, error) {
+	config := old.Config
+	config.Delays = *cmp.Or(delays, &config.Delays)
+	config, err := PatchConfig(config, *patch)
 	if err != nil {
 		return nil, err
 	}

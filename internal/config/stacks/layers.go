@@ -182,7 +182,7 @@ func (c *claim) release(removed *layer, rollback bool) (undo changes) {
 		default:
 			result := ch.After
 			if removed.declares(name) {
-				result = c.beforeLeftover(name, ch)
+				result = settings.AfterDrop(name, c.beforeLeftover(name, ch))
 				undo[name] = change{Before: result, After: ch.After}
 			}
 			if rollback && successor != nil && result != ch.Before { // the successor may belong to the same failed deployment
@@ -252,7 +252,7 @@ func (c *claim) leftoverResets(v version, declared []string, now settings.Values
 	for name, ch := range c.Leftover.Changes {
 		if now[name] == ch.After && !slices.Contains(declared, name) &&
 			first(c.Layers, func(l *layer) bool { return l.ID != v.ID && l.declares(name) }) == nil {
-			resets[name] = ch.Before
+			resets[name] = settings.AfterDrop(name, ch.Before)
 		}
 	}
 	return resets

@@ -30,6 +30,7 @@ type Values map[string]string
 const (
 	tagPrefix       = "tag "
 	attributePrefix = "attribute "
+	delaysName      = "delays"
 )
 
 // IsSingleValue reports whether one value describes an item of this kind completely.
@@ -56,6 +57,15 @@ func Names(kind reconcile.Kind, keys ...string) (names []string) {
 		names = append(append(names, key), stored[key]...)
 	}
 	return names
+}
+
+// AfterDrop returns the value of a setting that is no longer declared, given the one from before its declaration. Stored changes
+// may have "ignored" for delays that were unset, and restoring that would deliver delayed messages at once.
+func AfterDrop(name, before string) string {
+	if name == delaysName {
+		return ""
+	}
+	return before
 }
 
 // Destination returns the topic to which a value directs messages, or "".
@@ -121,10 +131,10 @@ func (s *State) read(ctx context.Context, sys *system.System, item reconcile.Ite
 		return err
 	}
 	s.Topic = m
-	config := m.ShownConfig()
+	config := m.Topic.Config
 	switch item.Kind {
 	case reconcile.Topic:
-		s.Values.addTable(topics.TopicSettings(&config, new(wire.TopicPatch)))
+		s.Values.addTopic(config)
 		s.Values.addLabels(attributePrefix, config.Attributes)
 	case reconcile.SNSTopic:
 		if config.SNS != nil {
@@ -138,7 +148,7 @@ func (s *State) read(ctx context.Context, sys *system.System, item reconcile.Ite
 		}
 		s.Values[string(item.Kind)] = encode(scheduleValue{stored.Timing, stored.Message, stored.Scope})
 	case reconcile.Queue:
-		s.Values.addTable(topics.TopicSettings(&config, new(wire.TopicPatch)))
+		s.Values.addTopic(config)
 		return s.readSubscription(ctx, sys, item.Kind, record.SQSSubscription)
 	default:
 		return s.readSubscription(ctx, sys, item.Kind, item.Part)
@@ -225,6 +235,13 @@ func subscriberFields(s *record.SNSSubscription) map[string]any {
 func (v Values) addSubscriber(s *record.SNSSubscription) {
 	for name, field := range subscriberFields(s) {
 		v[name] = encode(field)
+	}
+}
+
+func (v Values) addTopic(config topics.Config) {
+	v.addTable(topics.TopicSettings(&config, new(wire.TopicPatch)))
+	if config.Delays == "" { // no value of the API means the same in a FIFO queue
+		v[delaysName] = ""
 	}
 }
 

@@ -72,11 +72,11 @@ func writeTopic(ctx context.Context, sys *system.System, m *catalog.Map, v Value
 	if err != nil {
 		return err
 	}
-	// With a default delay, this setting has no effect, and the API refuses "ignored".
-	if delay := *cmp.Or(patch.DefaultDelay, new(m.Topic.Config.DefaultDelay.Seconds())); delay > 0 && v["delays"] == encode(wire.DelaysIgnored) {
-		patch.Delays = nil
+	if _, ok := v[delaysName]; ok {
+		_, err = sys.Topics.UpdateWithDelays(ctx, m.Name, patch, *cmp.Or(patch.Delays, new("")))
+	} else {
+		_, err = sys.Topics.Update(ctx, m.Name, patch)
 	}
-	_, err = sys.Topics.Update(ctx, m.Name, patch)
 	return err
 }
 
