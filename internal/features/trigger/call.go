@@ -58,7 +58,7 @@ func (c *caller) startCalls(ctx context.Context, now queue.Millis, calls, size i
 			if !c.foreign.counted() || c.jobs.running >= calls || suspect && suspects >= limit {
 				return
 			}
-			if j.suspect == suspect && j.waiting() && j.windowEnd == 0 && c.dropStale(ctx, j, now) {
+			if j.suspect == suspect && j.waiting() && !j.excusing && j.windowEnd == 0 && c.dropStale(ctx, j, now) {
 				c.startCall(ctx, j)
 				if suspect {
 					suspects++
@@ -80,6 +80,7 @@ func (c *caller) startCall(ctx context.Context, j *job) {
 		b.Hops = max(b.Hops, b.Messages[i].Hops)
 	}
 	target, targetErr := c.openTarget()
+	withdrawExcuse := c.withdrawExcuse(j)
 	started := c.service.Clock()
 	results := c.newResultWriter(b.Messages)
 	jobCtx, cancel := context.WithCancel(c.life.callContext(ctx))
@@ -90,11 +91,12 @@ func (c *caller) startCall(ctx context.Context, j *job) {
 	c.tasks.spawn(func() func() {
 		defer cancel()
 		defer cancelCall()
+		withdrawErr := withdrawExcuse(jobCtx)
 		if b.Stale() { // the batch became stale after the loop validated it; the loop will validate it again
 			return func() { c.jobs.endCall(j) }
 		}
-		r := Result{Err: targetErr, Throttled: true}
-		if targetErr == nil {
+		r := Result{Err: cmp.Or(targetErr, withdrawErr), Throttled: true}
+		if r.Err == nil {
 			r = deliver(callCtx, target, b)
 		}
 		o, took := outcomeOf(r, len(b.Messages)), c.service.Clock().Sub(started)

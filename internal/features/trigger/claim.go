@@ -299,6 +299,9 @@ func (c *claimer) addDeliveries(ctx context.Context, j *job, deliveries []logvie
 		if !c.view.async() { // the claim of a job lasts for the job timeout
 			j.extendAt = j.expires.Add(-c.view.claimDuration() * 2 / 3)
 		}
+		if j.excuse != 0 { // the new messages need it too
+			j.extendAt = now
+		}
 	}
 	c.settler.release(ctx, j, &toRelease)
 	c.suspects.sortJob(j)

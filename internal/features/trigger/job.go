@@ -18,8 +18,9 @@ type job struct {
 	windowEnd, expires queue.Millis
 	// extendAt is when to extend the job's claims. It is 0 during an extension, and after the claims are lost.
 	extendAt queue.Millis
-	// excuse is sent with the extensions.
-	excuse record.Excuse
+	// excuse is sent with the extensions, and excusing is set while one of those is in flight.
+	excuse   record.Excuse
+	excusing bool
 	// heldUntil is like expires, but ignores claims that are lost. acksExpire is the same for the acks that are piggybacked on the
 	// job's claim in flight. Both are 0 if there are none.
 	heldUntil, acksExpire queue.Millis

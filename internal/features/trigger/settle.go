@@ -306,18 +306,18 @@ func (s *settler) settle(ctx context.Context, what settlement) {
 func (s *settler) extend(ctx context.Context, now queue.Millis) {
 	hold, consumer, e := s.view.claimDuration(), s.view.consumer, s.view.event
 	for _, j := range s.jobs.all {
-		if j.extendAt != 0 && j.excuse == 0 && s.life.shuttingDown() && !s.view.async() {
-			// The server may be killed before it has released the call's messages.
+		if j.extendAt != 0 && j.excuse == 0 && s.needsExcuse(j) {
 			j.excuse, j.extendAt = record.ExcuseStopped, now
 		}
 		if j.extendAt == 0 || now < j.extendAt {
 			continue
 		}
-		j.extendAt = 0
-		receipts, extend := s.view.extension(j, now, hold)
+		j.extendAt, j.excusing = 0, j.excuse != 0
+		receipts, extend := s.view.extension(j, now, hold, j.excusing)
 		s.tasks.spawn(func() func() {
 			errs, _ := s.service.withConsumer(s.life.callContext(ctx), e, consumer, extend)
 			return func() {
+				j.excusing = false
 				switch {
 				case len(unsettled(receipts, errs)) > 0:
 					j.extendAt = now.Add(s.life.retryInterval())

@@ -26,9 +26,9 @@ func (v *triggerView) noteExpiry(j *job, at queue.Millis) {
 	}
 }
 
-// extension returns a job's receipts and a function that extends them, which may run outside the dispatcher's loop. The messages get the
-// job's excuse, if it has one.
-func (v *triggerView) extension(j *job, now queue.Millis, hold time.Duration) ([]queue.Receipt, receiptRequest) {
+// extension returns a job's receipts and a function that extends them, which may run outside the dispatcher's loop. With setExcuse, the
+// messages get the job's excuse, or lose theirs.
+func (v *triggerView) extension(j *job, now queue.Millis, hold time.Duration, setExcuse bool) ([]queue.Receipt, receiptRequest) {
 	e, excuse := v.event, j.excuse
 	if j.ownExpiries == nil {
 		receipts := receiptsOf(j.messages)
@@ -36,7 +36,7 @@ func (v *triggerView) extension(j *job, now queue.Millis, hold time.Duration) ([
 			receipts = separateReceipts(j.messages)
 		}
 		return receipts, func(ctx context.Context, consumer *consume.TriggerService) ([]error, error) {
-			if excuse != 0 {
+			if setExcuse {
 				return consumer.ExtendWithExcuse(ctx, e.Topic, e.Subscription, receipts, hold, excuse)
 			}
 			return consumer.Extend(ctx, e.Topic, e.Subscription, receipts, hold)
