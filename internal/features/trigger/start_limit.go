@@ -92,9 +92,9 @@ func (l *startLimit) watches(now queue.Millis) bool {
 }
 
 // isNewRefusal reports whether the timeout of a job that was handed over at the given time lowers the limit. It does not if the limit
-// has been lowered since. Otherwise a few lost events would drive it down to the smallest of many counts.
+// has been lowered since. Otherwise a few lost events would drive it down to the smallest of many counts. 0 stands for no job.
 func (l *startLimit) isNewRefusal(handedOver queue.Millis) bool {
-	return l.targetStarts() && handedOver >= max(l.LoweredAt, l.view.sub.Trigger.Modified)
+	return handedOver != 0 && l.targetStarts() && handedOver >= max(l.LoweredAt, l.view.sub.Trigger.Modified)
 }
 
 func (l *startLimit) checkDue(now queue.Millis) bool {
