@@ -180,7 +180,11 @@ func (s *Service) formerTopics(ctx context.Context, name string) (record.FormerT
 	stored, _ := items[0].Record.(*record.Progress)
 	topics := stored.FormerTopics(s.Clock.Millis())
 	if link, ok := items[1].Record.(*record.Name); ok && link.IsLink() && !link.Scope.Covers(link.Link) {
-		topics = append(topics, record.FormerTopic{ID: link.Target, Name: link.Link}) // a rename has suspended the link
+		suspended := record.FormerTopic{ID: link.Target, Name: link.Link} // by a rename
+		if link.Scope == catalog.ScopeOf(ctx) {
+			suspended.Name = name // the caller's scope covered the topic's own name until then
+		}
+		topics = append(topics, suspended)
 	}
 	return topics, nil
 }
