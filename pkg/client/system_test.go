@@ -417,8 +417,11 @@ func TestSystemDelayed(t *testing.T) {
 	if err != nil || edited.Size != 6 || edited.DelayedID != id {
 		t.Errorf("EditDelayed returned %+v, %v; want the same id and size 6", edited, err)
 	}
+	if _, err := c.EditDelayed(ctx, "later", id, client.DelayedEdit{Headers: map[string]string{}}); err != nil {
+		t.Error(err)
+	}
 	for m, err := range c.ListDelayed(ctx, "later") {
-		if err != nil || m.DelayedID != id || string(m.Body) != "edited" {
+		if err != nil || m.DelayedID != id || string(m.Body) != "edited" || len(m.Headers()) > 0 {
 			t.Errorf("ListDelayed yielded %+v, %v; want the edited message", m, err)
 		}
 	}

@@ -1,6 +1,7 @@
 package provider_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -80,9 +81,14 @@ func TestStackChangesTheModeOfATriggerAndRollsThatBack(t *testing.T) {
 		r.fail(async)
 		wantMode("after a rollback", "")
 		r.apply(async)
-		r.fail(sync)
+		if _, err := r.try(sync); err == nil || !strings.Contains(err.Error(), "or sync to change it") {
+			t.Errorf("an update without a mode: got %v, want the way forward", err)
+		}
+		wantMode("without the setting", queue.TriggerAsync)
+		explicit := renderedBy("function: f, mode: sync")
+		r.fail(explicit)
 		wantMode("after the reverse rollback", queue.TriggerAsync)
-		r.apply(sync)
-		wantMode("without the setting", "")
+		r.apply(explicit)
+		wantMode("with the setting", "")
 	})
 }

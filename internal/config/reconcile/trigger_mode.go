@@ -11,17 +11,19 @@ import (
 )
 
 // keepsAsync reports whether the entry leaves the stored trigger asynchronous. As with "trigger add", only an explicit mode
-// makes it synchronous, because a webhook's 202 would then acknowledge the backlog unprocessed. Inline declarations are
-// exempt: unlike a file, a stack resets each setting that it drops.
+// makes it synchronous, because a webhook's 202 would then acknowledge the backlog unprocessed. The server refuses such an
+// inline declaration instead, because a stack may also take the function's right to settle away.
 func (r *resource) keepsAsync(stored *client.Trigger, declared client.TriggerConfig) bool {
-	return stored.Mode == client.TriggerAsync && declared.Mode == "" && (declared.Webhook != nil || declared.Lambda != "") && !r.Inline()
+	return stored.Mode == client.TriggerAsync && declared.Mode == "" && canBeAsync(declared) && !r.Inline()
 }
+
+func canBeAsync(c client.TriggerConfig) bool { return c.Webhook != nil || c.Lambda != "" }
 
 // withStoredMode returns the config that replaces the stored trigger. It keeps the mode instead of refusing the entry where it
 // can, so that a rollback of the file or a manual change does not stop the next start.
 func (r *resource) withStoredMode(stored *client.Trigger, declared client.TriggerConfig) (client.TriggerConfig, error) {
 	if !r.keepsAsync(stored, declared) {
-		if stored.Mode == client.TriggerAsync { // the server changes the mode only on request
+		if stored.Mode == client.TriggerAsync && !canBeAsync(declared) { // the server changes the mode only on request
 			declared.Mode = cmp.Or(declared.Mode, client.TriggerSync)
 		}
 		return declared, nil

@@ -238,7 +238,7 @@ type DelayedPatch struct {
 	Body       Text `json:"body,omitzero"`
 	BodyBase64 Text `json:"body_base64,omitzero"`
 	// Headers replace all headers of the message.
-	Headers map[string]string `json:"headers,omitempty"`
+	Headers map[string]string `json:"headers,omitzero"`
 	// Delay counts from the message's creation, in seconds, up to the topic's max_delay. 0 means now, and any other delay
 	// must not have passed.
 	Delay *float64 `json:"delay,omitempty"`
