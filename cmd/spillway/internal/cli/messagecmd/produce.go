@@ -168,7 +168,7 @@ func (f *produceFlags) registerFlags(c *cobra.Command) {
 	fs.StringVar(&f.fence, "fence", "", "fencing `token` of the topic's exclusive writer (see spillway topic fence)")
 	fs.StringVar(&f.expected, "expected-offset", "",
 		"store the whole input atomically, and only if these are the next `offsets`: SEGMENT=OFFSET,... or a number if the topic has only ever had one segment")
-	app.NotWith(c, "expected-offset", "batch", "lanes", "by-reference", "dedup-id")
+	app.NotWith(c, "expected-offset", "batch", "lanes", "by-reference")
 	app.NotWith(c, "key-from-name", "key-value")
 	f.registerInput(fs)
 	f.Register(c)
