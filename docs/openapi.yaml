@@ -1417,7 +1417,7 @@ paths:
       tags: [consume]
       summary: Skip all messages that a subscription has not finished.
       description: |
-        Equivalent to a seek to `latest`. The topic keeps its messages, and delayed ones are delivered when they are
+        Messages in flight keep their claims. The topic keeps its messages, and delayed ones are delivered when they are
         due. Repeating the request also skips messages produced in between.
       responses:
         "200":
@@ -3497,7 +3497,7 @@ components:
         successors: { type: array, items: { $ref: "#/components/schemas/Id" } }
         dropped: { type: integer, format: int64, description: "The number of messages, starting at the requested offset, that truncation, a purge or retention has dropped." }
         history: { type: string, description: "An opaque value that identifies the messages before `next_offset`. Keep it with the offset, and send both, so that a restore or a failover is detected. On a data folder and on PostgreSQL." }
-        primary_changed: { type: boolean, description: "The storage was restored, has failed over or has restarted since the request's `history` was issued. There are no records. If `next_offset` is below the requested offset, the messages in between were lost, and their IDs are reused." }
+        primary_changed: { type: boolean, description: "The storage was restored, has failed over or has restarted since the request's `history` was issued. There are no records. If `next_offset` is below the requested offset, the messages in between were lost. After a failover, new messages get their IDs." }
     Message:
       type: object
       description: |

@@ -192,8 +192,8 @@ type Records struct {
 	// failover that has lost them. Keep it with the offset, and pass both to the next read. Servers on DynamoDB do not set it.
 	History string
 	// PrimaryChanged is set if the storage was restored, has failed over or has restarted since the request's History was
-	// issued. There are no messages then. If NextOffset is below the requested offset, the messages in between were lost and
-	// their IDs are reused.
+	// issued. There are no messages then. If NextOffset is below the requested offset, the messages in between were lost.
+	// After a failover, new messages get their IDs.
 	PrimaryChanged bool
 
 	clockOffset time.Duration

@@ -50,7 +50,7 @@ func (m Message) WithHops(hops *string) Message {
 }
 
 // SetTrigger makes the server deliver a subscription's messages to a target. It replaces any existing trigger of the
-// subscription.
+// subscription. Replacing an asynchronous one needs a Mode.
 func (c *Client) SetTrigger(ctx context.Context, topic, subscription string, config TriggerConfig) (*Trigger, error) {
 	out := new(Trigger)
 	return out, c.onSubscription(ctx, topic, subscription, &request{op: "set trigger", method: http.MethodPut, in: &config, out: out}, "trigger")

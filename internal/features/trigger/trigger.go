@@ -78,7 +78,7 @@ type Batch struct {
 	Topic, Subscription string
 	// TopicID stays the same when the topic is renamed or restored.
 	TopicID queue.TopicID
-	// SubscriptionID changes with each purge or seek.
+	// SubscriptionID changes with each seek, and may with a purge.
 	SubscriptionID queue.SubscriptionID
 	// Started is when the call began.
 	Started queue.Millis

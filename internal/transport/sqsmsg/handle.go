@@ -35,8 +35,8 @@ func toStandardBase64(text []byte) {
 	}
 }
 
-// Fingerprint identifies a message in a subscription. The message's ID is not enough: after a restore from a backup, a
-// new message can get the ID of one that the backup lacks. A purge or a seek changes the subscription's ID, and with it
+// Fingerprint identifies a message in a subscription. The message's ID is not enough: after a failover, a
+// new message can get the ID of a lost one. A seek, or a purge that ends the claims, changes the subscription's ID, and with it
 // all fingerprints.
 func Fingerprint(sub queue.SubscriptionID, m *wire.Delivered) int64 {
 	var d xxhash.Digest

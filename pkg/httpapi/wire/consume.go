@@ -222,8 +222,8 @@ type RecordList struct {
 	// failover that has lost them. Keep it with the offset, and pass both to the next read. Servers on DynamoDB do not set it.
 	History string `json:"history,omitempty"`
 	// PrimaryChanged is set if the storage was restored, has failed over or has restarted since the request's History was
-	// issued. There are no messages then. If NextOffset is below the requested offset, the messages in between were lost and
-	// their IDs are reused.
+	// issued. There are no messages then. If NextOffset is below the requested offset, the messages in between were lost.
+	// After a failover, new messages get their IDs.
 	PrimaryChanged bool `json:"primary_changed,omitempty"`
 }
 

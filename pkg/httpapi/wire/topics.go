@@ -114,8 +114,8 @@ type Retention struct {
 	Age *float64 `json:"age,omitempty"`
 	// Bytes is how many bytes of bodies are kept, read or not.
 	Bytes *int64 `json:"bytes,omitempty"`
-	// Consumed is how long messages that every subscription has finished are kept after they became visible, in
-	// seconds.
+	// Consumed is how long messages that every subscription and reader group has finished are kept after they became
+	// visible, in seconds.
 	Consumed *float64 `json:"consumed,omitempty"`
 }
 

@@ -13,7 +13,7 @@ import (
 // Round is the span of a subscription with a completion topic from its creation or last seek to its announcement
 // (docs/internals/results.md#totals-and-the-announcement).
 type Round struct {
-	// ID is the subscription's ID when the round began. A purge gives the subscription a new ID, but not its round.
+	// ID is the subscription's ID when the round began. A purge may give the subscription a new ID, but not its round.
 	ID     queue.SubscriptionID `json:"id"`
 	Number uint64               `json:"number"`
 	// Before counts the messages, of all that the topic ever had, that precede the round's start.
