@@ -457,12 +457,13 @@ func TestDeferredDeletionSparesANewTopicOfTheSameName(t *testing.T) {
 }
 
 func TestLaterDeploymentSparesANewTopicOfADeletedName(t *testing.T) {
-	const declared = "topics: {orders: {retention-age: 7d}, old: {delete: true}}"
+	const declared = "topics: {orders: {retention-age: 7d, default-ttl: 1d}, old: {delete: true}}"
 	inDeployment(t, func(t *testing.T, d *deployment) {
 		d.byHand("topics: {old: {}}")
 		r := d.resource("Shop", "Topics", "DeleteData")
 		r.apply("topics: {orders: {retention-age: 30d}}")
-		contains(t, r.apply(declared), "retention-age changes from 30d to 7d")
+		contains(t, r.apply(declared), "default-ttl changes from none to 1d", "the longer retention of the topic orders")
+		contains(t, d.snapshot(), `"age":604800`)
 		d.has("orders")
 
 		d.byHand("topics: {old: {}}")

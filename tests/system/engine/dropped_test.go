@@ -86,11 +86,14 @@ func testDropCases(t *testing.T, stride int) {
 func checkDrop(f *droppedFixture) {
 	f.dropVictims()
 	var got []string
-	if f.state == inLiveClaim && f.drop != bySubscriptionPurge { // that purge also ends the claims
+	if f.state == inLiveClaim {
 		var end bool
 		got, end = f.drain()
 		if end {
 			f.t.Error("the subscription has reached its end while a message is in flight")
+		}
+		if f.drop == bySubscriptionPurge && len(got) > 0 {
+			f.t.Errorf("claimed %q beside the purged message's live claim", got)
 		}
 		f.wantUnfinished(1)
 		f.release(victimDelay)
