@@ -25,9 +25,9 @@ func TestUpdateChangesOnlyGivenSettings(t *testing.T) {
 				"scaling.min_segments": "--min-segments=3", "scaling.max_segments": "--max-segments=0", "scaling.target_messages_per_second": "--target-messages=78",
 				"scaling.target_bytes_per_second": "--target-bytes=2MiB", "default_delay": "--default-delay=6", "max_delay": "--max-delay=2h", "default_ttl": "--default-ttl=0",
 				"max_message_bytes": "--max-message-bytes=65KiB", "partition_key": "--partition-key=", "attributes.a": "--attribute=a=3", "attributes.b": "--remove-attribute=b",
-				"delays": "--delays=allowed",
 			},
 		},
+		{"topic create d --max-delay 1h --default-ttl 1d", "topic update d", map[string]string{"delays": "--delays=ignored"}},
 		{
 			"subscription create t s --visibility-timeout 40 --max-deliveries 4 --dead-letter-topic failed --max-in-flight 50 --backoff 1,2 --ordering key",
 			"subscription update t s",

@@ -80,8 +80,11 @@ func TestAckJobOutlastsAnOutageUntilItsContextEnds(t *testing.T) {
 	job := f.claimJob()
 	var outage atomic.Int64
 	outage.Store(1 << 40)
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() {
+		defer cancel()
+		wait.Until(func() bool { return outage.Load() < 1<<40-20 })
+	}()
 	wantSame(t, "fails with its context", f.container(&outage).AckJob(ctx, job) != nil, true)
 	outage.Store(20)
 	noError(t, f.container(&outage).AckJob(t.Context(), job))

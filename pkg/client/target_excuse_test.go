@@ -68,7 +68,6 @@ func TestPriorityConsumerGetsLastAttemptsOnlyForFreeSlots(t *testing.T) {
 	sources := []client.Source{{Topic: "videos", Subscription: f.subscription}, {Topic: "dead", Subscription: "inspect"}}
 	consumer := must(client.NewPriorityConsumer(c, sources, client.ConsumerOptions{Parallelism: 1, Limit: 6}))(t)
 	noError(t, consumer.Run(t.Context(), func(ctx context.Context, m *client.Received) error {
-		time.Sleep(20 * time.Millisecond)
 		for _, pending := range f.pending() {
 			if pending.ID > m.ID.String() {
 				t.Errorf("%s is claimed while %s has the only slot", pending.ID, m.ID)

@@ -49,7 +49,7 @@ func TestUnreadableTimeoutIsReported(t *testing.T) {
 		longestCall string
 		want        time.Duration
 	}{
-		"checked":                 {want: 30 * time.Second},
+		"checked":                 {want: 14 * time.Minute},
 		"unchecked":               {flags: []string{"SkipFunctionCheck"}, want: 14 * time.Minute},
 		"with a short dispatcher": {flags: []string{"SkipFunctionCheck"}, longestCall: "4m", want: 4 * time.Minute},
 	} {

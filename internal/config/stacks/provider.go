@@ -161,7 +161,6 @@ func AwaitingReadPermission(read ReadTimeoutFunc) ReadTimeoutFunc {
 		}
 		for {
 			result := read(ctx, function, needed)
-			result.AssumeLongest = r.skipFunctionCheck // the function may be created later, and nothing reads its timeout then
 			if !needed || !result.Denied || !time.Now().Before(r.permittedAt) {
 				return result
 			}

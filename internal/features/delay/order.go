@@ -63,7 +63,8 @@ func (p *promotion) inOrder(due []*dueEntry, cutOff bool) (parts []duePart, unfi
 			continue
 		}
 		addUpTo := func(end int) {
-			if home.end = end; hasWaiting(home.entry, home.first, end) {
+			home.end = end
+			if hasWaiting(home.entry, home.first, end) {
 				parts = append(parts, home)
 			}
 		}

@@ -198,7 +198,8 @@ func (q *segmentSearch) run(ctx context.Context, target *catalog.Map, seg *recor
 	v := q.Consume.Views.NewView(target, seg, q.Consume.Clock.Millis())
 	stopped, err := backlog.WalkRefsBackwards(ctx, q.Consume.Log, v, q.refsLeft, func(v *logview.View, refs []segment.Located) (more bool) {
 		for _, loc := range slices.Backward(refs) {
-			if more, visitErr = q.visit(ctx, v, loc); !more {
+			more, visitErr = q.visit(ctx, v, loc)
+			if !more {
 				return false
 			}
 		}

@@ -22,8 +22,6 @@ type FunctionTimeout struct {
 	Denied bool `json:"denied,omitempty"`
 	// LongestCall is the longest timeout that the dispatchers allow. 0 means MaxTimeout.
 	LongestCall time.Duration `json:"-"`
-	// AssumeLongest gives the trigger that timeout after a failure, instead of the default.
-	AssumeLongest bool `json:"-"`
 }
 
 // TimeoutFor returns the timeout of a synchronous trigger whose function has the given one. Lambda does not stop a function when
@@ -48,10 +46,10 @@ func (s *Service) fitToFunction(ctx context.Context, c Config, requested time.Du
 	case !derives:
 	case function.Timeout != 0:
 		c.Timeout = min(TimeoutFor(function.Timeout), longest)
-	case function.AssumeLongest:
-		c.Timeout = longest
 	case current != nil && current.Function == c.Function && !current.IsAsync():
 		c.Timeout = max(c.Timeout, current.Timeout) // a dry run or a failed read must not undo an earlier result
+	case function.Failure != "":
+		c.Timeout = longest // with less, a job could run beside itself
 	}
 	if derives && function.Failure != "" {
 		return c, fmt.Sprintf("the function's timeout could not be read, so the trigger gives up on a call after %v, and then repeats it. "+

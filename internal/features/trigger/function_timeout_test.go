@@ -32,11 +32,10 @@ func TestTriggerTakesItsFunctionsTimeout(t *testing.T) {
 		"as long as a call":         {function: timeout{Timeout: 14 * minute}, want: 14 * minute},
 		"longer than a call":        {function: timeout{Timeout: 15 * minute}, want: 14 * minute, warning: "mode async"},
 		"a short dispatcher":        {function: timeout{Timeout: 5 * minute, LongestCall: 4 * minute}, want: 4 * minute, warning: "at most 4m0s"},
-		"unreadable":                {function: timeout{Failure: "denied"}, want: 30 * sec, warning: "set the trigger again: denied"},
-		"assumed":                   {function: timeout{Failure: "absent", AssumeLongest: true}, want: 14 * minute, warning: "after 14m0s"},
+		"unreadable":                {function: timeout{Failure: "denied"}, want: 14 * minute, warning: "set the trigger again: denied"},
 		"explicit":                  {config: trigger.Config{Timeout: minute}, function: timeout{Timeout: minute}, want: minute},
 		"explicit and too short":    {config: trigger.Config{Timeout: 30 * sec}, function: timeout{Timeout: minute}, want: 30 * sec, warning: "or omit it"},
-		"explicit and unreadable":   {config: trigger.Config{Timeout: 5 * sec}, function: timeout{Failure: "denied", AssumeLongest: true}, want: 5 * sec},
+		"explicit and unreadable":   {config: trigger.Config{Timeout: 5 * sec}, function: timeout{Failure: "denied"}, want: 5 * sec},
 		"async":                     {config: async, function: timeout{Timeout: 5 * minute}, want: 30 * sec},
 		"async with too short jobs": {config: async, function: timeout{Timeout: 15 * minute}, want: 30 * sec, warning: "raise the job timeout"},
 		"async and unreadable":      {config: async, function: timeout{Failure: "denied"}, want: 30 * sec},
@@ -62,6 +61,6 @@ func TestSettingATriggerAgainFollowsItsFunction(t *testing.T) {
 			f.want(name, []any{got.Timeout, got.Modified, got.Warning != ""}, []any{130 * sec, first.Modified, name == "denied"})
 		}
 		f.want("changed function", f.putWithFunctionTimeout(c, trigger.FunctionTimeout{Timeout: time.Minute}).Timeout, 70*sec)
-		f.want("other function", f.putWithFunctionTimeout(trigger.Config{Function: "g"}, denied).Timeout, 30*sec)
+		f.want("other function", f.putWithFunctionTimeout(trigger.Config{Function: "g"}, denied).Timeout, 14*minute)
 	})
 }

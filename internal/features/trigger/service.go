@@ -148,7 +148,8 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 	}
 	var refusal error
 	sub, err = s.Topics.SetTrigger(ctx, m, subscription, func(old *record.Trigger) *record.Trigger {
-		if refusal = checkMode(old, requestedMode); refusal != nil {
+		refusal = checkMode(old, requestedMode)
+		if refusal != nil {
 			return old
 		}
 		now := s.Clock.Millis()

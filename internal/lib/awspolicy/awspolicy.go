@@ -1,4 +1,6 @@
-// Package awspolicy finds the statements of an AWS access policy that deny something. It does not evaluate or validate policies.
+// Package awspolicy finds the statements of an AWS access policy that deny something.
+//
+// It does not evaluate or validate policies, so a text that is no policy has no denials.
 package awspolicy
 
 import (

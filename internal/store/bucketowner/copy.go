@@ -77,7 +77,8 @@ func (g *Gate) isResumed(l *ledger) bool { return l.Resumed == g.stores.Identity
 // bucket. It reports false, and changes nothing, if the store cannot come to hold them back. It may be repeated.
 func (g *Gate) ResumeDeliveries(ctx context.Context) (resumed bool, _ error) {
 	_, err := g.update(ctx, func(_ context.Context, v *view) error {
-		if resumed = g.isInherited(v.ledger) && !g.isChosen(v) || g.isCopy(v); !resumed {
+		resumed = g.isInherited(v.ledger) && !g.isChosen(v) || g.isCopy(v)
+		if !resumed {
 			return errDelivers
 		}
 		v.ledger.Resumed = g.stores.Identity.Name

@@ -61,7 +61,8 @@ func (s *server) editDelayed(c *requestContext, in *wire.DelayedPatch) (err erro
 	if edit == (delay.Edit{}) {
 		return queue.Invalid("request", nil, "nothing to change: set body, headers, delay or deliver_at")
 	}
-	if edit.IfVersion = deref(in.IfVersion); in.IfVersion != nil && edit.IfVersion == "" {
+	edit.IfVersion = deref(in.IfVersion)
+	if in.IfVersion != nil && edit.IfVersion == "" {
 		return queue.Invalid("if_version", nil, "is empty; pass the version of the message that was read, or omit it")
 	}
 	AddAuditDetails(c.w, "body_replaced", edit.Body != nil, "headers_replaced", edit.Headers != nil)

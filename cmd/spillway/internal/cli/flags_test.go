@@ -68,7 +68,7 @@ func TestHelp(t *testing.T) {
 // checkExample splits an example into arguments with a real shell, and verifies that the program accepts them.
 func checkExample(t *testing.T, root *cobra.Command, example string) {
 	t.Helper()
-	const script = `jq() { cat; }; zstd() { :; }; spillway() { printf '%s\n' "$@" . >&3; }; exec 3>&1 >/dev/null; `
+	const script = `jq() { cat; }; zstd() { :; }; ffprobe() { :; }; spillway() { printf '%s\n' "$@" . >&3; }; exec 3>&1 >/dev/null; `
 	sh := exec.CommandContext(t.Context(), "sh", "-c", script+strings.Replace(example, "apt-cache dumpavail", "true", 1))
 	sh.Dir = t.TempDir() // examples redirect to files
 	out, err := sh.Output()

@@ -106,7 +106,7 @@ func delayedEdit(env *app.Env) *cobra.Command {
 	fs := c.Flags()
 	content.register(fs, "header as `name=value`; may be repeated; replaces all existing headers")
 	fs.Var(&delay, "delay", "new delay, counted from when the message was produced; 0s delivers it now")
-	fs.StringVar(&ifVersion, "if-version", "", "fail unless the message still has this `version`, as delayed show --json prints it")
+	fs.StringVar(&ifVersion, "if-version", "", "fail unless the message still has this `version`, as delayed show --output json prints it")
 	deliverAt.Register(fs, "the message")
 	return app.AsUpdate(addNameFlag(c, &name), "name", "if-version")
 }
