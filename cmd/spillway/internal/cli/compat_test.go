@@ -131,7 +131,7 @@ func describeCommand(c *cobra.Command) (lines []string) {
 	for n := range 4 {
 		// A command that validates its arguments only when it runs accepts any number here, so only 0 is recorded for
 		// it.
-		if takes(n) && (n == 0 || !takes(0) || !takes(3)) {
+		if takes(n) && (n == 0 || !takes(0) || !takes(4)) {
 			lines = append(lines, fmt.Sprintf("%s: takes %d arguments", c.CommandPath(), n))
 		}
 	}
