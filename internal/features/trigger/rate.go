@@ -39,7 +39,8 @@ func (r *rateWaiter) distantToken(now queue.Millis) queue.Millis {
 func (r *rateWaiter) tokenIsUnneeded(ctx context.Context, nextDelayed queue.Millis) bool {
 	now := r.service.Clock.Millis()
 	at := r.nextToken(now)
-	if !r.billed || at <= now.Add(linger) || at == r.neededToken || beforeNextTick(nextDelayed, now) {
+	// A nextDelayed in the past may have been delivered since. If not, the final poll finds it.
+	if !r.billed || at <= now.Add(linger) || at == r.neededToken || unexpired(nextDelayed, now) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, recheckInterval)
