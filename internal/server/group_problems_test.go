@@ -403,8 +403,8 @@ func TestScheduleThatSkipsOccurrences(t *testing.T) {
 
 func TestExpiredDelayedMessagesOfATopicWithoutSubscriptions(t *testing.T) {
 	withServer(t, false, func(t *testing.T, w *fixture) {
-		w.do("PUT", "/v1/topics/t", `{"default_delay":60,"default_ttl":30}`)
-		w.sendBodies("t", 1)
+		w.do("PUT", "/v1/topics/t", `{"default_delay":60}`)
+		w.do("POST", "/v1/topics/t/messages", `{"messages":[{"body":"x","ttl":30}]}`)
 		time.Sleep(15 * time.Minute)
 		w.wantProblems("code=dropped,severity=warning,topic=t")
 		if page := w.do("GET", "/v1/overview", ""); !strings.Contains(page, "ends by itself 15 minutes after the last loss") {

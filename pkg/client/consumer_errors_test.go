@@ -147,7 +147,9 @@ func TestLongRetryKeepsItsDelay(t *testing.T) {
 func TestPanickingHooksAreLogged(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
-		s.faults = faultOnce("messages", fault{lostBefore: true})
+		s.faults = func(verb string, n int) fault {
+			return fault{lostBefore: verb == "messages" && n == 0, warning: "scripted"}
+		}
 		var log bytes.Buffer
 		c := s.client(Options{Logger: slog.New(slog.NewTextHandler(&log, nil)), OnWarning: func(string) { panic("payload") }})
 		p, err := NewProducer(c, "orders", ProducerOptions{})

@@ -41,6 +41,8 @@ type fault struct {
 	// rejectHalf stores the first half of a batch and throttles the second, as if they went to two segments. A guarded
 	// request must be retried for the second half.
 	rejectHalf bool
+	// warning is the response's wire.HeaderWarning.
+	warning string
 }
 
 // randomFaults returns a value for fakeServer.faults that picks from list. The choice depends only on the run's seed and
@@ -192,6 +194,7 @@ func (s *fakeServer) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	rec := httptest.NewRecorder()
 	rec.Header().Set(wire.HeaderRequestID, "req-1")
+	rec.Header().Set(wire.HeaderWarning, f.warning)
 	switch {
 	case f.status != 0 && f.noBody:
 		rec.WriteHeader(f.status)

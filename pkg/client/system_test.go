@@ -417,6 +417,9 @@ func TestSystemDelayed(t *testing.T) {
 	if err != nil || edited.Size != 6 || edited.DelayedID != id {
 		t.Errorf("EditDelayed returned %+v, %v; want the same id and size 6", edited, err)
 	}
+	if got, err := c.GetDelayed(ctx, "later", id); err != nil || got.Headers()["a"] != "b" {
+		t.Errorf("GetDelayed returned %+v, %v; want the edited headers", got, err)
+	}
 	if _, err := c.EditDelayed(ctx, "later", id, client.DelayedEdit{Headers: map[string]string{}}); err != nil {
 		t.Error(err)
 	}
@@ -425,8 +428,8 @@ func TestSystemDelayed(t *testing.T) {
 			t.Errorf("ListDelayed yielded %+v, %v; want the edited message", m, err)
 		}
 	}
-	if got, err := c.GetDelayed(ctx, "later", id); err != nil || got.Headers()["a"] != "b" {
-		t.Errorf("GetDelayed returned %+v, %v; want the edited headers", got, err)
+	if got, err := c.GetDelayed(ctx, "later", id); err != nil || string(got.Body) != "edited" || len(got.Headers()) > 0 {
+		t.Errorf("GetDelayed returned %+v, %v; want the edited body without headers", got, err)
 	}
 	if err := c.CancelDelayed(ctx, "later", id); err != nil {
 		t.Error(err)

@@ -110,7 +110,7 @@ const recentBudget = 150
 
 func newBusyFixture(t *testing.T) *fixture {
 	f := newTTLFixture(t)
-	f.CreateTopic("busy", withRetention(topics.Retention{Consumed: time.Hour}))
+	f.CreateTopic("busy", topics.Config{MaxDelay: 10 * day, Retention: topics.Retention{Consumed: time.Hour}})
 	return f
 }
 
@@ -261,7 +261,7 @@ func TestContinuedTraceFindsMovedRefs(t *testing.T) {
 		"edit": func(f *fixture) {
 			listed, _, err := f.Delay.List(f.T.Context(), "one", delay.ListOptions{Limit: 3})
 			f.Must(err)
-			f.Must(f.Delay.Edit(f.T.Context(), "one", listed[2].ID, delay.Edit{Delay: new(day)}))
+			f.Must(f.Delay.Edit(f.T.Context(), "one", listed[2].ID, delay.Edit{Delay: new(time.Duration(0))}))
 		},
 		"roll":    func(f *fixture) { f.rollAll("one") },
 		"merge":   func(f *fixture) { f.mergeNow("one") },

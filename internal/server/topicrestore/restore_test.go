@@ -162,8 +162,16 @@ func TestDelayedMessagesKeepTheirIDsAndNames(t *testing.T) {
 	if report := f.restore(); report.Delayed != 4 {
 		t.Errorf("the report has %d delayed messages, want 4", report.Delayed)
 	}
-	if got, _, err := f.Delay.List(ctx, topic, delay.ListOptions{Limit: 100}); err != nil || fmt.Sprint(got) != fmt.Sprint(want) {
-		t.Errorf("List = %+v, %v\nwant %+v", got, err, want)
+	got, _, err := f.Delay.List(ctx, topic, delay.ListOptions{Limit: 100})
+	f.Must(err)
+	for i := range min(len(got), len(want)) {
+		want[i].Version = got[i].Version // a restore may rewrite a message, which changes its version
+	}
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		t.Errorf("List = %+v\nwant %+v", got, want)
+	}
+	for _, m := range got {
+		f.Must(f.Delay.Edit(ctx, topic, m.ID, delay.Edit{Delay: new(m.Visible.Sub(m.Created)), IfVersion: m.Version}))
 	}
 	for _, name := range []string{"kept", "edited", "replaced", "uploaded"} {
 		named, err := f.Named.Get(ctx, topic, name, nil)

@@ -134,7 +134,7 @@ func TestQueueOnAnExistingTopicLeavesItsMessages(t *testing.T) {
 
 func TestQueueFollowsChangesThroughTheNativeAPI(t *testing.T) {
 	simulate(t, func(f *fixture) {
-		f.native("PUT", "q", "")
+		f.native("PUT", "q", `{"delays":"ignored"}`)
 		f.native("PUT", "q/subscriptions/sqs", "")
 		q := new(queues + "q")
 		f.wantEqual(f.errorCode("SendMessage", fields{"QueueUrl": q, "MessageBody": "a", "DelaySeconds": 1}), unsupported)
