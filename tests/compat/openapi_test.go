@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -24,10 +25,17 @@ func TestHTTPAPI(t *testing.T) {
 	report := oasdiff(t, "breaking", "--flatten-allof", "--format", "json", "--severity-levels", writeSeverities(t), "testdata/"+name, current)
 	must(t, json.Unmarshal(report, &findings))
 	var breaks []string
+	// Every route shares the list of error codes, so a new code is one break.
+	newCode := regexp.MustCompile("^added the new (`\\w+`) enum value to the `[^`]*error/code` response property")
 	for _, f := range findings {
-		breaks = append(breaks, fmt.Sprintf("%s %s: %s", f.Operation, f.Path, f.Text))
+		if code := newCode.FindStringSubmatch(f.Text); code != nil {
+			breaks = append(breaks, "added the error code "+code[1])
+		} else {
+			breaks = append(breaks, fmt.Sprintf("%s %s: %s", f.Operation, f.Path, f.Text))
+		}
 	}
-	must(t, load(t, name).Verify(breaks))
+	slices.Sort(breaks)
+	must(t, load(t, name).Verify(slices.Compact(breaks)))
 }
 
 // writeSeverities returns a file with the rules whose severity differs from oasdiff's default.
