@@ -59,39 +59,50 @@ func (s *scenario) runningJobs() (receipts []string) {
 	return receipts
 }
 
-// refusedJobs stores the state of jobs/refused, with a lowered concurrency and the note of a settlement.
+// refusedJobs stores the state of jobs/refused, with a lowered concurrency, a record of starts and the note of a settlement.
 func (s *scenario) refusedJobs() {
 	const sub = jobsTopic + "/subscriptions/refused"
 	s.do("PUT "+sub, "")
 	s.do("POST "+sub+"/pause", "")
 	s.do("PUT "+sub+"/trigger", asyncTrigger)
 	now := queue.MillisOf(s.now())
-	state := &record.TriggerState{Trigger: s.triggerID(s.t, "jobs/refused"), Expires: now.Add(trigger.StateTTL)}
+	state := &record.TriggerState{Trigger: s.trigger(s.t, "jobs/refused").ID, Expires: now.Add(trigger.StateTTL)}
 	state.Jobs.RefusalLimit = record.RefusalLimit{Limit: 2, RaiseAt: now.Add(time.Second), RaisedFrom: 1, Pause: 4 * time.Second}
 	s.addAdvisory(state)
 	state.SetSettleNote(record.NoteSettled)
+	state.SetStarts(record.TriggerStarts{Modified: now, Started: now + 1, Refused: now + 2, Doubted: now + 3, RefusingSince: now + 4})
+	state.SetStartLimit(record.StartLimit{Limit: 1, CheckAt: now.Add(time.Minute), Pause: time.Minute, LoweredAt: now, Capacity: 3, Grown: true})
 	_, err := s.records.Apply(s.t.Context(), meta.Put{Record: state, If: meta.Absent(), Version: meta.NewVersion(queue.NewIDs(nil))})
 	must(s.t, err)
 }
 
-// triggerID returns the ID of the trigger of "topic/subscription".
-func (n *node) triggerID(t *testing.T, subscription string) string {
+// trigger returns the trigger of "topic/subscription".
+func (n *node) trigger(t *testing.T, subscription string) *record.Trigger {
 	t.Helper()
 	topic, name, _ := strings.Cut(subscription, "/")
 	m, err := n.system.Catalog.Reload(t.Context(), topic)
 	must(t, err)
-	return m.Subscriptions[name].Trigger.ID
+	return m.Subscriptions[name].Trigger
 }
 
 // readTriggerState returns what a trigger's state says about its jobs, in the form of decoded JSON.
 func (n *node) readTriggerState(t *testing.T, subscription string) any {
 	t.Helper()
-	state, _, err := meta.Fetch[*record.TriggerState](t.Context(), n.records, record.TriggerStateKey(n.triggerID(t, subscription)))
+	config := n.trigger(t, subscription)
+	state, _, err := meta.Fetch[*record.TriggerState](t.Context(), n.records, record.TriggerStateKey(config.ID))
 	must(t, err)
-	jobs := state.Jobs
+	jobs, starts, limit := state.Jobs, state.Starts(), state.StartLimit(config)
 	return map[string]any{
 		"note": string(state.SettleNote()), "counted": jobs.Counted, "at_most": float64(jobs.AtMost), "limit": float64(jobs.Limit),
 		"raise_at": float64(jobs.RaiseAt), "raised_from": float64(jobs.RaisedFrom), "pause": jobs.Pause.Seconds(),
+		"starts": map[string]any{
+			"modified": float64(starts.Modified), "started": float64(starts.Started), "refused": float64(starts.Refused),
+			"doubted": float64(starts.Doubted), "refusing_since": float64(starts.RefusingSince),
+		},
+		"start_limit": map[string]any{
+			"limit": float64(limit.Limit), "check_at": float64(limit.CheckAt), "pause": limit.Pause.Seconds(),
+			"lowered_at": float64(limit.LoweredAt), "capacity": float64(limit.Capacity), "grown": limit.Grown,
+		},
 	}
 }
 

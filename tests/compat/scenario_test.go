@@ -89,6 +89,8 @@ func (s *scenario) run() []step {
 	s.schedules()
 	s.triggers()
 	s.fencesAndSeals()
+	afterExpiry := s.excusedClaim()
+	s.formerTopics()
 	if s.table != nil {
 		s.namedConsumers()
 		s.distributions()
@@ -96,7 +98,7 @@ func (s *scenario) run() []step {
 		s.keyHashes()
 		s.results()
 		// The emulator reads all items for each query, so a table gets only the features that need further attributes.
-		return slices.Concat(s.readSteps(), s.recorded, s.finalSteps(), gate)
+		return slices.Concat(s.readSteps(), s.recorded, s.finalSteps(), gate, afterExpiry)
 	}
 	s.sharedObject()
 	s.longLog()
@@ -104,6 +106,8 @@ func (s *scenario) run() []step {
 	s.delayedMessages()
 	s.changedDefaultDelay()
 	s.optionalDelays()
+	s.ignoredDelays()
+	s.editInPlace()
 	s.dedupIDs()
 	s.manyProducers()
 	s.archivedSegments()
@@ -128,10 +132,13 @@ func (s *scenario) run() []step {
 	s.activityIndex()
 	s.keyHashes()
 	s.asyncTriggers()
+	s.claimThroughPurge()
+	s.pendingRetention()
 	s.results()
 	s.doAndRecord("POST /v1/topics/orders/messages", `{"messages":[{"key":"again","body":"once"}]}`, "Idempotency-Key", "key-1")
 	s.record(step{Do: "POST /v1/topics/orders/messages", Body: `{"messages":[{"key":"again","body":"other"}]}`, Headers: map[string]string{"Idempotency-Key": "key-1"}})
-	return slices.Concat([]step{{Do: "activity"}}, s.readSteps(), s.recorded, s.finalSteps(), afterRefill, []step{{Do: "scan-overdue"}})
+	return slices.Concat([]step{{Do: "activity"}}, s.readSteps(), s.recorded, s.finalSteps(), afterRefill, afterExpiry,
+		[]step{{Do: "scan-overdue"}})
 }
 
 // orders creates a topic with many settings, several generations of segments, and messages of every kind and size.
@@ -301,6 +308,24 @@ func (s *scenario) optionalDelays() {
 	}
 }
 
+// ignoredDelays creates a topic that is set to ignore delays.
+func (s *scenario) ignoredDelays() {
+	const topic = "/v1/topics/ignoring"
+	s.do("PUT "+topic, `{"delays":"ignored"}`)
+	s.record(step{Do: "GET " + topic}, step{Do: "POST " + topic + "/messages", Body: `{"messages":[{"body":"now","delay":500}]}`})
+}
+
+// editInPlace edits the middle one of three delayed messages, which moves it to an annex. A later version must keep their order.
+func (s *scenario) editInPlace() {
+	const topic = "/v1/topics/annexed"
+	s.do("PUT "+topic, `{"default_delay":7200,"max_delay":7200}`)
+	s.do("PUT "+topic+"/subscriptions/read", `{"ordering":"key"}`)
+	sent := s.do("POST "+topic+"/messages", `{"messages":[{"key":"a","body":"first"},{"key":"a","body":"second"},{"key":"a","body":"third"}]}`)
+	edited := topic + "/delayed/" + sent.Results[1].DelayedID
+	s.do("PATCH "+edited, `{"body":"second, edited"}`)
+	s.record(step{Do: "GET " + edited}, step{Do: "GET " + topic + "/delayed"})
+}
+
 // retention creates topics with a retention, in which small payloads expire by themselves, and dead letters that hold
 // copies of such payloads.
 func (s *scenario) retention() {
@@ -465,7 +490,7 @@ func (s *scenario) subscriptions() []string {
 		"shared/subscriptions/read", "later/subscriptions/read", "on/subscriptions/read", "off/subscriptions/read",
 		"allowed/subscriptions/read", "kept/subscriptions/read", "brief/subscriptions/read", "history/subscriptions/read",
 		"archived/subscriptions/read", "scattered/subscriptions/single", "scattered/subscriptions/keyed",
-		"twig/subscriptions/read", "fenced/subscriptions/read", "sealed/subscriptions/read",
+		"twig/subscriptions/read", "fenced/subscriptions/read", "sealed/subscriptions/read", "annexed/subscriptions/read",
 	}
 	return slices.DeleteFunc(all, func(path string) bool {
 		return s.node.do(s.t, step{Do: "GET /v1/topics/" + path}).Status == http.StatusNotFound

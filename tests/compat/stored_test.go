@@ -150,6 +150,9 @@ func normalize(response any) any {
 		for _, name := range []string{"message", "receipt", "url"} {
 			delete(v, name)
 		}
+		if v["delayed_id"] != nil { // an edit gives the message a random version
+			delete(v, "version")
+		}
 		if v["attempts"] == nil { // the reason of a pending message is the consumer's stored text
 			delete(v, "reason")
 		}
