@@ -61,6 +61,6 @@ func TestSettingATriggerAgainFollowsItsFunction(t *testing.T) {
 			f.want(name, []any{got.Timeout, got.Modified, got.Warning != ""}, []any{130 * sec, first.Modified, name == "denied"})
 		}
 		f.want("changed function", f.putWithFunctionTimeout(c, trigger.FunctionTimeout{Timeout: time.Minute}).Timeout, 70*sec)
-		f.want("other function", f.putWithFunctionTimeout(trigger.Config{Function: "g"}, denied).Timeout, 14*minute)
+		f.want("other function", f.putWithFunctionTimeout(trigger.Config{Function: "g"}, denied).Timeout, 14*time.Minute)
 	})
 }
