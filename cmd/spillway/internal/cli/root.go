@@ -49,7 +49,7 @@ type Program struct {
 	Stderr io.Writer
 	// LookupEnv is os.LookupEnv.
 	LookupEnv func(string) (string, bool)
-	// Watchdog guards the input of shell commands. It may be nil.
+	// Watchdog guards shell commands. It may be nil.
 	Watchdog *watchdog.Client
 	// Start starts a server.
 	Start servercmd.StartFunc

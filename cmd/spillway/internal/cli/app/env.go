@@ -28,7 +28,7 @@ type Env struct {
 	Version   string
 	// HTTPClient, if not nil, replaces the HTTP client of the SDK. Tests use it for in-memory connections.
 	HTTPClient *http.Client
-	// Watchdog guards the input of the shell commands that this process runs. It may be nil.
+	// Watchdog guards the shell commands that this process runs. It may be nil.
 	Watchdog *watchdog.Client
 	// Reloads is set once serve handles SIGHUP itself, as a request to reload.
 	Reloads atomic.Bool

@@ -56,11 +56,11 @@ func (c *Command) handle(ctx context.Context, m *client.Received, stdin io.Reade
 	trace := tracecontext.Parse(headers[tracecontext.HeaderParent], headers[tracecontext.HeaderState])
 	env := slices.Concat(sourceEnv(m.Topic, m.Subscription), messageEnv(m, headers), traceEnv(trace), bodyEnv)
 	if !c.Result {
-		return withReason(c.run(ctx, env, stdin, c.Stdout))
+		return withReason(c.run(ctx, env, stdin, c.Stdout, false))
 	}
 	output := NewResultBuffer()
 	defer output.Close()
-	err := withReason(c.run(ctx, env, stdin, output))
+	err := withReason(c.run(ctx, env, stdin, output, false))
 	switch {
 	case output.Err() != nil: // the command may have ignored the broken pipe, or died of it
 		return &client.ResultError{Err: output.Err()}

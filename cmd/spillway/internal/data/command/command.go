@@ -2,7 +2,7 @@
 //
 // The exit code alone decides whether a message was processed, even if the command leaves child processes running.
 // A command never sees the end of an incomplete input: it is killed first, and the message counts as failed.
-// Signals meant for this program do not reach a command, so it only stops with the program if Terminate is called.
+// Signals meant for this program do not reach a command, so it stops with the program only through Terminate or the watchdog.
 package command
 
 import (
@@ -39,7 +39,8 @@ type Command struct {
 	Stdout, Stderr io.Writer
 	// Result makes Handle, HandleFile and HandleURL set the standard output as the result of the message, instead of passing it to Stdout.
 	Result bool
-	// Watchdog allows streaming a long input. If it is nil or fails, such an input is first copied to a temporary file.
+	// Watchdog ends the running commands if this program dies, and allows streaming a long input. If it is nil or fails, such
+	// an input is first copied to a temporary file.
 	Watchdog *watchdog.Client
 
 	// outputWait, if not zero, replaces killDelay, stderrWait and stderrWaitOnFailure. Tests set it so that a busy machine
@@ -65,8 +66,8 @@ const (
 )
 
 // run runs the command once. If it fails without being canceled, run also returns the reason from its standard error,
-// and the error has the end of that output as its stack trace.
-func (c *Command) run(ctx context.Context, env []string, input io.Reader, stdout io.Writer) (reason string, _ error) {
+// and the error has the end of that output as its stack trace. With maskStderr, c.Stderr gets no credentials either.
+func (c *Command) run(ctx context.Context, env []string, input io.Reader, stdout io.Writer, maskStderr bool) (reason string, _ error) {
 	cmd := exec.CommandContext(ctx, c.Shell[0], slices.Concat(c.Shell[1:], []string{c.Line})...) // #nosec G204 -- the user's own command
 	cmd.Stdout, cmd.Env = stdout, slices.Concat(c.Environ, env)
 	configure(cmd)
@@ -85,12 +86,13 @@ func (c *Command) run(ctx context.Context, env []string, input io.Reader, stdout
 	cmd.Stdin, cmd.Stderr = in.file(), w
 	err = c.start(cmd)
 	_ = w.Close()
-	tail := &tailWriter{out: c.Stderr, masker: newMasker(c.Environ)}
+	tail := &tailWriter{out: c.Stderr, maskOut: maskStderr, masker: newMasker(c.Environ)}
 	stderrDone := make(chan struct{})
 	go func() {
 		defer close(stderrDone)
 		_, _ = io.Copy(tail, r)
 		_ = r.Close()
+		tail.flush()
 	}()
 	if err == nil {
 		in.started(ctx, cmd.Process)
@@ -137,8 +139,10 @@ func (c *Command) start(cmd *exec.Cmd) error {
 	if c.terminated {
 		return context.Canceled
 	}
+	c.Watchdog.Prepare()
 	err := cmd.Start()
 	if err == nil {
+		c.Watchdog.Watch(cmd.Process.Pid)
 		if c.running == nil {
 			c.running = make(map[*os.Process]struct{})
 		}
@@ -151,6 +155,9 @@ func (c *Command) untrack(p *os.Process) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.running, p)
+	if !c.terminated { // otherwise it has not finished, and its children may ignore SIGTERM
+		c.Watchdog.Forget(p.Pid)
+	}
 }
 
 // Running returns the number of commands that have started and not yet exited.
@@ -168,6 +175,7 @@ func (c *Command) Terminate() {
 	c.terminated = true
 	for p := range c.running {
 		_ = terminate(p)
+		c.Watchdog.Terminated(p.Pid)
 	}
 	for _, dir := range c.tempDirs {
 		_ = dir.Remove()
@@ -224,6 +232,8 @@ func variableName(header string) string {
 // It ignores write errors, so that a command does not fail just because nobody reads its output.
 type tailWriter struct {
 	out io.Writer
+	// maskOut removes the credentials from the forwarded output too.
+	maskOut bool
 
 	mu     sync.Mutex // guards the fields below
 	masker *masker
@@ -236,11 +246,24 @@ func (t *tailWriter) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.keep(t.masker.write(p))
-	_, _ = t.out.Write(p)
+	if !t.maskOut {
+		_, _ = t.out.Write(p)
+	}
 	return len(p), nil
 }
 
+// flush passes on what the masker has held back.
+func (t *tailWriter) flush() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.keep(t.masker.flush())
+}
+
+// keep takes masked output.
 func (t *tailWriter) keep(p []byte) {
+	if t.maskOut && len(p) > 0 {
+		_, _ = t.out.Write(p)
+	}
 	t.reason.write(p)
 	t.tail = append(t.tail, p...)
 	if over := len(t.tail) - queue.MaxStackTraceBytes; over > 0 {

@@ -69,7 +69,8 @@ func (m *masker) write(p []byte) []byte {
 		return p
 	}
 	m.pending = append(m.pending, p...)
-	return m.release(max(len(m.pending)-m.longest+1, 0), 0)
+	wholeLines := bytes.LastIndexAny(m.pending, "\r\n") + 1 // no secret spans lines, and a log should show each at once
+	return m.release(max(len(m.pending)-m.longest+1, wholeLines), 0)
 }
 
 // flush returns the rest. It also masks the beginning of a secret in which the stream ends.

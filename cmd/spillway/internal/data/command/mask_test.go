@@ -3,12 +3,14 @@
 package command_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 func TestCredentialsAreMasked(t *testing.T) {
@@ -42,12 +44,33 @@ func TestCredentialsAreMasked(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), row.reason) || !strings.Contains(out.String(), row.input) {
 				t.Fatalf("got %v, want the reason %q, and unchanged output", err, row.reason)
 			}
+			var log output
+			c.Stderr = &log
 			ofTrigger := c.Deliver(t.Context(), &trigger.Batch{Messages: make([]trigger.Message, 1)}, strings.NewReader(row.input), nil)
-			for _, trace := range []string{queue.StackTraceOf(err), queue.StackTraceOf(ofTrigger)} {
+			if !strings.Contains(log.String(), row.reason) {
+				t.Errorf("the server's log has %q, want %q", log.String(), row.reason)
+			}
+			for _, trace := range []string{queue.StackTraceOf(err), queue.StackTraceOf(ofTrigger), log.String()} {
 				if !strings.Contains(trace, row.trace) || strings.ContainsAny(trace+err.Error(), "ZXCVNMQWETYUJKL") {
 					t.Errorf("got %q with the trace %q, want %q and no part of a secret", err, trace, row.trace)
 				}
 			}
 		})
 	}
+}
+
+func TestMaskingDoesNotDelayALine(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var log output
+	c := newCommand(`echo "got $API_TOKEN." >&2; exec sleep 600`, &log)
+	c.Environ = append(c.Environ, "API_TOKEN=ZXCVBNM-QWERTYU")
+	done := make(chan error, 1)
+	go func() {
+		done <- c.Deliver(ctx, &trigger.Batch{Messages: make([]trigger.Message, 1)}, strings.NewReader(""), nil)
+	}()
+	wait.For(t, "the masked line", func() bool { return log.String() == "got ***.\n" })
+	cancel()
+	_ = wait.Receive(t, "Deliver to return", done)
 }

@@ -38,6 +38,8 @@ func TestMain(m *testing.M) {
 		err = watchdog.Run()
 	case "consumer":
 		err = newCommand(os.Args[2], new(output)).Handle(context.Background(), &client.Received{}, os.Stdin)
+	case "worker":
+		err = work(os.Args[2:])
 	case "leave-group":
 		if err = syscall.Setpgid(0, 0); err == nil {
 			err = syscall.Exec("/bin/sh", []string{"sh", "-c", os.Args[2]}, os.Environ())

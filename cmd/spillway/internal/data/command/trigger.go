@@ -27,6 +27,7 @@ func WithHops(headers map[string]string, hops string) map[string]string {
 }
 
 // Deliver implements target.Command. Its error's text omits the command's standard error, which may quote a message.
+// That output is masked, because it becomes part of the server's log.
 func (c *Command) Deliver(ctx context.Context, b *trigger.Batch, input io.Reader, response io.Writer) error {
 	env := append(sourceEnv(b.Topic, b.Subscription), EnvHops+"="+strconv.Itoa(b.Hops))
 	env = append(env, traceEnv(target.SharedTrace(b.Messages))...)
@@ -34,6 +35,6 @@ func (c *Command) Deliver(ctx context.Context, b *trigger.Batch, input io.Reader
 		received := &client.Received{ID: m.ID, Key: m.Key, Attempt: m.Attempt, LastAttempt: m.LastAttempt, Created: m.Created.Time(), Size: m.BodyLen}
 		env = append(env, messageEnv(received, m.Headers.Map())...)
 	}
-	_, err := c.run(ctx, env, input, cmp.Or(response, c.Stdout))
+	_, err := c.run(ctx, env, input, cmp.Or(response, c.Stdout), true)
 	return err
 }

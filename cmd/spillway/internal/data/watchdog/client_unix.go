@@ -13,16 +13,18 @@ import (
 	"syscall"
 )
 
-// Client starts the watchdog and passes pipes to it. It is safe for concurrent use.
+// Client starts the watchdog and passes pipes and process groups to it. It is safe for concurrent use. A nil Client watches no groups.
 type Client struct {
 	program string
 
-	mu   sync.Mutex    // guards conn
-	conn *net.UnixConn // nil until the watchdog runs
+	mu     sync.Mutex    // guards the fields below
+	conn   *net.UnixConn // nil until the watchdog runs
+	states *os.File      // the pipe for the states of groups; set together with conn
+	groups groups
 }
 
 // New returns a client whose watchdog is the executable file program. It starts nothing yet.
-func New(program string) *Client { return &Client{program: program} }
+func New(program string) *Client { return &Client{program: program, groups: make(groups)} }
 
 // Guard is the watchdog's hold on one pipe. It ends with a call of Complete or Abandon.
 type Guard struct {
@@ -66,12 +68,37 @@ func (c *Client) send(rights []byte) (err error) {
 		if err = exchange(c.conn, rights); err == nil {
 			return nil
 		}
-		_ = c.conn.Close()
 	}
-	if c.conn, err = start(c.program); err != nil {
+	if err := c.restart(); err != nil {
 		return fmt.Errorf("start the watchdog: %w", err)
 	}
 	return exchange(c.conn, rights)
+}
+
+// restart starts a watchdog, which takes over the groups of the last one. The caller holds c.mu.
+func (c *Client) restart() error {
+	if c.conn != nil {
+		for group := range c.groups { // if it is still alive, it takes the end of the pipe for the end of this program
+			_ = writeState(c.states, group, groupFinished)
+		}
+		_ = errors.Join(c.conn.Close(), c.states.Close())
+		c.conn = nil
+	}
+	theirs, ours, err := os.Pipe()
+	if err != nil {
+		return err
+	}
+	c.conn, err = start(c.program, theirs)
+	_ = theirs.Close()
+	if err != nil {
+		_ = ours.Close()
+		return err
+	}
+	c.states = ours
+	for group, state := range c.groups {
+		_ = writeState(ours, group, state)
+	}
+	return nil
 }
 
 // exchange sends descriptors, and waits until the watchdog confirms that it has them.
@@ -85,7 +112,7 @@ func exchange(conn *net.UnixConn, rights []byte) error {
 }
 
 // start starts a watchdog whose standard input is the other end of the returned connection.
-func start(program string) (*net.UnixConn, error) {
+func start(program string, states *os.File) (*net.UnixConn, error) {
 	syscall.ForkLock.RLock() // no command may inherit the sockets, and macOS cannot set the flag atomically
 	pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err == nil {
@@ -99,7 +126,7 @@ func start(program string) (*net.UnixConn, error) {
 	ours, theirs := os.NewFile(uintptr(pair[0]), "watchdog"), os.NewFile(uintptr(pair[1]), "watchdog")
 	defer func() { _ = errors.Join(ours.Close(), theirs.Close()) }()
 	cmd := exec.Command(program, Argument) //nolint:noctx // it is this program, and must outlive every context
-	cmd.Stdin = theirs
+	cmd.Stdin, cmd.ExtraFiles = theirs, []*os.File{states}
 	cmd.Env = []string{}                                 // it needs none of the secrets there
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // a signal to this program's group must not reach it
 	if err := cmd.Start(); err != nil {

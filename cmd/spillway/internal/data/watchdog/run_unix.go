@@ -26,7 +26,7 @@ const (
 // readerPollInterval is the time between two checks whether an incomplete pipe still has a reader.
 const readerPollInterval = 200 * time.Millisecond
 
-// Run is the watchdog process. It returns when the program that started it has ended, and no pipe is left to hold.
+// Run is the watchdog process. It returns when the program that started it has ended, and no group or pipe is left.
 func Run() error {
 	// A service manager signals all processes at once, and the program may then take long to finish its commands.
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
@@ -36,6 +36,7 @@ func Run() error {
 	}
 	var held sync.WaitGroup
 	defer held.Wait()
+	held.Go(func() { watchGroups(os.NewFile(groupsDescriptor, "groups")) })
 	// The program waits for each confirmation, so it must see the connection end even while pipes are still held.
 	defer func() { _ = errors.Join(conn.Close(), os.Stdin.Close()) }()
 	for {

@@ -1,4 +1,5 @@
-// Package watchdog keeps a command from seeing the end of a pipe whose content is incomplete.
+// Package watchdog ends the commands of a program that has died, and keeps them from seeing the end of a pipe whose
+// content is incomplete.
 //
 // A pipe cannot report an error: its reader sees a normal end as soon as the last write end is closed, also when the
 // writer was killed. So a second process, the watchdog, holds a copy of the write end. It closes that copy only when

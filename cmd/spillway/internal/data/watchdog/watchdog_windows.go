@@ -10,3 +10,15 @@ func New(string) *Client { return nil }
 
 // Run returns errors.ErrUnsupported.
 func Run() error { return errors.ErrUnsupported }
+
+// Prepare does nothing.
+func (*Client) Prepare() {}
+
+// Watch does nothing.
+func (*Client) Watch(int) {}
+
+// Terminated does nothing.
+func (*Client) Terminated(int) {}
+
+// Forget does nothing.
+func (*Client) Forget(int) {}
