@@ -1528,7 +1528,7 @@ paths:
       tags: [consume]
       summary: Count the messages that a purge or seek would skip.
       description: |
-        Changes nothing. An invalid position gets the error that a seek would get.
+        Changes nothing. A seek gets the error that the real one would get, such as `jobs_running`, except for `unfinished_messages`.
       requestBody:
         required: true
         content:

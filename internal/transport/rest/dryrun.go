@@ -72,6 +72,11 @@ func (s *server) dryRunSubscription(c *requestContext, in *wire.SubscriptionChan
 	if err != nil {
 		return renameField(err, "start", "to")
 	}
+	if in.Seek != nil { // unfinished messages are no error here, because the answer counts them
+		if err := s.sys.Backlog.SeekCheck(true)(c.Context(), m, moved); err != nil {
+			return err
+		}
+	}
 	skipped, err := s.sys.Backlog.SkippedBy(c.Context(), m, moved)
 	if err != nil {
 		return err

@@ -58,7 +58,10 @@ func TestSeekWaitsForAsynchronousJobs(t *testing.T) {
 	}))
 	for _, body := range []string{`{"to":"earliest"}`, `{"to":"latest"}`, `{"to":1,"skip_unfinished":true}`} {
 		a.wantFailure(t, "POST", billing+"/seek", body, queue.CodeJobsRunning, "")
+		a.wantFailure(t, "POST", billing+"/dry-run", `{"seek":`+body+`}`, queue.CodeJobsRunning, "")
 	}
+	a.ok(t, nil, "POST", billing+"/dry-run", `{"purge":true}`)
 	a.ok(t, nil, "POST", billing+"/ack", `{"receipts":["`+receipt+`"]}`)
+	a.ok(t, nil, "POST", billing+"/dry-run", `{"seek":{"to":"earliest"}}`)
 	a.ok(t, nil, "POST", billing+"/seek", `{"to":"earliest"}`)
 }

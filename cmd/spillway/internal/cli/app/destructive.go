@@ -3,11 +3,13 @@ package app
 import (
 	"cmp"
 	"context"
+	"errors"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/spillway-mq/spillway/internal/config/exit"
+	"github.com/spillway-mq/spillway/pkg/client"
 )
 
 // Loss describes what a command would destroy. It is also the JSON output of --dry-run.
@@ -83,5 +85,5 @@ Producers and consumers keep running, so the count can change while the question
 // changeWouldFail reports whether the error of a dry run also applies to the change itself.
 func changeWouldFail(err error) bool {
 	code := exit.CodeOf(err)
-	return code == exit.Usage || code == exit.NotFound
+	return code == exit.Usage || code == exit.NotFound || errors.Is(err, client.ErrJobsRunning)
 }
