@@ -41,9 +41,9 @@ environment variable overrides the file. Paths in the file are relative to the f
 
 The file can also define tokens with limited rights, and declare resources that the server creates or updates
 when it starts. Their settings are the flags of "topic create", "subscription create", "trigger add" and
-"schedule add". Anything that the file does not mention is left unchanged. A setting that you remove stays
-in force, and "spillway status" reports it. An entry with "delete: true" deletes only what has its name when
-it is first applied.
+"schedule add". Anything that the file does not mention is left unchanged. A setting that you remove is
+reset, and a removed trigger or schedule is deleted; "spillway serve --check" lists these changes and their
+exceptions. An entry with "delete: true" deletes only what has its name when it is first applied.
 
   log-level: warn
   tokens:

@@ -262,6 +262,13 @@ func inputError(src *source, err error) error {
 // topicFor returns the topic, creating it if --create is set, and verifies that it allows --delay or --deliver-at. This
 // runs before any input is sent. A new topic allows the longest delay if the messages can have one.
 func (f *produceFlags) topicFor(ctx context.Context, env *app.Env, s *app.Connection, topic string) (*client.Topic, error) {
+	flag, delay := "--delay", f.delay
+	if !f.deliverAt.Time.IsZero() { // the server decides by its own clock, so leave borderline cases to it
+		flag, delay = "--deliver-at", units.NewDuration(time.Until(f.deliverAt.Time)-queue.ClockSlack)
+	}
+	if delay.D > queue.MaxMaxDelay {
+		return nil, exit.Usagef("%s: no topic allows a delay above %d days; send the message later", flag, queue.MaxMaxDelay/(24*time.Hour))
+	}
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
 	t, err := s.Client.GetTopic(ctx, topic)
@@ -275,10 +282,6 @@ func (f *produceFlags) topicFor(ctx context.Context, env *app.Env, s *app.Connec
 		if errors.Is(err, client.ErrTopicExists) { // another client was first, and the user has named no settings
 			t, err = s.Client.CreateTopic(ctx, topic, client.TopicConfig{})
 		}
-	}
-	flag, delay := "--delay", f.delay
-	if !f.deliverAt.Time.IsZero() { // the server decides by its own clock, so leave borderline cases to it
-		flag, delay = "--deliver-at", units.NewDuration(time.Until(f.deliverAt.Time)-queue.ClockSlack)
 	}
 	if err != nil || delay.D <= 0 {
 		return t, err
