@@ -30,8 +30,8 @@ type StartRequest struct {
 }
 
 // Start moves each receipt's message from its live claim into a new one, with the same delivery count. The old receipt is then
-// invalid. A receipt fails with CodeClaimLost if its claim has expired or ended, or was started with another token. The other errors
-// are those of Renew. The cost is one read and one update for each claim, and that of StartWatcher.OnStarted for a watched job.
+// invalid. A receipt fails with CodeClaimLost if its claim has expired or ended, was started with another token, or precedes a seek. The
+// other errors are those of Renew. The cost is two reads and one update for each claim, and that of StartWatcher.OnStarted for a watched job.
 func (s *Service) Start(ctx context.Context, req StartRequest) ([]Renewed, error) {
 	if n := len(req.Token); n < 1 || n > queue.MaxStartTokenBytes {
 		return nil, queue.Invalid("start", queue.MaxStartTokenBytes, "must be 1 to %d bytes, not %d", queue.MaxStartTokenBytes, n)
@@ -90,6 +90,11 @@ func (rs *receiptSet) moveToClaim(ctx context.Context, to queue.ClaimID, visibil
 	if cur == nil {
 		cur, err = rs.s.Cursors.ReadWithRetry(ctx, rs.key())
 	}
+	if err == nil && cur != nil {
+		if replaced, err := rs.subscriptionReplaced(ctx); err != nil || replaced {
+			return nil, nil, err
+		}
+	}
 	contender, attemptCtx := rs.s.Cursors.NewContender("start job", rs.seg.ID), ctx
 	defer contender.Reset()
 	for err == nil && cur != nil {
@@ -108,6 +113,16 @@ func (rs *receiptSet) moveToClaim(ctx context.Context, to queue.ClaimID, visibil
 		attemptCtx, cur, err = contender.AwaitRecord(ctx, cursors.Current(failed), rs.key())
 	}
 	return nil, nil, err
+}
+
+// subscriptionReplaced reports whether a seek or deletion has ended the set's subscription ID. It bypasses the cache, because a
+// dispatcher that has not seen the seek yet can still hand over a job, which would then run beside its delivery under the new ID.
+func (rs *receiptSet) subscriptionReplaced(ctx context.Context) (bool, error) {
+	stored, _, err := meta.Fetch[*record.Subscription](ctx, rs.s.Meta, record.SubscriptionKey(rs.m.ID(), rs.sub.Name))
+	if queue.Is(err, queue.KindNotFound) {
+		return true, nil
+	}
+	return err == nil && stored.ID != rs.sub.ID, err
 }
 
 // reportStart tells the trigger that the job of a claim has started, if its dispatcher has asked for that.

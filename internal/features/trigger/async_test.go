@@ -110,7 +110,9 @@ func TestJobsHoldTheConcurrencyAndASettleStartsTheNext(t *testing.T) {
 func TestStoreCallsOfAJob(t *testing.T) {
 	simulate(t, setup{trigger: asyncTrigger(2)}, func(f *fixture) {
 		j := f.acceptJobs()
-		for i, ops := range []string{"get cursor 1, get trigger state 1, put trigger state 1, take 1", "get cursor 1, take 1"} {
+		for i, ops := range []string{
+			"get cursor 1, get subscription 1, get trigger state 1, put trigger state 1, take 1", "get cursor 1, get subscription 1, take 1",
+		} {
 			f.send(1)
 			j.wantOpen("a job", sec, 1)
 			var started queue.Receipt

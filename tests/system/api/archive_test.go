@@ -263,3 +263,32 @@ func TestArchivedSegmentsAreRemoved(t *testing.T) {
 		}
 	}
 }
+
+func TestPurgeFarBehindWaitsForLiveClaims(t *testing.T) {
+	const late = ordersPath + "/subscriptions/late"
+	fx := newArchiveFixture(t)
+	fx.addHistory(140) // more segments than a view holds
+	fx.do("PUT", late, `{"ordering":"key","start":"earliest"}`, nil)
+	running := testsys.Receipts(fx.Claim("orders", "late", 1))
+	wantStatus := func(when string, ready int, inFlight uint64) {
+		t.Helper()
+		if st, err := fx.Backlog.Status(t.Context(), "orders", "late"); err != nil || int(st.Ready) != ready || st.InFlight != inFlight {
+			t.Errorf("%s: %d ready and %d in flight (%v), want %d and %d", when, st.Ready, st.InFlight, err, ready, inFlight)
+		}
+	}
+
+	rec := httptest.NewRecorder()
+	fx.api.ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "POST", late+"/purge", nil))
+	if body := rec.Body.String(); rec.Code != http.StatusConflict || !strings.Contains(body, string(queue.CodeJobsRunning)) || !strings.Contains(body, "pause it") {
+		t.Fatalf("got %d %s, want a refusal that names the way forward", rec.Code, body)
+	}
+	wantStatus("after the refusal", len(fx.sent)-1, 1)
+
+	fx.do("POST", late+"/pause", "", nil)
+	fx.Ack("orders", "late", running...)
+	fx.do("POST", late+"/purge", "", nil)
+	wantStatus("after the purge", 0, 0)
+	fx.do("POST", late+"/resume", "", nil)
+	fx.addHistory(1)
+	fx.wantBodies("after the purge", fx.consume("late", 7), fx.sent[len(fx.sent)-4:], true)
+}
