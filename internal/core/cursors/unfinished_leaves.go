@@ -64,7 +64,7 @@ func (s *Store) SweepLeaves(
 	switch {
 	case sw.resumeAt != "":
 		q.From = sw.resumeAt
-	case s.isSweepDue(sw, known, v, first):
+	case s.isSweepDue(sw, known, sub, v, first):
 		sw = sweep{began: v.Now, version: first.Leaves.Version, start: v.Start, age: v.Retention.Age, lowest: queue.MaxOffset}
 	default:
 		return sw.nextDropAfter(v.Now), nil
@@ -117,11 +117,12 @@ func isIntact(v *logview.View) (next queue.Millis, intact bool) {
 }
 
 // isSweepDue reports whether a cursor's leaves may have dropped messages that its last sweep, if one is known, has not found.
-func (s *Store) isSweepDue(last sweep, known bool, v *logview.View, first *record.Cursor) bool {
+func (s *Store) isSweepDue(last sweep, known bool, sub *record.Subscription, v *logview.View, first *record.Cursor) bool {
 	topic := v.Map.Topic
 	if !known {
-		changedSinceLastClaim := topic.Modified != topic.Created && topic.Modified >= first.LastClaim // perhaps by a truncation
-		return changedSinceLastClaim || s.beginsInterval(first, v.Now)
+		// Such a change may be a truncation or a purge.
+		changedSinceLastClaim := func(created, modified queue.Millis) bool { return modified != created && modified >= first.LastClaim }
+		return changedSinceLastClaim(topic.Created, topic.Modified) || changedSinceLastClaim(sub.Created, sub.Modified) || s.beginsInterval(first, v.Now)
 	}
 	elapsed, hasNewLeaves := v.Now.Sub(last.began).Abs(), first.Leaves.Version != last.version
 	switch {

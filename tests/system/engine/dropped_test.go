@@ -120,6 +120,14 @@ func checkDrop(f *droppedFixture) {
 	}
 }
 
+// A process that has never swept a cursor's leaves does so at once after a purge, however recent the last claim is.
+func TestPurgeStartsTheFirstSweep(t *testing.T) {
+	for _, drop := range []dropWay{byTopicPurge, bySubscriptionPurge} {
+		c := dropCase{drop: drop, state: inLiveClaim, setting: dropSettings()[5], layout: inLeaf, topology: afterSplit, lambda: true}
+		t.Run(c.String(), func(t *testing.T) { c.run(t, checkDrop) })
+	}
+}
+
 // eachBlockingLayout runs test for victims that wait for a retry and will be dropped in the given way.
 func eachBlockingLayout(t *testing.T, drop dropWay, test func(f *droppedFixture)) {
 	for _, layout := range []victimLayout{inFirstRecord, inLeaf, inDistributedLeaf} {
