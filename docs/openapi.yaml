@@ -3610,7 +3610,7 @@ components:
             in the header `spillway-dead-letter-stack-trace`. It is not stored with messages that will be retried.
     ExtendRequest:
       type: object
-      description: "With `upload`, the request is a step of the upload of a large result. It needs one receipt, whose claim is live."
+      description: "With `upload`, the request is a step of the upload of a large result. It needs one receipt, whose claim is live, or whose job has stored a result of the same size in the last 24 hours."
       examples:
         - {receipts: [AXjpV3apBdb8dyPFts1SNVzfw63cnsIAAQ], visibility_timeout: 60}
       required: [receipts]

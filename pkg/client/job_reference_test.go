@@ -65,6 +65,7 @@ func TestContainerNeedsOnlyItsReference(t *testing.T) {
 			noError(t, c.ExtendJob(ctx, job, 2*time.Hour))
 			outage.Store(20)
 			noError(t, c.AckJobWithResult(ctx, job, client.JobResult{Body: body}))
+			noError(t, c.AckJobWithResult(ctx, job, client.JobResult{Body: body})) // a repeat
 			status := must(f.c.GetResult(ctx, "clips", "encode", sent.JobID(), client.ResultOptions{}))(t)
 			wantSame(t, "result", bytes.Equal(must(status.Result.Bytes(ctx))(t), body), true)
 			_, err := c.ReadJob(ctx, job)

@@ -111,3 +111,13 @@ func (s *Service) readExpiries(ctx context.Context, topic, subscription string, 
 	errs, err := s.settle(ctx, topic, subscription, receipts, action{alone: read})
 	return expiries, errs, err
 }
+
+// ConfirmDone returns CodeClaimLost for each receipt whose messages are not all done. It only reads. Other errors are as for Ack.
+func (s *Service) ConfirmDone(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]error, error) {
+	read := func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+		rs.readOnly = true
+		cur, err := s.Cursors.ReadWithRetry(ctx, rs.key())
+		return cur, cursors.DoneIn(cur), err
+	}
+	return s.settle(ctx, topic, subscription, receipts, action{alone: read})
+}

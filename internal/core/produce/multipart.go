@@ -1,6 +1,7 @@
 package produce
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -24,7 +25,7 @@ func (u Uploader) StartMultipart(ctx context.Context, size int64, contentType st
 	if err != nil {
 		return blob.Multipart{}, err
 	}
-	if err := u.checkQuota(ctx, m); err != nil {
+	if err := cmp.Or(u.checkSize(size), u.checkQuota(ctx, m)); err != nil {
 		return blob.Multipart{}, err
 	}
 	up, err := u.s.Disk.GuardUploads(u.s.Blob).StartMultipart(ctx, u.newKey(m), size, contentType)
@@ -99,5 +100,5 @@ func (u Uploader) findMultipart(ctx context.Context, object string) (blob.Multip
 	if !ok {
 		return blob.Multipart{}, up.NotInProgress("find upload")
 	}
-	return up, nil
+	return up, u.checkSize(note.Size)
 }

@@ -1,6 +1,7 @@
 package produce
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"strings"
@@ -27,6 +28,8 @@ type Uploader struct {
 	name  string
 	topic *catalog.Map
 	owner string
+	// sizeErr, unless nil, returns why an object of a size must not be uploaded.
+	sizeErr func(size int64) error
 }
 
 // Uploader returns the Uploader for the producers of a topic.
@@ -36,6 +39,19 @@ func (s *Service) Uploader(topic string) Uploader { return Uploader{s: s, name: 
 // letters and digits. The topic's backlog limit does not apply.
 func (s *Service) UploaderFor(topic *catalog.Map, owner string) Uploader {
 	return Uploader{s: s, topic: topic, owner: owner}
+}
+
+// Restricted returns an Uploader whose steps fail with the error that sizeErr returns for the size of their object.
+func (u Uploader) Restricted(sizeErr func(size int64) error) Uploader {
+	u.sizeErr = sizeErr
+	return u
+}
+
+func (u Uploader) checkSize(size int64) error {
+	if u.sizeErr == nil {
+		return nil
+	}
+	return u.sizeErr(size)
 }
 
 // Uploads is short for Uploader(topic).Uploads.
@@ -62,6 +78,9 @@ func (u Uploader) Uploads(ctx context.Context, objects []blob.Expected) ([]Uploa
 	for i, object := range objects {
 		if limit := int64(queue.MaxUploadBytes); object.Size < 0 || object.Size > limit {
 			return nil, withIndex("objects", i, queue.Invalid("size", limit, "must be from 0 to %d bytes", limit))
+		}
+		if err := u.checkSize(object.Size); err != nil {
+			return nil, err
 		}
 		key := u.newKey(m)
 		req, err := s.Presigner.PresignPut(ctx, key, object, expires)
@@ -118,7 +137,7 @@ func (s *Service) PutUpload(ctx context.Context, topic *catalog.Map, body io.Rea
 // Put stores a body as if a client had uploaded it, and returns its key. The Uploader must come from UploaderFor.
 func (u Uploader) Put(ctx context.Context, body io.Reader, expected blob.Expected) (string, error) {
 	s := u.s
-	if err := u.checkQuota(ctx, u.topic); err != nil {
+	if err := cmp.Or(u.checkSize(expected.Size), u.checkQuota(ctx, u.topic)); err != nil {
 		return "", err
 	}
 	if err := s.Disk.AcquireForCopy(expected.Size); err != nil {

@@ -55,6 +55,8 @@ type endedJob struct {
 	// created is when the job was sent, or when its subscription was created if that is later or the job's message is gone.
 	created queue.Millis
 	verdict verdict
+	// result is the job's latest result that was found, or nil.
+	result *storedResult
 }
 
 // confirmEnded sets the errors of the entries whose acks have succeeded only because their jobs were done.
@@ -65,9 +67,13 @@ func (a *ack) confirmEnded(ctx context.Context, entries []*entry) {
 			jobs = append(jobs, &endedJob{entry: e, created: a.sub.Created})
 		}
 	}
-	if len(jobs) == 0 {
-		return
+	if len(jobs) > 0 {
+		a.confirm(ctx, jobs...)
 	}
+}
+
+// confirm sets the verdicts and the errors of jobs.
+func (a *ack) confirm(ctx context.Context, jobs ...*endedJob) {
 	err := a.judge(ctx, jobs)
 	for _, j := range jobs {
 		j.err = j.verdict.err(j.JobID())

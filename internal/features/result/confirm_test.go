@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/result"
+	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -89,16 +90,20 @@ func TestLateResultIsReportedAsNotStored(t *testing.T) {
 	}
 }
 
-func TestResultOfAPurgedJobIsStoredOrReported(t *testing.T) {
+func TestResultOfAPurgedJobIsReported(t *testing.T) {
 	withAndWithoutLookup(t, func(f *fixture, _ bool) {
 		f.send("a")
 		r := f.work(1)[0]
 		time.Sleep(time.Hour) // the claim expires
 		f.Must(f.Backlog.Purge(f.t.Context(), jobs, sub))
-		err := f.ack(f.NewProcess(), r)
-		if code := queue.CodeOf(err); err == nil || code != queue.CodeClaimLost && code != queue.CodeResultUnconfirmed {
-			f.t.Errorf("the ack of a purged job: %v", err)
-		}
+		f.wantCode(f.ack(f.NewProcess(), r), queue.CodeClaimLost)
+
+		f.send("b")
+		r = f.work(1)[0]
+		f.Must(f.Backlog.Purge(f.t.Context(), jobs, sub)) // which keeps the live claim
+		time.Sleep(time.Hour)
+		f.wantBodies(jobs) // this claim ends the job
+		f.wantCode(f.ack(f.NewProcess(), r), queue.CodeResultUnconfirmed)
 		f.wantBodies(results)
 	})
 }
@@ -117,6 +122,29 @@ func TestRepeatOfAStoredResultSucceeds(t *testing.T) {
 			f.Must(f.ack(f.NewProcess(), all...))
 			f.wantBodies(results, "a", "b", "c", "")
 		})
+	})
+}
+
+func TestUploadCanBeRepeatedForADay(t *testing.T) {
+	withAndWithoutLookup(t, func(f *fixture, _ bool) {
+		f.send("a")
+		r := f.work(1)[0]
+		f.upload(&r)
+		f.Must(f.ack(f.Process, r))
+		f.Must(f.Delay.Seal(f.t.Context(), results, false))
+		repeat := func() error {
+			p := f.NewProcess()
+			receiptErr, err := p.Results.RepeatUpload(f.t.Context(), p.Consume, jobs, sub, r.Receipt, func(u produce.Uploader) error {
+				_, err := u.Uploads(f.t.Context(), []blob.Expected{{Size: 1}})
+				return err
+			})
+			f.Must(err)
+			return receiptErr
+		}
+		time.Sleep(23 * time.Hour)
+		f.Must(repeat())
+		time.Sleep(2 * time.Hour)
+		f.wantCode(repeat(), queue.CodeResultUnconfirmed)
 	})
 }
 

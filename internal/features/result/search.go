@@ -32,11 +32,16 @@ type storedResult struct {
 	crc     uint32
 	hasCRC  bool
 	// object is empty unless the body was uploaded.
-	object string
+	object  string
+	created queue.Millis
 }
 
-// compare returns sameResult if a stored result has the entry's body and headers.
-func (e *entry) compare(r *storedResult) verdict {
+// compare notes a stored result of the job, and returns sameResult if it has the entry's body and headers.
+func (j *endedJob) compare(r *storedResult) verdict {
+	if j.result == nil || j.result.created < r.created {
+		j.result = r
+	}
+	e := j.entry
 	var same bool
 	if e.Object == "" {
 		same = r.size == int64(len(e.Body)) && r.hasCRC && r.crc == crc32.Checksum(e.Body, crc32.MakeTable(crc32.Castagnoli))
@@ -62,7 +67,7 @@ func (a *ack) resultsAt(ctx context.Context, loc segment.Located) ([]storedResul
 	case loc.Lost() || ref.Dropped():
 		return nil, nil
 	case ref.Kind == record.RefPayload:
-		return []storedResult{{headers: ref.Headers, size: ref.Len, crc: ref.CRC, hasCRC: ref.HasCRC, object: ref.Object}}, nil
+		return []storedResult{{headers: ref.Headers, size: ref.Len, crc: ref.CRC, hasCRC: ref.HasCRC, object: ref.Object, created: ref.Created}}, nil
 	}
 	index, loc, _, err := a.Consume.Views.ReadIndex(ctx, loc)
 	if index == nil || err != nil {
@@ -70,7 +75,7 @@ func (a *ack) resultsAt(ctx context.Context, loc segment.Located) ([]storedResul
 	}
 	results := make([]storedResult, 0, loc.Ref.Count)
 	for _, e := range index.EntriesOf(int(loc.Ref.First), int(loc.Ref.Count)) {
-		results = append(results, storedResult{headers: e.Headers, size: e.BodyLen, crc: e.BodyCRC, hasCRC: true})
+		results = append(results, storedResult{headers: e.Headers, size: e.BodyLen, crc: e.BodyCRC, hasCRC: true, created: loc.Ref.Created})
 	}
 	return results, nil
 }

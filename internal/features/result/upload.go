@@ -12,6 +12,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
+// repeatUploadPeriod is how long after a result was stored its upload can be repeated. Clients retry for queue.MaxJobTimeout.
+const repeatUploadPeriod = 2 * queue.MaxJobTimeout
+
 // Upload calls step with an Uploader for the result of a receipt's job, if the claim is live. Unless visibility is 0, it first
 // extends the claim. consumer is as for AckAs.
 //
@@ -42,6 +45,50 @@ func (s *Service) Upload(
 	owner := uploadOwner(sub, queue.MessageID{Segment: receipt.Segment, Offset: receipt.Lo})
 	err = asUnavailable(step(s.Produce.UploaderFor(target, owner)))
 	if queue.CodeOf(err) == queue.CodeResultTopicUnavailable {
+		return err, nil
+	}
+	return nil, err
+}
+
+// RepeatUpload is Upload for a receipt that Upload has refused with CodeClaimLost. A client that repeats an ack uploads its result
+// again, so if the job has ended with a recent result, step may upload an object of that size, which the ack then compares.
+// Otherwise receiptErr is that of an ack with a result.
+func (s *Service) RepeatUpload(
+	ctx context.Context, consumer *consume.Service, topic, subscription string, receipt queue.Receipt, step func(produce.Uploader) error,
+) (receiptErr, err error) {
+	errs, err := consumer.ConfirmDone(ctx, topic, subscription, []queue.Receipt{receipt})
+	if err != nil {
+		return nil, err
+	}
+	if errs[0] != nil {
+		return errs[0], nil
+	}
+	m, sub, err := openSubscription(ctx, consumer, topic, subscription)
+	if err != nil {
+		return nil, err
+	}
+	a := &ack{Service: s, consumer: consumer, topic: topic, source: m, sub: sub}
+	j := &endedJob{entry: &entry{Result: Result{Receipt: receipt}}, created: sub.Created}
+	if a.readJobs(ctx, []*entry{j.entry}); j.err == nil {
+		a.confirm(ctx, j)
+	}
+	if j.result == nil {
+		return j.err, nil
+	}
+	if consumer.Clock.Millis().Sub(j.result.created) > repeatUploadPeriod {
+		return unknown.err(j.JobID()), nil
+	}
+	target, err := s.Catalog.OpenReference(ctx, m, sub, record.RoleResult) // nothing is appended, so it may be sealed
+	if err == nil {
+		err = step(s.Produce.UploaderFor(target, uploadOwner(sub, j.JobID())).Restricted(func(size int64) error {
+			if size != j.result.size {
+				return otherResult.err(j.JobID())
+			}
+			return nil
+		}))
+	}
+	err = asUnavailable(err)
+	if code := queue.CodeOf(err); code == queue.CodeResultTopicUnavailable || code == queue.CodeClaimLost {
 		return err, nil
 	}
 	return nil, err

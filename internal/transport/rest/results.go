@@ -156,6 +156,14 @@ func (s *server) uploadResult(c *requestContext, in *wire.ExtendRequest, visibil
 				receiptErr, err := s.sys.Results.Upload(c.Context(), at, c.topic, c.subscription, receipts[0], visibility, step)
 				return []error{receiptErr}, err
 			})
+		// Only now, because a live claim at a former topic goes before a result at the present one.
+		if err == nil && visibility == 0 && queue.CodeOf(errs[0]) == queue.CodeClaimLost {
+			errs, err = s.sys.Consume.AtIssuers(c.Context(), c.topic, c.subscription, r.valid,
+				func(at *consume.Service, receipts []queue.Receipt, _ []int) ([]error, error) {
+					receiptErr, err := s.sys.Results.RepeatUpload(c.Context(), at, c.topic, c.subscription, receipts[0], step)
+					return []error{receiptErr}, err
+				})
+		}
 		if err == nil {
 			s.noteConsumer(c, consumer)
 			err = r.setResults(c.w, errs)

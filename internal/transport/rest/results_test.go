@@ -111,9 +111,30 @@ func TestUploadOfAResultBelongsToItsJob(t *testing.T) {
 	if results := a.newResults(t); len(results) != 1 || *results[0].Body != "large" {
 		t.Errorf("results: %+v", results)
 	}
-	late := a.settleAt(t, "extend", sign, jobs[0].Receipt)
-	wantError(t, "after the ack", late.Results[0].Error, queue.CodeClaimLost, "")
-	wantEqual(t, "upload", late.Upload, nil)
+}
+
+func TestEndedJobUploadsOnlyTheSizeOfItsResult(t *testing.T) {
+	a, jobs := newResultAPI(t, `{},{},{}`)
+	stored, plain, released := jobs[0].Receipt, jobs[1].Receipt, jobs[2].Receipt
+	const start = `{"receipts":[%q],"upload":{"start":{"size":%d}}}`
+	larger := a.settleAt(t, "extend", start, stored, 6).Upload.Multipart.Object
+	a.settleAt(t, "ack", `{"receipts":[%[1]q,%[2]q],"results":[{"receipt":%[1]q,"body":"large"}]}`, stored, plain)
+	a.settleAt(t, "release", `{"receipts":[%q]}`, released)
+
+	wantEqual(t, "a repeat in parts", a.settleAt(t, "extend", start, stored, 5).Results[0].OK, true)
+	for _, c := range []struct{ receipt, fields, why string }{
+		{stored, `"upload":{"objects":[{"size":6}]}`, "another result"},
+		{stored, `"upload":{"start":{"size":6}}`, "another result"},
+		{stored, fmt.Sprintf(`"upload":{"sign":{"object":%q,"parts":[{"number":1,"checksum":"crc32c:00000000"}]}}`, larger), "another result"},
+		{stored, `"upload":{"objects":[{"size":5}]},"visibility_timeout":30`, "no longer holds"},
+		{plain, `"upload":{"objects":[{"size":5}]}`, "without one"},
+		{released, `"upload":{"objects":[{"size":5}]}`, "no longer holds"},
+	} {
+		got := a.settleAt(t, "extend", `{"receipts":[%q],%s}`, c.receipt, c.fields)
+		wantError(t, c.fields, got.Results[0].Error, queue.CodeClaimLost, "")
+		wantEqual(t, c.fields+" says "+c.why, strings.Contains(got.Results[0].Error.Message, c.why), true)
+		wantEqual(t, "upload", got.Upload, nil)
+	}
 }
 
 func TestMultipartUploadOfAResultBelongsToItsJob(t *testing.T) {

@@ -60,7 +60,8 @@ class FinishedJobs:
                 self.assertEqual(len((await asyncio.to_thread(httpx.get, url)).content), size)
                 self.assertIn("references", proxy.bodies("extend")[-1])
             await container.extend_job(job, 3600)
-            await container.ack_job(job, Result(body))
+            for _ in range(2):  # a repeat adds no result
+                await container.ack_job(job, Result(body))
         self.assertEqual({action for action, _, _ in proxy.seen}, {"extend", "object", "ack"})
         self.assertEqual(await self.result_sizes(), sizes)
 

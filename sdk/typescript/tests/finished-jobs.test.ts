@@ -49,6 +49,7 @@ test("a container needs only its reference", LIMIT, async (t) => {
     await assert.rejects(message.file(), /use message.save/);
     await container.extendJob(job, 3600);
     await container.ackJob(job, new Result(body));
+    await container.ackJob(job, new Result(body)); // a repeat adds no result
   }
   assert.deepEqual([[...routes].sort(), await resultSizes()], [["ack", "extend", "object"], sizes]);
   await assert.rejects(container.readJob(jobs[0]), ClaimLostError);

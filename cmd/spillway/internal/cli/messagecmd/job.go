@@ -46,23 +46,26 @@ func jobAck(env *app.Env) *cobra.Command {
 	var c *cobra.Command
 	c = untimedJobCommand(env, "ack", "Acknowledge a job that has succeeded", "", func(ctx context.Context, s *app.Connection, job client.Job) error {
 		ack := func(ctx context.Context) error { return explainLoss(s.Client.AckJob(ctx, job), jobIsGone) }
+		done := "the job has ended, by this ack or before it" // the server cannot tell which without a result
 		if f.given {
 			result, err := f.prepare(ctx, env, s, job) // --timeout does not limit an upload
 			if err != nil {
-				return explainLoss(err, "the result was not uploaded, because "+jobIsGone)
+				return explainLoss(err, "the result was not stored, because "+jobIsGone)
 			}
+			done = "acknowledged the job"
 			ack = func(ctx context.Context) error { return s.Client.AckJobWithResult(ctx, job, result) }
 		}
 		if c.Flags().Changed("timeout") {
-			return env.NotifyOnSuccess(s.WithTimeout(ctx, ack), "acknowledged the job")
+			return env.NotifyOnSuccess(s.WithTimeout(ctx, ack), "%s", done)
 		}
-		return env.NotifyOnSuccess(ack(ctx), "acknowledged the job")
+		return env.NotifyOnSuccess(ack(ctx), "%s", done)
 	})
 	f.register(c)
 	c.Long += `
 
 While the server or the result topic is unavailable, the ack is retried for up to 12 hours, or for an explicit --timeout.
-It can be repeated. If the job has already ended, an ack without a result succeeds, and one with a result only if the job has that result.`
+It can be repeated. If the job has already ended, even as a dead letter, an ack without a result succeeds.
+One with a result succeeds only if the job has that result.`
 	c.Example = `  spillway job ack   # with the reference in SPILLWAY_JOB
   echo "$RECEIPT" | spillway job ack videos encode -
   spillway job ack --result-file out.mp4 --result-header content-type=video/mp4`
