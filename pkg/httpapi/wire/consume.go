@@ -145,8 +145,8 @@ type ExtendRequest struct {
 	// Start, unless empty, is a random token of the caller that starts jobs. Each receipt must name one message, and succeeds only if
 	// its claim is live and nobody has started it with another token. It is then replaced by ReceiptResult.Receipt.
 	Start string `json:"start,omitempty"`
-	// Upload is a step of the upload of a large result. There must be one receipt, whose claim is live. VisibilityTimeout may be
-	// omitted.
+	// Upload is a step of the upload of a large result. There must be one receipt, whose claim is live unless the upload
+	// repeats its job's stored result. VisibilityTimeout may be omitted.
 	Upload *UploadsRequest `json:"upload,omitempty"`
 	// Message requests the message itself, in ReceiptResult.Message. There must be one receipt, whose claim is live.
 	// VisibilityTimeout may be omitted.

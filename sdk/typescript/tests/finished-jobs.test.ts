@@ -51,7 +51,7 @@ test("a container needs only its reference", LIMIT, async (t) => {
     await container.ackJob(job, new Result(body));
     await container.ackJob(job, new Result(body)); // a repeat adds no result
   }
-  assert.deepEqual([[...routes].sort(), await resultSizes()], [["ack", "extend", "object"], sizes]);
+  assert.deepEqual([[...routes].toSorted(), await resultSizes()], [["ack", "extend", "object"], sizes]);
   await assert.rejects(container.readJob(jobs[0]), ClaimLostError);
 });
 

@@ -140,8 +140,8 @@ for (const mode of ["async", "sync"]) {
     const { producer, queueEvents, options, warnings, deadLetter } = await setUpTrigger(t, { max_deliveries: 1 });
     producer.send("a");
     const event = mode === "async" ? await (await queueEvents())() : eventOf({});
-    let finish = (): void => {};
-    let report = (_error: unknown): void => {};
+    let finish!: () => void;
+    let report!: (error: unknown) => void;
     const reported = new Promise((resolve) => (report = resolve));
     const handler = (): Promise<void> => (heldTimers()[0].fire(), new Promise((resolve) => (finish = resolve)));
     const invocation = lambdaHandler({ ...options, handler, on_failure: (...details) => report(details) })(event, remaining(900));
