@@ -299,7 +299,7 @@ func (a *attempt) write(ctx context.Context, idem idempotency, params planParams
 		params = p.planParams
 		a.refusedAll = p.hasRefusals && (a.req.conditional() || len(p.immediate)+len(p.delayed) == 0)
 		if a.req.conditional() && p.firstError() != nil {
-			return p, nil
+			return p, nil //nolint:nilerr // the plan has the error
 		}
 
 		// Overload: a request for a throttled segment may be refused, before it has stored anything.

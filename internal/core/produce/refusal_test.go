@@ -218,7 +218,7 @@ func TestStoreCallsOfARefusal(t *testing.T) {
 		case strings.HasSuffix(c.name, "file"):
 			want += 3 // the object's size, header and index
 		}
-		if got := f.Meter.Snapshot().Sub(before); int64(got.Total().Ops) != want {
+		if got := f.Meter.Snapshot().Sub(before); got.Total().Ops != want {
 			t.Errorf("%s: got %+v, want %d reads", c.name, got, want)
 		}
 	}

@@ -196,7 +196,7 @@ func (s *Service) applyEdit(ctx context.Context, m *catalog.Map, id queue.Delaye
 // versionOf returns the version of the message id, which is in entry d. Unlike the entry's version, it is not affected by
 // the entry's other messages or by the compactor. An edit that rewrites the message gives it another ref ID.
 func versionOf(id queue.DelayedID, d *record.Delayed) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %s %x", id, int64(d.Visible), d.Ref.ID, []byte(d.Ref.Headers)))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %s %x", id, int64(d.Visible), d.Ref.ID, d.Ref.Headers))
 	return hex.EncodeToString(sum[:8])
 }
 

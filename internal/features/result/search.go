@@ -162,7 +162,8 @@ func (a *ack) searchResults(ctx context.Context, target *catalog.Map, jobs []*en
 			q.found[j.JobID().String()] = nil
 		}
 		q.missing = len(q.found)
-		return q, q.run(ctx, target, seg)
+		err := q.run(ctx, target, seg)
+		return q, err
 	})
 	if err != nil {
 		return err

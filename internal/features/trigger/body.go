@@ -69,7 +69,7 @@ func (b *Body) readStream(p []byte) (n int, err error) {
 	case b.read > b.openedAt:
 		b.Close()
 		return n, nil
-	case err == io.EOF: // an error that wraps io.EOF is a broken connection
+	case err == io.EOF: //nolint:errorlint // an error that wraps io.EOF is a broken connection
 		return 0, damagedBody()
 	}
 	return 0, err

@@ -59,11 +59,12 @@ test("a job that outlives its timeout is cancelled and retried, and a late event
   await lambdaHandler({ ...options, handler: untilCancelled })(slow);
   assert.ok(failures[0] instanceof ClaimLostError);
   assert.deepEqual([requests.ack, requests.release], [[], []]);
-  const retries = [await next(), await next()];
   const attempts: number[] = [];
   const handler = lambdaHandler({ ...options, handler: ({ attempt }) => attempts.push(attempt) });
-  for (const event of [late, ...retries]) await handler(event);
-  assert.deepEqual(attempts, [2, 2]);
+  await handler(late);
+  assert.deepEqual<number[]>(attempts, []);
+  while (attempts.length < 2) await handler(await next());
+  assert.deepEqual(attempts.toSorted(), [1, 2]); // a timeout before the start does not count
   await drained();
 });
 
