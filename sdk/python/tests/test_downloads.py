@@ -329,7 +329,7 @@ class Downloading:
         blocks = [([b"a" * 300, b"", b"b" * 200], True), ([BODY[:5000], BODY[5000:5100]], False), ([b"c" * 99], True)]
         batch = await self.admin.upload(self.topic, compressed_batch(blocks))
         request = {"references": [{"object": batch["name"], "size": batch["size"], "format": "batch"}]}
-        await self.admin.call("POST", f"/v1/topics/{self.topic}/references", request)
+        await self.admin.call("POST", f"/v1/topics/{self.topic}/references?copies=true", request)
         # Python has zstd only from 3.14 on, and zlib's decompressor has the same methods.
         codec = SimpleNamespace(ZstdDecompressor=zlib.decompressobj, ZstdError=zlib.error)
         self.enterContext(patch.dict(sys.modules, {"compression.zstd": codec}))
