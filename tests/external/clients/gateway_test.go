@@ -48,6 +48,8 @@ type request struct {
 		Wait        float64
 		Ack         []string
 	}
+	// isExcuse is set for the extension with which a worker announces its stop.
+	isExcuse bool
 	// finished is set once the gateway has responded, or has noticed that the client gave up.
 	finished atomic.Bool
 }
@@ -57,7 +59,7 @@ func isProduce(r *request) bool {
 	return r.method == http.MethodPost && !strings.Contains(r.path, "/subscriptions/")
 }
 func isClaim(r *request) bool     { return path.Base(r.path) == "claims" }
-func isExtension(r *request) bool { return path.Base(r.path) == "extend" }
+func isExtension(r *request) bool { return path.Base(r.path) == "extend" && !r.isExcuse }
 func isEndPoll(r *request) bool {
 	return r.method == http.MethodDelete && strings.Contains(r.path, "/polls/")
 }
@@ -82,6 +84,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
 	received := &request{method: r.Method, path: r.URL.Path, header: r.Header.Clone(), at: time.Now()}
+	received.isExcuse = isExtension(received) && bytes.Contains(body, []byte(`"count_delivery"`))
 	if isClaim(received) {
 		if err := json.Unmarshal(body, &received.claim); err != nil {
 			g.t.Errorf("decode a claim request: %v", err)

@@ -3,13 +3,9 @@
 package clients
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"fmt"
-	"io"
 	"math/rand/v2"
-	"net/http"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -129,19 +125,12 @@ func (f *fixture) startLongJobs(endpoint string, jobs []string) (*program, []del
 // interruptLongJobs acts as a supervisor during a deployment: it sends SIGTERM to a busy worker, and SIGKILL after a grace period.
 func (f *fixture) interruptLongJobs(jobs []string) {
 	f.t.Helper()
-	var isAnnounced atomic.Bool
 	g := f.startGateway()
-	g.intercept(isExtension, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body) // the server rejects a truncated body
-		r.Body = io.NopCloser(bytes.NewReader(body))
-		g.forward.ServeHTTP(w, r)
-		if bytes.Contains(body, []byte("count_delivery")) {
-			isAnnounced.Store(true)
-		}
-	}))
 	worker, _ := f.startLongJobs(g.url, jobs)
 	worker.terminate()
-	worker.await("the stop to be announced", isAnnounced.Load)
+	worker.await("the stop to be announced", func() bool {
+		return len(g.received(func(r *request) bool { return r.isExcuse && r.finished.Load() })) > 0
+	})
 	time.Sleep(time.Second) // the grace period
 	must(f.t, worker.cmd.Process.Kill())
 	expectValue(f.t, "exit code of the killed worker", worker.wait(), -1)
