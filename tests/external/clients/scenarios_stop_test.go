@@ -20,7 +20,7 @@ func stopScenarios() []scenario {
 		{name: "stop keeps reasons", run: stopKeepsReasons, cli: true},
 		{name: "stop ends the poll", run: stopEndsPoll, cli: true},
 		{name: "stop behind a proxy", run: stopBehindProxy, cli: true, smoke: true},
-		{name: "stop with a hung server", run: stopWithHungServer, cli: true},
+		{name: "stop with a hung server", run: stopWithHungServer},
 		{name: "stop with a hung handler", run: stopWithHungHandler},
 		{name: "stop with a hung handler of a key", run: stopWithHungHandlerOfKey},
 		{name: "drain timeout", run: drainTimeout},
@@ -140,11 +140,12 @@ func stopBehindProxy(t *testing.T, f *fixture) {
 }
 
 // stopWithHungServer stops a consumer whose claim request and last ack get no response. Its previous claim was full, as in a backlog.
+// Without a drain timeout, it would retry the acks for as long as their claims last.
 func stopWithHungServer(t *testing.T, f *fixture) {
 	f.create(workerTopic, longClaims())
 	g := f.startGateway()
 	f.send(numbered(2, "a")...)
-	consumer := f.workerWith(settings{"concurrency": 2, "max_messages": 2}).start(t, "consume", g.url, f.handlerURL)
+	consumer := f.workerWith(settings{"concurrency": 2, "max_messages": 2, "drain_timeout": 30}).start(t, "consume", g.url, f.handlerURL)
 	first := f.next(consumer)
 	last := f.next(consumer)
 	reference := f.startHungRequest()
