@@ -130,6 +130,11 @@ func (g *claimGroup) claimShareOfFirstRecord(ctx context.Context, turn *segmentT
 	if turn.leavesWait {
 		turn.leavesWait = false
 		defer g.unreserve(g.reserve(g.MessagesLeft / 2))
+		defer func() {
+			if len(g.members) > 1 && g.Satisfied() { // the leaves may have too little for the members that were held back
+				g.leaveUnfinished()
+			}
+		}()
 	}
 	return g.claimFirstRecord(ctx, turn, turn.attemptOnFirstRecord())
 }
