@@ -389,7 +389,7 @@ test-arm64: ## run the smoke test and test-rie for linux/arm64 under QEMU; Linux
 test-clients: need-node ## run the SDKs, SQS and SNS clients, and clients generated from docs/openapi.yaml against a server
 	@tools/clients
 	@tools/servers postgresql minio
-	@go test -tags clients,postgres -count=1 -parallel 8 -timeout 15m $(TESTFLAGS) ./tests/external/clients
+	@go test -tags clients,postgres -count=1 -parallel 8 -timeout 30m $(TESTFLAGS) ./tests/external/clients
 	@go test -tags clients -count=1 -run '^TestClientCommands$$' $(TESTFLAGS) ./docs
 
 .PHONY: test-sqs-more

@@ -3449,7 +3449,7 @@ components:
         max_bytes: { type: [integer, "null"], format: int64, minimum: 1, maximum: 33554432, description: Maximum total size of the bodies. Defaults to 4194304. A single larger message is still delivered. }
         wait: { type: [number, "null"], format: double, minimum: 0, maximum: 20, description: Seconds to wait for the first message. Defaults to 0. }
         visibility_timeout: { type: [number, "null"], format: double, minimum: 1, maximum: 43200, description: "Defaults to the subscription's." }
-        deliver: { type: [string, "null"], enum: [inline, reference, "", null], description: Defaults to `inline`. `reference` requests presigned URLs instead of bodies. }
+        deliver: { type: [string, "null"], enum: [inline, reference, auto, "", null], description: "Defaults to `inline`. `reference` requests presigned URLs instead of bodies, and `auto` only for an uploaded body that exceeds both `max_bytes` and 4 MiB." }
         ack: { type: [array, "null"], maxItems: 100, items: { type: string }, description: Receipts of messages to acknowledge. }
     MessageList:
       type: object

@@ -58,6 +58,9 @@ type ClaimOptions struct {
 	// PollID, if set, names the request for EndPoll. It must be random, and consist of 1 to wire.MaxPollIDBytes letters,
 	// digits, hyphens and underscores.
 	PollID string
+
+	// largeByReference is set by a consumer, which extends the claim while it downloads such a body.
+	largeByReference bool
 }
 
 // ClaimAck holds acks that piggyback on a claim request.
@@ -96,6 +99,8 @@ func (c *Client) claim(ctx context.Context, topic, subscription string, o ClaimO
 	}
 	if o.ByReference {
 		req.Deliver = wire.DeliverReference
+	} else if o.largeByReference {
+		req.Deliver = wire.DeliverAuto
 	}
 	f := frameCollector{
 		origin: &origin{client: c, topic: topic, subscription: subscription}, op: "claim", limit: cmp.Or(o.MaxMessages, queue.MaxClaimMessages),

@@ -67,11 +67,12 @@ type ConsumerOptions struct {
 	// visibility timeout is over, until their messages are processed. Either way, claims are renewed once on arrival if
 	// their long poll waited for more than half of the timeout.
 	NoAutoExtend bool
-	// ByReference requests presigned URLs instead of bodies, so that bodies do not pass through the server. A body that
-	// is too large for a response is always delivered by reference.
+	// ByReference requests presigned URLs instead of bodies, so that bodies do not pass through the server. An uploaded
+	// body above 4 MiB, or above a larger MaxBytes, is always delivered by reference.
 	ByReference bool
 	// FetchBelow is the size up to which a body that is delivered by reference is fetched before its handler
-	// runs. Default: 1 MiB; negative for never. Larger ones have a nil Body: use Received.Open, File, Save or URL.
+	// runs. Default: 32 MiB, or 1 MiB with ByReference; negative for never. Larger ones have a nil Body: use
+	// Received.Open, File, Save or URL.
 	FetchBelow int64
 	// HandlerTimeout limits one call of the handler. When it passes, the handler's context ends and the attempt fails with
 	// ErrHandlerTimeout, even if the handler returns nil later. RetryAfter, DeadLetter and Stop still apply, but Postpone does
@@ -139,7 +140,10 @@ func (o ConsumerOptions) withDefaults() (ConsumerOptions, error) {
 	maxLookahead := min(max(o.Parallelism, o.Claims*o.MaxMessages), queue.MaxMaxInFlight)
 	o.Prefetch = max(cmp.Or(o.Prefetch, maxLookahead), 0)
 	o.Wait = max(cmp.Or(o.Wait, defaultWait), 0)
-	o.FetchBelow = cmp.Or(o.FetchBelow, defaultFetchBelow)
+	if o.ByReference {
+		o.FetchBelow = cmp.Or(o.FetchBelow, defaultFetchBelow)
+	}
+	o.FetchBelow = cmp.Or(o.FetchBelow, queue.MaxClaimBytes)
 	o.AckLinger = cmp.Or(o.AckLinger, defaultAckLinger)
 	if slices.ContainsFunc(o.Middleware, func(m Middleware) bool { return m == nil }) {
 		return o, queue.Invalid("middleware", nil, "must not contain nil")

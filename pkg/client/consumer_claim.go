@@ -228,7 +228,7 @@ func (r *consumerRun) claim(plan claimPlan) claimResult {
 	}
 	o := ClaimOptions{
 		MaxMessages: plan.messages, MaxBytes: r.options.MaxBytes, VisibilityTimeout: r.leases.visibility,
-		ByReference: r.options.ByReference, Paused: &c.paused, More: &c.inconclusive,
+		ByReference: r.options.ByReference, largeByReference: true, Paused: &c.paused, More: &c.inconclusive,
 		PollPause: &c.pollPause.longest, PollPauseAfter: &c.pollPause.after,
 		DeliveryInterval: &c.deliveryInterval, KeyInterval: &c.keyInterval, FreeSlots: &plan.freeSlots, NeedsSlots: &c.needsSlots,
 	}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -18,7 +19,7 @@ var ErrNoClient = errors.New("the handler was created without a Client")
 
 // TargetOptions are the optional arguments of NewLambdaHandler and NewWebhookHandler.
 type TargetOptions struct {
-	// FetchBelow, HandlerTimeout, Middleware and NoStackTraces are as in ConsumerOptions.
+	// FetchBelow, HandlerTimeout, Middleware and NoStackTraces are as in ConsumerOptions, but FetchBelow defaults to 1 MiB.
 	FetchBelow     int64
 	HandlerTimeout time.Duration
 	Middleware     []Middleware
@@ -44,7 +45,7 @@ func newTarget(c *Client, handler Handler, o TargetOptions) (*target, error) {
 	if handler == nil {
 		return nil, queue.Invalid("handler", nil, "must not be nil")
 	}
-	shared, err := ConsumerOptions{FetchBelow: o.FetchBelow, HandlerTimeout: o.HandlerTimeout, Middleware: o.Middleware}.withDefaults()
+	_, err := ConsumerOptions{HandlerTimeout: o.HandlerTimeout, Middleware: o.Middleware}.withDefaults()
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +55,7 @@ func newTarget(c *Client, handler Handler, o TargetOptions) (*target, error) {
 			return nil, err
 		}
 	}
-	t.options.FetchBelow = shared.FetchBelow
+	t.options.FetchBelow = cmp.Or(o.FetchBelow, defaultFetchBelow)
 	t.options.OnError = guardHook(t.client, "OnError", o.OnError)
 	return t, nil
 }

@@ -63,6 +63,8 @@ func (c *claimPass) planFetches(ctx context.Context) ([]claimFetch, []*logview.F
 		for j := range claims[i].runs {
 			f := &all[len(fetches)]
 			f.claim, f.Run = &claims[i], &claims[i].runs[j]
+			f.ByReference = c.req.largeByReference && f.Run.Loc.Ref.Kind == record.RefPayload &&
+				f.Run.Bytes > max(c.req.limits.BytesLeft, queue.DefaultClaimBytes)
 			fetches = append(fetches, &f.Fetch)
 		}
 	}

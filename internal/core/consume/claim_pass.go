@@ -38,6 +38,8 @@ type claimRequest struct {
 	group groupMember
 	// drainOnly is set in the passes of Drain.
 	drainOnly bool
+	// largeByReference is ClaimRequest.LargeByReference.
+	largeByReference bool
 	// opened orders the requests of a process by when they last began to open their subscription.
 	opened uint64
 }
@@ -76,6 +78,7 @@ func (s *Service) newClaimRequest(in *ClaimRequest) (claimRequest, error) {
 		limits:     cursors.Budget{MessagesLeft: messages, BytesLeft: bytes, LimitsBytes: !in.ByReference || in.MaxBytes != 0},
 		visibility: in.Visibility, stayVisible: in.StayVisible, fifo: in.FIFO, byReference: in.ByReference, selector: in.Selector,
 		longPoll: in.Wait > 0, consumer: record.HashConsumer(in.Consumer), freeSlots: in.FreeSlots, handOver: in.HandOver,
+		largeByReference: in.LargeByReference,
 	}, nil
 }
 

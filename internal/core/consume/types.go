@@ -42,6 +42,9 @@ type ClaimRequest struct {
 	WaitAtEnd bool
 	// ByReference asks for presigned references instead of bodies.
 	ByReference bool
+	// LargeByReference asks for a reference to an uploaded body that exceeds both MaxBytes and its default. Nobody can extend a claim
+	// while its response is under way.
+	LargeByReference bool `json:",omitempty"`
 	// Selector, unless nil, restricts the claim to some messages.
 	Selector *Selector `json:"-"`
 	// HandOver is set by the dispatcher of an asynchronous trigger, which claims one job at a time.

@@ -51,6 +51,8 @@ func (r *Run) firstBatchRecord() uint32 { return r.Loc.Ref.First + uint32(r.Lo-r
 // Fetch is a run whose bodies are to be read, together with the result of that read.
 type Fetch struct {
 	Run *Run
+	// ByReference asks for a URL for this run, even if the others are read. The run must be an object of its own.
+	ByReference bool
 	// forceInline makes the run be read even if the claim is by reference. part, unless nil, is the run without Omitted.
 	forceInline bool
 	part        *Run
@@ -72,6 +74,10 @@ func (f *Fetch) toRead() *Run {
 	return cmp.Or(f.part, f.Run)
 }
 
+func (f *Fetch) wantsURL(byReference bool) bool {
+	return f.ByReference || byReference && !f.forceInline
+}
+
 // FetchAll reads runs in parallel and stores each result in its fetch. Runs of the same batch are read in sequence,
 // because the first read caches the batch. It fails only if the context's Reserve does.
 func (s *Reader) FetchAll(ctx context.Context, fetches []*Fetch, byReference bool) error {
@@ -85,7 +91,7 @@ func (s *Reader) FetchAll(ctx context.Context, fetches []*Fetch, byReference boo
 	read := func(fetches []*Fetch) {
 		for _, f := range fetches {
 			if r := f.toRead(); r != nil {
-				f.Deliveries, f.Unreadable, f.Err = s.fetchRun(ctx, r, byReference && !f.forceInline, urls)
+				f.Deliveries, f.Unreadable, f.Err = s.fetchRun(ctx, r, f.wantsURL(byReference), urls)
 			}
 		}
 	}
@@ -128,7 +134,7 @@ func (s *Reader) reserveMemory(ctx context.Context, fetches []*Fetch, byReferenc
 	}
 	var n int64
 	for _, f := range fetches {
-		if r := f.toRead(); r != nil && r.Bytes <= s.MaxInlineBytes && (!byReference || f.forceInline) {
+		if r := f.toRead(); r != nil && r.Bytes <= s.MaxInlineBytes && !f.wantsURL(byReference) {
 			n += r.Bytes
 		}
 	}

@@ -144,8 +144,10 @@ func claimRequest(in *wire.ClaimRequest) (consume.ClaimRequest, error) {
 	case "", wire.DeliverInline:
 	case wire.DeliverReference:
 		req.ByReference = true
+	case wire.DeliverAuto:
+		req.LargeByReference = true
 	default:
-		return req, queue.Invalid("deliver", nil, `must be "inline" or "reference"`)
+		return req, queue.Invalid("deliver", nil, `must be "inline", "reference" or "auto"`)
 	}
 	return req, nil
 }

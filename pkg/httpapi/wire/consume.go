@@ -12,6 +12,8 @@ const (
 	DeliverInline = "inline"
 	// DeliverReference returns presigned URLs instead.
 	DeliverReference = "reference"
+	// DeliverAuto is DeliverInline, except for an uploaded body that exceeds both max_bytes and its default.
+	DeliverAuto = "auto"
 )
 
 // ClaimRequest is the body of POST claims.
@@ -25,7 +27,7 @@ type ClaimRequest struct {
 	// VisibilityTimeout is queue.MinVisibilityTimeout to queue.MaxVisibilityTimeout, in seconds; it defaults to
 	// the subscription's.
 	VisibilityTimeout *float64 `json:"visibility_timeout,omitempty"`
-	// Deliver is DeliverInline (the default) or DeliverReference.
+	// Deliver is DeliverInline (the default), DeliverReference or DeliverAuto.
 	Deliver string `json:"deliver,omitempty"`
 	// Ack lists receipts to acknowledge before claiming, at most queue.MaxClaimReceipts.
 	Ack *[]string `json:"ack,omitempty"`

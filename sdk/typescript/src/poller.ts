@@ -33,7 +33,8 @@ export class Poller {
   async poll(max_messages: number, wait: number, freeSlots: number): Promise<PollResult> {
     const visibility_timeout = this.claims.visibilityTimeout;
     const acks = this.claims.piggybackAcks();
-    const body = { max_messages, wait, visibility_timeout, ack: acks?.receipts };
+    // A claim can be extended during the download of a large body, but not during this response.
+    const body = { max_messages, wait, visibility_timeout, deliver: "auto" as const, ack: acks?.receipts };
     const timeout = wait + Math.min(Math.max(visibility_timeout / 3, MIN_MARGIN), MAX_MARGIN);
     const id = wait > 0 ? platform.newPollId?.() : undefined;
     const poll = { id, waitEndsAt: performance.now() + 1000 * wait, request: new AbortController() };

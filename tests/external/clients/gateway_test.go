@@ -47,6 +47,7 @@ type request struct {
 		MaxMessages int `json:"max_messages"`
 		Wait        float64
 		Ack         []string
+		Deliver     string
 	}
 	// isExcuse is set for the extension with which a worker announces its stop.
 	isExcuse bool

@@ -127,6 +127,8 @@ func (f *fixture) interruptLongJobs(jobs []string) {
 	f.t.Helper()
 	g := f.startGateway()
 	worker, _ := f.startLongJobs(g.url, jobs)
+	// Otherwise a slow link would use up the claim while its response is under way.
+	expectValue(f.t, "delivery that the worker asks for", g.received(isClaim)[0].claim.Deliver, "auto")
 	worker.terminate()
 	worker.await("the stop to be announced", func() bool {
 		return len(g.received(func(r *request) bool { return r.isExcuse && r.finished.Load() })) > 0

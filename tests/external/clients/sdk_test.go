@@ -331,7 +331,7 @@ func faulty(next http.Handler) http.HandlerFunc {
 			next.ServeHTTP(httptest.NewRecorder(), r)
 			panic(http.ErrAbortHandler)
 		case "by-reference": // as Lambda responds to a claim of large batches
-			body = bytes.Replace(body, []byte("{"), []byte(`{"deliver": "reference",`), 1)
+			body = append(bytes.TrimSuffix(body, []byte("}")), `, "deliver": "reference"}`...)
 			r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
 			next.ServeHTTP(w, r)
 		default:

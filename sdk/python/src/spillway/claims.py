@@ -232,6 +232,7 @@ class Claims(Settler):
         acks = take(self.acks, MAX_ACKS_IN_CLAIM)
         self._claimed_at = time.monotonic()
         request: Json = {"max_messages": max_messages, "wait": poll.wait, "visibility_timeout": self.visibility_timeout}
+        request["deliver"] = "auto"  # the claim can be extended during a download, but not during this response
         if acks:
             request["ack"] = receipts_of(acks)
         call = Call("POST", f"{self._path}/claims", request, timeout=clamp(self.visibility_timeout / 2, 10, 30))
