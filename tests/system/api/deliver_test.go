@@ -26,7 +26,8 @@ func TestDeliverAutoKeepsLargeUploadsOutOfTheResponse(t *testing.T) {
 		path := "/v1/topics/" + topic
 		s.must("PUT", path, nil, nil)
 		s.must("PUT", path+"/subscriptions/s", nil, nil)
-		s.must("POST", path+"/references", map[string]any{"references": []any{map[string]any{"object": s.upload(topic, make([]byte, c.size))}}}, nil)
+		upload := wire.ReferenceIn{Object: s.upload(topic, make([]byte, c.size)), Format: wire.FormatPayload}
+		s.must("POST", path+"/references", wire.ReferencesRequest{References: []wire.ReferenceIn{upload}}, nil)
 		var claimed wire.MessageList
 		s.must("POST", path+"/subscriptions/s/claims", c.request, &claimed)
 		if len(claimed.Messages) != 1 || (claimed.Messages[0].Reference != nil) != c.byReference {
