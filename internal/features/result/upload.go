@@ -69,7 +69,8 @@ func (s *Service) RepeatUpload(
 	}
 	a := &ack{Service: s, consumer: consumer, topic: topic, source: m, sub: sub}
 	j := &endedJob{entry: &entry{Result: Result{Receipt: receipt}}, created: sub.Created}
-	if a.readJobs(ctx, []*entry{j.entry}); j.err == nil {
+	a.readJobs(ctx, []*entry{j.entry})
+	if j.err == nil {
 		a.confirm(ctx, j)
 	}
 	if j.result == nil {

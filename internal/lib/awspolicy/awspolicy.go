@@ -1,6 +1,7 @@
 // Package awspolicy finds the statements of an AWS access policy that deny something.
 //
-// It does not evaluate or validate policies, so a text that is no policy has no denials.
+// It does not evaluate or validate policies, so a text that is no policy has no denials. Names match in any case, and a single
+// value counts as a list of one, as in IAM.
 package awspolicy
 
 import (

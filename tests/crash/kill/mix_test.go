@@ -266,6 +266,7 @@ func (m *mix) failing(ctx context.Context, stop <-chan struct{}) error {
 func (m *mix) edits(ctx context.Context, rng *rand.Rand) error {
 	for n := 0; !m.stopped(); n++ {
 		body := fmt.Sprintf("first/%d/%d", rng.Uint64(), n)
+		sent := time.Now().Truncate(time.Millisecond)
 		made, ok := m.produce(ctx, edited, body)
 		if !ok || made.DelayedID == "" {
 			continue
@@ -300,6 +301,8 @@ func (m *mix) edits(ctx context.Context, rng *rand.Rand) error {
 			switch {
 			case err == nil:
 				m.note("edited", func() { m.must, m.mustNot = append(m.must, changed), append(m.mustNot, body) })
+			case is(err, http.StatusBadRequest) && time.Since(sent).Seconds() > *patch.Delay: // a delay that has passed is refused
+				m.note("refused", func() { m.must, m.mustNot = append(m.must, body), append(m.mustNot, changed) })
 			case is(err, http.StatusConflict) && !maybeApplied:
 				m.note("promoted before", func() { m.must, m.mustNot = append(m.must, body), append(m.mustNot, changed) })
 			case is(err, http.StatusConflict): // an earlier attempt may have preceded the promotion
