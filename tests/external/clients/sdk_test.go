@@ -4,6 +4,7 @@ package clients
 
 import (
 	"bytes"
+	"encoding/json"
 	"io"
 	"net"
 	"net/http"
@@ -331,7 +332,10 @@ func faulty(next http.Handler) http.HandlerFunc {
 			next.ServeHTTP(httptest.NewRecorder(), r)
 			panic(http.ErrAbortHandler)
 		case "by-reference": // as Lambda responds to a claim of large batches
-			body = append(bytes.TrimSuffix(body, []byte("}")), `, "deliver": "reference"}`...)
+			claim := map[string]any{}
+			_ = json.Unmarshal(body, &claim) // the SDKs send objects
+			claim["deliver"] = wire.DeliverReference
+			body, _ = json.Marshal(claim)
 			r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
 			next.ServeHTTP(w, r)
 		default:
