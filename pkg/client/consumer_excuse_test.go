@@ -111,7 +111,7 @@ func TestLastAttemptIsExcusedWhileItWaitsToRunAlone(t *testing.T) {
 			return nil
 		})
 		time.Sleep(time.Second)
-		s.fill(1)
+		s.publish(1)
 		time.Sleep(time.Minute)
 		if waiting, started := s.excuses(), <-atStart; waiting != "[false]" || started != "[false true]" {
 			t.Errorf("got %s while it waited and %s at its start, want [false] and [false true]", waiting, started)
