@@ -32,6 +32,8 @@ type KeyState struct {
 	FIFO bool
 	// MaxActiveRuns, unless 0, ends the scan once it has skipped that many runs of messages whose keys are only active.
 	MaxActiveRuns int
+	// Stalls, unless nil, is called once if the scan mostly finds blocked messages, with the chains that it has met. It decides whether the scan ends.
+	Stalls func(ctx context.Context, chained []record.Chain) (bool, error)
 }
 
 // KeyRule makes messages wait for earlier unfinished messages of their key.
@@ -53,7 +55,10 @@ type KeyRule struct {
 	isolatesRetries, isRetry bool
 	// searched holds the keys whose messages in leaves have been counted.
 	searched map[logview.KeyHash]bool
-	active   activeKeys
+	// chained are the chains that those searches have found.
+	chained []record.Chain
+	active  activeKeys
+	stall   stall
 	// hasTokens, unless nil, blocks a key that has no rate limit tokens, so that its leaves need not be searched.
 	hasTokens func(ctx context.Context, key logview.KeyHash, off queue.Offset) (bool, error)
 	// firstInFlight is each key's lowest offset in flight. Only a FIFO claim has it.
@@ -112,11 +117,14 @@ func (r *KeyRule) Admit(ctx context.Context, m cursors.Message) (bool, error) {
 	if r.active.skip(key, m.Offset) {
 		r.sc.AtActiveKeys = true
 	}
-	return false, nil
+	return false, r.noteBlocked(ctx, key)
 }
 
 // Observe implements cursors.Admission.
 func (r *KeyRule) Observe(_ queue.Offset, key logview.KeyHash, selected bool) {
+	if selected {
+		r.stall.selected++
+	}
 	switch {
 	case key == logview.NoKey:
 	case !selected:
@@ -217,6 +225,7 @@ func (r *KeyRule) needsSearch(key logview.KeyHash) bool {
 
 // countChains counts the messages in chains of one segment's cursor.
 func (r *KeyRule) countChains(ctx context.Context, finder *cursors.ChainFinder, chains []record.Chain) (err error) {
+	r.chained = append(r.chained, chains...)
 	counts := make([]int, len(chains))
 	if sub := r.state.Subscription; !sub.OrderedByKey() { // with ordering by key, the mark alone blocks the key
 		if counts, err = finder.Count(ctx, sub, chains); err != nil {

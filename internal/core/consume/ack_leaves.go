@@ -97,10 +97,13 @@ func (rs *receiptSet) settleInLeaves(
 // findDistributed returns the leaf that holds all of the set's messages, if a distribution makes that likely and a short search finds it.
 // Trying the first record instead would cost a write.
 func (rs *receiptSet) findDistributed(ctx context.Context, leaves record.Leaves) *record.Cursor {
-	if !rs.recentlyDistributed(leaves) {
-		return nil
+	var leaf *record.Cursor // the ordinary path reports errors
+	if rs.recentlyDistributed(leaves) {
+		leaf, _ = rs.s.Cursors.GuessLeaf(ctx, rs.cursor(), rs.ranges[0].Lo)
 	}
-	leaf, _ := rs.s.Cursors.GuessLeaf(ctx, rs.cursor(), rs.ranges[0].Lo) // the ordinary path reports errors
+	if leaf == nil && rs.sub.TracksKeys() && leaves.Sharded() {
+		leaf, _ = rs.s.Cursors.ChainLeafAt(ctx, rs.cursor(), rs.ranges[0].Lo)
+	}
 	if len(rangeset.Subtract(rs.ranges, cursors.HeldBy(leaf, rs.claim))) > 0 {
 		return nil
 	}
@@ -108,7 +111,7 @@ func (rs *receiptSet) findDistributed(ctx context.Context, leaves record.Leaves)
 }
 
 func (rs *receiptSet) recentlyDistributed(leaves record.Leaves) bool {
-	return leaves.Sharded() && rs.s.Clock.Millis().Sub(leaves.Distribution.At) <= cursors.DistributionTime
+	return cursors.MayHaveShards(rs.sub, leaves) && rs.s.Clock.Millis().Sub(leaves.Distribution.At) <= cursors.DistributionTime
 }
 
 // cachedLeaves returns what this process knows about the leaves of the set's cursor.

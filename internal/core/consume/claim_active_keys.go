@@ -27,6 +27,8 @@ func (g *claimGroup) splitsAfterClaim(turn *segmentTurn) bool {
 	switch {
 	case turn.scanIncomplete:
 		return false
+	case g.leavesSplitToChaining(turn):
+		return true
 	case g.s.Cursors.WaitsForActiveKeys(g.sub):
 		// While the cursor is throttled, no claim is recent. If new messages then had to wait for a split, none would follow.
 		return hasActiveConsumers(turn.first, g.now) || maxNewMessages(turn.view, turn.first) > 0
@@ -37,7 +39,7 @@ func (g *claimGroup) splitsAfterClaim(turn *segmentTurn) bool {
 // maxActiveRuns returns admission.KeyState.MaxActiveRuns. A request with acks, whose consumer is already active, may scan further.
 func (p *plan) maxActiveRuns() int {
 	switch {
-	case !p.s.Cursors.WaitsForActiveKeys(p.sub), p.pass.req.selector.span() != nil, p.pass.distributes:
+	case !p.s.Cursors.WaitsForActiveKeys(p.sub), p.pass.req.selector.span() != nil, p.pass.distributes, p.pass.skipsAll:
 		return 0
 	case p.pass.acks == nil:
 		return cursors.MaxActiveRuns / 2

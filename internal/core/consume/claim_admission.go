@@ -30,7 +30,7 @@ func (p *plan) prepareAdmission(ctx context.Context) error {
 	if p.pass.req.isFIFO(p.sub) {
 		decided = p.MessagesLeft <= 0 || p.attempt.continuation != nil
 	}
-	if decided {
+	if decided || p.pass.skipsAll {
 		return nil
 	}
 	return p.deferFloods(ctx)
@@ -57,9 +57,14 @@ func (p *plan) addRules(ctx context.Context, sc *cursors.Scanner, o scanOptions)
 	if p.pass.req.selector != nil {
 		p.applySelector(sc)
 	}
+	if p.pass.skipsAll {
+		admission.HoldAll(sc)
+		return nil
+	}
 	if !p.sub.TracksKeys() || p.takesAnyKey() {
 		return nil
 	}
+	sc.OnlyKey = p.keyOfChain()
 	state, err := p.keyState(ctx, o)
 	if err != nil {
 		return err
@@ -105,6 +110,7 @@ func (p *plan) keyState(ctx context.Context, o scanOptions) (admission.KeyState,
 		}
 		withLeaves, state.Distributed = append([]queue.SegmentID{p.seg.ID}, withLeaves...), p.attempt.distributed.Keys
 	}
+	state.Stalls = p.stalls()
 	for _, seg := range withLeaves {
 		state.WithLeaves = append(state.WithLeaves, p.attempt.finders.For(p.s.Cursors, p.sub, p.cur, seg))
 	}
@@ -146,7 +152,7 @@ func (p *plan) arrangeForRules(sc *cursors.Scanner, ranges []cursors.SourceRange
 func (p *plan) movesPastBlocked(sc *cursors.Scanner, o scanOptions) bool {
 	tooManyBlocked := (sc.SkipsLeft <= 0 || sc.TimedOut || cursors.BlocksForJobs(p.sub, sc.Skips())) && p.sub.TracksKeys() && !p.pass.distributes
 	successorsWait := p.s.Cursors.OpensByKey(p.sub) && p.view.Head != nil && p.view.Head.Sealed
-	return o.quota == nil && (tooManyBlocked || successorsWait)
+	return o.quota == nil && (tooManyBlocked || successorsWait || p.pass.skipsAll)
 }
 
 // revertTimeOfNew returns the NotBefore of new messages whose delivery is undone.

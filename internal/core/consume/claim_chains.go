@@ -67,6 +67,8 @@ type chainVisit struct {
 	// hasAcks is set if piggybacked acks may have unblocked the chain. It then needs a new index entry: a concurrent claim that
 	// still saw it blocked replaces the old ones by one for the end of the visibility timeout.
 	hasAcks bool
+	// indexed is set if the chain's entries are early enough in spite of those acks.
+	indexed bool
 }
 
 // batchSize returns chainBatch.maxLeaves for a search, after the given number of failed batches.
@@ -100,12 +102,14 @@ func (b *chainBatch) readBuckets(ctx context.Context, due []*dueLeaf) error {
 
 // claimChain claims from one key's chain, and moves the chain behind the other due chains.
 func (b *chainBatch) claimChain(ctx context.Context, d *dueLeaf) error {
-	g, turn, wanted := b.g, b.turn, b.g.MessagesLeft
+	g, turn, wanted, conflicts := b.g, b.turn, b.g.MessagesLeft, b.g.conflicts
 	if b.restore == nil {
 		b.restore = g.snapshot(turn)
 	}
 	v := &chainVisit{ChainUpdate: cursors.ChainUpdate{Chain: d.chain(), Replaces: d.items}}
+	var wasDue queue.Millis
 	if d.leaf != nil {
+		wasDue = cursors.DueWithin(g.sub, d.leaf, cursors.KeyWindow(g.sub))
 		ahead, err := turn.ancestors.count(ctx, g.s.Cursors, g.sub, v.Chain)
 		if err != nil {
 			return err
@@ -122,6 +126,13 @@ func (b *chainBatch) claimChain(ctx context.Context, d *dueLeaf) error {
 		// A chain that yielded nothing keeps its place, unless so many do that they would hide the others.
 		turn.emptyLeaves++
 		v.keepsPlace = turn.emptyLeaves <= cursors.MaxDueLeaves/2 && len(v.Finished) == 0
+	}
+	switch {
+	case len(d.items) == 0:
+		v.keepsPlace, v.indexed = len(v.Finished) == 0, g.staysInIndex(v, wasDue)
+	case g.MessagesLeft == wanted && v.DueAt > g.now && len(v.Finished) == 0 && g.leavesEntryToOthers(ctx, turn, d, g.conflicts > conflicts):
+		v.keepsPlace = true
+		turn.emptyLeaves++
 	}
 	if g.MessagesLeft == wanted && b.servedByOther(d) {
 		v.keepsPlace = true
@@ -141,7 +152,7 @@ func (b *chainBatch) dueAfterEntries(d *dueLeaf) queue.Millis {
 		movesPerMessage = 8                // after a pause all entries may be early, which must not delay the response
 	)
 	g := b.g
-	if !b.backlogged || d.chain() == "" || d.leaf == nil || b.moves >= movesPerMessage*g.MessagesLeft {
+	if !b.backlogged || d.chain() == "" || d.leaf == nil || len(d.items) == 0 || b.moves >= movesPerMessage*g.MessagesLeft {
 		return 0
 	}
 	latest, _ := d.items[len(d.items)-1].Record.(*record.LeafDue)
@@ -363,7 +374,9 @@ func (b *chainBatch) flush(ctx context.Context) error {
 			v.DueAt = until
 			b.g.noteDue(until)
 		}
-		if !v.keepsPlace || v.hasAcks {
+		if v.indexed {
+			delete(b.g.unindexedAcks, v.Chain)
+		} else if !v.keepsPlace || v.hasAcks {
 			updates = append(updates, v.ChainUpdate)
 		}
 	}

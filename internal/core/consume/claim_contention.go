@@ -74,11 +74,13 @@ type contention struct {
 // otherwise errYielded or errDistribute.
 func (g *claimGroup) handleConflict(ctx context.Context, p *plan, cur *record.Cursor) error {
 	yields := g.yieldsAfterConflict(p)
-	leased := p.cur.Leaf == "" && g.supportsDistribution() && cursors.DistributionOf(cur, g.now) == record.DistributionBegun
+	leased := p.cur.Leaf == "" && g.respectsLease() && cursors.DistributionOf(cur, g.now) == record.DistributionBegun
 	contended := (yields || g.conflicts > maxConflicts) && g.s.hasOnlySmallClaims(cur)
 	switch {
 	case g.mayDistribute() && (leased || contended && g.isDistributable(ctx, p.view, cur)):
 		return errDistribute
+	case contended && g.prefersChains(p.view, cur), leased && g.mayChain() && !g.sub.OrderedByKey():
+		return errStalled
 	case yields, leased:
 		return errYielded
 	}
@@ -189,6 +191,9 @@ func (g *claimGroup) reportSaturation(ctx context.Context, turn *segmentTurn) {
 	}
 	lag, tolerated := g.now.Sub(max(loc.Ref.Created, loc.Ref.Visible)), queue.Offset(saturatedClaims*g.firstRequest.limits.MessagesLeft)
 	maxSilence := saturatedLag
+	if g.competesForChains() { // the backlog of a burst may last for minutes, in which each poll would read the empty successors too
+		maxSilence /= 2
+	}
 	if g.triedDistribution { // that keeps the lag short, so the rate of the sends decides
 		maxSilence = steadySendGap
 		tolerated = queue.Offset(float64(tolerated) * max(lag.Seconds(), 0))

@@ -125,13 +125,22 @@ func (g *claimGroup) claimCursor(ctx context.Context, turn *segmentTurn) (result
 		err = g.claimRecords(ctx, turn)
 	}
 
-	// Contention on DynamoDB: the backlog moves to many leaves, so that claims no longer compete for one record.
-	if errors.Is(err, errDistribute) {
-		if err = g.distribute(ctx, turn); err == nil {
+	// A group takes each of these steps at most once, in either order.
+	for {
+		switch {
+		case errors.Is(err, errDistribute):
+			// Contention on DynamoDB: the backlog moves to many leaves, so that claims no longer compete for one record.
+			err = g.distribute(ctx, turn)
+		case errors.Is(err, errStalled):
+			// Ordering and limits by key on DynamoDB: a blocked backlog moves to chains, so that polls no longer scan it.
+			err = g.chainBacklog(ctx, turn)
+		default:
+			return err
+		}
+		if err == nil {
 			err = g.claimRecords(ctx, turn)
 		}
 	}
-	return err
 }
 
 // claimRecords claims from the records of a cursor. That is usually one record, and then the loop runs once.
@@ -141,6 +150,9 @@ func (g *claimGroup) claimRecords(ctx context.Context, turn *segmentTurn) error 
 		if done, err := g.claimDistributed(ctx, turn); done || err != nil {
 			return err
 		}
+	}
+	if g.continuesChaining(turn) {
+		return errStalled
 	}
 	for range cursors.MaxAttempts {
 		wanted := g.MessagesLeft

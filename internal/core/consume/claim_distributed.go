@@ -22,9 +22,13 @@ const (
 
 // followsDistribution reports whether the group claims with claimDistributed.
 func (g *claimGroup) followsDistribution(turn *segmentTurn) bool {
-	state := cursors.DistributionOf(turn.first, g.now)
-	return (state == record.DistributionBegun || state == record.DistributionWritten) && g.supportsDistribution()
+	state := g.distributionState(turn)
+	return state == record.DistributionBegun && g.respectsLease() && !turn.scansDespiteLease ||
+		state == record.DistributionWritten && g.supportsDistribution()
 }
+
+// respectsLease reports whether the group leaves the first record to a process that distributes, or moves a backlog to chains.
+func (g *claimGroup) respectsLease() bool { return g.supportsDistribution() || g.competesForChains() }
 
 // seeksQuietKeys reports whether a fair claim visits the first record after all. New messages must not wait behind a deferred flood that has
 // been distributed, so about ten claims a second do. With ordering, a flood is in a chain instead.
@@ -60,7 +64,7 @@ func (g *claimGroup) claimDistributed(ctx context.Context, turn *segmentTurn) (d
 	if g.MessagesLeft < wanted {
 		return true, g.s.flushLeafClaims(ctx, turn)
 	}
-	state := cursors.DistributionOf(turn.first, g.now)
+	state := g.distributionState(turn)
 	g.distributionPending = state == record.DistributionBegun ||
 		state == record.DistributionWritten && g.isDistributable(ctx, turn.view, turn.first)
 	if g.distributionPending && g.sub.OrderedByKey() && maxNewMessages(turn.view, turn.first) > 0 {
@@ -145,18 +149,18 @@ func (c *claimPass) distributedSegments(segs []*record.Segment) (indexes []int) 
 }
 
 // leafClaimsToAdd returns how much to add to the first record's LeafClaims for messages that were claimed from a leaf. A distribution has
-// added the counted ones in advance.
-func (g *claimGroup) leafClaimsToAdd(turn *segmentTurn, claimed, counted int) int {
+// added the counted ones in advance, and the same update has finished acked others.
+func (g *claimGroup) leafClaimsToAdd(turn *segmentTurn, claimed, counted, acked int) int {
 	const oneIn, minHeadroom = 16, 8192
 	switch {
 	case g.now.Sub(turn.first.LastClaim) >= cursors.DistributionTime: // the update has to renew LastClaim
 		return claimed
-	case !g.followsDistribution(turn) || claimed > maxClaimSize || g.sub.MaxInFlight-turn.inFlightElsewhere < minHeadroom:
+	case !g.followsDistribution(turn) && !g.sharesChains(turn) || claimed > maxClaimSize || g.sub.MaxInFlight-turn.inFlightElsewhere < minHeadroom:
 		return claimed - counted
 	case g.s.random(oneIn) == 0:
 		// Far below the in-flight limit, a sample of the redeliveries stands for all. It counts double, because too high a number
 		// only makes claims count the leaves sooner.
-		return 2 * oneIn * (claimed - counted)
+		return 2 * oneIn * max(0, claimed-counted-acked)
 	}
 	return 0
 }

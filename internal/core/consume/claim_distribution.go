@@ -69,6 +69,8 @@ type distributionState struct {
 	// when it counts them.
 	supply       int
 	checksSupply bool
+	// scansDespiteLease is set once the turn has moved a backlog to chains. Its scan then looks for other keys behind that backlog.
+	scansDespiteLease bool
 	// distributed is filled by the first plan or distribution that needs it.
 	distributed distributedKeys
 }
@@ -141,7 +143,7 @@ func (g *claimGroup) distribute(ctx context.Context, turn *segmentTurn) error {
 		turn.claimsPerLeaf = claimsPerLeaf
 	}
 	before := turn.first
-	if elected, err := g.beginDistribution(ctx, turn); !elected {
+	if elected, err := g.beginDistribution(ctx, turn, record.DistributionWritten); !elected {
 		return err
 	}
 	defer g.sweepLeaves(ctx, turn, before)
@@ -159,6 +161,9 @@ func (g *claimGroup) distribute(ctx context.Context, turn *segmentTurn) error {
 	if turn.first.Leaves.Distribution != lease {
 		return nil
 	}
+	if errors.Is(err, errStalled) {
+		return g.chainWithLease(ctx, turn, false)
+	}
 	// If a refill fails, claims stay away from the first record while the earlier leaves may be what blocks its messages, or while their
 	// scans would add to an overload.
 	state, throttled := record.DistributionAbandoned, queue.Is(err, queue.KindThrottled)
@@ -170,14 +175,15 @@ func (g *claimGroup) distribute(ctx context.Context, turn *segmentTurn) error {
 	return err
 }
 
-// beginDistribution takes the lease, unless another distribution has begun since the pass did.
-func (g *claimGroup) beginDistribution(ctx context.Context, turn *segmentTurn) (elected bool, err error) {
+// beginDistribution takes the lease, unless another distribution has begun since the pass did. It may follow a recent one only if that is in
+// the given state.
+func (g *claimGroup) beginDistribution(ctx context.Context, turn *segmentTurn, after record.DistributionState) (elected bool, err error) {
 	seen := turn.first.Leaves.Distribution
 	if err := g.rereadFirstRecord(ctx, turn); err != nil { // many claims get here together, and a read is cheaper than a failed write
 		return false, err
 	}
 	state := cursors.DistributionOf(turn.first, g.s.Clock.Millis())
-	if turn.first.Leaves.Distribution != seen || state != 0 && (state != record.DistributionWritten || seen.At > g.now) {
+	if turn.first.Leaves.Distribution != seen || state != 0 && (state != after || seen.At > g.now) {
 		return false, nil
 	}
 	turn.first, elected, err = g.s.Cursors.SetDistribution(ctx, turn.first, record.DistributionBegun)
@@ -202,6 +208,7 @@ func (g *claimGroup) attemptDistribution(ctx context.Context, turn *segmentTurn)
 	source, horizon := turn.attemptOnFirstRecord(), turn.horizon
 	source.horizon = &horizon    // the claim that follows has its own lookahead
 	source.inFlightElsewhere = 0 // the in-flight limit applies when the messages are claimed
+	source.mayChain = g.mayChain()
 	if turn.contended != nil {
 		source.cur, err = g.s.Cursors.Read(ctx, turn.contended.Key())
 		if source.cur == nil {

@@ -3,6 +3,7 @@ package consume
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 
@@ -44,8 +45,10 @@ type claimGroup struct {
 	conflicts int
 	// wastedUnits estimates the DynamoDB write units of those updates.
 	wastedUnits int
-	// triedDistribution is set once the group has attempted a distribution.
-	triedDistribution bool
+	// triedDistribution is set once the group has attempted a distribution, and triedChaining once it has tried to move a backlog to chains.
+	triedDistribution, triedChaining bool
+	// ackedDue is the latest time at which a message in a chain would have been redelivered without the group's ack.
+	ackedDue queue.Millis
 	// contested are the records of the last write that returned errTokensTaken.
 	contested []meta.Key
 	// wrote is set once a plan has been written.
@@ -124,7 +127,7 @@ func (g *claimGroup) plan(ctx context.Context, a *recordAttempt, cur *record.Cur
 		member.now = g.now // the members plan one update, so they must agree on which claims have expired
 		p, err := member.planAsMember(ctx, a, cur, merged.MessagesLeft)
 		if err != nil {
-			if !merged.hasChanges() {
+			if !merged.hasChanges() || errors.Is(err, errStalled) {
 				return nil, err
 			}
 			g.fail(err)
@@ -237,6 +240,9 @@ func (g *claimGroup) accept(p *plan, written *record.Cursor) {
 	g.wrote, g.worked, r.wrote, r.progressed = true, true, true, true
 	r.outgrown, p.cur = g.s.Cursors.Outgrew(p.cur, written), written
 	r.countedClaims += p.countDistributed()
+	if written.Chain() != "" {
+		r.ackedInChain += p.ackedMessages
+	}
 	r.scanTruncated = g.sub.TracksKeys() && p.scanTruncated // claimRecords repeats the scan; see scansAgain
 	g.acceptClaims(p)
 	g.acceptAcks(p)

@@ -47,6 +47,8 @@ type leafSearch struct {
 	searchStopped bool
 	// retriesOnly is set by claimDueLeaves while it searches only the leaves that have redeliveries.
 	retriesOnly bool
+	// visitedAckedChains is set by addAckedChains.
+	visitedAckedChains bool
 }
 
 // claimLeaves splits the cursor's first record if it is too large, and claims what is due in the leaves. If share is
@@ -136,7 +138,9 @@ func (g *claimGroup) claimShareOfFirstRecord(ctx context.Context, turn *segmentT
 			}
 		}()
 	}
-	return g.claimFirstRecord(ctx, turn, turn.attemptOnFirstRecord())
+	a := turn.attemptOnFirstRecord()
+	a.mayChain = turn.first != nil && g.mayChain()
+	return g.claimFirstRecord(ctx, turn, a)
 }
 
 // returnToLeaves follows the claim from the cursor's first record. It claims from the leaves again if the first record did not
@@ -147,7 +151,7 @@ func (g *claimGroup) returnToLeaves(ctx context.Context, turn *segmentTurn, leav
 	if won {
 		g.s.Cursors.ChainStragglers(ctx, g.sub, turn.distributed.DistributedKeys, 1)
 	}
-	if won || turn.scanTruncated && cursors.RoundRobin(g.sub) && !turn.deadline.Passed() {
+	if (won || turn.scanTruncated && cursors.RoundRobin(g.sub) && !turn.deadline.Passed()) && !g.leavesSplitToChaining(turn) {
 		// Split now, while this process has cached the keys of the messages that it skipped.
 		if err := g.splitFirstRecord(ctx, turn); err != nil {
 			return true, err
@@ -238,18 +242,25 @@ func (g *claimGroup) visitDueLeaves(ctx context.Context, turn *segmentTurn, q me
 		if g.needsRefill(ctx, turn, due) {
 			return errDistribute
 		}
-		if all := record.LeavesDue(g.sub.ID, turn.seg.ID); len(due) == 0 && q.From == all.From && q.To == all.To {
-			return g.pruneLeafIndex(ctx, turn, page.Items)
-		}
 		if len(due) > 0 {
 			if err := g.yieldToFirstRecord(turn); err != nil {
 				return err
 			}
 		}
-		due = slices.DeleteFunc(due, func(d *dueLeaf) bool { return b.hasVisited(d.chain()) })
 		b.shuffle(due)
-		// Read the leaves in waves that grow while the response has capacity.
-		for width := 1; len(due) > 0 && (!s.TuneForDynamoDB || !g.Satisfied()); width = min(2*width, parallel.Limit) {
+		if len(page.Items) > 0 {
+			due = g.addAckedChains(ctx, turn, due)
+		}
+		if all := record.LeavesDue(g.sub.ID, turn.seg.ID); len(due) == 0 && q.From == all.From && q.To == all.To {
+			return g.pruneLeafIndex(ctx, turn, page.Items)
+		}
+		due = slices.DeleteFunc(due, func(d *dueLeaf) bool { return b.hasVisited(d.chain()) })
+		// Read the leaves in waves that grow while the response has capacity. A leaf that was read early is more likely to be taken by others.
+		maxWidth := parallel.Limit
+		if g.sharesChains(turn) && len(due) > 0 && due[0].chain() != "" {
+			maxWidth = 1
+		}
+		for width := 1; len(due) > 0 && (!s.TuneForDynamoDB || !g.Satisfied()); width = min(2*width, maxWidth) {
 			wave := due[:min(width, len(due))]
 			due = due[len(wave):]
 			parallel.For(len(wave), func(i int) { wave[i].leaf, wave[i].err = s.Cursors.QueryLeaf(ctx, wave[i].first.First()) })
@@ -313,6 +324,9 @@ func (g *claimGroup) claimDueLeaf(ctx context.Context, turn *segmentTurn, d *due
 	if due := b.dueAfterEntries(d); due != 0 {
 		return b.moveChain(ctx, d, due)
 	}
+	if len(d.items) == 0 && (d.leaf == nil || !g.hasAcksFor(d.leaf) && g.sub.OrderedByKey()) {
+		return nil // only an ack has led here, and its message is elsewhere
+	}
 	// claimChain also checks the ancestors, and indexes what piggybacked acks unblock.
 	if d.chain() != "" && (cursors.RoundRobin(g.sub) || g.openedEarly(turn.seg) || d.leaf != nil && g.hasAcksFor(d.leaf)) {
 		return b.claimChain(ctx, d)
@@ -320,7 +334,7 @@ func (g *claimGroup) claimDueLeaf(ctx context.Context, turn *segmentTurn, d *due
 	if err := b.writeClaims(ctx); err != nil { // otherwise this leaf's update would take the tokens of the staged claims
 		return err
 	}
-	s, wanted, threshold := g.s, g.MessagesLeft, g.renewalThreshold(turn, d)
+	s, wanted, conflicts, threshold := g.s, g.MessagesLeft, g.conflicts, g.renewalThreshold(turn, d)
 	r := attemptResult{cur: d.leaf}
 	if !turn.retriesOnly || d.leaf == nil || g.hasDueRedeliveries(d.leaf) { // a stale entry must not let a flood overtake later redeliveries
 		var err error
@@ -348,6 +362,10 @@ func (g *claimGroup) claimDueLeaf(ctx context.Context, turn *segmentTurn, d *due
 		if g.MessagesLeft == wanted {
 			turn.emptyLeaves++
 		}
+		return nil
+	}
+	if g.MessagesLeft == wanted && g.leavesEntryToOthers(ctx, turn, d, g.conflicts > conflicts) {
+		turn.emptyLeaves++
 		return nil
 	}
 	if g.MessagesLeft == wanted && g.leavesRenewalToOthers(turn, d, leaf) {
@@ -392,7 +410,7 @@ func (g *claimGroup) claimFromLeafWith(
 		g.leaveUnfinished()
 	}
 	turn.inFlightElsewhere += claimed
-	turn.leafClaims += uint64(g.leafClaimsToAdd(turn, claimed, r.countedClaims))
+	turn.leafClaims += uint64(g.leafClaimsToAdd(turn, claimed, r.countedClaims, r.ackedInChain))
 	leaf = r.cur
 	// A leaf that holds a deferred flood can collect any number of claims, even after fairness has been turned off.
 	// Probes cut a leaf's retries into pieces, and since that happens at the claim, no release sees the leaf grow.

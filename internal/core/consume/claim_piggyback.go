@@ -98,6 +98,11 @@ func (g *claimGroup) acceptAcks(p *plan) {
 			g.unindexedAcks = make(map[record.Chain][]*bool)
 		}
 		g.unindexedAcks[chain] = append(g.unindexedAcks[chain], p.acked...)
+		for _, claim := range p.update.Drop {
+			for _, part := range claim.Parts {
+				g.ackedDue = max(g.ackedDue, g.sub.RedeliverAt(claim.Attempt, part))
+			}
+		}
 	}
 }
 

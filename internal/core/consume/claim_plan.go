@@ -72,6 +72,8 @@ type plannedClaim struct {
 	// claim may become one of revertExceptions instead. retriesFor applies both.
 	revertTo         record.Retry
 	revertExceptions []record.Retry
+	// leaf names the claim's record if its keys were not read. A revert must find it even while they are unreadable.
+	leaf string
 	// undelivered are retries for the messages that could not be delivered.
 	undelivered []record.Retry
 	// shareable is set if each of the claim's messages goes to a different response; see shareClaim.
@@ -213,6 +215,9 @@ func (p *plan) scan(ctx context.Context, o scanOptions) (*cursors.Scanner, error
 	if p.hasNew {
 		err = p.scanNew(ctx, sc, o)
 	}
+	if sc.Stalled {
+		return nil, errStalled
+	}
 	if p.movesPastBlocked(sc, o) {
 		sc.SkippedTo = scannedTo
 	}
@@ -348,6 +353,9 @@ func (p *plan) addClaim(sels []*cursors.Selection) {
 	c, first := p.pass, sels[0]
 	pc := plannedClaim{m: c.m, sub: p.sub, seg: p.seg, claim: record.Claim{ID: c.req.consumer.Mark(c.s.IDs.Claim())}, runs: first.Runs}
 	copy(pc.claim.ID[:claimTagBytes], c.req.tag)
+	if p.keyOfChain() != logview.NoKey {
+		pc.leaf = p.cur.Leaf
+	}
 	pc.revertTo = p.revertTo(first)
 	pc.claim.Attempt, pc.claim.FirstDelivered = pc.revertTo.Attempts+1, p.firstDelivered(&pc.revertTo)
 	if first.Due != nil {

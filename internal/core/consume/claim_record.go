@@ -32,6 +32,8 @@ type recordAttempt struct {
 	ancestors   ancestors
 	horizon     *horizon
 	distributed *distributedKeys
+	// mayChain lets a scan that finds mostly blocked messages fail with errStalled.
+	mayChain bool
 	// continuation is set if a FIFO claim follows one key from its leaves into the first record.
 	continuation *continuation
 	// finders keeps what the attempt's scans have read of the chains.
@@ -50,6 +52,8 @@ type attemptResult struct {
 	// the first record's LeafClaims already includes.
 	wrote, scanTruncated, outgrown bool
 	countedClaims                  int
+	// ackedInChain counts the messages that such plans have acknowledged in a chain.
+	ackedInChain int
 	// claimGroup.noteFindings sets these for a plan that was written or had no changes. scanIncomplete is like scanTruncated, and
 	// progressed means that some of the work need not be repeated.
 	scanned, scanIncomplete, progressed bool

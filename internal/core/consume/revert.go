@@ -113,12 +113,14 @@ type claimRevert struct {
 	seg     queue.SegmentID
 	claim   queue.ClaimID
 	retries []record.Retry
+	// leaf is plannedClaim.leaf.
+	leaf string
 	// unconfirmed, unless nil, is an update of the write that creates the claim, whose outcome is unknown.
 	unconfirmed *record.ClaimUpdate
 }
 
 func newClaimRevert(pc *plannedClaim, retries []record.Retry) *claimRevert {
-	return &claimRevert{sub: refTo(pc.m, pc.sub), seg: pc.seg.ID, claim: pc.claim.ID, retries: retries}
+	return &claimRevert{sub: refTo(pc.m, pc.sub), seg: pc.seg.ID, claim: pc.claim.ID, retries: retries, leaf: pc.leaf}
 }
 
 // previousState returns the retries that undo the whole claim.
@@ -235,12 +237,23 @@ func (r *claimRevert) release(ctx context.Context, s *Service, m *catalog.Map, s
 		rs.ranges = append(rs.ranges, retry.OffsetRange)
 	}
 	rs.ranges = rangeset.Union(rs.ranges)
-	_, held, err := rs.settleSet(ctx, func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+	release := func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
 		u := rs.newUpdate()
 		u.Release = r.retries
 		before, _, err := rs.writeUpdate(ctx, u)
 		return before, cursors.HeldBy(before, rs.claim), err
-	})
+	}
+	if r.leaf != "" {
+		leaf, err := s.Cursors.ReadWithRetry(ctx, record.AckUpdate{Subscription: sub.ID, Segment: seg.ID, Leaf: r.leaf}.Target())
+		if err != nil {
+			return false, err
+		}
+		if len(cursors.HeldBy(leaf, r.claim)) > 0 {
+			_, held, err := rs.settleInLeaves(ctx, release, record.Leaves{End: leaf.Next}, nil, nil, leaf)
+			return len(held) > 0, err
+		}
+	}
+	_, held, err := rs.settleSet(ctx, release)
 	return len(held) > 0, err
 }
 

@@ -51,7 +51,11 @@ func CountDistributed(leaf *record.Cursor) (n int) {
 // SetDistribution changes the state of a cursor's distribution, unless its leaves have changed since first was read. It returns the
 // latest known state of the record. Claims and acks do not conflict with this update.
 func (s *Store) SetDistribution(ctx context.Context, first *record.Cursor, state record.DistributionState) (_ *record.Cursor, written bool, _ error) {
-	next, err := After(s.Meta.Apply(ctx, distributionUpdate(first, record.Distribution{State: state, At: s.Clock.Millis()})))
+	return s.writeDistribution(ctx, first, record.Distribution{State: state, At: s.Clock.Millis()})
+}
+
+func (s *Store) writeDistribution(ctx context.Context, first *record.Cursor, d record.Distribution) (_ *record.Cursor, written bool, _ error) {
+	next, err := After(s.Meta.Apply(ctx, distributionUpdate(first, d)))
 	if failed, conflict := meta.AsConditionFailed(err); conflict {
 		next, err = Current(failed), nil
 	} else {

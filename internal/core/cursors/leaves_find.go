@@ -26,7 +26,7 @@ type LeafSearch struct {
 func (s *Store) FindLeaf(
 	ctx context.Context, g LeafSearch, r record.OffsetRange, leaves record.Leaves,
 ) (_ *record.Cursor, covered []record.OffsetRange, _ error) {
-	if leaves.Sharded() {
+	if MayHaveShards(g.Subscription, leaves) {
 		if leaf, err := s.GuessLeaf(ctx, g, r.Lo); err != nil || leaf != nil {
 			return leaf, g.coveredBy(leaf, r.Lo), err
 		}
@@ -53,6 +53,12 @@ func (s *Store) FindLeaf(
 		}
 	}
 	return nil, []record.OffsetRange{done}, nil
+}
+
+// MayHaveShards reports whether a cursor may have distributed leaves. l is that of its first record. An unordered subscription that has
+// always tracked keys uses only the lease of distributions.
+func MayHaveShards(sub *record.Subscription, l record.Leaves) bool {
+	return l.Sharded() && (!sub.TracksKeys() || sub.OrderedByKey() || sub.MixesLeaves())
 }
 
 // coveredBy returns the offsets for which a search for off has found the leaf.
@@ -126,6 +132,15 @@ func (s *Store) findLeafByKey(
 func (s *Store) ChainAt(ctx context.Context, g LeafSearch, off queue.Offset) (record.Chain, error) {
 	key, err := s.keyAt(ctx, g, off)
 	return ChainOf(key, off), err
+}
+
+// ChainLeafAt returns the only leaf of a chain that can hold the message at an offset, or nil.
+func (s *Store) ChainLeafAt(ctx context.Context, g LeafSearch, off queue.Offset) (*record.Cursor, error) {
+	chain, err := s.ChainAt(ctx, g, off)
+	if err != nil {
+		return nil, err
+	}
+	return s.QueryLeaf(ctx, record.LeafOf(g.Subscription.ID, g.Segment.ID, chain, off))
 }
 
 func (s *Store) keyAt(ctx context.Context, g LeafSearch, off queue.Offset) (logview.KeyHash, error) {

@@ -116,6 +116,8 @@ type Scanner struct {
 	ChargesRefHeaders bool
 	// Upcoming, unless nil, has the ranges that will be scanned, sorted and disjoint, so that their keys can be read together.
 	Upcoming []record.OffsetRange
+	// OnlyKey, unless NoKey, is the key of all messages that will be scanned.
+	OnlyKey logview.KeyHash
 	// Urgent reads more pages and keys at once, because other processes are waiting for the scan.
 	Urgent bool
 	// readAhead is how many refs to read at once for their keys.
@@ -129,6 +131,8 @@ type Scanner struct {
 	Filled bool
 	// AtActiveKeys is set if the scan has ended to wait for the acks of active keys.
 	AtActiveKeys bool
+	// Stalled is set if the scan has ended because its messages are mostly blocked, and should move to chains.
+	Stalled bool
 	// TimedOut is set if Deadline has ended the scan.
 	TimedOut bool
 	// CachedNewKeys is set if the scan has read keys that the next one will find in the cache.

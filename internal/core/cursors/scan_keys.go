@@ -84,6 +84,9 @@ func (sc *Scanner) KeysWithIndex(ctx context.Context, loc segment.Located, r rec
 func (sc *Scanner) keysOf(
 	ctx context.Context, loc segment.Located, r record.OffsetRange, end queue.Offset, withIndex bool,
 ) ([]logview.KeyHash, error) {
+	if sc.OnlyKey != logview.NoKey && !withIndex {
+		return slices.Repeat([]logview.KeyHash{sc.OnlyKey}, r.Len()), nil
+	}
 	v := sc.View
 	// Reading the keys of other refs caches their indexes too.
 	needsIndex := func(loc segment.Located) bool { return withIndex && loc.Ref.HasKeyHashes() && !v.HasIndex(loc.Ref) }

@@ -24,7 +24,7 @@ func MayHoldBacklog(cur *record.Cursor) bool {
 
 // Finished reports whether the response is full or the scan has reached one of its limits.
 func (sc *Scanner) Finished() bool {
-	return sc.Filled || sc.AtActiveKeys || sc.Truncated() || sc.SkipLimitReached()
+	return sc.Filled || sc.AtActiveKeys || sc.Stalled || sc.Truncated() || sc.SkipLimitReached()
 }
 
 // Truncated reports whether the scan has reached a limit of its own, so that another scan may find more.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -102,6 +103,8 @@ func (s *Store) planSettlement(sub *record.Subscription, st Settlement) settleme
 		if after, err := Preview(st.Read, st.Update); err == nil && after.Due(sub) != 0 {
 			w.indexedAt = s.chainDue(sub, &st, st.Read, after)
 		}
+	case extendsUnordered(sub, st.Update): // a repeat could not tell that the first attempt has shortened the claim
+		w.indexedAt = earlierDue(sub, st.Read, st.Update)
 	}
 	return w
 }
@@ -277,7 +280,7 @@ func (s *Store) maintain(ctx context.Context, sub *record.Subscription, writes [
 		needsEntry := func(at queue.Millis) bool { return at != 0 && (w.indexedAt == 0 || at < w.indexedAt) }
 		switch finished := w.After.Due(sub) == 0; {
 		case w.After.Chain() != "":
-			if at := s.chainDue(sub, &w.Settlement, w.Before, w.After); finished || needsEntry(at) {
+			if at := s.chainDueAfter(sub, w); finished || needsEntry(at) {
 				chains, incomplete = addChainUpdate(chains, sub, w.After, at), append(incomplete, w)
 			}
 		case finished:
@@ -305,6 +308,27 @@ func (s *Store) maintain(ctx context.Context, sub *record.Subscription, writes [
 			s.SplitByOffset(ctx, sub, w.After)
 		}
 	}
+}
+
+// chainDueAfter is chainDue for an update that has taken effect. It spares the chain a visit in vain if the update has unblocked nothing.
+func (s *Store) chainDueAfter(sub *record.Subscription, w *settlementWrite) queue.Millis {
+	at := s.chainDue(sub, &w.Settlement, w.Before, w.After)
+	u, isAck := w.Update.(record.AckUpdate)
+	switch due := w.After.Due(sub); {
+	case !isAck || at == 0 || due == 0 || len(u.Release) > 0:
+	case extendsUnordered(sub, u):
+		return earlierDue(sub, w.Before, u)
+	case sub.OrderedByKey() && len(u.Extend) == 0 && due > s.Clock.Millis() && due >= w.Before.Due(sub) &&
+		len(rangeset.Subtract(rangeset.Union(u.Done), HeldBy(w.Before, u.Claim))) == 0: // no repeat, and the key is still in flight
+		return 0
+	}
+	return at
+}
+
+// extendsUnordered reports whether an update only changes the expiry of a claim whose messages are due independently of the others of their key.
+func extendsUnordered(sub *record.Subscription, update meta.Op) bool {
+	u, ok := update.(record.AckUpdate)
+	return ok && !sub.OrderedByKey() && len(u.Done)+len(u.Release) == 0
 }
 
 // needsSplit reports whether the request that has settled messages should split their record. Many requests see a large record,

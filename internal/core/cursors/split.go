@@ -77,10 +77,11 @@ func (s *Store) SplitFirstRecord(
 		var keys map[record.Chain][]record.OffsetRange
 		var err error
 		if (sub.Fair || DistributionOf(first, now) == record.DistributionBegun) && waiting >= MinFlood {
-			keys, err = s.keysToMove(ctx, sc, reached, MinFlood, false)
+			keys, err = s.keysToMove(ctx, sc, reached, keyChoice{minWeight: MinFlood, maxKeys: maxNewChains})
 		}
 		if err == nil && len(keys) == 0 && (reached.EstimatedSize() > maxBytes || waiting > MaxWaiting || BlocksForJobs(sub, blocked)) {
-			keys, err = s.keysToMove(ctx, sc, reached, 1, o.KeepsActiveKeys && reached.EstimatedSize() <= activeSizeFactor*maxBytes)
+			keepActive := o.KeepsActiveKeys && reached.EstimatedSize() <= activeSizeFactor*maxBytes
+			keys, err = s.keysToMove(ctx, sc, reached, keyChoice{minWeight: 1, maxKeys: maxNewChains, keepActive: keepActive})
 		}
 		if err == nil && len(keys) > 0 {
 			err = s.beginChains(ctx, sub, sc, first, keys)

@@ -28,6 +28,7 @@ type keyShare struct {
 	// beyondWindow is set if the key has claimed messages after the window. It must not move yet: its chain would need those
 	// claims to know that the key is in flight, but would lack the waiting messages before them.
 	beyondWindow bool
+	claimed      bool
 }
 
 // keyShares has the unfinished messages of a first record by chain number.
@@ -45,11 +46,18 @@ func (k *keyShare) add(off queue.Offset, weight int) {
 	k.weight += weight
 }
 
+// keyChoice says which keys a split moves.
+type keyChoice struct {
+	minWeight, maxKeys int
+	// keepActive moves only the keys that stay blocked or have many messages.
+	keepActive bool
+	// claimedFirst moves the keys in flight before the others, whatever their weight, and onlyClaimed moves no others.
+	claimedFirst, onlyClaimed bool
+}
+
 // keysToMove chooses the keys that take the most space in the window of cur, and returns their unfinished messages in that window
-// by chain. Those are the oldest of each key. A key stays if its weight is below minWeight.
-func (s *Store) keysToMove(
-	ctx context.Context, sc *Scanner, cur *record.Cursor, minWeight int, keepActive bool,
-) (map[record.Chain][]record.OffsetRange, error) {
+// by chain. Those are the oldest of each key.
+func (s *Store) keysToMove(ctx context.Context, sc *Scanner, cur *record.Cursor, choice keyChoice) (map[record.Chain][]record.OffsetRange, error) {
 	var claimedAlone, claimedInRuns []record.OffsetRange
 	for _, claim := range cur.Claims {
 		for _, p := range claim.Parts {
@@ -61,7 +69,7 @@ func (s *Store) keysToMove(
 		}
 	}
 	// Each key that moves costs several writes, so large claims stay longer. There cannot be many of them.
-	crowded := len(cur.Claims) > max(MaxClaimsPerRecord, 32*cur.InFlight()/max(1, len(cur.Claims)))
+	crowded := choice.claimedFirst && len(cur.Claims) > 0 || len(cur.Claims) > max(MaxClaimsPerRecord, 32*cur.InFlight()/max(1, len(cur.Claims)))
 	if len(cur.Retries)+len(claimedAlone) == 0 && !crowded {
 		return nil, nil // a claim of many messages takes little space per message
 	}
@@ -75,9 +83,9 @@ func (s *Store) keysToMove(
 		return nil, err
 	}
 	keys := slices.DeleteFunc(slices.Collect(maps.Values(shares)), func(k *keyShare) bool {
-		return k.beyondWindow || k.weight < minWeight && (k.weight > 0 || !crowded)
+		return k.beyondWindow || choice.onlyClaimed && !k.claimed || k.weight < choice.minWeight && (k.weight > 0 || !crowded)
 	})
-	if keepActive {
+	if choice.keepActive {
 		slices.SortFunc(keys, func(a, b *keyShare) int { return cmp.Compare(a.chain, b.chain) }) // so that the reads are reproducible
 		if keys, err = s.keysNeedingChains(ctx, sc.Now, cur, keys); err != nil {
 			return nil, err
@@ -85,10 +93,16 @@ func (s *Store) keysToMove(
 	}
 	// Among equals the oldest go first. Keys that take turns in the log then move with their neighbours, which leaves few holes.
 	slices.SortFunc(keys, func(a, b *keyShare) int {
+		if choice.claimedFirst && a.claimed != b.claimed {
+			if a.claimed {
+				return -1
+			}
+			return 1
+		}
 		return cmp.Or(cmp.Compare(b.weight, a.weight), cmp.Compare(a.ranges[0].Lo, b.ranges[0].Lo))
 	})
 	moved, records := make(map[record.Chain][]record.OffsetRange), 1
-	for _, k := range keys[:min(len(keys), maxNewChains)] {
+	for _, k := range keys[:min(len(keys), choice.maxKeys)] {
 		offsets := rangeset.Union(k.ranges)
 		records += 3 + len(offsets)/rangesPerLeaf
 		if len(moved) > 0 && records > maxNewRecords {
@@ -141,7 +155,7 @@ func (all keyShares) addClaimed(ctx context.Context, sc *Scanner, ranges []recor
 			off := first + queue.Offset(i)
 			k := all.of(ChainNumber(key, off))
 			k.add(off, weight)
-			k.beyondWindow = k.beyondWindow || off >= end
+			k.claimed, k.beyondWindow = true, k.beyondWindow || off >= end
 		}
 	})
 }

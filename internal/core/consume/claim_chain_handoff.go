@@ -1,0 +1,104 @@
+package consume
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file keeps the functions of a large fleet from meeting at the same chains (docs/internals/ordering.md#competing-for-chains).
+
+const (
+	// maxOvertaking is how long a due chain may be overtaken by those that a request's acks unblock.
+	maxOvertaking = time.Second
+	// maxAckedChains limits the chains that a request visits for its acks.
+	maxAckedChains = 8
+	// A claim leaves up to maxUnrenewed outdated entries of the index to others, except for one in renewalOneIn.
+	maxUnrenewed, renewalOneIn = 8, 4
+)
+
+// sharesChains reports whether processes have competed for the cursor, so that they probably do for its chains too.
+func (g *claimGroup) sharesChains(turn *segmentTurn) bool {
+	return g.competesForChains() && turn.first.Leaves.Sharded()
+}
+
+// addAckedChains adds the chains of the piggybacked acks to the first page of due leaves. One update then acknowledges a message and claims the
+// next one of its key, and no other process learns that the place was free. They come last if another chain has waited for its turn.
+func (g *claimGroup) addAckedChains(ctx context.Context, turn *segmentTurn, due []*dueLeaf) []*dueLeaf {
+	if turn.visitedAckedChains || !g.sharesChains(turn) || g.sub.Policy().CountsOutcomes {
+		return due
+	}
+	turn.visitedAckedChains = true
+	waited := slices.ContainsFunc(due, func(d *dueLeaf) bool { return g.now.Sub(d.first.At) > maxOvertaking })
+	var acked []*dueLeaf
+	for _, chain := range g.ackedChains(ctx, turn) {
+		i := slices.IndexFunc(due, func(d *dueLeaf) bool { return d.chain() == chain })
+		switch {
+		case i < 0:
+			acked = append(acked, &dueLeaf{first: &record.LeafDue{Subscription: g.sub.ID, Segment: turn.seg.ID, At: g.now, Leaf: string(chain)}})
+		case !waited:
+			acked = append(acked, due[i])
+			due = slices.Delete(due, i, i+1)
+		}
+	}
+	if waited {
+		return append(due, acked...)
+	}
+	return append(acked, due...)
+}
+
+func (g *claimGroup) ackedChains(ctx context.Context, turn *segmentTurn) (chains []record.Chain) {
+	search := cursors.LeafSearch{Map: g.m, Subscription: g.sub, Segment: turn.seg}
+	for _, acks := range g.acks {
+		for i, r := range acks.receipts {
+			if r.Segment != turn.seg.ID || acks.done[i] || r.Lo >= turn.first.Leaves.End || turn.first.Claims[r.Claim].Holds(r.Lo) {
+				continue
+			}
+			chain, err := g.s.Cursors.ChainAt(ctx, search, r.Lo)
+			if err != nil || len(chains) == maxAckedChains { // an ordinary ack follows, and reports any error
+				return chains
+			}
+			if !slices.Contains(chains, chain) {
+				chains = append(chains, chain)
+			}
+		}
+	}
+	return chains
+}
+
+// staysInIndex reports whether a chain that was visited only for the sake of acks needs no new index entry. It has one that is no later
+// than wasDue, or than the expiry of the acknowledged claims, so the visit must have refilled its places with claims that expire after both.
+func (g *claimGroup) staysInIndex(v *chainVisit, wasDue queue.Millis) bool {
+	if v.MayBeEmpty || len(v.Finished) > 0 || v.DueAt <= g.now || v.DueAt < wasDue || len(g.members) > 1 {
+		return false
+	}
+	return g.sub.RedeliverAt(1, record.Part{Expires: g.now.Add(g.firstRequest.visibilityTimeout(g.sub))}) >= g.ackedDue
+}
+
+// leavesEntryToOthers reports whether a claim that has found nothing in a chain leaves its outdated index entry alone. Many claims see that entry
+// at once, and a read costs a tenth of replacing it in vain. lost is set if another claim has just taken the messages, and will replace it.
+func (g *claimGroup) leavesEntryToOthers(ctx context.Context, turn *segmentTurn, d *dueLeaf, lost bool) bool {
+	if !g.sharesChains(turn) || d.chain() == "" {
+		return false
+	}
+	if lost || turn.emptyLeaves < maxUnrenewed && g.s.random(renewalOneIn) > 0 {
+		return true
+	}
+	_, err := g.s.Meta.Get(ctx, d.first.Key())
+	return queue.Is(err, queue.KindNotFound)
+}
+
+// keyOfChain returns the key of all messages in the plan's record, or logview.NoKey if the scan has to read them. Those reads would give other
+// claims the time to take the same messages.
+func (p *plan) keyOfChain() logview.KeyHash {
+	chain := p.cur.Chain()
+	if chain == "" || !p.pass.req.competesForChains(p.s, p.sub) || chain.Number() == uint64(p.cur.LeafRange().Lo) { // the chain of a message without a key
+		return logview.NoKey
+	}
+	return logview.KeyHash(chain.Number())
+}

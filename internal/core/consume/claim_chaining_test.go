@@ -1,0 +1,166 @@
+package consume_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/consume"
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/consumetest"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
+	"github.com/spillway-mq/spillway/tests/support/fault"
+)
+
+const tenants, jobsOfTenant = 20, 6
+
+// tenantJobs has the bodies "a0 b0 ... a1 b1 ...".
+func tenantJobs() string {
+	var round []string
+	for i := range tenants {
+		round = append(round, fmt.Sprintf("%c#", 'a'+i))
+	}
+	return eachKey(jobsOfTenant, strings.Join(round, " "))
+}
+
+func limitToOne(s *record.Subscription) { s.MaxInFlightPerKey = 1 }
+
+// newBusyTenants returns a backlog in which the first job of each tenant has been running for a while.
+func newBusyTenants(t *testing.T, plan *fault.Plan, change func(*record.Subscription)) *contendedBacklog {
+	b := newContendedBacklog(t, plan, func(s *record.Subscription) {
+		s.MaxInFlight = queue.DefaultMaxInFlight
+		change(s)
+	}, tenantJobs())
+	service := b.Service
+	b.UseBareProcess()
+	b.held = b.Claim("a", tenants)
+	// Only the claims of a cursor that has been contended expect others at its chains.
+	b.Must(b.Service.Cursors.SetDistribution(t.Context(), b.Cursor(b.m, b.seg), record.DistributionAbandoned))
+	b.Service = service
+	b.Advance(cursors.MaxActiveTime)
+	return b
+}
+
+// withChains runs a test after a poll has found all tenants at their limit.
+func withChains(t *testing.T, change func(*record.Subscription), test func(*testing.T, *contendedBacklog)) {
+	faketime.Test(t, func(t *testing.T) {
+		b := newBusyTenants(t, nil, change)
+		b.WantClaim("at the limit", 1, "")
+		if first := b.Cursor(b.m, b.seg); first.Next != tenants*jobsOfTenant || len(first.Retries)+len(first.Claims) > 0 {
+			t.Fatalf("the first record is %+v, want all messages in chains", first)
+		}
+		// Each claim replaces some of the index entries that are due, which leaves one for the expiry of each tenant's job.
+		for range 3 * tenants {
+			b.WantClaim("at the limit", 1, "")
+		}
+		test(t, b)
+		b.WantValidCursors(b.m)
+	})
+}
+
+func eachKeyedKind(t *testing.T, test func(*testing.T, func(*record.Subscription))) {
+	for name, change := range map[string]func(*record.Subscription){"limited": limitToOne, "ordered": orderByKey} {
+		t.Run(name, func(t *testing.T) { test(t, change) })
+	}
+}
+
+// ackAndClaim acknowledges a message in a claim of one, and checks the body of the next.
+func (b *contendedBacklog) ackAndClaim(done consumetest.Received, visibility time.Duration, want string) {
+	b.T.Helper()
+	got := b.ClaimWith(consume.ClaimRequest{Topic: "a", MaxMessages: 1, Visibility: visibility, Ack: []queue.Receipt{done.Receipt()}})
+	if len(got) != 1 || got[0].Body != want {
+		b.T.Fatalf("after the ack of %s, claimed %+v, want %s", done.Body, got, want)
+	}
+}
+
+func TestStoreCallsOfBusyTenants(t *testing.T) {
+	eachKeyedKind(t, func(t *testing.T, change func(*record.Subscription)) {
+		withChains(t, change, func(_ *testing.T, b *contendedBacklog) {
+			b.Advance(time.Second)
+			b.WantOps("poll", "get cursor 1, get head 1, query due 1", func() { b.WantClaim("at the limit", 1, "") })
+			b.WantOps("ack and claim", "get cursor 1, get head 1, query cursor 1, query due 1, take 1", func() { b.ackAndClaim(b.held[2], 0, "c1") })
+			b.Advance(cursors.DistributionTime)
+			extension := "query cursor 1, settle 1"
+			if b.m.Subscriptions["sub"].OrderedByKey() {
+				extension = "put due 1, " + extension
+			}
+			b.WantOps("extension", extension, func() {
+				errs, err := b.Service.Extend(b.T.Context(), "a", "sub", consumetest.Receipts(b.held[:1]), time.Hour)
+				b.WantNoErrors("extension", errs, err)
+			})
+		})
+	})
+}
+
+func TestNextJobOfATenantExpiresOnTime(t *testing.T) {
+	eachKeyedKind(t, func(t *testing.T, change func(*record.Subscription)) {
+		withChains(t, change, func(_ *testing.T, b *contendedBacklog) {
+			b.ackAndClaim(b.held[2], time.Second, "c1")
+			b.Advance(time.Second)
+			b.WantClaim("after the short visibility timeout", 1, "c1")
+		})
+	})
+}
+
+func TestWaitingTenantGoesBeforeAnAcknowledgedOne(t *testing.T) {
+	eachKeyedKind(t, func(t *testing.T, change func(*record.Subscription)) {
+		withChains(t, change, func(_ *testing.T, b *contendedBacklog) {
+			b.Ack("a", b.held[:1])
+			b.Advance(2 * time.Second)
+			b.ackAndClaim(b.held[2], 0, "a1")
+			b.WantClaim("the acknowledged tenant", 1, "c1")
+		})
+	})
+}
+
+func TestNewTenantPassesBusyOnes(t *testing.T) {
+	eachKeyedKind(t, func(t *testing.T, change func(*record.Subscription)) {
+		faketime.Test(t, func(t *testing.T) {
+			b := newBusyTenants(t, nil, change)
+			b.AddKeys(b.seg, true, "new1")
+			b.WantClaim("behind the backlog", 1, "new1")
+		})
+	})
+}
+
+func TestFastOrderedJobsGetNoChains(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		b := newContendedBacklog(t, nil, orderByKey, tenantJobs())
+		wantCount(t, "the first jobs", b.Claim("a", tenants), tenants)
+		b.WantClaim("while those run", 1, "")
+		if n := b.CountLeaves(b.m, b.seg); n != 0 {
+			t.Errorf("the cursor has %d leaves, want none", n)
+		}
+	})
+}
+
+func TestChainingKeepsEachTenantsJobsInTurnAfterAFault(t *testing.T) {
+	eachKeyedKind(t, func(t *testing.T, change func(*record.Subscription)) {
+		consumetest.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+			b := newBusyTenants(t, plan, change)
+			if got, _ := b.Service.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 1}); len(got.Deliveries) > 0 {
+				t.Fatal("a claim has exceeded the limit")
+			}
+			b.WantValidCursors(b.m)
+			b.UseBareProcess()
+			all, running := b.held, b.held
+			for len(running) > 0 {
+				b.Ack("a", running)
+				b.Advance(cursors.DistributionLease)
+				running = b.claimAll(1)
+				if all = append(all, running...); len(running) != tenants && len(all) < tenants*jobsOfTenant {
+					t.Fatalf("%d jobs are running, want %d", len(running), tenants)
+				}
+				round := queue.Offset(len(all)/tenants - 1)
+				if slices.ContainsFunc(running, func(m consumetest.Received) bool { return m.Offset/tenants != round }) {
+					t.Fatalf("round %d has the jobs %v", round, consumetest.Offsets(running))
+				}
+			}
+			wantEachOffsetOnce(t, all, tenants*jobsOfTenant)
+		})
+	})
+}
