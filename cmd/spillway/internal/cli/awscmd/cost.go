@@ -51,6 +51,7 @@ Workers are assumed to have fast handlers and the SDKs' default settings: they c
 arrived, up to 1,000, and send acks with the next claim. Lambda bills the time that they wait for messages, so
 set --workers. For slow handlers, set --handler-time. If a worker has only one handler, or always has a backlog,
 also set --claim to its concurrency. If the estimate may be more than 25% too low, the output says so.
+The estimate leaves out a limit per key, which about doubles the price of a backlog of slow jobs.
 
 With --trigger-mode async, an asynchronous trigger replaces the workers, and each message is a job that takes
 --handler-time. Jobs start as they arrive, at --rate. For a backlog that keeps the trigger's concurrency in use,
