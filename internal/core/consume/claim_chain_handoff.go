@@ -30,7 +30,7 @@ func (g *claimGroup) sharesChains(turn *segmentTurn) bool {
 // addAckedChains adds the chains of the piggybacked acks to the first page of due leaves. One update then acknowledges a message and claims the
 // next one of its key, and no other process learns that the place was free. They come last if another chain has waited for its turn.
 func (g *claimGroup) addAckedChains(ctx context.Context, turn *segmentTurn, due []*dueLeaf) []*dueLeaf {
-	if turn.visitedAckedChains || !g.sharesChains(turn) || g.sub.Policy().CountsOutcomes {
+	if turn.visitedAckedChains || !g.sharesChains(turn) && !g.ownsChains() || g.sub.Policy().CountsOutcomes {
 		return due
 	}
 	turn.visitedAckedChains = true
@@ -60,7 +60,7 @@ func (g *claimGroup) ackedChains(ctx context.Context, turn *segmentTurn) (chains
 				continue
 			}
 			chain, err := g.s.Cursors.ChainAt(ctx, search, r.Lo)
-			if err != nil || len(chains) == maxAckedChains { // an ordinary ack follows, and reports any error
+			if err != nil || len(chains) == maxAckedChains*len(g.members) { // an ordinary ack follows, and reports any error
 				return chains
 			}
 			if !slices.Contains(chains, chain) {
@@ -74,10 +74,12 @@ func (g *claimGroup) ackedChains(ctx context.Context, turn *segmentTurn) (chains
 // staysInIndex reports whether a chain that was visited only for the sake of acks needs no new index entry. It has one that is no later
 // than wasDue, or than the expiry of the acknowledged claims, so the visit must have refilled its places with claims that expire after both.
 func (g *claimGroup) staysInIndex(v *chainVisit, wasDue queue.Millis) bool {
-	if v.MayBeEmpty || len(v.Finished) > 0 || v.DueAt <= g.now || v.DueAt < wasDue || len(g.members) > 1 {
+	if v.MayBeEmpty || len(v.Finished) > 0 || v.DueAt <= g.now || v.DueAt < wasDue {
 		return false
 	}
-	return g.sub.RedeliverAt(1, record.Part{Expires: g.now.Add(g.firstRequest.visibilityTimeout(g.sub))}) >= g.ackedDue
+	return !slices.ContainsFunc(g.members, func(c *claimPass) bool {
+		return g.sub.RedeliverAt(1, record.Part{Expires: g.now.Add(c.req.visibilityTimeout(g.sub))}) < g.ackedDue
+	})
 }
 
 // leavesEntryToOthers reports whether a claim that has found nothing in a chain leaves its outdated index entry alone. Many claims see that entry
@@ -97,7 +99,7 @@ func (g *claimGroup) leavesEntryToOthers(ctx context.Context, turn *segmentTurn,
 // claims the time to take the same messages.
 func (p *plan) keyOfChain() logview.KeyHash {
 	chain := p.cur.Chain()
-	if chain == "" || !p.pass.req.competesForChains(p.s, p.sub) || chain.Number() == uint64(p.cur.LeafRange().Lo) { // the chain of a message without a key
+	if chain == "" || !p.pass.req.chainsBacklogs(p.s, p.sub) || chain.Number() == uint64(p.cur.LeafRange().Lo) { // the chain of a message without a key
 		return logview.NoKey
 	}
 	return logview.KeyHash(chain.Number())

@@ -23,17 +23,22 @@ const knownKeysLead = 600 * time.Millisecond
 // errStalled interrupts a claim, so that it moves the backlog to chains.
 var errStalled = errors.New("the backlog has to move to chains")
 
-// competesForChains reports whether the request is one of many, each in its own process, that claim from the chains of a subscription. Claims
-// under a rate limit compete for its buckets instead, a trigger claims from one process, and a FIFO claim chooses its own keys.
-func (r *claimRequest) competesForChains(s *Service, sub *record.Subscription) bool {
-	return s.TuneForDynamoDB && sub.TracksKeys() && !sub.HasRateLimit() && !sub.Policy().Dispatched && r.selector == nil && !r.isFIFO(sub) && !r.drainOnly
+// chainsBacklogs reports whether the request takes part in moving a blocked backlog to chains. Claims under a rate limit wait for its
+// buckets instead, and a selector passes over messages that are not blocked.
+func (r *claimRequest) chainsBacklogs(s *Service, sub *record.Subscription) bool {
+	return s.TuneForDynamoDB && sub.TracksKeys() && !sub.HasRateLimit() && r.selector == nil && !r.drainOnly
 }
 
-func (g *claimGroup) competesForChains() bool { return g.firstRequest.competesForChains(g.s, g.sub) }
+func (g *claimGroup) chainsBacklogs() bool { return g.firstRequest.chainsBacklogs(g.s, g.sub) }
+
+// competesForChains reports whether the request is one of many, each in its own process, that claim from those chains. A trigger claims from one process.
+func (g *claimGroup) competesForChains() bool {
+	return g.chainsBacklogs() && !g.sub.Policy().Dispatched
+}
 
 // mayChain allows one turn for each group. Large claims are few, and get through a backlog by themselves.
 func (g *claimGroup) mayChain() bool {
-	return g.competesForChains() && !g.triedChaining && g.claimSize() <= maxClaimSize && g.now >= g.sub.ChainsFrom
+	return g.chainsBacklogs() && !g.triedChaining && g.claimSize() <= maxClaimSize && g.now >= g.sub.ChainsFrom
 }
 
 // stalls returns admission.KeyState.Stalls for a scan of the first record. An ordered backlog moves only if its jobs are slow, because all chains
@@ -48,7 +53,7 @@ func (p *plan) stalls() func(context.Context, []record.Chain) (bool, error) {
 		if len(distributed.Keys) > cursors.MaxOrderedChains {
 			return false, nil
 		}
-		if !p.sub.OrderedByKey() || cursors.HasSlowJobs(append([]*record.Cursor{p.cur}, distributed.Leaves...), p.pass.now, minSlowJobs) {
+		if !p.s.Cursors.WaitsForActiveKeys(p.sub) || cursors.HasSlowJobs(append([]*record.Cursor{p.cur}, distributed.Leaves...), p.pass.now, minSlowJobs) {
 			return true, nil
 		}
 		if len(chained) < sample {
@@ -160,7 +165,7 @@ func (g *claimGroup) continuesChaining(turn *segmentTurn) bool {
 
 // leavesSplitToChaining reports whether the first record is split only under the lease, because many processes see that it is large.
 func (g *claimGroup) leavesSplitToChaining(turn *segmentTurn) bool {
-	return g.competesForChains() && !turn.scanIncomplete && cursors.IsChaining(turn.first, g.now)
+	return g.chainsBacklogs() && !turn.scanIncomplete && cursors.IsChaining(turn.first, g.now)
 }
 
 // prefersChains reports whether the claims of a limited subscription should leave the first record for which they compete. The keys that this

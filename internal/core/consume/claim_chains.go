@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
-	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/core/ratelimit"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -82,6 +81,8 @@ func (g *claimGroup) batchSize(failures int) int {
 		return meta.MaxTransactOps
 	case g.sub.HasRateLimit(): // the tokens need a transaction anyway
 		return maxBilledLeaves
+	case g.ownsChains():
+		return parallel.Limit
 	}
 	return 0
 }
@@ -300,6 +301,9 @@ func (b *chainBatch) discard() {
 // subscription has a rate limit, because the other claim has probably changed the buckets too, and otherwise errBatchDiscarded.
 func (b *chainBatch) writeClaims(ctx context.Context) error {
 	g, allowance := b.g, b.turn.allowance
+	if g.ownsChains() {
+		return b.writeConcurrently(ctx)
+	}
 	if len(b.staged) > 0 {
 		results, written, err := b.transact(ctx)
 		if !written {
@@ -317,23 +321,27 @@ func (b *chainBatch) writeClaims(ctx context.Context) error {
 			return errBatchDiscarded
 		}
 		allowance.Commit()
-		g.wrote = true
-		var done []record.OffsetRange
 		for i, p := range b.staged {
-			g.acceptAcks(p.plan)
-			done = append(done, p.update.Done...)
 			var stored *record.Cursor
 			if results != nil {
 				stored, _ = results[i].Item.Record.(*record.Cursor)
 			}
-			if stored == nil || rangeset.Len(cursors.UnfinishedIn(stored)) != rangeset.Len(cursors.UnfinishedIn(p.after)) {
-				p.visit.DueAt = g.now // a concurrent ack may have unblocked messages that the plan saw as blocked
-			}
+			b.acceptWritten(p, stored)
 		}
-		b.turn.expired = appendExpired(b.turn.expired, g.sub, b.turn.view, done)
 	}
 	b.staged, b.restore, b.settled = nil, nil, len(b.visits)
 	return nil
+}
+
+// acceptWritten follows the write of a staged plan. stored is its leaf afterwards, or nil if that is unknown.
+func (b *chainBatch) acceptWritten(p stagedPlan, stored *record.Cursor) {
+	g := b.g
+	g.wrote = true
+	g.acceptAcks(p.plan)
+	if stored == nil || unfinishedIn(stored) != unfinishedIn(p.after) {
+		p.visit.DueAt, p.visit.indexed = g.now, false // a concurrent ack may have unblocked messages that the plan saw as blocked
+	}
+	b.turn.expired = appendExpired(b.turn.expired, g.sub, b.turn.view, p.update.Done)
 }
 
 // transact is plan.write for the staged plans. results is nil if the response was lost.

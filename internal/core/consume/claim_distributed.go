@@ -28,7 +28,7 @@ func (g *claimGroup) followsDistribution(turn *segmentTurn) bool {
 }
 
 // respectsLease reports whether the group leaves the first record to a process that distributes, or moves a backlog to chains.
-func (g *claimGroup) respectsLease() bool { return g.supportsDistribution() || g.competesForChains() }
+func (g *claimGroup) respectsLease() bool { return g.supportsDistribution() || g.chainsBacklogs() }
 
 // seeksQuietKeys reports whether a fair claim visits the first record after all. New messages must not wait behind a deferred flood that has
 // been distributed, so about ten claims a second do. With ordering, a flood is in a chain instead.
@@ -155,7 +155,7 @@ func (g *claimGroup) leafClaimsToAdd(turn *segmentTurn, claimed, counted, acked 
 	switch {
 	case g.now.Sub(turn.first.LastClaim) >= cursors.DistributionTime: // the update has to renew LastClaim
 		return claimed
-	case !g.followsDistribution(turn) && !g.sharesChains(turn) || claimed > maxClaimSize || g.sub.MaxInFlight-turn.inFlightElsewhere < minHeadroom:
+	case !g.followsDistribution(turn) && !g.sharesChains(turn) && !g.ownsChains() || claimed > maxClaimSize || g.sub.MaxInFlight-turn.inFlightElsewhere < minHeadroom:
 		return claimed - counted
 	case g.s.random(oneIn) == 0:
 		// Far below the in-flight limit, a sample of the redeliveries stands for all. It counts double, because too high a number

@@ -251,6 +251,7 @@ func (g *claimGroup) accept(p *plan, written *record.Cursor) {
 // acceptClaims adds a plan's claims to the responses, and charges them to the budgets.
 func (g *claimGroup) acceptClaims(p *plan) {
 	g.charge(p)
+	g.noteAckedDue(p)
 	for _, member := range p.members {
 		member.pass.accept(member)
 	}

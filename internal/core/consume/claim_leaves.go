@@ -328,7 +328,7 @@ func (g *claimGroup) claimDueLeaf(ctx context.Context, turn *segmentTurn, d *due
 		return nil // only an ack has led here, and its message is elsewhere
 	}
 	// claimChain also checks the ancestors, and indexes what piggybacked acks unblock.
-	if d.chain() != "" && (cursors.RoundRobin(g.sub) || g.openedEarly(turn.seg) || d.leaf != nil && g.hasAcksFor(d.leaf)) {
+	if d.chain() != "" && (cursors.RoundRobin(g.sub) || g.ownsChains() || g.openedEarly(turn.seg) || d.leaf != nil && g.hasAcksFor(d.leaf)) {
 		return b.claimChain(ctx, d)
 	}
 	if err := b.writeClaims(ctx); err != nil { // otherwise this leaf's update would take the tokens of the staged claims

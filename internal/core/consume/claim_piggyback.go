@@ -98,10 +98,17 @@ func (g *claimGroup) acceptAcks(p *plan) {
 			g.unindexedAcks = make(map[record.Chain][]*bool)
 		}
 		g.unindexedAcks[chain] = append(g.unindexedAcks[chain], p.acked...)
-		for _, claim := range p.update.Drop {
-			for _, part := range claim.Parts {
-				g.ackedDue = max(g.ackedDue, g.sub.RedeliverAt(claim.Attempt, part))
-			}
+	}
+}
+
+// noteAckedDue raises ackedDue for a plan that has been written or staged.
+func (g *claimGroup) noteAckedDue(p *plan) {
+	if p.cur.Chain() == "" || len(p.acked) == 0 {
+		return
+	}
+	for _, claim := range p.update.Drop {
+		for _, part := range claim.Parts {
+			g.ackedDue = max(g.ackedDue, g.sub.RedeliverAt(claim.Attempt, part))
 		}
 	}
 }

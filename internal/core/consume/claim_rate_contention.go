@@ -52,7 +52,7 @@ func (b *chainBatch) shufflesChains() bool {
 
 // shuffle reorders one page of due chains, so that concurrent claims start with different keys.
 func (b *chainBatch) shuffle(due []*dueLeaf) {
-	for i := len(due) - 1; i > 0 && (b.shufflesChains() || b.turn.first.Leaves.Distribution.State != 0); i-- {
+	for i := len(due) - 1; i > 0 && (b.shufflesChains() || b.turn.first.Leaves.Distribution.State != 0 && !b.g.ownsChains()); i-- {
 		j := b.g.s.random(i + 1)
 		due[i], due[j] = due[j], due[i]
 	}
