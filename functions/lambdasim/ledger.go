@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -66,7 +67,7 @@ type ledger struct {
 type sequence struct{ queue, topic, key, producer int32 }
 
 func newLedger(l Load, start time.Time) *ledger {
-	jobs := jobLedger{attempted: make(map[int]bool), slots: make(map[slotOwner]*slots)}
+	jobs := jobLedger{attempted: make(map[int]bool), slots: make(map[slotOwner]*slots), perKey: make(map[sequence]int)}
 	return &ledger{load: l, start: start, latest: make(map[sequence]int), jobs: jobs}
 }
 
@@ -259,10 +260,12 @@ func (l *ledger) report(r *Result) error {
 		}
 		return &r.Samples[at/time.Second]
 	}
+	backlogKeys := make(map[slotOwner]int)
 	for number := range l.messages {
 		m := &l.messages[number]
 		if number < l.load.Backlog && l.load.consumed() && m.acknowledged() && l.isMeasured(m) {
 			r.BacklogJobs += l.load.Queues
+			backlogKeys[slotOwner{m.topic, m.key}]++
 		}
 		// What has not happened by the end counts with the time that it has taken so far.
 		offered := sample(m.offered)
@@ -281,5 +284,6 @@ func (l *ledger) report(r *Result) error {
 			}
 		}
 	}
+	r.BacklogKeys = slices.Sorted(maps.Values(backlogKeys))
 	return l.violation
 }

@@ -15,7 +15,8 @@ const always = time.Duration(math.MinInt64)
 type JobResult struct {
 	// Started counts the handlers, and Expired those that outlived their claim.
 	Started, Expired int
-	// Peak is the highest number of running jobs, and PeakPerKey that of one key of a topic.
+	// Peak is the highest number of running jobs, and PeakPerKey that of one key in a subscription. PeakPerKey is also measured
+	// for workers and synchronous triggers.
 	Peak, PeakPerKey int
 	// Mean is the mean number of running jobs from the beginning of the flood until the last message had its first start.
 	Mean float64
@@ -36,6 +37,7 @@ type jobLedger struct {
 	changed    time.Duration
 	attempted  map[int]bool
 	slots      map[slotOwner]*slots
+	perKey     map[sequence]int
 }
 
 // slotOwner is a key of a topic, or with allKeys its trigger.
@@ -84,8 +86,40 @@ func (l *ledger) setConcurrency(n int) {
 	l.jobs.concurrency = n
 }
 
+// occupyKeys counts the messages that are handled together as running jobs of their keys, until release is called. With
+// ordering, one response may have several messages of a key, which then count as one job.
+func (l *ledger) occupyKeys(queue int, bodies ...[]byte) (release func()) {
+	if l.load.Keys == 0 {
+		return func() {}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	j := &l.jobs
+	var keys []sequence
+	for _, body := range bodies {
+		number, ok := l.numberOf(body)
+		if !ok {
+			continue // deliver and startJob report it
+		}
+		key := sequence{int32(queue), l.messages[number].topic, l.messages[number].key, noProducer}
+		if !l.load.Ordered || !slices.Contains(keys, key) {
+			keys = append(keys, key)
+			j.perKey[key]++
+			j.result.PeakPerKey = max(j.result.PeakPerKey, j.perKey[key])
+		}
+	}
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		for _, key := range keys {
+			j.perKey[key]--
+		}
+	}
+}
+
 // startJob records that a handler has started. The caller calls finish when the handler ends.
 func (l *ledger) startJob(body []byte) (finish func(claimIsLive bool)) {
+	releaseKey := l.occupyKeys(0, body)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	j := &l.jobs
@@ -96,13 +130,10 @@ func (l *ledger) startJob(body []byte) (finish func(claimIsLive bool)) {
 	}
 	m, now := &l.messages[number], time.Since(l.start)
 	ofTrigger, ofKey := j.slotsOf(slotOwner{m.topic, allKeys}), j.slotsOf(slotOwner{m.topic, m.key})
-	freed := max(ofTrigger.take(j.concurrency), ofKey.take(l.load.jobsPerKey()))
+	freed := max(ofTrigger.take(j.concurrency), ofKey.take(l.load.JobsPerKey()))
 	j.addRunning(now, 1)
 	j.result.Started++
 	j.result.Peak = max(j.result.Peak, j.running)
-	if l.load.Keys > 0 {
-		j.result.PeakPerKey = max(j.result.PeakPerKey, ofKey.running)
-	}
 	if !j.attempted[number] { // a retry waits for its backoff instead
 		j.attempted[number] = true
 		j.result.Mean = j.jobSeconds / max(now, time.Millisecond).Seconds()
@@ -111,6 +142,7 @@ func (l *ledger) startJob(body []byte) (finish func(claimIsLive bool)) {
 		}
 	}
 	return func(claimIsLive bool) {
+		releaseKey()
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		now := time.Since(l.start)

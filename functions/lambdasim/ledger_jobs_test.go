@@ -45,3 +45,40 @@ func TestLedgerMeasuresJobs(t *testing.T) {
 		}
 	})
 }
+
+func TestLedgerCountsTheRunningJobsOfAKey(t *testing.T) {
+	const size = 20
+	type call struct {
+		queue   int
+		numbers []int
+		returns bool
+	}
+	for name, row := range map[string]struct {
+		ordered bool
+		calls   []call
+		want    int
+	}{
+		"overlapping calls":         {calls: []call{{numbers: []int{0}}, {numbers: []int{1}}}, want: 2},
+		"successive calls":          {calls: []call{{numbers: []int{0}, returns: true}, {numbers: []int{1}}}, want: 1},
+		"other key":                 {calls: []call{{numbers: []int{0}}, {numbers: []int{3}}}, want: 1},
+		"other subscription":        {calls: []call{{numbers: []int{0}}, {queue: 1, numbers: []int{1}}}, want: 1},
+		"one response":              {calls: []call{{numbers: []int{0, 1, 2}}}, want: 3},
+		"one ordered response":      {ordered: true, calls: []call{{numbers: []int{0, 1, 2}}}, want: 1},
+		"overlapping ordered calls": {ordered: true, calls: []call{{numbers: []int{0, 1}}, {numbers: []int{2}}}, want: 2},
+	} {
+		l := newLedger(Load{Size: size, Queues: 2, Keys: 2, Ordered: row.ordered}, time.Now())
+		l.offer(0, noProducer, []int{0, 0, 0, 1}, 0)
+		for _, c := range row.calls {
+			var bodies [][]byte
+			for _, number := range c.numbers {
+				bodies = append(bodies, bodyOf(number, size))
+			}
+			if release := l.occupyKeys(c.queue, bodies...); c.returns {
+				release()
+			}
+		}
+		if got := l.jobs.report().PeakPerKey; got != row.want {
+			t.Errorf("%s: got %d, want %d", name, got, row.want)
+		}
+	}
+}

@@ -31,6 +31,8 @@ type Result struct {
 	// times at which their handlers returned, in ascending order.
 	BacklogJobs int
 	BacklogDone []time.Duration
+	// BacklogKeys has the number of the backlog's measured messages for each key of each topic, in ascending order.
+	BacklogKeys []int
 	// Results counts the messages in the result topic at the end, and ResultSegments its open segments.
 	Results, ResultSegments int
 	// Bystander has the latency of each send to the other topic.
@@ -167,6 +169,9 @@ func (r *Result) Summary() string {
 	if r.BacklogJobs > 0 {
 		done, elapsed := r.backlogProgress()
 		fmt.Fprintf(&b, "backlog: %.0f jobs a second; %d of %d done after %v\n", r.BacklogRate(), done, r.BacklogJobs, elapsed.Round(100*time.Millisecond))
+	}
+	if limit := r.Load.JobsPerKey(); limit > 0 && r.Load.consumed() && !r.Load.isAsync() {
+		fmt.Fprintf(&b, "jobs of one key: at most %d running, of %d allowed\n", r.Jobs.PeakPerKey, limit)
 	}
 	if j := r.Jobs; r.Load.isAsync() {
 		fmt.Fprintf(&b, "jobs: %d started, %d outlived their claim; at most %d running, %.0f on average, and at most %d of one key\n",

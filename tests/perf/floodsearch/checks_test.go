@@ -28,10 +28,30 @@ func throughput(r *lambdasim.Result) float64 {
 	return float64(r.Between(l.Delay, l.Delay+l.Duration).Delivered) / l.Duration.Seconds()
 }
 
-// checkDelivery requires that no acknowledged message is missing. lambdasim.Run itself checks order, due times and bodies.
+// checkDelivery requires that no acknowledged message, and no result, is missing.
+// lambdasim.Run itself checks order, due times and bodies.
 func checkDelivery(r *lambdasim.Result) error {
 	if r.Undelivered > 0 {
 		return fmt.Errorf("%d deliveries of acknowledged messages are missing after %v", r.Undelivered, r.Elapsed())
+	}
+	if delivered := r.From(0).Delivered; r.Load.Results && r.Results < delivered {
+		return fmt.Errorf("%d jobs have only %d results after %v", delivered, r.Results, r.Elapsed())
+	}
+	return nil
+}
+
+// checkGuarantees requires that no key exceeds its limit, and that no job runs twice unless a store was impaired. A handler that
+// fails does not count as a run.
+func checkGuarantees(r *lambdasim.Result) error {
+	l := r.Load
+	impaired := l.Outage > 0 && l.Down != "handlers" || l.TableUnits <= smallTableUnits
+	switch limit := l.JobsPerKey(); {
+	case r.Duplicates > 0 && !impaired:
+		return fmt.Errorf("%d jobs ran twice without a fault", r.Duplicates)
+	case r.Duplicates > 0: // a handler that has lost its claim keeps running, but no longer counts towards the limit
+		return nil
+	case limit > 0 && r.Jobs.PeakPerKey > limit:
+		return fmt.Errorf("%d jobs of one key ran at once, although it allows %d", r.Jobs.PeakPerKey, limit)
 	}
 	return nil
 }
@@ -42,7 +62,7 @@ func checkThroughput(r *lambdasim.Result) error {
 	got, allowed := throughput(r), allowedRate(l)
 	allowed *= 1 - l.Outage.Seconds()/l.Duration.Seconds()
 	if got < allowed/2 && !metAWSLimit(r) {
-		return fmt.Errorf("%.0f jobs a second, although the load, its handlers and its keys allow %.0f", got, allowed)
+		return fmt.Errorf("%.1f jobs a second, although the load, its handlers and its keys allow %.1f", got, allowed)
 	}
 	return nil
 }
@@ -60,8 +80,14 @@ func metAWSLimit(r *lambdasim.Result) bool {
 
 // checkScaling requires that doubling lowers the throughput by at most a fifth, even at a limit of AWS.
 func checkScaling(base, doubled *lambdasim.Result) error {
-	if before, after := throughput(base), throughput(doubled); after < 0.8*before {
-		return fmt.Errorf("doubling lowered the throughput from %.0f to %.0f jobs a second", before, after)
+	before, after := throughput(base), throughput(doubled)
+	share := 0.8
+	if l := base.Load; l.Backlog > 0 && l.JobsPerKey() > 0 {
+		// A few dozen jobs of a hot key can decide the time of a backlog, and a larger backlog may draw a larger share of them.
+		share *= min(1, drawnRate(doubled)/drawnRate(base))
+	}
+	if after < share*before {
+		return fmt.Errorf("doubling lowered the throughput from %.1f to %.1f jobs a second, below %.1f", before, after, share*before)
 	}
 	return nil
 }
@@ -84,9 +110,16 @@ func checkRecovery(r *lambdasim.Result) error {
 	return nil
 }
 
-// runChecks returns each check's result by its name. r is base, or one of its doubled variants.
-func runChecks(base, r *lambdasim.Result) map[string]error {
+// references are the runs with which others are compared.
+type references struct {
+	// base is the load before it is doubled. plain is the same without its limit, order or fairness, or nil if it has none.
+	base, plain *lambdasim.Result
+}
+
+// runChecks returns the result of each check that depends on chance, by its name. r is the base, or one of its doubled variants.
+func runChecks(ref references, r *lambdasim.Result) map[string]error {
 	return map[string]error{
-		"delivery": checkDelivery(r), "throughput": checkThroughput(r), "scaling": checkScaling(base, r), "recovery": checkRecovery(r),
+		"delivery": checkDelivery(r), "throughput": checkThroughput(r), "scaling": checkScaling(ref.base, r), "recovery": checkRecovery(r),
+		"price": checkPrice(ref.plain, r),
 	}
 }

@@ -13,8 +13,6 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
-const command = "go run ./tools/flood "
-
 func TestSearch(t *testing.T) {
 	n, first := seed.Value(t), envInt(t, "SPILLWAY_SEARCH_FIRST", 0)
 	for i := range envInt(t, "SPILLWAY_SEARCH_LOADS", 1) {
@@ -22,9 +20,10 @@ func TestSearch(t *testing.T) {
 		t.Run(strconv.Itoa(index), func(t *testing.T) {
 			t.Logf("make flood-search SEARCH_SEED=%d SEARCH_FIRST=%d SEARCH_LOADS=1", n, index)
 			err := examine(generate(t, n, index), func(s scenario) *lambdasim.Result {
-				t.Log(command + s.flags()) // first, because the run may hang or end the test
+				t.Log(s.command()) // first, because the run may hang or end the test
 				r := lambdasim.Run(t, parse(t, s.flags()))
-				t.Logf("%.0f of %.0f jobs a second; ended after %v; at a limit of AWS: %t", throughput(r), allowedRate(r.Load), r.Elapsed(), metAWSLimit(r))
+				t.Logf("%.1f of %.1f jobs a second at $%.2f a million; ended after %v and %d table requests; at a limit of AWS: %t",
+					throughput(r), allowedRate(r.Load), r.MarginalPrice(), r.Elapsed(), r.Table.Requests, metAWSLimit(r))
 				return r
 			})
 			if err != nil {
@@ -35,26 +34,45 @@ func TestSearch(t *testing.T) {
 }
 
 // examine runs a load and its doubled variants. It returns the checks that failed twice for the first variant that has any,
-// and stops there, because collapses are the most expensive runs.
+// and stops there, because collapses are the most expensive runs. A broken guarantee counts at once, in any run.
 func examine(s scenario, simulate func(scenario) *lambdasim.Result) error {
-	base := simulate(s)
-	for _, variant := range []scenario{s, s.withDoubledWorkers(), s.withDoubledLoad()} {
-		r := base
-		if variant != s {
-			r = simulate(variant)
+	var broken error
+	run := func(s scenario) *lambdasim.Result {
+		r := simulate(s)
+		if err := checkGuarantees(r); err != nil && broken == nil {
+			broken = fmt.Errorf("%w\n%s\n%s", err, s.command(), r.Summary())
 		}
-		failed := runChecks(base, r)
+		return r
+	}
+	ref := references{base: run(s)}
+	if s.plain() != s {
+		ref.plain = run(s.plain())
+	}
+	for _, variant := range []scenario{s, s.withDoubledWorkers(), s.withDoubledLoad()} {
+		if broken != nil {
+			break
+		}
+		r := ref.base
+		if variant != s {
+			r = run(variant)
+		}
+		failed := runChecks(ref, r)
 		maps.DeleteFunc(failed, func(_ string, err error) bool { return err == nil })
 		if len(failed) == 0 {
 			continue
 		}
-		commands := command + variant.repetition().flags()
+		commands := variant.repetition().command()
 		if failed["scaling"] != nil {
-			base = simulate(s.repetition()) // its first run may have been the outlier
-			commands += "\ncompared with: " + command + s.repetition().flags()
+			ref.base = run(s.repetition()) // its first run may have been the outlier
+			commands += "\ncompared with: " + s.repetition().command()
 		}
-		r = simulate(variant.repetition())
-		repeated := runChecks(base, r)
+		exact := ref
+		if failed["price"] != nil {
+			exact.plain = run(variant.repetition().plain()) // doubling may have raised that price too
+			commands += "\nprice compared with: " + variant.repetition().plain().command()
+		}
+		r = run(variant.repetition())
+		repeated := runChecks(exact, r)
 		var confirmed []error
 		for _, name := range slices.Sorted(maps.Keys(failed)) {
 			if err := repeated[name]; err != nil {
@@ -62,13 +80,13 @@ func examine(s scenario, simulate func(scenario) *lambdasim.Result) error {
 			}
 		}
 		if len(confirmed) > 0 {
-			return fmt.Errorf("%w\n%s\n%s", errors.Join(confirmed...), commands, r.Summary())
+			return errors.Join(broken, fmt.Errorf("%w\n%s\n%s", errors.Join(confirmed...), commands, r.Summary()))
 		}
 		if variant == s {
-			base = r // a slow outlier would weaken the comparisons
+			ref.base = r // a slow outlier would weaken the comparisons
 		}
 	}
-	return nil
+	return broken
 }
 
 func envInt(t *testing.T, name string, fallback int) int {
