@@ -103,7 +103,7 @@ func (rs *receiptSet) moveToClaim(ctx context.Context, to queue.ClaimID, visibil
 			rs.readOnly = true
 			return cur, nil, nil
 		}
-		err = rs.settleOnce(attemptCtx, cursors.Settlement{Update: u, Read: cur}).Err
+		err = rs.settleOnce(attemptCtx, cursors.Settlement{Update: u, Read: cur, KeepsInFlight: true}).Err
 		failed, conflict := meta.AsConditionFailed(err)
 		if !conflict {
 			contender.Reset()                         // the report must not hold the cursor's row lock

@@ -33,6 +33,8 @@ type Settlement struct {
 
 	// StartsChain is set if Read is known to be the first leaf of its chain. That can save a write.
 	StartsChain bool
+	// KeepsInFlight is set if Update only moves messages from one claim to another, and so unblocks none. That can save a write too.
+	KeepsInFlight bool
 	// EmptyUntil is when the key of Read's chain gets its next rate limit token, or 0 unless it is known to have none.
 	EmptyUntil queue.Millis
 }
@@ -258,6 +260,9 @@ func replacesLater(sub *record.Subscription, u *record.ClaimUpdate, offsets reco
 
 // chainDue returns the time for the LeafDue of a chain after an update of one of its leaves, or 0 if it needs no new one.
 func (s *Store) chainDue(sub *record.Subscription, st *Settlement, before, after *record.Cursor) queue.Millis {
+	if st.KeepsInFlight && earlierDue(sub, before, st.Update) == 0 {
+		return 0
+	}
 	due := after.Due(sub)
 	if due != 0 && st.StartsChain && !sub.OrderedByKey() {
 		if was := DueWithin(sub, before, KeyWindow(sub)); was != 0 && was <= s.Clock.Millis() {

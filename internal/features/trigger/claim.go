@@ -211,6 +211,9 @@ func (c *claimer) claimFor(ctx context.Context, j *job, size int, searches []sea
 			if searches[0].selector != nil && (last.selector == nil || len(got.Deliveries) == 0 && !got.More) && b.arrivals == arrivals {
 				b.onlySuspectsAt = c.clock.Millis()
 			}
+			if len(got.Deliveries) == 0 && err == nil && c.view.sub.TracksKeys() { // many claims find all keys blocked
+				c.pace.refund(c.clock.Millis())
+			}
 			had := len(j.messages)
 			c.addDeliveries(ctx, j, got.Deliveries)
 			switch found := len(got.Deliveries) > 0; {

@@ -70,5 +70,8 @@ func (p *jobPace) take(now queue.Millis) bool {
 	return true
 }
 
+// refund returns the share of a claim that has found nothing, and so has caused no job's writes.
+func (p *jobPace) refund(now queue.Millis) { p.paidUntil = p.paidUntil.Add(-p.interval(now)) }
+
 // resumesAt returns when half of a burst is available again, so that its claims share an update.
 func (p *jobPace) resumesAt() queue.Millis { return queue.MillisOf(p.paidUntil.Add(-paceBurst / 2)) }
