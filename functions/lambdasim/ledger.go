@@ -67,7 +67,7 @@ type ledger struct {
 type sequence struct{ queue, topic, key, producer int32 }
 
 func newLedger(l Load, start time.Time) *ledger {
-	jobs := jobLedger{attempted: make(map[int]bool), slots: make(map[slotOwner]*slots), perKey: make(map[sequence]int)}
+	jobs := jobLedger{attempted: make(map[int]bool), slots: make(map[slotOwner]*slots), perKey: make(map[sequence]*slots)}
 	return &ledger{load: l, start: start, latest: make(map[sequence]int), jobs: jobs}
 }
 

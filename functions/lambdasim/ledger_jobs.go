@@ -21,7 +21,7 @@ type JobResult struct {
 	// Mean is the mean number of running jobs from the beginning of the flood until the last message had its first start.
 	Mean float64
 	// Refill has the times from a handler's return, and so from before its settle, to the start of a job that was waiting
-	// for it: for the trigger's concurrency, or for the limit of its key.
+	// for it: for the trigger's concurrency, or for the limit of its key. The latter is also measured for workers and synchronous triggers.
 	Refill Latencies
 }
 
@@ -37,7 +37,7 @@ type jobLedger struct {
 	changed    time.Duration
 	attempted  map[int]bool
 	slots      map[slotOwner]*slots
-	perKey     map[sequence]int
+	perKey     map[sequence]*slots
 }
 
 // slotOwner is a key of a topic, or with allKeys its trigger.
@@ -104,15 +104,19 @@ func (l *ledger) occupyKeys(queue int, bodies ...[]byte) (release func()) {
 		key := sequence{int32(queue), l.messages[number].topic, l.messages[number].key, noProducer}
 		if !l.load.Ordered || !slices.Contains(keys, key) {
 			keys = append(keys, key)
-			j.perKey[key]++
-			j.result.PeakPerKey = max(j.result.PeakPerKey, j.perKey[key])
+			j.perKey[key] = cmp.Or(j.perKey[key], &slots{})
+			m, freed := &l.messages[number], j.perKey[key].take(l.load.JobsPerKey())
+			j.result.PeakPerKey = max(j.result.PeakPerKey, j.perKey[key].running)
+			if !l.load.isAsync() && freed > max(m.due, m.finished) {
+				j.result.Refill = append(j.result.Refill, time.Since(l.start)-freed)
+			}
 		}
 	}
 	return func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		for _, key := range keys {
-			j.perKey[key]--
+			j.perKey[key].free(time.Since(l.start))
 		}
 	}
 }

@@ -171,7 +171,8 @@ func (r *Result) Summary() string {
 		fmt.Fprintf(&b, "backlog: %.0f jobs a second; %d of %d done after %v\n", r.BacklogRate(), done, r.BacklogJobs, elapsed.Round(100*time.Millisecond))
 	}
 	if limit := r.Load.JobsPerKey(); limit > 0 && r.Load.consumed() && !r.Load.isAsync() {
-		fmt.Fprintf(&b, "jobs of one key: at most %d running, of %d allowed\n", r.Jobs.PeakPerKey, limit)
+		fmt.Fprintf(&b, "jobs of one key: at most %d running, of %d allowed; a free place is filled after p50 %v, p99 %v\n",
+			r.Jobs.PeakPerKey, limit, r.Jobs.Refill.format(50), r.Jobs.Refill.format(99))
 	}
 	if j := r.Jobs; r.Load.isAsync() {
 		fmt.Fprintf(&b, "jobs: %d started, %d outlived their claim; at most %d running, %.0f on average, and at most %d of one key\n",
