@@ -34,6 +34,8 @@ type KeyState struct {
 	MaxActiveRuns int
 	// Stalls, unless nil, is called once if the scan mostly finds blocked messages, with the chains that it has met. It decides whether the scan ends.
 	Stalls func(ctx context.Context, chained []record.Chain) (bool, error)
+	// StallsAtChain makes a single blocked message suffice if its key has a chain, which every scan would have to read.
+	StallsAtChain bool
 }
 
 // KeyRule makes messages wait for earlier unfinished messages of their key.

@@ -2,6 +2,7 @@ package admission
 
 import (
 	"context"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
@@ -32,7 +33,8 @@ func (r *KeyRule) noteBlocked(ctx context.Context, key logview.KeyHash) (err err
 	}
 	s.keys[key] = true
 	s.skipped++
-	if len(s.keys) >= minStalledKeys && s.skipped >= minStalledSkips+skipsPerSelected*s.selected {
+	atChain := r.state.StallsAtChain && s.selected == 0 && slices.Contains(r.chained, cursors.ChainOf(key, 0))
+	if atChain || len(s.keys) >= minStalledKeys && s.skipped >= minStalledSkips+skipsPerSelected*s.selected {
 		r.sc.Stalled, err = r.state.Stalls(ctx, r.chained)
 		r.state.Stalls = nil
 	}

@@ -59,6 +59,7 @@ func (p *plan) addRules(ctx context.Context, sc *cursors.Scanner, o scanOptions)
 	}
 	if p.pass.skipsAll {
 		admission.HoldAll(sc)
+		sc.SkipsLeft = p.pass.maxSkips
 		return nil
 	}
 	if !p.sub.TracksKeys() || p.takesAnyKey() {
@@ -111,6 +112,7 @@ func (p *plan) keyState(ctx context.Context, o scanOptions) (admission.KeyState,
 		withLeaves, state.Distributed = append([]queue.SegmentID{p.seg.ID}, withLeaves...), p.attempt.distributed.Keys
 	}
 	state.Stalls = p.stalls()
+	state.StallsAtChain = !p.sub.OrderedByKey() && p.cur.Leaves.End != 0 && cursors.DistributionOf(p.cur, p.pass.now) == 0
 	for _, seg := range withLeaves {
 		state.WithLeaves = append(state.WithLeaves, p.attempt.finders.For(p.s.Cursors, p.sub, p.cur, seg))
 	}

@@ -18,6 +18,10 @@ const (
 	maxOvertaking = time.Second
 	// maxAckedChains limits the chains that a request visits for its acks.
 	maxAckedChains = 8
+	// maxLostChains is how many chains a claim may find served by others before it leaves a page of the index to them.
+	maxLostChains = 2
+	// dueLeavesPerReadUnit is how many entries of the index cost no more than one.
+	dueLeavesPerReadUnit = 18
 	// A claim leaves up to maxUnrenewed outdated entries of the index to others, except for one in renewalOneIn.
 	maxUnrenewed, renewalOneIn = 8, 4
 )
@@ -34,7 +38,7 @@ func (g *claimGroup) addAckedChains(ctx context.Context, turn *segmentTurn, due 
 		return due
 	}
 	turn.visitedAckedChains = true
-	waited := slices.ContainsFunc(due, func(d *dueLeaf) bool { return g.now.Sub(d.first.At) > maxOvertaking })
+	waited := slices.ContainsFunc(due, func(d *dueLeaf) bool { return cursors.Waited(g.sub, d.first, g.now) > maxOvertaking })
 	var acked []*dueLeaf
 	for _, chain := range g.ackedChains(ctx, turn) {
 		i := slices.IndexFunc(due, func(d *dueLeaf) bool { return d.chain() == chain })
@@ -88,18 +92,36 @@ func (g *claimGroup) leavesEntryToOthers(ctx context.Context, turn *segmentTurn,
 	if !g.sharesChains(turn) || d.chain() == "" {
 		return false
 	}
-	if lost || turn.emptyLeaves < maxUnrenewed && g.s.random(renewalOneIn) > 0 {
+	awaited := d.leaf == nil && turn.seg.Sealed != 0 // the entry keeps the segment from being drained
+	if !lost && !awaited && turn.emptyLeaves < maxUnrenewed && g.s.random(renewalOneIn) > 0 {
 		return true
 	}
-	_, err := g.s.Meta.Get(ctx, d.first.Key())
-	return queue.Is(err, queue.KindNotFound)
+	if !lost {
+		_, err := g.s.Meta.Get(ctx, d.first.Key())
+		lost = queue.Is(err, queue.KindNotFound)
+	}
+	if lost {
+		turn.lostChains++
+	}
+	return lost
+}
+
+// leavePageToOthers follows a page of the index on which other claims were ahead. It returns a larger size for the next page, so that they meet
+// less often there. If no page follows and the group has found nothing, it counts as surplus.
+func (g *claimGroup) leavePageToOthers(turn *segmentTurn, size int, backlogged bool) int {
+	const growth, maxSize = 4, 16 * dueLeavesPerReadUnit
+	turn.lostChains = 0
+	if !backlogged && !g.hasMessages() {
+		g.outpacedBy = max(g.outpacedBy, manyClaims)
+	}
+	return min(growth*size, maxSize)
 }
 
 // keyOfChain returns the key of all messages in the plan's record, or logview.NoKey if the scan has to read them. Those reads would give other
 // claims the time to take the same messages.
 func (p *plan) keyOfChain() logview.KeyHash {
 	chain := p.cur.Chain()
-	if chain == "" || !p.pass.req.chainsBacklogs(p.s, p.sub) || chain.Number() == uint64(p.cur.LeafRange().Lo) { // the chain of a message without a key
+	if !p.attempt.knowsKey || chain == "" || chain.Number() == uint64(p.cur.LeafRange().Lo) { // the chain of a message without a key
 		return logview.NoKey
 	}
 	return logview.KeyHash(chain.Number())

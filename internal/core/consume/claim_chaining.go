@@ -1,12 +1,12 @@
 package consume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
-	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -19,6 +19,12 @@ import (
 
 // knownKeysLead is how long the next turn is left to processes that have cached the backlog's keys, which take up to a second to read.
 const knownKeysLead = 600 * time.Millisecond
+
+// minSlowJobs is how many jobs in flight must have proved slow before an ordered subscription's keys move.
+const minSlowJobs = 16
+
+// maxIdleWait is how long a due leaf can wait although workers are idle, because they pause between polls.
+const maxIdleWait = 3 * time.Second
 
 // errStalled interrupts a claim, so that it moves the backlog to chains.
 var errStalled = errors.New("the backlog has to move to chains")
@@ -36,9 +42,37 @@ func (g *claimGroup) competesForChains() bool {
 	return g.chainsBacklogs() && !g.sub.Policy().Dispatched
 }
 
-// mayChain allows one turn for each group. Large claims are few, and get through a backlog by themselves.
+// mayChain allows one turn for each group. A large claim that exceeds its free handlers has fast jobs, and gets through a backlog by itself.
 func (g *claimGroup) mayChain() bool {
-	return g.chainsBacklogs() && !g.triedChaining && g.claimSize() <= maxClaimSize && g.now >= g.sub.ChainsFrom
+	free := g.firstRequest.freeSlots
+	fast := g.claimSize() > maxClaimSize && (free == nil || g.claimSize() > *free)
+	return g.chainsBacklogs() && !g.triedChaining && !fast && g.now >= g.sub.ChainsFrom
+}
+
+// needsChaining reports whether the group should take a turn instead of scanning the first record.
+func (g *claimGroup) needsChaining(turn *segmentTurn) bool {
+	first := turn.first
+	switch {
+	case first == nil || !g.mayChain():
+		return false
+	case cursors.IsChaining(first, g.now):
+		return countUnchained(turn) > 0
+	case !g.s.Cursors.IsOversized(first):
+		return false
+	}
+	return !g.s.Cursors.WaitsForActiveKeys(g.sub) || cursors.DistributionOf(first, g.now) == 0 && cursors.HasSlowJobs([]*record.Cursor{first}, g.now, minSlowJobs)
+}
+
+// countUnchained returns an upper bound of the messages that are new or unfinished in the first record.
+func countUnchained(turn *segmentTurn) int {
+	return maxNewMessages(turn.view, turn.first) + unfinishedIn(turn.first)
+}
+
+// awaitsChaining reports whether an empty response must say that more messages are about to move to chains. Under steady sends that is nearly always
+// so. A worker polls again anyway, and would never pause if it were told.
+func (g *claimGroup) awaitsChaining(turn *segmentTurn) bool {
+	n := countUnchained(turn)
+	return n > cursors.MaxChainsPerStep || n > 0 && g.firstRequest.freeSlots == nil
 }
 
 // stalls returns admission.KeyState.Stalls for a scan of the first record. An ordered backlog moves only if its jobs are slow, because all chains
@@ -48,7 +82,7 @@ func (p *plan) stalls() func(context.Context, []record.Chain) (bool, error) {
 		return nil
 	}
 	return func(ctx context.Context, chained []record.Chain) (bool, error) {
-		const minSlowJobs, sample = 16, 6
+		const sample = 6
 		distributed := p.attempt.distributed
 		if len(distributed.Keys) > cursors.MaxOrderedChains {
 			return false, nil
@@ -68,60 +102,101 @@ func (p *plan) stalls() func(context.Context, []record.Chain) (bool, error) {
 
 // chainBacklog takes a turn at moving the backlog, unless another process does. It updates turn.first in either case.
 func (g *claimGroup) chainBacklog(ctx context.Context, turn *segmentTurn) error {
+	turn.stalled = !g.needsChaining(turn)
 	g.triedChaining, g.conflicts, g.wastedUnits = true, 0, 0
 	defer func() { g.now, turn.deadline = max(g.now, g.s.Clock.Millis()), turn.deadline.AtLeast(minTurnTime) }()
-	uncontended := turn.first.Leaves.Distribution.State == 0
+	before := turn.first
 	if elected, err := g.beginDistribution(ctx, turn, record.DistributionAbandoned); !elected {
 		return err
 	}
-	return g.chainWithLease(ctx, turn, uncontended)
+	g.reportSaturation(ctx, turn)
+	return g.chainWithLease(ctx, turn, before)
 }
 
-// chainWithLease moves a part of the backlog, and ends the lease that turn.first shows. uncontended means that it is the cursor's first.
-func (g *claimGroup) chainWithLease(ctx context.Context, turn *segmentTurn, uncontended bool) error {
+// chainWithLease moves a part of the backlog, and ends the lease that turn.first shows. before is the first record as the claim has found it.
+func (g *claimGroup) chainWithLease(ctx context.Context, turn *segmentTurn, before *record.Cursor) error {
 	turn.view.Reset()
+	firstLease := before.Leaves.Distribution.State == 0
+	alone := firstLease && !g.s.hasOnlySmallClaims(before)
 	lease, c := turn.first.Leaves.Distribution, g.s.Cursors.NewChaining(g.sub, turn.view)
-	done, err := g.moveBacklog(ctx, turn, c)
+	continues, err := g.moveBacklog(ctx, turn, c, alone)
 	g.fail(err) // the claim continues, and reports this only if it finds nothing
 	g.triedChaining, g.worked = true, true
 	// The claims of such a scan disturb the next turn, and a short backlog will have moved in some seconds.
-	turn.scansDespiteLease = uncontended || maxNewMessages(turn.view, turn.first) > cursors.MaxScanSkips/2
+	turn.scansDespiteLease = firstLease || maxNewMessages(turn.view, turn.first) > cursors.MaxScanSkips/2
 	if turn.first.Leaves.Distribution != lease {
 		return nil
 	}
-	turn.first, err = c.End(ctx, turn.first, done && err == nil, uncontended)
+	turn.first, err = c.End(ctx, turn.first, continues || err != nil, alone)
 	return err
 }
 
-// moveBacklog takes the steps of one turn, and reports whether the first record has nothing left to move.
-func (g *claimGroup) moveBacklog(ctx context.Context, turn *segmentTurn, c *cursors.Chaining) (done bool, _ error) {
-	if err := turn.distributed.read(ctx, g.s, g.sub, turn.view, turn.first); err != nil {
+// moveBacklog takes the steps of one turn, and reports whether further turns should follow. alone means that no competing claims have been seen.
+func (g *claimGroup) moveBacklog(ctx context.Context, turn *segmentTurn, c *cursors.Chaining, alone bool) (continues bool, _ error) {
+	var repeated, idle bool
+	var chains cursors.ChainSample
+	errs := make([]error, 3)
+	parallel.For(len(errs), func(i int) {
+		switch i {
+		case 0:
+			chains, errs[i] = c.SampleChains(ctx)
+		case 1:
+			idle, errs[i] = g.hasIdleWorkers(ctx, turn)
+		default:
+			if errs[i] = turn.distributed.read(ctx, g.s, g.sub, turn.view, turn.first); errs[i] == nil {
+				repeated, errs[i] = c.HasRepeatedKeys(ctx, turn.first)
+			}
+		}
+	})
+	err := cmp.Or(errs...)
+	if err != nil {
 		return false, err
 	}
-	distributed := turn.distributed.DistributedKeys
-	repeated, err := c.HasRepeatedKeys(ctx, turn.first)
+
+	// Keys without a backlog of their own get chains only as fast as the workers take them. With ordering, a distribution serves many of those sooner.
+	distributed, skips := turn.distributed.DistributedKeys, 0
 	switch {
-	case err != nil:
-		return false, err
-	case !repeated && len(distributed.Leaves) > 0: // the distributions go on
-		return true, nil
 	case repeated:
+		var done bool
 		if turn.first, done, err = c.MoveInFlight(ctx, turn.first, distributed); !done || err != nil {
-			return false, err
+			return true, err
 		}
-		turn.distributed = distributedKeys{}
-		if err = g.skipNewMessages(ctx, turn); err != nil {
-			return false, err
+		turn.distributed, skips = distributedKeys{}, cursors.MaxScanSkips
+	case g.sub.OrderedByKey() && maxNewMessages(turn.view, turn.first) > 2*cursors.MaxChainsPerTurn:
+		if len(distributed.Leaves) > 0 {
+			return false, nil
 		}
+		idle = false
+	case idle, turn.stalled:
+		skips = cursors.MaxChainsPerTurn
 	}
-	turn.first, done, err = c.MoveWaiting(ctx, turn.first)
-	return done, err
+	if err := g.skipNewMessages(ctx, turn, skips); err != nil {
+		return false, err
+	}
+	first, done, err := c.MoveWaiting(ctx, turn.first)
+	turn.first = first
+	return !done || idle && !alone && c.ExpectsMore(chains), err
 }
 
-// skipNewMessages turns new messages into waiting ones, until the first record has as many as one split examines.
-func (g *claimGroup) skipNewMessages(ctx context.Context, turn *segmentTurn) (err error) {
+// hasIdleWorkers reports whether no leaf has been waiting for a claim. Otherwise there are few polls, and a new key must not queue behind those leaves.
+func (g *claimGroup) hasIdleWorkers(ctx context.Context, turn *segmentTurn) (bool, error) {
+	q := record.LeavesDue(g.sub.ID, turn.seg.ID)
+	q.Limit, q.IncludeDamaged = 1, true
+	page, err := g.s.Meta.Query(ctx, q)
+	if err != nil || len(page.Items) == 0 {
+		return true, err
+	}
+	oldest, ok := page.Items[0].Record.(*record.LeafDue)
+	return !ok || cursors.Waited(g.sub, oldest, g.now) <= maxIdleWait, nil
+}
+
+// skipNewMessages turns new messages into waiting ones, until the first record has the given number of those.
+func (g *claimGroup) skipNewMessages(ctx context.Context, turn *segmentTurn, limit int) (err error) {
+	if limit <= 0 {
+		return nil
+	}
 	pass := g.s.newClaimPass(&claimRequest{}, g.m, g.sub, nil)
-	pass.skipsAll = true
+	pass.skipsAll, pass.maxSkips = true, limit
 	for range distributionAttempts {
 		a := turn.attemptOnFirstRecord()
 		a.deadline = cursors.DeadlineAfter(g.s.Clock, minTurnTime) // Chaining.HasRepeatedKeys has cached the keys
@@ -157,27 +232,12 @@ func (g *claimGroup) distributionState(turn *segmentTurn) record.DistributionSta
 	return 0
 }
 
-// continuesChaining reports whether the next turn at moving the backlog is due. A scan would not find that out,
-// because the keys that have yet to move may have free places.
-func (g *claimGroup) continuesChaining(turn *segmentTurn) bool {
-	return g.mayChain() && turn.first != nil && cursors.IsChaining(turn.first, g.now)
-}
-
 // leavesSplitToChaining reports whether the first record is split only under the lease, because many processes see that it is large.
 func (g *claimGroup) leavesSplitToChaining(turn *segmentTurn) bool {
 	return g.chainsBacklogs() && !turn.scanIncomplete && cursors.IsChaining(turn.first, g.now)
 }
 
-// prefersChains reports whether the claims of a limited subscription should leave the first record for which they compete. The keys that this
-// process has cached show whether some tenants have several jobs.
-func (g *claimGroup) prefersChains(v *logview.View, cur *record.Cursor) bool {
-	if !g.mayChain() || g.sub.OrderedByKey() || cur == nil || cur.Leaf != "" || cursors.DistributionOf(cur, g.now) != 0 {
-		return false
-	}
-	var keys []logview.KeyHash
-	for _, r := range cursors.UnfinishedIn(cur) {
-		keys = v.CachedKeys(keys, r)
-	}
-	_, largest := countKeys(keys)
-	return largest > 1
+// prefersChains reports whether the claims of a limited subscription should leave the first record for which they compete.
+func (g *claimGroup) prefersChains(cur *record.Cursor) bool {
+	return g.mayChain() && !g.sub.OrderedByKey() && cur != nil && cur.Leaf == "" && cursors.DistributionOf(cur, g.now) == 0
 }

@@ -131,7 +131,7 @@ func (b *chainBatch) claimChain(ctx context.Context, d *dueLeaf) error {
 	switch {
 	case len(d.items) == 0:
 		v.keepsPlace, v.indexed = len(v.Finished) == 0, g.staysInIndex(v, wasDue)
-	case g.MessagesLeft == wanted && v.DueAt > g.now && len(v.Finished) == 0 && g.leavesEntryToOthers(ctx, turn, d, g.conflicts > conflicts):
+	case g.MessagesLeft == wanted && (v.DueAt > g.now || v.MayBeEmpty) && len(v.Finished) == 0 && g.leavesEntryToOthers(ctx, turn, d, g.conflicts > conflicts):
 		v.keepsPlace = true
 		turn.emptyLeaves++
 	}
@@ -206,6 +206,7 @@ func (b *chainBatch) claimAlongChain(ctx context.Context, v *chainVisit, leaf *r
 		claim = func(ctx context.Context, a *recordAttempt) (attemptResult, error) { return b.stage(ctx, v, a) }
 	}
 	var from queue.Offset
+	rest, severalLeaves, unfilled := g.s.Cursors.NewChainReader(g.sub, turn.seg.ID, v.Chain).After(leaf), false, 0
 	for window, chosen := cursors.KeyWindow(g.sub), g.sub.OrderedByKey(); leaf != nil && ahead < window; {
 		if !chosen && g.hasDueRedeliveries(leaf) {
 			if from, err = g.chooseLeafOfChain(ctx, leaf, ahead); err != nil {
@@ -213,14 +214,14 @@ func (b *chainBatch) claimAlongChain(ctx context.Context, v *chainVisit, leaf *r
 			}
 			chosen = true
 		}
-		next := record.FirstLeaf(g.sub.ID, turn.seg.ID, v.Chain, leaf.LeafRange().Hi)
 		if !g.Satisfied() && !b.full() && leaf.LeafRange().Lo >= from {
 			v.hasAcks = v.hasAcks || g.hasAcksFor(leaf)
+			wanted := g.MessagesLeft
 			r, err := g.claimFromLeafWith(ctx, turn, leaf, ahead, claim)
 			if err != nil {
 				return 0, err
 			}
-			leaf = r.cur
+			leaf, unfilled = r.cur, unfilled+r.ackedInChain-(wanted-g.MessagesLeft)
 		}
 		if n := cursors.WindowShare(g.sub, leaf); n > 0 {
 			leafDue := cursors.DueWithin(g.sub, leaf, window-ahead)
@@ -229,11 +230,15 @@ func (b *chainBatch) claimAlongChain(ctx context.Context, v *chainVisit, leaf *r
 			v.Finished = append(v.Finished, leaf)
 		}
 		if ahead >= window {
+			if severalLeaves && unfilled > 0 && !g.sub.OrderedByKey() {
+				dueAt = g.now // a concurrent ack in another leaf may have seen this one's messages as unfinished too
+			}
 			return dueAt, g.continueMessageGroup(ctx, turn, leaf)
 		}
-		if leaf, err = g.s.Cursors.QueryLeaf(ctx, next); err != nil {
+		if leaf, err = rest.Next(ctx, window-ahead); err != nil {
 			return 0, err
 		}
+		severalLeaves = true
 	}
 	return dueAt, nil
 }
@@ -328,6 +333,7 @@ func (b *chainBatch) writeClaims(ctx context.Context) error {
 			}
 			b.acceptWritten(p, stored)
 		}
+		b.noteExpired(b.staged)
 	}
 	b.staged, b.restore, b.settled = nil, nil, len(b.visits)
 	return nil
@@ -341,7 +347,15 @@ func (b *chainBatch) acceptWritten(p stagedPlan, stored *record.Cursor) {
 	if stored == nil || unfinishedIn(stored) != unfinishedIn(p.after) {
 		p.visit.DueAt, p.visit.indexed = g.now, false // a concurrent ack may have unblocked messages that the plan saw as blocked
 	}
-	b.turn.expired = appendExpired(b.turn.expired, g.sub, b.turn.view, p.update.Done)
+}
+
+// noteExpired counts the expired messages that written plans have skipped. The view forgets all others, so it takes a batch at once.
+func (b *chainBatch) noteExpired(written []stagedPlan) {
+	var done []record.OffsetRange
+	for _, p := range written {
+		done = append(done, p.update.Done...)
+	}
+	b.turn.expired = appendExpired(b.turn.expired, b.g.sub, b.turn.view, done)
 }
 
 // transact is plan.write for the staged plans. results is nil if the response was lost.

@@ -79,7 +79,7 @@ func (g *claimGroup) handleConflict(ctx context.Context, p *plan, cur *record.Cu
 	switch {
 	case g.mayDistribute() && (leased || contended && g.isDistributable(ctx, p.view, cur)):
 		return errDistribute
-	case contended && g.prefersChains(p.view, cur), leased && g.mayChain() && !g.sub.OrderedByKey():
+	case contended && g.prefersChains(cur), leased && g.mayChain() && !g.sub.OrderedByKey():
 		return errStalled
 	case yields, leased:
 		return errYielded

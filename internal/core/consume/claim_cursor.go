@@ -151,7 +151,7 @@ func (g *claimGroup) claimRecords(ctx context.Context, turn *segmentTurn) error 
 			return err
 		}
 	}
-	if g.continuesChaining(turn) {
+	if g.needsChaining(turn) {
 		return errStalled
 	}
 	for range cursors.MaxAttempts {

@@ -65,19 +65,19 @@ func (g *claimGroup) claimDistributed(ctx context.Context, turn *segmentTurn) (d
 		return true, g.s.flushLeafClaims(ctx, turn)
 	}
 	state := g.distributionState(turn)
-	g.distributionPending = state == record.DistributionBegun ||
+	g.distributionPending = state == record.DistributionBegun && (!g.sub.TracksKeys() || g.awaitsChaining(turn)) ||
 		state == record.DistributionWritten && g.isDistributable(ctx, turn.view, turn.first)
 	if g.distributionPending && g.sub.OrderedByKey() && maxNewMessages(turn.view, turn.first) > 0 {
 		g.unreached = turn.seg.ID
 	}
-	return g.distributionPending, nil
+	return g.distributionPending || state == record.DistributionBegun, nil
 }
 
 // claimFromAckedLeaf claims from a leaf that holds messages which the request acknowledges, so that one update does both. A leaf's last
 // messages are left to a claim that comes through the index, because that one renews its entry.
 func (g *claimGroup) claimFromAckedLeaf(ctx context.Context, turn *segmentTurn) error {
 	const maxLookups = 3
-	if len(g.acks) == 0 {
+	if len(g.acks) == 0 || !cursors.MayHaveShards(g.sub, turn.first.Leaves) {
 		return nil
 	}
 	search := cursors.LeafSearch{Map: g.m, Subscription: g.sub, Segment: turn.seg}

@@ -69,6 +69,8 @@ type distributionState struct {
 	// when it counts them.
 	supply       int
 	checksSupply bool
+	// stalled is set if blocked messages or conflicts have led to a turn at moving the backlog to chains.
+	stalled bool
 	// scansDespiteLease is set once the turn has moved a backlog to chains. Its scan then looks for other keys behind that backlog.
 	scansDespiteLease bool
 	// distributed is filled by the first plan or distribution that needs it.
@@ -162,7 +164,8 @@ func (g *claimGroup) distribute(ctx context.Context, turn *segmentTurn) error {
 		return nil
 	}
 	if errors.Is(err, errStalled) {
-		return g.chainWithLease(ctx, turn, false)
+		turn.stalled = true
+		return g.chainWithLease(ctx, turn, turn.first)
 	}
 	// If a refill fails, claims stay away from the first record while the earlier leaves may be what blocks its messages, or while their
 	// scans would add to an overload.

@@ -140,7 +140,7 @@ func TestContentionDistributesOnlyWhereItHelps(t *testing.T) {
 		"a short backlog":       {nil, eachKey(71, "-#"), 0},
 		"just long enough":      {nil, eachKey(72, "-#"), record.DistributionWritten},
 		"a low in-flight limit": {func(s *record.Subscription) { s.MaxInFlight = 100 }, eachKey(500, "-#"), 0},
-		"a limit per key":       {func(s *record.Subscription) { s.MaxInFlightPerKey = 2 }, eachKey(500, "#key"), 0},
+		"a limit per key":       {func(s *record.Subscription) { s.MaxInFlightPerKey = 2 }, eachKey(500, "#key"), record.DistributionBegun}, // it moves to chains
 		"a limit for few keys":  {func(s *record.Subscription) { s.MaxInFlightPerKey = 2 }, strings.Repeat(eachKey(5, "#key"), 50), record.DistributionAbandoned},
 		"few keys":              {orderByKey, strings.Repeat(eachKey(10, "#key"), 50), record.DistributionAbandoned},
 	} {

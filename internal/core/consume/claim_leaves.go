@@ -47,6 +47,8 @@ type leafSearch struct {
 	searchStopped bool
 	// retriesOnly is set by claimDueLeaves while it searches only the leaves that have redeliveries.
 	retriesOnly bool
+	// lostChains counts the due chains that another claim has just served. leavesEntryToOthers adds to it.
+	lostChains int
 	// visitedAckedChains is set by addAckedChains.
 	visitedAckedChains bool
 }
@@ -179,6 +181,9 @@ func (g *claimGroup) returnToLeaves(ctx context.Context, turn *segmentTurn, leav
 func (g *claimGroup) claimDueLeaves(ctx context.Context, turn *segmentTurn) error {
 	q := record.LeavesDue(g.sub.ID, turn.seg.ID)
 	q.Limit = cursors.MaxDueLeaves
+	if g.sharesChains(turn) && cursors.DistributionOf(turn.first, g.now) != record.DistributionWritten {
+		q.Limit = dueLeavesPerReadUnit
+	}
 	if cursors.FairWithoutChains(g.sub) { // redeliveries go before deferred floods, except that those sometimes get half
 		if g.members[0].reorders(choiceFloodsFirst, turn.seg.ID) {
 			floods, reserved := q, g.reserve(g.MessagesLeft/2)
@@ -236,6 +241,7 @@ func (g *claimGroup) visitDueLeaves(ctx context.Context, turn *segmentTurn, q me
 		}
 		due, sawFuture := g.dueLeavesIn(page.Items)
 		b.backlogged = page.More && !sawFuture
+		g.crowdedIndex = g.crowdedIndex || page.More && sawFuture && g.sharesChains(turn)
 		if last := len(due) - 1; last >= 0 && b.backlogged {
 			due[last].nextAt = due[last].first.At // the next page may have a leaf that has been due for as long
 		}
@@ -283,6 +289,12 @@ func (g *claimGroup) visitDueLeaves(ctx context.Context, turn *segmentTurn, q me
 				}
 				timer.noteVisit()
 			}
+			if turn.lostChains >= maxLostChains { // other claims are ahead on this page, so only the chains of the acks remain
+				due = slices.DeleteFunc(due, func(d *dueLeaf) bool { return len(d.items) > 0 })
+			}
+		}
+		if turn.lostChains >= maxLostChains {
+			q.Limit = g.leavePageToOthers(turn, q.Limit, b.backlogged)
 		}
 		if sawFuture || !page.More || g.Satisfied() || turn.emptyLeaves >= cursors.MaxDueLeaves {
 			return nil
@@ -343,6 +355,10 @@ func (g *claimGroup) claimDueLeaf(ctx context.Context, turn *segmentTurn, d *due
 		}
 	}
 	leaf := r.cur
+	if leaf == nil && g.leavesEntryToOthers(ctx, turn, d, false) {
+		turn.emptyLeaves++
+		return nil
+	}
 	if leaf == nil || leaf.Due(g.sub) == 0 {
 		if last, err := s.Cursors.PruneLeaf(ctx, d.first.Subscription, d.first.Segment, d.chain(), leaf); err != nil || !last {
 			return err
@@ -395,7 +411,10 @@ func (g *claimGroup) claimFromLeafWith(
 	}
 	wanted := g.MessagesLeft
 	elsewhere := turn.inFlightElsewhere + cursors.CountAgainstLimit(g.sub, turn.first, g.now) - cursors.CountAgainstLimit(g.sub, leaf, g.now)
-	r, err := claim(ctx, &recordAttempt{seg: turn.seg, view: turn.view, cur: leaf, allowance: turn.allowance, inFlightElsewhere: elsewhere, ahead: ahead})
+	r, err := claim(ctx, &recordAttempt{
+		seg: turn.seg, view: turn.view, cur: leaf, allowance: turn.allowance, inFlightElsewhere: elsewhere, ahead: ahead,
+		knowsKey: g.sharesChains(turn) || g.ownsChains(),
+	})
 	turn.expired = append(turn.expired, r.expired...)
 	if errors.Is(err, errDistribute) {
 		turn.contended = r.cur

@@ -135,8 +135,9 @@ type claimPass struct {
 	metLastAttempt bool
 	// distributes is set in the copy of a pass that selects the messages of a distribution.
 	distributes bool
-	// skipsAll is set in the copy that skips the messages which are to move to chains.
+	// skipsAll is set in the copy that skips the messages which are to move to chains, up to maxSkips.
 	skipsAll bool
+	maxSkips int
 	contention
 	// superseded is set if a repair has revealed that the subscription was moved.
 	superseded bool

@@ -29,6 +29,8 @@ type findings struct {
 	movesLeft bool
 	// distributionPending is set if another process is about to move messages to leaves.
 	distributionPending bool
+	// crowdedIndex is set if many workers watch an index with many future entries. Most of those are outdated when they become due.
+	crowdedIndex bool
 	// outpacedBy is 0 unless other claims have taken the last messages of a segment first. It then counts those in flight there.
 	outpacedBy int
 	// unreached is a segment that has kept a successor closed, or empty.
@@ -51,6 +53,7 @@ func (f *findings) merge(other findings) {
 	f.unfinished = f.unfinished || other.unfinished
 	f.splitTime = max(f.splitTime, other.splitTime)
 	f.distributionPending = f.distributionPending || other.distributionPending
+	f.crowdedIndex = f.crowdedIndex || other.crowdedIndex
 	f.outpacedBy = max(f.outpacedBy, other.outpacedBy)
 	f.unreached, f.ancestor = cmp.Or(other.unreached, f.unreached), cmp.Or(other.ancestor, f.ancestor)
 	f.staleMap = f.staleMap || other.staleMap

@@ -25,6 +25,8 @@ type recordAttempt struct {
 	inFlightElsewhere int
 	// ahead counts the unfinished messages of a chain's key that precede the record.
 	ahead int
+	// knowsKey lets the scan of a chain take the key from its name.
+	knowsKey bool
 
 	// The following fields are set only for a first record; see segmentTurn.attemptOnFirstRecord.
 	deadline    cursors.Deadline

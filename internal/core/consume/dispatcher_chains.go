@@ -47,7 +47,10 @@ func (b *chainBatch) writeConcurrently(ctx context.Context) (err error) {
 		w := &writes[len(writes)-1]
 		w.plans = append(w.plans, p)
 	}
+	expired := b.turn.view.Expired
+	b.turn.view.Expired = nil // otherwise each write would take them, concurrently
 	parallel.For(len(writes), func(i int) { writes[i].run(ctx) })
+	b.turn.view.Expired = expired
 
 	var written []stagedPlan
 	for _, w := range writes {
@@ -60,6 +63,7 @@ func (b *chainBatch) writeConcurrently(ctx context.Context) (err error) {
 			err = cmp.Or(err, w.err)
 		}
 	}
+	b.noteExpired(written)
 	if len(written) < len(b.staged) {
 		counts := b.turn.leafSearch // they are upper bounds
 		b.restore()

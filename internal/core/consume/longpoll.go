@@ -245,7 +245,11 @@ func (p *longPoll) sleepUntilWoken(ctx context.Context, pass *claimPass, atInFli
 	if due != 0 && pass.sub.HasRateLimit() {
 		due = max(due, p.s.Clock.Millis()+1) // a token may have arrived during the pass
 	}
-	p.Sleep(sleepCtx, due, len(pass.m.Open))
+	segments := len(pass.m.Open)
+	if pass.crowdedIndex { // each entry would wake every worker, and reading the index costs as much as a segment
+		due, segments = 0, segments+1
+	}
+	p.Sleep(sleepCtx, due, segments)
 	if pass.sub.HasRateLimit() {
 		p.backOffFromTokens(sleepCtx, pass)
 	}

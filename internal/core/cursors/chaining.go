@@ -21,8 +21,13 @@ const (
 	chainingUnits = 600
 	// A turn reads keys for up to chainingTime, and then starts further steps for as long again.
 	chainingTime = 400 * time.Millisecond
-	// maxChainsPerStep is as many keys as fit into one transaction.
-	maxChainsPerStep = maxNewRecords / 3
+	// minChainingInterval lets the messages of steady sends share the writes of a turn.
+	minChainingInterval = 200 * time.Millisecond
+	// MaxChainsPerStep is as many keys as fit into one transaction, and MaxChainsPerTurn as many as a turn can pay for.
+	MaxChainsPerStep = maxNewRecords / 3
+	MaxChainsPerTurn = chainingUnits / unitsPerNewChain
+	// manyChains is the number from which most new messages need a chain sooner or later, either to wait or to run.
+	manyChains = 16
 	// minMessagesPerChain is how many messages the keys of a backlog must have on average. With fewer, their chains would take more writes
 	// than the messages themselves.
 	minMessagesPerChain = 3
@@ -41,11 +46,15 @@ type Chaining struct {
 	units    int
 	// repeated is the result of HasRepeatedKeys.
 	repeated bool
+	// moved has the chains that the turn has added to.
+	moved map[record.Chain]bool
 }
 
 // NewChaining begins a turn, for a caller that has the lease.
 func (s *Store) NewChaining(sub *record.Subscription, v *logview.View) *Chaining {
-	return &Chaining{store: s, sub: sub, view: v, began: s.Clock.Millis(), deadline: DeadlineAfter(s.Clock, chainingTime)}
+	return &Chaining{
+		store: s, sub: sub, view: v, began: s.Clock.Millis(), deadline: DeadlineAfter(s.Clock, chainingTime), moved: make(map[record.Chain]bool),
+	}
 }
 
 func (c *Chaining) scanner() *Scanner {
@@ -81,7 +90,7 @@ func (c *Chaining) HasRepeatedKeys(ctx context.Context, first *record.Cursor) (b
 // MoveInFlight moves the keys that the first record has in flight, and then those of the distributed leaves. It returns the latest known state of
 // that record, and whether it may now grow. Until then it must stay small, because each ack of its messages pays for all of it.
 func (c *Chaining) MoveInFlight(ctx context.Context, first *record.Cursor, d DistributedKeys) (_ *record.Cursor, done bool, err error) {
-	if first.InFlight() > 2*maxChainsPerStep { // otherwise the next steps move them
+	if first.InFlight() > 2*MaxChainsPerStep { // otherwise the next steps move them
 		if first, done, err = c.move(ctx, first, keyChoice{claimedFirst: true, onlyClaimed: true}); !done || err != nil {
 			return first, false, err
 		}
@@ -106,7 +115,7 @@ func (c *Chaining) MoveWaiting(ctx context.Context, first *record.Cursor) (_ *re
 }
 
 func (c *Chaining) move(ctx context.Context, first *record.Cursor, choice keyChoice) (_ *record.Cursor, done bool, _ error) {
-	choice.minWeight, choice.maxKeys = 1, maxChainsPerStep
+	choice.minWeight, choice.maxKeys = 1, MaxChainsPerStep
 	for {
 		sc, reached := c.scanner(), reachedPart(first)
 		if c.isOver() {
@@ -122,28 +131,69 @@ func (c *Chaining) move(ctx context.Context, first *record.Cursor, choice keyCho
 		update, leaves := first.SplitKeys(keys, keyedSizeFactor*c.store.MaxCursorBytes)
 		c.units += unitsPerNewChain*len(keys) + 2*meta.WriteUnits(first.EstimatedSize())
 		first, _ = c.store.writeSplit(ctx, c.sub, first, update, leaves, nil)
+		for chain := range keys {
+			c.moved[chain] = true
+		}
 	}
 }
 
-// End gives up the lease, and returns the latest known state of the first record. Unless the backlog has moved, the lease lasts until
-// the turn's write units have been made up for. onlyLease means that the cursor had no distribution before.
-func (c *Chaining) End(ctx context.Context, first *record.Cursor, done, onlyLease bool) (*record.Cursor, error) {
+// ChainSample has the first chains of a cursor, up to manyChains.
+type ChainSample map[record.Chain]bool
+
+// SampleChains lists the first chains of the cursor.
+func (c *Chaining) SampleChains(ctx context.Context) (ChainSample, error) {
+	q := c.store.NewChainFinder(c.sub.ID, c.view.ID).unlisted
+	q.Limit = manyChains
+	page, err := c.store.Meta.Query(ctx, q)
+	sample := make(ChainSample)
+	for i := range page.Items {
+		if mark, ok := page.Items[i].Record.(*record.ChainMark); ok {
+			sample[mark.Chain] = true
+		}
+	}
+	return sample, err
+}
+
+// ExpectsMore reports whether the next new messages will probably need chains too: because there are many, or because the turn has only added to
+// those that existed before it.
+func (c *Chaining) ExpectsMore(before ChainSample) bool {
+	added := 0
+	for chain := range c.moved {
+		if !before[chain] {
+			added++
+		}
+	}
+	return len(before)+added >= manyChains || added == 0 && len(c.moved) > 0
+}
+
+// End gives up the lease, and returns the latest known state of the first record. If further turns are to follow, it only shortens the lease,
+// to the time in which this turn's write units are made up for. alone means that the cursor has had neither a lease nor competing claims before.
+func (c *Chaining) End(ctx context.Context, first *record.Cursor, continues, alone bool) (*record.Cursor, error) {
 	d := record.Distribution{State: record.DistributionAbandoned, At: c.store.Clock.Millis()}
-	if onlyLease && c.sub.OrderedByKey() {
+	if alone && c.sub.OrderedByKey() {
 		d = record.Distribution{} // otherwise each scan of the first record would read the shards
 	}
-	if !done {
-		pause := min(time.Duration(c.units)*time.Second/chainingUnits, DistributionLease)
+	if continues {
+		units := c.units
+		if !c.repeated { // such a chain serves few messages, and soon takes as many writes again
+			units += units / 2
+		}
+		pause := min(max(time.Duration(units)*time.Second/chainingUnits, minChainingInterval), DistributionLease)
 		d = record.Distribution{State: record.DistributionBegun, At: c.began.Add(pause - DistributionLease)}
 	}
 	first, _, err := c.store.writeDistribution(ctx, first, d)
 	return first, err
 }
 
-// IsChaining reports whether a turn has just left waiting messages in a first record for the next one.
+// IsChaining reports whether a recent turn has left the first record to further turns.
 func IsChaining(first *record.Cursor, now queue.Millis) bool {
 	d := first.Leaves.Distribution
-	return d.State == record.DistributionBegun && now.Sub(d.At).Abs() < 2*DistributionLease
+	return d.State == record.DistributionBegun && now.Sub(d.At).Abs() < DistributionLease+DistributionTime
+}
+
+// IsOversized reports whether the first record of a subscription that tracks keys is so large that some of them should get chains.
+func (s *Store) IsOversized(first *record.Cursor) bool {
+	return reachedPart(first).EstimatedSize() > keyedSizeFactor*s.MaxCursorBytes
 }
 
 // HasSlowJobs reports whether at least half of the first deliveries in some records have outlasted MaxActiveTime, and there are at least

@@ -115,6 +115,55 @@ func (s *Store) readMarks(
 	return marks, hasLeaves, cmp.Or(errs...)
 }
 
+// maxLeavesAhead limits the leaves of one query of a ChainReader.
+const maxLeavesAhead = 64
+
+// ChainReader reads the leaves of a chain in order. Under steady sends each has only a message or two, so it reads as many at once as
+// the key's window probably covers.
+type ChainReader struct {
+	store *Store
+	sub   *record.Subscription
+	seg   queue.SegmentID
+	chain record.Chain
+	// last is the leaf that Next has returned last, and ahead are those that follow it. ended is set if no others do.
+	last  *record.Cursor
+	ahead []meta.Item
+	ended bool
+}
+
+// NewChainReader returns a reader that begins with the chain's first leaf.
+func (s *Store) NewChainReader(sub *record.Subscription, seg queue.SegmentID, chain record.Chain) *ChainReader {
+	return &ChainReader{store: s, sub: sub, seg: seg, chain: chain}
+}
+
+// After makes a new reader begin after a leaf.
+func (r *ChainReader) After(leaf *record.Cursor) *ChainReader {
+	r.last = leaf
+	return r
+}
+
+// Next returns the next leaf, or nil. wanted is how many more unfinished messages the caller will look at.
+func (r *ChainReader) Next(ctx context.Context, wanted int) (*record.Cursor, error) {
+	if len(r.ahead) == 0 && !r.ended {
+		q := record.FirstLeaf(r.sub.ID, r.seg, r.chain, 0)
+		if r.last != nil {
+			q = record.FirstLeaf(r.sub.ID, r.seg, r.chain, r.last.LeafRange().Hi)
+			q.Limit = min((wanted-1)/max(1, WindowShare(r.sub, r.last))+1, maxLeavesAhead)
+		}
+		page, err := r.store.Meta.Query(ctx, q)
+		if err != nil {
+			return nil, err
+		}
+		r.ahead, r.ended = page.Items, !page.More
+	}
+	if len(r.ahead) == 0 {
+		return nil, nil //nolint:nilnil // the chain ends
+	}
+	r.last, _ = r.ahead[0].Record.(*record.Cursor)
+	r.ahead = r.ahead[1:]
+	return r.last, nil
+}
+
 // DueWithin returns when a key's leaf is due, ignoring the retries after its first n unfinished messages, which are
 // blocked.
 func DueWithin(sub *record.Subscription, leaf *record.Cursor, n int) queue.Millis {

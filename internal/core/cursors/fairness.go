@@ -2,6 +2,7 @@ package cursors
 
 import (
 	"slices"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -91,6 +92,14 @@ func WindowShare(sub *record.Subscription, leaf *record.Cursor) int {
 		return max(n, KeyWindow(sub))
 	}
 	return n
+}
+
+// Waited returns for how long an entry of the index has been due, at least. It deducts the lead that nextTurn may have given it.
+func Waited(sub *record.Subscription, entry *record.LeafDue, now queue.Millis) time.Duration {
+	if sub.TracksKeys() && !RoundRobin(sub) {
+		now -= dueGranularity
+	}
+	return now.Sub(entry.At)
 }
 
 // nextTurn returns the time for the LeafDue of a leaf that is due at the given time. With round-robin, the leaf goes

@@ -195,14 +195,13 @@ func (s *Store) AllLeaves(ctx context.Context, cur *record.Cursor) iter.Seq2[*re
 
 // CountInChain counts the unfinished messages in one chain of a cursor. It stops once they are enough to block the key.
 func (s *Store) CountInChain(ctx context.Context, sub *record.Subscription, seg queue.SegmentID, chain record.Chain) (n int, _ error) {
-	for leaf, err := range meta.Records[*record.Cursor](ctx, s.Meta, record.FirstLeaf(sub.ID, seg, chain, 0)) {
-		if err != nil {
-			return 0, err
+	rest := s.NewChainReader(sub, seg, chain)
+	for n < KeyWindow(sub) {
+		leaf, err := rest.Next(ctx, KeyWindow(sub)-n)
+		if err != nil || leaf == nil {
+			return n, err
 		}
 		n += WindowShare(sub, leaf)
-		if n >= KeyWindow(sub) {
-			break
-		}
 	}
 	return n, nil
 }
