@@ -8,6 +8,8 @@ type backlogEstimate struct {
 	// fills its batch leads to two further claims.
 	ready     int
 	unbounded bool
+	// lastFound is set if the latest claim found messages.
+	lastFound bool
 	// changes increases whenever messages may have become claimable, so that a claim can detect changes during its run.
 	changes int
 	// empty is set if a claim found nothing, and nothing has happened since that claim started.

@@ -216,8 +216,11 @@ func (c *claimer) claimFor(ctx context.Context, j *job, size int, searches []sea
 			}
 			had := len(j.messages)
 			c.addDeliveries(ctx, j, got.Deliveries)
-			switch found := len(got.Deliveries) > 0; {
-			case found && b.unbounded && len(j.messages)-had == size && (!c.view.async() || len(c.jobs.all) > 1): // a settle usually frees one job
+			found := len(got.Deliveries) > 0
+			several := !c.view.async() || b.lastFound || len(c.jobs.all) > 1 // a settle usually frees one job
+			b.lastFound = found
+			switch {
+			case found && b.unbounded && len(j.messages)-had == size && several:
 				b.add(2 * size)
 			case found && b.unbounded, got.More:
 				b.add(max(1, expected))
