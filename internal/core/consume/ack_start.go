@@ -92,7 +92,8 @@ func (rs *receiptSet) moveToClaim(ctx context.Context, to queue.ClaimID, visibil
 	}
 	if err == nil && cur != nil {
 		if replaced, err := rs.subscriptionReplaced(ctx); err != nil || replaced {
-			return nil, nil, err
+			rs.readOnly = true
+			return rs.leaf, nil, err // without a leaf's state, the caller would search for it again
 		}
 	}
 	contender, attemptCtx := rs.s.Cursors.NewContender("start job", rs.seg.ID), ctx
