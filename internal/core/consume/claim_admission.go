@@ -114,7 +114,7 @@ func (p *plan) keyState(ctx context.Context, o scanOptions) (admission.KeyState,
 	state.Stalls = p.stalls()
 	state.StallsAtChain = !p.sub.OrderedByKey() && p.cur.Leaves.End != 0 && cursors.DistributionOf(p.cur, p.pass.now) == 0
 	for _, seg := range withLeaves {
-		state.WithLeaves = append(state.WithLeaves, p.attempt.finders.For(p.s.Cursors, p.sub, p.cur, seg))
+		state.WithLeaves = append(state.WithLeaves, p.attempt.finders.For(p.s.Cursors, p.sub, p.cur, seg, len(state.Distributed) > 0))
 	}
 	return state, nil
 }

@@ -107,16 +107,17 @@ func (f *ChainFinder) Count(ctx context.Context, sub *record.Subscription, chain
 
 // ChainFinders lets the scans of one attempt on a first record share their ChainFinders. The zero value is ready for use.
 //
-// That is safe only without ordering, where nothing but a split of the first record adds to a chain. Whatever else has happened to a
-// chain since it was counted has left it with fewer unfinished messages.
+// That is safe only while nothing but a split of the first record adds to a chain, which with ordering excludes cursors that have distributed
+// messages. Whatever else has happened to a chain since it was counted has left it with fewer unfinished messages.
 type ChainFinders struct {
 	leaves    record.Leaves
 	bySegment map[queue.SegmentID]*ChainFinder
 }
 
 // For returns the finder for a scan of the given state of the first record. seg is that record's segment, or one of its ancestors.
-func (all *ChainFinders) For(s *Store, sub *record.Subscription, first *record.Cursor, seg queue.SegmentID) *ChainFinder {
-	if sub.OrderedByKey() {
+// distributed reports whether the record's cursor has distributed messages.
+func (all *ChainFinders) For(s *Store, sub *record.Subscription, first *record.Cursor, seg queue.SegmentID, distributed bool) *ChainFinder {
+	if sub.OrderedByKey() && (distributed || seg != first.Segment || !sub.Policy().Dispatched) { // a dispatcher scans once for each call
 		return s.NewChainFinder(sub.ID, seg)
 	}
 	if all.bySegment == nil || all.leaves != first.Leaves {
