@@ -21,6 +21,8 @@ const (
 	triggerStartup  = workerStartup + catalog.CacheTTL
 	defaultHandlers = 8
 	sqsBatch        = 10
+	// keyedJobPace is the documented jobs a second of an asynchronous trigger with an order or a limit, in one segment.
+	keyedJobPace = 50
 	// nativeRetryDelay is the default backoff after a first failure.
 	nativeRetryDelay = time.Second
 )
@@ -57,7 +59,13 @@ func handlers(l lambdasim.Load) int {
 }
 
 // handlerRate returns the jobs a second that all handlers together allow.
-func handlerRate(l lambdasim.Load) float64 { return float64(handlers(l)) / jobSeconds(l) }
+func handlerRate(l lambdasim.Load) float64 {
+	rate := float64(handlers(l)) / jobSeconds(l)
+	if l.Trigger != nil && l.Trigger.Mode == client.TriggerAsync && l.JobsPerKey() > 0 {
+		return min(rate, keyedJobPace)
+	}
+	return rate
+}
 
 // keyRate returns the jobs a second that one key with an order or a limit allows, over all subscriptions.
 func keyRate(l lambdasim.Load) float64 {
@@ -152,9 +160,11 @@ func TestAllowedRate(t *testing.T) {
 		backlog + "-keys 5000 " + limitFlag:                   80,
 		backlog + "-keys 5 -ordered " + limitFlag:             5,
 		triggered + `-work 900ms -trigger {"concurrency":30}`: 30,
-		triggered + `-work 800ms -trigger {"concurrency":30,"mode":"async"} -keys 5 -ordered`: 5,
-		"-rate 50 -workers 10 -work 950ms":  50,
-		"-rate 500 -workers 10 -work 950ms": 80,
+		triggered + `-work 800ms -trigger {"concurrency":30,"mode":"async"} -keys 5 -ordered`:   5,
+		triggered + `-work 800ms -trigger {"concurrency":90,"mode":"async"} -keys 999`:          90,
+		triggered + `-work 800ms -trigger {"concurrency":90,"mode":"async"} -keys 999 -ordered`: 50,
+		"-rate 50 -workers 10 -work 950ms":                                                      50,
+		"-rate 500 -workers 10 -work 950ms":                                                     80,
 	} {
 		if got := allowedRate(parse(t, flags)); math.Abs(got-want) > want/100 {
 			t.Errorf("%s: got %.2f, want %v", flags, got, want)
