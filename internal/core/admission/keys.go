@@ -222,14 +222,28 @@ func (r *KeyRule) searchLeaves(ctx context.Context, m cursors.Message) error {
 }
 
 func (r *KeyRule) needsSearch(key logview.KeyHash) bool {
-	return key != logview.NoKey && !r.isBlocked(key) && !r.searched[key]
+	return key != logview.NoKey && !r.staysBlocked(key) && !r.searched[key]
 }
+
+// staysBlocked reports whether a key is blocked for the rest of the scan. It first blocks a key whose chain is remembered to leave no room.
+func (r *KeyRule) staysBlocked(key logview.KeyHash) bool {
+	if key != logview.NoKey && len(r.state.WithLeaves) > 0 && !r.isBlocked(key) && !r.searched[key] {
+		n := r.state.WithLeaves[0].RememberedCount(key, r.sc.Now)
+		if n > 0 && (r.state.Subscription.OrderedByKey() || r.counts[key]+n >= r.limit) {
+			r.block(key)
+		}
+	}
+	return r.isBlocked(key)
+}
+
+// JumpBacklog lets the scan jump over the messages of blocked keys.
+func (r *KeyRule) JumpBacklog() { r.sc.JumpBlocked(r.staysBlocked) }
 
 // countChains counts the messages in chains of one segment's cursor.
 func (r *KeyRule) countChains(ctx context.Context, finder *cursors.ChainFinder, chains []record.Chain) (err error) {
 	r.chained = append(r.chained, chains...)
 	counts := make([]int, len(chains))
-	if sub := r.state.Subscription; !sub.OrderedByKey() { // with ordering by key, the mark alone blocks the key
+	if sub := r.state.Subscription; !sub.OrderedByKey() || finder.Remembers { // with ordering by key, the mark alone blocks the key
 		if counts, err = finder.Count(ctx, sub, chains); err != nil {
 			return err
 		}

@@ -79,6 +79,9 @@ func (p *plan) addRules(ctx context.Context, sc *cursors.Scanner, o scanOptions)
 		return nil
 	}
 	sc.SkipsBacklog = o.quota == nil && p.pass.req.selector == nil && p.MessagesLeft > 0 && cursors.MayHoldBacklog(p.cur)
+	if sc.SkipsBacklog && p.pass.req.jumpsBacklog(p.sub) {
+		keys.JumpBacklog()
+	}
 	if o.quota != nil {
 		admission.LimitMessageGroups(sc, o.quota)
 	}
@@ -114,7 +117,9 @@ func (p *plan) keyState(ctx context.Context, o scanOptions) (admission.KeyState,
 	state.Stalls = p.stalls()
 	state.StallsAtChain = !p.sub.OrderedByKey() && p.cur.Leaves.End != 0 && cursors.DistributionOf(p.cur, p.pass.now) == 0
 	for _, seg := range withLeaves {
-		state.WithLeaves = append(state.WithLeaves, p.attempt.finders.For(p.s.Cursors, p.sub, p.cur, seg, len(state.Distributed) > 0))
+		finder := p.attempt.finders.For(p.s.Cursors, p.sub, p.cur, seg, len(state.Distributed) > 0)
+		finder.Remembers = seg == p.seg.ID && p.pass.req.jumpsBacklog(p.sub) && p.s.Cursors.HasLongBacklog(p.cur)
+		state.WithLeaves = append(state.WithLeaves, finder)
 	}
 	return state, nil
 }

@@ -46,7 +46,7 @@ type segmentTurn struct {
 
 	// claimFirstRecord copies these from the results of its attempts. splitFirstRecord sets progressed too, and claimRecords clears
 	// scanTruncated for each round.
-	scanTruncated, scanIncomplete, outgrown, fullOfRetries, progressed bool
+	scanTruncated, scanIncomplete, stoppedInBacklog, outgrown, fullOfRetries, progressed bool
 	// expired are the expired messages that updates have skipped. Every write appends to it, and finishCursor takes it.
 	expired []logview.ExpiredRange
 
@@ -82,6 +82,11 @@ func claimTogether(ctx context.Context, waiters []*claimWaiter, acks []*piggybac
 	} else {
 		// Rate limits: the same steps run with a smaller budget, and again if another claim takes the tokens first.
 		err = g.claimWithinRate(ctx, turn)
+	}
+
+	if err == nil {
+		// Ordering and limits by key on servers: a long backlog moves to chains as claims reach it.
+		err = g.moveFront(ctx, turn)
 	}
 
 	g.reopenUnindexedAcks()
@@ -187,7 +192,7 @@ func (g *claimGroup) claimFirstRecord(ctx context.Context, turn *segmentTurn, a 
 	turn.first, turn.inFlightElsewhere, turn.expired = r.cur, a.inFlightOutside(r.cur), append(turn.expired, r.expired...)
 	turn.fullOfRetries, turn.progressed = turn.fullOfRetries || r.fullOfRetries, turn.progressed || r.progressed
 	if r.scanned {
-		turn.scanIncomplete = r.scanIncomplete
+		turn.scanIncomplete, turn.stoppedInBacklog = r.scanIncomplete, r.stoppedInBacklog
 	}
 	if r.wrote {
 		turn.scanTruncated, turn.outgrown, turn.leafClaims = r.scanTruncated, r.outgrown, 0

@@ -96,7 +96,7 @@ func (g *claimGroup) splitFirstRecord(ctx context.Context, turn *segmentTurn) (e
 	}
 	clock := g.s.Clock
 	o := cursors.SplitOptions{Deadline: turn.deadline, EmptyUntil: turn.keyEmptyUntil, KeepsActiveKeys: g.s.Cursors.WaitsForActiveKeys(g.sub)}
-	o.Lost = g.yieldAfterLostWrites
+	o.Lost, o.KeepsBacklog = g.yieldAfterLostWrites, g.keepsBacklog(turn)
 	if !turn.scanIncomplete { // otherwise only a split lets the scan get further
 		o.BacklogDeadline = cursors.DeadlineAfter(clock, backlogSplitTime-g.splitTime)
 	}

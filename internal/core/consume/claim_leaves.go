@@ -333,6 +333,7 @@ func (g *claimGroup) dueLeavesIn(items []meta.Item) (due []*dueLeaf, sawFuture b
 // claimDueLeaf claims from a leaf. It replaces the LeafDue records that led there if nothing in it is due afterwards, or if
 // other leaves have then been due for longer.
 func (g *claimGroup) claimDueLeaf(ctx context.Context, turn *segmentTurn, d *dueLeaf, b *chainBatch) error {
+	g.s.Cursors.ForgetChain(g.sub.ID, turn.seg.ID, d.chain())
 	if due := b.dueAfterEntries(d); due != 0 {
 		return b.moveChain(ctx, d, due)
 	}

@@ -211,6 +211,7 @@ func (p *plan) scan(ctx context.Context, o scanOptions) (*cursors.Scanner, error
 			break // redeliveries have had their share, and scanning the rest would use up RefsLeft
 		}
 	}
+	p.attempt.result.stoppedInBacklog = sc.Truncated()
 	var err error
 	if p.hasNew {
 		err = p.scanNew(ctx, sc, o)

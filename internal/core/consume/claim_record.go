@@ -62,6 +62,8 @@ type attemptResult struct {
 
 	// fullOfRetries means that retries have kept a plan from taking new messages. Set by plan.waitForBriefFailures.
 	fullOfRetries bool
+	// stoppedInBacklog means that a limit has ended the last scan before the new messages. Set by plan.scan.
+	stoppedInBacklog bool
 	// rateDue is when the record is due again, if its keys had no tokens. Set by plan.reserveTokens.
 	rateDue queue.Millis
 	// expired are the expired messages that the updates have skipped. Set by plan.write.

@@ -23,6 +23,9 @@ const (
 // With Deps.TuneForDynamoDB it lists the marks, and looks up only those beyond the end of the list. Otherwise a single chain would
 // make every scanned key cost a read unit, of which a partition key has 3,000 a second.
 type ChainFinder struct {
+	// Remembers makes the process keep the results of Count; see RememberedCount.
+	Remembers bool
+
 	store *Store
 	sub   queue.SubscriptionID
 	seg   queue.SegmentID
@@ -94,7 +97,7 @@ func (f *ChainFinder) Count(ctx context.Context, sub *record.Subscription, chain
 		if n, ok := f.counts[chain]; ok {
 			return n, nil
 		}
-		return f.store.CountInChain(ctx, sub, f.seg, chain)
+		return f.readCount(ctx, sub, chain)
 	})
 	if err != nil {
 		return nil, err

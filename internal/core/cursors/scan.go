@@ -107,6 +107,7 @@ type Scanner struct {
 	RefsLeft, SkipsLeft int
 	// SkipsBacklog lets SkipsLeft become negative, until the scan has skipped MaxBacklogSkips messages.
 	SkipsBacklog bool
+	jumps        backlogJumps
 	// Deadline ends a scan that keeps reading the stores. reads counts its rounds of reads.
 	Deadline Deadline
 	reads    int
@@ -249,8 +250,8 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 
 	bytes := loc.Ref.Bytes // unless perMessage, charged once for everything selected from the ref
 	off := inRef.Lo
-	for i := 0; off < inRef.Hi && !sc.Finished(); i++ {
-		picked := sc.View.RunAt(loc, off)
+	for off < inRef.Hi && !sc.Finished() {
+		i, picked := off-inRef.Lo, sc.View.RunAt(loc, off)
 		if entries != nil {
 			if expired := sc.discardIfExpired(sel, loc.Ref, off, entries[i].Expires); expired {
 				off++
@@ -281,6 +282,8 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 			return off, err
 		} else if selected {
 			bytes = 0
+		} else {
+			picked.Hi = sc.afterSkip(sel, off, r.Hi)
 		}
 		off = picked.Hi
 	}

@@ -285,6 +285,7 @@ func (s *Store) maintain(ctx context.Context, sub *record.Subscription, writes [
 		needsEntry := func(at queue.Millis) bool { return at != 0 && (w.indexedAt == 0 || at < w.indexedAt) }
 		switch finished := w.After.Due(sub) == 0; {
 		case w.After.Chain() != "":
+			s.ForgetChain(sub.ID, w.After.Segment, w.After.Chain())
 			if at := s.chainDueAfter(sub, w); finished || needsEntry(at) {
 				chains, incomplete = addChainUpdate(chains, sub, w.After, at), append(incomplete, w)
 			}

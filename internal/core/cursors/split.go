@@ -43,6 +43,8 @@ type SplitOptions struct {
 	Deadline Deadline
 	// BacklogDeadline applies while the record holds a backlog that scans can skip. It can also prevent the first transaction.
 	BacklogDeadline Deadline
+	// KeepsBacklog leaves a long backlog of many keys to MoveFront.
+	KeepsBacklog bool
 	// KeepsActiveKeys moves only the keys that stay blocked or have many messages; see WaitsForActiveKeys.
 	KeepsActiveKeys bool
 	// Lost, unless nil, is called after a transaction that conflicted or was throttled, with about the write units that it would
@@ -74,12 +76,19 @@ func (s *Store) SplitFirstRecord(
 		}
 		sc := NewScanner(v, now, Budget{MessagesLeft: queue.MaxClaimMessages})
 		sc.Deadline = o.Deadline
+		floods := (sub.Fair || DistributionOf(first, now) == record.DistributionBegun) && waiting >= MinFlood
+		tooLarge := reached.EstimatedSize() > maxBytes || waiting > MaxWaiting || BlocksForJobs(sub, blocked)
+		if o.KeepsBacklog && (floods || tooLarge) {
+			if keeps, err := s.keepsBacklog(ctx, sub, sc, first); keeps || err != nil {
+				return first, now, err
+			}
+		}
 		var keys map[record.Chain][]record.OffsetRange
 		var err error
-		if (sub.Fair || DistributionOf(first, now) == record.DistributionBegun) && waiting >= MinFlood {
+		if floods {
 			keys, err = s.keysToMove(ctx, sc, reached, keyChoice{minWeight: MinFlood, maxKeys: maxNewChains})
 		}
-		if err == nil && len(keys) == 0 && (reached.EstimatedSize() > maxBytes || waiting > MaxWaiting || BlocksForJobs(sub, blocked)) {
+		if err == nil && len(keys) == 0 && tooLarge {
 			keepActive := o.KeepsActiveKeys && reached.EstimatedSize() <= activeSizeFactor*maxBytes
 			keys, err = s.keysToMove(ctx, sc, reached, keyChoice{minWeight: 1, maxKeys: maxNewChains, keepActive: keepActive})
 		}

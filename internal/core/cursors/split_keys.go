@@ -53,6 +53,8 @@ type keyChoice struct {
 	keepActive bool
 	// claimedFirst moves the keys in flight before the others, whatever their weight, and onlyClaimed moves no others.
 	claimedFirst, onlyClaimed bool
+	// until, unless 0, is the latest end of the window.
+	until queue.Offset
 }
 
 // keysToMove chooses the keys that take the most space in the window of cur, and returns their unfinished messages in that window
@@ -75,7 +77,7 @@ func (s *Store) keysToMove(ctx context.Context, sc *Scanner, cur *record.Cursor,
 	}
 
 	shares := make(keyShares)
-	end, err := shares.addWindow(ctx, sc, cur.Retries)
+	end, err := shares.addWindow(ctx, sc, cur.Retries, cmp.Or(choice.until, queue.MaxOffset))
 	if err != nil {
 		return nil, err
 	}
@@ -113,17 +115,18 @@ func (s *Store) keysToMove(ctx context.Context, sc *Scanner, cur *record.Cursor,
 	return moved, nil
 }
 
-// addWindow adds the oldest messages of retries, and returns the offset at which the window ends. The window also ends at the
-// scanner's deadline.
-func (all keyShares) addWindow(ctx context.Context, sc *Scanner, retries []record.Retry) (end queue.Offset, _ error) {
+// addWindow adds the oldest messages of retries, and returns the offset at which the window ends. The window also ends at until, and at
+// the scanner's deadline.
+func (all keyShares) addWindow(ctx context.Context, sc *Scanner, retries []record.Retry, until queue.Offset) (end queue.Offset, _ error) {
 	ranges := make([]record.OffsetRange, len(retries))
 	for i := range retries {
 		ranges[i] = retries[i].OffsetRange
 	}
 	var last *keyShare
 	var next queue.Offset
-	end, runs := queue.MaxOffset, 0
-	err := sc.EachKeyWhile(ctx, rangeset.Union(ranges), func(first queue.Offset, keys []logview.KeyHash) bool {
+	end, runs := until, 0
+	ranges = rangeset.Intersect(rangeset.Union(ranges), []record.OffsetRange{{Hi: until}})
+	err := sc.EachKeyWhile(ctx, ranges, func(first queue.Offset, keys []logview.KeyHash) bool {
 		if first != next {
 			runs++
 		}

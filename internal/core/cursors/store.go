@@ -45,11 +45,14 @@ type Store struct {
 	contended lru.Cache[meta.Key, int]
 	// sweeps has the last sweep of each cursor's leaves, by the key of its first record.
 	sweeps lru.Cache[meta.Key, sweep]
+	// chainCounts has what scans of long backlogs have found in chains.
+	chainCounts *chainCounts
 }
 
 // New returns a Store.
 func New(d Deps) *Store {
 	drained := lru.New[drainedID, struct{}](logview.MaxCacheEntries)
 	sweeps := lru.New[meta.Key, sweep](logview.MaxCacheEntries)
-	return &Store{Deps: d, drained: drained, contended: lru.New[meta.Key, int](logview.MaxCacheEntries), sweeps: sweeps}
+	contended := lru.New[meta.Key, int](logview.MaxCacheEntries)
+	return &Store{Deps: d, drained: drained, contended: contended, sweeps: sweeps, chainCounts: newChainCounts()}
 }

@@ -45,6 +45,8 @@ const (
 type keyCache struct {
 	mu      sync.Mutex // guards stripes and their contents
 	stripes lru.Unsynchronized[stripeID, *stripe]
+	// indexes has blocks of keyBlockLen offsets.
+	indexes lru.Cache[stripeID, *keyIndex]
 }
 
 // stripe holds the keys of stripeLen consecutive offsets.
@@ -60,7 +62,7 @@ type stripeID struct {
 
 func newKeyCache() *keyCache {
 	stripes := lru.NewUnsynchronized[stripeID, *stripe](maxStripes, nil)
-	return &keyCache{stripes: stripes}
+	return &keyCache{stripes: stripes, indexes: lru.New[stripeID, *keyIndex](maxKeyIndexes)}
 }
 
 // put caches the keys of consecutive messages, starting at first.
