@@ -115,7 +115,7 @@ func (p *plan) keyState(ctx context.Context, o scanOptions) (admission.KeyState,
 		withLeaves, state.Distributed = append([]queue.SegmentID{p.seg.ID}, withLeaves...), p.attempt.distributed.Keys
 	}
 	state.Stalls = p.stalls()
-	state.StallsAtChain = !p.sub.OrderedByKey() && p.cur.Leaves.End != 0 && cursors.DistributionOf(p.cur, p.pass.now) == 0
+	state.StallsAtChain = !p.sub.OrderedByKey() && !p.sub.Policy().Dispatched && p.cur.Leaves.End != 0 && cursors.DistributionOf(p.cur, p.pass.now) == 0
 	for _, seg := range withLeaves {
 		finder := p.attempt.finders.For(p.s.Cursors, p.sub, p.cur, seg, len(state.Distributed) > 0)
 		finder.Remembers = seg == p.seg.ID && p.pass.req.jumpsBacklog(p.sub) && p.s.Cursors.HasLongBacklog(p.cur)

@@ -57,7 +57,7 @@ func (g *claimGroup) needsChaining(turn *segmentTurn) bool {
 		return false
 	case cursors.IsChaining(first, g.now):
 		return countUnchained(turn) > 0
-	case !g.s.Cursors.IsOversized(first):
+	case !g.s.Cursors.IsOversized(first), g.ownsChains(): // no other claim cancels a dispatcher's ordinary split
 		return false
 	}
 	return !g.s.Cursors.WaitsForActiveKeys(g.sub) || cursors.DistributionOf(first, g.now) == 0 && cursors.HasSlowJobs([]*record.Cursor{first}, g.now, minSlowJobs)
@@ -109,7 +109,9 @@ func (g *claimGroup) chainBacklog(ctx context.Context, turn *segmentTurn) error 
 	if elected, err := g.beginDistribution(ctx, turn, record.DistributionAbandoned); !elected {
 		return err
 	}
-	g.reportSaturation(ctx, turn)
+	if g.competesForChains() {
+		g.reportSaturation(ctx, turn)
+	}
 	return g.chainWithLease(ctx, turn, before)
 }
 
@@ -166,6 +168,8 @@ func (g *claimGroup) moveBacklog(ctx context.Context, turn *segmentTurn, c *curs
 		if len(distributed.Leaves) > 0 {
 			return false, nil
 		}
+		idle = false
+	case g.ownsChains(): // it takes new messages from the first record, which no other claim wants
 		idle = false
 	case idle, turn.stalled:
 		skips = cursors.MaxChainsPerTurn
