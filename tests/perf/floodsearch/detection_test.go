@@ -144,7 +144,7 @@ func TestBrokenGuaranteesCountAtOnce(t *testing.T) {
 				}
 				return r
 			})
-			if (err != nil) != (row.want != "") || err != nil && !(strings.Contains(err.Error(), row.want) && strings.Contains(err.Error(), bad.command())) {
+			if (err != nil) != (row.want != "") || err != nil && (!strings.Contains(err.Error(), row.want) || !strings.Contains(err.Error(), bad.command())) {
 				t.Errorf("%s in %s: got %v", name, bad.flags(), err)
 			}
 		}
