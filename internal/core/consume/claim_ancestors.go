@@ -8,7 +8,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/cursors"
 	"github.com/spillway-mq/spillway/internal/core/logview"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -74,23 +73,17 @@ func (g *claimGroup) readAncestors(ctx context.Context, turn *segmentTurn) (open
 	if len(segs) == 0 {
 		return ok, nil
 	}
-	if g.s.TuneForDynamoDB && turn.view.Head != nil && turn.view.Head.Next == 0 && !turn.view.Head.Sealed {
+	if h := turn.view.Head; g.s.TuneForDynamoDB && h != nil && !h.Sealed && (h.Next == 0 || isFinished(turn.first, h.Next)) {
 		return false, nil // there is nothing to claim
 	}
 	var unfinishedKeys, awaitingTokens []logview.KeyHash
 	collectAwaiting := func(_ queue.Offset, keys []logview.KeyHash) { awaitingTokens = append(awaitingTokens, keys...) }
 	for _, seg := range segs {
-		cur, err := g.s.Cursors.Read(ctx, record.CursorKey(g.sub.ID, seg.ID))
+		ancestor, err := g.readAncestor(ctx, seg)
 		if err != nil {
 			return false, err
 		}
-		v := g.s.Views.NewView(g.m, seg, g.now)
-		if err := v.LoadHead(ctx); err != nil {
-			return false, err
-		}
-		if cur == nil {
-			cur = cursors.Initial(g.sub, seg, v.Head)
-		}
+		cur, v := ancestor.first, ancestor.view
 		if !v.Head.Sealed || cursors.FirstUnreached(cur) < v.Head.Next || g.awaitsDrain(cur) {
 			g.unreached = seg.ID
 			return false, nil
@@ -111,11 +104,13 @@ func (g *claimGroup) readAncestors(ctx context.Context, turn *segmentTurn) (open
 		if err := sc.EachKey(ctx, cursors.AwaitingTokens(g.sub, cur), collectAwaiting); err != nil {
 			return false, err
 		}
-		distributed, err := g.distributedKeysOf(ctx, v, cur)
-		if err != nil {
+		if err := ancestor.read(ctx, g.s, g.sub, v, cur); err != nil {
 			return false, err
 		}
-		unfinishedKeys = slices.AppendSeq(unfinishedKeys, maps.Values(distributed.Keys))
+		if cur.Leaves.Sharded() && len(g.members) == 1 { // a view is not for concurrent use
+			g.ancestor = ancestor
+		}
+		unfinishedKeys = slices.AppendSeq(unfinishedKeys, maps.Values(ancestor.Keys))
 		if cur.Leaves.End != 0 {
 			turn.ancestors.withLeaves = append(turn.ancestors.withLeaves, seg.ID)
 		}
@@ -129,23 +124,45 @@ func (g *claimGroup) readAncestors(ctx context.Context, turn *segmentTurn) (open
 	return true, nil
 }
 
-// ancestorKeys are the distributed keys of an ancestor's cursor.
-type ancestorKeys struct {
-	cursor meta.Key
+// isFinished reports whether a cursor, which may not exist, has nothing left before end.
+func isFinished(first *record.Cursor, end queue.Offset) bool {
+	return first != nil && first.Committed >= end && first.Leaves.End == 0
+}
+
+// ancestorState is what a pass has read of an ancestor.
+type ancestorState struct {
+	first *record.Cursor
+	view  *logview.View
 	distributedKeys
 }
 
-// distributedKeysOf reads the distributed keys of an ancestor, unless the pass has just done so.
-func (g *claimGroup) distributedKeysOf(ctx context.Context, v *logview.View, first *record.Cursor) (cursors.DistributedKeys, error) {
-	ancestor := &ancestorKeys{cursor: first.Key()}
-	if known := g.members[0].ancestor; known != nil && known.cursor == ancestor.cursor {
-		*ancestor = *known
+// readAncestor reads the head and the first record of an ancestor, unless the pass has just done so for another successor. Those of a contended
+// cursor would otherwise use up its read units. Its unfinished messages only become fewer, so an older state blocks too much at worst.
+func (g *claimGroup) readAncestor(ctx context.Context, seg *record.Segment) (*ancestorState, error) {
+	if known := g.members[0].ancestor; known != nil && known.view.ID == seg.ID && len(g.members) == 1 {
+		return known, nil
 	}
-	err := ancestor.read(ctx, g.s, g.sub, v, first)
-	if first.Leaves.Sharded() {
-		g.ancestor = ancestor
+	cur, err := g.s.Cursors.Read(ctx, record.CursorKey(g.sub.ID, seg.ID))
+	if err != nil {
+		return nil, err
 	}
-	return ancestor.DistributedKeys, err
+	v := g.s.Views.NewView(g.m, seg, g.now)
+	if err := v.LoadHead(ctx); err != nil {
+		return nil, err
+	}
+	if cur == nil {
+		cur = cursors.Initial(g.sub, seg, v.Head)
+	}
+	return &ancestorState{first: cur, view: v}, nil
+}
+
+// forgetAncestor precedes a turn at a segment, which may finish messages that the successors wait for.
+func (g *claimGroup) forgetAncestor(seg *record.Segment) {
+	for _, c := range g.members {
+		if c.ancestor != nil && c.ancestor.view.ID == seg.ID {
+			c.ancestor = nil
+		}
+	}
 }
 
 // followsUnreached reports whether the pass has already found that an ancestor keeps the segment closed. On DynamoDB, asking again for each

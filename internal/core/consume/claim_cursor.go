@@ -114,6 +114,7 @@ func (g *claimGroup) claimCursor(ctx context.Context, turn *segmentTurn) (result
 
 	// Ordering and limits by key: keys that are unfinished in earlier segments are blocked in this one.
 	if g.s.Cursors.OpensByKey(g.sub) {
+		g.forgetAncestor(turn.seg)
 		if ready, err := g.readAncestors(ctx, turn); !ready {
 			g.incomplete = true // another consumer's claim can open the segment
 			return err

@@ -35,8 +35,8 @@ type findings struct {
 	outpacedBy int
 	// unreached is a segment that has kept a successor closed, or empty.
 	unreached queue.SegmentID
-	// ancestor has the distributed keys of the last ancestor that had any, so that its successors share one read.
-	ancestor *ancestorKeys
+	// ancestor is the last one whose cursor was contended, so that its successors share one read.
+	ancestor *ancestorState
 	// staleMap is set if the topic's map lacks a seal or a segment that the store has.
 	staleMap bool
 	// nextDue is the earliest future time at which more messages become claimable; 0 if none is known.
