@@ -109,9 +109,6 @@ func (g *claimGroup) chainBacklog(ctx context.Context, turn *segmentTurn) error 
 	if elected, err := g.beginDistribution(ctx, turn, record.DistributionAbandoned); !elected {
 		return err
 	}
-	if g.competesForChains() {
-		g.reportSaturation(ctx, turn)
-	}
 	return g.chainWithLease(ctx, turn, before)
 }
 
@@ -153,6 +150,10 @@ func (g *claimGroup) moveBacklog(ctx context.Context, turn *segmentTurn, c *curs
 	err := cmp.Or(errs...)
 	if err != nil {
 		return false, err
+	}
+
+	if !repeated { // a blocked backlog moves within seconds, and would block the successors too
+		g.reportSaturation(ctx, turn)
 	}
 
 	// Keys without a backlog of their own get chains only as fast as the workers take them. With ordering, a distribution serves many of those sooner.
@@ -239,6 +240,11 @@ func (g *claimGroup) distributionState(turn *segmentTurn) record.DistributionSta
 // leavesSplitToChaining reports whether the first record is split only under the lease, because many processes see that it is large.
 func (g *claimGroup) leavesSplitToChaining(turn *segmentTurn) bool {
 	return g.chainsBacklogs() && !turn.scanIncomplete && cursors.IsChaining(turn.first, g.now)
+}
+
+// leavesSaturationToChaining reports whether only a turn may ask for a split, because it knows whether the backlog is blocked.
+func (g *claimGroup) leavesSaturationToChaining(turn *segmentTurn) bool {
+	return g.competesForChains() && turn.first != nil && (cursors.IsChaining(turn.first, g.now) || !g.sub.OrderedByKey() && g.claimSize() <= maxClaimSize)
 }
 
 // prefersChains reports whether the claims of a limited subscription should leave the first record for which they compete.

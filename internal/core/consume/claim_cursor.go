@@ -208,7 +208,7 @@ func (g *claimGroup) finishCursor(ctx context.Context, turn *segmentTurn, result
 	if yielded && turn.first != nil {
 		g.fail(g.s.flushLeafClaims(ctx, turn)) // the yielded update would have counted them for the in-flight limit
 	}
-	if yielded || g.conflicts >= conflictsBeforeYield {
+	if (yielded || g.conflicts >= conflictsBeforeYield) && !g.leavesSaturationToChaining(turn) {
 		g.reportSaturation(ctx, turn)
 	}
 	if !g.wrote && len(turn.distributed.Keys) >= manyKeys && turn.distributed.HasActiveKeys(g.now) {
