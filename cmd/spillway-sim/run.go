@@ -68,7 +68,7 @@ func run(args []string, out, errs io.Writer, simulate runner) int {
 		"floods (filters, fairness and a key that floods), groups (bursts of produce requests), large-groups (bursts of over 64 producers), "+
 		"operators (actions on pending messages, and redrives by ID), compression (compressed batches of several blocks), "+
 		"upgrade (copies of a store whose bucket has no token), "+
-		"distributions (many processes that compete for a backlog), "+
+		"distributions (many processes that compete for a backlog), tenants (the same with keys at their limit), "+
 		"rates (rate limits that change during the run), signals (polls that sleep while signals are late or lost), "+
 		"reverts (claims that reach no client), long-calls (sends that need several appends), long-claims (leaves, and claims of 12 hours), "+
 		"ownership (random owners of segments, and faults between servers), cluster (the same with the real assignment), "+

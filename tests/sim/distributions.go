@@ -26,9 +26,9 @@ const (
 	maxBacklog = 300
 )
 
-// distributes reports whether the run has the theme, which applies only to the queue workload.
+// distributes reports whether the run has the theme or Tenants, which apply only to the queue workload.
 func (w *world) distributes() bool {
-	return w.frequent(Distributions) && w.opts.Workload == "" && !w.opts.Streams
+	return (w.frequent(Distributions) || w.frequent(Tenants)) && w.opts.Workload == "" && !w.opts.Streams
 }
 
 // competes reports whether the run has enough competing functions for distributions.
@@ -44,9 +44,13 @@ const (
 	orderedBacklog   backlogKind = "ordered"
 	fairBacklog      backlogKind = "fair"
 	fifoBacklog      backlogKind = "FIFO"
+	limitedBacklog   backlogKind = "limited"
 )
 
 func (w *world) backlogKind() backlogKind {
+	if w.frequent(Tenants) {
+		return []backlogKind{limitedBacklog, orderedBacklog, limitedBacklog, fifoBacklog}[w.opts.Seed%4]
+	}
 	return []backlogKind{unorderedBacklog, orderedBacklog, fairBacklog, fifoBacklog}[w.opts.Seed%4]
 }
 
@@ -106,12 +110,18 @@ func (l *workload) setUpDistributions() {
 		keys: pick(l, []int{100, 200, 400}), oldClaims: make(map[queue.ClaimID]bool), firstClaims: make(map[claimedMessage]firstClaim),
 		willHold: w.rng.IntN(2) == 1,
 	}
+	if w.frequent(Tenants) {
+		l.setUpTenants(s)
+	}
 }
 
 func (l *workload) distributionActions() []action {
 	settles := 140
 	if l.topics[0].subs[0].config.MaxInFlight > 0 {
 		settles = 5 // slow handlers let claims reach the limit
+	}
+	if l.w.frequent(Tenants) {
+		settles = 40
 	}
 	return []action{
 		{"produce", 20, false, (*workload).produceBacklog},
@@ -154,6 +164,9 @@ func (l *workload) addBacklog(c *produceCall) {
 	rng := l.w.rng
 	flood := l.w.backlogKind() == fairBacklog && rng.IntN(4) > 0
 	n := 70 + rng.IntN(80)
+	if l.w.frequent(Tenants) && rng.IntN(2) == 0 {
+		n = rng.IntN(4) // steady sends
+	}
 	if flood {
 		n = maxBacklog + n/2
 	}
@@ -185,6 +198,9 @@ func (l *workload) smallClaim() bool {
 	}
 	if l.distributions.willHold && !l.w.hasShards {
 		req.Visibility = 2 * time.Minute // so that the claim lasts until a distribution
+	}
+	if l.w.frequent(Tenants) && l.w.rng.IntN(2) == 0 {
+		req.FreeSlots = new(req.MaxMessages)
 	}
 	return l.beginClaim(s, req)
 }

@@ -206,4 +206,5 @@ func (t *txn) checkDistribution(c *cursorChange) {
 	t.checkDistributedKeys(c)
 	t.checkInFlightLimit(c)
 	t.countDistributedChanges(c)
+	t.countChaining(c)
 }

@@ -41,7 +41,7 @@
 // Options.Often adds themes to a workload: floods of one key (floods.go), bursts that form groups (groups.go and
 // groups_large.go), operators' actions (operators.go), large compressed batches (compression.go), rate limits
 // (rates.go), owners of segments (ownership*.go), polls that sleep on signals (signals*.go), claims that reach no client
-// (reverts*.go), competition for a backlog (distributions*.go), calls that need several appends (long_calls.go) and claims that outlast
+// (reverts*.go), competition for a backlog (distributions*.go, tenants.go), calls that need several appends (long_calls.go) and claims that outlast
 // the run (long_claims.go). A theme draws random numbers only in the runs that select it,
 // so adding one changes no other run.
 //

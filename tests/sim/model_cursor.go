@@ -147,7 +147,8 @@ func (t *txn) checkCursor(c *cursorChange) {
 	if j := t.m.w.jobs; j != nil {
 		j.checkCursor(t, c)
 	}
-	if t.m.w.frequent(Floods) || t.m.w.opts.Workload == starvationWorkload || t.m.w.jobs != nil || t.m.w.distributes() && len(t.m.ancestry(c.seg)) > 1 {
+	if w := t.m.w; w.frequent(Floods) || w.frequent(Tenants) || w.opts.Workload == starvationWorkload || w.jobs != nil ||
+		w.distributes() && len(t.m.ancestry(c.seg)) > 1 {
 		t.checkSelection(c)
 	}
 	if t.m.w.distributes() {

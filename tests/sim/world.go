@@ -41,7 +41,8 @@ type Options struct {
 	// Without disables kinds of faults and ops by name (see Kinds). Shrink uses it.
 	Without []string
 	// Often makes kinds of faults, and ops of the queue workload, more frequent, by name. It also selects the themes
-	// Floods, Groups, LargeGroups, Operators, Compression, Rates, Ownership, Cluster, Signals, Reverts, Distributions, LongCalls and LongClaims.
+	// Floods, Groups, LargeGroups, Operators, Compression, Rates, Ownership, Cluster, Signals, Reverts, Distributions, Tenants, LongCalls
+	// and LongClaims.
 	Often []string
 	// Skip lists request faults to omit, numbered from 1 in the order in which they occur.
 	Skip []int
