@@ -194,6 +194,9 @@ func (g *claimGroup) reportSaturation(ctx context.Context, turn *segmentTurn) {
 	if g.competesForChains() { // the backlog of a burst may last for minutes, in which each poll would read the empty successors too
 		maxSilence /= 2
 	}
+	if g.triedChaining { // what the turns can move does not depend on the size of a claim
+		tolerated = queue.Offset(cursors.SteadyChainsPerSecond * max(lag, saturatedLag).Seconds())
+	}
 	if g.triedDistribution { // that keeps the lag short, so the rate of the sends decides
 		maxSilence = steadySendGap
 		tolerated = queue.Offset(float64(tolerated) * max(lag.Seconds(), 0))

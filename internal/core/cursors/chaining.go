@@ -26,6 +26,8 @@ const (
 	// MaxChainsPerStep is as many keys as fit into one transaction, and MaxChainsPerTurn as many as a turn can pay for.
 	MaxChainsPerStep = maxNewRecords / 3
 	MaxChainsPerTurn = chainingUnits / unitsPerNewChain
+	// SteadyChainsPerSecond is how many chains the turns create if each serves few messages, and soon takes as many writes again.
+	SteadyChainsPerSecond = MaxChainsPerTurn * 2 / 3
 	// manyChains is the number from which most new messages need a chain sooner or later, either to wait or to run.
 	manyChains = 16
 	// minMessagesPerChain is how many messages the keys of a backlog must have on average. With fewer, their chains would take more writes
@@ -175,8 +177,8 @@ func (c *Chaining) End(ctx context.Context, first *record.Cursor, continues, alo
 	}
 	if continues {
 		units := c.units
-		if !c.repeated { // such a chain serves few messages, and soon takes as many writes again
-			units += units / 2
+		if !c.repeated {
+			units = units * MaxChainsPerTurn / SteadyChainsPerSecond
 		}
 		pause := min(max(time.Duration(units)*time.Second/chainingUnits, minChainingInterval), DistributionLease)
 		d = record.Distribution{State: record.DistributionBegun, At: c.began.Add(pause - DistributionLease)}
