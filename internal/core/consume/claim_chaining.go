@@ -152,7 +152,7 @@ func (g *claimGroup) moveBacklog(ctx context.Context, turn *segmentTurn, c *curs
 		return false, err
 	}
 
-	if !repeated && idle { // a blocked backlog moves within seconds, and would block the successors too
+	if !repeated && idle && g.competesForChains() { // a blocked backlog moves within seconds, and would block the successors too
 		g.reportSaturation(ctx, turn)
 	}
 

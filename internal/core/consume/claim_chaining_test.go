@@ -1,6 +1,7 @@
 package consume_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
@@ -127,6 +129,74 @@ func TestNewTenantPassesBusyOnes(t *testing.T) {
 	})
 }
 
+func TestStoreCallsOfSteadySends(t *testing.T) {
+	eachKeyedKind(t, func(t *testing.T, change func(*record.Subscription)) {
+		withChains(t, change, func(t *testing.T, b *contendedBacklog) {
+			b.Advance(time.Second)
+			b.AddKeys(b.seg, false, "new1")
+			turn := "get cursor 2, get head 2, get payload 1, put chain 1, put cursor 1, put due 2, %squery chain 1, query cursor 1, query due 2, take 5, transact 1"
+			shards := ""
+			if b.m.Subscriptions["sub"].OrderedByKey() {
+				shards = "query 18, "
+			}
+			b.WantOps("a turn", fmt.Sprintf("delete due 1, "+turn, shards), func() { b.WantClaim("from its new chain", 1, "new1") })
+			b.AddKeys(b.seg, false, "a6 other1")
+			poll := consume.ClaimRequest{Topic: "a", MaxMessages: 1, FreeSlots: new(1)}
+			b.WantOps("a poll", "get cursor 1, get head 1, query due 1", func() { wantCount(t, "before the next turn", b.ClaimWith(poll), 0) })
+			b.Advance(time.Second)
+			b.WantClaim("after the next turn", 2, "other1")
+		})
+	})
+}
+
+// lostEntries hides each entry of the index from a Get, as if competing claims had just deleted it. It counts those calls.
+type lostEntries struct {
+	meta.Store
+	gets *int
+}
+
+func (s lostEntries) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
+	item, err := s.Store.Get(ctx, key)
+	if _, isEntry := item.Record.(*record.LeafDue); isEntry {
+		*s.gets++
+		return meta.Item{}, &queue.Error{Op: "get", Kind: queue.KindNotFound}
+	}
+	return item, err
+}
+
+func TestPollLeavesAPageOfTheIndexToThoseAhead(t *testing.T) {
+	withChains(t, limitToOne, func(t *testing.T, b *contendedBacklog) {
+		for i := range 18 { // a page of outdated entries
+			b.Put(&record.LeafDue{Subscription: b.m.Subscriptions["sub"].ID, Segment: b.seg.ID, At: b.Millis(), Leaf: string(record.ChainOf(uint64(i + 1)))})
+		}
+		b.Advance(time.Second)
+		b.Ack("a", b.held[:1])
+		gets := 0
+		b.Service = processOnDynamoDB(b.Fixture, lostEntries{b.Meta, &gets})
+		b.WantClaim("on the next page", 1, "a1")
+		if gets != 2 {
+			t.Errorf("the claim has checked %d entries, want 2", gets)
+		}
+	})
+}
+
+func TestSuccessorsShareOneReadOfAContendedAncestor(t *testing.T) {
+	withChains(t, limitToOne, func(t *testing.T, b *contendedBacklog) {
+		b.m = publish(b.Fixture, splitSegment(b.Fixture, b.m, b.seg))
+		for _, seg := range b.m.Open {
+			b.AddKeys(seg, false, "a6")
+		}
+		b.Advance(cursors.DistributionLease + cursors.DistributionTime)
+		b.WantClaim("to fill the caches", 1, "")
+		b.Service.Repeatable = true // so that the ancestor's turn does not come between those of its successors
+		b.WantOps("a poll", "get 2, get all chain 2, get cursor 2, get head 4, query 8, query chain 2, query cursor 3, query due 1", func() {
+			b.WantClaim("at the limit", 1, "")
+		})
+		b.Ack("a", b.held[1:2])
+		b.WantClaim("after an ack in the ancestor", 1, "b1")
+	})
+}
+
 func TestFastOrderedJobsGetNoChains(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		b := newContendedBacklog(t, nil, orderByKey, tenantJobs())
@@ -152,7 +222,8 @@ func TestChainingKeepsEachTenantsJobsInTurnAfterAFault(t *testing.T) {
 				b.Ack("a", running)
 				b.Advance(cursors.DistributionLease)
 				running = b.claimAll(1)
-				if all = append(all, running...); len(running) != tenants && len(all) < tenants*jobsOfTenant {
+				all = append(all, running...)
+				if len(running) != tenants && len(all) < tenants*jobsOfTenant {
 					t.Fatalf("%d jobs are running, want %d", len(running), tenants)
 				}
 				round := queue.Offset(len(all)/tenants - 1)

@@ -53,6 +53,14 @@ func (v variant) runSlowJobs(t *testing.T, load string, mostPrice float64) *lamb
 	return r
 }
 
+// wantSlowJobs is runSlowJobs for a backlog, which must also reach a number of jobs a second.
+func (v variant) wantSlowJobs(t *testing.T, load string, leastRate, mostPrice float64) {
+	t.Helper()
+	if rate := v.runSlowJobs(t, slowBacklog+load, mostPrice).BacklogRate(); rate < leastRate {
+		t.Errorf("%.1f jobs a second, want at least %.1f", rate, leastRate)
+	}
+}
+
 // wantIdealRate requires a share of idealRate.
 func wantIdealRate(t *testing.T, r *lambdasim.Result, share float64) {
 	t.Helper()
@@ -117,10 +125,7 @@ func TestSendsBehindABlockedBacklogCauseNoSplit(t *testing.T) {
 }
 
 func TestLimitThatIsAddedLater(t *testing.T) {
-	r := variantOf("harsh", seed.Value(t)).runSlowJobs(t, slowBacklog+busyTenants+`-backlog 4000 -update-at 15s -update {"max_in_flight_per_key":2}`, 15)
-	if rate := r.BacklogRate(); rate < 40 {
-		t.Errorf("%.1f jobs a second, want at least 40", rate)
-	}
+	variantOf("harsh", seed.Value(t)).wantSlowJobs(t, busyTenants+`-backlog 4000 -update-at 15s -update {"max_in_flight_per_key":2}`, 40, 15)
 }
 
 func TestSpareWorkersDoNotSlowBusyTenants(t *testing.T) {
@@ -132,13 +137,14 @@ func TestSpareWorkersDoNotSlowBusyTenants(t *testing.T) {
 	}
 }
 
-// Both fleets run 100 jobs that outlast the measurement, and extend their claims. Only in the second do further jobs wait.
+// Both fleets run 40 jobs that outlast the measurement, and extend their claims. Only in the second do further jobs wait.
 func TestWorkersAtTheLimitAreAlmostAsCheapAsIdleOnes(t *testing.T) {
-	const fleet = "-rate 0 -calm 0s -duration 10s -batch 10 -drain 3m -await-acks -work 20m -workers 200 -handlers 4 -keys 50 "
+	const fleet = "-rate 0 -calm 0s -duration 10s -batch 10 -drain 2m -work 20m -workers 200 -handlers 4 -keys 20 "
 	v := variantOf("harsh", seed.Value(t))
-	idle, blocked := v.simulate(t, fleet+"-backlog 100").From(time.Minute), v.simulate(t, "%s", fleet+twoPerKey+"-backlog 1000").From(time.Minute)
-	t.Logf("%+v; idle: %+v", blocked.Table, idle.Table)
-	if 2*blocked.Table.Requests > 3*idle.Table.Requests { // a poll reads the index too
-		t.Errorf("%d table requests, and %d when idle", blocked.Table.Requests, idle.Table.Requests)
+	idle := v.simulate(t, fleet+"-backlog 40 -await-acks").Between(time.Minute, 2*time.Minute).Table
+	blocked := v.simulate(t, "%s", fleet+twoPerKey+"-backlog 400").Between(time.Minute, 2*time.Minute).Table
+	t.Logf("%+v; idle: %+v", blocked, idle)
+	if blocked.Requests > 2*idle.Requests { // a poll makes three reads instead of two, and each chain is extended and indexed separately
+		t.Errorf("%d table requests, and %d when idle", blocked.Requests, idle.Requests)
 	}
 }
