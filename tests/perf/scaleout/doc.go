@@ -18,6 +18,9 @@
 //	SPILLWAY_SCALEOUT_WARMUP   seconds of load before those (1); use 5 for a version that gives only busy segments an owner
 //	SPILLWAY_SCALEOUT_BINARY   absolute path of a spillway program to run, instead of building this checkout
 //
+// TestSlowJobs compares slow jobs with and without a limit per key or ordering, on one server. It needs the tag postgres, and its full run
+// takes a quarter of an hour, so it also needs -timeout 30m.
+//
 // TestRoundTripsOfAQuietMessage, which also needs the tag postgres, limits the round trips to the database before a delivery.
 // With -v it prints their statements.
 package scaleout
