@@ -68,9 +68,12 @@ func TestBacklogOfLimitedKeysHoldsUpNoOtherKey(t *testing.T) {
 		if commits := f.wantQuiet("first"); commits != 1 {
 			t.Errorf("right after the campaign, the claim made %d commits, want 1", commits)
 		}
-		// Simulated time stands still, so only their number limits the splits.
-		if commits := f.wantQuiet("second"); commits != cursors.MaxAttempts+1 {
-			t.Errorf("while chains are being built, the claim made %d commits, want %d", commits, cursors.MaxAttempts+1)
+		want := int64(1) // a server leaves the backlog in the first record
+		if f.Consume.TuneForDynamoDB {
+			want += cursors.MaxAttempts // simulated time stands still, so only their number limits the splits
+		}
+		if commits := f.wantQuiet("second"); commits != want {
+			t.Errorf("the next claim made %d commits, want %d", commits, want)
 		}
 
 		f.send(1, "third")
