@@ -130,7 +130,7 @@ func (k kind) admission() (flags string) {
 func maxSize(l lambdasim.Load) (jobs, rate int) {
 	switch {
 	case l.Work >= slowWork:
-		return 1500, int(1200 / (steadyRounds * l.Work.Seconds()))
+		return 3000, int(1200 / (steadyRounds * l.Work.Seconds()))
 	case l.Handlers == 1 || l.Trigger != nil || !l.Ordered && l.JobsPerKey() > 0:
 		return 1500, 100
 	case l.Ordered || l.Results:
@@ -219,11 +219,12 @@ func claimTime(l lambdasim.Load) time.Duration {
 
 func TestGeneratedLoadsAreValidAndCoverEveryDimension(t *testing.T) {
 	var all strings.Builder
-	var spareFleets, slowLimits int
+	var spareFleets, slowLimits, mostJobs int
 	for index := range 300 {
 		s := generate(t, 1, index)
 		if l := parse(t, s.flags()); l.JobsPerKey() > 0 && l.Backlog > 0 && l.Work >= slowWork {
 			slowLimits++
+			mostJobs = max(mostJobs, min(handlers(l), l.Keys*l.JobsPerKey()))
 			if handlerRate(l) > 2*sustainableRate(l) {
 				spareFleets++
 			}
@@ -237,6 +238,9 @@ func TestGeneratedLoadsAreValidAndCoverEveryDimension(t *testing.T) {
 	}
 	if spareFleets < 5 || slowLimits-spareFleets < 5 {
 		t.Errorf("of %d backlogs of slow jobs with a limit or an order, %d have far more handlers than the keys allow; want both kinds", slowLimits, spareFleets)
+	}
+	if mostJobs < 400 {
+		t.Errorf("at most %d slow jobs with a limit or an order can run at once, too few to overload a cursor", mostJobs)
 	}
 	for _, setting := range []string{`"max_in_flight_per_key":1}`, `"max_in_flight_per_key":10`, `"fair":true} -ordered`, `,"fair":true`, `"batch_size"`, `"async"`} {
 		if !strings.Contains(all.String(), setting) {
