@@ -128,7 +128,8 @@ func TestDispatcherLosesNoJobOfAChainAfterAFault(t *testing.T) {
 				}
 				before := slices.Clone(next)
 				for _, m := range running {
-					if next[m.Offset%tenants]++; m.Offset/tenants != before[m.Offset%tenants] {
+					next[m.Offset%tenants]++
+					if m.Offset/tenants != before[m.Offset%tenants] {
 						t.Fatalf("round %d has the jobs %v", round, consumetest.Offsets(running))
 					}
 				}
