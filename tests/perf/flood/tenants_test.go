@@ -71,11 +71,11 @@ func wantIdealRate(t *testing.T, r *lambdasim.Result, share float64) {
 	}
 }
 
-// wantPromptRefills allows a poll interval for the median, and the longest one for nearly all.
+// wantPromptRefills allows one poll interval for the median, and four for nearly all. The first jobs of a backlog also wait for its move to chains.
 func wantPromptRefills(t *testing.T, r *lambdasim.Result) {
 	t.Helper()
-	if p50, p99 := r.Jobs.Refill.Percentile(50), r.Jobs.Refill.Percentile(99); len(r.Jobs.Refill) == 0 || p50 > 500*time.Millisecond || p99 > 5*time.Second {
-		t.Errorf("%d free places were filled after p50 %v, p99 %v", len(r.Jobs.Refill), p50, p99)
+	if p50, p95 := r.Jobs.Refill.Percentile(50), r.Jobs.Refill.Percentile(95); len(r.Jobs.Refill) == 0 || p50 > 500*time.Millisecond || p95 > 2*time.Second {
+		t.Errorf("%d free places were filled after p50 %v, p95 %v", len(r.Jobs.Refill), p50, p95)
 	}
 }
 
@@ -85,17 +85,18 @@ func TestBusyTenantsUseTheFleet_Smoke(t *testing.T) {
 }
 
 func TestSlowJobsOfManyKeys(t *testing.T) {
-	prices := map[string]float64{"-ordered -work 10s -workers 100 -handlers 32 -keys 500 -backlog 5000": 25}
+	type target struct{ share, price float64 }
+	loads := map[string]target{"-ordered -work 10s -workers 100 -handlers 32 -keys 500 -backlog 5000": {0.92, 25}}
 	if full() {
-		prices[twoPerKey+busyTenants+"-backlog 4000"] = 15
-		prices[twoPerKey+busyTenants+"-backlog 3000 -work 60s"] = 36
-		prices[`-subscription {"max_in_flight_per_key":2,"fair":true} `+busyTenants+"-backlog 4000"] = 15
+		loads[twoPerKey+busyTenants+"-backlog 4000"] = target{0.92, 15}
+		loads[twoPerKey+busyTenants+"-backlog 3000 -work 60s"] = target{0.95, 36}
+		loads[`-subscription {"max_in_flight_per_key":2,"fair":true} `+busyTenants+"-backlog 4000"] = target{0.92, 15}
 	}
-	for load, price := range prices {
+	for load, want := range loads {
 		t.Run(load, func(t *testing.T) {
 			eachVariant(t, func(t *testing.T, v variant) {
-				r := v.runSlowJobs(t, slowBacklog+load, price)
-				wantIdealRate(t, r, 0.92)
+				r := v.runSlowJobs(t, slowBacklog+load, want.price)
+				wantIdealRate(t, r, want.share)
 				wantPromptRefills(t, r)
 			})
 		})
