@@ -142,7 +142,8 @@ func (g *claimGroup) moveBacklog(ctx context.Context, turn *segmentTurn, c *curs
 		case 1:
 			idle, errs[i] = g.hasIdleWorkers(ctx, turn)
 		default:
-			if errs[i] = turn.distributed.read(ctx, g.s, g.sub, turn.view, turn.first); errs[i] == nil {
+			errs[i] = turn.distributed.read(ctx, g.s, g.sub, turn.view, turn.first)
+			if errs[i] == nil {
 				repeated, errs[i] = c.HasRepeatedKeys(ctx, turn.first)
 			}
 		}
@@ -183,16 +184,17 @@ func (g *claimGroup) moveBacklog(ctx context.Context, turn *segmentTurn, c *curs
 	return !done || idle && !alone && c.ExpectsMore(chains), err
 }
 
-// hasIdleWorkers reports whether no leaf has been waiting for a claim. Otherwise there are few polls, and a new key must not queue behind those leaves.
+// hasIdleWorkers reports whether hardly any leaf has been waiting for a claim. Otherwise there are few polls, and a new key must not queue behind
+// those leaves. A few old entries prove nothing, because claims leave outdated ones to each other.
 func (g *claimGroup) hasIdleWorkers(ctx context.Context, turn *segmentTurn) (bool, error) {
 	q := record.LeavesDue(g.sub.ID, turn.seg.ID)
-	q.Limit, q.IncludeDamaged = 1, true
+	q.Limit, q.IncludeDamaged = maxUnrenewed, true
 	page, err := g.s.Meta.Query(ctx, q)
-	if err != nil || len(page.Items) == 0 {
+	if err != nil || len(page.Items) < maxUnrenewed {
 		return true, err
 	}
-	oldest, ok := page.Items[0].Record.(*record.LeafDue)
-	return !ok || cursors.Waited(g.sub, oldest, g.now) <= maxIdleWait, nil
+	last, ok := page.Items[maxUnrenewed-1].Record.(*record.LeafDue)
+	return !ok || cursors.Waited(g.sub, last, g.now) <= maxIdleWait, nil
 }
 
 // skipNewMessages turns new messages into waiting ones, until the first record has the given number of those.

@@ -173,6 +173,9 @@ func (s *Service) cursorUnits(ctx context.Context, sub *record.Subscription, id 
 	if err != nil {
 		return 0
 	}
+	if sub.TracksKeys() && cursors.IsChaining(cur, s.Clock.Millis()) { // the first record is large only during a turn
+		return claims / cursors.SteadyChainsPerSecond * segment.MinSplitUnits
+	}
 	if cur.Leaves.End == 0 { // in leaves, each message may need updates of its own
 		claims *= float64(len(cur.Claims)) / float64(max(1, cur.InFlight()))
 	}
