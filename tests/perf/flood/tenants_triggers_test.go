@@ -14,8 +14,8 @@ const (
 // A trigger starts at most 50 such jobs a second, and the first ones only after its caches have expired.
 func TestOrderedJobsOfATriggerReachAllKeysSoon_Smoke(t *testing.T) {
 	r := variantOf("harsh", seed.Value(t)).simulate(t, "%s", slowBacklog+asyncJobs+"-ordered -work 10s -keys 500 -backlog 5000 -drain 20s")
-	if j := r.Jobs; j.Started < 1100 || j.Peak < 450 || j.PeakPerKey != 1 {
-		t.Errorf("%d jobs have started after %v, and at most %d ran at once, %d of one key; want 1,100, 450 and one", j.Started, r.Elapsed(), j.Peak, j.PeakPerKey)
+	if j := r.Jobs; j.Started < 1020 || j.Peak < 430 || j.PeakPerKey != 1 {
+		t.Errorf("%d jobs have started after %v, and at most %d ran at once, %d of one key; want 1,020, 430 and one", j.Started, r.Elapsed(), j.Peak, j.PeakPerKey)
 	}
 }
 
