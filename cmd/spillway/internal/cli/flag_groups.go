@@ -157,7 +157,8 @@ func flagGroups() map[string][]flagGroup {
 				"topics", "producers", "keyed", "delayed", "compressible", "by-reference", "segments", "keep-consumed",
 			}},
 			{title: "Consumers", flags: []string{
-				"groups", "workers", "handler-time", "claim", "piggyback-acks", "poll-pause", "poll-pause-after", "replays", "forwards", "envelopes",
+				"groups", "workers", "handler-time", "max-in-flight-per-key", "claim", "piggyback-acks",
+				"poll-pause", "poll-pause-after", "replays", "forwards", "envelopes",
 			}},
 			{title: "Asynchronous triggers", flags: []string{"trigger-mode", "running-jobs", "extensions"}},
 			{title: "Settings of the stack", flags: []string{

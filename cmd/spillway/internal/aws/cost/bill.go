@@ -155,6 +155,8 @@ func (e *Estimator) functionsBill(ctx context.Context, w Workload) (*Bill, error
 		u, waiting, err = e.fanOutUsage(ctx, w, idle.waitPrices)
 	case w.Async:
 		u, err = e.usageWithJobs(ctx, w)
+	case w.LimitPerKey > 0:
+		u, waiting, err = e.usageWithLimit(ctx, w, idle.waitPrices)
 	default:
 		u, waiting, err = e.consumedUsage(ctx, w, idle.waitPrices, evenGaps())
 	}
@@ -203,7 +205,7 @@ func functionParts(w Workload, u *Usage) []Part {
 	switch {
 	case u.forwarded != nil:
 		return append(parts, u.forwarded.part(w))
-	case u.jobs != nil:
+	case w.Async:
 		return append(parts, u.jobs.part(w))
 	}
 	return parts

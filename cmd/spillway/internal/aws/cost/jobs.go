@@ -59,7 +59,7 @@ func (w *Workload) runningJobs() int { return int(math.Round(w.Rate * w.HandlerT
 
 // jobsPerWake returns how many jobs become startable at once: those of a produce call, or the one that a settle makes room for.
 func (w *Workload) jobsPerWake() int {
-	if w.RunningJobs > 0 {
+	if w.RunningJobs > 0 || w.LimitPerKey > 0 {
 		return 1
 	}
 	return w.callMessages()
@@ -85,10 +85,20 @@ type jobUsage struct {
 func (e *Estimator) usageWithJobs(ctx context.Context, w Workload) (*Usage, error) {
 	key := w.withoutPrices()
 	key.HandlerTime, key.Async, key.RunningJobs = w.HandlerTime, true, w.RunningJobs
+	if w.LimitPerKey > 0 { // the keys' places bound the running jobs, and a backlog keeps them in use
+		key.LimitPerKey, key.keys = w.limitOfSample()
+		key.Keyed, key.Segments, key.RunningJobs = true, 1, key.LimitPerKey*key.keys
+		key.HandlerTime = time.Duration(float64(key.RunningJobs) / key.Rate * float64(time.Second))
+	}
 	jobs, err := e.jobs.get(key, func() (*jobUsage, error) { return measureJobs(ctx, key) })
 	if err != nil {
 		return nil, fmt.Errorf("run asynchronous jobs: %w", err)
 	}
+	return e.usageWith(ctx, w, jobs)
+}
+
+// usageWith returns the usage of the usual run, with a sample of jobs in place of its workers.
+func (e *Estimator) usageWith(ctx context.Context, w Workload, jobs *jobUsage) (*Usage, error) {
 	stored, err := e.usage(ctx, w)
 	if err != nil {
 		return nil, err
@@ -105,7 +115,7 @@ func (u *jobUsage) runs(w Workload, stored *Usage) []topicRun {
 	extensions.Consume, extensions.Messages = u.extend, u.extend.Calls
 	return []topicRun{
 		{workload: w, usage: &jobs, consumed: float64(w.Groups)},
-		{workload: w, usage: &extensions, consumed: float64(w.Groups * w.Extensions)},
+		{workload: w, usage: &extensions, consumed: float64(w.Groups) * w.extensionsPerJob()},
 	}
 }
 
@@ -194,11 +204,13 @@ func measureJobs(ctx context.Context, w Workload) (*jobUsage, error) {
 	return u, err
 }
 
+func newRandom() *rand.Rand { return rand.New(rand.NewPCG(1, 1)) } // #nosec G404 -- repeatable
+
 func newJobRun(ctx context.Context, w Workload, maxInterval time.Duration) (*jobRun, error) {
 	w.Groups, w.API, w.Producers = 1, Native, 0
 	r := &jobRun{
 		simulation: newSimulation(w), interval: time.Duration(min(1/w.Rate, maxInterval.Seconds()) * float64(time.Second)),
-		random: rand.New(rand.NewPCG(1, 1)), // #nosec G404 -- repeatable
+		random: newRandom(),
 	}
 	if err := r.prepare(ctx); err != nil {
 		return nil, err
@@ -242,6 +254,9 @@ func (r *jobRun) replaceJobs(ctx context.Context, n int) error {
 	waiting := n
 	if r.RunningJobs > 0 { // a backlog remains after the dispatcher has used up the concurrency
 		waiting = r.RunningJobs - len(r.running) + 1
+	}
+	if r.LimitPerKey > 0 {
+		waiting += r.RunningJobs * jobsPerPlace
 	}
 	if err := r.sendUntil(ctx, r.started+waiting); err != nil {
 		return err

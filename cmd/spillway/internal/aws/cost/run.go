@@ -54,7 +54,7 @@ type Usage struct {
 	// Dispatching is the average step of the dispatcher, and Destination the usage of one destination.
 	Dispatching Dispatching `json:"dispatching,omitzero"`
 	Destination *Usage      `json:"destination,omitempty"`
-	// Jobs is the number of jobs that Consume is for, if the workload has an asynchronous trigger.
+	// Jobs is the number of jobs that Consume is for, if the workload has an asynchronous trigger or a limit per key.
 	Jobs int64 `json:"jobs,omitempty"`
 	// ObjectByteHours and TableByteHours sum the size of each object and record times the hours until its deletion or expiry.
 	ObjectByteHours float64 `json:"object_byte_hours"`
@@ -72,7 +72,7 @@ type Usage struct {
 	// With forwards, destination is the workload of Destination, and forwarded the dispatcher's run.
 	destination Workload
 	forwarded   *forwardUsage
-	// jobs is the run of an asynchronous trigger.
+	// jobs is the run of those jobs.
 	jobs *jobUsage
 }
 
@@ -355,8 +355,9 @@ func (v *simulation) prepare(ctx context.Context) error {
 	if _, _, err := v.unmetered.Topics.Create(ctx, topicName, config); err != nil {
 		return err
 	}
+	limited := topics.SubscriptionConfig{MaxInFlightPerKey: v.LimitPerKey}
 	for g := range v.Groups {
-		if _, _, err := v.unmetered.Topics.CreateSubscription(ctx, topicName, groupName(g), topics.SubscriptionConfig{}, topics.Start{}); err != nil {
+		if _, _, err := v.unmetered.Topics.CreateSubscription(ctx, topicName, groupName(g), limited, topics.Start{}); err != nil {
 			return err
 		}
 	}
@@ -460,6 +461,9 @@ func (w *Workload) delayOf(k int) time.Duration {
 func (w *Workload) keyOf(k int) []byte {
 	if !w.Keyed {
 		return nil
+	}
+	if w.keys > 0 {
+		k %= w.keys
 	}
 	return binary.BigEndian.AppendUint64(nil, uint64(k))
 }

@@ -39,6 +39,8 @@ type Workload struct {
 	Workers int `json:"workers"`
 	// HandlerTime is the mean time that a handler takes. A worker handles the messages of a claim concurrently.
 	HandlerTime time.Duration `json:"-"`
+	// LimitPerKey, if not 0, is the subscriptions' max_in_flight_per_key. Each key then has jobs that wait for it.
+	LimitPerKey int `json:"max_in_flight_per_key,omitempty"`
 	// Async replaces the workers of each subscription with an asynchronous trigger. Its jobs take HandlerTime, and each extends
 	// its claim Extensions times.
 	Async      bool `json:"async,omitempty"`
@@ -79,6 +81,8 @@ type Workload struct {
 	batchesPerClaim float64
 	// batchesPerStep, if not 0, is the average number of batches that the destination of a forward gets at once.
 	batchesPerStep float64
+	// keys, if not 0, is the number of keys that the messages share.
+	keys int
 }
 
 // The values of Workload.API.
@@ -126,6 +130,7 @@ func (w *Workload) Check() error {
 		{"--forwards", w.Forwards, 0, maxForwards},
 		{"--claim", w.Claim, 0, queue.MaxClaimMessages},
 		{"--workers", w.Workers, 0, maxWorkers},
+		{"--max-in-flight-per-key", w.LimitPerKey, 0, queue.MaxMaxInFlightPerKey},
 		{"--running-jobs", w.RunningJobs, 0, queue.MaxRunningJobs},
 		{"--extensions", w.Extensions, 0, maxExtensions},
 		{"--producers", w.Producers, 0, maxProducers},
@@ -165,7 +170,7 @@ func (w *Workload) Check() error {
 	case w.Server && w.Rate/float64(w.callMessages()) > maxServerCalls:
 		return fmt.Errorf("--rate: with --server, must be at most %d produce requests a second; raise --batch", maxServerCalls)
 	}
-	if err := cmp.Or(w.checkRetention(), w.checkForwards(), w.checkJobs()); err != nil {
+	if err := cmp.Or(w.checkRetention(), w.checkForwards(), w.checkJobs(), w.checkLimit()); err != nil {
 		return err
 	}
 	if commits, _ := w.perRoll(); commits*w.work() > maxWork {

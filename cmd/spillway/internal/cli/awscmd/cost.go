@@ -51,7 +51,7 @@ Workers are assumed to have fast handlers and the SDKs' default settings: they c
 arrived, up to 1,000, and send acks with the next claim. Lambda bills the time that they wait for messages, so
 set --workers. For slow handlers, set --handler-time. If a worker has only one handler, or always has a backlog,
 also set --claim to its concurrency. If the estimate may be more than 25% too low, the output says so.
-The estimate leaves out a limit per key, which about doubles the price of a backlog of slow jobs.
+With --max-in-flight-per-key, each key is assumed to have jobs that wait for that limit.
 
 With --trigger-mode async, an asynchronous trigger replaces the workers, and each message is a job that takes
 --handler-time. Jobs start as they arrive, at --rate. For a backlog that keeps the trigger's concurrency in use,
@@ -127,6 +127,7 @@ on other services. The advice always uses the lean preset, except for the settin
 		"messages per claim (default: those that have arrived, up to 1,000, or 10 with --api sqs; one batch with --server)")
 	fs.IntVar(&f.w.Workers, "workers", 1, "number of worker processes of each subscription; 0 leaves out the cost of waiting")
 	fs.Var(&f.handlerTime, "handler-time", "mean time that a handler takes for a message; does not affect a server's price (default: none)")
+	fs.IntVar(&f.w.LimitPerKey, "max-in-flight-per-key", 0, "the subscriptions' limit per key; needs --handler-time (default: none)")
 	fs.StringVar(&f.triggerMode, "trigger-mode", "sync", "sync prices workers, and a synchronous trigger beside them; async prices an asynchronous trigger")
 	fs.IntVar(&f.w.RunningJobs, "running-jobs", 0, "concurrency of an asynchronous trigger with a backlog; replaces --rate (default: no backlog)")
 	fs.IntVar(&f.w.Extensions, "extensions", 0, "how many times each asynchronous job extends its claim")
@@ -147,6 +148,7 @@ on other services. The advice always uses the lean preset, except for the settin
 	fs.IntVar(&f.w.Processes, "processes", 0, "number of server processes; implies --server (default: 1)")
 	f.stack.register(fs)
 	fs.Lookup("processes").DefValue = ""
+	fs.Lookup("max-in-flight-per-key").DefValue = ""
 	fs.Lookup("claim").DefValue = ""
 	fs.Lookup("running-jobs").DefValue = ""
 	return c
