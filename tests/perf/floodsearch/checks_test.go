@@ -13,6 +13,8 @@ const (
 	recoveryWindow    = 10 * time.Second
 	recoveredSend     = time.Second
 	recoveredDelivery = 5 * time.Second
+	// hotKeyPause is how long one unlucky pause between polls holds up a hot key, and with it the end of a backlog.
+	hotKeyPause = time.Second
 	// maxUnitsPerJob is what a send, a claim and an ack of one message may cost in write units, without its body.
 	maxUnitsPerJob = 10
 	// canceledUnits is the cost of the smallest transaction: two records, at two write units each.
@@ -85,6 +87,10 @@ func checkScaling(base, doubled *lambdasim.Result) error {
 	if l := base.Load; l.Backlog > 0 && l.JobsPerKey() > 0 {
 		// A few dozen jobs of a hot key can decide the time of a backlog, and a larger backlog may draw a larger share of them.
 		share *= min(1, drawnRate(doubled)/drawnRate(base))
+		if l.HotKey > 0 {
+			seconds := 0.9 * float64(base.BacklogJobs) / before
+			share *= seconds / (seconds + hotKeyPause.Seconds())
+		}
 	}
 	if after < share*before {
 		return fmt.Errorf("doubling lowered the throughput from %.1f to %.1f jobs a second, below %.1f", before, after, share*before)

@@ -117,6 +117,25 @@ func TestScalingAllowsOnlyForTheJobsThatAHotKeyDrew(t *testing.T) {
 	}
 }
 
+func TestScalingAllowsOnlyAHotKeyOnePause(t *testing.T) {
+	for name, row := range map[string]struct {
+		flags         string
+		before, after time.Duration
+		fails         bool
+	}{
+		"one pause":     {"-ordered -hot-key 0.2", 3 * time.Second, 4200 * time.Millisecond, false},
+		"longer pause":  {"-ordered -hot-key 0.2", 3 * time.Second, 5200 * time.Millisecond, true},
+		"long run":      {"-ordered -hot-key 0.2", 30 * time.Second, 42 * time.Second, true},
+		"no hot key":    {"-ordered", 3 * time.Second, 4200 * time.Millisecond, true},
+		"unlimited key": {"-hot-key 0.2", 3 * time.Second, 4200 * time.Millisecond, true},
+	} {
+		err := checkScaling(backlogResult(t, row.flags, 200, row.before, 35), backlogResult(t, row.flags, 200, row.after, 35))
+		if (err != nil) != row.fails {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
 func TestBrokenGuaranteesCountAtOnce(t *testing.T) {
 	for name, row := range map[string]struct {
 		fixed, admission       string
