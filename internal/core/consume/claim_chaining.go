@@ -23,6 +23,10 @@ const knownKeysLead = 600 * time.Millisecond
 // minSlowJobs is how many jobs in flight must have proved slow before an ordered subscription's keys move.
 const minSlowJobs = 16
 
+// minLimitedBacklog is how many messages must wait before the first keys of a limited subscription move. Until then a claim takes the messages of
+// all keys in one update, whereas it visits chains one by one.
+const minLimitedBacklog = 256
+
 // maxIdleWait is how long a due leaf can wait although workers are idle, because they pause between polls.
 const maxIdleWait = 3 * time.Second
 
@@ -84,7 +88,7 @@ func (p *plan) stalls() func(context.Context, []record.Chain) (bool, error) {
 	return func(ctx context.Context, chained []record.Chain) (bool, error) {
 		const sample = 6
 		distributed := p.attempt.distributed
-		if len(distributed.Keys) > cursors.MaxOrderedChains {
+		if len(distributed.Keys) > cursors.MaxOrderedChains || p.hasShortLimitedBacklog() {
 			return false, nil
 		}
 		if !p.s.Cursors.WaitsForActiveKeys(p.sub) || cursors.HasSlowJobs(append([]*record.Cursor{p.cur}, distributed.Leaves...), p.pass.now, minSlowJobs) {
@@ -98,6 +102,12 @@ func (p *plan) stalls() func(context.Context, []record.Chain) (bool, error) {
 		})
 		return err == nil && cursors.HasSlowJobs(leaves, p.pass.now, sample/3), err
 	}
+}
+
+// hasShortLimitedBacklog reports whether the first record is all that a limited subscription's cursor needs so far.
+func (p *plan) hasShortLimitedBacklog() bool {
+	leaves := p.cur.Leaves
+	return !p.sub.OrderedByKey() && leaves.End == 0 && leaves.Distribution.State == 0 && maxNewMessages(p.view, p.cur)+unfinishedIn(p.cur) < minLimitedBacklog
 }
 
 // chainBacklog takes a turn at moving the backlog, unless another process does. It updates turn.first in either case.

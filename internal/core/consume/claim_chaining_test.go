@@ -21,12 +21,14 @@ import (
 const tenants, jobsOfTenant = 20, 6
 
 // tenantJobs has the bodies "a0 b0 ... a1 b1 ...".
-func tenantJobs() string {
+func tenantJobs() string { return eachKey(jobsOfTenant, tenantRound()) }
+
+func tenantRound() string {
 	var round []string
 	for i := range tenants {
 		round = append(round, fmt.Sprintf("%c#", 'a'+i))
 	}
-	return eachKey(jobsOfTenant, strings.Join(round, " "))
+	return strings.Join(round, " ")
 }
 
 func limitToOne(s *record.Subscription) { s.MaxInFlightPerKey = 1 }
@@ -206,6 +208,19 @@ func TestFastOrderedJobsGetNoChains(t *testing.T) {
 			t.Errorf("the cursor has %d leaves, want none", n)
 		}
 	})
+}
+
+func TestShortBacklogOfALimitGetsNoChains(t *testing.T) {
+	for jobs, chained := range map[int]bool{12: false, 13: true} { // 240 and 260 messages
+		faketime.Test(t, func(t *testing.T) {
+			b := newContendedBacklog(t, nil, limitToOne, eachKey(jobs, tenantRound()))
+			wantCount(t, "the first jobs", b.Claim("a", tenants), tenants)
+			b.WantClaim("while those run", 1, "")
+			if n := b.CountLeaves(b.m, b.seg); n > 0 != chained {
+				t.Errorf("with %d jobs for each tenant, the cursor has %d leaves", jobs, n)
+			}
+		})
+	}
 }
 
 func TestChainingKeepsEachTenantsJobsInTurnAfterAFault(t *testing.T) {

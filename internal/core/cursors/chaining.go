@@ -26,7 +26,9 @@ const (
 	// MaxChainsPerStep is as many keys as fit into one transaction, and MaxChainsPerTurn as many as a turn can pay for.
 	MaxChainsPerStep = maxNewRecords / 3
 	MaxChainsPerTurn = chainingUnits / unitsPerNewChain
-	// SteadyChainsPerSecond is how many chains the turns create if each serves few messages, and soon takes as many writes again.
+	// shortChainsPerSecond is how many chains the turns create if each serves few messages. With its claim, ack and deletion, one takes 13 write units.
+	shortChainsPerSecond = 75
+	// SteadyChainsPerSecond is the rate of such chains from which a segment is split. It leaves room for bursts and extensions.
 	SteadyChainsPerSecond = MaxChainsPerTurn * 2 / 3
 	// manyChains is the number from which most new messages need a chain sooner or later, either to wait or to run.
 	manyChains = 16
@@ -178,7 +180,7 @@ func (c *Chaining) End(ctx context.Context, first *record.Cursor, continues, alo
 	if continues {
 		units := c.units
 		if !c.repeated {
-			units = units * MaxChainsPerTurn / SteadyChainsPerSecond
+			units = units * MaxChainsPerTurn / shortChainsPerSecond
 		}
 		pause := min(max(time.Duration(units)*time.Second/chainingUnits, minChainingInterval), DistributionLease)
 		d = record.Distribution{State: record.DistributionBegun, At: c.began.Add(pause - DistributionLease)}

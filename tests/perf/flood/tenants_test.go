@@ -125,6 +125,11 @@ func TestSendsBehindABlockedBacklogCauseNoSplit(t *testing.T) {
 	}
 }
 
+// Nearly every job needs a chain of its own, so the write units of the segment's partition key allow 77 a second.
+func TestBacklogOfKeysThatDoNotRepeat(t *testing.T) {
+	variantOf("harsh", seed.Value(t)).wantSlowJobs(t, twoPerKey+"-work 1s -workers 50 -handlers 4 -keys 20000 -backlog 2000", 67, 20)
+}
+
 func TestLimitThatIsAddedLater(t *testing.T) {
 	variantOf("harsh", seed.Value(t)).wantSlowJobs(t, busyTenants+`-backlog 4000 -update-at 15s -update {"max_in_flight_per_key":2}`, 40, 15)
 }
