@@ -54,6 +54,8 @@ const (
 	maxDistributionSkips = 860
 	// With manyKeys in those leaves, even a small distribution is cheaper than such claims.
 	manyKeys = 64
+	// So it is with crowdedKeys in flight in the first record or about to be. Their acks would soon throttle it, and their jobs then seem slow.
+	crowdedKeys = 256
 )
 
 // errDistribute interrupts a claim for a distribution.
@@ -263,6 +265,9 @@ func (g *claimGroup) planDistribution(ctx context.Context, source *recordAttempt
 			return none, err
 		}
 		d, selected := p.asDistribution(), limit-p.MessagesLeft
+		if g.sub.OrderedByKey() && selected < least && selected+countKeysInFlight(source) >= crowdedKeys {
+			least = minDistributedLeaves
+		}
 		if selected < least || len(p.view.AgedIn(p.update.Done)) > 0 {
 			break // only an ordinary claim counts aged messages
 		}
@@ -274,6 +279,18 @@ func (g *claimGroup) planDistribution(ctx context.Context, source *recordAttempt
 		limit = selected / 2
 	}
 	return none, nil
+}
+
+// countKeysInFlight counts the keys of a record's claims, which a scan has cached.
+func countKeysInFlight(a *recordAttempt) int {
+	var keys []logview.KeyHash
+	for id := range a.cur.Claims {
+		for _, r := range cursors.HeldBy(a.cur, id) {
+			keys = a.view.CachedKeys(keys, r)
+		}
+	}
+	slices.Sort(keys)
+	return len(slices.Compact(keys))
 }
 
 // asDistribution replaces the plan's claims by the retries that they would become if they were undone.

@@ -157,6 +157,24 @@ func TestContentionDistributesOnlyWhereItHelps(t *testing.T) {
 	}
 }
 
+func TestFewFreeKeysAreDistributedIfManyAreInFlight(t *testing.T) {
+	const freeKeys = 20
+	for inFlight, want := range map[int]record.DistributionState{200: record.DistributionAbandoned, 250: record.DistributionWritten} {
+		faketime.Test(t, func(t *testing.T) {
+			b := newContendedBacklog(t, nil, orderByKey, strings.Repeat(eachKey(inFlight+freeKeys, "#key"), 3))
+			for range inFlight / 50 {
+				wantCount(t, "the first jobs", b.Claim("a", 50), 50)
+			}
+			b.Must(b.contend())
+			if got := b.state(); got != want {
+				t.Errorf("with %d keys in flight, the state of the distribution is %d, want %d", inFlight, got, want)
+			}
+			wantCount(t, "the free keys", slices.Concat(b.held, b.claimAll(1)), freeKeys)
+			b.WantValidCursors(b.m)
+		})
+	}
+}
+
 func TestLargeClaimsPreventADistribution(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		b := newContendedBacklog(t, nil, nil, eachKey(500, "-#"))
