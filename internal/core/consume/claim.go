@@ -123,6 +123,9 @@ func (c *claimPass) scanTopic(ctx context.Context) {
 		c.promoteDelayed(ctx)
 	}
 
+	// Ordering on DynamoDB: a pass that meets throttling leaves the store's capacity to acks and extensions.
+	ctx = c.watchThrottling(ctx)
+
 	// The loop repeats only for a subscription that reads archived segments, which it sees a few at a time.
 	c.s.Cursors.LoadDrained(c.sub)
 	for !c.superseded && len(c.claims) == 0 && ctx.Err() == nil {

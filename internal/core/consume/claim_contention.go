@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
@@ -68,6 +69,21 @@ type contention struct {
 	yields int
 	// lastBackoff is the limit of the backoff before this pass, or 0. minBackoff is the least limit of the next one.
 	lastBackoff, minBackoff time.Duration
+	// throttled is nil unless watchThrottling applies. It is set by the first throttled attempt of a store call.
+	throttled *atomic.Bool
+	// gaveWay is set if such an attempt has ended the pass.
+	gaveWay bool
+}
+
+// watchThrottling makes an ordered long poll notice throttling that the driver's retries hide. Such a poll may read a cursor dozens of times, so a
+// large fleet would otherwise keep it throttled until calls fail, and those of acks as often as its own.
+func (c *claimPass) watchThrottling(ctx context.Context) context.Context {
+	if !c.s.TuneForDynamoDB || !c.mayWait || !c.sub.OrderedByKey() || c.sub.Policy().Dispatched {
+		return ctx
+	}
+	throttled := new(atomic.Bool)
+	c.throttled = throttled
+	return meta.ObserveThrottling(ctx, func(error) { throttled.Store(true) })
 }
 
 // handleConflict follows the failed update of p. cur is the record that it found. It returns nil if the group should plan again, and
@@ -219,6 +235,8 @@ func (g *claimGroup) reportSaturation(ctx context.Context, turn *segmentTurn) {
 // cursor too, because its client would retry sooner than it does.
 func (c *claimPass) noteSegmentResult(err error) {
 	switch {
+	case c.throttled != nil && c.throttled.Load() && (err == nil || errors.Is(err, errYielded)):
+		c.gaveWay, c.yields = true, maxYields
 	case errors.Is(err, errYielded):
 	case err == nil && c.isSurplus():
 		// Few claims in flight mean fast handlers, for which a long sleep would take away too many of the workers.
@@ -252,6 +270,8 @@ func (c *claimPass) isSurplus() bool {
 // Otherwise all surplus polls would soon be awake again, and compete for the next key that is unblocked.
 func (p *longPoll) backOff(ctx context.Context, pass *claimPass) (slept bool) {
 	switch {
+	case pass.gaveWay:
+		p.lastBackoff = min(max(throttledBackoff, backoffFactor*p.lastBackoff), maxBackoff)
 	case pass.distributionPending && !pass.atInFlightLimit:
 		p.lastBackoff = min(max(distributionBackoff, backoffFactor*p.lastBackoff), cursors.DistributionLease)
 	case pass.yields > 0 && pass.outpacedBy > 0: // a burst must find the worker no later than an idle one

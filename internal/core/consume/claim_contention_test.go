@@ -2,6 +2,8 @@ package consume_test
 
 import (
 	"context"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -141,6 +143,57 @@ func TestLongPollReportsOnlyThrottlingThatOutlastsIt(t *testing.T) {
 		teststore.WantCode(t, err, queue.CodeThrottled)
 		if got, err := s.Claim(t.Context(), req); err != nil || len(got.Deliveries) != 1 {
 			t.Errorf("the second long poll returned %d deliveries and %v, want the message", len(got.Deliveries), err)
+		}
+	})
+}
+
+// strainedStore counts the reads of cursors, each of which succeeds only after a throttled attempt.
+type strainedStore struct {
+	meta.Store
+	reads atomic.Int64
+}
+
+func (s *strainedStore) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
+	if strings.HasPrefix(key.PK, "c/") {
+		s.reads.Add(1)
+		meta.NotifyThrottling(ctx, &queue.Error{Op: "read", Kind: queue.KindThrottled})
+	}
+	return s.Store.Get(ctx, key)
+}
+
+func TestOrderedPollGivesWayAtTheFirstThrottledAttempt(t *testing.T) {
+	for name, c := range map[string]struct {
+		change   func(*record.Subscription)
+		wait     time.Duration
+		segments int
+	}{
+		"an ordered long poll":   {orderByKey, 20 * time.Second, 1},
+		"a short poll":           {orderByKey, 0, 4},
+		"an unordered long poll": {func(*record.Subscription) {}, 20 * time.Second, 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			consumetest.InBubble(t, func(t *testing.T, f *consumetest.Fixture) {
+				m := f.CreateTopic("a", 4, func(_ *record.Topic, s *record.Subscription) { c.change(s) })
+				for _, seg := range m.Open {
+					f.AddKeys(seg, false, "key")
+				}
+				store := &strainedStore{Store: f.Meta}
+				got, err := processOnDynamoDB(f, store).Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 10, Wait: c.wait})
+				if n := len(got.Deliveries); err != nil || n != c.segments || store.reads.Load() != int64(c.segments) {
+					t.Errorf("%d deliveries after %d reads of cursors, error %v; want %d of each", n, store.reads.Load(), err, c.segments)
+				}
+			})
+		})
+	}
+}
+
+func TestEmptyOrderedPollBacksOffAfterAThrottledAttempt(t *testing.T) {
+	consumetest.InBubble(t, func(t *testing.T, f *consumetest.Fixture) {
+		f.CreateOrdered(nil)
+		store := &strainedStore{Store: f.Meta}
+		f.Must(processOnDynamoDB(f, store).Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", Wait: 20 * time.Second}))
+		if n := store.reads.Load(); n < 3 || n > 20 { // the pauses are random, and last five seconds on average
+			t.Errorf("%d polls, want about 7", n)
 		}
 	})
 }
