@@ -114,7 +114,8 @@ func (r *jobRun) workUnderLimit(ctx context.Context, jobs, places int) error {
 		}
 		n := r.consume.countDeliveries(got.Deliveries)
 		r.consume.countCall(callOverhead+len(req.Ack)*perMessage, callOverhead+n*(r.inlineBytes()+perMessage))
-		if blocked = n == 0; !blocked {
+		blocked = n == 0
+		if !blocked {
 			d := &got.Deliveries[0]
 			r.running = append(r.running, runningJob{receipt: queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + 1}})
 			r.started++
