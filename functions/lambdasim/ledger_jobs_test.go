@@ -13,7 +13,10 @@ import (
 func TestLedgerMeasuresJobs(t *testing.T) {
 	const size = 20
 	faketime.Test(t, func(t *testing.T) {
-		l := newLedger(Load{Size: size, Queues: 1, Keys: 2, Subscription: client.SubscriptionConfig{MaxInFlightPerKey: new(2)}}, time.Now())
+		l := newLedger(Load{
+			Size: size, Queues: 1, Keys: 2, Subscription: client.SubscriptionConfig{MaxInFlightPerKey: new(2)},
+			Trigger: &client.TriggerConfig{Mode: client.TriggerAsync},
+		}, time.Now())
 		l.setConcurrency(3)
 		send := func(key int) { l.finishSend(l.offer(0, noProducer, []int{key}, 0), nil) }
 		startAfter := func(seconds time.Duration, number int) func(bool) {

@@ -92,7 +92,8 @@ func (g *claimGroup) leavesEntryToOthers(ctx context.Context, turn *segmentTurn,
 	if !g.sharesChains(turn) || d.chain() == "" {
 		return false
 	}
-	awaited := d.leaf == nil && turn.seg.Sealed != 0 // the entry keeps the segment from being drained
+	sealed := turn.seg.Sealed != 0 || turn.view.Head != nil && turn.view.Head.Sealed
+	awaited := d.leaf == nil && sealed // the entry keeps the segment from being drained
 	if !lost && !awaited && turn.emptyLeaves < maxUnrenewed && g.s.random(renewalOneIn) > 0 {
 		return true
 	}
