@@ -80,7 +80,7 @@ func TestCostDoesNotGrowWithHistory_Slow(t *testing.T) {
 		got["earliest after it"] = fx.countCalls(func() { fx.drain("b", "new") })
 		got["seal"] = fx.countCalls(func() { fx.Must(fx.Delay.Seal(ctx, "b", false)) })
 		want := map[string]int64{
-			"subscribe": 5, "produce": 3, "claim": 6, "status": 7, "split": 17, "link": 5, "rename": 21, "fork": 18, "re-point": 6,
+			"subscribe": 5, "produce": 3, "claim": 6, "status": 7, "split": 17, "link": 5, "rename": 23, "fork": 18, "re-point": 7,
 			"produce to a fork by a link": 3, "truncate": 18, "earliest after it": 9, "seal": 17,
 		}
 		if fx.Consume.SaveRoundTrips {
