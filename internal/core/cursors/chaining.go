@@ -23,8 +23,9 @@ const (
 	chainingTime = 400 * time.Millisecond
 	// minChainingInterval lets the messages of steady sends share the writes of a turn.
 	minChainingInterval = 200 * time.Millisecond
-	// MaxChainsPerStep is as many keys as fit into one transaction, and MaxChainsPerTurn as many as a turn can pay for.
+	// MaxChainsPerStep is as many keys as fit into one transaction.
 	MaxChainsPerStep = maxNewRecords / 3
+	// MaxChainsPerTurn is as many keys as a turn can pay for.
 	MaxChainsPerTurn = chainingUnits / unitsPerNewChain
 	// shortChainsPerSecond is how many chains the turns create if each serves few messages. With its claim, ack and deletion, one takes 13 write units.
 	shortChainsPerSecond = 75
