@@ -34,6 +34,17 @@ const (
 	HeaderResultSubscription = "spillway-result-subscription"
 )
 
+// The headers of a job in a job queue.
+const (
+	// HeaderProgress, in a delivery, has the last progress that an earlier attempt has reported, as JSON. It is not stored.
+	HeaderProgress = "spillway-progress"
+	// HeaderJobID, in a redriven job and its result, is the ID that the job had before its first redrive.
+	HeaderJobID = "spillway-job-id"
+)
+
+// MaxProgressBytes limits the progress of a job, as JSON without white space.
+const MaxProgressBytes = 1024
+
 // HeaderContentType is the media type of the body. A raw send and an upload set it from their Content-Type.
 const HeaderContentType = "content-type"
 

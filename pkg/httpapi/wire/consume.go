@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"encoding/json"
 	"strings"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -153,6 +154,18 @@ type ExtendRequest struct {
 	// Message requests the message itself, in ReceiptResult.Message. There must be one receipt, whose claim is live.
 	// VisibilityTimeout may be omitted.
 	Message bool `json:"message,omitempty"`
+	// Progress has the latest progress of some of the receipts' jobs, in a job queue. VisibilityTimeout may be omitted.
+	Progress []JobProgress `json:"progress,omitempty"`
+	// Check only asks which of the receipts' jobs are cancelled. It changes nothing, does not verify the claims, and cannot be combined
+	// with other fields.
+	Check bool `json:"check,omitempty"`
+}
+
+// JobProgress is what a handler has reported about the job of one receipt.
+type JobProgress struct {
+	Receipt string `json:"receipt"`
+	// Value is any JSON value but null, of at most queue.MaxProgressBytes without white space.
+	Value json.RawMessage `json:"value"`
 }
 
 // EndPollResult is the response to DELETE polls/{poll}.
@@ -208,6 +221,9 @@ type ReceiptResult struct {
 	Receipt string `json:"receipt,omitempty"`
 	// Message is the response to ExtendRequest.Message. A large body comes by reference.
 	Message *Message `json:"message,omitempty"`
+	// Cancelled accompanies OK in the response to an extension: the job was cancelled, so its handler should stop. Its worker keeps
+	// extending the claim until then, and then settles it in any way.
+	Cancelled bool `json:"cancelled,omitempty"`
 }
 
 // RecordList is a part of a segment, read as a log.

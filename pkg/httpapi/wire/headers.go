@@ -62,6 +62,8 @@ const (
 	HeaderFreeSlots = "Spillway-Free-Slots"
 	// HeaderNeedsSlots is "true" if a last attempt has limited a response to HeaderFreeSlots, so that further messages may be waiting.
 	HeaderNeedsSlots = "Spillway-Needs-Slots"
+	// HeaderFeatures, in a claim response, lists the subscription's Feature constants, separated by commas. It is absent if there are none.
+	HeaderFeatures = "Spillway-Features"
 	// HeaderKeyInterval, in the response to a claim with HeaderFreeSlots, is like HeaderDeliveryInterval for the rate limit per key.
 	HeaderKeyInterval = "Spillway-Key-Interval"
 	// HeaderPollID, in a claim request, names the long poll, so that a consumer that stops can end its wait. The value is
@@ -121,7 +123,7 @@ func ResponseHeaders() []string {
 	return []string{
 		"Retry-After", HeaderRequestID, HeaderReplayed, HeaderETag, HeaderNextOffset, HeaderEndOfSegment, HeaderSuccessors,
 		HeaderAcked, HeaderEndOfTopic, HeaderPaused, HeaderMore, HeaderDropped, HeaderWarning, HeaderLinger, HeaderDeployment,
-		HeaderHistory, HeaderPrimaryChanged,
+		HeaderHistory, HeaderPrimaryChanged, HeaderFeatures,
 		HeaderPollPause, HeaderPollPauseAfter, HeaderDeliveryInterval, HeaderKeyInterval, HeaderNeedsSlots, HeaderServer, HeaderOwner,
 	}
 }

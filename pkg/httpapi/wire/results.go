@@ -1,5 +1,7 @@
 package wire
 
+import "encoding/json"
+
 // ResultIn is the result of one job, in the request that acknowledges the job. At most one of Body, BodyBase64 and Object is
 // set. With none, the body is empty.
 type ResultIn struct {
@@ -14,11 +16,24 @@ type ResultIn struct {
 	Headers  map[string]string `json:"headers,omitempty"`
 }
 
-// JobResult is the response to GET results/{id}.
+// JobResult is the response to GET results/{id}, and without Result to GET jobs/{id}.
 type JobResult struct {
-	// State is JobPending, JobSucceeded, JobDeadLettered or JobFinished.
+	// State is JobPending, JobSucceeded, JobDeadLettered, JobCancelled or JobFinished.
 	State string `json:"state"`
-	// JobID is the job's ID in its topic. A delayed job has none until it is due.
+	// Phase is set for JobPending: PhaseDelayed, PhaseQueued, PhaseRunning or PhaseRetrying.
+	Phase string `json:"phase,omitempty"`
+	// Key is the job's key, or KeyBase64 if that is not UTF-8.
+	Key       string `json:"key,omitempty"`
+	KeyBase64 string `json:"key_base64,omitempty"`
+	// Attempts counts the deliveries since the job's send or latest redrive, including one that is running.
+	Attempts uint32 `json:"attempts,omitempty"`
+	// Reason is why the job was dead-lettered, or why the last attempt of a pending job failed.
+	Reason string `json:"reason,omitempty"`
+	// Progress is the last value that a handler has reported.
+	Progress json.RawMessage `json:"progress,omitempty"`
+	// DueAt is when a job that is delayed or retrying can be claimed.
+	DueAt Time `json:"due_at,omitzero"`
+	// JobID is the job's current ID in its topic. A delayed job has none until it is due, and a redrive changes it.
 	JobID string `json:"job_id,omitempty"`
 	// Result is set for JobSucceeded.
 	Result *Message `json:"result,omitempty"`
@@ -34,9 +49,20 @@ const (
 	JobSucceeded = "succeeded"
 	// JobDeadLettered means that the job was moved to the dead-letter topic.
 	JobDeadLettered = "dead_lettered"
+	// JobCancelled means that the job was cancelled. It has neither a result nor a dead letter.
+	JobCancelled = "cancelled"
 	// JobFinished means that the job has ended and no result can be found: it was acknowledged without one or removed, or
 	// its result is no longer kept.
 	JobFinished = "finished"
+)
+
+// The values of JobResult.Phase.
+const (
+	PhaseDelayed = "delayed"
+	PhaseQueued  = "queued"
+	PhaseRunning = "running"
+	// PhaseRetrying means that an attempt has failed, and that the next has not begun.
+	PhaseRetrying = "retrying"
 )
 
 // The values of SubscriptionStatus.ResultBlocked, besides those of SubscriptionStatus.DeadLetterBlocked.
@@ -50,6 +76,8 @@ type Totals struct {
 	// Succeeded counts the jobs that a worker or a trigger has acknowledged, with or without a result.
 	Succeeded    uint64 `json:"succeeded"`
 	DeadLettered uint64 `json:"dead_lettered"`
+	// Cancelled counts the cancelled jobs of a job queue.
+	Cancelled uint64 `json:"cancelled,omitempty"`
 	// Removed counts the jobs that have left in any other way: expired, filtered, dropped, purged, skipped or moved by a redrive.
 	Removed uint64 `json:"removed"`
 }

@@ -27,11 +27,12 @@ type Round struct {
 type Totals struct {
 	Succeeded    uint64 `json:"succeeded,omitempty"`
 	DeadLettered uint64 `json:"dead_lettered,omitempty"`
+	Cancelled    uint64 `json:"cancelled,omitempty"`
 	Removed      uint64 `json:"removed,omitempty"`
 }
 
 // Sum returns the number of finished jobs.
-func (t Totals) Sum() uint64 { return t.Succeeded + t.DeadLettered + t.Removed }
+func (t Totals) Sum() uint64 { return t.Succeeded + t.DeadLettered + t.Cancelled + t.Removed }
 
 // CountsJobs reports whether every write that acknowledges or dead-letters messages must include an AddJobs.
 func (s *Subscription) CountsJobs() bool { return s.Round.ID != "" }
@@ -45,11 +46,18 @@ type JobCounts struct {
 	DeadLettered uint64 `json:"dead_lettered,omitempty"`
 	// DelayedDeadLettered counts the delayed messages that a seal has dead-lettered. Unlike the others, they never had an offset.
 	DelayedDeadLettered uint64 `json:"delayed_dead_lettered,omitempty"`
+	// Cancelled counts cancellations as they are confirmed, which may be long before a claim takes the job out of its cursor.
+	// DelayedCancelled counts those of jobs that never had an offset.
+	Cancelled        uint64 `json:"cancelled,omitempty"`
+	DelayedCancelled uint64 `json:"delayed_cancelled,omitempty"`
 }
 
 // Plus returns the sum of two counts.
 func (c JobCounts) Plus(o JobCounts) JobCounts {
-	return JobCounts{c.Succeeded + o.Succeeded, c.DeadLettered + o.DeadLettered, c.DelayedDeadLettered + o.DelayedDeadLettered}
+	return JobCounts{
+		c.Succeeded + o.Succeeded, c.DeadLettered + o.DeadLettered, c.DelayedDeadLettered + o.DelayedDeadLettered,
+		c.Cancelled + o.Cancelled, c.DelayedCancelled + o.DelayedCancelled,
+	}
 }
 
 // JobCounterShards is the number of records over which a round's counts are spread.

@@ -23,6 +23,9 @@ type Subscription struct {
 	CompletionBinding Binding `json:"completion_binding,omitzero"`
 	// Round is zero unless the subscription has a CompletionTopic.
 	Round Round `json:"round,omitzero"`
+	// JobQueue is set at creation for the subscription of a job queue. Its jobs can be cancelled and report progress, and every
+	// outcome is written to the job index.
+	JobQueue bool `json:"job_queue,omitempty"`
 	// Start is the start position that the subscription was created with, in canonical text form. It distinguishes a
 	// repeated create request from a conflicting one.
 	Start string `json:"start,omitempty"`

@@ -1,0 +1,109 @@
+package wire
+
+// A job queue NAME is the topic NAME with the subscription JobQueueSubscription, and the topics that have these suffixes.
+const (
+	JobQueueSubscription = "workers"
+	ResultsSuffix        = ".results"
+	DeadLettersSuffix    = ".dead"
+	CompletionSuffix     = ".done"
+)
+
+// JobQueueConfig is the body of PUT job-queue and POST job-queue/open. Omitted settings take a job queue's defaults at its
+// creation, and are not compared with those of a queue that exists.
+type JobQueueConfig struct {
+	// Topic has the settings of the jobs' topic, and Subscription those of its workers.
+	Topic        TopicConfig        `json:"topic,omitzero"`
+	Subscription SubscriptionConfig `json:"subscription,omitzero"`
+	// Backfill, if set, makes the queue a backfill.
+	Backfill *BackfillConfig `json:"backfill,omitempty"`
+}
+
+// BackfillConfig identifies the fixed list of jobs of a backfill.
+type BackfillConfig struct {
+	// Jobs is the length of the list.
+	Jobs uint64 `json:"jobs"`
+	// Checksum is any text that changes with the list.
+	Checksum string `json:"checksum"`
+	// RetryOf names the backfill whose failures these jobs are. Its result and completion topics are then used.
+	RetryOf string `json:"retry_of,omitempty"`
+}
+
+// JobQueue is the response to PUT job-queue and POST job-queue/open.
+type JobQueue struct {
+	Name            string `json:"name"`
+	Subscription    string `json:"subscription"`
+	ResultTopic     string `json:"result_topic,omitempty"`
+	DeadLetterTopic string `json:"dead_letter_topic,omitempty"`
+	CompletionTopic string `json:"completion_topic,omitempty"`
+	// Backfill is set for a backfill, and RetryOf if that retries the failures of another.
+	Backfill  bool   `json:"backfill,omitempty"`
+	RetryOf   string `json:"retry_of,omitempty"`
+	CreatedAt Time   `json:"created_at"`
+}
+
+// JobQueueStatus is the response to GET job-queue. The counts from NotSent to the totals add up to Jobs, unless the
+// subscription was deleted.
+type JobQueueStatus struct {
+	JobQueue
+	// State is one of the JobQueue constants.
+	State string `json:"state"`
+	// EndedAt is when the end was announced.
+	EndedAt Time `json:"ended_at,omitzero"`
+	// Round is the round that has ended. It is above 1 after a seek, and the totals then cover only that round.
+	Round uint64 `json:"round,omitempty"`
+
+	Jobs uint64 `json:"jobs"`
+	// NotSent counts the jobs of a backfill's list that are not stored yet.
+	NotSent uint64 `json:"not_sent"`
+	// Waiting includes the jobs that are delayed or wait for a retry.
+	Waiting uint64 `json:"waiting"`
+	Running uint64 `json:"running"`
+	Totals
+
+	Problems []Problem `json:"problems,omitempty"`
+}
+
+// The values of JobQueueStatus.State.
+const (
+	// JobQueueOpen means that the queue accepts jobs. A backfill is JobQueueSending instead, until all of its jobs are stored.
+	JobQueueOpen    = "open"
+	JobQueueSending = "sending"
+	// JobQueueRunning means that the topic is sealed, and has unfinished jobs.
+	JobQueueRunning  = "running"
+	JobQueueFinished = "finished"
+	// JobQueueCanceling is followed by JobQueueCanceled when the end is announced.
+	JobQueueCanceling = "canceling"
+	JobQueueCanceled  = "canceled"
+	// JobQueueRemoving means that a removal was interrupted.
+	JobQueueRemoving = "removing"
+	// JobQueueSubscriptionDeleted means that it is no longer known which jobs have finished.
+	JobQueueSubscriptionDeleted = "subscription_deleted"
+)
+
+// CancelResult is the response to POST jobs/{id}/cancel.
+type CancelResult struct {
+	// Cancelled is false if the cancel came too late, because the job had ended in another way. It is true for a repeat.
+	Cancelled bool `json:"cancelled"`
+	// Running says that a worker holds the cancelled job, so that its handler may not have stopped yet.
+	Running bool `json:"running,omitempty"`
+	// State is the job's JobResult.State afterwards.
+	State string `json:"state"`
+}
+
+// RetryResult is the response to POST jobs/{id}/retry.
+type RetryResult struct {
+	// Retried is false unless this request has redriven the job, which must be JobDeadLettered.
+	Retried bool `json:"retried"`
+	// State is the job's JobResult.State afterwards.
+	State string `json:"state"`
+}
+
+// The features of a subscription that workers act on, in HeaderFeatures and in the events of triggers.
+const (
+	// FeatureResults means that the subscription has a result topic, so that what a handler returns is its result.
+	FeatureResults = "results"
+	// FeatureJobs means that the subscription belongs to a job queue: its jobs can be cancelled, and report progress.
+	FeatureJobs = "jobs"
+	// FeatureCancelPoll accompanies FeatureJobs where requests are not billed. Workers then send ExtendRequest.Check every second.
+	FeatureCancelPoll = "cancel-poll"
+)
