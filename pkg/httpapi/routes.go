@@ -12,7 +12,8 @@ type Right string
 const (
 	// RightSend permits producing messages.
 	RightSend Right = "send"
-	// RightProduce permits what RightSend does, and editing, replacing and canceling anyone's delayed messages.
+	// RightProduce permits what RightSend does, and editing, replacing and canceling anyone's delayed messages. In a job queue,
+	// it also permits looking up, canceling and retrying anyone's jobs.
 	RightProduce Right = "produce"
 	// RightConsume permits reading and claiming messages, and creating subscriptions and reader groups.
 	RightConsume Right = "consume"
@@ -62,6 +63,8 @@ func Routes() []Route {
 		segment      = topic + "/segments/{segment}"
 		delayed      = topic + "/delayed/{id}"
 		schedule     = topic + "/schedules/{schedule}"
+		jobQueue     = topic + "/job-queue"
+		job          = topic + "/jobs/{id}"
 		link         = "/v1/links/{link}"
 
 		// The Lambda functions. Produce handles the routes that store message bodies, but may not delete records, as replaceNamed does.
@@ -135,6 +138,13 @@ func Routes() []Route {
 		{"GET", topic + "/named", consume, []string{"name", "body_bytes"}, readers, "getNamed"},
 		{"PUT", topic + "/named", consume, []string{"name"}, producers, "replaceNamed"},
 		{"DELETE", topic + "/named", consume, []string{"name"}, producers, "cancelNamed"},
+
+		{"PUT", jobQueue, consume, nil, admins, "createJobQueue"},
+		{"POST", jobQueue + "/open", consume, nil, clients, "openJobQueue"},
+		{"GET", jobQueue, consume, nil, append([]Right{RightProduce}, observers...), "getJobQueue"},
+		{"GET", job, consume, []string{"wait"}, []Right{RightProduce, RightConsume, RightRead}, "getJob"},
+		{"POST", job + "/cancel", consume, nil, producers, "cancelJob"},
+		{"POST", job + "/retry", consume, nil, []Right{RightProduce, RightOperate}, "retryJob"},
 
 		// These need the time zone database, which produce does not have.
 		{"GET", topic + "/schedules", leader, paged(), monitors, "listSchedules"},
