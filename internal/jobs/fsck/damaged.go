@@ -74,6 +74,8 @@ func effectOfDamage(kind meta.Kind) string {
 		return "the topic's forwards and SNS subscriptions do not get the messages of the segment"
 	case meta.KindJobCounter:
 		return "the subscription has no totals, cannot announce its end, and may be unable to acknowledge messages"
+	case meta.KindCancelMarks:
+		return "up to 1,024 jobs of the job queue cannot be delivered, cancelled or looked up"
 	case meta.KindDelayed:
 		return "its delayed messages are not delivered; all others are"
 	case meta.KindSchedule, meta.KindOccurrence:
@@ -99,6 +101,8 @@ var simpleLosses = map[meta.Kind]string{
 	meta.KindRetained:         "the counts of the messages that retention has dropped so far",
 	meta.KindFiles:            "the progress of the Parquet export, which may export messages again",
 	meta.KindCleaner:          "the progress of compaction by key, which starts over",
+	meta.KindCancelMarks:      "the cancellation of up to 1,024 jobs, which then run if they are still waiting",
+	meta.KindJobProgress:      "the last progress of a job",
 	meta.KindJobCounter:       "a part of a subscription's totals, whose jobs then count as removed",
 	meta.KindRateBuckets:      "the recent use of a rate limit, which then allows one extra burst",
 	meta.KindConsumers:        "the names of a subscription's consumers, which their next requests repeat",

@@ -85,6 +85,8 @@ const (
 	KindGroupMembers     Kind = 75
 	KindActivity         Kind = 76
 	KindJobCounter       Kind = 77
+	KindCancelMarks      Kind = 81
+	KindJobProgress      Kind = 82
 )
 
 // kindNames appear in errors and metric labels, so they must not change.
@@ -146,6 +148,8 @@ var kindNames = [...]string{
 	KindGroupMembers:     "group members",
 	KindActivity:         "activity",
 	KindJobCounter:       "job counter",
+	KindCancelMarks:      "cancel marks",
+	KindJobProgress:      "job progress",
 }
 
 // String returns the name of the kind.

@@ -10,12 +10,17 @@ const (
 	jobsSucceeded           = "s"
 	jobsDeadLettered        = "d"
 	jobsDelayedDeadLettered = "y"
+	jobsCancelled           = "cn"
+	jobsDelayedCancelled    = "cy"
 )
 
 func encodeJobCounter(raw attrs, c *record.JobCounter) {
 	raw[attrLayout] = text(layoutJobCounter)
 	raw[jobsSucceeded], raw[jobsDeadLettered] = number(c.Succeeded), number(c.DeadLettered)
 	raw[jobsDelayedDeadLettered] = number(c.DelayedDeadLettered)
+	if c.Cancelled+c.DelayedCancelled > 0 {
+		raw[jobsCancelled], raw[jobsDelayedCancelled] = number(c.Cancelled), number(c.DelayedCancelled)
+	}
 }
 
 func decodeJobCounter(key meta.Key, f *fields) *record.JobCounter {
@@ -25,6 +30,7 @@ func decodeJobCounter(key meta.Key, f *fields) *record.JobCounter {
 	}
 	c.Succeeded, c.DeadLettered = f.optUint(jobsSucceeded), f.optUint(jobsDeadLettered)
 	c.DelayedDeadLettered = f.optUint(jobsDelayedDeadLettered)
+	c.Cancelled, c.DelayedCancelled = f.optUint(jobsCancelled), f.optUint(jobsDelayedCancelled)
 	return c
 }
 
@@ -37,5 +43,9 @@ func planAddJobs(a record.AddJobs) *expr {
 	e.addTo(jobsSucceeded, a.Succeeded)
 	e.addTo(jobsDeadLettered, a.DeadLettered)
 	e.addTo(jobsDelayedDeadLettered, a.DelayedDeadLettered)
+	if a.Cancelled+a.DelayedCancelled > 0 {
+		e.addTo(jobsCancelled, a.Cancelled)
+		e.addTo(jobsDelayedCancelled, a.DelayedCancelled)
+	}
 	return e
 }

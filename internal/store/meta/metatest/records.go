@@ -93,7 +93,9 @@ func everyKind() []meta.Record {
 		&record.LossReport{ID: "id", Primary: 1, Found: 2, Expires: 1 << 42, Ranges: []record.LostRange{
 			{Topic: "t", Segment: "s", Entry: "e", Visible: 3, First: 4, End: 5, Since: 6, Until: 7},
 		}},
-		&record.JobCounter{Round: subID, Shard: 31, JobCounts: record.JobCounts{Succeeded: 3, DeadLettered: 2, DelayedDeadLettered: 1}},
+		&record.CancelMarks{Owner: string(topID), Segment: segID, First: 1024, Requested: record.BlockSet{3}, Confirmed: record.BlockSet{1}},
+		&record.JobProgress{Owner: string(topID), Job: queue.MessageID{Segment: segID, Offset: 7}, Round: subID, Expires: 1 << 45, Value: []byte("40")},
+		&record.JobCounter{Round: subID, Shard: 31, JobCounts: record.JobCounts{Succeeded: 3, DeadLettered: 2, DelayedDeadLettered: 1, Cancelled: 4, DelayedCancelled: 5}},
 		&record.Activity{Subject: topID, Name: "orders", Due: 1, Since: 2, Until: 4, AffectsOthersUntil: 3},
 		&record.GroupPosition{Segment: segID, Members: 7, Next: 3, Through: "a", End: 5, Advanced: 9},
 		&record.GroupMembers{Segment: segID, IDs: []queue.SubscriptionID{"a", "b"}, Ahead: map[queue.SubscriptionID]queue.Offset{"b": 6}},

@@ -286,6 +286,8 @@ var kinds = [...]func() meta.Record{
 	meta.KindGroupMembers:     newRecord[GroupMembers],
 	meta.KindActivity:         newRecord[Activity],
 	meta.KindJobCounter:       newRecord[JobCounter],
+	meta.KindCancelMarks:      newRecord[CancelMarks],
+	meta.KindJobProgress:      newRecord[JobProgress],
 }
 
 func newRecord[T any, P interface {

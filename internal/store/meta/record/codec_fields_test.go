@@ -34,6 +34,8 @@ func TestNoFieldIsLost(t *testing.T) {
 					}
 				case *record.Subscription:
 					r.MaxLatency = r.MaxLatency.Truncate(time.Millisecond) + time.Millisecond
+				case *record.CancelMarks:
+					r.First -= r.First % record.CancelBlock
 				case *record.Head:
 					r.Producers = inOrder(r.Producers)
 				case *record.ReaderGroup:

@@ -206,6 +206,12 @@ func golden() map[string]meta.Item {
 			Refs: []record.IndexedRef{{Segment: segID, ID: record.RefID{1}, First: 2, Count: 9, Offset: 300}},
 			Runs: []record.JobRun{{Position: 250, Count: 8, Index: 1}, {Position: 260, Count: 1}},
 		}},
+		"cancel_marks": {Version: 28, Record: &record.CancelMarks{
+			Owner: string(topID) + "/workers/5", Segment: segID, First: 2048, Requested: record.BlockSet{5, 127: 128}, Confirmed: record.BlockSet{4},
+		}},
+		"job_progress": {Version: 28, Record: &record.JobProgress{
+			Owner: string(topID) + "/workers/5", Job: queue.MessageID{Segment: segID, Offset: 300}, Round: subID, Expires: 9, Value: []byte(`{"percent":40}`),
+		}},
 		"job_index_dead_lettered": {Version: 28, Record: &record.JobIndex{
 			JobIndexID:   record.PromotionIndexID(topID, queue.DelayedID{Visible: 4, Entry: "ent0000000000001"}),
 			DeadLettered: true, Written: 6, Expires: 7, Runs: []record.JobRun{{Count: 2}},

@@ -41,6 +41,8 @@ var keyPatterns = [...]keyPattern{
 	{"i", "", meta.KindAttempt},
 	{"dd", "id", meta.KindDedup},
 	{"dd", "outcome", meta.KindDedupOutcome},
+	{cancelMarksPK, "", meta.KindCancelMarks},
+	{jobIndexPK, jobProgressPrefix, meta.KindJobProgress},
 	{jobIndexPK, "", meta.KindJobIndex},
 	{"q", "", meta.KindProducer},
 	{"round", jobCounterSK, meta.KindJobCounter},
