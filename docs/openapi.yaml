@@ -49,6 +49,8 @@ tags:
     description: Seal, truncate, rename, fork, fence and link topics.
   - name: produce
   - name: consume
+  - name: jobs
+    description: Job queues, whose jobs have a status, progress and a result, and can be cancelled.
   - name: triggers
     description: Push messages to a function, a webhook or a command.
   - name: read
@@ -618,7 +620,7 @@ paths:
   /v1/topics/{topic}/results/{id}:
     parameters:
       - $ref: "#/components/parameters/TopicPath"
-      - { name: id, in: path, required: true, description: "The message ID or delayed ID that the job's send returned.", schema: { type: string, examples: [6e28wxk4rbtbah1z-0] } }
+      - $ref: "#/components/parameters/JobIdPath"
     get:
       operationId: getResult
       tags: [read]
@@ -629,7 +631,7 @@ paths:
       parameters:
         - { name: topic, in: query, required: true, description: The job's topic., schema: { $ref: "#/components/schemas/Name" } }
         - { name: subscription, in: query, required: true, description: The subscription that runs the job., schema: { $ref: "#/components/schemas/Name" } }
-        - { name: wait, in: query, description: "How long to wait while the job is pending, in seconds.", schema: { type: number, format: double, minimum: 0, maximum: 20, default: 0 } }
+        - $ref: "#/components/parameters/JobWait"
         - $ref: "#/components/parameters/BodyBytes"
       responses:
         "200":
@@ -638,6 +640,127 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/JobResult" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/job-queue:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    put:
+      operationId: createJobQueue
+      tags: [jobs]
+      summary: Create a job queue.
+      description: |
+        Creates the topic with its subscription `workers`, and the topics `NAME.results`, `NAME.dead` and `NAME.done`. Jobs are
+        submitted with an ordinary send, and a worker is an ordinary consumer of `workers`.
+
+        Idempotent: it completes a creation that was interrupted, and otherwise does what `openJobQueue` does.
+      requestBody:
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/JobQueueConfig" }
+      responses:
+        "201":
+          description: The job queue was created.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/JobQueue" }
+        "200":
+          description: It already exists, and has the settings that the request names.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/JobQueue" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+    get:
+      operationId: getJobQueue
+      tags: [jobs]
+      summary: Get the state and the counts of a job queue.
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/JobQueueStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/job-queue/open:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: openJobQueue
+      tags: [jobs]
+      summary: Open a job queue that exists.
+      description: |
+        Changes nothing, and needs no administrator. Fails with `topic_not_found` unless the queue has been created completely, with
+        `not_job_queue` for another topic, and with `topic_exists` or `subscription_exists` if a setting that the request names differs.
+      requestBody:
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/JobQueueConfig" }
+      responses:
+        "200":
+          description: The job queue has the settings that the request names.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/JobQueue" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/jobs/{id}:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/JobIdPath"
+    get:
+      operationId: getJob
+      tags: [jobs]
+      summary: Look up or wait for the status of a job.
+      description: |
+        Responds like `getResult`, but without the result, which needs the right to read the result topic. It follows a redrive to the
+        job's final outcome. Fails with `message_not_found` for an ID that cannot be known, and with `not_job_queue` for another topic.
+      parameters:
+        - $ref: "#/components/parameters/JobWait"
+      responses:
+        "200":
+          description: The state of the job.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/JobResult" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/jobs/{id}/cancel:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/JobIdPath"
+    post:
+      operationId: cancelJob
+      tags: [jobs]
+      summary: Cancel a job.
+      description: |
+        The job may be delayed, queued, waiting for a retry or running. It then gets neither a result nor a dead letter. Idempotent.
+      responses:
+        "200":
+          description: "The job is cancelled, or had already ended in another way."
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/CancelResult" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/jobs/{id}/retry:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/JobIdPath"
+    post:
+      operationId: retryJob
+      tags: [jobs]
+      summary: Redrive one failed job.
+      description: |
+        The ID stays valid for lookups and cancels. A job that is not `dead_lettered` stays as it is.
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/RetryResult" }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/raw:
     parameters:
@@ -1113,6 +1236,12 @@ paths:
                 `true` if a last attempt has limited the response to `Spillway-Free-Slots`. Further messages may be waiting, so claim
                 again when a slot is free. Such a request does not wait, even if its response is empty.
               schema: { type: string }
+            Spillway-Features:
+              description: >-
+                What a worker should know about the subscription, separated by commas, and absent if there is nothing. `results`: it has
+                a result topic. `jobs`: it belongs to a job queue. `cancel-poll`: requests are not billed, so a worker should ask every
+                second, with the `check` of an extension, whether its jobs are cancelled. Ignore other values.
+              schema: { type: string }
             Spillway-Acked: { description: "The value of `acked` when the response is a stream of frames: `ok` or an error code for each receipt, separated by commas.", schema: { type: string } }
           content:
             application/json:
@@ -1172,7 +1301,7 @@ paths:
       summary: Extend the visibility timeout of messages.
       description: |
         With `references`, it also renews the URLs of their bodies. With `start`, it starts the jobs of an asynchronous trigger, each at most once for its claim.
-        With `message`, it returns the message of a receipt.
+        With `message`, it returns the message of a receipt. In a job queue, it stores `progress`, and says which jobs are `cancelled`.
       requestBody:
         required: true
         content:
@@ -2058,11 +2187,13 @@ components:
     SegmentPath: { name: segment, in: path, required: true, schema: { $ref: "#/components/schemas/Id" } }
     MessageIdPath: { name: id, in: path, required: true, schema: { $ref: "#/components/schemas/MessageId" } }
     DelayedIdPath: { name: id, in: path, required: true, schema: { $ref: "#/components/schemas/DelayedId" } }
+    JobIdPath: { name: id, in: path, required: true, description: "The message ID or delayed ID that the job's send returned.", schema: { type: string, examples: [6e28wxk4rbtbah1z-0] } }
     RedriveIdPath: { name: id, in: path, required: true, schema: { $ref: "#/components/schemas/Id" } }
     Prefix: { name: prefix, in: query, description: Only names with this prefix., schema: { type: string, maxLength: 200 } }
     Limit: { name: limit, in: query, description: Maximum number of entries to return., schema: { type: integer, minimum: 1, maximum: 1000, default: 100 } }
     Cursor: { name: cursor, in: query, description: The next_cursor of the previous page; empty for the first one., schema: { type: string } }
     Wait: { name: wait, in: query, description: "How long to wait for the first record, in seconds.", schema: { type: number, format: double, minimum: 0, maximum: 20, default: 0 } }
+    JobWait: { name: wait, in: query, description: "How long to wait while the job is pending, in seconds.", schema: { type: number, format: double, minimum: 0, maximum: 20, default: 0 } }
     State: { name: state, in: query, description: Only segments in this state., schema: { type: string, enum: [open, sealed] } }
     TopicQuery: { name: topic, in: query, description: Only events of this topic., schema: { $ref: "#/components/schemas/Name" } }
     TopicIdQuery: { name: topic_id, in: query, description: The ID of the topic that the offset belongs to. The request fails with `topic_replaced` if the name now refers to another topic., schema: { $ref: "#/components/schemas/Id" } }
@@ -2229,6 +2360,8 @@ components:
         - claim_lost # 409: The claim behind the receipt has ended: the message was claimed again, released or dead-lettered.
         - no_result_topic # 409: The subscription has no result_topic, so the job was not acknowledged.
         - result_unconfirmed # 409: The job has already ended, and the server cannot tell whether with this result.
+        - not_job_queue # 409: The topic or subscription exists, but does not belong to a job queue.
+        - job_cancelled # 409: The job was cancelled. Its claim has ended, and no result or dead letter was stored.
         - result_lookup_disabled # 409: The subscription has no result_lookup, or sends its results to another topic.
         - already_promoted # 409: The delayed message is already visible and can no longer be changed.
         - sequence_out_of_order # 409: The producer's sequence number is below the last one, and no longer remembered.
@@ -3135,6 +3268,7 @@ components:
       properties:
         succeeded: { type: integer, format: int64, description: "Jobs that a worker or a trigger has acknowledged, with or without a result." }
         dead_lettered: { type: integer, format: int64 }
+        cancelled: { type: integer, format: int64, description: The cancelled jobs of a job queue. Absent if there are none. }
         removed: { type: integer, format: int64, description: "Jobs that have expired, or were filtered, dropped, purged, skipped or moved by a redrive." }
     Completion:
       type: object
@@ -3617,12 +3751,21 @@ components:
       additionalProperties: false
       properties:
         receipts: { $ref: "#/components/schemas/Receipts" }
-        visibility_timeout: { type: number, format: double, minimum: 1, maximum: 43200, description: "Seconds from now. It is required unless `references`, `upload` or `message` is set. Without it, the claims stay as they are." }
+        visibility_timeout: { type: number, format: double, minimum: 1, maximum: 43200, description: "Seconds from now. It is required unless `references`, `upload`, `message`, `progress` or `check` is set. Without it, the claims stay as they are." }
         count_delivery: { type: boolean, description: "Whether the expiry of these claims will count as a delivery. A worker that begins to stop sends `false` for its running jobs, so that being killed costs them no attempt. If it is omitted, the last choice stays. It cannot be combined with `message`, `references`, `start` or `upload`." }
         references: { type: boolean, description: "Return a fresh URL for the body of each message whose claim is live. There may then be at most 100 receipts, and each must name one message. A body in the metadata store has no URL." }
         start: { type: string, maxLength: 128, description: "A random token that starts jobs, and needs `visibility_timeout`. Each receipt must name one message. It fails with `claim_lost` unless its claim is live and nobody has started it with another token. Otherwise the result has the receipt that replaces it. Repeating the request with the same token is safe." }
         upload: { $ref: "#/components/schemas/UploadsRequest" }
         message: { type: boolean, description: "Return the message itself, with its body or a reference to it. There must be one receipt, whose claim is live." }
+        progress: { type: array, items: { $ref: "#/components/schemas/JobProgress" }, description: "The latest progress of some of the receipts' jobs, in a job queue." }
+        check: { type: boolean, description: "Only ask which of the receipts' jobs are cancelled. It changes nothing, does not verify the claims, and cannot be combined with other fields." }
+    JobProgress:
+      type: object
+      required: [receipt, value]
+      additionalProperties: false
+      properties:
+        receipt: { type: string, description: One of the request's receipts. }
+        value: { description: "Any JSON value but null, of at most 1024 bytes without white space. The job's next attempt gets it in the header `spillway-progress`." }
     PollId: { type: string, pattern: "^[A-Za-z0-9_-]{1,64}$", examples: [5f1c9a7e03b2d864] }
     EndPollResult:
       type: object
@@ -3648,6 +3791,7 @@ components:
         reference: { $ref: "#/components/schemas/Reference" }
         receipt: { type: string, description: "With `start`, the receipt that settles or extends the message from now on." }
         message: { $ref: "#/components/schemas/Message" }
+        cancelled: { type: boolean, description: "With `ok`, in the response to an extension: the job was cancelled, so its handler should stop. Keep extending the claim until it has, and then acknowledge it." }
     DelayedPatch:
       type: object
       description: Omitted fields are left unchanged; at least one change is required.
@@ -3971,20 +4115,119 @@ components:
         in_flight: { type: integer, format: int64, description: "The messages that it holds. Single messages that several consumers claimed in one write count for none of them." }
         expired: { type: integer, format: int64, description: "The messages whose claim it let expire, until they are claimed again." }
         silent: { type: boolean, description: "It holds messages, but has sent no request for minutes." }
+    JobQueueConfig:
+      type: object
+      description: |
+        The settings of the jobs' topic and of its subscription `workers`. Omitted ones take a job queue's defaults at its creation, and
+        are not compared with those of a queue that exists.
+      examples:
+        - {subscription: {max_in_flight_per_key: 2}}
+      additionalProperties: false
+      properties:
+        topic: { $ref: "#/components/schemas/TopicConfig" }
+        subscription: { $ref: "#/components/schemas/SubscriptionConfig" }
+        backfill: { $ref: "#/components/schemas/BackfillConfig" }
+    BackfillConfig:
+      type: object
+      description: Makes the queue a backfill, and identifies its fixed list of jobs.
+      required: [jobs, checksum]
+      additionalProperties: false
+      properties:
+        jobs: { type: integer, format: int64, minimum: 0, description: The length of the list. }
+        checksum: { type: string, description: Any text that changes with the list. }
+        retry_of: { type: string, description: The backfill whose failures these jobs are. Its result and completion topics are then used. }
+    JobQueue:
+      type: object
+      examples:
+        - {name: videos, subscription: workers, result_topic: videos.results, dead_letter_topic: videos.dead, completion_topic: videos.done,
+          created_at: '2026-12-21T12:00:00.000Z'}
+      required: [name, subscription, created_at]
+      properties:
+        name: { $ref: "#/components/schemas/Name" }
+        subscription: { $ref: "#/components/schemas/Name" }
+        result_topic: { type: string }
+        dead_letter_topic: { type: string }
+        completion_topic: { type: string }
+        backfill: { type: boolean, description: The queue is a backfill. }
+        retry_of: { type: string, description: The backfill whose failures this one retries. }
+        created_at: { $ref: "#/components/schemas/Time" }
+    JobQueueStatus:
+      type: object
+      description: The counts from `not_sent` to `removed` add up to `jobs`, unless the subscription was deleted.
+      examples:
+        - {name: videos, subscription: workers, result_topic: videos.results, dead_letter_topic: videos.dead, completion_topic: videos.done,
+          created_at: '2026-12-21T12:00:00.000Z', state: open, jobs: 9, not_sent: 0, waiting: 2, running: 1, succeeded: 5, dead_lettered: 0,
+          cancelled: 1, removed: 0}
+      required: [name, subscription, created_at, state, jobs, not_sent, waiting, running, succeeded, dead_lettered, removed]
+      properties:
+        name: { $ref: "#/components/schemas/Name" }
+        subscription: { $ref: "#/components/schemas/Name" }
+        result_topic: { type: string }
+        dead_letter_topic: { type: string }
+        completion_topic: { type: string }
+        backfill: { type: boolean, description: The queue is a backfill. }
+        retry_of: { type: string, description: The backfill whose failures this one retries. }
+        created_at: { $ref: "#/components/schemas/Time" }
+        state:
+          type: string
+          x-extensible-enum: [open, sending, running, finished, canceling, canceled, removing, subscription_deleted]
+          description: |
+            - `open`: it accepts jobs.
+            - `sending`: a backfill whose jobs are not all stored yet.
+            - `running`: sealed, with unfinished jobs.
+            - `finished`: sealed, and all jobs have ended.
+            - `canceling`, `canceled`: a cancelled backfill, before and after its end is announced.
+            - `removing`: a removal was interrupted.
+            - `subscription_deleted`: it is no longer known which jobs have finished.
+        ended_at: { $ref: "#/components/schemas/Time" }
+        round: { type: integer, format: int64, description: "The round that has ended. It is above 1 after a seek, and the totals then cover only that round." }
+        jobs: { type: integer, format: int64 }
+        not_sent: { type: integer, format: int64, description: The jobs of a backfill's list that are not stored yet. }
+        waiting: { type: integer, format: int64, description: Includes the jobs that are delayed or wait for a retry. }
+        running: { type: integer, format: int64 }
+        succeeded: { type: integer, format: int64 }
+        dead_lettered: { type: integer, format: int64 }
+        cancelled: { type: integer, format: int64, description: Absent if there are none. }
+        removed: { type: integer, format: int64, description: As in `Totals`. }
+        problems: { type: array, items: { $ref: "#/components/schemas/Problem" } }
     JobResult:
       type: object
       examples:
-        - {state: pending}
+        - {state: pending, phase: running, key: customer-7, attempts: 1, progress: {percent: 40}, job_id: f3mnexn90qbfrxs3-0}
       required: [state]
       properties:
         state:
           type: string
           description: |
-            `pending` while the job is delayed, waiting or running; `succeeded` with a `result`; `dead_lettered`; or `finished` if the
-            job has ended and no result can be found.
-        job_id: { type: string, description: "The job's ID in its topic. A delayed job has none until it is due." }
+            `pending` while the job is delayed, waiting or running; `succeeded` with a result; `dead_lettered`; `cancelled`; or `finished`
+            if the job has ended and no result can be found.
+        phase: { type: string, description: "Of a pending job: `delayed`, `queued`, `running`, or `retrying` between a failed attempt and the next." }
+        key: { $ref: "#/components/schemas/Key" }
+        key_base64: { $ref: "#/components/schemas/KeyBase64" }
+        attempts: { type: integer, format: int64, description: "The deliveries since the job's send or latest redrive, including one that is running." }
+        reason: { type: string, description: "Why the job was dead-lettered, or why the last attempt of a pending job failed." }
+        progress: { description: The last JSON value that a handler has reported. }
+        due_at: { $ref: "#/components/schemas/Time" }
+        job_id: { type: string, description: "The job's current ID in its topic. A delayed job has none until it is due, and a redrive changes it." }
         result: { $ref: "#/components/schemas/Message" }
         detail: { type: string, description: Why a finished job has no result. The wording may change. }
+    CancelResult:
+      type: object
+      examples:
+        - {cancelled: true, running: true, state: cancelled}
+      required: [cancelled, state]
+      properties:
+        cancelled: { type: boolean, description: "`false` if the cancel came too late, because the job had ended in another way. It is `true` for a repeat." }
+        running: { type: boolean, description: "A worker holds the cancelled job, so its handler may not have stopped yet." }
+        state: { type: string, description: "The job's state afterwards, as in `JobResult`." }
+    RetryResult:
+      type: object
+      examples:
+        - {retried: true, state: pending}
+      required: [retried, state]
+      properties:
+        retried: { type: boolean, description: Whether this request has redriven the job. }
+        state: { type: string, description: "The job's state afterwards, as in `JobResult`." }
     MessageStatus:
       type: object
       description: Where one message stands in a subscription.

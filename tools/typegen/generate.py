@@ -17,6 +17,9 @@ import yaml
 Schema = dict[str, Any]
 
 SDK_SCHEMAS = [
+    "CancelResult",
+    "JobQueueConfig",
+    "JobQueueStatus",
     "JobResult",
     "Link",
     "MessageStatus",
@@ -26,6 +29,7 @@ SDK_SCHEMAS = [
     "Redrive",
     "RedriveRequest",
     "ReplaceResult",
+    "RetryResult",
     "Schedule",
     "ScheduleConfig",
     "SubscriptionConfig",

@@ -398,6 +398,7 @@ export type SegmentCursor = {
 export type Totals = {
     succeeded: number;
     dead_lettered: number;
+    cancelled?: number;
     removed: number;
 };
 

@@ -353,6 +353,7 @@ export type SegmentCursor = {
 export type Totals = {
     succeeded: number;
     dead_lettered: number;
+    cancelled?: number;
     removed: number;
 };
 
@@ -601,11 +602,64 @@ export type ConsumerStatus = {
     silent?: boolean;
 };
 
+export type JobQueueConfig = {
+    topic?: TopicConfig;
+    subscription?: SubscriptionConfig;
+    backfill?: BackfillConfig;
+};
+
+export type BackfillConfig = {
+    jobs: number;
+    checksum: string;
+    retry_of?: string;
+};
+
+export type JobQueueStatus = {
+    name: string;
+    subscription: string;
+    result_topic?: string;
+    dead_letter_topic?: string;
+    completion_topic?: string;
+    backfill?: boolean;
+    retry_of?: string;
+    created_at: string;
+    state: string;
+    ended_at?: string;
+    round?: number;
+    jobs: number;
+    not_sent: number;
+    waiting: number;
+    running: number;
+    succeeded: number;
+    dead_lettered: number;
+    cancelled?: number;
+    removed: number;
+    problems?: Problem[];
+};
+
 export type JobResult = {
     state: string;
+    phase?: string;
+    key?: string;
+    key_base64?: string;
+    attempts?: number;
+    reason?: string;
+    progress?: unknown;
+    due_at?: string;
     job_id?: string;
     result?: Message;
     detail?: string;
+};
+
+export type CancelResult = {
+    cancelled: boolean;
+    running?: boolean;
+    state: string;
+};
+
+export type RetryResult = {
+    retried: boolean;
+    state: string;
 };
 
 export type MessageStatus = {

@@ -262,6 +262,7 @@ class SegmentCursor(TypedDict):
 class Totals(TypedDict):
     succeeded: int
     dead_lettered: int
+    cancelled: NotRequired[int]
     removed: int
 
 
@@ -366,6 +367,23 @@ class ConsumerStatus(TypedDict):
     in_flight: int
     expired: int
     silent: NotRequired[bool]
+
+
+class BackfillConfig(TypedDict):
+    jobs: int
+    checksum: str
+    retry_of: NotRequired[str]
+
+
+class CancelResult(TypedDict):
+    cancelled: bool
+    running: NotRequired[bool]
+    state: str
+
+
+class RetryResult(TypedDict):
+    retried: bool
+    state: str
 
 
 class DeadLetterLocation(TypedDict):
@@ -561,8 +579,44 @@ class Problem(TypedDict):
     holds_dead_letters: NotRequired[bool]
 
 
+class JobQueueConfig(TypedDict):
+    topic: NotRequired[TopicConfig]
+    subscription: NotRequired[SubscriptionConfig]
+    backfill: NotRequired[BackfillConfig]
+
+
+class JobQueueStatus(TypedDict):
+    name: str
+    subscription: str
+    result_topic: NotRequired[str]
+    dead_letter_topic: NotRequired[str]
+    completion_topic: NotRequired[str]
+    backfill: NotRequired[bool]
+    retry_of: NotRequired[str]
+    created_at: str
+    state: str
+    ended_at: NotRequired[str]
+    round: NotRequired[int]
+    jobs: int
+    not_sent: int
+    waiting: int
+    running: int
+    succeeded: int
+    dead_lettered: int
+    cancelled: NotRequired[int]
+    removed: int
+    problems: NotRequired[list[Problem]]
+
+
 class JobResult(TypedDict):
     state: str
+    phase: NotRequired[str]
+    key: NotRequired[str]
+    key_base64: NotRequired[str]
+    attempts: NotRequired[int]
+    reason: NotRequired[str]
+    progress: NotRequired[Any]
+    due_at: NotRequired[str]
     job_id: NotRequired[str]
     result: NotRequired[Message]
     detail: NotRequired[str]
