@@ -16,6 +16,6 @@ func (s *Mover) indexDeadLetters(from Source, msgs []Message) []meta.Op {
 		jobs[i].Position = uint64(msgs[i].Offset)
 	}
 	index := record.NewResultIndex(from.Subscription, from.Segment.ID, s.Clock.Millis())
-	index.DeadLettered = true
+	index.Outcome = record.JobsDeadLettered
 	return index.Puts(jobs, s.IDs)
 }

@@ -12,23 +12,12 @@ import (
 // If a subscription of the topic has lookups of results, the transaction that takes messages out of the delayed index also
 // records where they went, because their senders know only the delayed IDs (docs/internals/results.md#delayed-jobs).
 
-// unlimitedJobAge stands in for the retention age of a topic that has none.
-const unlimitedJobAge = 30 * 24 * time.Hour
-
-// indexLifetime returns how long the records of a topic's promotions are needed, or 0 if it has no lookups. A job can wait
-// until retention drops it, and then run until its claim expires. Its lookup time begins after that.
-func indexLifetime(m *catalog.Map) time.Duration {
-	var lookup time.Duration
+// indexLifetime returns how long the records of a topic's promotions are needed, or 0 if it has no lookups.
+func indexLifetime(m *catalog.Map) (lifetime time.Duration) {
 	for _, sub := range m.Subscriptions {
-		lookup = max(lookup, sub.ResultLookup)
+		lifetime = max(lifetime, sub.ForwardingLifetime(m.Topic))
 	}
-	if lookup == 0 {
-		return 0
-	}
-	if age := m.Topic.Config.Times().Age; age > 0 {
-		return age + queue.MaxVisibilityTimeout + lookup
-	}
-	return unlimitedJobAge + lookup
+	return lifetime
 }
 
 // indexRuns returns the ops that record the promotion of runs of an entry, or their move to the dead-letter topics. There is at most one
@@ -54,7 +43,10 @@ func (p *promotion) indexRuns(e *record.Delayed, runs []run, lifetime time.Durat
 	}
 	now := p.service.Clock.Millis()
 	index := &record.JobIndex{
-		JobIndexID: record.PromotionIndexID(e.Topic, first), DeadLettered: deadLettered, Written: now, Expires: now.Add(lifetime), Committed: p.now,
+		JobIndexID: record.PromotionIndexID(e.Topic, first), Written: now, Expires: now.Add(lifetime), Committed: p.now,
+	}
+	if deadLettered {
+		index.Outcome = record.JobsDeadLettered
 	}
 	return index.Puts(jobs, p.service.IDs)
 }

@@ -187,7 +187,7 @@ func Listener(hub *notify.Hub) meta.Listener {
 		}
 		for op := range w.Ops() {
 			put, _ := op.(meta.Put)
-			if index, ok := put.Record.(*record.JobIndex); ok && index.DeadLettered && index.Destination != "" {
+			if index, ok := put.Record.(*record.JobIndex); ok && index.Outcome != record.JobsAppended && index.Destination != "" {
 				hub.Signal(index.Destination)
 				return
 			}

@@ -86,7 +86,7 @@ func (q *query) followPromotion(ctx context.Context) (Outcome, error) {
 	switch {
 	case err != nil:
 		return Outcome{}, err
-	case index.found != nil && index.found.DeadLettered:
+	case index.found != nil && index.found.Outcome == record.JobsDeadLettered:
 		return Outcome{State: wire.JobDeadLettered}, nil
 	case index.found != nil:
 		var found bool
@@ -153,7 +153,7 @@ func (q *query) outcomeIn(ctx context.Context, index *snapshot) (Outcome, error)
 	switch rec := index.found; {
 	case rec.Expires <= q.Clock.Millis(): // stores delete expired records late
 		return q.finished(detailLookupEnded), nil
-	case rec.DeadLettered:
+	case rec.Outcome == record.JobsDeadLettered:
 		return Outcome{State: wire.JobDeadLettered, Job: q.job}, nil
 	case rec.Destination != q.results.ID():
 		return q.finished(detailOtherTopic), nil

@@ -109,8 +109,10 @@ func (a *ack) readIndex(ctx context.Context, target *catalog.Map, j *endedJob) (
 		}
 		switch indexed, found := index.Find(uint64(id.Offset)); {
 		case !found:
-		case index.DeadLettered:
+		case index.Outcome == record.JobsDeadLettered:
 			return deadLetter, nil
+		case index.Outcome != record.JobsAppended:
+			return noResult, nil
 		default:
 			return a.compareIndexed(ctx, target, j, index, indexed)
 		}

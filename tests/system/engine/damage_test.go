@@ -337,7 +337,7 @@ func (f *damageFixture) fillWithEveryKind() (ofOrders []meta.Key) {
 	topic, segment, sub := m.ID(), m.Open[0].ID, m.Subscriptions["billing"].ID
 	for _, r := range []meta.Record{ // the kinds that take long to come about
 		&record.Attempt{Topic: topic, Token: "token", Expires: far}, &record.Dedup{Topic: topic, Hash: "00", Commit: record.DedupCommit{Segment: segment, Until: far}},
-		&record.JobIndex{JobIndexID: record.JobIndexID{Owner: string(topic), Subject: "entry"}, DeadLettered: true, Expires: far},
+		&record.JobIndex{JobIndexID: record.JobIndexID{Owner: string(topic), Subject: "entry"}, Outcome: record.JobsDeadLettered, Expires: far},
 		&record.DedupOutcome{Topic: topic, Commit: "commit", Expires: far}, &record.ProducerRecord{Segment: segment, ID: "producer"},
 		&record.Lease{Name: "compact/" + string(segment), Free: true}, &record.Work{Due: now, Segment: segment},
 		&record.Garbage{Due: now, ID: "garbage"}, &record.RetentionWork{Due: now, Topic: topic}, &record.Retained{Topic: topic},

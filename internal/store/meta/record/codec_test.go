@@ -213,8 +213,15 @@ func golden() map[string]meta.Item {
 			Owner: string(topID) + "/workers/5", Job: queue.MessageID{Segment: segID, Offset: 300}, Round: subID, Expires: 9, Value: []byte(`{"percent":40}`),
 		}},
 		"job_index_dead_lettered": {Version: 28, Record: &record.JobIndex{
-			JobIndexID:   record.PromotionIndexID(topID, queue.DelayedID{Visible: 4, Entry: "ent0000000000001"}),
-			DeadLettered: true, Written: 6, Expires: 7, Runs: []record.JobRun{{Count: 2}},
+			JobIndexID: record.PromotionIndexID(topID, queue.DelayedID{Visible: 4, Entry: "ent0000000000001"}),
+			Outcome:    record.JobsDeadLettered, Written: 6, Expires: 7, Runs: []record.JobRun{{Count: 2}},
+		}},
+		"job_index_detailed": {Version: 28, Record: &record.JobIndex{
+			JobIndexID: record.JobIndexID{Owner: string(topID) + "/workers/5", Subject: string(segID)}, Pivot: 256, Round: subID, Destination: topID,
+			Outcome: record.JobsDeadLettered, DeadLetterTopic: topID, Written: 6, Expires: 7, Committed: 5,
+			Refs:    []record.IndexedRef{{Segment: segID, ID: record.RefID{1}, Count: 1}},
+			Runs:    []record.JobRun{{Position: 256, Count: 1}},
+			Details: []record.DetailsRun{{JobDetails: record.JobDetails{Key: "k", Attempts: 3, Reason: "bad"}, Count: 1}},
 		}},
 		"redrive": {Version: 52, Record: &record.Redrive{
 			Topic: topID, ID: "19f9a0c1e00abcde", Name: "shop.failed", SubscriptionID: subID, ToID: topID,

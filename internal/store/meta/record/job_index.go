@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -24,21 +25,39 @@ const (
 	// entry of the delayed index.
 	resultLevels    = 8
 	promotionLevels = 14
+	// redriveSuffix ends the Subject of a redrive index. That has a record for each job, because a job can have several dead letters.
+	redriveSuffix = "/r"
+	// maxDetailsBytes limits the JobDetails of one record. Further jobs get further records.
+	maxDetailsBytes = 32 << 10
 )
 
-// JobIndex says where one transaction has put some jobs. A result index leads from a job's offset to its result, or says that
-// it was dead-lettered. A promotion index leads from a delayed job's index in its entry to its message. Both numbers are
-// called the job's position.
+// JobOutcome says what a transaction has done with the jobs of a JobIndex.
+type JobOutcome uint8
+
+// The values of JobOutcome.
+const (
+	// JobsAppended means that Refs has the jobs' results or, after a promotion or a redrive, the jobs themselves.
+	JobsAppended JobOutcome = iota
+	// JobsDeadLettered means that the jobs went to a dead-letter topic. Refs has the dead letters, if DeadLetterTopic is set.
+	JobsDeadLettered
+	JobsCancelled
+	// JobsAcknowledged means that the jobs have succeeded without a result. Only a job queue records that.
+	JobsAcknowledged
+)
+
+// JobIndex says where one transaction has put some jobs. A result index leads from a job's offset to its outcome, and a redrive
+// index to the message that continues it. A promotion index leads from a delayed job's index in its entry to its message. Both
+// numbers are called the job's position.
 type JobIndex struct {
 	JobIndexID
 	// Pivot is the position of one of the jobs. A job leaves its subscription or entry only once, so no other transaction
 	// writes the same key, except after a seek.
 	Pivot uint64
 	// Round is the ID that the subscription had, and Destination the ID of its result topic. A promotion index has neither.
-	Round       queue.SubscriptionID
-	Destination queue.TopicID
-	// DeadLettered means that the jobs went to a dead-letter topic. Refs is then empty.
-	DeadLettered     bool
+	Round            queue.SubscriptionID
+	Destination      queue.TopicID
+	Outcome          JobOutcome
+	DeadLetterTopic  queue.TopicID
 	Written, Expires queue.Millis
 	// Committed is the At of the transaction's appends.
 	Committed queue.Millis
@@ -47,6 +66,22 @@ type JobIndex struct {
 	Refs    []IndexedRef
 	// Runs has the jobs, in ascending order.
 	Runs []JobRun
+	// Details describes the jobs of Runs, in the same order. It is empty if nothing is known about any of them.
+	Details []DetailsRun
+}
+
+// JobDetails is what a lookup still tells about a job when its message is gone.
+type JobDetails struct {
+	Key string
+	// Attempts counts the deliveries. Reason is why the job was dead-lettered.
+	Attempts uint32
+	Reason   string
+}
+
+// DetailsRun describes Count jobs.
+type DetailsRun struct {
+	JobDetails
+	Count uint32
 }
 
 // IndexedRef identifies a ref that a transaction has appended.
@@ -63,6 +98,7 @@ func (x *IndexedRef) Matches(r *Ref) bool {
 }
 
 // JobRun maps Count consecutive positions to the consecutive messages of JobIndex.Refs[Ref] that begin with its message Index.
+// Ref and Index are 0 in a record without refs.
 type JobRun struct {
 	Position          uint64
 	Count, Ref, Index uint32
@@ -89,6 +125,11 @@ func ResultIndexID(sub *Subscription, segment queue.SegmentID) JobIndexID {
 	return JobIndexID{ResultIndexOwner(sub), string(segment)}
 }
 
+// RedriveIndexID returns the index of the redrives of a subscription's failed jobs in a segment. Each job has only one key.
+func RedriveIndexID(sub *Subscription, segment queue.SegmentID) JobIndexID {
+	return JobIndexID{ResultIndexOwner(sub), string(segment) + redriveSuffix}
+}
+
 // PromotionIndexID returns the index of the delayed jobs whose IDs differ from id only in their Index.
 func PromotionIndexID(topic queue.TopicID, id queue.DelayedID) JobIndexID {
 	return JobIndexID{PromotionIndexOwner(topic), DelayedSK(id.Visible, id.Entry)}
@@ -113,10 +154,13 @@ func (id JobIndexID) key(pivot uint64) meta.Key {
 }
 
 func (id JobIndexID) levels() int {
-	if strings.Contains(id.Owner, "/") {
-		return resultLevels
+	switch {
+	case !strings.Contains(id.Owner, "/"):
+		return promotionLevels
+	case strings.HasSuffix(id.Subject, redriveSuffix):
+		return 0
 	}
-	return promotionLevels
+	return resultLevels
 }
 
 // Keys returns all keys under which the record of a job can be. Its pivot is the job's position, rounded down or up to a
@@ -143,15 +187,54 @@ func NewResultIndex(sub *Subscription, segment queue.SegmentID, now queue.Millis
 	}
 }
 
-// IndexedJob is a job, and the message that a transaction appends for it: message Index of Ref. A dead letter has only a Position.
+// PutCancelledJob returns the unconditional op that records the cancellation of a job. It must be in the one transaction that ends the job.
+func PutCancelledJob(sub *Subscription, id queue.MessageID, details JobDetails, now queue.Millis, ids *queue.IDs) meta.Op {
+	index := NewResultIndex(sub, id.Segment, now)
+	index.Outcome = JobsCancelled
+	return index.Puts([]IndexedJob{{Position: uint64(id.Offset), JobDetails: details}}, ids)[0]
+}
+
+// PutCancelledDelayedJob is PutCancelledJob for a job that is still delayed. id is the one that its send returned, whatever the edits since.
+func PutCancelledDelayedJob(sub *Subscription, id queue.DelayedID, details JobDetails, now queue.Millis, ids *queue.IDs) meta.Op {
+	index := &JobIndex{
+		JobIndexID: PromotionIndexID(sub.Topic, id), Destination: sub.ResultBinding.ID, Outcome: JobsCancelled,
+		Written: now, Expires: now.Add(sub.ResultLookup),
+	}
+	return index.Puts([]IndexedJob{{Position: uint64(id.Index), JobDetails: details}}, ids)[0]
+}
+
+// unlimitedJobAge stands in for the retention age of a topic that has none.
+const unlimitedJobAge = 30 * 24 * time.Hour
+
+// jobQueueAge is how long a job may wait in a job queue, whose retention drops only finished jobs, without losing its first ID.
+const jobQueueAge = 366 * 24 * time.Hour
+
+// ForwardingLifetime returns how long a subscription's lookups need a record that leads to a job's new message, or 0 if it has none.
+// The job can wait until retention drops it, and then run until its claim expires. Its lookup time begins after that.
+func (s *Subscription) ForwardingLifetime(topic *Topic) time.Duration {
+	switch age := topic.Config.Times().Age; {
+	case s.ResultLookup == 0:
+		return 0
+	case age > 0:
+		return age + queue.MaxVisibilityTimeout + s.ResultLookup
+	case s.JobQueue:
+		return jobQueueAge + s.ResultLookup
+	}
+	return unlimitedJobAge + s.ResultLookup
+}
+
+// IndexedJob is a job, and the message that a transaction appends for it: message Index of Ref. The jobs of one record either all
+// have a Ref, or none has.
 type IndexedJob struct {
 	Position uint64
 	Ref      IndexedRef
 	Index    uint32
+	JobDetails
 }
 
 // Puts returns the ops that add jobs with distinct positions to an index. x has the fields that the records share. There is at
-// most one op for each range of consecutive positions, unless a range of a result index has more than 256. It reorders jobs.
+// most one op for each range of consecutive positions, unless a range of a result index has more than 256, or very large details.
+// It reorders jobs.
 func (x *JobIndex) Puts(jobs []IndexedJob, ids *queue.IDs) (puts []meta.Op) {
 	slices.SortFunc(jobs, func(a, b IndexedJob) int { return cmp.Compare(a.Position, b.Position) })
 	for _, rec := range x.partition(jobs) {
@@ -160,8 +243,8 @@ func (x *JobIndex) Puts(jobs []IndexedJob, ids *queue.IDs) (puts []meta.Op) {
 	return puts
 }
 
-// partition gives the position with the most trailing zeros a record, which takes all jobs that have it among their Keys. It
-// does the same for the remaining jobs on each side.
+// partition gives the position with the most trailing zeros a record, which takes the jobs that have it among their Keys, as far
+// as their details fit. It does the same for the remaining jobs on each side.
 func (x *JobIndex) partition(jobs []IndexedJob) []*JobIndex {
 	if len(jobs) == 0 {
 		return nil
@@ -169,21 +252,39 @@ func (x *JobIndex) partition(jobs []IndexedJob) []*JobIndex {
 	levels := x.levels()
 	level := func(job IndexedJob) int { return min(bits.TrailingZeros64(job.Position), levels) }
 	pivot := slices.MaxFunc(jobs, func(a, b IndexedJob) int { return cmp.Compare(level(a), level(b)) })
-	reach := uint64(1) << level(pivot)
-	lo := slices.IndexFunc(jobs, func(job IndexedJob) bool { return job.Position+reach > pivot.Position })
-	hi := lo
-	rec := *x
-	rec.Pivot = pivot.Position
-	for ; hi < len(jobs) && jobs[hi].Position < pivot.Position+reach; hi++ {
-		rec.add(jobs[hi])
+	for reach := uint64(1) << level(pivot); ; reach /= 2 {
+		lo := slices.IndexFunc(jobs, func(job IndexedJob) bool { return job.Position+reach > pivot.Position })
+		hi := lo
+		rec := *x
+		rec.Pivot = pivot.Position
+		for ; hi < len(jobs) && jobs[hi].Position < pivot.Position+reach; hi++ {
+			rec.add(jobs[hi])
+		}
+		if len(rec.Details) == 1 && rec.Details[0].JobDetails == (JobDetails{}) {
+			rec.Details = nil
+		}
+		if reach == 1 || rec.detailsBytes() <= maxDetailsBytes {
+			return slices.Concat(x.partition(jobs[:lo]), []*JobIndex{&rec}, x.partition(jobs[hi:]))
+		}
 	}
-	return slices.Concat(x.partition(jobs[:lo]), []*JobIndex{&rec}, x.partition(jobs[hi:]))
+}
+
+func (x *JobIndex) detailsBytes() (n int) {
+	for _, d := range x.Details {
+		n += len(d.Key) + len(d.Reason)
+	}
+	return n
 }
 
 // add adds a job whose position is above all others.
 func (x *JobIndex) add(job IndexedJob) {
+	if n := len(x.Details); n > 0 && x.Details[n-1].JobDetails == job.JobDetails {
+		x.Details[n-1].Count++
+	} else {
+		x.Details = append(x.Details, DetailsRun{job.JobDetails, 1})
+	}
 	run := JobRun{Position: job.Position, Count: 1}
-	if !x.DeadLettered {
+	if x.hasRefs() {
 		i := slices.Index(x.Refs, job.Ref)
 		if i < 0 {
 			i, x.Refs = len(x.Refs), append(x.Refs, job.Ref)
@@ -192,7 +293,7 @@ func (x *JobIndex) add(job IndexedJob) {
 	}
 	if n := len(x.Runs); n > 0 {
 		last := &x.Runs[n-1]
-		continuesRef := x.DeadLettered || last.Ref == run.Ref && last.Index+last.Count == run.Index
+		continuesRef := !x.hasRefs() || last.Ref == run.Ref && last.Index+last.Count == run.Index
 		if continuesRef && last.Position+uint64(last.Count) == run.Position {
 			last.Count++
 			return
@@ -201,18 +302,35 @@ func (x *JobIndex) add(job IndexedJob) {
 	x.Runs = append(x.Runs, run)
 }
 
+func (x *JobIndex) hasRefs() bool { return x.Outcome == JobsAppended || x.DeadLetterTopic != "" }
+
 // Find returns the job at a position, if the record has it.
 func (x *JobIndex) Find(position uint64) (_ IndexedJob, found bool) {
+	var before uint32
 	for _, run := range x.Runs {
 		if position < run.Position || position-run.Position >= uint64(run.Count) {
+			before += run.Count
 			continue
 		}
-		if x.DeadLettered {
-			return IndexedJob{Position: position}, true
+		inRun := uint32(position - run.Position)
+		job := IndexedJob{Position: position, JobDetails: x.detailsOf(before + inRun)}
+		if x.hasRefs() {
+			job.Ref, job.Index = x.Refs[run.Ref], run.Index+inRun
 		}
-		return IndexedJob{position, x.Refs[run.Ref], run.Index + uint32(position-run.Position)}, true
+		return job, true
 	}
 	return IndexedJob{}, false
+}
+
+// detailsOf returns the details of the record's nth job.
+func (x *JobIndex) detailsOf(nth uint32) JobDetails {
+	for _, d := range x.Details {
+		if nth < d.Count {
+			return d.JobDetails
+		}
+		nth -= d.Count
+	}
+	return JobDetails{}
 }
 
 // LocateJobs returns the ops that add the offsets to the JobIndex records of a committed transaction. They are conditional, so
@@ -222,7 +340,7 @@ func LocateJobs(ops []meta.Op, results []meta.Result, ids *queue.IDs) (puts []me
 	for _, op := range ops {
 		put, _ := op.(meta.Put)
 		written, ok := put.Record.(*JobIndex)
-		if !ok || written.DeadLettered {
+		if !ok || !written.hasRefs() {
 			continue
 		}
 		if offsets == nil {
@@ -280,19 +398,30 @@ func (x *JobIndex) setKey(key meta.Key) bool {
 const (
 	jobsDeadLettered = 1 << iota
 	jobsLocated
+	jobsCancelled
+	jobsAcknowledged
+	// jobsDetailed means that DeadLetterTopic and Details follow the runs.
+	jobsDetailed
 )
 
+var outcomeFlags = [...]uint64{JobsDeadLettered: jobsDeadLettered, JobsCancelled: jobsCancelled, JobsAcknowledged: jobsAcknowledged}
+
 func (x *JobIndex) code(c *coder) {
-	var flags uint64
-	if x.DeadLettered {
-		flags |= jobsDeadLettered
+	flags := outcomeFlags[x.Outcome]
+	if x.DeadLetterTopic != "" || len(x.Details) > 0 {
+		flags |= jobsDetailed
 	}
 	if x.Located {
 		flags |= jobsLocated
 	}
-	c.flags(&flags, jobsDeadLettered|jobsLocated)
+	c.flags(&flags, jobsDetailed<<1-1)
 	if c.reading {
-		x.DeadLettered, x.Located = flags&jobsDeadLettered != 0, flags&jobsLocated != 0
+		outcome := slices.Index(outcomeFlags[:], flags&^(jobsLocated|jobsDetailed))
+		if outcome < 0 {
+			c.fail(errOverflow)
+			return
+		}
+		x.Outcome, x.Located = JobOutcome(outcome), flags&jobsLocated != 0
 	}
 	text(c, &x.Round)
 	text(c, &x.Destination)
@@ -312,12 +441,20 @@ func (x *JobIndex) code(c *coder) {
 		number(c, &r.Count)
 		number(c, &r.Ref)
 		number(c, &r.Index)
-		if !c.reading {
-			return
-		}
-		r.Position = x.Pivot + uint64(fromPivot)
-		if !x.DeadLettered && int(r.Ref) >= len(x.Refs) {
-			c.fail(errOverflow)
+		if c.reading {
+			r.Position = x.Pivot + uint64(fromPivot)
 		}
 	})
+	if flags&jobsDetailed != 0 {
+		text(c, &x.DeadLetterTopic)
+		list(c, &x.Details, 4, func(d *DetailsRun) {
+			number(c, &d.Count)
+			text(c, &d.Key)
+			number(c, &d.Attempts)
+			text(c, &d.Reason)
+		})
+	}
+	if c.reading && x.hasRefs() && slices.ContainsFunc(x.Runs, func(r JobRun) bool { return int(r.Ref) >= len(x.Refs) }) {
+		c.fail(errOverflow)
+	}
 }

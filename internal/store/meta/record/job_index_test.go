@@ -1,6 +1,7 @@
 package record_test
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -90,6 +91,44 @@ func TestConsecutiveJobsShareOneRecord(t *testing.T) {
 		all := record.JobIndexPKs(id.Owner)
 		if len(partitions) != len(all) || slices.ContainsFunc(all, func(pk string) bool { return !partitions[pk] }) {
 			t.Errorf("%s: the keys use the partitions %v, want all of %v", name, partitions, all)
+		}
+	}
+}
+
+func TestTheLargestDetailsAreSpreadOverSmallRecords(t *testing.T) {
+	details := func(position uint64) record.JobDetails {
+		return record.JobDetails{
+			Key: fmt.Sprintf("%0*d", queue.MaxKeyBytes, position), Attempts: uint32(position), Reason: fmt.Sprintf("%0*d", record.MaxReasonBytes, position),
+		}
+	}
+	id := record.ResultIndexID(&record.Subscription{Topic: topID, Name: "workers"}, segID)
+	var jobs []record.IndexedJob
+	for position := uint64(130); len(jobs) < 256; position++ {
+		jobs = append(jobs, record.IndexedJob{Position: position, JobDetails: details(position)})
+	}
+	puts := (&record.JobIndex{JobIndexID: id, Outcome: record.JobsCancelled}).Puts(jobs, seed.IDs(t))
+	if len(puts) > meta.MaxTransactOps/2 {
+		t.Fatalf("%d records", len(puts))
+	}
+	stored := map[meta.Key]*record.JobIndex{}
+	for _, put := range puts {
+		rec := put.(meta.Put).Record.(*record.JobIndex)
+		if size := len(rec.Details) * (queue.MaxKeyBytes + record.MaxReasonBytes); size > meta.MaxRecordBytes/10 {
+			t.Errorf("the record %d has %d bytes of details", rec.Pivot, size)
+		}
+		stored[put.Target()] = rec
+	}
+	for _, want := range jobs {
+		var found []record.IndexedJob
+		for _, key := range id.Keys(want.Position) {
+			if rec := stored[key]; rec != nil {
+				if job, ok := rec.Find(want.Position); ok {
+					found = append(found, job)
+				}
+			}
+		}
+		if !slices.Equal(found, []record.IndexedJob{want}) {
+			t.Fatalf("job %d was found %d times, or with other details", want.Position, len(found))
 		}
 	}
 }
