@@ -81,10 +81,12 @@ func (s *Service) readMissingSettings(ctx context.Context, names []*record.Name)
 func missingSettingsOf(m *catalog.Map) missingSettings {
 	c, grows := m.Topic.Config, m.Topic.State != record.TopicSealed
 	dropsPublished := c.SNS != nil && c.Retention.Consumed > 0 // even without a subscription
+	part := catalog.JobQueueMarkOf(m.Topic).Part
+	keepsByDesign := part == catalog.PartDeadLetters || part == catalog.PartAnnouncements
 	t := missingSettings{
 		name: m.Name, id: m.ID(), exists: true, unreadable: len(m.DamagedSubscriptions) > 0,
-		retention:    grows && m.Unbounded() && !dropsPublished,
-		backlogLimit: grows && c.MaxBacklogBytes <= 0 && c.Retention.Bytes == 0,
+		retention:    grows && m.Unbounded() && !dropsPublished && !keepsByDesign,
+		backlogLimit: grows && c.MaxBacklogBytes <= 0 && c.Retention.Bytes == 0 && !keepsByDesign && part != catalog.PartResults,
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Subscriptions)) {
 		switch sub := m.Subscriptions[name]; {

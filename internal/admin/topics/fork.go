@@ -91,7 +91,7 @@ func (s *Service) matchExistingFork(ctx context.Context, parent *catalog.Map, ta
 // heads were read. This guarantees that no segment was split in between, that the cut holds a prefix of each key's
 // messages, and that the parent's start is unchanged.
 func (s *Service) planFork(ctx context.Context, m *catalog.Map, name *record.Name, at Start) (_ []meta.Op, err error) {
-	reservation, err := s.reserveTopic(ctx)
+	reservation, err := s.reserveTopics(ctx, 1)
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +126,7 @@ func (s *Service) planFork(ctx context.Context, m *catalog.Map, name *record.Nam
 	parent.Name, parent.Forks = m.Name, append(slices.Clone(parent.Forks), f.Topic)
 	fork := &catalog.Map{Name: name.Name, Topic: &record.Topic{
 		ID: f.Topic, State: record.TopicOpen, Name: name.Name, Epoch: f.Epoch + 1, Created: f.Created, Modified: f.Created,
-		Config: s.forkConfig(ctx, parent.Config), Start: parent.Start, Depth: f.Depth, AgeRaised: parent.AgeRaised,
+		Config: s.forkConfig(ctx, &parent), Start: parent.Start, Depth: f.Depth, AgeRaised: parent.AgeRaised,
 	}}
 	segments := s.initialSegments(fork, min(parent.Config.MinSegments, maxForkSegments), m.Open)
 	f.Last, f.First = idsOf(m.Open), idsOf(fork.Segments)

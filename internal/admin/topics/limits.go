@@ -58,17 +58,19 @@ func (s *Service) authorizeMaxBacklog(ctx context.Context, from, to int64) error
 }
 
 // forkConfig returns the config of a fork. It has the default backlog limit if its parent has none, or has one that the caller
-// could not give to a new topic.
-func (s *Service) forkConfig(ctx context.Context, parent Config) Config {
+// could not give to a new topic. It belongs to no job queue.
+func (s *Service) forkConfig(ctx context.Context, t *record.Topic) Config {
+	parent := t.Config
+	parent.Attributes = catalog.WithoutJobQueueMark(t)
 	if parent.MaxBacklogBytes == 0 || s.authorizeMaxBacklog(ctx, s.maxBacklog, parent.MaxBacklogBytes) != nil {
 		parent.MaxBacklogBytes = s.maxBacklog
 	}
 	return parent
 }
 
-// reserveTopic returns a Denied error if the caller has as many topics as it may have. Otherwise it returns the ops to add to
-// the transaction that creates one. Their condition fails if a concurrent request has created a topic since the count.
-func (s *Service) reserveTopic(ctx context.Context) ([]meta.Op, error) {
+// reserveTopics returns a Denied error if the caller may not have n more topics. Otherwise it returns the ops to add to
+// the transaction that creates them. Their condition fails if a concurrent request has created a topic since the count.
+func (s *Service) reserveTopics(ctx context.Context, n int) ([]meta.Op, error) {
 	c := catalog.CallerOf(ctx)
 	if c.MaxTopics == 0 {
 		return nil, nil
@@ -85,7 +87,7 @@ func (s *Service) reserveTopic(ctx context.Context) ([]meta.Op, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(names) >= c.MaxTopics {
+	if len(names)+n > c.MaxTopics {
 		return nil, &queue.Error{
 			Op: "create topic", Kind: queue.KindDenied, Code: queue.CodeForbidden, Field: FieldMaxTopics, Limit: c.MaxTopics,
 			Message: fmt.Sprintf("the token or key has reached its %s of %d; delete a topic or queue, or ask the operator to raise the limit",

@@ -102,6 +102,9 @@ func (s *Service) CreateSubscriptionWith(
 			return nil, err
 		}
 		setQueueDefaults(m, sub)
+		if err := adoptWorkers(m, sub); err != nil {
+			return nil, err
+		}
 		for _, role := range record.ReferenceRoles() {
 			if err := s.setReference(withResultDestinations(ctx, role, n.ResultDestinations), m, sub, role); err != nil {
 				return nil, err
@@ -132,14 +135,13 @@ func (s *Service) CreateSubscriptionWith(
 	return sub, created, nil
 }
 
-// OriginAttribute has the value record.SQSSubscription on a topic that was created as an SQS queue, and OriginBackfill on
-// the topics of a backfill.
+// OriginAttribute says what has created a topic.
 const (
-	OriginAttribute = "created-by"
-	OriginBackfill  = "backfill"
+	OriginAttribute = catalog.OriginAttribute
+	OriginBackfill  = catalog.OriginBackfill
 )
 
-// setQueueDefaults gives the subscription of such a topic the settings of a queue that the HTTP API cannot express, so
+// setQueueDefaults gives the subscription of an SQS queue's topic the settings of a queue that the HTTP API cannot express, so
 // that the console creates the same queue as CreateQueue does.
 func setQueueDefaults(m *catalog.Map, sub *record.Subscription) {
 	if sub.Name == record.SQSSubscription && m.Topic.Config.Attributes[OriginAttribute] == sub.Name {
@@ -185,6 +187,11 @@ func (s *Service) UpdateSubscriptionWith(
 		applySettings(SubscriptionSettings(&config, &patch))
 		if err := runHook(hooks.Edit, &config); err != nil {
 			return err
+		}
+		if sub.JobQueue {
+			if err := checkWorkers(&config); err != nil {
+				return err
+			}
 		}
 		config, err := normalizeSubscription(config)
 		if err != nil {
@@ -339,6 +346,8 @@ func (s *Service) changeSubscriptionOf(
 		}
 		defer unlock()
 	}
+	var followers []meta.Op
+	defer func() { s.invalidateWritten(followers) }()
 	sub, err := meta.UpdateWith(ctx, s.meta, s.ids, key, func(old *record.Subscription) (*record.Subscription, []meta.Op, error) {
 		if old == nil {
 			return nil, nil, meta.NotFound(key)
@@ -353,6 +362,10 @@ func (s *Service) changeSubscriptionOf(
 			return nil, nil, err
 		}
 		recordStarted(old, &next)
+		if followers, err = s.followWorkers(ctx, m, old, &next); err != nil {
+			return nil, nil, err
+		}
+		extra := slices.Concat(extra, followers)
 		if growth := next.Trigger.FilterBytes() - old.Trigger.FilterBytes(); growth > 0 {
 			putTopic, err := s.reserveFilterBytes(ctx, m, call.name, growth)
 			return &next, append(slices.Clip(extra), putTopic), err

@@ -123,37 +123,16 @@ func (s *Service) createOnce(ctx context.Context, name string, config record.Top
 	if err := s.authorizeMaxBacklog(ctx, s.maxBacklog, config.MaxBacklogBytes); err != nil {
 		return Status{}, false, err
 	}
-	reservation, err := s.reserveTopic(ctx)
+	reservation, err := s.reserveTopics(ctx, 1)
 	if err != nil {
 		return Status{}, false, err
 	}
-	now := s.clock.Millis()
-	m := &catalog.Map{Name: name, Topic: &record.Topic{
-		ID: s.ids.Topic(), State: record.TopicOpen, Epoch: 1, Config: config, Created: now, Modified: now,
-	}}
-	ops := s.initialSegments(m, config.MinSegments, nil)
-	last := []meta.Op{
-		s.putNew(&record.Name{Name: name, Topic: m.Topic.ID, Created: now}),
-		s.putNew(m.Topic),
+	m, segments, last := s.planTopic(name, s.ids.Topic(), config)
+	ops, err := s.stageSegments(ctx, m.ID(), segments, append(last, reservation...))
+	if err != nil {
+		return Status{}, false, err
 	}
-	last = append(last, reservation...)
-	last = append(last, s.initialWork(m, now.Add(cmp.Or(config.Retention.Age, firstRetentionDelay)))...)
-	if len(ops)+len(last) > meta.MaxTransactOps {
-		removal := record.PutRemoval(&record.Removal{Due: now.Add(queue.GracePeriod), Topic: m.Topic.ID, Pending: true}, s.ids)
-		removal.If = meta.Absent()
-		if err := s.transact(ctx, removal); err != nil {
-			return Status{}, false, err
-		}
-		last = append(last, meta.Delete{Key: removal.Target(), If: meta.At(removal.Version), Kind: meta.KindRemoval})
-	}
-	for len(ops)+len(last) > meta.MaxTransactOps {
-		n := min(len(ops), meta.MaxTransactOps)
-		if err := s.transact(ctx, ops[:n]...); err != nil {
-			return Status{}, false, err
-		}
-		ops = ops[n:]
-	}
-	err = s.transact(ctx, append(last, ops...)...)
+	err = s.transact(ctx, ops...)
 	s.catalog.Invalidate(name)
 	if failed, ok := meta.AsConditionFailed(err); ok && (failed.Reason == meta.ReasonExists || reservation != nil) {
 		return Status{}, true, nil
@@ -170,6 +149,35 @@ func (s *Service) createOnce(ctx context.Context, name string, config record.Top
 	}
 	m, err = m.With(nil) // builds the lookup tables
 	return Status{Map: m, Policy: s.catalog.Policy(m)}, false, err
+}
+
+// planTopic returns a new topic, the ops that write its segments, and those that make it reachable.
+func (s *Service) planTopic(name string, id queue.TopicID, config Config) (m *catalog.Map, segments, last []meta.Op) {
+	now := s.clock.Millis()
+	m = &catalog.Map{Name: name, Topic: &record.Topic{ID: id, State: record.TopicOpen, Epoch: 1, Config: config, Created: now, Modified: now}}
+	segments = s.initialSegments(m, config.MinSegments, nil)
+	last = []meta.Op{s.putNew(&record.Name{Name: name, Topic: id, Created: now}), s.putNew(m.Topic)}
+	return m, segments, append(last, s.initialWork(m, now.Add(cmp.Or(config.Retention.Age, firstRetentionDelay)))...)
+}
+
+// stageSegments writes those segments of a new topic that do not fit into the transaction with last, and returns that transaction.
+func (s *Service) stageSegments(ctx context.Context, id queue.TopicID, segments, last []meta.Op) ([]meta.Op, error) {
+	if len(segments)+len(last) > meta.MaxTransactOps {
+		removal := record.PutRemoval(&record.Removal{Due: s.clock.Millis().Add(queue.GracePeriod), Topic: id, Pending: true}, s.ids)
+		removal.If = meta.Absent()
+		if err := s.transact(ctx, removal); err != nil {
+			return nil, err
+		}
+		last = append(last, meta.Delete{Key: removal.Target(), If: meta.At(removal.Version), Kind: meta.KindRemoval})
+	}
+	for len(segments)+len(last) > meta.MaxTransactOps {
+		n := min(len(segments), meta.MaxTransactOps)
+		if err := s.transact(ctx, segments[:n]...); err != nil {
+			return nil, err
+		}
+		segments = segments[n:]
+	}
+	return append(last, segments...), nil
 }
 
 // initialSegments adds n segments to the Map of a new topic, and returns the ops that write them. For a fork, before
@@ -298,6 +306,9 @@ func (s *Service) patched(ctx context.Context, m *catalog.Map, old *record.Topic
 	now := s.clock.Millis()
 	topic := old.Revised(now)
 	topic.Config = config
+	if err := checkMarkUnchanged(old, topic); err != nil {
+		return nil, err
+	}
 	guardRetention(ctx, old, topic, patch.Retention)
 	if s.raisesAge(old, patch) {
 		topic.AgeRaised = topic.Modified

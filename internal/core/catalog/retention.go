@@ -97,9 +97,9 @@ func (s *Service) ShortLived(id queue.SegmentID) bool {
 }
 
 // Unbounded reports whether nothing limits how much the topic keeps. Retention of consumed messages is no limit while
-// the topic has no subscriptions. A default TTL counts as a limit.
+// the topic has no subscriptions, except for the results of a job queue. A default TTL counts as a limit.
 func (m *Map) Unbounded() bool {
 	c, n := m.Topic.Config, len(m.Subscriptions)
-	dropsConsumed := c.Retention.Consumed > 0 && n > 0
+	dropsConsumed := c.Retention.Consumed > 0 && (n > 0 || JobQueueMarkOf(m.Topic).Part == PartResults)
 	return c.Compaction == "" && c.DefaultTTL == 0 && c.Retention.Age == 0 && c.Retention.Bytes == 0 && !dropsConsumed
 }

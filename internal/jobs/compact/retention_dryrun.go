@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -93,8 +94,8 @@ func (rp *retentionPass) loss(ctx context.Context, all []*segmentCut) (Loss, err
 			if err != nil {
 				return Loss{}, err
 			}
-			// A later subscription starts at the earliest message, except that of an SNS topic.
-			loss.Unfinished = read < sc.lost[n-1].Hi || len(rp.subs)+len(rp.groups) == 0 && !rp.topic.ServesSNS()
+			// A later subscription starts at the earliest message.
+			loss.Unfinished = read < sc.lost[n-1].Hi || len(rp.subs)+len(rp.groups) == 0 && !catalog.NeedsNoSubscription(rp.topic)
 		}
 		for reason, dropped := range sc.dropped {
 			if reason != record.DropExpired {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -233,7 +234,7 @@ func (s *Service) firstDrop(st TopicState, oldest queue.Millis) (due queue.Milli
 	if limits.Age > 0 {
 		due = oldest.Add(limits.Age + queue.ClockSlack)
 	}
-	hasConsumers := len(st.Subscriptions) > 0 || st.Topic.ServesSNS()
+	hasConsumers := len(st.Subscriptions) > 0 || catalog.NeedsNoSubscription(st.Topic)
 	// OldestUnfinished is computed from an age, so it is not exact.
 	finished := st.OldestUnfinished == 0 || st.OldestUnfinished > oldest.Add(unfinishedSlack)
 	if limits.Consumed > 0 && hasConsumers && (finished || st.Retained.Due == 0) {

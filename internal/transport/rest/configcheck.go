@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -56,6 +57,10 @@ func (s *server) handleGuarded(c *requestContext, in any, handle func() error) e
 		names = append(names, in.To)
 	case *wire.LinkRequest:
 		names = append(names, in.Target)
+	case *wire.JobQueueConfig:
+		for _, companion := range topics.Companions() {
+			names = append(names, c.topic+companion.Suffix)
+		}
 	case *wire.SealRequest:
 		body = nil // a dry run has no message bodies, so it cannot move delayed messages to a dead-letter topic
 	}

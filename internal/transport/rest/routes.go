@@ -60,6 +60,10 @@ func endpoints() map[string]endpoint {
 		"resumeTopic":   {handle: withBody(pauseTopic(false)), audit: "resumed"},
 		"purgeTopic":    {handle: withBody((*server).purgeTopic), audit: "purged"},
 
+		"createJobQueue": {handle: withBody((*server).createJobQueue), review: reviewIfCreated, audit: "created"},
+		"openJobQueue":   {handle: withBody((*server).openJobQueue), noBarrier: true, audit: ReadOnly},
+		"getJobQueue":    {handle: (*server).getJobQueue},
+
 		"setLink":    {handle: withBody((*server).setLink), review: reviewAlways, audit: "link set"},
 		"getLink":    {handle: (*server).getLink},
 		"deleteLink": {handle: (*server).deleteLink, review: reviewAlways, audit: "deleted"},

@@ -1,0 +1,73 @@
+package topics
+
+import (
+	"context"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file keeps a job queue whole when its topics and its subscription are changed through their own routes.
+
+// checkMarkUnchanged rejects a patch that moves a topic into or out of a job queue.
+func checkMarkUnchanged(old, patched *record.Topic) error {
+	if catalog.JobQueueMarkOf(old) == catalog.JobQueueMarkOf(patched) {
+		return nil
+	}
+	return queue.Invalid("attributes", nil, "those that tie a topic to a job queue cannot be changed")
+}
+
+// adoptWorkers makes a new subscription that of its topic's job queue, if it replaces that. It must then have a job queue's settings.
+func adoptWorkers(m *catalog.Map, sub *record.Subscription) error {
+	mark := catalog.JobQueueMarkOf(m.Topic)
+	if sub.JobQueue = sub.Name == wire.JobQueueSubscription && mark.Part == catalog.PartJobs && !mark.Older; !sub.JobQueue {
+		return nil
+	}
+	return checkWorkers(&sub.SubscriptionConfig)
+}
+
+// checkWorkers is checkWorkersRequest for a complete config.
+func checkWorkers(c *SubscriptionConfig) error {
+	return checkWorkersRequest(&wire.SubscriptionConfig{
+		ResultTopic: &c.ResultTopic, DeadLetterTopic: &c.DeadLetterTopic, CompletionTopic: &c.CompletionTopic,
+		MaxDeliveries: &c.MaxDeliveries, ResultLookup: new(c.ResultLookup.Seconds()), Filter: &c.Filter,
+	})
+}
+
+// followWorkers checks that an update of a job queue's subscription keeps its result topic, in which clients look for their results.
+// It returns the ops that make that topic keep results for a new result_lookup time.
+func (s *Service) followWorkers(ctx context.Context, m *catalog.Map, old, next *record.Subscription) ([]meta.Op, error) {
+	replaced := old.Reference(record.RoleResult).ID != next.Reference(record.RoleResult).ID
+	if !old.JobQueue || !replaced && old.ResultLookup == next.ResultLookup {
+		return nil, nil
+	}
+	results, err := s.catalog.ReloadReference(ctx, old, record.RoleResult)
+	switch {
+	case queue.Is(err, queue.KindNotFound):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case replaced && results.ID() != next.Reference(record.RoleResult).ID:
+		return nil, queue.Invalid("result_topic", nil, "cannot be changed in a job queue, unless that topic has been deleted")
+	}
+	limits := results.Topic.Config.Retention
+	isOwn := catalog.JobQueueMarkOf(m.Topic).Owns(catalog.JobQueueMarkOf(results.Topic))
+	if !isOwn || limits.Consumed != old.ResultLookup || limits.Consumed == next.ResultLookup { // an operator's retention stays
+		return nil, nil
+	}
+	return s.setConsumed(results, next.ResultLookup), nil
+}
+
+// setConsumed returns the ops that change a topic's retention.consumed, which must stay below its age.
+func (s *Service) setConsumed(m *catalog.Map, consumed time.Duration) []meta.Op {
+	topic := m.Topic.Revised(s.clock.Millis())
+	limits := &topic.Config.Retention
+	if limits.Consumed = consumed; limits.Age > 0 && consumed >= limits.Age {
+		limits.Consumed = 0
+	}
+	return []meta.Op{s.putAt(topic, m.Version), s.retentionWork(m.ID(), s.clock.Millis())}
+}

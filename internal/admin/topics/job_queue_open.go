@@ -1,0 +1,164 @@
+package topics
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// JobQueue is a job queue as it was read.
+type JobQueue struct {
+	// Map is the jobs' topic.
+	*catalog.Map
+	Mark catalog.JobQueueMark
+	// Workers has the current names of the companions. It is nil if the subscription is missing.
+	Workers *record.Subscription
+}
+
+// ReadJobQueue reads a job queue, bypassing the cache. The name may be a link.
+//
+// Errors: NotFound with CodeTopicNotFound; Conflict with CodeNotJobQueue; store errors.
+func (s *Service) ReadJobQueue(ctx context.Context, name string) (q JobQueue, err error) {
+	if q.Map, err = s.catalog.ReloadFor(ctx, name, wire.JobQueueSubscription); err != nil {
+		return JobQueue{}, err
+	}
+	if q.Mark = catalog.JobQueueMarkOf(q.Topic); q.Mark.Part != catalog.PartJobs {
+		return JobQueue{}, notJobQueue(name, "job queue")
+	}
+	stored := q.Subscriptions[wire.JobQueueSubscription]
+	if stored == nil {
+		return q, q.DamagedSubscriptions[wire.JobQueueSubscription]
+	}
+	q.Workers, err = s.withCurrentNames(ctx, q.Map, stored)
+	return q, err
+}
+
+func notJobQueue(name, what string) error {
+	return &queue.Error{
+		Op: "open job queue", Subject: name, Kind: queue.KindConflict, Code: queue.CodeNotJobQueue,
+		Message: fmt.Sprintf("topic %s exists, but is not a %s; choose another name", name, what),
+	}
+}
+
+// OpenJobQueue returns a job queue that has the settings that the request names. It changes nothing.
+//
+// Errors are as for ReadJobQueue, and: NotFound with CodeTopicNotFound if the subscription is missing; Exists with CodeTopicExists or
+// CodeSubscriptionExists if a setting differs; Invalid.
+func (s *Service) OpenJobQueue(ctx context.Context, name string, request wire.JobQueueConfig) (JobQueue, error) {
+	q, err := s.ReadJobQueue(ctx, name)
+	if err == nil {
+		err = s.matchJobQueue(ctx, name, q, request)
+	}
+	if err == nil && q.Workers == nil {
+		err = &queue.Error{
+			Op: "open job queue", Subject: name, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound,
+			Message: "the job queue lacks its subscription " + wire.JobQueueSubscription,
+		}
+	}
+	return q, err
+}
+
+// matchJobQueue compares a queue with the settings that a request names. Unlike the creation of a subscription, it compares no
+// omitted ordering: those who submit jobs need not know how they are run.
+func (s *Service) matchJobQueue(ctx context.Context, name string, q JobQueue, request wire.JobQueueConfig) error {
+	if err := matchBackfill(name, q, request.Backfill); err != nil {
+		return err
+	}
+	patch := patchOfConfig(request.Topic)
+	topic, err := PatchConfig(q.Topic.Config, patch)
+	if err == nil {
+		err = matchExistingTopic(name, q.Topic.Config, topic, patch)
+	}
+	if err != nil || q.Workers == nil {
+		return err
+	}
+	stored, named := q.Subscriptions[wire.JobQueueSubscription], request.Subscription
+	named.Start = nil
+	want := *stored
+	if want.SubscriptionConfig, err = NewSubscriptionConfig(OverlaySettings(ExportSubscriptionConfig(&stored.SubscriptionConfig), named)); err != nil {
+		return err
+	}
+	for _, c := range Companions() { // the comparison would reveal whether another tenant's topic exists
+		if other := want.Reference(c.Role).Name; other != stored.Reference(c.Role).Name && !catalog.CallerOf(ctx).Visible.Covers(other) {
+			return &queue.Error{Kind: queue.KindDenied, Code: queue.CodeForbidden, Message: fmt.Sprintf("the token has no right for %q", other)}
+		}
+	}
+	_, err = s.matchExistingSubscription(ctx, q.Map, stored, &want, named)
+	return err
+}
+
+func matchBackfill(name string, q JobQueue, want *wire.BackfillConfig) error {
+	have, difference := q.Mark, "the same number, but with other bodies, keys, headers or order"
+	switch {
+	case want == nil:
+		return nil
+	case !have.Backfill || q.Via != "":
+		return notJobQueue(name, "backfill")
+	case want.RetryOf != "" && have.RetryOf == "":
+		return jobQueueConflict(name, "backfill %s exists, but is not a retry", name)
+	case want.Jobs != have.Jobs:
+		difference = fmt.Sprint(want.Jobs)
+	case want.Checksum == have.Checksum:
+		return nil
+	}
+	return jobQueueConflict(name, "the jobs have changed: backfill %s began with %d, and this run has %s; "+
+		"resume it with the original input and flags, or choose another name", name, have.Jobs, difference)
+}
+
+func jobQueueConflict(name, format string, args ...any) error {
+	return &queue.Error{Op: "create job queue", Subject: name, Kind: queue.KindExists, Code: queue.CodeTopicExists, Message: fmt.Sprintf(format, args...)}
+}
+
+// CompanionName returns the current name of a companion. Without the subscription, it is the name that it had at the creation.
+func (q JobQueue) CompanionName(c Companion) string {
+	if q.Workers != nil {
+		return q.Workers.Reference(c.Role).Name
+	}
+	return cmp.Or(q.Topic.Config.Attributes[c.GivenAttribute()], q.Name+c.Suffix)
+}
+
+// Export returns the queue as responses have it, under the name of the request.
+func (q JobQueue) Export(name string, visible record.Scope) wire.JobQueue {
+	var names wire.SubscriptionConfig
+	for _, c := range Companions() {
+		*c.Setting(&names) = new(visible.Redact(q.CompanionName(c)))
+	}
+	return wire.JobQueue{
+		Name: name, Subscription: wire.JobQueueSubscription, CreatedAt: wire.Time(q.Topic.Created),
+		ResultTopic: *names.ResultTopic, DeadLetterTopic: *names.DeadLetterTopic, CompletionTopic: *names.CompletionTopic,
+		Backfill: q.Mark.Backfill, RetryOf: visible.Redact(q.Mark.RetryOf),
+	}
+}
+
+// State returns wire.JobQueueStatus.State, given whether the end was announced.
+func (q JobQueue) State(hasEnded bool) string {
+	switch canceled := q.hasAttribute(catalog.BackfillCanceled); {
+	case q.hasAttribute(catalog.BackfillRemoving):
+		return wire.JobQueueRemoving
+	case q.Workers == nil && !q.isUnstartedBackfill():
+		return wire.JobQueueSubscriptionDeleted
+	case canceled && hasEnded:
+		return wire.JobQueueCanceled
+	case canceled:
+		return wire.JobQueueCanceling
+	case hasEnded:
+		return wire.JobQueueFinished
+	case q.Topic.State == record.TopicSealed:
+		return wire.JobQueueRunning
+	case q.Mark.Backfill:
+		return wire.JobQueueSending
+	}
+	return wire.JobQueueOpen
+}
+
+func (q JobQueue) hasAttribute(name string) bool { return q.Topic.Config.Attributes[name] != "" }
+
+// isUnstartedBackfill reports whether the queue is a backfill that has no jobs yet. Its sender fences the topic before the first.
+func (q JobQueue) isUnstartedBackfill() bool {
+	return q.Mark.Backfill && q.Topic.FenceEpoch == 0 && q.Topic.State != record.TopicSealed
+}

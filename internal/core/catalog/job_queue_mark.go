@@ -1,0 +1,134 @@
+package catalog
+
+import (
+	"maps"
+	"strconv"
+
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// The attributes that mark the topics of a job queue (docs/internals/formats.md#job-queues).
+const (
+	// OriginAttribute is OriginJobQueue, OriginBackfill, or record.SQSSubscription for a topic that was created as an SQS queue.
+	OriginAttribute = "created-by"
+	OriginJobQueue  = "job-queue"
+	OriginBackfill  = "backfill"
+
+	attrQueueID   = "job-queue-id"
+	attrQueuePart = "job-queue-part"
+	attrJobs      = "backfill-jobs"
+	attrChecksum  = "backfill-checksum"
+	attrRetryOf   = "backfill-retry-of"
+	attrRetryOfID = "backfill-retry-of-id"
+	// attrOlderOwner is the ID of the jobs' topic, in the other topics of a backfill from before job queues.
+	attrOlderOwner = "backfill-topic-id"
+
+	// A client sets BackfillCanceled and BackfillRemoving before the first step of those operations. BackfillRetriedAs names the
+	// latest backfill that was meant to retry the failures.
+	BackfillCanceled  = "backfill-canceled"
+	BackfillRemoving  = "backfill-removing"
+	BackfillRetriedAs = "backfill-retried-as"
+)
+
+// JobQueuePart is what a topic holds for its job queue.
+type JobQueuePart string
+
+// The parts of a job queue.
+const (
+	PartJobs          JobQueuePart = "jobs"
+	PartResults       JobQueuePart = "results"
+	PartDeadLetters   JobQueuePart = "dead"
+	PartAnnouncements JobQueuePart = "done"
+)
+
+// JobQueueMark says to which job queue a topic belongs. It is zero for other topics, and comparable.
+type JobQueueMark struct {
+	// ID is the ID with which the jobs' topic was created. A restore changes the topic's ID, but not this one.
+	ID queue.TopicID
+	// Part is empty for the other topics of an older backfill.
+	Part     JobQueuePart
+	Backfill bool
+	// Older marks a backfill from before job queues, whose subscription is an ordinary one.
+	Older bool
+
+	// The remaining fields are set only for the jobs of a backfill. RetryOf and RetryOfID identify the backfill that it retries.
+	Jobs      uint64
+	Checksum  string
+	RetryOf   string
+	RetryOfID queue.TopicID
+}
+
+// ParseJobQueueMark returns the mark in the attributes of a topic, which must not be a fork: older forks have their parent's.
+func ParseJobQueueMark(topic queue.TopicID, attributes map[string]string) JobQueueMark {
+	origin := attributes[OriginAttribute]
+	m := JobQueueMark{ID: queue.TopicID(attributes[attrQueueID]), Part: JobQueuePart(attributes[attrQueuePart]), Backfill: origin == OriginBackfill}
+	jobs, err := strconv.ParseUint(attributes[attrJobs], 10, 64)
+	hasJobs := m.Backfill && err == nil
+	if m.Older = m.Backfill && m.Part == ""; m.Older && hasJobs {
+		m.Part = PartJobs
+	}
+	switch {
+	case m.Older && m.ID == "" && hasJobs:
+		m.ID = topic
+	case m.Older && m.ID == "":
+		m.ID = queue.TopicID(attributes[attrOlderOwner])
+	}
+	if m.ID == "" || !m.Backfill && origin != OriginJobQueue {
+		return JobQueueMark{}
+	}
+	if hasJobs {
+		m.Jobs, m.Checksum, m.RetryOf, m.RetryOfID = jobs, attributes[attrChecksum], attributes[attrRetryOf], queue.TopicID(attributes[attrRetryOfID])
+	}
+	return m
+}
+
+// JobQueueMarkOf returns the mark of a topic.
+func JobQueueMarkOf(t *record.Topic) JobQueueMark {
+	if t.Depth > 0 {
+		return JobQueueMark{}
+	}
+	return ParseJobQueueMark(t.ID, t.Config.Attributes)
+}
+
+// AddTo returns a copy of attributes that has the mark.
+func (m JobQueueMark) AddTo(attributes map[string]string) map[string]string {
+	out := make(map[string]string)
+	maps.Copy(out, attributes)
+	out[OriginAttribute], out[attrQueueID] = OriginJobQueue, string(m.ID)
+	if !m.Older {
+		out[attrQueuePart] = string(m.Part)
+	}
+	if m.Backfill {
+		out[OriginAttribute] = OriginBackfill
+	}
+	if m.Backfill && m.Part == PartJobs {
+		out[attrJobs], out[attrChecksum] = strconv.FormatUint(m.Jobs, 10), m.Checksum
+	}
+	if m.RetryOf != "" {
+		out[attrRetryOf], out[attrRetryOfID] = m.RetryOf, string(m.RetryOfID)
+	}
+	return out
+}
+
+// WithoutJobQueueMark returns the attributes of a topic, except for those that tie it to a job queue.
+func WithoutJobQueueMark(t *record.Topic) map[string]string {
+	mark, out := JobQueueMarkOf(t), maps.Clone(t.Config.Attributes)
+	if mark.ID != "" {
+		for name := range mark.AddTo(nil) {
+			delete(out, name)
+		}
+	}
+	return out
+}
+
+// Owns reports whether other is the mark of a topic that the job queue has created for its outcomes.
+func (m JobQueueMark) Owns(other JobQueueMark) bool {
+	return m.ID != "" && other.ID == m.ID && other.Part != PartJobs
+}
+
+// NeedsNoSubscription reports whether retention.consumed also applies while a topic has no subscription. Otherwise the topic
+// waits for its first one. An SNS subscription starts at the end, and the results of a job queue are read by lookups.
+func NeedsNoSubscription(t *record.Topic) bool {
+	return t.ServesSNS() || JobQueueMarkOf(t).Part == PartResults
+}

@@ -1,0 +1,114 @@
+package rest
+
+import (
+	"net/http"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+func (s *server) createJobQueue(c *requestContext, in *wire.JobQueueConfig) error {
+	q, created, err := s.sys.Topics.CreateJobQueue(c.Context(), c.topic, topics.JobQueueRequest{
+		JobQueueConfig: *in, Start: startOf(deref(in.Subscription.Start)),
+		Authorize: func(given, own *wire.SubscriptionConfig) (record.Scope, error) {
+			return s.authorizeCompanions(c, given, own)
+		},
+	})
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, statusOf(created), q.Export(c.topic, c.visible()))
+}
+
+// authorizeCompanions is authorizeBody and authorizeResultTopics for a job queue. The host need not allow the queue's own topics,
+// which the request creates. The settings are then limited to their names.
+func (s *server) authorizeCompanions(c *requestContext, given, own *wire.SubscriptionConfig) (record.Scope, error) {
+	if err := c.authorizeBody(given); err != nil || s.AuthorizeDestination == nil {
+		return "", err
+	}
+	scope, err := s.authorizeResultTopics(c, given)
+	if err != nil {
+		return "", err
+	}
+	if anyTopic, err := s.AuthorizeDestination(c.Context(), c.topic); anyTopic || err != nil && !queue.Is(err, queue.KindDenied) {
+		return "", err
+	}
+	patterns := slices.DeleteFunc(scope.Patterns(), func(pattern string) bool { return pattern == "" })
+	for _, name := range []*string{own.ResultTopic, own.CompletionTopic} {
+		if name != nil {
+			patterns = append(patterns, record.ExactPattern(*name))
+		}
+	}
+	return record.NewScope(patterns), nil
+}
+
+func (s *server) openJobQueue(c *requestContext, in *wire.JobQueueConfig) error {
+	q, err := s.sys.Topics.OpenJobQueue(c.Context(), c.topic, *in)
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, q.Export(c.topic, c.visible()))
+}
+
+func (s *server) getJobQueue(c *requestContext) error {
+	q, err := s.sys.Topics.ReadJobQueue(c.Context(), c.topic)
+	if err != nil {
+		return err
+	}
+	out := wire.JobQueueStatus{JobQueue: q.Export(c.topic, c.visible())}
+	if q.Workers != nil {
+		err = s.addJobCounts(c, q, &out)
+	} else {
+		var st topics.Status
+		st, err = s.sys.Topics.StatusOf(c.Context(), q.Map)
+		out.Jobs = st.Messages
+	}
+	if err != nil {
+		return err
+	}
+	if q.Mark.Backfill {
+		fitToList(&out, q.Mark.Jobs)
+	}
+	if out.EndedAt != 0 && q.Workers.Round.Announced == 0 { // a cancellation may have begun and ended since the topic was read
+		if q, err = s.sys.Topics.ReadJobQueue(c.Context(), c.topic); err != nil {
+			return err
+		}
+	}
+	out.State = q.State(out.EndedAt != 0)
+	return s.writeJSON(c.w, http.StatusOK, out)
+}
+
+// addJobCounts sets the counts and the problems of a job queue's status from those of its subscription.
+func (s *server) addJobCounts(c *requestContext, q topics.JobQueue, out *wire.JobQueueStatus) error {
+	delayed, _, err := s.sys.Delay.Count(c.Context(), c.topic, maxCountedDelayed) // first, because jobs move from there to the segments
+	if err != nil {
+		return err
+	}
+	sub, err := s.describeSubscription(c, q.Workers)
+	if err != nil {
+		return err
+	}
+	c.w.Header().Del(wire.HeaderETag)
+	st := sub.Status
+	out.Waiting, out.Running, out.Totals, out.Problems = uint64(delayed)+st.Ready+st.Delayed, st.InFlight, deref(st.Totals), st.Problems
+	if end := st.Completion; end != nil {
+		out.Waiting, out.Running, out.EndedAt, out.Round = 0, 0, end.AnnouncedAt, end.Round
+	}
+	if q.Mark.Backfill {
+		out.Removed += q.Workers.Round.Before // a seek has skipped them
+	}
+	out.Jobs = out.Waiting + out.Running + record.Totals(out.Totals).Sum()
+	return nil
+}
+
+// fitToList makes the counts of a backfill add up to the length of its list. A job that ends while they are read is counted twice.
+func fitToList(out *wire.JobQueueStatus, jobs uint64) {
+	excess := out.Jobs - min(out.Jobs, jobs)
+	running := min(excess, out.Running)
+	out.Running -= running
+	out.Waiting -= min(excess-running, out.Waiting)
+	out.Jobs, out.NotSent = jobs, jobs-min(jobs, out.Jobs)
+}
