@@ -9,6 +9,9 @@ from .errors import (
     CertificateError,
     ConflictError,
     InvalidArgumentError,
+    JobCancelledError,
+    JobFailedError,
+    JobUnknownError,
     NotFoundError,
     SpillwayError,
     ThrottledError,
@@ -19,6 +22,8 @@ from .errors import (
 )
 from .events import InvalidEventError
 from .health import Health
+from .job_handles import AsyncJob, CancelResult, Job, RetryResult
+from .job_queues import AsyncJobQueue, AsyncWorker, JobQueue, Worker
 from .jobs import JobReference
 from .lambda_handler import LambdaHandler
 from .messages import AsyncLogReader, DroppedError, LogReader, RewoundError, aread, read
@@ -31,7 +36,7 @@ from .sending import PresignedUpload
 from .sigv4 import Credentials, SigV4
 from .streams import AsyncReader
 from .uploads import UploadedObject
-from .waiting import JobResult
+from .waiting import JobResult, JobStatus
 from .web import WebhookResponse
 from .webhook import Webhook
 
@@ -85,6 +90,18 @@ __all__ = [
     "Webhook",
     "WebhookResponse",
     "WrongDeploymentError",
+    "AsyncJob",
+    "AsyncJobQueue",
+    "AsyncWorker",
+    "CancelResult",
+    "Job",
+    "JobCancelledError",
+    "JobFailedError",
+    "JobQueue",
+    "JobStatus",
+    "JobUnknownError",
+    "RetryResult",
+    "Worker",
     "aread",
     "read",
 ]

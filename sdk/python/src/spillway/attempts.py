@@ -1,11 +1,14 @@
 """Calling a handler and reporting its failure, in a consumer or in the target of a trigger."""
 
 import asyncio
+import os
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import NamedTuple, Self
 
 from .base import log, names_in
-from .deliveries import Delivery
+from .deliveries import JOBS, RESULTS, Delivery
+from .errors import JobCancelledError, new_error
 from .outcomes import (
     NOT_DOWNLOADED,
     DeadLetter,
@@ -17,8 +20,9 @@ from .outcomes import (
     stack_trace_of,
     unwrap,
 )
-from .received import Message
-from .results import Result, ResultEncoder
+from .progress import Reporter
+from .received import OTHER_PROCESS, Message
+from .results import Result, ResultEncoder, result_of
 from .runtime import wait_blocking, wait_in_loop
 from .tracing import Telemetry
 from .types import Json
@@ -46,6 +50,8 @@ async def call_handler(
     A result is encoded before the message's temporary file is removed, because it may be that file.
     """
     delivery.message = message
+    if delivery.reporter:
+        message._report = partial(report_progress, delivery.reporter, delivery, os.getpid())
     try:
         if scope := telemetry.processing(message):
             with scope:
@@ -67,23 +73,37 @@ async def call_handler(
     return None
 
 
+def report_progress(reporter: Reporter, delivery: Delivery, process: int, value: bytes) -> None:
+    if process != os.getpid():  # a forked process has no thread that would send it
+        raise new_error("unsupported", OTHER_PROCESS)
+    reporter.report(delivery, value)
+
+
 async def invoke_in_time(delivery: Delivery, message: Message, invoke: Invoke, new_encoder: NewEncoder) -> None:
     """Raises TimeoutError if the handler has exceeded its timeout, whatever it has returned or raised."""
     try:
         if (returned := await invoke(message)) is not None:
             returned = await completed(returned)
-        if isinstance(returned, Result) and not delivery.timeout_error and (encoder := new_encoder(delivery)):
+        is_result = returned is not None and (RESULTS in delivery.features or isinstance(returned, Result))
+        is_wanted = is_result and not delivery.timeout_error and not delivery.job_cancelled
+        if is_wanted and (encoder := new_encoder(delivery)):
             await encode_result(delivery, returned, encoder)
     finally:
         if delivery.timeout_error:
             raise delivery.timeout_error
 
 
-async def encode_result(delivery: Delivery, result: Result, encoder: ResultEncoder) -> None:
+async def encode_result(delivery: Delivery, returned: object, encoder: ResultEncoder) -> None:
+    result = result_of(returned, in_job_queue=JOBS in delivery.features, warn=encoder.client._warn_once)
+    if not result:
+        return
     delivery.encoder = encoder  # before the check, so that no cancellation goes unnoticed
     if delivery.cancelled_at is not None:  # a result that needs no upload can still go with a late ack
         encoder.cancel()
-    delivery.result = await encoder.encode(result, wait_in_loop if delivery.task else wait_blocking)
+    try:
+        delivery.result = await encoder.encode(result, wait_in_loop if delivery.task else wait_blocking)
+    except JobCancelledError:  # only here is it about this job: a handler may get it from another
+        delivery.job_cancelled = True
 
 
 def report_failure(

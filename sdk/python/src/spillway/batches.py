@@ -137,14 +137,19 @@ def encode_fields(key: bytes, options: Json, context: dict[str, str]) -> bytes:
     return json.dumps(options)[1:-1].encode()
 
 
-def with_context(headers: dict[str, str], context: dict[str, str]) -> dict[str, str]:
-    """Adds the trace context, unless the caller has set one or the server would then reject the headers."""
+def with_context(
+    headers: dict[str, str], context: dict[str, str], reserved: int = 0, reserved_bytes: int = 0
+) -> dict[str, str]:
+    """Adds the trace context, unless the caller has set one or the server would then reject the headers.
+
+    The reserve is for headers that the server adds.
+    """
     if "traceparent" in headers:
         return headers
     without_baggage = {name: value for name, value in context.items() if name != "baggage"}
     for merged in (context | headers, without_baggage | headers):
         size = len("".join(f"{name}{value}" for name, value in merged.items()).encode(errors="replace"))
-        if len(merged) <= MAX_HEADERS and size <= MAX_HEADERS_BYTES:
+        if len(merged) + reserved <= MAX_HEADERS and size + reserved_bytes <= MAX_HEADERS_BYTES:
             return merged
     return headers
 

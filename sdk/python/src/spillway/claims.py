@@ -13,20 +13,20 @@ from typing import NamedTuple, TypeVar
 from uuid import uuid4
 
 from .base import Call, ThreadedView, backoff_delays, log, names_in, raise_for_status
-from .deliveries import Delivery
+from .deliveries import JOBS, Delivery
 from .encoding import bytes_of
 from .errors import (
     RESULT_TOPIC_UNAVAILABLE,
     InvalidArgumentError,
     SpillwayError,
     TooLargeError,
-    api_error,
     as_spillway_error,
     is_permanent,
 )
 from .health import RequestStatus
 from .outcomes import UNHANDLED, Release
 from .poll_schedule import MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, MAX_POLL_PAUSE_AFTER, parse_seconds
+from .progress import Reporter, errors_of, flush_progress
 from .result_acks import LOST_CODES, REQUEST_BYTES, Errors, ResultAcks, is_refusal, result_size, split_by_size
 from .runtime import Wakeup, run_blocking, start_or_call
 from .times import to_seconds, unix_time
@@ -105,6 +105,7 @@ class Settler:
 
     def send_releases(self, entries: list[tuple[Delivery, Release]]) -> Errors:
         """Coalesces releases into one request for each reason and delay."""
+        flush_progress([delivery for delivery, _ in entries], self._cutoff)
         groups = group_releases(entries)
         unhandled = groups.pop(UNHANDLED, [])
         errors: Errors = {}
@@ -211,6 +212,7 @@ class Claims(Settler):
         self.open_poll: Poll | None = None
         self._last_claim: Call | None = None
         self.held: set[Delivery] = set()  # until the ack or release has ended, or the handler has lost its claim
+        self.reporter = Reporter(client, path, self.held)
         self.acks: deque[Delivery] = deque()
         self.releases: deque[tuple[Delivery, Release]] = deque()
         self._urgent_acks: deque[Delivery] = deque()  # these need an ack request of their own
@@ -243,7 +245,8 @@ class Claims(Settler):
         try:
             response, headers = run_blocking(self._client._attempt(call))
             failed_acks = errors_of(acks, response.get("acked", []))
-            deliveries = self._deliveries(response["messages"])
+            features = frozenset(map(str.strip, headers.get("Spillway-Features", "").split(",")))
+            deliveries = self._deliveries(response["messages"], features)
         except Exception as cause:
             self.acks.extend(acks)
             self._ack_wakeup.set()
@@ -257,6 +260,8 @@ class Claims(Settler):
         self.delivery_interval = parse_seconds(headers.get("Spillway-Delivery-Interval", ""), MAX_DELIVERY_INTERVAL)
         self.key_interval = parse_seconds(headers.get("Spillway-Key-Interval", ""), MAX_DELIVERY_INTERVAL)
         self.held.update(deliveries)
+        if JOBS in features:
+            self.reporter.watch(deliveries)
         self._finish_piggybacked(acks, failed_acks)
         if self._closed.is_set():  # the stop has given up on this request, and the release loop has ended
             self._request("release", deliveries, UNHANDLED.fields(), END_POLL_TIMEOUT)
@@ -264,7 +269,7 @@ class Claims(Settler):
         needs_slots = headers.get("Spillway-Needs-Slots") == "true"
         return Claimed(deliveries, response.get("more", False), response.get("end", False), poll.wait > 0, needs_slots)
 
-    def _deliveries(self, entries: list[Json]) -> list[Delivery]:
+    def _deliveries(self, entries: list[Json], features: frozenset[str]) -> list[Delivery]:
         now, timeout = time.monotonic(), self.visibility_timeout
         return [
             Delivery(
@@ -273,6 +278,7 @@ class Claims(Settler):
                 now,
                 now + timeout,
                 now + remaining_ttl(entry, timeout) if "expires_at" in entry else None,
+                features,
             )
             for entry in entries
         ]
@@ -376,6 +382,7 @@ class Claims(Settler):
         """Ends the loops and their retries."""
         self._closed.set()
         self.results.close()
+        self.reporter.close()
         self._ack_wakeup.set()
         self._release_wakeup.set()
 
@@ -453,7 +460,8 @@ class Claims(Settler):
     def _extend(self, deliveries: list[Delivery], remaining: float) -> list[SpillwayError]:
         claim_ends = time.monotonic() + self.visibility_timeout
         timeout = clamp(remaining / 2, MIN_TIMEOUT, 30)  # a request that hangs must leave time for another
-        errors = self._request("extend", deliveries, {"visibility_timeout": self.visibility_timeout}, timeout)
+        fields = {"visibility_timeout": self.visibility_timeout}
+        errors = self.reporter.ride(deliveries, lambda more: self._request("extend", deliveries, fields | more, timeout))
         now = time.monotonic()
         for delivery in deliveries:
             if delivery not in errors:
@@ -506,10 +514,6 @@ def ends_retries(delivery: Delivery, error: SpillwayError) -> bool:
     if delivery.result and (error.code == RESULT_TOPIC_UNAVAILABLE or is_refusal(error)):
         return True
     return is_permanent(error)
-
-
-def errors_of(deliveries: Sequence[Delivery], results: list[Json]) -> Errors:
-    return {d: api_error(result["error"]) for d, result in zip(deliveries, results, strict=True) if "error" in result}
 
 
 def log_failures(action: str, errors: Iterable[SpillwayError]) -> None:

@@ -1,9 +1,10 @@
 """The clients, with typed calls for topics, links, subscriptions, messages, triggers, schedules and redrives."""
 
+import json
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
 from functools import wraps
-from typing import Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
+from typing import TYPE_CHECKING, Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
 
 from .base import BaseClient, escape, link_route, route, subscription_route, with_query
 from .batches import Sent
@@ -19,13 +20,14 @@ from .delayed import (
     replace_named,
 )
 from .downloads import Origin
-from .encoding import validate_seconds
+from .encoding import encode_progress, validate_seconds
 from .errors import SpillwayError, new_error
-from .jobs import JobReference, job_request, send_ack
+from .job_queue_settings import JobQueueSettings, open_job_queue
+from .jobs import JobReference, extend_job, job_request, send_ack
 from .outcomes import Release, truncate_reason
 from .peek import PeekOptions, peek_query
 from .received import Message, receive
-from .results import Result, ack_with_result
+from .results import ack_with_result
 from .runtime import Asyncio, Threads, Work, run_blocking
 from .sending import PresignedUpload, presign_upload, submit_reference, upload_object
 from .sources import Body
@@ -55,6 +57,9 @@ from .types import (
 from .uploads import OnProgress, UploadedObject
 from .waiting import JobResult, Lookup, wait_for_end
 
+if TYPE_CHECKING:
+    from .job_queues import AsyncJobQueue, JobQueue
+
 __all__ = ["AsyncClient", "Client", "Json", "Position", "SpillwayError"]
 
 P = ParamSpec("P")
@@ -78,6 +83,12 @@ class AsyncClient(BaseClient):
             stop()
         await self._runtime.close()
         await self._transfer_runtime.close()
+
+    async def job_queue(self, name: str, **settings: Unpack[JobQueueSettings]) -> "AsyncJobQueue":
+        """Works like `Client.job_queue`."""
+        from .job_queues import AsyncJobQueue  # its producers and consumers import this module
+
+        return AsyncJobQueue(self, await open_job_queue(self, name, dict(settings)))
 
     async def create_topic(self, topic: str, **config: Unpack[TopicConfig]) -> TopicStatus:
         """Creates a topic. Raises ConflictError if it exists and differs in one of the given settings."""
@@ -402,9 +413,10 @@ class AsyncClient(BaseClient):
         message.topic, message.subscription = job.topic, job.subscription
         return message
 
-    async def ack_job(self, job: JobReference, result: Result | None = None) -> None:
+    async def ack_job(self, job: JobReference, result: object = None) -> None:
         """Finishes a job that a handler has handed off, and stores its result in the same transaction.
 
+        The result is what a handler could return. If the job is cancelled, it is discarded with JobCancelledError.
         While Spillway or the result topic is unavailable, it retries for up to 12 hours, unless `retry_for` is 0.
         Like the other calls for jobs, it raises ConflictError with the code `claim_lost` if the message has been
         delivered again since. It also does if the job has ended otherwise than with this result, or with the code
@@ -421,9 +433,17 @@ class AsyncClient(BaseClient):
         """Moves a job's message to the dead-letter topic."""
         await job_request(self, job, "release", Release(None, truncate_reason(reason), dead_letter=True).fields())
 
-    async def extend_job(self, job: JobReference, seconds: float | timedelta) -> None:
-        """Makes a job's claim end this long from now, up to 12 hours."""
-        await job_request(self, job, "extend", {"visibility_timeout": validate_seconds("seconds", seconds)})
+    async def extend_job(self, job: JobReference, seconds: float | timedelta) -> bool:
+        """Makes a job's claim end this long from now, up to 12 hours. Returns whether the job is cancelled."""
+        return await extend_job(self, job, {"visibility_timeout": validate_seconds("seconds", seconds)})
+
+    async def report_progress(self, job: JobReference, value: object) -> bool:
+        """Works like `Message.progress`, but each call is a request. It does not extend the claim.
+
+        Returns whether the job is cancelled. Its holder should then stop, and call `ack_job` if it was handed off.
+        """
+        progress = [{"receipt": job.receipt, "value": json.loads(encode_progress(value))}]
+        return await extend_job(self, job, {"progress": progress})
 
     async def set_schedule(self, topic: str, schedule: str, **config: Unpack[ScheduleConfig]) -> Schedule:
         """Creates or replaces a schedule, which appends a message at recurring times."""
@@ -512,6 +532,16 @@ class Client(BaseClient):
         """Calls `attempt`, and retries its retryable errors with backoff for up to `retry_for` seconds."""
         return run_blocking(self._retry(lambda: self._runtime.offload(attempt)))
 
+    def job_queue(self, name: str, **settings: Unpack[JobQueueSettings]) -> "JobQueue":
+        """Opens a job queue, or creates it if it does not exist, which needs the right `admin`.
+
+        The settings are those of a topic and of a subscription. It changes nothing that exists, and raises
+        ConflictError if the queue differs in a given setting, or if a topic of that name is no job queue.
+        """
+        from .job_queues import JobQueue  # its producers and consumers import this module
+
+        return JobQueue(self, run_blocking(open_job_queue(self, name, dict(settings))))
+
     close = blocking(AsyncClient.aclose)
     call = blocking(AsyncClient.call)
     call_once = blocking(AsyncClient.call_once)
@@ -564,6 +594,7 @@ class Client(BaseClient):
     retry_job = blocking(AsyncClient.retry_job)
     dead_letter_job = blocking(AsyncClient.dead_letter_job)
     extend_job = blocking(AsyncClient.extend_job)
+    report_progress = blocking(AsyncClient.report_progress)
     set_schedule = blocking(AsyncClient.set_schedule)
     get_schedule = blocking(AsyncClient.get_schedule)
     delete_schedule = blocking(AsyncClient.delete_schedule)

@@ -170,7 +170,7 @@ class Consumer(BaseThreadedConsumer):
     """Claims the messages of a subscription and passes each to `handler`, in a thread.
 
     A message is acknowledged if the handler returns, and released if it raises. Until then its claim is extended.
-    If the handler returns a `Result`, that is stored with the ack. Any other return value is ignored.
+    If the subscription has a result topic, what the handler returns is stored there with the ack.
     A thread cannot be interrupted, so a long handler should watch `message.cancelled`.
     """
 
@@ -221,7 +221,7 @@ class BaseAsyncConsumer(BaseConsumer):
 
 @dataclass
 class AsyncConsumer(BaseAsyncConsumer):
-    """Works like Consumer, with asyncio. A timeout or a lost claim raises CancelledError in the handler."""
+    """Works like Consumer, with asyncio. A cancel, a timeout or a lost claim raises CancelledError in the handler."""
 
     client: AsyncClient
     topic: str

@@ -7,13 +7,16 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from .downloads import RemoteBody
 from .received import Cancellation, Message
 from .types import Json
 
 if TYPE_CHECKING:
+    from .progress import Reporter
     from .results import EncodedResult, ResultEncoder
 
 OVERDUE_GRACE = 5  # how long a cancelled handler may take to return, before the consumer continues without it
+RESULTS, JOBS, CANCEL_POLL = "results", "jobs", "cancel-poll"  # the features that the server announces
 
 
 @dataclass(slots=True, eq=False)
@@ -25,6 +28,10 @@ class Delivery:
     claimed_at: float
     claim_ends: float
     expires: float | None  # when the message's time to live ends
+    features: frozenset[str] = frozenset()
+    reporter: "Reporter | None" = None  # set in a job queue
+    job_cancelled: bool = False  # the server has said so; the claim is kept until the handler has returned
+    download: RemoteBody | None = None  # set while a consumer downloads the body for the handler
     lost: bool = False
     extension_failed: bool = False  # the latest extension has failed while the claim was still valid
     settled: bool = False  # its ack or release has been queued
@@ -46,13 +53,22 @@ class Delivery:
     def has_seen_cancellation(self) -> bool:
         return self.cancellation is not None and self.cancellation.was_seen
 
+    def is_overdue(self) -> bool:
+        """Returns whether the handler should have returned. That of a cancelled job may run to its normal end."""
+        return self.cancelled_at is not None and (not self.job_cancelled or self.lost or bool(self.timeout_error))
+
     def is_hung(self, now: float) -> bool:
         """Returns whether the handler ignores its cancellation."""
-        return self.message is not None and self.cancelled_at is not None and now - self.cancelled_at >= OVERDUE_GRACE
+        return self.message is not None and self.is_overdue() and now - (self.cancelled_at or now) >= OVERDUE_GRACE
 
     def cancel(self, now: float) -> None:
         """Cancels the running handler, at most once. Only the supervisor's thread calls it."""
         message = self.message
+        if self.job_cancelled:
+            if message:
+                message.job_cancelled = True
+            elif download := self.download:
+                download.cancel_transfers()
         if not message or self.cancelled_at is not None:
             return
         self.cancelled_at = now

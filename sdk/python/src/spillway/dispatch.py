@@ -21,6 +21,7 @@ from .isolation import RUNS_ALONE, Member, isolation, wait_a_tick
 from .jobs import JobReference
 from .outcomes import INTERRUPTED, UNHANDLED, DownloadUnavailableError, NotRunError, Release
 from .poll_schedule import PollSchedule
+from .progress import flush_progress
 from .received import Message, receive, receive_inline, remote_body
 from .results import ResultEncoder
 from .runtime import Wakeup, new_lock, start_or_call, start_thread, wait_blocking, wait_in_loop
@@ -113,7 +114,7 @@ class Dispatcher:
 
     def cancelled_count(self) -> int:
         """Returns the number of handlers that have been cancelled and have not returned."""
-        return sum(d.cancelled_at is not None for d in self._active.copy())
+        return sum(d.is_overdue() for d in self._active.copy())
 
     # Claiming
 
@@ -266,6 +267,8 @@ class Dispatcher:
         delivery.task = task
         try:
             error = await self._handle(delivery)
+            if delivery.job_cancelled:  # a plain ack frees the place of its key
+                error = delivery.result = None
             release = None if error is None else self._release_after(delivery, error)
         except GeneratorExit:  # the event loop was closed; the garbage collector must not take the lock
             raise
@@ -361,7 +364,7 @@ class Dispatcher:
         if delivery is self._isolated and not await self._wait_until_alone(delivery):
             return StoppedError()
         try:
-            message = receive_inline(self._origin, delivery.entry) or await self._receive(delivery.entry)
+            message = receive_inline(self._origin, delivery.entry) or await self._receive(delivery)
         except Exception as failure:
             is_outage = "reference" in delivery.entry and isinstance(failure, SpillwayError) and failure.retryable
             return DownloadUnavailableError(failure) if is_outage else failure
@@ -385,16 +388,18 @@ class Dispatcher:
         self.claims.results.report_blocked(error)
 
     def _may_start(self, delivery: Delivery) -> bool:
+        if delivery.job_cancelled:
+            return False
         if delivery.expires and self.claims.has_expired(delivery):
             # The message is released, because an ack would lose it if the server considers it still valid.
             log.warning("message %s expired while it waited for a handler", delivery.entry["id"])
             return False
         return not self.stopping and not delivery.lost and time.monotonic() < delivery.claim_ends
 
-    async def _receive(self, entry: Json) -> Message:
-        """A stop abandons a download, because its handler would not start anyway."""
-        remote = remote_body(self._origin, entry)
-        work = receive(self._origin, entry, remote, lazy=not self._settings.download)
+    async def _receive(self, delivery: Delivery) -> Message:
+        """A stop or a cancel abandons a download, because its handler would not start anyway."""
+        delivery.download = remote = remote_body(self._origin, delivery.entry)
+        work = receive(self._origin, delivery.entry, remote, lazy=not self._settings.download)
         if not remote:
             return await work
         try:
@@ -402,13 +407,15 @@ class Dispatcher:
         except StoppedError:
             remote.cancel_transfers()
             raise
+        finally:
+            delivery.download = None
 
     def _release_after(self, delivery: Delivery, error: BaseException) -> Release:
         """Reports why a message is not acknowledged, and returns how to release it."""
         if isinstance(error, NotRunError):  # every message would fail the same way
             self.fail(error)
             return UNHANDLED
-        if isinstance(error, StoppedError) or delivery.settled:
+        if isinstance(error, StoppedError) or delivery.settled or delivery.job_cancelled:
             return UNHANDLED
         if self.aborted and not delivery.timeout_error:
             return INTERRUPTED if delivery.started_at else UNHANDLED
@@ -491,7 +498,7 @@ class Dispatcher:
                     interval = min(interval, remaining)
                 else:
                     self._time_out(delivery, overdue=-remaining)
-            if delivery.timeout_error or delivery.lost or self.aborted:
+            if delivery.timeout_error or delivery.lost or delivery.job_cancelled or self.aborted:
                 delivery.cancel(now)
         isolation.release_if_hung(now)
         with self._lock:
@@ -565,6 +572,8 @@ class Dispatcher:
 
     def abandon_handlers(self) -> None:
         """Lets the claims of hung handlers expire. After a release, another worker would run beside them at once."""
-        for delivery in self._active.copy():
+        hung = list(self._active.copy())
+        flush_progress(hung)
+        for delivery in hung:
             log.warning("the handler of message %s has not returned, and is left running", delivery.entry["id"])
             self.claims.lose(delivery)

@@ -32,6 +32,7 @@ class Origin(NamedTuple):
     client: BaseClient
     topic: str = ""
     subscription: str = ""
+    lookup: str = ""  # for a result, the path of its lookup
 
 
 @dataclass
@@ -157,12 +158,15 @@ class RemoteBody:
             return location
 
     def _renew(self, transfer: Transfer) -> Location:
-        _, topic, subscription = self._origin
+        _, topic, subscription, lookup = self._origin
         result = self._renew_by_receipt(transfer) if self._receipt and subscription else None
         if result and result.keys().isdisjoint(["reference", "error"]):  # the body is in the metadata store
             if self._location is None:
                 return b""  # only `url` asks for a body that was delivered inline, and it needs no content
             result = None
+        if lookup:  # unlike a read of the message, it returns a reference to every uploaded result
+            found = transfer.call("GET", lookup).get("result")
+            result = found if found and found["id"] == self._id else None
         result = result or transfer.call("GET", f"{route(topic)}/messages/{escape('message', self._id)}")
         if "error" in result:
             raise api_error(result["error"])

@@ -18,6 +18,7 @@ from .types import Json
 
 JsonDefault = Callable[[Any], object]
 CONTENT_TYPE = "content-type"  # the message header that holds the media type of the body
+MAX_PROGRESS_BYTES = 1024
 POSITION_FIELDS = ("at", "before", "start", "to")
 
 
@@ -122,7 +123,8 @@ def encode_request(body: Json) -> bytes:
     for name in POSITION_FIELDS:
         if name in body and isinstance(body[name], timedelta):  # the server would take its seconds for an offset
             raise wrong_type(name, "a position, such as datetime.now(UTC) - duration", body[name])
-    return json.dumps(body, default=request_default).encode()
+    # Escapes would count towards the size limit of progress.
+    return json.dumps(body, default=request_default, ensure_ascii="progress" not in body).encode()
 
 
 def request_default(value: object) -> object:
@@ -156,9 +158,22 @@ def json_default(value: Any) -> object:  # noqa: ANN401
     raise TypeError(f"{type(value).__name__} is not JSON serializable: convert it with send_json's option default")
 
 
-def encode_json(value: object, default: JsonDefault | None = None) -> bytes:
+def encode_json(value: object, default: JsonDefault | None = None, *, ensure_ascii: bool = True) -> bytes:
     """Rejects NaN and infinity, which consumers in other languages cannot parse."""
-    return json.dumps(value, separators=(",", ":"), allow_nan=False, default=default or json_default).encode()
+    convert = default or json_default
+    return json.dumps(value, separators=(",", ":"), allow_nan=False, default=convert, ensure_ascii=ensure_ascii).encode()
+
+
+def encode_progress(value: object) -> bytes:
+    try:
+        encoded = encode_json(value, ensure_ascii=False)
+    except UnicodeError:  # its text would quote the value
+        raise ValueError("progress is not valid Unicode: it has an unpaired surrogate") from None
+    if encoded == b"null":
+        raise ValueError("progress must not be None")
+    if len(encoded) > MAX_PROGRESS_BYTES:
+        raise ValueError(f"progress has {len(encoded)} bytes as JSON, and may have {MAX_PROGRESS_BYTES}")
+    return encoded
 
 
 def bytes_of(entry: Json, name: str) -> bytes:

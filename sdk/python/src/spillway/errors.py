@@ -6,6 +6,7 @@ import re
 from .types import Json
 
 RESULT_TOPIC_UNAVAILABLE = "result_topic_unavailable"
+JOB_CANCELLED = "job_cancelled"
 
 
 class SpillwayError(Exception):
@@ -62,7 +63,24 @@ class WrongDeploymentError(SpillwayError):
 
 
 class WaitTimeoutError(SpillwayError, TimeoutError):
-    """The timeout of `wait_for_result` or `wait_for_end` has passed. The jobs are not affected."""
+    """The timeout of a wait for a job or for a subscription's end has passed. The jobs are not affected."""
+
+
+class JobFailedError(SpillwayError):
+    """The job has become a dead letter. Its `retry` gives it new attempts."""
+
+    @property
+    def reason(self) -> str:
+        """Why its last attempt failed."""
+        return str(self.details.get("reason", ""))
+
+
+class JobCancelledError(ConflictError):
+    """The job was cancelled, so it has no result."""
+
+
+class JobUnknownError(NotFoundError):
+    """The ID names no job of the queue, or the job's outcome is no longer known."""
 
 
 # The entries of a batch have no status of their own, so the API's errors are classified by code.
@@ -74,13 +92,16 @@ CODES: dict[type[SpillwayError], str] = {
     ConflictError: (
         ".*exists|.*_sealed|topic_replaced|topic_not_empty|redrive_running|segment_bounds|claim_lost|already_promoted"
         "|sequence_out_of_order|idempotency_in_progress|fenced|offset_mismatch|conflict|precondition_failed"
-        "|unfinished_messages|jobs_running|no_result_topic|result_unconfirmed|result_lookup_disabled"
+        "|unfinished_messages|jobs_running|no_result_topic|result_unconfirmed|result_lookup_disabled|not_job_queue"
     ),
     ThrottledError: "throttled|too_many_in_flight",
     UnavailableError: "no_answer|unavailable|outcome_unknown|storage_full|result_topic_unavailable",
     CertificateError: "bad_certificate",
     WrongDeploymentError: "wrong_deployment",
     WaitTimeoutError: "wait_timeout",
+    JobFailedError: "job_failed",
+    JobCancelledError: JOB_CANCELLED,
+    JobUnknownError: "job_unknown",
 }
 INFRASTRUCTURE_CODES = ("http_error", "no_credentials", "bad_certificate")
 GATEWAY_STATUSES = {400: InvalidArgumentError, 401: AuthError, 403: AuthError, 413: TooLargeError, 429: ThrottledError}

@@ -26,15 +26,18 @@ class Record(NamedTuple):
     entry: Json  # the message as a claim would return it
     is_ordered: bool
     job_timeout: float | None  # None in the synchronous mode
+    features: frozenset[str]
 
 
 def parse_event(event: object) -> list[Record]:
     """Returns the records of an event. They belong to one subscription, and a job's event has exactly one."""
-    raw = event.get("Records") if isinstance(event, dict) else None
-    if not isinstance(raw, list) or not raw:
+    if not isinstance(event, dict) or not isinstance(raw := event.get("Records"), list) or not raw:
         raise invalid("it has no Records")
+    features = event.get("features") or []
+    if not isinstance(features, list) or not all(isinstance(feature, str) for feature in features):
+        raise invalid("its features are not a list of strings")
     try:
-        records = [parse_record(record) for record in raw]
+        records = [parse_record(record, frozenset(features)) for record in raw]
     except InvalidEventError:
         raise
     except KeyError as error:
@@ -48,7 +51,7 @@ def parse_event(event: object) -> list[Record]:
     return records
 
 
-def parse_record(record: Json) -> Record:
+def parse_record(record: Json, features: frozenset[str]) -> Record:
     attributes = record["attributes"]
     subscription = text(attributes, "SpillwaySubscription")
     entry = {
@@ -67,7 +70,7 @@ def parse_record(record: Json) -> Record:
     if job_timeout is not None and not 0 < job_timeout < math.inf:
         raise invalid("its SpillwayJobTimeout is not a number of seconds above 0")
     topic = text(record, "eventSourceARN").split(":", 5)[-1]
-    return Record(topic, subscription, entry, "SequenceNumber" in attributes, job_timeout)
+    return Record(topic, subscription, entry, "SequenceNumber" in attributes, job_timeout, features)
 
 
 def encoded(name: str, value: str, encoding: str | None) -> Json:

@@ -10,12 +10,12 @@ from typing import NamedTuple
 
 from .attempts import Invoke, NewEncoder, call_handler
 from .bodies import download
-from .deliveries import Delivery
+from .deliveries import JOBS, Delivery
 from .downloads import Origin, RemoteBody
 from .encoding import bytes_of
 from .errors import SpillwayError
 from .events import Record
-from .jobs import Job
+from .jobs import StartedJob
 from .outcomes import DownloadUnavailableError, completed
 from .received import Message, receive
 from .runtime import Wait, new_lock, start_or_call, start_thread, wait_blocking, wait_in_loop
@@ -24,6 +24,7 @@ from .workers import StoppedError
 
 MAX_CHECK_INTERVAL = 0.25
 MAX_MARGIN, MARGIN_SHARE = 5, 0.2  # of a function's time, for cancelling its handler and reporting that
+SET_ADDRESS = "Spillway's address: pass the option client, or set SPILLWAY_ENDPOINT"
 
 
 class Deadline(NamedTuple):
@@ -44,9 +45,9 @@ class HandlerCall:
 
     def __init__(self, record: Record, deadline: Deadline) -> None:
         key = bytes_of(record.entry, "key") if record.is_ordered else b""
-        self.delivery = Delivery(record.entry, key, time.monotonic(), math.inf, None)
+        self.delivery = Delivery(record.entry, key, time.monotonic(), math.inf, None, record.features)
         self.record = record
-        self.job: Job | None = None
+        self.job: StartedJob | None = None
         self.on_overdue: Callable[[BaseException], object] | None = None  # called once, at `deadline.abandon_at`
         self._deadline = deadline
         self._stopped = False
@@ -65,6 +66,8 @@ class HandlerCall:
         """Returns the error that prevents the message's ack, if any. It is StoppedError after a stop."""
         delivery, wait_for = self.delivery, wait_in_loop if in_loop else wait_blocking
         delivery.task = asyncio.current_task() if in_loop else None
+        if delivery.job_cancelled:
+            return StoppedError()
         try:
             message = await receive(origin, delivery.entry, lazy=True, wait_for=wait_for)
         except Exception as failure:
@@ -72,6 +75,8 @@ class HandlerCall:
             return DownloadUnavailableError(failure) if is_outage else failure
         message.topic, message.subscription = self.record.topic, self.record.subscription
         message._job = self.job
+        if JOBS in delivery.features and not delivery.reporter:
+            message._report = f"progress needs {SET_ADDRESS}"
         invoke = partial(self._invoke, invoke, wait_for, lazy)
         error = await call_handler(delivery, message, invoke, telemetry, new_encoder)
         # A cancelled handler may have returned without doing its work.
@@ -93,13 +98,19 @@ class HandlerCall:
             raise
 
     def _raise_if_ended(self) -> None:
-        if self._stopped:
+        if self._stopped or self.delivery.job_cancelled:
             raise StoppedError
         if error := self.delivery.timeout_error or self._timeout_error(time.monotonic()):
             raise error
 
-    def has_time_limit(self) -> bool:
-        return self.job is not None or self._deadline.cancel_at < math.inf
+    def needs_checks(self) -> bool:
+        return self.job is not None or self.delivery.reporter is not None or self._deadline.cancel_at < math.inf
+
+    def cancel_job(self) -> None:
+        """Cancels the handler, or keeps it from starting, because the server has said that its job is cancelled."""
+        with self._lock:
+            self.delivery.job_cancelled = True
+            self.delivery.cancel(time.monotonic())
 
     def stop(self) -> None:
         """Cancels the handler, or keeps it from starting, through no fault of the message."""
@@ -108,7 +119,9 @@ class HandlerCall:
             self.delivery.cancel(time.monotonic())
 
     def check(self, now: float) -> float:
-        """Cancels the handler if its time has ended. Returns the time at which the next check is due."""
+        """Cancels the handler if its job is cancelled or its time has ended. Returns when the next check is due."""
+        if self.delivery.job_cancelled:
+            self.cancel_job()
         if not self.delivery.timeout_error and not self._stopped:
             error = self._timeout_error(now)
             if not error:

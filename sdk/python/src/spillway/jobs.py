@@ -2,6 +2,7 @@
 
 import json
 import time
+from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
 from datetime import timedelta
 from typing import Self
@@ -9,7 +10,7 @@ from uuid import uuid4
 
 from .base import BaseClient, Call, ThreadedView, subscription_route
 from .encoding import validate_seconds
-from .errors import SpillwayError, api_error, as_spillway_error, is_permanent, new_error
+from .errors import JOB_CANCELLED, JobCancelledError, SpillwayError, api_error, as_spillway_error, is_permanent, new_error
 from .runtime import new_lock, run_blocking
 from .types import Json
 
@@ -41,7 +42,7 @@ class JobReference:
 
 
 @dataclass
-class Job:
+class StartedJob:
     """A job that this process has started."""
 
     client: ThreadedView
@@ -50,6 +51,7 @@ class Job:
     handed_off: bool = False
     lost: bool = False
     excused: bool | None = False  # as in Delivery
+    on_cancelled: Callable[[], None] = lambda: None  # is called when an extension shows that the job is cancelled
 
     def __post_init__(self) -> None:
         self._lock = new_lock()  # extensions take turns, so that an excuse does not undo the handler's
@@ -58,12 +60,15 @@ class Job:
         seconds = validate_seconds("seconds", seconds)
         with self._lock:
             sent_at = time.monotonic()
+            request = {"visibility_timeout": seconds}
             try:
-                run_blocking(job_request(self.client, self.reference, "extend", {"visibility_timeout": seconds}))
+                result = run_blocking(job_request(self.client, self.reference, "extend", request))
             except SpillwayError as error:
                 self.lost = self.lost or error.code == "claim_lost"
                 raise
             self.claim_ends = sent_at + seconds
+        if result.get("cancelled"):
+            self.on_cancelled()
 
     def set_excuse(self, excused: bool) -> None:
         """Makes one attempt to tell the server whether the claim's expiry counts. The job keeps its timeout."""
@@ -86,10 +91,11 @@ class Job:
 
 def start_job(
     client: ThreadedView, offered: JobReference, job_timeout: float, by_reference: bool, deadline: float
-) -> tuple[Job, Json] | None:
+) -> tuple[StartedJob, Json] | None:
     """Starts the job of an event, and returns it with the fields that replace those of the event's message.
 
-    These are the `receipt` and, with `by_reference`, a fresh `reference` to the body or the `error` that prevents one.
+    These are the `receipt`, `cancelled`, and with `by_reference` a fresh `reference` to the body or the `error` that
+    prevents one.
     Returns None for a duplicate, late or purged event. The request is not retried beyond the monotonic `deadline`.
     """
     path = f"{subscription_route(offered.topic, offered.subscription)}/extend"
@@ -102,7 +108,7 @@ def start_job(
     }
     fields: Json = {}
 
-    async def attempt() -> tuple[Job, Json]:
+    async def attempt() -> tuple[StartedJob, Json]:
         sent_at = time.monotonic()
         response, _ = await client._attempt(Call("POST", path, request, START_TIMEOUT))
         try:
@@ -113,12 +119,15 @@ def start_job(
             # The job has started although its body is damaged. Failing it needs its receipt.
             request["references"], fields["error"] = False, error.args[0]
             return await attempt()
+        if result.get("cancelled"):  # it will not run, and only has to be acknowledged
+            fields["cancelled"], request["references"] = True, False
+            result.setdefault("receipt", offered.receipt)
         for name in ("receipt", "reference") if request["references"] else ("receipt",):
             if name not in result:
                 raise new_error("http_error", f"the response to the start of a job has no {name}")
             fields[name] = result[name]
         reference = JobReference(offered.topic, offered.subscription, result["receipt"])
-        return Job(client, reference, sent_at + job_timeout), fields
+        return StartedJob(client, reference, sent_at + job_timeout), fields
 
     def before_retry(error: SpillwayError) -> None:
         if time.monotonic() + error.retry_after >= deadline:
@@ -127,7 +136,7 @@ def start_job(
     try:
         return run_blocking(client._retry(attempt, before_retry))
     except SpillwayError as error:
-        if error.code != "claim_lost":
+        if error.code not in ("claim_lost", JOB_CANCELLED):
             raise
     return None
 
@@ -136,6 +145,14 @@ async def job_request(client: BaseClient, job: JobReference, action: str, fields
     """Releases or extends a job, with the client's retries."""
     path = f"{subscription_route(job.topic, job.subscription)}/{action}"
     return only_result(await client._call("POST", path, {"receipts": [job.receipt]} | fields))
+
+
+async def extend_job(client: BaseClient, job: JobReference, fields: Json) -> bool:
+    """Extends a job or reports its progress, and returns whether it is cancelled."""
+    try:
+        return bool((await job_request(client, job, "extend", fields)).get("cancelled"))
+    except JobCancelledError:  # its claim has ended since
+        return True
 
 
 def finished_job_period(client: BaseClient) -> float:

@@ -34,8 +34,12 @@ class InnerResult:
     value: object = None
 
     def unless_replaced(self, returned: object) -> object:
-        """Keeps a Result that the middleware has not passed on, because it may know nothing about results."""
-        return self.value if isinstance(self.value, Result) and not isinstance(returned, Result) else returned
+        """Keeps what the middleware has not passed on, because it may know nothing about results.
+
+        Only another Result replaces a Result.
+        """
+        is_kept = returned is None or (isinstance(self.value, Result) and not isinstance(returned, Result))
+        return self.value if is_kept else returned
 
 
 @dataclass

@@ -23,9 +23,9 @@ from .bodies import (
     writer,
 )
 from .downloads import Origin, RemoteBody
-from .encoding import CONTENT_TYPE, bytes_of
+from .encoding import CONTENT_TYPE, bytes_of, encode_progress
 from .errors import api_error, new_error
-from .jobs import Job, JobReference
+from .jobs import JobReference, StartedJob
 from .positions import PagePositions
 from .runtime import Wait, in_thread, new_lock, run_blocking, start_thread, wait_blocking, wait_in_loop
 from .streams import AsyncReader, Stream, StreamReader
@@ -35,7 +35,13 @@ from .types import Json
 
 T = TypeVar("T")
 Content = bytes | Spool | RemoteBody  # the last has not been downloaded
-PROCESS_LOCAL = ("_cancelled", "_job", "_origin", "_receipt", "_remote", "_path", "_path_lock", "_remove_path")
+PROCESS_LOCAL = ("_cancelled", "_job", "_origin", "_remote", "_path", "_path_lock", "_remove_path")
+PROGRESS_HEADER = "spillway-progress"
+NO_PROGRESS = "progress works only in the handler of a job queue"
+OTHER_PROCESS = (
+    "progress works only in the handler's own process: pass message.job_reference() to the other process, and call "
+    "client.report_progress there"
+)
 
 
 class Cancellation(Event):
@@ -68,9 +74,13 @@ class Message:
     """Where a consumer has claimed the message. Both are empty for a message from `read`."""
     last_attempt: bool = False
     """Whether the message is dead-lettered if this attempt fails."""
+    job_cancelled: bool = False
+    """Whether `cancelled` is set because somebody has cancelled the job."""
+    _report: Callable[[bytes], None] | str = NO_PROGRESS  # takes progress as JSON; otherwise why there can be none
     _timeout_error: TimeoutError | None = None  # set when the handler has exceeded its timeout
-    _job: Job | None = None  # set in the handler of an asynchronous trigger
+    _job: StartedJob | None = None  # set in the handler of an asynchronous trigger
     _origin: Origin | None = None
+    _by_reference = False
     _remote: RemoteBody | None = None  # for a body that was delivered inline, only once its URL is needed
     _position: tuple[PagePositions, int] | None = None  # set by `read`
     _path: Path | None = None
@@ -89,6 +99,7 @@ class Message:
         if not remote:
             self._fill(entry, bytes_of(entry, "body"))
             return
+        self._by_reference = True
         if entry["reference"]["format"] != "payload":
             transfer = remote.new_transfer()
             await transfer.perform(partial(remote.locate, transfer), wait_for)
@@ -130,6 +141,16 @@ class Message:
         """The media type that the sender gave, which is the header `content-type`."""
         return self.headers.get(CONTENT_TYPE)
 
+    @property
+    def by_reference(self) -> bool:
+        """Whether the server has sent a reference instead of the body. A result has a `url` only then."""
+        return self._by_reference
+
+    @property
+    def last_progress(self) -> Any:  # noqa: ANN401
+        """The last progress that an earlier attempt has reported, as a checkpoint to resume from, or None."""
+        return json.loads(self.headers.get(PROGRESS_HEADER, "null"))
+
     @cached_property
     def body(self) -> bytes:
         """The whole body in memory. `open` reads a large one in constant memory instead."""
@@ -137,6 +158,10 @@ class Message:
             self._content = run_blocking(perform(remote, partial(download_to_memory, remote), wait_blocking))
         with self.open() as file:
             return file.read()
+
+    def text(self) -> str:
+        """Decodes the body as UTF-8. Raises ValueError if it is not."""
+        return self.body.decode()
 
     def json(self) -> Any:  # noqa: ANN401
         """Decodes the body as JSON. Raises ValueError if it is not."""
@@ -240,12 +265,27 @@ class Message:
 
     @property
     def cancelled(self) -> Event:
-        """Is set when the handler should give up, because its timeout has passed or the claim is lost."""
+        """Is set when the handler should give up, because of a cancel, a timeout, a stop or a lost claim."""
         return self._cancellation()
 
     def _cancellation(self) -> Cancellation:
         event: Cancellation = vars(self).get("_cancelled") or vars(self).setdefault("_cancelled", Cancellation())
         return event
+
+    def progress(self, value: object) -> None:
+        """Reports how far the job has come, for its status and its next attempt. It never blocks, so call it freely.
+
+        The value is what `send_json` encodes, except None, and has at most 1,024 bytes as JSON.
+        """
+        if isinstance(self._report, str):
+            raise new_error("unsupported", self._report)
+        self._report(encode_progress(value))
+
+    def job_reference(self) -> JobReference:
+        """Returns a reference with which another process reports progress, while the handler waits for it."""
+        if not self._receipt or not self.subscription:
+            raise new_error("unsupported", "job_reference works only in a handler")
+        return JobReference(self.topic, self.subscription, self._receipt)
 
     def extend(self, seconds: float | timedelta) -> None:
         """Makes the claim of an asynchronous trigger's job end this long from now, up to 12 hours.
@@ -267,7 +307,7 @@ class Message:
         job.handed_off = True
         return job.reference
 
-    def _require_job(self, method: str) -> Job:
+    def _require_job(self, method: str) -> StartedJob:
         if not self._job:
             raise new_error("unsupported", f'{method} works only in the handler of a trigger with mode="async"')
         return self._job
@@ -275,7 +315,8 @@ class Message:
     def __getstate__(self) -> Json:
         """Leaves out files, connections and the event, so that a handler can pass the message to another process."""
         body = self.body
-        return {name: value for name, value in vars(self).items() if name not in PROCESS_LOCAL} | {"_content": body}
+        state = {name: value for name, value in vars(self).items() if name not in PROCESS_LOCAL}
+        return state | {"_content": body, "_receipt": None, "_report": OTHER_PROCESS}
 
 
 async def perform(remote: RemoteBody, function: Callable[[Transfer], T], wait_for: Wait) -> T:

@@ -11,22 +11,26 @@ from functools import partial
 from typing import IO, Any
 
 from .base import BaseClient, backoff_delays, subscription_route
+from .batches import with_context
 from .encoding import JsonDefault, encode_json, validate_body, validate_headers, with_content_type, wrong_type
-from .errors import RESULT_TOPIC_UNAVAILABLE, SpillwayError, api_error, new_error
+from .errors import RESULT_TOPIC_UNAVAILABLE, JobCancelledError, SpillwayError, api_error, new_error
 from .jobs import MAX_CLAIM, JobReference, finished_job_period, send_ack
+from .outcomes import DeadLetter
 from .runtime import Wait
-from .sources import INLINE_BYTES, Body, File, Source, validate_file
+from .sources import INLINE_BYTES, Body, File, Source, is_body, validate_file
+from .tracing import context_headers
 from .transfers import Transfer
 from .types import Json
 from .uploads import UploadRoute, upload
 
 NO_JSON: Any = object()  # None is a JSON value
 RESULT_OVERHEAD = 256  # covers a result's field names, and its receipt, which a request has twice
+SERVER_HEADERS, SERVER_HEADERS_BYTES = 5, 1024  # an upper bound of what the server adds to a result
 OnBlocked = Callable[[SpillwayError], None]
 
 
 class Result:
-    """A handler returns this to have a message stored in the subscription's result topic, together with the job's ack.
+    """A job's result with headers or a content type. Without those, a handler can also return the value itself.
 
     `body` is text, bytes, a Path or a binary file, of up to 5 GiB. Pass any other value as `json`, which is encoded as
     by `Producer.send_json`, with its option `default`.
@@ -48,6 +52,7 @@ class Result:
             if body is not None:
                 raise TypeError("Result takes either body or json")
             body = encode_json(json, default)
+            content_type = "application/json" if content_type is None else content_type
         validate_headers({} if headers is None else headers)
         self.headers: dict[str, str] = dict(with_content_type(headers, content_type) or {})
         self.body: bytes | File = validate_result_body(body)
@@ -77,6 +82,31 @@ class Result:
             yield cleanup.enter_context(Source(body, transfer))
 
 
+def as_result(value: Any) -> Result:  # noqa: ANN401
+    """Converts what a handler has returned. Raises TypeError or ValueError if that cannot be a result."""
+    if isinstance(value, Result):
+        return value
+    try:
+        return Result(value) if is_body(value) else Result(json=value)
+    except FileNotFoundError as error:
+        advice = "if the handler removes it, return Result(path), which opens it at once"
+        raise FileNotFoundError(f"the file of the result does not exist: {advice}") from error
+    except (UnicodeError, RecursionError) as error:  # the first would quote the value
+        raise ValueError(f"encoding it raises {type(error).__name__}") from None
+
+
+def result_of(returned: object, *, in_job_queue: bool, warn: Callable[[str], object]) -> Result | None:
+    """Works like `as_result`. A value that cannot be one is ignored, or fails a job queue's job without a retry."""
+    try:
+        return as_result(returned)
+    except (TypeError, ValueError) as error:
+        problem = f"the handler returned a value of type {type(returned).__name__}, which cannot be a result"
+        if in_job_queue:
+            raise DeadLetter(f"{problem}: {error}") from None
+        warn(f"{problem}, and is ignored")
+        return None
+
+
 def validate_result_body(body: Any) -> bytes | File:  # noqa: ANN401
     if body is None:
         return b""
@@ -95,12 +125,12 @@ class EncodedResult:
     size: int  # an upper bound of what it adds to a request
 
     @classmethod
-    def of(cls, result: Result, body_fields: Json) -> "EncodedResult":
+    def of(cls, headers: dict[str, str], body_fields: Json) -> "EncodedResult":
         size = RESULT_OVERHEAD + len(body_fields.get("body_base64", ""))
-        if not result.headers:
+        if not headers:
             return cls(body_fields, size)
-        size += len(json.dumps(json.dumps(result.headers)))  # API Gateway encodes a request again for Lambda
-        return cls(body_fields | {"headers": dict(result.headers)}, size)
+        size += len(json.dumps(json.dumps(headers)))  # API Gateway encodes a request again for Lambda
+        return cls(body_fields | {"headers": dict(headers)}, size)
 
     @property
     def is_uploaded(self) -> bool:
@@ -121,12 +151,13 @@ class ResultEncoder:
     transfer: Transfer | None = None
 
     async def encode(self, result: Result, wait_for: Wait) -> EncodedResult:
+        headers = with_context(result.headers, context_headers(), SERVER_HEADERS, SERVER_HEADERS_BYTES)
         if isinstance(result.body, bytes) and len(result.body) <= self.inline_bytes:
-            return encode_inline(result, result.body)
+            return encode_inline(headers, result.body)
         # The upload of a handler's result is cancelled when its claim ends.
         period = MAX_CLAIM if self.on_blocked else finished_job_period(self.client)
         self.transfer = transfer = Transfer(self.client, period)
-        return await transfer.perform(partial(self._read_or_upload, result, transfer), wait_for)
+        return await transfer.perform(partial(self._read_or_upload, result, headers, transfer), wait_for)
 
     def cancel(self) -> None:
         """Ends the upload, or keeps it from starting. Any thread may call it."""
@@ -134,21 +165,21 @@ class ResultEncoder:
         if self.transfer:
             self.transfer.cancel()
 
-    def _read_or_upload(self, result: Result, transfer: Transfer) -> EncodedResult:
+    def _read_or_upload(self, result: Result, headers: dict[str, str], transfer: Transfer) -> EncodedResult:
         with result._source(transfer) as source:
             if source.size <= self.inline_bytes:
-                return encode_inline(result, source.read())
+                return encode_inline(headers, source.read())
             if self.upload_refusal:
                 text = f"the result has {source.size} bytes and must be uploaded, but {self.upload_refusal}"
                 raise new_error("too_large", text)
             route = ResultRoute(self.job, self.on_blocked)
             uploaded = upload(transfer, route, source, result._content_type, None)
         fields = {"object": uploaded["name"], "size": uploaded["size"], "checksum": uploaded["checksum"]}
-        return EncodedResult.of(result, fields)
+        return EncodedResult.of(headers, fields)
 
 
-def encode_inline(result: Result, body: bytes) -> EncodedResult:
-    return EncodedResult.of(result, {"body_base64": b2a_base64(body, newline=False).decode()})
+def encode_inline(headers: dict[str, str], body: bytes) -> EncodedResult:
+    return EncodedResult.of(headers, {"body_base64": b2a_base64(body, newline=False).decode()})
 
 
 class ResultRoute(UploadRoute):
@@ -181,8 +212,10 @@ class ResultRoute(UploadRoute):
         raise new_error("http_error", "the response to a step of a result's upload has no upload")
 
 
-async def ack_with_result(client: BaseClient, job: JobReference, result: Result) -> None:
-    if not isinstance(result, Result):
-        raise wrong_type("result", "a Result", result)
-    encoded = await ResultEncoder(client, job).encode(result, client._runtime.wait)
+async def ack_with_result(client: BaseClient, job: JobReference, result: object) -> None:
+    try:
+        encoded = await ResultEncoder(client, job).encode(as_result(result), client._runtime.wait)
+    except JobCancelledError:  # unlike a refused ack, a refused upload does not free the place of the job's key
+        await send_ack(client, job, {})
+        raise
     await send_ack(client, job, {"results": [{"receipt": job.receipt} | encoded.fields]})

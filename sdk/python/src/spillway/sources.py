@@ -17,6 +17,13 @@ File = os.PathLike[str] | IO[bytes] | io.BufferedIOBase | io.RawIOBase
 Body = str | bytes | bytearray | memoryview | File
 
 
+def is_body(value: object) -> bool:
+    """Is stricter than `validate_file`, because objects such as HTTP responses have a `read` method too."""
+    if isinstance(value, tempfile._TemporaryFileWrapper):
+        value = value.file
+    return isinstance(value, str | bytes | bytearray | memoryview | os.PathLike | io.IOBase)
+
+
 def validate_file(body: File) -> File:
     if isinstance(body, io.TextIOBase):
         raise TypeError('a file must be opened in binary mode: open(path, "rb")')

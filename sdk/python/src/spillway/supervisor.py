@@ -143,6 +143,7 @@ class Supervisor:
                 next_check = dispatcher.check()
                 self._wakeup.wait(next_check)
             dispatcher.release_waiting()
+            claims.reporter.hurry()
             start_loop(dispatcher, claims.excuse_loop)
             if self._settings.drain_timeout is not None:
                 claims.results.stop()

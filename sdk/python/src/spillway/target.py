@@ -4,8 +4,9 @@ import inspect
 import math
 import os
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
+from contextlib import ExitStack, contextmanager
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from threading import Event
@@ -15,17 +16,18 @@ from .attempts import Backoff, Invoke, NewEncoder, report_failure
 from .base import ThreadedView, backoff_delays, log, names_in, subscription_route
 from .claims import EXCUSE_INTERVAL, Settler
 from .client import AsyncClient, Client
-from .deliveries import Delivery
+from .deliveries import JOBS, Delivery
 from .downloads import Origin
 from .encoding import wrong_type
 from .errors import RESULT_TOPIC_UNAVAILABLE, SpillwayError, new_error
 from .events import Record
-from .handler_calls import Deadline, HandlerCall, Watchdog
+from .handler_calls import SET_ADDRESS, Deadline, HandlerCall, Watchdog
 from .health import RequestStatus
 from .isolation import ISOLATION_TICK, RUNS_ALONE, isolation, wait_a_tick
-from .jobs import Job, JobReference, start_job
+from .jobs import JobReference, StartedJob, start_job
 from .middleware import AsyncChain, AsyncMiddleware, Chain, Handler, Middleware
 from .outcomes import INTERRUPTED, LAST_ATTEMPT, UNHANDLED, DeadLetter, Postpone, Release, Retry, reason_of, unwrap
+from .progress import Reporter, flush_progress
 from .result_acks import ENDED_CODES, REQUEST_BYTES, is_refusal, result_size, warn_blocked
 from .results import EncodedResult, ResultEncoder
 from .runtime import new_lock, start_or_call, wait_blocking, wait_in_loop
@@ -38,7 +40,6 @@ BATCH_RELEASE_TIMEOUT = 5  # the trigger waits for the response meanwhile
 BATCH_ISOLATION_WAIT = 5  # waiting to be alone uses up the trigger's timeout, which nothing can extend
 FUNCTION_RETRY_PERIOD = 20  # a function pays for waiting, so it retries a settle only this long, or for `retry_for`
 MIN_BLOCKED_CLAIM = 30  # well above the longest backoff, so that a claim lasts until the next attempt to store a result
-SET_ADDRESS = "Spillway's address: pass the option client, or set SPILLWAY_ENDPOINT"
 
 
 @dataclass(eq=False)
@@ -77,13 +78,35 @@ class Target:
             else Chain(handler, middleware).invoke
         )
         self._watchdog = Watchdog()
+        self._reporters_lock = new_lock()
+        self._reporters: dict[tuple[int, str], Reporter] = {}  # by process and subscription, while it has jobs
+
+    @contextmanager
+    def _reporting(self, record: Record, deliveries: list[Delivery]) -> Iterator[None]:
+        """Adds the jobs of an event to those of its queue that are running, so that they all share their requests."""
+        if JOBS not in record.features or not self.client:
+            yield
+            return
+        key = os.getpid(), path_of(record)
+        with self._reporters_lock:
+            if not (reporter := self._reporters.get(key)):
+                reporter = self._reporters[key] = Reporter(self._view, path_of(record), set())
+            reporter.held.update(deliveries)
+        try:
+            reporter.watch(deliveries)
+            yield
+        finally:
+            with self._reporters_lock:
+                reporter.held.difference_update(deliveries)
+                if not reporter.held:
+                    self._reporters.pop(key).close()
 
     async def _run(self, call: HandlerCall, new_encoder: NewEncoder) -> BaseException | None:
         """Runs the handler. The coroutine needs an event loop only if the handler is async."""
         topic, subscription = call.record.topic, call.record.subscription
         origin = Origin(self._view, topic, subscription) if self.client else Origin(self._view)
         telemetry = Telemetry(self._view, topic, subscription)
-        if call.has_time_limit():
+        if call.needs_checks():
             self._watchdog.add(call)
         try:
             in_loop, lazy = self._is_async, not self.download
@@ -127,6 +150,10 @@ class BatchRun:
 
     async def run(self) -> Json:
         """Handles the messages one after another, and returns the response."""
+        with self._target._reporting(self._calls[0].record, self.deliveries):
+            return await self._run()
+
+    async def _run(self) -> Json:
         failed: list[Delivery] = []
         failed_keys: set[bytes] = set()
         releases: list[tuple[Delivery, Release]] = []
@@ -137,21 +164,26 @@ class BatchRun:
                 failed.append(delivery)
                 continue
             error = await self._target._run(call, self._new_encoder)
+            if isinstance(error, KeyboardInterrupt):  # the handler has run in the main thread
+                raise error
+            if delivery.job_cancelled:  # the trigger then acknowledges it, which frees the place of its key
+                error = delivery.result = None
             is_stopped = isinstance(error, StoppedError)
             if error is None:
+                delivery.succeeded = True
                 if delivery.result:
                     self._results.append(response_entry(delivery.entry["id"], delivery.result))
                     self._results_size += result_size(delivery)
                 continue
-            if isinstance(error, KeyboardInterrupt):  # the handler has run in the main thread
-                raise error
             failed.append(delivery)
             if delivery.key:
                 failed_keys.add(delivery.key)
             if release := self._release_after(call, error):
                 releases.append((delivery, release))
-        if releases:  # only now, because the trigger extends the batch's claim as a whole
-            await self._send(releases)
+        # Only now, because the trigger extends the batch's claim as a whole.
+        if releases or any(delivery.reporter for delivery in failed):
+            sending = start_or_call(partial(self._send, failed, releases))
+            await (wait_in_loop if self._target._is_async else wait_blocking)(sending, None)
         response = {"batchItemFailures": [{"itemIdentifier": delivery.entry["id"]} for delivery in failed]}
         return response | {"spillwayResults": self._results} if self._results else response
 
@@ -179,11 +211,10 @@ class BatchRun:
         release = target._report_failure(call, error)
         return release if target.client and (release.delay is not None or release.dead_letter) else None
 
-    async def _send(self, releases: list[tuple[Delivery, Release]]) -> None:
+    def _send(self, failed: list[Delivery], releases: list[tuple[Delivery, Release]]) -> None:
         cutoff = min(self._deadline.ends, time.monotonic() + BATCH_RELEASE_TIMEOUT)
-        settler = self._target._settler(self._calls[0].record, BATCH_RELEASE_TIMEOUT, cutoff)
-        sending = start_or_call(partial(settler.send_releases, releases))
-        await (wait_in_loop if self._target._is_async else wait_blocking)(sending, None)
+        flush_progress(failed, cutoff)
+        self._target._settler(self._calls[0].record, BATCH_RELEASE_TIMEOUT, cutoff).send_releases(releases)
 
 
 class JobRun:
@@ -197,6 +228,7 @@ class JobRun:
         self._call.on_overdue = self.abandon
         self.deliveries = [self._call.delivery]
         self._stopped = Event()
+        self._until_finished = ExitStack()
         self._announcing: Future[None] = Future()
         self._announcing.set_result(None)
         self._report_blocked = blocked_reporter(record)
@@ -216,8 +248,11 @@ class JobRun:
             log.info("message %s is skipped, because its event is a duplicate or late", entry["id"])
             return False
         self._call.job, fields = started
+        self._call.job.on_cancelled = self._call.cancel_job
+        self._call.delivery.job_cancelled = fields.pop("cancelled", False)
         entry.pop("reference", None)  # the event's URL may have expired, and is not to be trusted
         entry.update(fields)
+        self._until_finished.enter_context(self._target._reporting(record, self.deliveries))
         return True
 
     async def wait_until_alone(self, is_stopping: Callable[[], bool]) -> None:
@@ -231,7 +266,7 @@ class JobRun:
             if is_stopping() or self.has_lost_turn:
                 self.stop()
                 return
-            if job.lost or time.monotonic() >= job.claim_ends:
+            if job.lost or delivery.job_cancelled or time.monotonic() >= job.claim_ends:
                 return
             if time.monotonic() - extended_at >= timeout / 3:
                 extended_at = time.monotonic()
@@ -245,7 +280,7 @@ class JobRun:
             await self._set_excuse(job, False)
             await wait_a_tick(in_loop=self._target._is_async)
 
-    async def _set_excuse(self, job: Job, excused: bool) -> None:
+    async def _set_excuse(self, job: StartedJob, excused: bool) -> None:
         sending = start_or_call(partial(job.set_excuse, excused))
         await (wait_in_loop if self._target._is_async else wait_blocking)(sending, None)
 
@@ -253,9 +288,11 @@ class JobRun:
         """Excuses the job unless it has timed out, so that a kill costs it no attempt. Call it repeatedly."""
         job, excused = self._call.job, not self._call.delivery.timeout_error
         if job and not job.handed_off and job.excused is not excused and self._announcing.done():
+            if reporter := self._call.delivery.reporter:
+                reporter.hurry()
             self._announcing = start_or_call(partial(job.set_excuse, excused))
 
-    async def _extend(self, job: Job, seconds: float) -> None:
+    async def _extend(self, job: StartedJob, seconds: float) -> None:
         extending = start_or_call(partial(job.extend, seconds))
         await (wait_in_loop if self._target._is_async else wait_blocking)(extending, None)
         if error := extending.exception():
@@ -268,7 +305,7 @@ class JobRun:
         job = self._call.job
         assert job
         if job.handed_off:
-            self._target._view._warn_once("the Result of a job that was handed off is ignored: pass it to ack_job")
+            self._target._view._warn_once("the result of a job that was handed off is ignored: pass it to ack_job")
             return None
         return ResultEncoder(self._target._view, job.reference, on_blocked=self._keep_claim)
 
@@ -301,7 +338,8 @@ class JobRun:
         with self._lock:
             if self._call.job and not self._is_finished:
                 self._is_finished = True
-                self._failure = self._settle(error)
+                with self._until_finished:
+                    self._failure = self._settle(error)
             return self._failure
 
     def _settle(self, error: BaseException | None) -> SpillwayError | None:
@@ -311,7 +349,10 @@ class JobRun:
             log.warning("message %s was abandoned, because its claim was lost", delivery.entry["id"])
             return None
         if error is None and job.handed_off:
+            flush_progress([delivery], self._deadline.ends)
             return None
+        if delivery.job_cancelled:  # a plain ack frees the place of its key
+            error = delivery.result = None
         cutoff, delivery.claim_ends = self._deadline.ends, job.claim_ends
         retry_period = job.claim_ends - time.monotonic() if cutoff == math.inf else FUNCTION_RETRY_PERIOD
         settler = self._target._settler(self._record, retry_period, cutoff)

@@ -2,28 +2,33 @@
 
 import asyncio
 import inspect
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
+from json import loads
 from typing import Any, Literal, TypedDict, Unpack
 
 from .base import log
-from .encoding import encode_json, validate_headers, validate_key, validate_seconds, wrong_type
+from .encoding import encode_json, encode_progress, validate_headers, validate_key, validate_seconds, wrong_type
 from .middleware import AsyncChain, AsyncHandler, AsyncMiddleware, Chain, Handler, Middleware
 from .outcomes import NotRunError, release_for
-from .received import Message
-from .results import NO_JSON, Result
+from .received import PROGRESS_HEADER, Message
+from .results import NO_JSON, Result, result_of
 from .runtime import run_blocking
 from .times import to_seconds
 
-__all__ = ["Outcome", "RetryOptions", "arun_handler", "make_message", "run_handler"]
+__all__ = ["Outcome", "RetryOptions", "arun_handler", "cancel_job", "make_message", "run_handler"]
+
+_JOB_QUEUE_DEFAULTS: "RetryOptions" = {"max_deliveries": 5, "backoff": (1, 5, 30, 60)}
+_tasks: dict[Message, asyncio.Task[Any]] = {}  # in which async handlers are running
 
 
 @dataclass(frozen=True)
 class Outcome:
     """What happens to a message after one attempt."""
 
-    action: Literal["ack", "retry", "postpone", "dead_letter"]
+    action: Literal["ack", "retry", "postpone", "dead_letter", "cancelled"]
     delay: float | None = None
     """The seconds until the next delivery, without jitter. It is None after an ack or a dead letter."""
     reason: str | None = None
@@ -32,6 +37,8 @@ class Outcome:
     """What the handler or a middleware has raised."""
     result: Result | None = None
     """The result that goes with the ack."""
+    progress: tuple[Any, ...] = ()
+    """Every value that the handler has reported, as decoded JSON."""
 
 
 class RetryOptions(TypedDict, total=False):
@@ -45,6 +52,8 @@ class RetryOptions(TypedDict, total=False):
     """True by default. Without a dead-letter topic, every failure is retried."""
     default_backoff: bool
     """The consumer's option of that name. True by default."""
+    job_queue: bool
+    """Applies a job queue's default attempts and backoff, and fails a return value that cannot be a result."""
 
 
 def make_message(
@@ -60,6 +69,7 @@ def make_message(
     created_at: datetime | None = None,
     topic: str = "test",
     subscription: str = "test",
+    last_progress: object = None,
 ) -> Message:
     """Returns a message as a consumer would pass it to a handler. `json` is encoded as by `Producer.send_json`."""
     if json is not NO_JSON:
@@ -71,9 +81,10 @@ def make_message(
     if attempt < 1:
         raise ValueError("attempt must be at least 1")
     validate_headers({} if headers is None else headers)
+    checkpoint = {} if last_progress is None else {PROGRESS_HEADER: encode_progress(last_progress).decode()}
     entry = {
         "id": id,
-        "headers": dict(headers or {}),
+        "headers": (headers or {}) | checkpoint,
         "dedup_id": dedup_id,
         "attempt": attempt,
         "last_attempt": last_attempt,
@@ -83,7 +94,21 @@ def make_message(
     message._fill(entry, body.encode() if isinstance(body, str) else body or b"")
     message.key = validate_key(key)
     message.topic, message.subscription = topic, subscription
+    message._report = lambda _: None  # for a test that calls the handler itself
     return message
+
+
+def cancel_job(message: Message) -> None:
+    """Tells the handler of a message that its job is cancelled. Call it before or while the handler runs."""
+    message.job_cancelled = True
+    message.cancelled.set()
+    if task := _tasks.get(message):
+        task.get_loop().call_soon_threadsafe(_cancel_task, message)
+
+
+def _cancel_task(message: Message) -> None:
+    if task := _tasks.pop(message, None):  # otherwise the handler has returned, or has been cancelled
+        task.cancel()
 
 
 def run_handler(
@@ -98,17 +123,11 @@ def run_handler(
     if inspect.iscoroutinefunction(handler):
         async_middleware: Sequence[Any] = middleware
         return asyncio.run(arun_handler(handler, message, middleware=async_middleware, **options))
-    _validate(options)
-    was_last_attempt = message.last_attempt
-    message.last_attempt = _is_last_attempt(message, options)
-    try:
-        returned = run_blocking(Chain(handler, middleware).invoke(message))
-    except (Exception, asyncio.CancelledError, SystemExit) as error:
-        return _outcome_of(error, message, options)
-    finally:
-        message.last_attempt = was_last_attempt  # a test may use the message again, with other options
-        message._end_handler()
-    return _ack_with(returned)
+    with _Attempt(message, options) as attempt:
+        try:
+            return attempt.returned(run_blocking(Chain(handler, middleware).invoke(message)))
+        except (Exception, asyncio.CancelledError, SystemExit) as error:
+            return attempt.raised(error)
 
 
 async def arun_handler(
@@ -119,24 +138,61 @@ async def arun_handler(
     **options: Unpack[RetryOptions],
 ) -> Outcome:
     """Works like `run_handler` in the running event loop, and calls the handler as an AsyncConsumer does."""
-    _validate(options)
-    was_last_attempt = message.last_attempt
-    message.last_attempt = _is_last_attempt(message, options)
+    with _Attempt(message, options) as attempt:
+        try:
+            with _cancellable(message):
+                return attempt.returned(await AsyncChain(handler, middleware, log.warning).invoke(message))
+        except (Exception, asyncio.CancelledError, SystemExit) as error:
+            task = asyncio.current_task()
+            if task and task.cancelling():  # the test itself is being cancelled
+                raise
+            return attempt.raised(error)
+
+
+@contextmanager
+def _cancellable(message: Message) -> Iterator[None]:
+    """Lets `cancel_job` cancel the current task, and takes that back afterwards."""
+    task = asyncio.current_task()
+    assert task
+    _tasks[message] = task
+    if message.job_cancelled:
+        cancel_job(message)
     try:
-        returned = await AsyncChain(handler, middleware, log.warning).invoke(message)
-    except (Exception, asyncio.CancelledError, SystemExit) as error:
-        task = asyncio.current_task()
-        if task and task.cancelling():  # the test itself is being cancelled
-            raise
-        return _outcome_of(error, message, options)
+        yield
     finally:
-        message.last_attempt = was_last_attempt  # a test may use the message again, with other options
-        message._end_handler()
-    return _ack_with(returned)
+        if not _tasks.pop(message, None):
+            task.uncancel()
 
 
-def _ack_with(returned: object) -> Outcome:
-    return Outcome("ack", result=returned if isinstance(returned, Result) else None)
+class _Attempt:
+    """Prepares a message for one call of a handler, and turns the end of that call into an Outcome."""
+
+    def __init__(self, message: Message, options: RetryOptions) -> None:
+        _validate(options)
+        self._message = message
+        self._options = _JOB_QUEUE_DEFAULTS | options if options.get("job_queue") else options
+        self._progress: list[Any] = []
+
+    def __enter__(self) -> "_Attempt":
+        message = self._message
+        self._before = message.last_attempt, message._report  # a test may use the message again, with other options
+        message.last_attempt = _is_last_attempt(message, self._options)
+        message._report = lambda value: self._progress.append(loads(value))
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._message.last_attempt, self._message._report = self._before
+        self._message._end_handler()
+
+    def returned(self, value: object) -> Outcome:
+        if self._message.job_cancelled:
+            return Outcome("cancelled", progress=tuple(self._progress))
+        in_job_queue = self._options.get("job_queue", False)
+        result = None if value is None else result_of(value, in_job_queue=in_job_queue, warn=log.warning)
+        return Outcome("ack", result=result, progress=tuple(self._progress))
+
+    def raised(self, error: BaseException) -> Outcome:
+        return replace(_outcome_of(error, self._message, self._options), progress=tuple(self._progress))
 
 
 def _validate(options: RetryOptions) -> None:
@@ -151,7 +207,8 @@ def _validate(options: RetryOptions) -> None:
             raise wrong_type("backoff", "a list of seconds, such as [1, 10]", backoff)
         for delay in backoff:
             validate_seconds("each delay of backoff", delay)
-    for name, kind in (("max_deliveries", int), ("has_dead_letter_topic", bool), ("default_backoff", bool)):
+    kinds = {"max_deliveries": int, "has_dead_letter_topic": bool, "default_backoff": bool, "job_queue": bool}
+    for name, kind in kinds.items():
         if name in options and not isinstance(options.get(name), kind):
             raise wrong_type(name, "an int" if kind is int else "a bool", options.get(name))
 
@@ -165,6 +222,8 @@ def _outcome_of(error: BaseException, message: Message, options: RetryOptions) -
     """Takes the consumer's decision, and applies the subscription's settings to it as the server does."""
     if isinstance(error, NotRunError):
         raise error
+    if message.job_cancelled:
+        return Outcome("cancelled", error=error)
     attempt, backoff = message.attempt, options.get("backoff") or ()
     release = release_for(error, attempt, options.get("default_backoff", True) and not backoff)
     if release.postponed:

@@ -52,6 +52,22 @@ def propagator() -> "TextMapPropagator":
     return configured if configured.fields else TraceContextTextMapPropagator()
 
 
+def context_headers(context: "Context | None" = None) -> dict[str, str]:
+    """Returns the headers that carry a context, by default the current one."""
+    headers: dict[str, str] = {}
+    if tracer():
+        propagator().inject(headers, context)
+    return headers or inherited_headers()
+
+
+def inherited_headers() -> dict[str, str]:
+    """Returns the trace context of the message that is being handled."""
+    parent = handled.get()
+    if not parent or "traceparent" not in parent:
+        return {}
+    return {name: parent[name] for name in TRACE_HEADERS if name in parent}
+
+
 class Telemetry:
     """Reports the operations of one producer or consumer according to OpenTelemetry's messaging conventions."""
 
@@ -61,16 +77,12 @@ class Telemetry:
 
     def start_send(self) -> tuple["Span | None", dict[str, str]]:
         """Returns the span of a message that is about to be sent, if any, and the headers that carry the context."""
-        span = None
-        headers: dict[str, str] = {}
-        if active := tracer():
-            from opentelemetry.trace import SpanKind, set_span_in_context
+        if not (active := tracer()):
+            return None, inherited_headers()
+        from opentelemetry.trace import SpanKind, set_span_in_context
 
-            span = active.start_span(f"send {self._topic}", kind=SpanKind.PRODUCER, attributes=self._attributes("send"))
-            propagator().inject(headers, set_span_in_context(span))
-        if not headers and (parent := handled.get()) and "traceparent" in parent:
-            headers = {name: parent[name] for name in TRACE_HEADERS if name in parent}
-        return span, headers
+        span = active.start_span(f"send {self._topic}", kind=SpanKind.PRODUCER, attributes=self._attributes("send"))
+        return span, context_headers(set_span_in_context(span))
 
     def sent(self, outcomes: Sequence[object], duration: float) -> None:
         """Records a batch."""
@@ -103,7 +115,7 @@ class Telemetry:
             with self._process_span(active, message) if active else nullcontext():
                 yield
         except BaseException as error:
-            failure = error if is_failure(error) else None
+            failure = error if is_failure(error) and not message.job_cancelled else None
             raise
         finally:
             handled.reset(token)
@@ -125,10 +137,10 @@ class Telemetry:
         try:
             yield
         except BaseException as error:
-            if is_failure(error):
+            if is_failure(error) and not message.job_cancelled:
                 record_failure(span, error)
-            if is_dead_letter(error, message.last_attempt):
-                span.set_attribute(DEAD_LETTER, True)
+                if is_dead_letter(error, message.last_attempt):
+                    span.set_attribute(DEAD_LETTER, True)
             raise
         finally:
             detach(token)

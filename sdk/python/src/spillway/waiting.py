@@ -4,8 +4,8 @@ import math
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from datetime import timedelta
-from typing import TypeVar, cast
+from datetime import datetime, timedelta
+from typing import Any, TypeVar, cast
 
 from .base import (
     MAX_WAIT,
@@ -21,6 +21,7 @@ from .base import (
     with_query,
 )
 from .downloads import Origin
+from .encoding import bytes_of
 from .errors import SpillwayError, new_error
 from .received import Message, receive
 from .runtime import REQUEST_TIMEOUT
@@ -32,12 +33,40 @@ Get = Callable[[str, dict[str, str]], Awaitable[Json]]  # takes a path and heade
 OUTDATED_CODES = ("result_lookup_disabled", "topic_not_found")  # the subscription may have another result topic by now
 
 
+@dataclass(frozen=True, kw_only=True)
+class JobDetails:
+    """What a lookup says about a job besides its outcome."""
+
+    phase: str | None = None
+    """`delayed`, `queued`, `running` or `retrying`, while the job is pending."""
+    progress: Any = None
+    """The last value that a handler has reported."""
+    attempts: int = 0
+    """The deliveries since the job was submitted or last retried, including a running one."""
+    error: str | None = None
+    """Why the job has become a dead letter, or why the last attempt of a pending job has failed."""
+    key: str | bytes | None = None
+    """The job's key. It is bytes only if it is not UTF-8."""
+    due_at: datetime | None = None
+    """When a job that is delayed or retrying can start."""
+
+
 @dataclass(frozen=True)
-class JobResult:
+class JobStatus(JobDetails):
+    """How a job is doing."""
+
+    state: str
+    """`pending`, `succeeded`, `dead_lettered`, `cancelled`, or `finished` if it has ended and has no result."""
+    detail: str | None = None
+    """Why the outcome of a finished job is unknown. Without it, the handler has returned no result."""
+
+
+@dataclass(frozen=True)
+class JobResult(JobDetails):
     """What has become of a job."""
 
     state: str
-    """`pending`, `succeeded`, `dead_lettered`, or `finished` if the job has ended and no result can be found."""
+    """As in JobStatus."""
     result: Message | None = None
     """The message in the result topic, if the job has succeeded."""
     job_id: str | None = None
@@ -65,7 +94,7 @@ class Lookup:
         wait = Wait(self.client, f"the result of job {self.id}", self._subscription_path(), timeout)
 
         async def poll() -> tuple[str, Json] | None:
-            result_topic, response = await self._request(wait.get, min(wait.remaining(), MAX_WAIT))
+            result_topic, response = await self._request(wait.get, wait.remaining())
             return None if response["state"] == "pending" else (result_topic, response)
 
         return await self._decode(*await wait.until(poll))
@@ -73,14 +102,17 @@ class Lookup:
     def _subscription_path(self) -> str:
         return subscription_route(self.topic, self.subscription)
 
+    def _path(self, result_topic: str, wait: float = 0) -> str:
+        path = f"{route(result_topic)}/results/{escape('message', self.id)}"
+        return with_query(path, topic=self.topic, subscription=self.subscription, wait=format_wait(wait))
+
     async def _request(self, get: Get, wait: float) -> tuple[str, Json]:
         """Returns the result topic, and the response. The client remembers the result topic of each subscription."""
         known, path = self.client._result_topics, self._subscription_path()
-        job = escape("message", self.id)
+        escape("message", self.id)  # rejects an invalid ID before any request
 
         async def look_in(result_topic: str) -> tuple[str, Json]:
-            query = {"topic": self.topic, "subscription": self.subscription, "wait": f"{wait:.3f}" if wait else None}
-            return result_topic, await get(with_query(f"{route(result_topic)}/results/{job}", **query), {})
+            return result_topic, await get(self._path(result_topic, wait), {})
 
         if self.result_topic:
             return await look_in(self.result_topic)
@@ -98,9 +130,39 @@ class Lookup:
         return await look_in(result_topic)
 
     async def _decode(self, result_topic: str, response: Json) -> JobResult:
-        entry = response.get("result")
-        message = await receive(Origin(self.client, result_topic), entry, lazy=not self.download) if entry else None
-        return JobResult(response["state"], message, response.get("job_id"), response.get("detail"))
+        entry, origin = response.get("result"), Origin(self.client, result_topic, lookup=self._path(result_topic))
+        message = await receive(origin, entry, lazy=not self.download) if entry else None
+        return JobResult(response["state"], message, response.get("job_id"), response.get("detail"), **details(response))
+
+
+def job_status(response: Json) -> JobStatus:
+    return JobStatus(response["state"], response.get("detail"), **details(response))
+
+
+def details(response: Json) -> Json:
+    """Returns the fields of JobDetails."""
+    return {
+        "phase": response.get("phase"),
+        "progress": response.get("progress"),
+        "attempts": response.get("attempts", 0),
+        "error": response.get("reason"),
+        "key": response.get("key") or bytes_of(response, "key") or None,
+        "due_at": datetime.fromisoformat(response["due_at"]) if "due_at" in response else None,
+    }
+
+
+def format_wait(seconds: float) -> str | None:
+    return f"{min(seconds, MAX_WAIT):.3f}" if seconds else None
+
+
+async def wait_for_status(client: BaseClient, path: str, id: str, timeout: float | timedelta | None) -> JobStatus:
+    wait = Wait(client, f"the end of job {id}", path, timeout)
+
+    async def poll() -> Json | None:
+        response = await wait.get(with_query(path, wait=format_wait(wait.remaining())), {})
+        return None if response["state"] == "pending" else response
+
+    return job_status(await wait.until(poll))
 
 
 async def wait_for_end(
