@@ -25,7 +25,10 @@ from spillway import (
     Source,
     UnavailableError,
 )
+from spillway.results import ResultEncoder
+from spillway.runtime import run_blocking
 from spillway.testing import make_message, run_handler
+from spillway.tracing import handled
 from support import Awaited, Reply, both_flavors, s3_failure
 
 MIB = 1 << 20
@@ -67,7 +70,7 @@ class ConsumerResults(ResultSupport, TriggerSupport):
                 await self.until(lambda: self.proxy.bodies("release"))
         return self.proxy.bodies("release")[0]
 
-    async def test_result_is_stored_and_other_values_are_ignored(self) -> None:
+    async def test_results_are_stored_and_values_that_cannot_be_one_are_ignored(self) -> None:
         @dataclass
         class Report:
             day: date
@@ -77,22 +80,26 @@ class ConsumerResults(ResultSupport, TriggerSupport):
             b"b": Result(b"\xff\x00", content_type="image/png"),
             b"c": Result(json=Report(date(2027, 1, 5))),
             b"d": Result(),
-            b"e": "ignored",
-            b"f": {"body": "ignored"},
+            b"e": None,
+            b"f": object(),
+            b"g": {"body": "plain"},
         }
-        await self.jobs(*"abcdef")
+        await self.jobs(*"abcdefg")
 
         async def handle(message: Message) -> object:
             return returned[message.body]
 
-        await self.consume(handle)
+        with self.assertLogs("spillway") as logs:
+            await self.consume(handle)
+        self.assertRegex(logs.output[0], "a value of type object, .* is ignored")
         results = {message.key: message for message in await self.read_all(self.results)}
         bodies = {key: message.body for key, message in results.items()}
+        self.assertEqual(bodies.pop(b"g"), b'{"body":"plain"}')
         self.assertEqual(bodies, {b"a": "é".encode(), b"b": b"\xff\x00", b"c": b'{"day":"2027-01-05"}', b"d": b""})
         self.assertEqual((results[b"a"].headers["kind"], results[b"b"].content_type), ("text", "image/png"))
         plain = [receipt for claim in self.proxy.bodies("claims") for receipt in claim.get("ack", [])]
         with_result = [result["receipt"] for ack in self.proxy.bodies("ack") for result in ack.get("results", [])]
-        self.assertEqual((len(with_result), set(plain) & set(with_result)), (4, set()))
+        self.assertEqual((len(with_result), set(plain) & set(with_result)), (5, set()))
 
     async def test_results_share_a_request(self) -> None:
         self.assume_fast_handlers()
@@ -457,8 +464,19 @@ class WithoutServer(unittest.TestCase):
                 outcome = run_handler(handler, make_message(), middleware=[middleware])
                 self.assertEqual((outcome.action, outcome.result), ("ack", expected))
 
-    def test_other_return_values_are_no_result(self) -> None:
-        self.assertIsNone(run_handler(lambda _: "text", make_message()).result)
+    def test_middleware_keeps_a_plain_value_unless_it_returns_another(self) -> None:
+        for value, expected in [(None, b"handler"), ("middleware", b"middleware")]:
+            middleware = [lambda message, call_next, value=value: call_next(message) and value]
+            self.assertEqual(
+                run_handler(lambda _: "handler", make_message(), middleware=middleware).result.body, expected
+            )
+
+    def test_trace_context_gives_way_to_the_limit_on_headers(self) -> None:
+        self.addCleanup(handled.reset, handled.set({"traceparent": "parent"}))
+        for count, expected in [(58, "parent"), (59, None)]:
+            result = Result(headers={str(number): "x" for number in range(count)})
+            encoded = run_blocking(ResultEncoder(None, None).encode(result, None))
+            self.assertEqual((encoded.fields["headers"].get("traceparent"), len(result.headers)), (expected, count))
 
     def test_invalid_results_fail_in_the_handler(self) -> None:
         for make, error, text in [

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from datetime import UTC, date, datetime, timedelta
 
 from spillway import AsyncHandler, DeadLetter, Handler, Message, Postpone, Retry
-from spillway.testing import Outcome, arun_handler, make_message, run_handler
+from spillway.testing import Outcome, arun_handler, cancel_job, make_message, run_handler
 
 
 def raising(error: BaseException) -> list[Callable[[Message], object]]:
@@ -103,6 +103,37 @@ class RunHandler(unittest.TestCase):
 
         outcome = run_handler(lambda m: m.json()["a"], make_message("not JSON"), middleware=[postpone, replace])
         self.assertEqual((outcome.action, outcome.delay), ("postpone", 3))
+
+    def test_progress_and_result(self) -> None:
+        def resume(message: Message) -> object:
+            for page in range(message.last_progress["page"], 3):
+                message.progress({"page": page + 1})
+            return {"pages": 3}
+
+        outcome = run_handler(resume, make_message(last_progress={"page": 1}))
+        self.assertEqual((outcome.progress, outcome.result.body), (({"page": 2}, {"page": 3}), b'{"pages":3}'))
+
+    def test_job_queue_has_its_defaults_and_fails_a_value_that_cannot_be_a_result(self) -> None:
+        handler, _ = raising(OSError())
+        outcomes = [run_handler(handler, make_message(attempt=attempt), job_queue=True) for attempt in (3, 5)]
+        self.assertEqual([(o.action, o.delay) for o in outcomes], [("retry", 30), ("dead_letter", None)])
+        self.assertEqual(run_handler(lambda _: object(), make_message(), job_queue=True).action, "dead_letter")
+        with self.assertLogs("spillway"):
+            self.assertEqual(run_handler(lambda _: object(), make_message()), Outcome("ack"))
+
+    def test_cancelled_job_has_no_result(self) -> None:
+        def threaded(message: Message) -> str:
+            threading.Thread(target=cancel_job, args=(message,)).start()
+            self.assertTrue(message.cancelled.wait(60) and message.job_cancelled)
+            return "discarded"
+
+        async def native(message: Message) -> None:
+            threading.Thread(target=cancel_job, args=(message,)).start()
+            await asyncio.sleep(60)
+
+        self.assertEqual(run_handler(threaded, make_message()), Outcome("cancelled"))
+        outcome = run_handler(native, make_message())
+        self.assertEqual((outcome.action, type(outcome.error)), ("cancelled", asyncio.CancelledError))
 
     def test_mistakes_are_raised(self) -> None:
         def generator(_: Message) -> Iterator[None]:

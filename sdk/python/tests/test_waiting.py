@@ -2,11 +2,15 @@
 
 import asyncio
 import pickle
+import unittest
+from collections import Counter
 from datetime import timedelta
 from unittest.mock import patch
 
-from spillway import ConflictError, DeadLetter, Message, NotFoundError, Result, WaitTimeoutError
-from support import Awaited, both_flavors, json_reply
+import httpx
+
+from spillway import AsyncClient, ConflictError, DeadLetter, Message, NotFoundError, Result, WaitTimeoutError
+from support import ENDPOINT, Awaited, both_flavors, json_reply
 
 LARGE = bytes(33 << 20)  # a server returns a body of up to 32 MiB inline
 
@@ -119,6 +123,26 @@ class Waiting:
         self.proxy.intercept = lambda *_: json_reply({"status": statuses.pop(0)})
         self.assertIn("completion", (await self.admin.wait_for_end(self.topic, "s", 60))["status"])
         self.assertEqual(await self.admin.wait_for_end(self.topic, "s", 60), {"status": {"end": True}})
+
+
+class ManyWaits(unittest.IsolatedAsyncioTestCase):
+    async def test_waits_are_spread_over_small_pools_which_are_closed_afterwards(self) -> None:
+        pools, all_waiting = Counter(), asyncio.Event()
+
+        async def respond(pool: object, _: httpx.Request) -> httpx.Response:
+            pools[pool] += 1
+            if pools.total() == 100:
+                all_waiting.set()
+            await all_waiting.wait()
+            return httpx.Response(200, json={"state": "finished"})
+
+        self.enterContext(patch("httpx.AsyncHTTPTransport.handle_async_request", respond))
+        close = self.enterContext(patch("httpx.AsyncHTTPTransport.aclose"))
+        client = AsyncClient(ENDPOINT)
+        await asyncio.gather(*[client.wait_for_result("t", "s", str(job), "results") for job in range(100)])
+        self.assertEqual(sorted(pools.values()), [4, 32, 32, 32])
+        await client.get_result("t", "s", "0", "results")
+        self.assertEqual((len(pools), close.await_count), (4, 3))
 
 
 ThreadedWaiting, AsyncWaiting = both_flavors(Waiting)

@@ -461,7 +461,9 @@ class Claims(Settler):
         claim_ends = time.monotonic() + self.visibility_timeout
         timeout = clamp(remaining / 2, MIN_TIMEOUT, 30)  # a request that hangs must leave time for another
         fields = {"visibility_timeout": self.visibility_timeout}
-        errors = self.reporter.ride(deliveries, lambda more: self._request("extend", deliveries, fields | more, timeout))
+        errors = self.reporter.ride(
+            deliveries, lambda more: self._request("extend", deliveries, fields | more, timeout)
+        )
         now = time.monotonic()
         for delivery in deliveries:
             if delivery not in errors:

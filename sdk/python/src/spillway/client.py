@@ -27,7 +27,7 @@ from .jobs import JobReference, extend_job, job_request, send_ack
 from .outcomes import Release, truncate_reason
 from .peek import PeekOptions, peek_query
 from .received import Message, receive
-from .results import ack_with_result
+from .results import Result, ack_with_result
 from .runtime import Asyncio, Threads, Work, run_blocking
 from .sending import PresignedUpload, presign_upload, submit_reference, upload_object
 from .sources import Body
@@ -413,10 +413,10 @@ class AsyncClient(BaseClient):
         message.topic, message.subscription = job.topic, job.subscription
         return message
 
-    async def ack_job(self, job: JobReference, result: object = None) -> None:
+    async def ack_job(self, job: JobReference, result: Result | None = None) -> None:
         """Finishes a job that a handler has handed off, and stores its result in the same transaction.
 
-        The result is what a handler could return. If the job is cancelled, it is discarded with JobCancelledError.
+        If the job is cancelled, it raises JobCancelledError instead of storing the result.
         While Spillway or the result topic is unavailable, it retries for up to 12 hours, unless `retry_for` is 0.
         Like the other calls for jobs, it raises ConflictError with the code `claim_lost` if the message has been
         delivered again since. It also does if the job has ended otherwise than with this result, or with the code

@@ -161,7 +161,9 @@ def json_default(value: Any) -> object:  # noqa: ANN401
 def encode_json(value: object, default: JsonDefault | None = None, *, ensure_ascii: bool = True) -> bytes:
     """Rejects NaN and infinity, which consumers in other languages cannot parse."""
     convert = default or json_default
-    return json.dumps(value, separators=(",", ":"), allow_nan=False, default=convert, ensure_ascii=ensure_ascii).encode()
+    return json.dumps(
+        value, separators=(",", ":"), allow_nan=False, default=convert, ensure_ascii=ensure_ascii
+    ).encode()
 
 
 def encode_progress(value: object) -> bytes:

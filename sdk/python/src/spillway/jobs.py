@@ -10,7 +10,15 @@ from uuid import uuid4
 
 from .base import BaseClient, Call, ThreadedView, subscription_route
 from .encoding import validate_seconds
-from .errors import JOB_CANCELLED, JobCancelledError, SpillwayError, api_error, as_spillway_error, is_permanent, new_error
+from .errors import (
+    JOB_CANCELLED,
+    JobCancelledError,
+    SpillwayError,
+    api_error,
+    as_spillway_error,
+    is_permanent,
+    new_error,
+)
 from .runtime import new_lock, run_blocking
 from .types import Json
 

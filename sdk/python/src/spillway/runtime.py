@@ -12,9 +12,9 @@ import ssl
 import threading
 import time
 import weakref
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import Future, InvalidStateError, ThreadPoolExecutor, wait
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
@@ -35,6 +35,8 @@ SocketOptions = list[tuple[int, int, int]]
 REQUEST_TIMEOUT = 40
 UNSENT_BYTES = RECEIVE_BYTES = 256 << 10  # for the sockets of uploads and downloads
 SMALL_BODY_BYTES = 32 << 10  # such a body is written whole before a proxy can close the connection
+# httpcore examines every connection of a pool for each request, so thousands of concurrent waits need several pools.
+POOL_REQUESTS = 32
 parse_url = lru_cache(maxsize=128)(httpx.URL)  # producers and consumers repeat a few URLs
 
 
@@ -143,12 +145,15 @@ class Pools(Generic[Pool]):
     ) -> None:
         self.owner, self._tls, self._for_transfers = owner, tls, for_transfers
         self._kind: type[Pool] = kind
-        self.by_origin: dict[tuple[str, bytes], Pool] = {}
+        self.by_origin: dict[tuple[str, bytes, int], Pool] = {}  # the last part numbers the pools of an origin
 
-    def find(self, url: httpx.URL) -> Pool | None:
-        return self.by_origin.get((url.scheme, url.netloc))
+    def find(self, url: httpx.URL, number: int = 0) -> Pool | None:
+        return self.by_origin.get((url.scheme, url.netloc, number))
 
-    def add(self, url: httpx.URL) -> Pool:
+    def remove(self, url: httpx.URL, number: int) -> Pool | None:
+        return self.by_origin.pop((url.scheme, url.netloc, number), None)
+
+    def add(self, url: httpx.URL, number: int = 0) -> Pool:
         """Creates the pool for a URL's origin. It blocks while it loads the system's certificates."""
         if url.scheme == "https":
             self._tls = self._tls or default_tls()
@@ -162,7 +167,7 @@ class Pools(Generic[Pool]):
         except (ImportError, ValueError, httpx.InvalidURL):  # the error's text may quote the proxy's password
             text = "HTTP_PROXY, HTTPS_PROXY or ALL_PROXY is invalid, or names a SOCKS proxy, which needs httpx[socks]"
             raise new_error("invalid_argument", text) from None
-        return self.by_origin.setdefault((url.scheme, url.netloc), pool)
+        return self.by_origin.setdefault((url.scheme, url.netloc, number), pool)
 
 
 def transfer_socket_options() -> SocketOptions:
@@ -316,6 +321,7 @@ class Threads:
 class LoopResources(NamedTuple):
     pools: Pools[httpx.AsyncHTTPTransport]
     executor: ThreadPoolExecutor  # the application may occupy all threads of the loop's default executor
+    loads: dict[tuple[str, bytes], list[int]]  # the running requests of each pool, by origin
 
 
 class Asyncio:
@@ -336,7 +342,7 @@ class Asyncio:
                 if other.is_closed():
                     self._by_loop.pop(other, None)
             pools = Pools(httpx.AsyncHTTPTransport, self._tls, loop)
-            self._by_loop[loop] = LoopResources(pools, ThreadPoolExecutor(thread_name_prefix="spillway"))
+            self._by_loop[loop] = LoopResources(pools, ThreadPoolExecutor(thread_name_prefix="spillway"), {})
         return self._by_loop[loop]
 
     async def exchange(self, request: Request) -> Response:
@@ -356,18 +362,30 @@ class Asyncio:
 
     async def _exchange_in_loop(self, request: Request) -> Response:
         built = request.build(request.body)
-        pool = await self._pool(built.url)
-        response = await pool.handle_async_request(built)
-        try:
-            return Response(response.status_code, response.headers, await response.aread())
-        finally:
-            await response.aclose()
+        async with self._pool(built.url) as pool:
+            response = await pool.handle_async_request(built)
+            try:
+                return Response(response.status_code, response.headers, await response.aread())
+            finally:
+                await response.aclose()
 
-    async def _pool(self, url: httpx.URL) -> httpx.AsyncHTTPTransport:
-        pools = self._resources().pools
-        if pool := pools.find(url):
-            return pool
-        return await self.offload(lambda: pools.add(url))
+    @asynccontextmanager
+    async def _pool(self, url: httpx.URL) -> AsyncIterator[httpx.AsyncHTTPTransport]:
+        """Yields the origin's first pool that has room, after closing the pools that a past burst has left."""
+        pools, _, all_loads = self._resources()
+        loads = all_loads.setdefault((url.scheme, url.netloc), [0])
+        while len(loads) > 1 and not loads[-1] and loads[-2] < POOL_REQUESTS // 2:
+            loads.pop()
+            if unused := pools.remove(url, len(loads)):
+                await unused.aclose()
+        number = next((number for number, load in enumerate(loads) if load < POOL_REQUESTS), len(loads))
+        if number == len(loads):
+            loads.append(0)
+        loads[number] += 1
+        try:
+            yield pools.find(url, number) or await self.offload(lambda: pools.add(url, number))
+        finally:
+            loads[number] -= 1
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

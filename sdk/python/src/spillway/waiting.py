@@ -132,7 +132,9 @@ class Lookup:
     async def _decode(self, result_topic: str, response: Json) -> JobResult:
         entry, origin = response.get("result"), Origin(self.client, result_topic, lookup=self._path(result_topic))
         message = await receive(origin, entry, lazy=not self.download) if entry else None
-        return JobResult(response["state"], message, response.get("job_id"), response.get("detail"), **details(response))
+        return JobResult(
+            response["state"], message, response.get("job_id"), response.get("detail"), **details(response)
+        )
 
 
 def job_status(response: Json) -> JobStatus:
