@@ -71,7 +71,8 @@ class BaseJobQueue(Generic[C]):
     def __init__(self, client: C, opened: Json) -> None:
         self._client, self._opened = client, opened
         self.name: str = opened["name"]
-        self._subscription: str = opened["subscription"]
+        self.subscription: str = opened["subscription"]
+        """That of the workers, for a trigger or a PriorityConsumer."""
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.name!r})"
@@ -117,7 +118,7 @@ class JobQueue(BaseJobQueue[Client]):
         self, handler: Handler, *, middleware: Sequence[Middleware] = (), **options: Unpack[WorkerOptions]
     ) -> Worker:
         """Returns a Consumer of the jobs. Call its `run`. What the handler returns is the job's result."""
-        return Worker(self._client, self.name, self._subscription, handler, middleware=middleware, **options)
+        return Worker(self._client, self.name, self.subscription, handler, middleware=middleware, **options)
 
 
 class AsyncJobQueue(BaseJobQueue[AsyncClient]):
@@ -152,7 +153,7 @@ class AsyncJobQueue(BaseJobQueue[AsyncClient]):
         self, handler: AsyncHandler, *, middleware: Sequence[AsyncMiddleware] = (), **options: Unpack[WorkerOptions]
     ) -> AsyncWorker:
         """Returns an AsyncConsumer of the jobs. Await its `run`. What the handler returns is the job's result."""
-        return AsyncWorker(self._client, self.name, self._subscription, handler, middleware=middleware, **options)
+        return AsyncWorker(self._client, self.name, self.subscription, handler, middleware=middleware, **options)
 
 
 def as_body(value: Any) -> Body:  # noqa: ANN401

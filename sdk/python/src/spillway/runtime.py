@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Itera
 from concurrent.futures import Future, InvalidStateError, ThreadPoolExecutor, wait
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 from threading import TIMEOUT_MAX, Thread
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
@@ -383,7 +383,9 @@ class Asyncio:
             loads.append(0)
         loads[number] += 1
         try:
-            yield pools.find(url, number) or await self.offload(lambda: pools.add(url, number))
+            if not (pool := pools.find(url, number)):
+                pool = await self.offload(partial(pools.add, url, number))
+            yield pool
         finally:
             loads[number] -= 1
 
