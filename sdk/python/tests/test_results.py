@@ -464,11 +464,15 @@ class WithoutServer(unittest.TestCase):
                 outcome = run_handler(handler, make_message(), middleware=[middleware])
                 self.assertEqual((outcome.action, outcome.result), ("ack", expected))
 
+    def test_other_return_values_are_no_result_without_a_result_topic(self) -> None:
+        self.assertIsNone(run_handler(lambda _: "text", make_message()).result)
+
     def test_middleware_keeps_a_plain_value_unless_it_returns_another(self) -> None:
         for value, expected in [(None, b"handler"), ("middleware", b"middleware")]:
             middleware = [lambda message, call_next, value=value: call_next(message) and value]
             self.assertEqual(
-                run_handler(lambda _: "handler", make_message(), middleware=middleware).result.body, expected
+                run_handler(lambda _: "handler", make_message(), middleware=middleware, job_queue=True).result.body,
+                expected,
             )
 
     def test_trace_context_gives_way_to_the_limit_on_headers(self) -> None:

@@ -110,7 +110,7 @@ class RunHandler(unittest.TestCase):
                 message.progress({"page": page + 1})
             return {"pages": 3}
 
-        outcome = run_handler(resume, make_message(last_progress={"page": 1}))
+        outcome = run_handler(resume, make_message(last_progress={"page": 1}), job_queue=True)
         self.assertEqual((outcome.progress, outcome.result.body), (({"page": 2}, {"page": 3}), b'{"pages":3}'))
 
     def test_job_queue_has_its_defaults_and_fails_a_value_that_cannot_be_a_result(self) -> None:
@@ -119,7 +119,7 @@ class RunHandler(unittest.TestCase):
         self.assertEqual([(o.action, o.delay) for o in outcomes], [("retry", 30), ("dead_letter", None)])
         self.assertEqual(run_handler(lambda _: object(), make_message(), job_queue=True).action, "dead_letter")
         with self.assertLogs("spillway"):
-            self.assertEqual(run_handler(lambda _: object(), make_message()), Outcome("ack"))
+            self.assertEqual(run_handler(lambda _: object(), make_message(), has_result_topic=True), Outcome("ack"))
 
     def test_cancelled_job_has_no_result(self) -> None:
         def threaded(message: Message) -> str:

@@ -20,7 +20,7 @@ from .times import to_seconds
 
 __all__ = ["Outcome", "RetryOptions", "arun_handler", "cancel_job", "make_message", "run_handler"]
 
-_JOB_QUEUE_DEFAULTS: "RetryOptions" = {"max_deliveries": 5, "backoff": (1, 5, 30, 60)}
+_JOB_QUEUE_DEFAULTS: "RetryOptions" = {"max_deliveries": 5, "backoff": (1, 5, 30, 60), "has_result_topic": True}
 _tasks: dict[Message, asyncio.Task[Any]] = {}  # in which async handlers are running
 
 
@@ -52,8 +52,10 @@ class RetryOptions(TypedDict, total=False):
     """True by default. Without a dead-letter topic, every failure is retried."""
     default_backoff: bool
     """The consumer's option of that name. True by default."""
+    has_result_topic: bool
+    """Whether what the handler returns is its result. By default, only a Result is."""
     job_queue: bool
-    """Applies a job queue's default attempts and backoff, and fails a return value that cannot be a result."""
+    """Implies a result topic and the default attempts and backoff. A value that cannot be a result then fails."""
 
 
 def make_message(
@@ -188,7 +190,8 @@ class _Attempt:
         if self._message.job_cancelled:
             return Outcome("cancelled", progress=tuple(self._progress))
         in_job_queue = self._options.get("job_queue", False)
-        result = None if value is None else result_of(value, in_job_queue=in_job_queue, warn=log.warning)
+        is_result = value is not None and (self._options.get("has_result_topic") or isinstance(value, Result))
+        result = result_of(value, in_job_queue=in_job_queue, warn=log.warning) if is_result else None
         return Outcome("ack", result=result, progress=tuple(self._progress))
 
     def raised(self, error: BaseException) -> Outcome:
@@ -207,9 +210,8 @@ def _validate(options: RetryOptions) -> None:
             raise wrong_type("backoff", "a list of seconds, such as [1, 10]", backoff)
         for delay in backoff:
             validate_seconds("each delay of backoff", delay)
-    kinds = {"max_deliveries": int, "has_dead_letter_topic": bool, "default_backoff": bool, "job_queue": bool}
-    for name, kind in kinds.items():
-        if name in options and not isinstance(options.get(name), kind):
+    for name, kind in known.items():
+        if name in options and kind in (int, bool) and not isinstance(options.get(name), kind):
             raise wrong_type(name, "an int" if kind is int else "a bool", options.get(name))
 
 
