@@ -121,6 +121,7 @@ func (c *Client) claim(ctx context.Context, topic, subscription string, o ClaimO
 		// A read error must not cause a retry, which would claim different messages.
 		read: func(resp *http.Response) error {
 			acked = resp.Header.Get(wire.HeaderAcked)
+			f.features = parseFeatures(resp.Header.Get(wire.HeaderFeatures))
 			if o.Paused != nil {
 				*o.Paused = resp.Header.Get(wire.HeaderPaused) == "true"
 			}
@@ -276,7 +277,7 @@ type settlement struct {
 // by its id and does not modify a claim that has ended.
 //
 // Receipts of consecutive messages are coalesced into one. If the claim has lost one of these messages, for example
-// because the message expired, the receipts are sent again individually so that the others still succeed.
+// because the message expired or was cancelled, the receipts are sent again individually so that the others still succeed.
 func (c *Client) settle(ctx context.Context, topic, subscription string, s settlement) ([]error, error) {
 	if n := len(s.receipts); n == 0 || n > queue.MaxReceipts {
 		return nil, queue.Invalid("receipts", queue.MaxReceipts, "must be 1 to %d, not %d", queue.MaxReceipts, n)
@@ -296,7 +297,7 @@ func (c *Client) settle(ctx context.Context, topic, subscription string, s settl
 			err := apiError(s.verb, response.Results[i].Error)
 			for k, index := range run.indexes {
 				out[index] = err
-				if len(run.indexes) > 1 && claimLost(err) {
+				if len(run.indexes) > 1 && (claimLost(err) || refusedAsCancelled(err)) {
 					retry = append(retry, receiptRun{s.receipts[index], run.indexes[k : k+1]})
 				}
 			}

@@ -26,8 +26,9 @@ const (
 
 // Handler processes one message. If it returns nil the message is acknowledged, otherwise it is released (see
 // RetryAfter, Postpone, DeadLetter and Stop). ctx ends when the claim is lost, with ErrClaimLost as its context.Cause, or
-// when HandlerTimeout or DrainTimeout has passed. The message must not be used after the handler has returned. To store a
-// result with the ack, call Received.SetResult.
+// when HandlerTimeout or DrainTimeout has passed. In a job queue it also ends when the job is cancelled, with the cause
+// ErrJobCancelled. The message must not be used after the handler has returned. To store a result with the ack, call
+// Received.SetResult, or see Returning.
 //
 // If the claim has expired, nil still acknowledges the message, provided that the handler has neither called ctx.Done, directly or
 // by passing ctx on, nor seen an error from ctx.Err. See ConsumerOptions.AckLate.
@@ -118,6 +119,7 @@ type ConsumerOptions struct {
 	BeforeAck func() error
 	// OnResult, if set, is called with the outcome of each message that was passed to a handler or is damaged. err is
 	// nil if the message was acknowledged, and otherwise says why it was not (see IsPostponed and Received.DeadLetters).
+	// For a cancelled job it is ErrJobCancelled, even if its handler has not started (see Received.Cancelled).
 	// OnResult is not called for a message that is released because its handler returned Stop or because BeforeAck failed;
 	// Run returns the first such error. Calls may overlap and must not block.
 	OnResult func(m *Received, err error)

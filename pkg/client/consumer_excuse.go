@@ -52,6 +52,7 @@ func (r *consumerRun) announceStop(lifetime context.Context) {
 	case <-lifetime.Done():
 		return
 	}
+	r.background.Go(func() { r.leases.watch.flushAll(lifetime) })
 	for {
 		r.noteTimeouts()
 		toExcuse, toWithdraw := r.leases.excusesOfStop()

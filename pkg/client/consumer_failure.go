@@ -64,7 +64,7 @@ func releaseOptionsFor(err error) ReleaseOptions {
 // the dead-letter topic: it is from DeadLetter, or it is a failure that counts and this is the last attempt.
 func (m *Received) DeadLetters(err error) bool {
 	switch {
-	case err == nil:
+	case err == nil || m.Cancelled():
 		return false
 	case errors.Is(err, ErrClaimLost): // the handler's result is ignored
 		return m.LastAttempt

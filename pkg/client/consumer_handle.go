@@ -27,6 +27,13 @@ func (r *consumerRun) work(s *slot) {
 			r.vacate(s, false)
 			continue
 		}
+		d.result.owner = r
+		d.message.result = &d.result
+		if d.cancelled() {
+			r.finishCancelled(s, d, nil, r.leases.isLost(d))
+			r.vacate(s, false)
+			continue
+		}
 		ctx, claimed := r.leases.start(parent, d, s.started) // only this goroutine writes s.started
 		if !claimed {
 			r.explainLoss(d)
@@ -35,14 +42,14 @@ func (r *consumerRun) work(s *slot) {
 			r.vacate(s, false)
 			continue
 		}
-		d.result.owner = r
-		d.message.result = &d.result
 		err := r.client.callHandler(ctx, r.handler, d.message, r.options.FetchBelow)
 		completed := s.completed.Swap(nil) == d.message
 		lost, abandoned := r.leases.stop(d, err)
 		switch {
 		case abandoned:
 			return // Run may have returned
+		case d.cancelled():
+			r.finishCancelled(s, d, err, lost)
 		case lost:
 			r.finishLost(s, d, err, completed)
 		case IsPostponed(err):
@@ -149,6 +156,14 @@ func (c *Client) callHandler(ctx context.Context, handler Handler, m *Received, 
 	if m.Err != nil {
 		return m.Err
 	}
+	if job := m.watched(); job != nil {
+		if m.Cancelled() {
+			return ErrJobCancelled
+		}
+		var unbind func()
+		ctx, unbind = job.bind(ctx)
+		defer unbind()
+	}
 	if m.ByReference() && m.Size >= 0 && m.Size <= fetchBelow {
 		body, err := m.Bytes(ctx)
 		if err != nil {
@@ -160,8 +175,11 @@ func (c *Client) callHandler(ctx context.Context, handler Handler, m *Received, 
 		}
 	}
 	defer c.removeFileOf(m)
-	if err := handler(withHandledTrace(ctx, m), m); err != nil {
+	if err := handler(withHandledTrace(ctx, m), m); err != nil || m.Cancelled() {
 		return err
+	}
+	if m.Result() != nil {
+		m.addResultHeaders(m.TraceContext().addTo(nil))
 	}
 	return m.finishResult(ctx, c.inlineResultLimit())
 }

@@ -49,6 +49,7 @@ type leases struct {
 	c          *Consumer
 	health     *runHealth
 	visibility time.Duration
+	watch      *jobWatch
 
 	mu        sync.Mutex  // guards the fields below, and the marked fields of each delivery
 	held      []*delivery // all unfinished deliveries, and finished ones that have not been pruned yet
@@ -100,6 +101,7 @@ func (l *leases) finish(d *delivery) {
 		return
 	}
 	d.finished = true
+	d.result.job.end()
 	l.open--
 	if d.parked {
 		l.parked--
@@ -143,6 +145,9 @@ func (l *leases) add(messages []*Received, began time.Time) []*delivery {
 	out := make([]*delivery, len(messages))
 	for i, m := range messages {
 		out[i] = &delivery{message: m, bytes: int64(len(m.Body)), expires: expiryOfClaimed(m, l.visibility), until: began.Add(l.visibility)}
+		if m.InJobQueue() {
+			out[i].result.job = l.watch.add(m)
+		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -334,7 +339,7 @@ func (l *leases) extend(ctx context.Context, due []*delivery) {
 	until := time.Now().Add(l.visibility)
 	attemptCtx, cancel := context.WithTimeout(ctx, l.extendTimeout(due))
 	defer cancel()
-	results, err := l.c.client.Extend(attemptCtx, l.c.topic, l.c.subscription, receiptsOf(due), l.visibility)
+	results, err := l.sendExtension(attemptCtx, due)
 	if ctx.Err() != nil {
 		return // the run has ended
 	}

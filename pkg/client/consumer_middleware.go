@@ -42,6 +42,9 @@ func (c *Client) withTracer(topic, subscription string, h Handler) Handler {
 	if c.tracer == nil {
 		return h
 	}
+	if t, ok := c.tracer.(ResultTracer); ok {
+		h = traceResults(t, h)
+	}
 	return recoverPanics(c.tracer.TraceHandler(topic, subscription, h))
 }
 

@@ -192,7 +192,7 @@ func (r *consumerRun) attemptResults(ctx context.Context, items []resultItem) (b
 
 func (r *consumerRun) finishResultAck(item resultItem, err error) {
 	r.finishAck(item.d, err)
-	item.notify(err == nil)
+	item.notify(err == nil || refusedAsCancelled(err))
 }
 
 // giveUpResults releases finished messages without counting their delivery, so that none is dead-lettered for it.

@@ -110,6 +110,7 @@ func newConsumerRun(ctx context.Context, c *Consumer, handler Handler, s *Subscr
 		backoffJitter:     s.Config.BackoffJitter,
 		isolationChanged:  make(chan struct{}, 1), polls: make(map[string]context.Context),
 	}
+	r.leases.watch = newJobWatch(c.client, c.topic, c.subscription, c.options.OnError)
 	if r.remaining == 0 {
 		r.remaining = math.MaxInt64
 	}
@@ -161,6 +162,7 @@ func (r *consumerRun) run() error {
 	r.awaitSettled(settled, claimsStopped)
 	end()
 	r.background.Wait()
+	r.leases.watch.close()
 	if r.failed == nil && r.endOfTopic {
 		return ErrEndOfTopic
 	}

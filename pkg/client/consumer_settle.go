@@ -110,9 +110,16 @@ func (r *consumerRun) releaseAll(ctx context.Context, released map[ReleaseOption
 	retries := make(map[ReleaseOptions][]*delivery)
 	var requests errgroup.Group
 	requests.SetLimit(maxReleases)
+	var jobs []*watchedJob // of all requests, so that the first sends the progress of all
+	for _, ds := range released {
+		jobs = append(jobs, watchedJobs(ds)...)
+	}
 	for o, ds := range released {
 		requests.Go(func() error {
 			r.settle(ctx, ds, func(ctx context.Context, receipts []Receipt) ([]error, error) {
+				if len(jobs) > 0 {
+					r.leases.watch.flush(ctx, jobs...)
+				}
 				return r.client.Release(ctx, r.topic, r.subscription, receipts, o)
 			}, func(d *delivery, err error) {
 				if o.DeadLetter && isRejection(err) {
@@ -123,7 +130,7 @@ func (r *consumerRun) releaseAll(ctx context.Context, released map[ReleaseOption
 					retries[retry] = append(retries[retry], d)
 					return
 				}
-				if err != nil {
+				if err != nil && !refusedAsCancelled(err) {
 					r.options.OnError(&MessageError{ID: d.message.ID, Err: err})
 				}
 				r.leases.settle(d, !o.HasDelay || o.Delay == 0)
@@ -187,9 +194,13 @@ func (r *consumerRun) settleAcks(
 
 // finishAck records the result of an ack.
 func (r *consumerRun) finishAck(d *delivery, err error) {
-	if err != nil {
+	d.result.job.noteRefusal(err)
+	switch {
+	case d.cancelled(): // if the ack has failed, the claim expires without harm
+		r.options.OnResult(d.message, ErrJobCancelled)
+	case err != nil:
 		r.reportFailure(d, err)
-	} else {
+	default:
 		r.options.OnResult(d.message, nil)
 	}
 	// In an ordered run, the next message with this key is claimable now.

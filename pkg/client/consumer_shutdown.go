@@ -84,6 +84,7 @@ func (r *consumerRun) enforceShutdownTimeouts(lifetime context.Context) {
 	if !sleepUntilDone(lifetime, cancelGrace) {
 		return
 	}
+	r.leases.watch.flushAll(lifetime)
 	r.abandonHandlers()
 	if sleepUntilDone(lifetime, settleGrace-cancelGrace) {
 		close(r.shutdownOverdue)

@@ -2,6 +2,7 @@
 //
 //   - [Client] sends single requests to a server, or to one of several that share their storage: it manages topics and
 //     subscriptions, and produces, claims and acknowledges messages.
+//   - [JobQueue] submits jobs that have a status, progress and a result, and that can be cancelled. Its [Worker] runs them.
 //   - [Producer] batches messages and sends them in the background. By default it sends at once when it is idle, and
 //     gathers messages while requests are in flight.
 //   - [Consumer] claims the messages of a subscription and passes them to a handler. By default it claims about as many

@@ -88,7 +88,7 @@ func (c *Client) retryFinishedJob(ctx context.Context, ack func() error) error {
 
 // jobEnded reports whether the error of an ack means that the receipt has nothing left to settle.
 func jobEnded(err error) bool {
-	return claimLost(err) || queue.CodeOf(err) == queue.CodeResultUnconfirmed
+	return claimLost(err) || refusedAsCancelled(err) || queue.CodeOf(err) == queue.CodeResultUnconfirmed
 }
 
 // RetryJob releases a job that has failed. Unless o has a delay, the message waits for the subscription's backoff, which by
@@ -107,10 +107,14 @@ func (c *Client) DeadLetterJob(ctx context.Context, job Job, reason string) erro
 
 // ExtendJob makes a job time out after the given time from now, queue.MinVisibilityTimeout to queue.MaxJobTimeout. Errors are as for
 // AckJob. A running handler uses Received.ExtendJob instead.
+//
+// In a job queue, ErrJobCancelled means that the job was extended, but is cancelled: stop working on it, and call AckJob.
 func (c *Client) ExtendJob(ctx context.Context, job Job, timeout time.Duration) error {
-	return c.onJob(ctx, job, func(receipts []Receipt) ([]error, error) {
-		return c.Extend(ctx, job.Topic, job.Subscription, receipts, timeout)
-	})
+	cancelled, err := c.extendJob(ctx, job, &wire.ExtendRequest{VisibilityTimeout: Seconds(timeout)})
+	if err == nil && cancelled {
+		return jobCancelled("extend")
+	}
+	return err
 }
 
 // onJob sends a request with the job's receipt. The client retries a failed request, and onJob retries a failed receipt.
@@ -141,12 +145,16 @@ func (j Job) parseReceipt() (Receipt, error) {
 // the given time from now.
 //
 // Only one call succeeds for each delivery. ErrClaimLost means that the event is a duplicate or came late, and must be ignored.
+// ErrJobCancelled means that the job must not run either.
 func (c *Client) StartJob(ctx context.Context, job Job, timeout time.Duration) (Job, error) {
 	started, err := c.startJob(ctx, job, timeout, false)
 	if err != nil {
 		return Job{}, err
 	}
 	job.Receipt = started.receipt.String()
+	if started.cancelled {
+		return Job{}, errors.Join(jobCancelled(opStartJob), c.ackJob(ctx, job))
+	}
 	return job, nil
 }
 
@@ -158,6 +166,7 @@ type startedJob struct {
 	// reference locates the body if that was requested, unless bodyErr says that it is damaged.
 	reference *wire.Reference
 	bodyErr   error
+	cancelled bool
 }
 
 func (c *Client) startJob(ctx context.Context, job Job, timeout time.Duration, reference bool) (started startedJob, err error) {
@@ -186,7 +195,7 @@ func (c *Client) startJob(ctx context.Context, job Job, timeout time.Duration, r
 		if err != nil {
 			return err
 		}
-		started.reference = result.Reference
+		started.reference, started.cancelled = result.Reference, result.Cancelled
 		if started.receipt, err = queue.ParseReceipt(result.Receipt); err != nil {
 			return malformed(opStartJob, errors.New("no receipt"))
 		}

@@ -75,6 +75,7 @@ type Received struct {
 	position *positionNode // nil unless a Reader without a group has read the message
 	// interrupted is set if a shutdown has canceled the handler, so that its failure does not count.
 	interrupted bool
+	features    features
 }
 
 // Header returns the value of one header, and whether the message has it.
@@ -189,6 +190,7 @@ type frameCollector struct {
 	op     string
 	// limit is the number of messages requested. A response with more is malformed.
 	limit    int
+	features features
 	messages []*Received
 }
 
@@ -237,7 +239,7 @@ func (f *frameCollector) add(frame *wire.Frame) {
 			m = new(Received)
 		}
 		m.setDelivered(&d, src)
-		m.origin, m.Err = f.origin, err
+		m.origin, m.Err, m.features = f.origin, err, f.features
 		if err != nil {
 			m.Body, m.source = nil, nil
 		}
@@ -250,7 +252,7 @@ func (f *frameCollector) add(frame *wire.Frame) {
 func (f *frameCollector) addUnreadable(frame *wire.Frame, err error) {
 	for i := range frame.Count {
 		offset := frame.Offset + queue.Offset(i)
-		m := &Received{ID: MessageID{Segment: frame.Segment, Offset: offset}, Created: frame.Created.Time(), Err: err}
+		m := &Received{ID: MessageID{Segment: frame.Segment, Offset: offset}, Created: frame.Created.Time(), Err: err, features: f.features}
 		if frame.Claimed {
 			m.Attempt, m.ClaimExpires = frame.Attempt, frame.ClaimExpires.Time()
 			m.LastAttempt, m.RunAlone = frame.LastAttempt, frame.RunAlone

@@ -47,6 +47,8 @@ type resultHolder struct {
 	owner claimOwner
 	// keepsClaim makes a Consumer extend the claim even with NoAutoExtend, because the job is finished.
 	keepsClaim atomic.Bool
+	// job is nil unless a worker holds the message as a job of a job queue.
+	job *watchedJob
 }
 
 // claimOwner keeps the claim of a message whose result waits for the result topic.
@@ -60,7 +62,8 @@ type claimOwner interface {
 // SetResult sets the result that is stored when the handler returns nil, and replaces an earlier one. It is discarded if the handler
 // fails or hands its job off. The subscription needs a result topic; otherwise the message fails with ErrNoResultTopic.
 //
-// A body above 256 KiB is uploaded after the handler has returned. body and headers must not change, and headers may be nil.
+// A body above 256 KiB is uploaded after the handler has returned. body and headers must not change, and headers may be nil. The result
+// gets a trace context as a Message that the handler sends does.
 func (m *Received) SetResult(body []byte, headers map[string]string) {
 	m.setResult(&JobResult{Body: body, Headers: headers})
 }

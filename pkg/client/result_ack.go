@@ -31,6 +31,7 @@ type ResultAck struct {
 // ErrNoResultTopic, ErrTooLarge or ErrInvalidArgument, release it. Once a request has succeeded, errors are reported per message.
 //
 // If a job has already ended otherwise than with this result, its error is ErrClaimLost, or ErrResultUnconfirmed if the server cannot tell.
+// For a cancelled job it is ErrJobCancelled, and the claim has ended.
 func (c *Client) AckWithResults(ctx context.Context, topic, subscription string, acks []ResultAck) ([]error, error) {
 	if n := len(acks); n == 0 || n > queue.MaxReceipts {
 		return nil, queue.Invalid("acks", queue.MaxReceipts, "must be 1 to %d, not %d", queue.MaxReceipts, n)

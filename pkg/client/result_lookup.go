@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"net/http"
 	"strconv"
@@ -18,16 +19,37 @@ const (
 	JobPending      = wire.JobPending
 	JobSucceeded    = wire.JobSucceeded
 	JobDeadLettered = wire.JobDeadLettered
+	JobCancelled    = wire.JobCancelled
 	JobFinished     = wire.JobFinished
+)
+
+// The values of JobStatus.Phase.
+const (
+	PhaseDelayed  = wire.PhaseDelayed
+	PhaseQueued   = wire.PhaseQueued
+	PhaseRunning  = wire.PhaseRunning
+	PhaseRetrying = wire.PhaseRetrying
 )
 
 // JobStatus is the outcome of a job, as far as it is known.
 type JobStatus struct {
-	// State is JobPending, JobSucceeded, JobDeadLettered, or JobFinished if the job has ended and no result can be found.
+	// State is JobPending, JobSucceeded, JobDeadLettered, JobCancelled, or JobFinished if the job has ended and no result can be found.
 	State string
-	// ID is the job's ID in its topic. It is empty until a delayed job is due.
+	// Phase is set for JobPending: PhaseDelayed, PhaseQueued, PhaseRunning or PhaseRetrying.
+	Phase string
+	// ID is the job's current ID in its topic. It is empty until a delayed job is due, and a redrive changes it.
 	ID string
-	// Result is set for JobSucceeded. Its body may be delivered by reference, so read it with Bytes, Open or Save.
+	// Key is nil if the job has none.
+	Key []byte
+	// Attempts counts the deliveries since the job's send or latest redrive, including one that is running.
+	Attempts uint32
+	// Reason is why the job was dead-lettered, or why the last attempt of a pending job failed.
+	Reason string
+	// Progress is the last value that a handler has reported, or nil.
+	Progress json.RawMessage
+	// Due is when a job that is delayed or retrying can be claimed, and otherwise zero.
+	Due time.Time
+	// Result is set for JobSucceeded, except by SubmittedJob.Status. Its body may be delivered by reference, so read it with Bytes, Open or Save.
 	Result *Received
 	// Detail says why a finished job has no result. Its wording may change.
 	Detail string
@@ -148,15 +170,31 @@ func (c *Client) lookUpResult(ctx context.Context, resultTopic, topic, subscript
 	if err := c.onTopic(ctx, resultTopic, r); err != nil {
 		return nil, err
 	}
-	status := &JobStatus{State: response.State, ID: response.JobID, Detail: response.Detail}
+	status, err := jobStatusOf(opGetResult, &response)
 	switch {
-	case response.State == "" || response.State == JobSucceeded && response.Result == nil:
-		return nil, malformed(opGetResult, errors.New("no state, or a success without a result"))
+	case err != nil:
+		return nil, err
+	case response.State == JobSucceeded && response.Result == nil:
+		return nil, malformed(opGetResult, errors.New("a success without a result"))
 	case response.Result != nil:
-		var err error
 		if status.Result, err = receivedOfJSON(c, resultTopic, opGetResult, response.Result); err != nil {
 			return nil, err
 		}
 	}
 	return status, nil
+}
+
+// jobStatusOf converts a lookup, without its result.
+func jobStatusOf(op string, in *wire.JobResult) (*JobStatus, error) {
+	key, err := textOrBase64(&in.Key, in.KeyBase64)
+	switch {
+	case err != nil:
+		return nil, malformed(op, err)
+	case in.State == "":
+		return nil, malformed(op, errors.New("no state"))
+	}
+	return &JobStatus{
+		State: in.State, Phase: in.Phase, ID: in.JobID, Key: key, Attempts: in.Attempts, Reason: in.Reason, Progress: in.Progress,
+		Due: in.DueAt.Millis().Time(), Detail: in.Detail,
+	}, nil
 }

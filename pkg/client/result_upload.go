@@ -95,6 +95,7 @@ func (u *resultUpload) call(ctx context.Context, c *Client, in *wire.UploadsRequ
 	var err error
 	if u.message != nil {
 		err = c.awaitResultTopic(ctx, u.message, attempt)
+		u.message.watched().noteRefusal(err)
 	} else {
 		err = attempt()
 	}

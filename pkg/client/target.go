@@ -39,6 +39,8 @@ type target struct {
 	options   TargetOptions
 
 	noClientWarning sync.Once
+	// watches has a *jobWatch for each "topic/subscription" of a job queue.
+	watches sync.Map
 }
 
 func newTarget(c *Client, handler Handler, o TargetOptions) (*target, error) {
@@ -71,6 +73,13 @@ func (t *target) runBatch(ctx, handlers context.Context, messages []eventMessage
 	response := batchResponse{Failures: []itemFailure{}}
 	failedKeys := make(map[string]bool)
 	releases := make(map[*Received]ReleaseOptions)
+	var jobs []*watchedJob
+	for _, m := range messages {
+		if job := t.watch(m.Received); job != nil {
+			jobs = append(jobs, job)
+			defer job.end() //nolint:gocritic // all jobs end with the batch
+		}
+	}
 	for _, m := range messages {
 		key := string(m.Key)
 		if handlers.Err() != nil || failedKeys[key] {
@@ -78,10 +87,14 @@ func (t *target) runBatch(ctx, handlers context.Context, messages []eventMessage
 			continue
 		}
 		err := timeoutOr(handlers, t.call(handlers, m.Received))
-		if err == nil {
+		if err == nil && !m.Cancelled() {
 			err = response.addResult(handlers, m)
 		}
-		if err == nil {
+		if job := m.watched(); job != nil && err != nil && errors.Is(context.Cause(handlers), context.Canceled) {
+			job.watch.check(context.WithoutCancel(ctx), []*watchedJob{job}) // a dispatcher ends the call of a cancelled job
+		}
+		if err == nil || m.Cancelled() {
+			m.watched().end()
 			continue
 		}
 		response.Failures = append(response.Failures, itemFailure{m.itemID})
@@ -91,9 +104,38 @@ func (t *target) runBatch(ctx, handlers context.Context, messages []eventMessage
 			releases[m.Received] = o
 		}
 	}
+	if len(jobs) > 0 {
+		flushing, cancel := outlastCaller(ctx)
+		defer cancel()
+		jobs[0].watch.flush(flushing, jobs...)
+	}
 	// The dispatcher extends the claim of the batch as a whole, so no message may leave it while handlers run.
 	t.releaseBatch(ctx, releases)
 	return json.Marshal(&response)
+}
+
+// watch starts watching a message if it is a job of a job queue, and otherwise returns nil.
+func (t *target) watch(m *Received) *watchedJob {
+	if !m.InJobQueue() || !t.connected {
+		return nil
+	}
+	name := m.Topic + "/" + m.Subscription
+	w, ok := t.watches.Load(name)
+	if !ok {
+		topic, subscription := m.Topic, m.Subscription
+		onError := func(err error) { t.report(err, "topic", topic, "subscription", subscription) }
+		w, _ = t.watches.LoadOrStore(name, newJobWatch(t.client, topic, subscription, onError))
+	}
+	m.result.job = w.(*jobWatch).add(m) //nolint:forcetypeassert // the map holds nothing else
+	return m.result.job
+}
+
+// outlastCaller returns a context that keeps the deadline of ctx, but does not end when a webhook's caller disconnects.
+func outlastCaller(ctx context.Context) (context.Context, context.CancelFunc) {
+	if deadline, ok := ctx.Deadline(); ok {
+		return context.WithDeadline(context.WithoutCancel(ctx), deadline)
+	}
+	return context.WithCancel(context.WithoutCancel(ctx))
 }
 
 // releaseBatch applies the outcomes that a response cannot express. A message whose release fails is an ordinary failure.
@@ -111,6 +153,9 @@ func (t *target) releaseBatch(ctx context.Context, releases map[*Received]Releas
 	for m, o := range releases {
 		requests.Go(func() error {
 			err := t.client.RetryJob(ctx, m.reference(), o)
+			if refusedAsCancelled(err) {
+				return nil
+			}
 			if o.DeadLetter && isRejection(err) {
 				err = fmt.Errorf("%w: %w", errDeadLetterRejected, err)
 			}

@@ -62,16 +62,20 @@ type eventMessage struct {
 
 // decodeEvent returns the messages of an event: one job, or at least one message of a synchronous trigger.
 func (t *target) decodeEvent(event []byte) ([]eventMessage, error) {
-	var parsed struct{ Records []eventRecord }
+	var parsed struct {
+		Records  []eventRecord
+		Features []string
+	}
 	if json.Unmarshal(event, &parsed) != nil || len(parsed.Records) == 0 { // the decoder's error may quote the event
 		return nil, fmt.Errorf(`%w: it must be a JSON object with a list of SQS records in "Records"`, ErrInvalidEvent)
 	}
-	messages := make([]eventMessage, len(parsed.Records))
+	messages, features := make([]eventMessage, len(parsed.Records)), parseFeatures(strings.Join(parsed.Features, ","))
 	for i := range messages {
 		var err error
 		if messages[i], err = t.decodeRecord(&parsed.Records[i]); err != nil {
 			return nil, fmt.Errorf("%w: record %d: %w", ErrInvalidEvent, i, err)
 		}
+		messages[i].features = features
 		if messages[i].jobTimeout != 0 && len(messages) > 1 {
 			return nil, fmt.Errorf("%w: the event of a job must have one record", ErrInvalidEvent)
 		}

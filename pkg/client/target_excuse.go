@@ -4,6 +4,7 @@ package client
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -20,6 +21,9 @@ func (j *runningJob) announceStop(ctx, stopping context.Context, ended <-chan st
 	case <-ended:
 		return
 	}
+	var flushing sync.WaitGroup
+	defer flushing.Wait()
+	flushing.Go(func() { j.message.watched().flush(ctx) })
 	for !j.handedOff.Load() {
 		if j.hasTimedOut() {
 			if j.setExcuse(ctx, notExcused) {

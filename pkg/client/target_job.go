@@ -23,7 +23,7 @@ func (m *Received) HandOff() (Job, error) {
 }
 
 // ExtendJob makes the job time out after the given time from now, as Client.ExtendJob does, and moves the end of the handler's context
-// with it. It cannot extend the timeout of a Lambda function. If the claim is lost, the handler's context ends.
+// with it. It cannot extend the timeout of a Lambda function. If the claim is lost or the job is cancelled, the handler's context ends.
 func (m *Received) ExtendJob(ctx context.Context, timeout time.Duration) error {
 	if m.origin == nil || m.origin.job == nil {
 		return ErrNotAJob
@@ -84,6 +84,9 @@ func (t *target) start(ctx context.Context, m eventMessage) (*runningJob, error)
 	j.expiry = time.AfterFunc(time.Until(started.until), func() { j.loseClaim(ErrClaimLost) })
 	m.origin.job = j
 	m.result.owner = j
+	if watched := t.watch(m.Received); watched != nil && started.cancelled {
+		watched.markCancelled()
+	}
 	return j, nil
 }
 
@@ -95,10 +98,12 @@ func (j *runningJob) extend(ctx context.Context, timeout time.Duration) error {
 	}
 	until := time.Now().Add(timeout)
 	err := j.client.ExtendJob(ctx, j.message.reference(), timeout)
+	j.message.watched().noteRefusal(err)
 	switch {
-	case err == nil:
+	case err == nil || refusedAsCancelled(err):
 		j.until = until
 		j.expiry.Reset(time.Until(until))
+		return nil
 	case claimLost(err):
 		j.loseClaim(ErrClaimLost)
 	}
@@ -122,10 +127,14 @@ func (j *runningJob) run(ctx, interrupt context.Context, grace time.Duration) er
 		j.result = j.call(handlerCtx, j.message)
 	}()
 	err := j.awaitHandler(interrupt, grace)
-	if err == nil && j.handedOff.Load() {
+	switch {
+	case err == nil && j.handedOff.Load():
+		j.message.watched().flush(ctx)
 		return nil
-	}
-	if j.claim.Err() != nil {
+	case j.message.Cancelled():
+		j.finishCancelled(ctx)
+		return nil
+	case j.claim.Err() != nil:
 		j.reportError(j.message, fmt.Errorf("the job timed out or lost its claim before the handler returned: %w", ErrClaimLost))
 		return nil
 	}
@@ -134,12 +143,22 @@ func (j *runningJob) run(ctx, interrupt context.Context, grace time.Duration) er
 	shutdown := interrupt.Err() != nil && !timedOut
 	j.message.interrupted = shutdown
 	j.reportResult(j.message, err)
-	err = j.settle(ctx, err, shutdown)
+	if err = j.settle(ctx, err, shutdown); refusedAsCancelled(err) {
+		return nil
+	}
 	j.reportError(j.message, err)
 	if jobEnded(err) {
 		return nil
 	}
 	return err
+}
+
+// finishCancelled frees the place of a cancelled job. If that fails, its claim expires without harm.
+func (j *runningJob) finishCancelled(ctx context.Context) {
+	err := j.retryWhileClaimed(ctx, func(ctx context.Context) error { return j.client.ackJob(ctx, j.message.reference()) })
+	if !jobEnded(err) {
+		j.reportError(j.message, err)
+	}
 }
 
 // awaitHandler returns the handler's result, or the cause of interrupt if the handler ignores that for too long.
@@ -162,6 +181,7 @@ func (j *runningJob) awaitHandler(interrupt context.Context, grace time.Duration
 func (j *runningJob) finish() {
 	j.loseClaim(ErrClaimLost)
 	j.expiry.Stop()
+	j.message.watched().end()
 }
 
 // settle acknowledges or releases the job, according to the handler's result. shutdown means that a shutdown canceled the handler.
@@ -178,7 +198,10 @@ func (j *runningJob) settle(ctx context.Context, result error, shutdown bool) er
 		return j.retryWhileClaimed(ctx, func(ctx context.Context) error { return j.client.ackJob(ctx, job) })
 	}
 	o := j.releaseOptions(j.message, result, shutdown)
-	release := func(ctx context.Context) error { return j.client.RetryJob(ctx, job, o) }
+	release := func(ctx context.Context) error {
+		j.message.watched().flush(ctx)
+		return j.client.RetryJob(ctx, job, o)
+	}
 	if o.DeadLetter {
 		err := j.retryWhileClaimed(ctx, release)
 		if !isRejection(err) {

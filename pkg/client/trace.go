@@ -44,6 +44,43 @@ type RequestTracer interface {
 	StartRequest(ctx context.Context, operation, topic, subscription string) (end func(messages int, err error))
 }
 
+// ResultTracer is a Tracer whose spans continue in the results of jobs. With any other, a result gets the trace context of its job.
+type ResultTracer interface {
+	Tracer
+	// ResultHeaders returns a new map with the headers to propagate. ctx is that of the handler.
+	ResultHeaders(ctx context.Context) map[string]string
+}
+
+// traceResults must run within the span of the handler.
+func traceResults(t ResultTracer, next Handler) Handler {
+	return func(ctx context.Context, m *Received) error {
+		err := next(ctx, m)
+		if err == nil && m.Result() != nil {
+			m.addResultHeaders(t.ResultHeaders(ctx))
+		}
+		return err
+	}
+}
+
+// The room that a result's trace context leaves for the headers that the server adds.
+const (
+	serverResultHeaders     = 8
+	serverResultHeaderBytes = 1 << 10
+)
+
+// addResultHeaders adds trace headers to the message's result, unless that has a traceparent or too little room.
+func (m *Received) addResultHeaders(trace map[string]string) {
+	result := *m.Result()
+	if _, set := result.Headers[headerTraceParent]; set || len(trace) == 0 {
+		return
+	}
+	maps.Copy(trace, result.Headers)
+	if queue.ValidateEntries("headers", trace, queue.MaxHeaders-serverResultHeaders, queue.MaxHeadersBytes-serverResultHeaderBytes) == nil {
+		result.Headers = trace
+		m.setResult(&result)
+	}
+}
+
 // startRequest calls RequestTracer.StartRequest if the client has such a tracer. end is never nil.
 func (c *Client) startRequest(ctx context.Context, operation, topic, subscription string) (end func(messages int, err error)) {
 	if t, ok := c.tracer.(RequestTracer); ok {

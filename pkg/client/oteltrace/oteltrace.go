@@ -92,6 +92,13 @@ func (t *tracer) StartSendWithHeaders(ctx context.Context, topic string) (map[st
 	}
 }
 
+// ResultHeaders implements client.ResultTracer.
+func (t *tracer) ResultHeaders(ctx context.Context) map[string]string {
+	headers := propagation.MapCarrier{}
+	propagator().Inject(ctx, headers)
+	return headers
+}
+
 // TraceHandler implements client.Tracer.
 func (t *tracer) TraceHandler(topic, subscription string, next client.Handler) client.Handler {
 	return func(ctx context.Context, m *client.Received) error {
@@ -103,7 +110,7 @@ func (t *tracer) TraceHandler(topic, subscription string, next client.Handler) c
 			trace.WithAttributes(common...), trace.WithAttributes(keyMessageID.String(m.ID.String())))
 		err := next(ctx, m)
 		failure := err
-		if client.IsPostponed(err) {
+		if client.IsPostponed(err) || m.Cancelled() {
 			failure = nil
 		}
 		// A shutdown cancels ctx without another cause, and does not count the attempt.
