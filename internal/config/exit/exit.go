@@ -36,6 +36,7 @@ const (
 	Problems    Code = 7
 	Pending     Code = 8
 	NoResult    Code = 9
+	Cancelled   Code = 10
 	Interrupted Code = 130
 )
 
@@ -49,8 +50,9 @@ const Help = `Exit codes:
     5  unavailable: no server, a timeout or throttling; a retry may succeed
     6  partial: the command finished, but some messages failed; for fsck, only space is wasted
     7  problems: status --fail-on found a problem
-    8  pending: the job of spillway result has not ended
-    9  no result: the job of spillway result has ended without one
+    8  pending: the job whose result was requested has not ended
+    9  no result: that job has failed; for spillway result, it may also have succeeded without one
+   10  cancelled: the job was cancelled
   130  interrupted by a signal
 `
 
@@ -138,6 +140,9 @@ func CodeOf(err error) Code {
 }
 
 func codeOfKind(e *queue.Error) Code {
+	if e.Code == queue.CodeJobCancelled {
+		return Cancelled
+	}
 	switch e.Kind {
 	case queue.KindNotFound:
 		return NotFound

@@ -28,6 +28,7 @@ func flagGroups() map[string][]flagGroup {
 	settings := func(group string) flagGroup { return flagGroup{title: group, flags: resourceflag.GroupFlags(group)} }
 	retention, messages, compaction := settings(topics.GroupRetention), settings(topics.GroupMessages), settings(topics.GroupCompaction)
 	retries, limits, monitoring := settings(topics.GroupRetries), settings(topics.GroupLimits), settings(topics.GroupMonitoring)
+	scaling := flagGroup{title: topics.GroupScaling, flags: slices.Insert(resourceflag.GroupFlags(topics.GroupScaling), 1, "segments")}
 	backfill := []flagGroup{
 		{title: "Run the jobs here", flags: []string{"exec", "workers", "result", "input"}},
 		{title: "Run the jobs with a trigger", flags: []string{
@@ -91,8 +92,18 @@ func flagGroups() map[string][]flagGroup {
 			retention,
 			messages,
 			compaction,
-			{title: topics.GroupScaling, flags: slices.Insert(resourceflag.GroupFlags(topics.GroupScaling), 1, "segments")},
+			scaling,
 			{title: "Labels", flags: []string{"attribute"}},
+		},
+		"spillway job-queue create": {
+			{title: retries.title, flags: slices.DeleteFunc(slices.Clone(retries.flags), func(name string) bool { return name == "dead-letter-topic" })},
+			{title: limits.title, flags: slices.Concat(limits.flags, []string{"ordering"})},
+			{title: topics.GroupResults, flags: []string{"result-lookup"}},
+			messages,
+			retention,
+			compaction,
+			scaling,
+			{title: monitoring.title, flags: slices.Concat(monitoring.flags, []string{"attribute"})},
 		},
 		"spillway topic update": {
 			retention,

@@ -25,6 +25,7 @@ const environmentHelp = `Environment:
   SPILLWAY_STALL_TIMEOUT  how long an upload or download may stand still, as in --stall-timeout
   SPILLWAY_JOB            the job reference for "spillway job", instead of its arguments
   SPILLWAY_RECEIPT        the receipt for "spillway job", instead of its last argument
+  SPILLWAY_PROGRESS_FILE  the file through which "spillway job progress" reaches the worker that has set it
 
 A flag overrides its variable. The flags of serve have variables too, such as SPILLWAY_TABLE for --table.
 Requests to an AWS API Gateway are signed with your AWS credentials.`

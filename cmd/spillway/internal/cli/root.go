@@ -147,6 +147,13 @@ func commandGroups(env *app.Env, p Program) []commandGroup {
 			topic,
 			topiccmd.SubscriptionCommand(env),
 		}},
+		{"Run jobs", []*cobra.Command{
+			messagecmd.JobQueueCommand(env),
+			messagecmd.JobCommand(env),
+			backfillcmd.BackfillCommand(env),
+			topiccmd.TriggerCommand(env),
+			messagecmd.ResultCommand(env),
+		}},
 		{"Look at topics and messages", []*cobra.Command{
 			app.ByArguments("list [TOPIC]", "List topics, or the subscriptions of a topic",
 				topiccmd.TopicListCommand(env), topiccmd.SubscriptionListCommand(env)),
@@ -162,10 +169,6 @@ func commandGroups(env *app.Env, p Program) []commandGroup {
 			backlogcmd.DiscardCommand(env),
 		}, topiccmd.QueueCommands(env, "TOPIC [SUBSCRIPTION]", "a topic or subscription")...)},
 		{"Move messages in and out", []*cobra.Command{
-			backfillcmd.BackfillCommand(env),
-			topiccmd.TriggerCommand(env),
-			messagecmd.JobCommand(env),
-			messagecmd.ResultCommand(env),
 			topiccmd.ScheduleCommand(env),
 			outboxcmd.OutboxCommand(env),
 			messagecmd.ImportCommand(env),

@@ -50,7 +50,7 @@ type consumeFlags struct {
 	weights, maxWorkers               []int
 	max                               uint64
 	visibility, retryDelay, waitFirst units.Duration
-	// Only Workers sets these. useBackoff replaces retryDelay by the subscription's backoff, and commandOutput replaces
+	// Only Workers and `job-queue work` set these. useBackoff replaces retryDelay by the subscription's backoff, and commandOutput replaces
 	// the standard output of the commands. checkCommand enables a commandCheck.
 	useBackoff, checkCommand bool
 	commandOutput            io.Writer
@@ -81,6 +81,7 @@ the reason, ignoring stack traces. Ctrl-C, SIGTERM and SIGHUP let running comman
 stops them. A command has no time limit unless you add one, as in --exec 'timeout 60 ./charge'.
 
 With --result, the standard output of a command that succeeds, up to 5 GiB, is stored in the subscription's result topic.
+On a job queue, a command can report progress and is ended by a cancel; see "spillway job-queue work".
 
 --input says how the command gets the body:
   stdin   on standard input; if the download fails, the command is killed before its input ends
@@ -342,6 +343,9 @@ func finishConsume(ctx context.Context, env *app.Env, stats *consumeStats, err e
 	if n := stats.expired.Load(); n > 0 && !f.quiet {
 		env.Notify("skipped %s that expired while waiting for a worker", render.MessageCount(n))
 	}
+	if n := stats.cancelled.Load(); n > 0 && !f.quiet {
+		env.Notify("cancelled: %s", render.Plural(n, "job"))
+	}
 	if f.checksum {
 		_, _ = fmt.Fprintf(env.Stderr, "checksum %s of %s\n", sum.String(), render.MessageCount(sum.Count))
 	}
@@ -372,6 +376,7 @@ type consumeStats struct {
 	elapsed     atomic.Int64 // nanoseconds until the last message was settled, excluding the final wait
 	done, bytes atomic.Uint64
 	expired     atomic.Uint64 // messages whose time to live ended while they waited
+	cancelled   atomic.Uint64 // jobs of a job queue, which count as neither done nor failed
 	sum         digest.Shared // checksum of the messages that are done
 	handled     sync.Map      // *client.Received to digest.Sum, until the message is acknowledged
 	exited      sync.Map      // *client.Received to the *exec.ExitError of its command, until the failure is reported
@@ -458,6 +463,11 @@ func (s *consumeStats) onResult(m *client.Received, err error) {
 	sum, summed := s.handled.LoadAndDelete(m)
 	stored, _ := s.exited.LoadAndDelete(m)
 	exited, _ := stored.(*exec.ExitError)
+	if m.Cancelled() {
+		s.cancelled.Add(1)
+		s.forgetFailure(m)
+		return
+	}
 	if err != nil {
 		s.fail(m)
 		var retry *client.RetryError
@@ -481,9 +491,7 @@ func (s *consumeStats) onResult(m *client.Received, err error) {
 		return
 	}
 	s.done.Add(1)
-	s.mu.Lock()
-	delete(s.failing, deliveryKeyOf(m))
-	s.mu.Unlock()
+	s.forgetFailure(m)
 	s.report.Recovered()
 	s.bytes.Add(uint64(m.Size))
 	if summed {
@@ -505,6 +513,12 @@ func (s *consumeStats) fail(m *client.Received) {
 		s.failing = make(map[deliveryKey]struct{})
 	}
 	s.failing[deliveryKeyOf(m)] = struct{}{}
+}
+
+func (s *consumeStats) forgetFailure(m *client.Received) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.failing, deliveryKeyOf(m))
 }
 
 // failed returns the number of messages that were delivered but never succeeded.

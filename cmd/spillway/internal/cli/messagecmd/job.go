@@ -12,6 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/command"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -19,25 +21,29 @@ import (
 )
 
 const (
-	envJob     = "SPILLWAY_JOB"
+	envJob     = command.EnvJob
 	envReceipt = "SPILLWAY_RECEIPT"
 	// maxReceiptInput is far above the length of a job reference.
 	maxReceiptInput = 4 << 10
 
 	receiptHelp = `Without arguments, the job is the reference in ` + envJob + `: the JSON that an SDK hands off. One argument, JOB, is such a reference,
 or "-" to read it from standard input. After TOPIC and SUBSCRIPTION, RECEIPT defaults to ` + envReceipt + `, and may also be "-".
-The exit code is 4 if the receipt no longer holds the job.`
+The exit code is 4 if the receipt no longer holds the job, and 10 if the command has learned that the job is cancelled.`
 	jobIsGone = "the job is no longer yours, so stop working on it: it has timed out, was settled, or was started with this receipt, which a new one then replaced (or the receipt is another subscription's)"
 )
 
 // JobCommand returns `spillway job`.
 func JobCommand(env *app.Env) *cobra.Command {
-	c := app.AsGroup(&cobra.Command{Use: "job", Aliases: []string{"jobs"}, Short: "Read, extend or settle the job of an asynchronous trigger by its reference"})
+	c := app.AsGroup(&cobra.Command{Use: "job", Aliases: []string{"jobs"}, Short: "Submit, follow or cancel a job, or work on one by its reference"})
 	c.Long = c.Short + `.
 
-A handler can hand its job to another process, such as a container, which reads it and reports the result with these commands.
+The sender of a job uses submit, status, result, cancel and redrive. They take the name of a job queue and the job's ID.
+
+The other commands are for whoever runs a job, and take its reference. A handler of an asynchronous trigger can hand that to another
+process, such as a container. So "retry" reports a failed attempt, whereas "redrive" revives a job whose attempts have all failed.
 They need the right to consume, or under IAM to settle. To list the running jobs, use: spillway pending list TOPIC SUBSCRIPTION`
-	c.AddCommand(jobBody(env), jobURL(env), jobAck(env), jobRetry(env), jobDeadLetter(env), jobExtend(env), jobStart(env))
+	c.AddCommand(jobSubmit(env), jobStatus(env), jobResult(env), jobCancel(env), jobRedrive(env))
+	c.AddCommand(jobBody(env), jobURL(env), jobProgress(env), jobAck(env), jobRetry(env), jobDeadLetter(env), jobExtend(env), jobStart(env))
 	return c
 }
 
@@ -80,7 +86,7 @@ func jobRetry(env *app.Env) *cobra.Command {
 			return env.NotifyOnSuccess(s.Client.RetryJob(ctx, job, o), "released the job")
 		})
 	c.Aliases = []string{"nack", "release"} // otherwise "ack" would be suggested for the first
-	c.Long += "\nA job that fails on its last delivery becomes a dead letter."
+	c.Long += "\nA job that fails on its last delivery becomes a dead letter. To run such a job again, use: spillway job redrive QUEUE ID"
 	c.Example = `  spillway job retry --reason "out of memory" --delay 5m`
 	c.Flags().Var(&delay, "delay", "how long the message waits, up to 366d (default: the backoff)")
 	c.Flags().StringVar(&o.Reason, "reason", "", "`text` that says why the job has failed")
@@ -104,7 +110,11 @@ func jobDeadLetter(env *app.Env) *cobra.Command {
 func jobExtend(env *app.Env) *cobra.Command {
 	var timeout units.Duration
 	c := jobCommand(env, "extend", "Give a job more time", jobIsGone, func(ctx context.Context, s *app.Connection, job client.Job) error {
-		return env.NotifyOnSuccess(s.Client.ExtendJob(ctx, job, timeout.D), "the job now times out in %s", &timeout)
+		err := s.Client.ExtendJob(ctx, job, timeout.D)
+		if errors.Is(err, client.ErrJobCancelled) {
+			return stopCancelledJob(env)
+		}
+		return env.NotifyOnSuccess(err, "the job now times out in %s", &timeout)
 	})
 	c.Example = `  spillway job extend --job-timeout 2h`
 	addJobTimeout(c, &timeout)
@@ -173,6 +183,10 @@ func explainLoss(err error, lost string) error {
 
 // readJob returns the job that the arguments select. Its errors do not quote a receipt.
 func readJob(env *app.Env, args []string) (job client.Job, _ error) {
+	if len(args) == 2 && app.Getenv(env.LookupEnv, envReceipt) == "" && isJobID(args[1]) {
+		return job, exit.Usagef("this command takes the reference of a running job, and not an ID; to run a failed job again, use: spillway job redrive %s %s",
+			render.ShellQuote(args[0]), args[1])
+	}
 	if len(args) >= 2 {
 		text, source, err := readArgument(env, args[2:], "RECEIPT", envReceipt)
 		if err != nil {
@@ -199,6 +213,12 @@ func readJob(env *app.Env, args []string) (job client.Job, _ error) {
 		return job, exit.Usagef("%s is not a job reference: a JSON object with topic, subscription and receipt", source)
 	}
 	return job, nil
+}
+
+func isJobID(text string) bool {
+	_, messageErr := queue.ParseMessageID(text)
+	_, delayedErr := queue.ParseDelayedID(text)
+	return messageErr == nil || delayedErr == nil
 }
 
 // readArgument returns an optional argument, standard input if that is "-", or else an environment variable. source says which.

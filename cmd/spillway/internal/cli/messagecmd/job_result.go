@@ -4,15 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/command"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/setting"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -52,28 +48,13 @@ func (f *resultFlags) parse(c *cobra.Command, args []string) (err error) {
 
 // prepare reads the result, and uploads it if it is large.
 func (f *resultFlags) prepare(ctx context.Context, env *app.Env, s *app.Connection, job client.Job) (client.JobResult, error) {
-	var source io.Reader
-	switch f.file {
-	case "":
-		source = strings.NewReader(f.text)
-	case "-":
-		source = env.Stdin
-	default:
-		file, err := os.Open(f.file)
-		if err != nil {
-			return client.JobResult{}, fmt.Errorf("--result-file: %w", err)
-		}
-		defer file.Close() //nolint:errcheck // it was only read
-		if info, err := file.Stat(); err == nil && info.Mode().IsRegular() {
-			return s.Client.PrepareResult(ctx, job, file, info.Size(), f.headers)
-		}
-		source = file
+	if f.file == "" {
+		return s.Client.PrepareResult(ctx, job, strings.NewReader(f.text), int64(len(f.text)), f.headers)
 	}
-	buffer := command.NewResultBuffer()
-	defer buffer.Close()
-	if _, err := io.Copy(buffer, input.Interruptible(ctx, source)); err != nil {
-		return client.JobResult{}, fmt.Errorf("read the result: %w", err)
+	content, release, err := openSized(ctx, env, f.file)
+	if err != nil {
+		return client.JobResult{}, fmt.Errorf("--result-file: %w", err)
 	}
-	content := buffer.Content()
+	defer release()
 	return s.Client.PrepareResult(ctx, job, content, content.Size(), f.headers)
 }

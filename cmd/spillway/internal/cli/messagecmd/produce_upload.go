@@ -45,16 +45,30 @@ func (f *produceFlags) applyUploadFlags(fs *pflag.FlagSet, files []string, s *pr
 		return exit.Usagef("--key-from-name needs FILE and --format raw --by-reference")
 	case s.typeFromName && !uploadsFiles:
 		return exit.Usagef("--content-type auto needs FILE and --format raw --by-reference")
-	case fs.Changed("content-type") && hasTypeHeader:
-		return exit.Usagef("specify either --content-type or --header content-type, not both")
+	case s.typeFromName && hasTypeHeader:
+		return errTwoContentTypes()
 	case !fs.Changed("content-type") || s.typeFromName:
 		return nil
 	}
-	if mediaType, _, err := mime.ParseMediaType(f.contentType); err != nil || !strings.Contains(mediaType, "/") {
-		return exit.Usagef("--content-type: %q is neither a media type, such as video/mp4, nor auto", f.contentType)
+	var err error
+	s.load.Headers, err = addContentType(s.load.Headers, f.contentType)
+	return err
+}
+
+// addContentType validates the value of --content-type, other than auto, and returns the headers with it.
+func addContentType(headers map[string]string, contentType string) (map[string]string, error) {
+	if _, has := headers[queue.HeaderContentType]; has {
+		return nil, errTwoContentTypes()
 	}
-	s.load.Headers = withContentType(s.load.Headers, f.contentType)
-	return queue.ValidateHeaders("--content-type", s.load.Headers)
+	if mediaType, _, err := mime.ParseMediaType(contentType); err != nil || !strings.Contains(mediaType, "/") {
+		return nil, exit.Usagef("--content-type: %q is neither a media type, such as video/mp4, nor auto", contentType)
+	}
+	headers = withContentType(headers, contentType)
+	return headers, queue.ValidateHeaders("--content-type", headers)
+}
+
+func errTwoContentTypes() error {
+	return exit.Usagef("specify either --content-type or --header content-type, not both")
 }
 
 func withContentType(headers map[string]string, contentType string) map[string]string {

@@ -1,6 +1,7 @@
 package messagecmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +17,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -26,9 +26,6 @@ func ResultCommand(env *app.Env) *cobra.Command {
 	var wait units.Duration
 	c := env.ConnectedCommand("result TOPIC SUBSCRIPTION ID", "Print the result of a job, or wait for it",
 		func(ctx context.Context, s *app.Connection, args []string) error {
-			if wait.D < 0 {
-				return exit.Usagef("--wait: must not be negative")
-			}
 			status, err := lookUpResult(ctx, env, s, args, o, wait.D)
 			if errors.Is(err, client.ErrForbidden) && o.ResultTopic == "" {
 				env.Notify("if you may read the result topic but not the subscription, name that topic with --result-topic")
@@ -39,15 +36,16 @@ func ResultCommand(env *app.Env) *cobra.Command {
 			if err := printResult(ctx, s, status); err != nil {
 				return err
 			}
-			return resultExit(env, s, args[2], status)
+			return resultExit(env, s, args[2], status, exit.NoResult)
 		})
 	c.Long = c.Short + `.
 
 ID is the job's ID or delayed ID, as its send has returned it. The subscription needs --result-lookup, and you need the
-right to read its result topic. The result's body is printed unchanged. With --output json, the job's state is printed,
+right to read its result topic. The result's body is printed unchanged. With --output json, the job's status is printed,
 and its result as a message.
 
-The exit code is 0 if the job has a result, 8 if it is still pending, and 9 if it has ended without a result.`
+The exit code is 0 if the job has a result, 8 if it is still pending, 10 if it was cancelled, and 9 if it has ended
+without a result in any other way.`
 	c.Example = `  spillway result videos encode 0123456789abcdef-7
   spillway result videos encode 0123456789abcdef-7 --wait 10m > video.mp4`
 	c.Flags().Var(&wait, "wait", "how long to wait while the job is pending")
@@ -59,6 +57,9 @@ The exit code is 0 if the job has a result, 8 if it is still pending, and 9 if i
 func lookUpResult(
 	ctx context.Context, env *app.Env, s *app.Connection, args []string, o client.ResultOptions, wait time.Duration,
 ) (status *client.JobStatus, err error) {
+	if wait < 0 {
+		return nil, exit.Usagef("--wait: must not be negative")
+	}
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	get := func(ctx context.Context) (err error) {
@@ -98,7 +99,7 @@ func printResult(ctx context.Context, s *app.Connection, status *client.JobStatu
 
 // printResultAsJSON omits a body that is too large to hold in memory, and prints its size instead.
 func printResultAsJSON(ctx context.Context, s *app.Connection, status *client.JobStatus) (err error) {
-	out := wire.JobResult{State: status.State, JobID: status.ID, Detail: status.Detail}
+	out := statusAsJSON(status)
 	if m := status.Result; m != nil {
 		var body []byte
 		if m.Size <= queue.MaxInlineMessageBytes {
@@ -111,19 +112,24 @@ func printResultAsJSON(ctx context.Context, s *app.Connection, status *client.Jo
 	return s.PrintLine(out, "")
 }
 
-// resultExit returns the command's outcome, and explains a missing result unless JSON has done so.
-func resultExit(env *app.Env, s *app.Connection, id string, status *client.JobStatus) error {
-	code, text := exit.NoResult, "has ended without a result"
+// resultExit returns the command's outcome, and explains a missing result unless JSON has done so. finished is the code for that state.
+func resultExit(env *app.Env, s *app.Connection, id string, status *client.JobStatus, finished exit.Code) error {
+	code, text := finished, "has ended without a result"
 	switch status.State {
 	case client.JobSucceeded:
 		return nil
 	case client.JobPending:
 		code, text = exit.Pending, "is still pending"
 	case client.JobDeadLettered:
-		text = "has failed, and is a dead letter"
+		code, text = exit.NoResult, "has failed, and is a dead letter"
+	case client.JobCancelled:
+		code, text = exit.Cancelled, "was cancelled"
 	}
-	if status.Detail != "" {
-		text += ": " + render.Printable(status.Detail)
+	if detail := cmp.Or(status.Detail, status.Phase, status.Reason); detail != "" {
+		text += ": " + render.Printable(detail)
+	}
+	if status.State == client.JobPending && status.Progress != nil {
+		text += ", with the progress " + render.Printable(string(status.Progress))
 	}
 	if !s.JSON {
 		env.Notify("job %s %s", render.Printable(id), text)

@@ -16,10 +16,12 @@ import (
 type Workers struct{ flags consumeFlags }
 
 // Register adds the flags of the workers to fs.
-func (w *Workers) Register(fs *pflag.FlagSet) {
-	fs.StringVar(&w.flags.exec, "exec", "", "shell `command` to run for each job, as in spillway consume")
-	fs.IntVar(&w.flags.workers, "workers", 1, "number of commands to run at a time")
-	fs.StringVar(&w.flags.input, "input", inputStdin, "`way` in which the command gets the body: stdin, file or url")
+func (w *Workers) Register(fs *pflag.FlagSet) { w.flags.registerCommand(fs) }
+
+func (f *consumeFlags) registerCommand(fs *pflag.FlagSet) {
+	fs.StringVar(&f.exec, "exec", "", "shell `command` to run for each job, as in spillway consume")
+	fs.IntVar(&f.workers, "workers", 1, "number of commands to run at a time")
+	fs.StringVar(&f.input, "input", inputStdin, "`way` in which the command gets the body: stdin, file or url")
 }
 
 // HasCommand reports whether --exec is set.

@@ -121,3 +121,12 @@ func WholeSeconds(age *float64) string {
 	}
 	return (time.Duration(min(*age, units.MaxShownSeconds)) * time.Second).String()
 }
+
+// Totals describes the finished jobs of a subscription. It mentions cancels only if there are any, because only job queues have them.
+func Totals(t wire.Totals) string {
+	text := units.Group(t.Succeeded) + " succeeded, " + units.Group(t.DeadLettered) + " dead-lettered, "
+	if t.Cancelled > 0 {
+		text += units.Group(t.Cancelled) + " cancelled, "
+	}
+	return text + units.Group(t.Removed) + " removed"
+}

@@ -123,8 +123,7 @@ func progressRows(sub *client.Subscription) [][2]any {
 		rows = append(rows, [2]any{"deliveries stopped", "the result topic is " + st.ResultBlocked})
 	}
 	if t := st.Totals; t != nil {
-		rows = append(rows, [2]any{"totals", fmt.Sprintf("%s succeeded, %s dead-lettered, %s removed",
-			units.Group(t.Succeeded), units.Group(t.DeadLettered), units.Group(t.Removed))})
+		rows = append(rows, [2]any{"totals", render.Totals(*t)})
 	}
 	if st.End {
 		rows = append(rows, [2]any{"ended", "the topic is sealed, and all of it was consumed"})

@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -55,12 +56,19 @@ func (c *Command) handle(ctx context.Context, m *client.Received, stdin io.Reade
 	headers := m.Headers()
 	trace := tracecontext.Parse(headers[tracecontext.HeaderParent], headers[tracecontext.HeaderState])
 	env := slices.Concat(sourceEnv(m.Topic, m.Subscription), messageEnv(m, headers), traceEnv(trace), bodyEnv)
+	var j *job
+	if m.InJobQueue() {
+		j = &job{
+			reference: client.Job{Topic: m.Topic, Subscription: m.Subscription, Receipt: m.Receipt.String()}, checkpoint: string(m.LastProgress()),
+			report: func(value json.RawMessage) error { return m.Progress(value) }, interval: workerProgressInterval,
+		}
+	}
 	if !c.Result {
-		return withReason(c.run(ctx, env, stdin, c.Stdout, false))
+		return withReason(c.runJob(ctx, j, env, stdin, c.Stdout, false))
 	}
 	output := NewResultBuffer()
 	defer output.Close()
-	err := withReason(c.run(ctx, env, stdin, output, false))
+	err := withReason(c.runJob(ctx, j, env, stdin, output, false))
 	switch {
 	case output.Err() != nil: // the command may have ignored the broken pipe, or died of it
 		return &client.ResultError{Err: output.Err()}

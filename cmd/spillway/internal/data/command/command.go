@@ -42,6 +42,8 @@ type Command struct {
 	// Watchdog ends the running commands if this program dies, and allows streaming a long input. If it is nil or fails, such
 	// an input is first copied to a temporary file.
 	Watchdog *watchdog.Client
+	// ReportProgress stores the progress of a command that Deliver runs for a job queue.
+	ReportProgress func(ctx context.Context, job client.Job, value json.RawMessage) error
 
 	// outputWait, if not zero, replaces killDelay, stderrWait and stderrWaitOnFailure. Tests set it so that a busy machine
 	// cannot cut the output short.
@@ -50,7 +52,7 @@ type Command struct {
 	mu         sync.Mutex // guards the fields below
 	running    map[*os.Process]struct{}
 	tempNames  tempbody.Namer
-	tempDirs   []*tempbody.Reservation // hold the files of HandleFile
+	tempDirs   []*tempbody.Reservation // hold the files of HandleFile and of progress
 	terminated bool                    // set by Terminate; no new command may start
 }
 
@@ -65,13 +67,27 @@ const (
 	stderrWaitOnFailure = time.Second
 )
 
+type runOptions struct {
+	// maskStderr keeps credentials from Command.Stderr too.
+	maskStderr bool
+	// endGroup leaves no process of a canceled command running, because its job's key gets its place back.
+	endGroup bool
+}
+
 // run runs the command once. If it fails without being canceled, run also returns the reason from its standard error,
-// and the error has the end of that output as its stack trace. With maskStderr, c.Stderr gets no credentials either.
-func (c *Command) run(ctx context.Context, env []string, input io.Reader, stdout io.Writer, maskStderr bool) (reason string, _ error) {
+// and the error has the end of that output as its stack trace.
+func (c *Command) run(ctx context.Context, env []string, input io.Reader, stdout io.Writer, o runOptions) (reason string, _ error) {
 	cmd := exec.CommandContext(ctx, c.Shell[0], slices.Concat(c.Shell[1:], []string{c.Line})...) // #nosec G204 -- the user's own command
 	cmd.Stdout, cmd.Env = stdout, slices.Concat(c.Environ, env)
 	configure(cmd)
-	cmd.Cancel = func() error { return stop(ctx, cmd.Process) }
+	var terminatedAt time.Time // Wait returns only after Cancel has
+	cmd.Cancel = func() error {
+		err := stop(ctx, cmd.Process)
+		if err == nil {
+			terminatedAt = time.Now()
+		}
+		return err
+	}
 	cmd.WaitDelay = cmp.Or(c.outputWait, killDelay)
 	// Use our own pipe, because Wait would wait on exec's pipe for the command's child processes too.
 	r, w, err := os.Pipe()
@@ -86,7 +102,7 @@ func (c *Command) run(ctx context.Context, env []string, input io.Reader, stdout
 	cmd.Stdin, cmd.Stderr = in.file(), w
 	err = c.start(cmd)
 	_ = w.Close()
-	tail := &tailWriter{out: c.Stderr, maskOut: maskStderr, masker: newMasker(c.Environ)}
+	tail := &tailWriter{out: c.Stderr, maskOut: o.maskStderr, masker: newMasker(c.Environ)}
 	stderrDone := make(chan struct{})
 	go func() {
 		defer close(stderrDone)
@@ -97,6 +113,9 @@ func (c *Command) run(ctx context.Context, env []string, input io.Reader, stdout
 	if err == nil {
 		in.started(ctx, cmd.Process)
 		err = cmd.Wait()
+		if o.endGroup && !terminatedAt.IsZero() {
+			endGroup(cmd.Process, terminatedAt.Add(killDelay))
+		}
 		c.untrack(cmd.Process)
 	}
 	succeeded := err == nil || errors.Is(err, exec.ErrWaitDelay) // Wait only returns ErrWaitDelay after a successful exit

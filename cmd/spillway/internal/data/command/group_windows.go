@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 )
 
 // configure passes the command line, which is the last argument, to cmd.exe unchanged. Go would escape its quotes with
@@ -25,3 +26,6 @@ func terminate(p *os.Process) error {
 	}
 	return p.Kill()
 }
+
+// endGroup has nothing to do, because terminate kills all processes at once.
+func endGroup(*os.Process, time.Time) {}

@@ -35,6 +35,6 @@ func (c *Command) Deliver(ctx context.Context, b *trigger.Batch, input io.Reader
 		received := &client.Received{ID: m.ID, Key: m.Key, Attempt: m.Attempt, LastAttempt: m.LastAttempt, Created: m.Created.Time(), Size: m.BodyLen}
 		env = append(env, messageEnv(received, m.Headers.Map())...)
 	}
-	_, err := c.run(ctx, env, input, cmp.Or(response, c.Stdout), true)
+	_, err := c.runJob(ctx, nil, env, input, cmp.Or(response, c.Stdout), true)
 	return err
 }
