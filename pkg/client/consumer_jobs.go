@@ -8,7 +8,9 @@ import (
 )
 
 // cancelled reports whether the server has said that the message's job is cancelled.
-func (d *delivery) cancelled() bool { return d.result.job != nil && d.result.job.cancelled.Err() != nil }
+func (d *delivery) cancelled() bool {
+	return d.result.job != nil && d.result.job.cancelled.Err() != nil
+}
 
 // finishCancelled settles a cancelled job whose handler has returned err, or has not started. Its key keeps its place until then.
 func (r *consumerRun) finishCancelled(s *slot, d *delivery, err error, lost bool) {

@@ -107,6 +107,7 @@ type fakeServer struct {
 	maxAckBytes    int // a proxy's limit on acks with results
 
 	resultTopic, completionTopic *string
+	jobs                         fakeJobs
 }
 
 type producerState struct {
@@ -491,6 +492,7 @@ func (s *fakeServer) claim(w http.ResponseWriter, r *http.Request, body []byte) 
 	s.polls[id] = true
 	s.claimLog = append(s.claimLog, claimRequest{time.Now(), wait, *in.MaxMessages})
 	w.Header().Set(wire.HeaderPollPause, s.pollPause)
+	w.Header().Set(wire.HeaderFeatures, s.jobs.features)
 	w.Header().Set(wire.HeaderDeliveryInterval, s.interval)
 	s.mu.Unlock()
 	for end := time.Now().Add(wait); ; {
@@ -667,6 +669,10 @@ func (s *fakeServer) extend(w http.ResponseWriter, body []byte) {
 			URL: "http://fake" + name, Length: int64(len(s.objects[name])), Format: wire.FormatPayload, ExpiresAt: wire.Time(queue.MillisOf(time.Now().Add(queue.PresignTTL))),
 		}
 		writeFake(w, 200, wire.ReceiptsAnswer{Results: []wire.ReceiptResult{{OK: true, Reference: reference}}})
+		return
+	}
+	if strings.Contains(s.jobs.features, wire.FeatureJobs) {
+		s.extendJobs(w, &in)
 		return
 	}
 	s.extended++

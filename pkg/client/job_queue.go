@@ -12,6 +12,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
+// The API types of job queues.
+type (
+	// JobQueueConfig holds the settings of a job queue's topic and of its workers' subscription. Nil fields are unset.
+	JobQueueConfig = wire.JobQueueConfig
+	// JobQueueStatus has the state of a job queue, and the counts of its jobs.
+	JobQueueStatus = wire.JobQueueStatus
+)
+
 // JobQueue submits the jobs of one job queue, follows them, and creates workers for them. It is safe for concurrent use, and needs no Close.
 type JobQueue struct {
 	client *Client
@@ -51,7 +59,7 @@ func (c *Client) ExistingJobQueue(ctx context.Context, name string) (*JobQueue, 
 func (q *JobQueue) Name() string { return q.name }
 
 // Status returns the queue's state, and counts its jobs.
-func (q *JobQueue) Status(ctx context.Context) (*wire.JobQueueStatus, error) {
+func (q *JobQueue) Status(ctx context.Context) (*JobQueueStatus, error) {
 	return q.client.GetJobQueue(ctx, q.name)
 }
 

@@ -14,10 +14,10 @@ const opGetJob = "get job"
 
 // The API types of cancels and retries.
 type (
-	// CancelResult says whether a job is cancelled, or how else it has ended.
-	CancelResult = wire.CancelResult
-	// RetryResult says whether a job was retried, and gives its state.
-	RetryResult = wire.RetryResult
+	// JobCancelResult says whether a job is cancelled, or how else it has ended.
+	JobCancelResult = wire.CancelResult
+	// JobRetryResult says whether a job was retried, and gives its state.
+	JobRetryResult = wire.RetryResult
 )
 
 // ErrJobUnknown is wrapped by the error for a job whose outcome cannot be known: the queue has no such ID, or the job or its result is no
@@ -82,15 +82,15 @@ func (j *SubmittedJob) Result(ctx context.Context) (*Received, error) {
 }
 
 // Cancel cancels the job wherever it is, and tells its handler if that is running. It needs the right to produce. If the job has already
-// ended in another way, that is no error: CancelResult.Cancelled is false.
-func (j *SubmittedJob) Cancel(ctx context.Context) (out CancelResult, _ error) {
+// ended in another way, that is no error: JobCancelResult.Cancelled is false.
+func (j *SubmittedJob) Cancel(ctx context.Context) (out JobCancelResult, _ error) {
 	err := j.send(ctx, &request{op: "cancel job", method: http.MethodPost, out: &out}, "cancel")
 	return out, err
 }
 
 // Retry gives a job that has failed new attempts, under the same ID. It needs the right to produce or operate. For any other job,
-// RetryResult.Retried is false. If a response is lost, the error is ErrOutcomeUnknown.
-func (j *SubmittedJob) Retry(ctx context.Context) (out RetryResult, _ error) {
+// JobRetryResult.Retried is false. If a response is lost, the error is ErrOutcomeUnknown.
+func (j *SubmittedJob) Retry(ctx context.Context) (out JobRetryResult, _ error) {
 	// A repeat would report that nothing was retried, or retry a job that has failed again.
 	r := &request{op: "retry job", method: http.MethodPost, path: topicPath(j.queue.name, "jobs", j.ID, "retry"), out: &out}
 	err := j.queue.client.change(ctx, j.queue.name, r)
@@ -116,4 +116,6 @@ func jobCancelled(op string) error {
 
 // refusedAsCancelled reports whether the result of a receipt says that its job was cancelled. It must not be used on a handler's error,
 // which may be about another job.
-func refusedAsCancelled(err error) bool { return err != nil && queue.CodeOf(err) == queue.CodeJobCancelled }
+func refusedAsCancelled(err error) bool {
+	return err != nil && queue.CodeOf(err) == queue.CodeJobCancelled
+}
