@@ -357,7 +357,7 @@ func New(d Deps) *System {
 		d.WakeRedrive = d.Wake
 	}
 	s.Redrive = redrive.New(redrive.Deps{
-		Meta: d.Meta, Catalog: s.Catalog, Topics: s.Topics, LogRead: s.LogRead, Backlog: s.Backlog, Reroute: rerouter,
+		Meta: d.Meta, Catalog: s.Catalog, Topics: s.Topics, LogRead: s.LogRead, Backlog: s.Backlog, Lookup: s.Lookup, Reroute: rerouter,
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Wake: d.WakeRedrive,
 	})
 	s.Compact = compact.New(compact.Deps{

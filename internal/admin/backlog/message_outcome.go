@@ -16,15 +16,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Cursors do not record how a message was finished. A dead letter is found in the dead-letter topic, and an ack is inferred
-// when every other way can be ruled out.
+// Cursors do not record how a message was finished. Unless the job index does, a dead letter is found in the dead-letter topic, and an
+// ack is inferred when every other way can be ruled out.
 
 // outcomeMargin allows for the clocks of other processes, and for their cached settings.
 const outcomeMargin = 10 * time.Second
 
 // Outcome says how a subscription has finished a message.
 type Outcome struct {
-	// Kind is wire.OutcomeAcknowledged, wire.OutcomeDeadLettered or wire.OutcomeUnknown.
+	// Kind is as wire.MessageStatus.Outcome.
 	Kind string
 	// Detail says why the outcome is unknown, as a clause that can follow "because".
 	Detail string
@@ -33,15 +33,11 @@ type Outcome struct {
 	DeadLetterTopic string
 }
 
-// MessageOutcome returns the outcome of a message that MessageStatus has just reported as MessageFinished. It reads the heads of
+// InferOutcome returns the outcome of a message that MessageStatusIn has just reported as MessageFinished. It reads the heads of
 // the dead-letter topic, and makes about deadLetterReads queries at most for the dead letters that are newer than the message.
 //
-// Errors: NotFound for the topic or the subscription; the stores'.
-func (s *Service) MessageOutcome(ctx context.Context, topic, subscription string, msg PendingMessage) (Outcome, error) {
-	m, sub, err := s.Views.OpenSubscription(ctx, topic, subscription)
-	if err != nil {
-		return Outcome{}, err
-	}
+// Errors: the stores'.
+func (s *Service) InferOutcome(ctx context.Context, m *catalog.Map, sub *record.Subscription, msg PendingMessage) (Outcome, error) {
 	doubt := whyMaybePassedOver(m, sub, msg)
 	if sub.DeadLetters() {
 		out, ruledOut, err := s.findDeadLetter(ctx, m, sub, msg)

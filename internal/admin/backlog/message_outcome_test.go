@@ -35,10 +35,9 @@ func (f examined) failAll(n int) {
 
 func (f examined) wantOutcome(subscription string, offset queue.Offset, want string) backlog.Outcome {
 	f.T.Helper()
-	msg, err := f.Backlog.MessageStatus(f.T.Context(), "t", subscription, queue.MessageID{Segment: f.Topic("t").Segments[0].ID, Offset: offset})
+	msg, err := f.Lookup.MessageStatus(f.T.Context(), "t", subscription, queue.MessageID{Segment: f.Topic("t").Segments[0].ID, Offset: offset})
 	f.Must(err)
-	got, err := f.Backlog.MessageOutcome(f.T.Context(), "t", subscription, msg)
-	f.Must(err)
+	got := msg.Outcome
 	if msg.State != backlog.MessageFinished || got.Kind != want {
 		f.T.Fatalf("message %d is %s with the outcome %s, want %s", offset, msg.State, got.Kind, want)
 	}

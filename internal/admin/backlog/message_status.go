@@ -11,10 +11,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The states that only MessageStatus returns.
+// The states that only MessageStatusIn returns.
 const (
 	// MessageFinished means that the message was acknowledged, skipped or dead-lettered, or precedes the subscription's
-	// start. Cursors do not record which; see MessageOutcome.
+	// start. Cursors do not record which; see InferOutcome.
 	MessageFinished PendingState = "finished"
 	// MessageFiltered means that the message does not match the subscription's filter, or was redriven to another one.
 	MessageFiltered PendingState = "filtered"
@@ -22,21 +22,11 @@ const (
 	MessageNotStored PendingState = "not_stored"
 )
 
-// MessageStatus returns where one message stands in a subscription. It reads the subscription, the cursor and at most one
-// of its leaves, and the message's ref and index.
+// MessageStatusIn returns where one message stands in a subscription's cursor. It reads the cursor and at most one of its leaves, and
+// the message's ref and index. sub must have just been read: a cached one may be from before a seek, and so have other cursors.
 //
-// Errors: NotFound for the topic or the subscription, and with CodeMessageNotFound for an offset that its segment has not
-// reached; Corrupt if the state depends on damaged data; the stores'.
-func (s *Service) MessageStatus(ctx context.Context, topic, subscription string, id queue.MessageID) (PendingMessage, error) {
-	// A cached subscription may be from before a seek, and so have other cursors.
-	m, sub, err := s.Views.ReloadSubscription(ctx, topic, subscription)
-	if err != nil {
-		return PendingMessage{}, err
-	}
-	return s.MessageStatusIn(ctx, m, sub, id)
-}
-
-// MessageStatusIn is MessageStatus for a caller that has just read the subscription.
+// Errors: NotFound with CodeMessageNotFound for an offset that its segment has not reached; Corrupt if the state depends on damaged
+// data; the stores'.
 func (s *Service) MessageStatusIn(ctx context.Context, m *catalog.Map, sub *record.Subscription, id queue.MessageID) (PendingMessage, error) {
 	notStored := PendingMessage{ID: id, State: MessageNotStored}
 	seg, err := m.Find(ctx, id.Segment)

@@ -15,7 +15,7 @@ import (
 func wantStates(f *consumetest.Fixture, seg *record.Segment, want string) {
 	f.T.Helper()
 	for off, state := range strings.Fields(want) {
-		m, err := f.Backlog().MessageStatus(f.T.Context(), "a", "sub", queue.MessageID{Segment: seg.ID, Offset: queue.Offset(off)})
+		m, err := f.MessageStatus("a", queue.MessageID{Segment: seg.ID, Offset: queue.Offset(off)})
 		got := string(m.State)
 		if err != nil {
 			got = string(queue.CodeOf(err))

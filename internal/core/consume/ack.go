@@ -120,6 +120,9 @@ func (s *Service) settle(ctx context.Context, topic, subscription string, receip
 	if len(missing) > 0 && s.retarget(ctx, topic, subscription, missing, errs) {
 		settleAll(ctx, missing, errs, a)
 	}
+	if a.isOrdinaryAck() && sub.JobQueue {
+		s.ackInHalves(ctx, topic, subscription, receipts, errs)
+	}
 	if a.doubtsForks {
 		doubtForks(missing, errs)
 	}

@@ -36,6 +36,10 @@ type Transaction struct {
 	Commit func(ops []meta.Op) ([]meta.Result, error)
 	// Removed and DeadLettered count the acknowledged messages that have not succeeded.
 	Removed, DeadLettered int
+	// Indexed says that Commit writes the messages' records of the job index.
+	Indexed bool
+
+	attempt *settleAttempt
 }
 
 // AckWith is like Ack, but each update also has the writes of a supplier. The claims of one cursor record share a transaction.
@@ -51,10 +55,13 @@ func (s *Service) AckWith(ctx context.Context, topic, subscription string, recei
 	return s.settle(ctx, topic, subscription, receipts, a)
 }
 
-// suppliers returns those of an action. The counter comes last, because it reads the outcomes that the others set.
+// suppliers returns those of an action. The indexer and the counter come last, because they read the outcomes that the others set.
 func (a action) suppliers(sub *record.Subscription) (all []Supplier) {
 	if a.supplier != nil {
 		all = append(all, a.supplier)
+	}
+	if a.effect == finishes && sub.JobQueue && sub.ResultLookup > 0 {
+		all = append(all, indexer{})
 	}
 	if a.effect == finishes && sub.Policy().CountsOutcomes {
 		all = append(all, counter{})

@@ -184,7 +184,7 @@ func (u *recordUpdate) combine(guard bool) (meta.Op, error) {
 // supply adds the further writes to the attempt.
 func (at *settleAttempt) supply(ctx context.Context, suppliers []Supplier) error {
 	rs := at.planned[0].set
-	t := &Transaction{Topic: rs.m, Subscription: rs.sub, Segment: rs.seg.ID, Record: at.Update.Target()}
+	t := &Transaction{Topic: rs.m, Subscription: rs.sub, Segment: rs.seg.ID, Record: at.Update.Target(), attempt: at}
 	for i := range at.planned {
 		t.Offsets = append(t.Offsets, at.planned[i].offsets()...)
 	}

@@ -895,7 +895,7 @@ func operatorRules() []deliveryRule {
 		test: func(f *ruleFixture) {
 			states := func() (all []backlog.PendingState) {
 				for _, id := range consumetest.MessageIDs(f.seg, 1, 2, 3, 4) {
-					m, err := f.Backlog().MessageStatus(f.t.Context(), "a", "sub", id)
+					m, err := f.MessageStatus("a", id)
 					f.Must(err)
 					all = append(all, m.State)
 				}

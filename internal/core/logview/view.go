@@ -257,6 +257,7 @@ type IndexEntry struct {
 	Slot       queue.Slot
 	HasDedupID bool
 	Key        KeyHash
+	RawKey     []byte
 	Headers    batch.Headers
 }
 
@@ -276,7 +277,7 @@ func (s *Reader) readIndexEntries(
 	ctx context.Context, loc segment.Located, r record.OffsetRange,
 ) (entries []IndexEntry, moved bool, err error) {
 	if ref := loc.Ref; ref.Kind == record.RefPayload {
-		return []IndexEntry{{Bytes: ref.Bytes, Expires: ref.MinExpires, Slot: ref.Slot, Key: HashKey(ref.Key)}}, false, nil
+		return []IndexEntry{{Bytes: ref.Bytes, Expires: ref.MinExpires, Slot: ref.Slot, Key: HashKey(ref.Key), RawKey: ref.Key}}, false, nil
 	}
 	index, loc, moved, err := s.ReadIndex(ctx, loc)
 	if index == nil {
@@ -287,7 +288,7 @@ func (s *Reader) readIndexEntries(
 	for _, e := range index.EntriesOf(int(messages.firstBatchRecord()), r.Len()) {
 		entries = append(entries, IndexEntry{
 			Bytes: e.BodyLen, Expires: segment.ExpiryOf(loc.Ref, &e.Record), Slot: e.Slot, Key: HashKey(e.Key), Headers: e.Headers,
-			HasDedupID: len(e.DedupID) > 0,
+			HasDedupID: len(e.DedupID) > 0, RawKey: e.Key,
 		})
 	}
 	if len(entries) != r.Len() {

@@ -62,7 +62,7 @@ func (s *Mover) CommitDeadLetters(
 		}
 		ops := slices.Concat([]meta.Op{markDone}, appends, keepBytes, extra, counts)
 		ops = append(ops, OwnershipChecks(msgs, ops)...)
-		ops = append(ops, s.indexDeadLetters(from, msgs)...)
+		ops = append(ops, s.indexDeadLetters(from, msgs, dead, at)...)
 		if len(ops) > meta.MaxTransactOps {
 			return nil, queue.Unsure(queue.TooLarge("transaction", meta.MaxTransactOps, int64(len(ops))), unknown)
 		}
@@ -70,6 +70,7 @@ func (s *Mover) CommitDeadLetters(
 		var outcome segment.Outcome
 		results, outcome, err = s.Log.Transact(ctx, ops)
 		if err == nil {
+			s.Log.LocateJobs(ctx, ops, results)
 			return cursors.After(results[0], nil)
 		}
 

@@ -46,6 +46,11 @@ type Message struct {
 	// Redriven is set if the message is moved by a redrive. TargetSubscription, unless empty, is then its only receiver.
 	Redriven           bool
 	TargetSubscription string
+	// Continues, unless nil, is the failed job that the redrive lets lookups follow.
+	Continues *FailedJob
+	// Ops sets the message's key, and its ref in the new topic.
+	key      []byte
+	appended record.IndexedRef
 }
 
 // BatchRecord returns the position of the message in its batch.
@@ -88,7 +93,7 @@ func (s *Mover) Ops(
 			appends = append(appends, record.Append{Topic: to.ID(), Segment: seg.ID, Epoch: seg.Epoch, FenceEpoch: to.Topic.FenceEpoch, At: at})
 		}
 		op, _ := appends[j].(record.Append)
-		op.Refs = append(op.Refs, refs[i])
+		op.Refs, msgs[i].appended = append(op.Refs, refs[i]), refs[i].In(seg.ID)
 		op.Buckets[seg.Range.LoadBucket(slot)]++
 		appends[j] = op
 	}
@@ -111,7 +116,7 @@ func (s *Mover) newRef(
 	var own batch.Headers
 	if entries != nil {
 		slot, ref.Bytes = entries[0].Slot, entries[0].Bytes
-		own = entries[0].Headers
+		own, msg.key = entries[0].Headers, entries[0].RawKey
 		ref.SetKeyHashes(entries[0].Key)
 	}
 	// The message becomes visible in its new topic now, and that topic's default TTL applies. When MinExpires equals
@@ -162,6 +167,9 @@ func (msg *Message) RefHeaders(from Source, at queue.Millis) batch.Headers {
 	headers := maps.Collect(batch.Headers(msg.Loc.Ref.Headers).All())
 	if msg.Redriven && headers[queue.HeaderDeadReason] == queue.ReasonMaxHops {
 		headers[queue.HeaderHops] = "0" // otherwise the trigger would dead-letter it again at once
+	}
+	if msg.Continues != nil && headers[queue.HeaderJobID] == "" {
+		headers[queue.HeaderJobID] = msg.Continues.ID.String()
 	}
 	for name := range remove {
 		delete(headers, name)

@@ -10,21 +10,15 @@ import (
 type indexedJobs struct {
 	sub     *record.Subscription
 	segment queue.SegmentID
-	// offsets has the job of each message, in the order of the request.
-	offsets []queue.Offset
+	// byMessage has the job of each message, in the order of the request, without its Ref and Index.
+	byMessage []record.IndexedJob
 }
 
-// IndexResults makes Commit add the batch to the result index of a subscription, if that has lookups. Its messages are the results of the
-// jobs in ranges of segment, in that order.
-func (b *Prepared) IndexResults(sub *record.Subscription, segment queue.SegmentID, ranges []record.OffsetRange) {
-	if sub.ResultLookup == 0 {
-		return
-	}
-	b.jobs = &indexedJobs{sub: sub, segment: segment}
-	for _, r := range ranges {
-		for offset := r.Lo; offset < r.Hi; offset++ {
-			b.jobs.offsets = append(b.jobs.offsets, offset)
-		}
+// IndexResults makes Commit add the batch to the result index of a subscription. Its messages are the results of jobs of segment, in
+// that order. It does nothing if there are none.
+func (b *Prepared) IndexResults(sub *record.Subscription, segment queue.SegmentID, jobs []record.IndexedJob) {
+	if len(jobs) > 0 {
+		b.jobs = &indexedJobs{sub: sub, segment: segment, byMessage: jobs}
 	}
 }
 
@@ -33,12 +27,14 @@ func (b *Prepared) indexOps(writes []segmentWrite) []meta.Op {
 	if b.jobs == nil {
 		return nil
 	}
-	jobs := make([]record.IndexedJob, 0, len(b.jobs.offsets))
+	jobs := make([]record.IndexedJob, 0, len(b.jobs.byMessage))
 	for _, w := range writes {
 		for _, p := range w.parts {
 			ref := p.ref()
 			for i, m := range p.messages() {
-				jobs = append(jobs, record.IndexedJob{Position: uint64(b.jobs.offsets[m.pos]), Ref: ref.In(w.segment.ID), Index: uint32(i)})
+				job := b.jobs.byMessage[m.pos]
+				job.Ref, job.Index = ref.In(w.segment.ID), uint32(i)
+				jobs = append(jobs, job)
 			}
 		}
 	}

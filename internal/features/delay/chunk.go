@@ -131,13 +131,17 @@ func (p *promotion) take(c *chunk, w duePart) bool {
 		indexOps = 0
 	}
 	fit := c.countFitting(w.entry, runs, indexOps)
-	if fit < len(runs) && c.parts > 0 || c.size()+indexOps > meta.MaxTransactOps {
+	drops := p.indexRuns(w.entry, expired, c.jobIndexLifetime, record.JobsDropped)
+	room := meta.MaxTransactOps - c.size() - indexOps
+	if (fit < len(runs) || len(drops) > room) && c.parts > 0 || room < 0 {
 		return false
 	}
+	// If cancellations have cut a dropped entry into more runs than fit, the IDs of the last ones become unknown.
+	c.jobIndex = append(c.jobIndex, drops[:min(len(drops), room)]...)
 	for _, r := range runs[:fit] {
 		c.add(w.entry, r, p.now)
 	}
-	c.jobIndex = append(c.jobIndex, p.indexRuns(w.entry, runs[:fit], c.jobIndexLifetime, false)...)
+	c.jobIndex = append(c.jobIndex, p.indexRuns(w.entry, runs[:fit], c.jobIndexLifetime, record.JobsAppended)...)
 	if fit < len(runs) || !w.isLast() {
 		c.shortened, c.taken = w.dueEntry, append(c.taken, runs[:fit]...)
 		return fit == len(runs)

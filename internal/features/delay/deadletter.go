@@ -123,9 +123,10 @@ func (v *deadLetterMover) nextChunk(w *dueEntry) *chunk {
 	}
 	c.ops = append(c.ops, record.PutGarbage(v.now, s.IDs, c.dropped...))
 	if e.Ref.Expired(v.now) || v.topic.Topic.Purged(e) {
+		c.ops = append(c.ops, v.indexRuns(e, runs, indexLifetime(v.topic), record.JobsDropped)...)
 		return c
 	}
-	c.ops = append(c.ops, v.indexRuns(e, runs, indexLifetime(v.topic), true)...)
+	c.ops = append(c.ops, v.indexRuns(e, runs, indexLifetime(v.topic), record.JobsDeadLettered)...)
 	for _, to := range v.targets {
 		id, total := record.RefID(s.IDs.Nonce()), uint32(len(runs))
 		held := &record.ObjectReference{Object: e.Ref.Object, Inline: e.Ref.Inline, ID: id.String(), Total: total, Created: v.now}

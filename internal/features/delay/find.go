@@ -2,6 +2,7 @@ package delay
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
@@ -38,9 +39,11 @@ func (s *Service) Locate(ctx context.Context, m *catalog.Map, id queue.DelayedID
 	case err != nil:
 		return Location{}, err
 	case first == nil:
-	case first.Home != nil, int(id.Index) >= len(first.Slots), m.Topic.Purged(first):
+	case first.Home != nil, int(id.Index) >= len(first.Slots):
 		// The new position of an edited message is not a valid id, and neither is an index past the end.
 		return Location{}, errUnknownID(id)
+	case m.Topic.Purged(first):
+		return Location{}, errPurgedID(id)
 	case !isRemoved(first, id.Index):
 		return Location{first, version, id.Index}, nil
 	}
@@ -62,7 +65,7 @@ func (s *Service) Locate(ctx context.Context, m *catalog.Map, id queue.DelayedID
 			return Location{}, err
 		}
 		if moved != nil && m.Topic.Purged(moved) {
-			return Location{}, errUnknownID(id)
+			return Location{}, errPurgedID(id)
 		}
 		if moved != nil && !isRemoved(moved, 0) { // otherwise it has just been moved again
 			return Location{moved, version, 0}, nil
@@ -92,7 +95,16 @@ func errAlreadyPromoted(id queue.DelayedID) error {
 	}
 }
 
-func errUnknownID(id queue.DelayedID) error {
+// ErrPurged is the cause of Locate's error for a message whose entry a purge has invalidated, until that is removed.
+var ErrPurged = errors.New("purged")
+
+func errPurgedID(id queue.DelayedID) error {
+	err := errUnknownID(id)
+	err.Err = ErrPurged
+	return err
+}
+
+func errUnknownID(id queue.DelayedID) *queue.Error {
 	return &queue.Error{
 		Op: "find delayed message", Subject: id.String(), Kind: queue.KindNotFound, Code: queue.CodeDelayedNotFound,
 		Message: "no delayed message has that id, or it was cancelled or has expired",

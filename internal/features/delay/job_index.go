@@ -1,9 +1,11 @@
 package delay
 
 import (
+	"context"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -11,6 +13,26 @@ import (
 
 // If a subscription of the topic has lookups of results, the transaction that takes messages out of the delayed index also
 // records where they went, because their senders know only the delayed IDs (docs/internals/results.md#delayed-jobs).
+
+// Due returns when the message becomes visible.
+func (l Location) Due() queue.Millis { return l.entry.Visible }
+
+// KeyOf returns the key of a message. It is empty if the index of the message's batch is permanently unreadable.
+func (s *Service) KeyOf(ctx context.Context, loc Location) (string, error) {
+	ref := loc.ref()
+	if ref.Kind == record.RefPayload {
+		return string(ref.Key), nil
+	}
+	index, _, err := s.Log.IndexAlone(ctx, &ref)
+	if logview.IsUnreadable(err) {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+	entry, _ := index.Entry(int(ref.First))
+	return string(entry.Key), nil
+}
 
 // indexLifetime returns how long the records of a topic's promotions are needed, or 0 if it has no lookups.
 func indexLifetime(m *catalog.Map) (lifetime time.Duration) {
@@ -20,9 +42,9 @@ func indexLifetime(m *catalog.Map) (lifetime time.Duration) {
 	return lifetime
 }
 
-// indexRuns returns the ops that record the promotion of runs of an entry, or their move to the dead-letter topics. There is at most one
+// indexRuns returns the ops that record the promotion of runs of an entry, or another outcome. There is at most one
 // op for each range of adjacent runs.
-func (p *promotion) indexRuns(e *record.Delayed, runs []run, lifetime time.Duration, deadLettered bool) []meta.Op {
+func (p *promotion) indexRuns(e *record.Delayed, runs []run, lifetime time.Duration, outcome record.JobOutcome) []meta.Op {
 	if lifetime == 0 {
 		return nil
 	}
@@ -33,7 +55,7 @@ func (p *promotion) indexRuns(e *record.Delayed, runs []run, lifetime time.Durat
 	var jobs []record.IndexedJob
 	for _, r := range runs {
 		var appended record.IndexedRef
-		if !deadLettered {
+		if outcome == record.JobsAppended {
 			ref := refOf(e, r.first, r.count)
 			appended = ref.In(r.segment.ID)
 		}
@@ -43,10 +65,7 @@ func (p *promotion) indexRuns(e *record.Delayed, runs []run, lifetime time.Durat
 	}
 	now := p.service.Clock.Millis()
 	index := &record.JobIndex{
-		JobIndexID: record.PromotionIndexID(e.Topic, first), Written: now, Expires: now.Add(lifetime), Committed: p.now,
-	}
-	if deadLettered {
-		index.Outcome = record.JobsDeadLettered
+		JobIndexID: record.PromotionIndexID(e.Topic, first), Outcome: outcome, Written: now, Expires: now.Add(lifetime), Committed: p.now,
 	}
 	return index.Puts(jobs, p.service.IDs)
 }

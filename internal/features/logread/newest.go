@@ -172,7 +172,7 @@ func (p *newestPage) compareText(ctx context.Context, candidates []candidate) (f
 		p.comparedBytes += min(candidates[n].Bytes, wire.MaxBodyBytes)
 	}
 	// These bodies are dropped at once, whereas reserved memory would be held until the response has been sent.
-	bodies, err := p.q.s.fetchCandidates(logview.WithReserve(ctx, nil), candidates[:n], new(wire.MaxBodyBytes))
+	bodies, err := p.q.s.fetchCandidates(logview.WithReserve(ctx, nil), candidates[:n], bodyForm{prefix: new(wire.MaxBodyBytes)})
 	text := bytes.ToLower([]byte(p.q.Text))
 	for _, c := range candidates[:n] {
 		d, readable := bodies[c.id()]
@@ -183,7 +183,7 @@ func (p *newestPage) compareText(ctx context.Context, candidates []candidate) (f
 
 // result reads the bodies of the matches.
 func (p *newestPage) result(ctx context.Context, req *PeekRequest, next string, examined uint64) (Peeked, error) {
-	bodies, err := p.q.s.fetchCandidates(ctx, p.matches, req.BodyBytes)
+	bodies, err := p.q.s.fetchCandidates(ctx, p.matches, req.bodyForm())
 	page := Peeked{Next: next, Examined: examined, backward: p.matches}
 	for _, c := range p.matches {
 		if d, readable := bodies[c.id()]; readable {
@@ -195,7 +195,7 @@ func (p *newestPage) result(ctx context.Context, req *PeekRequest, next string, 
 
 // fetchCandidates returns a delivery for each readable message. Neighbors in a batch share a read.
 func (s *Service) fetchCandidates(
-	ctx context.Context, candidates []candidate, bodyBytes *int,
+	ctx context.Context, candidates []candidate, form bodyForm,
 ) (map[queue.MessageID]logview.Delivery, error) {
 	var runs []logview.Run
 	var previous candidate
@@ -210,7 +210,7 @@ func (s *Service) fetchCandidates(
 			runs = append(runs, c.Run)
 		}
 	}
-	fetches, err := s.fetchRuns(ctx, runs, bodyBytes)
+	fetches, err := s.fetchRuns(ctx, runs, form)
 	out := make(map[queue.MessageID]logview.Delivery)
 	for _, f := range fetches {
 		for _, d := range f.Deliveries {

@@ -21,6 +21,9 @@ import (
 // maxPeekSegments limits the segments that one peek reads.
 const maxPeekSegments = 1000
 
+// maxPeekedUploadBytes is the size of the largest upload that a peek returns inline.
+const maxPeekedUploadBytes = 1 << 20
+
 // Peek returns visible messages that have not expired, whatever subscriptions have done with them. Segments come in the
 // order of the topic's map, and each segment's messages in offset order. A message whose payload is unreadable is
 // skipped and logged.
@@ -68,7 +71,7 @@ func (s *Service) Peek(ctx context.Context, req PeekRequest) (Peeked, error) {
 				return Peeked{}, err
 			}
 		}
-		res, err := s.readFrom(ctx, sc, from, req.BodyBytes)
+		res, err := s.readFrom(ctx, sc, from, req.bodyForm())
 		if err != nil {
 			return Peeked{}, err
 		}
@@ -145,10 +148,14 @@ func (s *Service) firstVisibleSince(ctx context.Context, head *record.Head, t qu
 // Errors: NotFound with CodeTopicNotFound, or with CodeMessageNotFound if the message does not exist, has expired or
 // was truncated; Corrupt if its bytes are damaged or missing.
 func (s *Service) Message(ctx context.Context, topic string, id queue.MessageID) (logview.Delivery, error) {
-	return s.MessagePrefix(ctx, topic, id, nil)
+	m, err := s.Catalog.Open(ctx, topic)
+	if err != nil {
+		return logview.Delivery{}, err
+	}
+	return s.readMessage(ctx, m, id, bodyForm{})
 }
 
-// MessagePrefix is like Message. BodyBytes has the same meaning as in PeekRequest.
+// MessagePrefix is like Message, but returns an upload by reference. bodyBytes has the same meaning as in PeekRequest.
 func (s *Service) MessagePrefix(ctx context.Context, topic string, id queue.MessageID, bodyBytes *int) (logview.Delivery, error) {
 	m, err := s.Catalog.Open(ctx, topic)
 	if err != nil {
@@ -159,6 +166,10 @@ func (s *Service) MessagePrefix(ctx context.Context, topic string, id queue.Mess
 
 // MessageIn is MessagePrefix for a caller that has opened the topic.
 func (s *Service) MessageIn(ctx context.Context, m *catalog.Map, id queue.MessageID, bodyBytes *int) (logview.Delivery, error) {
+	return s.readMessage(ctx, m, id, bodyForm{prefix: bodyBytes, uploadsByReference: true})
+}
+
+func (s *Service) readMessage(ctx context.Context, m *catalog.Map, id queue.MessageID, form bodyForm) (logview.Delivery, error) {
 	seg, err := s.Views.FindSegment(ctx, m, id.Segment)
 	if err != nil {
 		return logview.Delivery{}, err
@@ -177,7 +188,7 @@ func (s *Service) MessageIn(ctx context.Context, m *catalog.Map, id queue.Messag
 	if id.Offset < v.Start || id.Offset >= v.Head.Next {
 		return logview.Delivery{}, notFound
 	}
-	res, err := s.readFrom(ctx, s.newReadScanner(v, 1, bodyBytes), id.Offset, bodyBytes)
+	res, err := s.readFrom(ctx, s.newReadScanner(v, 1, form.prefix), id.Offset, form)
 	switch {
 	case err != nil:
 		return logview.Delivery{}, err
@@ -246,7 +257,7 @@ func (s *Service) readRecords(ctx context.Context, m *catalog.Map, req *RecordsR
 	if req.Offset > v.Head.Next {
 		return Records{}, rejectPosition(ctx, barrier, queue.Invalid("offset", uint64(v.Head.Next), "is past the end of the segment, %d", v.Head.Next))
 	}
-	res, err := s.readFrom(ctx, s.newReadScanner(v, limit, req.BodyBytes), req.Offset, req.BodyBytes)
+	res, err := s.readFrom(ctx, s.newReadScanner(v, limit, req.BodyBytes), req.Offset, bodyForm{prefix: req.BodyBytes})
 	if err != nil {
 		return Records{}, err
 	}
@@ -337,6 +348,24 @@ func (s *Service) newReadScanner(v *logview.View, limit int, bodyBytes *int) *cu
 	return sc
 }
 
+// bodyForm says how a read returns bodies. Those that exceed a response come by reference in any case.
+type bodyForm struct {
+	// prefix is as PeekRequest.BodyBytes.
+	prefix *int
+	// uploadsByReference gives a URL to each body of at least minUploadBytes that is an object of its own.
+	uploadsByReference bool
+	minUploadBytes     int64
+}
+
+// bodyForm keeps a listing from moving files. A small upload stays inline, because its download would cost a request.
+func (r *PeekRequest) bodyForm() bodyForm {
+	return bodyForm{prefix: r.BodyBytes, uploadsByReference: true, minUploadBytes: maxPeekedUploadBytes + 1}
+}
+
+func (f bodyForm) isReference(ref *record.Ref) bool {
+	return f.uploadsByReference && f.prefix == nil && ref.Kind == record.RefPayload && !ref.Inline && ref.Len >= f.minUploadBytes
+}
+
 // readResult is the result of readFrom.
 type readResult struct {
 	deliveries []logview.Delivery
@@ -350,13 +379,13 @@ type readResult struct {
 
 // readFrom reads messages starting at an offset, within the scanner's budget. The scanner's view must have its head
 // loaded.
-func (s *Service) readFrom(ctx context.Context, sc *cursors.Scanner, from queue.Offset, bodyBytes *int) (readResult, error) {
+func (s *Service) readFrom(ctx context.Context, sc *cursors.Scanner, from queue.Offset, form bodyForm) (readResult, error) {
 	sel := &cursors.Selection{Limit: sc.MessagesLeft}
 	next, err := sc.ScanRange(ctx, sel, record.OffsetRange{Lo: max(from, sc.View.Start), Hi: sc.View.Head.Next})
 	if err != nil {
 		return readResult{}, err
 	}
-	fetches, err := s.fetchRuns(ctx, sel.Runs, bodyBytes)
+	fetches, err := s.fetchRuns(ctx, sel.Runs, form)
 	if err != nil {
 		return readResult{}, err
 	}
@@ -368,11 +397,11 @@ func (s *Service) readFrom(ctx context.Context, sc *cursors.Scanner, from queue.
 }
 
 // fetchRuns reads the bodies of runs without a claim. It fails unless each run was read or is permanently unreadable.
-func (s *Service) fetchRuns(ctx context.Context, runs []logview.Run, bodyBytes *int) ([]*logview.Fetch, error) {
+func (s *Service) fetchRuns(ctx context.Context, runs []logview.Run, form bodyForm) ([]*logview.Fetch, error) {
 	fetches := make([]*logview.Fetch, len(runs))
 	for i := range fetches {
-		runs[i].BodyBytes = bodyBytes
-		fetches[i] = &logview.Fetch{Run: &runs[i]}
+		runs[i].BodyBytes = form.prefix
+		fetches[i] = &logview.Fetch{Run: &runs[i], ByReference: form.isReference(runs[i].Loc.Ref)}
 	}
 	if err := s.Views.FetchAll(ctx, fetches, false); err != nil {
 		return nil, err

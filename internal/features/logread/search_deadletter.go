@@ -34,7 +34,7 @@ func (s *Service) DeadLetterHasText(ctx context.Context, msg logview.Run, key []
 		return true, nil
 	}
 	// The body is dropped at once, whereas reserved memory would be held until the response has been sent.
-	bodies, err := s.fetchCandidates(logview.WithReserve(ctx, nil), []candidate{{Run: msg}}, new(wire.MaxBodyBytes))
+	bodies, err := s.fetchCandidates(logview.WithReserve(ctx, nil), []candidate{{Run: msg}}, bodyForm{prefix: new(wire.MaxBodyBytes)})
 	d, readable := bodies[id]
 	return readable && (contains(d.Prefixes[0].Data) || sqsid.Resembles(text) && bytes.Equal(lower, sqsMessageID(&d))), err
 }

@@ -1,8 +1,9 @@
-// Package lookup finds the result of a job by the ID that its send returned (docs/internals/results.md#lookups). It reads the
-// record.JobIndex records that acks, dead letters and promotions write in their transactions.
+// Package lookup says how a job is doing, by the ID that its send returned (docs/internals/results.md#lookups). It reads the
+// record.JobIndex records that acks, dead letters, cancels, promotions and redrives write in their transactions.
 //
 // Invariants:
 //   - A job whose result or dead letter is committed is never reported as finished while its record lasts.
+//   - An ID of which neither a record nor the topic knows is not found, and never finished.
 //   - A subscription that does not send its results to the caller's topic looks like one that does not exist.
 //   - The package changes no record.
 //
@@ -59,7 +60,8 @@ func New(d Deps) *Service { return &Service{d} }
 
 // Request names a job.
 type Request struct {
-	// ResultTopic is the topic that the caller may read. It needs no right on Topic, which has the job.
+	// ResultTopic is the topic that the caller may read. It needs no right on Topic, which has the job. Without it, Topic must be
+	// a job queue, and the result is not read.
 	ResultTopic, Topic, Subscription string
 	// ID is a message ID or a delayed ID.
 	ID string
@@ -69,49 +71,59 @@ type Request struct {
 	BodyBytes *int
 }
 
-// Outcome is the state of a job.
+// Outcome is the place and the state of a job, after all of its promotions and redrives.
 type Outcome struct {
-	// State and Detail are as in wire.JobResult.
-	State, Detail string
-	// Job is zero for a delayed job that has not been promoted.
-	Job queue.MessageID
-	// Result is set for wire.JobSucceeded.
+	// State, Phase and Detail are as in wire.JobResult.
+	State, Phase, Detail string
+	// Job is the job's current message. Delayed is set instead while the job is in the delayed index. Both are zero if it has ended there.
+	Job     queue.MessageID
+	Delayed queue.DelayedID
+	record.JobDetails
+	Progress []byte
+	Due      queue.Millis
+	// Result is set by Get, for wire.JobSucceeded.
 	Result *logview.Delivery
+
+	// Topic and Subscription are the job's, as the lookup has read them.
+	Topic        *catalog.Map
+	Subscription *record.Subscription
+
+	// recorded is the record that says how the job has ended, if there is one. message is what the cursor says otherwise.
+	recorded entry
+	message  backlog.PendingMessage
 }
 
-// Get returns the state of a job, once it is no longer pending or the wait is over.
+// Get returns the state of a job with its result, once it is no longer pending or the wait is over.
 //
-// Errors: Conflict with CodeResultLookupDisabled; NotFound for the result topic, and with CodeMessageNotFound for an offset that
-// its segment has not reached; Invalid; Corrupt; Canceled; the stores'.
+// Errors: Conflict with CodeResultLookupDisabled; NotFound for the result topic, and with CodeMessageNotFound for an ID of which
+// nothing is known; Invalid; Corrupt; Canceled; the stores'.
 func (s *Service) Get(ctx context.Context, req Request) (Outcome, error) {
 	q, err := s.newQuery(req)
 	if err != nil {
 		return Outcome{}, err
 	}
-	wait := longpoll.NewTimer(ctx, s.Clock, s.Hub, req.Wait)
-	pause := firstSignalPause
-	for {
-		if q.results, err = s.Catalog.Open(ctx, req.ResultTopic); err != nil {
-			return Outcome{}, err
-		}
-		wait.Subscribe(q.results)
-		last := wait.Expired()
-		out, err := q.poll(ctx, wait.Signaled && !last)
-		if err != nil || out.State != wire.JobPending || last {
-			wait.Unsubscribe()
-			return out, err
-		}
-		if wait.Signaled {
-			wait.Pause(ctx, pause)
-			pause = min(2*pause, maxSignalPause)
-		}
-		wait.KeepPolling() // plain acks, purges and cancellations send no signal to the result topic
-		wait.Sleep(ctx, 0, pollWeight)
-		wait.Unsubscribe()
-		if err := meta.Canceled(ctx, "look up result"); err != nil {
-			return Outcome{}, err
-		}
+	if req.ResultTopic == "" && req.Wait == 0 {
+		return q.poll(ctx, false)
 	}
+	return q.await(ctx)
+}
+
+// GetJob is Get for a job of a job queue, without its result.
+//
+// Errors: Conflict with CodeNotJobQueue; NotFound for the topic; the others of Get.
+func (s *Service) GetJob(ctx context.Context, topic, id string, wait time.Duration) (Outcome, error) {
+	return s.Get(ctx, Request{Topic: topic, Subscription: wire.JobQueueSubscription, ID: id, Wait: wait})
+}
+
+// Resolve is GetJob for a caller that will change the job. A pending job has either Job or Delayed.
+//
+// Errors: those of GetJob; Unavailable while the transaction that moves the job is only partly visible.
+func (s *Service) Resolve(ctx context.Context, topic, id string) (Outcome, error) {
+	out, err := s.GetJob(ctx, topic, id, 0)
+	if err == nil && out.State == wire.JobPending && out.Job == (queue.MessageID{}) && out.Delayed == (queue.DelayedID{}) {
+		return Outcome{}, &queue.Error{Op: "look up job", Subject: id, Kind: queue.KindUnavailable, Message: "the job is being moved; try again"}
+	}
+	return out, err
 }
 
 func (s *Service) newQuery(req Request) (*query, error) {
@@ -132,54 +144,56 @@ func (s *Service) newQuery(req Request) (*query, error) {
 	return nil, queue.Invalid("id", nil, "is neither a message id nor a delayed message id; use the id that the send returned")
 }
 
-// openSubscription reads the job's subscription, bypassing the cache, because a seek makes its finished jobs pending again.
-func (q *query) openSubscription(ctx context.Context) (err error) {
-	q.topic, q.sub, err = q.Views.ReloadSubscription(ctx, q.req.Topic, q.req.Subscription)
-	if err != nil {
-		return hideSubscription(err)
-	}
-	if q.sub.ResultLookup == 0 {
-		return errDisabled()
-	}
-	bound, err := q.Catalog.OpenReference(ctx, q.topic, q.sub, record.RoleResult)
-	if err != nil {
-		return hideSubscription(err)
-	}
-	if bound.ID() == q.results.ID() {
-		return nil
-	}
-	// One of the cached maps may be from before a rename, or before the topic was created again.
-	if q.results, err = q.Catalog.Reload(ctx, q.req.ResultTopic); err != nil {
-		return err
-	}
-	if bound, err = q.Catalog.ReloadReference(ctx, q.sub, record.RoleResult); err != nil {
-		return hideSubscription(err)
-	}
-	if bound.ID() != q.results.ID() || !q.sub.ResultBinding.Scope.Connects(q.topic.Name, bound.Name) {
-		return errDisabled()
-	}
-	return nil
-}
-
-// hideSubscription replaces an error that would describe a topic or subscription on which the caller may have no right.
-func hideSubscription(err error) error {
-	if queue.Is(err, queue.KindNotFound) || queue.Is(err, queue.KindCorrupt) {
-		return errDisabled()
-	}
-	if queue.Retryable(err) { // its subject may be a key with the topic's ID
-		return &queue.Error{Op: "look up result", Kind: queue.KindOf(err), Message: "the subscription could not be read; try again"}
-	}
-	return err
-}
-
-func errDisabled() error {
-	return &queue.Error{
-		Op: "look up result", Kind: queue.KindConflict, Code: queue.CodeResultLookupDisabled,
-		Message: "the subscription does not exist, has no result_lookup, or does not send its results to this topic",
+// await polls until the job has ended or the wait is over.
+func (q *query) await(ctx context.Context) (Outcome, error) {
+	wait := longpoll.NewTimer(ctx, q.Clock, q.Hub, q.req.Wait)
+	pause := firstSignalPause
+	for {
+		signals, err := q.openSignals(ctx)
+		if err != nil {
+			return Outcome{}, err
+		}
+		wait.Subscribe(signals)
+		last := wait.Expired()
+		out, err := q.poll(ctx, wait.Signaled && !last)
+		if err != nil || out.State != wire.JobPending || last {
+			wait.Unsubscribe()
+			return out, err
+		}
+		if wait.Signaled {
+			wait.Pause(ctx, pause)
+			pause = min(2*pause, maxSignalPause)
+		}
+		wait.KeepPolling() // not every end of a job sends a signal to the result topic
+		wait.Sleep(ctx, 0, pollWeight)
+		wait.Unsubscribe()
+		if err := meta.Canceled(ctx, "look up result"); err != nil {
+			return Outcome{}, err
+		}
 	}
 }
 
-// Listener returns the store listener that wakes the waits for dead-lettered jobs. The append of a result does that by itself.
+// poll returns the job's current state. After a signal, which is usually for another job, it first reads only the index.
+func (q *query) poll(ctx context.Context, signaled bool) (Outcome, error) {
+	if signaled && q.Clock.Millis().Sub(q.statusAt) < statusInterval {
+		index, err := q.readIndex(ctx)
+		if err != nil || index.rec == nil {
+			return Outcome{State: wire.JobPending}, err
+		}
+	}
+	barrier := q.Meta.Barrier()
+	q.statusAt = q.Clock.Millis()
+	if err := q.open(ctx); err != nil {
+		return Outcome{}, err
+	}
+	out, err := q.follow(ctx)
+	if err != nil || out.State == wire.JobPending {
+		return out, err
+	}
+	return out, barrier.Wait(ctx)
+}
+
+// Listener returns the store listener that wakes the waits for jobs that end without a result. The append of a result does that by itself.
 func Listener(hub *notify.Hub) meta.Listener {
 	return meta.Listener{AfterWrite: func(_ context.Context, w meta.Write) {
 		if !w.MayHaveCommitted() {

@@ -1,7 +1,9 @@
 package lookup
 
 import (
+	"cmp"
 	"context"
+	"errors"
 
 	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
@@ -13,179 +15,282 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// maxAttempts bounds how often one poll starts over because a record has changed. Each of a job's keys is written at most twice.
+// This file follows a job from the ID of its send to its current state.
+
+// maxAttempts bounds how often the read of one ID starts over because a record has changed. Each of its keys is written at most twice.
 const maxAttempts = 32
 
 // The details of finished jobs.
 const (
-	detailNoResult    = "the job was acknowledged without a result or was skipped, or its result_lookup time has passed"
-	detailNotStored   = "the job has expired or was removed from its topic, and has no result within the result_lookup time"
-	detailFiltered    = "the job is not for this subscription, because of its filter or a redrive"
-	detailLookupEnded = "the job's result_lookup time has passed"
-	detailResultGone  = "the job had a result, which has expired or was removed from the result topic"
-	detailOtherTopic  = "the job's result went to an earlier result topic"
-	detailExpired     = "the job expired while it was delayed"
-	detailNotDelayed  = "the delayed job was cancelled, replaced or purged, has expired, or became due too long ago or without result_lookup"
-	detailJobGone     = "the job was removed from its topic"
+	detailNoResult      = "the job was acknowledged without a result or was skipped, or its result_lookup time has passed"
+	detailNoRecord      = "the job was purged or skipped by a seek, or its result_lookup time has passed"
+	detailNotStored     = "the job has expired or was removed from its topic, and has no result within the result_lookup time"
+	detailFiltered      = "the job is not for this subscription, because of its filter or a redrive"
+	detailLookupEnded   = "the job's result_lookup time has passed"
+	detailResultGone    = "the job had a result, which has expired or was removed from the result topic"
+	detailOtherTopic    = "the job's result went to an earlier result topic"
+	detailExpired       = "the job expired while it was delayed"
+	detailDropped       = "the job has expired or was purged while it was delayed"
+	detailDelayedCancel = "the job was cancelled or replaced while it was delayed"
+	detailJobGone       = "the job was removed from its topic"
 )
 
-// query is one call of Get.
+// query is one lookup.
 type query struct {
 	*Service
 	req Request
-	// job is zero until the promotion of the job delayed has been found.
+	// job is the latest message of the job that has been found. It is zero until the job delayed has been promoted.
 	job     queue.MessageID
 	delayed queue.DelayedID
+	// forwarded is set once a record has led to job, which proves that the topic has had it.
+	forwarded bool
+	// delayedKey is nil until the key of the delayed job has been read.
+	delayedKey *string
 
+	// results is nil unless the request names it.
 	results, topic *catalog.Map
 	sub            *record.Subscription
 	// statusAt is when the subscription and the job's status were last read.
 	statusAt queue.Millis
 }
 
-// poll returns the job's current state. After a signal, which is usually for another job, it first reads only the index.
-func (q *query) poll(ctx context.Context, signaled bool) (out Outcome, _ error) {
-	if signaled && q.Clock.Millis().Sub(q.statusAt) < statusInterval {
-		index, err := q.readIndex(ctx)
-		if err != nil || index.found == nil {
-			return q.pending(), err
-		}
-	}
-	barrier := q.Meta.Barrier()
-	q.statusAt = q.Clock.Millis()
-	if err := q.openSubscription(ctx); err != nil {
-		return Outcome{}, err
-	}
-	err := meta.Retry(ctx, q.IDs, q.req.ID, maxAttempts, func() (err error) {
-		if !q.hasJobID() {
-			if out, err = q.followPromotion(ctx); err != nil || !q.hasJobID() {
-				return err
-			}
-		}
-		out, err = q.readOutcome(ctx)
-		return err
-	})
-	if err != nil || out.State == wire.JobPending {
-		return out, err
-	}
-	return out, barrier.Wait(ctx)
-}
-
 func (q *query) hasJobID() bool { return q.job.Segment != "" }
 
-func (q *query) pending() Outcome { return Outcome{State: wire.JobPending, Job: q.job} }
+// follow returns the job's state. Each of its steps either returns one, or advances q.job to a later message.
+func (q *query) follow(ctx context.Context) (out Outcome, _ error) {
+	for out.State == "" {
+		step := q.readDelayed
+		if q.hasJobID() {
+			step = q.readMessage
+		}
+		err := meta.Retry(ctx, q.IDs, q.req.ID, maxAttempts, func() (err error) {
+			out, err = step(ctx)
+			return err
+		})
+		if err != nil {
+			return Outcome{}, err
+		}
+	}
+	out.Topic, out.Subscription = q.topic, q.sub
+	return out, nil
+}
 
 func (q *query) finished(detail string) Outcome {
 	return Outcome{State: wire.JobFinished, Job: q.job, Detail: detail}
 }
 
-// followPromotion sets q.job if the delayed job has been promoted, and otherwise returns its state.
-func (q *query) followPromotion(ctx context.Context) (Outcome, error) {
-	// The redirect is part of the snapshot, because a partly visible edit makes the job appear to be gone.
-	index, err := q.readIndex(ctx, record.RedirectKey(q.topic.ID(), q.delayed))
+func (q *query) errUnknown() error {
+	return &queue.Error{
+		Op: "look up job", Subject: q.req.ID, Kind: queue.KindNotFound, Code: queue.CodeMessageNotFound,
+		Message: "nothing is known of a job with this ID: it belongs to another topic, such as a link's former target, or has ended too long ago",
+	}
+}
+
+// forward is the step to the message that a promotion or a redrive has appended.
+func (q *query) forward(ctx context.Context, to entry) (Outcome, error) {
+	id, found, err := q.messageOf(ctx, to)
 	switch {
 	case err != nil:
 		return Outcome{}, err
-	case index.found != nil && index.found.Outcome == record.JobsDeadLettered:
-		return Outcome{State: wire.JobDeadLettered}, nil
-	case index.found != nil:
-		var found bool
-		if q.job, found, err = q.messageOf(ctx, index); err != nil || found {
-			return Outcome{}, err
-		}
-		return q.notInLog(index.found, detailJobGone), nil
+	case found:
+		q.job, q.forwarded = id, true
+		return Outcome{}, nil
+	case q.mayBeCommitting(to.rec):
+		return Outcome{State: wire.JobPending, Phase: wire.PhaseQueued}, nil
 	}
-	switch loc, err := q.Delay.Locate(ctx, q.topic, q.delayed); {
-	case delay.IsGone(err):
-		return q.finished(detailNotDelayed), q.confirm(ctx, index)
-	case err != nil:
-		return Outcome{}, err
-	case loc.Expired(q.Clock.Millis()):
-		return q.finished(detailExpired), q.confirm(ctx, index)
-	}
-	return q.pending(), nil
+	return q.finished(detailJobGone), nil
 }
 
-// readOutcome returns the state of a job that has a message ID.
-func (q *query) readOutcome(ctx context.Context) (Outcome, error) {
+// mayBeCommitting reports whether a record is so recent that it may have become visible before the append in its transaction.
+func (q *query) mayBeCommitting(rec *record.JobIndex) bool {
+	return q.Clock.Millis().Sub(rec.Written) <= queue.CommitTimeout+queue.ClockSlack
+}
+
+// readDelayed is the step for a delayed ID.
+func (q *query) readDelayed(ctx context.Context) (Outcome, error) {
 	index, err := q.readIndex(ctx)
+	switch {
+	case err != nil:
+		return Outcome{}, err
+	case index.rec == nil:
+		return q.readDelayedEntry(ctx, index)
+	case index.rec.Outcome == record.JobsAppended:
+		return q.forward(ctx, index.entry)
+	case index.rec.Outcome == record.JobsDeadLettered:
+		return Outcome{State: wire.JobDeadLettered, JobDetails: record.JobDetails{Reason: delay.ReasonSealed}}, nil
+	case index.rec.Outcome == record.JobsDropped:
+		return q.finished(detailDropped), nil
+	case q.sub.JobQueue:
+		return Outcome{State: wire.JobCancelled, JobDetails: index.job.JobDetails}, nil
+	}
+	return q.finished(detailDelayedCancel), nil
+}
+
+// readDelayedEntry returns the state of a delayed job that has no record.
+func (q *query) readDelayedEntry(ctx context.Context, index *snapshot) (Outcome, error) {
+	loc, err := q.Delay.Locate(ctx, q.topic, q.delayed)
+	now := q.Clock.Millis()
+	switch {
+	case errors.Is(err, delay.ErrPurged):
+		return q.finished(detailDropped), q.confirm(ctx, index)
+	case delay.IsGone(err):
+		return Outcome{}, cmp.Or(q.confirm(ctx, index), q.errUnknown())
+	case err != nil:
+		return Outcome{}, err
+	case loc.Expired(now):
+		return q.finished(detailExpired), q.confirm(ctx, index)
+	}
+	if q.delayedKey == nil {
+		key, err := q.Delay.KeyOf(ctx, loc)
+		if err != nil {
+			return Outcome{}, err
+		}
+		q.delayedKey = &key
+	}
+	out := Outcome{State: wire.JobPending, Phase: wire.PhaseQueued, Delayed: q.delayed, JobDetails: record.JobDetails{Key: *q.delayedKey}}
+	if loc.Due() > now {
+		out.Phase, out.Due = wire.PhaseDelayed, loc.Due()
+	}
+	return out, nil
+}
+
+// readMessage is the step for a message ID.
+func (q *query) readMessage(ctx context.Context) (out Outcome, _ error) {
+	index, err := q.readJob(ctx)
+	switch {
+	case err != nil:
+		return Outcome{}, err
+	case index.marks.IsCancelled(q.job.Offset): // the marks outlast a seek and the lookup time
+		out = Outcome{State: wire.JobCancelled, Job: q.job, JobDetails: index.job.JobDetails}
+	case index.rec != nil && index.rec.Round == q.sub.ID:
+		out, err = q.outcomeIn(ctx, index)
+	default:
+		out, err = q.readCursor(ctx, index)
+	}
+	out.Progress = index.progress.ValueFor(q.sub, q.Clock.Millis())
+	return out, err
+}
+
+// readCursor is the step for a message that has no record in the current round.
+func (q *query) readCursor(ctx context.Context, index *snapshot) (Outcome, error) {
+	seg, err := q.findSegment(ctx)
 	if err != nil {
 		return Outcome{}, err
-	}
-	if index.found != nil && index.found.Round == q.sub.ID {
-		return q.outcomeIn(ctx, index)
 	}
 	status, err := q.Backlog.MessageStatusIn(ctx, q.topic, q.sub, q.job)
 	if err != nil {
 		return Outcome{}, err
 	}
-	detail := detailNoResult
-	switch status.State {
-	case backlog.MessageFinished:
-	case backlog.MessageNotStored:
-		detail = detailNotStored
-	case backlog.MessageFiltered:
-		detail = detailFiltered
-	default:
-		return q.pending(), nil
+	out := q.describe(status)
+	if out.State == wire.JobPending {
+		return out, nil
 	}
 	if err := q.confirm(ctx, index); err != nil {
 		return Outcome{}, err
 	}
-	if index.found == nil {
-		return q.finished(detail), nil
+	// A record from before a seek still applies unless the job has run again.
+	inRound := seg != nil && !q.sub.StartsAfter(seg) && q.job.Offset >= q.sub.Cut[seg.ID]
+	ranAgain := inRound && status.State == backlog.MessageFinished
+	switch {
+	case index.rec != nil && !ranAgain:
+		return q.outcomeIn(ctx, index)
+	case index.rec == nil && index.wasRedriven() && (!ranAgain || index.redrive.rec.Round == q.sub.ID):
+		return q.forward(ctx, index.redrive)
+	case seg == nil && !q.forwarded:
+		return Outcome{}, q.errUnknown()
 	}
-	// The record is from before a seek. It still applies unless the job has run again.
-	if ranAgain, err := q.isInRound(ctx); err != nil || ranAgain && status.State == backlog.MessageFinished {
-		return q.finished(detail), err
-	}
-	return q.outcomeIn(ctx, index)
+	return out, nil
 }
 
-// isInRound reports whether the job is at or after the position of the subscription's latest seek.
-func (q *query) isInRound(ctx context.Context) (bool, error) {
+// findSegment returns the segment of q.job, or nil. A promotion or a redrive may have led to one that is newer than q.topic.
+func (q *query) findSegment(ctx context.Context) (*record.Segment, error) {
 	seg, err := q.topic.Find(ctx, q.job.Segment)
-	return seg != nil && !q.sub.StartsAfter(seg) && q.job.Offset >= q.sub.Cut[seg.ID], err
+	if seg != nil || err != nil || !q.forwarded {
+		return seg, err
+	}
+	m, err := q.Catalog.OpenIDFor(ctx, q.topic, q.sub.Name)
+	if err != nil {
+		return nil, err
+	}
+	q.topic = m
+	return m.Find(ctx, q.job.Segment)
 }
 
-// outcomeIn returns the outcome that the job's record describes.
+// describe returns the state of a job as its cursor and its message show it.
+func (q *query) describe(msg backlog.PendingMessage) Outcome {
+	out := Outcome{
+		State: wire.JobPending, Job: q.job, JobDetails: record.JobDetails{Key: string(msg.Key), Attempts: msg.Attempts, Reason: msg.Reason}, message: msg,
+	}
+	switch msg.State {
+	case backlog.PendingReady:
+		out.Phase = wire.PhaseQueued
+	case backlog.PendingInFlight:
+		out.Phase = wire.PhaseRunning
+	case backlog.PendingWaiting:
+		switch {
+		case msg.Attempts > 0:
+			out.Phase, out.Due = wire.PhaseRetrying, msg.NextAttempt
+		case msg.NextAttempt > q.Clock.Millis(): // it was postponed, which is no failure
+			out.Phase, out.Due = wire.PhaseDelayed, msg.NextAttempt
+		default:
+			out.Phase = wire.PhaseQueued
+		}
+	case backlog.MessageFinished:
+		out.State, out.Detail = wire.JobFinished, detailNoResult
+		if q.sub.JobQueue {
+			out.Detail = detailNoRecord
+		}
+	case backlog.MessageNotStored:
+		out.State, out.Detail = wire.JobFinished, detailNotStored
+	case backlog.MessageFiltered:
+		out.State, out.Detail = wire.JobFinished, detailFiltered
+	}
+	return out
+}
+
+// outcomeIn is the step for a message whose record says how it has ended.
 func (q *query) outcomeIn(ctx context.Context, index *snapshot) (Outcome, error) {
-	switch rec := index.found; {
+	out := Outcome{Job: q.job, JobDetails: index.job.JobDetails, recorded: index.entry}
+	switch rec := index.rec; {
+	case index.wasRedriven():
+		return q.forward(ctx, index.redrive)
 	case rec.Expires <= q.Clock.Millis(): // stores delete expired records late
 		return q.finished(detailLookupEnded), nil
 	case rec.Outcome == record.JobsDeadLettered:
-		return Outcome{State: wire.JobDeadLettered, Job: q.job}, nil
-	case rec.Destination != q.results.ID():
-		return q.finished(detailOtherTopic), nil
+		out.State = wire.JobDeadLettered
+	case rec.Outcome == record.JobsCancelled:
+		out.State = wire.JobCancelled
+	case rec.Outcome == record.JobsAcknowledged:
+		out.State = wire.JobFinished
+	case q.results == nil:
+		out.State = wire.JobSucceeded
+	default:
+		return q.withResult(ctx, out)
 	}
-	id, found, err := q.messageOf(ctx, index)
-	if err != nil || !found {
-		return q.notInLog(index.found, detailResultGone), err
+	return out, nil
+}
+
+// withResult completes the outcome of a job that has had a result.
+func (q *query) withResult(ctx context.Context, out Outcome) (Outcome, error) {
+	out.State, out.Detail = wire.JobFinished, detailResultGone
+	if out.recorded.rec.Destination != q.results.ID() {
+		out.Detail = detailOtherTopic
+		return out, nil
+	}
+	id, found, err := q.messageOf(ctx, out.recorded)
+	if !found {
+		if q.mayBeCommitting(out.recorded.rec) {
+			out.State, out.Phase, out.Detail = wire.JobPending, wire.PhaseRunning, ""
+		}
+		return out, err
 	}
 	result, err := q.readResult(ctx, id)
 	// A restore that has split a transaction can give the offset to another result.
-	if queue.CodeOf(err) == queue.CodeMessageNotFound || err == nil && result.Source.Ref.ID != index.job.Ref.ID {
-		return q.finished(detailResultGone), nil
+	if queue.CodeOf(err) == queue.CodeMessageNotFound || err == nil && result.Source.Ref.ID != out.recorded.job.Ref.ID {
+		return out, nil
 	}
-	return Outcome{State: wire.JobSucceeded, Job: q.job, Result: result}, err
-}
-
-// messageOf returns the ID of the message that the job's record leads to.
-func (q *query) messageOf(ctx context.Context, index *snapshot) (_ queue.MessageID, found bool, _ error) {
-	offset, found, err := q.Views.Log.OffsetOf(ctx, index.found, index.job)
-	if !found {
-		return queue.MessageID{}, false, err
-	}
-	return queue.MessageID{Segment: index.job.Ref.Segment, Offset: offset}, true, nil
-}
-
-// notInLog returns the state of a job whose record has no offsets, and names a ref that its segment does not have. The record
-// may have become visible before the append in its transaction, so a recent one proves nothing.
-func (q *query) notInLog(rec *record.JobIndex, detail string) Outcome {
-	if q.Clock.Millis().Sub(rec.Written) <= queue.CommitTimeout+queue.ClockSlack {
-		return q.pending()
-	}
-	return q.finished(detail)
+	out.State, out.Detail, out.Result = wire.JobSucceeded, "", result
+	return out, err
 }
 
 // readResult reads a message of the result topic. If it comes by reference, its URL shows no other result of its batch.
@@ -199,56 +304,4 @@ func (q *query) readResult(ctx context.Context, id queue.MessageID) (*logview.De
 	}
 	run := &logview.Run{Segment: id.Segment, Loc: d.Source, OffsetRange: record.OffsetRange{Lo: id.Offset, Hi: id.Offset + 1}}
 	return q.Views.Presign(ctx, run, true)
-}
-
-// snapshot is what one read has found under the keys that the job's record can have.
-type snapshot struct {
-	// found is the job's newest record, or nil. job is its entry there.
-	found *record.JobIndex
-	job   record.IndexedJob
-	// unchanged holds as long as none of the keys has been written.
-	unchanged []meta.Op
-}
-
-// readIndex reads the result index, or the promotion index while the job has no message ID, together with more keys.
-func (q *query) readIndex(ctx context.Context, more ...meta.Key) (*snapshot, error) {
-	id, position := record.ResultIndexID(q.sub, q.job.Segment), uint64(q.job.Offset)
-	if !q.hasJobID() {
-		id, position = record.PromotionIndexID(q.topic.ID(), q.delayed), uint64(q.delayed.Index)
-	}
-	keys := append(id.Keys(position), more...)
-	items, err := q.Meta.GetAll(ctx, keys)
-	if err != nil {
-		return nil, err
-	}
-	s := &snapshot{}
-	for i, item := range items {
-		s.unchanged = append(s.unchanged, meta.Check{Key: keys[i], If: meta.AtOrAbsent(item.Version), Kind: record.KindAt(keys[i])})
-		rec, ok := item.Record.(*record.JobIndex)
-		if !ok || s.found != nil && !q.isNewer(rec, s.found) {
-			continue
-		}
-		if job, has := rec.Find(position); has {
-			s.found, s.job = rec, job
-		}
-	}
-	return s, nil
-}
-
-// isNewer compares two records of the job, which has run again after a seek. The current round wins whatever the clocks say.
-func (q *query) isNewer(a, b *record.JobIndex) bool {
-	if current := a.Round == q.sub.ID; current != (b.Round == q.sub.ID) {
-		return current
-	}
-	return a.Written > b.Written
-}
-
-// confirm fails with an error that meta.Retry retries, unless the snapshot is still current. It is a transaction, so unlike a read
-// it cannot miss a record of another transaction that has already shown the job as finished.
-func (q *query) confirm(ctx context.Context, s *snapshot) error {
-	_, err := q.Meta.Transact(ctx, s.unchanged)
-	if queue.Is(err, queue.KindOutcomeUnknown) {
-		return meta.ErrStale
-	}
-	return err
 }

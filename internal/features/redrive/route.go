@@ -20,6 +20,17 @@ type origin struct {
 	segment             queue.SegmentID
 }
 
+// originOf also returns the ID that the dead letter had there. It is zero for a delayed message, whose ID names no segment.
+func originOf(msg *reroute.Candidate) (from origin, id queue.MessageID) {
+	from.topic, _ = msg.Labels.Get(queue.HeaderDeadSourceTopic)
+	from.subscription, _ = msg.Labels.Get(queue.HeaderDeadSubscription)
+	text, _ := msg.Labels.Get(queue.HeaderDeadSourceID)
+	if parsed, err := queue.ParseMessageID(text); err == nil {
+		id, from.segment = parsed, parsed.Segment
+	}
+	return from, id
+}
+
 // routeCache holds what a job has learned about destinations.
 type routeCache struct {
 	// origins holds the topics that the dead letters of each origin may have come from.
@@ -60,6 +71,9 @@ func (j *job) route(ctx context.Context, r *record.Redrive, msg *reroute.Candida
 		}
 	}
 	if err == nil && to.Topic != nil {
+		to.Continues, err = j.continuedJob(ctx, msg, to)
+	}
+	if err == nil && to.Topic != nil {
 		err = checkRecipients(ctx, msg, to)
 	}
 	if cause, skipped := errors.AsType[*permanentError](err); skipped {
@@ -72,13 +86,7 @@ func (j *job) route(ctx context.Context, r *record.Redrive, msg *reroute.Candida
 // routeToOrigin returns the subscription in which a message failed, or an error that explains why the message cannot go
 // back there.
 func (j *job) routeToOrigin(ctx context.Context, msg *reroute.Candidate) (to reroute.Destination, err error) {
-	var from origin
-	from.topic, _ = msg.Labels.Get(queue.HeaderDeadSourceTopic)
-	from.subscription, _ = msg.Labels.Get(queue.HeaderDeadSubscription)
-	text, _ := msg.Labels.Get(queue.HeaderDeadSourceID)
-	if id, err := queue.ParseMessageID(text); err == nil { // the ID of a delayed message names no segment
-		from.segment = id.Segment
-	}
+	from, _ := originOf(msg)
 	if named := validTopicName(from.topic) && queue.ValidateSubscriptionName("", from.subscription) == nil; !named {
 		return to, j.noOrigin()
 	}

@@ -3,7 +3,7 @@
 //
 // A redrive makes one pass over the messages that a subscription of the dead-letter topic had not finished when the
 // redrive started, or when a dry run counted them (limit.go). It works segment by segment, predecessors first, in steps of one transaction each. A redrive with IDs
-// visits only those messages. The package also lists the dead letters that a redrive would examine.
+// visits only those messages. The package also lists the dead letters that a redrive would examine, and retries single jobs of job queues.
 //
 // Invariants:
 //   - A step atomically appends its messages to their destination, acknowledges them in the source subscription and
@@ -30,6 +30,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/features/logread"
+	"github.com/spillway-mq/spillway/internal/features/lookup"
 	"github.com/spillway-mq/spillway/internal/features/reroute"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -47,6 +48,7 @@ type Deps struct {
 	Topics  *topics.Service
 	LogRead *logread.Service
 	Backlog *backlog.Service
+	Lookup  *lookup.Service
 	Reroute *reroute.Service
 	IDs     *queue.IDs
 	Clock   queue.Clock
@@ -137,8 +139,7 @@ func (s *Service) plan(ctx context.Context, topic string, cfg record.RedriveConf
 		err = applyLimit(r, sub, upTo)
 	}
 	if err == nil && sub == nil {
-		start := topics.Start{Kind: topics.StartEarliest}
-		sub, _, err = s.Topics.CreateSubscription(ctx, m.Name, DefaultSubscription, topics.SubscriptionConfig{}, start)
+		sub, err = s.createDefaultSubscription(ctx, m)
 	}
 	if err != nil {
 		return nil, err
@@ -163,6 +164,11 @@ func (s *Service) plan(ctx context.Context, topic string, cfg record.RedriveConf
 		}
 	}
 	return r, nil
+}
+
+func (s *Service) createDefaultSubscription(ctx context.Context, m *catalog.Map) (*record.Subscription, error) {
+	sub, _, err := s.Topics.CreateSubscription(ctx, m.Name, DefaultSubscription, topics.SubscriptionConfig{}, topics.Start{Kind: topics.StartEarliest})
+	return sub, err
 }
 
 // newRecord validates the config, and returns the topic and a record that has no source subscription yet.

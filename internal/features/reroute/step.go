@@ -23,6 +23,8 @@ const (
 	MaxMessages = move.MaxMessages
 	// maxExamined limits the messages that one Step examines, and the leaves that it looks up.
 	maxExamined = 256
+	// maxContinued limits the messages of one Step that continue a job. Each can take four ops.
+	maxContinued = meta.MaxTransactOps/4 - 2
 )
 
 // Request asks to move messages that a subscription could claim to other topics. Redrives use it.
@@ -47,6 +49,8 @@ type Request struct {
 type Destination struct {
 	Topic        *catalog.Map
 	Subscription string
+	// Continues is as in move.Message.
+	Continues *move.FailedJob
 	// Discard, instead of a Topic, finishes the message without appending it anywhere.
 	Discard bool
 }
@@ -81,7 +85,7 @@ func (c *Candidate) HeadersAt(ctx context.Context, to Destination) (_ batch.Head
 	if entries == nil {
 		return nil, false, err
 	}
-	msg.Redriven, msg.TargetSubscription = true, to.Subscription
+	msg.Redriven, msg.TargetSubscription, msg.Continues = true, to.Subscription, to.Continues
 	labels := msg.RefHeaders(move.Source{Map: t.req.Topic, Subscription: t.req.Subscription, Segment: t.req.Segment}, t.view.Now)
 	return entries[0].Headers.Merge(labels.Map()), true, nil
 }
@@ -103,10 +107,10 @@ type Step struct {
 	req  Request
 	view *logview.View
 	// cur is the record that update changes.
-	cur      *record.Cursor
-	update   record.ClaimUpdate
-	byTopic  []*topicMessages
-	examined int
+	cur                 *record.Cursor
+	update              record.ClaimUpdate
+	byTopic             []*topicMessages
+	examined, continued int
 	// gradual is set if the cursor has no capacity for more unreached ranges. The step then starts at the first
 	// unreached message, and the messages that stay count as blocked, so that splits move them to chains.
 	gradual bool
@@ -263,7 +267,7 @@ func (t *Step) routeRange(ctx context.Context, sel *cursors.Selection, r record.
 	sel.Discarded = append(sel.Discarded, found.Discarded...)
 	msgs := move.Selected(found, 0, "")
 	for i, msg := range msgs {
-		if t.Moved == t.req.Limit {
+		if t.Moved == t.req.Limit || t.continued == maxContinued {
 			t.Next = msg.Offset
 			break
 		}
@@ -315,7 +319,10 @@ func (t *Step) add(msg move.Message, to Destination) {
 	if i < 0 {
 		i, t.byTopic = len(t.byTopic), append(t.byTopic, &topicMessages{to: to.Topic})
 	}
-	msg.Redriven, msg.TargetSubscription = true, to.Subscription
+	if to.Continues != nil && !t.req.DryRun {
+		t.continued++
+	}
+	msg.Redriven, msg.TargetSubscription, msg.Continues = true, to.Subscription, to.Continues
 	t.byTopic[i].msgs = append(t.byTopic[i].msgs, msg)
 }
 
@@ -334,12 +341,15 @@ func (t *Step) prefetch(ctx context.Context, msgs []move.Message) {
 	parallel.For(len(refs), func(i int) { _, _, _ = t.s.Log.Index(ctx, refs[i]) })
 }
 
-// Commit writes the step and guard in one transaction. It makes one attempt. After any error, including an unknown
-// outcome, the caller must plan again, and must learn from guard's record whether this attempt took effect.
-func (t *Step) Commit(ctx context.Context, guard meta.Op) error {
+// Commit writes the step and at most one guard in one transaction. It makes one attempt. After any error, including an unknown
+// outcome, the caller must plan again, and must learn whether this attempt took effect from the guard's record, or from that
+// of a job that it continues.
+func (t *Step) Commit(ctx context.Context, guard ...meta.Op) (err error) {
 	s, u := t.s, t.update
 	if u.From == u.To && len(u.Drop)+len(u.DropRetries) == 0 {
-		_, err := s.Meta.Apply(ctx, guard)
+		if len(guard) > 0 {
+			_, err = s.Meta.Apply(ctx, guard[0])
+		}
 		return err
 	}
 	from := move.Source{Map: t.req.Topic, Subscription: t.req.Subscription, Segment: t.req.Segment, Cursor: u.Target(), View: t.view}
@@ -347,20 +357,24 @@ func (t *Step) Commit(ctx context.Context, guard meta.Op) error {
 	var msgs []move.Message
 	for _, group := range t.byTopic {
 		t.prefetch(ctx, group.msgs)
-		groupAppends, groupKeep, err := s.Mover.Ops(ctx, from, group.msgs, group.to, s.Clock.Millis())
+		at := s.Clock.Millis()
+		groupAppends, groupKeep, err := s.Mover.Ops(ctx, from, group.msgs, group.to, at)
 		if err != nil {
 			return err
 		}
+		guard = slices.Concat(guard, s.Mover.IndexRedrives(group.msgs, group.to, at))
 		appends, keepBytes, msgs = append(appends, groupAppends...), append(keepBytes, groupKeep...), append(msgs, group.msgs...)
 	}
 	commit := func(update []meta.Op) (meta.Result, error) {
-		ops := slices.Concat([]meta.Op{guard}, update, appends, keepBytes)
-		results, outcome, err := s.Log.Transact(ctx, append(ops, move.OwnershipChecks(msgs, ops)...))
+		ops := slices.Concat(guard, update, appends, keepBytes)
+		ops = append(ops, move.OwnershipChecks(msgs, ops)...)
+		results, outcome, err := s.Log.Transact(ctx, ops)
 		if err == nil {
+			s.Log.LocateJobs(ctx, ops, results)
 			s.Finished(from.Subscription, t.Moved, 0)
-			return results[1], nil
+			return results[len(guard)], nil
 		}
-		if failed, _ := meta.AsConditionFailed(err); outcome == segment.Conflict && failed.Index > len(update) {
+		if failed, _ := meta.AsConditionFailed(err); outcome == segment.Conflict && failed.Index >= len(guard)+len(update) {
 			err = s.Mover.ForgetLocations(from, msgs, failed)
 		}
 		return meta.Result{}, err

@@ -190,7 +190,7 @@ func (a *ack) readJobs(ctx context.Context, entries []*entry) {
 		return
 	}
 	for i, job := range a.consumer.Views.NewLocator(view).ReadMetadata(ctx, ids) {
-		unknown[i].Job, unknown[i].err = &Job{Key: job.Key, Hops: HopsOf(job.Headers)}, job.Err
+		unknown[i].Job, unknown[i].err = NewJob(job.Key, job.Headers), job.Err
 	}
 }
 

@@ -41,6 +41,7 @@ func newCommitter(s *Service, entries []*entry) *committer {
 
 // Supply implements consume.Supplier.
 func (c *committer) Supply(ctx context.Context, t *consume.Transaction) error {
+	t.Indexed = true
 	t.Commit = func(ack []meta.Op) ([]meta.Result, error) {
 		results, err := c.commit(ctx, t, ack)
 		if failed, ok := meta.AsConditionFailed(err); ok && failed.Key != t.Record { // the worker should repeat its ack
@@ -102,14 +103,32 @@ func (c *committer) batchOf(ctx context.Context, target *catalog.Map, t *consume
 	if b := c.takeUncommitted(target, entries); b != nil {
 		return b, nil
 	}
+	jobs, err := indexedJobs(ctx, t, entries)
+	if err != nil {
+		return nil, err
+	}
 	prepared, err := c.prepare(ctx, target, t.Subscription, entries)
 	if err != nil {
 		return nil, err
 	}
 	// The work is done already, and the ack frees the job's space.
 	prepared.Copies, prepared.DeadLetters = true, true
-	prepared.IndexResults(t.Subscription, t.Segment, t.Offsets)
+	prepared.IndexResults(t.Subscription, t.Segment, jobs)
 	return &resultBatch{entries: entries, prepared: prepared}, nil
+}
+
+// indexedJobs describes the job of each entry for lookups. It returns nil if the subscription has none.
+func indexedJobs(ctx context.Context, t *consume.Transaction, entries []*entry) ([]record.IndexedJob, error) {
+	if t.Subscription.ResultLookup == 0 {
+		return nil, nil
+	}
+	attempts, err := t.Attempts(ctx)
+	jobs := make([]record.IndexedJob, len(entries))
+	for i, e := range entries {
+		offset := e.Receipt.Lo
+		jobs[i] = record.IndexedJob{Position: uint64(offset), JobDetails: record.JobDetails{Key: string(e.Job.Key), Attempts: attempts[offset]}}
+	}
+	return jobs, err
 }
 
 func (c *committer) takeUncommitted(target *catalog.Map, entries []*entry) *resultBatch {

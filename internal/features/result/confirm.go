@@ -110,7 +110,7 @@ func (a *ack) judge(ctx context.Context, jobs []*endedJob) error {
 		if j.verdict != unknown || !a.sub.DeadLetters() {
 			continue
 		}
-		out, err := a.Backlog.MessageOutcome(ctx, a.source.Name, a.sub.Name, backlog.PendingMessage{ID: j.JobID(), Visible: j.created})
+		out, err := a.Backlog.InferOutcome(ctx, a.source, a.sub, backlog.PendingMessage{ID: j.JobID(), Visible: j.created})
 		if err != nil {
 			return err
 		}

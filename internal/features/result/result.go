@@ -69,6 +69,14 @@ type Job struct {
 	Key []byte
 	// Hops is the job's own count, as HopsOf returns it. The result has one more.
 	Hops int
+	// FirstID is the job's queue.HeaderJobID, if it was redriven.
+	FirstID string
+}
+
+// NewJob returns what the result of a message inherits.
+func NewJob(key []byte, headers batch.Headers) *Job {
+	first, _ := headers.Get(queue.HeaderJobID)
+	return &Job{Key: key, Hops: HopsOf(headers), FirstID: first}
 }
 
 // HopsOf returns the hop count in a message's headers. An invalid number counts as 0.
@@ -95,6 +103,9 @@ func (r *Result) message(source *catalog.Map, sub *record.Subscription) produce.
 	headers[queue.HeaderResultSubscription] = sub.Name
 	headers[queue.HeaderResultSourceID] = r.JobID().String()
 	headers[queue.HeaderHops] = strconv.Itoa(r.Job.Hops + 1)
+	if r.Job.FirstID != "" {
+		headers[queue.HeaderJobID] = r.Job.FirstID
+	}
 	return produce.Message{Key: r.Job.Key, Body: r.Body, Headers: headers}
 }
 

@@ -3,12 +3,11 @@ package rest
 import (
 	"net/http"
 
-	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 func (s *server) getMessageStatus(c *requestContext) error {
-	m, err := s.sys.Backlog.MessageStatus(c.Context(), c.topic, c.subscription, c.message)
+	m, err := s.sys.Lookup.MessageStatus(c.Context(), c.topic, c.subscription, c.message)
 	if err != nil {
 		return err
 	}
@@ -16,18 +15,11 @@ func (s *server) getMessageStatus(c *requestContext) error {
 		ID: m.ID.String(), State: string(m.State), Attempts: m.Attempts,
 		ClaimExpiresAt: wire.Time(m.ClaimExpires), NextAttemptAt: wire.Time(m.NextAttempt),
 		InFlightFor: m.InFlightFor.Seconds(),
-		Consumer:    s.sys.Diagnose.ConsumersOf(c.Context(), c.topic, c.subscription, m).NameOf(m.Consumer),
+		Consumer:    s.sys.Diagnose.ConsumersOf(c.Context(), c.topic, c.subscription, m.PendingMessage).NameOf(m.Consumer),
+		Outcome:     m.Outcome.Kind, OutcomeDetail: m.Outcome.Detail,
 	}
-	if m.State == backlog.MessageFinished {
-		outcome, err := s.sys.Backlog.MessageOutcome(c.Context(), c.topic, c.subscription, m)
-		if err != nil {
-			return err
-		}
-		out.Outcome, out.OutcomeDetail = outcome.Kind, outcome.Detail
-		if dead := outcome.DeadLetter; dead != nil && c.visible().Covers(outcome.DeadLetterTopic) {
-			out.DeadLetter = &wire.DeadLetterLocation{Topic: outcome.DeadLetterTopic, ID: dead.ID.String(), MovedAt: wire.Time(dead.MovedAt)}
-			m.Reason = dead.Reason
-		}
+	if dead := m.Outcome.DeadLetter; dead != nil && c.visible().Covers(m.Outcome.DeadLetterTopic) {
+		out.DeadLetter = &wire.DeadLetterLocation{Topic: m.Outcome.DeadLetterTopic, ID: dead.ID.String(), MovedAt: wire.Time(dead.MovedAt)}
 	}
 	if c.mayReadMessages() {
 		out.Reason = m.Reason

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/core/logview"
 	"github.com/spillway-mq/spillway/internal/features/lookup"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -26,10 +27,10 @@ func (s *server) getResult(c *requestContext) error {
 	if err != nil {
 		return err
 	}
-	out := wire.JobResult{State: found.State, Detail: found.Detail}
-	if found.Job != (queue.MessageID{}) {
-		out.JobID = found.Job.String()
-	}
+	// The right on the result topic does not cover what a job's own topic holds. A gateway's policy cannot be seen, but that of a job
+	// queue's results is part of the queue's.
+	mayRead := c.token().has(c.query.text("topic"), httpapi.RightProduce, httpapi.RightConsume, httpapi.RightRead)
+	out := jobResultOf(found, mayRead && (found.Subscription.JobQueue || !s.sys.Lookup.Views.HiddenScopes))
 	if found.Result != nil {
 		messages, _, err := s.convertPage(c, []logview.Delivery{*found.Result})
 		if err != nil {
@@ -38,4 +39,37 @@ func (s *server) getResult(c *requestContext) error {
 		out.Result = &messages[0]
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
+}
+
+func (s *server) getJob(c *requestContext) error {
+	wait, err := c.query.seconds("wait", queue.MaxWait)
+	if err != nil {
+		return err
+	}
+	found, err := s.sys.Lookup.GetJob(c.Context(), c.topic, c.PathValue("id"), wait)
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, jobResultOf(found, true))
+}
+
+func (s *server) retryJob(c *requestContext) error {
+	retried, state, err := s.sys.Redrive.RetryJob(c.Context(), c.topic, c.PathValue("id"))
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, wire.RetryResult{Retried: retried, State: state})
+}
+
+// jobResultOf converts an outcome, except for its result. Without withContent, it omits the key, the reason and the progress.
+func jobResultOf(job lookup.Outcome, withContent bool) wire.JobResult {
+	out := wire.JobResult{State: job.State, Phase: job.Phase, Attempts: job.Attempts, DueAt: wire.Time(job.Due), Detail: job.Detail}
+	if job.Job != (queue.MessageID{}) {
+		out.JobID = job.Job.String()
+	}
+	if withContent {
+		out.Key, out.KeyBase64 = textOrBase64([]byte(job.Key))
+		out.Reason, out.Progress = job.Reason, job.Progress
+	}
+	return out
 }

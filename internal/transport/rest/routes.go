@@ -83,6 +83,9 @@ func endpoints() map[string]endpoint {
 		"getResult":   {handle: (*server).getResult},
 		"readRecords": {handle: (*server).readRecords},
 
+		"getJob":   {handle: (*server).getJob},
+		"retryJob": {handle: (*server).retryJob, audit: "job retried"},
+
 		"listDelayed":   {handle: (*server).listDelayed},
 		"getDelayed":    {handle: (*server).getDelayed},
 		"editDelayed":   {handle: withBody((*server).editDelayed), noBarrier: true, audit: "delayed message edited"},

@@ -2,10 +2,11 @@ package wire
 
 // MessageStatus says where one message stands in a subscription.
 type MessageStatus struct {
+	// ID is the message's current ID. It differs from that of the request if a subscription with lookups has had the message redriven.
 	ID string `json:"id"`
 	// State is PendingReady, PendingInFlight, PendingWaiting, MessageFinished, MessageFiltered or MessageNotStored.
 	State string `json:"state"`
-	// Attempts counts the deliveries of an unfinished message, including one that is in flight.
+	// Attempts counts the deliveries, including one that is in flight. Only a subscription with lookups knows those of a finished message.
 	Attempts uint32 `json:"attempts,omitempty"`
 	// Reason is why the last finished attempt failed. It is absent unless the caller may read messages.
 	Reason string `json:"reason,omitempty"`
@@ -40,6 +41,8 @@ const (
 	OutcomeAcknowledged = "acknowledged"
 	// OutcomeDeadLettered means that the message was moved to the dead-letter topic.
 	OutcomeDeadLettered = "dead_lettered"
+	// OutcomeCancelled means that the message is a cancelled job.
+	OutcomeCancelled = "cancelled"
 	// OutcomeUnknown means that the server can neither find a dead letter nor conclude that there was an ack.
 	OutcomeUnknown = "unknown"
 )

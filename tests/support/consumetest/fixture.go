@@ -551,6 +551,15 @@ func (f *Fixture) Backlog() *backlog.Service {
 	})
 }
 
+// MessageStatus returns what the cursor of a topic's subscription "sub" says about a message.
+func (f *Fixture) MessageStatus(topic string, id queue.MessageID) (backlog.PendingMessage, error) {
+	m, sub, err := f.Service.Views.ReloadSubscription(f.T.Context(), topic, "sub")
+	if err != nil {
+		return backlog.PendingMessage{}, err
+	}
+	return f.Backlog().MessageStatusIn(f.T.Context(), m, sub, id)
+}
+
 // Reroute returns the reroute.Service of the current process.
 func (f *Fixture) Reroute() *reroute.Service {
 	s := f.Service

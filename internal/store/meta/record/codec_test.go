@@ -216,6 +216,11 @@ func golden() map[string]meta.Item {
 			JobIndexID: record.PromotionIndexID(topID, queue.DelayedID{Visible: 4, Entry: "ent0000000000001"}),
 			Outcome:    record.JobsDeadLettered, Written: 6, Expires: 7, Runs: []record.JobRun{{Count: 2}},
 		}},
+		"job_index_redriven": {Version: 28, Record: &record.JobIndex{
+			JobIndexID: record.JobIndexID{Owner: string(topID) + "/workers/5", Subject: string(segID) + "/r"}, Pivot: 3, Round: subID,
+			Written: 6, Expires: 7, Committed: 5, Failed: 4,
+			Refs: []record.IndexedRef{{Segment: segID, ID: record.RefID{1}, Count: 1}}, Runs: []record.JobRun{{Position: 3, Count: 1}},
+		}},
 		"job_index_detailed": {Version: 28, Record: &record.JobIndex{
 			JobIndexID: record.JobIndexID{Owner: string(topID) + "/workers/5", Subject: string(segID)}, Pivot: 256, Round: subID, Destination: topID,
 			Outcome: record.JobsDeadLettered, DeadLetterTopic: topID, Written: 6, Expires: 7, Committed: 5,

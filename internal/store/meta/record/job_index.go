@@ -43,6 +43,8 @@ const (
 	JobsCancelled
 	// JobsAcknowledged means that the jobs have succeeded without a result. Only a job queue records that.
 	JobsAcknowledged
+	// JobsDropped means that delayed jobs have expired or were purged.
+	JobsDropped
 )
 
 // JobIndex says where one transaction has put some jobs. A result index leads from a job's offset to its outcome, and a redrive
@@ -61,6 +63,8 @@ type JobIndex struct {
 	Written, Expires queue.Millis
 	// Committed is the At of the transaction's appends.
 	Committed queue.Millis
+	// Failed is set in a redrive index: the Committed of the record whose dead letter was redriven.
+	Failed queue.Millis
 	// Located means that the offsets of Refs are set, which takes a second write.
 	Located bool
 	Refs    []IndexedRef
@@ -125,9 +129,14 @@ func ResultIndexID(sub *Subscription, segment queue.SegmentID) JobIndexID {
 	return JobIndexID{ResultIndexOwner(sub), string(segment)}
 }
 
-// RedriveIndexID returns the index of the redrives of a subscription's failed jobs in a segment. Each job has only one key.
+// RedriveIndexID returns the index of the redrives of a subscription's failed jobs in a segment.
 func RedriveIndexID(sub *Subscription, segment queue.SegmentID) JobIndexID {
 	return JobIndexID{ResultIndexOwner(sub), string(segment) + redriveSuffix}
+}
+
+// RedriveIndexKey returns the key of the record that leads from a failed job to its new message.
+func RedriveIndexKey(sub *Subscription, job queue.MessageID) meta.Key {
+	return RedriveIndexID(sub, job.Segment).key(uint64(job.Offset))
 }
 
 // PromotionIndexID returns the index of the delayed jobs whose IDs differ from id only in their Index.
@@ -402,9 +411,14 @@ const (
 	jobsAcknowledged
 	// jobsDetailed means that DeadLetterTopic and Details follow the runs.
 	jobsDetailed
+	jobsDropped
+	// jobsRedriven means that Failed ends the record.
+	jobsRedriven
 )
 
-var outcomeFlags = [...]uint64{JobsDeadLettered: jobsDeadLettered, JobsCancelled: jobsCancelled, JobsAcknowledged: jobsAcknowledged}
+var outcomeFlags = [...]uint64{
+	JobsDeadLettered: jobsDeadLettered, JobsCancelled: jobsCancelled, JobsAcknowledged: jobsAcknowledged, JobsDropped: jobsDropped,
+}
 
 func (x *JobIndex) code(c *coder) {
 	flags := outcomeFlags[x.Outcome]
@@ -414,9 +428,12 @@ func (x *JobIndex) code(c *coder) {
 	if x.Located {
 		flags |= jobsLocated
 	}
-	c.flags(&flags, jobsDetailed<<1-1)
+	if x.Failed != 0 {
+		flags |= jobsRedriven
+	}
+	c.flags(&flags, jobsRedriven<<1-1)
 	if c.reading {
-		outcome := slices.Index(outcomeFlags[:], flags&^(jobsLocated|jobsDetailed))
+		outcome := slices.Index(outcomeFlags[:], flags&^(jobsLocated|jobsDetailed|jobsRedriven))
 		if outcome < 0 {
 			c.fail(errOverflow)
 			return
@@ -453,6 +470,9 @@ func (x *JobIndex) code(c *coder) {
 			number(c, &d.Attempts)
 			text(c, &d.Reason)
 		})
+	}
+	if flags&jobsRedriven != 0 {
+		number(c, &x.Failed)
 	}
 	if c.reading && x.hasRefs() && slices.ContainsFunc(x.Runs, func(r JobRun) bool { return int(r.Ref) >= len(x.Refs) }) {
 		c.fail(errOverflow)

@@ -1,0 +1,100 @@
+package lookup
+
+import (
+	"context"
+
+	"github.com/spillway-mq/spillway/internal/admin/backlog"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file gives a lookup the form of a message's status.
+
+// MessageStatus says where a message stands in a subscription.
+type MessageStatus struct {
+	backlog.PendingMessage
+	// Outcome is set for backlog.MessageFinished.
+	Outcome backlog.Outcome
+}
+
+// MessageStatus returns the status of a message. If the subscription has lookups, it is that of a lookup, and so follows redrives.
+//
+// Errors: NotFound for the topic or the subscription, and with CodeMessageNotFound as for Get; Corrupt; the stores'.
+func (s *Service) MessageStatus(ctx context.Context, topic, subscription string, id queue.MessageID) (status MessageStatus, err error) {
+	q := &query{Service: s, req: Request{Topic: topic, Subscription: subscription, ID: id.String()}, job: id}
+	if err := q.reloadSubscription(ctx); err != nil {
+		return status, err
+	}
+	if q.sub.ResultLookup == 0 && !q.sub.JobQueue {
+		status.PendingMessage, err = s.Backlog.MessageStatusIn(ctx, q.topic, q.sub, id)
+	} else {
+		status, err = q.lookUpStatus(ctx)
+	}
+	if err == nil && status.State == backlog.MessageFinished && status.Outcome.Kind == "" {
+		status.Outcome, err = s.Backlog.InferOutcome(ctx, q.topic, q.sub, status.PendingMessage)
+		if dead := status.Outcome.DeadLetter; dead != nil {
+			status.Reason = dead.Reason
+		}
+	}
+	return status, err
+}
+
+// lookUpStatus leaves the outcome of a finished message empty if that can only be inferred.
+func (q *query) lookUpStatus(ctx context.Context) (status MessageStatus, _ error) {
+	out, err := q.follow(ctx)
+	if err != nil {
+		return status, err
+	}
+	status.PendingMessage = backlog.PendingMessage{ID: q.job, State: backlog.MessageFinished, Attempts: out.Attempts, Reason: out.Reason}
+	switch {
+	case out.State == wire.JobCancelled:
+		status.Outcome.Kind = wire.OutcomeCancelled
+	case out.State == wire.JobDeadLettered:
+		status.Outcome, err = q.deadLetterOutcome(ctx, out)
+	case out.recorded.rec != nil:
+		status.Outcome.Kind = wire.OutcomeAcknowledged
+	case out.State == wire.JobPending && out.message.State == "": // its redrive is still being committed
+		status.State = backlog.PendingReady
+	case out.message.State == "", out.message.State == backlog.MessageFinished && q.sub.JobQueue:
+		status.Outcome = backlog.Outcome{Kind: wire.OutcomeUnknown, Detail: out.Detail}
+	default:
+		status.PendingMessage = out.message
+	}
+	return status, err
+}
+
+func (q *query) deadLetterOutcome(ctx context.Context, job Outcome) (backlog.Outcome, error) {
+	out := backlog.Outcome{Kind: wire.OutcomeDeadLettered}
+	letter, found, err := q.FindDeadLetter(ctx, job)
+	if found {
+		out.DeadLetter, out.DeadLetterTopic = &backlog.DeadLetter{ID: letter.ID, MovedAt: letter.MovedAt, Reason: job.Reason}, letter.Topic.Name
+	}
+	return out, err
+}
+
+// DeadLetter is where a job went when it failed. It may have been removed from there.
+type DeadLetter struct {
+	Topic   *catalog.Map
+	ID      queue.MessageID
+	MovedAt queue.Millis
+}
+
+// FindDeadLetter returns the place of a job that a lookup has reported as dead-lettered. It finds none if that is no longer in the
+// subscription's dead-letter topic, or if the record predates format 11. Errors are those of the store.
+func (s *Service) FindDeadLetter(ctx context.Context, job Outcome) (_ DeadLetter, found bool, _ error) {
+	rec := job.recorded.rec
+	if rec == nil || rec.Outcome != record.JobsDeadLettered || rec.DeadLetterTopic == "" || !job.Subscription.DeadLetters() {
+		return DeadLetter{}, false, nil
+	}
+	dead, err := s.Catalog.DeadLetterTopic(ctx, job.Topic, job.Subscription)
+	if queue.Is(err, queue.KindNotFound) || queue.Is(err, queue.KindCorrupt) || err == nil && dead.ID() != rec.DeadLetterTopic {
+		return DeadLetter{}, false, nil
+	}
+	if err != nil {
+		return DeadLetter{}, false, err
+	}
+	id, found, err := s.messageOf(ctx, job.recorded)
+	return DeadLetter{Topic: dead, ID: id, MovedAt: rec.Committed}, found, err
+}

@@ -1,0 +1,51 @@
+package redrive
+
+import (
+	"context"
+	"errors"
+
+	"github.com/spillway-mq/spillway/internal/core/move"
+	"github.com/spillway-mq/spillway/internal/features/reroute"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// A dead letter that returns to a subscription with lookups continues its job (docs/internals/results.md#redrives).
+
+// continuedJob returns the job that a message continues at its destination, or nil.
+func (j *job) continuedJob(ctx context.Context, msg *reroute.Candidate, to reroute.Destination) (*move.FailedJob, error) {
+	from, id := originOf(msg)
+	sub := to.Topic.Subscriptions[from.subscription]
+	if sub == nil || sub.ResultLookup == 0 || id.Segment == "" || !validTopicName(from.topic) {
+		return nil, nil
+	}
+	if to.Subscription == "" { // the redrive names its topic, which may be the origin all the same
+		found, err := j.originTopic(ctx, from, msg.Visible)
+		if _, ambiguous := errors.AsType[*permanentError](err); ambiguous || err == nil && found.Topic != to.Topic.ID() {
+			return nil, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	failed := &move.FailedJob{Subscription: sub, ID: id, Version: meta.NewVersion(j.IDs)}
+	if !sub.JobQueue {
+		return failed, nil
+	}
+	version, redriven, err := j.readRedrive(ctx, failed, msg.Visible)
+	if redriven {
+		return nil, &permanentError{queue.CodeConflict, "the job has already been retried; discard its dead letter"}
+	}
+	failed.If = meta.AtOrAbsent(version)
+	return failed, err
+}
+
+// readRedrive returns the version of a job's record in the redrive index, and whether that covers its dead letter of the given time.
+func (s *Service) readRedrive(ctx context.Context, job *move.FailedJob, failedAt queue.Millis) (_ meta.Version, redriven bool, _ error) {
+	index, version, err := meta.Fetch[*record.JobIndex](ctx, s.Meta, record.RedriveIndexKey(job.Subscription, job.ID))
+	if queue.Is(err, queue.KindNotFound) {
+		return 0, false, nil
+	}
+	return version, err == nil && index.Failed >= failedAt, err
+}
