@@ -1,5 +1,7 @@
 // The claims that a consumer holds, and the requests that extend and settle them.
-import { isRetryable, type Results, SpillwayError, toError, TooLargeError } from "./errors.js";
+import { isRetryable, JobCancelledError, type Results, SpillwayError, toError, TooLargeError } from "./errors.js";
+import type { Features } from "./features.js";
+import { batches, JobWatch } from "./job-watch.js";
 import { Cancellation } from "./messages.js";
 import { REASON_INTERRUPTED, REASON_POSTPONED } from "./outcomes.js";
 import { type Json, sleep } from "./platform.js";
@@ -9,7 +11,6 @@ import { backoffDelay, retryBatch } from "./retry.js";
 import type { ClaimedEntry, Subscription } from "./subscription.js";
 import { traceSettle } from "./tracing.js";
 
-const MAX_RECEIPTS = 10_000;
 const MAX_PIGGYBACKED_ACKS = 100;
 /** How many milliseconds `flushAcksSoon` waits for more acks. */
 const ACK_LINGER = 20;
@@ -35,6 +36,7 @@ const BLOCKED_HINT =
 /** A claimed message. Its times are values of `performance.now()`. */
 export type Claim = {
   entry: ClaimedEntry;
+  features: Features;
   cancellation: Cancellation;
   /** When the message's time to live ends. */
   ttlEndsAt: number;
@@ -83,9 +85,9 @@ function withoutBlockedRetries({ results }: Results): Results {
   return { results: results.map(({ error }) => ({ error: error?.code === "result_topic_unavailable" ? { ...error, retryable: false } : error })) };
 }
 
-/** Splits items into the fewest requests. */
-function* batches<T>(items: T[]): Generator<T[]> {
-  for (let i = 0; i < items.length; i += MAX_RECEIPTS) yield items.slice(i, i + MAX_RECEIPTS);
+/** Returns the errors of an ack or a release. The job's cancel has ended its claim just as well, and is no failure of the worker. */
+function errorsOf({ results }: Results): (SpillwayError | undefined)[] {
+  return results.map(({ error }) => error && toError(error)).map((error) => (error instanceof JobCancelledError ? undefined : error));
 }
 
 /**
@@ -132,18 +134,19 @@ export class Claims {
   readonly #unsettled = new Set<string>();
   readonly #aborted = new AbortController();
 
-  constructor(readonly subscription: Subscription, readonly visibilityTimeout: number) {}
+  constructor(readonly subscription: Subscription, readonly visibilityTimeout: number, readonly watch = new JobWatch(subscription)) {}
 
   /** Holds the messages of a claim response. */
-  add(entries: ClaimedEntry[], waitEndsAt: number): Claim[] {
+  add(entries: ClaimedEntry[], features: Features, waitEndsAt: number): Claim[] {
     const now = performance.now();
     const expiresAt = now + 1000 * this.visibilityTimeout;
     // A response that arrives after the poll's wait was delayed, so its claims may be older than they seem.
     const extendAt = Math.min(now, waitEndsAt) + (1000 * this.visibilityTimeout) / 3;
     return entries.map((entry) => {
       const ttlEndsAt = now + remainingTtl(entry, this.visibilityTimeout);
-      const claim = { entry, cancellation: new Cancellation(), ttlEndsAt, extendAt, expiresAt, isExcused: false };
+      const claim = { entry, features, cancellation: new Cancellation(), ttlEndsAt, extendAt, expiresAt, isExcused: false };
       this.#held.add(claim);
+      this.watch.add(claim);
       return claim;
     });
   }
@@ -165,7 +168,7 @@ export class Claims {
     }
     this.#acksDueAt = Math.min(this.#acksDueAt, dueAt);
     if (claim.result) return;
-    this.#held.delete(claim);
+    this.#drop(claim);
     this.#acks.push(claim.entry.receipt);
   }
 
@@ -194,7 +197,7 @@ export class Claims {
 
   /** Acknowledges a message at once, and returns the error if that has not succeeded. */
   tryAck(claim: Claim): Promise<unknown> {
-    this.#held.delete(claim);
+    this.#drop(claim);
     return this.#track((signal) => this.#settleBatch("ack", [receiptOf(claim)], {}, signal, [claim]));
   }
 
@@ -226,7 +229,8 @@ export class Claims {
    * It then returns the error if the request has failed.
    */
   async postpone(claim: Claim, delay: number, hasFollowers: boolean): Promise<unknown> {
-    this.#held.delete(claim);
+    const progress = this.#letGo([claim]);
+    if (progress) await progress;
     if (delay === 0 || hasFollowers) return this.#sendPostponements([claim.entry.receipt], delay);
     this.#postponements.push({ receipt: claim.entry.receipt, delay });
     this.#postponementsDueAt = Math.min(this.#postponementsDueAt, performance.now() + POSTPONE_LINGER);
@@ -236,15 +240,13 @@ export class Claims {
 
   /** Releases a message that has failed, and returns the error if that has not succeeded. */
   tryRelease(claim: Claim, fields: ReleaseFields): Promise<unknown> {
-    this.#held.delete(claim);
-    return this.#settle("release", [claim.entry.receipt], fields);
+    return this.#settle("release", [claim.entry.receipt], fields, this.#letGo([claim]));
   }
 
   /** Releases messages without counting a delivery, and returns the first error if there is one. */
   releaseUnhandled(claims: Claim[], delay = 0): Promise<unknown> {
     const held = claims.filter((claim) => this.holds(claim));
-    for (const claim of held) this.#held.delete(claim);
-    return this.#settle("release", held.map(receiptOf), { delay, count_delivery: false });
+    return this.#settle("release", held.map(receiptOf), { delay, count_delivery: false }, this.#letGo(held));
   }
 
   /** Releases a message whose handler a stop has cancelled, without counting the delivery. */
@@ -267,7 +269,7 @@ export class Claims {
     for (const batch of batches(claims.filter((claim) => claim.isExcused !== isExcused))) {
       for (const claim of batch) claim.isExcused = undefined;
       try {
-        const { results } = await this.subscription.update("extend", batch.map(receiptOf), fields, { signal: this.#aborted.signal, timeout: MAX_TIMEOUT });
+        const { results } = await this.watch.extend(batch, fields, { signal: this.#aborted.signal, timeout: MAX_TIMEOUT });
         for (const [i, claim] of batch.entries()) if (!results[i]!.error?.retryable) claim.isExcused = isExcused;
       } catch (error) {
         if (!isRetryable(error)) for (const claim of batch) claim.isExcused = isExcused; // repeating it cannot help
@@ -327,10 +329,21 @@ export class Claims {
     while (this.#settling.size + this.#storing.size > 0) await Promise.all([...this.#settling.values(), ...this.#storing.values()]);
     this.abort();
     const count = this.#unsettled.size + this.#held.size;
-    this.#held.clear();
+    await this.#letGo([...this.#held]);
     if (count === 0) return;
     const message = `the consumer stopped before it could acknowledge or release ${count} message(s), whose claims are left to expire`;
     this.subscription.warn(toError({ code: "unsettled", message, details: { count } }));
+  }
+
+  #drop(claim: Claim): void {
+    this.#held.delete(claim);
+    this.watch.remove(claim);
+  }
+
+  /** Drops claims whose messages return. If it returns a promise, that is for their last progress, which needs the claims to be live. */
+  #letGo(claims: Claim[]): Promise<void> | undefined {
+    for (const claim of claims) this.#held.delete(claim);
+    return this.watch.finish(claims);
   }
 
   #rememberLateAck(claim: Claim): void {
@@ -363,9 +376,13 @@ export class Claims {
     return this.#settle("release", receipts, { reason: REASON_POSTPONED, delay, count_delivery: false });
   }
 
-  /** Acknowledges or releases messages, and returns the first error if there is one. */
-  async #settle(action: "ack" | "release", receipts: string[], fields: Json = {}): Promise<unknown> {
-    const requests = Array.from(batches(receipts), (batch) => this.#track((signal) => this.#settleBatch(action, batch, fields, signal)));
+  /** Acknowledges or releases messages once `progress` is sent, and returns the first error if there is one. */
+  async #settle(action: "ack" | "release", receipts: string[], fields: Json = {}, progress?: Promise<void>): Promise<unknown> {
+    const settle = async (batch: string[], signal: AbortSignal): Promise<unknown> => {
+      if (progress) await progress;
+      return this.#settleBatch(action, batch, fields, signal);
+    };
+    const requests = Array.from(batches(receipts), (batch) => this.#track((signal) => settle(batch, signal)));
     return (await Promise.all(requests)).find(Boolean);
   }
 
@@ -384,7 +401,7 @@ export class Claims {
       const endSpan = traceSettle(this.subscription, "ack", claims.length);
       try {
         const response = await this.#sendWithRetries("ack", claims.map(receiptOf), { results }, signal, claims);
-        const errors = response.results.map(({ error }) => error && toError(error));
+        const errors = errorsOf(response);
         endSpan?.(errors.find(Boolean));
         return errors;
       } catch (error) {
@@ -404,7 +421,7 @@ export class Claims {
     this.#lastResultError = error;
     // Only a stop ends the wait for the result topic, and the message is not at fault.
     if (isResultBlocked(error)) return { isStored: false, error: await this.releaseUnhandled([claim]) };
-    this.#held.delete(claim);
+    this.#drop(claim);
     if (error && this.#isStopping) this.#unsettled.add(receiptOf(claim));
     return { isStored: !error, error };
   }
@@ -414,8 +431,7 @@ export class Claims {
     let errors: unknown[];
     if (action === "ack") this.#acksInFlight++;
     try {
-      const { results } = await this.#sendWithRetries(action, receipts, fields, signal, claims);
-      errors = results.map(({ error }) => error && toError(error));
+      errors = errorsOf(await this.#sendWithRetries(action, receipts, fields, signal, claims));
     } catch (error) {
       errors = receipts.map(() => error);
     }
@@ -475,7 +491,7 @@ export class Claims {
     for (const claim of claims) claim.extendAt = sentAt + duration / 20; // the time of the next attempt if this one fails
     try {
       const fields = { visibility_timeout: this.visibilityTimeout };
-      const { results } = await this.subscription.update("extend", claims.map(receiptOf), fields, { signal, timeout });
+      const { results } = await this.watch.extend(claims, fields, { signal, timeout });
       for (const [i, claim] of claims.entries()) {
         const { error } = results[i]!;
         if (!error) {
@@ -485,7 +501,7 @@ export class Claims {
         } else if (error.retryable) {
           recordFailedExtension(claim);
         } else if (this.#storing.has(claim)) {
-          this.#held.delete(claim); // its ack has probably succeeded meanwhile, and otherwise reports the loss
+          this.#drop(claim); // its ack has probably succeeded meanwhile, and otherwise reports the loss
         } else if (this.holds(claim)) {
           this.#lose([claim], toError(error));
         }
@@ -505,7 +521,7 @@ export class Claims {
 
   #lose(claims: Claim[], error: SpillwayError): void {
     for (const claim of claims) {
-      this.#held.delete(claim);
+      this.#drop(claim);
       claim.cancellation.loseClaim(error);
     }
     this.subscription.warn(error);

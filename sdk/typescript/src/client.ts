@@ -3,7 +3,7 @@ import { change, isFixed, remove } from "./changes.js";
 import { type ClientOptions, Connection, withoutUserInfo } from "./connection.js";
 import { cancel, edit, replaceNamed, toDelayedMessage } from "./delayed.js";
 import type { DelayedEdit, DelayedEntry, DelayedMessage, EditResult, ReplaceOptions } from "./delayed.js";
-import { isRetryable, type Results, toError, unexpectedResponse } from "./errors.js";
+import { isRetryable, jobCancelled, JobCancelledError, type Results, toError, unexpectedResponse } from "./errors.js";
 import { TIMEOUT } from "./http.js";
 import { type Found, type JobQuery, type JobResult, LOOKUP_OPTIONS, type LookupOptions, Lookups } from "./lookup.js";
 import { WAIT_OPTIONS, waitForEnd, type WaitOptions } from "./lookup.js";
@@ -12,11 +12,13 @@ import { type Sent, validateOptions } from "./outgoing.js";
 import { truncateReason } from "./outcomes.js";
 import { type PeekOptions, peekQuery } from "./peek.js";
 import type { Json, Strings } from "./platform.js";
+import { encodeProgress } from "./progress.js";
 import { encodeResult, finishedJobPeriod, Result } from "./result.js";
 import { retry, retryBatch } from "./retry.js";
 import type * as api from "./schemas.js";
 import { type ReferenceOptions, submitReference, type UploadedObject } from "./sending.js";
 import { type Body, toSource } from "./sources.js";
+import { traceResult } from "./tracing.js";
 import { type PresignedUpload, UPLOAD_OPTIONS, UPLOAD_REQUEST, Uploader, type UploadOptions, type UploadRequest } from "./upload.js";
 import { BOOLEAN, encodeRequest, NAME, NUMBER, optional, type Rule, STRING, validate } from "./validate.js";
 
@@ -27,6 +29,7 @@ function pathPart(field: string, value: string): string {
 
 export const route = (topic: string): string => `/v1/topics/${pathPart("topic", topic)}`;
 export const subscriptionRoute = (topic: string, name: string): string => `${route(topic)}/subscriptions/${pathPart("subscription", name)}`;
+export const jobRoute = (queue: string, id: string): string => `${route(queue)}/jobs/${pathPart("id", id)}`;
 const linkRoute = (link: string): string => `/v1/links/${pathPart("link", link)}`;
 const scheduleRoute = (topic: string, name: string): string => `${route(topic)}/schedules/${pathPart("schedule", name)}`;
 const delayedRoute = (topic: string, id: string): string => `${route(topic)}/delayed/${pathPart("id", id)}`;
@@ -82,6 +85,8 @@ export class Client {
   readonly #connection: Connection;
   readonly #uploader: Uploader;
   readonly #lookups: Lookups;
+  /** The headers of the jobs that `readJob` has read, so that their results continue their traces. */
+  readonly #jobHeaders = new WeakMap<JobReference, Strings | undefined>();
 
   constructor(endpoint: string | readonly string[] = "http://127.0.0.1:8080", options: ClientOptions = {}) {
     validate({ endpoint }, { endpoint: ENDPOINT });
@@ -388,6 +393,7 @@ export class Client {
     const subscriptionPath = jobPath(job);
     const { message: entry } = await this.#updateJob(job, "extend", { message: true });
     if (!entry) throw unexpectedResponse(`POST ${subscriptionPath}/extend`);
+    this.#jobHeaders.set(job, entry.headers);
     const origin = { connection: this.#connection, topicPath: route(job.topic), claim: { subscriptionPath, receipt: job.receipt }, hasNoHandler: true };
     return Object.assign(toMessage<T>(origin, entry), { topic: job.topic, subscription: job.subscription, last_attempt: entry.last_attempt ?? false });
   }
@@ -396,13 +402,19 @@ export class Client {
    * Completes a job that a handler has handed off, and stores its result in the same transaction.
    * While Spillway or the result topic is unavailable, it retries for up to 12 hours, unless `retry_for` is 0.
    * If the job has ended otherwise than with this result, it throws a ClaimLostError, or the code `result_unconfirmed` if the server cannot tell.
+   * A cancelled job is ended too, but its result is refused with a JobCancelledError.
    */
   async ackJob(job: JobReference, result?: Result): Promise<void> {
     const subscriptionPath = jobPath(job);
     const request: Json = { receipts: [job.receipt] };
     if (result !== undefined) {
       validate({ result }, { result: ["a Result", (value) => value instanceof Result] });
-      const { fields } = await encodeResult(result, { uploader: this.#uploader, subscriptionPath, receipt: job.receipt });
+      const claim = { uploader: this.#uploader, subscriptionPath, receipt: job.receipt };
+      const { fields } = await encodeResult(result, claim, { trace: traceResult(this.#jobHeaders.get(job)) }).catch(async (error: unknown) => {
+        // Unlike a refused ack, a refused upload leaves the job its key's place. If this ack fails, the claim's expiry frees it.
+        if (error instanceof JobCancelledError) await this.call("POST", `${subscriptionPath}/ack`, request).catch(() => {});
+        throw error;
+      });
       request.results = [{ receipt: job.receipt, ...fields }];
     }
     const path = `${subscriptionPath}/ack`;
@@ -425,16 +437,29 @@ export class Client {
     await this.#updateJob(job, "release", { delay: options.delay, reason: truncateReason(options.reason ?? "") });
   }
 
-  /** Moves a job's message to the dead-letter topic. If there is none, it throws and the job keeps running. */
+  /** Moves a job's message to the dead-letter topic. If there is none, it throws and the job keeps running. A cancelled job ends with a JobCancelledError. */
   async deadLetterJob(job: JobReference, options: { reason?: string } = {}): Promise<void> {
     validateOptions("deadLetterJob", options, { reason: optional(STRING) });
     await this.#updateJob(job, "release", { dead_letter: true, reason: truncateReason(options.reason ?? "") });
   }
 
-  /** Makes a job time out in `seconds` from now, 1 to 43,200. Throws a ClaimLostError if the job's claim has ended. */
+  /**
+   * Makes a job time out in `seconds` from now, 1 to 43,200. Throws a ClaimLostError if the job's claim has ended.
+   * A cancelled job is extended too, and then throws a JobCancelledError: stop the work, and call `ackJob` without a result.
+   */
   async extendJob(job: JobReference, seconds: number): Promise<void> {
     validate({ seconds }, { seconds: NUMBER });
-    await this.#updateJob(job, "extend", { visibility_timeout: seconds });
+    const { cancelled } = await this.#updateJob(job, "extend", { visibility_timeout: seconds });
+    if (cancelled) throw jobCancelled();
+  }
+
+  /**
+   * Stores the progress of a job in a job queue, as `message.progress` does, but with a request for each call. It returns whether the job
+   * was cancelled: if so, stop the work, and call `ackJob` without a result.
+   */
+  async reportProgress(job: JobReference, value: unknown): Promise<boolean> {
+    const progress = [{ receipt: job?.receipt, value: JSON.parse(encodeProgress(value)) as unknown }];
+    return (await this.#updateJob(job, "extend", { progress })).cancelled ?? false;
   }
 
   /** Creates or replaces a schedule, which appends a message at recurring times. */
@@ -513,14 +538,14 @@ export class Client {
     return onlyResult(path, await this.call("POST", path, { receipts: [job.receipt], ...fields }));
   }
 
-  async #receive<T>(topic: string, entry: Entry, { download = true }: PeekOptions): Promise<Message<T>> {
-    const message = toMessage<T>({ connection: this.#connection, topicPath: route(topic) }, entry);
+  async #receive<T>(topic: string, entry: Entry, { download = true }: PeekOptions, lookupPath?: string): Promise<Message<T>> {
+    const message = toMessage<T>({ connection: this.#connection, topicPath: route(topic), lookupPath }, entry);
     if (download) await message.bytes();
     return message;
   }
 
-  async #toJobResult<T>({ resultTopic, result, ...job }: Found, { download }: LookupOptions): Promise<JobResult<T>> {
-    return result ? { ...job, result: await this.#receive<T>(resultTopic, result, { download }) } : job;
+  async #toJobResult<T>({ resultTopic, lookupPath, result, ...job }: Found, { download }: LookupOptions): Promise<JobResult<T>> {
+    return result ? { ...job, result: await this.#receive<T>(resultTopic, result, { download }, lookupPath) } : job;
   }
 
   /** Yields the entries of all pages of a listing. */
@@ -535,7 +560,7 @@ export class Client {
   }
 }
 
-type ReceiptResult = { message?: Entry & { last_attempt?: boolean } };
+type ReceiptResult = { message?: Entry & { last_attempt?: boolean }; cancelled?: boolean };
 
 /** Returns the result of a request with one receipt, or throws its error. */
 function onlyResult(path: string, { results }: Partial<Results<ReceiptResult>>): ReceiptResult {

@@ -101,9 +101,9 @@ export class Dispatcher<T> implements PoolMember, Participant {
     return this.#backlog.hasReady;
   }
 
-  /** One reason for each handler that has been cancelled and has not returned. */
+  /** One reason for each handler that has been cancelled and has not returned. The handler of a cancelled job may take its time. */
   get cancelReasons(): Error[] {
-    return this.#runningJobs().flatMap((job) => job.claim.cancellation.reason ?? []);
+    return this.#runningJobs().flatMap(({ claim: { cancellation } }) => (cancellation.cancelledAt < Infinity ? cancellation.reason! : []));
   }
 
   /** If every slot is held by a cancelled handler, the reason of one of the cancellations. */
@@ -318,7 +318,7 @@ export class Dispatcher<T> implements PoolMember, Participant {
       if (outcome !== "skipped") await this.#claims.releaseUnhandled(group.claims.splice(0));
     }
     const now = performance.now();
-    if (outcome !== "skipped" && outcome !== "lost") this.#sizer.record(now - job.startedAt, now);
+    if (outcome !== "skipped" && outcome !== "lost" && !claim.cancellation.isJobCancelled) this.#sizer.record(now - job.startedAt, now);
     const slowKey = this.#removeSlowKey(group, now);
     if (slowKey.length > 0) void this.#giveBack(slowKey);
     this.#jobs.delete(job);

@@ -51,8 +51,20 @@ export class CertificateError extends SpillwayError {}
 export class WrongDeploymentError extends SpillwayError {}
 /** A handler ran for longer than the consumer's `timeout`. */
 export class HandlerTimeoutError extends SpillwayError {}
-/** The timeout of `waitForResult` or `waitForEnd` has passed. The jobs are not affected. */
+/** The timeout of a wait for a job or for the end of a subscription has passed. The jobs are not affected. */
 export class WaitTimeoutError extends SpillwayError {}
+/** The job was cancelled, so it has neither a result nor a dead letter. It is also the reason of its handler's signal. */
+export class JobCancelledError extends ConflictError {}
+/** The queue cannot tell how the job has ended: the ID is not one of its own, the job has expired or was removed, or its lookup time has passed. */
+export class JobUnknownError extends NotFoundError {}
+
+/** The job has become a dead letter. */
+export class JobFailedError extends SpillwayError {
+  /** Why its last attempt has failed. */
+  get reason(): string {
+    return String(this.details.reason ?? "");
+  }
+}
 
 // A gateway's errors all have the code http_error, so they are classified by their status.
 const CLASSES: [typeof SpillwayError, RegExp][] = [
@@ -60,7 +72,7 @@ const CLASSES: [typeof SpillwayError, RegExp][] = [
   [AuthError, /^(401|403|unauthorized|forbidden|no_credentials)$/],
   [NotFoundError, /^404$|not_found$/],
   [ClaimLostError, /^claim_lost$/],
-  [ConflictError, /^(409|412|conflict|fenced|offset_mismatch|sequence_out_of_order|no_result_topic|result_(unconfirmed|lookup_disabled))$|exists$|sealed$/],
+  [ConflictError, /^(409|412|conflict|fenced|offset_mismatch|sequence_out_of_order|no_result_topic|not_job_queue|result_(unconfirmed|lookup_disabled))$|exists$|sealed$/],
   [TooLargeError, /^(413|too_large)$/],
   [ThrottledError, /^(429|throttled|too_many_in_flight)$/],
   [UnavailableError, /^(50[2347]|no_answer|unavailable|outcome_unknown|storage_full|result_topic_unavailable)$/],
@@ -68,6 +80,9 @@ const CLASSES: [typeof SpillwayError, RegExp][] = [
   [WrongDeploymentError, /^wrong_deployment$/],
   [HandlerTimeoutError, /^handler_timeout$/],
   [WaitTimeoutError, /^wait_timeout$/],
+  [JobCancelledError, /^job_cancelled$/],
+  [JobUnknownError, /^job_unknown$/],
+  [JobFailedError, /^job_failed$/],
 ];
 
 const classOf = (name: unknown) => CLASSES.find(([, pattern]) => pattern.test(String(name)))?.[0];
@@ -76,6 +91,9 @@ const classOf = (name: unknown) => CLASSES.find(([, pattern]) => pattern.test(St
 export function toError(failure: Failure, status?: number, retryAfter?: number): SpillwayError {
   return new (classOf(failure.code) ?? classOf(status) ?? SpillwayError)(failure, retryAfter);
 }
+
+export const jobCancelled = (id?: string): SpillwayError =>
+  toError({ code: "job_cancelled", message: id ? `job ${id} was cancelled` : "the job was cancelled", details: id ? { id } : {} });
 
 export const isRetryable = (error: unknown): error is SpillwayError => error instanceof SpillwayError && error.retryable;
 

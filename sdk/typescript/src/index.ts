@@ -1,4 +1,5 @@
 /** The TypeScript client for Spillway. Durations are in seconds, and fields are named as in the HTTP API. */
+export { extendClaim, handOff } from "./async-job.js";
 export { Client, type JobReference } from "./client.js";
 export type { ClientOptions } from "./connection.js";
 export { Consumer, type ConsumerHealth } from "./consumer.js";
@@ -11,6 +12,9 @@ export {
   ConflictError,
   HandlerTimeoutError,
   InvalidArgumentError,
+  JobCancelledError,
+  JobFailedError,
+  JobUnknownError,
   NotFoundError,
   SpillwayError,
   ThrottledError,
@@ -19,7 +23,8 @@ export {
   WaitTimeoutError,
   WrongDeploymentError,
 } from "./errors.js";
-export { extendClaim, handOff } from "./job.js";
+export { type CancelResult, Job, type JobState, type JobStatus, type RetryResult } from "./job.js";
+export { JobQueue, type JobQueueSettings } from "./job-queue.js";
 export { type LambdaContext, lambdaHandler } from "./lambda.js";
 export type { JobResult, LookupOptions, WaitOptions } from "./lookup.js";
 export type { Message } from "./messages.js";

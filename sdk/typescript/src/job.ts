@@ -1,224 +1,113 @@
-// A job of an asynchronous trigger: starting it at most once for its claim, running its handler, and settling it.
-import { hasTimedOut } from "./claims.js";
-import { type JobReference, subscriptionRoute } from "./client.js";
-import { ClaimLostError, type Failure, type Results, SpillwayError, toError, unexpectedResponse } from "./errors.js";
+// One job of a job queue, as its sender sees it.
+import { change } from "./changes.js";
+import { type Client, connection, jobRoute } from "./client.js";
+import { jobCancelled, SpillwayError, toError } from "./errors.js";
+import { type JobResult, LOOKUP_OPTIONS, type LookupOptions, WAIT_OPTIONS, waitForJob, type WaitOptions } from "./lookup.js";
 import type { Message } from "./messages.js";
-import { StoppedError } from "./outcomes.js";
-import type { Json } from "./platform.js";
-import { retryBatch } from "./retry.js";
-import type { Reference } from "./stored-body.js";
-import type { ClaimedEntry, Subscription } from "./subscription.js";
-import { Attempt, type Cutoff, NO_ADDRESS, type Target } from "./trigger.js";
-import type { JobRecord } from "./trigger-event.js";
-import { NUMBER, validate } from "./validate.js";
+import { validateOptions } from "./outgoing.js";
+import { type Bytes, platform } from "./platform.js";
 
-/** The seconds of an attempt to start a job. They leave time for another, because a lost response would leave the job to its timeout. */
-const START_TIMEOUT = 8;
+export type JobState = JobResult["state"];
 
-/** The shortest extension of a job whose result waits for the result topic. It is well above the longest backoff. */
-const MIN_BLOCKED_CLAIM = 30;
-
-/** The seconds by which an excused claim outlasts its job's timeout, so that the excuse can still be withdrawn. */
-const WITHDRAWAL_TIME = 5;
-const MAX_JOB_TIMEOUT = 43_200;
-
-type JobControl = Pick<Job<unknown>, "extend" | "handOff">;
-
-/** The jobs by the signal of their message, which middleware cannot replace. */
-const jobs = new WeakMap<AbortSignal, JobControl>();
-
-/**
- * Makes the job of an asynchronous trigger time out in `seconds` from now, 1 to 43,200. If its claim has ended, this throws a
- * ClaimLostError and the message's signal aborts.
- */
-export async function extendClaim(message: Message, seconds: number): Promise<void> {
-  validate({ seconds }, { seconds: NUMBER });
-  await jobOf("extendClaim", message).extend(seconds);
+/** How a job is doing. */
+export interface JobStatus {
+  /** It is "finished" if the job was acknowledged without a result, or if its outcome is no longer known, which `detail` then says. */
+  state: JobState;
+  /** What a pending job is doing. */
+  phase?: JobResult["phase"];
+  /** The last value that a handler has reported. */
+  progress?: unknown;
+  /** The deliveries since the job was submitted or last retried, including one that is running. */
+  attempts: number;
+  /** Why the job has failed, or why the last attempt of a pending job has. */
+  error?: string;
+  /** It is bytes only if it is not UTF-8. */
+  key?: string | Bytes;
+  /** When a job that is delayed or retrying can start. */
+  due_at?: Date;
+  detail?: string;
 }
 
-/**
- * Leaves the job of an asynchronous trigger unsettled when its handler returns. Whoever gets the reference can pass it to a client's
- * `readJob`, and must call `ackJob`, `retryJob` or `deadLetterJob` before the job times out. If the handler throws afterwards, the job fails as usual.
- */
-export function handOff(message: Message): JobReference {
-  return jobOf("handOff", message).handOff();
-}
+/** `cancelled` is false if the job had ended in another way. `running` says that its handler may not have stopped yet. */
+export type CancelResult = { cancelled: boolean; running?: boolean; state: JobState };
+/** `retried` is false unless the job had failed. */
+export type RetryResult = { retried: boolean; state: JobState };
 
-function jobOf(caller: string, message: Message): JobControl {
-  const job = jobs.get(message?.signal);
-  if (!job) throw new TypeError(`${caller} needs the message of a trigger with the mode "async"`);
-  return job;
-}
+/** The names of a job queue's parts. */
+export type JobQueueNames = { name: string; subscription: string; result_topic?: string };
 
-/**
- * Moves the event's message into a claim of its own, and retries that for up to `period` seconds.
- * It returns undefined if the event is a duplicate or late, or its message was purged.
- */
-export async function startJob<T>(target: Target<T>, record: JobRecord, period: number): Promise<Job<T> | undefined> {
-  if (!target.hasAddress) throw toError({ code: "no_endpoint", message: `an asynchronous job cannot start, because ${NO_ADDRESS}` });
-  const { entry, jobTimeout } = record;
-  const subscription = target.subscriptionOf(record);
-  const token = crypto.randomUUID();
-  const start = (references: boolean, seconds: number): Promise<StartResult> =>
-    sendStart(subscription, { receipts: [entry.receipt], start: token, visibility_timeout: jobTimeout, references }, seconds);
-  let result = await start(entry.reference !== undefined, period);
-  // If only the body is unreadable, the claim has moved already. The job needs its new receipt to be released.
-  if (entry.reference && result.error && result.error.code !== "claim_lost") result = await start(false, 0);
-  const { error, receipt, sentAt } = result;
-  if (error?.code === "claim_lost") return undefined;
-  if (error) throw toError(error);
-  // The event's own URL is never used, because whoever can invoke a function can choose it. A download renews an expired reference.
-  const reference = entry.reference && (result.reference ?? { ...entry.reference, url: "", expires_at: new Date(0).toISOString() });
-  return new Job(target, subscription, { ...entry, receipt: receipt!, reference }, jobTimeout, sentAt);
-}
+/** Holds only the job's ID, so each method asks the server. `R` is the type of the result's `json()`. */
+export class Job<R = unknown> {
+  readonly #client: Client;
+  readonly #queue: JobQueueNames;
+  readonly #path: string;
 
-/** `sentAt` is the `performance.now()` of the last attempt. */
-type StartResult = { receipt?: string; reference?: Reference; error?: Failure; sentAt: number };
-
-/** All attempts have the same token, so one that follows a lost response succeeds too. */
-async function sendStart({ connection, topic, name }: Subscription, request: Json, period: number): Promise<StartResult> {
-  const path = `${subscriptionRoute(topic, name)}/extend`;
-  let sentAt = 0;
-  const attempt = async (timeout: number): Promise<Partial<Results<Partial<StartResult>>>> => {
-    sentAt = performance.now();
-    return (await connection.send("POST", path, JSON.stringify(request), { timeout: Math.min(timeout, START_TIMEOUT) })).json;
-  };
-  const { results } = await retryBatch(Math.min(period, connection.retryFor), attempt);
-  const result = results?.[0];
-  if (!result?.receipt && !result?.error) throw unexpectedResponse(`POST ${path}`);
-  return { ...result, sentAt };
-}
-
-/** A started job. Its claim is extended only when the handler asks for that. */
-export class Job<T> {
-  readonly #attempt: Attempt<T>;
-  readonly #reference: JobReference;
-  /** The `performance.now()` at which the claim ends. It counts from a request's start, so the server's deadline is later. */
-  #expiresAt: number;
-  #expiry?: ReturnType<typeof setTimeout>;
-  #extending: Promise<unknown> = Promise.resolve();
-  #isExcusing = false;
-  #isClaimLost = false;
-  #isHandedOff = false;
-  #hasEnded = false;
-
-  constructor(readonly target: Target<T>, readonly subscription: Subscription, entry: ClaimedEntry, timeout: number, startedAt: number) {
-    this.#attempt = new Attempt(subscription, entry, target.options, timeout, { isIgnored: () => this.#ignoresResult() });
-    this.#attempt.claims.results.onBlocked = () => void this.#keepClaim(Math.max(timeout, MIN_BLOCKED_CLAIM));
-    this.#reference = { topic: subscription.topic, subscription: subscription.name, receipt: entry.receipt };
-    this.#expiresAt = startedAt + 1000 * timeout;
-    jobs.set(this.#attempt.claim.cancellation.signal, this);
+  /** Use a queue's `submit` or `job` to get one. `duplicate` says that `submit` has found an earlier job with its `dedup_id`. */
+  constructor(client: Client, queue: JobQueueNames, readonly id: string, readonly duplicate = false) {
+    this.#client = client;
+    this.#queue = queue;
+    this.#path = jobRoute(queue.name, id);
   }
 
-  /** Runs the handler and settles the job. If Spillway could not be told the outcome, it reports and returns that error. */
-  async run(cutoff: Cutoff): Promise<unknown> {
-    this.#watchExpiry();
-    const failure = await this.#attempt.run(cutoff);
-    this.#hasEnded = true;
-    clearTimeout(this.#expiry);
-    const error = await (failure ? this.#fail(failure.error) : this.#succeed(cutoff));
-    const hasEnded = error instanceof ClaimLostError || (error instanceof SpillwayError && error.code === "result_unconfirmed");
-    return hasEnded ? undefined : error; // the receipt has nothing left to settle
+  /** Like the other methods, it throws a JobUnknownError for an ID that the queue cannot know. */
+  async status(): Promise<JobStatus> {
+    return toStatus(await this.#known(this.#client.call<JobResult>("GET", this.#path)));
   }
 
-  handOff(): JobReference {
-    this.#requireRunning("handOff");
-    this.#isHandedOff = true;
-    return { ...this.#reference };
+  /** Waits until the job has ended in any way, and returns its status. Unlike `result`, it needs no right to read the results. */
+  async wait(options: WaitOptions = {}): Promise<JobStatus> {
+    validateOptions("wait", options, WAIT_OPTIONS);
+    return toStatus(await this.#known(waitForJob(this.#client[connection], this.#path, this.#subject, options)));
   }
 
-  /** Extensions take turns, so that the last one decides both here and on the server. */
-  extend(seconds: number): Promise<void> {
-    const extended = this.#extending.then(() => this.#extend(seconds));
-    this.#extending = extended.catch(() => {});
-    return extended;
+  /**
+   * Waits for the job's result, also through outages. It returns undefined if the handler has returned nothing. Otherwise it throws a
+   * JobFailedError, JobCancelledError, JobUnknownError or WaitTimeoutError.
+   */
+  async result(options: WaitOptions & Pick<LookupOptions, "download"> = {}): Promise<Message<R> | undefined> {
+    validateOptions("result", options, { ...WAIT_OPTIONS, download: LOOKUP_OPTIONS.download });
+    const { name, subscription, result_topic } = this.#queue;
+    const found = await this.#known(this.#client.waitForResult<R>(name, subscription, this.id, { ...options, result_topic }));
+    const { state, result, reason = "", attempts, detail } = found;
+    if (state === "cancelled") throw jobCancelled(this.id);
+    if (state === "dead_lettered") {
+      throw toError({ code: "job_failed", message: `${this.#subject} has failed${reason && `: ${reason}`}`, details: { id: this.id, reason, attempts } });
+    }
+    if (result || (state === "finished" && !detail)) return result;
+    throw this.#unknown(detail ?? `its state is ${state}`);
   }
 
-  /** Excuses the job unless it has timed out, so that a kill costs it no attempt. A stop calls it repeatedly. */
-  announceStop(): void {
-    if (this.#isExcusing || this.#isHandedOff) return;
-    this.#isExcusing = true;
-    this.#extending = this.#extending.then(() => this.#updateExcuse()).finally(() => (this.#isExcusing = false));
+  /** Cancels the job, unless it has ended. A job that has not started never does, and the signal of a running handler aborts. */
+  cancel(): Promise<CancelResult> {
+    return this.#known(this.#client.call("POST", `${this.#path}/cancel`));
   }
 
-  /** Cancels the requests that settle the job, which then waits for its timeout. */
-  abandon(): void {
-    this.#attempt.claims.abort();
+  /**
+   * Gives a failed job new attempts, under the same ID.
+   * A lost response throws `outcome_unknown`: the job may have failed again by the time of a second request.
+   */
+  retry(): Promise<RetryResult> {
+    return this.#known(change(this.#client[connection], "POST", `${this.#path}/retry`, undefined, { idempotent: false }));
   }
 
-  #updateExcuse(): Promise<void> {
-    const { claim, claims } = this.#attempt;
-    const isExcused = !this.#isClaimLost && !hasTimedOut(claim);
-    const left = (this.#expiresAt - performance.now()) / 1000 + (isExcused ? WITHDRAWAL_TIME : 0);
-    return claims.setExcuse([claim], isExcused, Math.min(Math.max(left, 1), MAX_JOB_TIMEOUT));
+  get #subject(): string {
+    return `job ${this.id} of queue ${this.#queue.name}`;
   }
 
-  async #succeed(cutoff: Cutoff): Promise<unknown> {
-    if (this.#isHandedOff) return undefined;
-    const { claim, claims } = this.#attempt;
-    return claim.result ? this.#attempt.storeResult(cutoff) : claims.tryAck(claim);
-  }
-
-  #ignoresResult(): boolean {
-    const message = "the Result of a job that was handed off is ignored: pass it to ackJob";
-    if (this.#isHandedOff) this.target.warnOnce(toError({ code: "result_ignored", message }));
-    return this.#isHandedOff;
-  }
-
-  /** Extends the claim of a job whose result has to wait for the result topic. */
-  async #keepClaim(seconds: number): Promise<void> {
-    if (this.#expiresAt - performance.now() > (1000 * seconds * 2) / 3) return;
+  async #known<T>(request: Promise<T>): Promise<T> {
     try {
-      await this.#sendExtension(seconds);
-    } catch (error) {
-      if (!(error instanceof ClaimLostError)) this.subscription.warn(error); // the ack has succeeded meanwhile, or reports the loss
+      return await request;
+    } catch (cause) {
+      throw cause instanceof SpillwayError && cause.code === "message_not_found" ? Object.assign(this.#unknown(cause.message), { cause }) : cause;
     }
   }
 
-  async #fail(error: unknown): Promise<unknown> {
-    if (this.#isClaimLost) {
-      this.#attempt.report(error);
-      return this.#extending.then(() => this.#updateExcuse());
-    }
-    if (error instanceof StoppedError) return this.#attempt.claims.releaseInterrupted(this.#attempt.claim);
-    return this.#attempt.release(error);
+  #unknown(why: string): SpillwayError {
+    return toError({ code: "job_unknown", message: `the outcome of ${this.#subject} is unknown: ${why}`, details: { id: this.id } });
   }
+}
 
-  async #extend(seconds: number): Promise<void> {
-    this.#requireRunning("extendClaim");
-    await this.#sendExtension(seconds);
-  }
-
-  async #sendExtension(seconds: number): Promise<void> {
-    const sentAt = performance.now();
-    try {
-      await this.target.client.extendJob(this.#reference, seconds);
-    } catch (error) {
-      if (error instanceof ClaimLostError && !this.#hasEnded) this.#loseClaim(error);
-      throw error;
-    }
-    this.#expiresAt = sentAt + 1000 * seconds;
-    this.#attempt.claim.expiresAt = this.#expiresAt; // the ack is retried until then
-    if (!this.#hasEnded) this.#watchExpiry();
-  }
-
-  #watchExpiry(): void {
-    const { id } = this.#attempt.claim.entry;
-    const expire = (): void => {
-      const message = `the job of message ${id} has timed out; raise the trigger's job_timeout, or call extendClaim`;
-      this.#loseClaim(toError({ code: "claim_lost", message, details: { id } }));
-    };
-    clearTimeout(this.#expiry);
-    this.#expiry = setTimeout(expire, Math.max(this.#expiresAt - performance.now(), 0));
-  }
-
-  #loseClaim(error: Error): void {
-    this.#isClaimLost = true;
-    this.#attempt.cancel(error);
-  }
-
-  #requireRunning(caller: string): void {
-    this.#attempt.claim.cancellation.signal.throwIfAborted();
-    if (this.#hasEnded) throw new TypeError(`${caller} works only while the handler runs`);
-  }
+function toStatus({ state, phase, progress, attempts = 0, reason, key, key_base64, due_at, detail }: JobResult): JobStatus {
+  const optional = { phase, progress, error: reason, key: key_base64 ? platform.fromBase64(key_base64) : key, due_at: due_at && new Date(due_at), detail };
+  return { state, attempts, ...Object.fromEntries(Object.entries(optional).filter(([, value]) => value !== undefined)) };
 }

@@ -1,6 +1,6 @@
 // A handler as a Lambda function.
+import { startJob } from "./async-job.js";
 import { toError } from "./errors.js";
-import { startJob } from "./job.js";
 import { type Cutoff, Target, TRIGGER_OPTIONS, type TriggerOptions } from "./trigger.js";
 import { type BatchResponse, handleBatch } from "./trigger-batch.js";
 import { parseEvent } from "./trigger-event.js";

@@ -19,7 +19,19 @@ const OUTDATED_CODES = ["result_lookup_disabled", "topic_not_found"];
 /** What has become of a job. `T` is the type of `result.json()`. */
 export type JobResult<T = unknown> = {
   /** It is "finished" if the job has ended and no result can be found. */
-  state: "pending" | "succeeded" | "dead_lettered" | "finished";
+  state: "pending" | "succeeded" | "dead_lettered" | "cancelled" | "finished";
+  /** What a pending job is doing. */
+  phase?: "delayed" | "queued" | "running" | "retrying";
+  /** The job's key, which is in `key_base64` if it is not UTF-8. */
+  key?: string;
+  key_base64?: string;
+  attempts?: number;
+  /** Why the job was dead-lettered, or why the last attempt of a pending job has failed. */
+  reason?: string;
+  /** The last value that a handler has reported. */
+  progress?: unknown;
+  /** When a job that is delayed or retrying can be claimed. */
+  due_at?: string;
   /** The message in the result topic, if the job has succeeded. */
   result?: Message<T>;
   /** The job's ID in its topic. A delayed job has none until it is due. */
@@ -49,7 +61,7 @@ export const WAIT_OPTIONS = {
 
 /** `path` is that of the subscription, and `pathIn` returns that of the job's result in a topic. */
 export type JobQuery = { topic: string; subscription: string; path: string; resultTopic?: string; pathIn(resultTopic: string): string };
-export type Found = Omit<JobResult, "result"> & { resultTopic: string; result?: Entry };
+export type Found = Omit<JobResult, "result"> & { resultTopic: string; lookupPath: string; result?: Entry };
 
 /** Sends a GET request, of which the server may hold the response for `wait` seconds. */
 type Get = <T>(path: string, wait?: number, headers?: Strings) => Promise<T>;
@@ -77,8 +89,10 @@ export class Lookups {
   }
 
   async #request({ topic, subscription, path, resultTopic, pathIn }: JobQuery, get: Get, wait: number): Promise<Found> {
-    const parameters = new URLSearchParams({ topic, subscription, ...(wait > 0 && { wait: wait.toFixed(3) }) });
-    const lookIn = async (name: string): Promise<Found> => ({ ...(await get<Found>(`${pathIn(name)}?${parameters}`, wait)), resultTopic: name });
+    const lookIn = async (name: string): Promise<Found> => {
+      const lookupPath = `${pathIn(name)}?${new URLSearchParams({ topic, subscription })}`;
+      return { ...(await get<Found>(wait > 0 ? `${lookupPath}&wait=${wait.toFixed(3)}` : lookupPath, wait)), resultTopic: name, lookupPath };
+    };
     if (resultTopic) return lookIn(resultTopic);
     const remembered = this.#resultTopics.get(path);
     try {
@@ -92,6 +106,15 @@ export class Lookups {
     this.#resultTopics.set(path, current);
     return lookIn(current);
   }
+}
+
+/** Waits until the job at `path`, in a job queue, has ended. */
+export function waitForJob(connection: Connection, path: string, subject: string, options: WaitOptions): Promise<JobResult> {
+  return pollUntil(connection, subject, options, async (get, remaining) => {
+    const wait = Math.min(remaining, MAX_WAIT);
+    const job = await get<JobResult>(`${path}?wait=${wait.toFixed(3)}`, wait);
+    return job.state === "pending" ? undefined : job;
+  });
 }
 
 export function waitForEnd(connection: Connection, path: string, subject: string, options: WaitOptions): Promise<SubscriptionStatus> {

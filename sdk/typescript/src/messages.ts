@@ -3,6 +3,7 @@ import { downloadChunks, downloadTo } from "./download.js";
 import { type Failure, toError } from "./errors.js";
 import { contentTypeOf } from "./outgoing.js";
 import { type Bytes, type Fill, platform, requireFiles, type Strings, type TemporaryFile } from "./platform.js";
+import { encodeProgress, lastProgress } from "./progress.js";
 import { noUrl, type Origin, type Reference, StoredBody, validateFormat } from "./stored-body.js";
 import { STRING, validate } from "./validate.js";
 
@@ -28,13 +29,23 @@ export interface Message<T = unknown> {
   readonly size: number;
   /** The header `content-type`, which the sender's Blob or option `content_type` has set. */
   readonly content_type?: string;
+  /** In a job queue, the last progress that an earlier attempt has reported, as a checkpoint from which to resume. */
+  readonly last_progress?: unknown;
   /**
    * Aborts when the consumer's `timeout` or `drain_timeout` passes, the claim is lost, or a Lambda function is about to time out.
+   * It also aborts when the job is cancelled, and its reason is then a JobCancelledError.
    * If a consumer's handler has never read it, a normal return is acknowledged even after a lost claim.
    */
   readonly signal: AbortSignal;
   /** Parses the body as JSON. It does not validate the value against `T`. */
   json(): T;
+  /** Decodes the body as UTF-8. */
+  text(): string;
+  /**
+   * Reports the progress of a job in a job queue: any JSON value but null, of up to 1 KiB. It never waits, and can be called at any rate,
+   * because the worker sends only the latest value from time to time.
+   */
+  progress(value: unknown): void;
   /** Returns the body, and downloads it if necessary. */
   bytes(): Promise<Bytes>;
   /** Returns the body as a stream. With `download: false`, a body of any size is read in constant memory. */
@@ -57,8 +68,12 @@ export type Entry = Optional & { id: string; created_at: string; expires_at?: st
 /** Cancels one attempt. It creates its AbortSignal only on demand, because that costs more than handling a small message. */
 export class Cancellation {
   reason?: Error;
-  /** The `performance.now()` of the cancellation. */
+  /** The `performance.now()` from which the handler has only a grace period to return. The cancel of its job sets no such limit. */
   cancelledAt = Infinity;
+  /** Is called when that period begins. */
+  onCancelled?: () => void;
+  /** Whether the job itself was cancelled. It then ends with a plain ack, whatever its handler does. */
+  isJobCancelled = false;
   /** Whether the application has read the signal, or has had a download fail because of the cancellation. */
   isObserved = false;
   #isOnlyClaimLost = false;
@@ -80,23 +95,38 @@ export class Cancellation {
 
   /** Cancels because a consumer has lost the claim. */
   loseClaim(reason: Error): void {
-    if (this.reason) return;
+    if (this.cancelledAt < Infinity) return;
     this.cancel(reason);
-    this.#isOnlyClaimLost = true;
+    this.#isOnlyClaimLost = !this.isJobCancelled;
   }
 
   cancel(reason: Error): void {
+    this.#abort(reason);
+    if (this.cancelledAt < Infinity) return;
+    this.cancelledAt = performance.now();
+    this.onCancelled?.();
+  }
+
+  /** Cancels because the job was cancelled. */
+  cancelJob(reason: Error): void {
+    this.isJobCancelled = true;
+    this.#abort(reason);
+  }
+
+  #abort(reason: Error): void {
     this.#isOnlyClaimLost = false;
     if (this.reason) return;
     this.reason = reason;
-    this.cancelledAt = performance.now();
     this.#controller?.abort(this.reason);
   }
 }
 
 // It is created on demand, so that the package also loads in jsdom, which lacks TextDecoder.
 let decoder: InstanceType<typeof TextDecoder> | undefined;
-const toBytes = (text = "", base64?: string): Bytes => (base64 ? platform.fromBase64(base64) : platform.fromText(text));
+const toBytes = (plain = "", base64?: string): Bytes => (base64 ? platform.fromBase64(base64) : platform.fromText(plain));
+
+/** Receives a handler's progress as JSON. */
+export type OnProgress = (progress: string) => void;
 
 // A message is a plain object whose enumerable properties are all data, so that it can be logged or posted to a thread.
 const CONTEXT = Symbol("context");
@@ -104,6 +134,7 @@ type Context = {
   /** It is absent in a message from `makeMessage`. */
   origin?: Origin;
   cancellation: Cancellation;
+  onProgress?: OnProgress;
   /** The ID and the size as they were received, since middleware may assign to the message. */
   id: string;
   size: number;
@@ -126,6 +157,11 @@ const MEMBERS = Object.entries<PropertyDescriptor & ThisType<Internal>>({
       return contentTypeOf(this.headers);
     },
   },
+  last_progress: {
+    get() {
+      return lastProgress(this.headers);
+    },
+  },
   signal: {
     get() {
       const { cancellation } = this[CONTEXT];
@@ -134,6 +170,8 @@ const MEMBERS = Object.entries<PropertyDescriptor & ThisType<Internal>>({
     },
   },
   json: { value: json },
+  text: { value: text },
+  progress: { value: progress },
   bytes: { value: bytes },
   stream: { value: stream },
   file: { value: file },
@@ -153,8 +191,19 @@ const NOT_DOWNLOADED: PropertyDescriptor & ThisType<Internal> = {
 };
 
 function json(this: Internal): unknown {
+  return JSON.parse(text.call(this));
+}
+
+function text(this: Internal): string {
   decoder ??= new TextDecoder();
-  return JSON.parse(decoder.decode(this.body));
+  return decoder.decode(this.body);
+}
+
+function progress(this: Internal, value: unknown): void {
+  const { origin, onProgress } = this[CONTEXT];
+  if (origin?.hasNoHandler) throw new TypeError("message.progress works only in a handler; use client.reportProgress(job, value) for a job that was handed off");
+  if (!onProgress) throw toError({ code: "not_job_queue", message: "only the handler of a job in a job queue can report progress" });
+  onProgress(encodeProgress(value));
 }
 
 /** Runs a transfer that the cancellation aborts. The handler may catch that error and return early, so it counts as observed. */
@@ -232,7 +281,7 @@ export function endHandling(message: Message): Promise<void> | undefined {
 }
 
 /** Returns the message of an entry, without downloading a body that comes by reference. */
-export function toMessage<T>(origin: Origin | undefined, entry: Entry, cancellation = new Cancellation()): Message<T> {
+export function toMessage<T>(origin: Origin | undefined, entry: Entry, cancellation = new Cancellation(), onProgress?: OnProgress): Message<T> {
   const { id, headers = {}, dedup_id, attempt = 0, error } = entry;
   if (error) throw toError(error);
   const reference = entry.reference?.length ? entry.reference : undefined;
@@ -240,7 +289,7 @@ export function toMessage<T>(origin: Origin | undefined, entry: Entry, cancellat
   const [key, body] = [toBytes(entry.key, entry.key_base64), toBytes(entry.body, entry.body_base64)];
   const message = { id, key, body, headers, dedup_id, attempt, created_at: new Date(entry.created_at) } as Message<T>;
   const stored = reference && origin && new StoredBody(origin, id, reference.length, reference);
-  const context: Context = { origin, cancellation, id, size: stored?.size ?? body.length, stored, isInMemory: !stored };
+  const context: Context = { origin, cancellation, onProgress, id, size: stored?.size ?? body.length, stored, isInMemory: !stored };
   Object.defineProperty(message, CONTEXT, { value: context });
   for (const [name, member] of MEMBERS) Object.defineProperty(message, name, member); // faster than defineProperties
   if (reference) Object.defineProperty(message, "body", NOT_DOWNLOADED);

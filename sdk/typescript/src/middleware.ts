@@ -1,7 +1,9 @@
 // Running a handler and its middleware, so that a message is never acknowledged before its handler has finished.
+import type { Features } from "./features.js";
 import { type Cancellation, endHandling, type Message } from "./messages.js";
 import { ObservedPromise } from "./observed-promise.js";
 import { Result } from "./result.js";
+import { toResult } from "./return-value.js";
 import { typeTag } from "./validate.js";
 
 /** A middleware returns this to have the message acknowledged without calling `next`. */
@@ -10,7 +12,7 @@ export const SKIP: unique symbol = Symbol.for("spillway-mq.skip");
 /**
  * Runs around a handler. `next` calls the next middleware or the handler, and rejects if that fails.
  * The attempt fails if a middleware returns without having called `next`, unless it returns `SKIP`.
- * The handler's Result stands unless a middleware returns another one.
+ * What the handler has returned stands unless a middleware returns another value. Only a Result replaces a Result.
  */
 export type Middleware<T = unknown> = (message: Message<T>, next: (message?: Message<T>) => Promise<unknown>) => unknown;
 
@@ -19,11 +21,16 @@ export const GENERATOR_ERROR = "the handler returned a generator instead of doin
 /** Detects the result of a generator function, which returns before any of its code has run. */
 const isGenerator = (result: unknown): boolean => typeTag(result).endsWith("Generator");
 
+const isNothing = (value: unknown): boolean => value === undefined || value === null || value === SKIP;
+
 /** The attempt in which a handler runs. `startTimeout` is called when the handler itself starts. */
 interface Attempt {
   cancellation: Cancellation;
+  features: Features;
   warn: (error: unknown) => void;
   startTimeout?: () => ReturnType<typeof setTimeout> | undefined;
+  /** Whether the job was handed off, so that only a Result is passed on. */
+  isHandedOff?: () => boolean;
   /** It is called before the message's temporary file is removed, because the result may be that file. */
   onResult: (result: Result) => unknown;
 }
@@ -32,7 +39,7 @@ interface Attempt {
 export async function runHandlerChain<T>(
   chain: { handler: (message: Message<T>) => unknown; middleware?: Middleware<T>[] },
   message: Message<T>,
-  { cancellation, warn, startTimeout, onResult }: Attempt,
+  { cancellation, features, warn, startTimeout, isHandedOff, onResult }: Attempt,
 ): Promise<boolean> {
   let hasRun = true;
   // Each layer checks the cancellation, so that the middleware around it sees a timeout or a lost claim as a failure.
@@ -52,7 +59,8 @@ export async function runHandlerChain<T>(
   };
   try {
     const returned = await call(0, message);
-    if (returned instanceof Result && hasRun) await onResult(returned);
+    const result = hasRun && !isNothing(returned) && toResult(returned, isHandedOff?.() ? { ...features, results: false } : features);
+    if (result) await onResult(result);
   } finally {
     const removal = endHandling(message);
     if (removal) await removal.catch(warn);
@@ -108,5 +116,5 @@ async function runMiddleware<T>(
     throw new TypeError("a middleware returned without calling next: await next(), or return SKIP to acknowledge the message");
   }
   // A middleware that knows nothing about results may not pass them on.
-  return innerResult instanceof Result && !(result instanceof Result) ? innerResult : result;
+  return isNothing(result) || (innerResult instanceof Result && !(result instanceof Result)) ? innerResult : result;
 }

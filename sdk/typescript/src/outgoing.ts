@@ -36,12 +36,13 @@ export function validateOptions(call: string, options: object, rules: Record<str
   rejectUnknown(call, options, Object.keys(rules));
 }
 
-/** Adds the SDK's headers to the caller's, unless the server would then reject the message. */
-export function mergeHeaders(added: Strings, own?: Strings): Strings {
+/** Adds the SDK's headers to the caller's, unless the server would then reject the message. `reserved` is what the server adds itself. */
+export function mergeHeaders(added: Strings, own?: Strings, reserved = { count: 0, bytes: 0 }): Strings {
   if (!own) return added;
   const merged = { ...added, ...own };
   const pairs = Object.entries(merged);
-  return pairs.length <= MAX_HEADERS && platform.fromText(pairs.flat().join("")).length <= MAX_HEADER_BYTES ? merged : own;
+  const bytes = platform.fromText(pairs.flat().join("")).length;
+  return pairs.length + reserved.count <= MAX_HEADERS && bytes + reserved.bytes <= MAX_HEADER_BYTES ? merged : own;
 }
 
 /** Returns the header `content-type`, in any case of its name. */

@@ -2,6 +2,7 @@
 import type { Claim, Claims } from "./claims.js";
 import { POLL_ID } from "./connection.js";
 import { isRetryable } from "./errors.js";
+import { parseFeatures } from "./features.js";
 import { platform, sleep } from "./platform.js";
 import { MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, MAX_POLL_PAUSE_AFTER, parseSeconds, type PollSchedule } from "./poll-schedule.js";
 import type { Subscription } from "./subscription.js";
@@ -53,7 +54,8 @@ export class Poller {
       this.schedule.recordResponse(json.messages.length, more, announcedPause, pauseAfter, performance.now() / 1000);
       const interval = (header: string): number => 1000 * parseSeconds(headers.get(header), MAX_DELIVERY_INTERVAL);
       const intervals = { deliveryInterval: interval("Spillway-Delivery-Interval"), keyInterval: interval("Spillway-Key-Interval") };
-      return { claims: this.claims.add(json.messages, poll.waitEndsAt), more, needsSlots, end: json.end, intervals };
+      const features = parseFeatures(headers.get("Spillway-Features")?.split(/\s*,\s*/) ?? []);
+      return { claims: this.claims.add(json.messages, features, poll.waitEndsAt), more, needsSlots, end: json.end, intervals };
     } catch (error) {
       acks?.finish(undefined, error);
       if (signal.aborted) return { claims: [] };

@@ -1,15 +1,16 @@
 // One attempt to handle a message, and the release of the message if the attempt fails.
 import type { Claim, Claims, Stored } from "./claims.js";
 import type { ConsumerOptions } from "./consumer-options.js";
-import { ClaimLostError, InvalidArgumentError, isRetryable, type SpillwayError, toError } from "./errors.js";
-import { type Message, toMessage } from "./messages.js";
+import { ClaimLostError, InvalidArgumentError, isRetryable, JobCancelledError, type SpillwayError, toError } from "./errors.js";
+import { type Message, type OnProgress, toMessage } from "./messages.js";
 import { GENERATOR_ERROR, runHandlerChain } from "./middleware.js";
 import { type Backoff, becomesDeadLetter, DeadLetter, decide, isDecision } from "./outcomes.js";
+import type { Strings } from "./platform.js";
 import { callHook, type FailedAttempt, logFailure } from "./report.js";
-import { type EncodeOptions, type Result } from "./result.js";
+import type { Result } from "./result.js";
 import { stackTraceOf } from "./stack-trace.js";
 import type { Subscription } from "./subscription.js";
-import { traceProcess } from "./tracing.js";
+import { traceProcess, traceResult } from "./tracing.js";
 
 const DOWNLOAD_RETRY_DELAY = 1;
 
@@ -22,8 +23,16 @@ class UploadStoppedError extends Error {}
 /** The handler has not run if the message was "skipped", or if its claim was "lost" while it waited. */
 export type Outcome = "handled" | "skipped" | "lost" | { error: unknown };
 
-/** How a trigger's target deviates from a consumer in its handling of a result. */
-export type ResultPolicy = Pick<EncodeOptions, "inlineBytes" | "uploadRefusal"> & { isIgnored?(): boolean };
+/** How a trigger's target deviates from a consumer. */
+export interface TargetPolicy {
+  /** Returns the size above which a result is uploaded. */
+  inlineBytes?(): number;
+  /** Why no request can be sent to Spillway, so that there are neither uploads nor progress. */
+  noAddress?: string;
+  /** A job that was handed off gets its result elsewhere. `onIgnoredResult` is called if its handler returns a Result nevertheless. */
+  isHandedOff?(): boolean;
+  onIgnoredResult?(): void;
+}
 
 /** Calls a consumer's middleware and handler. `abort` receives an error that must end the consumer. */
 export class Processor<T> {
@@ -37,22 +46,24 @@ export class Processor<T> {
     readonly settings: Backoff | undefined,
     readonly options: ConsumerOptions<T>,
     readonly abort: (error: unknown) => void,
-    readonly resultPolicy: ResultPolicy = {},
+    readonly policy: TargetPolicy = {},
   ) {}
 
   /** Makes one attempt. Unless the body needs a download, the handler starts synchronously, so the caller notices if it blocks. */
   async attempt(claim: Claim): Promise<Outcome> {
     if (!this.claims.holds(claim)) return "lost";
     if (this.#skipIfExpired(claim)) return "skipped";
+    const { entry, cancellation } = claim;
     try {
-      const message = toMessage<T>(this.subscription.originOf(claim.entry), claim.entry, claim.cancellation);
+      const message = toMessage<T>(this.subscription.originOf(entry), entry, cancellation, this.#progressOf(claim));
       message.topic = this.subscription.topic;
       message.subscription = this.subscription.name;
-      message.last_attempt = claim.entry.last_attempt ?? false;
-      if (claim.entry.reference && (this.options.download ?? true)) {
+      message.last_attempt = entry.last_attempt ?? false;
+      if (entry.reference && (this.options.download ?? true)) {
         await this.#download(claim, message);
         if (this.#isStopping || this.#skipIfExpired(claim)) return "skipped";
       }
+      if (cancellation.isJobCancelled) return { error: cancellation.reason };
       const hasRun = await this.#callHandler(claim, message);
       if (hasRun) return "handled";
       // Every message would fail the same way, so do not count a delivery.
@@ -70,9 +81,10 @@ export class Processor<T> {
 
   /**
    * Releases a message whose handler has thrown, and reports the attempt unless the handler has postponed the message.
-   * It returns the error of a release that has failed.
+   * A cancelled job is acknowledged instead. It returns the error of a request that has failed.
    */
   async fail(claim: Claim, error: unknown, hasFollowers = false): Promise<unknown> {
+    if (claim.cancellation.isJobCancelled) return this.claims.holds(claim) ? this.claims.tryAck(claim) : undefined;
     if (error instanceof DownloadUnavailableError) {
       this.subscription.warn(error.cause);
       return this.claims.releaseUnhandled([claim], DOWNLOAD_RETRY_DELAY); // an outage must not dead-letter a good message
@@ -97,6 +109,7 @@ export class Processor<T> {
 
   /** Passes a failed attempt to the application's hook, or logs it. */
   reportFailure(claim: Claim, error: unknown): void {
+    if (claim.cancellation.isJobCancelled) return;
     const { id, attempt, last_attempt } = claim.entry;
     const action = last_attempt || error instanceof DeadLetter ? "dead_letter" : "retry";
     const failed: FailedAttempt = { topic: this.subscription.topic, subscription: this.subscription.name, id, attempt, action };
@@ -120,25 +133,41 @@ export class Processor<T> {
 
   /** Calls the middleware and the handler, and returns false if one of them is a generator function. */
   async #callHandler(claim: Claim, message: Message<T>): Promise<boolean> {
-    const { entry, cancellation } = claim;
-    const onResult = (result: Result): Promise<void> => this.#encodeResult(claim, result);
-    const chain = { cancellation, warn: this.subscription.warn, startTimeout: () => this.#startTimeout(claim), onResult };
+    const { entry, features, cancellation } = claim;
+    const { isHandedOff } = this.policy;
+    const startTimeout = (): ReturnType<typeof setTimeout> | undefined => this.#startTimeout(claim);
     let hasRun = true;
-    const work = async (): Promise<void> => {
-      hasRun = await runHandlerChain(this.options, message, chain);
+    const work: Parameters<typeof traceProcess>[2] = async (span) => {
+      const onResult = (result: Result): Promise<void> => this.#encodeResult(claim, result, traceResult(entry.headers, span));
+      hasRun = await runHandlerChain(this.options, message, { cancellation, features, warn: this.subscription.warn, startTimeout, isHandedOff, onResult });
     };
-    await traceProcess(this.subscription, entry, work, (error) => becomesDeadLetter(error, entry.last_attempt));
+    await traceProcess(this.subscription, entry, work, (error) => !cancellation.isJobCancelled && becomesDeadLetter(error, entry.last_attempt));
     return hasRun;
   }
 
-  async #encodeResult(claim: Claim, result: Result): Promise<void> {
-    if (this.resultPolicy.isIgnored?.()) return;
+  #progressOf(claim: Claim): OnProgress | undefined {
+    if (!claim.features.jobs) return undefined;
+    const { noAddress } = this.policy;
+    return (progress) => {
+      if (noAddress) throw toError({ code: "no_endpoint", message: `progress cannot be reported, because ${noAddress}` });
+      this.claims.watch.report(claim, progress);
+    };
+  }
+
+  async #encodeResult(claim: Claim, result: Result, trace?: Strings): Promise<void> {
+    if (this.policy.isHandedOff?.()) return this.policy.onIgnoredResult?.();
     const { entry, cancellation } = claim;
     const onBlocked = (error: SpillwayError): void => {
       if (!this.#awaitsResultTopic) throw new UploadStoppedError();
       this.claims.results.reportBlocked(error);
     };
-    claim.result = await this.subscription.encodeResult(entry, result, { ...this.resultPolicy, cancellation, onBlocked });
+    const options = { inlineBytes: this.policy.inlineBytes?.(), uploadRefusal: this.policy.noAddress, trace, cancellation, onBlocked };
+    try {
+      claim.result = await this.subscription.encodeResult(entry, result, options);
+    } catch (error) {
+      if (error instanceof JobCancelledError) cancellation.cancelJob(error);
+      throw error;
+    }
     if (cancellation.failure) throw cancellation.failure;
   }
 

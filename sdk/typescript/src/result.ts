@@ -1,6 +1,6 @@
 // The result of a job: what a handler returns, and how it is encoded or uploaded for the job's ack.
 import { type Results, SpillwayError, toError, unexpectedResponse } from "./errors.js";
-import { encodedLength, encodeJson, INLINE_BYTES, MESSAGE_OPTIONS, validateOptions, withContentType } from "./outgoing.js";
+import { encodedLength, encodeJson, INLINE_BYTES, mergeHeaders, MESSAGE_OPTIONS, validateOptions, withContentType } from "./outgoing.js";
 import { platform, sleep, type Strings } from "./platform.js";
 import { backoffDelay } from "./retry.js";
 import { type Body, readAll, type Source, toSource } from "./sources.js";
@@ -8,6 +8,8 @@ import { BODY_OPTIONS, type Uploader, type UploadRoute, type UploadsResponse } f
 
 /** Covers a result's field names, and its receipt, which a request has twice. */
 const RESULT_OVERHEAD = 256;
+/** Covers the headers with which the server names a result's job. */
+const SERVER_HEADERS = { count: 5, bytes: 1024 };
 
 export type ResultOptions = {
   headers?: Strings;
@@ -19,10 +21,13 @@ export type ResultOptions = {
 
 const RESULT_OPTIONS = { headers: MESSAGE_OPTIONS.headers!, size: BODY_OPTIONS.size, content_type: BODY_OPTIONS.content_type };
 
+export const JSON_TYPE = "application/json";
+
 const SOURCE = Symbol("source");
 
 /**
- * A handler returns this to have a message stored in the subscription's result topic, together with the job's ack.
+ * The result of a job, which is stored in the subscription's result topic together with the job's ack. A handler returns this in place
+ * of a plain value to add headers, or to return a stream.
  * The body may have up to 5 GiB. A file or a stream is read after the handler has returned.
  */
 export class Result {
@@ -36,9 +41,10 @@ export class Result {
     this.headers = { ...withContentType(options.headers, this.#source.type) };
   }
 
-  /** Returns a result whose body is `value` as JSON. */
-  static json(value: unknown, options?: ResultOptions): Result {
-    return new Result(encodeJson(value), options);
+  /** Returns a result whose body is `value` as JSON, by default with the content type of JSON. */
+  static json(value: unknown, options: ResultOptions = {}): Result {
+    validateOptions("Result.json", options, RESULT_OPTIONS);
+    return new Result(encodeJson(value), { ...options, content_type: options.content_type || JSON_TYPE });
   }
 
   /** @internal */
@@ -57,6 +63,8 @@ export type EncodedResult = {
 type ClaimedJob = { uploader: Uploader; subscriptionPath: string; receipt: string };
 
 export interface EncodeOptions {
+  /** The headers with which the result continues its job's trace, unless it has a trace context of its own. */
+  trace?: Strings;
   /** A larger body is uploaded. */
   inlineBytes?: number;
   /** Why the result cannot be uploaded. */
@@ -76,7 +84,8 @@ export const finishedJobPeriod = ({ retryFor }: { retryFor: number }): number =>
 export const isResultBlocked = (error: unknown): error is SpillwayError => error instanceof SpillwayError && error.code === "result_topic_unavailable";
 
 export async function encodeResult(result: Result, job: ClaimedJob, options: EncodeOptions = {}): Promise<EncodedResult> {
-  const { [SOURCE]: source, headers } = result;
+  const { [SOURCE]: source, headers: own } = result;
+  const headers = options.trace && !own.traceparent ? mergeHeaders(options.trace, own, SERVER_HEADERS) : own;
   const fields: EncodedResult["fields"] = Object.keys(headers).length > 0 ? { headers: { ...headers } } : {};
   const size = RESULT_OVERHEAD + (fields.headers ? encodedLength(JSON.stringify(headers)) : 0);
   if (source.size <= (options.inlineBytes ?? INLINE_BYTES)) {

@@ -74,16 +74,23 @@ export async function computeChecksums(chunks: AsyncIterable<Uint8Array>, withMd
 
 export type Checksums = { crc: number; md5?: string };
 
-/** `jsonCall` is what an error recommends for other values. */
+/** Returns whether a value is a body other than a stream, whose size only its owner knows. */
+export const isSizedBody = (value: unknown): value is Body =>
+  typeof value === "string" || ArrayBuffer.isView(value) || value instanceof ArrayBuffer || value instanceof Blob || value instanceof LocalFile;
+
+/** `jsonCall` is what the error recommends for other values. */
+export function validateBody(body: unknown, jsonCall: string): void {
+  if (isSizedBody(body) || Symbol.asyncIterator in Object(body) || "getReader" in Object(body)) return;
+  throw new TypeError(`a body is a string, a Uint8Array, a Blob or a stream; use ${jsonCall} for objects, arrays and other values`);
+}
+
 export function toSource(body: Body, size?: number, jsonCall = "sendJson"): Source {
+  validateBody(body, jsonCall);
   if (typeof body === "string") body = platform.fromText(body);
   else if (ArrayBuffer.isView(body)) body = new Uint8Array(body.buffer, body.byteOffset, body.byteLength);
   else if (body instanceof ArrayBuffer) body = new Uint8Array(body);
   if (body instanceof Uint8Array) return { data: body, size: body.length };
   if (body instanceof Blob || body instanceof LocalFile) return { data: body, size: body.size, type: body.type || undefined };
-  if (!(Symbol.asyncIterator in Object(body) || "getReader" in Object(body))) {
-    throw new TypeError(`a body is a string, a Uint8Array, a Blob or a stream; use ${jsonCall} for objects, arrays and other values`);
-  }
   // A Node.js stream may fail while it is queued, and an error event without a listener ends the process. Reading it throws the error.
   (body as { on?: (event: string, listener: () => void) => void }).on?.("error", () => {});
   if (size === undefined || !Number.isSafeInteger(size) || size < 0) throw new TypeError("a stream needs the option size, in bytes");

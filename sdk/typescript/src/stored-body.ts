@@ -21,8 +21,16 @@ export type Reference = {
 /** The members of a message in a response that hold or locate its body. */
 type BodyFields = { body?: string; body_base64?: string; reference?: Reference; error?: Failure };
 
-/** Where a message has come from. A claimed message also has its subscription and receipt, and a handler unless `readJob` has returned it. */
-export type Origin = { connection: Connection; topicPath: string; claim?: { subscriptionPath: string; receipt: string }; hasNoHandler?: boolean };
+/** Where a message has come from. */
+export type Origin = {
+  connection: Connection;
+  topicPath: string;
+  /** A claimed message has a handler, unless `readJob` has returned it. */
+  claim?: { subscriptionPath: string; receipt: string };
+  hasNoHandler?: boolean;
+  /** The lookup that has found a result. Unlike a read by ID, it returns a reference for every body that is an object of its own. */
+  lookupPath?: string;
+};
 
 /** A range of an object, or the bytes themselves if the server has returned them in place of a reference. */
 export type Location = Reference | Uint8Array;
@@ -84,8 +92,11 @@ export class StoredBody {
   }
 
   async #renewById(timeout: number): Promise<Location> {
-    const path = `${this.#origin.topicPath}/messages/${encodeURIComponent(this.id)}`;
-    const { json } = await this.connection.send<BodyFields>("GET", path, undefined, { timeout });
+    const { topicPath, lookupPath } = this.#origin;
+    const get = async <T>(path: string): Promise<T> => (await this.connection.send<T>("GET", path, undefined, { timeout })).json;
+    const found = lookupPath ? (await get<{ result?: BodyFields & { id: string } }>(lookupPath)).result : undefined;
+    // The message may outlast its lookup time, and a replayed job has another result.
+    const json = found?.id === this.id ? found : await get<BodyFields>(`${topicPath}/messages/${encodeURIComponent(this.id)}`);
     if (json.error) throw toError(json.error);
     return json.reference ?? (json.body_base64 ? platform.fromBase64(json.body_base64) : platform.fromText(json.body ?? ""));
   }

@@ -14,6 +14,8 @@ const END_POLL_ATTEMPTS = 5;
 const END_POLL_DELAY = 0.05;
 
 export type ClaimedEntry = Entry & { attempt: number; receipt: string; claim_expires_at: string; last_attempt?: boolean; run_alone?: boolean };
+/** Only the response to an extension says that a job is `cancelled`. */
+export type UpdateResponse = Results<{ cancelled?: boolean }>;
 export type ClaimResponse = { messages: ClaimedEntry[]; end?: boolean; more?: boolean; acked?: Results["results"] };
 
 /** Sends a consumer's requests, validates the responses, and records failures for the consumer's health. */
@@ -67,8 +69,8 @@ export class Subscription {
   }
 
   /** Makes one attempt to acknowledge, release or extend claims. */
-  async update(action: "ack" | "release" | "extend", receipts: string[], fields: Json, options: RequestOptions): Promise<Results> {
-    const isValid = ({ results }: Results): boolean => Array.isArray(results) && results.length === receipts.length;
+  async update(action: "ack" | "release" | "extend", receipts: string[], fields: Json, options: RequestOptions): Promise<UpdateResponse> {
+    const isValid = ({ results }: UpdateResponse): boolean => Array.isArray(results) && results.length === receipts.length;
     const { json } = await this.#post(action, { receipts, ...fields }, options, isValid);
     return json;
   }

@@ -1,10 +1,12 @@
 /** Testing a handler without a server. */
 import { OPTIONS } from "./consumer-options.js";
+import { jobCancelled } from "./errors.js";
 import { Cancellation, type Message, toMessage } from "./messages.js";
 import { GENERATOR_ERROR, type Middleware, runHandlerChain } from "./middleware.js";
 import { decide } from "./outcomes.js";
 import { validateOptions } from "./outgoing.js";
 import { platform, type Strings } from "./platform.js";
+import { encodeProgress, PROGRESS_HEADER } from "./progress.js";
 import type { Result } from "./result.js";
 import { ANY, NUMBER, optional, type Rule, STRING, typeTag } from "./validate.js";
 
@@ -19,6 +21,8 @@ export interface MessageFields<T = unknown> {
   attempt?: number;
   /** Whether a failure makes the message a dead letter. `runHandler` also derives it from `max_deliveries`. */
   last_attempt?: boolean;
+  /** What an earlier attempt has reported. */
+  last_progress?: unknown;
   id?: string;
   dedup_id?: string;
   created_at?: Date;
@@ -37,13 +41,17 @@ export interface RunOptions<T = unknown> {
   max_deliveries?: number;
   /** True by default. Without a dead-letter topic, every failure is retried. */
   has_dead_letter_topic?: boolean;
+  /** Whether the subscription has a result topic, so that what the handler returns is its result. Without one, only a Result is. */
+  has_result_topic?: boolean;
+  /** Whether it belongs to a job queue. That has a result topic, and makes a job a dead letter if its handler returns an unusable value. */
+  job_queue?: boolean;
   /** The consumer's option of that name. True by default. */
   default_backoff?: boolean;
 }
 
 /** What happens to a message after one attempt. */
 export interface Outcome {
-  action: "ack" | "retry" | "postpone" | "dead_letter";
+  action: "ack" | "retry" | "postpone" | "dead_letter" | "cancelled";
   /** The seconds until the next delivery, without jitter. It is absent after an ack or a dead letter. */
   delay?: number;
   /** The reason that the server stores for a failure. */
@@ -52,6 +60,8 @@ export interface Outcome {
   error?: unknown;
   /** The result that goes with the ack. */
   result?: Result;
+  /** The values that the handler has reported, if any. A worker sends only some of them. */
+  progress?: unknown[];
 }
 
 const BYTES = optional(["a string or a Uint8Array", (value) => typeof value === "string" || typeTag(value) === "Uint8Array"]);
@@ -63,6 +73,7 @@ const MESSAGE_FIELDS: Record<keyof MessageFields, Rule> = {
   headers: optional(["a plain object of strings", (value) => typeTag(value) === "Object" && Object.values(value as object).every(STRING[1])]),
   attempt: optional(["a whole number of at least 1", (value) => Number.isInteger(value) && Number(value) >= 1]),
   last_attempt: BOOLEAN,
+  last_progress: ANY,
   id: optional(STRING),
   dedup_id: optional(STRING),
   created_at: optional(["a Date", (value) => typeTag(value) === "Date"]),
@@ -75,10 +86,12 @@ const RUN_OPTIONS: Record<keyof RunOptions, Rule> = {
   backoff: optional(["an array of seconds", (value) => Array.isArray(value) && value.every(NUMBER[1])]),
   max_deliveries: optional(NUMBER),
   has_dead_letter_topic: BOOLEAN,
+  has_result_topic: BOOLEAN,
+  job_queue: BOOLEAN,
   default_backoff: BOOLEAN,
 };
 
-const cancellations = new WeakMap<Message, Cancellation>();
+const attempts = new WeakMap<Message, { cancellation: Cancellation; progress: unknown[] }>();
 
 /** Returns a message as a consumer would pass it to a handler. */
 export function makeMessage<T = unknown>(fields: MessageFields<T> = {}): Message<T> {
@@ -90,21 +103,40 @@ export function makeMessage<T = unknown>(fields: MessageFields<T> = {}): Message
   const cancellation = new Cancellation();
   if (signal?.aborted) cancellation.cancel(signal.reason);
   signal?.addEventListener("abort", () => cancellation.cancel(signal.reason));
-  const message = toMessage<T>(undefined, { id, headers: { ...headers }, dedup_id, attempt, ...encoded }, cancellation);
+  const checkpoint = fields.last_progress !== undefined && { [PROGRESS_HEADER]: encodeProgress(fields.last_progress) };
+  const progress: unknown[] = [];
+  const entry = { id, headers: { ...headers, ...checkpoint }, dedup_id, attempt, ...encoded };
+  const message = toMessage<T>(undefined, entry, cancellation, (value) => progress.push(JSON.parse(value)));
   message.topic = fields.topic ?? "test";
   message.subscription = fields.subscription ?? "test";
   message.last_attempt = fields.last_attempt ?? false;
-  cancellations.set(message, cancellation);
+  attempts.set(message, { cancellation, progress });
   return message;
+}
+
+/** Cancels the job of a message from `makeMessage`, before its handler starts or while it runs. */
+export function cancelJob(message: Message): void {
+  const attempt = attempts.get(message);
+  if (!attempt) throw new TypeError("cancelJob needs a message from makeMessage");
+  attempt.cancellation.cancelJob(jobCancelled(message.id));
 }
 
 /** Passes a message to a handler once, and returns what a consumer would do with it. It rejects if the handler is a generator. */
 export async function runHandler<T>(handler: (message: Message<T>) => unknown, message: Message<T>, options: RunOptions<T> = {}): Promise<Outcome> {
   if (typeof handler !== "function") throw new TypeError("the handler must be a function");
   validateOptions("runHandler", options, RUN_OPTIONS);
+  const { cancellation = new Cancellation(), progress = [] } = attempts.get(message) ?? {};
+  if (cancellation.isJobCancelled) return { action: "cancelled" };
+  const outcome = await runAttempt(handler, message, cancellation, options);
+  return { ...(cancellation.isJobCancelled ? { action: "cancelled" } : outcome), ...(progress.length > 0 && { progress: progress.splice(0) }) };
+}
+
+async function runAttempt<T>(handler: (message: Message<T>) => unknown, message: Message<T>, cancellation: Cancellation, options: RunOptions<T>): Promise<Outcome> {
+  const jobs = options.job_queue ?? false;
+  const features = { results: options.has_result_topic ?? jobs, jobs, cancelPoll: false };
   const ack: Outcome = { action: "ack" };
   const onResult = (result: Result): void => void (ack.result = result);
-  const attempt = { cancellation: cancellations.get(message) ?? new Cancellation(), warn: console.warn, onResult };
+  const attempt = { cancellation, features, warn: console.warn, onResult };
   const { last_attempt: given } = message;
   const isLastAttempt = (options.has_dead_letter_topic ?? true) && (given || message.attempt >= (options.max_deliveries || Infinity));
   Reflect.set(message, "last_attempt", isLastAttempt); // unlike an assignment, it tolerates a test's own frozen message

@@ -25,11 +25,20 @@ export function traceSend(destination: Destination, headers: Strings): SendSpan 
   };
 }
 
+/** Returns the trace headers of a message's result: those of its handler's span, or else those of the message, or else the current ones. */
+export function traceResult({ traceparent, tracestate }: Strings = {}, handler?: otel.Span): Strings | undefined {
+  const api = openTelemetry();
+  const span = handler ?? (traceparent ? undefined : api?.trace.getActiveSpan());
+  const injected = api && span && inject(api, span);
+  if (injected?.traceparent) return injected;
+  return traceparent ? { ...traceHeaders(traceparent, tracestate), ...injected } : platform.handling?.getStore();
+}
+
 /** Runs the handling of a message in the message's trace. */
 export function traceProcess(
   destination: Destination,
   { id, headers = {} }: { id: string; headers?: Strings },
-  work: () => Promise<unknown>,
+  work: (span?: otel.Span) => Promise<unknown>,
   becomesDeadLetter: (error: unknown) => boolean,
 ): Promise<unknown> {
   const api = openTelemetry();
@@ -40,7 +49,7 @@ export function traceProcess(
   const { span, end } = startOperation(api, "process", destination, options, context);
   return api.context.with(api.trace.setSpan(context, span), async () => {
     try {
-      await (isRegistered("trace") ? work() : inheritContext(headers, work));
+      await (isRegistered("trace") ? work(span) : inheritContext(headers, work));
       end();
     } catch (error) {
       end(error instanceof Postpone ? undefined : (error ?? null), becomesDeadLetter(error));

@@ -7,8 +7,9 @@ import type { EncodedResult } from "./result.js";
 import { REQUEST_BYTES } from "./result-acks.js";
 import { Attempt, type Cutoff, NO_ADDRESS, type Target } from "./trigger.js";
 import type { TriggerRecord } from "./trigger-event.js";
+import { waitAtMost } from "./waiting.js";
 
-/** How many seconds the releases of a batch may delay its response. A message whose release is missing has simply failed. */
+/** How many seconds the last progress, and then the releases, of a batch may delay its response. A message whose release is missing has simply failed. */
 const RELEASE_PERIOD = 5;
 
 /** The response to a synchronous trigger. The messages that it does not list as failures are acknowledged. */
@@ -26,19 +27,24 @@ export async function handleBatch<T>(target: Target<T>, batch: TriggerRecord[], 
   const releases: Release<T>[] = [];
   const results: BatchResult[] = [];
   let room = REQUEST_BYTES;
-  const uploadRefusal = target.hasAddress ? undefined : NO_ADDRESS;
-  for (const record of batch) {
-    const { entry, orderingKey } = record;
+  // A small result is uploaded too, once the response has no room for its base64.
+  const policy = { inlineBytes: () => Math.min((Math.max(room, 0) * 3) / 4, INLINE_BYTES), noAddress: target.hasAddress ? undefined : NO_ADDRESS };
+  // All are watched from the start, so that a job that is cancelled while it waits for its turn does not run.
+  const attempts = batch.map((record) => new Attempt(target, record, RELEASE_PERIOD, policy));
+  const reports: (Promise<void> | undefined)[] = [];
+  for (const [i, { entry, orderingKey }] of batch.entries()) {
+    const attempt = attempts[i]!;
+    const { claim, claims } = attempt;
     if (cutoff.signal.aborted || (orderingKey && failedKeys.has(orderingKey))) {
+      claims.watch.remove(claim);
       failed.push(entry.id);
       continue;
     }
-    // A small result is uploaded too, once the response has no room for its base64.
-    const inlineBytes = Math.min((Math.max(room, 0) * 3) / 4, INLINE_BYTES);
-    const attempt = new Attempt(target.subscriptionOf(record), entry, target.options, RELEASE_PERIOD, { inlineBytes, uploadRefusal });
     const failure = await attempt.run(cutoff);
-    if (!failure) {
-      const { result } = attempt.claim;
+    const isAcknowledged = !failure || claim.cancellation.isJobCancelled;
+    reports.push(claims.watch.finish([claim], !isAcknowledged));
+    if (isAcknowledged) {
+      const result = failure ? undefined : claim.result;
       if (result) results.push(toBatchResult(entry.id, result));
       room -= result?.size ?? 0;
       continue;
@@ -49,6 +55,7 @@ export async function handleBatch<T>(target: Target<T>, batch: TriggerRecord[], 
     if (isDecision(error) || error instanceof Postpone) releases.push({ attempt, error });
     else attempt.report(error);
   }
+  await waitAtMost(cutoff.signal.aborted ? cutoff.grace : RELEASE_PERIOD, Promise.all(reports));
   // The dispatcher extends the batch's claim as a whole, so no message may leave the claim while handlers run.
   if (releases.length > 0) await release(target, releases, cutoff);
   return { batchItemFailures: failed.map((itemIdentifier) => ({ itemIdentifier })), ...(results.length > 0 && { spillwayResults: results }) };

@@ -1,5 +1,6 @@
 // Decoding the event of a trigger, which has the format that SQS sends to Lambda.
 import { toError } from "./errors.js";
+import { type Features, parseFeatures } from "./features.js";
 import { parseObject } from "./http.js";
 import { platform, type Strings } from "./platform.js";
 import type { Reference } from "./stored-body.js";
@@ -15,6 +16,7 @@ export interface TriggerRecord {
   topic: string;
   subscription: string;
   entry: ClaimedEntry;
+  features: Features;
   /** The message's key, if its subscription delivers the messages of a key in order. */
   orderingKey?: string;
 }
@@ -32,9 +34,10 @@ type RawRecord = Partial<Record<"messageId" | "receiptHandle" | "body" | "eventS
 
 /** Throws an InvalidArgumentError, which quotes nothing of the event, unless a trigger can have sent it. */
 export function parseEvent(event: unknown): TriggerEvent {
-  const records = (event as { Records?: (RawRecord | null)[] } | null | undefined)?.Records;
+  const { Records: records, features: names } = (event ?? {}) as { Records?: (RawRecord | null)[]; features?: unknown };
   if (!Array.isArray(records) || records.length === 0) throw invalidEvent("it has no Records");
-  const batch = records.map((record) => parseRecord(record ?? {}));
+  const features = parseFeatures(Array.isArray(names) ? names : []);
+  const batch = records.map((record) => parseRecord(record ?? {}, features));
   const timeout = records.map((record) => record?.attributes?.SpillwayJobTimeout).find((value) => value !== undefined);
   if (timeout === undefined) return { batch };
   const jobTimeout = Number(timeout);
@@ -43,7 +46,7 @@ export function parseEvent(event: unknown): TriggerEvent {
   return { job: { ...batch[0]!, jobTimeout } };
 }
 
-function parseRecord(record: RawRecord): TriggerRecord {
+function parseRecord(record: RawRecord, features: Features): TriggerRecord {
   const attributes = record.attributes ?? {};
   const subscription = requireName("SpillwaySubscription", attributes.SpillwaySubscription);
   const topic = requireName("eventSourceARN", requireName("eventSourceARN", record.eventSourceARN).split(":")[5]);
@@ -62,7 +65,7 @@ function parseRecord(record: RawRecord): TriggerRecord {
     created_at: createdAt.toISOString(),
     claim_expires_at: "", // only needed with expires_at, which an event lacks too
   };
-  return { topic, subscription, entry, orderingKey: attributes.SequenceNumber && key ? `${keyEncoding}/${key}` : undefined };
+  return { topic, subscription, entry, features, orderingKey: attributes.SequenceNumber && key ? `${keyEncoding}/${key}` : undefined };
 }
 
 function parseBody(body: unknown, encoding?: string): Pick<ClaimedEntry, "body" | "body_base64" | "reference"> {

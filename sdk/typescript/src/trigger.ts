@@ -3,9 +3,10 @@ import { type Claim, Claims } from "./claims.js";
 import { Client, CLIENT } from "./client.js";
 import { type ConsumerOptions, OPTIONS, validateTimeout } from "./consumer-options.js";
 import { type SpillwayError, toError } from "./errors.js";
+import { JobWatch } from "./job-watch.js";
 import { GENERATOR_ERROR } from "./middleware.js";
 import { sleep, variable } from "./platform.js";
-import { Processor, type ResultPolicy } from "./processor.js";
+import { Processor, type TargetPolicy } from "./processor.js";
 import { callHook, defaultWarn } from "./report.js";
 import { Subscription } from "./subscription.js";
 import type { TriggerRecord } from "./trigger-event.js";
@@ -48,6 +49,7 @@ export class Target<T> {
   readonly client: Client;
   readonly hasAddress: boolean;
   readonly #warned = new Set<string>();
+  readonly #watches = new Map<string, JobWatch>();
 
   constructor(owner: string, readonly options: TriggerOptions<T>, rules: Record<string, Rule>) {
     validate(options ?? {}, rules);
@@ -61,6 +63,14 @@ export class Target<T> {
   subscriptionOf({ topic, subscription }: TriggerRecord): Subscription {
     const warn = this.options.warn ?? defaultWarn(topic, subscription);
     return new Subscription(this.client, topic, subscription, (error) => callHook("warn", () => warn(error)));
+  }
+
+  /** Returns the watch that all events of a job queue share, so that one request covers their jobs. Without an address there is none. */
+  watchOf(record: TriggerRecord): JobWatch | undefined {
+    if (!record.features.jobs || !this.hasAddress) return undefined;
+    const name = `${record.topic}/${record.subscription}`;
+    if (!this.#watches.has(name)) this.#watches.set(name, new JobWatch(this.subscriptionOf(record)));
+    return this.#watches.get(name);
   }
 
   /** Reports an error that concerns no particular message. */
@@ -83,22 +93,19 @@ function downloadOnlyClient(): Client {
 
 /** One attempt to handle a claimed message, with the same middleware, downloads and releases as in a consumer. */
 export class Attempt<T> {
+  readonly subscription: Subscription;
   readonly claims: Claims;
   readonly claim: Claim;
   readonly #processor: Processor<T>;
 
   /** `claimSeconds` is how long the message's ack or release is worth retrying. */
-  constructor(
-    readonly subscription: Subscription,
-    entry: TriggerRecord["entry"],
-    options: TriggerOptions<T>,
-    claimSeconds: number,
-    resultPolicy: ResultPolicy,
-  ) {
-    this.claims = new Claims(subscription, claimSeconds);
-    this.claim = this.claims.add([entry], Infinity)[0]!;
+  constructor(target: Target<T>, record: TriggerRecord, claimSeconds: number, policy: TargetPolicy) {
+    const features = { ...record.features, cancelPoll: record.features.cancelPoll && target.hasAddress };
+    this.subscription = target.subscriptionOf(record);
+    this.claims = new Claims(this.subscription, claimSeconds, target.watchOf(record));
+    this.claim = this.claims.add([record.entry], features, Infinity)[0]!;
     // It needs no settings, because the server chooses a trigger's backoff. `run` turns its only fatal error into a failure.
-    this.#processor = new Processor(subscription, this.claims, undefined, options, () => {}, resultPolicy);
+    this.#processor = new Processor(this.subscription, this.claims, undefined, target.options, () => {}, policy);
   }
 
   /** Runs the handler, and returns its failure. It stops waiting for a handler that ignores its cancellation. */
@@ -113,7 +120,7 @@ export class Attempt<T> {
       const abandonAfter = async (seconds: number): Promise<void> => {
         if (await sleep(seconds, ended.signal)) resolve("abandoned");
       };
-      cancellation.signal.addEventListener("abort", () => abandonAfter(CANCEL_GRACE), { signal: ended.signal });
+      cancellation.onCancelled = () => void abandonAfter(CANCEL_GRACE);
       const cutOff = (): void => {
         this.cancel(cutoff.signal.reason);
         void abandonAfter(cutoff.grace);
@@ -122,6 +129,7 @@ export class Attempt<T> {
     });
     const attempt = this.#processor.attempt(this.claim);
     const outcome = await Promise.race([attempt, abandoned]);
+    cancellation.onCancelled = undefined;
     ended.abort();
     if (outcome === "handled") return undefined;
     if (typeof outcome === "object") return outcome;
@@ -148,7 +156,7 @@ export class Attempt<T> {
 
   /** Aborts the message's signal, and reports why. */
   cancel(reason: Error): void {
-    if (this.claim.cancellation.reason) return;
+    if (this.claim.cancellation.cancelledAt < Infinity) return;
     this.claim.cancellation.cancel(reason);
     this.subscription.warn(reason);
   }

@@ -1,9 +1,9 @@
 // A handler as a webhook.
+import { type AsyncJob, startJob } from "./async-job.js";
 import { EXCUSE_INTERVAL } from "./claims.js";
 import { OPTIONS } from "./consumer-options.js";
 import { InvalidArgumentError, SpillwayError, toError } from "./errors.js";
 import { parseObject } from "./http.js";
-import { type Job, startJob } from "./job.js";
 import { StoppedError } from "./outcomes.js";
 import { sleep, type Strings } from "./platform.js";
 import { type Cutoff, Target, TRIGGER_OPTIONS, type TriggerOptions } from "./trigger.js";
@@ -44,7 +44,7 @@ const WEBHOOK_OPTIONS: Record<keyof WebhookOptions, Rule> = {
 type Reply = { status: number; body: string; headers: Strings; background?: Promise<void> };
 
 /** The handling of one event. `job` is set once an asynchronous job has started. */
-type Task<T> = { cancel: AbortController; cutoff: Cutoff; job?: Job<T> };
+type Task<T> = { cancel: AbortController; cutoff: Cutoff; job?: AsyncJob<T> };
 
 const text = (status: number, message: string, headers?: Strings): Reply => ({
   status,
@@ -176,7 +176,7 @@ export class WebhookHandler<T = unknown> {
     return { ...text(202, "the job has started"), background: this.#runJob(task.job, task.cutoff).finally(finish) };
   }
 
-  async #runJob(job: Job<T>, cutoff: Cutoff): Promise<void> {
+  async #runJob(job: AsyncJob<T>, cutoff: Cutoff): Promise<void> {
     await sleep(0); // the response goes first, in case the handler blocks the event loop
     await job.run(cutoff).catch((error: unknown) => this.#target.warn(error));
   }
