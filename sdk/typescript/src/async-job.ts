@@ -1,7 +1,7 @@
 // A job of an asynchronous trigger: starting it at most once for its claim, running its handler, and settling it.
 import { hasTimedOut } from "./claims.js";
 import { type JobReference, subscriptionRoute } from "./client.js";
-import { ClaimLostError, type Failure, jobCancelled, JobCancelledError, type Results, SpillwayError, toError, unexpectedResponse } from "./errors.js";
+import { ClaimLostError, type Failure, jobCancelled, type Results, SpillwayError, toError, unexpectedResponse } from "./errors.js";
 import type { Message } from "./messages.js";
 import { StoppedError } from "./outcomes.js";
 import type { Json } from "./platform.js";
@@ -29,7 +29,7 @@ const jobs = new WeakMap<AbortSignal, JobControl>();
 
 /**
  * Makes the job of an asynchronous trigger time out in `seconds` from now, 1 to 43,200. If its claim has ended, this throws a
- * ClaimLostError and the message's signal aborts. If the job was cancelled, it does the same with a JobCancelledError, after the extension.
+ * ClaimLostError and the message's signal aborts. If the job was cancelled, only the signal aborts.
  */
 export async function extendClaim(message: Message, seconds: number): Promise<void> {
   validate({ seconds }, { seconds: NUMBER });
@@ -134,6 +134,7 @@ export class AsyncJob<T> {
   }
 
   handOff(): JobReference {
+    this.#attempt.claim.cancellation.signal.throwIfAborted();
     this.#requireRunning("handOff");
     this.#isHandedOff = true;
     return { ...this.#reference };
@@ -177,8 +178,7 @@ export class AsyncJob<T> {
     try {
       await this.#sendExtension(seconds);
     } catch (error) {
-      // The ack has succeeded meanwhile, or learns the same.
-      if (!(error instanceof ClaimLostError || error instanceof JobCancelledError)) this.subscription.warn(error);
+      if (!(error instanceof ClaimLostError)) this.subscription.warn(error); // the ack has succeeded meanwhile, or reports the loss
     }
   }
 
@@ -198,20 +198,16 @@ export class AsyncJob<T> {
 
   async #sendExtension(seconds: number): Promise<void> {
     const sentAt = performance.now();
-    let cancelled: JobCancelledError | undefined;
+    const { entry, cancellation } = this.#attempt.claim;
     try {
-      await this.target.client.extendJob(this.#reference, seconds);
+      if (await this.target.client.extendJob(this.#reference, seconds)) cancellation.cancelJob(jobCancelled(entry.id));
     } catch (error) {
       if (error instanceof ClaimLostError && !this.#hasEnded) this.#loseClaim(error);
-      if (!(error instanceof JobCancelledError)) throw error;
-      cancelled = error;
+      throw error;
     }
     this.#expiresAt = sentAt + 1000 * seconds;
     this.#attempt.claim.expiresAt = this.#expiresAt; // the ack is retried until then
     if (!this.#hasEnded) this.#watchExpiry();
-    if (!cancelled) return;
-    this.#attempt.claim.cancellation.cancelJob(cancelled);
-    throw cancelled;
   }
 
   #watchExpiry(): void {
@@ -230,7 +226,8 @@ export class AsyncJob<T> {
   }
 
   #requireRunning(caller: string): void {
-    this.#attempt.claim.cancellation.signal.throwIfAborted();
+    const { reason, cancelledAt } = this.#attempt.claim.cancellation;
+    if (cancelledAt < Infinity) throw reason; // a cancelled job can be extended until its handler has stopped
     if (this.#hasEnded) throw new TypeError(`${caller} works only while the handler runs`);
   }
 }

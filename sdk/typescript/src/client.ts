@@ -3,7 +3,7 @@ import { change, isFixed, remove } from "./changes.js";
 import { type ClientOptions, Connection, withoutUserInfo } from "./connection.js";
 import { cancel, edit, replaceNamed, toDelayedMessage } from "./delayed.js";
 import type { DelayedEdit, DelayedEntry, DelayedMessage, EditResult, ReplaceOptions } from "./delayed.js";
-import { isRetryable, jobCancelled, JobCancelledError, type Results, toError, unexpectedResponse } from "./errors.js";
+import { isRetryable, JobCancelledError, type Results, toError, unexpectedResponse } from "./errors.js";
 import { TIMEOUT } from "./http.js";
 import { type Found, type JobQuery, type JobResult, LOOKUP_OPTIONS, type LookupOptions, Lookups } from "./lookup.js";
 import { WAIT_OPTIONS, waitForEnd, type WaitOptions } from "./lookup.js";
@@ -13,8 +13,9 @@ import { truncateReason } from "./outcomes.js";
 import { type PeekOptions, peekQuery } from "./peek.js";
 import type { Json, Strings } from "./platform.js";
 import { encodeProgress } from "./progress.js";
-import { encodeResult, finishedJobPeriod, Result } from "./result.js";
+import { encodeResult, finishedJobPeriod, type Result } from "./result.js";
 import { retry, retryBatch } from "./retry.js";
+import { toResult } from "./return-value.js";
 import type * as api from "./schemas.js";
 import { type ReferenceOptions, submitReference, type UploadedObject } from "./sending.js";
 import { type Body, toSource } from "./sources.js";
@@ -404,11 +405,15 @@ export class Client {
    * If the job has ended otherwise than with this result, it throws a ClaimLostError, or the code `result_unconfirmed` if the server cannot tell.
    * A cancelled job is ended too, but its result is refused with a JobCancelledError.
    */
-  async ackJob(job: JobReference, result?: Result): Promise<void> {
+  ackJob(job: JobReference, result?: Result): Promise<void>;
+  /** Completes a job with any result that a handler could return: text, bytes, a file or JSON data. */
+  ackJob(job: JobReference, result: unknown): Promise<void>;
+  async ackJob(job: JobReference, value?: unknown): Promise<void> {
     const subscriptionPath = jobPath(job);
     const request: Json = { receipts: [job.receipt] };
-    if (result !== undefined) {
-      validate({ result }, { result: ["a Result", (value) => value instanceof Result] });
+    if (value !== undefined && value !== null) {
+      const result = toResult(value, { results: true, jobs: false });
+      if (!result) throw new TypeError("result must be text, bytes, a file, plain JSON data or a Result");
       const claim = { uploader: this.#uploader, subscriptionPath, receipt: job.receipt };
       const { fields } = await encodeResult(result, claim, { trace: traceResult(this.#jobHeaders.get(job)) }).catch(async (error: unknown) => {
         // Unlike a refused ack, a refused upload leaves the job its key's place. If this ack fails, the claim's expiry frees it.
@@ -445,18 +450,14 @@ export class Client {
 
   /**
    * Makes a job time out in `seconds` from now, 1 to 43,200. Throws a ClaimLostError if the job's claim has ended.
-   * A cancelled job is extended too, and then throws a JobCancelledError: stop the work, and call `ackJob` without a result.
+   * It returns whether the job was cancelled: if so, stop the work, and call `ackJob` without a result.
    */
-  async extendJob(job: JobReference, seconds: number): Promise<void> {
+  async extendJob(job: JobReference, seconds: number): Promise<boolean> {
     validate({ seconds }, { seconds: NUMBER });
-    const { cancelled } = await this.#updateJob(job, "extend", { visibility_timeout: seconds });
-    if (cancelled) throw jobCancelled();
+    return (await this.#updateJob(job, "extend", { visibility_timeout: seconds })).cancelled ?? false;
   }
 
-  /**
-   * Stores the progress of a job in a job queue, as `message.progress` does, but with a request for each call. It returns whether the job
-   * was cancelled: if so, stop the work, and call `ackJob` without a result.
-   */
+  /** Works like `message.progress`, but each call is a request. Like `extendJob`, it returns whether the job was cancelled. */
   async reportProgress(job: JobReference, value: unknown): Promise<boolean> {
     const progress = [{ receipt: job?.receipt, value: JSON.parse(encodeProgress(value)) as unknown }];
     return (await this.#updateJob(job, "extend", { progress })).cancelled ?? false;

@@ -92,8 +92,7 @@ export function toError(failure: Failure, status?: number, retryAfter?: number):
   return new (classOf(failure.code) ?? classOf(status) ?? SpillwayError)(failure, retryAfter);
 }
 
-export const jobCancelled = (id?: string): SpillwayError =>
-  toError({ code: "job_cancelled", message: id ? `job ${id} was cancelled` : "the job was cancelled", details: id ? { id } : {} });
+export const jobCancelled = (id: string): SpillwayError => toError({ code: "job_cancelled", message: `job ${id} was cancelled`, details: { id } });
 
 export const isRetryable = (error: unknown): error is SpillwayError => error instanceof SpillwayError && error.retryable;
 

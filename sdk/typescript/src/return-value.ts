@@ -12,7 +12,7 @@ class NotJsonError extends Error {}
  * Returns the result that a value other than undefined and null stands for. Any value but a Result needs a result topic. One that is
  * neither a body nor JSON is ignored, except in a job queue, where this throws DeadLetter: another attempt would return the same.
  */
-export function toResult(value: unknown, { results, jobs }: Features): Result | undefined {
+export function toResult(value: unknown, { results, jobs }: Pick<Features, "results" | "jobs">): Result | undefined {
   if (value instanceof Result) return value;
   if (!results) return undefined;
   if (isSizedBody(value)) return new Result(value);

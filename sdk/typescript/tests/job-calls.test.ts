@@ -102,8 +102,9 @@ test("a container reports progress, and learns of a cancel from every call", asy
   await assert.rejects(client.reportProgress(REFERENCE, null), TypeError);
   assert.deepEqual([await client.reportProgress(REFERENCE, { page: 1 }), await client.reportProgress(REFERENCE, 2)], [false, true]);
   assert.equal(requests[0], 'POST videos/subscriptions/workers/extend {"receipts":["r"],"progress":[{"receipt":"r","value":{"page":1}}]}');
-  await assert.rejects(client.extendJob(REFERENCE, 60), JobCancelledError);
-  await assert.rejects(client.ackJob(REFERENCE, new Result("small")), JobCancelledError);
+  assert.equal(await client.extendJob(REFERENCE, 60), true);
+  await assert.rejects(client.ackJob(REFERENCE, new Map()), TypeError);
+  await assert.rejects(client.ackJob(REFERENCE, { small: true }), JobCancelledError);
   await assert.rejects(client.ackJob(REFERENCE, new Result(new Uint8Array(2 << 20))), JobCancelledError);
   assert.deepEqual(requests.slice(5), ['POST videos/subscriptions/workers/ack {"receipts":["r"]}']);
 });

@@ -285,10 +285,13 @@ test("an asynchronous job learns of its cancel at its start and at an extension"
   const invocation = invoke(jobEvent(LAMBDA, "b"));
   await pass(0);
   cancelled.add("b");
-  await assert.rejects(extendClaim(running.b.message, 60), JobCancelledError);
+  await extendClaim(running.b.message, 60);
+  assert.throws(() => handOff(running.b.message), JobCancelledError);
+  await extendClaim(running.b.message, 60);
   running.b.fail(running.b.message.signal.reason);
   await invocation;
-  assert.deepEqual([await pass(0), warnings], [[["extend", { receipts: ["b"], visibility_timeout: 60 }], ack("b")], []]);
+  const extension = ["extend", { receipts: ["b"], visibility_timeout: 60 }];
+  assert.deepEqual([await pass(0), warnings], [[extension, extension, ack("b")], []]);
 });
 
 test("a job that is handed off leaves its progress, and what its handler returns is ignored", async (t) => {

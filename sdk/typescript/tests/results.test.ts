@@ -50,24 +50,25 @@ function barrier(count: number): () => Promise<void> {
   };
 }
 
-test("a result is stored, and other return values are ignored", LIMIT, async () => {
+test("a result is stored, and a value that is none is ignored", LIMIT, async () => {
   const returned: Record<string, unknown> = {
     a: new Result("é", { headers: { kind: "text" } }),
     b: new Result(new Blob([Uint8Array.of(255, 0)], { type: "image/png" })),
     c: Result.json({ day: 5 }),
     d: new Result(),
-    e: "ignored",
-    f: { body: "ignored" },
+    e: "e",
+    f: [6],
+    g: new Response("ignored"),
   };
   const { consumer, results, requests, warnings } = await setUpJobs(Object.keys(returned));
   await consumer({ handler: ({ body }) => returned[`${body}`] }).run();
   const stored = Object.fromEntries((await results.messages()).map((message) => [`${message.key}`, message]));
   const bodies = Object.fromEntries(Object.entries(stored).map(([key, { body }]) => [key, body.toString("hex")]));
-  assert.deepEqual(bodies, { a: "c3a9", b: "ff00", c: Buffer.from('{"day":5}').toString("hex"), d: "" });
-  assert.deepEqual([stored.a.headers.kind, stored.b.content_type, warnings], ["text", "image/png", []]);
+  assert.deepEqual(bodies, { a: "c3a9", b: "ff00", c: Buffer.from('{"day":5}').toString("hex"), d: "", e: "65", f: "5b365d" });
+  assert.deepEqual([stored.a.headers.kind, stored.b.content_type, stored.f.content_type, warnings], ["text", "image/png", "application/json", []]);
   const withResult = requests.ack.flatMap((ack) => ack.results ?? []).map(({ receipt }) => receipt);
   const piggybacked = requests.claims.flatMap(({ ack }) => ack ?? []);
-  assert.deepEqual([withResult.length, piggybacked.filter((receipt) => withResult.includes(receipt))], [4, []]);
+  assert.deepEqual([withResult.length, piggybacked.filter((receipt) => withResult.includes(receipt))], [6, []]);
 });
 
 for (const [size, expected] of [[1, 7], [MIB, 2]] as const) {

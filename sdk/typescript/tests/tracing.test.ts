@@ -24,6 +24,21 @@ test("without OpenTelemetry, a message inherits the context of the handled one",
   assert.deepEqual(messages.map(({ headers }) => headers), [context("1"), context("2"), full, {}]);
 });
 
+/** Runs one job with the trace context "1", and returns the headers of its result. */
+async function resultHeaders(handler: () => unknown): Promise<Record<string, string>> {
+  const results = await setUp();
+  const { producer, seal, consumer } = await setUp({ result_topic: results.topic });
+  producer.send("job", { headers: context("1") });
+  await seal();
+  await consumer({ handler }).run();
+  return (await collect(read(results.client, results.topic)))[0].headers;
+}
+
+test("without OpenTelemetry, a result inherits the context of its job", async () => {
+  const { traceparent, tracestate } = await resultHeaders(() => "done");
+  assert.deepEqual({ traceparent, tracestate }, context("1"));
+});
+
 test("a meter provider receives the messaging metrics, even without a tracer", async (t) => {
   const points: string[] = [];
   const create = (name: string) => {
@@ -145,4 +160,11 @@ test("the global propagator carries baggage, and trace context needs no propagat
     await consumer({ handler }).run();
     assert.deepEqual(seen, [tenant, span.spanContext().traceId]);
   }
+});
+
+test("with OpenTelemetry, a result continues the span of its handler", async () => {
+  let spanId: string | undefined;
+  const { traceparent } = await resultHeaders(() => (spanId = trace.getActiveSpan()?.spanContext().spanId));
+  assert.equal(traceparent, `00-${"1".repeat(32)}-${spanId}-01`);
+  assert.notEqual(spanId, "1".repeat(16));
 });

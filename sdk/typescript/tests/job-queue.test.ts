@@ -1,0 +1,155 @@
+// The life of a job in a job queue, against a server.
+import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
+import { test, type TestContext } from "node:test";
+import { Client, ConflictError, type ConsumerOptions, DeadLetter, handOff, JobCancelledError, JobFailedError, type JobQueueSettings } from "spillway-mq";
+import { type JobReference, JobUnknownError, type Message, Retry, WaitTimeoutError, WebhookHandler } from "spillway-mq";
+import { endpoint, setUp, token, until } from "./support.js";
+import { ASYNC, SECRET, serve, untilCancelled } from "./trigger-support.js";
+
+const LIMIT = { timeout: 120_000 };
+
+/** `work` runs a worker until the test ends, and `attach` a webhook. `problems` has what either would log. */
+async function setUpQueue(t: TestContext, settings?: JobQueueSettings) {
+  const client = new Client(endpoint, { token });
+  const queue = await client.jobQueue(crypto.randomUUID(), settings);
+  const problems: unknown[] = [];
+  const warn = (error: unknown): void => void problems.push(error);
+  const work = (handler: ConsumerOptions["handler"], options?: Partial<ConsumerOptions>) => {
+    const worker = queue.worker(handler, { warn, ...options });
+    const running = worker.run();
+    const stop = (): Promise<void> => (worker.stop(), running);
+    t.after(stop);
+    return stop;
+  };
+  const attach = async (handler: ConsumerOptions["handler"], trigger = {}): Promise<void> => {
+    const url = await serve(t, new WebhookHandler({ client, secret: SECRET, handler, warn }).listener);
+    t.after(() => client.deleteTrigger(queue.name, queue.subscription));
+    await client.setTrigger(queue.name, queue.subscription, { webhook: { url, secret: SECRET }, ...trigger });
+  };
+  return { client, queue, problems, work, attach };
+}
+
+test("a job is submitted, shows its progress, and has its handler's return value as its result", LIMIT, async (t) => {
+  const { queue, work, problems } = await setUpQueue(t);
+  const job = await queue.submitJson({ video: 7 }, { key: "customer-7", dedup_id: "v7" });
+  const again = await queue.submit("again", { key: "customer-7", dedup_id: "v7" });
+  assert.deepEqual([again.id, again.duplicate], [job.id, true]);
+  assert.deepEqual(await job.status(), { state: "pending", phase: "queued", attempts: 0, key: "customer-7" });
+  await assert.rejects(job.result({ timeout: 0 }), WaitTimeoutError);
+  let finish: (() => void) | undefined;
+  work(async (message) => {
+    message.progress({ percent: 40 });
+    await new Promise<void>((resolve) => (finish = resolve));
+    return { seconds: 12, of: message.json() };
+  });
+  const elsewhere = (await new Client(endpoint, { token }).jobQueue(queue.name)).job(job.id);
+  await until(async () => (await elsewhere.status()).progress);
+  assert.deepEqual(await elsewhere.status(), { state: "pending", phase: "running", attempts: 1, key: "customer-7", progress: { percent: 40 } });
+  finish!();
+  const result = await elsewhere.result();
+  assert.deepEqual([result?.json(), result?.content_type], [{ seconds: 12, of: { video: 7 } }, "application/json"]);
+  assert.deepEqual([await job.cancel(), (await queue.status()).succeeded, problems], [{ cancelled: false, state: "succeeded" }, 1, []]);
+});
+
+test("opening changes nothing, and refuses what differs", LIMIT, async (t) => {
+  const { client, queue } = await setUpQueue(t, { max_in_flight_per_key: 2, dedup_window: 60 });
+  await client.jobQueue(queue.name, { max_in_flight_per_key: 2 });
+  await assert.rejects(client.jobQueue(queue.name, { max_in_flight_per_key: 3 }), ConflictError);
+  await assert.rejects(client.jobQueue(queue.name, { dedup_window: 61 }), ConflictError);
+  await assert.rejects(client.jobQueue(queue.name, { misspelled: 1 } as object), { code: "invalid_argument" });
+  await assert.rejects(client.jobQueue((await setUp()).topic), { code: "not_job_queue" });
+  await assert.rejects(queue.job("0000000000000000-7").status(), JobUnknownError);
+});
+
+test("a failed job has its reason, and a retry leads to its result", LIMIT, async (t) => {
+  const { queue, work } = await setUpQueue(t);
+  const [broken, unusable, plain] = await Promise.all(["broken", "unusable", "plain"].map((body) => queue.submit(body)));
+  let isFixed = false;
+  work((message) => {
+    if (message.text() === "unusable") return new Response();
+    if (message.text() === "plain") return undefined;
+    if (!isFixed) throw new DeadLetter("no codec");
+    return "fixed";
+  });
+  await assert.rejects(broken.result(), (error) => error instanceof JobFailedError && error.reason === "no codec");
+  const { state, attempts, error } = await unusable.wait();
+  assert.deepEqual([state, attempts, await plain.result()], ["dead_lettered", 1, undefined]);
+  assert.match(`${error}`, /which is no result/);
+  isFixed = true;
+  assert.equal((await broken.retry()).retried, true);
+  assert.equal((await broken.result())?.text(), "fixed");
+  assert.deepEqual(await broken.retry(), { retried: false, state: "succeeded" });
+});
+
+test("the next attempt resumes from the last progress", LIMIT, async (t) => {
+  const { queue, work } = await setUpQueue(t);
+  const job = await queue.submit("");
+  work((message) => {
+    if (message.attempt > 1) return message.last_progress;
+    for (let page = 0; page <= 100; page++) message.progress({ page, title: "é" });
+    throw new Retry(0);
+  });
+  assert.deepEqual((await job.result())?.json(), { page: 100, title: "é" });
+});
+
+test("a job is cancelled while it is delayed, queued or running, and frees its key's place", LIMIT, async (t) => {
+  const { queue, work, problems } = await setUpQueue(t, { max_in_flight_per_key: 1 });
+  const submit = (body: string, delay?: number) => queue.submit(body, { key: "k", delay });
+  const [delayed, queued, running, last] = [await submit("delayed", 3600), await submit("queued"), await submit("running"), await submit("last")];
+  assert.equal((await delayed.status()).phase, "delayed");
+  for (const job of [delayed, queued]) assert.deepEqual(await job.cancel(), { cancelled: true, state: "cancelled" });
+  const started: Message[] = [];
+  const stop = work(async (message) => {
+    if (started.push(message) === 1) await untilCancelled(message);
+    return "done";
+  }, { concurrency: 2 });
+  await until(() => started.length > 0);
+  assert.deepEqual(await running.cancel(), { cancelled: true, running: true, state: "cancelled" });
+  assert.equal((await last.result())?.text(), "done");
+  for (const job of [delayed, queued, running]) await assert.rejects(job.result(), JobCancelledError);
+  await stop();
+  assert.ok(started[0].signal.reason instanceof JobCancelledError);
+  assert.deepEqual([started.map((message) => message.text()), (await queue.status()).cancelled, problems], [["running", "last"], 3, []]);
+});
+
+test("a large result has a URL without being downloaded", LIMIT, async (t) => {
+  const { queue, work } = await setUpQueue(t);
+  const content = randomBytes(2 << 20);
+  const job = await queue.submit(content);
+  work(({ body }) => body);
+  const result = (await job.result({ download: false }))!;
+  assert.throws(() => result.body, /has not been downloaded/);
+  assert.ok(content.equals(Buffer.from(await (await fetch(await result.url())).arrayBuffer())));
+  assert.ok(content.equals((await job.result())!.body));
+});
+
+for (const [mode, trigger] of [["a synchronous", {}], ["an asynchronous", ASYNC]] as const) {
+  test(`the target of ${mode} trigger reports progress, learns of a cancel, and returns a result`, LIMIT, async (t) => {
+    const { queue, attach, problems } = await setUpQueue(t, { max_in_flight_per_key: 1 });
+    const slow = await queue.submit("slow", { key: "k" });
+    await attach(async (message) => {
+      message.progress("started");
+      if (message.text() === "slow") await untilCancelled(message);
+      return [message.text()];
+    }, trigger);
+    await until(async () => (await slow.status()).progress === "started");
+    const next = await queue.submit("next", { key: "k" });
+    assert.equal((await slow.cancel()).cancelled, true);
+    assert.deepEqual([(await next.result())?.json(), (await slow.status()).state, problems], [["next"], "cancelled", []]);
+  });
+}
+
+test("a container reports progress by its reference, and cannot store the result of a cancelled job", LIMIT, async (t) => {
+  const { client, queue, attach } = await setUpQueue(t);
+  const references: Record<string, JobReference> = {};
+  const [kept, dropped] = [await queue.submit("kept"), await queue.submit("dropped")];
+  await attach((message) => (references[message.text()] = handOff(message)), ASYNC);
+  await until(() => references.kept && references.dropped);
+  await dropped.cancel();
+  assert.deepEqual([await client.reportProgress(references.kept, 50), await client.reportProgress(references.dropped, 50)], [false, true]);
+  assert.equal((await kept.status()).progress, 50);
+  await client.ackJob(references.kept, { pages: 3 });
+  await assert.rejects(client.ackJob(references.dropped, new Uint8Array(2 << 20)), JobCancelledError);
+  assert.deepEqual([(await kept.result())?.json(), (await dropped.status()).state, (await queue.status()).running], [{ pages: 3 }, "cancelled", 0]);
+});
