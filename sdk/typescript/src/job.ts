@@ -5,7 +5,7 @@ import { jobCancelled, SpillwayError, toError } from "./errors.js";
 import { type JobResult, LOOKUP_OPTIONS, type LookupOptions, WAIT_OPTIONS, waitForJob, type WaitOptions } from "./lookup.js";
 import type { Message } from "./messages.js";
 import { validateOptions } from "./outgoing.js";
-import { type Bytes, platform } from "./platform.js";
+import { abortable, type Bytes, platform } from "./platform.js";
 
 export type JobState = JobResult["state"];
 
@@ -63,16 +63,18 @@ export class Job<R = unknown> {
   /**
    * Waits for the job's result, also through outages. It returns undefined if the handler has returned nothing. Otherwise it throws a
    * JobFailedError, JobCancelledError, JobUnknownError or WaitTimeoutError.
+   * A large result is downloaded only if it is JSON, since `json()` cannot wait, unless the option `download` says otherwise.
    */
   async result(options: WaitOptions & Pick<LookupOptions, "download"> = {}): Promise<Message<R> | undefined> {
     validateOptions("result", options, { ...WAIT_OPTIONS, download: LOOKUP_OPTIONS.download });
     const { name, subscription, result_topic } = this.#queue;
-    const found = await this.#known(this.#client.waitForResult<R>(name, subscription, this.id, { ...options, result_topic }));
+    const found = await this.#known(this.#client.waitForResult<R>(name, subscription, this.id, { ...options, result_topic, download: false }));
     const { state, result, reason = "", attempts, detail } = found;
     if (state === "cancelled") throw jobCancelled(this.id);
     if (state === "dead_lettered") {
       throw toError({ code: "job_failed", message: `${this.#subject} has failed${reason && `: ${reason}`}`, details: { id: this.id, reason, attempts } });
     }
+    if (options.download ?? /[/+]json\s*(;|$)/i.test(result?.content_type ?? "")) await abortable(Promise.resolve(result?.bytes()), options.signal);
     if (result || (state === "finished" && !detail)) return result;
     throw this.#unknown(detail ?? `its state is ${state}`);
   }

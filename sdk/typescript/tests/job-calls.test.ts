@@ -49,8 +49,9 @@ test("a status has its key, its error and its due time in usable forms", async (
   assert.deepEqual(requests, ["GET videos/jobs/j", "GET videos/jobs/j"]);
 });
 
+const pending = () => [{ state: "pending" }, refusal(503, "unavailable", true)];
+
 test("both waits continue through pending states and outages", async () => {
-  const pending = () => [{ state: "pending" }, refusal(503, "unavailable", true)];
   const succeeded = { state: "succeeded", result: { id: "r", body: '{"é":1}', created_at } };
   const { job, requests } = await jobWith(...pending(), succeeded, ...pending(), { state: "succeeded", attempts: 1 });
   const result = await job.result();
@@ -78,18 +79,20 @@ test("a job without a result is told apart from one whose outcome is unknown", a
   await assert.rejects(job.result({ timeout: 0 }), WaitTimeoutError);
 });
 
+const found = (url: string, expires_at: string) => ({
+  state: "succeeded",
+  result: { id: "r", created_at, reference: { url, expires_at, offset: 0, length: 5, format: "payload" } },
+});
+
 test("the URL of a result is renewed by its lookup, which moves no body", async () => {
-  const found = (url: string, expires_at: string) => ({
-    state: "succeeded",
-    result: { id: "r", created_at, reference: { url, expires_at, offset: 0, length: 5, format: "payload" } },
-  });
   const { job, requests } = await jobWith(found("http://fake.invalid/old", "2000-01-01T00:00:00Z"), found("http://fake.invalid/new", "2999-01-01T00:00:00Z"));
-  assert.equal(await (await job.result({ download: false }))?.url(), "http://fake.invalid/new");
+  assert.equal(await (await job.result())?.url(), "http://fake.invalid/new");
   assert.deepEqual(requests, [`${LOOKUP}&wait=20.000`, LOOKUP]);
 });
 
+const lost = () => refusal(504, "outcome_unknown", true);
+
 test("a cancel is repeated after a lost response, and a retry is not", async () => {
-  const lost = () => refusal(504, "outcome_unknown", true);
   const { job, requests } = await jobWith(lost(), { cancelled: true, state: "cancelled" }, lost());
   assert.deepEqual(await job.cancel(), { cancelled: true, state: "cancelled" });
   await assert.rejects(job.retry(), { code: "outcome_unknown" });
@@ -109,8 +112,9 @@ test("a container reports progress, and learns of a cancel from every call", asy
   assert.deepEqual(requests.slice(5), ['POST videos/subscriptions/workers/ack {"receipts":["r"]}']);
 });
 
+const trace = (digit: string) => ({ traceparent: `00-${digit.repeat(32)}-${digit.repeat(16)}-01` });
+
 test("a container's result continues the trace of the job that it has read, if its headers have room", async () => {
-  const trace = (digit: string) => ({ traceparent: `00-${digit.repeat(32)}-${digit.repeat(16)}-01` });
   const read = { results: [{ message: { id: "j", created_at, headers: { ...trace("1"), "spillway-progress": "7" } } }] };
   const { client, requests } = scripted(read, { results: [{}] }, { results: [{}] }, { results: [{}] });
   const message = await client.readJob(REFERENCE);

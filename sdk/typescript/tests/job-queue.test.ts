@@ -113,15 +113,16 @@ test("a job is cancelled while it is delayed, queued or running, and frees its k
   assert.deepEqual([started.map((message) => message.text()), (await queue.status()).cancelled, problems], [["running", "last"], 3, []]);
 });
 
-test("a large result has a URL without being downloaded", LIMIT, async (t) => {
+test("a large result has a URL, and is downloaded only if it is JSON or on request", LIMIT, async (t) => {
   const { queue, work } = await setUpQueue(t);
   const content = randomBytes(2 << 20);
-  const job = await queue.submit(content);
-  work(({ body }) => body);
-  const result = (await job.result({ download: false }))!;
+  const [job, json] = [await queue.submit(content), await queue.submit("")];
+  work(({ body }) => (body.length > 0 ? body : [content.toString("hex")]));
+  assert.deepEqual((await json.result())?.json(), [content.toString("hex")]);
+  const result = (await job.result())!;
   assert.throws(() => result.body, /has not been downloaded/);
   assert.ok(content.equals(Buffer.from(await (await fetch(await result.url())).arrayBuffer())));
-  assert.ok(content.equals((await job.result())!.body));
+  assert.ok(content.equals((await job.result({ download: true }))!.body));
 });
 
 for (const [mode, trigger] of [["a synchronous", {}], ["an asynchronous", ASYNC]] as const) {

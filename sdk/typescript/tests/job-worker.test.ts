@@ -251,9 +251,10 @@ for (const [name, features, returned] of [
   });
 }
 
+const run = async (returned: unknown, middleware: Middleware): Promise<unknown> =>
+  (await runHandler(() => returned, makeMessage(), { job_queue: true, middleware: [middleware] })).result?.body;
+
 test("a returned value passes through middleware, which can replace it", async () => {
-  const run = async (returned: unknown, middleware: Middleware): Promise<unknown> =>
-    (await runHandler(() => returned, makeMessage(), { job_queue: true, middleware: [middleware] })).result?.body;
   assert.equal(await run({ a: 1 }, async (_, next) => void (await next())), '{"a":1}');
   assert.equal(await run({ a: 1 }, async (_, next) => ({ ...((await next()) as object), b: 2 })), '{"a":1,"b":2}');
   assert.equal(await run(new Result("kept"), (_, next) => next().then(() => 7)), "kept");
@@ -294,10 +295,11 @@ test("an asynchronous job learns of its cancel at its start and at an extension"
   assert.deepEqual([await pass(0), warnings], [[extension, extension, ack("b")], []]);
 });
 
+const launch = (message: Message): Response => (handOff(message), message.progress("starting"), new Response());
+
 test("a job that is handed off leaves its progress, and what its handler returns is ignored", async (t) => {
   const { client, hooks, pass, warnings } = fakeQueue(t, LAMBDA, []);
-  const handler = (message: Message): Response => (handOff(message), message.progress("starting"), new Response());
-  await lambdaHandler({ client, handler, ...hooks })(jobEvent(LAMBDA, "a"));
+  await lambdaHandler({ client, handler: launch, ...hooks })(jobEvent(LAMBDA, "a"));
   assert.deepEqual([(await pass(6)).slice(1), warnings], [[progress({ a: "starting" })], []]);
 });
 
@@ -327,8 +329,9 @@ test("a target without Spillway's address cannot report progress, and sends no c
   assert.deepEqual([await invocation, warnings], [{ batchItemFailures: [] }, []]);
 });
 
+const resume = (message: Message): unknown => (message.progress({ page: 4 }), { from: message.last_progress });
+
 test("the test helpers know progress, checkpoints, return values and cancels", async () => {
-  const resume = (message: Message): unknown => (message.progress({ page: 4 }), { from: message.last_progress });
   const outcome = await runHandler(resume, makeMessage({ last_progress: { page: 3 } }), { job_queue: true });
   assert.deepEqual([outcome.action, outcome.progress, outcome.result?.body], ["ack", [{ page: 4 }], '{"from":{"page":3}}']);
   assert.deepEqual(await runHandler(() => 7, makeMessage()), { action: "ack" });
