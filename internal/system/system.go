@@ -286,7 +286,8 @@ func New(d Deps) *System {
 		MaxInlineBytes: d.MaxInlineBytes, HiddenScopes: d.HiddenScopes, MaxCursorBytes: d.MaxCursorBytes, CommitInterval: d.Profile.commitInterval,
 		Dropped: d.Dropped, Locker: d.Locker, RecordCache: d.RecordCache, SaveRoundTrips: d.Profile.SaveRoundTrips,
 		TuneForDynamoDB: d.Profile.TuneForDynamoDB, SeparateTokenWrites: d.Profile.ProcessPerRequest, MinCompetitors: d.MinCompetitors,
-		Handoff: d.Profile.Handoff, Router: d.Router, Presence: s.Presence, Reverts: d.Reverts, Repeatable: d.Repeatable,
+		PaidRequests: d.Profile.ProcessPerRequest,
+		Handoff:      d.Profile.Handoff, Router: d.Router, Presence: s.Presence, Reverts: d.Reverts, Repeatable: d.Repeatable,
 		Ended: func(ctx context.Context, m *catalog.Map, sub *record.Subscription) { s.Completion.OnEnd(ctx, m, sub) },
 		CheckResultTopic: func(ctx context.Context, m *catalog.Map, sub *record.Subscription) error {
 			return s.Results.Check(ctx, m, sub)
@@ -311,7 +312,7 @@ func New(d Deps) *System {
 	})
 	s.Backlog = backlog.New(backlog.Deps{
 		Meta: d.Meta, Catalog: s.Catalog, Topics: s.Topics, Views: views, Cursors: cursors, Mover: mover, Clock: d.Clock,
-		Disk: d.Disk, Finished: s.Consume.Finished, RecordActivity: s.Activity.Touch,
+		Disk: d.Disk, Finished: s.Consume.Finished, RecordActivity: s.Activity.Touch, FindFloods: s.Consume.FindFloods,
 		PendingChanged: func(m *catalog.Map, sub *record.Subscription) {
 			waker.OnChanged(m, sub)
 			s.Overview.TopicChanged(m.ID())

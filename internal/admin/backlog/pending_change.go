@@ -33,7 +33,7 @@ const (
 	ActionRelease PendingAction = "release"
 	// ActionRetry makes waiting messages due now.
 	ActionRetry PendingAction = "retry"
-	// ActionSkip marks messages as done, as an ack does.
+	// ActionSkip marks messages as done, as an ack does. In a job queue, it cancels them.
 	ActionSkip PendingAction = "skip"
 	// ActionDeadLetter moves messages to the dead-letter topic.
 	ActionDeadLetter PendingAction = "dead_letter"
@@ -46,7 +46,7 @@ const (
 	// MaxPendingIDs limits PendingChange.IDs.
 	MaxPendingIDs = 1000
 	// maxChangedRanges limits the claim parts and retries that one request for all messages changes, because each may take
-	// an update. maxChangedDeadLetters limits its dead letters, which take a transaction for every move.MaxMessages.
+	// an update. maxChangedDeadLetters limits its dead letters and cancels, which take a transaction for every few dozen.
 	maxChangedRanges      = 250
 	maxChangedDeadLetters = 1000
 )
@@ -58,7 +58,8 @@ const (
 	unchangedNotInFlight = "the message is not in flight"
 	unchangedNotWaiting  = "the message is not waiting for a retry"
 	unchangedDue         = "the message is already due, and the next claim can take it"
-	unchangedGone        = "the message has expired, was truncated, or is not meant for this subscription"
+	unchangedGone        = "the message has expired, was truncated or cancelled, or is not meant for this subscription"
+	unchangedCancelled   = "the job has already been cancelled"
 	unchangedUnreadable  = "the message's location cannot be read, so it can only be skipped"
 	unchangedTooFarAhead = "the message is too far ahead of the subscription's position; try again when the consumers are closer to it"
 )
@@ -122,8 +123,8 @@ func (s *Service) ChangePending(ctx context.Context, req PendingChange) (Pending
 	if m, sub, err = m.ViewFor(ctx, sub); err != nil {
 		return PendingChanged{}, err
 	}
-	if sub.Trigger != nil && !req.DryRun && s.RecordActivity != nil { // the leader must make up for a lost wake-up event
-		if err := s.RecordActivity(ctx, m.ID()); err != nil {
+	if !req.DryRun {
+		if err := s.remindLeader(ctx, m, sub); err != nil {
 			return PendingChanged{}, err
 		}
 	}
@@ -149,6 +150,15 @@ func (s *Service) ChangePending(ctx context.Context, req PendingChange) (Pending
 		c.report(int(res.Changed))
 	}
 	return res, queue.Unsure(err, true)
+}
+
+// remindLeader precedes a change of messages. The leader must make up for a trigger's lost wake-up event, and announce the end of a sealed
+// job queue whose last jobs are cancelled.
+func (s *Service) remindLeader(ctx context.Context, m *catalog.Map, sub *record.Subscription) error {
+	if s.RecordActivity == nil || sub.Trigger == nil && (!sub.JobQueue || !logview.IsSealed(m)) {
+		return nil
+	}
+	return s.RecordActivity(ctx, m.ID())
 }
 
 func (req *PendingChange) validate() error {
@@ -258,7 +268,7 @@ func (c *pendingChanger) changeAll(ctx context.Context) (next string, _ error) {
 	w := pendingWalk{s: c.s, sub: c.sub, now: c.s.Clock.Millis(), messagesLeft: math.MaxInt, rangesLeft: math.MaxInt}
 	if !c.req.DryRun {
 		w.rangesLeft = maxChangedRanges
-		if c.req.Action == ActionDeadLetter {
+		if c.req.Action == ActionDeadLetter || c.cancels() {
 			w.messagesLeft = maxChangedDeadLetters
 		}
 	}

@@ -39,7 +39,7 @@ func (c *segmentChange) admitUnclaimed(ctx context.Context, first *record.Cursor
 		return err
 	}
 	c.unclaimedEnd, c.initial = c.view.Head.Next, cursors.Initial(c.sub, c.seg, c.view.Head)
-	if c.req.Action.Finishes() {
+	if c.req.Action.Finishes() && !c.cancels() {
 		// The messages that precede a finished one become retries, and a claim scans only so many of those.
 		reach := max(cmp.Or(first, c.initial).Next, c.view.Start) + cursors.MaxScanSkips
 		c.exclude(rangeset.Subtract(wanted, []record.OffsetRange{{Hi: reach}}), unchangedTooFarAhead)

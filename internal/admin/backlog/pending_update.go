@@ -124,13 +124,19 @@ func (r *pendingRange) sameEntry(other *pendingRange) bool {
 func (c *segmentChange) write(
 	ctx context.Context, cur *record.Cursor, batch []pendingRange, limit int,
 ) (written []pendingRange, after *record.Cursor, err error) {
+	if c.cancels() {
+		return batch, cur, c.cancel(ctx, batch)
+	}
 	var msgs []move.Message
 	if c.req.Action == ActionDeadLetter && (!c.req.DryRun || !c.req.All) { // a count of all messages reads no refs
 		if batch, msgs, err = c.selectDeadLetters(ctx, batch, limit); err != nil || len(batch) == 0 {
 			return nil, cur, err
 		}
 	}
-	st := cursors.Settlement{Update: c.update(cur, batch), Read: cur}
+	st := cursors.Settlement{Read: cur}
+	if st.Update, err = c.update(ctx, cur, batch); err != nil {
+		return nil, cur, err
+	}
 	switch {
 	case c.req.DryRun:
 		after = cur
@@ -185,12 +191,41 @@ func (c *segmentChange) selectDeadLetters(
 }
 
 // update returns the update of cur that applies the action to a batch.
-func (c *segmentChange) update(cur *record.Cursor, batch []pendingRange) meta.Op {
+func (c *segmentChange) update(ctx context.Context, cur *record.Cursor, batch []pendingRange) (meta.Op, error) {
 	now := c.s.Clock.Millis()
 	if batch[0].claim != nil {
-		return c.claimedUpdate(cur, batch, now)
+		return c.claimedUpdate(cur, batch, now), nil
 	}
-	return c.unclaimedUpdate(cur, batch, now)
+	u := c.unclaimedUpdate(cur, batch, now)
+	err := c.rankPassed(ctx, cmp.Or(cur, c.initial), &u, now)
+	return u, err
+}
+
+// rankPassed lets the messages that u moves Next past keep their turn. In a fair subscription, only those that a claim would defer may look
+// deferred, because no claim looks for other keys among them.
+func (c *segmentChange) rankPassed(ctx context.Context, cur *record.Cursor, u *record.ClaimUpdate, now queue.Millis) (err error) {
+	var floods []record.OffsetRange
+	if passed := (record.OffsetRange{Lo: max(u.From, c.view.Start), Hi: u.To}); c.sub.Fair && !c.req.DryRun && passed.Lo < passed.Hi {
+		if floods, err = c.s.FindFloods(ctx, c.sub, c.view, cur, passed); err != nil {
+			return err
+		}
+	}
+	switch {
+	case c.sub.TracksKeys() && len(floods) == 0: // otherwise the next claim moves the floods to chains, which take turns
+		cursors.MarkUnreached(u)
+	case cursors.FairWithoutChains(c.sub):
+		var retries []record.Retry
+		for _, r := range u.AddRetries {
+			if offsets := []record.OffsetRange{r.OffsetRange}; r.Lo < u.From {
+				retries = append(retries, r)
+			} else {
+				retries = append(retries, cursors.RetriesFor(rangeset.Intersect(offsets, floods), r)...)
+				retries = append(retries, cursors.RetriesFor(rangeset.Subtract(offsets, floods), record.Retry{NotBefore: now})...)
+			}
+		}
+		u.AddRetries = retries
+	}
+	return nil
 }
 
 // claimedUpdate returns the update for messages of one claim.
@@ -252,9 +287,6 @@ func (c *segmentChange) unclaimedUpdate(cur *record.Cursor, batch []pendingRange
 			retry.OffsetRange = rest
 			u.AddRetries = append(u.AddRetries, retry)
 		}
-	}
-	if c.sub.TracksKeys() {
-		cursors.MarkUnreached(&u)
 	}
 	return u
 }

@@ -2,7 +2,7 @@
 // count and examine them, and the pending*.go files list them and change them without receipts.
 //
 // Invariants:
-//   - Only ChangePending and Purge write.
+//   - Only ChangePending, CancelJob and Purge write.
 //   - ChangePending's updates are conditional on the state in which it read the messages, so it can run beside
 //     consumers.
 //
@@ -51,9 +51,11 @@ type Deps struct {
 
 	// Finished is called with the numbers of messages that a subscription has finished and dead-lettered.
 	Finished func(sub *record.Subscription, acknowledged, dead int)
+	// FindFloods is the method of consume.Service.
+	FindFloods func(context.Context, *record.Subscription, *logview.View, *record.Cursor, record.OffsetRange) ([]record.OffsetRange, error)
 	// RecordActivity, unless nil, makes the leader visit a topic. It is activity.Index.Touch.
 	RecordActivity func(context.Context, queue.TopicID) error
-	// PendingChanged, unless nil, is called after ChangePending has changed messages of a subscription.
+	// PendingChanged, unless nil, is called after ChangePending or CancelJob has changed messages of a subscription.
 	PendingChanged func(m *catalog.Map, sub *record.Subscription)
 }
 

@@ -107,6 +107,7 @@ func (st *Status) add(c *segmentCount, now queue.Millis) {
 	st.Ready += c.status.Ready
 	st.InFlight += c.status.InFlight
 	st.Delayed += c.status.Delayed
+	st.Stopping += c.counter.stopping
 	for i := range c.ranges {
 		if r := &c.ranges[i]; r.state == stateHidden && r.entry.until <= now { // due, so only its delivery limit hides it
 			st.DueDeadLetters += r.existing
@@ -189,6 +190,9 @@ func (s *Service) countSegment(ctx context.Context, sub *record.Subscription, c 
 	start := min(c.firstStored, v.Head.Next)
 	st.Committed, st.Next = max(st.Committed, start), max(st.Next, start)
 	counter := backlogCounter{view: v, reads: &limits.reads, filter: sub.Filter.Headers, expiry: newExpiryCount(sub, v.Now)}
+	if err := s.readCancelled(ctx, sub, &counter, ranges); err != nil {
+		return err
+	}
 	err = counter.count(ctx, ranges)
 	st.Ready, st.InFlight, st.Delayed = counter.byState[stateClaimable], counter.byState[stateInFlight], counter.byState[stateHidden]
 	st.unreadable, st.upperBound = counter.unreadable, st.upperBound || counter.upperBound

@@ -104,6 +104,9 @@ type backlogCounter struct {
 	indexReader *cursors.Scanner
 	// stopAtOldest ends the count at the first message.
 	stopAtOldest bool
+	// cancelled has the cancelled jobs of a job queue. They count only in flight, and then also in stopping.
+	cancelled []record.OffsetRange
+	stopping  uint64
 
 	byState    [numStates]uint64
 	unreadable uint64
@@ -134,6 +137,11 @@ func (c *backlogCounter) count(ctx context.Context, ranges []unfinishedRange) er
 			n, end, err := c.countPrefix(ctx, r)
 			if err != nil {
 				return err
+			}
+			if r.state == stateInFlight {
+				c.stopping += uint64(c.cancelledIn(r.Lo, end))
+			} else if n == end-r.Lo { // otherwise none exists, or countByIndex has left them out
+				n -= c.cancelledIn(r.Lo, end)
 			}
 			next = end
 			c.byState[r.state] += uint64(n)
@@ -215,9 +223,9 @@ func (c *backlogCounter) countByIndex(ctx context.Context, r unfinishedRange) (n
 		c.upperBound = true
 		return r.Hi - r.Lo, err
 	}
-	for _, entry := range c.lastIndex[r.Lo-loc.Offset : r.Hi-loc.Offset] {
-		switch {
-		case !logview.Matches(c.filter, loc.Ref, &entry):
+	for i, entry := range c.lastIndex[r.Lo-loc.Offset : r.Hi-loc.Offset] {
+		switch off := r.Lo + queue.Offset(i); {
+		case !logview.Matches(c.filter, loc.Ref, &entry), c.cancelledIn(off, off+1) > 0:
 		case !cursors.HasExpired(entry.Expires, c.view.Now):
 			n++
 		default:

@@ -6,12 +6,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Status counts a subscription's messages. Messages that have expired, were dropped or do not match the filter are
+// Status counts a subscription's messages. Messages that have expired, were dropped or cancelled, or do not match the filter are
 // neither Ready nor Delayed.
 type Status struct {
 	// Ready messages can be claimed now, or once earlier messages of their key are done. InFlight messages are claimed.
 	// Delayed messages have failed, and are either still hidden or go to the dead-letter topic with the next claim.
 	Ready, InFlight, Delayed uint64
+	// Stopping counts those of the InFlight messages that are cancelled jobs.
+	Stopping uint64
 	// DueDeadLetters counts those of the Delayed messages that the next claim moves to the dead-letter topic.
 	DueDeadLetters uint64
 	// UpperBound is true if there were too many messages to examine. A consumer then gets at most Ready.

@@ -302,7 +302,7 @@ func (s *Service) removalOp(topic queue.TopicID, id, round queue.SubscriptionID)
 // removeSubscriptionOp is removeCursorsOp for a subscription that is deleted, which also loses its result index and its round.
 func (s *Service) removeSubscriptionOp(sub *record.Subscription) meta.Op {
 	removal := &record.Removal{Due: s.clock.Millis().Add(queue.GracePeriod), Topic: sub.Topic, Subscription: sub.ID, Round: sub.Round.ID}
-	if sub.ResultLookup > 0 {
+	if sub.ResultLookup > 0 || sub.JobQueue {
 		removal.ResultIndex = record.ResultIndexOwner(sub)
 	}
 	return record.PutRemoval(removal, s.ids)

@@ -54,6 +54,9 @@ type action struct {
 	supplier Supplier
 	// doubtsForks makes settle call doubtForks.
 	doubtsForks bool
+	ifCancelled ifCancelled
+	// uncounted is set if the messages that it finishes have had their outcome already.
+	uncounted bool
 }
 
 // effect says whether messages are still in flight after an action.
@@ -68,10 +71,14 @@ const (
 	returns
 )
 
-func ackAction() action { return action{effect: finishes, alone: ackSet, plan: planAck} }
+func ackAction() action {
+	return action{effect: finishes, alone: ackSet, plan: planAck, ifCancelled: endsQuietly}
+}
 
 // isOrdinaryAck reports whether the action is that of Ack, which the topic's owner or a paced update may write.
-func (a action) isOrdinaryAck() bool { return a.effect == finishes && a.supplier == nil }
+func (a action) isOrdinaryAck() bool {
+	return a.effect == finishes && a.supplier == nil && !a.uncounted
+}
 
 func planAck(_ context.Context, _ *recordUpdate, rs *receiptSet, held []record.OffsetRange) (record.AckUpdate, error) {
 	u := rs.newUpdate()
@@ -110,6 +117,7 @@ func (s *Service) settle(ctx context.Context, topic, subscription string, receip
 		s.router.Observe(sets[0].seg)
 		s.ackHere(ctx, s.ackAtOwner(ctx, sets), errs)
 	}
+	settleCancelled(ctx, sets, errs, a)
 
 	var missing []*receiptSet
 	for _, rs := range sets {
@@ -119,6 +127,7 @@ func (s *Service) settle(ctx context.Context, topic, subscription string, receip
 	}
 	if len(missing) > 0 && s.retarget(ctx, topic, subscription, missing, errs) {
 		settleAll(ctx, missing, errs, a)
+		settleCancelled(ctx, missing, errs, a)
 	}
 	if a.isOrdinaryAck() && sub.JobQueue {
 		s.ackInHalves(ctx, topic, subscription, receipts, errs)
@@ -263,6 +272,8 @@ type receiptSet struct {
 	positions []int
 	// ranges is the union of the receipts' offsets, apart from those that a shared update has settled, which are confirmed.
 	ranges, confirmed []record.OffsetRange
+	// settled are all offsets for which the request has succeeded. report sets it.
+	settled []record.OffsetRange
 	// failure is the error with which a shared update has given up.
 	failure error
 	// released are the offsets that an update of this request took out of the claim, or may have if its response was
@@ -383,6 +394,7 @@ func (rs *receiptSet) report(errs []error, settled []record.OffsetRange, err err
 		settled = append(settled, rs.released...)
 	}
 	settled = rangeset.Union(append(settled, rs.confirmed...))
+	rs.settled = settled
 	for i, pos := range rs.positions {
 		switch r := &rs.receipts[i]; {
 		case rangeset.Covers(settled, record.OffsetRange{Lo: r.Lo, Hi: r.Hi}):

@@ -12,7 +12,7 @@ import (
 
 // Extend makes claims expire after visibility from now, which must be between queue.MinVisibilityTimeout and
 // queue.MaxVisibilityTimeout. Results and errors are as for Ack, except that a receipt whose messages are done fails
-// with CodeClaimLost.
+// with CodeClaimLost. CodeJobCancelled says that the claim was extended, but that its handler should stop.
 func (s *Service) Extend(
 	ctx context.Context, topic, subscription string, receipts []queue.Receipt, visibility time.Duration,
 ) ([]error, error) {
@@ -58,7 +58,7 @@ func (s *Service) setExpiry(
 	}
 	// Reporting purged messages as lost tells the consumer to stop working on them.
 	return s.settle(ctx, topic, subscription, receipts, action{
-		effect: effect,
+		effect: effect, ifCancelled: appliesAndTells,
 		alone: func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
 			before, _, err := rs.writeUpdate(ctx, extend(rs, rs.ranges))
 			return before, rs.notTruncated(cursors.HeldBy(before, rs.claim)), err
@@ -83,7 +83,7 @@ func (rs *receiptSet) notTruncated(ranges []record.OffsetRange) []record.OffsetR
 func (s *Service) Expiries(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]queue.Millis, error) {
 	expiries, errs, err := s.readExpiries(ctx, topic, subscription, receipts)
 	for _, receiptErr := range errs {
-		if receiptErr != nil && queue.CodeOf(receiptErr) != queue.CodeClaimLost {
+		if receiptErr != nil && queue.CodeOf(receiptErr) != queue.CodeClaimLost && !IsJobCancelled(receiptErr) {
 			return nil, receiptErr
 		}
 	}
@@ -108,7 +108,7 @@ func (s *Service) readExpiries(ctx context.Context, topic, subscription string, 
 		}
 		return cur, cursors.HeldBy(cur, rs.claim), nil
 	}
-	errs, err := s.settle(ctx, topic, subscription, receipts, action{alone: read})
+	errs, err := s.settle(ctx, topic, subscription, receipts, action{alone: read, ifCancelled: appliesAndTells})
 	return expiries, errs, err
 }
 

@@ -85,7 +85,7 @@ func doubtForks(missing []*receiptSet, errs []error) {
 // and rights.
 func mayBelongElsewhere(err error) bool {
 	kinds := [...]queue.Kind{queue.KindNotFound, queue.KindConflict, queue.KindInvalid, queue.KindTooLarge, queue.KindDenied}
-	return err != nil && !queue.Retryable(err) && slices.Contains(kinds[:], queue.KindOf(err))
+	return err != nil && !queue.Retryable(err) && !IsJobCancelled(err) && slices.Contains(kinds[:], queue.KindOf(err))
 }
 
 // issuerSearch is the part of AtIssuers that follows a failure.

@@ -29,11 +29,12 @@ func (s *Service) Read(ctx context.Context, topic, subscription string, receipt 
 				}
 				d, err := rs.readMessage(ctx, cur.Claims[rs.claim])
 				if d != nil {
+					d.Claim = receipt.Claim // and not the one of a cancelled job
 					results[0].Delivery, held = d, rs.ranges
 				}
 				return cur, held, err
 			}
-			return s.settle(ctx, topic, subscription, receipts, action{alone: read})
+			return s.settle(ctx, topic, subscription, receipts, action{alone: read, ifCancelled: appliesAndTells})
 		})
 	}
 	if err != nil {

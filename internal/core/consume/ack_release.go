@@ -16,7 +16,8 @@ import (
 
 // Release returns claimed messages, so that they can be claimed again at once or after a delay. They move to the
 // dead-letter topic instead if opts says so or their deliveries are exhausted. The other messages of their claim are
-// not affected. Results are as for Extend. The cost is one read and one update per cursor record.
+// not affected. Results are as for Extend. The cost is one read and one update per cursor record. A cancelled job only leaves its
+// claim, and has CodeJobCancelled only with DeadLetter.
 //
 // In addition to Ack's errors, the request fails with Invalid for a delay or reason that is out of range, and for
 // DeadLetter if the subscription has no dead-letter topic. If the dead-letter topic is missing or sealed, receipts fail
@@ -29,7 +30,11 @@ func (s *Service) Release(ctx context.Context, topic, subscription string, recei
 	if err := opts.validate(sub); err != nil {
 		return nil, err
 	}
-	return s.settle(ctx, topic, subscription, receipts, action{effect: returns, alone: opts.releaseAlone, plan: opts.planRelease})
+	a := action{effect: returns, alone: opts.releaseAlone, plan: opts.planRelease, ifCancelled: endsQuietly}
+	if opts.DeadLetter {
+		a.ifCancelled = endsAndTells
+	}
+	return s.settle(ctx, topic, subscription, receipts, a)
 }
 
 // releaseAlone is the settleFunc of a release.

@@ -16,7 +16,17 @@ type Renewed struct {
 	Receipt queue.Receipt
 	// Delivery is the message, by reference. It is nil after an error, and if the body is in the metadata store.
 	Delivery *logview.Delivery
-	Err      error
+	// Cancelled says that the request has succeeded, but that the job's handler should stop.
+	Cancelled bool
+	Err       error
+}
+
+// setError records the result of a request that keeps the message in flight.
+func (r *Renewed) setError(err error) {
+	if IsJobCancelled(err) {
+		r.Cancelled, err = true, nil
+	}
+	r.Err = err
 }
 
 // Renew issues a new URL for the body of each receipt's message. Unless visibility is 0, it first extends the claims as
@@ -71,7 +81,7 @@ func applyToValid(results []Renewed, request func([]queue.Receipt) ([]error, err
 	}
 	errs, err := request(valid)
 	for n := range errs {
-		results[positions[n]].Err = errs[n]
+		results[positions[n]].setError(errs[n])
 	}
 	return err
 }
@@ -111,7 +121,7 @@ func (s *Service) addReferences(ctx context.Context, topic, subscription string,
 }
 
 // ConfirmClaims returns an error for each receipt whose claim is not live. An extension revives a claim that has expired, unless
-// another claim has taken the message.
+// another claim has taken the message. The live claim of a cancelled job has CodeJobCancelled.
 func (s *Service) ConfirmClaims(ctx context.Context, topic, subscription string, receipts []queue.Receipt, visibility time.Duration) ([]error, error) {
 	if visibility != 0 {
 		return s.Extend(ctx, topic, subscription, receipts, visibility)
@@ -119,7 +129,7 @@ func (s *Service) ConfirmClaims(ctx context.Context, topic, subscription string,
 	expiries, errs, err := s.readExpiries(ctx, topic, subscription, receipts)
 	now := s.Clock.Millis()
 	for i := range errs {
-		if errs[i] == nil && expiries[i] <= now {
+		if (errs[i] == nil || IsJobCancelled(errs[i])) && expiries[i] <= now {
 			errs[i] = claimLost(&receipts[i])
 		}
 	}

@@ -31,7 +31,8 @@ type StartRequest struct {
 
 // Start moves each receipt's message from its live claim into a new one, with the same delivery count. The old receipt is then
 // invalid. A receipt fails with CodeClaimLost if its claim has expired or ended, was started with another token, or precedes a seek. The
-// other errors are those of Renew. The cost is two reads and one update for each claim, and that of StartWatcher.OnStarted for a watched job.
+// same goes for a cancelled job, which then leaves its claim.
+// The other errors are those of Renew. The cost is two reads and one update for each claim, and that of StartWatcher.OnStarted for a watched job.
 func (s *Service) Start(ctx context.Context, req StartRequest) ([]Renewed, error) {
 	if n := len(req.Token); n < 1 || n > queue.MaxStartTokenBytes {
 		return nil, queue.Invalid("start", queue.MaxStartTokenBytes, "must be 1 to %d bytes, not %d", queue.MaxStartTokenBytes, n)
@@ -53,6 +54,7 @@ func (s *Service) Start(ctx context.Context, req StartRequest) ([]Renewed, error
 		results[i].Receipt.Claim = startedClaim(results[i].Receipt.Claim, req.Token)
 	}
 	err = s.resumeStarted(ctx, &req, results)
+	s.endUnstarted(ctx, &req, results)
 	if err == nil && req.References {
 		err = s.addReferences(ctx, req.Topic, req.Subscription, results)
 	}
@@ -79,7 +81,7 @@ func (s *Service) resumeStarted(ctx context.Context, req *StartRequest, results 
 		if err != nil {
 			return err
 		}
-		results[i].Err = errs[0]
+		results[i].setError(errs[0])
 	}
 	return nil
 }

@@ -45,18 +45,26 @@ type Transaction struct {
 // AckWith is like Ack, but each update also has the writes of a supplier. The claims of one cursor record share a transaction.
 //
 // A receipt whose messages are already done succeeds, even if its transaction can no longer be made. Otherwise it fails with the
-// error of Supply or of the Commit.
+// error of Supply or of the Commit, or with CodeJobCancelled, which also ends its claim.
 func (s *Service) AckWith(ctx context.Context, topic, subscription string, receipts []queue.Receipt, with Supplier) ([]error, error) {
-	a := action{effect: finishes, plan: planAck, supplier: with}
-	a.alone = func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
+	a := action{effect: finishes, plan: planAck, supplier: with, ifCancelled: endsAndTells}
+	a.alone = a.ackAlone()
+	return s.settle(ctx, topic, subscription, receipts, a)
+}
+
+// ackAlone returns the settleFunc of an ack that is not coalesced with others.
+func (a action) ackAlone() settleFunc {
+	return func(ctx context.Context, rs *receiptSet) (*record.Cursor, []record.OffsetRange, error) {
 		before, _, err := rs.writeAlone(ctx, a, rs.ranges)
 		return before, rs.ackedIn(before), err
 	}
-	return s.settle(ctx, topic, subscription, receipts, a)
 }
 
 // suppliers returns those of an action. The indexer and the counter come last, because they read the outcomes that the others set.
 func (a action) suppliers(sub *record.Subscription) (all []Supplier) {
+	if a.uncounted {
+		return nil
+	}
 	if a.supplier != nil {
 		all = append(all, a.supplier)
 	}

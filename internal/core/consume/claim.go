@@ -35,6 +35,7 @@ func (s *Service) Claim(ctx context.Context, in ClaimRequest) (Claimed, error) {
 		return Claimed{}, err
 	}
 	result, err := poll.run(ctx)
+	result.Settings = poll.sub
 	if len(result.Acked) > 0 && poll.sub != nil {
 		s.reportJobsEnded(ctx, poll.m, poll.sub, result.Acked, false)
 	}
@@ -88,7 +89,8 @@ func (p *longPoll) run(ctx context.Context) (Claimed, error) {
 // pass, even with an error.
 func (p *longPoll) attempt(ctx context.Context) (*claimPass, []logview.Delivery, error) {
 	var pass *claimPass
-	for range 2 { // if no body is readable, an empty response would hide the healthy messages behind them
+	// If no body is readable, or all jobs are cancelled, an empty response would hide the messages behind them.
+	for unreadable, passes := 0, 0; unreadable < 2 && passes < maxPassesOverCancels; passes++ {
 		pass = p.newPass()
 		pass.scanTopic(ctx)
 		if len(pass.claims) == 0 && pass.refreshStaleMap(ctx) { // the messages may be in segments that the map lacked
@@ -102,6 +104,9 @@ func (p *longPoll) attempt(ctx context.Context) (*claimPass, []logview.Delivery,
 		p.stopWaiting(WakeFanOut)
 		if deliveries, err := p.deliver(ctx, pass); len(deliveries) > 0 || err != nil {
 			return pass, deliveries, err
+		}
+		if len(pass.claims) > 0 {
+			unreadable++
 		}
 	}
 	err := pass.emptyError(ctx)

@@ -89,7 +89,7 @@ func (c *claimPass) collectDeliveries(fetches []claimFetch) (_ []logview.Deliver
 			if f.claim.sub.KeepFirstDelivery {
 				d.FirstDelivered = claim.FirstDelivered
 			}
-			deliveries = append(deliveries, d)
+			deliveries = appendWithProgress(deliveries, &d, f.claim.progress)
 		}
 		if !errors.Is(f.Err, detached.ErrPending) {
 			err = cmp.Or(err, f.Err)

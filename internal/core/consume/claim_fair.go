@@ -81,6 +81,22 @@ func (p *plan) deferFloods(ctx context.Context) error {
 	return err
 }
 
+// FindFloods returns the messages of r that a fair claim would defer. It is for an operator's action that moves a cursor past them. first is
+// the cursor's first record.
+func (s *Service) FindFloods(
+	ctx context.Context, sub *record.Subscription, v *logview.View, first *record.Cursor, r record.OffsetRange,
+) ([]record.OffsetRange, error) {
+	pass := s.newClaimPass(&claimRequest{limits: cursors.Budget{MessagesLeft: r.Len()}}, v.Map, sub, nil)
+	cur := *first
+	cur.Next = r.Lo
+	p := &plan{Budget: pass.Budget, pass: pass, s: s, sub: sub, view: v, cur: &cur}
+	l := lookahead{plan: p, reader: cursors.NewScanner(v, pass.now, p.Budget)}
+	if err := l.search(ctx, &horizon{end: r.Hi}); err != nil && !logview.IsUnreadable(err) {
+		return nil, err
+	}
+	return l.deferred, nil
+}
+
 // allNewMessagesFit reports whether the response has room for all new messages. It estimates their bytes from the first ref,
 // which has been read already.
 func (p *plan) allNewMessagesFit(ctx context.Context) bool {

@@ -76,12 +76,41 @@ type plannedClaim struct {
 	leaf string
 	// undelivered are retries for the messages that could not be delivered.
 	undelivered []record.Retry
+	// firstNew is the offset from which no claim had reached the messages.
+	firstNew queue.Offset
+	// progress has what earlier attempts of a job queue's jobs have reported.
+	progress map[queue.Offset][]byte
 	// shareable is set if each of the claim's messages goes to a different response; see shareClaim.
 	shareable bool
 	// consumer is the hash in the ID of a shareable claim, or zero if it has none.
 	consumer record.ConsumerHash
 	// groupTag is that of the requests which may share the claim.
 	groupTag uint32
+}
+
+// cut removes the messages in the given ranges from the claim, and returns them as a claim without runs.
+func (pc *plannedClaim) cut(ranges []record.OffsetRange) plannedClaim {
+	removed := *pc
+	removed.runs, removed.claim.Parts = nil, nil
+	for _, part := range pc.claim.Parts {
+		for _, r := range rangeset.Intersect([]record.OffsetRange{part.OffsetRange}, ranges) {
+			removed.claim.Parts = append(removed.claim.Parts, part.WithRange(r))
+			pc.claim, _ = pc.claim.Without(r)
+		}
+	}
+	var kept []logview.Run
+	for _, run := range pc.runs {
+		for _, r := range rangeset.Subtract([]record.OffsetRange{run.OffsetRange}, ranges) {
+			part := run
+			part.OffsetRange = r
+			if run.Keys != nil {
+				part.Keys = run.Keys[r.Lo-run.Lo : r.Hi-run.Lo]
+			}
+			kept = append(kept, part)
+		}
+	}
+	pc.runs = kept
+	return removed
 }
 
 // plan selects the messages that one request claims from the record cur, within a budget. They come from two sources: the
@@ -111,7 +140,7 @@ func (c *claimPass) plan(ctx context.Context, a *recordAttempt, cur *record.Curs
 	}
 	err = p.selectMessages(ctx)
 	if err == nil && c.req.drainOnly && len(p.claims) > 0 {
-		return nil, errDeliverable
+		return nil, p.whyDrainStops(ctx)
 	}
 	return p, err
 }
@@ -357,7 +386,7 @@ func (p *plan) addClaim(sels []*cursors.Selection) {
 	if p.keyOfChain() != logview.NoKey {
 		pc.leaf = p.cur.Leaf
 	}
-	pc.revertTo = p.revertTo(first)
+	pc.revertTo, pc.firstNew = p.revertTo(first), p.cur.Next
 	pc.claim.Attempt, pc.claim.FirstDelivered = pc.revertTo.Attempts+1, p.firstDelivered(&pc.revertTo)
 	if first.Due != nil {
 		reason := first.Due.FailureReason()

@@ -106,28 +106,11 @@ func (p *plan) claimedMessages() (offsets []queue.Offset, keys []uint64) {
 // revertPart is revertClaims for the messages of a claim that lie in the given ranges, and removes them from pc. It returns the
 // record cur as the release leaves it.
 func (s *Service) revertPart(ctx context.Context, pc *plannedClaim, ranges []record.OffsetRange, cur *record.Cursor) *record.Cursor {
-	var kept []logview.Run
-	var retries []record.Retry
-	for i := range pc.runs {
-		run := &pc.runs[i]
-		whole := []record.OffsetRange{run.OffsetRange}
-		for _, r := range rangeset.Subtract(whole, ranges) {
-			part := *run
-			part.OffsetRange = r
-			if run.Keys != nil {
-				part.Keys = run.Keys[r.Lo-run.Lo : r.Hi-run.Lo]
-			}
-			kept = append(kept, part)
-		}
-		for _, r := range rangeset.Intersect(whole, ranges) {
-			retries = append(retries, pc.retriesFor(r)...)
-			pc.claim, _ = pc.claim.Without(r)
-		}
-	}
+	refused := pc.cut(ranges)
+	retries := refused.previousState()
 	if len(retries) == 0 {
 		return cur
 	}
-	pc.runs = kept
 	s.revertMessages(ctx, pc, retries)
 	_, result, err := record.AckUpdate{Claim: pc.claim.ID, Release: retries}.Change(&meta.Item{Record: cur})
 	after, _ := cursors.After(result, err)

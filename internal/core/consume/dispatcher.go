@@ -90,8 +90,10 @@ func (s *TriggerService) ClaimIfQuiet(ctx context.Context, in ClaimRequest, admi
 	if written {
 		pass.accept(p)
 		s.storeExpired(ctx, sub, turn.view, attempt.result.expired)
-		result.Deliveries, err = pass.deliver(ctx)
-		result.More = result.More || slices.ContainsFunc(pass.claims, func(pc plannedClaim) bool { return len(pc.undelivered) > 0 })
+		if err = pass.checkJobs(ctx); err == nil {
+			result.Deliveries, err = pass.deliver(ctx)
+		}
+		result.More = result.More || err != nil || slices.ContainsFunc(pass.claims, func(pc plannedClaim) bool { return len(pc.undelivered) > 0 })
 	}
 	return result, err
 }

@@ -108,7 +108,9 @@ func (s *TriggerService) eachPart(
 
 // reportJobsEnded calls Deps.JobsEnded if one of a request's results may have ended a job.
 func (s *Service) reportJobsEnded(ctx context.Context, m *catalog.Map, sub *record.Subscription, results []error, retried bool) {
-	mayHaveEnded := func(err error) bool { return err == nil || queue.Is(err, queue.KindOutcomeUnknown) }
+	mayHaveEnded := func(err error) bool {
+		return err == nil || IsJobCancelled(err) || queue.Is(err, queue.KindOutcomeUnknown)
+	}
 	if sub.Policy().LongClaims && !s.forDispatcher && s.JobsEnded != nil && slices.ContainsFunc(results, mayHaveEnded) {
 		s.JobsEnded(ctx, m, sub, retried)
 	}

@@ -26,8 +26,8 @@
 // Invariants:
 //   - No message is in two live claims of one subscription.
 //   - No message is delivered before its visible time or after its expiry.
-//   - A message leaves a subscription only by an ack, expiry, truncation, a filter that does not match it, or a move to
-//     another topic (dead-lettering or a redrive).
+//   - A message leaves a subscription only by an ack, expiry, truncation, a filter that does not match it, a cancel, or a move
+//     to another topic (dead-lettering or a redrive).
 //   - While a server lives, a claim that it provably never handed to a client is reverted, uncounted, once the store works
 //     (revert.go). In doubt, a claim expires.
 //
@@ -36,6 +36,8 @@
 // are coalesced into one update, acks that are piggybacked on a claim share its update, and only one of a
 // subscription's long polls reads the store. A claim that is behind the tail reads each page that it needs and, every
 // few seconds, the head, because only the head shows a truncation.
+//
+// A job queue's claims and receipts meet cancels in claim_jobs.go and ack_cancelled.go. Its claims make one more read.
 //
 // Pitfall: with ordering by key, the messages of a key that a plan selects must always be that key's first unfinished
 // ones. The conditional update does not detect a message that was left out.

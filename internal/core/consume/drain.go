@@ -16,7 +16,7 @@ const maxDrainPasses = 16
 var errDeliverable = errors.New("a message can be delivered")
 
 // Drain does what a claim does apart from delivering, so that a subscription reaches its end without a consumer. It dead-letters
-// the messages whose deliveries are exhausted, and skips those that are dropped or outside the filter. It ignores pauses.
+// the messages whose deliveries are exhausted, and skips those that are dropped, cancelled or outside the filter. It ignores pauses.
 //
 // end is as in Claimed. more says that another call would get further. Errors are those of the store.
 func (s *Service) Drain(ctx context.Context, m *catalog.Map, sub *record.Subscription) (end, more bool, _ error) {
@@ -25,6 +25,7 @@ func (s *Service) Drain(ctx context.Context, m *catalog.Map, sub *record.Subscri
 		pass := s.newClaimPass(&req, m, sub, nil)
 		pass.scanTopic(ctx)
 		switch {
+		case errors.Is(pass.err, errCancelsFound):
 		case errors.Is(pass.err, errDeliverable):
 			return false, false, nil
 		case pass.err != nil:

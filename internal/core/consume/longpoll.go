@@ -112,6 +112,10 @@ func (p *longPoll) newPass() *claimPass {
 
 // deliver reads the messages that a pass has claimed, unless that is the job of the server which forwarded the request.
 func (p *longPoll) deliver(ctx context.Context, pass *claimPass) ([]logview.Delivery, error) {
+	// Job queues: cancelled jobs leave the response, and the others get the progress of their last attempt.
+	if err := pass.checkJobs(ctx); err != nil || len(pass.claims) == 0 {
+		return nil, err
+	}
 	if p.peer != nil {
 		p.peer.claims = pass.claims
 		return nil, errSenderDelivers

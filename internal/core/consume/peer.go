@@ -64,6 +64,7 @@ func (p *longPoll) runAtOwner(ctx context.Context) (_ Claimed, done bool, err er
 		for _, c := range reply.Claims {
 			pass.claims = append(pass.claims, plannedClaim{
 				m: p.m, sub: p.sub, seg: c.Segment, claim: c.Claim, runs: c.Runs, revertTo: c.RevertTo, revertExceptions: c.RevertExceptions,
+				progress: c.Progress,
 			})
 		}
 		result.More = false

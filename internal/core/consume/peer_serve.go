@@ -63,11 +63,12 @@ type claimReply struct {
 
 // peerClaim is a plannedClaim that the owner has written.
 type peerClaim struct {
-	Segment          *record.Segment `json:"segment"`
-	Claim            record.Claim    `json:"claim"`
-	Runs             []logview.Run   `json:"runs"`
-	RevertTo         record.Retry    `json:"revert_to,omitzero"`
-	RevertExceptions []record.Retry  `json:"revert_exceptions,omitempty"`
+	Segment          *record.Segment         `json:"segment"`
+	Claim            record.Claim            `json:"claim"`
+	Runs             []logview.Run           `json:"runs"`
+	RevertTo         record.Retry            `json:"revert_to,omitzero"`
+	RevertExceptions []record.Retry          `json:"revert_exceptions,omitempty"`
+	Progress         map[queue.Offset][]byte `json:"progress,omitempty"`
 }
 
 // peerPoll is the additional state of a longPoll that serves another server. The poll ends if its names no longer lead to
@@ -157,6 +158,7 @@ func (s *Service) encodeClaims(reply *claimReply, claims []plannedClaim) ([]byte
 	for _, pc := range claims {
 		reply.Claims = append(reply.Claims, peerClaim{
 			Segment: pc.seg, Claim: pc.claim, Runs: pc.runs, RevertTo: pc.revertTo, RevertExceptions: pc.revertExceptions,
+			Progress: pc.progress,
 		})
 		for _, run := range pc.runs {
 			ref, limit := run.Loc.Ref, min(bytesLeft, max(smallBatchBytes, maxAttachedRatio*run.Bytes))

@@ -114,6 +114,8 @@ type Deps struct {
 	TuneForDynamoDB bool
 	// SeparateTokenWrites takes the tokens of rate limits after a claim's update, instead of in one transaction with it.
 	SeparateTokenWrites bool
+	// PaidRequests says that each request is billed, so that workers should not poll for cancels.
+	PaidRequests bool
 	// Repeatable makes competing messages take turns instead of choosing at random (claim_choice.go). It is fair only if one
 	// process serves all claims.
 	Repeatable bool

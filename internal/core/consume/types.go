@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -62,6 +63,8 @@ type Claimed struct {
 	// Subscription is the ID of the subscription that the deliveries are from. A seek or a link switch may change it
 	// during the wait.
 	Subscription queue.SubscriptionID
+	// Settings is that subscription as the request has last seen it. Only Claim sets it.
+	Settings *record.Subscription `json:"-"`
 	// Acked has an error, or nil, for each receipt in the request's Ack, as Service.Ack returns them.
 	Acked []error `json:"-"`
 	// End is true if the topic is sealed and the subscription has finished all of its messages. Only a seek changes

@@ -37,7 +37,7 @@ type Selection struct {
 	// Runs are the messages to deliver, and Count is their number.
 	Runs  []logview.Run
 	Count int
-	// Discarded are messages that are done without a delivery: expired, truncated, or not matched by the filter.
+	// Discarded are messages that are done without a delivery: expired, truncated, cancelled, or not matched by the filter.
 	Discarded []record.OffsetRange
 	// Next is the cursor's new Next, if that lies beyond everything that was selected.
 	Next queue.Offset
@@ -249,8 +249,12 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 	}
 
 	bytes := loc.Ref.Bytes // unless perMessage, charged once for everything selected from the ref
-	off := inRef.Lo
+	off, cancelled := inRef.Lo, sc.View.CancelledIn(inRef)
 	for off < inRef.Hi && !sc.Finished() {
+		if len(cancelled) > 0 && cancelled[0].Lo <= off {
+			off, cancelled = sc.discardCancelled(sel, off, cancelled[0].Hi), cancelled[1:]
+			continue
+		}
 		i, picked := off-inRef.Lo, sc.View.RunAt(loc, off)
 		if entries != nil {
 			if expired := sc.discardIfExpired(sel, loc.Ref, off, entries[i].Expires); expired {
@@ -275,6 +279,9 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 			}
 			if !perMessage {
 				picked.Hi = min(inRef.Hi, off+queue.Offset(n))
+			}
+			if len(cancelled) > 0 {
+				picked.Hi = min(picked.Hi, cancelled[0].Lo)
 			}
 			sc.Add(sel, picked)
 			bytes = 0
@@ -447,6 +454,18 @@ func (sc *Scanner) discardUnmatched(sel *Selection, msg *logview.Run) queue.Offs
 	sc.discard(sel, msg.OffsetRange)
 	sc.Skipped += 1 + skipCostPerRange*(len(sel.Discarded)-ranges)
 	return msg.Hi
+}
+
+// discardCancelled discards the cancelled jobs from off to end, unless the scan has jumped past them, and returns where it continues. Their
+// range may be an entry in the cursor, and so is charged to maxSkipped.
+func (sc *Scanner) discardCancelled(sel *Selection, off, end queue.Offset) queue.Offset {
+	if off >= end {
+		return off
+	}
+	if sel == nil || len(sel.Discarded) == 0 || sel.Discarded[len(sel.Discarded)-1].Hi != off {
+		sc.Skipped += skipCostPerRange
+	}
+	return sc.discard(sel, record.OffsetRange{Lo: off, Hi: end})
 }
 
 // SourceRange is a range of offsets, with the selection that its messages go to.

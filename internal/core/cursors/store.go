@@ -1,7 +1,7 @@
 // Package cursors reads and maintains the records of a subscription's cursors, and selects messages for their updates.
 // docs/internals/cursors.md describes the design. records.go has the operations on one record, settle.go writes the
 // updates that settle messages, split.go splits a record that has grown too large, and scan.go selects messages within a budget.
-// unfinished.go defines which messages are unfinished.
+// unfinished.go defines which messages are unfinished, and cancel.go cancels the jobs of a job queue.
 //
 // Invariants:
 //   - Unfinished messages move only from a cursor's first record to a leaf, and from a leaf to a later one.
@@ -15,6 +15,7 @@ import (
 	"log/slog"
 
 	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -47,6 +48,8 @@ type Store struct {
 	sweeps lru.Cache[meta.Key, sweep]
 	// chainCounts has what scans of long backlogs have found in chains.
 	chainCounts *chainCounts
+	// cancels coalesces concurrent cancels, by the key of their marks.
+	cancels keylock.Group[meta.Key, *cancelRequest]
 }
 
 // New returns a Store.
@@ -54,5 +57,5 @@ func New(d Deps) *Store {
 	drained := lru.New[drainedID, struct{}](logview.MaxCacheEntries)
 	sweeps := lru.New[meta.Key, sweep](logview.MaxCacheEntries)
 	contended := lru.New[meta.Key, int](logview.MaxCacheEntries)
-	return &Store{Deps: d, drained: drained, contended: contended, sweeps: sweeps, chainCounts: newChainCounts()}
+	return &Store{Deps: d, drained: drained, contended: contended, sweeps: sweeps, chainCounts: newChainCounts(), cancels: newCancelGroup()}
 }

@@ -21,6 +21,8 @@ type Delivery struct {
 	LastAttempt, RunAlone bool
 	// PreviousFailure is why the previous delivery failed, if that is known.
 	PreviousFailure string
+	// Progress, unless nil, is the last that an earlier attempt has reported. Count is then 1.
+	Progress []byte
 	// ClaimExpires is when the claim expires unless it is extended; 0 for a peek.
 	ClaimExpires queue.Millis
 	// FirstDelivered is when the messages were first claimed, if the subscription records that.

@@ -61,8 +61,9 @@ const MaxCacheEntries = 20_000
 type Reader struct {
 	Deps
 
-	heads lru.Cache[queue.SegmentID, cachedHead]
-	keys  *keyCache
+	heads     lru.Cache[queue.SegmentID, cachedHead]
+	keys      *keyCache
+	cancelled lru.Cache[cancelBlockID, *record.CancelMarks]
 	// batchReads serializes the reads of one batch. Only ForDispatcher sets it.
 	batchReads    *keylock.Mutex[record.RefID]
 	forDispatcher bool
@@ -71,7 +72,7 @@ type Reader struct {
 // New returns a Reader.
 func New(d Deps) *Reader {
 	heads := lru.New[queue.SegmentID, cachedHead](MaxCacheEntries)
-	return &Reader{Deps: d, heads: heads, keys: newKeyCache()}
+	return &Reader{Deps: d, heads: heads, keys: newKeyCache(), cancelled: lru.New[cancelBlockID, *record.CancelMarks](MaxCacheEntries)}
 }
 
 // ForDispatcher returns a Reader for a trigger's dispatcher, with the same caches. It looks up topics with t, and
@@ -81,7 +82,7 @@ func (s *Reader) ForDispatcher(t Catalog) *Reader {
 	d := s.Deps
 	d.Catalog = t
 	d.MaxInlineBytes = min(d.MaxInlineBytes, queue.DefaultClaimBytes)
-	return &Reader{Deps: d, heads: s.heads, keys: s.keys, batchReads: keylock.New[record.RefID](), forDispatcher: true}
+	return &Reader{Deps: d, heads: s.heads, keys: s.keys, cancelled: s.cancelled, batchReads: keylock.New[record.RefID](), forDispatcher: true}
 }
 
 // WithCatalog returns a Reader with the same caches that looks up topics with t.

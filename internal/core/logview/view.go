@@ -35,6 +35,8 @@ type View struct {
 	// If hasReader is set, messages that were redriven to a subscription other than reader are left out.
 	reader    string
 	hasReader bool
+	// marksOwner is set if the reader is a job queue, and owns its cancel marks.
+	marksOwner string
 
 	// Head is the segment's head as this topic sees it; nil until LoadHead has run.
 	Head *record.Head
@@ -81,6 +83,9 @@ func (v *View) ForReader(subscription string) *View {
 // purge can move that position past messages that the cursor still has.
 func (v *View) ForSubscription(sub *record.Subscription) *View {
 	v.Start = max(v.Start, sub.Cut[v.ID])
+	if sub.JobQueue {
+		v.marksOwner = record.ResultIndexOwner(sub)
+	}
 	return v.ForReader(sub.Name)
 }
 

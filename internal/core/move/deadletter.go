@@ -63,6 +63,11 @@ func (s *Mover) CommitDeadLetters(
 		ops := slices.Concat([]meta.Op{markDone}, appends, keepBytes, extra, counts)
 		ops = append(ops, OwnershipChecks(msgs, ops)...)
 		ops = append(ops, s.indexDeadLetters(from, msgs, dead, at)...)
+		var guards []meta.Op
+		if guards, err = s.CancelGuards(ctx, from, msgs); err != nil {
+			return nil, queue.Unsure(err, unknown)
+		}
+		ops = append(ops, guards...)
 		if len(ops) > meta.MaxTransactOps {
 			return nil, queue.Unsure(queue.TooLarge("transaction", meta.MaxTransactOps, int64(len(ops))), unknown)
 		}

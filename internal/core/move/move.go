@@ -274,8 +274,21 @@ func OwnershipChecks(msgs []Message, ops []meta.Op) (checks []meta.Op) {
 	return checks
 }
 
-// ErrRelocated means that the bytes of messages are no longer where they were read, so their refs have to be read
-// again.
+// CancelGuards returns the ops which verify that none of the messages is a cancelled job. If one is, the error wraps ErrRelocated.
+func (s *Mover) CancelGuards(ctx context.Context, from Source, msgs []Message) ([]meta.Op, error) {
+	offsets := make([]queue.Offset, len(msgs))
+	for i := range msgs {
+		offsets[i] = msgs[i].Offset
+	}
+	guards, err := s.Cursors.GuardAgainstCancels(ctx, from.Subscription, from.Segment.ID, offsets)
+	if errors.Is(err, cursors.ErrCancelled) {
+		err = &queue.Error{Op: "move dead letter", Subject: string(from.Segment.ID), Kind: queue.KindUnavailable, Message: err.Error(), Err: ErrRelocated}
+	}
+	return guards, err
+}
+
+// ErrRelocated means that messages have to be selected again, because their bytes are no longer where they were read, or because one
+// is a cancelled job.
 var ErrRelocated = errors.New("the messages were moved by a compactor")
 
 // ForgetLocations drops the cached refs of messages after an ownership check has failed. It returns an error that wraps

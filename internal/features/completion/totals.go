@@ -45,9 +45,10 @@ func (s *Service) totals(ctx context.Context, m *catalog.Map, sub *record.Subscr
 	for _, c := range counters {
 		sum = sum.Plus(c.JobCounts)
 	}
-	accounted := sub.Round.Before + st.Ready + st.InFlight + st.Delayed + sum.Succeeded + sum.DeadLettered
+	accounted := sub.Round.Before + st.Ready + st.InFlight - st.Stopping + st.Delayed + sum.Succeeded + sum.DeadLettered + sum.Cancelled
 	return record.Totals{
-		Succeeded: sum.Succeeded, DeadLettered: sum.DeadLettered + sum.DelayedDeadLettered, Removed: appended - min(appended, accounted),
+		Succeeded: sum.Succeeded, DeadLettered: sum.DeadLettered + sum.DelayedDeadLettered, Cancelled: sum.Cancelled + sum.DelayedCancelled,
+		Removed: appended - min(appended, accounted),
 	}, nil
 }
 

@@ -34,6 +34,9 @@ func FromDelivery(d *logview.Delivery) *wire.Frame {
 		f.Claimed, f.Claim, f.Attempt, f.ClaimExpires = true, d.Claim, d.Attempt, d.ClaimExpires
 		f.LastAttempt, f.RunAlone = d.LastAttempt, d.RunAlone
 	}
+	if d.Progress != nil {
+		f.Headers = f.Headers.Merge(map[string]string{queue.HeaderProgress: asciiJSON(d.Progress)})
+	}
 	if d.Presigned != nil {
 		headers, _ := batch.MakeHeaders(d.Presigned.Headers) // the server's own headers are within the limits
 		f.Payload = d.Index

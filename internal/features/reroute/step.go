@@ -365,8 +365,12 @@ func (t *Step) Commit(ctx context.Context, guard ...meta.Op) (err error) {
 		guard = slices.Concat(guard, s.Mover.IndexRedrives(group.msgs, group.to, at))
 		appends, keepBytes, msgs = append(appends, groupAppends...), append(keepBytes, groupKeep...), append(msgs, group.msgs...)
 	}
+	notCancelled, err := s.Mover.CancelGuards(ctx, from, msgs)
+	if err != nil {
+		return err
+	}
 	commit := func(update []meta.Op) (meta.Result, error) {
-		ops := slices.Concat(guard, update, appends, keepBytes)
+		ops := slices.Concat(guard, update, appends, keepBytes, notCancelled)
 		ops = append(ops, move.OwnershipChecks(msgs, ops)...)
 		results, outcome, err := s.Log.Transact(ctx, ops)
 		if err == nil {

@@ -37,6 +37,7 @@ const (
 //
 // Errors of one result, whose job then stays in its claim:
 //   - CodeClaimLost, as for consume.Service.Ack.
+//   - CodeJobCancelled, after which the job has left its claim.
 //   - CodeNoResultTopic; CodeResultTopicUnavailable, which is temporary.
 //   - Invalid, TooLarge, CodeObjectNotFound, CodeObjectInvalid: the result topic rejects this result.
 //   - The stores'. After OutcomeUnknown, repeat the call.

@@ -26,6 +26,7 @@ const (
 	// noResult means that the job has no result.
 	noResult
 	deadLetter
+	cancelled
 	otherResult
 	sameResult
 )
@@ -36,6 +37,8 @@ func (v verdict) err(job queue.MessageID) error {
 	switch v {
 	case sameResult:
 		return nil
+	case cancelled:
+		return consume.ErrJobCancelled(job)
 	case otherResult:
 		e.Message = "the result was not stored: the job already has another result"
 	case deadLetter:
@@ -90,6 +93,10 @@ func (a *ack) judge(ctx context.Context, jobs []*endedJob) error {
 	if a.sub.ResultTopic == "" {
 		return nil
 	}
+	jobs, err := a.judgeCancelled(ctx, jobs)
+	if err != nil || len(jobs) == 0 {
+		return err
+	}
 	target, err := a.Catalog.ReloadReference(ctx, a.sub, record.RoleResult)
 	if err != nil {
 		return err
@@ -119,6 +126,26 @@ func (a *ack) judge(ctx context.Context, jobs []*endedJob) error {
 		}
 	}
 	return nil
+}
+
+// judgeCancelled sets the verdicts of the jobs that were cancelled, and returns the others.
+func (a *ack) judgeCancelled(ctx context.Context, jobs []*endedJob) (others []*endedJob, _ error) {
+	if !a.sub.JobQueue {
+		return jobs, nil
+	}
+	receipts := make([]queue.Receipt, len(jobs))
+	for i, j := range jobs {
+		receipts[i] = j.Receipt
+	}
+	errs, err := a.consumer.CheckCancels(ctx, a.topic, a.sub.Name, receipts)
+	for i := range errs {
+		if consume.IsJobCancelled(errs[i]) {
+			jobs[i].verdict = cancelled
+		} else {
+			others = append(others, jobs[i])
+		}
+	}
+	return others, err
 }
 
 func (a *ack) readCreationTimes(ctx context.Context, jobs []*endedJob) error {

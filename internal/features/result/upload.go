@@ -18,7 +18,7 @@ const repeatUploadPeriod = 2 * queue.MaxJobTimeout
 // Upload calls step with an Uploader for the result of a receipt's job, if the claim is live. Unless visibility is 0, it first
 // extends the claim. consumer is as for AckAs.
 //
-// receiptErr is CodeClaimLost, CodeNoResultTopic, CodeResultTopicUnavailable, Invalid or the store's. err is an error of step, or of
+// receiptErr is CodeClaimLost, CodeJobCancelled, CodeNoResultTopic, CodeResultTopicUnavailable, Invalid or the store's. err is an error of step, or of
 // the whole request as for consume.Service.Extend.
 func (s *Service) Upload(
 	ctx context.Context, consumer *consume.Service, topic, subscription string, receipt queue.Receipt, visibility time.Duration,

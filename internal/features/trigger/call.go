@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/features/framing"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -73,6 +74,7 @@ func (c *caller) startCall(ctx context.Context, j *job) {
 	b := Batch{
 		Topic: c.view.m.Name, TopicID: c.view.m.ID(), Subscription: c.view.sub.Name, Ordered: c.view.sub.OrderedByKey(),
 		Messages: c.suspects.nextBatch(j), SubscriptionID: c.view.sub.ID, JobTimeout: c.view.config.JobTimeout,
+		Features: framing.Features(c.view.sub, c.view.consumer.PaidRequests),
 	}
 	b.Stale = c.staleCheck(b.Messages)
 	b.forwarder = &Forwarder{Source: c.view.m, service: c.service, consumer: c.view.consumer, sub: c.view.sub}
@@ -86,6 +88,7 @@ func (c *caller) startCall(ctx context.Context, j *job) {
 	jobCtx, cancel := context.WithCancel(c.life.callContext(ctx))
 	callCtx, cancelCall := context.WithTimeout(jobCtx, c.view.config.Timeout) // the timeout does not apply to storing results
 	j.started, j.cancel, j.configModified = queue.MillisOf(started), cancel, c.view.sub.Trigger.Modified
+	j.endCall, j.called = cancelCall, len(b.Messages)
 	b.Started = j.started
 	c.jobs.running++
 	c.tasks.spawn(func() func() {

@@ -94,6 +94,7 @@ type dispatcher struct {
 	prober      *prober
 	handBack    *handBack
 	caller      *caller
+	cancels     *cancelWatcher
 }
 
 // newDispatcher returns the dispatcher for a view that has been loaded.
@@ -135,6 +136,7 @@ func (s *Service) newDispatcher(view *triggerView, life lifetime, self *particip
 		foreign: d.foreign, settler: d.settler, health: d.health, suspects: suspects, prober: d.prober, handBack: d.handBack,
 		running: d.running, refusals: d.refusals,
 	}
+	d.cancels = &cancelWatcher{service: s, life: life, view: view, tasks: d.tasks, jobs: d.jobs}
 	return d
 }
 
@@ -389,6 +391,7 @@ func (d *dispatcher) drain(ctx context.Context, untilSplit bool) bool {
 			_ = d.lease.release(ctx, d.health.mergeInto) // publish a Retry-After now, not after the remaining calls; run retries on failure
 		}
 		d.settler.extend(ctx, now)
+		d.cancels.check(ctx, now)
 		d.settler.publishExpiry()
 		d.reportSlowCalls(ctx)
 		if d.tasks.pending == 0 {

@@ -9,6 +9,7 @@
 // A dispatcher (dispatch.go, and its loop in lead.go) coordinates parts that each own their state:
 //   - Lease and wake-up: topicView, lease, headWatcher and taskRunner, none of which needs a subscription.
 //   - The claim loop: claimer turns messages into jobs, caller delivers them, and settler acknowledges or releases them.
+//     cancelWatcher ends the calls of cancelled jobs.
 //   - The claims of others: foreignClaims and, for an asynchronous trigger, runningJobs count them towards the concurrency. settled.go
 //     says how a dispatcher learns that they have ended. starts.go and start_limit.go handle a target that leaves its jobs unstarted.
 //   - Outages of the store: participant and the rest of outage.go keep running calls from being delivered again.

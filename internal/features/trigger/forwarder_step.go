@@ -137,7 +137,7 @@ func (f *Forwarder) commitStep(ctx context.Context, s *step) error {
 	}
 	writes := &stepWrites{forwarder: f, step: s, prepared: prepared, counts: counts}
 	errs, err := f.consumer.AckWith(ctx, f.Source.Name, f.sub.Name, s.receipts, writes)
-	return cmp.Or(err, cmp.Or(errs...))
+	return cmp.Or(err, cmp.Or(slices.DeleteFunc(errs, consume.IsJobCancelled)...)) // those jobs have ended without a copy
 }
 
 // stepWrites is the consume.Supplier of a step. prepared is nil if the step appends nothing.

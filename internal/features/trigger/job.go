@@ -45,6 +45,11 @@ type job struct {
 	// trigger config that the call uses.
 	started, configModified queue.Millis
 	cancel                  context.CancelFunc
+	// endCall is like cancel, but lets the results be stored. The call has the first called messages.
+	endCall context.CancelFunc
+	called  int
+	// cancelled has the messages whose jobs are known to be cancelled.
+	cancelled []queue.MessageID
 }
 
 // waiting reports whether the job is neither claiming nor in a call.

@@ -53,6 +53,7 @@ func (d *dispatcher) lead(ctx context.Context) error {
 			d.startWork(ctx, now)
 		}
 		d.settler.extend(ctx, now)
+		d.cancels.check(ctx, now)
 		if now >= d.settler.ackBy || d.handBack.active {
 			d.settler.flushAcks(ctx)
 		}
@@ -269,7 +270,7 @@ func (d *dispatcher) nextWakeup(now queue.Millis) queue.Millis {
 	h := d.health
 	times := []queue.Millis{
 		max(d.nextPoll(), now.Add(pollIntervalPerHead)), d.backlog.due, d.settler.ackBy, d.heads.lingerUntil(),
-		h.RetryAt, h.ProbeAt, h.DeferredUntil, d.prober.sweep.nextAt, d.refusals.RaiseAt,
+		h.RetryAt, h.ProbeAt, h.DeferredUntil, d.prober.sweep.nextAt, d.refusals.RaiseAt, d.cancels.nextCheck,
 	}
 	if d.view.async() {
 		interval := d.running.interval()

@@ -224,6 +224,7 @@ func (w *resultWriter) attempt(ctx context.Context, step []*pendingResult) (retr
 		switch {
 		case err == nil:
 			w.outcome.results[p.index] = resultOutcome{stored: true}
+		case consume.IsJobCancelled(err): // a refused upload leaves the claim, which a plain ack then ends
 		case errors.Is(err, consume.ErrAlreadyDone):
 			w.outcome.results[p.index] = resultOutcome{stored: true}
 			w.service.Logger.Warn("a trigger's job had ended before its result arrived",

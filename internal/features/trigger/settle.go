@@ -316,6 +316,11 @@ func (s *settler) extend(ctx context.Context, now queue.Millis) {
 		receipts, extend := s.view.extension(j, now, hold, j.excusing)
 		s.tasks.spawn(func() func() {
 			errs, _ := s.service.withConsumer(s.life.callContext(ctx), e, consumer, extend)
+			for i := range errs {
+				if consume.IsJobCancelled(errs[i]) { // the claim was extended, and cancelWatcher does the rest
+					errs[i] = nil
+				}
+			}
 			return func() {
 				j.excusing = false
 				switch {

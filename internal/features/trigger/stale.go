@@ -111,7 +111,7 @@ func (c *caller) dropStale(ctx context.Context, j *job, now queue.Millis) bool {
 	}
 	var gone []queue.Receipt
 	j.messages = slices.DeleteFunc(j.messages, func(m Message) bool {
-		isGone := c.isGone(&m, now)
+		isGone := c.isGone(&m, now) || slices.Contains(j.cancelled, m.ID)
 		if isGone {
 			gone = appendReceipt(gone, m.Receipt)
 		}

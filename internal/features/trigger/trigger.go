@@ -89,6 +89,8 @@ type Batch struct {
 	OutputIsResult bool
 	// Ordered is set if the subscription keeps the messages of each key in order.
 	Ordered bool
+	// Features are the subscription's, as in the response to a claim.
+	Features []string
 	// Hops is the highest Hops of the Messages.
 	Hops     int
 	Messages []Message

@@ -7,12 +7,12 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
-// deleteJobIndexes deletes the records that lookups of results read. subs are the topic's current subscriptions. Those that have no
+// deleteJobIndexes deletes the records that lookups of results read, and cancel marks. subs are the topic's current subscriptions. Those that have no
 // lookups any more leave their records to expire.
 func (r *removalPass) deleteJobIndexes(ctx context.Context, subs []*record.Subscription) error {
 	var owners []string
 	for _, sub := range subs {
-		if sub.ResultLookup > 0 {
+		if sub.ResultLookup > 0 || sub.JobQueue {
 			owners = append(owners, record.ResultIndexOwner(sub))
 		}
 	}
@@ -25,7 +25,7 @@ func (r *removalPass) deleteJobIndexes(ctx context.Context, subs []*record.Subsc
 		return nil
 	}
 	for _, owner := range owners {
-		for _, pk := range record.JobIndexPKs(owner) {
+		for _, pk := range append(record.JobIndexPKs(owner), record.CancelMarksPK(owner)) {
 			if err := r.deletePartition(ctx, pk); err != nil {
 				return err
 			}

@@ -317,12 +317,16 @@ func (rp *retentionPass) finishSegment(ctx context.Context, sc *segmentCut) erro
 	rp.blocksRemoval[sc.ID] = follows || !sc.empty() || !rp.lineage.Inherits(sc.Epoch)
 	switch {
 	case sc.shared: // raiseStart handles it
+		return rp.freeCancelMarks(ctx, sc)
 	case sc.cut > sc.head.Start || sc.hasLeftovers || sc.bytesBelowStart > sc.head.Dropped:
 		// This also saves a new count of the bytes below the start, so that no later pass repeats it.
 		if sc.archived && sc.cut == sc.head.Next && rp.isTruncated() {
 			rp.requestPass(rp.now.Add(maxInterval))
 		}
-		return rp.dropBelowCut(ctx, sc)
+		if err := rp.dropBelowCut(ctx, sc); err != nil {
+			return err
+		}
+		return rp.freeCancelMarks(ctx, sc)
 	case follows || !rp.removable(sc):
 	case sc.Sealed.Add(emptySegmentTTL) <= rp.now:
 		return rp.removeSegment(ctx, sc)

@@ -395,7 +395,7 @@ func (rp *retentionPass) cursorOwners(ctx context.Context) ([]queue.Subscription
 	return ids, nil
 }
 
-// removeSegment deletes an empty archived segment with its cursors, cursor group, head and lease.
+// removeSegment deletes an empty archived segment with its cursors, cancel marks, cursor group, head and lease.
 func (rp *retentionPass) removeSegment(ctx context.Context, sc *segmentCut) error {
 	sum, version, err := meta.Fetch[*record.Archive](ctx, rp.Meta, record.ArchiveKey(rp.topic.ID))
 	if err != nil {
@@ -411,7 +411,7 @@ func (rp *retentionPass) removeSegment(ctx context.Context, sc *segmentCut) erro
 			return err
 		}
 	}
-	if err := d.flush(ctx); err != nil {
+	if err := rp.deleteCancelMarks(ctx, d, sc.ID, queue.MaxOffset); err != nil {
 		return err
 	}
 	totals := *sum

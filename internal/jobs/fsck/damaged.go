@@ -75,7 +75,7 @@ func effectOfDamage(kind meta.Kind) string {
 	case meta.KindJobCounter:
 		return "the subscription has no totals, cannot announce its end, and may be unable to acknowledge messages"
 	case meta.KindCancelMarks:
-		return "up to 1,024 jobs of the job queue cannot be delivered, cancelled or looked up"
+		return "up to 1,024 jobs cannot be cancelled or looked up, and claims fail when they reach one of them"
 	case meta.KindDelayed:
 		return "its delayed messages are not delivered; all others are"
 	case meta.KindSchedule, meta.KindOccurrence:

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -66,6 +67,9 @@ func (s *server) claim(c *requestContext, in *wire.ClaimRequest) error {
 	}
 	if claimed.KeyInterval > 0 {
 		c.w.Header().Set(wire.HeaderKeyInterval, queue.Plain(claimed.KeyInterval.Seconds()))
+	}
+	if features := framing.Features(claimed.Settings, s.sys.Consume.PaidRequests); len(features) > 0 {
+		c.w.Header().Set(wire.HeaderFeatures, strings.Join(features, ","))
 	}
 	if claimed.NeedsSlots {
 		c.w.Header().Set(wire.HeaderNeedsSlots, "true")
@@ -222,7 +226,11 @@ func (s *server) release(c *requestContext, in *wire.ReleaseRequest) error {
 }
 
 func (s *server) extend(c *requestContext, in *wire.ExtendRequest) error {
-	if in.VisibilityTimeout == nil && in.Upload == nil && !in.Message && (!in.References || in.Start != "") {
+	if in.Check {
+		return s.checkCancels(c, in)
+	}
+	onlyReports := len(in.Progress) > 0 && in.CountDelivery == nil
+	if in.VisibilityTimeout == nil && in.Upload == nil && !in.Message && (!in.References && !onlyReports || in.Start != "") {
 		return queue.Invalid("visibility_timeout", nil, "is required")
 	}
 	visibility, err := seconds("visibility_timeout", in.VisibilityTimeout, queue.MinVisibilityTimeout, queue.MaxVisibilityTimeout)
@@ -242,10 +250,10 @@ func (s *server) extend(c *requestContext, in *wire.ExtendRequest) error {
 		return s.start(c, in, *visibility)
 	}
 	if in.References {
-		return s.renew(c, in.Receipts, deref(visibility))
+		return s.renew(c, in, deref(visibility))
 	}
-	return s.settle(c, in.Receipts, func(at *consume.Service, receipts []queue.Receipt) ([]error, error) {
-		return at.Extend(c.Context(), c.topic, c.subscription, receipts, *visibility)
+	return s.respondExtended(c, in, queue.MaxReceipts, func(at *consume.Service, receipts []queue.Receipt, _ []*wire.ReceiptResult) ([]error, error) {
+		return at.ConfirmClaims(c.Context(), c.topic, c.subscription, receipts, deref(visibility))
 	})
 }
 
@@ -258,17 +266,17 @@ func (s *server) setExcuse(c *requestContext, in *wire.ExtendRequest, visibility
 	if *in.CountDelivery {
 		excuse = 0
 	}
-	return s.settle(c, in.Receipts, func(at *consume.Service, receipts []queue.Receipt) ([]error, error) {
+	return s.respondExtended(c, in, queue.MaxReceipts, func(at *consume.Service, receipts []queue.Receipt, _ []*wire.ReceiptResult) ([]error, error) {
 		return at.ExtendWithExcuse(c.Context(), c.topic, c.subscription, receipts, visibility, excuse)
 	})
 }
 
 // renew responds with a new reference to the body of each receipt's message.
-func (s *server) renew(c *requestContext, texts []string, visibility time.Duration) error {
+func (s *server) renew(c *requestContext, in *wire.ExtendRequest, visibility time.Duration) error {
 	renew := func(at *consume.Service, receipts []queue.Receipt) ([]consume.Renewed, error) {
 		return at.Renew(c.Context(), c.topic, c.subscription, receipts, visibility)
 	}
-	return s.respondRenewed(c, texts, renew, func(out *wire.ReceiptResult, renewed *consume.Renewed) error {
+	return s.respondRenewed(c, in, renew, func(out *wire.ReceiptResult, renewed *consume.Renewed) error {
 		return s.setReference(c, out, renewed)
 	})
 }
@@ -280,7 +288,7 @@ func (s *server) start(c *requestContext, in *wire.ExtendRequest, visibility tim
 			Topic: c.topic, Subscription: c.subscription, Receipts: receipts, Token: in.Start, Visibility: visibility, References: in.References,
 		})
 	}
-	return s.respondRenewed(c, in.Receipts, start, func(out *wire.ReceiptResult, started *consume.Renewed) error {
+	return s.respondRenewed(c, in, start, func(out *wire.ReceiptResult, started *consume.Renewed) error {
 		err := s.setReference(c, out, started)
 		if err == nil {
 			out.Receipt = started.Receipt.String()
@@ -301,7 +309,7 @@ func (s *server) readByReceipt(c *requestContext, in *wire.ExtendRequest, visibi
 		found, err := at.Read(c.readContext(), c.topic, c.subscription, receipts[0], visibility)
 		return []consume.Renewed{found}, err
 	}
-	return s.respondRenewed(c, in.Receipts, read, func(out *wire.ReceiptResult, found *consume.Renewed) error {
+	return s.respondRenewed(c, in, read, func(out *wire.ReceiptResult, found *consume.Renewed) error {
 		messages, _, err := s.convertPage(c, []logview.Delivery{*found.Delivery})
 		if err == nil {
 			out.Message = &messages[0]
@@ -317,27 +325,27 @@ func (s *server) setReference(c *requestContext, out *wire.ReceiptResult, renewe
 	return err
 }
 
-// respondRenewed is settle for a request that returns more than an error. render completes the result of a receipt that has succeeded.
+// respondRenewed is respondExtended for a request that returns more than an error. render completes the result of a receipt that has succeeded.
 func (s *server) respondRenewed(
-	c *requestContext, texts []string,
+	c *requestContext, in *wire.ExtendRequest,
 	do func(*consume.Service, []queue.Receipt) ([]consume.Renewed, error), render func(*wire.ReceiptResult, *consume.Renewed) error,
 ) error {
-	return s.respondPerReceipt(c, texts, queue.MaxReferences, func(r *receiptList) ([]error, error) {
-		return s.sys.Consume.AtIssuers(c.Context(), c.topic, c.subscription, r.valid,
-			func(at *consume.Service, receipts []queue.Receipt, positions []int) ([]error, error) {
-				renewed, err := do(at, receipts)
-				if err != nil {
-					return nil, err
-				}
-				errs := make([]error, len(renewed))
-				for i := range renewed {
-					errs[i] = renewed[i].Err
-					if errs[i] == nil {
-						errs[i] = render(&r.results[r.indexes[positions[i]]], &renewed[i])
-					}
-				}
-				return errs, nil
-			})
+	return s.respondExtended(c, in, queue.MaxReferences, func(at *consume.Service, receipts []queue.Receipt, results []*wire.ReceiptResult) ([]error, error) {
+		renewed, err := do(at, receipts)
+		if err != nil {
+			return nil, err
+		}
+		errs := make([]error, len(renewed))
+		for i := range renewed {
+			errs[i] = renewed[i].Err
+			if errs[i] == nil {
+				errs[i] = render(results[i], &renewed[i])
+			}
+			if errs[i] == nil && renewed[i].Cancelled {
+				errs[i] = consume.ErrJobCancelled(queue.MessageID{Segment: receipts[i].Segment, Offset: receipts[i].Lo})
+			}
+		}
+		return errs, nil
 	})
 }
 

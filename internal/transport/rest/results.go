@@ -132,8 +132,8 @@ func convertResult(in *wire.ResultIn, out *result.Result) (err error) {
 // uploadResult serves an extension with a step of an upload.
 func (s *server) uploadResult(c *requestContext, in *wire.ExtendRequest, visibility time.Duration) error {
 	switch {
-	case in.References || in.Start != "":
-		return queue.Invalid("upload", nil, "cannot be combined with references or start")
+	case in.References || in.Start != "" || len(in.Progress) > 0:
+		return queue.Invalid("upload", nil, "cannot be combined with references, start or progress")
 	case len(in.Receipts) != 1:
 		return queue.Invalid("receipts", 1, "must have exactly one entry, because upload is set")
 	}

@@ -61,7 +61,6 @@ type attribute struct {
 
 const (
 	eventStart = `{"Records":[`
-	eventEnd   = `]}`
 	// sqsSubscription is the subscription of a queue of the SQS API. Its events have the IDs, handles and counts that
 	// ReceiveMessage would return.
 	sqsSubscription = "sqs"
@@ -81,6 +80,10 @@ func (o *Options) event(b *trigger.Batch, from int) event {
 	if b.JobTimeout != 0 {
 		maxBytes = invoke.MaxSendBytes
 	}
+	end := "]}"
+	if len(b.Features) > 0 {
+		end = `],"features":` + string(marshal(b.Features)) + "}"
+	}
 	for i := from; i < len(b.Messages); i++ {
 		m := &b.Messages[i]
 		attributes, body := sqsmsg.Decode(m.Headers, m.Body)
@@ -94,18 +97,18 @@ func (o *Options) event(b *trigger.Batch, from int) event {
 			text, encoding = string(o.reference(m)), "reference"
 		}
 		encoded := r.encodeWithBody(text, encoding)
-		if len(eventStart)+len(encoded)+len(eventEnd) > maxBytes { // JSON takes six bytes for a control character
+		if len(eventStart)+len(encoded)+len(end) > maxBytes { // JSON takes six bytes for a control character
 			encoded = r.encodeWithBody(inBase64(body))
 		}
 		if i > from {
-			if len(e.json)+1+len(encoded)+len(eventEnd) > maxBytes {
+			if len(e.json)+1+len(encoded)+len(end) > maxBytes {
 				break
 			}
 			e.json = append(e.json, ',')
 		}
 		e.json, e.ids = append(e.json, encoded...), append(e.ids, r.MessageID)
 	}
-	e.json, e.messages = append(e.json, eventEnd...), b.Messages[from:from+len(e.ids)]
+	e.json, e.messages = append(e.json, end...), b.Messages[from:from+len(e.ids)]
 	return e
 }
 

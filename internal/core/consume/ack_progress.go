@@ -1,0 +1,82 @@
+package consume
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"unicode/utf8"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file stores what handlers report about their jobs (docs/internals/job-queues.md#progress). claim_jobs.go passes it to the next attempt.
+
+// Progress has the latest progress of jobs, by their receipts.
+type Progress map[queue.Receipt][]byte
+
+// ParseProgress validates a reported value, and returns it without white space. Its errors do not quote the value.
+func ParseProgress(field string, value []byte) ([]byte, error) {
+	var compact bytes.Buffer
+	switch err := json.Compact(&compact, value); {
+	case err != nil, !utf8.Valid(value), compact.String() == "null":
+		return nil, queue.Invalid(field, nil, "must be a JSON value other than null")
+	case compact.Len() > queue.MaxProgressBytes:
+		return nil, queue.Invalid(field, queue.MaxProgressBytes, "must be at most %d bytes of JSON, not %d", queue.MaxProgressBytes, compact.Len())
+	}
+	return compact.Bytes(), nil
+}
+
+// WithProgress calls verify, which must return an error for each receipt whose claim does not hold its job, as ConfirmClaims does. It then
+// stores the progress of the other receipts' jobs, and adds the errors of that to the results. Without progress it only calls verify.
+//
+// A subscription that is no job queue fails with CodeNotJobQueue before verify is called.
+func (s *Service) WithProgress(
+	ctx context.Context, topic, subscription string, receipts []queue.Receipt, progress Progress, verify func() ([]error, error),
+) ([]error, error) {
+	if len(progress) == 0 {
+		return verify()
+	}
+	if _, _, err := s.openJobQueue(ctx, topic, subscription); err != nil {
+		return nil, err
+	}
+	errs, err := verify()
+	if err != nil {
+		return nil, err
+	}
+	_, sub, err := s.openJobQueue(ctx, topic, subscription) // verify may have found a seek
+	if err != nil {
+		return nil, queue.Unsure(err, true)
+	}
+	var puts []meta.Op
+	putOf := make(map[queue.MessageID]int)
+	for i, r := range receipts {
+		job := queue.MessageID{Segment: r.Segment, Offset: r.Lo}
+		if _, repeated := putOf[job]; progress[r] != nil && errs[i] == nil && !repeated {
+			rec := record.NewJobProgress(sub, job, progress[r], s.Clock.Millis())
+			putOf[job], puts = len(puts), append(puts, meta.Put{Record: rec, Version: meta.NewVersion(s.IDs)})
+		}
+	}
+	_, writeErrs := s.Cursors.WriteAll(ctx, puts)
+	for i, r := range receipts {
+		// On a full disk, jobs must keep running, because their acks free space.
+		if n, written := putOf[queue.MessageID{Segment: r.Segment, Offset: r.Lo}]; written && !queue.Is(writeErrs[n], queue.KindFull) {
+			errs[i] = cmp.Or(errs[i], queue.Unsure(writeErrs[n], true)) // the claim may have been extended
+		}
+	}
+	return errs, nil
+}
+
+func (s *Service) openJobQueue(ctx context.Context, topic, subscription string) (*catalog.Map, *record.Subscription, error) {
+	m, sub, err := s.Views.OpenToConsume(ctx, topic, subscription)
+	if err == nil && !sub.JobQueue {
+		err = &queue.Error{
+			Op: "extend", Subject: subscription, Kind: queue.KindConflict, Code: queue.CodeNotJobQueue,
+			Message: "only the jobs of a job queue have progress, and can be cancelled",
+		}
+	}
+	return m, sub, err
+}

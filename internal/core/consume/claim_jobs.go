@@ -1,0 +1,177 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"iter"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/core/cursors"
+	"github.com/spillway-mq/spillway/internal/core/logview"
+	"github.com/spillway-mq/spillway/internal/core/rangeset"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file is the step between the update and the response that only the claims of a job queue take
+// (docs/internals/job-queues.md#cancelling). One read finds the cancelled jobs and the progress of earlier attempts.
+
+// maxPassesOverCancels limits the passes of one attempt that claim nothing but cancelled jobs. Each gets past a whole block.
+const maxPassesOverCancels = 8
+
+// checkJobs takes the cancelled jobs out of the pass's claims, and adds the progress of the others. After an error, nothing stays claimed.
+func (c *claimPass) checkJobs(ctx context.Context) error {
+	if !c.sub.JobQueue {
+		return nil
+	}
+	records := c.jobRecords()
+	if err := c.s.Cursors.ReadJobRecords(ctx, records); err != nil {
+		c.s.revertClaims(ctx, c.claims)
+		c.claims = nil
+		return err
+	}
+	var marked []plannedClaim
+	for i := range c.claims {
+		pc := &c.claims[i]
+		if offsets := pc.markedIn(records); len(offsets) > 0 {
+			marked = append(marked, pc.cut(offsets))
+		}
+		for job := range c.mayHaveProgress(pc) {
+			if value := records.Progress(job, c.now); value != nil {
+				if pc.progress == nil {
+					pc.progress = make(map[queue.Offset][]byte)
+				}
+				pc.progress[job.Offset] = value
+			}
+		}
+	}
+	if len(marked) == 0 {
+		return nil
+	}
+	c.claims = slices.DeleteFunc(c.claims, func(pc plannedClaim) bool { return len(pc.runs) == 0 })
+	err := c.endMarked(ctx, marked, records)
+	if err == nil {
+		c.leaveUnfinished()
+		return nil
+	}
+	c.s.revertClaims(ctx, marked) // the next claim tries again
+	if len(c.claims) > 0 {
+		return nil
+	}
+	return err
+}
+
+// jobRecords returns the records that checkJobs needs.
+func (c *claimPass) jobRecords() *cursors.JobRecords {
+	records := cursors.NewJobRecords(c.sub)
+	for i := range c.claims {
+		pc := &c.claims[i]
+		for _, part := range pc.claim.Parts {
+			// Where jobs are being cancelled, the next block is read too, so that the claim which enters it knows what to skip.
+			if c.s.Views.KnowsCancelsNear(c.sub, queue.MessageID{Segment: pc.seg.ID, Offset: part.Lo}) {
+				part.Hi += record.CancelBlock
+			}
+			records.WantMarks(pc.seg.ID, part.OffsetRange)
+		}
+		for job := range c.mayHaveProgress(pc) {
+			records.WantProgress(job)
+		}
+	}
+	return records
+}
+
+// mayHaveProgress yields the jobs of a claim that may have run before, whether or not that was counted.
+func (c *claimPass) mayHaveProgress(pc *plannedClaim) iter.Seq[queue.MessageID] {
+	return func(yield func(queue.MessageID) bool) {
+		if c.sub.Policy().Forwards { // the header would become a part of the copy
+			return
+		}
+		for _, r := range pc.previousState() {
+			for off := r.Lo; off < min(r.Hi, pc.firstNew) && !cursors.IsDeferred(r); off++ {
+				if !yield(queue.MessageID{Segment: pc.seg.ID, Offset: off}) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// markedIn returns the claim's jobs whose cancels have been requested.
+func (pc *plannedClaim) markedIn(records *cursors.JobRecords) (marked []record.OffsetRange) {
+	for _, part := range pc.claim.Parts {
+		for off := part.Lo; off < part.Hi; off++ {
+			if records.Marks(queue.MessageID{Segment: pc.seg.ID, Offset: off}).IsRequested(off) {
+				marked = rangeset.Append(marked, record.OffsetRange{Lo: off, Hi: off + 1})
+			}
+		}
+	}
+	return marked
+}
+
+// endMarked takes claimed jobs out of their cursors. It confirms the cancels that are only requested, because their requests may have stopped.
+func (c *claimPass) endMarked(ctx context.Context, marked []plannedClaim, records *cursors.JobRecords) error {
+	var receipts []queue.Receipt
+	for i := range marked {
+		pc := &marked[i]
+		var requested []*cursors.JobCancel
+		for _, part := range pc.claim.Parts {
+			receipts = append(receipts, queue.Receipt{Segment: pc.seg.ID, Claim: pc.claim.ID, Lo: part.Lo, Hi: part.Hi})
+			for off := part.Lo; off < part.Hi; off++ {
+				if !records.Marks(queue.MessageID{Segment: pc.seg.ID, Offset: off}).IsCancelled(off) {
+					requested = append(requested, &cursors.JobCancel{Offset: off, Undelivered: pc.claim.ID})
+				}
+			}
+		}
+		// A job for which this comes too late has been purged, and may end as well.
+		if err := c.s.Cursors.Cancel(ctx, cursors.LeafSearch{Map: pc.m, Subscription: pc.sub, Segment: pc.seg}, requested...); err != nil {
+			return err
+		}
+	}
+	sets, errs, err := c.s.receiptSets(ctx, c.m, c.sub, receipts)
+	if err != nil {
+		return err
+	}
+	a := endCancelledAction()
+	settleAll(ctx, sets, errs, a)
+	settleCancelled(ctx, sets, errs, a) // a cancel that has read the cursor after the claim takes the job for a running one
+	return cmp.Or(slices.DeleteFunc(errs, func(err error) bool { return queue.CodeOf(err) == queue.CodeClaimLost })...)
+}
+
+// appendWithProgress appends a delivery to dst. Each job that has progress gets a delivery of its own.
+func appendWithProgress(dst []logview.Delivery, d *logview.Delivery, progress map[queue.Offset][]byte) []logview.Delivery {
+	from := 0
+	for i := 0; i < d.Count && len(progress) > 0; i++ {
+		if value := progress[d.Offset+queue.Offset(i)]; value != nil {
+			dst = d.AppendPart(d.AppendPart(dst, from, i), i, i+1)
+			dst[len(dst)-1].Progress, from = value, i+1
+		}
+	}
+	return d.AppendPart(dst, from, d.Count)
+}
+
+// errCancelsFound ends a pass of Drain after which scans discard more jobs.
+var errCancelsFound = errors.New("the next job has been cancelled")
+
+// whyDrainStops returns the error for a plan of Drain that has found a message. In a job queue, it first reads the marks from there on.
+func (p *plan) whyDrainStops(ctx context.Context) error {
+	if !p.sub.JobQueue {
+		return errDeliverable
+	}
+	next, blocks := p.claims[0].claim.Parts[0].OffsetRange, 0
+	for marks, err := range p.s.Cursors.MarksIn(ctx, p.sub, p.seg.ID, record.OffsetRange{Lo: next.Lo, Hi: queue.MaxOffset}) {
+		if err != nil {
+			return err
+		}
+		p.s.Views.NoteCancelled(marks)
+		blocks++
+		if blocks == meta.MaxQueryLimit {
+			break
+		}
+	}
+	if len(p.view.CancelledIn(next)) > 0 {
+		return errCancelsFound
+	}
+	return errDeliverable
+}
