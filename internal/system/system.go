@@ -26,6 +26,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/quota"
 	"github.com/spillway-mq/spillway/internal/core/segment"
 	"github.com/spillway-mq/spillway/internal/features/activity"
+	"github.com/spillway-mq/spillway/internal/features/cancel"
 	"github.com/spillway-mq/spillway/internal/features/completion"
 	"github.com/spillway-mq/spillway/internal/features/delay"
 	"github.com/spillway-mq/spillway/internal/features/history"
@@ -168,6 +169,7 @@ type System struct {
 	Consume   *consume.Service
 	LogRead   *logread.Service
 	Lookup    *lookup.Service
+	Cancel    *cancel.Service
 	Backlog   *backlog.Service
 	Quota     *quota.Service
 	Delay     *delay.Service
@@ -322,6 +324,7 @@ func New(d Deps) *System {
 	s.Lookup = lookup.New(lookup.Deps{
 		Meta: d.Meta, Catalog: s.Catalog, Views: views, LogRead: s.LogRead, Backlog: s.Backlog, Delay: s.Delay, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock,
 	})
+	s.Cancel = cancel.New(cancel.Deps{Lookup: s.Lookup, Backlog: s.Backlog, Delay: s.Delay, IDs: d.IDs})
 	rerouter := reroute.New(reroute.Deps{
 		Meta: d.Meta, Log: log, Views: views, Cursors: cursors, Mover: mover, Clock: d.Clock,
 		Finished: s.Consume.Finished,

@@ -29,13 +29,26 @@ func (s *Service) Cancel(ctx context.Context, topic string, id queue.DelayedID, 
 	if err != nil {
 		return err
 	}
+	return s.cancel(ctx, m, topic, id, idempotencyKey)
+}
+
+// CancelIn is Cancel without an idempotency key, for a topic that has been opened.
+func (s *Service) CancelIn(ctx context.Context, m *catalog.Map, id queue.DelayedID) error {
+	return s.cancel(ctx, m, m.Name, id, "")
+}
+
+func (s *Service) cancel(ctx context.Context, m *catalog.Map, topic string, id queue.DelayedID, idempotencyKey string) error {
 	return s.CancelOnce(ctx, m, topic+"/"+id.String(), idempotencyKey, func() ([]meta.Op, error) {
 		loc, err := s.Locate(ctx, m, id)
 		if err != nil {
 			return nil, err
 		}
 		free, err := s.freeName(ctx, id, loc)
-		return append(s.RemovalOps(loc), free...), err
+		if err != nil {
+			return nil, err
+		}
+		ops, err := s.RemovalOps(ctx, m, loc)
+		return append(ops, free...), err
 	})
 }
 
@@ -163,7 +176,12 @@ func IsGone(err error) bool {
 // RemovalOps returns the ops that remove messages from the index and leave their bytes to the compactor. The ops fail if one of
 // the messages has been promoted or changed since it was located. The caller must call OnRemoved after its transaction.
 // Messages that share an entry must be in the order in which they were located, so that its oldest version is the condition.
-func (s *Service) RemovalOps(messages ...Location) (ops []meta.Op) {
+// Lookups then report the messages as cancelled, and a job queue counts them.
+func (s *Service) RemovalOps(ctx context.Context, m *catalog.Map, messages ...Location) (ops []meta.Op, _ error) {
+	recorded, err := s.recordCancels(ctx, m, messages)
+	if err != nil {
+		return nil, err
+	}
 	var garbage []record.Run
 	// Messages may share an entry, which a transaction can write only once.
 	var entries []Location
@@ -190,7 +208,7 @@ func (s *Service) RemovalOps(messages ...Location) (ops []meta.Op) {
 	if len(garbage) > 0 {
 		ops = append(ops, record.PutGarbage(s.Clock.Millis(), s.IDs, garbage...))
 	}
-	return ops
+	return append(ops, recorded...), nil
 }
 
 // OnRemoved completes the seal of a topic whose last waiting message may have been removed.

@@ -1,7 +1,10 @@
 package delay
 
 import (
+	"cmp"
 	"context"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
@@ -68,4 +71,44 @@ func (p *promotion) indexRuns(e *record.Delayed, runs []run, lifetime time.Durat
 		JobIndexID: record.PromotionIndexID(e.Topic, first), Outcome: outcome, Written: now, Expires: now.Add(lifetime), Committed: p.now,
 	}
 	return index.Puts(jobs, p.service.IDs)
+}
+
+// recordCancels returns the ops that tell lookups and totals about the removal of waiting messages.
+func (s *Service) recordCancels(ctx context.Context, m *catalog.Map, messages []Location) (ops []meta.Op, err error) {
+	var longest, jobQueue *record.Subscription
+	for _, name := range slices.Sorted(maps.Keys(m.Subscriptions)) {
+		sub := m.Subscriptions[name]
+		if sub.ResultLookup > 0 && (longest == nil || sub.ResultLookup > longest.ResultLookup) {
+			longest = sub
+		}
+		if sub.JobQueue {
+			jobQueue = sub
+		}
+	}
+	now, cancelled := s.Clock.Millis(), uint64(0)
+	for _, loc := range messages {
+		var details record.JobDetails
+		if jobQueue != nil {
+			if details.Key, err = s.KeyOf(ctx, loc); err != nil {
+				return nil, err
+			}
+		}
+		if !loc.Expired(now) {
+			cancelled++
+		}
+		switch id := *cmp.Or(loc.entry.Home, &queue.DelayedID{Visible: loc.entry.Visible, Entry: loc.entry.ID, Index: loc.index}); {
+		case longest == nil:
+		case loc.Expired(now): // lookups have been saying so
+			index := &record.JobIndex{
+				JobIndexID: record.PromotionIndexID(m.ID(), id), Outcome: record.JobsDropped, Written: now, Expires: now.Add(longest.ResultLookup),
+			}
+			ops = append(ops, index.Puts([]record.IndexedJob{{Position: uint64(id.Index)}}, s.IDs)...)
+		default:
+			ops = append(ops, record.PutCancelledDelayedJob(longest, id, details, now, s.IDs))
+		}
+	}
+	if jobQueue != nil && cancelled > 0 {
+		ops = append(ops, jobQueue.CountJobs(messages[0].entry.Key(), record.JobCounts{DelayedCancelled: cancelled})...)
+	}
+	return ops, nil
 }

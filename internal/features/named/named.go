@@ -110,7 +110,7 @@ func (s *Service) Cancel(ctx context.Context, topic, name, idempotencyKey string
 		case p.Removed() == 0:
 			return nil, st.errNotWaiting()
 		}
-		return p.ops()
+		return p.ops(ctx)
 	})
 }
 

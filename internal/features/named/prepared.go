@@ -143,7 +143,7 @@ func (p *Prepared) Topic() *catalog.Map {
 //
 // Errors: as for produce.Prepared.Commit. After a *meta.ConditionFailed that is not of one of ops, prepare the changes again.
 func (p *Prepared) Commit(ctx context.Context, ops ...meta.Op) ([]meta.Result, error) {
-	own, err := p.ops()
+	own, err := p.ops(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -163,7 +163,7 @@ func (p *Prepared) Commit(ctx context.Context, ops ...meta.Op) ([]meta.Result, e
 }
 
 // ops returns the ops besides those of the new messages.
-func (p *Prepared) ops() ([]meta.Op, error) {
+func (p *Prepared) ops(ctx context.Context) ([]meta.Op, error) {
 	s, now := p.service, p.service.Clock.Millis()
 	var free, receipts []meta.Op
 	var waiting []delay.Location
@@ -180,5 +180,6 @@ func (p *Prepared) ops() ([]meta.Op, error) {
 		}
 		waiting, receipts = append(waiting, c.waiting...), append(receipts, receipt...)
 	}
-	return slices.Concat(free, s.Delay.RemovalOps(waiting...), receipts), nil
+	removals, err := s.Delay.RemovalOps(ctx, p.topic, waiting...)
+	return slices.Concat(free, removals, receipts), err
 }

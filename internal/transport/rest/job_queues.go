@@ -87,13 +87,18 @@ func (s *server) addJobCounts(c *requestContext, q topics.JobQueue, out *wire.Jo
 	if err != nil {
 		return err
 	}
-	sub, err := s.describeSubscription(c, q.Workers)
+	report, err := s.diagnose(c, q.Workers.Name)
+	if err != nil {
+		return err
+	}
+	sub, err := s.describeDiagnosed(c, q.Workers, &report)
 	if err != nil {
 		return err
 	}
 	c.w.Header().Del(wire.HeaderETag)
 	st := sub.Status
 	out.Waiting, out.Running, out.Totals, out.Problems = uint64(delayed)+st.Ready+st.Delayed, st.InFlight, deref(st.Totals), st.Problems
+	out.Running -= report.Status.Stopping // they count as cancelled
 	if end := st.Completion; end != nil {
 		out.Waiting, out.Running, out.EndedAt, out.Round = 0, 0, end.AnnouncedAt, end.Round
 	}

@@ -53,6 +53,14 @@ func (s *server) getJob(c *requestContext) error {
 	return s.writeJSON(c.w, http.StatusOK, jobResultOf(found, true))
 }
 
+func (s *server) cancelJob(c *requestContext) error {
+	result, err := s.sys.Cancel.Cancel(c.Context(), c.topic, c.PathValue("id"))
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, result)
+}
+
 func (s *server) retryJob(c *requestContext) error {
 	retried, state, err := s.sys.Redrive.RetryJob(c.Context(), c.topic, c.PathValue("id"))
 	if err != nil {

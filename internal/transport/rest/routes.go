@@ -83,8 +83,9 @@ func endpoints() map[string]endpoint {
 		"getResult":   {handle: (*server).getResult},
 		"readRecords": {handle: (*server).readRecords},
 
-		"getJob":   {handle: (*server).getJob},
-		"retryJob": {handle: (*server).retryJob, audit: "job retried"},
+		"getJob":    {handle: (*server).getJob},
+		"cancelJob": {handle: (*server).cancelJob, audit: "job cancelled"},
+		"retryJob":  {handle: (*server).retryJob, audit: "job retried"},
 
 		"listDelayed":   {handle: (*server).listDelayed},
 		"getDelayed":    {handle: (*server).getDelayed},

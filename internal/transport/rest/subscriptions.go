@@ -166,12 +166,16 @@ func (s *server) describeSubscription(c *requestContext, sub *record.Subscriptio
 	if err := afterChange(c, err); err != nil {
 		return wire.Subscription{}, err
 	}
+	return s.describeDiagnosed(c, sub, &report)
+}
+
+func (s *server) describeDiagnosed(c *requestContext, sub *record.Subscription, report *diagnose.Report) (wire.Subscription, error) {
 	c.w.Header().Set(wire.HeaderETag, c.subscriptionTag(sub))
 	out := subscriptionOf(c, sub)
 	out.Status = subscriptionStatusOf(&report.Status)
-	addDiagnosis(c, out.Status, &report)
+	addDiagnosis(c, out.Status, report)
 	if report.Subscription != nil && report.Subscription.CountsJobs() {
-		return out, afterChange(c, s.addTotals(c, out.Status, &report))
+		return out, afterChange(c, s.addTotals(c, out.Status, report))
 	}
 	return out, nil
 }

@@ -547,7 +547,7 @@ func (f *Fixture) Backlog() *backlog.Service {
 	s := f.Service
 	return backlog.New(backlog.Deps{
 		Meta: s.Meta, Catalog: f.Registry, Topics: f.Registry, Views: s.Views, Cursors: s.Cursors, Mover: s.Mover, Clock: s.Clock,
-		Finished: s.Finished,
+		Finished: s.Finished, FindFloods: s.FindFloods,
 	})
 }
 
