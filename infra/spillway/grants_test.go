@@ -67,7 +67,8 @@ func TestGrantsAgainstAllRoutes(t *testing.T) {
 	monitor := []string{"GET ", "GET link", "GET /segments", "GET /readers", "GET " + group, "POST /dry-run"}
 	// The read-only grant follows the right read, so that a new route of that right needs a decision.
 	readOnly := slices.DeleteFunc(routesOfRight(httpapi.RightRead), func(route string) bool {
-		return strings.Contains(route, "/trigger") || strings.Contains(route, " /v1/") || route == "GET /dead-letter-sources" || route == "GET /dependents"
+		return strings.Contains(route, "/trigger") || strings.Contains(route, " /v1/") || route == "GET /dead-letter-sources" || route == "GET /dependents" ||
+			route == "POST /job-queue/open"
 	})
 	grants := map[string]struct {
 		apply  func(awsiam.IGrantable, ...string)

@@ -13,9 +13,14 @@ import (
 func abbreviations() []string {
 	const topic = " " + topicPath
 	return []string{
-		"*" + topic, "*" + topic + "/*",
+		"*" + topic, "*" + topic + "/*", "*" + topic + "/job*",
 		"GET" + topic + "/*", "GET" + topic + "/readers*",
-		"POST" + topic + "/readers/*", "POST" + topic + "/*dry-run", "POST" + topic + "/*pause", "POST" + topic + "/*resume",
+		"POST" + topic + "/readers/*",
+		"POST" + topic + "/*n", // dry-run, join and open
+		"POST" + topic + "/*dry-run", "*" + topic + "/job-queue*",
+		"POST" + topic + "/*es",  // messages and references
+		"POST" + topic + "/*u?e", // pause and resume
+		"POST" + topic + "/up*", "PATCH" + topic + "/del*", "DELETE" + topic + "/del*", "PUT" + topic + "/na*", "DELETE" + topic + "/na*",
 		"POST" + topic + "/*/claims", "POST" + topic + "/*/ack", "POST" + topic + "/*/release", "POST" + topic + "/*/extend",
 		"POST" + topic + "/?ol*", // follow and poll
 	}

@@ -71,6 +71,8 @@ func reachesOtherTopics(r httpapi.Route) bool {
 		return true
 	case "renameTopic", "forkTopic", "setLink", "createSubscription", "updateSubscription", "startRedrive", "setTrigger":
 		return true // the body names a second topic or a target
+	case "createJobQueue":
+		return true // it also creates the topics of results and dead letters
 	}
 	return !strings.Contains(template(r), nameParameter)
 }
@@ -89,11 +91,7 @@ func Consume() Grant {
 
 // Settle allows settling and extending the messages of one subscription, but not claiming them.
 func Settle(subscription string) Grant {
-	g := Consume().only("ack", "release", "extend")
-	for i := range g.routes {
-		g.routes[i].Pattern = strings.Replace(g.routes[i].Pattern, "{subscription}", subscription, 1)
-	}
-	return g
+	return Consume().only("ack", "release", "extend").with("{subscription}", subscription)
 }
 
 // Read allows reading a topic as a log.
@@ -103,10 +101,12 @@ func Read() Grant {
 }
 
 // ReadOnly allows the requests that change nothing.
-func ReadOnly() Grant { return forRight(httpapi.RightRead).without("openapi") }
+func ReadOnly() Grant { return forRight(httpapi.RightRead).without("openapi", "openJobQueue") }
 
 // Monitor allows reading counts and settings.
-func Monitor() Grant { return forRight(httpapi.RightMonitor).without("openapi", "dryRunSubscription") }
+func Monitor() Grant {
+	return forRight(httpapi.RightMonitor).without("openapi", "dryRunSubscription", "openJobQueue", "getJobQueue")
+}
 
 // Pause allows pausing and resuming.
 func Pause() Grant {
@@ -147,6 +147,14 @@ func (g Grant) without(operations ...string) Grant {
 	return g
 }
 
+// with replaces a parameter in the paths.
+func (g Grant) with(parameter, value string) Grant {
+	for i := range g.routes {
+		g.routes[i].Pattern = strings.Replace(g.routes[i].Pattern, parameter, value, 1)
+	}
+	return g
+}
+
 // templates returns the routes that the grant allows for a name.
 func (g Grant) templates(name string) (templates []string) {
 	for _, r := range g.routes {
@@ -161,8 +169,8 @@ func (g Grant) templates(name string) (templates []string) {
 func template(r httpapi.Route) string {
 	segments := strings.Split(r.Pattern, "/")
 	for i, segment := range segments {
-		if segment == "{topic}" || segment == "{link}" {
-			segments[i] = nameParameter
+		if parameter, suffix, _ := strings.Cut(segment, "}"); parameter == "{topic" || parameter == "{link" {
+			segments[i] = nameParameter + suffix
 		} else if strings.HasPrefix(segment, "{") {
 			segments[i] = "*"
 		}

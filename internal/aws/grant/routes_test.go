@@ -39,7 +39,9 @@ func pinnedGrants(t *testing.T) map[string]pinned {
 		pausing  = "pauseTopic resumeTopic pauseSubscription resumeSubscription "
 		monitor  = client + "listReaderGroups getReaderGroup dryRunTopic "
 		content  = `listSubscriptions getSubscription listPending getMessageStatus peek getMessage getResult readRecords follow pollSegments
-			listDelayed getDelayed getNamed listDeadLetters listDeadLetterReasons dryRunSubscription dryRunRedrive `
+			listDelayed getDelayed getNamed listDeadLetters listDeadLetterReasons dryRunSubscription dryRunRedrive getJobQueue getJob `
+		queues   = "openJobQueue getJobQueue "
+		jobs     = queues + "getJob cancelJob retryJob "
 		readOnly = monitor + content + "listSchedules getSchedule listRedrives getRedrive "
 		lists    = "listTopics listEvents "
 		allLists = lists + "getOverview listServers listDeadLetterSources listDependents "
@@ -55,19 +57,19 @@ func pinnedGrants(t *testing.T) map[string]pinned {
 		"GrantFence":    {grant.Fence(), "fenceTopic", ""},
 		"GrantLink":     {grant.Link(), "getLink setLink deleteLink", ""},
 
-		"send":    {right(httpapi.RightSend), "openapi " + client + sending, lists},
-		"produce": {right(httpapi.RightProduce), "openapi " + client + sending + delayed, lists},
-		"consume": {right(httpapi.RightConsume), "openapi " + monitor + content + settling + member, lists + "getOverview"},
-		"read":    {right(httpapi.RightRead), "openapi " + readOnly, allLists},
-		"monitor": {right(httpapi.RightMonitor), "openapi dryRunSubscription " + monitor, allLists},
-		"operate": {right(httpapi.RightOperate), "openapi dryRunSubscription dismissProblem dismissGroupProblem " + monitor + pausing, allLists},
+		"send":    {right(httpapi.RightSend), "openapi openJobQueue " + client + sending, lists},
+		"produce": {right(httpapi.RightProduce), "openapi " + client + sending + delayed + jobs, lists},
+		"consume": {right(httpapi.RightConsume), "openapi " + queues + monitor + content + settling + member, lists + "getOverview"},
+		"read":    {right(httpapi.RightRead), "openapi " + queues + readOnly, allLists},
+		"monitor": {right(httpapi.RightMonitor), "openapi dryRunSubscription " + queues + monitor, allLists},
+		"operate": {right(httpapi.RightOperate), "openapi dryRunSubscription dismissProblem dismissGroupProblem retryJob " + queues + monitor + pausing, allLists},
 		"admin": {
 			right(httpapi.RightAdmin),
-			"openapi " + readOnly + sending + delayed + settling + member + pausing + `createTopic updateTopic deleteTopic splitSegment
+			"openapi " + readOnly + jobs + sending + delayed + settling + member + pausing + `createTopic updateTopic deleteTopic splitSegment
 				mergeSegments sealTopic truncateTopic fenceTopic deleteLink setSchedule deleteSchedule deleteSubscription seek changePending
 				purgeTopic purgeSubscription dismissProblem getTrigger deleteTrigger listTriggers cancelRedrive deleteReaderGroup
 				dismissGroupProblem updateReaderGroup`,
-			allLists + "renameTopic forkTopic setLink createSubscription updateSubscription startRedrive setTrigger health ready",
+			allLists + "renameTopic forkTopic setLink createSubscription updateSubscription startRedrive setTrigger createJobQueue health ready",
 		},
 	}
 }
@@ -209,15 +211,20 @@ func TestGrantsAllowExactlyTheirRoutes(t *testing.T) {
 func TestWhatAbbreviationsMatch(t *testing.T) {
 	want := map[string]string{
 		"* ~":              "createTopic getTopic updateTopic deleteTopic",
+		"* ~/job*":         "openJobQueue getJobQueue getJob cancelJob retryJob",
 		"GET ~/readers*":   "listReaderGroups getReaderGroup",
 		"POST ~/readers/*": "joinReaderGroup heartbeat checkpoint leaveReaderGroup",
-		"POST ~/*dry-run":  "dryRunTopic dryRunSubscription dryRunRedrive",
-		"POST ~/*pause":    "pauseTopic pauseSubscription",
-		"POST ~/*resume":   "resumeTopic resumeSubscription",
-		"POST ~/*/claims":  "claim", "POST ~/*/ack": "ack", "POST ~/*/release": "release", "POST ~/*/extend": "extend",
+		"POST ~/*dry-run":  "dryRunTopic dryRunSubscription",
+		"POST ~/*n":        "openJobQueue dryRunTopic dryRunSubscription joinReaderGroup",
+		"* ~/job-queue*":   "openJobQueue getJobQueue",
+		"POST ~/*es":       "produce submitReferences",
+		"POST ~/*u?e":      "pauseTopic resumeTopic pauseSubscription resumeSubscription",
+		"POST ~/up*":       "createUploads", "PATCH ~/del*": "editDelayed", "DELETE ~/del*": "cancelDelayed",
+		"PUT ~/na*": "replaceNamed", "DELETE ~/na*": "cancelNamed",
+		"POST ~/*/claims": "claim", "POST ~/*/ack": "ack", "POST ~/*/release": "release", "POST ~/*/extend": "extend",
 		"POST ~/?ol*": "follow pollSegments",
 		"GET ~/*": "listSegments readRecords listDeadLetters listDeadLetterReasons peek getMessage getResult listDelayed getDelayed getNamed " +
-			"listSubscriptions getSubscription listPending getMessageStatus listReaderGroups getReaderGroup",
+			"getJobQueue getJob listSubscriptions getSubscription listPending getMessageStatus listReaderGroups getReaderGroup",
 	}
 	var requests [][]string
 	routes := slices.DeleteFunc(gatewayRoutes(), func(r httpapi.Route) bool { return grant.CheckOf(r.Method+" "+r.Pattern) == grant.CheckCurrent })

@@ -27,6 +27,12 @@ const (
 	TypeScript = "typescript"
 )
 
+// The grants on job queues, which a Request takes like rights.
+const (
+	Submit httpapi.Right = "submit"
+	Work   httpapi.Right = "work"
+)
+
 // Request describes the grants of one role.
 type Request struct {
 	Rights []httpapi.Right
@@ -81,7 +87,7 @@ func (r Request) Validate() error {
 		return err
 	}
 	for _, right := range r.Rights {
-		if _, err := grant.ForRight(right); err != nil {
+		if _, err := r.grantOf(right); err != nil {
 			return err
 		}
 	}
@@ -102,6 +108,21 @@ func (r Request) Validate() error {
 		return fmt.Errorf("--stack: %q is not the name of a stack", r.Stack)
 	}
 	return nil
+}
+
+func (r Request) grantOf(right httpapi.Right) (grant.Grant, error) {
+	g, forJobQueues := map[httpapi.Right]grant.Grant{Submit: grant.Submit(), Work: grant.Work()}[right]
+	if !forJobQueues {
+		g, err := grant.ForRight(right)
+		if err != nil {
+			return g, fmt.Errorf("%w, or %s or %s for a job queue", err, Submit, Work)
+		}
+		return g, nil
+	}
+	if slices.ContainsFunc(r.Names, grant.HasWildcard) {
+		return g, fmt.Errorf("%s needs the exact names of job queues; for a prefix, grant produce and read to submit, or consume to work", right)
+	}
+	return g, nil
 }
 
 // ParseAPI parses the ARN of an API: arn:PARTITION:execute-api:REGION:ACCOUNT:ID.
@@ -127,7 +148,7 @@ func (r Request) Text() (string, error) {
 
 	plan, needsRecords := &grant.Plan{Principal: roleARN, InlineSize: grant.RoleInlineSize}, false
 	for _, right := range r.Rights {
-		g, _ := grant.ForRight(right) // validated above
+		g, _ := r.grantOf(right) // validated above
 		plan.Add(g, r.Names...)
 		needsRecords = needsRecords || g.NeedsRecord(r.Names...)
 	}

@@ -35,8 +35,12 @@ func TestFormatsAgree(t *testing.T) {
 		slices.Sort(found)
 		return found
 	}
-	for _, right := range grant.Rights() {
-		for _, names := range [][]string{{"shop.eu"}, {"shop.*"}, many} {
+	for _, right := range append(grant.Rights(), policy.Submit, policy.Work) {
+		lists := [][]string{{"shop.eu"}, {"shop.*"}, many}
+		if right == policy.Submit || right == policy.Work {
+			lists = [][]string{{"shop.eu"}, many[:20]}
+		}
+		for _, names := range lists {
 			r := policy.Request{Rights: []httpapi.Right{right}, Names: names, Stack: "Queue", Format: policy.JSON, Role: "Worker", API: api}
 			want := content(r)
 			for format, role := range map[string]string{policy.Terraform: "Worker", policy.SAM: "Worker", policy.TypeScript: ""} {

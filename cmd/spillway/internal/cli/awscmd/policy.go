@@ -27,6 +27,9 @@ nothing. The policies apply at API Gateway, and not at a function URL.
 RIGHT is send, produce, consume, read, monitor, operate or admin, or several of them separated by commas. NAME is a
 topic or link, a prefix such as 'shop.*', or '*' for all. Give all names of a right in one command.
 
+For the exact names of job queues, RIGHT can also be submit or work. submit allows submitting jobs, and their
+status, cancel, retry and result. work allows what a worker does.
+
 IAM's wildcards also match slashes, so most policies come with records in Parameter Store, by which the functions
 reject the other routes. Deploy those too, in the stack's account and region, and before the policies.
 
@@ -40,6 +43,7 @@ STACK-ApiId, so they need neither credentials nor an existing stack. --role depe
 		Example: `  spillway policy send orders --role checkout
   spillway policy produce,consume 'shop.*' --format terraform --role worker >spillway.tf
   spillway policy consume orders returns --format sam --role WorkerRole
+  spillway policy submit,work videos --role media
   spillway policy monitor '*' --format typescript --stack Staging >spillway-grant.ts`,
 		RunE: func(c *cobra.Command, args []string) error {
 			for right := range strings.SplitSeq(args[0], ",") {
