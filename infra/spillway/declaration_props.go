@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Unlimited turns off a duration, size or count of TopicProps whose default is a limit, such as the deployment's DefaultRetention.
+// Unlimited turns off a duration, size or count of TopicProps or JobQueueProps whose default is a limit, such as the deployment's DefaultRetention.
 const Unlimited = -1
 
 // ScheduleProps are the settings of a schedule. It needs either Cron or Interval.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/reconcile"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // Declarations is a CloudFormation resource that creates topics, queues and their parts during the deployment. An invalid
@@ -34,7 +35,7 @@ type Declarations struct {
 
 // DeclarationsProps are the settings of a Declarations.
 type DeclarationsProps struct {
-	// DeleteData lets a removal or rollback delete the topics, queues and subscriptions that this resource has created,
+	// DeleteData lets a removal or rollback delete the topics, queues, job queues and subscriptions that this resource has created,
 	// with their messages. A topic stays if anything else still uses it.
 	DeleteData bool
 	// SkipFunctionCheck accepts triggers whose function does not exist yet, or cannot be invoked.
@@ -128,8 +129,17 @@ func (t *Topic) Schedule(name string, props *ScheduleProps) {
 // Subscription is a subscription in a Declarations.
 type Subscription struct {
 	in *Declarations
-	// path is topics, TOPIC, subscriptions, NAME.
+	// path is topics, TOPIC, subscriptions, NAME, or that of a job queue.
 	path []string
+}
+
+func (s *Subscription) ofJobQueue() bool { return s.path[0] == jobQueuesSection }
+
+func (s *Subscription) names() (topic, subscription string) {
+	if s.ofJobQueue() {
+		return s.path[1], wire.JobQueueSubscription
+	}
+	return s.path[1], s.path[3]
 }
 
 // Trigger invokes fn with the subscription's messages, in the SQS event format, and lets the deployment do so. props may be nil.

@@ -93,3 +93,75 @@ type SubscriptionProps struct {
 	// Topic that receives an announcement when the topic is sealed and all its jobs are finished.
 	CompletionTopic string `key:"completion-topic"`
 }
+
+// JobQueueProps are the settings of a job queue's topic and of its workers. Ordering applies only when the queue is created.
+type JobQueueProps struct {
+	// Drop messages this long after they became visible, even unread ones; at least 60s; Unlimited = no limit.
+	RetentionAge time.Duration `key:"retention-age"`
+	// Drop the oldest messages beyond this size, even unread ones; Unlimited = no limit.
+	RetentionBytes int64 `key:"retention-bytes"`
+	// Drop messages that every subscription and reader group has finished, this long after they became visible; Unlimited = no limit. Default: 1h.
+	RetentionConsumed time.Duration `key:"retention-consumed"`
+	// Refuse sends while the unfinished messages have this size; Unlimited = no limit.
+	MaxBacklogBytes int64 `key:"max-backlog-bytes"`
+	// Maximum size of a body that is sent through the server. Default: 1MiB.
+	MaxMessageBytes int64 `key:"max-message-bytes"`
+	// Rule that derives a key for messages without one: $.path into a JSON body, or header:name.
+	PartitionKey string `key:"partition-key"`
+	// Mode for per-message delays while DefaultDelay is 0: allowed or ignored. Default: allowed.
+	Delays string `key:"delays"`
+	// Delay for messages that have none; if above 0, per-message delays are always allowed.
+	DefaultDelay time.Duration `key:"default-delay"`
+	// Longest delay a message may have. Default: 366d.
+	MaxDelay time.Duration `key:"max-delay"`
+	// Default time to live; 0 = never expire. Default: 0.
+	DefaultTTL time.Duration `key:"default-ttl"`
+	// Store only the first message with each dedup ID within this time; Unlimited = off. Default: 1d.
+	DedupWindow time.Duration `key:"dedup-window"`
+	// Compaction mode: latest_per_key keeps only the newest message of each key; none keeps all. Default: none.
+	Compaction string `key:"compaction"`
+	// With latest_per_key: how long a tombstone (an empty message, which deletes its key) stays readable. Default: 24h.
+	TombstoneGrace time.Duration `key:"tombstone-grace"`
+	// With latest_per_key: also drop older messages that a subscription has not finished. Default: false.
+	CompactUnread bool `key:"compact-unread"`
+	// Also write the topic's history as files in this format: parquet or none. Default: none.
+	Files string `key:"files"`
+	// Minimum number of open segments; a new topic starts with this many. Default: 1.
+	MinSegments int `key:"min-segments"`
+	// Maximum number of open segments; 0 = default (256).
+	MaxSegments int `key:"max-segments"`
+	// Messages per second that one segment should carry; 0 = server default.
+	TargetMessages int64 `key:"target-messages"`
+	// Bytes per second that one segment should carry; 0 = server default.
+	TargetBytes int64 `key:"target-bytes"`
+	// Custom attribute (label).
+	Attributes map[string]string `key:"attribute"`
+	// How long claimed messages are hidden from other consumers. Default: 30s.
+	VisibilityTimeout time.Duration `key:"visibility-timeout"`
+	// Number of deliveries after which a job has failed. Default: 5.
+	MaxDeliveries int `key:"max-deliveries"`
+	// Retry delays after the first, second, … failed delivery. Default: 1s,5s,30s,1m.
+	Backoff []time.Duration `key:"backoff"`
+	// Shorten each retry delay by a random fraction up to this one, from 0 to 1.
+	BackoffJitter float64 `key:"backoff-jitter"`
+	// How long a result can be looked up by its job's ID, from 1m to 30d. Default: 7d.
+	ResultLookup time.Duration `key:"result-lookup"`
+	// Maximum number of messages claimed at once, per segment. Default: 20000.
+	MaxInFlight int `key:"max-in-flight"`
+	// Maximum number of messages of one key claimed at once; 0 = no limit.
+	MaxInFlightPerKey int `key:"max-in-flight-per-key"`
+	// Maximum rate of deliveries to all consumers together: 100/s, 5/10s, 1000/hour, or off.
+	RateLimit string `key:"rate-limit"`
+	// With RateLimit, how many unused deliveries can be made at once. Default: one second's worth.
+	RateBurst int `key:"rate-burst"`
+	// Maximum rate of deliveries of each key, or off.
+	RateLimitPerKey string `key:"rate-limit-per-key"`
+	// With RateLimitPerKey, how many unused deliveries can be made at once. Default: one second's worth.
+	RateBurstPerKey int `key:"rate-burst-per-key"`
+	// Keep a key with a large backlog from delaying other keys. Default: true.
+	Fair *bool `key:"fair"`
+	// How long a message may take from becoming due until it is finished, before the status reports an error. Default: 1d.
+	MaxLatency time.Duration `key:"max-latency"`
+	// Delivery order: none, or key for in-order delivery within each key. Default: none.
+	Ordering string `key:"ordering"`
+}

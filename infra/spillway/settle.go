@@ -33,7 +33,8 @@ func validateNames(topic, subscription string) error {
 
 // letSettle gives the function of the subscription's trigger GrantSettle and the API's URL. It warns if the app cannot do that.
 func (s *Subscription) letSettle(fn awslambda.IFunction) error {
-	d, topic, name := s.in.deployment, s.path[1], s.path[3]
+	d := s.in.deployment
+	topic, name := s.names()
 	function, defined := definitionOf(fn)
 	switch {
 	case !defined:

@@ -33,7 +33,8 @@ type TriggerProps struct {
 	Mode       queue.TriggerMode
 	JobTimeout time.Duration
 	// GrantSettle gives the function Deployment.GrantSettle for its subscription, and the API's URL in SPILLWAY_ENDPOINT unless it has
-	// that variable. The mode queue.TriggerAsync implies it. A synchronous handler needs it to choose a delay or a dead letter.
+	// that variable. The mode queue.TriggerAsync implies it, and so does a job queue. A synchronous handler needs it to choose a delay
+	// or a dead letter.
 	GrantSettle bool
 	// MaxHops is the maximum length of a chain of triggers that starts from one message.
 	MaxHops int
@@ -192,15 +193,21 @@ func (s *Subscription) setFunctionTrigger(fn awslambda.IFunction, props *Trigger
 		if err := s.letSettle(fn); err != nil {
 			s.fail(err)
 		}
+	} else if s.ofJobQueue() {
+		if err := s.letSettle(fn); err != nil { // its jobs can still succeed and fail
+			s.warn("settleByHand", "to report progress, "+err.Error())
+		}
 	}
 }
 
 func (s *Subscription) warn(id, warning string) {
-	awscdk.Annotations_Of(s.in.deployment.scope).AddWarningV2(jsii.String("spillway:"+id), jsii.Sprintf("trigger of %s/%s: %s", s.path[1], s.path[3], warning), nil)
+	topic, name := s.names()
+	awscdk.Annotations_Of(s.in.deployment.scope).AddWarningV2(jsii.String("spillway:"+id), jsii.Sprintf("trigger of %s/%s: %s", topic, name, warning), nil)
 }
 
 func (s *Subscription) fail(err error) {
-	awscdk.Annotations_Of(s.in.deployment.scope).AddError(jsii.Sprintf("trigger of %s/%s: %v", s.path[1], s.path[3], err))
+	topic, name := s.names()
+	awscdk.Annotations_Of(s.in.deployment.scope).AddError(jsii.Sprintf("trigger of %s/%s: %v", topic, name, err))
 }
 
 func forwardTrigger(destination string, props *TriggerProps) triggerSettings {
@@ -211,7 +218,8 @@ func forwardTrigger(destination string, props *TriggerProps) triggerSettings {
 
 // setTrigger declares the subscription's trigger. If it is invalid, setTrigger fails the synthesis and returns false.
 func (s *Subscription) setTrigger(t triggerSettings) bool {
-	d, topic, name := s.in.deployment, s.path[1], s.path[3]
+	d := s.in.deployment
+	topic, name := s.names()
 	if err := d.validateTrigger(topic, name, t); err != nil {
 		s.fail(err)
 		return false

@@ -34,7 +34,7 @@ func generate(root string) error {
 	if err != nil {
 		return err
 	}
-	props, err := propsSource(groups[0], groups[1])
+	props, err := propsSource(groups[0], groups[1], groups[2])
 	if err != nil {
 		return err
 	}

@@ -21,11 +21,15 @@ type TopicProps struct {
 // be declared or exist.
 type SubscriptionProps struct {
 %s}
+
+// JobQueueProps are the settings of a job queue's topic and of its workers. Ordering applies only when the queue is created.
+type JobQueueProps struct {
+%s}
 `
 
 // propsSource returns the Go construct's types of the settings.
-func propsSource(topic, subscription group) (string, error) {
-	source, err := format.Source(fmt.Appendf(nil, propsTemplate, topic.goFields(), subscription.goFields()))
+func propsSource(topic, subscription, jobQueue group) (string, error) {
+	source, err := format.Source(fmt.Appendf(nil, propsTemplate, topic.goFields(), subscription.goFields(), jobQueue.goFields()))
 	return string(source), err
 }
 
@@ -39,6 +43,9 @@ func (g group) goFields() string {
 		text := strings.NewReplacer(names...).Replace(g.description(s) + " Default: " + g.defaultOf(s) + ".")
 		if s.goType == "time.Duration" || s.goType == "int64" { // a field of 0 is not declared
 			text = strings.Replace(text, "0 = no limit", "Unlimited = no limit", 1)
+			if g.defaults[s.key] != "" {
+				text = strings.Replace(text, "0 = off", "Unlimited = off", 1)
+			}
 		}
 		fmt.Fprintf(&b, "// %s\n%s %s `key:%q`\n", strings.TrimSuffix(text, " Default: not declared."), s.field, s.goType, s.key)
 	}

@@ -8,6 +8,8 @@ import (
 	"go/types"
 	"path/filepath"
 	"reflect"
+	"regexp"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -18,10 +20,17 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// group has the settings of a topic, subscription or trigger.
+// group has the settings of a topic, subscription, job queue or trigger.
 type group struct {
 	kind     string
 	settings []setting
+	// defaults, by key, replace those of the flags.
+	defaults map[string]string
+}
+
+// words returns the kind in lower case, such as "job queue".
+func (g group) words() string {
+	return strings.ToLower(regexp.MustCompile(`\B[A-Z]`).ReplaceAllString(g.kind, " $0"))
 }
 
 // setting is a field of the Go construct, with the flag that its tag names.
@@ -47,14 +56,14 @@ func enums() map[string]enum {
 	}
 }
 
-// readGroups returns the settings of topics, subscriptions and triggers. dir has the source of the Go construct.
+// readGroups returns the settings of topics, subscriptions, job queues and triggers. dir has the source of the Go construct.
 func readGroups(dir string) ([]group, error) {
 	topic, subscription := pflag.NewFlagSet("Topic", pflag.ContinueOnError), pflag.NewFlagSet("Subscription", pflag.ContinueOnError)
 	new(resourceflag.Topic).Register(topic, true)
 	new(resourceflag.Subscription).Register(subscription)
 	new(resourceflag.Subscription).RegisterFixed(subscription)
 	trigger, err := readTrigger(dir)
-	groups := []group{groupOfFlags(topic), groupOfFlags(subscription), trigger}
+	groups := []group{groupOfFlags(topic), groupOfFlags(subscription), jobQueueGroup(), trigger}
 	for _, g := range groups {
 		for _, s := range g.settings {
 			if tsType, _ := s.typeScript(); tsType == "" || s.goType == "" {
@@ -63,6 +72,23 @@ func readGroups(dir string) ([]group, error) {
 		}
 	}
 	return groups, err
+}
+
+func jobQueueGroup() group {
+	flags := pflag.NewFlagSet("JobQueue", pflag.ContinueOnError)
+	new(resourceflag.JobQueue).Register(flags)
+	g := groupOfFlags(flags)
+	g.settings = slices.DeleteFunc(g.settings, func(s setting) bool { return s.key == "start" }) // a new queue runs all its jobs
+	g.defaults = resourceflag.JobQueueDefaults()
+	for i, s := range g.settings {
+		s.flag.Usage = strings.NewReplacer(
+			"message moves to --dead-letter-topic; 0 = no limit", "job has failed", "; 0 = no lookups", "", "; 0 = the default (15m)", "",
+		).Replace(s.flag.Usage)
+		if g.defaults[s.key] == "true" { // a zero field is not declared
+			g.settings[i].goType = "*bool"
+		}
+	}
+	return g
 }
 
 // groupOfFlags returns a setting for each flag, in the order of their definition.
@@ -162,7 +188,7 @@ func (s setting) typeScript() (tsType, kind string) {
 		return "Duration[]", "durations"
 	}
 	return map[string]string{
-		"bool": "boolean", "int": "number", "int64": "number", "float64": "number",
+		"bool": "boolean", "*bool": "boolean", "int": "number", "int64": "number", "float64": "number",
 		"string": "string", "[]string": "string[]", "map[string]string": "{ [name: string]: string }",
 	}[s.goType], "plain"
 }

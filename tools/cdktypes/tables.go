@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/grant"
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -24,11 +25,11 @@ type rightRoutes struct {
 func tablesSource(groups []group) (string, error) {
 	var b strings.Builder
 	b.WriteString("import type { Right } from '../right';\n" +
-		"import type { SubscriptionOptions, TopicOptions, TriggerOptions } from '../settings.generated';\n" +
+		"import type { JobQueueOptions, SubscriptionOptions, TopicOptions, TriggerOptions } from '../settings.generated';\n" +
 		"import type { RightRoutes } from './grants';\n" +
 		"import type { Setting } from './settings';\n")
 	for _, g := range groups {
-		fmt.Fprintf(&b, "\nexport const %s_SETTINGS: Record<keyof %sOptions, Setting> = {\n", strings.ToUpper(g.kind), g.kind)
+		fmt.Fprintf(&b, "\nexport const %s_SETTINGS: Record<keyof %sOptions, Setting> = {\n", strings.ToUpper(strings.ReplaceAll(g.words(), " ", "_")), g.kind)
 		for _, s := range g.settings {
 			_, kind := s.typeScript()
 			fmt.Fprintf(&b, "  %s: { key: '%s', kind: '%s' },\n", s.property(), s.key, kind)
@@ -52,6 +53,11 @@ func tablesSource(groups []group) (string, error) {
 		{"Settling by receipts.", "SETTLE_ROUTES", subscriptionRoutes(grant.Settle("*"))},
 		{"Reading a subscription.", "SUBSCRIPTION_ROUTES", operationRoutes("getSubscription")},
 		{"Looking up a result, and renewing the URL of a large one.", "RESULT_ROUTES", operationRoutes("getResult", "getMessage")},
+		{"Submitting to a job queue.", "SUBMIT_ROUTES", patterns(grant.Submit(), "{name}")},
+		{"Working on a job queue.", "WORK_ROUTES", patterns(grant.Work(), "{name}")},
+		{"The parts of a job queue.", "JOB_QUEUE_NAMES", map[string]string{
+			"subscription": wire.JobQueueSubscription, "resultsSuffix": wire.ResultsSuffix, "deadLettersSuffix": wire.DeadLettersSuffix,
+		}},
 		{"The rights that can be granted in IAM.", "RIGHTS: Record<Right, RightRoutes>", rights},
 	} {
 		value, err := json.MarshalIndent(constant.value, "", "  ")

@@ -11,15 +11,17 @@ import (
 func typesSource(groups []group) string {
 	var b strings.Builder
 	b.WriteString("import { Duration, Size } from 'aws-cdk-lib';\nimport type { ITopic } from './topic';\n")
+	pending := enums()
 	for _, g := range groups {
-		fmt.Fprintf(&b, "\n/** The settings of a %s. */\nexport interface %sOptions {\n", strings.ToLower(g.kind), g.kind)
+		fmt.Fprintf(&b, "\n/** The settings of a %s. */\nexport interface %sOptions {\n", g.words(), g.kind)
 		for _, s := range g.settings {
 			tsType, _ := s.typeScript()
 			fmt.Fprintf(&b, "  /**\n   * %s\n   *\n   * @default - %s\n   */\n  readonly %s?: %s;\n", g.description(s), g.defaultOf(s), s.property(), tsType)
 		}
 		b.WriteString("}\n")
 		for _, s := range g.settings {
-			if e, ok := enums()[s.key]; ok {
+			if e, ok := pending[s.key]; ok {
+				delete(pending, s.key)
 				fmt.Fprintf(&b, "\n/** The values of `%sOptions.%s`. */\nexport enum %s {\n", g.kind, s.property(), e.name)
 				for _, value := range e.values {
 					fmt.Fprintf(&b, "  %s = '%s',\n", strings.ToUpper(value), value)
@@ -47,6 +49,9 @@ func (g group) description(s setting) string {
 }
 
 func (g group) defaultOf(s setting) string {
+	if text, ok := g.defaults[s.key]; ok {
+		return text
+	}
 	text := s.flag.DefValue
 	if match := regexp.MustCompile(defaultPattern).FindStringSubmatch(s.flag.Usage); match != nil {
 		text = cmp.Or(match[1], match[2])

@@ -53,7 +53,7 @@ func CheckOf(route string) Check {
 // routes are rarely called, so a function can afford to read the records for them.
 func checkedAgainstCurrentRecords(r httpapi.Route) bool {
 	switch r.Operation {
-	case "getTrigger", "listTriggers", "listSchedules", "getSchedule", "listRedrives", "getRedrive", "dryRunRedrive":
+	case "getTrigger", "listTriggers", "listSchedules", "getSchedule", "listRedrives", "getRedrive", "dryRunRedrive", "getJobQueue":
 		return true
 	}
 	return strings.Contains(r.Pattern, "{topic}") && reachesOtherTopics(r)

@@ -9,7 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/grant"
 )
 
-// IAM alone must decide exactly, so that these grants also suit a principal without records.
+// Unless they are abbreviated, IAM alone must decide exactly, so that these grants also suit a principal without records.
 func TestJobQueueGrantsAllowExactlyTheirRoutes(t *testing.T) {
 	for title, c := range map[string]struct {
 		grant grant.Grant
@@ -33,11 +33,12 @@ func TestJobQueueGrantsAllowExactlyTheirRoutes(t *testing.T) {
 					for _, request := range requestsFor(r, topic, append(pathSegments(), "workers")) {
 						want := slices.Contains(strings.Fields(c.operations[topic]), r.Operation) &&
 							(!strings.Contains(r.Pattern, "{subscription}") || strings.Contains(request, "/subscriptions/workers"))
-						if got := inIAM(request); got != want {
-							t.Fatalf("%s: IAM allows %s: %t", title, request, got)
+						got := inIAM(request)
+						if got && (want || plan == managed && grant.CheckOf(r.Method+" "+r.Pattern) == grant.CheckCurrent) {
+							got = grant.Permits(plan.Records, role, request)
 						}
-						if want && !grant.Permits(plan.Records, role, request) {
-							t.Fatalf("%s: the functions reject %s", title, request)
+						if got != want {
+							t.Fatalf("%s: %s is allowed at the gateway: %t", title, request, got)
 						}
 						if got := grant.Allows(plan.Records, role, request); plan != unrecorded && got != want {
 							t.Fatalf("%s: %s is allowed at the function URL: %t", title, request, got)

@@ -53,7 +53,7 @@ func exceedsRight(r httpapi.Route, right httpapi.Right) bool {
 	case "createSubscription":
 		return true // the body can name a dead-letter topic, which needs the right to send there
 	case "listSubscriptions", "getSubscription", "listPending", "getMessageStatus", "listSchedules", "getSchedule",
-		"listRedrives", "getRedrive", "cancelRedrive", "dryRunRedrive":
+		"listRedrives", "getRedrive", "cancelRedrive", "dryRunRedrive", "getJobQueue":
 		return right != httpapi.RightRead && right != httpapi.RightConsume // they show keys, headers or failure reasons
 	case "dryRunTopic":
 		return right == httpapi.RightSend || right == httpapi.RightProduce // it shows the progress of consumers
@@ -105,7 +105,7 @@ func ReadOnly() Grant { return forRight(httpapi.RightRead).without("openapi", "o
 
 // Monitor allows reading counts and settings.
 func Monitor() Grant {
-	return forRight(httpapi.RightMonitor).without("openapi", "dryRunSubscription", "openJobQueue", "getJobQueue")
+	return forRight(httpapi.RightMonitor).without("openapi", "dryRunSubscription", "openJobQueue")
 }
 
 // Pause allows pausing and resuming.

@@ -40,7 +40,7 @@ func pinnedGrants(t *testing.T) map[string]pinned {
 		monitor  = client + "listReaderGroups getReaderGroup dryRunTopic "
 		content  = `listSubscriptions getSubscription listPending getMessageStatus peek getMessage getResult readRecords follow pollSegments
 			listDelayed getDelayed getNamed listDeadLetters listDeadLetterReasons dryRunSubscription dryRunRedrive getJobQueue getJob `
-		queues   = "openJobQueue getJobQueue "
+		queues   = "openJobQueue "
 		jobs     = queues + "getJob cancelJob retryJob "
 		readOnly = monitor + content + "listSchedules getSchedule listRedrives getRedrive "
 		lists    = "listTopics listEvents "
@@ -211,12 +211,12 @@ func TestGrantsAllowExactlyTheirRoutes(t *testing.T) {
 func TestWhatAbbreviationsMatch(t *testing.T) {
 	want := map[string]string{
 		"* ~":              "createTopic getTopic updateTopic deleteTopic",
-		"* ~/job*":         "openJobQueue getJobQueue getJob cancelJob retryJob",
+		"* ~/job*":         "openJobQueue getJob cancelJob retryJob",
 		"GET ~/readers*":   "listReaderGroups getReaderGroup",
 		"POST ~/readers/*": "joinReaderGroup heartbeat checkpoint leaveReaderGroup",
 		"POST ~/*dry-run":  "dryRunTopic dryRunSubscription",
 		"POST ~/*n":        "openJobQueue dryRunTopic dryRunSubscription joinReaderGroup",
-		"* ~/job-queue*":   "openJobQueue getJobQueue",
+		"* ~/job-queue*":   "openJobQueue",
 		"POST ~/*es":       "produce submitReferences",
 		"POST ~/*u?e":      "pauseTopic resumeTopic pauseSubscription resumeSubscription",
 		"POST ~/up*":       "createUploads", "PATCH ~/del*": "editDelayed", "DELETE ~/del*": "cancelDelayed",
@@ -224,7 +224,7 @@ func TestWhatAbbreviationsMatch(t *testing.T) {
 		"POST ~/*/claims": "claim", "POST ~/*/ack": "ack", "POST ~/*/release": "release", "POST ~/*/extend": "extend",
 		"POST ~/?ol*": "follow pollSegments",
 		"GET ~/*": "listSegments readRecords listDeadLetters listDeadLetterReasons peek getMessage getResult listDelayed getDelayed getNamed " +
-			"getJobQueue getJob listSubscriptions getSubscription listPending getMessageStatus listReaderGroups getReaderGroup",
+			"getJob listSubscriptions getSubscription listPending getMessageStatus listReaderGroups getReaderGroup",
 	}
 	var requests [][]string
 	routes := slices.DeleteFunc(gatewayRoutes(), func(r httpapi.Route) bool { return grant.CheckOf(r.Method+" "+r.Pattern) == grant.CheckCurrent })

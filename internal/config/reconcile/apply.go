@@ -65,7 +65,7 @@ func (d Declarations) nextIndependent() (chains [][]*resource, rest Declarations
 	index := make(map[string]int)
 	for n, r := range d {
 		// Only a trigger refers to a part of a topic: to the subscription of its name. The order of forwards matters.
-		isLeaf := r.subscription+r.schedule != "" && r.kind != string(Queue) && !r.isForward()
+		isLeaf := r.subscription+r.schedule != "" && r.kind != string(Queue) && r.kind != string(JobQueue) && !r.isForward()
 		switch {
 		case !isLeaf && n == 0:
 			return [][]*resource{{r}}, d[1:]

@@ -70,7 +70,7 @@ func (d Declarations) Reviewer(retention topics.Retention) func(context.Context,
 // entry follows the link from then on.
 func staleNameWarning(concerned []*resource, old string) string {
 	for _, r := range concerned {
-		if (r.kind == "topic" || r.kind == "queue" || r.kind == "sns-topic") && r.topics[0] == old {
+		if (r.kind == "topic" || r.kind == "job-queue" || r.kind == "queue" || r.kind == "sns-topic") && r.topics[0] == old {
 			return fmt.Sprintf("the configuration file declares the %s %s (%s), which is a link now: every start or reload applies that entry "+
 				"to the topic that the link leads to, unless you rename it in the file", r.kind, old, r.Where())
 		}

@@ -8,8 +8,10 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
@@ -126,6 +128,11 @@ func readInstance(ctx context.Context, records meta.Store, item Item) (found top
 	switch item.Kind {
 	case Topic, SNSTopic:
 		return topics.Instance{Topic: m.ID()}, nil
+	case JobQueue:
+		if catalog.JobQueueMarkOf(m.Topic).Part == catalog.PartJobs {
+			found.Topic = m.ID()
+		}
+		return found, nil
 	case Schedule:
 		schedule, _, err := meta.Fetch[*record.Schedule](ctx, records, record.ScheduleKey(m.ID(), item.Part))
 		if err != nil {
@@ -156,6 +163,8 @@ func manualDeletion(item Item) string {
 		return "call the SNS action DeleteTopic"
 	case SNSSubscription:
 		return "call the SNS action Unsubscribe"
+	case JobQueue:
+		return "run spillway topic delete for each of " + strings.Join(JobQueueTopics(item.Name), ", ")
 	case Topic, Link:
 		return fmt.Sprintf("run: spillway %s delete %s", item.Kind, item.Name)
 	default:

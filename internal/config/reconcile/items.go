@@ -18,6 +18,7 @@ type Kind string
 // The kinds of items.
 const (
 	Topic           Kind = "topic"
+	JobQueue        Kind = "job-queue"
 	Queue           Kind = "queue"
 	SNSTopic        Kind = "sns-topic"
 	Link            Kind = "link"
@@ -30,7 +31,7 @@ const (
 // Item identifies something that an entry declares.
 type Item struct {
 	Kind Kind `json:"kind"`
-	// Name is that of the topic, queue, SNS topic or link, as it is declared.
+	// Name is that of the topic, job queue, queue, SNS topic or link, as it is declared.
 	Name string `json:"name"`
 	// Part is the name of a subscription or schedule. A trigger has the name of its subscription.
 	Part string `json:"part,omitempty"`
@@ -90,7 +91,7 @@ func (d Declarations) SplitDeletions() (others Declarations, deleted []Item) {
 	return others, deleted
 }
 
-// OmitRetention changes the entry of an existing topic or queue so that it leaves retention and key compaction as they are.
+// OmitRetention changes the entry of an existing topic, job queue or queue so that it leaves retention and key compaction as they are.
 func (d Declarations) OmitRetention(item Item) {
 	for _, r := range d {
 		if r.omitRetention != nil && r.item() == item {
@@ -146,6 +147,8 @@ func Remove(ctx context.Context, api http.Handler, item Item) error {
 	switch item.Kind {
 	case Topic:
 		return c.DeleteTopic(ctx, item.Name)
+	case JobQueue:
+		return deleteJobQueue(ctx, c, item.Name)
 	case Queue:
 		return errorOf((&sqsQueue{awsResource: named}).call(ctx, c, "DeleteQueue", sqsFields{}))
 	case SNSTopic:

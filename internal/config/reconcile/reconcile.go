@@ -1,4 +1,4 @@
-// Package reconcile makes a server's topics, queues, links, subscriptions, triggers and schedules match its
+// Package reconcile makes a server's topics, job queues, queues, links, subscriptions, triggers and schedules match its
 // configuration file. Anything that the file does not mention is left unchanged.
 //
 // Read parses the file's entries, and Declarations.Apply applies them through the server's API. The dry runs of
@@ -35,7 +35,7 @@ import (
 type Declarations []*resource
 
 // Sections returns the sections of the configuration file that Read parses.
-func Sections() []string { return []string{"topics", "queues", "links", "sns-topics"} }
+func Sections() []string { return []string{"topics", "job-queues", "queues", "links", "sns-topics"} }
 
 // Read parses the Sections of the configuration file. earlier may be nil.
 func Read(env resourceflag.Environment, sections map[string][]setting.Entry, account Account, earlier Settings) (Declarations, error) {
@@ -52,25 +52,34 @@ func Read(env resourceflag.Environment, sections map[string][]setting.Entry, acc
 			return nil, err
 		}
 		names = append(names, topic)
-		for _, e := range children["schedules"] {
-			schedule, err := declaredSchedule(topic.name, e)
-			if err != nil {
-				return nil, err
-			}
-			parts = append(parts, schedule)
+		schedules, err := declaredSchedules(topic.name, children["schedules"])
+		if err != nil {
+			return nil, err
 		}
+		parts = append(parts, schedules...)
 		for _, e := range children["subscriptions"] {
 			sub, err := declaredSubscription(env, topic.name, e, earlier)
 			if err != nil {
 				return nil, err
 			}
 			parts = append(parts, sub)
-			if trigger, err := declaredTrigger(env, topic.name, e); err != nil {
+			if trigger, err := declaredTrigger(env, topic.name, e.Key, e); err != nil {
 				return nil, err
 			} else if trigger != nil {
 				parts = append(parts, trigger)
 			}
 		}
+	}
+	var jobQueues []*resource
+	for _, e := range sections["job-queues"] {
+		q, more, err := declaredJobQueue(env, e, earlier)
+		if err == nil {
+			err = rejectSecondEntries(q, slices.Concat(names, parts))
+		}
+		if err != nil {
+			return nil, err
+		}
+		jobQueues, parts = append(jobQueues, q), append(parts, more...)
 	}
 	queues, err := declaredQueues(sections["queues"], sections["topics"], account, earlier)
 	if err != nil {
@@ -91,7 +100,8 @@ func Read(env resourceflag.Environment, sections map[string][]setting.Entry, acc
 	}
 	early, late := splitAtLinks(parts, links)
 	var kept, deletions []*resource
-	for _, r := range slices.Concat(sns.topics, names, queues, early, links, late, sns.subscriptions) {
+	// Job queues precede the topics, whose entries would otherwise create the queues' topics as ordinary ones.
+	for _, r := range slices.Concat(sns.topics, jobQueues, names, queues, early, links, late, sns.subscriptions) {
 		r.guards = account.guards()
 		if r.deleted {
 			r.deletes = new(r.item())
@@ -165,7 +175,7 @@ func (d declaration) locate(err error) error {
 	return setting.WithKeys(d.flags, d.Errorf("%s", exit.Line(err, "")))
 }
 
-// resource is a declared topic, queue, link, subscription, trigger or schedule.
+// resource is a declared topic, job queue, queue, link, subscription, trigger or schedule.
 type resource struct {
 	declaration
 	kind, name string
@@ -187,8 +197,9 @@ type resource struct {
 	missingDependency error
 	// createConsequences describe the side effects of creating the resource with its settings.
 	createConsequences []string
-	// topicConfig is the config with which a topic is created.
-	topicConfig client.TopicConfig
+	// topicConfig and subscriptionConfig are those with which a topic or subscription is created.
+	topicConfig        client.TopicConfig
+	subscriptionConfig client.SubscriptionConfig
 	// attributes are those of an SQS or SNS resource, and guards apply to its changes.
 	attributes map[string]string
 	guards     sqsapi.Guards
@@ -204,9 +215,9 @@ type resource struct {
 	replace func(context.Context, apiClient) (changed bool, err error)
 	// cautions, if not nil, returns warnings about the pending creation or update, such as that it will drop messages.
 	cautions func(ctx context.Context, c apiClient, creates bool) ([]string, error)
-	// namesLimit is set for a topic or queue. It reports whether the entry sets retention-age or retention-bytes, by that key.
+	// namesLimit is set for a topic, job queue or queue. It reports whether the entry sets retention-age or retention-bytes, by that key.
 	namesLimit func(key string) bool
-	// omitRetention is set for a topic or queue. See Declarations.OmitRetention.
+	// omitRetention may be nil. See Declarations.OmitRetention.
 	omitRetention func()
 	// allowed, if not nil, performs the validation that depends on the server's flags.
 	allowed func(target.Options) error

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/resourceflag"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -27,7 +28,7 @@ func resetRemoved(ctx context.Context, c apiClient, item Item, keys []string, cu
 		case key == "tombstone-grace" && slices.Contains(keys, "compaction"): // turning compaction off resets it
 		case !ok:
 			out.Kept[key] = "it cannot be changed"
-		case keepsFewer(key, current[key], fresh[key]):
+		case keepsFewer(item.Kind, key, current[key], fresh[key]):
 			out.Kept[key] = "the default could drop messages"
 		default:
 			values[key] = value
@@ -75,7 +76,7 @@ func freshValue(item Item, key string, fresh settingValues) (value string, ok bo
 	value, ok = resetValue(item.Kind, key)
 	// The server's defaults and the file's other entries decide these.
 	switch number, _ := fresh[key].(float64); {
-	case item.Kind != Topic && item.Kind != Subscription:
+	case item.Kind != Topic && item.Kind != Subscription && item.Kind != JobQueue:
 		text, _ := fresh[key].(string)
 		return cmp.Or(text, value), true
 	case number > 0 && (key == "retention-age" || key == "retention-consumed"):
@@ -87,13 +88,14 @@ func freshValue(item Item, key string, fresh settingValues) (value string, ok bo
 }
 
 // keepsFewer reports whether the fresh value of a setting is a lower limit on what a topic keeps than the current one.
-func keepsFewer(key string, current, fresh any) bool {
+func keepsFewer(kind Kind, key string, current, fresh any) bool {
 	from, _ := strconv.ParseFloat(fmt.Sprint(current), 64)
 	to, _ := strconv.ParseFloat(fmt.Sprint(fresh), 64)
 	if key == "tombstone-grace" {
 		return queue.DefaultTombstoneGrace.Seconds() < from
 	}
-	return (strings.HasPrefix(key, "retention-") || key == "MessageRetentionPeriod") && to > 0 && (from == 0 || to < from) // 0 means no limit
+	isLimit := strings.HasPrefix(key, "retention-") || key == "MessageRetentionPeriod" || freesSooner(kind, key)
+	return isLimit && to > 0 && (from == 0 || to < from) // 0 means no limit
 }
 
 // writeSettings sets the settings of an existing item, by their keys in settingValues. It removes attributes, tags, triggers and schedules.
@@ -112,6 +114,8 @@ func writeSettings(ctx context.Context, c apiClient, item Item, values map[strin
 		return writeTopicSettings(ctx, c, item, values)
 	case Subscription:
 		return writeSubscriptionSettings(ctx, c, item, values)
+	case JobQueue:
+		return writeJobQueueSettings(ctx, c, item.Name, values)
 	case Queue:
 		q := &sqsQueue{awsResource: named}
 		if err := q.configure(ctx, c); err != nil || len(tags) == 0 {
@@ -168,6 +172,25 @@ func writeSubscriptionSettings(ctx context.Context, c apiClient, item Item, valu
 		return err
 	}
 	return errorOf(c.UpdateSubscription(ctx, item.Name, item.Part, patch))
+}
+
+func writeJobQueueSettings(ctx context.Context, c apiClient, name string, values map[string]string) error {
+	jobs, workers := maps.Clone(values), map[string]string{}
+	for key, value := range values {
+		if _, ok := resetValue(Subscription, key); ok {
+			workers[key] = value
+			delete(jobs, key)
+		}
+	}
+	if len(jobs) > 0 {
+		if err := writeTopicSettings(ctx, c, Item{Kind: Topic, Name: name}, jobs); err != nil {
+			return err
+		}
+	}
+	if len(workers) == 0 {
+		return nil
+	}
+	return writeSubscriptionSettings(ctx, c, Item{Subscription, name, wire.JobQueueSubscription}, workers)
 }
 
 func setFlags(flags *pflag.FlagSet, values map[string]string) error {

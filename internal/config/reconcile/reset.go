@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/config/resourceflag"
 	"github.com/spillway-mq/spillway/internal/config/setting"
 )
 
@@ -15,8 +16,17 @@ type Settings map[Item][]string
 
 // resetValue returns the value that a setting gets when it is no longer declared. That is its default, except that a
 // retention becomes the longest possible one: a reset never drops messages. Triggers and schedules need no such values,
-// because they are replaced as a whole.
+// because they are replaced as a whole. A job queue has its own defaults, which the caller must check with freesSooner.
 func resetValue(kind Kind, key string) (value string, ok bool) {
+	if kind == JobQueue {
+		if value, ok = resourceflag.JobQueueDefaults()[key]; !ok {
+			value, ok = resetValue(Topic, key)
+		}
+		if ok {
+			return value, true
+		}
+		kind = Subscription
+	}
 	if kind == Topic && key == "segments" {
 		key = "min-segments"
 	}
@@ -50,14 +60,20 @@ func (r *resource) resets(earlier Settings) map[string]string {
 	}
 	declared := r.declaredSettings()
 	for _, key := range earlier[r.item()] {
-		if value, ok := resetValue(Kind(r.kind), key); ok && !slices.Contains(declared, key) {
+		if value, ok := resetValue(Kind(r.kind), key); ok && !slices.Contains(declared, key) && !freesSooner(Kind(r.kind), key) {
 			values[key] = value
 		}
 	}
 	return values
 }
 
-// resetFlags applies the resets to a topic or subscription.
+// freesSooner reports whether the default of a setting may keep less than the current value. The provider resets such a setting
+// after the deployment, when it can compare the two.
+func freesSooner(kind Kind, key string) bool {
+	return kind == JobQueue && (key == "retention-consumed" || key == "result-lookup")
+}
+
+// resetFlags applies the resets to a topic, job queue or subscription.
 func (r *resource) resetFlags(earlier Settings) error {
 	for key, value := range r.resets(earlier) {
 		switch key {

@@ -30,18 +30,23 @@ func declaredTopic(e setting.Entry, earlier Settings) (*resource, map[string][]s
 	if err != nil {
 		return nil, nil, err
 	}
+	return r, children, cmp.Or(r.locate(r.defineTopic(&f)), r.requireExisting(len(r.sources) > 1))
+}
+
+// defineTopic gives r the operations of a topic with the settings of f.
+func (r *resource) defineTopic(f *resourceflag.Topic) error {
 	config, _ := f.Config(r.flags) // patch returns the same error
 	patch, err := f.Patch(r.flags)
 	_, r.invalid = topics.PatchConfig(topics.Defaults(), patch)
 	r.inspect = func(ctx context.Context, c apiClient) (resourceState, error) {
-		t, err := c.GetTopic(ctx, e.Key)
+		t, err := c.GetTopic(ctx, r.name)
 		if err != nil {
 			return resourceState{}, err
 		}
 		state := resourceState{changes: r.configDifferences(t.Config, config), counts: []any{"messages", t.Messages.Stored, "delayed", t.Messages.Delayed}}
 		if r.deleted {
 			state.affects = func() []string {
-				lines := dependents.Find(ctx, c.Client, e.Key, dependentsTimeout).AfterDelete()
+				lines := dependents.Find(ctx, c.Client, r.name, dependentsTimeout).AfterDelete()
 				if n := t.Messages.Stored + t.Messages.Delayed; n > 0 {
 					lines = append(lines, "its messages are deleted, read or not: "+units.Group(n))
 				}
@@ -54,7 +59,7 @@ func declaredTopic(e setting.Entry, earlier Settings) (*resource, map[string][]s
 		if creates {
 			return nil, nil
 		}
-		t, err := c.GetTopic(ctx, e.Key)
+		t, err := c.GetTopic(ctx, r.name)
 		if err != nil {
 			return nil, err
 		}
@@ -69,10 +74,12 @@ func declaredTopic(e setting.Entry, earlier Settings) (*resource, map[string][]s
 		config.Retention, config.Compaction, config.TombstoneGrace, config.CompactUnread = nil, nil, nil, nil
 		patch.Retention, patch.Compaction, patch.TombstoneGrace, patch.CompactUnread = nil, nil, nil, nil
 	}
-	r.create = func(ctx context.Context, c apiClient) error { return errorOf(c.CreateTopic(ctx, e.Key, r.topicConfig)) }
-	r.update = func(ctx context.Context, c apiClient) error { return errorOf(c.UpdateTopic(ctx, e.Key, patch)) }
-	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteTopic(ctx, e.Key) }
-	return r, children, cmp.Or(r.locate(err), r.requireExisting(len(r.sources) > 1))
+	r.create = func(ctx context.Context, c apiClient) error {
+		return errorOf(c.CreateTopic(ctx, r.name, r.topicConfig))
+	}
+	r.update = func(ctx context.Context, c apiClient) error { return errorOf(c.UpdateTopic(ctx, r.name, patch)) }
+	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteTopic(ctx, r.name) }
+	return err
 }
 
 func declaredSubscription(env resourceflag.Environment, topic string, e setting.Entry, earlier Settings) (*resource, error) {
@@ -86,6 +93,12 @@ func declaredSubscription(env resourceflag.Environment, topic string, e setting.
 	if err := r.resetFlags(earlier); err != nil {
 		return nil, err
 	}
+	return r, r.locate(r.defineSubscription(env, &f))
+}
+
+// defineSubscription gives r the operations of a subscription with the settings of f.
+func (r *resource) defineSubscription(env resourceflag.Environment, f *resourceflag.Subscription) error {
+	topic := r.topics[0]
 	config, err := f.Config(env)
 	_, r.invalid = topics.NewSubscriptionConfig(config)
 	for _, name := range namedTopics(&config) {
@@ -107,7 +120,7 @@ func declaredSubscription(env resourceflag.Environment, topic string, e setting.
 		return patch
 	}
 	r.inspect = func(ctx context.Context, c apiClient) (resourceState, error) {
-		sub, err := c.GetSubscription(ctx, topic, e.Key)
+		sub, err := c.GetSubscription(ctx, topic, r.subscription)
 		if err != nil {
 			return resourceState{}, err
 		}
@@ -132,24 +145,26 @@ func declaredSubscription(env resourceflag.Environment, topic string, e setting.
 		return state, nil
 	}
 	initial := config
-	if t, ok := e.Child("trigger"); ok && config.Ordering == nil {
+	if t, ok := r.Child("trigger"); ok && config.Ordering == nil {
 		if _, forwards := t.Child("forward"); forwards {
 			initial.Ordering = new(client.OrderingKey)
 		}
 	}
+	r.subscriptionConfig = initial
+	r.omitRetention = func() { config.ResultLookup = nil } // a job queue keeps its results for that long
 	r.createConsequences = resourceflag.RateLimitConsequences(client.SubscriptionConfig{}, initial)
 	r.create = func(ctx context.Context, c apiClient) error {
-		return errorOf(c.CreateSubscription(ctx, topic, e.Key, initial))
+		return errorOf(c.CreateSubscription(ctx, topic, r.subscription, initial))
 	}
 	r.update = func(ctx context.Context, c apiClient) error {
-		sub, err := c.GetSubscription(ctx, topic, e.Key)
+		sub, err := c.GetSubscription(ctx, topic, r.subscription)
 		if err != nil {
 			return err
 		}
-		return errorOf(c.UpdateSubscription(ctx, topic, e.Key, patchFor(sub)))
+		return errorOf(c.UpdateSubscription(ctx, topic, r.subscription, patchFor(sub)))
 	}
-	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteSubscription(ctx, topic, e.Key) }
-	return r, r.locate(err)
+	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteSubscription(ctx, topic, r.subscription) }
+	return err
 }
 
 // namedTopics returns the fields of a subscription's config that name other topics.
@@ -157,13 +172,13 @@ func namedTopics(c *client.SubscriptionConfig) []**string {
 	return []**string{&c.DeadLetterTopic, &c.ResultTopic, &c.CompletionTopic}
 }
 
-// declaredTrigger reads the trigger of a declared subscription. It returns nil if there is none.
-func declaredTrigger(env resourceflag.Environment, topic string, sub setting.Entry) (*resource, error) {
-	e, ok := sub.Child("trigger")
+// declaredTrigger reads the trigger in the entry of a subscription or job queue. It returns nil if there is none.
+func declaredTrigger(env resourceflag.Environment, topic, subscription string, parent setting.Entry) (*resource, error) {
+	e, ok := parent.Child("trigger")
 	if !ok {
 		return nil, nil
 	}
-	r := triggerResource(declare(e), topic, sub.Key)
+	r := triggerResource(declare(e), topic, subscription)
 	var f resourceflag.Trigger
 	f.Register(r.flags)
 	if _, err := r.read(queue.ValidateSubscriptionName); err != nil || r.deleted {
@@ -183,7 +198,7 @@ func declaredTrigger(env resourceflag.Environment, topic string, sub setting.Ent
 		r.webhookSecret = newWebhookSecret(r, &f, config.Webhook)
 	}
 	r.replace = func(ctx context.Context, c apiClient) (bool, error) {
-		previous, err := c.GetTrigger(ctx, topic, sub.Key)
+		previous, err := c.GetTrigger(ctx, topic, subscription)
 		if err != nil {
 			return false, err
 		}
@@ -191,7 +206,7 @@ func declaredTrigger(env resourceflag.Environment, topic string, sub setting.Ent
 		if err != nil {
 			return false, err
 		}
-		updated, err := c.SetTrigger(ctx, topic, sub.Key, r.webhookSecret.applyTo(next))
+		updated, err := c.SetTrigger(ctx, topic, subscription, r.webhookSecret.applyTo(next))
 		return err == nil && updated.ModifiedAt != previous.ModifiedAt, f.FlagError(err)
 	}
 	r.cautions = func(ctx context.Context, c apiClient, creates bool) ([]string, error) {
@@ -201,7 +216,7 @@ func declaredTrigger(env resourceflag.Environment, topic string, sub setting.Ent
 		return r.keptModeWarning(ctx, c, config)
 	}
 	r.create = func(ctx context.Context, c apiClient) error {
-		return f.FlagError(errorOf(c.SetTrigger(ctx, topic, sub.Key, r.webhookSecret.applyTo(config))))
+		return f.FlagError(errorOf(c.SetTrigger(ctx, topic, subscription, r.webhookSecret.applyTo(config))))
 	}
 	r.allowed = func(o target.Options) error {
 		normal, err := trigger.Normalize(rest.TriggerConfig(&config))
@@ -221,6 +236,17 @@ func triggerResource(d declaration, topic, subscription string) *resource {
 	}
 	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteTrigger(ctx, topic, subscription) }
 	return r
+}
+
+func declaredSchedules(topic string, entries []setting.Entry) (schedules []*resource, _ error) {
+	for _, e := range entries {
+		schedule, err := declaredSchedule(topic, e)
+		if err != nil {
+			return nil, err
+		}
+		schedules = append(schedules, schedule)
+	}
+	return schedules, nil
 }
 
 // declaredSchedule reads a schedule of a topic. Setting a schedule keeps its next occurrence unless the timing changes,

@@ -110,6 +110,11 @@ func (d Declarations) ValidateWithoutData(ctx context.Context, o Options, logger
 		selfContained := r.dependsOnlyOn(applied)
 		err := applyAll(ctx, api, []*resource{r}, applyOptions{})
 		applied[r.name], needsData = err == nil && !r.deleted, needsData || err != nil
+		if r.kind == string(JobQueue) {
+			for _, part := range append(JobQueueTopics(r.name), r.name+"/"+r.subscription) {
+				applied[part] = applied[r.name]
+			}
+		}
 		switch {
 		case err == nil:
 		case r.missingDependency != nil:
@@ -130,6 +135,8 @@ func (r *resource) dependsOnlyOn(applied map[string]bool) bool {
 	switch r.kind {
 	case "schedule": // it needs only its topic, which the file declares
 		return true
+	case "job-queue": // it creates all that it needs
+		return !r.deleted
 	case "trigger": // it has the name of its subscription
 		if !applied[r.name] {
 			return false

@@ -12,6 +12,8 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/config/setting"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // settingValues has the values of an item's settings, as generic JSON. The keys are those of the file, except for "attribute NAME"
@@ -106,6 +108,8 @@ func readSettings(ctx context.Context, c apiClient, item Item) (settingValues, e
 			return nil, err
 		}
 		f.addConfig("", asJSON(sub.Config))
+	case JobQueue:
+		return readJobQueueSettings(ctx, c, item.Name)
 	case Trigger:
 		t, err := c.GetTrigger(ctx, item.Name, item.Part)
 		if err != nil {
@@ -153,6 +157,21 @@ func readSettings(ctx context.Context, c apiClient, item Item) (settingValues, e
 	return f, nil
 }
 
+func readJobQueueSettings(ctx context.Context, c apiClient, name string) (settingValues, error) {
+	if _, err := c.OpenJobQueue(ctx, name, wire.JobQueueConfig{}); queue.CodeOf(err) == queue.CodeNotJobQueue {
+		return nil, noJobQueue(name)
+	} else if err != nil {
+		return nil, err
+	}
+	values, err := readSettings(ctx, c, Item{Kind: Topic, Name: name})
+	if err != nil {
+		return nil, err
+	}
+	workers, err := readSettings(ctx, c, Item{Subscription, name, wire.JobQueueSubscription})
+	maps.Copy(values, workers)
+	return values, err
+}
+
 // CreateWithDefaults creates an item without settings in a dry run, if such an item can exist.
 func CreateWithDefaults(ctx context.Context, api http.Handler, item Item) error {
 	c, named := newAPIClient(api), awsResource{resource: resource{name: item.Name}}
@@ -168,6 +187,8 @@ func CreateWithDefaults(ctx context.Context, api http.Handler, item Item) error 
 	case Subscription:
 		_, _ = c.CreateTopic(ctx, item.Name, client.TopicConfig{}) // it may exist
 		return errorOf(c.CreateSubscription(ctx, item.Name, item.Part, client.SubscriptionConfig{}))
+	case JobQueue:
+		return errorOf(c.CreateJobQueue(ctx, item.Name, wire.JobQueueConfig{}))
 	case Queue:
 		named.attributes = fifo("FifoQueue")
 		return (&sqsQueue{awsResource: named}).createQueue(ctx, c)

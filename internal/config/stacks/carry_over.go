@@ -103,8 +103,8 @@ func (c *carrier) changedItems() []reconcile.Item {
 		return item.Kind != "" && c.claims.get(item).encode() != c.sourceClaims.get(item).encode() // an invalid claim has no kind
 	})
 	order := []reconcile.Kind{
-		reconcile.Link, reconcile.SNSTopic, reconcile.Topic, reconcile.Queue, reconcile.Subscription, reconcile.SNSSubscription,
-		reconcile.Schedule, reconcile.Trigger,
+		reconcile.Link, reconcile.SNSTopic, reconcile.JobQueue, reconcile.Topic, reconcile.Queue, reconcile.Subscription,
+		reconcile.SNSSubscription, reconcile.Schedule, reconcile.Trigger,
 	}
 	slices.SortFunc(items, func(a, b reconcile.Item) int {
 		return cmp.Or(cmp.Compare(slices.Index(order, a.Kind), slices.Index(order, b.Kind)), cmp.Compare(a.String(), b.String()))
@@ -290,7 +290,7 @@ func (c *carrier) keepRetention(ctx context.Context, item reconcile.Item, now se
 		return nil
 	}
 	t, err := c.client.GetTopic(ctx, now.Topic.Name)
-	if err != nil || t.Messages.Stored+t.Messages.Delayed == 0 {
+	if err != nil || t.Messages.Stored+t.Messages.Delayed == 0 && !slices.Contains(shortened, settings.ResultRetention) {
 		return err
 	}
 	maps.DeleteFunc(values, func(name, _ string) bool { return settings.IsRetention(name) })

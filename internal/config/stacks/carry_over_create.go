@@ -67,10 +67,7 @@ func (c *carrier) createMissing(ctx context.Context, item reconcile.Item, id que
 	if err != nil {
 		return c.reportRefusal(err, "create", item)
 	}
-	name := item.Part
-	if item.Kind == reconcile.Queue {
-		name = record.SQSSubscription
-	}
+	name := cmp.Or(item.Part, ownSubscription(item.Kind))
 	if name == "" || settings.IsSingleValue(item.Kind) || !source.Exists || m.Subscriptions[name] != nil {
 		return nil
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -71,15 +72,20 @@ func (cs *claims) withLayer(match func(*layer) bool) []*claim {
 }
 
 // overlapping returns the other claims whose items are made of the same records. A topic can be declared by a link or an earlier
-// name. A queue is a topic and its subscription, and each of the three can have an entry.
+// name. A queue or job queue is a topic and its subscription, and each of the three can have an entry.
 func (cs *claims) overlapping(item reconcile.Item, topic queue.TopicID) []*claim {
 	contains := func(q, sub reconcile.Item) bool {
-		return q.Kind == reconcile.Queue && sub.Kind == reconcile.Subscription && sub.Part == record.SQSSubscription
+		return sub.Kind == reconcile.Subscription && sub.Part == ownSubscription(q.Kind)
 	}
 	return cs.matching(func(c *claim) bool {
 		sameTopic := c.Topic() == item.Topic() || topic != "" && slices.ContainsFunc(c.Layers, func(l *layer) bool { return l.TopicID == topic })
 		return c.Item != item && sameTopic && (c.Part == item.Part && (c.Part == "" || c.Kind == item.Kind) || contains(c.Item, item) || contains(item, c.Item))
 	})
+}
+
+// ownSubscription returns the name of the subscription that is a part of a queue or job queue, and "" for other kinds.
+func ownSubscription(kind reconcile.Kind) string {
+	return map[reconcile.Kind]string{reconcile.Queue: record.SQSSubscription, reconcile.JobQueue: wire.JobQueueSubscription}[kind]
 }
 
 // update changes a claim, and deletes it if it is empty. It writes nothing if the claim stays the same.

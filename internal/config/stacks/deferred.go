@@ -13,7 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
 )
 
-// deferRetention finds the topics and queues that would keep fewer messages. It removes their retention from the declarations,
+// deferRetention finds the topics, job queues and queues that would keep fewer messages. It removes their retention from the declarations,
 // and returns it.
 func (op *operation) deferRetention(ctx context.Context, declared reconcile.Declarations) (map[reconcile.Item]settings.Values, error) {
 	preview := dryrun.System(overlaymeta.New(op.claims.store), op.dryRunOptions())
@@ -22,7 +22,7 @@ func (op *operation) deferRetention(ctx context.Context, declared reconcile.Decl
 	}
 	deferred := make(map[reconcile.Item]settings.Values)
 	for _, e := range declared.Entries() {
-		if e.Kind != reconcile.Topic && e.Kind != reconcile.Queue || e.Existing {
+		if e.Kind != reconcile.Topic && e.Kind != reconcile.JobQueue && e.Kind != reconcile.Queue || e.Existing {
 			continue
 		}
 		now, err := op.read(ctx, e.Item, "")

@@ -192,7 +192,7 @@ func (op *operation) reportRemaining(ctx context.Context, r *releasedLayer, befo
 func removalOrder() []reconcile.Kind {
 	return []reconcile.Kind{
 		reconcile.Trigger, reconcile.Schedule, reconcile.SNSSubscription, reconcile.Subscription, reconcile.Link,
-		reconcile.Queue, reconcile.Topic, reconcile.SNSTopic,
+		reconcile.Queue, reconcile.JobQueue, reconcile.Topic, reconcile.SNSTopic,
 	}
 }
 

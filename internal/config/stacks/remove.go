@@ -58,6 +58,11 @@ func markDiverted(all []*releasedLayer) {
 func (op *operation) deleteIfOwned(ctx context.Context, r *releasedLayer, o releaseOptions) (keptBecause string, _ error) {
 	deleteData := o.deleteData
 	if !r.removed.Creator || slices.ContainsFunc(r.Layers, (*layer).usesItem) {
+		if r.Kind == reconcile.Topic && deleteData { // it may have gone with its job queue
+			if now, err := op.read(ctx, r.Item, ""); err != nil || !now.Exists {
+				return "", err
+			}
+		}
 		return r.whyNotOwned(deleteData), nil
 	}
 	isTopic := r.Part == "" && r.Kind != reconcile.Link
@@ -158,9 +163,14 @@ func (r *releasedLayer) whyNotOwned(deleteData bool) string {
 	return ""
 }
 
-// usersOf describes what would be lost with a topic, queue or SNS topic, or would break without it.
+// usersOf describes what would be lost with a topic, job queue, queue or SNS topic, or would break without it.
 func (op *operation) usersOf(ctx context.Context, r *releasedLayer) (users []string, _ error) {
-	for _, other := range op.claims.overlapping(r.Item, r.removed.TopicID) {
+	names, overlapping := []string{r.Topic()}, op.claims.overlapping(r.Item, r.removed.TopicID)
+	if r.Kind == reconcile.JobQueue {
+		names = reconcile.JobQueueTopics(r.Name)
+		overlapping = append(overlapping, op.claims.matching(func(c *claim) bool { return c.Part == "" && slices.Contains(names[1:], c.Topic()) })...)
+	}
+	for _, other := range overlapping {
 		if slices.ContainsFunc(other.Layers, func(l *layer) bool { return l.usesItem() && l.ID != r.removed.ID }) {
 			users = append(users, "the declaration of the "+other.String())
 		}
@@ -169,16 +179,24 @@ func (op *operation) usersOf(ctx context.Context, r *releasedLayer) (users []str
 	if r.Part != "" {
 		return users, nil
 	}
-	found, err := op.client.Dependents(ctx, r.Topic())
-	if err != nil {
-		return nil, err
-	}
-	if found.Incomplete {
-		users = append(users, "topics that could not be read")
-	}
-	for _, d := range found.Dependents {
-		if r.Kind != reconcile.Queue || d.Kind != wire.DependentSubscription || d.Name != record.SQSSubscription {
-			users = append(users, d.Kind+" "+path.Join(d.Topic, d.Name))
+	for _, name := range names {
+		found, err := op.client.Dependents(ctx, name)
+		if name != r.Topic() && queue.Is(err, queue.KindNotFound) {
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		if found.Incomplete {
+			users = append(users, "topics that could not be read")
+		}
+		for _, d := range found.Dependents {
+			switch isOwn := d.Name == ownSubscription(r.Kind); {
+			case name == r.Topic() && isOwn && d.Kind == wire.DependentSubscription, name != r.Topic() && isOwn && d.Topic == r.Name:
+			case name != r.Topic() && d.Topic == "":
+				users = append(users, d.Kind+" "+path.Join(name, d.Name))
+			default:
+				users = append(users, d.Kind+" "+path.Join(d.Topic, d.Name))
+			}
 		}
 	}
 	return users, nil

@@ -40,6 +40,10 @@ func (t *tracker) Before(ctx context.Context, e reconcile.Entry, creates bool) e
 			topic := t.claims.get(reconcile.Item{Kind: reconcile.Topic, Name: e.Name}).layerOf(t.version.ID)
 			added.Created = topic != nil && topic.Created
 		}
+		if now.Topic != nil && e.Kind == reconcile.JobQueue { // only its subscription is created, and its jobs are not the stack's
+			maps.Copy(added.Found, now.Values)
+			added.Created, added.Creator = false, false
+		}
 	}
 	return t.claims.update(ctx, e.Item, func(c *claim) error {
 		if c.Leftover != nil && (creates || c.Leftover.TopicID != added.TopicID) {

@@ -123,7 +123,7 @@ func (op *operation) protectMessages(ctx context.Context, item reconcile.Item, n
 	if len(shortened) == 0 || now.Topic == nil {
 		return nil
 	}
-	if allowHarmless {
+	if allowHarmless && !slices.Contains(shortened, settings.ResultRetention) { // the dry run does not cover the results
 		patch, err := values.TopicPatch()
 		if err != nil {
 			return err

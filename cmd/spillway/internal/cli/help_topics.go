@@ -42,9 +42,10 @@ environment variable overrides the file. Paths in the file are relative to the f
 
 The file can also define tokens with limited rights, and declare resources that the server creates or updates
 when it starts. Their settings are the flags of "topic create", "subscription create", "trigger add" and
-"schedule add". Anything that the file does not mention is left unchanged. A setting that you remove is
-reset, and a removed trigger or schedule is deleted; "spillway serve --check" lists these changes and their
-exceptions. An entry with "delete: true" deletes only what has its name when it is first applied.
+"schedule add"; a job queue takes those of a topic and of a subscription, and can have a trigger and schedules.
+Anything that the file does not mention is left unchanged. A setting that you remove is reset, and a removed
+trigger or schedule is deleted; "spillway serve --check" lists these changes and their exceptions. An entry
+with "delete: true" deletes only what has its name when it is first applied.
 
   log-level: warn
   tokens:
@@ -59,6 +60,8 @@ exceptions. An entry with "delete: true" deletes only what has its name when it 
       schedules:
         report: {cron: "0 9 * * MON-FRI", zone: Europe/Berlin, body: report}
     shop.old: {delete: true}
+  job-queues:
+    shop.videos: {max-in-flight-per-key: 2, max-deliveries: 3}
   links:
     shop.current: {target: shop.orders}
   queues:

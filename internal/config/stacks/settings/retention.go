@@ -15,11 +15,14 @@ const (
 	compaction        = "compaction"
 	tombstoneGrace    = "tombstone-grace"
 	compactUnread     = "compact-unread"
+	// ResultRetention is the result-lookup of a job queue, which also decides how long it keeps its results.
+	ResultRetention = "result-retention"
+	resultLookup    = "result-lookup"
 )
 
 // IsRetention reports whether a value decides how long stored messages are kept. That includes key compaction.
 func IsRetention(name string) bool {
-	return slices.Contains([]string{retentionAge, retentionBytes, retentionConsumed, compaction, tombstoneGrace, compactUnread}, name)
+	return slices.Contains([]string{retentionAge, retentionBytes, retentionConsumed, ResultRetention, compaction, tombstoneGrace, compactUnread}, name)
 }
 
 // OfRetention returns the values of a retention.
@@ -35,7 +38,7 @@ func (v Values) Shortened(changes Values) (names []string) {
 		to, _ := strconv.ParseFloat(value, 64)
 		var keepsLess bool
 		switch name {
-		case retentionAge, retentionBytes, retentionConsumed: // 0 means no limit
+		case retentionAge, retentionBytes, retentionConsumed, ResultRetention: // 0 means no limit
 			keepsLess = to != 0 && (from == 0 || to < from)
 		case compaction:
 			keepsLess = compacts

@@ -47,6 +47,9 @@ func Names(kind reconcile.Kind, keys ...string) (names []string) {
 		"segments": {"min-segments"}, "rate-burst": {"rate-limit"}, "rate-burst-per-key": {"rate-limit-per-key"},
 		"FilterPolicy": {"FilterPolicyScope"},
 	}
+	if kind == reconcile.JobQueue {
+		stored[resultLookup] = []string{ResultRetention}
+	}
 	if kind == reconcile.Queue {
 		stored = map[string][]string{
 			"DelaySeconds": {"default-delay"}, "MaximumMessageSize": {"max-message-bytes"}, "VisibilityTimeout": {"visibility-timeout"},
@@ -90,7 +93,7 @@ func Destination(name, value string) string {
 // State is what Read finds.
 type State struct {
 	Exists bool
-	// Values has those of the topic even if a queue lacks its subscription.
+	// Values has those of the topic even if a queue or job queue lacks its subscription.
 	Values Values
 	// Topic is nil for a link, and if there is no such topic.
 	Topic *catalog.Map
@@ -147,12 +150,28 @@ func (s *State) read(ctx context.Context, sys *system.System, item reconcile.Ite
 			return err
 		}
 		s.Values[string(item.Kind)] = encode(scheduleValue{stored.Timing, stored.Message, stored.Scope})
+	case reconcile.JobQueue:
+		return s.readJobQueue(ctx, sys)
 	case reconcile.Queue:
 		s.Values.addTopic(config)
 		return s.readSubscription(ctx, sys, item.Kind, record.SQSSubscription)
 	default:
 		return s.readSubscription(ctx, sys, item.Kind, item.Part)
 	}
+	return nil
+}
+
+func (s *State) readJobQueue(ctx context.Context, sys *system.System) error {
+	if catalog.JobQueueMarkOf(s.Topic.Topic).Part != catalog.PartJobs {
+		return &queue.Error{Op: "read job queue", Subject: s.Topic.Name, Kind: queue.KindNotFound, Message: "the topic is no job queue"}
+	}
+	s.Values.addTopic(s.Topic.Topic.Config)
+	s.Values.addLabels(attributePrefix, catalog.WithoutJobQueueMark(s.Topic.Topic))
+	if err := s.readSubscription(ctx, sys, reconcile.Subscription, wire.JobQueueSubscription); err != nil {
+		return err
+	}
+	s.Values[ResultRetention] = s.Values[resultLookup]
+	delete(s.Values, resultLookup)
 	return nil
 }
 
@@ -203,7 +222,9 @@ func Defaults(ctx context.Context, item reconcile.Item, o dryrun.Options) (Value
 	if strings.HasSuffix(item.Name, ".fifo") {
 		name += ".fifo"
 	}
-	item.Name = name
+	if item.Kind != reconcile.JobQueue { // its values have the names of its other topics
+		item.Name = name
+	}
 	sys := dryrun.System(overlaymeta.New(dryrun.NoRecords()), o)
 	if err := reconcile.CreateWithDefaults(ctx, dryrun.API(sys), item); err != nil {
 		return nil, err

@@ -27,6 +27,13 @@ func Write(ctx context.Context, sys *system.System, item reconcile.Item, s State
 		return writeTopic(ctx, sys, s.Topic, v)
 	case reconcile.Subscription:
 		return writeSubscription(ctx, sys, s.Topic.Name, item.Part, v, nil)
+	case reconcile.JobQueue:
+		workers := maps.Clone(v)
+		workers[resultLookup] = v[ResultRetention]
+		if err := writeSubscription(ctx, sys, s.Topic.Name, wire.JobQueueSubscription, workers, nil); err != nil {
+			return err
+		}
+		return writeTopic(ctx, sys, s.Topic, v)
 	case reconcile.Queue:
 		if s.Exists {
 			if err := writeQueue(ctx, sys, s.Topic.Name, v); err != nil {

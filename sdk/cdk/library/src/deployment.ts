@@ -33,7 +33,7 @@ export interface IDeployment extends IConstruct {
   grantRoutes(grantee: IGrantable, ...routes: string[]): Grant;
 
   /**
-   * Lets a removal or rollback delete the topics and subscriptions that a stack has created, with their messages.
+   * Lets a removal or rollback delete the topics, subscriptions and job queues that a stack has created, with their messages.
    *
    * By default they stay, and only the triggers go. A topic stays in any case while something else uses it.
    */

@@ -1,4 +1,6 @@
 import { IEventSource, IFunction } from 'aws-cdk-lib/aws-lambda';
+import { IJobQueue } from './job-queue';
+import { Source } from './private/declarations';
 import { addTrigger } from './private/triggers';
 import { SubscriptionOptions, TriggerOptions } from './settings.generated';
 import { Subscription } from './subscription';
@@ -7,10 +9,10 @@ import { ITopic } from './topic';
 /** The options of an event source. */
 export interface SpillwayEventSourceOptions extends TriggerOptions {
   /**
-   * Gives the function `Subscription.grantSettle`. A synchronous handler needs it to choose a delay or a dead letter, or to upload
-   * a result.
+   * Gives the function `Subscription.grantSettle`. A synchronous handler needs it to choose a delay or a dead letter, to upload
+   * a result, or to report progress.
    *
-   * @default - true in the mode `ASYNC`, and otherwise false
+   * @default - true in the mode `ASYNC` and for a job queue, and otherwise false
    */
   readonly grantSettle?: boolean;
 }
@@ -26,7 +28,12 @@ export interface SpillwayEventSourceProps extends SpillwayEventSourceOptions, Su
 export class SpillwayEventSource implements IEventSource {
   /** Invokes a function with the messages of a subscription that the app declares separately. */
   public static fromSubscription(subscription: Subscription, options: SpillwayEventSourceOptions = {}): IEventSource {
-    return new SubscriptionEventSource(subscription, options);
+    return new DeclaredEventSource(subscription, options);
+  }
+
+  /** Invokes a function with the jobs of a job queue. */
+  public static fromJobQueue(queue: IJobQueue, options: SpillwayEventSourceOptions = {}): IEventSource {
+    return new DeclaredEventSource(queue, options);
   }
 
   /** Also declares the subscription, in the function's stack. */
@@ -42,13 +49,13 @@ export class SpillwayEventSource implements IEventSource {
   }
 }
 
-class SubscriptionEventSource implements IEventSource {
+class DeclaredEventSource implements IEventSource {
   constructor(
-    private readonly subscription: Subscription,
+    private readonly source: Source,
     private readonly options: SpillwayEventSourceOptions,
   ) {}
 
   public bind(target: IFunction): void {
-    addTrigger(this.subscription, target, this.options);
+    addTrigger(this.source, target, this.options);
   }
 }

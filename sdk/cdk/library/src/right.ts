@@ -7,7 +7,7 @@
 export enum Right {
   /** Send messages, also with a delay or as an upload. */
   SEND = 'send',
-  /** Send messages, and edit, replace and cancel anyone's delayed messages. */
+  /** Send messages, and edit, replace and cancel anyone's delayed messages. In a job queue, also look up, cancel and retry jobs. */
   PRODUCE = 'produce',
   /** Read messages, and claim and settle those of every subscription. */
   CONSUME = 'consume',

@@ -269,6 +269,214 @@ export enum Ordering {
   KEY = 'key',
 }
 
+/** The settings of a job queue. */
+export interface JobQueueOptions {
+  /**
+   * Drop messages this long after they became visible, even unread ones; at least 60s; 0 = no limit.
+   *
+   * @default - not declared
+   */
+  readonly retentionAge?: Duration;
+  /**
+   * Drop the oldest messages beyond this size, even unread ones; 0 = no limit.
+   *
+   * @default - not declared
+   */
+  readonly retentionBytes?: Size;
+  /**
+   * Drop messages that every subscription and reader group has finished, this long after they became visible; 0 = no limit.
+   *
+   * @default - 1h
+   */
+  readonly retentionConsumed?: Duration;
+  /**
+   * Refuse sends while the unfinished messages have this size; 0 = no limit.
+   *
+   * @default - not declared
+   */
+  readonly maxBacklogBytes?: Size;
+  /**
+   * Maximum size of a body that is sent through the server.
+   *
+   * @default - 1MiB
+   */
+  readonly maxMessageBytes?: Size;
+  /**
+   * Rule that derives a key for messages without one: $.path into a JSON body, or header:name.
+   *
+   * @default - not declared
+   */
+  readonly partitionKey?: string;
+  /**
+   * Mode for per-message delays while `defaultDelay` is 0: allowed or ignored.
+   *
+   * @default - allowed
+   */
+  readonly delays?: Delays;
+  /**
+   * Delay for messages that have none; if above 0, per-message delays are always allowed.
+   *
+   * @default - not declared
+   */
+  readonly defaultDelay?: Duration;
+  /**
+   * Longest delay a message may have.
+   *
+   * @default - 366d
+   */
+  readonly maxDelay?: Duration;
+  /**
+   * Default time to live; 0 = never expire.
+   *
+   * @default - 0
+   */
+  readonly defaultTtl?: Duration;
+  /**
+   * Store only the first message with each dedup ID within this time; 0 = off.
+   *
+   * @default - 1d
+   */
+  readonly dedupWindow?: Duration;
+  /**
+   * Compaction mode: latest_per_key keeps only the newest message of each key; none keeps all.
+   *
+   * @default - none
+   */
+  readonly compaction?: Compaction;
+  /**
+   * With latest_per_key: how long a tombstone (an empty message, which deletes its key) stays readable.
+   *
+   * @default - 24h
+   */
+  readonly tombstoneGrace?: Duration;
+  /**
+   * With latest_per_key: also drop older messages that a subscription has not finished.
+   *
+   * @default - false
+   */
+  readonly compactUnread?: boolean;
+  /**
+   * Also write the topic's history as files in this format: parquet or none.
+   *
+   * @default - none
+   */
+  readonly files?: FileFormat;
+  /**
+   * Minimum number of open segments; a new topic starts with this many.
+   *
+   * @default - 1
+   */
+  readonly minSegments?: number;
+  /**
+   * Maximum number of open segments; 0 = default (256).
+   *
+   * @default - not declared
+   */
+  readonly maxSegments?: number;
+  /**
+   * Messages per second that one segment should carry; 0 = server default.
+   *
+   * @default - not declared
+   */
+  readonly targetMessages?: number;
+  /**
+   * Bytes per second that one segment should carry; 0 = server default.
+   *
+   * @default - not declared
+   */
+  readonly targetBytes?: Size;
+  /**
+   * Custom attribute (label).
+   *
+   * @default - not declared
+   */
+  readonly attributes?: { [name: string]: string };
+  /**
+   * How long claimed messages are hidden from other consumers.
+   *
+   * @default - 30s
+   */
+  readonly visibilityTimeout?: Duration;
+  /**
+   * Number of deliveries after which a job has failed.
+   *
+   * @default - 5
+   */
+  readonly maxDeliveries?: number;
+  /**
+   * Retry delays after the first, second, … failed delivery.
+   *
+   * @default - 1s,5s,30s,1m
+   */
+  readonly backoff?: Duration[];
+  /**
+   * Shorten each retry delay by a random fraction up to this one, from 0 to 1.
+   *
+   * @default - not declared
+   */
+  readonly backoffJitter?: number;
+  /**
+   * How long a result can be looked up by its job's ID, from 1m to 30d.
+   *
+   * @default - 7d
+   */
+  readonly resultLookup?: Duration;
+  /**
+   * Maximum number of messages claimed at once, per segment.
+   *
+   * @default - 20000
+   */
+  readonly maxInFlight?: number;
+  /**
+   * Maximum number of messages of one key claimed at once; 0 = no limit.
+   *
+   * @default - not declared
+   */
+  readonly maxInFlightPerKey?: number;
+  /**
+   * Maximum rate of deliveries to all consumers together: 100/s, 5/10s, 1000/hour, or off.
+   *
+   * @default - not declared
+   */
+  readonly rateLimit?: string;
+  /**
+   * With `rateLimit`, how many unused deliveries can be made at once.
+   *
+   * @default - one second's worth
+   */
+  readonly rateBurst?: number;
+  /**
+   * Maximum rate of deliveries of each key, or off.
+   *
+   * @default - not declared
+   */
+  readonly rateLimitPerKey?: string;
+  /**
+   * With `rateLimitPerKey`, how many unused deliveries can be made at once.
+   *
+   * @default - one second's worth
+   */
+  readonly rateBurstPerKey?: number;
+  /**
+   * Keep a key with a large backlog from delaying other keys.
+   *
+   * @default - true
+   */
+  readonly fair?: boolean;
+  /**
+   * How long a message may take from becoming due until it is finished, before the status reports an error.
+   *
+   * @default - 1d
+   */
+  readonly maxLatency?: Duration;
+  /**
+   * Delivery order: none, or key for in-order delivery within each key.
+   *
+   * @default - none
+   */
+  readonly ordering?: Ordering;
+}
+
 /** The settings of a trigger. */
 export interface TriggerOptions {
   /**

@@ -3,10 +3,15 @@ import { CfnResource, Stack, Token, TokenComparison } from 'aws-cdk-lib';
 import { CfnPermission, IFunction } from 'aws-cdk-lib/aws-lambda';
 import { Dependable, IConstruct } from 'constructs';
 import type { IDeployment } from '../deployment';
+import type { IJobQueue } from '../job-queue';
 import type { Subscription } from '../subscription';
 import type { ITopic } from '../topic';
 import { fail } from './errors';
 import { Entry } from './settings';
+import { JOB_QUEUE_NAMES } from './tables.generated';
+
+/** What can have a trigger. */
+export type Source = Subscription | IJobQueue;
 
 /** A minute more than the provider may run. If it cannot be started, CloudFormation would otherwise wait for an hour. */
 const SERVICE_TIMEOUT = '960';
@@ -23,7 +28,7 @@ export function identityOf(deployment: IDeployment): string {
   return (stackName === undefined ? deployment.node.addr : createHash('sha256').update(stackName).digest('hex')).slice(0, 10);
 }
 
-/** The resource that has the entry of a topic or subscription. An existing topic has none. */
+/** The resource that has the entry of a topic, subscription or job queue. An existing one has none. */
 const declaredIn = new WeakMap<IConstruct, Declarations>();
 
 /** For a stack's declarations and for a deployment, the construct that declares each topic, subscription and trigger. */
@@ -41,8 +46,9 @@ export class Declarations extends CfnResource {
     return (stack.node.tryFindChild(id) as Declarations | undefined) ?? new Declarations(stack, id, deployment);
   }
 
-  /** Has the form of the section `topics` of a server's configuration file. */
-  private readonly topics: Entry = Object.create(null);
+  /** Has the form of a server's configuration file. */
+  private readonly document: Entry = {};
+  private readonly topics = section(this.document, 'topics');
 
   private constructor(
     stack: Stack,
@@ -54,7 +60,7 @@ export class Declarations extends CfnResource {
       properties: { ServiceToken: deployment.providerArn, ServiceTimeout: SERVICE_TIMEOUT },
     });
     // The property is text, because CloudFormation turns the numbers of a mapping into strings. It is rendered at synthesis.
-    this.addPropertyOverride('Declarations', stack.toJsonString({ topics: this.topics }));
+    this.addPropertyOverride('Declarations', stack.toJsonString(this.document));
     this.node.addDependency(...(deployment.resources?.ready ?? []));
     // Another table needs the declarations too. If another stack imported its name, CloudFormation would refuse to change it.
     if (deployment.resources && stack === Stack.of(deployment)) {
@@ -73,6 +79,16 @@ export class Declarations extends CfnResource {
     this.adopt(topic);
   }
 
+  public addJobQueue(queue: IJobQueue, settings: Entry): void {
+    this.claim(queue, queue.deployment, `the topic ${queue.queueName}`, 'share that construct');
+    this.claim(queue, queue.deployment, `the subscription ${pathOf(queue)}`, 'a job queue has a subscription of that name');
+    const entry = Object.assign(this.entryOf(queue), settings);
+    delete entry.existing;
+    for (const declared of [queue, queue.topic, queue.resultTopic, queue.deadLetterTopic]) {
+      this.adopt(declared);
+    }
+  }
+
   public addSubscription(subscription: Subscription, settings: Entry): void {
     const advice = 'choose another name, or trigger a function from the first with SpillwayEventSource.fromSubscription';
     this.claim(subscription, subscription.topic.deployment, `the subscription ${pathOf(subscription)}`, advice);
@@ -80,11 +96,11 @@ export class Declarations extends CfnResource {
     this.adopt(subscription);
   }
 
-  public addTrigger(subscription: Subscription, target: IFunction, settings: Entry): void {
+  public addTrigger(source: Source, target: IFunction, settings: Entry): void {
     const advice = 'a subscription has at most one trigger, so give each function its own subscription';
-    this.claim(target, subscription.topic.deployment, `the trigger of ${pathOf(subscription)}`, advice);
-    this.entryOf(subscription).trigger = { function: target.functionArn, ...settings };
-    this.follow(subscription);
+    this.claim(target, source.topic.deployment, `the trigger of ${pathOf(source)}`, advice);
+    this.entryOf(source).trigger = { function: target.functionArn, ...settings };
+    this.follow(source);
   }
 
   /** Lets the deployment use a function. The permission is in the function's policy, so the deployment's stack does not change. */
@@ -105,7 +121,11 @@ export class Declarations extends CfnResource {
     return topic.topicName;
   }
 
-  private entryOf({ topic, subscriptionName }: Subscription): Entry {
+  private entryOf(source: Source): Entry {
+    if (isJobQueue(source)) {
+      return (section(this.document, 'job-queues')[source.queueName] ??= { existing: true }) as Entry;
+    }
+    const { topic, subscriptionName } = source;
     this.follow(topic);
     this.topics[topic.topicName] ??= { existing: true };
     return section(section(section(this.topics, topic.topicName), 'subscriptions'), subscriptionName);
@@ -137,8 +157,12 @@ export class Declarations extends CfnResource {
   }
 }
 
-export function pathOf(subscription: Subscription): string {
-  return `${subscription.topic.topicName}/${subscription.subscriptionName}`;
+export function isJobQueue(source: Source): source is IJobQueue {
+  return 'queueName' in source;
+}
+
+export function pathOf(source: Source): string {
+  return `${source.topic.topicName}/${isJobQueue(source) ? JOB_QUEUE_NAMES.subscription : source.subscriptionName}`;
 }
 
 /** Reports whether two values are known at synthesis, and are not equal. */

@@ -42,7 +42,12 @@ export function grantRight(deployment: IDeployment, grantable: IGrantable, right
 }
 
 export function grantSettle(deployment: IDeployment, grantable: IGrantable, topic: string, subscription: string): Grant {
-  return granteeOf(deployment, grantable).allow(expand(SETTLE_ROUTES, topic, subscription), 'narrow', `settling ${topic}/${subscription}`);
+  return grantExact(deployment, grantable, expand(SETTLE_ROUTES, topic, subscription), `settling ${topic}/${subscription}`);
+}
+
+/** Allows routes that IAM cannot mistake for others, so that any principal may get them. `what` describes them in an error. */
+export function grantExact(deployment: IDeployment, grantable: IGrantable, routes: string[], what: string): Grant {
+  return granteeOf(deployment, grantable).allow(routes, 'narrow', what);
 }
 
 export function grantRoutes(deployment: IDeployment, grantable: IGrantable, routes: string[]): Grant {

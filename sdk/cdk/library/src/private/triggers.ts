@@ -2,8 +2,7 @@ import { Annotations, Duration, Stack, Token } from 'aws-cdk-lib';
 import { CfnFunction, IFunction } from 'aws-cdk-lib/aws-lambda';
 import type { SpillwayEventSourceOptions } from '../event-source';
 import { TriggerMode, TriggerOptions } from '../settings.generated';
-import type { Subscription } from '../subscription';
-import { Declarations, differ, pathOf } from './declarations';
+import { Declarations, differ, isJobQueue, pathOf, Source } from './declarations';
 import { fail } from './errors';
 import { definitionOf, ENDPOINT_VARIABLE } from './functions';
 import { renderSettings } from './settings';
@@ -13,10 +12,10 @@ import { LIMITS, TRIGGER_SETTINGS } from './tables.generated';
 const LAMBDA_DEFAULT_TIMEOUT = 3;
 
 /** Declares the trigger, and gives the deployment and the function the rights that it needs. */
-export function addTrigger(subscription: Subscription, target: IFunction, options: SpillwayEventSourceOptions): void {
-  const { deployment } = subscription.topic;
+export function addTrigger(source: Source, target: IFunction, options: SpillwayEventSourceOptions): void {
+  const { deployment } = source.topic;
   const declarations = Declarations.of(target, deployment);
-  const describe = (text: string): string => `trigger of ${pathOf(subscription)}: ${text}`;
+  const describe = (text: string): string => `trigger of ${pathOf(source)}: ${text}`;
   const problem = targetProblem(target, Stack.of(deployment)) ?? modeProblem(options) ?? rangeProblem(options);
   if (problem) {
     fail(target, describe(problem));
@@ -34,7 +33,7 @@ export function addTrigger(subscription: Subscription, target: IFunction, option
       declarations.permit(target, 'GetFunctionConfiguration');
     }
   }
-  declarations.addTrigger(subscription, target, renderSettings(TRIGGER_SETTINGS, { ...options, timeout }));
+  declarations.addTrigger(source, target, renderSettings(TRIGGER_SETTINGS, { ...options, timeout }));
   declarations.permit(target, 'InvokeFunction');
 
   const warn = (id: string, text: string): void => Annotations.of(target).addWarningV2(`spillway:${id}`, describe(text));
@@ -48,13 +47,14 @@ export function addTrigger(subscription: Subscription, target: IFunction, option
     warn('functionConcurrency', concurrencyWarning(isAsync, concurrency, reserved));
   }
 
-  if (options.grantSettle ?? isAsync) {
+  if (options.grantSettle ?? (isAsync || isJobQueue(source))) {
     if (deployment.resources?.usesTokens) {
       warn('settleByHand', `callers are authorized by tokens, so give the function ${ENDPOINT_VARIABLE} and a token yourself`);
     } else if (!definition) {
-      warn('settleByHand', `the function is imported, so give it ${ENDPOINT_VARIABLE} yourself, and its role Subscription.grantSettle`);
+      const construct = isJobQueue(source) ? 'JobQueue' : 'Subscription';
+      warn('settleByHand', `the function is imported, so give it ${ENDPOINT_VARIABLE} yourself, and its role ${construct}.grantSettle`);
     } else {
-      subscription.grantSettle(definition);
+      source.grantSettle(definition);
     }
   }
 }
