@@ -4,7 +4,6 @@ package localstack
 
 import (
 	"bytes"
-	"encoding/base64"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -27,10 +26,10 @@ func TestMedia(t *testing.T) {
 
 	t.Run("the page shows results and failures", m.page)
 	t.Run("requests need a valid token", m.tokens)
-	t.Run("a ticket is for one customer and one purpose", m.tickets)
+	t.Run("uploads and jobs belong to their customer", m.tickets)
 	t.Run("uploads are validated", m.validation)
 	t.Run("formats", m.formats)
-	t.Run("a third job waits while another customer's runs", m.limitPerCustomer)
+	t.Run("further jobs wait while another customer's runs, and can be cancelled", m.limitPerCustomer)
 	t.Run("Python declares and grants the same as TypeScript", func(t *testing.T) { w.compareLanguages(t, release, m.project) })
 }
 
@@ -78,7 +77,7 @@ func (m *media) tokens(t *testing.T) {
 	for name, token := range map[string]string{
 		"no token": "", "not a token": "secret", "another's claims under one's own signature": own[0] + "." + other[1] + "." + own[2],
 	} {
-		for _, path := range []string{"/uploads", "/jobs", "/results"} {
+		for _, path := range []string{"/uploads", "/jobs", "/status", "/cancel"} {
 			if a := (customer{m, token}).post(t, path, describe([]byte("x"))); a.status != http.StatusUnauthorized {
 				t.Errorf("%s with %s: %v", path, name, a)
 			}
@@ -90,18 +89,19 @@ func (m *media) tickets(t *testing.T) {
 	owner, other := m.signIn(t, "tickets-a"), m.signIn(t, "tickets-b")
 	upload := owner.upload(t, crescendo(sampleRate, 2))
 	other.wantStatus(t, http.StatusForbidden, "/jobs", upload)
-	owner.wantStatus(t, http.StatusForbidden, "/results", upload)
-	job, repeated := owner.submit(t, upload), owner.submit(t, upload)
-	if got := owner.await(t, job); got.State != "succeeded" {
+	submitted, repeated := owner.submit(t, upload), owner.submit(t, upload)
+	other.wantStatus(t, http.StatusNotFound, "/cancel", submitted)
+	if got := owner.await(t, submitted); got.State != "succeeded" {
 		t.Errorf("the job ends as %+v", got)
 	}
-	if job.id(t) != repeated.id(t) {
-		t.Errorf("a repeated request made the job %s beside %s", repeated.id(t), job.id(t))
+	if submitted != repeated {
+		t.Errorf("a repeated request made the job %s beside %s", repeated.ID, submitted.ID)
 	}
-	other.wantStatus(t, http.StatusForbidden, "/results", job)
-	owner.wantStatus(t, http.StatusForbidden, "/jobs", job)
-	owner.wantStatus(t, http.StatusForbidden, "/results", ticket{job.id(t)})
-	owner.wantStatus(t, http.StatusForbidden, "/results", object{})
+	other.wantStatus(t, http.StatusNotFound, "/status", submitted)
+	owner.wantStatus(t, http.StatusForbidden, "/jobs", ticket{submitted.ID})
+	for _, unknown := range []any{object{}, mediaJob{".."}, mediaJob{"none"}, mediaJob{"0000000000000000-0"}} {
+		owner.wantStatus(t, http.StatusNotFound, "/status", unknown)
+	}
 }
 
 func (m *media) validation(t *testing.T) {
@@ -153,19 +153,28 @@ func (m *media) limitPerCustomer(t *testing.T) {
 	first, second, third, others := busy.upload(t, file), busy.upload(t, file), busy.upload(t, file), other.upload(t, file)
 	held, release := m.relay.holdAcks(2)
 	defer release()
-	jobs := []ticket{busy.submit(t, first), busy.submit(t, second)}
+	jobs := []mediaJob{busy.submit(t, first), busy.submit(t, second)}
 	eventually(t, "two jobs are running", held)
 	jobs = append(jobs, busy.submit(t, third))
+	cancelled := busy.submit(t, busy.upload(t, file))
+	busy.wantStatus(t, http.StatusOK, "/cancel", cancelled)
 
 	if got := other.await(t, other.submit(t, others)); got.State != "succeeded" {
 		t.Errorf("the other customer's job ends as %+v", got)
 	}
-	subscription, err := m.admin.GetSubscription(t.Context(), "recordings", "analyze")
+	subscription, err := m.admin.GetSubscription(t.Context(), "recordings", "workers")
 	done[any](t)(nil, err)
-	if got := busy.result(t, jobs[2]); got.State != "pending" || subscription.Status.InFlight != 2 {
-		t.Errorf("the third job is %s, and %d jobs are running; want pending and 2", got.State, subscription.Status.InFlight)
+	if got := busy.result(t, jobs[2]); got.Phase != "queued" || subscription.Status.InFlight != 2 {
+		t.Errorf("the third job is %+v, and %d jobs are running; want queued and 2", got, subscription.Status.InFlight)
 	}
+	eventually(t, "a running job shows its progress", func() bool {
+		got := busy.result(t, jobs[0])
+		return got.Phase == "running" && got.Progress != nil
+	})
 	release()
+	if got := busy.await(t, cancelled); got.State != "cancelled" {
+		t.Errorf("the cancelled job ends as %+v", got)
+	}
 	for _, job := range jobs {
 		if got := busy.await(t, job); got.State != "succeeded" {
 			t.Errorf("a job ends as %+v", got)
@@ -183,21 +192,14 @@ type ticket struct {
 	Ticket string `json:"ticket"`
 }
 
-// id returns the job's ID from a ticket, which is signed but not encrypted.
-func (k ticket) id(t *testing.T) string {
-	t.Helper()
-	var claims struct{ ID string }
-	payload, err := base64.RawURLEncoding.DecodeString(strings.Split(k.Ticket, ".")[1])
-	done[any](t)(nil, err)
-	if err := json.Unmarshal(payload, &claims); err != nil || claims.ID == "" {
-		t.Fatalf("the ticket has %s: %v", payload, err)
-	}
-	return claims.ID
+type mediaJob struct {
+	ID string `json:"id"`
 }
 
 type jobResult struct {
-	State  string
-	Report struct {
+	State, Phase string
+	Progress     *float64
+	Report       struct {
 		Seconds, Peak float64
 		Waveform      []float64
 		Error         string
@@ -239,19 +241,19 @@ func (c customer) upload(t *testing.T, file []byte) ticket {
 	return ticket{target.Ticket}
 }
 
-func (c customer) submit(t *testing.T, upload ticket) (job ticket) {
+func (c customer) submit(t *testing.T, upload ticket) (job mediaJob) {
 	t.Helper()
 	c.post(t, "/jobs", upload).into(t, &job)
 	return job
 }
 
-func (c customer) result(t *testing.T, job ticket) (result jobResult) {
+func (c customer) result(t *testing.T, job mediaJob) (result jobResult) {
 	t.Helper()
-	c.post(t, "/results", job).into(t, &result)
+	c.post(t, "/status", job).into(t, &result)
 	return result
 }
 
-func (c customer) await(t *testing.T, job ticket) (result jobResult) {
+func (c customer) await(t *testing.T, job mediaJob) (result jobResult) {
 	t.Helper()
 	eventually(t, "the job ends", func() bool {
 		result = c.result(t, job)

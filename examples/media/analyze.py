@@ -5,7 +5,7 @@ import wave
 from array import array
 from typing import BinaryIO
 
-from spillway import Client, LambdaHandler, Message, Result, SigV4
+from spillway import Client, LambdaHandler, Message, SigV4
 
 BARS = 200
 BLOCK_BYTES = 1 << 20
@@ -19,13 +19,16 @@ def block_peak(block: bytes, width: int) -> float:
     return max(max(samples), -min(samples)) / 32768
 
 
-def measure(stream: BinaryIO) -> dict[str, object]:
+def measure(stream: BinaryIO, job: Message) -> dict[str, object]:
     with wave.open(stream, "rb") as audio:
         channels, width, rate, frames = audio.getparams()[:4]
         if width not in (2, 3, 4) or not rate or not frames:
             raise wave.Error("it has no samples of 16, 24 or 32 bits")
         waveform = [0.0] * min(BARS, frames)
         for bar in range(len(waveform)):
+            if job.cancelled.is_set():
+                raise InterruptedError
+            job.progress(bar / len(waveform))
             while remaining := (bar + 1) * frames // len(waveform) - audio.tell():
                 count = min(remaining, BLOCK_BYTES // (channels * width))
                 if len(block := audio.readframes(count)) < count * channels * width:
@@ -34,16 +37,16 @@ def measure(stream: BinaryIO) -> dict[str, object]:
     return {"seconds": frames / rate, "peak": max(waveform), "waveform": waveform}
 
 
-def handle(message: Message) -> Result:
+def handle(job: Message) -> dict[str, object]:
     """A bad file is a result, because a retry would not help. Other failures are retried, and then dead-lettered."""
-    with message.open() as stream:
+    with job.open() as stream:
         try:
-            report = measure(stream)
+            report = measure(stream, job)
         except (wave.Error, EOFError, RuntimeError) as error:  # the last means a chunk that exceeds the file
             report = {"error": f"not a usable WAV file: {str(error) or 'it ends too early'}"}
         while stream.read(BLOCK_BYTES):  # the SDK verifies the checksum at the end of the stream
             pass
-    return Result(json=report)
+    return report
 
 
 handler = LambdaHandler(handle, client=Client(os.environ["SPILLWAY_ENDPOINT"], iam=SigV4()), download=False)

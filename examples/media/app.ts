@@ -8,7 +8,7 @@ import { Code, Function as Lambda, Runtime } from "aws-cdk-lib/aws-lambda";
 import { LogGroup } from "aws-cdk-lib/aws-logs";
 import { Secret } from "aws-cdk-lib/aws-secretsmanager";
 import { AwsSolutionsChecks } from "cdk-nag";
-import { SpillwayEventSource, Topic, TriggerMode } from "spillway-cdk";
+import { JobQueue, SpillwayEventSource, Topic, TriggerMode } from "spillway-cdk";
 import { Spillway } from "spillway-cdk-deployment";
 
 const app = new App();
@@ -19,20 +19,14 @@ const logGroup = new LogGroup(stack, "Logs");
 // The queue. The page uploads straight to its bucket, so the bucket must allow the page's origin.
 const encryptionKey = new Key(stack, "Key", { enableKeyRotation: true });
 const deployment = new Spillway(stack, "Spillway", { encryptionKey, corsOrigins: [api.apiEndpoint], arch: app.node.tryGetContext("arch") });
-const day = Duration.days(1);
-const recordings = new Topic(stack, "Recordings", { deployment, name: "recordings", retentionAge: Duration.days(4), dedupWindow: day });
-const reports = new Topic(stack, "Reports", { deployment, name: "reports", retentionAge: day });
-const failed = new Topic(stack, "Failed", { deployment, name: "recordings.failed", retentionAge: Duration.days(14) });
-const jobs = recordings.addSubscription("analyze", {
-  maxInFlightPerKey: 2, // the key is the customer
-  resultTopic: reports, resultLookup: day, maxDeliveries: 3, deadLetterTopic: failed,
-});
+const recordings = new JobQueue(stack, "Recordings", { deployment, name: "recordings", maxInFlightPerKey: 2 }); // the key is the customer
+export const failed = new Topic(stack, "Failed", { deployment, name: "recordings.dead", retentionAge: Duration.days(14) });
 
 const analyze = new Lambda(stack, "Analyze", {
   runtime: Runtime.PYTHON_3_15, code: Code.fromAsset("dist/analyze"), handler: "analyze.handler", // package.json installs wheels for this runtime
   memorySize: 1769, timeout: Duration.minutes(10), logGroup, // this much memory comes with a whole CPU
 });
-analyze.addEventSource(SpillwayEventSource.fromSubscription(jobs, { mode: TriggerMode.ASYNC, jobTimeout: Duration.minutes(11) }));
+analyze.addEventSource(SpillwayEventSource.fromJobQueue(recordings, { mode: TriggerMode.ASYNC, jobTimeout: Duration.minutes(11) }));
 
 // Each user is a customer. Only an administrator can add one.
 const passwordPolicy = { minLength: 12, requireLowercase: true, requireUppercase: true, requireDigits: true, requireSymbols: true };
@@ -48,12 +42,11 @@ const backend = new Lambda(stack, "Backend", {
   environment: { TICKET_SECRET_ARN: ticketSecret.secretArn, SIGN_IN_URL: signInUrl, CLIENT_ID: client.userPoolClientId },
 });
 ticketSecret.grantRead(backend);
-recordings.grantSend(backend); // this also sets SPILLWAY_ENDPOINT
-jobs.grantResultLookup(backend);
+recordings.grantSubmit(backend); // this also sets SPILLWAY_ENDPOINT
 
 const integration = new HttpLambdaIntegration("Backend", backend);
 const authorizer = new HttpUserPoolAuthorizer("Users", users, { userPoolClients: [client] });
-for (const path of ["/uploads", "/jobs", "/results"]) api.addRoutes({ path, methods: [HttpMethod.POST], integration, authorizer });
+for (const path of ["/uploads", "/jobs", "/status", "/cancel"]) api.addRoutes({ path, methods: [HttpMethod.POST], integration, authorizer });
 const publicRoutes = ["/", "/page.js", "/config"].flatMap((path) => api.addRoutes({ path, methods: [HttpMethod.GET], integration }));
 const accessLogSettings = { destination: new LogGroupLogDestination(logGroup) };
 const stage = new HttpStage(stack, "Stage", { httpApi: api, autoDeploy: true, accessLogSettings });
@@ -64,7 +57,7 @@ Validations.of(app).addPlugins(new AwsSolutionsChecks(app));
 for (const [resources, rule, reason] of [
   [publicRoutes, "APIG4", "The sign-in page is public, and holds no customer's data."],
   [[analyze, backend], "IAM4", "AWSLambdaBasicExecutionRole only allows writing logs."],
-  [[ticketSecret], "SMG4", "Only the backend reads the secret, and replacing it invalidates the tickets of running jobs."],
+  [[ticketSecret], "SMG4", "Only the backend reads the secret, and replacing it invalidates the tickets of running uploads."],
   [[users], "COG2", "The page has no form for a second factor."],
   [[users], "COG8", "Threat protection needs Cognito's Plus plan, which has no free tier."],
 ] as const) {

@@ -27,13 +27,18 @@ async function signIn(): Promise<void> {
 }
 
 async function analyze(file: File, row: Element): Promise<string> {
+  const [bar, cancel] = [row.querySelector("progress")!, row.querySelector("button")!];
   const upload = await post("uploads", await digest(file));
-  await put(upload, file, row.querySelector("progress")!);
+  await put(upload, file, bar);
   const job = await post("jobs", { ticket: upload.ticket });
-  row.querySelector("output")!.value = "Waiting for the result";
+  cancel.addEventListener("click", () => post("cancel", job).catch((error: Error) => alert(error.message)));
   for (; ; await sleep(2)) {
-    const { state, report } = await post("results", job);
+    const { state, phase, progress = 0, report } = await post("status", job);
+    cancel.hidden = state !== "pending";
+    bar.value = report ? 1 : progress;
+    row.querySelector("output")!.value = phase === "running" ? "Measuring" : "Waiting";
     if (state === "pending") continue;
+    if (state === "cancelled") return "Cancelled";
     if (!report || report.error) throw new Error(report?.error ?? "the file could not be processed");
     const bars = report.waveform.map((level: number, x: number) => `M${x + 0.5} ${-level}V${level}`);
     row.querySelector("path")!.setAttribute("d", bars.join(""));

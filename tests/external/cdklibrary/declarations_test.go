@@ -74,6 +74,8 @@ topics:
       encode:
         ordering: key
         trigger: {function: *function, mode: async, job-timeout: 2h}
+job-queues:
+  videos: {max-in-flight-per-key: 2, fair: false, result-lookup: 1d, dedup-window: 1h, backoff: "", trigger: {function: *function}}
 `
 	var library string
 	runScript(t, "print-every-setting.js", nil, &library)
@@ -98,10 +100,13 @@ func configsAfter(t *testing.T, declarations string) string {
 		check(err)
 		configs[name] = topic.Config
 	}
-	for _, name := range []string{"billing", "encode"} {
-		subscription, err := c.GetSubscription(t.Context(), "orders", name)
+	videos, err := c.GetTopic(t.Context(), "videos")
+	check(err)
+	configs["videos"] = videos.Config.DedupWindow // its attributes have a random ID
+	for name, topic := range map[string]string{"billing": "orders", "encode": "orders", "workers": "videos"} {
+		subscription, err := c.GetSubscription(t.Context(), topic, name)
 		check(err)
-		trigger, err := c.GetTrigger(t.Context(), "orders", name)
+		trigger, err := c.GetTrigger(t.Context(), topic, name)
 		check(err)
 		configs[name], configs[name+" trigger"] = subscription.Config, trigger.TriggerConfig
 	}

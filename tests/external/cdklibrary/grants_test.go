@@ -29,6 +29,7 @@ type grantCase struct {
 }
 
 // call gives a right on names. The pseudo-rights "settle" and "routes" take a topic and a subscription, and routes.
+// "submitAndWork" takes job queues.
 type call struct {
 	Right string
 	Names []string
@@ -64,6 +65,9 @@ func grantCases() (cases []grantCase) {
 	for _, grantee := range []string{"role", "importedRole", "immutableRole", "importedUser", "importedGroup", "roleInAnotherRegion"} {
 		add(grantee, several...)
 		add(grantee, call{"send", []string{"orders"}})
+	}
+	for _, grantee := range []string{"role", "roleInAnotherRegion"} {
+		add(grantee, call{"submitAndWork", []string{"videos", "audio", "images"}})
 	}
 	// These sizes cross the limit of a record, and that of the inline policy, at each length of a name.
 	for length := 96; length <= 200; length += 8 {
@@ -131,6 +135,9 @@ func synthesizeInGo(t *testing.T, cases []grantCase) []outcome {
 			switch g.Right {
 			case "settle":
 				d.GrantSettle(grantee, g.Names[0], g.Names[1])
+			case "submitAndWork":
+				d.GrantSubmit(grantee, g.Names...)
+				d.GrantWork(grantee, g.Names...)
 			case "routes":
 				d.GrantRoutes(grantee, g.Names...)
 			default:

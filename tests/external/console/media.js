@@ -32,7 +32,7 @@ try {
   for (const index of files.keys()) {
     const row = page.locator("section").nth(index);
     rows.push({
-      text: await row.locator("output", { hasNotText: /^(Uploading|Waiting)/ }).textContent(),
+      text: await row.locator("output", { hasNotText: /^(Uploading|Waiting|Measuring)/ }).textContent(),
       progress: await row.locator("progress").evaluate(({ value }) => value),
       waveform: await row.locator("path").getAttribute("d"),
     });

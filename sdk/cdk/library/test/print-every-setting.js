@@ -2,7 +2,7 @@
 const assert = require('node:assert/strict');
 const { Duration, Size } = require('aws-cdk-lib');
 const lambda = require('aws-cdk-lib/aws-lambda');
-const { Compaction, Delays, FileFormat, Ordering, SpillwayEventSource, Topic, TriggerMode } = require('..');
+const { Compaction, Delays, FileFormat, JobQueue, Ordering, SpillwayEventSource, Topic, TriggerMode } = require('..');
 const { SUBSCRIPTION_SETTINGS, TOPIC_SETTINGS, TRIGGER_SETTINGS } = require('../lib/private/tables.generated');
 const { declarationsOf, newService } = require('./support');
 
@@ -64,6 +64,9 @@ subscribe('billing', {
   maxHops: 4,
 });
 subscribe('encode', { ordering: Ordering.KEY, mode: TriggerMode.ASYNC, jobTimeout: Duration.hours(2) });
+
+const videos = { maxInFlightPerKey: 2, fair: false, resultLookup: Duration.days(1), dedupWindow: Duration.hours(1), backoff: [] };
+fn.addEventSource(SpillwayEventSource.fromJobQueue(new JobQueue(stack, 'Videos', { deployment, name: 'videos', ...videos })));
 
 assert.deepEqual([...unused], [], 'add these settings here and to TestEverySettingTakesEffect');
 console.log(JSON.stringify(declarationsOf(stack).Properties.Declarations));

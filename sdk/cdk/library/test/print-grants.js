@@ -2,7 +2,7 @@
 const { readFileSync } = require('node:fs');
 const { Stack } = require('aws-cdk-lib');
 const { Group, Role, User } = require('aws-cdk-lib/aws-iam');
-const { Deployment, Subscription, Topic } = require('..');
+const { Deployment, JobQueue, Subscription, Topic } = require('..');
 const { newApp, newRole } = require('./support');
 
 const grantees = {
@@ -20,6 +20,10 @@ function grant(deployment, grantee, { Right: right, Names: names }) {
   if (right === 'settle') {
     const topic = Topic.fromName(deployment, 'Topic', deployment, names[0]);
     new Subscription(topic, 'Subscription', { topic, name: names[1] }).grantSettle(grantee);
+  } else if (right === 'submitAndWork') {
+    const queues = names.map((name) => JobQueue.fromName(deployment, name, deployment, name));
+    queues.forEach((queue) => queue.grantSubmit(grantee));
+    queues.forEach((queue) => queue.grantWork(grantee));
   } else if (right === 'routes') {
     deployment.grantRoutes(grantee, ...names);
   } else {

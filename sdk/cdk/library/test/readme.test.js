@@ -8,10 +8,12 @@ const { declarationsOf, endpointOf, newApp, newFunction, newRole } = require('./
 test("the README's TypeScript compiles, and passes the CDK's validation of templates", () => {
   const stack = new Stack(newApp({ builtinCloudFormationValidation: true }), 'Shop');
   const [bill, checkout, encode] = ['Bill', 'Checkout', 'Encode'].map((id) => ['aws_lambda.IFunction', newFunction(stack, id)]);
-  const given = { stack: ['Stack', stack], worker: ['aws_iam.IRole', newRole(stack, 'Worker')], bill, checkout, encode };
+  const worker = ['aws_iam.IRole', newRole(stack, 'Worker')];
+  const given = { stack: ['Stack', stack], worker, bill, checkout, encode };
   run(snippetsOf(join(__dirname, '..', 'README.md')).join(''), given);
 
   const { Properties, topics } = declarationsOf(stack);
-  assert.deepEqual(Object.keys(topics), ['orders', 'videos', 'videos.failed', 'videos.results']);
+  assert.deepEqual(Object.keys(topics), ['orders']);
+  assert.deepEqual(Object.keys(JSON.parse(Properties.Declarations)['job-queues']), ['videos']);
   assert.deepEqual([Properties.DeleteData, endpointOf(checkout[1])], [true, '<Queues-ApiUrl>']);
 });
