@@ -74,7 +74,7 @@ func grantCases() (cases []grantCase) {
 		a, b, c := strings.Repeat("a", length), strings.Repeat("b", length), strings.Repeat("c", length)
 		add("role", call{"send", []string{a, b}}, call{"produce", []string{a}}, call{"send", []string{c}})
 	}
-	for length := 30; length <= 50; length++ {
+	for length := 16; length <= 36; length++ {
 		add("user", call{"send", []string{strings.Repeat("a", length)}})
 	}
 	return cases
