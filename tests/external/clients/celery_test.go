@@ -42,7 +42,7 @@ func startCelery(t *testing.T, binary string) *celeryApp {
 	t.Helper()
 	c := &celeryApp{deployment: startDeployment(t, binary)}
 	const broker = "sqs://127.0.0.1:8080"
-	code := codeBlock(t, "docs/guides/moving.md", "python", broker)
+	code := codeBlock(t, "docs/guides/moving.md", "python", broker, "Celery(")
 	dir := t.TempDir()
 	write(t, dir+"/guide.py", strings.ReplaceAll(code, broker, "sqs://"+c.Addr))
 	run(t, "sqs", []string{"cp", "celery_tasks.py", dir})

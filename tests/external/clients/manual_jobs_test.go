@@ -29,7 +29,7 @@ func manualWebhook(t *testing.T, language string) (code string, run func(command
 	const secret = "whsec_MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="
 	server, address := spillwaytest.StartInTestMode(t, "videos/encode"), process.FreeAddress(t)
 	_, port, _ := net.SplitHostPort(address)
-	code = workerCode(t, "docs/guides/long-jobs.md", language)
+	code = codeBlock(t, "docs/guides/long-jobs.md", language, documentedAddress, "")
 	if language == "python" {
 		code += serveWSGI
 	}

@@ -16,7 +16,10 @@ import (
 
 // manualWorker describes a page of the manual that shows the same worker in Python and in TypeScript.
 type manualWorker struct {
-	page, topic, subscription string
+	// name is that of the program's file, and call distinguishes its code block from the page's others.
+	name, page, call string
+	topic            string
+	jobQueue         bool
 	// The worker prints want when it receives a message with this body.
 	body, want string
 	// priority replaces the worker's constructor with the one from the page's section on priorities.
@@ -25,21 +28,30 @@ type manualWorker struct {
 
 func manualWorkers() []manualWorker {
 	return []manualWorker{
-		{"README.md", "orders", "billing", "hello", "hello\n", false},
-		{"docs/guides/writing-a-worker.md", "jobs", "worker", `{"order": 17}`, "order 17\n", false},
-		{"docs/guides/writing-a-worker.md", "urgent", "worker", `{"order": 18}`, "order 18\n", true},
+		{"readme", "README.md", ".worker(", "texts", true, "to be", "counting 5 bytes\n", false},
+		{"texts", workerGuide, ".worker(", "texts", true, "to be", "counted 2 words\n", false},
+		{"orders", workerGuide, "Consumer(", "orders", false, "hello", "hello\n", false},
+		{"urgent", workerGuide, "Consumer(", "urgent", false, "hello", "hello\n", true},
 	}
 }
+
+const workerGuide = "docs/guides/writing-a-worker.md"
 
 // prepare starts a server with one message for the worker, and returns the page's code in the given language, with the
 // address of that server.
 func (w manualWorker) prepare(t *testing.T, language string) string {
 	t.Helper()
-	code, subscriptions := workerCode(t, w.page, language), []string{w.topic + "/" + w.subscription}
+	code := codeBlock(t, w.page, language, documentedAddress, w.call)
 	if w.priority {
-		code, subscriptions = w.withPriorities(t, code, language), append(subscriptions, "jobs/worker")
+		code = w.withPriorities(t, code, language)
 	}
-	server := spillwaytest.Start(t, subscriptions...)
+	server := spillwaytest.Start(t, "orders/billing", "urgent/billing")
+	if w.jobQueue {
+		config := client.JobQueueConfig{Subscription: client.SubscriptionConfig{MaxInFlightPerKey: new(2)}}
+		if _, err := server.Client.JobQueue(t.Context(), w.topic, config); err != nil {
+			t.Fatal(err)
+		}
+	}
 	if _, err := server.Client.Produce(t.Context(), w.topic, []client.Message{{Body: []byte(w.body)}}, client.Guard{}); err != nil {
 		t.Fatal(err)
 	}
@@ -64,21 +76,15 @@ func (w manualWorker) withPriorities(t *testing.T, code, language string) string
 
 const documentedAddress = "http://127.0.0.1:8080"
 
-// workerCode returns a page's first code block in the given language, which must use documentedAddress.
-func workerCode(t *testing.T, page, language string) string {
-	t.Helper()
-	return codeBlock(t, page, language, documentedAddress)
-}
-
-// codeBlock returns a page's first code block in the given language that contains the address that the test replaces.
-func codeBlock(t *testing.T, page, language, address string) string {
+// codeBlock returns a page's first code block in the given language that contains call, and the address that the test replaces.
+func codeBlock(t *testing.T, page, language, address, call string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("..", "..", "..", page))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, rest := range strings.Split(string(text), "\n```"+language+"\n")[1:] {
-		if code, _, _ := strings.Cut(rest, "```"); strings.Contains(code, strconv.Quote(address)) {
+		if code, _, _ := strings.Cut(rest, "```"); strings.Contains(code, strconv.Quote(address)) && strings.Contains(code, call) {
 			return code
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/process"
 )
 
-// The most that the README's workers may cost on the lean stack, in US dollars.
+// The most that the manual's consumers may cost on the lean stack, in US dollars.
 const maxPerMillion, maxIdleMonth = 0.10, 0.60
 
 const (
@@ -25,12 +25,12 @@ const (
 	modelTolerance = 0.05
 )
 
-// TestWorkerPrices meters the requests of the README's workers, and prices them with the unit prices of "spillway cost".
+// TestWorkerPrices meters the requests of the manual's consumers, and prices them with the unit prices of "spillway cost".
 func TestWorkerPrices(t *testing.T) {
 	t.Parallel()
 	binary := process.Build(t)
 	slow, fast := estimateLean(t, binary, 100), estimateLean(t, binary, 1000)
-	for language, build := range map[string]func(*testing.T) command{"python": readmePythonWorker, "typescript": readmeTypeScriptWorker} {
+	for language, build := range map[string]func(*testing.T) command{"python": manualPythonConsumer, "typescript": manualTypeScriptConsumer} {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
 			worker := build(t)
@@ -169,20 +169,20 @@ func (e *estimate) waitingPrice(r meteredRequest) float64 {
 	return r.slept.Seconds()*prices.Seconds + float64(r.extraChecks)*prices.Checks + float64(r.ackWrites)*prices.AckWrites
 }
 
-func readmePythonWorker(t *testing.T) command {
+func manualPythonConsumer(t *testing.T) command {
 	t.Helper()
-	return pythonCommand(t, "-c", "import sys\n"+readmeWorker(t, "python", "sys.argv[1]"))
+	return pythonCommand(t, "-c", "import sys\n"+manualConsumer(t, "python", "sys.argv[1]"))
 }
 
-func readmeTypeScriptWorker(t *testing.T) command {
+func manualTypeScriptConsumer(t *testing.T) command {
 	t.Helper()
-	source := filepath.Join(t.TempDir(), "readme.ts")
-	write(t, source, readmeWorker(t, "ts", "process.argv[2]!"))
-	return command{args: []string{"node", filepath.Join(buildTypeScript(t, source), "readme.js")}}
+	source := filepath.Join(t.TempDir(), "consumer.ts")
+	write(t, source, manualConsumer(t, "ts", "process.argv[2]!"))
+	return command{args: []string{"node", filepath.Join(buildTypeScript(t, source), "consumer.js")}}
 }
 
-// readmeWorker returns the README's code in the given language, with an expression in place of the server's address.
-func readmeWorker(t *testing.T, language, address string) string {
+// manualConsumer returns the manual's consumer in the given language, with an expression in place of the server's address.
+func manualConsumer(t *testing.T, language, address string) string {
 	t.Helper()
-	return strings.ReplaceAll(workerCode(t, "README.md", language), strconv.Quote(documentedAddress), address)
+	return strings.ReplaceAll(codeBlock(t, workerGuide, language, documentedAddress, "Consumer("), strconv.Quote(documentedAddress), address)
 }

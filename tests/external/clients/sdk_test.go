@@ -81,14 +81,14 @@ func TestTypeScriptSDK(t *testing.T) {
 		t.Error("the package requires OpenTelemetry")
 	}
 	for _, w := range manualWorkers() {
-		write(t, examples+"/"+w.topic+"-worker.ts", w.prepare(t, "ts"))
+		write(t, examples+"/"+w.name+"-worker.ts", w.prepare(t, "ts"))
 	}
 	webhook, runWebhook := manualWebhook(t, "ts")
 	write(t, examples+"/encoder.ts", webhook)
 	compile(t, examples)
 	runWebhook([]string{"node", examples + "/encoder.js"})
 	for _, w := range manualWorkers() {
-		runUntilOutput(t, []string{"node", examples + "/" + w.topic + "-worker.js"}, nil, w.want)
+		runUntilOutput(t, []string{"node", examples + "/" + w.name + "-worker.js"}, nil, w.want)
 	}
 	runExample(t, []string{"node", examples + "/orders.js"}, env)
 	nodeExample(t, examples, env)
