@@ -97,7 +97,11 @@ func (w *recordWriter) addSegments(ctx context.Context) error {
 func (w *recordWriter) addSubscriptions(ctx context.Context) error {
 	for _, name := range slices.Sorted(maps.Keys(w.from.Subscriptions)) {
 		sub := w.from.Subscriptions[name]
-		if err := w.add(ctx, w.renamer.subscription(sub, w.clock.Millis())); err != nil {
+		restored := w.renamer.subscription(sub, w.clock.Millis())
+		if err := w.add(ctx, restored); err != nil {
+			return err
+		}
+		if err := w.addCancelMarks(ctx, sub, restored); err != nil {
 			return err
 		}
 		if err := w.addJobCounters(ctx, sub); err != nil {
@@ -113,6 +117,25 @@ func (w *recordWriter) addSubscriptions(ctx context.Context) error {
 					return err
 				}
 			}
+		}
+	}
+	return nil
+}
+
+// addCancelMarks keeps the cancelled jobs that are still in a cursor from running.
+func (w *recordWriter) addCancelMarks(ctx context.Context, original, restored *record.Subscription) error {
+	if !original.JobQueue {
+		return nil
+	}
+	all := meta.Range{PK: record.CancelMarksPK(record.ResultIndexOwner(original))}
+	for stored, err := range meta.Records[*record.CancelMarks](ctx, w.from.meta, all) {
+		if err != nil {
+			return err
+		}
+		marks := *stored
+		marks.Owner, marks.Segment = record.ResultIndexOwner(restored), w.renamer.segmentID(marks.Segment)
+		if err := w.add(ctx, &marks); err != nil {
+			return err
 		}
 	}
 	return nil

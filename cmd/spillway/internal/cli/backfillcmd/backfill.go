@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/backfill"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -56,7 +57,7 @@ func backfillCommand(env *app.Env, use, short string, do func(ctx context.Contex
 	return env.ConnectedCommand(use, short, func(ctx context.Context, conn *app.Connection, args []string) error {
 		b, err := open(ctx, env, conn, args[0])
 		if errors.Is(err, client.ErrTopicNotFound) {
-			return missingError(ctx, conn, args[0], "there is no backfill "+args[0]+"; list them with: spillway backfill list")
+			return missingError("there is no backfill " + args[0] + "; list them with: spillway backfill list")
 		}
 		if err != nil {
 			return err
@@ -65,13 +66,7 @@ func backfillCommand(env *app.Env, use, short string, do func(ctx context.Contex
 	})
 }
 
-// missingError returns the error for a backfill whose topic is not found. It has the message unless the topic was renamed.
-func missingError(ctx context.Context, conn *app.Connection, name, message string) error {
-	ctx, cancel := context.WithTimeout(ctx, conn.Timeout)
-	defer cancel()
-	if err := backfill.CheckRenamed(ctx, conn.Client, name); err != nil {
-		return err
-	}
+func missingError(message string) error {
 	return &queue.Error{Kind: queue.KindNotFound, Message: message}
 }
 
@@ -100,18 +95,16 @@ func (s *session) recreateTopics(ctx context.Context, status *backfill.Status) e
 	return s.request(ctx, func(ctx context.Context) error { return s.RecreateTopics(ctx, status, s.env.Warn) })
 }
 
-// explain replaces the error of a command that was running while its backfill was removed, renamed or lost its subscription.
+// explain replaces the error of a command that was running while its backfill was removed or lost its subscription.
 // The original error would advise creating the topic or subscription.
 func (s *session) explain(ctx context.Context, err error) error {
 	if code := exit.CodeOf(err); ctx.Err() != nil || code != exit.NotFound && code != exit.Conflict {
 		return err
 	}
 	switch status, statusErr := s.readStatus(ctx); {
-	case errors.Is(statusErr, client.ErrTopicNotFound), statusErr == nil && status.State == backfill.StateRemoving:
-		return missingError(ctx, s.conn, s.Name, "backfill "+s.Name+" was removed before its end")
-	case errors.Is(statusErr, backfill.ErrRenamed):
-		return statusErr
-	case statusErr == nil && status.State == backfill.StateSubscriptionDeleted:
+	case errors.Is(statusErr, client.ErrTopicNotFound), statusErr == nil && status.State == wire.JobQueueRemoving:
+		return missingError("backfill " + s.Name + " was removed before its end")
+	case statusErr == nil && status.State == wire.JobQueueSubscriptionDeleted:
 		return s.SubscriptionDeletedError()
 	}
 	return err

@@ -10,10 +10,12 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/messagecmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/backfill"
-	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/resourceflag"
+	"github.com/spillway-mq/spillway/internal/features/trigger"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // runFlags are the flags that run and retry share.
@@ -63,6 +65,7 @@ func (f *runFlags) register(c *cobra.Command) {
 		"max-deliveries":    "attempts after which a job has failed (default 5)",
 		"backoff":           "`delays` after the first, second, ... failed attempt; the last one repeats (default 1s,5s,30s,1m)",
 		"max-latency":       "how long a job may take from being sent until it is finished before the status reports it (default 366d)",
+		"result-lookup":     "how long a job's status can be looked up by its ID, from 1m to 30d (default 7d)",
 		"result-topic":      "existing `topic` for the results (default: create NAME.results)",
 		"dead-letter-topic": "existing `topic` for the failed jobs (default: create NAME.dead)",
 		"completion-topic":  "existing `topic` for the announcement of the end (default: create NAME.done)",
@@ -85,7 +88,7 @@ func (f *runFlags) plan(env *app.Env, name string) (*plan, error) {
 	p := &plan{runFlags: f, options: backfill.Options{Segments: f.segments, Warn: env.Warn}}
 	targets := slices.DeleteFunc(targetFlags(), func(flag string) bool { return !f.set.Changed(flag) })
 	hasTrigger := len(targets) > 0 && !f.workers.HasCommand()
-	err := cmp.Or(backfill.ValidateName(name), f.workers.Validate(),
+	err := cmp.Or(f.workers.Validate(),
 		app.RejectEmpty(f.set, append(targetFlags(), "result-topic", "dead-letter-topic", "completion-topic")...))
 	switch misplaced := slices.IndexFunc(triggerFlags(), f.set.Changed); {
 	case err != nil:
@@ -107,11 +110,45 @@ func (f *runFlags) plan(env *app.Env, name string) (*plan, error) {
 			return nil, err
 		}
 		config.Result = f.result
+		if _, err := trigger.Normalize(rest.TriggerConfig(&config)); err != nil {
+			return nil, f.trigger.FlagError(err)
+		}
 		p.target = &config
 	}
 	if p.options.Settings, err = f.subscription.Config(env.FlagEnvironment()); err != nil {
 		return nil, err
 	}
-	_, err = topics.NewSubscriptionConfig(backfill.SubscriptionConfig(name, p.options))
-	return p, err
+	return p, backfill.Validate(name, p.options)
+}
+
+// flagThatNeedsKeys returns a flag that has no effect on jobs without keys, or "" if there is none.
+func (p *plan) flagThatNeedsKeys() string {
+	switch s := p.options.Settings; {
+	case s.MaxInFlightPerKey != nil && *s.MaxInFlightPerKey > 0:
+		return "max-in-flight-per-key"
+	case s.RateLimitPerKey != nil && s.RateLimitPerKey.Deliveries > 0:
+		return "rate-limit-per-key"
+	case s.Ordering != nil && *s.Ordering == wire.OrderingKey:
+		return "ordering"
+	case s.Fair != nil && *s.Fair:
+		return "fair"
+	case p.set.Changed("key"):
+		return "key"
+	}
+	return ""
+}
+
+// checkKeys refuses a new backfill whose flags need keys if no job has one, because the jobs cannot be corrected later. One
+// that exists must still resume.
+func (p *plan) checkKeys(env *app.Env, jobs *backfill.Jobs, exists bool) error {
+	switch flag := p.flagThatNeedsKeys(); {
+	case flag == "" || jobs.HasKeys:
+	case exists:
+		env.Warn("no job has a key, so --" + flag + " has no effect")
+	case flag == "key":
+		return exit.Usagef("--key finds a key in none of the jobs, so no backfill was created")
+	default:
+		return exit.Usagef("--%s needs keys, and no job has one, so no backfill was created; --key says where a job has its key", flag)
+	}
+	return nil
 }

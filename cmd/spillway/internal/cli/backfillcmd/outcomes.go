@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/internal/core/move"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -25,18 +26,27 @@ const shownReason = 100
 func resultsCommand(env *app.Env) *cobra.Command {
 	c := outcomesCommand(env, "results NAME", "Print the results of a backfill's jobs", app.OutputRaw,
 		func(ctx context.Context, s *session, status *backfill.Status, format string) error {
-			var printed uint64
-			err := messagecmd.PrintMessages(ctx, env, format, counted(s.Results(ctx, status), &printed))
-			if status.HasEnded() && printed > status.Succeeded { // before the end, jobs may have finished since the status was read
-				env.Notify("this includes outcomes from before a seek of the subscription, so a job can appear more than once")
+			var printed, succeeded uint64
+			err := s.request(ctx, func(ctx context.Context) (err error) {
+				succeeded, err = s.Successes(ctx, status)
+				return err
+			})
+			if err != nil {
+				return err
 			}
-			if err == nil && printed < status.Succeeded {
-				env.Notify("%s succeeded without a result; a command needs --result, a worker must return a Result, "+
-					"and a function or webhook must respond with spillwayResults", render.Plural(status.Succeeded-printed, "job"))
+			err = messagecmd.PrintMessages(ctx, env, format, counted(s.Results(ctx, status), &printed))
+			if (status.Round > 1 || s.IsRestored()) && printed > succeeded {
+				env.Notify("this includes outcomes from before a seek or a restore, so a job can appear more than once")
+			}
+			if err == nil && printed < succeeded {
+				env.Notify("%s succeeded without a result; a command needs --result, a worker must return a value, "+
+					"and a function or webhook must respond with spillwayResults", render.Plural(succeeded-printed, "job"))
 			}
 			return err
 		})
 	c.Long = c.Short + `.
+
+The results of its retries are included.
 
 They are not in the order of the input, and a newline is added to each that does not end with one. With --output json,
 each has its job's key, and the job's ID in the header spillway-result-source-id. JSON and tables show only the size of a
@@ -92,7 +102,7 @@ func counted(messages iter.Seq2[*client.Received, error], count *uint64) iter.Se
 // notifyOfEarlierFailures explains why a backfill has more failed jobs than the total of its last round.
 func notifyOfEarlierFailures(env *app.Env, status *backfill.Status, failures uint64) {
 	if status.HasEnded() && failures > status.DeadLettered {
-		env.Notify("this includes %s that failed before a seek of the subscription, with no result since",
+		env.Notify("this includes %s that failed before a seek or a restore, with no result since",
 			render.Plural(failures-status.DeadLettered, "job"))
 	}
 }
@@ -133,7 +143,7 @@ func outcomesCommand(
 		if err != nil {
 			return err
 		}
-		if !status.HasEnded() && status.State != backfill.StateSubscriptionDeleted {
+		if !status.HasEnded() && status.State != wire.JobQueueSubscriptionDeleted {
 			env.Notify("backfill %s has not ended, so more may follow", s.Name)
 		}
 		app.CatchBrokenPipe()

@@ -41,7 +41,7 @@ func (s *session) wait(ctx context.Context, flags *app.ProgressFlags, status *ba
 	defer display.End()
 	reported := make(map[string]bool)
 	for !status.HasEnded() {
-		if status.State == backfill.StateSubscriptionDeleted {
+		if status.State == wire.JobQueueSubscriptionDeleted {
 			return nil, s.SubscriptionDeletedError()
 		}
 		if err := backoff.Sleep(ctx, min(max(time.Since(start)/10, minPollPause), maxPollPause)); err != nil {
@@ -68,7 +68,7 @@ func (s *session) wait(ctx context.Context, flags *app.ProgressFlags, status *ba
 
 // reportProblems prints each problem that holds up the backfill, once.
 func (s *session) reportProblems(status *backfill.Status, reported map[string]bool) {
-	if status.State == backfill.StateRemoving { // its topics are deleted on purpose
+	if status.State == wire.JobQueueRemoving { // its topics are deleted on purpose
 		return
 	}
 	for i := range status.Problems {
@@ -125,7 +125,7 @@ func (p *progress) text() string {
 	if s.DeadLettered > 0 {
 		text += ", " + units.Group(s.DeadLettered) + " failed"
 	}
-	if s.State == backfill.StateSending {
+	if s.State == wire.JobQueueSending {
 		text += ", " + units.Group(s.Jobs-s.NotSent) + " sent"
 	}
 	first := p.samples[0]

@@ -23,7 +23,8 @@ func TestProgressEstimatesFromTheRecentRate(t *testing.T) {
 		{"a seek starts again", 220 * time.Second, 10, 0, "10 of 10,000 jobs (0%)"},
 		{"the end", 230 * time.Second, 10_000, 0, "10,000 of 10,000 jobs (100%)"},
 	} {
-		p.observe(time.Unix(0, 0).Add(step.after), &backfill.Status{Jobs: 10_000, Totals: wire.Totals{Succeeded: step.succeeded, DeadLettered: step.failed}})
+		status := wire.JobQueueStatus{Jobs: 10_000, Totals: wire.Totals{Succeeded: step.succeeded, DeadLettered: step.failed}}
+		p.observe(time.Unix(0, 0).Add(step.after), &backfill.Status{JobQueueStatus: status})
 		if got := p.text(); got != step.want {
 			t.Errorf("%s: got %q, want %q", step.name, got, step.want)
 		}

@@ -1,6 +1,7 @@
 package backfillcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -36,8 +37,9 @@ func retryCommand(env *app.Env) *cobra.Command {
 	c.Long = c.Short + `.
 
 The backfill must have ended. The new one is called NEW, or else NAME.retry, then NAME.retry2, and so on. Its jobs
-have the keys, headers and bodies of the failed ones. It inherits the settings, any topics that were named by flags,
-and a trigger with --function or --command. Pass --exec or --webhook again, because commands and secrets are not stored.
+have the keys, headers and bodies of the failed ones. It adds to the results of NAME, and announces its end in the same
+topic. It inherits the settings, a dead-letter topic that a flag has named, and a trigger with --function or --command.
+Pass --exec or --webhook again, because commands and secrets are not stored.
 
 As with "spillway backfill run", the same command resumes the retry, and never sends a job twice.`
 	c.Example = `  spillway backfill retry videos
@@ -80,13 +82,13 @@ func (p *plan) retry(ctx context.Context, source *session, name string) error {
 		env.Warn("the backfill has counted " + render.Plural(status.DeadLettered, "failed job") + ", but topic " + status.DeadLetterTopic +
 			" has " + units.Group(jobs.Len()) + " of its jobs")
 	}
-	if others := status.Removed + status.NotSent; others > 0 {
+	if others := status.Skipped(); others > 0 {
 		env.Notify("a retry does not include the %s without an outcome, such as canceled ones", render.Plural(others, "job"))
 	}
 	if jobs.Len() == 0 {
 		return conn.PrintLine(status, "backfill %s has no failed jobs to retry", source.Name)
 	}
-	if err := p.inherit(ctx, source, existing); err != nil {
+	if err := cmp.Or(p.checkKeys(env, jobs, existing != nil), p.inheritTrigger(ctx, source, existing)); err != nil {
 		return err
 	}
 	if err := source.request(ctx, func(ctx context.Context) error { return source.SetRetry(ctx, name) }); err != nil {
@@ -95,14 +97,10 @@ func (p *plan) retry(ctx context.Context, source *session, name string) error {
 	return p.start(ctx, env, conn, name, jobs)
 }
 
-// inherit adds the settings and the trigger of source to the plan. existing is the retry, if an earlier run has created it.
-func (p *plan) inherit(ctx context.Context, source *session, existing *backfill.Backfill) error {
-	err := source.request(ctx, func(ctx context.Context) (err error) {
-		p.options.Inherited, err = source.RetrySettings(ctx)
-		return err
-	})
-	if err != nil || p.target != nil || p.workers.HasCommand() {
-		return err
+// inheritTrigger adds the trigger of source to the plan. existing is the retry, if an earlier run has created it.
+func (p *plan) inheritTrigger(ctx context.Context, source *session, existing *backfill.Backfill) error {
+	if p.target != nil || p.workers.HasCommand() {
+		return nil
 	}
 	if existing != nil {
 		if own, err := newSession(source.env, source.conn, existing).readTrigger(ctx); err != nil || own != nil {
@@ -133,7 +131,7 @@ func (s *session) dismissRetriedFailures(ctx context.Context) {
 			return err
 		}
 		retry, err := source.RetryStatus(ctx, status)
-		if err == nil && retry != nil && retry.NotSent+retry.Removed == 0 {
+		if err == nil && retry != nil && retry.Skipped() == 0 {
 			_, err = s.conn.Client.DismissProblem(ctx, s.Name, backfill.Subscription, wire.ProblemDeadLetters)
 		}
 		return err

@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 func runCommand(env *app.Env) *cobra.Command {
@@ -28,7 +29,8 @@ func runCommand(env *app.Env) *cobra.Command {
 				return err
 			}
 			// Report a wrong endpoint or name before reading an input that may be slow, or impossible to read again.
-			if _, err := open(ctx, env, conn, args[0]); err != nil && !errors.Is(err, client.ErrTopicNotFound) {
+			existing, err := open(ctx, env, conn, args[0])
+			if err != nil && !errors.Is(err, client.ErrTopicNotFound) {
 				return withNameAdvice(err)
 			}
 			jobs := backfill.NewJobs()
@@ -45,14 +47,17 @@ func runCommand(env *app.Env) *cobra.Command {
 			case jobs.Duplicates > 0:
 				env.Notify("the input has %s, and each copy runs; --skip-duplicates runs one", render.Plural(jobs.Duplicates, "duplicate job"))
 			}
+			if err := p.checkKeys(env, jobs, existing != nil); err != nil {
+				return err
+			}
 			return p.start(ctx, env, conn, args[0], jobs)
 		})
 	c.Aliases = []string{"start", "resume"}
 	c.Long = `Send each record of FILE as a job, have the jobs run, and report how many have succeeded and what has failed.
 
 FILE is a path, an s3:// URL, or - for standard input, in a format of "spillway produce". All of it is validated
-before anything is sent. The command creates the topic NAME with the subscription "workers", and the topics
-NAME.results, NAME.dead and NAME.done. They keep their messages until you run "spillway backfill remove".
+before anything is sent. The command creates a job queue: the topic NAME with the subscription "workers", and
+the topics NAME.results, NAME.dead and NAME.done. They keep their messages until "spillway backfill remove".
 
 The jobs run here with --exec, or on the server's trigger with --function, --webhook or --command. Without any of
 these, the command prints the arguments for your own workers.
@@ -60,7 +65,7 @@ these, the command prints the arguments for your own workers.
 After an interruption, run the same command again, at any time and on any machine. It sends only the missing jobs,
 and refuses an input with other jobs. Several copies can run at once, and then share the work of --exec.
 
-The exit code is 0 if all jobs have succeeded, and 6 if some have failed or were removed.`
+The exit code is 0 if all jobs have succeeded, and 6 if some have failed, or were cancelled or removed.`
 	c.Example = `  spillway backfill run videos videos.txt --workers 4 --exec ./transcode --result
   spillway backfill run invoices invoices.csv --key id --function render-invoice --concurrency 200
   spillway backfill run users users.jsonl --key '$.id' --rate-limit 50/s --no-wait`
@@ -132,7 +137,7 @@ func (p *plan) run(ctx context.Context, s *session, jobs *backfill.Jobs, resumed
 			s.env.Notify("backfill %s has already ended; to run its jobs again, choose another name", s.Name)
 		}
 		return s.reportEnd(ctx, status)
-	case status.State == backfill.StateCanceling:
+	case status.State == wire.JobQueueCanceling:
 		s.env.Notify("backfill %s was canceled", s.Name)
 		if err := s.request(ctx, s.Cancel); err != nil {
 			return err
@@ -163,7 +168,7 @@ func (p *plan) run(ctx context.Context, s *session, jobs *backfill.Jobs, resumed
 	if status, err = s.readStatus(ctx); err != nil {
 		return err
 	}
-	if status.State == backfill.StateCanceling || status.State == backfill.StateCanceled { // its seal has ended the sending
+	if status.State == wire.JobQueueCanceling || status.State == wire.JobQueueCanceled { // its seal has ended the sending
 		return s.waitAndReport(ctx, &p.ProgressFlags, status)
 	}
 	return s.conn.PrintLine(status, "sent %s; to wait for the end: spillway backfill status --wait %s",

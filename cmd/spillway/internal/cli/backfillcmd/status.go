@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/backfill"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/units"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -28,13 +29,13 @@ func statusCommand(env *app.Env) *cobra.Command {
 				return err
 			}
 			switch status.State {
-			case backfill.StateSending:
+			case wire.JobQueueSending:
 				env.Notify("the jobs are not all sent; if the command that sends them has stopped, run it again")
-			case backfill.StateCanceling:
+			case wire.JobQueueCanceling:
 				env.Notify("if the cancellation was interrupted, repeat it: %s", commandOn("cancel", s.Name))
-			case backfill.StateRemoving:
+			case wire.JobQueueRemoving:
 				env.Notify("if the removal was interrupted, repeat it: %s", commandOn("remove", s.Name))
-			case backfill.StateSubscriptionDeleted:
+			case wire.JobQueueSubscriptionDeleted:
 				if !wait { // waiting fails with this error
 					env.Notify("%v", s.SubscriptionDeletedError())
 				}
@@ -46,7 +47,7 @@ func statusCommand(env *app.Env) *cobra.Command {
 		})
 	c.Long = c.Short + `.
 
-With --wait, the exit code is 0 if all jobs have succeeded, and 6 if some have failed or were removed.`
+With --wait, the exit code is 0 if all jobs have succeeded, and 6 if some have failed, or were cancelled or removed.`
 	c.Flags().BoolVar(&wait, "wait", false, "show the progress and the time left until the backfill ends")
 	progress.Register(c)
 	app.OnlyWith(c, "wait", "progress", "no-progress")
@@ -69,6 +70,7 @@ func statusText(s, retry *backfill.Status) string {
 		{"running", units.Group(s.Running)},
 		{"succeeded", units.Group(s.Succeeded)},
 		{"failed", units.Group(s.DeadLettered)},
+		{"cancelled", units.Group(s.Cancelled)},
 		{"removed", units.Group(s.Removed)},
 		{"created", render.TimeAndAge(s.CreatedAt)},
 		{"ended", render.TimeAndAge(s.EndedAt)},
@@ -91,14 +93,14 @@ func listCommand(env *app.Env) *cobra.Command {
 		func(ctx context.Context, conn *app.Connection, args []string) error {
 			var list []*backfill.Status
 			err := env.RetryUnavailable(ctx, conn, false, func() (err error) {
-				list, err = backfill.List(ctx, conn.Client, strings.Join(args, ""), env.Warn)
+				list, err = backfill.List(ctx, conn.Client, strings.Join(args, ""))
 				return err
 			})
 			if err != nil {
 				return err
 			}
-			return app.PrintList(conn, list, []string{"NAME", "STATE", "JOBS", "SUCCEEDED", "FAILED", "REMOVED", "CREATED"}, func(s *backfill.Status) []any {
-				return []any{s.Name, s.State, s.Jobs, s.Succeeded, s.DeadLettered, s.Removed, s.CreatedAt}
+			return app.PrintList(conn, list, []string{"NAME", "STATE", "JOBS", "SUCCEEDED", "FAILED", "REMOVED", "CANCELLED", "CREATED"}, func(s *backfill.Status) []any {
+				return []any{s.Name, s.State, s.Jobs, s.Succeeded, s.DeadLettered, s.Removed, s.Cancelled, s.CreatedAt}
 			})
 		})
 }
@@ -198,11 +200,14 @@ func (r endReport) text() string {
 // summary returns the totals of a backfill that has ended, in one line.
 func summary(s *backfill.Status) string {
 	verb := "finished"
-	if s.State == backfill.StateCanceled {
+	if s.State == wire.JobQueueCanceled {
 		verb = "was canceled"
 	}
 	text := fmt.Sprintf("backfill %s %s: %s, %s succeeded, %s failed",
 		s.Name, verb, render.Plural(s.Jobs, "job"), units.Group(s.Succeeded), units.Group(s.DeadLettered))
+	if s.Cancelled > 0 {
+		text += ", " + units.Group(s.Cancelled) + " cancelled"
+	}
 	if s.Removed > 0 {
 		text += ", " + units.Group(s.Removed) + " removed"
 	}

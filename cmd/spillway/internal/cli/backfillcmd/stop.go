@@ -101,7 +101,8 @@ func removeCommand(env *app.Env) *cobra.Command {
 	c.Long = c.Short + `.
 
 The command asks first, and needs --yes without a terminal. It deletes only the topics that this backfill has
-created, and not those that flags have named, or that were renamed. A retry is a backfill of its own.`
+created, and not those that flags have named, or whose names no longer begin with NAME. A retry is a backfill of its own, but
+its results are deleted with those of NAME, so it must have ended.`
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "list the topics that would be deleted, and change nothing")
 	return c

@@ -1,11 +1,12 @@
 // Package backfill runs a fixed list of jobs to its end, with only the HTTP API.
 //
-// A backfill is a topic with one subscription, and topics for the results, the dead letters and the announcement of the
-// end. All its state is in those topics, so any process can continue it at any time:
+// A backfill is a job queue, which the server creates and reports (docs/internals/job-queues.md#backfills). This package sends its
+// jobs, reads their outcomes, and retries, cancels and removes it. All its state is in its topics, so any process can continue it
+// at any time:
 //
-//   - The attributes of the jobs' topic are written with the topic. They identify the list of jobs.
+//   - The mark of the jobs' topic identifies the list of jobs.
 //   - The topic's offsets count the jobs that were sent (send.go).
-//   - Each topic that the backfill creates has the ID of the jobs' topic as an attribute. Only those are ever deleted.
+//   - Each topic that the backfill has created has a mark with its ID. Only those are ever deleted.
 //
 // Every operation is safe to repeat after a failure at any step, and to run in several processes at once.
 package backfill
@@ -15,36 +16,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 
-	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Subscription is the name of every backfill's subscription.
-const Subscription = "workers"
-
-// The attributes of the jobs' topic. Backfills that rest across an upgrade depend on them.
-const (
-	// attrCreatedBy has the value createdBy, and attrName the name of the backfill. All topics of a backfill have both.
-	attrCreatedBy = topics.OriginAttribute
-	createdBy     = topics.OriginBackfill
-	attrName      = "backfill"
-	attrJobs      = "backfill-jobs"
-	attrChecksum  = "backfill-checksum"
-	// attrRetryOf and attrRetryOfID are the name and the topic ID of the backfill whose failures this one retries.
-	attrRetryOf   = "backfill-retry-of"
-	attrRetryOfID = "backfill-retry-of-id"
-	// attrRetriedAs is the name of the latest backfill that was meant to retry this one's failures.
-	attrRetriedAs = "backfill-retried-as"
-	// attrCanceled and attrRemoving are set before the first step of those operations.
-	attrCanceled = "backfill-canceled"
-	attrRemoving = "backfill-removing"
-	// attrOwner is the ID of the jobs' topic. Only the other topics of a backfill have it.
-	attrOwner = "backfill-topic-id"
-)
+const Subscription = wire.JobQueueSubscription
 
 // Backfill is a backfill that exists, as it was when it was opened.
 type Backfill struct {
@@ -56,6 +37,7 @@ type Backfill struct {
 
 	client *client.Client
 	topic  *client.Topic
+	mark   catalog.JobQueueMark
 }
 
 // ErrNotBackfill is wrapped by the error for a topic that exists, but is not a backfill.
@@ -67,42 +49,44 @@ func Open(ctx context.Context, c *client.Client, name string) (*Backfill, error)
 	if err != nil {
 		return nil, err
 	}
-	attributes := t.Config.Attributes
-	jobs, err := strconv.ParseUint(attributes[attrJobs], 10, 64)
-	original := attributes[attrName]
-	hasJobs := err == nil && attributes[attrCreatedBy] == createdBy && original != ""
-	if hasJobs && t.Link != nil && original == name { // a rename has left a link
-		if err := CheckRenamed(ctx, c, name); err != nil {
-			return nil, err
-		}
-	}
-	if !hasJobs || !isOriginal(t) {
+	mark := markOf(t)
+	if !mark.Backfill || mark.Part != catalog.PartJobs {
 		return nil, conflictf("topic %s exists, but %w", name, ErrNotBackfill)
 	}
-	if original != name {
-		old, err := c.GetTopic(ctx, original)
-		return nil, errRenamed(original, name, err == nil && old.Link != nil)
-	}
-	return &Backfill{Name: name, Jobs: jobs, RetryOf: attributes[attrRetryOf], client: c, topic: t}, nil
+	return &Backfill{Name: name, Jobs: mark.Jobs, RetryOf: mark.RetryOf, client: c, topic: t, mark: mark}, nil
 }
 
-// isOriginal reports whether the attributes of t are its own. A fork copies those of its parent, and a link shows those
-// of its target.
-func isOriginal(t *client.Topic) bool { return t.Fork == nil && t.Link == nil }
+// markOf returns the mark of t if that is its own. A link shows the attributes of its target.
+func markOf(t *client.Topic) catalog.JobQueueMark {
+	if t.Fork != nil || t.Link != nil {
+		return catalog.JobQueueMark{}
+	}
+	return catalog.ParseJobQueueMark(t.ID, t.Config.Attributes)
+}
+
+// owns reports whether the backfill has created t for its outcomes.
+func (b *Backfill) owns(t *client.Topic) bool { return b.mark.Owns(markOf(t)) }
+
+// IsRestored reports whether the jobs' topic has come back by a restore, which has given its jobs new IDs.
+func (b *Backfill) IsRestored() bool { return b.mark.ID != b.topic.ID }
 
 // reopen reads the backfill again, and fails if another one has taken its name.
 func (b *Backfill) reopen(ctx context.Context) (*Backfill, error) {
 	current, err := Open(ctx, b.client, b.Name)
 	if err == nil && current.topic.ID != b.topic.ID {
-		return nil, conflictf("backfill %s was removed, and another one has its name now", b.Name)
+		return nil, b.errReplaced()
 	}
 	return current, err
 }
 
+func (b *Backfill) errReplaced() error {
+	return conflictf("backfill %s was removed, and another one has its name now", b.Name)
+}
+
 func (b *Backfill) attribute(name string) string { return b.topic.Config.Attributes[name] }
 
-// mark sets an attribute that announces an operation.
-func (b *Backfill) mark(ctx context.Context, attribute string) error {
+// announce sets an attribute that precedes an operation.
+func (b *Backfill) announce(ctx context.Context, attribute string) error {
 	if b.attribute(attribute) != "" {
 		return nil
 	}
@@ -111,15 +95,15 @@ func (b *Backfill) mark(ctx context.Context, attribute string) error {
 }
 
 func (b *Backfill) checkNotRemoving() error {
-	if b.attribute(attrRemoving) != "" {
+	if b.attribute(catalog.BackfillRemoving) != "" {
 		return conflictf("backfill %s was partly removed; to finish that: spillway backfill remove %s", b.Name, b.Name)
 	}
 	return nil
 }
 
 // List returns the status of the backfills whose names begin with prefix. A listing of topics has no attributes, so List
-// reads each topic. It warns of renamed backfills, possibly from several goroutines.
-func List(ctx context.Context, c *client.Client, prefix string, warn func(text string)) ([]*Status, error) {
+// reads each topic.
+func List(ctx context.Context, c *client.Client, prefix string) ([]*Status, error) {
 	var names []string
 	for entry, err := range c.ListTopics(ctx, prefix) {
 		if err != nil {
@@ -133,10 +117,6 @@ func List(ctx context.Context, c *client.Client, prefix string, warn func(text s
 		b, err := Open(ctx, c, name)
 		if err == nil {
 			status, err = b.Status(ctx)
-		}
-		if errors.Is(err, ErrRenamed) {
-			warn(err.Error())
-			return nil, nil
 		}
 		if errors.Is(err, ErrNotBackfill) || errors.Is(err, client.ErrTopicNotFound) {
 			return nil, nil

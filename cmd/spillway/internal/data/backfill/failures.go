@@ -15,7 +15,7 @@ import (
 // Failures iterates over the dead letters of the jobs whose latest outcome is a failure, always in the same order. Before
 // the end it yields all dead letters so far. An error ends the iteration.
 func (b *Backfill) Failures(ctx context.Context, s *Status) iter.Seq2[*client.Received, error] {
-	if s.Succeeded+s.DeadLettered >= s.Jobs { // every job has an outcome in the last round
+	if s.Succeeded+s.DeadLettered+s.Cancelled >= s.Jobs { // every job has an outcome in the last round
 		return b.LastRoundFailures(ctx, s)
 	}
 	return b.selectFailures(ctx, s, true)

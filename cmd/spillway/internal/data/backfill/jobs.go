@@ -35,6 +35,8 @@ type Jobs struct {
 	SkipDuplicates bool
 	// Duplicates counts such jobs. Unless they are skipped, only repeats of the first maxCompared jobs are found.
 	Duplicates uint64
+	// HasKeys reports whether any job has a key.
+	HasKeys bool
 
 	count uint64
 	sum   hash.Hash
@@ -125,6 +127,7 @@ func (j *Jobs) add(next *job) error {
 		j.index = append(j.index, j.fileBytes+int64(start))
 	}
 	j.count++
+	j.HasKeys = j.HasKeys || len(next.Key) > 0
 	j.buffer = next.appendContent(j.buffer)
 	j.sum.Write(j.buffer[start:])
 	// The checksum omits the time to live, which depends on the clock if the input has an expiry time.

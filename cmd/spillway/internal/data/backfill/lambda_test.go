@@ -16,7 +16,7 @@ import (
 // transaction that conflicts with the others, and where instances have stale caches.
 func TestCopiesThatAreKilledOnLambda_Slow(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		account := lambdasim.New(t, lambdasim.Config{Seed: 1, Roles: 1}) // naming a result topic needs a grant
+		account := lambdasim.New(t, lambdasim.Config{Seed: 1, Roles: 1})
 		f := &fixture{T: t, client: account.Admin().Native()}
 		messages := numberedJobs(100_000)
 		for i := 0; i < len(messages); i += 2 {

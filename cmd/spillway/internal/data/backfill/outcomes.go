@@ -4,52 +4,108 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Results iterates over the results that the backfill has so far. An error ends the iteration.
+// outcomeKind describes the results or the dead letters.
+type outcomeKind struct {
+	topicHeader, idHeader, subscriptionHeader string
+	// includesRetries is set if the outcomes of a backfill's retries count as its own.
+	includesRetries bool
+}
+
+// Results iterates over the results that the backfill and its retries have so far. An error ends the iteration.
 func (b *Backfill) Results(ctx context.Context, s *Status) iter.Seq2[*client.Received, error] {
-	return b.outcomes(ctx, s.ResultTopic, queue.HeaderResultSourceID, queue.HeaderResultSubscription)
+	return b.outcomes(ctx, s.ResultTopic, outcomeKind{queue.HeaderResultSourceTopic, queue.HeaderResultSourceID, queue.HeaderResultSubscription, true})
+}
+
+// Successes returns the number of jobs that have succeeded in the backfill, or in a retry with the same result topic.
+func (b *Backfill) Successes(ctx context.Context, s *Status) (uint64, error) {
+	retries, err := b.retries(ctx)
+	sum := s.Succeeded
+	for _, retry := range retries {
+		status, err := retry.Status(ctx)
+		if err != nil {
+			return 0, err
+		}
+		if status.ResultTopic == s.ResultTopic {
+			sum += status.Succeeded
+		}
+	}
+	return sum, err
 }
 
 // deadLetters iterates over the dead letters of all rounds. An error ends the iteration.
 func (b *Backfill) deadLetters(ctx context.Context, s *Status) iter.Seq2[*client.Received, error] {
-	return b.outcomes(ctx, s.DeadLetterTopic, queue.HeaderDeadSourceID, queue.HeaderDeadSubscription)
+	return b.outcomes(ctx, s.DeadLetterTopic, outcomeKind{queue.HeaderDeadSourceTopic, queue.HeaderDeadSourceID, queue.HeaderDeadSubscription, false})
 }
 
-// outcomes iterates over the messages of a topic that stem from the backfill's jobs, always in the same order. The topic
-// may be shared, also with an earlier backfill of the same name, so they are recognized by the segment of their job.
-func (b *Backfill) outcomes(ctx context.Context, topic, idHeader, subscriptionHeader string) iter.Seq2[*client.Received, error] {
+// outcomes iterates over the messages of a topic that stem from the backfill's jobs, always in the same order.
+func (b *Backfill) outcomes(ctx context.Context, topic string, kind outcomeKind) iter.Seq2[*client.Received, error] {
 	return func(yield func(*client.Received, error) bool) {
-		if topic == "" { // the setup is incomplete
-			return
+		t, err := b.client.GetTopic(ctx, topic)
+		if errors.Is(err, client.ErrTopicNotFound) {
+			err = &queue.Error{Kind: queue.KindNotFound, Message: "topic " + topic + " was deleted, with the outcomes that backfill " + b.Name + " had stored there"}
 		}
-		segments, err := listSegments(ctx, b.client, b.Name)
+		var isOwn func(*client.Received) bool
+		if err == nil {
+			isOwn, err = b.outcomeFilter(ctx, t, kind)
+		}
 		if err != nil {
 			yield(nil, err)
 			return
 		}
-		own := make(map[queue.SegmentID]bool)
-		for _, segment := range segments {
-			own[segment.ID] = true
-		}
 		for m, err := range readTopic(ctx, b.client, topic) {
-			if errors.Is(err, client.ErrTopicNotFound) {
-				err = &queue.Error{Kind: queue.KindNotFound, Message: "topic " + topic + " was deleted, with the outcomes that backfill " + b.Name + " had stored there"}
-			}
 			if err != nil {
 				yield(nil, err)
 				return
 			}
-			source, _ := m.Header(idHeader)
-			subscription, _ := m.Header(subscriptionHeader)
-			if id, err := queue.ParseMessageID(source); err == nil && own[id.Segment] && subscription == Subscription && !yield(m, nil) {
+			if subscription, _ := m.Header(kind.subscriptionHeader); subscription == Subscription && isOwn(m) && !yield(m, nil) {
 				return
 			}
 		}
 	}
+}
+
+// outcomeFilter recognizes the backfill's outcomes in a topic. That may be shared, also with an earlier backfill of the same name,
+// so they are recognized by the segment of their job. A restore replaces the segments, and leaves only the name and the time.
+func (b *Backfill) outcomeFilter(ctx context.Context, t *client.Topic, kind outcomeKind) (func(*client.Received) bool, error) {
+	if b.owns(t) && (kind.includesRetries || b.IsRestored()) { // a retry that has been removed leaves its results too
+		return func(*client.Received) bool { return true }, nil
+	}
+	sources := []*Backfill{b}
+	if kind.includesRetries {
+		retries, err := b.retries(ctx)
+		if err != nil {
+			return nil, err
+		}
+		sources = append(sources, retries...)
+	}
+	own, restored := make(map[queue.SegmentID]bool), make(map[string]time.Time)
+	for _, source := range sources {
+		segments, err := listSegments(ctx, b.client, source.Name)
+		if err != nil {
+			return nil, err
+		}
+		for _, segment := range segments {
+			own[segment.ID] = true
+		}
+		if source.IsRestored() {
+			restored[source.Name] = source.topic.CreatedAt.Millis().Time()
+		}
+	}
+	return func(m *client.Received) bool {
+		name, _ := m.Header(kind.topicHeader)
+		if created, ok := restored[name]; ok && !m.Visible.Before(created) {
+			return true
+		}
+		source, _ := m.Header(kind.idHeader)
+		id, err := queue.ParseMessageID(source)
+		return err == nil && own[id.Segment]
+	}, nil
 }
 
 // readTopic reads one segment after another, up to where each ended at the start. A client.Reader would interleave them

@@ -26,12 +26,12 @@ func TestOtherTopicsAreNeverAdopted(t *testing.T) {
 	for _, name := range []string{"plain", "link", "fork", "original.results"} {
 		wantConflict(t, send(ctx, f.client, name, jobs, Options{}), "is not a backfill")
 	}
-	if list, err := List(ctx, f.client, "", func(text string) { t.Error(text) }); err != nil || len(list) != 1 || list[0].Name != "original" {
+	if list, err := List(ctx, f.client, ""); err != nil || len(list) != 1 || list[0].Name != "original" {
 		t.Errorf("got the list %v, %v; want only the original", list, err)
 	}
 
 	f.must(f.client.CreateTopic(ctx, "taken.dead", client.TopicConfig{}))
-	wantConflict(t, send(ctx, f.client, "taken", jobs, Options{}), "use that topic with --dead-letter-topic taken.dead")
+	wantConflict(t, send(ctx, f.client, "taken", jobs, Options{}), "use it with --dead-letter-topic taken.dead")
 	f.wantTopics("taken", "taken.dead")
 }
 

@@ -2,14 +2,17 @@ package backfill
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"regexp"
 	"strconv"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // deadLetterHeaderPrefix begins the headers that a job gets when it is dead-lettered.
@@ -29,7 +32,7 @@ func (b *Backfill) RetryName() string {
 
 // CheckRetryOf verifies that the backfill was created from the failures of source.
 func (b *Backfill) CheckRetryOf(source *Backfill) error {
-	if b.attribute(attrRetryOfID) != string(source.topic.ID) {
+	if b.mark.RetryOfID != source.mark.ID {
 		return conflictf("backfill %s exists, but is not a retry of this backfill %s; name another one: spillway backfill retry %[2]s NEW", b.Name, source.Name)
 	}
 	return nil
@@ -37,33 +40,55 @@ func (b *Backfill) CheckRetryOf(source *Backfill) error {
 
 // SetRetry records the name of the backfill that is about to retry this one's failures.
 func (b *Backfill) SetRetry(ctx context.Context, name string) error {
-	if b.attribute(attrRetriedAs) == name {
+	if b.attribute(catalog.BackfillRetriedAs) == name {
 		return nil
 	}
-	_, err := b.client.UpdateTopic(ctx, b.Name, client.TopicPatch{Attributes: map[string]*string{attrRetriedAs: &name}})
+	_, err := b.client.UpdateTopic(ctx, b.Name, client.TopicPatch{Attributes: map[string]*string{catalog.BackfillRetriedAs: &name}})
 	return err
+}
+
+// retry returns the latest backfill that has retried this one's failures, or nil if there is none that the caller may see.
+func (b *Backfill) retry(ctx context.Context) (*Backfill, error) {
+	name := b.attribute(catalog.BackfillRetriedAs)
+	if name == "" {
+		return nil, nil
+	}
+	retry, err := Open(ctx, b.client, name)
+	switch {
+	case errors.Is(err, client.ErrTopicNotFound), errors.Is(err, ErrNotBackfill), errors.Is(err, client.ErrForbidden):
+		return nil, nil
+	case err != nil || retry.mark.RetryOfID != b.mark.ID:
+		return nil, err
+	}
+	return retry, nil
+}
+
+// retries returns the backfill's retry, the retry of that, and so on.
+func (b *Backfill) retries(ctx context.Context) (all []*Backfill, err error) {
+	for {
+		if b, err = b.retry(ctx); b == nil {
+			return all, err
+		}
+		all = append(all, b)
+	}
 }
 
 // RetryStatus returns the status of the backfill that retries the failures of s, or nil if there is none.
 func (b *Backfill) RetryStatus(ctx context.Context, s *Status) (*Status, error) {
-	name := b.attribute(attrRetriedAs)
-	if name == "" || !s.HasEnded() {
+	if !s.HasEnded() {
 		return nil, nil
 	}
-	retry, err := Open(ctx, b.client, name)
-	if err != nil {
-		return nil, err
-	}
+	retry, err := b.retry(ctx)
 	// A retry from before a seek has the failures of an earlier round.
-	if retry.attribute(attrRetryOfID) != string(b.topic.ID) || s.Round > 1 && retry.topic.CreatedAt < s.EndedAt {
-		return nil, nil
+	if retry == nil || s.Round > 1 && retry.topic.CreatedAt < s.EndedAt {
+		return nil, err
 	}
 	return retry.Status(ctx)
 }
 
 // FailedJobs returns the dead letters of a backfill that has ended, as the jobs for another. The caller must close them.
 func (b *Backfill) FailedJobs(ctx context.Context, s *Status) (*Jobs, error) {
-	if s.State == StateSubscriptionDeleted {
+	if s.State == wire.JobQueueSubscriptionDeleted {
 		return nil, b.SubscriptionDeletedError()
 	}
 	if !s.HasEnded() {
@@ -111,20 +136,4 @@ func jobOfDeadLetter(ctx context.Context, m *client.Received) (_ *job, err error
 	}
 	failed.Body, failed.deadLetterID = nil, []byte(m.ID.String())
 	return failed, nil
-}
-
-// RetrySettings returns the settings that a retry inherits: those of the subscription, without the backfill's own topics.
-func (b *Backfill) RetrySettings(ctx context.Context) (*client.SubscriptionConfig, error) {
-	sub, err := b.client.GetSubscriptionSettings(ctx, b.Name, Subscription)
-	if err != nil {
-		return nil, err
-	}
-	config := sub.Config
-	config.Start = nil
-	for _, out := range outputs() {
-		if b.attribute(out.attribute()) == "" {
-			*out.setting(&config) = nil
-		}
-	}
-	return &config, nil
 }

@@ -231,6 +231,8 @@ func (b *Backfill) readPosition(ctx context.Context) (*position, error) {
 		return nil, b.errOtherProducer()
 	case current.topic.Fence == nil:
 		return at, b.fence(ctx, at)
+	case b.IsRestored(): // a restored fence accepts no token
+		return at, b.setFence(ctx)
 	}
 	return at, nil
 }
@@ -245,6 +247,10 @@ func (b *Backfill) fence(ctx context.Context, at *position) error {
 		}
 		return err
 	}
+	return b.setFence(ctx)
+}
+
+func (b *Backfill) setFence(ctx context.Context) error {
 	_, err := b.client.FenceTopic(ctx, b.Name, b.fenceToken(), client.FenceOptions{})
 	if errors.Is(err, client.ErrTopicSealed) { // the next request finds that too
 		return nil

@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/sizelimit"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -121,7 +122,7 @@ func TestSendResumesAWeekLaterDespiteTheServersDefaults(t *testing.T) {
 	f.sendSome("jobs", f.jobs(messages...), false)
 	stores.Advance(8 * 24 * time.Hour)
 	f = start()
-	if status, err := f.open("jobs").Status(t.Context()); err != nil || status.Waiting != 2 || status.NotSent != 2 || status.State != StateSending {
+	if status, err := f.open("jobs").Status(t.Context()); err != nil || status.Waiting != 2 || status.NotSent != 2 || status.State != wire.JobQueueSending {
 		t.Fatalf("got %+v, %v; want 2 jobs waiting and 2 not sent", status, err)
 	}
 	f.must(send(t.Context(), f.client, "jobs", f.jobs(messages...), Options{}))
@@ -142,6 +143,7 @@ func numberedJobs(count int) (messages []client.Message) {
 
 func TestJobsWithoutKeysSpreadOverTheSegments(t *testing.T) {
 	f := newFixture(t)
+	const jobsPerSegment = 10_000
 	jobs := f.jobs(numberedJobs(3 * jobsPerSegment)...)
 	b, _, err := Create(t.Context(), f.client, "jobs", jobs, Options{})
 	f.must(err)

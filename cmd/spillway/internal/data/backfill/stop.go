@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
@@ -18,7 +20,7 @@ func (b *Backfill) Cancel(ctx context.Context) error {
 	if err := current.Configure(ctx, Options{}); err != nil {
 		return err
 	}
-	if err := current.mark(ctx, attrCanceled); err != nil {
+	if err := current.announce(ctx, catalog.BackfillCanceled); err != nil {
 		return err
 	}
 	// The seal stops every sender, so no job arrives after the purge, and the purge is safe to repeat.
@@ -33,15 +35,15 @@ func (b *Backfill) Cancel(ctx context.Context) error {
 	return err
 }
 
-// OwnTopics returns the topics that the backfill has created and that still have their names. The jobs' topic is the last.
+// OwnTopics returns the topics that the backfill has created and that have its name with their suffix. The jobs' topic is the last.
 func (b *Backfill) OwnTopics(ctx context.Context) ([]*client.Topic, error) {
 	current, err := b.reopen(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var own []*client.Topic
-	for _, out := range outputs() {
-		t, err := b.client.GetTopic(ctx, b.Name+out.suffix)
+	for _, c := range topics.Companions() {
+		t, err := b.client.GetTopic(ctx, b.Name+c.Suffix)
 		if err != nil && !errors.Is(err, client.ErrTopicNotFound) {
 			return nil, err
 		}
@@ -58,7 +60,10 @@ func (b *Backfill) Remove(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := current.mark(ctx, attrRemoving); err != nil {
+	if err := current.checkRetriesHaveEnded(ctx); err != nil {
+		return err
+	}
+	if err := current.announce(ctx, catalog.BackfillRemoving); err != nil {
 		return err
 	}
 	own, err := b.OwnTopics(ctx)
@@ -68,6 +73,24 @@ func (b *Backfill) Remove(ctx context.Context) error {
 	for _, t := range own {
 		if err := b.client.DeleteTopic(ctx, t.Name); err != nil && !errors.Is(err, client.ErrTopicNotFound) {
 			return err
+		}
+	}
+	return nil
+}
+
+// checkRetriesHaveEnded keeps a removal from deleting the topics that a retry still writes to.
+func (b *Backfill) checkRetriesHaveEnded(ctx context.Context) error {
+	retries, err := b.retries(ctx)
+	if err != nil {
+		return err
+	}
+	for _, retry := range retries {
+		s, err := retry.Status(ctx)
+		if err != nil {
+			return err
+		}
+		if !s.HasEnded() && (s.ResultTopic == b.Name+wire.ResultsSuffix || s.CompletionTopic == b.Name+wire.CompletionSuffix) {
+			return conflictf("the retry %s has not ended, and uses the topics of backfill %s; wait for it, or cancel or remove it first", retry.Name, b.Name)
 		}
 	}
 	return nil

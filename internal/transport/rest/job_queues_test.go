@@ -1,0 +1,127 @@
+package rest_test
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	videosTopic = "/v1/topics/videos"
+	videosQueue = videosTopic + "/job-queue"
+)
+
+func (a *api) wantJobQueue(t *testing.T, state string, jobs, notSent, waiting, running uint64, totals wire.Totals) {
+	t.Helper()
+	var got wire.JobQueueStatus
+	a.ok(t, &got, "GET", videosQueue, "")
+	if got.State != state || got.Jobs != jobs || got.NotSent != notSent || got.Waiting != waiting || got.Running != running || got.Totals != totals {
+		t.Errorf("got %+v, want %s with %d jobs: %d not sent, %d waiting, %d running, %+v", got, state, jobs, notSent, waiting, running, totals)
+	}
+}
+
+// claimVideo returns the body of a request that settles the next job.
+func (a *api) claimVideo(t *testing.T) string {
+	t.Helper()
+	var claimed wire.MessageList
+	a.ok(t, &claimed, "POST", videosTopic+"/subscriptions/workers/claims", `{"max_messages":1}`)
+	return `{"receipts":["` + claimed.Messages[0].Receipt + `"]}`
+}
+
+func TestJobQueueIsCreatedOpenedAndCounted(t *testing.T) {
+	a := newAPI(t)
+	for _, step := range []struct {
+		method, path string
+		status       int
+	}{
+		{"POST", videosQueue + "/open", http.StatusNotFound}, {"PUT", videosQueue, http.StatusCreated}, {"PUT", videosQueue, http.StatusOK},
+		{"POST", videosQueue + "/open", http.StatusOK}, {"PUT", orders + "/job-queue", http.StatusConflict},
+	} {
+		if got := a.do(t, step.method, step.path, `{"subscription":{"max_in_flight_per_key":2}}`); got.StatusCode != step.status {
+			t.Errorf("%s %s: got %d %s, want %d", step.method, step.path, got.StatusCode, got.body, step.status)
+		}
+	}
+	a.ok(t, nil, "POST", videosTopic+"/messages", `{"messages":[{"dedup_id":"a"},{"dedup_id":"a"},{},{},{"delay":8640000}]}`)
+	a.ok(t, nil, "POST", videosTopic+"/subscriptions/workers/ack", a.claimVideo(t))
+	a.claimVideo(t)
+	a.wantJobQueue(t, wire.JobQueueOpen, 4, 0, 2, 1, wire.Totals{Succeeded: 1})
+}
+
+func TestServerReportsABackfillWhileItIsSent(t *testing.T) {
+	a := newAPI(t)
+	a.ok(t, nil, "PUT", videosQueue, `{"backfill":{"jobs":3,"checksum":"c"}}`)
+	a.wantJobQueue(t, wire.JobQueueSending, 3, 3, 0, 0, wire.Totals{})
+	a.ok(t, nil, "POST", videosTopic+"/messages", `{"messages":[{},{}]}`)
+	a.ok(t, nil, "POST", videosTopic+"/subscriptions/workers/ack", a.claimVideo(t))
+	a.wantJobQueue(t, wire.JobQueueSending, 3, 1, 1, 0, wire.Totals{Succeeded: 1})
+	a.ok(t, nil, "POST", videosTopic+"/messages", `{"messages":[{}]}`)
+	a.ok(t, nil, "POST", videosTopic+"/seal", `{}`)
+	running := a.claimVideo(t)
+	a.wantJobQueue(t, wire.JobQueueRunning, 3, 0, 1, 1, wire.Totals{Succeeded: 1})
+	a.ok(t, nil, "POST", videosTopic+"/subscriptions/workers/ack", running)
+	a.ok(t, nil, "POST", videosTopic+"/subscriptions/workers/ack", a.claimVideo(t))
+	a.wantJobQueue(t, wire.JobQueueFinished, 3, 0, 0, 0, wire.Totals{Succeeded: 3})
+
+	a.ok(t, nil, "POST", videosTopic+"/subscriptions/workers/seek", `{"to":"latest"}`)
+	a.wantJobQueue(t, wire.JobQueueFinished, 3, 0, 0, 0, wire.Totals{Removed: 3})
+	a.ok(t, nil, "DELETE", videosTopic+"/subscriptions/workers", "")
+	a.wantJobQueue(t, wire.JobQueueSubscriptionDeleted, 3, 0, 0, 0, wire.Totals{})
+}
+
+func TestJobQueueNeedsRightsOnItsCompanions(t *testing.T) {
+	a := newAPI(t, func(d *rest.Deps) {
+		d.Tokens = []rest.Token{
+			{Name: "tenant", Secret: "tenant", Rights: []rest.Right{rest.RightAdmin}, Prefixes: []string{"videos"}},
+			{Name: "sender", Secret: "sender", Grants: []rest.Grant{{Rights: []rest.Right{rest.RightSend}, Names: []string{"videos"}}}},
+		}
+	})
+	for _, step := range []struct {
+		token, method, path, body string
+		status                    int
+		want                      string
+	}{
+		{"sender", "PUT", videosQueue, `{}`, http.StatusForbidden, ""},
+		{"tenant", "PUT", videosQueue, `{"subscription":{"dead_letter_topic":"orders"}}`, http.StatusForbidden, ""},
+		{"tenant", "PUT", videosQueue, `{"backfill":{"jobs":1,"checksum":"c","retry_of":"orders"}}`, http.StatusForbidden, ""},
+		{"tenant", "PUT", videosQueue, `{}`, http.StatusCreated, `"result_topic":"videos.results"`},
+		{"sender", "POST", videosQueue + "/open", `{}`, http.StatusOK, `"result_topic":"_hidden"`},
+		// Whether another tenant's topic exists must make no difference.
+		{"sender", "POST", videosQueue + "/open", `{"subscription":{"result_topic":"orders"}}`, http.StatusForbidden, ""},
+		{"sender", "POST", videosQueue + "/open", `{"subscription":{"result_topic":"missing"}}`, http.StatusForbidden, ""},
+	} {
+		got := a.do(t, step.method, step.path, step.body, "Authorization", "Bearer "+step.token)
+		if got.StatusCode != step.status || !strings.Contains(string(got.body), step.want) {
+			t.Errorf("%+v: got %d %s", step, got.StatusCode, got.body)
+		}
+	}
+}
+
+func TestHostAuthorizesOnlyTheForeignTopicsOfAJobQueue(t *testing.T) {
+	a := newAPI(t, func(d *rest.Deps) {
+		d.AuthorizeDestination = func(context.Context, string) (bool, error) {
+			return false, &queue.Error{Kind: queue.KindDenied, Code: queue.CodeForbidden, Message: "no grant"}
+		}
+	})
+	if got := a.do(t, "PUT", videosQueue, `{"subscription":{"result_topic":"orders"}}`); got.StatusCode != http.StatusForbidden {
+		t.Errorf("with another result topic, got %d %s", got.StatusCode, got.body)
+	}
+	a.ok(t, nil, "PUT", videosQueue, `{"backfill":{"jobs":1,"checksum":"c"}}`)
+	if got := a.do(t, "PUT", "/v1/topics/other/job-queue", `{"backfill":{"jobs":1,"checksum":"c","retry_of":"videos"}}`); got.StatusCode != http.StatusForbidden {
+		t.Errorf("with the results of another backfill, got %d %s", got.StatusCode, got.body)
+	}
+	blocked := func() string {
+		var sub wire.Subscription
+		a.ok(t, &sub, "GET", videosTopic+"/subscriptions/workers", "")
+		return sub.Status.ResultBlocked
+	}
+	before := blocked()
+	a.ok(t, nil, "POST", videosTopic+".results/rename", `{"to":"secret"}`)
+	if after := blocked(); before != "" || after != "suspended" {
+		t.Errorf("the results are blocked by %q, and after a rename by %q; want only a suspension after it", before, after)
+	}
+}
