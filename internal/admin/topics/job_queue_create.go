@@ -256,8 +256,11 @@ func (p *jobQueuePlan) planCompanion(ctx context.Context, c Companion, workers *
 			return "", err
 		}
 	}
-	return "", jobQueueConflict(p.name, "topic %s exists, but does not belong to this job queue; choose another name, "+
-		"delete or rename that topic, or use it with --%s %[1]s", name, c.Flag())
+	remedy := "delete or rename that topic"
+	if p.queue.Mark.Backfill {
+		remedy = "use it with --" + c.Flag() + " " + name
+	}
+	return "", jobQueueConflict(p.name, "topic %s exists, but does not belong to this job queue; choose another name, or %s", name, remedy)
 }
 
 // planRepair compares the request with the queue that has its name, and plans the parts that have been deleted.
@@ -347,5 +350,5 @@ func (p *jobQueuePlan) checkNoJobRunsAgain(ctx context.Context) error {
 		return err
 	}
 	return jobQueueConflict(p.name, "subscription %s of job queue %s was deleted, so it is unknown which jobs have finished; create the queue "+
-		"with the start earliest to run all stored jobs again, or with latest to skip them", wire.JobQueueSubscription, p.name)
+		"with --start earliest to run all stored jobs again, or with --start latest to skip them", wire.JobQueueSubscription, p.name)
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The attributes that mark the topics of a job queue (docs/internals/formats.md#job-queues).
+// The attributes that mark the topics of a job queue (docs/internals/formats.md#52-topics).
 const (
 	// OriginAttribute is OriginJobQueue, OriginBackfill, or record.SQSSubscription for a topic that was created as an SQS queue.
 	OriginAttribute = "created-by"

@@ -75,19 +75,20 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 		// repeats is set if a repetition changes something again.
 		repeats bool
 	}{
-		"createTopic":   {path: "/v1/topics/new", body: `{"default_ttl":60}`, want: []string{"msg=created topic=new", "new.topic.default_ttl=1m "}},
-		"updateTopic":   {body: `{"retention":{"age":60}}`, want: []string{"old.topic.retention.age=forever", "new.topic.retention.age=1m\n"}},
-		"deleteTopic":   {want: []string{"msg=deleted topic=orders", "old.topic.state=open", "old.topic.delays=allowed", "old.topic.max_message_bytes="}},
-		"sealTopic":     {want: []string{"msg=sealed", "delayed=keep"}},
-		"truncateTopic": {body: `{"before":"latest"}`, want: []string{"msg=truncated", "before=latest"}},
-		"fenceTopic":    {body: `{"token":"hush"}`, want: []string{"old.topic.fenced=false", "new.topic.fenced=true"}},
-		"renameTopic":   {body: `{"to":"sales"}`, want: []string{"msg=renamed", "to=sales", "new.link[live].target=sales"}},
-		"forkTopic":     {body: `{"to":"copy"}`, want: []string{"to=copy at=latest", "new.topic[copy].state=open"}},
-		"pauseTopic":    {want: []string{"msg=paused", "new.topic.paused=true"}},
-		"resumeTopic":   {before: "POST " + orders + "/pause ", want: []string{"msg=resumed", "old.topic.paused=true"}},
-		"purgeTopic":    {want: []string{"msg=purged", "messages=32"}},
-		"setLink":       {body: `{"target":"orders.green"}`, want: []string{"link=live", "old.link.target=orders ", "new.link.target=orders.green"}},
-		"deleteLink":    {want: []string{"msg=deleted link=live", "old.link.target=orders"}},
+		"createTopic":    {path: "/v1/topics/new", body: `{"default_ttl":60}`, want: []string{"msg=created topic=new", "new.topic.default_ttl=1m "}},
+		"updateTopic":    {body: `{"retention":{"age":60}}`, want: []string{"old.topic.retention.age=forever", "new.topic.retention.age=1m\n"}},
+		"deleteTopic":    {want: []string{"msg=deleted topic=orders", "old.topic.state=open", "old.topic.delays=allowed", "old.topic.max_message_bytes="}},
+		"sealTopic":      {want: []string{"msg=sealed", "delayed=keep"}},
+		"truncateTopic":  {body: `{"before":"latest"}`, want: []string{"msg=truncated", "before=latest"}},
+		"fenceTopic":     {body: `{"token":"hush"}`, want: []string{"old.topic.fenced=false", "new.topic.fenced=true"}},
+		"renameTopic":    {body: `{"to":"sales"}`, want: []string{"msg=renamed", "to=sales", "new.link[live].target=sales"}},
+		"forkTopic":      {body: `{"to":"copy"}`, want: []string{"to=copy at=latest", "new.topic[copy].state=open"}},
+		"pauseTopic":     {want: []string{"msg=paused", "new.topic.paused=true"}},
+		"resumeTopic":    {before: "POST " + orders + "/pause ", want: []string{"msg=resumed", "old.topic.paused=true"}},
+		"purgeTopic":     {want: []string{"msg=purged", "messages=32"}},
+		"createJobQueue": {path: videosQueue, want: []string{"msg=created topic=videos", "new.topic[videos.results].retention.consumed=7d"}},
+		"setLink":        {body: `{"target":"orders.green"}`, want: []string{"link=live", "old.link.target=orders ", "new.link.target=orders.green"}},
+		"deleteLink":     {want: []string{"msg=deleted link=live", "old.link.target=orders"}},
 
 		"splitSegment":  {want: []string{"segments=", "made="}},
 		"mergeSegments": {body: `{"segments":["{segment}","{neighbor}"]}`, want: []string{"segments=", "made="}},
@@ -147,7 +148,7 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 		},
 	}
 	exempt := strings.Fields(`produce produceRaw createUploads submitReferences claim ack release extend endPoll follow pollSegments
-		joinReaderGroup heartbeat checkpoint leaveReaderGroup dryRunTopic dryRunSubscription dryRunRedrive replaceNamed cancelNamed`)
+		joinReaderGroup heartbeat checkpoint leaveReaderGroup dryRunTopic dryRunSubscription dryRunRedrive replaceNamed cancelNamed openJobQueue`)
 	for _, route := range httpapi.Routes() {
 		if route.Method == http.MethodGet {
 			continue

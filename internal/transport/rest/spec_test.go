@@ -306,6 +306,12 @@ func (a *api) prepareExample(t *testing.T, operation string) {
 	switch operation {
 	case "createTopic":
 		a.ok(t, nil, "DELETE", orders, "")
+	case "createJobQueue", "openJobQueue":
+		a.ok(t, nil, "DELETE", orders, "")
+		a.ok(t, nil, "DELETE", orders+".dead", "")
+		if operation == "openJobQueue" {
+			a.ok(t, nil, "PUT", orders+"/job-queue", `{"subscription":{"max_in_flight_per_key":2}}`)
+		}
 	case "createSubscription":
 		a.ok(t, nil, "DELETE", billing, "")
 	case "setTrigger":

@@ -144,6 +144,7 @@ func managementCases() []testCase {
 	}
 	return []testCase{
 		{request: call("createTopic", `{}`), prepare: func(f *fixture) { f.values["topic"] = "new" }},
+		{request: call("createJobQueue", `{}`), prepare: func(f *fixture) { f.values["topic"] = "new" }},
 		{request: call("updateTopic", `{"default_delay":5}`)},
 		{request: call("deleteTopic", "")},
 		{request: call("sealTopic", `{}`)},
@@ -204,5 +205,8 @@ func readOnlyCases() (cases []testCase) {
 	} {
 		cases = append(cases, testCase{request: r, prepare: after(produceOne), readOnly: true})
 	}
-	return cases
+	return append(cases, testCase{request: call("openJobQueue", `{}`), readOnly: true, prepare: func(f *fixture) {
+		f.values["topic"] = "new"
+		f.run(call("createJobQueue", `{}`))
+	}})
 }

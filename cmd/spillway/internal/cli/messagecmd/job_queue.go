@@ -30,8 +30,8 @@ func JobQueueCommand(env *app.Env) *cobra.Command {
 	c.Long = c.Short + `.
 
 A job queue NAME is the topic NAME with the subscription "workers", and the topics NAME.results, NAME.dead and NAME.done.
-The commands for topics and subscriptions change, pause or delete these. "spillway job" submits, follows and cancels jobs.`
-	c.AddCommand(jobQueueCreate(env), jobQueueList(env), jobQueueShow(env), jobQueueWork(env))
+The commands for topics and subscriptions change or pause these. "spillway job" submits, follows and cancels jobs.`
+	c.AddCommand(jobQueueCreate(env), jobQueueList(env), jobQueueShow(env), jobQueueWork(env), jobQueueDelete(env))
 	return c
 }
 
@@ -61,7 +61,7 @@ job has ended and is an hour old. An existing queue is not changed: the exit cod
 	subscription.Register(all)
 	subscription.RegisterFixed(all)
 	all.VisitAll(func(flag *pflag.Flag) {
-		if flag.Name != "start" && flag.Name != "filter" && !strings.HasSuffix(flag.Name, "-topic") { // the layout is fixed
+		if flag.Name != "filter" && !strings.HasSuffix(flag.Name, "-topic") { // the layout is fixed
 			fs.AddFlag(flag)
 		}
 	})
@@ -70,6 +70,8 @@ job has ended and is an hour old. An existing queue is not changed: the exit cod
 		"backoff":        "`delays` after the first, second, ... failed attempt; the last one repeats (default 1s,5s,30s,1m)",
 		"result-lookup":  "how long the status and the result of a job are kept, 1m to 30d (default 7d)",
 		"fair":           "share the workers fairly between keys (default true)",
+		"start":          "`position` at which a deleted subscription workers is created again: earliest or latest",
+		"max-latency":    "how long a job may take from becoming due until it ends before the status reports it (default 24h)",
 		"max-delay":      "longest delay of a job (default 366d)",
 		"dedup-window":   "how long a deduplication ID is remembered (default 24h)",
 	} {

@@ -17,6 +17,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/jobqueue"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -49,23 +50,15 @@ func Open(ctx context.Context, c *client.Client, name string) (*Backfill, error)
 	if err != nil {
 		return nil, err
 	}
-	mark := markOf(t)
+	mark := jobqueue.MarkOf(t)
 	if !mark.Backfill || mark.Part != catalog.PartJobs {
 		return nil, conflictf("topic %s exists, but %w", name, ErrNotBackfill)
 	}
 	return &Backfill{Name: name, Jobs: mark.Jobs, RetryOf: mark.RetryOf, client: c, topic: t, mark: mark}, nil
 }
 
-// markOf returns the mark of t if that is its own. A link shows the attributes of its target.
-func markOf(t *client.Topic) catalog.JobQueueMark {
-	if t.Fork != nil || t.Link != nil {
-		return catalog.JobQueueMark{}
-	}
-	return catalog.ParseJobQueueMark(t.ID, t.Config.Attributes)
-}
-
 // owns reports whether the backfill has created t for its outcomes.
-func (b *Backfill) owns(t *client.Topic) bool { return b.mark.Owns(markOf(t)) }
+func (b *Backfill) owns(t *client.Topic) bool { return b.mark.Owns(jobqueue.MarkOf(t)) }
 
 // IsRestored reports whether the jobs' topic has come back by a restore, which has given its jobs new IDs.
 func (b *Backfill) IsRestored() bool { return b.mark.ID != b.topic.ID }

@@ -2,9 +2,8 @@ package backfill
 
 import (
 	"context"
-	"errors"
 
-	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/jobqueue"
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -41,20 +40,10 @@ func (b *Backfill) OwnTopics(ctx context.Context) ([]*client.Topic, error) {
 	if err != nil {
 		return nil, err
 	}
-	var own []*client.Topic
-	for _, c := range topics.Companions() {
-		t, err := b.client.GetTopic(ctx, b.Name+c.Suffix)
-		if err != nil && !errors.Is(err, client.ErrTopicNotFound) {
-			return nil, err
-		}
-		if err == nil && b.owns(t) {
-			own = append(own, t)
-		}
-	}
-	return append(own, current.topic), nil
+	return jobqueue.OwnTopics(ctx, b.client, current.topic)
 }
 
-// Remove deletes the topics of OwnTopics. The jobs' topic proves which the others are, so it is deleted last.
+// Remove deletes the topics of OwnTopics.
 func (b *Backfill) Remove(ctx context.Context) error {
 	current, err := b.reopen(ctx)
 	if err != nil {
@@ -66,16 +55,8 @@ func (b *Backfill) Remove(ctx context.Context) error {
 	if err := current.announce(ctx, catalog.BackfillRemoving); err != nil {
 		return err
 	}
-	own, err := b.OwnTopics(ctx)
-	if err != nil {
-		return err
-	}
-	for _, t := range own {
-		if err := b.client.DeleteTopic(ctx, t.Name); err != nil && !errors.Is(err, client.ErrTopicNotFound) {
-			return err
-		}
-	}
-	return nil
+	_, err = jobqueue.Delete(ctx, b.client, current.topic)
+	return err
 }
 
 // checkRetriesHaveEnded keeps a removal from deleting the topics that a retry still writes to.
