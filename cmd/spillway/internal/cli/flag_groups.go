@@ -97,7 +97,7 @@ func flagGroups() map[string][]flagGroup {
 		},
 		"spillway job-queue create": {
 			{title: retries.title, flags: slices.DeleteFunc(slices.Clone(retries.flags), func(name string) bool { return name == "dead-letter-topic" })},
-			{title: limits.title, flags: slices.Concat(limits.flags, []string{"ordering"})},
+			{title: limits.title, flags: slices.Concat(limits.flags, []string{"ordering", "start"})},
 			{title: topics.GroupResults, flags: []string{"result-lookup"}},
 			messages,
 			retention,
