@@ -221,3 +221,22 @@ func TestGuardedRequestIsRepeatable(t *testing.T) {
 		t.Errorf("got %v and then %v, want the same message", first, second)
 	}
 }
+
+func TestResultContinuesTheSpanOfItsHandler(t *testing.T) {
+	f := start(t)
+	q, err := f.client.JobQueue(t.Context(), "videos", client.JobQueueConfig{})
+	f.check(err)
+	job, err := q.Submit(t.Context(), client.Message{})
+	f.check(err)
+	worker, err := q.Worker(func(ctx context.Context, _ *client.Received) (any, error) {
+		span := trace.SpanContextFromContext(ctx)
+		return fmt.Sprintf("00-%s-%s-01", span.TraceID(), span.SpanID()), nil
+	}, client.ConsumerOptions{Limit: 1})
+	f.check(err)
+	f.check(worker.Run(t.Context()))
+	result, err := job.Result(t.Context())
+	f.check(err)
+	if got := result.TraceContext().Parent; got != string(result.Body) {
+		t.Errorf("got the traceparent %q, want %q", got, result.Body)
+	}
+}

@@ -40,8 +40,10 @@ func JobCommand(env *app.Env) *cobra.Command {
 The sender of a job uses submit, status, result, cancel and redrive. They take the name of a job queue and the job's ID.
 
 The other commands are for whoever runs a job, and take its reference. A handler of an asynchronous trigger can hand that to another
-process, such as a container. So "retry" reports a failed attempt, whereas "redrive" revives a job whose attempts have all failed.
-They need the right to consume, or under IAM to settle. To list the running jobs, use: spillway pending list TOPIC SUBSCRIPTION`
+process, such as a container. They need the right to consume, or under IAM to settle.
+
+"retry" reports that a running attempt has failed, and "redrive" gives new attempts to a job that has used them up.
+To list the running jobs, use: spillway pending list TOPIC SUBSCRIPTION`
 	c.AddCommand(jobSubmit(env), jobStatus(env), jobResult(env), jobCancel(env), jobRedrive(env))
 	c.AddCommand(jobBody(env), jobURL(env), jobProgress(env), jobAck(env), jobRetry(env), jobDeadLetter(env), jobExtend(env), jobStart(env))
 	return c
