@@ -28,7 +28,7 @@ func newResultFixture(t *testing.T) *targetFixture {
 }
 
 func (f *targetFixture) consume(handler client.Handler) {
-	consumer := must(client.NewConsumer(f.c, "videos", "encode", client.ConsumerOptions{OnError: f.options().OnError}))(f.t)
+	consumer := must(client.NewConsumer(f.c, "videos", f.subscription, client.ConsumerOptions{OnError: f.options().OnError}))(f.t)
 	var running sync.WaitGroup
 	running.Go(func() { _ = consumer.Run(f.t.Context(), handler) })
 	f.t.Cleanup(running.Wait)

@@ -40,10 +40,13 @@ func pendingShow(env *app.Env) *cobra.Command {
 			if status.Reason != "" {
 				text += "; " + reasonLabel(status.Reason) + status.Reason
 			}
+			if status.ID != id.String() {
+				text += "; a redrive has given it the ID " + status.ID
+			}
 			return s.PrintLine(status, "%s is %s", id, render.Printable(text))
 		})
 	c.Long = c.Short + ".\n\nA message is ready, in flight, waiting for a retry, finished, filtered out, or no longer stored.\n" +
-		"For a finished message, the command says whether it was acknowledged or dead-lettered, if the server can tell."
+		"For a finished message, the command says whether it was acknowledged, dead-lettered or cancelled, if the server can tell."
 	c.Example = "  spillway pending show orders billing 0123456789abcdef-7"
 	return c
 }
@@ -72,6 +75,8 @@ func describeOutcome(m *wire.MessageStatus) string {
 	switch {
 	case m.Outcome == wire.OutcomeAcknowledged:
 		return "it was acknowledged by a consumer, or by an operator's skip"
+	case m.Outcome == wire.OutcomeCancelled:
+		return "it was cancelled"
 	case m.DeadLetter != nil:
 		return fmt.Sprintf("it was dead-lettered at %s, as %s in topic %s", m.DeadLetter.MovedAt, m.DeadLetter.ID, m.DeadLetter.Topic)
 	case m.Outcome == wire.OutcomeDeadLettered:
