@@ -62,7 +62,7 @@ func (c *command) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 		failure = trigger.Result{Err: sanitize(ctx, ctx.Err())}
 	case failure.Err != nil:
 	case c.result && (err == nil || result.Err() != nil): // the command may have died of the broken pipe
-		return trigger.Result{Results: []trigger.MessageResult{{Output: result, Err: result.Err()}}}
+		return trigger.Result{Results: []trigger.MessageResult{{Output: result, Headers: traceHeaders(SharedTrace(b.Messages)), Err: result.Err()}}}
 	case err != nil:
 		failure.Err = sanitize(ctx, err)
 	}

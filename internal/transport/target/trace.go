@@ -24,6 +24,18 @@ func SharedTrace(messages []trigger.Message) tracecontext.Context {
 	return shared
 }
 
+// traceHeaders returns the headers of a message that continues a trace, or nil if there is none.
+func traceHeaders(trace tracecontext.Context) map[string]string {
+	if trace.Parent == "" {
+		return nil
+	}
+	headers := map[string]string{tracecontext.HeaderParent: trace.Parent}
+	if trace.State != "" {
+		headers[tracecontext.HeaderState] = trace.State
+	}
+	return headers
+}
+
 func traceOf(attributes []sqsmsg.Attribute) tracecontext.Context {
 	var parent, state string
 	for _, a := range attributes {

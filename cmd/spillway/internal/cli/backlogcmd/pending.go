@@ -45,7 +45,7 @@ func PendingCommand(env *app.Env) *cobra.Command {
 	}, {
 		name: "skip", action: wire.ActionSkip, done: "skipped",
 		short:       "Finish messages without processing them",
-		long:        "The messages count as acknowledged in this subscription. The topic and its other subscriptions keep them." + inFlightNote,
+		long:        "The messages count as acknowledged in this subscription. The topic and its other subscriptions keep them.\nIn a job queue, they are cancelled instead." + inFlightNote,
 		consequence: "they will not be delivered to it again",
 	}, {
 		name: "dead-letter", action: wire.ActionDeadLetter, done: "dead-lettered",

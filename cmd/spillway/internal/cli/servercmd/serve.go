@@ -20,6 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/storageflags"
 	"github.com/spillway-mq/spillway/internal/config/exit"
+	"github.com/spillway-mq/spillway/internal/config/reconcile"
 	"github.com/spillway-mq/spillway/internal/config/setting"
 	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/internal/console"
@@ -228,7 +229,7 @@ func serve(
 		if s.api != nil { // a reset, which would log the same lines after every test
 			return s.apply(ctx, *s.declared.Load(), api, slog.New(slog.DiscardHandler))
 		}
-		s.api = api
+		s.api, f.targets.api = api, reconcile.NewClient(api)
 		cfg.declared.LogMissedDefaults(ctx, api, o.reconcileOptions(), logger)
 		return s.apply(ctx, cfg.declared, api, logger)
 	}

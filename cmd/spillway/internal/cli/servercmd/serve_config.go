@@ -29,6 +29,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/accessaudit"
 	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
 	"github.com/spillway-mq/spillway/internal/transport/target"
+	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -275,6 +276,8 @@ type targetFlags struct {
 	passed         []string
 	referenceURL   string
 	certificateURL string
+	// api is no flag. It calls the server in-process, and is set before any trigger runs.
+	api *client.Client
 }
 
 func (f *targetFlags) register(fs *pflag.FlagSet) {
@@ -321,6 +324,7 @@ func (f *targetFlags) options(ctx context.Context, env *app.Env, serving *Server
 		}
 		c := &command.Command{
 			Shell: app.Shell(), Line: line, Environ: environ, Stdout: env.Stdout, Stderr: terminal.Unfiltered(env.Stderr), Watchdog: env.Watchdog,
+			API: func() *client.Client { return f.api },
 		}
 		o.Commands[name], all = c.Deliver, append(all, c)
 	}

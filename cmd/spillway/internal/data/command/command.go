@@ -42,8 +42,8 @@ type Command struct {
 	// Watchdog ends the running commands if this program dies, and allows streaming a long input. If it is nil or fails, such
 	// an input is first copied to a temporary file.
 	Watchdog *watchdog.Client
-	// ReportProgress stores the progress of a command that Deliver runs for a job queue.
-	ReportProgress func(ctx context.Context, job client.Job, value json.RawMessage) error
+	// API returns the client through which Deliver stores the progress of jobs.
+	API func() *client.Client
 
 	// outputWait, if not zero, replaces killDelay, stderrWait and stderrWaitOnFailure. Tests set it so that a busy machine
 	// cannot cut the output short.

@@ -3,13 +3,17 @@ package command
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"io"
 	"maps"
+	"slices"
 	"strconv"
 
 	"github.com/spillway-mq/spillway/internal/features/trigger"
 	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -31,10 +35,31 @@ func WithHops(headers map[string]string, hops string) map[string]string {
 func (c *Command) Deliver(ctx context.Context, b *trigger.Batch, input io.Reader, response io.Writer) error {
 	env := append(sourceEnv(b.Topic, b.Subscription), EnvHops+"="+strconv.Itoa(b.Hops))
 	env = append(env, traceEnv(target.SharedTrace(b.Messages))...)
+	var j *job
 	if m := &b.Messages[0]; response == nil || b.OutputIsResult {
 		received := &client.Received{ID: m.ID, Key: m.Key, Attempt: m.Attempt, LastAttempt: m.LastAttempt, Created: m.Created.Time(), Size: m.BodyLen}
 		env = append(env, messageEnv(received, m.Headers.Map())...)
+		if slices.Contains(b.Features, wire.FeatureJobs) {
+			j = c.jobOfTrigger(ctx, b)
+		}
 	}
-	_, err := c.runJob(ctx, nil, env, input, cmp.Or(response, c.Stdout), true)
+	_, err := c.runJob(ctx, j, env, input, cmp.Or(response, c.Stdout), true)
 	return err
+}
+
+// jobOfTrigger returns the job of a batch's only message.
+func (c *Command) jobOfTrigger(ctx context.Context, b *trigger.Batch) *job {
+	m := &b.Messages[0]
+	j := &job{reference: client.Job{Topic: b.Topic, Subscription: b.Subscription, Receipt: m.Receipt.String()}, interval: triggerProgressInterval}
+	j.checkpoint, _ = m.Headers.Get(queue.HeaderProgress)
+	j.report = func(value json.RawMessage) error {
+		// A command that was interrupted needs its checkpoint most.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), killDelay)
+		defer cancel()
+		if _, err := c.API().ReportProgress(ctx, j.reference, value); !errors.Is(err, client.ErrClaimLost) {
+			return err
+		}
+		return nil
+	}
+	return j
 }
