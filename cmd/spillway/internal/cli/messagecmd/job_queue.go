@@ -120,7 +120,7 @@ func jobQueueList(env *app.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		columns := []string{"QUEUE", "STATE", "WAITING", "RUNNING", "SUCCEEDED", "FAILED", "CANCELLED"}
+		columns := []string{"QUEUE", "STATE", "WAITING", "RUNNING", "SUCCEEDED", "DEAD LETTERED", "CANCELLED"}
 		return app.PrintList(s, queues, columns, func(q *wire.JobQueueStatus) []any {
 			return []any{q.Name, q.State, q.Waiting + q.NotSent, q.Running, q.Succeeded, q.DeadLettered, q.Cancelled}
 		})
