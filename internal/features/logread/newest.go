@@ -183,7 +183,7 @@ func (p *newestPage) compareText(ctx context.Context, candidates []candidate) (f
 
 // result reads the bodies of the matches.
 func (p *newestPage) result(ctx context.Context, req *PeekRequest, next string, examined uint64) (Peeked, error) {
-	bodies, err := p.q.s.fetchCandidates(ctx, p.matches, req.bodyForm())
+	bodies, err := p.q.s.fetchCandidates(ctx, p.matches, peekedForm(req.BodyBytes))
 	page := Peeked{Next: next, Examined: examined, backward: p.matches}
 	for _, c := range p.matches {
 		if d, readable := bodies[c.id()]; readable {

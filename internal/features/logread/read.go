@@ -71,7 +71,7 @@ func (s *Service) Peek(ctx context.Context, req PeekRequest) (Peeked, error) {
 				return Peeked{}, err
 			}
 		}
-		res, err := s.readFrom(ctx, sc, from, req.bodyForm())
+		res, err := s.readFrom(ctx, sc, from, peekedForm(req.BodyBytes))
 		if err != nil {
 			return Peeked{}, err
 		}
@@ -155,16 +155,16 @@ func (s *Service) Message(ctx context.Context, topic string, id queue.MessageID)
 	return s.readMessage(ctx, m, id, bodyForm{})
 }
 
-// MessagePrefix is like Message, but returns an upload by reference. bodyBytes has the same meaning as in PeekRequest.
+// MessagePrefix is like Message, but returns bodies as Peek does. bodyBytes has the same meaning as in PeekRequest.
 func (s *Service) MessagePrefix(ctx context.Context, topic string, id queue.MessageID, bodyBytes *int) (logview.Delivery, error) {
 	m, err := s.Catalog.Open(ctx, topic)
 	if err != nil {
 		return logview.Delivery{}, err
 	}
-	return s.MessageIn(ctx, m, id, bodyBytes)
+	return s.readMessage(ctx, m, id, peekedForm(bodyBytes))
 }
 
-// MessageIn is MessagePrefix for a caller that has opened the topic.
+// MessageIn is MessagePrefix for a caller that has opened the topic. It returns an upload of any size by reference.
 func (s *Service) MessageIn(ctx context.Context, m *catalog.Map, id queue.MessageID, bodyBytes *int) (logview.Delivery, error) {
 	return s.readMessage(ctx, m, id, bodyForm{prefix: bodyBytes, uploadsByReference: true})
 }
@@ -357,9 +357,9 @@ type bodyForm struct {
 	minUploadBytes     int64
 }
 
-// bodyForm keeps a listing from moving files. A small upload stays inline, because its download would cost a request.
-func (r *PeekRequest) bodyForm() bodyForm {
-	return bodyForm{prefix: r.BodyBytes, uploadsByReference: true, minUploadBytes: maxPeekedUploadBytes + 1}
+// peekedForm keeps a listing from moving files. A small upload stays inline, because its download would cost a request.
+func peekedForm(bodyBytes *int) bodyForm {
+	return bodyForm{prefix: bodyBytes, uploadsByReference: true, minUploadBytes: maxPeekedUploadBytes + 1}
 }
 
 func (f bodyForm) isReference(ref *record.Ref) bool {

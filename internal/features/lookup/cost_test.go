@@ -25,8 +25,8 @@ func TestStoreCallsOfWrites(t *testing.T) {
 			60,
 			"append 1, delete delayed 1, get activity 1, get name 2, put activity 1, put job index 2, query 1, query delayed 1, query name 1, " +
 				"query topic 3, transact 1",
-			"append 1, create object 1, get 1, get head 1, put activity 1, put job index 2, settle 1, transact 1",
-			"append 1, get 1, get cursor 1, get head 1, put activity 1, put hold 1, put job index 1, settle 1, transact 1, trim 1",
+			"append 1, create object 1, get 1, get cursor 1, get head 1, put activity 1, put job index 2, settle 1, transact 1",
+			"append 1, get 1, get cursor 1, get head 1, put activity 1, put hold 1, put job index 2, settle 1, transact 1, trim 1",
 		},
 	} {
 		runWith(t, system.Deps{Profile: system.Lambda()}, func(f *fixture) {
@@ -64,8 +64,8 @@ func TestStoreCallsOfLookups(t *testing.T) {
 				{"a plain ack", ids[2], "check job index 9, get all job index 1, get cursor 1, get head 1, get name 1, get payload 1, query page 1, " +
 					"query topic 1, transact 1"},
 				{"a running job", ids[3], "get all job index 1, get cursor 1, get head 1, get name 1, get payload 1, query page 1, query topic 1"},
-				{"a delayed job", waiting[0], "get all 1, get delayed 1, get name 1, query topic 1"},
-				{"a cancelled job", waiting[1], "check forward 1, check job index 16, get 1, get all 1, get delayed 1, get name 1, query topic 1, transact 1"},
+				{"a delayed job", waiting[0], "get all 1, get delayed 1, get name 1, get payload 1, query topic 1"},
+				{"a cancelled job", waiting[1], "get all 1, get name 1, query topic 1"},
 			} {
 				f.Restart()
 				f.Topic(f.results)

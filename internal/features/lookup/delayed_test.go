@@ -97,10 +97,12 @@ func TestDelayedJobsThatNeverRun(t *testing.T) {
 		f.wait(10 * time.Minute)
 		f.wantFinished(expired, "expired while it was delayed")
 		f.promote()
-		f.wantFinished(expired, "has expired")
+		f.wantFinished(expired, "has expired or was purged")
 
 		purged := f.send(numbered(1, delayed)...)[0]
 		f.Must(f.Delay.Purge(ctx, f.jobs))
+		f.wantFinished(purged, "purged")
+		f.promote()
 		f.wantFinished(purged, "purged")
 
 		sealed := f.send(numbered(40, delayed)...)

@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	worker     = "worker"
+	worker     = wire.JobQueueSubscription
 	lookupTime = 24 * time.Hour
 )
 
@@ -239,5 +239,12 @@ func (f *fixture) wantIndexRecords(n int) {
 	f.t.Helper()
 	if got := f.indexRecords(); len(got) != n {
 		f.t.Fatalf("there are %d index records, want %d", len(got), n)
+	}
+}
+
+func (f *fixture) wantUnknown(id string) {
+	f.t.Helper()
+	if out, err := f.Lookup.Get(f.t.Context(), f.request(id)); queue.CodeOf(err) != queue.CodeMessageNotFound {
+		f.t.Fatalf("job %s: got %q and %v, want it to be unknown", id, describe(out), err)
 	}
 }

@@ -271,7 +271,7 @@ func TestRecreatedResources(t *testing.T) {
 		f.Subscribe(f.jobs, worker, f.workerConfig())
 		f.send(numbered(3, nil)...)
 		f.work(3)
-		f.wantFinished(ids[1], "removed from its topic")
+		f.wantUnknown(ids[1])
 	})
 }
 

@@ -1,8 +1,11 @@
 package rest_test
 
 import (
+	"strings"
 	"testing"
 
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -31,14 +34,14 @@ func TestGetResult(t *testing.T) {
 	}
 
 	stored := get[wire.MessageList](t, a, "/v1/topics/done/messages").Messages[0]
-	wantEqual(t, "a result", lookUp(0, "&wait=20"), wire.JobResult{State: wire.JobSucceeded, JobID: a.messageID(0), Result: &stored})
+	wantEqual(t, "a result", lookUp(0, "&wait=20"), wire.JobResult{State: wire.JobSucceeded, JobID: a.messageID(0), Attempts: 1, Result: &stored})
 	prefix := lookUp(0, "&body_bytes=2").Result
 	wantEqual(t, "the beginning of a result", []any{*prefix.Body, prefix.Truncated}, []any{"42", true})
 	if plain := lookUp(1, ""); plain.State != wire.JobFinished || plain.Detail == "" || plain.Result != nil {
 		t.Errorf("after a plain ack: %+v", plain)
 	}
-	wantEqual(t, "a dead letter", lookUp(2, ""), wire.JobResult{State: wire.JobDeadLettered, JobID: a.messageID(2)})
-	wantEqual(t, "a waiting job", lookUp(3, ""), wire.JobResult{State: wire.JobPending, JobID: a.messageID(3)})
+	wantEqual(t, "a dead letter", lookUp(2, ""), wire.JobResult{State: wire.JobDeadLettered, JobID: a.messageID(2), Attempts: 1, Reason: "max_deliveries"})
+	wantEqual(t, "a waiting job", lookUp(3, ""), wire.JobResult{State: wire.JobPending, Phase: wire.PhaseQueued, JobID: a.messageID(3)})
 }
 
 func TestGetResultRejectsInvalidRequests(t *testing.T) {
@@ -55,5 +58,69 @@ func TestGetResultRejectsInvalidRequests(t *testing.T) {
 	} {
 		got := a.do(t, "GET", orders+"/results/"+target, "").apiError()
 		wantError(t, target, &got, queue.CodeInvalidArgument, field)
+	}
+}
+
+func TestRightsOfJobLookupsAndRetries(t *testing.T) {
+	const videos = "/v1/topics/videos"
+	a := newAPI(t)
+	a.ok(t, nil, "PUT", videos+"/job-queue", `{}`)
+	var sent wire.ProduceAnswer
+	a.ok(t, &sent, "POST", videos+"/messages", `{"messages":[{"key":"customer-7"}]}`)
+	var claimed wire.MessageList
+	a.ok(t, &claimed, "POST", videos+"/subscriptions/workers/claims", `{}`)
+	a.ok(t, nil, "POST", videos+"/subscriptions/workers/release", `{"receipts":["`+claimed.Messages[0].Receipt+`"],"dead_letter":true,"reason":"bad codec"}`)
+
+	grant := func(right rest.Right, name string) rest.Grant {
+		return rest.Grant{Rights: []rest.Right{right}, Names: []string{name}}
+	}
+	readResults := grant(httpapi.RightRead, "videos.results")
+	a = a.withDeps(rest.Deps{Tokens: []rest.Token{
+		{Name: "sender", Secret: "sender", Grants: []rest.Grant{grant(httpapi.RightSend, "videos"), readResults}},
+		{Name: "producer", Secret: "producer", Grants: []rest.Grant{grant(httpapi.RightProduce, "videos"), readResults}},
+	}})
+	id := sent.Results[0].ID
+	job, result := videos+"/jobs/"+id, "/v1/topics/videos.results/results/"+id+"?topic=videos&subscription=workers"
+	lookUp := func(token, target string) (out wire.JobResult) {
+		a.ok(t, &out, "GET", target, "", "Authorization", "Bearer "+token)
+		return out
+	}
+	want := wire.JobResult{State: wire.JobDeadLettered, JobID: id, Attempts: 1}
+	wantEqual(t, "a sender's lookup", lookUp("sender", result), want)
+	want.Key, want.Reason = "customer-7", "bad codec"
+	wantEqual(t, "a producer's lookup", lookUp("producer", result), want)
+	wantEqual(t, "a producer's status", lookUp("producer", job), want)
+	a.wantFailure(t, "GET", job, "", queue.CodeForbidden, "", "Authorization", "Bearer sender")
+	a.wantFailure(t, "POST", job+"/retry", "", queue.CodeForbidden, "", "Authorization", "Bearer sender")
+
+	for _, retried := range []bool{true, false} { // without a right on the dead letters
+		var got wire.RetryResult
+		a.ok(t, &got, "POST", job+"/retry", "", "Authorization", "Bearer producer")
+		wantEqual(t, "a retry", got, wire.RetryResult{Retried: retried, State: wire.JobPending})
+	}
+	wantEqual(t, "the phase", lookUp("producer", job).Phase, wire.PhaseQueued)
+}
+
+func TestUploadedResultsComeByReference(t *testing.T) {
+	const trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+	a, jobs := newResultAPI(t, `{},{}`)
+	a.enableLookups(t, billing, "results")
+	for i, body := range []string{"small", strings.Repeat("x", 1<<20+1)} {
+		upload := a.settleAt(t, "extend", `{"receipts":[%q],"upload":{"objects":[{"size":%d}]}}`, jobs[i].Receipt, len(body)).Upload.Uploads[0]
+		a.putUpload(t, upload, body)
+		a.settleAt(t, "ack", `{"receipts":[%[1]q],"results":[{"receipt":%[1]q,"object":%[2]q,"headers":{"traceparent":%[3]q}}]}`, jobs[i].Receipt, upload.Object, trace)
+
+		result := get[wire.JobResult](t, a, "/v1/topics/results/results/"+jobs[i].ID+"?topic=orders&subscription=billing").Result
+		if result.Body != nil || result.Reference == nil || string(a.fetch(t, result.Reference)) != body {
+			t.Fatalf("the result of %d bytes does not come by reference", len(body))
+		}
+		wantEqual(t, "the trace", result.Headers["traceparent"], trace)
+		for what, m := range map[string]wire.Message{
+			"a peek":   get[wire.MessageList](t, a, "/v1/topics/results/messages").Messages[i],
+			"a search": get[wire.MessageList](t, a, "/v1/topics/results/messages?newest_first=true").Messages[0],
+			"a read":   get[wire.Message](t, a, "/v1/topics/results/messages/"+result.ID),
+		} {
+			wantEqual(t, what+" has a reference", m.Reference != nil, i == 1)
+		}
 	}
 }
