@@ -52,6 +52,16 @@ func (f *fixture) reject(reason string, jobs ...result.Result) {
 	f.release(consume.ReleaseOptions{DeadLetter: true, Reason: reason}, jobs...)
 }
 
+// claimByOffset claims a topic's first n jobs, and undoes the order of fairness.
+func (f *fixture) claimByOffset(n int) []result.Result {
+	f.t.Helper()
+	jobs := make([]result.Result, n)
+	for _, job := range f.claim(n) {
+		jobs[job.Receipt.Lo] = job
+	}
+	return jobs
+}
+
 func (f *fixture) messageID(id string) queue.MessageID {
 	f.t.Helper()
 	parsed, err := queue.ParseMessageID(id)
@@ -150,8 +160,7 @@ func TestStatusOutlivesItsBody(t *testing.T) {
 		f.useJobQueue()
 		ids := f.send(numbered(4, func(m *produce.Message) { m.Key = []byte("k") })...)
 		f.release(consume.ReleaseOptions{HasDelay: true}, f.claim(2)...)
-		jobs := f.claim(3) // from two claims
-		f.t.Log(jobs)
+		jobs := f.claimByOffset(4) // from two claims
 		f.Ack(f.jobs, worker, jobs[0].Receipt, jobs[2].Receipt)
 		f.reject("unsupported codec", jobs[1])
 		f.Must(f.Backlog.Purge(f.t.Context(), f.jobs, worker))
@@ -322,10 +331,7 @@ func TestStoreCallsOfAJobQueue(t *testing.T) {
 		ctx := f.t.Context()
 		f.useJobQueue()
 		ids := f.send(numbered(104, keyed)...)
-		byOffset := make([]result.Result, len(ids))
-		for _, job := range f.claim(len(ids)) {
-			byOffset[job.Receipt.Lo] = job
-		}
+		byOffset := f.claimByOffset(len(ids))
 		var receipts []queue.Receipt
 		for _, job := range byOffset[4:] {
 			receipts = append(receipts, job.Receipt)
