@@ -561,7 +561,7 @@ paths:
       tags: [read]
       summary: Peek at messages without claiming them.
       description: |
-        Visible messages come first, then, with `include_delayed`, delayed ones, which have a `delayed_id`.
+        Visible messages come first, then, with `include_delayed`, delayed ones, which have a `delayed_id`. An upload above 1 MiB comes by reference.
 
         With `text`, `key`, `key_base64`, `header` or `newest_first`, the request is a search: it examines up to `budget` messages and returns
         those that match. A page of a search may be empty although it has a `next_cursor`. A search cannot be combined with
@@ -607,6 +607,7 @@ paths:
       operationId: getMessage
       tags: [read]
       summary: Read one message.
+      description: An upload above 1 MiB comes by reference.
       parameters:
         - $ref: "#/components/parameters/BodyBytes"
       responses:
@@ -627,7 +628,8 @@ paths:
       summary: Look up or wait for the result of a job.
       description: |
         The path names the result topic, and the right to read it suffices. The error is `result_lookup_disabled` unless the
-        subscription exists, has a `result_lookup` and sends its results there.
+        subscription exists, has a `result_lookup` and sends its results there. It is `message_not_found` for an ID of which nothing is known.
+        `key`, `reason` and `progress` also need `produce`, `consume` or `read` on the job's topic. An uploaded result comes by reference.
       parameters:
         - { name: topic, in: query, required: true, description: The job's topic., schema: { $ref: "#/components/schemas/Name" } }
         - { name: subscription, in: query, required: true, description: The subscription that runs the job., schema: { $ref: "#/components/schemas/Name" } }
@@ -753,7 +755,8 @@ paths:
       tags: [jobs]
       summary: Redrive one failed job.
       description: |
-        The ID stays valid for lookups and cancels. A job that is not `dead_lettered` stays as it is.
+        The ID stays valid for lookups and cancels. A job that is not `dead_lettered` stays as it is. Fails with `conflict` if the job's
+        dead letter is gone, and with `topic_sealed` for a sealed queue.
       responses:
         "200":
           description: Success.
@@ -1371,7 +1374,8 @@ paths:
       summary: Get the state of one message in a subscription.
       description: |
         Fails with `message_not_found` if the message's segment has not reached its offset. A delayed message has no message
-        ID until it becomes visible, and a redriven message gets a new one.
+        ID until it becomes visible, and a redriven message gets a new one. With `result_lookup`, the status is that of `getResult`: it
+        follows a redrive, so that `id` is the new ID, and fails for an ID of which nothing is known.
       responses:
         "200":
           description: Success.
@@ -4246,7 +4250,7 @@ components:
             - `finished`: acknowledged, skipped, dead-lettered, or before the subscription's start. `outcome` says more.
             - `filtered`: does not match the subscription's current filter, or was redriven to another subscription.
             - `not_stored`: expired or dropped, whether or not it had been finished; or the ID is from another topic.
-        attempts: { type: integer, format: int64, description: "The deliveries of an unfinished message, including one that is in flight." }
+        attempts: { type: integer, format: int64, description: "The deliveries, including one that is in flight. Those of a finished message need `result_lookup`." }
         reason: { type: string, description: Why the last finished attempt failed. Absent for the `monitor` right. }
         claim_expires_at: { $ref: "#/components/schemas/Time" }
         in_flight_for: { $ref: "#/components/schemas/InFlightSeconds" }
@@ -4254,11 +4258,12 @@ components:
         consumer: { type: string, description: "The consumer that holds the message or let its claim expire, if that is known." }
         outcome:
           type: string
-          x-extensible-enum: [acknowledged, dead_lettered, unknown]
+          x-extensible-enum: [acknowledged, dead_lettered, cancelled, unknown]
           description: |
             How the message was finished. Absent in the other states.
             - `acknowledged`: by a consumer, or by an operator who skipped it.
             - `dead_lettered`: moved to the dead-letter topic. `reason` is that of the dead letter.
+            - `cancelled`: a cancelled job of a job queue.
             - `unknown`: no dead letter was found, but an ack is not certain. For example, dead letters have been removed, or the
               subscription has changed since the message was sent.
         outcome_detail: { type: string, description: "Why the outcome is `unknown`. The text is for people, and its wording may change." }

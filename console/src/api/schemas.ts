@@ -687,7 +687,7 @@ export type MessageStatus = {
     in_flight_for?: number;
     next_attempt_at?: string;
     consumer?: string;
-    outcome?: "acknowledged" | "dead_lettered" | "unknown";
+    outcome?: "acknowledged" | "dead_lettered" | "cancelled" | "unknown";
     outcome_detail?: string;
     dead_letter?: DeadLetterLocation;
 };

@@ -59,7 +59,8 @@ function Outcome({ status: { outcome, dead_letter } }: { status: MessageStatus }
       <span class="muted">
         {outcome === "acknowledged" && "acknowledged by a consumer, or by an operator's skip"}
         {outcome === "dead_lettered" && "dead-lettered"}
-        {outcome !== "acknowledged" && outcome !== "dead_lettered" && "unknown whether acknowledged, skipped or dead-lettered"}
+        {outcome === "cancelled" && "cancelled"}
+        {!["acknowledged", "dead_lettered", "cancelled"].includes(outcome ?? "") && "unknown whether acknowledged, skipped or dead-lettered"}
         {dead_letter && (
           <>
             {" as "}

@@ -45,9 +45,10 @@ func (s *Service) totals(ctx context.Context, m *catalog.Map, sub *record.Subscr
 	for _, c := range counters {
 		sum = sum.Plus(c.JobCounts)
 	}
-	accounted := sub.Round.Before + st.Ready + st.InFlight - st.Stopping + st.Delayed + sum.Succeeded + sum.DeadLettered + sum.Cancelled
+	accounted := sub.Round.Before + st.Ready + st.InFlight - st.Stopping + st.Delayed + sum.Succeeded + sum.DeadLettered + sum.Cancelled + sum.Foreign
+	failed := sum.DeadLettered - min(sum.DeadLettered, sum.Retried)
 	return record.Totals{
-		Succeeded: sum.Succeeded, DeadLettered: sum.DeadLettered + sum.DelayedDeadLettered, Cancelled: sum.Cancelled + sum.DelayedCancelled,
+		Succeeded: sum.Succeeded, DeadLettered: failed + sum.DelayedDeadLettered, Cancelled: sum.Cancelled + sum.DelayedCancelled,
 		Removed: appended - min(appended, accounted),
 	}, nil
 }

@@ -65,7 +65,7 @@ func TestStoreCallsOfLookups(t *testing.T) {
 					"query topic 1, transact 1"},
 				{"a running job", ids[3], "get all job index 1, get cursor 1, get head 1, get name 1, get payload 1, query page 1, query topic 1"},
 				{"a delayed job", waiting[0], "get all 1, get delayed 1, get name 1, get payload 1, query topic 1"},
-				{"a cancelled job", waiting[1], "get all 1, get name 1, query topic 1"},
+				{"a cancelled job", waiting[1], "get all job index 1, get name 1, query topic 1"},
 			} {
 				f.Restart()
 				f.Topic(f.results)

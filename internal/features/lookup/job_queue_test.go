@@ -164,6 +164,7 @@ func TestStatusOutlivesItsBody(t *testing.T) {
 		f.Ack(f.jobs, worker, jobs[0].Receipt, jobs[2].Receipt)
 		f.reject("unsupported codec", jobs[1])
 		f.Must(f.Backlog.Purge(f.t.Context(), f.jobs, worker))
+		expires := f.Millis().Add(jobQueueLookups)
 		wantEnded := func() {
 			f.t.Helper()
 			f.wantJob(ids[0], "finished key=k attempts=2")
@@ -174,11 +175,11 @@ func TestStatusOutlivesItsBody(t *testing.T) {
 		f.wantJob(ids[3], "finished key=k attempts=0 (detail)")
 
 		f.Must(f.Delay.Purge(f.t.Context(), f.jobs))
-		f.wait(jobQueueLookups - time.Second)
+		f.wait(expires.Sub(f.Millis()) - time.Minute)
 		f.Must(f.Compact.CollectAll(f.t.Context()))
 		f.Restart()
 		wantEnded()
-		f.wait(time.Second)
+		f.wait(time.Minute)
 		for _, id := range ids {
 			f.wantJob(id, "finished key= attempts=0 (detail)")
 		}
@@ -355,7 +356,7 @@ func TestStoreCallsOfAJobQueue(t *testing.T) {
 			f.WantOps(c.what, c.want, func() { f.Must(f.Lookup.GetJob(ctx, f.jobs, byOffset[c.job].JobID().String(), 0)) })
 		}
 		f.Restart()
-		const retry = "append 1, get 1, get activity 1, get all job index 1, get cursor 1, get head 1, get name 2, get payload 1, put hold 1, " +
+		const retry = "add jobs 1, append 1, get 1, get activity 1, get all job index 1, get cursor 1, get head 1, get name 2, get payload 1, put hold 1, " +
 			"put job index 2, query topic 3, take 1, transact 1, trim 1"
 		f.WantOps("a retry", retry, func() { f.Must(f.Redrive.RetryJob(ctx, f.jobs, byOffset[2].JobID().String())) })
 	})

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/admin/backlog"
 	"github.com/spillway-mq/spillway/internal/admin/topics"
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/framing"
@@ -16,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
 // redrive runs an operator's redrive, and checks how many messages it has moved and skipped.
@@ -243,4 +245,44 @@ func TestRetryIsRefusedWithoutItsDeadLetter(t *testing.T) {
 			})
 		})
 	}
+}
+
+func (f *fixture) wantTotals(subscription string, want record.Totals) {
+	f.t.Helper()
+	ctx, m := f.t.Context(), f.Topic(f.jobs)
+	status, err := f.Backlog.StatusOf(ctx, m, m.Subscriptions[subscription], backlog.StatusReads)
+	f.Must(err)
+	round, err := f.Completion.Round(ctx, m, m.Subscriptions[subscription], &status)
+	if err != nil || round.Totals != want {
+		f.t.Fatalf("the totals of %s are %+v, %v; want %+v", subscription, round.Totals, err, want)
+	}
+}
+
+func TestARetriedJobCountsOnce(t *testing.T) {
+	runOnEachProfile(t, func(f *fixture) {
+		id := f.failedJob()
+		f.Subscribe(f.jobs, "audit", topics.SubscriptionConfig{CompletionTopic: "results"})
+		f.Ack(f.jobs, "audit", testsys.Receipts(f.Claim(f.jobs, "audit", 1))...)
+		f.wantTotals(worker, record.Totals{DeadLettered: 1})
+		f.wantRetry(id, true, wire.JobPending)
+		f.wantTotals(worker, record.Totals{})
+		f.reject("again", f.claim(1)...)
+		f.wantTotals(worker, record.Totals{DeadLettered: 1})
+		f.redrive(jobQueueDead, record.RedriveConfig{}, 1, 0)
+		f.wantRuns(1)
+		f.wantTotals(worker, record.Totals{Succeeded: 1})
+		f.Claim(f.jobs, "audit", 1)
+		f.wantTotals("audit", record.Totals{Succeeded: 1})
+
+		// The failure of an earlier round is not in these totals.
+		earlier := f.send(produce.Message{})[0]
+		f.reject("bad", f.claim(1)...)
+		f.wait(time.Second)
+		f.Must(f.Topics.Seek(f.t.Context(), f.jobs, worker, topics.Start{Kind: topics.StartLatest}))
+		f.send(produce.Message{})
+		f.reject("bad", f.claim(1)...)
+		f.wantRetry(earlier, true, wire.JobPending)
+		f.wantRuns(1)
+		f.wantTotals(worker, record.Totals{Succeeded: 1, DeadLettered: 1})
+	})
 }

@@ -23,8 +23,8 @@ const (
 	MaxMessages = move.MaxMessages
 	// maxExamined limits the messages that one Step examines, and the leaves that it looks up.
 	maxExamined = 256
-	// maxContinued limits the messages of one Step that continue a job. Each can take four ops.
-	maxContinued = meta.MaxTransactOps/4 - 2
+	// maxContinued limits the messages of one Step that continue a job. Each can take four ops, and the rest is for the step itself.
+	maxContinued = meta.MaxTransactOps / 5
 )
 
 // Request asks to move messages that a subscription could claim to other topics. Redrives use it.
@@ -353,7 +353,7 @@ func (t *Step) Commit(ctx context.Context, guard ...meta.Op) (err error) {
 		return err
 	}
 	from := move.Source{Map: t.req.Topic, Subscription: t.req.Subscription, Segment: t.req.Segment, Cursor: u.Target(), View: t.view}
-	var appends, keepBytes []meta.Op
+	var appends, keepBytes, counts []meta.Op
 	var msgs []move.Message
 	for _, group := range t.byTopic {
 		t.prefetch(ctx, group.msgs)
@@ -363,6 +363,7 @@ func (t *Step) Commit(ctx context.Context, guard ...meta.Op) (err error) {
 			return err
 		}
 		guard = slices.Concat(guard, s.Mover.IndexRedrives(group.msgs, group.to, at))
+		counts = append(counts, move.CountRedrives(from, group.msgs, group.to)...)
 		appends, keepBytes, msgs = append(appends, groupAppends...), append(keepBytes, groupKeep...), append(msgs, group.msgs...)
 	}
 	notCancelled, err := s.Mover.CancelGuards(ctx, from, msgs)
@@ -370,7 +371,7 @@ func (t *Step) Commit(ctx context.Context, guard ...meta.Op) (err error) {
 		return err
 	}
 	commit := func(update []meta.Op) (meta.Result, error) {
-		ops := slices.Concat(guard, update, appends, keepBytes, notCancelled)
+		ops := slices.Concat(guard, update, appends, keepBytes, notCancelled, counts)
 		ops = append(ops, move.OwnershipChecks(msgs, ops)...)
 		results, outcome, err := s.Log.Transact(ctx, ops)
 		if err == nil {

@@ -12,6 +12,8 @@ const (
 	jobsDelayedDeadLettered = "y"
 	jobsCancelled           = "cn"
 	jobsDelayedCancelled    = "cy"
+	jobsRetried             = "rt"
+	jobsForeign             = "fo"
 )
 
 func encodeJobCounter(raw attrs, c *record.JobCounter) {
@@ -20,6 +22,9 @@ func encodeJobCounter(raw attrs, c *record.JobCounter) {
 	raw[jobsDelayedDeadLettered] = number(c.DelayedDeadLettered)
 	if c.Cancelled+c.DelayedCancelled > 0 {
 		raw[jobsCancelled], raw[jobsDelayedCancelled] = number(c.Cancelled), number(c.DelayedCancelled)
+	}
+	if c.Retried+c.Foreign > 0 {
+		raw[jobsRetried], raw[jobsForeign] = number(c.Retried), number(c.Foreign)
 	}
 }
 
@@ -31,6 +36,7 @@ func decodeJobCounter(key meta.Key, f *fields) *record.JobCounter {
 	c.Succeeded, c.DeadLettered = f.optUint(jobsSucceeded), f.optUint(jobsDeadLettered)
 	c.DelayedDeadLettered = f.optUint(jobsDelayedDeadLettered)
 	c.Cancelled, c.DelayedCancelled = f.optUint(jobsCancelled), f.optUint(jobsDelayedCancelled)
+	c.Retried, c.Foreign = f.optUint(jobsRetried), f.optUint(jobsForeign)
 	return c
 }
 
@@ -46,6 +52,10 @@ func planAddJobs(a record.AddJobs) *expr {
 	if a.Cancelled+a.DelayedCancelled > 0 {
 		e.addTo(jobsCancelled, a.Cancelled)
 		e.addTo(jobsDelayedCancelled, a.DelayedCancelled)
+	}
+	if a.Retried+a.Foreign > 0 {
+		e.addTo(jobsRetried, a.Retried)
+		e.addTo(jobsForeign, a.Foreign)
 	}
 	return e
 }

@@ -28,7 +28,7 @@ func testAddJobs(t *testing.T, h Harness) {
 	wantCounts("created", add.JobCounts)
 
 	s.must(meta.Put{Record: &record.JobCounter{Round: subID, Shard: 7, JobCounts: record.JobCounts{DeadLettered: 5}}, Version: 9})
-	add.JobCounts = record.JobCounts{Succeeded: 1, DeadLettered: 2, DelayedDeadLettered: 3, Cancelled: 4, DelayedCancelled: 5}
+	add.JobCounts = record.JobCounts{Succeeded: 1, DeadLettered: 2, DelayedDeadLettered: 3, Cancelled: 4, DelayedCancelled: 5, Retried: 6, Foreign: 7}
 	var wg sync.WaitGroup
 	for guard := range 4 {
 		wg.Go(func() {
@@ -41,7 +41,9 @@ func testAddJobs(t *testing.T, h Harness) {
 	if err := guarded(0); !meta.IsConditionFailed(err, meta.ReasonExists) {
 		t.Errorf("a repeated transaction: got %v, want a failed condition", err)
 	}
-	wantCounts("added", record.JobCounts{Succeeded: 4, DeadLettered: 13, DelayedDeadLettered: 12, Cancelled: 16, DelayedCancelled: 20})
+	wantCounts("added", record.JobCounts{
+		Succeeded: 4, DeadLettered: 13, DelayedDeadLettered: 12, Cancelled: 16, DelayedCancelled: 20, Retried: 24, Foreign: 28,
+	})
 	if v := s.find(add.Target()).Version; v != 9 {
 		t.Errorf("got version %d, want 9", v)
 	}

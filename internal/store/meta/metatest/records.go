@@ -95,7 +95,9 @@ func everyKind() []meta.Record {
 		}},
 		&record.CancelMarks{Owner: string(topID), Segment: segID, First: 1024, Requested: record.BlockSet{3}, Confirmed: record.BlockSet{1}},
 		&record.JobProgress{Owner: string(topID), Job: queue.MessageID{Segment: segID, Offset: 7}, Round: subID, Expires: 1 << 45, Value: []byte("40")},
-		&record.JobCounter{Round: subID, Shard: 31, JobCounts: record.JobCounts{Succeeded: 3, DeadLettered: 2, DelayedDeadLettered: 1, Cancelled: 4, DelayedCancelled: 5}},
+		&record.JobCounter{Round: subID, Shard: 31, JobCounts: record.JobCounts{
+			Succeeded: 3, DeadLettered: 2, DelayedDeadLettered: 1, Cancelled: 4, DelayedCancelled: 5, Retried: 6, Foreign: 7,
+		}},
 		&record.Activity{Subject: topID, Name: "orders", Due: 1, Since: 2, Until: 4, AffectsOthersUntil: 3},
 		&record.GroupPosition{Segment: segID, Members: 7, Next: 3, Through: "a", End: 5, Advanced: 9},
 		&record.GroupMembers{Segment: segID, IDs: []queue.SubscriptionID{"a", "b"}, Ahead: map[queue.SubscriptionID]queue.Offset{"b": 6}},

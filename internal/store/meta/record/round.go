@@ -50,13 +50,17 @@ type JobCounts struct {
 	// DelayedCancelled counts those of jobs that never had an offset.
 	Cancelled        uint64 `json:"cancelled,omitempty"`
 	DelayedCancelled uint64 `json:"delayed_cancelled,omitempty"`
+	// Retried counts those of DeadLettered that have returned to their job queue, and so end again. Foreign counts the messages that
+	// were redriven to another subscription of the topic, and are no jobs of this one.
+	Retried uint64 `json:"retried,omitempty"`
+	Foreign uint64 `json:"foreign,omitempty"`
 }
 
 // Plus returns the sum of two counts.
 func (c JobCounts) Plus(o JobCounts) JobCounts {
 	return JobCounts{
 		c.Succeeded + o.Succeeded, c.DeadLettered + o.DeadLettered, c.DelayedDeadLettered + o.DelayedDeadLettered,
-		c.Cancelled + o.Cancelled, c.DelayedCancelled + o.DelayedCancelled,
+		c.Cancelled + o.Cancelled, c.DelayedCancelled + o.DelayedCancelled, c.Retried + o.Retried, c.Foreign + o.Foreign,
 	}
 }
 

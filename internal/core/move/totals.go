@@ -1,0 +1,40 @@
+package move
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+)
+
+// maxCountingSubscriptions bounds the ops of CountRedrives. Further subscriptions count a message for another one as removed.
+const maxCountingSubscriptions = 16
+
+// CountRedrives returns the ops that keep redriven messages from adding jobs to the totals of their new topic
+// (docs/internals/results.md#totals-and-the-announcement).
+func CountRedrives(from Source, msgs []Message, to *catalog.Map) (ops []meta.Op) {
+	for _, name := range slices.Sorted(maps.Keys(to.Subscriptions)) {
+		sub := to.Subscriptions[name]
+		var counts record.JobCounts
+		for i := range msgs {
+			switch msg := &msgs[i]; {
+			case msg.TargetSubscription != "" && msg.TargetSubscription != name:
+				counts.Foreign++
+			case sub.JobQueue && msg.Continues != nil && msg.Continues.Subscription.Name == name && failedInRound(msg, sub):
+				counts.Retried++
+			}
+		}
+		if len(ops) < maxCountingSubscriptions || counts.Retried > 0 {
+			ops = append(ops, sub.CountJobs(from.Cursor, counts)...)
+		}
+	}
+	return ops
+}
+
+// failedInRound reports whether the current round has certainly counted a dead letter. A seek begins a round, and modifies the subscription.
+func failedInRound(deadLetter *Message, sub *record.Subscription) bool {
+	at := deadLetter.Loc.Ref.VisibleAt()
+	return at > sub.Modified || sub.Round.Number == 1 && at >= sub.Created
+}
