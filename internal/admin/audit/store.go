@@ -13,6 +13,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -107,11 +108,32 @@ func (s *Store) describe(ctx context.Context, ops ...meta.Op) (w write) {
 		if !known {
 			changes = append(changes, unreadable(kind, next))
 		}
+		if name := jobQueueTopicName(next, ops); name != "" {
+			for i := range changes {
+				changes[i].Name = name
+			}
+		}
 		w.changes = append(w.changes, changes...)
 		w.significant = w.significant || differs || !known
 	}
 	w.changes = append(w.changes, rescheduled(ops)...)
 	return w
+}
+
+// jobQueueTopicName returns the name with which ops create r, if that is a topic of a job queue. One request creates several, and
+// their records lack their names.
+func jobQueueTopicName(r meta.Record, ops []meta.Op) string {
+	topic, ok := r.(*record.Topic)
+	if !ok || catalog.JobQueueMarkOf(topic).ID == "" {
+		return ""
+	}
+	for _, op := range ops {
+		put, _ := op.(meta.Put)
+		if name, ok := put.Record.(*record.Name); ok && name.Topic == topic.ID {
+			return name.Name
+		}
+	}
+	return ""
 }
 
 // rescheduled returns the change of a delayed message's due time, if the ops have one. Such a transaction replaces the entry

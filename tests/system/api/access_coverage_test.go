@@ -22,6 +22,7 @@ const selfContainedRoutes = `
 	DELETE:T/schedules/{schedule} DELETE:T/redrive/{id} POST:S/dismiss POST:T/dry-run POST:S/dry-run POST:T/dead-letters/dry-run
 	DELETE:S POST:S/claims POST:S/seek POST:S/pause POST:S/resume POST:S/purge DELETE:S/trigger
 	DELETE:S/polls/{poll} POST:T/follow POST:T/poll DELETE:G POST:G/join POST:G/heartbeat POST:G/checkpoint POST:G/leave
+	POST:T/job-queue/open
 	PUT:G/dismissal PATCH:G`
 
 // unlimitedRoutes need a token without prefixes.
@@ -33,7 +34,9 @@ const shownFields = `
 	TopicStatus.name TopicStatus.links TopicStatus.forks TopicEntry.name Fork.parent LinkMark.name LinkMark.target Link.name Link.target
 	Redrive.to SegmentChange.topic Event.topic SubscriptionSettings.dead_letter_topic SubscriptionEntry.topic SubscriptionStatus.topic
 	Forward.topic Trigger.topic ReaderGroup.topic Schedule.topic DeadLetterSource.topic OverviewRow.topic OverviewRow.dead_letter_topic
-	Dependent.topic DeadLetterLocation.topic SubscriptionSettings.result_topic SubscriptionSettings.completion_topic Completion.topic`
+	Dependent.topic DeadLetterLocation.topic SubscriptionSettings.result_topic SubscriptionSettings.completion_topic Completion.topic
+	JobQueue.name JobQueue.result_topic JobQueue.dead_letter_topic JobQueue.completion_topic
+	JobQueueStatus.name JobQueueStatus.result_topic JobQueueStatus.dead_letter_topic JobQueueStatus.completion_topic`
 
 // clusterFields hold a topic's name only with several servers. TestServersAndOwnersRespectPrefixes in package rest checks them.
 const clusterFields = `

@@ -79,6 +79,8 @@ func (fx *accessFixture) entangle() []string {
 	}
 	fx.operator.must(`PUT /v1/topics/shop-b/subscriptions/results {"result_topic":"payroll-gone","completion_topic":"payroll-sealed"}`)
 	fx.operator.must(`PATCH /v1/topics/shop-a/subscriptions/sqs {"result_topic":"payroll-dead"}`)
+	fx.operator.must("PUT /v1/topics/payroll-jobs/job-queue {}")
+	fx.link("shop-queue", "payroll-jobs")
 	fx.operator.forward("shop-fork", "payroll-gone")
 	fx.operator.must("POST /v1/topics/payroll-sealed/seal {}")
 	fx.operator.must("DELETE /v1/topics/payroll-gone")
@@ -86,7 +88,7 @@ func (fx *accessFixture) entangle() []string {
 	fx.operator.must(`POST /v1/topics/shop-b/redrive {"subscription":"sqs","filter":%s}`, sourceFilter)
 	fx.runRedrives()
 	fx.runSchedules()
-	return []string{"shop-a", "shop-b", "shop-view", "shop-fork", "shop-dead", "shop-sealed", "shop-gone"}
+	return []string{"shop-a", "shop-b", "shop-view", "shop-fork", "shop-dead", "shop-sealed", "shop-gone", "shop-queue"}
 }
 
 // TestNoRouteShowsOtherNames calls every route, including future ones, with bodies that most routes accept.

@@ -119,6 +119,19 @@ func deadLetterReferences() []reference {
 			return fx.operator.sees(e[toEnd])
 		},
 	}, {
+		name: "dead-letter topic of a job queue", topics: []int{toEnd},
+		routes: []string{"PUT " + topicPath + "/job-queue"},
+		set: func(c caller, e ends) response {
+			return c.do(`PUT /v1/topics/shop-jobs/job-queue {"subscription":{"dead_letter_topic":%q}}`, e[toEnd])
+		},
+		takeOver: func(c caller, e ends) response {
+			return setDeadLetterTopic("PATCH", "workers")(c, ends{"shop-jobs", e[toEnd]})
+		},
+		works: func(fx *accessFixture, e ends) bool {
+			return fx.operator.do("GET /v1/topics/shop-jobs").succeeded() && deadLetters("workers")(fx, ends{"shop-jobs", e[toEnd]})
+		},
+		newName: `PUT /v1/topics/shop-jobs/job-queue {"backfill":{"jobs":1,"checksum":"c","retry_of":"payroll-new"}}`,
+	}, {
 		name: "SQS CreateQueue", topics: []int{fromEnd, toEnd}, ownNames: true,
 		prepare: func(fx *accessFixture, e ends) {
 			fx.operator.must("DELETE /v1/topics/%s/subscriptions/sqs", e[fromEnd])
