@@ -2,8 +2,10 @@ package topicrestore_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
+	"github.com/spillway-mq/spillway/internal/core/consume"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -23,4 +25,24 @@ func TestCancelledJobsOfARestoredQueueDoNotRun(t *testing.T) {
 	f.wantClean()
 	f.Must(f.Topics.OpenJobQueue(t.Context(), topic, wire.JobQueueConfig{}))
 	f.wantSameDeliveries(wire.JobQueueSubscription, 2)
+}
+
+func TestProgressReturns(t *testing.T) {
+	const workers = wire.JobQueueSubscription
+	f := newFixture(t)
+	f.Must(f.Topics.CreateJobQueue(t.Context(), topic, topics.JobQueueRequest{}))
+	f.send("m", 1)
+	f.Claim(topic, workers, 1)
+	m := f.Topic(topic)
+	f.PutRecord(record.NewJobProgress(m.Subscriptions[workers], queue.MessageID{Segment: m.Open[0].ID}, []byte("7"), queue.Millis(f.Now().UnixMilli())))
+	f.lose()
+
+	f.restore()
+	f.wantClean()
+	f.resume(topic, workers)
+	f.Advance(time.Minute)
+	claimed, err := f.Consume.Claim(t.Context(), consume.ClaimRequest{Topic: topic, Subscription: workers})
+	if err != nil || len(claimed.Deliveries) != 1 || string(claimed.Deliveries[0].Progress) != "7" {
+		t.Errorf("got %+v and %v, want one job with the progress 7", claimed.Deliveries, err)
+	}
 }

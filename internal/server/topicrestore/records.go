@@ -7,6 +7,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -62,7 +63,7 @@ func (w *recordWriter) flush(ctx context.Context) error {
 // restore finds pages and cursors through them.
 func (r *restore) copyRecords(ctx context.Context) error {
 	w := &recordWriter{restore: r}
-	for _, step := range []func(context.Context) error{w.addSegments, w.addSubscriptions, w.addReaderGroups, w.addRedirects, w.flush} {
+	for _, step := range []func(context.Context) error{w.addSegments, w.addSubscriptions, w.addReaderGroups, w.addRedirects, w.addProgress, w.flush} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -241,6 +242,29 @@ func (w *recordWriter) addRedirects(ctx context.Context) error {
 		redirect.Topic = w.state.Topic
 		if err := w.add(ctx, &redirect); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// addProgress lets the jobs of a job queue continue at their checkpoints. The job index, which shares the partitions, stays behind,
+// because the jobs get new IDs.
+func (w *recordWriter) addProgress(ctx context.Context) error {
+	sub := w.from.Subscriptions[wire.JobQueueSubscription]
+	if sub == nil || !sub.JobQueue {
+		return nil
+	}
+	owner := record.ResultIndexOwner(w.renamer.subscription(sub, w.clock.Millis()))
+	for _, pk := range record.JobIndexPKs(record.ResultIndexOwner(sub)) {
+		for item, err := range meta.Items(ctx, w.from.meta, meta.Range{PK: pk, IncludeDamaged: true}) {
+			if original, ok := item.Record.(*record.JobProgress); ok {
+				p := *original
+				p.Owner, p.Round, p.Job.Segment = owner, w.renamer.subscriptionID(p.Round), w.renamer.segmentID(p.Job.Segment)
+				err = w.add(ctx, &p)
+			}
+			if err != nil {
+				return err
+			}
 		}
 	}
 	return nil
