@@ -13,7 +13,7 @@ import (
 // findings are the results of a scan, apart from the messages that it selected. They are merged from each request's plan into the
 // group, and then copied to each request's pass. The pass uses them to decide whether to respond, scan again or sleep.
 type findings struct {
-	// advanced is set if a cursor has moved past messages that no claim had reached, or has finished dropped ones.
+	// advanced is set if a cursor has moved past messages that no claim had reached, or has finished dropped or cancelled ones.
 	advanced bool
 	// atInFlightLimit is set if the subscription's MaxInFlight held messages back.
 	atInFlightLimit bool
@@ -108,5 +108,5 @@ func (pr *progress) addFindings(f findings) {
 func (pr *progress) charge(p *plan) {
 	pr.Budget = p.Budget
 	pr.incomplete = true
-	pr.advanced = pr.advanced || p.update.From != p.update.To || p.skipsUnreached
+	pr.advanced = pr.advanced || p.update.From != p.update.To || p.skipsUnreached || p.sub.JobQueue && len(p.update.Done) > 0
 }

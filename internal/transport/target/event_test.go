@@ -166,3 +166,19 @@ func TestUnsentPartOfALargeBatchIsReported(t *testing.T) {
 		}
 	}
 }
+
+func TestEventHasFeaturesAndProgress(t *testing.T) {
+	b := batchOf("hello")
+	b.Features = []string{"results", "jobs"}
+	b.Messages[0].Headers, _ = batch.MakeHeaders(map[string]string{queue.HeaderProgress: "40"})
+	var got struct {
+		Records  []eventRecord
+		Features []string
+	}
+	if err := json.Unmarshal(new(Options).event(&b, 0).json, &got); err != nil {
+		t.Fatal(err)
+	}
+	if progress := got.Records[0].MessageAttributes[queue.HeaderProgress].String; progress != "40" || !slices.Equal(got.Features, b.Features) {
+		t.Errorf("got the progress %q and the features %v", progress, got.Features)
+	}
+}
