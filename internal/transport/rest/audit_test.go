@@ -63,7 +63,7 @@ func wantLogged(t *testing.T, logged string, parts ...string) {
 }
 
 func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
-	const running = "/redrive/{id}"
+	const running, failedJob, waitingJob = "/redrive/{id}", "/retry", "/cancel"
 	// "hush" stands wherever a secret or a part of a message can.
 	changes := map[string]struct {
 		path, body string
@@ -135,6 +135,8 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 			want: []string{`msg="redrive started" topic=orders id=`, "discard=true", "new.redrive.filter.search=(hidden)"},
 		},
 		"cancelRedrive":     {path: running, want: []string{"old.redrive.state=running", "new.redrive.state=canceled"}},
+		"retryJob":          {path: failedJob, want: []string{`msg="job retried" topic=videos id=`}},
+		"cancelJob":         {path: waitingJob, want: []string{`msg="job cancelled" topic=videos id=`}},
 		"deleteReaderGroup": {want: []string{"msg=deleted topic=orders group=index"}},
 		"updateReaderGroup": {body: `{"max_latency":3600}`, want: []string{"msg=updated topic=orders group=index", "max_latency=3600"}},
 		"dismissGroupProblem": {
@@ -178,6 +180,10 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 				switch path {
 				case "":
 					path = system.fill(route.Pattern)
+				case failedJob:
+					path = videosTopic + "/jobs/" + system.failJob(t, "hush", "hush") + path
+				case waitingJob:
+					path = videosTopic + "/jobs/" + system.submitJob(t, "hush") + path
 				case running:
 					_, line := a.do("POST", orders+"/redrive", "")
 					_, id, _ := strings.Cut(line, " id=")

@@ -52,11 +52,12 @@ func (a *api) statusFor(secret string, route httpapi.Route, topic, body string) 
 func TestEveryRouteRequiresItsRights(t *testing.T) {
 	const (
 		common = "GET /v1/identity, GET /v1/openapi.yaml, GET /v1/topics, GET /v1/events, GET T, GET T/segments, GET /v1/links/{link}, " +
-			"POST T/dry-run, "
+			"POST T/dry-run, POST T/job-queue/open, "
 		progress = "GET /v1/overview, GET T/subscriptions, GET S, GET S/pending, GET S/messages/{id}, GET T/readers, GET G, " +
-			"POST S/dry-run, "
+			"POST S/dry-run, GET T/job-queue, "
 		messages = "GET T/messages, GET T/messages/{id}, GET T/segments/{segment}/records, GET T/delayed, GET T/delayed/{id}, GET T/named, " +
-			"GET T/results/{id}, GET T/dead-letters, GET T/dead-letters/reasons, POST T/dead-letters/dry-run, POST T/follow, POST T/poll, "
+			"GET T/results/{id}, GET T/dead-letters, GET T/dead-letters/reasons, POST T/dead-letters/dry-run, POST T/follow, POST T/poll, " +
+			"GET T/jobs/{id}, "
 		settings = "GET T/schedules, GET T/schedules/{schedule}, GET T/triggers, GET S/trigger, GET T/redrive, GET T/redrive/{id}, " +
 			"GET T/dead-letter-sources, GET T/dependents, GET /v1/servers"
 	)
@@ -64,13 +65,13 @@ func TestEveryRouteRequiresItsRights(t *testing.T) {
 	for right, calls := range map[rest.Right]string{
 		rest.RightSend: common + "POST T/messages, POST T/raw, POST T/uploads, POST T/references",
 		rest.RightProduce: common + "POST T/messages, POST T/raw, POST T/uploads, POST T/references, PATCH T/delayed/{id}, DELETE T/delayed/{id}, " +
-			"PUT T/named, DELETE T/named",
+			"PUT T/named, DELETE T/named, GET T/job-queue, GET T/jobs/{id}, POST T/jobs/{id}/cancel, POST T/jobs/{id}/retry",
 		rest.RightConsume: common + progress + messages + "PUT S, POST S/claims, POST S/ack, POST S/release, POST S/extend, DELETE S/polls/{poll}, " +
 			"POST G/join, POST G/heartbeat, POST G/checkpoint, POST G/leave",
 		rest.RightRead:    common + progress + messages + settings,
 		rest.RightMonitor: common + progress + settings,
 		rest.RightOperate: common + progress + settings + ", POST T/pause, POST T/resume, POST S/pause, POST S/resume, POST S/dismiss, POST S/pending, " +
-			"PUT G/dismissal, POST T/redrive, DELETE T/redrive/{id}, POST T/dead-letters/dry-run",
+			"PUT G/dismissal, POST T/redrive, DELETE T/redrive/{id}, POST T/dead-letters/dry-run, POST T/jobs/{id}/retry",
 		rest.RightMetrics: "GET /v1/identity, GET /metrics",
 		rest.RightAdmin:   "",
 	} {
@@ -112,6 +113,9 @@ func TestTopicsNamedInBodiesNeedRights(t *testing.T) {
 			continue
 		}
 		for field, schema := range body.Value.Content[wire.MediaTypeJSON].Schema.Value.Properties {
+			if strings.HasSuffix(schema.Ref, "/TopicConfig") { // settings, and not a name
+				continue
+			}
 			if !regexp.MustCompile(`^(to|target|source)$|topic$`).MatchString(field) || strings.HasSuffix(route.Pattern, "/seek") || strings.HasSuffix(schema.Ref, "Position") {
 				continue
 			}

@@ -77,7 +77,10 @@ func TestMethodNotAllowed(t *testing.T) {
 func TestEveryGetRouteSupportsHead(t *testing.T) {
 	a := newPopulatedAPI(t)
 	a.enableLookups(t, billing, "orders.green")
-	withResult := strings.NewReplacer("{topic}/results/{id}", "orders.green/results/{segment}-0?topic=orders&subscription=billing")
+	withResult := strings.NewReplacer(
+		"{topic}/results/{id}", "orders.green/results/{segment}-0?topic=orders&subscription=billing",
+		"{topic}/jobs/{id}", "videos/jobs/"+a.submitJob(t, "k"), "{topic}/job-queue", "videos/job-queue",
+	)
 	for _, r := range httpapi.Routes() {
 		if r.Method != "GET" {
 			continue

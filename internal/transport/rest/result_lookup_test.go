@@ -61,16 +61,29 @@ func TestGetResultRejectsInvalidRequests(t *testing.T) {
 	}
 }
 
-func TestRightsOfJobLookupsAndRetries(t *testing.T) {
-	const videos = "/v1/topics/videos"
-	a := newAPI(t)
-	a.ok(t, nil, "PUT", videos+"/job-queue", `{}`)
+// submitJob creates the job queue "videos", and returns the ID of its first job.
+func (a *api) submitJob(t *testing.T, key string) string {
+	t.Helper()
+	a.ok(t, nil, "PUT", videosQueue, `{}`)
 	var sent wire.ProduceAnswer
-	a.ok(t, &sent, "POST", videos+"/messages", `{"messages":[{"key":"customer-7"}]}`)
-	var claimed wire.MessageList
-	a.ok(t, &claimed, "POST", videos+"/subscriptions/workers/claims", `{}`)
-	a.ok(t, nil, "POST", videos+"/subscriptions/workers/release", `{"receipts":["`+claimed.Messages[0].Receipt+`"],"dead_letter":true,"reason":"bad codec"}`)
+	a.ok(t, &sent, "POST", videosTopic+"/messages", `{"messages":[{"key":"`+key+`"}]}`)
+	return sent.Results[0].ID
+}
 
+// failJob is submitJob for a job that has become a dead letter.
+func (a *api) failJob(t *testing.T, key, reason string) string {
+	t.Helper()
+	const workers = videosTopic + "/subscriptions/workers"
+	id := a.submitJob(t, key)
+	var claimed wire.MessageList
+	a.ok(t, &claimed, "POST", workers+"/claims", `{}`)
+	a.ok(t, nil, "POST", workers+"/release", `{"receipts":["`+claimed.Messages[0].Receipt+`"],"dead_letter":true,"reason":"`+reason+`"}`)
+	return id
+}
+
+func TestRightsOfJobLookupsAndRetries(t *testing.T) {
+	a := newAPI(t)
+	id := a.failJob(t, "customer-7", "bad codec")
 	grant := func(right rest.Right, name string) rest.Grant {
 		return rest.Grant{Rights: []rest.Right{right}, Names: []string{name}}
 	}
@@ -79,8 +92,7 @@ func TestRightsOfJobLookupsAndRetries(t *testing.T) {
 		{Name: "sender", Secret: "sender", Grants: []rest.Grant{grant(httpapi.RightSend, "videos"), readResults}},
 		{Name: "producer", Secret: "producer", Grants: []rest.Grant{grant(httpapi.RightProduce, "videos"), readResults}},
 	}})
-	id := sent.Results[0].ID
-	job, result := videos+"/jobs/"+id, "/v1/topics/videos.results/results/"+id+"?topic=videos&subscription=workers"
+	job, result := videosTopic+"/jobs/"+id, "/v1/topics/videos.results/results/"+id+"?topic=videos&subscription=workers"
 	lookUp := func(token, target string) (out wire.JobResult) {
 		a.ok(t, &out, "GET", target, "", "Authorization", "Bearer "+token)
 		return out
