@@ -100,21 +100,22 @@ func (c *committer) batchOf(ctx context.Context, target *catalog.Map, t *consume
 			entries = append(entries, c.byJob[queue.MessageID{Segment: t.Segment, Offset: offset}])
 		}
 	}
-	if b := c.takeUncommitted(target, entries); b != nil {
-		return b, nil
-	}
+	// An earlier transaction may have looked for the claim in the wrong cursor record, and so have found no attempts.
 	jobs, err := indexedJobs(ctx, t, entries)
 	if err != nil {
 		return nil, err
 	}
-	prepared, err := c.prepare(ctx, target, t.Subscription, entries)
-	if err != nil {
-		return nil, err
+	b := c.takeUncommitted(target, entries)
+	if b == nil {
+		b = &resultBatch{entries: entries}
+		if b.prepared, err = c.prepare(ctx, target, t.Subscription, entries); err != nil {
+			return nil, err
+		}
+		// The work is done already, and the ack frees the job's space.
+		b.prepared.Copies, b.prepared.DeadLetters = true, true
 	}
-	// The work is done already, and the ack frees the job's space.
-	prepared.Copies, prepared.DeadLetters = true, true
-	prepared.IndexResults(t.Subscription, t.Segment, jobs)
-	return &resultBatch{entries: entries, prepared: prepared}, nil
+	b.prepared.IndexResults(t.Subscription, t.Segment, jobs)
+	return b, nil
 }
 
 // indexedJobs describes the job of each entry for lookups. It returns nil if the subscription has none.
