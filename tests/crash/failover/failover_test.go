@@ -36,6 +36,7 @@ func TestFailover(t *testing.T) {
 	t.Run("RateLimits", func(t *testing.T) { testRateLimits(t, binary) })
 	t.Run("Outage", func(t *testing.T) { testOutage(t, binary) })
 	t.Run("Results", func(t *testing.T) { testResults(t, binary) })
+	t.Run("JobQueue", func(t *testing.T) { testJobQueue(t, binary) })
 }
 
 // testAsynchronousStandby shows that the check of the kill loop detects a loss. It promotes a standby that has missed

@@ -82,8 +82,8 @@ func (j *job) hasTTL() bool { return j.behavior == expires || j.behavior == mayE
 // keyOf gives each key three jobs.
 func keyOf(index int) string { return "key-" + strconv.Itoa(index/3) }
 
-// message returns the job's message, whose body is its index.
-func (j *job) message(index int) client.Message {
+func (l *Load) message(index int) client.Message {
+	j := &l.jobs[index]
 	m := client.Message{Key: []byte(keyOf(index)), Body: []byte(strconv.Itoa(index))}
 	if j.delay > 0 {
 		m.Delay = new(j.delay)
@@ -93,6 +93,8 @@ func (j *job) message(index int) client.Message {
 	}
 	return m
 }
+
+func (l *Load) recordSend(index int, id string) { l.update(index, func(j *job) { j.sentID = id }) }
 
 // attemptLabel begins the label of each ack of an attempt.
 func attemptLabel(index int, attempt uint32) string {
@@ -105,16 +107,6 @@ func (j *job) resultBody(label string) []byte {
 		label += strings.Repeat(".", longResultBytes)
 	}
 	return []byte(label)
-}
-
-// indexOf returns the index of the job to which the body of a job, dead letter or result belongs.
-func (l *Load) indexOf(body []byte) (int, error) {
-	first, _, _ := strings.Cut(string(body), " ")
-	index, err := strconv.Atoi(first)
-	if err != nil || index < 0 || index >= l.Jobs {
-		return 0, fmt.Errorf("the body %.40q belongs to no job", body)
-	}
-	return index, nil
 }
 
 // update changes the record of a job under the lock.

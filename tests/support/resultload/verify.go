@@ -59,40 +59,22 @@ func (l *Load) Verify() (Report, error) {
 	return report, l.verifyCompletion(report.Totals)
 }
 
-func (l *Load) readAll(topic string) (all []*client.Received, _ error) {
-	for m, err := range l.Client.PeekAll(l.ctx, topic, client.PeekOptions{Limit: queue.MaxPageSize}) {
-		if err == nil {
-			m.Body, err = m.Bytes(l.ctx)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("read %s: %w", topic, err)
-		}
-		all = append(all, m)
-		l.events.Add(1)
-	}
-	return all, nil
-}
-
 func (l *Load) readOutcomes() ([]outcome, error) {
 	outcomes := make([]outcome, l.Jobs)
 	for _, topic := range []string{ResultTopic, DeadLetterTopic} {
-		messages, err := l.readAll(topic)
-		if err != nil {
-			return nil, err
-		}
-		for _, m := range messages {
-			index, err := l.indexOf(m.Body)
-			if err != nil {
-				return nil, fmt.Errorf("%s has %s: %w", topic, m.ID, err)
-			}
+		err := l.readByJob(topic, func(index int, m *client.Received) error {
 			switch o := &outcomes[index]; {
 			case *o != outcome{}:
-				return nil, fmt.Errorf("%w: the second one of job %d is %s in %s", ErrTwoOutcomes, index, m.ID, topic)
+				return fmt.Errorf("%w: the second one of job %d is %s in %s", ErrTwoOutcomes, index, m.ID, topic)
 			case topic == ResultTopic:
 				o.result = m
 			default:
 				o.deadLetter = m
 			}
+			return nil
+		})
+		if err != nil {
+			return nil, err
 		}
 	}
 	return outcomes, nil
@@ -179,12 +161,44 @@ func (o outcome) verifyLookup(got *client.JobStatus) error {
 	return nil
 }
 
-func (l *Load) verifyCompletion(totals wire.Totals) error {
-	sub, err := l.Client.GetSubscription(l.ctx, JobTopic, Subscription)
+func (l *driver) readAll(topic string) (all []*client.Received, _ error) {
+	for m, err := range l.Client.PeekAll(l.ctx, topic, client.PeekOptions{Limit: queue.MaxPageSize}) {
+		if err == nil {
+			m.Body, err = m.Bytes(l.ctx)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("read %s: %w", topic, err)
+		}
+		all = append(all, m)
+		l.events.Add(1)
+	}
+	return all, nil
+}
+
+// readByJob passes each message of a topic to visit, with the index of its job.
+func (l *driver) readByJob(topic string, visit func(index int, m *client.Received) error) error {
+	messages, err := l.readAll(topic)
 	if err != nil {
 		return err
 	}
-	messages, err := l.readAll(CompletionTopic)
+	for _, m := range messages {
+		index, err := l.indexOf(m.Body)
+		if err != nil {
+			return fmt.Errorf("%s has %s: %w", topic, m.ID, err)
+		}
+		if err := visit(index, m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (l *driver) verifyCompletion(totals wire.Totals) error {
+	sub, err := l.Client.GetSubscription(l.ctx, l.names.jobs, l.names.subscription)
+	if err != nil {
+		return err
+	}
+	messages, err := l.readAll(l.names.completion)
 	if err != nil {
 		return err
 	}
@@ -195,7 +209,7 @@ func (l *Load) verifyCompletion(totals wire.Totals) error {
 	if err := json.Unmarshal(messages[0].Body, &got); err != nil {
 		return err
 	}
-	want := wire.Completion{Topic: JobTopic, Subscription: Subscription, Round: 1, Jobs: uint64(l.Jobs), Totals: totals, AnnouncedAt: got.AnnouncedAt}
+	want := wire.Completion{Topic: l.names.jobs, Subscription: l.names.subscription, Round: 1, Jobs: uint64(l.Jobs), Totals: totals, AnnouncedAt: got.AnnouncedAt}
 	if got != want {
 		return fmt.Errorf("%w: the announcement is %+v, want %+v", ErrTotals, got, want)
 	}

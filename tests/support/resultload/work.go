@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
@@ -156,4 +157,56 @@ func receiptsOf(attempts []attempt) []client.Receipt {
 		receipts[i] = a.Receipt
 	}
 	return receipts
+}
+
+// watch waits for the outcomes of jobs that were sent recently, one after another, as their senders would.
+func (l *Load) watch(random *rand.Rand) {
+	for !l.stopping.Load() && l.sleep(pollInterval) {
+		// Job 0 may belong to the last worker, which ends only after the watchers.
+		index := int(l.sent.Load()) - 1 - random.IntN(maxSendJobs)
+		if index < 1 {
+			continue
+		}
+		var id string
+		l.update(index, func(j *job) { id = j.sentID })
+		status, err := l.Client.WaitForResult(l.ctx, JobTopic, Subscription, id, client.ResultOptions{ResultTopic: ResultTopic})
+		if l.succeeded(err) {
+			l.update(index, func(j *job) {
+				if j.lookedUp == nil {
+					j.lookedUp = status
+				}
+			})
+		}
+	}
+}
+
+// holdLastAttempt sends the first job, and fails it until the claim of its last attempt, which it keeps.
+func (l *Load) holdLastAttempt() error {
+	l.jobs[0] = job{behavior: isAbandonedAlways}
+	if err := l.sendNext(1); err != nil {
+		return err
+	}
+	for {
+		claimed, err := l.Client.Claim(l.ctx, JobTopic, Subscription, client.ClaimOptions{Wait: queue.MaxWait, VisibilityTimeout: queue.MaxVisibilityTimeout})
+		if err != nil || len(claimed) != 1 {
+			return errors.Join(errors.New("the first job was not delivered"), err)
+		}
+		l.lastClaim = claimed[0].Receipt
+		if claimed[0].LastAttempt {
+			return nil
+		}
+		errs, err := l.Client.Release(l.ctx, JobTopic, Subscription, []client.Receipt{l.lastClaim}, client.ReleaseOptions{HasDelay: true})
+		if err := errors.Join(append(errs, err)...); err != nil {
+			return err
+		}
+	}
+}
+
+// abandonLastAttempt shortens the last claim to the usual timeout, as if its worker had extended it until now.
+func (l *Load) abandonLastAttempt() error {
+	errs, err := l.Client.Extend(l.ctx, JobTopic, Subscription, []client.Receipt{l.lastClaim}, Visibility)
+	if err != nil || errors.Is(errs[0], client.ErrClaimLost) { // an attempt whose response was lost has shortened it
+		return err
+	}
+	return errs[0]
 }

@@ -36,30 +36,41 @@ func TestLargeBackfillUnderFaults_Slow(t *testing.T) {
 func testBackfill(t *testing.T, o resultload.Options) {
 	faketime.Test(t, func(t *testing.T) {
 		d := newDeployment(t)
-		l := startLoad(t, d, o)
-		began := time.Now()
-		d.setFaulty(true)
-		l.AwaitWorkers()
-		workersEnded := time.Now()
-		l.AwaitAnnouncement()
-		announced := time.Now()
-		time.Sleep(2 * time.Minute) // in which further leaders must not repeat the announcement
-		d.setFaulty(false)
-
-		report, err := l.Verify()
-		crashes, failures := d.injected()
-		t.Logf("%d crashes and %d failed store calls; the workers took %v, and the announcement %v more: %+v",
-			crashes, failures, workersEnded.Sub(began).Round(time.Second), announced.Sub(workersEnded).Round(time.Second), report)
-		if err != nil {
-			t.Error(err)
-		}
-		if crashes == 0 || failures == 0 {
-			t.Error("want crashes and failed store calls")
-		}
-		for _, finding := range d.Fsck() {
-			t.Errorf("fsck: %s", finding)
-		}
+		runUnderFaults(t, d, startLoad(t, d, o))
 	})
+}
+
+// load is a load of resultload that has started.
+type load[Report any] interface {
+	AwaitWorkers()
+	AwaitAnnouncement()
+	Verify() (Report, error)
+}
+
+func runUnderFaults[Report any](t *testing.T, d *deployment, l load[Report]) Report {
+	began := time.Now()
+	d.setFaulty(true)
+	l.AwaitWorkers()
+	workersEnded := time.Now()
+	l.AwaitAnnouncement()
+	announced := time.Now()
+	time.Sleep(2 * time.Minute) // in which further leaders must not repeat the announcement
+	d.setFaulty(false)
+
+	report, err := l.Verify()
+	crashes, failures := d.injected()
+	t.Logf("%d crashes and %d failed store calls; the workers took %v, and the announcement %v more: %+v",
+		crashes, failures, workersEnded.Sub(began).Round(time.Second), announced.Sub(workersEnded).Round(time.Second), report)
+	if err != nil {
+		t.Error(err)
+	}
+	if crashes == 0 || failures == 0 {
+		t.Error("want crashes and failed store calls")
+	}
+	for _, finding := range d.Fsck() {
+		t.Errorf("fsck: %s", finding)
+	}
+	return report
 }
 
 func startLoad(t *testing.T, d *deployment, o resultload.Options) *resultload.Load {

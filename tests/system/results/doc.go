@@ -1,6 +1,6 @@
-// Package results runs the backfill of tests/support/resultload on each deployment profile, in simulated time. Processes crash
+// Package results runs the backfill and the job queue of tests/support/resultload on each deployment profile, in simulated time. Processes crash
 // between store calls, and calls fail before and after they take effect. Every job must have one outcome, the totals must be exact,
 // and the end must be announced once.
 //
-// SPILLWAY_JOBS sets the number of jobs. tests/crash/kill and tests/crash/failover run the same load on real processes.
+// SPILLWAY_JOBS sets the number of jobs. tests/crash/kill and tests/crash/failover run the same loads on real processes.
 package results
