@@ -125,6 +125,8 @@ func TestInvalidLoadsAreRefused(t *testing.T) {
 		"-poison 0.1":            "needs -workers",
 		"-event-drops 5":         "from 0 to 1",
 		"-trigger {} -extend 1m": "asynchronous -trigger",
+		"-job-queue -topics 2":   "excludes -topics",
+		"-progress 10s":          "needs -job-queue",
 		"-ordered":               "need -keys",
 		"-api sqs -batch 11":     "at most 10",
 		`-topic {"delais":1}`:    "unknown field",
