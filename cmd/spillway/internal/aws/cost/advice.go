@@ -99,6 +99,9 @@ func (e *Estimator) processOption(ctx context.Context, w Workload) (Option, erro
 	if w.Async {
 		return Option{Name: OneProcess, Unavailable: "not priced with asynchronous jobs"}, nil
 	}
+	if w.JobQueue {
+		return Option{Name: OneProcess, Unavailable: "not priced with a job queue"}, nil
+	}
 	if w.LimitPerKey > 0 {
 		return Option{Name: OneProcess, Unavailable: "not priced with a limit per key"}, nil
 	}

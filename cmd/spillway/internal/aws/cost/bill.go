@@ -155,6 +155,8 @@ func (e *Estimator) functionsBill(ctx context.Context, w Workload) (*Bill, error
 		u, waiting, err = e.fanOutUsage(ctx, w, idle.waitPrices)
 	case w.Async:
 		u, err = e.usageWithJobs(ctx, w)
+	case w.JobQueue:
+		u, waiting, err = e.usageOfJobQueue(ctx, w, idle.waitPrices)
 	case w.LimitPerKey > 0:
 		u, waiting, err = e.usageWithLimit(ctx, w, idle.waitPrices)
 	default:

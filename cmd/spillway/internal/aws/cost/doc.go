@@ -13,7 +13,8 @@
 // "serve --aws" process, whose requests overlap and share commits; scheduler.go runs them in simulated time.
 // On the functions, polling.go simulates when the workers poll, which gives the size of their claims and their [Waiting].
 // forward_timing.go does the same for the fan-out dispatcher, which gives the size of its steps.
-// jobs.go runs the jobs of an asynchronous trigger in place of the workers, and limits.go those under a limit per key.
+// jobs.go runs the jobs of an asynchronous trigger in place of the workers, limits.go those under a limit per key, and job_queue.go
+// those of a job queue.
 // [Estimator.Advise] compares both with other services, for the command and for docs/reference/prices.md.
 //
 // A run is deterministic: it uses no real clock, randomness or network, so equal workloads produce equal bills. The

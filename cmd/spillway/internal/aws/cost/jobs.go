@@ -75,8 +75,9 @@ type jobUsage struct {
 	// consume is the usage of the dispatchers, and of the starts and acks of the jobs.
 	consume FunctionUsage
 	jobs    int64
-	// extend is the usage of some extensions.
-	extend FunctionUsage
+	// extend is the usage of some extensions, and progress that of the given number of reports.
+	extend, progress FunctionUsage
+	reports          int64
 	// leader is what the running jobs add to the cost of each run of the leader.
 	leader float64
 }
@@ -113,10 +114,16 @@ func (u *jobUsage) runs(w Workload, stored *Usage) []topicRun {
 	jobs, extensions := *stored, *stored
 	jobs.Consume, jobs.Messages = u.consume, u.jobs
 	extensions.Consume, extensions.Messages = u.extend, u.extend.Calls
-	return []topicRun{
+	runs := []topicRun{
 		{workload: w, usage: &jobs, consumed: float64(w.Groups)},
 		{workload: w, usage: &extensions, consumed: float64(w.Groups) * w.extensionsPerJob()},
 	}
+	if u.reports == 0 {
+		return runs
+	}
+	reports := *stored
+	reports.Consume, reports.Messages = u.progress, u.reports
+	return append(runs, topicRun{workload: w, usage: &reports, consumed: w.reportsPerJob()})
 }
 
 // part prices what the sample's requests do not show: the time in which dispatchers are woken, hand jobs over and stay
@@ -317,7 +324,7 @@ func (r *jobRun) extendSome(ctx context.Context) error {
 		r.now = r.now.Add(min(r.interval, time.Minute))
 		r.consume.countCall(callOverhead, callOverhead)
 		job := r.running[r.random.IntN(len(r.running))]
-		results, err := r.consume.Consume.Extend(ctx, topicName, groupName(0), []queue.Receipt{job.receipt}, queue.MaxJobTimeout)
+		results, err := r.consume.Consume.Extend(ctx, topicName, r.subscriptionName(), []queue.Receipt{job.receipt}, queue.MaxJobTimeout)
 		if err = errors.Join(append(results, err)...); err != nil {
 			return fmt.Errorf("extend: %w", err)
 		}

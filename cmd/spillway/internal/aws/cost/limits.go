@@ -13,7 +13,7 @@ import (
 
 // Workers under a limit per key are priced for the case that the limit is for: each key has jobs that wait. As for an asynchronous
 // trigger, a second run replaces the workers of the usual one. In it, the jobs move to the chains of their keys, and each
-// request acknowledges one job and claims the next.
+// request acknowledges one job and claims the next. A job queue uses that run too, with or without a limit: see job_queue.go.
 
 const (
 	// The sample has minLimitedKeys to maxLimitedKeys keys, each of which gets jobsPerPlace jobs for each place under its limit.
@@ -48,6 +48,9 @@ func (w *Workload) extensionsPerJob() float64 {
 
 // limitOfSample returns the limit and the number of keys with which a sample stands for the workload.
 func (w *Workload) limitOfSample() (limit, keys int) {
+	if w.LimitPerKey == 0 {
+		return 0, min(max(w.runningJobs(), minLimitedKeys), maxLimitedKeys)
+	}
 	return min(w.LimitPerKey, maxSampleLimit), min(max(w.runningJobs()/w.LimitPerKey, minLimitedKeys), maxLimitedKeys)
 }
 
@@ -55,9 +58,10 @@ func (w *Workload) limitOfSample() (limit, keys int) {
 func (e *Estimator) usageWithLimit(ctx context.Context, w Workload, prices Waits) (*Usage, Waiting, error) {
 	key := w.withoutPrices()
 	key.LimitPerKey, key.keys = w.limitOfSample()
+	key.JobQueue, key.reportsPerRequest = w.JobQueue, w.reportsOfOneRequest()
 	jobs, err := e.jobs.get(key, func() (*jobUsage, error) { return measureLimitedJobs(ctx, key) })
 	if err != nil {
-		return nil, Waiting{}, fmt.Errorf("run jobs under a limit per key: %w", err)
+		return nil, Waiting{}, fmt.Errorf("run slow jobs: %w", err)
 	}
 	u, err := e.usageWith(ctx, w, jobs)
 	if err != nil {
@@ -70,7 +74,7 @@ func (e *Estimator) usageWithLimit(ctx context.Context, w Workload, prices Waits
 
 // measureLimitedJobs meters workers that drain a backlog.
 func measureLimitedJobs(ctx context.Context, w Workload) (*jobUsage, error) {
-	places := w.keys * w.LimitPerKey
+	places := w.keys * max(1, w.LimitPerKey)
 	w.Groups, w.Producers, w.Keyed, w.Segments = 1, 0, true, 1
 	w.Batch = min(w.callMessages(), places)
 	if !w.byReference() {
@@ -88,11 +92,18 @@ func measureLimitedJobs(ctx context.Context, w Workload) (*jobUsage, error) {
 	if u.consume, err = r.consume.usageOf(func() error { return r.workUnderLimit(ctx, int(u.jobs), places) }); err != nil {
 		return nil, err
 	}
-	u.extend, err = r.consume.usageOf(func() error { return r.extendSome(ctx) })
+	if u.extend, err = r.consume.usageOf(func() error { return r.extendSome(ctx) }); err != nil || w.reportsPerRequest == 0 {
+		return u, err
+	}
+	u.progress, err = r.consume.usageOf(func() (err error) {
+		u.reports, err = r.reportSome(ctx)
+		return err
+	})
 	return u, err
 }
 
-// workUnderLimit claims until the given number of jobs have started. Once all places are in use, each claim carries the ack of a random job.
+// workUnderLimit claims until the given number of jobs have started. Once all places are in use, each claim carries the ack of a random job,
+// or in a job queue follows the ack with its result.
 func (r *jobRun) workUnderLimit(ctx context.Context, jobs, places int) error {
 	blocked := false
 	for claims := 0; r.started < jobs; claims++ {
@@ -101,12 +112,18 @@ func (r *jobRun) workUnderLimit(ctx context.Context, jobs, places int) error {
 		}
 		r.now = r.now.Add(limitedClaimGap)
 		req := consume.ClaimRequest{
-			Topic: topicName, Subscription: groupName(0), MaxMessages: 1, ByReference: r.byReference(), Visibility: queue.MaxVisibilityTimeout,
+			Topic: topicName, Subscription: r.subscriptionName(), MaxMessages: 1, ByReference: r.byReference(), Visibility: queue.MaxVisibilityTimeout,
 		}
 		if n := len(r.running); n > 0 && (n >= places || blocked) {
 			i := r.random.IntN(n)
 			req.Ack, r.running[i] = []queue.Receipt{r.running[i].receipt}, r.running[n-1]
 			r.running = r.running[:n-1]
+		}
+		if r.JobQueue && len(req.Ack) > 0 {
+			if err := r.ackWithResult(ctx, req.Ack[0]); err != nil {
+				return err
+			}
+			req.Ack = nil
 		}
 		got, err := r.consume.Consume.Claim(ctx, req)
 		if err = errors.Join(append(got.Acked, err)...); err != nil {

@@ -6,9 +6,19 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/cost"
 	"github.com/spillway-mq/spillway/functions/lambdasim"
 	"github.com/spillway-mq/spillway/internal/aws/preset"
 )
+
+// estimatedForBacklog returns the part of a bill that the model of Lambda has for a backlog, whose sends it does not bill.
+func estimatedForBacklog(b *cost.Bill) float64 {
+	dollars := b.Waiting.PerMillion
+	for _, p := range b.Parts {
+		dollars += p.Consume
+	}
+	return dollars
+}
 
 // TestLimitPerKeyMatchesEstimate_Slow compares "spillway cost" with the model of Lambda, for backlogs of keys that are at their limit.
 func TestLimitPerKeyMatchesEstimate_Slow(t *testing.T) {
@@ -40,10 +50,7 @@ func TestLimitPerKeyMatchesEstimate_Slow(t *testing.T) {
 			w.Rate, w.Workers, w.HandlerTime, w.LimitPerKey, w.Producers = r.BacklogRate(), c.workers, c.work, c.limit, 0
 			w.Async = c.workers == 0
 			b := bill(t, w)
-			simulated, estimated := r.MarginalPrice(), b.Waiting.PerMillion
-			for _, p := range b.Parts {
-				estimated += p.Consume // the model does not bill the sends of a backlog
-			}
+			simulated, estimated := r.MarginalPrice(), estimatedForBacklog(b)
 			t.Logf("%.0f jobs a second: simulated $%.2f, estimated $%.2f, of which waiting $%.2f", w.Rate, simulated, estimated, b.Waiting.PerMillion)
 			if !(math.Abs(estimated-simulated) <= tolerance*simulated) || r.Undelivered > 0 {
 				t.Errorf("the estimate is off by more than %.0f%%, or jobs were left:\n%s%s", 100*tolerance, r.Summary(), details(b))

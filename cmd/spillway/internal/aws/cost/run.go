@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/admin/topics"
@@ -54,7 +55,7 @@ type Usage struct {
 	// Dispatching is the average step of the dispatcher, and Destination the usage of one destination.
 	Dispatching Dispatching `json:"dispatching,omitzero"`
 	Destination *Usage      `json:"destination,omitempty"`
-	// Jobs is the number of jobs that Consume is for, if the workload has an asynchronous trigger or a limit per key.
+	// Jobs is the number of jobs that Consume is for, if the workload has an asynchronous trigger, a job queue or a limit per key.
 	Jobs int64 `json:"jobs,omitempty"`
 	// ObjectByteHours and TableByteHours sum the size of each object and record times the hours until its deletion or expiry.
 	ObjectByteHours float64 `json:"object_byte_hours"`
@@ -72,8 +73,9 @@ type Usage struct {
 	// With forwards, destination is the workload of Destination, and forwarded the dispatcher's run.
 	destination Workload
 	forwarded   *forwardUsage
-	// jobs is the run of those jobs.
-	jobs *jobUsage
+	// jobs is the run of those jobs, and results that of a job queue's result topic.
+	jobs    *jobUsage
+	results []topicRun
 }
 
 // topicRun is a run of one topic, and the number of topics that are produced to, consumed and stored like it.
@@ -86,7 +88,7 @@ type topicRun struct {
 // topicRuns returns the runs that add up to the workload, apart from its dispatcher.
 func (u *Usage) topicRuns(w Workload) []topicRun {
 	if u.jobs != nil {
-		return append([]topicRun{{workload: w, usage: u, produced: 1, stored: 1}}, u.jobs.runs(w, u)...)
+		return slices.Concat([]topicRun{{workload: w, usage: u, produced: 1, stored: 1}}, u.jobs.runs(w, u), u.results)
 	}
 	if u.Destination == nil {
 		return []topicRun{{workload: w, usage: u, produced: 1, consumed: 1, stored: 1}}
@@ -347,6 +349,9 @@ func (w *Workload) work() int {
 func (v *simulation) prepare(ctx context.Context) error {
 	if v.API == SQS {
 		return v.createQueue(ctx)
+	}
+	if v.JobQueue {
+		return v.createJobQueue(ctx)
 	}
 	config := topics.Config{MinSegments: v.Segments, Retention: v.retention()}
 	if v.Delayed > 0 {

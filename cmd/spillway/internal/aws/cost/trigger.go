@@ -59,7 +59,7 @@ func (v *simulation) addTrigger(ctx context.Context, of *record.Subscription, co
 
 func triggered(ctx context.Context, w Workload) (Triggered, error) {
 	w.Batch = min(w.callMessages(), max(1, maxCallBytes/w.Size)) // the batch must fit into one invocation
-	w.Segments, w.Groups, w.Delayed, w.API, w.LimitPerKey = 1, 1, 0, Native, 0
+	w.Segments, w.Groups, w.Delayed, w.API, w.LimitPerKey, w.JobQueue = 1, 1, 0, Native, 0, false
 	v, target := newSimulation(w), &handler{}
 	if err := v.prepare(ctx); err != nil {
 		return Triggered{}, err

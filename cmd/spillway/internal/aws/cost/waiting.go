@@ -100,6 +100,8 @@ func underestimate(w Workload) string {
 		return ""
 	case w.LimitPerKey > 0:
 		return "it assumes that each key has a backlog; if jobs mostly start as they arrive, they can cost twice as much"
+	case w.JobQueue:
+		return "it assumes a backlog; if jobs mostly start as they arrive, they can cost twice as much"
 	case w.Claim > 0 && w.Workers > 0 && w.Rate*w.HandlerTime.Seconds() > float64(w.Workers*w.Claim):
 		return "these workers cannot keep up with the rate: it needs more --workers, or a larger --claim"
 	case w.Claim > 0 && w.claimMessages() > w.callMessages():

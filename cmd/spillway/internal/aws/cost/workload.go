@@ -41,6 +41,10 @@ type Workload struct {
 	HandlerTime time.Duration `json:"-"`
 	// LimitPerKey, if not 0, is the subscriptions' max_in_flight_per_key. Each key then has jobs that wait for it.
 	LimitPerKey int `json:"max_in_flight_per_key,omitempty"`
+	// JobQueue makes the topic a job queue, each of whose jobs has a result of its own size. Its handlers report progress at the
+	// interval Progress, unless that is 0.
+	JobQueue bool          `json:"job_queue,omitempty"`
+	Progress time.Duration `json:"-"`
 	// Async replaces the workers of each subscription with an asynchronous trigger. Its jobs take HandlerTime, and each extends
 	// its claim Extensions times.
 	Async      bool `json:"async,omitempty"`
@@ -83,6 +87,8 @@ type Workload struct {
 	batchesPerStep float64
 	// keys, if not 0, is the number of keys that the messages share.
 	keys int
+	// reportsPerRequest, if not 0, is the average number of jobs whose progress a worker sends at once.
+	reportsPerRequest float64
 }
 
 // The values of Workload.API.
@@ -170,7 +176,7 @@ func (w *Workload) Check() error {
 	case w.Server && w.Rate/float64(w.callMessages()) > maxServerCalls:
 		return fmt.Errorf("--rate: with --server, must be at most %d produce requests a second; raise --batch", maxServerCalls)
 	}
-	if err := cmp.Or(w.checkRetention(), w.checkForwards(), w.checkJobs(), w.checkLimit()); err != nil {
+	if err := cmp.Or(w.checkRetention(), w.checkForwards(), w.checkJobs(), w.checkJobQueue(), w.checkLimit()); err != nil {
 		return err
 	}
 	if commits, _ := w.perRoll(); commits*w.work() > maxWork {

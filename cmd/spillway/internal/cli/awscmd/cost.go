@@ -21,7 +21,7 @@ import (
 type costFlags struct {
 	size                               units.Size
 	keep, keepConsumed, commitInterval units.Duration
-	handlerTime                        units.Duration
+	handlerTime, progress              units.Duration
 	triggerMode                        string
 	stack                              costStackFlags
 	w                                  cost.Workload
@@ -53,6 +53,10 @@ set --workers. For slow handlers, set --handler-time. If a worker has only one h
 also set --claim to its concurrency. If the estimate may be more than 25% too low, the output says so.
 With --max-in-flight-per-key, each key is assumed to have jobs that wait for that limit.
 
+With --job-queue, each message is a job that takes --handler-time and has a result of its own size. Jobs and
+results are kept for a job queue's default times. --progress adds the handlers' reports of progress. The price
+leaves out your own requests for statuses and results.
+
 With --trigger-mode async, an asynchronous trigger replaces the workers, and each message is a job that takes
 --handler-time. Jobs start as they arrive, at --rate. For a backlog that keeps the trigger's concurrency in use,
 give --running-jobs instead. The price leaves out your own function or webhook.
@@ -78,6 +82,7 @@ on other services. The advice always uses the lean preset, except for the settin
   spillway cost --batch 1 --api sqs
   spillway cost --batch 1 --api sqs --topics 1000 --rate 0.00056 --workers 0
   spillway cost --batch 1 --trigger-mode async --handler-time 6h --running-jobs 1000 --extensions 5
+  spillway cost --job-queue --handler-time 1m --progress 10s --max-in-flight-per-key 2 --rate 8 --workers 125
   spillway cost --batch 10 --api sqs --forwards 3
   spillway cost --batch 1 --rate 1000 --server --commit-interval 100ms
   spillway cost --batch 1 --size 200 --producers 32 --output json`,
@@ -89,6 +94,9 @@ on other services. The advice always uses the lean preset, except for the settin
 					}
 				}
 				f.keep.D = cost.QueueKeep
+			}
+			if f.w.JobQueue && !c.Flags().Changed("keep") && !c.Flags().Changed("keep-consumed") {
+				f.keepConsumed.D, _ = cost.JobQueueRetention()
 			}
 			if f.keepConsumed.D > 0 && !c.Flags().Changed("keep") {
 				f.keep.D = 0
@@ -128,6 +136,8 @@ on other services. The advice always uses the lean preset, except for the settin
 	fs.IntVar(&f.w.Workers, "workers", 1, "number of worker processes of each subscription; 0 leaves out the cost of waiting")
 	fs.Var(&f.handlerTime, "handler-time", "mean time that a handler takes for a message; does not affect a server's price (default: none)")
 	fs.IntVar(&f.w.LimitPerKey, "max-in-flight-per-key", 0, "the subscriptions' limit per key; needs --handler-time (default: none)")
+	fs.BoolVar(&f.w.JobQueue, "job-queue", false, "price a job queue whose jobs have results; needs --handler-time")
+	fs.Var(&f.progress, "progress", "time between a handler's reports of progress; needs --job-queue (default: none)")
 	fs.StringVar(&f.triggerMode, "trigger-mode", "sync", "sync prices workers, and a synchronous trigger beside them; async prices an asynchronous trigger")
 	fs.IntVar(&f.w.RunningJobs, "running-jobs", 0, "concurrency of an asynchronous trigger with a backlog; replaces --rate (default: no backlog)")
 	fs.IntVar(&f.w.Extensions, "extensions", 0, "how many times each asynchronous job extends its claim")
@@ -191,7 +201,7 @@ func runCost(ctx context.Context, env *app.Env, f *costFlags) error {
 	}
 	w := f.stack.apply(f.w, f.stack.preset)
 	w.Size, w.Keep, w.Consumed, w.CommitInterval = int(f.size.Bytes), f.keep.D, f.keepConsumed.D, f.commitInterval.D
-	w.HandlerTime = f.handlerTime.D
+	w.HandlerTime, w.Progress = f.handlerTime.D, f.progress.D
 	if err := w.Check(); err != nil {
 		return exit.Usagef("%w", err)
 	}

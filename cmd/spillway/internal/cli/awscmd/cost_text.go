@@ -146,6 +146,12 @@ func billConditions(w cost.Workload, callMessages int) string {
 	if w.Topics > 1 {
 		limit += fmt.Sprintf(".\nThat is the load of each of %d topics", w.Topics)
 	}
+	if w.JobQueue {
+		limit += ".\nEach message is a job of " + amount.Text(w.HandlerTime) + " in a job queue, with a result of its own size"
+	}
+	if w.Progress > 0 {
+		limit += " and progress every " + amount.Text(w.Progress)
+	}
 	if w.Forwards > 0 {
 		limit += fmt.Sprintf(".\nPrices are per message sent, with --forwards %d and requests that arrive at random times", w.Forwards)
 	}
