@@ -70,7 +70,7 @@ func grantCases() (cases []grantCase) {
 		add(grantee, call{"submitAndWork", []string{"videos", "audio", "images"}})
 	}
 	// These sizes cross the limit of a record, and that of the inline policy, at each length of a name.
-	for length := 96; length <= 200; length += 8 {
+	for length := 48; length <= 100; length += 4 {
 		a, b, c := strings.Repeat("a", length), strings.Repeat("b", length), strings.Repeat("c", length)
 		add("role", call{"send", []string{a, b}}, call{"produce", []string{a}}, call{"send", []string{c}})
 	}
@@ -136,8 +136,10 @@ func synthesizeInGo(t *testing.T, cases []grantCase) []outcome {
 			case "settle":
 				d.GrantSettle(grantee, g.Names[0], g.Names[1])
 			case "submitAndWork":
-				d.GrantSubmit(grantee, g.Names...)
-				d.GrantWork(grantee, g.Names...)
+				for _, name := range g.Names {
+					d.GrantSubmit(grantee, name)
+					d.GrantWork(grantee, name)
+				}
 			case "routes":
 				d.GrantRoutes(grantee, g.Names...)
 			default:

@@ -21,9 +21,10 @@ function grant(deployment, grantee, { Right: right, Names: names }) {
     const topic = Topic.fromName(deployment, 'Topic', deployment, names[0]);
     new Subscription(topic, 'Subscription', { topic, name: names[1] }).grantSettle(grantee);
   } else if (right === 'submitAndWork') {
-    const queues = names.map((name) => JobQueue.fromName(deployment, name, deployment, name));
-    queues.forEach((queue) => queue.grantSubmit(grantee));
-    queues.forEach((queue) => queue.grantWork(grantee));
+    for (const queue of names.map((name) => JobQueue.fromName(deployment, name, deployment, name))) {
+      queue.grantSubmit(grantee);
+      queue.grantWork(grantee);
+    }
   } else if (right === 'routes') {
     deployment.grantRoutes(grantee, ...names);
   } else {
