@@ -109,6 +109,19 @@ test("progress outlasts an outage, which is reported once, and a newer value nev
   assert.deepEqual(await pass(0.125), [progress({ a: 2 }), failure("a")]);
 });
 
+test("a job's next value waits for the response to its last one", async (t) => {
+  const { work, pass, running, faults } = fakeQueue(t, SERVER, ["a"]);
+  await work();
+  let respond!: () => void;
+  faults.push(() => new Promise<void>((resolve) => (respond = resolve)));
+  running.a.message.progress(1);
+  await pass(0.125);
+  running.a.message.progress(2);
+  assert.deepEqual(await pass(1.5), [check("a")]);
+  respond();
+  assert.deepEqual(await pass(1), [progress({ a: 2 })]);
+});
+
 test("invalid progress throws at once", async (t) => {
   const { work, pass, running } = fakeQueue(t, LAMBDA, ["a"], { headers: { "spillway-progress": '{"page":"\\u00e9"}' } });
   await work();
