@@ -84,6 +84,11 @@ export class JobWatch {
     return this.#send(claims, this.#statesOf(claims).filter(canSend).slice(0, MAX_VALUES), fields, options);
   }
 
+  /** Checks all jobs now, outside the rounds. */
+  async checkNow(): Promise<void> {
+    await this.#checkAll([...this.#jobs.keys()].filter(({ cancellation }) => !cancellation.isJobCancelled));
+  }
+
   #statesOf(claims: Watched[]): [Watched, State][] {
     return claims.filter((claim) => this.#jobs.has(claim)).map((claim) => [claim, this.#jobs.get(claim)!]);
   }
@@ -122,9 +127,13 @@ export class JobWatch {
   }
 
   async #sendCheck(claims: Watched[]): Promise<void> {
-    const { signal } = (this.#check = new AbortController());
-    for (const batch of batches(claims)) await this.#reportOutage(this.#send(batch, [], { check: true }, { signal, timeout: REQUEST_TIMEOUT }), signal);
+    this.#check = new AbortController();
+    await this.#checkAll(claims, this.#check.signal);
     this.#check = undefined;
+  }
+
+  async #checkAll(claims: Watched[], signal?: AbortSignal): Promise<void> {
+    for (const batch of batches(claims)) await this.#reportOutage(this.#send(batch, [], { check: true }, { signal, timeout: REQUEST_TIMEOUT }), signal);
   }
 
   /** Warns of the first of a series of failures. */

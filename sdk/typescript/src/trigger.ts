@@ -154,11 +154,11 @@ export class Attempt<T> {
     return error;
   }
 
-  /** Aborts the message's signal, and reports why. */
+  /** Aborts the message's signal, and reports why, unless its job was cancelled. */
   cancel(reason: Error): void {
     if (this.claim.cancellation.cancelledAt < Infinity) return;
     this.claim.cancellation.cancel(reason);
-    this.subscription.warn(reason);
+    if (!this.claim.cancellation.isJobCancelled) this.subscription.warn(reason);
   }
 
   report(error: unknown): void {

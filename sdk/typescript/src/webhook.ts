@@ -10,7 +10,7 @@ import { type Cutoff, Target, TRIGGER_OPTIONS, type TriggerOptions } from "./tri
 import { handleBatch } from "./trigger-batch.js";
 import { type JobRecord, parseEvent, type TriggerEvent, type TriggerRecord } from "./trigger-event.js";
 import { optional, type Rule } from "./validate.js";
-import { Condition } from "./waiting.js";
+import { Condition, waitAtMost } from "./waiting.js";
 import { fromFetch, fromNode, MAX_BODY_BYTES, type NodeRequest, type NodeResponse, type WebhookRequest } from "./webhook-request.js";
 import { parseSecret, parseSignatureHeaders, verify } from "./webhook-signature.js";
 
@@ -20,6 +20,8 @@ const START_PERIOD = 15;
 /** How long a cancelled handler has to return, and how long a stop then waits for releases. */
 const DRAIN_GRACE = 1;
 const SETTLE_AFTER_DRAIN = 10;
+/** How long a handler keeps running after a disconnect, while the webhook asks whether its job was cancelled. */
+const CHECK_AFTER_DISCONNECT = 1;
 
 export interface WebhookOptions<T = unknown> extends TriggerOptions<T> {
   /** The trigger's secret, or during a rotation the new and the old one. */
@@ -141,8 +143,11 @@ export class WebhookHandler<T = unknown> {
 
   async #handleBatch(batch: TriggerRecord[], disconnected: AbortSignal): Promise<Reply> {
     const task = this.#addTask();
-    const cancel = (): void => task.cancel.abort(toError({ code: "claim_lost", message: "the trigger has stopped waiting for the response" }));
-    if (disconnected.aborted) cancel();
+    const abort = (): void => task.cancel.abort(toError({ code: "claim_lost", message: "the trigger has stopped waiting for the response" }));
+    // A trigger also disconnects when it finds a call's jobs cancelled, which is no failure.
+    const watch = this.#target.watchOf(batch[0]!);
+    const cancel = watch ? (): void => void waitAtMost(CHECK_AFTER_DISCONNECT, watch.checkNow()).then(abort) : abort;
+    if (disconnected.aborted) abort();
     disconnected.addEventListener("abort", cancel);
     try {
       const response = await handleBatch(this.#target, batch, task.cutoff);

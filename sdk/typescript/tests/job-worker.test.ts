@@ -4,9 +4,10 @@ import { Readable } from "node:stream";
 import { test } from "node:test";
 import { runInNewContext } from "node:vm";
 import { DeadLetter, extendClaim, handOff, JobCancelledError, lambdaHandler, type Message, type Middleware, Postpone, Result, SKIP } from "spillway-mq";
+import { ClaimLostError, WebhookHandler } from "spillway-mq";
 import { cancelJob, makeMessage, runHandler } from "spillway-mq/testing";
 import { fakeQueue, LAMBDA, refusal, SERVER } from "./job-support.js";
-import { eventOf, withEndpoint } from "./trigger-support.js";
+import { eventOf, SECRET, signed, withEndpoint } from "./trigger-support.js";
 
 const check = (...receipts: string[]) => ["extend", { receipts, check: true }];
 const ack = (...receipts: string[]) => ["ack", { receipts }];
@@ -332,6 +333,23 @@ test("a batch reports progress, skips a cancelled job, and responds with the ret
   assert.deepEqual((await pass(3)).map(([action, { receipts, dead_letter }]) => [action, receipts, dead_letter]), [["release", ["d"], true]]);
   assert.deepEqual([Object.keys(running), failures.length], [["a", "c", "d"], 2]);
 });
+
+for (const isCancelled of [true, false]) {
+  test(`a webhook whose trigger disconnects finds out that its job is ${isCancelled ? "" : "not "}cancelled`, async (t) => {
+    const { client, hooks, handler, pass, running, cancelled, warnings, failures } = fakeQueue(t, SERVER, []);
+    const trigger = new AbortController();
+    const request = new Request("http://fake.invalid", { ...signed(batchEvent(SERVER, "a")), signal: trigger.signal });
+    const response = new WebhookHandler({ client, secret: SECRET, handler, ...hooks }).fetch(request);
+    while (!running.a) await pass(0);
+    if (isCancelled) cancelled.add("a");
+    trigger.abort();
+    assert.deepEqual([await pass(0), request.signal.aborted], [[check("a")], true]);
+    assert.ok(running.a.message.signal.reason instanceof (isCancelled ? JobCancelledError : ClaimLostError));
+    running.a.finish();
+    await response;
+    assert.deepEqual([warnings.length, failures.length], isCancelled ? [0, 0] : [1, 1]);
+  });
+}
 
 test("a target without Spillway's address cannot report progress, and sends no check", async (t) => {
   const { hooks, handler, pass, running, warnings } = fakeQueue(t, SERVER, []);
