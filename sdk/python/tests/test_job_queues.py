@@ -29,7 +29,6 @@ from spillway import (
     JobFailedError,
     JobUnknownError,
     Message,
-    Result,
     Retry,
     SpillwayError,
     UnavailableError,
@@ -183,7 +182,7 @@ class Submitting(JobQueueSupport):
         await self.open()
         job = self.queue.job((await self.submit(key="k")).id)
         queue, job = pickle.loads(pickle.dumps((self.queue, job)))
-        self.addAsyncCleanup(getattr(Awaited(queue._client), "close" if self.threaded else "aclose"))
+        self.addCleanup(queue._client.close if self.threaded else queue._client.aclose)
         self.assertEqual((queue.name, (await Awaited(job).status()).key), (self.topic, "k"))
 
 
@@ -552,7 +551,7 @@ class Targets(JobQueueSupport):
         await self.own(self.job).cancel()
         self.assertIs(await self.admin.extend_job(reference, 600), True)
         with self.assertRaises(JobCancelledError):
-            await self.admin.ack_job(reference, Result(bytes(2 * MIB)))
+            await self.admin.ack_job(reference, bytes(2 * MIB))
         self.assertEqual((await self.next_event())["Records"][0]["messageId"], following.id)
 
     async def test_jobs_of_a_webhook_share_their_checks(self) -> None:

@@ -416,7 +416,7 @@ class AsyncClient(BaseClient):
     async def ack_job(self, job: JobReference, result: Result | None = None) -> None:
         """Finishes a job that a handler has handed off, and stores its result in the same transaction.
 
-        If the job is cancelled, it raises JobCancelledError instead of storing the result.
+        A plain value is converted as a handler's is. If the job is cancelled, a result raises JobCancelledError.
         While Spillway or the result topic is unavailable, it retries for up to 12 hours, unless `retry_for` is 0.
         Like the other calls for jobs, it raises ConflictError with the code `claim_lost` if the message has been
         delivered again since. It also does if the job has ended otherwise than with this result, or with the code

@@ -212,11 +212,9 @@ class ResultRoute(UploadRoute):
         raise new_error("http_error", "the response to a step of a result's upload has no upload")
 
 
-async def ack_with_result(client: BaseClient, job: JobReference, result: Result) -> None:
-    if not isinstance(result, Result):
-        raise wrong_type("result", "a Result", result)
+async def ack_with_result(client: BaseClient, job: JobReference, result: object) -> None:
     try:
-        encoded = await ResultEncoder(client, job).encode(result, client._runtime.wait)
+        encoded = await ResultEncoder(client, job).encode(as_result(result), client._runtime.wait)
     except JobCancelledError:  # unlike a refused ack, a refused upload does not free the place of the job's key
         await send_ack(client, job, {})
         raise
