@@ -78,6 +78,8 @@ class ProxyHandler(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         action = "object" if "/v1/objects/" in self.path else self.path.partition("?")[0].rpartition("/")[2]
         action = "polls" if "/polls/" in self.path else action
+        if action != "object" and len(body) < int(self.headers.get("Content-Length", 0)):
+            raise ConnectionError  # a consumer that has stopped closes its connections, also in a request
         self.server.paths.append(self.path)
         self.server.seen.append((action, body, self.headers))
         status, headers, reply = self.server.intercept(action, body) or self.server.relay(self, body)
