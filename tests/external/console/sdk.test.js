@@ -39,7 +39,8 @@ async function produceAndConsume({ url, token }) {
   return [...received, await client.getTopic("missing").catch((error) => error instanceof NotFoundError)];
 }
 
-test("a bundle of the SDK produces and consumes from another origin", async (t, open) => {
+/** Runs a function in a page that has a bundle of the SDK, against a server of another origin. */
+async function runInPage(t, open, program) {
   const entry = fileURLToPath(new URL("../../../sdk/typescript/src/index.ts", import.meta.url));
   const options = { bundle: true, platform: "browser", format: "esm", write: false, nodePaths };
   const { outputFiles } = await esbuild.build({ entryPoints: [entry], ...options });
@@ -51,6 +52,30 @@ test("a bundle of the SDK produces and consumes from another origin", async (t, 
   const origin = `http://127.0.0.1:${port}`;
   const server = await Server.start(t, { tokens: true, settings: { "cors-origin": [origin] } });
   const page = await open(origin, { mayRequest: server.url });
-  const received = await page.evaluate(produceAndConsume, { url: server.url, token: server.token });
+  return page.evaluate(program, { url: server.url, token: server.token });
+}
+
+test("a bundle of the SDK produces and consumes from another origin", async (t, open) => {
+  const received = await runInPage(t, open, produceAndConsume);
   assert.deepEqual(received, [{ item: "crème" }, [255, 0], { byReference: true, length: 33 << 20, last: 7 }, true]);
+});
+
+/** Runs in the page. The worker shows that the server's features are visible to another origin. */
+async function runJob({ url, token }) {
+  const { Client } = await import("/sdk.js");
+  const queue = await new Client(url, { token }).jobQueue("videos");
+  const job = await queue.submit(new Blob([new Uint8Array(2 << 20)]), { key: "customer-7" });
+  const { phase, key } = await job.status();
+  const worker = queue.worker(({ body }) => body, { wait: 0.1, warn: console.error });
+  const running = worker.run();
+  const result = await job.result();
+  worker.stop();
+  await running;
+  const { size } = await (await fetch(await result.url())).blob();
+  return { phase, key, size, cancel: await job.cancel() };
+}
+
+test("a page submits a job, and gets its status and the URL of its result", async (t, open) => {
+  const expected = { phase: "queued", key: "customer-7", size: 2 << 20, cancel: { cancelled: false, state: "succeeded" } };
+  assert.deepEqual(await runInPage(t, open, runJob), expected);
 });
