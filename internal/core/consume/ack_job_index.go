@@ -59,7 +59,8 @@ const maxIndexedOps = meta.MaxTransactOps - 10
 func (t *Transaction) Attempts(ctx context.Context) (_ map[queue.Offset]uint32, err error) {
 	cur, planned := t.attempt.Read, t.attempt.planned
 	if cur == nil || cur.Claims[planned[0].Claim].Attempt == 0 {
-		if cur, err = planned[0].set.s.Cursors.ReadWithRetry(ctx, t.Record); cur == nil {
+		cur, err = planned[0].set.s.Cursors.ReadWithRetry(ctx, t.Record)
+		if cur == nil {
 			return nil, err
 		}
 	}
@@ -92,7 +93,8 @@ func (s *Service) ackInHalves(ctx context.Context, topic, subscription string, r
 		}
 		halfErrs, err := s.Ack(ctx, topic, subscription, half)
 		for i, pos := range positions {
-			if errs[pos] = err; err == nil {
+			errs[pos] = err
+			if err == nil {
 				errs[pos] = halfErrs[i]
 			}
 		}

@@ -52,7 +52,8 @@ func (q *query) reloadSubscription(ctx context.Context) error {
 		if m, err = q.Catalog.OpenIDFor(ctx, q.topic, q.req.Subscription); err != nil {
 			return err
 		}
-		if sub = m.Subscriptions[q.req.Subscription]; sub == nil {
+		sub = m.Subscriptions[q.req.Subscription]
+		if sub == nil {
 			return logview.MissingSubscription(m, q.req.Subscription)
 		}
 	}

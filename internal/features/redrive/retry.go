@@ -127,7 +127,8 @@ func (r *retry) attempt(ctx context.Context, to *catalog.Map) error {
 		r.unknown = r.unknown || queue.Is(err, queue.KindOutcomeUnknown)
 		return staleIfCurable(err)
 	}
-	if r.retried = step.Moved > 0; !r.retried { // the step has only worked towards the dead letter
+	r.retried = step.Moved > 0
+	if !r.retried { // the step has only worked towards the dead letter
 		return meta.ErrStale
 	}
 	return nil
@@ -148,7 +149,8 @@ func (r *retry) plan(ctx context.Context, to *catalog.Map) (_ *reroute.Step, err
 	if req.Topic, err = r.Catalog.OpenID(ctx, r.letter.Topic.Name, r.letter.Topic.ID()); err != nil {
 		return nil, err
 	}
-	if req.Subscription = req.Topic.Subscriptions[DefaultSubscription]; req.Subscription == nil {
+	req.Subscription = req.Topic.Subscriptions[DefaultSubscription]
+	if req.Subscription == nil {
 		if req.Subscription, err = r.createDefaultSubscription(ctx, req.Topic); err != nil {
 			return nil, err
 		}

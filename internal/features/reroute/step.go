@@ -363,7 +363,7 @@ func (t *Step) Commit(ctx context.Context, guard ...meta.Op) (err error) {
 			return err
 		}
 		guard = slices.Concat(guard, s.Mover.IndexRedrives(group.msgs, group.to, at))
-		counts = append(counts, move.CountRedrives(from, group.msgs, group.to)...)
+		counts = append(counts, countRedrives(from, group.msgs, group.to)...)
 		appends, keepBytes, msgs = append(appends, groupAppends...), append(keepBytes, groupKeep...), append(msgs, group.msgs...)
 	}
 	notCancelled, err := s.Mover.CancelGuards(ctx, from, msgs)

@@ -36,6 +36,11 @@ func TestNoFieldIsLost(t *testing.T) {
 					r.MaxLatency = r.MaxLatency.Truncate(time.Millisecond) + time.Millisecond
 				case *record.CancelMarks:
 					r.First -= r.First % record.CancelBlock
+				case *record.JobIndex:
+					r.Outcome %= record.JobsDropped + 1
+					for i := range r.Runs {
+						r.Runs[i].Ref %= uint32(len(r.Refs))
+					}
 				case *record.Head:
 					r.Producers = inOrder(r.Producers)
 				case *record.ReaderGroup:

@@ -1,20 +1,21 @@
-package move
+package reroute
 
 import (
 	"maps"
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
+	"github.com/spillway-mq/spillway/internal/core/move"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
-// maxCountingSubscriptions bounds the ops of CountRedrives. Further subscriptions count a message for another one as removed.
+// maxCountingSubscriptions bounds the ops of countRedrives. Further subscriptions count a message for another one as removed.
 const maxCountingSubscriptions = 16
 
-// CountRedrives returns the ops that keep redriven messages from adding jobs to the totals of their new topic
+// countRedrives returns the ops that keep redriven messages from adding jobs to the totals of their new topic
 // (docs/internals/results.md#totals-and-the-announcement).
-func CountRedrives(from Source, msgs []Message, to *catalog.Map) (ops []meta.Op) {
+func countRedrives(from move.Source, msgs []move.Message, to *catalog.Map) (ops []meta.Op) {
 	for _, name := range slices.Sorted(maps.Keys(to.Subscriptions)) {
 		sub := to.Subscriptions[name]
 		var counts record.JobCounts
@@ -34,7 +35,7 @@ func CountRedrives(from Source, msgs []Message, to *catalog.Map) (ops []meta.Op)
 }
 
 // failedInRound reports whether the current round has certainly counted a dead letter. A seek begins a round, and modifies the subscription.
-func failedInRound(deadLetter *Message, sub *record.Subscription) bool {
+func failedInRound(deadLetter *move.Message, sub *record.Subscription) bool {
 	at := deadLetter.Loc.Ref.VisibleAt()
 	return at > sub.Modified || sub.Round.Number == 1 && at >= sub.Created
 }
