@@ -213,8 +213,10 @@ func TestContainerReportsProgressAndLearnsOfACancel(t *testing.T) {
 	must(job.Cancel(ctx))(t)
 	wantSame(t, "cancelled", must(f.c.ReportProgress(ctx, reference, 4))(t), true)
 	wantSame(t, "code of an extension", queue.CodeOf(f.c.ExtendJob(ctx, reference, time.Hour)), queue.CodeJobCancelled)
-	noError(t, f.c.AckJob(ctx, reference))
-	f.awaitSettled()
+	err := f.c.AckJobWithResult(ctx, reference, client.JobResult{Body: make([]byte, 1<<20)})
+	wantSame(t, "an uploaded result is refused", errors.Is(err, client.ErrJobCancelled), true)
+	submit(t, q, "the key's next job")
+	next()
 }
 
 func TestJobThatIsCancelledBeforeItsEventArrivesDoesNotStart(t *testing.T) {

@@ -14,11 +14,16 @@ import (
 
 // PrepareResult makes a job's result of the next size bytes of r, 0 to queue.MaxUploadBytes. It reads up to 256 KiB into Body, and
 // uploads anything larger as Upload does, for which the job's claim must stay live. It is retried as AckJob is, and needs only the right to consume.
+// If the upload finds the job cancelled, PrepareResult acknowledges the job and fails with ErrJobCancelled.
 func (c *Client) PrepareResult(ctx context.Context, job Job, r io.Reader, size int64, headers map[string]string) (JobResult, error) {
 	if _, err := job.parseReceipt(); err != nil {
 		return JobResult{}, err
 	}
-	return c.prepareResult(ctx, &resultUpload{job: job}, r, size, headers)
+	result, err := c.prepareResult(ctx, &resultUpload{job: job}, r, size, headers)
+	if refusedAsCancelled(err) { // unlike a refused ack, a refused upload leaves the job its key's place
+		_ = c.ackJob(ctx, job) // otherwise the claim expires without harm
+	}
+	return result, err
 }
 
 // resultUpload directs an upload to the result topic of a job's subscription.
