@@ -53,6 +53,7 @@ func (s *fakeServer) cancelJob(o queue.Offset) {
 	s.jobs.cancelled[o] = true
 }
 
+//checks:realtime only tests in a synctest bubble have job queues
 func (s *fakeServer) extendJobs(w http.ResponseWriter, in *wire.ExtendRequest) {
 	text := time.Since(s.jobs.began).Round(100 * time.Millisecond).String()
 	switch {

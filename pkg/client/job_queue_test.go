@@ -151,7 +151,8 @@ func TestJobEndsInEachWayWithEachKindOfWorker(t *testing.T) {
 
 			failing := submit(t, q, "fail")
 			_, err = failing.Result(ctx)
-			if failure, _ = errors.AsType[*client.JobFailedError](err); failure == nil || failure.Attempts != 2 {
+			failure, _ = errors.AsType[*client.JobFailedError](err)
+			if failure == nil || failure.Attempts != 2 {
 				t.Errorf("a failed job: got %#v", err)
 			}
 			repaired.Store(true)
@@ -173,6 +174,7 @@ func TestJobEndsInEachWayWithEachKindOfWorker(t *testing.T) {
 	}
 }
 
+//checks:realtime the job stays pending, so the wait times out however late
 func TestResultOfAPendingOrUnknownJob(t *testing.T) {
 	t.Parallel()
 	_, q := newJobQueueFixture(t)
