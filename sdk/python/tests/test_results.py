@@ -28,7 +28,7 @@ from spillway import (
 from spillway.results import ResultEncoder
 from spillway.runtime import run_blocking
 from spillway.testing import make_message, run_handler
-from spillway.tracing import handled
+from spillway.trace_context import handled
 from support import Awaited, Reply, both_flavors, s3_failure
 
 MIB = 1 << 20

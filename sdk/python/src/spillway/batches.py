@@ -12,6 +12,7 @@ from . import tracing
 from .base import BaseClient
 from .encoding import encode_json, validate_key, validate_options, with_content_type, wrong_type
 from .sources import INLINE_BYTES, Body, File, validate_file
+from .trace_context import with_context
 from .types import Json
 from .uploads import OnProgress, Progress, UploadedObject
 
@@ -19,7 +20,6 @@ if TYPE_CHECKING:
     from opentelemetry.trace import Span
 
 ENTRY_OVERHEAD = 16  # covers the comma after an entry, and the escaping of the quotes around its body
-MAX_HEADERS, MAX_HEADERS_BYTES = 64, 16 << 10
 UNESCAPED = bytes(set(range(32, 127)) - set(b'"\\<>&'))  # a gateway's JSON encoder may also escape <, > and &
 WARNINGS = {
     "delay_ignored": 'the message is delivered at once; to allow delays, call update_topic(topic, delays="allowed")',
@@ -135,23 +135,6 @@ def encode_fields(key: bytes, options: Json, context: dict[str, str]) -> bytes:
     if context:
         options["headers"] = with_context(options.get("headers") or {}, context)
     return json.dumps(options)[1:-1].encode()
-
-
-def with_context(
-    headers: dict[str, str], context: dict[str, str], reserved: int = 0, reserved_bytes: int = 0
-) -> dict[str, str]:
-    """Adds the trace context, unless the caller has set one or the server would then reject the headers.
-
-    The reserve is for headers that the server adds.
-    """
-    if "traceparent" in headers:
-        return headers
-    without_baggage = {name: value for name, value in context.items() if name != "baggage"}
-    for merged in (context | headers, without_baggage | headers):
-        size = len("".join(f"{name}{value}" for name, value in merged.items()).encode(errors="replace"))
-        if len(merged) + reserved <= MAX_HEADERS and size + reserved_bytes <= MAX_HEADERS_BYTES:
-            return merged
-    return headers
 
 
 def inline_entry(fields: bytes, body: bytes) -> bytes:

@@ -9,9 +9,9 @@ from dataclasses import KW_ONLY, dataclass, fields
 from datetime import timedelta
 from typing import Any
 
+from .api_calls import AsyncClient, Client, require
 from .attempts import Invoke
 from .claim_size import DEFAULT_MAX_MESSAGES
-from .client import AsyncClient, Client, require
 from .dispatch import Settings
 from .encoding import validate_seconds, wrong_type
 from .health import Health

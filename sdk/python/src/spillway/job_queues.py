@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Generic, Self, TypedDict, TypeVar, Unpack, cast
 
+from .api_calls import AsyncClient, Client
 from .base import BaseClient, route
 from .batches import Options, Sent
-from .client import AsyncClient, Client
 from .consumer import AsyncConsumer, BaseConsumer, Consumer
 from .encoding import JsonDefault, encode_json
 from .job_handles import AsyncJob, Job

@@ -7,8 +7,8 @@ from datetime import datetime
 from typing import Any
 from urllib.parse import urlencode
 
+from .api_calls import AsyncClient, Client, require
 from .base import BaseClient, log, route
-from .client import AsyncClient, Client, require
 from .downloads import Origin
 from .errors import SpillwayError, new_error
 from .positions import SEPARATOR, PagePositions, parse_position, segment_position

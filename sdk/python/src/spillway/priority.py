@@ -5,9 +5,9 @@ from concurrent.futures import wait
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 
+from .api_calls import AsyncClient, Client
 from .attempts import Invoke
 from .base import BaseClient, subscription_route
-from .client import AsyncClient, Client
 from .consumer import AsyncHandler, AsyncMiddleware, BaseAsyncConsumer, BaseThreadedConsumer, Handler, Middleware
 from .dispatch import Dispatcher, Settings
 from .encoding import wrong_type

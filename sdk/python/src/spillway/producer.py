@@ -13,9 +13,9 @@ from functools import partial
 from threading import Condition, RLock, Thread
 from typing import Self, Unpack
 
+from .api_calls import AsyncClient, Client, require
 from .base import BaseClient, log
 from .batches import Options, Outcome, Pending, Sent, encode
-from .client import AsyncClient, Client, require
 from .encoding import JsonDefault, encode_json
 from .errors import SpillwayError, new_error
 from .futures import AsyncSendFuture, SendFuture

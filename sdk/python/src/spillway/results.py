@@ -11,14 +11,13 @@ from functools import partial
 from typing import IO, Any
 
 from .base import BaseClient, backoff_delays, subscription_route
-from .batches import with_context
 from .encoding import JsonDefault, encode_json, validate_body, validate_headers, with_content_type, wrong_type
 from .errors import RESULT_TOPIC_UNAVAILABLE, JobCancelledError, SpillwayError, api_error, new_error
 from .jobs import MAX_CLAIM, JobReference, finished_job_period, send_ack
 from .outcomes import DeadLetter
 from .runtime import Wait
 from .sources import INLINE_BYTES, Body, File, Source, is_body, validate_file
-from .tracing import context_headers
+from .trace_context import context_headers, with_context
 from .transfers import Transfer
 from .types import Json
 from .uploads import UploadRoute, upload

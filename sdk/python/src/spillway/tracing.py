@@ -1,12 +1,9 @@
-"""Trace context in message headers, and spans and metrics if the application uses OpenTelemetry."""
+"""Spans and metrics, if the application uses OpenTelemetry."""
 
-import sys
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from contextvars import ContextVar
-from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from .base import BaseClient
@@ -16,56 +13,15 @@ from .metrics import instruments
 from .outcomes import is_dead_letter, is_failure
 from .received import Message
 from .runtime import parse_url
+from .trace_context import context_headers, handled, inherited_headers, propagator, tracer
 
 if TYPE_CHECKING:
     from opentelemetry.context import Context
-    from opentelemetry.propagators.textmap import TextMapPropagator
-    from opentelemetry.trace import Link, Span, Tracer, TracerProvider
+    from opentelemetry.trace import Link, Span, Tracer
 
 OPERATION_TYPES = {"send": "send", "claim": "receive", "process": "process", "ack": "settle", "release": "settle"}
 MAX_LINKS = 128  # OpenTelemetry's default limit for a span
 DEAD_LETTER = "messaging.spillway.dead_letter"  # an attribute of the attempt that makes a message a dead letter
-TRACE_HEADERS = ("traceparent", "tracestate")
-handled: ContextVar[Mapping[str, str] | None] = ContextVar("spillway_handled_headers", default=None)
-
-
-def tracer() -> "Tracer | None":
-    """Returns a tracer if a provider is registered. The SDK never imports OpenTelemetry before the application does."""
-    module = sys.modules.get("opentelemetry.trace")
-    get_provider = module and getattr(module, "get_tracer_provider", None)  # it is missing during the import
-    return tracer_of(get_provider()) if get_provider else None
-
-
-@cache
-def tracer_of(provider: "TracerProvider") -> "Tracer | None":
-    from opentelemetry.trace import NoOpTracerProvider, ProxyTracerProvider
-
-    return None if isinstance(provider, ProxyTracerProvider | NoOpTracerProvider) else provider.get_tracer("spillway")
-
-
-def propagator() -> "TextMapPropagator":
-    """Returns the application's propagator, or that of W3C trace context if it has none."""
-    from opentelemetry.propagate import get_global_textmap
-    from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
-
-    configured = get_global_textmap()
-    return configured if configured.fields else TraceContextTextMapPropagator()
-
-
-def context_headers(context: "Context | None" = None) -> dict[str, str]:
-    """Returns the headers that carry a context, by default the current one."""
-    headers: dict[str, str] = {}
-    if tracer():
-        propagator().inject(headers, context)
-    return headers or inherited_headers()
-
-
-def inherited_headers() -> dict[str, str]:
-    """Returns the trace context of the message that is being handled."""
-    parent = handled.get()
-    if not parent or "traceparent" not in parent:
-        return {}
-    return {name: parent[name] for name in TRACE_HEADERS if name in parent}
 
 
 class Telemetry:
