@@ -200,7 +200,8 @@ func (p *jobQueuePlan) addTopic(ctx context.Context, name string, id queue.Topic
 func (p *jobQueuePlan) planWorkers(ctx context.Context, config SubscriptionConfig) (*record.Subscription, error) {
 	var given, own wire.SubscriptionConfig
 	for _, c := range Companions() {
-		if *c.Setting(&given) = *c.Setting(&p.request.Subscription); *c.Setting(&given) == nil {
+		*c.Setting(&given) = *c.Setting(&p.request.Subscription)
+		if *c.Setting(&given) == nil {
 			*c.Setting(&own) = new(p.name + c.Suffix)
 		}
 	}

@@ -24,7 +24,8 @@ func checkMarkUnchanged(old, patched *record.Topic) error {
 // adoptWorkers makes a new subscription that of its topic's job queue, if it replaces that. It must then have a job queue's settings.
 func adoptWorkers(m *catalog.Map, sub *record.Subscription) error {
 	mark := catalog.JobQueueMarkOf(m.Topic)
-	if sub.JobQueue = sub.Name == wire.JobQueueSubscription && mark.Part == catalog.PartJobs && !mark.Older; !sub.JobQueue {
+	sub.JobQueue = sub.Name == wire.JobQueueSubscription && mark.Part == catalog.PartJobs && !mark.Older
+	if !sub.JobQueue {
 		return nil
 	}
 	return checkWorkers(&sub.SubscriptionConfig)
@@ -66,7 +67,8 @@ func (s *Service) followWorkers(ctx context.Context, m *catalog.Map, old, next *
 func (s *Service) setConsumed(m *catalog.Map, consumed time.Duration) []meta.Op {
 	topic := m.Topic.Revised(s.clock.Millis())
 	limits := &topic.Config.Retention
-	if limits.Consumed = consumed; limits.Age > 0 && consumed >= limits.Age {
+	limits.Consumed = consumed
+	if limits.Age > 0 && consumed >= limits.Age {
 		limits.Consumed = 0
 	}
 	return []meta.Op{s.putAt(topic, m.Version), s.retentionWork(m.ID(), s.clock.Millis())}

@@ -27,7 +27,8 @@ func (s *Service) ReadJobQueue(ctx context.Context, name string) (q JobQueue, er
 	if q.Map, err = s.catalog.ReloadFor(ctx, name, wire.JobQueueSubscription); err != nil {
 		return JobQueue{}, err
 	}
-	if q.Mark = catalog.JobQueueMarkOf(q.Topic); q.Mark.Part != catalog.PartJobs {
+	q.Mark = catalog.JobQueueMarkOf(q.Topic)
+	if q.Mark.Part != catalog.PartJobs {
 		return JobQueue{}, notJobQueue(name, "job queue")
 	}
 	stored := q.Subscriptions[wire.JobQueueSubscription]

@@ -163,7 +163,8 @@ func TestProcessesCreateOneJobQueue(t *testing.T) {
 	for reads := 1; reads <= 4; reads++ {
 		name, seen := "race"+strings.Repeat("x", reads), 0
 		store := interrupted{f.Meta, func() {
-			if seen++; seen == reads {
+			seen++
+			if seen == reads {
 				f.create(name, `{}`)
 			}
 		}}
@@ -186,7 +187,8 @@ func TestProcessesCreateOneJobQueue(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if f.wantWhole(); creators.Load() != 1 {
+	f.wantWhole()
+	if creators.Load() != 1 {
 		t.Errorf("%d processes have created the queue", creators.Load())
 	}
 }

@@ -65,7 +65,8 @@ func ParseJobQueueMark(topic queue.TopicID, attributes map[string]string) JobQue
 	m := JobQueueMark{ID: queue.TopicID(attributes[attrQueueID]), Part: JobQueuePart(attributes[attrQueuePart]), Backfill: origin == OriginBackfill}
 	jobs, err := strconv.ParseUint(attributes[attrJobs], 10, 64)
 	hasJobs := m.Backfill && err == nil
-	if m.Older = m.Backfill && m.Part == ""; m.Older && hasJobs {
+	m.Older = m.Backfill && m.Part == ""
+	if m.Older && hasJobs {
 		m.Part = PartJobs
 	}
 	switch {

@@ -66,7 +66,8 @@ func (b *Backfill) retry(ctx context.Context) (*Backfill, error) {
 // retries returns the backfill's retry, the retry of that, and so on.
 func (b *Backfill) retries(ctx context.Context) (all []*Backfill, err error) {
 	for {
-		if b, err = b.retry(ctx); b == nil {
+		b, err = b.retry(ctx)
+		if b == nil {
 			return all, err
 		}
 		all = append(all, b)

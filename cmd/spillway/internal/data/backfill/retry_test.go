@@ -52,7 +52,8 @@ func (f *fixture) wantBodies(what string, messages iter.Seq2[*client.Received, e
 		f.must(err)
 		got = append(got, string(body))
 	}
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		f.Errorf("%s: got %q, want %q", what, got, want)
 	}
 }
