@@ -62,12 +62,12 @@ func TestJobQueuePriceMatchesEstimate(t *testing.T) {
 	jobQueueLoad{work: time.Minute, progress: 10 * time.Second, limit: 2, workers: 10, jobs: 300}.compareWithProgress(t)
 }
 
-// docs/internals/performance.md#job-queues has the figures of the first load.
+// docs/internals/performance.md#job-queues-on-lambda has the figures of the first load.
 func TestJobQueuePriceMatchesEstimate_Slow(t *testing.T) {
 	for _, l := range []jobQueueLoad{
 		{work: time.Minute, progress: 10 * time.Second, limit: 2, workers: 125, jobs: 4000},
 		{work: 20 * time.Second, progress: time.Second, workers: 25, jobs: 1000},
 	} {
-		t.Run(fmt.Sprintf("%+v", l), l.compareWithProgress)
+		t.Run(fmt.Sprintf("jobs of %v, limit %d", l.work, l.limit), l.compareWithProgress)
 	}
 }

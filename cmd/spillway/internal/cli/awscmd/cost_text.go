@@ -152,6 +152,9 @@ func billConditions(w cost.Workload, callMessages int) string {
 	if w.Progress > 0 {
 		limit += " and progress every " + amount.Text(w.Progress)
 	}
+	if w.JobQueue {
+		limit += ".\nThe prices of the other services include no results, statuses or progress"
+	}
 	if w.Forwards > 0 {
 		limit += fmt.Sprintf(".\nPrices are per message sent, with --forwards %d and requests that arrive at random times", w.Forwards)
 	}
