@@ -97,6 +97,7 @@ func (s *scenario) run() []step {
 		gate := s.deletionGate() // a data folder has none
 		s.keyHashes()
 		s.results()
+		s.jobQueue()
 		// The emulator reads all items for each query, so a table gets only the features that need further attributes.
 		return slices.Concat(s.readSteps(), s.recorded, s.finalSteps(), gate, afterExpiry)
 	}
@@ -135,6 +136,7 @@ func (s *scenario) run() []step {
 	s.claimThroughPurge()
 	s.pendingRetention()
 	s.results()
+	s.jobQueue()
 	s.doAndRecord("POST /v1/topics/orders/messages", `{"messages":[{"key":"again","body":"once"}]}`, "Idempotency-Key", "key-1")
 	s.record(step{Do: "POST /v1/topics/orders/messages", Body: `{"messages":[{"key":"again","body":"other"}]}`, Headers: map[string]string{"Idempotency-Key": "key-1"}})
 	return slices.Concat([]step{{Do: "activity"}}, s.readSteps(), s.recorded, s.finalSteps(), afterRefill, afterExpiry,
