@@ -56,6 +56,24 @@ func TestResultInheritsOnlyKeyAndHops(t *testing.T) {
 	}
 }
 
+func TestResultContinuesTheTraceOfItsJobUnlessItHasItsOwn(t *testing.T) {
+	const ofJob, ofHandler = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", "00-0af7651916cd43dd8448eb211c80319c-00f067aa0ba902b7-01"
+	for _, c := range []struct{ job, result, want string }{{ofJob, "", ofJob}, {ofJob, ofHandler, ofHandler}, {"invalid", "", ""}} {
+		run(t, setup{}, func(f *fixture) {
+			f.Send(jobs, produce.Message{Headers: map[string]string{"traceparent": c.job}})
+			r := f.work(1)[0]
+			if c.result != "" {
+				r.Headers = map[string]string{"traceparent": c.result}
+			}
+			f.Must(f.ack(f.Process, r))
+			f.Must(f.ack(f.NewProcess(), r))
+			if got, _ := f.drain(results)[0].Headers.Get("traceparent"); got != c.want {
+				t.Errorf("%+v: got %q", c, got)
+			}
+		})
+	}
+}
+
 func TestEachResultHasTheKeyOfItsOwnJob(t *testing.T) {
 	run(t, setup{}, func(f *fixture) {
 		f.send("a", "b", "c")

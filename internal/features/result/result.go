@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/core/quota"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/internal/lib/tracecontext"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -71,12 +72,15 @@ type Job struct {
 	Hops int
 	// FirstID is the job's queue.HeaderJobID, if it was redriven.
 	FirstID string
+	// TraceParent is the job's trace context, if it has a valid one.
+	TraceParent string
 }
 
 // NewJob returns what the result of a message inherits.
 func NewJob(key []byte, headers batch.Headers) *Job {
 	first, _ := headers.Get(queue.HeaderJobID)
-	return &Job{Key: key, Hops: HopsOf(headers), FirstID: first}
+	parent, _ := headers.Get(tracecontext.HeaderParent)
+	return &Job{Key: key, Hops: HopsOf(headers), FirstID: first, TraceParent: tracecontext.Parse(parent, "").Parent}
 }
 
 // HopsOf returns the hop count in a message's headers. An invalid number counts as 0.
@@ -96,7 +100,7 @@ func (r *Result) JobID() queue.MessageID {
 
 // message returns the message for the result topic. r.Job must be set.
 func (r *Result) message(source *catalog.Map, sub *record.Subscription) produce.Message {
-	const added = 4
+	const added = 6
 	headers := make(map[string]string, len(r.Headers)+added)
 	maps.Copy(headers, r.Headers)
 	headers[queue.HeaderResultSourceTopic] = source.Name
@@ -105,6 +109,10 @@ func (r *Result) message(source *catalog.Map, sub *record.Subscription) produce.
 	headers[queue.HeaderHops] = strconv.Itoa(r.Job.Hops + 1)
 	if r.Job.FirstID != "" {
 		headers[queue.HeaderJobID] = r.Job.FirstID
+	}
+	// A container or a script has no context of its own to send.
+	if _, traced := headers[tracecontext.HeaderParent]; !traced && r.Job.TraceParent != "" {
+		headers[tracecontext.HeaderParent] = r.Job.TraceParent
 	}
 	return produce.Message{Key: r.Job.Key, Body: r.Body, Headers: headers}
 }
