@@ -15,7 +15,7 @@ export function useTopic(name: string | undefined, every: number): Topic | undef
 
 /** Without totals, every message of the segments that is not unfinished counts as finished. */
 function finishedOf({ totals, segments, ready, in_flight, delayed }: Subscription["status"]) {
-  if (totals) return totals.succeeded + totals.dead_lettered + totals.removed;
+  if (totals) return totals.succeeded + totals.dead_lettered + (totals.cancelled ?? 0) + totals.removed;
   return Math.max(0, segments.reduce((sum, segment) => sum + segment.end, 0) - ready - in_flight - delayed);
 }
 
@@ -33,6 +33,7 @@ export function Progress({ subscription, rate }: { subscription: Subscription; r
   const facts = {
     Succeeded: totals && <Count value={totals.succeeded} />,
     "Dead-lettered": totals && <Count value={totals.dead_lettered} />,
+    Cancelled: totals?.cancelled ? <Count value={totals.cancelled} /> : undefined,
     Removed: totals && <Count value={totals.removed} />,
     Remaining: !end && <Count value={remaining} atMost={status.ready_is_upper_bound} />,
     "Time left": remaining > 0 && (rate ? `About ${duration(Math.ceil(remaining / rate))}` : "Unknown"),
