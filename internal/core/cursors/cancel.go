@@ -218,17 +218,20 @@ func (c *blockCancel) locate(ctx context.Context) (_ *record.Cursor, jobs []*Job
 	if sub.StartsAfter(seg) || slices.Contains(sub.Drained, seg.ID) {
 		start = queue.MaxOffset
 	}
-	if jobs = pendingIn([]record.OffsetRange{{Hi: start}}); len(jobs) > 0 {
+	jobs = pendingIn([]record.OffsetRange{{Hi: start}})
+	if len(jobs) > 0 {
 		return nil, jobs, nil
 	}
-	if jobs = pendingIn(append(UnfinishedIn(first), record.OffsetRange{Lo: first.Next, Hi: queue.MaxOffset})); len(jobs) > 0 {
+	jobs = pendingIn(append(UnfinishedIn(first), record.OffsetRange{Lo: first.Next, Hi: queue.MaxOffset}))
+	if len(jobs) > 0 {
 		return first, jobs, nil
 	}
 	if c.pending[0].Offset >= first.Leaves.End {
 		return nil, slices.Clone(c.pending), nil
 	}
 	leaf, _, err := c.s.FindLeaf(ctx, c.at, c.pending[0].asRange(), first.Leaves)
-	if jobs = pendingIn(UnfinishedIn(leaf)); err != nil || len(jobs) > 0 {
+	jobs = pendingIn(UnfinishedIn(leaf))
+	if err != nil || len(jobs) > 0 {
 		return leaf, jobs, err
 	}
 	return nil, slices.Clone(c.pending[:1]), nil
@@ -290,7 +293,8 @@ func (c *blockCancel) withdraw(ctx context.Context, jobs []*JobCancel, barrier m
 
 // confirm makes the one transaction with which the cancels of some jobs in cur take effect.
 func (c *blockCancel) confirm(ctx context.Context, cur *record.Cursor, jobs []*JobCancel, barrier meta.Barrier) error {
-	if jobs = c.noteRepeats(cur, jobs); len(jobs) == 0 {
+	jobs = c.noteRepeats(cur, jobs)
+	if len(jobs) == 0 {
 		return barrier.Wait(ctx)
 	}
 	s, sub, next := c.s, c.at.Subscription, *c.marks

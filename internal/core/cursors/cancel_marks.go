@@ -47,7 +47,8 @@ func (j *JobRecords) WantProgress(job queue.MessageID) { j.want(record.JobProgre
 
 // Marks returns the marks that cover a job, or nil if its block has none.
 func (j *JobRecords) Marks(job queue.MessageID) *record.CancelMarks {
-	if job.Offset -= job.Offset % record.CancelBlock; job != j.lastAt {
+	job.Offset -= job.Offset % record.CancelBlock
+	if job != j.lastAt {
 		j.last, _ = j.items[record.CancelMarksKey(j.sub, job)].Record.(*record.CancelMarks)
 		j.lastAt = job
 	}

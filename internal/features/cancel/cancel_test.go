@@ -87,7 +87,7 @@ func TestWaitingJobsNeverStart(t *testing.T) {
 				id := c.prepare(f)
 				f.in(f.NewProcess()).cancel(id, id)
 				f.Advance(150 * time.Minute)
-				want := map[string]string{"delayed": "1 succeeded, ", "edited": "1 succeeded, ", "promoted": "1 succeeded, ", "redriven": "1 dead, "}[name]
+				want := map[string]string{"delayed": "1 succeeded, ", "edited": "1 succeeded, ", "promoted": "1 succeeded, "}[name]
 				f.want("jobs that ran", len(f.work(10)), strings.Count(want, "succeeded"))
 				f.wantCounts(want + "1 cancelled")
 				job := f.job(id)

@@ -231,7 +231,8 @@ func TestConcurrentCancelsAndWorkers(t *testing.T) {
 				all.Go(func() {
 					for i := from; i < from+144; i += 12 {
 						answer, err := at.tryCancel(ids[i])
-						if cancelled[i] = answer.Cancelled; err != nil {
+						cancelled[i] = answer.Cancelled
+						if err != nil {
 							f.t.Error(err)
 						}
 						f.Advance(time.Millisecond)
