@@ -340,12 +340,12 @@ func (f *fixture) editDelayed(rng *rand.Rand, id queue.DelayedID) {
 		e.Body = &body
 	}
 	before, _ := f.Delay.Get(f.T.Context(), "late", id) // the edit fails likewise
-	expiresFirst := e.Delay != nil && before.Expires != 0 && before.Expires <= before.Created.Add(wait)
 	due := before.Created.Add(wait)
-	refused := expiresFirst || e.Delay != nil && before.Created != 0 && wait > 0 && due < f.Millis() && due != before.Visible
+	movesTime := e.Delay != nil && before.Created != 0 && due != before.Visible
+	refused := movesTime && (before.Expires != 0 && before.Expires <= due || wait > 0 && due < f.Millis())
 	_, err := f.Delay.Edit(f.T.Context(), "late", id, e)
 	if refused != queue.Is(err, queue.KindInvalid) || err != nil && !refused && queue.CodeOf(err) != queue.CodeAlreadyPromoted {
-		f.T.Fatal(err)
+		f.T.Fatalf("got %v, want a refusal: %t", err, refused)
 	}
 }
 
