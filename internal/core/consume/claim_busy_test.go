@@ -202,7 +202,9 @@ func failAfterOutage(t *testing.T, l busyLoad) {
 			}
 		})
 		w.WantValidCursors(w.m)
-		if wasSplit := w.Cursor(w.m, w.m.Open[0]).Leaves.Version > 0; wasSplit != l.leaves {
+		// On DynamoDB, an ordered backlog behind slow jobs may move to chains however small its record is.
+		mayChain := l.lambda && l.config.Ordering == record.OrderingKey && l.failure == "expiry"
+		if wasSplit := w.Cursor(w.m, w.m.Open[0]).Leaves.Version > 0; wasSplit != l.leaves && (l.leaves || !mayChain) {
 			t.Errorf("the cursor was split: %v", wasSplit)
 		}
 	}
