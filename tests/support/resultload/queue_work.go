@@ -149,7 +149,8 @@ func (l *QueueLoad) step(h handler) (cancelled bool) {
 
 func (l *QueueLoad) extend(h handler, job client.Job, began instant) (cancelled bool, _ error) {
 	err := l.Client.ExtendJob(l.ctx, job, Visibility)
-	if cancelled = isCancelled(err); err != nil && !cancelled {
+	cancelled = isCancelled(err)
+	if err != nil && !cancelled {
 		return false, err
 	}
 	if time.Now().Before(h.expires) { // otherwise the run may have lost its place in between

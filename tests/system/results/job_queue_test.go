@@ -178,7 +178,10 @@ func repeatPendingStatus() func(*exchange) {
 		path := e.request.URL.Path
 		if strings.Contains(e.out, `"state":"pending"`) {
 			pending[path] = e.out
-		} else if ended[path]++; ended[path] == 2 && pending[path] != "" && strings.Contains(e.out, `"state":"cancelled"`) {
+			return
+		}
+		ended[path]++
+		if ended[path] == 2 && pending[path] != "" && strings.Contains(e.out, `"state":"cancelled"`) {
 			e.out = pending[path]
 		}
 	}
@@ -199,7 +202,8 @@ func freePlaceOfCancelledJob(e *exchange) {
 	if !e.matches("/extend") {
 		return
 	}
-	if e.forward(); strings.Contains(e.out, `"cancelled":true`) {
+	e.forward()
+	if strings.Contains(e.out, `"cancelled":true`) {
 		ack := exchange{deployment: e.deployment, request: e.request.Clone(e.ctx), in: receiptsIn(e.in) + "}"}
 		ack.request.URL.Path = strings.Replace(e.request.URL.Path, "/extend", "/ack", 1)
 		ack.forward()
