@@ -105,7 +105,7 @@ func measureLimitedJobs(ctx context.Context, w Workload) (*jobUsage, error) {
 // workUnderLimit claims until the given number of jobs have started. Once all places are in use, each claim carries the ack of a random job,
 // or in a job queue follows the ack with its result.
 func (r *jobRun) workUnderLimit(ctx context.Context, jobs, places int) error {
-	blocked := false
+	filled, blocked := false, false
 	for claims := 0; r.started < jobs; claims++ {
 		if claims > math.MaxInt16 {
 			return fmt.Errorf("only %d of %d jobs have started", r.started, jobs)
@@ -114,7 +114,8 @@ func (r *jobRun) workUnderLimit(ctx context.Context, jobs, places int) error {
 		req := consume.ClaimRequest{
 			Topic: topicName, Subscription: r.subscriptionName(), MaxMessages: 1, ByReference: r.byReference(), Visibility: queue.MaxVisibilityTimeout,
 		}
-		if n := len(r.running); n > 0 && (n >= places || blocked) {
+		filled = filled || len(r.running) >= places // it stays so, because the keys that run out of jobs leave places empty
+		if n := len(r.running); n > 0 && (filled || blocked) {
 			i := r.random.IntN(n)
 			req.Ack, r.running[i] = []queue.Receipt{r.running[i].receipt}, r.running[n-1]
 			r.running = r.running[:n-1]
