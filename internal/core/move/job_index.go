@@ -54,5 +54,5 @@ func (s *Mover) IndexRedrives(msgs []Message, to *catalog.Map, at queue.Millis) 
 			puts = append(puts, meta.Put{Record: index, If: job.If, Version: job.Version})
 		}
 	}
-	return puts
+	return record.WithUnlocatedJobs(puts, to.ID(), s.IDs)
 }

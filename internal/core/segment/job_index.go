@@ -2,6 +2,7 @@ package segment
 
 import (
 	"context"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -23,6 +24,35 @@ func (l *Log) LocateJobs(ctx context.Context, ops []meta.Op, results []meta.Resu
 	default:
 		_, _ = l.meta.Transact(ctx, puts)
 	}
+}
+
+// CompleteJobIndex does what a failed LocateJobs has left undone for one record. It reports whether the record now has its offsets, which
+// it cannot get if it is gone or damaged, or if one of its refs is.
+func (l *Log) CompleteJobIndex(ctx context.Context, key meta.Key) (located bool, err error) {
+	stored, version, err := meta.Fetch[*record.JobIndex](ctx, l.meta, key)
+	if err != nil || stored.Located {
+		return err == nil, unlessGone(err)
+	}
+	index := *stored
+	index.Located, index.Refs = true, slices.Clone(stored.Refs)
+	for i := range index.Refs {
+		var found bool
+		if index.Refs[i].Offset, found, err = l.OffsetOf(ctx, stored, record.IndexedJob{Ref: stored.Refs[i]}); !found {
+			return false, unlessGone(err)
+		}
+	}
+	_, err = l.meta.Apply(ctx, meta.Put{Record: &index, If: meta.At(version), Version: meta.NewVersion(l.ids)})
+	if _, changed := meta.AsConditionFailed(err); changed { // by the late LocateJobs, or by a transaction with a list of its own
+		return true, nil
+	}
+	return err == nil, err
+}
+
+func unlessGone(err error) error {
+	if queue.Is(err, queue.KindNotFound) || queue.Is(err, queue.KindCorrupt) {
+		return nil
+	}
+	return err
 }
 
 // OffsetOf returns the offset of the message of a job in index. It makes no store call if the record has its offsets. Otherwise it

@@ -104,7 +104,7 @@ func (p *promotion) newChunk(due []duePart) *chunk {
 	for _, d := range c.order {
 		c.ops = append(c.ops, d.op)
 	}
-	c.ops = append(c.ops, c.jobIndex...)
+	c.ops = append(c.ops, record.WithUnlocatedJobs(c.jobIndex, p.topic.ID(), p.service.IDs)...)
 	if len(c.dropped) > 0 {
 		// Read the clock again. The grace period begins now, and the process may have been suspended since the scan.
 		c.ops = append(c.ops, record.PutGarbage(p.service.Clock.Millis(), p.service.IDs, c.dropped...))
@@ -167,9 +167,14 @@ func (c *chunk) rollLongAppends(ctx context.Context, log *segment.Log) {
 	}
 }
 
-// size returns the number of ops so far, including the appends, that for a shortened entry and one for a garbage record.
+// size returns the number of ops so far, including the appends, that for a shortened entry, one for a garbage record, and with
+// lookups one for a record.UnlocatedJobs.
 func (c *chunk) size() int {
-	return len(c.ops) + len(c.order) + len(c.jobIndex) + min(1, len(c.taken)) + 1
+	n := len(c.ops) + len(c.order) + len(c.jobIndex) + min(1, len(c.taken)) + 1
+	if c.jobIndexLifetime > 0 {
+		n++
+	}
+	return n
 }
 
 // countFitting returns how many of an entry's runs fit into the chunk, if the entry takes indexOps ops.

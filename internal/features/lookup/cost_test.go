@@ -23,8 +23,8 @@ func TestStoreCallsOfWrites(t *testing.T) {
 		},
 		{
 			60,
-			"append 1, delete delayed 1, get activity 1, get name 2, put activity 1, put job index 2, query 1, query delayed 1, query name 1, " +
-				"query topic 3, transact 1",
+			"append 1, delete delayed 1, delete unlocated jobs 1, get activity 1, get name 2, put activity 1, put job index 2, put unlocated jobs 1, " +
+				"query 1, query delayed 1, query name 1, query topic 3, transact 2",
 			"append 1, create object 1, get 1, get cursor 1, get head 1, put activity 1, put job index 2, settle 1, transact 1",
 			"append 1, get 1, get cursor 1, get head 1, put activity 1, put hold 1, put job index 2, settle 1, transact 1, trim 1",
 		},

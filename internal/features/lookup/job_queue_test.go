@@ -3,6 +3,7 @@ package lookup_test
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/core/produce"
 	"github.com/spillway-mq/spillway/internal/features/lookup"
 	"github.com/spillway-mq/spillway/internal/features/result"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -356,8 +358,40 @@ func TestStoreCallsOfAJobQueue(t *testing.T) {
 			f.WantOps(c.what, c.want, func() { f.Must(f.Lookup.GetJob(ctx, f.jobs, byOffset[c.job].JobID().String(), 0)) })
 		}
 		f.Restart()
-		const retry = "add jobs 1, append 1, get 1, get activity 1, get all job index 1, get cursor 1, get head 1, get name 2, get payload 1, put hold 1, " +
-			"put job index 2, query topic 3, take 1, transact 1, trim 1"
+		const retry = "add jobs 1, append 1, delete unlocated jobs 1, get 1, get activity 1, get all job index 1, get cursor 1, get head 1, get name 2, " +
+			"get payload 1, put hold 1, put job index 2, put unlocated jobs 1, query topic 3, take 1, transact 2, trim 1"
 		f.WantOps("a retry", retry, func() { f.Must(f.Redrive.RetryJob(ctx, f.jobs, byOffset[2].JobID().String())) })
+	})
+}
+
+// A lookup that searched for the refs would find nothing once retention has dropped them.
+func TestStatusOutlivesItsBodyAfterALostWriteOfOffsets(t *testing.T) {
+	runOnEachProfile(t, func(f *fixture) {
+		f.useJobQueue()
+		ids := f.send(numbered(1, keyed)...)
+		f.reject("busy", f.claim(1)...)
+		ids = append(ids, f.send(numbered(1, delayedAndKeyed)...)...)
+		f.withoutOffsets(func() {
+			f.wantRetry(ids[0], true, wire.JobPending)
+			f.promote()
+		})
+		for _, job := range f.claim(2) {
+			f.Ack(f.jobs, worker, job.Receipt)
+		}
+		f.wait(5 * time.Hour)
+		f.Must(f.Compact.CollectAll(f.t.Context()))
+		f.Restart()
+
+		head, err := f.Records.Get(f.t.Context(), record.HeadKey(f.Topic(f.jobs).Open[0].ID))
+		f.Must(err)
+		if start := head.Record.(*record.Head).Start; start != 3 {
+			f.t.Fatalf("retention has dropped %d of 3 messages", start)
+		}
+		for _, id := range ids {
+			f.wantJob(id, "finished key=0 attempts=1")
+		}
+		if slices.ContainsFunc(f.Records.All(), func(item meta.Item) bool { return item.Record.Kind() == meta.KindUnlocatedJobs }) {
+			f.t.Error("a list of unlocated jobs is left")
+		}
 	})
 }

@@ -23,8 +23,8 @@ const (
 	MaxMessages = move.MaxMessages
 	// maxExamined limits the messages that one Step examines, and the leaves that it looks up.
 	maxExamined = 256
-	// maxContinued limits the messages of one Step that continue a job. Each can take four ops, and the rest is for the step itself.
-	maxContinued = meta.MaxTransactOps / 5
+	// maxContinued limits the messages of one Step that continue a job. Each can take five ops, and the rest is for the step itself.
+	maxContinued = meta.MaxTransactOps / 6
 )
 
 // Request asks to move messages that a subscription could claim to other topics. Redrives use it.

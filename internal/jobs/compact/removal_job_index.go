@@ -19,6 +19,9 @@ func (r *removalPass) deleteJobIndexes(ctx context.Context, subs []*record.Subsc
 	switch deleted := r.removal.ResultIndex; {
 	case r.removal.Subscription == "" && len(owners) > 0:
 		owners = append(owners, record.PromotionIndexOwner(r.removal.Topic))
+		if err := r.deletePartition(ctx, record.UnlocatedJobsPK(r.removal.Topic)); err != nil {
+			return err
+		}
 	case deleted != "" && !slices.Contains(owners, deleted): // with a stopped clock, a new subscription can be the same owner
 		owners = []string{deleted}
 	default:

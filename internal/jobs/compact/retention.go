@@ -254,6 +254,9 @@ func (rp *retentionPass) run(ctx context.Context, all []*segmentCut) (err error)
 			sc.closeRefs()
 		}
 	}()
+	if err := rp.locateJobs(ctx); err != nil {
+		return err
+	}
 	rp.severalSegments = len(all) > 1
 	limitsErr := rp.applyLimits(ctx, all)
 	// The cuts that were made before time ran out still take effect, so that the next pass begins further on.

@@ -87,6 +87,7 @@ const (
 	KindJobCounter       Kind = 77
 	KindCancelMarks      Kind = 81
 	KindJobProgress      Kind = 82
+	KindUnlocatedJobs    Kind = 83
 )
 
 // kindNames appear in errors and metric labels, so they must not change.
@@ -150,6 +151,7 @@ var kindNames = [...]string{
 	KindJobCounter:       "job counter",
 	KindCancelMarks:      "cancel marks",
 	KindJobProgress:      "job progress",
+	KindUnlocatedJobs:    "unlocated jobs",
 }
 
 // String returns the name of the kind.

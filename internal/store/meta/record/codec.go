@@ -288,6 +288,7 @@ var kinds = [...]func() meta.Record{
 	meta.KindJobCounter:       newRecord[JobCounter],
 	meta.KindCancelMarks:      newRecord[CancelMarks],
 	meta.KindJobProgress:      newRecord[JobProgress],
+	meta.KindUnlocatedJobs:    newRecord[UnlocatedJobs],
 }
 
 func newRecord[T any, P interface {

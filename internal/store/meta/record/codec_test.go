@@ -209,6 +209,9 @@ func golden() map[string]meta.Item {
 		"cancel_marks": {Version: 28, Record: &record.CancelMarks{
 			Owner: string(topID) + "/workers/5", Segment: segID, First: 2048, Requested: record.BlockSet{5, 127: 128}, Confirmed: record.BlockSet{4},
 		}},
+		"unlocated_jobs": {Version: 28, Record: &record.UnlocatedJobs{
+			Topic: topID, ID: "id", Records: [][2]string{{"jobs/owner/3", "entry/0"}}, Written: 6, Expires: 7,
+		}},
 		"job_progress": {Version: 28, Record: &record.JobProgress{
 			Owner: string(topID) + "/workers/5", Job: queue.MessageID{Segment: segID, Offset: 300}, Round: subID, Expires: 9, Value: []byte(`{"percent":40}`),
 		}},

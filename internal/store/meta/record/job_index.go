@@ -342,12 +342,15 @@ func (x *JobIndex) detailsOf(nth uint32) JobDetails {
 	return JobDetails{}
 }
 
-// LocateJobs returns the ops that add the offsets to the JobIndex records of a committed transaction. They are conditional, so
-// that a late one cannot restore a record that was deleted or replaced.
+// LocateJobs returns the ops that add the offsets to the JobIndex records of a committed transaction, and delete its UnlocatedJobs. The puts
+// are conditional, so that a late one cannot restore a record that was deleted or replaced.
 func LocateJobs(ops []meta.Op, results []meta.Result, ids *queue.IDs) (puts []meta.Op) {
 	var offsets map[IndexedRef]queue.Offset
 	for _, op := range ops {
 		put, _ := op.(meta.Put)
+		if list, ok := put.Record.(*UnlocatedJobs); ok {
+			puts = append(puts, meta.Delete{Key: list.Key(), Kind: list.Kind()})
+		}
 		written, ok := put.Record.(*JobIndex)
 		if !ok || !written.hasRefs() {
 			continue

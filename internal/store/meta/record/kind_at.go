@@ -41,6 +41,7 @@ var keyPatterns = [...]keyPattern{
 	{"i", "", meta.KindAttempt},
 	{"dd", "id", meta.KindDedup},
 	{"dd", "outcome", meta.KindDedupOutcome},
+	{unlocatedPK, "", meta.KindUnlocatedJobs},
 	{cancelMarksPK, "", meta.KindCancelMarks},
 	{jobIndexPK, jobProgressPrefix, meta.KindJobProgress},
 	{jobIndexPK, "", meta.KindJobIndex},
