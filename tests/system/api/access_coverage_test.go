@@ -22,7 +22,7 @@ const selfContainedRoutes = `
 	DELETE:T/schedules/{schedule} DELETE:T/redrive/{id} POST:S/dismiss POST:T/dry-run POST:S/dry-run POST:T/dead-letters/dry-run
 	DELETE:S POST:S/claims POST:S/seek POST:S/pause POST:S/resume POST:S/purge DELETE:S/trigger
 	DELETE:S/polls/{poll} POST:T/follow POST:T/poll DELETE:G POST:G/join POST:G/heartbeat POST:G/checkpoint POST:G/leave
-	POST:T/job-queue/open
+	POST:T/job-queue/open POST:T/jobs/{id}/cancel POST:T/jobs/{id}/retry
 	PUT:G/dismissal PATCH:G`
 
 // unlimitedRoutes need a token without prefixes.

@@ -21,7 +21,7 @@ const (
 		PUT:T POST:T/messages POST:T/raw POST:T/uploads POST:T/references PATCH:T/delayed/{id} DELETE:T/delayed/{id} PUT:T/named DELETE:T/named
 		PUT:S POST:S/claims POST:S/ack POST:S/release POST:S/extend DELETE:S/polls/{poll}
 		POST:T/follow POST:T/poll POST:G/join POST:G/heartbeat POST:G/checkpoint POST:G/leave
-		POST:T/job-queue/open
+		POST:T/job-queue/open POST:T/jobs/{id}/cancel POST:T/jobs/{id}/retry
 		POST:T/dry-run POST:S/dry-run POST:T/dead-letters/dry-run`
 	ownedRoutes = `PATCH:S DELETE:S POST:S/seek POST:S/pause POST:S/resume POST:S/purge POST:S/dismiss POST:S/pending DELETE:G PUT:G/dismissal PATCH:G`
 )

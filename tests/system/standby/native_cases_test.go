@@ -178,6 +178,29 @@ func managementCases() []testCase {
 	}
 }
 
+func jobCases() []testCase {
+	job := func(fields string, then ...request) func(*fixture) {
+		return func(f *fixture) {
+			f.values["topic"] = "new"
+			f.run(call("createJobQueue", `{}`), call("produce", `{"messages":[{`+fields+`}]}`))
+			if fields != "" {
+				f.values["id"] = f.values["delayed_id"]
+			}
+			f.run(then...)
+		}
+	}
+	const cancelled = `"cancelled":true`
+	cancel := call("cancelJob", "")
+	postpone, reject := call("release", `{"receipts":["{receipt}"],"delay":600}`), call("release", `{"receipts":["{receipt}"],"dead_letter":true}`)
+	return []testCase{
+		{request: cancel, variant: "delayed", success: cancelled, prepare: job(`"delay":600`)},
+		{request: cancel, variant: "queued", success: cancelled, prepare: job("")},
+		{request: cancel, variant: "running", success: cancelled, prepare: job("", claimOne)},
+		{request: cancel, variant: "retrying", success: cancelled, prepare: job("", claimOne, postpone)},
+		{request: call("retryJob", ""), success: `"state":"pending"`, prepare: job("", claimOne, reject)},
+	}
+}
+
 func readerCases() []testCase {
 	const report = `{"topic_id":"{topic_id}","member":"m","epoch":{epoch},"positions":[{"segment":"{segment}","epoch":{epoch},"offset":1}]}`
 	join := call("joinReaderGroup", `{"member":"m","start":"earliest"}`)

@@ -33,7 +33,7 @@ type testCase struct {
 // The standby stalls at each write of a request in turn. That write and the later ones can be read, so the request or its
 // retries may find them. If any attempt reports that the change is applied, the standby must have it.
 func TestSuccessSurvivesAFailover(t *testing.T) {
-	cases := slices.Concat(sendCases(), consumeCases(), managementCases(), readerCases(), readOnlyCases(), sqsCases(), snsCases())
+	cases := slices.Concat(sendCases(), consumeCases(), managementCases(), jobCases(), readerCases(), readOnlyCases(), sqsCases(), snsCases())
 	for _, operation := range writingOperations() {
 		if !slices.ContainsFunc(cases, func(c testCase) bool { return c.operation == operation }) {
 			t.Errorf("%s has no case: add one for each way in which it can succeed", operation)
