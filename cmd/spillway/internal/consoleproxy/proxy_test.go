@@ -266,7 +266,7 @@ func TestReadOnly(t *testing.T) {
 		}
 		got := f.call(route.Method + " " + strings.NewReplacer("{", "", "}", "").Replace(route.Pattern))
 		reads := route.Method == http.MethodGet || route.Operation == "follow" || route.Operation == "pollSegments" ||
-			strings.HasSuffix(route.Pattern, "/dry-run")
+			route.Operation == "openJobQueue" || strings.HasSuffix(route.Pattern, "/dry-run")
 		if forwarded := len(f.forwarded()) > 0; forwarded != reads || (got.Code == http.StatusForbidden) == reads {
 			t.Errorf("%s: got status %d, forwarded: %t", route.Operation, got.Code, forwarded)
 		}
