@@ -36,10 +36,11 @@ func (l *Log) CompleteJobIndex(ctx context.Context, key meta.Key) (located bool,
 	index := *stored
 	index.Located, index.Refs = true, slices.Clone(stored.Refs)
 	for i := range index.Refs {
-		var found bool
-		if index.Refs[i].Offset, found, err = l.OffsetOf(ctx, stored, record.IndexedJob{Ref: stored.Refs[i]}); !found {
+		offset, found, err := l.OffsetOf(ctx, stored, record.IndexedJob{Ref: stored.Refs[i]})
+		if !found {
 			return false, unlessGone(err)
 		}
+		index.Refs[i].Offset = offset
 	}
 	_, err = l.meta.Apply(ctx, meta.Put{Record: &index, If: meta.At(version), Version: meta.NewVersion(l.ids)})
 	if _, changed := meta.AsConditionFailed(err); changed { // by the late LocateJobs, or by a transaction with a list of its own

@@ -39,8 +39,11 @@ func TestJobQueueIsCreatedOpenedAndCounted(t *testing.T) {
 		method, path string
 		status       int
 	}{
-		{"POST", videosQueue + "/open", http.StatusNotFound}, {"PUT", videosQueue, http.StatusCreated}, {"PUT", videosQueue, http.StatusOK},
-		{"POST", videosQueue + "/open", http.StatusOK}, {"PUT", orders + "/job-queue", http.StatusConflict},
+		{"POST", videosQueue + "/open", http.StatusNotFound},
+		{"PUT", videosQueue, http.StatusCreated},
+		{"PUT", videosQueue, http.StatusOK},
+		{"POST", videosQueue + "/open", http.StatusOK},
+		{"PUT", orders + "/job-queue", http.StatusConflict},
 	} {
 		if got := a.do(t, step.method, step.path, `{"subscription":{"max_in_flight_per_key":2}}`); got.StatusCode != step.status {
 			t.Errorf("%s %s: got %d %s, want %d", step.method, step.path, got.StatusCode, got.body, step.status)
