@@ -323,6 +323,9 @@ func (r *consumerRun) handleClaimResult(p *claimPacing, c claimResult) {
 	case c.plan.wait < r.options.Wait: // a long poll follows
 	case r.options.StopWhenEmpty && r.member != nil && p.inFlight > 0:
 		// Another claim may have taken the last messages, and a pool that shuts down would give them back.
+	case c.keyInterval > 0 && c.plan.freeSlots == 0:
+		// The server keeps a key's last token for a claim that can start its message, so this response proves nothing.
+		r.backOffShortPoll(p, c)
 	case r.options.StopWhenEmpty && r.idle(c.requeues) && !r.leases.retriesAfter(c.began):
 		r.foundEmpty = true
 		if r.member == nil {
