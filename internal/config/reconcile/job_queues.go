@@ -147,8 +147,8 @@ func deleteJobQueue(ctx context.Context, c apiClient, name string) error {
 	if err != nil {
 		return err
 	}
-	mark := catalog.ParseJobQueueMark(queue.TopicID(jobs.ID), jobs.Config.Attributes)
-	if mark.Part != catalog.PartJobs || !topics.MayDelete(ctx, topics.Instance{Topic: queue.TopicID(jobs.ID)}) {
+	mark := catalog.ParseJobQueueMark(jobs.ID, jobs.Config.Attributes)
+	if mark.Part != catalog.PartJobs || !topics.MayDelete(ctx, topics.Instance{Topic: jobs.ID}) {
 		return noJobQueue(name)
 	}
 	if jobs.Name != name {
@@ -159,8 +159,8 @@ func deleteJobQueue(ctx context.Context, c apiClient, name string) error {
 		switch {
 		case queue.Is(err, queue.KindNotFound): // which is also true of a topic that is being deleted
 			err = c.DeleteTopicIfEmpty(topics.WithDeletionTarget(ctx, topics.Instance{}), companion)
-		case err == nil && t.Name == companion && mark.Owns(catalog.ParseJobQueueMark(queue.TopicID(t.ID), t.Config.Attributes)):
-			err = c.DeleteTopic(topics.WithDeletionTarget(ctx, topics.Instance{Topic: queue.TopicID(t.ID)}), companion)
+		case err == nil && t.Name == companion && mark.Owns(catalog.ParseJobQueueMark(t.ID, t.Config.Attributes)):
+			err = c.DeleteTopic(topics.WithDeletionTarget(ctx, topics.Instance{Topic: t.ID}), companion)
 		}
 		if err := ignoreNotFound(err); err != nil {
 			return err

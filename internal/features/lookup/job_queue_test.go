@@ -281,7 +281,7 @@ func TestUnknownIDsAreNeverFinished(t *testing.T) {
 		f.useJobQueue()
 		own := f.delayedID(f.send(numbered(1, delayed)...)[0])
 		own.Index++
-		ids := append(others, own.String(), queue.MessageID{Segment: f.Stores.IDs.Segment()}.String())
+		ids := slices.Concat(others, []string{own.String(), queue.MessageID{Segment: f.Stores.IDs.Segment()}.String()})
 		for range 2 {
 			for _, id := range ids {
 				f.wantUnknown(id)

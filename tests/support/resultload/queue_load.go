@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	// QueueName is the name of a QueueLoad's job queue, and LimitPerKey its max_in_flight_per_key.
-	QueueName   = "jobs"
+	// QueueName is the name of a QueueLoad's job queue.
+	QueueName = "jobs"
+	// LimitPerKey is its max_in_flight_per_key.
 	LimitPerKey = 2
 
 	retryBackoff = 500 * time.Millisecond

@@ -118,7 +118,7 @@ func (e *exchange) forward() {
 	}
 	r := e.request.Clone(e.ctx)
 	r.Body, r.ContentLength = io.NopCloser(strings.NewReader(e.in)), int64(len(e.in))
-	if response, err := e.RoundTrip(r); err == nil { //nolint:bodyclose // read closes it
+	if response, err := e.RoundTrip(r); err == nil {
 		e.response, e.out = response, e.read(response.Body)
 	}
 }
@@ -126,7 +126,7 @@ func (e *exchange) forward() {
 func (e *exchange) respond(body string) {
 	w := httptest.NewRecorder()
 	w.Header().Set("Content-Type", "application/json")
-	e.response, e.out = w.Result(), body //nolint:bodyclose // RoundTrip replaces it
+	e.response, e.out = w.Result(), body
 }
 
 func rewrite(path, from, to string) func(*exchange) {

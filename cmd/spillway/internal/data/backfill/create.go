@@ -70,7 +70,8 @@ func Create(ctx context.Context, c *client.Client, name string, jobs *Jobs, o Op
 	if _, err := c.OpenJobQueue(ctx, name, wire.JobQueueConfig{Backfill: list}); err != nil && !errors.Is(err, client.ErrTopicNotFound) {
 		return nil, false, err
 	}
-	return b, resumed, b.Configure(ctx, o)
+	err = b.Configure(ctx, o)
+	return b, resumed, err
 }
 
 func create(ctx context.Context, c *client.Client, name string, list *wire.BackfillConfig, o Options) (*Backfill, error) {

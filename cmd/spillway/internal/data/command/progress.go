@@ -95,7 +95,7 @@ func (j *job) relayProgress(path string, warnings io.Writer) (stop func()) {
 // readProgress returns nil if the file is missing or empty.
 func readProgress(path string) (json.RawMessage, error) {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() { // a named pipe would block
-		return nil, nil //nolint:nilerr // most commands report nothing
+		return nil, nil // most commands report nothing
 	}
 	file, err := os.Open(path)
 	if err != nil {
