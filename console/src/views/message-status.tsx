@@ -60,7 +60,8 @@ function Outcome({ status: { outcome, dead_letter } }: { status: MessageStatus }
         {outcome === "acknowledged" && "acknowledged by a consumer, or by an operator's skip"}
         {outcome === "dead_lettered" && "dead-lettered"}
         {outcome === "cancelled" && "cancelled"}
-        {!["acknowledged", "dead_lettered", "cancelled"].includes(outcome ?? "") && "unknown whether acknowledged, skipped or dead-lettered"}
+        {!["acknowledged", "dead_lettered", "cancelled"].includes(outcome ?? "") &&
+          "unknown whether acknowledged, skipped or dead-lettered"}
         {dead_letter && (
           <>
             {" as "}
