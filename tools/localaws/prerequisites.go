@@ -29,9 +29,9 @@ func checkPrograms(ctx context.Context) (nodeDir string, _ error) {
 	if err != nil {
 		problems = append(problems, fmt.Errorf("the CDK needs Node.js: install Node.js 22 or newer, with npm (%w)", err))
 	}
-	const pythonCheck = "import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 10))"
+	const pythonCheck = "import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 15))"
 	if err := exec.CommandContext(ctx, "python3", "-c", pythonCheck).Run(); err != nil {
-		problems = append(problems, fmt.Errorf("the emulator needs Python: install Python 3.10 or newer, with venv (%w)", err))
+		problems = append(problems, fmt.Errorf("the emulator needs Python: install Python 3.15 or newer, with venv (%w)", err))
 	}
 	return filepath.Dir(strings.TrimSpace(string(node))), errors.Join(problems...)
 }

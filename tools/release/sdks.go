@@ -14,7 +14,7 @@ import (
 var pythonVersion = regexp.MustCompile(`(?m)^version = ".*"$`)
 
 func (b *builder) pythonPackage(ctx context.Context, work string) error {
-	if err := needAny("it needs Python 3.11 or newer", "python3"); err != nil {
+	if err := needAny("it needs Python 3.15 or newer", "python3"); err != nil {
 		return err
 	}
 	if err := b.copySDK("sdk/python", work, "pyproject.toml"); err != nil {
