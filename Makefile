@@ -119,8 +119,6 @@ PLATFORM ?=
 RELEASE ?=
 # The file or folder that `make static` writes to.
 STATIC_OUT ?= $(BIN)/
-# The CDK's bridge from Go warns about a Node.js that is past its end of life.
-export JSII_SILENCE_WARNING_END_OF_LIFE_NODE_VERSION ?= 20
 
 version = $$(git describe --always --dirty --tags 2>/dev/null || echo devel)
 settings = $(if $(ARCH),-c arch=$(ARCH)) -c version=$(version) $(CONTEXT)
@@ -664,7 +662,7 @@ console-check: need-node
 
 .PHONY: need-node
 need-node:
-	@command -v node >/dev/null || { echo "the CDK runs in Node.js, and there is no node in PATH: install Node.js 22 or newer" >&2; exit 1; }
+	@command -v node >/dev/null || { echo "the CDK runs in Node.js, and there is no node in PATH: install Node.js 26 or newer" >&2; exit 1; }
 
 .PHONY: tools-lint tools-fmt tools-oasdiff tools-actionlint
 tools-lint:

@@ -16,7 +16,7 @@ buildSync({
   outdir,
   bundle: true,
   minify: true,
-  target: "es2022",
+  target: "es2024",
   // Line breaks keep the diffs of the committed bundle small enough for tools to display.
   lineLimit: 500,
   banner: { js: `/*! The Spillway console is licensed under Apache-2.0. It includes Preact:\n\n${preactLicense}\n*/` },

@@ -34,7 +34,7 @@ func run(args []string, stderr io.Writer) error {
 		return err
 	}
 	if _, err := exec.LookPath("node"); err != nil {
-		return errors.New("the CDK requires Node.js, and there is no node in PATH; install Node.js 22 or newer")
+		return errors.New("the CDK requires Node.js, and there is no node in PATH; install Node.js 26 or newer")
 	}
 	defer jsii.Close()
 	if release != "" {

@@ -20,7 +20,7 @@ func (w *deployer) compareLanguages(t *testing.T, release, project string) {
 	w.shell(t, project, `cp "$1"/shop.* .
 		python3 -m venv venv
 		env -u PIP_CONSTRAINT venv/bin/pip install --quiet --no-compile --constraint "$1"/constraints.txt "$2"/spillway_cdk*.whl
-		npx --no -- cdk synth --quiet --no-notices --no-version-reporting --build true -c "$3" --app 'npx tsx shop.ts' --output typescript
+		npx --no -- cdk synth --quiet --no-notices --no-version-reporting --build true -c "$3" --app 'node shop.ts' --output typescript
 		npx --no -- cdk synth --quiet --no-notices --no-version-reporting --build true -c "$3" --app 'venv/bin/python shop.py' --output python`,
 		filepath.Join(w.root, "localstack-tests", "apps"), release, "arch="+runtime.GOARCH)
 

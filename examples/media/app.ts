@@ -37,7 +37,7 @@ const client = users.addClient("Page", {
 const ticketSecret = new Secret(stack, "TicketSecret", { generateSecretString: { passwordLength: 64 } });
 const signInUrl = `https://cognito-idp.${stack.region}.${stack.urlSuffix}/`;
 const backend = new Lambda(stack, "Backend", {
-  runtime: Runtime.NODEJS_24_X, code: Code.fromAsset("dist/backend"), handler: "index.handler",
+  runtime: Runtime.NODEJS_26_X, code: Code.fromAsset("dist/backend"), handler: "index.handler",
   memorySize: 512, timeout: Duration.seconds(25), logGroup,
   environment: { TICKET_SECRET_ARN: ticketSecret.secretArn, SIGN_IN_URL: signInUrl, CLIENT_ID: client.userPoolClientId },
 });

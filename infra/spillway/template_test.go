@@ -20,7 +20,7 @@ import (
 // The tests run sequentially, because the pipe to the Node.js process does not support t.Parallel.
 func TestMain(m *testing.M) {
 	if _, err := exec.LookPath("node"); err != nil {
-		fmt.Fprintln(os.Stderr, "the tests of infra run the CDK in Node.js, and there is no node in PATH: install Node.js 20 or newer")
+		fmt.Fprintln(os.Stderr, "the tests of infra run the CDK in Node.js, and there is no node in PATH: install Node.js 26 or newer")
 		os.Exit(1)
 	}
 	code := m.Run()

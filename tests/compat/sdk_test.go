@@ -13,7 +13,7 @@ import (
 func TestSDKs(t *testing.T) {
 	for language, args := range map[string][]string{
 		"python":     {root + "/.tools/clients/python/bin/python", "-B", "sdk/python_api.py", root + "/sdk/python/src"},
-		"typescript": {"node", "sdk/typescript_api.mjs", root + "/sdk/typescript/src", root + "/.tools/clients/typescript/node_modules"},
+		"typescript": {"node", "sdk/typescript_api.mjs", root + "/sdk/typescript/src", root + "/.tools/clients"},
 	} {
 		t.Run(language, func(t *testing.T) {
 			list := exec.CommandContext(t.Context(), args[0], args[1:]...) // #nosec G204 -- the commands are constants

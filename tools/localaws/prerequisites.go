@@ -27,7 +27,7 @@ func checkPrograms(ctx context.Context) (nodeDir string, _ error) {
 	var problems []error
 	node, err := exec.CommandContext(ctx, "node", "-p", "process.execPath").Output()
 	if err != nil {
-		problems = append(problems, fmt.Errorf("the CDK needs Node.js: install Node.js 22 or newer, with npm (%w)", err))
+		problems = append(problems, fmt.Errorf("the CDK needs Node.js: install Node.js 26 or newer, with npm (%w)", err))
 	}
 	const pythonCheck = "import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 15))"
 	if err := exec.CommandContext(ctx, "python3", "-c", pythonCheck).Run(); err != nil {

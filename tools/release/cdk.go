@@ -30,7 +30,7 @@ func cdkPackages() []cdkPackage {
 
 // cdkPackages builds the jsii packages for npm and PyPI, in a copy of their workspace.
 func (b *builder) cdkPackages(ctx context.Context, work string) error {
-	if err := errors.Join(needAny("it needs Node.js 20 or newer, with npm", "npm"), needAny("it needs Python 3.15 or newer", "python3")); err != nil {
+	if err := errors.Join(needAny("it needs Node.js 26 or newer, with npm", "npm"), needAny("it needs Python 3.15 or newer", "python3")); err != nil {
 		return err
 	}
 	workspace := filepath.Join(work, "workspace")

@@ -38,7 +38,7 @@ func (b *builder) buildPython(ctx context.Context, project string, flags ...stri
 }
 
 func (b *builder) npmPackage(ctx context.Context, work string) error {
-	if err := needAny("it needs Node.js 20 or newer, with npm", "npm"); err != nil {
+	if err := needAny("it needs Node.js 26 or newer, with npm", "npm"); err != nil {
 		return err
 	}
 	if err := b.copySDK("sdk/typescript", work, "package.json", "tsconfig.json", "tsconfig.cjs.json"); err != nil {

@@ -110,7 +110,7 @@ function ChangePending({ subscription: { topic, name }, wanted }: { subscription
   const { action } = wanted;
   const { verb, does, did, effect } = actions[action];
   const [progress, setProgress] = useState(0);
-  const narrowed = useRef<PendingRequest>();
+  const narrowed = useRef<PendingRequest>(undefined);
 
   async function run(request: PendingRequest, dryRun: boolean) {
     let result = await api.changePending(topic, name, { ...request, dry_run: dryRun });

@@ -47,7 +47,8 @@ export function Field({ label, hint, type = "text", options, onValue, ...rest }:
       ) : type === "multiline" ? (
         <textarea rows={7} spellcheck={false} {...props} />
       ) : (
-        <input type={type} autocomplete="off" autocapitalize="off" spellcheck={false} {...props} />
+        // Preact pairs each type with its roles, and so accepts no union of types.
+        <input type={type as "text"} autocomplete="off" autocapitalize="off" spellcheck={false} {...props} />
       )}
       {hint && (
         <p class="hint" id={`${id}-hint`}>

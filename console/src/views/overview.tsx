@@ -1,5 +1,5 @@
 // The first view: all subscriptions and queues, worst first.
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { CreateQueue, CreateTopic } from "../actions/create";
 import * as api from "../api/routes";
 import type { Overview as OverviewPage, OverviewRow, OverviewTotals } from "../api/types";
@@ -37,7 +37,7 @@ export function Overview() {
   const { search = "", filter, sort, cursor } = useRoute().query;
   const loaded = usePolling([search, filter, sort, cursor], () => api.getOverview({ search, filter, sort, cursor, limit: 50 }));
   // The totals stay while another page or search is loading, so that the search field does not move.
-  const last = useRef<RowsProps>();
+  const last = useRef<RowsProps>(undefined);
   if (loaded.data) last.current = { page: loaded.data, search, filter, sort };
   const shown = last.current;
   // The rows stay while another order is loading, so that the column's heading keeps the focus.
@@ -119,7 +119,8 @@ function SearchField({ search }: { search: string }) {
     if (search !== submitted.current) setText(search);
     submitted.current = search;
   }, [search]);
-  useEffect(() => {
+  // Unlike an effect, a layout effect is cleaned up as soon as the field is gone, so the timer cannot change the next page's address.
+  useLayoutEffect(() => {
     if (text.trim() === submitted.current) return;
     // Waiting for a pause in typing saves a request for each letter.
     const timer = setTimeout(() => {

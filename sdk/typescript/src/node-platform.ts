@@ -105,17 +105,6 @@ function onExit(listener: () => void): () => void {
   };
 }
 
-/** Returns the authorities that Node.js trusts by default. Only since version 22.15 can it list them itself. */
-function defaultAuthorities(): readonly string[] {
-  const { getCACertificates } = tls as { getCACertificates?: () => string[] };
-  if (getCACertificates) return getCACertificates();
-  try {
-    return [...tls.rootCertificates, readFileSync(process.env.NODE_EXTRA_CA_CERTS ?? "", "utf8")];
-  } catch {
-    return tls.rootCertificates; // the variable is not set, or Node.js has already warned about the file
-  }
-}
-
 // A secure context is slow to build. Each has its own agent, because a shared agent would reuse connections across contexts.
 const agents = new Map<string, https.Agent>();
 
@@ -124,7 +113,7 @@ function agentTrusting(ca: Authorities): https.Agent {
   const pem = typeof ca === "string" ? ca : Buffer.from(ca).toString();
   let agent = agents.get(pem);
   if (!agent) {
-    const secureContext = tls.createSecureContext({ ca: [...defaultAuthorities(), pem] });
+    const secureContext = tls.createSecureContext({ ca: [...tls.getCACertificates(), pem] });
     agents.set(pem, (agent = new https.Agent({ ...https.globalAgent.options, secureContext })));
   }
   return agent;

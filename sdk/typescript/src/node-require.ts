@@ -1,4 +1,4 @@
-// The entry point for `require` in Jest, and in versions of Node.js without the export condition `module-sync`.
+// The entry point for `require` in Jest and other loaders without the export condition `module-sync`.
 /// <reference types="node" preserve="true" />
 import { useNodePlatform } from "./node-platform.js";
 

@@ -5,7 +5,7 @@ import { NUMBER, optional, rejectUnknown, STRING, validate } from "./validate.js
 
 /** Bounds the time for which computing a checksum blocks the event loop. */
 const CHUNK_BYTES = 512 << 10;
-/** Node.js keeps the size of a file's Blob in 32 bits, and aborts the process if a Blob is sliced beyond them. */
+/** Early releases of Node.js 26 keep the size of a file's Blob in 32 bits, and cannot slice a Blob beyond them. */
 const BLOB_SLICE_LIMIT = 2 ** 32;
 const MARKER_BYTES = 16;
 

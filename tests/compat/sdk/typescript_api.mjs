@@ -1,18 +1,18 @@
 // Prints the public API of the TypeScript SDK, one fact per line, so that a compatible change only adds lines.
 //
-// Usage: node typescript_api.mjs SOURCE_DIRECTORY NODE_MODULES
+// Usage: node typescript_api.mjs SOURCE_DIRECTORY FOLDER_OF_TOOLS_CLIENTS
 import { createRequire } from "node:module";
 import { resolve } from "node:path";
 
-const [source, modules] = process.argv.slice(2).map((path) => resolve(path));
-const ts = createRequire(import.meta.url)(`${modules}/typescript`);
+const [source, tools] = process.argv.slice(2).map((path) => resolve(path));
+const ts = createRequire(import.meta.url)(`${tools}/typegen/node_modules/typescript`);
 
 const program = ts.createProgram([`${source}/index.ts`], {
   strict: true,
-  target: ts.ScriptTarget.ES2022,
+  target: ts.ScriptTarget.ES2024,
   module: ts.ModuleKind.NodeNext,
-  lib: ["lib.es2023.d.ts"],
-  typeRoots: [`${modules}/@types`],
+  lib: ["lib.es2024.d.ts"],
+  typeRoots: [`${tools}/typescript/node_modules/@types`],
   types: ["node"],
 });
 const checker = program.getTypeChecker();

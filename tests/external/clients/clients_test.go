@@ -49,7 +49,7 @@ func TestWorkers(t *testing.T) {
 		},
 		"typescript": {
 			{"ln", "-s", node, "node_modules"},
-			{node + "/.bin/openapi-typescript", spec, "--output", "spillway.d.ts"},
+			{tools + "/typegen/node_modules/.bin/openapi-typescript", spec, "--output", "spillway.d.ts"},
 			{node + "/.bin/tsc", "--project", "."},
 			{"node", "worker.js"},
 		},

@@ -50,8 +50,8 @@ func TestMediaExampleTypes_Smoke(t *testing.T) {
 		run(t, "../../../sdk/"+source, []string{"cp", "-R", "src", "package.json", filepath.Join(dir, name)})
 	}
 	// The SDK's source needs other compiler options and an optional dependency, so the example gets its declarations.
-	run(t, dir, strings.Fields("node_modules/.bin/tsc --noCheck --declaration --emitDeclarationOnly --strict --target es2023 "+
-		"--module nodenext --outDir sdk/types sdk/src/node.ts"))
+	run(t, dir, strings.Fields("node_modules/.bin/tsc --ignoreConfig --noCheck --declaration --emitDeclarationOnly "+
+		"--module nodenext --types node --rootDir sdk/src --outDir sdk/types sdk/src/node.ts"))
 	write(t, dir+"/check.json", `{"extends": "./tsconfig.json", "include": ["*.ts"], "compilerOptions": {"paths": {
 		"spillway-mq": ["./sdk/types/node.d.ts"],
 		"spillway-cdk": ["./library/src/index.ts"],

@@ -27,7 +27,7 @@ func (c *candidate) testCDKTypeScript(t *testing.T, library string) {
 		prints(t, "", commandIn(t, dir, "npm", append([]string{"install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline"}, packages...)...))
 	}
 	compileAndSynthesize := func(app string) string {
-		prints(t, "", commandIn(t, dir, "node_modules/.bin/tsc", "--strict", "--skipLibCheck", "--module", "node16", app+".ts"))
+		prints(t, "", commandIn(t, dir, "node_modules/.bin/tsc", "--strict", "--skipLibCheck", "--module", "nodenext", app+".ts"))
 		return synthesize(t, commandIn(t, dir, "node", app+".js"))
 	}
 

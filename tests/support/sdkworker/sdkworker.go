@@ -16,7 +16,7 @@ import (
 )
 
 // TypeScriptFlags are the options of tsc for programs that use the TypeScript SDK.
-const TypeScriptFlags = "--strict --skipLibCheck --module nodenext --lib es2023 --types node"
+const TypeScriptFlags = "--ignoreConfig --strict --skipLibCheck --module nodenext --lib es2025 --types node"
 
 const scenarios = "tests/external/clients/scenarios"
 

@@ -18,7 +18,7 @@ function run(source, given) {
 
 function compile(source) {
   const file = join(__dirname, 'snippet.ts');
-  const options = { strict: true, skipLibCheck: true, module: ts.ModuleKind.Node16, target: ts.ScriptTarget.ES2022, types: [] };
+  const options = { strict: true, skipLibCheck: true, module: ts.ModuleKind.NodeNext, target: ts.ScriptTarget.ES2025, types: [] };
   const host = ts.createCompilerHost(options);
   let output;
   host.readFile = (name) => (name === file ? source : ts.sys.readFile(name));

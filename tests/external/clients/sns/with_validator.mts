@@ -64,7 +64,7 @@ for (const SignatureVersion of ["1", "2"]) {
       },
     );
     const bodies = on(subscriber, "body");
-    const next = async () => verify((await bodies.next()).value[0], SignatureVersion);
+    const next = async () => verify((await bodies.next()).value![0], SignatureVersion);
     await once(subscriber.listen(0, "127.0.0.1"), "listening");
     t.after(() => subscriber.close().closeAllConnections());
 
@@ -81,7 +81,7 @@ for (const SignatureVersion of ["1", "2"]) {
 
     const SubscriptionArn = new URL(notification.UnsubscribeURL).searchParams.get("SubscriptionArn")!;
     await sns.unsubscribe({ SubscriptionArn });
-    const { Type, Token } = await verifyUnsubscribeConfirmation((await bodies.next()).value[0]);
+    const { Type, Token } = await verifyUnsubscribeConfirmation((await bodies.next()).value![0]);
     assert.equal(Type, "UnsubscribeConfirmation");
     assert.equal((await sns.confirmSubscription({ TopicArn, Token })).SubscriptionArn, SubscriptionArn);
     await sns.publish({ TopicArn, Message: "restored" });
