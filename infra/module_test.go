@@ -30,7 +30,7 @@ func TestOtherModule(t *testing.T) {
 	for name, text := range map[string]string{
 		"guide.go": firstGoBlock(t, guide),
 		"go.sum":   string(sums),
-		"go.mod":   "module example.com/shop\n\ngo 1.26\n\nrequire github.com/spillway-mq/spillway v0.0.0\n\nreplace github.com/spillway-mq/spillway => " + root + "\n",
+		"go.mod":   "module example.com/shop\n\ngo 1.27\n\nrequire github.com/spillway-mq/spillway v0.0.0\n\nreplace github.com/spillway-mq/spillway => " + root + "\n",
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)

@@ -52,14 +52,14 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true # the Go that builds a release
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.12"
+          python-version: "3.15"
       # The soak test mounts its small disk in a user namespace, which Ubuntu restricts.
       - if: contains(fromJSON('["soak-faults", "test-slow"]'), matrix.step)
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0

@@ -30,7 +30,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
       - run: go run ./cmd/spillway demo
       - run: make test
 
@@ -57,7 +57,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
       - run: make ${{ matrix.target }}
       - uses: actions/upload-artifact@v4
         if: failure() && matrix.target == 'stress'

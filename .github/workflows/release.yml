@@ -37,15 +37,15 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true # the runner's own Go may lack security fixes
           cache: false # a release uses nothing that another run has built
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.12"
+          python-version: "3.15"
       # In this job, so that the standard library that is scanned is the one that is released.
       - run: .ci/run --strict vuln
       - run: make release VERSION="$RELEASE_TAG"
@@ -65,14 +65,14 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.12"
+          python-version: "3.15"
       - run: make docs VERSION="$RELEASE_TAG"
       - uses: actions/upload-pages-artifact@v4
         with:
@@ -96,11 +96,11 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
       - uses: actions/download-artifact@v5
         with:
           name: release
@@ -128,11 +128,11 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 24 # trusted publishing needs npm 11.5.1 or newer
+          node-version: 26
       - uses: actions/download-artifact@v5
         with:
           name: release
@@ -163,7 +163,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       # Deciding in this job keeps a repeated run of an old release from replacing a newer site.
       - id: site

@@ -21,7 +21,7 @@ func newCacheModule(t *testing.T) cacheModule {
 	m := cacheModule{t, t.TempDir()}
 	test := func(body string) string { return "func Test(t *testing.T) { " + body + " }\n" }
 	for name, text := range map[string]string{
-		"go.mod":           "module example.com/m\n\ngo 1.26\n",
+		"go.mod":           "module example.com/m\n\ngo 1.27\n",
 		"helper/helper.go": "package helper\nimport \"os/exec\"\nfunc Check() error { return exec.Command(\"grep\", \"good\", \"input\").Run() }\n",
 		"direct/a_test.go": "package direct\nimport (\"os/exec\"; \"testing\")\n" + test(`exec.Command("true").Run()`),
 		"indirect/input":   "good",

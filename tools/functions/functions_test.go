@@ -20,7 +20,7 @@ func module(t *testing.T, body string) string {
 	t.Helper()
 	root := t.TempDir()
 	for name, text := range map[string]string{
-		"go.mod":               "module example.com/m\n\ngo 1.26\n",
+		"go.mod":               "module example.com/m\n\ngo 1.27\n",
 		"functions/one/one.go": "package main\n\nimport (\n\t\"fmt\"\n\t\"net\"\n\t\"os\"\n)\n\nfunc main() {\n" + body + "\n}\n\nvar _ = net.Dial\nvar _ = os.Getenv\nvar _ = fmt.Fprint\n",
 	} {
 		file := filepath.Join(root, name)

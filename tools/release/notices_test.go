@@ -14,7 +14,7 @@ func enterCheckout(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("GOPROXY", "off")
 	files := map[string]string{
-		"go.mod":                       "module example.com/main\ngo 1.26\n",
+		"go.mod":                       "module example.com/main\ngo 1.27\n",
 		"cmd/spillway/main.go":         `package main; import _ "example.com/common/copied/inner"`,
 		"cmd/spillway/main_windows.go": `package main; import _ "example.com/windows"`,
 		"cmd/spillway/main_test.go":    `package main; import _ "example.com/unlinked"`,

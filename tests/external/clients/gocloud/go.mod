@@ -1,8 +1,8 @@
 module github.com/spillway-mq/spillway/tests/external/clients/gocloud
 
-go 1.26.0
+go 1.27.0
 
-require gocloud.dev v0.49.0
+require gocloud.dev v0.51.0
 
 require (
 	github.com/aws/aws-sdk-go-v2 v1.47.3 // indirect
