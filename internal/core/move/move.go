@@ -168,8 +168,11 @@ func (msg *Message) RefHeaders(from Source, at queue.Millis) batch.Headers {
 	if msg.Redriven && headers[queue.HeaderDeadReason] == queue.ReasonMaxHops {
 		headers[queue.HeaderHops] = "0" // otherwise the trigger would dead-letter it again at once
 	}
-	if msg.Continues != nil && headers[queue.HeaderJobID] == "" {
+	switch {
+	case msg.Continues != nil && headers[queue.HeaderJobID] == "":
 		headers[queue.HeaderJobID] = msg.Continues.ID.String()
+	case msg.Continues == nil && msg.Redriven: // it becomes a new job
+		delete(headers, queue.HeaderJobID)
 	}
 	for name := range remove {
 		delete(headers, name)

@@ -78,9 +78,13 @@ type Job struct {
 
 // NewJob returns what the result of a message inherits.
 func NewJob(key []byte, headers batch.Headers) *Job {
-	first, _ := headers.Get(queue.HeaderJobID)
 	parent, _ := headers.Get(tracecontext.HeaderParent)
-	return &Job{Key: key, Hops: HopsOf(headers), FirstID: first, TraceParent: tracecontext.Parse(parent, "").Parent}
+	job := &Job{Key: key, Hops: HopsOf(headers), TraceParent: tracecontext.Parse(parent, "").Parent}
+	// In a pipeline, a job is the result of an earlier step, and can have the header of that step's job.
+	if _, redriven := headers.Get(queue.HeaderRedriveMoved); redriven {
+		job.FirstID, _ = headers.Get(queue.HeaderJobID)
+	}
+	return job
 }
 
 // HopsOf returns the hop count in a message's headers. An invalid number counts as 0.
