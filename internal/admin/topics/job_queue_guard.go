@@ -21,7 +21,7 @@ func checkMarkUnchanged(old, patched *record.Topic) error {
 	return queue.Invalid("attributes", nil, "those that tie a topic to a job queue cannot be changed")
 }
 
-// adoptWorkers makes a new subscription that of its topic's job queue, if it replaces that. It must then have a job queue's settings.
+// adoptWorkers sets JobQueue on a new subscription that replaces the deleted one of a job queue. It must then have a job queue's settings.
 func adoptWorkers(m *catalog.Map, sub *record.Subscription) error {
 	mark := catalog.JobQueueMarkOf(m.Topic)
 	sub.JobQueue = sub.Name == wire.JobQueueSubscription && mark.Part == catalog.PartJobs && !mark.Older
@@ -72,4 +72,27 @@ func (s *Service) setConsumed(m *catalog.Map, consumed time.Duration) []meta.Op 
 		limits.Consumed = 0
 	}
 	return []meta.Op{s.putAt(topic, m.Version), s.retentionWork(m.ID(), s.clock.Millis())}
+}
+
+// withdrawCancelRequests takes back the cancels that are not confirmed, before finished jobs can be claimed again. A cancel that came too
+// late and then crashed has left its request, which the claim would confirm. A cancel that is still running notices, and starts over.
+func (s *Service) withdrawCancelRequests(ctx context.Context, sub *record.Subscription) error {
+	all := meta.Range{PK: record.CancelMarksPK(record.ResultIndexOwner(sub)), IncludeDamaged: true}
+	for item, err := range meta.Items(ctx, s.meta, all) {
+		if err != nil {
+			return err
+		}
+		if marks, ok := item.Record.(*record.CancelMarks); !ok || marks.Requested == marks.Confirmed {
+			continue
+		}
+		_, err := meta.Update(ctx, s.meta, s.ids, item.Record.Key(), func(old *record.CancelMarks) (*record.CancelMarks, error) {
+			next := *old
+			next.Requested = next.Confirmed
+			return &next, nil
+		})
+		if err != nil && !queue.Is(err, queue.KindNotFound) { // retention may have freed the block
+			return err
+		}
+	}
+	return nil
 }

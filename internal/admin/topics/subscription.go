@@ -339,6 +339,11 @@ func (s *Service) changeSubscriptionOf(
 	}
 	defer s.catalog.Invalidate(m.Name)
 	key := record.SubscriptionKey(m.ID(), call.name)
+	if sub := m.Subscriptions[call.name]; call.rewinds && sub != nil && sub.JobQueue {
+		if err := s.withdrawCancelRequests(ctx, sub); err != nil {
+			return nil, err
+		}
+	}
 	if call.rewinds || call.editsTrigger { // writers of the topic record take turns, as in commit
 		unlock, err := s.commits.Lock(ctx, m.Name)
 		if err != nil {

@@ -214,6 +214,21 @@ func TestRaceWithASeek(t *testing.T) {
 	}
 }
 
+// The job succeeds after the cancel's lookup, and the cancel crashes before it can withdraw its request.
+func TestInterruptedLateCancelDoesNotOutlastASeek(t *testing.T) {
+	runOnEachProfile(t, settings{}, func(f *fixture) {
+		ids := f.submit(2, "")
+		f.cancel(ids[1])
+		f.want("result", f.succeed(f.wantClaim(ids[0])[0].Receipt), "ok")
+		crash := fault.NewPlan(fault.Options{}, fault.Rule{Op: "put cancel marks", Nth: 1, Fault: fault.CrashAfter})
+		_, err := f.faulty(crash).Backlog.CancelJob(f.t.Context(), f.Topic(f.name), f.workers(), f.messageID(ids[0]))
+		f.want("the interrupted cancel", []any{err != nil, f.job(ids[0]).State}, "[true succeeded]")
+		f.seek()
+		f.Restart()
+		f.want("jobs that run again", f.work(10), ids[:1])
+	})
+}
+
 func TestConcurrentCancelsAndWorkers(t *testing.T) {
 	runOnEachProfile(t, settings{MaxInFlightPerKey: new(4)}, func(f *fixture) {
 		ids := slices.Concat(f.submit(100, "a"), f.submit(100, "b"), f.submit(100, ""))
