@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spillway-mq/spillway/internal/core/catalog"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -43,15 +44,14 @@ func (s *Service) CreateJobQueue(ctx context.Context, name string, r JobQueueReq
 		created = len(ops) > 0
 		return ops, err
 	})
-	names := []string{name}
-	for _, c := range Companions() {
-		names = append(names, name+c.Suffix)
-		s.catalog.Invalidate(name + c.Suffix)
+	companions := CompanionNames(name)
+	for _, companion := range companions {
+		s.catalog.Invalidate(companion)
 	}
 	if err != nil {
 		return JobQueue{}, false, err
 	}
-	for _, name := range names { // even if nothing was created: the request that did so may have stopped
+	for _, name := range append([]string{name}, companions...) { // even if nothing was created: the request that did so may have stopped
 		if _, err := s.bindDanglingLinks(ctx, name); err != nil {
 			return JobQueue{}, false, queue.Unsure(err, created)
 		}
@@ -258,8 +258,11 @@ func (p *jobQueuePlan) planCompanion(ctx context.Context, c Companion, workers *
 		}
 	}
 	remedy := "delete or rename that topic"
-	if p.queue.Mark.Backfill {
+	switch {
+	case p.queue.Mark.Backfill:
 		remedy = "use it with --" + c.Flag() + " " + name
+	case !e.IsLink() && catalog.JobQueueMarkOf(e.topic).Part == c.Part: // the other companions are probably in the way too
+		remedy = "delete or rename the topics that an earlier queue of this name has left: " + strings.Join(CompanionNames(p.name), ", ")
 	}
 	return "", jobQueueConflict(p.name, "topic %s exists, but does not belong to this job queue; choose another name, or %s", name, remedy)
 }

@@ -48,6 +48,14 @@ func Companions() []Companion {
 	}
 }
 
+// CompanionNames returns the names that a job queue gives to the companions that it creates.
+func CompanionNames(name string) (names []string) {
+	for _, c := range Companions() {
+		names = append(names, name+c.Suffix)
+	}
+	return names
+}
+
 // Setting returns the field of config that names the companion.
 func (c Companion) Setting(config *wire.SubscriptionConfig) **string {
 	switch c.Role {

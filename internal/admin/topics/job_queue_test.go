@@ -295,6 +295,19 @@ func TestJobQueueUnderOtherNames(t *testing.T) {
 	f.wantRefusal(ctx, "videos", `{}`, queue.CodeTopicExists, "videos.results exists, but does not belong")
 }
 
+func TestRefusalNamesTheTopicsThatADeletedQueueHasLeft(t *testing.T) {
+	f, ctx := newQueues(t, system.Deps{}), t.Context()
+	f.create("videos", `{}`)
+	f.Must(f.Topics.Delete(ctx, "videos"))
+	f.wantRefusal(ctx, "videos", `{}`, queue.CodeTopicExists,
+		"delete or rename the topics that an earlier queue of this name has left: videos.results, videos.dead, videos.done")
+	for _, name := range topics.CompanionNames("videos") {
+		f.Must(f.Topics.Delete(ctx, name))
+	}
+	f.create("videos", `{}`)
+	f.wantWhole()
+}
+
 func TestCreationRepairsAJobQueue(t *testing.T) {
 	f, ctx := newQueues(t, system.Deps{}), t.Context()
 	f.create("videos", `{}`)

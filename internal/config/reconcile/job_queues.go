@@ -58,11 +58,7 @@ func declaredJobQueue(env resourceflag.Environment, e setting.Entry, earlier Set
 
 // JobQueueTopics returns the name of a job queue's topic, followed by those of its results, dead letters and announcements.
 func JobQueueTopics(name string) []string {
-	names := []string{name}
-	for _, c := range topics.Companions() {
-		names = append(names, name+c.Suffix)
-	}
-	return names
+	return append([]string{name}, topics.CompanionNames(name)...)
 }
 
 func (q *jobQueue) define() {
@@ -154,7 +150,7 @@ func deleteJobQueue(ctx context.Context, c apiClient, name string) error {
 	if jobs.Name != name {
 		return c.DeleteTopic(ctx, name) // it explains that the name is a link
 	}
-	for _, companion := range JobQueueTopics(name)[1:] {
+	for _, companion := range topics.CompanionNames(name) {
 		t, err := c.GetTopic(ctx, companion)
 		switch {
 		case queue.Is(err, queue.KindNotFound): // which is also true of a topic that is being deleted

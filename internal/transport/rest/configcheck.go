@@ -58,9 +58,7 @@ func (s *server) handleGuarded(c *requestContext, in any, handle func() error) e
 	case *wire.LinkRequest:
 		names = append(names, in.Target)
 	case *wire.JobQueueConfig:
-		for _, companion := range topics.Companions() {
-			names = append(names, c.topic+companion.Suffix)
-		}
+		names = append(names, topics.CompanionNames(c.topic)...)
 	case *wire.SealRequest:
 		body = nil // a dry run has no message bodies, so it cannot move delayed messages to a dead-letter topic
 	}
