@@ -55,8 +55,8 @@ type action struct {
 	// doubtsForks makes settle call doubtForks.
 	doubtsForks bool
 	ifCancelled ifCancelled
-	// uncounted is set if the messages that it finishes have had their outcome already.
-	uncounted bool
+	// alreadyRecorded is set if the messages that it finishes are in the totals and the job index already, as cancelled jobs are.
+	alreadyRecorded bool
 }
 
 // effect says whether messages are still in flight after an action.
@@ -77,7 +77,7 @@ func ackAction() action {
 
 // isOrdinaryAck reports whether the action is that of Ack, which the topic's owner or a paced update may write.
 func (a action) isOrdinaryAck() bool {
-	return a.effect == finishes && a.supplier == nil && !a.uncounted
+	return a.effect == finishes && a.supplier == nil && !a.alreadyRecorded
 }
 
 func planAck(_ context.Context, _ *recordUpdate, rs *receiptSet, held []record.OffsetRange) (record.AckUpdate, error) {

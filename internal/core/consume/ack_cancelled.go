@@ -37,7 +37,7 @@ func IsJobCancelled(err error) bool { return err != nil && queue.CodeOf(err) == 
 
 // endCancelledAction takes jobs out of their cursor whose cancels have been confirmed, and therefore counted and indexed.
 func endCancelledAction() action {
-	a := action{effect: finishes, plan: planAck, ifCancelled: endsQuietly, uncounted: true}
+	a := action{effect: finishes, plan: planAck, ifCancelled: endsQuietly, alreadyRecorded: true}
 	a.alone = a.ackAlone()
 	return a
 }

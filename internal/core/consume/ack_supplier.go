@@ -62,7 +62,7 @@ func (a action) ackAlone() settleFunc {
 
 // suppliers returns those of an action. The indexer and the counter come last, because they read the outcomes that the others set.
 func (a action) suppliers(sub *record.Subscription) (all []Supplier) {
-	if a.uncounted {
+	if a.alreadyRecorded {
 		return nil
 	}
 	if a.supplier != nil {

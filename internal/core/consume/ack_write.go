@@ -238,7 +238,7 @@ func (s *Service) writeOnce(ctx context.Context, updates []*recordUpdate) {
 func (u *recordUpdate) accept(ctx context.Context, a action) (again bool) {
 	rs, at := u.sets[0], &u.last
 	if u.After != nil {
-		if a.effect == finishes && !a.uncounted {
+		if a.effect == finishes && !a.alreadyRecorded {
 			acked := 0
 			for i := range at.planned {
 				acked += rangeset.CountOverlap(u.Before.Claims[at.planned[i].Claim].Parts, at.planned[i].Done)

@@ -37,7 +37,8 @@
 // subscription's long polls reads the store. A claim that is behind the tail reads each page that it needs and, every
 // few seconds, the head, because only the head shows a truncation.
 //
-// A job queue's claims and receipts meet cancels in claim_jobs.go and ack_cancelled.go. Its claims make one more read.
+// A job queue's claims and receipts meet cancels in claim_jobs.go and ack_cancelled.go. Its claims make one more read, or one for
+// each meta.MaxGetKeys redeliveries.
 //
 // Pitfall: with ordering by key, the messages of a key that a plan selects must always be that key's first unfinished
 // ones. The conditional update does not detect a message that was left out.

@@ -4,7 +4,7 @@
 // message is neither lost nor moved twice.
 //
 // Pitfall: the new refs share bytes with the old ones. A transaction that is built from Ops must also include the
-// OwnershipChecks, or a compactor may already have released those bytes, and the CancelGuards.
+// OwnershipChecks, or a compactor may already have released those bytes. It also needs the CancelGuards, or it may move a cancelled job.
 package move
 
 import (

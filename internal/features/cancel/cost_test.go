@@ -75,6 +75,15 @@ func TestNewJobsReadNoProgress(t *testing.T) {
 	})
 }
 
+func TestRedeliveriesReadTheirProgressInFullCalls(t *testing.T) {
+	run(t, settings{}, func(f *fixture) {
+		r := f.record()
+		r.submit(299, "")
+		r.release(consume.ReleaseOptions{HasDelay: true}, receiptsOf(r.claim(299)...)...)
+		r.wantCalls("one block of marks and 299 jobs", "get; get; take; get all; get all; get all", func() { r.claim(299) })
+	})
+}
+
 // mark writes the marks that the cancels of some of a segment's jobs would leave.
 func (f *fixture) mark(seg queue.SegmentID, jobs int, cancelled func(queue.Offset) bool) {
 	sub := f.workers()

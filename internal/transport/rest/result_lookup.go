@@ -27,8 +27,8 @@ func (s *server) getResult(c *requestContext) error {
 	if err != nil {
 		return err
 	}
-	// The right on the result topic does not cover what a job's own topic holds. A gateway's policy cannot be seen, but that of a job
-	// queue's results is part of the queue's.
+	// The right on the result topic does not cover what a job's own topic holds. Under IAM, the caller's other rights are unknown,
+	// but the grant that reads a job queue's results also covers its jobs.
 	mayRead := c.token().has(c.query.text("topic"), httpapi.RightProduce, httpapi.RightConsume, httpapi.RightRead)
 	out := jobResultOf(found, mayRead && (found.Subscription.JobQueue || !s.sys.Lookup.Views.HiddenScopes))
 	if found.Result != nil {

@@ -104,6 +104,7 @@ func TestRightsOfJobLookupsAndRetries(t *testing.T) {
 	wantEqual(t, "a producer's status", lookUp("producer", job), want)
 	a.wantFailure(t, "GET", job, "", queue.CodeForbidden, "", "Authorization", "Bearer sender")
 	a.wantFailure(t, "POST", job+"/retry", "", queue.CodeForbidden, "", "Authorization", "Bearer sender")
+	a.wantFailure(t, "POST", job+"/cancel", "", queue.CodeForbidden, "", "Authorization", "Bearer sender")
 
 	for _, retried := range []bool{true, false} { // without a right on the dead letters
 		var got wire.RetryResult
