@@ -56,7 +56,7 @@ Resources:
   Bill:
     Type: AWS::Lambda::Function
     Properties:
-      Runtime: python3.13
+      Runtime: python3.15
       Handler: index.handle
       Timeout: 30
       MemorySize: 256

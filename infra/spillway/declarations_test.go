@@ -34,7 +34,7 @@ func wantDeclared(t *testing.T, r *resource, document string) {
 
 func newHandler(stack awscdk.Stack, id string, endpoint *string) awslambda.Function {
 	return awslambda.NewFunction(stack, &id, &awslambda.FunctionProps{
-		Runtime: awslambda.Runtime_PYTHON_3_13(), Handler: jsii.String("index.handle"), Code: awslambda.Code_FromInline(jsii.String("handle = print")),
+		Runtime: awslambda.Runtime_PYTHON_3_15(), Handler: jsii.String("index.handle"), Code: awslambda.Code_FromInline(jsii.String("handle = print")),
 		Environment: &map[string]*string{"SPILLWAY_ENDPOINT": endpoint},
 	})
 }

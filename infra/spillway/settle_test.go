@@ -25,7 +25,7 @@ func asyncProps() *spillway.TriggerProps {
 
 func newSlowHandler(stack awscdk.Stack, id string) awslambda.Function {
 	return awslambda.NewFunction(stack, &id, &awslambda.FunctionProps{
-		Runtime: awslambda.Runtime_PYTHON_3_13(), Handler: jsii.String("index.handle"), Code: awslambda.Code_FromInline(jsii.String("handle = print")),
+		Runtime: awslambda.Runtime_PYTHON_3_15(), Handler: jsii.String("index.handle"), Code: awslambda.Code_FromInline(jsii.String("handle = print")),
 		Timeout: awscdk.Duration_Minutes(jsii.Number(15)),
 	})
 }

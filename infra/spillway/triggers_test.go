@@ -74,7 +74,7 @@ func TestOnMessages(t *testing.T) {
 		t.Fatal(err)
 	}
 	fn := awslambda.NewFunction(stack, jsii.String("Billing"), &awslambda.FunctionProps{
-		Runtime: awslambda.Runtime_PYTHON_3_13(), Handler: jsii.String("index.handle"), Code: awslambda.Code_FromInline(jsii.String("handle = print")),
+		Runtime: awslambda.Runtime_PYTHON_3_15(), Handler: jsii.String("index.handle"), Code: awslambda.Code_FromInline(jsii.String("handle = print")),
 		Timeout: awscdk.Duration_Minutes(jsii.Number(2)), Environment: &map[string]*string{"SPILLWAY_ENDPOINT": s.URL()},
 	})
 	s.GrantProduce(fn, "invoices")

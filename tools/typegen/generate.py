@@ -118,7 +118,7 @@ def python_sdk(schemas: dict[str, Schema]) -> str:
         elif field.get("items", field).get("type") == "number" and name not in NOT_DURATIONS:
             fields[name] = durations if "items" in field else duration
     types = generate_python(select(schemas | {"Position": {"oneOf": [*positions, time]}}, [*SDK_SCHEMAS, "Overview"]))
-    return f"{types}\n\nJson: TypeAlias = dict[str, Any]\n"
+    return f"{types}\n\ntype Json = dict[str, Any]\n"
 
 
 def typescript_sdk(schemas: dict[str, Schema]) -> str:
@@ -207,9 +207,9 @@ def generate_python(document: Schema) -> str:
     options = [
         "--input-file-type=openapi",
         "--output-model-type=typing.TypedDict",
-        "--target-python-version=3.11",
+        "--target-python-version=3.15",
         "--enum-field-as-literal=all",
-        "--no-use-closed-typed-dict",  # it needs typing_extensions at run time
+        "--no-use-closed-typed-dict",  # a newer server may add fields
         "--disable-future-imports",  # with postponed annotations, __required_keys__ includes the optional keys
         "--use-double-quotes",
         "--formatters=builtin",

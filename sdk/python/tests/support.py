@@ -43,7 +43,7 @@ class Proxy(ThreadingHTTPServer):
     def bodies(self, action: str) -> list[Any]:
         return [json.loads(body) for name, body, _ in self.seen if name == action]
 
-    def relay_objects(self, method: str, relay: "Callable[[ProxyHandler, bytes], Reply | None]") -> None:
+    def relay_objects(self, method: str, relay: Callable[[ProxyHandler, bytes], Reply | None]) -> None:
         """Passes the uploads or downloads to `relay`. If it returns None, the server responds."""
 
         def select(request: ProxyHandler, body: bytes) -> Reply:

@@ -6,14 +6,12 @@ import json
 import pickle
 import random
 import struct
-import sys
 import tempfile
-import zlib
 from collections.abc import Awaitable, Callable
+from compression import zstd
 from contextlib import suppress
 from pathlib import Path
 from threading import Barrier, Event
-from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
@@ -32,7 +30,7 @@ RANGES = ["0-99999", "100000-199999", "200000-249999"]
 
 
 def compressed_batch(blocks: list[tuple[list[bytes], bool]]) -> bytes:
-    """Encodes blocks of bodies as a batch with the codec zstd, but compresses the selected blocks with zlib."""
+    """Encodes blocks of bodies as a batch with the codec zstd, and compresses the selected blocks."""
     index = table = stored = b""
     for bodies, compress in blocks:
         for body in bodies:
@@ -40,7 +38,7 @@ def compressed_batch(blocks: list[tuple[list[bytes], bool]]) -> bytes:
             # The flags announce a ttl and a dedup ID, which follow the empty key and one header.
             index += b"\x0a\0\0" + length + struct.pack("<I", crc32c(body)) + b"\0\4\1a\1b\xff\xff\xff\x7f\1d"
         raw = b"".join(bodies)
-        block = zlib.compress(raw) if compress else raw
+        block = zstd.compress(raw) if compress else raw
         table += struct.pack("<III", len(block), len(raw), crc32c(block))
         stored += block
     bodies = [body for block, _ in blocks for body in block]
@@ -330,9 +328,6 @@ class Downloading:
         batch = await self.admin.upload(self.topic, compressed_batch(blocks))
         request = {"references": [{"object": batch["name"], "size": batch["size"], "format": "batch"}]}
         await self.admin.call("POST", f"/v1/topics/{self.topic}/references?copies=true", request)
-        # Python has zstd only from 3.14 on, and zlib's decompressor has the same methods.
-        codec = SimpleNamespace(ZstdDecompressor=zlib.decompressobj, ZstdError=zlib.error)
-        self.enterContext(patch.dict(sys.modules, {"compression.zstd": codec}))
         for number, body in enumerate(body for bodies, _ in blocks for body in bodies):
             self.assertEqual(await self.handle(self.stream, download=number % 2 == 0), body)
 

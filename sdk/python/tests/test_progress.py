@@ -101,7 +101,7 @@ class Reports(unittest.TestCase):
         job, carried = self.hold("a", LAMBDA), []
         self.reporter.report(job, b"1")
         for errors in ({job: new_error("unavailable", "injected", retryable=True)}, {}, {}):
-            self.reporter.ride([job], lambda fields, errors=errors: carried.append(fields) or errors)
+            self.reporter.extend_with_progress([job], lambda fields, errors=errors: carried.append(fields) or errors)
         self.run_until(60)
         progress = {"progress": [{"receipt": "a", "value": 1}]}
         self.assertEqual((carried, self.requests), ([progress, progress, {}], []))

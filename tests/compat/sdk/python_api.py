@@ -9,13 +9,28 @@ import inspect
 import re
 import sys
 import typing
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from inspect import Parameter
 
 
 def type_name(annotation: object) -> str:
-    """Formats an annotation without module names, so that a class may move to another module."""
-    return re.sub(r"\b(\w+\.)+", "", inspect.formatannotation(annotation))
+    """Formats an annotation as the baseline spells it.
+
+    It leaves out module names and expands aliases, so that a class may move to another module, or a type get a name.
+    """
+    members = typing.get_args(annotation)
+    if typing.get_origin(annotation) is AsyncGenerator and len(members) == 1:
+        annotation = AsyncGenerator[members[0], None]
+    if isinstance(annotation, typing.Union) and typing.IO[bytes] in members:
+        return f"Union[{', '.join(map(type_name, members))}]"
+    return re.sub(r"(?:\w+\.)*(\w+)", lambda match: expand(match[1]), inspect.formatannotation(annotation))
+
+
+def expand(name: str) -> str:
+    alias = getattr(sys.modules["spillway.types"], name, None)
+    if isinstance(alias, typing.TypeAliasType):
+        return type_name(alias.__value__)
+    return "~T" if name == "T" else name
 
 
 def supertypes(annotation: object) -> Iterator[str]:

@@ -1,7 +1,5 @@
 """Drives Celery on Redis."""
 
-from __future__ import annotations
-
 import sys
 from importlib.metadata import version
 

@@ -39,7 +39,7 @@ class OwnDeployment extends Deployment {
 
 function newFunction(scope, id, props = {}) {
   const code = lambda.Code.fromInline('def handler(event, context): pass');
-  const fn = new lambda.Function(scope, id, { runtime: lambda.Runtime.PYTHON_3_13, handler: 'index.handler', code, ...props });
+  const fn = new lambda.Function(scope, id, { runtime: lambda.Runtime.PYTHON_3_14, handler: 'index.handler', code, ...props });
   fn.node.defaultChild.overrideLogicalId(id);
   return fn;
 }

@@ -7,7 +7,7 @@ import json
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
 from functools import wraps
-from typing import Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
+from typing import Concatenate, Self, Unpack, cast
 
 from .base import BaseClient, escape, link_route, route, subscription_route, with_query
 from .batches import Sent
@@ -29,7 +29,7 @@ from .jobs import JobReference, extend_job, job_request, send_ack
 from .outcomes import Release, truncate_reason
 from .peek import PeekOptions, peek_query
 from .received import Message, receive
-from .results import Result, ack_with_result
+from .results import ack_with_result
 from .runtime import Asyncio, Threads, Work, run_blocking
 from .sending import PresignedUpload, presign_upload, submit_reference, upload_object
 from .sources import Body
@@ -58,9 +58,6 @@ from .types import (
 )
 from .uploads import OnProgress, UploadedObject
 from .waiting import JobResult, Lookup, wait_for_end
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class AsyncClient(BaseClient):
@@ -404,7 +401,7 @@ class AsyncClient(BaseClient):
         message.topic, message.subscription = job.topic, job.subscription
         return message
 
-    async def ack_job(self, job: JobReference, result: Result | None = None) -> None:
+    async def ack_job(self, job: JobReference, result: object = None) -> None:
         """Finishes a job that a handler has handed off, and stores its result in the same transaction.
 
         A plain value is converted as a handler's is. If the job is cancelled, a result raises JobCancelledError.
@@ -493,16 +490,16 @@ class AsyncClient(BaseClient):
         """Sends a request without retries, and returns the decoded response."""
         return await self._call_once(method, path, body)
 
-    async def retry(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def retry[T](self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Calls `attempt`, and retries its retryable errors with backoff for up to `retry_for` seconds."""
         return await self._retry(attempt)
 
 
-def blocking(method: Callable[Concatenate[AsyncClient, P], Work[T]]) -> Callable[Concatenate["Client", P], T]:
+def blocking[**P, T](method: Callable[Concatenate[AsyncClient, P], Work[T]]) -> Callable[Concatenate[Client, P], T]:
     """Turns a method of AsyncClient into one of Client. The method may use only what BaseClient defines."""
 
     @wraps(method)
-    def call(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return run_blocking(method(cast(AsyncClient, self), *args, **kwargs))
 
     return call
@@ -519,7 +516,7 @@ class Client(BaseClient):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def retry(self, attempt: Callable[[], T]) -> T:
+    def retry[T](self, attempt: Callable[[], T]) -> T:
         """Calls `attempt`, and retries its retryable errors with backoff for up to `retry_for` seconds."""
         return run_blocking(self._retry(lambda: self._runtime.offload(attempt)))
 

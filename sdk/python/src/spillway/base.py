@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass, field, fields
 from datetime import timedelta
 from email.utils import parsedate_to_datetime
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 from urllib.parse import parse_qs, quote, unquote, urlencode
 
 import httpx
@@ -38,7 +38,6 @@ from .transfer_slots import TransferState
 from .types import Json
 
 log = logging.getLogger("spillway")
-T = TypeVar("T")
 PROBE_TIMEOUT = 2
 FAILOVER_STATUSES = (502, 503, 504)
 MIN_ATTEMPT_TIMEOUT = 2  # an attempt near the end of `retry_for` still needs a chance to succeed
@@ -323,7 +322,7 @@ class BaseClient:
                 raise
         return response
 
-    async def _retry(
+    async def _retry[T](
         self, attempt: Callable[[], Awaitable[T]], before_retry: RetryHook | None = None, period: float | None = None
     ) -> T:
         deadline = time.monotonic() + (to_seconds(self.retry_for) if period is None else period)
@@ -359,7 +358,7 @@ class BaseClient:
         address, response = await self._send(call)
         try:
             decoded = {**json.loads(response.body or "{}")}
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             call.uncertain.add(address)
             text = f"status {response.status}: the response of {address} is not a JSON object of Spillway's API"
             # Before the first valid response, a wrong address is more likely than a proxy's temporary page.

@@ -5,7 +5,6 @@ The server delivers such a body as a reference to the whole batch if it is too l
 
 import struct
 from collections.abc import Callable
-from importlib import import_module
 from typing import NamedTuple
 
 import google_crc32c
@@ -18,7 +17,6 @@ HEADER, BLOCK = struct.Struct("<4sBBHIIIIQQ16sI"), struct.Struct("<III")
 MAGIC, VERSION, CODEC_ZSTD = b"SPWB", 1, 1
 MAX_PREFIX_BYTES, MAX_BLOCK_BYTES = 16 << 20, 8 << 20
 NUMBER_FLAGS, DEDUP_FLAG = (1, 2, 4), 8  # of an entry in the index; each of the first three announces a number
-ZSTD_MODULES = ("compression.zstd", "backports.zstd")  # the first is in the standard library since Python 3.14
 Read = Callable[[int, int], bytes]  # takes a position in the batch and a length
 
 
@@ -100,22 +98,20 @@ def find_entry(index: bytes, record: int) -> Entry:
                     number()
             if flags & DEDUP_FLAG:
                 skip(number())
-    except (IndexError, struct.error):
+    except IndexError, struct.error:
         raise damaged("index") from None
     return entry
 
 
 def decompress(block: bytes, raw_length: int) -> bytes:
-    for name in ZSTD_MODULES:
-        try:
-            zstd = import_module(name)
-        except ImportError:
-            continue
-        try:
-            return bytes(zstd.ZstdDecompressor().decompress(block, max_length=raw_length))
-        except zstd.ZstdError:
-            raise damaged("block") from None
-    raise new_error("unsupported", "the body is compressed with zstd: install spillway-mq[zstd], or use Python 3.14")
+    try:
+        from compression import zstd  # an optional part of the standard library
+    except ImportError:
+        raise new_error("unsupported", "the body is compressed with zstd, which this build of Python lacks") from None
+    try:
+        return zstd.ZstdDecompressor().decompress(block, max_length=raw_length)
+    except zstd.ZstdError:
+        raise damaged("block") from None
 
 
 def damaged(part: str) -> SpillwayError:

@@ -78,7 +78,7 @@ class Pending:
     request_size: int  # what `entry` adds to a request
     key: bytes
     queued_at: float
-    span: "Span | None"
+    span: Span | None
     progress: Progress | None
     is_reference: bool = False  # `entry` refers to an uploaded body
     number: int = 0

@@ -9,7 +9,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from threading import Event
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 from uuid import uuid4
 
 from .base import Call, ThreadedView, backoff_delays, log, names_in, raise_for_status
@@ -33,7 +33,6 @@ from .times import to_seconds, unix_time
 from .tracing import Telemetry
 from .types import Json
 
-T = TypeVar("T")
 MAX_RECEIPTS, MAX_ACKS_IN_CLAIM = 10_000, 100  # limits of the server
 # How long an ack waits for a claim to carry it: normally, and where the deployment announces that requests cost money.
 ACK_WAIT_BUSY, ACK_WAIT_METERED = 0.05, 0.5
@@ -461,7 +460,7 @@ class Claims(Settler):
         claim_ends = time.monotonic() + self.visibility_timeout
         timeout = clamp(remaining / 2, MIN_TIMEOUT, 30)  # a request that hangs must leave time for another
         fields = {"visibility_timeout": self.visibility_timeout}
-        errors = self.reporter.ride(
+        errors = self.reporter.extend_with_progress(
             deliveries, lambda more: self._request("extend", deliveries, fields | more, timeout)
         )
         now = time.monotonic()
@@ -523,7 +522,7 @@ def log_failures(action: str, errors: Iterable[SpillwayError]) -> None:
         log.warning("%s failed: %s", action, text)
 
 
-def take(queue: deque[T], limit: int) -> list[T]:
+def take[T](queue: deque[T], limit: int) -> list[T]:
     """Removes up to `limit` entries from a queue that other threads use as well."""
     taken: list[T] = []
     with suppress(IndexError):
@@ -532,7 +531,7 @@ def take(queue: deque[T], limit: int) -> list[T]:
     return taken
 
 
-def chunks(items: list[T], size: int) -> list[list[T]]:
+def chunks[T](items: list[T], size: int) -> list[list[T]]:
     return [items[start : start + size] for start in range(0, len(items), size)]
 
 

@@ -2,30 +2,21 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from .downloads import RemoteBody
 from .received import Cancellation, Message
 from .types import Json
 
 if TYPE_CHECKING:
+    from .progress import Reporter
     from .results import EncodedResult, ResultEncoder
 
 OVERDUE_GRACE = 5  # how long a cancelled handler may take to return, before the consumer continues without it
 RESULTS, JOBS, CANCEL_POLL = "results", "jobs", "cancel-poll"  # the features that the server announces
-
-
-class Reports(Protocol):
-    """What a job's handler and its settlement need from a Reporter."""
-
-    def report(self, delivery: "Delivery", value: bytes) -> None: ...
-
-    def hurry(self) -> None: ...
-
-    def flush(self, deliveries: Iterable["Delivery"], cutoff: float) -> None: ...
 
 
 @dataclass(slots=True, eq=False)
@@ -38,7 +29,7 @@ class Delivery:
     claim_ends: float
     expires: float | None  # when the message's time to live ends
     features: frozenset[str] = frozenset()
-    reporter: Reports | None = None  # set in a job queue
+    reporter: Reporter | None = None  # set in a job queue
     job_cancelled: bool = False  # the server has said so; the claim is kept until the handler has returned
     download: RemoteBody | None = None  # set while a consumer downloads the body for the handler
     lost: bool = False
@@ -52,8 +43,8 @@ class Delivery:
     timeout_error: TimeoutError | None = None
     message: Message | None = None  # set while the handler runs
     task: asyncio.Task[None] | None = None  # the task that runs the handler, with asyncio
-    encoder: "ResultEncoder | None" = None  # set once the handler has returned a Result
-    result: "EncodedResult | None" = None
+    encoder: ResultEncoder | None = None  # set once the handler has returned a Result
+    result: EncodedResult | None = None
 
     @property
     def runs_alone(self) -> bool:

@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 from weakref import WeakSet
 
 import google_crc32c
@@ -19,7 +19,6 @@ from .runtime import Request, new_lock
 from .transfers import MAX_RENEWALS, SINGLE_REQUEST_BYTES, Piece, Transfer, is_expired
 from .types import Json
 
-T = TypeVar("T")
 RANGE_BYTES = 8 << 20
 MIN_URL_LIFETIME = 300  # seconds that a URL for a tool has left
 Write = Callable[[int, bytes], object]  # receives a position in the body and the bytes there, from several threads
@@ -130,7 +129,7 @@ class RemoteBody:
         else:
             get_range(transfer, location, piece, write)
 
-    def _with_location(self, transfer: Transfer, use: Callable[[Location], T]) -> T:
+    def _with_location[T](self, transfer: Transfer, use: Callable[[Location], T]) -> T:
         """Calls `use` with the body's location, and again with a fresh one if the store rejects the URL."""
         renewals = 0
         while True:

@@ -137,7 +137,7 @@ def response_error(status: int, body: bytes, retry_after: str) -> SpillwayError:
     seconds = int(retry_after) if retry_after.isdecimal() else 0
     try:
         return api_error({"message": f"status {status}"} | json.loads(body)["error"], seconds)
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         pass
     # Only the first line of a message from AWS is safe to show: the rest may quote the request's session token.
     quoted = re.search(rb'"[Mm]essage": ?"([^"\\]{1,300})', body)

@@ -42,7 +42,7 @@ def parse_event(event: object) -> list[Record]:
         raise
     except KeyError as error:
         raise invalid(f"a record has no field {error}") from None
-    except (TypeError, ValueError, AttributeError, OverflowError):  # their texts may quote the message
+    except TypeError, ValueError, AttributeError, OverflowError:  # their texts may quote the message
         raise invalid("a record has a field of the wrong type or format") from None
     if len({(record.topic, record.subscription) for record in records}) > 1:
         raise invalid("its records belong to several subscriptions")

@@ -35,7 +35,7 @@ class Deadline(NamedTuple):
     ends: float = math.inf
 
     @classmethod
-    def after(cls, seconds: float) -> "Deadline":
+    def after(cls, seconds: float) -> Deadline:
         ends, margin = time.monotonic() + seconds, min(seconds * MARGIN_SHARE, MAX_MARGIN)
         return cls(ends - margin, ends - margin * 2 / 3, ends)
 

@@ -47,7 +47,7 @@ class BaseJob:
         self.id = id
         """Identifies the job in its queue, also after a delay or a retry. It is easy to guess."""
         self.duplicate = duplicate
-        """Whether `submit` has returned an earlier job, because that has the same `dedup_id`."""
+        """Whether `submit` has returned an earlier job with the same `dedup_id`."""
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}(queue={self._queue['name']!r}, id={self.id!r})"
@@ -89,7 +89,7 @@ class BaseJob:
 
 
 class Job(BaseJob):
-    """A job of a JobQueue. Its methods raise JobUnknownError if the queue cannot know the ID."""
+    """A job of a JobQueue. Its methods raise JobUnknownError if the ID names no job of the queue."""
 
     def status(self) -> JobStatus:
         """Returns how the job is doing."""

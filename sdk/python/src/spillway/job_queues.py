@@ -4,7 +4,7 @@ import threading
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, Generic, Self, TypedDict, TypeVar, Unpack, cast
+from typing import Any, Self, TypedDict, Unpack, cast
 
 from .api_calls import AsyncClient, Client
 from .base import BaseClient, route
@@ -17,8 +17,6 @@ from .producer import AsyncProducer, Producer
 from .runtime import run_blocking
 from .sources import Body, is_body
 from .types import JobQueueStatus, Json
-
-C = TypeVar("C", bound=BaseClient)
 
 
 class WorkerOptions(TypedDict, total=False):
@@ -67,12 +65,12 @@ class AsyncWorker(BaseWorker, AsyncConsumer):
         await super().run()
 
 
-class BaseJobQueue(Generic[C]):
+class BaseJobQueue[C: BaseClient]:
     def __init__(self, client: C, opened: Json) -> None:
         self._client, self._opened = client, opened
         self.name: str = opened["name"]
         self.subscription: str = opened["subscription"]
-        """That of the workers, for a trigger or a PriorityConsumer."""
+        """The workers' subscription, which a trigger or a PriorityConsumer needs."""
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.name!r})"

@@ -3,15 +3,12 @@
 import asyncio
 import threading
 import weakref
-from typing import TypeVar
 
 from .events import parse_event
 from .handler_calls import Deadline
 from .runtime import Work, run_blocking
 from .target import BatchRun, JobRun, Target
 from .types import Json
-
-T = TypeVar("T")
 
 
 class LambdaHandler(Target):
@@ -42,7 +39,7 @@ class LambdaHandler(Target):
                 raise failure
         return {"batchItemFailures": []}
 
-    def _complete(self, work: Work[T]) -> T:
+    def _complete[T](self, work: Work[T]) -> T:
         if not self._is_async:
             return run_blocking(work)
         if not hasattr(self._local, "loop"):  # it stays open, because the application's connections belong to it

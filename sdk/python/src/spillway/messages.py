@@ -57,10 +57,10 @@ class RewoundError(Exception):
         return f"a restore or a failover rewound the reader from offset {self.offset} to {self.rewound_to} in {where}"
 
 
-class LogReader(Generator[Message, None, None]):
+class LogReader(Generator[Message]):
     """The iterator that `read` returns."""
 
-    def __init__(self, messages: AsyncGenerator[Message, None], stop: ReadStop) -> None:
+    def __init__(self, messages: AsyncGenerator[Message], stop: ReadStop) -> None:
         self._messages, self._stop = blocking_generator(messages), stop
 
     def stop(self) -> None:
@@ -74,10 +74,10 @@ class LogReader(Generator[Message, None, None]):
         return self._messages.throw(*error)
 
 
-class AsyncLogReader(AsyncGenerator[Message, None]):
+class AsyncLogReader(AsyncGenerator[Message]):
     """The iterator that `aread` returns."""
 
-    def __init__(self, messages: AsyncGenerator[Message, None], stop: ReadStop) -> None:
+    def __init__(self, messages: AsyncGenerator[Message], stop: ReadStop) -> None:
         self._messages, self._stop = messages, stop
 
     def stop(self) -> None:
@@ -133,7 +133,7 @@ def aread(
     return AsyncLogReader(log_read.messages(start), stop)
 
 
-def blocking_generator(messages: AsyncGenerator[Message, None]) -> Generator[Message, None, None]:
+def blocking_generator(messages: AsyncGenerator[Message]) -> Generator[Message]:
     try:
         while True:
             yield run_blocking(anext(messages))
@@ -157,7 +157,7 @@ class LogRead:
     positions: dict[str, Json] = field(default_factory=dict)  # in the segments of the plan
     grace_ends: float = 0
 
-    async def messages(self, start: Position) -> AsyncGenerator[Message, None]:
+    async def messages(self, start: Position) -> AsyncGenerator[Message]:
         # A read without `follow` outlives its client's `close`, because ending it early would hide unread messages.
         if self.follow:
             self.client._on_close.add(self.stop.request)

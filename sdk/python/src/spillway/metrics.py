@@ -11,10 +11,10 @@ DURATION_BUCKETS = (0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.
 
 
 class Instruments(NamedTuple):
-    sent: "Counter"
-    consumed: "Counter"
-    operation_duration: "Histogram"
-    process_duration: "Histogram"
+    sent: Counter
+    consumed: Counter
+    operation_duration: Histogram
+    process_duration: Histogram
 
 
 def instruments() -> Instruments | None:
@@ -25,7 +25,7 @@ def instruments() -> Instruments | None:
 
 
 @cache
-def instruments_of(provider: "MeterProvider") -> Instruments | None:
+def instruments_of(provider: MeterProvider) -> Instruments | None:
     if type(provider).__module__.startswith("opentelemetry.metrics"):  # the API's placeholders record nothing
         return None
     meter = provider.get_meter("spillway")
@@ -37,7 +37,7 @@ def instruments_of(provider: "MeterProvider") -> Instruments | None:
     )
 
 
-def duration_histogram(meter: "Meter", name: str, description: str) -> "Histogram":
+def duration_histogram(meter: Meter, name: str, description: str) -> Histogram:
     try:
         return meter.create_histogram(name, "s", description, explicit_bucket_boundaries_advisory=DURATION_BUCKETS)
     except TypeError:  # OpenTelemetry before 1.30

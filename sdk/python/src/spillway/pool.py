@@ -54,7 +54,7 @@ class Pool:
                 dispatcher.advance(delivery.key)
                 job = self._take()
 
-    def _take(self) -> "tuple[PooledDispatcher, Delivery] | None":
+    def _take(self) -> tuple[PooledDispatcher, Delivery] | None:
         now, job = time.monotonic(), None
         if not self.stopping and (share := self.scheduler.next(now)):
             self.scheduler.acquire(share, now)

@@ -73,7 +73,7 @@ class PriorityConsumer(BaseThreadedConsumer):
         super().__post_init__()
         self.sources = validate_sources(self.sources)
 
-    def _new_run(self, invoke: Invoke, workers: Workers) -> "PriorityRun":
+    def _new_run(self, invoke: Invoke, workers: Workers) -> PriorityRun:
         return PriorityRun(self, invoke, workers)
 
 
@@ -91,7 +91,7 @@ class AsyncPriorityConsumer(BaseAsyncConsumer):
         super().__post_init__()
         self.sources = validate_sources(self.sources)
 
-    def _new_run(self, invoke: Invoke, workers: Workers) -> "PriorityRun":
+    def _new_run(self, invoke: Invoke, workers: Workers) -> PriorityRun:
         return PriorityRun(self, invoke, workers)
 
 

@@ -55,7 +55,7 @@ class Reporter:
             self._wake()
 
     def hurry(self) -> None:
-        """Has the unsent values sent now, because the process may be killed soon."""
+        """Sends the unsent values without the usual pause, because the process may be killed soon."""
         self._reported_at = -math.inf
         self._wakeup.set()
 
@@ -79,10 +79,10 @@ class Reporter:
                 self._sending.release()
             time.sleep(delay)
 
-    def ride(self, deliveries: list[Delivery], extend: Callable[[Json], Errors]) -> Errors:
+    def extend_with_progress(self, deliveries: list[Delivery], extend: Callable[[Json], Errors]) -> Errors:
         """Calls `extend` with the fields of the unsent progress, and returns its errors.
 
-        That extension of all held claims waits for no other request, and takes the place of the next check.
+        The extension covers all held claims, so it waits for no other request and replaces the next check.
         """
         self._checked_at = time.monotonic()
         if not self._unsent or len(deliveries) > MAX_REPORTED_JOBS or not self._sending.acquire(blocking=False):

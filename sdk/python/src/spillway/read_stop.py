@@ -5,14 +5,12 @@ import time
 from abc import ABC, abstractmethod
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from .base import BaseClient
 from .errors import SpillwayError
 from .runtime import Wakeup, Work, run_blocking, start_or_call, wait_in_loop
 from .types import Json
-
-T = TypeVar("T")
 
 
 class Stopped(asyncio.CancelledError):
@@ -46,7 +44,7 @@ class ReadStop(ABC):
         """Waits for a future, or raises Stopped."""
 
     @abstractmethod
-    async def _run(self, work: Work[T]) -> T: ...
+    async def _run[T](self, work: Work[T]) -> T: ...
 
     @abstractmethod
     def _interrupt(self) -> None:
@@ -65,7 +63,7 @@ class ThreadStop(ReadStop):
             self._wakeup.wait(None if deadline is None else deadline - time.monotonic())
         self.raise_if_requested()
 
-    async def _run(self, work: Work[T]) -> T:
+    async def _run[T](self, work: Work[T]) -> T:
         # A blocking request cannot be interrupted, so it runs in a thread that the reader can abandon.
         outcome = start_or_call(lambda: run_blocking(work))
         await self.wait(outcome, None)
@@ -81,7 +79,7 @@ class TaskStop(ReadStop):
     async def wait(self, future: Future[Any], timeout: float | None) -> None:
         await self._run(wait_in_loop(future, timeout))
 
-    async def _run(self, work: Work[T]) -> T:
+    async def _run[T](self, work: Work[T]) -> T:
         task = asyncio.create_task(work)
         self._task = task
         if self._requested:

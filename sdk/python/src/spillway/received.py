@@ -10,7 +10,7 @@ from datetime import datetime, timedelta
 from functools import cached_property, partial
 from pathlib import Path
 from threading import Event
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO
 
 from .base import BaseClient
 from .bodies import (
@@ -33,7 +33,6 @@ from .temporary import temporary_folders
 from .transfers import Transfer
 from .types import Json
 
-T = TypeVar("T")
 Content = bytes | Spool | RemoteBody  # the last has not been downloaded
 PROCESS_LOCAL = ("_cancelled", "_job", "_origin", "_remote", "_path", "_path_lock", "_remove_path")
 PROGRESS_HEADER = "spillway-progress"
@@ -220,7 +219,7 @@ class Message:
             self._remote = RemoteBody(self._origin, self.id, self._receipt, None)
         return await perform(self._remote, self._remote.url, wait_for)
 
-    async def _with_transfer(self, function: Callable[[Transfer | None], T], wait_for: Wait) -> T:
+    async def _with_transfer[T](self, function: Callable[[Transfer | None], T], wait_for: Wait) -> T:
         """Calls a function in a thread, with a transfer if the body has yet to be downloaded."""
         if isinstance(self._content, RemoteBody):
             return await perform(self._content, function, wait_for)
@@ -319,7 +318,7 @@ class Message:
         return state | {"_content": body, "_receipt": None, "_report": OTHER_PROCESS}
 
 
-async def perform(remote: RemoteBody, function: Callable[[Transfer], T], wait_for: Wait) -> T:
+async def perform[T](remote: RemoteBody, function: Callable[[Transfer], T], wait_for: Wait) -> T:
     transfer = remote.new_transfer()
     return await transfer.perform(partial(function, transfer), wait_for)
 

@@ -124,7 +124,7 @@ class EncodedResult:
     size: int  # an upper bound of what it adds to a request
 
     @classmethod
-    def of(cls, headers: dict[str, str], body_fields: Json) -> "EncodedResult":
+    def of(cls, headers: dict[str, str], body_fields: Json) -> EncodedResult:
         size = RESULT_OVERHEAD + len(body_fields.get("body_base64", ""))
         if not headers:
             return cls(body_fields, size)

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from pathlib import Path
 from threading import TIMEOUT_MAX, Thread
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 from urllib.request import getproxies, proxy_bypass
 
 import certifi
@@ -27,9 +27,7 @@ import httpx
 
 from .errors import new_error
 
-T = TypeVar("T")
-Pool = TypeVar("Pool", httpx.HTTPTransport, httpx.AsyncHTTPTransport)
-Work = Coroutine[Any, Any, T]
+type Work[T] = Coroutine[Any, Any, T]
 Wait = Callable[[Future[Any], float | None], Awaitable[None]]  # returns when a future is done, or after a timeout
 SocketOptions = list[tuple[int, int, int]]
 REQUEST_TIMEOUT = 40
@@ -40,7 +38,7 @@ POOL_REQUESTS = 32
 parse_url = lru_cache(maxsize=128)(httpx.URL)  # producers and consumers repeat a few URLs
 
 
-def run_blocking(work: Work[T]) -> T:
+def run_blocking[T](work: Work[T]) -> T:
     """Runs a coroutine that never suspends."""
     try:
         work.send(None)
@@ -117,7 +115,7 @@ class Runtime(Protocol):
 
     async def sleep(self, seconds: float) -> None: ...
 
-    async def offload(self, function: Callable[[], T]) -> T:
+    async def offload[T](self, function: Callable[[], T]) -> T:
         """Calls a function that may block."""
 
     async def wait(self, future: Future[Any], timeout: float | None) -> None:
@@ -126,14 +124,14 @@ class Runtime(Protocol):
     def in_caller(self, callback: Callable[[int, int], object]) -> Callable[[int, int], object]:
         """Returns a function that any thread may call. With asyncio, it passes the call to the current event loop."""
 
-    def spawn(self, work: Work[T]) -> Callable[[], Awaitable[T]]:
+    def spawn[T](self, work: Work[T]) -> Callable[[], Awaitable[T]]:
         """Starts work in the background, and returns a function that waits for its result."""
 
     async def close(self) -> None:
         """Closes the connections. A later request opens new ones."""
 
 
-class Pools(Generic[Pool]):
+class Pools[Pool: (httpx.HTTPTransport, httpx.AsyncHTTPTransport)]:
     """The kept-alive connections of one process or event loop, by origin.
 
     These are bare httpx transports, because httpx.Client logs each URL, and a presigned URL is a secret. A transport
@@ -164,7 +162,7 @@ class Pools(Generic[Pool]):
                 limits=httpx.Limits(keepalive_expiry=20),  # no limit on connections, so nothing waits for a long poll
                 socket_options=transfer_socket_options() if self._for_transfers else None,
             )
-        except (ImportError, ValueError, httpx.InvalidURL):  # the error's text may quote the proxy's password
+        except ImportError, ValueError, httpx.InvalidURL:  # the error's text may quote the proxy's password
             text = "HTTP_PROXY, HTTPS_PROXY or ALL_PROXY is invalid, or names a SOCKS proxy, which needs httpx[socks]"
             raise new_error("invalid_argument", text) from None
         return self.by_origin.setdefault((url.scheme, url.netloc, number), pool)
@@ -179,7 +177,7 @@ def transfer_socket_options() -> SocketOptions:
         option = socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES
         with socket.socket() as probe:
             probe.setsockopt(*option)
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         return []
     return [option]
 
@@ -234,7 +232,7 @@ class Wakeup:
         self._unset.acquire(timeout=-1 if timeout is None else min(max(0, timeout), TIMEOUT_MAX))
 
 
-def start_thread(function: Callable[[], T]) -> Future[T]:
+def start_thread[T](function: Callable[[], T]) -> Future[T]:
     """Calls a function in a thread that does not keep the process alive."""
     outcome: Future[T] = Future()
     outcome.set_running_or_notify_cancel()
@@ -249,11 +247,8 @@ def start_thread(function: Callable[[], T]) -> Future[T]:
     return outcome
 
 
-def start_or_call(function: Callable[[], T]) -> Future[T]:
-    """Works like `start_thread`, but calls the function itself if no thread can start.
-
-    Python 3.12.0 to 3.12.2 start none once the main thread has ended, when a Producer may still have messages to send.
-    """
+def start_or_call[T](function: Callable[[], T]) -> Future[T]:
+    """Works like `start_thread`, but calls the function itself if the system allows no more threads."""
     with suppress(RuntimeError):
         return start_thread(function)
     outcome: Future[T] = Future()
@@ -264,7 +259,7 @@ def start_or_call(function: Callable[[], T]) -> Future[T]:
     return outcome
 
 
-async def in_thread(function: Callable[[], T]) -> T:
+async def in_thread[T](function: Callable[[], T]) -> T:
     """Calls a function in a thread, where it continues if the caller is cancelled."""
     outcome = start_thread(function)
     await wait_in_loop(outcome, None)
@@ -301,7 +296,7 @@ class Threads:
         if seconds:
             time.sleep(seconds)
 
-    async def offload(self, function: Callable[[], T]) -> T:
+    async def offload[T](self, function: Callable[[], T]) -> T:
         return function()
 
     async def wait(self, future: Future[Any], timeout: float | None) -> None:
@@ -310,7 +305,7 @@ class Threads:
     def in_caller(self, callback: Callable[[int, int], object]) -> Callable[[int, int], object]:
         return callback
 
-    def spawn(self, work: Work[T]) -> Callable[[], Awaitable[T]]:
+    def spawn[T](self, work: Work[T]) -> Callable[[], Awaitable[T]]:
         outcome = start_thread(lambda: run_blocking(work))
         return lambda: self.offload(outcome.result)
 
@@ -355,7 +350,7 @@ class Asyncio:
             return response
         try:
             return await self._exchange_in_loop(request)
-        except (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError):
+        except httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError:
             if request.size() > SMALL_BODY_BYTES:
                 self._interrupted_size = request.size()
             raise
@@ -392,7 +387,7 @@ class Asyncio:
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def offload(self, function: Callable[[], T]) -> T:
+    async def offload[T](self, function: Callable[[], T]) -> T:
         try:
             outcome = self._resources().executor.submit(contextvars.copy_context().run, function)
         except RuntimeError:  # an executor refuses work once the main thread has ended
@@ -411,7 +406,7 @@ class Asyncio:
 
         return call
 
-    def spawn(self, work: Work[T]) -> Callable[[], Awaitable[T]]:
+    def spawn[T](self, work: Work[T]) -> Callable[[], Awaitable[T]]:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

@@ -18,7 +18,7 @@ from .batches import Large, Outcome, Pending, Sent, inline_entry, reference_fiel
 from .encoding import encode_json
 from .errors import SpillwayError, TooLargeError, api_error
 from .key_rule import key_in_body
-from .runtime import T, new_lock, start_or_call, wake
+from .runtime import new_lock, start_or_call, wake
 from .sources import INLINE_BYTES, Source, known_size
 from .times import to_seconds
 from .transfers import Transfer
@@ -224,7 +224,7 @@ class Sender:
         try:
             topic = await self._client._call("GET", self._path)
             self._has_explicit_keys = not topic["config"]["partition_key"]
-        except (SpillwayError, KeyError):  # keeping all messages in order is always safe
+        except SpillwayError, KeyError:  # keeping all messages in order is always safe
             self._has_explicit_keys = False
         for pending in self._held.pop(ANY_KEY):
             self._held.setdefault(self._key_of(pending), deque()).append(pending)
@@ -237,7 +237,7 @@ class Sender:
         size = await self._use_file(partial(known_size, large.body))
         return size is None or size > INLINE_BYTES
 
-    async def _use_file(self, function: Callable[[], T]) -> T:
+    async def _use_file[T](self, function: Callable[[], T]) -> T:
         """Makes a repeated call wait for a cancelled one, whose thread may still move the file's position."""
 
         def call() -> T:

@@ -126,5 +126,5 @@ def has_random_access(file: Any, size: int) -> bool:  # noqa: ANN401
 def status_of(file: Any) -> os.stat_result | None:  # noqa: ANN401
     try:
         return os.fstat(file.fileno())
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         return None

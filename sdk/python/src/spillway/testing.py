@@ -20,7 +20,7 @@ from .times import to_seconds
 
 __all__ = ["Outcome", "RetryOptions", "arun_handler", "cancel_job", "make_message", "run_handler"]
 
-_JOB_QUEUE_DEFAULTS: "RetryOptions" = {"max_deliveries": 5, "backoff": (1, 5, 30, 60), "has_result_topic": True}
+_JOB_QUEUE_DEFAULTS: RetryOptions = {"max_deliveries": 5, "backoff": (1, 5, 30, 60), "has_result_topic": True}
 _tasks: dict[Message, asyncio.Task[Any]] = {}  # in which async handlers are running
 
 
@@ -175,7 +175,7 @@ class _Attempt:
         self._options = _JOB_QUEUE_DEFAULTS | options if options.get("job_queue") else options
         self._progress: list[Any] = []
 
-    def __enter__(self) -> "_Attempt":
+    def __enter__(self) -> _Attempt:
         message = self._message
         self._before = message.last_attempt, message._report  # a test may use the message again, with other options
         message.last_attempt = _is_last_attempt(message, self._options)

@@ -1,12 +1,9 @@
 """Converting Python's times and durations to those of the API: RFC 3339 strings and seconds."""
 
 from datetime import UTC, datetime, timedelta
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def to_seconds(duration: T | timedelta) -> T | float:
+def to_seconds[T](duration: T | timedelta) -> T | float:
     """Converts a timedelta, and returns any other value as it is."""
     return duration.total_seconds() if isinstance(duration, timedelta) else duration
 

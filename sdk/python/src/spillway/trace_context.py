@@ -16,7 +16,7 @@ TRACE_HEADERS = ("traceparent", "tracestate")
 handled: ContextVar[Mapping[str, str] | None] = ContextVar("spillway_handled_headers", default=None)
 
 
-def tracer() -> "Tracer | None":
+def tracer() -> Tracer | None:
     """Returns a tracer if a provider is registered. The SDK never imports OpenTelemetry before the application does."""
     module = sys.modules.get("opentelemetry.trace")
     get_provider = module and getattr(module, "get_tracer_provider", None)  # it is missing during the import
@@ -24,13 +24,13 @@ def tracer() -> "Tracer | None":
 
 
 @cache
-def tracer_of(provider: "TracerProvider") -> "Tracer | None":
+def tracer_of(provider: TracerProvider) -> Tracer | None:
     from opentelemetry.trace import NoOpTracerProvider, ProxyTracerProvider
 
     return None if isinstance(provider, ProxyTracerProvider | NoOpTracerProvider) else provider.get_tracer("spillway")
 
 
-def propagator() -> "TextMapPropagator":
+def propagator() -> TextMapPropagator:
     """Returns the application's propagator, or that of W3C trace context if it has none."""
     from opentelemetry.propagate import get_global_textmap
     from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
@@ -39,7 +39,7 @@ def propagator() -> "TextMapPropagator":
     return configured if configured.fields else TraceContextTextMapPropagator()
 
 
-def context_headers(context: "Context | None" = None) -> dict[str, str]:
+def context_headers(context: Context | None = None) -> dict[str, str]:
     """Returns the headers that carry a context, by default the current one."""
     headers: dict[str, str] = {}
     if tracer():

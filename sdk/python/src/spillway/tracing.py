@@ -31,7 +31,7 @@ class Telemetry:
         self._client, self._topic, self._subscription = client, topic, subscription
         self._instruments = instruments()  # looked up again for each claim, which is cheaper than for each message
 
-    def start_send(self) -> tuple["Span | None", dict[str, str]]:
+    def start_send(self) -> tuple[Span | None, dict[str, str]]:
         """Returns the span of a message that is about to be sent, if any, and the headers that carry the context."""
         if not (active := tracer()):
             return None, inherited_headers()
@@ -64,7 +64,7 @@ class Telemetry:
         return self._process_scope(active, message)
 
     @contextmanager
-    def _process_scope(self, active: "Tracer | None", message: Message) -> Iterator[None]:
+    def _process_scope(self, active: Tracer | None, message: Message) -> Iterator[None]:
         token = handled.set(message.headers)
         started, failure = time.monotonic(), None
         try:
@@ -82,7 +82,7 @@ class Telemetry:
                 meters.process_duration.record(time.monotonic() - started, attributes)
 
     @contextmanager
-    def _process_span(self, active: "Tracer", message: Message) -> Iterator[None]:
+    def _process_span(self, active: Tracer, message: Message) -> Iterator[None]:
         from opentelemetry.context import Context, attach, detach
         from opentelemetry.trace import SpanKind, set_span_in_context
 
@@ -142,7 +142,7 @@ class Telemetry:
         return attributes
 
 
-def end_send(span: "Span", outcome: Mapping[str, Any] | BaseException) -> None:
+def end_send(span: Span, outcome: Mapping[str, Any] | BaseException) -> None:
     if isinstance(outcome, BaseException):
         record_failure(span, outcome)
     elif message_id := outcome.get("id") or outcome.get("delayed_id"):
@@ -150,7 +150,7 @@ def end_send(span: "Span", outcome: Mapping[str, Any] | BaseException) -> None:
     span.end()
 
 
-def record_failure(span: "Span", error: BaseException) -> None:
+def record_failure(span: Span, error: BaseException) -> None:
     """Records only the kind of the error, because its text may quote the message."""
     from opentelemetry.trace import StatusCode
 
@@ -162,7 +162,7 @@ def error_type(error: BaseException) -> str:
     return error.code if isinstance(error, SpillwayError) else type(error).__name__
 
 
-def links_to(contexts: list["Context"]) -> list["Link"]:
+def links_to(contexts: list[Context]) -> list[Link]:
     from opentelemetry.trace import Link, get_current_span
 
     senders = [get_current_span(context).get_span_context() for context in contexts]

@@ -12,7 +12,7 @@ from concurrent.futures import FIRST_COMPLETED, Future, InvalidStateError, wait
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from .base import BaseClient, Call, ThreadedView, backoff_delays, raise_for_status
 from .errors import SpillwayError, UnavailableError, new_error
@@ -21,8 +21,6 @@ from .times import to_seconds, unix_time
 from .transfer_slots import MAX_PARALLEL, Stopped, TransferSlots
 from .types import Json
 
-T = TypeVar("T")
-P = TypeVar("P", bound="Piece")
 SINGLE_REQUEST_BYTES = 16 << 20  # a larger body is transferred in pieces
 MAX_RENEWALS = 2  # if the store rejects this many fresh URLs in a row, their age is not the reason
 CLEANUP_TIMEOUT = 2  # how long a cancelled caller waits for its transfer to clean up
@@ -54,12 +52,12 @@ class Transfer:
         self.stopped: Stopped = Future()
         self._failing_since: float | None = None  # the first failure after the latest progress
 
-    async def perform(self, function: Callable[[], T], wait_for: Wait) -> T:
+    async def perform[T](self, function: Callable[[], T], wait_for: Wait) -> T:
         """Calls a function in a thread, and cancels the transfer if the caller is interrupted."""
         outcome = start_or_call(function)
         try:
             await wait_for(outcome, None)
-        except (CancelledError, KeyboardInterrupt, SystemExit):
+        except CancelledError, KeyboardInterrupt, SystemExit:
             self.cancel()
             await wait_for(outcome, CLEANUP_TIMEOUT)
             raise
@@ -77,7 +75,7 @@ class Transfer:
         if self.stopped.done():
             raise self.stopped.result()
 
-    def child(self) -> "Transfer":
+    def child(self) -> Transfer:
         """Returns a transfer that stops with this one, but can fail without it."""
         child = Transfer(self.client, self._retry_for)
         self.stopped.add_done_callback(lambda stopped: child.stop(stopped.result()))
@@ -91,7 +89,7 @@ class Transfer:
         """Restarts the retry period."""
         self._failing_since = None
 
-    def retry(self, attempt: Callable[[], T], piece: Piece | None = None) -> T:
+    def retry[T](self, attempt: Callable[[], T], piece: Piece | None = None) -> T:
         """Calls `attempt` until it succeeds, or the whole transfer has failed without progress for `retry_for`."""
         delays = backoff_delays()
         while True:
@@ -107,7 +105,7 @@ class Transfer:
                     raise
             self.wait_for_any([], delay)
 
-    def run_parallel(self, slots: TransferSlots, pieces: Iterable[P], attempt: Callable[[P], None]) -> None:
+    def run_parallel[P: Piece](self, slots: TransferSlots, pieces: Iterable[P], attempt: Callable[[P], None]) -> None:
         """Transfers each piece in a thread, with retries. The first piece that fails for good stops the transfer."""
         self.stopped.add_done_callback(lambda _: slots.wake())
         unfinished: set[Future[None]] = set()
@@ -128,7 +126,7 @@ class Transfer:
             self.stop(error)
             raise
 
-    def _run_piece(self, slots: TransferSlots, piece: P, attempt: Callable[[P], None]) -> None:
+    def _run_piece[P: Piece](self, slots: TransferSlots, piece: P, attempt: Callable[[P], None]) -> None:
         """Starts with a slot, and gives it up between attempts, so that a lowered limit takes effect."""
         has_slot = True
 

@@ -3,7 +3,7 @@
 
 from collections.abc import Sequence
 from datetime import datetime, timedelta
-from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
+from typing import Any, Literal, NotRequired, TypedDict
 
 
 class Current(TypedDict):
@@ -210,7 +210,7 @@ class ReplaceResult(TypedDict):
     replaced: bool
 
 
-Position: TypeAlias = str | dict[str, int] | datetime
+type Position = str | dict[str, int] | datetime
 
 
 class RateLimit(TypedDict):
@@ -762,4 +762,4 @@ class Overview(TypedDict):
     next_cursor: NotRequired[str]
 
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]

@@ -5,7 +5,7 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from .base import (
     MAX_WAIT,
@@ -28,7 +28,6 @@ from .runtime import REQUEST_TIMEOUT
 from .times import to_seconds
 from .types import Json, SubscriptionStatus
 
-T = TypeVar("T")
 Get = Callable[[str, dict[str, str]], Awaitable[Json]]  # takes a path and headers
 OUTDATED_CODES = ("result_lookup_disabled", "topic_not_found")  # the subscription may have another result topic by now
 
@@ -202,7 +201,7 @@ class Wait:
         response, _ = await self._client._attempt(call)
         return response
 
-    async def until(self, poll: Callable[[], Awaitable[T | None]]) -> T:
+    async def until[T](self, poll: Callable[[], Awaitable[T | None]]) -> T:
         """Returns the first value of `poll` other than None, or raises WaitTimeoutError."""
         delays = backoff_delays()
         failure: SpillwayError | None = None

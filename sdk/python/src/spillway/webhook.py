@@ -13,7 +13,7 @@ from dataclasses import KW_ONLY, dataclass, field
 from datetime import timedelta
 from functools import partial
 from threading import Condition, RLock
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from .base import log
 from .claims import EXCUSE_INTERVAL
@@ -40,7 +40,6 @@ from .web import (
 )
 from .workers import StoppedError
 
-T = TypeVar("T")
 START_RETRY_PERIOD = 10  # the trigger waits for the response meanwhile, by default for 30 seconds
 STOPPING = "the webhook is stopping"  # with status 429, because 503 would count as a failed delivery
 ISOLATING = "the process is running one message alone, because it may have crashed a worker"
@@ -252,7 +251,7 @@ class Webhook(Target):
             runs = [run.deliveries for run in self._jobs | self._batches]
         return all(holder in run or any(delivery.is_hung(now) for delivery in run) for run in runs)
 
-    def _spawn(self, work: Work[T], loop: asyncio.AbstractEventLoop | None) -> Future[T]:
+    def _spawn[T](self, work: Work[T], loop: asyncio.AbstractEventLoop | None) -> Future[T]:
         if loop and self._is_async:
             return asyncio.run_coroutine_threadsafe(work, loop)
         return start_thread(partial(run_blocking, work))

@@ -7,11 +7,10 @@ from collections.abc import Callable
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import suppress
 from threading import Semaphore, Thread
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from .runtime import Work, run_blocking, start_thread
 
-T = TypeVar("T")
 Worker = Callable[[asyncio.Task[None] | None], Work[None]]  # receives the task that runs it, with asyncio
 
 
@@ -24,7 +23,7 @@ class Workers(Protocol):
 
     def start(self, worker: Worker) -> None: ...
 
-    async def unless_stopped(self, work: Work[T]) -> T:
+    async def unless_stopped[T](self, work: Work[T]) -> T:
         """Returns the result of `work`, or raises StoppedError after `stop` even if a request hangs."""
 
     def stop(self) -> None:
@@ -60,7 +59,7 @@ class ThreadWorkers:
             run_blocking(worker(None))
             self._idle.release()
 
-    async def unless_stopped(self, work: Work[T]) -> T:
+    async def unless_stopped[T](self, work: Work[T]) -> T:
         outcome = start_thread(lambda: run_blocking(work))
         either: list[Future[Any]] = [outcome, self._stopped]
         wait(either, return_when=FIRST_COMPLETED)
@@ -96,7 +95,7 @@ class TaskWorkers:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def unless_stopped(self, work: Work[T]) -> T:
+    async def unless_stopped[T](self, work: Work[T]) -> T:
         task = asyncio.create_task(work)
         either: list[asyncio.Future[Any]] = [task, self._stopped]
         try:

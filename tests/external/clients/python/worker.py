@@ -3,10 +3,7 @@
 It produces messages, handles each, acknowledges what succeeded and releases what failed.
 """
 
-from __future__ import annotations
-
 import sys
-from typing import TypeVar
 
 import httpx
 from spillway_client import Client
@@ -36,7 +33,6 @@ from spillway_client.models import (
 SUBSCRIPTION = "worker"
 WAIT = 1  # seconds; the timeout of a call must be longer
 
-T = TypeVar("T")
 
 
 class CallError(Exception):
@@ -47,7 +43,7 @@ class CallError(Exception):
         self.error = error
 
 
-def answered(kind: type[T], answer: object) -> T:
+def answered[T](kind: type[T], answer: object) -> T:
     """Return the answer of a call, or raise the error that it is."""
     if isinstance(answer, ErrorAnswer):
         raise CallError(answer.error)

@@ -18,7 +18,7 @@ const functionTemplate = `{
       "Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}
     }]}}},
     "Function": {"Type": "AWS::Lambda::Function", "Properties": {
-      "Runtime": "python3.13", "Handler": "index.handler", "Timeout": 10, "Role": {"Fn::GetAtt": ["Role", "Arn"]},
+      "Runtime": "python3.15", "Handler": "index.handler", "Timeout": 10, "Role": {"Fn::GetAtt": ["Role", "Arn"]},
       "Code": {"ZipFile": "def handler(event: dict, context: object) -> dict:\n    record = event['Records'][0]\n    assert record['eventSource'] == 'aws:sqs' and record['body']\n    return {'batchItemFailures': []}\n"}
     }},
     "Logs": {"Type": "AWS::Logs::LogGroup", "Properties": {"LogGroupName": {"Fn::Sub": "/aws/lambda/${Function}"}}},

@@ -7,7 +7,7 @@ orders = Topic(stack, "Orders", deployment=Deployment.from_stack(stack, "Spillwa
 bill = aws_lambda.Function(
     stack,
     "Bill",
-    runtime=aws_lambda.Runtime.PYTHON_3_13,
+    runtime=aws_lambda.Runtime.PYTHON_3_14,
     handler="index.handler",
     code=aws_lambda.Code.from_inline("def handler(event, context): pass"),
 )
