@@ -66,10 +66,10 @@ func (c *candidate) testCDKPython(t *testing.T, library string) {
 
 	for _, name := range []string{"spillway-cdk", "spillway-cdk-deployment"} {
 		info := onlyMatch(t, packages+strings.ReplaceAll(name, "-", "_")+"-*.dist-info")
-		read(t, info+"/LICENSE")
+		read(t, info+"/licenses/LICENSE")
 		c.checkREADME(t, read(t, info+"/METADATA"), "# "+name+"\n")
 	}
-	onlyMatch(t, packages+"spillway_cdk_deployment-*.dist-info/NOTICE")
+	onlyMatch(t, packages+"spillway_cdk_deployment-*.dist-info/licenses/NOTICE")
 }
 
 // pinnedVersion returns the version of a development dependency of the npm package in dir.
