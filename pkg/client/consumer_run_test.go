@@ -564,3 +564,17 @@ func faultOf(verb string, f fault) func(string, int) fault {
 		return fault{}
 	}
 }
+
+// The claim that is sent while the only handler runs has no free slot. It returns empty when that handler's message is long settled.
+func TestRunDoesNotStopAtAnEmptyClaimWithoutAFreeSlot(t *testing.T) {
+	t.Parallel()
+	faketime.Test(t, func(t *testing.T) {
+		s := newFake(t)
+		s.fill(3)
+		s.keyInterval = "0.1"
+		consume(t, s, ConsumerOptions{StopWhenEmpty: true, Wait: 10 * time.Second, Parallelism: 1, Prefetch: 1}, sleeps(time.Second)).finish()
+		if len(s.done) != 3 {
+			t.Errorf("the run has stopped after %d of 3 messages", len(s.done))
+		}
+	})
+}

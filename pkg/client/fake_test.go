@@ -78,6 +78,8 @@ type fakeServer struct {
 	maxDeliveries int
 	interval      string // the value of wire.HeaderDeliveryInterval
 	byRef         bool
+	// keyInterval is the value of wire.HeaderKeyInterval. If it is set, a claim gets messages only for its free slots.
+	keyInterval string
 	// throttlePiggybacked fails every ack that is part of a claim.
 	throttlePiggybacked bool
 	maxClaim            int
@@ -494,10 +496,16 @@ func (s *fakeServer) claim(w http.ResponseWriter, r *http.Request, body []byte) 
 	w.Header().Set(wire.HeaderPollPause, s.pollPause)
 	w.Header().Set(wire.HeaderFeatures, s.jobs.features)
 	w.Header().Set(wire.HeaderDeliveryInterval, s.interval)
+	limit := *in.MaxMessages
+	if s.keyInterval != "" {
+		w.Header().Set(wire.HeaderKeyInterval, s.keyInterval)
+		freeSlots, _ := strconv.Atoi(r.Header.Get(wire.HeaderFreeSlots))
+		limit = min(limit, freeSlots)
+	}
 	s.mu.Unlock()
 	for end := time.Now().Add(wait); ; {
 		s.mu.Lock()
-		offsets := s.take(*in.MaxMessages, time.Duration(*in.VisibilityTimeout*float64(time.Second)))
+		offsets := s.take(limit, time.Duration(*in.VisibilityTimeout*float64(time.Second)))
 		if len(offsets) > 0 {
 			s.frames(w, offsets)
 			s.mu.Unlock()
